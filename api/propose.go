@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/clientrole"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -28,9 +29,12 @@ func (c *call) propose(op fsm.Op) (*fsm.Result, error) {
 }
 
 // detachedContext returns a context that has the request's deadline but is not cancelled when
-// the client disconnects.
+// the client disconnects. Commands that are proposed with it are charged to the caller's role.
 func (c *call) detachedContext() (context.Context, context.CancelFunc) {
 	ctx := context.WithoutCancel(c.r.Context())
+	if c.role != roleAdmin {
+		ctx = clientrole.Mark(ctx)
+	}
 	if deadline, ok := c.r.Context().Deadline(); ok && (c.deadline.IsZero() || deadline.Before(c.deadline)) {
 		return context.WithDeadline(ctx, deadline) // set by the server that mounts the handler
 	}

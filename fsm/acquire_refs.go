@@ -85,6 +85,6 @@ func (s *State) changeRefs(sess *Session, p claim, change func(acquireRefs) acqu
 	if next.refs = change(l.refs); slices.Equal(next.refs, l.refs) {
 		return
 	}
-	s.leases.Set(l.Key, &next)
+	s.storeLease(&next)
 	s.mutableSession(sess).setLease(&next)
 }

@@ -15,7 +15,7 @@ import (
 func EncodeBatch(b *Batch) ([]byte, error) {
 	for _, p := range b.GetProposals() {
 		for _, c := range p.GetCommands() {
-			p.Version = max(p.Version, Needs(OpOf(c)))
+			p.Version = max(p.Version, CommandNeeds(c))
 		}
 	}
 	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(b)

@@ -25,6 +25,13 @@ const minHoldVersion = 8
 // rivalsVersion is the state version that added BarGrants and RaiseTokens.
 const rivalsVersion = 9
 
+// versionNoteVersion is the state version that added the application's version to instance.joined.
+const versionNoteVersion = 10
+
+// stallVersion is the state version that added CreateWorker.StallTimeoutMs, and the failure of a run
+// that was reported as stalled.
+const stallVersion = 10
+
 // The messages of the log. A Batch is one entry, a Proposal holds the commands that one boot
 // of one node sent together, and a Command is one request. Field numbers are append-only.
 type (
@@ -339,6 +346,14 @@ func OpOf(c *Command) Op {
 	return nil
 }
 
+// CommandNeeds is like [Needs] but also covers the fields of c itself.
+func CommandNeeds(c *Command) uint32 {
+	if c.GetClientRole() {
+		return max(budgetVersion, Needs(OpOf(c)))
+	}
+	return Needs(OpOf(c))
+}
+
 // Needs returns the lowest state version at which op may be proposed. It depends on the type
 // of op and on which fields are set.
 func Needs(op Op) uint32 {
@@ -375,6 +390,11 @@ func Needs(op Op) uint32 {
 			return jobFailureVersion
 		}
 		return 2
+	case *CreateWorker:
+		if op.StallTimeoutMs != 0 {
+			return stallVersion
+		}
+		return workersVersion
 	case *RecordRuns:
 		return runTimesVersion
 	case *DefineSchedule, *ClaimSchedule, *TriggerSchedule, *DeleteSchedule:
@@ -391,7 +411,7 @@ func Needs(op Op) uint32 {
 	case *PutCatalog, *PutGroup, *LeaveGroup, *PlanGroup, *MoveWorkload, *SetPin, *SetPause, *Prepared, *ForgetFailure, *RecordOverlap, *RecordStuck:
 		return 2
 	case *DeleteGroup, *RecordSleep,
-		*CreateWorker, *StartWorker, *StopWorker, *ReloadWorker, *DeleteWorker, *SetWorkerTags, *BeginLoad, *FinishLoad, *FinishRun:
+		*StartWorker, *StopWorker, *ReloadWorker, *DeleteWorker, *SetWorkerTags, *BeginLoad, *FinishLoad, *FinishRun:
 		return 3
 	}
 	return Version + 1

@@ -177,6 +177,7 @@ func decodeCommand(r reader) (*Command, error) {
 	var seq uint64
 	var key string
 	var hash []byte
+	var clientRole bool
 	for {
 		n, t := r.next()
 		switch {
@@ -184,7 +185,7 @@ func decodeCommand(r reader) (*Command, error) {
 			if c == nil {
 				return nil, cmp.Or(r.err, errors.New("command without an op"))
 			}
-			c.Seq, c.IdempotencyKey, c.IdempotencyHash = seq, key, hash
+			c.Seq, c.IdempotencyKey, c.IdempotencyHash, c.ClientRole = seq, key, hash, clientRole
 			return c, r.err
 		case n == 1 && t == protowire.VarintType:
 			seq = r.uvarint()
@@ -193,6 +194,8 @@ func decodeCommand(r reader) (*Command, error) {
 		case n == 3 && t == protowire.BytesType:
 			from, to := r.bytes()
 			hash = append([]byte(nil), r.data[from:to]...)
+		case n == 9 && t == protowire.VarintType:
+			clientRole = r.uvarint() != 0
 		case n >= 10 && t == protowire.BytesType:
 			if c != nil {
 				return nil, errors.New("command with two ops")

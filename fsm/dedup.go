@@ -112,7 +112,7 @@ func (s *State) applyProposal(p *Proposal) []*Result {
 
 // runOnce applies a command unless its sequence number is a duplicate, and returns its result.
 func (s *State) runOnce(c *client, cmd *Command, r *Result) *Result {
-	s.acquired = claim{}
+	s.acquired, s.author = claim{}, shareOf(cmd.GetClientRole())
 	seq := cmd.GetSeq()
 	if seq == 0 {
 		return s.runOncePerKey(cmd, r)

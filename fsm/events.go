@@ -170,8 +170,11 @@ func (s *State) emit(e Event) {
 	if e.Note == nil {
 		e.Note = noNote
 	}
-	if s.events.full() {
-		s.cluster.dropped = s.events.at(0).ID
+	s.usage.add(e.cost())
+	for s.events.full() || s.ringTooLarge(eventTable) {
+		oldest := s.events.pop()
+		s.usage.remove(oldest.cost())
+		s.cluster.dropped = oldest.ID
 	}
 	s.outcome.Events = append(s.outcome.Events, s.events.push(e))
 }

@@ -71,6 +71,10 @@ type group struct {
 	marked   int                   // states with a pin or pause
 	planners int                   // embedded members
 	epoch    uint64
+
+	share      share // of the last PutGroup that changed it
+	stateBytes int   // size of states
+	charged    cost  // its part of State.usage; see recharge
 }
 
 // source is a catalog that contributes workloads to a group. It is immutable.
@@ -92,9 +96,9 @@ func PlannerKey(group string) string { return "miw/group/" + group + "/planner" 
 type groupTables struct {
 	groups       tree[*group]
 	catalogs     tree[*catalogEntry]
-	idle         []string // hashes of unreferenced catalogs, oldest first; replaced on change
-	catalogBytes int      // total over all catalogs
-	memberKeys   int      // total over all members
+	idle         []string       // hashes of unreferenced catalogs, oldest first; replaced on change
+	catalogBytes int            // total over all catalogs
+	memberKeys   [numShares]int // total over all members
 }
 
 // copyFor gives v its own copy of the non-empty tables.
@@ -186,6 +190,14 @@ func (g *group) mayPlan(sess *Session) bool {
 	return ok && m.Embedded
 }
 
+// clientsOnly reports whether the role client has defined the group and no node runs it.
+func (g *group) clientsOnly() bool { return g.share == clientShare && g.planners == 0 }
+
+// grantShare returns the share of the leases that the group grants to a session.
+func (g *group) grantShare(sess *Session) share {
+	return shareOf(g.share == clientShare && sess.Client)
+}
+
 func (g *group) memberOf(sess *Session) (*Member, bool) {
 	return g.members.Get(joinOrder(sess.Opening))
 }
@@ -247,20 +259,18 @@ func (s *State) putGroup(op *PutGroup) error {
 	if known && g.Put && g.Settings == settings && g.CatalogHash == op.CatalogHash {
 		return nil
 	}
-	if known {
-		err = checkWorkloadCount(g.sourcesWith(g.ownCatalog(), -1, true, catalog, 1))
-	} else {
-		err = s.checkGroupCapacity()
-	}
-	if err != nil {
+	if err := s.checkPutGroup(g, catalog); err != nil {
 		return err
 	}
 	s.addCatalogRefs(catalog, 1)
 	if !known {
 		g = s.makeGroup(op.Group)
+	} else if g.share != s.author {
+		s.makeRoomForGroup(s.author)
 	}
 	g = s.raiseInputs(g)
 	former := g.ownCatalog()
+	g.share = s.author
 	g.Put, g.By, g.Settings, g.CatalogHash = true, op.By, settings, op.CatalogHash
 	s.emit(Event{Type: EventGroupUpdated, Key: g.Name, Note: noteOf(op.By, "put", "")})
 	s.setSources(g, g.sourcesWith(former, -1, true, catalog, 1))
@@ -268,37 +278,75 @@ func (s *State) putGroup(op *PutGroup) error {
 	return nil
 }
 
-// checkGroupCapacity refuses a new group if the table is full and every group is in use.
-func (s *State) checkGroupCapacity() error {
-	if s.groups.Len() < MaxGroups || s.unusedGroup() != nil {
-		return nil
+// checkPutGroup refuses a catalog that does not fit g, which is nil for a new group.
+func (s *State) checkPutGroup(g *group, catalog *Catalog) error {
+	if g == nil || g.share != s.author {
+		if err := s.checkGroupCapacity(false); err != nil {
+			return err
+		}
 	}
-	return Errorf(CodeOverloaded, "there are %d groups, no more are taken", s.groups.Len())
+	g = cmp.Or(g, noGroup)
+	sources := g.sourcesWith(g.ownCatalog(), -1, true, catalog, 1)
+	return first(checkWorkloadCount(sources), s.checkBudget(g.charged, groupCost(s.author, sources, g.stateBytes), nil))
 }
 
-// makeGroup creates an empty group. If the table is full, it evicts the group that has been
-// unused the longest.
-func (s *State) makeGroup(name string) *group {
-	if s.groups.Len() >= MaxGroups {
-		s.dropGroup(s.unusedGroup())
+// noGroup is the previous form of a group that is being created.
+var noGroup = &group{}
+
+// checkGroupCapacity refuses a new group if the author's share is full and every group in it is in
+// use. own means that a node needs the group.
+func (s *State) checkGroupCapacity(own bool) error {
+	n := s.usage[s.author][groupTable].records
+	if n < s.countLimit(MaxGroups, own) || s.unusedGroup(s.author) != nil {
+		return nil
 	}
+	return Errorf(CodeOverloaded, "there are %d groups, no more are taken", n)
+}
+
+// makeRoomForGroup evicts the group of a full share that has been unused the longest, if any.
+func (s *State) makeRoomForGroup(in share) {
+	if s.usage[in][groupTable].records < MaxGroups {
+		return
+	}
+	if unused := s.unusedGroup(in); unused != nil {
+		s.dropGroup(unused)
+	}
+}
+
+// makeGroup makes room for an empty group of the command's author, and creates it.
+func (s *State) makeGroup(name string) *group {
+	s.makeRoomForGroup(s.author)
+	return s.addGroup(name, s.author)
+}
+
+func (s *State) addGroup(name string, owner share) *group {
 	g := &group{
 		GroupHead: GroupHead{Name: name, Settings: settingsOf(nil), MadeRevision: s.cluster.revision, Planner: nobody},
 		holder:    GroupHolder(name),
 		members:   newTree[*Member](),
 		states:    newTree[*workloadState](),
 		epoch:     s.epoch,
+		share:     owner,
 	}
 	if name == WorkersGroup && s.cluster.version >= workersVersion {
 		g.derived = newTree[*Spec]()
 	}
 	s.groups.Set(name, g)
+	s.recharge(g)
 	return g
+}
+
+// recharge updates the usage after the share, sources or states of a mutable group have changed.
+func (s *State) recharge(g *group) {
+	next := groupCost(g.share, g.sources, g.stateBytes)
+	s.usage.replace(g.charged, next)
+	g.charged = next
 }
 
 // dropGroup deletes a group that has no members and no leases.
 func (s *State) dropGroup(g *group) {
 	s.groups.Delete(g.Name)
+	s.usage.remove(g.charged)
 	s.addCatalogRefs(g.ownCatalog(), -1)
 	s.touchGroup(g)
 }
@@ -323,10 +371,10 @@ func (s *State) deleteGroup(op *DeleteGroup) error {
 
 // unusedGroup returns the group that has had no members, workloads or marks for the longest
 // time, or nil.
-func (s *State) unusedGroup() (oldest *group) {
+func (s *State) unusedGroup(in share) (oldest *group) {
 	s.groups.Scan(func(_ string, g *group) bool {
 		unused := g.wanted == 0 && g.members.Len() == 0 && g.marked == 0 && (g.derived == nil || s.workers.Len() == 0)
-		if unused && (oldest == nil || g.UpdatedRevision < oldest.UpdatedRevision) && !s.holdsAny(g) {
+		if unused && g.share == in && (oldest == nil || g.UpdatedRevision < oldest.UpdatedRevision) && !s.holdsAny(g) {
 			oldest = g
 		}
 		return true
@@ -428,6 +476,7 @@ func countSpecs(sources []*source) (n int) {
 func (s *State) setSources(g *group, next []*source) {
 	former := g.sources
 	g.sources = next
+	s.recharge(g)
 	if sameCatalogs(former, next) {
 		return
 	}
@@ -442,7 +491,7 @@ func (s *State) setSources(g *group, next []*source) {
 			}
 		}
 	}
-	if g.states.Len() > MaxWorkloads {
+	if g.states.Len() > MaxWorkloads || g.clientsOnly() {
 		s.sweepStates(g)
 	}
 }

@@ -30,6 +30,7 @@ type Catalog struct {
 	Hash  string
 	specs []Spec // sorted by key
 	made  EventID
+	heap  int // see specsSize
 }
 
 // Len returns the number of workloads.
@@ -133,12 +134,19 @@ type catalogEntry struct {
 	refs    int            // groups and members that refer to it
 	made    EventID        // when its first part arrived
 	idle    EventID        // when it became unreferenced; zero while it is referenced
+	share   share          // of its first part
 }
 
 // catalogPart is the content of one PutCatalog. It is immutable.
 type catalogPart struct {
 	specs []Spec
 	size  int // bytes on the wire
+	heap  int // see specsSize
+}
+
+func partOf(op *PutCatalog) *catalogPart {
+	specs := specsOf(op.Workloads)
+	return &catalogPart{specs: specs, size: partSize(op.Workloads), heap: specsSize(specs)}
 }
 
 func (s *State) putCatalog(op *PutCatalog) error {
@@ -146,17 +154,16 @@ func (s *State) putCatalog(op *PutCatalog) error {
 	if known && e.catalog != nil {
 		return nil
 	}
-	next := &catalogEntry{hash: op.Hash}
+	next := &catalogEntry{hash: op.Hash, share: s.author}
 	if known {
 		*next = *e
 	}
-	part := &catalogPart{specs: specsOf(op.Workloads), size: partSize(op.Workloads)}
 	if len(next.parts) == int(op.Parts) {
 		next.parts = slices.Clone(next.parts)
 	} else {
 		next.parts = make([]*catalogPart, op.Parts) // start over if the number of parts changed
 	}
-	next.parts[op.Part] = part
+	next.parts[op.Part] = partOf(op)
 	if err := next.assemble(); err != nil {
 		return err
 	}
@@ -164,7 +171,7 @@ func (s *State) putCatalog(op *PutCatalog) error {
 	if known {
 		grown -= e.size()
 	}
-	if s.catalogBytes+grown > maxAllCatalogs {
+	if s.catalogBytes+grown > maxAllCatalogs && !s.hasBudget() {
 		return Errorf(CodeOverloaded, "the catalogs have %d bytes, no more are taken", s.catalogBytes)
 	}
 	if !known {
@@ -175,10 +182,7 @@ func (s *State) putCatalog(op *PutCatalog) error {
 		}
 	}
 	s.catalogBytes += grown
-	s.catalogs.Set(next.hash, next)
-	if !known {
-		s.idleCatalog(next.hash)
-	}
+	s.storeCatalog(next)
 	return nil
 }
 
@@ -216,6 +220,7 @@ func (e *catalogEntry) assemble() error {
 	c := &Catalog{Hash: e.hash, specs: make([]Spec, 0, n), made: e.made}
 	for _, p := range e.parts {
 		c.specs = append(c.specs, p.specs...)
+		c.heap += p.heap
 	}
 	for i := 1; i < n; i++ {
 		if c.specs[i-1].Key >= c.specs[i].Key {
@@ -230,7 +235,7 @@ func (e *catalogEntry) assemble() error {
 	from := 0
 	for i, p := range e.parts {
 		to := from + len(p.specs)
-		e.parts[i] = &catalogPart{specs: c.specs[from:to:to], size: p.size}
+		e.parts[i] = &catalogPart{specs: c.specs[from:to:to], size: p.size, heap: p.heap}
 		from = to
 	}
 	return nil
@@ -263,22 +268,34 @@ func (s *State) addCatalogRefs(c *Catalog, n int) {
 	case next.refs == 0:
 		next.idle = s.nextOrder()
 	}
-	s.catalogs.Set(e.hash, &next)
-	if next.refs == 0 {
-		s.idleCatalog(e.hash)
-	}
+	s.storeCatalog(&next)
 }
 
-// idleCatalog records that a catalog is unreferenced. If there are too many such catalogs, it
-// evicts the oldest.
-func (s *State) idleCatalog(hash string) {
-	s.idle = append(slices.Clip(s.idle), hash)
-	if len(s.idle) <= MaxIdleCatalogs {
+// storeCatalog stores e. If e is unreferenced and its share has too many or too large catalogs of
+// that kind, it evicts the oldest of the others.
+func (s *State) storeCatalog(e *catalogEntry) {
+	former, _ := s.catalogs.Set(e.hash, e)
+	s.usage.replace(former.cost(), e.cost())
+	if e.refs > 0 {
 		return
 	}
-	oldest, _ := s.catalogs.Delete(s.idle[0])
-	s.catalogBytes -= oldest.size()
-	s.idle = s.idle[1:]
+	if former == nil || former.refs > 0 {
+		s.idle = append(slices.Clip(s.idle), e.hash)
+	}
+	used := &s.usage[e.share][idleCatalogTable]
+	var kept []string
+	for _, hash := range s.idle {
+		other, _ := s.catalogs.Get(hash)
+		full := used.records > MaxIdleCatalogs || s.hasBudget() && used.bytes > maxIdleCatalogBytes[e.share]
+		if !full || other == e || other.share != e.share {
+			kept = append(kept, hash)
+			continue
+		}
+		s.catalogs.Delete(hash)
+		s.catalogBytes -= other.size()
+		s.usage.remove(other.cost())
+	}
+	s.idle = kept
 }
 
 func specsOf(workloads []*WorkloadSpec) []Spec {
@@ -296,6 +313,7 @@ func (s *Spec) wire() *WorkloadSpec {
 }
 
 func labelsFrom(wire []*fsmpb.Label) (out []Label) {
+	out = slices.Grow(out, len(wire))
 	for _, l := range wire {
 		out = append(out, Label{l.GetKey(), l.GetValue()})
 	}

@@ -1,5 +1,7 @@
 package fsm
 
+import "strings"
+
 // Failure records that a workload's runs, or a successor's preparation, have failed with no
 // healthy run since. It is immutable.
 type Failure struct {
@@ -28,7 +30,17 @@ type Stuck struct {
 	Detail   string // stack trace of the run
 }
 
-// recordRunFailure records that the run under a lease that is being released has failed.
+// isStall reports whether the detail of a stuck run says that its heartbeats have stopped.
+func (s *State) isStall(detail string) bool {
+	return s.cluster.version >= stallVersion && strings.HasPrefix(detail, "stalled: ")
+}
+
+func firstLine(text string) string {
+	line, _, _ := strings.Cut(text, "\n")
+	return Clip(line, MaxFailureBytes)
+}
+
+// recordRunFailure records that the run under a lease that is ending has failed.
 func (s *State) recordRunFailure(l *Lease, message string) {
 	s.emit(Event{Type: EventWorkloadFailed, Key: l.Key, Token: l.Token, Who: l.Who, Note: noteOf("", message, "")})
 	if l.Group != "" {
@@ -44,6 +56,10 @@ func (s *State) tracksWorkload(g *group, workload string) bool {
 	if g.derived != nil {
 		_, known := s.workers.Get(workload)
 		return known
+	}
+	if g.clientsOnly() { // no member can bring back an unwanted workload
+		_, wanted := g.find(workload)
+		return wanted && s.hasGrantRoom(clientShare)
 	}
 	if g.states.Len() < 2*MaxWorkloads {
 		return true
@@ -116,11 +132,14 @@ func (s *State) recordStuck(op *RecordStuck) error {
 	if l.SessionID != sess.ID {
 		return Errorf(CodeStaleToken, "token %d is not a grant of this session", op.Token)
 	}
-	if l.Stuck != nil {
+	if l.Stuck != nil && (s.isStall(l.Stuck.Detail) || !s.isStall(op.Detail)) {
 		return nil
 	}
 	next := *l
 	next.Stuck = &Stuck{Revision: s.cluster.revision, At: s.stamp, Detail: op.Detail}
+	if s.checkBudget(l.cost(), next.cost(), sess) != nil {
+		next.Stuck.Detail = Clip(firstLine(op.Detail), maxStuckBytesAtBudget) // the report matters more than its stack
+	}
 	s.putLease(&next)
 	s.emit(Event{Type: EventWorkloadStuck, Key: l.Key, Token: l.Token, Who: l.Who})
 	s.touchLease(l)

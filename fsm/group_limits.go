@@ -20,7 +20,7 @@ const (
 	MaxMemberKeys   = 1_000_000 // individually declared keys and runtimes, over all members
 	MaxCatalogBytes = 16 << 20
 	MaxIdleCatalogs = 16        // catalogs that no group or member refers to
-	maxAllCatalogs  = 512 << 20 // total bytes of all catalogs
+	maxAllCatalogs  = 512 << 20 // total bytes of all catalogs, below state version 10
 	maxCatalogParts = 64
 	maxPartBytes    = MaxCommandBytes - 64<<10 // leaves room for the enclosing snapshot record
 

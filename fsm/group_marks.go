@@ -54,6 +54,8 @@ func (g *group) state(workload string) *workloadState {
 func (s *State) setState(g *group, next *workloadState) {
 	g = s.mutableGroup(g)
 	former := g.state(next.key)
+	g.stateBytes += next.size() - former.size()
+	s.recharge(g)
 	if former.marked() {
 		g.marked--
 	}

@@ -1,6 +1,9 @@
 package fsm
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // Member is an instance that joined a group. It is immutable.
 type Member struct {
@@ -16,6 +19,7 @@ type Member struct {
 	JoinedAt       int64    // Unix nanoseconds
 
 	catalog *Catalog
+	share   share
 }
 
 // Declares reports whether the member can run a workload, if the group wants it.
@@ -78,27 +82,27 @@ func (s *State) joinGroup(op *JoinGroup) error {
 		return Errorf(CodeNotFound, "no group %s: put it first", op.Group)
 	}
 	next, former, rejoins := memberOf(op, catalog), noMember, false
-	next.SessionID = sess.ID
+	next.SessionID, next.share = sess.ID, s.shareFor(sess)
 	if known {
 		if former, rejoins = g.memberOf(sess); !rejoins {
 			former = noMember
 		}
-		if !rejoins && g.members.Len() >= MaxMembers {
+		if !rejoins && g.members.Len() >= s.countLimit(MaxMembers, !sess.Client) {
 			return Errorf(CodeOverloaded, "the group has %d members, no more are taken", g.members.Len())
 		}
 		if err := checkWorkloadCount(g.sourcesWith(former.catalog, -1, false, catalog, 1)); err != nil {
 			return err
 		}
 	}
-	if s.memberKeys-former.listed()+next.listed() > MaxMemberKeys {
-		return Errorf(CodeOverloaded, "members declare %d keys one by one, no more are taken: declare all, or a catalog", s.memberKeys)
+	if err := s.checkMemberRoom(cmp.Or(g, noGroup), former, next, sess); err != nil {
+		return err
 	}
 	resets := op.Settings != nil && (!known || !g.Put && g.Settings != settingsOf(op.Settings))
 	if rejoins && former.sameDeclaration(next) && !resets {
 		return nil
 	}
 	if !known {
-		if err := s.checkGroupCapacity(); err != nil {
+		if err := s.checkGroupCapacity(!sess.Client); err != nil {
 			return err
 		}
 	}
@@ -119,6 +123,24 @@ func (s *State) joinGroup(op *JoinGroup) error {
 	return nil
 }
 
+// checkMemberRoom refuses a declaration that does not fit the state.
+func (s *State) checkMemberRoom(g *group, former, next *Member, sess *Session) error {
+	keys := s.memberKeys
+	keys[former.share] -= former.listed()
+	if next.listed() > 0 && keys[next.share]+next.listed() > s.countLimit(MaxMemberKeys, !sess.Client) {
+		return Errorf(CodeOverloaded, "members declare %d keys one by one, no more are taken: declare all, or a catalog", s.memberKeys[next.share])
+	}
+	sources := g.sourcesWith(former.catalog, -1, false, next.catalog, 1)
+	return first(s.checkBudget(former.cost(), next.cost(), sess),
+		s.checkBudget(groupCost(next.share, g.sources, 0), groupCost(next.share, sources, 0), sess))
+}
+
+func (s *State) rechargeMember(former, next *Member) {
+	s.memberKeys[former.share] -= former.listed()
+	s.memberKeys[next.share] += next.listed()
+	s.usage.replace(former.cost(), next.cost())
+}
+
 // putMember replaces a session's declaration former with next. It asks the session to stop the
 // workloads that it holds and no longer declares.
 func (s *State) putMember(g *group, sess *Session, former, next *Member) {
@@ -128,7 +150,7 @@ func (s *State) putMember(g *group, sess *Session, former, next *Member) {
 	}
 	g.members.Set(joinOrder(sess.Opening), next)
 	g.planners += embedded(next) - embedded(former)
-	s.memberKeys += next.listed() - former.listed()
+	s.rechargeMember(former, next)
 	s.setSources(g, g.sourcesWith(former.catalog, -1, false, next.catalog, 1))
 	s.addCatalogRefs(former.catalog, -1)
 	if former == noMember {
@@ -204,7 +226,7 @@ func (s *State) removeMember(g *group, sess *Session) {
 	g = s.raiseInputs(g)
 	m, _ := g.members.Delete(joinOrder(sess.Opening))
 	g.planners -= embedded(m)
-	s.memberKeys -= m.listed()
+	s.rechargeMember(m, noMember)
 	s.addCatalogRefs(m.catalog, -1)
 	s.emit(Event{Type: EventGroupUpdated, Key: g.Name, Who: sess.Identity, Note: noteOf("", "left", "")})
 	s.setSources(g, g.sourcesWith(m.catalog, -1, false, nil, 0))

@@ -136,13 +136,16 @@ func (s *State) assign(g *group, workload string, sess *Session, m *Member, p as
 	switch {
 	case s.cluster.grantBar != 0:
 		return false, Errorf(CodeWrongState, "%s", s.grantBarMessage())
-	case !taken && s.leases.Len() >= MaxLeases:
-		return false, Errorf(CodeOverloaded, "%d leases are held, no more are granted", s.leases.Len())
+	case !taken && !s.hasGrantRoom(g.grantShare(sess)):
+		return false, overBudget("the role client", clientBudget)
 	case !taken:
+		if err := s.checkLeaseCount(sess, g.grantShare(sess)); err != nil {
+			return false, err
+		}
 		s.grantWorkload(g, sess, key, EventWorkloadAssigned, p.granted)
 		return true, nil
 	case l.Group != g.Name:
-		return false, heldBy(l)
+		return false, s.heldBy(l)
 	case l.State == Revoked:
 		return false, Errorf(CodeWrongState, "the lease is revoked: wait until it is free")
 	case p.successor.By == ByPlanner && s.operatorsMove(g, workload, l):
@@ -180,7 +183,7 @@ func (s *State) operatorsMove(g *group, workload string, l *Lease) bool {
 
 // grantWorkload grants a free key of the group.
 func (s *State) grantWorkload(g *group, sess *Session, key string, event EventType, note *Note) {
-	l := s.grantLease(sess, &Lease{Key: key, Holder: g.holder, Group: g.Name})
+	l := s.grantLease(sess, &Lease{Key: key, Holder: g.holder, Group: g.Name, share: g.grantShare(sess)})
 	s.emit(Event{Type: event, Key: key, Token: l.Token, Who: l.Who, Note: note})
 }
 

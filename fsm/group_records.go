@@ -60,6 +60,7 @@ func (e *catalogEntry) record(part int, p *catalogPart) *fsmpb.CatalogRecord {
 		MadePosition: e.made.Position,
 		IdleRevision: e.idle.Revision,
 		IdlePosition: e.idle.Position,
+		ClientRole:   e.share == clientShare,
 	}
 }
 
@@ -84,6 +85,7 @@ func (g *group) record() *fsmpb.GroupRecord {
 		PlannerInstanceId: g.Planner.InstanceID,
 		PlannerNodeId:     g.Planner.NodeID,
 		PlannerName:       g.Planner.Name,
+		ClientRole:        g.share == clientShare,
 	}
 }
 
@@ -119,6 +121,7 @@ func (m *Member) record() *fsmpb.MemberRecord {
 		},
 		JoinedRevision: m.JoinedRevision,
 		JoinedAt:       m.JoinedAt,
+		ClientRole:     m.share == clientShare,
 	}
 }
 
@@ -167,6 +170,7 @@ func (j *Job) record() *fsmpb.JobRecord {
 		LastRevision: j.LastRevision,
 		LastPosition: j.position,
 		Schedule:     j.Schedule,
+		ClientRole:   j.share == clientShare,
 	}
 	for i := range j.recent {
 		run := &j.recent[i]
@@ -222,13 +226,13 @@ func (l *loader) catalog(r *fsmpb.CatalogRecord) error {
 	made, idle := EventID{r.MadeRevision, r.MadePosition}, EventID{r.IdleRevision, r.IdlePosition}
 	e, ok := l.s.catalogs.Get(op.Hash)
 	if !ok {
-		e = &catalogEntry{hash: op.Hash, parts: make([]*catalogPart, op.Parts), made: made, idle: idle}
+		e = &catalogEntry{hash: op.Hash, parts: make([]*catalogPart, op.Parts), made: made, idle: idle, share: shareOf(r.ClientRole)}
 		l.s.catalogs.Set(op.Hash, e)
 	}
 	if len(e.parts) != int(op.Parts) || e.made != made || e.idle != idle || made == (EventID{}) {
 		return errors.New("the parts of a catalog contradict each other")
 	}
-	e.parts[op.Part] = &catalogPart{specs: specsOf(op.Workloads), size: partSize(op.Workloads)}
+	e.parts[op.Part] = partOf(op)
 	l.s.catalogBytes += e.parts[op.Part].size
 	return e.assemble()
 }
@@ -244,10 +248,11 @@ func (l *loader) groupRecord(r *fsmpb.GroupRecord) error {
 	if err != nil {
 		return err
 	}
-	if l.s.groups.Len() >= MaxGroups {
+	owner := shareOf(r.ClientRole)
+	if l.s.usage[owner][groupTable].records >= l.s.countLimit(MaxGroups, true) {
 		return errors.New("too many groups")
 	}
-	g := l.s.makeGroup(r.Name)
+	g := l.s.addGroup(r.Name, owner)
 	if g.derived != nil && (catalog != nil || r.Put) {
 		return errors.New("the workers group has a catalog")
 	}
@@ -283,7 +288,7 @@ func (l *loader) member(r *fsmpb.MemberRecord) error {
 		return err
 	}
 	m := memberOf(r.Join, catalog)
-	m.SessionID, m.JoinedRevision, m.JoinedAt = sess.ID, r.JoinedRevision, r.JoinedAt
+	m.SessionID, m.JoinedRevision, m.JoinedAt, m.share = sess.ID, r.JoinedRevision, r.JoinedAt, shareOf(r.ClientRole)
 	g := l.group
 	if (g.derived != nil) != (len(m.Runtimes) > 0) {
 		return errors.New("a member must declare runtimes if and only if it is in the workers group")
@@ -292,7 +297,7 @@ func (l *loader) member(r *fsmpb.MemberRecord) error {
 	g.planners += embedded(m)
 	g.sources = g.sourcesWith(nil, 0, false, catalog, 1)
 	l.countRef(catalog)
-	l.s.memberKeys += m.listed()
+	l.s.rechargeMember(noMember, m)
 	sess.groups = append(sess.groups, g.Name) // groups come in order
 	return nil
 }
@@ -329,6 +334,7 @@ func (l *loader) job(r *fsmpb.JobRecord) error {
 		LastRevision: r.LastRevision,
 		Schedule:     r.Schedule,
 		position:     r.LastPosition,
+		share:        shareOf(r.ClientRole),
 	}
 	if _, taken := l.s.byAge.Get(j.age()); taken || j.LastRevision == 0 || len(r.Recent) > MaxJobRuns {
 		return errOrder
@@ -397,7 +403,7 @@ func (l *loader) finishGroups() (err error) {
 		}
 		return err == nil
 	})
-	if len(idle) > MaxIdleCatalogs {
+	if max(s.usage[clusterShare][idleCatalogTable].records, s.usage[clientShare][idleCatalogTable].records) > MaxIdleCatalogs {
 		return fmt.Errorf("%d catalogs are idle", len(idle))
 	}
 	slices.SortFunc(idle, func(a, b *catalogEntry) int { return strings.Compare(orderKey(a.idle), orderKey(b.idle)) })

@@ -173,6 +173,9 @@ func reload(t testing.TB, s *fsm.State, opts ...fsm.Option) *fsm.State {
 	if got, want := n.View().Hash(), v.Hash(); got != want {
 		t.Fatalf("the state changed by its snapshot: hash %x, want %x", got[:4], want[:4])
 	}
+	if got, want := n.View().Accounts(), v.Accounts(); got != want {
+		t.Fatalf("the usage computed from a snapshot differs:\ngot  %v\nwant %v", got, want)
+	}
 	return n
 }
 

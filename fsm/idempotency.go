@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 )
 
 // idempotencyTable holds the results of commands that carried an idempotency key.
@@ -20,12 +22,15 @@ type idempotencyEntry struct {
 	elapsed  time.Duration // cluster.elapsed when it was applied
 	revision uint64        // order: (revision, position)
 	position uint32
+	share    share
 	cached   cachedResult
 }
 
-// expire drops the entries that are older than IdempotencyWindow.
-func (k *idempotencyTable) expire(now time.Duration) {
-	for len(k.order) > 0 && now-k.order[0].elapsed >= IdempotencyWindow {
+// expireKeys drops the entries that are older than IdempotencyWindow.
+func (s *State) expireKeys() {
+	k := &s.idempotency
+	for len(k.order) > 0 && s.cluster.elapsed-k.order[0].elapsed >= IdempotencyWindow {
+		s.usage.remove(k.order[0].cost())
 		k.byKey.Delete(k.order[0].key)
 		k.order = k.order[1:]
 	}
@@ -54,8 +59,13 @@ func (s *State) runOncePerKey(cmd *Command, r *Result) *Result {
 		}
 		return r
 	}
-	if len(s.idempotency.order) >= MaxIdempotencyKeys {
-		refuse(r, Errorf(CodeOverloaded, "%d idempotency keys are kept for %v, no more are taken", len(s.idempotency.order), IdempotencyWindow))
+	op := OpOf(cmd)
+	if n := s.usage[s.author][resultTable].records; n >= s.countLimit(MaxIdempotencyKeys, !clientsSend(op)) {
+		if s.hasBudget() && frees(op) {
+			s.run(cmd, r)
+			return r
+		}
+		refuse(r, Errorf(CodeOverloaded, "%d idempotency keys are kept for %v, no more are taken", n, IdempotencyWindow))
 		return r
 	}
 	s.run(cmd, r)
@@ -66,13 +76,36 @@ func (s *State) runOncePerKey(cmd *Command, r *Result) *Result {
 		return r
 	}
 	s.lastOrder++
-	s.idempotency.add(&idempotencyEntry{
+	e := &idempotencyEntry{
 		key:      strings.Clone(key),
 		hash:     slices.Clone(cmd.IdempotencyHash),
 		elapsed:  s.cluster.elapsed,
 		revision: s.cluster.revision,
 		position: s.lastOrder,
-		cached:   cachedResult{result: r, acquired: s.acquired},
-	})
+		share:    s.author,
+		// r would keep the results of its whole proposal alive.
+		cached: cachedResult{result: proto.CloneOf(r), acquired: s.acquired},
+	}
+	s.idempotency.add(e)
+	s.usage.add(e.cost())
 	return r
+}
+
+// frees reports whether op only gives something up. If there is no room for its idempotency key,
+// it is applied without one.
+func frees(op Op) bool {
+	switch op.(type) {
+	case *Release, *CloseSession, *LeaveGroup, *ForgetFailure:
+		return true
+	}
+	return false
+}
+
+// clientsSend reports whether op is a routine request of programs, rather than an operator's action.
+func clientsSend(op Op) bool {
+	switch op.(type) {
+	case *OpenSession, *Acquire, *PutGroup, *JoinGroup, *RecordJob, *RecordStuck:
+		return true
+	}
+	return frees(op)
 }

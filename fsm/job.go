@@ -40,6 +40,7 @@ type Job struct {
 	Schedule     *ScheduleState // nil unless the job is a schedule
 
 	position uint32
+	share    share    // of the last RecordJob that added a run
 	recent   []JobRun // oldest first
 }
 
@@ -56,7 +57,7 @@ func (j *Job) Recent() iter.Seq[*JobRun] {
 
 type jobTables struct {
 	jobs     tree[*Job]
-	byAge    tree[string]   // orderKey of the last record → job key
+	byAge    tree[string]   // share and orderKey of the last record → job key
 	openRuns tree[[]string] // lease key → jobs with an open run under its grant; replaced on change
 }
 
@@ -117,23 +118,38 @@ func (s *State) recordJob(op *RecordJob, r *Result) error {
 			return err
 		}
 	}
-	job, err := s.jobOrNew(op.Key)
-	if err != nil {
-		return err
+	job, known := s.jobs.Get(op.Key)
+	if !known {
+		job = &Job{Key: op.Key, Owner: nobody}
 	}
 	if job.Schedule != nil && !job.endsScheduledRun(&run) {
 		return Errorf(CodeWrongState, "%s is the record of a schedule; use another job key", op.Key)
+	}
+	if run.Outcome == OutcomeStarted || job.open(run.Token) < 0 { // closing a run needs no room
+		jobs, bytes := 0, run.size()+run.Who.size()
+		if !known || job.share != s.author {
+			job = new(*job)
+			job.share = s.author
+			jobs, bytes = 1, bytes+job.cost().bytes
+		}
+		if err := s.makeRoomForJob(job, jobs, bytes); err != nil {
+			return err
+		}
 	}
 	r.Total = s.addRun(job, run).Total
 	return nil
 }
 
-// jobOrNew returns the job with the key, or makes room for a new one, which it does not store.
+// jobOrNew returns the job of a schedule, or makes room for a new one, which it does not store.
 func (s *State) jobOrNew(key string) (*Job, error) {
 	if job, known := s.jobs.Get(key); known {
 		return job, nil
 	}
-	return &Job{Key: key, Owner: nobody}, s.makeRoomForJob()
+	job := &Job{Key: key, Owner: nobody}
+	if err := s.makeRoomForJob(job, 1, 0); err != nil && s.usage[clusterShare][jobTable].records >= s.countLimit(MaxJobs, true) {
+		return nil, err
+	}
+	return job, nil
 }
 
 // addRun records a run. If the job has an open run under the same token, the new record closes
@@ -152,7 +168,7 @@ func (s *State) addRun(job *Job, run JobRun) *Job {
 	if run.Scheduled.GetSkipped() == 0 {
 		next.Total++
 	}
-	next.recent = append(slices.Clone(next.recent), run)
+	next.recent = slices.Concat(next.recent, []JobRun{run})
 	if n := len(next.recent); n > MaxJobRuns {
 		if gone := &next.recent[0]; gone.Outcome == OutcomeStarted {
 			s.unindexOpenRun(gone.LeaseKey, job.Key)
@@ -199,20 +215,23 @@ func (s *State) putJob(next *Job, run *JobRun) *Job {
 
 // stampJob makes next the most recently recorded job.
 func (s *State) stampJob(next *Job, who *Identity) {
-	if next.LastRevision != 0 {
-		s.byAge.Delete(next.age())
-	}
 	place := s.nextOrder()
 	next.Owner, next.LastAt, next.LastRevision, next.position = who, s.stamp, place.Revision, place.Position
-	s.byAge.Set(next.age(), next.Key)
 }
 
 func (s *State) setJob(next *Job) {
-	s.jobs.Set(next.Key, next)
+	former, known := s.jobs.Set(next.Key, next)
+	if known {
+		s.byAge.Delete(former.age())
+	}
+	s.byAge.Set(next.age(), next.Key)
+	s.usage.replace(former.cost(), next.cost())
 	s.touch(topic{kind: topicJob, name: next.Key})
 }
 
-func (j *Job) age() string { return orderKey(EventID{j.LastRevision, j.position}) }
+func (j *Job) age() string {
+	return string(rune(j.share)) + orderKey(EventID{j.LastRevision, j.position})
+}
 
 // indexOpenRun records that a job has an open run under a lease.
 func (s *State) indexOpenRun(leaseKey, job string) {
@@ -237,35 +256,51 @@ func (s *State) unindexOpenRun(leaseKey, job string) {
 // checkOpenRunCapacity limits the number of open runs under one grant.
 func (s *State) checkOpenRunCapacity(job, leaseKey string) error {
 	jobs, _ := s.openRuns.Get(leaseKey)
-	if _, open := slices.BinarySearch(jobs, job); !open && len(jobs) >= MaxOpenRuns {
+	limit := MaxOpenRuns
+	if l, held := s.leases.Get(leaseKey); held && s.author == clientShare {
+		if holder, live := s.sessions.Get(l.SessionID); live && !holder.Client {
+			limit /= 2 // any client can name the token of a node's lease
+		}
+	}
+	if _, open := slices.BinarySearch(jobs, job); !open && len(jobs) >= limit {
 		return Errorf(CodeOverloaded, "%d jobs run under this grant, no more are taken", len(jobs))
 	}
 	return nil
 }
 
-// makeRoomForJob evicts the least recently recorded job without an open run, if the table is
-// full. It keeps the schedules that an instance declares.
-func (s *State) makeRoomForJob() error {
-	if s.jobs.Len() < MaxJobs {
-		return nil
+// makeRoomForJob makes room for more records and bytes in the share of job. It evicts the least
+// recently recorded jobs of that share that have no open run and are not declared schedules.
+func (s *State) makeRoomForJob(job *Job, records, bytes int) error {
+	used := s.usage[job.share][jobTable]
+	// A table that is already too large gives up only as much as is added.
+	records = min(records, used.records+records-MaxJobs)
+	if bytes = min(bytes, used.bytes+bytes-maxJobBytes[job.share]); !s.hasBudget() {
+		bytes = 0
 	}
-	var oldest *Job
-	s.byAge.Scan(func(_, key string) bool {
-		job, _ := s.jobs.Get(key)
-		if !s.declaresSchedule(job) && !job.running() {
-			oldest = job
+	var evicted []*Job
+	s.byAge.Ascend(string(rune(job.share)), func(_, key string) bool {
+		other, _ := s.jobs.Get(key)
+		if records <= 0 && bytes <= 0 || other.share != job.share {
+			return false
 		}
-		return oldest == nil
+		if key != job.Key && !s.declaresSchedule(other) && !other.running() {
+			evicted = append(evicted, other)
+			records, bytes = records-1, bytes-other.cost().bytes
+		}
+		return true
 	})
-	if oldest == nil {
-		return Errorf(CodeOverloaded, "%d jobs are running, no more are taken", s.jobs.Len())
+	if records > 0 || bytes > 0 {
+		return Errorf(CodeOverloaded, "%d jobs are running, no more are taken", used.records)
 	}
-	s.deleteJob(oldest)
+	for _, other := range evicted {
+		s.deleteJob(other)
+	}
 	return nil
 }
 
 func (s *State) deleteJob(job *Job) {
 	s.jobs.Delete(job.Key)
+	s.usage.remove(job.cost())
 	s.byAge.Delete(job.age())
 }
 
@@ -293,7 +328,7 @@ func (s *State) recordOverlap(op *RecordOverlap) error {
 		op.InstanceA, op.TokenA, op.InstanceB, op.TokenB, time.Duration(op.CertainNs), time.Duration(op.UncertaintyNs))
 	reason = Clip(reason, MaxReasonBytes)
 	who := &Identity{InstanceID: op.InstanceB}
-	s.ledger.push(LedgerEntry{
+	s.addToLedger(LedgerEntry{
 		Key:             op.Key,
 		Token:           op.TokenB,
 		Who:             who,

@@ -82,6 +82,7 @@ type Lease struct {
 	Holder           string    // holder within the session; "" means the session itself
 	Who              *Identity // never nil; if barred, the owner of the grant that ended
 	State            LeaseState
+	share            share
 	holdLeftMs       uint32        // see HoldLeft; it fits in the padding here
 	AcquiredAt       int64         // Unix nanoseconds
 	AcquiredRevision uint64        // revision of the grant
@@ -124,7 +125,7 @@ func (s *State) acquire(op *Acquire, r *Result) error {
 		return &Error{Code: CodeLeaseHeld, Message: s.grantBarMessage(), Detail: (&Lease{Key: strings.Clone(op.Key), State: Barred, Who: nobody, Note: noNote}).Record()}
 	}
 	if taken && !op.Wait {
-		return heldBy(l)
+		return s.heldBy(l)
 	}
 	// A free key has no eligible waiter, so granting it below does not jump the queue.
 	if taken || barred || sess.Cordoned() {
@@ -132,20 +133,31 @@ func (s *State) acquire(op *Acquire, r *Result) error {
 		r.Queued = err == nil
 		return err
 	}
-	if s.leases.Len() >= MaxLeases {
-		return Errorf(CodeOverloaded, "%d leases are held, no more are granted", s.leases.Len())
+	c := cost{leaseTable, s.shareFor(sess), claimSize(op.Key, op.Holder)}
+	if err := first(s.checkLeaseCount(sess, c.share), s.checkBudget(cost{}, c, sess)); err != nil {
+		return err
 	}
-	l = s.grant(sess, strings.Clone(op.Key), strings.Clone(op.Holder), milliseconds(op.LockDelayMs), uint32(op.MinHoldMs), refsOf(op.Ask))
+	l = s.grant(sess, c.share, strings.Clone(op.Key), strings.Clone(op.Holder), milliseconds(op.LockDelayMs), uint32(op.MinHoldMs), refsOf(op.Ask))
 	r.Token = l.Token
 	s.acquired = claim{l.Key, l.SessionID, l.Holder}
 	return nil
 }
 
+func (s *State) checkLeaseCount(sess *Session, in share) error {
+	if n := s.usage[in][leaseTable].records; n >= s.countLimit(MaxLeases, !sess.Client) {
+		return Errorf(CodeOverloaded, "%d leases are held, no more are granted", n)
+	}
+	return nil
+}
+
 // heldBy returns the error for a non-waiting acquire of a taken key. It omits the holder's
 // session ID, which is a secret.
-func heldBy(l *Lease) error {
+func (s *State) heldBy(l *Lease) error {
 	record := l.Record()
 	record.SessionId, record.Holder, record.Asks, record.Runs = "", "", nil, nil
+	if record.Stuck != nil && s.hasBudget() {
+		record.Stuck.Detail = ClipLines(record.Stuck.Detail, MaxDetailBytes) // every cached result has a copy
+	}
 	e := &Error{Code: CodeLeaseHeld, Detail: record}
 	switch {
 	case l.State == Barred && l.holdLeftMs > 0:
@@ -163,11 +175,11 @@ func heldBy(l *Lease) error {
 }
 
 // grant gives (session, holder) a key that is free or whose lease ends in this entry.
-func (s *State) grant(sess *Session, key, holder string, delay time.Duration, holdMs uint32, a acquireRefs) *Lease {
+func (s *State) grant(sess *Session, owner share, key, holder string, delay time.Duration, holdMs uint32, a acquireRefs) *Lease {
 	if holdMs > 0 {
 		s.outcome.Holds = append(s.outcome.Holds, key)
 	}
-	return s.grantLease(sess, &Lease{Key: key, Holder: holder, LockDelay: delay, MinHold: milliseconds(int64(holdMs)), holdLeftMs: holdMs, refs: a})
+	return s.grantLease(sess, &Lease{Key: key, Holder: holder, LockDelay: delay, MinHold: milliseconds(int64(holdMs)), holdLeftMs: holdMs, refs: a, share: owner})
 }
 
 func (s *State) grantLease(sess *Session, l *Lease) *Lease {
@@ -176,7 +188,7 @@ func (s *State) grantLease(sess *Session, l *Lease) *Lease {
 	l.State, l.Note = Held, noNote
 	l.AcquiredAt = s.stamp
 	l.AcquiredRevision, l.ChangedRevision = s.cluster.revision, s.cluster.revision
-	s.leases.Set(l.Key, l)
+	s.storeLease(l)
 	s.markLeasesChanged(sess).setLease(l)
 	s.emit(Event{Type: EventLeaseGranted, Key: l.Key, Token: l.Token, Who: l.Who})
 	s.touchLease(l)
@@ -192,7 +204,7 @@ func (s *State) grantNext(key, successor string) bool {
 	if w == nil {
 		return false
 	}
-	s.grant(sess, w.Key, w.Holder, w.LockDelay, w.minHoldMs, w.refs)
+	s.grant(sess, w.share, w.Key, w.Holder, w.LockDelay, w.minHoldMs, w.refs)
 	return true
 }
 
@@ -200,11 +212,14 @@ func (s *State) grantNext(key, successor string) bool {
 // the first waiter. lost means that the lease timed out and the holder never confirmed that it
 // stopped; a lock delay then bars the key first. So does a minimum hold, however the grant ended.
 func (s *State) endLease(l *Lease, reason EndReason, lost bool) {
+	if l.Stuck != nil && s.isStall(l.Stuck.Detail) { // its process may have exited without a release
+		s.recordRunFailure(l, firstLine(l.Stuck.Detail))
+	}
 	note := noNote
 	if reason == EndRevoked || reason == EndMoved {
 		note = l.Note
 	}
-	s.ledger.push(LedgerEntry{
+	s.addToLedger(LedgerEntry{
 		Key:             l.Key,
 		Token:           l.Token,
 		Who:             l.Who,
@@ -231,14 +246,14 @@ func (s *State) endLease(l *Lease, reason EndReason, lost bool) {
 		}
 		barred.State, barred.SessionID, barred.Holder, barred.refs, barred.Stuck, barred.runs = Barred, "", "", nil, nil, nil
 		barred.ChangedRevision = s.cluster.revision
-		s.leases.Set(l.Key, &barred)
+		s.storeLease(&barred)
 		return
 	}
 	if s.groups.Len() > 0 && s.grantToSuccessor(l, reason) {
 		return
 	}
 	if !s.grantNext(l.Key, l.Note.To) {
-		s.leases.Delete(l.Key)
+		s.deleteLease(l.Key)
 	}
 }
 
@@ -303,7 +318,7 @@ func (s *State) changeLease(l *Lease, state LeaseState, note *Note, event EventT
 	next := *l
 	next.State, next.Note, next.ChangedRevision = state, note, s.cluster.revision
 	s.indexSuccessor(l, note.To)
-	s.leases.Set(l.Key, &next)
+	s.storeLease(&next)
 	sess, _ := s.sessions.Get(l.SessionID)
 	s.markLeasesChanged(sess).setLease(&next)
 	s.emit(Event{Type: event, Key: l.Key, Token: l.Token, Who: l.Who, Note: note})
@@ -326,7 +341,9 @@ func (s *State) release(op *Release) error {
 		return Errorf(CodeStaleToken, "token %d is not a grant of this session", op.Token)
 	}
 	if op.Failure != "" {
-		s.recordRunFailure(l, op.Failure)
+		s.recordRunFailure(l, strings.Clone(op.Failure))
+		l = new(*l)
+		l.Stuck = nil // so that endLease records no second failure
 	}
 	s.releaseLease(l)
 	return nil
@@ -400,19 +417,30 @@ func (s *State) liftBar(op *LiftBar) error {
 // minimum hold is left.
 func (s *State) updateBar(l *Lease) {
 	if l.LockDelay > 0 || l.holdLeftMs > 0 {
-		s.leases.Set(l.Key, l)
+		s.storeLease(l)
 		return
 	}
 	s.emit(Event{Type: EventLeaseUnbarred, Key: l.Key, Token: l.Token, Who: l.Who})
 	s.touchLease(l)
 	if !s.grantNext(l.Key, l.Note.To) {
-		s.leases.Delete(l.Key)
+		s.deleteLease(l.Key)
 	}
+}
+
+// storeLease and deleteLease make all changes to the table of leases.
+func (s *State) storeLease(l *Lease) {
+	former, _ := s.leases.Set(l.Key, l)
+	s.usage.replace(former.cost(), l.cost())
+}
+
+func (s *State) deleteLease(key string) {
+	former, _ := s.leases.Delete(key)
+	s.usage.remove(former.cost())
 }
 
 // putLease stores a change that the holder does not need to act on.
 func (s *State) putLease(next *Lease) {
-	s.leases.Set(next.Key, next)
+	s.storeLease(next)
 	if sess, ok := s.sessions.Get(next.SessionID); ok {
 		s.mutableSession(sess).setLease(next)
 	}

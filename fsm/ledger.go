@@ -35,6 +35,14 @@ type LedgerEntry struct {
 	runs *runTimes // nil until a start is recorded
 }
 
+func (s *State) addToLedger(e LedgerEntry) {
+	s.usage.add(e.cost())
+	for s.ledger.full() || s.ringTooLarge(ledgerTable) {
+		s.usage.remove(s.ledger.pop().cost())
+	}
+	s.ledger.push(e)
+}
+
 // HistoryQuery selects entries of the ledger.
 type HistoryQuery struct {
 	Key   string // "" = all keys

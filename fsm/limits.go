@@ -10,7 +10,8 @@ import (
 )
 
 // Limits are checked before a command is proposed and again when it is applied. The field
-// limits keep every command far below MaxCommandBytes.
+// limits keep every command far below MaxCommandBytes. From state version 10, the records of the
+// API role client are counted separately, and nodes may exceed the limit of a table by a tenth.
 const (
 	MaxKeyBytes            = 512
 	MaxHolderBytes         = 512
@@ -75,6 +76,9 @@ func CheckCommand(c *Command, version uint32) error { return checkCommand(c, OpO
 func checkCommand(c *Command, op Op, version uint32) error {
 	if op == nil {
 		return invalid("op", "is missing")
+	}
+	if c.ClientRole && version < budgetVersion {
+		return invalid("client_role", "needs state version %d", budgetVersion)
 	}
 	if c.GetIdempotencyKey() != "" || len(c.GetIdempotencyHash()) != 0 {
 		if err := checkText("idempotency_key", c.IdempotencyKey, 1, MaxIdempotencyKeyBytes); err != nil {

@@ -41,9 +41,9 @@ func newGenerator(seed uint64) *generator {
 	case g.workers:
 		g.model.version = 2
 	case g.groups:
-		g.model.version = 9 - uint32(seed/4%6) // job failures are refused below 6, run times below 7, holds below 8 and bars below 9
+		g.model.version = 10 - uint32(seed/4%7) // job failures are refused below 6, run times below 7, holds below 8 and bars below 9
 	case seed%4 == 2:
-		g.model.version = 9
+		g.model.version = 10
 	}
 	return g
 }

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"slices"
 	"strings"
 	"time"
 )
@@ -16,6 +17,7 @@ type Waiter struct {
 
 	minHoldMs uint32 // fits in the padding after Position
 	refs      acquireRefs
+	share     share
 }
 
 // queue holds the waiters for one key in arrival order. Views share the slice, so it is
@@ -33,11 +35,15 @@ func (s *State) enqueue(sess *Session, op *Acquire) error {
 		s.addRef(sess, s.acquired, op.Ask)
 		return nil
 	}
-	if s.waiters >= MaxWaiters {
-		return Errorf(CodeOverloaded, "%d waiters are queued, no more are taken", s.waiters)
+	c := cost{waiterTable, s.shareFor(sess), claimSize(op.Key, op.Holder)}
+	if n := s.usage[c.share][waiterTable].records; n >= s.countLimit(MaxWaiters, !sess.Client) {
+		return Errorf(CodeOverloaded, "%d waiters are queued, no more are taken", n)
 	}
-	if n := s.queueLen(op.Key); n >= MaxWaitersPerKey {
+	if n := s.queueLen(op.Key); n >= s.countLimit(MaxWaitersPerKey, !sess.Client) {
 		return Errorf(CodeOverloaded, "%d waiters are queued for the key, no more are taken", n)
+	}
+	if err := s.checkBudget(cost{}, c, sess); err != nil {
+		return err
 	}
 	s.lastOrder++
 	w := &Waiter{
@@ -49,10 +55,12 @@ func (s *State) enqueue(sess *Session, op *Acquire) error {
 		Position:  s.lastOrder,
 		minHoldMs: uint32(op.MinHoldMs),
 		refs:      refsOf(op.Ask),
+		share:     c.share,
 	}
 	q := s.queue(w.Key)
 	q.waiters = append(q.waiters, w)
 	s.waiters++
+	s.usage.add(c)
 	s.mutableSession(sess).addWait(w.Key, 1)
 	s.acquired = claim{w.Key, w.SessionID, w.Holder}
 	s.touch(topic{kind: topicQueue, name: w.Key})
@@ -99,11 +107,16 @@ func (s *State) dequeue(key string, gone func(*Waiter) bool) {
 	q, _ := s.queues.Get(key)
 	kept := make([]*Waiter, 0, len(q.waiters))
 	for _, w := range q.waiters {
-		if !gone(w) {
+		if gone(w) {
+			s.usage.remove(w.cost())
+		} else {
 			kept = append(kept, w)
 		}
 	}
 	s.waiters -= len(q.waiters) - len(kept)
+	if len(kept) < cap(kept)/2 {
+		kept = slices.Clone(kept)
+	}
 	s.setQueue(key, kept)
 }
 
@@ -162,12 +175,15 @@ func (s *State) popWaiter(key, successor string) (*Waiter, *Session) {
 	}
 	w := q.waiters[next]
 	rest := q.waiters[1:]
-	if next > 0 {
+	// The array keeps the waiters alive that were cut from its front, so it is replaced whenever the
+	// queue has halved.
+	if next > 0 || len(rest)&(len(rest)-1) == 0 {
 		rest = make([]*Waiter, 0, len(q.waiters)-1)
 		rest = append(append(rest, q.waiters[:next]...), q.waiters[next+1:]...)
 	}
 	s.setQueue(key, rest)
 	s.waiters--
+	s.usage.remove(w.cost())
 	sess = s.mutableSession(sess)
 	sess.addWait(key, -1)
 	return w, sess

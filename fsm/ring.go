@@ -31,10 +31,7 @@ func (r *ring[T]) at(i int) *T {
 // valid after v is evicted.
 func (r *ring[T]) push(v T) *T {
 	if r.full() {
-		r.n--
-		if r.skip++; r.skip == chunkSize {
-			r.chunks, r.skip = r.chunks[1:], 0
-		}
+		r.pop()
 	}
 	end := r.skip + r.n
 	if end/chunkSize == len(r.chunks) {
@@ -44,6 +41,16 @@ func (r *ring[T]) push(v T) *T {
 	*p = v
 	r.n++
 	return p
+}
+
+// pop evicts the oldest value and returns it.
+func (r *ring[T]) pop() *T {
+	oldest := r.at(0)
+	r.n--
+	if r.skip++; r.skip == chunkSize {
+		r.chunks, r.skip = slices.Clone(r.chunks[1:]), 0 // the former array keeps the chunk alive
+	}
+	return oldest
 }
 
 // editor returns a function like at, whose result may be modified until the ring is next

@@ -33,6 +33,8 @@ type Opening struct {
 	At        int64   // Unix nanoseconds; informational
 	Revision  uint64  // order of opening: (Revision, Position)
 	Position  uint32
+
+	share share
 }
 
 // Session is a live session and, if InstanceID is set, its instance. A Session returned by a
@@ -65,6 +67,14 @@ func (s *Session) LeaseCount() int {
 		return 0
 	}
 	return s.leases.Len()
+}
+
+// keyCount returns the number of keys that the session holds or waits for.
+func (s *Session) keyCount() int {
+	if s.waits == nil {
+		return s.LeaseCount()
+	}
+	return s.LeaseCount() + s.waits.Len()
 }
 
 // Groups returns the names of the groups that the instance is a member of, sorted.
@@ -177,20 +187,26 @@ func (s *State) openSession(op *OpenSession, r *Result) error {
 	if taken, ok := s.instances.Get(op.InstanceId); ok && op.InstanceId != "" && !slices.Contains(earlier, taken) {
 		return Errorf(CodeAlreadyExists, "the instance %s is live in another session", op.InstanceId)
 	}
-	if s.sessions.Len()-len(earlier) >= MaxSessions {
-		return Errorf(CodeOverloaded, "%d sessions are open, no more are taken", s.sessions.Len())
+	o := openingOf(op, s.author, s.stamp, s.cluster.revision, 0)
+	if n := s.usage[o.share][sessionTable].records; n-len(earlier) >= s.countLimit(MaxSessions, !o.Client) {
+		return Errorf(CodeOverloaded, "%d sessions are open, no more are taken", n)
+	}
+	if o.Client { // a node without a session could do nothing
+		if err := s.checkBudget(cost{}, o.cost(), nil); err != nil {
+			return err
+		}
 	}
 	for _, id := range earlier {
 		sess, _ := s.sessions.Get(id)
 		s.endSession(sess, EndRestarted)
 	}
-	s.lastOrder++
-	sess := &Session{Opening: openingOf(op, s.stamp, s.cluster.revision, s.lastOrder), epoch: s.epoch}
+	o.Position = s.nextOrder().Position
+	sess := &Session{Opening: o, epoch: s.epoch}
 	s.addSession(sess)
 	s.emit(Event{Type: EventSessionOpened, Who: sess.Identity})
 	s.touch(topic{kind: topicSession, name: sess.ID})
 	if sess.InstanceID != "" {
-		s.emit(Event{Type: EventInstanceJoined, Who: sess.Identity})
+		s.emit(Event{Type: EventInstanceJoined, Who: sess.Identity, Note: s.versionNote(o)})
 		s.touch(topic{kind: topicInstance, name: sess.InstanceID})
 	}
 	for _, m := range op.Marks {
@@ -198,6 +214,16 @@ func (s *State) openSession(op *OpenSession, r *Result) error {
 	}
 	r.SessionId = sess.ID
 	return nil
+}
+
+// versionNote describes the label "version" of a session, so that the events show a deploy.
+func (s *State) versionNote(o *Opening) *Note {
+	for _, l := range o.Labels {
+		if l.Key == "version" && l.Value != "" && s.cluster.version >= versionNoteVersion {
+			return &Note{Reason: "version " + Clip(l.Value, 64)}
+		}
+	}
+	return noNote
 }
 
 // earlierBoots returns the node's sessions that op's restart proof closes, or an error if this
@@ -225,7 +251,7 @@ func (s *State) earlierBoots(op *OpenSession) (earlier []string, err error) {
 	return earlier, err
 }
 
-func openingOf(op *OpenSession, at int64, revision uint64, position uint32) *Opening {
+func openingOf(op *OpenSession, owner share, at int64, revision uint64, position uint32) *Opening {
 	o := &Opening{
 		ID:       op.SessionId,
 		Identity: &Identity{InstanceID: op.InstanceId, NodeID: op.NodeId, Name: op.Name},
@@ -237,12 +263,11 @@ func openingOf(op *OpenSession, at int64, revision uint64, position uint32) *Ope
 		At:       at,
 		Revision: revision,
 		Position: position,
+		Labels:   labelsFrom(op.Labels),
+		share:    owner,
 	}
 	if o.Client {
 		o.NodeID = op.ViaNodeId
-	}
-	for _, l := range op.Labels {
-		o.Labels = append(o.Labels, Label{l.GetKey(), l.GetValue()})
 	}
 	return o
 }
@@ -250,6 +275,7 @@ func openingOf(op *OpenSession, at int64, revision uint64, position uint32) *Ope
 // addSession stores a session and indexes it.
 func (s *State) addSession(sess *Session) {
 	s.sessions.Set(sess.ID, sess)
+	s.usage.add(sess.cost())
 	if sess.InstanceID != "" {
 		s.instances.Set(sess.InstanceID, sess.ID)
 		s.joined.Set(joinOrder(sess.Opening), sess.ID)
@@ -284,6 +310,7 @@ func (s *State) expireSession(op *ExpireSession) error {
 // session's leases in key order, granting each to its next waiter.
 func (s *State) endSession(sess *Session, reason EndReason) {
 	s.sessions.Delete(sess.ID)
+	s.usage.remove(sess.cost())
 	if !sess.Client {
 		s.nodes.Delete(nodeBoot(sess.NodeID, sess.Boot))
 	}

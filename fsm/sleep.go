@@ -20,7 +20,7 @@ func (s *State) recordSleep(op *RecordSleep) error {
 	}
 	slept := time.Duration(op.SleptNs)
 	note := &Note{Reason: "slept " + strconv.FormatFloat(slept.Round(time.Millisecond).Seconds(), 'f', -1, 64) + " s", Number: uint64(slept)}
-	s.ledger.push(LedgerEntry{
+	s.addToLedger(LedgerEntry{
 		Key:             op.Key,
 		Token:           op.Token,
 		Who:             who,

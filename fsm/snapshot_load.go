@@ -230,6 +230,7 @@ func (l *loader) idempotencyRecord(r *fsmpb.KeyedRecord) error {
 		elapsed:  time.Duration(r.ElapsedNs),
 		revision: r.Revision,
 		position: r.Position,
+		share:    shareOf(r.ClientRole),
 		cached:   cachedResultOf(r.Result),
 	})
 	return nil
@@ -271,6 +272,7 @@ func (l *loader) finish() (*State, error) {
 	if l.last == 0 {
 		return nil, errors.New("no cluster record")
 	}
+	l.s.recount()
 	if err := l.finishGroups(); err != nil {
 		return nil, err
 	}

@@ -43,6 +43,7 @@ func (v *View) writeRecords(put func(*fsmpb.Record)) {
 	for _, e := range v.idempotency.order {
 		put(&fsmpb.Record{Record: &fsmpb.Record_Keyed{Keyed: &fsmpb.KeyedRecord{
 			Key: e.key, Hash: e.hash, ElapsedNs: int64(e.elapsed), Revision: e.revision, Position: e.position, Result: e.cached.record(),
+			ClientRole: e.share == clientShare,
 		}}})
 	}
 
@@ -136,12 +137,13 @@ func (s *Session) record() *fsmpb.SessionRecord {
 		ChangedRevision: s.ChangedRevision,
 		Drain:           s.Drain.record(),
 		Cordon:          s.Cordon.record(),
+		ClientRole:      s.share == clientShare,
 	}
 }
 
 func sessionOf(r *fsmpb.SessionRecord) *Session {
 	return &Session{
-		Opening:         openingOf(r.Open, r.OpenedAt, r.OpenedRevision, r.OpenedPosition),
+		Opening:         openingOf(r.Open, shareOf(r.ClientRole), r.OpenedAt, r.OpenedRevision, r.OpenedPosition),
 		ChangedRevision: r.ChangedRevision,
 		Drain:           markOf(r.Drain),
 		Cordon:          markOf(r.Cordon),
@@ -191,6 +193,7 @@ func (l *Lease) fill(r *LeaseRecord) {
 	r.Group = l.Group
 	r.Stuck = l.Stuck.record()
 	r.Runs = l.runs.record()
+	r.ClientRole = l.share == clientShare
 }
 
 // LeaseOf is the inverse of [Lease.Record].
@@ -213,6 +216,7 @@ func LeaseOf(r *LeaseRecord) *Lease {
 		Stuck:            stuckOf(r.GetStuck()),
 		refs:             r.GetAsks(),
 		runs:             runTimesOf(r.GetRuns()),
+		share:            shareOf(r.GetClientRole()),
 	}
 }
 
@@ -226,6 +230,7 @@ func (w *Waiter) record() *fsmpb.WaiterRecord {
 		Revision:    w.Revision,
 		Position:    w.Position,
 		Asks:        w.refs,
+		ClientRole:  w.share == clientShare,
 	}
 }
 
@@ -239,6 +244,7 @@ func waiterOf(r *fsmpb.WaiterRecord) *Waiter {
 		Revision:  r.Revision,
 		Position:  r.Position,
 		refs:      r.Asks,
+		share:     shareOf(r.ClientRole),
 	}
 }
 

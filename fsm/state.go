@@ -21,6 +21,7 @@ type tables struct {
 	idempotency idempotencyTable
 	events      ring[Event]
 	ledger      ring[LedgerEntry]
+	usage       usage
 	groupTables
 	jobTables
 	workerTables
@@ -61,6 +62,7 @@ type State struct {
 	lastOrder uint32 // position of the last waiter, session or other ordered record; see nextOrder
 	outcome   *Outcome
 	touched   []topic  // changed topics, for watchers
+	author    share    // of the current command
 	acquired  claim    // set if the current command is an acquire that was granted or queued
 	ending    *Session // the session whose leases endSession is ending
 }
@@ -152,7 +154,7 @@ func (s *State) begin(index, term uint64, stamp int64) {
 			s.cluster.elapsed += time.Duration(step)
 		}
 		s.cluster.lastStamp = stamp
-		s.idempotency.expire(s.cluster.elapsed)
+		s.expireKeys()
 	}
 	s.stamp = stamp
 }

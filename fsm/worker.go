@@ -3,6 +3,7 @@ package fsm
 import (
 	"iter"
 	"slices"
+	"time"
 )
 
 // WorkersGroup is the group that runs the workers. The state machine manages it and derives
@@ -75,6 +76,8 @@ type Worker struct {
 	Config  []byte  // JSON; nil = none
 	Tags    []Label // sorted by key
 	Restart string  // RestartOnFailure, RestartAlways, RestartNever
+	// StallTimeout is how long a run may go without a heartbeat; 0 = no limit.
+	StallTimeout time.Duration
 
 	State          WorkerState
 	StartRequested bool         // start once loaded; set only in loading and load_failed

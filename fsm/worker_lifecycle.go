@@ -42,6 +42,7 @@ func (s *State) createWorker(op *CreateWorker, r *Result) error {
 		Config:         bytes.Clone(op.Config),
 		Tags:           labelsFrom(op.Tags),
 		Restart:        cmp.Or(op.Restart, RestartOnFailure),
+		StallTimeout:   milliseconds(op.StallTimeoutMs),
 		State:          WorkerLoading,
 		StartRequested: op.Start,
 		Attempt:        1,
@@ -51,7 +52,7 @@ func (s *State) createWorker(op *CreateWorker, r *Result) error {
 		return err
 	}
 	if _, known := s.groups.Get(WorkersGroup); !known {
-		if err := s.checkGroupCapacity(); err != nil {
+		if err := s.checkGroupCapacity(true); err != nil {
 			return err
 		}
 		s.raiseInputs(s.makeGroup(WorkersGroup))

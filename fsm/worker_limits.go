@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/fsm/fsmpb"
@@ -22,6 +23,8 @@ const (
 	MaxWorkerErrorBytes  = 1024
 	MaxMemberRuntimes    = 1_000    // runtimes that one instance may declare
 	maxAllWorkers        = 64 << 20 // total bytes of all worker records
+	minStallTimeout      = 100 * time.Millisecond
+	maxStallTimeout      = 366 * 24 * time.Hour
 
 	workerIDBytes = 27
 )
@@ -69,6 +72,11 @@ func checkCreateWorker(op *CreateWorker) error {
 	case "", RestartOnFailure, RestartAlways, RestartNever:
 	default:
 		return invalid("restart", "is unknown, must be %s, %s or %s", RestartOnFailure, RestartAlways, RestartNever)
+	}
+	if op.StallTimeoutMs != 0 {
+		if err := checkDuration("stall_timeout", op.StallTimeoutMs, minStallTimeout, maxStallTimeout); err != nil {
+			return err
+		}
 	}
 	if strings.TrimSpace(op.Name) == "" {
 		return invalid("name", "must not be blank")

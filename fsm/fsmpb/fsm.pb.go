@@ -377,8 +377,8 @@ func (WorkerState) EnumDescriptor() ([]byte, []int) {
 type Batch struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Proposals []*Proposal            `protobuf:"bytes,1,rep,name=proposals,proto3" json:"proposals,omitempty"`
-	// Wall clock of the proposing leader, in Unix nanoseconds. It is informational, except
-	// that it ages idempotency keys. No safety property depends on it.
+	// The cluster's time as the proposing leader knows it, in Unix nanoseconds. It is informational,
+	// except that it ages idempotency keys. No safety property depends on it.
 	Stamp         int64 `protobuf:"varint,2,opt,name=stamp,proto3" json:"stamp,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -516,6 +516,9 @@ type Command struct {
 	// The caller's Idempotency-Key and the SHA-256 of its request; empty = none.
 	IdempotencyKey  string `protobuf:"bytes,2,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
 	IdempotencyHash []byte `protobuf:"bytes,3,opt,name=idempotency_hash,json=idempotencyHash,proto3" json:"idempotency_hash,omitempty"`
+	// The API role client has asked for the command. What it adds to the state is charged to that
+	// role's share, and has client_role set in its snapshot record. Since state version 10.
+	ClientRole bool `protobuf:"varint,9,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"`
 	// Types that are valid to be assigned to Op:
 	//
 	//	*Command_InitCluster
@@ -620,6 +623,13 @@ func (x *Command) GetIdempotencyHash() []byte {
 		return x.IdempotencyHash
 	}
 	return nil
+}
+
+func (x *Command) GetClientRole() bool {
+	if x != nil {
+		return x.ClientRole
+	}
+	return false
 }
 
 func (x *Command) GetOp() isCommand_Op {
@@ -4217,12 +4227,15 @@ type ScheduleState struct {
 	LostRun       *ScheduledRun `protobuf:"bytes,8,opt,name=lost_run,json=lostRun,proto3" json:"lost_run,omitempty"` // the latest run, if it was lost
 	LastSuccessAt int64         `protobuf:"varint,9,opt,name=last_success_at,json=lastSuccessAt,proto3" json:"last_success_at,omitempty"`
 	// Runs by outcome, including retries and triggered runs.
-	Succeeded     uint64 `protobuf:"varint,10,opt,name=succeeded,proto3" json:"succeeded,omitempty"`
-	Failed        uint64 `protobuf:"varint,11,opt,name=failed,proto3" json:"failed,omitempty"`
-	Lost          uint64 `protobuf:"varint,12,opt,name=lost,proto3" json:"lost,omitempty"`
-	Skipped       uint64 `protobuf:"varint,13,opt,name=skipped,proto3" json:"skipped,omitempty"` // due times
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Succeeded uint64 `protobuf:"varint,10,opt,name=succeeded,proto3" json:"succeeded,omitempty"`
+	Failed    uint64 `protobuf:"varint,11,opt,name=failed,proto3" json:"failed,omitempty"`
+	Lost      uint64 `protobuf:"varint,12,opt,name=lost,proto3" json:"lost,omitempty"`
+	Skipped   uint64 `protobuf:"varint,13,opt,name=skipped,proto3" json:"skipped,omitempty"` // due times
+	// The periods before skip_after that the cursor has not passed, in order. Since state version 10.
+	EarlierSkips    []*SkipPeriod `protobuf:"bytes,15,rep,name=earlier_skips,json=earlierSkips,proto3" json:"earlier_skips,omitempty"`
+	LastTriggeredAt int64         `protobuf:"varint,16,opt,name=last_triggered_at,json=lastTriggeredAt,proto3" json:"last_triggered_at,omitempty"` // of the latest trigger; since state version 10
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ScheduleState) Reset() {
@@ -4353,6 +4366,73 @@ func (x *ScheduleState) GetSkipped() uint64 {
 	return 0
 }
 
+func (x *ScheduleState) GetEarlierSkips() []*SkipPeriod {
+	if x != nil {
+		return x.EarlierSkips
+	}
+	return nil
+}
+
+func (x *ScheduleState) GetLastTriggeredAt() int64 {
+	if x != nil {
+		return x.LastTriggeredAt
+	}
+	return 0
+}
+
+// SkipPeriod is a pause of a schedule or, if after is 0, the time before a recovery.
+type SkipPeriod struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	After         int64                  `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"` // Unix seconds
+	Through       int64                  `protobuf:"varint,2,opt,name=through,proto3" json:"through,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SkipPeriod) Reset() {
+	*x = SkipPeriod{}
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SkipPeriod) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SkipPeriod) ProtoMessage() {}
+
+func (x *SkipPeriod) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SkipPeriod.ProtoReflect.Descriptor instead.
+func (*SkipPeriod) Descriptor() ([]byte, []int) {
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *SkipPeriod) GetAfter() int64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+func (x *SkipPeriod) GetThrough() int64 {
+	if x != nil {
+		return x.Through
+	}
+	return 0
+}
+
 // ScheduledRun describes a run of a schedule, or a series of skipped due times.
 type ScheduledRun struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4361,13 +4441,14 @@ type ScheduledRun struct {
 	Manual        bool                   `protobuf:"varint,3,opt,name=manual,proto3" json:"manual,omitempty"`   // triggered
 	Skipped       uint64                 `protobuf:"varint,4,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	FirstSkipped  int64                  `protobuf:"varint,5,opt,name=first_skipped,json=firstSkipped,proto3" json:"first_skipped,omitempty"`
+	DueMs         uint32                 `protobuf:"varint,6,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"` // for a trigger, 1 to 999 milliseconds after due; since state version 10
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ScheduledRun) Reset() {
 	*x = ScheduledRun{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[43]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4379,7 +4460,7 @@ func (x *ScheduledRun) String() string {
 func (*ScheduledRun) ProtoMessage() {}
 
 func (x *ScheduledRun) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[43]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4392,7 +4473,7 @@ func (x *ScheduledRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduledRun.ProtoReflect.Descriptor instead.
 func (*ScheduledRun) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{43}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ScheduledRun) GetDue() int64 {
@@ -4430,6 +4511,13 @@ func (x *ScheduledRun) GetFirstSkipped() int64 {
 	return 0
 }
 
+func (x *ScheduledRun) GetDueMs() uint32 {
+	if x != nil {
+		return x.DueMs
+	}
+	return 0
+}
+
 // RecordOverlap records that two runs of one key definitely overlapped. The leader of the
 // given term proposes it.
 type RecordOverlap struct {
@@ -4448,7 +4536,7 @@ type RecordOverlap struct {
 
 func (x *RecordOverlap) Reset() {
 	*x = RecordOverlap{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[44]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4460,7 +4548,7 @@ func (x *RecordOverlap) String() string {
 func (*RecordOverlap) ProtoMessage() {}
 
 func (x *RecordOverlap) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[44]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4473,7 +4561,7 @@ func (x *RecordOverlap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordOverlap.ProtoReflect.Descriptor instead.
 func (*RecordOverlap) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{44}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RecordOverlap) GetKey() string {
@@ -4546,7 +4634,7 @@ type RecordSleep struct {
 
 func (x *RecordSleep) Reset() {
 	*x = RecordSleep{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[45]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4558,7 +4646,7 @@ func (x *RecordSleep) String() string {
 func (*RecordSleep) ProtoMessage() {}
 
 func (x *RecordSleep) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[45]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4571,7 +4659,7 @@ func (x *RecordSleep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordSleep.ProtoReflect.Descriptor instead.
 func (*RecordSleep) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{45}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RecordSleep) GetKey() string {
@@ -4613,7 +4701,7 @@ type RecordRuns struct {
 
 func (x *RecordRuns) Reset() {
 	*x = RecordRuns{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[46]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4625,7 +4713,7 @@ func (x *RecordRuns) String() string {
 func (*RecordRuns) ProtoMessage() {}
 
 func (x *RecordRuns) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[46]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4638,7 +4726,7 @@ func (x *RecordRuns) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordRuns.ProtoReflect.Descriptor instead.
 func (*RecordRuns) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{46}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RecordRuns) GetGrants() []*GrantRuns {
@@ -4660,7 +4748,7 @@ type GrantRuns struct {
 
 func (x *GrantRuns) Reset() {
 	*x = GrantRuns{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[47]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4672,7 +4760,7 @@ func (x *GrantRuns) String() string {
 func (*GrantRuns) ProtoMessage() {}
 
 func (x *GrantRuns) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[47]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4685,7 +4773,7 @@ func (x *GrantRuns) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantRuns.ProtoReflect.Descriptor instead.
 func (*GrantRuns) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{47}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *GrantRuns) GetKey() string {
@@ -4723,7 +4811,7 @@ type RunTimes struct {
 
 func (x *RunTimes) Reset() {
 	*x = RunTimes{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[48]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4735,7 +4823,7 @@ func (x *RunTimes) String() string {
 func (*RunTimes) ProtoMessage() {}
 
 func (x *RunTimes) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[48]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4748,7 +4836,7 @@ func (x *RunTimes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunTimes.ProtoReflect.Descriptor instead.
 func (*RunTimes) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{48}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RunTimes) GetStarted() *Instant {
@@ -4791,7 +4879,7 @@ type Instant struct {
 
 func (x *Instant) Reset() {
 	*x = Instant{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[49]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4803,7 +4891,7 @@ func (x *Instant) String() string {
 func (*Instant) ProtoMessage() {}
 
 func (x *Instant) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[49]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4816,7 +4904,7 @@ func (x *Instant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Instant.ProtoReflect.Descriptor instead.
 func (*Instant) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{49}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Instant) GetClock() uint64 {
@@ -4853,7 +4941,7 @@ type RecordStuck struct {
 
 func (x *RecordStuck) Reset() {
 	*x = RecordStuck{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[50]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4865,7 +4953,7 @@ func (x *RecordStuck) String() string {
 func (*RecordStuck) ProtoMessage() {}
 
 func (x *RecordStuck) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[50]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4878,7 +4966,7 @@ func (x *RecordStuck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordStuck.ProtoReflect.Descriptor instead.
 func (*RecordStuck) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{50}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RecordStuck) GetKey() string {
@@ -4921,7 +5009,7 @@ type DeleteGroup struct {
 
 func (x *DeleteGroup) Reset() {
 	*x = DeleteGroup{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[51]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4933,7 +5021,7 @@ func (x *DeleteGroup) String() string {
 func (*DeleteGroup) ProtoMessage() {}
 
 func (x *DeleteGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[51]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4946,7 +5034,7 @@ func (x *DeleteGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGroup.ProtoReflect.Descriptor instead.
 func (*DeleteGroup) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{51}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *DeleteGroup) GetGroup() string {
@@ -4965,26 +5053,27 @@ func (x *DeleteGroup) GetBy() string {
 
 // CreateWorker creates a worker in the state loading.
 type CreateWorker struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	WorkerId      string                 `protobuf:"bytes,1,opt,name=worker_id,json=workerId,proto3" json:"worker_id,omitempty"` // "w" and 26 random base32 characters; never reused
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Runtime       string                 `protobuf:"bytes,3,opt,name=runtime,proto3" json:"runtime,omitempty"`
-	Source        string                 `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"` // a path, an https URL, sha256:… or a function name
-	Sha256        string                 `protobuf:"bytes,5,opt,name=sha256,proto3" json:"sha256,omitempty"` // required digest of the source, in hex; empty = any
-	Args          []string               `protobuf:"bytes,6,rep,name=args,proto3" json:"args,omitempty"`
-	Env           []*Label               `protobuf:"bytes,7,rep,name=env,proto3" json:"env,omitempty"`          // sorted by key, unique
-	Config        []byte                 `protobuf:"bytes,8,opt,name=config,proto3" json:"config,omitempty"`    // JSON; empty = none
-	Tags          []*Label               `protobuf:"bytes,9,rep,name=tags,proto3" json:"tags,omitempty"`        // sorted by key, unique
-	Restart       string                 `protobuf:"bytes,10,opt,name=restart,proto3" json:"restart,omitempty"` // on_failure (also ""), always, never
-	Start         bool                   `protobuf:"varint,11,opt,name=start,proto3" json:"start,omitempty"`    // start it once it is loaded
-	By            string                 `protobuf:"bytes,12,opt,name=by,proto3" json:"by,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	WorkerId       string                 `protobuf:"bytes,1,opt,name=worker_id,json=workerId,proto3" json:"worker_id,omitempty"` // "w" and 26 random base32 characters; never reused
+	Name           string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Runtime        string                 `protobuf:"bytes,3,opt,name=runtime,proto3" json:"runtime,omitempty"`
+	Source         string                 `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"` // a path, an https URL, sha256:… or a function name
+	Sha256         string                 `protobuf:"bytes,5,opt,name=sha256,proto3" json:"sha256,omitempty"` // required digest of the source, in hex; empty = any
+	Args           []string               `protobuf:"bytes,6,rep,name=args,proto3" json:"args,omitempty"`
+	Env            []*Label               `protobuf:"bytes,7,rep,name=env,proto3" json:"env,omitempty"`          // sorted by key, unique
+	Config         []byte                 `protobuf:"bytes,8,opt,name=config,proto3" json:"config,omitempty"`    // JSON; empty = none
+	Tags           []*Label               `protobuf:"bytes,9,rep,name=tags,proto3" json:"tags,omitempty"`        // sorted by key, unique
+	Restart        string                 `protobuf:"bytes,10,opt,name=restart,proto3" json:"restart,omitempty"` // on_failure (also ""), always, never
+	Start          bool                   `protobuf:"varint,11,opt,name=start,proto3" json:"start,omitempty"`    // start it once it is loaded
+	By             string                 `protobuf:"bytes,12,opt,name=by,proto3" json:"by,omitempty"`
+	StallTimeoutMs int64                  `protobuf:"varint,13,opt,name=stall_timeout_ms,json=stallTimeoutMs,proto3" json:"stall_timeout_ms,omitempty"` // 0 = none, or 100 ms to 366 days; since state version 10
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CreateWorker) Reset() {
 	*x = CreateWorker{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[52]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4996,7 +5085,7 @@ func (x *CreateWorker) String() string {
 func (*CreateWorker) ProtoMessage() {}
 
 func (x *CreateWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[52]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5009,7 +5098,7 @@ func (x *CreateWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateWorker.ProtoReflect.Descriptor instead.
 func (*CreateWorker) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{52}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *CreateWorker) GetWorkerId() string {
@@ -5096,6 +5185,13 @@ func (x *CreateWorker) GetBy() string {
 	return ""
 }
 
+func (x *CreateWorker) GetStallTimeoutMs() int64 {
+	if x != nil {
+		return x.StallTimeoutMs
+	}
+	return 0
+}
+
 // StartWorker starts a worker, or requests a start after the current load. In this and the
 // following commands, etag must match the record's unless it is 0.
 type StartWorker struct {
@@ -5109,7 +5205,7 @@ type StartWorker struct {
 
 func (x *StartWorker) Reset() {
 	*x = StartWorker{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[53]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5121,7 +5217,7 @@ func (x *StartWorker) String() string {
 func (*StartWorker) ProtoMessage() {}
 
 func (x *StartWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[53]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5134,7 +5230,7 @@ func (x *StartWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartWorker.ProtoReflect.Descriptor instead.
 func (*StartWorker) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{53}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *StartWorker) GetWorkerId() string {
@@ -5170,7 +5266,7 @@ type StopWorker struct {
 
 func (x *StopWorker) Reset() {
 	*x = StopWorker{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[54]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5182,7 +5278,7 @@ func (x *StopWorker) String() string {
 func (*StopWorker) ProtoMessage() {}
 
 func (x *StopWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[54]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5195,7 +5291,7 @@ func (x *StopWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopWorker.ProtoReflect.Descriptor instead.
 func (*StopWorker) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{54}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *StopWorker) GetWorkerId() string {
@@ -5234,7 +5330,7 @@ type ReloadWorker struct {
 
 func (x *ReloadWorker) Reset() {
 	*x = ReloadWorker{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[55]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5246,7 +5342,7 @@ func (x *ReloadWorker) String() string {
 func (*ReloadWorker) ProtoMessage() {}
 
 func (x *ReloadWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[55]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5259,7 +5355,7 @@ func (x *ReloadWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReloadWorker.ProtoReflect.Descriptor instead.
 func (*ReloadWorker) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{55}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ReloadWorker) GetWorkerId() string {
@@ -5308,7 +5404,7 @@ type DeleteWorker struct {
 
 func (x *DeleteWorker) Reset() {
 	*x = DeleteWorker{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[56]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5320,7 +5416,7 @@ func (x *DeleteWorker) String() string {
 func (*DeleteWorker) ProtoMessage() {}
 
 func (x *DeleteWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[56]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5333,7 +5429,7 @@ func (x *DeleteWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteWorker.ProtoReflect.Descriptor instead.
 func (*DeleteWorker) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{56}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DeleteWorker) GetWorkerId() string {
@@ -5370,7 +5466,7 @@ type SetWorkerTags struct {
 
 func (x *SetWorkerTags) Reset() {
 	*x = SetWorkerTags{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[57]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5382,7 +5478,7 @@ func (x *SetWorkerTags) String() string {
 func (*SetWorkerTags) ProtoMessage() {}
 
 func (x *SetWorkerTags) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[57]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5395,7 +5491,7 @@ func (x *SetWorkerTags) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetWorkerTags.ProtoReflect.Descriptor instead.
 func (*SetWorkerTags) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{57}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SetWorkerTags) GetWorkerId() string {
@@ -5437,7 +5533,7 @@ type BeginLoad struct {
 
 func (x *BeginLoad) Reset() {
 	*x = BeginLoad{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[58]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5449,7 +5545,7 @@ func (x *BeginLoad) String() string {
 func (*BeginLoad) ProtoMessage() {}
 
 func (x *BeginLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[58]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5462,7 +5558,7 @@ func (x *BeginLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginLoad.ProtoReflect.Descriptor instead.
 func (*BeginLoad) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{58}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *BeginLoad) GetWorkerId() string {
@@ -5496,7 +5592,7 @@ type FinishLoad struct {
 
 func (x *FinishLoad) Reset() {
 	*x = FinishLoad{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[59]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5508,7 +5604,7 @@ func (x *FinishLoad) String() string {
 func (*FinishLoad) ProtoMessage() {}
 
 func (x *FinishLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[59]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5521,7 +5617,7 @@ func (x *FinishLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishLoad.ProtoReflect.Descriptor instead.
 func (*FinishLoad) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{59}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *FinishLoad) GetWorkerId() string {
@@ -5595,7 +5691,7 @@ type FinishRun struct {
 
 func (x *FinishRun) Reset() {
 	*x = FinishRun{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[60]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5607,7 +5703,7 @@ func (x *FinishRun) String() string {
 func (*FinishRun) ProtoMessage() {}
 
 func (x *FinishRun) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[60]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5620,7 +5716,7 @@ func (x *FinishRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRun.ProtoReflect.Descriptor instead.
 func (*FinishRun) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{60}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *FinishRun) GetWorkerId() string {
@@ -5684,7 +5780,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[61]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5696,7 +5792,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[61]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5709,7 +5805,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{61}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Result) GetCode() uint32 {
@@ -5802,7 +5898,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[62]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5814,7 +5910,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[62]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5827,7 +5923,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{62}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Record) GetRecord() isRecord_Record {
@@ -6111,7 +6207,7 @@ type ClusterRecord struct {
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[63]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6123,7 +6219,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[63]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6136,7 +6232,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{63}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ClusterRecord) GetClusterId() string {
@@ -6254,7 +6350,7 @@ type RivalRecord struct {
 
 func (x *RivalRecord) Reset() {
 	*x = RivalRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[64]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6266,7 +6362,7 @@ func (x *RivalRecord) String() string {
 func (*RivalRecord) ProtoMessage() {}
 
 func (x *RivalRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[64]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6279,7 +6375,7 @@ func (x *RivalRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RivalRecord.ProtoReflect.Descriptor instead.
 func (*RivalRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{64}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RivalRecord) GetClusterId() string {
@@ -6309,7 +6405,7 @@ type MarkRecord struct {
 
 func (x *MarkRecord) Reset() {
 	*x = MarkRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[65]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6321,7 +6417,7 @@ func (x *MarkRecord) String() string {
 func (*MarkRecord) ProtoMessage() {}
 
 func (x *MarkRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[65]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6334,7 +6430,7 @@ func (x *MarkRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkRecord.ProtoReflect.Descriptor instead.
 func (*MarkRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{65}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *MarkRecord) GetRevision() uint64 {
@@ -6381,13 +6477,14 @@ type SessionRecord struct {
 	ChangedRevision uint64                 `protobuf:"varint,5,opt,name=changed_revision,json=changedRevision,proto3" json:"changed_revision,omitempty"` // last change to this session's leases
 	Drain           *MarkRecord            `protobuf:"bytes,6,opt,name=drain,proto3" json:"drain,omitempty"`
 	Cordon          *MarkRecord            `protobuf:"bytes,7,opt,name=cordon,proto3" json:"cordon,omitempty"`
+	ClientRole      bool                   `protobuf:"varint,8,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"` // since state version 10
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *SessionRecord) Reset() {
 	*x = SessionRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[66]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6399,7 +6496,7 @@ func (x *SessionRecord) String() string {
 func (*SessionRecord) ProtoMessage() {}
 
 func (x *SessionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[66]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6412,7 +6509,7 @@ func (x *SessionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRecord.ProtoReflect.Descriptor instead.
 func (*SessionRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{66}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SessionRecord) GetOpen() *OpenSession {
@@ -6464,6 +6561,13 @@ func (x *SessionRecord) GetCordon() *MarkRecord {
 	return nil
 }
 
+func (x *SessionRecord) GetClientRole() bool {
+	if x != nil {
+		return x.ClientRole
+	}
+	return false
+}
+
 type LeaseRecord struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Key              string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -6487,13 +6591,14 @@ type LeaseRecord struct {
 	Runs             *RunTimes              `protobuf:"bytes,20,opt,name=runs,proto3" json:"runs,omitempty"`                                  // since state version 7
 	MinHoldMs        uint32                 `protobuf:"varint,21,opt,name=min_hold_ms,json=minHoldMs,proto3" json:"min_hold_ms,omitempty"`    // since state version 8
 	HoldLeftMs       uint32                 `protobuf:"varint,22,opt,name=hold_left_ms,json=holdLeftMs,proto3" json:"hold_left_ms,omitempty"` // since state version 8
+	ClientRole       bool                   `protobuf:"varint,23,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"`   // since state version 10
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *LeaseRecord) Reset() {
 	*x = LeaseRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[67]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6505,7 +6610,7 @@ func (x *LeaseRecord) String() string {
 func (*LeaseRecord) ProtoMessage() {}
 
 func (x *LeaseRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[67]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6518,7 +6623,7 @@ func (x *LeaseRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseRecord.ProtoReflect.Descriptor instead.
 func (*LeaseRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{67}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *LeaseRecord) GetKey() string {
@@ -6668,6 +6773,13 @@ func (x *LeaseRecord) GetHoldLeftMs() uint32 {
 	return 0
 }
 
+func (x *LeaseRecord) GetClientRole() bool {
+	if x != nil {
+		return x.ClientRole
+	}
+	return false
+}
+
 type StuckRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -6679,7 +6791,7 @@ type StuckRecord struct {
 
 func (x *StuckRecord) Reset() {
 	*x = StuckRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[68]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6691,7 +6803,7 @@ func (x *StuckRecord) String() string {
 func (*StuckRecord) ProtoMessage() {}
 
 func (x *StuckRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[68]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6704,7 +6816,7 @@ func (x *StuckRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StuckRecord.ProtoReflect.Descriptor instead.
 func (*StuckRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{68}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *StuckRecord) GetRevision() uint64 {
@@ -6736,15 +6848,16 @@ type WaiterRecord struct {
 	LockDelayMs   int64                  `protobuf:"varint,4,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
 	Revision      uint64                 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"` // order: (revision, position)
 	Position      uint32                 `protobuf:"varint,6,opt,name=position,proto3" json:"position,omitempty"`
-	Asks          []uint64               `protobuf:"varint,7,rep,packed,name=asks,proto3" json:"asks,omitempty"`                       // as in LeaseRecord
-	MinHoldMs     uint32                 `protobuf:"varint,8,opt,name=min_hold_ms,json=minHoldMs,proto3" json:"min_hold_ms,omitempty"` // since state version 8
+	Asks          []uint64               `protobuf:"varint,7,rep,packed,name=asks,proto3" json:"asks,omitempty"`                        // as in LeaseRecord
+	MinHoldMs     uint32                 `protobuf:"varint,8,opt,name=min_hold_ms,json=minHoldMs,proto3" json:"min_hold_ms,omitempty"`  // since state version 8
+	ClientRole    bool                   `protobuf:"varint,9,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"` // since state version 10
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WaiterRecord) Reset() {
 	*x = WaiterRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[69]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6756,7 +6869,7 @@ func (x *WaiterRecord) String() string {
 func (*WaiterRecord) ProtoMessage() {}
 
 func (x *WaiterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[69]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6769,7 +6882,7 @@ func (x *WaiterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaiterRecord.ProtoReflect.Descriptor instead.
 func (*WaiterRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{69}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *WaiterRecord) GetKey() string {
@@ -6828,6 +6941,13 @@ func (x *WaiterRecord) GetMinHoldMs() uint32 {
 	return 0
 }
 
+func (x *WaiterRecord) GetClientRole() bool {
+	if x != nil {
+		return x.ClientRole
+	}
+	return false
+}
+
 type ClientRecord struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	NodeId          string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -6840,7 +6960,7 @@ type ClientRecord struct {
 
 func (x *ClientRecord) Reset() {
 	*x = ClientRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[70]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6852,7 +6972,7 @@ func (x *ClientRecord) String() string {
 func (*ClientRecord) ProtoMessage() {}
 
 func (x *ClientRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[70]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6865,7 +6985,7 @@ func (x *ClientRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientRecord.ProtoReflect.Descriptor instead.
 func (*ClientRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{70}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ClientRecord) GetNodeId() string {
@@ -6911,7 +7031,7 @@ type SeqResult struct {
 
 func (x *SeqResult) Reset() {
 	*x = SeqResult{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[71]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6923,7 +7043,7 @@ func (x *SeqResult) String() string {
 func (*SeqResult) ProtoMessage() {}
 
 func (x *SeqResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[71]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6936,7 +7056,7 @@ func (x *SeqResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeqResult.ProtoReflect.Descriptor instead.
 func (*SeqResult) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{71}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *SeqResult) GetSeq() uint64 {
@@ -6982,13 +7102,14 @@ type KeyedRecord struct {
 	Revision      uint64                 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
 	Position      uint32                 `protobuf:"varint,5,opt,name=position,proto3" json:"position,omitempty"`
 	Result        *SeqResult             `protobuf:"bytes,6,opt,name=result,proto3" json:"result,omitempty"`
+	ClientRole    bool                   `protobuf:"varint,7,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"` // since state version 10
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *KeyedRecord) Reset() {
 	*x = KeyedRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[72]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7000,7 +7121,7 @@ func (x *KeyedRecord) String() string {
 func (*KeyedRecord) ProtoMessage() {}
 
 func (x *KeyedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[72]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7013,7 +7134,7 @@ func (x *KeyedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyedRecord.ProtoReflect.Descriptor instead.
 func (*KeyedRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{72}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *KeyedRecord) GetKey() string {
@@ -7058,6 +7179,13 @@ func (x *KeyedRecord) GetResult() *SeqResult {
 	return nil
 }
 
+func (x *KeyedRecord) GetClientRole() bool {
+	if x != nil {
+		return x.ClientRole
+	}
+	return false
+}
+
 type EventRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -7081,7 +7209,7 @@ type EventRecord struct {
 
 func (x *EventRecord) Reset() {
 	*x = EventRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[73]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7093,7 +7221,7 @@ func (x *EventRecord) String() string {
 func (*EventRecord) ProtoMessage() {}
 
 func (x *EventRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[73]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7106,7 +7234,7 @@ func (x *EventRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventRecord.ProtoReflect.Descriptor instead.
 func (*EventRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{73}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *EventRecord) GetRevision() uint64 {
@@ -7228,7 +7356,7 @@ type WorkerNoteRecord struct {
 
 func (x *WorkerNoteRecord) Reset() {
 	*x = WorkerNoteRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[74]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7240,7 +7368,7 @@ func (x *WorkerNoteRecord) String() string {
 func (*WorkerNoteRecord) ProtoMessage() {}
 
 func (x *WorkerNoteRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[74]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7253,7 +7381,7 @@ func (x *WorkerNoteRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerNoteRecord.ProtoReflect.Descriptor instead.
 func (*WorkerNoteRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{74}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *WorkerNoteRecord) GetName() string {
@@ -7313,7 +7441,7 @@ type LedgerRecord struct {
 
 func (x *LedgerRecord) Reset() {
 	*x = LedgerRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[75]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7325,7 +7453,7 @@ func (x *LedgerRecord) String() string {
 func (*LedgerRecord) ProtoMessage() {}
 
 func (x *LedgerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[75]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7338,7 +7466,7 @@ func (x *LedgerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LedgerRecord.ProtoReflect.Descriptor instead.
 func (*LedgerRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{75}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *LedgerRecord) GetKey() string {
@@ -7448,7 +7576,7 @@ type EndRecord struct {
 
 func (x *EndRecord) Reset() {
 	*x = EndRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[76]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7460,7 +7588,7 @@ func (x *EndRecord) String() string {
 func (*EndRecord) ProtoMessage() {}
 
 func (x *EndRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[76]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7473,7 +7601,7 @@ func (x *EndRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecord.ProtoReflect.Descriptor instead.
 func (*EndRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{76}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *EndRecord) GetRecords() uint64 {
@@ -7491,13 +7619,14 @@ type CatalogRecord struct {
 	MadePosition  uint32                 `protobuf:"varint,3,opt,name=made_position,json=madePosition,proto3" json:"made_position,omitempty"`
 	IdleRevision  uint64                 `protobuf:"varint,4,opt,name=idle_revision,json=idleRevision,proto3" json:"idle_revision,omitempty"` // when it became unreferenced; 0 while it is referenced
 	IdlePosition  uint32                 `protobuf:"varint,5,opt,name=idle_position,json=idlePosition,proto3" json:"idle_position,omitempty"`
+	ClientRole    bool                   `protobuf:"varint,6,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"` // since state version 10
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CatalogRecord) Reset() {
 	*x = CatalogRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[77]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7509,7 +7638,7 @@ func (x *CatalogRecord) String() string {
 func (*CatalogRecord) ProtoMessage() {}
 
 func (x *CatalogRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[77]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7522,7 +7651,7 @@ func (x *CatalogRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogRecord.ProtoReflect.Descriptor instead.
 func (*CatalogRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{77}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CatalogRecord) GetPut() *PutCatalog {
@@ -7560,6 +7689,13 @@ func (x *CatalogRecord) GetIdlePosition() uint32 {
 	return 0
 }
 
+func (x *CatalogRecord) GetClientRole() bool {
+	if x != nil {
+		return x.ClientRole
+	}
+	return false
+}
+
 type GroupRecord struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Name              string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -7577,13 +7713,14 @@ type GroupRecord struct {
 	PlannerInstanceId string                 `protobuf:"bytes,13,opt,name=planner_instance_id,json=plannerInstanceId,proto3" json:"planner_instance_id,omitempty"`
 	PlannerNodeId     string                 `protobuf:"bytes,14,opt,name=planner_node_id,json=plannerNodeId,proto3" json:"planner_node_id,omitempty"`
 	PlannerName       string                 `protobuf:"bytes,15,opt,name=planner_name,json=plannerName,proto3" json:"planner_name,omitempty"`
+	ClientRole        bool                   `protobuf:"varint,16,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"` // since state version 10
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
 
 func (x *GroupRecord) Reset() {
 	*x = GroupRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[78]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7595,7 +7732,7 @@ func (x *GroupRecord) String() string {
 func (*GroupRecord) ProtoMessage() {}
 
 func (x *GroupRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[78]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7608,7 +7745,7 @@ func (x *GroupRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupRecord.ProtoReflect.Descriptor instead.
 func (*GroupRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{78}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GroupRecord) GetName() string {
@@ -7716,18 +7853,26 @@ func (x *GroupRecord) GetPlannerName() string {
 	return ""
 }
 
+func (x *GroupRecord) GetClientRole() bool {
+	if x != nil {
+		return x.ClientRole
+	}
+	return false
+}
+
 type MemberRecord struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Join           *JoinGroup             `protobuf:"bytes,1,opt,name=join,proto3" json:"join,omitempty"` // without group and settings
 	JoinedRevision uint64                 `protobuf:"varint,2,opt,name=joined_revision,json=joinedRevision,proto3" json:"joined_revision,omitempty"`
 	JoinedAt       int64                  `protobuf:"varint,3,opt,name=joined_at,json=joinedAt,proto3" json:"joined_at,omitempty"`
+	ClientRole     bool                   `protobuf:"varint,4,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"` // since state version 10
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *MemberRecord) Reset() {
 	*x = MemberRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[79]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7739,7 +7884,7 @@ func (x *MemberRecord) String() string {
 func (*MemberRecord) ProtoMessage() {}
 
 func (x *MemberRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[79]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7752,7 +7897,7 @@ func (x *MemberRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberRecord.ProtoReflect.Descriptor instead.
 func (*MemberRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{79}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *MemberRecord) GetJoin() *JoinGroup {
@@ -7776,6 +7921,13 @@ func (x *MemberRecord) GetJoinedAt() int64 {
 	return 0
 }
 
+func (x *MemberRecord) GetClientRole() bool {
+	if x != nil {
+		return x.ClientRole
+	}
+	return false
+}
+
 type FailureRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	InstanceId    string                 `protobuf:"bytes,1,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
@@ -7789,7 +7941,7 @@ type FailureRecord struct {
 
 func (x *FailureRecord) Reset() {
 	*x = FailureRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[80]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7801,7 +7953,7 @@ func (x *FailureRecord) String() string {
 func (*FailureRecord) ProtoMessage() {}
 
 func (x *FailureRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[80]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7814,7 +7966,7 @@ func (x *FailureRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureRecord.ProtoReflect.Descriptor instead.
 func (*FailureRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{80}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *FailureRecord) GetInstanceId() string {
@@ -7867,7 +8019,7 @@ type LastOwnerRecord struct {
 
 func (x *LastOwnerRecord) Reset() {
 	*x = LastOwnerRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[81]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7879,7 +8031,7 @@ func (x *LastOwnerRecord) String() string {
 func (*LastOwnerRecord) ProtoMessage() {}
 
 func (x *LastOwnerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[81]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7892,7 +8044,7 @@ func (x *LastOwnerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastOwnerRecord.ProtoReflect.Descriptor instead.
 func (*LastOwnerRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{81}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *LastOwnerRecord) GetInstanceId() string {
@@ -7959,7 +8111,7 @@ type WorkloadRecord struct {
 
 func (x *WorkloadRecord) Reset() {
 	*x = WorkloadRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[82]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7971,7 +8123,7 @@ func (x *WorkloadRecord) String() string {
 func (*WorkloadRecord) ProtoMessage() {}
 
 func (x *WorkloadRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[82]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7984,7 +8136,7 @@ func (x *WorkloadRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadRecord.ProtoReflect.Descriptor instead.
 func (*WorkloadRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{82}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *WorkloadRecord) GetKey() string {
@@ -8055,7 +8207,7 @@ type JobRunRecord struct {
 
 func (x *JobRunRecord) Reset() {
 	*x = JobRunRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[83]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8067,7 +8219,7 @@ func (x *JobRunRecord) String() string {
 func (*JobRunRecord) ProtoMessage() {}
 
 func (x *JobRunRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[83]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8080,7 +8232,7 @@ func (x *JobRunRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRunRecord.ProtoReflect.Descriptor instead.
 func (*JobRunRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{83}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *JobRunRecord) GetAt() int64 {
@@ -8170,15 +8322,16 @@ type JobRecord struct {
 	LastAt        int64                  `protobuf:"varint,6,opt,name=last_at,json=lastAt,proto3" json:"last_at,omitempty"`
 	LastRevision  uint64                 `protobuf:"varint,7,opt,name=last_revision,json=lastRevision,proto3" json:"last_revision,omitempty"` // order: (revision, position)
 	LastPosition  uint32                 `protobuf:"varint,8,opt,name=last_position,json=lastPosition,proto3" json:"last_position,omitempty"`
-	Recent        []*JobRunRecord        `protobuf:"bytes,9,rep,name=recent,proto3" json:"recent,omitempty"`      // oldest first
-	Schedule      *ScheduleState         `protobuf:"bytes,10,opt,name=schedule,proto3" json:"schedule,omitempty"` // since state version 8
+	Recent        []*JobRunRecord        `protobuf:"bytes,9,rep,name=recent,proto3" json:"recent,omitempty"`                             // oldest first
+	Schedule      *ScheduleState         `protobuf:"bytes,10,opt,name=schedule,proto3" json:"schedule,omitempty"`                        // since state version 8
+	ClientRole    bool                   `protobuf:"varint,11,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"` // since state version 10
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobRecord) Reset() {
 	*x = JobRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[84]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8190,7 +8343,7 @@ func (x *JobRecord) String() string {
 func (*JobRecord) ProtoMessage() {}
 
 func (x *JobRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[84]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8203,7 +8356,7 @@ func (x *JobRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRecord.ProtoReflect.Descriptor instead.
 func (*JobRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{84}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *JobRecord) GetKey() string {
@@ -8276,6 +8429,13 @@ func (x *JobRecord) GetSchedule() *ScheduleState {
 	return nil
 }
 
+func (x *JobRecord) GetClientRole() bool {
+	if x != nil {
+		return x.ClientRole
+	}
+	return false
+}
+
 type SourceRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Text          string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
@@ -8289,7 +8449,7 @@ type SourceRecord struct {
 
 func (x *SourceRecord) Reset() {
 	*x = SourceRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[85]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8301,7 +8461,7 @@ func (x *SourceRecord) String() string {
 func (*SourceRecord) ProtoMessage() {}
 
 func (x *SourceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[85]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8314,7 +8474,7 @@ func (x *SourceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceRecord.ProtoReflect.Descriptor instead.
 func (*SourceRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{85}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *SourceRecord) GetText() string {
@@ -8362,7 +8522,7 @@ type WorkerErrorRecord struct {
 
 func (x *WorkerErrorRecord) Reset() {
 	*x = WorkerErrorRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[86]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8374,7 +8534,7 @@ func (x *WorkerErrorRecord) String() string {
 func (*WorkerErrorRecord) ProtoMessage() {}
 
 func (x *WorkerErrorRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[86]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8387,7 +8547,7 @@ func (x *WorkerErrorRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerErrorRecord.ProtoReflect.Descriptor instead.
 func (*WorkerErrorRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{86}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *WorkerErrorRecord) GetType() string {
@@ -8428,15 +8588,16 @@ type WorkerRecord struct {
 	CreatedAt      int64                  `protobuf:"varint,20,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	ChangedAt      int64                  `protobuf:"varint,21,opt,name=changed_at,json=changedAt,proto3" json:"changed_at,omitempty"`
 	Revision       uint64                 `protobuf:"varint,22,opt,name=revision,proto3" json:"revision,omitempty"`
-	StartedAfter   uint64                 `protobuf:"varint,23,opt,name=started_after,json=startedAfter,proto3" json:"started_after,omitempty"` // the newest token when it was last started
-	Loaded         uint64                 `protobuf:"varint,24,opt,name=loaded,proto3" json:"loaded,omitempty"`                                 // the attempt that loaded current
+	StartedAfter   uint64                 `protobuf:"varint,23,opt,name=started_after,json=startedAfter,proto3" json:"started_after,omitempty"`         // the newest token when it was last started
+	Loaded         uint64                 `protobuf:"varint,24,opt,name=loaded,proto3" json:"loaded,omitempty"`                                         // the attempt that loaded current
+	StallTimeoutMs int64                  `protobuf:"varint,25,opt,name=stall_timeout_ms,json=stallTimeoutMs,proto3" json:"stall_timeout_ms,omitempty"` // since state version 10
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *WorkerRecord) Reset() {
 	*x = WorkerRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[87]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8448,7 +8609,7 @@ func (x *WorkerRecord) String() string {
 func (*WorkerRecord) ProtoMessage() {}
 
 func (x *WorkerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[87]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8461,7 +8622,7 @@ func (x *WorkerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerRecord.ProtoReflect.Descriptor instead.
 func (*WorkerRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{87}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *WorkerRecord) GetWorkerId() string {
@@ -8632,6 +8793,13 @@ func (x *WorkerRecord) GetLoaded() uint64 {
 	return 0
 }
 
+func (x *WorkerRecord) GetStallTimeoutMs() int64 {
+	if x != nil {
+		return x.StallTimeoutMs
+	}
+	return 0
+}
+
 var File_fsm_fsmpb_fsm_proto protoreflect.FileDescriptor
 
 const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
@@ -8645,11 +8813,13 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x04boot\x18\x02 \x01(\x04R\x04boot\x12\x1b\n" +
 	"\tlow_water\x18\x03 \x01(\x04R\blowWater\x123\n" +
 	"\bcommands\x18\x04 \x03(\v2\x17.miwnode.fsm.v1.CommandR\bcommands\x12\x18\n" +
-	"\aversion\x18\x05 \x01(\rR\aversion\"\x86\x19\n" +
+	"\aversion\x18\x05 \x01(\rR\aversion\"\xa7\x19\n" +
 	"\aCommand\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\x12)\n" +
-	"\x10idempotency_hash\x18\x03 \x01(\fR\x0fidempotencyHash\x12@\n" +
+	"\x10idempotency_hash\x18\x03 \x01(\fR\x0fidempotencyHash\x12\x1f\n" +
+	"\vclient_role\x18\t \x01(\bR\n" +
+	"clientRole\x12@\n" +
 	"\finit_cluster\x18\n" +
 	" \x01(\v2\x1b.miwnode.fsm.v1.InitClusterH\x00R\vinitCluster\x12=\n" +
 	"\vset_version\x18\v \x01(\v2\x1a.miwnode.fsm.v1.SetVersionH\x00R\n" +
@@ -8953,7 +9123,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x02by\x18\x02 \x01(\tR\x02by\"4\n" +
 	"\x0eDeleteSchedule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
-	"\x02by\x18\x02 \x01(\tR\x02by\"\xc9\x03\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by\"\xb6\x04\n" +
 	"\rScheduleState\x12\x1e\n" +
 	"\n" +
 	"expression\x18\x01 \x01(\tR\n" +
@@ -8973,13 +9143,20 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	" \x01(\x04R\tsucceeded\x12\x16\n" +
 	"\x06failed\x18\v \x01(\x04R\x06failed\x12\x12\n" +
 	"\x04lost\x18\f \x01(\x04R\x04lost\x12\x18\n" +
-	"\askipped\x18\r \x01(\x04R\askipped\"\x91\x01\n" +
+	"\askipped\x18\r \x01(\x04R\askipped\x12?\n" +
+	"\rearlier_skips\x18\x0f \x03(\v2\x1a.miwnode.fsm.v1.SkipPeriodR\fearlierSkips\x12*\n" +
+	"\x11last_triggered_at\x18\x10 \x01(\x03R\x0flastTriggeredAt\"<\n" +
+	"\n" +
+	"SkipPeriod\x12\x14\n" +
+	"\x05after\x18\x01 \x01(\x03R\x05after\x12\x18\n" +
+	"\athrough\x18\x02 \x01(\x03R\athrough\"\xa8\x01\n" +
 	"\fScheduledRun\x12\x10\n" +
 	"\x03due\x18\x01 \x01(\x03R\x03due\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x16\n" +
 	"\x06manual\x18\x03 \x01(\bR\x06manual\x12\x18\n" +
 	"\askipped\x18\x04 \x01(\x04R\askipped\x12#\n" +
-	"\rfirst_skipped\x18\x05 \x01(\x03R\ffirstSkipped\"\xeb\x01\n" +
+	"\rfirst_skipped\x18\x05 \x01(\x03R\ffirstSkipped\x12\x15\n" +
+	"\x06due_ms\x18\x06 \x01(\rR\x05dueMs\"\xeb\x01\n" +
 	"\rRecordOverlap\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x17\n" +
 	"\atoken_a\x18\x02 \x01(\x04R\x06tokenA\x12\x17\n" +
@@ -9022,7 +9199,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x06detail\x18\x04 \x01(\tR\x06detail\"3\n" +
 	"\vDeleteGroup\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x0e\n" +
-	"\x02by\x18\x02 \x01(\tR\x02by\"\xc9\x02\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by\"\xf3\x02\n" +
 	"\fCreateWorker\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -9036,7 +9213,8 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\arestart\x18\n" +
 	" \x01(\tR\arestart\x12\x14\n" +
 	"\x05start\x18\v \x01(\bR\x05start\x12\x0e\n" +
-	"\x02by\x18\f \x01(\tR\x02by\"N\n" +
+	"\x02by\x18\f \x01(\tR\x02by\x12(\n" +
+	"\x10stall_timeout_ms\x18\r \x01(\x03R\x0estallTimeoutMs\"N\n" +
 	"\vStartWorker\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x12\n" +
 	"\x04etag\x18\x02 \x01(\x04R\x04etag\x12\x0e\n" +
@@ -9147,7 +9325,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x0e\n" +
 	"\x02by\x18\x03 \x01(\tR\x02by\x12\x0e\n" +
 	"\x02at\x18\x04 \x01(\x03R\x02at\x12\"\n" +
-	"\rexpires_in_ms\x18\x05 \x01(\x03R\vexpiresInMs\"\xc0\x02\n" +
+	"\rexpires_in_ms\x18\x05 \x01(\x03R\vexpiresInMs\"\xe1\x02\n" +
 	"\rSessionRecord\x12/\n" +
 	"\x04open\x18\x01 \x01(\v2\x1b.miwnode.fsm.v1.OpenSessionR\x04open\x12'\n" +
 	"\x0fopened_revision\x18\x02 \x01(\x04R\x0eopenedRevision\x12'\n" +
@@ -9155,7 +9333,9 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\topened_at\x18\x04 \x01(\x03R\bopenedAt\x12)\n" +
 	"\x10changed_revision\x18\x05 \x01(\x04R\x0fchangedRevision\x120\n" +
 	"\x05drain\x18\x06 \x01(\v2\x1a.miwnode.fsm.v1.MarkRecordR\x05drain\x122\n" +
-	"\x06cordon\x18\a \x01(\v2\x1a.miwnode.fsm.v1.MarkRecordR\x06cordon\"\x9c\x05\n" +
+	"\x06cordon\x18\a \x01(\v2\x1a.miwnode.fsm.v1.MarkRecordR\x06cordon\x12\x1f\n" +
+	"\vclient_role\x18\b \x01(\bR\n" +
+	"clientRole\"\xbd\x05\n" +
 	"\vLeaseRecord\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x1d\n" +
@@ -9182,11 +9362,13 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x04runs\x18\x14 \x01(\v2\x18.miwnode.fsm.v1.RunTimesR\x04runs\x12\x1e\n" +
 	"\vmin_hold_ms\x18\x15 \x01(\rR\tminHoldMs\x12 \n" +
 	"\fhold_left_ms\x18\x16 \x01(\rR\n" +
-	"holdLeftMs\"Q\n" +
+	"holdLeftMs\x12\x1f\n" +
+	"\vclient_role\x18\x17 \x01(\bR\n" +
+	"clientRole\"Q\n" +
 	"\vStuckRecord\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\x03R\x02at\x12\x16\n" +
-	"\x06detail\x18\x03 \x01(\tR\x06detail\"\xe7\x01\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\"\x88\x02\n" +
 	"\fWaiterRecord\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1d\n" +
 	"\n" +
@@ -9196,7 +9378,9 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\brevision\x18\x05 \x01(\x04R\brevision\x12\x1a\n" +
 	"\bposition\x18\x06 \x01(\rR\bposition\x12\x12\n" +
 	"\x04asks\x18\a \x03(\x04R\x04asks\x12\x1e\n" +
-	"\vmin_hold_ms\x18\b \x01(\rR\tminHoldMs\"\x83\x01\n" +
+	"\vmin_hold_ms\x18\b \x01(\rR\tminHoldMs\x12\x1f\n" +
+	"\vclient_role\x18\t \x01(\bR\n" +
+	"clientRole\"\x83\x01\n" +
 	"\fClientRecord\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04boot\x18\x02 \x01(\x04R\x04boot\x12\x1b\n" +
@@ -9208,7 +9392,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\vacquire_key\x18\x03 \x01(\tR\n" +
 	"acquireKey\x12'\n" +
 	"\x0facquire_session\x18\x04 \x01(\tR\x0eacquireSession\x12%\n" +
-	"\x0eacquire_holder\x18\x05 \x01(\tR\racquireHolder\"\xbd\x01\n" +
+	"\x0eacquire_holder\x18\x05 \x01(\tR\racquireHolder\"\xde\x01\n" +
 	"\vKeyedRecord\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\fR\x04hash\x12\x1d\n" +
@@ -9216,7 +9400,9 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"elapsed_ns\x18\x03 \x01(\x03R\telapsedNs\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x04R\brevision\x12\x1a\n" +
 	"\bposition\x18\x05 \x01(\rR\bposition\x121\n" +
-	"\x06result\x18\x06 \x01(\v2\x19.miwnode.fsm.v1.SeqResultR\x06result\"\xa3\x03\n" +
+	"\x06result\x18\x06 \x01(\v2\x19.miwnode.fsm.v1.SeqResultR\x06result\x12\x1f\n" +
+	"\vclient_role\x18\a \x01(\bR\n" +
+	"clientRole\"\xa3\x03\n" +
 	"\vEventRecord\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x12\n" +
@@ -9262,13 +9448,15 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x02to\x18\r \x01(\tR\x02to\x12,\n" +
 	"\x04runs\x18\x0e \x01(\v2\x18.miwnode.fsm.v1.RunTimesR\x04runs\"%\n" +
 	"\tEndRecord\x12\x18\n" +
-	"\arecords\x18\x01 \x01(\x04R\arecords\"\xd1\x01\n" +
+	"\arecords\x18\x01 \x01(\x04R\arecords\"\xf2\x01\n" +
 	"\rCatalogRecord\x12,\n" +
 	"\x03put\x18\x01 \x01(\v2\x1a.miwnode.fsm.v1.PutCatalogR\x03put\x12#\n" +
 	"\rmade_revision\x18\x02 \x01(\x04R\fmadeRevision\x12#\n" +
 	"\rmade_position\x18\x03 \x01(\rR\fmadePosition\x12#\n" +
 	"\ridle_revision\x18\x04 \x01(\x04R\fidleRevision\x12#\n" +
-	"\ridle_position\x18\x05 \x01(\rR\fidlePosition\"\x94\x04\n" +
+	"\ridle_position\x18\x05 \x01(\rR\fidlePosition\x12\x1f\n" +
+	"\vclient_role\x18\x06 \x01(\bR\n" +
+	"clientRole\"\xb5\x04\n" +
 	"\vGroupRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x129\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1d.miwnode.fsm.v1.GroupSettingsR\bsettings\x12!\n" +
@@ -9287,11 +9475,15 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"planned_at\x18\f \x01(\x03R\tplannedAt\x12.\n" +
 	"\x13planner_instance_id\x18\r \x01(\tR\x11plannerInstanceId\x12&\n" +
 	"\x0fplanner_node_id\x18\x0e \x01(\tR\rplannerNodeId\x12!\n" +
-	"\fplanner_name\x18\x0f \x01(\tR\vplannerName\"\x83\x01\n" +
+	"\fplanner_name\x18\x0f \x01(\tR\vplannerName\x12\x1f\n" +
+	"\vclient_role\x18\x10 \x01(\bR\n" +
+	"clientRole\"\xa4\x01\n" +
 	"\fMemberRecord\x12-\n" +
 	"\x04join\x18\x01 \x01(\v2\x19.miwnode.fsm.v1.JoinGroupR\x04join\x12'\n" +
 	"\x0fjoined_revision\x18\x02 \x01(\x04R\x0ejoinedRevision\x12\x1b\n" +
-	"\tjoined_at\x18\x03 \x01(\x03R\bjoinedAt\"\x88\x01\n" +
+	"\tjoined_at\x18\x03 \x01(\x03R\bjoinedAt\x12\x1f\n" +
+	"\vclient_role\x18\x04 \x01(\bR\n" +
+	"clientRole\"\x88\x01\n" +
 	"\rFailureRecord\x12\x1f\n" +
 	"\vinstance_id\x18\x01 \x01(\tR\n" +
 	"instanceId\x12\x14\n" +
@@ -9329,7 +9521,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x06detail\x18\t \x01(\tR\x06detail\x124\n" +
 	"\afailure\x18\n" +
 	" \x01(\v2\x1a.miwnode.fsm.v1.JobFailureR\afailure\x12:\n" +
-	"\tscheduled\x18\v \x01(\v2\x1c.miwnode.fsm.v1.ScheduledRunR\tscheduled\"\xd5\x02\n" +
+	"\tscheduled\x18\v \x01(\v2\x1c.miwnode.fsm.v1.ScheduledRunR\tscheduled\"\xf6\x02\n" +
 	"\tJobRecord\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x04R\x05total\x12\x1f\n" +
@@ -9342,7 +9534,9 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\rlast_position\x18\b \x01(\rR\flastPosition\x124\n" +
 	"\x06recent\x18\t \x03(\v2\x1c.miwnode.fsm.v1.JobRunRecordR\x06recent\x129\n" +
 	"\bschedule\x18\n" +
-	" \x01(\v2\x1d.miwnode.fsm.v1.ScheduleStateR\bschedule\"n\n" +
+	" \x01(\v2\x1d.miwnode.fsm.v1.ScheduleStateR\bschedule\x12\x1f\n" +
+	"\vclient_role\x18\v \x01(\bR\n" +
+	"clientRole\"n\n" +
 	"\fSourceRecord\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\tR\x04text\x12\x16\n" +
 	"\x06sha256\x18\x02 \x01(\tR\x06sha256\x12\x12\n" +
@@ -9351,7 +9545,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x02at\x18\x05 \x01(\x03R\x02at\"A\n" +
 	"\x11WorkerErrorRecord\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage\"\xcd\x06\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\"\xf7\x06\n" +
 	"\fWorkerRecord\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -9379,7 +9573,8 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"changed_at\x18\x15 \x01(\x03R\tchangedAt\x12\x1a\n" +
 	"\brevision\x18\x16 \x01(\x04R\brevision\x12#\n" +
 	"\rstarted_after\x18\x17 \x01(\x04R\fstartedAfter\x12\x16\n" +
-	"\x06loaded\x18\x18 \x01(\x04R\x06loaded*\x98\x01\n" +
+	"\x06loaded\x18\x18 \x01(\x04R\x06loaded\x12(\n" +
+	"\x10stall_timeout_ms\x18\x19 \x01(\x03R\x0estallTimeoutMs*\x98\x01\n" +
 	"\fMemberChange\x12\x1d\n" +
 	"\x19MEMBER_CHANGE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13MEMBER_CHANGE_ADDED\x10\x01\x12\x1a\n" +
@@ -9438,7 +9633,7 @@ func file_fsm_fsmpb_fsm_proto_rawDescGZIP() []byte {
 }
 
 var file_fsm_fsmpb_fsm_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_fsm_fsmpb_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 88)
+var file_fsm_fsmpb_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 89)
 var file_fsm_fsmpb_fsm_proto_goTypes = []any{
 	(MemberChange)(0),         // 0: miwnode.fsm.v1.MemberChange
 	(EndReason)(0),            // 1: miwnode.fsm.v1.EndReason
@@ -9489,51 +9684,52 @@ var file_fsm_fsmpb_fsm_proto_goTypes = []any{
 	(*TriggerSchedule)(nil),   // 46: miwnode.fsm.v1.TriggerSchedule
 	(*DeleteSchedule)(nil),    // 47: miwnode.fsm.v1.DeleteSchedule
 	(*ScheduleState)(nil),     // 48: miwnode.fsm.v1.ScheduleState
-	(*ScheduledRun)(nil),      // 49: miwnode.fsm.v1.ScheduledRun
-	(*RecordOverlap)(nil),     // 50: miwnode.fsm.v1.RecordOverlap
-	(*RecordSleep)(nil),       // 51: miwnode.fsm.v1.RecordSleep
-	(*RecordRuns)(nil),        // 52: miwnode.fsm.v1.RecordRuns
-	(*GrantRuns)(nil),         // 53: miwnode.fsm.v1.GrantRuns
-	(*RunTimes)(nil),          // 54: miwnode.fsm.v1.RunTimes
-	(*Instant)(nil),           // 55: miwnode.fsm.v1.Instant
-	(*RecordStuck)(nil),       // 56: miwnode.fsm.v1.RecordStuck
-	(*DeleteGroup)(nil),       // 57: miwnode.fsm.v1.DeleteGroup
-	(*CreateWorker)(nil),      // 58: miwnode.fsm.v1.CreateWorker
-	(*StartWorker)(nil),       // 59: miwnode.fsm.v1.StartWorker
-	(*StopWorker)(nil),        // 60: miwnode.fsm.v1.StopWorker
-	(*ReloadWorker)(nil),      // 61: miwnode.fsm.v1.ReloadWorker
-	(*DeleteWorker)(nil),      // 62: miwnode.fsm.v1.DeleteWorker
-	(*SetWorkerTags)(nil),     // 63: miwnode.fsm.v1.SetWorkerTags
-	(*BeginLoad)(nil),         // 64: miwnode.fsm.v1.BeginLoad
-	(*FinishLoad)(nil),        // 65: miwnode.fsm.v1.FinishLoad
-	(*FinishRun)(nil),         // 66: miwnode.fsm.v1.FinishRun
-	(*Result)(nil),            // 67: miwnode.fsm.v1.Result
-	(*Record)(nil),            // 68: miwnode.fsm.v1.Record
-	(*ClusterRecord)(nil),     // 69: miwnode.fsm.v1.ClusterRecord
-	(*RivalRecord)(nil),       // 70: miwnode.fsm.v1.RivalRecord
-	(*MarkRecord)(nil),        // 71: miwnode.fsm.v1.MarkRecord
-	(*SessionRecord)(nil),     // 72: miwnode.fsm.v1.SessionRecord
-	(*LeaseRecord)(nil),       // 73: miwnode.fsm.v1.LeaseRecord
-	(*StuckRecord)(nil),       // 74: miwnode.fsm.v1.StuckRecord
-	(*WaiterRecord)(nil),      // 75: miwnode.fsm.v1.WaiterRecord
-	(*ClientRecord)(nil),      // 76: miwnode.fsm.v1.ClientRecord
-	(*SeqResult)(nil),         // 77: miwnode.fsm.v1.SeqResult
-	(*KeyedRecord)(nil),       // 78: miwnode.fsm.v1.KeyedRecord
-	(*EventRecord)(nil),       // 79: miwnode.fsm.v1.EventRecord
-	(*WorkerNoteRecord)(nil),  // 80: miwnode.fsm.v1.WorkerNoteRecord
-	(*LedgerRecord)(nil),      // 81: miwnode.fsm.v1.LedgerRecord
-	(*EndRecord)(nil),         // 82: miwnode.fsm.v1.EndRecord
-	(*CatalogRecord)(nil),     // 83: miwnode.fsm.v1.CatalogRecord
-	(*GroupRecord)(nil),       // 84: miwnode.fsm.v1.GroupRecord
-	(*MemberRecord)(nil),      // 85: miwnode.fsm.v1.MemberRecord
-	(*FailureRecord)(nil),     // 86: miwnode.fsm.v1.FailureRecord
-	(*LastOwnerRecord)(nil),   // 87: miwnode.fsm.v1.LastOwnerRecord
-	(*WorkloadRecord)(nil),    // 88: miwnode.fsm.v1.WorkloadRecord
-	(*JobRunRecord)(nil),      // 89: miwnode.fsm.v1.JobRunRecord
-	(*JobRecord)(nil),         // 90: miwnode.fsm.v1.JobRecord
-	(*SourceRecord)(nil),      // 91: miwnode.fsm.v1.SourceRecord
-	(*WorkerErrorRecord)(nil), // 92: miwnode.fsm.v1.WorkerErrorRecord
-	(*WorkerRecord)(nil),      // 93: miwnode.fsm.v1.WorkerRecord
+	(*SkipPeriod)(nil),        // 49: miwnode.fsm.v1.SkipPeriod
+	(*ScheduledRun)(nil),      // 50: miwnode.fsm.v1.ScheduledRun
+	(*RecordOverlap)(nil),     // 51: miwnode.fsm.v1.RecordOverlap
+	(*RecordSleep)(nil),       // 52: miwnode.fsm.v1.RecordSleep
+	(*RecordRuns)(nil),        // 53: miwnode.fsm.v1.RecordRuns
+	(*GrantRuns)(nil),         // 54: miwnode.fsm.v1.GrantRuns
+	(*RunTimes)(nil),          // 55: miwnode.fsm.v1.RunTimes
+	(*Instant)(nil),           // 56: miwnode.fsm.v1.Instant
+	(*RecordStuck)(nil),       // 57: miwnode.fsm.v1.RecordStuck
+	(*DeleteGroup)(nil),       // 58: miwnode.fsm.v1.DeleteGroup
+	(*CreateWorker)(nil),      // 59: miwnode.fsm.v1.CreateWorker
+	(*StartWorker)(nil),       // 60: miwnode.fsm.v1.StartWorker
+	(*StopWorker)(nil),        // 61: miwnode.fsm.v1.StopWorker
+	(*ReloadWorker)(nil),      // 62: miwnode.fsm.v1.ReloadWorker
+	(*DeleteWorker)(nil),      // 63: miwnode.fsm.v1.DeleteWorker
+	(*SetWorkerTags)(nil),     // 64: miwnode.fsm.v1.SetWorkerTags
+	(*BeginLoad)(nil),         // 65: miwnode.fsm.v1.BeginLoad
+	(*FinishLoad)(nil),        // 66: miwnode.fsm.v1.FinishLoad
+	(*FinishRun)(nil),         // 67: miwnode.fsm.v1.FinishRun
+	(*Result)(nil),            // 68: miwnode.fsm.v1.Result
+	(*Record)(nil),            // 69: miwnode.fsm.v1.Record
+	(*ClusterRecord)(nil),     // 70: miwnode.fsm.v1.ClusterRecord
+	(*RivalRecord)(nil),       // 71: miwnode.fsm.v1.RivalRecord
+	(*MarkRecord)(nil),        // 72: miwnode.fsm.v1.MarkRecord
+	(*SessionRecord)(nil),     // 73: miwnode.fsm.v1.SessionRecord
+	(*LeaseRecord)(nil),       // 74: miwnode.fsm.v1.LeaseRecord
+	(*StuckRecord)(nil),       // 75: miwnode.fsm.v1.StuckRecord
+	(*WaiterRecord)(nil),      // 76: miwnode.fsm.v1.WaiterRecord
+	(*ClientRecord)(nil),      // 77: miwnode.fsm.v1.ClientRecord
+	(*SeqResult)(nil),         // 78: miwnode.fsm.v1.SeqResult
+	(*KeyedRecord)(nil),       // 79: miwnode.fsm.v1.KeyedRecord
+	(*EventRecord)(nil),       // 80: miwnode.fsm.v1.EventRecord
+	(*WorkerNoteRecord)(nil),  // 81: miwnode.fsm.v1.WorkerNoteRecord
+	(*LedgerRecord)(nil),      // 82: miwnode.fsm.v1.LedgerRecord
+	(*EndRecord)(nil),         // 83: miwnode.fsm.v1.EndRecord
+	(*CatalogRecord)(nil),     // 84: miwnode.fsm.v1.CatalogRecord
+	(*GroupRecord)(nil),       // 85: miwnode.fsm.v1.GroupRecord
+	(*MemberRecord)(nil),      // 86: miwnode.fsm.v1.MemberRecord
+	(*FailureRecord)(nil),     // 87: miwnode.fsm.v1.FailureRecord
+	(*LastOwnerRecord)(nil),   // 88: miwnode.fsm.v1.LastOwnerRecord
+	(*WorkloadRecord)(nil),    // 89: miwnode.fsm.v1.WorkloadRecord
+	(*JobRunRecord)(nil),      // 90: miwnode.fsm.v1.JobRunRecord
+	(*JobRecord)(nil),         // 91: miwnode.fsm.v1.JobRecord
+	(*SourceRecord)(nil),      // 92: miwnode.fsm.v1.SourceRecord
+	(*WorkerErrorRecord)(nil), // 93: miwnode.fsm.v1.WorkerErrorRecord
+	(*WorkerRecord)(nil),      // 94: miwnode.fsm.v1.WorkerRecord
 }
 var file_fsm_fsmpb_fsm_proto_depIdxs = []int32{
 	7,   // 0: miwnode.fsm.v1.Batch.proposals:type_name -> miwnode.fsm.v1.Proposal
@@ -9568,20 +9764,20 @@ var file_fsm_fsmpb_fsm_proto_depIdxs = []int32{
 	40,  // 29: miwnode.fsm.v1.Command.prepared:type_name -> miwnode.fsm.v1.Prepared
 	41,  // 30: miwnode.fsm.v1.Command.forget_failure:type_name -> miwnode.fsm.v1.ForgetFailure
 	42,  // 31: miwnode.fsm.v1.Command.record_job:type_name -> miwnode.fsm.v1.RecordJob
-	50,  // 32: miwnode.fsm.v1.Command.record_overlap:type_name -> miwnode.fsm.v1.RecordOverlap
-	56,  // 33: miwnode.fsm.v1.Command.record_stuck:type_name -> miwnode.fsm.v1.RecordStuck
-	57,  // 34: miwnode.fsm.v1.Command.delete_group:type_name -> miwnode.fsm.v1.DeleteGroup
-	58,  // 35: miwnode.fsm.v1.Command.create_worker:type_name -> miwnode.fsm.v1.CreateWorker
-	59,  // 36: miwnode.fsm.v1.Command.start_worker:type_name -> miwnode.fsm.v1.StartWorker
-	60,  // 37: miwnode.fsm.v1.Command.stop_worker:type_name -> miwnode.fsm.v1.StopWorker
-	61,  // 38: miwnode.fsm.v1.Command.reload_worker:type_name -> miwnode.fsm.v1.ReloadWorker
-	62,  // 39: miwnode.fsm.v1.Command.delete_worker:type_name -> miwnode.fsm.v1.DeleteWorker
-	63,  // 40: miwnode.fsm.v1.Command.set_worker_tags:type_name -> miwnode.fsm.v1.SetWorkerTags
-	64,  // 41: miwnode.fsm.v1.Command.begin_load:type_name -> miwnode.fsm.v1.BeginLoad
-	65,  // 42: miwnode.fsm.v1.Command.finish_load:type_name -> miwnode.fsm.v1.FinishLoad
-	66,  // 43: miwnode.fsm.v1.Command.finish_run:type_name -> miwnode.fsm.v1.FinishRun
-	51,  // 44: miwnode.fsm.v1.Command.record_sleep:type_name -> miwnode.fsm.v1.RecordSleep
-	52,  // 45: miwnode.fsm.v1.Command.record_runs:type_name -> miwnode.fsm.v1.RecordRuns
+	51,  // 32: miwnode.fsm.v1.Command.record_overlap:type_name -> miwnode.fsm.v1.RecordOverlap
+	57,  // 33: miwnode.fsm.v1.Command.record_stuck:type_name -> miwnode.fsm.v1.RecordStuck
+	58,  // 34: miwnode.fsm.v1.Command.delete_group:type_name -> miwnode.fsm.v1.DeleteGroup
+	59,  // 35: miwnode.fsm.v1.Command.create_worker:type_name -> miwnode.fsm.v1.CreateWorker
+	60,  // 36: miwnode.fsm.v1.Command.start_worker:type_name -> miwnode.fsm.v1.StartWorker
+	61,  // 37: miwnode.fsm.v1.Command.stop_worker:type_name -> miwnode.fsm.v1.StopWorker
+	62,  // 38: miwnode.fsm.v1.Command.reload_worker:type_name -> miwnode.fsm.v1.ReloadWorker
+	63,  // 39: miwnode.fsm.v1.Command.delete_worker:type_name -> miwnode.fsm.v1.DeleteWorker
+	64,  // 40: miwnode.fsm.v1.Command.set_worker_tags:type_name -> miwnode.fsm.v1.SetWorkerTags
+	65,  // 41: miwnode.fsm.v1.Command.begin_load:type_name -> miwnode.fsm.v1.BeginLoad
+	66,  // 42: miwnode.fsm.v1.Command.finish_load:type_name -> miwnode.fsm.v1.FinishLoad
+	67,  // 43: miwnode.fsm.v1.Command.finish_run:type_name -> miwnode.fsm.v1.FinishRun
+	52,  // 44: miwnode.fsm.v1.Command.record_sleep:type_name -> miwnode.fsm.v1.RecordSleep
+	53,  // 45: miwnode.fsm.v1.Command.record_runs:type_name -> miwnode.fsm.v1.RecordRuns
 	44,  // 46: miwnode.fsm.v1.Command.define_schedule:type_name -> miwnode.fsm.v1.DefineSchedule
 	45,  // 47: miwnode.fsm.v1.Command.claim_schedule:type_name -> miwnode.fsm.v1.ClaimSchedule
 	46,  // 48: miwnode.fsm.v1.Command.trigger_schedule:type_name -> miwnode.fsm.v1.TriggerSchedule
@@ -9598,70 +9794,71 @@ var file_fsm_fsmpb_fsm_proto_depIdxs = []int32{
 	35,  // 59: miwnode.fsm.v1.PlanGroup.assignments:type_name -> miwnode.fsm.v1.Assignment
 	43,  // 60: miwnode.fsm.v1.RecordJob.failure:type_name -> miwnode.fsm.v1.JobFailure
 	3,   // 61: miwnode.fsm.v1.ClaimSchedule.kind:type_name -> miwnode.fsm.v1.ClaimKind
-	49,  // 62: miwnode.fsm.v1.ScheduleState.lost_run:type_name -> miwnode.fsm.v1.ScheduledRun
-	53,  // 63: miwnode.fsm.v1.RecordRuns.grants:type_name -> miwnode.fsm.v1.GrantRuns
-	54,  // 64: miwnode.fsm.v1.GrantRuns.times:type_name -> miwnode.fsm.v1.RunTimes
-	55,  // 65: miwnode.fsm.v1.RunTimes.started:type_name -> miwnode.fsm.v1.Instant
-	55,  // 66: miwnode.fsm.v1.RunTimes.stopped:type_name -> miwnode.fsm.v1.Instant
-	16,  // 67: miwnode.fsm.v1.CreateWorker.env:type_name -> miwnode.fsm.v1.Label
-	16,  // 68: miwnode.fsm.v1.CreateWorker.tags:type_name -> miwnode.fsm.v1.Label
-	16,  // 69: miwnode.fsm.v1.SetWorkerTags.tags:type_name -> miwnode.fsm.v1.Label
-	73,  // 70: miwnode.fsm.v1.Result.held_by:type_name -> miwnode.fsm.v1.LeaseRecord
-	69,  // 71: miwnode.fsm.v1.Record.cluster:type_name -> miwnode.fsm.v1.ClusterRecord
-	72,  // 72: miwnode.fsm.v1.Record.session:type_name -> miwnode.fsm.v1.SessionRecord
-	73,  // 73: miwnode.fsm.v1.Record.lease:type_name -> miwnode.fsm.v1.LeaseRecord
-	75,  // 74: miwnode.fsm.v1.Record.waiter:type_name -> miwnode.fsm.v1.WaiterRecord
-	76,  // 75: miwnode.fsm.v1.Record.client:type_name -> miwnode.fsm.v1.ClientRecord
-	78,  // 76: miwnode.fsm.v1.Record.keyed:type_name -> miwnode.fsm.v1.KeyedRecord
-	79,  // 77: miwnode.fsm.v1.Record.event:type_name -> miwnode.fsm.v1.EventRecord
-	81,  // 78: miwnode.fsm.v1.Record.ledger:type_name -> miwnode.fsm.v1.LedgerRecord
-	77,  // 79: miwnode.fsm.v1.Record.result:type_name -> miwnode.fsm.v1.SeqResult
-	82,  // 80: miwnode.fsm.v1.Record.end:type_name -> miwnode.fsm.v1.EndRecord
-	83,  // 81: miwnode.fsm.v1.Record.catalog:type_name -> miwnode.fsm.v1.CatalogRecord
-	84,  // 82: miwnode.fsm.v1.Record.group:type_name -> miwnode.fsm.v1.GroupRecord
-	85,  // 83: miwnode.fsm.v1.Record.member:type_name -> miwnode.fsm.v1.MemberRecord
-	88,  // 84: miwnode.fsm.v1.Record.workload:type_name -> miwnode.fsm.v1.WorkloadRecord
-	90,  // 85: miwnode.fsm.v1.Record.job:type_name -> miwnode.fsm.v1.JobRecord
-	93,  // 86: miwnode.fsm.v1.Record.worker:type_name -> miwnode.fsm.v1.WorkerRecord
-	70,  // 87: miwnode.fsm.v1.ClusterRecord.rivals:type_name -> miwnode.fsm.v1.RivalRecord
-	17,  // 88: miwnode.fsm.v1.SessionRecord.open:type_name -> miwnode.fsm.v1.OpenSession
-	71,  // 89: miwnode.fsm.v1.SessionRecord.drain:type_name -> miwnode.fsm.v1.MarkRecord
-	71,  // 90: miwnode.fsm.v1.SessionRecord.cordon:type_name -> miwnode.fsm.v1.MarkRecord
-	4,   // 91: miwnode.fsm.v1.LeaseRecord.state:type_name -> miwnode.fsm.v1.LeaseState
-	74,  // 92: miwnode.fsm.v1.LeaseRecord.stuck:type_name -> miwnode.fsm.v1.StuckRecord
-	54,  // 93: miwnode.fsm.v1.LeaseRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
-	67,  // 94: miwnode.fsm.v1.SeqResult.result:type_name -> miwnode.fsm.v1.Result
-	77,  // 95: miwnode.fsm.v1.KeyedRecord.result:type_name -> miwnode.fsm.v1.SeqResult
-	1,   // 96: miwnode.fsm.v1.EventRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
-	80,  // 97: miwnode.fsm.v1.EventRecord.worker:type_name -> miwnode.fsm.v1.WorkerNoteRecord
-	5,   // 98: miwnode.fsm.v1.WorkerNoteRecord.state:type_name -> miwnode.fsm.v1.WorkerState
-	92,  // 99: miwnode.fsm.v1.WorkerNoteRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
-	1,   // 100: miwnode.fsm.v1.LedgerRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
-	54,  // 101: miwnode.fsm.v1.LedgerRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
-	30,  // 102: miwnode.fsm.v1.CatalogRecord.put:type_name -> miwnode.fsm.v1.PutCatalog
-	31,  // 103: miwnode.fsm.v1.GroupRecord.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	33,  // 104: miwnode.fsm.v1.MemberRecord.join:type_name -> miwnode.fsm.v1.JoinGroup
-	1,   // 105: miwnode.fsm.v1.LastOwnerRecord.reason:type_name -> miwnode.fsm.v1.EndReason
-	71,  // 106: miwnode.fsm.v1.WorkloadRecord.pin:type_name -> miwnode.fsm.v1.MarkRecord
-	71,  // 107: miwnode.fsm.v1.WorkloadRecord.pause:type_name -> miwnode.fsm.v1.MarkRecord
-	86,  // 108: miwnode.fsm.v1.WorkloadRecord.failure:type_name -> miwnode.fsm.v1.FailureRecord
-	87,  // 109: miwnode.fsm.v1.WorkloadRecord.last:type_name -> miwnode.fsm.v1.LastOwnerRecord
-	43,  // 110: miwnode.fsm.v1.JobRunRecord.failure:type_name -> miwnode.fsm.v1.JobFailure
-	49,  // 111: miwnode.fsm.v1.JobRunRecord.scheduled:type_name -> miwnode.fsm.v1.ScheduledRun
-	89,  // 112: miwnode.fsm.v1.JobRecord.recent:type_name -> miwnode.fsm.v1.JobRunRecord
-	48,  // 113: miwnode.fsm.v1.JobRecord.schedule:type_name -> miwnode.fsm.v1.ScheduleState
-	91,  // 114: miwnode.fsm.v1.WorkerRecord.current:type_name -> miwnode.fsm.v1.SourceRecord
-	91,  // 115: miwnode.fsm.v1.WorkerRecord.next:type_name -> miwnode.fsm.v1.SourceRecord
-	91,  // 116: miwnode.fsm.v1.WorkerRecord.history:type_name -> miwnode.fsm.v1.SourceRecord
-	16,  // 117: miwnode.fsm.v1.WorkerRecord.env:type_name -> miwnode.fsm.v1.Label
-	16,  // 118: miwnode.fsm.v1.WorkerRecord.tags:type_name -> miwnode.fsm.v1.Label
-	5,   // 119: miwnode.fsm.v1.WorkerRecord.state:type_name -> miwnode.fsm.v1.WorkerState
-	92,  // 120: miwnode.fsm.v1.WorkerRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
-	121, // [121:121] is the sub-list for method output_type
-	121, // [121:121] is the sub-list for method input_type
-	121, // [121:121] is the sub-list for extension type_name
-	121, // [121:121] is the sub-list for extension extendee
-	0,   // [0:121] is the sub-list for field type_name
+	50,  // 62: miwnode.fsm.v1.ScheduleState.lost_run:type_name -> miwnode.fsm.v1.ScheduledRun
+	49,  // 63: miwnode.fsm.v1.ScheduleState.earlier_skips:type_name -> miwnode.fsm.v1.SkipPeriod
+	54,  // 64: miwnode.fsm.v1.RecordRuns.grants:type_name -> miwnode.fsm.v1.GrantRuns
+	55,  // 65: miwnode.fsm.v1.GrantRuns.times:type_name -> miwnode.fsm.v1.RunTimes
+	56,  // 66: miwnode.fsm.v1.RunTimes.started:type_name -> miwnode.fsm.v1.Instant
+	56,  // 67: miwnode.fsm.v1.RunTimes.stopped:type_name -> miwnode.fsm.v1.Instant
+	16,  // 68: miwnode.fsm.v1.CreateWorker.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 69: miwnode.fsm.v1.CreateWorker.tags:type_name -> miwnode.fsm.v1.Label
+	16,  // 70: miwnode.fsm.v1.SetWorkerTags.tags:type_name -> miwnode.fsm.v1.Label
+	74,  // 71: miwnode.fsm.v1.Result.held_by:type_name -> miwnode.fsm.v1.LeaseRecord
+	70,  // 72: miwnode.fsm.v1.Record.cluster:type_name -> miwnode.fsm.v1.ClusterRecord
+	73,  // 73: miwnode.fsm.v1.Record.session:type_name -> miwnode.fsm.v1.SessionRecord
+	74,  // 74: miwnode.fsm.v1.Record.lease:type_name -> miwnode.fsm.v1.LeaseRecord
+	76,  // 75: miwnode.fsm.v1.Record.waiter:type_name -> miwnode.fsm.v1.WaiterRecord
+	77,  // 76: miwnode.fsm.v1.Record.client:type_name -> miwnode.fsm.v1.ClientRecord
+	79,  // 77: miwnode.fsm.v1.Record.keyed:type_name -> miwnode.fsm.v1.KeyedRecord
+	80,  // 78: miwnode.fsm.v1.Record.event:type_name -> miwnode.fsm.v1.EventRecord
+	82,  // 79: miwnode.fsm.v1.Record.ledger:type_name -> miwnode.fsm.v1.LedgerRecord
+	78,  // 80: miwnode.fsm.v1.Record.result:type_name -> miwnode.fsm.v1.SeqResult
+	83,  // 81: miwnode.fsm.v1.Record.end:type_name -> miwnode.fsm.v1.EndRecord
+	84,  // 82: miwnode.fsm.v1.Record.catalog:type_name -> miwnode.fsm.v1.CatalogRecord
+	85,  // 83: miwnode.fsm.v1.Record.group:type_name -> miwnode.fsm.v1.GroupRecord
+	86,  // 84: miwnode.fsm.v1.Record.member:type_name -> miwnode.fsm.v1.MemberRecord
+	89,  // 85: miwnode.fsm.v1.Record.workload:type_name -> miwnode.fsm.v1.WorkloadRecord
+	91,  // 86: miwnode.fsm.v1.Record.job:type_name -> miwnode.fsm.v1.JobRecord
+	94,  // 87: miwnode.fsm.v1.Record.worker:type_name -> miwnode.fsm.v1.WorkerRecord
+	71,  // 88: miwnode.fsm.v1.ClusterRecord.rivals:type_name -> miwnode.fsm.v1.RivalRecord
+	17,  // 89: miwnode.fsm.v1.SessionRecord.open:type_name -> miwnode.fsm.v1.OpenSession
+	72,  // 90: miwnode.fsm.v1.SessionRecord.drain:type_name -> miwnode.fsm.v1.MarkRecord
+	72,  // 91: miwnode.fsm.v1.SessionRecord.cordon:type_name -> miwnode.fsm.v1.MarkRecord
+	4,   // 92: miwnode.fsm.v1.LeaseRecord.state:type_name -> miwnode.fsm.v1.LeaseState
+	75,  // 93: miwnode.fsm.v1.LeaseRecord.stuck:type_name -> miwnode.fsm.v1.StuckRecord
+	55,  // 94: miwnode.fsm.v1.LeaseRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
+	68,  // 95: miwnode.fsm.v1.SeqResult.result:type_name -> miwnode.fsm.v1.Result
+	78,  // 96: miwnode.fsm.v1.KeyedRecord.result:type_name -> miwnode.fsm.v1.SeqResult
+	1,   // 97: miwnode.fsm.v1.EventRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
+	81,  // 98: miwnode.fsm.v1.EventRecord.worker:type_name -> miwnode.fsm.v1.WorkerNoteRecord
+	5,   // 99: miwnode.fsm.v1.WorkerNoteRecord.state:type_name -> miwnode.fsm.v1.WorkerState
+	93,  // 100: miwnode.fsm.v1.WorkerNoteRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
+	1,   // 101: miwnode.fsm.v1.LedgerRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
+	55,  // 102: miwnode.fsm.v1.LedgerRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
+	30,  // 103: miwnode.fsm.v1.CatalogRecord.put:type_name -> miwnode.fsm.v1.PutCatalog
+	31,  // 104: miwnode.fsm.v1.GroupRecord.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	33,  // 105: miwnode.fsm.v1.MemberRecord.join:type_name -> miwnode.fsm.v1.JoinGroup
+	1,   // 106: miwnode.fsm.v1.LastOwnerRecord.reason:type_name -> miwnode.fsm.v1.EndReason
+	72,  // 107: miwnode.fsm.v1.WorkloadRecord.pin:type_name -> miwnode.fsm.v1.MarkRecord
+	72,  // 108: miwnode.fsm.v1.WorkloadRecord.pause:type_name -> miwnode.fsm.v1.MarkRecord
+	87,  // 109: miwnode.fsm.v1.WorkloadRecord.failure:type_name -> miwnode.fsm.v1.FailureRecord
+	88,  // 110: miwnode.fsm.v1.WorkloadRecord.last:type_name -> miwnode.fsm.v1.LastOwnerRecord
+	43,  // 111: miwnode.fsm.v1.JobRunRecord.failure:type_name -> miwnode.fsm.v1.JobFailure
+	50,  // 112: miwnode.fsm.v1.JobRunRecord.scheduled:type_name -> miwnode.fsm.v1.ScheduledRun
+	90,  // 113: miwnode.fsm.v1.JobRecord.recent:type_name -> miwnode.fsm.v1.JobRunRecord
+	48,  // 114: miwnode.fsm.v1.JobRecord.schedule:type_name -> miwnode.fsm.v1.ScheduleState
+	92,  // 115: miwnode.fsm.v1.WorkerRecord.current:type_name -> miwnode.fsm.v1.SourceRecord
+	92,  // 116: miwnode.fsm.v1.WorkerRecord.next:type_name -> miwnode.fsm.v1.SourceRecord
+	92,  // 117: miwnode.fsm.v1.WorkerRecord.history:type_name -> miwnode.fsm.v1.SourceRecord
+	16,  // 118: miwnode.fsm.v1.WorkerRecord.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 119: miwnode.fsm.v1.WorkerRecord.tags:type_name -> miwnode.fsm.v1.Label
+	5,   // 120: miwnode.fsm.v1.WorkerRecord.state:type_name -> miwnode.fsm.v1.WorkerState
+	93,  // 121: miwnode.fsm.v1.WorkerRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
+	122, // [122:122] is the sub-list for method output_type
+	122, // [122:122] is the sub-list for method input_type
+	122, // [122:122] is the sub-list for extension type_name
+	122, // [122:122] is the sub-list for extension extendee
+	0,   // [0:122] is the sub-list for field type_name
 }
 
 func init() { file_fsm_fsmpb_fsm_proto_init() }
@@ -9719,7 +9916,7 @@ func file_fsm_fsmpb_fsm_proto_init() {
 		(*Command_TriggerSchedule)(nil),
 		(*Command_DeleteSchedule)(nil),
 	}
-	file_fsm_fsmpb_fsm_proto_msgTypes[62].OneofWrappers = []any{
+	file_fsm_fsmpb_fsm_proto_msgTypes[63].OneofWrappers = []any{
 		(*Record_Cluster)(nil),
 		(*Record_Session)(nil),
 		(*Record_Lease)(nil),
@@ -9743,7 +9940,7 @@ func file_fsm_fsmpb_fsm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_fsmpb_fsm_proto_rawDesc), len(file_fsm_fsmpb_fsm_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   88,
+			NumMessages:   89,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/clientrole"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
@@ -23,7 +24,8 @@ const (
 	maxQueuedBytes = 64 << 20
 	// queueReserve is extra room for commands that free resources, so that a full queue does
 	// not block the commands that would relieve it.
-	queueReserve = 2 << 10
+	queueReserve      = 2 << 10
+	queueReserveBytes = 4 << 20
 	// requestIDLifetime is how long the request ID of a command with an uncertain outcome
 	// stays open, so that a retry is recognized.
 	requestIDLifetime = time.Minute
@@ -118,6 +120,8 @@ type command struct {
 	body  []byte // serialized fsm.Command without its sequence number
 	needs uint32 // state version
 	state commandState
+	// fromClient means that the API role client has asked for the command.
+	fromClient bool
 	// maybeSent means that the command may be in some leader's log.
 	maybeSent bool
 	reply     chan commandReply // capacity 1
@@ -164,13 +168,20 @@ func (p *Proposer) Propose(ctx context.Context, op fsm.Op, opts ...Option) (*fsm
 	cmd := fsm.NewCommand(op)
 	cmd.IdempotencyKey, cmd.IdempotencyHash = o.key, o.hash
 	needs := fsm.Needs(op)
-	if needs > 1 { // an empty replica does not know the cluster's version
+	fromClient := clientrole.Marked(ctx)
+	if needs > 1 || fromClient { // an empty replica does not know the cluster's version
 		if err := p.machine.Wait(ctx, 1); err != nil {
 			if ctx.Err() == nil {
 				return nil, fsm.Errorf(fsm.CodeNotReady, "the local replica is empty: %v", err)
 			}
 			return nil, consensus.Canceled(ctx, "the command was not sent: the local replica is empty")
 		}
+	}
+	if fromClient {
+		if err := p.machine.View().MarkClientRole(cmd); err != nil {
+			return nil, err
+		}
+		needs = fsm.CommandNeeds(cmd)
 	}
 	if err := fsm.CheckCommand(cmd, p.version()); err != nil {
 		return nil, err
@@ -182,7 +193,7 @@ func (p *Proposer) Propose(ctx context.Context, op fsm.Op, opts ...Option) (*fsm
 	if ctx.Err() != nil {
 		return nil, consensus.Canceled(ctx, "the command was not sent")
 	}
-	c := &command{body: body, needs: needs, reply: make(chan commandReply, 1)}
+	c := &command{body: body, needs: needs, fromClient: fromClient, reply: make(chan commandReply, 1)}
 	var sent time.Duration
 	if p.Granted != nil {
 		sent = p.clock.Boot()
@@ -233,14 +244,17 @@ func freesResources(op fsm.Op) bool {
 func (p *Proposer) enqueue(c *command, repeat RequestID, reserved bool) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	room := p.limit
+	room, bytes := p.limit, maxQueuedBytes
+	if c.fromClient { // leave room for the node's own work
+		room, bytes = room/2, bytes/4
+	}
 	if reserved {
-		room += queueReserve
+		room, bytes = room+queueReserve, bytes+queueReserveBytes
 	}
 	switch {
 	case p.stopped:
 		return fsm.Errorf(fsm.CodeClosing, "the node has stopped")
-	case p.open >= room || p.bytes+len(c.body) > maxQueuedBytes:
+	case p.open >= room || p.bytes+len(c.body) > bytes:
 		return fsm.Errorf(fsm.CodeOverloaded, "%d commands are awaiting a response", p.open)
 	case repeat == RequestID{}:
 		c.seq = p.window.take()
