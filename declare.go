@@ -15,6 +15,10 @@ import (
 // Draining channel is closed when the work should finish and return.
 type Lease = coord.Lease
 
+// ErrStalled matches the cause with which work is cancelled if it does not call Heartbeat on its
+// lease within its StallTimeout.
+var ErrStalled = coord.ErrStalled
+
 // SingletonConfig configures a singleton. Compared with a bare [coord.Runner], it starts with
 // Drain.Resume set, graceful rebalancing and the App's logger.
 type SingletonConfig = coord.RunnerConfig
@@ -24,7 +28,8 @@ type SingletonConfig = coord.RunnerConfig
 // the lease passes to another replica.
 //
 // The work should finish when l.Draining is closed, and must return soon after ctx is done.
-// If it outlives a lost lease, the process exits with code 75.
+// If it outlives a lost lease, the process exits with code 75. To move work that hangs, set
+// StallTimeout and call l.Heartbeat as the work makes progress.
 func (a *App) Singleton(key string, work func(ctx context.Context, l *Lease) error, options ...func(*SingletonConfig)) {
 	a.declare(declaration{"singleton", key}, func() error {
 		graceful := func(c *SingletonConfig) { c.Rebalance = coord.RebalanceGraceful }

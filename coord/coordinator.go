@@ -12,7 +12,9 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/attention"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // WorkloadFunc is the work of a [Coordinator]; each call runs one workload. It runs while the
@@ -26,6 +28,9 @@ type CoordinatorConfig struct {
 	// the same workload. Defaults to the node's renew interval; negative means
 	// none.
 	RestartDelay time.Duration
+	// StallTimeout fails a run that does not call [Lease.Heartbeat] for this long, like
+	// RunnerConfig.StallTimeout. Defaults to no limit.
+	StallTimeout time.Duration
 	// Prepare, if set, does a workload's setup before this instance takes it over. It is
 	// called when the instance is named as successor. The old owner keeps running and is asked
 	// to stop only after Prepare returns nil. If Prepare fails or exceeds PrepareTimeout, the
@@ -72,7 +77,7 @@ const DefaultPrepareTimeout = 5 * time.Minute
 
 // Validate returns all errors in c, joined.
 func (c CoordinatorConfig) Validate() error {
-	return errors.Join(notNegative("PrepareTimeout", c.PrepareTimeout),
+	return errors.Join(notNegative("PrepareTimeout", c.PrepareTimeout), checkStallTimeout(c.StallTimeout),
 		DrainConfig{Timeout: c.DrainTimeout, KillTimeout: c.KillTimeout}.Validate(), c.Stuck.Validate(), c.Planning.Validate())
 }
 
@@ -98,6 +103,7 @@ type Coordinator struct {
 	declared atomic.Pointer[declaration]
 	updated  syncutil.Broadcast // declared has been replaced
 	planner  *planner
+	refusal  attention.Refusal
 	running  atomic.Bool
 	stopping atomic.Bool // Run is stopping, so runs may finish gracefully
 
@@ -118,10 +124,8 @@ type Coordinator struct {
 // matches fsm.ErrInvalidArgument.
 func NewCoordinator(c Cluster, g Group, run WorkloadFunc, options ...func(*CoordinatorConfig)) (*Coordinator, error) {
 	var cfg CoordinatorConfig
-	for _, set := range options {
-		set(&cfg)
-	}
-	errs := []error{cfg.Validate()}
+	optionErr := usercode.Apply(&cfg, options)
+	errs := []error{optionErr, cfg.Validate()}
 	if c == nil {
 		errs = append(errs, errors.New("the cluster is nil"))
 	}
@@ -165,6 +169,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 		return fsm.Errorf(fsm.CodeWrongState, "a coordinator of group %q is already running on this node", c.name)
 	}
 	defer mon.unregisterGroup(c.name)
+	defer attention.Register(c.c.InstanceID(), c.findings)()
 	newCoordinatorLoop(c, mon).run(ctx)
 	return nil
 }

@@ -55,7 +55,7 @@ func (cl *coordinatorLoop) run(ctx context.Context) {
 	cl.runs, cl.finish, cl.leaveGroup = runs, finish, leaveGroup
 	cl.stopping.Store(false)
 	d := cl.declared.Load()
-	cl.log.Info("coordinator started", slog.String("instance", cl.c.InstanceID()), slog.Int("workloads", len(d.workloads)), slog.Any("runtimes", d.Runtimes))
+	cl.log.Debug("coordinator started", slog.String("instance", cl.c.InstanceID()), slog.Int("workloads", len(d.workloads)), slog.Any("runtimes", d.Runtimes))
 	cl.wg.Go(func() {
 		cl.keepJoined(member)
 		cl.post(func() { cl.left = true })
@@ -87,7 +87,7 @@ func (cl *coordinatorLoop) run(ctx context.Context) {
 	close(cl.done)
 	cl.setSession(nil)
 	cl.wg.Wait()
-	cl.log.Info("coordinator stopped")
+	cl.log.Debug("coordinator stopped")
 }
 
 // halt starts the shutdown. If the node is closing, its instance is draining, so local
@@ -152,7 +152,7 @@ func (cl *coordinatorLoop) keepJoined(ctx context.Context) {
 			sess := cl.monitor.session(id)
 			scoped := within(ctx, sess.ending)
 			updated := cl.updated.Wait()
-			if err = cl.join(scoped, id); err == nil {
+			if err = cl.refusal.Note(cl.join(scoped, id)); err == nil {
 				failures = 0
 				cl.post(func() { cl.setSession(sess) })
 				cl.keepDeclared(scoped, id, updated)
@@ -190,7 +190,7 @@ func (cl *coordinatorLoop) keepDeclared(ctx context.Context, session string, upd
 			return
 		}
 		updated, retry = cl.updated.Wait(), nil
-		if err := cl.join(ctx, session); err == nil {
+		if err := cl.refusal.Note(cl.join(ctx, session)); err == nil {
 			failures = 0
 		} else if ctx.Err() == nil {
 			failures++

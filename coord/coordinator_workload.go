@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // localWorkload tracks a workload that this instance is running or preparing. Only the
@@ -100,7 +101,7 @@ func (cl *coordinatorLoop) open(workload string) *localWorkload {
 // newRunner returns the Runner of a workload. It does not queue for its key.
 func (c *Coordinator) newRunner(w *Workload) *Runner {
 	cfg := RunnerConfig{
-		Name: w.name(), RestartDelay: c.cfg.RestartDelay, Stuck: c.cfg.Stuck, Logger: c.log,
+		Name: w.name(), RestartDelay: c.cfg.RestartDelay, StallTimeout: c.cfg.StallTimeout, Stuck: c.cfg.Stuck, Logger: c.log,
 		Drain: DrainConfig{Timeout: c.cfg.DrainTimeout, KillTimeout: c.cfg.KillTimeout},
 	}
 	if cfg.RestartDelay == 0 {
@@ -112,12 +113,13 @@ func (c *Coordinator) newRunner(w *Workload) *Runner {
 	if c.cfg.Prepare != nil {
 		cfg.Prepare = func(ctx context.Context) error { return c.prepareWithTimeout(ctx, c.latest(w)) }
 	}
-	if c.cfg.Hooks != nil {
-		cfg.Hooks = c.cfg.Hooks(*w)
-	}
 	key := fsm.WorkloadKey(c.name, w.Key)
+	if c.cfg.Hooks != nil {
+		usercode.Logged(c.log.With(slog.String("key", key)), "Hooks", func() { cfg.Hooks = c.cfg.Hooks(*w) })
+	}
 	r := newRunner(c.c, key, func(ctx context.Context, l *Lease) error { return c.run(ctx, c.latest(w), l) }, cfg.withDefaults(c.c, key))
 	r.planned, r.graceful = true, func() bool { return c.graceful(w.Key) }
+	r.preparer.limit = max(c.cfg.PrepareTimeout, c.cfg.PrepareTimeout+c.cfg.KillTimeout) // the sum may overflow
 	r.waitsForHandover = func() bool { return c.handsOver(w.Key) }
 	return r
 }
@@ -221,7 +223,7 @@ func (cl *coordinatorLoop) prepare(lw *localWorkload, l *fsm.Lease) {
 		lw.reported, lw.cancelReport = named, cancelReport
 		op := &fsm.Prepared{Group: cl.name, Workload: lw.workload.Key, Token: l.Token, SessionId: cl.session.id, Ok: lw.prepareErr == nil}
 		if lw.prepareErr != nil {
-			op.Message = fsm.Clip(lw.prepareErr.Error(), fsm.MaxFailureBytes)
+			op.Message = fsm.Clip(fmt.Sprint(lw.prepareErr), fsm.MaxFailureBytes)
 		}
 		cl.wg.Go(func() {
 			defer cancelReport()
@@ -239,13 +241,13 @@ func (cl *coordinatorLoop) prepared(lw *localWorkload, err error) {
 }
 
 // watchRecovery clears the workload's recorded failure once it has run here for the maximum
-// backoff.
+// backoff, and for long enough to have stalled.
 func (cl *coordinatorLoop) watchRecovery(lw *localWorkload) {
 	if lw.recoveryTimer != nil {
 		return
 	}
 	token, session := lw.token, cl.session.id
-	lw.recoveryTimer = time.AfterFunc(cl.planner.cfg.Backoff.Max, func() { cl.post(func() { cl.recovered(lw, token, session) }) })
+	lw.recoveryTimer = time.AfterFunc(max(cl.planner.cfg.Backoff.Max, 2*cl.cfg.StallTimeout), func() { cl.post(func() { cl.recovered(lw, token, session) }) })
 }
 
 func (cl *coordinatorLoop) recovered(lw *localWorkload, token uint64, session string) {

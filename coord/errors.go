@@ -6,6 +6,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/stall"
 	"github.com/miwnode/miwnode/internal/usercode"
 )
 
@@ -31,6 +32,9 @@ var (
 	// ErrShutDown means that the node or the Runner is stopping and the drain timeout has
 	// expired.
 	ErrShutDown = errors.New("shut down")
+	// ErrStalled means that the run did not call [Lease.Heartbeat] within its StallTimeout. The
+	// cause and the run's failure wrap it, so test for it with errors.Is.
+	ErrStalled = stall.Err
 	// ErrReleased means that Release was called.
 	ErrReleased = errors.New("lease released")
 )

@@ -11,6 +11,8 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/stall"
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // Timeouts of a release. The shorter one applies if the session is lost: the release is then
@@ -31,6 +33,7 @@ type Lease struct {
 	cancel   context.CancelCauseFunc
 	draining chan struct{} // closed when the work is asked to finish
 	handle   *handle       // nil if a Runner manages the lease
+	pulse    stall.Pulse
 }
 
 func newLease(ctx context.Context, c Cluster, g *grant) *Lease {
@@ -48,15 +51,24 @@ func (l *Lease) Key() string { return l.grant.key }
 func (l *Lease) Token() uint64 { return l.grant.token }
 
 // Context returns a context that is cancelled when the work under the lease must stop.
-// context.Cause returns the reason: ErrLost, ErrRevoked, ErrMoved, ErrDrained, ErrShutDown or
-// ErrReleased. The context inherits the values, but not the cancellation, of the context
-// passed to Acquire.
+// context.Cause returns the reason: ErrLost, ErrRevoked, ErrMoved, ErrDrained, ErrShutDown,
+// ErrStalled or ErrReleased. The context inherits the values, but not the cancellation, of the
+// context passed to Acquire.
 func (l *Lease) Context() context.Context { return l.ctx }
 
 // Draining returns a channel that is closed when the work should finish its current tasks and
 // accept no new ones, because the instance is draining or the Runner is stopping. The context
 // is cancelled only after the drain timeout.
 func (l *Lease) Draining() <-chan struct{} { return l.draining }
+
+// Heartbeat reports that the work is making progress, which restarts its StallTimeout. Without
+// one, or on a nil Lease, it has no effect. It does not renew the lease. It sends no message,
+// reads no clock and takes a few nanoseconds, so an inner loop can call it.
+func (l *Lease) Heartbeat() {
+	if l != nil {
+		l.pulse.Beat()
+	}
+}
 
 // Valid reports whether this process may still act under the lease: the session is valid, and
 // the local replica shows the grant as not revoked. It sends no message, does not allocate and
@@ -289,10 +301,8 @@ func Acquire(ctx context.Context, c Cluster, key string, options ...AcquireOptio
 		return nil, fmt.Errorf("acquire %q: %w", key, fsm.Errorf(fsm.CodeInvalidArgument, "the cluster is nil"))
 	}
 	o := acquireOptions{drainTimeout: c.DrainTimeout(), log: discard}
-	for _, set := range options {
-		set(&o)
-	}
-	if err := errors.Join(o.stuck.Validate(), notNegative("lock delay", o.lockDelay), checkMinHold(o.minHold), notNegative("drain timeout", o.drainTimeout)); err != nil {
+	optionErr := usercode.Apply(&o, options)
+	if err := errors.Join(optionErr, o.stuck.Validate(), notNegative("lock delay", o.lockDelay), checkMinHold(o.minHold), notNegative("drain timeout", o.drainTimeout)); err != nil {
 		return nil, fmt.Errorf("acquire %q: %w", key, &fsm.Error{Code: fsm.CodeInvalidArgument, Message: err.Error()})
 	}
 	mon := monitorFor(c)

@@ -80,7 +80,7 @@ func (g *grant) releaseWithFailure(ctx context.Context, timeout time.Duration, f
 	defer cancel()
 	release := &fsm.Release{Key: g.key, Token: g.token, SessionId: g.session.id}
 	if failure != nil && g.session.monitor.supportsGroups() {
-		release.Failure = fsm.Clip(cmp.Or(failure.Error(), "failed"), fsm.MaxFailureBytes)
+		release.Failure = fsm.Clip(cmp.Or(fmt.Sprint(failure), "failed"), fsm.MaxFailureBytes)
 	}
 	res, err := g.session.monitor.c.Submit(ctx, release)
 	if err == nil {

@@ -156,6 +156,8 @@ func (mon *sessionMonitor) session(id string) *session {
 				tell(ErrSessionLost)
 			case <-s.quit:
 				tell(context.Canceled)
+			case <-mon.quit: // a panic has skipped session.unref, and must not be blocked
+				tell(context.Canceled)
 			}
 		})
 		mon.sessions[id] = s

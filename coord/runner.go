@@ -14,7 +14,9 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/attention"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // Func is the work of a [Runner]. It runs while the lease is held and must return soon after
@@ -24,7 +26,7 @@ type Func func(ctx context.Context, l *Lease) error
 // RestartPolicy determines what a Runner does when a run returns on its own.
 type RestartPolicy uint8
 
-// Restart policies. A run fails if it returns an error, panics or calls runtime.Goexit. A
+// Restart policies. A run fails if it returns an error, panics, stalls or calls runtime.Goexit. A
 // failure always releases the lease immediately, so that another instance can try.
 const (
 	// RestartAlways keeps the lease after a run that returned nil and runs the function again
@@ -78,6 +80,11 @@ type RunnerConfig struct {
 	// MaxFailures stops the Runner with a *FailedError after this many consecutive failures. A
 	// run that lasts longer than Backoff.Max resets the count. Defaults to no limit.
 	MaxFailures int
+	// StallTimeout fails a run that does not call [Lease.Heartbeat] for this long, counted from
+	// the call of the function. Its context is cancelled with [ErrStalled]. If it has not returned
+	// after the node's stop budget, the process exits; see StuckConfig.WhileHeld. A pause of the
+	// whole process does not count. It is at least 100 ms, and defaults to no limit.
+	StallTimeout time.Duration
 
 	// Prepare, if set, does setup that needs no mutual exclusion before the first run of each
 	// grant. It is called without the lease as soon as the Runner is at the head of the queue,
@@ -101,7 +108,7 @@ type RunnerConfig struct {
 
 // Validate returns all errors in c, joined. Each names the field and its valid values.
 func (c RunnerConfig) Validate() error {
-	errs := []error{c.Backoff.Validate(), c.Drain.Validate(), c.Stuck.Validate()}
+	errs := []error{c.Backoff.Validate(), c.Drain.Validate(), c.Stuck.Validate(), checkStallTimeout(c.StallTimeout)}
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if c.Name != "" && (strings.TrimSpace(c.Name) == "" || strings.ContainsFunc(c.Name, unicode.IsControl)) {
 		bad("Name is %q: it must not be blank or contain control characters; leave it empty to use the key", c.Name)
@@ -143,6 +150,7 @@ type Runner struct {
 	err        error // configuration error
 	events     hookQueue
 	preparer   preparer
+	refusal    attention.Refusal
 	background sync.WaitGroup // goroutines that report stuck runs to the cluster
 	planned    bool           // a planner grants the key; the Runner does not queue
 	// graceful reports whether a run may finish before its lease is transferred.
@@ -167,10 +175,8 @@ type Runner struct {
 // same error immediately.
 func NewRunner(c Cluster, key string, work Func, options ...func(*RunnerConfig)) *Runner {
 	var cfg RunnerConfig
-	for _, set := range options {
-		set(&cfg)
-	}
-	errs := []error{checkKey(key), cfg.Validate()}
+	optionErr := usercode.Apply(&cfg, options)
+	errs := []error{optionErr, checkKey(key), cfg.Validate()}
 	if c == nil {
 		errs = append(errs, errors.New("the cluster is nil"))
 	}
@@ -227,9 +233,10 @@ func (r *Runner) Run(ctx context.Context) error {
 
 	mon := monitorFor(r.c)
 	defer mon.unref()
+	defer attention.Register(r.c.InstanceID(), r.findings)()
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
 	r.preparer.ctx = life
-	r.events.emit(slog.LevelInfo, "runner started", nil, slog.String("instance", r.c.InstanceID()))
+	r.events.emit(slog.LevelDebug, "runner started", nil, slog.String("instance", r.c.InstanceID()))
 
 	err := r.loop(ctx, mon)
 
@@ -239,7 +246,7 @@ func (r *Runner) Run(ctx context.Context) error {
 	r.preparer.reset()
 	r.set(func(s *Status) { s.State, s.Token = StateStopped, 0 })
 	stopped := r.cfg.Hooks.Stopped
-	r.events.emit(slog.LevelInfo, "runner stopped", hook(stopped != nil, func() { stopped(err) }))
+	r.events.emit(slog.LevelDebug, "runner stopped", hook(stopped != nil, func() { stopped(err) }))
 	r.events.flush()
 	asynclog.Flush(r.events.log)
 	r.mu.Lock()
@@ -311,7 +318,7 @@ func (r *Runner) acquire(ctx context.Context, mon *sessionMonitor) (*grant, erro
 	if err == nil {
 		g.acquireCtx.end()
 	}
-	return g, err
+	return g, r.refusal.Note(err)
 }
 
 // wait waits for d, or until ctx is cancelled or the instance halts.

@@ -3,9 +3,9 @@ package coord
 import (
 	"errors"
 	"fmt"
-	"log/slog"
-	"runtime/debug"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // Drainable is work that can be asked to finish its current tasks and accept no new ones.
@@ -52,12 +52,5 @@ func requestDrain(d Drainable, log *hookQueue) {
 	if d == nil {
 		return
 	}
-	go func() {
-		defer func() {
-			if v := recover(); v != nil {
-				log.emit(slog.LevelError, "RequestDrain panicked", nil, slog.Any("panic", v), slog.String("stack", string(debug.Stack())))
-			}
-		}()
-		d.RequestDrain()
-	}()
+	go usercode.Logged(log.log, "RequestDrain", func() { d.RequestDrain() })
 }

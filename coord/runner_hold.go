@@ -3,7 +3,9 @@ package coord
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -36,7 +38,7 @@ func (r *Runner) hold(ctx context.Context, mon *sessionMonitor, g *grant) holdRe
 	h.stopper = &stopController{
 		monitor: mon, lease: l, log: r.events.log, stuck: r.cfg.Stuck,
 		drainTimeout: r.cfg.Drain.Timeout, killTimeout: r.cfg.Drain.KillTimeout,
-		graceful: r.graceful, waitsForHandover: r.waitsForHandover,
+		graceful: r.graceful, waitsForHandover: r.waitsForHandover, hung: make(chan hang),
 		on: stopCallbacks{
 			stopping: h.stopping, cancelled: func(error) { r.set(func(s *Status) { s.State = StateStopping }) }, lost: h.lost, stuck: h.stuck,
 			stack: func() func() string { return h.run.stack },
@@ -80,11 +82,18 @@ func (h *leaseHold) watch(stop <-chan struct{}) (end holdResult) {
 			e := h.run
 			h.run, h.id = nil, e.id.Load()
 			e.cancel(context.Canceled)
+			stalled, worked := h.stopper.state.stalled, e.took
+			if stalled != nil {
+				e.err, worked = stalled, e.took-stalled.timeout
+			}
 			if e.wasEntered() {
 				h.r.returned(h.lease, e)
 			}
-			end.ranWell = end.ranWell || e.wasEntered() && (e.err == nil || e.took >= h.r.cfg.Backoff.Max)
+			end.ranWell = end.ranWell || e.wasEntered() && (e.err == nil || worked >= h.r.cfg.Backoff.Max)
 			switch {
+			case stalled != nil:
+				end.failure = stalled
+				return end
 			case h.stopper.state.cause != nil: // it was asked to stop, and has
 				return end
 			case errors.Is(e.err, errAborted): // the local replica shows that the lease has ended
@@ -111,7 +120,7 @@ func (h *leaseHold) watch(stop <-chan struct{}) (end holdResult) {
 
 func (h *leaseHold) start() {
 	h.r.set(func(s *Status) { s.State = StateStarting })
-	h.run = h.r.start(h.lease)
+	h.run = h.r.start(h.lease, h.stopper.hung)
 }
 
 // stopping aborts a run whose function has not been called yet, or asks a running one to
@@ -134,31 +143,39 @@ func (h *leaseHold) lost(cause error) {
 		slog.Uint64("token", l.Token()), slog.Any("cause", cause))
 }
 
-func (h *leaseHold) stuck(s StuckRun) {
+func (h *leaseHold) stuck(s StuckRun, p Policy, stalled *stalledRun) (recorded <-chan struct{}) {
 	h.r.set(func(st *Status) { st.State, st.Stuck = StateStuck, &s })
-	if !s.Lost {
-		h.r.recordStuck(h.lease, s)
-	}
 	f := h.r.cfg.Hooks.Stuck
 	msg := "work is stuck; keeping its lease until it returns, so that it starts nowhere else"
 	if s.Lost {
 		msg = "work is stuck and its lease is lost"
+	} else if p == PolicyExit {
+		msg = "work is stuck; exiting, so that it can start elsewhere"
 	}
 	h.r.events.emit(slog.LevelError, msg, hook(f != nil, func() { f(s) }),
 		append(s.attrs(), slog.String("stack", s.Stack))...)
+	switch {
+	case s.Lost:
+		return nil
+	case stalled != nil: // fsm records the first line as the run's failure if the process exits
+		return h.r.recordStuck(h.lease, stalled.Error()+"\n", s.Stack)
+	}
+	return h.r.recordStuck(h.lease, "", s.Stack)
 }
 
-// recordStuck records a stuck run in the replicated state, in the background. If that fails,
-// the next stuck report tries again.
-func (r *Runner) recordStuck(l *Lease, s StuckRun) {
-	if record, ok := r.c.View().Lease(l.Key()); !ok || record.Token != l.Token() || record.Stuck != nil || !l.grant.session.monitor.supportsGroups() {
-		return
+// recordStuck records a stuck run in the replicated state, in the background, unless it has a
+// record with that heading. If that fails, the next stuck report tries again.
+func (r *Runner) recordStuck(l *Lease, heading, stack string) (done <-chan struct{}) {
+	record, ok := r.c.View().Lease(l.Key())
+	if !ok || record.Token != l.Token() || record.Stuck != nil && strings.HasPrefix(record.Stuck.Detail, heading) || !l.grant.session.monitor.supportsGroups() {
+		return nil
 	}
+	ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
 	r.background.Go(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
 		defer cancel()
-		_, _ = r.c.Submit(ctx, &fsm.RecordStuck{Key: s.Key, Token: s.Token, SessionId: l.grant.session.id, Detail: fsm.ClipLines(s.Stack, fsm.MaxStuckBytes)})
+		_, _ = r.c.Submit(ctx, &fsm.RecordStuck{Key: l.Key(), Token: l.Token(), SessionId: l.grant.session.id, Detail: fsm.ClipLines(heading+stack, fsm.MaxStuckBytes)})
 	})
+	return ctx.Done()
 }
 
 // returned reports to the node that the last run has returned.
@@ -182,14 +199,46 @@ func (h *leaseHold) release(ctx context.Context, end holdResult) {
 	if failure == nil && h.r.planned {
 		failure = end.beginErr // otherwise the planner would grant it again immediately
 	}
+	if failure != nil && h.r.planned { // otherwise Runner.loop reports it
+		h.r.events.emit(slog.LevelWarn, "run failed; the group will retry it", nil, slog.Uint64("token", h.lease.Token()), slog.Any("error", failure))
+	}
 	err := h.lease.grant.releaseWithFailure(ctx, limit, failure)
 	if h.stopper.state.isLost && (errors.Is(err, fsm.ErrStaleToken) || errors.Is(err, fsm.ErrSessionExpired)) {
 		err = nil // the loss has already been reported
 	}
-	h.r.released(h.lease, err)
+	h.r.released(h.lease, h.stopper.state.cause, err)
 	h.returned()
 	h.lease.grant.drop()
 	h.r.preparer.reset()
+}
+
+// failureAttrs returns the log attributes of an error of the application's code.
+func failureAttrs(err error) []slog.Attr {
+	attrs := []slog.Attr{slog.Any("error", err)}
+	if stack := stackOf(err); stack != "" {
+		attrs = append(attrs, slog.String("stack", stack))
+	}
+	return attrs
+}
+
+// stackOf returns the stack of a panic or a stall, and "" for any other error.
+func stackOf(err error) string {
+	if p, ok := errors.AsType[*PanicError](err); ok && p != nil {
+		return string(p.Stack)
+	}
+	if s, ok := errors.AsType[*stalledRun](err); ok {
+		return s.stack
+	}
+	return ""
+}
+
+// moveLevel returns the log level of a grant and of its release, the only events of healthy work
+// that are logged above Debug.
+func (r *Runner) moveLevel() slog.Level {
+	if strings.HasPrefix(r.key, "miw/") { // a planner is not the application's work
+		return slog.LevelDebug
+	}
+	return slog.LevelInfo
 }
 
 // The following methods update the status, log the event and post its hook.
@@ -197,7 +246,7 @@ func (h *leaseHold) release(ctx context.Context, end holdResult) {
 func (r *Runner) acquired(l *Lease) {
 	r.set(func(s *Status) { s.State, s.Token, s.Stuck = StateStarting, l.Token(), nil })
 	f := r.cfg.Hooks.Acquired
-	r.events.emit(slog.LevelInfo, "lease acquired", hook(f != nil, func() { f(l) }), slog.Uint64("token", l.Token()))
+	r.events.emit(r.moveLevel(), "lease acquired", hook(f != nil, func() { f(l) }), slog.Uint64("token", l.Token()))
 }
 
 // started is called on the run's goroutine.
@@ -209,13 +258,13 @@ func (r *Runner) started(l *Lease) {
 		n = s.Runs
 	})
 	f := r.cfg.Hooks.Started
-	r.events.emit(slog.LevelInfo, "run started", hook(f != nil, func() { f(l, n) }), slog.Uint64("token", l.Token()), slog.Int("run", n))
+	r.events.emit(slog.LevelDebug, "run started", hook(f != nil, func() { f(l, n) }), slog.Uint64("token", l.Token()), slog.Int("run", n))
 }
 
 func (r *Runner) stopping(l *Lease, cause error) {
 	r.set(func(s *Status) { s.State = StateDraining })
 	f := r.cfg.Hooks.Stopping
-	r.events.emit(slog.LevelInfo, "work asked to stop", hook(f != nil, func() { f(l, cause) }),
+	r.events.emit(slog.LevelDebug, "work asked to stop", hook(f != nil, func() { f(l, cause) }),
 		slog.Uint64("token", l.Token()), slog.Any("cause", cause))
 }
 
@@ -224,23 +273,26 @@ func (r *Runner) returned(l *Lease, e *run) {
 	r.set(func(s *Status) {
 		s.Stuck = nil
 		if err != nil {
-			s.LastError = err.Error()
+			s.LastError = fmt.Sprint(err)
 		}
 	})
-	level, attrs := slog.LevelInfo, []slog.Attr{slog.Uint64("token", l.Token()), slog.Duration("took", took)}
+	level, attrs := slog.LevelDebug, []slog.Attr{slog.Uint64("token", l.Token()), slog.Duration("took", took)}
 	if err != nil {
-		attrs = append(attrs, slog.Any("error", err))
+		attrs = append(attrs, failureAttrs(err)...)
 	}
-	if p, ok := errors.AsType[*PanicError](err); ok {
-		level, attrs = slog.LevelError, append(attrs, slog.String("stack", string(p.Stack)))
+	if stackOf(err) != "" {
+		level = slog.LevelError
 	}
 	f := r.cfg.Hooks.Returned
 	r.events.emit(level, "run returned", hook(f != nil, func() { f(l, err, took) }), attrs...)
 }
 
-func (r *Runner) released(l *Lease, err error) {
+func (r *Runner) released(l *Lease, cause, err error) {
 	f := r.cfg.Hooks.Released
-	level, msg, attrs := slog.LevelInfo, "lease released", []slog.Attr{slog.Uint64("token", l.Token())}
+	level, msg, attrs := r.moveLevel(), "lease released", []slog.Attr{slog.Uint64("token", l.Token())}
+	if cause != nil {
+		attrs = append(attrs, slog.Any("cause", cause))
+	}
 	if err != nil {
 		level, msg, attrs = slog.LevelWarn, "lease release not confirmed; the node will retry", append(attrs, slog.Any("error", err))
 	}
@@ -248,7 +300,9 @@ func (r *Runner) released(l *Lease, err error) {
 }
 
 func (r *Runner) failed(err error, failures int, delay time.Duration) {
-	r.set(func(s *Status) { s.State, s.Token, s.Failures, s.LastError = StateBackingOff, 0, failures, err.Error() })
+	r.set(func(s *Status) {
+		s.State, s.Token, s.Failures, s.LastError = StateBackingOff, 0, failures, fmt.Sprint(err)
+	})
 	f := r.cfg.Hooks.Failed
 	r.events.emit(slog.LevelWarn, "run failed; queueing again after backoff", hook(f != nil, func() { f(err, failures, delay) }),
 		slog.Any("error", err), slog.Int("failures", failures), slog.Duration("delay", delay))

@@ -3,14 +3,15 @@ package coord
 import (
 	"context"
 	"log/slog"
-	"runtime/debug"
 	"sync"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // Hooks are optional callbacks for the events of a [Runner]. They are called one at a time, in
 // event order, and never by the goroutine that monitors the lease. A slow hook delays only
-// later hooks and the return of Run. A panic in a hook is logged.
+// later hooks and the return of Run. A panic or runtime.Goexit in a hook is logged.
 type Hooks struct {
 	// Acquired is called when the lease is granted.
 	Acquired func(*Lease)
@@ -21,7 +22,7 @@ type Hooks struct {
 	// cancellation causes.
 	Stopping func(l *Lease, cause error)
 	// Returned is called when the function has returned, with its duration. After a panic, err
-	// is a *PanicError.
+	// is a *PanicError. After a stall, it matches ErrStalled.
 	Returned func(l *Lease, err error, took time.Duration)
 	// Released is called after the attempt to release the lease. err is nil if it succeeded.
 	Released func(l *Lease, err error)
@@ -69,17 +70,8 @@ func (q *hookQueue) run(done chan<- struct{}) {
 		f := q.queue[0]
 		q.queue = q.queue[1:]
 		q.mu.Unlock()
-		q.call(f)
+		usercode.Logged(q.log, "a hook", f)
 	}
-}
-
-func (q *hookQueue) call(f func()) {
-	defer func() {
-		if v := recover(); v != nil {
-			q.log.Error("a hook panicked", slog.Any("panic", v), slog.String("stack", string(debug.Stack())))
-		}
-	}()
-	f()
 }
 
 // flush waits until every callback posted so far has run.

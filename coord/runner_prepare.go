@@ -2,9 +2,12 @@ package coord
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
-	"runtime/debug"
 	"sync"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // preparer calls a Runner's Prepare function once per grant: when the Runner reaches the head
@@ -12,12 +15,14 @@ import (
 type preparer struct {
 	prepare func(context.Context) error
 	log     *hookQueue
+	limit   time.Duration // how long to wait for a call; 0 means no limit
 
 	mu     sync.Mutex
 	ctx    context.Context // lasts as long as Runner.Run
 	done   chan struct{}   // closed when the latest call returns; nil before the first
 	err    error
-	failed bool // the latest call returned an error
+	failed bool               // the latest call returned an error
+	caller usercode.Goroutine // of the latest call
 	work   sync.WaitGroup
 }
 
@@ -41,19 +46,17 @@ func (s *preparer) launch() {
 	ctx := s.ctx
 	s.work.Go(func() {
 		defer close(done)
-		err := error(ErrGoexit)
-		defer func() {
-			if v := recover(); v != nil {
-				err = &PanicError{Value: v, Stack: debug.Stack()}
-			}
+		s.mu.Lock()
+		s.caller = usercode.Current()
+		s.mu.Unlock()
+		usercode.Run(func() error { return s.prepare(ctx) }, func(err error) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.err, s.failed = err, err != nil
 			if err != nil && ctx.Err() == nil {
-				s.log.emit(slog.LevelWarn, "Prepare failed", nil, slog.Any("error", err))
+				s.log.emit(slog.LevelWarn, "Prepare failed", nil, failureAttrs(err)...)
 			}
-		}()
-		err = s.prepare(ctx)
+		})
 	})
 }
 
@@ -79,14 +82,30 @@ func (s *preparer) call() (done <-chan struct{}) {
 
 // outcome waits for a call to return.
 func (s *preparer) outcome(ctx context.Context, done <-chan struct{}) error {
+	var overdue <-chan time.Time
+	if s.limit > 0 {
+		overdue = time.After(s.limit)
+	}
 	select {
 	case <-done:
+	case <-overdue:
+		return s.reportOverdue()
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.err
+}
+
+// reportOverdue logs and returns the failure of a call that ignores its timeout.
+func (s *preparer) reportOverdue() error {
+	s.mu.Lock()
+	caller := s.caller
+	s.mu.Unlock()
+	stack := caller.Stack()
+	s.log.emit(slog.LevelError, "Prepare has not returned after its timeout", nil, slog.String("stack", stack))
+	return fmt.Errorf("not returned within %v, at %s", s.limit, usercode.Summary(stack))
 }
 
 // reset forgets a completed call after its grant has ended.

@@ -3,9 +3,11 @@ package coord
 import (
 	"context"
 	"fmt"
-	"runtime/debug"
 	"sync/atomic"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/runwatch"
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // Phases of a run.
@@ -18,14 +20,16 @@ const (
 // run is one call of a Runner's function. Its goroutine owns the fields below done until done
 // is closed.
 type run struct {
-	r      *Runner
-	lease  *Lease
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	phase  atomic.Int32
-	id     atomic.Uint64          // the node's ID of the run; 0 before Begin
-	gid    atomic.Pointer[string] // goroutine that calls the function
-	done   chan struct{}
+	r         *Runner
+	lease     *Lease
+	ctx       context.Context
+	cancel    context.CancelCauseFunc
+	phase     atomic.Int32
+	id        atomic.Uint64                      // the node's ID of the run; 0 before Begin
+	goroutine atomic.Pointer[usercode.Goroutine] // the one that calls the work
+	external  atomic.Bool                        // see runwatch.External
+	hung      chan<- hang                        // to the stop controller
+	done      chan struct{}
 
 	drainable Drainable // set before phase becomes entered
 	begun     time.Time
@@ -34,22 +38,21 @@ type run struct {
 }
 
 // start begins a run of the function under the lease.
-func (r *Runner) start(l *Lease) *run {
-	e := &run{r: r, lease: l, done: make(chan struct{})}
-	e.ctx, e.cancel = context.WithCancelCause(l.ctx)
+func (r *Runner) start(l *Lease, hung chan<- hang) *run {
+	e := &run{r: r, lease: l, hung: hung, done: make(chan struct{})}
+	e.ctx, e.cancel = context.WithCancelCause(runwatch.With(l.ctx, e))
 	go e.do()
 	return e
 }
 
 func (e *run) do() {
 	defer close(e.done)
-	id := goid()
-	e.gid.Store(&id)
+	e.goroutine.Store(new(usercode.Current()))
 	if e.err = e.prepare(); e.err != nil {
 		return
 	}
 	if e.r.cfg.Drain.Drainable != nil {
-		e.err = e.guarded(func() error { e.drainable = e.r.cfg.Drain.Drainable(); return nil })
+		e.err = usercode.Do(func() { e.drainable = e.r.cfg.Drain.Drainable() })
 		if e.err != nil {
 			return
 		}
@@ -63,7 +66,8 @@ func (e *run) do() {
 	n := e.id.Load()
 	e.lease.c.Started(n)
 	defer e.lease.c.Finished(n)
-	e.err = e.guarded(func() error { return e.r.work(e.ctx, e.lease) })
+	defer e.Stalls(e.r.cfg.StallTimeout)()
+	usercode.Run(func() error { return e.r.work(e.ctx, e.lease) }, func(err error) { e.err, e.took = err, time.Since(e.begun) })
 }
 
 // prepare performs the steps before the call. It waits for Prepare, for any other local run of
@@ -90,28 +94,6 @@ func (e *run) prepare() error {
 	return nil
 }
 
-// guarded calls f and converts a panic into an error. If f calls runtime.Goexit, guarded does
-// not return but stores ErrGoexit in e.err.
-func (e *run) guarded(f func() error) (err error) {
-	finished := false
-	defer func() {
-		if !e.begun.IsZero() {
-			e.took = time.Since(e.begun)
-		}
-		if finished {
-			return
-		}
-		if v := recover(); v != nil {
-			err = &PanicError{Value: v, Stack: debug.Stack()}
-			return
-		}
-		e.err = ErrGoexit
-	}()
-	err = f()
-	finished = true
-	return err
-}
-
 // abort prevents the function from being called. It returns false if it is too late.
 func (e *run) abort() bool {
 	return e.phase.CompareAndSwap(starting, aborted) || e.phase.Load() == aborted
@@ -130,8 +112,8 @@ func (e *run) inProgress() bool {
 }
 
 func (e *run) stack() string {
-	if id := e.gid.Load(); id != nil {
-		return stackOf(*id)
+	if g := e.goroutine.Load(); g != nil {
+		return g.Stack()
 	}
 	return "(not begun)"
 }

@@ -2,6 +2,7 @@ package coord
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -19,8 +20,8 @@ import (
 //	reportStuck  the work has not returned: report it, or exit the process
 //	forceStop    another process may get the lease: exit, or report it
 //
-// A lost lease skips the first step. One goroutine owns the controller and drives it by
-// calling next.
+// A lost lease or a hung run skips the first step. One goroutine owns the controller and drives
+// it by calling next.
 type stopController struct {
 	monitor *sessionMonitor
 	lease   *Lease
@@ -40,6 +41,8 @@ type stopController struct {
 	drain <-chan time.Time
 	kill  <-chan time.Time
 	force <-chan time.Time
+	hung  chan hang // from run.watch
+	pendingExit
 	handoverWait
 	state stopState
 	on    stopCallbacks
@@ -53,7 +56,18 @@ type stopState struct {
 	isStuck     bool
 	isLost      bool // another process may get the key without a release by this one
 	forced      bool
+	stalled     *stalledRun // nil unless the run has stalled
 }
+
+// pendingExit is the state of an exit that waits for the cluster to record the stuck run, so that
+// the reason outlives the process. The controller keeps watching the lease during the wait.
+type pendingExit struct {
+	recorded     <-chan struct{}
+	exitDeadline <-chan time.Time
+}
+
+// recordTimeout is the longest that an exit waits for that record.
+const recordTimeout = 400 * time.Millisecond
 
 // handoverWait is the state of a drain that waits for the next owner to prepare. The drain
 // timeout runs during the wait.
@@ -71,7 +85,9 @@ type stopCallbacks struct {
 	stopping  func(cause error) // called once, at the first step taken
 	cancelled func(cause error) // called once, when the context is cancelled
 	lost      func(cause error) // called once, when the grant is lost or revoked
-	stuck     func(StuckRun)    // called at the kill timeout, then every minute, and on forceStop
+	// stuck is called at the kill timeout, then every minute, and on forceStop. If it starts to
+	// record the run in the cluster, it returns a channel that is closed after the attempt.
+	stuck func(run StuckRun, p Policy, stalled *stalledRun) (recorded <-chan struct{})
 	// stack returns a function that captures the stack of the current work. Another goroutine
 	// may call that function.
 	stack func() func() string
@@ -149,6 +165,12 @@ func (sc *stopController) next(done, stop <-chan struct{}, restart <-chan time.T
 		case sc.awaitingHandover(): // this goroutine was delayed past the handover deadline
 			sc.cancelRun(sc.handoverCause)
 		}
+	case h := <-sc.hung:
+		sc.stopHung(h)
+	case <-sc.recorded:
+		sc.finishExit()
+	case <-sc.exitDeadline:
+		sc.finishExit()
 	case <-sc.kill:
 		sc.reportStuck()
 	case <-sc.force:
@@ -288,6 +310,32 @@ func (sc *stopController) cancelRun(cause error) {
 	sc.on.cancelled(cause)
 }
 
+// stopHung stops a run that has stalled, or whose work has ignored a cancellation of its own for
+// the kill timeout.
+func (sc *stopController) stopHung(h hang) {
+	stalled, ok := errors.AsType[*stalledRun](h.cause)
+	switch {
+	case sc.state.isLost: // forceStop has the deadline
+	case ok:
+		sc.state.stalled = stalled
+		sc.cancelRun(stalled)
+		budget := stopBudgetOf(sc.monitor.c)
+		if stalled.external { // it is killed only at the end of the budget
+			budget += sc.killTimeout
+		}
+		sc.kill = time.After(budget)
+	default:
+		if h.exit {
+			sc.stuck.WhileHeld = PolicyExit
+		}
+		sc.cancelRun(h.cause)
+		if cancelled := time.Now().Add(-sc.killTimeout); cancelled.Before(sc.state.requestedAt) {
+			sc.state.requestedAt = cancelled
+		}
+		sc.reportStuck()
+	}
+}
+
 // lose marks the grant as lost and cancels the work.
 func (sc *stopController) lose(cause error) {
 	sc.lost = nil
@@ -311,45 +359,79 @@ func (sc *stopController) forceStop() {
 }
 
 // reportStuck applies the WhileHeld policy to work that has not returned within the kill
-// timeout.
+// timeout or, after a stall, the stop budget.
 func (sc *stopController) reportStuck() {
 	sc.kill = time.After(stuckReportInterval)
 	if !sc.on.busy() {
 		return
 	}
 	sc.state.isStuck = true
-	if sc.state.isLost {
+	switch stalled := sc.state.stalled; {
+	case sc.state.isLost:
 		sc.enforce(PolicyReport) // forceStop applies the WhenLost policy later
-		return
+	case stalled != nil && !stalled.external:
+		sc.enforce(sc.stuck.whenStalled)
+	default:
+		sc.enforce(sc.stuck.WhileHeld)
 	}
-	sc.enforce(sc.stuck.WhileHeld)
 }
 
 // reportTimeout is how long an exit waits for its reason to be written. A blocked log must not
 // keep the process alive.
 const reportTimeout = 50 * time.Millisecond
 
-func (sc *stopController) enforce(p Policy) {
+// stuckRun describes the work, without its stack.
+func (sc *stopController) stuckRun() StuckRun {
 	run := StuckRun{
 		Key: sc.lease.Key(), Token: sc.lease.Token(), Cause: sc.state.cause,
 		Age: time.Since(sc.state.requestedAt), Lost: sc.state.isLost,
 	}
-	if c, ok := sc.monitor.c.(stallReporter); ok {
+	if c, ok := sc.monitor.c.(pauseReporter); ok {
 		run.HeldUp = c.HeldUp()
 	}
+	if sc.state.stalled != nil {
+		run.Cause = sc.state.stalled
+	}
+	return run
+}
+
+// enforce reports the stuck work and applies p.
+func (sc *stopController) enforce(p Policy) {
+	run, stalled := sc.stuckRun(), sc.state.stalled
 	id, stack := sc.on.runID(), sc.on.stack()
-	report := func() {
+	if stalled != nil && p == PolicyExit { // a second dump would delay the exit
+		stack = func() string { return stalled.stack }
+	}
+	report := func() (recorded <-chan struct{}) {
 		run.Stack = stack()
 		if id != 0 {
 			sc.monitor.c.Stuck(id, run.Stack)
 		}
-		sc.on.stuck(run)
+		return sc.on.stuck(run, p, stalled)
 	}
-	if p != PolicyExit {
+	switch {
+	case p != PolicyExit:
 		report()
-		return
+	case run.Lost:
+		sc.exit(func() { report() })
+	default:
+		sc.pendingExit = pendingExit{recorded: report(), exitDeadline: time.After(recordTimeout)}
+		if sc.recorded == nil {
+			sc.finishExit()
+		}
 	}
-	line := run.exitMessage()
+}
+
+func (sc *stopController) finishExit() {
+	sc.pendingExit = pendingExit{}
+	if sc.on.busy() {
+		sc.exit(func() {})
+	}
+}
+
+// exit exits the process, after at most reportTimeout for report and the log.
+func (sc *stopController) exit(report func()) {
+	line := sc.stuckRun().exitMessage()
 	asynclog.Within(reportTimeout, func() {
 		var stderr sync.WaitGroup
 		if sc.stuck.stderr != nil { // without a logger the process would otherwise exit silently
@@ -376,11 +458,12 @@ func (l *Lease) watch(o acquireOptions) {
 			stopping: func(cause error) { o.log.Info("lease holder asked to stop", key, token, slog.Any("cause", cause)) },
 			cancelled: func(cause error) {
 				l.c.Finished(h.run) // the caller must not act after the context is cancelled
-				o.log.Warn("lease context cancelled", key, token, slog.Any("cause", cause))
+				o.log.Debug("lease context cancelled", key, token, slog.Any("cause", cause))
 			},
-			lost: func(error) {},
-			stuck: func(s StuckRun) {
+			lost: func(cause error) { o.log.Warn("lease lost", key, token, slog.Any("cause", cause)) },
+			stuck: func(s StuckRun, _ Policy, _ *stalledRun) <-chan struct{} {
 				o.log.LogAttrs(context.Background(), slog.LevelError, "lease has not been released in time", append(s.attrs(), key, slog.Bool("lost", s.Lost))...)
+				return nil
 			},
 			stack: func() func() string { return func() string { return callers(h.acquiredAt) } },
 			runID: func() uint64 { return h.run },

@@ -1,7 +1,7 @@
 package coord
 
 import (
-	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -21,8 +21,8 @@ type Policy uint8
 
 // Policies.
 const (
-	// PolicyDefault means PolicyHold while the lease is held, and PolicyExit for a run whose
-	// lease is lost.
+	// PolicyDefault means PolicyHold while the lease is held, and PolicyExit for a run that
+	// has stalled or whose lease is lost.
 	PolicyDefault Policy = iota
 	// PolicyHold keeps the session alive and waits indefinitely for the work, which starts
 	// nowhere else meanwhile. It applies only while the lease is held.
@@ -56,6 +56,9 @@ type StuckConfig struct {
 	// WhileHeld applies to work that was asked to stop while its lease is held (drain,
 	// shutdown or transfer) and has not returned within the kill timeout. It is PolicyHold
 	// (the default) or PolicyExit.
+	//
+	// It also applies to a stalled run that has not returned within the stop budget. There the
+	// default is PolicyExit, so that the work can move; set PolicyHold to keep the process.
 	WhileHeld Policy
 	// WhenLost applies to work that has not returned by the time another process may get its
 	// lease: T - M after the last confirmed keep-alive was sent. It is PolicyExit (the
@@ -66,6 +69,8 @@ type StuckConfig struct {
 	// does, the default is that method.
 	Exit func(code int)
 
+	// whenStalled is WhileHeld with the default of a stalled run.
+	whenStalled Policy
 	// stderr receives the reason for the exit. It is nil unless Exit is os.Exit.
 	stderr io.Writer
 }
@@ -90,6 +95,7 @@ func (s StuckConfig) Validate() error {
 type exiter interface{ Exit(code int) }
 
 func (s StuckConfig) withDefaults(c Cluster, whenLost Policy) StuckConfig {
+	s.whenStalled = cmp.Or(s.whenStalled, s.WhileHeld, PolicyExit)
 	if s.WhileHeld == PolicyDefault {
 		s.WhileHeld = PolicyHold
 	}
@@ -113,14 +119,14 @@ type StuckRun struct {
 	Age   time.Duration // time since it was asked to stop
 	Stack string        // where it is blocked
 	Lost  bool          // the lease is lost; another process may hold it
-	// HeldUp is how long the whole process was stalled just before (stopped, suspended or
-	// starved), during which the work could not return. It is 0 if there was no stall or that
+	// HeldUp is how long the whole process was paused just before (stopped, suspended or
+	// starved), during which the work could not return. It is 0 if there was no pause or that
 	// is unknown.
 	HeldUp time.Duration
 }
 
-// stallReporter is implemented by a Cluster that knows how long its process was stalled.
-type stallReporter interface{ HeldUp() time.Duration }
+// pauseReporter is implemented by a Cluster that knows how long its process was paused.
+type pauseReporter interface{ HeldUp() time.Duration }
 
 // exitMessage returns the line printed before the process exits because of r.
 func (r StuckRun) exitMessage() string {
@@ -139,38 +145,6 @@ func (r StuckRun) attrs() []slog.Attr {
 		all = append(all, slog.Duration("held_up", r.HeldUp))
 	}
 	return all
-}
-
-// goid returns the ID of the calling goroutine as printed in stack dumps, or "" if the dump
-// format has changed. It is used only to find a stack.
-func goid() string {
-	var buf [64]byte
-	head := buf[:runtime.Stack(buf[:], false)]
-	_, rest, _ := bytes.Cut(head, []byte("goroutine "))
-	id, _, ok := bytes.Cut(rest, []byte(" "))
-	if !ok {
-		return ""
-	}
-	return string(id)
-}
-
-// maxDump limits a dump of all stacks, which stops the world. It holds about a thousand
-// goroutines and takes a few milliseconds.
-const maxDump = 1 << 20
-
-// stackOf extracts the stack of one goroutine from a dump of all stacks.
-func stackOf(id string) string {
-	if id == "" {
-		return "(stack unknown)"
-	}
-	buf := make([]byte, maxDump)
-	dump := string(buf[:runtime.Stack(buf, true)])
-	for one := range strings.SplitSeq(dump, "\n\n") {
-		if strings.HasPrefix(one, "goroutine "+id+" ") {
-			return strings.TrimSpace(one)
-		}
-	}
-	return "(stack of goroutine " + id + " is not within the first MiB of all stacks)"
 }
 
 // callers formats the stack of an Acquire call.

@@ -179,5 +179,8 @@ func (n *Node) DrainTimeout() time.Duration { return n.cfg.Timing.DrainTimeout }
 // KillTimeout returns Timing.KillTimeout, with its default applied.
 func (n *Node) KillTimeout() time.Duration { return n.cfg.Timing.KillTimeout }
 
+// StopBudget returns Timing.StopBudget, with its default applied.
+func (n *Node) StopBudget() time.Duration { return n.cfg.Timing.StopBudget }
+
 // RenewInterval returns Timing.RenewInterval, with its default applied.
 func (n *Node) RenewInterval() time.Duration { return n.cfg.Timing.RenewInterval }

@@ -100,5 +100,5 @@ func TestProcessLogIsFlushedAtExit(t *testing.T) {
 	n.signal(syscall.SIGTERM)
 	n.ends(0)
 	n.says("msg=5000 ")
-	n.says("runner stopped")
+	n.says("command exited")
 }

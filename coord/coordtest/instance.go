@@ -328,6 +328,9 @@ func (i *Instance) DrainTimeout() time.Duration  { return i.w.timing.DrainTimeou
 func (i *Instance) KillTimeout() time.Duration   { return i.w.timing.KillTimeout }
 func (i *Instance) RenewInterval() time.Duration { return i.w.timing.Renew }
 
+// StopBudget returns Timing.StopBudget, which is how long a stalled run has to return.
+func (i *Instance) StopBudget() time.Duration { return i.w.timing.StopBudget }
+
 // follow lets the replica apply the log up to entry n, now or after its lag, unless the link
 // is down. World.mu is held.
 func (i *Instance) follow(n int) {

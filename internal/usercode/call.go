@@ -5,6 +5,7 @@ package usercode
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"reflect"
 	"runtime/debug"
 )
@@ -49,6 +50,16 @@ func Call(f func() error) error {
 
 // Do is like [Call], for a function without a result.
 func Do(f func()) error { return Call(func() error { f(); return nil }) }
+
+// Logged is like [Do], for a callback whose failure is only logged. name says which it is.
+func Logged(log *slog.Logger, name string, f func()) {
+	err := Do(f)
+	if p, ok := errors.AsType[*PanicError](err); ok {
+		log.Error(name+" panicked", slog.Any("panic", p.Value), slog.String("stack", string(p.Stack)))
+	} else if err != nil {
+		log.Error(name + " called runtime.Goexit instead of returning")
+	}
+}
 
 // Apply calls each option on cfg. It stops at the first one that is nil or does not return.
 func Apply[C any, O ~func(*C)](cfg *C, options []O) error {

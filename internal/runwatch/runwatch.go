@@ -1,0 +1,49 @@
+// Package runwatch lets code that calls the real work from inside a run of package coord, as the
+// scheduler and the workers' supervisor do, hand hung work to that run's stop controller.
+//
+// Its functions take the run's context or a descendant, and do nothing with any other context.
+package runwatch
+
+import (
+	"context"
+	"time"
+)
+
+// Run is implemented by package coord. The functions of this package describe its methods.
+type Run interface {
+	Stalls(timeout time.Duration) (returned func())
+	Cancellation(ctx context.Context, exit bool) (returned func())
+	External()
+}
+
+type key struct{}
+
+// With returns the context of r.
+func With(ctx context.Context, r Run) context.Context { return context.WithValue(ctx, key{}, r) }
+
+// Stalls applies a stall timeout, unless it is zero, to the calling goroutine until returned is
+// called. A stall cancels the whole run, and fails it whatever it returns.
+func Stalls(ctx context.Context, timeout time.Duration) (returned func()) {
+	if r, ok := ctx.Value(key{}).(Run); ok {
+		return r.Stalls(timeout)
+	}
+	return func() {}
+}
+
+// Cancellation requires the calling goroutine to call returned within the kill timeout after ctx
+// is done. Otherwise the whole run is cancelled with the cause of ctx and reported as stuck, with
+// the stack of that goroutine, and the stuck policy applies. If exit is set, the policy is to exit.
+func Cancellation(ctx context.Context, exit bool) (returned func()) {
+	if r, ok := ctx.Value(key{}).(Run); ok {
+		return r.Cancellation(ctx, exit)
+	}
+	return func() {}
+}
+
+// External declares that the work is not Go code, and that the caller ends it by force within the
+// stop budget of a stall. A stall then records no stack and does not exit the process by default.
+func External(ctx context.Context) {
+	if r, ok := ctx.Value(key{}).(Run); ok {
+		r.External()
+	}
+}
