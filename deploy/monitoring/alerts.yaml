@@ -15,6 +15,10 @@ groups:
       - record: job:miw_ready:max
         expr: max by (job) (miw_ready)
 
+      # The list that miwnode status and the dashboard show. Each kind has one alert.
+      - record: job_kind:miw_attention:max
+        expr: max by (job, kind) (miw_attention and on (job, instance) miw_ready == 1)
+
       # This count is replicated, so a new node starts with the cluster's value instead of 0.
       - record: job_schedule:miw_schedule_failures:max
         expr: |
@@ -111,51 +115,53 @@ groups:
           runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodereplicadiverged
 
       - alert: MiwnodeRunStuck
-        expr: miw_stuck > 0
+        expr: job_kind:miw_attention:max{kind="stuck"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Node {{ $labels.instance }} of {{ $labels.job }} has {{ $value }} runs that do not stop.
+          summary: Cluster {{ $labels.job }} has {{ $value }} runs that do not stop; see miwnode status.
           runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnoderunstuck
 
-      - alert: MiwnodeWorkloadsUnowned
-        expr: |
-          max by (job, group) (
-            miw_workloads{status="inactive"} and on (job, instance) miw_ready == 1
-          ) > 0
+      # A stall leaves the list a minute into the retry, which may stall again later.
+      - alert: MiwnodeRunStalled
+        expr: max_over_time(job_kind:miw_attention:max{kind="stalled"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Cluster {{ $labels.job }} had {{ $value }} runs that stalled; see miwnode status.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnoderunstalled
+
+      - alert: MiwnodeDeclarationRefused
+        expr: job_kind:miw_attention:max{kind="refused"} > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Cluster {{ $labels.job }} refuses {{ $value }} declarations of work; see miwnode status.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodedeclarationrefused
+
+      - alert: MiwnodeWorkUnowned
+        expr: job_kind:miw_attention:max{kind="unowned"} > 0
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: Group {{ $labels.group }} of {{ $labels.job }} has {{ $value }} workloads without an owner.
-          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeworkloadsunowned
+          summary: Cluster {{ $labels.job }} has no owner for {{ $value }} keys; see miwnode status.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeworkunowned
 
-      - alert: MiwnodeWorkloadsFailing
-        expr: max by (job, group) (miw_workloads_failing and on (job, instance) miw_ready == 1) > 0
+      - alert: MiwnodeScheduleOverdue
+        expr: job_kind:miw_attention:max{kind="overdue"} > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: Group {{ $labels.group }} of {{ $labels.job }} has {{ $value }} workloads that keep failing.
-          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeworkloadsfailing
+          summary: Cluster {{ $labels.job }} has {{ $value }} overdue schedules; see miwnode status.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodescheduleoverdue
 
-      - alert: MiwnodeSingletonsFailing
-        expr: sum by (job) (increase(miw_singleton_failures_total[5m])) > 0
+      # The range covers work that runs for a few minutes between its failures.
+      - alert: MiwnodeWorkFailing
+        expr: max_over_time(job_kind:miw_attention:max{kind="failing"}[5m]) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: A singleton of {{ $labels.job }} keeps failing.
-          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodesingletonsfailing
-
-      - alert: MiwnodeWorkersFailing
-        expr: |
-          group by (job) (
-            (miw_workers{state=~"failed|load_failed"} > 0 and on (job, instance) miw_ready == 1)
-            or increase(miw_worker_runs_total{outcome="failed"}[5m]) > 0
-          )
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: A worker of {{ $labels.job }} has failed or keeps failing.
-          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeworkersfailing
+          summary: Cluster {{ $labels.job }} has {{ $value }} keys whose work is failing; see miwnode status.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeworkfailing
 
       # The second term finds a new schedule that failed before its first scrape. It waits
       # until the rules have run for an hour, because at first every schedule looks new.
@@ -171,20 +177,6 @@ groups:
         annotations:
           summary: A run of schedule {{ $labels.schedule }} in {{ $labels.job }} failed or was lost.
           runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeschedulefailed
-
-      # Schedules without an owner are left to MiwnodeWorkloadsUnowned.
-      - alert: MiwnodeScheduleOverdue
-        expr: |
-          time() - max by (job, schedule) (
-            miw_schedule_next_due_timestamp_seconds
-            and on (job, instance, schedule) miw_schedule_status{status=~"idle|running"}
-            and on (job, instance) miw_ready == 1
-          ) > 15 * 60
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: Schedule {{ $labels.schedule }} of {{ $labels.job }} is {{ $value | humanizeDuration }} late.
-          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodescheduleoverdue
 
       - alert: MiwnodeDiskSlow
         expr: max_over_time(miw_disk_write_pending_seconds[5m]) > 0.25

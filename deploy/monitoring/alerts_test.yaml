@@ -28,11 +28,11 @@ tests:
       - {series: 'miw_members{job="a", instance="2", state="alive"}', values: 3x9 2x11 3x60}
       - {series: 'miw_members{job="a", instance="3", state="alive"}', values: 3x9 2x11 3x60}
       - {series: 'miw_raft_term{job="a", instance="3"}', values: 2x9 3x3 4x2 5 stale _ 5x60}
-      - {series: 'miw_workloads{job="a", instance="3", group="g", status="inactive"}', values: 0x9 4 4 0 0 4 4 0 0 stale _ 9 0x60}
+      - {series: 'miw_attention{job="a", instance="3", kind="unowned"}', values: 0x9 4 4 0 0 4 4 0 0 stale _ 9 0x60}
       - {series: 'miw_gossip_send_failures_total{job="a", instance="3", kind="stream"}', values: 0x9 9+9x7 stale _ 0x60}
       - {series: 'miw_schedule_outcomes_total{job="a", instance="1", schedule="s", outcome="failed"}', values: 7x9 stale _ 0 7x60}
       - {series: 'miw_schedule_outcomes_total{job="a", instance="2", schedule="s", outcome="failed"}', values: 7x13 stale _ 0 7x60}
-      - {series: 'miw_stuck{job="a", instance="2"}', values: 0x12 1 stale _ 0x60}
+      - {series: 'miw_attention{job="a", instance="2", kind="stuck"}', values: 0x12 1 stale _ 0x60}
     promql_expr_test:
       - {eval_time: 70m, expr: 'max_over_time(ALERTS{alertstate="firing"}[70m])', exp_samples: []}
 
@@ -237,87 +237,120 @@ tests:
       - {eval_time: 132m, expr: *firing, exp_samples: []}
       - {eval_time: 153m, expr: *firing, exp_samples: []}
 
+  # In the next six tests, b has a stale replica and at most a brief problem.
   - name: a run stays stuck
     interval: 1m
     input_series:
-      - {series: 'miw_stuck{job="a", instance="1"}', values: 0 1x9}
-      - {series: 'miw_stuck{job="a", instance="2"}', values: 0 1 1 0x9}
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x60}
+      - {series: 'miw_ready{job="a", instance="2"}', values: 1x60}
+      - {series: 'miw_ready{job="b", instance="1"}', values: 0x60}
+      - {series: 'miw_ready{job="b", instance="2"}', values: 1x60}
+      - {series: 'miw_attention{job="a", instance="1", kind="stuck"}', values: 0 2x19 0x30}
+      - {series: 'miw_attention{job="a", instance="2", kind="stuck"}', values: 0 2x19 0x30}
+      - {series: 'miw_attention{job="b", instance="1", kind="stuck"}', values: 1x60}
+      - {series: 'miw_attention{job="b", instance="2", kind="stuck"}', values: 0 1x2 0x50}
     promql_expr_test:
       - {eval_time: 5m, expr: *firing, exp_samples: []}
       - eval_time: 6m
         expr: *firing
         exp_samples:
-          - {labels: '{alertname="MiwnodeRunStuck", severity="warning", job="a", instance="1"}', value: 1}
+          - {labels: '{alertname="MiwnodeRunStuck", severity="warning", job="a", kind="stuck"}', value: 1}
+      - {eval_time: 21m, expr: *firing, exp_samples: []}
 
-  - name: workloads have no owner; in b only a stale replica says so
+  - name: a run stalls once
     interval: 1m
     input_series:
-      - {series: 'miw_ready{job="a", instance="1"}', values: 1x180}
-      - {series: 'miw_ready{job="a", instance="2"}', values: 1x180}
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x60}
+      - {series: 'miw_ready{job="a", instance="2"}', values: 1x60}
       - {series: 'miw_ready{job="b", instance="1"}', values: 0x60}
       - {series: 'miw_ready{job="b", instance="2"}', values: 1x60}
-      - {series: 'miw_workloads{job="a", instance="1", group="g", status="inactive"}', values: 0 2x30}
-      - {series: 'miw_workloads{job="a", instance="2", group="g", status="inactive"}', values: 0 2x30}
-      - {series: 'miw_workloads{job="b", instance="1", group="g", status="inactive"}', values: 0 2x30}
-      - {series: 'miw_workloads{job="b", instance="2", group="g", status="paused"}', values: 2x30}
+      - {series: 'miw_attention{job="a", instance="1", kind="stalled"}', values: 0 1 0x50}
+      - {series: 'miw_attention{job="a", instance="2", kind="stalled"}', values: 0 1 0x50}
+      - {series: 'miw_attention{job="b", instance="1", kind="stalled"}', values: 1x60}
+      - {series: 'miw_attention{job="b", instance="2", kind="stalled"}', values: 0x50}
+    promql_expr_test:
+      - {eval_time: 0m, expr: *firing, exp_samples: []}
+      - eval_time: 1m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeRunStalled", severity="warning", job="a", kind="stalled"}', value: 1}
+      - {eval_time: 17m, expr: *firing, exp_samples: []}
+
+  - name: a declaration is refused
+    interval: 1m
+    input_series:
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x60}
+      - {series: 'miw_ready{job="a", instance="2"}', values: 1x60}
+      - {series: 'miw_ready{job="b", instance="1"}', values: 0x60}
+      - {series: 'miw_ready{job="b", instance="2"}', values: 1x60}
+      - {series: 'miw_attention{job="a", instance="1", kind="refused"}', values: 0 2x19 0x30}
+      - {series: 'miw_attention{job="a", instance="2", kind="refused"}', values: 0 2x19 0x30}
+      - {series: 'miw_attention{job="b", instance="1", kind="refused"}', values: 1x60}
+      - {series: 'miw_attention{job="b", instance="2", kind="refused"}', values: 0 1x2 0x50}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing, exp_samples: []}
+      - eval_time: 6m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeDeclarationRefused", severity="critical", job="a", kind="refused"}', value: 1}
+      - {eval_time: 21m, expr: *firing, exp_samples: []}
+
+  - name: work has no owner
+    interval: 1m
+    input_series:
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x60}
+      - {series: 'miw_ready{job="a", instance="2"}', values: 1x60}
+      - {series: 'miw_ready{job="b", instance="1"}', values: 0x60}
+      - {series: 'miw_ready{job="b", instance="2"}', values: 1x60}
+      - {series: 'miw_attention{job="a", instance="1", kind="unowned"}', values: 0 2x19 0x30}
+      - {series: 'miw_attention{job="a", instance="2", kind="unowned"}', values: 0 2x19 0x30}
+      - {series: 'miw_attention{job="b", instance="1", kind="unowned"}', values: 1x60}
+      - {series: 'miw_attention{job="b", instance="2", kind="unowned"}', values: 0 1x2 0x50}
     promql_expr_test:
       - {eval_time: 10m, expr: *firing, exp_samples: []}
       - eval_time: 11m
         expr: *firing
         exp_samples:
-          - {labels: '{alertname="MiwnodeWorkloadsUnowned", severity="critical", job="a", group="g"}', value: 1}
+          - {labels: '{alertname="MiwnodeWorkUnowned", severity="critical", job="a", kind="unowned"}', value: 1}
+      - {eval_time: 21m, expr: *firing, exp_samples: []}
 
-  - name: a workload keeps failing, and another recovers
+  - name: a run holds up its schedule
     interval: 1m
     input_series:
-      - {series: 'miw_ready{job="a", instance="1"}', values: 1x180}
-      - {series: 'miw_ready{job="a", instance="2"}', values: 1x180}
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x60}
+      - {series: 'miw_ready{job="a", instance="2"}', values: 1x60}
       - {series: 'miw_ready{job="b", instance="1"}', values: 0x60}
       - {series: 'miw_ready{job="b", instance="2"}', values: 1x60}
-      - {series: 'miw_workloads_failing{job="a", instance="1", group="g"}', values: 0 1x30}
-      - {series: 'miw_workloads_failing{job="a", instance="2", group="g"}', values: 0 1x30}
-      - {series: 'miw_workloads_failing{job="b", instance="1", group="g"}', values: 0 1x30}
-      - {series: 'miw_workloads_failing{job="a", instance="1", group="h"}', values: 0 1x3 0x30}
+      - {series: 'miw_attention{job="a", instance="1", kind="overdue"}', values: 0 2x19 0x30}
+      - {series: 'miw_attention{job="a", instance="2", kind="overdue"}', values: 0 2x19 0x30}
+      - {series: 'miw_attention{job="b", instance="1", kind="overdue"}', values: 1x60}
+      - {series: 'miw_attention{job="b", instance="2", kind="overdue"}', values: 0 1x2 0x50}
     promql_expr_test:
       - {eval_time: 15m, expr: *firing, exp_samples: []}
       - eval_time: 16m
         expr: *firing
         exp_samples:
-          - {labels: '{alertname="MiwnodeWorkloadsFailing", severity="warning", job="a", group="g"}', value: 1}
+          - {labels: '{alertname="MiwnodeScheduleOverdue", severity="warning", job="a", kind="overdue"}', value: 1}
+      - {eval_time: 21m, expr: *firing, exp_samples: []}
 
-  - name: a singleton keeps failing under two leaders, and another fails once
+  - name: work fails every four minutes
     interval: 1m
     input_series:
-      - {series: 'miw_singleton_failures_total{job="a", instance="1"}', values: 0+1x8 8x30}
-      - {series: 'miw_singleton_failures_total{job="a", instance="2"}', values: 0x8 1+1x30}
-      - {series: 'miw_singleton_failures_total{job="b", instance="1"}', values: 0 1x30}
-    promql_expr_test:
-      - {eval_time: 15m, expr: *firing, exp_samples: []}
-      - eval_time: 16m
-        expr: *firing
-        exp_samples:
-          - {labels: '{alertname="MiwnodeSingletonsFailing", severity="warning", job="a"}', value: 1}
-
-  - name: a worker has failed (a), restarts forever (c) or failed once (d)
-    interval: 1m
-    input_series:
-      - {series: 'miw_ready{job="a", instance="1"}', values: 1x180}
-      - {series: 'miw_ready{job="a", instance="2"}', values: 1x180}
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x60}
+      - {series: 'miw_ready{job="a", instance="2"}', values: 1x60}
       - {series: 'miw_ready{job="b", instance="1"}', values: 0x60}
       - {series: 'miw_ready{job="b", instance="2"}', values: 1x60}
-      - {series: 'miw_workers{job="a", instance="1", state="load_failed"}', values: 0 1x30}
-      - {series: 'miw_workers{job="a", instance="2", state="load_failed"}', values: 0 1x30}
-      - {series: 'miw_workers{job="b", instance="1", state="load_failed"}', values: 0 1x30}
-      - {series: 'miw_workers{job="b", instance="2", state="stopped"}', values: 1x30}
-      - {series: 'miw_worker_runs_total{job="c", instance="1", outcome="failed"}', values: 0+2x30}
-      - {series: 'miw_worker_runs_total{job="d", instance="1", outcome="failed"}', values: 0 1x30}
+      - {series: 'miw_attention{job="a", instance="1", kind="failing"}', values: 0 1 0x2 1 0x2 1 0x2 1 0x2 1 0x30}
+      - {series: 'miw_attention{job="a", instance="2", kind="failing"}', values: 0 1 0x2 1 0x2 1 0x2 1 0x2 1 0x30}
+      - {series: 'miw_attention{job="b", instance="1", kind="failing"}', values: 1x60}
+      - {series: 'miw_attention{job="b", instance="2", kind="failing"}', values: 0 1x2 0x50}
     promql_expr_test:
       - {eval_time: 15m, expr: *firing, exp_samples: []}
       - eval_time: 16m
         expr: *firing
         exp_samples:
-          - {labels: '{alertname="MiwnodeWorkersFailing", severity="warning", job="a"}', value: 1}
-          - {labels: '{alertname="MiwnodeWorkersFailing", severity="warning", job="c"}', value: 1}
+          - {labels: '{alertname="MiwnodeWorkFailing", severity="warning", job="a", kind="failing"}', value: 1}
+      - {eval_time: 23m, expr: *firing, exp_samples: []}
 
   - name: schedules fail for the first time, and a node joins with the old count
     interval: 1m
@@ -340,30 +373,6 @@ tests:
           - {labels: '{alertname="MiwnodeScheduleFailed", severity="warning", job="a", schedule="first"}', value: 1}
           - {labels: '{alertname="MiwnodeScheduleFailed", severity="warning", job="a", schedule="new"}', value: 1}
       - {eval_time: 131m, expr: *firing, exp_samples: []}
-
-  - name: a run holds up its schedule
-    interval: 1m
-    input_series:
-      - {series: 'miw_ready{job="a", instance="1"}', values: 1x180}
-      - {series: 'miw_ready{job="a", instance="2"}', values: 1x180}
-      - {series: 'miw_ready{job="b", instance="1"}', values: 0x60}
-      - {series: 'miw_ready{job="b", instance="2"}', values: 1x60}
-      - {series: 'miw_schedule_next_due_timestamp_seconds{job="a", instance="1", schedule="late"}', values: 60x40}
-      - {series: 'miw_schedule_status{job="a", instance="1", schedule="late", status="running"}', values: 1x40}
-      - {series: 'miw_schedule_next_due_timestamp_seconds{job="a", instance="2", schedule="late"}', values: 60x40}
-      - {series: 'miw_schedule_status{job="a", instance="2", schedule="late", status="running"}', values: 1x40}
-      - {series: 'miw_schedule_next_due_timestamp_seconds{job="a", instance="1", schedule="punctual"}', values: 60+60x40}
-      - {series: 'miw_schedule_status{job="a", instance="1", schedule="punctual", status="idle"}', values: 1x40}
-      - {series: 'miw_schedule_next_due_timestamp_seconds{job="a", instance="1", schedule="ownerless"}', values: 60x40}
-      - {series: 'miw_schedule_status{job="a", instance="1", schedule="ownerless", status="unassigned"}', values: 1x40}
-      - {series: 'miw_schedule_next_due_timestamp_seconds{job="b", instance="1", schedule="late"}', values: 60x40}
-      - {series: 'miw_schedule_status{job="b", instance="1", schedule="late", status="idle"}', values: 1x40}
-    promql_expr_test:
-      - {eval_time: 21m, expr: *firing, exp_samples: []}
-      - eval_time: 22m
-        expr: *firing
-        exp_samples:
-          - {labels: '{alertname="MiwnodeScheduleOverdue", severity="warning", job="a", schedule="late"}', value: 1}
 
   - name: one disk stays slow, and another stalls once
     interval: 1m
