@@ -6,7 +6,9 @@ declare namespace API {
     node_id: string; leader_id: string; term: number; version: number; age?: string;
     ready: boolean; ready_reason?: string; warnings: string[]; grant_bar?: string; grant_bar_reason?: string;
     quorum: { voters: number; alive: number; ok: boolean; failure_tolerance: number };
+    attention?: AttentionItem[]; attention_counts?: Record<string, number>; attention_total?: number;
   }
+  interface AttentionItem { kind: string; key: string; name?: string; detail: string; since: string }
   interface Member {
     node_id: string; addr: string; zone: string; voter: boolean; leader: boolean; gossip: string; version: number;
     last_contact?: string; lag?: number; release?: string; certificate_expires_at?: string; certificate_expiring?: boolean;

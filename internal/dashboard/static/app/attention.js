@@ -1,8 +1,9 @@
-// Decides what needs an operator's attention.
+// Describes problems. The node decides which work needs attention; the rest is about the cluster itself.
 import { dateTime, duration, number, parseDuration, plural, roughDuration } from "../lib/format.js";
 import { sentence } from "./connection.js";
 import { keyHref, keyName } from "./keys.js";
 import { ownerName } from "./owners.js";
+import * as query from "./queries.js";
 import { href } from "./route.js";
 
 /**
@@ -12,10 +13,8 @@ import { href } from "./route.js";
  * @property {string} subject
  * @property {string} text
  * @property {string} [href]
+ * @property {number} [since]
  */
-
-/** How long a due time may pass without a run, while the schedule has an owner. The API does not tell its jitter. */
-const scheduleGrace = 15 * 60e3;
 
 /** The lag, in log entries, from which a member is reported. */
 const maxLag = 1000;
@@ -51,11 +50,12 @@ export const stuckText = (stuck) => `The run was asked to stop, and had not retu
  * @param {API.Status} status
  * @returns {Problem[]}
  */
-export function statusProblems({ node_id: subject, warnings, quorum, ready, ready_reason, grant_bar_reason }) {
+export function statusProblems({ node_id: subject, warnings, quorum, ready, ready_reason, grant_bar_reason, attention }) {
   /** @type {Problem[]} */
   const all = warnings.map((text) => ({ tone: "warn", kind: "warning", subject, text }));
   if (!quorum.ok && quorum.voters > 0) all.push({ tone: "bad", kind: "no quorum", subject, text: "Nothing is granted, and running work stops." });
   else if (!ready) all.push({ tone: "warn", kind: "not ready", subject, text: sentence(ready_reason ?? "") });
+  if (!attention) all.push({ tone: "warn", kind: "warning", subject, text: "The node runs an older release, which does not list the work that needs attention." });
   if (grant_bar_reason) all.push({ tone: "warn", kind: "grants barred", subject: "cluster", text: sentence(grant_bar_reason) });
   return all;
 }
@@ -96,81 +96,34 @@ export function instanceProblems(i) {
 }
 
 /**
- * Reports each state of a group's workloads once.
- * @param {API.Group} group
- * @returns {Problem[]}
+ * @param {API.AttentionItem} item
+ * @param {API.Group[]} groups
+ * @returns {Problem}
  */
-export function groupProblems(group) {
-  return (isBuiltIn(group) ? ["stuck"] : ["stuck", "failed", "inactive"]).filter((status) => group.counts[status]).flatMap((status) => {
-    const count = group.counts[status], first = group.workloads.find((w) => w.status === status);
-    if (!first) return [];
-    const kind = workloadState(first), key = group.name + "/" + first.key;
-    const text = workloadTrouble(first) || (group.members.length === 0 ? "The group has no members." : "No instance runs it.");
-    const target = count === 1 ? keyHref(key) : href(["groups", group.name], { q: kind });
-    return [{ tone: "bad", kind, subject: count === 1 ? keyName(key) : `${keyName(key)} and ${number(count - 1)} more`, text, href: target }];
-  });
+export function workProblem({ kind, key, name, detail, since }, groups) {
+  const group = groups.find((g) => g.name === key);
+  const target = group ? href(isBuiltIn(group) ? [key] : ["groups", key]) : kind === "refused" ? undefined : keyHref(key);
+  return { tone: "bad", kind, subject: name ? "workers/" + name : key, text: sentence(detail), href: target, since: Date.parse(since) };
 }
 
 /**
- * @param {API.Lease} l
- * @returns {Problem[]}
+ * Returns the entry of a key in the node's list.
+ * @param {string} key
  */
-export const leaseProblems = (l) => (l.stuck && !l.group ? [{ tone: "bad", kind: "stuck", subject: l.key, text: stuckText(l.stuck), href: keyHref(l.key) }] : []);
-
-/**
- * @param {API.Worker} w
- * @returns {Problem[]}
- */
-export function workerProblems(w) {
-  const kind = workerState(w), item = { subject: "workers/" + w.name, href: href(["workers", w.worker_id]), text: workerTrouble(w) || "No instance runs it." };
-  if (["failing", "failed", "load_failed", "unowned"].includes(kind) || (w.lacks && w.start_requested)) return [{ ...item, tone: "bad", kind }];
-  return kind === "running" && w.error && w.next ? [{ ...item, tone: "warn", kind: "load_failed", text: "It runs its previous code: " + w.error.message }] : [];
-}
+export const attentionFor = (key) => query.status().data?.attention?.find((item) => item.key === key);
 
 /**
  * @param {API.Schedule} s
- * @param {number} now
  * @returns {Problem[]}
  */
-export function scheduleProblems(s, now) {
-  const item = { subject: "schedules/" + s.name, href: href(["schedules", s.name]) }, late = now - Date.parse(s.next_due ?? ""), last = s.last_outcome;
-  if (s.status === "paused") return [];
-  if (s.status === "undeclared") return [{ ...item, tone: "warn", kind: "undeclared", text: "No running instance has the schedule. If it was removed, run miwnode forget." }];
-  if (s.status === "unassigned") {
-    return [{ ...item, tone: "bad", kind: late > 0 ? "missed" : "unowned", text: "No instance runs the schedule." + (late > 0 ? ` A run was due ${roughDuration(late)} ago.` : "") }];
-  }
-  if (last?.outcome === "failed") return [{ ...item, tone: "bad", kind: "failing", text: `The last run failed${last.detail ? ": " + last.detail : "."}` }];
-  if (last?.outcome === "lost") return [{ ...item, tone: "warn", kind: "lost", text: "The last run lost its owner before it ended." }];
-  if (late > scheduleGrace) {
-    return [{ ...item, tone: "warn", kind: "missed", text: `A run was due ${roughDuration(late)} ago.` + (s.status === "running" ? " The previous run has not ended." : "") }];
-  }
-  if (!last?.skipped || last.detail === "the schedule was paused") return [];
-  return [{ ...item, tone: "warn", kind: "missed", text: `It skipped ${plural(last.skipped, "due time")}: ${last.detail}.` }];
-}
-
-/**
- * Reports a schedule that is not listed yet, because it has never had an owner.
- * @param {API.Group[]} groups
- * @param {API.Schedule[]} schedules
- * @returns {Problem[]}
- */
-export function unlistedScheduleProblems(groups, schedules) {
-  const listed = new Set(schedules.map((s) => s.name));
-  return (groups.find((g) => g.name === "schedules")?.workloads ?? []).filter((w) => w.status === "inactive" && !listed.has(w.key))
-    .map((w) => ({ tone: "bad", kind: "unowned", subject: "schedules/" + w.key, text: "No instance has run the schedule yet." }));
-}
+export const undeclaredProblems = ({ name, status }) => (status === "undeclared"
+  ? [{ tone: "warn", kind: status, subject: "schedules/" + name, href: href(["schedules", name]), text: "No running instance has the schedule. If it was removed, run miwnode forget." }]
+  : []);
 
 /** @param {API.Event} failure */
 export const failureText = ({ at, detail }) => `A run failed at ${dateTime(Date.parse(at))}: ${detail}`;
 
 /**
- * @param {[string, API.Event]} failure a key outside groups, and its last failure
- * @returns {Problem}
- */
-export const failureProblem = ([key, event]) => ({ tone: "bad", kind: "failing", subject: key, text: failureText(event), href: keyHref(key) });
-
-/**
- * A singleton leaves no trace when nobody can run it, so the cause is reported instead.
  * @param {API.Instance[]} nodes the instances of the nodes
  * @returns {Problem[]}
  */

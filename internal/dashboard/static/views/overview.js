@@ -1,8 +1,7 @@
 import { h } from "../lib/dom.js";
-import { number, plural } from "../lib/format.js";
+import { dateTime, number, plural } from "../lib/format.js";
 import * as attention from "../app/attention.js";
 import { connection } from "../app/connection.js";
-import { failingKeys } from "../app/failures.js";
 import { isInternal } from "../app/keys.js";
 import { nodeInstances } from "../app/owners.js";
 import * as query from "../app/queries.js";
@@ -19,7 +18,7 @@ export function overviewView() {
   return [
     heading("Overview"),
     h("div", { class: "tiles" }, quorumTiles(), workTile(), overlapTile()),
-    section("Needs attention", problemList()),
+    section("Needs attention", attentionSection()),
     memberSections(),
     section(["Ownership in the last 15 minutes", link(href(["timeline"]), "Full timeline")], loaded(query.history(1000), (history) => {
       const { keys, more } = mostRecent(cachedGrantsByKey(history.entries, undefined));
@@ -74,33 +73,45 @@ function overlapTile() {
   return tile("Overlapping runs", count ? number(count) + (overlaps.next ? "+" : "") : "None recorded", "in the events that the cluster keeps", count ? "bad" : "");
 }
 
-function problemList() {
+/** Shows the node's list of work, as miwnode status does, and then the problems of the cluster itself. */
+function attentionSection() {
   const { asOf, state } = connection();
-  const lists = { members: query.members(), instances: query.instances(), groups: query.groups(), workers: query.workers(), schedules: query.schedules(), leases: query.leases() };
-  const status = query.status().data, overlaps = query.overlaps().data;
-  const problems = [
+  const lists = { members: query.members(), instances: query.instances(), schedules: query.schedules() };
+  const status = query.status().data, overlaps = query.overlaps().data, groups = query.groups().data?.items ?? [];
+  const work = status?.attention?.map((item) => attention.workProblem(item, groups)) ?? [];
+  const cluster = [
     overlaps?.events.flatMap(attention.overlapProblems),
     status && attention.statusProblems(status),
     lists.members.data?.items.flatMap((m) => attention.memberProblems(m, nodeInstances().get(m.node_id), asOf))
       .filter((p) => p.kind !== "certificate" || p.subject !== status?.node_id), // the status has that warning
     attention.capacityProblems([...nodeInstances().values()]),
-    lists.groups.data?.items.flatMap(attention.groupProblems),
-    [...failingKeys()].map(attention.failureProblem),
-    lists.leases.data?.items.flatMap(attention.leaseProblems),
-    lists.workers.data?.items.flatMap(attention.workerProblems),
-    lists.schedules.data?.items.flatMap((s) => attention.scheduleProblems(s, asOf)),
-    lists.groups.data && lists.schedules.data && attention.unlistedScheduleProblems(lists.groups.data.items, lists.schedules.data.items),
     lists.instances.data?.items.flatMap(attention.instanceProblems),
+    lists.schedules.data?.items.flatMap(attention.undeclaredProblems),
   ].flatMap((found) => found ?? []).sort((p, q) => Number(q.tone === "bad") - Number(p.tone === "bad"));
-  const { shown, pager } = paginate(problems, "problems", 8);
-  const checked = status && overlaps && query.failures().data && Object.values(lists).every((result) => result.data);
+  const checked = status && overlaps && Object.values(lists).every((result) => result.data);
   const partial = Object.entries(lists).filter(([, result]) => result.data?.complete === false);
+  const counts = Object.entries(status?.attention_counts ?? {}).filter(([, count]) => count > 0).map(([kind, count]) => `${number(count)} ${kind}`);
   return [
-    problems.length > 0
-      ? h("ul", { class: "problems" }, shown.map((p) => h("li", { key: p.kind + p.subject },
-        h("span", { class: "badge " + p.tone }, p.kind), h("b", null, p.href ? link(p.href, p.subject) : p.subject), h("span", null, p.text))))
-      : h("p", { class: "dim", "aria-busy": String(!checked) }, !checked ? "Checking…" : state === "live" ? "Nothing needs attention." : "Nothing did when the data was last current."),
-    pager,
+    problemList(work, "work"),
+    (status?.attention_total ?? 0) > work.length && h("p", { class: "hint" }, `These are ${work.length} of ${counts.join(", ")}.`),
+    work.length > 0 && cluster.length > 0 && h("p", { class: "hint" }, "In the cluster itself:"),
+    problemList(cluster, "cluster"),
+    work.length + cluster.length === 0
+      && h("p", { class: "dim", "aria-busy": String(!checked) }, !checked ? "Checking…" : state === "live" ? "Nothing needs attention." : "Nothing did when the data was last current."),
     partial.map(([name, result]) => h("p", { class: "hint" }, `Only the first ${number(result.data?.items.length ?? 0)} ${name} were checked.`)),
+  ];
+}
+
+/**
+ * @param {import("../app/attention.js").Problem[]} problems
+ * @param {string} name
+ */
+function problemList(problems, name) {
+  const { shown, pager } = paginate(problems, name, 8);
+  return problems.length > 0 && [
+    h("ul", { class: "problems " + name }, shown.map((p) => h("li", { key: p.kind + (p.href ?? p.subject) },
+      h("span", { class: "badge " + p.tone }, p.kind), h("b", null, p.href ? link(p.href, p.subject) : p.subject),
+      h("span", null, p.text, p.since !== undefined && h("span", { class: "dim" }, ` Since ${dateTime(p.since)}.`))))),
+    pager,
   ];
 }
