@@ -81,6 +81,12 @@ func TestRoles_WorkerValuesStayHidden(t *testing.T) {
 		}
 	}
 
+	for deadline, tick := time.Now().Add(time.Minute), time.Tick(20*time.Millisecond); n.Attention().Counts["stuck"] == 0; <-tick {
+		if time.Now().After(deadline) {
+			t.Fatalf("the stuck worker is not listed: %+v", n.Attention())
+		}
+	}
+
 	// read calls a route with every parameter that could show a worker.
 	read := func(route, role string) (all string) {
 		method, path, _ := strings.Cut(strings.Replace(route, "{name}", "workers", 1), " ")
@@ -119,7 +125,7 @@ func TestRoles_WorkerValuesStayHidden(t *testing.T) {
 	}
 	want := []string{
 		"GET /v1/events", "GET /v1/events/recent", "GET /v1/groups", "GET /v1/groups/{name}", "GET /v1/groups/{name}/why",
-		"GET /v1/jobs", "GET /v1/leases", "GET /v1/workers", "GET /v1/workers/{id}",
+		"GET /v1/jobs", "GET /v1/leases", "GET /v1/status", "GET /v1/workers", "GET /v1/workers/{id}",
 	}
 	if slices.Sort(revealing); !slices.Equal(revealing, want) {
 		t.Errorf("admin sees the values in %v, want %v", revealing, want)

@@ -98,7 +98,7 @@ func newMetrics(n *Node) *metrics {
 		}, func() float64 { return float64(n.disk.State().Total) }),
 	)
 	m.reg.MustRegister(m.grants, m.ended, m.gap, m.apply, m.commit, m.renew, m.stop, m.overlaps, m.taskRestarts, &stateCollector{n: n})
-	m.reg.MustRegister(droppedLogRecords, credentialMetrics{&n.cfg}, scheduleMetrics{n}, workloadMetrics{n})
+	m.reg.MustRegister(droppedLogRecords, credentialMetrics{&n.cfg}, scheduleMetrics{n}, workloadMetrics{n}, usageMetrics{n})
 	return m
 }
 

@@ -122,6 +122,19 @@ func TestMetrics_FailingWork(t *testing.T) {
 	})
 }
 
+func TestMetrics_StateBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, nodetest.Config{Nodes: 1})
+		c.WaitReady()
+		acquire(t, c, 0, "k")
+		leases := metricValue(t, c.Node(0), "miw_state_bytes", "leases")
+		used := metricValue(t, c.Node(0), "miw_state_budget_used_bytes", "total")
+		if limit := metricValue(t, c.Node(0), "miw_state_budget_bytes", "total"); leases <= 0 || used <= leases || limit < 100*used {
+			t.Errorf("leases use %v bytes, and the state %v of %v", leases, used, limit)
+		}
+	})
+}
+
 func TestMetrics_DiskSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1)

@@ -178,6 +178,17 @@ groups:
           summary: A run of schedule {{ $labels.schedule }} in {{ $labels.job }} failed or was lost.
           runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeschedulefailed
 
+      - alert: MiwnodeStateBudgetNearlyFull
+        expr: |
+          max by (job, budget) (
+            miw_state_budget_used_bytes / miw_state_budget_bytes and on (job, instance) miw_ready == 1
+          ) >= 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The state of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its {{ $labels.budget }} budget.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodestatebudgetnearlyfull
+
       - alert: MiwnodeDiskSlow
         expr: max_over_time(miw_disk_write_pending_seconds[5m]) > 0.25
         for: 10m

@@ -374,6 +374,21 @@ tests:
           - {labels: '{alertname="MiwnodeScheduleFailed", severity="warning", job="a", schedule="new"}', value: 1}
       - {eval_time: 131m, expr: *firing, exp_samples: []}
 
+  - name: clients fill their budget, but not the whole state
+    interval: 1m
+    input_series:
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x10}
+      - {series: 'miw_state_budget_used_bytes{job="a", instance="1", budget="client"}', values: 89 95x9}
+      - {series: 'miw_state_budget_bytes{job="a", instance="1", budget="client"}', values: 100x10}
+      - {series: 'miw_state_budget_used_bytes{job="a", instance="1", budget="total"}', values: 89 95x9}
+      - {series: 'miw_state_budget_bytes{job="a", instance="1", budget="total"}', values: 200x10}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing, exp_samples: []}
+      - eval_time: 6m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeStateBudgetNearlyFull", severity="warning", job="a", budget="client"}', value: 1}
+
   - name: one disk stays slow, and another stalls once
     interval: 1m
     input_series:

@@ -1,0 +1,49 @@
+package node
+
+import (
+	"fmt"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// budgetWarnings reports the budgets of the replicated state that are nine tenths full.
+func budgetWarnings(u fsm.Usage) (warnings []string) {
+	for _, b := range u.Budgets {
+		if b.Bytes >= b.Limit/10*9 {
+			warnings = append(warnings, fmt.Sprintf(
+				"the replicated state uses %d MiB of its %s budget of %d MiB, beyond which clients are refused: close sessions, release leases, or shrink or delete groups",
+				b.Bytes>>20, b.Name, b.Limit>>20))
+		}
+	}
+	return warnings
+}
+
+// usageMetrics collects the size of the replicated state and its budgets.
+type usageMetrics struct{ n *Node }
+
+var (
+	descStateBytes = prometheus.NewDesc("miw_state_bytes", "Estimated memory of the replicated state, by table.", []string{"table"}, nil)
+	descBudgetUsed = prometheus.NewDesc("miw_state_budget_used_bytes", "Part of the replicated state that counts toward a budget.", []string{"budget"}, nil)
+	descBudget     = prometheus.NewDesc("miw_state_budget_bytes", "Size of a budget of the replicated state.", []string{"budget"}, nil)
+)
+
+// Describe implements prometheus.Collector.
+func (usageMetrics) Describe(ch chan<- *prometheus.Desc) {
+	ch <- descStateBytes
+	ch <- descBudgetUsed
+	ch <- descBudget
+}
+
+// Collect implements prometheus.Collector.
+func (m usageMetrics) Collect(ch chan<- prometheus.Metric) {
+	u := m.n.View().Usage()
+	for table, bytes := range u.Tables {
+		ch <- prometheus.MustNewConstMetric(descStateBytes, prometheus.GaugeValue, float64(bytes), table)
+	}
+	for _, b := range u.Budgets {
+		ch <- prometheus.MustNewConstMetric(descBudgetUsed, prometheus.GaugeValue, float64(b.Bytes), b.Name)
+		ch <- prometheus.MustNewConstMetric(descBudget, prometheus.GaugeValue, float64(b.Limit), b.Name)
+	}
+}
