@@ -56,6 +56,7 @@ var routeRoles = map[string]string{
 	"GET /v1/leases":           "admin read client",
 	"POST /v1/leases/acquire":  "admin client",
 	"POST /v1/leases/release":  "admin client",
+	"POST /v1/leases/stuck":    "admin client",
 	"POST /v1/leases/transfer": "admin",
 	"POST /v1/leases/revoke":   "admin",
 

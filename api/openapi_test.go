@@ -150,6 +150,7 @@ func TestOpenAPI_Fields(t *testing.T) {
 		AcquireRequest{},
 		Acquired{},
 		ReleaseRequest{},
+		StuckRequest{},
 		TransferRequest{},
 		RevokeRequest{},
 		StepDownRequest{},

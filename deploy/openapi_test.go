@@ -121,6 +121,7 @@ func TestOpenAPIMatchesLiveNode(t *testing.T) {
 	c.call(409, "POST", "/v1/leases/acquire", acquire, session, "second")
 	c.call(200, "POST", "/v1/sessions/"+text(session)+"/keepalive", "")
 	c.call(200, "POST", "/v1/jobs/record", `{"key": "k", "token": %s}`, token)
+	c.call(200, "POST", "/v1/leases/stuck", `{"key": "k", "session_id": %s, "token": %s, "detail": "stack"}`, session, token)
 	c.call(200, "POST", "/v1/leases/release", `{"key": "k", "session_id": %s, "token": %s}`, session, token)
 	c.call(200, "POST", "/v1/leases/acquire", acquire, session, "second")
 
