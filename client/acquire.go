@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // maxWait is the longest wait of one request.
@@ -45,19 +47,23 @@ type acquisition struct {
 	key                string
 	deadline           time.Time // of the wait; zero means none
 	lockDelay, minHold time.Duration
+	stallTimeout       time.Duration
 }
 
-// begin applies the options, and limits ctx if the wait is limited.
-func (c *Client) begin(ctx context.Context, key string, options []AcquireOption) (context.Context, context.CancelFunc, *acquisition) {
+func newAcquisition(key string, options []AcquireOption) (*acquisition, error) {
 	a := &acquisition{key: key}
-	for _, apply := range options {
-		apply(a)
+	if err := usercode.Apply(a, options); err != nil {
+		return nil, &Error{Code: "invalid_argument", Message: err.Error()}
 	}
+	return a, checkStallTimeout(a.stallTimeout)
+}
+
+// limit limits ctx if the wait is limited. timeout is that of a request.
+func (a *acquisition) limit(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if a.deadline.IsZero() {
-		return ctx, func() {}, a
+		return ctx, func() {}
 	}
-	ctx, cancel := context.WithDeadline(ctx, a.deadline.Add(c.cfg.Timeout+responseGrace))
-	return ctx, cancel, a
+	return context.WithDeadline(ctx, a.deadline.Add(timeout+responseGrace))
 }
 
 // remaining returns the time left to wait for the key.
@@ -74,7 +80,11 @@ func (a *acquisition) remaining() time.Duration {
 // All leases of Acquire share one session. If that is lost, its leases are lost and Acquire
 // opens another.
 func (c *Client) Acquire(ctx context.Context, key string, options ...AcquireOption) (*Lease, error) {
-	ctx, cancel, a := c.begin(ctx, key, options)
+	a, err := newAcquisition(key, options)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := a.limit(ctx, c.cfg.Timeout)
 	defer cancel()
 	for {
 		s, err := c.sharedSession(ctx)
@@ -106,7 +116,11 @@ func (c *Client) sharedSession(ctx context.Context) (*Session, error) {
 
 // Acquire is [Client.Acquire] in this session. It returns ErrLost if the session is lost.
 func (s *Session) Acquire(ctx context.Context, key string, options ...AcquireOption) (*Lease, error) {
-	ctx, cancel, a := s.c.begin(ctx, key, options)
+	a, err := newAcquisition(key, options)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := a.limit(ctx, s.c.cfg.Timeout)
 	defer cancel()
 	return s.acquire(ctx, a)
 }
@@ -131,6 +145,7 @@ func (s *Session) acquire(ctx context.Context, a *acquisition) (*Lease, error) {
 		err = l.claim(ctx, limit)
 	}
 	if err == nil {
+		l.watch(a.stallTimeout, l.released)
 		return l, nil
 	}
 	s.c.mu.Lock()

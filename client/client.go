@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/apiclient"
+	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/internal/bootclock"
 	"github.com/miwnode/miwnode/internal/credential"
 )
@@ -83,6 +84,7 @@ func (c *Client) readToken() error {
 // Close closes all sessions of the client, as [Session.Close] does, and makes calls in
 // progress return ErrClosed. Release leases and let Join return first.
 func (c *Client) Close() error {
+	defer asynclog.Flush(c.cfg.Logger)
 	c.mu.Lock()
 	c.cancel(ErrClosed)
 	sessions := slices.Collect(maps.Keys(c.sessions))

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/internal/duration"
 	"github.com/miwnode/miwnode/internal/userfile"
 )
@@ -45,7 +46,8 @@ type Config struct {
 	// default, calls retry until their context is done. Keep-alives are always retried.
 	Retry func(err error) bool
 	// Logger receives failovers, lost sessions and failed workloads. By default nothing is
-	// logged.
+	// logged. Its handler runs on a separate goroutine, and records are dropped if it blocks
+	// or fails.
 	Logger *slog.Logger
 }
 
@@ -98,7 +100,7 @@ const (
 func (cfg Config) withDefaults() (Config, error) {
 	cfg.TTL = cmp.Or(cfg.TTL, 10*time.Second)
 	cfg.Timeout = cmp.Or(cfg.Timeout, 5*time.Second)
-	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	cfg.Logger = asynclog.Wrap(cfg.Logger)
 	if cfg.Name == "" {
 		host, _ := os.Hostname()
 		program, _ := os.Executable()

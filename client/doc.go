@@ -17,6 +17,9 @@
 // a moment before it notices. Pass [Lease.Token] with every write, and have the receiving
 // system reject smaller tokens.
 //
+// A lease is renewed even if its work hangs. To detect that, call [Lease.Heartbeat] and set
+// [WithStallTimeout] or [Member].StallTimeout.
+//
 // Within one Client, a key has at most one Lease that has not been released, even if that lease
 // was lost or revoked.
 //

@@ -9,6 +9,7 @@ import (
 	"net/http"
 
 	"github.com/miwnode/miwnode/internal/apiclient"
+	"github.com/miwnode/miwnode/internal/stall"
 )
 
 var (
@@ -24,6 +25,9 @@ var (
 	// ErrMoved means that the cluster asked for the lease back: for a transfer, a drain, a
 	// pause or a rebalance. The lease stays held until it is released.
 	ErrMoved = errors.New("lease requested back")
+	// ErrStalled means that the work did not call [Lease.Heartbeat] within its stall timeout.
+	// The lease stays held until it is released.
+	ErrStalled = stall.Err
 	// ErrReleased means that Release was called.
 	ErrReleased = errors.New("lease released")
 	// ErrClosed means that the client or the session was closed, or that Join is returning.

@@ -6,11 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"runtime/debug"
 	"sync"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // Group is a set of workloads that its members share.
@@ -57,6 +58,11 @@ type Member struct {
 	Workloads []string
 	// Capacity is the total weight that this process accepts. The default is no limit.
 	Capacity float64
+	// StallTimeout is how long a run may go without calling [Lease.Heartbeat]. After that, its
+	// context is cancelled with ErrStalled, and it has failed whatever it returns. If it does not
+	// return within a second, the cluster lists it as stuck, and it keeps its lease. The minimum
+	// is 100ms, and the default is no limit.
+	StallTimeout time.Duration
 }
 
 // WorkloadFunc runs a workload. ctx is the context of the lease. The function must return when
@@ -69,8 +75,8 @@ type WorkloadFunc func(ctx context.Context, workload string, l *Lease) error
 // expires, or the client releases it a TTL after its validity ended if the session recovers.
 //
 // If run returns nil while the lease is held, it is called again after a fifth of the TTL, and
-// at most 2s. If it returns an error or panics, the failure is reported and the group assigns
-// the workload again, to another member if possible.
+// at most 2s. If it returns an error, panics or stalls, the failure is reported and the group
+// assigns the workload again, to another member if possible.
 //
 // If the session is lost, Join waits for all runs to return and joins again. When ctx is done,
 // it drains the runs, waits for them, leaves the group and returns nil. It returns an error if
@@ -79,6 +85,10 @@ func (c *Client) Join(ctx context.Context, m Member, run WorkloadFunc) error {
 	if m.Group == "" {
 		return errNoGroupName
 	}
+	if err := checkStallTimeout(m.StallTimeout); err != nil {
+		return err
+	}
+	defer asynclog.Flush(c.cfg.Logger)
 	for {
 		err := (&membership{c: c, member: m, run: run}).serve(ctx)
 		if ctx.Err() != nil {
@@ -101,7 +111,11 @@ type membership struct {
 
 // serve opens a session, joins the group, and returns when ctx is done or the session ends.
 func (m *membership) serve(ctx context.Context) error {
-	s, err := m.c.open(ctx, m.granted)
+	interval := renewEvery(m.c.cfg.TTL)
+	if m.member.StallTimeout > 0 {
+		interval = min(interval, takeoverPoll)
+	}
+	s, err := m.c.open(ctx, interval, m.granted)
 	if err != nil {
 		return err
 	}
@@ -143,20 +157,27 @@ func (m *membership) granted(l *Lease, workload string) {
 
 // hold runs a workload until it fails or must stop, and then releases it.
 func (m *membership) hold(l *Lease, workload string) {
-	err := errors.New("the run called runtime.Goexit instead of returning")
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("panic: %v", p)
-			m.c.cfg.Logger.Error("workload panicked", "key", l.key, "stack", string(debug.Stack()))
+	usercode.Run(func() error { return m.repeat(l, workload) }, func(err error) {
+		p, panicked := errors.AsType[*usercode.PanicError](err)
+		if panicked {
+			m.c.cfg.Logger.Error("workload panicked", "key", l.key, "stack", string(p.Stack))
 		}
 		failure := ""
-		if err != nil && !syncutil.IsClosed(l.draining) {
-			failure = fmt.Sprintf("%.512s", cmp.Or(err.Error(), "failed"))
+		// A run that was asked to stop may return any error.
+		if panicked || errors.Is(err, usercode.ErrGoexit) || err != nil && !syncutil.IsClosed(l.draining) {
+			failure = cmp.Or(fmt.Sprintf("%.512s", fmt.Sprint(err)), "failed")
 			m.c.cfg.Logger.Warn("workload failed", "key", l.key, "token", l.token, "error", err)
 		}
 		_ = l.release(context.Background(), failure) // retried in the background
-	}()
-	err = m.repeat(l, workload)
+	})
+}
+
+// runOnce calls the member's function under its stall timeout.
+func (m *membership) runOnce(l *Lease, workload string) error {
+	returned := make(chan struct{})
+	defer close(returned)
+	l.watch(m.member.StallTimeout, returned)
+	return m.run(l.ctx, workload, l)
 }
 
 func (m *membership) repeat(l *Lease, workload string) error {
@@ -164,7 +185,7 @@ func (m *membership) repeat(l *Lease, workload string) error {
 		return nil
 	}
 	for l.Valid() && !syncutil.IsClosed(l.draining) {
-		if err := m.run(l.ctx, workload, l); err != nil {
+		if err := m.runOnce(l, workload); err != nil {
 			return err
 		}
 		select {

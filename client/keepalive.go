@@ -53,7 +53,7 @@ func (s *Session) keepAliveLoop(opened time.Duration) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	var results chan keepAliveResult // not nil while a keep-alive is in flight
-	renewAt := opened + renewEvery(c.cfg.TTL)
+	renewAt := opened + s.interval
 	for {
 		kick := s.kick
 		if results != nil {
@@ -79,7 +79,7 @@ func (s *Session) keepAliveLoop(opened time.Duration) {
 		wake := s.expire(now)
 		c.mu.Unlock()
 		if results == nil && now >= renewAt && s.ctx.Err() == nil {
-			results, renewAt = make(chan keepAliveResult, 1), now+renewEvery(c.cfg.TTL)
+			results, renewAt = make(chan keepAliveResult, 1), now+s.interval
 			go s.keepAlive(results)
 		}
 		if results == nil {

@@ -1,11 +1,13 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/stall"
 	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
@@ -19,6 +21,7 @@ type Lease struct {
 	cancel   context.CancelCauseFunc
 	draining chan struct{}
 	released chan struct{} // closed once no work runs under the lease
+	pulse    stall.Pulse
 
 	// The rest is guarded by the client's mutex.
 	lockDelay  time.Duration
@@ -55,8 +58,9 @@ func (l *Lease) Key() string { return l.key }
 func (l *Lease) Token() uint64 { return l.token }
 
 // Context returns a context that is cancelled when the work under the lease must stop. Its
-// cause matches ErrLost, ErrRevoked, ErrMoved, ErrClosed or ErrReleased. The client learns of
-// a revocation or a move with the next keep-alive: within a fifth of the TTL, and at most 2s.
+// cause matches ErrLost, ErrRevoked, ErrMoved, ErrStalled, ErrClosed or ErrReleased. The client
+// learns of a revocation or a move with the next keep-alive: within a fifth of the TTL, and at
+// most 2s.
 func (l *Lease) Context() context.Context { return l.ctx }
 
 // Draining returns a channel that is closed when the work should finish what it is doing and
@@ -97,7 +101,7 @@ func (l *Lease) release(ctx context.Context, failure string) error {
 	c := l.s.c
 	c.mu.Lock()
 	if l.vacate() {
-		l.failure = failure
+		l.failure = cmp.Or(l.failure, failure)
 	}
 	l.releases++
 	c.mu.Unlock()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/apiclient"
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 const (
@@ -138,8 +139,8 @@ func (k *call) run(ctx context.Context) attempt {
 				}
 			case k.key != "" && k.req.keyOptional && codeOf(a.err) == "overloaded":
 				k.key = "" // the table of keys may be full
-			default:
-				again = again && k.retry(a.err)
+			case again:
+				again, a.err = k.retry(a.err)
 			}
 			last = a.err
 			if failures++; failures%len(k.c.nodes) == 0 {
@@ -151,11 +152,20 @@ func (k *call) run(ctx context.Context) attempt {
 	}
 }
 
-func (k *call) retry(err error) bool {
+// retry reports whether to try again after err. It returns err, with the reason if Config.Retry
+// did not return.
+func (k *call) retry(err error) (again bool, _ error) {
 	if k.req.retry != nil {
-		return k.req.retry(err)
+		return k.req.retry(err), err
 	}
-	return k.c.cfg.Retry == nil || k.c.cfg.Retry(err)
+	if k.c.cfg.Retry == nil {
+		return true, err
+	}
+	if failure := usercode.Do(func() { again = k.c.cfg.Retry(err) }); failure != nil {
+		k.c.cfg.Logger.Error("Config.Retry failed", "error", failure)
+		return false, fmt.Errorf("%w (Config.Retry: %v)", err, failure)
+	}
+	return again, err
 }
 
 // content returns the body of the next attempt, and how long the node may wait for a key.

@@ -14,13 +14,14 @@ import (
 // the background. A lost session stays lost. Most programs use [Client.Acquire] instead, which
 // opens sessions as needed.
 type Session struct {
-	c       *Client
-	id      string
-	ctx     context.Context
-	cancel  context.CancelCauseFunc
-	kick    chan struct{} // requests a keep-alive now
-	renewed syncutil.Broadcast
-	granted func(l *Lease, workload string) // receives the grants of a group, under c.mu; may be nil
+	c        *Client
+	id       string
+	ctx      context.Context
+	cancel   context.CancelCauseFunc
+	kick     chan struct{} // requests a keep-alive now
+	renewed  syncutil.Broadcast
+	granted  func(l *Lease, workload string) // receives the grants of a group, under c.mu; may be nil
+	interval time.Duration                   // between keep-alives
 
 	// The rest is guarded by c.mu.
 	validUntil time.Duration             // on c.now
@@ -44,14 +45,16 @@ type pendingAcquire struct {
 }
 
 // OpenSession opens a session. The caller must close it.
-func (c *Client) OpenSession(ctx context.Context) (*Session, error) { return c.open(ctx, nil) }
+func (c *Client) OpenSession(ctx context.Context) (*Session, error) {
+	return c.open(ctx, renewEvery(c.cfg.TTL), nil)
+}
 
 // open opens a session. With granted, the session is an instance, which can join groups.
-func (c *Client) open(ctx context.Context, granted func(*Lease, string)) (*Session, error) {
+func (c *Client) open(ctx context.Context, interval time.Duration, granted func(*Lease, string)) (*Session, error) {
 	ctx, cancel := within(ctx, c.ctx)
 	defer cancel()
 	s := &Session{
-		c: c, kick: make(chan struct{}, 1), granted: granted,
+		c: c, kick: make(chan struct{}, 1), granted: granted, interval: interval,
 		leases: map[uint64]*Lease{}, pending: map[string]pendingAcquire{}, lookups: map[uint64]*time.Timer{},
 	}
 	sent, err := s.establish(ctx)

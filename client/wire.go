@@ -64,6 +64,13 @@ type releaseRequest struct {
 	Failure   string `json:"failure,omitempty"`
 }
 
+type stuckRequest struct {
+	Key       string `json:"key"`
+	Token     uint64 `json:"token"`
+	SessionID string `json:"session_id"`
+	Detail    string `json:"detail"`
+}
+
 type leasesResponse struct {
 	Leases []struct {
 		Token  uint64 `json:"token"`
