@@ -21,6 +21,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/stall"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -52,11 +53,14 @@ With --min-hold, nobody gets the key again until that long after the grant, but 
 still returns when the command ends. Combine it with --wait 0s so that a job that cron
 starts on several hosts runs only once, however short it is.
 
+With --stall-timeout, the command must touch the file in MIW_HEARTBEAT_FILE at least
+that often. Otherwise it is stopped, and the lease is released as failed.
+
 The exit code is that of the command, or one of these:
 
   69     no node or no quorum was available during all of --wait, or the socket
          denies access
-  75     the lease was lost
+  75     the lease was lost, or the command stalled
   124    --wait timed out
   126    the command cannot be run
   127    the command was not found
@@ -92,6 +96,9 @@ The exit code is that of the command, or one of these:
 			if e.minHold < 0 || e.minHold > fsm.MaxMinHold {
 				return cmdutil.UsageError(cmd, "--min-hold is %v: it must be between 0s and %v", e.minHold, fsm.MaxMinHold)
 			}
+			if err := stall.Check(e.stallTimeout); err != nil {
+				return cmdutil.UsageError(cmd, "--stall-timeout is %v: %v", e.stallTimeout, err)
+			}
 			c, err := a.client(cmd)
 			if err != nil {
 				return err
@@ -111,6 +118,7 @@ The exit code is that of the command, or one of these:
 	cmd.Flags().DurationVar(&e.ttl, "ttl", node.DefaultSessionTTL, "TTL of the session that holds the lease, from 2s to 60s, and long enough for the node's margin")
 	cmd.Flags().DurationVar(&e.linger, "linger", 10*time.Second, "maximum time for processes that the command leaves running to finish")
 	cmd.Flags().DurationVar(&e.minHold, "min-hold", 0, "keep the key unavailable until this long after the grant, even if the command ends sooner")
+	cmd.Flags().DurationVar(&e.stallTimeout, "stall-timeout", 0, "stop the command if it does not touch $MIW_HEARTBEAT_FILE for this long (default: no limit)")
 	return cmd
 }
 
@@ -125,6 +133,9 @@ type execution struct {
 	linger  time.Duration
 	minHold time.Duration
 	argv    []string
+
+	stallTimeout time.Duration
+	stalls       *cmdutil.StallWatch
 
 	sawInterrupt bool // this process or the command got SIGINT
 }
@@ -145,6 +156,11 @@ func (e *execution) run(ctx context.Context) error {
 	defer g.Close(context.WithoutCancel(ctx))
 	signals := cmdutil.NotifyForwardable()
 	defer signals.Stop()
+	// Before the grant, so that a failure does not use up a minimum hold.
+	if e.stalls, err = cmdutil.NewStallWatch(e.stallTimeout, ""); err != nil {
+		return err
+	}
+	defer e.stalls.Close()
 
 	w, err := e.newWaiter()
 	if err != nil {
@@ -186,8 +202,9 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *client.Ses
 	if err := g.Feed(e.feed(s, lease)); err != nil {
 		return err
 	}
+	env := []string{"MIW_KEY=" + e.key, fmt.Sprintf("MIW_TOKEN=%d", lease.Token()), "MIW_ADDR=" + absoluteAddr(e.client.Addr())}
 	p, err := g.Spawn(ctx, guard.Spec{
-		Argv: e.argv, Env: append(os.Environ(), "MIW_KEY="+e.key, fmt.Sprintf("MIW_TOKEN=%d", lease.Token()), "MIW_ADDR="+absoluteAddr(e.client.Addr())),
+		Argv: e.argv, Env: slices.Concat(os.Environ(), env, e.stalls.Env()),
 		Stdin: asFile(e.a.stdin), Stdout: asFile(e.a.stdout), Stderr: asFile(e.a.stderr),
 		Key: e.key, Token: lease.Token(),
 		Linger: e.linger, LingerAfterTerm: max(e.linger, node.DefaultDrainTimeout),
@@ -198,6 +215,7 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *client.Ses
 		}
 		return fmt.Errorf("start %s: %w", e.argv[0], err)
 	}
+	e.stalls.Start(lease.Context(), p, stopBudget(e.ttl), e.stuckReporter(s, lease))
 	lost := e.watch(g, p, s, lease, signals)
 	status, err := p.Wait(context.WithoutCancel(ctx))
 	if err != nil {
@@ -208,6 +226,9 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *client.Ses
 		asynclog.Within(cmdutil.StderrTimeout, func() {
 			cmdutil.PrintLine(e.a.stderr, "miwnode exec: stopped processes that the command left running (see --linger): %s", strings.Join(left, ", "))
 		})
+	}
+	if err := e.stalls.Err(); err != nil {
+		return e.releaseStalled(ctx, s, lease, err)
 	}
 	switch {
 	case lost == nil && (status.Reason == guard.ReasonDeadline):

@@ -92,10 +92,11 @@ var All = []Setting{
 	{"group", KindList, "", "YAML or JSON file that defines groups of commands, which are distributed across the nodes in each group (repeatable)"},
 	{"crontab", KindList, "", "user crontab whose entries run on one node at each due time (repeatable)"},
 	{"singleton", KindLines, "", "run a command on exactly one node, as KEY=CMD (repeatable)"},
+	{"stall-timeout", KindDuration, "", "stop and retry a command of --singleton or --group that does not touch $MIW_HEARTBEAT_FILE for this long (default: no limit)"},
 }
 
-// commandSettings declare commands, which only miwnode start runs.
-var commandSettings = []string{"group", "crontab", "singleton"}
+// commandSettings concern commands, which only miwnode start runs.
+var commandSettings = []string{"group", "crontab", "singleton", "stall-timeout"}
 
 // credentialSettings turn authentication or encryption off when they are empty.
 var credentialSettings = []string{"api-token-file", "api-read-token-file", "api-client-token-file", "gossip-key-file", "secret-file", "tls-ca", "tls-cert", "tls-key"}

@@ -5,6 +5,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
@@ -18,6 +19,8 @@ type startConfig struct {
 	singletons []singleton
 	groups     []groupFile
 	crontabs   []crontabFile
+	// stallTimeout applies to singletons, and to workloads whose file gives none.
+	stallTimeout time.Duration
 
 	settings settings.Values
 	valid    bool     // build found no error
@@ -38,6 +41,7 @@ func build(s settings.Values, stderr io.Writer) (startConfig, error) {
 	var c startConfig
 	b.Apply(&c.Config, stderr)
 	c.singletons = parseSingletons(b)
+	c.stallTimeout = readStallTimeout(b)
 	c.groups = readGroups(b)
 	c.crontabs = readCrontabs(b, nil)
 	if err := checkSchedulesGroup(c.groups, c.singletons, c.crontabs); err != nil {

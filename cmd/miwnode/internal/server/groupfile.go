@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"go.yaml.in/yaml/v3"
 
@@ -26,6 +27,8 @@ type groupFile struct {
 	maxMoves  int
 	capacity  float64
 	workloads []groupWorkload
+
+	stallTimeout *time.Duration // nil means that of the node
 }
 
 // groupWorkload is a command that runs on one of the nodes that declare it.
@@ -35,6 +38,8 @@ type groupWorkload struct {
 	weight      float64
 	labels      map[string]string
 	argv        []string
+
+	stallTimeout *time.Duration // nil means that of the group
 }
 
 // groupReader parses a group file strictly. It reports all errors at once, with line numbers.
@@ -141,6 +146,14 @@ func (r *groupReader) number(name string, into *float64) func(*yaml.Node) {
 	}
 }
 
+func (r *groupReader) stallTimeout(n *yaml.Node) *time.Duration {
+	d, err := parseStallTimeout(n.Value)
+	if err != nil {
+		r.errorf(n, "stall_timeout is %.60q: %w", n.Value, err)
+	}
+	return &d
+}
+
 func (r *groupReader) oneOf(name string, into *string, allowed ...string) func(*yaml.Node) {
 	return func(n *yaml.Node) {
 		if !slices.Contains(allowed, n.Value) {
@@ -168,8 +181,9 @@ func (r *groupReader) read(n *yaml.Node, g *groupFile) {
 			}
 			g.maxMoves = int(moves)
 		},
-		"capacity":  r.number("capacity", &g.capacity),
-		"workloads": func(n *yaml.Node) { r.workloads(n, g) },
+		"capacity":      r.number("capacity", &g.capacity),
+		"stall_timeout": func(n *yaml.Node) { g.stallTimeout = r.stallTimeout(n) },
+		"workloads":     func(n *yaml.Node) { r.workloads(n, g) },
 	})
 	for _, name := range []string{"group", "workloads"} {
 		if !given[name] && n.Kind == yaml.MappingNode {
@@ -203,11 +217,12 @@ func (r *groupReader) workload(n *yaml.Node) (w groupWorkload) {
 	w.weight = 1
 	errsBefore := r.errs.Total
 	given := r.fields(n, "a workload", map[string]func(*yaml.Node){
-		"key":          r.text("key", &w.key),
-		"display_name": r.text("display_name", &w.displayName),
-		"weight":       r.number("weight", &w.weight),
-		"labels":       func(n *yaml.Node) { w.labels = r.labels(n) },
-		"run":          func(n *yaml.Node) { w.argv = r.command(n) },
+		"key":           r.text("key", &w.key),
+		"display_name":  r.text("display_name", &w.displayName),
+		"weight":        r.number("weight", &w.weight),
+		"labels":        func(n *yaml.Node) { w.labels = r.labels(n) },
+		"stall_timeout": func(n *yaml.Node) { w.stallTimeout = r.stallTimeout(n) },
+		"run":           func(n *yaml.Node) { w.argv = r.command(n) },
 	})
 	if n.Kind != yaml.MappingNode {
 		return w

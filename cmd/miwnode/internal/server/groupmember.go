@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -31,6 +32,11 @@ type workloadCommand struct {
 	outdated chan struct{} // closed when the file has another command, or none
 }
 
+// equal reports whether a run of c can continue as a run of other.
+func (c workloadCommand) equal(other workloadCommand) bool {
+	return slices.Equal(c.argv, other.argv) && c.stallTimeout == other.stallTimeout
+}
+
 func newGroupMember(svc *service.Service, f groupFile, cfg startConfig) (*groupMember, error) {
 	assigner, err := coord.AssignerOf(f.assigner)
 	if err != nil {
@@ -43,7 +49,9 @@ func newGroupMember(svc *service.Service, f groupFile, cfg startConfig) (*groupM
 	m.commands = make(map[string]workloadCommand, len(f.workloads))
 	for _, w := range f.workloads {
 		m.group.Workloads = append(m.group.Workloads, coord.Workload{Key: w.key, DisplayName: w.displayName, Weight: w.weight, Labels: w.labels})
-		m.commands[w.key] = workloadCommand{newCommand(svc.Node, singleton{fsm.WorkloadKey(f.name, w.key), w.argv}, cfg), make(chan struct{})}
+		c := newCommand(svc.Node, singleton{fsm.WorkloadKey(f.name, w.key), w.argv}, cfg)
+		c.stallTimeout = *cmp.Or(w.stallTimeout, f.stallTimeout, &cfg.stallTimeout)
+		m.commands[w.key] = workloadCommand{c, make(chan struct{})}
 	}
 	m.coordinator, err = coord.NewCoordinator(svc.Cluster, m.group, m.run, func(c *coord.CoordinatorConfig) { *c = svc.CoordinatorConfig() })
 	return m, err
@@ -68,7 +76,7 @@ func (m *groupMember) update(next *groupMember) (string, error) {
 		case !known:
 			added = append(added, w.Key)
 			continue
-		case slices.Equal(m.commands[w.Key].argv, next.commands[w.Key].argv):
+		case m.commands[w.Key].equal(next.commands[w.Key]):
 			next.commands[w.Key] = m.commands[w.Key]
 		default:
 			replaced = append(replaced, w.Key)

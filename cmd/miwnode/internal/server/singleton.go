@@ -8,22 +8,26 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/internal/service"
+	"github.com/miwnode/miwnode/internal/stall"
 	"github.com/miwnode/miwnode/node"
 )
 
 // addSingleton declares a singleton whose work is a command that the guard runs.
 func addSingleton(svc *service.Service, s singleton, cfg startConfig) error {
 	c := newCommand(svc.Node, s, cfg)
+	c.stallTimeout = cfg.stallTimeout
 	return svc.Singleton(s.key, func(ctx context.Context, l *coord.Lease) error { return c.run(ctx, l) })
 }
 
@@ -38,6 +42,8 @@ type command struct {
 	addr   string
 	timing node.Timing
 	log    *slog.Logger
+
+	stallTimeout time.Duration // 0 means none
 }
 
 // lease is the part of a coord.Lease that a command uses.
@@ -47,9 +53,12 @@ type lease interface {
 }
 
 // run runs the command until it exits or has to stop. It returns nil if the command was
-// asked to stop or exited with code 0.
+// asked to stop or exited with code 0, unless it had stalled.
 func (c *command) run(ctx context.Context, l lease) error {
 	status, stopRequested, err := c.execute(ctx, l, guard.Spec{Linger: c.timing.StopBudget})
+	if errors.Is(err, stall.Err) {
+		return err
+	}
 	if err != nil {
 		return fmt.Errorf("start %s: %w", strings.Join(c.argv, " "), err)
 	}
@@ -60,14 +69,19 @@ func (c *command) run(ctx context.Context, l lease) error {
 }
 
 // execute runs the command with the directory, input, additional variables and Linger of spec,
-// and logs its output. It fails only if the command cannot be started.
+// and logs its output. It fails only if the command cannot be started, or stalls.
 func (c *command) execute(ctx context.Context, l lease, spec guard.Spec) (_ guard.Status, stopRequested bool, _ error) {
+	stalls, err := cmdutil.NewStallWatch(c.stallTimeout, filepath.Dir(c.addr))
+	if err != nil {
+		return guard.Status{}, false, err
+	}
+	defer stalls.Close()
 	logged, out, errOut, err := c.logPipes()
 	if err != nil {
 		return guard.Status{}, false, err
 	}
 	spec.Argv, spec.Key, spec.Token, spec.Stdout, spec.Stderr = c.argv, c.key, l.Token(), out, errOut
-	spec.Env = slices.Concat(os.Environ(), spec.Env, []string{"MIW_KEY=" + c.key, fmt.Sprintf("MIW_TOKEN=%d", l.Token()), "MIW_ADDR=" + c.addr})
+	spec.Env = slices.Concat(os.Environ(), spec.Env, stalls.Env(), []string{"MIW_KEY=" + c.key, fmt.Sprintf("MIW_TOKEN=%d", l.Token()), "MIW_ADDR=" + c.addr})
 	spec.LingerAfterTerm = -1 // supervise ends a drain
 	p, err := c.node.Spawn(ctx, spec)
 	_, _ = out.Close(), errOut.Close() // the command has its own copies
@@ -76,10 +90,11 @@ func (c *command) execute(ctx context.Context, l lease, spec guard.Spec) (_ guar
 		return guard.Status{}, false, err
 	}
 	c.log.Info("command started", "pid", p.PID(), "token", l.Token(), "command", strings.Join(c.argv, " "))
+	stalls.Start(ctx, p, c.timing.StopBudget, c.stuckReporter(l.Token()))
 	stopRequested = c.supervise(ctx, l, p)
 	status, _ := p.Wait(context.WithoutCancel(ctx)) // fails only if the context is done
 	c.log.Info("command exited", "pid", p.PID(), "how", status.String())
-	return status, stopRequested, nil
+	return status, stopRequested, stalls.Err()
 }
 
 // supervise waits for the command to exit, and stops it on a drain or when ctx is done. It

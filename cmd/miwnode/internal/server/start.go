@@ -57,7 +57,8 @@ command gets MIW_KEY, MIW_TOKEN and MIW_ADDR in its environment. It receives SIG
 when it must stop, and it is killed with all its descendants before the lease can
 pass to another node. A command that exits with code 0 runs again after about 2s
 under the same lease. A command that fails releases the lease and is retried with
-increasing backoff.
+increasing backoff. With --stall-timeout, a command that does not touch the file in
+MIW_HEARTBEAT_FILE for that long is stopped, and has failed.
 
 --group reads a YAML or JSON file of workloads, each of which is such a command. Each
 YAML document in the file is one group. The nodes in the group distribute the
@@ -66,6 +67,7 @@ workloads, so that each runs on one node:
     group: shards
     assigner: sticky       # or balanced, primary
     rebalance: graceful    # or immediate
+    stall_timeout: 1m      # optional; overrides --stall-timeout
     workloads:
       - key: a
         weight: 2          # optional

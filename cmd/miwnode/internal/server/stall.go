@@ -1,0 +1,50 @@
+package server
+
+import (
+	"context"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/duration"
+	"github.com/miwnode/miwnode/internal/settings"
+	"github.com/miwnode/miwnode/internal/stall"
+)
+
+func parseStallTimeout(text string) (time.Duration, error) {
+	d, err := duration.Parse(text)
+	if err != nil {
+		return 0, err
+	}
+	return d, stall.Check(d)
+}
+
+// readStallTimeout returns the value of --stall-timeout, or 0.
+func readStallTimeout(b *settings.Builder) time.Duration {
+	text := b.Values["stall-timeout"].Text()
+	if text == "" {
+		return 0
+	}
+	d, err := parseStallTimeout(text)
+	if err != nil {
+		b.Errorf("stall-timeout", "is %q: %w", text, err)
+	} else if d > 0 && b.Values["singleton"].Text() == "" && b.Values["group"].Text() == "" {
+		b.Notef("stall-timeout", "has no effect: it applies only to the commands of --singleton and --group")
+	}
+	return d
+}
+
+// stuckReporter returns a function that marks the grant as stuck in the cluster.
+func (c *command) stuckReporter(token uint64) func(context.Context, string) error {
+	return func(ctx context.Context, detail string) error {
+		l, held := c.node.View().Lease(c.key)
+		if !held || l.Token != token {
+			return nil
+		}
+		c.log.Error("stalled command has not exited after SIGKILL; its lease stays held", "token", token)
+		res, err := c.node.Submit(ctx, &fsm.RecordStuck{Key: c.key, Token: token, SessionId: l.SessionID, Detail: detail})
+		if err != nil {
+			return err
+		}
+		return fsm.ResultErr(res)
+	}
+}
