@@ -329,6 +329,17 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Accepted'}
         default: {$ref: '#/components/responses/Error'}
+  /v1/leases/stuck:
+    post:
+      summary: Report that the work under a lease was told to stop and has not.
+      description: The lease stays held, and is listed as stuck until it ends. A second report changes nothing.
+      operationId: reportStuck
+      x-roles: [admin, client]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/StuckRequest'}}}}
+      responses:
+        '200': {$ref: '#/components/responses/Accepted'}
+        default: {$ref: '#/components/responses/Error'}
   /v1/leases/transfer:
     post:
       summary: Ask the holder to hand the lease to a waiter of another instance.
@@ -1081,6 +1092,15 @@ components:
         token: {$ref: '#/components/schemas/Token'}
         session_id: {type: string}
         failure: {type: string, description: 'Reports that the run failed, and why. It is cut to 512 bytes, and control characters become spaces.'}
+    StuckRequest:
+      type: object
+      additionalProperties: false
+      required: [key, token, session_id]
+      properties:
+        key: {type: string}
+        token: {$ref: '#/components/schemas/Token'}
+        session_id: {type: string}
+        detail: {type: string, description: The reason and the stack of the work. It is cut to 16 KiB.}
     TransferRequest:
       type: object
       additionalProperties: false
