@@ -10,6 +10,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/internal/credential"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node"
 )
 
 // ProbeHandler serves GET /healthz, /readyz and /metrics without a token, and nothing else.
@@ -31,7 +32,15 @@ func (a *App) AdminHandler() (http.Handler, error) {
 // InsecureAdminHandler is like [App.AdminHandler], but requires no token. Anyone who can call
 // it controls the cluster, and can run code on every node that runs exec workers.
 func (a *App) InsecureAdminHandler() http.Handler {
-	return a.onceListening(func() http.Handler { return api.Handler(a.svc.Node, a.svc.APIOptions()...) })
+	return a.onceListening(func() http.Handler { return api.Handler(insecureNode{a.svc.Node}, a.svc.APIOptions()...) })
+}
+
+// insecureNode is the node behind InsecureAdminHandler.
+type insecureNode struct{ *node.Node }
+
+// TokenAdvice gives package api the words for its warning about a handler without a token.
+func (insecureNode) TokenAdvice() (handler, fix string) {
+	return "InsecureAdminHandler", "keep it behind your own authentication, or use AdminHandler and set MIW_API_TOKEN_FILE"
 }
 
 // onceListening defers the creation of a handler, which depends on the declarations.
