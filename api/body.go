@@ -2,7 +2,7 @@ package api
 
 import (
 	"bytes"
-	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
@@ -20,11 +20,14 @@ const (
 	// smallBody is the largest body that does not count against bodyBudget, so
 	// that keep-alives and lease calls never queue behind large requests.
 	smallBody = 8 << 10
-	// bodyBudget bounds the total size of the bodies that a handler is working on.
+	// bodyBudget bounds the total size of the bodies that a handler is working on for one role.
 	bodyBudget = maxGroupBody
 	// minReservation is the least that a body takes of the budget. A short one can
 	// still hold 10,000 workloads.
 	minReservation = bodyBudget / 16
+	// A small body counts against bodyBudget if it lists more than fewEntries, because each
+	// takes about entryBytes once it is decoded.
+	fewEntries, entryBytes = 32, 256
 )
 
 // bodyTimeout bounds the reading of a request body, so that a slow client cannot hold a
@@ -71,7 +74,28 @@ func (c *call) readBody(limit int64) error {
 	}
 	c.w.Header().Del("Connection")
 	c.body = buf.Bytes()
+	if c.reserved == 0 {
+		if n := countListed(c.body); n > fewEntries {
+			return c.reserve(int64(n * entryBytes))
+		}
+	}
 	return nil
+}
+
+// countListed estimates the entries in the lists of a body, with their fields and labels.
+func countListed(body []byte) (n int) {
+	if bytes.IndexByte(body, '[') < 0 {
+		return 0
+	}
+	if body = bytes.TrimSpace(body); !json.Valid(body) || body[0] != '{' { // perhaps not UTF-8
+		return bytes.Count(body, []byte{','})
+	}
+	for _, value := range elements(body) {
+		if value[0] == '[' {
+			n += bytes.Count(value, []byte{','})
+		}
+	}
+	return n
 }
 
 // discardBody reads the body of a refused request, bounded in size and time. A client that is
@@ -84,12 +108,12 @@ func discardBody(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.CopyN(io.Discard, r.Body, artifact.MaxUpload+1)
 }
 
-// reserve waits for size bytes of the handler's budget.
+// reserve waits for size bytes of the role's budget.
 func (c *call) reserve(size int64) error {
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(c.context(), c.timeoutOr(defaultTimeout))
+	ctx, cancel := c.queueContext()
 	defer cancel()
-	if c.h.bodies.Acquire(ctx, size) != nil {
+	if c.share.bodies.Acquire(ctx, size) != nil {
 		return fsm.Errorf(fsm.CodeOverloaded, "too many large requests at once (%d MiB are processed at a time): retry later", bodyBudget>>20)
 	}
 	c.reserved, c.queued = size, time.Since(began)
@@ -99,7 +123,7 @@ func (c *call) reserve(size int64) error {
 // releaseBody drops the body and returns its share of the budget.
 func (c *call) releaseBody() {
 	if c.reserved > 0 {
-		c.h.bodies.Release(c.reserved)
+		c.share.bodies.Release(c.reserved)
 	}
 	c.body, c.reserved = nil, 0
 }

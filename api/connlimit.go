@@ -3,7 +3,6 @@ package api
 import (
 	"container/list"
 	"context"
-	"crypto/tls"
 	"log/slog"
 	"net"
 	"net/http"
@@ -103,15 +102,20 @@ func (l *connLimiter) tryAdmit(conn net.Conn) (evicted net.Conn, ok bool) {
 }
 
 // markBusy protects a request's connection until the response has been sent. It
-// returns false if the connection has been evicted already.
-func (l *connLimiter) markBusy(r *http.Request) bool {
+// returns false if the connection has been evicted already. Only admin is protected on
+// the last sixteenth of the connections, so other roles cannot keep new clients out.
+func (l *connLimiter) markBusy(r *http.Request, role role) bool {
 	conn, _ := r.Context().Value(connKey{}).(net.Conn)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	e, open := l.open[conn]
-	if e != nil {
-		l.idle.Remove(e)
-		l.open[conn] = nil
+	if e == nil {
+		return open
+	}
+	protect := role == roleAdmin || len(l.open)-l.idle.Len() < l.limit-l.limit/16
+	l.idle.Remove(e)
+	if l.open[conn] = nil; !protect {
+		l.addIdle(conn)
 	}
 	return open
 }
@@ -128,9 +132,12 @@ func (l *connLimiter) remove(conn net.Conn) {
 }
 
 // closeSocket closes conn without the TLS alert, whose write may block.
-func closeSocket(conn net.Conn) {
-	if secured, ok := conn.(*tls.Conn); ok {
-		conn = secured.NetConn()
+func closeSocket(conn net.Conn) { _ = socketOf(conn).Close() }
+
+// socketOf returns the connection below TLS and other wrappers.
+func socketOf(conn net.Conn) net.Conn {
+	if wrapper, ok := conn.(interface{ NetConn() net.Conn }); ok {
+		return socketOf(wrapper.NetConn())
 	}
-	_ = conn.Close()
+	return conn
 }

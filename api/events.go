@@ -22,6 +22,11 @@ const (
 	writeTimeout = 30 * time.Second
 	// eventBatch is the most events per write.
 	eventBatch = 512
+	// eventBatchBytes is the most per write, not counting its last event. It is all that a stream
+	// holds while its reader is slow.
+	eventBatchBytes = 8 << 10
+	// maxEventTypes bounds ?type=, which a stream keeps.
+	maxEventTypes = 256
 )
 
 // Resync is the data of a resync event. The cluster no longer has all events up to Revision.
@@ -38,7 +43,7 @@ func (c *call) events() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	if _, _, err := c.read(); err != nil {
+	if _, _, err := c.readBrief(); err != nil {
 		return nil, 0, err
 	}
 	at, err := c.eventsFrom()
@@ -157,7 +162,7 @@ type stream struct {
 // advance sends one batch of new events. more reports that further events are ready, and ok
 // that the reader is still connected and the replica still serves reads.
 func (s *stream) advance() (more, ok bool) {
-	if _, _, err := s.c.read(); err != nil {
+	if _, _, err := s.c.readBrief(); err != nil {
 		return false, false
 	}
 	view := s.c.node.View()
@@ -170,7 +175,7 @@ func (s *stream) advance() (more, ok bool) {
 	}
 	n := 0
 	for e := range events {
-		if n == eventBatch {
+		if n == eventBatch || out.Len() > eventBatchBytes {
 			more = true
 			break
 		}
@@ -234,6 +239,9 @@ func eventOf(e *fsm.Event) Event {
 // eventFilter returns the filter for ?type= and ?key=. types is a comma-separated list of
 // event types and prefixes that end in a star.
 func eventFilter(types, key string) (func(eventType, key string) bool, error) {
+	if n := strings.Count(types, ",") + 1; n > maxEventTypes {
+		return nil, invalid("type has %d entries, at most %d are allowed: use a prefix such as lease.*", n, maxEventTypes)
+	}
 	var patterns []string
 	if types != "" {
 		patterns = strings.Split(types, ",")

@@ -16,7 +16,7 @@ func (c *call) why() (any, int, error) {
 	if workload == "" {
 		return nil, 0, invalid("workload is missing: name a workload of the group")
 	}
-	view, age, err := c.read()
+	view, age, err := c.readInTurn(c.share.planning)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -65,7 +65,7 @@ func (c *call) plan() (any, int, error) {
 		return nil, 0, invalid("without has an empty name: name instances")
 	}
 	name := c.r.PathValue("name")
-	view, age, err := c.read()
+	view, age, err := c.readInTurn(c.share.planning)
 	if err != nil {
 		return nil, 0, err
 	}

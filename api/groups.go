@@ -23,7 +23,7 @@ func (c *call) groups() (any, int, error) {
 		return nil, 0, err
 	}
 	resp := Groups{Revision: view.Revision(), Age: age, Groups: []Group{}}
-	shown := 0
+	shown, size := 0, pageSize(0)
 	for g := range view.Groups() {
 		if g.Name <= c.query["after"] && c.query["after"] != "" {
 			continue
@@ -33,7 +33,7 @@ func (c *call) groups() (any, int, error) {
 				continue
 			}
 		}
-		if n := len(resp.Groups); n == limit || shown > pageWorkloads {
+		if n := len(resp.Groups); n == limit || shown > pageWorkloads || size.full() {
 			resp.Next = resp.Groups[n-1].Name
 			break
 		}
@@ -43,7 +43,7 @@ func (c *call) groups() (any, int, error) {
 		}
 		group := groupOf(view, g, page)
 		shown += len(group.Workloads)
-		resp.Groups = append(resp.Groups, group)
+		resp.Groups = appendEntry(resp.Groups, group, &size)
 	}
 	return resp, http.StatusOK, nil
 }

@@ -3,12 +3,10 @@ package api
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
-	"strconv"
 	"strings"
 	"time"
 
@@ -127,7 +125,8 @@ type handler struct {
 	maxConnections   int
 	conns            *connLimiter // nil unless a Server owns the connections
 	streams, waiters requestLimit
-	bodies           *semaphore.Weighted // bytes of bodyBudget
+	shares           map[role]*share
+	longErrors       *budget
 }
 
 // Handler returns the HTTP API of n. If a client disconnects or gets an uncertain outcome, its
@@ -140,10 +139,18 @@ type handler struct {
 func Handler(n Node, opts ...Option) http.Handler {
 	h := newHandler(n, opts)
 	if h.tokens == nil {
-		h.warnNoToken("api.Handler", "pass api.WithToken")
+		what, fix := "api.Handler", "pass api.WithToken"
+		if a, ok := n.(tokenAdviser); ok {
+			what, fix = a.TokenAdvice()
+		}
+		h.warnNoToken(what, fix)
 	}
 	return h
 }
+
+// tokenAdviser is an optional part of Node, for a package that calls Handler for its own users. It
+// returns their name for the handler, and how they can give it a token.
+type tokenAdviser interface{ TokenAdvice() (handler, fix string) }
 
 // noLogger is the log of a handler without WithLogger.
 var noLogger = slog.New(slog.DiscardHandler)
@@ -181,7 +188,7 @@ func newHandler(n Node, opts []Option) *handler {
 	h.maxConnections = connectionLimit(h.maxConnections, openfiles.Limit())
 	h.streams = newRequestLimit("event streams", h.maxConnections/4)
 	h.waiters = newRequestLimit("waiting acquires", h.maxConnections/2)
-	h.bodies = semaphore.NewWeighted(bodyBudget)
+	h.shares, h.longErrors = newShares(), newBudget(errorBudget)
 	schedules := prometheus.NewRegistry()
 	schedules.MustRegister(scheduleMetrics{n})
 	h.metrics = metricsHandler(append(prometheus.Gatherers{n.Metrics(), schedules}, h.gatherers...), h.log)
@@ -198,7 +205,7 @@ func newHandler(n Node, opts []Option) *handler {
 		h.mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Allow", strings.Join(methods, ", "))
 			body, _ := bodyOf(fsm.Errorf(fsm.CodeNotFound, "%s %s does not exist; allowed methods: %s", r.Method, r.URL.Path, strings.Join(methods, ", ")), false)
-			h.writeJSON(w, http.StatusMethodNotAllowed, errorResponse{Error: body, Revision: h.node.View().Revision()})
+			h.writeErrorBody(w, http.StatusMethodNotAllowed, body)
 		})
 	}
 	h.mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
@@ -219,7 +226,7 @@ type route struct {
 	roles role
 	// write routes may change the state, so an error without a code becomes uncertain.
 	write bool
-	// stream routes write their own response and have no default deadline.
+	// stream routes do not respond with JSON, and have no default deadline.
 	stream bool
 	// body is the size limit of the request body. 0 means maxBody, and a negative value means
 	// that handle reads the body itself.
@@ -336,16 +343,19 @@ type call struct {
 	w     http.ResponseWriter
 	r     *http.Request
 	role  role
+	share *share // of the role
 	query map[string]string
 	// repeated holds the parameters that may be given more than once.
 	repeated map[string][]string
 	body     []byte
-	reserved int64           // bytes of the handler's body budget
+	reserved int64           // bytes of the share's body budget
 	queued   time.Duration   // spent waiting for them; counts against the timeout
 	timeout  time.Duration   // 0: not given
 	deadline time.Time       // zero: none
 	ctx      context.Context // see context
 	cancel   context.CancelFunc
+	turn     *semaphore.Weighted // see takeTurn
+	memory   reservation         // of the response
 	// changeRevision is the revision of the request's worker change. For an idempotent retry,
 	// it is that of the first request.
 	changeRevision uint64
@@ -373,10 +383,11 @@ func (h *handler) serve(rt route, known map[string]bool, w http.ResponseWriter, 
 		r, release = token.bind(r)
 		defer release()
 	}
-	if !rt.public && h.conns != nil && !h.conns.markBusy(r) {
+	if !rt.public && h.conns != nil && !h.conns.markBusy(r, role) {
 		return
 	}
-	c := &call{h: h, node: h.node, w: w, r: r, role: role}
+	c := &call{h: h, node: h.node, w: w, r: r, role: role, share: h.shares[role]}
+	defer c.memory.release()
 	resp, status, err := c.run(rt, known)
 	switch {
 	case errors.Is(err, context.Canceled) && errors.Is(context.Cause(r.Context()), errTokenRemoved):
@@ -384,7 +395,7 @@ func (h *handler) serve(rt route, known map[string]bool, w http.ResponseWriter, 
 	case err != nil:
 		h.writeError(w, err, rt.write)
 	case status != 0: // 0: the route has written its own response
-		h.writeJSON(w, status, c.redact(resp))
+		c.respond(status, c.redact(resp))
 	}
 }
 
@@ -408,12 +419,14 @@ func (c *call) run(rt route, known map[string]bool) (any, int, error) {
 	if rt.stream {
 		c.releaseBody()
 	}
-	if rt.stream && c.timeout == 0 {
+	if !rt.stream || c.timeout > 0 {
+		c.setDeadline(time.Now().Add(c.timeoutOr(defaultTimeout) - c.queued))
+		defer c.setDeadline(time.Time{})
+	}
+	if rt.write { // the response is small, and must not be refused after the change
 		return rt.handle(c)
 	}
-	c.setDeadline(time.Now().Add(c.timeoutOr(defaultTimeout) - c.queued))
-	defer c.setDeadline(time.Time{})
-	return rt.handle(c)
+	return c.admit(rt)
 }
 
 // setDeadline replaces the request's deadline, and cancels the context of the previous one.
@@ -478,46 +491,4 @@ func (rt route) parameters() map[string]bool {
 		known[name] = many
 	}
 	return known
-}
-
-// setHeaders sets the headers that all responses share.
-func (h *handler) setHeaders(w http.ResponseWriter) {
-	header := w.Header()
-	header.Set("Miw-Revision", strconv.FormatUint(h.node.View().Revision(), 10))
-	header.Set("Cache-Control", "no-store")
-	header.Set("X-Content-Type-Options", "nosniff")
-}
-
-// writeJSON writes a response with a JSON body.
-func (h *handler) writeJSON(w http.ResponseWriter, status int, body any) {
-	h.setHeaders(w)
-	if status == http.StatusNoContent {
-		w.WriteHeader(status)
-		return
-	}
-	b, err := json.Marshal(body)
-	if err != nil {
-		h.log.Error("cannot encode response", "error", err)
-		http.Error(w, `{"error":{"code":"not_ready","message":"the response could not be encoded"}}`, http.StatusServiceUnavailable)
-		return
-	}
-	b = append(b, '\n')
-	w.Header().Set("Content-Type", "application/json")
-	// Without a length, a flushed response is chunked and takes a second write. The length is
-	// unknown if a middleware compresses the response.
-	if w.Header().Get("Content-Encoding") == "" {
-		w.Header().Set("Content-Length", strconv.Itoa(len(b)))
-	}
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(writeTimeout)) // not every ResponseWriter supports deadlines
-	w.WriteHeader(status)
-	_, _ = w.Write(b) // fails only if the client is gone
-}
-
-// writeError writes an error response.
-func (h *handler) writeError(w http.ResponseWriter, err error, write bool) {
-	body, status := bodyOf(err, write)
-	if e := (*fsm.Error)(nil); !errors.As(err, &e) && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
-		h.log.Warn("request failed with an unclassified error", "error", err)
-	}
-	h.writeJSON(w, status, errorResponse{Error: body, Revision: h.node.View().Revision()})
 }

@@ -23,10 +23,7 @@ func ConnContext(ctx context.Context, conn net.Conn) context.Context {
 // hungUp reports whether the client has closed the request's connection.
 func hungUp(ctx context.Context) (gone bool) {
 	conn, _ := ctx.Value(connKey{}).(net.Conn)
-	if secured, ok := conn.(interface{ NetConn() net.Conn }); ok {
-		conn = secured.NetConn()
-	}
-	socket, ok := conn.(syscall.Conn)
+	socket, ok := socketOf(conn).(syscall.Conn)
 	if !ok {
 		return false
 	}

@@ -2,9 +2,10 @@ package api
 
 import (
 	"log/slog"
+	"maps"
 	"net/http"
 	"regexp"
-	"time"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -41,10 +42,37 @@ func (c *call) notReady(cause error) error {
 	return notReadyError(cause, message)
 }
 
+// metrics renders the metrics into memory, where they are much smaller than while being gathered.
 func (c *call) metrics() (any, int, error) {
-	_ = http.NewResponseController(c.w).SetWriteDeadline(time.Now().Add(writeTimeout))
-	c.h.metrics.ServeHTTP(c.w, c.r)
-	return nil, 0, nil
+	if err := c.takeTurn(c.share.gathering); err != nil {
+		return nil, 0, err
+	}
+	resp := &recordedResponse{header: http.Header{}, status: http.StatusOK}
+	c.h.metrics.ServeHTTP(resp, c.r)
+	return resp, resp.status, nil
+}
+
+// recordedResponse is an http.ResponseWriter that keeps a response until it is admitted.
+type recordedResponse struct {
+	header http.Header
+	status int
+	Body   []byte // exported for footprint
+}
+
+func (r *recordedResponse) Header() http.Header    { return r.header }
+func (r *recordedResponse) WriteHeader(status int) { r.status = status }
+
+func (r *recordedResponse) Write(b []byte) (int, error) {
+	r.Body = append(r.Body, b...)
+	return len(b), nil
+}
+
+func (r *recordedResponse) writeTo(w http.ResponseWriter) {
+	maps.Copy(w.Header(), r.header)
+	writeHeader(w, r.status)
+	for piece := range slices.Chunk(r.Body, pieceBytes) {
+		_, _ = w.Write(piece) // fails only if the client is gone
+	}
 }
 
 func metricsHandler(g prometheus.Gatherer, log *slog.Logger) http.Handler {

@@ -24,7 +24,7 @@ func NewHealthServer(n Node, addr string, opts ...Option) (*Server, error) {
 		return nil, errors.New("the health address is empty: it must be host:port")
 	}
 	h := newHealthHandler(n, opts)
-	s := &Server{cfg: ServerConfig{Listen: addr}, name: "health endpoint", log: h.log.With("listener", "health")}
+	s := &Server{cfg: ServerConfig{Listen: addr}, node: n, name: "health endpoint", log: h.log.With("listener", "health")}
 	s.base, s.cancelRequests = context.WithCancel(context.Background())
 	s.tcp = &endpoint{server: s.server(h)}
 	if err := s.listenTCP(); err != nil && !errors.Is(err, syscall.EADDRINUSE) {

@@ -27,17 +27,18 @@ func (c *call) instances() (any, int, error) {
 	}
 	resp := Instances{Revision: view.Revision(), Age: age, Instances: []Instance{}}
 	var last fsm.EventID
+	var size pageSize
 	for s := range view.Instances() {
 		at := fsm.EventID{Revision: s.Revision, Position: s.Position}
 		if c.query["after"] != "" && !after.Less(at) {
 			continue
 		}
-		if len(resp.Instances) == limit {
+		if len(resp.Instances) == limit || size.full() {
 			resp.Next = formatPosition(last.Revision, last.Position)
 			break
 		}
 		last = at
-		resp.Instances = append(resp.Instances, instanceOf(s))
+		resp.Instances = appendEntry(resp.Instances, instanceOf(s), &size)
 	}
 	return resp, http.StatusOK, nil
 }

@@ -46,7 +46,7 @@ func (c *call) jobs() (any, int, error) {
 	case one && key == "":
 		return nil, 0, invalid("key is empty: name a job, or omit the parameter for all")
 	}
-	view, age, err := c.read()
+	view, age, err := c.readOneOrMany(one)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -59,12 +59,13 @@ func (c *call) jobs() (any, int, error) {
 		resp.Jobs = append(resp.Jobs, job)
 		return resp, http.StatusOK, nil
 	}
+	var size pageSize
 	for j := range view.Jobs(prefix, c.query["after"]) {
-		if len(resp.Jobs) == limit {
-			resp.Next = resp.Jobs[limit-1].Key
+		if len(resp.Jobs) == limit || size.full() {
+			resp.Next = resp.Jobs[len(resp.Jobs)-1].Key
 			break
 		}
-		resp.Jobs = append(resp.Jobs, jobOf(j))
+		resp.Jobs = appendEntry(resp.Jobs, jobOf(j), &size)
 	}
 	return resp, http.StatusOK, nil
 }

@@ -17,7 +17,7 @@ func (c *call) leases() (any, int, error) {
 	if one && many {
 		return nil, 0, invalid("give key or prefix, not both")
 	}
-	view, age, err := c.read()
+	view, age, err := c.readOneOrMany(one)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -28,12 +28,13 @@ func (c *call) leases() (any, int, error) {
 		}
 		return resp, http.StatusOK, nil
 	}
+	var size pageSize
 	for l := range view.Leases(prefix, c.query["after"]) {
-		if len(resp.Leases) == limit {
-			resp.Next = resp.Leases[limit-1].Key
+		if len(resp.Leases) == limit || size.full() {
+			resp.Next = resp.Leases[len(resp.Leases)-1].Key
 			break
 		}
-		resp.Leases = append(resp.Leases, leaseOf(view, l))
+		resp.Leases = appendEntry(resp.Leases, leaseOf(view, l), &size)
 	}
 	return resp, http.StatusOK, nil
 }

@@ -85,6 +85,8 @@ func TestLimits_LargeBodiesQueue(t *testing.T) {
 		const put = `PUT /v1/groups/g {"workloads":[]}`
 		expect(t, h, put, 200, "")
 		expect(t, h, put+padding, 429, "large requests")
+		expect(t, h, `PUT /v1/groups/g {"workloads":`+jsonList(2000, "{}")+`}`, 429, "large requests")
+		expect(t, h, "POST /v1/leases/release "+tokenBody("k", 1, "failure", jsonList(2000, "0")), 400, "session_id")
 		time.AfterFunc(time.Second, func() { sender.Close() })
 		expect(t, h, put+padding, 200, "")
 	})

@@ -8,6 +8,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/duration"
 	"github.com/miwnode/miwnode/node"
@@ -71,8 +73,31 @@ func (c *call) limit() (int, error) {
 	return int(min(n, maxLimit)), nil
 }
 
-// read returns the state at the level that ?consistency= selects, and its age if known.
-func (c *call) read() (*fsm.View, *Duration, error) {
+// read is readBrief for a response that may be large. It waits for the request's turn.
+func (c *call) read() (*fsm.View, *Duration, error) { return c.readInTurn(c.share.listing) }
+
+// readOneOrMany is readBrief for the lookup of one key, and read for a list.
+func (c *call) readOneOrMany(one bool) (*fsm.View, *Duration, error) {
+	if one {
+		return c.readBrief()
+	}
+	return c.read()
+}
+
+// readInTurn holds no turn while it waits for the leader, and no view while it waits for its turn.
+func (c *call) readInTurn(kind *semaphore.Weighted) (*fsm.View, *Duration, error) {
+	view, age, err := c.readBrief()
+	if err != nil || c.tryTurn(kind) {
+		return view, age, err
+	}
+	if err := c.takeTurn(kind); err != nil {
+		return nil, nil, err
+	}
+	return c.node.View(), age, nil // at least as new as the view that was read
+}
+
+// readBrief returns the state at the level that ?consistency= selects, and its age if known.
+func (c *call) readBrief() (*fsm.View, *Duration, error) {
 	level, err := parseConsistency(c.query["consistency"])
 	if err != nil {
 		return nil, nil, err
@@ -89,11 +114,11 @@ func (c *call) readAt(ctx context.Context, level node.Consistency) (*fsm.View, *
 	return view, &age, nil
 }
 
-// readForDiagnosis is read for the routes that describe the node rather than the
+// readForDiagnosis is readBrief for the routes that describe the node rather than the
 // replicated state. Unless asked for a consistency, they neither wait nor fail.
 func (c *call) readForDiagnosis() (*fsm.View, *Duration, error) {
 	if level, err := parseConsistency(c.query["consistency"]); err != nil || level != node.Local {
-		return c.read()
+		return c.readBrief()
 	}
 	noWait, cancel := context.WithCancel(c.context())
 	cancel()

@@ -177,10 +177,13 @@ func (s *Server) bind(n Node, opts []Option) (err error) {
 func (s *Server) server(h *handler) *http.Server {
 	h.conns = newConnLimiter(h.maxConnections, s.log)
 	return &http.Server{
-		Handler: h, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
+		Handler: afterHeader(h), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
 		BaseContext: func(net.Listener) context.Context { return s.base }, ConnContext: ConnContext,
-		ConnState: func(conn net.Conn, state http.ConnState) { h.conns.track(s.base, conn, state) },
-		ErrorLog:  slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
+		ConnState: func(conn net.Conn, state http.ConnState) {
+			trackHeaders(conn, state)
+			h.conns.track(s.base, conn, state)
+		},
+		ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 	}
 }
 
@@ -283,7 +286,7 @@ func (s *Server) Run(ctx context.Context) error {
 
 // serve returns nil after Shutdown.
 func (s *Server) serve(e *endpoint) error {
-	if err := e.server.Serve(e.listener); !errors.Is(err, http.ErrServerClosed) {
+	if err := e.server.Serve(&meteredListener{e.listener, newBudget(headerBudget), s.node}); !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("serve the %s on %s: %w", s.name, e.listener.Addr(), err)
 	}
 	return nil

@@ -1,0 +1,51 @@
+package api
+
+import (
+	"bytes"
+	"encoding/json"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// pieceRecorder notes the length of the longest write.
+type pieceRecorder struct {
+	bytes.Buffer
+	longest int
+}
+
+func (r *pieceRecorder) Write(b []byte) (int, error) {
+	r.longest = max(r.longest, len(b))
+	return r.Buffer.Write(b)
+}
+
+func TestPieceEncoder_MatchesMarshal(t *testing.T) {
+	text := strings.Repeat(`<"]\,`, 200)
+	group := Group{
+		Name: text, UpdatedAt: time.Now(), Counts: map[string]int{"active": 1}, Pins: []Pin{},
+		Workloads: slices.Repeat([]GroupWorkload{{Key: "k", Labels: map[string]string{"l": text}, Stuck: &Stuck{Detail: text}}}, 200),
+	}
+	for _, resp := range []any{
+		group,
+		Groups{Age: new(Duration(5)), Groups: []Group{group, {}, {}, group}, Next: "next"},
+		KeptAlive{},
+		Schedule{Recent: slices.Repeat([]JobRun{{Detail: text}}, 500)},
+		Workers{Workers: []Worker{{Args: []string{strings.Repeat(text, 70), ""}, Config: json.RawMessage(`[1, 2]`)}}},
+		statusResponse{Status: Status{NodeID: "n"}, Warnings: slices.Repeat([]string{text}, 500)},
+	} {
+		want, err := json.Marshal(resp)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got pieceRecorder
+		e := pieceEncoder{w: &got}
+		if e.value(reflect.ValueOf(resp)); e.err != nil || !bytes.Equal(got.Bytes(), want) {
+			t.Errorf("%T: got %d bytes %.100s, %v; want %d bytes %.100s", resp, got.Len(), got.Bytes(), e.err, len(want), want)
+		}
+		if got.longest > 200_000 {
+			t.Errorf("%T: %d bytes were encoded at once", resp, got.longest)
+		}
+	}
+}

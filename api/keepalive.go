@@ -1,0 +1,142 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"net/http"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/apiclient"
+	"github.com/miwnode/miwnode/internal/leaselist"
+)
+
+// fewLeases is the most leases that a keep-alive holds without a budget.
+const fewLeases = 8
+
+// keepAlive renews a session and lists its leases, unless the request names the revision of the
+// current list.
+func (c *call) keepAlive() (any, int, error) {
+	err := decodeJSON(c.body, &struct{}{})
+	if err != nil {
+		return nil, 0, err
+	}
+	c.releaseBody()
+	var known uint64
+	header := c.r.Header.Get(apiclient.LeasesRevisionHeader)
+	if header != "" {
+		if known, err = strconv.ParseUint(header, 10, 64); err != nil {
+			return nil, 0, invalid("%s is %.100q: it must be the leases_revision of a keep-alive, or 0", apiclient.LeasesRevisionHeader, header)
+		}
+	}
+	id := c.r.PathValue("id")
+	ka, err := c.node.KeepAlive(leaselist.Omit(c.context()), id)
+	if err != nil {
+		return nil, 0, err
+	}
+	resp := KeptAlive{Revision: ka.Revision, TTL: Duration(ka.TTL), TrustedFor: Duration(ka.TrustedFor)}
+	// Only a view from after the confirmation is certain to have every change that the leader knew.
+	switch { // only in another implementation of Node
+	case header == "" && ka.Leases != nil:
+		resp.Leases = keptLeases(slices.Values(ka.Leases), len(ka.Leases))
+		return resp, http.StatusOK, nil
+	case c.node.View().Revision() < ka.Revision:
+		return nil, 0, fsm.Errorf(fsm.CodeNotReady, "the replica lags behind the keep-alive; retry")
+	}
+	return nil, 0, c.respondWithLeases(resp, id, header != "", known)
+}
+
+// respondWithLeases completes resp and writes it. If the list does not fit the budget within a
+// tenth of the TTL, it is streamed.
+func (c *call) respondWithLeases(resp KeptAlive, id string, withRevision bool, known uint64) error {
+	for waited := false; ; waited = true {
+		view := c.node.View()
+		s, live := view.Session(id)
+		if !live {
+			return fsm.Errorf(fsm.CodeSessionExpired, "the session has ended; open a new one")
+		}
+		resp.Revision = view.Revision()
+		if withRevision {
+			resp.LeasesRevision, resp.Unchanged = s.ChangedRevision, known != 0 && known == s.ChangedRevision
+		}
+		needed := 0
+		if !resp.Unchanged {
+			resp.Leases, needed = c.copyLeases(s)
+		}
+		switch {
+		case needed == 0:
+			c.respond(http.StatusOK, resp)
+			return nil
+		case waited:
+			c.streamLeases(resp, id, s.ChangedRevision)
+			return nil
+		}
+		ctx, cancel := context.WithTimeout(c.context(), time.Duration(resp.TTL)/10)
+		c.memory.wait(ctx, c.share.leaseLists, 2*needed) // needed may lack the keys
+		cancel()
+	}
+}
+
+// copyLeases returns the leases of s, or the bytes that the budget had no room for.
+func (c *call) copyLeases(s *fsm.Session) (leases []KeptLease, needed int) {
+	n := s.LeaseCount()
+	if n <= fewLeases {
+		return keptLeases(s.Leases(""), n), 0
+	}
+	if needed = withEncoding(n * footprint(KeptLease{})); !c.memory.try(c.share.leaseLists, needed) {
+		return nil, needed
+	}
+	leases = keptLeases(s.Leases(""), n)
+	if needed = withEncoding(footprint(leases)); !c.memory.try(c.share.leaseLists, needed) {
+		return nil, needed
+	}
+	return leases, 0
+}
+
+// streamLeases responds to a keep-alive that has no budget. It takes a few leases at a time from
+// the current state, and aborts the response if the list is no longer that of revision changed.
+func (c *call) streamLeases(resp KeptAlive, id string, changed uint64) {
+	entries := func(e *pieceEncoder) {
+		for after := ""; e.err == nil; {
+			s, live := c.node.View().Session(id)
+			if !live || s.ChangedRevision != changed {
+				e.err = errors.New("the session's leases have changed")
+				return
+			}
+			leases := keptLeases(s.Leases(after), fewLeases)
+			if len(leases) == 0 {
+				return
+			}
+			if after != "" {
+				e.write(',')
+			}
+			e.entries(reflect.ValueOf(leases))
+			after = leases[len(leases)-1].Key
+		}
+	}
+	resp.Leases = []KeptLease{}
+	c.h.writePieces(c.w, http.StatusOK, func(e *pieceEncoder) {
+		e.object(resp, map[string]func(){"leases": func() { entries(e) }})
+	})
+}
+
+// keptLeases converts the first n leases. The result is never nil.
+func keptLeases(leases iter.Seq[*fsm.Lease], n int) []KeptLease {
+	all := make([]KeptLease, 0, n)
+	for l := range leases {
+		if len(all) == n {
+			break
+		}
+		kept := KeptLease{Key: l.Key, Token: l.Token, State: l.State.String(), Group: l.Group}
+		if l.Group != "" {
+			kept.Workload = strings.TrimPrefix(l.Key, fsm.WorkloadKey(l.Group, ""))
+		}
+		all = append(all, kept)
+	}
+	return all
+}
