@@ -7,6 +7,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord/internal/loads"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/attention"
 )
 
 // Explanation describes where a workload is placed, and why.
@@ -170,7 +171,7 @@ func Why(v *fsm.View, group, workload string, own Assigner) (*Explanation, error
 	if l := w.Last; l != nil {
 		add("its previous owner was %s, until revision %d (%s)", l.InstanceID, l.Revision, endOf(v, &w))
 	}
-	if why := plannerError(v, group); why != "" {
+	if why := attention.PlannerError(v, group); why != "" {
 		add("planning is failing, so the last valid plan stays in effect: %s", why)
 	} else {
 		pi.explainAssigner(&w, own, add)

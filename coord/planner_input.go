@@ -98,11 +98,19 @@ func (pi *planInput) readMembers() *memberIndex {
 			idx.byNode[s.NodeID] = i
 		}
 		pi.problem.Instances = append(pi.problem.Instances, InstanceInfo{
-			ID: s.InstanceID, JoinedRevision: s.Revision, Position: s.Position, Zone: s.Zone, Labels: labelMap(s.Labels),
+			ID: s.InstanceID, JoinedRevision: s.Revision, Position: s.Position, Zone: s.Zone, Labels: pi.labels(s.Labels),
 			Capacity: m.Capacity, Eligible: !s.Draining() && !s.Cordoned(), Draining: s.Draining(),
 		})
 	}
 	return idx
+}
+
+// labels converts labels for a custom assigner. The built-in ones do not read them.
+func (pi *planInput) labels(labels []fsm.Label) map[string]string {
+	if pi.group.Settings.Assigner != fsm.AssignCustom {
+		return nil
+	}
+	return labelMap(labels)
 }
 
 func labelMap(labels []fsm.Label) map[string]string {
@@ -138,7 +146,7 @@ func (pi *planInput) waitReason(w *fsm.Workload, wait delayFunc) string {
 // add adds the workload to the problem.
 func (pi *planInput) add(w *fsm.Workload) {
 	members := pi.members
-	info := WorkloadInfo{Key: w.Key, Weight: w.Weight, Labels: labelMap(w.Labels)}
+	info := WorkloadInfo{Key: w.Key, Weight: w.Weight, Labels: pi.labels(w.Labels)}
 	owner, preferred := None, None
 	pin := members.pinOf(w.Pin)
 	if l := w.Lease; l == nil {
@@ -239,14 +247,19 @@ func (pi *planInput) readDeclarations() {
 	p := &pi.problem
 	byDeclaration := make(map[string][]bool)
 	declared := make([][]bool, len(pi.members.members)) // a nil row means every workload
+	listsKeys := make([]bool, len(pi.members.members))
 	some := false
 	for i, m := range pi.members.members {
 		if m.All {
 			continue
 		}
 		declaration := cmp.Or(m.CatalogHash, strings.Join(m.Runtimes, "\n"))
+		if declaration == "" { // a row for each list of keys would take too much memory
+			listsKeys[i], some = true, true
+			continue
+		}
 		row, known := byDeclaration[declaration]
-		if !known || declaration == "" {
+		if !known {
 			row = make([]bool, len(p.Workloads))
 			whole := true
 			for w := range p.Workloads {
@@ -263,6 +276,9 @@ func (pi *planInput) readDeclarations() {
 	}
 	if some {
 		p.Can = func(instance, workload int) bool {
+			if listsKeys[instance] {
+				return pi.members.members[instance].Declares(pi.specs[workload])
+			}
 			row := declared[instance]
 			return row == nil || row[workload]
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/attention"
 )
 
 // Planning configures how an instance plans a group while it is the group's planner. Zero
@@ -78,6 +79,7 @@ type planner struct {
 	assigner func() Assigner // the program's Assigner; a nil result uses the group's settings
 	cfg      Planning
 	log      *slog.Logger
+	passes   chan struct{} // if not nil, a semaphore that limits the concurrent passes of several planners
 
 	mu     sync.Mutex
 	status PlannerStatus
@@ -154,6 +156,9 @@ const (
 	maxPlanInterval = time.Second
 )
 
+// recheckInterval is the longest time from a plan to the next pass.
+const recheckInterval = 5 * time.Second
+
 // plannerLoop is the state of a planner under one grant. Only the goroutine that runs
 // planner.work may access it.
 type plannerLoop struct {
@@ -181,6 +186,15 @@ func (pl *plannerLoop) step(ctx context.Context) (next time.Time, err error) {
 	now := time.Now()
 	if now.Before(pl.planAt) {
 		return pl.planAt, nil
+	}
+	if pl.passes != nil {
+		select {
+		case pl.passes <- struct{}{}:
+			defer func() { <-pl.passes }()
+		case <-ctx.Done():
+			return time.Time{}, nil
+		}
+		now = time.Now()
 	}
 	v := pl.c.View()
 	g, known := v.Group(pl.group)
@@ -246,6 +260,8 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 			pl.balanceAt = now.Add(pl.cfg.CoolDown)
 		}
 		marks = false
+		// A full state skips grants, and nothing wakes the planner when there is room again.
+		next = earliest(next, now.Add(recheckInterval))
 	}
 	pl.needsBalance = pi.unprepared > 0 || pl.needsBalance && len(later) > 0
 	if len(later) == 0 && pl.probation.prune(now) {
@@ -300,7 +316,7 @@ func (pl *plannerLoop) propose(ctx context.Context, parts []*fsm.PlanGroup, now 
 // Outcomes that a planner records in the job named after its lease, where every node can read
 // them. They are stored in the replicated state.
 const (
-	outcomeNoPlan = "no_plan"
+	outcomeNoPlan = attention.OutcomeNoPlan
 	outcomePlans  = "plans_again"
 )
 
@@ -311,23 +327,6 @@ func (pl *plannerLoop) record(ctx context.Context, outcome, detail string) {
 	if _, err := Record(ctx, pl.c, Execution{Lease: pl.lease, Outcome: outcome, Detail: detail}); err != nil {
 		pl.log.Debug("cannot record planner outcome", slog.String("outcome", outcome), slog.Any("error", err))
 	}
-}
-
-// plannerError returns the error last recorded by the group's current planner, or "" if
-// planning works.
-func plannerError(v *fsm.View, group string) (why string) {
-	key := fsm.PlannerKey(group)
-	l, planned := v.Lease(key)
-	job, known := v.Job(key)
-	if !planned || !known {
-		return ""
-	}
-	for r := range job.Recent() {
-		if why = ""; r.Token == l.Token && r.Outcome == outcomeNoPlan {
-			why = r.Detail
-		}
-	}
-	return why
 }
 
 // reportFault notes a planning error and starts the backoff. It logs and records the error
