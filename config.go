@@ -10,6 +10,7 @@ import (
 	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/internal/service"
 	"github.com/miwnode/miwnode/internal/settings"
+	"github.com/miwnode/miwnode/internal/usercode"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -88,8 +89,8 @@ func (c Config) service() service.Config {
 // configure applies the options and the defaults, and reports all errors at once.
 func configure(options []func(*Config)) (cfg service.Config, warnings []string, err error) {
 	c := Config{Node: node.Config{DataDir: settings.DefaultDataDir}}
-	for _, set := range options {
-		set(&c)
+	if err := usercode.Apply(&c, options); err != nil {
+		return cfg, nil, err
 	}
 	c.Logger = asynclog.Wrap(cmp.Or(c.Logger, c.Node.Logger, slog.Default()))
 	if n := c.Node; n.Bind == "" && n.Advertise == "" && len(n.Join) == 0 && n.BootstrapExpect <= 1 {

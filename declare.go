@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // Lease is the exclusive right under which work runs. Its Token is the fencing token, and its
@@ -31,9 +32,14 @@ type SingletonConfig = coord.RunnerConfig
 // If it outlives a lost lease, the process exits with code 75. To move work that hangs, set
 // StallTimeout and call l.Heartbeat as the work makes progress.
 func (a *App) Singleton(key string, work func(ctx context.Context, l *Lease) error, options ...func(*SingletonConfig)) {
+	cfg := a.svc.RunnerConfig()
+	cfg.Rebalance = coord.RebalanceGraceful
+	optionErr := usercode.Apply(&cfg, options)
 	a.declare(declaration{"singleton", key}, func() error {
-		graceful := func(c *SingletonConfig) { c.Rebalance = coord.RebalanceGraceful }
-		return a.svc.Singleton(key, work, append([]func(*SingletonConfig){graceful}, options...)...)
+		if optionErr != nil {
+			return optionErr
+		}
+		return a.svc.Singleton(key, work, func(c *SingletonConfig) { *c = cfg })
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/internal/service"
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // Workload is a key of a group, with its weight and labels.
@@ -20,7 +21,7 @@ type GroupConfig struct {
 	Rebalance coord.Rebalance
 	MaxMoves  int
 	Capacity  float64
-	// CoordinatorConfig has Prepare, the hooks and the timeouts.
+	// CoordinatorConfig has Prepare, the hooks and the timeouts, such as StallTimeout.
 	coord.CoordinatorConfig
 }
 
@@ -47,10 +48,11 @@ func (a *App) Group(name string, keys []string, work func(ctx context.Context, k
 		svc: a.svc, name: name, cfg: GroupConfig{Rebalance: coord.RebalanceGraceful, CoordinatorConfig: a.svc.CoordinatorConfig()},
 		work: func(ctx context.Context, w Workload, l *Lease) error { return work(ctx, w.Key, l) },
 	}
-	for _, set := range options {
-		set(&g.cfg)
-	}
+	optionErr := usercode.Apply(&g.cfg, options)
 	g.err = a.declare(declaration{"group", name}, func() error {
+		if optionErr != nil {
+			return optionErr
+		}
 		if work == nil {
 			return errNilFunc
 		}

@@ -3,8 +3,10 @@ package miwnode
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/miwnode/miwnode/coord/worker"
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // WorkerRun describes one run of a worker.
@@ -24,11 +26,12 @@ type WorkerSpec = worker.Spec
 // replica that declares it starts.
 func (a *App) Worker(name string, work func(ctx context.Context, r WorkerRun) error, options ...func(*WorkerSpec)) {
 	spec := WorkerSpec{Start: true}
-	for _, set := range options {
-		set(&spec)
-	}
+	optionErr := usercode.Apply(&spec, options)
 	spec.Name, spec.Runtime, spec.Source = name, worker.RuntimeFunc, name
 	a.declare(declaration{"worker", name}, func() error {
+		if optionErr != nil {
+			return optionErr
+		}
 		if work == nil {
 			return errNilFunc
 		}
@@ -42,13 +45,13 @@ func (a *App) Worker(name string, work func(ctx context.Context, r WorkerRun) er
 // it. Without this call, the replica runs only the functions that it declares.
 func (a *App) AddRuntime(r worker.Runtime) {
 	d := declaration{kind: "runtime"}
-	if r != nil {
-		d.name = r.Name()
-	}
+	nameErr := usercode.Do(func() { d.name = r.Name() })
 	a.declare(d, func() error {
 		switch {
 		case r == nil:
 			return errors.New("the runtime is nil")
+		case nameErr != nil:
+			return fmt.Errorf("the Name method of %T: %w", r, nameErr)
 		case d.name == worker.RuntimeFunc:
 			return errors.New("declare each function with App.Worker instead")
 		}

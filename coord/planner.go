@@ -12,6 +12,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // PlannerConfig configures a [Planner]. Zero fields use their defaults.
@@ -46,10 +47,8 @@ type hostedGroup struct {
 // NewPlanner returns a Planner. Configuration errors match fsm.ErrInvalidArgument.
 func NewPlanner(c Cluster, options ...func(*PlannerConfig)) (*Planner, error) {
 	var cfg PlannerConfig
-	for _, set := range options {
-		set(&cfg)
-	}
-	errs := []error{cfg.Planning.Validate()}
+	optionErr := usercode.Apply(&cfg, options)
+	errs := []error{optionErr, cfg.Planning.Validate()}
 	if c == nil {
 		errs = append(errs, errors.New("the cluster is nil"))
 	}

@@ -2,14 +2,15 @@ package placement
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math"
-	"runtime/debug"
 	"slices"
 	"strings"
 
 	"github.com/miwnode/miwnode/coord/internal/loads"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // None is the instance index that means no instance.
@@ -254,15 +255,14 @@ func Place(a Assigner, p Problem) (Assignment, error) {
 }
 
 func callAssigner(a Assigner, p Problem) (result Assignment, err error) {
-	defer func() {
-		if v := recover(); v != nil {
-			result, err = nil, &AssignError{
-				Assigner: AssignerName(a), Why: fmt.Sprintf("panicked: %v", v),
-				Err: &PanicError{Value: v, Stack: debug.Stack()},
-			}
-		}
-	}()
-	return a.Assign(p), nil
+	if err = usercode.Do(func() { result = a.Assign(p) }); err == nil {
+		return result, nil
+	}
+	why := "called runtime.Goexit instead of returning"
+	if panicked, ok := errors.AsType[*PanicError](err); ok {
+		why = fmt.Sprintf("panicked: %v", panicked.Value)
+	}
+	return nil, &AssignError{Assigner: AssignerName(a), Why: why, Err: err}
 }
 
 // checkOwner returns why instance i cannot own the workload, or "" if it can.
@@ -296,7 +296,10 @@ func (p *Problem) checkOwner(workload, i int) (instance, why string) {
 // method or, if there is none, the name of its type.
 func AssignerName(a Assigner) string {
 	if s, ok := a.(fmt.Stringer); ok {
-		return fmt.Sprint(s) // Sprint recovers from a panic in String
+		var name string
+		if usercode.Do(func() { name = fmt.Sprint(s) }) == nil {
+			return name
+		}
 	}
 	switch a.(type) {
 	case AssignerFunc, *AssignerFunc:

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"runtime/debug"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,6 +14,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // Catalog loads workers on one instance and runs those that the workers group grants to it. It
@@ -45,10 +45,8 @@ type Catalog struct {
 // All configuration errors are reported together, as fsm.ErrInvalidArgument.
 func NewCatalog(c coord.Cluster, options ...func(*Config)) (*Catalog, error) {
 	var cfg Config
-	for _, set := range options {
-		set(&cfg)
-	}
-	err := cfg.Validate()
+	optionErr := usercode.Apply(&cfg, options)
+	err := errors.Join(optionErr, cfg.Validate())
 	if c == nil {
 		err = errors.Join(err, errors.New("cluster is nil"))
 	}
@@ -108,16 +106,6 @@ func (c *Catalog) Run(ctx context.Context) error {
 	c.cache.clear()
 	c.awaitLoadCalls()
 	return err
-}
-
-// callHook calls a hook, and logs a panic instead of propagating it.
-func (c *Catalog) callHook(hook func()) {
-	defer func() {
-		if v := recover(); v != nil {
-			c.log.Error("hook panicked", slog.Any("panic", v), slog.String("stack", string(debug.Stack())))
-		}
-	}()
-	hook()
 }
 
 // awaitLoadCalls waits up to KillTimeout for cancelled loads to return.
@@ -189,7 +177,7 @@ func (c *Catalog) checkRuntime(s Spec) error {
 	r, known := c.runtimes[s.Runtime]
 	switch {
 	case known && c.provides[needs(s.Runtime, s.Source)]:
-		return r.Check(s)
+		return usercode.Call(func() error { return r.Check(s) })
 	case known, s.Runtime == RuntimeFunc, s.Runtime == RuntimeExec, s.Runtime == RuntimeWasm:
 		return nil // another instance may provide it
 	}
@@ -202,7 +190,13 @@ func (c *Catalog) digest(ctx context.Context, runtime, source, sha256 string) (s
 	if sha256 != "" || source == "" || runtime == RuntimeFunc || c.cfg.Artifacts == nil || strings.HasPrefix(source, artifact.Scheme) || artifact.IsURL(source) {
 		return sha256, nil
 	}
-	code, err := c.cfg.Artifacts.Fetch(ctx, source, "")
+	err := usercode.Call(func() error {
+		code, err := c.cfg.Artifacts.Fetch(ctx, source, "")
+		if err == nil {
+			sha256 = code.SHA256()
+		}
+		return err
+	})
 	switch {
 	case errors.Is(err, ErrSourceNotFound):
 		return "", nil
@@ -211,7 +205,7 @@ func (c *Catalog) digest(ctx context.Context, runtime, source, sha256 string) (s
 	case err != nil:
 		return "", fmt.Errorf("read %s on this node: %w", source, err)
 	}
-	return code.SHA256(), nil
+	return sha256, nil
 }
 
 // needs returns what an instance must provide to run source with runtime.

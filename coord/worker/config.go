@@ -10,6 +10,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // Config configures a Catalog. Zero fields take their defaults.
@@ -68,7 +69,7 @@ type Hooks struct {
 // Outcomes of a run.
 const (
 	OutcomeDone    = "done"    // the run returned nil
-	OutcomeFailed  = "failed"  // the run returned an error or panicked
+	OutcomeFailed  = "failed"  // the run returned an error, panicked or stalled
 	OutcomeStopped = "stopped" // the run was asked to stop before it returned
 )
 
@@ -90,16 +91,20 @@ func (c Config) Validate() error {
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	seen := make(map[string]bool)
 	for i, r := range c.Runtimes {
-		switch {
+		var name string
+		switch err := usercode.Do(func() { name, _ = r.Name(), r.Provides() }); {
 		case r == nil:
 			bad("Runtimes[%d] is nil", i)
 			continue
-		case seen[r.Name()]:
-			bad("Runtimes[%d] is a duplicate of runtime %q", i, r.Name())
-		case r.Name() != RuntimeFunc && c.Artifacts == nil:
-			bad("Artifacts is nil: runtime %q needs it to fetch code", r.Name())
+		case err != nil:
+			bad("the Name or Provides method of Runtimes[%d], a %T: %w", i, r, err)
+			continue
+		case seen[name]:
+			bad("Runtimes[%d] is a duplicate of runtime %q", i, name)
+		case name != RuntimeFunc && c.Artifacts == nil:
+			bad("Artifacts is nil: runtime %q needs it to fetch code", name)
 		}
-		seen[r.Name()] = true
+		seen[name] = true
 	}
 	if c.MaxLoads < 0 {
 		bad("MaxLoads is %d: it must be positive, or 0 for %d", c.MaxLoads, DefaultMaxLoads)

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // Error types. The values are stable, so programs can compare them. A Runtime may add its own.
@@ -26,6 +28,7 @@ const (
 	TypeTrapped     = "trapped"
 	TypeMemoryLimit = "memory_limit"
 	TypePanicked    = "panicked"
+	TypeStalled     = "stalled"    // no heartbeat within Spec.StallTimeout
 	TypeRunFailed   = "run_failed" // any other run failure
 )
 
@@ -77,9 +80,23 @@ func errorOf(err error, typ string) *Error {
 		return nil
 	}
 	if e, ok := errors.AsType[*Error](err); ok {
-		return &Error{Type: e.Type, Message: err.Error(), Err: err}
+		return &Error{Type: e.Type, Message: fmt.Sprint(err), Err: err}
 	}
-	return &Error{Type: typ, Message: err.Error(), Err: err}
+	return &Error{Type: typ, Message: fmt.Sprint(err), Err: err}
+}
+
+// callRuntime calls f, which calls the application's code. It logs a panic, and converts it or
+// runtime.Goexit to an *Error. what names the call.
+func callRuntime(log *slog.Logger, what string, f func() error) error {
+	err := usercode.Call(f)
+	if p, ok := errors.AsType[*usercode.PanicError](err); ok {
+		log.Error(what+" panicked", slog.Any("panic", p.Value), slog.String("stack", string(p.Stack)))
+		return Errorf(TypePanicked, "%v", err)
+	}
+	if errors.Is(err, usercode.ErrGoexit) {
+		return Errorf(TypePanicked, "%s exited its goroutine instead of returning", what)
+	}
+	return err
 }
 
 // forState returns the type and message, clipped to the limits of the replicated state and

@@ -3,13 +3,13 @@ package worker
 import (
 	"context"
 	"log/slog"
-	"runtime/debug"
 	"sync"
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // loadResult is the result of one try at loading a source.
@@ -73,7 +73,7 @@ func (c *Catalog) loadWithRetries(ctx context.Context, w *fsm.Worker, src *fsm.S
 			fault = errorOf(context.Cause(limit), TypeLoadFailed)
 		}
 		if hook := c.cfg.Hooks.Loaded; hook != nil && ctx.Err() == nil {
-			c.callHook(func() { hook(w.ID, w.Runtime, fault, time.Since(began)) })
+			usercode.Logged(c.logOf(w), "hook", func() { hook(w.ID, w.Runtime, fault, time.Since(began)) })
 		}
 		return l.unit, l.code, n, fault
 	}
@@ -83,7 +83,11 @@ func (c *Catalog) loadWithRetries(ctx context.Context, w *fsm.Worker, src *fsm.S
 func (c *Catalog) loadOnce(ctx context.Context, w *fsm.Worker, src *fsm.Source) loadResult {
 	done := make(chan loadResult)
 	c.loadCalls.Go(func() {
-		l := c.fetchAndLoad(ctx, w, src)
+		var l loadResult
+		l.err = callRuntime(c.logOf(w), "worker load", func() error {
+			l = c.fetchAndLoad(ctx, w, src)
+			return l.err
+		})
 		select {
 		case done <- l:
 		case <-ctx.Done():
@@ -100,12 +104,6 @@ func (c *Catalog) loadOnce(ctx context.Context, w *fsm.Worker, src *fsm.Source) 
 
 // fetchAndLoad fetches the code, if the runtime needs any, and passes it to the Runtime.
 func (c *Catalog) fetchAndLoad(ctx context.Context, w *fsm.Worker, src *fsm.Source) (l loadResult) {
-	defer func() {
-		if v := recover(); v != nil {
-			l = loadResult{err: Errorf(TypePanicked, "panic: %v", v)}
-			c.log.Error("worker load panicked", slog.String("worker_id", w.ID), slog.Any("panic", v), slog.String("stack", string(debug.Stack())))
-		}
-	}()
 	r := c.runtimes[w.Runtime]
 	if r == nil {
 		return loadResult{err: Errorf(TypeRuntimeMissing, "this instance has no runtime %q", w.Runtime)}
@@ -114,8 +112,9 @@ func (c *Catalog) fetchAndLoad(ctx context.Context, w *fsm.Worker, src *fsm.Sour
 		if l.code, l.err = c.cfg.Artifacts.Fetch(ctx, src.Text, src.SHA256); l.err != nil {
 			return l
 		}
-		if src.SHA256 != "" && l.code.SHA256() != src.SHA256 {
-			return loadResult{err: Errorf(TypeDigestMismatch, "code has digest %s, want %s", l.code.SHA256(), src.SHA256)}
+		// A Code that panics must do so here, and not later in the load driver.
+		if digest, _ := l.code.SHA256(), l.code.Size(); src.SHA256 != "" && digest != src.SHA256 {
+			return loadResult{err: Errorf(TypeDigestMismatch, "code has digest %s, want %s", digest, src.SHA256)}
 		}
 	}
 	l.unit, l.err = r.Load(ctx, c.program(w, src, l.code))
@@ -148,12 +147,8 @@ func (c *Catalog) unload(id string, unit Unit) {
 	if unit == nil {
 		return
 	}
-	defer func() {
-		if v := recover(); v != nil {
-			c.log.Error("worker unload panicked", slog.String("worker_id", id), slog.Any("panic", v), slog.String("stack", string(debug.Stack())))
-		}
-	}()
-	if err := unit.Unload(); err != nil {
-		c.log.Warn("worker unload failed", slog.String("worker_id", id), slog.Any("error", err))
+	log := c.log.With(slog.String("worker_id", id))
+	if err := callRuntime(log, "worker unload", unit.Unload); err != nil {
+		log.Warn("worker unload failed", slog.Any("error", err))
 	}
 }

@@ -5,12 +5,13 @@ import (
 	"errors"
 	"log/slog"
 	"math/rand/v2"
-	"runtime/debug"
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/runwatch"
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // prepare loads a worker before it moves to this instance.
@@ -162,23 +163,13 @@ func (s *supervisor) run(rec *fsm.Worker) (next *loadedUnit, took time.Duration,
 		s.signalRun(over, drain, cancel, reloaded)
 	}()
 	began := time.Now()
-	finished := false
-	defer func() {
-		if !finished { // the run called runtime.Goexit
-			close(over)
-			if next := <-reloaded; next != nil {
-				s.unload(s.id, next.unit)
-			}
-			_ = s.finish(Errorf(TypePanicked, "run exited its goroutine instead of returning"))
-		}
-	}()
-	err = s.recoverPanic(func() error {
+	err = callRuntime(s.log, "run", func() error {
+		defer runwatch.Cancellation(ctx, false)()
 		return s.unit.Run(ctx, Run{
 			WorkerID: s.id, Name: rec.Name, Key: s.lease.Key(), Token: s.lease.Token(), Number: s.runs,
 			Args: rec.Args, Env: labelMap(rec.Env), Config: rec.Config, Log: s.log, Lease: s.lease, Drain: drain,
 		})
 	})
-	finished = true
 	took = time.Since(began)
 	close(over)
 	next = <-reloaded
@@ -196,22 +187,11 @@ func (s *supervisor) reportRunEnd(rec *fsm.Worker, err error, took time.Duration
 		outcome = OutcomeFailed
 	}
 	if stopped && err != nil {
-		s.log.Info("ignoring error from a run that was asked to stop", slog.Any("error", err))
+		s.log.Debug("ignoring error from a run that was asked to stop", slog.Any("error", err))
 	}
 	if hook := s.cfg.Hooks.Returned; hook != nil {
-		s.callHook(func() { hook(s.id, rec.Runtime, outcome, took) })
+		usercode.Logged(s.log, "hook", func() { hook(s.id, rec.Runtime, outcome, took) })
 	}
-}
-
-// recoverPanic calls f and converts a panic to an error.
-func (s *supervisor) recoverPanic(f func() error) (err error) {
-	defer func() {
-		if v := recover(); v != nil {
-			err = Errorf(TypePanicked, "panic: %v", v)
-			s.log.Error("run panicked", slog.Any("panic", v), slog.String("stack", string(debug.Stack())))
-		}
-	}()
-	return f()
 }
 
 // signalRun asks the run to finish when the lease starts draining, or when reloaded code has
@@ -233,15 +213,8 @@ func (s *supervisor) signalRun(over <-chan struct{}, drain chan<- struct{}, canc
 	defer timer.Stop()
 	select {
 	case <-over:
-		return
 	case <-timer.C:
 		cancel()
-	}
-	timer.Reset(s.cfg.KillTimeout)
-	select {
-	case <-over:
-	case <-timer.C:
-		s.log.Error("run has not returned after cancellation; new code cannot start until it does")
 	}
 }
 

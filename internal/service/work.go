@@ -10,7 +10,7 @@ import (
 // Singleton adds a runner that queues again after an undrain. If its restart policy gives
 // up, Run fails.
 func (s *Service) Singleton(key string, work coord.Func, options ...func(*coord.RunnerConfig)) error {
-	defaults := func(c *coord.RunnerConfig) { c.Logger, c.Stuck, c.Drain.Resume = s.cfg.Logger, s.stuck, true }
+	defaults := func(c *coord.RunnerConfig) { *c = s.RunnerConfig() }
 	r := coord.NewRunner(s.Cluster, key, work, append([]func(*coord.RunnerConfig){defaults}, options...)...)
 	if r.Err() != nil {
 		return r.Err()
@@ -30,6 +30,11 @@ func (s *Service) SetSchedules(defs []schedule.Definition) error {
 		return ErrShuttingDown
 	}
 	return s.scheduler.Set(defs)
+}
+
+// RunnerConfig returns the default configuration of the Service's singletons.
+func (s *Service) RunnerConfig() coord.RunnerConfig {
+	return coord.RunnerConfig{Logger: s.cfg.Logger, Stuck: s.stuck, Drain: coord.DrainConfig{Resume: true}}
 }
 
 // CoordinatorConfig returns the default configuration of the Service's coordinators.
