@@ -261,6 +261,7 @@ var routes = []route{
 	{method: "GET", path: "/v1/leases", roles: roleRead | roleClient, query: "consistency,limit,after,key,prefix", handle: (*call).leases},
 	{method: "POST", path: "/v1/leases/acquire", roles: roleClient, write: true, handle: (*call).acquire},
 	{method: "POST", path: "/v1/leases/release", roles: roleClient, write: true, handle: (*call).release},
+	{method: "POST", path: "/v1/leases/stuck", roles: roleClient, write: true, handle: (*call).recordStuck},
 	{method: "POST", path: "/v1/leases/transfer", write: true, handle: (*call).transfer},
 	{method: "POST", path: "/v1/leases/revoke", write: true, handle: (*call).revoke},
 
