@@ -179,7 +179,7 @@ func (n *Node) record(ctx context.Context, ops ...fsm.Op) error {
 	for _, op := range ops {
 		p.Commands = append(p.Commands, fsm.NewCommand(op))
 	}
-	data, err := fsm.EncodeBatch(&fsm.Batch{Proposals: []*fsm.Proposal{p}, Stamp: n.clock.Wall().UnixNano()})
+	data, err := fsm.EncodeBatch(&fsm.Batch{Proposals: []*fsm.Proposal{p}, Stamp: n.clusterClock.Wall().UnixNano()})
 	if err != nil {
 		return err
 	}

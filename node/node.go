@@ -16,6 +16,7 @@ import (
 	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/node/internal/checksum"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/clustertime"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failover"
@@ -44,6 +45,8 @@ type Node struct {
 	metrics  *metrics
 	guard    *guardClient
 	handlers map[transport.Method]handler
+
+	clusterClock *clustertime.Clock
 
 	failover   *failover.Detector
 	subscriber *subscription.Subscriber
@@ -183,6 +186,7 @@ func (n *Node) assemble() (err error) {
 		ID: n.ident.ID, Timeout: cfg.Timing.RaftTimeout, Log: n.log, Raft: n.raft, Peers: peerCaller{n},
 		Streams: failover.NewStreams(), Identify: n.identifyMember,
 	}
+	n.clusterClock = newClusterClock(n)
 	n.raft.Checksums.Loaded(n.View())
 	n.metrics = newMetrics(n)
 	n.raft.ObserveApply, n.raft.ObserveCommit = observed(n.metrics.apply), observed(n.metrics.commit)
@@ -196,7 +200,7 @@ func (n *Node) assemble() (err error) {
 			SessionTTL: cfg.Timing.SessionTTL, RenewInterval: cfg.Timing.RenewInterval, Margin: cfg.Timing.Margin,
 			StopBudget: cfg.Timing.StopBudget, RaftTimeout: cfg.Timing.RaftTimeout,
 		},
-		Clock: n.clock, Log: n.log, Machine: n.machine, Raft: n.raft, Peers: peerCaller{n}, ActivityFile: n.dataDir.Path(datadir.ActivityFile),
+		Clock: n.clock, StampClock: n.clusterClock, Log: n.log, Machine: n.machine, Raft: n.raft, Peers: peerCaller{n}, ActivityFile: n.dataDir.Path(datadir.ActivityFile),
 		RestartProved: n.restartProved, ReplicaErr: n.leaderMismatch, Verify: n.raft.VerifyLeader, Defects: cfg.hooks.Defects, Hooks: cfg.hooks,
 		Observe: consensus.Observer{Renewed: observed(n.metrics.renew), Stopped: observed(n.metrics.stop), Overlapped: n.metrics.overlaps.Inc, Gap: observed(n.metrics.gap)},
 	}
@@ -237,6 +241,7 @@ func (n *Node) components(bg *background) []component {
 			bg.run("snapshots", n.watchSnapshots)
 			bg.run("replica comparison", n.compareReplicas)
 			bg.run("address book", func(ctx context.Context) error { return n.book.Run(ctx, n.raft.CurrentServers) })
+			bg.run("clocks", n.clusterClock.Run)
 			bg.run("lease service", n.lease.Run)
 			bg.run("leadership", n.watchLeadership)
 			bg.run("failover", n.failover.Run)

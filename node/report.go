@@ -54,7 +54,7 @@ func (n *Node) report() gossip.Report {
 	view := n.View()
 	age := n.lease.Reader.Age(view) // each keep-alive renews it
 	r := gossip.Report{
-		Revision: view.Revision(), Release: release.Version(),
+		Revision: view.Revision(), Release: release.Version(), ClockOffset: n.clusterClock.Offset().Round(time.Millisecond),
 		Current: n.raft.Leader() != "" && age >= 0 && age <= 2*n.cfg.Timing.RenewInterval,
 	}
 	if c := mostUrgent(n.certificates()); c != nil {

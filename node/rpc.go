@@ -56,6 +56,7 @@ func (n *Node) methods() map[transport.Method]handler {
 		consensus.MethodRemoveMember: handle(withoutPeer(n.handleRemoveMember)),
 		consensus.MethodLeaderExited: handle(withoutPeer(n.failover.Handle)),
 		consensus.MethodSubscribe:    handle(n.handleSubscribe),
+		consensus.MethodClock:        handle(withoutPeer(n.clusterClock.Handle)),
 		consensus.MethodCompare:      handle(withoutPeer(n.rivals.handleCompare)),
 		consensus.MethodAttention:    handle(n.handleAttention),
 	}

@@ -2847,6 +2847,95 @@ func (x *AttentionFinding) GetSince() int64 {
 	return 0
 }
 
+// Clock reads a member's wall clock.
+type ClockRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClockRequest) Reset() {
+	*x = ClockRequest{}
+	mi := &file_node_nodepb_node_proto_msgTypes[48]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClockRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClockRequest) ProtoMessage() {}
+
+func (x *ClockRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[48]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClockRequest.ProtoReflect.Descriptor instead.
+func (*ClockRequest) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{48}
+}
+
+type ClockReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Wall          int64                  `protobuf:"varint,1,opt,name=wall,proto3" json:"wall,omitempty"`                                  // Unix nanoseconds
+	ClusterTime   int64                  `protobuf:"varint,2,opt,name=cluster_time,json=clusterTime,proto3" json:"cluster_time,omitempty"` // as the member knows it; 0 = unknown
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClockReply) Reset() {
+	*x = ClockReply{}
+	mi := &file_node_nodepb_node_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClockReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClockReply) ProtoMessage() {}
+
+func (x *ClockReply) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClockReply.ProtoReflect.Descriptor instead.
+func (*ClockReply) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{49}
+}
+
+func (x *ClockReply) GetWall() int64 {
+	if x != nil {
+		return x.Wall
+	}
+	return 0
+}
+
+func (x *ClockReply) GetClusterTime() int64 {
+	if x != nil {
+		return x.ClusterTime
+	}
+	return 0
+}
+
 var File_node_nodepb_node_proto protoreflect.FileDescriptor
 
 const file_node_nodepb_node_proto_rawDesc = "" +
@@ -3055,7 +3144,12 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x16\n" +
 	"\x06detail\x18\x03 \x01(\tR\x06detail\x12\x14\n" +
-	"\x05since\x18\x04 \x01(\x03R\x05sinceB(Z&github.com/miwnode/miwnode/node/nodepbb\x06proto3"
+	"\x05since\x18\x04 \x01(\x03R\x05since\"\x0e\n" +
+	"\fClockRequest\"C\n" +
+	"\n" +
+	"ClockReply\x12\x12\n" +
+	"\x04wall\x18\x01 \x01(\x03R\x04wall\x12!\n" +
+	"\fcluster_time\x18\x02 \x01(\x03R\vclusterTimeB(Z&github.com/miwnode/miwnode/node/nodepbb\x06proto3"
 
 var (
 	file_node_nodepb_node_proto_rawDescOnce sync.Once
@@ -3069,7 +3163,7 @@ func file_node_nodepb_node_proto_rawDescGZIP() []byte {
 	return file_node_nodepb_node_proto_rawDescData
 }
 
-var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
+var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
 var file_node_nodepb_node_proto_goTypes = []any{
 	(*ProposeRequest)(nil),         // 0: miwnode.node.v1.ProposeRequest
 	(*ProposeReply)(nil),           // 1: miwnode.node.v1.ProposeReply
@@ -3119,25 +3213,27 @@ var file_node_nodepb_node_proto_goTypes = []any{
 	(*ReportAttentionRequest)(nil), // 45: miwnode.node.v1.ReportAttentionRequest
 	(*ReportAttentionReply)(nil),   // 46: miwnode.node.v1.ReportAttentionReply
 	(*AttentionFinding)(nil),       // 47: miwnode.node.v1.AttentionFinding
-	nil,                            // 48: miwnode.node.v1.DiscoverReply.AbsentMsEntry
-	(*fsmpb.Result)(nil),           // 49: miwnode.fsm.v1.Result
-	(*fsmpb.Instant)(nil),          // 50: miwnode.fsm.v1.Instant
+	(*ClockRequest)(nil),           // 48: miwnode.node.v1.ClockRequest
+	(*ClockReply)(nil),             // 49: miwnode.node.v1.ClockReply
+	nil,                            // 50: miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	(*fsmpb.Result)(nil),           // 51: miwnode.fsm.v1.Result
+	(*fsmpb.Instant)(nil),          // 52: miwnode.fsm.v1.Instant
 }
 var file_node_nodepb_node_proto_depIdxs = []int32{
-	49, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
+	51, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
 	29, // 1: miwnode.node.v1.KeepAliveRequest.report:type_name -> miwnode.node.v1.RunReport
 	5,  // 2: miwnode.node.v1.KeepAliveRequest.activity:type_name -> miwnode.node.v1.Activity
 	7,  // 3: miwnode.node.v1.KeepAliveReply.answers:type_name -> miwnode.node.v1.SessionAnswer
 	31, // 4: miwnode.node.v1.KeepAliveReply.report:type_name -> miwnode.node.v1.RunReply
 	4,  // 5: miwnode.node.v1.KeepAliveReply.clock:type_name -> miwnode.node.v1.ClockReading
 	5,  // 6: miwnode.node.v1.KeepAliveReply.activities:type_name -> miwnode.node.v1.Activity
-	50, // 7: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
+	52, // 7: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
 	6,  // 8: miwnode.node.v1.Activity.idle:type_name -> miwnode.node.v1.IdleGrant
 	14, // 9: miwnode.node.v1.DiscoverRequest.self:type_name -> miwnode.node.v1.Peer
 	14, // 10: miwnode.node.v1.DiscoverRequest.known:type_name -> miwnode.node.v1.Peer
 	14, // 11: miwnode.node.v1.DiscoverReply.self:type_name -> miwnode.node.v1.Peer
 	14, // 12: miwnode.node.v1.DiscoverReply.known:type_name -> miwnode.node.v1.Peer
-	48, // 13: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	50, // 13: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
 	14, // 14: miwnode.node.v1.PromiseRequest.members:type_name -> miwnode.node.v1.Peer
 	30, // 15: miwnode.node.v1.RunReport.runs:type_name -> miwnode.node.v1.RunInterval
 	44, // 16: miwnode.node.v1.CompareRequest.cluster:type_name -> miwnode.node.v1.ClusterState
@@ -3161,7 +3257,7 @@ func file_node_nodepb_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_nodepb_node_proto_rawDesc), len(file_node_nodepb_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   49,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -42,6 +42,8 @@ type Config struct {
 	Machine *fsm.Machine
 	Raft    Leadership
 	Peers   Caller
+	// StampClock is Clock with the wall time that log entries are stamped with. nil means Clock.
+	StampClock clock.Clock
 	// RestartProved reports whether every process of the node's earlier boots is gone. It is
 	// called before each attempt to open a session. nil means false.
 	RestartProved func(ctx context.Context) bool

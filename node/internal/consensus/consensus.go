@@ -61,6 +61,7 @@ const (
 	MethodSubscribe    transport.Method = 18
 	MethodCompare      transport.Method = 19
 	MethodAttention    transport.Method = 20
+	MethodClock        transport.Method = 21
 )
 
 // LeaderCommitFunc commits a leader's own commands in one entry, and only in the given term.

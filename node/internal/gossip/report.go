@@ -23,6 +23,8 @@ type Report struct {
 	// NotBefore and NotAfter are the validity of its certificate in Unix seconds, or 0.
 	NotBefore int64 `json:"b,omitempty"`
 	NotAfter  int64 `json:"a,omitempty"`
+	// ClockOffset is how far its wall clock is ahead of the cluster's time.
+	ClockOffset time.Duration `json:"o,omitempty"`
 }
 
 // bounded returns r with a short release, and without a validity that no certificate can have.

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"sync"
@@ -39,7 +40,9 @@ func NewService(cfg consensus.Config) Service {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	var s Service
-	s.Proposer = propose.New(cfg)
+	stamping := cfg
+	stamping.Clock = cmp.Or(cfg.StampClock, cfg.Clock)
+	s.Proposer = propose.New(stamping)
 	s.verifier = readindex.NewLeaderVerifier(cfg)
 	s.lessor = newLessor(cfg, s.Proposer.CommitAsLeader)
 	s.Reader = readindex.NewReader(cfg, s.verifier)
