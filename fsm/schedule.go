@@ -26,11 +26,15 @@ type (
 	ScheduledRun  = fsmpb.ScheduledRun
 )
 
+// scheduleAccountingVersion is the state version that keeps the pauses of a schedule apart, and
+// gives each triggered run a due time of its own.
+const scheduleAccountingVersion = 10
+
 const (
 	maxExpressionBytes = 400
 	maxZoneBytes       = 64
 	maxDue             = 1 << 33 // in the year 2242
-	// maxScheduleLead is how far a cursor may move beyond the leader's clock. A cursor never
+	// maxScheduleLead is how far a cursor may move beyond the entry's stamp. A cursor never
 	// moves back, so a holder whose clock is far ahead would otherwise use up future runs.
 	maxScheduleLead = time.Minute
 )
@@ -138,9 +142,14 @@ func (s *State) defineSchedule(op *DefineSchedule) error {
 		next.Schedule = &ScheduleState{}
 	}
 	st := next.Schedule
+	same := st.Expression == op.Expression && st.Zone == op.Zone
 	st.Expression, st.Zone, st.Cursor = op.Expression, op.Zone, max(st.Cursor, op.Since)
+	dropPassedSkips(st)
 	s.stampJob(next, l.Who)
 	s.setJob(next)
+	if same && s.cluster.version >= scheduleAccountingVersion { // the holder only moved the cursor
+		return nil
+	}
 	s.emit(Event{Type: EventScheduleDefined, Key: l.Key, Token: l.Token, Who: l.Who, Note: &Note{Reason: op.Expression + " " + op.Zone, Number: uint64(st.Cursor)}})
 	return nil
 }
@@ -164,16 +173,16 @@ func (s *State) claimSchedule(op *ClaimSchedule, r *Result) error {
 	run := JobRun{At: s.stamp, Token: l.Token, LeaseKey: l.Key, Who: l.Who, Outcome: OutcomeStarted, Scheduled: &ScheduledRun{Due: op.Due, Attempt: 1}}
 	switch op.Kind {
 	case fsmpb.ClaimKind_CLAIM_KIND_DUE:
-		if op.Due > st.SkipAfter && op.Due <= st.SkipThrough {
-			return Errorf(CodeWrongState, "the due time must be skipped: %s", st.SkipReason)
+		if reason, _ := SkipAt(st, op.Due); reason != "" {
+			return Errorf(CodeWrongState, "the due time must be skipped: %s", reason)
 		}
 		err = s.checkScheduleLead(op.Due)
 		st.Cursor, st.LostRun = op.Due, nil
 	case fsmpb.ClaimKind_CLAIM_KIND_SKIP:
 		err = s.checkScheduleLead(op.Due)
 		st.Cursor, st.Skipped = op.Due, st.Skipped+op.Skipped
-		if s.checkScheduleLead(st.SkipThrough) != nil { // it was set while the leader's clock was ahead
-			st.SkipThrough = unixSeconds(s.stamp)
+		if s.checkScheduleLead(st.SkipThrough) != nil { // it was set while the clocks were ahead
+			endSkipsAt(st, unixSeconds(s.stamp))
 		}
 		run.EndedAt, run.Outcome, run.Detail = s.stamp, OutcomeSkipped, op.Reason
 		run.Scheduled = &ScheduledRun{Due: op.Due, Skipped: op.Skipped, FirstSkipped: op.FirstSkipped}
@@ -188,6 +197,10 @@ func (s *State) claimSchedule(op *ClaimSchedule, r *Result) error {
 			return Errorf(CodeWrongState, "no trigger from %d is pending", op.Due)
 		}
 		run.Scheduled.Manual = true
+		if s.cluster.version >= scheduleAccountingVersion {
+			st.LastTriggeredAt = triggerTime(st.TriggeredAt, 0) // it may be from before that version
+			run.Scheduled.DueMs = uint32(time.Duration(st.LastTriggeredAt) % time.Second / time.Millisecond)
+		}
 		if st.TriggeredBy != "" {
 			run.Detail = "triggered by " + st.TriggeredBy
 		}
@@ -199,6 +212,7 @@ func (s *State) claimSchedule(op *ClaimSchedule, r *Result) error {
 	if err != nil {
 		return err
 	}
+	dropPassedSkips(st)
 	if run.Outcome == OutcomeSkipped && s.defects.SilentSkip {
 		s.setJob(next)
 		return nil
@@ -245,10 +259,29 @@ func (s *State) triggerSchedule(op *TriggerSchedule) error {
 		return nil
 	}
 	next := job.withSchedule()
-	next.Schedule.TriggeredAt, next.Schedule.TriggeredBy = s.stamp, op.By
+	st := next.Schedule
+	st.TriggeredAt, st.TriggeredBy = s.stamp, op.By
+	if s.cluster.version >= scheduleAccountingVersion {
+		st.TriggeredAt = triggerTime(s.stamp, st.LastTriggeredAt)
+	}
 	s.setJob(next)
 	s.emit(Event{Type: EventScheduleTriggered, Key: job.Key, Note: noteOf(op.By, "", "")})
 	return nil
+}
+
+// triggerTime returns the due time of a trigger at now, in Unix nanoseconds. It is a whole
+// millisecond. So that it identifies the run, it is not a whole second, and it is after the
+// previous trigger unless the clocks were set far back.
+func triggerTime(now, previous int64) int64 {
+	const ms = int64(time.Millisecond)
+	at := now - now%ms
+	if at <= previous && previous-at < int64(maxScheduleLead) {
+		at = previous + ms
+	}
+	if at%int64(time.Second) == 0 {
+		at += ms
+	}
+	return at
 }
 
 func (s *State) deleteSchedule(op *DeleteSchedule) error {
@@ -263,33 +296,4 @@ func (s *State) deleteSchedule(op *DeleteSchedule) error {
 	s.touch(topic{kind: topicJob, name: job.Key})
 	s.emit(Event{Type: EventScheduleDeleted, Key: job.Key, Note: noteOf(op.By, "", "")})
 	return nil
-}
-
-// updateSchedule changes the schedule with the given key, if there is one. now is the entry's
-// timestamp in seconds.
-func (s *State) updateSchedule(key string, change func(st *ScheduleState, now int64)) {
-	if job, ok := s.jobs.Get(key); ok && job.Schedule != nil {
-		next := job.withSchedule()
-		change(next.Schedule, unixSeconds(s.stamp))
-		s.setJob(next)
-	}
-}
-
-// pauseSchedule begins a period whose due times are skipped. If the cursor has not left the
-// previous period, that one is extended instead.
-func pauseSchedule(st *ScheduleState, now int64) {
-	if st.Cursor >= st.SkipThrough || now < st.SkipAfter {
-		st.SkipAfter = now
-	}
-}
-
-func resumeSchedule(st *ScheduleState, now int64) {
-	st.SkipThrough, st.SkipReason = now, "the schedule was paused"
-}
-
-// recoverSchedule drops all work that is outstanding, because the recovered state may be older
-// than the runs that did it.
-func recoverSchedule(st *ScheduleState, now int64) {
-	st.SkipAfter, st.SkipThrough, st.SkipReason = 0, now, "the cluster was recovered; it may have run before that"
-	st.LostRun, st.TriggeredAt, st.TriggeredBy = nil, 0, ""
 }

@@ -157,3 +157,52 @@ func TestSchedule_Limits(t *testing.T) {
 		}
 	}
 }
+
+func TestSchedule_ManyPauses(t *testing.T) {
+	for version, want := range map[uint32]int{9: 599, 10: 300} {
+		l := schedulesLog(t)
+		l.done(&fsm.SetVersion{Version: version})
+		begin := l.stamp / second
+		for i := range 600 {
+			l.stamp += second
+			l.done(&fsm.SetPause{Group: fsm.SchedulesGroup, Workload: "report", Paused: i%2 == 0})
+		}
+		restored, err := fsm.ReadSnapshot(bytes.NewReader(snapshotBytes(t, l.state.View())))
+		if err != nil {
+			t.Fatal(err)
+		}
+		job, _ := restored.View().Job(reportKey)
+		skipped := 0
+		for due := begin; due < begin+700; due++ {
+			if reason, _ := fsm.SkipAt(job.Schedule, due); reason != "" {
+				skipped++
+			}
+		}
+		if skipped != want {
+			t.Errorf("state version %d skips %d times, want %d", version, skipped, want)
+		}
+		held := l.done(&fsm.Acquire{Key: reportKey, SessionId: "scheduler"}).Token
+		l.refused(&fsm.ClaimSchedule{Name: "report", Token: held, Kind: claimKind("due"), Cursor: begin, Due: begin + 2}, fsm.ErrWrongState)
+	}
+}
+
+// Triggers within one millisecond of a whole second have different due times, which a retry keeps.
+func TestSchedule_TriggerTimes(t *testing.T) {
+	for version, want := range map[uint32]string{9: "[0 0 0 0]", 10: "[1 2 3 3]"} {
+		l := schedulesLog(t)
+		l.done(&fsm.SetVersion{Version: version})
+		now := l.stamp / second
+		var got []uint32
+		for _, kind := range []string{"trigger", "trigger", "trigger", "retry"} {
+			l.done(&fsm.TriggerSchedule{Name: "report"})
+			held := l.done(&fsm.Acquire{Key: reportKey, SessionId: "scheduler"}).Token
+			l.done(&fsm.ClaimSchedule{Name: "report", Token: held, Kind: claimKind(kind), Cursor: now, Due: now})
+			l.done(&fsm.Release{Key: reportKey, SessionId: "scheduler", Token: held})
+			job, _ := l.state.View().Job(reportKey)
+			got = append(got, job.Schedule.LostRun.DueMs)
+		}
+		if fmt.Sprint(got) != want {
+			t.Errorf("at state version %d the milliseconds are %v, want %s", version, got, want)
+		}
+	}
+}
