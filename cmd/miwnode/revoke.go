@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -18,7 +19,9 @@ func (a *app) revokeCommand() *cobra.Command {
 		Use: "revoke KEY", Short: "Revoke a lease from its holder",
 		Long: `Revoke a lease. The holder is notified and must stop. If it does not respond, the
 key is granted again only after the holder's session TTL has passed, by which time
-the holder has stopped.
+the holder has stopped. Go code that ignores the cancellation can be stopped only by
+ending its process, which exits with code 75. revoke warns if the run is known to be
+stuck.
 
 If the grant has already ended and its minimum hold still bars the key, revoke ends
 the hold.
@@ -52,6 +55,9 @@ Only the current grant is revoked. A later grant of the same key is never affect
 				}
 				req.Token = page.Leases[0].Token
 			}
+			if warning := revokeWarning(page.Leases, req.Token); warning != "" {
+				fmt.Fprintln(a.stderr, warning)
+			}
 			if _, err := a.call(ctx, c, api.Request{Method: "POST", Path: "/v1/leases/revoke", Body: req}, nil); err != nil {
 				if errors.Is(err, fsm.ErrStaleToken) {
 					return fmt.Errorf("%w; miwnode leases --key %s shows the current token", err, req.Key)
@@ -71,4 +77,15 @@ Only the current grant is revoked. A later grant of the same key is never affect
 	cmd.Flags().StringVar(&req.Reason, "reason", "", "reason to record in the history")
 	cmd.Flags().StringVar(&req.By, "by", "", "author to record with the change (default: user@host)")
 	return cmd
+}
+
+// revokeWarning returns a warning if revoking the grant will end its holder's process, or "".
+func revokeWarning(leases []api.Lease, token uint64) string {
+	for _, l := range leases {
+		if l.Token == token && l.Stuck != nil && l.Holder != nil {
+			return fmt.Sprintf("warning: the run of %q is stuck. If it is Go code, revoking it ends the holder's process on node %q, and all other work in it: by default the process exits with code %d within its session TTL",
+				l.Key, l.Holder.NodeID, coord.ExitCode)
+		}
+	}
+	return ""
 }
