@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/schedule"
+	"github.com/miwnode/miwnode/internal/usercode"
 )
 
 // Missed is the policy for due times that could not start on time, because no replica held the
@@ -36,6 +37,10 @@ type ScheduleConfig struct {
 	// RetryLost is how often a run that was interrupted, for example by a crash, is started
 	// again with the same due time. The default is never. A run that fails is not retried.
 	RetryLost int
+	// ExitWhenStuck exits the process with code 75 if a run is stuck, so that the schedule can
+	// move. A run is stuck if it has not returned within the kill timeout after its context is
+	// done. By default it is only reported, and no other run starts until it returns.
+	ExitWhenStuck bool
 }
 
 // ScheduleRun describes one run of a schedule.
@@ -43,7 +48,8 @@ type ScheduleRun struct {
 	// Name is the name of the schedule.
 	Name string
 	// Due is the time for which the run is, in the schedule's zone. For a manual run it is the
-	// time of the trigger.
+	// time of the trigger, which unlike a scheduled time is never a whole second. Only the
+	// retries of a run share its Due.
 	Due time.Time
 	// Attempt is 1, except in the retry of a lost run.
 	Attempt int
@@ -65,12 +71,10 @@ type ScheduleRun struct {
 //	})
 func (a *App) Schedule(name, expression string, work func(ctx context.Context, r ScheduleRun) error, options ...func(*ScheduleConfig)) {
 	var c ScheduleConfig
-	for _, set := range options {
-		set(&c)
-	}
+	optionErr := usercode.Apply(&c, options)
 	def := schedule.Definition{
 		Name: name, Expression: expression, Zone: c.Zone, Missed: schedule.Missed(c.Missed), Window: c.Window,
-		Timeout: c.Timeout, Jitter: c.Jitter, Retries: c.RetryLost,
+		Timeout: c.Timeout, Jitter: c.Jitter, Retries: c.RetryLost, ExitWhenStuck: c.ExitWhenStuck,
 		Func: func(ctx context.Context, r schedule.Run) error {
 			return work(ctx, ScheduleRun{Name: r.Name, Due: r.Due, Attempt: r.Attempt, Manual: r.Manual, Lease: r.Lease})
 		},
@@ -78,6 +82,9 @@ func (a *App) Schedule(name, expression string, work func(ctx context.Context, r
 	a.declare(declaration{"schedule", name}, func() error {
 		if work == nil {
 			return errNilFunc
+		}
+		if optionErr != nil {
+			return optionErr
 		}
 		a.schedules = append(a.schedules, def)
 		return def.Validate()

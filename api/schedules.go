@@ -85,6 +85,8 @@ func scheduleOf(s schedule.Status) Schedule {
 
 func scheduleStatus(s schedule.Status) string {
 	switch {
+	case s.Stuck:
+		return "stuck"
 	case s.Pause != nil && s.Declared:
 		return "paused"
 	case s.Last != nil && s.Last.Outcome == fsm.OutcomeStarted:
@@ -95,6 +97,14 @@ func scheduleStatus(s schedule.Status) string {
 		return "unassigned"
 	}
 	return "idle"
+}
+
+// dueOf returns the due time of a run, or zero if r is nil.
+func dueOf(r *fsm.ScheduledRun) time.Time {
+	if r == nil {
+		return time.Time{}
+	}
+	return schedule.Due(r)
 }
 
 // dueTime converts Unix seconds like timestamp.

@@ -99,6 +99,8 @@ func (a *app) showSchedule(s api.Schedule) error {
 			status += ": " + s.Pause.Reason
 		}
 		status += " (see miwnode resume " + key + ")"
+	case s.Status == "stuck":
+		status += " on " + s.NodeID + " (see miwnode why " + key + ")"
 	case s.Status == "unassigned":
 		status += " (see miwnode why " + key + ")"
 	case s.Status == "undeclared":

@@ -32,6 +32,8 @@ type Definition struct {
 	Window     time.Duration // for RunAll only
 	// Timeout cancels the context of a run, which then counts as failed. 0 means no limit.
 	Timeout time.Duration
+	// ExitWhenStuck replaces Config.Stuck.WhileHeld with coord.PolicyExit for this schedule.
+	ExitWhenStuck bool
 	// Jitter delays every run by the same offset below it, which is derived from the cluster's
 	// ID and the name.
 	Jitter time.Duration
@@ -46,7 +48,7 @@ type Func func(ctx context.Context, r Run) error
 // Run describes one call of a Func.
 type Run struct {
 	Name    string
-	Due     time.Time // in the schedule's zone; for a manual run, when it was triggered
+	Due     time.Time // in the schedule's zone; for a manual run, when it was triggered, which is never a whole second
 	Attempt int       // from 1
 	Manual  bool
 	Lease   *coord.Lease
@@ -62,7 +64,7 @@ func (d Definition) Validate() error {
 type compiled struct {
 	Definition
 	expr  *Expression
-	since time.Time // when this instance was given the expression
+	since time.Time // when this instance was given the expression, on the monotonic clock
 }
 
 func compile(d Definition) (*compiled, error) {

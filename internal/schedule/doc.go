@@ -12,7 +12,8 @@
 //
 // Every due time ends as succeeded, failed, lost or skipped.
 //
-//   - A run fails if its function returns an error, panics or exceeds the timeout.
+//   - A run fails if its function returns an error, panics or exceeds the timeout. One that
+//     ignores the timeout is also stuck, and its holder keeps the lease until it returns.
 //   - A run is lost if its lease ends before the outcome is recorded, or if its context was
 //     canceled before it returned, whatever it returned. [Definition.Retries] starts it again.
 //   - Runs never overlap. Times that fall due during a run, or while there is no holder, follow
@@ -30,8 +31,8 @@
 //
 // # Clocks
 //
-// The holder's wall clock decides when a time is due; a step is noticed within a second. After
-// a step back, nothing runs until the clock passes the cursor. After a step forward, the times
-// in between count as missed. The cluster refuses a claim that is more than a minute ahead of
-// the leader's clock, and the schedule then moves to another instance.
+// The cluster's time, as the holder's node knows it, decides when a time is due, so a minority of
+// wrong clocks has no effect. If that time steps back, nothing runs until it passes the cursor. If
+// it steps forward, the times in between count as missed. The cluster refuses a claim that is more
+// than a minute ahead of the entry's stamp; if that persists, the schedule moves.
 package schedule

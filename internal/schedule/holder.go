@@ -1,12 +1,8 @@
 package schedule
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
-	"runtime/debug"
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
@@ -14,8 +10,13 @@ import (
 	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
-// retryDelay is the pause after a command could not be proposed.
-const retryDelay = time.Second
+const (
+	// retryDelay is the pause after a command could not be proposed or was refused.
+	retryDelay = time.Second
+	// maxRefusals is how many refusals in a row make a holder give up. After the clocks were set,
+	// the holder and the leader can disagree about the time until both have compared them.
+	maxRefusals = 5
+)
 
 // holder serves one schedule under one grant of its lease.
 type holder struct {
@@ -23,19 +24,26 @@ type holder struct {
 	planInput
 	lease   *coord.Lease
 	log     *slog.Logger
-	started uint64 // Job.Total of the last started run, so that no run starts twice
-	behind  bool   // the warning about a cursor in the future has been logged
+	started uint64    // Job.Total of the last started run, so that no run starts twice
+	since   time.Time // adopted, on the monotonic clock
+	ran     bool      // a run has started under this grant
+	failing bool      // the last one failed
+	behind  bool      // the warning about a cursor in the future has been logged
 }
 
 // hold is the workload function of a schedule. It returns nil when it is asked to stop. An
 // error makes the planner try another instance.
 func (s *Scheduler) hold(ctx context.Context, w coord.Workload, l *coord.Lease) error {
 	h := &holder{Scheduler: s, lease: l, log: s.log.With("schedule", w.Key)}
-	h.token, h.adopted = l.Token(), s.clock()
+	h.token, h.adopted, h.since = l.Token(), s.clock(), time.Now()
+	// The end of a lost run is that of its lease, and the run may have stopped long before.
+	if st, _ := Describe(s.c.View(), w.Key); st.Last != nil && st.Last.Outcome != fsm.OutcomeLost {
+		h.lastEnd = time.Unix(0, min(st.Last.EndedAt, h.adopted.UnixNano()))
+	}
 	_, h.started = openRun(s.c.View(), l.Key())
 	changed, stop := s.c.Watch(fsm.JobTopic(l.Key()), fsm.LeaseTopic(l.Key()), fsm.InstanceTopic(s.c.InstanceID()))
 	defer stop()
-	for skipped := false; ctx.Err() == nil; {
+	for skipped, refusals := false, 0; ctx.Err() == nil; {
 		replan, view := s.replan.Wait(), s.c.View()
 		// This comes before the drain, because a claimed run that is not started is lost.
 		if run, total := openRun(view, l.Key()); run != nil {
@@ -66,10 +74,13 @@ func (s *Scheduler) hold(ctx context.Context, w coord.Workload, l *coord.Lease) 
 		if err != nil {
 			_ = syncutil.Sleep(ctx, retryDelay) // the loop checks ctx
 		} else if refusal := fsm.ResultErr(res); refusal == nil {
-			skipped = h.logSkip(op)
+			skipped, refusals = h.logSkip(op), 0
 		} else if view = s.c.View(); keepsLease(view, l) && stateOf(view, l.Key()) == h.state {
-			h.log.Error("the cluster refused the schedule's claim; giving up its lease", "error", refusal)
-			return refusal
+			if refusals++; refusals == maxRefusals {
+				h.log.Error("the cluster refused the schedule's claim; giving up its lease", "error", refusal)
+				return refusal
+			}
+			h.wait(ctx, h.clock().Add(retryDelay), nil, nil)
 		}
 	}
 	return nil
@@ -107,8 +118,8 @@ func (h *holder) load(v *fsm.View, name string) bool {
 	if def == nil || h.c.Draining() || !keepsLease(v, h.lease) {
 		return false
 	}
-	if def.since.After(h.adopted) {
-		h.adopted = def.since
+	if def.since.After(h.since) {
+		h.since, h.adopted = def.since, h.clock().Add(-time.Since(def.since))
 	}
 	h.def, h.offset, h.state = def, def.offset(v.Cluster().ID), stateOf(v, h.lease.Key())
 	ahead := time.Unix(h.state.GetCursor(), 0).Sub(h.now)
@@ -153,65 +164,10 @@ func (h *holder) logSkip(op fsm.Op) bool {
 	if !ok || skip.Skipped == 0 {
 		return false
 	}
-	h.log.Warn("due times skipped", "count", skip.Skipped, "first", h.stored.time(skip.FirstSkipped), "last", h.stored.time(skip.Due), "reason", skip.Reason)
+	level := slog.LevelWarn
+	if cause, _ := fsm.SkipAt(h.state, skip.Due); cause != "" { // an operator asked for it
+		level = slog.LevelInfo
+	}
+	h.log.Log(context.Background(), level, "due times skipped", "count", skip.Skipped, "first", h.stored.time(skip.FirstSkipped), "last", h.stored.time(skip.Due), "reason", skip.Reason)
 	return true
-}
-
-// execute starts the run that this holder has claimed, and records its outcome. It records
-// nothing for an interrupted run: the end of the lease, which follows, closes it as lost.
-func (h *holder) execute(ctx context.Context, open *fsm.JobRun, total uint64) error {
-	if open.Token != h.token || !h.lease.Valid() { // the process may have been stopped since the claim
-		<-ctx.Done()
-		return nil
-	}
-	if total == h.started || h.def == nil {
-		return errors.New("the outcome of the last run was not recorded")
-	}
-	h.started = total
-	claimed := open.Scheduled
-	run := Run{Name: h.def.Name, Due: h.def.expr.time(claimed.Due), Attempt: int(claimed.Attempt), Manual: claimed.Manual, Lease: h.lease}
-	log := h.log.With("due", run.Due, "attempt", run.Attempt, "token", h.token)
-	log.Info("scheduled run started")
-	begun := time.Now()
-	err := h.def.call(ctx, run)
-	h.lastEnd = h.clock()
-	log = log.With("took", time.Since(begun))
-	record := &fsm.RecordJob{Key: h.lease.Key(), Token: h.token, Outcome: fsm.OutcomeSucceeded}
-	switch {
-	case ctx.Err() != nil:
-		log.Warn("scheduled run interrupted", "cause", context.Cause(ctx))
-		return nil
-	case err != nil:
-		if p, ok := errors.AsType[*coord.PanicError](err); ok {
-			log = log.With("stack", string(p.Stack))
-		}
-		log.Warn("scheduled run failed", "error", err)
-		record.Outcome, record.Detail = fsm.OutcomeFailed, fsm.ClipLines(err.Error(), fsm.MaxDetailBytes)
-	default:
-		log.Info("scheduled run succeeded")
-	}
-	for {
-		// A refusal is final, so only errors of the proposal are retried.
-		if _, err := h.c.Submit(ctx, record); err == nil || syncutil.Sleep(ctx, retryDelay) != nil {
-			return nil
-		}
-	}
-}
-
-// call calls the function with its timeout, and converts a panic into an error.
-func (d *Definition) call(ctx context.Context, r Run) (err error) {
-	var cancel context.CancelFunc
-	if d.Timeout > 0 {
-		ctx, cancel = context.WithTimeoutCause(ctx, d.Timeout, fmt.Errorf("timed out after %v: %w", d.Timeout, context.DeadlineExceeded))
-	} else {
-		ctx, cancel = context.WithCancel(ctx)
-	}
-	defer cancel()
-	defer func() {
-		if v := recover(); v != nil {
-			err = &coord.PanicError{Value: v, Stack: debug.Stack()}
-		}
-	}()
-	err = d.Func(ctx, r)
-	return cmp.Or(context.Cause(ctx), err)
 }

@@ -12,6 +12,9 @@ const (
 	grace = 5 * time.Second
 	// maxSkipped bounds the due times in one skip, and so the time that it takes to count them.
 	maxSkipped = 100_000
+	// maxIdlePauses is the number of pauses without a due time after which the holder moves the
+	// cursor past them, so that the state forgets them.
+	maxIdlePauses = 16
 
 	reasonMissed  = "it was not started in time"
 	reasonOverlap = "the previous run was still in progress"
@@ -19,14 +22,15 @@ const (
 
 // planInput is what a holder knows when it decides what to do next.
 type planInput struct {
-	def     *compiled
-	token   uint64
-	state   *fsm.ScheduleState // nil if the schedule is not stored yet
-	stored  *Expression        // of state; nil if there is none or this binary cannot parse it
-	now     time.Time
-	offset  time.Duration // of the jitter
-	adopted time.Time     // when this holder began to apply def's expression
-	lastEnd time.Time     // when this holder's last run ended; zero if it had none
+	def        *compiled
+	token      uint64
+	state      *fsm.ScheduleState // nil if the schedule is not stored yet
+	stored     *Expression        // of state; nil if there is none or this binary cannot parse it
+	now        time.Time
+	offset     time.Duration // of the jitter
+	adopted    time.Time     // when this holder began to apply def's expression
+	lastEnd    time.Time     // when the last run ended; zero if that is unknown
+	lastManual bool          // this holder's last run was triggered
 }
 
 // plan returns the next command or, if there is none, when to plan again (zero for never).
@@ -46,11 +50,15 @@ func (in planInput) plan() (op fsm.Op, wake time.Time) {
 	if lost := st.LostRun; lost != nil && int(lost.Attempt) <= in.def.Retries {
 		return in.claim(fsmpb.ClaimKind_CLAIM_KIND_RETRY, lost.Due), time.Time{}
 	}
-	if st.TriggeredAt != 0 {
+	horizon := min(in.now.Add(-in.offset).Unix(), limit) // the last time that may start now
+	// Triggers take turns with due times, so that neither can starve the other.
+	if st.TriggeredAt != 0 && (!in.lastManual || first > horizon) {
 		return in.claim(fsmpb.ClaimKind_CLAIM_KIND_TRIGGER, time.Unix(0, st.TriggeredAt).Unix()), time.Time{}
 	}
-	horizon := min(in.now.Add(-in.offset).Unix(), limit) // the last time that may start now
 	switch {
+	case first > horizon && limit == never && len(st.EarlierSkips) >= maxIdlePauses && st.EarlierSkips[0].Through <= horizon:
+		define.Since = horizon
+		return define, time.Time{}
 	case first == never:
 		return nil, time.Time{}
 	case first > horizon:
@@ -64,7 +72,10 @@ func (in planInput) claimFrom(first, horizon int64) *fsm.ClaimSchedule {
 	skip := in.claim(fsmpb.ClaimKind_CLAIM_KIND_SKIP, first)
 	for due := first; due <= horizon && skip.Skipped < maxSkipped; {
 		following := in.stored.next(due)
-		reason := in.skipReason(due, following <= horizon)
+		reason, _ := fsm.SkipAt(in.state, due)
+		if reason == "" {
+			reason = in.missedReason(due, firstUnskipped(in.state, in.stored, following) <= horizon)
+		}
 		if reason == "" || skip.Skipped > 0 && reason != skip.Reason {
 			break
 		}
@@ -78,12 +89,20 @@ func (in planInput) claimFrom(first, horizon int64) *fsm.ClaimSchedule {
 	return in.claim(fsmpb.ClaimKind_CLAIM_KIND_DUE, first)
 }
 
-// skipReason returns why a time that is due is skipped, or "" if it runs. It is superseded if a
-// later one is due too.
-func (in planInput) skipReason(due int64, superseded bool) string {
-	if due > in.state.SkipAfter && due <= in.state.SkipThrough {
-		return in.state.SkipReason
+// firstUnskipped returns the first due time, from due on, that no pause or recovery covers.
+func firstUnskipped(st *fsm.ScheduleState, e *Expression, due int64) int64 {
+	for {
+		reason, through := fsm.SkipAt(st, due)
+		if reason == "" {
+			return due
+		}
+		due = e.next(through)
 	}
+}
+
+// missedReason returns why the policy for missed times skips a time that is due, or "" if it runs.
+// It is superseded if a later one could run instead.
+func (in planInput) missedReason(due int64, superseded bool) string {
 	start := time.Unix(due, 0).Add(in.offset)
 	late, duringRun := in.now.Sub(start), start.Before(in.lastEnd)
 	skip := superseded

@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/attention"
 	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
@@ -20,7 +21,7 @@ import (
 type Config struct {
 	Logger *slog.Logger // nil discards the log
 	Stuck  coord.StuckConfig
-	Now    func() time.Time // the wall clock; nil means time.Now
+	Now    func() time.Time // replaces the cluster's time, for tests
 }
 
 // Scheduler declares schedules for one instance, and runs those that are granted to it. It is
@@ -35,9 +36,6 @@ type Scheduler struct {
 
 // New returns a Scheduler without schedules.
 func New(c coord.Cluster, cfg Config) *Scheduler {
-	if cfg.Now == nil {
-		cfg.Now = time.Now
-	}
 	s := &Scheduler{c: c, cfg: cfg, log: asynclog.Wrap(cfg.Logger)}
 	s.defs.Store(new(map[string]*compiled))
 	return s
@@ -45,8 +43,38 @@ func New(c coord.Cluster, cfg Config) *Scheduler {
 
 func (s *Scheduler) definitions() map[string]*compiled { return *s.defs.Load() }
 
-// clock reads the wall clock, without the monotonic reading that would hide its steps.
-func (s *Scheduler) clock() time.Time { return s.cfg.Now().Round(0) }
+// timeKeeper is implemented by a Cluster that compares its clock with those of other members.
+type timeKeeper interface {
+	ClusterTime() (now time.Time, known bool)
+}
+
+// clock returns the time by which schedules are due, without the monotonic reading that would hide
+// its steps.
+func (s *Scheduler) clock() time.Time {
+	now := time.Now()
+	if s.cfg.Now != nil {
+		now = s.cfg.Now()
+	} else if c, ok := s.c.(timeKeeper); ok {
+		now, _ = c.ClusterTime()
+	}
+	return now.Round(0)
+}
+
+// awaitClock waits until the cluster's time is known. It returns false if the Scheduler must stop.
+func (s *Scheduler) awaitClock(ctx context.Context) bool {
+	c, ok := s.c.(timeKeeper)
+	if !ok {
+		return true
+	}
+	for {
+		if _, known := c.ClusterTime(); known {
+			return true
+		}
+		if syncutil.Sleep(ctx, 20*time.Millisecond) != nil || syncutil.IsClosed(s.c.Closing()) {
+			return false
+		}
+	}
+}
 
 // Set replaces the schedules, before or during Run. A run in progress continues; that of a
 // removed schedule has the drain timeout to finish. If a definition is invalid, nothing changes.
@@ -66,7 +94,7 @@ func (s *Scheduler) Set(defs []Definition) error {
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
-	now, current := s.clock(), s.definitions()
+	now, current := time.Now(), s.definitions()
 	for name, c := range next {
 		c.since = now
 		if old := current[name]; old != nil && old.expr.is(c.expr.text, c.expr.zone.String()) {
@@ -82,6 +110,7 @@ func (s *Scheduler) Set(defs []Definition) error {
 // drains as a coord.Coordinator does. It stays out of the group while there are no schedules.
 func (s *Scheduler) Run(ctx context.Context) error {
 	defer asynclog.Flush(s.log)
+	defer attention.Register(s.c.InstanceID(), s.overdueSource())()
 	for s.awaitSchedules(ctx) {
 		if err := s.coordinate(ctx); err != nil {
 			return err
@@ -103,7 +132,7 @@ func (s *Scheduler) awaitSchedules(ctx context.Context) bool {
 		if len(s.definitions()) > 0 {
 			if _, err := s.c.Session(ctx); err == nil { // the replica is now current
 				if s.c.View().Cluster().Version >= needed {
-					return true
+					return s.awaitClock(ctx)
 				}
 				warn()
 			}

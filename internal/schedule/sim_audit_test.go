@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -27,12 +28,16 @@ type audit struct {
 
 type scheduleAudit struct {
 	epochs  []epoch
+	pauses  []pause
 	calls   []*call
 	records map[recordID]fsm.JobRun
 }
 
 // epoch is the time in which one expression was in force. It ends where the next begins.
 type epoch struct{ since, period int64 }
+
+// pause is the time from a pause to its resume, in Unix seconds.
+type pause struct{ after, through int64 }
 
 type call struct {
 	attemptID
@@ -43,6 +48,7 @@ type call struct {
 
 type attemptID struct {
 	due     int64
+	dueMs   int
 	attempt int
 	manual  bool
 }
@@ -67,7 +73,7 @@ func (a *audit) begin(r Run, halts *atomic.Int64) (end func(ok bool)) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	before := halts.Load()
-	c := &call{attemptID: attemptID{r.Due.Unix(), r.Attempt, r.Manual}, token: r.Lease.Token()}
+	c := &call{attemptID: attemptID{r.Due.Unix(), r.Due.Nanosecond() / 1e6, r.Attempt, r.Manual}, token: r.Lease.Token()}
 	c.halted = func() bool { return before%2 == 1 || halts.Load() != before }
 	s := a.schedules[r.Lease.Key()]
 	for _, other := range s.calls {
@@ -94,14 +100,19 @@ func (a *audit) observe(v *fsm.View) {
 	a.revision = v.Revision()
 	events, _ := v.Events(a.seen)
 	for e := range events {
-		if a.seen = e.ID; e.Type == fsm.EventScheduleDefined {
-			s := a.schedules[e.Key]
+		a.seen = e.ID
+		switch s := a.schedules[e.Key]; e.Type {
+		case fsm.EventWorkloadPaused:
+			s.pauses = append(s.pauses, pause{after: e.At / 1e9})
+		case fsm.EventWorkloadResumed:
+			s.pauses[len(s.pauses)-1].through = e.At / 1e9
+		case fsm.EventScheduleDefined:
 			s.epochs = append(s.epochs, epoch{int64(e.Note.Number), simPeriods[e.Note.Reason]})
 		}
 	}
 	for job := range v.Jobs("", "") {
 		for r := range job.Recent() {
-			id := attemptID{r.Scheduled.Due, int(r.Scheduled.Attempt), r.Scheduled.Manual}
+			id := attemptID{r.Scheduled.Due, int(r.Scheduled.DueMs), int(r.Scheduled.Attempt), r.Scheduled.Manual}
 			a.schedules[job.Key].records[recordID{id, r.Token, r.At}] = *r
 		}
 	}
@@ -127,11 +138,11 @@ func (s *scheduleAudit) checkCalls(retries bool, report func(string, ...any)) {
 	}
 	started := map[attemptID]bool{}
 	for _, c := range s.calls {
-		if started[c.attemptID] && !c.manual { // a clock step can give two triggers the same time
+		if started[c.attemptID] {
 			report("%+v was started twice", c.attemptID)
 		}
 		started[c.attemptID] = true
-		previous := attemptID{c.due, c.attempt - 1, c.manual}
+		previous := attemptID{c.due, c.dueMs, c.attempt - 1, c.manual}
 		if c.attempt > 1 && (!retries || c.attempt > 3 || !lost[previous]) {
 			report("%+v is a retry that was not allowed", c.attemptID)
 		}
@@ -170,6 +181,9 @@ func (s *scheduleAudit) checkDueTimes(cursor int64, report func(string, ...any))
 			if _, due := accounts[t]; due {
 				accounts[t]++
 				covered++
+				if r.Detail == "the schedule was paused" && !slices.ContainsFunc(s.pauses, func(p pause) bool { return p.after < t && t <= p.through }) {
+					report("%d was skipped outside the pauses %v", t, s.pauses)
+				}
 			}
 		}
 		if covered != want {

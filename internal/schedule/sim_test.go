@@ -26,8 +26,8 @@ var (
 	firstSeed = flag.Uint64("from", 1, "first seed of TestSim")
 )
 
-// TestSim runs schedules on real nodes under crashes, partitions, pauses, clock steps and
-// deploys that change an expression, and checks them with an audit.
+// TestSim runs schedules on real nodes under crashes, partitions, pauses, clock steps, hung
+// runs and deploys that change an expression, and checks them with an audit.
 func TestSim(t *testing.T) {
 	n := *seeds
 	if testing.Short() {
@@ -90,6 +90,8 @@ type simulation struct {
 	skew     []atomic.Int64 // of each host's wall clock
 	furthest time.Duration  // the largest skew so far
 	release  int
+	// hung makes the runs of the schedule with a timeout ignore their context.
+	hung atomic.Bool
 }
 
 type simProcess struct {
@@ -106,7 +108,7 @@ func simulate(t *testing.T, seed uint64, defects fsm.Defects) *audit {
 		nodes := 3 + 2*int(seed%5/4)
 		s := &simulation{t: t, rng: rand.New(rand.NewPCG(seed, 0)), audit: a, procs: make([]*simProcess, nodes), skew: make([]atomic.Int64, nodes)}
 		s.Cluster = nodetest.New(t, nodetest.Config{
-			Nodes: nodes, Seed: seed, Idle: true, Timing: node.Timing{SessionTTL: 5 * time.Second, DrainTimeout: 3 * time.Second},
+			Nodes: nodes, Seed: seed, Idle: true, Timing: node.Timing{SessionTTL: 5 * time.Second, DrainTimeout: 3 * time.Second, KillTimeout: time.Second},
 			Seams: func(_ int, h *node.TestHooks) { h.Defects.FSM, h.SnapshotEntries = defects, 200 },
 		})
 		for i := range nodes {
@@ -118,11 +120,11 @@ func simulate(t *testing.T, seed uint64, defects fsm.Defects) *audit {
 				s.observe()
 			}
 		}()
-		// Every seed has each of the first four faults. Faults overlap, within the limit of
+		// Every seed has each of the first five faults. Faults overlap, within the limit of
 		// one process that is down or paused.
-		faults := []func(){s.crash, s.partition, s.stepClock, s.deploy, s.pause, s.operate}
-		plan := slices.Clone(faults[:4])
-		for range 6 {
+		faults := []func(){s.crash, s.partition, s.stepClock, s.deploy, s.operate, s.pause}
+		plan := slices.Clone(faults[:5])
+		for range 5 {
 			plan = append(plan, faults[s.rng.IntN(len(faults))])
 		}
 		s.rng.Shuffle(len(plan), func(i, j int) { plan[i], plan[j] = plan[j], plan[i] })
@@ -131,6 +133,7 @@ func simulate(t *testing.T, seed uint64, defects fsm.Defects) *audit {
 			fault()
 		}
 		s.settle()
+		s.hang()
 		for _, p := range s.procs {
 			p.stop()
 		}
@@ -151,10 +154,7 @@ func (s *simulation) start(i int) {
 	ctx, stop := context.WithCancel(s.t.Context())
 	p := &simProcess{stop: stop, done: make(chan struct{})}
 	s.procs[i] = p
-	scheduler := New(s.Node(i), Config{
-		Stuck: coord.StuckConfig{WhenLost: coord.PolicyReport},
-		Now:   func() time.Time { return time.Now().Add(time.Duration(s.skew[i].Load())) },
-	})
+	scheduler := New(s.Node(i), Config{Stuck: coord.StuckConfig{WhenLost: coord.PolicyReport}})
 	defs := simDefinitions(s.release)
 	for j := range defs {
 		defs[j].Func = func(ctx context.Context, r Run) error { return s.work(ctx, p, r) }
@@ -174,6 +174,12 @@ func (s *simulation) start(i int) {
 func (s *simulation) work(ctx context.Context, p *simProcess, r Run) (err error) {
 	end := s.audit.begin(r, &p.halts)
 	defer func() { end(err == nil) }()
+	for r.Name == "skip" && s.hung.Load() {
+		time.Sleep(100 * time.Millisecond)
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
 	dice := rand.New(rand.NewPCG(uint64(r.Due.Unix()), r.Lease.Token()+uint64(len(r.Name))))
 	takes := time.Duration(dice.Int64N(int64(time.Second)))
 	if dice.IntN(8) == 0 {
@@ -262,30 +268,46 @@ func (s *simulation) deploy() {
 	}
 }
 
-// operate triggers a schedule, and pauses it for a while.
+// hang makes a run ignore its timeout. It must be reported, and the schedule must continue once
+// the run returns.
+func (s *simulation) hang() {
+	status := func() Status {
+		st, _ := Describe(s.observe(), "skip")
+		return st
+	}
+	s.hung.Store(true)
+	defer s.hung.Store(false)
+	s.Until(30*time.Second, "the hung run is reported", func() bool { return status().Stuck })
+	total := status().Job.Total
+	s.hung.Store(false)
+	s.Until(time.Minute, "the schedule continues", func() bool { return status().Job.Total > total })
+}
+
+// operate triggers a schedule, pauses it several times in a row, and then for a while.
 func (s *simulation) operate() {
 	name, n := simDefinitions(0)[s.rng.IntN(5)].Name, s.Node(s.anyNode())
-	for _, op := range []fsm.Op{
-		&fsm.TriggerSchedule{Name: name},
-		&fsm.SetPause{Group: fsm.SchedulesGroup, Workload: name, Paused: true, ExpiresInMs: 1000 + s.rng.Int64N(10_000)},
-	} {
+	trigger, resume := &fsm.TriggerSchedule{Name: name}, &fsm.SetPause{Group: fsm.SchedulesGroup, Workload: name}
+	pause := &fsm.SetPause{Group: fsm.SchedulesGroup, Workload: name, Paused: true, ExpiresInMs: 1000 + s.rng.Int64N(10_000)}
+	for _, op := range []fsm.Op{trigger, trigger, pause, resume, pause, resume, pause} {
 		_, _ = n.Propose(s.Context(2*time.Second), op) // there may be no quorum
 		s.sleep(2 * time.Second)
 	}
 }
 
-// settle ends all faults, and waits until every schedule has succeeded again and is up to date.
+// settle ends all faults except for one wrong clock, and waits until every schedule has succeeded
+// again and is up to date.
 func (s *simulation) settle() {
 	s.Net.HealAll()
 	for i := range s.Len() {
 		s.setSkew(i, s.furthest)
 	}
+	s.Clock(s.anyNode()).StepWall(time.Duration(4*s.rng.IntN(2)-2) * time.Hour)
 	now := func() time.Time { return time.Now().Add(s.furthest) }
 	healed := now()
 	s.Until(3*time.Minute, "every schedule runs again", func() bool {
 		all := slices.Collect(List(s.observe(), ""))
 		return len(all) == len(simDefinitions(0)) && !slices.ContainsFunc(all, func(st Status) bool {
-			return st.Job.Schedule.LastSuccessAt <= healed.UnixNano() || st.Job.Schedule.Cursor < now().Unix()-10
+			return st.Job.Schedule.LastSuccessAt <= healed.UnixNano() || now().Sub(time.Unix(st.Job.Schedule.Cursor, 0)).Abs() > 11*time.Second
 		})
 	})
 }

@@ -17,6 +17,7 @@ type Status struct {
 	// Declared is false if no running instance has the schedule, for example after its removal.
 	Declared bool
 	Owner    *fsm.Identity // nil if no instance holds it
+	Stuck    bool          // a run was canceled and has not returned
 	Pause    *fsm.Mark     // nil unless it is paused
 	Last     *fsm.JobRun   // the latest run, which may be open; never a skip; nil if there is none
 	// LastOutcome is the latest record that is a skip or a run that has ended, or nil.
@@ -25,6 +26,9 @@ type Status struct {
 	// jitter. It is in the past if the schedule is behind, and zero if it is paused or not declared.
 	Next time.Time
 }
+
+// Due returns the due time of a run, in UTC.
+func Due(r *fsm.ScheduledRun) time.Time { return time.UnixMilli(r.Due*1000 + int64(r.DueMs)).UTC() }
 
 // List yields, in name order, the schedules whose name is greater than after.
 func List(v *fsm.View, after string) iter.Seq[Status] {
@@ -54,7 +58,7 @@ func Describe(v *fsm.View, name string) (Status, bool) {
 		}
 	}
 	if l, ok := v.Lease(job.Key); ok && l.State != fsm.Barred {
-		s.Owner = l.Who
+		s.Owner, s.Stuck = l.Who, l.Stuck != nil
 	}
 	if g, ok := v.Group(fsm.SchedulesGroup); ok {
 		w, wanted := g.Workload(name)
@@ -62,8 +66,8 @@ func Describe(v *fsm.View, name string) (Status, bool) {
 	}
 	if st := job.Schedule; s.Declared && s.Pause == nil {
 		if e, err := Parse(st.Expression, st.Zone); err == nil {
-			if s.Next = e.Next(time.Unix(st.Cursor, 0)); s.Next.Unix() > st.SkipAfter {
-				s.Next = e.Next(time.Unix(max(st.Cursor, st.SkipThrough), 0))
+			if due := firstUnskipped(st, e, e.next(st.Cursor)); due != never {
+				s.Next = e.time(due)
 			}
 		}
 	}
