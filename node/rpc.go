@@ -167,9 +167,10 @@ func (n *Node) admit(k transport.Kind, peer transport.Identity) error {
 	if k != transport.KindRPC && (mine == "" || peer.ClusterID != mine) {
 		if mine == "" {
 			n.members.observeHandshake(peer)
-			return errors.New("belongs to no cluster yet")
+			// The leader dials a joining node before that node learns of its admission.
+			return &transport.RefusedError{Refusal: transport.RefusedNotServing, Reason: "belongs to no cluster yet"}
 		}
-		return errors.New("the peer belongs to no cluster yet")
+		return &transport.RefusedError{Refusal: transport.RefusedNotServing, Reason: "the peer belongs to no cluster yet"}
 	}
 	if peer.NodeID != n.ident.ID && (mine == "" || peer.ClusterID == mine) {
 		n.book.Learn(peer.NodeID, peer.Addr, peer.Boot)
