@@ -305,8 +305,19 @@ func (p *Proposer) abandon(ctx context.Context, c *command) (*fsm.Result, error)
 		}
 		return nil, consensus.Canceled(ctx, why)
 	}
-	p.retained = append(p.retained, retainedID{c.seq, p.clock.Boot() + requestIDLifetime})
+	p.retain(c)
 	return nil, &consensus.ContextError{Err: p.uncertain(c.seq, "no response; the command may have been applied"), Cause: context.Cause(ctx)}
+}
+
+// retain keeps the request ID of an uncertain command open for a retry, and with it all later
+// results in the replicated state. The API never retries by request ID, so a client that lets its
+// requests time out cannot cause that. p.mu must be held.
+func (p *Proposer) retain(c *command) {
+	if c.fromClient {
+		p.window.finish(c.seq)
+		return
+	}
+	p.retained = append(p.retained, retainedID{c.seq, p.clock.Boot() + requestIDLifetime})
 }
 
 // close removes c from the count of open commands. p.mu must be held.
@@ -323,7 +334,7 @@ func (p *Proposer) complete(c *command, r commandReply) {
 	}
 	p.close(c, completed)
 	if errors.Is(r.err, fsm.ErrUncertain) {
-		p.retained = append(p.retained, retainedID{c.seq, p.clock.Boot() + requestIDLifetime})
+		p.retain(c)
 	} else {
 		p.window.finish(c.seq)
 	}

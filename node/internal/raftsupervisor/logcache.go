@@ -1,7 +1,10 @@
 package raftsupervisor
 
 import (
+	"bytes"
 	"sync"
+	"unsafe"
+	"weak"
 
 	"github.com/hashicorp/raft"
 )
@@ -9,6 +12,8 @@ import (
 const (
 	logCacheEntries = 512
 	logCacheBytes   = 32 << 20
+	// minSharedBytes is the size from which the readers of an older entry share its data.
+	minSharedBytes = 64 << 10
 )
 
 // logCache keeps the newest entries of a log in memory. Unlike raft.LogCache it also limits their
@@ -19,6 +24,13 @@ type logCache struct {
 	mu      sync.RWMutex
 	entries []*raft.Log // with consecutive indexes
 	bytes   int
+	read    [logCacheEntries]weakBytes // by index, modulo the length; see share
+}
+
+// weakBytes refers to a slice without keeping it alive.
+type weakBytes struct {
+	first weak.Pointer[byte]
+	n     int
 }
 
 // GetLog implements raft.LogStore.
@@ -27,7 +39,26 @@ func (c *logCache) GetLog(index uint64, log *raft.Log) error {
 		*log = *cached
 		return nil
 	}
-	return c.LogStore.GetLog(index, log)
+	err := c.LogStore.GetLog(index, log)
+	if err == nil && len(log.Data) >= minSharedBytes {
+		log.Data = c.share(index, log.Data)
+	}
+	return err
+}
+
+// share returns an equal slice that an earlier reader of the entry still uses, or else data. Raft
+// reads 64 entries for each peer that lags, and a copy for each peer could exhaust the memory.
+func (c *logCache) share(index uint64, data []byte) []byte {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	slot := &c.read[index%logCacheEntries]
+	if first := slot.first.Value(); first != nil {
+		if earlier := unsafe.Slice(first, slot.n); bytes.Equal(earlier, data) {
+			return earlier
+		}
+	}
+	*slot = weakBytes{weak.Make(&data[0]), len(data)}
+	return data
 }
 
 func (c *logCache) get(index uint64) *raft.Log {
