@@ -85,6 +85,7 @@ func wireOps() map[string]fsm.Op {
 func laterFields() map[string]fsm.Op {
 	return map[string]fsm.Op{
 		"acquire_min_hold":    &fsm.Acquire{Key: "k1", SessionId: "s1", MinHoldMs: 30_000},
+		"create_worker_stall": &fsm.CreateWorker{WorkerId: workerID("a"), Name: "a", Runtime: "exec", Source: "/bin/a", StallTimeoutMs: 2000},
 		"init_cluster_floor":  &fsm.InitCluster{ClusterId: "c1", Version: 5, TokenFloor: clockFloor},
 		"record_job_failure":  &fsm.RecordJob{Key: "j", Token: 1<<40 + 1, Outcome: "failed", Failure: jobFailure()},
 		"release_failure":     &fsm.Release{Key: "k1", Token: 1<<40 + 1, SessionId: "s1", Failure: "no disk"},

@@ -277,9 +277,9 @@ func TestSnapshot_Broken(t *testing.T) {
 	})
 	t.Run("newer format", func(t *testing.T) {
 		data := joinSnapshot(t, cluster, end(1))
-		binary.BigEndian.PutUint32(data[8:], 10)
+		binary.BigEndian.PutUint32(data[8:], 11)
 		err := read(data)
-		if v, ok := errors.AsType[*fsm.VersionError](err); !ok || v.Need != 10 {
+		if v, ok := errors.AsType[*fsm.VersionError](err); !ok || v.Need != 11 {
 			t.Errorf("got %v", err)
 		}
 	})

@@ -1,0 +1,377 @@
+package fsm_test
+
+import (
+	"bytes"
+	"fmt"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/fsm/fsmpb"
+)
+
+// newLogAt returns a log at a state version, with the session "node" of a node.
+func newLogAt(t testing.TB, version uint32) *testLog {
+	l := newTestLog(t)
+	l.done(&fsm.SetVersion{Version: version})
+	l.open("node")
+	return l
+}
+
+func byClient(op fsm.Op) *fsm.Command {
+	c := fsm.NewCommand(op)
+	c.ClientRole = true
+	return c
+}
+
+func withKey(c *fsm.Command, key ...any) *fsm.Command {
+	c.IdempotencyKey, c.IdempotencyHash = fmt.Sprint(key...), bytes.Repeat([]byte{1}, 32)
+	return c
+}
+
+// try applies c without encoding it. Records then share their strings, so a full state is cheap.
+func (l *testLog) try(c *fsm.Command) error {
+	l.index++
+	l.last = l.state.Apply(l.index, l.term, &fsm.Batch{Stamp: l.stamp, Proposals: []*fsm.Proposal{{Commands: []*fsm.Command{c}}}})
+	return fsm.ResultErr(l.last.Proposals[0].Results[0])
+}
+
+func (l *testLog) accept(commands ...*fsm.Command) {
+	l.t.Helper()
+	for _, c := range commands {
+		if err := l.try(c); err != nil {
+			l.t.Fatalf("%T: %v", fsm.OpOf(c), err)
+		}
+	}
+}
+
+// fill applies commands until one is refused as overloaded, and returns how many were accepted.
+func (l *testLog) fill(command func(i int) *fsm.Command) int {
+	l.t.Helper()
+	for i := range 200_000 {
+		if err := l.try(command(i)); isErr(err, fsm.ErrOverloaded) {
+			return i
+		} else if err != nil {
+			l.t.Fatal(err)
+		}
+	}
+	l.t.Fatal("no command was refused")
+	return 0
+}
+
+func (l *testLog) tableBytes(name string) int { return l.state.View().Usage().Tables[name] }
+
+func padded(i, size int) string {
+	s := fmt.Sprintf("%06d", i)
+	return s + strings.Repeat("x", size-len(s))
+}
+
+func paddedKeys(n, size int) (keys []string) {
+	for i := range n {
+		keys = append(keys, padded(i, size))
+	}
+	return keys
+}
+
+func mostLabels(keySize, valueSize int) (labels []*fsmpb.Label) {
+	for _, key := range paddedKeys(fsm.MaxLabels, keySize) {
+		labels = append(labels, &fsmpb.Label{Key: key, Value: strings.Repeat("v", valueSize)})
+	}
+	return labels
+}
+
+var largestLabels = mostLabels(fsm.MaxLabelKeyBytes, fsm.MaxLabelValueBytes)
+
+func openLarge(i int) fsm.Op {
+	return &fsm.OpenSession{SessionId: padded(i, 6), TtlMs: 10_000, Labels: largestLabels}
+}
+
+func openMember(id string) fsm.Op {
+	return &fsm.OpenSession{SessionId: id, TtlMs: 10_000, InstanceId: "i-" + id}
+}
+
+// ownWorkStarts checks that a new node can start a singleton, a schedule and a worker, and that an
+// operator can steer it.
+func (l *testLog) ownWorkStarts() {
+	l.t.Helper()
+	l.open("new")
+	l.done(&fsm.Acquire{Key: "singleton", SessionId: "new"})
+	l.done(&fsm.Acquire{Key: "k", SessionId: "new", Wait: true})
+	l.done(&fsm.JoinGroup{Group: "g", SessionId: "new", Keys: []string{"w"}, Embedded: true, Settings: &fsm.GroupSettings{}})
+	l.done(&fsm.JoinGroup{Group: fsm.SchedulesGroup, SessionId: "new", CatalogHash: l.catalog("report"), Embedded: true, Settings: &fsm.GroupSettings{}})
+	l.done(&fsm.MoveWorkload{Group: fsm.SchedulesGroup, Workload: "report", ToInstance: "i-new"})
+	l.done(&fsm.DefineSchedule{Name: "report", Token: l.token(reportKey), Expression: "@daily", Zone: "UTC", Since: l.stamp / second})
+	l.create("worker", true)
+	l.runner("runner", "exec")
+	l.done(&fsm.SetPause{Group: fsm.SchedulesGroup, Workload: "report", Paused: true})
+	l.accept(withKey(fsm.NewCommand(&fsm.MarkInstance{InstanceId: "i-new", Mark: fsm.MarkDrain}), "drain"))
+}
+
+// Whichever table a client fills, with either role, it can still release, and nodes can still work.
+func TestBudget_ClientsLeaveAReserve(t *testing.T) {
+	keys, longKeys, holder := paddedKeys(10_000, 6), paddedKeys(2000, 383), padded(0, 512)
+	small, large := fsm.CatalogHash(specsOf("w")), fsm.CatalogHash(specsOf(keys...))
+	member := func(keys []string) func(int) fsm.Op {
+		return func(i int) fsm.Op {
+			if i%2 == 0 {
+				return openMember(fmt.Sprint(i))
+			}
+			return &fsm.JoinGroup{Group: "g", SessionId: fmt.Sprint(i - 1), Keys: keys, All: keys == nil}
+		}
+	}
+	for _, c := range []struct {
+		name          string
+		client, admin int // accepted commands; 0 = not tried
+		op            func(i int) fsm.Op
+	}{
+		{"labels", 1730, 6920, openLarge},
+		{"sessions", 0, 99_998, func(i int) fsm.Op { return openClient(fmt.Sprint(i)) }},
+		{"leases", 95_322, 0, func(i int) fsm.Op { return &fsm.Acquire{Key: padded(i, 512), SessionId: "c", Holder: holder} }},
+		{"queue", 20_001, 20_001, func(i int) fsm.Op {
+			if i%2 == 0 {
+				return openClient(fmt.Sprint(i))
+			}
+			return &fsm.Acquire{Key: "k", SessionId: fmt.Sprint(i - 1), Wait: true}
+		}},
+		{"groups", 999, 999, func(i int) fsm.Op { return &fsm.PutGroup{Group: fmt.Sprint(i), CatalogHash: small} }},
+		{"groups with one catalog", 21, 525, func(i int) fsm.Op { return &fsm.PutGroup{Group: fmt.Sprint(i), CatalogHash: large} }},
+		{"members", 20_001, 20_001, member(nil)},
+		{"members' keys", 201, 201, member(keys)},
+		{"members' long keys", 323, 0, member(longKeys)},
+		{"idempotency keys", 10_000, 10_000, func(int) fsm.Op { return &fsm.RecordJob{Key: "job"} }},
+	} {
+		for role, want := range map[string]int{"client": c.client, "admin": c.admin} {
+			if want == 0 || testing.Short() && want > 2000 {
+				continue
+			}
+			t.Run(c.name+"/"+role, func(t *testing.T) {
+				as := fsm.NewCommand
+				if role == "client" {
+					as = byClient
+				}
+				l := newLogAt(t, 10)
+				l.catalog(keys...)
+				l.accept(as(openMember("c")), as(&fsm.Acquire{Key: "k", SessionId: "c"}), as(&fsm.PutGroup{Group: "g", CatalogHash: l.catalog("w")}))
+				got := l.fill(func(i int) *fsm.Command {
+					if c.name == "idempotency keys" {
+						return withKey(as(c.op(i)), i)
+					}
+					return as(c.op(i))
+				})
+				if got != want {
+					t.Errorf("%d commands were accepted, want %d", got, want)
+				}
+				l.ownWorkStarts()
+				l.accept(as(&fsm.RecordStuck{Key: "k", SessionId: "c", Token: token(1), Detail: padded(0, fsm.MaxStuckBytes)}),
+					withKey(as(&fsm.Release{Key: "k", SessionId: "c", Token: token(1), Failure: "failed"}), "release"),
+					as(&fsm.PutGroup{Group: "g"}),
+					withKey(as(&fsm.CloseSession{SessionId: "c", Reason: fsm.CloseClosed}), "close"))
+				if c.name == "groups" {
+					reload(t, l.state)
+				}
+			})
+		}
+	}
+}
+
+func TestBudget_LargerStateKeepsWorking(t *testing.T) {
+	l := newLogAt(t, 9)
+	hash := l.catalog(paddedKeys(10_000, 6)...)
+	for i := range fsm.MaxGroups {
+		l.done(&fsm.PutGroup{Group: fmt.Sprint(i), CatalogHash: hash})
+	}
+	l.done(&fsm.SetVersion{Version: 10})
+	l.state = reload(t, l.state)
+	if got := l.tableBytes("groups") >> 20; got != 974 {
+		t.Fatalf("the groups have %d MiB", got)
+	}
+	l.refused(openClient("c"), fsm.ErrOverloaded)
+	l.ownWorkStarts()
+	if n := l.fill(func(i int) *fsm.Command { return fsm.NewCommand(&fsm.Acquire{Key: fmt.Sprint(i), SessionId: "node"}) }); n != 20_000 {
+		t.Errorf("a node got %d leases", n)
+	}
+	for i := range 500 {
+		l.done(&fsm.DeleteGroup{Group: fmt.Sprint(i)})
+	}
+	l.done(openClient("c"))
+}
+
+// Nodes make the grants of a client's group. They continue at the budget, but not without bound.
+func TestBudget_GrantsOfAClientsGroup(t *testing.T) {
+	l := newLogAt(t, 10)
+	l.accept(byClient(openMember("c")))
+	const workloads = 2000
+	keys := paddedKeys(workloads, 383)
+	hash := l.catalog(keys...)
+	l.fill(func(i int) *fsm.Command {
+		if i%2 == 0 {
+			return byClient(&fsm.PutGroup{Group: fmt.Sprint(i / 2), CatalogHash: hash})
+		}
+		return byClient(&fsm.JoinGroup{Group: fmt.Sprint(i / 2), SessionId: "c", All: true})
+	})
+	l.fill(func(i int) *fsm.Command {
+		return fsm.NewCommand(&fsm.MoveWorkload{Group: fmt.Sprint(i / workloads), Workload: keys[i%workloads], ToInstance: "i-c"})
+	})
+	if got := l.state.View().Usage().Budgets[1]; got.Name != "client" || got.Bytes>>20 != 160 {
+		t.Errorf("got %+v, want 160 MiB", got)
+	}
+	if got := l.tableBytes("events"); got > 32<<20 {
+		t.Errorf("the events have %d bytes", got)
+	}
+}
+
+func TestBudget_HistoryDropsItsOldestEntries(t *testing.T) {
+	for version, want := range map[uint32]int{9: 36, 10: 31} {
+		l := newLogAt(t, version)
+		l.done(&fsm.OpenSession{SessionId: "c", TtlMs: 10_000, Name: padded(0, 256), InstanceId: padded(0, 256)})
+		key := padded(0, 512)
+		for i := range uint64(30_000) {
+			l.accept(fsm.NewCommand(&fsm.Acquire{Key: key, SessionId: "c"}), fsm.NewCommand(&fsm.Release{Key: key, SessionId: "c", Token: token(i + 1)}))
+		}
+		if got := l.tableBytes("history") >> 20; got != want {
+			t.Errorf("version %d: the history has %d MiB, want %d", version, got, want)
+		}
+	}
+}
+
+func TestBudget_ClientsEvictOnlyTheirOwn(t *testing.T) {
+	l := newLogAt(t, 10)
+	own := l.catalog("w")
+	l.done(&fsm.RecordJob{Key: "own"})
+	before := l.state.View().Usage().Tables
+	for i := range 25_000 {
+		l.accept(byClient(&fsm.RecordJob{Key: padded(i, 512), Detail: padded(i, 512)}))
+	}
+	var specs []*fsm.WorkloadSpec
+	for _, key := range paddedKeys(12, 6) {
+		specs = append(specs, &fsm.WorkloadSpec{Key: key, Weight: 1, Labels: largestLabels})
+	}
+	for i := range uint32(80) { // none of the 20 catalogs is complete
+		l.accept(byClient(&fsm.PutCatalog{Hash: fmt.Sprintf("%064x", i/4), Part: i % 4, Parts: 5, Workloads: specs}))
+		for range 100 {
+			l.accept(byClient(&fsm.RecordJob{Key: padded(int(i), 512), Detail: padded(0, 512)}))
+		}
+	}
+	for i := range 5000 {
+		l.accept(byClient(&fsm.RecordJob{Key: padded(24_999-i, 512), Detail: padded(i, 512)}))
+	}
+	for _, table := range []string{"jobs", "idle_catalogs"} {
+		if got := (l.tableBytes(table) - before[table]) >> 20; got != 31 {
+			t.Errorf("%s: %d MiB, want 31", table, got)
+		}
+	}
+	if _, kept := l.state.View().Job("own"); !kept {
+		t.Error("the node's job was evicted")
+	}
+	l.done(&fsm.PutGroup{Group: "g", CatalogHash: own})
+}
+
+func TestBudget_OpenRunsUnderANodesLease(t *testing.T) {
+	l := newLogAt(t, 10)
+	l.done(&fsm.Acquire{Key: "k", SessionId: "node"})
+	start := func(i int) fsm.Op {
+		return &fsm.RecordJob{Key: fmt.Sprint(i), LeaseKey: "k", Token: token(1), Outcome: fsm.OutcomeStarted}
+	}
+	l.done(start(l.fill(func(i int) *fsm.Command { return byClient(start(i)) })))
+}
+
+func TestMarkClientRole_BelowVersion10(t *testing.T) {
+	l := newLogAt(t, 9)
+	hash := l.catalog("w")
+	for want, command := range map[int]func(int) *fsm.Command{
+		1731: func(i int) *fsm.Command { return fsm.NewCommand(openLarge(i)) },
+		900: func(i int) *fsm.Command {
+			return fsm.NewCommand(&fsm.PutGroup{Group: fmt.Sprint(i), CatalogHash: hash})
+		},
+		9000: func(i int) *fsm.Command { return withKey(fsm.NewCommand(&fsm.RecordJob{Key: "job"}), i) },
+	} {
+		for i := range want + 1 {
+			c := command(i)
+			if err := l.state.View().MarkClientRole(c); isErr(err, fsm.ErrOverloaded) != (i == want) {
+				t.Fatalf("%T %d of %d: %v", fsm.OpOf(c), i, want, err)
+			}
+			l.accept(c)
+		}
+	}
+	retry := withKey(fsm.NewCommand(&fsm.RecordJob{Key: "job"}), 0)
+	closing := withKey(fsm.NewCommand(&fsm.CloseSession{SessionId: "000000", Reason: fsm.CloseClosed}), "close")
+	for _, c := range []*fsm.Command{retry, closing} {
+		if err := l.state.View().MarkClientRole(c); err != nil {
+			t.Errorf("%T: %v", fsm.OpOf(c), err)
+		}
+	}
+	l.ownWorkStarts()
+}
+
+// With any mix of roles, the usage that Apply maintains equals that computed from a snapshot.
+func TestUsage_RandomRoles(t *testing.T) {
+	for seed := range uint64(8) {
+		g, l := newGenerator(seed), newTestLog(t)
+		l.done(&fsm.SetVersion{Version: 10})
+		l.term, g.model.term, g.model.version = 2, 2, 10
+		for i := range 1000 {
+			p := g.proposal()
+			for _, c := range p.Commands {
+				c.ClientRole = g.r.IntN(2) == 0 && c.GetCreateWorker() == nil
+			}
+			l.stamp += 5 * second
+			g.model.apply(l.index+1, l.term, l.stamp, []*fsm.Proposal{p})
+			if l.batch(p); i%100 == 99 {
+				l.state = reload(t, l.state)
+			}
+		}
+	}
+}
+
+func TestUsage_ApproximatesTheHeap(t *testing.T) {
+	liveHeap := func() int {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.GC() // the first only moves the contents of pools
+		runtime.ReadMemStats(&m)
+		return int(m.HeapAlloc)
+	}
+	tiny, keys := mostLabels(6, 1), paddedKeys(50, 20)
+	for name, ops := range map[string]func(id string, i int) []fsm.Op{
+		"tiny labels": func(id string, _ int) []fsm.Op {
+			return []fsm.Op{&fsm.OpenSession{SessionId: id, TtlMs: 10_000, Labels: tiny}}
+		},
+		"leases and waiters": func(id string, _ int) []fsm.Op {
+			return []fsm.Op{&fsm.Acquire{Key: id, SessionId: "node", Ask: 1}, openMember(id), &fsm.Acquire{Key: id, SessionId: id, Wait: true}}
+		},
+		"members": func(id string, _ int) []fsm.Op {
+			return []fsm.Op{openMember(id), &fsm.JoinGroup{Group: "g", SessionId: id, Keys: keys, Settings: &fsm.GroupSettings{}}}
+		},
+		"jobs": func(id string, i int) []fsm.Op { return []fsm.Op{&fsm.RecordJob{Key: fmt.Sprint(i / 33), Detail: id}} },
+		// A failure or a result must not keep the rest of its log entry alive.
+		"large entries": func(id string, i int) []fsm.Op {
+			ops := []fsm.Op{&fsm.Acquire{Key: id, SessionId: "node"}, &fsm.Release{Key: id, SessionId: "node", Token: token(uint64(i + 1)), Failure: "failed"}}
+			for range 16 {
+				ops = append(ops, &fsm.CancelWait{Key: padded(i, 200), SessionId: "node"})
+			}
+			return ops
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			before := liveHeap()
+			l := newLogAt(t, 10)
+			for i := range 2000 {
+				p := &fsm.Proposal{}
+				for _, op := range ops(padded(i, 32), i) {
+					p.Commands = append(p.Commands, byClient(op))
+				}
+				withKey(p.Commands[0], i)
+				l.batch(p)
+			}
+			heap, estimate := liveHeap()-before, 0
+			for _, n := range l.state.View().Usage().Tables {
+				estimate += n
+			}
+			t.Logf("heap %d, estimate %d", heap, estimate)
+			if heap > estimate*5/4 || heap < estimate/3 {
+				t.Error("the estimate is too far from the heap")
+			}
+		})
+	}
+}
