@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	"github.com/miwnode/miwnode/coord/worker"
+	"github.com/miwnode/miwnode/internal/runwatch"
+	"github.com/miwnode/miwnode/internal/stall"
 	"github.com/miwnode/miwnode/internal/usercode"
 )
 
@@ -24,6 +26,9 @@ type WorkerSpec = worker.Spec
 // record counts: however many replicas declare the worker, there is one, and a worker that is
 // stopped, done or failed stays so after a deploy. A deleted worker is created again when a
 // replica that declares it starts.
+//
+// StallTimeout is not stored. Each replica applies its own, so that it changes together with the
+// code that calls r.Lease.Heartbeat.
 func (a *App) Worker(name string, work func(ctx context.Context, r WorkerRun) error, options ...func(*WorkerSpec)) {
 	spec := WorkerSpec{Start: true}
 	optionErr := usercode.Apply(&spec, options)
@@ -35,7 +40,18 @@ func (a *App) Worker(name string, work func(ctx context.Context, r WorkerRun) er
 		if work == nil {
 			return errNilFunc
 		}
-		a.funcs[name] = work
+		timeout := spec.StallTimeout
+		if err := stall.Check(timeout); err != nil {
+			return fmt.Errorf("StallTimeout is %v: %w", timeout, err)
+		}
+		spec.StallTimeout = 0
+		a.funcs[name] = func(ctx context.Context, r WorkerRun) error {
+			if r.StallTimeout == 0 { // otherwise an operator has created this worker with its own
+				r.StallTimeout = timeout
+				defer runwatch.Stalls(ctx, timeout)()
+			}
+			return work(ctx, r)
+		}
 		return a.svc.DeclareWorker(spec)
 	})
 }

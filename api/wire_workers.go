@@ -22,6 +22,8 @@ type CreateWorkerRequest struct {
 	Restart string `json:"restart,omitempty"`
 	Start   bool   `json:"start,omitempty"`
 	By      string `json:"by,omitempty"`
+	// StallTimeout fails a run that reports no progress for this long. The default is no limit.
+	StallTimeout Duration `json:"stall_timeout,omitempty"`
 }
 
 // ReloadWorkerRequest is the body of POST /v1/workers/{id}/reload. Without a source, the
@@ -92,6 +94,8 @@ type Worker struct {
 	// that do accept no work.
 	Lacks    string `json:"lacks,omitempty"`
 	Attempts int    `json:"attempts"` // attempts of the last load
+	// StallTimeout is the one with which the worker was created.
+	StallTimeout Duration `json:"stall_timeout,omitempty"`
 	// InstanceID, NodeID and Token describe the lease under which the worker runs.
 	InstanceID string            `json:"instance_id,omitempty"`
 	NodeID     string            `json:"node_id,omitempty"`

@@ -72,7 +72,7 @@ func (c *call) createWorker() (any, int, error) {
 	}
 	spec := worker.Spec{
 		Name: req.Name, Runtime: req.Runtime, Source: req.Source, SHA256: req.SHA256, Args: req.Args, Env: req.Env,
-		Config: req.Config, Tags: req.Tags, Restart: req.Restart, Start: req.Start,
+		Config: req.Config, Tags: req.Tags, Restart: req.Restart, Start: req.Start, StallTimeout: time.Duration(req.StallTimeout),
 	}
 	cat := c.catalog()
 	if err := cat.Check(spec); err != nil {

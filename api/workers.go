@@ -110,7 +110,8 @@ func workerOf(view *fsm.View, w worker.Worker) Worker {
 		WorkerID: w.ID, Name: w.Name, Runtime: w.Runtime, State: w.State.String(),
 		StartRequested: w.StartRequested, KeepsRunning: w.KeepsRunning, Attempts: int(w.Tries), Lacks: w.Lacks,
 		InstanceID: w.InstanceID, Token: w.Token, Restart: w.Restart, Args: w.Args, Config: w.Config, Tags: labelsOf(w.Tags),
-		CreatedAt: timestamp(w.CreatedAt), ChangedAt: timestamp(w.ChangedAt), Etag: w.Etag, History: []WorkerSource{},
+		StallTimeout: Duration(w.StallTimeout),
+		CreatedAt:    timestamp(w.CreatedAt), ChangedAt: timestamp(w.ChangedAt), Etag: w.Etag, History: []WorkerSource{},
 	}
 	if len(w.Env) > 0 {
 		out.Env = labelsOf(w.Env)

@@ -39,3 +39,13 @@ func BenchmarkLease_Valid(b *testing.B) {
 	}
 	_ = l.Release(b.Context())
 }
+
+func BenchmarkLease_Heartbeat(b *testing.B) {
+	var l coord.Lease
+	b.ReportAllocs()
+	b.RunParallel(func(pb *testing.PB) {
+		for pb.Next() {
+			l.Heartbeat()
+		}
+	})
+}

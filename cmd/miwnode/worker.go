@@ -228,6 +228,9 @@ func (a *app) showWorker(ctx context.Context, c *api.Client, w api.Worker) error
 		add("token", w.Token)
 	}
 	add("restart", w.Restart)
+	if w.StallTimeout != 0 {
+		add("stall timeout", time.Duration(w.StallTimeout))
+	}
 	if len(w.Args) > 0 {
 		add("args", strings.Join(w.Args, " "))
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/stall"
 	"github.com/miwnode/miwnode/internal/userfile"
 	"github.com/miwnode/miwnode/internal/workercode"
 )
@@ -55,7 +56,11 @@ before another node can run the worker.
 
 Exit code 0 means that the worker is done. Any other code is a failure, and the
 worker is retried up to ten times with increasing backoff. --restart changes this
-policy.`,
+policy.
+
+With --stall-timeout, a run that reports no progress for that long fails, and the
+worker moves to another node. A command reports progress by touching the file in
+MIW_HEARTBEAT_FILE, and a module by calling the import miwnode.heartbeat.`,
 		Example: `  miwnode worker create mailer --source ./mailer.sh --start
   miwnode worker create mailer --source ./mailer.sh --arg=-v --env QUEUE=main --config @mailer.json
   miwnode worker create sums --source ./sums.wasm --restart always --start --wait=1m`,
@@ -81,6 +86,7 @@ policy.`,
 	f.StringVar(&k.config, "config", "", "worker configuration as JSON, or @FILE to read it from a file")
 	f.StringArrayVar(&k.tags, "tag", nil, "tag for display and filtering, as KEY=VALUE (repeatable)")
 	f.StringVar(&k.req.Restart, "restart", "", "restart policy: on_failure, always or never (default: on_failure)")
+	f.DurationVar((*time.Duration)(&k.req.StallTimeout), "stall-timeout", 0, "fail a run that reports no progress for this long (default: no limit)")
 	f.BoolVar(&k.req.Start, "start", false, "start the worker once it is loaded")
 	f.StringVar(&k.req.By, "by", "", "author to record with the change (default: user@host)")
 	f.StringVarP(&a.output, "output", "o", "", "output format: json prints the API response unchanged")
@@ -103,6 +109,9 @@ func (k *workerCreate) buildRequest(cmd *cobra.Command) error {
 	}
 	if k.req.Source == "" {
 		return cmdutil.UsageError(cmd, "--source is missing")
+	}
+	if err := stall.Check(time.Duration(k.req.StallTimeout)); err != nil {
+		return cmdutil.UsageError(cmd, "--stall-timeout is %v: %v", time.Duration(k.req.StallTimeout), err)
 	}
 	if err := checkUTF8(cmd, slices.Concat([]string{k.req.Name, k.req.Source, k.req.By}, k.req.Args, k.env, k.tags)...); err != nil {
 		return err

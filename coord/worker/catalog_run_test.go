@@ -195,6 +195,7 @@ var runCases = []testCase{
 		equal(t, *w.worker(f).Error, fsm.WorkerError{Type: "panicked", Message: "panic: boom"}, "error")
 		equal(t, w.worker(g).Error.Message, "run exited its goroutine instead of returning", "error")
 		equal(t, len(w.seen.of(f)), 2, "runs")
+		equal(t, len(w.seen.of(g)), 2, "runs")
 	}},
 	{"code_that_one_instance_cannot_load", func(t *testing.T, w *world) {
 		var broken sync.Map

@@ -9,8 +9,10 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/stall"
 )
 
 // State is the part of a node that a Client uses. *node.Node and every coord.Cluster implement
@@ -60,7 +62,9 @@ func Via(s State) Option { return func(r *request) { r.via = s } }
 
 func requestOf(options []Option) (r request) {
 	for _, set := range options {
-		set(&r)
+		if set != nil {
+			set(&r)
+		}
 	}
 	return r
 }
@@ -89,6 +93,9 @@ func (c *Client) Check(s Spec) error {
 		if strings.HasPrefix(key, reservedEnv) {
 			return invalid(what, fmt.Errorf("env %s is reserved: variables that start with %s are set by the node", key, reservedEnv))
 		}
+	}
+	if err := stall.Check(s.StallTimeout); err != nil {
+		return invalid(what, fmt.Errorf("the stall timeout is %v: %w", s.StallTimeout, err))
 	}
 	return invalid(what, fsm.Check(s.op(newID(), ""), fsm.Version))
 }
@@ -239,6 +246,7 @@ func (s Spec) op(id, by string) *fsm.CreateWorker {
 	return &fsm.CreateWorker{
 		WorkerId: id, Name: s.Name, Runtime: s.Runtime, Source: s.Source, Sha256: strings.ToLower(s.SHA256),
 		Args: s.Args, Env: fsm.LabelsOf(s.Env), Config: s.Config, Tags: fsm.LabelsOf(s.Tags), Restart: s.Restart, Start: s.Start, By: by,
+		StallTimeoutMs: s.StallTimeout.Milliseconds(),
 	}
 }
 
@@ -248,6 +256,7 @@ func (s Spec) record(op *fsm.CreateWorker, res *fsm.Result) *fsm.Worker {
 		ID: op.WorkerId, Name: op.Name, Runtime: op.Runtime, Next: &fsm.Source{Text: op.Source, SHA256: op.Sha256, By: op.By},
 		Args: slices.Clone(s.Args), Env: labels(s.Env), Config: slices.Clone(s.Config), Tags: labels(s.Tags), Restart: s.Restart,
 		State: fsm.WorkerLoading, StartRequested: s.Start, Attempt: 1, Etag: res.Total, Revision: res.Revision,
+		StallTimeout: s.StallTimeout.Truncate(time.Millisecond),
 	}
 	if w.Restart == "" {
 		w.Restart = RestartOnFailure

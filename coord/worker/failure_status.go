@@ -46,14 +46,28 @@ func failureStatus(v *fsm.View, w Worker) *FailureStatus {
 	if !w.Wanted() {
 		return nil
 	}
-	if w.Token != 0 {
-		return runFailureStatus(v, w)
+	if f := runFailureStatus(v, w); f != nil {
+		return f
 	}
+	f := grantFailureStatus(v, w.ID)
+	if f == nil || w.Token == 0 {
+		return f
+	}
+	if f.Error.Type != TypeStalled {
+		return nil
+	}
+	f.Next = f.At // the next run is in progress
+	return f
+}
+
+// grantFailureStatus returns the failure that ended the worker's last grant, or nil. Only a failed
+// load and a stall end a grant.
+func grantFailureStatus(v *fsm.View, id string) *FailureStatus {
 	g, known := v.Group(fsm.WorkersGroup)
 	if !known {
 		return nil
 	}
-	load, wanted := g.Workload(w.ID)
+	load, wanted := g.Workload(id)
 	if !wanted || load.Failure == nil {
 		return nil
 	}
@@ -62,12 +76,16 @@ func failureStatus(v *fsm.View, w Worker) *FailureStatus {
 	if s, live := v.Instance(f.InstanceID); live {
 		who = *s.Identity
 	}
-	return &FailureStatus{Count: f.Count, Error: fsm.WorkerError{Type: TypeLoadFailed, Message: f.Error}, Instance: who, At: f.At}
+	typ := TypeLoadFailed
+	if strings.HasPrefix(f.Error, TypeStalled+": ") {
+		typ = TypeStalled
+	}
+	return &FailureStatus{Count: f.Count, Error: fsm.WorkerError{Type: typ, Message: f.Error}, Instance: who, At: f.At}
 }
 
 func runFailureStatus(v *fsm.View, w Worker) *FailureStatus {
 	job, known := v.Job(runsKey(w.ID))
-	if !known {
+	if !known || w.Token == 0 {
 		return nil
 	}
 	var last *fsm.JobRun

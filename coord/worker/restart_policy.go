@@ -33,8 +33,13 @@ func (r *restartPolicy) afterRun(err error, took time.Duration, random float64) 
 		r.failures = 0
 	}
 	r.failures++
-	if r.policy == RestartNever || r.failures > r.maxRestarts {
+	if r.givesUp(r.failures) {
 		return restartDecision{}
 	}
 	return restartDecision{again: true, after: r.backoff.Delay(r.failures, random)}
+}
+
+// givesUp reports whether a worker has failed for good after that many consecutive failures.
+func (r *restartPolicy) givesUp(failures int) bool {
+	return r.policy == RestartNever || failures > r.maxRestarts
 }

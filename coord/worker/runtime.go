@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"io"
 	"log/slog"
+	"time"
 
 	"github.com/miwnode/miwnode/coord"
 )
@@ -80,9 +81,11 @@ type Run struct {
 	Env      map[string]string
 	Config   json.RawMessage
 	Log      *slog.Logger // has attributes that identify the worker; never nil
-	// Lease is the grant, for use with Valid, Confirm and coord.Record. It may be nil in
-	// tests.
+	// Lease is the grant, for use with Heartbeat, Valid, Confirm and coord.Record. It may be nil
+	// in tests.
 	Lease *coord.Lease
+	// StallTimeout is the longest time allowed between calls of Lease.Heartbeat, or 0 for no limit.
+	StallTimeout time.Duration
 	// Drain is the channel that Draining returns.
 	Drain <-chan struct{}
 }

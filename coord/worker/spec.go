@@ -2,6 +2,7 @@ package worker
 
 import (
 	"encoding/json"
+	"time"
 
 	"github.com/miwnode/miwnode/fsm"
 )
@@ -45,6 +46,11 @@ type Spec struct {
 	Tags map[string]string
 	// Restart is the restart policy. Defaults to RestartOnFailure.
 	Restart string
+	// StallTimeout fails a run that reports no progress for this long, and moves the worker to
+	// another instance. A function calls Run.Lease.Heartbeat, a command touches the file in
+	// $MIW_HEARTBEAT_FILE, and a module calls the import miwnode.heartbeat. It is at least 100 ms,
+	// and defaults to no limit. Creating a worker with one needs state version 10.
+	StallTimeout time.Duration
 	// Start requests that the worker run as soon as it is loaded.
 	Start bool
 }

@@ -68,6 +68,12 @@ type supervisor struct {
 // the worker, so that another instance can try.
 func (s *supervisor) loop(rec *fsm.Worker) error {
 	s.src, s.loaded = rec.Current, rec.Loaded
+	// A stall ends the grant and possibly the process, so the next holder applies the policy.
+	if f := grantFailureStatus(s.c.View(), s.id); f != nil && f.Error.Type == TypeStalled && s.givesUp(f.Count) {
+		s.failures = f.Count
+		s.finish(&Error{Type: TypeStalled, Message: f.Error.Message})
+		return nil
+	}
 	unit, ready := s.cache.take(s.id, s.src)
 	if !ready {
 		var err error
@@ -165,9 +171,11 @@ func (s *supervisor) run(rec *fsm.Worker) (next *loadedUnit, took time.Duration,
 	began := time.Now()
 	err = callRuntime(s.log, "run", func() error {
 		defer runwatch.Cancellation(ctx, false)()
+		defer runwatch.Stalls(ctx, rec.StallTimeout)()
 		return s.unit.Run(ctx, Run{
 			WorkerID: s.id, Name: rec.Name, Key: s.lease.Key(), Token: s.lease.Token(), Number: s.runs,
 			Args: rec.Args, Env: labelMap(rec.Env), Config: rec.Config, Log: s.log, Lease: s.lease, Drain: drain,
+			StallTimeout: rec.StallTimeout,
 		})
 	})
 	took = time.Since(began)
@@ -181,6 +189,8 @@ func (s *supervisor) run(rec *fsm.Worker) (next *loadedUnit, took time.Duration,
 func (s *supervisor) reportRunEnd(rec *fsm.Worker, err error, took time.Duration, stopped bool) {
 	outcome := OutcomeDone
 	switch {
+	case errors.Is(context.Cause(s.ctx), coord.ErrStalled):
+		outcome = OutcomeFailed
 	case stopped:
 		outcome = OutcomeStopped
 	case err != nil:

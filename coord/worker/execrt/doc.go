@@ -20,6 +20,9 @@
 //	MIW_CONFIG      the worker's configuration, if any
 //	MIW_ADDR        the address of this node's API
 //
+// A worker with a stall timeout also gets MIW_HEARTBEAT_FILE, a file that it touches to
+// report progress.
+//
 // Stdout and stderr are logged line by line. Exit code 0 means that the worker
 // completed its work; anything else is a failure.
 //

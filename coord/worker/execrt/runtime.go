@@ -13,6 +13,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/stall"
 )
 
 // Spawner starts commands under a guard. *node.Node implements it with the node's guard.
@@ -32,8 +33,8 @@ type Config struct {
 	// Env is the environment common to all commands, as KEY=VALUE. Nil means BaseEnv. The rest
 	// of this process's environment is not passed on, because it may hold secrets.
 	Env []string
-	// StopBudget is the time between SIGTERM and SIGKILL when the lease is lost. Zero means
-	// the guard's setting.
+	// StopBudget is the time between SIGTERM and SIGKILL when the lease is lost or the run has
+	// stalled. Zero means the guard's setting.
 	StopBudget time.Duration
 	// KillTimeout is the time between SIGTERM and SIGKILL while the lease is still held. Zero
 	// means the guard's setting.
@@ -134,7 +135,7 @@ func (r *Runtime) env(run worker.Run) []string {
 		vars[key] = value
 	}
 	vars["MIW_WORKER_ID"], vars["MIW_KEY"], vars["MIW_TOKEN"] = run.WorkerID, run.Key, fmt.Sprint(run.Token)
-	for key, value := range map[string]string{"MIW_CONFIG": string(run.Config), "MIW_ADDR": r.cfg.Addr} {
+	for key, value := range map[string]string{"MIW_CONFIG": string(run.Config), "MIW_ADDR": r.cfg.Addr, stall.Variable: ""} {
 		delete(vars, key)
 		if value != "" {
 			vars[key] = value

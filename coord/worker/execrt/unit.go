@@ -14,6 +14,8 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/runwatch"
+	"github.com/miwnode/miwnode/internal/stall"
 	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
@@ -44,6 +46,16 @@ func (u *unit) Unload() error {
 
 // Run implements worker.Unit.
 func (u *unit) Run(ctx context.Context, run worker.Run) error {
+	runwatch.External(ctx)
+	env := u.runtime.env(run)
+	if run.StallTimeout > 0 {
+		heartbeat, err := stall.WatchFile(run.StallTimeout, u.runtime.cfg.Dir, run.Lease.Heartbeat)
+		if err != nil {
+			return worker.Errorf(worker.TypeRunFailed, "%w", err)
+		}
+		defer heartbeat.Close()
+		env = append(env, heartbeat.Env())
+	}
 	stdout, err := newPipe(worker.NewOutput(run.Log, "stdout"))
 	if err != nil {
 		return worker.Errorf(worker.TypeRunFailed, "make a pipe: %w", err)
@@ -56,7 +68,7 @@ func (u *unit) Run(ctx context.Context, run worker.Run) error {
 	defer stdout.finish()
 	defer stderr.finish()
 	p, err := u.spawn(ctx, guard.Spec{
-		Argv: append([]string{u.image.path}, run.Args...), Env: u.runtime.env(run), Dir: u.dir,
+		Argv: append([]string{u.image.path}, run.Args...), Env: env, Dir: u.dir,
 		Stdout: stdout.w, Stderr: stderr.w, Key: run.Key, Token: run.Token,
 		Linger: cmp.Or(u.runtime.cfg.StopBudget, guard.DefaultStopBudget), LingerAfterTerm: -1, // forwardStop ends a drain
 	})
@@ -70,13 +82,14 @@ func (u *unit) Run(ctx context.Context, run worker.Run) error {
 	case err != nil:
 		return worker.Errorf(worker.TypeRunFailed, "start command: %w", err)
 	}
-	run.Log.Info("command started", "pid", p.PID(), "token", run.Token)
+	run.Lease.Heartbeat() // the command has the whole stall timeout
+	run.Log.Debug("command started", "pid", p.PID(), "token", run.Token)
 	u.runtime.forwardStop(ctx, run, p)
 	status, err := p.Wait(context.WithoutCancel(ctx))
 	if err != nil {
 		return worker.Errorf(worker.TypeRunFailed, "wait for command: %w", err)
 	}
-	run.Log.Info("command exited", "pid", p.PID(), "how", status.String())
+	run.Log.Debug("command exited", "pid", p.PID(), "how", status.String())
 	return outcome(status)
 }
 
@@ -120,7 +133,7 @@ func (r *Runtime) forwardStop(ctx context.Context, run worker.Run, p *guard.Proc
 			_ = p.Signal(syscall.SIGTERM) // fails only if the process is gone
 		case <-ctx.Done():
 			budget := r.cfg.KillTimeout
-			if errors.Is(context.Cause(ctx), coord.ErrLost) {
+			if cause := context.Cause(ctx); errors.Is(cause, coord.ErrLost) || errors.Is(cause, coord.ErrStalled) {
 				budget = r.cfg.StopBudget
 			}
 			_ = p.Stop(budget)

@@ -37,6 +37,10 @@
 //	__attribute__((import_module("miwnode"), import_name("wait"))) int miw_wait(int ms);
 //	while (!miw_wait(1000)) work();
 //
+// A worker with a stall timeout reports progress by calling a third function:
+//
+//	(import "miwnode" "heartbeat" (func))
+//
 // # Guarantees
 //
 //   - Cancelling the context stops a run, whatever the module does, and the module does

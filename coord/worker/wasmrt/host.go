@@ -12,13 +12,16 @@ import (
 	"github.com/tetratelabs/wazero/api"
 	"github.com/tetratelabs/wazero/experimental"
 	"github.com/tetratelabs/wazero/experimental/sys"
+
+	"github.com/miwnode/miwnode/coord"
 )
 
 // Names of the host module and functions that modules may import in addition to WASI.
 const (
-	hostName     = "miwnode"
-	drainingName = "draining"
-	waitName     = "wait"
+	hostName      = "miwnode"
+	drainingName  = "draining"
+	waitName      = "wait"
+	heartbeatName = "heartbeat"
 )
 
 // instantiateHost makes the miwnode host functions available to modules.
@@ -26,6 +29,7 @@ func instantiateHost(ctx context.Context, engine wazero.Runtime) error {
 	_, err := engine.NewHostModuleBuilder(hostName).
 		NewFunctionBuilder().WithFunc(draining).Export(drainingName).
 		NewFunctionBuilder().WithFunc(wait).Export(waitName).
+		NewFunctionBuilder().WithGoFunction(api.GoFunc(heartbeat), nil, nil).Export(heartbeatName).
 		Instantiate(ctx)
 	return err
 }
@@ -79,6 +83,15 @@ func (r randomSource) Read(b []byte) (int, error) {
 		return 0, err
 	}
 	return rand.Read(b[:min(len(b), ioChunk)])
+}
+
+// leaseKey is the context key of a run's lease.
+type leaseKey struct{}
+
+// heartbeat implements the import miwnode.heartbeat.
+func heartbeat(ctx context.Context, _ []uint64) {
+	l, _ := ctx.Value(leaseKey{}).(*coord.Lease)
+	l.Heartbeat()
 }
 
 // runKey is the context key of a run's stopSignal, which host functions read.

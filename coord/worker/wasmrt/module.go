@@ -204,8 +204,8 @@ func (r *Runtime) checkImport(from, name string, f api.FunctionDefinition) error
 		provided = host.ExportedFunctionDefinitions()[name]
 	}
 	if provided == nil {
-		return worker.Errorf(worker.TypeInvalidModule, "module imports %s.%s, which does not exist; available imports are WASI preview 1 (%s), %s.%s and %s.%s",
-			from, name, wasi_snapshot_preview1.ModuleName, hostName, drainingName, hostName, waitName)
+		return worker.Errorf(worker.TypeInvalidModule, "module imports %s.%s, which does not exist; available imports are WASI preview 1 (%s), %s.%s, %s.%s and %s.%s",
+			from, name, wasi_snapshot_preview1.ModuleName, hostName, drainingName, hostName, heartbeatName, hostName, waitName)
 	}
 	if !slices.Equal(f.ParamTypes(), provided.ParamTypes()) || !slices.Equal(f.ResultTypes(), provided.ResultTypes()) {
 		return worker.Errorf(worker.TypeInvalidModule, "module imports %s.%s as %s, but its type is %s", from, name, signature(f), signature(provided))

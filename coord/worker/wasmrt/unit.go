@@ -14,6 +14,7 @@ import (
 	"github.com/tetratelabs/wazero/sys"
 
 	"github.com/miwnode/miwnode/coord/worker"
+	"github.com/miwnode/miwnode/internal/runwatch"
 )
 
 // unit is a worker loaded in this process.
@@ -29,6 +30,8 @@ func (u *unit) Unload() error { return u.runtime.releaseModule(u.module) }
 
 // Run implements worker.Unit.
 func (u *unit) Run(ctx context.Context, run worker.Run) error {
+	runwatch.External(ctx)
+	ctx = context.WithValue(ctx, leaseKey{}, run.Lease)
 	stdout, stderr := worker.NewOutput(run.Log, "stdout"), worker.NewOutput(run.Log, "stderr")
 	defer stdout.Close()
 	defer stderr.Close()

@@ -1,0 +1,139 @@
+package coord_test
+
+import (
+	"context"
+	"errors"
+	"regexp"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/coordtest"
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// wantFailure checks the first failure of key that the cluster has recorded.
+func wantFailure(t *testing.T, w *coordtest.World, key, pattern string) {
+	t.Helper()
+	events, _ := w.View().Events(fsm.EventID{})
+	for e := range events {
+		if e.Type == fsm.EventWorkloadFailed && e.Key == key {
+			if !regexp.MustCompile(pattern).MatchString(e.Note.Reason) {
+				t.Errorf("the failure is %q, want %s", e.Note.Reason, pattern)
+			}
+			return
+		}
+	}
+	t.Errorf("%s has no failure, want %s", key, pattern)
+}
+
+// hungRun is a run of "k" on instance a that has just begun to hang and ignores its context. Its
+// StallTimeout is 2 s, and instance b waits for the key.
+type hungRun struct {
+	observer
+	a       *coordtest.Instance
+	runner  *background
+	unblock func()
+	exits   atomic.Int32
+}
+
+func (h *hungRun) want(t *testing.T, after time.Duration, exits int32, runs int) {
+	t.Helper()
+	time.Sleep(after)
+	synctest.Wait()
+	equal(t, h.exits.Load(), exits, "exits")
+	equal(t, len(h.of("k")), runs, "runs")
+}
+
+func TestStall_IgnoredCancellation(t *testing.T) {
+	const stalled = `^stalled: no heartbeat for 2s, at coord_test\.\S*hanging`
+	test := func(name string, policy coord.Policy, f func(*testing.T, *coordtest.World, *hungRun)) testCase {
+		return testCase{name, coordtest.Timing{StopBudget: 1500 * time.Millisecond}, func(t *testing.T, w *coordtest.World) {
+			hang := make(chan struct{})
+			h := &hungRun{a: w.Join("a"), unblock: sync.OnceFunc(func() { close(hang) })}
+			h.runner = run(t, coord.NewRunner(h.a, "k", hanging(&h.observer, "a", hang), func(c *coord.RunnerConfig) {
+				c.StallTimeout, c.Stuck.WhileHeld = 2*time.Second, policy
+				c.Stuck.Exit = func(int) {
+					h.exits.Store(1)
+					h.kill("a")
+					h.a.Crash()
+				}
+			}))
+			synctest.Wait()
+			b := run(t, coord.NewRunner(w.Join("b"), "k", noted(&h.observer, "b")))
+			f(t, w, h)
+			h.check(t)
+			h.unblock()
+			_, _ = h.runner.stop(), b.stop()
+		}}
+	}
+	exits := func(t *testing.T, w *coordtest.World, h *hungRun) {
+		h.want(t, 3499*time.Millisecond, 0, 1)
+		h.want(t, time.Millisecond, 1, 1)
+		h.want(t, 10*time.Second, 1, 2) // without a guard, the session must expire
+		wantFailure(t, w, "k", stalled)
+	}
+	runCases(t, []testCase{
+		test("exits", coord.PolicyDefault, exits),
+		test("exits_during_a_drain", coord.PolicyDefault, func(t *testing.T, w *coordtest.World, h *hungRun) {
+			h.runner.cancel()
+			exits(t, w, h)
+		}),
+		test("exits_without_a_record", coord.PolicyDefault, func(t *testing.T, _ *coordtest.World, h *hungRun) {
+			h.a.Cut()
+			h.want(t, 3899*time.Millisecond, 0, 1)
+			h.want(t, time.Millisecond, 1, 1)
+		}),
+		test("returns_within_the_budget", coord.PolicyDefault, func(t *testing.T, w *coordtest.World, h *hungRun) {
+			h.want(t, 3*time.Second, 0, 1)
+			h.unblock()
+			h.want(t, 0, 0, 2)
+			h.want(t, time.Minute, 0, 2)
+			wantFailure(t, w, "k", stalled)
+		}),
+		test("holds", coord.PolicyHold, func(t *testing.T, w *coordtest.World, h *hungRun) {
+			h.want(t, 3*time.Minute, 0, 1)
+			wantErr(t, h.runner.r.Status().Stuck.Cause, coord.ErrStalled)
+			h.unblock()
+			h.want(t, 0, 0, 2)
+			wantFailure(t, w, "k", stalled)
+		}),
+	})
+}
+
+func TestStall_CountsOnlySilenceInTheFunction(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		r := run(t, coord.NewRunner(w.Join("a"), "k", func(_ context.Context, l *coord.Lease) error {
+			before := w.View().Revision()
+			for range 10 {
+				time.Sleep(1990 * time.Millisecond)
+				l.Heartbeat()
+			}
+			equal(t, w.View().Revision(), before, "revision")
+			return nil
+		}, func(c *coord.RunnerConfig) {
+			c.StallTimeout, c.RestartDelay, c.MaxFailures = 2*time.Second, 10*time.Second, 1
+			c.Prepare = func(context.Context) error { time.Sleep(10 * time.Second); return nil }
+		}))
+		time.Sleep(time.Minute)
+		equal(t, r.r.Status().Runs, 2, "runs")
+		equal(t, r.stop(), nil, "Run")
+	})
+}
+
+// The time for which a run hung must not reset the failure count.
+func TestStall_CountsAsFailure(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		r := run(t, coord.NewRunner(w.Join("a"), "k", func(ctx context.Context, l *coord.Lease) error {
+			wantErr(t, untilDone(ctx, l), coord.ErrStalled)
+			return nil
+		}, func(c *coord.RunnerConfig) { c.StallTimeout, c.MaxFailures = 2*time.Minute, 3 }))
+		time.Sleep(7 * time.Minute)
+		if failed, ok := errors.AsType[*coord.FailedError](r.stop()); !ok || failed.Failures != 3 || !errors.Is(failed, coord.ErrStalled) {
+			t.Errorf("got %v, want three stalls", r.err)
+		}
+	})
+}
