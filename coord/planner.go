@@ -32,6 +32,7 @@ type Planner struct {
 	c       Cluster
 	cfg     PlannerConfig
 	running atomic.Bool
+	passes  chan struct{} // limits the memory of concurrent planning passes
 
 	mu     sync.Mutex
 	groups map[string]*hostedGroup
@@ -56,7 +57,7 @@ func NewPlanner(c Cluster, options ...func(*PlannerConfig)) (*Planner, error) {
 		return nil, &fsm.Error{Code: fsm.CodeInvalidArgument, Message: fmt.Sprintf("planner: %v", err)}
 	}
 	cfg.Logger = asynclog.Wrap(cfg.Logger)
-	return &Planner{c: c, cfg: cfg, groups: make(map[string]*hostedGroup)}, nil
+	return &Planner{passes: make(chan struct{}, 4), c: c, cfg: cfg, groups: make(map[string]*hostedGroup)}, nil
 }
 
 // Run plans until ctx is cancelled or the node closes, and then returns nil. It is idle while
@@ -120,6 +121,7 @@ func (p *Planner) reconcile(v *fsm.View, group string) {
 	case mine && h == nil:
 		ctx, cancel := context.WithCancel(context.Background())
 		h = &hostedGroup{planner: newPlanner(p.c, group, func() Assigner { return nil }, p.cfg.Planning, p.cfg.Logger.With(slog.String("group", group))), cancel: cancel, done: make(chan struct{})}
+		h.planner.passes = p.passes
 		p.mu.Lock()
 		p.groups[group] = h
 		p.mu.Unlock()
