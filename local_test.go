@@ -182,3 +182,27 @@ func TestLocal_RunsCommandsOnlyOnRequest(t *testing.T) {
 	start(t, app)
 	await(t, "the command", func() bool { _, err := os.Stat(ran); return err == nil })
 }
+
+func TestLocal_ReportsBadOptions(t *testing.T) {
+	t.Parallel()
+	if _, err := miwnode.New(nil); err == nil || err.Error() != "option 1 is nil: leave it out" {
+		t.Errorf("New: %v", err)
+	}
+	app := newLocal(t)
+	app.Singleton("a", hold, nil)
+	app.Group("b", nil, holdKey, func(*miwnode.GroupConfig) { panic("boom") })
+	app.Worker("c", holdWorker, func(*miwnode.WorkerSpec) { runtime.Goexit() })
+	app.Singleton("d", hold, func(c *miwnode.SingletonConfig) { c.StallTimeout = 30 })
+	app.Group("e", nil, holdKey, func(c *miwnode.GroupConfig) { c.StallTimeout = -time.Second })
+	app.Worker("f", holdWorker, func(c *miwnode.WorkerSpec) { c.StallTimeout = 30 })
+	app.AddRuntime(struct{ worker.Runtime }{})
+	got := app.Run(t.Context()).Error()
+	for _, want := range []string{
+		`"a": option 1 is nil`, `"b": option 1: panic: boom`, `"c": option 1 called runtime.Goexit`,
+		`"d": StallTimeout is 30ns: it must be at least 100ms`, `"e": StallTimeout is -1s`, `"f": StallTimeout is 30ns`, "the Name method",
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("the error lacks %q:\n%s", want, got)
+		}
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord/worker"
@@ -165,6 +166,47 @@ func TestCluster(t *testing.T) {
 		}
 		if _, err := first.Submit(t.Context(), &fsm.MarkInstance{InstanceId: first.InstanceID(), Mark: fsm.MarkUndrain, By: "test"}); err != nil {
 			t.Fatal(err)
+		}
+	}
+}
+
+// A command and a module report progress for 1.5 s, and then hang.
+func TestCluster_Stalls(t *testing.T) {
+	sized := func(s string) string { return string(rune(len(s))) + s }
+	module := "\x00asm\x01\x00\x00\x00" +
+		"\x01" + sized("\x02\x60\x00\x00\x60\x01\x7f\x01\x7f") + // types
+		"\x02" + sized("\x02\x07miwnode\x09heartbeat\x00\x00\x07miwnode\x04wait\x00\x01") + // imports
+		"\x03\x02\x01\x00\x05\x03\x01\x00\x01" + // a function and a memory
+		"\x07" + sized("\x02\x06memory\x02\x00\x06_start\x00\x02") + // exports
+		"\x0a" + sized("\x01"+sized("\x00"+strings.Repeat("\x41\x96\x01\x10\x01\x1a\x10\x00", 10)+ // wait(150); heartbeat()
+		"\x03\x40\x0c\x00\x0b\x0b")) // an endless loop
+	script := "#!/bin/sh\ntrap '' TERM\nfor i in $(seq 10); do sleep 0.15; touch \"$MIW_HEARTBEAT_FILE\"; done\nsleep 600\n"
+	m := cluster(t, nil)[0]
+	wake, stop := m.Watch(fsm.WorkersTopic)
+	defer stop()
+	var ids []string
+	for runtime, code := range map[string]string{worker.RuntimeExec: script, worker.RuntimeWasm: module} {
+		w, err := m.Create(t.Context(), worker.Spec{
+			Name: runtime, Runtime: runtime, Source: runtimetest.Code(t, []byte(code)).Path(),
+			Start: true, Restart: worker.RestartNever, StallTimeout: time.Second,
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ids = append(ids, w.ID)
+	}
+	for _, id := range ids {
+		w, _ := m.View().Worker(id)
+		for ; w.Error == nil; w, _ = m.View().Worker(id) {
+			select {
+			case <-wake:
+			case <-time.After(time.Minute):
+				t.Fatalf("%s has not failed", w.Name)
+			}
+		}
+		want := fsm.WorkerError{Type: "stalled", Message: "stalled: no heartbeat for 1s"}
+		if took := time.Duration(w.ChangedAt - w.CreatedAt); *w.Error != want || took < 2400*time.Millisecond {
+			t.Errorf("%s failed with %+v after %v, want %+v after the last heartbeat", w.Name, w.Error, took, want)
 		}
 	}
 }
