@@ -42,6 +42,14 @@
 // lease can pass on. M allows for clocks that run at different rates. A network
 // or cluster fault does not stop work before the first of these deadlines.
 //
+// # Hung work
+//
+// With a StallTimeout, a run must call [Lease.Heartbeat] at least that often.
+// Otherwise it is cancelled with [ErrStalled] and fails with its stack. If it has
+// not returned S later, the process exits so that the work can move; see
+// [StuckConfig]. S is the result of the Cluster's method StopBudget, or
+// [DefaultStopBudget] if it has none.
+//
 // # Groups
 //
 // One instance of a group holds the planner lease. It calls the group's
@@ -76,8 +84,9 @@
 //     its context after the drain timeout. A workload whose successor is
 //     preparing keeps running until the successor is ready, for at most half of
 //     that timeout.
-//   - A panic or runtime.Goexit in a run, or a failing hook or RequestDrain,
-//     affects only that call.
+//   - A panic, runtime.Goexit or an error whose methods panic, such as a nil
+//     pointer, affects only the call of the run, Prepare, hook, assigner or option
+//     that caused it, and is reported.
 //   - An idle lease has no timer, wake-up or message of its own, and neither has
 //     a group in which nothing changes.
 //   - A workload runs only on an instance that declared it, and is never assigned
@@ -107,7 +116,7 @@
 // fsm.ErrNoQuorum means that the command was not applied, and fsm.ErrUncertain
 // that it may have been. context.Cause returns the reason for a cancellation:
 // [ErrLost], [ErrRevoked], [ErrMoved], [ErrPaused], [ErrUnassigned],
-// [ErrDrained], [ErrShutDown] or [ErrReleased].
+// [ErrDrained], [ErrShutDown], [ErrStalled] or [ErrReleased].
 //
 // # Testing
 //

@@ -10,7 +10,7 @@
 // [Place] calls an Assigner and validates its result. [Moves] turns the result
 // into an ordered list of moves and limits how many serve only to rebalance.
 //
-// The package is pure: it reads no clock, starts no goroutine and does not
+// The package is pure: it reads no clock, leaves no goroutine and does not
 // contact the cluster. The planner in package coord builds the Problem and
 // proposes the moves. Package coord also re-exports every name declared here, so
 // an application does not need to import this package.

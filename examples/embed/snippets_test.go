@@ -91,3 +91,20 @@ func group(ctx context.Context, n *node.Node, consume func(context.Context, stri
 	}
 	return shards.Run(ctx)
 }
+
+func _(app *miwnode.App, messages <-chan string, send func(context.Context, string) error) {
+	app.Singleton("outbox", func(ctx context.Context, l *miwnode.Lease) error {
+		for {
+			l.Heartbeat()
+			select {
+			case m := <-messages:
+				if err := send(ctx, m); err != nil {
+					return err
+				}
+			case <-time.After(10 * time.Second): // idle work is not hung
+			case <-l.Draining():
+				return nil
+			}
+		}
+	}, func(c *miwnode.SingletonConfig) { c.StallTimeout = time.Minute })
+}
