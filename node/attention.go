@@ -67,7 +67,7 @@ func (n *Node) watchAttention(ctx context.Context) error {
 		}
 		age := n.lease.Reader.Age(view)
 		f := attention.Facts{
-			View: view, Now: n.clock.Wall(), StopTimeout: n.cfg.Timing.DrainTimeout + n.cfg.Timing.KillTimeout,
+			View: view, Now: n.clusterClock.Wall(), StopTimeout: n.cfg.Timing.DrainTimeout + n.cfg.Timing.KillTimeout,
 			Stale: (age < 0 || age > n.cfg.Timing.SessionTTL) && n.ReadyErr() != nil,
 		}
 		closing := syncutil.IsClosed(n.Closing())

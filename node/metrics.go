@@ -152,6 +152,7 @@ var (
 	descHeld        = prometheus.NewDesc("miw_lease_held", "Leases held by this node's instance.", nil, nil)
 	descStuck       = prometheus.NewDesc("miw_stuck", "Runs of this process that did not return in time.", nil, nil)
 	descAttention   = prometheus.NewDesc("miw_attention", "Work of the cluster that needs attention, by kind, as miwnode status lists it.", []string{"kind"}, nil)
+	descClockOffset = prometheus.NewDesc("miw_clock_offset_seconds", "How far this node's wall clock is ahead of the cluster's time; negative if it is behind.", []string{"node_id"}, nil)
 	descRenewAge    = prometheus.NewDesc("miw_renew_age_seconds", "Time since the latest confirmed keep-alive of this node's session was sent.", nil, nil)
 	descUncertainty = prometheus.NewDesc("miw_observer_uncertainty_seconds", "Largest possible error in mapping another node's clock to the leader's. Reported by the leader while nodes report runs.", nil, nil)
 	descWorkers     = prometheus.NewDesc("miw_workers", "Workers of the cluster by state.", []string{"state"}, nil)
@@ -161,7 +162,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (c *stateCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descLeader, descTerm, descQuorum, descFailures, descRevision, descLog, descMembers, descHeld, descStuck, descAttention, descReady, descRenewAge, descUncertainty, descWorkers, descRoutines} {
+	for _, d := range []*prometheus.Desc{descLeader, descTerm, descQuorum, descFailures, descRevision, descLog, descMembers, descHeld, descStuck, descAttention, descClockOffset, descReady, descRenewAge, descUncertainty, descWorkers, descRoutines} {
 		ch <- d
 	}
 }
@@ -180,6 +181,7 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descFailures, float64(quorum.FailureTolerance()))
 	gauge(descReady, boolToFloat(n.ReadyErr() == nil))
 	gauge(descRoutines, float64(runtime.NumGoroutine()))
+	gauge(descClockOffset, n.clusterClock.Offset().Seconds(), n.ident.ID)
 	view := n.View()
 	gauge(descRevision, float64(view.Revision()))
 	if st, err := os.Stat(n.dataDir.Path(datadir.RaftFile)); err == nil {

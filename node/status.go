@@ -113,7 +113,7 @@ func (n *Node) Status() Status {
 // Warnings describes problems that need attention although the node still works,
 // such as a slow or nearly full disk. It never blocks.
 func (n *Node) Warnings() []string {
-	return slices.Concat(n.accessWarnings(), n.disk.State().Warnings(), n.snapshots.Warnings(), n.grantBarWarnings(), budgetWarnings(n.View().Usage()), n.rivals.warnings(), n.lifecycleWarnings())
+	return slices.Concat(n.accessWarnings(), n.disk.State().Warnings(), n.snapshots.Warnings(), n.clockWarnings(), n.grantBarWarnings(), budgetWarnings(n.View().Usage()), n.rivals.warnings(), n.lifecycleWarnings())
 }
 
 // role returns the node's current raft role.

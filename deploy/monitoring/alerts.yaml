@@ -178,6 +178,14 @@ groups:
           summary: A run of schedule {{ $labels.schedule }} in {{ $labels.job }} failed or was lost.
           runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeschedulefailed
 
+      - alert: MiwnodeClockWrong
+        expr: abs(miw_clock_offset_seconds) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The clock of node {{ $labels.node_id }} in {{ $labels.job }} is off by {{ $value | humanizeDuration }}.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeclockwrong
+
       - alert: MiwnodeStateBudgetNearlyFull
         expr: |
           max by (job, budget) (

@@ -374,6 +374,18 @@ tests:
           - {labels: '{alertname="MiwnodeScheduleFailed", severity="warning", job="a", schedule="new"}', value: 1}
       - {eval_time: 131m, expr: *firing, exp_samples: []}
 
+  - name: one clock is two hours behind
+    interval: 1m
+    input_series:
+      - {series: 'miw_clock_offset_seconds{job="a", instance="1", node_id="n1"}', values: 0 -7200x9}
+      - {series: 'miw_clock_offset_seconds{job="a", instance="2", node_id="n2"}', values: 0.2x10}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing, exp_samples: []}
+      - eval_time: 6m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeClockWrong", severity="warning", job="a", instance="1", node_id="n1"}', value: 1}
+
   - name: clients fill their budget, but not the whole state
     interval: 1m
     input_series:

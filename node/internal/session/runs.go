@@ -344,7 +344,7 @@ func (r *RunRegistry) Stuck(run uint64, stack string) {
 	if x := r.runsOf[run]; x != nil {
 		x.stuck, x.stack = cmp.Or(x.stuck, r.clock.Boot()), stack
 		r.stuck[x.key] = true
-		r.log.Error("run is stuck; this process keeps its key", "key", x.key, "token", x.token)
+		r.log.Error("run is stuck", "key", x.key, "token", x.token)
 	}
 }
 
