@@ -1411,6 +1411,7 @@ components:
         config: {description: Any JSON value of up to 64 KiB. It is passed to each run and cannot be changed.}
         tags: {$ref: '#/components/schemas/Tags'}
         restart: {type: string, enum: [on_failure, always, never], default: on_failure}
+        stall_timeout: {$ref: '#/components/schemas/Duration'}
         start: {type: boolean, description: Start the worker once it is loaded.}
         by: {type: string}
     ReloadWorkerRequest:
@@ -1472,6 +1473,7 @@ components:
         node_id: {type: string}
         token: {$ref: '#/components/schemas/Token'}
         restart: {type: string, enum: [on_failure, always, never]}
+        stall_timeout: {$ref: '#/components/schemas/Duration'}
         args: {type: array, items: {type: string}}
         env: {type: object, additionalProperties: {type: string}}
         config: {}
