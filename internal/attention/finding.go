@@ -69,17 +69,8 @@ func Failed(key, summary, message string, at int64) Finding {
 	if strings.HasPrefix(message, stalledPrefix) {
 		kind = Stalled
 	}
-	return Finding{Kind: kind, Key: key, Detail: summary + ": " + headline(message), At: at}
-}
-
-// headline returns the first line of a message, without a stack trace that was folded into it.
-func headline(message string) string {
-	message, _, _ = strings.Cut(message, "\n")
-	if strings.HasPrefix(message, stalledPrefix) {
-		message, _, _ = strings.Cut(message, "goroutine ")
-		message = strings.TrimRight(message, " ;:\uFFFD")
-	}
-	return message
+	message, _, _ = strings.Cut(message, "\n") // a stack trace may follow
+	return Finding{Kind: kind, Key: key, Detail: summary + ": " + message, At: at}
 }
 
 // StuckRun returns the finding for a run on the named instance that does not return.
@@ -117,7 +108,7 @@ func (f Facts) obstacle() string {
 // Wanted returns the finding for a key outside groups that an instance wants to run, if nobody
 // holds it. A minimum hold is not a problem: it follows a run.
 func (f Facts) Wanted(key string) []Finding {
-	why := "no instance that is neither draining nor cordoned is waiting for it"
+	why := "every instance that wants it is draining, cordoned or unable to queue"
 	if l, taken := f.View.Lease(key); taken && !f.Stale {
 		if l.State != fsm.Barred || l.LockDelay == 0 {
 			return nil
