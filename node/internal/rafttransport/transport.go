@@ -2,6 +2,7 @@ package rafttransport
 
 import (
 	"errors"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -61,6 +62,7 @@ type Transport struct {
 type contact struct {
 	lastResponse time.Time     // zero if it has never responded
 	lastFailure  time.Time     // zero if no call has failed since the last response
+	lastErr      error         // of the call that failed at lastFailure
 	inFlight     int           // number of calls in flight
 	since        time.Time     // when the oldest of those calls began, or the last response if that is later
 	transfers    int           // leadership transfers to the peer in progress; if any, awaitPeer does not wait
@@ -210,11 +212,16 @@ func (t *Transport) Available(id string, limit time.Duration) bool {
 }
 
 // Failing reports whether the last call to the peer failed.
-func (t *Transport) Failing(id string) bool {
+func (t *Transport) Failing(id string) bool { return t.LastError(id) != nil }
+
+// LastError returns the error of the last call to the peer, or nil if it succeeded.
+func (t *Transport) LastError(id string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	c := t.contact[raft.ServerID(id)]
-	return c != nil && !c.lastFailure.IsZero()
+	if c := t.contact[raft.ServerID(id)]; c != nil && !c.lastFailure.IsZero() {
+		return c.lastErr
+	}
+	return nil
 }
 
 // Forget drops the state and the connections of peers that are not among servers.
@@ -302,12 +309,31 @@ var (
 
 // RequestVote implements raft.Transport.
 func (t *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, q *raft.RequestVoteRequest, r *raft.RequestVoteResponse) error {
-	return t.trackCall(id, func() error { return t.NetworkTransport.RequestVote(id, to, q, r) })
+	return t.trackCall(id, skipClosed(func() error { return t.NetworkTransport.RequestVote(id, to, q, r) }))
 }
 
 // RequestPreVote implements raft.WithPreVote.
 func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, q *raft.RequestPreVoteRequest, r *raft.RequestPreVoteResponse) error {
-	return t.trackCall(id, func() error { return t.NetworkTransport.RequestPreVote(id, to, q, r) })
+	return t.trackCall(id, skipClosed(func() error { return t.NetworkTransport.RequestPreVote(id, to, q, r) }))
+}
+
+// TimeoutNow implements raft.Transport.
+func (t *Transport) TimeoutNow(id raft.ServerID, to raft.ServerAddress, q *raft.TimeoutNowRequest, r *raft.TimeoutNowResponse) error {
+	return skipClosed(func() error { return t.NetworkTransport.TimeoutNow(id, to, q, r) })()
+}
+
+// skipClosed returns a call that is repeated while it fails on a connection that this node has
+// closed. Those to an earlier start of a peer stay in raft's pool until a request fails on them,
+// and raft does not retry the requests of an election or a leadership transfer.
+func skipClosed(call func() error) func() error {
+	return func() error {
+		for range raftMaxPool {
+			if err := call(); !errors.Is(err, net.ErrClosed) {
+				return err
+			}
+		}
+		return call()
+	}
 }
 
 // trackCall runs call and records its outcome in the peer's contact.
@@ -328,7 +354,7 @@ func (t *Transport) trackCall(id raft.ServerID, call func() error) error {
 	c.inFlight--
 	now := time.Now()
 	if err != nil {
-		c.lastFailure = now
+		c.lastFailure, c.lastErr = now, err
 		return err
 	}
 	c.lastResponse, c.lastFailure, c.since, c.lost = now, time.Time{}, now, false
