@@ -5,13 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"strings"
 	"time"
 	"unicode/utf8"
 
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/release"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -51,7 +54,8 @@ type Config struct {
 	// ID is the node ID. By default it is generated at the first start. It is an error to set
 	// an ID that differs from the one in the data directory.
 	ID string
-	// Zone and Labels are shown to planners and operators.
+	// Zone and Labels are shown to planners and operators. The label "version" is the
+	// application's version. It defaults to the tag or commit in the program's build information.
 	Zone   string
 	Labels map[string]string
 	// Voters is the target number of voting members: 1, 3, 5 (the default) or 7.
@@ -234,6 +238,7 @@ func (c Config) withDefaults() Config {
 		c.ReapAfter = cmp.Or(c.ReapAfter, time.Minute)
 	}
 	c.ReapAfter = cmp.Or(c.ReapAfter, time.Hour)
+	c.Labels = withVersion(c.Labels, release.Application())
 	c.Timing = c.Timing.WithDefaults()
 	c.Logger = asynclog.Wrap(c.Logger)
 	if c.Network == nil {
@@ -243,6 +248,16 @@ func (c Config) withDefaults() Config {
 		c.hooks = &noHooks
 	}
 	return c
+}
+
+// withVersion returns labels with a default for the label "version", if there is room for it.
+func withVersion(labels map[string]string, version string) map[string]string {
+	if version == "" || len(labels) >= fsm.MaxLabels {
+		return labels
+	}
+	all := map[string]string{"version": version}
+	maps.Copy(all, labels)
+	return all
 }
 
 // Validate reports all problems with c at once. Each message names its field and the

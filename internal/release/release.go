@@ -1,9 +1,10 @@
-// Package release reports which version of miwnode a program was built with.
+// Package release reports the version of a program, and of the miwnode that it was built with.
 package release
 
 import (
 	"cmp"
 	"runtime/debug"
+	"strings"
 	"sync"
 )
 
@@ -31,4 +32,36 @@ func moduleVersion(info *debug.BuildInfo) string {
 		}
 	}
 	return ""
+}
+
+// Application returns the version of the program that embeds miwnode, or "" if its build has
+// none. It is also "" in the miwnode command, whose version says nothing about the commands that
+// it runs.
+func Application() string {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return ""
+	}
+	return applicationVersion(info)
+}
+
+// applicationVersion returns the main module's tag, or else its abbreviated commit.
+func applicationVersion(info *debug.BuildInfo) string {
+	if info.Path == module+"/cmd/miwnode" {
+		return ""
+	}
+	var commit, dirty string
+	for _, s := range info.Settings {
+		switch {
+		case s.Key == "vcs.revision":
+			commit = s.Value[:min(len(s.Value), 12)] // as in a pseudo-version
+		case s.Key == "vcs.modified" && s.Value == "true":
+			dirty = "+dirty"
+		}
+	}
+	version := strings.TrimPrefix(info.Main.Version, "(devel)")
+	if commit != "" && (version == "" || strings.Contains(version, "-"+commit)) {
+		return commit + dirty
+	}
+	return version
 }

@@ -22,3 +22,20 @@ func TestModuleVersion(t *testing.T) {
 		}
 	}
 }
+
+func TestApplicationVersion(t *testing.T) {
+	const commit = "0123456789abcdef0123"
+	for _, tt := range []struct{ path, version, commit, modified, want string }{
+		{"example.com/app", "v1.2.3", commit, "false", "v1.2.3"},
+		{"example.com/app", "v1.2.3", "", "", "v1.2.3"},
+		{"example.com/app", "v0.0.0-20260101000000-0123456789ab+dirty", commit, "true", "0123456789ab+dirty"},
+		{"example.com/app", "(devel)", commit, "false", "0123456789ab"},
+		{"example.com/app", "(devel)", "", "", ""},
+		{module + "/cmd/miwnode", "v1.2.3", commit, "false", ""},
+	} {
+		settings := []debug.BuildSetting{{Key: "vcs.revision", Value: tt.commit}, {Key: "vcs.modified", Value: tt.modified}}
+		if got := applicationVersion(&debug.BuildInfo{Path: tt.path, Main: debug.Module{Version: tt.version}, Settings: settings}); got != tt.want {
+			t.Errorf("%+v: got %q", tt, got)
+		}
+	}
+}
