@@ -79,7 +79,7 @@ func (m *membership) observePeer(p *nodepb.Peer, boot uint64) {
 		}
 	}
 	if err := m.commitments.release(p.NodeId, p.Abandoned); err != nil {
-		m.n.log.Warn("cannot release the bootstrap commitment", "err", err)
+		m.n.log.Warn("cannot release the bootstrap commitment: check the data directory", "founder", p.NodeId, "err", err)
 	}
 	m.adoptIfCommitted(p.ClusterId)
 }
@@ -97,22 +97,27 @@ func (m *membership) observeHandshake(peer transport.Identity) {
 // discover queries all candidate addresses concurrently.
 func (m *membership) discover(ctx context.Context) {
 	addrs := m.candidates(ctx)
-	results := make(chan error, len(addrs))
+	type result struct {
+		addr string
+		err  error
+	}
+	results := make(chan result, len(addrs))
 	for _, addr := range addrs {
 		m.discovering.Go(func() {
 			_, err := m.discoverAddr(ctx, addr)
-			results <- err
+			results <- result{addr, err}
 		})
 	}
 	// A slow peer must not delay the round.
 	timer := time.NewTimer(discoverWait)
 	defer timer.Stop()
-	for range addrs {
+	for len(addrs) > 0 {
 		select {
-		case err := <-results:
-			m.noteErr(err)
+		case r := <-results:
+			m.noteErr(r.err)
+			addrs = slices.DeleteFunc(addrs, func(addr string) bool { return addr == r.addr })
 		case <-timer.C:
-			m.noteErr(errors.New("some peers did not respond promptly"))
+			m.noteErr(fmt.Errorf("%s: no response within %v", addrs[0], discoverWait))
 			return
 		}
 	}

@@ -127,7 +127,9 @@ func (m *membership) attempt(ctx context.Context) error {
 			return err
 		}
 	}
-	m.logLimited("wait", "waiting for a cluster", "why", m.whyNoCluster())
+	if m.logLimiter.Allow("wait") {
+		m.n.log.Log(ctx, warnIf(time.Since(m.created) > clusterGrace), "waiting for a cluster", "why", m.whyNoCluster())
+	}
 	return nil
 }
 
@@ -253,6 +255,7 @@ func (m *membership) joinRequest() *nodepb.JoinRequest {
 // stayConnected rediscovers and rejoins the cluster whenever no leader is known. All addresses
 // may have changed, or the node may have been removed.
 func (m *membership) stayConnected(ctx context.Context) error {
+	memberSince := time.Now()
 	m.discover(ctx) // announces this start's address
 	wait := joinWaitMin
 	for {
@@ -273,14 +276,15 @@ func (m *membership) stayConnected(ctx context.Context) error {
 		wait = min(2*wait, joinWaitMax)
 		if m.n.raft.Leader() == "" && m.n.rivals.lost.Load() == nil {
 			m.discover(ctx)
-			m.rejoin(ctx)
+			m.rejoin(ctx, memberSince)
 			m.n.resetIfOrphaned(ctx)
 		}
 	}
 }
 
-// rejoin asks the cluster that this node belongs to to add it again.
-func (m *membership) rejoin(ctx context.Context) {
+// rejoin asks the cluster that this node belongs to to add it again. The time before
+// memberSince, in which the node waited for a cluster, does not count toward a warning.
+func (m *membership) rejoin(ctx context.Context, memberSince time.Time) {
 	var last, refusal error
 	for _, p := range m.recent() {
 		if p.ClusterId != m.n.ident.ClusterID() || m.n.raft.Leader() != "" || syncutil.IsClosed(m.n.Closing()) {
@@ -295,10 +299,7 @@ func (m *membership) rejoin(ctx context.Context) {
 	m.mu.Lock()
 	last, m.refusal = errors.Join(last, m.lastErr), refusal
 	m.mu.Unlock()
-	level := slog.LevelInfo
-	if m.n.noQuorum() {
-		level = slog.LevelWarn
-	}
+	level := warnIf(m.n.noQuorum() && time.Since(memberSince) > noQuorumTimeouts*m.n.cfg.Timing.RaftTimeout)
 	if why, _ := m.n.whyNoLeader(); m.n.raft.Leader() == "" && m.logLimiter.Allow("alone/"+level.String()) {
 		m.n.log.Log(ctx, level, "no leader", "why", why, "voters", m.n.raft.Voters(), "reached", len(m.recent()), "last_error", errText(last))
 	}

@@ -227,7 +227,7 @@ func (n *Node) closeSession(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, closeSessionLimit)
 	defer cancel()
 	if err := n.lease.CloseSession(ctx); err != nil {
-		n.log.Warn("cannot close the session; it will expire", "err", err)
+		n.log.Info("cannot close the session; it will expire", "err", err)
 	}
 }
 

@@ -141,7 +141,7 @@ func (n *Node) awaitRuns(giveUp <-chan struct{}) bool {
 	if n.cfg.hooks.Defects.DrainForgets && len(n.Runs()) == 1 {
 		return true
 	}
-	tick := time.NewTicker(runsLogInterval)
+	began, tick := time.Now(), time.NewTicker(runsLogInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -149,7 +149,9 @@ func (n *Node) awaitRuns(giveUp <-chan struct{}) bool {
 			return true
 		case <-tick.C:
 			for _, r := range n.Runs() {
-				n.log.Warn("waiting for a run to return", "key", r.Key, "token", r.Token, "stuck_for", r.StuckFor)
+				// A run may use its whole drain timeout.
+				overdue := r.StuckFor > 0 || time.Since(began) > n.cfg.Timing.DrainTimeout+n.cfg.Timing.KillTimeout
+				n.log.Log(context.Background(), warnIf(overdue), "waiting for a run to return", "key", r.Key, "token", r.Token, "stuck_for", r.StuckFor)
 			}
 		case <-giveUp:
 			return false

@@ -62,6 +62,7 @@ func (n *Node) awaitAdvertise(ctx context.Context) error {
 		return nil
 	}
 	n.setReady(fsm.Errorf(fsm.CodeNotReady, "resolving the advertised name %s", n.cfg.Advertise)) // a lookup can take seconds to fail
+	began := time.Now()
 	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 2*time.Second) {
 		lookup, cancel := context.WithTimeout(ctx, 10*time.Second)
 		found, err := n.cfg.Network.Lookup(lookup, n.cfg.Advertise)
@@ -71,7 +72,7 @@ func (n *Node) awaitAdvertise(ctx context.Context) error {
 		}
 		n.setReady(fsm.Errorf(fsm.CodeNotReady, "the advertised name does not resolve yet: %v", err))
 		if n.members.logLimiter.Allow("advertise") {
-			n.log.Warn("the advertised name does not resolve yet, retrying: check --advertise if this persists", "advertise", n.cfg.Advertise, "err", err)
+			n.log.Log(ctx, warnIf(time.Since(began) > advertiseGrace), "the advertised name does not resolve yet, retrying: check --advertise if this persists", "advertise", n.cfg.Advertise, "err", err)
 		}
 		if err := syncutil.Sleep(ctx, wait); err != nil {
 			return err

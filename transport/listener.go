@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"os"
 	"sync"
@@ -418,15 +419,19 @@ func (t *Transport) logRefusal(refused *RefusedError, conn net.Conn, dialled boo
 	if suppressed > 0 {
 		args = append(args, "suppressed", suppressed)
 	}
-	if refused.Refusal == RefusedNotServing { // expected while a node starts or stops
+	switch refused.Refusal {
+	case RefusedNotServing: // expected while a node starts or stops
 		t.log.Debug("stream refused", args...)
-		return
+	case RefusedWrongNode: // expected when a replica takes over the address of its predecessor
+		t.log.Info("stream refused", args...)
+	default:
+		t.log.Warn("stream refused", args...)
 	}
-	t.log.Warn("stream refused", args...)
 }
 
-// logIncompleteHandshake logs a handshake that did not finish. Only timeouts are warnings,
-// because port probes connect and disconnect routinely.
+// logIncompleteHandshake logs a handshake that did not finish. Only timeouts that recur are
+// warnings: port probes connect and disconnect routinely, and a replica that a deploy removes may
+// leave a handshake behind.
 func (t *Transport) logIncompleteHandshake(err error, conn net.Conn) {
 	remote := conn.RemoteAddr().String()
 	if !isTimeout(err) {
@@ -438,6 +443,10 @@ func (t *Transport) logIncompleteHandshake(err error, conn net.Conn) {
 		host = remote
 	}
 	if suppressed, ok := t.logLimit.allow("slow " + host); ok {
-		t.log.Warn("handshake timed out", "limit", handshakeTimeout, "error", err, "local", conn.LocalAddr().String(), "remote", remote, "suppressed", suppressed)
+		level := slog.LevelInfo
+		if suppressed > 0 {
+			level = slog.LevelWarn
+		}
+		t.log.Log(t.ctx, level, "handshake timed out", "limit", handshakeTimeout, "error", err, "local", conn.LocalAddr().String(), "remote", remote, "suppressed", suppressed)
 	}
 }

@@ -22,7 +22,7 @@ func NewGossipLogger(l *slog.Logger) *log.Logger {
 		if i := strings.Index(line, "memberlist: "); i >= 0 {
 			line = line[i+len("memberlist: "):]
 		}
-		if !isError {
+		if !isError || strings.Contains(line, "transport is closed") { // a probe may outlast the node
 			l.Debug(line)
 			return
 		}

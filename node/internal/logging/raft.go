@@ -8,7 +8,9 @@ import (
 	"log"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -16,16 +18,13 @@ import (
 )
 
 // RaftLogger is an hclog.Logger that writes to slog. Raft logs routine events at info and warn
-// level, so its errors become warnings and everything else is logged at debug level or
+// level, so only its errors can become warnings. Everything else is logged at debug level or
 // dropped.
 type RaftLogger struct {
 	log     *slog.Logger
 	limiter *Limiter // limits the errors that raft repeats at every retry
 	name    string
 	args    []any
-	// NonVoter reports a peer whose failure needs no warning, such as a replica that
-	// a deploy has replaced. It may be nil.
-	NonVoter func(id string) bool
 }
 
 var _ hclog.Logger = (*RaftLogger)(nil)
@@ -38,24 +37,38 @@ func NewRaftLogger(l *slog.Logger) *RaftLogger {
 // raftLogInterval limits how often the same raft error about the same peer is logged.
 const raftLogInterval = time.Minute
 
-func (l *RaftLogger) level(level hclog.Level) slog.Level {
-	if level >= hclog.Error {
-		return slog.LevelWarn
+// errorLevel returns the level for a line that raft logs as an error.
+func errorLevel(msg string, args []any) slog.Level {
+	switch msg {
+	case "failed to accept connection": // occurs at every stop, because the underlying transport is closed first
+		return slog.LevelDebug
+	case "failed to decode incoming command", "failed to flush response":
+		if connectionEnded(fmt.Sprint(args...)) {
+			return slog.LevelDebug
+		}
+	case "failed to send snapshot to": // the end that is at fault, if any, logs the cause
+		return slog.LevelInfo
 	}
-	return slog.LevelDebug
+	if len(args) > 0 && (args[0] == "peer" || args[0] == "target") {
+		// Calls to a peer fail at each of its restarts. The node warns if a voter stays
+		// unavailable, or if no leader is elected.
+		return slog.LevelDebug
+	}
+	return slog.LevelWarn
+}
+
+// connectionEnded reports whether an error says that either end of a connection has gone. It
+// compares text, because raft's decoder does not wrap the errors of its reader.
+func connectionEnded(text string) bool {
+	causes := []error{net.ErrClosed, raft.ErrTransportShutdown, io.EOF, syscall.ECONNRESET, syscall.EPIPE, syscall.ETIMEDOUT, syscall.EHOSTUNREACH, syscall.EHOSTDOWN}
+	return slices.ContainsFunc(causes, func(cause error) bool { return strings.Contains(text, cause.Error()) })
 }
 
 // Log implements hclog.Logger.
 func (l *RaftLogger) Log(level hclog.Level, msg string, args ...any) {
-	to := l.level(level)
-	if msg == "failed to accept connection" {
-		to = slog.LevelDebug // occurs at every stop, because the underlying transport is closed first
-	}
-	if msg == "failed to decode incoming command" && strings.Contains(fmt.Sprint(args...), net.ErrClosed.Error()) {
-		to = slog.LevelDebug // likewise for its connections
-	}
-	if id := peerID(args); id != "" && l.NonVoter != nil && l.NonVoter(id) {
-		to = slog.LevelDebug
+	to := slog.LevelDebug
+	if level >= hclog.Error {
+		to = errorLevel(msg, args)
 	}
 	if !l.log.Enabled(context.Background(), to) {
 		return
@@ -83,19 +96,6 @@ func peerKey(args []any) string {
 		switch args[i] {
 		case "peer", "target", "id":
 			return fmt.Sprintf(" %v", args[i+1])
-		}
-	}
-	return ""
-}
-
-// peerID returns the ID of the peer that replication failed to reach, or "" for other lines.
-func peerID(args []any) string {
-	if len(args) >= 2 && args[0] == "peer" {
-		switch peer := args[1].(type) {
-		case raft.Server:
-			return string(peer.ID)
-		case raft.ServerAddress:
-			return string(peer)
 		}
 	}
 	return ""

@@ -21,3 +21,23 @@ func TestRaftLogger_ClosedConnections(t *testing.T) {
 		t.Errorf("got %q", out.String())
 	}
 }
+
+func TestErrorLevel(t *testing.T) {
+	for _, tt := range []struct {
+		msg  string
+		args []any
+		want slog.Level
+	}{
+		{"failed to decode incoming command", []any{"error", errors.New("msgpack decode error [pos 9]: read tcp: connection reset by peer")}, slog.LevelDebug},
+		{"failed to decode incoming command", []any{"error", errors.New("transport shutdown")}, slog.LevelDebug},
+		{"failed to flush response", []any{"error", errors.New("write: broken pipe")}, slog.LevelDebug},
+		{"failed to heartbeat to", []any{"peer", "n2", "error", errors.New("connection refused")}, slog.LevelDebug},
+		{"failed to send snapshot to", []any{"peer", "n2", "error", errors.New("i/o timeout")}, slog.LevelInfo},
+		{"failed to restore snapshot", []any{"error", errors.New("unexpected EOF")}, slog.LevelWarn},
+		{"failed to open snapshot", []any{"id", "2-9", "error", errors.New("CRC mismatch")}, slog.LevelWarn},
+	} {
+		if got := errorLevel(tt.msg, tt.args); got != tt.want {
+			t.Errorf("%s %v: got %v, want %v", tt.msg, tt.args, got, tt.want)
+		}
+	}
+}
