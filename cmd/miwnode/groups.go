@@ -99,7 +99,7 @@ func (a *app) showGroups(resp api.Groups, page paging) error {
 		return a.printLine("No groups: no instance has declared workloads. To declare some, run: miwnode start --group shards.yaml")
 	}
 	t := newTable(a.stdout, "GROUP", "ASSIGNER", "MEMBERS", "WORKLOADS", "ACTIVE", "OTHERS", "PLANNER")
-	for _, g := range resp.Groups {
+	for _, g := range sortedByName(resp.Groups, func(g api.Group) string { return g.Name }) {
 		total := 0
 		for _, n := range g.Counts {
 			total += n
@@ -183,7 +183,7 @@ func (a *app) showWorkloads(g api.Group, memberNames names, page paging) error {
 		return a.printLine("No workloads: none were declared by a member or set through the API.")
 	}
 	t := newTable(a.stdout, "WORKLOAD", "STATUS", "OWNER", "TOKEN", "SINCE", "TO", "REASON")
-	for _, w := range g.Workloads {
+	for _, w := range sortedByName(g.Workloads, func(w api.GroupWorkload) string { return w.Key }) {
 		token := ""
 		if w.Token != 0 {
 			token = fmt.Sprint(w.Token)

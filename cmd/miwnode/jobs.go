@@ -53,7 +53,7 @@ func (a *app) jobsCommand() *cobra.Command {
 				return a.printLine("No jobs were recorded. Programs record them with coord.Record or POST /v1/jobs/record.")
 			}
 			t := newTable(a.stdout, "JOB", "TOTAL", "LAST", "OUTCOME", "BY", "NODE")
-			for _, j := range resp.Jobs {
+			for _, j := range sortedByName(resp.Jobs, func(j api.Job) string { return j.Key }) {
 				outcome := ""
 				if n := len(j.Recent); n > 0 {
 					outcome = j.Recent[n-1].Outcome

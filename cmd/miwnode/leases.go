@@ -55,7 +55,7 @@ func (a *app) leasesCommand() *cobra.Command {
 				columns = append(columns, "MIN-HOLD")
 			}
 			t := newTable(a.stdout, columns...)
-			for _, l := range resp.Leases {
+			for _, l := range sortedByName(resp.Leases, func(l api.Lease) string { return l.Key }) {
 				name, who, node := "", "", ""
 				if l.Holder != nil {
 					name, who, node = holderName(l.Holder), whoOf(l), l.Holder.NodeID

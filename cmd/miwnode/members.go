@@ -82,7 +82,7 @@ func (a *app) membersCommand() *cobra.Command {
 				return a.printLine("No members: this node has neither bootstrapped nor joined a cluster yet.")
 			}
 			t := newTable(a.stdout, "NODE", "ADDRESS", "VOTES", "LEADS", "GOSSIP", "SEEN", "VERSION", "ZONE", "LAG", "RELEASE", "LABELS")
-			for _, m := range resp.Members {
+			for _, m := range sortedByName(resp.Members, func(m api.Member) string { return m.NodeID }) {
 				seen, lag := "", ""
 				if m.LastContact != nil {
 					seen = cmdutil.ShortDuration(time.Duration(*m.LastContact)) + " ago"

@@ -44,6 +44,22 @@ func (t *table) write(texts []string) {
 
 func (t *table) flush() error { return t.w.Flush() }
 
+var digits = regexp.MustCompile(`[0-9]+`)
+
+// sortedByName returns the items in the order of their names, with s2 before s10. The API orders
+// and pages by bytes, so this orders only the rows of one page.
+func sortedByName[T any](items []T, name func(T) string) []T {
+	keys := make(map[string]string, len(items))
+	for _, item := range items {
+		// With its length in front, a number compares as text.
+		keys[name(item)] = digits.ReplaceAllStringFunc(name(item), func(n string) string {
+			n = strings.TrimLeft(n, "0")
+			return fmt.Sprintf("%04d%s", len(n), n)
+		})
+	}
+	return slices.SortedStableFunc(slices.Values(items), func(a, b T) int { return strings.Compare(keys[name(a)], keys[name(b)]) })
+}
+
 // cell formats a value for a table. An empty value becomes a dash, so that scripts can
 // split rows on white space.
 func cell(v any) string {
