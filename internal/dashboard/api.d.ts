@@ -11,7 +11,7 @@ declare namespace API {
   interface AttentionItem { kind: string; key: string; name?: string; detail: string; since: string }
   interface Member {
     node_id: string; addr: string; zone: string; voter: boolean; leader: boolean; gossip: string; version: number;
-    last_contact?: string; lag?: number; release?: string; certificate_expires_at?: string; certificate_expiring?: boolean;
+    labels: Record<string, string>; last_contact?: string; lag?: number; release?: string; certificate_expires_at?: string; certificate_expiring?: boolean;
   }
   /** Anything that identifies the owner of a lease. */
   interface Owner { instance_id?: string; node_id?: string; name?: string }

@@ -1,5 +1,6 @@
 // The buttons that change the cluster. Each opens a dialog first.
 import { h } from "../lib/dom.js";
+import { sortedByName } from "../lib/format.js";
 import { connection } from "./connection.js";
 import { confirm } from "./dialog.js";
 import { drainPreview } from "./drain.js";
@@ -18,7 +19,7 @@ const expiry = { name: "expires_in", label: "Undo automatically", options: [["",
  * @param {API.Owner[]} candidates
  * @returns {Field}
  */
-const target = (candidates) => ({ name: "to", label: "Instance", options: candidates.map((c) => [c.instance_id ?? "", longOwnerName(c)]) });
+const target = (candidates) => ({ name: "to", label: "Instance", options: sortedByName(candidates, longOwnerName).map((c) => [c.instance_id ?? "", longOwnerName(c)]) });
 
 /**
  * @param {import("./dialog.js").Change} change

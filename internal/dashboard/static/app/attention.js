@@ -120,9 +120,6 @@ export const undeclaredProblems = ({ name, status }) => (status === "undeclared"
   ? [{ tone: "warn", kind: status, subject: "schedules/" + name, href: href(["schedules", name]), text: "No running instance has the schedule. If it was removed, run miwnode forget." }]
   : []);
 
-/** @param {API.Event} failure */
-export const failureText = ({ at, detail }) => `A run failed at ${dateTime(Date.parse(at))}: ${detail}`;
-
 /**
  * @param {API.Instance[]} nodes the instances of the nodes
  * @returns {Problem[]}

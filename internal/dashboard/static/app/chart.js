@@ -1,12 +1,22 @@
 // Converts grants and events into the rows of the ownership timeline.
-import { date, dateTime, duration, parseDuration, timeOfDay } from "../lib/format.js";
+import { date, dateTime, duration, parseDuration, period, sortedByName, timeOfDay } from "../lib/format.js";
 import { stack } from "../timeline/paint.js";
 import { keyHref, keyName } from "./keys.js";
 import { longOwnerName, ownerColor, ownerID, ownerName, withNames } from "./owners.js";
+import { runBars } from "./runs.js";
+import { instanceVersions, versionBars } from "./versions.js";
 import { note } from "./widgets.js";
 
 /** @typedef {import("../timeline/paint.js").Bar} Bar */
 /** @typedef {import("../timeline/paint.js").Interval} Interval */
+
+/**
+ * @typedef {object} KeyState what the history does not say about a key
+ * @property {boolean} isDown it needs a holder, if it has none
+ * @property {API.AttentionItem} [problem]
+ * @property {API.Run[]} [runs] of a schedule
+ * @property {Record<string, number>} [counts] of a schedule's outcomes
+ */
 
 const maxLegend = 16;
 
@@ -26,12 +36,6 @@ export const downtimeText = (grant) => (grant.downtime ? (bounds[grant.downtime_
 const isGrant = (entry) => entry.end_reason !== "overlap" && entry.end_reason !== "slept";
 
 /**
- * @param {number} a
- * @param {number} b
- */
-const period = (a, b) => `${dateTime(a, 3)} to ${dateTime(b, 3)}, ${duration(b - a)}`;
-
-/**
  * Groups the history by key, and adds the current leases that are older than it.
  * @param {API.Grant[]} history
  * @param {API.Lease[]} [leases]
@@ -43,25 +47,27 @@ export function grantsByKey(history, leases = []) {
   for (const { key, token, holder, acquired_at } of leases) {
     if (holder && acquired_at && token < history[0]?.token && !byKey.has(key)) byKey.set(key, [{ ...holder, key, token, granted_at: acquired_at }]);
   }
-  return [...byKey].sort(([p], [q]) => (p < q ? -1 : 1));
+  return sortedByName(byKey, ([key]) => key);
 }
 
 /**
  * @param {string} key
  * @param {API.Grant[]} entries
  * @param {Interval} whole
- * @param {(key: string) => boolean} isDown
+ * @param {KeyState} state
+ * @param {ReturnType<typeof instanceVersions>} versions
  * @returns {import("../timeline/paint.js").Row}
  */
-function keyRow(key, entries, whole, isDown) {
+function keyRow(key, entries, whole, { isDown, problem, runs, counts = {} }, versions) {
   const start = (/** @type {API.Grant} */ g) => Date.parse(g.granted_at);
   const end = (/** @type {API.Grant} */ g) => (g.ended_at ? Date.parse(g.ended_at) : Math.max(whole.b, start(g)));
   const grants = entries.filter(isGrant), [first] = grants, name = keyName(key);
+  const version = (/** @type {API.Grant} */ g) => versions.get(g.instance_id)?.version ?? "";
   /** @type {Bar[]} */
   const bars = grants.map((g) => ({
     a: start(g), b: end(g), color: ownerColor(g), owner: ownerID(g), label: ownerName(g),
     tip: () => [
-      `${name} on ${longOwnerName(g)}`, "token " + g.token, g.ended_at ? period(start(g), end(g)) : "since " + dateTime(start(g), 3),
+      `${name} on ${longOwnerName(g)}`, version(g) && "version " + version(g), "token " + g.token, g.ended_at ? period(start(g), end(g)) : "since " + dateTime(start(g), 3),
       [g.end_reason && "ended: " + g.end_reason, withNames(note(g))].filter(Boolean).join(", "), g.downtime ? "downtime before it: " + downtimeText(g) : "",
     ],
   }));
@@ -76,15 +82,19 @@ function keyRow(key, entries, whole, isDown) {
     });
   }
   const latest = grants[grants.length - 1];
-  if (latest?.ended_at && isDown(key)) {
+  if (latest?.ended_at && isDown) {
     bars.push({ a: end(latest), b: whole.b, color: "bad", style: "gap", tip: () => [name + ": not running", "since " + dateTime(end(latest), 3)] });
   }
+  if (problem && ["stalled", "stuck", "overdue"].includes(problem.kind)) { // such work may have a holder
+    bars.push({ a: Date.parse(problem.since), b: whole.b, color: "bad", style: "gap", tip: () => [`${name}: ${problem.kind}`, withNames(problem.detail)] });
+  }
+  if (runs) bars.push(...runBars(name, runs, counts, first && !first.former_token ? start(first) : whole.a, whole.b));
   for (const e of entries.filter((e) => e.end_reason === "overlap")) {
     bars.push({ a: end(e), b: end(e), color: "bad", style: "overlap", tip: () => [name + ": two runs overlapped", "reported at " + dateTime(end(e), 3), e.reason ?? ""] });
   }
   const tip = (/** @type {number} */ at) => {
     const last = grants.filter((g) => end(g) < at).pop(), next = grants.find((g) => start(g) > at);
-    return last ? [name + ": no owner", next ? period(end(last), start(next)) : "since " + dateTime(end(last), 3)] : null;
+    return last && !grants.some((g) => start(g) <= at && at <= end(g)) ? [name + ": no owner", next ? period(end(last), start(next)) : "since " + dateTime(end(last), 3)] : null;
   };
   return { label: name, href: keyHref(key), isKey: true, barHeight: 16, bars, tip };
 }
@@ -139,22 +149,25 @@ function instanceBars(events, whole) {
 /**
  * @param {[string, API.Grant[]][]} keys
  * @param {API.Event[]} events
+ * @param {API.Instance[]} live
  * @param {Interval} whole
- * @param {(key: string) => boolean} isDown reports whether a key without a holder needs one
+ * @param {(key: string) => KeyState} stateOf
  * @returns {import("../timeline/timeline.js").Chart}
  */
-export function ownershipChart(keys, events, whole, isDown) {
-  const rows = keys.map(([key, entries], i) => ({ ...keyRow(key, entries, whole, isDown), space: i === 0 ? 8 : 0 }));
-  const shown = keys.flatMap(([, entries]) => entries).filter((g) => !g.ended_at || Date.parse(g.ended_at) >= whole.a);
-  const owners = [...new Map(shown.sort((p, q) => q.token - p.token).map((g) => [ownerID(g), g])).values()].slice(0, maxLegend)
-    .sort((p, q) => ownerName(p).localeCompare(ownerName(q)) || p.token - q.token);
-  const ambiguous = (/** @type {API.Grant} */ g) => owners.some((other) => other !== g && ownerName(other) === ownerName(g));
+export function ownershipChart(keys, events, live, whole, stateOf) {
+  const shown = keys.flatMap(([, entries]) => entries).filter((g) => isGrant(g) && (!g.ended_at || Date.parse(g.ended_at) >= whole.a));
+  const owners = [...new Map(shown.sort((p, q) => q.token - p.token).map((g) => [ownerID(g), g])).values()].slice(0, maxLegend);
+  const legend = sortedByName(owners, ownerName).map((g) => ({ owner: ownerID(g), label: ownerName(g), color: ownerColor(g) }));
+  const versions = instanceVersions(events, live), deployed = stack(versionBars(versions.values(), whole), 0, 4);
+  const rows = keys.map(([key, entries], i) => ({ ...keyRow(key, entries, whole, stateOf(key), versions), space: i === 0 ? 8 : 0 }));
   const leaders = leaderBars(events, whole), instances = instanceBars(events, whole), length = whole.b - whole.a;
   return {
-    whole, origin: new Date(whole.a).setHours(0, 0, 0, 0),
+    whole, legend, origin: new Date(whole.a).setHours(0, 0, 0, 0),
     clock: (at, decimals) => (length > 86400e3 && timeOfDay(at) === "00:00:00" ? date(at) : timeOfDay(at, decimals)),
-    legend: owners.map((g) => ({ owner: ownerID(g), label: ambiguous(g) ? longOwnerName(g) : ownerName(g), color: ownerColor(g) })),
-    rows: [{ label: "leader", barHeight: 15, bars: leaders }, { label: "instances", barHeight: 15, bars: stack(instances, length / 14, 3) }, ...rows],
+    rows: [
+      ...(deployed.length > 0 ? [{ label: "version", barHeight: 15, bars: deployed }] : []),
+      { label: "leader", barHeight: 15, bars: leaders }, { label: "instances", barHeight: 15, bars: stack(instances, length / 14, 3) }, ...rows,
+    ],
     shades: instances.filter((bar) => bar.isDrain).map(({ a, b }) => ({ a, b, alpha: 0.14 })),
     marks: leaders.slice(1).map(({ a }) => ({ at: a, color: "dim", width: 1 })),
   };

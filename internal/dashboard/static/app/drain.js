@@ -1,6 +1,6 @@
 // The preview of what a drain moves.
 import { h } from "../lib/dom.js";
-import { number, plural } from "../lib/format.js";
+import { number, plural, sortedByName } from "../lib/format.js";
 import { list, path, post } from "./api.js";
 import { isInternal, keyName } from "./keys.js";
 import { findOwner, isClient, ownerName } from "./owners.js";
@@ -58,11 +58,11 @@ export async function drainPreview(instance) {
   const cordoned = /** @type {API.Instance[]} */ (instances.items).filter((i) => i.cordoned && !i.draining && i.instance_id !== id).length;
   const joined = /** @type {API.Group[]} */ (groups.items).filter((group) => group.members.some((m) => m.instance_id === id));
   /** @type {Outcome[]} */
-  const outcomes = [
+  const outcomes = sortedByName([
     .../** @type {API.Lease[]} */ (leases.items).filter((l) => l.holder?.instance_id === id && !l.group && !isInternal(l.key))
       .map((l) => leaseOutcome(l, instance, cordoned)),
     ...(await Promise.all(joined.map((group) => groupOutcomes(group, id)))).flat(),
-  ].sort((p, q) => Number(q.stops ?? false) - Number(p.stops ?? false));
+  ], (o) => keyName(o.key)).sort((p, q) => Number(q.stops ?? false) - Number(p.stops ?? false));
   const stopping = outcomes.filter((o) => o.stops).length;
   const name = (/** @type {string} */ instance) => (instance ? ownerName(findOwner(instance)) : dim("none"));
   return [

@@ -8,22 +8,28 @@ const paletteSize = 10, maxSeen = 2000;
 
 /**
  * The instances that the page has shown, by ID.
- * @type {Map<string, API.Owner & {color: string}>}
+ * @type {Map<string, API.Owner>}
  */
 const seen = new Map();
+
+/**
+ * The colors of the owners, by ownerID.
+ * @type {Map<string, string>}
+ */
+const colors = new Map();
 
 /** @param {API.Owner} owner */
 export const isClient = (owner) => !owner.instance_id || owner.instance_id.startsWith("http:");
 
 /**
- * Sessions that are not instances have no ID of their own.
+ * Identifies a node or a named client across its restarts.
  * @param {API.Owner} owner
  */
-export const ownerID = (owner) => owner.instance_id || "client:" + (owner.name ?? "");
+export const ownerID = (owner) => (isClient(owner) ? "client:" : "node:") + ownerName(owner);
 
 /** @param {API.Owner} owner */
 export function ownerName(owner) {
-  if (!isClient(owner)) return owner.node_id || ownerID(owner);
+  if (!isClient(owner)) return owner.node_id || (owner.instance_id ?? "");
   return owner.name || owner.instance_id?.split(":")[1] || "client";
 }
 
@@ -34,15 +40,19 @@ export function ownerName(owner) {
 export const longOwnerName = (owner) => ownerName(owner) + (owner.instance_id ? " · " + owner.instance_id.slice(-4) : "");
 
 /**
- * Instances get the colors in the order in which they appear.
+ * Owners get the colors in the order in which they appear, and keep them when they restart.
  * @param {API.Owner} owner
  */
 export function ownerColor({ instance_id, node_id, name }) {
   if (!instance_id) return "own";
   if (seen.size === maxSeen && !seen.has(instance_id)) seen.clear();
-  const known = seen.get(instance_id) ?? { instance_id, color: "n" + (seen.size % paletteSize) };
-  seen.set(instance_id, Object.assign(known, node_id && { node_id }, name && { name }));
-  return known.color;
+  const known = Object.assign(seen.get(instance_id) ?? { instance_id }, node_id && { node_id }, name && { name }), id = ownerID(known);
+  seen.set(instance_id, known);
+  if (!isClient(known) && !known.node_id) return "own"; // its node is not known yet
+  if (colors.size === maxSeen && !colors.has(id)) colors.clear();
+  const color = colors.get(id) ?? "n" + (colors.size % paletteSize);
+  colors.set(id, color);
+  return color;
 }
 
 const index = memoize((/** @type {API.Instance[] | undefined} */ all) => new Map(all?.map((instance) => [instance.instance_id, instance])));

@@ -85,6 +85,18 @@ export const schedules = () => many("schedules", 1, /^(schedule|job|workload|lea
 export const job = (key) => one(path(["v1", "jobs"], { key }), /^job\./);
 
 /**
+ * The recent runs of a schedule. One request covers the first 200 schedules.
+ * @param {string} key
+ * @returns {API.Run[] | undefined}
+ */
+export function scheduleRuns(key) {
+  /** @type {Result<API.Page & {jobs: API.Job[]}>} */
+  const { data } = one(path(["v1", "jobs"], { prefix: "schedules/", limit: 200 }), /^job\./), found = data?.jobs.find((j) => j.key === key);
+  if (found || !data?.next) return found?.recent;
+  return use({ id: "runs of " + key, load: () => get(path(["v1", "jobs"], { key })) }).data?.jobs[0]?.recent;
+}
+
+/**
  * @param {number} limit
  * @returns {Result<API.History>}
  */
@@ -99,8 +111,6 @@ export const events = (params, events = /./) => one(path(["v1", "events", "recen
 
 /** The events that a timeline draws. */
 export const milestones = () =>
-  events({ limit: 1000, type: "leader.changed,instance.left,instance.draining,instance.undrained,instance.cordoned,instance.uncordoned" }, /^(leader|instance)\./);
-
-export const failures = () => events({ limit: 1000, type: "workload.failed" }, /^workload\.failed$/);
+  events({ limit: 1000, type: "leader.changed,instance.joined,instance.left,instance.draining,instance.undrained,instance.cordoned,instance.uncordoned" }, /^(leader|instance)\./);
 
 export const overlaps = () => events({ limit: 100, type: "lease.overlap" }, /^lease\.overlap$/);

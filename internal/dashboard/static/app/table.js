@@ -1,6 +1,6 @@
 // Tables, with their search and paging. Both are kept in the route, so they can be linked to.
 import { h } from "../lib/dom.js";
-import { number } from "../lib/format.js";
+import { number, sortedByName } from "../lib/format.js";
 import { route, setParams } from "./route.js";
 import { empty } from "./widgets.js";
 
@@ -64,13 +64,13 @@ export function grid(items, key, columns) {
 }
 
 /**
- * A grid with paging.
+ * A grid with paging. If name is given, it orders the rows.
  * @template T
  * @param {T[]} items
- * @param {{key: (item: T) => string, none: Child, columns: Record<string, (item: T) => Child>, param?: string, size?: number}} spec
+ * @param {{key: (item: T) => string, name?: (item: T) => string, none: Child, columns: Record<string, (item: T) => Child>, param?: string, size?: number}} spec
  */
-export function table(items, { key, none, columns, param = "page", size = 50 }) {
+export function table(items, { key, name, none, columns, param = "page", size = 50 }) {
   if (items.length === 0) return empty(searchText() && param === "page" ? `Nothing matches “${searchText()}”.` : none);
-  const { shown, pager } = paginate(items, param, size);
+  const { shown, pager } = paginate(name ? sortedByName(items, name) : items, param, size);
   return [grid(shown, key, columns), pager];
 }

@@ -10,7 +10,7 @@ import { sentence } from "./connection.js";
 const tones = Object.fromEntries([
   ...["held", "active", "running", "alive", "idle", "succeeded", "done"].map((state) => [state, "good"]),
   ...["transferring", "revoked", "suspect", "draining", "cordoned", "paused", "loading", "unowned", "unassigned", "skipped"].map((state) => [state, "warn"]),
-  ...["stuck", "failed", "failing", "load_failed", "dead", "lost", "expired", "crashed", "overlap"].map((state) => [state, "bad"]),
+  ...["stalled", "stuck", "overdue", "refused", "failed", "failing", "load_failed", "dead", "lost", "expired", "crashed", "overlap"].map((state) => [state, "bad"]),
 ]);
 
 /** @param {string} state */

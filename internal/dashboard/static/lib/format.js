@@ -83,3 +83,25 @@ export function date(ms) {
 export function dateTime(ms, decimals = 0) {
   return (date(ms) === date(Date.now()) ? "" : date(ms) + " ") + timeOfDay(ms, decimals);
 }
+
+/**
+ * Formats the start, end and length of an interval.
+ * @param {number} a
+ * @param {number} b
+ */
+export const period = (a, b) => `${dateTime(a, 3)} to ${dateTime(b, 3)}, ${duration(b - a)}`;
+
+/**
+ * Puts its length before each number, so that comparing text compares numbers by value.
+ * @param {string} name
+ */
+const sortKey = (name) => name.replace(/0*(\d+)/g, (_, digits) => String(digits.length).padStart(4, "0") + digits);
+
+/**
+ * Returns the items in the order of their names, with s2 before s10.
+ * @template T
+ * @param {Iterable<T>} items
+ * @param {(item: T) => string} name
+ */
+export const sortedByName = (items, name) =>
+  Array.from(items, (item) => ({ item, key: sortKey(name(item)) })).sort((p, q) => (p.key < q.key ? -1 : Number(p.key > q.key))).map(({ item }) => item);

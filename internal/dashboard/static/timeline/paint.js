@@ -6,7 +6,7 @@ import { printable } from "../lib/format.js";
  * @property {number} a start, in milliseconds
  * @property {number} b end
  * @property {string} color
- * @property {"band" | "gap" | "overlap"} [style] a band is translucent, a gap is hatched
+ * @property {"band" | "gap" | "overlap" | "run" | "failure"} [style] a band is translucent and a gap is hatched; a run is half as high as a failure, and both show however short they are
  * @property {string} [label]
  * @property {string} [owner] the ID of its entry in the legend
  * @property {number} [alpha]
@@ -178,7 +178,7 @@ export function paintAxis(p, height, clock, origin) {
  * @param {string | null} only the owner to highlight
  */
 export function paintRow(p, row, only) {
-  p.rect("line", 0, row.isKey ? row.y + row.height / 2 : row.y + row.height - 1, p.width, 1);
+  p.rect("line", 0, row.isKey ? row.y + 3 + row.barHeight / 2 : row.y + row.height - 1, p.width, 1);
   row.paint?.(p, row);
   row.bars.forEach((bar, i) => {
     const span = p.span(bar);
@@ -188,6 +188,8 @@ export function paintRow(p, row, only) {
       if (width >= 1) paintGap(p, bar.color, left, top, width, height);
     } else if (bar.style === "overlap") {
       for (const y of [top - 2, top + height - 2]) p.rect(bar.color, left - 2, y, width + 4, 4);
+    } else if (bar.style === "run" || bar.style === "failure") {
+      p.rect(bar.color, Math.min(left, p.width - 3), top, Math.max(width - 1, 3), bar.style === "run" ? height / 2 : height - 2);
     } else if (bar.style === "band") { // its label may extend to the next band
       const next = row.bars.find((other, j) => j > i && other.level === bar.level);
       p.rect(bar.color, left, top, width, height, bar.alpha ?? 0.4);

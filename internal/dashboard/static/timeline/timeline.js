@@ -138,7 +138,7 @@ export class Timeline {
     keys.forEach((row, i) => {
       for (const bar of row.bars) {
         const span = p.span(bar), top = Math.round(margin + i * height), bottom = Math.round(margin + (i + 1) * height);
-        if (span && (bar.style !== "gap" || span.width >= 1)) {
+        if (span && !bar.level && (bar.style !== "gap" || span.width >= 1)) {
           p.rect(bar.style === "gap" ? "soft" : bar.color, span.left, top, span.width, bottom - top - (height >= 3 ? 1 : 0), bar.alpha);
         }
       }

@@ -33,7 +33,7 @@ export function groupsView() {
   return [heading("Groups", searchBox("Search groups and workloads")), section(null, loaded(query.groups(), ({ items, complete }) => {
     const named = new Set(search(items, (g) => [g.name, g.assigner]));
     return [table(items.filter((g) => !isBuiltIn(g) && (named.has(g) || search(g.workloads, workloadFields).length > 0)), {
-      key: (g) => g.name,
+      key: (g) => g.name, name: (g) => g.name,
       none: ["There are no groups. Declare one in your program, or with ", h("code", null, "miwnode start --group FILE"), "."],
       columns: {
         Group: (g) => link(href(["groups", g.name], { q: named.has(g) ? "" : searchText() }), g.name),
@@ -55,7 +55,7 @@ export function groupView(name) {
         Planner: ownerLink(group.planner ? findOwner(group.planner) : undefined),
       })),
       section("Members", table(group.members, {
-        key: (m) => m.instance_id, param: "members", size: 5, none: "No instance has joined the group.",
+        key: (m) => m.instance_id, name: ownerName, param: "members", size: 5, none: "No instance has joined the group.",
         columns: {
           Instance: (m) => [ownerLink(m), " ", marks(m)],
           Zone: (m) => m.zone || dim("–"),
@@ -64,7 +64,7 @@ export function groupView(name) {
         },
       }))),
     section("Workloads", table(search(group.workloads, workloadFields), {
-      key: (w) => w.key, none: "The group has no workloads.",
+      key: (w) => w.key, name: (w) => w.key, none: "The group has no workloads.",
       columns: {
         Workload: (w) => [link(keyHref(name + "/" + w.key), w.key), " ", dim(w.display_name)],
         State: (w) => [badge(workloadState(w)), w.pin && badge("pinned")],

@@ -7,6 +7,7 @@ import { sentence } from "../app/connection.js";
 import { findOwner, ownerLink, ownerName, withNames } from "../app/owners.js";
 import * as query from "../app/queries.js";
 import { href } from "../app/route.js";
+import { runDetail } from "../app/runs.js";
 import { table } from "../app/table.js";
 import { ago, badge, clock, dim, empty, facts, link, loaded, markText, note, section } from "../app/widgets.js";
 import { eventTable } from "./events.js";
@@ -56,7 +57,7 @@ const reasons = (all) => h("ul", { class: "reasons" }, all.map((reason) => h("li
 
 /** @param {API.Why} why */
 const explanation = (why) => [reasons(why.because), why.instances.length > 0 && table(why.instances, {
-  key: (i) => i.instance_id, param: "instances", size: 8, none: "",
+  key: (i) => i.instance_id, name: (i) => ownerName(findOwner(i.instance_id)), param: "instances", size: 8, none: "",
   columns: { Instance: (i) => ownerLink(findOwner(i.instance_id)), Eligible: (i) => (i.can ? "yes" : "no"), Reason: (i) => dim(withNames(i.because)) },
 })];
 
@@ -105,6 +106,6 @@ const runTable = (runs) => table([...runs].reverse(), {
     Outcome: runOutcome,
     Owner: (r) => ownerLink(r),
     "Duration#": length,
-    Detail: (r) => dim([r.manual && "triggered", r.skipped && plural(r.skipped, "due time"), (r.attempt ?? 0) > 1 && `attempt ${r.attempt}`, r.detail].filter(Boolean).join(", ")),
+    Detail: (r) => dim(runDetail(r)),
   },
 });

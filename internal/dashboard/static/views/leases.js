@@ -1,8 +1,7 @@
 import { h } from "../lib/dom.js";
-import { number } from "../lib/format.js";
+import { number, sortedByName } from "../lib/format.js";
 import { leaseActions, workloadActions } from "../app/actions.js";
-import { failureText, workloadState, workloadTrouble } from "../app/attention.js";
-import { failingKeys } from "../app/failures.js";
+import { attentionFor, workloadState, workloadTrouble } from "../app/attention.js";
 import { isInternal, keyHref, keyName } from "../app/keys.js";
 import { ownerLink } from "../app/owners.js";
 import * as query from "../app/queries.js";
@@ -19,7 +18,7 @@ export function leasesView() {
     // The node can search only by prefix. It is asked for the keys that the first page lacks.
     const last = items[items.length - 1]?.key;
     const further = !complete && searchText() ? query.leases(searchText()).data?.items.filter((l) => l.key > last) ?? [] : [];
-    const found = search([...items, ...further], (l) => [l.key, keyName(l.key), leaseState(l), l.token, l.holder?.node_id, l.holder?.name, l.holder?.instance_id]);
+    const found = search(sortedByName([...items, ...further], (l) => keyName(l.key)), (l) => [l.key, keyName(l.key), leaseState(l), l.token, l.holder?.node_id, l.holder?.name, l.holder?.instance_id]);
     return [
       table([...found.filter((l) => !isInternal(l.key)), ...found.filter((l) => isInternal(l.key))], {
         key: (l) => l.key,
@@ -43,14 +42,14 @@ export function leasesView() {
  * @param {string} key
  */
 export function leaseView(key) {
-  const lease = query.lease(key).data?.leases[0], { group, workload } = findWorkload(key), failure = failingKeys().get(key);
-  const state = workload ? workloadState(workload) : failure ? "failing" : lease ? leaseState(lease) : query.lease(key).data && "free";
+  const lease = query.lease(key).data?.leases[0], { group, workload } = findWorkload(key), problem = attentionFor(key);
+  const state = workload ? workloadState(workload) : problem ? problem.kind : lease ? leaseState(lease) : query.lease(key).data && "free";
   const title = [group ? link(href(["groups", group.name]), group.name) : link(href(["leases"]), "Leases"), dim(" / "), workload?.key ?? key];
   return [
     heading(title, group && workload ? workloadActions(group, workload, key) : lease && !lease.group && leaseActions(lease)),
     itemSections(key, {
       State: state && badge(state),
-      Problem: workload ? workloadTrouble(workload) : failure && failureText(failure),
+      Problem: workload ? workloadTrouble(workload) : problem?.detail,
       Name: workload?.display_name,
       Weight: workload?.weight,
       Labels: labels(workload?.labels),

@@ -1,6 +1,9 @@
 import { h } from "../lib/dom.js";
-import { number } from "../lib/format.js";
+import { number, roughDuration } from "../lib/format.js";
 import { scheduleActions, workloadActions } from "../app/actions.js";
+import { now } from "../app/api.js";
+import { attentionFor } from "../app/attention.js";
+import { connection } from "../app/connection.js";
 import { ownerLink, ownerOf } from "../app/owners.js";
 import * as query from "../app/queries.js";
 import { href } from "../app/route.js";
@@ -11,10 +14,23 @@ import { findWorkload, itemSections, runOutcome } from "./item.js";
 /** @param {API.Schedule} s */
 const expression = (s) => [h("code", { class: "label" }, s.expression), dim(s.zone)];
 
+/**
+ * Says when a schedule runs next. A due time that has passed is waiting for something, or for its jitter.
+ * @param {API.Schedule} s
+ */
+function nextRun({ name, status, next_due }) {
+  if (!next_due || Date.parse(next_due) > now() + 500) return ago(next_due);
+  const late = connection().asOf - Date.parse(next_due);
+  if (status === "running" || status === "stuck") return "after the current run";
+  if (attentionFor("schedules/" + name)?.kind === "overdue") return badge("overdue", "overdue by " + roughDuration(late));
+  if (status === "unassigned") return "when it has an owner";
+  return late < 5000 ? "due now" : "due for " + roughDuration(late);
+}
+
 export function schedulesView() {
   return [heading("Schedules", searchBox("Search schedules")), section(null, loaded(query.schedules(), ({ items }) =>
     table(search(items, (s) => [s.name, s.expression, s.status, s.node_id, s.last_run?.outcome]), {
-      key: (s) => s.name,
+      key: (s) => s.name, name: (s) => s.name,
       none: ["There are no schedules. Declare one in your program, or with ", h("code", null, "miwnode start --crontab FILE"), "."],
       columns: {
         Schedule: (s) => link(href(["schedules", s.name]), s.name),
@@ -22,7 +38,7 @@ export function schedulesView() {
         Owner: (s) => ownerLink(ownerOf(s)),
         Expression: expression,
         "Last run": (s) => (s.last_run ? [runOutcome(s.last_run), ago(s.last_run.at)] : dim("never")),
-        "Next run": (s) => ago(s.next_due),
+        "Next run": nextRun,
         Actions: scheduleActions,
       },
     })))];
@@ -37,7 +53,7 @@ export function scheduleView(name) {
     loaded(result, () => (schedule ? itemSections(key, {
       State: badge(schedule.status),
       Expression: expression(schedule),
-      "Next run": schedule.next_due && ago(schedule.next_due),
+      "Next run": schedule.next_due && nextRun(schedule),
       Triggered: schedule.triggered_at && ago(schedule.triggered_at),
       "Last success": schedule.last_success_at ? ago(schedule.last_success_at) : "never",
       Outcomes: Object.entries(schedule.counts).filter(([, count]) => count > 0).map(([outcome, count]) => badge(outcome, `${number(count)} ${outcome}`)),

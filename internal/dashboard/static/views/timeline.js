@@ -1,9 +1,9 @@
 import { h } from "../lib/dom.js";
-import { dateTime, number } from "../lib/format.js";
+import { dateTime, number, sortedByName } from "../lib/format.js";
 import { Timeline } from "../timeline/timeline.js";
+import { attentionFor } from "../app/attention.js";
 import { grantsByKey, ownershipChart } from "../app/chart.js";
 import { connection } from "../app/connection.js";
-import { failingKeys } from "../app/failures.js";
 import { isInternal, keyName } from "../app/keys.js";
 import * as query from "../app/queries.js";
 import { route, setParams } from "../app/route.js";
@@ -35,11 +35,11 @@ export function timeline(keys, history, length) {
   const b = connection().asOf, oldest = Date.parse(history.entries[0]?.granted_at);
   const a = Math.min(Math.max(b - length, oldest || 0), b - 10e3);
   const milestones = query.milestones().data, events = milestones?.events ?? [], oldestEvent = Date.parse(events[0]?.at);
-  widget.update(ownershipChart(keys, events, { a, b }, isDown));
+  widget.update(ownershipChart(keys, events, query.instances().data?.items ?? [], { a, b }, keyState));
   return [
     widget.element,
     history.next && oldest > b - length && h("p", { class: "hint" }, `The newest ${number(history.entries.length)} grants are loaded. They go back to ${dateTime(oldest)}.`),
-    milestones?.next && oldestEvent > a && h("p", { class: "hint" }, `Drains and leader changes before ${dateTime(oldestEvent)} are not loaded.`),
+    milestones?.next && oldestEvent > a && h("p", { class: "hint" }, `Versions, drains and leader changes before ${dateTime(oldestEvent)} are not loaded.`),
   ];
 }
 
@@ -47,10 +47,14 @@ const unownedKeys = memoize((/** @type {API.Group[] | undefined} */ groups) =>
   new Set(groups?.flatMap((g) => g.workloads.filter((w) => w.status === "inactive" || w.status === "failed").map((w) => g.name + "/" + w.key))));
 
 /**
- * Reports whether a key without a holder is known to need one.
  * @param {string} key
+ * @returns {import("../app/chart.js").KeyState}
  */
-const isDown = (key) => (key.includes("/") && unownedKeys(query.groups().data?.items).has(key)) || failingKeys().has(key);
+function keyState(key) {
+  const problem = attentionFor(key), isDown = problem !== undefined || (key.includes("/") && unownedKeys(query.groups().data?.items).has(key));
+  if (!key.startsWith("schedules/")) return { isDown, problem };
+  return { isDown, problem, runs: query.scheduleRuns(key), counts: query.schedules().data?.items.find((s) => "schedules/" + s.name === key)?.counts };
+}
 
 export function timelineView() {
   const [range, , length] = ranges.find(([value]) => value === route().params.range) ?? ranges[1];
@@ -64,9 +68,9 @@ export function timelineView() {
         .filter(([key, grants]) => (!isInternal(key) || isInternal(searchText())) && grants.some((g) => !g.ended_at || Date.parse(g.ended_at) > since));
       const keys = search(all, ([key, grants]) => [key, keyName(key), ...grants.flatMap((g) => [g.node_id, g.name, g.instance_id, g.end_reason])]);
       if (keys.length === 0) return empty(all.length ? `Nothing matches “${searchText()}”.` : "No key had an owner in this period.");
-      const { shown, pager } = paginate(keys, "page", 50);
+      const { shown, pager } = paginate(sortedByName(keys, ([key]) => keyName(key)), "page", 50);
       return [timeline(shown, history, length), pager, h("p", { class: "hint" },
-        "Hatching marks downtime, shading a drain, and a vertical line a new leader. Drag the strip at the bottom to select a period, or the rows to pan. Zoom with Ctrl and the mouse wheel, + and −, or a double click.")];
+        "Hatching marks work that is down or failing, shading a drain, and a vertical line a new leader. Below a schedule are its runs: green succeeded, red failed or lost, amber skipped, gray running. Drag the strip at the bottom to select a period, or the rows to pan. Zoom with Ctrl and the mouse wheel, + and −, or a double click.")];
     })),
   ];
 }

@@ -11,8 +11,8 @@ import { findWorkload, itemSections } from "./item.js";
 export function workersView() {
   return [heading("Workers", searchBox("Search workers")), section(null, loaded(query.workers(), ({ items }) => {
     const found = search(items, (w) => [w.name, w.worker_id, workerState(w), w.runtime, w.node_id, ...Object.entries(w.tags).map((tag) => tag.join("="))]);
-    return table([...found].sort((p, q) => (p.name < q.name ? -1 : Number(p.name > q.name))), {
-      key: (w) => w.worker_id,
+    return table(found, {
+      key: (w) => w.worker_id, name: (w) => w.name,
       none: ["There are no workers. Create one with ", h("code", null, "miwnode worker create"), "."],
       columns: {
         Worker: (w) => link(href(["workers", w.worker_id]), w.name),
