@@ -53,7 +53,7 @@ func cronDir(e crontab.Entry) string {
 // itself with code 0. The error is stored in the cluster, so it does not quote the command.
 func (c *command) runEntry(ctx context.Context, e crontab.Entry, r schedule.Run) error {
 	spec := guard.Spec{
-		Dir: cronDir(e), Env: append([]string{"SHELL=" + cronShell(e), "MIW_DUE=" + r.Due.UTC().Format(time.RFC3339)}, e.Env...),
+		Dir: cronDir(e), Env: append([]string{"SHELL=" + cronShell(e), "MIW_DUE=" + r.Due.UTC().Format(time.RFC3339Nano)}, e.Env...),
 		Linger: backgroundLinger,
 	}
 	if e.Input != "" {
