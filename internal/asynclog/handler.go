@@ -3,6 +3,7 @@ package asynclog
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"time"
 )
 
@@ -16,9 +17,18 @@ func Wrap(l *slog.Logger) *slog.Logger {
 		return slog.New(slog.DiscardHandler)
 	}
 	if h, ok := l.Handler().(*handler); ok {
-		return slog.New(&handler{queue: h.queue, target: h.target})
+		return slog.New(&handler{queue: h.queue, target: h.target, demoted: h.demoted})
 	}
 	return slog.New(&handler{queue: &queue{root: l.Handler()}, target: &target{handler: l.Handler()}, owner: true})
+}
+
+// Demote is like [Wrap], but the result logs the given messages at Debug.
+func Demote(l *slog.Logger, messages ...string) *slog.Logger {
+	l = Wrap(l)
+	if h, ok := l.Handler().(*handler); ok {
+		h.demoted = slices.Concat(h.demoted, messages)
+	}
+	return l
 }
 
 // Flush waits up to FlushTimeout for the records logged so far. It does nothing
@@ -59,6 +69,8 @@ type handler struct {
 	queue  *queue
 	target *target
 	owner  bool // it derives from the call of Wrap that created the queue
+
+	demoted []string // messages that are logged at Debug
 }
 
 // Enabled asks only handlers that are known not to block. For all others the
@@ -72,6 +84,9 @@ func (h *handler) Enabled(ctx context.Context, level slog.Level) bool {
 }
 
 func (h *handler) Handle(ctx context.Context, r slog.Record) error {
+	if slices.Contains(h.demoted, r.Message) {
+		r.Level = slog.LevelDebug // the queue filters by level again
+	}
 	e := &entry{ctx: context.WithoutCancel(ctx), target: h.target, size: entrySize + len(r.Message)}
 	e.record = slog.NewRecord(r.Time, r.Level, r.Message, r.PC)
 	for a := range r.Attrs {
@@ -93,7 +108,7 @@ func (h *handler) WithGroup(name string) slog.Handler {
 }
 
 func (h *handler) with(derive func(slog.Handler) slog.Handler) slog.Handler {
-	return &handler{queue: h.queue, target: &target{parent: h.target, derive: derive}, owner: h.owner}
+	return &handler{queue: h.queue, target: &target{parent: h.target, derive: derive}, owner: h.owner, demoted: h.demoted}
 }
 
 // target is the user's handler with attributes and groups, which the queue's

@@ -53,7 +53,10 @@ func newGroupMember(svc *service.Service, f groupFile, cfg startConfig) (*groupM
 		c.stallTimeout = *cmp.Or(w.stallTimeout, f.stallTimeout, &cfg.stallTimeout)
 		m.commands[w.key] = workloadCommand{c, make(chan struct{})}
 	}
-	m.coordinator, err = coord.NewCoordinator(svc.Cluster, m.group, m.run, func(c *coord.CoordinatorConfig) { *c = svc.CoordinatorConfig() })
+	m.coordinator, err = coord.NewCoordinator(svc.Cluster, m.group, m.run, func(c *coord.CoordinatorConfig) {
+		*c = svc.CoordinatorConfig()
+		c.Logger = runnerLogger(c.Logger)
+	})
 	return m, err
 }
 

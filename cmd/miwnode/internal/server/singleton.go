@@ -28,7 +28,14 @@ import (
 func addSingleton(svc *service.Service, s singleton, cfg startConfig) error {
 	c := newCommand(svc.Node, s, cfg)
 	c.stallTimeout = cfg.stallTimeout
-	return svc.Singleton(s.key, func(ctx context.Context, l *coord.Lease) error { return c.run(ctx, l) })
+	work := func(ctx context.Context, l *coord.Lease) error { return c.run(ctx, l) }
+	return svc.Singleton(s.key, work, func(c *coord.RunnerConfig) { c.Logger = runnerLogger(c.Logger) })
+}
+
+// runnerLogger returns the logger for the runner of a command. The command logs its own start and
+// exit, with its process ID, so the runner's lines would repeat those.
+func runnerLogger(l *slog.Logger) *slog.Logger {
+	return asynclog.Demote(l, "lease acquired", "lease released")
 }
 
 func newCommand(n *node.Node, s singleton, cfg startConfig) *command {
