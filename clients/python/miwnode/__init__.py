@@ -18,6 +18,7 @@ from ._errors import (
     LeaseHeldError,
     LeaseLostError,
     SessionLostError,
+    StalledError,
     UnavailableError,
 )
 from ._lease import Lease
@@ -35,5 +36,6 @@ __all__ = [
     "LeaseLostError",
     "Member",
     "SessionLostError",
+    "StalledError",
     "UnavailableError",
 ]

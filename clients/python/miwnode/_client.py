@@ -8,6 +8,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from logging import INFO
 
 from ._config import Config, Path
 from ._errors import (
@@ -18,10 +19,12 @@ from ._errors import (
     SessionLostError,
     UnavailableError,
 )
+from ._failure import log
 from ._http import JSON
 from ._lease import Lease
 from ._member import Member
-from ._session import Session, log
+from ._session import Session
+from ._stall import StallWatch, check_stall_timeout
 from ._time import check_seconds, deadline_after, format_duration, now
 from ._transport import HEDGE_AFTER, RETRY_AFTER, Request, Transport
 from ._turns import Turns
@@ -65,13 +68,16 @@ class Client:
     @contextmanager
     def lease(
         self, key: str, *, timeout: float | None = None, min_hold: float = 0,
+        stall_timeout: float | None = None,
     ) -> Iterator[Lease]:
         """Hold a lease during a with block. The arguments are as in acquire.
 
         If the lease was lost and the block raises nothing itself, its end
-        raises LeaseLostError.
+        raises LeaseLostError, or StalledError if the work stalled.
         """
-        lease = self.acquire(key, timeout=timeout, min_hold=min_hold)
+        lease = self.acquire(
+            key, timeout=timeout, min_hold=min_hold,
+            stall_timeout=stall_timeout)
         try:
             yield lease
             if not lease._released and lease._pid == os.getpid():
@@ -85,6 +91,7 @@ class Client:
 
     def acquire(
         self, key: str, *, timeout: float | None = None, min_hold: float = 0,
+        stall_timeout: float | None = None,
     ) -> Lease:
         """Wait for the lease on key. The caller must release it.
 
@@ -94,7 +101,12 @@ class Client:
 
         With min_hold, the key is granted to nobody until that long after this
         grant, even if the lease is released earlier.
+
+        With stall_timeout, the work must call Lease.heartbeat that often.
+        Otherwise should_stop becomes true, and the release reports a failure
+        with the stack of the calling thread. The lease stays held until then.
         """
+        stall_timeout = check_stall_timeout(stall_timeout)
         if not isinstance(key, str):
             raise ConfigError(f"key is {key!r}: it must be a string")
         body = {"key": key}
@@ -125,15 +137,20 @@ class Client:
                 time.sleep(RETRY_AFTER)
                 session = self._session()
             lease._on_release = lambda: finish(self._config.timeout, lease)
+            StallWatch(session, lease, stall_timeout)
             return lease
         except BaseException:
             finish(_CLOSE_GRACE)
             raise
 
-    def try_acquire(self, key: str, *, min_hold: float = 0) -> Lease | None:
+    def try_acquire(
+        self, key: str, *, min_hold: float = 0,
+        stall_timeout: float | None = None,
+    ) -> Lease | None:
         """Acquire a key that is free, or return None."""
         try:
-            return self.acquire(key, timeout=0, min_hold=min_hold)
+            return self.acquire(
+                key, timeout=0, min_hold=min_hold, stall_timeout=stall_timeout)
         except LeaseHeldError:
             return None
 
@@ -145,12 +162,14 @@ class Client:
         workloads: Iterable[str] | None = None,
         capacity: float = 0,
         rejoin: bool = True,
+        stall_timeout: float | None = None,
     ) -> Member:
         """Join an existing group, and call work in a thread for each grant.
 
         work must return when its lease says should_stop; only then is the
         lease released. If work returns earlier, it is called again after a
         second. If it raises an exception, the workload is released as failed.
+        stall_timeout applies to each call, as in acquire.
 
         workloads and capacity limit what the member is granted. After a lost
         session the member waits for its work to return and joins again,
@@ -164,7 +183,7 @@ class Client:
             declaration["workloads"] = list(workloads)
         member = Member(
             self._local()[0], lambda: self._session(instance=True), group,
-            declaration, work, rejoin)
+            declaration, work, rejoin, check_stall_timeout(stall_timeout))
         member._start()
         return member
 
@@ -235,7 +254,7 @@ def _acquire(
         reason = str(e)
     if now() + RETRY_AFTER >= deadline:
         raise UnavailableError(f"cannot acquire {body['key']!r}: {reason}")
-    log.info("still waiting for %r: %s", body["key"], reason)
+    log(INFO, "still waiting for %r: %s", body["key"], reason)
     return None
 
 

@@ -21,6 +21,10 @@ class LeaseLostError(Error):
     """The lease is no longer valid. Another holder may have the key."""
 
 
+class StalledError(LeaseLostError):
+    """The work sent no heartbeat in time, and must give up its lease."""
+
+
 class SessionLostError(Error):
     """The session has expired, and its leases with it."""
 

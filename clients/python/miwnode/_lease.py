@@ -7,7 +7,7 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 
-from ._errors import LeaseLostError
+from ._errors import LeaseLostError, StalledError
 from ._time import deadline_after, now
 
 
@@ -37,6 +37,9 @@ class Lease:
         # release it while its own thread waits.
         self._wake = threading.Lock()
         self._wake.acquire()
+        self._beaten = False  # since the stall watch last looked
+        self._stalled = False
+        self._failure = ""  # reported with the release
         self._released = False  # by the holder
         self._returned = False  # the cluster has confirmed the release
         self._on_release: Callable[[], None] = lambda: None
@@ -62,16 +65,25 @@ class Lease:
     def should_stop(self) -> bool:
         """Whether the work should end.
 
-        It becomes true when the lease is invalid or about to expire, and when
-        a drain, move or transfer asks for it. In that case the lease stays
-        valid while the work finishes.
+        It becomes true when the lease is invalid or about to expire. It also
+        does when the work has stalled, or a drain, move or transfer asks for
+        it; then the lease stays valid while the work finishes.
         """
         if self.remaining <= self._stop_budget:
             self._ask_to_stop()
         return self._stop
 
+    def heartbeat(self) -> None:
+        """Report progress, for stall_timeout. It only sets a flag."""
+        self._beaten = True
+
     def check(self) -> None:
-        """Raise LeaseLostError unless the lease is valid."""
+        """Raise LeaseLostError unless the lease is valid.
+
+        If the work has stalled, it raises the subclass StalledError.
+        """
+        if self._stalled:
+            raise StalledError(f"the work on {self.key!r} {self._failure}")
         if not self.valid:
             raise LeaseLostError(
                 f"lost the lease on {self.key!r}: {self._lost}")

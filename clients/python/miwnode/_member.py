@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import inspect
 import math
 import os
 import queue
 import threading
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
+from logging import ERROR, INFO, WARNING
 from urllib.parse import quote
 
 from ._errors import (
@@ -20,9 +22,11 @@ from ._errors import (
     SessionLostError,
     UnavailableError,
 )
+from ._failure import describe, log
 from ._http import JSON
 from ._lease import Lease
-from ._session import Session, log
+from ._session import Session
+from ._stall import StallWatch
 from ._time import POLL, deadline_after, next_poll, now
 from ._transport import RETRY_AFTER, Request, Transport
 
@@ -35,7 +39,7 @@ class Member:
     def __init__(
         self, transport: Transport, new_session: Callable[[], Session],
         group: str, declaration: JSON, work: Callable[[Lease], object],
-        rejoin: bool,
+        rejoin: bool, stall_timeout: float,
     ) -> None:
         self.group = group
         self._transport = transport
@@ -44,6 +48,7 @@ class Member:
         self._declaration = declaration
         self._work = work
         self._rejoin = rejoin
+        self._stall_timeout = stall_timeout
         self._pid = os.getpid()
         self._session = new_session()
         self._leaving = False
@@ -132,12 +137,12 @@ class Member:
                 except SessionLostError as e:
                     if not self._rejoin:
                         raise
-                    log.warning("joining group %r again: %s", self.group, e)
+                    log(WARNING, "joining group %r again: %s", self.group, e)
                 self._session = self._new_session()
                 try:
                     self._join(math.inf)
                 except (APIError, ConfigError) as e:
-                    log.error("cannot join group %r: %s", self.group, e)
+                    log(ERROR, "cannot join group %r: %s", self.group, e)
                     raise
         except ClosedError:
             pass
@@ -185,7 +190,7 @@ class Member:
             if lease.key not in runs and not lease._returned:
                 if self._leaving:
                     lease._ask_to_stop()  # the run only releases it
-                run = _Run(session, lease, self._work)
+                run = _Run(session, lease, self._work, self._stall_timeout)
                 run.start()
                 runs[lease.key] = run
         session.updated.wait(POLL)
@@ -197,33 +202,47 @@ class _Run(threading.Thread):
 
     def __init__(
         self, session: Session, lease: Lease, work: Callable[[Lease], object],
+        stall_timeout: float,
     ) -> None:
         super().__init__(name=f"miwnode-{lease.key}", daemon=True)
         self.lease = lease
         self.stopped = threading.Event()  # the work has returned
         self._session = session
         self._work = work
+        self._stall_timeout = stall_timeout
+
+    def _call_work(self) -> None:
+        watch = StallWatch(self._session, self.lease, self._stall_timeout)
+        with closing(watch):
+            result = self._work(self.lease)
+        if (inspect.iscoroutine(result) or inspect.isgenerator(result)
+                or inspect.isasyncgen(result)):
+            raise TypeError(
+                f"the work returned a {type(result).__name__} object, which "
+                "nothing runs: pass a plain function, which may call "
+                "asyncio.run")
 
     def run(self) -> None:
-        lease, failure = self.lease, ""
+        lease = self.lease
         try:
             while not lease.should_stop:
-                self._work(lease)
+                self._call_work()
                 lease.wait(_RESTART_AFTER)
         except BaseException as e:
-            if lease.valid or not isinstance(e, LeaseLostError):
-                log.exception("workload %r failed", lease.key)
-                failure = repr(e)[:512]
+            must_stop = lease._stalled or not lease.valid
+            if not (must_stop and issubclass(type(e), LeaseLostError)):
+                lease._failure = lease._failure or describe(e)
+                log(ERROR, "workload %r failed", lease.key, exc_info=True)
         finally:
             lease.release()
             self.stopped.set()
         if os.getpid() != lease._pid:
             return  # the work has forked
         try:
-            self._session.release(lease, failure, self._session.check)
+            self._session.release(lease, self._session.check)
             lease._returned = True
         except (SessionLostError, ClosedError):  # closing the session does it
             lease._returned = True
         except Error as e:  # the next run of this grant tries again
-            log.info("cannot release %r: %s", lease.key, e)
+            log(INFO, "cannot release %r: %s", lease.key, e)
             time.sleep(_RESTART_AFTER)

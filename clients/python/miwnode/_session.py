@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import logging
 import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
+from logging import DEBUG, INFO
 
 from ._errors import APIError, ConfigError, Error, SessionLostError
+from ._failure import log
 from ._http import JSON
 from ._lease import Lease
 from ._time import POLL, format_duration, next_poll, now, parse_duration
 from ._transport import HEDGE_AFTER, RETRY_AFTER, Request, Response, Transport
-
-log = logging.getLogger("miwnode")
 
 _RENEWED = ("held", "transferring")
 
@@ -100,17 +99,28 @@ class Session:
         return self.leases.get(token)
 
     def release(
-        self, lease: Lease, failure: str = "",
-        check: Callable[[], None] = lambda: None,
+        self, lease: Lease, check: Callable[[], None] = lambda: None,
     ) -> None:
+        fields = {"failure": lease._failure} if lease._failure else {}
+        self._post("/v1/leases/release", lease, fields, check)
+
+    def report_stuck(
+        self, lease: Lease, detail: str, check: Callable[[], None],
+    ) -> None:
+        self._post("/v1/leases/stuck", lease, {"detail": detail}, check)
+
+    def _post(
+        self, path: str, lease: Lease, texts: dict[str, str],
+        check: Callable[[], None],
+    ) -> None:
+        """Send a request about a grant, unless that has ended."""
         body = {"session_id": self.id, "key": lease.key, "token": lease.token}
-        if failure:
-            body["failure"] = failure
+        for name, text in texts.items():  # it may have lone surrogates
+            body[name] = text.encode(errors="backslashreplace").decode()
         try:
             with self._releases:
                 self._transport.call(
-                    Request("POST", "/v1/leases/release", body),
-                    now() + self._ttl, check)
+                    Request("POST", path, body), now() + self._ttl, check)
         except APIError as e:
             if e.code != "stale_token":  # it has ended already
                 raise
@@ -144,7 +154,7 @@ class Session:
         except SessionLostError:
             pass
         except Error as e:
-            log.info("cannot close a session, which will expire: %s", e)
+            log(INFO, "cannot close a session, which will expire: %s", e)
 
     def _keep_alive(self, sent: float) -> None:
         request = Request(
@@ -163,7 +173,7 @@ class Session:
                 except SessionLostError:
                     raise
                 except Error as e:
-                    log.debug("keep-alive failed: %s", e)
+                    log(DEBUG, "keep-alive failed: %s", e)
                     due = now() + RETRY_AFTER
                     continue
                 self.check()
