@@ -172,9 +172,10 @@ func TestJoin_IgnoresAStaleGrant(t *testing.T) {
 
 func TestJoin_RunEnds(t *testing.T) {
 	for want, end := range map[string]func() error{
-		"disk full":    func() error { return errors.New("disk full") },
-		"panic: wrong": func() error { panic("wrong") },
-		"Goexit":       func() error { runtime.Goexit(); return nil },
+		"disk full":                  func() error { return errors.New("disk full") },
+		"panic: wrong":               func() error { panic("wrong") },
+		"a nil *client.pointerError": func() error { return (*pointerError)(nil) },
+		"Goexit":                     func() error { runtime.Goexit(); return nil },
 	} {
 		t.Run(want, func(t *testing.T) {
 			inCluster(t, func(t *testing.T, c *cluster) {
@@ -206,6 +207,37 @@ func TestJoin_RunEnds(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestJoin_FailuresAreForgotten(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		const n = 300 // more than one planning pass clears
+		newShards(c, n)
+		var failed sync.Map
+		var running atomic.Int64
+		join(c.client(Config{}), Member{Group: "g"}, func(ctx context.Context, workload string, _ *Lease) error {
+			if _, again := failed.LoadOrStore(workload, true); !again {
+				return errors.New("transient")
+			}
+			running.Add(1)
+			<-ctx.Done()
+			return nil
+		})
+		failing := func() (count int) {
+			g, _ := c.Node(2).View().Group("g")
+			for w := range g.Workloads("") {
+				if w.Failure != nil {
+					count++
+				}
+			}
+			return count
+		}
+		c.Until(time.Minute, "the retries", func() bool { return running.Load() == n })
+		time.Sleep(50 * time.Second)
+		equal(t, "failing after 50s", failing(), n)
+		time.Sleep(11 * time.Second)
+		equal(t, "failing after 61s", failing(), 0)
+	})
 }
 
 func TestJoin_DrainsWhenItsContextEnds(t *testing.T) {

@@ -5,6 +5,7 @@ package stall
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -14,6 +15,17 @@ var Err = errors.New("stalled")
 
 // Cause returns the error of a run that stalled. It matches Err.
 func Cause(timeout time.Duration) error { return fmt.Errorf("%w: no heartbeat for %v", Err, timeout) }
+
+// TimeoutOf returns the timeout in the text of a failure that begins with a Cause, or else 0.
+func TimeoutOf(failure string) time.Duration {
+	rest, stalled := strings.CutPrefix(failure, "stalled: no heartbeat for ")
+	if !stalled {
+		return 0
+	}
+	text, _, _ := strings.Cut(rest, ",")
+	timeout, _ := time.ParseDuration(text)
+	return timeout
+}
 
 // MinTimeout is the shortest stall timeout. Ordinary scheduling delays would exceed a shorter one.
 const MinTimeout = 100 * time.Millisecond
