@@ -77,10 +77,15 @@ func (l *Lease) cancelStalled(cause error, stack string) {
 	if l.ctx.Err() != nil {
 		return
 	}
-	l.failure = fmt.Sprintf("%v, at %.512s", cause, usercode.Summary(stack))
+	l.failure = describeStall(cause, stack)
 	l.cancel(cause)
 	l.drain(cause)
 	c.cfg.Logger.Warn("run stalled", "key", l.key, "token", l.token, "error", cause, "stack", stack)
+}
+
+// describeStall returns the text of the failure, as one line.
+func describeStall(cause error, stack string) string {
+	return fmt.Sprintf("%v, at %.512s", cause, usercode.Summary(stack))
 }
 
 // reportStuck marks the lease as stuck in the cluster. A node of an earlier release refuses that,
@@ -88,7 +93,7 @@ func (l *Lease) cancelStalled(cause error, stack string) {
 func (l *Lease) reportStuck(ctx context.Context, cause error, stack string) {
 	c := l.s.c
 	c.cfg.Logger.Error("stalled run ignores its cancellation; end the process to let the work move", "key", l.key, "token", l.token, "stack", stack)
-	body := stuckRequest{Key: l.key, Token: l.token, SessionID: l.s.id, Detail: fmt.Sprintf("%v\n%.8192s", cause, stack)}
+	body := stuckRequest{Key: l.key, Token: l.token, SessionID: l.s.id, Detail: fmt.Sprintf("%s\n%.8192s", describeStall(cause, stack), stack)}
 	for {
 		_, err := c.do(ctx, request{method: "POST", path: "/v1/leases/stuck", body: body, retry: always}, nil)
 		if err == nil || errors.Is(err, ErrLost) || codeOf(err) == "stale_token" || syncutil.Sleep(ctx, stuckRetry) != nil {
