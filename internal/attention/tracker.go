@@ -16,7 +16,6 @@ const workloadsPerUpdate = 100_000
 type Item struct {
 	Finding
 	Since time.Time
-	New   bool // the previous update did not list it
 }
 
 // List is what needs attention.
@@ -36,6 +35,7 @@ type Tracker struct {
 	groups  map[string]examined
 	others  examined // workers and queues
 	onsets  map[subject]onset
+	listed  map[string]Item // by the previous update, by key
 	updates int
 	live    bool // the previous update saw a current replica
 }
@@ -60,9 +60,8 @@ func (f Finding) subject() subject { return subject{f.Kind, f.Key, f.Count > 0} 
 
 // onset is the beginning of a finding.
 type onset struct {
-	seen   time.Duration // on the monotonic clock
-	since  time.Time
-	listed bool
+	seen  time.Duration // on the monotonic clock
+	since time.Time
 }
 
 // NewTracker returns a Tracker that has seen nothing.
@@ -99,9 +98,7 @@ func (t *Tracker) Update(f Facts, now time.Duration, own, peers []Finding) List 
 		default: // there is no timestamp, or it is from a wrong clock
 			o = onset{seen: now, since: f.Now}
 		}
-		due := now-o.seen >= found.After
-		o.listed = o.listed || due
-		if onsets[s] = o; !due {
+		if onsets[s] = o; now-o.seen < found.After {
 			continue
 		}
 		if i >= len(all)-len(own) {
@@ -110,12 +107,12 @@ func (t *Tracker) Update(f Facts, now time.Duration, own, peers []Finding) List 
 		if found.Count > 0 {
 			list.Counts[found.Kind] += found.Count
 		} else if other, ok := byKey[found.Key]; !ok || found.Kind < other.Kind {
-			byKey[found.Key] = Item{found, o.since, !before.listed}
+			byKey[found.Key] = Item{found, o.since}
 		}
 	}
-	t.onsets, t.live = onsets, !f.Stale
+	list.fill(slices.Collect(maps.Values(byKey)), t.listed)
+	t.onsets, t.listed, t.live = onsets, byKey, !f.Stale
 	t.updates++
-	list.fill(slices.Collect(maps.Values(byKey)))
 	return list
 }
 
@@ -142,14 +139,14 @@ func (t *Tracker) examineGroups(f Facts) (all []Finding) {
 }
 
 // fill counts the items, and keeps as many of each kind as fit.
-func (l *List) fill(items []Item) {
+func (l *List) fill(items []Item, previous map[string]Item) {
 	slices.SortFunc(items, func(a, b Item) int { return compare(a.Finding, b.Finding) })
 	var have, keep [Kinds]int
 	for _, item := range items {
 		have[item.Kind]++
 		l.Counts[item.Kind]++
-		if added := &l.Added[item.Kind]; item.New && added.Key == "" {
-			*added = item.Finding
+		if old, listed := previous[item.Key]; (!listed || old.Kind != item.Kind) && l.Added[item.Kind].Key == "" {
+			l.Added[item.Kind] = item.Finding
 		}
 	}
 	for kind, room := Kind(0), min(MaxItems, len(items)); room > 0; kind = (kind + 1) % Kinds {

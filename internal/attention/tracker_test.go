@@ -132,6 +132,18 @@ func TestTracker_WaitingClient(t *testing.T) {
 	c.after(1).want()
 }
 
+func TestTracker_AddsAnEntryWhenItsKindChanges(t *testing.T) {
+	c := newCluster(t)
+	c.run("k", "stalled: no heartbeat for 2s")
+	c.apply(&fsm.MarkInstance{InstanceId: "i", Mark: fsm.MarkCordon})
+	c.acquire("k")
+	for second := 1; second < 70; second++ {
+		if added := c.after(1).list.Added[Unowned].Key == "k"; added != (second == 61) {
+			t.Errorf("after %ds, added is %v", second, added)
+		}
+	}
+}
+
 func TestTracker_Group(t *testing.T) {
 	c := newCluster(t)
 	c.putGroups(1, "g")
