@@ -27,7 +27,7 @@ func TestViews(t *testing.T) {
 	for _, width := range []int64{1280, 380} {
 		p.resize(width, 800)
 		for _, view := range []struct{ name, route, selector, pattern string }{
-			{"overview", "", ".problems", `failing billing A run failed .*code 1 .*fail\w+ workers/thumbnails .*3`},
+			{"overview", "", ".problems", `failing billing It failed .*code 1\. .*fail\w+ workers/thumbnails .*3`},
 			{"timeline", "timeline", ".labels", "leader instances billing mailer .* shards/us-3 .*workers/indexer"},
 			{"leases", "leases", "tr", `^mailer held node-\d .* 2$`},
 			{"lease", "leases/mailer", ".reasons", "The queue has 2 waiters"},
@@ -52,10 +52,24 @@ func TestViews(t *testing.T) {
 		}
 	}
 	p.resize(1280, 800)
+	agreeOnAttention(t, c, p)
 	searchByKeyboard(t, p)
 	followEvents(c, p)
 	switchTheme(t, p)
 	leakNothing(t, p)
+}
+
+// agreeOnAttention compares the overview of one node with miwnode status on another.
+func agreeOnAttention(t *testing.T, c *cluster, p *tab) {
+	p.visit("#/")
+	p.see(".problems.work", "^failing billing .* failing workers/thumbnails ")
+	if rows := p.texts(".problems.work li"); len(rows) != 2 {
+		t.Errorf("the overview lists %q", rows)
+	}
+	next := run(t, "status", "--data-dir", c.dir+"/node-2")
+	next(`attention +2 failing$`)
+	next(`failing +billing .*code 1`)
+	next(`failing +workers/\w+ \(thumbnails\) .*code 3`)
 }
 
 func searchByKeyboard(t *testing.T, p *tab) {
