@@ -1360,7 +1360,7 @@ components:
         name: {type: string}
         outcome: {type: string}
         detail: {type: string}
-        due: {$ref: '#/components/schemas/Time', description: 'For a schedule: the due time, the last skipped time, or the time of the trigger.'}
+        due: {$ref: '#/components/schemas/Time', description: 'For a schedule: the due time, the last skipped time, or the time of the trigger, which has milliseconds.'}
         attempt: {type: integer, description: 'For a run of a schedule: 1, or more for the retry of a lost run.'}
         manual: {type: boolean, description: The run was triggered.}
         skipped: {type: integer, format: int64, description: The number of due times from first_skipped to due that did not run. The detail is the reason.}
