@@ -111,6 +111,8 @@ func (v *View) MarkClientRole(c *Command) error {
 		_, known := v.groups.Get(op.Group)
 		refused = refused || !known && full(groupTable, MaxGroups, clientBudget) ||
 			op.CatalogHash != "" && v.usage[clusterShare][groupTable].bytes >= clientBudget
+	case *RecordStuck:
+		refused = refused || v.usage[clusterShare][leaseTable].bytes >= clientBudget
 	case *RecordJob:
 		refused = refused || v.usage[clusterShare][jobTable].bytes >= maxJobBytes[clusterShare]
 	}

@@ -2,6 +2,7 @@ package fsm_test
 
 import (
 	"bytes"
+	"encoding/hex"
 	"fmt"
 	"runtime"
 	"strings"
@@ -89,6 +90,39 @@ func openLarge(i int) fsm.Op {
 
 func openMember(id string) fsm.Op {
 	return &fsm.OpenSession{SessionId: id, TtlMs: 10_000, InstanceId: "i-" + id}
+}
+
+// sharesLog is schedulesLog with every field of state version 10.
+func sharesLog(t testing.TB) *testLog {
+	l := schedulesLog(t)
+	l.done(&fsm.SetVersion{Version: 10})
+	for _, paused := range []bool{true, false, true, false} {
+		l.stamp += 2 * second
+		l.done(&fsm.SetPause{Group: fsm.SchedulesGroup, Workload: "report", Paused: paused})
+	}
+	held := l.done(&fsm.Acquire{Key: reportKey, SessionId: "scheduler"}).Token
+	job, _ := l.state.View().Job(reportKey)
+	l.done(&fsm.ClaimSchedule{Name: "report", Token: held, Kind: claimKind("trigger"), Cursor: job.Schedule.Cursor, Due: job.Schedule.TriggeredAt / second})
+	l.done(&fsm.Release{Key: reportKey, SessionId: "scheduler", Token: held})
+	l.done(&fsm.TriggerSchedule{Name: "report"})
+	l.done(laterFields()["create_worker_stall"])
+	hash, puts, _ := fsm.NewCatalog(specsOf("w"))
+	stuck, _ := l.state.View().Lease("k1")
+	l.accept(byClient(&fsm.OpenSession{SessionId: "e", TtlMs: 10_000, InstanceId: "i-e", Labels: fsm.LabelsOf(map[string]string{"version": "1.2"})}),
+		byClient(&fsm.Acquire{Key: "k1", SessionId: "e", Wait: true}),
+		byClient(&fsm.RecordStuck{Key: "k1", SessionId: stuck.SessionID, Token: stuck.Token, Detail: "goroutine 1"}),
+		byClient(puts[0]),
+		byClient(&fsm.PutGroup{Group: "g", CatalogHash: hash}),
+		byClient(&fsm.JoinGroup{Group: "g", SessionId: "e", All: true}),
+		withKey(byClient(&fsm.RecordJob{Key: "job"}), "job"))
+	return l
+}
+
+// The usage is frozen with the snapshot, because replicas must agree on it.
+func TestSnapshot_GoldenV10(t *testing.T) {
+	v := reload(t, sharesLog(t).state).View()
+	golden(t, "snapshot/v10.golden", []byte(hex.Dump(snapshotBytes(t, v))))
+	golden(t, "usage_v10.golden", fmt.Appendf(nil, "%+v\n", v.Usage()))
 }
 
 // ownWorkStarts checks that a new node can start a singleton, a schedule and a worker, and that an

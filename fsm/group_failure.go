@@ -137,7 +137,9 @@ func (s *State) recordStuck(op *RecordStuck) error {
 	}
 	next := *l
 	next.Stuck = &Stuck{Revision: s.cluster.revision, At: s.stamp, Detail: op.Detail}
+	next.share = max(l.share, s.author) // a client pays for its stack in any group
 	if s.checkBudget(l.cost(), next.cost(), sess) != nil {
+		next.share = l.share
 		next.Stuck.Detail = Clip(firstLine(op.Detail), maxStuckBytesAtBudget) // the report matters more than its stack
 	}
 	s.putLease(&next)

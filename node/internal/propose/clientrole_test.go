@@ -7,11 +7,26 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/clientrole"
 	"github.com/miwnode/miwnode/node/internal/fakecluster"
 )
+
+func TestPropose_ClientsTimeoutKeepsNoResults(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := fakecluster.New(t, 3)
+		p, id := c.Nodes[1].Service.Proposer, c.Nodes[1].OpenSession()
+		c.Mu.Lock()
+		c.OnCommit = func(*fakecluster.Node, []byte) error { return fsm.ErrUncertain }
+		c.Mu.Unlock()
+		_, err := p.Propose(clientrole.Mark(fakecluster.TimeoutIn(t, time.Second)), &fsm.Release{Key: "k", Token: 1, SessionId: id})
+		if span, _ := p.RequestIDs(); !errors.Is(err, fsm.ErrUncertain) || span != 0 {
+			t.Errorf("%v with %d open request IDs, want ErrUncertain and none", err, span)
+		}
+	})
+}
 
 func TestPropose_ClientsLeaveRoomInTheQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
