@@ -133,6 +133,7 @@ func TestOpenAPI_Fields(t *testing.T) {
 		Health{},
 		Status{},
 		Quorum{},
+		AttentionItem{},
 		Members{},
 		Member{},
 		Instances{},
@@ -219,7 +220,7 @@ func TestOpenAPI_Fields(t *testing.T) {
 		parts := []reflect.Type{typ}
 		switch name {
 		case "Status":
-			parts = append(parts, reflect.TypeFor[statusResponse]())
+			parts = append(parts, reflect.TypeFor[statusResponse](), reflect.TypeFor[Attention]())
 		case "Quorum":
 			parts = append(parts, reflect.TypeFor[quorumResponse]())
 		}
