@@ -86,6 +86,6 @@ func jobRunOf(r *fsm.JobRun) JobRun {
 	return JobRun{
 		At: timestamp(r.At), EndedAt: timestamp(r.EndedAt), Token: r.Token, LeaseKey: r.LeaseKey,
 		InstanceID: r.Who.InstanceID, NodeID: r.Who.NodeID, Name: r.Who.Name, Outcome: r.Outcome, Detail: r.Detail,
-		Due: dueTime(s.GetDue()), Attempt: s.GetAttempt(), Manual: s.GetManual(), Skipped: s.GetSkipped(), FirstSkipped: dueTime(s.GetFirstSkipped()),
+		Due: dueOf(s), Attempt: s.GetAttempt(), Manual: s.GetManual(), Skipped: s.GetSkipped(), FirstSkipped: dueTime(s.GetFirstSkipped()),
 	}
 }
