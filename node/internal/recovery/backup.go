@@ -2,7 +2,6 @@ package recovery
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -42,21 +41,24 @@ func CurrentCode(view *fsm.View) map[string]*fsm.Worker {
 // WriteBackup writes a backup of view, of the members' addresses and of the artifacts with the
 // given digests to w.
 func WriteBackup(ctx context.Context, w io.Writer, view *fsm.View, addrs []string, store *artifact.Store, digests []artifact.Digest) error {
-	var state bytes.Buffer
-	if err := view.Snapshot(&state); err != nil {
+	// The state is encoded twice, first for its length, so that no copy of it is held in memory.
+	var size byteCounter
+	if err := view.Snapshot(&size); err != nil {
 		return err
 	}
-	format, sections := byte(1), [][]byte{state.Bytes()}
+	format := byte(1)
 	if view.Cluster().Version >= addrsVersion {
-		list, _ := json.Marshal(addrs) // strings cannot fail
-		format, sections = backupFormat, append(sections, list)
+		format = backupFormat
 	}
 	sum := sha256.New()
 	out := bufio.NewWriterSize(io.MultiWriter(w, sum), 64<<10) // keeps its first error until Flush
-	_, _ = out.Write(append([]byte(backupMagic), format))
-	for _, section := range sections {
-		_, _ = out.Write(binary.BigEndian.AppendUint64(nil, uint64(len(section))))
-		_, _ = out.Write(section)
+	_, _ = out.Write(binary.BigEndian.AppendUint64(append([]byte(backupMagic), format), uint64(size)))
+	if err := view.Snapshot(out); err != nil {
+		return err
+	}
+	if format == backupFormat {
+		list, _ := json.Marshal(addrs) // strings cannot fail
+		_, _ = out.Write(append(binary.BigEndian.AppendUint64(nil, uint64(len(list))), list...))
 	}
 	for _, d := range digests {
 		if ctx.Err() != nil {
@@ -71,6 +73,14 @@ func WriteBackup(ctx context.Context, w io.Writer, view *fsm.View, addrs []strin
 	}
 	_, err := w.Write(sum.Sum(nil))
 	return err
+}
+
+// byteCounter counts what is written to it.
+type byteCounter uint64
+
+func (c *byteCounter) Write(b []byte) (int, error) {
+	*c += byteCounter(len(b))
+	return len(b), nil
 }
 
 func writeArtifact(w io.Writer, store *artifact.Store, d artifact.Digest) error {
