@@ -48,6 +48,9 @@ type Bounds struct {
 	TTL      time.Duration `json:"ttl"`
 	Election time.Duration `json:"election"` // longest time until a leader serves, once a majority is connected
 	Slack    time.Duration `json:"slack"`    // allowance for commits, clock rates and the tier's overhead
+	// Stall is the time after which a hung run must have been stopped or listed. It is 0 if the
+	// work has no stall timeout and no listings were recorded.
+	Stall time.Duration `json:"stall,omitempty"`
 	// Wanted lists the keys that every node tries to run while it is up.
 	Wanted []string `json:"wanted,omitempty"`
 	// Sound lists the worker sources that must load and keep running under any fault.
@@ -93,7 +96,7 @@ func verdict(check string, checked int, faults []string) Verdict {
 func Check(h *History) []Verdict {
 	return []Verdict{
 		checkHistory(h), checkRegister(h), checkOverlap(h), checkTokens(h), checkAcks(h),
-		checkTakeOver(h), checkBounds(h), checkHandOver(h), checkPlan(h), checkRecords(h), checkDiskTrouble(h), checkHash(h), checkEvents(h),
+		checkLiveness(h), checkTakeOver(h), checkBounds(h), checkHandOver(h), checkPlan(h), checkRecords(h), checkDiskTrouble(h), checkHash(h), checkEvents(h),
 		checkCatalogRecord(h), checkCatalogEvents(h), checkLostStart(h), checkLoadedSource(h),
 	}
 }

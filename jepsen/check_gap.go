@@ -170,7 +170,7 @@ func (w *Window) isStartOrEnd() bool { return w.Fault == FaultStart || w.Fault =
 // disturbs reports whether w is a real fault, as opposed to an operator action that the
 // cluster should carry out without delay.
 func (w *Window) disturbs() bool {
-	return !slices.Contains([]string{faultDrain, faultCordon, faultKept, FaultAway, FaultAbsent}, w.Fault)
+	return !slices.Contains([]string{faultDrain, faultCordon, faultKept, faultHang, FaultAway, FaultAbsent}, w.Fault)
 }
 
 const (

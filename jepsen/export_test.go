@@ -50,3 +50,16 @@ const (
 	SpareHosts    = spareHosts
 	DefaultVoters = defaultVoters
 )
+
+// HangFaults is hangFaults.
+var HangFaults = hangFaults
+
+// Listed is listed.
+func (r *Recorder) Listed(node string, keys []string) { r.listed(node, keys) }
+
+// Hang records that the run makes no more progress.
+func (h *RunHandle) Hang() {
+	h.r.mu.Lock()
+	defer h.r.mu.Unlock()
+	h.run.Hung = h.r.Now()
+}

@@ -29,6 +29,7 @@ type harness struct {
 	all []FaultSet
 	orchestrator *orchestrator // nil: the members are fixed
 	noDeploys    error         // why the binary does not support deploys, or nil
+	noHangs      error         // the same for stall timeouts
 
 	sources   workerSources
 	pool      *CatalogPool // nil if workers cannot run on this machine
@@ -59,7 +60,7 @@ func (h *harness) open() error {
 	var nodes []string
 	hosts := t.Nodes
 	if deploys(t.Plagues) {
-		if h.noDeploys = deployable(t.Binary); h.noDeploys == nil {
+		if h.noDeploys = supports(t.Binary, "leave", "miwnode leave", "leave command"); h.noDeploys == nil {
 			hosts += spareHosts
 		}
 	}
@@ -79,6 +80,11 @@ func (h *harness) open() error {
 	if t.Ephemeral {
 		s.Args = []string{"--ephemeral"}
 	}
+	var stall time.Duration
+	if h.noHangs = supports(t.Binary, "start", "--stall-timeout", "stall timeout"); h.noHangs == nil {
+		s.Args = append(s.Args, "--stall-timeout", tortureStallTimeout.String())
+		stall = tortureStallTimeout + s.StopBudget
+	}
 	wanted := append([]string(nil), tortureSingletons...)
 	for _, w := range tortureGroup {
 		wanted = append(wanted, "g/"+w)
@@ -89,7 +95,7 @@ func (h *harness) open() error {
 		return err
 	}
 	h.r = NewRecorder(Meta{Tier: tierProcesses, Name: "torture", Seed: t.Seed, Nodes: nodes, Bounds: Bounds{
-		TTL: s.TTL, Election: 2 * time.Second, Slack: 2 * time.Second, Wanted: wanted,
+		TTL: s.TTL, Election: 2 * time.Second, Slack: 2 * time.Second, Stall: stall, Wanted: wanted,
 		Sound: []string{h.sources.Good, h.sources.uploaded}, Invalid: []string{h.sources.Invalid},
 	}})
 	if h.obs, err = Observe(h.r, sock); err != nil {
@@ -181,7 +187,7 @@ func (h *harness) awaitAllRunning(ctx context.Context, within time.Duration) boo
 				idle++
 			}
 		}
-		if idle == 0 {
+		if idle == 0 && !h.hanging() {
 			return true
 		}
 		if h.r.Now() > until || !sleep(ctx, 50*time.Millisecond) {
@@ -198,6 +204,7 @@ func (h *harness) injectFaults(ctx context.Context) []Step {
 	for i, n := range nodes {
 		h.clients.Go(func() { h.API(n).Follow(h.watch, h.r, n) })
 		h.clients.Go(func() { h.execute(n) })
+		h.watchers.Go(func() { h.recordListings(n) })
 		if i >= h.t.Nodes {
 			continue
 		}
@@ -372,6 +379,8 @@ func (h *harness) Can(v Verb) error {
 	switch v {
 	case VerbCrashHost, VerbDisk, VerbDrain:
 		return nil
+	case verbHang:
+		return h.noHangs
 	case verbDeploy:
 		return h.noDeploys
 	}

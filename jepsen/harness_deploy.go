@@ -21,17 +21,17 @@ var _ platform = (*harness)(nil)
 // deploys reports whether any of the sets adds or removes replicas.
 func deploys(sets []FaultSet) bool { return needs(sets, verbDeploy) }
 
-// deployable returns an error if the binary is a release that cannot remove members.
-func deployable(binary string) error {
+// supports returns an error that names the feature unless the help of the command contains text.
+func supports(binary, command, text, feature string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	// For an unknown command it prints the general help, and succeeds.
-	help, err := exec.CommandContext(ctx, binary, "leave", "--help").Output()
+	help, err := exec.CommandContext(ctx, binary, command, "--help").Output()
 	switch {
 	case err != nil:
-		return fmt.Errorf("%s leave --help: %w", binary, err)
-	case !bytes.Contains(help, []byte("miwnode leave")):
-		return errors.New("the tested binary has no leave command")
+		return fmt.Errorf("%s %s --help: %w", binary, command, err)
+	case !bytes.Contains(help, []byte(text)):
+		return errors.New("the tested binary has no " + feature)
 	}
 	return nil
 }

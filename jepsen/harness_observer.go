@@ -14,6 +14,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/stall"
 )
 
 // In the process tier, work runs in separate commands. Each reports its start and stop over a
@@ -52,7 +54,7 @@ type Observer struct {
 
 	mu    sync.Mutex
 	open  map[string]int           // guarded by mu; live runs by key
-	conns map[net.Conn]struct{}    // guarded by mu
+	conns map[net.Conn]string      // guarded by mu; the key that each runs
 	start map[string]chan struct{} // guarded by mu; closed at the next start of a key
 	last  map[string]Run           // guarded by mu; the latest run of a key
 }
@@ -64,7 +66,7 @@ func Observe(r *Recorder, path string) (*Observer, error) {
 		return nil, fmt.Errorf("observe: %w", err)
 	}
 	o := &Observer{
-		r: r, l: l, mono: monotonic() - r.Now(), open: map[string]int{}, conns: map[net.Conn]struct{}{},
+		r: r, l: l, mono: monotonic() - r.Now(), open: map[string]int{}, conns: map[net.Conn]string{},
 		start: map[string]chan struct{}{}, last: map[string]Run{},
 	}
 	o.wg.Go(func() {
@@ -74,7 +76,7 @@ func Observe(r *Recorder, path string) (*Observer, error) {
 				return
 			}
 			o.mu.Lock()
-			o.conns[c] = struct{}{}
+			o.conns[c] = ""
 			o.mu.Unlock()
 			o.wg.Go(func() { o.listen(c) })
 		}
@@ -150,6 +152,7 @@ func (o *Observer) listen(c net.Conn) {
 			token, _ := strconv.ParseUint(f[3], 10, 64)
 			run = Run{Proc: f[4] + "/" + f[5], Node: f[4], Key: f[2], Token: token, Start: at, Stop: at, End: "killed"}
 			o.mu.Lock()
+			o.conns[c] = run.Key
 			o.open[run.Key]++
 			o.last[run.Key] = run
 			if next := o.start[run.Key]; next != nil {
@@ -157,6 +160,8 @@ func (o *Observer) listen(c net.Conn) {
 				delete(o.start, run.Key)
 			}
 			o.mu.Unlock()
+		case "hung":
+			run.Hung = at
 		case "stop":
 			run.Stop, run.End = max(run.Stop, at), "returned"
 		}
@@ -213,10 +218,24 @@ func Worker(args []string) int {
 	send("start", fmt.Sprintf(" %s %s %s %s %s", os.Getenv("MIW_KEY"), os.Getenv("MIW_TOKEN"), args[1], ownBoot(), filepath.Base(stamps.Name())))
 	alive := time.NewTicker(aliveEvery)
 	var stops <-chan time.Time
-	for {
+	hang := make(chan bool, 1)
+	go func() {
+		var ignoresStop bool
+		if _, err := fmt.Fscanln(c, &ignoresStop); err == nil {
+			hang <- ignoresStop
+		}
+	}()
+	for beats := time.Tick(tortureStallTimeout / 10); ; {
 		select {
 		case <-alive.C:
 			stamp()
+		case now := <-beats:
+			_ = os.Chtimes(os.Getenv(stall.Variable), now, now) // unset without a stall timeout
+		case ignoresStop := <-hang:
+			send("hung", "")
+			if beats = nil; ignoresStop {
+				signals = nil
+			}
 		case <-signals:
 			if args[2] == "deaf" || stops != nil {
 				continue

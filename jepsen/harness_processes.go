@@ -170,6 +170,8 @@ func (p *Processes) Can(v Verb) error {
 		return fmt.Errorf("%s is not supported for real processes", v)
 	case VerbStep, VerbAil:
 		return errNoFailpoints
+	case verbHang:
+		return errNoHangs
 	case verbDeploy:
 		return errNoOrchestrator
 	}

@@ -269,17 +269,42 @@ func await(t *testing.T, lines *bufio.Reader, want string) {
 	}
 }
 
+// wrap returns a binary that runs a shell command on its arguments and then executes miwnode.
+func (x *tortureRunner) wrap(command string) string {
+	x.t.Helper()
+	path := filepath.Join(x.t.TempDir(), "miwnode")
+	script := fmt.Sprintf("#!/bin/sh\n%s\nexec '%s' \"$@\"\n", command, x.bin)
+	// A file that this process has open for writing cannot be executed while other tests fork.
+	if err := exec.Command("sh", "-c", `printf %s "$1" >"$0" && chmod +x "$0"`, path, script).Run(); err != nil {
+		x.t.Fatal(err)
+	}
+	return path
+}
+
+// TestProcessTorture_Hang ensures that the liveness check holds when a command hangs, and catches
+// a build that ignores the stall timeout.
+func TestProcessTorture_Hang(t *testing.T) {
+	t.Parallel()
+	x := newTortureRunner(t)
+	args := []string{"--nodes", "3", "--for", "5s", "--network", "loopback", "--nemesis", "hang", "--seed", "1", "--report"}
+	code, out, errOut := x.run(append(args, filepath.Join(t.TempDir(), "report"))...)
+	if code != 0 || !strings.Contains(out, "held    never silently idle") || !strings.Contains(out, " - hang ") {
+		t.Errorf("exit code %d, want 0 after a hang\n%s\n%s", code, out, errOut)
+	}
+	buggy := x.wrap(`[ "$1" = start ] && set -- "$@" --stall-timeout 1h`)
+	code, out, errOut = x.run(append(args, filepath.Join(t.TempDir(), "report"), "--binary", buggy)...)
+	if code != 1 || !strings.Contains(errOut, "never silently idle (liveness)") {
+		t.Errorf("planted bug: exit code %d, want 1 and the name of the guarantee\n%s\n%s", code, out, errOut)
+	}
+	x.leavesNothing()
+}
+
 // TestProcessTorture_OldBinary ensures that a default run skips the deploy faults, and says so,
 // if the tested binary cannot remove members.
 func TestProcessTorture_OldBinary(t *testing.T) {
 	t.Parallel()
 	x := newTortureRunner(t)
-	old := filepath.Join(t.TempDir(), "miwnode")
-	script := fmt.Sprintf("#!/bin/sh\n[ \"$1\" = leave ] && set -- --help\nexec '%s' \"$@\"\n", x.bin)
-	// A file that this process has open for writing cannot be executed while other tests fork.
-	if err := exec.Command("sh", "-c", `printf %s "$1" >"$0" && chmod +x "$0"`, old, script).Run(); err != nil {
-		t.Fatal(err)
-	}
+	old := x.wrap(`[ "$1" = leave ] && set -- --help`)
 	args := []string{"--binary", old, "--network", "loopback", "--report", filepath.Join(t.TempDir(), "report")}
 	code, _, errOut := x.run(append(args, "--nemesis", "replace,scale")...)
 	if code != 1 || !strings.Contains(errOut, "none of the selected faults is available: deploy: the tested binary has no leave command") {

@@ -69,6 +69,8 @@ type Run struct {
 	Stop time.Duration `json:"stop"`
 	// End is how the run ended, such as returned, crash, exit or open.
 	End string `json:"end"`
+	// Hung is when the work stopped making progress, or 0.
+	Hung time.Duration `json:"hung,omitempty"`
 	// Own marks a run of a client with its own session, as opposed to a node.
 	Own bool `json:"own,omitempty"`
 }
@@ -156,6 +158,7 @@ type History struct {
 	Notes   []Note
 
 	Troubles []DiskFailure
+	Listings []Listing
 
 	// The remaining fields are set only for real processes.
 	Gauges []Gauge
@@ -200,6 +203,7 @@ type line struct {
 	Leave  *Leave       `json:"leave,omitempty"`
 
 	Finding *Finding     `json:"finding,omitempty"`
+	Listing *Listing     `json:"listing,omitempty"`
 	Trouble *DiskFailure `json:"trouble,omitempty"`
 }
 
@@ -246,6 +250,9 @@ func (h *History) WriteJSONL(w io.Writer) error {
 	}
 	for i := range h.Troubles {
 		lines = append(lines, line{Type: "trouble", Trouble: &h.Troubles[i]})
+	}
+	for i := range h.Listings {
+		lines = append(lines, line{Type: "listing", Listing: &h.Listings[i]})
 	}
 	for i := range lines {
 		if err := enc.Encode(&lines[i]); err != nil {
@@ -294,6 +301,8 @@ func ReadJSONL(r io.Reader) (*History, error) {
 			h.Leaves = append(h.Leaves, *l.Leave)
 		case l.Trouble != nil:
 			h.Troubles = append(h.Troubles, *l.Trouble)
+		case l.Listing != nil:
+			h.Listings = append(h.Listings, *l.Listing)
 		case l.Finding != nil:
 			h.Found = append(h.Found, *l.Finding)
 		default:

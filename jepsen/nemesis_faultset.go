@@ -57,6 +57,7 @@ func Plagues() []FaultSet {
 		{"drain", "drain a node, then undrain it", []Fault{drained}},
 		{"replace", "rolling deploy: give replicas a new ID, address and disk", replaceFaults()},
 		{"scale", "scale to between 1 and 7 replicas", scaleFaults()},
+		{"hang", "make a command stop its heartbeats, and sometimes ignore SIGTERM", hangFaults()},
 	}
 }
 

@@ -12,6 +12,7 @@ var guarantees = map[string]Guarantee{
 	CheckRegister:      {"P1, P4 linearizable leases", "Every key behaves as a linearizable lease register, including calls with an unknown outcome."},
 	CheckAcks:          {"P3 durability", "Every acknowledged grant and release is in the log exactly once. Nothing runs without a grant."},
 	CheckRecords:       {"P3, P4 exactly once", "Every recorded job execution counts once, however often the request was retried."},
+	livenessCheck:      {"never silently idle", "Declared work makes progress, or status lists it as needing attention within a bound."},
 	CheckTakeOver:      {"takeover", "A wanted key runs again within an election, a TTL and a commit, once a majority of the nodes is undisturbed."},
 	CheckBounds:        {"takeover bounds", "A gap between two runs that has at most one cause is within the bound for its kind."},
 	CheckHandOver:      {"handover", "A moved workload runs again within one commit after the old run stops."},

@@ -45,6 +45,8 @@ type simConfig struct {
 	operator bool
 	// stubborn is Work.Stubborn.
 	stubborn int
+	// stallTimeout, if set, replaces Work with hangableWork.
+	stallTimeout time.Duration
 	// late is Work.Late.
 	late bool
 	// restless, if not 0, overrides Work.Restless; -1 means none.
@@ -79,15 +81,16 @@ var simTiming = node.Timing{
 // simCluster is a cluster in a bubble, with real raft, transport code and files, an in-memory
 // network and drifting clocks. It implements jepsen.Cluster.
 type simCluster struct {
-	t    *testing.T
-	cfg  simConfig
-	c    *nodetest.Cluster
-	net  *memnet.Net
-	r    *jepsen.Recorder
-	work *jepsen.Work
-	ctx  context.Context // stops the work, the readers and the clients
-	stop context.CancelFunc
-	wg   sync.WaitGroup
+	t     *testing.T
+	cfg   simConfig
+	c     *nodetest.Cluster
+	net   *memnet.Net
+	r     *jepsen.Recorder
+	work  *jepsen.Work
+	hangs hangableWork
+	ctx   context.Context // stops the work, the readers and the clients
+	stop  context.CancelFunc
+	wg    sync.WaitGroup
 
 	mu    sync.Mutex
 	names []string
@@ -183,8 +186,13 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 		}
 		wanted = append(slices.Clone(wanted), cfg.group.wanted()...)
 	}
+	var stall time.Duration
+	if cfg.stallTimeout > 0 {
+		stall = cfg.stallTimeout + cfg.timing.StopBudget
+		s.hangs = hangableWork{orders: map[string]chan bool{}, over: map[string]func(){}}
+	}
 	s.r = jepsen.NewRecorder(jepsen.Meta{Tier: "simulation", Name: cfg.name, Seed: cfg.seed, Nodes: s.names, Defect: cfg.defect, Bounds: jepsen.Bounds{
-		TTL: cfg.timing.SessionTTL, Election: 8 * cfg.timing.RaftTimeout, Slack: slack, Wanted: wanted,
+		TTL: cfg.timing.SessionTTL, Election: 8 * cfg.timing.RaftTimeout, Slack: slack, Stall: stall, Wanted: wanted,
 	}})
 	if last := s.nodes[s.names[len(s.names)-1]]; cfg.latecomer {
 		last.absent.Store(new(s.r.Fault(jepsen.FaultAbsent, []string{last.name}, last.name+" has not joined yet")))
@@ -201,7 +209,7 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 		Edit: func(i int, c *node.Config) {
 			c.ID = s.nodes[s.names[i]].id
 			if cfg.deploy == nil {
-				c.MinVoters = len(s.names)
+				c.MinVoters = min(len(s.names), jepsen.DefaultVoters)
 			} else {
 				c.Join, c.Ephemeral, c.ReapAfter = []string{serviceName}, cfg.deploy.ephemeral, cfg.deploy.reapAfter
 			}

@@ -93,10 +93,11 @@ func (s *simCluster) runGroup(sn *simNode, p *simProcess, cfg *groupConfig) {
 	ctx := s.during(p)
 	rng := rand.New(rand.NewPCG(uint64(s.cfg.seed), uint64(sn.index*1000+sn.boots)))
 	work := func(ctx context.Context, w coord.Workload, lease *coord.Lease) error {
-		return s.work.Do(ctx, jepsen.Grant{Proc: p.proc, Node: sn.name, Key: lease.Key(), Token: lease.Token(), Valid: lease.Valid, Draining: lease.Draining(), Dead: p.dead})
+		return s.do(ctx, lease, jepsen.Grant{Proc: p.proc, Node: sn.name, Key: lease.Key(), Token: lease.Token(), Valid: lease.Valid, Draining: lease.Draining(), Dead: p.dead})
 	}
 	co, err := coord.NewCoordinator(p.n, cfg.declares(rng), work, func(c *coord.CoordinatorConfig) {
 		c.Planning.Backoff = coord.Backoff{Initial: 200 * time.Millisecond, Max: time.Second}
+		c.StallTimeout = s.cfg.stallTimeout
 		c.Stuck.Exit = func(int) { s.exit(sn, p, "a workload of the group") }
 		c.Logger = s.c.Config(sn.index).Logger
 		if cfg.prepares {

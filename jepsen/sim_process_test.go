@@ -15,8 +15,10 @@ import (
 // singleton runs key's work under a Runner, as an application does. It runs in a bubble.
 func (s *simCluster) singleton(sn *simNode, p *simProcess, key string) {
 	run := coord.NewRunner(p.n, key, func(ctx context.Context, lease *coord.Lease) error {
-		return s.work.Do(ctx, jepsen.Grant{Proc: p.proc, Node: sn.name, Key: key, Token: lease.Token(), Valid: lease.Valid, Dead: p.dead})
+		return s.do(ctx, lease, jepsen.Grant{Proc: p.proc, Node: sn.name, Key: key, Token: lease.Token(), Valid: lease.Valid, Dead: p.dead})
 	}, func(c *coord.RunnerConfig) {
+		c.StallTimeout = s.cfg.stallTimeout
+		c.Drain.Resume = s.cfg.stallTimeout > 0 // the liveness check needs it to stay declared
 		c.Stuck.Exit = func(int) {
 			s.exit(sn, p, key)
 		}

@@ -142,7 +142,7 @@ func (s *tortureStatus) update() {
 }
 
 func faultText(w jepsen.Window) string {
-	text := w.Fault + " " + strings.Join(w.Nodes, " ")
+	text := describeFault(w)
 	if w.To != jepsen.Never {
 		text += " (" + (w.To - w.From).Round(10*time.Millisecond).String() + ")"
 	}
@@ -153,7 +153,7 @@ func faultText(w jepsen.Window) string {
 func (s *tortureStatus) activeFaults(p jepsen.Progress) (names []string) {
 	for i := range s.open {
 		if i < len(p.Faults) {
-			names = append(names, p.Faults[i].Fault+" "+strings.Join(p.Faults[i].Nodes, " "))
+			names = append(names, describeFault(p.Faults[i]))
 		}
 	}
 	slices.Sort(names)
@@ -169,4 +169,9 @@ func progressLine(p jepsen.Progress, faults []string) string {
 	length := jepsen.Progress{Elapsed: p.Length}
 	return fmt.Sprintf("%s/%s  ops %d (%d uncertain)  grants %d  leader %s  faults: %s  violations %d",
 		elapsedClock(p), elapsedClock(length), p.Ops, p.Uncertain, p.Grants, cmp.Or(p.Leader, "none"), cmp.Or(strings.Join(faults, ", "), "none"), len(p.Violations))
+}
+
+// describeFault names a fault and the nodes or keys that it affects.
+func describeFault(w jepsen.Window) string {
+	return w.Fault + " " + strings.Join(slices.Concat(w.Nodes, w.Keys), " ")
 }
