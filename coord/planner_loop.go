@@ -172,6 +172,7 @@ type plannerLoop struct {
 	delay        assignDelay
 	failures     failureTracker
 	probation    probation
+	recoveries   recoveries
 	needsBalance bool // rebalance even if the group's inputs have not changed
 	fault        planFault
 }
@@ -223,6 +224,7 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 	pl.delay.begin(v, now, settled)
 	pi := newPlanInput(v, g, pl.delay.reason)
 	next = pl.delay.end()
+	defer func() { next = earliest(next, pl.forgetFailures(ctx, v, pi, now)) }() // the plan is more urgent
 	pl.failures.apply(pi)
 	recovered, probationEnd := pl.probation.apply(pi, now, probationFactor*pl.cfg.Backoff.Max)
 	next = earliest(next, probationEnd)
