@@ -91,7 +91,11 @@ var requiredKeys = []string{"group", "workloads", "key", "run"}
 func (r *groupReader) fields(n *yaml.Node, what string, set map[string]func(*yaml.Node)) (given map[string]bool) {
 	given = map[string]bool{}
 	if n.Kind != yaml.MappingNode {
-		r.errorf(n, what+" must be a map")
+		hint := ""
+		if strings.HasPrefix(n.Value, "//") {
+			hint = "; a comment starts with #, not //"
+		}
+		r.errorf(n, what+" must be a map%s", hint)
 		return given
 	}
 	valid := sync.OnceValue(func() string { return strings.Join(sortedNames(set), ", ") })

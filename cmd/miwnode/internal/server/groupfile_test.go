@@ -92,7 +92,7 @@ func TestGroupFile_Forms(t *testing.T) {
 		"continued line":  {groupHead + "- key: a\n  run: |\n    x -a \\\n      -b\n", `g/a 1 ["x" "-a" "-b"]`},
 		"JSON escapes":    {`{"group":"g","workloads":[{"key":"a","run":["\/x","\ud83d\ude00","\uFFFD",1.10]}]}`, "g/a 1 [\"/x\" \"😀\" \"\uFFFD\" \"1.10\"]"},
 		"JSON layout":     {"\t{\"group\"\n:\n\t\"g\",\"workloads\":[{\"key\":\"a\",\"run\":\"x\",\"labels\":null,\"weight\":1E0}]}", a},
-		"JSON numbers":    {`{"group":"g","max_moves":3.0,"capacity":null,"workloads":[{"key":"a","run":"x","weight":null,"display_name":null}]}`, a},
+		"JSON numbers":    {`{"group":"g","max_moves":3.0,"capacity":null,"stall_timeout":0.0,"workloads":[{"key":"a","run":"x","weight":null,"display_name":null}]}`, a},
 		"JSON stream":     {json + "\n" + strings.Replace(json, `"g"`, `"h"`, 1), a + `; h/a 1 ["x"]`},
 		"flow YAML":       {`{group: g, workloads: [{key: a, run: x},]}`, a},
 	} {
@@ -120,6 +120,8 @@ func TestGroupFile_Refusals(t *testing.T) {
 		{groupHead + `- {key: a, run: "x \0"}`, "line 3: run has a NUL"},
 		{groupHead + "- key: a\n  run: |\n    echo a # b\n    echo c\n", "has several lines, but no shell is used"},
 		{groupHead + "- {key: {{ name }}, run: x}", "line 3: a key must be a string"},
+		{"// note\n{\"group\":\"g\"}", "a comment starts with #"},
+		{groupHead + "- {key: a, run: x, stall_timeout: -1s}", `line 3: stall_timeout is "-1s": it must be at least 100ms`},
 		{groupHead + "- {<<: x}", "line 3: << must be a map"},
 		{groupHead + "- {<<: {key: a}, <<: {run: x}}", "line 3: << is set twice"},
 		{groupHead + "- {<<: {key: a, key: b}, run: x}", `line 3: a workload sets "key" twice`},

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"strconv"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -11,6 +12,9 @@ import (
 )
 
 func parseStallTimeout(text string) (time.Duration, error) {
+	if x, err := strconv.ParseFloat(text, 64); err == nil && x == 0 { // JSON does not tell 0 from 0.0
+		return 0, nil
+	}
 	d, err := duration.Parse(text)
 	if err != nil {
 		return 0, err
