@@ -59,11 +59,13 @@ workloads: [{key: hung, run: sleep 1000}]
 func TestStart_LogsOneLineWhenACommandStartsOrStops(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t)
-	n := c.startNode("a", "--bind", "127.0.0.1:0", "--singleton", "s=sleep 1000", "--group", c.write("g.yaml", "{group: g, workloads: [{key: w, run: sleep 1000}]}"))
-	eventually(t, "both commands run", func() bool { return strings.Count(n.text(), "command started") == 2 })
+	const again = `again=sh -c 'mkdir ran 2>/dev/null || { echo run $((1+1)); exec sleep 1000; }'`
+	n := c.startNode("a", "--bind", "127.0.0.1:0", "--singleton", "s=sleep 1000", "--singleton", again, "--group", c.write("g.yaml", "{group: g, workloads: [{key: w, run: sleep 1000}]}"))
+	n.says("run 2")
+	eventually(t, "all commands run", func() bool { return strings.Count(n.text(), "command started") >= 3 })
 	n.signal(syscall.SIGTERM)
 	n.ends(0)
-	for text, want := range map[string]int{" key=s ": 2, " key=g/w ": 2, "command exited": 2} {
+	for text, want := range map[string]int{" key=s ": 2, " key=g/w ": 2, "command started": 3, "command exited": 4} {
 		if got := strings.Count(n.text(), text); got != want {
 			t.Errorf("%d lines have %q, want %d", got, text, want)
 		}

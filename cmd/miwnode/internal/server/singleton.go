@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -51,6 +52,7 @@ type command struct {
 	log    *slog.Logger
 
 	stallTimeout time.Duration // 0 means none
+	lastToken    atomic.Uint64 // of the latest run
 }
 
 // lease is the part of a coord.Lease that a command uses.
@@ -96,11 +98,18 @@ func (c *command) execute(ctx context.Context, l lease, spec guard.Spec) (_ guar
 	if err != nil {
 		return guard.Status{}, false, err
 	}
-	c.log.Info("command started", "pid", p.PID(), "token", l.Token(), "command", strings.Join(c.argv, " "))
+	level := slog.LevelInfo
+	if c.lastToken.Swap(l.Token()) == l.Token() {
+		level = slog.LevelDebug // further runs under one lease are routine
+	}
+	c.log.Log(ctx, level, "command started", "pid", p.PID(), "token", l.Token(), "command", strings.Join(c.argv, " "))
 	stalls.Start(ctx, p, c.timing.StopBudget, c.stuckReporter(l.Token()))
 	stopRequested = c.supervise(ctx, l, p)
 	status, _ := p.Wait(context.WithoutCancel(ctx)) // fails only if the context is done
-	c.log.Info("command exited", "pid", p.PID(), "how", status.String())
+	if stopRequested || status.Reason != guard.ReasonExited || status.ExitCode() != 0 {
+		level = slog.LevelInfo
+	}
+	c.log.Log(ctx, level, "command exited", "pid", p.PID(), "how", status.String())
 	return status, stopRequested, stalls.Err()
 }
 
