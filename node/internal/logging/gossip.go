@@ -3,6 +3,7 @@ package logging
 import (
 	"log"
 	"log/slog"
+	"net"
 	"strings"
 	"time"
 )
@@ -22,7 +23,7 @@ func NewGossipLogger(l *slog.Logger) *log.Logger {
 		if i := strings.Index(line, "memberlist: "); i >= 0 {
 			line = line[i+len("memberlist: "):]
 		}
-		if !isError || strings.Contains(line, "transport is closed") { // a probe may outlast the node
+		if !isError || strings.Contains(line, "transport is closed") || strings.Contains(line, net.ErrClosed.Error()) { // a probe may outlast the node
 			l.Debug(line)
 			return
 		}
