@@ -56,8 +56,8 @@ func (p *tab) painted(color string) bool {
 
 func TestTimeline(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, "--label", "version=v1", "--crontab", writeCrontab(t,
-		"# name: s2\n@every 1s true\n# name: s10\n@every 1s false\n# name: slow\n@every 1s sleep 3600\n"), "--drain-timeout", "200ms")
+	crontab := writeCrontab(t, "# name: s2\n@every 1s true\n# name: s10\n@every 1s false\n# name: slow\n@every 1s sleep 3600\n")
+	c := startCluster(t, append(sampleWork(t), "--label", "version=v1", "--crontab", crontab, "--drain-timeout", "200ms")...)
 	p := newTab(t)
 	p.signIn(c.url("node-1")+"/ui/", adminToken)
 
@@ -75,18 +75,32 @@ func TestTimeline(t *testing.T) {
 	}
 	p.checkLogs("willReadFrequently")
 	p.visit("#/schedules")
-	p.see("tbody", `^s2 .* s10 .* slow running .* after the current run`)
+	p.see("tbody", ` s2 .* s10 .* slow running .* after the current run`)
 
 	c.setVersion("<u>v2")
 	c.stop("node-3", syscall.SIGTERM)
 	c.start("node-3")
 	p.visit("#/")
 	p.see("tbody", `^node-1 .* v1 .*node-2 .* v1 .*node-3 .* <u>v2 `)
-	p.screenshot("deploy")
 	p.visit("#/timeline")
-	p.see(".labels", "^version leader instances schedules/s2 schedules/s10 schedules/slow$")
+	p.see(".labels", "^version leader instances .* schedules/s2 schedules/s10 schedules/slow ")
 	p.seeTip(`^version v1 since .* on node-1, node-2, node-3$`)
 	p.seeTip(`^version <u>v2 since .* on node-3$`)
-	p.seeTip(`^schedules/\w+ on node-3 · \w+ version <u>v2 token`)
+	p.seeTip(`^shards/\S+ on node-3 · \w+ version <u>v2 token`)
 	p.see(".legend", "^node-1 node-2 node-3$")
+	p.screenshot("deploy")
+	hatchBeyondRecentRuns(t, p)
+}
+
+// The cluster keeps 32 runs. If they have all failed, the hatching goes back to the last success.
+func hatchBeyondRecentRuns(t *testing.T, p *tab) {
+	got := eval[string](p, `import("./app/runs.js").then(({runBars}) => {
+		const time = (ms) => new Date(ms).toISOString();
+		const recent = Array.from({length: 32}, (_, i) => ({at: time(100 + i), ended_at: time(100 + i), outcome: "failed"}));
+		const schedule = {counts: {succeeded: 5, failed: 90}, last_success_at: time(40)};
+		return runBars("s", recent, schedule, 0, 200).filter((bar) => bar.style === "gap").map(({a, b}) => a + "-" + b).join(" ");
+	})`)
+	if want := "40-100 100-200"; got != want {
+		t.Errorf("the hatching covers %s, want %s", got, want)
+	}
 }

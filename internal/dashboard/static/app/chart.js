@@ -15,7 +15,7 @@ import { note } from "./widgets.js";
  * @property {boolean} isDown it needs a holder, if it has none
  * @property {API.AttentionItem} [problem]
  * @property {API.Run[]} [runs] of a schedule
- * @property {Record<string, number>} [counts] of a schedule's outcomes
+ * @property {API.Schedule} [schedule]
  */
 
 const maxLegend = 16;
@@ -58,7 +58,7 @@ export function grantsByKey(history, leases = []) {
  * @param {ReturnType<typeof instanceVersions>} versions
  * @returns {import("../timeline/paint.js").Row}
  */
-function keyRow(key, entries, whole, { isDown, problem, runs, counts = {} }, versions) {
+function keyRow(key, entries, whole, { isDown, problem, runs, schedule }, versions) {
   const start = (/** @type {API.Grant} */ g) => Date.parse(g.granted_at);
   const end = (/** @type {API.Grant} */ g) => (g.ended_at ? Date.parse(g.ended_at) : Math.max(whole.b, start(g)));
   const grants = entries.filter(isGrant), [first] = grants, name = keyName(key);
@@ -88,7 +88,7 @@ function keyRow(key, entries, whole, { isDown, problem, runs, counts = {} }, ver
   if (problem && ["stalled", "stuck", "overdue"].includes(problem.kind)) { // such work may have a holder
     bars.push({ a: Date.parse(problem.since), b: whole.b, color: "bad", style: "gap", tip: () => [`${name}: ${problem.kind}`, withNames(problem.detail)] });
   }
-  if (runs) bars.push(...runBars(name, runs, counts, first && !first.former_token ? start(first) : whole.a, whole.b));
+  if (runs && schedule) bars.push(...runBars(name, runs, schedule, first && !first.former_token ? start(first) : whole.a, whole.b));
   for (const e of entries.filter((e) => e.end_reason === "overlap")) {
     bars.push({ a: end(e), b: end(e), color: "bad", style: "overlap", tip: () => [name + ": two runs overlapped", "reported at " + dateTime(end(e), 3), e.reason ?? ""] });
   }

@@ -18,12 +18,12 @@ export const runDetail = (r) =>
  * Returns a mark for each run, and hatching over the owners from a failure to the next success.
  * @param {string} name
  * @param {API.Run[]} recent
- * @param {Record<string, number>} counts of the outcomes of all its runs
+ * @param {API.Schedule} schedule
  * @param {number} since the schedule's first grant
  * @param {number} now
  * @returns {Bar[]}
  */
-export function runBars(name, recent, counts, since, now) {
+export function runBars(name, recent, { counts, last_success_at }, since, now) {
   const start = (/** @type {API.Run} */ r) => Date.parse(r.at);
   const end = (/** @type {API.Run} */ r) => (r.ended_at ? Date.parse(r.ended_at) : Math.max(now, start(r)));
   /** @type {Bar[]} */
@@ -33,7 +33,8 @@ export function runBars(name, recent, counts, since, now) {
     const before = { a: since, b: start(recent[0]) }, failed = earlier("failed"), succeeded = earlier("succeeded");
     const tip = () => [name + ": earlier runs", `${number(succeeded)} succeeded, ${number(failed)} failed`, "Their times are not kept."];
     bars.push({ ...before, color: failed ? "fault" : "own", alpha: 0.2, level: 1, tip });
-    if (failed && !succeeded) bars.push({ ...before, color: "bad", style: "gap", tip });
+    const lastSuccess = Math.max(since, Date.parse(last_success_at ?? "") || 0);
+    if (failed && (!succeeded || lastSuccess < before.b)) bars.push({ a: succeeded ? lastSuccess : since, b: before.b, color: "bad", style: "gap", tip });
   }
   /** @type {Bar | undefined} */
   let failing;

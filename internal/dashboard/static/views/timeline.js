@@ -53,7 +53,7 @@ const unownedKeys = memoize((/** @type {API.Group[] | undefined} */ groups) =>
 function keyState(key) {
   const problem = attentionFor(key), isDown = problem !== undefined || (key.includes("/") && unownedKeys(query.groups().data?.items).has(key));
   if (!key.startsWith("schedules/")) return { isDown, problem };
-  return { isDown, problem, runs: query.scheduleRuns(key), counts: query.schedules().data?.items.find((s) => "schedules/" + s.name === key)?.counts };
+  return { isDown, problem, runs: query.scheduleRuns(key), schedule: query.schedules().data?.items.find((s) => "schedules/" + s.name === key) };
 }
 
 export function timelineView() {
