@@ -203,6 +203,14 @@ func TestMonitoringUsesExportedMetrics(t *testing.T) {
 		exported[r.Record] = map[string][]string{}
 		for _, label := range groupingLabels(r.Expr) {
 			exported[r.Record][label] = nil
+			for _, source := range submatches(`(miw_\w+)`, r.Expr) {
+				exported[r.Record][label] = append(exported[r.Record][label], exported[source][label]...)
+			}
+		}
+	}
+	for _, kind := range exported["miw_attention"]["kind"] {
+		if !slices.ContainsFunc(alerts, func(a rule) bool { return strings.Contains(a.Expr, `miw_attention:max{kind="`+kind+`"}`) }) {
+			t.Errorf("no alert fires for %s work", kind)
 		}
 	}
 	for _, a := range alerts {
