@@ -14,6 +14,7 @@ import (
 )
 
 // failAfter returns work that fails after d for the given workloads, and otherwise keeps running.
+// It runs in a bubble.
 func failAfter(d time.Duration, failing []coord.Workload) func(context.Context, string, coord.Workload, *coord.Lease) error {
 	return func(ctx context.Context, _ string, x coord.Workload, _ *coord.Lease) error {
 		var fail <-chan time.Time
