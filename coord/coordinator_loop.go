@@ -360,10 +360,6 @@ func (cl *coordinatorLoop) processEvents() {
 			if lw != nil || e.Who.InstanceID == self || e.Note.To == self {
 				cl.reconcile(v, workload)
 			}
-		case fsm.EventWorkloadFailed:
-			if lw != nil && lw.token == e.Token {
-				cl.watchRecovery(lw) // its successor failed to prepare
-			}
 		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"time"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/usercode"
@@ -19,9 +18,8 @@ type localWorkload struct {
 	ctx      context.Context // passed to Prepare
 	cancel   context.CancelFunc
 
-	token         uint64 // token of the current grant, or 0
-	lastToken     uint64 // token of the previous grant
-	recoveryTimer *time.Timer
+	token     uint64 // token of the current grant, or 0
+	lastToken uint64 // token of the previous grant
 
 	preparing    bool
 	ready        bool       // Prepare has returned
@@ -164,11 +162,6 @@ func (cl *coordinatorLoop) begin(lw *localWorkload, l *fsm.Lease) {
 		lw.runner.hold(cl.runs, cl.monitor, g)
 		cl.post(func() { cl.ended(lw) })
 	})
-	if g, ok := cl.c.View().Group(cl.name); ok {
-		if w, ok := g.Workload(lw.workload.Key); ok && w.Failure != nil {
-			cl.watchRecovery(lw)
-		}
-	}
 }
 
 // ended is called after the attempt to release the lease.
@@ -176,10 +169,6 @@ func (cl *coordinatorLoop) ended(lw *localWorkload) {
 	lw.lastToken, lw.token = lw.token, 0
 	lw.ready, lw.reported = false, nomination{}
 	lw.runner.set(func(st *Status) { st.State, st.Token = StateWaiting, 0 })
-	if lw.recoveryTimer != nil {
-		lw.recoveryTimer.Stop()
-		lw.recoveryTimer = nil
-	}
 	if cl.session == nil {
 		cl.close(lw)
 		return
@@ -238,24 +227,4 @@ func (cl *coordinatorLoop) prepared(lw *localWorkload, err error) {
 	}
 	lw.preparing, lw.ready, lw.prepareErr = false, true, err
 	cl.reconcile(cl.c.View(), lw.workload.Key)
-}
-
-// watchRecovery clears the workload's recorded failure once it has run here for the maximum
-// backoff, and for long enough to have stalled.
-func (cl *coordinatorLoop) watchRecovery(lw *localWorkload) {
-	if lw.recoveryTimer != nil {
-		return
-	}
-	token, session := lw.token, cl.session.id
-	lw.recoveryTimer = time.AfterFunc(max(cl.planner.cfg.Backoff.Max, 2*cl.cfg.StallTimeout), func() { cl.post(func() { cl.recovered(lw, token, session) }) })
-}
-
-func (cl *coordinatorLoop) recovered(lw *localWorkload, token uint64, session string) {
-	if lw.token != token {
-		return
-	}
-	lw.recoveryTimer = nil
-	cl.wg.Go(func() {
-		cl.submitWithRetry(lw.ctx, &fsm.ForgetFailure{Group: cl.name, Workload: lw.workload.Key, Token: token, SessionId: session})
-	})
 }
