@@ -97,7 +97,7 @@ func (a *app) workersCommand(use, command string) *cobra.Command {
 				return a.printLine("No workers. Try: miwnode worker create%s demo --source ./demo.sh --start", a.targetFlags())
 			}
 			t := newTable(a.stdout, "NAME", "STATE", "RUNTIME", "NODE", "CHANGED", "SOURCE", "TAGS", "REASON", "ID")
-			for _, w := range resp.Workers {
+			for _, w := range sortedByName(resp.Workers, func(w api.Worker) string { return w.Name }) {
 				t.row(w.Name, w.State, w.Runtime, w.NodeID, age(w.ChangedAt), w.Source, w.Tags, workerRemark(w), w.WorkerID)
 			}
 			if err := t.flush(); err != nil {
@@ -146,7 +146,7 @@ func workerRemark(w api.Worker) string {
 		if w.State == "running" || w.KeepsRunning {
 			what = "reload failed: "
 		}
-		parts = append(parts, what+w.Error.Type+": "+w.Error.Message)
+		parts = append(parts, what+workerErrorText(*w.Error))
 	}
 	return strings.Join(parts, "; ")
 }
@@ -172,7 +172,7 @@ func failingRemark(f api.WorkerFailing, now time.Time) string {
 	if f.Count > 1 {
 		times = fmt.Sprintf("%d times in a row", f.Count)
 	}
-	why := f.Error.Type + ": " + f.Error.Message
+	why := workerErrorText(f.Error)
 	switch {
 	case f.NextTry == nil:
 		return fmt.Sprintf("failed to load on its assigned node %s, %s, last %s ago: %s", f.NodeID, times, age(f.At), why)
@@ -315,7 +315,7 @@ func (a *app) showWorkerEvents(ctx context.Context, c *api.Client, w api.Worker)
 		}
 		because := ""
 		if v.Error != nil {
-			because = v.Error.Type + ": " + v.Error.Message
+			because = workerErrorText(*v.Error)
 		}
 		t.row(v.At, v.Type, v.By, v.NodeID, because)
 	}
@@ -366,4 +366,9 @@ func (w *waitFlag) limit(ctx context.Context) (context.Context, context.CancelFu
 		return context.WithTimeoutCause(ctx, d, errWaitExpired)
 	}
 	return context.WithCancel(ctx)
+}
+
+// workerErrorText returns the message of e after its type, unless the message begins with that.
+func workerErrorText(e api.WorkerError) string {
+	return e.Type + ": " + strings.TrimPrefix(e.Message, e.Type+": ")
 }
