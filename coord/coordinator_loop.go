@@ -173,7 +173,9 @@ func (cl *coordinatorLoop) keepJoined(ctx context.Context) {
 		}
 		failures++
 		cl.setJoined(false, err.Error())
-		cl.log.Warn("cannot join the group; retrying", slog.Any("error", err))
+		if !syncutil.IsClosed(cl.c.Closing()) {
+			cl.log.Warn("cannot join the group; retrying", slog.Any("error", err))
+		}
 		_ = syncutil.Sleep(ctx, cl.joinDelay(failures))
 	}
 }
@@ -257,13 +259,11 @@ func (cl *coordinatorLoop) leave(ctx context.Context, session string, ending con
 		case 0, fsm.CodeNotFound, fsm.CodeSessionExpired:
 			return
 		}
-		cl.log.Warn("leaving the group is not confirmed yet", slog.Any("error", err))
-		select {
-		case <-cl.c.Closing():
+		if scoped.Err() != nil || syncutil.IsClosed(cl.c.Closing()) {
 			return
-		default:
-			_ = syncutil.Sleep(scoped, cl.c.RenewInterval()/4)
 		}
+		cl.log.Warn("leaving the group is not confirmed yet", slog.Any("error", err))
+		_ = syncutil.Sleep(scoped, cl.c.RenewInterval()/4)
 	}
 }
 
@@ -307,11 +307,8 @@ func (cl *coordinatorLoop) setSession(sess *session) {
 
 // startPlanner competes for the planner lease until the Coordinator stops.
 func (cl *coordinatorLoop) startPlanner() {
-	ctx, cancel := context.WithCancel(context.WithoutCancel(cl.runs))
-	context.AfterFunc(cl.runs, cancel)
 	cl.wg.Go(func() {
-		defer cancel()
-		if err := cl.planner.runner().Run(ctx); err != nil {
+		if err := cl.planner.runner().Run(cl.runs); err != nil {
 			cl.log.Error("planner stopped", slog.Any("error", err))
 		}
 	})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // leaseHold manages the runs under one grant, from the grant to its release. Only the
@@ -139,7 +140,11 @@ func (h *leaseHold) stopping(cause error) {
 
 func (h *leaseHold) lost(cause error) {
 	l, f := h.lease, h.r.cfg.Hooks.Lost
-	h.r.events.emit(slog.LevelWarn, "lease lost", hook(f != nil, func() { f(l, cause) }),
+	level := slog.LevelWarn
+	if h.run == nil && errors.Is(cause, ErrLost) && syncutil.IsClosed(h.r.c.Closing()) {
+		level = slog.LevelDebug // no work is affected; see closedWithNode
+	}
+	h.r.events.emit(level, "lease lost", hook(f != nil, func() { f(l, cause) }),
 		slog.Uint64("token", l.Token()), slog.Any("cause", cause))
 }
 
@@ -178,6 +183,13 @@ func (r *Runner) recordStuck(l *Lease, heading, stack string) (done <-chan struc
 	return ctx.Done()
 }
 
+// closedWithNode reports whether the node is closing and has ended the lease's session. A closing
+// node waits only for runs, so between two runs that can precede the release.
+func (h *leaseHold) closedWithNode() bool {
+	_, live := h.r.c.View().Session(h.lease.grant.session.id)
+	return !live && syncutil.IsClosed(h.r.c.Closing())
+}
+
 // returned reports to the node that the last run has returned.
 func (h *leaseHold) returned() {
 	if h.id != 0 {
@@ -205,6 +217,9 @@ func (h *leaseHold) release(ctx context.Context, end holdResult) {
 	err := h.lease.grant.releaseWithFailure(ctx, limit, failure)
 	if h.stopper.state.isLost && (errors.Is(err, fsm.ErrStaleToken) || errors.Is(err, fsm.ErrSessionExpired)) {
 		err = nil // the loss has already been reported
+	}
+	if err != nil && h.id == 0 && h.closedWithNode() {
+		err = nil
 	}
 	h.r.released(h.lease, h.stopper.state.cause, err)
 	h.returned()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
 // stopController stops the work under a grant, for a Runner or a lease returned by Acquire. It
@@ -137,6 +138,9 @@ func (sc *stopController) next(done, stop <-chan struct{}, restart <-chan time.T
 	}
 	select {
 	case <-done:
+		if syncutil.IsClosed(stop) { // both became ready since the check above
+			return stopRequested
+		}
 		return workDone
 	case <-stop:
 		return stopRequested

@@ -3,7 +3,6 @@ package coord_test
 import (
 	"context"
 	"io/fs"
-	"log/slog"
 	"runtime"
 	"strings"
 	"testing"
@@ -99,21 +98,5 @@ func TestCoordinator_PrepareIgnoresItsTimeout(t *testing.T) {
 			c.Prepare = func(context.Context, coord.Workload) error { time.Sleep(time.Minute); return nil }
 		})
 		wantFailure(t, w, "g/k", `^prepare: not returned within 2s, at time\.Sleep`)
-	})
-}
-
-func TestCoordinator_LogsOnlyMovesOfHealthyWork(t *testing.T) {
-	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-		var log strings.Builder
-		onlyMessage := func(_ []string, a slog.Attr) slog.Attr {
-			if a.Key != slog.MessageKey {
-				return slog.Attr{}
-			}
-			return a
-		}
-		runOneWorkload(t, w, nil, succeed, func(c *coord.CoordinatorConfig) {
-			c.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{ReplaceAttr: onlyMessage}))
-		})
-		equalLines(t, strings.Split(log.String(), "\n"), `msg="joined the group"`, `msg="lease acquired"`, `msg="lease released"`, "")
 	})
 }

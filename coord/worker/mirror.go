@@ -2,6 +2,7 @@ package worker
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"time"
@@ -47,7 +48,7 @@ func (m *Mirror) Run(ctx context.Context) {
 		if err := m.fetchMissing(ctx); err == nil || ctx.Err() != nil {
 			failures = 0
 		} else {
-			if failures++; failures == 1 {
+			if failures++; failures == 3 { // a node that has just started may not reach its peers yet
 				log.Warn("could not copy worker code to this node; retrying", slog.Any("error", err))
 			}
 			again = time.After(coord.Backoff{}.Delay(failures, rand.Float64()))
@@ -78,7 +79,7 @@ func (m *Mirror) fetchMissing(ctx context.Context) (last error) {
 				continue
 			}
 			if err := m.Peers.FetchArtifact(ctx, d, m.Store); err != nil {
-				last = err
+				last = fmt.Errorf("worker %q: %w", w.Name, err)
 			}
 		}
 	}

@@ -15,7 +15,7 @@ import (
 
 // The functions in this file hold the snippets of docs/. They are compiled but not run, and
 // TestDocs_GoSnippetsAreCompiled compares the pages with them.
-var _ = []any{overview, configure, mount, serveAPI, acquire, group}
+var _ = []any{overview, configure, mount, serveAPI, acquire, group, outbox}
 
 func overview(ctx context.Context, keys []string, consume func(context.Context, string, *miwnode.Lease) error, report func(context.Context, miwnode.ScheduleRun) error) error {
 	app, err := miwnode.New(miwnode.FromEnv())
@@ -92,7 +92,7 @@ func group(ctx context.Context, n *node.Node, consume func(context.Context, stri
 	return shards.Run(ctx)
 }
 
-func _(app *miwnode.App, messages <-chan string, send func(context.Context, string) error) {
+func outbox(app *miwnode.App, messages <-chan string, send func(context.Context, string) error) {
 	app.Singleton("outbox", func(ctx context.Context, l *miwnode.Lease) error {
 		for {
 			l.Heartbeat()
