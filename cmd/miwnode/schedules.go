@@ -74,7 +74,7 @@ func (a *app) showSchedules(resp api.Schedules, page paging) error {
 		return a.printLine("No schedules. Declare them with miwnode start --crontab FILE, or with App.Schedule in Go.")
 	}
 	t := newTable(a.stdout, "SCHEDULE", "STATUS", "NODE", "LAST RUN", "OUTCOME", "NEXT RUN", "ZONE", "EXPRESSION")
-	for _, s := range resp.Schedules {
+	for _, s := range sortedByName(resp.Schedules, func(s api.Schedule) string { return s.Name }) {
 		var last api.JobRun
 		if s.LastRun != nil {
 			last = *s.LastRun
