@@ -163,6 +163,9 @@ func (s *Service) Run(ctx context.Context, signals <-chan os.Signal) error {
 	var signaled bool
 	var background sync.WaitGroup
 	background.Go(func() { signaled = s.awaitSignals(signals, cancel, apiCtx.Done()) })
+	if signals != nil { // the service is in charge of the process
+		background.Go(func() { followMemoryLimits(apiCtx.Done()) })
+	}
 	background.Go(func() {
 		select {
 		case failure = <-s.failed:

@@ -198,7 +198,6 @@ func runNode(ctx context.Context, cfg startConfig, r *reloader, signals <-chan o
 	r.started, r.service, r.groups, r.log = cfg, svc, groups, svc.Log
 	stopped := make(chan struct{})
 	defer close(stopped)
-	go followDataLimit(stopped)
 	go r.run(stopped) // not waited for, because reading a file may block
 	return svc.Run(ctx, signals)
 }
