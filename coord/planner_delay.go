@@ -115,7 +115,7 @@ func (ad *assignDelay) reason(w *fsm.Workload, pi *planInput) string {
 			return fmt.Sprintf("it failed %s, and will be retried after a backoff", times(f.Count))
 		}
 	}
-	if l := w.Last; l != nil && !l.Client && orphaned(l.Reason) && !back {
+	if l := w.Last; l != nil && !l.Client && orphaned(l.Reason) && !back && !endedInFailure(w) {
 		grace := ad.cfg.RestartGrace
 		if s, live := ad.view.NodeSession(l.NodeID); live && s.InstanceID != l.InstanceID && !s.Draining() && !s.Cordoned() {
 			grace = max(grace, returnGrace)

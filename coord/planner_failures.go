@@ -16,7 +16,7 @@ type failureTracker map[string]*failureHistory
 // failureHistory holds the consecutive failures of one workload.
 type failureHistory struct {
 	revision  uint64   // revision of the last recorded failure
-	instances []string // instances on which it failed
+	instances []string // where it failed; see failureSite
 }
 
 // apply keeps failing workloads off the instances on which they have failed, as long as an
@@ -29,10 +29,10 @@ func (t failureTracker) apply(pi *planInput) {
 		if f == nil {
 			continue
 		}
-		h := t.note(info.Key, f)
+		h := t.note(info.Key, f, pi.failedOn[info.Key])
 		var tried []int
 		for _, id := range h.instances {
-			if i := pi.members.at(id); i != None && i != pi.problem.Current[w] && i != pi.problem.Pinned[w] {
+			if i := pi.members.atSite(id); i != None && i != pi.problem.Current[w] && i != pi.problem.Pinned[w] {
 				tried = append(tried, i)
 			}
 		}
@@ -41,7 +41,7 @@ func (t failureTracker) apply(pi *planInput) {
 		case pi.hasUntried(tried, w):
 			barred[w] = tried
 		default:
-			h.instances = []string{f.InstanceID}
+			h.instances = []string{pi.failedOn[info.Key]}
 		}
 	}
 	if len(barred) == 0 {
@@ -53,7 +53,7 @@ func (t failureTracker) apply(pi *planInput) {
 	}
 }
 
-func (t failureTracker) note(workload string, f *fsm.Failure) *failureHistory {
+func (t failureTracker) note(workload string, f *fsm.Failure, site string) *failureHistory {
 	h := t[workload]
 	if h == nil || f.Count == 1 && h.revision != f.Revision {
 		h = &failureHistory{}
@@ -61,11 +61,33 @@ func (t failureTracker) note(workload string, f *fsm.Failure) *failureHistory {
 	}
 	if h.revision != f.Revision {
 		h.revision = f.Revision
-		if !slices.Contains(h.instances, f.InstanceID) {
-			h.instances = append(h.instances, f.InstanceID)
+		if !slices.Contains(h.instances, site) {
+			h.instances = append(h.instances, site)
 		}
 	}
 	return h
+}
+
+// endedInFailure reports whether the workload's previous grant ended with its latest failure.
+func endedInFailure(w *fsm.Workload) bool {
+	return w.Failure != nil && w.Last != nil && w.Last.Revision == w.Failure.Revision
+}
+
+// failureSite returns the ID of the instance on which the workload last failed. If the failure ended
+// a node's process, it returns the ID of that node, which comes back as a new instance.
+func failureSite(w *fsm.Workload) string {
+	if endedInFailure(w) && !w.Last.Client && orphaned(w.Last.Reason) {
+		return w.Last.NodeID
+	}
+	return w.Failure.InstanceID
+}
+
+// atSite returns the member that a result of failureSite refers to, or None.
+func (idx *memberIndex) atSite(id string) int {
+	if i, ok := idx.byNode[id]; ok {
+		return i
+	}
+	return idx.at(id)
 }
 
 // hasUntried reports whether an instance outside those can take the workload.

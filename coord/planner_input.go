@@ -24,6 +24,7 @@ type planInput struct {
 	// waiting holds the workloads that must not be assigned now.
 	waiting  []waitingWorkload
 	failures map[string]*fsm.Failure // by workload
+	failedOn map[string]string       // by workload; see failureSite
 	unstable map[string]bool         // workloads whose runs have failed recently
 	// reserved holds the waiting workloads that are in problem only to keep their places.
 	reserved []int
@@ -42,7 +43,7 @@ type delayFunc func(w *fsm.Workload, pi *planInput) (why string)
 
 // newPlanInput reads the group. Its cost grows with the number of workloads and members.
 func newPlanInput(v *fsm.View, g *fsm.Group, wait delayFunc) *planInput {
-	pi := &planInput{group: g, failures: make(map[string]*fsm.Failure), unstable: make(map[string]bool)}
+	pi := &planInput{group: g, failures: make(map[string]*fsm.Failure), failedOn: make(map[string]string), unstable: make(map[string]bool)}
 	n := g.WantedCount()
 	p := &pi.problem
 	p.Workloads = make([]WorkloadInfo, 0, n)
@@ -52,7 +53,7 @@ func newPlanInput(v *fsm.View, g *fsm.Group, wait delayFunc) *planInput {
 	pi.members = pi.readMembers()
 	for w := range g.Workloads("") {
 		if w.Failure != nil {
-			pi.failures[w.Key] = w.Failure
+			pi.failures[w.Key], pi.failedOn[w.Key] = w.Failure, failureSite(&w)
 			if l := w.Lease; l == nil || w.Failure.Revision <= l.AcquiredRevision {
 				pi.unstable[w.Key] = true
 			} else if l.State == fsm.Held {
@@ -154,7 +155,7 @@ func (pi *planInput) add(w *fsm.Workload) {
 			info.MovedRevision = w.Last.Revision
 		}
 		// A cordoned instance keeps its workloads, but fsm grants it no new ones.
-		if back := members.returned(w.Last); back != None && pi.problem.Instances[back].Eligible {
+		if back := members.returned(w.Last); back != None && !endedInFailure(w) && pi.problem.Instances[back].Eligible {
 			preferred = back
 		}
 	} else {
@@ -181,7 +182,7 @@ func (pi *planInput) add(w *fsm.Workload) {
 	}
 	avoid := None
 	if w.Failure != nil {
-		avoid = members.at(w.Failure.InstanceID)
+		avoid = members.atSite(pi.failedOn[w.Key])
 	}
 	p := &pi.problem
 	p.Workloads = append(p.Workloads, info)

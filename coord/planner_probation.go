@@ -14,7 +14,7 @@ const probationFactor = 10
 type probation map[string]probationEntry
 
 type probationEntry struct {
-	failedOn string    // instance of the last failure
+	failedOn string    // see failureSite
 	until    time.Time // zero while the replicated state records the failure
 }
 
@@ -28,7 +28,7 @@ func (p probation) apply(pi *planInput, now time.Time, length time.Duration) (en
 		}
 	}
 	for key := range pi.unstable {
-		p[key] = probationEntry{failedOn: pi.failures[key].InstanceID}
+		p[key] = probationEntry{failedOn: pi.failedOn[key]}
 	}
 	for w, info := range pi.problem.Workloads {
 		e := p[info.Key]
@@ -36,7 +36,7 @@ func (p probation) apply(pi *planInput, now time.Time, length time.Duration) (en
 			continue
 		}
 		// Rebalancing must not send it back to where it failed.
-		if i := pi.members.at(e.failedOn); pi.problem.Avoid[w] == None && i != pi.problem.Current[w] {
+		if i := pi.members.atSite(e.failedOn); pi.problem.Avoid[w] == None && i != pi.problem.Current[w] {
 			pi.problem.Avoid[w] = i
 		}
 		if now.Before(e.until) {

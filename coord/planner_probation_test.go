@@ -103,3 +103,29 @@ func TestPlanner_BackoffOutlastsPlanner(t *testing.T) {
 		equal(t, m.starts("w00000"), 6, "runs: two at once, then one a minute")
 	})
 }
+
+// Ensures that a workload whose stall ends its process is tried on every node, although each node
+// returns as a new instance.
+func TestPlanner_AvoidsRestartedNode(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(1)})
+		members := map[string]*member{"a": m.join("a"), "b": m.join("b"), "c": m.join("c")}
+		last := ""
+		for range 5 {
+			time.Sleep(20 * time.Second)
+			l, _ := w.View().Lease("g/w00000")
+			node := l.Who.NodeID
+			if node == last {
+				t.Fatalf("it returned to %s", node)
+			}
+			do(t, w, &fsm.RecordStuck{Key: l.Key, Token: l.Token, SessionId: l.SessionID, Detail: "stalled: no heartbeat for 2s"})
+			m.crash(members[node])
+			last, members[node] = node, m.coordinate(w.Restart(members[node].Instance, true), node, m.group)
+		}
+		tried := map[string]bool{}
+		for _, r := range m.watch.of("g/w00000") {
+			tried[r.who] = true
+		}
+		equal(t, len(tried), 3, "nodes tried")
+	})
+}
