@@ -194,8 +194,13 @@ func TestResponses_KeepAliveWithoutBudget(t *testing.T) {
 		if copied := readers[0].finish(); string(streamed) != string(copied) || strings.Count(string(copied), "held") != 1000 {
 			t.Errorf("the streamed list has %d bytes and the copied one %d; want the same 1000 leases", len(streamed), len(copied))
 		}
-		if r := readers[18]; json.Valid(r.finish()) || r.deadline.After(time.Now()) {
-			t.Error("a list that changed while it was streamed was not aborted")
+		time.Sleep(4 * time.Second)
+		if r := readers[18]; string(r.finish()) != string(streamed) || time.Until(r.deadline) > time.Second {
+			t.Errorf("a list that changed while it was streamed has %d bytes and %v left; want the old list and deadline", r.Body.Len(), time.Until(r.deadline))
+		}
+		time.Sleep(time.Second)
+		if r := readers[17]; json.Valid(r.finish()) || r.deadline.After(time.Now()) {
+			t.Error("an old list that was not read in time was not aborted")
 		}
 	})
 }

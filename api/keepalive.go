@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"errors"
 	"iter"
 	"net/http"
 	"reflect"
@@ -18,6 +17,9 @@ import (
 
 // fewLeases is the most leases that a keep-alive holds without a budget.
 const fewLeases = 8
+
+// oldListTimeout is how long a keep-alive without a budget may hold a list that has since changed.
+const oldListTimeout = 5 * time.Second
 
 // keepAlive renews a session and lists its leases, unless the request names the revision of the
 // current list.
@@ -73,7 +75,7 @@ func (c *call) respondWithLeases(resp KeptAlive, id string, withRevision bool, k
 			c.respond(http.StatusOK, resp)
 			return nil
 		case waited:
-			c.streamLeases(resp, id, s.ChangedRevision)
+			c.streamLeases(resp, s)
 			return nil
 		}
 		ctx, cancel := context.WithTimeout(c.context(), time.Duration(resp.TTL)/10)
@@ -98,15 +100,14 @@ func (c *call) copyLeases(s *fsm.Session) (leases []KeptLease, needed int) {
 	return leases, 0
 }
 
-// streamLeases responds to a keep-alive that has no budget. It takes a few leases at a time from
-// the current state, and aborts the response if the list is no longer that of revision changed.
-func (c *call) streamLeases(resp KeptAlive, id string, changed uint64) {
+// streamLeases responds to a keep-alive that has no budget, with a few leases of s at a time. That
+// costs no memory while the state has the same leases, and only then is the deadline extended.
+func (c *call) streamLeases(resp KeptAlive, s *fsm.Session) {
+	control, start := http.NewResponseController(c.w), time.Now()
 	entries := func(e *pieceEncoder) {
 		for after := ""; e.err == nil; {
-			s, live := c.node.View().Session(id)
-			if !live || s.ChangedRevision != changed {
-				e.err = errors.New("the session's leases have changed")
-				return
+			if changed, live := c.node.View().SessionChanged(s.ID); after == "" || live && changed == s.ChangedRevision {
+				_ = control.SetWriteDeadline(start.Add(min(time.Since(start)+oldListTimeout, writeTimeout))) // as in writeHeader
 			}
 			leases := keptLeases(s.Leases(after), fewLeases)
 			if len(leases) == 0 {
