@@ -18,8 +18,8 @@ const (
 	// that a workload finds a new owner at the budget.
 	grantReserve = 32 << 20
 
-	maxStuckBytesAtBudget = 64
-	maxRingBytes          = 32 << 20 // for the events, and for the ledger
+	maxTextBytesAtBudget = 64
+	maxRingBytes         = 32 << 20 // for the events, and for the ledger
 )
 
 var (
@@ -53,7 +53,7 @@ func (s *State) checkBudget(former, next cost, sess *Session) error {
 	case own:
 		limit += ownReserve
 	}
-	if s.totalBytes()+n > limit {
+	if growth := next.bytes - former.bytes; growth > 0 && s.totalBytes()+growth > limit {
 		return overBudget("the cluster", limit)
 	}
 	return nil

@@ -253,6 +253,53 @@ func TestBudget_GrantsOfAClientsGroup(t *testing.T) {
 	if got := l.tableBytes("events"); got > 32<<20 {
 		t.Errorf("the events have %d bytes", got)
 	}
+
+	// Failures are still counted, both the first of a workload and later ones.
+	for count := 1; count <= 2; count++ {
+		key := fsm.WorkloadKey("0", keys[0])
+		l.done(&fsm.Release{Key: key, SessionId: "c", Token: l.token(key), Failure: padded(count, fsm.MaxFailureBytes)})
+		g, _ := l.state.View().Group("0")
+		if w, _ := g.Workload(keys[0]); w.Failure == nil || w.Failure.Count != count || w.Failure.Error != fsm.Clip(padded(count, 100), 64) {
+			t.Fatalf("failure %d is stored as %+v", count, w.Failure)
+		}
+		if count == 1 { // make room to grant it again
+			other := fsm.WorkloadKey("0", keys[1])
+			l.done(&fsm.Release{Key: other, SessionId: "c", Token: l.token(other)})
+			l.done(&fsm.MoveWorkload{Group: "0", Workload: keys[0], ToInstance: "i-c"})
+		}
+	}
+}
+
+func TestBudget_ShrinkAnotherRolesGroup(t *testing.T) {
+	type role = func(fsm.Op) *fsm.Command
+	for name, c := range map[string]struct {
+		owner, author role
+		workloads     int
+	}{
+		"client's bytes":  {fsm.NewCommand, byClient, 10_000},
+		"client's groups": {fsm.NewCommand, byClient, 3},
+		"admin's bytes":   {byClient, fsm.NewCommand, 10_000},
+		"admin's groups":  {byClient, fsm.NewCommand, 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newLogAt(t, 10)
+			keys := paddedKeys(c.workloads, 6)
+			hash := l.catalog(keys...)
+			l.accept(c.owner(&fsm.PutGroup{Group: "g", CatalogHash: hash}))
+			l.fill(func(i int) *fsm.Command { return c.author(&fsm.PutGroup{Group: fmt.Sprint(i), CatalogHash: hash}) })
+			before := l.state.View().Usage().Budgets
+			l.accept(c.author(&fsm.PutGroup{Group: "g", CatalogHash: l.catalog(keys[1:]...)}))
+			if after := l.state.View().Usage().Budgets; after[0].Bytes >= before[0].Bytes || after[1].Bytes > before[1].Bytes {
+				t.Errorf("the usage went from %v to %v", before, after)
+			}
+			if name == "admin's bytes" {
+				return // the group costs less in its new share, which leaves room
+			}
+			if err := l.try(c.author(&fsm.PutGroup{Group: "g", CatalogHash: l.catalog(keys[:len(keys)-1]...)})); !isErr(err, fsm.ErrOverloaded) {
+				t.Errorf("adding a workload: got %v, want overloaded", err)
+			}
+		})
+	}
 }
 
 func TestBudget_HistoryDropsItsOldestEntries(t *testing.T) {

@@ -72,7 +72,7 @@ type group struct {
 	planners int                   // embedded members
 	epoch    uint64
 
-	share      share // of the last PutGroup that changed it
+	share      share // of the last PutGroup that changed it and had room for it
 	stateBytes int   // size of states
 	charged    cost  // its part of State.usage; see recharge
 }
@@ -259,18 +259,22 @@ func (s *State) putGroup(op *PutGroup) error {
 	if known && g.Put && g.Settings == settings && g.CatalogHash == op.CatalogHash {
 		return nil
 	}
+	owner := s.author
 	if err := s.checkPutGroup(g, catalog); err != nil {
-		return err
+		if !known || g.share == owner || g.growsWith(catalog) {
+			return err
+		}
+		owner = g.share // the author has no room for the group, but may still shrink it
 	}
 	s.addCatalogRefs(catalog, 1)
 	if !known {
 		g = s.makeGroup(op.Group)
-	} else if g.share != s.author {
-		s.makeRoomForGroup(s.author)
+	} else if g.share != owner {
+		s.makeRoomForGroup(owner)
 	}
 	g = s.raiseInputs(g)
 	former := g.ownCatalog()
-	g.share = s.author
+	g.share = owner
 	g.Put, g.By, g.Settings, g.CatalogHash = true, op.By, settings, op.CatalogHash
 	s.emit(Event{Type: EventGroupUpdated, Key: g.Name, Note: noteOf(op.By, "put", "")})
 	s.setSources(g, g.sourcesWith(former, -1, true, catalog, 1))
@@ -288,6 +292,17 @@ func (s *State) checkPutGroup(g *group, catalog *Catalog) error {
 	g = cmp.Or(g, noGroup)
 	sources := g.sourcesWith(g.ownCatalog(), -1, true, catalog, 1)
 	return first(checkWorkloadCount(sources), s.checkBudget(g.charged, groupCost(s.author, sources, g.stateBytes), nil))
+}
+
+// growsWith reports whether making catalog the group's own would add a workload or raise its cost.
+func (g *group) growsWith(catalog *Catalog) bool {
+	sources := g.sourcesWith(g.ownCatalog(), -1, true, catalog, 1)
+	for spec := range specs(sources, "") {
+		if _, wanted := g.find(spec.Key); !wanted {
+			return true
+		}
+	}
+	return groupCost(g.share, sources, g.stateBytes).bytes > g.charged.bytes
 }
 
 // noGroup is the previous form of a group that is being created.

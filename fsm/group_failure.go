@@ -40,6 +40,11 @@ func firstLine(text string) string {
 	return Clip(line, MaxFailureBytes)
 }
 
+// clipAtBudget returns the part of a failure or a stack that is stored when there is no room.
+func clipAtBudget(text string) string {
+	return Clip(firstLine(text), maxTextBytesAtBudget)
+}
+
 // recordRunFailure records that the run under a lease that is ending has failed.
 func (s *State) recordRunFailure(l *Lease, message string) {
 	s.emit(Event{Type: EventWorkloadFailed, Key: l.Key, Token: l.Token, Who: l.Who, Note: noteOf("", message, "")})
@@ -59,7 +64,7 @@ func (s *State) tracksWorkload(g *group, workload string) bool {
 	}
 	if g.clientsOnly() { // no member can bring back an unwanted workload
 		_, wanted := g.find(workload)
-		return wanted && s.hasGrantRoom(clientShare)
+		return wanted
 	}
 	if g.states.Len() < 2*MaxWorkloads {
 		return true
@@ -68,9 +73,17 @@ func (s *State) tracksWorkload(g *group, workload string) bool {
 	return wanted || g.state(workload) != noState
 }
 
+// hasStateRoom reports whether g may store last owners and the whole text of failures.
+func (s *State) hasStateRoom(g *group) bool { return s.hasGrantRoom(shareOf(g.clientsOnly())) }
+
+// recordFailure stores a failure even if there is no room, because the backoff depends on it. A
+// clipped failure costs less than its workload, so the budget bounds those too.
 func (s *State) recordFailure(g *group, workload, instanceID, message string) {
 	if !s.tracksWorkload(g, workload) {
 		return
+	}
+	if !s.hasStateRoom(g) {
+		message = clipAtBudget(message)
 	}
 	next := g.stateOf(workload)
 	count := 1
@@ -84,7 +97,7 @@ func (s *State) recordFailure(g *group, workload, instanceID, message string) {
 // recordLastOwner stores the owner of an ended lease, so that a planner can give the workload
 // back.
 func (s *State) recordLastOwner(g *group, workload string, l *Lease, reason EndReason) {
-	if !s.tracksWorkload(g, workload) {
+	if !s.tracksWorkload(g, workload) || !s.hasStateRoom(g) {
 		return
 	}
 	sess, live := s.sessions.Get(l.SessionID)
@@ -140,7 +153,7 @@ func (s *State) recordStuck(op *RecordStuck) error {
 	next.share = max(l.share, s.author) // a client pays for its stack in any group
 	if s.checkBudget(l.cost(), next.cost(), sess) != nil {
 		next.share = l.share
-		next.Stuck.Detail = Clip(firstLine(op.Detail), maxStuckBytesAtBudget) // the report matters more than its stack
+		next.Stuck.Detail = clipAtBudget(op.Detail) // the report matters more than its stack
 	}
 	s.putLease(&next)
 	s.emit(Event{Type: EventWorkloadStuck, Key: l.Key, Token: l.Token, Who: l.Who})
