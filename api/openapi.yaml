@@ -1532,7 +1532,7 @@ components:
         ended_revision: {$ref: '#/components/schemas/Revision'}
         end_reason: {type: string, enum: [released, expired, revoked, moved, closed, restarted, crashed, overlap, slept]}
         by: {type: string, description: 'Who requested the move or revocation. With end_reason moved, the value pause means that the workload was paused and has no new owner.'}
-        reason: {type: string}
+        reason: {type: string, description: 'Why the lease was moved or revoked. For other ends, from state version 10, the run''s failure, if any.'}
         gap: {$ref: '#/components/schemas/Duration'}
         former_token: {type: integer, format: int64, description: 'Token of the key''s previous grant, if known. gap is the time between the two leases; see downtime for the work.'}
         downtime: {$ref: '#/components/schemas/Duration'}

@@ -42,6 +42,8 @@ func (c *call) redact(resp any) any {
 		each(r.Leases, redactLease)
 	case Jobs:
 		each(r.Jobs, redactJob)
+	case History:
+		each(r.Entries, redactHistoryEntry)
 	}
 	return resp
 }
@@ -128,6 +130,16 @@ func redactJob(j *Job) {
 			r.Detail = redactFailure(r.Detail)
 		}
 	})
+}
+
+func redactHistoryEntry(e *HistoryEntry) {
+	switch e.EndReason {
+	case "", "moved", "revoked", "overlap", "slept": // the reason is not a failure
+	default:
+		if isWorkerKey(e.Key) {
+			e.Reason = redactFailure(e.Reason)
+		}
+	}
 }
 
 func redactEvent(e *Event) {

@@ -125,7 +125,7 @@ func TestRoles_WorkerValuesStayHidden(t *testing.T) {
 	}
 	want := []string{
 		"GET /v1/events", "GET /v1/events/recent", "GET /v1/groups", "GET /v1/groups/{name}", "GET /v1/groups/{name}/why",
-		"GET /v1/jobs", "GET /v1/leases", "GET /v1/status", "GET /v1/workers", "GET /v1/workers/{id}",
+		"GET /v1/history", "GET /v1/jobs", "GET /v1/leases", "GET /v1/status", "GET /v1/workers", "GET /v1/workers/{id}",
 	}
 	if slices.Sort(revealing); !slices.Equal(revealing, want) {
 		t.Errorf("admin sees the values in %v, want %v", revealing, want)

@@ -165,7 +165,7 @@ func (s *State) assign(g *group, workload string, sess *Session, m *Member, p as
 		s.changeLease(l, Transferring, p.successor, EventLeaseTransferring)
 		if s.defects.MoveAtOnce {
 			l, _ = s.leases.Get(key)
-			s.releaseLease(l)
+			s.releaseLease(l, "")
 		}
 	}
 	s.touchGroup(g)

@@ -211,13 +211,19 @@ func (s *State) grantNext(key, successor string) bool {
 // endLease ends a grant and, in the same entry, passes the key to the named successor or else
 // the first waiter. lost means that the lease timed out and the holder never confirmed that it
 // stopped; a lock delay then bars the key first. So does a minimum hold, however the grant ended.
-func (s *State) endLease(l *Lease, reason EndReason, lost bool) {
-	if l.Stuck != nil && s.isStall(l.Stuck.Detail) { // its process may have exited without a release
-		s.recordRunFailure(l, firstLine(l.Stuck.Detail))
+// failure is the error that the holder reported for its run, if any.
+func (s *State) endLease(l *Lease, reason EndReason, lost bool, failure string) {
+	if failure == "" && l.Stuck != nil && s.isStall(l.Stuck.Detail) { // its process may have exited without a release
+		failure = firstLine(l.Stuck.Detail)
 	}
-	note := noNote
+	if failure != "" {
+		s.recordRunFailure(l, failure)
+	}
+	note, ledgerNote := noNote, noNote
 	if reason == EndRevoked || reason == EndMoved {
-		note = l.Note
+		note, ledgerNote = l.Note, l.Note
+	} else if failure != "" && s.cluster.version >= stallVersion {
+		ledgerNote = noteOf("", failure, "")
 	}
 	s.addToLedger(LedgerEntry{
 		Key:             l.Key,
@@ -228,7 +234,7 @@ func (s *State) endLease(l *Lease, reason EndReason, lost bool) {
 		EndedAt:         s.stamp,
 		EndedRevision:   s.cluster.revision,
 		EndReason:       reason,
-		Note:            note,
+		Note:            ledgerNote,
 		runs:            l.runs,
 	})
 	s.emit(Event{Type: EventLeaseEnded, Key: l.Key, Token: l.Token, Who: l.Who, Note: note, EndReason: reason})
@@ -340,17 +346,12 @@ func (s *State) release(op *Release) error {
 	if l.SessionID != sess.ID {
 		return Errorf(CodeStaleToken, "token %d is not a grant of this session", op.Token)
 	}
-	if op.Failure != "" {
-		s.recordRunFailure(l, strings.Clone(op.Failure))
-		l = new(*l)
-		l.Stuck = nil // so that endLease records no second failure
-	}
-	s.releaseLease(l)
+	s.releaseLease(l, strings.Clone(op.Failure))
 	return nil
 }
 
 // releaseLease ends a lease whose holder has confirmed that its work stopped.
-func (s *State) releaseLease(l *Lease) {
+func (s *State) releaseLease(l *Lease, failure string) {
 	reason := EndReleased
 	switch l.State {
 	case Transferring:
@@ -358,7 +359,7 @@ func (s *State) releaseLease(l *Lease) {
 	case Revoked:
 		reason = EndRevoked
 	}
-	s.endLease(l, reason, false)
+	s.endLease(l, reason, false, failure)
 }
 
 func (s *State) cancelWait(op *CancelWait) error {
@@ -376,7 +377,7 @@ func (s *State) cancelWait(op *CancelWait) error {
 		if l.holdLeftMs > 0 {
 			l = s.shortenHold(l, 0) // the caller never saw the grant, so no work ran
 		}
-		s.releaseLease(l)
+		s.releaseLease(l, "")
 	}
 	return nil
 }
@@ -392,7 +393,7 @@ func (s *State) freeRevoked(op *FreeRevoked) error {
 	if l.State != Revoked {
 		return Errorf(CodeWrongState, "the lease is %v", l.State)
 	}
-	s.endLease(l, EndRevoked, true)
+	s.endLease(l, EndRevoked, true, "")
 	return nil
 }
 

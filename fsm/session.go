@@ -340,7 +340,7 @@ func (s *State) endSession(sess *Session, reason EndReason) {
 		s.outcome.Events = slices.Grow(s.outcome.Events, sess.leases.Len())
 		s.ending = sess
 		for _, l := range sess.leases.Values() {
-			s.endLease(l, reason, reason == EndExpired)
+			s.endLease(l, reason, reason == EndExpired, "")
 		}
 		s.ending = nil
 	}

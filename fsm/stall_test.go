@@ -1,6 +1,7 @@
 package fsm_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -32,5 +33,19 @@ func TestRecordStuck_Stall(t *testing.T) {
 			}
 		}
 		equalLines(t, c.name, failures, c.want)
+		if got := l.state.View().History(fsm.HistoryQuery{})[0].Note.Reason; got != strings.Join(c.want, "") {
+			t.Errorf("%s: the history has the reason %q", c.name, got)
+		}
+	}
+}
+
+func TestRelease_FailureInHistory(t *testing.T) {
+	for version, want := range map[uint32]string{9: "", 10: "panic"} {
+		l := newLogAt(t, version)
+		l.done(&fsm.Acquire{Key: "k", SessionId: "node"})
+		l.done(&fsm.Release{Key: "k", SessionId: "node", Token: token(1), Failure: "panic"})
+		if got := reload(t, l.state).View().History(fsm.HistoryQuery{})[0].Note.Reason; got != want {
+			t.Errorf("version %d: got the reason %q, want %q", version, got, want)
+		}
 	}
 }
