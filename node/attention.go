@@ -58,9 +58,21 @@ func (n *Node) Attention() Attention {
 // watchAttention keeps the list up to date.
 func (n *Node) watchAttention(ctx context.Context) error {
 	tracker := attention.NewTracker()
+	timer, ready := time.NewTimer(attention.Interval), n.Ready()
+	defer timer.Stop()
 	// Time is counted in updates, so that a pause of the process is not taken for a problem
 	// that lasted.
-	for now := time.Duration(0); syncutil.Sleep(ctx, attention.Interval) == nil; now += attention.Interval {
+	for next := time.Duration(0); ; {
+		now := next
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-ready: // a process that keeps crashing may not last until the next update
+			ready = nil
+		case <-timer.C:
+			timer.Reset(attention.Interval)
+			next += attention.Interval
+		}
 		view := n.View()
 		if n.ident.ClusterID() == "" || strings.HasPrefix(view.Cluster().GrantBarReason, "the cluster is new") {
 			continue // a first start; the status says what it waits for
@@ -87,7 +99,6 @@ func (n *Node) watchAttention(ctx context.Context) error {
 			n.logAttention(&list)
 		}
 	}
-	return nil
 }
 
 // logAttention logs the new entries of the kinds that have no owner to log them.

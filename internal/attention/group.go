@@ -67,19 +67,34 @@ func (f Facts) examineWorkload(g *fsm.Group, w *fsm.Workload, obstacle string) (
 	case !owned && (obstacle != "" || w.Failure == nil):
 		return f.Unowned(w.LeaseKey, cmp.Or(obstacle, "no member has been assigned it; miwnode why gives the reason")), true
 	case w.Failure != nil:
-		where := w.Failure.InstanceID
-		if s, live := f.View.Instance(where); live {
-			where = nameOf(s.Identity)
-		} else if w.Last != nil && w.Last.InstanceID == where {
-			where = nameOf(w.Last.Identity)
-		}
-		return Failed(w.LeaseKey, failures(w.Failure.Count, where), w.Failure.Error, w.Failure.At), true
+		return Failed(w.LeaseKey, failures(w.Failure.Count, failedOn(f.View, w)), w.Failure.Error, w.Failure.At), true
 	case g.Name == fsm.SchedulesGroup:
-		return failedSchedule(f.View, w.LeaseKey)
+		return FailedSchedule(f.View, w.LeaseKey)
 	case g.Name == fsm.WorkersGroup:
 		return failedWorkerRun(f.View, w)
 	}
 	return Finding{}, false
+}
+
+// failedOn names the instance of a workload's last failure, which records only the instance ID.
+func failedOn(v *fsm.View, w *fsm.Workload) string {
+	id := w.Failure.InstanceID
+	if s, live := v.Instance(id); live {
+		return nameOf(s.Identity)
+	}
+	if w.Last != nil && w.Last.InstanceID == id {
+		return nameOf(w.Last.Identity)
+	}
+	events, _ := v.Events(fsm.EventID{Revision: w.Failure.Revision})
+	for e := range events {
+		if e.ID.Revision != w.Failure.Revision {
+			break
+		}
+		if e.Who.InstanceID == id {
+			return nameOf(e.Who)
+		}
+	}
+	return id
 }
 
 // lastRun returns the latest run of a job that matches, or nil.
@@ -109,7 +124,9 @@ func PlannerError(v *fsm.View, group string) string {
 	return ""
 }
 
-func failedSchedule(v *fsm.View, key string) (_ Finding, ok bool) {
+// FailedSchedule returns the finding for the schedule with the given lease key, if its last run
+// failed or was lost.
+func FailedSchedule(v *fsm.View, key string) (_ Finding, ok bool) {
 	r := lastRun(v, key, func(r *fsm.JobRun) bool { return r.Outcome != fsm.OutcomeStarted && r.Outcome != fsm.OutcomeSkipped })
 	switch {
 	case r == nil:

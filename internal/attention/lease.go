@@ -11,7 +11,7 @@ const (
 	// recoveredAfter is how long a key outside groups stays listed after a failure, and after
 	// the start of the retry. It matches the default for workloads.
 	recoveredAfter = time.Minute
-	// maxKeys limits each set of keys outside groups that is examined.
+	// maxKeys limits each set of keys that is followed or examined.
 	maxKeys = 10_000
 )
 
@@ -21,6 +21,7 @@ type leaseWatch struct {
 	cursor   fsm.EventID
 	stopping map[string]bool // keys whose lease is unreleased
 	failed   map[string]*keyFailure
+	crashed  crashWatch
 }
 
 // keyFailure is the latest of the consecutive failures of a key.
@@ -43,10 +44,14 @@ func (w *leaseWatch) advance(f Facts, now time.Duration, live bool) {
 		}
 	}
 	for e := range events {
-		until := now + recoveredAfter
+		at := now
 		if !live {
-			until -= f.Now.Sub(time.Unix(0, e.At)).Abs()
+			at -= f.Now.Sub(time.Unix(0, e.At)).Abs()
 		}
+		if now-at < minCrashes*crashMemory { // older crashes would only fill the set
+			w.crashed.note(e, at)
+		}
+		until := at + recoveredAfter
 		switch e.Type {
 		case fsm.EventWorkloadStuck, fsm.EventLeaseTransferring:
 			if l, ok := f.View.Lease(e.Key); ok {
@@ -99,6 +104,7 @@ func inGroup(v *fsm.View, key string) bool {
 
 // findings returns the current findings, and forgets the keys that have recovered.
 func (w *leaseWatch) findings(f Facts, now time.Duration) (all []Finding) {
+	all = w.crashed.findings(f.View, now)
 	for key := range w.stopping {
 		if l, ok := f.View.Lease(key); ok {
 			if found, ok := f.unreleased(l); ok {

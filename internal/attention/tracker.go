@@ -66,7 +66,7 @@ type onset struct {
 
 // NewTracker returns a Tracker that has seen nothing.
 func NewTracker() *Tracker {
-	return &Tracker{leases: leaseWatch{stopping: map[string]bool{}, failed: map[string]*keyFailure{}}}
+	return &Tracker{leases: leaseWatch{stopping: map[string]bool{}, failed: map[string]*keyFailure{}, crashed: crashWatch{}}}
 }
 
 // Update returns the list at the monotonic time now. own holds the findings of this node's
