@@ -168,6 +168,11 @@ func Why(v *fsm.View, group, workload string, own Assigner) (*Explanation, error
 			add("the assigner %s ignores failures, so it is retried on the same member; pin it to try another", pi.group.Settings.Assigner)
 		}
 	}
+	if group == fsm.SchedulesGroup {
+		if f, failed := attention.FailedSchedule(v, w.LeaseKey); failed {
+			add("%s", f.Detail)
+		}
+	}
 	if l := w.Last; l != nil {
 		add("its previous owner was %s, until revision %d (%s)", l.InstanceID, l.Revision, endOf(v, &w))
 	}
@@ -228,6 +233,8 @@ func explainLease(w *fsm.Workload, add func(string, ...any)) {
 	switch {
 	case l.State == fsm.Barred:
 		add("it has no owner: its key is temporarily barred")
+	case l.Stuck != nil && l.State == fsm.Held: // the owner canceled the run, at no recorded revision
+		add("%s reported at revision %d that the run was asked to stop and has not returned; it will not start elsewhere until then", who, l.Stuck.Revision)
 	case l.Stuck != nil:
 		add("%s was asked to stop it at revision %d, but the run has not returned; it will not start elsewhere until then", who, l.ChangedRevision)
 	case l.State == fsm.Revoked:

@@ -182,3 +182,35 @@ func TestWhy_Backoff(t *testing.T) {
 		equal(t, e.Because[0], "it has no owner: the planner, "+a.InstanceID()+", retries it after a delay that grows with each failure", "first reason")
 	})
 }
+
+func TestWhy_StuckUnderAHeldLease(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		a := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1")}).join("a")
+		settle()
+		l, _ := w.View().Lease("g/w1")
+		do(t, w, &fsm.RecordStuck{Key: l.Key, Token: l.Token, SessionId: l.SessionID})
+		l, _ = w.View().Lease(l.Key)
+		e, err := coord.Why(w.View(), "g", "w1", nil)
+		equal(t, err, nil, "error")
+		if want := fmt.Sprintf("%s reported at revision %d that", a.InstanceID(), l.Stuck.Revision); !strings.HasPrefix(e.Because[0], want) {
+			t.Errorf("got %q, want the prefix %q", e.Because[0], want)
+		}
+	})
+}
+
+func TestWhy_FailedSchedule(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		session, key := w.Client("x").SessionID(), fsm.WorkloadKey(fsm.SchedulesGroup, "report")
+		do(t, w, &fsm.JoinGroup{Group: fsm.SchedulesGroup, SessionId: session, CatalogHash: putCatalog(t, w, "report"), Embedded: true, Settings: &fsm.GroupSettings{}})
+		do(t, w, &fsm.Acquire{Key: key, SessionId: session})
+		l, _ := w.View().Lease(key)
+		for _, outcome := range []string{fsm.OutcomeFailed, fsm.OutcomeSucceeded} {
+			do(t, w, &fsm.RecordJob{Key: key, Token: l.Token, Outcome: outcome, Detail: "disk full"})
+			e, err := coord.Why(w.View(), fsm.SchedulesGroup, "report", nil)
+			equal(t, err, nil, "error")
+			if slices.Contains(e.Because, "its last run failed on x: disk full") != (outcome == fsm.OutcomeFailed) {
+				t.Errorf("after a run that %s: %q", outcome, e.Because)
+			}
+		}
+	})
+}
