@@ -61,7 +61,10 @@ func (l *Lease) watch(timeout time.Duration, stopped <-chan struct{}) {
 			return
 		}
 		cause := stall.Cause(timeout)
-		l.cancelStalled(cause, worker.Stack())
+		if !l.cancelStalled(cause, worker.Stack()) {
+			// The cluster would count a report that begins with "stalled: " as a failure.
+			cause = fmt.Errorf("no heartbeat for %v while stopping", timeout)
+		}
 		if syncutil.Sleep(ctx, stuckAfter) == nil {
 			l.reportStuck(ctx, cause, worker.Stack())
 		}
@@ -70,17 +73,18 @@ func (l *Lease) watch(timeout time.Duration, stopped <-chan struct{}) {
 
 // cancelStalled cancels the work as failed, unless it has been cancelled for another reason. The
 // lease is still renewed, because the work may be alive.
-func (l *Lease) cancelStalled(cause error, stack string) {
+func (l *Lease) cancelStalled(cause error, stack string) (cancelled bool) {
 	c := l.s.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if l.ctx.Err() != nil {
-		return
+		return false
 	}
 	l.failure = describeStall(cause, stack)
 	l.cancel(cause)
 	l.drain(cause)
 	c.cfg.Logger.Warn("run stalled", "key", l.key, "token", l.token, "error", cause, "stack", stack)
+	return true
 }
 
 // describeStall returns the text of the failure, as one line.

@@ -109,8 +109,22 @@ func TestAcquire_Stalls(t *testing.T) {
 		must(t, l.Release(t.Context()))
 		<-next
 		var failed struct{ Events []struct{ Detail string } }
-		c.call("GET", "/v1/events/recent?type=workload.failed", "", &failed)
+		c.call("GET", "/v1/events/recent?consistency=linearizable&type=workload.failed", "", &failed)
 		equal(t, "failures", len(failed.Events), 1)
 		wantStall(t, failed.Events[0].Detail)
+	})
+}
+
+func TestAcquire_SlowCleanupIsNoFailure(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		l := c.client(Config{}).take("k", WithStallTimeout(2*time.Second))
+		l.cancel(context.Canceled)
+		time.Sleep(4 * time.Second)
+		must(t, l.Release(t.Context()))
+		for event, want := range map[string]int{"workload.stuck": 1, "workload.failed": 0} {
+			var got struct{ Events []struct{} }
+			c.call("GET", "/v1/events/recent?consistency=linearizable&type="+event, "", &got)
+			equal(t, event, len(got.Events), want)
+		}
 	})
 }

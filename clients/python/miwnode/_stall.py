@@ -64,10 +64,15 @@ class StallWatch:
         self._check()
 
     def _watch(self) -> None:
-        cause = f"stalled: no heartbeat for {self._timeout:g}s"
+        silence = f"no heartbeat for {self._timeout:g}s"
         with suppress(ClosedError, SessionLostError):
             self._wait_for_stall()
-            self._cancel(cause)
+            if self._lease.should_stop:  # for another reason
+                # The cluster would count "stalled: " as a failure.
+                cause = f"{silence} while stopping"
+            else:
+                cause = f"stalled: {silence}"
+                self._cancel(cause)
             self._sleep(_STUCK_AFTER)
             self._report_stuck(cause)
 
@@ -85,8 +90,6 @@ class StallWatch:
     def _cancel(self, cause: str) -> None:
         """Stop the work as failed. It may be alive, so it keeps the lease."""
         lease, stack = self._lease, self._stack()
-        if lease.should_stop:  # for another reason
-            return
         calls = " < ".join(
             f"{f.name} ({os.path.basename(f.filename)}:{f.lineno})"
             for f in reversed(stack)) or "(stack unknown)"

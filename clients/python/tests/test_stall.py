@@ -81,6 +81,15 @@ class StallTest(TestCase):
         self.assertGreater(retry.token, lease.token)
         self.assertIn("stalled: ", self.failure(lease.key))
 
+    def test_slow_cleanup_is_no_failure(self):
+        with self.client.lease(self.name, stall_timeout=0.2) as lease:
+            lease._ask_to_stop()
+            eventually(
+                "it is stuck", lambda: self.node.lease(lease.key).get("stuck"))
+            self.assertRegex(
+                self.node.lease(lease.key)["stuck"]["detail"],
+                "^no heartbeat for 0.2s while stopping")
+
     def test_heartbeats_and_a_pause_are_no_stall(self):
         child = self.python(self.node.socket, f"""
             lease = miwnode.Client().acquire("{self.name}", stall_timeout=1)
