@@ -152,3 +152,16 @@ func TestLimitAcrossQueues(t *testing.T) {
 		}
 	})
 }
+
+func TestWarningsOnly_WaitReachesTheDestination(t *testing.T) {
+	var out strings.Builder
+	root := Wrap(slog.New(slog.NewTextHandler(&out, nil)))
+	log := Wrap(WarningsOnly(root)).With("key", "k")
+	root.Info("kept")
+	log.Info("routine")
+	log.Warn("kept")
+	Wait(log, time.Minute)
+	if got := out.String(); strings.Count(got, "kept") != 2 || strings.Contains(got, "routine") {
+		t.Errorf("got %q, want only the two kept records", got)
+	}
+}

@@ -17,7 +17,7 @@ func Wrap(l *slog.Logger) *slog.Logger {
 		return slog.New(slog.DiscardHandler)
 	}
 	if h, ok := l.Handler().(*handler); ok {
-		return slog.New(&handler{queue: h.queue, target: h.target, demoted: h.demoted})
+		return slog.New(&handler{queue: h.queue, target: h.target, demoted: h.demoted, quiet: h.quiet})
 	}
 	return slog.New(&handler{queue: &queue{root: l.Handler()}, target: &target{handler: l.Handler()}, owner: true})
 }
@@ -27,6 +27,16 @@ func Demote(l *slog.Logger, messages ...string) *slog.Logger {
 	l = Wrap(l)
 	if h, ok := l.Handler().(*handler); ok {
 		h.demoted = slices.Concat(h.demoted, messages)
+	}
+	return l
+}
+
+// WarningsOnly is like [Wrap], but the result drops records below Warn. A filtering
+// handler around l would hide its queue from [Wait].
+func WarningsOnly(l *slog.Logger) *slog.Logger {
+	l = Wrap(l)
+	if h, ok := l.Handler().(*handler); ok {
+		h.quiet = true
 	}
 	return l
 }
@@ -71,11 +81,15 @@ type handler struct {
 	owner  bool // it derives from the call of Wrap that created the queue
 
 	demoted []string // messages that are logged at Debug
+	quiet   bool     // records below Warn are dropped
 }
 
 // Enabled asks only handlers that are known not to block. For all others the
 // queue's goroutine filters the records.
 func (h *handler) Enabled(ctx context.Context, level slog.Level) bool {
+	if h.quiet && level < slog.LevelWarn {
+		return false
+	}
 	switch root := h.queue.root; root.(type) {
 	case *slog.TextHandler, *slog.JSONHandler:
 		return root.Enabled(ctx, level)
@@ -108,7 +122,7 @@ func (h *handler) WithGroup(name string) slog.Handler {
 }
 
 func (h *handler) with(derive func(slog.Handler) slog.Handler) slog.Handler {
-	return &handler{queue: h.queue, target: &target{parent: h.target, derive: derive}, owner: h.owner, demoted: h.demoted}
+	return &handler{queue: h.queue, target: &target{parent: h.target, derive: derive}, owner: h.owner, demoted: h.demoted, quiet: h.quiet}
 }
 
 // target is the user's handler with attributes and groups, which the queue's

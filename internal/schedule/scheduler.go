@@ -166,7 +166,7 @@ func (s *Scheduler) coordinate(ctx context.Context) error {
 	}
 	co, err := coord.NewCoordinator(s.c, g, s.hold, func(c *coord.CoordinatorConfig) {
 		c.Prepare, c.PrepareTimeout = s.awaitIdle, math.MaxInt64
-		c.Stuck, c.Logger = s.cfg.Stuck, slog.New(warningsOnly{s.log.Handler()})
+		c.Stuck, c.Logger = s.cfg.Stuck, asynclog.WarningsOnly(s.log) // its "runs" are not scheduled runs
 	})
 	if err != nil {
 		return err
@@ -215,19 +215,4 @@ func (s *Scheduler) awaitIdle(ctx context.Context, w coord.Workload) error {
 			return context.Cause(ctx)
 		}
 	}
-}
-
-// warningsOnly drops the Coordinator's routine records, whose "runs" are not scheduled runs.
-type warningsOnly struct{ slog.Handler }
-
-func (h warningsOnly) Enabled(ctx context.Context, level slog.Level) bool {
-	return level >= slog.LevelWarn && h.Handler.Enabled(ctx, level)
-}
-
-func (h warningsOnly) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return warningsOnly{h.Handler.WithAttrs(attrs)}
-}
-
-func (h warningsOnly) WithGroup(name string) slog.Handler {
-	return warningsOnly{h.Handler.WithGroup(name)}
 }
