@@ -2,6 +2,7 @@ package usercode
 
 import (
 	"bytes"
+	"cmp"
 	"path"
 	"runtime"
 	"strings"
@@ -74,11 +75,12 @@ func dumpAll() []byte {
 //
 //	sync.(*Mutex).Lock (mutex.go:46) < main.send (main.go:31)
 //
-// It leaves out the runtime's internals and the callers of [Run]. Text that is not a stack is
-// returned unchanged.
+// It leaves out the runtime's internals, the callers of [Run], and the calls by which this module
+// reached the application's code. Text that is not a stack is returned unchanged.
 func Summary(stack string) string {
 	var calls []string
 	function := ""
+	end := 0 // of the application's outermost call in calls
 	for line := range strings.Lines(stack) {
 		position, ok := strings.CutPrefix(line, "\t")
 		if !ok {
@@ -93,14 +95,23 @@ func Summary(stack string) string {
 			break
 		}
 		if name == "panic" {
-			calls = nil // the calls so far handle the panic
+			calls, end = nil, 0 // the calls so far handle the panic
 		} else if !strings.HasPrefix(function, "internal/") && !strings.HasPrefix(name, "usercode.") {
 			position, _, _ = strings.Cut(strings.TrimSpace(position), " +0x")
 			calls = append(calls, name+" ("+path.Base(position)+")")
+			if !isOwn(function, position) {
+				end = len(calls)
+			}
 		}
 	}
 	if len(calls) == 0 {
 		return stack
 	}
-	return strings.Join(calls, " < ")
+	return strings.Join(calls[:cmp.Or(end, len(calls))], " < ")
+}
+
+// isOwn reports whether a call is in this module, and not in one of its tests.
+func isOwn(function, position string) bool {
+	const module = "github.com/miwnode/miwnode"
+	return (strings.HasPrefix(function, module+".") || strings.HasPrefix(function, module+"/")) && !strings.Contains(position, "_test.go:")
 }
