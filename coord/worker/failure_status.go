@@ -38,9 +38,6 @@ const (
 // failures to be cleared.
 const recoveryFactor = 10
 
-// runsKey returns the key of the job that records a worker's failed runs.
-func runsKey(id string) string { return attention.WorkerRunsKey(id) }
-
 // failureStatus returns the FailureStatus of w, or nil if w is not known to be failing.
 func failureStatus(v *fsm.View, w Worker) *FailureStatus {
 	if !w.Wanted() {
@@ -84,7 +81,7 @@ func grantFailureStatus(v *fsm.View, id string) *FailureStatus {
 }
 
 func runFailureStatus(v *fsm.View, w Worker) *FailureStatus {
-	job, known := v.Job(runsKey(w.ID))
+	job, known := v.Job(attention.WorkerRunsKey(w.ID))
 	if !known || w.Token == 0 {
 		return nil
 	}
@@ -233,7 +230,7 @@ func (s *supervisor) submitReport(ctx context.Context, report runReport, pending
 // field's limit. Readers then parse the detail.
 func (s *supervisor) recordCommand(report runReport) *fsm.RecordJob {
 	op := &fsm.RecordJob{
-		Key: runsKey(s.id), LeaseKey: s.lease.Key(), Token: s.lease.Token(),
+		Key: attention.WorkerRunsKey(s.id), LeaseKey: s.lease.Key(), Token: s.lease.Token(),
 		Outcome: report.outcome, Detail: report.detail, Failure: report.failure,
 	}
 	if fsm.Check(op, s.c.View().Cluster().Version) != nil {
