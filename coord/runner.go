@@ -257,6 +257,7 @@ func (r *Runner) Run(ctx context.Context) error {
 
 // loop acquires the key, holds it and applies the restart policy, until Run must return.
 func (r *Runner) loop(ctx context.Context, mon *sessionMonitor) error {
+	r.resumeBackoff(ctx, mon)
 	failures := 0
 	for {
 		if ctx.Err() != nil {
@@ -299,6 +300,9 @@ func (r *Runner) loop(ctx context.Context, mon *sessionMonitor) error {
 		}
 		failures++
 		if r.cfg.Restart == RestartNever || r.cfg.MaxFailures > 0 && failures >= r.cfg.MaxFailures {
+			if errors.Is(end.failure, ErrStalled) { // the error lacks the whole stack
+				r.events.emit(slog.LevelWarn, "run failed; stopping", nil, slog.Any("error", end.failure), stallStack(end.failure))
+			}
 			return &FailedError{Key: r.key, Failures: failures, Err: end.failure}
 		}
 		delay := r.cfg.Backoff.Delay(failures, rand.Float64())

@@ -50,6 +50,12 @@ func (r *Runner) hold(ctx context.Context, mon *sessionMonitor, g *grant) holdRe
 				return h.run.id.Load()
 			},
 			busy: func() bool { return h.run != nil && h.run.inProgress() },
+			killMargin: func() time.Duration {
+				if h.run == nil {
+					return 0
+				}
+				return h.run.killMargin()
+			},
 		},
 	}
 	unwatch := h.stopper.begin()
@@ -212,7 +218,7 @@ func (h *leaseHold) release(ctx context.Context, end holdResult) {
 		failure = end.beginErr // otherwise the planner would grant it again immediately
 	}
 	if failure != nil && h.r.planned { // otherwise Runner.loop reports it
-		h.r.events.emit(slog.LevelWarn, "run failed; the group will retry it", nil, slog.Uint64("token", h.lease.Token()), slog.Any("error", failure))
+		h.r.events.emit(slog.LevelWarn, "run failed; the group will retry it", nil, slog.Uint64("token", h.lease.Token()), slog.Any("error", failure), stallStack(failure))
 	}
 	err := h.lease.grant.releaseWithFailure(ctx, limit, failure)
 	if h.stopper.state.isLost && (errors.Is(err, fsm.ErrStaleToken) || errors.Is(err, fsm.ErrSessionExpired)) {
@@ -236,15 +242,21 @@ func failureAttrs(err error) []slog.Attr {
 	return attrs
 }
 
-// stackOf returns the stack of a panic or a stall, and "" for any other error.
+// stackOf returns the stack of a panic, and "" for any other error.
 func stackOf(err error) string {
 	if p, ok := errors.AsType[*PanicError](err); ok && p != nil {
 		return string(p.Stack)
 	}
-	if s, ok := errors.AsType[*stalledRun](err); ok {
-		return s.stack
-	}
 	return ""
+}
+
+// stallStack returns the stack of a stall as a log attribute. For any other error it returns the
+// empty attribute, which handlers omit.
+func stallStack(err error) slog.Attr {
+	if s, ok := errors.AsType[*stalledRun](err); ok && s.stack != "" {
+		return slog.String("stack", s.stack)
+	}
+	return slog.Attr{}
 }
 
 // moveLevel returns the log level of a grant and of its release, the only events of healthy work
@@ -320,5 +332,5 @@ func (r *Runner) failed(err error, failures int, delay time.Duration) {
 	})
 	f := r.cfg.Hooks.Failed
 	r.events.emit(slog.LevelWarn, "run failed; queueing again after backoff", hook(f != nil, func() { f(err, failures, delay) }),
-		slog.Any("error", err), slog.Int("failures", failures), slog.Duration("delay", delay))
+		slog.Any("error", err), slog.Int("failures", failures), slog.Duration("delay", delay), stallStack(err))
 }

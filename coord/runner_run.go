@@ -28,6 +28,7 @@ type run struct {
 	id        atomic.Uint64                      // the node's ID of the run; 0 before Begin
 	goroutine atomic.Pointer[usercode.Goroutine] // the one that calls the work
 	external  atomic.Bool                        // see runwatch.External
+	expiring  atomic.Bool                        // Cancellation is waiting for the kill timeout
 	hung      chan<- hang                        // to the stop controller
 	done      chan struct{}
 

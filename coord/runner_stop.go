@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,6 +59,8 @@ type stopState struct {
 	isLost      bool // another process may get the key without a release by this one
 	forced      bool
 	stalled     *stalledRun // nil unless the run has stalled
+	// lateStall is a stall during the kill timeout. It counts only if the run outlasts that.
+	lateStall *stalledRun
 }
 
 // pendingExit is the state of an exit that waits for the cluster to record the stuck run, so that
@@ -94,6 +97,8 @@ type stopCallbacks struct {
 	stack func() func() string
 	runID func() uint64 // the node's ID of the run, or 0
 	busy  func() bool   // reports whether work may be running
+	// killMargin returns the time that the work has to return beyond the kill timeout.
+	killMargin func() time.Duration
 }
 
 const stuckReportInterval = time.Minute
@@ -310,7 +315,7 @@ func (sc *stopController) cancelRun(cause error) {
 	}
 	sc.drain, sc.halt, sc.handoverWait = nil, nil, handoverWait{}
 	sc.lease.cancel(cause)
-	sc.kill = time.After(sc.killTimeout)
+	sc.kill = time.After(sc.killTimeout + sc.on.killMargin())
 	sc.on.cancelled(cause)
 }
 
@@ -320,6 +325,8 @@ func (sc *stopController) stopHung(h hang) {
 	stalled, ok := errors.AsType[*stalledRun](h.cause)
 	switch {
 	case sc.state.isLost: // forceStop has the deadline
+	case ok && sc.state.isCancelled && !sc.state.isStuck:
+		sc.state.lateStall = stalled
 	case ok:
 		sc.state.stalled = stalled
 		sc.cancelRun(stalled)
@@ -370,6 +377,7 @@ func (sc *stopController) reportStuck() {
 		return
 	}
 	sc.state.isStuck = true
+	sc.state.stalled = cmp.Or(sc.state.stalled, sc.state.lateStall)
 	switch stalled := sc.state.stalled; {
 	case sc.state.isLost:
 		sc.enforce(PolicyReport) // forceStop applies the WhenLost policy later
@@ -472,6 +480,8 @@ func (l *Lease) watch(o acquireOptions) {
 			stack: func() func() string { return func() string { return callers(h.acquiredAt) } },
 			runID: func() uint64 { return h.run },
 			busy:  func() bool { return true },
+
+			killMargin: func() time.Duration { return 0 },
 		},
 	}
 	defer sc.begin()()

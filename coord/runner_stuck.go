@@ -134,8 +134,12 @@ func (r StuckRun) exitMessage() string {
 	if r.HeldUp > 0 {
 		before = fmt.Sprintf("; the process had been stopped or starved for %v before", r.HeldUp)
 	}
-	return fmt.Sprintf("exiting with code %d: the work of %q (token %d) did not return within %v of being asked to stop (%v), and cannot be stopped any other way%s",
-		ExitCode, r.Key, r.Token, r.Age, r.Cause, before)
+	lost := ""
+	if r.Lost { // Cause may be an earlier reason, which alone would not end the process
+		lost = "; its lease was revoked or lost, so another process may start the work"
+	}
+	return fmt.Sprintf("exiting with code %d: the work of %q (token %d) did not return within %v of being asked to stop (%v), and cannot be stopped any other way%s%s",
+		ExitCode, r.Key, r.Token, r.Age, r.Cause, lost, before)
 }
 
 // attrs returns the log attributes of r.

@@ -24,6 +24,10 @@ func TestStuck_ExitIsReportedOnStderr(t *testing.T) {
 	if got, want := run.exitMessage(), want+"; the process had been stopped or starved for 12s before"; got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
+	run.HeldUp, run.Lost = 0, true
+	if got, want := run.exitMessage(), want+"; its lease was revoked or lost, so another process may start the work"; got != want {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
 	if s := (StuckConfig{}).withDefaults(nil, PolicyExit); s.stderr != os.Stderr {
 		t.Errorf("the default takes the line to %v, want standard error", s.stderr)
 	}

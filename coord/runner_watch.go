@@ -58,6 +58,13 @@ func (e *run) Stalls(timeout time.Duration) (returned func()) {
 		if !stall.Wait(calling.Done(), timeout, e.lease.pulse.Take) {
 			return nil
 		}
+		if e.expiring.Load() { // cancelled work keeps its kill timeout
+			select {
+			case <-calling.Done():
+				return nil
+			case <-e.ctx.Done():
+			}
+		}
 		s := &stalledRun{timeout: timeout, external: e.external.Load()}
 		if !s.external {
 			s.stack = e.stack()
@@ -75,7 +82,12 @@ func (e *run) Cancellation(ctx context.Context, exit bool) (returned func()) {
 		case <-ctx.Done():
 		}
 		// If the whole run was cancelled, the stop controller has started its own kill timeout.
-		if e.ctx.Err() != nil && !exit || syncutil.Sleep(calling, e.r.cfg.Drain.KillTimeout) != nil {
+		if e.ctx.Err() != nil && !exit {
+			return nil
+		}
+		e.expiring.Store(true)
+		defer e.expiring.Store(false)
+		if syncutil.Sleep(calling, e.r.cfg.Drain.KillTimeout+e.killMargin()) != nil {
 			return nil
 		}
 		return &hang{cause: context.Cause(ctx), exit: exit}
@@ -84,6 +96,15 @@ func (e *run) Cancellation(ctx context.Context, exit bool) (returned func()) {
 
 // External implements runwatch.Run.
 func (e *run) External() { e.external.Store(true) }
+
+// killMargin returns how long after the kill timeout the run counts as stuck. External work is
+// killed only at that timeout, and needs time to end.
+func (e *run) killMargin() time.Duration {
+	if e.external.Load() {
+		return stopBudgetOf(e.r.c)
+	}
+	return 0
+}
 
 // watch makes the calling goroutine the one whose stack is reported, and runs detect beside it
 // until returned is called. It passes a result of detect to the stop controller, in which case the

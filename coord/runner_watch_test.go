@@ -3,7 +3,10 @@ package coord_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"regexp"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -13,6 +16,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/coordtest"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/runwatch"
 )
 
 // wantFailure checks the first failure of key that the cluster has recorded.
@@ -134,6 +138,108 @@ func TestStall_CountsAsFailure(t *testing.T) {
 		time.Sleep(7 * time.Minute)
 		if failed, ok := errors.AsType[*coord.FailedError](r.stop()); !ok || failed.Failures != 3 || !errors.Is(failed, coord.ErrStalled) {
 			t.Errorf("got %v, want three stalls", r.err)
+		}
+	})
+}
+
+func TestStall_IsLoggedOnce(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		var log strings.Builder
+		r := run(t, coord.NewRunner(w.Join("a"), "k", untilDone, func(c *coord.RunnerConfig) {
+			c.StallTimeout, c.MaxFailures = 2*time.Second, 2
+			c.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		}))
+		time.Sleep(10 * time.Second)
+		wantErr(t, r.stop(), coord.ErrStalled)
+		equal(t, strings.Count(log.String(), "\n"), 2, "lines")
+		equal(t, strings.Count(log.String(), `stack="goroutine`), 2, "stacks")
+		wantFailure(t, w, "k", `at coord_test\.untilDone \S+$`)
+	})
+}
+
+// The work is cancelled after a second, with the whole run or alone as in a reload. It then has a
+// kill timeout of 5 s, whatever its stall timeout.
+func TestStall_CancelledWorkKeepsItsKillTimeout(t *testing.T) {
+	for _, tc := range []struct {
+		name            string
+		cleanup         time.Duration
+		external, stuck bool
+	}{
+		{"in_time", 4900 * time.Millisecond, false, false},
+		{"late", 8 * time.Second, false, true},
+		{"killed", 5100 * time.Millisecond, true, false},
+		{"survives_the_kill", 8 * time.Second, true, true},
+	} {
+		for _, scope := range []string{"run", "call"} {
+			t.Run(tc.name+"/"+scope, func(t *testing.T) {
+				bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+					var stuck, failed, exited atomic.Bool
+					r := run(t, coord.NewRunner(w.Join("a"), "k", func(ctx context.Context, _ *coord.Lease) error {
+						if tc.external {
+							runwatch.External(ctx)
+						}
+						if scope == "call" {
+							call, cancel := context.WithTimeout(ctx, time.Second)
+							defer cancel()
+							defer runwatch.Cancellation(call, false)()
+						}
+						time.Sleep(time.Second + tc.cleanup)
+						return nil
+					}, func(c *coord.RunnerConfig) {
+						c.StallTimeout, c.Restart = 2*time.Second, coord.RestartNever
+						c.Drain.Timeout, c.Drain.KillTimeout = time.Second, 5*time.Second
+						c.Stuck.Exit = func(int) { exited.Store(true) }
+						c.Hooks.Stuck = func(coord.StuckRun) { stuck.Store(true) }
+						c.Hooks.Returned = func(_ *coord.Lease, err error, _ time.Duration) { failed.Store(err != nil) }
+					}))
+					if synctest.Wait(); scope == "run" {
+						r.cancel()
+					}
+					time.Sleep(10 * time.Second)
+					_ = r.stop()
+					equal(t, stuck.Load(), tc.stuck, "stuck")
+					equal(t, failed.Load(), tc.stuck, "failed")
+					equal(t, exited.Load(), tc.stuck && !tc.external, "exited")
+				})
+			})
+		}
+	}
+}
+
+func TestStall_NewRunnerContinuesTheBackoff(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		for i, step := range []struct {
+			down, wantDelay, works time.Duration // in seconds
+			returns                bool
+		}{
+			{},
+			{},
+			{wantDelay: 2},
+			{wantDelay: 4},
+			{down: 3, wantDelay: 5},
+			{wantDelay: 10, works: 11},
+			{},
+			{wantDelay: 2, returns: true},
+			{},
+			{},
+		} {
+			time.Sleep(step.down * time.Second)
+			began := time.Now()
+			err := coord.NewRunner(w.Join(strconv.Itoa(i)), "k", func(ctx context.Context, l *coord.Lease) error {
+				equal(t, time.Since(began), step.wantDelay*time.Second, "delay")
+				for range step.works {
+					time.Sleep(time.Second)
+					l.Heartbeat()
+				}
+				if step.returns {
+					return nil
+				}
+				return untilDone(ctx, l)
+			}, func(c *coord.RunnerConfig) {
+				c.StallTimeout, c.Restart = 2*time.Second, coord.RestartNever
+				c.Backoff = coord.Backoff{Max: 10 * time.Second, Jitter: -1}
+			}).Run(t.Context())
+			equal(t, errors.Is(err, coord.ErrStalled), !step.returns, "stalled")
 		}
 	})
 }

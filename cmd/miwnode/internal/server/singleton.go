@@ -20,6 +20,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/runwatch"
 	"github.com/miwnode/miwnode/internal/service"
 	"github.com/miwnode/miwnode/internal/stall"
 	"github.com/miwnode/miwnode/node"
@@ -80,6 +81,7 @@ func (c *command) run(ctx context.Context, l lease) error {
 // execute runs the command with the directory, input, additional variables and Linger of spec,
 // and logs its output. It fails only if the command cannot be started, or stalls.
 func (c *command) execute(ctx context.Context, l lease, spec guard.Spec) (_ guard.Status, stopRequested bool, _ error) {
+	runwatch.External(ctx)
 	stalls, err := cmdutil.NewStallWatch(c.stallTimeout, filepath.Dir(c.addr))
 	if err != nil {
 		return guard.Status{}, false, err
