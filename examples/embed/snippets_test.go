@@ -15,7 +15,7 @@ import (
 
 // The functions in this file hold the snippets of docs/. They are compiled but not run, and
 // TestDocs_GoSnippetsAreCompiled compares the pages with them.
-var _ = []any{overview, configure, mount, serveAPI, acquire, group, outbox}
+var _ = []any{overview, configure, mount, serveAPI, acquire, group, groupOptions, outbox}
 
 func overview(ctx context.Context, keys []string, consume func(context.Context, string, *miwnode.Lease) error, report func(context.Context, miwnode.ScheduleRun) error) error {
 	app, err := miwnode.New(miwnode.FromEnv())
@@ -104,7 +104,15 @@ func outbox(app *miwnode.App, messages <-chan string, send func(context.Context,
 			case <-time.After(10 * time.Second): // idle work is not hung
 			case <-l.Draining():
 				return nil
+			case <-ctx.Done():
+				return context.Cause(ctx)
 			}
 		}
 	}, func(c *miwnode.SingletonConfig) { c.StallTimeout = time.Minute })
+}
+
+func groupOptions(app *miwnode.App, consume func(context.Context, string, *miwnode.Lease) error) {
+	app.Group("shards", []string{"eu", "us"}, func(ctx context.Context, key string, l *miwnode.Lease) error {
+		return consume(ctx, key, l)
+	}, func(c *miwnode.GroupConfig) { c.DrainTimeout = time.Minute })
 }
