@@ -252,7 +252,8 @@ func (p *Processes) Command(node string, argv ...string) *exec.Cmd {
 			cmd.Env = append(cmd.Env, v)
 		}
 	}
-	cmd.Env = append(cmd.Env, markVariable+"="+p.s.Dir+"/"+node)
+	// A killed node leaves its heartbeat files in TMPDIR.
+	cmd.Env = append(cmd.Env, markVariable+"="+p.s.Dir+"/"+node, "TMPDIR="+p.s.Dir)
 	cmd.SysProcAttr = sysproc.NewGroup()
 	return cmd
 }
