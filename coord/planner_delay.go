@@ -106,7 +106,7 @@ func (ad *assignDelay) reason(w *fsm.Workload, pi *planInput) string {
 		return "instances are still joining"
 	}
 	// A workload that has had an owner since its failure has already waited.
-	if f := w.Failure; f != nil && (w.Last == nil || w.Last.Revision <= f.Revision) {
+	if f := w.Failure; endedInFailure(w) {
 		s, tries := ad.first(f.Revision, f.At), f.Count
 		if pi.hasAlternative(f.InstanceID, w.Spec) {
 			tries--

@@ -70,14 +70,18 @@ func (t failureTracker) note(workload string, f *fsm.Failure, site string) *fail
 
 // endedInFailure reports whether the workload's previous grant ended with its latest failure.
 func endedInFailure(w *fsm.Workload) bool {
-	return w.Failure != nil && w.Last != nil && w.Last.Revision == w.Failure.Revision
+	f := w.Failure
+	if f == nil || w.Lease != nil && w.Lease.AcquiredRevision < f.Revision {
+		return false
+	}
+	return w.Last == nil || w.Last.Revision <= f.Revision // a full state does not update Last
 }
 
 // failureSite returns the ID of the instance on which the workload last failed. If the failure ended
 // a node's process, it returns the ID of that node, which comes back as a new instance.
 func failureSite(w *fsm.Workload) string {
-	if endedInFailure(w) && !w.Last.Client && orphaned(w.Last.Reason) {
-		return w.Last.NodeID
+	if l := w.Last; l != nil && l.Revision == w.Failure.Revision && !l.Client && orphaned(l.Reason) {
+		return l.NodeID
 	}
 	return w.Failure.InstanceID
 }

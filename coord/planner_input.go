@@ -28,7 +28,8 @@ type planInput struct {
 	unstable map[string]bool         // workloads whose runs have failed recently
 	// reserved holds the waiting workloads that are in problem only to keep their places.
 	reserved []int
-	// unprepared counts workloads that stayed with their owner because a successor's Prepare failed.
+	// unprepared counts running workloads whose failure ended no grant, such as a successor's
+	// failed Prepare.
 	unprepared int
 }
 
@@ -54,9 +55,9 @@ func newPlanInput(v *fsm.View, g *fsm.Group, wait delayFunc) *planInput {
 	for w := range g.Workloads("") {
 		if w.Failure != nil {
 			pi.failures[w.Key], pi.failedOn[w.Key] = w.Failure, failureSite(&w)
-			if l := w.Lease; l == nil || w.Failure.Revision <= l.AcquiredRevision {
+			if endedInFailure(&w) {
 				pi.unstable[w.Key] = true
-			} else if l.State == fsm.Held {
+			} else if w.Lease != nil && w.Lease.State == fsm.Held {
 				pi.unprepared++
 			}
 		}

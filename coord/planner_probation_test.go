@@ -129,3 +129,29 @@ func TestPlanner_AvoidsRestartedNode(t *testing.T) {
 		equal(t, len(tried), 3, "nodes tried")
 	})
 }
+
+// Ensures that a failed Prepare, unlike a failed run, does not delay rebalancing.
+func TestPlanner_EvenAfterFailedPrepare(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(4)})
+		m.work = finishing(0)
+		failsFor := func(key string) func(*coord.CoordinatorConfig) {
+			return func(c *coord.CoordinatorConfig) {
+				c.Prepare = func(_ context.Context, x coord.Workload) error {
+					if time.Sleep(100 * time.Millisecond); x.Key == key {
+						return errBroken
+					}
+					return nil
+				}
+			}
+		}
+		m.joinWith("a", m.group, failsFor(""))
+		b := m.joinWith("b", m.group, failsFor(""))
+		m.joinWith("c", m.group, failsFor("w00001"))
+		settle()
+		equal(t, m.watch.running(), "a: w00000 w00003 | b: w00001 | c: w00002", "runs")
+		do(t, w, &fsm.MarkInstance{InstanceId: b.InstanceID(), Mark: fsm.MarkDrain})
+		time.Sleep(50 * time.Second)
+		equal(t, m.watch.count(), "a 2, c 2", "runs after the drain")
+	})
+}
