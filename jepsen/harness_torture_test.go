@@ -286,7 +286,7 @@ func (x *tortureRunner) wrap(command string) string {
 func TestProcessTorture_Hang(t *testing.T) {
 	t.Parallel()
 	x := newTortureRunner(t)
-	args := []string{"--nodes", "3", "--for", "5s", "--network", "loopback", "--nemesis", "hang", "--seed", "1", "--report"}
+	args := []string{"--nodes", "3", "--for", "5s", "--network", "loopback", "--ephemeral", "--nemesis", "hang", "--seed", "1", "--report"}
 	code, out, errOut := x.run(append(args, filepath.Join(t.TempDir(), "report"))...)
 	if code != 0 || !strings.Contains(out, "held    never silently idle") || !strings.Contains(out, " - hang ") {
 		t.Errorf("exit code %d, want 0 after a hang\n%s\n%s", code, out, errOut)

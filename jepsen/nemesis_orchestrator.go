@@ -154,6 +154,9 @@ func (o *orchestrator) current() []replica {
 
 // aim maps the hosts of a step to hosts that have a replica.
 func (o *orchestrator) aim(s Step) Step {
+	if s.Node == "" { // its target is a key
+		return s
+	}
 	all, hosts := o.current(), o.p.Nodes()
 	if s.Node == leader {
 		s.Other = all[slices.Index(hosts, s.Other)%len(all)].host
