@@ -31,11 +31,11 @@ func realNodes(b *testing.B) (nodes []*node.Node) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var all sync.WaitGroup
+	dir := b.TempDir() // before Cleanup, so that it is removed after the nodes have stopped
 	b.Cleanup(func() {
 		cancel()
 		all.Wait()
 	})
-	dir := b.TempDir()
 	for i, addr := range addrs {
 		n, err := node.New(node.Config{DataDir: filepath.Join(dir, strconv.Itoa(i)), Bind: addr, Join: addrs, BootstrapExpect: 3})
 		if err != nil {

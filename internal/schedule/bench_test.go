@@ -30,10 +30,11 @@ func BenchmarkDueTogether(b *testing.B) {
 		return nil
 	})
 	var wg sync.WaitGroup
+	dirs := []string{b.TempDir(), b.TempDir(), b.TempDir()} // removed after the nodes have stopped
 	b.Cleanup(wg.Wait)
 	var join []string
-	for range 3 {
-		n, err := node.New(node.Config{DataDir: b.TempDir(), Bind: "127.0.0.1:0", Join: join})
+	for _, dir := range dirs {
+		n, err := node.New(node.Config{DataDir: dir, Bind: "127.0.0.1:0", Join: join})
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -44,13 +44,13 @@ func cluster(t *testing.T, log *slog.Logger) (members []*member) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var nodes, catalogs sync.WaitGroup
 	working, done := context.WithCancel(ctx)
+	dir := t.TempDir() // before Cleanup, so that it is removed after the nodes have stopped
 	t.Cleanup(func() {
 		done()
 		catalogs.Wait()
 		cancel()
 		nodes.Wait()
 	})
-	dir := t.TempDir()
 	var join []string
 	for i := range 3 {
 		n, err := node.New(node.Config{
