@@ -46,6 +46,10 @@ func errorLevel(msg string, args []any) slog.Level {
 		if connectionEnded(fmt.Sprint(args...)) {
 			return slog.LevelDebug
 		}
+	case "failed to persist vote":
+		if slices.Contains(args, any(raft.ErrRaftShutdown)) { // the node stopped during an election
+			return slog.LevelDebug
+		}
 	case "failed to send snapshot to": // the end that is at fault, if any, logs the cause
 		return slog.LevelInfo
 	}

@@ -6,6 +6,8 @@ import (
 	"net"
 	"strings"
 	"testing"
+
+	"github.com/hashicorp/raft"
 )
 
 // A connection that this node closed causes no warning, but a broken one does.
@@ -33,6 +35,8 @@ func TestErrorLevel(t *testing.T) {
 		{"failed to flush response", []any{"error", errors.New("write: broken pipe")}, slog.LevelDebug},
 		{"failed to heartbeat to", []any{"peer", "n2", "error", errors.New("connection refused")}, slog.LevelDebug},
 		{"failed to send snapshot to", []any{"peer", "n2", "error", errors.New("i/o timeout")}, slog.LevelInfo},
+		{"failed to persist vote", []any{"error", raft.ErrRaftShutdown}, slog.LevelDebug},
+		{"failed to persist vote", []any{"error", errors.New("no space left on device")}, slog.LevelWarn},
 		{"failed to restore snapshot", []any{"error", errors.New("unexpected EOF")}, slog.LevelWarn},
 		{"failed to open snapshot", []any{"id", "2-9", "error", errors.New("CRC mismatch")}, slog.LevelWarn},
 	} {

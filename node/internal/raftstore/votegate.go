@@ -21,7 +21,10 @@ func (s *Store) GateVotes(a *datadir.Admission) raft.StableStore { return voteGa
 // SetUint64 implements raft.StableStore.
 func (g voteGate) SetUint64(key []byte, val uint64) error {
 	if need := g.admission.Get().Index; string(key) == voteTermKey && need > 0 {
-		if r := g.raft.Load(); r == nil || r.LastIndex() < need {
+		switch r := g.raft.Load(); {
+		case r == nil: // raft is starting or stopping
+			return raft.ErrRaftShutdown
+		case r.LastIndex() < need:
 			return datadir.ErrBeforeAdmission
 		}
 	}
