@@ -76,6 +76,43 @@ func TestPlanner_AfterGrantBar(t *testing.T) {
 	})
 }
 
+// fullState drops the grants from each plan until a given time, as a state at its budget does.
+type fullState struct {
+	*coordtest.Instance
+	until time.Time
+}
+
+func (s fullState) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
+	if plan, ok := op.(*fsm.PlanGroup); ok && time.Now().Before(s.until) {
+		plan.Assignments = nil
+	}
+	return s.Instance.Submit(ctx, op)
+}
+
+// Ensures that skipped grants are retried, although nothing in the group changes when there is room.
+func TestPlanner_RetriesSkippedGrants(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		var runs atomic.Int32
+		c := fullState{w.Join("a"), time.Now().Add(time.Minute)}
+		co, err := coord.NewCoordinator(c, coord.Group{Name: "g", Workloads: many(4)}, func(ctx context.Context, _ coord.Workload, _ *coord.Lease) error {
+			runs.Add(1)
+			<-ctx.Done()
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		done := make(chan error)
+		go func() { done <- co.Run(t.Context()) }()
+		t.Cleanup(func() { <-done })
+		time.Sleep(59 * time.Second)
+		equal(t, runs.Load(), 0, "runs while the state is full")
+		equal(t, w.Entries() < 30, true, "the retries are infrequent")
+		time.Sleep(7 * time.Second)
+		equal(t, runs.Load(), 4, "runs once there is room")
+	})
+}
+
 // Ensures that a fleet of three has ten thousand workloads running within a few
 // entries of the log.
 func TestPlanner_TenThousand(t *testing.T) {
