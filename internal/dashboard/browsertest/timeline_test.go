@@ -92,6 +92,17 @@ func TestTimeline(t *testing.T) {
 	hatchBeyondRecentRuns(t, p)
 }
 
+func TestTimeline_StalledWork(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, "--singleton", "mailer=sleep 3600", "--stall-timeout", "1s")
+	p := newTab(t)
+	p.signIn(c.url("node-1")+"/ui/", adminToken)
+	p.see("section", `^Needs attention .*mailer.*no heartbeat for 1s`)
+	p.visit("#/timeline?q=mailer")
+	p.see(".labels", "instances mailer$")
+	p.seeTip(`^mailer: stalled .*no heartbeat for 1s`)
+}
+
 // The cluster keeps 32 runs. If they have all failed, the hatching goes back to the last success.
 func hatchBeyondRecentRuns(t *testing.T, p *tab) {
 	got := eval[string](p, `import("./app/runs.js").then(({runBars}) => {
