@@ -118,7 +118,10 @@ func startOnFixture(t *testing.T, dir string, moved bool) *node.Node {
 	network := memnet.New(1)
 	t.Cleanup(network.Close)
 	host := network.Host("n1")
-	n, err := node.New(node.Config{DataDir: dir, Moved: moved, Network: host, Bind: host.IP() + ":7400", Insecure: true})
+	cfg := node.Config{DataDir: dir, Moved: moved, Network: host, Bind: host.IP() + ":7400", Insecure: true}
+	// The system clock blocks in a read, which would keep the bubble's time from advancing.
+	node.SetTestHooks(&cfg, node.TestHooks{Clock: node.NewTestClock(1, 0)})
+	n, err := node.New(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
