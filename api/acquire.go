@@ -17,23 +17,7 @@ func (c *call) acquire() (any, int, error) {
 	if err := decodeJSON(c.body, &req); err != nil {
 		return nil, 0, err
 	}
-	if req.Key != "" && strings.TrimSpace(req.Key) == "" {
-		return nil, 0, invalid("key must not be blank")
-	}
-	if strings.HasPrefix(req.Key, "miw/") {
-		return nil, 0, invalid("key %q: the prefix miw/ is reserved", req.Key)
-	}
-	if err := c.checkKeys(req.Key); err != nil {
-		return nil, 0, err
-	}
-	if req.Wait < 0 || time.Duration(req.Wait) > maxTimeout {
-		return nil, 0, invalid("wait is %v: it must be between 0s and %v", req.Wait, maxTimeout)
-	}
-	delay, err := millis("lock_delay", req.LockDelay, maxTimeout)
-	if err != nil {
-		return nil, 0, err
-	}
-	hold, err := millis("min_hold", req.MinHold, fsm.MaxMinHold)
+	op, err := c.acquireCommand(req)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -46,9 +30,8 @@ func (c *call) acquire() (any, int, error) {
 	began := time.Now()
 	c.setDeadline(began.Add(c.timeoutOr(time.Duration(req.Wait) + defaultTimeout)))
 	w := pendingAcquire{c: c, req: req, ref: rand.Uint64() | 1}
-	res, err := c.propose(&fsm.Acquire{
-		Key: req.Key, SessionId: req.SessionID, Holder: req.Holder, Wait: req.Wait > 0, LockDelayMs: delay, MinHoldMs: hold, Ask: w.ref,
-	})
+	op.Ask = w.ref
+	res, err := c.propose(op)
 	if err != nil {
 		w.withdrawIfUncertain(err)
 		return nil, 0, withHolder(c.node.View(), err)
@@ -61,6 +44,31 @@ func (c *call) acquire() (any, int, error) {
 		}
 	}
 	return w.deliver(token)
+}
+
+// acquireCommand checks req and returns its command.
+func (c *call) acquireCommand(req AcquireRequest) (*fsm.Acquire, error) {
+	if req.Key != "" && strings.TrimSpace(req.Key) == "" {
+		return nil, invalid("key must not be blank")
+	}
+	if strings.HasPrefix(req.Key, "miw/") {
+		return nil, invalid("key %q: the prefix miw/ is reserved", req.Key)
+	}
+	if err := c.checkKeys(req.Key); err != nil {
+		return nil, err
+	}
+	if req.Wait < 0 || time.Duration(req.Wait) > maxTimeout {
+		return nil, invalid("wait is %v: it must be between 0s and %v", req.Wait, maxTimeout)
+	}
+	delay, err := millis("lock_delay", req.LockDelay, maxTimeout)
+	if err != nil {
+		return nil, err
+	}
+	hold, err := millis("min_hold", req.MinHold, fsm.MaxMinHold)
+	if err != nil {
+		return nil, err
+	}
+	return &fsm.Acquire{Key: req.Key, SessionId: req.SessionID, Holder: req.Holder, Wait: req.Wait > 0, LockDelayMs: delay, MinHoldMs: hold}, nil
 }
 
 // pendingAcquire is an acquire that has been proposed and has no response yet.

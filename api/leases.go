@@ -65,8 +65,11 @@ func (c *call) release() (any, int, error) {
 	if err := decodeJSON(c.body, &req); err != nil {
 		return nil, 0, err
 	}
-	failure := fsm.Clip(req.Failure, fsm.MaxFailureBytes)
-	return c.proposeAndAccept(http.StatusOK, &fsm.Release{Key: req.Key, Token: req.Token, SessionId: req.SessionID, Failure: failure})
+	return c.proposeAndAccept(http.StatusOK, req.command())
+}
+
+func (r ReleaseRequest) command() *fsm.Release {
+	return &fsm.Release{Key: r.Key, Token: r.Token, SessionId: r.SessionID, Failure: fsm.Clip(r.Failure, fsm.MaxFailureBytes)}
 }
 
 // transfer asks the holder to hand the lease to a waiter of another instance.
