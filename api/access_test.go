@@ -55,6 +55,7 @@ var routeRoles = map[string]string{
 
 	"GET /v1/leases":           "admin read client",
 	"POST /v1/leases/acquire":  "admin client",
+	"POST /v1/batch":           "admin client",
 	"POST /v1/leases/release":  "admin client",
 	"POST /v1/leases/stuck":    "admin client",
 	"POST /v1/leases/transfer": "admin",

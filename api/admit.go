@@ -19,6 +19,8 @@ const (
 	mediumBudget    = 8 << 20
 	largeBudget     = 32 << 20
 	leaseListBudget = 16 << 20
+	// batchBudget covers batches from their bodies to their responses.
+	batchBudget = 16 << 20
 	// errorBudget is shared by all roles, because an error that finds no room is only shortened.
 	errorBudget = 4 << 20
 	// pageBytes is the most in one page of a list, not counting its last entry.
@@ -29,6 +31,7 @@ const (
 type share struct {
 	bodies                    *semaphore.Weighted // bytes of bodyBudget
 	medium, large, leaseLists *budget
+	batches                   *budget
 	// The size of a response is unknown until it is built, so only one of each kind is built at a
 	// time. The kinds are separate because an assigner or a collector may be slow.
 	listing, planning, gathering *semaphore.Weighted
@@ -38,7 +41,7 @@ func newShares() map[role]*share {
 	shares := map[role]*share{}
 	for _, r := range append([]role{roleNone}, tokenRoles...) {
 		shares[r] = &share{
-			bodies: semaphore.NewWeighted(bodyBudget),
+			bodies: semaphore.NewWeighted(bodyBudget), batches: newBudget(batchBudget),
 			medium: newBudget(mediumBudget), large: newBudget(largeBudget), leaseLists: newBudget(leaseListBudget),
 			listing: semaphore.NewWeighted(1), planning: semaphore.NewWeighted(1), gathering: semaphore.NewWeighted(1),
 		}

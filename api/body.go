@@ -34,9 +34,20 @@ const (
 // goroutine.
 const bodyTimeout = 10 * time.Second
 
-// readBody reads the whole body into c.body, bounded in size and time. The caller
-// must call releaseBody.
+// readBody reads the whole body into c.body, bounded in size and time, and charges it to bodyBudget.
+// The caller must call releaseBody.
 func (c *call) readBody(limit int64) error {
+	err := c.receive(limit, func(size int64) error { return c.reserve(max(size, minReservation)) })
+	if err == nil && c.reserved == 0 {
+		if n := countListed(c.body); n > fewEntries {
+			return c.reserve(int64(n * entryBytes))
+		}
+	}
+	return err
+}
+
+// receive reads the whole body into c.body. It calls reserve before it reads more than smallBody.
+func (c *call) receive(limit int64, reserve func(size int64) error) error {
 	if c.r.Body == nil || c.r.Body == http.NoBody {
 		return nil
 	}
@@ -59,7 +70,7 @@ func (c *call) readBody(limit int64) error {
 		if size < int64(buf.Len()) { // not declared
 			size = limit
 		}
-		if err := c.reserve(max(size, minReservation)); err != nil {
+		if err := reserve(size); err != nil {
 			_ = read(io.Discard, body) // a client that is still sending would miss the response
 			return err
 		}
@@ -74,11 +85,6 @@ func (c *call) readBody(limit int64) error {
 	}
 	c.w.Header().Del("Connection")
 	c.body = buf.Bytes()
-	if c.reserved == 0 {
-		if n := countListed(c.body); n > fewEntries {
-			return c.reserve(int64(n * entryBytes))
-		}
-	}
 	return nil
 }
 

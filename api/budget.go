@@ -54,9 +54,17 @@ func (r *reservation) try(b *budget, size int) bool {
 	if r.budget != b {
 		r.release()
 	}
-	size = max(r.size, min(size, b.size))
-	if size > r.size && !b.free.TryAcquire(int64(size-r.size)) {
+	ok := r.extend(b, min(size, b.size))
+	if !ok {
 		r.release()
+	}
+	return ok
+}
+
+// extend extends a reservation that is empty or of b to size bytes, if they are free.
+func (r *reservation) extend(b *budget, size int) bool {
+	size = max(r.size, size)
+	if size > r.size && !b.free.TryAcquire(int64(size-r.size)) {
 		return false
 	}
 	*r = reservation{b, size}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -71,6 +72,15 @@ func (n *Names) UnmarshalJSON(b []byte) error {
 	}
 	*n = all
 	return nil
+}
+
+// undecoded is a value that decodeJSON leaves to its caller. raw is valid JSON, or nil if the value
+// is absent or null.
+type undecoded struct{ raw []byte }
+
+// decode is decodeJSON for a value that is an object.
+func (u undecoded) decode(into any) error {
+	return decodeStruct(u.raw, reflect.ValueOf(into).Elem(), "")
 }
 
 // decodeJSON strictly decodes body into the struct that into points to. Names must match
@@ -138,9 +148,20 @@ func decodeValue(raw json.RawMessage, v reflect.Value, path string) error {
 	if string(raw) == "null" {
 		return nil
 	}
-	if text, ok := literal(raw); ok && v.Type() == reflect.TypeFor[string]() {
-		v.SetString(string(text))
+	switch into := v.Addr().Interface().(type) {
+	case *undecoded:
+		into.raw = raw
 		return nil
+	case *string:
+		if text, ok := literal(raw); ok {
+			*into = string(text)
+			return nil
+		}
+	case *uint64:
+		if n, err := strconv.ParseUint(string(raw), 10, 64); err == nil {
+			*into = n
+			return nil
+		}
 	}
 	if _, custom := v.Addr().Interface().(json.Unmarshaler); !custom {
 		switch {

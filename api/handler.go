@@ -264,6 +264,7 @@ var routes = []route{
 	{method: "POST", path: "/v1/leases/stuck", roles: roleClient, write: true, handle: (*call).recordStuck},
 	{method: "POST", path: "/v1/leases/transfer", write: true, handle: (*call).transfer},
 	{method: "POST", path: "/v1/leases/revoke", write: true, handle: (*call).revoke},
+	{method: "POST", path: "/v1/batch", roles: roleClient, write: true, body: -1, handle: (*call).batch},
 
 	{method: "GET", path: "/v1/groups", roles: roleRead | roleClient, query: "consistency,limit,after,workload", handle: (*call).groups},
 	{method: "GET", path: "/v1/groups/{name}", roles: roleRead | roleClient, query: "consistency,limit,after", handle: (*call).group},

@@ -329,6 +329,25 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Accepted'}
         default: {$ref: '#/components/responses/Error'}
+  /v1/batch:
+    post:
+      summary: Send several acquires that do not wait, releases and keep-alives.
+      description: |
+        The items are independent, like concurrent requests: each has its own checks and its
+        own result, and they may take effect in any order. The status is 200 even if items fail.
+        A grant is never withdrawn, even if the response is lost. Repeat the acquire under the
+        same holder to get its token, or find it with a keep-alive.
+        If the batch renews a session, its writes time out after a tenth of that session's TTL.
+        After overloaded, for the batch or for an item, the single routes may still have room.
+      operationId: batch
+      x-roles: [admin, client]
+      parameters: [{$ref: '#/components/parameters/timeout'}]
+      requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/BatchRequest'}}}}
+      responses:
+        '200':
+          description: A result for each item, in the order of the items.
+          content: {application/json: {schema: {$ref: '#/components/schemas/BatchResponse'}}}
+        default: {$ref: '#/components/responses/Error'}
   /v1/leases/stuck:
     post:
       summary: Report that the work under a lease was told to stop and has not.
@@ -1092,6 +1111,47 @@ components:
         token: {$ref: '#/components/schemas/Token'}
         session_id: {type: string}
         failure: {type: string, description: 'Reports that the run failed, and why. It is cut to 512 bytes, and control characters become spaces.'}
+    BatchRequest:
+      type: object
+      additionalProperties: false
+      required: [items]
+      properties:
+        items: {type: array, maxItems: 256, items: {$ref: '#/components/schemas/BatchItem'}}
+    BatchItem:
+      type: object
+      description: Exactly one of the fields. An acquire must not have a wait.
+      additionalProperties: false
+      minProperties: 1
+      maxProperties: 1
+      properties:
+        acquire: {$ref: '#/components/schemas/AcquireRequest'}
+        release: {$ref: '#/components/schemas/ReleaseRequest'}
+        keepalive: {$ref: '#/components/schemas/BatchKeepAlive'}
+    BatchKeepAlive:
+      type: object
+      additionalProperties: false
+      required: [session_id]
+      properties:
+        session_id: {type: string}
+        leases_revision: {type: integer, format: int64, description: As the header Miw-Leases-Revision. The default is 0.}
+    BatchResponse:
+      type: object
+      required: [revision, results]
+      properties:
+        revision: {$ref: '#/components/schemas/Revision'}
+        results: {type: array, items: {$ref: '#/components/schemas/BatchResult'}}
+    BatchResult:
+      type: object
+      description: The response that the item would get on its own route.
+      required: [status, body]
+      properties:
+        status: {type: integer, description: An HTTP status.}
+        body:
+          anyOf:
+            - {$ref: '#/components/schemas/Acquired'}
+            - {$ref: '#/components/schemas/KeptAlive'}
+            - {$ref: '#/components/schemas/Error'}
+            - {$ref: '#/components/schemas/Accepted'}
     StuckRequest:
       type: object
       additionalProperties: false

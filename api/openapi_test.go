@@ -208,6 +208,11 @@ func TestOpenAPI_Fields(t *testing.T) {
 		types[name] = reflect.TypeOf(v)
 	}
 	types["Access"] = reflect.TypeFor[accessResponse]()
+	types["BatchRequest"] = reflect.TypeFor[batchRequest]()
+	types["BatchItem"] = reflect.TypeFor[batchItem]()
+	types["BatchKeepAlive"] = reflect.TypeFor[batchKeepAlive]()
+	types["BatchResponse"] = reflect.TypeFor[batchResponse]()
+	types["BatchResult"] = reflect.TypeFor[batchResult]()
 	types["ErrorReason"] = reflect.TypeFor[errdetail.Detail]()
 	for name, schema := range doc.Components.Schemas {
 		typ, ok := types[name]

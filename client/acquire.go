@@ -178,15 +178,14 @@ func (s *Session) request(ctx context.Context, a *acquisition) (*Lease, error) {
 	s.pending[body.Holder] = pendingAcquire{a.key, overdue}
 	s.c.mu.Unlock()
 
-	var resp acquireResponse
-	_, err := s.c.do(ctx, request{
+	resp, err := s.sendAcquire(ctx, a, body, request{
 		method: "POST", path: "/v1/leases/acquire", overdue: overdue,
 		waiting: func() (any, time.Duration) {
 			body := body
 			body.Wait = wireDuration(a.remaining())
 			return body, time.Duration(body.Wait)
 		},
-	}, &resp)
+	})
 
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()

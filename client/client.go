@@ -16,7 +16,7 @@ import (
 	"github.com/miwnode/miwnode/internal/credential"
 )
 
-// maxReleases limits the releases in progress, and so the connections that a member with many
+// maxReleases limits the releases outside batches, and so the connections that a member with many
 // workloads opens when it stops.
 const maxReleases = 32
 
@@ -34,6 +34,7 @@ type Client struct {
 	opening  chan struct{} // a lock for shared
 	shared   *Session      // the session of Acquire
 	releases chan struct{} // a semaphore
+	batches  batcher
 
 	mu       sync.Mutex // also guards all sessions and leases
 	sessions map[*Session]struct{}
@@ -61,6 +62,7 @@ func New(cfg Config) (*Client, error) {
 		}
 		c.nodes = append(c.nodes, node)
 	}
+	c.batches = batcher{c: c, pausedUntil: map[int]time.Time{}}
 	c.token.Store(&cfg.Token)
 	if err := c.readToken(); err != nil {
 		return nil, err

@@ -98,9 +98,10 @@ func (s *Session) keepAlive(results chan<- keepAliveResult) {
 		return true
 	})
 	s.c.mu.Lock()
-	req.leasesRevision = strconv.FormatUint(s.settled, 10)
+	known := s.settled
+	req.leasesRevision = strconv.FormatUint(known, 10)
 	s.c.mu.Unlock()
-	ka.sent, ka.err = s.c.do(s.ctx, req, &ka.resp)
+	ka.sent, ka.err = s.sendKeepAlive(known, req, &ka.resp)
 	results <- ka
 }
 

@@ -127,16 +127,10 @@ func (l *Lease) sendRelease(ctx context.Context, retry func(error) bool) (err er
 		l.s.renewSoon() // its response leads to another release
 		return context.Cause(ctx)
 	}
-	select {
-	case c.releases <- struct{}{}:
-		defer func() { <-c.releases }()
-	case <-ctx.Done():
-		return unavailable(ctx, nil)
-	}
 	c.mu.Lock()
 	body := releaseRequest{Key: l.key, Token: l.token, SessionID: l.s.id, Failure: l.failure}
 	c.mu.Unlock()
-	_, err = c.do(ctx, request{method: "POST", path: "/v1/leases/release", body: body, retry: retry}, nil)
+	err = c.sendRelease(ctx, body, retry)
 	if codeOf(err) == "stale_token" { // an earlier attempt released it, or it was revoked
 		return nil
 	}

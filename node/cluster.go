@@ -52,11 +52,19 @@ func (n *Node) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) { ret
 //   - fsm.ErrOverloaded: too many commands are waiting.
 //   - fsm.ErrInvalidArgument: the command was never proposed.
 func (n *Node) Propose(ctx context.Context, op fsm.Op, opts ...ProposeOption) (*fsm.Result, error) {
-	if err := n.leaderMismatch(); err != nil {
-		return nil, &consensus.ContextError{Err: fsm.Errorf(fsm.CodeNoQuorum, "not proposed"), Cause: err}
+	if err := n.checkProposing(); err != nil {
+		return nil, err
 	}
 	res, err := n.lease.Proposer.Propose(ctx, op, opts...)
 	return res, n.explainNoLeader(err)
+}
+
+// checkProposing returns an error while the local replica differs from the leader's.
+func (n *Node) checkProposing() error {
+	if err := n.leaderMismatch(); err != nil {
+		return &consensus.ContextError{Err: fsm.Errorf(fsm.CodeNoQuorum, "not proposed"), Cause: err}
+	}
+	return nil
 }
 
 // KeepAliveResponse is the result of a confirmed keep-alive. It is a struct with these fields:

@@ -199,6 +199,10 @@ type largestRequest struct {
 func (n *cappedNode) largestRequests() map[string]largestRequest {
 	list := largestRequest{parameter: "g", query: "limit=10000"}
 	long := longText(0, 1_000_000)
+	batch := slices.Repeat([]map[string]any{
+		{"keepalive": map[string]string{"session_id": n.session}},
+		{"acquire": api.AcquireRequest{Key: "held", Holder: long[:fsm.MaxHolderBytes], SessionID: n.session}},
+	}, 128)
 	return map[string]largestRequest{
 		"GET /healthz":                     {},
 		"GET /readyz":                      {},
@@ -229,6 +233,7 @@ func (n *cappedNode) largestRequests() map[string]largestRequest {
 		"POST /v1/leases/acquire":          {extra: 1000, body: api.AcquireRequest{Key: "held", Holder: long[:fsm.MaxHolderBytes], SessionID: n.session, Wait: api.Duration(time.Minute)}},
 		"POST /v1/leases/release":          {body: api.ReleaseRequest{Key: "free", Token: 1, SessionID: n.session, Failure: long}},
 		"POST /v1/leases/stuck":            {body: map[string]any{"key": "free", "token": 1, "session_id": n.session, "detail": long}},
+		"POST /v1/batch":                   {extra: 100, body: map[string]any{"items": batch}},
 		"POST /v1/jobs/record":             {body: api.RecordJobRequest{Key: "job", Detail: long}},
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 
@@ -124,6 +125,7 @@ type command struct {
 	fromClient bool
 	// maybeSent means that the command may be in some leader's log.
 	maybeSent bool
+	sent      time.Duration     // for Proposer.Granted
 	reply     chan commandReply // capacity 1
 }
 
@@ -163,6 +165,44 @@ func (p *Proposer) Propose(ctx context.Context, op fsm.Op, opts ...Option) (*fsm
 	for _, opt := range opts {
 		opt(&o)
 	}
+	c, err := p.prepare(ctx, op, o)
+	if err != nil {
+		return nil, err
+	}
+	p.mu.Lock()
+	err = p.enqueue(c, o.request, freesResources(op))
+	p.mu.Unlock()
+	if err != nil {
+		return nil, err
+	}
+	return p.await(ctx, op, c)
+}
+
+// ProposeAll is Propose for several independent commands, which it queues together so that they
+// can share a log entry. It calls done for each before it returns.
+func (p *Proposer) ProposeAll(ctx context.Context, ops []fsm.Op, done func(int, *fsm.Result, error)) {
+	commands, errs := make([]*command, len(ops)), make([]error, len(ops))
+	for i, op := range ops {
+		commands[i], errs[i] = p.prepare(ctx, op, proposeOptions{})
+	}
+	p.mu.Lock()
+	for i, op := range ops {
+		if errs[i] == nil {
+			errs[i] = p.enqueue(commands[i], RequestID{}, freesResources(op))
+		}
+	}
+	p.mu.Unlock()
+	for i, op := range slices.Backward(ops) { // once the last has its result, the others need no wait
+		var result *fsm.Result
+		if errs[i] == nil {
+			result, errs[i] = p.await(ctx, op, commands[i])
+		}
+		done(i, result, errs[i])
+	}
+}
+
+// prepare checks and encodes op.
+func (p *Proposer) prepare(ctx context.Context, op fsm.Op, o proposeOptions) (*command, error) {
 	// A command that is newer than the cluster's state version must not enter the log: members
 	// that cannot apply it would halt.
 	cmd := fsm.NewCommand(op)
@@ -194,20 +234,21 @@ func (p *Proposer) Propose(ctx context.Context, op fsm.Op, opts ...Option) (*fsm
 		return nil, consensus.Canceled(ctx, "the command was not sent")
 	}
 	c := &command{body: body, needs: needs, fromClient: fromClient, reply: make(chan commandReply, 1)}
-	var sent time.Duration
 	if p.Granted != nil {
-		sent = p.clock.Boot()
+		c.sent = p.clock.Boot()
 	}
-	if err := p.enqueue(c, o.request, freesResources(op)); err != nil {
-		return nil, err
-	}
+	return c, nil
+}
+
+// await returns the result of c, which is queued.
+func (p *Proposer) await(ctx context.Context, op fsm.Op, c *command) (*fsm.Result, error) {
 	if p.ackBeforeCommit && hasEmptyResult(op) {
 		return &fsm.Result{Revision: p.machine.View().Revision()}, nil
 	}
 	select {
 	case r := <-c.reply:
 		if p.Granted != nil {
-			p.Granted(op, sent, r.result)
+			p.Granted(op, c.sent, r.result)
 		}
 		if name, ok := responseFailpoint(op); ok && failpoint.Hit(p.hooks, name) != nil {
 			return nil, p.uncertain(c.seq, "the response was dropped")
@@ -241,9 +282,8 @@ func freesResources(op fsm.Op) bool {
 	return false
 }
 
+// enqueue adds c to the queue. p.mu must be held.
 func (p *Proposer) enqueue(c *command, repeat RequestID, reserved bool) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
 	room, bytes := p.limit, maxQueuedBytes
 	if c.fromClient { // leave room for the node's own work
 		room, bytes = room/2, bytes/4

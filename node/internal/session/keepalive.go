@@ -22,6 +22,9 @@ const (
 	maxRenewals = 4096
 	// maxRequestsInFlight limits a node's concurrent keep-alive requests.
 	maxRequestsInFlight = 2
+	// maxSharedLag is how long the sessions of SendAll wait for the local replica to catch up
+	// with one of them.
+	maxSharedLag = 25 * time.Millisecond
 )
 
 // KeepAliveResponse is the result of a client's keep-alive.
@@ -113,20 +116,30 @@ func (k *KeepAlives) run(ctx context.Context) error {
 // confirmation. fsm.ErrSessionExpired means that the leader does not know the session. Any
 // other error implies nothing about the session.
 func (k *KeepAlives) renew(ctx context.Context, id string) (confirmation, error) {
+	b, err := k.request(ctx, id)
+	if err != nil {
+		return confirmation{}, err
+	}
+	return b.confirmation(id)
+}
+
+// request adds up to maxRenewals sessions to a request that is sent after the call, and returns
+// that once it has the leader's reply.
+func (k *KeepAlives) request(ctx context.Context, ids ...string) (*renewalBatch, error) {
 	k.mu.Lock()
 	if k.stopped {
 		k.mu.Unlock()
-		return confirmation{}, fsm.Errorf(fsm.CodeClosing, "the node has stopped")
+		return nil, fsm.Errorf(fsm.CodeClosing, "the node has stopped")
 	}
-	if n := len(k.waiting); n == 0 || len(k.waiting[n-1].ids) >= maxRenewals {
-		k.waiting = append(k.waiting, &renewalBatch{index: map[string]int{}, done: make(chan struct{})})
+	if n := len(k.waiting); n == 0 || len(k.waiting[n-1].ids)+len(ids) > maxRenewals {
+		k.waiting = append(k.waiting, &renewalBatch{index: make(map[string]int, len(ids)), done: make(chan struct{})})
 	}
 	b := k.waiting[len(k.waiting)-1]
-	i, ok := b.index[id]
-	if !ok {
-		i = len(b.ids)
-		b.ids = append(b.ids, id)
-		b.index[id] = i
+	for _, id := range ids {
+		if _, ok := b.index[id]; !ok {
+			b.index[id] = len(b.ids)
+			b.ids = append(b.ids, id)
+		}
 	}
 	if k.inFlight < maxRequestsInFlight {
 		k.inFlight++
@@ -136,13 +149,15 @@ func (k *KeepAlives) renew(ctx context.Context, id string) (confirmation, error)
 
 	select {
 	case <-b.done:
+		return b, b.err
 	case <-ctx.Done():
-		return confirmation{}, context.Cause(ctx)
+		return nil, context.Cause(ctx)
 	}
-	if b.err != nil {
-		return confirmation{}, b.err
-	}
-	a := b.reply.Answers[i]
+}
+
+// confirmation returns the leader's reply for one session of the request.
+func (b *renewalBatch) confirmation(id string) (confirmation, error) {
+	a := b.reply.Answers[b.index[id]]
 	if a.Code != 0 {
 		return confirmation{}, renewalError(fsm.Code(a.Code))
 	}
@@ -268,18 +283,45 @@ func (k *KeepAlives) handle(ctx context.Context, from consensus.Sender, q *nodep
 // Send renews a client's session. It waits until the local replica covers the response, so
 // that the leases it lists are the ones that were confirmed.
 func (k *KeepAlives) Send(ctx context.Context, id string) (KeepAliveResponse, error) {
+	c, err := withRetries(ctx, k, func() (confirmation, error) { return k.renew(ctx, id) })
+	if err != nil {
+		return KeepAliveResponse{}, err
+	}
+	return k.awaitReplica(ctx, id, c)
+}
+
+// SendAll is Send for up to maxRenewals sessions. It calls done for each before it returns. A
+// session that would hold up the others fails with fsm.ErrNotReady: one that is expiring, or whose
+// last change the local replica lacks.
+func (k *KeepAlives) SendAll(ctx context.Context, ids []string, done func(int, KeepAliveResponse, error)) {
+	b, failure := withRetries(ctx, k, func() (*renewalBatch, error) { return k.request(ctx, ids...) })
+	ctx, cancel := context.WithTimeout(ctx, maxSharedLag)
+	defer cancel()
+	for i, id := range ids {
+		if failure != nil {
+			done(i, KeepAliveResponse{}, failure)
+		} else if c, err := b.confirmation(id); err != nil {
+			done(i, KeepAliveResponse{}, err)
+		} else if resp, err := k.awaitReplica(ctx, id, c); err == nil || errors.Is(err, fsm.ErrSessionExpired) {
+			done(i, resp, err)
+		} else {
+			done(i, resp, fsm.Errorf(fsm.CodeNotReady, "the local replica lags behind the keep-alive response; retry"))
+		}
+	}
+}
+
+// withRetries calls renew until it has a final result or ctx is done.
+func withRetries[T any](ctx context.Context, k *KeepAlives, renew func() (T, error)) (T, error) {
 	for try := 0; ; try++ {
-		c, err := k.renew(ctx, id)
+		result, err := renew()
 		switch {
-		case err == nil:
-			return k.awaitReplica(ctx, id, c)
-		case errors.Is(err, fsm.ErrSessionExpired), errors.Is(err, fsm.ErrClosing), errors.Is(err, fsm.ErrInvalidArgument):
-			return KeepAliveResponse{}, err
+		case err == nil, errors.Is(err, fsm.ErrSessionExpired), errors.Is(err, fsm.ErrClosing), errors.Is(err, fsm.ErrInvalidArgument):
+			return result, err
 		case ctx.Err() != nil:
-			return KeepAliveResponse{}, consensus.Canceled(ctx, "the keep-alive was not confirmed")
+			return result, consensus.Canceled(ctx, "the keep-alive was not confirmed")
 		}
 		if consensus.WaitRetry(ctx, k.clock, k.lead, try) != nil {
-			return KeepAliveResponse{}, consensus.Canceled(ctx, "the keep-alive was not confirmed: "+err.Error())
+			return result, consensus.Canceled(ctx, "the keep-alive was not confirmed: "+err.Error())
 		}
 	}
 }

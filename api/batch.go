@@ -1,0 +1,260 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/apiclient"
+	"github.com/miwnode/miwnode/internal/leaselist"
+	"github.com/miwnode/miwnode/node"
+)
+
+const (
+	// A batch takes bodyCopies times its body (as read, decoded and proposed), and itemBytes for
+	// each item.
+	bodyCopies, itemBytes = 3, 2 << 10
+	// smallBatch is the most memory that a batch takes without a budget.
+	smallBatch = 16 << 10
+	// maxBatchLeases is the most leases that the keep-alives of one batch list in total.
+	maxBatchLeases = 4096
+)
+
+// batchRequest is the body of POST /v1/batch.
+type batchRequest struct {
+	Items undecoded `json:"items"` // a list of batchItem
+}
+
+// batchItem has exactly one of its fields.
+type batchItem struct {
+	Acquire   undecoded `json:"acquire"`   // an AcquireRequest
+	Release   undecoded `json:"release"`   // a ReleaseRequest
+	KeepAlive undecoded `json:"keepalive"` // a batchKeepAlive
+}
+
+// batchKeepAlive holds what a single keep-alive has in its path and its headers.
+type batchKeepAlive struct {
+	SessionID      string `json:"session_id"`
+	LeasesRevision uint64 `json:"leases_revision"`
+}
+
+// batchResponse has a result for each item, in the order of the items.
+type batchResponse struct {
+	Revision uint64        `json:"revision"`
+	Results  []batchResult `json:"results"`
+}
+
+// batchResult is the response that an item would get on its own route.
+type batchResult struct {
+	Status int `json:"status"`
+	Body   any `json:"body"`
+}
+
+// batch is one POST /v1/batch being served.
+type batch struct {
+	c      *call
+	items  []itemState
+	size   int // the memory that it takes
+	listed int // the leases in its results
+}
+
+// itemState is an item of a batch, and what the node has made of it.
+type itemState struct {
+	op        fsm.Op // nil for a keep-alive
+	keepAlive batchKeepAlive
+	result    *fsm.Result
+	renewal   node.KeepAliveResponse
+	err       error
+}
+
+// batch serves independent acquires that do not wait, releases and keep-alives. It never withdraws
+// a grant: the client may have read it from a response that was cut off later. Its acquires have
+// no Ask, which also keeps other requests of the same holder from withdrawing their grants.
+func (c *call) batch() (any, int, error) {
+	b := batch{c: c}
+	if err := b.read(); err != nil {
+		return nil, 0, err
+	}
+	ctx, cancel := c.detachedContext()
+	defer cancel()
+	if ttl := b.renew(); ttl > 0 { // slow writes must not use up the validity of a keep-alive
+		ctx, cancel = context.WithTimeout(ctx, ttl/10)
+		defer cancel()
+	}
+	b.propose(ctx)
+	view := c.node.View()
+	resp := batchResponse{Revision: view.Revision(), Results: make([]batchResult, len(b.items))}
+	for i := range b.items {
+		resp.Results[i] = b.resultOf(view, &b.items[i])
+	}
+	return resp, http.StatusOK, nil
+}
+
+// charge adds size bytes to the memory of the batch. It does not wait for room, because the items
+// have routes of their own that need none.
+func (b *batch) charge(size int) error {
+	if total := b.size + size; total > smallBatch && !b.c.memory.extend(b.c.share.batches, total) {
+		return fsm.Errorf(fsm.CodeOverloaded, "the batches of the role %s fill their budget of %d MiB: send single requests, or retry later", b.c.role, batchBudget>>20)
+	}
+	b.size += size
+	return nil
+}
+
+// read decodes the body. An item that is invalid gets an error of its own.
+func (b *batch) read() error {
+	c := b.c
+	defer c.releaseBody()
+	if err := c.receive(maxBody, func(size int64) error { return b.charge(int(size)) }); err != nil {
+		return err
+	}
+	if len(c.r.Header.Values("Idempotency-Key")) > 0 {
+		return invalid("a batch takes no Idempotency-Key: remove the header; every item is safe to repeat")
+	}
+	var req batchRequest
+	if err := decodeJSON(c.body, &req); err != nil {
+		return err
+	}
+	if req.Items.raw == nil || req.Items.raw[0] != '[' {
+		return invalid("items must be a list")
+	}
+	var items []undecoded
+	for _, raw := range elements(req.Items.raw) {
+		if len(items) == apiclient.MaxBatchItems {
+			return invalid("items has %d entries, at most %d are allowed: split the batch", countElements(req.Items.raw), len(items))
+		}
+		items = append(items, undecoded{raw})
+	}
+	if err := b.charge(bodyCopies*len(c.body) + itemBytes*len(items) - b.size); err != nil {
+		return err
+	}
+	b.items = make([]itemState, len(items))
+	for i, item := range items {
+		b.items[i].err = c.decodeItem(item, &b.items[i])
+	}
+	return nil
+}
+
+// decodeItem applies the checks of the item's own route.
+func (c *call) decodeItem(value undecoded, into *itemState) error {
+	var item batchItem
+	if value.raw[0] == '{' {
+		if err := value.decode(&item); err != nil {
+			return err
+		}
+	}
+	switch acquire, release, keepAlive := item.Acquire.raw != nil, item.Release.raw != nil, item.KeepAlive.raw != nil; {
+	case acquire && !release && !keepAlive:
+		var req AcquireRequest
+		err := item.Acquire.decode(&req)
+		if err != nil {
+			return err
+		}
+		if req.Wait != 0 {
+			return invalid("an acquire in a batch cannot wait: remove wait, or use POST /v1/leases/acquire")
+		}
+		into.op, err = c.acquireCommand(req)
+		return err
+	case release && !acquire && !keepAlive:
+		var req ReleaseRequest
+		err := item.Release.decode(&req)
+		into.op = req.command()
+		return err
+	case keepAlive && !acquire && !release:
+		err := item.KeepAlive.decode(&into.keepAlive)
+		if n := len(into.keepAlive.SessionID); err == nil && (n == 0 || n > fsm.MaxIDBytes) {
+			return invalid("session_id has %d bytes: it must have 1 to %d", n, fsm.MaxIDBytes)
+		}
+		return err
+	}
+	return invalid("an item must be an object with exactly one of the fields acquire, release and keepalive")
+}
+
+// renew sends the keep-alives. It returns the shortest TTL of the renewed sessions, or 0.
+func (b *batch) renew() (shortest time.Duration) {
+	var ids []string
+	var items []*itemState
+	for i := range b.items {
+		if item := &b.items[i]; item.err == nil && item.op == nil {
+			ids, items = append(ids, item.keepAlive.SessionID), append(items, item)
+		}
+	}
+	if len(ids) == 0 {
+		return 0
+	}
+	batchNodeOf(b.c.node).KeepAliveAll(leaselist.Omit(b.c.context()), ids, func(i int, resp node.KeepAliveResponse, err error) {
+		resp.Leases = nil // another implementation of Node may list them anyway
+		items[i].renewal, items[i].err = resp, err
+	})
+	for _, item := range items {
+		if item.err == nil && (shortest == 0 || item.renewal.TTL < shortest) {
+			shortest = item.renewal.TTL
+		}
+	}
+	return shortest
+}
+
+// propose commits the acquires and releases.
+func (b *batch) propose(ctx context.Context) {
+	var ops []fsm.Op
+	var items []*itemState
+	for i := range b.items {
+		if item := &b.items[i]; item.err == nil && item.op != nil {
+			ops, items = append(ops, item.op), append(items, item)
+		}
+	}
+	batchNodeOf(b.c.node).ProposeAll(ctx, ops, func(i int, result *fsm.Result, err error) {
+		if err == nil {
+			err = fsm.ResultErr(result)
+		}
+		items[i].result, items[i].err = result, err
+	})
+}
+
+// resultOf returns the result of an item. view is from after the node has served it.
+func (b *batch) resultOf(view *fsm.View, item *itemState) batchResult {
+	var body any
+	err := item.err
+	switch acquire, acquires := item.op.(*fsm.Acquire); {
+	case err != nil:
+	case acquires:
+		body = Acquired{Revision: view.Revision(), Key: acquire.Key, Token: item.result.GetToken()}
+	case item.op != nil:
+		body = Accepted{Revision: item.result.GetRevision()}
+	default:
+		body, err = b.keptAlive(view, item)
+	}
+	if err == nil {
+		return batchResult{http.StatusOK, body}
+	}
+	failure, status := bodyOf(withHolder(view, err), item.op != nil)
+	if len(failure.Message) > shortMessage {
+		failure.Message = fsm.Clip(failure.Message, shortMessage)
+	}
+	if b.charge(footprint(failure.Detail)) != nil {
+		failure.Detail = nil
+	}
+	return batchResult{status, errorResponse{Error: failure, Revision: view.Revision()}}
+}
+
+// keptAlive returns the response to a confirmed keep-alive, if its list fits into the batch.
+func (b *batch) keptAlive(view *fsm.View, item *itemState) (KeptAlive, error) {
+	resp := KeptAlive{Revision: view.Revision(), TTL: Duration(item.renewal.TTL), TrustedFor: Duration(item.renewal.TrustedFor)}
+	s, live := view.Session(item.keepAlive.SessionID)
+	switch {
+	case view.Revision() < item.renewal.Revision:
+		return resp, fsm.Errorf(fsm.CodeNotReady, "the replica lags behind the keep-alive; retry")
+	case !live:
+		return resp, fsm.Errorf(fsm.CodeSessionExpired, "the session has ended; open a new one")
+	}
+	known := item.keepAlive.LeasesRevision
+	if resp.LeasesRevision, resp.Unchanged = s.ChangedRevision, known != 0 && known == s.ChangedRevision; resp.Unchanged {
+		return resp, nil
+	}
+	if b.listed+s.LeaseCount() > maxBatchLeases {
+		return resp, fsm.Errorf(fsm.CodeOverloaded, "a batch lists at most %d leases: use POST /v1/sessions/{id}/keepalive for this session", maxBatchLeases)
+	}
+	b.listed += s.LeaseCount()
+	resp.Leases = keptLeases(s.Leases(""), s.LeaseCount())
+	return resp, b.charge(footprint(resp.Leases))
+}

@@ -1,0 +1,4 @@
+package apiclient
+
+// MaxBatchItems is the most items in one POST /v1/batch.
+const MaxBatchItems = 256
