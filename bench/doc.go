@@ -22,8 +22,9 @@
 // # Differences between the products
 //
 // The cases http, http-leader and http-follower use each product's client library as it is
-// meant to be used. miwnode's package client confirms every grant with a keep-alive, which
-// concurrent callers share. etcd's concurrency.Mutex makes two requests for a pair. NATS has
+// meant to be used. The callers on one server share a client, and miwnode's sends their
+// concurrent requests in batches. Callers with a client each gain nothing from that: see
+// http-bare. etcd's concurrency.Mutex makes two requests for a pair. NATS has
 // Create, and Delete with the revision, on a JetStream bucket with three replicas, file storage
 // and "sync_interval: always". Its Create makes three requests for a key that was deleted, and
 // its keys have no session, expiry or queue.
@@ -36,7 +37,9 @@
 // the nodes, while etcd's use gRPC. They compare two ways to deploy, not two implementations
 // of raft, and only their total CPU time is comparable.
 //
-// In renewals, a majority confirms each of miwnode's keep-alives. etcd renews over open streams.
+// In renewals, a majority confirms each of miwnode's keep-alives. The sessions of both products
+// share a client. etcd renews over open streams. miwnode's are sessions of package client: an
+// internal hook makes each one's keep-alive loop run again as soon as it has applied a response.
 //
 // The cases failover and deploy start a write every 5ms through the other two servers, without
 // waiting for earlier ones, so they do not depend on a client's timeouts and resolve no less

@@ -17,6 +17,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/client"
+	"github.com/miwnode/miwnode/internal/benchhook"
 	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
@@ -58,8 +59,8 @@ func miwnodeCommand(c *cluster, cfg serverConfig) *exec.Cmd {
 	return cmd
 }
 
-// miwnodeConn calls the HTTP API over TCP: through package client for lock, and with plain
-// requests otherwise.
+// miwnodeConn calls the HTTP API over TCP: through package client for lock and openSession, and
+// with plain requests otherwise.
 type miwnodeConn struct {
 	cfg     serverConfig
 	library *client.Client
@@ -67,7 +68,6 @@ type miwnodeConn struct {
 	session string // of the plain requests
 	stop    context.CancelFunc
 	renewer sync.WaitGroup
-	others  []*api.Client // of openSession
 }
 
 func newAPIClient(cfg serverConfig) (*api.Client, error) {
@@ -150,15 +150,10 @@ func (m *miwnodeConn) write(ctx context.Context, key string) error {
 	return err
 }
 
-// openSession gives each session a connection of its own, because a client keeps only 64.
+// openSession opens a session of the shared client. Its own loop sends the keep-alives.
 func (m *miwnodeConn) openSession(ctx context.Context) (operation, error) {
-	c, err := newAPIClient(m.cfg)
-	if err != nil {
-		return nil, err
-	}
-	m.others = append(m.others, c)
-	session, err := openMiwnodeSession(ctx, c)
-	return func(ctx context.Context) error { return keepAlive(ctx, c, session) }, err
+	s, err := m.library.OpenSession(ctx)
+	return func(context.Context) error { return benchhook.Renew(s) }, err
 }
 
 func (m *miwnodeConn) awaitWaiter(ctx context.Context, key string) error {
@@ -179,7 +174,5 @@ func (m *miwnodeConn) close() {
 	defer cancel()
 	_, _ = m.api.Do(ctx, api.Request{Method: "DELETE", Path: "/v1/sessions/" + m.session}, nil) // otherwise it expires
 	_ = m.library.Close()
-	for _, c := range append(m.others, m.api) {
-		c.Close()
-	}
+	m.api.Close()
 }

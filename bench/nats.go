@@ -64,7 +64,8 @@ func dialNATS(ctx context.Context, cfg serverConfig) (conn, error) {
 	return n, nil
 }
 
-// openBucket creates the bucket if necessary, and checks that all replicas are current.
+// openBucket creates the bucket if necessary, and checks that all replicas are current and that
+// the stream responds to a write through this server.
 func (n *natsConn) openBucket(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 250*time.Millisecond) // without a leader, there is no response
 	defer cancel()
@@ -81,7 +82,7 @@ func (n *natsConn) openBucket(ctx context.Context) error {
 	if c := n.stream.CachedInfo().Cluster; c == nil || len(c.Replicas) != 2 || !c.Replicas[0].Current || !c.Replicas[1].Current {
 		return errors.New("the bucket's replicas are not current")
 	}
-	return nil
+	return n.write(ctx, "ready")
 }
 
 // leads reports whether the server leads the bucket's stream.
@@ -94,13 +95,22 @@ func (n *natsConn) leads(ctx context.Context) (bool, error) {
 // which it can still be after its acknowledgement.
 const errCodeInProgress jetstream.ErrorCode = 10164
 
+// maxUnanswered limits the retries after "no response from stream". The library has waited half a
+// second before each.
+const maxUnanswered = 20
+
 // untilAccepted repeats a write of a caller that is the key's only user while the server refuses
 // it for the time being. Create also reads from any replica, which may not have seen the last
-// release yet.
+// release yet. A stream that has just been created may not respond yet.
 func untilAccepted(write func() error) error {
-	for {
+	for unanswered := 0; ; {
 		err := write()
-		if e, ok := errors.AsType[*jetstream.APIError](err); !errors.Is(err, jetstream.ErrKeyExists) && (!ok || e.ErrorCode != errCodeInProgress) {
+		e, refused := errors.AsType[*jetstream.APIError](err)
+		switch {
+		case errors.Is(err, jetstream.ErrNoStreamResponse) && unanswered < maxUnanswered:
+			unanswered++
+		case errors.Is(err, jetstream.ErrKeyExists), refused && e.ErrorCode == errCodeInProgress:
+		default:
 			return err
 		}
 	}
