@@ -12,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/fakecluster"
+	"github.com/miwnode/miwnode/node/internal/session"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -53,6 +54,25 @@ func TestKeepAlive_Client(t *testing.T) {
 		time.Sleep(4 * time.Second)
 		if _, err := n.Service.KeepAlives.Send(fakecluster.TimeoutIn(t, time.Second), "client"); !errors.Is(err, fsm.ErrSessionExpired) {
 			t.Errorf("after its TTL: %v, want ErrSessionExpired", err)
+		}
+	})
+}
+
+func TestKeepAlive_OneSessionDoesNotHoldUpItsBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := fakecluster.New(t, 3)
+		n := c.Nodes[1]
+		n.OpenSession()
+		n.Must(&fsm.OpenSession{SessionId: "revoked", TtlMs: 3000})
+		n.Must(&fsm.OpenSession{SessionId: "unchanged", TtlMs: 3000})
+		token := n.Must(&fsm.Acquire{Key: "k", SessionId: "revoked"}).Token
+		n.SetLag(true)
+		c.Nodes[0].Must(&fsm.Revoke{Key: "k", Token: token})
+		began, got := time.Now(), make([]error, 3)
+		n.Service.KeepAlives.SendAll(fakecluster.TimeoutIn(t, time.Second), []string{"revoked", "unknown", "unchanged"},
+			func(i int, _ session.KeepAliveResponse, err error) { got[i] = err })
+		if !errors.Is(got[0], fsm.ErrNotReady) || !errors.Is(got[1], fsm.ErrSessionExpired) || got[2] != nil || time.Since(began) > 50*time.Millisecond {
+			t.Errorf("got %v after %v; want not ready, expired and renewed within 50ms", got, time.Since(began))
 		}
 	})
 }
