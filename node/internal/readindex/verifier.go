@@ -13,8 +13,12 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
+// quickRound is how long a round relies on the voters that completed the previous round, counted
+// from the start of that one.
+const quickRound = 5 * time.Millisecond
+
 // LeaderVerifier proves that this node is the leader. The proof is a round that began after
-// the request arrived: every other voter is asked for its current term, and a majority of the
+// the request arrived: the other voters are asked for their current term, and a majority of the
 // voters, counting this node, must still be in the leader's term. A voter raises its term
 // before it votes, so such a majority means that no newer leader existed when the round began.
 //
@@ -23,7 +27,8 @@ import (
 // a response counts only for the round that requested it.
 //
 // All callers that are waiting when a round begins share it. A caller that arrives during a
-// round waits for the next.
+// round waits for the next. While rounds follow each other closely, a round first asks only the
+// voters that completed the previous one.
 type LeaderVerifier struct {
 	self       string
 	lead       consensus.Leadership
@@ -33,6 +38,9 @@ type LeaderVerifier struct {
 	raftVerify func() error // replaces the round, for Defects.VerifyLeaderProof
 
 	rounds *flightGroup[uint64]
+	// Only the round in progress uses these.
+	quick      []string      // the voters that completed the previous round
+	quickUntil time.Duration // when the next round asks the others too
 
 	mu     sync.Mutex
 	ctx    context.Context // Run's context
@@ -145,30 +153,43 @@ func (v *LeaderVerifier) runRound() (uint64, error) {
 // collectTerms waits until need of the other voters have responded with term.
 func (v *LeaderVerifier) collectTerms(term uint64, voters []string, need int, changed <-chan struct{}) error {
 	q := &round{term: term, responses: make(chan termResponse, len(voters))}
-	left := 0
+	unasked := slices.DeleteFunc(slices.Clone(voters), func(voter string) bool { return voter == v.self })
+	left, began := len(unasked), v.clock.Boot()
 	v.mu.Lock()
 	ctx := v.ctx
-	for _, voter := range voters {
-		if voter != v.self {
-			left++
-			v.dispatch(ctx, voter, q)
-		}
-	}
 	v.mu.Unlock()
-
 	timeout := v.clock.NewTimer()
 	defer timeout.Stop()
-	timeout.SetAt(v.clock.Boot() + v.timeout)
+	ask := func(these []string, until time.Duration) {
+		timeout.SetAt(until)
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		for _, voter := range these {
+			if i := slices.Index(unasked, voter); i >= 0 {
+				unasked = slices.Delete(unasked, i, i+1)
+				v.dispatch(ctx, voter, q)
+			}
+		}
+	}
+	askAll := func() { ask(voters, began+v.timeout) }
+	if began < v.quickUntil && len(v.quick) == need && need < left {
+		ask(v.quick, v.quickUntil)
+	} else {
+		askAll()
+	}
+	v.quick, v.quickUntil = nil, began+quickRound
 	for {
 		select {
 		case resp := <-q.responses:
 			left--
 			switch {
-			case resp.err != nil:
+			case resp.err != nil, resp.term < term:
+				askAll()
 			case resp.term > term:
 				return consensus.NotLeaderError()
-			case resp.term == term:
+			default:
 				need--
+				v.quick = append(v.quick, resp.voter)
 			}
 			if need <= 0 {
 				return nil
@@ -182,6 +203,10 @@ func (v *LeaderVerifier) collectTerms(term uint64, voters []string, need int, ch
 				return consensus.NotLeaderError()
 			}
 		case <-timeout.C():
+			if len(unasked) > 0 {
+				askAll()
+				continue
+			}
 			return fsm.Errorf(fsm.CodeNoQuorum, "no majority of the voters responded within %v", v.timeout)
 		case <-ctx.Done():
 			return fsm.Errorf(fsm.CodeClosing, "the node has stopped")

@@ -80,6 +80,38 @@ func TestLeaderVerifier_SingleVoter(t *testing.T) {
 	})
 }
 
+// Rounds in close succession ask only a majority, and the others once one of those fails.
+func TestLeaderVerifier_BusyLeaderAsksAMajority(t *testing.T) {
+	for delay, fail := range map[time.Duration]func(context.Context) (uint64, error){
+		6 * time.Millisecond: hang,
+		time.Millisecond:     func(context.Context) (uint64, error) { return 0, errors.New("connection reset") },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			verifier, _, v := newVerifierFixture(t, 3, func(ctx context.Context, voter string, nth int) (uint64, error) {
+				if voter == "n2" {
+					time.Sleep(time.Millisecond)
+				} else if nth > 10 {
+					return fail(ctx)
+				}
+				return 1, nil
+			})
+			var began time.Time
+			for round := range 11 {
+				if round < 10 {
+					time.Sleep(2 * time.Millisecond)
+				}
+				began = time.Now()
+				if err := verifier.Verify(t.Context(), 1); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if n, took := v.count("n2"), time.Since(began); n != 2 || took != delay {
+				t.Errorf("the slower voter was asked %d times, and the last round took %v; want 2 and %v", n, took, delay)
+			}
+		})
+	}
+}
+
 // A hung voter causes no delay while a majority responds.
 func TestLeaderVerifier_HungVoterCostsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
