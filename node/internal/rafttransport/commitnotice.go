@@ -2,9 +2,46 @@ package rafttransport
 
 import (
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
+
+// After minStreak appends in close succession, the next one will probably carry the commit index
+// soon. A peer that has asked for nothing meanwhile gets its notice only if no append follows
+// within noticeDelay. That halves the requests of a leader whose own callers do all the writing.
+const (
+	minStreak   = 16
+	noticeDelay = 4 * time.Millisecond
+)
+
+// extendStreak records that the peer has acknowledged new entries. t.mu must be held.
+func (t *Transport) extendStreak(id raft.ServerID, k *peerProgress) {
+	now := time.Now()
+	if !now.Before(k.streakEnd) || t.subscribed[id] != nil { // a learner's next append may be held back
+		k.streak = 0
+	}
+	k.streak, k.streakEnd = min(k.streak+1, minStreak), now.Add(noticeDelay)
+}
+
+// endStreak stops deferring the peer's notices. t.mu must be held.
+func (t *Transport) endStreak(id raft.ServerID) {
+	if k := t.progress[id]; k != nil {
+		if k.streak == minStreak {
+			t.WakeNotifier()
+		}
+		k.streak = 0
+	}
+}
+
+// wakeAfter calls WakeNotifier after d, in place of any earlier such call. t.mu must be held.
+func (t *Transport) wakeAfter(d time.Duration) {
+	if t.deferred == nil {
+		t.deferred = time.AfterFunc(d, t.WakeNotifier)
+	} else {
+		t.deferred.Reset(d)
+	}
+}
 
 // WakeNotifier makes NotifyCommits check for due notices. It never blocks.
 func (t *Transport) WakeNotifier() {
@@ -57,8 +94,14 @@ func (t *Transport) dueNotices() map[raft.ServerID]commitNotice {
 		return nil
 	}
 	var due map[raft.ServerID]commitNotice
+	soonest := noticeDelay
 	for id, k := range t.progress {
 		if k.noticeInFlight || k.index < commit || k.sentCommit >= commit {
+			continue
+		}
+		if wait := time.Until(k.streakEnd); k.streak == minStreak && wait > 0 {
+			soonest = min(soonest, wait)
+			t.wakeAfter(soonest)
 			continue
 		}
 		k.sentCommit, k.noticeInFlight = commit, true

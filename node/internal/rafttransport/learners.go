@@ -92,6 +92,7 @@ func (t *Transport) subscriptionOf(id raft.ServerID, term uint64) *subscription 
 
 // Serve suspends batching for a peer while this node handles one of its requests. After done,
 // the peer also gets everything that is committed by then, which the response may refer to.
+// That includes a deferred commit notice.
 func (t *Transport) Serve(peer consensus.Sender) (done func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -99,6 +100,7 @@ func (t *Transport) Serve(peer consensus.Sender) (done func()) {
 	if s := t.subscribed[id]; s != nil && s.boot < peer.Boot { // it has restarted, and knows no commit index
 		t.unsubscribe(id)
 	}
+	t.endStreak(id)
 	counted := t.subscribed[id]
 	if counted != nil {
 		if counted.requests++; t.behind(id) {
@@ -108,6 +110,7 @@ func (t *Transport) Serve(peer consensus.Sender) (done func()) {
 	return func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
+		t.endStreak(id)
 		if counted != nil {
 			counted.requests--
 		}

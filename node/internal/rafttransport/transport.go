@@ -52,6 +52,7 @@ type Transport struct {
 	progress map[raft.ServerID]*peerProgress
 	contact  map[raft.ServerID]*contact // kept across terms
 	holds    map[raft.ServerID]logHold
+	deferred *time.Timer // wakes NotifyCommits when a streak ends
 
 	subscribed map[raft.ServerID]*subscription
 	nextTurn   time.Time // the earliest time that no learner has taken for its batch
@@ -94,6 +95,11 @@ type peerProgress struct {
 	sentCommit     uint64 // highest commit index that was sent to it
 	ackedCommit    uint64 // highest commit index that it has acknowledged
 	noticeInFlight bool   // a commit notice to it has not returned yet
+
+	// streak counts the appends that it has acknowledged within noticeDelay of each other, since
+	// its last request. The streak ends at streakEnd, unless another append follows.
+	streak    int
+	streakEnd time.Time
 }
 
 // termSource is the subset of *raft.Raft that the transport reads.
@@ -398,6 +404,7 @@ func (t *Transport) recordResponse(id raft.ServerID, to raft.ServerAddress, q *r
 	k.ackedCommit = max(k.ackedCommit, q.LeaderCommitIndex)
 	if index > k.index {
 		k.index, k.indexTerm = index, term
+		t.extendStreak(id, k)
 		t.WakeNotifier()
 	}
 }
