@@ -13,6 +13,8 @@ import (
 const (
 	// maxBatches limits the batches in flight. The next one fills meanwhile.
 	maxBatches = 2
+	// maxYields limits how often a sender lets other goroutines run before it sends.
+	maxYields = 4
 	// maxBatchText limits the text in a batch. With every byte escaped, the body is still below
 	// the 1 MB that nginx accepts by default.
 	maxBatchText = 128 << 10
@@ -84,9 +86,12 @@ func (k *batchCall) wait() bool {
 	}
 }
 
+// waiting returns the number of queued calls. The caller holds b.mu.
+func (b *batcher) waiting() int { return len(b.writes.waiting) + len(b.keepAlives.waiting) }
+
 // startSender starts a sender if requests wait for one. The caller holds b.mu.
 func (b *batcher) startSender() {
-	if b.senders == b.inFlight && b.senders < maxBatches && len(b.writes.waiting)+len(b.keepAlives.waiting) > 0 {
+	if b.senders == b.inFlight && b.senders < maxBatches && b.waiting() > 0 {
 		b.senders++
 		go b.sendLoop()
 	}
@@ -95,7 +100,7 @@ func (b *batcher) startSender() {
 // sendLoop sends batches until no request waits.
 func (b *batcher) sendLoop() {
 	for {
-		runtime.Gosched() // callers that are ready to run join this batch
+		b.gather()
 		calls := b.next()
 		if len(calls) == 0 {
 			return
@@ -105,6 +110,22 @@ func (b *batcher) sendLoop() {
 		for _, k := range calls {
 			close(k.done)
 		}
+	}
+}
+
+// gather lets the callers that are ready to run, such as those of the previous batch, join the
+// next one. It takes no time if there are none.
+func (b *batcher) gather() {
+	before := 1
+	for range maxYields {
+		runtime.Gosched()
+		b.mu.Lock()
+		n := b.waiting()
+		b.mu.Unlock()
+		if n <= before || n >= apiclient.MaxBatchItems {
+			return
+		}
+		before = n
 	}
 }
 
