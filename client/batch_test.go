@@ -14,6 +14,8 @@ import (
 	"time"
 )
 
+// The tests of this file sleep in a bubble.
+
 func isBatch(_ int, r *http.Request) bool { return r.URL.Path == "/v1/batch" }
 
 // alwaysBatch makes every request of p find another one active.
