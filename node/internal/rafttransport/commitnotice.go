@@ -18,8 +18,11 @@ const (
 // extendStreak records that the peer has acknowledged new entries. t.mu must be held.
 func (t *Transport) extendStreak(id raft.ServerID, k *peerProgress) {
 	now := time.Now()
-	if !now.Before(k.streakEnd) || t.subscribed[id] != nil { // a learner's next append may be held back
+	switch {
+	case t.subscribed[id] != nil: // a learner's next append may be held back
 		k.streak = 0
+	case !now.Before(k.streakEnd): // one slow fsync does not start the count again
+		k.streak = max(0, k.streak-minStreak/4)
 	}
 	k.streak, k.streakEnd = min(k.streak+1, minStreak), now.Add(noticeDelay)
 }

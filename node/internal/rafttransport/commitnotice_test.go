@@ -42,7 +42,7 @@ func TestCommitNotice_WaitsForTheNextAppendOfABusyLeader(t *testing.T) {
 		}
 		commit(time.Millisecond, 15)
 		lastNoticeAfter(4 * time.Millisecond)
-		commit(time.Millisecond, 15)
+		commit(time.Millisecond, 3)
 		p.Serve(consensus.Sender{NodeID: "b"})()
 		lastNoticeAfter(0)
 		commit(5*time.Millisecond, 50)

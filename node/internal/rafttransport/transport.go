@@ -97,7 +97,7 @@ type peerProgress struct {
 	noticeInFlight bool   // a commit notice to it has not returned yet
 
 	// streak counts the appends that it has acknowledged within noticeDelay of each other, since
-	// its last request. The streak ends at streakEnd, unless another append follows.
+	// its last request. An append after streakEnd lowers the count.
 	streak    int
 	streakEnd time.Time
 }
