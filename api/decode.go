@@ -38,7 +38,9 @@ var freeText = map[string]bool{"failure": true, "detail": true, "outcome": true}
 type Duration time.Duration
 
 // MarshalJSON writes the duration as a Go string.
-func (d Duration) MarshalJSON() ([]byte, error) { return []byte(`"` + time.Duration(d).String() + `"`), nil }
+func (d Duration) MarshalJSON() ([]byte, error) {
+	return []byte(`"` + time.Duration(d).String() + `"`), nil
+}
 
 // UnmarshalJSON accepts a Go duration string, with "d" as an additional unit of 24 hours.
 func (d *Duration) UnmarshalJSON(b []byte) error {
