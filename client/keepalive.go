@@ -44,21 +44,14 @@ func (s *Session) renewSoon() {
 	}
 }
 
-// keepAliveLoop renews the session and enforces its deadlines until it ends. It never waits
-// for the network.
-func (s *Session) keepAliveLoop(opened time.Duration) {
+// deadlineLoop enforces the session's deadlines and requests its keep-alives until it ends. It
+// never waits for the network.
+func (s *Session) deadlineLoop() {
 	c := s.c
 	ticks, stopTicks := c.ticks(stopBudget(c.cfg.TTL) / 2) // Go's timers are late after a suspend
 	defer stopTicks()
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	var results chan keepAliveResult // not nil while a keep-alive is in flight
-	renewAt := opened + s.interval
+	defer s.timer.Stop()
 	for {
-		kick := s.kick
-		if results != nil {
-			kick = nil // it stays pending until the next keep-alive can be sent
-		}
 		select {
 		case <-s.ctx.Done():
 			if cause := context.Cause(s.ctx); errors.Is(cause, ErrLost) {
@@ -67,42 +60,56 @@ func (s *Session) keepAliveLoop(opened time.Duration) {
 			}
 			return
 		case <-ticks:
-		case <-timer.C:
-		case <-kick:
-			renewAt = 0
-		case ka := <-results:
-			results = nil
-			s.apply(ka)
+		case <-s.timer.C:
 		}
 		c.mu.Lock()
-		now := c.now()
-		wake := s.expire(now)
+		s.advance(c.now())
 		c.mu.Unlock()
-		if results == nil && now >= renewAt && s.ctx.Err() == nil {
-			results, renewAt = make(chan keepAliveResult, 1), now+s.interval
-			go s.keepAlive(results)
-		}
-		if results == nil {
-			wake = min(wake, renewAt)
-		}
-		timer.Reset(wake - now)
 	}
 }
 
-func (s *Session) keepAlive(results chan<- keepAliveResult) {
-	var ka keepAliveResult
+// advance does what is due at now, and sets the timer for what is next. The caller holds c.mu.
+func (s *Session) advance(now time.Duration) {
+	next := s.expire(now)
+	if now >= s.renewAt {
+		s.renewAt = now + s.interval
+		s.renewSoon()
+	}
+	s.timer.Reset(min(next, s.renewAt) - now)
+}
+
+// keepAliveLoop sends the requested keep-alives, one at a time, until the session ends.
+func (s *Session) keepAliveLoop() {
+	c := s.c
 	req := s.keepAliveRequest(func(err error) bool {
-		s.c.mu.Lock()
-		defer s.c.mu.Unlock()
+		c.mu.Lock()
+		defer c.mu.Unlock()
 		s.failure = err
 		return true
 	})
+	for {
+		select {
+		case <-s.ctx.Done():
+			return
+		case <-s.kick:
+		}
+		ka := s.keepAlive(req)
+		c.mu.Lock()
+		now := c.now()
+		s.apply(ka, now)
+		s.renewAt = max(s.renewAt, ka.sent+s.interval)
+		s.advance(now)
+		c.mu.Unlock()
+	}
+}
+
+func (s *Session) keepAlive(req request) (ka keepAliveResult) {
 	s.c.mu.Lock()
 	known := s.settled
 	req.leasesRevision = strconv.FormatUint(known, 10)
 	s.c.mu.Unlock()
 	ka.sent, ka.err = s.sendKeepAlive(known, req, &ka.resp)
-	results <- ka
+	return ka
 }
 
 // expire ends the leases, and the session, that were not renewed in time. It returns the next
@@ -131,11 +138,8 @@ func (s *Session) notRenewed() error {
 	return fmt.Errorf("%w: not renewed in time", ErrLost)
 }
 
-// apply updates the session and its leases with the result of a keep-alive.
-func (s *Session) apply(ka keepAliveResult) {
-	s.c.mu.Lock()
-	defer s.c.mu.Unlock()
-	now := s.c.now()
+// apply updates the session and its leases with the result of a keep-alive. The caller holds c.mu.
+func (s *Session) apply(ka keepAliveResult, now time.Duration) {
 	s.expire(now) // a late response revives nothing
 	switch s.failure = ka.err; {
 	case s.ctx.Err() != nil:

@@ -22,9 +22,11 @@ type Session struct {
 	renewed  syncutil.Broadcast
 	granted  func(l *Lease, workload string) // receives the grants of a group, under c.mu; may be nil
 	interval time.Duration                   // between keep-alives
+	timer    *time.Timer                     // wakes deadlineLoop
 
 	// The rest is guarded by c.mu.
 	validUntil time.Duration             // on c.now
+	renewAt    time.Duration             // when the next keep-alive is due
 	revision   uint64                    // of the newest keep-alive response
 	failure    error                     // of the last keep-alive, or nil
 	leases     map[uint64]*Lease         // by token, until a keep-alive shows that the grant has ended
@@ -71,7 +73,9 @@ func (c *Client) open(ctx context.Context, interval time.Duration, granted func(
 	}
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	c.sessions[s] = struct{}{}
-	go s.keepAliveLoop(sent)
+	s.timer, s.renewAt = time.NewTimer(0), sent+interval
+	go s.deadlineLoop()
+	go s.keepAliveLoop()
 	return s, nil
 }
 
