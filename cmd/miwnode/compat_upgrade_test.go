@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"net/url"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -219,26 +217,6 @@ func awaitReports(t *testing.T, n *nodeProcess, reporting ...*nodeProcess) {
 		}
 		return len(resp.Members) >= len(reporting)
 	})
-}
-
-// buildRelease builds a released commit and returns the binary's path.
-func buildRelease(t *testing.T, commit string) string {
-	t.Helper()
-	dir := t.TempDir()
-	if err := exec.Command("git", "cat-file", "-e", commit).Run(); err != nil {
-		t.Skipf("needs a git clone with commit %s: %v", commit, err) // in CI, "make api" has failed by now
-	}
-	archive, binary := filepath.Join(dir, "src.tar"), filepath.Join(dir, "miwnode")
-	for _, args := range [][]string{
-		{"git", "-C", "../..", "archive", "-o", archive, commit},
-		{"tar", "-xf", archive, "-C", dir},
-		{"go", "build", "-C", dir, "-buildvcs=false", "-o", binary, "./cmd/miwnode"},
-	} {
-		if out, err := exec.CommandContext(t.Context(), args[0], args[1:]...).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %v\n%s", args, err, out)
-		}
-	}
-	return binary
 }
 
 // makeLeader transfers leadership until all nodes follow n.

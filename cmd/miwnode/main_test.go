@@ -47,7 +47,7 @@ func TestMain(m *testing.M) {
 	if skip := flag.Lookup("test.skip").Value; testing.Short() && skip.String() == "" {
 		_ = skip.Set("^TestProcess")
 	}
-	leakcheck.Main(m)
+	leakcheck.Main(removingReleases{m})
 }
 
 // limit is the timeout of every wait in a test. It is generous for busy machines.

@@ -1,0 +1,55 @@
+package main
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync"
+	"testing"
+)
+
+// releaseBuilds holds the source and the binary of each release that a test has asked for.
+var releaseBuilds struct {
+	sync.Mutex
+	dir string
+}
+
+// buildRelease builds a released commit, once for all tests, and returns the binary's path. The
+// source is in the same directory.
+func buildRelease(t *testing.T, commit string) string {
+	t.Helper()
+	if err := exec.Command("git", "cat-file", "-e", commit).Run(); err != nil {
+		t.Skipf("needs a git clone with commit %s: %v", commit, err) // in CI, "make api" has failed by now
+	}
+	releaseBuilds.Lock()
+	defer releaseBuilds.Unlock()
+	if releaseBuilds.dir == "" {
+		var err error
+		if releaseBuilds.dir, err = os.MkdirTemp("", "miw-releases-"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	dir := filepath.Join(releaseBuilds.dir, commit)
+	archive, binary := dir+".tar", filepath.Join(dir, "miwnode")
+	if _, err := os.Stat(binary); err != nil {
+		runTool(t, "git", "-C", "../..", "archive", "--prefix", commit+"/", "-o", archive, commit)
+		runTool(t, "tar", "-xf", archive, "-C", releaseBuilds.dir)
+		runTool(t, "go", "build", "-C", dir, "-buildvcs=false", "-o", binary, "./cmd/miwnode")
+	}
+	return binary
+}
+
+func runTool(t *testing.T, name string, args ...string) {
+	t.Helper()
+	if out, err := exec.CommandContext(t.Context(), name, args...).CombinedOutput(); err != nil {
+		t.Fatalf("%s %v: %v\n%s", name, args, err, out)
+	}
+}
+
+// removingReleases runs the tests, and then removes what buildRelease has built.
+type removingReleases struct{ *testing.M }
+
+func (m removingReleases) Run() int {
+	defer func() { os.RemoveAll(releaseBuilds.dir) }()
+	return m.M.Run()
+}
