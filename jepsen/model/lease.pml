@@ -1,5 +1,6 @@
 /* The lease protocol: three nodes that may lead, one key, two holders. Numbers refer to the rules in README.md, which also
-   describes the scope and the bounds. Each macro drops one rule, and must cause a violation. */
+   describes the scope and the bounds. Each macro drops one rule, and must cause a violation. CLIENT drops none: it
+   makes holder A a client of the HTTP API instead of a node. */
 #ifndef MAXT
 #define MAXT 3                           /* ticks of the global clock */
 #endif
@@ -22,19 +23,43 @@ byte top = 1, cand = NOBODY;             /* the newest term, and its candidate *
 byte dl[3], rv[3]; bool expiring[3];     /* leader memory: deadline of A's session, end of a revoke, expiry decided */
 byte qi, qt, qk;                         /* a queued decision: its node, its term, its target */
 
-byte owner = A, tok = 1, live = 1;       /* replicated: the key's owner and token, and A's live session */
+#ifdef CLIENT
+#define FIRST 0                          /* A starts without the key */
+#else
+#define FIRST A
+#endif
+byte owner = FIRST, tok = FIRST, live = 1; /* replicated: the key's owner and token, and A's live session */
 bool rvk;                                /* replicated: A's grant is revoked */
-byte most = 1; bool bworks;              /* ghost variables: the largest token so far; B is working */
+byte most = FIRST; bool bworks;          /* ghost variables: the largest token so far; B is working */
 
-byte ses = 1, trust = TTL, cp = 1;       /* A: its session (0 = dead), end of validity, its token in its replica */
+byte ses = 1, trust = TTL, cp = FIRST;   /* A: its session (0 = dead), end of validity, its token in its replica */
+#ifdef CLIENT
+bool asking; byte got, listed;           /* A's acquire is pending; the token in its response, and in that of a keep-alive */
+byte inherited, until;                   /* A: the validity that it recorded for the acquire, and that of its lease */
+#else
 bool lag, need;                          /* A's replica lacks the last change to its leases; the response covers that change */
+#endif
 byte rel;                                /* A: the token of a release that is in flight or may be retried */
 mtype = { idle, asked, arrived, seconded, answered, opening, opened };
 mtype ka = idle; byte sent, at, att;     /* A's request: send time, receiving node, and that node's term */
 
 #define AGREE(i) (lt[i] && ((term[0]==lt[i]) + (term[1]==lt[i]) + (term[2]==lt[i])) >= 2)
 #define LEADS(i) (serving[i] && AGREE(i))            /* can commit, unlike a deposed leader that has not noticed */
-#define WORKS (ses && cp && now < trust)             /* A holds a locally valid lease */
+#ifdef CLIENT
+#define WORKS (cp && now < until)                    /* A holds a locally valid lease */
+#define WANTS (live && asking && !got)
+#define GRANTED got = tok
+#define CHANGED skip
+#define COVER listed = (STALE(at) -> (cp | got) : (owner == A && !rvk -> tok : 0))
+#define UNCOVER listed = 0
+#else
+#define WORKS (ses && cp && now < trust)
+#define WANTS live
+#define GRANTED lag = true
+#define CHANGED lag = true
+#define COVER need = lag && !STALE(at)
+#define UNCOVER need = false
+#endif
 
 #ifdef NO_ROUND                          /* 2: a keep-alive is confirmed without a quorum check */
 #define SECONDS(i) true
@@ -55,13 +80,13 @@ mtype ka = idle; byte sent, at, att;     /* A's request: send time, receiving no
 
 inline token(who) { tok++; assert(tok > most); most = tok; owner = who } /* P2 */
 inline to_b() { token(B); bworks = true }
-inline to_a() { token(A); lag = true;
+inline to_a() { token(A); GRANTED;
 #ifdef GRANT_TRUSTS                      /* 4: a grant extends validity */
   trust = now + TTL
 #endif
 }
 inline freed() {                         /* 8: granted to the next waiter in the same entry, if there is one */
-  lag = true; rvk = false; rv[0] = 0; rv[1] = 0; rv[2] = 0; owner = 0;
+  CHANGED; rvk = false; rv[0] = 0; rv[1] = 0; rv[2] = 0; owner = 0;
 #ifdef TOKEN_OF_KEY                      /* P2: the counter is deleted with the lease record */
   tok = 0;
 #endif
@@ -105,7 +130,7 @@ end: do
 #endif
        :: else -> skip
        fi; qi = 0; qt = 0; qk = 0 }
-  :: atomic { LEADS(i) && owner == A && !rvk -> rvk = true; lag = true; /* 9: freed a TTL later */
+  :: atomic { LEADS(i) && owner == A && !rvk -> rvk = true; CHANGED; /* 9: freed a TTL later */
 #ifdef REVOKE_AT_ONCE                    /* 9 */
        rv[i] = now
 #else
@@ -119,24 +144,52 @@ end: do
        if :: owner == A && tok == rel -> freed() :: else fi
 #endif
      }
-  :: atomic { LEADS(i) && !owner && live && tok < MAXTOK -> to_a() }
+  :: atomic { LEADS(i) && !owner && WANTS && tok < MAXTOK -> to_a() }
   :: atomic { LEADS(i) && !owner && !bworks && tok < MAXTOK -> to_b() }
   :: atomic { LEADS(i) && owner == B && bworks -> bworks = false; /* B has stopped, and releases */
-       if :: live && tok < MAXTOK -> to_a() :: owner = 0 fi }
+       if :: WANTS && tok < MAXTOK -> to_a() :: owner = 0 fi }
   /* 2: a keep-alive arrives, a voter confirms the term, the leader checks its own term */
   :: atomic { ka == asked && serving[i] && !expiring[i] && (live == ses || STALE(i)) -> ka = arrived; at = i; att = lt[i];
        if :: AGREE(i) && dl[i] < now + TTL -> dl[i] = now + TTL :: else fi }
-  :: atomic { ka == arrived && at != i && SECONDS(i) -> ka = seconded; need = lag && !STALE(at) } /* 5: the response covers the leader's state */
+  :: atomic { ka == arrived && at != i && SECONDS(i) -> ka = seconded; COVER } /* 5: the response covers the leader's state */
   :: atomic { ka == seconded && at == i && PROVED(i) -> ka = answered; at = 0; att = 0 }
-  :: atomic { (ka == arrived || ka == seconded) && at == i && lt[i] != att -> ka = idle; sent = 0; at = 0; att = 0; need = false }
+  :: atomic { (ka == arrived || ka == seconded) && at == i && lt[i] != att -> ka = idle; sent = 0; at = 0; att = 0; UNCOVER }
+#ifdef WITHDRAWS                         /* 12: the node withdraws a grant whose response may still be read */
+  :: atomic { LEADS(i) && owner == A && got -> freed() }
+#endif
+#ifndef CLIENT
   /* 10: opening the next boot's session closes the previous one */
   :: atomic { LEADS(i) && ka == opening -> ka = opened;
        if :: live -> ended(i) :: else fi; live = ses; lag = true; dl[i] = now + TTL; expiring[i] = false }
+#endif
 #ifdef NO_PROOF                          /* 10: even if the previous boot is still running */
   :: atomic { LEADS(i) && live == 1 -> ended(i) }
 #endif
   od }
 
+#ifdef CLIENT
+proctype Holder() {
+end: do
+  :: atomic { ka == idle && now < trust -> ka = asked; sent = now }
+  :: atomic { ka == answered -> /* 11: only a keep-alive that lists the lease extends it */
+       if :: trust < sent + TTL -> trust = sent + TTL :: else fi;
+       if :: cp && listed == cp && until < sent + TTL -> until = sent + TTL :: else fi;
+       ka = idle; sent = 0; listed = 0 }
+  :: atomic { !asking && !cp -> asking = true; /* an acquire under a new holder name; it may wait for any time */
+#ifdef FROM_ACQUIRE                      /* 11: validity counts from when the acquire was sent */
+       inherited = now + TTL
+#else
+       inherited = trust
+#endif
+     }
+  :: atomic { got -> asking = false; cp = got; got = 0; /* its response, arbitrarily late */
+#ifdef AT_RESPONSE                       /* 11: the session's validity is read when the response arrives */
+       inherited = trust;
+#endif
+       until = inherited; inherited = 0 }
+  :: atomic { cp && !rel -> rel = cp; cp = 0; until = 0 } /* 7 */
+  od }
+#else
 proctype Holder() {
 end: do
   :: atomic { ses && ka == idle && now < trust -> ka = asked; sent = now }
@@ -156,6 +209,7 @@ end: do
   :: atomic { !ses -> ses = 2; ka = opening; sent = now }
   :: atomic { ka == opened -> trust = sent + TTL; ka = idle; sent = 0 }
   od }
+#endif
 
 proctype Clock() { end: do :: now < MAXT -> now++ od }
 proctype P1() { atomic { bworks && WORKS -> assert(!bworks) } }

@@ -37,6 +37,9 @@ var drops = []struct {
 	{"RELEASE_BY_KEY", "7", p1},
 	{"REVOKE_AT_ONCE", "9", p1},
 	{"NO_PROOF", "10", p1},
+	{"CLIENT AT_RESPONSE", "11", p1},
+	{"CLIENT FROM_ACQUIRE", "11", p1},
+	{"CLIENT WITHDRAWS", "12", p1},
 	{"TOKEN_OF_KEY", "P2", p2},
 }
 
@@ -57,11 +60,18 @@ func TestLease_AllRules(t *testing.T) {
 	allReached(t, out)
 }
 
+// Ensures the same for a client, whose grants inherit the validity of its session.
+func TestLease_Client(t *testing.T) {
+	out := lease.check(t, "-O2", "-DCLIENT")
+	lease.holds(t, out)
+	allReached(t, out)
+}
+
 // Ensures that each rule is needed: without it, the model violates a guarantee.
 func TestLease_RuleDropped(t *testing.T) {
 	for _, d := range drops {
 		t.Run("rule "+d.rule+" "+d.macro, func(t *testing.T) {
-			if out := lease.check(t, "-O0", "-D"+d.macro); !strings.Contains(out, d.broken) {
+			if out := lease.check(t, "-O0", define(d.macro)...); !strings.Contains(out, d.broken) {
 				t.Errorf("without rule %s the model should print %q:\n%s", d.rule, d.broken, out)
 			}
 		})
@@ -116,15 +126,19 @@ func TestBootstrap_RuleDropped(t *testing.T) {
 		{"assumption", "WITNESS", "INITIATOR_RESTARTS N=5"},
 	} {
 		t.Run(d.name+" "+d.macros, func(t *testing.T) {
-			macros := []string{"-DLINKS=" + d.link}
-			for m := range strings.FieldsSeq(d.macros) {
-				macros = append(macros, "-D"+m)
-			}
-			if out := bootstrap.check(t, "-O0", macros...); !strings.Contains(out, twoClusters) {
+			if out := bootstrap.check(t, "-O0", define("LINKS="+d.link+" "+d.macros)...); !strings.Contains(out, twoClusters) {
 				t.Errorf("the model should print %q:\n%s", twoClusters, out)
 			}
 		})
 	}
+}
+
+// define returns the options that define the macros, which are separated by spaces.
+func define(macros string) (options []string) {
+	for m := range strings.FieldsSeq(macros) {
+		options = append(options, "-D"+m)
+	}
+	return options
 }
 
 // holds requires that the search was complete and found no violation.
