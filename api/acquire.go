@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"errors"
 	"math/rand/v2"
 	"net/http"
 	"strings"
@@ -134,12 +133,9 @@ func (w *pendingAcquire) deliver(token uint64) (any, int, error) {
 		w.withdraw()
 		return nil, 0, w.c.r.Context().Err()
 	}
-	w.c.h.writeJSON(w.c.w, http.StatusOK, Acquired{Revision: w.c.node.View().Revision(), Key: w.req.Key, Token: token})
-	// The client may disconnect as soon as it has read the response, so from here on only a
-	// failed write proves that it has not seen the token.
-	if err := http.NewResponseController(w.c.w).Flush(); err != nil && !errors.Is(err, http.ErrNotSupported) {
-		w.withdraw()
-	}
+	// From here on the grant stays, even if the write fails: the client may have read the token and
+	// started to work. If it has not, its next keep-alive lists the grant.
+	w.c.h.writeJSON(w.c.w, http.StatusOK, Acquired{Revision: w.c.node.View().Revision(), Key: w.req.Key, Token: token, Inherit: true})
 	return nil, 0, nil
 }
 

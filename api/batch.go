@@ -17,7 +17,7 @@ const (
 	bodyCopies, itemBytes = 3, 2 << 10
 	// smallBatch is the most memory that a batch takes without a budget.
 	smallBatch = 16 << 10
-	// maxBatchLeases is the most leases that the keep-alives of one batch list in total.
+	// maxBatchLeases is the most leases that the keep-alives of one batch visit in total.
 	maxBatchLeases = 4096
 )
 
@@ -35,8 +35,8 @@ type batchItem struct {
 
 // batchKeepAlive holds what a single keep-alive has in its path and its headers.
 type batchKeepAlive struct {
-	SessionID      string `json:"session_id"`
-	LeasesRevision uint64 `json:"leases_revision"`
+	SessionID   string `json:"session_id"`
+	LeasesSince uint64 `json:"leases_since"`
 }
 
 // batchResponse has a result for each item, in the order of the items.
@@ -56,7 +56,7 @@ type batch struct {
 	c      *call
 	items  []itemState
 	size   int // the memory that it takes
-	listed int // the leases in its results
+	listed int // the leases that its keep-alives have visited
 }
 
 // itemState is an item of a batch, and what the node has made of it.
@@ -218,7 +218,7 @@ func (b *batch) resultOf(view *fsm.View, item *itemState) batchResult {
 	switch acquire, acquires := item.op.(*fsm.Acquire); {
 	case err != nil:
 	case acquires:
-		body = Acquired{Revision: view.Revision(), Key: acquire.Key, Token: item.result.GetToken()}
+		body = Acquired{Revision: view.Revision(), Key: acquire.Key, Token: item.result.GetToken(), Inherit: true}
 	case item.op != nil:
 		body = Accepted{Revision: item.result.GetRevision()}
 	default:
@@ -247,14 +247,15 @@ func (b *batch) keptAlive(view *fsm.View, item *itemState) (KeptAlive, error) {
 	case !live:
 		return resp, fsm.Errorf(fsm.CodeSessionExpired, "the session has ended; open a new one")
 	}
-	known := item.keepAlive.LeasesRevision
-	if resp.LeasesRevision, resp.Unchanged = s.ChangedRevision, known != 0 && known == s.ChangedRevision; resp.Unchanged {
+	known := knownList{named: true, changes: true, revision: item.keepAlive.LeasesSince}
+	if known.revision != s.ChangedRevision {
+		if b.listed+s.LeaseCount() > maxBatchLeases {
+			return resp, fsm.Errorf(fsm.CodeOverloaded, "the changed sessions of a batch may hold at most %d leases: use POST /v1/sessions/{id}/keepalive for this session", maxBatchLeases)
+		}
+		b.listed += s.LeaseCount()
+	}
+	if known.update(&resp, s, func(int) bool { return true }); resp.Unchanged {
 		return resp, nil
 	}
-	if b.listed+s.LeaseCount() > maxBatchLeases {
-		return resp, fsm.Errorf(fsm.CodeOverloaded, "a batch lists at most %d leases: use POST /v1/sessions/{id}/keepalive for this session", maxBatchLeases)
-	}
-	b.listed += s.LeaseCount()
-	resp.Leases = keptLeases(s.Leases(""), s.LeaseCount())
-	return resp, b.charge(footprint(resp.Leases))
+	return resp, b.charge(footprint(resp.Leases) + footprint(resp.Ended))
 }

@@ -83,7 +83,7 @@ func TestBatch_EachItemHasItsOwnResult(t *testing.T) {
 				t.Errorf("%s of result %d is not %d: %s", path, i, token, got.raw)
 			}
 		}
-		known := fmt.Sprintf(`{"keepalive": {"session_id": %q, "leases_revision": %d}}`, a, got.result(1).number("leases_revision"))
+		known := fmt.Sprintf(`{"keepalive": {"session_id": %q, "leases_since": %d}}`, a, got.result(1).number("leases_revision"))
 		if got := s.call("POST", "/v1/batch", batchBody(known)).result(0).ok(200); got.at("unchanged") != true {
 			t.Errorf("a known list is sent again: %s", got.raw)
 		}

@@ -6,12 +6,10 @@ import (
 	"net/http"
 	"reflect"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/apiclient"
 	"github.com/miwnode/miwnode/internal/leaselist"
 )
 
@@ -21,20 +19,16 @@ const fewLeases = 8
 // oldListTimeout is how long a keep-alive without a budget may hold a list that has since changed.
 const oldListTimeout = 5 * time.Second
 
-// keepAlive renews a session and lists its leases, unless the request names the revision of the
-// current list.
+// keepAlive renews a session and lists its leases, or their changes.
 func (c *call) keepAlive() (any, int, error) {
 	err := decodeJSON(c.body, &struct{}{})
 	if err != nil {
 		return nil, 0, err
 	}
 	c.releaseBody()
-	var known uint64
-	header := c.r.Header.Get(apiclient.LeasesRevisionHeader)
-	if header != "" {
-		if known, err = strconv.ParseUint(header, 10, 64); err != nil {
-			return nil, 0, invalid("%s is %.100q: it must be the leases_revision of a keep-alive, or 0", apiclient.LeasesRevisionHeader, header)
-		}
+	known, err := c.knownList()
+	if err != nil {
+		return nil, 0, err
 	}
 	id := c.r.PathValue("id")
 	ka, err := c.node.KeepAlive(leaselist.Omit(c.context()), id)
@@ -44,18 +38,18 @@ func (c *call) keepAlive() (any, int, error) {
 	resp := KeptAlive{Revision: ka.Revision, TTL: Duration(ka.TTL), TrustedFor: Duration(ka.TrustedFor)}
 	// Only a view from after the confirmation is certain to have every change that the leader knew.
 	switch { // only in another implementation of Node
-	case header == "" && ka.Leases != nil:
+	case !known.named && ka.Leases != nil:
 		resp.Leases = keptLeases(slices.Values(ka.Leases), len(ka.Leases))
 		return resp, http.StatusOK, nil
 	case c.node.View().Revision() < ka.Revision:
 		return nil, 0, fsm.Errorf(fsm.CodeNotReady, "the replica lags behind the keep-alive; retry")
 	}
-	return nil, 0, c.respondWithLeases(resp, id, header != "", known)
+	return nil, 0, c.respondWithLeases(resp, id, known)
 }
 
 // respondWithLeases completes resp and writes it. If the list does not fit the budget within a
 // tenth of the TTL, it is streamed.
-func (c *call) respondWithLeases(resp KeptAlive, id string, withRevision bool, known uint64) error {
+func (c *call) respondWithLeases(resp KeptAlive, id string, known knownList) error {
 	for waited := false; ; waited = true {
 		view := c.node.View()
 		s, live := view.Session(id)
@@ -63,13 +57,7 @@ func (c *call) respondWithLeases(resp KeptAlive, id string, withRevision bool, k
 			return fsm.Errorf(fsm.CodeSessionExpired, "the session has ended; open a new one")
 		}
 		resp.Revision = view.Revision()
-		if withRevision {
-			resp.LeasesRevision, resp.Unchanged = s.ChangedRevision, known != 0 && known == s.ChangedRevision
-		}
-		needed := 0
-		if !resp.Unchanged {
-			resp.Leases, needed = c.copyLeases(s)
-		}
+		needed := c.copyLeases(&resp, s, known)
 		switch {
 		case needed == 0:
 			c.respond(http.StatusOK, resp)
@@ -84,20 +72,20 @@ func (c *call) respondWithLeases(resp KeptAlive, id string, withRevision bool, k
 	}
 }
 
-// copyLeases returns the leases of s, or the bytes that the budget had no room for.
-func (c *call) copyLeases(s *fsm.Session) (leases []KeptLease, needed int) {
-	n := s.LeaseCount()
-	if n <= fewLeases {
-		return keptLeases(s.Leases(""), n), 0
+// copyLeases adds the leases of s to resp, or returns the bytes that the budget had no room for.
+func (c *call) copyLeases(resp *KeptAlive, s *fsm.Session, known knownList) (needed int) {
+	reserve := func(size int) bool {
+		needed = withEncoding(size)
+		return c.memory.try(c.share.leaseLists, needed)
 	}
-	if needed = withEncoding(n * footprint(KeptLease{})); !c.memory.try(c.share.leaseLists, needed) {
-		return nil, needed
+	if !known.update(resp, s, func(n int) bool { return n <= fewLeases || reserve(n*footprint(KeptLease{})) }) {
+		return needed
 	}
-	leases = keptLeases(s.Leases(""), n)
-	if needed = withEncoding(footprint(leases)); !c.memory.try(c.share.leaseLists, needed) {
-		return nil, needed
+	if needed > 0 && !reserve(footprint(resp.Leases)+footprint(resp.Ended)) {
+		resp.Since, resp.Leases, resp.Ended = 0, nil, nil
+		return needed
 	}
-	return leases, 0
+	return 0
 }
 
 // streamLeases responds to a keep-alive that has no budget, with a few leases of s at a time. That

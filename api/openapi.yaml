@@ -252,13 +252,14 @@ paths:
     post:
       summary: Renew a session.
       description: |
-        A lease is confirmed only if the response lists it as held, or if the response is
-        unchanged and the list that Miw-Leases-Revision names did so.
+        A lease is confirmed only if the response lists it as held, or if the list that the request
+        names did so and the response reports no change to it.
       operationId: keepAlive
       x-roles: [admin, client]
       parameters:
         - {$ref: '#/components/parameters/timeout'}
         - {name: Miw-Leases-Revision, in: header, schema: {type: integer, minimum: 0}, description: 'The leases_revision of the last list that the client has for this session, or 0. If that list is still current, the response omits it. Older nodes ignore the header.'}
+        - {name: Miw-Leases-Since, in: header, schema: {type: integer, minimum: 0}, description: 'As Miw-Leases-Revision, which it overrides, but the response may have only the changes to that list. Older nodes ignore the header.'}
       responses:
         '200':
           description: The session's validity and its leases.
@@ -1044,7 +1045,9 @@ components:
         ttl: {$ref: '#/components/schemas/Duration'}
         trusted_for: {$ref: '#/components/schemas/Duration'}
         leases: {type: array, items: {$ref: '#/components/schemas/KeptLease'}, description: Absent if unchanged is true.}
-        leases_revision: {$ref: '#/components/schemas/Revision', description: Identifies the list. It is present if the request has Miw-Leases-Revision and the session has ever held a lease.}
+        leases_revision: {$ref: '#/components/schemas/Revision', description: Identifies the list. It is present if the request has Miw-Leases-Revision or Miw-Leases-Since and the session has ever held a lease.}
+        since: {$ref: '#/components/schemas/Revision', description: 'The value of Miw-Leases-Since, if leases has only the leases that are new or have changed since that list.'}
+        ended: {type: array, items: {type: integer, format: int64}, description: 'With since, the tokens that are no longer in the list.'}
         unchanged: {type: boolean, description: The list that the request named is still current.}
     KeptLease:
       type: object
@@ -1102,6 +1105,7 @@ components:
         revision: {$ref: '#/components/schemas/Revision'}
         key: {type: string}
         token: {$ref: '#/components/schemas/Token'}
+        inherit: {type: boolean, description: 'The node will not withdraw the grant, so it is valid for as long as the session was before the first request with this holder name. Older nodes omit it.'}
     ReleaseRequest:
       type: object
       additionalProperties: false
@@ -1133,7 +1137,7 @@ components:
       required: [session_id]
       properties:
         session_id: {type: string}
-        leases_revision: {type: integer, format: int64, description: As the header Miw-Leases-Revision. The default is 0.}
+        leases_since: {type: integer, format: int64, description: As the header Miw-Leases-Since. The default is 0.}
     BatchResponse:
       type: object
       required: [revision, results]

@@ -133,10 +133,15 @@ type KeptAlive struct {
 	TrustedFor Duration    `json:"trusted_for"`
 	Leases     []KeptLease `json:"leases,omitzero"` // nil if Unchanged is set
 	// LeasesRevision identifies the list. It is set if the request has the header
-	// Miw-Leases-Revision and the session has ever held a lease.
+	// Miw-Leases-Revision or Miw-Leases-Since and the session has ever held a lease.
 	LeasesRevision uint64 `json:"leases_revision,omitempty"`
 	// Unchanged means that the list which that header named is still current.
 	Unchanged bool `json:"unchanged,omitempty"`
+	// Since is the value of the header Miw-Leases-Since if the response has only the changes to
+	// that list. Leases then has the leases that are new or have changed, and Ended the tokens of
+	// those that are gone.
+	Since uint64   `json:"since,omitempty"`
+	Ended []uint64 `json:"ended,omitempty"`
 }
 
 // KeptLease is a lease of the session. It is confirmed only if State is "held".
@@ -202,6 +207,9 @@ type Acquired struct {
 	Revision uint64 `json:"revision"`
 	Key      string `json:"key"`
 	Token    uint64 `json:"token"`
+	// Inherit means that the node will not withdraw the grant. It is therefore valid for as long as
+	// the session was before the first request with this holder name.
+	Inherit bool `json:"inherit,omitempty"`
 }
 
 // ReleaseRequest is the body of POST /v1/leases/release. A release that returned uncertain may

@@ -15,6 +15,10 @@ import (
 // maxWait is the longest wait of one request.
 const maxWait = 365 * 24 * time.Hour
 
+// grantsPerKeepAlive is the number of grants after which a session sends its keep-alive early. That
+// keeps the changes in the response few, and lets the session forget released leases.
+const grantsPerKeepAlive = 1024
+
 // AcquireOption changes how a lease is acquired.
 type AcquireOption func(*acquisition)
 
@@ -136,8 +140,6 @@ func (s *Session) acquire(ctx context.Context, a *acquisition) (*Lease, error) {
 		l, err = s.request(ctx, a)
 	}
 	if err == nil {
-		// A grant adds no validity, so a keep-alive must list the lease before it is used.
-		s.renewSoon()
 		var limit <-chan time.Time
 		if !a.deadline.IsZero() {
 			limit = time.After(a.remaining())
@@ -176,6 +178,9 @@ func (s *Session) request(ctx context.Context, a *acquisition) (*Lease, error) {
 	}
 	overdue := make(chan struct{}, 1)
 	s.pending[body.Holder] = pendingAcquire{a.key, overdue}
+	// The holder name is new, so its grant, and any revocation of that, comes after the keep-alive
+	// that gave this validity. That does not hold for the validity at the time of the response.
+	inherited := s.validUntil
 	s.c.mu.Unlock()
 
 	resp, err := s.sendAcquire(ctx, a, body, request{
@@ -198,6 +203,13 @@ func (s *Session) request(ctx context.Context, a *acquisition) (*Lease, error) {
 	}
 	l := s.track(a.key, resp.Token, resp.Revision)
 	l.lockDelay = a.lockDelay
+	if resp.Inherit && inherited-s.c.now() >= s.c.cfg.TTL/2 {
+		l.until = inherited
+	}
+	s.renewIfBehind(l)
+	if s.grants++; s.grants == grantsPerKeepAlive {
+		s.renewSoon()
+	}
 	return l, nil
 }
 

@@ -14,7 +14,7 @@ func (s *Session) sendAcquire(ctx context.Context, a *acquisition, body acquireR
 		k := b.join(ctx, &b.writes, batchItem{Acquire: &body})
 		defer b.writes.leave()
 		if k.wait() && (k.result.Body.Error == nil || a.remaining() == 0) {
-			return acquireResponse{Revision: k.result.Body.Revision, Token: k.result.Body.Token}, k.result.err()
+			return acquireResponse{Revision: k.result.Body.Revision, Token: k.result.Body.Token, Inherit: true}, k.result.err()
 		}
 		if k != nil && ctx.Err() != nil {
 			go func() {
@@ -47,7 +47,7 @@ func (c *Client) sendRelease(ctx context.Context, body releaseRequest, retry fun
 // sendKeepAlive renews a session. It returns when the successful attempt was sent.
 func (s *Session) sendKeepAlive(known uint64, req request, resp *keepAliveResponse) (sent time.Duration, err error) {
 	b := &s.c.batches
-	k := b.join(s.ctx, &b.keepAlives, batchItem{KeepAlive: &batchKeepAlive{SessionID: s.id, LeasesRevision: known}})
+	k := b.join(s.ctx, &b.keepAlives, batchItem{KeepAlive: &batchKeepAlive{SessionID: s.id, LeasesSince: known}})
 	defer b.keepAlives.leave()
 	if k.wait() {
 		*resp = k.result.Body.keepAliveResponse

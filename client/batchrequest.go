@@ -29,8 +29,8 @@ type batchItem struct {
 }
 
 type batchKeepAlive struct {
-	SessionID      string `json:"session_id"`
-	LeasesRevision uint64 `json:"leases_revision,omitempty"`
+	SessionID   string `json:"session_id"`
+	LeasesSince uint64 `json:"leases_since,omitempty"`
 }
 
 type batchResponse struct {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"strconv"
 	"time"
 )
@@ -105,10 +104,14 @@ func (s *Session) keepAliveLoop() {
 
 func (s *Session) keepAlive(req request) (ka keepAliveResult) {
 	s.c.mu.Lock()
-	known := s.settled
+	known := s.listRevision
+	s.grants = 0
 	req.leasesRevision = strconv.FormatUint(known, 10)
 	s.c.mu.Unlock()
 	ka.sent, ka.err = s.sendKeepAlive(known, req, &ka.resp)
+	if since := ka.resp.Since; ka.err == nil && (since != 0 && since != known || ka.resp.Unchanged && ka.resp.LeasesRevision != known) {
+		ka.err = errors.New("the response to a keep-alive refers to another list of leases than the request")
+	}
 	return ka
 }
 
@@ -119,12 +122,18 @@ func (s *Session) expire(now time.Duration) (next time.Duration) {
 		s.end(s.notRenewed())
 	}
 	next = s.validUntil
-	if stopAt := s.renewedUntil - stopBudget(s.c.cfg.TTL); s.settled != 0 && now < stopAt {
-		return min(next, stopAt)
+	if stopAt := s.renewedUntil - stopBudget(s.c.cfg.TTL); now < stopAt {
+		next = min(next, stopAt)
+	} else {
+		for _, l := range s.leases {
+			l.expire(now)
+		}
 	}
-	for _, l := range s.leases {
-		if l.expire(now); l.confirmed() && l.ended == nil {
-			next = min(next, l.stopAt())
+	for token := range s.unsettled {
+		if l := s.leases[token]; l != nil {
+			if l.expire(now); l.confirmed() && l.ended == nil {
+				next = min(next, l.stopAt())
+			}
 		}
 	}
 	return next
@@ -152,102 +161,11 @@ func (s *Session) apply(ka keepAliveResult, now time.Duration) {
 	}
 	until := ka.sent + time.Duration(ka.resp.TrustedFor)
 	s.validUntil = max(s.validUntil, until)
-	// A node that is behind the previous one may list grants that are known to have ended.
-	fresh := ka.resp.Revision >= s.revision
 	s.revision = max(s.revision, ka.resp.Revision)
-	if ka.resp.Unchanged {
-		// Leases that were added or have ended since the request are detached, and gain nothing.
-		if now < until-stopBudget(s.c.cfg.TTL) {
-			s.renewedUntil = max(s.renewedUntil, until)
-		}
-	} else {
-		s.applyList(ka.resp, fresh, until, now)
+	s.updateList(ka.resp)
+	s.renewedUntil = max(s.renewedUntil, until) // the leases that are still renewing have not changed
+	for token := range s.unsettled {
+		s.settle(token, ka.resp.Revision, until, now)
 	}
 	s.renewed.Send()
-}
-
-// applyList applies a keep-alive that lists the leases. The caller holds c.mu.
-func (s *Session) applyList(resp keepAliveResponse, fresh bool, until, now time.Duration) {
-	for _, l := range s.leases {
-		l.detach()
-	}
-	listed := make(map[uint64]bool, len(resp.Leases))
-	for _, kept := range resp.Leases {
-		listed[kept.Token] = true
-		if l := s.leases[kept.Token]; l != nil {
-			l.update(kept.State, until, now)
-		} else if fresh {
-			s.discover(kept, until, now)
-		}
-	}
-	for token, l := range s.leases {
-		if !listed[token] && resp.Revision >= l.revision { // an older response may predate the grant
-			l.end(ErrRevoked)
-			delete(s.leases, token)
-		}
-	}
-	s.renewedUntil = until
-	renewing := 0
-	for token, l := range s.leases {
-		if l.renewing = listed[token] && l.ended == nil && l.until == until; l.renewing {
-			renewing++
-		}
-	}
-	// Any other lease needs the next list: to be confirmed, released again or forgotten.
-	if s.settled = 0; renewing == len(s.leases) && renewing == len(listed) {
-		s.settled = resp.LeasesRevision
-	}
-}
-
-// discover handles a grant that the session did not know. The caller holds c.mu.
-func (s *Session) discover(kept keptLease, until, now time.Duration) {
-	switch {
-	case kept.Workload != "" && s.granted != nil && kept.State == "held":
-		l := s.track(kept.Key, kept.Token, s.revision)
-		l.update(kept.State, until, now)
-		s.granted(l, kept.Workload)
-	case s.lookups[kept.Token] != nil:
-	case s.acquiring(kept.Key):
-		s.lookups[kept.Token] = time.AfterFunc(lookupDelay, func() { s.releaseUnlessPending(kept.Key, kept.Token) })
-	default:
-		s.track(kept.Key, kept.Token, s.revision).abandon()
-	}
-}
-
-// lookupDelay is how long the response to an acquire may arrive after a keep-alive that lists
-// its grant. Keep-alives of a busy session often overtake responses.
-const lookupDelay = 100 * time.Millisecond
-
-// acquiring reports whether an acquire of key has no response yet. The caller holds c.mu.
-func (s *Session) acquiring(key string) bool {
-	for _, p := range s.pending {
-		if p.key == key {
-			return true
-		}
-	}
-	return false
-}
-
-// releaseUnlessPending releases a grant, so that no acquire waits behind one that nobody uses.
-// If the grant belongs to an acquire in progress, it makes that ask again instead, because the
-// response may never arrive. Keep-alives do not name the holder, so it is looked up.
-func (s *Session) releaseUnlessPending(key string, token uint64) {
-	s.c.mu.Lock()
-	delete(s.lookups, token)
-	s.c.mu.Unlock()
-	var resp leasesResponse
-	req := request{method: "GET", path: "/v1/leases", query: url.Values{"key": {key}}, retry: func(error) bool { return false }}
-	if _, err := s.c.do(s.ctx, req, &resp); err != nil || len(resp.Leases) == 0 || resp.Leases[0].Token != token {
-		return // if the grant remains, the next keep-alive lists it again
-	}
-	s.c.mu.Lock()
-	defer s.c.mu.Unlock()
-	if p, pending := s.pending[resp.Leases[0].Holder.Who]; pending {
-		select {
-		case p.overdue <- struct{}{}:
-		default:
-		}
-	} else if s.leases[token] == nil {
-		s.track(key, token, s.revision).abandon()
-	}
 }

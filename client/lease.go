@@ -26,7 +26,7 @@ type Lease struct {
 	// The rest is guarded by the client's mutex.
 	lockDelay  time.Duration
 	renewing   bool          // it is valid until Session.renewedUntil
-	until      time.Duration // its validity otherwise; 0 until a keep-alive confirms the grant
+	until      time.Duration // its validity otherwise; 0 until it inherits some or a keep-alive lists it
 	ended      error         // why the lease is no longer renewed, or nil
 	drainTimer *time.Timer
 	failure    string // reported with the release
@@ -43,7 +43,7 @@ func (s *Session) track(key string, token, revision uint64) *Lease {
 		lookup.Stop()
 		delete(s.lookups, token)
 	}
-	s.settled = 0
+	s.unsettled[token] = struct{}{}
 	if s.ctx.Err() != nil {
 		l.end(context.Cause(s.ctx))
 	}
@@ -196,7 +196,7 @@ func (l *Lease) validUntil() time.Duration {
 // detach keeps the lease's validity from growing with that of the session's other leases.
 func (l *Lease) detach() {
 	l.until, l.renewing = l.validUntil(), false
-	l.s.settled = 0
+	l.s.unsettled[l.token] = struct{}{}
 }
 
 func (l *Lease) confirmed() bool { return l.validUntil() != 0 }

@@ -34,10 +34,13 @@ type Session struct {
 	lookups    map[uint64]*time.Timer    // by token: unknown grants that may belong to a pending acquire
 	// renewedUntil is the end of validity of every lease whose renewing field is set.
 	renewedUntil time.Duration
-	// settled is the LeasesRevision of the last keep-alive if that renewed every lease, and none
-	// has been added or has ended since. Otherwise it is 0. While it is set, a keep-alive need
-	// not list the leases, and nothing has to visit them.
-	settled uint64
+	// listed is the cluster's list of the session's leases at listRevision, by token.
+	listed       map[uint64]keptLease
+	listRevision uint64
+	// unsettled has the tokens of leases and listed, except those of renewing leases. A keep-alive
+	// visits only these and the ones that have changed.
+	unsettled map[uint64]struct{}
+	grants    int // acquired since the last keep-alive was sent
 }
 
 // pendingAcquire is an acquire that has no response yet.
@@ -58,6 +61,7 @@ func (c *Client) open(ctx context.Context, interval time.Duration, granted func(
 	s := &Session{
 		c: c, kick: make(chan struct{}, 1), granted: granted, interval: interval,
 		leases: map[uint64]*Lease{}, pending: map[string]pendingAcquire{}, lookups: map[uint64]*time.Timer{},
+		listed: map[uint64]keptLease{}, unsettled: map[uint64]struct{}{},
 	}
 	sent, err := s.establish(ctx)
 	for errors.Is(err, ErrLost) && ctx.Err() == nil { // it expired during the retries

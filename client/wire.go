@@ -34,6 +34,9 @@ type keepAliveResponse struct {
 	LeasesRevision uint64 `json:"leases_revision"`
 	// Unchanged means that the list which the request named stands in for Leases.
 	Unchanged bool `json:"unchanged"`
+	// Since, if set, is the list that Leases and Ended are the changes to.
+	Since uint64   `json:"since"`
+	Ended []uint64 `json:"ended"`
 }
 
 type keptLease struct {
@@ -55,6 +58,8 @@ type acquireRequest struct {
 type acquireResponse struct {
 	Revision uint64 `json:"revision"`
 	Token    uint64 `json:"token"`
+	// Inherit is false from an older node, which may still withdraw the grant.
+	Inherit bool `json:"inherit"`
 }
 
 type releaseRequest struct {

@@ -240,7 +240,7 @@ func (s *State) endLease(l *Lease, reason EndReason, lost bool, failure string) 
 	s.emit(Event{Type: EventLeaseEnded, Key: l.Key, Token: l.Token, Who: l.Who, Note: note, EndReason: reason})
 	s.touchLease(l)
 	if sess, ok := s.sessions.Get(l.SessionID); ok {
-		s.markLeasesChanged(sess).leases.Delete(l.Key)
+		s.markLeasesChanged(sess).removeLease(l)
 	}
 	if s.openRuns.Len() > 0 {
 		s.loseRuns(l)

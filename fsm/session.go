@@ -52,6 +52,7 @@ type Session struct {
 	waits       *tree[int]      // number of queue positions, by key; nil = none
 	successions *tree[struct{}] // keys for which a group named it the successor; nil = none
 	groups      []string        // groups that its instance belongs to, sorted; replaced on change
+	ended       endedLeases     // only of a client session
 	epoch       uint64          // epoch in which the State may modify it in place
 }
 

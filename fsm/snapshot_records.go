@@ -147,6 +147,7 @@ func sessionOf(r *fsmpb.SessionRecord) *Session {
 		ChangedRevision: r.ChangedRevision,
 		Drain:           markOf(r.Drain),
 		Cordon:          markOf(r.Cordon),
+		ended:           endedLeases{after: r.ChangedRevision},
 	}
 }
 

@@ -92,6 +92,9 @@ type Request struct {
 // header because older nodes ignore that, while they refuse an unknown field or parameter.
 const LeasesRevisionHeader = "Miw-Leases-Revision"
 
+// LeasesSinceHeader is LeasesRevisionHeader from a sender that also accepts only the changes.
+const LeasesSinceHeader = "Miw-Leases-Since"
+
 // Do sends a request, decodes the response into out unless out is nil, and returns the raw
 // response body. An error response is returned as by ErrorOf. If the node cannot be reached,
 // the error is an *UnreachableError. Do never retries.
@@ -151,6 +154,7 @@ func (c *Client) Send(ctx context.Context, req Request) (*http.Response, error) 
 	}
 	if req.LeasesRevision != "" {
 		r.Header.Set(LeasesRevisionHeader, req.LeasesRevision)
+		r.Header.Set(LeasesSinceHeader, req.LeasesRevision)
 	}
 	if req.LastEventID != "" {
 		r.Header.Set("Last-Event-ID", req.LastEventID)
