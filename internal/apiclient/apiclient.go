@@ -34,8 +34,10 @@ type Client struct {
 // New returns a client for a unix socket or an http(s) URL. caFile may be empty. It does not
 // connect until the first request.
 func New(addr, caFile string) (*Client, error) {
-	transport := &http.Transport{MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute, Proxy: nil}
-	c := &Client{Addr: strings.TrimPrefix(addr, "unix://"), HTTP: &http.Client{Transport: transport}}
+	transport := &http.Transport{MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute, Proxy: nil, Protocols: new(http.Protocols), TLSHandshakeTimeout: handshakeTimeout}
+	// HTTP/2 would put all requests on one connection, and keep that after they have timed out.
+	transport.Protocols.SetHTTP1(true)
+	c := &Client{Addr: strings.TrimPrefix(addr, "unix://"), HTTP: &http.Client{Transport: transport, CheckRedirect: refuseRedirect}}
 	scheme, _, isURL := strings.Cut(addr, "://")
 	switch {
 	case c.Addr == "":
@@ -65,6 +67,15 @@ func New(addr, caFile string) (*Client, error) {
 	}
 	return c, nil
 }
+
+// handshakeTimeout limits a TLS handshake, which continues if its request gets another connection.
+const handshakeTimeout = 10 * time.Second
+
+// refuseRedirect keeps a write from becoming a GET, whose success would be taken for its own.
+func refuseRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+
+// IsSocket reports whether the address is a unix socket. A URL may be a pool of nodes.
+func (c *Client) IsSocket() bool { return !strings.HasPrefix(c.Addr, c.base) }
 
 // LacksScheme reports whether addr looks like HOST:PORT, which New would take for a socket.
 func LacksScheme(addr string) bool {
@@ -97,7 +108,7 @@ const LeasesSinceHeader = "Miw-Leases-Since"
 
 // Do sends a request, decodes the response into out unless out is nil, and returns the raw
 // response body. An error response is returned as by ErrorOf. If the node cannot be reached,
-// the error is an *UnreachableError. Do never retries.
+// also by a proxy, or its response is cut off, the error is an *UnreachableError. Do never retries.
 func (c *Client) Do(ctx context.Context, req Request, out any) ([]byte, error) {
 	resp, err := c.Send(ctx, req)
 	if err != nil {
@@ -108,15 +119,7 @@ func (c *Client) Do(ctx context.Context, req Request, out any) ([]byte, error) {
 	if err != nil {
 		return nil, &UnreachableError{Addr: c.Addr, Sent: true, Err: err}
 	}
-	if resp.StatusCode >= 300 {
-		return raw, ErrorOf(resp, raw)
-	}
-	if out != nil && len(raw) > 0 {
-		if err := json.Unmarshal(raw, out); err != nil {
-			return raw, fmt.Errorf("%s %s: the server at %s is not a miwnode: %w", req.Method, req.Path, c.Addr, err)
-		}
-	}
-	return raw, nil
+	return raw, c.decode(req, resp, raw, out)
 }
 
 // Send sends a request and returns the response, whatever its status.
@@ -178,6 +181,9 @@ func (c *Client) send(r *http.Request) (*http.Response, error) {
 	trace := &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }}
 	resp, err := c.HTTP.Do(r.WithContext(httptrace.WithClientTrace(r.Context(), trace)))
 	if err != nil {
+		if !sent.Load() && r.Context().Err() != nil {
+			c.HTTP.CloseIdleConnections() // also ends the dial, which otherwise outlives its request
+		}
 		if inner := (*url.Error)(nil); errors.As(err, &inner) {
 			err = inner.Err // UnreachableError already names the address
 		}

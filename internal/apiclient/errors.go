@@ -28,7 +28,23 @@ func ErrorOf(resp *http.Response, raw []byte) *Error {
 	}
 	e := &body.Error
 	e.Status, e.text = resp.StatusCode, fmt.Sprintf("response %s has no known error code: %.200s", resp.Status, strings.TrimSpace(string(raw)))
+	switch {
+	case e.Code != "":
+	case e.Status < http.StatusBadRequest && resp.Header.Get("Location") != "":
+		e.text = fmt.Sprintf("response %s redirects to %.200q, and redirects are not followed: use the API's own address", resp.Status, resp.Header.Get("Location"))
+	case e.Transient() && strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html"):
+		e.text = "a proxy responded with " + resp.Status
+	}
 	return e
+}
+
+// Transient reports whether the error, of a node or of a proxy, may clear without intervention.
+func (e *Error) Transient() bool {
+	switch e.Status {
+	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+		return true
+	}
+	return e.Code == "" && (e.Status == http.StatusRequestTimeout || e.Status >= http.StatusInternalServerError)
 }
 
 func (e *Error) Error() string {
