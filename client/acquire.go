@@ -12,7 +12,7 @@ import (
 	"github.com/miwnode/miwnode/internal/usercode"
 )
 
-// maxWait is the longest wait of one request.
+// maxWait is the longest wait for a key.
 const maxWait = 365 * 24 * time.Hour
 
 // grantsPerKeepAlive is the number of grants after which a session sends its keep-alive early. That
@@ -186,9 +186,9 @@ func (s *Session) request(ctx context.Context, a *acquisition) (*Lease, error) {
 	resp, err := s.sendAcquire(ctx, a, body, request{
 		method: "POST", path: "/v1/leases/acquire", overdue: overdue,
 		waiting: func() (any, time.Duration) {
-			body := body
-			body.Wait = wireDuration(a.remaining())
-			return body, time.Duration(body.Wait)
+			body, left := body, a.remaining()
+			body.Wait = wireDuration(min(left, maxRequestWait))
+			return body, left
 		},
 	})
 

@@ -24,7 +24,8 @@ const maxReleases = 32
 type Client struct {
 	cfg       Config
 	nodes     []*apiclient.Client
-	preferred atomic.Int64 // index of the node that responded last
+	preferred atomic.Int64              // index of the node that responded last
+	overtaken atomic.Pointer[time.Time] // when a request last overtook an earlier copy to the same address
 	token     atomic.Pointer[string]
 	now       func() time.Duration
 	ticks     func(time.Duration) (<-chan struct{}, func())

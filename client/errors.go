@@ -82,8 +82,8 @@ func outcomeOf(err error) outcome {
 	}
 	if e, ok := errors.AsType[*apiclient.Error](err); ok {
 		switch {
-		case e.Status == http.StatusTooManyRequests, e.Status >= http.StatusBadGateway && e.Status <= http.StatusGatewayTimeout:
-			return transient // from a node or from a proxy in front of it
+		case e.Transient():
+			return transient
 		case e.Code == "", e.Status == http.StatusUnauthorized, e.Status == http.StatusForbidden:
 			return unusable
 		}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
+	"slices"
 	"time"
 
 	"github.com/miwnode/miwnode/internal/apiclient"
@@ -20,6 +21,16 @@ const (
 	retryPause = 200 * time.Millisecond
 	// responseGrace is how long a node may take to report that a request timed out.
 	responseGrace = time.Second
+
+	// A proxy cuts a request that is silent for long, and may then take its node for dead. A long
+	// wait is therefore a series of requests. Each is sent while the previous one still waits,
+	// which keeps the holder's place in the queue.
+	maxRequestTime = 24 * time.Second
+	maxRequestWait = 20 * time.Second
+	continueAfter  = 15 * time.Second
+
+	// The most attempts in flight to a single URL, which may be a pool with a node that hangs.
+	maxCopies, maxKeepAliveCopies, maxWaitCopies = 3, 8, 2
 )
 
 // request is a call of the API that is safe to send more than once, to any node.
@@ -46,16 +57,25 @@ type request struct {
 
 func always(error) bool { return true }
 
-// attempt is the result of sending a request to one node.
+// attempt is a request to one node.
 type attempt struct {
-	node int
+	node    int
+	began   time.Time
+	partial bool // it covers only a part of the wait
+	overdue bool // it asks again for a key that has been granted
+
+	// The result.
 	sent time.Duration
 	body []byte
 	err  error
 }
 
-// call is a request in progress. It has at most one attempt in flight for each node, or two if
-// the response is overdue.
+// current reports whether it is too early to continue the attempt's wait in another.
+func (a *attempt) current() bool { return !a.partial || time.Since(a.began) < continueAfter }
+
+func (a *attempt) overtook(b *attempt) bool { return a.node == b.node && a.began.After(b.began) }
+
+// call is a request in progress.
 //
 // A slow attempt is not cancelled when the next one starts. Its node may only be waiting for an
 // election, and a cancelled acquire would lose its place in the queue.
@@ -63,10 +83,11 @@ type call struct {
 	c       *Client
 	req     request
 	key     string // the Idempotency-Key
-	results chan attempt
-	busy    map[int]int  // attempts in flight, for the nodes that have any
-	dropped map[int]bool // nodes that cannot serve the request
-	next    int          // the node to try next
+	results chan *attempt
+	over    chan struct{} // closed when results is no longer read
+	busy    []*attempt    // in flight, oldest first
+	dropped map[int]bool  // nodes that cannot serve the request
+	next    int           // the node to try next
 }
 
 // do sends req until a node gives a final response, and decodes that into out. If req is timed,
@@ -75,9 +96,10 @@ func (c *Client) do(ctx context.Context, req request, out any) (sent time.Durati
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	k := &call{
-		c: c, req: req, results: make(chan attempt, 2*len(c.nodes)),
-		busy: map[int]int{}, dropped: map[int]bool{}, next: int(c.preferred.Load()),
+		c: c, req: req, results: make(chan *attempt, 1), over: make(chan struct{}),
+		dropped: map[int]bool{}, next: int(c.preferred.Load()),
 	}
+	defer close(k.over)
 	if req.once {
 		k.key = rand.Text()
 	}
@@ -90,7 +112,7 @@ func (c *Client) do(ctx context.Context, req request, out any) (sent time.Durati
 	return a.sent, a.err
 }
 
-func (k *call) run(ctx context.Context) attempt {
+func (k *call) run(ctx context.Context) *attempt {
 	// A keep-alive must be able to reach a third node well within its interval.
 	patience := min(500*time.Millisecond, renewEvery(k.c.cfg.TTL)/3)
 	timer := time.NewTimer(patience)
@@ -104,7 +126,7 @@ func (k *call) run(ctx context.Context) attempt {
 		if len(k.busy) > 0 {
 			done = nil // the attempts end with ctx, and say more
 		} else if !again {
-			return attempt{err: unavailable(ctx, last)}
+			return &attempt{err: unavailable(ctx, last)}
 		}
 		select {
 		case <-done:
@@ -117,16 +139,19 @@ func (k *call) run(ctx context.Context) attempt {
 		case <-k.req.overdue:
 			k.repeat(ctx)
 		case a := <-k.results:
-			if k.busy[a.node]--; k.busy[a.node] == 0 {
-				delete(k.busy, a.node)
-			}
+			k.busy = slices.DeleteFunc(k.busy, func(b *attempt) bool { return b == a })
 			switch outcome := outcomeOf(a.err); {
+			case a.partial && codeOf(a.err) == "wait_timeout":
+				continue
 			case outcome == final:
+				if k.req.waiting == nil && slices.ContainsFunc(k.busy, a.overtook) {
+					k.c.overtaken.Store(new(time.Now()))
+				}
 				k.c.prefer(a.node)
 				return a
 			case ctx.Err() != nil:
 				if k.queued(a) {
-					return attempt{err: context.Cause(ctx)}
+					return &attempt{err: context.Cause(ctx)}
 				}
 				// An error caused by ctx is less informative than the previous one.
 				if errors.Is(ctx.Err(), context.DeadlineExceeded) {
@@ -168,7 +193,7 @@ func (k *call) retry(err error) (again bool, _ error) {
 	return again, err
 }
 
-// content returns the body of the next attempt, and how long the node may wait for a key.
+// content returns the body of the next attempt, and the time that is left to wait for a key.
 func (k *call) content() (body any, wait time.Duration) {
 	if k.req.waiting != nil {
 		return k.req.waiting()
@@ -177,7 +202,7 @@ func (k *call) content() (body any, wait time.Duration) {
 }
 
 // queued reports whether a was waiting for a key, so that no response was due yet.
-func (k *call) queued(a attempt) bool {
+func (k *call) queued(a *attempt) bool {
 	_, wait := k.content()
 	e, ok := errors.AsType[*apiclient.UnreachableError](a.err)
 	return wait > 0 && ok && e.Sent
@@ -187,7 +212,7 @@ func (k *call) queued(a attempt) bool {
 func (k *call) start(ctx context.Context) {
 	_, wait := k.content()
 	candidates := len(k.c.nodes)
-	if wait > 0 && len(k.busy) > 0 {
+	if wait > 0 && slices.ContainsFunc(k.busy, (*attempt).current) {
 		// A node that hangs looks like one that waits for the key. Only the keep-alives can
 		// tell, so follow them.
 		k.next, candidates = int(k.c.preferred.Load()), 1
@@ -195,60 +220,93 @@ func (k *call) start(ctx context.Context) {
 	for range candidates {
 		node := k.next
 		k.next = (node + 1) % len(k.c.nodes)
-		if k.busy[node] == 0 && !k.dropped[node] {
-			k.launch(ctx, node, func() {})
+		if k.copies(node) < k.copyLimit(node, wait) && !k.dropped[node] {
+			k.launch(ctx, &attempt{node: node})
 			return
 		}
 	}
 }
 
+// copies returns the number of current attempts at node.
+func (k *call) copies(node int) (n int) {
+	for _, a := range k.busy {
+		if a.node == node && a.current() {
+			n++
+		}
+	}
+	return n
+}
+
+// copyLimit returns how many current attempts node may have.
+func (k *call) copyLimit(node int, wait time.Duration) int {
+	overtaken := k.c.overtaken.Load()
+	switch {
+	case k.c.nodes[node].IsSocket():
+		return 1
+	case k.req.timed:
+		return max(1, maxKeepAliveCopies/len(k.c.nodes))
+	case wait == 0:
+		return max(1, maxCopies/len(k.c.nodes))
+	case overtaken != nil && time.Since(*overtaken) < continueAfter:
+		return maxWaitCopies // another request has shown that some get stuck
+	}
+	return 1
+}
+
 // repeat sends an overdue acquire to the node that serves the keep-alives, even if that node
 // has it already: its connection may be dead. The key is granted, so this attempt need not wait.
 func (k *call) repeat(ctx context.Context) {
-	if node := int(k.c.preferred.Load()); k.busy[node] < 2 {
-		ctx, cancel := context.WithTimeout(ctx, k.c.cfg.Timeout)
-		k.launch(ctx, node, cancel)
+	node := int(k.c.preferred.Load())
+	if !slices.ContainsFunc(k.busy, func(a *attempt) bool { return a.overdue && a.node == node }) {
+		k.launch(ctx, &attempt{node: node, overdue: true})
 	}
 }
 
-// launch makes an attempt in the background, and then calls done.
-func (k *call) launch(ctx context.Context, node int, done func()) {
+// launch makes an attempt in the background.
+func (k *call) launch(ctx context.Context, a *attempt) {
 	body, wait := k.content()
 	req := apiclient.Request{Method: k.req.method, Path: k.req.path, Body: body, IdempotencyKey: k.key, LeasesRevision: k.req.leasesRevision}
-	k.busy[node]++
+	if node := k.c.nodes[a.node]; !node.IsSocket() && slices.ContainsFunc(k.busy, (*attempt).current) {
+		node.HTTP.CloseIdleConnections() // if the slow attempt's connection is dead, these may be too
+	}
+	a.began, a.partial = time.Now(), wait > maxRequestWait
+	k.busy = append(k.busy, a)
 	go func() {
-		defer done()
-		k.results <- k.send(ctx, node, req, wait)
+		k.send(ctx, a, req, min(wait, maxRequestWait))
+		select {
+		case k.results <- a:
+		case <-k.over:
+		}
 	}()
 }
 
-// send makes one attempt.
-func (k *call) send(ctx context.Context, node int, req apiclient.Request, wait time.Duration) attempt {
+// send makes an attempt and fills in its result.
+func (k *call) send(ctx context.Context, a *attempt, req apiclient.Request, wait time.Duration) {
 	timeout := cmp.Or(k.req.timeout, k.c.cfg.Timeout)
 	if end, ok := ctx.Deadline(); ok && k.req.waiting == nil {
 		// Leave the node time to report the cause before ctx expires.
 		timeout = max(100*time.Millisecond, min(timeout, time.Until(end)-300*time.Millisecond))
 	}
-	ctx, cancel := context.WithTimeout(ctx, wait+timeout+responseGrace)
+	timeout = min(wait+min(timeout, maxRequestTime), maxRequestTime)
+	limit := timeout + responseGrace
+	if a.overdue {
+		limit = min(limit, k.c.cfg.Timeout)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	req.Query = url.Values{"timeout": {(wait + timeout).String()}}
+	req.Query = url.Values{"timeout": {timeout.String()}}
 	maps.Copy(req.Query, k.req.query)
 	for {
-		a := attempt{node: node}
 		if k.req.timed {
 			a.sent = k.c.now()
 		}
 		req.Token = *k.c.token.Load()
-		var head struct{ Revision *uint64 } // in every response of a node, but a DELETE has no body
-		a.body, a.err = k.c.nodes[node].Do(ctx, req, &head)
-		if a.err == nil && head.Revision == nil && (req.Method != "DELETE" || len(a.body) > 0) {
-			a.err = fmt.Errorf("the server at %s is not a miwnode: its response has no revision", k.c.nodes[node].Addr)
-		}
+		a.body, a.err = k.c.nodes[a.node].Do(ctx, req, nil)
 		if e, ok := a.err.(*apiclient.Error); ok && e.Code != "" {
 			a.err = &Error{Code: e.Code, Message: e.Message, response: e}
 		}
 		if codeOf(a.err) != "unauthenticated" || k.c.readToken() != nil || *k.c.token.Load() == req.Token {
-			return a
+			return
 		}
 	}
 }
