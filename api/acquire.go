@@ -115,7 +115,7 @@ func (w *pendingAcquire) wait(left time.Duration) (uint64, error) {
 func (w *pendingAcquire) check() (token uint64, over bool, err error) {
 	view := w.c.node.View()
 	l, held := view.Lease(w.req.Key)
-	if held && l.SessionID == w.req.SessionID && l.Holder == w.req.Holder && (l.State == fsm.Held || l.State == fsm.Transferring) {
+	if held && l.SessionID == w.req.SessionID && l.Holder == w.req.Holder && (l.State == fsm.Held || l.State == fsm.Transferring) && l.KeptFor(w.ref) {
 		return l.Token, true, nil
 	}
 	if view.Waiting(w.req.Key, w.req.SessionID, w.req.Holder) {

@@ -6,9 +6,12 @@ import (
 	"fmt"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/soak"
 )
 
@@ -371,4 +374,36 @@ func TestIdempotency(t *testing.T) {
 	once("DELETE", "/v1/sessions/"+a, "", "close-1").ok(204)
 	once("DELETE", "/v1/sessions/"+a, "", "close-1").ok(204)
 	once("POST", "/v1/sessions", `{"ttl": "30s", "instance": true}`, "open-1").refused(410, "session_expired")
+}
+
+// pausedReplica blocks its readers while it is locked.
+type pausedReplica struct {
+	api.Node
+	sync.Mutex
+}
+
+func (p *pausedReplica) View() *fsm.View {
+	p.Lock()
+	defer p.Unlock()
+	return p.Node.View()
+}
+
+// A slow request misses its own grant, and then sees one that another request can withdraw.
+func TestAcquire_DoesNotReturnTheGrantOfAnotherRequest(t *testing.T) {
+	n := startReady(t)
+	replica := &pausedReplica{Node: n}
+	s, slow := serve(t, n), serve(t, replica)
+	a, b := s.session(`{"ttl": "30s"}`), s.session(`{"ttl": "30s"}`)
+	s.call("POST", "/v1/leases/acquire", acquireBody("k", a)).ok(200)
+	got := make(chan *response)
+	go func() { got <- slow.call("POST", "/v1/leases/acquire", acquireBody("k", b, "wait", "20s")) }()
+	waitUntil(t, n, "b waits", func() bool { return n.View().WaiterCount("k") == 1 })
+	replica.Lock()
+	for _, session := range []string{a, b} {
+		l, _ := n.View().Lease("k")
+		s.call("POST", "/v1/leases/release", tokenBody("k", l.Token, "session_id", session)).ok(200)
+	}
+	s.call("POST", "/v1/leases/acquire", acquireBody("k", b)).ok(200)
+	replica.Unlock()
+	(<-got).refused(409, "stale_token")
 }

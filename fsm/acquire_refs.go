@@ -43,6 +43,10 @@ func (a acquireRefs) without(ask uint64) (rest acquireRefs, last bool) {
 	return slices.Delete(slices.Clone(a), i, i+1), false
 }
 
+// KeptFor reports whether the acquire with the given Ask can rely on the grant: no CancelWait with
+// another Ask ends it.
+func (l *Lease) KeptFor(ask uint64) bool { return len(l.refs) == 0 || slices.Contains(l.refs, ask) }
+
 // addRef adds a reference to the queue position or grant of p.
 func (s *State) addRef(sess *Session, p claim, ask uint64) {
 	s.changeRefs(sess, p, func(a acquireRefs) acquireRefs { return a.with(ask) })
