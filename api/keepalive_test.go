@@ -58,22 +58,26 @@ func TestKeepAlive_OmitsAKnownList(t *testing.T) {
 }
 
 // BenchmarkKeepAlive renews a session through the handler of a single node, for a client that
-// has the current list of leases and for one that does not say.
+// has no list of leases, the previous one and the current one.
 func BenchmarkKeepAlive(b *testing.B) {
 	for _, leases := range []int{1, 1000, 100_000} {
 		b.Run(fmt.Sprint("leases=", leases), func(b *testing.B) {
 			n := startReady(b)
-			acquireMany(b, n, "session", leases)
+			acquireMany(b, n, "session", leases-1)
 			h := api.Handler(n, api.WithToken("token"))
 			changed, _ := n.View().SessionChanged("session")
-			for _, c := range [][2]string{{"listed", ""}, {"unchanged", fmt.Sprint(changed)}} {
+			last, err := n.Propose(b.Context(), &fsm.Acquire{Key: "z", SessionId: "session"})
+			if err != nil {
+				b.Fatal(err)
+			}
+			for _, c := range [][2]string{{"listed", ""}, {"one change", fmt.Sprint(changed)}, {"unchanged", fmt.Sprint(last.Revision)}} {
 				b.Run(c[0], func(b *testing.B) {
 					b.ReportAllocs()
 					size := 0
 					for b.Loop() {
 						r, w := httptest.NewRequest("POST", "/v1/sessions/session/keepalive", nil), httptest.NewRecorder()
 						r.Header.Set("Authorization", "Bearer token")
-						r.Header.Set(apiclient.LeasesRevisionHeader, c[1])
+						r.Header.Set(apiclient.LeasesSinceHeader, c[1])
 						if h.ServeHTTP(w, r); w.Code != http.StatusOK {
 							b.Fatal(w.Body)
 						}

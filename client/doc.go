@@ -11,7 +11,8 @@
 // That needs no network: the client counts a lease's validity from when it sent the last
 // keep-alive that confirmed it, on a clock that keeps running while the host is suspended
 // (on Linux and macOS). With the default TTL of 10s, the context is cancelled 8s after that
-// keep-alive, and the work has one more second to stop.
+// keep-alive, and the work has one more second to stop. A new lease starts with the validity that
+// its session had before Acquire asked for the key.
 //
 // The client cannot stop work that ignores its context, and a process that was paused runs for
 // a moment before it notices. Pass [Lease.Token] with every write, and have the receiving
