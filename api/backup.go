@@ -107,15 +107,8 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 		return err
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		raw, err := io.ReadAll(io.LimitReader(resp.Body, maxBody))
-		if err != nil {
-			return &UnreachableError{Addr: c.Addr(), Sent: true, Err: err}
-		}
-		return errorFromResponse(resp, raw)
-	}
-	if got := resp.Header.Get("Content-Type"); got != backupType {
-		return fmt.Errorf("the server at %s is not a miwnode: it sent %q instead of a backup", c.Addr(), got)
+	if err := c.checkStream(resp, backupType); err != nil {
+		return err
 	}
 	if n, err := io.Copy(w, resp.Body); err != nil {
 		return fmt.Errorf("backup from %s is incomplete after %d bytes: %w", c.Addr(), n, err)

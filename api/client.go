@@ -2,8 +2,11 @@ package api
 
 import (
 	"context"
+	"fmt"
+	"io"
 	"net/http"
 	"net/url"
+	"strings"
 
 	"github.com/miwnode/miwnode/internal/apiclient"
 	"github.com/miwnode/miwnode/internal/errdetail"
@@ -57,7 +60,7 @@ type Request struct {
 	// IdempotencyKey, if set, makes a write safe to retry.
 	IdempotencyKey string
 
-	lastEventID string
+	lastEventID, cluster string
 }
 
 // Do sends a request, decodes the response into out unless out is nil, and returns the raw
@@ -78,12 +81,24 @@ func (c *Client) send(ctx context.Context, req Request) (*http.Response, error) 
 func (c *Client) authorized(req Request) apiclient.Request {
 	return apiclient.Request{
 		Method: req.Method, Path: req.Path, Query: req.Query, Body: req.Body,
-		Token: c.token, IfMatch: req.IfMatch, IdempotencyKey: req.IdempotencyKey, LastEventID: req.lastEventID,
+		Token: c.token, IfMatch: req.IfMatch, IdempotencyKey: req.IdempotencyKey, LastEventID: req.lastEventID, Cluster: req.cluster,
 	}
 }
 
-func errorFromResponse(resp *http.Response, raw []byte) error {
-	return errdetail.FromResponse(apiclient.ErrorOf(resp, raw))
+// checkStream returns an error unless resp begins a successful response of the given media type.
+func (c *Client) checkStream(resp *http.Response, mediaType string) error {
+	if resp.StatusCode == http.StatusOK {
+		if got := resp.Header.Get("Content-Type"); !strings.HasPrefix(got, mediaType) {
+			return fmt.Errorf("the server at %s is not a miwnode: its response has the type %q instead of %s", c.Addr(), got, mediaType)
+		}
+		return nil
+	}
+	raw, _ := io.ReadAll(io.LimitReader(resp.Body, maxBody)) // the status is enough
+	e := apiclient.ErrorOf(resp, raw)
+	if e.Code == "" && e.Transient() {
+		return &UnreachableError{Addr: c.Addr(), Sent: true, Err: e}
+	}
+	return errdetail.FromResponse(e)
 }
 
 // PathEscape escapes an ID for use as a path segment.

@@ -2,9 +2,9 @@ package api
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
-	"io"
 	"maps"
 	"math/rand/v2"
 	"net/http"
@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/apiclient"
 	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
@@ -32,8 +33,8 @@ const maxEvent = 1 << 20
 
 // Events follows GET /v1/events, with the parameters since, type and key from query, and calls
 // each for every event until it returns false or ctx is done. It resumes a broken stream after
-// the last event. If the node does not respond for retryFor, Events returns the
-// *UnreachableError.
+// the last event, or with a resync event if the cluster was re-created or restored. If the node
+// does not respond for retryFor, Events returns the *UnreachableError.
 func (c *Client) Events(ctx context.Context, query url.Values, retryFor time.Duration, each func(StreamEvent) bool) error {
 	s := &subscription{c: c, query: query, each: each}
 	broken := time.Time{}
@@ -82,6 +83,7 @@ type subscription struct {
 	query    url.Values
 	each     func(StreamEvent) bool
 	last     string // ID of the last event
+	cluster  string // that sent it
 	received int    // lines received over all streams
 }
 
@@ -89,7 +91,7 @@ type subscription struct {
 func (s *subscription) read(ctx context.Context) (done bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	req := Request{Method: http.MethodGet, Path: "/v1/events", Query: s.query, lastEventID: s.last}
+	req := Request{Method: http.MethodGet, Path: "/v1/events", Query: s.query, lastEventID: s.last, cluster: s.cluster}
 	quiet := time.AfterFunc(streamIdleTimeout, cancel)
 	defer quiet.Stop()
 	resp, err := s.c.send(ctx, req)
@@ -97,9 +99,8 @@ func (s *subscription) read(ctx context.Context) (done bool, err error) {
 		return false, err
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		raw, _ := io.ReadAll(io.LimitReader(resp.Body, maxBody))
-		return false, errorFromResponse(resp, raw)
+	if err := s.c.checkStream(resp, "text/event-stream"); err != nil {
+		return false, err
 	}
 	lines := bufio.NewScanner(resp.Body)
 	lines.Buffer(make([]byte, 0, 4096), maxEvent)
@@ -112,7 +113,7 @@ func (s *subscription) read(ctx context.Context) (done bool, err error) {
 		switch {
 		case lines.Text() == "":
 			if e.ID != "" {
-				s.last = e.ID
+				s.last, s.cluster = e.ID, cmp.Or(resp.Header.Get(apiclient.ClusterHeader), s.cluster)
 			}
 			if e.Data != nil && !s.each(e) {
 				return true, nil

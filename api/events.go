@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -11,6 +12,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/apiclient"
+	"github.com/miwnode/miwnode/node"
 )
 
 const (
@@ -27,11 +30,13 @@ const (
 	eventBatchBytes = 8 << 10
 	// maxEventTypes bounds ?type=, which a stream keeps.
 	maxEventTypes = 256
+	// catchUpTimeout is how long a stream waits for the leader to check its reader's position.
+	catchUpTimeout = time.Second
 )
 
-// Resync is the data of a resync event. The cluster no longer has all events up to Revision.
-// The reader should reread the state, which is at least that new, and continue with the
-// stream.
+// Resync is the data of a resync event. The cluster no longer has all events up to Revision,
+// or it is not the cluster that the reader's position came from. The reader should reread the
+// state, which is at least that new, and continue with the stream.
 type Resync struct {
 	Revision uint64 `json:"revision"`
 }
@@ -57,7 +62,11 @@ func (c *call) events() (any, int, error) {
 	wake, stop := c.node.Watch(fsm.AllTopic)
 	defer stop()
 	s := &stream{c: c, rc: http.NewResponseController(c.w), at: at, matches: matches}
+	view := c.node.View()
+	cluster, readers := view.Cluster().ID, c.r.Header.Get(apiclient.ClusterHeader)
+	s.verified = cluster != "" && readers != ""
 	header := c.w.Header()
+	header.Set(apiclient.ClusterHeader, cluster)
 	header.Set("Content-Type", "text/event-stream")
 	header.Set("Cache-Control", "no-store")
 	header.Set("X-Accel-Buffering", "no")
@@ -65,6 +74,10 @@ func (c *call) events() (any, int, error) {
 	c.w.WriteHeader(http.StatusOK)
 	beat := time.NewTicker(heartbeat)
 	defer beat.Stop()
+	// The resync comes first, because the reader takes any ID for one of this cluster.
+	if s.verified && readers != cluster && !s.resync(view) {
+		return nil, 0, nil
+	}
 	if !s.writePosition("events of miwnode") {
 		return nil, 0, nil
 	}
@@ -157,6 +170,43 @@ type stream struct {
 	rc      *http.ResponseController
 	at      fsm.EventID // the last event that was sent or filtered out
 	matches func(eventType, key string) bool
+	// verified reports that at needs no further check for being from another cluster.
+	verified bool
+}
+
+// foreignPosition reports whether the position of a reader that has not named its cluster is
+// certainly from another one. Without a leader, it leaves the decision to a later call.
+func (s *stream) foreignPosition() bool {
+	view := s.c.node.View()
+	if view.Revision() < s.at.Revision { // the replica may only be behind
+		ctx, cancel := context.WithTimeout(s.c.context(), catchUpTimeout)
+		defer cancel()
+		var err error
+		if view, _, err = s.c.node.Read(ctx, node.Linearizable); err != nil {
+			return false
+		}
+	}
+	s.verified = true
+	return !mayHaveIssued(view, s.at)
+}
+
+// mayHaveIssued reports whether a stream of the view's cluster can have sent the ID by now.
+func mayHaveIssued(view *fsm.View, id fsm.EventID) bool {
+	if id == fsm.AfterRevision(id.Revision) || id.Less(view.OldestEvent()) {
+		return id.Revision <= view.Revision()
+	}
+	for e := range view.EventsBefore(fsm.EventID{Revision: id.Revision, Position: id.Position + 1}) {
+		return e.ID == id
+	}
+	return false
+}
+
+// resync moves the stream to the end of the view, and tells the reader.
+func (s *stream) resync(view *fsm.View) bool {
+	s.at = fsm.AfterRevision(view.Revision())
+	var out bytes.Buffer
+	appendEvent(&out, formatPosition(s.at.Revision, s.at.Position), "resync", Resync{Revision: view.Revision()})
+	return s.write(out.Bytes())
 }
 
 // advance sends one batch of new events. more reports that further events are ready, and ok
@@ -165,14 +215,13 @@ func (s *stream) advance() (more, ok bool) {
 	if _, _, err := s.c.readBrief(); err != nil {
 		return false, false
 	}
+	foreign := !s.verified && s.foreignPosition()
 	view := s.c.node.View()
 	events, complete := view.Events(s.at)
-	var out bytes.Buffer
-	if !complete {
-		s.at = fsm.AfterRevision(view.Revision())
-		appendEvent(&out, formatPosition(s.at.Revision, s.at.Position), "resync", Resync{Revision: view.Revision()})
-		return false, s.write(out.Bytes())
+	if foreign || !complete {
+		return false, s.resync(view)
 	}
+	var out bytes.Buffer
 	n := 0
 	for e := range events {
 		if n == eventBatch || out.Len() > eventBatchBytes {

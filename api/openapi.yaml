@@ -822,6 +822,11 @@ paths:
         Resync, and then the events that follow. The stream starts with an ID without data,
         and sends another every 15 seconds. A stream that is resumed from the last ID received,
         on any node, repeats no event.
+
+        A position from a cluster that has since been re-created or restored also causes a
+        resync. To detect that in every case, send back the response header Miw-Cluster of the
+        stream that the position came from. Without it, a node detects only a position that its
+        own cluster cannot have sent.
       operationId: events
       x-roles: [admin, read]
       parameters:
@@ -830,6 +835,7 @@ paths:
         - {name: type, in: query, schema: {type: string}, description: 'Comma-separated event types, or prefixes such as lease.*.'}
         - {name: key, in: query, schema: {type: string}, description: Only events for this key.}
         - {name: Last-Event-ID, in: header, schema: {type: string}, description: 'The last ID received. REVISION alone, or with position 0, resumes after the whole revision.'}
+        - {name: Miw-Cluster, in: header, schema: {type: string}, description: The ID of the cluster that the position came from.}
       responses:
         '200':
           description: The stream.

@@ -152,6 +152,8 @@ const planGrace = 3 * time.Second
 
 var errPlanGrace = errors.New("remaining workloads were not reassigned")
 
+var errDrainUnobserved = errors.New("events of the drain were missed, or the cluster was replaced: see miwnode instances for what the instance still holds")
+
 // drainProgress tracks a drain from the event stream.
 type drainProgress struct {
 	instance   string
@@ -195,6 +197,10 @@ func (a *app) watchDrain(ctx context.Context, c *api.Client, i api.Instance, h *
 		var grace *time.Timer
 		query := url.Values{"since": {strconv.FormatUint(h.revision, 10)}}
 		err := c.Events(follow, query, a.timeout, func(se api.StreamEvent) bool {
+			if se.Type == "resync" {
+				stop(errDrainUnobserved)
+				return false
+			}
 			var e api.Event
 			if json.Unmarshal(se.Data, &e) != nil {
 				return true

@@ -96,8 +96,13 @@ type Request struct {
 	IfMatch        uint64
 	IdempotencyKey string
 	LastEventID    string
+	Cluster        string
 	LeasesRevision string
 }
+
+// ClusterHeader names the cluster of an event stream or, in a request, that of the reader's
+// position. It is not part of an event's ID, because older nodes would refuse that.
+const ClusterHeader = "Miw-Cluster"
 
 // LeasesRevisionHeader names the list of leases that the sender of a keep-alive has. It is a
 // header because older nodes ignore that, while they refuse an unknown field or parameter.
@@ -161,6 +166,9 @@ func (c *Client) Send(ctx context.Context, req Request) (*http.Response, error) 
 	}
 	if req.LastEventID != "" {
 		r.Header.Set("Last-Event-ID", req.LastEventID)
+	}
+	if req.Cluster != "" {
+		r.Header.Set(ClusterHeader, req.Cluster)
 	}
 	return c.send(r)
 }

@@ -24,7 +24,7 @@ const (
 )
 
 // forwardedHeaders are the only headers of a browser that reach the node.
-var forwardedHeaders = []string{"Content-Type", "Idempotency-Key", "If-Match", "Last-Event-ID"}
+var forwardedHeaders = []string{"Content-Type", "Idempotency-Key", "If-Match", "Last-Event-ID", apiclient.ClusterHeader}
 
 // proxy returns a handler that forwards requests to a node. write reports whether they may
 // change the state.
@@ -108,7 +108,7 @@ func (t transport) send(node *apiclient.Client, r *http.Request, body []byte) (*
 	limit := time.AfterFunc(t.cfg.Timeout, func() { cancel(fmt.Errorf("no response within %v", t.cfg.Timeout)) })
 	defer limit.Stop()
 	resp, err := node.Forward(ctx, r, body)
-	if err == nil && resp.Header.Get("Content-Type") == "text/event-stream" {
+	if err == nil && strings.HasPrefix(resp.Header.Get("Content-Type"), "text/event-stream") {
 		resp.Body = eventStream{resp.Body, cancel}
 		return resp, nil
 	}
