@@ -10,6 +10,16 @@ import (
 
 // Now reads the clock that runs through a suspend.
 func Now() time.Duration {
+	t := time.Now()
+	if t == t.Round(0) { // no monotonic reading: the fake time of a synctest bubble
+		return system.readBoot()
+	}
+	return system.at(t.Sub(started), time.Duration(t.UnixNano()))
+}
+
+var system = cachedClock{readBoot: readBoot, readMono: func() time.Duration { return time.Since(started) }}
+
+func readBoot() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
 		return time.Since(started)
