@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/internal/apiclient"
 	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/internal/bootclock"
+	"github.com/miwnode/miwnode/internal/clienthook"
 	"github.com/miwnode/miwnode/internal/credential"
 )
 
@@ -29,6 +30,7 @@ type Client struct {
 	token     atomic.Pointer[string]
 	now       func() time.Duration
 	ticks     func(time.Duration) (<-chan struct{}, func())
+	hooks     clienthook.Hooks // zero outside the fault-injection tests
 
 	ctx      context.Context // cancelled by Close
 	cancel   context.CancelCauseFunc

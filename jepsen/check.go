@@ -97,7 +97,7 @@ func Check(h *History) []Verdict {
 	return []Verdict{
 		checkHistory(h), checkRegister(h), checkOverlap(h), checkTokens(h), checkAcks(h),
 		checkLiveness(h), checkTakeOver(h), checkBounds(h), checkHandOver(h), checkPlan(h), checkRecords(h), checkDiskTrouble(h), checkHash(h), checkEvents(h),
-		checkCatalogRecord(h), checkCatalogEvents(h), checkLostStart(h), checkLoadedSource(h),
+		checkCatalogRecord(h), checkCatalogEvents(h), checkLostStart(h), checkLoadedSource(h), checkClients(h),
 	}
 }
 

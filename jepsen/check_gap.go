@@ -167,10 +167,10 @@ const (
 // isStartOrEnd reports whether w is FaultStart or FaultEnd.
 func (w *Window) isStartOrEnd() bool { return w.Fault == FaultStart || w.Fault == FaultEnd }
 
-// disturbs reports whether w is a real fault, as opposed to an operator action that the
-// cluster should carry out without delay.
+// disturbs reports whether w is a fault of the cluster, as opposed to an HTTP fault or an
+// operator action that the cluster should carry out without delay.
 func (w *Window) disturbs() bool {
-	return !slices.Contains([]string{faultDrain, faultCordon, faultKept, faultHang, FaultAway, FaultAbsent}, w.Fault)
+	return !isHTTPFault(w.Fault) && !slices.Contains([]string{faultDrain, faultCordon, faultKept, faultHang, FaultAway, FaultAbsent}, w.Fault)
 }
 
 const (

@@ -48,7 +48,7 @@ func (h *History) stablePeriod() func(key string, from, until time.Duration) (at
 	var edges []edge
 	for i := range h.Windows {
 		w := &h.Windows[i]
-		if w.Fault == FaultAbsent {
+		if w.Fault == FaultAbsent || isHTTPFault(w.Fault) {
 			continue
 		}
 		edges = append(edges, edge{w.From, w, 1}, edge{min(w.To, h.Meta.Length), w, -1})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/clienthook"
 	"github.com/miwnode/miwnode/jepsen"
 	"github.com/miwnode/miwnode/node"
 )
@@ -54,7 +55,7 @@ func searchSeedsWith(t *testing.T, simulate simulation, cfg simConfig, faults []
 			if slices.Contains(failed, w) {
 				t.Logf("%s: caught by %v after %d seeds, the last with %v of cluster time: %s", cfg.defect, failed, i+1, h.Meta.Length.Round(time.Second), firstOf(r.Verdicts, w))
 				// The same seed must pass without the bug.
-				cfg.defect, cfg.defects, cfg.fastPath = "", node.Defects{}, false
+				cfg.defect, cfg.defects, cfg.clientDefects, cfg.fastPath = "", node.Defects{}, clientDefects{}, false
 				h, steps, extra := simulate(t, cfg, faults)
 				verify(t, h, steps, extra...)
 				return
@@ -108,6 +109,8 @@ type directedCase struct {
 	defects  node.Defects
 	schedule func(t *testing.T, s *simCluster)
 	want     string // the check that must fail
+	// clientDefects are planted in the Go clients.
+	clientDefects clienthook.Defects
 	// edit, if set, changes the cluster's configuration.
 	edit func(*simConfig)
 }
@@ -128,7 +131,7 @@ func runDirected(t *testing.T, d directedCase) {
 			_ = r.Write(reportDir(t))
 			t.Fatalf("%s: the product without the bug failed %v: %v", d.name, failed, r.Faults())
 		}
-		cfg.defect, cfg.defects = d.name, d.defects
+		cfg.defect, cfg.defects, cfg.clientDefects.Defects = d.name, d.defects, d.clientDefects
 		r = runSchedule(t, cfg, d.schedule)
 		if failed := jepsen.FailedChecks(r.Verdicts); slices.Contains(failed, d.want) {
 			t.Logf("%s: caught by %v, %d runs of a directed schedule: %s", d.name, failed, try+1, firstOf(r.Verdicts, d.want))

@@ -63,3 +63,41 @@ func (h *RunHandle) Hang() {
 	defer h.r.mu.Unlock()
 	h.run.Hung = h.r.Now()
 }
+
+// The Go clients and their network, which the simulation shares with the torture.
+type (
+	HTTPNetwork     = httpNetwork
+	HTTPRequest     = httpRequest
+	HTTPResponse    = httpResponse
+	GoClients       = goClients
+	GoClientsConfig = goClientsConfig
+	Activity        = activity
+)
+
+var (
+	NewHTTPNetwork = newHTTPNetwork
+	NewGoClients   = newGoClients
+	WithHTTPFaults = withHTTPFaults
+	IsHTTPFault    = isHTTPFault
+	NewGoClient    = newGoClient
+	HTTPFault      = httpFault
+	GoKeys         = goKeys
+)
+
+// SimHTTPFaults returns the HTTP faults of the simulation.
+func SimHTTPFaults() []Fault { return append(httpFaults(), httpFault(faultFailWrite)) }
+
+// Activity returns what the Go clients did.
+func (h *History) Activity() Activity { return h.activity }
+
+// ActivityNames returns everything that an Activity counts.
+func ActivityNames() []string {
+	names := []string{
+		countLeases, countWorkloads, countInherited, countRefused, countCancelled, countLongWaits,
+		countLost, countRevoked, countMoved, countWriteBatches, countKeepAliveBatches, countDeltas,
+	}
+	for _, f := range SimHTTPFaults() {
+		names = append(names, f.Name)
+	}
+	return names
+}

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/apiclient"
 	"github.com/miwnode/miwnode/internal/sysproc"
 )
 
@@ -30,6 +31,9 @@ type harness struct {
 	orchestrator *orchestrator // nil: the members are fixed
 	noDeploys    error         // why the binary does not support deploys, or nil
 	noHangs      error         // the same for stall timeouts
+
+	goClients *goClients
+	sockets   map[string]*apiclient.Client // by node; they carry the requests of goClients
 
 	sources   workerSources
 	pool      *CatalogPool // nil if workers cannot run on this machine
@@ -102,6 +106,9 @@ func (h *harness) open() error {
 		return err
 	}
 	if h.Processes, err = newProcesses(s, hosts, h.r, h.obs); err != nil {
+		return err
+	}
+	if err := h.openGoClients(); err != nil {
 		return err
 	}
 	if t.Ephemeral || hosts > t.Nodes {
@@ -229,11 +236,13 @@ func (h *harness) injectFaults(ctx context.Context) []Step {
 		}
 	})
 	h.operateWorkers(ctx)
+	h.goClients.Start()
 	var faults []Fault
 	for _, p := range h.faultSets {
 		faults = append(faults, p.Faults...)
 	}
-	steps := BalancedSchedule(seed, h.faultSets, nodes, h.t.Length)
+	ofNodes := slices.DeleteFunc(slices.Clone(h.faultSets), func(s FaultSet) bool { return s.Name == httpFaultSet })
+	steps := withHTTPFaults(BalancedSchedule(seed, ofNodes, nodes, h.t.Length), seed, faults, h.t.Length)
 	h.t.setStage("injecting faults")
 	h.t.mu.Lock()
 	h.t.began = h.r.Now()

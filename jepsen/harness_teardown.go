@@ -21,6 +21,7 @@ import (
 // the run was interrupted.
 func (h *harness) settle(ctx context.Context) {
 	h.t.setStage("faults healed, waiting for recovery")
+	h.goClients.calm()
 	hctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), h.t.TTL+40*time.Second) // a node with a failed disk takes a TTL to stop
 	defer cancel()
 	for _, n := range h.present() {
@@ -40,6 +41,8 @@ func (h *harness) settle(ctx context.Context) {
 	if h.awaitAllRunning(hctx, h.r.h.Meta.Bounds.takeOver()+time.Second) && ctx.Err() == nil {
 		sleep(hctx, h.t.TTL/2)
 	}
+	h.goClients.Settle(ctx)
+	h.closeGoClients()
 	h.t.setStage("comparing replicas, events and totals")
 	h.stop()
 	h.operators.Wait()
@@ -160,6 +163,9 @@ func (h *harness) kill() {
 	if h.stop != nil {
 		h.stop()
 		h.stopWatching()
+	}
+	if h.goClients != nil {
+		h.goClients.cancel()
 	}
 	for range 5 { // a process may have forked just before it was killed
 		left := marked(h.dir)

@@ -159,6 +159,7 @@ type History struct {
 
 	Troubles []DiskFailure
 	Listings []Listing
+	activity activity
 
 	// The remaining fields are set only for real processes.
 	Gauges []Gauge
@@ -205,6 +206,8 @@ type line struct {
 	Finding *Finding     `json:"finding,omitempty"`
 	Listing *Listing     `json:"listing,omitempty"`
 	Trouble *DiskFailure `json:"trouble,omitempty"`
+
+	Activity activity `json:"activity,omitempty"`
 }
 
 // WriteJSONL writes the history as one JSON object per line, metadata first.
@@ -253,6 +256,9 @@ func (h *History) WriteJSONL(w io.Writer) error {
 	}
 	for i := range h.Listings {
 		lines = append(lines, line{Type: "listing", Listing: &h.Listings[i]})
+	}
+	if len(h.activity) > 0 {
+		lines = append(lines, line{Type: "activity", Activity: h.activity})
 	}
 	for i := range lines {
 		if err := enc.Encode(&lines[i]); err != nil {
@@ -303,6 +309,8 @@ func ReadJSONL(r io.Reader) (*History, error) {
 			h.Troubles = append(h.Troubles, *l.Trouble)
 		case l.Listing != nil:
 			h.Listings = append(h.Listings, *l.Listing)
+		case l.Activity != nil:
+			h.activity = l.Activity
 		case l.Finding != nil:
 			h.Found = append(h.Found, *l.Finding)
 		default:

@@ -58,6 +58,7 @@ func Plagues() []FaultSet {
 		{"replace", "rolling deploy: give replicas a new ID, address and disk", replaceFaults()},
 		{"scale", "scale to between 1 and 7 replicas", scaleFaults()},
 		{"hang", "make a command stop its heartbeats, and sometimes ignore SIGTERM", hangFaults()},
+		{httpFaultSet, "lose, delay, repeat and cut the Go client's requests and responses", httpFaults()},
 	}
 }
 
@@ -121,7 +122,7 @@ func BalancedSchedule(seed int64, sets []FaultSet, nodes []string, length time.D
 	rng := rand.New(rand.NewPCG(uint64(seed), 0x746f7274))
 	var steps []Step
 	var deck []int
-	for at := draw(rng, time.Second, 3*time.Second); at < length; at += draw(rng, 2*time.Second, 9*time.Second) {
+	for at := draw(rng, time.Second, 3*time.Second); at < length && len(sets) > 0; at += draw(rng, 2*time.Second, 9*time.Second) {
 		if len(deck) == 0 {
 			deck = rng.Perm(len(sets))
 		}

@@ -31,6 +31,7 @@ type reportFile struct {
 	Verdicts []Verdict `json:"verdicts"`
 	Schedule []Step    `json:"schedule"`
 	Counts   Counts    `json:"counts"`
+	Activity activity  `json:"go_clients,omitempty"`
 }
 
 // Counts summarizes the activity in a history, so that a run that passed without testing
@@ -95,7 +96,7 @@ func (r *Report) writeVerdicts(dir string) error {
 	if err := writeFile(dir, verdictFile, func(w io.Writer) error {
 		enc := json.NewEncoder(w)
 		enc.SetIndent("", "  ")
-		return enc.Encode(reportFile{Meta: r.History.Meta, OK: r.OK(), Replay: r.Replay, Verdicts: r.Verdicts, Schedule: r.Schedule, Counts: Count(r.History)})
+		return enc.Encode(reportFile{Meta: r.History.Meta, OK: r.OK(), Replay: r.Replay, Verdicts: r.Verdicts, Schedule: r.Schedule, Counts: Count(r.History), Activity: r.History.activity})
 	}); err != nil {
 		return err
 	}
@@ -173,6 +174,9 @@ func (r *Report) text(w io.Writer) error {
 	fmt.Fprintf(w, "Run       %s (%s), nodes %s, TTL %v\n", h.Meta.Name, h.Meta.Tier, strings.Join(h.Meta.Nodes, " "), h.Meta.Bounds.TTL)
 	if h.Meta.Defect != "" {
 		fmt.Fprintf(w, "Planted   %s\n", h.Meta.Defect)
+	}
+	if len(h.activity) > 0 {
+		fmt.Fprintf(w, "Go client %v\n", h.activity)
 	}
 	if r.Replay != "" {
 		fmt.Fprintf(w, "Replay    %s\n", r.Replay)

@@ -21,6 +21,7 @@ var guarantees = map[string]Guarantee{
 	CheckCatalogEvents: {"one event per transition", "Every transition of a worker has exactly one event, and follows the worker state machine."},
 	CheckLostStart:     {"no lost start", "After an acknowledged start, a worker runs or reports an error, unless it is stopped or deleted."},
 	CheckLoadedSource:  {"current source loaded", "A worker's load result belongs to the most recently requested source, never to an earlier attempt."},
+	clientsCheck:       {"clients recover", "Calls of the Go client outlast the faults. Afterwards no grant is left without work, and all work resumes."},
 	CheckDisk:          {"disk failures", "A node reports a failed disk write and stops serving. No acknowledged write is lost."},
 
 	CheckHash:     {"equal replicas", "Replicas at the same revision are equal."},

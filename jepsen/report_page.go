@@ -109,7 +109,7 @@ type pageFault struct {
 	From  float64  `json:"a"`
 	To    float64  `json:"b"`
 	Text  string   `json:"text"`
-	Order bool     `json:"order"` // an operator action, which excuses no delay
+	Order bool     `json:"order"` // an operator action or an HTTP fault, which excuses no delay
 }
 
 type pageLeader struct {
@@ -184,6 +184,9 @@ func (h *History) facts() []fact {
 		{"seed", fmt.Sprint(h.Meta.Seed)},
 		{"duration", h.Meta.Length.Round(time.Millisecond).String()},
 		{"bounds", fmt.Sprintf("TTL %v, election %v, commits and overhead %v", h.Meta.Bounds.TTL, h.Meta.Bounds.Election, h.Meta.Bounds.Slack)},
+	}
+	if len(h.activity) > 0 {
+		all = append(all, fact{"Go client", h.activity.String()})
 	}
 	s := h.Meta.Setup
 	if s == nil {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -29,6 +30,8 @@ type simConfig struct {
 	defect  string
 	defects node.Defects
 	timing  node.Timing
+	// clientDefects need api.
+	clientDefects clientDefects
 	// fastPath plants the bug testhook.Hooks.HeartbeatFastPath.
 	fastPath bool
 	// rates are the clock rates of the nodes. If nil, they are drawn within 2.5% of true time.
@@ -41,6 +44,8 @@ type simConfig struct {
 	group *groupConfig
 	// catalog, if set, makes every node load and run workers.
 	catalog *catalogConfig
+	// api gives every node an API handler and a planner, for the Go clients.
+	api bool
 	// operator adds an operator that drains, cordons, revokes and transfers.
 	operator bool
 	// stubborn is Work.Stubborn.
@@ -85,6 +90,7 @@ type simCluster struct {
 	cfg   simConfig
 	c     *nodetest.Cluster
 	net   *memnet.Net
+	http  *jepsen.HTTPNetwork // nil without Go clients
 	r     *jepsen.Recorder
 	work  *jepsen.Work
 	hangs hangableWork
@@ -146,6 +152,7 @@ type simProcess struct {
 	proc  string
 	boot  *boot
 	n     *node.Node
+	api   http.Handler    // nil without simConfig.api
 	store *artifact.Store // nil if it serves no artifacts
 	dead  chan struct{}   // closed once the process can no longer act
 	done  <-chan struct{} // closed when Run has returned
@@ -342,6 +349,11 @@ func (s *simCluster) start(name string, newAddress bool, then func()) error {
 		}
 		p.n.ServeArtifacts(p.store)
 	}
+	if s.cfg.api {
+		if err := s.serveAPI(p); err != nil {
+			return err
+		}
+	}
 	sn.process, sn.last = p, p
 	s.r.Notef(name, "boot %d", sn.boots)
 	s.wg.Go(func() {
@@ -493,8 +505,10 @@ func (s *simCluster) finish() (*jepsen.History, []jepsen.Verdict) {
 		time.Sleep(20 * time.Millisecond)
 	}
 	h := s.r.Finish()
-	for _, f := range h.Found { // findings of the orchestrator
-		recovery.OK, recovery.Faults = false, append(recovery.Faults, fmt.Sprintf("at %v: %s", f.At, f.What))
+	for _, f := range h.Found {
+		if f.Check == jepsen.CheckRecovery { // a finding of the orchestrator
+			recovery.OK, recovery.Faults = false, append(recovery.Faults, fmt.Sprintf("at %v: %s", f.At, f.What))
+		}
 	}
 	s.stop()
 	var procs []*simProcess
@@ -508,7 +522,11 @@ func (s *simCluster) finish() (*jepsen.History, []jepsen.Verdict) {
 		<-p.done
 	}
 	s.wg.Wait()
-	return h, append(s.logs.verdicts(), recovery, s.oneCluster(), jepsen.NewVerdict(jepsen.CheckLeave, len(procs), s.slow), jepsen.NewVerdict(jepsen.CheckExits, len(s.names), s.exits))
+	var logs []jepsen.Verdict
+	if len(s.names) > 1 { // they compare nodes
+		logs = s.logs.verdicts()
+	}
+	return h, append(logs, recovery, s.oneCluster(), jepsen.NewVerdict(jepsen.CheckLeave, len(procs), s.slow), jepsen.NewVerdict(jepsen.CheckExits, len(s.names), s.exits))
 }
 
 // oneCluster checks that all processes that applied anything belonged to the same cluster.

@@ -97,7 +97,10 @@ func (s *simCluster) submit(ctx context.Context, op fsm.Op) error {
 func (s *simCluster) follow(sn *simNode, p *simProcess) {
 	wake, stop := p.n.Watch(fsm.AllTopic)
 	defer stop()
-	resync := false
+	resync, sampleStep := false, uint64(32)
+	if s.cfg.api { // the Go clients write ten times as much
+		sampleStep = 320
+	}
 	for {
 		s.mu.Lock()
 		since := s.last[sn.name]
@@ -109,7 +112,7 @@ func (s *simCluster) follow(sn *simNode, p *simProcess) {
 			since = v.OldestEvent()
 			events, _ = v.Events(since)
 		}
-		if v.Revision()%32 == 0 { // all nodes sample the same revisions, so replicas are compared under load
+		if v.Revision()%sampleStep == 0 { // all nodes sample the same revisions, so replicas are compared under load
 			s.sample(sn.name, p, v)
 		}
 		if !s.r.Dead(p.proc) {

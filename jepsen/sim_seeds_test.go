@@ -23,7 +23,7 @@ var (
 	shrinkFlag   = flag.Bool("shrink", false, "shrink a failed seed's schedule to the smallest that still fails once in -replay runs (default 50)")
 	patienceFlag = flag.Duration("patience", 5*time.Minute, "time limit for replaying and shrinking one seed")
 	scheduleFlag = flag.String("schedule", "", "run the schedule and seed of this report.json")
-	defectFlag   = flag.String("defect", "", "plant this bug: HeartbeatFastPath, or a field of node.Defects or fsm.Defects")
+	defectFlag   = flag.String("defect", "", "plant this bug: HeartbeatFastPath, or a field of node.Defects, fsm.Defects or clientDefects")
 )
 
 // plantBug enables the named bug.
@@ -33,14 +33,14 @@ func plantBug(t *testing.T, cfg *simConfig, name string) {
 		cfg.defect, cfg.fastPath = name, true
 		return
 	}
-	for _, v := range []reflect.Value{reflect.ValueOf(&cfg.defects).Elem(), reflect.ValueOf(&cfg.defects.FSM).Elem()} {
+	for _, v := range []reflect.Value{reflect.ValueOf(&cfg.defects).Elem(), reflect.ValueOf(&cfg.defects.FSM).Elem(), reflect.ValueOf(&cfg.clientDefects).Elem()} {
 		if f := v.FieldByName(name); f.IsValid() && f.Kind() == reflect.Bool {
 			f.SetBool(true)
 			cfg.defect = name
 			return
 		}
 	}
-	t.Fatalf("-defect %s: no such field in node.Defects or fsm.Defects", name)
+	t.Fatalf("-defect %s: no such field in node.Defects, fsm.Defects or clientDefects", name)
 }
 
 // seedRun is one seed of a simulation, which can be run repeatedly.

@@ -173,5 +173,5 @@ func progressLine(p jepsen.Progress, faults []string) string {
 
 // describeFault names a fault and the nodes or keys that it affects.
 func describeFault(w jepsen.Window) string {
-	return w.Fault + " " + strings.Join(slices.Concat(w.Nodes, w.Keys), " ")
+	return strings.Join(slices.Concat([]string{w.Fault}, w.Nodes, w.Keys), " ")
 }

@@ -1,0 +1,21 @@
+package client
+
+import (
+	"github.com/miwnode/miwnode/internal/bootclock"
+	"github.com/miwnode/miwnode/internal/clienthook"
+)
+
+func init() {
+	clienthook.Attach = func(client any, h clienthook.Hooks) {
+		c := client.(*Client)
+		c.hooks = h
+		if h.Now != nil {
+			c.now, c.ticks = h.Now, bootclock.GoTicks
+		}
+		if h.Transport != nil {
+			for _, node := range c.nodes {
+				node.HTTP.Transport = h.Transport
+			}
+		}
+	}
+}

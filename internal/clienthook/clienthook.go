@@ -1,0 +1,31 @@
+// Package clienthook lets the fault-injection tests replace the network and the clock of a
+// client, without adding to the exported API of package client.
+package clienthook
+
+import (
+	"net/http"
+	"time"
+)
+
+// Hooks are the hooks of one client. Every field is optional.
+type Hooks struct {
+	// Transport carries all requests.
+	Transport http.RoundTripper
+	// Now replaces the boot clock.
+	Now func() time.Duration
+	// Inherited is called, under the client's mutex, when a grant inherits its session's validity.
+	Inherited func()
+	Defects
+}
+
+// Defects switches on planted bugs. Each allows two owners, and production code never sets one.
+type Defects struct {
+	// InheritAtResponse gives a grant the validity that its session has when the response arrives.
+	InheritAtResponse bool
+	// ValidFromAcquire counts the validity of a grant and its session from when the acquire was sent.
+	ValidFromAcquire bool
+}
+
+// Attach adds h to a *client.Client that has not been used yet. It is set when package client is
+// imported.
+var Attach func(client any, h Hooks)
