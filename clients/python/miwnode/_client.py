@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import math
 import os
 import socket
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from logging import INFO
 
@@ -22,7 +23,7 @@ from ._errors import (
 from ._failure import log
 from ._http import JSON
 from ._lease import Lease
-from ._member import Member
+from ._member import Member, group_path
 from ._session import Session
 from ._stall import StallWatch, check_stall_timeout
 from ._time import check_seconds, deadline_after, format_duration, now
@@ -154,6 +155,30 @@ class Client:
         except LeaseHeldError:
             return None
 
+    def put_group(
+        self, group: str, workloads: Iterable[str] | Mapping[str, float], *,
+        assigner: str = "sticky",
+    ) -> None:
+        """Create a group, or replace its workloads and settings.
+
+        workloads has their names, or maps each name to its weight. Those that
+        remain keep their leases. assigner is sticky, balanced or primary.
+        """
+        items: list[JSON] = [{"key": key} for key in _names(workloads)]
+        if isinstance(workloads, Mapping):
+            for item in items:
+                item["weight"] = _weight(item["key"], workloads[item["key"]])
+        body = {
+            "assigner": assigner, "workloads": items,
+            "by": self._name or _default_name(),
+        }
+        # A repeated request must not undo a later change.
+        request = Request(
+            "PUT", group_path(group), body,
+            {"Idempotency-Key": os.urandom(16).hex()})
+        self._local()[0].call(
+            request, now() + self._config.timeout, self._check)
+
     def join(
         self,
         group: str,
@@ -175,12 +200,9 @@ class Client:
         session the member waits for its work to return and joins again,
         unless rejoin is false: then Member.wait raises SessionLostError.
         """
-        if isinstance(workloads, str):
-            raise ConfigError(
-                f"workloads is a string: did you mean [{workloads!r}]?")
         declaration: JSON = {"capacity": capacity}
         if workloads is not None:
-            declaration["workloads"] = list(workloads)
+            declaration["workloads"] = _names(workloads)
         member = Member(
             self._local()[0], lambda: self._session(instance=True), group,
             declaration, work, rejoin, check_stall_timeout(stall_timeout))
@@ -256,6 +278,25 @@ def _acquire(
         raise UnavailableError(f"cannot acquire {body['key']!r}: {reason}")
     log(INFO, "still waiting for %r: %s", body["key"], reason)
     return None
+
+
+def _names(workloads: Iterable[str]) -> list[str]:
+    if isinstance(workloads, str):
+        raise ConfigError(
+            f"workloads is a string: did you mean [{workloads!r}]?")
+    names = list(workloads)
+    for name in names:
+        if not isinstance(name, str):
+            raise ConfigError(f"a workload is {name!r}: it must be a string")
+    return names
+
+
+def _weight(name: str, weight: float) -> float:
+    if not isinstance(weight, (int, float)) or not 0 < weight < math.inf:
+        raise ConfigError(
+            f"the weight of {name!r} is {weight!r}: it must be a positive "
+            "number")
+    return weight
 
 
 def _default_name() -> str:

@@ -9,7 +9,7 @@ import ssl
 import sys
 import threading
 from contextlib import suppress
-from http.client import HTTPConnection, HTTPException
+from http.client import HTTPConnection, HTTPException, HTTPResponse
 from typing import Any
 
 from ._config import Address
@@ -36,7 +36,8 @@ class Node:
     def __init__(self, addr: Address, tls: ssl.SSLContext | None) -> None:
         self.addr = addr
         self.reached = False  # it has responded at least once
-        self._tls = tls
+        self.tls = tls
+        self.first_ip = 0  # the index of the IP address to try first
         self._idle: list[HTTPConnection] = []  # append and pop are atomic
         self._closed = False
 
@@ -59,31 +60,13 @@ class Node:
         while conn := self.take_idle():
             conn.close()
 
-    def connect(self, timeout: float) -> HTTPConnection:
-        addr = self.addr
-        conn = HTTPConnection(addr.host, addr.port, timeout)
-        try:
-            if addr.scheme == "unix":
-                conn.sock = socket.socket(socket.AF_UNIX)
-                conn.sock.settimeout(timeout)
-                _connect_unix(conn.sock, addr.path)
-            else:
-                conn.connect()
-            if addr.scheme == "https":
-                assert self._tls
-                conn.sock = self._tls.wrap_socket(
-                    conn.sock, server_hostname=addr.host)
-        except BaseException:
-            conn.close()
-            raise
-        return conn
-
 
 class Exchange:
-    """A request that another thread can abort."""
+    """A request that another thread can abort, even while it connects."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, *, new_connection: bool = False) -> None:
         self.node = node
+        self._new_connection = new_connection
         self._lock = threading.Lock()  # guards the fields below
         self._sock: socket.socket | None = None
         self._aborted = False
@@ -107,10 +90,10 @@ class Exchange:
         if node.addr.scheme != "unix":
             target = node.addr.path + target
         while True:
-            idle = node.take_idle()
+            idle = None if self._new_connection else node.take_idle()
+            conn = idle or HTTPConnection(node.addr.host, node.addr.port)
             try:
-                conn = idle or node.connect(timeout)
-                status, raw = self._round_trip(
+                response, raw = self._round_trip(
                     conn, method, target, body, headers, timeout)
             except (OSError, HTTPException, UnicodeError) as e:
                 if idle and not (
@@ -118,32 +101,79 @@ class Exchange:
                     continue  # the node had closed the idle connection
                 raise _connection_error(node, e) from e
             node.reached = True
-            return _decode(node.addr, status, raw)
+            if method == "DELETE" and response.status == 204:
+                return {}
+            return _decode(node.addr, response, raw)
 
     def _round_trip(
         self, conn: HTTPConnection, method: str, target: str, body: bytes,
         headers: dict[str, str], timeout: float,
-    ) -> tuple[int, bytes]:
-        complete = False
+    ) -> tuple[HTTPResponse, bytes]:
+        healthy = False
         try:
-            with self._lock:
-                if self._aborted:
-                    raise ConnectionAbortedError
-                self._sock = conn.sock
-            conn.sock.settimeout(timeout)
+            if conn.sock:
+                self._use(conn, conn.sock, timeout)
+            else:
+                self._connect(conn, timeout)
             conn.request(method, target, body, headers)
             with conn.getresponse() as response:
                 raw = response.read()
-            complete = True
-            return response.status, raw
+            # Behind a load balancer, a new connection may reach a better node.
+            healthy = response.status < 500
+            return response, raw
         finally:
             with self._lock:
                 self._sock = None
-                reusable = complete and conn.sock and not self._aborted
+                reusable = healthy and conn.sock and not self._aborted
             if reusable:
                 self.node.put_idle(conn)
             else:
                 conn.close()
+
+    def _use(
+        self, conn: HTTPConnection, sock: socket.socket, timeout: float,
+    ) -> None:
+        """Make sock the socket of conn, and the one that abort shuts down."""
+        with self._lock:
+            if conn.sock is not sock:
+                conn.close()
+            conn.sock = self._sock = sock
+            if self._aborted:
+                raise ConnectionAbortedError
+        sock.settimeout(timeout)
+
+    def _connect(self, conn: HTTPConnection, timeout: float) -> None:
+        addr = self.node.addr
+        if addr.scheme == "unix":
+            self._use(conn, socket.socket(socket.AF_UNIX), timeout)
+            _connect_unix(conn.sock, addr.path)
+            return
+        self._connect_tcp(conn, timeout)
+        if addr.scheme == "https":
+            assert self.node.tls
+            tls = self.node.tls.wrap_socket(
+                conn.sock, server_hostname=addr.host,
+                do_handshake_on_connect=False)
+            self._use(conn, tls, timeout)
+            tls.do_handshake()
+
+    def _connect_tcp(self, conn: HTTPConnection, timeout: float) -> None:
+        found = socket.getaddrinfo(
+            conn.host, conn.port, type=socket.SOCK_STREAM)
+        # A name may have the addresses of several nodes, and one may hang.
+        if self._new_connection:
+            self.node.first_ip += 1
+        error = OSError(f"{conn.host} has no address")
+        for i in range(self.node.first_ip, self.node.first_ip + len(found)):
+            family, _, _, _, address = found[i % len(found)]
+            try:
+                self._use(conn, socket.socket(family), timeout)
+                conn.sock.connect(address)
+                conn.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                return
+            except OSError as e:
+                error = e
+        raise error
 
 
 def _connect_unix(sock: socket.socket, path: str) -> None:
@@ -171,20 +201,36 @@ def _connection_error(node: Node, e: Exception) -> Error:
     return UnavailableError(f"cannot reach a node at {where}: {e}")
 
 
-def _decode(addr: Address, status: int, raw: bytes) -> JSON:
+def _foreign_error(addr: Address, response: HTTPResponse, raw: bytes) -> Error:
+    """Return the error for a response that is not a node's, or not whole."""
+    status = response.status
+    if 300 <= status < 400 and (to := response.getheader("Location")):
+        return ConfigError(
+            f"{addr.text} redirects to {to[:200]!r}, and redirects are not "
+            "followed: use the API's own address")
+    if response.headers.get_content_type() == "application/json":
+        try:
+            json.loads(raw)
+        except (ValueError, RecursionError):
+            return UnavailableError(f"the response of {addr.text} was cut off")
+    # A response without a type may have been cut off in its header.
+    cut = status == 200 and not raw and not response.getheader("Content-Type")
+    transient = cut or status in (408, 429) or status >= 500
+    return (UnavailableError if transient else ConfigError)(
+        f"{addr.text} did not respond like a node: {status} {raw[:200]!r}")
+
+
+def _decode(addr: Address, response: HTTPResponse, raw: bytes) -> JSON:
     try:
-        body: JSON = {} if status == 204 else json.loads(raw)
-        if status == 204 or status < 300 and "revision" in body.keys():
+        body: JSON = json.loads(raw)
+        if response.status < 300 and isinstance(body["revision"], int):
             return body
         code, message = body["error"]["code"], body["error"]["message"]
-    except (ValueError, LookupError, TypeError, AttributeError):
-        # A proxy responds with these while it has no node to call.
-        kind = UnavailableError if status in (429, 502, 503, 504) else (
-            ConfigError)
-        raise kind(
-            f"{addr.text} did not respond like a node: {status} {raw[:200]!r}"
-        ) from None
-    if code in _TRANSIENT:
+    except (ValueError, LookupError, TypeError, RecursionError):
+        code = None
+    if not code or not isinstance(code, str):
+        raise _foreign_error(addr, response, raw)
+    if code in _TRANSIENT or response.status in (502, 503):
         raise UnavailableError(f"{addr.text}: {message} ({code})")
     if code in ("lease_held", "wait_timeout"):
         raise LeaseHeldError(message)

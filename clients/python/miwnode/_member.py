@@ -33,6 +33,12 @@ from ._transport import RETRY_AFTER, Request, Transport
 _RESTART_AFTER = 1.0
 
 
+def group_path(group: str) -> str:
+    if not isinstance(group, str) or not group:
+        raise ConfigError(f"group is {group!r}: it must be a group's name")
+    return "/v1/groups/" + quote(group, safe="")
+
+
 class Member:
     """A member of a group, from Client.join. Leaving a with block leaves."""
 
@@ -44,7 +50,7 @@ class Member:
         self.group = group
         self._transport = transport
         self._new_session = new_session
-        self._path = "/v1/groups/" + quote(group, safe="")
+        self._path = group_path(group)
         self._declaration = declaration
         self._work = work
         self._rejoin = rejoin

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import math
 import sys
 import threading
 from collections.abc import Callable
-from contextlib import suppress
 from logging import DEBUG, INFO
 
 from ._errors import APIError, ConfigError, Error, SessionLostError
@@ -36,6 +36,7 @@ class Session:
         self._revision = 0
         self.updated = threading.Event()  # set after each keep-alive
         self._transport = transport
+        self.threads = transport.threads
         self._name = name
         self._ttl = ttl
         self.check_client = check_client
@@ -71,9 +72,7 @@ class Session:
                 f"a TTL of {self._ttl:g}s is too short for the node's margin "
                 f"of {margin:g}s: raise the TTL to {min(2 * margin, 60):g}s, "
                 "or lower the node's --margin")
-        threading.Thread(
-            target=self._keep_alive, args=(response.sent,),
-            name="miwnode-session", daemon=True).start()
+        self.threads.start(lambda: self._keep_alive(response.sent))
 
     def check(self) -> None:
         """Raise an exception if the session is no longer renewed."""
@@ -100,9 +99,10 @@ class Session:
 
     def release(
         self, lease: Lease, check: Callable[[], None] = lambda: None,
+        timeout: float = math.inf,
     ) -> None:
         fields = {"failure": lease._failure} if lease._failure else {}
-        self._post("/v1/leases/release", lease, fields, check)
+        self._post("/v1/leases/release", lease, fields, check, timeout)
 
     def report_stuck(
         self, lease: Lease, detail: str, check: Callable[[], None],
@@ -111,7 +111,7 @@ class Session:
 
     def _post(
         self, path: str, lease: Lease, texts: dict[str, str],
-        check: Callable[[], None],
+        check: Callable[[], None], timeout: float = math.inf,
     ) -> None:
         """Send a request about a grant, unless that has ended."""
         body = {"session_id": self.id, "key": lease.key, "token": lease.token}
@@ -120,7 +120,8 @@ class Session:
         try:
             with self._releases:
                 self._transport.call(
-                    Request("POST", path, body), now() + self._ttl, check)
+                    Request("POST", path, body),
+                    now() + min(timeout, self._ttl), check)
         except APIError as e:
             if e.code != "stale_token":  # it has ended already
                 raise
@@ -136,21 +137,26 @@ class Session:
         self._closed = True
         if self._close_sent or not self.id or sys.is_finalizing():
             return
-        thread = threading.Thread(
-            target=self._close, args=(lease,), name="miwnode-close",
-            daemon=True)
-        with suppress(RuntimeError):  # no thread can start during shutdown
-            thread.start()
-            self._close_sent = True
-            thread.join(wait if now() < self._deadline else min(wait, 1))
+        if now() >= self._deadline:
+            wait = min(wait, 1)
+        done = threading.Event()
 
-    def _close(self, lease: Lease | None) -> None:
+        def send(timeout: float = self._ttl) -> None:
+            self._close(lease, timeout)
+            done.set()
+
+        if not self.threads.try_start(send):
+            send(wait)
+        self._close_sent = True
+        done.wait(min(wait, threading.TIMEOUT_MAX))
+
+    def _close(self, lease: Lease | None, timeout: float) -> None:
         try:
             if lease:
-                self.release(lease)
+                self.release(lease, timeout=timeout)
             self._transport.call(
                 Request("DELETE", f"/v1/sessions/{self.id}"),
-                now() + self._ttl)
+                now() + min(timeout, self._ttl))
         except SessionLostError:
             pass
         except Error as e:

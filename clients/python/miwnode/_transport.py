@@ -3,32 +3,45 @@
 from __future__ import annotations
 
 import json
+import math
 import queue
-import threading
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 
 from ._config import Config
-from ._errors import AuthError, ConfigError, Error, UnavailableError
+from ._errors import (
+    AuthError,
+    ConfigError,
+    Error,
+    LeaseHeldError,
+    UnavailableError,
+)
 from ._http import JSON, Exchange, Node
+from ._threads import Threads
 from ._time import format_duration, next_poll, now
 
 HEDGE_AFTER = 0.5  # without a response, before another node is called too
 RETRY_AFTER = 0.2  # before a node that failed is called again
-_MAX_WAIT = 365 * 86400
+
+# Proxies cut a silent request, so a long wait is a series of requests. They
+# overlap, which keeps the place in the key's queue.
+_MAX_WAIT = 20.0
+_NEXT_WAIT_AFTER = 15.0
+_MAX_TIMEOUT = 24.0
+
+_POOL_ATTEMPTS = 3  # in flight at once, to get past a pool's hung node
+_POOL_RECOVERY = 30.0  # how long a pool is assumed to have that node
 
 
 @dataclass
 class Request:
-    """A request that is harmless if it is applied twice, or late.
-
-    None needs an Idempotency-Key, of which a cluster keeps a limited number.
-    """
+    """A request that is harmless if it is sent twice, or arrives late."""
 
     method: str
     path: str
     body: JSON = field(default_factory=dict)
+    headers: dict[str, str] = field(default_factory=dict)
     hedge_after: float = HEDGE_AFTER
     # For an acquire that queues: when it gives up, and whether its response
     # is overdue. Until then, a silent node is not a hung one.
@@ -49,6 +62,11 @@ class Transport:
         self.config = config
         self.nodes = [Node(addr, config.tls) for addr in config.addrs]
         self.preferred = self.nodes[0]  # the node that responded last
+        # A single URL may be a load balancer.
+        self.is_pool = (
+            len(self.nodes) == 1 and self.preferred.addr.scheme != "unix")
+        self.overtaken_at = -math.inf  # when a later attempt last won
+        self.threads = Threads()
 
     def call(
         self, request: Request, deadline: float,
@@ -62,11 +80,23 @@ class Transport:
         return _Call(self, request, deadline).run(check)
 
 
+@dataclass
+class _Attempt:
+    sent: float
+    token: str | None  # the API token
+    wait: float = 0
+    partial: bool = False  # the call waits longer than this attempt
+
+    def needs_successor(self) -> bool:
+        return self.partial and now() >= self.sent + _NEXT_WAIT_AFTER
+
+
 class _Call:
     """The attempts of one request.
 
     A node that hangs cannot be told from a slow cluster, so an attempt stays
-    open while the next one starts, and the first response counts.
+    open while the next one starts, and the first response counts. If no
+    thread can start, the caller's thread makes short attempts in turn.
     """
 
     def __init__(
@@ -79,8 +109,8 @@ class _Call:
         order = transport.nodes[first:] + transport.nodes[:first]
         self._due = dict.fromkeys(order, 0.0)  # when each may be called again
         self._hedge_at = 0.0
-        # The time of sending, and the API token that was sent.
-        self._open: dict[Exchange, tuple[float, str | None]] = {}
+        self._open: dict[Exchange, _Attempt] = {}
+        self._timeouts = 0  # of attempts in the caller's thread
         self._results: queue.SimpleQueue[tuple[Exchange, JSON | Error]] = (
             queue.SimpleQueue())
         self._rejected: set[Node] = set()  # the settings do not suit these
@@ -97,12 +127,15 @@ class _Call:
                         timeout=next_poll(self._deadline))
                 except queue.Empty:
                     continue
-                sent, token = self._open.pop(exchange)
+                attempt = self._open.pop(exchange)
+                if any(a.sent < attempt.sent and not a.wait
+                       for a in self._open.values()):
+                    self._transport.overtaken_at = now()
                 if isinstance(result, Error):
-                    self._failed(exchange.node, token, result)
+                    self._failed(exchange.node, attempt, result)
                     continue
                 self._transport.preferred = exchange.node
-                return Response(result, sent)
+                return Response(result, attempt.sent)
         finally:
             for exchange in self._open:
                 exchange.abort()
@@ -112,58 +145,92 @@ class _Call:
         ) from self._error
 
     def _next_node(self) -> Node | None:
-        if now() < self._hedge_at:
+        if now() < self._hedge_at or not self._results.empty():
             return None
         nodes = list(self._due)
         if not self._request.overdue():
             # Keep-alives make another node the preferred one if this hangs.
-            busy = {exchange.node for exchange in self._open}
-            if self._transport.preferred in busy:
+            busy = [
+                exchange.node for exchange, attempt in self._open.items()
+                if not attempt.needs_successor()]
+            enough = self._parallel_waits()
+            if busy.count(self._transport.preferred) >= enough:
                 return None
-            nodes = [node for node in nodes if node not in busy]
+            nodes = [node for node in nodes if busy.count(node) < enough]
+            if self._transport.preferred in nodes and not self._error:
+                nodes = [self._transport.preferred]
         due = [node for node in nodes if self._due[node] <= now()]
         return min(due, key=self._due.__getitem__) if due else None
 
+    def _parallel_waits(self) -> int:
+        """Return how many requests should wait at one address."""
+        transport = self._transport
+        hung = now() < transport.overtaken_at + _POOL_RECOVERY
+        return _POOL_ATTEMPTS if transport.is_pool and hung else 1
+
     def _start(self, node: Node) -> None:
+        hedge_after = self._request.hedge_after
+        silent = sum(e.node is node for e in self._open) + 1
+        eager = self._transport.is_pool and silent < _POOL_ATTEMPTS
+        self._hedge_at = now() + hedge_after
+        self._due[node] = now() + hedge_after * (1 if eager else 2 ** silent)
+        # The idle connections may lead to the node that is silent.
+        exchange = Exchange(
+            node, new_connection=silent > 1 or self._timeouts > 0)
+        if self._transport.threads.try_start(self._prepare(exchange)):
+            return
+        # The limit grows with each round, in case the cluster is only slow.
+        rounds = self._timeouts // max(len(self._due), 2)
+        limit = max(0.1, min(
+            hedge_after * (1 + rounds), self._deadline - now()))
+        self._prepare(exchange, limit)()
+        self._timeouts += now() >= self._hedge_at
+
+    def _prepare(
+        self, exchange: Exchange, limit: float = math.inf,
+    ) -> Callable[[], None]:
+        """Open an attempt of at most limit, and return what sends it."""
         request, config = self._request, self._transport.config
+        attempt = self._open[exchange] = _Attempt(now(), config.token)
         # Leave the node time to report why it failed.
-        timeout = max(0.1, min(config.timeout, self._deadline - now() - 0.3))
+        timeout = max(0.1, min(
+            config.timeout, _MAX_TIMEOUT, self._deadline - now() - 0.3))
         body = request.body
         if request.wait_until is not None:
-            wait = max(0, min(request.wait_until - now(), _MAX_WAIT - 60))
-            body = {**body, "wait": format_duration(wait)}
-            timeout = wait + 1 if wait else timeout
+            left = max(0, request.wait_until - now())
+            attempt.wait = min(left, _MAX_WAIT, limit / 2)
+            attempt.partial = attempt.wait < left
+            body = {**body, "wait": format_duration(attempt.wait)}
+            timeout = attempt.wait + 1 if left else timeout
         target = f"{request.path}?timeout={format_duration(timeout)}"
         data = json.dumps(body).encode()
-        headers = {"Content-Type": "application/json"}
-        if token := config.token:
-            headers["Authorization"] = f"Bearer {token}"
-        exchange = Exchange(node)
+        headers = {"Content-Type": "application/json", **request.headers}
+        if attempt.token:
+            headers["Authorization"] = f"Bearer {attempt.token}"
 
-        def attempt() -> None:
+        def send() -> None:
             result: JSON | Error
             try:
                 result = exchange.run(
-                    request.method, target, data, headers, timeout + 1)
+                    request.method, target, data, headers,
+                    min(timeout + 1, limit))
             except Error as e:
                 result = e
             self._results.put((exchange, result))
 
-        sent = now()
-        self._open[exchange] = sent, token
-        self._hedge_at = sent + request.hedge_after
-        silent = sum(e.node is node for e in self._open)
-        self._due[node] = sent + request.hedge_after * 2 ** silent
-        threading.Thread(
-            target=attempt, name="miwnode-request", daemon=True).start()
+        return send
 
-    def _failed(self, node: Node, token: str | None, error: Error) -> None:
+    def _failed(self, node: Node, attempt: _Attempt, error: Error) -> None:
         """Schedule the next attempt, or raise an error that is final."""
         config = self._transport.config
+        if isinstance(error, LeaseHeldError) and attempt.partial:
+            self._error = None
+            self._rejected.discard(node)
+            return
         if isinstance(error, (AuthError, ConfigError)):
             with suppress(ConfigError):
                 config.reload_token()  # it may have been rotated
-            if config.token == token:
+            if config.token == attempt.token:
                 self._rejected.add(node)
             if len(self._rejected) == len(self._due):
                 raise error
