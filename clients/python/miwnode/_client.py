@@ -24,11 +24,13 @@ from ._failure import log
 from ._http import JSON
 from ._lease import Lease
 from ._member import Member, group_path
+from ._run import Run, RunThread, check_blocking
 from ._session import Session
-from ._stall import StallWatch, check_stall_timeout
+from ._stall import Stack, StallWatcher, check_stall_timeout, thread_stack
 from ._time import check_seconds, deadline_after, format_duration, now
 from ._transport import HEDGE_AFTER, RETRY_AFTER, Request, Transport
 from ._turns import Turns
+from ._unclaimed import guard
 
 _WAIT_GRACE = 1.5  # how far the requests of an acquire may exceed its timeout
 _CLOSE_GRACE = 1.0  # how long a failed acquire waits for its session to close
@@ -107,6 +109,14 @@ class Client:
         Otherwise should_stop becomes true, and the release reports a failure
         with the stack of the calling thread. The lease stays held until then.
         """
+        return self._acquire(
+            key, timeout, min_hold, stall_timeout, thread_stack(), self._check)
+
+    def _acquire(
+        self, key: str, timeout: float | None, min_hold: float,
+        stall_timeout: float | None, stack: Stack, check: Callable[[], None],
+    ) -> Lease:
+        """check can raise ClosedError to end the wait and the renewals."""
         stall_timeout = check_stall_timeout(stall_timeout)
         if not isinstance(key, str):
             raise ConfigError(f"key is {key!r}: it must be a string")
@@ -119,7 +129,7 @@ class Client:
         deadline = wait_until + (
             self._config.timeout if timeout == 0 else _WAIT_GRACE)
         transport, turns = self._local()
-        ticket, session = object(), self._session()
+        ticket, session = object(), self._session(check)
 
         def finish(wait: float, lease: Lease | None = None) -> None:
             try:
@@ -128,18 +138,18 @@ class Client:
                 turns.leave(key, ticket)
 
         try:
-            if not turns.wait(key, ticket, wait_until, self._check):
+            if not turns.wait(key, ticket, wait_until, check):
                 raise LeaseHeldError(
                     f"cannot acquire {key!r}: this client holds it, or is "
                     "acquiring it")
-            while not (lease := _acquire(
+            while not (lease := _acquire_in(
                     transport, session, body, wait_until, deadline)):
                 session.close(0)
                 time.sleep(RETRY_AFTER)
-                session = self._session()
+                session = self._session(check)
             lease._on_release = lambda: finish(self._config.timeout, lease)
-            StallWatch(session, lease, stall_timeout)
-            return lease
+            StallWatcher(session, stall_timeout).watch(lease, stack)
+            return guard(lease)
         except BaseException:
             finish(_CLOSE_GRACE)
             raise
@@ -200,14 +210,25 @@ class Client:
         session the member waits for its work to return and joins again,
         unless rejoin is false: then Member.wait raises SessionLostError.
         """
+        check_blocking(work)
+        member = self._member(
+            group, lambda run: RunThread(run, work).start(), workloads,
+            capacity, rejoin, stall_timeout, self._check)
+        member._start()
+        return member
+
+    def _member(
+        self, group: str, execute: Callable[[Run], None],
+        workloads: Iterable[str] | None, capacity: float, rejoin: bool,
+        stall_timeout: float | None, check: Callable[[], None],
+    ) -> Member:
         declaration: JSON = {"capacity": capacity}
         if workloads is not None:
             declaration["workloads"] = _names(workloads)
-        member = Member(
-            self._local()[0], lambda: self._session(instance=True), group,
-            declaration, work, rejoin, check_stall_timeout(stall_timeout))
-        member._start()
-        return member
+        return Member(
+            self._local()[0], lambda: self._session(check, instance=True),
+            group, declaration, execute, rejoin,
+            check_stall_timeout(stall_timeout))
 
     def close(self) -> None:
         """End all waits with ClosedError, and stop renewing all leases.
@@ -235,14 +256,16 @@ class Client:
         return self._by_pid.get(os.getpid()) or self._by_pid.setdefault(
             os.getpid(), (Transport(self._config), Turns()))
 
-    def _session(self, *, instance: bool = False) -> Session:
-        self._check()
+    def _session(
+        self, check: Callable[[], None], *, instance: bool = False,
+    ) -> Session:
+        check()
         return Session(
             self._local()[0], self._name or _default_name(), self._ttl,
-            self._check, instance=instance)
+            check, instance=instance)
 
 
-def _acquire(
+def _acquire_in(
     transport: Transport, session: Session, body: JSON, wait_until: float,
     deadline: float,
 ) -> Lease | None:
@@ -261,8 +284,10 @@ def _acquire(
             wait_until=wait_until,
             overdue=lambda: (
                 bool(session.leases) or now() >= wait_until + HEDGE_AFTER))
+        before = session.valid_until
         grant = transport.call(request, deadline, session.check).body
-        lease = session.confirm(grant, deadline)
+        lease = (
+            session.inherit(grant, before) or session.confirm(grant, deadline))
         if lease and not lease.should_stop:
             return lease
         reason = "the grant could not be confirmed"

@@ -208,6 +208,10 @@ def _foreign_error(addr: Address, response: HTTPResponse, raw: bytes) -> Error:
         return ConfigError(
             f"{addr.text} redirects to {to[:200]!r}, and redirects are not "
             "followed: use the API's own address")
+    if status == 413:
+        return ConfigError(
+            f"the request is too large for {addr.text}: raise the proxy's "
+            "body limit")
     if response.headers.get_content_type() == "application/json":
         try:
             json.loads(raw)

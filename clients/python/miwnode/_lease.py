@@ -42,6 +42,8 @@ class Lease:
         self._failure = ""  # reported with the release
         self._released = False  # by the holder
         self._returned = False  # the cluster has confirmed the release
+        self._abandoned = False  # no holder has received it
+        self._on_stop: Callable[[], None] = lambda: None  # must not block
         self._on_release: Callable[[], None] = lambda: None
 
     def __repr__(self) -> str:
@@ -121,7 +123,9 @@ class Lease:
         self._ask_to_stop()
 
     def _ask_to_stop(self) -> None:
-        self._stop = True
+        if not self._stop:
+            self._stop = True
+            self._on_stop()
         with suppress(RuntimeError):  # it is unlocked already
             self._wake.release()
 

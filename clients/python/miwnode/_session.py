@@ -6,9 +6,15 @@ import math
 import sys
 import threading
 from collections.abc import Callable
-from logging import DEBUG, INFO
+from logging import DEBUG, INFO, WARNING
 
-from ._errors import APIError, ConfigError, Error, SessionLostError
+from ._errors import (
+    APIError,
+    ConfigError,
+    Error,
+    SessionLostError,
+    UnavailableError,
+)
 from ._failure import log
 from ._http import JSON
 from ._lease import Lease
@@ -16,6 +22,7 @@ from ._time import POLL, format_duration, next_poll, now, parse_duration
 from ._transport import HEDGE_AFTER, RETRY_AFTER, Request, Response, Transport
 
 _RENEWED = ("held", "transferring")
+_LIST_HEADERS = ("Miw-Leases-Revision", "Miw-Leases-Since")
 
 
 class Session:
@@ -30,10 +37,14 @@ class Session:
     ) -> None:
         self.id = ""  # a secret
         self.instance_id = ""
-        # The leases of the newest keep-alive by token, and its revision.
+        # The leases of the newest response by token, and its revision.
         # The dictionary is replaced, never changed.
         self.leases: dict[int, Lease] = {}
         self._revision = 0
+        self._lock = threading.Lock()  # for changing the two fields above
+        # An exact copy of the last list, to which a node sends the changes.
+        self._listed: dict[int, JSON] = {}
+        self._list_revision = 0
         self.updated = threading.Event()  # set after each keep-alive
         self._transport = transport
         self.threads = transport.threads
@@ -44,13 +55,11 @@ class Session:
         # A member learns of its grants from keep-alives.
         self._interval = min(0.5 if instance else 2, ttl / 5)
         self._stop_budget = min(1, ttl / 8)
-        self._deadline = 0.0
+        self.valid_until = 0.0
         self._lost = ""
         self._closed = False
         self._close_sent = False
         self._renew_now = threading.Event()
-        # A burst of releases must not crowd out the keep-alives.
-        self._releases = threading.Semaphore(8)
 
     def open(self, deadline: float, check: Callable[[], None]) -> None:
         """Open the session. The caller must close it, even on an error."""
@@ -63,8 +72,8 @@ class Session:
             Request("POST", "/v1/sessions", body), deadline, check)
         self.id = response.body["session_id"]
         self.instance_id = response.body.get("instance_id", "")
-        self._deadline = _valid_until(response)
-        trusted_for = round(self._deadline - response.sent, 3)
+        self.valid_until = _valid_until(response)
+        trusted_for = round(self.valid_until - response.sent, 3)
         if trusted_for <= self._interval + self._stop_budget:
             # The work would have to stop before the next keep-alive is sent.
             margin = self._ttl - trusted_for
@@ -77,11 +86,39 @@ class Session:
     def check(self) -> None:
         """Raise an exception if the session is no longer renewed."""
         self.check_client()
-        if now() >= self._deadline:
+        if now() >= self.valid_until:
             self._lost = self._lost or "it could not be renewed in time"
         if self._lost or self._closed:
             raise SessionLostError(
                 f"the session was lost: {self._lost or 'it was closed'}")
+
+    def inherit(self, grant: JSON, before: float) -> Lease | None:
+        """Return the lease of an acquire, or None if confirm must decide.
+
+        before is valid_until from before the acquire was first sent. A later
+        value may come from a keep-alive that followed a revocation.
+        """
+        if not grant.get("inherit") or before - now() < self._ttl / 2:
+            return None
+        token = grant["token"]
+        with self._lock:
+            if token in self.leases or self._revision >= grant["revision"]:
+                return None
+            lease = Lease(grant["key"], token, "", before, self._stop_budget)
+            self.leases = {**self.leases, token: lease}
+            self._revision = grant["revision"]
+        self._renew_if_behind()
+        self.check()
+        return lease
+
+    def _renew_if_behind(self) -> None:
+        """Give a new lease the validity to survive what its session does."""
+        if not self._instance and any(
+            lease.valid
+            and self.valid_until - lease._deadline > self._interval / 2
+            for lease in self.leases.values()
+        ):
+            self._renew_now.set()
 
     def confirm(self, grant: JSON, deadline: float) -> Lease | None:
         """Return the lease of an acquire once a keep-alive has covered it.
@@ -118,10 +155,9 @@ class Session:
         for name, text in texts.items():  # it may have lone surrogates
             body[name] = text.encode(errors="backslashreplace").decode()
         try:
-            with self._releases:
-                self._transport.call(
-                    Request("POST", path, body),
-                    now() + min(timeout, self._ttl), check)
+            self._transport.call(
+                Request("POST", path, body), now() + min(timeout, self._ttl),
+                check)
         except APIError as e:
             if e.code != "stale_token":  # it has ended already
                 raise
@@ -137,7 +173,7 @@ class Session:
         self._closed = True
         if self._close_sent or not self.id or sys.is_finalizing():
             return
-        if now() >= self._deadline:
+        if now() >= self.valid_until:
             wait = min(wait, 1)
         done = threading.Event()
 
@@ -163,9 +199,6 @@ class Session:
             log(INFO, "cannot close a session, which will expire: %s", e)
 
     def _keep_alive(self, sent: float) -> None:
-        request = Request(
-            "POST", f"/v1/sessions/{self.id}/keepalive",
-            hedge_after=min(HEDGE_AFTER, self._ttl / 10))
         due = sent + self._interval
         try:
             while True:
@@ -174,17 +207,12 @@ class Session:
                     continue
                 self._renew_now.clear()
                 try:
-                    response = self._transport.call(
-                        request, self._deadline + POLL, self.check)
+                    due = self._renew() + self._interval
                 except SessionLostError:
                     raise
                 except Error as e:
                     log(DEBUG, "keep-alive failed: %s", e)
                     due = now() + RETRY_AFTER
-                    continue
-                self.check()
-                self._apply(response)
-                due = response.sent + self._interval
         except SessionLostError:
             self._lost = self._lost or "the cluster has ended it"
             for lease in self.leases.values():
@@ -194,11 +222,46 @@ class Session:
             for lease in self.leases.values():
                 lease._ask_to_stop()
 
+    def _renew(self) -> float:
+        """Apply one keep-alive, and return when it was sent."""
+        for lease in self.leases.values():
+            if lease._abandoned and not lease._released:
+                log(WARNING, "releasing %r: an executor acquired it, and the "
+                    "result was dropped unused; use miwnode.aio", lease.key)
+                lease.release()
+        request = Request(
+            "POST", f"/v1/sessions/{self.id}/keepalive",
+            headers=dict.fromkeys(_LIST_HEADERS, str(self._list_revision)),
+            hedge_after=min(HEDGE_AFTER, self._ttl / 10))
+        known = self.leases
+        response = self._transport.call(
+            request, self.valid_until + POLL, self.check)
+        self.check()
+        with self._lock:
+            overtaken = self.leases is not known  # by an acquire
+            self._apply(response)
+        if overtaken:
+            self._renew_if_behind()
+        return response.sent
+
+    def _update_list(self, body: JSON) -> dict[int, JSON]:
+        since = body.get("since")
+        if since and since != self._list_revision:
+            self._list_revision = 0
+            raise UnavailableError("a node sent the changes to another list")
+        if not since and not body.get("unchanged"):
+            self._listed.clear()
+        for token in body.get("ended") or ():
+            self._listed.pop(token, None)
+        for item in body.get("leases") or ():
+            self._listed[item["token"]] = item
+        self._list_revision = body.get("leases_revision", 0)
+        return self._listed
+
     def _apply(self, response: Response) -> None:
         deadline = _valid_until(response)
-        listed: dict[int, JSON] = {
-            item["token"]: item for item in response.body["leases"]}
-        self._deadline = max(self._deadline, deadline)
+        listed = self._update_list(response.body)
+        self.valid_until = max(self.valid_until, deadline)
         if response.body["revision"] < self._revision:
             # A node that is behind the previous one may list grants that have
             # ended, and lack new ones. It can only renew those that are known.

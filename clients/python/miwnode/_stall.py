@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import math
 import os
 import sys
 import threading
 import time
 import traceback
+from collections.abc import Callable
 from contextlib import suppress
 from logging import ERROR, WARNING
 
@@ -21,6 +23,8 @@ _STUCK_AFTER = 1.0  # how long stalled work may take to stop
 _STUCK_RETRY = 10.0  # a node of an earlier release refuses the report
 _MAX_FRAMES = 50
 
+Stack = Callable[[], list[traceback.FrameSummary]]  # shows where work is
+
 
 def check_stall_timeout(timeout: float | None) -> float:
     """Return the timeout, or 0 for none."""
@@ -33,59 +37,113 @@ def check_stall_timeout(timeout: float | None) -> float:
     return timeout
 
 
-class StallWatch:
-    """Watches the calling thread's work until close or the lease's release.
+def thread_stack() -> Stack:
+    """Return the Stack of the calling thread."""
+    thread = threading.get_ident()
 
-    A timeout of 0 watches nothing. The watch takes no lock, so a signal
-    handler may release the lease.
+    def stack() -> list[traceback.FrameSummary]:
+        frame = sys._current_frames().get(thread)
+        if frame is None:  # the thread has ended
+            return []
+        return traceback.extract_stack(frame, _MAX_FRAMES)
+
+    return stack
+
+
+class StallWatcher:
+    """Watches all the work of an open session from one thread.
+
+    A timeout of 0 watches nothing. It takes no lock, so a signal handler may
+    release a lease.
     """
 
-    def __init__(self, session: Session, lease: Lease, timeout: float) -> None:
+    def __init__(self, session: Session, timeout: float) -> None:
+        self._session = session
+        self._timeout = timeout
+        self._watches: set[Watch] = set()
+        self._reporting = False
+        if timeout:
+            session.threads.start(self._run)
+
+    def watch(self, lease: Lease, stack: Stack) -> Watch:
+        watch = Watch(self._session, lease, self._timeout, stack)
+        if self._timeout:
+            self._watches.add(watch)
+        return watch
+
+    def _run(self) -> None:
+        interval, last = min(self._timeout / 20, 1), now()
+        with suppress(ClosedError, SessionLostError):
+            while True:
+                watches = self._watches.copy()
+                time.sleep(interval)
+                self._session.check()
+                before, last = last, now()
+                for watch in watches:
+                    if watch.ended():
+                        self._watches.remove(watch)
+                    else:
+                        # A longer gap means that the whole process was paused.
+                        watch.advance(min(last - before, 2 * interval))
+                if not self._reporting and self._stuck():
+                    self._reporting = True
+                    if not self._session.threads.try_start(self._report):
+                        self._report()
+
+    def _stuck(self) -> list[Watch]:
+        at = now()
+        return [w for w in self._watches.copy() if w.report_at <= at]
+
+    def _report(self) -> None:
+        for watch in self._stuck():
+            watch.report_stuck()
+        self._reporting = False
+
+
+class Watch:
+    """Lasts until the end of a with block, or the release of the lease."""
+
+    def __init__(
+        self, session: Session, lease: Lease, timeout: float, stack: Stack,
+    ) -> None:
+        self.report_at = math.inf  # when to report the work as stuck
         self._session = session
         self._lease = lease
         self._timeout = timeout
-        self._interval = min(timeout / 20, 1)
-        self._worker = threading.get_ident()
+        self._stack = stack
+        self._silence = 0.0
+        self._cause = ""
+        self._detail = ""
         self._closed = False
-        if timeout:
-            threading.Thread(
-                target=self._watch, name="miwnode-stall", daemon=True).start()
 
-    def close(self) -> None:
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, *exc_info: object) -> None:
         self._closed = True
+
+    def ended(self) -> bool:
+        return self._closed or self._lease._released
+
+    def advance(self, seconds: float) -> None:
+        self._silence += seconds
+        if self._lease._beaten:
+            self._lease._beaten, self._silence = False, 0
+        if self._cause or self._silence < self._timeout:
+            return
+        silence = f"no heartbeat for {self._timeout:g}s"
+        if self._lease.should_stop:  # for another reason
+            # The cluster would count "stalled: " as a failure.
+            self._cause = f"{silence} while stopping"
+        else:
+            self._cause = f"stalled: {silence}"
+            self._cancel(self._cause)
+        self.report_at = now() + _STUCK_AFTER
 
     def _check(self) -> None:
         self._session.check()
-        if self._closed or self._lease._released:
+        if self.ended():
             raise ClosedError("the work has stopped")
-
-    def _sleep(self, seconds: float) -> None:
-        time.sleep(seconds)
-        self._check()
-
-    def _watch(self) -> None:
-        silence = f"no heartbeat for {self._timeout:g}s"
-        with suppress(ClosedError, SessionLostError):
-            self._wait_for_stall()
-            if self._lease.should_stop:  # for another reason
-                # The cluster would count "stalled: " as a failure.
-                cause = f"{silence} while stopping"
-            else:
-                cause = f"stalled: {silence}"
-                self._cancel(cause)
-            self._sleep(_STUCK_AFTER)
-            self._report_stuck(cause)
-
-    def _wait_for_stall(self) -> None:
-        silence, last = 0.0, now()
-        while silence < self._timeout:
-            self._sleep(self._interval)
-            before, last = last, now()
-            if self._lease._beaten:
-                self._lease._beaten, silence = False, 0
-            else:
-                # A longer gap means that the whole process was paused.
-                silence += min(last - before, 2 * self._interval)
 
     def _cancel(self, cause: str) -> None:
         """Stop the work as failed. It may be alive, so it keeps the lease."""
@@ -98,24 +156,18 @@ class StallWatch:
         lease._ask_to_stop()
         log(WARNING, "%r %s\n%s", lease.key, cause, _format(stack))
 
-    def _report_stuck(self, cause: str) -> None:
-        key, stack = self._lease.key, _format(self._stack())
-        log(ERROR, "%r has stalled and ignores should_stop; end the process "
-            "to let the work move\n%s", key, stack)
-        detail = f"{self._lease._failure or cause}\n{stack}"
-        while True:
-            try:
-                self._session.report_stuck(self._lease, detail, self._check)
-                return
-            except Error:
-                self._check()
-                self._sleep(_STUCK_RETRY)
-
-    def _stack(self) -> list[traceback.FrameSummary]:
-        frame = sys._current_frames().get(self._worker)
-        if frame is None:  # the thread has ended
-            return []
-        return traceback.extract_stack(frame, _MAX_FRAMES)
+    def report_stuck(self) -> None:
+        lease = self._lease
+        if not self._detail and not self.ended():
+            stack = _format(self._stack())
+            log(ERROR, "%r has stalled and ignores should_stop; end the "
+                "process to let the work move\n%s", lease.key, stack)
+            self._detail = f"{lease._failure or self._cause}\n{stack}"
+        try:
+            self._session.report_stuck(lease, self._detail, self._check)
+            self.report_at = math.inf
+        except Error:
+            self.report_at = now() + _STUCK_RETRY
 
 
 def _format(stack: list[traceback.FrameSummary]) -> str:
