@@ -37,7 +37,8 @@ func New(addr, caFile string) (*Client, error) {
 	transport := &http.Transport{MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute, Proxy: nil, Protocols: new(http.Protocols), TLSHandshakeTimeout: handshakeTimeout}
 	// HTTP/2 would put all requests on one connection, and keep that after they have timed out.
 	transport.Protocols.SetHTTP1(true)
-	c := &Client{Addr: strings.TrimPrefix(addr, "unix://"), HTTP: &http.Client{Transport: transport, CheckRedirect: refuseRedirect}}
+	c := &Client{Addr: strings.TrimPrefix(addr, "unix://"), HTTP: &http.Client{Transport: transport}}
+	c.HTTP.CheckRedirect = c.checkRedirect
 	scheme, _, isURL := strings.Cut(addr, "://")
 	switch {
 	case c.Addr == "":
@@ -70,9 +71,6 @@ func New(addr, caFile string) (*Client, error) {
 
 // handshakeTimeout limits a TLS handshake, which continues if its request gets another connection.
 const handshakeTimeout = 10 * time.Second
-
-// refuseRedirect keeps a write from becoming a GET, whose success would be taken for its own.
-func refuseRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 
 // IsSocket reports whether the address is a unix socket. A URL may be a pool of nodes.
 func (c *Client) IsSocket() bool { return !strings.HasPrefix(c.Addr, c.base) }

@@ -31,7 +31,7 @@ func ErrorOf(resp *http.Response, raw []byte) *Error {
 	switch {
 	case e.Code != "":
 	case e.Status < http.StatusBadRequest && resp.Header.Get("Location") != "":
-		e.text = fmt.Sprintf("response %s redirects to %.200q, and redirects are not followed: use the API's own address", resp.Status, resp.Header.Get("Location"))
+		e.text = fmt.Sprintf("response %s redirects to %.200q, which is not safe to follow: use the API's own address", resp.Status, resp.Header.Get("Location"))
 	case e.Transient() && strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html"):
 		e.text = "a proxy responded with " + resp.Status
 	}

@@ -101,3 +101,34 @@ func TestHungHandshakeEndsWithItsRequest(t *testing.T) {
 		t.Errorf("the connection stays open: %v", err)
 	}
 }
+
+func TestRedirects(t *testing.T) {
+	target := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"revision":1}`) }))
+	defer target.Close()
+	for _, tc := range []struct {
+		start    func(http.Handler) *httptest.Server
+		method   string
+		status   int
+		to       string
+		followed bool
+	}{
+		{httptest.NewServer, "POST", 307, target.URL + "/v1/call", true},
+		{httptest.NewServer, "POST", 308, target.URL + "/new/v1/call", true},
+		{httptest.NewServer, "GET", 301, target.URL + "/v1/call", true},
+		{httptest.NewServer, "POST", 301, target.URL + "/v1/call", false},
+		{httptest.NewServer, "DELETE", 302, target.URL + "/v1/call", false},
+		{httptest.NewServer, "POST", 307, target.URL + "/v1/call?other", false},
+		{httptest.NewServer, "GET", 302, target.URL + "/login", false},
+		{httptest.NewServer, "POST", 307, "/old/v1/call", false}, // a loop
+		{httptest.NewTLSServer, "POST", 307, target.URL + "/v1/call", false},
+	} {
+		s := tc.start(http.RedirectHandler(tc.to, tc.status))
+		c := connectTo(t, s.URL+"/old")
+		c.HTTP.Transport = s.Client().Transport
+		_, err := c.Do(t.Context(), Request{Method: tc.method, Path: "/v1/call"}, nil)
+		if (err == nil) != tc.followed || err != nil && !strings.Contains(err.Error(), "redirects to") {
+			t.Errorf("%s, %d from %s to %s: got %v", tc.method, tc.status, s.URL, tc.to, err)
+		}
+		s.Close()
+	}
+}
