@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"net/http"
 	"slices"
@@ -96,22 +95,4 @@ func (w *backupWriter) Write(p []byte) (written int, err error) {
 		}
 	}
 	return written, nil
-}
-
-// Backup writes a consistent backup of the cluster to w. Only ctx limits how long
-// that takes. After an error, what was written is incomplete and must be discarded.
-// A backup holds session secrets and worker code.
-func (c *Client) Backup(ctx context.Context, w io.Writer) error {
-	resp, err := c.send(ctx, Request{Method: "GET", Path: "/v1/backup", Query: timeoutQuery(ctx)})
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if err := c.checkStream(resp, backupType); err != nil {
-		return err
-	}
-	if n, err := io.Copy(w, resp.Body); err != nil {
-		return fmt.Errorf("backup from %s is incomplete after %d bytes: %w", c.Addr(), n, err)
-	}
-	return nil
 }

@@ -59,6 +59,8 @@ type Request struct {
 	IfMatch uint64
 	// IdempotencyKey, if set, makes a write safe to retry.
 	IdempotencyKey string
+	// Node, if set, is the ID of the only node that may carry out a leave or a rejoin.
+	Node string
 
 	lastEventID, cluster string
 }
@@ -81,7 +83,7 @@ func (c *Client) send(ctx context.Context, req Request) (*http.Response, error) 
 func (c *Client) authorized(req Request) apiclient.Request {
 	return apiclient.Request{
 		Method: req.Method, Path: req.Path, Query: req.Query, Body: req.Body,
-		Token: c.token, IfMatch: req.IfMatch, IdempotencyKey: req.IdempotencyKey, LastEventID: req.lastEventID, Cluster: req.cluster,
+		Token: c.token, IfMatch: req.IfMatch, IdempotencyKey: req.IdempotencyKey, LastEventID: req.lastEventID, Cluster: req.cluster, Node: req.Node,
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/apiclient"
 	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/internal/openfiles"
 	"github.com/miwnode/miwnode/node"
@@ -332,10 +333,17 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // checkOrigin refuses a write from a web page of another origin.
 func (h *handler) checkOrigin(r *http.Request) error {
-	if err := h.origin.Check(r); err != nil {
+	if err := h.origin.Check(r); err != nil && (h.tokens == nil || !declaresOrigin(r)) {
 		return fsm.Errorf(fsm.CodePermissionDenied, "requests from another origin are not allowed: %v", err)
 	}
 	return nil
+}
+
+// declaresOrigin recognizes the dashboard behind a proxy that replaces Host, on plain HTTP, where
+// browsers send no Sec-Fetch-Site. A page of another origin can set the header only after a
+// preflight request, which the API refuses.
+func declaresOrigin(r *http.Request) bool {
+	return r.Header.Get("Sec-Fetch-Site") == "" && r.Header.Get("Miw-Origin") == r.Header.Get("Origin")
 }
 
 // call is one request being served.
@@ -404,6 +412,9 @@ func (h *handler) serve(rt route, known map[string]bool, w http.ResponseWriter, 
 func (c *call) run(rt route, known map[string]bool) (any, int, error) {
 	var err error
 	if c.query, c.repeated, err = queryOf(c.r, known); err != nil {
+		return nil, 0, err
+	}
+	if err := c.nameFromQuery(rt); err != nil {
 		return nil, 0, err
 	}
 	if c.timeout, err = c.duration("timeout"); err != nil {
@@ -488,6 +499,9 @@ func queryOf(r *http.Request, known map[string]bool) (query map[string]string, r
 // parameters maps each query parameter of the route to whether it may be repeated.
 func (rt route) parameters() map[string]bool {
 	known := map[string]bool{"timeout": false}
+	if rt.wildcard() != "" {
+		known[apiclient.NameParameter] = false
+	}
 	for _, name := range strings.FieldsFunc(rt.query, func(r rune) bool { return r == ',' }) {
 		name, many := strings.CutSuffix(name, "...")
 		known[name] = many

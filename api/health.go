@@ -47,7 +47,7 @@ func (c *call) metrics() (any, int, error) {
 	if err := c.takeTurn(c.share.gathering); err != nil {
 		return nil, 0, err
 	}
-	resp := &recordedResponse{header: http.Header{}, status: http.StatusOK}
+	resp := &recordedResponse{header: http.Header{"Cache-Control": {"no-store"}}, status: http.StatusOK}
 	c.h.metrics.ServeHTTP(resp, c.r)
 	return resp, resp.status, nil
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/apiclient"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -38,13 +39,21 @@ func unsupported(method string) error {
 	return fsm.Errorf(fsm.CodeWrongState, "the node behind this API has no %s method: pass the *node.Node itself to api.Handler, or use another node", method)
 }
 
+// checkNodeRequest checks a request that stops this node. A proxy may have chosen the node.
+func (c *call) checkNodeRequest() error {
+	if want := c.r.Header.Get(apiclient.NodeHeader); want != "" && want != c.node.ID() {
+		return fsm.Errorf(fsm.CodeWrongState, "the request for node %q reached node %s: use the node's own address or socket", want, c.node.ID())
+	}
+	return decodeJSON(c.body, &struct{}{})
+}
+
 // leave drains this node and removes it from the cluster.
 func (c *call) leave() (any, int, error) {
 	n, ok := c.node.(leaver)
 	if !ok {
 		return nil, 0, unsupported("Leave")
 	}
-	if err := decodeJSON(c.body, &struct{}{}); err != nil {
+	if err := c.checkNodeRequest(); err != nil {
 		return nil, 0, err
 	}
 	// A successful leave stops the server, which cancels its requests. That must
@@ -61,7 +70,7 @@ func (c *call) rejoin() (any, int, error) {
 	if !ok {
 		return nil, 0, unsupported("Rejoin")
 	}
-	if err := decodeJSON(c.body, &struct{}{}); err != nil {
+	if err := c.checkNodeRequest(); err != nil {
 		return nil, 0, err
 	}
 	return nil, http.StatusNoContent, n.Rejoin()

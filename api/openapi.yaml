@@ -116,7 +116,7 @@ paths:
         quorum, or if the leader runs a release without member removal.
       operationId: removeMember
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/timeout'}]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}]
       responses:
         '204': {description: The removal has committed.}
         default: {$ref: '#/components/responses/Error'}
@@ -131,7 +131,7 @@ paths:
         balancer: a retry would remove another node.
       operationId: leave
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/timeout'}]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/node'}]
       responses:
         '204': {description: The removal has committed and the node is stopping.}
         default: {$ref: '#/components/responses/Error'}
@@ -144,7 +144,7 @@ paths:
         nothing, unless the node's cluster has lost to a rival cluster.
       operationId: rejoin
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/timeout'}]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/node'}]
       responses:
         '204': {description: The node is stopping and joins the winner at its next start.}
         default: {$ref: '#/components/responses/Error'}
@@ -194,7 +194,7 @@ paths:
         its leases.
       operationId: drain
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/MarkRequest'}}}}
       responses:
         '202': {$ref: '#/components/responses/Accepted'}
@@ -205,7 +205,7 @@ paths:
       summary: Stop draining an instance, so that it accepts work again.
       operationId: undrain
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/MarkRequest'}}}}
       responses:
         '202': {$ref: '#/components/responses/Accepted'}
@@ -216,7 +216,7 @@ paths:
       summary: Cordon an instance, so that it accepts no new work.
       operationId: cordon
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/MarkRequest'}}}}
       responses:
         '202': {$ref: '#/components/responses/Accepted'}
@@ -227,7 +227,7 @@ paths:
       summary: Uncordon an instance, so that it accepts new work again.
       operationId: uncordon
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/MarkRequest'}}}}
       responses:
         '202': {$ref: '#/components/responses/Accepted'}
@@ -258,6 +258,7 @@ paths:
       x-roles: [admin, client]
       parameters:
         - {$ref: '#/components/parameters/timeout'}
+        - {$ref: '#/components/parameters/name'}
         - {name: Miw-Leases-Revision, in: header, schema: {type: integer, minimum: 0}, description: 'The leases_revision of the last list that the client has for this session, or 0. If that list is still current, the response omits it. Older nodes ignore the header.'}
         - {name: Miw-Leases-Since, in: header, schema: {type: integer, minimum: 0}, description: 'As Miw-Leases-Revision, which it overrides, but the response may have only the changes to that list. Older nodes ignore the header.'}
       responses:
@@ -271,7 +272,7 @@ paths:
       summary: Close a session and release its leases.
       operationId: closeSession
       x-roles: [admin, client]
-      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
       responses:
         '204': {description: The session is closed. The Miw-Revision header has the revision.}
         default: {$ref: '#/components/responses/Error'}
@@ -409,6 +410,7 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/group'}
         - {$ref: '#/components/parameters/timeout'}
+        - {$ref: '#/components/parameters/name'}
         - {$ref: '#/components/parameters/consistency'}
         - {$ref: '#/components/parameters/limit'}
         - {$ref: '#/components/parameters/after'}
@@ -423,7 +425,7 @@ paths:
         The body may have up to 8 MiB. A validation error lists up to 20 problems.
       operationId: putGroup
       x-roles: [admin, client]
-      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/PutGroupRequest'}}}}
       responses:
         '200':
@@ -437,7 +439,7 @@ paths:
         still held.
       operationId: deleteGroup
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/DeleteGroupRequest'}}}}
       responses:
         '200': {$ref: '#/components/responses/Accepted'}
@@ -449,7 +451,7 @@ paths:
         The instance learns of its grants from keep-alive responses and events.
       operationId: joinGroup
       x-roles: [admin, client]
-      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/JoinRequest'}}}}
       responses:
         '200':
@@ -463,7 +465,7 @@ paths:
         The instance gets no more workloads and is asked to stop those it has.
       operationId: leaveGroup
       x-roles: [admin, client]
-      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/LeaveRequest'}}}}
       responses:
         '200': {$ref: '#/components/responses/Accepted'}
@@ -473,7 +475,7 @@ paths:
       summary: Move a workload to an instance.
       operationId: moveWorkload
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/SteerRequest'}}}}
       responses:
         '202': {$ref: '#/components/responses/Accepted'}
@@ -486,7 +488,7 @@ paths:
         work.
       operationId: pinWorkload
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/SteerRequest'}}}}
       responses:
         '202': {$ref: '#/components/responses/Accepted'}
@@ -496,7 +498,7 @@ paths:
       summary: Unpin a workload.
       operationId: unpinWorkload
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/SteerRequest'}}}}
       responses:
         '202': {$ref: '#/components/responses/Accepted'}
@@ -506,7 +508,7 @@ paths:
       summary: Stop a workload and keep it from running.
       operationId: pauseWorkload
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/SteerRequest'}}}}
       responses:
         '202': {$ref: '#/components/responses/Accepted'}
@@ -516,7 +518,7 @@ paths:
       summary: Resume a paused workload and clear its failures.
       operationId: resumeWorkload
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/SteerRequest'}}}}
       responses:
         '202': {$ref: '#/components/responses/Accepted'}
@@ -529,6 +531,7 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/group'}
         - {$ref: '#/components/parameters/timeout'}
+        - {$ref: '#/components/parameters/name'}
         - {$ref: '#/components/parameters/consistency'}
         - {name: workload, in: query, required: true, schema: {type: string}, description: The workload's key.}
       responses:
@@ -541,7 +544,7 @@ paths:
       summary: Preview the moves if instances left or joined. Changes nothing.
       operationId: plan
       x-roles: [admin, read]
-      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/consistency'}]
+      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/consistency'}]
       requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/PlanRequest'}}}}
       responses:
         '200':
@@ -598,7 +601,7 @@ paths:
         The ETag header has the worker's etag.
       operationId: worker
       x-roles: [admin, read]
-      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/consistency'}]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/consistency'}]
       responses:
         '200':
           description: The worker.
@@ -610,7 +613,7 @@ paths:
         A running worker is asked to stop. The ID is never reused.
       operationId: deleteWorker
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
       requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/WorkerRequest'}}}}
       responses:
         '200': {$ref: '#/components/responses/Accepted'}
@@ -623,7 +626,7 @@ paths:
         Fails with wrong_state if the worker's load has failed.
       operationId: startWorker
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
       requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/WorkerRequest'}}}}
       responses:
         '200':
@@ -639,7 +642,7 @@ paths:
       summary: Stop a worker, or cancel a pending start.
       operationId: stopWorker
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
       requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/WorkerRequest'}}}}
       responses:
         '200':
@@ -658,7 +661,7 @@ paths:
         also if the load fails.
       operationId: reloadWorker
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
       requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/ReloadWorkerRequest'}}}}
       responses:
         '202':
@@ -674,7 +677,7 @@ paths:
       summary: Replace all tags of a worker.
       operationId: tagWorker
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/WorkerTagsRequest'}}}}
       responses:
         '200':
@@ -727,7 +730,7 @@ paths:
       summary: Get a schedule with its recent runs and skips.
       operationId: schedule
       x-roles: [admin, read]
-      parameters: [{$ref: '#/components/parameters/schedule'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/consistency'}]
+      parameters: [{$ref: '#/components/parameters/schedule'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/consistency'}]
       responses:
         '200':
           description: The schedule.
@@ -740,7 +743,7 @@ paths:
         progress makes the request fail with wrong_state.
       operationId: deleteSchedule
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/schedule'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      parameters: [{$ref: '#/components/parameters/schedule'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/ScheduleRequest'}}}}
       responses:
         '200': {$ref: '#/components/responses/Accepted'}
@@ -753,7 +756,7 @@ paths:
         make one run. A paused or undeclared schedule is refused with wrong_state.
       operationId: triggerSchedule
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/schedule'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      parameters: [{$ref: '#/components/parameters/schedule'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {content: {application/json: {schema: {$ref: '#/components/schemas/ScheduleRequest'}}}}
       responses:
         '202': {$ref: '#/components/responses/Accepted'}
@@ -870,6 +873,8 @@ components:
     consistency: {name: consistency, in: query, schema: {type: string, default: local}, description: 'local, bounded:200ms (or another duration) or linearizable.'}
     limit: {name: limit, in: query, schema: {type: integer, minimum: 1, default: 1000}, description: Maximum number of entries. Values above 10000 are reduced to 10000.}
     after: {name: after, in: query, schema: {type: string}, description: The next field of the previous page.}
+    name: {name: name, in: query, schema: {type: string}, description: 'The name or ID, if the path has - in its place. Use it for ., .. and names with a slash, which a proxy may change in a path.'}
+    node: {name: Miw-Node, in: header, schema: {type: string}, description: A node with another ID refuses the request with wrong_state.}
     group: {name: name, in: path, required: true, schema: {type: string, maxLength: 128}, description: Group name.}
     schedule: {name: name, in: path, required: true, schema: {type: string}, description: Schedule name.}
     instance: {name: id, in: path, required: true, schema: {type: string}, description: Instance ID.}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/apiclient"
 	"github.com/miwnode/miwnode/internal/duration"
 	"github.com/miwnode/miwnode/node"
 )
@@ -33,6 +34,30 @@ func parseQuery(raw string) (url.Values, error) {
 		}
 	}
 	return values, nil
+}
+
+// wildcard returns the name of the variable segment of the route's path, if it has one.
+func (rt route) wildcard() string {
+	_, rest, _ := strings.Cut(rt.path, "{")
+	name, _, _ := strings.Cut(rest, "}")
+	return name
+}
+
+// nameFromQuery puts ?name= in place of the placeholder in the path. The route stays the one that
+// a proxy has seen.
+func (c *call) nameFromQuery(rt route) error {
+	name, given := c.query[apiclient.NameParameter]
+	if !given || rt.wildcard() == "" {
+		return nil
+	}
+	wildcard := rt.wildcard()
+	if name == "" || c.r.PathValue(wildcard) != apiclient.NamePlaceholder {
+		return invalid("the parameter name must not be empty, and the path must have %s in its place", apiclient.NamePlaceholder)
+	}
+	c.r = c.r.Clone(c.r.Context())
+	c.r.SetPathValue(wildcard, name)
+	c.r.URL.Path = strings.Replace(rt.path, "{"+wildcard+"}", name, 1) // for the fingerprint of an Idempotency-Key
+	return nil
 }
 
 func (c *call) duration(name string) (time.Duration, error) {

@@ -95,8 +95,12 @@ type Request struct {
 	IdempotencyKey string
 	LastEventID    string
 	Cluster        string
+	Node           string
 	LeasesRevision string
 }
+
+// NodeHeader names the only node that may carry out a leave or a rejoin.
+const NodeHeader = "Miw-Node"
 
 // ClusterHeader names the cluster of an event stream or, in a request, that of the reader's
 // position. It is not part of an event's ID, because older nodes would refuse that.
@@ -113,6 +117,10 @@ const LeasesSinceHeader = "Miw-Leases-Since"
 // response body. An error response is returned as by ErrorOf. If the node cannot be reached,
 // also by a proxy, or its response is cut off, the error is an *UnreachableError. Do never retries.
 func (c *Client) Do(ctx context.Context, req Request, out any) ([]byte, error) {
+	return c.doNamed(ctx, req, out)
+}
+
+func (c *Client) do(ctx context.Context, req Request, out any) ([]byte, error) {
 	resp, err := c.Send(ctx, req)
 	if err != nil {
 		return nil, err
@@ -164,6 +172,9 @@ func (c *Client) Send(ctx context.Context, req Request) (*http.Response, error) 
 	}
 	if req.LastEventID != "" {
 		r.Header.Set("Last-Event-ID", req.LastEventID)
+	}
+	if req.Node != "" {
+		r.Header.Set(NodeHeader, req.Node)
 	}
 	if req.Cluster != "" {
 		r.Header.Set(ClusterHeader, req.Cluster)

@@ -64,13 +64,32 @@ export function path(segments, params = {}) {
 }
 
 /**
- * Sends a request and returns a successful response.
+ * Sends a request and returns a successful response. A name that a proxy could change in the path
+ * goes into the query. An older node refuses that, and gets the path unless it could become that of
+ * another name.
  * @param {string} target
  * @param {RequestInit & {headers?: Record<string, string>}} options
  */
 export async function send(target, options) {
+  const [, kind, name = "", rest] = /^(v1\/\w+\/)([^/?]+)(.*)/.exec(target) ?? [];
+  const parts = name.split("%2F"), ambiguous = parts.some((part) => /^\.{0,2}$/.test(part));
+  if (name && (ambiguous || parts.length > 1)) {
+    try {
+      return await request(`${kind}-${rest}${rest.includes("?") ? "&" : "?"}name=${name}`, options);
+    } catch (error) {
+      if (ambiguous || !(error instanceof APIError && error.message.startsWith("unknown parameter"))) throw error;
+    }
+  }
+  return request(target, options);
+}
+
+/**
+ * @param {string} target
+ * @param {RequestInit & {headers?: Record<string, string>}} options
+ */
+async function request(target, options) {
   const headers = token ? { ...options.headers, Authorization: "Bearer " + token } : options.headers;
-  const response = await fetch(new URL(target, root), { ...options, headers, cache: "no-store" });
+  const response = await fetch(new URL(target, root), { ...options, headers, cache: "no-store", redirect: "error" });
   if (response.ok) return response;
   const error = await response.json().then((body) => body?.error, () => null);
   if (error?.code) throw new APIError(error.code, error.message);
@@ -89,7 +108,9 @@ async function call(target, timeout, options) {
     // The header has whole seconds, so only a larger difference is believed.
     const difference = Date.parse(response.headers.get("Date") ?? "") + 500 - Date.now();
     if (Date.now() - sent < 500 && Math.abs(difference - skew) > 1500) skew = Math.abs(difference) > 1500 ? difference : 0;
-    return await response.json();
+    const body = await response.json();
+    if (options.method && target.startsWith("v1/") && body.revision === undefined) throw new APIError("unreachable", "the response is not from a node");
+    return body;
   } catch (error) {
     if (error instanceof APIError) throw error;
     throw new APIError("unreachable", abort.signal.aborted ? `the node did not respond within ${timeout / 1000} s` : "the node cannot be reached");
@@ -111,7 +132,7 @@ export const get = (target, timeout = 30e3) => call(target, timeout, {});
  * @returns {Promise<any>}
  */
 export const post = (target, body, headers) =>
-  call(target, 15e3, { method: "POST", body: JSON.stringify(body), headers: { ...headers, "Content-Type": "application/json" } });
+  call(target, 15e3, { method: "POST", body: JSON.stringify(body), headers: { ...headers, "Content-Type": "application/json", "Miw-Origin": location.origin } });
 
 /**
  * Reads the pages of a list, and returns the items in their field.
