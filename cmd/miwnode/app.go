@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"os/user"
@@ -31,6 +30,8 @@ type app struct {
 	tokenFile string
 	tlsCA     string
 	output    string
+
+	changes bool // the command changes the cluster, based on what it reads
 }
 
 const defaultTimeout = 5 * time.Second
@@ -112,6 +113,12 @@ miwnode exec also returns the exit code of its command.`,
 // clientGroups are the IDs of the help groups whose commands call a node.
 var clientGroups = map[string]struct{}{"read": {}, "operate": {}}
 
+// isChange reports whether cmd is a management command, and not one of their queries.
+func isChange(cmd *cobra.Command) bool {
+	operates := cmd.GroupID == "operate" || cmd.HasParent() && cmd.Parent().GroupID != ""
+	return operates && cmd.Flag("consistency") == nil
+}
+
 // hideClientFlags hides the global flags from the help of a command that calls no node.
 func hideClientFlags(cmd *cobra.Command) {
 	cmd.SetHelpFunc(func(c *cobra.Command, args []string) {
@@ -183,6 +190,7 @@ func (a *app) client(cmd *cobra.Command) (*api.Client, error) {
 	if err := a.applyEnv(cmd); err != nil {
 		return nil, err
 	}
+	a.changes = isChange(cmd)
 	cfg := api.ClientConfig{Addr: a.addr, TLSCA: a.tlsCA}
 	if cfg.Addr == "" {
 		cfg.Addr = filepath.Join(a.dataDir, api.SocketName)
@@ -202,23 +210,6 @@ func (a *app) client(cmd *cobra.Command) (*api.Client, error) {
 		return nil, cmdutil.UsageError(cmd, "--addr: %v", err)
 	}
 	return c, nil
-}
-
-// call sends one request, limited by --timeout. The timeout is passed to the node, which
-// gets one more second to respond with an error.
-func (a *app) call(ctx context.Context, c *api.Client, req api.Request, out any) ([]byte, error) {
-	timeout := a.timeout
-	if end, ok := ctx.Deadline(); ok {
-		// Leave the node time to report the cause before ctx expires.
-		timeout = max(100*time.Millisecond, min(timeout, time.Until(end)-300*time.Millisecond))
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout+time.Second)
-	defer cancel()
-	if req.Query == nil {
-		req.Query = map[string][]string{}
-	}
-	req.Query.Set("timeout", timeout.String())
-	return c.Do(ctx, req, out)
 }
 
 // targetFlags returns the flags that select the current node, for use in a suggested

@@ -84,18 +84,37 @@ func (a *app) postToNode(cmd *cobra.Command, path string, timeout time.Duration,
 		return "", err
 	}
 	defer c.Close()
-	var s api.Status
-	if _, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: "/v1/status"}, &s); err != nil {
+	id, err := a.addressedNode(cmd, c)
+	if err != nil {
 		return "", err
 	}
 	if !a.timeoutGiven(cmd) {
 		a.timeout = timeout
 	}
-	_, err = a.call(cmd.Context(), c, api.Request{Method: "POST", Path: path}, nil)
+	_, err = a.call(cmd.Context(), c, api.Request{Method: "POST", Path: path, Node: id}, nil)
 	if lost, ok := errors.AsType[*api.UnreachableError](err); ok && lost.Sent {
-		err = fsm.Errorf(fsm.CodeUncertain, "no response from node %s (%v): %s", s.NodeID, lost.Err, hint)
+		err = fsm.Errorf(fsm.CodeUncertain, "no response from node %s (%v): %s", id, lost.Err, hint)
 	}
-	return s.NodeID, err
+	return id, err
+}
+
+// poolProbes is how many requests must reach the same node before a URL counts as its address.
+const poolProbes = 8
+
+// addressedNode returns the ID of the node at the client's address, and fails if it finds several.
+func (a *app) addressedNode(cmd *cobra.Command, c *api.Client) (id string, err error) {
+	for range poolProbes {
+		var s api.Status
+		if _, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: "/v1/status"}, &s); err != nil || !isURL(c.Addr()) {
+			return s.NodeID, err
+		}
+		if id != "" && id != s.NodeID {
+			return "", cmdutil.UsageError(cmd, "%s leads to several nodes, such as %s and %s: use the node's own address or socket", c.Addr(), id, s.NodeID)
+		}
+		id = s.NodeID
+		c.Close() // a load balancer may choose a node for each connection
+	}
+	return id, nil
 }
 
 func (a *app) removeMemberCommand() *cobra.Command {
