@@ -57,13 +57,18 @@ type clientTest func(*compatUser)
 
 // clientTests returns the tests of the clients in a source tree, whose command is binary.
 func clientTests(t *testing.T, age, source, binary string) map[string]clientTest {
-	holder := filepath.Join(t.TempDir(), "holder")
-	runTool(t, "go", "build", "-C", source, "-buildvcs=false", "-o", holder, absolutePath(t, "testdata/holder/main.go"))
+	holder := buildHolder(t, source)
 	return map[string]clientTest{
 		age + "-go":     func(u *compatUser) { u.testLibrary(holder) },
 		age + "-python": pythonTest(t, source, "holder.py"),
 		age + "-cli":    func(u *compatUser) { u.testCommand(binary) },
 	}
+}
+
+func buildHolder(t *testing.T, source string) string {
+	holder := filepath.Join(t.TempDir(), "holder")
+	runTool(t, "go", "build", "-C", source, "-buildvcs=false", "-o", holder, absolutePath(t, "testdata/holder/main.go"))
+	return holder
 }
 
 func pythonTest(t *testing.T, source, script string) clientTest {

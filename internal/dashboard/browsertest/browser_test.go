@@ -42,7 +42,7 @@ var browser context.Context
 
 func startBrowser() (stop func()) {
 	ctx, stop := chromedp.NewExecAllocator(context.Background(), append(chromedp.DefaultExecAllocatorOptions[:],
-		chromedp.ExecPath("chromium"), chromedp.NoSandbox, chromedp.DisableGPU, chromedp.Flag("hide-scrollbars", true),
+		chromedp.ExecPath("chromium"), chromedp.NoSandbox, chromedp.DisableGPU, chromedp.IgnoreCertErrors, chromedp.Flag("hide-scrollbars", true),
 		chromedp.Flag("no-proxy-server", true), chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.*"))...)
 	browser, _ = chromedp.NewContext(ctx)
 	if err := chromedp.Do(browser); err != nil {
@@ -98,7 +98,7 @@ func (p *tab) checkLogs(ignored ...string) {
 		}
 	}
 	for _, url := range p.requests {
-		if !strings.HasPrefix(url, "http://127.") && !strings.HasPrefix(url, "data:") || strings.Contains(url, "0123456789abcdef") {
+		if !strings.HasPrefix(url, "http://127.") && !strings.HasPrefix(url, "https://127.") && !strings.HasPrefix(url, "data:") || strings.Contains(url, "0123456789abcdef") {
 			p.t.Errorf("the page requested %s", url)
 		}
 	}
