@@ -90,6 +90,9 @@ func (c *Client) authorized(req Request) apiclient.Request {
 // checkStream returns an error unless resp begins a successful response of the given media type.
 func (c *Client) checkStream(resp *http.Response, mediaType string) error {
 	if resp.StatusCode == http.StatusOK {
+		if resp.ContentLength == 0 {
+			return &UnreachableError{Addr: c.Addr(), Sent: true, Err: io.ErrUnexpectedEOF}
+		}
 		if got := resp.Header.Get("Content-Type"); !strings.HasPrefix(got, mediaType) {
 			return fmt.Errorf("the server at %s is not a miwnode: its response has the type %q instead of %s", c.Addr(), got, mediaType)
 		}

@@ -101,7 +101,9 @@ func TestProcess_NginxCommands(t *testing.T) {
 				}
 				return nil
 			})})
-			u.cli.run("backup", "part").ends(1)
+			if r := u.cli.run("backup", "part").complains("unexpected EOF"); r.code == 0 {
+				t.Errorf("after %d bytes: the backup succeeded", size)
+			}
 			if err := u.admin.Backup(t.Context(), io.Discard); !errors.Is(err, io.ErrUnexpectedEOF) {
 				t.Errorf("after %d bytes: error %v, want an unexpected EOF", size, err)
 			}
