@@ -173,3 +173,21 @@ func TestProcess_NginxRestartsWithDefaults(t *testing.T) {
 		}
 	})
 }
+
+// A leave reports its result after a drain that is longer than nginx lets a request be silent.
+func TestProcess_NginxSlowLeave(t *testing.T) {
+	if !soak.Enabled() {
+		t.Skip("waits for a long drain; runs with MIW_SOAK=1")
+	}
+	t.Parallel()
+	p := startPool(t, newCLI(t), "--kill-timeout", "1m", "--singleton", `job=sh -c 'mkdir first && trap "" TERM; echo runs-$MIW_KEY; exec sleep 40'`)
+	var i int
+	eventually(t, "the job runs", func() bool {
+		i = slices.IndexFunc(p.nodes, func(n *nodeProcess) bool { return strings.Contains(n.text(), "runs-job") })
+		return i >= 0
+	})
+	u := p.behind(t, "g", nginxtest.Config{Defaults: true, Nodes: p.addrs[i : i+1], Directives: "proxy_read_timeout 26s;"})
+	if r := u.cli.run("leave").ends(0).shows("has left"); r.took < 26*time.Second {
+		t.Errorf("the drain took only %v", r.took)
+	}
+}
