@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import os
 import socket
 import sys
@@ -21,9 +20,10 @@ from ._errors import (
     UnavailableError,
 )
 from ._failure import log
+from ._groups import group_path, workload_items, workload_names
 from ._http import JSON
 from ._lease import Lease
-from ._member import Member, group_path
+from ._member import Member
 from ._run import Run, RunThread, check_blocking
 from ._session import Session
 from ._stall import Stack, StallWatcher, check_stall_timeout, thread_stack
@@ -174,20 +174,21 @@ class Client:
         workloads has their names, or maps each name to its weight. Those that
         remain keep their leases. assigner is sticky, balanced or primary.
         """
-        items: list[JSON] = [{"key": key} for key in _names(workloads)]
-        if isinstance(workloads, Mapping):
-            for item in items:
-                item["weight"] = _weight(item["key"], workloads[item["key"]])
+        self._put_group(group, workloads, assigner, self._check)
+
+    def _put_group(
+        self, group: str, workloads: Iterable[str] | Mapping[str, float],
+        assigner: str, check: Callable[[], None],
+    ) -> None:
         body = {
-            "assigner": assigner, "workloads": items,
+            "assigner": assigner, "workloads": workload_items(workloads),
             "by": self._name or _default_name(),
         }
         # A repeated request must not undo a later change.
         request = Request(
             "PUT", group_path(group), body,
             {"Idempotency-Key": os.urandom(16).hex()})
-        self._local()[0].call(
-            request, now() + self._config.timeout, self._check)
+        self._local()[0].call(request, now() + self._config.timeout, check)
 
     def join(
         self,
@@ -224,7 +225,7 @@ class Client:
     ) -> Member:
         declaration: JSON = {"capacity": capacity}
         if workloads is not None:
-            declaration["workloads"] = _names(workloads)
+            declaration["workloads"] = workload_names(workloads)
         return Member(
             self._local()[0], lambda: self._session(check, instance=True),
             group, declaration, execute, rejoin,
@@ -303,25 +304,6 @@ def _acquire_in(
         raise UnavailableError(f"cannot acquire {body['key']!r}: {reason}")
     log(INFO, "still waiting for %r: %s", body["key"], reason)
     return None
-
-
-def _names(workloads: Iterable[str]) -> list[str]:
-    if isinstance(workloads, str):
-        raise ConfigError(
-            f"workloads is a string: did you mean [{workloads!r}]?")
-    names = list(workloads)
-    for name in names:
-        if not isinstance(name, str):
-            raise ConfigError(f"a workload is {name!r}: it must be a string")
-    return names
-
-
-def _weight(name: str, weight: float) -> float:
-    if not isinstance(weight, (int, float)) or not 0 < weight < math.inf:
-        raise ConfigError(
-            f"the weight of {name!r} is {weight!r}: it must be a positive "
-            "number")
-    return weight
 
 
 def _default_name() -> str:

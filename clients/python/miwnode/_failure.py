@@ -20,7 +20,8 @@ def describe(error: BaseException) -> str:
 
 
 def log(
-    level: int, message: str, *args: object, exc_info: bool = False,
+    level: int, message: str, *args: object,
+    exc_info: BaseException | None = None,
 ) -> None:
     """Log a record. A handler or filter that raises ends no thread."""
     # Only the main thread gets the exceptions of signal handlers.

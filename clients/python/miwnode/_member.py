@@ -10,7 +10,6 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from logging import ERROR, WARNING
-from urllib.parse import quote
 
 from ._errors import (
     APIError,
@@ -21,6 +20,7 @@ from ._errors import (
     UnavailableError,
 )
 from ._failure import log
+from ._groups import group_path
 from ._http import JSON
 from ._run import RESTART_AFTER, Run, RunThread
 from ._runs import Runs
@@ -28,12 +28,6 @@ from ._session import Session
 from ._stall import StallWatcher
 from ._time import POLL, deadline_after, next_poll, now
 from ._transport import RETRY_AFTER, Request, Transport
-
-
-def group_path(group: str) -> str:
-    if not isinstance(group, str) or not group:
-        raise ConfigError(f"group is {group!r}: it must be a group's name")
-    return "/v1/groups/" + quote(group, safe="")
 
 
 class Member:
@@ -47,7 +41,6 @@ class Member:
         self.group = group
         self._transport = transport
         self._new_session = new_session
-        self._path = group_path(group)
         self._declaration = declaration
         self._execute = execute
         self._rejoin = rejoin
@@ -56,6 +49,7 @@ class Member:
         self._session = new_session()
         self._leaving = False
         self._done = False
+        self._on_end: Callable[[], None] = lambda: None
         self._error: Exception | None = None
 
     @property
@@ -101,6 +95,9 @@ class Member:
             self._transport.threads.start(lambda: self._supervise(joined))
             if not joined.get():
                 raise self._error or ClosedError("the client is closed")
+        except Error:  # its thread has ended, or did not start
+            self._on_end()
+            raise
         except BaseException:
             self._leaving = True
             raise
@@ -110,16 +107,18 @@ class Member:
         if self._leaving:
             raise ClosedError("the member is leaving")
 
+    def _post(self, action: str, fields: JSON, deadline: float) -> None:
+        body = {"session_id": self._session.id, **fields}
+        request = Request("POST", group_path(self.group, action), body)
+        self._transport.call(request, deadline, self._session.check)
+
     def _join(self, deadline: float) -> Runs:
         while True:
             session = self._session
             try:
                 session.open(deadline, self._check)
                 stalls = StallWatcher(session, self._stall_timeout)
-                body = {"session_id": session.id, **self._declaration}
-                self._transport.call(
-                    Request("POST", self._path + "/join", body), deadline,
-                    session.check)
+                self._post("/join", self._declaration, deadline)
                 return Runs(session, stalls, self._execute)
             except UnavailableError as e:
                 if deadline < math.inf:
@@ -159,6 +158,7 @@ class Member:
         finally:
             self._session.close(self._transport.config.timeout)
             self._done = True
+            self._on_end()
             joined.put(False)
 
     def _serve(self, session: Session, runs: Runs) -> None:
@@ -169,10 +169,7 @@ class Member:
                 runs.step()
             # Leave first, so that what the runs release is not granted back.
             with suppress(Error):
-                self._transport.call(
-                    Request("POST", self._path + "/leave",
-                            {"session_id": session.id}),
-                    now() + 1, session.check)
+                self._post("/leave", {}, now() + 1)
         finally:
             runs.stop()
             session.close(self._transport.config.timeout)

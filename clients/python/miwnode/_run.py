@@ -33,7 +33,7 @@ class Run:
         must_stop = lease._stalled or not lease.valid
         if not (must_stop and issubclass(type(error), LeaseLostError)):
             lease._failure = lease._failure or describe(error)
-            log(ERROR, "workload %r failed", lease.key, exc_info=True)
+            log(ERROR, "workload %r failed", lease.key, exc_info=error)
 
     def finish(self) -> None:
         self.lease.release()

@@ -150,9 +150,7 @@ class _Call:
         nodes = list(self._due)
         if not self._request.overdue():
             # Keep-alives make another node the preferred one if this hangs.
-            busy = [
-                exchange.node for exchange, attempt in self._open.items()
-                if not attempt.needs_successor()]
+            busy = self._busy_nodes()
             enough = self._parallel_waits()
             if busy.count(self._transport.preferred) >= enough:
                 return None
@@ -162,6 +160,12 @@ class _Call:
         due = [node for node in nodes if self._due[node] <= now()]
         return min(due, key=self._due.__getitem__) if due else None
 
+    def _busy_nodes(self) -> list[Node]:
+        """Return the node of each attempt that is not about to end."""
+        return [
+            exchange.node for exchange, attempt in self._open.items()
+            if not attempt.needs_successor()]
+
     def _parallel_waits(self) -> int:
         """Return how many requests should wait at one address."""
         transport = self._transport
@@ -170,7 +174,7 @@ class _Call:
 
     def _start(self, node: Node) -> None:
         hedge_after = self._request.hedge_after
-        silent = sum(e.node is node for e in self._open) + 1
+        silent = self._busy_nodes().count(node) + 1
         eager = self._transport.is_pool and silent < _POOL_ATTEMPTS
         self._hedge_at = now() + hedge_after
         self._due[node] = now() + hedge_after * (1 if eager else 2 ** silent)
@@ -202,7 +206,8 @@ class _Call:
             attempt.partial = attempt.wait < left
             body = {**body, "wait": format_duration(attempt.wait)}
             timeout = attempt.wait + 1 if left else timeout
-        target = f"{request.path}?timeout={format_duration(timeout)}"
+        mark = "&" if "?" in request.path else "?"
+        target = f"{request.path}{mark}timeout={format_duration(timeout)}"
         data = json.dumps(body).encode()
         headers = {"Content-Type": "application/json", **request.headers}
         if attempt.token:

@@ -6,6 +6,7 @@ import signal
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import miwnode
 from miwnode._time import now
@@ -225,3 +226,14 @@ class LeaseTest(TestCase):
             "history", "--key", "mine", "--addr", self.node.socket))
         with self.assertRaises(miwnode.ClosedError):
             client.acquire("mine")
+
+    def test_only_an_unused_result_of_an_executor_is_released(self):
+        client = self.client(self.node.socket, ttl=5)
+        client.acquire("unnamed")
+        with self.assertLogs("miwnode", "WARNING"):
+            with ThreadPoolExecutor() as pool:
+                token = pool.submit(client.acquire, "used").result().token
+                pool.submit(client.acquire, "dropped")
+            eventually("it is free", lambda: not self.node.lease("dropped"))
+        self.assertEqual(self.node.lease("used")["token"], token)
+        self.assertTrue(self.node.lease("unnamed"))

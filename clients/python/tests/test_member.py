@@ -147,3 +147,24 @@ class MemberTest(TestCase):
         with self.assertRaises(miwnode.APIError) as caught:
             self.client.join("missing", print)
         self.assertEqual(caught.exception.code, "not_found")
+
+    def test_put_group(self):
+        self.client.put_group("a%b ?", {"x": 2.5}, assigner="primary")
+        group = self.node.call("GET", "/v1/groups/a%25b%20%3F")
+        self.assertEqual(group["assigner"], "primary")
+        self.assertEqual(
+            [(w["key"], w["weight"]) for w in group["workloads"]],
+            [("x", 2.5)])
+        for args in (("a/../b", []), ("g", "ab"), ("g", [1]), ("g", {"a": 0})):
+            with self.assertRaises(miwnode.ConfigError):
+                self.client.put_group(*args)
+
+    def test_workload_without_a_thread_fails(self):
+        start = mock.patch(
+            "miwnode._run.RunThread.start", side_effect=RuntimeError("limit"))
+        with start, self.assertLogs("miwnode", "ERROR"):
+            with self.client.join(self.group, print):
+                self.assertIn("limit", cli(
+                    "events", "--since", 0, "--count", 1, "--type",
+                    "workload.failed", "--key", f"{self.group}/a",
+                    "--addr", self.node.socket))

@@ -31,7 +31,7 @@ class InstallTest(TestCase):
         # -S leaves only the standard library.
         found = subprocess.check_output(
             [sys.executable, "-S", "-c",
-             "import miwnode; print(miwnode.__file__)"],
+             "import miwnode.aio; print(miwnode.__file__)"],
             cwd=scratch, env={"PYTHONPATH": str(scratch / "site")}, text=True)
         self.assertEqual(found, f"{scratch}/site/miwnode/__init__.py\n")
         self.assertTrue((scratch / "site/miwnode/py.typed").exists())

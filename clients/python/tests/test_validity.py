@@ -6,9 +6,10 @@ from unittest import mock
 
 import miwnode
 from miwnode import _http
+from miwnode._session import Session
 from miwnode._time import now
 
-from .cluster import PATIENCE, TestCase
+from .cluster import PATIENCE, TestCase, eventually
 
 
 class ValidityTest(TestCase):
@@ -32,6 +33,23 @@ class ValidityTest(TestCase):
             lease = self.client.acquire("late")
             # The node trusts a TTL of 10 s for 9 s.
             self.assertTrue(0 < lease.remaining <= 8, lease.remaining)
+
+    def test_grant_inherits_the_validity_from_before_its_request(self):
+        run, sessions = _http.Exchange.run, []
+
+        def renewed_meanwhile(exchange, method, target, *args):
+            if "/acquire" in target:
+                eventually("it is open", lambda: sessions)
+                sessions[0].valid_until += 100
+            return run(exchange, method, target, *args)
+
+        def no_keep_alives(session, sent):
+            sessions.append(session)
+
+        with mock.patch.object(_http.Exchange, "run", renewed_meanwhile):
+            with mock.patch.object(Session, "_keep_alive", no_keep_alives):
+                lease = self.client.acquire("inherit", timeout=5)
+        self.assertTrue(0 < lease.remaining <= 9, lease.remaining)
 
     def test_stops_before_it_expires_and_stays_lost(self):
         lease = self.client.acquire("budget")

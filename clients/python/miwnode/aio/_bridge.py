@@ -1,0 +1,106 @@
+"""Calls between an event loop and the threads of the blocking client."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TypeVar
+
+from .._client import Client
+from .._errors import ClosedError
+
+T = TypeVar("T")
+
+
+class Bridge:
+    """Serves one call, lease or member on the running loop."""
+
+    def __init__(self, client: Client) -> None:
+        self.loop = asyncio.get_running_loop()
+        self._client = client
+        self._threads = client._local()[0].threads
+        self._cancelled = False
+        self._callbacks: deque[Callable[[], object]] = deque()
+        self._waking = False
+
+    def check(self) -> None:
+        """Raise ClosedError if the blocking client should give up."""
+        self._client._check()
+        if self._cancelled or self.loop.is_closed():
+            raise ClosedError("the call was cancelled, or its loop closed")
+
+    def post(self, callback: Callable[[], object]) -> None:
+        """Run callback in the loop. Any thread may call it."""
+        self._callbacks.append(callback)
+        # A wakeup for each callback would fill the pipe through which the loop
+        # also receives signals.
+        if not self._waking:
+            self._waking = True
+            with suppress(RuntimeError):  # the loop is closed
+                self.loop.call_soon_threadsafe(self._run_callbacks)
+
+    def _run_callbacks(self) -> None:
+        self._waking = False
+        while self._callbacks:
+            self.loop.call_soon(self._callbacks.popleft())
+
+    async def call(
+        self, function: Callable[[], T],
+        undo: Callable[[T], None] = lambda _: None,
+    ) -> T:
+        """Call function in a thread.
+
+        A cancellation makes check fail, and waits for function. If that
+        succeeds all the same, undo gets its result.
+        """
+        job, done, result = self._prepare(function)
+        self._threads.start(job)
+        try:
+            await done.wait()
+        except asyncio.CancelledError:
+            self._cancelled = True
+            try:
+                await wait_to_end(done)
+            finally:
+                if done.is_set() and not result.exception():
+                    await self.clean_up(lambda: undo(result.result()))
+            raise
+        return result.result()
+
+    async def clean_up(self, function: Callable[[], None]) -> None:
+        """Call function to its end, even if cancelled or out of threads."""
+        job, done, result = self._prepare(function)
+        if not self._threads.try_start(job):
+            job()
+        await wait_to_end(done)
+        result.result()
+
+    def _prepare(self, function: Callable[[], T]) -> tuple[
+        Callable[[], None], asyncio.Event, concurrent.futures.Future[T],
+    ]:
+        done = asyncio.Event()
+        result: concurrent.futures.Future[T] = concurrent.futures.Future()
+
+        def job() -> None:
+            try:
+                result.set_result(function())
+            except BaseException as e:
+                result.set_exception(e)
+            self.post(done.set)
+
+        return job, done, result
+
+
+async def wait_to_end(done: asyncio.Event) -> None:
+    """Wait for done, and only then raise any cancellation."""
+    cancelled = None
+    while not done.is_set():
+        try:
+            await done.wait()
+        except asyncio.CancelledError as e:
+            cancelled = e
+    if cancelled:
+        raise cancelled

@@ -1,0 +1,122 @@
+"""The asyncio client. A blocking client's threads do its I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from .. import _client, _lease
+from .._config import Path
+from .._errors import LeaseHeldError
+from .._time import now
+from ._bridge import Bridge
+from ._lease import Lease, LeaseBlock, task_stack
+from ._member import Joining, Member, Work, check_async
+
+
+class Client:
+    """A client of one cluster. All arguments are as in miwnode.Client."""
+
+    def __init__(
+        self,
+        addrs: Path | Sequence[Path] | None = None,
+        *,
+        token: str | None = None,
+        token_file: Path | None = None,
+        tls_ca: Path | None = None,
+        timeout: float | None = None,
+        ttl: float = 10,
+        name: str | None = None,
+    ) -> None:
+        self._client = _client.Client(
+            addrs, token=token, token_file=token_file, tls_ca=tls_ca,
+            timeout=timeout, ttl=ttl, name=name)
+
+    def lease(
+        self, key: str, *, timeout: float | None = None, min_hold: float = 0,
+        stall_timeout: float | None = None,
+    ) -> LeaseBlock:
+        """Hold a lease during an async with block.
+
+        When the lease says should_stop, the block is cancelled, and its end
+        raises LeaseLostError. Any other cancellation takes precedence.
+        """
+        return LeaseBlock(lambda: self.acquire(
+            key, timeout=timeout, min_hold=min_hold,
+            stall_timeout=stall_timeout))
+
+    async def acquire(
+        self, key: str, *, timeout: float | None = None, min_hold: float = 0,
+        stall_timeout: float | None = None,
+    ) -> Lease:
+        """Wait for the lease on key. A cancelled call leaves no grant.
+
+        The caller must watch the lease and release it: it cancels nothing.
+        """
+        bridge, stack = Bridge(self._client), task_stack()
+        began = now()
+        while True:
+            lease = await bridge.call(
+                lambda: self._client._acquire(
+                    key, timeout, min_hold, stall_timeout, stack,
+                    bridge.check),
+                undo=_lease.Lease.release)
+            if lease.valid:
+                return Lease(lease, bridge)
+            await bridge.clean_up(lease.release)  # lost in a busy loop
+            if timeout is not None:
+                timeout, began = max(0, began + timeout - now()), now()
+
+    async def try_acquire(
+        self, key: str, *, min_hold: float = 0,
+        stall_timeout: float | None = None,
+    ) -> Lease | None:
+        """Acquire a key that is free, or return None."""
+        try:
+            return await self.acquire(
+                key, timeout=0, min_hold=min_hold, stall_timeout=stall_timeout)
+        except LeaseHeldError:
+            return None
+
+    async def put_group(
+        self, group: str, workloads: Iterable[str] | Mapping[str, float], *,
+        assigner: str = "sticky",
+    ) -> None:
+        """Create a group, or replace its workloads and settings."""
+        bridge = Bridge(self._client)
+        await bridge.call(lambda: self._client._put_group(
+            group, workloads, assigner, bridge.check))
+
+    def join(
+        self,
+        group: str,
+        work: Work,
+        *,
+        workloads: Iterable[str] | None = None,
+        capacity: float = 0,
+        rejoin: bool = True,
+        stall_timeout: float | None = None,
+    ) -> Joining:
+        """Join an existing group, and run work in a task for each grant.
+
+        Use the result with async with, or await it. A task is cancelled when
+        its lease says should_stop, which is released once the task has ended.
+        """
+        check_async(work)
+
+        def new_member() -> Member:
+            bridge = Bridge(self._client)
+            return Member(bridge, work, lambda execute: self._client._member(
+                group, execute, workloads, capacity, rejoin, stall_timeout,
+                bridge.check))
+
+        return Joining(new_member)
+
+    async def close(self) -> None:
+        """End all waits, cancel all work, and stop renewing all leases."""
+        self._client.close()
+
+    async def __aenter__(self) -> Client:
+        return self
+
+    async def __aexit__(self, *exc_info: object) -> None:
+        await self.close()

@@ -1,0 +1,146 @@
+"""A real node behind a proxy that misbehaves."""
+
+import contextlib
+import http.client
+import http.server
+import json
+import socket
+from unittest import mock
+
+import miwnode
+from miwnode._time import now
+
+from .cluster import HOST, PATIENCE, Proxy, TestCase, background, eventually
+
+HANG = object()
+
+
+def response(status, body="", header="Content-Type: application/json"):
+    return f"HTTP/1.0 {status} X\r\n{header}\r\n\r\n{body}".encode()
+
+
+class Relay(http.server.BaseHTTPRequestHandler):
+    """Forwards a request, unless the server's fault gives a response."""
+
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        self.server.requests.append((self.path, json.loads(body)))
+        with contextlib.suppress(OSError):
+            reply = self.server.fault(self.path) or self.forward(body)
+            if reply is HANG:
+                self.rfile.read()
+            else:
+                self.wfile.write(reply)
+
+    do_PUT = do_DELETE = do_POST
+
+    def forward(self, body):
+        node = http.client.HTTPConnection(HOST, self.server.node.port)
+        with contextlib.closing(node):
+            node.request(self.command, self.path, body, dict(self.headers))
+            got = node.getresponse()
+            return response(got.status, got.read().decode())
+
+
+class ProxyTest(TestCase):
+    @classmethod
+    def setUpClass(cls):
+        [cls.node] = cls.start_nodes(1)
+
+    def setUp(self):
+        self.key = self._testMethodName
+        self.relay = relay = http.server.ThreadingHTTPServer((HOST, 0), Relay)
+        relay.node, relay.requests, relay.fault = self.node, [], lambda _: None
+        background(relay.serve_forever, 0.02)
+        self.addCleanup(relay.server_close)
+        self.addCleanup(relay.shutdown)
+
+    def client(self, addrs=None, **options):
+        client = miwnode.Client(
+            addrs or f"http://{HOST}:{self.relay.server_port}", **options)
+        self.addCleanup(client.close)
+        return client
+
+    @mock.patch.multiple(
+        "miwnode._transport", _MAX_WAIT=2.5, _NEXT_WAIT_AFTER=1)
+    def test_long_wait_is_split_and_keeps_its_place(self):
+        def waits():
+            return [b["wait"] for _, b in self.relay.requests if "wait" in b]
+
+        call = self.node.call
+        with self.client(self.node.socket).lease(self.key):
+            first = background(self.client().acquire, self.key)
+            self.node.wait_queued(self.key)
+            session = call("POST", "/v1/sessions", ttl="60s")["session_id"]
+            second = background(
+                call, "POST", "/v1/leases/acquire", key=self.key, wait="60s",
+                session_id=session)
+            self.node.wait_queued(self.key, 2)
+            eventually("the first has timed out", lambda: len(waits()) > 3)
+        lease = first.result(PATIENCE)
+        lease.release()
+        self.assertLess(lease.token, second.result(PATIENCE)["token"])
+        self.assertEqual(set(waits()), {"2500ms"})
+
+    def test_timeouts_are_bounded(self):
+        self.client(timeout=1e12).acquire(self.key).release()
+        self.assertIn(
+            "/v1/sessions?timeout=24000ms", dict(self.relay.requests))
+        self.assertIn(
+            "/v1/leases/acquire?timeout=21000ms", dict(self.relay.requests))
+
+    def test_transient_responses_are_retried(self):
+        faults = [
+            response(200), response(200, '{"revision": 1'),
+            response(409, '{"err'), response(408, "{}"),
+            response(500, "<p>", "Content-Type: text/html"),
+            response(504, '{"error": {"code": 504, "message": ""}}')]
+        self.relay.fault = lambda p: "acq" in p and faults and faults.pop()
+        self.client().acquire(self.key).release()
+        self.assertEqual(faults, [])
+
+    def test_foreign_responses_are_no_success(self):
+        for reply, message in (
+            (response(302, "", "Location: /login"), "redirects to '/login'"),
+            (response(200, "<p>", "Content-Type: text/html"), "like a node"),
+            (response(200, "{}"), "like a node"),
+            (response(204, "", "Server: x"), "like a node"),
+            (response(404, "[]"), "like a node"),
+            (response(413), "body limit"),
+        ):
+            self.relay.fault = lambda _: reply
+            with self.assertRaisesRegex(miwnode.ConfigError, message):
+                self.client().put_group("g", ["a"])
+
+    def test_pool_with_a_hung_node(self):
+        hangs = {"/v1/sessions": [HANG], "/v1/leases/acquire": [HANG]}
+        self.relay.fault = lambda path: (
+            hangs.get(path.split("?")[0]) or [None]).pop()
+        self.client().acquire(self.key, timeout=14).release()
+        waits = [b["wait"] for _, b in self.relay.requests if "wait" in b]
+        self.assertGreater(len(waits), 1)
+        self.assertNotIn("0ms", waits)  # it did not wait for the timeout
+
+    def test_hung_tls_handshake_is_aborted(self):
+        with socket.create_server((HOST, 0)) as hung:
+            url = f"https://{HOST}:{hung.getsockname()[1]}"
+            self.client([url, self.node.url], timeout=60).put_group("g", [])
+            with hung.accept()[0] as peer:
+                peer.settimeout(15)  # the attempt's own timeout is longer
+                while peer.recv(65536):
+                    pass
+
+    def test_failover_and_release_need_no_thread(self):
+        proxy = Proxy(self.node, None)
+        self.addCleanup(proxy.close)
+        client = self.client([proxy.url, self.node.url], ttl=5)
+        lease = client.acquire(self.key)
+        client._local()[0].threads.try_start = lambda job: False
+        proxy.text = b"/keepalive"
+        self.assertTrue(proxy.dropped.wait(PATIENCE))
+        end = now() + lease.remaining + 0.5
+        eventually("it is renewed", lambda: (
+            lease.should_stop or now() + lease.remaining > end))
+        self.assertFalse(lease.should_stop)
+        lease.release()
+        self.assertEqual(self.node.lease(self.key), {})
