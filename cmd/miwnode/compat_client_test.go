@@ -37,6 +37,7 @@ func TestProcess_ClientCompatibility(t *testing.T) {
 		}
 		old := buildRelease(t, r.name)
 		oldClients, newClients := clientTests(t, "old", filepath.Dir(old), old), clientTests(t, "new", "../..", "")
+		newClients["new-aio"] = pythonTest(t, "../..", "holder_aio.py")
 		all := maps.Clone(oldClients)
 		maps.Copy(all, newClients)
 		var wg sync.WaitGroup // the tests mostly wait, so more run at once than -parallel allows
