@@ -189,8 +189,10 @@ func (p *Proposer) submit(ctx context.Context, c *queuedProposal) (proposalReply
 	}
 	p.peers.list = append(p.peers.list, c)
 	p.peers.bytes += len(c.batch)
+	if p.group.arrived(c.n) {
+		p.notify()
+	}
 	p.mu.Unlock()
-	p.notify()
 	select {
 	case r := <-c.reply:
 		return r, r.err
@@ -264,6 +266,7 @@ type entry struct {
 	data      []byte
 	proposals []*queuedProposal
 	own       []*command
+	commands  int // in proposals and own
 }
 
 // nextEntry builds an entry from the waiting commands, or returns nil if there are none or a
@@ -308,6 +311,7 @@ func (p *Proposer) nextEntry(term uint64) *entry {
 	for _, c := range e.own {
 		size += commandSize(c)
 	}
+	e.commands = commands + len(e.own)
 	e.data = make([]byte, 0, size+p.proposalOverhead()+16)
 	for _, c := range e.proposals {
 		e.data = append(e.data, c.batch...)
@@ -324,6 +328,7 @@ func (p *Proposer) commit(ctx context.Context, e *entry) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer context.AfterFunc(p.leaderCtx.Context(), func() { cancel(consensus.ErrNewLeader) })()
 	defer cancel(nil)
+	sent := p.clock.Boot()
 	out, err := p.apply(ctx, e.data)
 	if err == nil && out.Err != nil {
 		err = fsm.Errorf(fsm.CodeUncertain, "this node has halted: %v", out.Err)
@@ -335,6 +340,8 @@ func (p *Proposer) commit(ctx context.Context, e *entry) {
 	if err == nil && len(out.Proposals) != want {
 		err = fsm.Errorf(fsm.CodeUncertain, "entry with %d proposals produced %d outcomes", want, len(out.Proposals))
 	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	for i, c := range e.proposals {
 		if err != nil {
 			c.reply <- proposalReply{err: err}
@@ -342,14 +349,13 @@ func (p *Proposer) commit(ctx context.Context, e *entry) {
 		}
 		c.reply <- proposalReply{revision: out.Revision, results: out.Proposals[i].Results}
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
 	if err != nil {
 		p.requeue(e.own, !errors.Is(err, fsm.ErrNoQuorum))
 		p.backOff()
 		return
 	}
 	p.failures = 0
+	p.group.completed(e.commands, sent, p.clock.Boot())
 	if len(e.own) > 0 {
 		p.deliver(e.own, out.Proposals[len(e.proposals)].Results)
 	}
@@ -401,6 +407,7 @@ func (p *Proposer) forward(ctx context.Context) {
 func (p *Proposer) send(ctx context.Context, leader string, q *nodepb.ProposeRequest, commands []*command) {
 	cctx, cancel := context.WithTimeoutCause(p.leaderCtx.Context(), p.timeout, consensus.ErrSlowLeader)
 	var reply nodepb.ProposeReply
+	sent := p.clock.Boot()
 	err := p.call.Call(cctx, leader, consensus.MethodPropose, q, &reply)
 	// If this side gave up, the cause (such as the node stopping) can look like a refusal by
 	// the leader, but it implies nothing about the request's outcome.
@@ -440,6 +447,7 @@ func (p *Proposer) send(ctx context.Context, leader string, q *nodepb.ProposeReq
 		}
 		return
 	}
+	p.group.completed(len(commands), sent, p.clock.Boot())
 	p.deliver(commands, reply.Results)
 }
 

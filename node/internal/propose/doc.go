@@ -2,5 +2,5 @@
 // leader, and retries them under an ID so that each is applied at most once.
 //
 // propose.go has the queue and the request IDs. batch.go encodes, forwards and commits the
-// batches.
+// batches, and group.go decides when one waits for more commands.
 package propose

@@ -96,6 +96,7 @@ type Proposer struct {
 	window   window
 	retained []retainedID
 	peers    peerQueue
+	group    groupCommit
 	forwards int           // requests to the leader in flight
 	recent   int           // size of the last batch, or more while a larger one is recent
 	retryAt  time.Duration // earliest next attempt after a failure
@@ -306,7 +307,9 @@ func (p *Proposer) enqueue(c *command, repeat RequestID, reserved bool) error {
 	p.open++
 	p.bytes += len(c.body)
 	p.queue = append(p.queue, c)
-	p.notify()
+	if p.group.arrived(1) {
+		p.notify()
+	}
 	return nil
 }
 
@@ -444,6 +447,7 @@ func (p *Proposer) Run(ctx context.Context) error {
 	timer := p.clock.NewTimer()
 	defer timer.Stop()
 	for ctx.Err() == nil {
+		p.awaitGroup(ctx, timer)
 		p.yield()
 		changed := p.lead.Changed()
 		if term, ok := p.lead.Serving(); ok {
@@ -475,6 +479,24 @@ func (p *Proposer) Run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// awaitGroup waits while p.group delays the next batch.
+func (p *Proposer) awaitGroup(ctx context.Context, timer *clock.Timer) {
+	for ctx.Err() == nil {
+		p.mu.Lock()
+		until, ok := p.group.delay(p.clock.Boot())
+		p.mu.Unlock()
+		if !ok {
+			return
+		}
+		timer.SetAt(until)
+		select {
+		case <-p.wake:
+		case <-timer.C():
+		case <-ctx.Done():
+		}
+	}
 }
 
 // yield lets callers that are ready to run queue their commands, if recent batches had several.
