@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -57,6 +56,16 @@ func (r *reader) uvarint() (v uint64) {
 	}
 	r.err = errors.New("truncated")
 	return 0
+}
+
+func (r *reader) fixed64() uint64 {
+	v, n := protowire.ConsumeFixed64(r.data[r.i:r.end])
+	if n < 0 {
+		r.err = errors.New("truncated")
+		return 0
+	}
+	r.i += n
+	return v
 }
 
 // bytes returns the bounds of a length-delimited field.
@@ -221,6 +230,8 @@ func decodeOp(n protowire.Number, r reader) (*Command, error) {
 		return decodeCancelWait(r)
 	case 32:
 		return decodeRelease(r)
+	case 81:
+		return decodeRecordRuns(r)
 	}
 	if f := newOp[n]; f != nil {
 		return decodeCold(f(), r)
@@ -272,7 +283,6 @@ var newOp = map[protowire.Number]func() Op{
 	77: func() Op { return &FinishLoad{} },
 	78: func() Op { return &FinishRun{} },
 	80: func() Op { return &RecordSleep{} },
-	81: func() Op { return &RecordRuns{} },
 	90: func() Op { return &DefineSchedule{} },
 	91: func() Op { return &ClaimSchedule{} },
 	92: func() Op { return &TriggerSchedule{} },
@@ -283,10 +293,8 @@ func decodeCold(op Op, r reader) (*Command, error) {
 	if err := proto.Unmarshal(r.data[r.i:r.end], op); err != nil {
 		return nil, err
 	}
-	if runs, ok := op.(*RecordRuns); !ok || runsHaveUnknown(runs) {
-		if err := noUnknown(op.ProtoReflect()); err != nil {
-			return nil, err
-		}
+	if err := noUnknown(op.ProtoReflect()); err != nil {
+		return nil, err
 	}
 	var version uint32
 	switch op := op.(type) {
@@ -299,15 +307,6 @@ func decodeCold(op Op, r reader) (*Command, error) {
 		return nil, &VersionError{Need: version, What: "entry sets the cluster version"}
 	}
 	return NewCommand(op), nil
-}
-
-// runsHaveUnknown reports whether noUnknown would fail for op. Every grant is recorded in a
-// RecordRuns, and noUnknown takes longer than decoding it.
-func runsHaveUnknown(op *RecordRuns) bool {
-	unknown := func(m proto.Message) bool { return len(m.ProtoReflect().GetUnknown()) > 0 }
-	return unknown(op) || slices.ContainsFunc(op.Grants, func(g *fsmpb.GrantRuns) bool {
-		return unknown(g) || unknown(g.Times) || unknown(g.Times.GetStarted()) || unknown(g.Times.GetStopped())
-	})
 }
 
 func decodeAcquire(r reader) (*Command, error) {

@@ -145,7 +145,7 @@ func checkRecordRuns(op *RecordRuns) error {
 
 // recordRuns adds the times to leases and ledger entries. It emits no event and wakes no holder.
 func (s *State) recordRuns(op *RecordRuns) {
-	past := map[uint64][]*fsmpb.GrantRuns{} // by token
+	past := make(map[uint64][]*fsmpb.GrantRuns, len(op.Grants)) // by token
 	for _, g := range op.Grants {
 		l, ok := s.leases.Get(g.Key)
 		if !ok || l.Token != g.Token || l.State == Barred {

@@ -87,3 +87,20 @@ func TestRecordRuns_Limits(t *testing.T) {
 		}
 	}
 }
+
+func BenchmarkRecordRuns_Decode(b *testing.B) {
+	op := &fsm.RecordRuns{}
+	for token := range uint64(fsm.MaxRecordedGrants) {
+		op.Grants = append(op.Grants, &fsmpb.GrantRuns{Key: "jobs/report", Token: token + 1, Times: &fsmpb.RunTimes{Started: at(1), Stopped: at(2)}})
+	}
+	data, err := fsm.EncodeBatch(wireBatch(op))
+	if err != nil {
+		b.Fatal(err)
+	}
+	b.ReportAllocs()
+	for b.Loop() {
+		if _, err := fsm.DecodeBatch(data); err != nil {
+			b.Fatal(err)
+		}
+	}
+}
