@@ -59,7 +59,7 @@ type RunRegistry struct {
 	onReturn func()
 
 	mu        sync.Mutex
-	claims    map[string]map[string]int // key → holder → claims
+	claims    map[claim]int             // calls of Claim that have not been dropped
 	taken     map[string]*slot          // by key
 	runsOf    map[uint64]*slot          // by run ID
 	stuck     map[string]bool           // keys of the runs that are stuck
@@ -67,6 +67,9 @@ type RunRegistry struct {
 	unclaimed map[string]unclaimedGrant // by key
 	empty     chan struct{}             // closed while no run is outstanding
 }
+
+// claim names a local holder of a key.
+type claim struct{ key, holder string }
 
 // slot is an outstanding run.
 type slot struct {
@@ -97,7 +100,7 @@ func newRunRegistry(cfg consensus.Config, propose propose.Func) *RunRegistry {
 		wake:      make(chan struct{}, 1),
 		observe:   cfg.Observe,
 		doubleRun: cfg.Defects.DoubleRun,
-		claims:    map[string]map[string]int{},
+		claims:    map[claim]int{},
 		taken:     map[string]*slot{},
 		runsOf:    map[uint64]*slot{},
 		stuck:     map[string]bool{},
@@ -112,24 +115,16 @@ func newRunRegistry(cfg consensus.Config, propose propose.Func) *RunRegistry {
 func (r *RunRegistry) Claim(key, holder string) (drop func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	holders := r.claims[key]
-	if holders == nil {
-		holders = map[string]int{}
-		r.claims[key] = holders
-	}
-	holders[holder]++
+	r.claims[claim{key, holder}]++
 	return sync.OnceFunc(func() { r.drop(key, holder) })
 }
 
 func (r *RunRegistry) drop(key, holder string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	holders := r.claims[key]
-	if holders[holder]--; holders[holder] <= 0 {
-		delete(holders, holder)
-	}
-	if len(holders) == 0 {
-		delete(r.claims, key)
+	c := claim{key, holder}
+	if r.claims[c]--; r.claims[c] <= 0 {
+		delete(r.claims, c)
 	}
 	if lease, ok := r.machine.View().Lease(key); ok {
 		r.trackIfUnclaimed(lease)
@@ -160,7 +155,7 @@ func (r *RunRegistry) isUnclaimed(lease *fsm.Lease) bool {
 	if lease.State == fsm.Barred || lease.Who == nil || lease.Who.InstanceID != r.self.InstanceID {
 		return false
 	}
-	if r.claims[lease.Key][lease.Holder] > 0 {
+	if r.claims[claim{lease.Key, lease.Holder}] > 0 {
 		return false
 	}
 	run := r.taken[lease.Key]
