@@ -226,8 +226,8 @@ class Session:
         """Apply one keep-alive, and return when it was sent."""
         for lease in self.leases.values():
             if lease._abandoned and not lease._released:
-                log(WARNING, "releasing %r: an executor acquired it, and the "
-                    "result was dropped unused; use miwnode.aio", lease.key)
+                log(WARNING, "releasing %r: it was acquired for an asyncio "
+                    "call that was cancelled; use miwnode.aio", lease.key)
                 lease.release()
         request = Request(
             "POST", f"/v1/sessions/{self.id}/keepalive",

@@ -1,4 +1,4 @@
-"""Releases a lease that an executor has acquired for a caller who is gone.
+"""Releases a lease that an executor has acquired for a cancelled caller.
 
 Cancelling asyncio.to_thread(client.acquire, key) does not stop the thread, and
 its result is dropped. Any other lease stays held without a reference to it,
@@ -7,7 +7,9 @@ because the program may rely on that.
 
 from __future__ import annotations
 
+import inspect
 import sys
+from collections.abc import Callable
 from types import FrameType
 
 from ._lease import Lease
@@ -15,6 +17,8 @@ from ._lease import Lease
 
 class _Unclaimed(Lease):
     """Shares the state of a lease. Its first use makes it a plain Lease."""
+
+    _cancelled: Callable[[], bool]
 
     def __getattribute__(self, name: str) -> object:
         if not name.startswith("_"):
@@ -25,7 +29,7 @@ class _Unclaimed(Lease):
         return "<Lease {key!r} token={token}>".format_map(self.__dict__)
 
     def __del__(self) -> None:
-        self._abandoned = True  # a finalizer must not block
+        self._abandoned = self._cancelled()  # a finalizer must not block
 
 
 def guard(lease: Lease) -> Lease:
@@ -33,9 +37,26 @@ def guard(lease: Lease) -> Lease:
     frame: FrameType | None = sys._getframe()
     while frame and frame.f_globals.get("__package__") == __package__:
         frame = frame.f_back
-    caller = frame.f_globals.get("__name__") if frame else None
-    if caller != "concurrent.futures.thread":
+    cancelled = _cancellation(frame) if frame else None
+    if not cancelled:
         return lease
     result = object.__new__(_Unclaimed)
     result.__dict__ = lease.__dict__
+    result._cancelled = cancelled
     return result
+
+
+def _cancellation(caller: FrameType) -> Callable[[], bool] | None:
+    """Return the method cancelled of the asyncio future that awaits caller.
+
+    No public API leads there. If the private one changes, this returns None,
+    and the lease stays held.
+    """
+    if caller.f_globals.get("__name__") != "concurrent.futures.thread":
+        return None
+    job = getattr(caller.f_locals.get("self"), "future", None)
+    for callback in getattr(job, "_done_callbacks", ()):
+        if getattr(callback, "__module__", "") == "asyncio.futures":
+            variables = inspect.getclosurevars(callback).nonlocals
+            return getattr(variables.get("destination"), "cancelled", None)
+    return None

@@ -1,12 +1,13 @@
 """Leases on one real node."""
 
+import asyncio
+import gc
 import inspect
 import itertools
 import signal
 import sys
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 
 import miwnode
 from miwnode._time import now
@@ -227,13 +228,25 @@ class LeaseTest(TestCase):
         with self.assertRaises(miwnode.ClosedError):
             client.acquire("mine")
 
-    def test_only_an_unused_result_of_an_executor_is_released(self):
+    def test_only_the_result_of_a_cancelled_call_is_released(self):
         client = self.client(self.node.socket, ttl=5)
         client.acquire("unnamed")
+        other = self.client().acquire("cancelled")
+
+        async def main():
+            await asyncio.to_thread(client.acquire, "dropped")
+            call = asyncio.create_task(
+                asyncio.to_thread(client.acquire, "cancelled"))
+            await asyncio.to_thread(self.node.wait_queued, "cancelled", 1)
+            call.cancel()
+            other.release()
+
+        def free():
+            gc.collect()
+            return not self.node.lease("cancelled")
+
         with self.assertLogs("miwnode", "WARNING"):
-            with ThreadPoolExecutor() as pool:
-                token = pool.submit(client.acquire, "used").result().token
-                pool.submit(client.acquire, "dropped")
-            eventually("it is free", lambda: not self.node.lease("dropped"))
-        self.assertEqual(self.node.lease("used")["token"], token)
+            asyncio.run(main())
+            eventually("it is free", free)
+        self.assertTrue(self.node.lease("dropped"))
         self.assertTrue(self.node.lease("unnamed"))
