@@ -17,7 +17,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/client"
-	"github.com/miwnode/miwnode/internal/benchhook"
+	"github.com/miwnode/miwnode/internal/clienthook"
 	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
@@ -153,7 +153,7 @@ func (m *miwnodeConn) write(ctx context.Context, key string) error {
 // openSession opens a session of the shared client. Its own loop sends the keep-alives.
 func (m *miwnodeConn) openSession(ctx context.Context) (operation, error) {
 	s, err := m.library.OpenSession(ctx)
-	return func(context.Context) error { return benchhook.Renew(s) }, err
+	return func(context.Context) error { return clienthook.Renew(s) }, err
 }
 
 func (m *miwnodeConn) awaitWaiter(ctx context.Context, key string) error {

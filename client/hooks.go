@@ -1,11 +1,24 @@
 package client
 
 import (
+	"context"
+
 	"github.com/miwnode/miwnode/internal/bootclock"
 	"github.com/miwnode/miwnode/internal/clienthook"
 )
 
 func init() {
+	clienthook.Renew = func(session any) error {
+		s := session.(*Session)
+		renewed := s.renewed.Wait()
+		s.renewSoon()
+		select {
+		case <-renewed:
+			return nil
+		case <-s.ctx.Done():
+			return context.Cause(s.ctx)
+		}
+	}
 	clienthook.Attach = func(client any, h clienthook.Hooks) {
 		c := client.(*Client)
 		c.hooks = h

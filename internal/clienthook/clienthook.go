@@ -1,5 +1,5 @@
-// Package clienthook lets the fault-injection tests replace the network and the clock of a
-// client, without adding to the exported API of package client.
+// Package clienthook lets the fault-injection tests and the benchmarks control a client, without
+// adding to the exported API of package client.
 package clienthook
 
 import (
@@ -29,3 +29,7 @@ type Defects struct {
 // Attach adds h to a *client.Client that has not been used yet. It is set when package client is
 // imported.
 var Attach func(client any, h Hooks)
+
+// Renew makes a *client.Session send its next keep-alive now, and waits until a keep-alive has been
+// confirmed and applied, or the session has ended. It is set when package client is imported.
+var Renew func(session any) error
