@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -34,6 +35,7 @@ type batcher struct {
 	senders            int               // goroutines in sendLoop
 	inFlight           int               // senders that have a batch
 	pausedUntil        map[int]time.Time // by node
+	slowPause          time.Duration     // after the last batch, if that timed out
 }
 
 // batchQueue holds the requests of one kind.
@@ -155,12 +157,20 @@ func (b *batcher) finish(node int, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.inFlight--
-	if err != nil {
-		now := time.Now()
-		b.pausedUntil[node] = now.Add(pauseAfter(err))
-		b.writes.dismiss(now)
-		b.keepAlives.dismiss(now)
+	if err == nil {
+		b.slowPause = 0
+		return
 	}
+	now := time.Now()
+	b.pausedUntil[node] = now.Add(pauseAfter(err))
+	if errors.Is(err, context.DeadlineExceeded) { // on a slow link, every batch would only add its timeout
+		b.slowPause = min(max(2*b.slowPause, pauseAfterFailure), pauseAfterRefusal)
+		for other := range b.c.nodes {
+			b.pausedUntil[other] = now.Add(b.slowPause)
+		}
+	}
+	b.writes.dismiss(now)
+	b.keepAlives.dismiss(now)
 }
 
 // take removes as many calls as fit into a batch, and drops those whose callers have given up.

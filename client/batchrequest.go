@@ -79,7 +79,7 @@ func (r *batchResult) err() error {
 
 // batchTimeout limits a batch, and a keep-alive's wait for one.
 func (c *Client) batchTimeout() time.Duration {
-	return min(500*time.Millisecond, renewEvery(c.cfg.TTL)/3, c.cfg.Timeout/2)
+	return min(c.patience(), c.cfg.Timeout/2)
 }
 
 // sendBatch makes one request, and gives each call its result if that is final.

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	mathrand "math/rand/v2"
 	"net/url"
 	"slices"
 	"time"
@@ -30,7 +31,7 @@ const (
 	continueAfter  = 15 * time.Second
 
 	// The most attempts in flight to a single URL, which may be a pool with a node that hangs.
-	maxCopies, maxKeepAliveCopies, maxWaitCopies = 3, 8, 2
+	maxCopies, maxKeepAliveCopies, maxWaitCopies = 5, 8, 3
 )
 
 // request is a call of the API that is safe to send more than once, to any node.
@@ -88,6 +89,7 @@ type call struct {
 	busy    []*attempt    // in flight, oldest first
 	dropped map[int]bool  // nodes that cannot serve the request
 	next    int           // the node to try next
+	failed  bool          // the last attempt to end has failed
 }
 
 // do sends req until a node gives a final response, and decodes that into out. If req is timed,
@@ -112,10 +114,22 @@ func (c *Client) do(ctx context.Context, req request, out any) (sent time.Durati
 	return a.sent, a.err
 }
 
+// patience returns how long a node may be silent before another is tried. A keep-alive must be able
+// to reach a third node well within its interval.
+func (c *Client) patience() time.Duration { return min(500*time.Millisecond, renewEvery(c.cfg.TTL)/3) }
+
+// nextAttemptIn varies for a single address. At a fixed interval, the regular requests of other
+// clients can make a round-robin pool give every copy to the same node.
+func (k *call) nextAttemptIn() time.Duration {
+	d := k.c.patience()
+	if len(k.c.nodes) == 1 {
+		d -= mathrand.N(d / 2)
+	}
+	return d
+}
+
 func (k *call) run(ctx context.Context) *attempt {
-	// A keep-alive must be able to reach a third node well within its interval.
-	patience := min(500*time.Millisecond, renewEvery(k.c.cfg.TTL)/3)
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(k.nextAttemptIn())
 	defer timer.Stop()
 	if ctx.Err() == nil {
 		k.start(ctx)
@@ -134,7 +148,7 @@ func (k *call) run(ctx context.Context) *attempt {
 		case <-timer.C:
 			if again && ctx.Err() == nil {
 				k.start(ctx)
-				timer.Reset(patience)
+				timer.Reset(k.nextAttemptIn())
 			}
 		case <-k.req.overdue:
 			k.repeat(ctx)
@@ -142,6 +156,7 @@ func (k *call) run(ctx context.Context) *attempt {
 			k.busy = slices.DeleteFunc(k.busy, func(b *attempt) bool { return b == a })
 			switch outcome := outcomeOf(a.err); {
 			case a.partial && codeOf(a.err) == "wait_timeout":
+				k.failed = false
 				continue
 			case outcome == final:
 				if k.req.waiting == nil && slices.ContainsFunc(k.busy, a.overtook) {
@@ -158,6 +173,7 @@ func (k *call) run(ctx context.Context) *attempt {
 					last = cmp.Or(last, a.err)
 				}
 				continue
+			case outcome == unusable && k.continues(): // the refusal may end before the earlier request does
 			case outcome == unusable:
 				if k.dropped[a.node] = true; len(k.dropped) == len(k.c.nodes) {
 					return a
@@ -167,7 +183,7 @@ func (k *call) run(ctx context.Context) *attempt {
 			case again:
 				again, a.err = k.retry(a.err)
 			}
-			last = a.err
+			last, k.failed = a.err, true
 			if failures++; failures%len(k.c.nodes) == 0 {
 				timer.Reset(retryPause)
 			} else {
@@ -212,7 +228,7 @@ func (k *call) queued(a *attempt) bool {
 func (k *call) start(ctx context.Context) {
 	_, wait := k.content()
 	candidates := len(k.c.nodes)
-	if wait > 0 && slices.ContainsFunc(k.busy, (*attempt).current) {
+	if wait > 0 && (slices.ContainsFunc(k.busy, (*attempt).current) || k.continues() && !k.failed) {
 		// A node that hangs looks like one that waits for the key. Only the keep-alives can
 		// tell, so follow them.
 		k.next, candidates = int(k.c.preferred.Load()), 1
@@ -226,6 +242,9 @@ func (k *call) start(ctx context.Context) {
 		}
 	}
 }
+
+// continues reports whether a request still waits whose successor is due or has been sent.
+func (k *call) continues() bool { return len(k.busy) > 0 && !k.busy[0].current() }
 
 // copies returns the number of current attempts at node.
 func (k *call) copies(node int) (n int) {

@@ -34,6 +34,8 @@ func ErrorOf(resp *http.Response, raw []byte) *Error {
 		e.text = fmt.Sprintf("response %s redirects to %.200q, which is not safe to follow: use the API's own address", resp.Status, resp.Header.Get("Location"))
 	case e.Status == http.StatusRequestEntityTooLarge:
 		e.text = "a proxy responded with " + resp.Status + ": raise its limit on request bodies (client_max_body_size in nginx), or use a node's own address"
+	case e.Status == http.StatusNotFound && strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html"):
+		e.text = "response " + resp.Status + " is a web page: check the address and its path prefix"
 	case e.Transient() && strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html"):
 		e.text = "a proxy responded with " + resp.Status
 	}

@@ -39,7 +39,7 @@ func TestResponsesOfProxies(t *testing.T) {
 		{200, isJSON, `{"ok":true}`, "is not a miwnode", false},
 		{301, "Location: /v1/other", "", `redirects to "/v1/other"`, false},
 		{307, "Location: /v1/other", "", `redirects to "/v1/other"`, false},
-		{404, isHTML, "<p>", "no known error code", false},
+		{404, isHTML, "<p>", "check the address and its path prefix", false},
 		{503, isJSON, `{"error":{"code":"no_quorum"}}`, "no_quorum", false},
 		{200, isJSON, "", "cut off", true},
 		{200, isJSON, `{"revision":1`, "cut off", true},

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import math
 import queue
+import random
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -174,6 +175,10 @@ class _Call:
 
     def _start(self, node: Node) -> None:
         hedge_after = self._request.hedge_after
+        if self._transport.is_pool:
+            # At a fixed interval, a round-robin pool can give every attempt to
+            # the same node.
+            hedge_after *= random.SystemRandom().uniform(0.5, 1)
         silent = self._busy_nodes().count(node) + 1
         eager = self._transport.is_pool and silent < _POOL_ATTEMPTS
         self._hedge_at = now() + hedge_after
@@ -235,7 +240,9 @@ class _Call:
         if isinstance(error, (AuthError, ConfigError)):
             with suppress(ConfigError):
                 config.reload_token()  # it may have been rotated
-            if config.token == attempt.token:
+            # A proxy's refusal may end before the earlier request does.
+            queued = any(a.needs_successor() for a in self._open.values())
+            if config.token == attempt.token and not queued:
                 self._rejected.add(node)
             if len(self._rejected) == len(self._due):
                 raise error

@@ -71,12 +71,14 @@ class ProxyTest(TestCase):
         with self.client(self.node.socket).lease(self.key):
             first = background(self.client().acquire, self.key)
             self.node.wait_queued(self.key)
+            self.relay.fault = lambda path: (  # an ingress without its route
+                "acquire" in path and len(waits()) == 2 and response(404))
             session = call("POST", "/v1/sessions", ttl="60s")["session_id"]
             second = background(
                 call, "POST", "/v1/leases/acquire", key=self.key, wait="60s",
                 session_id=session)
             self.node.wait_queued(self.key, 2)
-            eventually("the first has timed out", lambda: len(waits()) > 3)
+            eventually("the first has timed out", lambda: len(waits()) > 4)
         lease = first.result(PATIENCE)
         lease.release()
         self.assertLess(lease.token, second.result(PATIENCE)["token"])
