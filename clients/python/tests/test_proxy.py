@@ -137,9 +137,16 @@ class ProxyTest(TestCase):
         self.addCleanup(proxy.close)
         client = self.client([proxy.url, self.node.url], ttl=5)
         lease = client.acquire(self.key)
-        client._local()[0].threads.try_start = lambda job: False
+        transport = client._local()[0]
+        transport.threads.try_start = lambda job: False
         proxy.text = b"/keepalive"
-        self.assertTrue(proxy.dropped.wait(PATIENCE))
+
+        def dropped():
+            # After a slow response, the client may prefer the other address.
+            transport.preferred = transport.nodes[0]
+            return proxy.dropped.wait(1)
+
+        eventually("a keep-alive is dropped", dropped)
         end = now() + lease.remaining + 0.5
         eventually("it is renewed", lambda: (
             lease.should_stop or now() + lease.remaining > end))
