@@ -7,15 +7,21 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
+
+// missingHostWait is how long a new node waits for a join address at which nothing runs, before
+// it may bootstrap without it. A member there may be restarting.
+const missingHostWait = 5 * time.Second
 
 // bootstrapSet selects the initial members of a cluster: the n smallest IDs among the nodes
 // that see each other and expect n. It returns nil if there are too few, or if a peer belongs
@@ -102,9 +108,24 @@ func (m *membership) collectCommitments(ctx context.Context, want bootstrapCommi
 //
 // New replicas must not bootstrap beside old ones that they cannot reach, so each join address
 // must respond if the node is ephemeral, has seen a cluster, or finds more replicas under one
-// name than it expects. Otherwise Join may list hosts that are not up yet.
+// name than it expects. Otherwise Join may list hosts that are not up yet, and the node waits
+// for those only until missingHostWait has passed.
 func (m *membership) checkNoCluster(ctx context.Context) error {
-	p := m.pollAll(ctx)
+	for {
+		waited := time.Since(m.joinBegan) >= missingHostWait
+		p := m.pollAll(ctx)
+		if err := cmp.Or(m.checkPoll(p), context.Cause(ctx)); err != nil || p.down == nil || waited {
+			return err
+		}
+		m.setBlocked(fmt.Errorf("it waits up to %v for every join address before it bootstraps: %w", missingHostWait, p.down))
+		if err := syncutil.Sleep(ctx, discoverWait); err != nil {
+			return err
+		}
+	}
+}
+
+// checkPoll returns why the result of a poll rules out a bootstrap, or nil.
+func (m *membership) checkPoll(p poll) error {
 	own := m.commitments.get()
 	for _, peer := range p.peers {
 		switch {
@@ -114,6 +135,9 @@ func (m *membership) checkNoCluster(ctx context.Context) error {
 			return fmt.Errorf("node %s is committed to another bootstrap", peer.NodeId)
 		}
 	}
+	if err := m.n.wrongSecret(); err != nil {
+		return err
+	}
 	missing := p.hidden
 	if m.n.cfg.Ephemeral || m.sawCluster.Load() || p.widest > m.n.cfg.BootstrapExpect {
 		missing = cmp.Or(missing, p.down)
@@ -121,7 +145,7 @@ func (m *membership) checkNoCluster(ctx context.Context) error {
 	if missing != nil {
 		return fmt.Errorf("it bootstraps only when every join address has responded that it has no cluster: %w", missing)
 	}
-	return cmp.Or(m.n.wrongSecret(), context.Cause(ctx))
+	return nil
 }
 
 // releaseIfOrphaned drops the commitment of an ephemeral node to an initiator that is gone with

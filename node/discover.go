@@ -137,6 +137,12 @@ func (m *membership) discoverAddr(ctx context.Context, addr string) (*nodepb.Dis
 	defer cancel()
 	q, reply := &nodepb.DiscoverRequest{Self: m.self(), Known: m.recent(), ReplicaAddrs: m.replicaAddrs()}, &nodepb.DiscoverReply{}
 	if err := m.n.callAddr(ctx, addr, "", consensus.MethodDiscover, q, reply); err != nil {
+		if reachedNode(err) && m.n.ident.ClusterID() == "" && slices.Contains(m.joinAnswer.Load().addrs, addr) {
+			// A member that serves no calls yet still names its cluster in a handshake.
+			if peer, _ := m.n.identify(ctx, m.n.trans.Load(), addr); peer.ClusterID != "" {
+				m.sawCluster.Store(true)
+			}
+		}
 		return nil, fmt.Errorf("%s: %w", addr, err)
 	}
 	if m.isStranger(reply.Self, reply.ReplicaAddrs, addr) {
@@ -150,6 +156,16 @@ func (m *membership) discoverAddr(ctx context.Context, addr string) (*nodepb.Dis
 		m.n.book.Learn(p.NodeId, p.Addr, 0)
 	}
 	return reply, nil
+}
+
+// reachedNode reports whether the error of a call shows that a node runs at the address, such as
+// one that is starting, is overloaded or has other credentials.
+func reachedNode(err error) bool {
+	if refused, ok := errors.AsType[*transport.RefusedError](err); ok {
+		return refused.ByPeer || refused.Refusal != transport.RefusedBadHandshake
+	}
+	_, rejected := errors.AsType[*transport.RPCError](err)
+	return rejected || errors.Is(err, transport.ErrConnLost)
 }
 
 // poll is the result of pollAll.
@@ -179,7 +195,7 @@ func (m *membership) pollAll(ctx context.Context) poll {
 		switch listed := slices.Contains(answer.addrs, addr); {
 		case err == nil:
 			direct, indirect = append(direct, cmp.Or(reply.Self, &nodepb.Peer{})), append(indirect, reply.Known...)
-		case stalled, listed && errors.Is(err, errStranger):
+		case stalled, listed && (errors.Is(err, errStranger) || reachedNode(err)):
 			p.hidden = err
 		case listed:
 			p.down = err

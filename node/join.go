@@ -33,6 +33,7 @@ const (
 // joinOrBootstrap returns once the node belongs to a cluster, or is shutting down and no
 // bootstrap depends on it. It retries indefinitely.
 func (m *membership) joinOrBootstrap(ctx context.Context) error {
+	m.joinBegan = time.Now()
 	if err := m.resume(ctx); err != nil {
 		return err
 	}
@@ -128,7 +129,7 @@ func (m *membership) attempt(ctx context.Context) error {
 		}
 	}
 	if m.logLimiter.Allow("wait") {
-		m.n.log.Log(ctx, warnIf(time.Since(m.created) > clusterGrace), "waiting for a cluster", "why", m.whyNoCluster())
+		m.n.log.Log(ctx, warnIf(time.Since(m.joinBegan) > clusterGrace), "waiting for a cluster", "why", m.whyNoCluster())
 	}
 	return nil
 }

@@ -20,7 +20,7 @@ import (
 // the node belongs to a cluster it uses only RPC, not gossip.
 type membership struct {
 	n           *Node
-	created     time.Time
+	joinBegan   time.Time // owned by joinOrBootstrap
 	commitments *commitmentStore
 	logLimiter  *logging.Limiter
 	// changeLock is held by the leader while it changes the members or raises the state
@@ -59,7 +59,7 @@ type seenPeer struct {
 
 func newMembership(n *Node, p *commitmentStore) *membership {
 	m := &membership{
-		n: n, created: time.Now(), commitments: p, logLimiter: logging.NewLimiter(logInterval), changeLock: semaphore.NewWeighted(1),
+		n: n, commitments: p, logLimiter: logging.NewLimiter(logInterval), changeLock: semaphore.NewWeighted(1),
 		seen: make(map[string]*seenPeer), wake: make(chan struct{}, 1), joinDone: make(chan struct{}),
 	}
 	m.staying, m.stopStaying = context.WithCancel(context.Background())
