@@ -184,18 +184,19 @@ func (n *Net) HealAll() {
 // SetDelay sets the delay of one direction to d plus up to jitter. Varying delays reorder
 // packets but never stream data.
 func (n *Net) SetDelay(from, to string, d, jitter time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	n.set(from, to, func(q *linkQuality) { q.delay, q.jitter = max(d, 0), max(jitter, 0) })
 }
 
 // SetLoss sets the fraction (0 to 1) of packets that are lost in one direction. Stream
-// segments are delayed by retransmission instead.
+// segments are delayed by retransmission instead, until at most a second after the loss ends.
 func (n *Net) SetLoss(from, to string, p float64) {
-	n.set(from, to, func(q *linkQuality) { q.loss = p })
+	n.applyFault(func() { n.set(from, to, func(q *linkQuality) { q.loss = p }) })
 }
 
+// set changes the quality of one link. Called with n.mu held.
 func (n *Net) set(from, to string, f func(*linkQuality)) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
 	l := n.link(n.machine(from), n.machine(to))
 	q := n.quality(l)
 	f(&q)
@@ -204,9 +205,7 @@ func (n *Net) set(from, to string, f func(*linkQuality)) {
 
 // SetDefault sets the delay, jitter and loss of all links that have no settings of their own.
 func (n *Net) SetDefault(d, jitter time.Duration, loss float64) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.def = linkQuality{delay: max(d, 0), jitter: max(jitter, 0), loss: loss}
+	n.applyFault(func() { n.def = linkQuality{delay: max(d, 0), jitter: max(jitter, 0), loss: loss} })
 }
 
 // Pause holds all traffic to and from host until Resume, as if its process were stopped.

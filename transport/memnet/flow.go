@@ -10,9 +10,10 @@ const (
 )
 
 type segment struct {
-	kind segKind
-	size int     // unread bytes
-	due  instant // arrival time; never while the link is cut or the sender is paused
+	kind    segKind
+	size    int     // unread bytes
+	due     instant // arrival time; never while the link is cut or the sender is paused
+	latency instant // the time on the wire, without retransmissions
 }
 
 // flow is one direction of a connection. It holds the unread bytes in order, as segments with
@@ -74,6 +75,7 @@ func (f *flow) push(now instant, kind segKind, p []byte) {
 	}
 	if last := len(f.segs) - 1; last >= f.first && kind == segData && f.segs[last].kind == segData && f.segs[last].due == s.due {
 		f.segs[last].size += s.size
+		f.segs[last].latency = max(f.segs[last].latency, s.latency)
 	} else {
 		f.segs = append(f.segs, s)
 	}
@@ -99,8 +101,21 @@ func (f *flow) passes(now instant, kind segKind) bool {
 }
 
 func (f *flow) schedule(s *segment, now instant) {
-	s.due = max(f.lastDue, now+f.n.latency(f.fwd)+f.n.retransmission(f.fwd))
+	s.latency = f.n.latency(f.fwd)
+	s.due = max(f.lastDue, now+s.latency+f.n.retransmission(f.fwd))
 	f.lastDue = s.due
+}
+
+// endLoss delivers the segments in flight within one retransmission timeout. schedule has drawn
+// their losses in advance, as if the link would stay lossy.
+func (f *flow) endLoss(now instant) {
+	latest := now + maxBackoff
+	for i := f.first; i < len(f.segs) && f.segs[i].due != never; i++ {
+		s := &f.segs[i]
+		latest = max(latest, now+maxBackoff+s.latency)
+		s.due = min(s.due, latest)
+	}
+	f.lastDue = min(f.lastDue, latest)
 }
 
 // update reschedules the segments in flight after the faults have changed.
@@ -118,6 +133,9 @@ func (f *flow) update(now instant) {
 			}
 		}
 		f.lastDue = min(f.lastDue, now)
+	}
+	if f.n.quality(f.fwd).loss == 0 {
+		f.endLoss(now)
 	}
 	under := f.segs[len(f.segs)-1].due > now
 	switch {

@@ -122,6 +122,21 @@ func TestStream(t *testing.T) {
 				t.Fatalf("got through after %v, want at least 200ms", got)
 			}
 		}},
+		{"no retransmission is lost after the loss ends", exact(), func(t *testing.T, p *pair) {
+			p.net.SetLoss("a", "b", 1)
+			write(t, p.a, "x")
+			time.AfterFunc(5*time.Second, func() {
+				p.net.SetLoss("a", "b", 0)
+				write(t, p.a, "y")
+			})
+			reads(t, p.b, "xy", 6*time.Second+ms)
+		}},
+		{"healing does not shorten the delay of data in flight", exact(), func(t *testing.T, p *pair) {
+			p.net.SetDelay("a", "b", 5*time.Second, 0)
+			write(t, p.a, "x")
+			p.net.HealAll()
+			reads(t, p.b, "x", 5*time.Second)
+		}},
 		{"cut: data in flight waits for the heal", exact(), func(t *testing.T, p *pair) {
 			write(t, p.a, "x")
 			p.net.Cut("a", "b")
