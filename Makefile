@@ -67,9 +67,11 @@ sim: ## simulated clusters: 540 seeds, 60 under the race detector; planted bugs;
 	$(GO) test -run '^($(SIMS))' $(filter-out ./jepsen/%,$(call having,$(SIMS)))
 	$(GO) test -run '^TestLimits_Tables$$/leases_and_waiters' ./fsm
 
-# A thousand commands occupy both cores for seconds, which would disturb the tests beside them.
+# jepsen checks takeover bounds in real time, so no other package runs beside it: their tests keep every core
+# busy for seconds, which causes elections. The test with a thousand commands would disturb all others.
 process: ## real processes: kill -9, SIGSTOP, a rolling upgrade, partitions in network namespaces
-	$(GO) test -timeout 30m -count=1 -run '^TestProcess' -skip ThousandCommands ./jepsen $(PROCESS)
+	$(GO) test -timeout 30m -count=1 -run '^TestProcess' ./jepsen
+	$(GO) test -timeout 30m -count=1 -run '^TestProcess' -skip ThousandCommands $(filter-out ./jepsen/,$(PROCESS))
 	$(GO) test -count=1 -run ThousandCommands ./cmd/miwnode
 	$(RACE) -count=1 -run '^TestProcess' ./guard ./node
 
