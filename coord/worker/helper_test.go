@@ -84,6 +84,12 @@ func (w *world) host(i *coordtest.Instance, options ...func(*worker.Config)) *me
 	if err != nil {
 		w.t.Fatal(err)
 	}
+	return w.runCatalog(i, cat)
+}
+
+// runCatalog runs the Catalog of i, and waits until it has joined.
+func (w *world) runCatalog(i *coordtest.Instance, cat *worker.Catalog) *member {
+	w.t.Helper()
 	m := &member{Instance: i, Catalog: cat, w: w, done: make(chan struct{})}
 	ctx, cancel := context.WithCancel(w.t.Context())
 	m.cancel = cancel

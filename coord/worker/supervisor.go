@@ -99,6 +99,13 @@ func (s *supervisor) loop(rec *fsm.Worker) error {
 			s.log.Info("worker continues with the reloaded code", slog.String("source", s.src.Text))
 			continue
 		}
+		if errors.Is(err, runwatch.ErrInterrupted) {
+			if !s.awaitValidLease() {
+				return nil
+			}
+			s.log.Warn("run was interrupted; restarting", slog.Any("error", err))
+			continue
+		}
 		v := s.afterRun(err, took, rand.Float64())
 		switch {
 		case !v.again && s.finish(err):
@@ -138,6 +145,22 @@ func (s *supervisor) stopping() bool {
 	}
 }
 
+// awaitValidLease waits until the lease is valid, and switches to any code that is reloaded
+// meanwhile. It returns false if the worker must stop first.
+func (s *supervisor) awaitValidLease() bool {
+	for {
+		if next := s.waitBetweenRuns(s.c.RenewInterval() / 4); next != nil {
+			s.swapUnit(next)
+		}
+		if s.stopping() {
+			return false
+		}
+		if s.lease.Valid() {
+			return true
+		}
+	}
+}
+
 // swapUnit replaces the current unit with reloaded code and clears the failures.
 func (s *supervisor) swapUnit(next *loadedUnit) {
 	s.unload(s.id, s.unit)
@@ -152,7 +175,8 @@ type runReporter interface {
 	SetRunning(key string, token uint64, running bool)
 }
 
-// run runs the worker once. If the run was stopped for a reload, next is the new code.
+// run runs the worker once. If the run was stopped for a reload, next is the new code. If it
+// ended without a valid lease, it may not have finished, and err matches runwatch.ErrInterrupted.
 func (s *supervisor) run(rec *fsm.Worker) (next *loadedUnit, took time.Duration, err error) {
 	s.runs++
 	if c, ok := s.c.(runReporter); ok {
@@ -179,9 +203,12 @@ func (s *supervisor) run(rec *fsm.Worker) (next *loadedUnit, took time.Duration,
 		})
 	})
 	took = time.Since(began)
+	if !s.stopping() && !s.lease.Valid() { // work can notice that before its context is cancelled
+		err = errors.Join(runwatch.ErrInterrupted, err)
+	}
 	close(over)
 	next = <-reloaded
-	s.reportRunEnd(rec, err, took, next != nil || s.stopping())
+	s.reportRunEnd(rec, err, took, next != nil || s.stopping() || errors.Is(err, runwatch.ErrInterrupted))
 	return next, took, err
 }
 

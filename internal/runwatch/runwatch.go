@@ -6,8 +6,13 @@ package runwatch
 
 import (
 	"context"
+	"errors"
 	"time"
 )
+
+// ErrInterrupted marks work that ended for lack of a renewal, although the run's context may still
+// be live. For example, a renewal can reach the node in time and the guard too late.
+var ErrInterrupted = errors.New("lease was not renewed in time")
 
 // Run is implemented by package coord. The functions of this package describe its methods.
 type Run interface {

@@ -24,7 +24,8 @@
 // report progress.
 //
 // Stdout and stderr are logged line by line. Exit code 0 means that the worker
-// completed its work; anything else is a failure.
+// completed its work; anything else is a failure. A command that the guard stopped because
+// the lease was not renewed in time runs again, whatever its exit code.
 //
 // # Guarantees
 //

@@ -98,6 +98,8 @@ func outcome(s guard.Status) error {
 	switch {
 	case s.Reason == guard.ReasonGuardDied:
 		return worker.Errorf(worker.TypeRunFailed, "command was killed because its guard process died")
+	case s.Reason == guard.ReasonDeadline:
+		return worker.Errorf(worker.TypeExited, "command was stopped (%v): %w", s, runwatch.ErrInterrupted)
 	case s.Signal != 0:
 		return worker.Errorf(worker.TypeExited, "command was terminated by signal %d (%v)", int(s.Signal), s.Signal)
 	case s.Code != 0:

@@ -1,0 +1,63 @@
+package worker_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/miwnode/miwnode/coord/coordtest"
+	"github.com/miwnode/miwnode/coord/worker"
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// suspendable is an instance whose session can be invalid without ending, as after a host suspend.
+type suspendable struct {
+	*coordtest.Instance
+	suspended atomic.Bool
+}
+
+func (s *suspendable) Trusted(session string) time.Duration {
+	if s.suspended.Load() {
+		return 0
+	}
+	return s.Instance.Trusted(session)
+}
+
+// A run that returns because its lease is not valid has neither completed nor failed. The test runs
+// in a bubble.
+func TestSupervisor_RunsAgainAfterAnInvalidLease(t *testing.T) {
+	for _, result := range []error{nil, errors.New("lease is not valid")} {
+		t.Run(fmt.Sprint(result), func(t *testing.T) {
+			bubble(t, func(t *testing.T, w *world) {
+				script := w.script(func(s *scripted) {
+					s.run = func(ctx context.Context, _ worker.Program, r worker.Run) error {
+						for ctx.Err() == nil && r.Lease.Valid() {
+							time.Sleep(10 * time.Millisecond)
+						}
+						return result
+					}
+				})("a")
+				host := &suspendable{Instance: w.Join("a")}
+				cat, err := worker.NewCatalog(host, func(c *worker.Config) { c.Runtimes = []worker.Runtime{script} })
+				equal(t, err, nil, "NewCatalog")
+				id := w.runCatalog(host.Instance, cat).create(worker.Spec{Source: "f", Start: true, Restart: worker.RestartNever}).ID
+				w.untilRuns(id)
+
+				host.suspended.Store(true)
+				time.Sleep(3 * time.Second)
+				equal(t, w.worker(id).State, fsm.WorkerRunning, "state")
+				equal(t, len(w.seen.of(id)), 1, "runs before the lease is valid again")
+
+				host.suspended.Store(false)
+				time.Sleep(time.Second)
+				equal(t, len(w.seen.of(id)), 2, "runs")
+				if f := failureOf(cat.Client, id); f != nil {
+					t.Errorf("the interruption counts as a failure: %+v", f)
+				}
+			})
+		})
+	}
+}
