@@ -20,7 +20,7 @@ PYTESTS = $(notdir $(wildcard clients/python/tests/test_*.py))
 # The system's Python, which sees the distribution's packages.
 PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 
-.PHONY: help check test unit lint weblint fmt api race sim process modules deploy browser soak fuzz golden proto bench benchlint build
+.PHONY: help check test unit lint weblint fmt api race sim process modules deploy kubernetes systemd browser soak fuzz golden proto bench benchlint build
 
 help: ## this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | sort | expand -t12
@@ -91,8 +91,14 @@ modules: ## lint and test contrib/, the PostgreSQL example and the Python client
 	cd clients/python && timeout 600 $(PYTHON) -B -m unittest tests.$*
 
 deploy: ## deploy/: Compose on the local Docker engine, the manifests, the systemd unit, the alerts; the OpenAPI description
-	cd deploy && $(GO) vet ./... && $(GO) mod tidy -diff && $(GO) test -count=1 -timeout 20m .
-	cd deploy && $$(cd .. && $(TOOL) -n honnef.co/go/tools/cmd/staticcheck) ./...
+	cd deploy && $(GO) vet -tags e2e ./... && $(GO) mod tidy -diff && $(GO) test -count=1 -timeout 20m .
+	cd deploy && $$(cd .. && $(TOOL) -n honnef.co/go/tools/cmd/staticcheck) -tags e2e ./...
+
+kubernetes: ## the manifests and their runbook on a real Kubernetes in a container; RUN=regexp selects scenarios
+	cd deploy && $(GO) test -tags e2e -count=1 -timeout 2h -parallel 4 -v -run '^TestE2EKubernetes$$/$(RUN)'
+
+systemd: ## the unit under a real systemd in three containers; RUN=regexp selects scenarios
+	cd deploy && $(GO) test -tags e2e -count=1 -timeout 1h -v -run '^TestE2ESystemd$$/$(RUN)'
 
 browser: ## the dashboard in headless Chromium; SCREENSHOTS=/absolute/dir saves every view
 	cd internal/dashboard/browsertest && $(GO) test -count=1 -parallel 4 . -screenshots '$(SCREENSHOTS)'

@@ -113,7 +113,7 @@ type project struct {
 	command  []string // Compose, with the project's name and files
 	env      []string
 	runsFile string
-	logs     map[string]string // by container
+	logs     history // by container
 	volumes  []string
 }
 
@@ -124,7 +124,7 @@ func newProject(t *testing.T) *project {
 	if _, err := try(nil, "docker", "info"); err != nil {
 		t.Skipf("needs Docker: %v", err)
 	}
-	p := &project{t: t, command: []string{"docker", "compose"}, logs: map[string]string{}}
+	p := &project{t: t, command: []string{"docker", "compose"}, logs: history{}}
 	if _, err := try(nil, "docker", "compose", "version"); err != nil {
 		if _, err := try(nil, "docker-compose", "version"); err != nil {
 			t.Skipf("needs Docker Compose: %v", err)

@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -9,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 )
 
 // TestComposeEmbedded builds the README's program as a module of its own, runs it with
@@ -50,10 +48,15 @@ func TestComposeEmbedded(t *testing.T) {
 		}
 	}
 
-	checkExclusive(t, p.records("lease acquired", "run started", "run returned"))
-	checkExclusive(t, p.records("scheduled run started"))
-	due := p.printed("writing the report for")
-	if slices.Sort(due); len(slices.Compact(slices.Clone(due))) != len(due) {
+	p.logs.checkExclusive(t)
+	for _, work := range []string{"run started", "scheduled run started"} {
+		runs := p.logs.records(work)
+		if !slices.ContainsFunc(runs, func(r record) bool { return r.source != runs[0].source }) {
+			t.Errorf("the lease never moved: %+v", runs)
+		}
+	}
+	due := p.logs.reports()
+	if len(slices.Compact(slices.Clone(due))) != len(due) {
 		t.Errorf("a report was written twice: %v", due)
 	}
 	span := int(due[len(due)-1]-due[0]) + 1
@@ -73,13 +76,18 @@ func codeBlock(t *testing.T, page, language string) string {
 }
 
 // buildReadmeProgram builds dir/app in a new module, which can import only public packages.
-func buildReadmeProgram(t *testing.T, dir string) {
+// The edits are pairs of a text in the program and its replacement.
+func buildReadmeProgram(t *testing.T, dir string, edits ...string) {
+	source := codeBlock(t, "../README.md", "go")
+	for edit := range slices.Chunk(edits, 2) {
+		source = replace(t, source, edit[0], edit[1])
+	}
 	checkout, err := filepath.Abs("..")
 	if err != nil {
 		t.Fatal(err)
 	}
 	const module = "github.com/miwnode/miwnode"
-	write(t, filepath.Join(dir, "main.go"), codeBlock(t, "../README.md", "go"))
+	write(t, filepath.Join(dir, "main.go"), source)
 	write(t, filepath.Join(dir, "go.mod"), fmt.Sprintf("module example.com/app\n\nrequire %[1]s v0.0.0\n\nreplace %[1]s => %[2]q\n", module, checkout))
 	write(t, filepath.Join(dir, "go.sum"), read(t, "../go.sum")) // spares the checksum database
 	run(t, nil, "go", "mod", "edit", "-C", dir, "-go="+values(read(t, "../go.mod"), "go ")[0])
@@ -105,7 +113,7 @@ func (p *project) awaitWork() {
 	p.t.Helper()
 	count := func() (mails, reports int) {
 		p.remember()
-		return len(p.printed("sending mail with fencing token")), len(p.printed("writing the report for"))
+		return len(p.logs.mails()), len(p.logs.reports())
 	}
 	mails, reports := count()
 	p.await("the work to continue", func() error {
@@ -114,60 +122,4 @@ func (p *project) awaitWork() {
 		}
 		return nil
 	})
-}
-
-// printed returns the number after each occurrence of text in the logs.
-func (p *project) printed(text string) (numbers []int64) {
-	for _, log := range p.logs {
-		for _, rest := range strings.Split(log, text)[1:] {
-			var n int64
-			if _, err := fmt.Sscan(rest, &n); err != nil {
-				p.t.Fatalf("%s%.40s: %v", text, rest, err)
-			}
-			numbers = append(numbers, n)
-		}
-	}
-	return numbers
-}
-
-// record is a log record that a container wrote while it held a lease. All containers have
-// the same clock.
-type record struct {
-	Time      time.Time
-	Msg, Key  string
-	Token     uint64
-	container string
-}
-
-// records returns the records with the given messages in time order, without the planner's.
-func (p *project) records(messages ...string) (all []record) {
-	for id, log := range p.logs {
-		for line := range strings.Lines(log) {
-			r := record{container: id}
-			if json.Unmarshal([]byte(line), &r) == nil && slices.Contains(messages, r.Msg) && !strings.HasPrefix(r.Key, "miw/") {
-				all = append(all, r)
-			}
-		}
-	}
-	slices.SortFunc(all, func(a, b record) int { return a.Time.Compare(b.Time) })
-	return all
-}
-
-// checkExclusive checks that a lease has moved, and that no holder acted after its successor.
-func checkExclusive(t *testing.T, records []record) {
-	t.Helper()
-	moves := 0
-	for i := 1; i < len(records); i++ {
-		before, r := records[i-1], records[i]
-		moved := r.container != before.container
-		if r.Token < before.Token || moved && r.Token == before.Token {
-			t.Errorf("overlap: %+v follows %+v", r, before)
-		}
-		if moved {
-			moves++
-		}
-	}
-	if moves == 0 {
-		t.Errorf("the lease never moved: %+v", records)
-	}
 }

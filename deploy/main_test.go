@@ -86,6 +86,15 @@ func write(t *testing.T, path, text string) string {
 	return path
 }
 
+// replace is strings.ReplaceAll for a text that must contain old.
+func replace(t *testing.T, text, old, replacement string) string {
+	t.Helper()
+	if !strings.Contains(text, old) {
+		t.Fatalf("%q is not in:\n%s", old, text)
+	}
+	return strings.ReplaceAll(text, old, replacement)
+}
+
 // values returns the words that follow prefix on the lines of text that begin with it.
 func values(text, prefix string) (words []string) {
 	for line := range strings.Lines(text) {
@@ -120,9 +129,14 @@ func checkConfig(t *testing.T, env, args []string) {
 
 func await(t *testing.T, what string, check func() error) {
 	t.Helper()
-	tick := time.NewTicker(100 * time.Millisecond)
+	poll(t, what, 100*time.Millisecond, 90*time.Second, check)
+}
+
+func poll(t *testing.T, what string, interval, timeout time.Duration, check func() error) {
+	t.Helper()
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
-	for deadline := time.Now().Add(90 * time.Second); ; <-tick.C {
+	for deadline := time.Now().Add(timeout); ; <-tick.C {
 		err := check()
 		if err == nil {
 			return
