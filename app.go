@@ -102,7 +102,8 @@ func (a *App) Run(ctx context.Context) error { return a.run(ctx, nil) }
 
 // Main is like Run, for a program that has nothing else to shut down. It runs until SIGINT or
 // SIGTERM, and returns after the graceful shutdown. A second signal exits immediately. If Run
-// would return an error, Main prints it to standard error and exits with code 1.
+// would return an error, Main prints it to standard error and exits with code 1. Under
+// systemd, Main reports when the node is ready.
 //
 // After [node.ErrRejoin], Main instead restarts the program in place, with the arguments,
 // environment and working directory that it was started with. Deferred calls do not run.
@@ -134,6 +135,9 @@ func (a *App) run(ctx context.Context, signals <-chan os.Signal) error {
 		return err
 	}
 	close(a.listening)
+	if signals != nil || a.cfg.NotifySystemd {
+		a.svc.NotifySystemd(os.Getenv(service.NotifyVariable)) // stays set: the program may use the watchdog
+	}
 	return a.svc.Run(ctx, signals)
 }
 

@@ -32,6 +32,9 @@ type Config struct {
 	// AllowPrivateSources lets the runtimes of [App.AddRuntime] fetch code from URLs with
 	// private addresses.
 	AllowPrivateSources bool
+	// NotifySystemd makes [App.Run] report the node's readiness to systemd, for a unit with
+	// Type=notify. Leave it unset if the program reports its own. [App.Main] always reports.
+	NotifySystemd bool
 	// Logger receives the log of the node, the API and all work. It replaces Node.Logger and
 	// API.Logger. The default is Node.Logger, or else [slog.Default].
 	Logger *slog.Logger
@@ -57,7 +60,8 @@ func FromEnv() func(*Config) {
 		env.Apply(&applied, os.Stderr)
 		*c = Config{
 			Node: applied.Node, API: applied.API, MaxAPIConnections: applied.MaxAPIConnections, HealthAddr: applied.HealthAddr,
-			NoWorkers: applied.NoWorkers, AllowPrivateSources: applied.AllowPrivateSources, Logger: applied.Logger, env: env,
+			NoWorkers: applied.NoWorkers, AllowPrivateSources: applied.AllowPrivateSources, NotifySystemd: applied.NotifySystemd,
+			Logger: applied.Logger, env: env,
 		}
 	}
 }
@@ -82,7 +86,7 @@ func lookupEnv(name string) (string, bool) {
 func (c Config) service() service.Config {
 	return service.Config{
 		Node: c.Node, API: c.API, MaxAPIConnections: c.MaxAPIConnections, HealthAddr: c.HealthAddr,
-		NoWorkers: c.NoWorkers, AllowPrivateSources: c.AllowPrivateSources, Logger: c.Logger,
+		NoWorkers: c.NoWorkers, AllowPrivateSources: c.AllowPrivateSources, NotifySystemd: c.NotifySystemd, Logger: c.Logger,
 	}
 }
 

@@ -24,7 +24,7 @@ const maxLinger = math.MaxInt64 / 2
 // newSpawnMessage fills in the defaults of a Spec and finds its program.
 func (g *Guard) newSpawnMessage(ctx context.Context, s Spec) (*spawnMessage, error) {
 	if s.Env == nil {
-		s.Env = os.Environ()
+		s.Env = stripEnv(os.Environ(), "NOTIFY_SOCKET")
 	}
 	if !g.cfg.Inherit && !filepath.IsAbs(s.Dir) {
 		dir, err := os.Getwd()

@@ -82,9 +82,9 @@ type Spec struct {
 	// Argv is the command and its arguments. A name without a slash is looked up in the PATH of Env,
 	// or in /bin and /usr/bin if there is none.
 	Argv []string
-	// Env is the complete environment, as KEY=VALUE. Nil means this process's environment. Of
-	// several values for a key, the last is used. The guard adds MIW_RUN, which identifies the
-	// command and its descendants.
+	// Env is the complete environment, as KEY=VALUE. Nil means this process's environment,
+	// without systemd's NOTIFY_SOCKET. Of several values for a key, the last is used. The guard
+	// adds MIW_RUN, which identifies the command and its descendants.
 	Env []string
 	// Dir is the working directory. Empty means that of this process, which is also the base of
 	// a relative path.

@@ -17,6 +17,7 @@ type Config struct {
 	HealthAddr          string
 	NoWorkers           bool
 	AllowPrivateSources bool
+	NotifySystemd       bool
 	Logger              *slog.Logger
 }
 

@@ -169,6 +169,10 @@ func runNode(ctx context.Context, cfg startConfig, r *reloader, signals <-chan o
 		return err
 	}
 	cfg.logWarnings(svc.Log)
+	svc.NotifySystemd(os.Getenv(service.NotifyVariable))
+	if err := os.Unsetenv(service.NotifyVariable); err != nil { // commands must not inherit it
+		return err
+	}
 	groups, err := newGroupService(svc, cfg)
 	if err != nil {
 		return err
