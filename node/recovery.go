@@ -126,6 +126,12 @@ func Inspect(path string) (*Inspection, error) {
 	return inspectionOf(r), err
 }
 
+// InspectFrom reads a backup to its end and verifies it. It writes no file.
+func InspectFrom(backup io.Reader) (*Inspection, error) {
+	r, err := recovery.InspectFrom(backup)
+	return inspectionOf(r), err
+}
+
 func inspectionOf(r *recovery.Report) *Inspection {
 	if r == nil {
 		return nil
@@ -173,5 +179,12 @@ func Recover(dir string, opts RecoverOptions) (kept string, err error) {
 // interrupted can be run again; no node starts on dir until then.
 func Restore(file, dir string, opts RecoverOptions) (*Inspection, error) {
 	r, err := recovery.Restore(file, dir, opts.internal())
+	return inspectionOf(r), err
+}
+
+// RestoreFrom is like Restore, but reads the backup once, and writes only to dir. The checksum
+// comes last, so a damaged backup may leave dir as an interrupted Restore does.
+func RestoreFrom(backup io.Reader, dir string, opts RecoverOptions) (*Inspection, error) {
+	r, err := recovery.RestoreFrom(backup, dir, opts.internal())
 	return inspectionOf(r), err
 }

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"testing/synctest"
 	"time"
 
@@ -345,6 +346,41 @@ func TestRestore_Interrupted(t *testing.T) {
 				t.Errorf("step %d: %d workers in generation %d", step, v.WorkerCount(), v.Cluster().Generation)
 			}
 		}
+	})
+}
+
+func TestRestoreFrom_AcceptsOnlyAWholeBackup(t *testing.T) {
+	ids := func(_ int, cfg *node.Config) { cfg.ID = "n1" }
+	bubble(t, "", nodetest.Config{Nodes: 1, Edit: ids}, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady()
+		code := loadWorker(t, c, stores(t, c)[0], "code")
+		whole, err := os.ReadFile(backupOf(t, c, 0))
+		must(t, err)
+		c.Crash(0)
+		c.Wipe(0)
+		for i := range whole {
+			changed := bytes.Clone(whole)
+			changed[i] ^= 0x80
+			for _, bad := range [][]byte{whole[:i], changed} {
+				_, err := node.InspectFrom(bytes.NewReader(bad))
+				if err == nil || !strings.Contains(err.Error(), "corrupt") {
+					t.Fatalf("damage at byte %d of %d: %v", i, len(bad), err)
+				}
+			}
+		}
+		_, err = node.InspectFrom(iotest.TimeoutReader(bytes.NewReader(whole)))
+		wantFailure(t, err, iotest.ErrTimeout, "read backup")
+		for _, bad := range [][]byte{whole[:len(whole)-1], append(bytes.Clone(whole), '\n')} {
+			if _, err := node.RestoreFrom(bytes.NewReader(bad), c.Dir(0), assumeDead); err == nil {
+				t.Fatalf("restored %d of %d bytes", len(bad), len(whole))
+			}
+			wantFailure(t, c.TryStart(0), node.ErrDataDirDamaged, "run the restore again")
+		}
+		_, err = node.RestoreFrom(iotest.OneByteReader(bytes.NewReader(whole)), c.Dir(0), assumeDead)
+		must(t, err)
+		c.Start(0)
+		c.WaitReady()
+		wantIntact(t, stores(t, c)[0], code)
 	})
 }
 

@@ -12,7 +12,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/mattn/go-isatty"
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
@@ -327,10 +326,7 @@ func closeSession(s *client.Session, lease *client.Lease, limit time.Duration) {
 
 // onTerminal reports whether one of the standard streams is a terminal.
 func (e *execution) onTerminal() bool {
-	return slices.ContainsFunc([]any{e.a.stdin, e.a.stdout, e.a.stderr}, func(stream any) bool {
-		f := asFile(stream)
-		return f != nil && isatty.IsTerminal(f.Fd())
-	})
+	return slices.ContainsFunc([]any{e.a.stdin, e.a.stdout, e.a.stderr}, isTerminal)
 }
 
 // exitByInterrupt terminates this process with SIGINT, unless it ignores that signal. After

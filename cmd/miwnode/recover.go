@@ -26,21 +26,29 @@ cluster must have a quorum.
 
 An earlier backup in FILE is replaced only after the download has been verified. The
 file has mode 0600 because it contains the environment variables of workers. There
-is no timeout unless --timeout is set.`,
-		Example: `  miwnode backup miw.backup`,
+is no timeout unless --timeout is set.
+
+If FILE is -, the backup goes to standard output, which must not be a terminal. The
+exit code is 0 only if all of it was written and its checksum matches.`,
+		Example: `  miwnode backup miw.backup
+  miwnode backup - > miw.backup`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := a.client(cmd)
 			if err != nil {
 				return err
 			}
 			defer c.Close()
-			ctx, stop := cmdutil.Interruptible(cmd.Context()) // so that the partial file is removed
-			defer stop()
+			ctx := cmd.Context()
 			if a.timeoutGiven(cmd) {
 				var cancel context.CancelFunc
 				ctx, cancel = context.WithTimeout(ctx, a.timeout)
 				defer cancel()
 			}
+			if args[0] == standardStream {
+				return a.streamBackup(ctx, cmd, c)
+			}
+			ctx, stop := cmdutil.Interruptible(ctx) // so that the partial file is removed
+			defer stop()
 			in, err := downloadBackup(ctx, c, args[0])
 			if err != nil {
 				return err
@@ -56,11 +64,8 @@ func downloadBackup(ctx context.Context, c *api.Client, path string) (*node.Insp
 		return nil, fmt.Errorf("%s is not a regular file: specify a file to write", path)
 	} else if err == nil && info.Size() > 0 {
 		if _, err := node.Inspect(path); err != nil {
-			return nil, fmt.Errorf("%s exists and is not a valid backup: remove it or specify another file", path)
+			return nil, fmt.Errorf("%s exists and is not replaced, because it cannot be verified as a backup (%w): specify another file", path, err)
 		}
-	}
-	if path == "-" {
-		return nil, errors.New("a backup is verified before it is stored, so it cannot go to standard output: specify a file, or use GET /v1/backup")
 	}
 	tmp, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*") // mode 0600
 	if err != nil {
@@ -98,7 +103,7 @@ func (a *app) restoreCommand() *cobra.Command {
 		Use: "restore FILE", Short: "Create a new cluster from a backup", Args: cmdutil.ExactArgs(1, "FILE"),
 		Long: `Unpack a backup into an empty --data-dir, offline. The node that starts on it is the
 only voter of a new generation; the other nodes join it with empty data directories.
-Sessions and leases are dropped.
+Sessions and leases are dropped. If FILE is -, the backup is read from standard input.
 
 The node refuses to start if it finds the old generation with a quorum, unless it is
 started with --supersede. Nodes of the old generation stop when they contact the new
@@ -111,7 +116,7 @@ To test a backup next to a running cluster, start the node with a new secret and
 			if err := a.applyEnv(cmd); err != nil {
 				return err
 			}
-			in, err := node.Restore(args[0], a.dataDir, opts)
+			in, err := a.restore(cmd, args[0], opts)
 			if err != nil {
 				return err
 			}
@@ -207,7 +212,7 @@ func (a *app) inspectCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "inspect DIR", Short: "Inspect a stopped node's data directory or a backup file", Args: cmdutil.ExactArgs(1, "DIR"),
 		Long: `Show the contents of a stopped node's data directory, or verify a backup file.
-Nothing is changed.
+Nothing is changed. The argument - reads a backup from standard input.
 
 The best survivor for miwnode recover has the highest last term and, among those,
 the highest last index.`,
@@ -217,7 +222,7 @@ the highest last index.`,
 			if a.output != "" && a.output != "json" {
 				return cmdutil.UsageError(cmd, "-o is %q: it must be json", a.output)
 			}
-			in, err := node.Inspect(args[0])
+			in, err := a.inspect(cmd, args[0])
 			if err != nil {
 				return err
 			}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"os"
 	"path/filepath"
 	"slices"
@@ -56,6 +57,8 @@ func (r *runbook) follow(title string) result {
 			n := r.nodes[slices.IndexFunc(r.nodes, func(n *nodeProcess) bool { return line == "miwnode start --data-dir "+id(n)+" $FLAGS\n" })]
 			n.again()
 			starting = append(starting, n)
+		case slices.Contains(words, "-"):
+			all.out += r.redirected(words[1:])
 		default:
 			for _, n := range starting {
 				n.ready()
@@ -65,6 +68,31 @@ func (r *runbook) follow(title string) result {
 	}
 	delete(r.sections, title)
 	return all
+}
+
+// redirected runs a command with "< FILE" or "> FILE", through pipes and without a directory for
+// temporary files. It returns the output that was not redirected.
+func (r *runbook) redirected(args []string) string {
+	r.t.Helper()
+	i := slices.IndexFunc(args, func(arg string) bool { return arg == "<" || arg == ">" })
+	cmd := r.with("TMPDIR="+r.path("missing")).command(r.t.Context(), slices.Concat(args[:i], args[i+2:])...)
+	if args[i] == "<" {
+		in, err := os.ReadFile(r.path(args[i+1]))
+		if err != nil {
+			r.t.Fatal(err)
+		}
+		cmd.Stdin = bytes.NewReader(in)
+	}
+	cmd.Stderr = r.t.Output()
+	out, err := cmd.Output()
+	if err != nil {
+		r.t.Fatalf("%v: %v", args, err)
+	}
+	if args[i] == ">" {
+		r.write(args[i+1], string(out))
+		return ""
+	}
+	return string(out)
 }
 
 // stop stops all nodes and removes the directories of those in lost.
@@ -134,7 +162,8 @@ func TestProcess_Runbook(t *testing.T) {
 		t.Errorf("the backup: %v, %v", info, err)
 	}
 	r.run("backup", "miw.backup", "--data-dir", "n1").ends(0)
-	r.run("backup", r.write("notes.txt", "keep me"), "--data-dir", "n1").ends(1).complains("not a valid backup")
+	r.run("backup", r.write("notes.txt", "keep me"), "--data-dir", "n1").ends(1).complains("is not replaced", "not a miwnode backup")
+	r.follow("Standard input and output").shows("last index", "restored revision", "1 worker")
 	r.stop(syscall.SIGTERM, "n1", "n2", "n3")
 	r.run("backup", "miw.backup", "--data-dir", "n1").ends(cmdutil.ExitUnreachable) // and leaves the file
 	r.run("recover", "--data-dir", "miw.backup").ends(1).complains("not a survivor")

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/raftstore"
@@ -26,11 +28,7 @@ func Inspect(path string) (*Report, error) {
 	if info, err := os.Stat(path); err != nil {
 		return nil, err
 	} else if !info.IsDir() {
-		b, err := openBackup(path)
-		if err != nil {
-			return nil, err
-		}
-		return b.report(), b.file.Close()
+		return readBackupFile(path, (*backupReader).inspect)
 	}
 	d, err := datadir.Lock(path)
 	if err != nil {
@@ -42,6 +40,22 @@ func Inspect(path string) (*Report, error) {
 		return nil, err
 	}
 	return r.report(d), nil
+}
+
+// InspectFrom implements node.InspectFrom.
+func InspectFrom(r io.Reader) (*Report, error) {
+	b, err := newBackupReader(r)
+	if err != nil {
+		return nil, fmt.Errorf("read backup: %w", err)
+	}
+	return b.inspect()
+}
+
+func (b *backupReader) inspect() (*Report, error) {
+	if err := b.readArtifacts(func(artifact.Digest, io.Reader) error { return nil }); err != nil {
+		return nil, fmt.Errorf("read backup: %w", err)
+	}
+	return b.report(), nil
 }
 
 // replica is the content of a data directory, read without raft.

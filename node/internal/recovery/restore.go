@@ -1,12 +1,6 @@
 package recovery
 
 import (
-	"bufio"
-	"bytes"
-	"crypto/sha256"
-	"encoding/binary"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -14,17 +8,24 @@ import (
 	"slices"
 
 	"github.com/miwnode/miwnode/artifact"
-	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 )
 
 // Restore implements node.Restore.
 func Restore(file, dir string, opts Options) (*Report, error) {
-	b, err := openBackup(file)
+	return readBackupFile(file, func(b *backupReader) (*Report, error) { return b.restore(dir, opts) })
+}
+
+// RestoreFrom implements node.RestoreFrom.
+func RestoreFrom(r io.Reader, dir string, opts Options) (*Report, error) {
+	b, err := newBackupReader(r)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("read backup: %w", err)
 	}
-	defer b.file.Close()
+	return b.restore(dir, opts)
+}
+
+func (b *backupReader) restore(dir string, opts Options) (*Report, error) {
 	d, err := lockRestoreTarget(dir)
 	if err != nil {
 		return nil, err
@@ -89,130 +90,16 @@ func checkRestoreTarget(d *datadir.Dir) error {
 	return nil
 }
 
-// backupFile is an open backup whose checksum has been verified.
-type backupFile struct {
-	file      *os.File
-	state     *fsm.View
-	addrs     []string // of the members
-	artifacts map[artifact.Digest]*io.SectionReader
-}
-
-func openBackup(path string) (*backupFile, error) {
-	// Opening a pipe would block, and it could not be read twice.
-	info, err := os.Stat(path)
-	if err != nil {
-		return nil, fmt.Errorf("read backup: %w", err)
-	}
-	if !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("backup %s: not a regular file", path)
-	}
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, fmt.Errorf("read backup: %w", err)
-	}
-	b := &backupFile{file: file, artifacts: make(map[artifact.Digest]*io.SectionReader)}
-	if err := b.read(info.Size()); err != nil {
-		_ = file.Close() // read-only
-		return nil, fmt.Errorf("backup %s: %w", path, err)
-	}
-	return b, nil
-}
-
-var errBackupDamaged = errors.New("the file is truncated or corrupt (checksum mismatch); use another copy")
-
-func (b *backupFile) read(size int64) error {
-	head := make([]byte, len(backupMagic)+1)
-	n, err := b.file.ReadAt(head, 0)
-	switch n = min(n, len(backupMagic)); {
-	case err != nil && !errors.Is(err, io.EOF):
-		return err
-	case string(head[:n]) != backupMagic[:n]:
-		return errors.New("not a miwnode backup, or corrupt; specify a file written by miwnode backup")
-	case size < int64(len(head)+sha256.Size):
-		return errBackupDamaged
-	}
-	body := io.NewSectionReader(b.file, 0, size-sha256.Size)
-	got, want := sha256.New(), make([]byte, sha256.Size)
-	if _, err := io.Copy(got, body); err != nil {
-		return err
-	}
-	if _, err := b.file.ReadAt(want, body.Size()); err != nil {
-		return err
-	}
-	if !bytes.Equal(got.Sum(nil), want) {
-		return errBackupDamaged
-	}
-	format := head[len(backupMagic)]
-	if format < 1 || format > backupFormat {
-		return fmt.Errorf("has format %d, but this version reads formats 1 to %d; use a newer miwnode", format, backupFormat)
-	}
-	_, _ = body.Seek(int64(len(head)), io.SeekStart) // within the file
-	return b.readSections(body, format)
-}
-
-func (b *backupFile) readSections(body *io.SectionReader, format byte) error {
-	snapshot, err := nextSection(body)
-	if err != nil {
-		return err
-	}
-	state, err := fsm.ReadSnapshot(bufio.NewReader(snapshot))
-	if err != nil {
-		return err
-	}
-	if b.state = state.View(); b.state.Cluster().ID == "" {
-		return errors.New("contains no cluster state")
-	}
-	if format >= 2 {
-		addrs, err := nextSection(body)
-		if err == nil {
-			err = json.NewDecoder(addrs).Decode(&b.addrs)
-		}
-		if err != nil {
-			return fmt.Errorf("read the members' addresses: %w", err)
-		}
-	}
-	for {
-		var d artifact.Digest
-		if _, err := io.ReadFull(body, d[:]); errors.Is(err, io.EOF) {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		if b.artifacts[d], err = nextSection(body); err != nil {
-			return err
-		}
-	}
-}
-
-// nextSection reads a size and skips that many bytes, which it returns.
-func nextSection(body *io.SectionReader) (*io.SectionReader, error) {
-	var size uint64
-	if err := binary.Read(body, binary.BigEndian, &size); err != nil {
-		return nil, err
-	}
-	at, _ := body.Seek(0, io.SeekCurrent) // cannot fail
-	if size > uint64(body.Size()-at) {
-		return nil, io.ErrUnexpectedEOF
-	}
-	_, err := body.Seek(int64(size), io.SeekCurrent)
-	return io.NewSectionReader(body, at, int64(size)), err
-}
-
-func (b *backupFile) report() *Report {
-	return &Report{LastTerm: b.state.Cluster().LeaderTerm, LastIndex: b.state.Revision(), LastEvent: lastEvent(b.state), State: b.state}
-}
-
-func (b *backupFile) unpackArtifacts(dir string) error {
+func (b *backupReader) unpackArtifacts(dir string) error {
 	store, err := artifact.Open(dir)
 	if err != nil {
 		return err
 	}
-	for want, content := range b.artifacts {
-		if got, _, err := store.Put(content, artifact.MaxSize); err != nil {
-			return err
-		} else if got != want {
-			return fmt.Errorf("artifact %s has the digest %s", want, got)
+	return b.readArtifacts(func(want artifact.Digest, content io.Reader) error {
+		got, _, err := store.Put(content, artifact.MaxSize)
+		if err == nil && got != want {
+			err = fmt.Errorf("artifact %s has the digest %s", want, got)
 		}
-	}
-	return nil
+		return err
+	})
 }

@@ -1,0 +1,84 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/mattn/go-isatty"
+	"github.com/spf13/cobra"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/apiclient"
+	"github.com/miwnode/miwnode/node"
+)
+
+// standardStream is the file name that stands for standard input or output.
+const standardStream = "-"
+
+func isTerminal(stream any) bool {
+	f := asFile(stream)
+	return f != nil && isatty.IsTerminal(f.Fd())
+}
+
+// streamBackup writes a backup to standard output and verifies its checksum. It does not decode the
+// state, because under kubectl exec that memory would count against the limit of the node.
+func (a *app) streamBackup(ctx context.Context, cmd *cobra.Command, c *api.Client) error {
+	if isTerminal(a.stdout) {
+		return cmdutil.UsageError(cmd, "standard output is a terminal: redirect it to a file, and run kubectl or docker without -t")
+	}
+	check := apiclient.NewBackupCheck()
+	if err := c.Backup(ctx, io.MultiWriter(a.stdout, check)); err != nil {
+		return err
+	}
+	if !check.Complete() { // Backup accepts other formats
+		return fmt.Errorf("the response from %s is not a miwnode backup: discard the output and check --addr", c.Addr())
+	}
+	if f := asFile(a.stdout); f != nil {
+		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
+			return f.Sync() // some file systems report a failed write only now
+		}
+	}
+	return nil
+}
+
+// backupInput returns standard input, unless it cannot hold a backup.
+func (a *app) backupInput(cmd *cobra.Command) (io.Reader, error) {
+	const advice = "redirect it from a backup, and run kubectl or docker with -i and without -t"
+	if isTerminal(a.stdin) {
+		return nil, cmdutil.UsageError(cmd, "standard input is a terminal: "+advice)
+	}
+	in := bufio.NewReader(a.stdin)
+	_, err := in.Peek(1)
+	if err == io.EOF {
+		err = errors.New("standard input is empty: " + advice)
+	}
+	return in, err
+}
+
+// inspect reads a data directory, a backup file or standard input.
+func (a *app) inspect(cmd *cobra.Command, path string) (*node.Inspection, error) {
+	if path != standardStream {
+		return node.Inspect(path)
+	}
+	in, err := a.backupInput(cmd)
+	if err != nil {
+		return nil, err
+	}
+	return node.InspectFrom(in)
+}
+
+// restore unpacks a backup file or standard input.
+func (a *app) restore(cmd *cobra.Command, path string, opts node.RecoverOptions) (*node.Inspection, error) {
+	if path != standardStream {
+		return node.Restore(path, a.dataDir, opts)
+	}
+	in, err := a.backupInput(cmd)
+	if err != nil {
+		return nil, err
+	}
+	return node.RestoreFrom(in, a.dataDir, opts)
+}
