@@ -108,19 +108,18 @@ type Config struct {
 
 // Timing holds a node's timeouts and intervals. Zero selects the default, shown in brackets.
 //
-// SessionTTL must exceed RenewInterval + Margin + StopBudget + 2*RaftTimeout. If it is too
-// short for their defaults, RenewInterval defaults to a fifth of it, and Margin and StopBudget
-// to a tenth.
+// SessionTTL must exceed RenewInterval + Margin + StopBudget + 2*RaftTimeout. With the
+// defaults, a longer SessionTTL always lets work survive a longer outage.
 type Timing struct {
 	// SessionTTL is how long the node's session lasts without a confirmed keep-alive [10s]. It
 	// must be between 2s and 60s.
 	SessionTTL time.Duration
-	// RenewInterval is the time between keep-alives [2s].
+	// RenewInterval is the time between keep-alives [a fifth of SessionTTL, at most 2s].
 	RenewInterval time.Duration
-	// Margin allows for clocks that run at different rates [1s, or a tenth of SessionTTL if
-	// that is more].
+	// Margin allows for clocks that run at different rates [a tenth of SessionTTL].
 	Margin time.Duration
-	// StopBudget is the time between asking work to stop and forcing it to [1s].
+	// StopBudget is the time between asking work to stop and forcing it to [a tenth of
+	// SessionTTL, at most 1s].
 	StopBudget time.Duration
 	// DrainTimeout limits how long a draining run may continue [30s].
 	DrainTimeout time.Duration
@@ -153,23 +152,16 @@ const (
 // WithDefaults returns t with defaults in place of its zero fields.
 func (t Timing) WithDefaults() Timing {
 	ttl := cmp.Or(t.SessionTTL, DefaultSessionTTL)
-	usual := Timing{
+	tenth := max(ttl, MinSessionTTL) / 10 // an invalid TTL must not make the others invalid
+	return Timing{
 		SessionTTL:    ttl,
-		RenewInterval: cmp.Or(t.RenewInterval, DefaultRenewInterval),
-		Margin:        cmp.Or(t.Margin, max(DefaultMargin, ttl/10)),
-		StopBudget:    cmp.Or(t.StopBudget, DefaultStopBudget),
+		RenewInterval: cmp.Or(t.RenewInterval, min(DefaultRenewInterval, 2*tenth)),
+		Margin:        cmp.Or(t.Margin, tenth),
+		StopBudget:    cmp.Or(t.StopBudget, min(DefaultStopBudget, tenth)),
 		DrainTimeout:  cmp.Or(t.DrainTimeout, DefaultDrainTimeout),
 		KillTimeout:   cmp.Or(t.KillTimeout, DefaultKillTimeout),
 		RaftTimeout:   cmp.Or(t.RaftTimeout, DefaultRaftTimeout),
 	}
-	scaled := usual
-	scaled.RenewInterval = cmp.Or(t.RenewInterval, ttl/5)
-	scaled.Margin = cmp.Or(t.Margin, ttl/10)
-	scaled.StopBudget = cmp.Or(t.StopBudget, ttl/10)
-	if ttl <= usual.reserved() && ttl > scaled.reserved() {
-		return scaled
-	}
-	return usual
 }
 
 // reserved returns the time that SessionTTL must exceed for a session to survive an election.

@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -79,15 +80,39 @@ func TestTiming_DefaultsFollowTheTTL(t *testing.T) {
 		{}:                                     {2 * s, s, s},
 		{SessionTTL: 30 * s}:                   {2 * s, 3 * s, s},
 		{SessionTTL: 30 * s, Margin: 4 * s}:    {2 * s, 4 * s, s},
-		{SessionTTL: 5001 * ms}:                {2 * s, s, s},
+		{SessionTTL: 6 * s}:                    {1200 * ms, 600 * ms, 600 * ms},
 		{SessionTTL: 5 * s}:                    {s, 500 * ms, 500 * ms},
-		{SessionTTL: 5 * s, RenewInterval: s}:  {s, s, s},
+		{SessionTTL: 5 * s, RenewInterval: s}:  {s, 500 * ms, 500 * ms},
 		{SessionTTL: 5 * s, StopBudget: 2 * s}: {s, 500 * ms, 2 * s},
 		{SessionTTL: 2 * s}:                    {400 * ms, 200 * ms, 200 * ms},
 	} {
 		d := given.WithDefaults()
 		if got := [3]time.Duration{d.RenewInterval, d.Margin, d.StopBudget}; got != want || d.Validate() != nil {
 			t.Errorf("%+v: got %v (%v), want %v", given, got, d.Validate(), want)
+		}
+	}
+}
+
+func TestTiming_LongerTTLSurvivesLongerOutage(t *testing.T) {
+	const s, ms = time.Second, time.Millisecond
+	for _, given := range []node.Timing{{}, {RenewInterval: 500 * ms}, {RenewInterval: 7 * s}, {Margin: 2 * s}, {StopBudget: 3 * s}, {RaftTimeout: 150 * ms}, {RaftTimeout: 4 * s}} {
+		last := -time.Hour
+		for ttl := node.MinSessionTTL; ttl <= node.MaxSessionTTL; ttl += 50 * ms {
+			given.SessionTTL = ttl
+			d := given.WithDefaults()
+			outage := ttl - d.RenewInterval - d.Margin - d.StopBudget
+			if outage <= last {
+				t.Fatalf("%+v survives %v, and a shorter TTL %v", given, outage, last)
+			}
+			last = outage
+
+			// What is valid with the defaults of a release stays valid.
+			for _, old := range [][3]time.Duration{{2 * s, max(s, ttl/10), s}, {ttl / 5, ttl / 10, ttl / 10}} {
+				d.RenewInterval, d.Margin, d.StopBudget = cmp.Or(given.RenewInterval, old[0]), cmp.Or(given.Margin, old[1]), cmp.Or(given.StopBudget, old[2])
+				if err := given.Validate(); err != nil && d.Validate() == nil {
+					t.Fatalf("%+v: %v", given, err)
+				}
+			}
 		}
 	}
 }
