@@ -135,7 +135,7 @@ func TestDuplicateID_InAnotherCluster(t *testing.T) {
 		expect = 0
 		c.Start(2)
 		wantDuplicate(t, c, 2, 0)
-		if lines := append(log.with("copy"), log.with("remove both")...); len(lines) > 0 {
+		if lines := append(log.with("copy"), log.with("move both")...); len(lines) > 0 {
 			t.Errorf("a copy was reported: %q", lines)
 		}
 	})

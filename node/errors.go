@@ -10,7 +10,8 @@ import (
 var (
 	// ErrDataDirInUse means that another process, or another Node, has locked the directory.
 	ErrDataDirInUse = datadir.ErrInUse
-	// ErrDataDirDamaged means that a file in the directory is unreadable or truncated.
+	// ErrDataDirDamaged means that a file in the directory is missing, truncated or corrupt.
+	// A file that the system fails to open or read causes ErrStorage instead.
 	ErrDataDirDamaged = datadir.ErrDamaged
 	// ErrDataDirNewer means that a newer version wrote the directory.
 	ErrDataDirNewer = datadir.ErrNewer
@@ -27,6 +28,9 @@ var (
 // ErrStorage is wrapped by the error of Run when the log, the term or the vote could
 // not be written, or the data directory is gone or read-only. The node stops before
 // it can violate a guarantee.
+//
+// New, Run, Inspect and Recover also wrap it if the system fails to open or read a file, as for lack
+// of permission. The data may then be intact.
 var ErrStorage = datadir.ErrStorage
 
 // ErrDuplicateID is wrapped by the error of Run when a running member of the cluster has the

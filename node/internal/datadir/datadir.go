@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -209,7 +210,8 @@ func (d *Dir) Read(name string, v any) (found bool, err error) {
 		return false, nil
 	}
 	if err != nil {
-		return false, &Error{Dir: d.Root, Kind: ErrDamaged, Text: fmt.Sprintf("cannot read %s: %v", name, err)}
+		err = fmt.Errorf("cannot read %s: %w", name, err)
+		return false, cmp.Or[error](d.AccessError(err), &Error{Dir: d.Root, Kind: ErrDamaged, Text: err.Error()})
 	}
 	var head struct {
 		Format int `json:"format"`

@@ -11,7 +11,7 @@ import (
 var (
 	// ErrInUse means that another process, or another Node in this one, holds the lock.
 	ErrInUse = errors.New("data directory is in use")
-	// ErrDamaged means that a file is unreadable, truncated or corrupt.
+	// ErrDamaged means that a file is missing, truncated or corrupt. See [Dir.AccessError].
 	ErrDamaged = errors.New("data directory is damaged")
 	// ErrNewer means that a newer version wrote the directory.
 	ErrNewer = errors.New("data directory was written by a newer version")

@@ -77,7 +77,7 @@ func copiedError(d *Dir, nodeID, why string) error {
 		"was copied, moved, restored or remounted since node %s last started: %s. "+
 			"If a copy runs alongside the original, one voter can vote twice, which allows two leaders and two owners of a key. "+
 			"If this is the only remaining copy, and it is unchanged since the node last stopped, start it once with --moved (node.Config.Moved). "+
-			"Otherwise remove it: an empty directory joins as a new node",
+			"Otherwise move it aside: an empty directory joins as a new node",
 		nodeID, why)}
 }
 

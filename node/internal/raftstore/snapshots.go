@@ -1,8 +1,10 @@
 package raftstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -35,14 +37,17 @@ type Snapshots struct {
 	hooks  *failpoint.Hooks
 	health *SnapshotHealth
 	newest atomic.Pointer[raft.SnapshotMeta] // nil if there is none
+
+	dataDir *datadir.Dir
+	refused atomic.Pointer[error] // see AccessError
 }
 
 // OpenSnapshots opens or creates the snapshot store. It removes unfinished snapshots of
 // earlier starts, which raft would ignore but never delete.
 func OpenSnapshots(d *datadir.Dir, hooks *failpoint.Hooks, l *slog.Logger, health *SnapshotHealth) (*Snapshots, error) {
-	s := &Snapshots{Dir: d.Path(SnapshotsDir), hooks: hooks, health: health}
+	s := &Snapshots{Dir: d.Path(SnapshotsDir), hooks: hooks, health: health, dataDir: d}
 	if err := s.open(l); err != nil {
-		return nil, &datadir.Error{Dir: d.Root, Kind: datadir.ErrDamaged, Text: err.Error()}
+		return nil, cmp.Or[error](d.AccessError(err), &datadir.Error{Dir: d.Root, Kind: datadir.ErrDamaged, Text: err.Error()})
 	}
 	return s, nil
 }
@@ -61,7 +66,48 @@ func (s *Snapshots) open(l *slog.Logger) (err error) {
 	if len(all) > 0 {
 		s.newest.Store(all[0])
 	}
+	return cmp.Or(err, s.checkUnlisted())
+}
+
+// checkUnlisted fails if List has skipped the newest snapshot only because the system would not
+// read its metadata. Raft would start from an older state, or find a gap in the log.
+func (s *Snapshots) checkUnlisted() error {
+	entries, err := os.ReadDir(s.Dir)
+	for _, e := range entries {
+		if SnapshotIndex(e.Name()) <= cmp.Or(s.Newest(), &raft.SnapshotMeta{}).Index {
+			continue
+		}
+		if _, err := os.ReadFile(filepath.Join(s.Dir, e.Name(), "meta.json")); s.dataDir.AccessError(err) != nil {
+			return err
+		}
+	}
 	return err
+}
+
+// SnapshotIndex returns the index in the name of a snapshot's directory, or 0 for another name.
+func SnapshotIndex(name string) (index uint64) {
+	_, _ = fmt.Sscanf(name, "%d-%d-", new(uint64), &index)
+	return index
+}
+
+// Open implements raft.SnapshotStore.
+func (s *Snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	meta, content, err := s.SnapshotStore.Open(id)
+	if refused := s.dataDir.AccessError(err); refused != nil {
+		s.refused.CompareAndSwap(nil, &refused)
+	} else if newest := s.Newest(); newest != nil && newest.ID == id {
+		s.refused.Store(nil)
+	}
+	return meta, content, err
+}
+
+// AccessError returns the first failure of the system in Open since the newest snapshot was last
+// read, or nil. Raft only logs it, and treats the snapshot as damaged.
+func (s *Snapshots) AccessError() error {
+	if err := s.refused.Load(); err != nil {
+		return *err
+	}
+	return nil
 }
 
 // Newest returns the newest snapshot, or nil if there is none.

@@ -7,15 +7,14 @@ import (
 	"fmt"
 	"os"
 	"runtime"
-	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
@@ -68,19 +67,16 @@ var (
 // missing or empty bolt file is then reported as lost data instead of being initialized. fatal
 // is called with the first storage failure and must not block.
 func Open(d *datadir.Dir, mustExist bool, hooks *failpoint.Hooks, fatal func(error)) (s *Store, err error) {
-	damaged := func(format string, args ...any) error {
-		return &datadir.Error{Dir: d.Root, Kind: datadir.ErrDamaged, Text: fmt.Sprintf(format, args...)}
-	}
 	path := d.Path(datadir.RaftFile)
 	if err := checkBolt(path); err != nil {
 		// An interrupted first start may have left an empty file.
 		if none := errors.Is(err, os.ErrNotExist) || errors.Is(err, errEmpty); !none || mustExist {
-			return nil, damaged("%s: %v; this node's log is lost: remove the data directory and join again as a new node", datadir.RaftFile, err)
+			return nil, logError(d, datadir.RaftFile, err, "this node's log is lost")
 		}
 	}
 	defer func() {
 		if r := recover(); r != nil {
-			s, err = nil, damaged("%s: %v", datadir.RaftFile, r)
+			s, err = nil, &datadir.Error{Dir: d.Root, Kind: datadir.ErrDamaged, Text: fmt.Sprintf("%s: %v", datadir.RaftFile, r)}
 		}
 	}()
 	bolt, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{
@@ -90,7 +86,8 @@ func Open(d *datadir.Dir, mustExist bool, hooks *failpoint.Hooks, fatal func(err
 		InitialMmapSize: 64 << 20,
 	}})
 	if err != nil {
-		return nil, damaged("cannot open %s: %v", datadir.RaftFile, err)
+		err = fmt.Errorf("cannot open %s: %w", datadir.RaftFile, err) // its content has passed checkBolt
+		return nil, cmp.Or[error](Unavailable(d, err), &datadir.Error{Dir: d.Root, Kind: datadir.ErrStorage, Text: err.Error()})
 	}
 	s = &Store{bolt: bolt, monitor: d.Monitor, hooks: hooks, fatal: fatal}
 	s.appender.write = s.append
@@ -102,27 +99,30 @@ func Open(d *datadir.Dir, mustExist bool, hooks *failpoint.Hooks, fatal func(err
 		}
 		s.disk, err = newWALStore(to, w, logs, func(err error) { _ = s.fail("move entries from the write-ahead log to bolt", err) })
 	}
-	if diskRefused(err) {
-		return nil, errors.Join(&datadir.Error{Dir: d.Root, Kind: datadir.ErrStorage, Text: fmt.Sprintf(
-			"cannot write the raft log: %v; free space or make the directory writable, then start again", err)}, bolt.Close())
-	}
 	if err != nil {
-		return nil, errors.Join(damaged("%s: %v; the newest entries of this node's log are lost: remove the data directory and join again as a new node",
-			WALFile, err), bolt.Close())
+		return nil, errors.Join(logError(d, WALFile, err, "the newest entries of this node's log are lost"), bolt.Close())
 	}
 	return s, nil
 }
 
-// diskRefused reports whether err is a refused write, which does not imply that the data is
-// damaged.
-func diskRefused(err error) bool {
-	for _, errno := range []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG, syscall.EROFS, syscall.EACCES} {
-		// bbolt keeps only the text of some errors.
-		if err != nil && strings.Contains(err.Error(), errno.Error()) {
-			return true
-		}
+// logError explains why a file of the log cannot be used. It reports the loss only if the content
+// of the file is at fault.
+func logError(d *datadir.Dir, file string, err error, loss string) error {
+	err = fmt.Errorf("%s: %w", file, err)
+	return cmp.Or[error](Unavailable(d, err), &datadir.Error{Dir: d.Root, Kind: datadir.ErrDamaged, Text: fmt.Sprintf(
+		"%v; %s: remove the data directory and join again as a new node, but keep it if a newer release wrote it or the other voters have no quorum (see docs/recovery.md)", err, loss)})
+}
+
+// Unavailable returns the error to report if err, from reading the log, is no evidence of damage.
+// Otherwise it returns nil.
+func Unavailable(d *datadir.Dir, err error) error {
+	switch {
+	case errors.Is(err, bolterrors.ErrTimeout):
+		return &datadir.Error{Dir: d.Root, Kind: datadir.ErrInUse, Text: datadir.RaftFile + " is locked by another process; stop it first"}
+	case errors.Is(err, errWALFormat):
+		return &datadir.Error{Dir: d.Root, Kind: datadir.ErrNewer, Text: err.Error()}
 	}
-	return false
+	return d.AccessError(err)
 }
 
 // openOrCreateWAL opens the WAL that belongs to bolt and returns its entries. If bolt has no

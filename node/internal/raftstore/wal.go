@@ -74,6 +74,9 @@ var (
 	errWALTooSmall = errors.New("batch is larger than the write-ahead log")
 )
 
+// errWALFormat marks an intact header of another format.
+var errWALFormat = errors.New("run the version that wrote it")
+
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // createWAL initializes an empty WAL in file. The contents are durable when it returns nil.
@@ -202,7 +205,7 @@ func readHeader(b []byte, id walID) (epoch uint64, err error) {
 		return 0, nil
 	}
 	if v := le.Uint32(b[4:]); v != walVersion {
-		return 0, fmt.Errorf("has format %d, but this version supports format %d", v, walVersion)
+		return 0, fmt.Errorf("has format %d, but this version supports format %d; %w", v, walVersion, errWALFormat)
 	}
 	if walID(b[8:24]) != id {
 		return 0, errors.New("belongs to another log")

@@ -154,6 +154,9 @@ func (s *Supervisor) startLocked() error {
 		}
 	}()
 	<-done
+	if err := s.Snapshots.AccessError(); err != nil && failure != nil {
+		failure = err
+	}
 	if err := s.Store.Err(); err != nil {
 		failure = err
 	}

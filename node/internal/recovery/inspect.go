@@ -65,6 +65,7 @@ type replica struct {
 	servers     []raft.Server
 	term, index uint64 // of the last entry
 	warnings    []string
+	refused     error // why the system would not read a snapshot
 }
 
 func damagedError(d *datadir.Dir, format string, args ...any) error {
@@ -95,7 +96,7 @@ func readReplica(d *datadir.Dir) (*replica, error) {
 	}
 	log, err := raftstore.OpenOfflineLog(d)
 	if err != nil {
-		return nil, damagedError(d, "%v", err)
+		return nil, cmp.Or(raftstore.Unavailable(d, err), damagedError(d, "%v", err))
 	}
 	defer log.Close()
 	r.warnings = append(r.warnings, log.Warnings...)
@@ -107,8 +108,10 @@ func readReplica(d *datadir.Dir) (*replica, error) {
 		return nil, &datadir.Error{Dir: d.Root, Kind: datadir.ErrNewer, Text: err.Error()}
 	}
 	switch {
+	case r.refused != nil && (err != nil || r.index < newest):
+		return nil, r.refused
 	case err != nil:
-		return nil, damagedError(d, "%v", err)
+		return nil, cmp.Or(d.AccessError(err), damagedError(d, "%v", err))
 	case r.index < newest:
 		return nil, damagedError(d, "the snapshot at index %d is damaged and the log ends at %d", newest, r.index)
 	case r.state.View().Cluster().ID == "":
@@ -127,7 +130,7 @@ func readState(path string) (*fsm.State, error) {
 }
 
 // loadSnapshot loads the newest intact snapshot, and returns the highest index of any snapshot
-// with readable metadata. It does not use raft's snapshot store, which writes to the directory
+// whose metadata is not damaged. It does not use raft's snapshot store, which writes to the directory
 // when it is opened.
 func (r *replica) loadSnapshot(d *datadir.Dir) (newest uint64, err error) {
 	entries, err := os.ReadDir(d.Path(raftstore.SnapshotsDir))
@@ -146,6 +149,9 @@ func (r *replica) loadSnapshot(d *datadir.Dir) (newest uint64, err error) {
 		}
 		if err != nil {
 			r.warnings = append(r.warnings, fmt.Sprintf("skipped snapshot %s: %v", e.Name(), err))
+			if refused := d.AccessError(err); refused != nil {
+				r.refused, newest = refused, max(newest, raftstore.SnapshotIndex(e.Name()))
+			}
 			continue
 		}
 		meta.ID = e.Name()
@@ -162,6 +168,7 @@ func (r *replica) loadSnapshot(d *datadir.Dir) (newest uint64, err error) {
 			break
 		}
 		r.warnings = append(r.warnings, fmt.Sprintf("skipped snapshot %s: %v", meta.ID, err))
+		r.refused = cmp.Or(r.refused, d.AccessError(err))
 	}
 	return newest, nil
 }
