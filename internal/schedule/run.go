@@ -28,8 +28,7 @@ const (
 // it as lost.
 func (h *holder) execute(ctx context.Context, open *fsm.JobRun, total uint64) error {
 	if open.Token != h.token || !h.lease.Valid() { // the process may have been stopped since the claim
-		<-ctx.Done()
-		return nil
+		return abandon(ctx)
 	}
 	if total == h.started || h.def == nil {
 		return errors.New("the outcome of the last run was not recorded")
@@ -46,16 +45,29 @@ func (h *holder) execute(ctx context.Context, open *fsm.JobRun, total uint64) er
 	if h.def.Timeout > 0 {
 		late = time.After(h.def.afterTimeout(recordDelay))
 	}
+	var interrupted bool
 	select {
 	case err := <-outcome:
 		h.lastEnd = h.clock()
-		h.record(ctx, log.With("took", time.Since(begun)), err)
+		interrupted = h.record(ctx, log.With("took", time.Since(begun)), err)
 	case <-late:
-		h.record(ctx, log.With("took", time.Since(begun)), h.def.timeoutError())
+		interrupted = h.record(ctx, log.With("took", time.Since(begun)), h.def.timeoutError())
 		<-outcome
 		h.lastEnd = h.clock()
 	}
+	if interrupted {
+		return abandon(ctx)
+	}
 	return nil
+}
+
+// abandon makes the lease of an interrupted run end. Usually it is about to be lost. If a late
+// renewal has saved it, abandon returns an error, which releases it.
+func abandon(ctx context.Context) error {
+	if syncutil.Sleep(ctx, retryDelay) != nil {
+		return nil
+	}
+	return runwatch.ErrInterrupted
 }
 
 func infoIf(notable bool) slog.Level {
@@ -66,12 +78,13 @@ func infoIf(notable bool) slog.Level {
 }
 
 // record logs the outcome of the open run and, unless it was interrupted, stores it.
-func (h *holder) record(ctx context.Context, log *slog.Logger, err error) {
+func (h *holder) record(ctx context.Context, log *slog.Logger, err error) (interrupted bool) {
 	record := &fsm.RecordJob{Key: h.lease.Key(), Token: h.token, Outcome: fsm.OutcomeSucceeded}
 	switch {
-	case ctx.Err() != nil:
-		log.Warn("scheduled run interrupted", "cause", context.Cause(ctx))
-		return
+	// The guard and the function can each notice a late renewal before ctx is canceled.
+	case ctx.Err() != nil, errors.Is(err, runwatch.ErrInterrupted), !h.lease.Valid():
+		log.Warn("scheduled run interrupted", "cause", cmp.Or(context.Cause(ctx), runwatch.ErrInterrupted))
+		return true
 	case err != nil:
 		if p, ok := errors.AsType[*usercode.PanicError](err); ok {
 			log = log.With("stack", string(p.Stack))
@@ -85,7 +98,7 @@ func (h *holder) record(ctx context.Context, log *slog.Logger, err error) {
 	for {
 		// A refusal is final, so only errors of the proposal are retried.
 		if _, err := h.c.Submit(ctx, record); err == nil || syncutil.Sleep(ctx, retryDelay) != nil {
-			return
+			return false
 		}
 	}
 }

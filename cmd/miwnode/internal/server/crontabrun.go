@@ -12,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/crontab"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/runwatch"
 	"github.com/miwnode/miwnode/internal/schedule"
 	"github.com/miwnode/miwnode/internal/service"
 )
@@ -75,6 +76,15 @@ func (c *command) runEntry(ctx context.Context, e crontab.Entry, r schedule.Run)
 		return fmt.Errorf("cannot run the command: %w", err)
 	case stopped:
 		return fmt.Errorf("the command was stopped: %w", context.Cause(ctx))
+	}
+	return entryOutcome(status)
+}
+
+// entryOutcome returns the result of a command that the node did not stop.
+func entryOutcome(status guard.Status) error {
+	switch {
+	case status.Reason == guard.ReasonDeadline:
+		return fmt.Errorf("the command was stopped (%v): %w", status, runwatch.ErrInterrupted)
 	case status.Reason != guard.ReasonExited || status.ExitCode() != 0:
 		return errors.New(status.String())
 	}
