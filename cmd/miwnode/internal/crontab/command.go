@@ -84,4 +84,4 @@ func (e Entry) Program() (program string, hasArgs bool) {
 	return program, args != ""
 }
 
-var plainWord = regexp.MustCompile(`^[\w./-]+$`)
+var plainWord = regexp.MustCompile(`^[\w./:@-]+$`)

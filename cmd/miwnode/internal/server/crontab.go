@@ -107,11 +107,12 @@ func checkEntriesOnHost(entries []crontab.Entry, errorf, notef crontab.Reporter)
 	if i := slices.IndexFunc(entries, func(e crontab.Entry) bool { return e.Zone == "" }); i >= 0 && !isUTC(time.Local) {
 		notef(entries[i].Line, "the times are in UTC, not in this host's zone (%s): set CRON_TZ above the entry, to UTC or a name such as Europe/Berlin", time.Now().Format("MST"))
 	}
-	checked := map[[4]string]bool{}
+	checked := map[[6]any]bool{}
 	for _, e := range entries {
 		program, hasArgs := e.Program()
 		shell, dir, path := cronShell(e), cronDir(e), cronPath(e)
-		key := [4]string{program, shell, dir, path}
+		searches := e.SearchesPath(shell)
+		key := [6]any{program, hasArgs, searches, shell, dir, path}
 		if checked[key] {
 			continue
 		}
@@ -125,6 +126,11 @@ func checkEntriesOnHost(entries []crontab.Entry, errorf, notef crontab.Reporter)
 		} else if err != nil && hasArgs && isUser(program) {
 			errorf(e.Line, "%s", crontab.UserColumn(program))
 			delete(checked, key)
+		} else if err != nil && searches && hasArgs {
+			// This is no error, because it may be a program that is installed later.
+			notef(e.Line, "%v, so the command will fail: if it is the user column of a system crontab, remove it; otherwise install the program or set PATH", err)
+		} else if err != nil && searches {
+			notef(e.Line, "%v, so the command will fail: install the program or set PATH", err)
 		}
 	}
 }

@@ -1,0 +1,45 @@
+//go:build linux
+
+package server
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/crontab"
+)
+
+func TestCrontab_ReportsUnknownFirstWord(t *testing.T) {
+	const column = "if it is the user column"
+	for text, want := range map[string]string{
+		"@daily shopdeploy /bin/echo a":           "note: shopdeploy is not in PATH",
+		"@daily shop-deploy\tcd / && true":        column,
+		"@daily svc@example.org true":             column,
+		"@daily shopdeploy:staff true":            column,
+		"SHELL=/bin/bash\n@daily shopdeploy true": column,
+		"@daily no-such-program":                  "note: no-such-program is not in PATH",
+		"@daily nobody\n@daily nobody true":       "error: the command begins with the user name nobody",
+
+		"@daily env true":                                      "",
+		"@daily cd / && true":                                  "",
+		"@daily . ./profile; true":                             "",
+		"@daily : nothing":                                     "",
+		"@daily for i in 1; do true; done":                     "",
+		"@daily A=b true":                                      "",
+		"@daily job () { true; }; job":                         "",
+		"PATH=/none\n@daily echo a":                            "",
+		"SHELL=/bin/cat\n@daily import this":                   "",
+		"SHELL=/bin/bash\nBASH_ENV=/functions\n@daily job now": "",
+	} {
+		var got string
+		report := func(kind string) crontab.Reporter {
+			return func(_ int, format string, args ...any) { got += kind + fmt.Sprintf(format, args...) }
+		}
+		errorf, notef := report("error: "), report("note: ")
+		checkEntriesOnHost(crontab.Parse("CRON_TZ=UTC\n"+text, errorf, notef), errorf, notef)
+		if !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("%q: got %q, want %q", text, got, want)
+		}
+	}
+}
