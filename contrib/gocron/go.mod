@@ -1,6 +1,6 @@
 module github.com/miwnode/miwnode/contrib/gocron
 
-go 1.26.8
+go 1.26.0
 
 require (
 	github.com/go-co-op/gocron/v2 v2.23.2
