@@ -73,6 +73,9 @@ func OSWith(r *net.Resolver, local string) Network {
 	return osNetwork{resolver: r, local: fixedAddr(local)}
 }
 
+// PerNameserver returns a resolver for each nameserver.
+var PerNameserver = perNameserver
+
 type fixedAddr string
 
 func (a fixedAddr) LocalAddrs() ([]netip.Addr, error) {

@@ -18,7 +18,7 @@ import (
 // up alone. A server that drops the queries for one would otherwise use up the caller's deadline.
 const familyDelay = 250 * time.Millisecond
 
-func (n osNetwork) Lookup(ctx context.Context, name string) (addrs []string, err error) {
+func (n osNetwork) lookup(ctx context.Context, name string) (addrs []string, err error) {
 	if srv, ok := strings.CutPrefix(name, "srv:"); ok {
 		addrs, err = n.lookupSRV(ctx, srv)
 	} else {
@@ -70,6 +70,9 @@ func (n osNetwork) lookupSRV(ctx context.Context, name string) ([]string, error)
 }
 
 func (n osNetwork) lookupHost(ctx context.Context, host, port string) (addrs []string, err error) {
+	if _, err := netip.ParseAddr(host); err == nil { // the resolver would drop an IPv6 zone
+		return []string{net.JoinHostPort(host, port)}, nil
+	}
 	ips, err := n.lookupIPs(ctx, host)
 	for _, ip := range ips {
 		addrs = append(addrs, net.JoinHostPort(ip.Unmap().String(), port))

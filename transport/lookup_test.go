@@ -6,6 +6,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -74,6 +75,60 @@ func dnsReply(q []byte, zone map[string]string) []byte {
 	return reply
 }
 
+func TestOS_LookupOutlastsASilentNameserver(t *testing.T) {
+	working := serveDNS(t, map[string]string{"SRV peers.test.": "v4.test.", "A v4.test.": "192.0.2.1"})
+	var asked atomic.Bool
+	resolver := &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, server string) (net.Conn, error) {
+		if !asked.Swap(true) {
+			<-t.Context().Done()
+		}
+		return working.Dial(ctx, network, server)
+	}}
+	found := make(chan []string, 1)
+	go func() {
+		addrs, _ := transport.OSWith(resolver, "192.0.2.9").Lookup(t.Context(), "srv:peers.test.")
+		found <- addrs
+	}()
+	select {
+	case got := <-found:
+		if !slices.Equal(got, []string{"192.0.2.1:99"}) {
+			t.Errorf("got %v", got)
+		}
+	case <-time.After(time.Minute):
+		t.Error("the lookup waits for the first query")
+	}
+}
+
+func TestOS_EachNameserverIsAskedAlone(t *testing.T) {
+	var dialed []string
+	resolvers := transport.PerNameserver(&net.Resolver{PreferGo: true, Dial: func(_ context.Context, _, server string) (net.Conn, error) {
+		dialed = append(dialed, server)
+		return nil, net.ErrClosed
+	}})
+	for i, order := range []string{"b c a", "a b c", "c a b"} { // as with "options rotate"
+		for server := range strings.FieldsSeq(order) {
+			_, _ = resolvers[i].Dial(t.Context(), "udp", server)
+		}
+	}
+	if got := strings.Join(dialed, " "); got != "b c a" {
+		t.Errorf("dialed %s", got)
+	}
+}
+
+func TestOS_DialTriesEveryAddressOfAName(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	network := transport.OSWith(serveDNS(t, map[string]string{"A peer.test.": "127.0.0.1", "AAAA peer.test.": "::1"}), "2001:db8::9")
+	c, err := network.DialContext(t.Context(), strings.Replace(l.Addr().String(), "127.0.0.1", "peer.test.", 1))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = c.Close()
+}
+
 func TestOS_PartialLookupHasAddressesAndAnError(t *testing.T) {
 	resolver := serveDNS(t, map[string]string{
 		"A v4.test.": "192.0.2.1", "AAAA v6.test.": "2001:db8::1",
@@ -98,6 +153,9 @@ func TestOS_PartialLookupHasAddressesAndAnError(t *testing.T) {
 	for _, c := range []struct{ name, local, want, wantErr string }{
 		{"v4.test.", ipv6, "192.0.2.1:7400", ""},
 		{"v6.test.", ipv4, "[2001:db8::1]:7400", ""},
+		{"[fe80::1%eth0]:99", ipv6, "[fe80::1%eth0]:99", ""},
+		{"fe80::1%eth0", ipv6, "[fe80::1%eth0]:7400", ""},
+		{"[2001:DB8:0::1]:99", ipv6, "[2001:db8::1]:99", ""},
 		{"gone.test.", ipv4, "", "no such host"},
 		{"failing.test.", ipv4, "", "server misbehaving"},
 		{"a-fails.test.", ipv4, "[2001:db8::1]:7400", "partial"},

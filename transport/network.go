@@ -1,14 +1,15 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
-	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -34,12 +35,6 @@ type Network interface {
 	Lookup(ctx context.Context, name string) ([]string, error)
 }
 
-// localAddresser is implemented by networks that can list the local addresses behind an
-// unspecified bind address.
-type localAddresser interface {
-	LocalAddrs() ([]netip.Addr, error)
-}
-
 // OS returns the network of the operating system.
 //
 // Its Lookup detects a temporary failure of one address family or search domain only with Go's
@@ -60,6 +55,8 @@ const (
 	// userTimeout closes a connection whose data is not acknowledged. The kernel's default is
 	// about 15 minutes.
 	userTimeout = 10 * time.Second
+	// dialStagger is how long one address of a name is dialed before the next one is too.
+	dialStagger = 150 * time.Millisecond
 )
 
 // keepAlive detects a dead host behind an idle connection within 25 s.
@@ -79,6 +76,9 @@ func (osNetwork) Listen(addr string) (net.Listener, net.PacketConn, error) {
 			return nil, nil, bindError(addr, "tcp", err)
 		}
 		bound := l.Addr().(*net.TCPAddr) // always, for a "tcp" listener
+		if !isUnspecified(host) && !strings.Contains(host, "%") {
+			host = bound.IP.String() // a name may resolve to another address the second time
+		}
 		udp := net.JoinHostPort(host, strconv.Itoa(bound.Port))
 		p, err := lc.ListenPacket(ctx, "udp", udp)
 		if err == nil {
@@ -108,43 +108,51 @@ func bindError(addr, proto string, err error) error {
 	return fmt.Errorf("bind %s (%s): %w", addr, proto, err)
 }
 
-func (osNetwork) DialContext(ctx context.Context, addr string) (net.Conn, error) {
+// DialContext resolves a name with Lookup, and uses the first of its addresses that connects.
+func (n osNetwork) DialContext(ctx context.Context, addr string) (net.Conn, error) {
 	d := net.Dialer{KeepAliveConfig: keepAlive, Control: control}
 	d.SetMultipathTCP(false)
-	return d.DialContext(ctx, "tcp", addr)
+	if host, _, err := net.SplitHostPort(addr); err != nil || host == "" || net.ParseIP(host) != nil {
+		return d.DialContext(ctx, "tcp", addr)
+	}
+	addrs, err := n.Lookup(ctx, addr)
+	if len(addrs) == 0 { // a partial answer is enough
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
+	}
+	return dialAny(ctx, &d, addrs)
 }
 
-// LocalAddrs returns the addresses of the interfaces that are up, private ones first, loopback left out.
-func (osNetwork) LocalAddrs() ([]netip.Addr, error) {
-	list, err := net.InterfaceAddrs()
-	if err != nil {
-		return nil, fmt.Errorf("list the addresses of this machine: %w", err)
-	}
-	var out []netip.Addr
-	for _, a := range list {
-		n, ok := a.(*net.IPNet)
-		if !ok {
-			continue
+// dialAny dials the next address whenever one has failed or has taken dialStagger. It returns the
+// first connection, or else the error of the first address.
+func dialAny(ctx context.Context, d *net.Dialer, addrs []string) (net.Conn, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	conns, errs := make([]net.Conn, len(addrs)), make([]error, len(addrs))
+	var wg sync.WaitGroup
+	for i, addr := range addrs {
+		done := make(chan struct{})
+		wg.Go(func() {
+			defer close(done)
+			if conns[i], errs[i] = d.DialContext(ctx, "tcp", addr); errs[i] == nil {
+				cancel()
+			}
+		})
+		select {
+		case <-done:
+		case <-time.After(dialStagger):
 		}
-		ip, ok := netip.AddrFromSlice(n.IP)
-		if ip = ip.Unmap(); ok && ip.IsGlobalUnicast() {
-			out = append(out, ip)
+	}
+	wg.Wait()
+	first := cmp.Or(conns...)
+	if first == nil {
+		return nil, errs[0]
+	}
+	for _, c := range conns {
+		if c != nil && c != first {
+			_ = c.Close()
 		}
 	}
-	slices.SortStableFunc(out, func(a, b netip.Addr) int { return addrRank(a) - addrRank(b) })
-	return out, nil
-}
-
-// addrRank orders addresses by how likely other nodes are to reach them.
-func addrRank(a netip.Addr) int {
-	rank := 0
-	if !a.IsPrivate() {
-		rank += 2
-	}
-	if !a.Is4() {
-		rank++
-	}
-	return rank
+	return first, nil
 }
 
 // splitHostPort splits host:port. If s has no port, it returns the given one.
@@ -152,8 +160,8 @@ func splitHostPort(s, port string) (string, string, error) {
 	if s == "" {
 		return "", "", errors.New("empty address")
 	}
-	if ip, err := netip.ParseAddr(strings.Trim(s, "[]")); err == nil {
-		return ip.String(), port, nil
+	if ip, err := netip.ParseAddr(strings.Trim(s, "[]")); err == nil && !strings.Contains(s, "]:") { // a zone would take in the port
+		return ip.Unmap().String(), port, nil
 	}
 	if !strings.Contains(s, ":") {
 		return s, port, nil
@@ -167,6 +175,9 @@ func splitHostPort(s, port string) (string, string, error) {
 	}
 	if _, err := strconv.ParseUint(p, 10, 16); err != nil {
 		return "", "", fmt.Errorf("port %q is not a number up to 65535", p)
+	}
+	if ip, err := netip.ParseAddr(host); err == nil {
+		host = ip.Unmap().String() // addresses are compared as text
 	}
 	return host, p, nil
 }
