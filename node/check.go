@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 
+	"github.com/miwnode/miwnode/node/internal/advertise"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/transport"
@@ -60,7 +61,7 @@ func (c Config) checkCertificate(id string) error {
 	}
 	host := hostOf(cmp.Or(c.Advertise, c.Bind))
 	if c.Advertise == "" && !isIP(host) || isUnspecified(host) {
-		host = c.boundHost(host)
+		host = c.boundHost(id, host)
 	}
 	if err := c.TLS.CheckName(id, host); err != nil {
 		return fmt.Errorf("TLS does not match this node: %w", err)
@@ -70,15 +71,13 @@ func (c Config) checkCertificate(id string) error {
 
 // boundHost returns the IP address that a node advertises if it binds a name or
 // every interface, or "" if that is not known yet.
-func (c Config) boundHost(host string) string {
+func (c Config) boundHost(id, host string) string {
 	if host != "" && !isUnspecified(host) {
 		if addr, err := net.ResolveIPAddr("ip", host); err == nil {
 			return addr.IP.String()
 		}
-	} else if local, ok := c.Network.(interface{ LocalAddrs() ([]netip.Addr, error) }); ok {
-		if addrs, _ := local.LocalAddrs(); len(addrs) > 0 {
-			return addrs[0].String()
-		}
+	} else if r := advertise.Inspect(c.Network, c.Join, nil); len(r.Local) > 0 {
+		return cmp.Or(c.chooseAddress(r, id, netip.Addr{}), r.Local[0]).String()
 	}
 	return ""
 }

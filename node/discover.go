@@ -241,6 +241,7 @@ func (m *membership) candidates(ctx context.Context) []string {
 	if m.noteErr(answer.err); answer.err != nil {
 		m.logLimited("lookup", "join name does not resolve", "err", answer.err)
 	}
+	m.n.checkAddress() // before the peers in the answer learn this node's address
 	known := m.n.book.Addrs(m.n.ident.ID)
 	if m.n.ident.ClusterID() != "" || m.sawCluster.Load() { // a bootstrap needs to see all peers
 		known = sample(known, maxDiscoverPeers)
@@ -277,6 +278,9 @@ func (m *membership) handleDiscover(ctx context.Context, peer transport.Identity
 		for _, p := range q.Known {
 			m.n.book.Learn(p.NodeId, p.Addr, 0)
 		}
+	}
+	if len(m.n.raft.Servers()) <= 1 {
+		m.n.checkAddress() // the caller may be the first peer that this node learns of
 	}
 	reply := &nodepb.DiscoverReply{Self: m.self(), Known: m.recent(), AbsentMs: m.absences.Report(time.Now())}
 	if q.Self.ClusterId == "" && reply.Self.ClusterId != "" {

@@ -90,7 +90,7 @@ func (m *membership) resume(ctx context.Context) (err error) {
 // attempt makes one round: it discovers peers, and then joins or bootstraps.
 func (m *membership) attempt(ctx context.Context) error {
 	m.discover(m.staying)
-	if m.n.ident.ClusterID() != "" || m.n.Healthy() != nil { // discovery may have met a member with this node's ID
+	if m.n.ident.ClusterID() != "" || m.n.stopErr() != nil { // discovery may have met a member with this node's ID
 		return nil
 	}
 	peers := recovery.WithoutSuperseded(m.recent())
@@ -255,9 +255,9 @@ func (m *membership) joinRequest() *nodepb.JoinRequest {
 
 // stayConnected rediscovers and rejoins the cluster whenever no leader is known. All addresses
 // may have changed, or the node may have been removed.
-func (m *membership) stayConnected(ctx context.Context) error {
+func (m *membership) stayConnected(ctx context.Context) {
 	memberSince := time.Now()
-	m.discover(ctx) // announces this start's address
+	m.discover(ctx) // announces this node's address
 	wait := joinWaitMin
 	for {
 		changed := m.n.raft.Changed()
@@ -266,13 +266,13 @@ func (m *membership) stayConnected(ctx context.Context) error {
 			select {
 			case <-changed:
 			case <-ctx.Done():
-				return nil
+				return
 			}
 			continue
 		}
 		// Give an election in progress time to finish.
 		if syncutil.Sleep(ctx, 2*m.n.cfg.Timing.RaftTimeout+wait/2+rand.N(wait)) != nil {
-			return nil
+			return
 		}
 		wait = min(2*wait, joinWaitMax)
 		if m.n.raft.Leader() == "" && m.n.rivals.lost.Load() == nil {

@@ -21,9 +21,16 @@ type joinAnswer struct {
 	partial error    // of a lookup that may hide running replicas
 }
 
+// slowLookupTimeout replaces discoverTimeout for a new node whose lookups have timed out.
+const slowLookupTimeout = 20 * time.Second
+
 // resolveJoin resolves the join names, and remembers the answer unless it is empty.
 func (m *membership) resolveJoin(ctx context.Context) (answer joinAnswer) {
-	ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
+	timeout, began := discoverTimeout, time.Now()
+	if m.slowDNS.Load() && m.n.ident.ClusterID() == "" { // a member has stored addresses to go on with
+		timeout = slowLookupTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var outage error // a failure other than that the name does not exist
 	for _, one := range each(m.n.cfg.Join, func(name string) joinAnswer {
@@ -38,6 +45,9 @@ func (m *membership) resolveJoin(ctx context.Context) (answer joinAnswer) {
 		} else if e, ok := errors.AsType[*net.DNSError](one.err); !ok || !e.IsNotFound {
 			outage = cmp.Or(outage, one.err)
 		}
+	}
+	if outage != nil && time.Since(began) >= discoverTimeout {
+		m.slowDNS.Store(true)
 	}
 	if answer.addrs = distinct(answer.addrs); len(answer.addrs) > 0 {
 		m.joinAnswer.Store(&answer)

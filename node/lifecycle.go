@@ -89,7 +89,7 @@ func (n *Node) waitForExit(ctx context.Context) (killed bool, err error) {
 	})
 	select {
 	case <-left:
-		return false, n.Healthy()
+		return false, n.stopErr()
 	case err = <-n.life.failed:
 	case <-n.cfg.hooks.Kill:
 	}
@@ -163,7 +163,7 @@ func (n *Node) awaitRuns(giveUp <-chan struct{}) bool {
 // locally and its work stops, and waits for the runs to return.
 func (n *Node) stopAfterFailure() {
 	n.markClosing()
-	n.setReady(n.Healthy())
+	n.setReady(n.stopErr())
 	_ = n.raft.Stop()
 	_ = n.unbind()
 	n.awaitRuns(n.cfg.hooks.Kill)

@@ -19,30 +19,36 @@ func (n *Node) clientConfig() transport.Config {
 	}
 }
 
-// bind starts listening. It retries while the port is in use or a name does not resolve.
+// bind starts listening. It retries while the port is in use, a name does not resolve, or the
+// machine has no address yet.
 func (n *Node) bind(ctx context.Context) error {
 	if err := n.awaitAdvertise(ctx); err != nil {
 		return err
 	}
 	cfg := n.clientConfig()
-	cfg.Bind, cfg.Advertise, cfg.Insecure = n.cfg.Bind, n.cfg.Advertise, n.cfg.Insecure
+	cfg.Bind, cfg.Insecure = n.cfg.Bind, n.cfg.Insecure
 	cfg.Admit, cfg.Answered, cfg.Logger = n.admitUnique, afterResponse(n.cfg.hooks), n.log
 	cfg.Refused = func(e *transport.RefusedError) {
 		n.noteWrongSecret(e)
 		n.handleRefusal(e)
 	}
+	began := time.Now()
 	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 5*time.Second) {
+		var awaitRoute bool
+		cfg.Advertise, awaitRoute = n.firstAddress(ctx)
 		t, err := transport.Listen(cfg)
 		if err == nil {
 			n.trans.Store(t)
 			n.book.Learn(n.ident.ID, t.AdvertiseAddr(), n.ident.Boot())
 			return nil
 		}
-		if _, unresolved := errors.AsType[*net.DNSError](err); !unresolved && !retryBind(err) {
+		if _, unresolved := errors.AsType[*net.DNSError](err); !unresolved && !awaitRoute && !retryBind(err) {
 			return err
 		}
 		n.setReady(fsm.Errorf(fsm.CodeNotReady, "cannot listen on %s yet: %v", n.cfg.Bind, err))
-		if n.members.logLimiter.Allow("bind") {
+		if due := n.members.logLimiter.Allow("bind"); due && awaitRoute {
+			n.log.Log(ctx, warnIf(time.Since(began) > advertiseGrace), "waiting for a route to a join address: set --advertise if this persists", "err", err)
+		} else if due {
 			n.log.Warn("cannot listen, retrying: stop the process that uses the address or set another bind address", "addr", n.cfg.Bind, "err", err)
 			if err := n.checkOwnID(ctx, n.cfg.Bind); err != nil {
 				return err

@@ -31,6 +31,7 @@ type membership struct {
 	joined     atomic.Bool                // the node has joined during this start
 	admitter   atomic.Value               // ID of the leader that admitted it
 	sawCluster atomic.Bool                // a peer has reported that it belongs to a cluster
+	slowDNS    atomic.Bool                // a lookup of the join names has timed out
 	joinAnswer atomic.Pointer[joinAnswer] // the latest; never nil
 
 	staying     context.Context // cancelled by stopJoining
@@ -80,23 +81,40 @@ func (m *membership) run(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
-	g, err := gossip.Start(n.trans.Load(), n.ident.ID, n.ident.ClusterID(), n.secureGossip, gossip.Meta{
-		Boot: n.ident.Boot(), Version: n.version(), Addr: n.advertised(), Zone: n.cfg.Zone, API: n.cfg.APIAddr, SameUser: n.cfg.sameUserOnly(),
-	}, n.report, n.book.Learn, &n.metrics.gossipFailures, n.log)
+	for at := n.nextGossipAddress(ctx, gossipAddress{}); err == nil && ctx.Err() == nil; {
+		at, err = m.runAt(ctx, at)
+	}
+	return err
+}
+
+// runAt runs gossip and keeps the node connected until its address changes, and returns the new
+// address. Memberlist cannot change the address of a running node.
+func (m *membership) runAt(ctx context.Context, at gossipAddress) (gossipAddress, error) {
+	n := m.n
+	_ = m.stopGossip() // that of the former address; it never fails
+	g, err := gossip.Start(n.trans.Load(), gossip.Config{
+		ID: n.ident.ID, Label: n.ident.ClusterID(), IP: at.ip, Secure: n.secureGossip,
+		Report: n.report, Book: n.book, Failures: &n.metrics.gossipFailures, Log: n.log,
+	}, gossip.Meta{
+		Boot: n.ident.Boot(), Version: n.version(), Addr: at.addr, Zone: n.cfg.Zone, API: n.cfg.APIAddr, SameUser: n.cfg.sameUserOnly(),
+	})
 	if err != nil {
-		return err
+		return at, err
 	}
 	m.mu.Lock()
 	m.gossip = g
 	m.mu.Unlock()
 	m.changes.Send()
 	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	wg.Go(func() { _ = g.Rejoin(ctx, m.missing) })
+	wg.Go(func() { g.ConfirmDeaths(ctx, m.lookup) })
 	wg.Go(func() { m.forwardGossipChanges(ctx, g) })
 	wg.Go(func() { m.prune(ctx, g) })
-	err = m.stayConnected(ctx)
-	wg.Wait()
-	return err
+	wg.Go(func() { m.stayConnected(ctx) })
+	return n.nextGossipAddress(ctx, at), nil
 }
 
 // forwardGossipChanges passes gossip's changes on to m.changes, coalescing bursts.

@@ -78,6 +78,7 @@ func newMetrics(n *Node) *metrics {
 	m.reg.MustRegister(
 		m.mismatches, m.singletonFailures,
 		gossipFailureCounter("packet", &m.gossipFailures.Packets),
+		gossipFailureCounter("probe", &m.gossipFailures.Probes),
 		gossipFailureCounter("stream", &m.gossipFailures.Streams),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "miw_snapshot_failures_total", Help: "Snapshots that could not be written, or that disappeared from the disk.",
@@ -104,7 +105,7 @@ func newMetrics(n *Node) *metrics {
 
 func gossipFailureCounter(kind string, count *atomic.Uint64) prometheus.Collector {
 	return prometheus.NewCounterFunc(prometheus.CounterOpts{
-		Name: "miw_gossip_send_failures_total", Help: "Gossip packets that could not be sent, and gossip streams that could not be opened.",
+		Name: "miw_gossip_send_failures_total", Help: "Gossip packets that could not be sent, streams that could not be opened, and probes that needed TCP because UDP is blocked.",
 		ConstLabels: prometheus.Labels{"kind": kind},
 	}, func() float64 { return float64(count.Load()) })
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,6 +57,7 @@ type Node struct {
 	mismatches checksum.Mismatches
 	snapshots  raftstore.SnapshotHealth
 	attention  attentionState
+	address    addressState
 
 	// Set by Run.
 	trans atomic.Pointer[transport.Transport]
@@ -241,6 +243,7 @@ func (n *Node) components(bg *background) []component {
 			bg.run("snapshots", n.watchSnapshots)
 			bg.run("replica comparison", n.compareReplicas)
 			bg.run("address book", func(ctx context.Context) error { return n.book.Run(ctx, n.raft.CurrentServers) })
+			bg.run("address", n.watchAddress)
 			bg.run("clocks", n.clusterClock.Run)
 			bg.run("lease service", n.lease.Run)
 			bg.run("leadership", n.watchLeadership)
@@ -323,7 +326,7 @@ func (n *Node) logListening() {
 	if cluster == "" {
 		msg, cluster = "node is listening and looking for a cluster to join or bootstrap", "none yet"
 	}
-	n.log.Info(msg, "addr", n.Addr(), "cluster", cluster, "instance", n.ident.InstanceID, "boot", n.ident.Boot(), "dir", n.cfg.DataDir)
+	n.log.Info(msg, "addr", n.Addr(), "advertise", n.advertised(), "cluster", cluster, "instance", n.ident.InstanceID, "boot", n.ident.Boot(), "dir", n.cfg.DataDir)
 	for _, w := range slices.Concat(n.accessWarnings(), n.rivals.warnings(), n.lifecycleWarnings()) {
 		n.log.Warn(w)
 	}
@@ -409,8 +412,17 @@ func (n *Node) fail(err error) {
 	}
 }
 
-// Healthy returns nil unless the node has failed or stopped.
+// Healthy returns nil unless the node has failed or stopped, or its peers cannot reach it because
+// the machine has lost its address.
 func (n *Node) Healthy() error {
+	if err := n.addressErr(); err != nil && len(n.raft.Servers()) != 1 {
+		return cmp.Or(n.stopErr(), err)
+	}
+	return n.stopErr()
+}
+
+// stopErr returns nil unless the node has failed or stopped.
+func (n *Node) stopErr() error {
 	n.life.mu.Lock()
 	defer n.life.mu.Unlock()
 	switch {

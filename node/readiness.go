@@ -32,13 +32,13 @@ func (n *Node) ReadyErr() error {
 	n.life.mu.Lock()
 	err := n.life.unready
 	n.life.mu.Unlock()
-	if n.Healthy() == nil {
+	if n.stopErr() == nil {
 		if cause := cmp.Or(n.disk.State().WriteErr(), n.snapshots.LostErr()); cause != nil {
 			return fsm.Errorf(fsm.CodeNotReady, "%v", cause)
 		}
 		err = cmp.Or(n.leaderMismatch(), err)
 	}
-	if errors.Is(err, errNoLeader) || n.rivals.lost.Load() != nil && n.Healthy() == nil {
+	if errors.Is(err, errNoLeader) || n.rivals.lost.Load() != nil && n.stopErr() == nil {
 		return n.noLeaderError(fsm.CodeNotReady, "")
 	}
 	if err != nil && (n.rivals.holding.Load() || n.rivals.unresolved() != nil) {

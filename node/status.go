@@ -113,7 +113,7 @@ func (n *Node) Status() Status {
 // Warnings describes problems that need attention although the node still works,
 // such as a slow or nearly full disk. It never blocks.
 func (n *Node) Warnings() []string {
-	return slices.Concat(n.accessWarnings(), n.disk.State().Warnings(), n.snapshots.Warnings(), n.clockWarnings(), n.grantBarWarnings(), budgetWarnings(n.View().Usage()), n.rivals.warnings(), n.lifecycleWarnings())
+	return slices.Concat(n.accessWarnings(), n.networkWarnings(), n.disk.State().Warnings(), n.snapshots.Warnings(), n.clockWarnings(), n.grantBarWarnings(), budgetWarnings(n.View().Usage()), n.rivals.warnings(), n.lifecycleWarnings())
 }
 
 // role returns the node's current raft role.
@@ -217,7 +217,7 @@ func (n *Node) whyNoLeader() (string, errdetail.Reason) {
 	if why := n.rivals.lossReason(); why != "" {
 		return why, errdetail.LostToRival
 	}
-	if err := cmp.Or(n.wrongSecret(), n.members.refused()); err != nil {
+	if err := cmp.Or(n.addressErr(), n.wrongSecret(), n.members.refused()); err != nil {
 		return "no leader is known: " + err.Error(), ""
 	}
 	if why := n.idConflictReason(); why != "" {

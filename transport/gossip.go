@@ -70,7 +70,7 @@ func (t *Transport) readPackets() {
 // port. A name that does not resolve is retried until the Transport closes.
 func (g *gossipLayer) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
 	t := g.layer.t
-	host, p, err := net.SplitHostPort(t.advertise)
+	host, p, err := net.SplitHostPort(t.AdvertiseAddr())
 	if err != nil {
 		return nil, 0, fmt.Errorf("advertised address: %w", err)
 	}

@@ -338,6 +338,9 @@ func (t *Transport) checkPeer(kind Kind, self, peer handshakeInfo, cert *tls.Con
 	if outdated { // streams of the previous incarnation are dead, even if they still look open
 		t.closeStreams(func(s *stream) bool { return s.peer.NodeID == peer.id.NodeID && s.peer.Boot < peer.id.Boot })
 	}
+	t.closeStreams(func(s *stream) bool { // so are those to an address that the process has given up
+		return s.peer.NodeID == peer.id.NodeID && s.peer.Nonce == peer.id.Nonce && s.peer.Addr != peer.id.Addr && sameHost(s.RemoteAddr(), s.peer.Addr)
+	})
 	return nil
 }
 

@@ -19,7 +19,7 @@ import (
 type Transport struct {
 	cfg       Config
 	log       *slog.Logger
-	advertise string
+	advertise atomic.Value  // host:port
 	auth      authenticator // nil without TLS
 	listener  net.Listener
 	packets   net.PacketConn
@@ -73,7 +73,7 @@ func NewClient(cfg Config) (*Transport, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.advertise = t.cfg.Identity().Addr
+	t.advertise.Store(t.cfg.Identity().Addr)
 	return t, nil
 }
 
@@ -112,7 +112,7 @@ func (t *Transport) resolveAdvertiseAddr() error {
 		if p == "0" {
 			p = port
 		}
-		t.advertise = net.JoinHostPort(host, p)
+		t.advertise.Store(net.JoinHostPort(host, p))
 	} else {
 		host, _, err := net.SplitHostPort(t.listener.Addr().String())
 		if err != nil {
@@ -123,14 +123,14 @@ func (t *Transport) resolveAdvertiseAddr() error {
 				return err
 			}
 		}
-		t.advertise = net.JoinHostPort(host, port)
+		t.advertise.Store(net.JoinHostPort(host, port))
 	}
 	if t.cfg.TLS != nil {
-		files, id, addr := t.cfg.TLS, t.cfg.Identity().NodeID, t.advertise
-		if err := files.CheckName(id, addr); err != nil {
+		files, id := t.cfg.TLS, t.cfg.Identity().NodeID
+		if err := files.CheckName(id, t.AdvertiseAddr()); err != nil {
 			return fieldError("TLS", "the certificate does not match this node: %w", err)
 		}
-		files.reloader().Require(func(c *credential.Certificate) error { return files.checkName(c.Pair.Leaf, id, addr) })
+		files.reloader().Require(func(c *credential.Certificate) error { return files.checkName(c.Pair.Leaf, id, t.AdvertiseAddr()) })
 	}
 	return nil
 }
@@ -155,13 +155,38 @@ func (t *Transport) Addr() string {
 }
 
 // AdvertiseAddr returns the host:port at which other nodes reach this node.
-func (t *Transport) AdvertiseAddr() string { return t.advertise }
+func (t *Transport) AdvertiseAddr() string { return t.advertise.Load().(string) }
+
+// SetAdvertiseHost changes the host of the advertised address, and closes the streams that use
+// the former one. It fails if the certificate does not allow the host. Gossip must be restarted
+// to spread the new address.
+func (t *Transport) SetAdvertiseHost(host string) error {
+	former := t.AdvertiseAddr()
+	_, port, err := net.SplitHostPort(former)
+	addr := net.JoinHostPort(host, port)
+	if err == nil && t.cfg.TLS != nil {
+		err = t.cfg.TLS.CheckName(t.cfg.Identity().NodeID, addr)
+	}
+	if err != nil || addr == former {
+		return err
+	}
+	t.advertise.Store(addr)
+	t.spawn(func() { t.closeStreams(func(s *stream) bool { return sameHost(s.LocalAddr(), former) }) })
+	return nil
+}
+
+// sameHost reports whether a socket's address has the host of addr.
+func sameHost(socket net.Addr, addr string) bool {
+	a, _, _ := net.SplitHostPort(socket.String())
+	b, _, _ := net.SplitHostPort(addr)
+	return a == b
+}
 
 // self returns this node's current handshake information.
 func (t *Transport) self() handshakeInfo {
 	id := t.cfg.Identity()
 	if id.Addr == "" {
-		id.Addr = t.advertise
+		id.Addr = t.AdvertiseAddr()
 	}
 	g := handshakeInfo{id: id}
 	for _, key := range t.cfg.gossipKeys() {

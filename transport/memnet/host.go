@@ -151,7 +151,7 @@ func (h *Host) Listen(addr string) (net.Listener, net.PacketConn, error) {
 		return fail(os.NewSyscallError("bind", syscall.EADDRINUSE))
 	}
 	at := netip.AddrPortFrom(ip, p)
-	l := &listener{host: h, at: at}
+	l := &listener{host: h, at: at, anyIP: name == "" || net.ParseIP(name).IsUnspecified()}
 	s := &socket{host: h, at: at, readDeadline: never}
 	h.listeners[at] = l
 	h.sockets[at] = s

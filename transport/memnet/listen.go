@@ -1,6 +1,7 @@
 package memnet
 
 import (
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -15,6 +16,7 @@ const backlogSize = 128
 type listener struct {
 	host    *Host
 	at      netip.AddrPort
+	anyIP   bool          // it and its socket also receive at the addresses that SetAddr gives the host
 	backlog []pendingConn // ordered by arrival time
 	closed  bool
 	waiter  waiter
@@ -67,7 +69,7 @@ func (l *listener) shut(now instant) {
 		return
 	}
 	l.closed = true
-	delete(l.host.listeners, l.at)
+	maps.DeleteFunc(l.host.listeners, func(_ netip.AddrPort, other *listener) bool { return other == l })
 	for _, c := range l.backlog {
 		c.e.crash(now)
 	}
@@ -216,7 +218,7 @@ func (s *socket) shut() {
 		return
 	}
 	s.closed = true
-	delete(s.host.sockets, s.at)
+	maps.DeleteFunc(s.host.sockets, func(_ netip.AddrPort, other *socket) bool { return other == s })
 	s.queue = nil
 	s.waiter.notify()
 }

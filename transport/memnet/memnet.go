@@ -163,7 +163,7 @@ func (n *Net) machine(name string) *machine {
 }
 
 // SetAddr changes the IP address that host binds and dials from. Open connections are not
-// affected.
+// affected, and what is bound to an unspecified address receives at the new one.
 func (n *Net) SetAddr(host, ip string) {
 	a, err := netip.ParseAddr(ip)
 	if err != nil {
@@ -178,6 +178,13 @@ func (n *Net) SetAddr(host, ip string) {
 	delete(n.byIP, p.ip)
 	p.ip = a
 	n.byIP[a] = p
+	if h := p.current; h != nil {
+		for _, l := range h.listeners {
+			if at := netip.AddrPortFrom(a, l.at.Port()); l.anyIP && h.sockets[l.at] != nil {
+				h.listeners[at], h.sockets[at] = l, h.sockets[l.at]
+			}
+		}
+	}
 }
 
 // SetName makes Lookup resolve name to addrs: IP addresses for a DNS name, or host:port pairs

@@ -8,10 +8,10 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// SendFailures counts what gossip could not send. A packet that is lost after it was sent is
-// not counted.
+// SendFailures counts what gossip could not send. Occasional packet loss is not counted.
 type SendFailures struct {
 	Packets atomic.Uint64 // packets that the network refused
+	Probes  atomic.Uint64 // probes that needed TCP while UDP counts as blocked
 	Streams atomic.Uint64 // streams whose dial or handshake failed
 }
 

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/logging"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -26,6 +28,7 @@ const (
 	gossipProbeInterval  = 500 * time.Millisecond
 	gossipProbeTimeout   = 200 * time.Millisecond
 	gossipInterval       = 500 * time.Millisecond
+	gossipTCPTimeout     = 2 * time.Second
 	gossipSuspicion      = 4
 	gossipSuspicionMax   = 3
 	gossipReclaim        = time.Millisecond // a dead node may return at a new address at once
@@ -37,11 +40,13 @@ const (
 // Gossip spreads node addresses and detects silent nodes. Its results are only hints: no lease
 // moves and no vote is granted or revoked because of them.
 type Gossip struct {
-	list   *memberlist.Memberlist
-	id     string
-	self   Meta
-	report func() Report
-	learn  func(id, addr string, boot uint64)
+	list *memberlist.Memberlist
+	cfg  Config
+	self Meta
+
+	// running holds one value, which Leave borrows and Stop takes before it closes the channel.
+	// Memberlist panics if it leaves after a shutdown.
+	running chan struct{}
 
 	mu        sync.Mutex
 	seen      map[string]Member
@@ -68,6 +73,10 @@ type Member struct {
 	State  string // "alive", "dead" or "left"
 	at     *net.UDPAddr
 	status Status
+	tcp    tcpProbes
+
+	movedAt time.Time // when at last changed
+	doubt   time.Time // when memberlist declared it dead, until ConfirmDeaths has decided
 }
 
 var (
@@ -75,28 +84,40 @@ var (
 	_ memberlist.EventDelegate = (*Gossip)(nil)
 )
 
-// Start starts gossip on t. Packets with a different label are ignored. secure sets up
-// encryption in the memberlist configuration. report describes this node, and learn is called
-// with the address of each live node. Neither may block. Failed sends are counted in failures.
-func Start(t *transport.Transport, id, label string, secure func(*memberlist.Config), meta Meta, report func() Report, learn func(id, addr string, boot uint64), failures *SendFailures, l *slog.Logger) (*Gossip, error) {
-	g := &Gossip{id: id, self: meta, report: report, learn: learn, seen: make(map[string]Member)}
+// Config connects gossip to its node.
+type Config struct {
+	ID       string
+	Label    string                   // packets with another label are ignored
+	IP       netip.Addr               // where peers send packets
+	Secure   func(*memberlist.Config) // sets up encryption
+	Report   func() Report            // describes this node, and must not block
+	Book     *datadir.AddressBook     // receives the address of each live node
+	Failures *SendFailures
+	Log      *slog.Logger
+}
+
+// Start starts gossip on t, and publishes meta.
+func Start(t *transport.Transport, c Config, meta Meta) (*Gossip, error) {
+	g := &Gossip{cfg: c, self: meta, seen: make(map[string]Member), running: make(chan struct{}, 1)}
+	g.running <- struct{}{}
 	if n := len(g.NodeMeta(memberlist.MetaMaxSize)); n == 0 {
 		return nil, fmt.Errorf("zone and addresses exceed the gossip metadata limit of %d bytes", memberlist.MetaMaxSize)
 	}
 	cfg := memberlist.DefaultLANConfig()
-	cfg.Name, cfg.Label = id, label
-	cfg.Transport = countingTransport{t.Gossip(), failures}
-	cfg.AdvertiseAddr, cfg.AdvertisePort = "", 0 // supplied by the transport
-	secure(cfg)
+	cfg.Name, cfg.Label = c.ID, c.Label
+	cfg.Transport = countingTransport{t.Gossip(), c.Failures}
+	cfg.AdvertiseAddr, cfg.AdvertisePort = c.IP.String(), 0 // the transport supplies the port
+	c.Secure(cfg)
 	cfg.GossipVerifyIncoming, cfg.GossipVerifyOutgoing = true, true
 	cfg.EnableCompression = false
 	cfg.ProbeInterval, cfg.ProbeTimeout = gossipProbeInterval, gossipProbeTimeout
 	cfg.GossipInterval = gossipInterval
 	cfg.SuspicionMult, cfg.SuspicionMaxTimeoutMult = gossipSuspicion, gossipSuspicionMax
 	cfg.DeadNodeReclaimTime = gossipReclaim
-	cfg.TCPTimeout = 2 * time.Second
+	cfg.TCPTimeout = gossipTCPTimeout
 	cfg.Delegate, cfg.Events, cfg.Ping = g, g, g
-	cfg.Logger = logging.NewGossipLogger(l)
+	cfg.Logger = logging.NewGossipLogger(c.Log)
+	cfg.Logger.SetOutput(probeLog{g, cfg.Logger.Writer()})
 	cfg.LogOutput = nil
 	list, err := memberlist.Create(cfg)
 	if err != nil {
@@ -145,14 +166,21 @@ func (g *Gossip) record(n *memberlist.Node, state string) {
 	}
 	at := &net.UDPAddr{IP: slices.Clone(n.Addr), Port: int(n.Port)} // copied, because memberlist may modify n at any time
 	g.mu.Lock()
-	m := Member{Meta: meta, State: state, at: at}
-	if old := g.seen[n.Name]; old.Meta.Boot == meta.Boot { // a restart may change the release
+	old := g.seen[n.Name]
+	m := Member{Meta: meta, State: state, at: at, movedAt: old.movedAt}
+	if old.Meta.Boot == meta.Boot { // a restart may change the release
 		m.status = old.status
+	}
+	if old.at != nil && old.at.String() != at.String() {
+		m.movedAt = time.Now()
+	}
+	if state == "dead" && g.hasMoved(n.Name, m) {
+		m.State, m.doubt = "alive", time.Now()
 	}
 	g.seen[n.Name] = m
 	g.mu.Unlock()
 	if state == "alive" {
-		g.learn(n.Name, meta.Addr, meta.Boot)
+		g.cfg.Book.Learn(n.Name, meta.Addr, meta.Boot)
 	}
 	g.Changes.Send()
 }
@@ -217,13 +245,17 @@ func (g *Gossip) Rejoin(ctx context.Context, missing func(context.Context) []str
 
 // Leave announces that this node is shutting down deliberately.
 func (g *Gossip) Leave() {
+	if _, ok := <-g.running; !ok {
+		return
+	}
+	defer func() { g.running <- struct{}{} }()
 	g.mu.Lock()
 	g.self.Leaving = true
 	g.mu.Unlock()
 	ctx, cancel := context.WithCancel(context.Background())
 	var pushes sync.WaitGroup
 	for name, m := range g.Members() {
-		if name != g.id && m.State == "alive" {
+		if name != g.cfg.ID && m.State == "alive" {
 			pushes.Go(func() { g.push(ctx, name, m.at) })
 		}
 	}
@@ -245,4 +277,9 @@ func (g *Gossip) push(ctx context.Context, name string, at *net.UDPAddr) {
 }
 
 // Stop shuts gossip down without announcing it.
-func (g *Gossip) Stop() { _ = g.list.Shutdown() }
+func (g *Gossip) Stop() {
+	if _, ok := <-g.running; ok {
+		_ = g.list.Shutdown()
+		close(g.running)
+	}
+}

@@ -48,13 +48,13 @@ var _ memberlist.PingDelegate = (*Gossip)(nil)
 
 // AckPayload implements memberlist.PingDelegate.
 func (g *Gossip) AckPayload() []byte {
-	b, _ := json.Marshal(g.report().bounded()) // strings and numbers always encode
+	b, _ := json.Marshal(g.cfg.Report().bounded()) // strings and numbers always encode
 	return b
 }
 
 // NotifyPingComplete implements memberlist.PingDelegate.
 func (g *Gossip) NotifyPingComplete(n *memberlist.Node, _ time.Duration, payload []byte) {
-	own, now := g.report(), time.Now()
+	own, now := g.cfg.Report(), time.Now()
 	var peer Report
 	err := json.Unmarshal(payload, &peer)
 	g.mu.Lock()
@@ -64,7 +64,7 @@ func (g *Gossip) NotifyPingComplete(n *memberlist.Node, _ time.Duration, payload
 	if !ok {
 		return
 	}
-	m.status = Status{}
+	m.status, m.tcp = Status{}, tcpProbes{}
 	if err == nil {
 		m.status = g.revisions.status(peer.bounded(), now)
 		g.revisions = g.revisions.add(peer, now)
@@ -72,22 +72,25 @@ func (g *Gossip) NotifyPingComplete(n *memberlist.Node, _ time.Duration, payload
 	g.seen[n.Name] = m
 }
 
+// maxProbeAge is the longest time between two probes of one node. Each round probes every node
+// once, in a new order, so they can be almost two rounds apart. Called with g.mu held.
+func (g *Gossip) maxProbeAge() time.Duration {
+	return lagWindow + 2*time.Duration(len(g.seen))*gossipProbeInterval
+}
+
 // Statuses returns the status of each known node by ID. It is zero for a node that has not
 // reported since it started. A node that is dead, or whose report is overdue, has no lag.
 func (g *Gossip) Statuses() map[string]Status {
-	own, now := g.report(), time.Now()
+	own, now := g.cfg.Report(), time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	// Each round probes every node once, in a new order, so two probes of one node can be
-	// almost two rounds apart.
-	maxAge := lagWindow + 2*time.Duration(len(g.seen))*gossipProbeInterval
 	all := make(map[string]Status, len(g.seen))
 	for id, m := range g.seen {
-		if m.State != "alive" || now.Sub(m.status.at) > maxAge {
+		if m.State != "alive" || now.Sub(m.status.at) > g.maxProbeAge() {
 			m.status.Lag, m.status.LagKnown = 0, false
 		}
 		all[id] = m.status
 	}
-	all[g.id] = g.revisions.status(own.bounded(), now)
+	all[g.cfg.ID] = g.revisions.status(own.bounded(), now)
 	return all
 }

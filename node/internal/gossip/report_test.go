@@ -8,15 +8,20 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/miwnode/miwnode/node/internal/datadir"
 )
 
 // withPeer returns the gossip state of a node at revision 100 that knows one peer and has
 // probed it a moment ago.
-func withPeer() (*Gossip, *memberlist.Node) {
-	g := &Gossip{
-		id: "self", seen: map[string]Member{}, learn: func(string, string, uint64) {},
-		report: func() Report { return Report{Revision: 100, Current: true} },
+func withPeer(t *testing.T) (*Gossip, *memberlist.Node) {
+	book, err := datadir.OpenAddressBook(&datadir.Dir{Root: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
 	}
+	g := &Gossip{seen: map[string]Member{}, cfg: Config{
+		ID: "self", Book: book, Report: func() Report { return Report{Revision: 100, Current: true} },
+	}}
 	peer := &memberlist.Node{Name: "peer", Meta: []byte(`{"b":1,"a":"peer:7400"}`)}
 	g.NotifyJoin(peer)
 	g.NotifyPingComplete(peer, 0, nil)
@@ -40,7 +45,7 @@ func TestStatuses_Payloads(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				g, peer := withPeer()
+				g, peer := withPeer(t)
 				g.NotifyPingComplete(peer, 0, []byte(tt.payload))
 				if s := g.Statuses()["peer"]; s.Report != tt.want || s.LagKnown != tt.known || tt.known && s.Lag != 10 {
 					t.Errorf("got %+v, want %+v and lag known: %v", s, tt.want, tt.known)
@@ -67,7 +72,7 @@ func TestStatuses_AfterReport(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				g, peer := withPeer()
+				g, peer := withPeer(t)
 				g.NotifyPingComplete(peer, 0, []byte(`{"r":90,"v":"v1"}`))
 				tt.then(g, peer)
 				if s := g.Statuses()["peer"]; s.Release != tt.release || s.LagKnown != tt.known {
@@ -80,7 +85,7 @@ func TestStatuses_AfterReport(t *testing.T) {
 
 // An acknowledgement must fit in one packet, whatever the release string.
 func TestAckPayload_Bounded(t *testing.T) {
-	g := &Gossip{report: func() Report { return Report{Release: strings.Repeat("<", 2000)} }}
+	g := &Gossip{cfg: Config{Report: func() Report { return Report{Release: strings.Repeat("<", 2000)} }}}
 	payload := g.AckPayload()
 	var r Report
 	if err := json.Unmarshal(payload, &r); err != nil || len(payload) > 512 || r.Release != strings.Repeat("<", 64) {

@@ -1,0 +1,63 @@
+package gossip
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/syncutil"
+)
+
+// Memberlist accepts a new address for a member only after it has declared the member dead, and
+// that message can still arrive after the new address. So a member that has moved counts as dead
+// only if it does not respond at its new address either.
+const (
+	moveMemory   = 30 * time.Second // memberlist gossips about a dead node for this long
+	confirmTries = 3
+)
+
+// hasMoved reports whether the news of a member's death may concern its former address.
+func (g *Gossip) hasMoved(id string, m Member) bool {
+	known, ok := g.cfg.Book.Lookup(id)
+	newer := known.Boot > m.Meta.Boot || known.Boot == m.Meta.Boot && known.Addr != m.Meta.Addr
+	return ok && (newer || time.Since(m.movedAt) < moveMemory)
+}
+
+// ConfirmDeaths decides about the members that are in doubt, until ctx is done. lookup resolves
+// advertised names.
+func (g *Gossip) ConfirmDeaths(ctx context.Context, lookup func(context.Context, ...string) []string) {
+	for ctx.Err() == nil {
+		changed := g.Changes.Wait()
+		var wg sync.WaitGroup
+		for id, m := range g.Members() {
+			if !m.doubt.IsZero() {
+				wg.Go(func() { g.confirmDeath(ctx, id, m.doubt, lookup) })
+			}
+		}
+		wg.Wait()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// confirmDeath exchanges state with the member at its latest address. A live member learns of its
+// supposed death in one exchange and refutes it in the next, which ends the doubt.
+func (g *Gossip) confirmDeath(ctx context.Context, id string, doubt time.Time, lookup func(context.Context, ...string) []string) {
+	ctx, cancel := context.WithTimeout(ctx, gossipTCPTimeout)
+	defer cancel()
+	for try := 0; try < confirmTries && g.Members()[id].doubt.Equal(doubt); try++ {
+		known, _ := g.cfg.Book.Lookup(id)
+		if reached, _ := g.list.Join(lookup(ctx, known.Addr)); reached == 0 || syncutil.Sleep(ctx, gossipProbeTimeout) != nil {
+			break
+		}
+	}
+	g.mu.Lock()
+	if m := g.seen[id]; m.doubt.Equal(doubt) {
+		m.State, m.doubt = "dead", time.Time{}
+		g.seen[id] = m
+	}
+	g.mu.Unlock()
+	g.Changes.Send()
+}
