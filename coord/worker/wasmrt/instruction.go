@@ -57,6 +57,7 @@ const (
 const (
 	emptyBlock  = 0x40
 	typeFuncref = 0x70
+	typeI64     = 0x7e
 	typeI32     = 0x7f
 )
 

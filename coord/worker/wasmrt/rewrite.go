@@ -42,7 +42,7 @@ func (s shape) rewrite(module []byte, cfg Config) ([]byte, error) {
 	return out, nil
 }
 
-// codeSection returns the content of the code section with checkpoints.
+// codeSection returns the content of the code section with checkpoints and without remainders.
 func (s shape) codeSection(p *instrumenter, maxModule uint64) ([]byte, error) {
 	// A larger MaxModule raises the limits on compilation. A smaller one does not lower them.
 	scale := min(max(maxModule, DefaultMaxModule), maxMemory)
@@ -50,7 +50,10 @@ func (s shape) codeSection(p *instrumenter, maxModule uint64) ([]byte, error) {
 	values := uint64(0)
 	for i, body := range s.bodies {
 		index := s.importedFunctions + uint64(i)
-		code, err := p.instrument(body.code)
+		locals, code, err := expandRemainders(uint64(s.functionType(index).params), body.locals, body.code)
+		if err == nil {
+			code, err = p.instrument(code)
+		}
 		if err != nil {
 			return nil, worker.Errorf(worker.TypeInvalidModule, "invalid module: function %d: %w", index, err)
 		}
@@ -62,8 +65,8 @@ func (s shape) codeSection(p *instrumenter, maxModule uint64) ([]byte, error) {
 		if values += cost.values; values > scale {
 			return nil, worker.Errorf(worker.TypeTooLarge, "module has more than %d instructions and arguments to compile: build it with optimization, or split it", scale)
 		}
-		section = binary.AppendUvarint(section, uint64(len(body.locals)+len(code)))
-		section = append(append(section, body.locals...), code...)
+		section = binary.AppendUvarint(section, uint64(len(locals)+len(code)))
+		section = append(append(section, locals...), code...)
 	}
 	return section, nil
 }
