@@ -11,7 +11,6 @@ import (
 
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/api"
-	"github.com/tetratelabs/wazero/experimental"
 	"github.com/tetratelabs/wazero/imports/wasi_snapshot_preview1"
 
 	"github.com/miwnode/miwnode/coord/worker"
@@ -22,9 +21,6 @@ const (
 	memoryName = "memory"
 	pageSize   = 64 << 10
 
-	// compilers is the number of goroutines that compile one module. The compiler checks its
-	// context only if there is more than one.
-	compilers = 2
 	// compilations limits concurrent compilations. Each can use twenty times the module's size
 	// in memory.
 	compilations = 2
@@ -50,7 +46,8 @@ type module struct {
 	compiled wazero.CompiledModule // guarded by lock; nil until compiled
 }
 
-// acquireModule returns the module for code, and compiles it if necessary.
+// acquireModule returns the module for code, and compiles it if necessary. The engine cannot be
+// interrupted, so a compilation that outlasts ctx finishes in the background.
 func (r *Runtime) acquireModule(ctx context.Context, code worker.Code) (*module, error) {
 	r.mu.Lock()
 	m := r.modules[code.SHA256()]
@@ -62,10 +59,24 @@ func (r *Runtime) acquireModule(ctx context.Context, code worker.Code) (*module,
 		r.idle = slices.DeleteFunc(r.idle, func(other *module) bool { return other == m })
 	}
 	r.mu.Unlock()
-	if err := r.compile(ctx, m, code); err != nil {
-		return nil, errors.Join(err, r.releaseModule(m))
+	done := make(chan error)
+	go func() {
+		err := r.compile(ctx, m, code)
+		select {
+		case done <- err:
+		case <-ctx.Done():
+			_ = r.releaseModule(m) // the caller has returned
+		}
+	}()
+	select {
+	case err := <-done:
+		if err != nil {
+			return nil, errors.Join(err, r.releaseModule(m))
+		}
+		return m, nil
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
 	}
-	return m, nil
 }
 
 // releaseModule releases one use of a module. After the last use, a compiled module becomes
@@ -100,12 +111,19 @@ func (r *Runtime) evict() (err error) {
 	return err
 }
 
-func (r *Runtime) compile(ctx context.Context, m *module, code worker.Code) error {
+func (r *Runtime) compile(ctx context.Context, m *module, code worker.Code) (err error) {
+	defer func() {
+		if v := recover(); v != nil {
+			err = worker.Errorf(worker.TypeLoadFailed, "the compiler crashed on this module (%v): build it with other optimization settings", v)
+		}
+	}()
 	for _, sem := range []chan struct{}{m.lock, r.compileSlots} {
 		select {
 		case sem <- struct{}{}:
 			defer func() { <-sem }()
 		case <-ctx.Done():
+		}
+		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 		if m.compiled != nil {
@@ -137,14 +155,9 @@ func (r *Runtime) compile(ctx context.Context, m *module, code worker.Code) erro
 	if b, err = info.rewrite(b, r.cfg); err != nil {
 		return err
 	}
-	compiled, err := r.engine.CompileModule(experimental.WithCompilationWorkers(ctx, compilers), b)
-	switch {
-	case ctx.Err() != nil:
-		if err == nil {
-			_ = compiled.Close(ctx)
-		}
-		return context.Cause(ctx)
-	case err != nil:
+	// With experimental.WithCompilationWorkers, a panic could not be recovered.
+	compiled, err := r.engine.CompileModule(ctx, b)
+	if err != nil {
 		return worker.Errorf(worker.TypeInvalidModule, "invalid module: %s", firstLine(err))
 	}
 	if err := r.checkModule(compiled); err != nil {

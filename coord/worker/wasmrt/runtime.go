@@ -39,6 +39,8 @@ type Runtime struct {
 	cfg          Config
 	engine       wazero.Runtime
 	compileSlots chan struct{} // semaphore for concurrent compilations
+	firstRun     sync.Once
+	closeLater   sync.Once
 
 	mu      sync.Mutex
 	modules map[string]*module // guarded by mu: by digest
@@ -68,7 +70,20 @@ func New(cfg Config) (*Runtime, error) {
 }
 
 // Close frees the Runtime. No run may be in progress or start afterwards.
-func (r *Runtime) Close() error { return r.engine.Close(context.Background()) }
+func (r *Runtime) Close() error {
+	if len(r.compileSlots) == 0 {
+		return r.engine.Close(context.Background())
+	}
+	// A canceled Load is still compiling, which must not delay a shutdown.
+	go r.closeLater.Do(func() {
+		for range compilations {
+			r.compileSlots <- struct{}{}
+			defer func() { <-r.compileSlots }()
+		}
+		_ = r.engine.Close(context.Background())
+	})
+	return nil
+}
 
 // Name implements worker.Runtime.
 func (r *Runtime) Name() string { return worker.RuntimeWasm }

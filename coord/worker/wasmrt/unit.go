@@ -31,6 +31,11 @@ func (u *unit) Unload() error { return u.runtime.releaseModule(u.module) }
 // Run implements worker.Unit.
 func (u *unit) Run(ctx context.Context, run worker.Run) error {
 	runwatch.External(ctx)
+	u.runtime.firstRun.Do(func() {
+		if execMemoryDenied() {
+			run.Log.Warn("WASI modules are interpreted, which is much slower and limits calls to a depth of 2000: allow executable memory (MemoryDenyWriteExecute=no)")
+		}
+	})
 	ctx = context.WithValue(ctx, leaseKey{}, run.Lease)
 	stdout, stderr := worker.NewOutput(run.Log, "stdout"), worker.NewOutput(run.Log, "stderr")
 	defer stdout.Close()

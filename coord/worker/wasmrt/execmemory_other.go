@@ -1,0 +1,5 @@
+//go:build !linux
+
+package wasmrt
+
+func execMemoryDenied() bool { return false }
