@@ -42,11 +42,8 @@ func (t bootTimer) set(at time.Duration) error {
 	return unix.TimerfdSettime(t.fd, unix.TFD_TIMER_ABSTIME, &spec, nil)
 }
 
-// kernelBoot returns the kernel's boot ID.
-func kernelBoot() (string, error) {
-	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return "", fmt.Errorf("read kernel boot ID: %w", err)
-	}
-	return strings.TrimSpace(string(b)), nil
+// kernelBoot returns the kernel's boot ID, or "" if it is hidden, as by systemd's ProcSubset=pid.
+func kernelBoot() string {
+	b, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	return strings.TrimSpace(string(b))
 }

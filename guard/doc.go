@@ -74,7 +74,8 @@
 // ([Leftovers]). If only node and guard are killed, the same applies to a process that has
 // left the command's group, cleared its environment and lost its parent, because nothing
 // identifies it. Where this matters, run the service in a container or a systemd unit, which
-// kills all its processes when it stops.
+// kills all its processes when it stops. If the kernel's boot ID is hidden, Leftovers kills
+// only processes that have the guard's mark, and their descendants.
 //
 // The guard does not survive its machine, container or pid namespace; the session then ends by
 // TTL or at the restart. A guard without the necessary privileges cannot kill a command that

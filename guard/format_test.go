@@ -86,6 +86,19 @@ func TestParseRuns(t *testing.T) {
 	}
 }
 
+// Without a boot ID, a record may name an unrelated process, or a command that still runs.
+func TestParseRuns_UnknownBoot(t *testing.T) {
+	for _, boot := range [][2]string{{"", ""}, {"", "b"}, {"b", ""}} {
+		running := `{"version":1,"mark":"m","kernel_boot":"` + boot[0] + `"}` + "\n" + `{"run":1,"pgid":7}` + "\n"
+		if got, err := guard.ParseRuns([]byte(running), "m", boot[1]); got != 0 || err == nil {
+			t.Errorf("boots %q: got %d, %v; want no records and an error", boot, got, err)
+		}
+		if _, err := guard.ParseRuns([]byte(running+`{"end":1}`+"\n"), "m", boot[1]); err != nil {
+			t.Errorf("boots %q, after the run has ended: %v", boot, err)
+		}
+	}
+}
+
 func TestRunVariable(t *testing.T) {
 	for _, test := range []struct{ env, want []string }{
 		{nil, []string{"MIW_RUN=m.3"}},

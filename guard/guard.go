@@ -81,6 +81,9 @@ func Start(cfg Config) (*Guard, error) {
 	}
 	if cfg.Dir != "" {
 		g.cfg.Dir = realPath(cfg.Dir)
+		if kernelBoot() == "" {
+			cfg.Logger.Warn("the kernel's boot ID is hidden, so a restart after a crash may have to wait for the session TTL: allow reading /proc/sys (ProcSubset=all)")
+		}
 		left, err := Leftovers(g.cfg.Dir, cfg.LeftoverTimeout)
 		if err != nil {
 			return nil, fmt.Errorf("kill processes left by an earlier guard: %w", err)

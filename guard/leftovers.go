@@ -56,13 +56,10 @@ func Leftovers(dir string, timeout time.Duration) ([]Orphan, error) {
 	if left, err := awaitLock(d, ns, end); left != nil || err != nil {
 		return left, err
 	}
-	boot, err := kernelBoot()
-	if err != nil {
-		return nil, err
-	}
+	boot := kernelBoot()
 	var left []Orphan
 	records, err := readRuns(dir, d.mark, boot)
-	if errors.Is(err, errRunsDamaged) {
+	if errors.Is(err, errRunsDamaged) || errors.Is(err, errUnknownBoot) {
 		// The records are lost. The mark still finds processes that kept their environment,
 		// but that is no proof.
 		left = append(left, Orphan{Reason: err.Error()})

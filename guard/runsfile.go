@@ -48,6 +48,10 @@ type record struct {
 // cannot be parsed.
 var errRunsDamaged = errors.New("runs file is damaged")
 
+// errUnknownBoot is returned for runs that may be from before a reboot. Their process IDs may
+// now belong to unrelated processes, which must not be killed.
+var errUnknownBoot = errors.New("recorded commands cannot be identified without the kernel's boot ID")
+
 // readRuns returns the recorded runs that have not ended. It returns none if the file is
 // missing or empty, or belongs to another data directory or kernel boot.
 func readRuns(dir, mark, boot string) ([]record, error) {
@@ -77,7 +81,8 @@ func parseRuns(b []byte, mark, boot string) ([]record, error) {
 	if head.Version != runsVersion {
 		return nil, fmt.Errorf("%w: unknown version %d", errRunsDamaged, head.Version)
 	}
-	if head.Mark != mark || head.Boot != boot {
+	knownBoot := head.Boot != "" && boot != ""
+	if head.Mark != mark || knownBoot && head.Boot != boot {
 		return nil, nil
 	}
 	var live liveRecords
@@ -90,6 +95,9 @@ func parseRuns(b []byte, mark, boot string) ([]record, error) {
 	}
 	if err := lines.Err(); err != nil {
 		return nil, fmt.Errorf("%w: %w", errRunsDamaged, err)
+	}
+	if !knownBoot && live.len() > 0 {
+		return nil, errUnknownBoot
 	}
 	return live.all(), nil
 }

@@ -122,13 +122,10 @@ func (s *supervisor) lockDataDir(init *initMessage) error {
 			return err
 		}
 	}
-	boot, err := kernelBoot()
-	if err != nil {
-		return err
-	}
+	boot := kernelBoot()
 	// Keep the records of commands that Leftovers could not kill.
 	kept, err := readRuns(dir, d.mark, boot)
-	if err != nil && !errors.Is(err, errRunsDamaged) {
+	if err != nil && !errors.Is(err, errRunsDamaged) && !errors.Is(err, errUnknownBoot) {
 		return err
 	}
 	s.journal, err = openJournal(dir, runsHeader{runsVersion, d.mark, boot}, kept, s.wakeLoop)
