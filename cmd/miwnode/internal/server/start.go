@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"syscall"
 
@@ -209,20 +210,36 @@ func runNode(ctx context.Context, cfg startConfig, r *reloader, signals <-chan o
 // runDir is the subdirectory of the data directory in which exec workers run.
 const runDir = "run"
 
-// addExecRuntime lets the node run exec workers, if it has a guard.
+// addExecRuntime lets the node run exec workers, if it has a guard and may execute their code.
 func addExecRuntime(svc *service.Service, cfg startConfig) error {
 	if err := guard.Available(); err != nil {
 		svc.Log.Warn("this node cannot run exec workers", "error", fmt.Errorf("%w: %w", node.ErrNoGuard, err))
 		return nil
 	}
-	timing := cfg.Node.Timing.WithDefaults()
-	exec, err := execrt.New(execrt.Config{
-		Spawner: svc.Node, Dir: filepath.Join(cfg.Node.DataDir, runDir), Addr: cmdutil.SocketPath(cfg.Node.DataDir), StopBudget: timing.StopBudget, KillTimeout: timing.KillTimeout,
+	timing, dir := cfg.Node.Timing.WithDefaults(), filepath.Join(cfg.Node.DataDir, runDir)
+	runtime, err := execrt.New(execrt.Config{
+		Spawner: svc.Node, Dir: dir, Addr: cmdutil.SocketPath(cfg.Node.DataDir), StopBudget: timing.StopBudget, KillTimeout: timing.KillTimeout,
 	})
-	if err == nil {
-		svc.AddRuntime(exec)
+	if err != nil {
+		return err
 	}
-	return err
+	if forbidsExec(dir) {
+		svc.Log.Warn("this node cannot run exec workers: allow execution in its data directory (noexec, NoExecPaths), or set --workers=false", "dir", dir)
+		return nil
+	}
+	svc.AddRuntime(runtime)
+	return nil
+}
+
+// forbidsExec reports whether the files in dir cannot be executed, as on a noexec mount.
+func forbidsExec(dir string) bool {
+	probe := filepath.Join(dir, "probe")
+	if os.WriteFile(probe, nil, 0o700) != nil {
+		return false // a full disk, for example, is reported elsewhere and may recover
+	}
+	defer os.Remove(probe)
+	_, err := exec.LookPath(probe)
+	return errors.Is(err, os.ErrPermission)
 }
 
 func (c startConfig) logWarnings(log *slog.Logger) {
