@@ -17,7 +17,7 @@ func stateOf(t *testing.T, text string) Cluster {
 		m := Member{ID: strings.ToLower(words[0]), Reachable: true, CaughtUp: true}
 		m.Voter = m.ID != words[0]
 		for _, word := range words[1:] {
-			silence, unreachable := map[string]time.Duration{"silent": time.Second, "down": 3 * time.Second, "gone": time.Minute, "old": 2 * time.Hour}[word]
+			silence, unreachable := map[string]time.Duration{"unheard": 0, "silent": time.Second, "down": 3 * time.Second, "gone": time.Minute, "old": 2 * time.Hour}[word]
 			switch {
 			case unreachable:
 				m.Reachable, m.UnreachableFor, m.LaggingFor, m.AbsentFor = false, silence, silence, silence
@@ -231,6 +231,9 @@ func TestPlan_Waits(t *testing.T) {
 		{"A B C D E f", "f", "", ""},
 		{"A:z1 B:z1 C:z1 D:z2 E:z2 f:z3:behind", "f", waitPromotion, ""},
 		{"A B C:leaving", "c", "", ""},
+		{"A B:unheard C:leaving", "c", WaitVoters, WaitVoters},
+		{"A B:silent C:leaving", "c", WaitVoters, ""},
+		{"A B:unheard:leaving C:leaving", "c", "", ""},
 		{"A B C:leaving d:behind", "c", "", waitCatchUp},
 		{"A B:silent C:ephemeral", "c", WaitVoters, WaitVoters},
 		{"A:leaving B:behind C:behind", "a", WaitVoters, waitCatchUp},
