@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 	"unicode"
+
+	"github.com/miwnode/miwnode/fsm"
 )
 
 // NotifyVariable names the socket on which systemd receives the state of a service.
@@ -74,8 +76,9 @@ func notification(unready error, started bool) string {
 	if unready == nil {
 		return "READY=1\nSTATUS=ready"
 	}
+	reason := strings.TrimPrefix(unready.Error(), fsm.CodeNotReady.String()+": ")
 	// A line break would start another assignment, and systemd ignores invalid UTF-8.
-	reason := strings.Join(strings.FieldsFunc(unready.Error(), unicode.IsControl), " ")
+	reason = strings.Join(strings.FieldsFunc(reason, unicode.IsControl), " ")
 	status := "STATUS=not ready: " + strings.ToValidUTF8(reason[:min(len(reason), maxStatus)], "")
 	if started {
 		return status

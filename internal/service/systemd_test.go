@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/miwnode/miwnode/fsm"
 )
 
 // scriptedNode returns one element of results from each call of ReadyErr, and then repeats the last.
@@ -26,7 +28,7 @@ func (n *scriptedNode) ReadyErr() error {
 
 func TestNotifier(t *testing.T) {
 	const waiting, ready, stopping = "EXTEND_TIMEOUT_USEC=90000000\nSTATUS=not ready: alone", "READY=1\nSTATUS=ready", "STATUS=shutting down"
-	alone := errors.New("alone")
+	alone := fsm.Errorf(fsm.CodeNotReady, "alone")
 	for name, tt := range map[string]struct {
 		results            []error
 		failures, warnings int
