@@ -12,7 +12,9 @@ import (
 
 // The results stay on the stack until all are computed, so that arm64 runs out of registers.
 func TestRemainder_Results(t *testing.T) {
-	i64 := func(n int64) string { return "\x44" + string(binary.LittleEndian.AppendUint64(nil, uint64(n))) + "\xbd" }
+	i64 := func(n int64) string {
+		return "\x44" + string(binary.LittleEndian.AppendUint64(nil, uint64(n))) + "\xbd"
+	}
 	const wrap, extend = "\xa7", "\xad"
 	var code, checks string
 	add := func(compute string, want int64) {
