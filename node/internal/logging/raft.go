@@ -80,6 +80,8 @@ func (l *RaftLogger) Log(level hclog.Level, msg string, args ...any) {
 	for i, a := range args {
 		if f, ok := a.(hclog.Format); ok && len(f) > 0 {
 			args[i] = fmt.Sprintf(fmt.Sprint(f[0]), f[1:]...)
+		} else if i%2 == 0 && a == slog.TimeKey { // a parser would take it for the record's timestamp
+			args[i] = "duration"
 		}
 	}
 	if to > slog.LevelDebug {

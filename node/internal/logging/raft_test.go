@@ -45,3 +45,12 @@ func TestErrorLevel(t *testing.T) {
 		}
 	}
 }
+
+func TestRaftLogger_KeepsTheTimestamp(t *testing.T) {
+	var out strings.Builder
+	l := NewRaftLogger(slog.New(slog.NewJSONHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug})))
+	l.Warn("failed to contact", "server-id", "time", "time", 5)
+	if !strings.Contains(out.String(), `"server-id":"time","duration":5`) {
+		t.Errorf("got %q", out.String())
+	}
+}
