@@ -260,3 +260,36 @@ func TestLeave_UnderASupervisor(t *testing.T) {
 		})
 	}
 }
+
+// An ephemeral voter that exits with its vote never returns, so a scale-down must outlast a
+// short time without a leader.
+func TestEphemeral_ScaleDownDuringOutage(t *testing.T) {
+	for size, outage := range map[int]time.Duration{3: 25 * time.Second, 7: 5 * time.Second} {
+		bubble(t, fmt.Sprint(size, " nodes, ", outage), deployment(size, 0), func(t *testing.T, c *nodetest.Cluster) {
+			all := []int{0, 1, 2, 3, 4, 5, 6}[:size]
+			deploy(c, all...)
+			c.WaitReady()
+			cluster := c.Node(0).ClusterID()
+			for _, i := range all {
+				c.Isolate(i)
+				time.AfterFunc(outage, func() { c.Rejoin(i) })
+			}
+			stopAll(t, c, all[1:]...)
+			if c.WaitReady(0); c.Node(0).ClusterID() != cluster {
+				t.Error("the cluster is a new one")
+			}
+		})
+	}
+	bubble(t, "the wait is bounded", deployment(3, 0), func(t *testing.T, c *nodetest.Cluster) {
+		deploy(c, 0, 1, 2)
+		c.WaitReady()
+		c.Crash(0)
+		c.Isolate(1)
+		began := time.Now()
+		must(t, c.Stop(1))
+		must(t, c.Stop(2)) // has had no leader for 30 s already
+		if took := time.Since(began); took > 40*time.Second {
+			t.Errorf("both stopped in %v", took)
+		}
+	})
+}

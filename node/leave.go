@@ -21,8 +21,9 @@ import (
 
 // Limits of a leaving node's wait for the leader, in raft timeouts.
 const (
-	handOverTimeouts = 20
-	electionTimeouts = 5 // while there is no leader
+	handOverTimeouts       = 20
+	electionTimeouts       = 5  // while there is no leader
+	ephemeralVoterTimeouts = 60 // with or without a leader
 )
 
 // Leave drains the node, removes it from the cluster and stops it: Run returns nil.
@@ -233,7 +234,8 @@ func (n *Node) closeSession(ctx context.Context) {
 
 // handOver notifies the leader that the node is shutting down, and waits a bounded time until
 // the leader has moved leadership and the vote as far as the voter rules allow. A node that
-// has no leader, or only leadership to hand over, gives up soon after the time since.
+// has no leader, or only leadership to hand over, gives up soon after the time since. An
+// ephemeral voter waits longer: it never returns, so its exit could make a short outage permanent.
 func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*nodepb.LeaveReply, error) {
 	q := &nodepb.LeaveRequest{Remove: n.cfg.Ephemeral || n.life.remove.Load() || n.hasLeft(), Drained: drained}
 	timeout := n.cfg.Timing.RaftTimeout
@@ -241,6 +243,8 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 	optional := !q.Remove && !n.voteCanMove()
 	if optional {
 		deadline = soon
+	} else if late := since.Add(n.leaderWait()); late.After(deadline) {
+		deadline = late
 	}
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
@@ -254,13 +258,21 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 			err = errors.New("still waiting for " + reply.WaitingFor)
 		case errors.Is(err, fsm.ErrInvalidArgument), // an older leader
 			optional && time.Since(since) > timeout,
-			time.Now().After(soon) && n.raft.LeaderlessFor() > electionTimeouts*timeout:
+			time.Now().After(soon) && n.raft.LeaderlessFor() > n.leaderWait():
 			return nil, err
 		}
 		if syncutil.Sleep(ctx, settlePoll) != nil {
 			return nil, err
 		}
 	}
+}
+
+// leaderWait returns how long the cluster may be without a leader before handOver gives up.
+func (n *Node) leaderWait() time.Duration {
+	if n.cfg.Ephemeral && consensus.IsVoter(n.raft.Servers(), n.ident.ID) {
+		return ephemeralVoterTimeouts * n.cfg.Timing.RaftTimeout
+	}
+	return electionTimeouts * n.cfg.Timing.RaftTimeout
 }
 
 // voteCanMove reports whether the node has a vote that the leader could demote.
