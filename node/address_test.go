@@ -96,7 +96,7 @@ func awaitGossip(c *nodetest.Cluster) {
 			all := c.Node(i).Members()
 			if len(all) != c.Len() || c.Node(i).ReadyErr() != nil || slices.ContainsFunc(all, func(m node.Member) bool {
 				host := c.Host(c.Index(m.NodeID))
-				return m.Gossip != "alive" || m.Lag == nil || m.Addr != host+":7400" && m.Addr != c.Net.Host(host).IP()+":7400"
+				return m.Gossip != "alive" || m.Lag == nil || m.Addr != host+":7400" && m.Addr != net.JoinHostPort(c.Net.Host(host).IP(), "7400")
 			}) {
 				return false
 			}
@@ -194,6 +194,19 @@ func TestAddress_BindNameThatIsLoopbackIsRefused(t *testing.T) {
 		c.Start(0)
 		time.Sleep(5 * time.Second)
 		wantText(t, c.Node(0).Healthy(), "n1:7400 resolves to 127.0.1.1")
+	})
+}
+
+func TestAddress_LinkLocal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, nodetest.Config{Idle: true, Edit: func(_ int, cfg *node.Config) {
+			cfg.Bind = net.JoinHostPort(cfg.Network.(*memnet.Host).IP(), "7400")
+		}})
+		for i := range 3 {
+			c.Net.SetAddr(c.Host(i), fmt.Sprintf("fe80::%d%%eth0", i+1))
+			c.Start(i)
+		}
+		awaitGossip(c)
 	})
 }
 

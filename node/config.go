@@ -34,11 +34,11 @@ type Config struct {
 	// Bind is the host:port to listen on, for both UDP and TCP. The default is 127.0.0.1:7400.
 	// Port 0 selects a free port.
 	Bind string
-	// Advertise is the host:port at which peers reach this node. The default is Bind, or the
-	// machine's first private address if Bind has no specific host. If it is a name, Run waits
-	// until the name resolves.
+	// Advertise is the host:port at which peers reach this node. The default is Bind. If Bind
+	// has no specific host, it is the local address of the route to the peers, and follows changes
+	// of that address. If it is a name, Run waits until the name resolves.
 	Advertise string
-	// Join lists where to look for members: host:port, a DNS name (the default port is 7400)
+	// Join lists where to look for members: host:port, a host (the default port is 7400)
 	// or srv:NAME. Names are resolved again for every attempt.
 	Join []string
 	// BootstrapExpect is the number of nodes without state that bootstrap a new cluster
@@ -371,6 +371,9 @@ func checkJoin(j string) error {
 		if name == "" {
 			return fmt.Errorf("%q names no service: write srv:_miw._udp.example.org", j)
 		}
+		return nil
+	}
+	if !strings.Contains(j, "]:") && isIP(strings.Trim(j, "[]")) {
 		return nil
 	}
 	host := j

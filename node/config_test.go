@@ -162,6 +162,7 @@ func TestConfig_Validate(t *testing.T) {
 		{"even voters", func(c *node.Config) { c.Voters = 4 }, "1, 3, 5 or 7"},
 		{"negative expectation", func(c *node.Config) { c.BootstrapExpect = -1 }, "BootstrapExpect is -1"},
 		{"join without a port", func(c *node.Config) { c.Join = []string{"db.example"} }, ""},
+		{"join of IPv6 hosts", func(c *node.Config) { c.Join = []string{"::1", "[::1]", "[::1]:7401"} }, ""},
 		{"join of a service", func(c *node.Config) { c.Join = []string{"srv:_miw._udp.example"} }, ""},
 		{"join of nothing", func(c *node.Config) { c.Join = []string{":7400"} }, "Join:"},
 		{"join with a bad port", func(c *node.Config) { c.Join = []string{"db.example:port"} }, "not a port"},

@@ -115,7 +115,7 @@ func (g *gossipLayer) WriteTo(b []byte, addr string) (time.Time, error) {
 	if g.layer.isShut() {
 		return time.Time{}, ErrClosed
 	}
-	at, err := g.resolve(addr)
+	at, err := g.resolve(g.withZone(addr))
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -152,7 +152,17 @@ func (g *gossipLayer) DialAddressTimeout(addr memberlist.Address, timeout time.D
 	}
 	ctx, cancel := context.WithTimeout(g.layer.t.ctx, cmp.Or(timeout, handshakeTimeout))
 	defer cancel()
-	return g.layer.dial(ctx, addr.Addr, addr.Name)
+	return g.layer.dial(ctx, g.withZone(addr.Addr), addr.Name)
+}
+
+// withZone adds this node's IPv6 zone to a link-local address, because memberlist has no zones.
+func (g *gossipLayer) withZone(addr string) string {
+	at, err := netip.ParseAddrPort(addr)
+	if err != nil || !at.Addr().IsLinkLocalUnicast() {
+		return addr
+	}
+	own, _ := netip.ParseAddrPort(g.layer.t.AdvertiseAddr())
+	return netip.AddrPortFrom(at.Addr().WithZone(own.Addr().Zone()), at.Port()).String()
 }
 
 // Shutdown implements memberlist.Transport.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"net/url"
 
 	"github.com/spf13/cobra"
 
@@ -41,7 +42,8 @@ other command. Flags take precedence over environment variables.`,
 				if isWildcard(host) {
 					host = "127.0.0.1"
 				}
-				if err := cmd.Flags().Set("addr", "http://"+net.JoinHostPort(host, port)); err != nil {
+				u := url.URL{Scheme: "http", Host: net.JoinHostPort(host, port)} // escapes an IPv6 zone
+				if err := cmd.Flags().Set("addr", u.String()); err != nil {
 					return err
 				}
 			}

@@ -86,3 +86,18 @@ func TestHealthAddr_Invalid(t *testing.T) {
 	defer other.Close()
 	c.run("health", "--addr", other.URL).ends(1).complains("is not a miwnode")
 }
+
+func TestHealthAddrWithAZone(t *testing.T) {
+	addrs, err := cmdutil.FreeAddrs(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	addr := strings.Replace(addrs[0], "127.0.0.1", "[::1%lo]", 1)
+	newCLI(t).run("health", "--health-addr", addr).ends(1).complains("no node answers at http://[::1%25lo]:")
+}
+
+func TestListenersMayShareAPortOnDifferentAddresses(t *testing.T) {
+	c := newCLI(t)
+	c.run("start", "--check-config", "--bind", "[::1]:7400", "--api", "127.0.0.1:7400").ends(0)
+	c.run("start", "--check-config", "--bind", "localhost:7400", "--api", "127.0.0.1:7400").ends(2).complains("uses that port")
+}

@@ -24,8 +24,7 @@ func (b *Builder) Validate(c service.Config) {
 			bad("HealthAddr %w", err)
 		}
 		for _, other := range [][2]string{{"Bind", bind}, {"Listen", c.API.Listen}} {
-			otherHost, _, _ := net.SplitHostPort(other[1])
-			if err == nil && port(other[1]) == healthPort && (host == otherHost || !isSpecificIP(host) || !isSpecificIP(otherHost)) {
+			if err == nil && collide(net.JoinHostPort(host, healthPort), other[1]) {
 				bad("HealthAddr is %s: %s (%s) uses that port, choose another", addr, other[0], other[1])
 			}
 		}
@@ -34,7 +33,7 @@ func (b *Builder) Validate(c service.Config) {
 	b.AddFieldErrors(c.Node.Validate())
 	apiErr := c.API.Validate()
 	b.AddFieldErrors(apiErr)
-	if port(c.API.Listen) != "" && port(c.API.Listen) == port(bind) {
+	if collide(c.API.Listen, bind) {
 		bad("Listen is %s: Bind (%s) uses that port, choose another", c.API.Listen, bind)
 	}
 	if b.embedded && apiErr == nil && c.ServesTCP() && !c.HasTokenFile() && !c.API.Insecure {
@@ -122,13 +121,11 @@ func (b *Builder) AddFieldErrors(err error) {
 	}
 }
 
-// port returns the port of addr, or "" if the port is missing or 0.
-func port(addr string) string {
-	_, p, err := net.SplitHostPort(addr)
-	if err != nil || p == "0" {
-		return ""
-	}
-	return p
+// collide reports whether two listeners may need the same address.
+func collide(a, b string) bool {
+	hostA, portA, _ := net.SplitHostPort(a)
+	hostB, portB, _ := net.SplitHostPort(b)
+	return portA != "" && portA != "0" && portA == portB && (hostA == hostB || !isSpecificIP(hostA) || !isSpecificIP(hostB))
 }
 
 func isSpecificIP(host string) bool {

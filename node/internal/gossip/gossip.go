@@ -227,7 +227,7 @@ func (g *Gossip) Rejoin(ctx context.Context, missing func(context.Context) []str
 		}
 		var joins sync.WaitGroup // an unreachable member must not delay the others
 		for _, a := range addrs {
-			joins.Go(func() { _, _ = g.list.Join([]string{a}) })
+			joins.Go(func() { g.join(a) })
 		}
 		joins.Wait()
 		select {
@@ -241,6 +241,17 @@ func (g *Gossip) Rejoin(ctx context.Context, missing func(context.Context) []str
 		}
 		wait = min(2*wait, gossipRejoinInterval)
 	}
+}
+
+// join exchanges state with the first of addrs that responds, and reports whether one did.
+func (g *Gossip) join(addrs ...string) bool {
+	return slices.ContainsFunc(addrs, func(addr string) bool {
+		if at, err := netip.ParseAddrPort(addr); err == nil { // memberlist takes an address with a zone for a name
+			addr = netip.AddrPortFrom(at.Addr().WithZone(""), at.Port()).String()
+		}
+		reached, _ := g.list.Join([]string{addr})
+		return reached > 0
+	})
 }
 
 // Leave announces that this node is shutting down deliberately.

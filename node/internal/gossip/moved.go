@@ -49,7 +49,7 @@ func (g *Gossip) confirmDeath(ctx context.Context, id string, doubt time.Time, l
 	defer cancel()
 	for try := 0; try < confirmTries && g.Members()[id].doubt.Equal(doubt); try++ {
 		known, _ := g.cfg.Book.Lookup(id)
-		if reached, _ := g.list.Join(lookup(ctx, known.Addr)); reached == 0 || syncutil.Sleep(ctx, gossipProbeTimeout) != nil {
+		if !g.join(lookup(ctx, known.Addr)...) || syncutil.Sleep(ctx, gossipProbeTimeout) != nil {
 			break
 		}
 	}
