@@ -37,7 +37,7 @@ paths:
     get:
       summary: Liveness probe.
       description: |
-        Returns 200 while the process is serving.
+        Returns 200 unless the node has failed, or its machine has lost the address at which peers reach it.
       operationId: healthz
       x-roles: [admin, read, client, none]
       security: [{}]

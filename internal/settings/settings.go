@@ -53,7 +53,7 @@ var All = []Setting{
 	{"moved", KindBool, "false", "accept a data directory that was moved or restored; set it for one start only, and only if no other copy remains"},
 	{"supersede", KindBool, "false", "let a restored or recovered node replace the old generation even if that still has a quorum; its nodes then stop"},
 	{"bind", KindString, "127.0.0.1:7400", "host:port for cluster traffic, UDP and TCP"},
-	{"advertise", KindString, "", "host:port at which peers reach this node (default: derived from --bind)"},
+	{"advertise", KindString, "", "host:port at which peers reach this node (default: --bind, or the local address of the route to the peers)"},
 	{"api", KindString, "127.0.0.1:7480", "host:port of the HTTP API, or off to serve only the Unix socket"},
 	{"api-max-connections", KindString, "4096", "maximum number of API connections, for TCP and the Unix socket each; capped at an eighth of ulimit -n"},
 	{"socket-group", KindString, "", "name or number of a group whose members may use miw.sock; they get the whole API, and search permission on the data directory"},
