@@ -174,7 +174,7 @@ func (g *Gossip) record(n *memberlist.Node, state string) {
 	if old.at != nil && old.at.String() != at.String() {
 		m.movedAt = time.Now()
 	}
-	if state == "dead" && g.hasMoved(n.Name, m) {
+	if state != "alive" && g.hasMoved(n.Name, m) {
 		m.State, m.doubt = "alive", time.Now()
 	}
 	g.seen[n.Name] = m

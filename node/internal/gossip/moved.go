@@ -16,11 +16,12 @@ const (
 	confirmTries = 3
 )
 
-// hasMoved reports whether the news of a member's death may concern its former address.
+// hasMoved reports whether the news of a member's death or departure may concern its former
+// address or an earlier start.
 func (g *Gossip) hasMoved(id string, m Member) bool {
 	known, ok := g.cfg.Book.Lookup(id)
-	newer := known.Boot > m.Meta.Boot || known.Boot == m.Meta.Boot && known.Addr != m.Meta.Addr
-	return ok && (newer || time.Since(m.movedAt) < moveMemory)
+	moved := known.Boot == m.Meta.Boot && known.Addr != m.Meta.Addr || time.Since(m.movedAt) < moveMemory
+	return ok && (known.Boot > m.Meta.Boot || moved && !m.Meta.Leaving)
 }
 
 // ConfirmDeaths decides about the members that are in doubt, until ctx is done. lookup resolves
