@@ -113,6 +113,7 @@ func (n *Node) callLeader(ctx context.Context, m transport.Method, q, reply prot
 // gives up when ctx is done.
 func (n *Node) leave(ctx context.Context) {
 	n.log.Info("node leaving")
+	began := time.Now()
 	n.markClosing()
 	if !n.life.remove.Load() {
 		n.forgetLeft()
@@ -152,6 +153,9 @@ func (n *Node) leave(ctx context.Context) {
 		return
 	}
 	reply, err := n.handOver(ctx, since, true)
+	if n.awaitPeerDrains(ctx, began, err == nil && reply.CostsQuorum) {
+		reply, err = n.handOver(ctx, time.Now(), true)
+	}
 	last := n.cfg.Ephemeral && n.isLastVoter() && n.endLeases(ctx)
 	if last && !n.isLastVoter() { // a successor has caught up meanwhile
 		last = false

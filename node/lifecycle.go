@@ -120,7 +120,7 @@ func (n *Node) markDraining(ctx context.Context) (done <-chan struct{}) {
 	}
 	go func() {
 		defer close(ended)
-		_, err := n.Submit(ctx, &fsm.MarkInstance{InstanceId: n.ident.InstanceID, Mark: fsm.MarkDrain, Reason: "node is leaving", By: n.ident.ID})
+		_, err := n.Submit(ctx, &fsm.MarkInstance{InstanceId: n.ident.InstanceID, Mark: fsm.MarkDrain, Reason: leavingReason, By: n.ident.ID})
 		if err != nil {
 			n.log.Info("cannot mark the instance as draining", "err", err)
 		}

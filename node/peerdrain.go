@@ -1,0 +1,52 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/node/internal/consensus"
+)
+
+const (
+	// leavingReason is the reason of the drain mark that a stopping node sets on its instance.
+	leavingReason = "node is leaving"
+	// signalSpreadTimeouts is how far apart, in raft timeouts, a supervisor may signal the nodes
+	// that it stops together.
+	signalSpreadTimeouts = 4
+)
+
+// awaitPeerDrains keeps a voter that could not give up its vote running while other stopping
+// nodes finish their work, because their leases would end with the quorum. began is when this
+// node began to stop. It reports whether it has waited.
+func (n *Node) awaitPeerDrains(ctx context.Context, began time.Time, costsQuorum bool) (waited bool) {
+	timing := n.cfg.Timing
+	spread := signalSpreadTimeouts * timing.RaftTimeout
+	ctx, cancel := context.WithDeadline(ctx, began.Add(spread+timing.DrainTimeout+timing.KillTimeout))
+	defer cancel()
+	for ctx.Err() == nil && consensus.IsVoter(n.raft.Servers(), n.ident.ID) && n.raft.LeaderlessFor() <= electionTimeouts*timing.RaftTimeout {
+		working, draining := peerWork(n.View(), n.ident.ID)
+		mayDrain := working && costsQuorum && time.Since(began) < spread
+		if !draining && !mayDrain {
+			break
+		}
+		if draining && n.members.logLimiter.Allow("peer drain") {
+			n.log.Info("keeping the quorum until other stopping nodes have drained")
+		}
+		waited = true
+		_ = syncutil.Sleep(ctx, reconcileInterval)
+	}
+	return waited
+}
+
+// peerWork reports whether a node other than self holds a lease, and whether a stopping one does.
+func peerWork(v *fsm.View, self string) (working, draining bool) {
+	for s := range v.Sessions() {
+		if !s.Client && s.NodeID != self && s.LeaseCount() > 0 {
+			working = true
+			draining = draining || s.Draining() && s.Drain.Reason == leavingReason
+		}
+	}
+	return working, draining
+}
