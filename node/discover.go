@@ -238,7 +238,7 @@ func each[T, R any](items []T, f func(T) R) []R {
 // cluster those are the voters and a random few: without a leader, every node repeats this.
 func (m *membership) candidates(ctx context.Context) []string {
 	answer := m.resolveJoin(ctx)
-	if m.noteErr(answer.err); answer.err != nil {
+	if m.noteErr(answer.err); answer.err != nil && ctx.Err() == nil {
 		m.logLimited("lookup", "join name does not resolve", "err", answer.err)
 	}
 	m.n.checkAddress() // before the peers in the answer learn this node's address
