@@ -44,6 +44,10 @@ type Config struct {
 	// BootstrapExpect is the number of nodes without state that bootstrap a new cluster
 	// together. The default is 1 without Join. With Join it is 0, which never bootstraps.
 	BootstrapExpect int
+	// ClusterName keeps services with the same credentials apart if a stale DNS answer leads one
+	// to the other. A node does not join or bootstrap with nodes that have another name. The empty
+	// name matches any.
+	ClusterName string
 	// BootstrapGrantDelay is how long a newly bootstrapped cluster grants no lease. If an
 	// ephemeral cluster is lost without a graceful stop, its clients trust their leases until their
 	// TTL ends. Set it to the longest TTL of a client that can outlive the nodes.
@@ -289,6 +293,9 @@ func (c Config) Validate() error {
 		if err := checkJoin(j); err != nil {
 			bad("Join: %w", err)
 		}
+	}
+	if len(c.ClusterName) > 128 || !utf8.ValidString(c.ClusterName) {
+		bad("ClusterName must be valid UTF-8 of at most 128 bytes")
 	}
 	if len(c.Zone) > 128 || !utf8.ValidString(c.Zone) {
 		bad("Zone must be valid UTF-8 of at most 128 bytes")

@@ -25,7 +25,7 @@ func (m *membership) self() *nodepb.Peer {
 	m.described++
 	id, current := m.n.identity(), m.commitments.get()
 	return &nodepb.Peer{
-		NodeId: id.NodeID, Addr: id.Addr, ClusterId: id.ClusterID, Boot: id.Boot, Sequence: m.described,
+		NodeId: id.NodeID, Addr: id.Addr, ClusterId: id.ClusterID, Boot: id.Boot, Sequence: m.described, ClusterName: m.n.cfg.ClusterName,
 		Expect: uint32(m.n.cfg.BootstrapExpect), PromisedTo: current.ClusterID, Abandoned: current.Abandoned, MaxVersion: m.n.version(),
 		Leaving:  syncutil.IsClosed(m.n.Closing()) || m.n.hasLeft(),
 		NonVoter: m.n.raft.Instance.Load() != nil && !consensus.IsVoter(m.n.raft.Servers(), id.NodeID),
@@ -144,6 +144,9 @@ func (m *membership) discoverAddr(ctx context.Context, addr string) (*nodepb.Dis
 			}
 		}
 		return nil, fmt.Errorf("%s: %w", addr, err)
+	}
+	if m.hasOtherName(reply.Self) {
+		return nil, fmt.Errorf("%s: %w: its --cluster-name is %q, not %q", addr, errStranger, reply.Self.ClusterName, m.n.cfg.ClusterName)
 	}
 	if m.isStranger(reply.Self, reply.ReplicaAddrs, addr) {
 		return nil, fmt.Errorf("%s: %w", addr, errStranger)
@@ -273,7 +276,7 @@ func (m *membership) handleDiscover(ctx context.Context, peer transport.Identity
 	if q.Self.GetNodeId() != peer.NodeID {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s sent a discovery request as node %s", peer.NodeID, q.Self.GetNodeId())
 	}
-	if !m.isStranger(q.Self, q.ReplicaAddrs, q.Self.Addr) {
+	if !m.hasOtherName(q.Self) && !m.isStranger(q.Self, q.ReplicaAddrs, q.Self.Addr) {
 		m.observePeer(q.Self, peer.Boot)
 		for _, p := range q.Known {
 			m.n.book.Learn(p.NodeId, p.Addr, 0)

@@ -23,6 +23,7 @@ func (b *Builder) Apply(c *service.Config, stderr io.Writer) {
 	}
 	assign(b, "bootstrap-expect", &n.BootstrapExpect, b.number)
 	assign(b, "bootstrap-grant-delay", &n.BootstrapGrantDelay, b.durationOrZero)
+	assign(b, "cluster-name", &n.ClusterName, b.text)
 	assign(b, "id", &n.ID, b.text)
 	assign(b, "voters", &n.Voters, b.number)
 	assign(b, "min-voters", &n.MinVoters, b.number)

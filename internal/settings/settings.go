@@ -61,6 +61,7 @@ var All = []Setting{
 	{"health-addr", KindString, "", "host:port for plain HTTP without a token, serving only /healthz, /readyz and /metrics"},
 	{"join", KindList, "", "address of a member to join: host:port, a host (port 7400), or srv:NAME for DNS SRV records (repeatable, or separated by commas or spaces)"},
 	{"bootstrap-expect", KindString, "", "number of nodes that bootstrap a new cluster together (default: 1 without --join)"},
+	{"cluster-name", KindString, "", "name of the cluster; the node does not join or bootstrap with nodes that have another"},
 	{"bootstrap-grant-delay", KindDuration, "0s", "time for which a new cluster grants no lease, so that the holders of a lost --ephemeral cluster have stopped; at least the longest TTL of a client or of miwnode exec"},
 	{"voters", KindString, "5", "target number of voters: 1, 3, 5 or 7"},
 	{"min-voters", KindString, "", "minimum number of voters; above it, a voter that stops or fails is demoted even without a replacement (default: the larger of 3 and --bootstrap-expect, at most --voters)"},
