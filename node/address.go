@@ -16,14 +16,17 @@ import (
 const (
 	addressInterval = time.Second      // between checks of the machine's addresses
 	nameInterval    = 10 * time.Second // between lookups of the advertised name
+	replacementWait = 10 * time.Second // for a leader at an address that replaces a lost one
 )
 
 // addressState is what the node knows about its own address.
 type addressState struct {
 	changes syncutil.Broadcast
 
-	checking sync.Mutex // held by checkAddress
-	wasLocal bool       // the machine has had the advertised address, so there is no NAT
+	checking   sync.Mutex // held by checkAddress
+	wasLocal   bool       // the machine has had the advertised address, so there is no NAT
+	replaced   netip.Addr // the former address, until a leader is heard at the new one
+	replacedAt time.Time
 
 	mu   sync.Mutex
 	lost error // nil unless the machine has lost the address
@@ -113,15 +116,30 @@ func (n *Node) followRoutes() error {
 		n.book.Learn(n.ident.ID, n.advertised(), n.ident.Boot())
 		n.log.Info("advertised address changed", "addr", n.advertised(), "former", former)
 		n.address.changes.Send()
+		n.address.replaced, n.address.replacedAt = current, time.Now()
 		return nil
 	}
 	switch {
 	case !r.Lacks(current):
-		return nil
+		return n.checkReplacement(r)
 	case !next.IsValid() && len(r.Local) > 0:
 		return lostAddress("advertised", current, "restart the node with a certificate for its new address")
 	}
 	return lostAddress("advertised", current, "give the machine another one that has a route to the peers")
+}
+
+// checkReplacement fails if the node has heard no leader since it replaced a lost address. A
+// default route seems to lead to every peer, even from another network.
+func (n *Node) checkReplacement(r advertise.Routes) error {
+	s := &n.address
+	if !r.Lacks(s.replaced) || time.Since(s.replacedAt) < replacementWait {
+		return nil
+	}
+	if len(n.raft.Servers()) <= 1 || n.raft.LeaderlessFor() < replacementWait/2 {
+		s.replaced = netip.Addr{}
+		return nil
+	}
+	return lostAddress("advertised", s.replaced, "let the peers reach the node at "+n.advertised())
 }
 
 // checkFixedAddress returns an error if the machine has lost an address that the settings name.

@@ -277,3 +277,62 @@ func TestGossip_BlockedUDPIsReported(t *testing.T) {
 		}
 	})
 }
+
+func TestAddress_UnreachableReplacementIsUnhealthy(t *testing.T) {
+	bubble(t, "leader", nodetest.Config{Edit: ordinaryHost{}.bindAll}, func(t *testing.T, c *nodetest.Cluster) {
+		awaitGossip(c)
+		i := c.WaitLeader()
+		former := c.Net.Host(c.Host(i)).IP()
+		c.Isolate(i)
+		c.Move(i)
+		time.Sleep(15 * time.Second)
+		wantText(t, c.Node(i).Healthy(), "no longer has the advertised address "+former)
+		c.Rejoin(i)
+		awaitGossip(c)
+		c.Isolate(i) // a partition alone is no reason for a restart
+		time.Sleep(15 * time.Second)
+		must(t, c.Node(i).Healthy())
+	})
+}
+
+// aliasHost sends the packets for 10.0.0.1 to wherever that host is now.
+type aliasHost struct {
+	ordinaryHost
+	now *atomic.Value
+}
+
+type aliasSocket struct {
+	net.PacketConn
+	now *atomic.Value
+}
+
+func (h aliasHost) Listen(addr string) (net.Listener, net.PacketConn, error) {
+	l, p, err := h.ordinaryHost.Listen(addr)
+	return l, aliasSocket{p, h.now}, err
+}
+
+func (c aliasSocket) WriteTo(b []byte, to net.Addr) (int, error) {
+	if ip, moved := c.now.Load().(string); moved && to.String() == "10.0.0.1:7400" {
+		to = &net.UDPAddr{IP: net.ParseIP(ip), Port: 7400}
+	}
+	return c.PacketConn.WriteTo(b, to)
+}
+
+func TestGossip_MovesWhileTheFormerAddressResponds(t *testing.T) {
+	var now atomic.Value
+	bubble(t, "three nodes", nodetest.Config{Edit: func(i int, cfg *node.Config) {
+		ordinaryHost{}.bindAll(i, cfg)
+		cfg.Network = aliasHost{cfg.Network.(ordinaryHost), &now}
+	}}, func(t *testing.T, c *nodetest.Cluster) {
+		awaitGossip(c)
+		c.Move(0)
+		now.Store(c.Net.Host(c.Host(0)).IP())
+		awaitGossip(c)
+		time.Sleep(30 * time.Second) // until then, a departure may concern the former address
+		id := c.Node(0).ID()
+		must(t, c.Stop(0))
+		c.Until(20*time.Second, "its departure is known", func() bool {
+			return slices.ContainsFunc(c.Node(1).Members(), func(m node.Member) bool { return m.NodeID == id && m.Gossip == "left" })
+		})
+	})
+}

@@ -91,7 +91,9 @@ func (m *membership) run(ctx context.Context) error {
 // address. Memberlist cannot change the address of a running node.
 func (m *membership) runAt(ctx context.Context, at gossipAddress) (gossipAddress, error) {
 	n := m.n
-	_ = m.stopGossip() // that of the former address; it never fails
+	if former := m.startedGossip(); former != nil {
+		former.Withdraw()
+	}
 	g, err := gossip.Start(n.trans.Load(), gossip.Config{
 		ID: n.ident.ID, Label: n.ident.ClusterID(), IP: at.ip, Secure: n.secureGossip,
 		Report: n.report, Book: n.book, Failures: &n.metrics.gossipFailures, Log: n.log,

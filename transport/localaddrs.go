@@ -25,16 +25,18 @@ func (osNetwork) LocalAddrs() ([]netip.Addr, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the addresses of this machine: %w", err)
 	}
-	var hostOnly []netip.Addr
+	hostOnly := map[netip.Addr]bool{}
 	interfaces, _ := net.Interfaces() // an error affects only the order
 	for _, i := range interfaces {
 		if hostOnlyInterface.MatchString(i.Name) {
 			addrs, _ := i.Addrs()
-			hostOnly = append(hostOnly, globalAddrs(addrs)...)
+			for _, a := range globalAddrs(addrs) {
+				hostOnly[a] = true
+			}
 		}
 	}
 	out := globalAddrs(list)
-	slices.SortStableFunc(out, func(a, b netip.Addr) int { return addrRank(a, hostOnly) - addrRank(b, hostOnly) })
+	slices.SortStableFunc(out, func(a, b netip.Addr) int { return addrRank(a, hostOnly[a]) - addrRank(b, hostOnly[b]) })
 	return out, nil
 }
 
@@ -49,8 +51,8 @@ func globalAddrs(list []net.Addr) (out []netip.Addr) {
 }
 
 // addrRank orders addresses by how likely other nodes are to reach them.
-func addrRank(a netip.Addr, hostOnly []netip.Addr) (rank int) {
-	if slices.Contains(hostOnly, a) {
+func addrRank(a netip.Addr, hostOnly bool) (rank int) {
+	if hostOnly {
 		rank += 4
 	}
 	if !a.IsPrivate() {

@@ -75,11 +75,6 @@ func (r Routes) Choose(current netip.Addr, usable func(netip.Addr) bool) netip.A
 	if r.Peers[best] > 2*r.Peers[current] {
 		return best
 	}
-	// A route counts for more than the join addresses, which may include a shared virtual address.
-	listed := func(ip netip.Addr) bool { return slices.Contains(r.Listed, ip) }
-	if i := slices.IndexFunc(local, listed); i >= 0 && r.Peers[best] == 0 && !listed(current) {
-		return local[i]
-	}
 	return current
 }
 

@@ -19,7 +19,7 @@ func TestChoose(t *testing.T) {
 		{name: "dual stack", fromA: 2, fromB: 2, want: a},
 		{name: "dual stack with a partial answer", fromA: 2, fromB: 1, current: b, want: b},
 		{name: "one stale peer", fromA: 1, fromB: 3, want: b},
-		{name: "the join name lists only this node", listed: b, want: b},
+		{name: "the join name is a virtual address, and no peer is known", listed: b, want: a},
 		{name: "the join name is a virtual address", fromA: 1, listed: b, want: a},
 		{name: "certificate", fromA: 2, unusable: a, want: b},
 		{name: "address is gone", current: IP("10.0.0.9"), want: a},

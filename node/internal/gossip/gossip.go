@@ -287,6 +287,16 @@ func (g *Gossip) push(ctx context.Context, name string, at *net.UDPAddr) {
 	}
 }
 
+// Withdraw shuts gossip down before a restart at another address. Peers would refuse that address
+// for as long as the former one answers their probes.
+func (g *Gossip) Withdraw() {
+	if _, ok := <-g.running; ok {
+		_ = g.list.Leave(gossipTCPTimeout)
+		g.running <- struct{}{}
+	}
+	g.Stop()
+}
+
 // Stop shuts gossip down without announcing it.
 func (g *Gossip) Stop() {
 	if _, ok := <-g.running; ok {
