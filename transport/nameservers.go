@@ -13,8 +13,9 @@ import (
 
 const (
 	// nameserverDelay is how long a lookup may take before each nameserver is also asked alone.
-	// The resolver waits 5 s for one before it asks the next, which is longer than callers wait.
-	nameserverDelay = 150 * time.Millisecond
+	// The resolver waits 5 s for one before it asks the next, which is longer than callers wait. A
+	// much shorter delay would let a second nameserver override a first one that is only slow.
+	nameserverDelay = time.Second
 	// maxNameservers is the number of nameservers that a resolver reads from resolv.conf.
 	maxNameservers = 3
 )
@@ -36,7 +37,11 @@ func (n osNetwork) Lookup(ctx context.Context, name string) ([]string, error) {
 	ordinary, single := make(chan answer, 1), make(chan answer, maxNameservers)
 	go ask(n.resolver, ordinary)
 	var partial answer
-	for slow := time.After(nameserverDelay); ; {
+	delay := nameserverDelay
+	if deadline, ok := ctx.Deadline(); ok {
+		delay = min(delay, time.Until(deadline)/2)
+	}
+	for slow := time.After(delay); ; {
 		select {
 		case <-slow:
 			for _, r := range perNameserver(cmp.Or(n.resolver, net.DefaultResolver)) {
