@@ -459,7 +459,11 @@ func (h *harness) mark(ctx context.Context, node, mark string, tries int) error 
 
 // leaveBound returns how long a graceful stop may take.
 func (h *harness) leaveBound() time.Duration {
-	return h.s.DrainTimeout + h.s.KillTimeout + h.s.TTL + 10*time.Second
+	bound := h.s.DrainTimeout + h.s.KillTimeout + h.s.TTL + 10*time.Second
+	if h.t.Ephemeral { // a voter waits for a leader for 30 s instead of 10 s
+		bound += 20 * time.Second
+	}
+	return bound
 }
 
 // Leave implements Cluster. It returns without waiting for the exit, so that other faults can

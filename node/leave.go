@@ -159,7 +159,7 @@ func (n *Node) leave(ctx context.Context) {
 	last := n.cfg.Ephemeral && n.isLastVoter() && n.endLeases(ctx)
 	if last && !n.isLastVoter() { // a successor has caught up meanwhile
 		last = false
-		reply, err = n.handOver(ctx, time.Now(), true)
+		reply, err = n.handOver(ctx, since, true)
 	}
 	switch {
 	case err != nil:
