@@ -45,15 +45,17 @@ func install(t *testing.T, what, script string, args ...string) {
 }
 
 // slowDrain edits the README's program so that its singleton runs until it is asked to drain,
-// and then for another 20 s, which is twice the TTL.
+// and then for another 20 s, which is twice the TTL. It logs "working" throughout, so that an
+// overlap shows even if it is killed.
 var slowDrain = []string{
 	`"log"`, `"log"; "time"`,
 	"return nil // runs again", `
-		for left := 20; left > 0; {
+		for left := 200; left > 0; {
 			select {
 			case <-ctx.Done():
 				return context.Cause(ctx)
-			case <-time.After(time.Second):
+			case <-time.After(100 * time.Millisecond):
+				app.Logger().Info("working", "token", l.Token())
 				log.Println("sending mail with fencing token", l.Token())
 			}
 			select {
@@ -90,7 +92,7 @@ func (h history) warnings(since time.Time) []record {
 // later, so since should be the time of the fault.
 func (h history) longestGap(since time.Time) (longest time.Duration, grants int) {
 	last := map[uint64]time.Time{}
-	for _, r := range h.records("lease acquired", "run started", "run returned", "lease released", "lease lost") {
+	for _, r := range h.records("lease acquired", "run started", "working", "run returned", "lease released", "lease lost") {
 		last[r.Token] = r.Time
 	}
 	var former uint64

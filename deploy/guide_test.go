@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
@@ -8,9 +9,12 @@ import (
 
 func TestGuideSettings(t *testing.T) {
 	guide := strings.ReplaceAll(read(t, "../docs/deploy.md"), "--secret-file secret", "--secret-file /etc/miwnode/secret")
-	examples := regexp.MustCompile("(?m)^(?:miwnode start |\\| `)(--(?:bind|session-ttl) [^`\n]+)").FindAllStringSubmatch(guide, -1)
-	if len(examples) != 3 {
-		t.Fatalf("found %d examples, want 3", len(examples))
+	examples := regexp.MustCompile("(?m)^miwnode start (--bind .+)").FindAllStringSubmatch(guide, -1)
+	for _, m := range regexp.MustCompile(`(?m)^\| (\d+) s[^|]*\| (\S+) s \| (\S+) s \| (\S+) s `).FindAllStringSubmatch(guide, -1) {
+		examples = append(examples, []string{m[0], fmt.Sprintf("--session-ttl %ss --renew-interval %ss --margin %ss --stop-budget %ss", m[1], m[2], m[3], m[4])})
+	}
+	if len(examples) != 7 {
+		t.Fatalf("found %d examples, want 7", len(examples))
 	}
 	for _, m := range examples {
 		checkConfig(t, nil, strings.Fields("start "+m[1]))

@@ -61,13 +61,13 @@ func (h history) printed(text string) (numbers []int64) {
 // checkExclusive checks that tokens only grow, and that no holder acted after its successor.
 func (h history) checkExclusive(t *testing.T) {
 	t.Helper()
-	for _, overlap := range h.overlaps() {
-		t.Error(overlap)
+	if found := h.overlaps(); len(found) > 0 {
+		t.Errorf("%d records are out of order; the first %s", len(found), found[0])
 	}
 }
 
 func (h history) overlaps() (found []string) {
-	for _, records := range [][]record{h.records("lease acquired", "run started", "run returned"), h.records("scheduled run started")} {
+	for _, records := range [][]record{h.records("lease acquired", "run started", "working", "run returned"), h.records("scheduled run started")} {
 		for i := 1; i < len(records); i++ {
 			before, r := records[i-1], records[i]
 			if r.Token < before.Token || r.Token == before.Token && r.source != before.source {

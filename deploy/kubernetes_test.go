@@ -3,12 +3,14 @@ package deploy
 import (
 	"errors"
 	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -39,8 +41,8 @@ func TestDeployment(t *testing.T) {
 	service, budget := load(t, "kubernetes/deployment.yaml", &d)
 	checkType(t, d.TypeMeta, "apps/v1", "Deployment")
 	checkPods(t, service, budget, d.Spec.Selector, d.Spec.Template)
-	if !slices.Contains(d.Spec.Template.Spec.Containers[0].Args, "--ephemeral") {
-		t.Error("pods without persistent volumes need --ephemeral")
+	if !slices.Contains(d.Spec.Template.Spec.Containers[0].Env, corev1.EnvVar{Name: "MIW_EPHEMERAL", Value: "true"}) {
+		t.Error("pods without persistent volumes need MIW_EPHEMERAL")
 	}
 }
 
@@ -54,6 +56,23 @@ func TestStatefulSet(t *testing.T) {
 	checkPods(t, service, budget, s.Spec.Selector, s.Spec.Template)
 	if s.Spec.PodManagementPolicy != appsv1.ParallelPodManagement || s.Spec.ServiceName != service.Name {
 		t.Errorf("policy %q and service %q, want Parallel and %q", s.Spec.PodManagementPolicy, s.Spec.ServiceName, service.Name)
+	}
+}
+
+func TestRecoveryJob(t *testing.T) {
+	var s appsv1.StatefulSet
+	load(t, "kubernetes/statefulset.yaml", &s)
+	var job batchv1.Job
+	if err := decode(read(t, "kubernetes/recovery.yaml"), &job); err != nil {
+		t.Fatal(err)
+	}
+	checkType(t, job.TypeMeta, "batch/v1", "Job")
+	got, want := job.Spec.Template.Spec, s.Spec.Template.Spec
+	if !reflect.DeepEqual(got.SecurityContext, want.SecurityContext) || got.Containers[0].VolumeMounts[0] != want.Containers[0].VolumeMounts[0] {
+		t.Error("the Job must use the volume as the same user and at the same path as the StatefulSet")
+	}
+	if claim := s.Spec.VolumeClaimTemplates[0].Name + "-" + s.Name + "-0"; got.Volumes[0].PersistentVolumeClaim.ClaimName != claim {
+		t.Errorf("the Job does not mount %s", claim)
 	}
 }
 
@@ -80,7 +99,7 @@ func checkType(t *testing.T, got metav1.TypeMeta, version, kind string) {
 	}
 }
 
-// checkPods checks the references between the objects, the image and miwnode's flags.
+// checkPods checks the references between the objects, the image and miwnode's settings.
 func checkPods(t *testing.T, service corev1.Service, budget policyv1.PodDisruptionBudget, selector *metav1.LabelSelector, pod corev1.PodTemplateSpec) {
 	t.Helper()
 	c, imageEnv := pod.Spec.Containers[0], values(read(t, "Dockerfile"), "ENV ")
@@ -89,8 +108,11 @@ func checkPods(t *testing.T, service corev1.Service, budget policyv1.PodDisrupti
 			t.Errorf("selector %v does not match the pod's labels %v", labels, pod.Labels)
 		}
 	}
-	if service.Spec.ClusterIP != corev1.ClusterIPNone || !service.Spec.PublishNotReadyAddresses || !slices.Contains(c.Args, "--join="+service.Name) {
-		t.Error("--join must name a headless service that publishes pods before they are ready")
+	if service.Spec.ClusterIP != corev1.ClusterIPNone || !service.Spec.PublishNotReadyAddresses || !slices.Contains(c.Env, corev1.EnvVar{Name: "MIW_JOIN", Value: service.Name}) {
+		t.Error("MIW_JOIN must name a headless service that publishes pods before they are ready")
+	}
+	if len(c.Args) > 0 {
+		t.Errorf("a program that embeds a node would ignore the arguments %q", c.Args)
 	}
 	for _, mount := range c.VolumeMounts {
 		if !slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == mount.Name }) {
@@ -106,20 +128,19 @@ func checkPods(t *testing.T, service corev1.Service, budget policyv1.PodDisrupti
 		}
 	}
 	for _, ip := range []string{"10.1.2.3", "fd00::3"} {
-		fields := map[string]string{"metadata.name": "miwnode-6d5f9c7b8d-x2x7q", "status.podIP": ip}
-		env, args := slices.Clone(imageEnv), slices.Clone(c.Args)
+		fields := map[string]string{"metadata.name": "miwnode-6d5f9c7b8d-x2x7q", "metadata.namespace": "default", "status.podIP": ip}
+		env := slices.Clone(imageEnv)
+		var references []string
 		for _, v := range c.Env {
 			if v.ValueFrom != nil {
 				v.Value = fields[v.ValueFrom.FieldRef.FieldPath]
 			}
-			env = append(env, v.Name+"="+v.Value)
-			for i := range args {
-				args[i] = strings.ReplaceAll(args[i], "$("+v.Name+")", v.Value)
-			}
+			env = append(env, v.Name+"="+strings.NewReplacer(references...).Replace(v.Value))
+			references = append(references, "$("+v.Name+")", v.Value)
 		}
-		if line := strings.Join(args, " "); strings.Contains(line, "$(") {
+		if line := strings.Join(env, " "); strings.Contains(line, "$(") {
 			t.Errorf("undefined variable in %s", line)
 		}
-		checkConfig(t, env, args)
+		checkConfig(t, env, []string{"start"})
 	}
 }

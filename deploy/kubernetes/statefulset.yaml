@@ -2,7 +2,7 @@
 #
 #   miwnode keygen > secret && kubectl create secret generic miwnode --from-file=secret
 #
-# Set the image to one that you have pushed. See docs/deploy.md.
+# Set the image to one that you have pushed. See docs/kubernetes.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -24,6 +24,8 @@ metadata:
   name: miwnode
 spec:
   maxUnavailable: 1
+  # Without a quorum no pod is ready, and the default policy would refuse every eviction.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:
       app.kubernetes.io/name: miwnode
@@ -34,6 +36,8 @@ metadata:
   name: miwnode
 spec:
   replicas: 3
+  # A release that crashes within this time reaches only one pod.
+  minReadySeconds: 40
   serviceName: miwnode
   # With OrderedReady, the first pod would wait forever for a quorum.
   podManagementPolicy: Parallel
@@ -66,19 +70,20 @@ spec:
         - name: miwnode
           image: miwnode
           imagePullPolicy: IfNotPresent
-          args:
-            - start
-            - --id=$(POD_NAME)
-            - --advertise=[$(POD_IP)]:7400
-            - --join=miwnode
-            - --bootstrap-expect=3
-            - --secret-file=/etc/miwnode/secret
-            # - --singleton=mailer=/usr/local/bin/mailer --queue main
+          # Variables configure both miwnode start and a program that embeds a node.
           env:
-            - name: POD_NAME
+            - name: MIW_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: MIW_CLUSTER_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - {name: MIW_ADVERTISE, value: "[$(POD_IP)]:7400"}
+            - {name: MIW_JOIN, value: miwnode}
+            - {name: MIW_BOOTSTRAP_EXPECT, value: "3"}
+            - {name: MIW_SECRET_FILE, value: /etc/miwnode/secret}
+            # Only for miwnode start:
+            # - {name: MIW_SINGLETON, value: "mailer=/usr/local/bin/mailer --queue main"}
           ports:
             - {name: cluster, containerPort: 7400, protocol: TCP}
             - {name: gossip, containerPort: 7400, protocol: UDP}

@@ -1,0 +1,267 @@
+//go:build e2e
+
+package deploy
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// namespace is one miwnode cluster on Kubernetes, deployed from a shipped manifest.
+type namespace struct {
+	t          *testing.T
+	host       *kubeHost
+	name, kind string
+	dir        string // the working directory of its commands, as the test sees it
+}
+
+func newNamespace(t *testing.T, host *kubeHost, kind, suffix string) *namespace {
+	n := &namespace{t: t, host: host, kind: kind, name: kind + "-" + path.Base(t.Name()) + suffix}
+	n.dir = host.state + "/" + n.name
+	run(t, nil, "mkdir", "-p", n.dir+"/deploy/kubernetes")
+	for _, file := range []string{kind, "recovery"} {
+		file = "kubernetes/" + file + ".yaml"
+		write(t, n.dir+"/deploy/"+file, replace(t, read(t, file), "image: miwnode", "image: "+host.image+":readme"))
+	}
+	n.edit("cpu: 100m", "cpu: 10m") // so that all scenarios fit on two cores
+	n.edit("env:\n", `env:
+            - {name: MIW_LOG_FORMAT, value: json}
+            - {name: MIW_LOG_LEVEL, value: debug}`+"\n")
+	n.sh("kubectl create namespace " + n.name)
+	if n.persistent() {
+		n.sh(`for i in $(seq 12); do mkdir volume$i; echo "---
+{apiVersion: v1, kind: PersistentVolume, metadata: {name: ${PWD##*/}-$i}, spec: {
+ storageClassName: local, accessModes: [ReadWriteOnce], capacity: {storage: 2Gi}, local: {path: $PWD/volume$i},
+ nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: Exists}]}]}}}}"
+			done | kubectl create -f -`)
+	}
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(n.sh(`kubectl get pods -o wide; for pod in $(kubectl get pods -o name); do kubectl exec $pod -- miwnode status 2>&1 || true; done`))
+		}
+		n.sh("kubectl delete --ignore-not-found $W")
+		defer func() { n.history().checkExclusive(t) }()
+		n.awaitPods(0)
+	})
+	return n
+}
+
+func (n *namespace) persistent() bool { return n.kind == "statefulset" }
+
+func (n *namespace) history() history { return n.host.history(n.t, n.name) }
+
+// edit changes the namespace's copy of the manifest.
+func (n *namespace) edit(old, replacement string) {
+	file := n.dir + "/deploy/kubernetes/" + n.kind + ".yaml"
+	write(n.t, file, replace(n.t, read(n.t, file), old, replacement))
+}
+
+// try runs a script on the host, with the variables that the runbook defines.
+func (n *namespace) try(script string) (string, error) {
+	prelude := fmt.Sprintf("kubectl() { command kubectl -n %s \"$@\"; }\n%s", n.name, n.documented("Runbook"))
+	return try(nil, "docker", "exec", "-w", "/state/"+n.name, n.host.container, "nice", "bash", "-euo", "pipefail", "-c", prelude+script)
+}
+
+func (n *namespace) sh(script string) string {
+	n.t.Helper()
+	out, err := n.try(script)
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	return out
+}
+
+// documented returns the commands under a heading of docs/kubernetes.md.
+func (n *namespace) documented(heading string) string {
+	return strings.ReplaceAll(strings.Join(documented(n.t, "kubernetes.md", heading), ""), "statefulset", n.kind)
+}
+
+func (n *namespace) install(replicas int) {
+	n.t.Helper()
+	n.edit("replicas: 3", fmt.Sprint("replicas: ", replicas))
+	n.step(fmt.Sprint("first start of ", replicas), replicas, n.documented("Install"))
+}
+
+// step runs a script and waits until the cluster has settled with that many replicas. It logs
+// the singleton's longest gap, and returns when the script began.
+func (n *namespace) step(name string, replicas int, script string) time.Time {
+	n.t.Helper()
+	began := time.Now()
+	n.sh(script)
+	n.awaitSettled(replicas)
+	gap, grants := n.history().longestGap(began)
+	n.t.Logf("%s: %s: gap %v, %d grants, %d warnings", n.t.Name(), name, gap, grants, len(n.history().warnings(began)))
+	return began
+}
+
+// handover is a step that keeps the cluster healthy: it keeps its state, and no replica loses a
+// lease, repeats a scheduled run or warns about the cluster.
+func (n *namespace) handover(name string, replicas int, script string) {
+	n.t.Helper()
+	cluster, repeated := n.clusterID(), n.repeatedReports()
+	began := n.step(name, replicas, script)
+	// The scenarios share one machine, and a node is right to report it when that stalls.
+	stall := func(r record) bool {
+		return strings.HasPrefix(r.Msg, "leader was paused") || strings.HasPrefix(r.Msg, "disk is slow")
+	}
+	if warnings := slices.DeleteFunc(n.history().warnings(began), stall); len(warnings) > 0 {
+		n.t.Errorf("%s: the first warning is in %s: %s", name, warnings[0].source, warnings[0].line)
+	}
+	if now := n.clusterID(); now != cluster {
+		n.t.Errorf("%s: cluster %s has replaced %s", name, now, cluster)
+	}
+	if n.repeatedReports() != repeated {
+		n.t.Errorf("%s: a report was written twice: %v", name, n.history().reports())
+	}
+}
+
+func (n *namespace) repeatedReports() int {
+	due := n.history().reports()
+	return len(due) - len(slices.Compact(due))
+}
+
+func (n *namespace) await(what string, check func() error) {
+	n.t.Helper()
+	poll(n.t, what, time.Second, 3*time.Minute, check)
+}
+
+// pods returns the replicas, without those on the dead host.
+func (n *namespace) pods() []corev1.Pod {
+	var list corev1.PodList
+	if err := n.host.get("namespaces/"+n.name+"/pods?labelSelector=app.kubernetes.io/name=miwnode", &list); err != nil {
+		n.t.Fatal(err)
+	}
+	return slices.DeleteFunc(list.Items, func(p corev1.Pod) bool { return p.Spec.NodeName == n.name })
+}
+
+func isReady(p corev1.Pod) bool {
+	return p.DeletionTimestamp == nil && len(p.Status.ContainerStatuses) == 1 && p.Status.ContainerStatuses[0].Ready
+}
+
+func checkReady(pods []corev1.Pod, replicas int) error {
+	if len(pods) != replicas {
+		return fmt.Errorf("there are %d pods", len(pods))
+	}
+	for _, p := range pods {
+		if !isReady(p) {
+			return fmt.Errorf("%s is not ready", p.Name)
+		}
+	}
+	return nil
+}
+
+func (n *namespace) awaitPods(replicas int) {
+	n.t.Helper()
+	n.await(fmt.Sprint(replicas, " ready pods"), func() error { return checkReady(n.pods(), replicas) })
+}
+
+// awaitSettled waits until the pods are ready, form one cluster, and run both pieces of work.
+func (n *namespace) awaitSettled(replicas int) {
+	n.t.Helper()
+	n.await(fmt.Sprint("a cluster of ", replicas), func() error {
+		pods := n.pods()
+		if err := checkReady(pods, replicas); err != nil || replicas == 0 {
+			return err
+		}
+		return n.checkMembers(pods)
+	})
+	before := n.history()
+	n.await("the work to continue", func() error {
+		now := n.history()
+		if replicas > 0 && (len(now.mails()) == len(before.mails()) || len(now.reports()) == len(before.reports())) {
+			return errors.New("no new mail or no new report")
+		}
+		return nil
+	})
+}
+
+// checkMembers checks that the members that are alive or vote are exactly the pods.
+func (n *namespace) checkMembers(pods []corev1.Pod) error {
+	out, err := n.try("kubectl exec " + pods[0].Name + " -- miwnode members -o json")
+	if err != nil {
+		return err
+	}
+	var list struct {
+		Members []struct {
+			ID           string `json:"node_id"`
+			Addr, Gossip string
+			Voter        bool
+		}
+	}
+	if err := json.Unmarshal([]byte(out), &list); err != nil {
+		return err
+	}
+	var got, want []string
+	for _, m := range list.Members {
+		if m.Voter || m.Gossip == "alive" {
+			got = append(got, m.ID+" "+m.Addr+" "+m.Gossip)
+		}
+	}
+	for _, p := range pods {
+		want = append(want, p.Name+" "+p.Status.PodIP+":7400 alive")
+	}
+	slices.Sort(got)
+	if slices.Sort(want); !slices.Equal(got, want) {
+		return fmt.Errorf("the members are %q, the pods %q", got, want)
+	}
+	return nil
+}
+
+func (n *namespace) clusterID() string {
+	n.t.Helper()
+	var status struct {
+		ID string `json:"cluster_id"`
+	}
+	out := n.sh("kubectl exec $W -- miwnode status -o json")
+	if err := json.Unmarshal([]byte(out), &status); err != nil || status.ID == "" {
+		n.t.Fatalf("no cluster ID in %s: %v", out, err)
+	}
+	return status.ID
+}
+
+// victims returns that many pods, beginning with the owner of the singleton.
+func (n *namespace) victims(count int) []corev1.Pod {
+	grants, pods := n.history().records("lease acquired"), n.pods()
+	owner := slices.IndexFunc(pods, func(p corev1.Pod) bool { return strings.Contains(grants[len(grants)-1].source, string(p.UID)) })
+	if owner < 0 {
+		n.t.Fatalf("no pod has the last lease: %s", grants[len(grants)-1].line)
+	}
+	pods[0], pods[owner] = pods[owner], pods[0]
+	return pods[:count]
+}
+
+// The following functions return scripts.
+
+func scaleTo(replicas int) string { return fmt.Sprintln("kubectl scale $W --replicas", replicas) }
+
+func deletePods(pods []corev1.Pod, flags string) string {
+	for _, p := range pods {
+		flags += " " + p.Name
+	}
+	return "kubectl delete pod " + flags + "\n"
+}
+
+func signalPods(pods []corev1.Pod, signal string) (script string) {
+	for _, p := range pods {
+		script += fmt.Sprintln("ctr -n k8s.io task kill --all --signal", signal, path.Base(p.Status.ContainerStatuses[0].ContainerID))
+	}
+	return script
+}
+
+// losePods removes pods without a graceful stop. A forced deletion alone still sends SIGTERM.
+func losePods(pods []corev1.Pod) string {
+	return signalPods(pods, "SIGSTOP") + deletePods(pods, "--force") + "{ " + signalPods(pods, "SIGKILL") + "} || true\n"
+}
+
+func evict(p corev1.Pod) string {
+	return fmt.Sprintf(`echo '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%s"}}' |
+		kubectl create --raw /api/v1/namespaces/%s/pods/%[1]s/eviction -f -`+"\n", p.Name, p.Namespace)
+}
