@@ -205,7 +205,7 @@ func testSlowDrain(n *namespace) {
 	n.step("force-delete 1", 3, deletePods(n.victims(1), "--force"))
 	n.step("force-delete 3", 3, deletePods(n.victims(3), "--force"))
 	pods = n.victims(3)
-	n.step("force-delete 3 that are draining", 3, deletePods(pods, "--wait=false")+deletePods(pods, "--force --ignore-not-found"))
+	n.step("force-delete 3 that are draining", 3, deletePods(pods, "")+deletePods(pods, "--force --ignore-not-found"))
 }
 
 func testRecovery(n *namespace) {

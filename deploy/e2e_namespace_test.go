@@ -242,11 +242,12 @@ func (n *namespace) victims(count int) []corev1.Pod {
 
 func scaleTo(replicas int) string { return fmt.Sprintln("kubectl scale $W --replicas", replicas) }
 
+// deletePods does not wait, because kubectl can hang if a StatefulSet has reused the name.
 func deletePods(pods []corev1.Pod, flags string) string {
 	for _, p := range pods {
 		flags += " " + p.Name
 	}
-	return "kubectl delete pod " + flags + "\n"
+	return "kubectl delete pod --wait=false " + flags + "\n"
 }
 
 func signalPods(pods []corev1.Pod, signal string) (script string) {
