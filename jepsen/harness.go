@@ -460,8 +460,8 @@ func (h *harness) mark(ctx context.Context, node, mark string, tries int) error 
 // leaveBound returns how long a graceful stop may take.
 func (h *harness) leaveBound() time.Duration {
 	bound := h.s.DrainTimeout + h.s.KillTimeout + h.s.TTL + 10*time.Second
-	if h.t.Ephemeral { // a voter waits for a leader for 30 s instead of 10 s
-		bound += 20 * time.Second
+	if h.t.Ephemeral { // a voter waits for 60 raft timeouts instead of 20
+		bound += 40 * h.s.RaftTimeout
 	}
 	return bound
 }

@@ -96,6 +96,9 @@ func (s *simCluster) Leave(_ context.Context, name string) error {
 func (s *simCluster) leaves(sn *simNode, p *simProcess) {
 	s.wg.Go(func() { _ = s.c.Stop(sn.index) }) // ended records the result
 	bound := s.cfg.timing.DrainTimeout + s.cfg.timing.KillTimeout + s.cfg.timing.SessionTTL + 10*time.Second
+	if s.cfg.deploy != nil && s.cfg.deploy.ephemeral { // a voter waits for 60 raft timeouts instead of 20
+		bound += 40 * s.cfg.timing.RaftTimeout
+	}
 	t := time.NewTimer(bound)
 	defer t.Stop()
 	select {
