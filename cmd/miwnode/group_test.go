@@ -118,7 +118,8 @@ func TestProcess_Group(t *testing.T) {
 	t.Run("drain", func(t *testing.T) {
 		c := c.in(t)
 		c.run("plan", "shards", "--without", "n3").ends(0).shows("n3", "4 workloads would move", "is gone", "Nothing was changed")
-		c.run("drain", "n3", "--reason", "deploy", "--wait").ends(0).shows("shards/", "4 of 4 leases moved", "longest gap")
+		r := c.run("drain", "n3", "--reason", "deploy", "--wait").ends(0)
+		r.shows("shards/", fourShardsMoved(r.out))
 		after := even(map[string]int{"n1": 6, "n2": 6}, "two have six")
 		for key, owner := range before {
 			if owner != "n3" && after[key] != owner {
@@ -165,6 +166,13 @@ func TestProcess_Group(t *testing.T) {
 	})
 	n3.signal(syscall.SIGTERM)
 	n3.ends(0)
+}
+
+// fourShardsMoved returns the expected summary in the drain report of a node with four shards.
+// Any node may also hold the planner's lease.
+func fourShardsMoved(report string) string {
+	leases := 4 + strings.Count(report, "miw/group/shards/planner")
+	return fmt.Sprintf("%d of %[1]d leases moved, longest gap between leases", leases)
 }
 
 // keyOf returns a workload of the owner.

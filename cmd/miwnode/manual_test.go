@@ -264,11 +264,7 @@ func TestProcess_ManualGroups(t *testing.T) {
 		case "plan":
 			r.shows("n3 is gone", "4 workloads would move", "Nothing was changed")
 		case "drain":
-			moved := "4 of 4" // or 5, if n3 also holds the planner's lease
-			if strings.Contains(r.out, "miw/group/shards/planner") {
-				moved = "5 of 5"
-			}
-			r.shows(moved + " leases moved, longest gap between leases")
+			r.shows(fourShardsMoved(r.out))
 			even(6, "n1", "n2")
 		case "undrain":
 			even(4, "n1", "n2", "n3")
