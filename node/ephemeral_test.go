@@ -293,3 +293,54 @@ func TestEphemeral_ScaleDownDuringOutage(t *testing.T) {
 		}
 	})
 }
+
+// The replicas that a scale-down keeps are cut off, so they lose their votes to those that stop.
+func TestEphemeral_ScaleDownWhileSurvivorsAreCutOff(t *testing.T) {
+	for _, tc := range []struct {
+		size, keep        int
+		outage, reapAfter time.Duration
+	}{
+		{3, 1, 8 * time.Second, 0},
+		{3, 1, 25 * time.Second, 3 * time.Second},
+		{7, 2, 25 * time.Second, 0},
+	} {
+		cfg := deployment(tc.size, 0)
+		edit := cfg.Edit
+		cfg.Edit = func(i int, cfg *node.Config) {
+			edit(i, cfg)
+			cfg.ReapAfter = tc.reapAfter
+		}
+		bubble(t, fmt.Sprint(tc.size, " nodes, ", tc.outage), cfg, func(t *testing.T, c *nodetest.Cluster) {
+			all := []int{0, 1, 2, 3, 4, 5, 6}[:tc.size]
+			deploy(c, all...)
+			c.WaitReady()
+			cluster := c.Node(0).ClusterID()
+			for _, i := range all[:tc.keep] {
+				c.Isolate(i)
+				time.AfterFunc(tc.outage, func() { c.Rejoin(i) })
+			}
+			stopAll(t, c, all[tc.keep:]...)
+			publish(c, "app", all[:tc.keep]...)
+			if c.WaitReady(all[:tc.keep]...); c.Node(0).ClusterID() != cluster {
+				t.Error("the cluster is a new one")
+			}
+			acquire(t, c, 0, "k")
+		})
+	}
+	bubble(t, "a new replica ends the wait", deployment(4, 0), func(t *testing.T, c *nodetest.Cluster) {
+		deploy(c, 0, 1, 2)
+		c.WaitReady()
+		c.Crash(0)
+		must(t, c.Stop(1))
+		began, stopped := time.Now(), make(chan error, 1)
+		go func() { stopped <- c.Stop(2) }()
+		time.Sleep(5 * time.Second)
+		publish(c, "app", 2, 3)
+		c.Start(3)
+		if err := <-stopped; err != nil || time.Since(began) > 10*time.Second {
+			t.Errorf("stopped after %v: %v", time.Since(began), err)
+		}
+		c.WaitReady(3)
+		acquire(t, c, 3, "k")
+	})
+}
