@@ -40,6 +40,7 @@ type DeployCounts = deployCounts
 
 var (
 	NewOrchestrator = newOrchestrator
+	StopBound       = stopBound
 	HostOf          = hostOf
 	ReplaceFaults   = replaceFaults
 	ScaleFaults     = scaleFaults

@@ -459,9 +459,14 @@ func (h *harness) mark(ctx context.Context, node, mark string, tries int) error 
 
 // leaveBound returns how long a graceful stop may take.
 func (h *harness) leaveBound() time.Duration {
-	bound := h.s.DrainTimeout + h.s.KillTimeout + h.s.TTL + 10*time.Second
-	if h.t.Ephemeral { // a voter waits for 60 raft timeouts instead of 20
-		bound += 40 * h.s.RaftTimeout
+	return stopBound(h.s.DrainTimeout+h.s.KillTimeout, h.s.TTL, h.s.RaftTimeout, h.t.Ephemeral)
+}
+
+// stopBound allows for the drain, a TTL for work that cannot be handed over, and the calls.
+func stopBound(drain, ttl, raftTimeout time.Duration, ephemeral bool) time.Duration {
+	bound := drain + ttl + 10*time.Second
+	if ephemeral { // a voter waits for 60 raft timeouts instead of 20
+		bound += 40 * raftTimeout
 	}
 	return bound
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/miwnode/miwnode/jepsen"
 )
 
 // Faults that act on a simulated node from outside.
@@ -91,14 +93,11 @@ func (s *simCluster) Leave(_ context.Context, name string) error {
 	return nil
 }
 
-// leaves stops a process gracefully and checks the bound: the drain and kill timeouts, a TTL
-// for work that cannot be handed over, and time for the calls.
+// leaves stops a process gracefully and checks how long that takes.
 func (s *simCluster) leaves(sn *simNode, p *simProcess) {
 	s.wg.Go(func() { _ = s.c.Stop(sn.index) }) // ended records the result
-	bound := s.cfg.timing.DrainTimeout + s.cfg.timing.KillTimeout + s.cfg.timing.SessionTTL + 10*time.Second
-	if s.cfg.deploy != nil && s.cfg.deploy.ephemeral { // a voter waits for 60 raft timeouts instead of 20
-		bound += 40 * s.cfg.timing.RaftTimeout
-	}
+	timing := s.cfg.timing
+	bound := jepsen.StopBound(timing.DrainTimeout+timing.KillTimeout, timing.SessionTTL, timing.RaftTimeout, s.cfg.deploy != nil && s.cfg.deploy.ephemeral)
 	t := time.NewTimer(bound)
 	defer t.Stop()
 	select {
