@@ -106,7 +106,7 @@ func (n *namespace) step(name string, replicas int, script string) time.Time {
 // lease, repeats a scheduled run or warns about the cluster.
 func (n *namespace) handover(name string, replicas int, script string) {
 	n.t.Helper()
-	cluster, repeated := n.clusterID(), n.repeatedReports()
+	cluster, repeated := n.clusterID(), n.history().repeatedReports()
 	began := n.step(name, replicas, script)
 	// The scenarios share one machine, and a node is right to report it when that stalls.
 	stall := func(r record) bool {
@@ -118,14 +118,9 @@ func (n *namespace) handover(name string, replicas int, script string) {
 	if now := n.clusterID(); now != cluster {
 		n.t.Errorf("%s: cluster %s has replaced %s", name, now, cluster)
 	}
-	if n.repeatedReports() != repeated {
+	if n.history().repeatedReports() != repeated {
 		n.t.Errorf("%s: a report was written twice: %v", name, n.history().reports())
 	}
-}
-
-func (n *namespace) repeatedReports() int {
-	due := n.history().reports()
-	return len(due) - len(slices.Compact(due))
 }
 
 func (n *namespace) await(what string, check func() error) {

@@ -86,8 +86,8 @@ func (c *systemdCluster) scenario(t *testing.T, name string, act func(*testing.T
 		c.owner, usable = c.hosts.awaitWork(t), true
 		logs := c.hosts.history(t)
 		logs.checkExclusive(t)
-		if due := logs.reports(); len(slices.Compact(slices.Clone(due))) != len(due) {
-			t.Errorf("a report was written twice: %v", due)
+		if logs.repeatedReports() > 0 {
+			t.Errorf("a report was written twice: %v", logs.reports())
 		}
 		for _, r := range logs.warnings(c.since) {
 			if !c.mayWarn {

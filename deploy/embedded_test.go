@@ -56,7 +56,7 @@ func TestComposeEmbedded(t *testing.T) {
 		}
 	}
 	due := p.logs.reports()
-	if len(slices.Compact(slices.Clone(due))) != len(due) {
+	if p.logs.repeatedReports() > 0 {
 		t.Errorf("a report was written twice: %v", due)
 	}
 	span := int(due[len(due)-1]-due[0]) + 1

@@ -45,6 +45,11 @@ func (h history) mails() []int64 { return h.printed("sending mail with fencing t
 // reports returns the due time of each run of the schedule, sorted.
 func (h history) reports() []int64 { return h.printed("writing the report for") }
 
+func (h history) repeatedReports() int {
+	due := h.reports()
+	return len(due) - len(slices.Compact(due))
+}
+
 func (h history) printed(text string) (numbers []int64) {
 	for _, log := range h {
 		for _, rest := range strings.Split(log, text)[1:] {
