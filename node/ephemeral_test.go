@@ -280,6 +280,19 @@ func TestEphemeral_ScaleDownDuringOutage(t *testing.T) {
 			}
 		})
 	}
+	bubble(t, "a voter that has had no leader since its restart", deployment(3, 0), func(t *testing.T, c *nodetest.Cluster) {
+		deploy(c, 0, 1, 2)
+		c.WaitReady()
+		for _, i := range []int{1, 2} {
+			c.Crash(i)
+			c.Isolate(i)
+			c.Start(i)
+			time.AfterFunc(10*time.Second, func() { c.Rejoin(i) })
+		}
+		time.Sleep(time.Second)
+		stopAll(t, c, 1, 2)
+		c.WaitReady(0)
+	})
 	bubble(t, "the wait is bounded", deployment(3, 0), func(t *testing.T, c *nodetest.Cluster) {
 		deploy(c, 0, 1, 2)
 		c.WaitReady()

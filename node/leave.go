@@ -262,7 +262,7 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 			err = errors.New("still waiting for " + reply.WaitingFor)
 		case errors.Is(err, fsm.ErrInvalidArgument), // an older leader
 			optional && time.Since(since) > timeout,
-			time.Now().After(soon) && n.raft.LeaderlessFor() > n.leaderWait():
+			time.Now().After(soon) && n.leaderlessFor() > n.leaderWait():
 			return nil, err
 		}
 		if syncutil.Sleep(ctx, settlePoll) != nil {

@@ -259,7 +259,12 @@ func (r *rivalMonitor) describe(ctx context.Context, joinAddrs []string) *rivals
 
 // noQuorum reports whether the node has known no leader for longer than an election takes.
 func (n *Node) noQuorum() bool {
-	return min(n.raft.LeaderlessFor(), time.Since(n.rivals.started)) > noQuorumTimeouts*n.cfg.Timing.RaftTimeout
+	return n.leaderlessFor() > noQuorumTimeouts*n.cfg.Timing.RaftTimeout
+}
+
+// leaderlessFor returns how long this start of the node has known no leader.
+func (n *Node) leaderlessFor() time.Duration {
+	return min(n.raft.LeaderlessFor(), time.Since(n.rivals.started))
 }
 
 // compareWith exchanges descriptions with the node of another cluster at addr. The handshake
