@@ -22,7 +22,7 @@ func TestClusterName_KeepsServicesApart(t *testing.T) {
 			publish(c, "b", 0, 1, 2)
 			startAll(c, 0, 1, 2, 3, 4, 5)
 			time.Sleep(time.Minute)
-			wantText(t, c.Node(3).ReadyErr(), `its --cluster-name is "a", not "b"`)
+			wantText(t, c.Node(3).ReadyErr(), `different values of --cluster-name: "a" and "b"`)
 			publish(c, "a", 0, 1, 2)
 			publish(c, "b", 3, 4, 5)
 			wantOneCluster(t, c, 0, 1, 2)
@@ -31,6 +31,47 @@ func TestClusterName_KeepsServicesApart(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Two StatefulSets have the same node IDs.
+func TestClusterName_SameNodeIDs(t *testing.T) {
+	cfg := nodetest.Config{Nodes: 6, Expect: 3, Idle: true, Unchecked: true, Edit: func(i int, cfg *node.Config) {
+		name := []string{"a", "b"}[i/3]
+		cfg.Join, cfg.ClusterName = []string{name}, name
+		named(i%3, cfg)
+	}}
+	startBoth := func(t *testing.T, c *nodetest.Cluster) {
+		publish(c, "a", 0, 1, 2)
+		publish(c, "b", 3, 4, 5)
+		startAll(c, 0, 1, 2)
+		c.WaitReady(0, 1, 2)
+		time.Sleep(time.Second) // b gets higher boot numbers
+		startAll(c, 3, 4, 5)
+		c.WaitReady(3, 4, 5)
+	}
+	for _, answer := range [][]int{{3}, {4, 5}} {
+		bubble(t, fmt.Sprint("an empty node finds ", answer), cfg, func(t *testing.T, c *nodetest.Cluster) {
+			startBoth(t, c)
+			c.Crash(0)
+			c.Wipe(0)
+			publish(c, "a", answer...)
+			c.Start(0)
+			time.Sleep(30 * time.Second)
+			publish(c, "a", 0, 1, 2)
+			if c.WaitReady(0); c.Node(0).ClusterID() != c.Node(1).ClusterID() {
+				t.Error("the node has not joined its cluster")
+			}
+		})
+	}
+	bubble(t, "clusters that list each other are not rivals", cfg, func(t *testing.T, c *nodetest.Cluster) {
+		startBoth(t, c)
+		publish(c, "a", 0, 1, 2, 3, 4, 5)
+		publish(c, "b", 0, 1, 2, 3, 4, 5)
+		time.Sleep(3 * time.Minute)
+		c.WaitReady(0, 1, 2, 3, 4, 5)
+		acquire(t, c, 0, "k")
+		acquire(t, c, 3, "k")
+	})
 }
 
 func TestClusterName_CanBeAddedAndChanged(t *testing.T) {

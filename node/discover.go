@@ -25,7 +25,7 @@ func (m *membership) self() *nodepb.Peer {
 	m.described++
 	id, current := m.n.identity(), m.commitments.get()
 	return &nodepb.Peer{
-		NodeId: id.NodeID, Addr: id.Addr, ClusterId: id.ClusterID, Boot: id.Boot, Sequence: m.described, ClusterName: m.n.cfg.ClusterName,
+		NodeId: id.NodeID, Addr: id.Addr, ClusterId: id.ClusterID, Boot: id.Boot, Sequence: m.described,
 		Expect: uint32(m.n.cfg.BootstrapExpect), PromisedTo: current.ClusterID, Abandoned: current.Abandoned, MaxVersion: m.n.version(),
 		Leaving:  syncutil.IsClosed(m.n.Closing()) || m.n.hasLeft(),
 		NonVoter: m.n.raft.Instance.Load() != nil && !consensus.IsVoter(m.n.raft.Servers(), id.NodeID),
@@ -137,16 +137,15 @@ func (m *membership) discoverAddr(ctx context.Context, addr string) (*nodepb.Dis
 	defer cancel()
 	q, reply := &nodepb.DiscoverRequest{Self: m.self(), Known: m.recent(), ReplicaAddrs: m.replicaAddrs()}, &nodepb.DiscoverReply{}
 	if err := m.n.callAddr(ctx, addr, "", consensus.MethodDiscover, q, reply); err != nil {
-		if reachedNode(err) && m.n.ident.ClusterID() == "" && slices.Contains(m.joinAnswer.Load().addrs, addr) {
+		refused, ok := errors.AsType[*transport.RefusedError](err)
+		foreign := ok && refused.Refusal == transport.RefusedOtherCluster
+		if !foreign && reachedNode(err) && m.n.ident.ClusterID() == "" && slices.Contains(m.joinAnswer.Load().addrs, addr) {
 			// A member that serves no calls yet still names its cluster in a handshake.
 			if peer, _ := m.n.identify(ctx, m.n.trans.Load(), addr); peer.ClusterID != "" {
 				m.sawCluster.Store(true)
 			}
 		}
 		return nil, fmt.Errorf("%s: %w", addr, err)
-	}
-	if m.hasOtherName(reply.Self) {
-		return nil, fmt.Errorf("%s: %w: its --cluster-name is %q, not %q", addr, errStranger, reply.Self.ClusterName, m.n.cfg.ClusterName)
 	}
 	if m.isStranger(reply.Self, reply.ReplicaAddrs, addr) {
 		return nil, fmt.Errorf("%s: %w", addr, errStranger)
@@ -276,7 +275,7 @@ func (m *membership) handleDiscover(ctx context.Context, peer transport.Identity
 	if q.Self.GetNodeId() != peer.NodeID {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s sent a discovery request as node %s", peer.NodeID, q.Self.GetNodeId())
 	}
-	if !m.hasOtherName(q.Self) && !m.isStranger(q.Self, q.ReplicaAddrs, q.Self.Addr) {
+	if !m.isStranger(q.Self, q.ReplicaAddrs, q.Self.Addr) {
 		m.observePeer(q.Self, peer.Boot)
 		for _, p := range q.Known {
 			m.n.book.Learn(p.NodeId, p.Addr, 0)

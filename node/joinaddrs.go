@@ -81,12 +81,6 @@ func (m *membership) replicaAddrs() []string {
 // errStranger is the reason why a node without a cluster ignores a member of one.
 var errStranger = errors.New("the node there seems to belong to another service, so the DNS answer may be stale")
 
-// hasOtherName reports whether peer has another cluster name, and is not in this node's cluster already.
-func (m *membership) hasOtherName(peer *nodepb.Peer) bool {
-	mine, theirs := m.n.cfg.ClusterName, peer.GetClusterName()
-	return mine != "" && theirs != "" && mine != theirs && (peer.ClusterId == "" || peer.ClusterId != m.n.ident.ClusterID())
-}
-
 // sighting is the period in which another service has been found at a join address.
 type sighting struct{ first, last time.Time }
 

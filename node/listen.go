@@ -15,7 +15,8 @@ import (
 func (n *Node) clientConfig() transport.Config {
 	c := n.cfg
 	return transport.Config{
-		Network: c.Network, Secret: c.Secret, TLS: c.TLS, GossipKey: c.GossipKey, GossipKeys: c.GossipKeys, SameUser: c.sameUserOnly(), Identity: n.identity,
+		Network: c.Network, Secret: c.Secret, TLS: c.TLS, GossipKey: c.GossipKey, GossipKeys: c.GossipKeys, SameUser: c.sameUserOnly(),
+		ClusterName: c.ClusterName, Identity: n.identity,
 	}
 }
 

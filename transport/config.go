@@ -83,6 +83,9 @@ type Config struct {
 	// SameUser restricts streams without TLS and packets without GossipKey, in both directions, to sockets of this process's user. It needs Linux
 	// and loopback addresses.
 	SameUser bool
+	// ClusterName refuses peers that have another name, unless both ends belong to the same
+	// cluster already. The empty name matches any.
+	ClusterName string
 	// Identity returns the node's current identity. It is called for every handshake and every
 	// call, so it must be cheap and must not block. The node ID and nonce never change. The
 	// cluster ID changes once, from "" to its value, and the boot is final by then. Required

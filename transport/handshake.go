@@ -97,16 +97,17 @@ func readMessage(r io.Reader, m proto.Message) error {
 	return nil
 }
 
-// handshakeInfo is the content of a Hello: a node's identity and the check values of its
-// gossip keys.
+// handshakeInfo is the content of a Hello: a node's identity, its cluster name and the check
+// values of its gossip keys.
 type handshakeInfo struct {
-	id     Identity
-	checks [][]byte
+	id          Identity
+	clusterName string
+	checks      [][]byte
 }
 
 func (g handshakeInfo) hello() *transportpb.Hello {
 	h := helloOf(g.id)
-	h.GossipChecks = g.checks
+	h.ClusterName, h.GossipChecks = g.clusterName, g.checks
 	return h
 }
 
@@ -118,7 +119,7 @@ func helloOf(id Identity) *transportpb.Hello {
 }
 
 func handshakeInfoOf(h *transportpb.Hello) handshakeInfo {
-	return handshakeInfo{id: identityOf(h), checks: h.GetGossipChecks()}
+	return handshakeInfo{id: identityOf(h), clusterName: h.GetClusterName(), checks: h.GetGossipChecks()}
 }
 
 func identityOf(h *transportpb.Hello) Identity {
@@ -171,6 +172,10 @@ func compareHandshakes(self, peer handshakeInfo) *RefusedError {
 	}
 	if a, b := self.id.ClusterID, peer.id.ClusterID; a != "" && b != "" && a != b {
 		return refusal(RefusedOtherCluster, "%s belongs to cluster %s, %s to cluster %s", self.id.NodeID, a, peer.id.NodeID, b)
+	}
+	sameCluster := self.id.ClusterID != "" && self.id.ClusterID == peer.id.ClusterID
+	if a, b := self.clusterName, peer.clusterName; a != "" && b != "" && a != b && !sameCluster {
+		return refusal(RefusedOtherCluster, "%s and %s have different values of --cluster-name: %q and %q", self.id.NodeID, peer.id.NodeID, a, b)
 	}
 	if !sameGossip(self.checks, peer.checks) {
 		if len(self.checks) == 0 || len(peer.checks) == 0 {

@@ -188,7 +188,7 @@ func (t *Transport) self() handshakeInfo {
 	if id.Addr == "" {
 		id.Addr = t.AdvertiseAddr()
 	}
-	g := handshakeInfo{id: id}
+	g := handshakeInfo{id: id, clusterName: t.cfg.ClusterName}
 	for _, key := range t.cfg.gossipKeys() {
 		g.checks = append(g.checks, gossipCheck(key))
 	}

@@ -829,7 +829,6 @@ type Peer struct {
 	// These order the descriptions of one node, which can overtake each other.
 	Boot          uint64 `protobuf:"varint,10,opt,name=boot,proto3" json:"boot,omitempty"`
 	Sequence      uint64 `protobuf:"varint,11,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	ClusterName   string `protobuf:"bytes,12,opt,name=cluster_name,json=clusterName,proto3" json:"cluster_name,omitempty"` // "" = not set
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -939,13 +938,6 @@ func (x *Peer) GetSequence() uint64 {
 		return x.Sequence
 	}
 	return 0
-}
-
-func (x *Peer) GetClusterName() string {
-	if x != nil {
-		return x.ClusterName
-	}
-	return ""
 }
 
 // Promise commits a node without state to one bootstrap set.
@@ -3002,7 +2994,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\rreplica_addrs\x18\x04 \x03(\tR\freplicaAddrs\x1a;\n" +
 	"\rAbsentMsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xd4\x02\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xb1\x02\n" +
 	"\x04Peer\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1d\n" +
@@ -3018,8 +3010,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\tnon_voter\x18\t \x01(\bR\bnonVoter\x12\x12\n" +
 	"\x04boot\x18\n" +
 	" \x01(\x04R\x04boot\x12\x1a\n" +
-	"\bsequence\x18\v \x01(\x04R\bsequence\x12!\n" +
-	"\fcluster_name\x18\f \x01(\tR\vclusterName\"`\n" +
+	"\bsequence\x18\v \x01(\x04R\bsequence\"`\n" +
 	"\x0ePromiseRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12/\n" +

@@ -33,6 +33,7 @@ type Hello struct {
 	GossipChecks  [][]byte               `protobuf:"bytes,6,rep,name=gossip_checks,json=gossipChecks,proto3" json:"gossip_checks,omitempty"` // one check value per accepted gossip key; empty for plaintext gossip
 	Directory     string                 `protobuf:"bytes,7,opt,name=directory,proto3" json:"directory,omitempty"`                           // ID of the node's data directory
 	Provisional   bool                   `protobuf:"varint,8,opt,name=provisional,proto3" json:"provisional,omitempty"`                      // its generation does not replace one that has a quorum
+	ClusterName   string                 `protobuf:"bytes,9,opt,name=cluster_name,json=clusterName,proto3" json:"cluster_name,omitempty"`    // "" matches any name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -121,6 +122,13 @@ func (x *Hello) GetProvisional() bool {
 		return x.Provisional
 	}
 	return false
+}
+
+func (x *Hello) GetClusterName() string {
+	if x != nil {
+		return x.ClusterName
+	}
+	return ""
 }
 
 type Welcome struct {
@@ -256,7 +264,7 @@ var File_transport_transportpb_transport_proto protoreflect.FileDescriptor
 
 const file_transport_transportpb_transport_proto_rawDesc = "" +
 	"\n" +
-	"%transport/transportpb/transport.proto\x12\x14miwnode.transport.v1\"\xe2\x01\n" +
+	"%transport/transportpb/transport.proto\x12\x14miwnode.transport.v1\"\x85\x02\n" +
 	"\x05Hello\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -266,7 +274,8 @@ const file_transport_transportpb_transport_proto_rawDesc = "" +
 	"\x04addr\x18\x05 \x01(\tR\x04addr\x12#\n" +
 	"\rgossip_checks\x18\x06 \x03(\fR\fgossipChecks\x12\x1c\n" +
 	"\tdirectory\x18\a \x01(\tR\tdirectory\x12 \n" +
-	"\vprovisional\x18\b \x01(\bR\vprovisional\"\x9f\x01\n" +
+	"\vprovisional\x18\b \x01(\bR\vprovisional\x12!\n" +
+	"\fcluster_name\x18\t \x01(\tR\vclusterName\"\x9f\x01\n" +
 	"\aWelcome\x12/\n" +
 	"\x04self\x18\x01 \x01(\v2\x1b.miwnode.transport.v1.HelloR\x04self\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\rR\arefused\x12\x16\n" +
