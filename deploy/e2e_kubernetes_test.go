@@ -227,6 +227,9 @@ func testRecovery(n *namespace) {
 	n.step("recover", 3, "N=2\n"+n.documented("Majority of the volumes lost"))
 	check("after-backup", true)
 
+	// An abandoned recovery leaves the ordinals shifted.
+	n.step("3 to 0", 0, scaleTo(0))
+	n.sh(`kubectl patch $W -p '{"spec": {"ordinals": {"start": 2}}}'`)
 	n.step("restore", 3, n.documented("Restore"))
 	check("before-backup", true)
 	check("after-backup", false)
