@@ -72,12 +72,13 @@ spec:
           imagePullPolicy: IfNotPresent
           # Variables configure both miwnode start and a program that embeds a node.
           env:
-            - name: MIW_ID
+            - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: MIW_CLUSTER_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - {name: MIW_ID, value: $(POD_NAME)}
             - {name: MIW_ADVERTISE, value: "[$(POD_IP)]:7400"}
             - {name: MIW_JOIN, value: miwnode}
             - {name: MIW_BOOTSTRAP_EXPECT, value: "3"}
