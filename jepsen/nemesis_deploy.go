@@ -69,7 +69,11 @@ func forEphemeral(faults []Fault) []Fault {
 	faults = slices.Clone(faults)
 	for i, f := range faults {
 		if f.Name == faultRestart {
-			faults[i] = deployFault(f.Name, f.Weight, nil, (*orchestrator).restart)
+			faults[i] = deployFault(f.Name, f.Weight, nil, func(o *orchestrator, ctx context.Context, s Step) {
+				if len(o.current()) > 1 { // the cluster ends with its only replica
+					o.restart(ctx, s)
+				}
+			})
 		}
 	}
 	return faults

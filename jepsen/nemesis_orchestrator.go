@@ -277,7 +277,11 @@ func (o *orchestrator) remove(ctx context.Context, batch []replica, how stopMeth
 		if (len(batch) > 1 || len(before) < 3) && !o.serves(ctx, rest) {
 			o.counts.RolledBack += len(batch)
 			o.r.Notef("", "orchestrator: no quorum after a stop that overlapped a fault; rolling back")
-			o.run(ctx, batch)
+			if o.run(ctx, batch) && how == byLeave {
+				for _, r := range batch { // a node that has left votes again only after a second start
+					o.restart(ctx, Step{Node: r.host})
+				}
+			}
 			return false
 		}
 	}
