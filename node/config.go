@@ -399,7 +399,7 @@ func checkJoin(j string) error {
 func splitAddr(addr string) (host string, err error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
-		return "", fmt.Errorf("%q is not host:port", addr)
+		return "", fmt.Errorf("%q is not host:port: use a value such as 127.0.0.1:7400 or [::1]:7400", addr)
 	}
 	if _, err := net.LookupPort("tcp", port); err != nil {
 		return "", fmt.Errorf("%q: %q is not a port", addr, port)

@@ -3,6 +3,7 @@ package node_test
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -340,7 +341,9 @@ func TestEphemeral_ScaleDownWhileSurvivorsAreCutOff(t *testing.T) {
 			acquire(t, c, 0, "k")
 		})
 	}
-	bubble(t, "a new replica ends the wait", deployment(4, 0), func(t *testing.T, c *nodetest.Cluster) {
+	cfg, log := deployment(4, 0), &logBuffer{}
+	cfg.Log = slog.New(slog.NewTextHandler(log, nil))
+	bubble(t, "a new replica ends the wait", cfg, func(t *testing.T, c *nodetest.Cluster) {
 		deploy(c, 0, 1, 2)
 		c.WaitReady()
 		c.Crash(0)
@@ -348,6 +351,9 @@ func TestEphemeral_ScaleDownWhileSurvivorsAreCutOff(t *testing.T) {
 		began, stopped := time.Now(), make(chan error, 1)
 		go func() { stopped <- c.Stop(2) }()
 		time.Sleep(5 * time.Second)
+		if want := `for="member ` + c.Node(0).ID() + ` to respond"`; len(log.with(want)) == 0 {
+			t.Errorf("the log lacks %s", want)
+		}
 		publish(c, "app", 2, 3)
 		c.Start(3)
 		if err := <-stopped; err != nil || time.Since(began) > 10*time.Second {

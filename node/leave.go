@@ -252,6 +252,7 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 	}
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
+	var waiting error
 	for {
 		reply := &nodepb.LeaveReply{}
 		err := n.callLeader(ctx, consensus.MethodLeave, q, reply)
@@ -260,6 +261,12 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 			return reply, nil
 		case err == nil:
 			err = errors.New("still waiting for " + reply.WaitingFor)
+			waiting = err
+			if drained && n.members.logLimiter.Allow("hand over/"+reply.WaitingFor) {
+				n.log.Info("waiting to leave the cluster", "for", reply.WaitingFor, "timeout", time.Until(deadline).Round(time.Second))
+			}
+		case ctx.Err() != nil && waiting != nil:
+			return nil, waiting
 		case errors.Is(err, fsm.ErrInvalidArgument), // an older leader
 			optional && time.Since(since) > timeout,
 			time.Now().After(soon) && n.leaderlessFor() > n.leaderWait():

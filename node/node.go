@@ -326,7 +326,7 @@ func (n *Node) logListening() {
 	if cluster == "" {
 		msg, cluster = "node is listening and looking for a cluster to join or bootstrap", "none yet"
 	}
-	n.log.Info(msg, "addr", n.Addr(), "advertise", n.advertised(), "cluster", cluster, "instance", n.ident.InstanceID, "boot", n.ident.Boot(), "dir", n.cfg.DataDir)
+	n.log.Info(msg, "addr", n.Addr(), "advertise", n.advertised(), "cluster", cluster, "instance", n.ident.InstanceID, "boot", n.ident.Boot(), "dir", n.cfg.DataDir, "cluster_name", n.cfg.ClusterName)
 	for _, w := range slices.Concat(n.accessWarnings(), n.rivals.warnings(), n.lifecycleWarnings()) {
 		n.log.Warn(w)
 	}

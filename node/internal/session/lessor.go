@@ -491,7 +491,7 @@ func (l *lessor) handleCommit(inFlight []*deadline, got commitResult) bool {
 				l.log.Info("session expired", "whose", d.owner, "ttl", d.ttl)
 			}
 			if d.kind == grantBarTimer && got.results[i].GetCode() == 0 {
-				l.log.Info("granting leases again: the sessions of the previous generation have expired")
+				l.log.Info("granting leases again: the wait for former holders is over")
 			}
 			l.forget(d)
 			if d.kind == holdTimer && got.results[i].GetCode() == 0 {

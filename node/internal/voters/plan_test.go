@@ -245,7 +245,7 @@ func TestPlan_Waits(t *testing.T) {
 		{"P-2 P-0:down:left P-1:down:left P-3:leaving P-4", "p-3", "", ""},
 		{"P-0 P-1 P-3 P-4 P-5 p-2:behind", "p-2", waitPromotion, ""},
 		{"A:ephemeral", "a", "", ""},
-		{"A:ephemeral b:silent", "a", WaitVoters, waitCatchUp},
+		{"A:ephemeral b:silent", "a", WaitVoters, "member b to respond"},
 		{"A:ephemeral b:down", "a", WaitVoters, ""},
 		{"A:ephemeral b:silent:leaving", "a", "", ""},
 		{"A:leaving b:silent", "a", WaitVoters, ""},
