@@ -95,7 +95,7 @@ deploy: ## deploy/: Compose on the local Docker engine, the manifests, the syste
 	cd deploy && $$(cd .. && $(TOOL) -n honnef.co/go/tools/cmd/staticcheck) -tags e2e ./...
 
 kubernetes: ## the manifests and their runbook on a real Kubernetes in a container; RUN=regexp selects scenarios
-	cd deploy && $(GO) test -tags e2e -count=1 -timeout 2h -parallel 7 -v -run '^TestE2EKubernetes$$/$(RUN)'
+	cd deploy && $(GO) test -tags e2e -count=1 -timeout 2h -parallel 6 -v -run '^TestE2EKubernetes$$/$(RUN)'
 
 systemd: ## the unit under a real systemd in three containers; RUN=regexp selects scenarios
 	cd deploy && $(GO) test -tags e2e -count=1 -timeout 1h -v -run '^TestE2ESystemd$$/$(RUN)'

@@ -51,7 +51,8 @@ func buildKubeFiles(t *testing.T) kubeFiles {
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "Dockerfile"), replace(t, codeBlock(t, "../docs/embedding.md", "dockerfile"), "FROM miwnode", "FROM "+f.image+":plain"))
 	for tag, edits := range map[string][]string{"readme": nil, "slow": slowDrain, "crash": lateCrash} {
-		buildReadmeProgram(t, dir, edits...)
+		// Starting many pods can stall the machine for seconds, and a shorter period would then skip runs.
+		buildReadmeProgram(t, dir, append([]string{"@every 1s", "@every 5s"}, edits...)...)
 		build(tag, dir)
 	}
 	run(t, nil, "cp", filepath.Join(f.binaries, "pause"), filepath.Join(dir, "app"))
