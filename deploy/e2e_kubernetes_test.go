@@ -5,6 +5,7 @@ package deploy
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -197,9 +198,14 @@ func testSlowDrain(n *namespace) {
 	n.handover("rollout restart", 3, n.documented("Rolling restart"))
 	pods := n.victims(2)
 	n.handover("eviction", 3, evict(pods[0])+"if "+evict(pods[1])+"then echo the budget allows two evictions; exit 1; fi")
+	deleted := n.history()
 	n.step("delete 3", 3, deletePods(n.victims(3), ""))
-	logs := n.history()
-	if begun, finished := slices.Compact(logs.mails()), logs.printed("drained with token"); !slices.Equal(begun[:len(begun)-1], finished) {
+	logs, running := n.history(), 1
+	if n.persistent() { // the first new pod has no quorum until the second starts, and may lose its lease
+		maps.DeleteFunc(logs, func(source, _ string) bool { return deleted[source] == "" })
+		running = 0
+	}
+	if begun, finished := slices.Compact(logs.mails()), logs.printed("drained with token"); len(begun) == 0 || !slices.Equal(begun[:len(begun)-running], finished) {
 		n.t.Errorf("the runs with the tokens %v have begun, but only %v have finished", begun, finished)
 	}
 	n.step("force-delete 1", 3, deletePods(n.victims(1), "--force"))
