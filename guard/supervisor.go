@@ -47,9 +47,10 @@ type supervisor struct {
 
 	stage     stage
 	feed      *feedMessage
-	lapses    int    // number of feeds that came too late for the running commands
-	mark      string // mark of the data directory, or of the owner if there is none
-	guardMark string // mark of this guard process; keeps its watchdog off the next guard's commands
+	readAt    time.Duration // when the last read of the control socket began
+	lapses    int           // number of feeds that came too late for the running commands
+	mark      string        // mark of the data directory, or of the owner if there is none
+	guardMark string        // mark of this guard process; keeps its watchdog off the next guard's commands
 	watchdog  watchdogHandle
 	style     logStyle
 	stderrLog *slog.Logger // used once the control socket is closed
@@ -106,7 +107,12 @@ func (s *supervisor) serve() {
 func (s *supervisor) step(ready map[int]bool) {
 	s.drainWake()
 	pending := s.readControl()
-	s.killOverdue(BootTime())
+	now := BootTime()
+	for s.expiredSinceRead(now) {
+		pending = append(pending, s.readControl()...)
+		now = BootTime()
+	}
+	s.killOverdue(now)
 	for _, p := range pending {
 		s.handleMessage(p)
 	}
@@ -183,6 +189,7 @@ type pendingMessage struct {
 // readControl reads all available messages, applies the feeds and returns the other messages
 // in order.
 func (s *supervisor) readControl() (rest []pendingMessage) {
+	s.readAt = BootTime()
 	if s.control.fd < 0 {
 		return nil
 	}
@@ -210,6 +217,13 @@ func (s *supervisor) readControl() (rest []pendingMessage) {
 		s.ownerExit.pipeEnded = true
 	}
 	return rest
+}
+
+// expiredSinceRead reports whether a deadline of the feed has passed since the control socket
+// was last read. The socket may then hold a feed that was made in time.
+func (s *supervisor) expiredSinceRead(now time.Duration) bool {
+	passed := func(at time.Duration) bool { return s.readAt < at && at <= now }
+	return s.feed != nil && (passed(s.feed.StopAt) || passed(s.feed.KillAt))
 }
 
 // takeFeed moves the deadlines as of the time the feed was made, however late it is read. A
@@ -316,6 +330,10 @@ func (s *supervisor) advance() {
 	}
 	switch s.stage {
 	case stageServing, stageOrphaned, stageLeaving:
+		if s.expiredSinceRead(now) {
+			s.wakeLoop()
+			return
+		}
 		s.enforce(now)
 		s.sweep(now)
 		if len(s.runs) == 0 && s.canExit(now) && s.noChildrenLeft(now) {

@@ -308,7 +308,8 @@ func (w *watchdog) step() (done bool) {
 	}
 	var b [8]byte
 	unix.Read(w.timer.fd, b[:])
-	// Read first, because a packet may extend the deadline.
+	// Read the clock before the socket, so that every packet sent by then can extend the deadline.
+	now := BootTime()
 	if w.socket >= 0 && !readPackets(w.socket, w.handle) {
 		unix.Close(w.socket)
 		w.socket = -1
@@ -317,7 +318,7 @@ func (w *watchdog) step() (done bool) {
 		w.endAll()
 		return true
 	}
-	if due := w.due(); due > 0 && BootTime() >= due {
+	if due := w.due(); due > 0 && now >= due {
 		w.endOverdue()
 	}
 	return false
