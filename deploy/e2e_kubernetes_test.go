@@ -17,11 +17,19 @@ import (
 // a DNS cache. A scenario has its own namespace, whose logs are checked for overlaps.
 func TestE2EKubernetes(t *testing.T) {
 	files := buildKubeFiles(t)
+	kinds := []string{"deployment", "statefulset"}
+	// Beside other scenarios, the leader of twelve pods gets too little processor time to keep leading.
+	t.Run("alone", func(t *testing.T) {
+		host := startKubeHost(t, files, false)
+		for _, kind := range kinds {
+			t.Run(kind+"/twelve", func(t *testing.T) { testTwelve(newNamespace(t, host, kind, "")) })
+		}
+	})
 	for name, dnsCache := range map[string]bool{"cached": true, "direct": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			host := startKubeHost(t, files, dnsCache)
-			for _, kind := range []string{"deployment", "statefulset"} {
+			for _, kind := range kinds {
 				t.Run(kind, func(t *testing.T) {
 					t.Parallel()
 					add := func(name string, scenario func(*namespace)) {
@@ -42,7 +50,6 @@ func TestE2EKubernetes(t *testing.T) {
 						add("dead-host", testDeadHost)
 						add("crash", testCrash)
 						add("no-quorum", testNoQuorum)
-						add("twelve", testTwelve)
 					}
 					t.Run("reuse", func(t *testing.T) {
 						t.Parallel()

@@ -215,7 +215,11 @@ func (n *namespace) clusterID() string {
 	var status struct {
 		ID string `json:"cluster_id"`
 	}
-	out := n.sh("kubectl exec $W -- miwnode status -o json")
+	var out string
+	poll(n.t, "the status", time.Second, 15*time.Second, func() (err error) { // the command fails during an election
+		out, err = n.try("kubectl exec $W -- miwnode status -o json")
+		return err
+	})
 	if err := json.Unmarshal([]byte(out), &status); err != nil || status.ID == "" {
 		n.t.Fatalf("no cluster ID in %s: %v", out, err)
 	}
