@@ -66,4 +66,16 @@ func (p *Peers) ToReport(self string, own []Finding) []Finding {
 	return slices.DeleteFunc(own, func(f Finding) bool { return covered[f.subject()] })
 }
 
+// delayOutdated delays the reports of unowned work whose key is held. A report that predates the
+// grant expires meanwhile, and one about a holder that does not start is repeated.
+func (f Facts) delayOutdated(reported []Finding) []Finding {
+	reported = slices.Clone(reported)
+	for i, found := range reported {
+		if found.Kind == Unowned && len(f.Wanted(found.Key)) == 0 {
+			reported[i].After = Grace
+		}
+	}
+	return reported
+}
+
 func compare(a, b Finding) int { return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Key, b.Key)) }

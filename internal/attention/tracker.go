@@ -81,7 +81,7 @@ func (t *Tracker) Update(f Facts, now time.Duration, own, peers []Finding) List 
 		t.others = examined{f.View.Revision(), f.Stale, append(f.examineWorkers(), f.examineQueues()...)}
 	}
 	// The state comes first, because it words an entry the same on every node.
-	all := slices.Concat(t.leases.findings(f, now), t.examineGroups(f), t.others.findings, peers, own)
+	all := slices.Concat(t.leases.findings(f, now), t.examineGroups(f), t.others.findings, f.delayOutdated(peers), own)
 
 	var list List
 	onsets, byKey := make(map[subject]onset, len(all)), map[string]Item{}

@@ -23,6 +23,7 @@ type cluster struct {
 	index   uint64
 	now     time.Duration
 	skew    time.Duration // of the timestamps in the state
+	peers   []Finding
 	list    List
 }
 
@@ -75,7 +76,7 @@ func (c *cluster) putGroups(workloads int, names ...string) {
 func (c *cluster) after(seconds int) *cluster {
 	for range seconds {
 		c.now += Interval
-		c.list = c.tracker.Update(Facts{View: c.state.View(), Now: start.Add(c.now), StopTimeout: 35 * time.Second}, c.now, nil, nil)
+		c.list = c.tracker.Update(Facts{View: c.state.View(), Now: start.Add(c.now), StopTimeout: 35 * time.Second}, c.now, nil, c.peers)
 	}
 	return c
 }
@@ -142,6 +143,16 @@ func TestTracker_AddsAnEntryWhenItsKindChanges(t *testing.T) {
 			t.Errorf("after %ds, added is %v", second, added)
 		}
 	}
+}
+
+func TestTracker_OutdatedReportOfUnownedWork(t *testing.T) {
+	c := newCluster(t)
+	c.acquire("held")
+	c.peers = []Finding{{Kind: Unowned, Key: "free", Detail: "why"}, {Kind: Unowned, Key: "held", Detail: "why"}}
+	for range reportTTL/Interval + 1 {
+		c.after(1).want("unowned free: why")
+	}
+	c.after(4).want("unowned free: why", "unowned held: why") // the peer keeps reporting it
 }
 
 func TestTracker_Group(t *testing.T) {
