@@ -81,8 +81,8 @@ func (s *State) changeRefs(sess *Session, p claim, change func(acquireRefs) acqu
 		q.waiters[slices.Index(q.waiters, w)] = &next
 		return
 	}
-	l, ok := s.leases.Get(p.key)
-	if !ok || l.SessionID != sess.ID || l.Holder != p.holder {
+	l := s.grantOf(p)
+	if l == nil {
 		return
 	}
 	next := *l

@@ -4,7 +4,7 @@ import "github.com/miwnode/miwnode/fsm/fsmpb"
 
 // Version is the newest state version that this binary can apply. The replicated
 // [Cluster.Version] determines which commands may be proposed.
-const Version uint32 = 10
+const Version uint32 = 11
 
 // membershipVersion is the state version that added recovery, the token floor and the limit on
 // client records of non-members.
@@ -31,6 +31,12 @@ const versionNoteVersion = 10
 // stallVersion is the state version that added CreateWorker.StallTimeoutMs, and the failure of a run
 // that was reported as stalled.
 const stallVersion = 10
+
+// checkpointsVersion is the state version that added checkpoints.
+const checkpointsVersion = 11
+
+// slotsVersion is the state version that added Acquire.Limit.
+const slotsVersion = 11
 
 // The messages of the log. A Batch is one entry, a Proposal holds the commands that one boot
 // of one node sent together, and a Command is one request. Field numbers are append-only.
@@ -97,6 +103,9 @@ type (
 	ClaimSchedule   = fsmpb.ClaimSchedule
 	TriggerSchedule = fsmpb.TriggerSchedule
 	DeleteSchedule  = fsmpb.DeleteSchedule
+
+	PutCheckpoint    = fsmpb.PutCheckpoint
+	DeleteCheckpoint = fsmpb.DeleteCheckpoint
 )
 
 // Messages nested in the group commands.
@@ -169,6 +178,10 @@ func NewCommand(op Op) *Command {
 		return &Command{Op: &fsmpb.Command_RecordHold{RecordHold: op}}
 	case *MarkInstance:
 		return &Command{Op: &fsmpb.Command_MarkInstance{MarkInstance: op}}
+	case *PutCheckpoint:
+		return &Command{Op: &fsmpb.Command_PutCheckpoint{PutCheckpoint: op}}
+	case *DeleteCheckpoint:
+		return &Command{Op: &fsmpb.Command_DeleteCheckpoint{DeleteCheckpoint: op}}
 	}
 	return newGroupCommand(op)
 }
@@ -342,6 +355,10 @@ func OpOf(c *Command) Op {
 		return op.TriggerSchedule
 	case *fsmpb.Command_DeleteSchedule:
 		return op.DeleteSchedule
+	case *fsmpb.Command_PutCheckpoint:
+		return op.PutCheckpoint
+	case *fsmpb.Command_DeleteCheckpoint:
+		return op.DeleteCheckpoint
 	}
 	return nil
 }
@@ -359,10 +376,15 @@ func CommandNeeds(c *Command) uint32 {
 func Needs(op Op) uint32 {
 	switch op := op.(type) {
 	case *Acquire:
+		if op.Limit != 0 {
+			return slotsVersion
+		}
 		if op.MinHoldMs != 0 {
 			return minHoldVersion
 		}
 		return 1
+	case *PutCheckpoint, *DeleteCheckpoint:
+		return checkpointsVersion
 	case *RecordHold:
 		return minHoldVersion
 	case *Release:

@@ -287,6 +287,9 @@ var newOp = map[protowire.Number]func() Op{
 	91: func() Op { return &ClaimSchedule{} },
 	92: func() Op { return &TriggerSchedule{} },
 	93: func() Op { return &DeleteSchedule{} },
+
+	100: func() Op { return &PutCheckpoint{} },
+	101: func() Op { return &DeleteCheckpoint{} },
 }
 
 func decodeCold(op Op, r reader) (*Command, error) {
@@ -335,6 +338,8 @@ func decodeAcquire(r reader) (*Command, error) {
 			m.op.Ask = r.uvarint()
 		case n == 7 && t == protowire.VarintType:
 			m.op.MinHoldMs = int64(r.uvarint())
+		case n == 8 && t == protowire.VarintType:
+			m.op.Limit = uint32(r.uvarint())
 		default:
 			r.unknown(n, t, "Acquire")
 		}

@@ -156,10 +156,9 @@ func (s *State) replay(m *cachedResult, r *Result) *Result {
 		refuse(r, err)
 		return r
 	}
-	l, ok := s.leases.Get(m.acquired.key)
-	switch {
-	case ok && l.activeFor(sess, m.acquired.holder) && (m.result.Queued || m.result.Token == l.Token):
-		r.Token = l.Token
+	switch l := s.grantOf(m.acquired); {
+	case l != nil && l.State != Revoked && (m.result.Queued || m.result.Token == l.Token):
+		r.Token, r.SlotKey = l.Token, l.slotKey()
 	case m.result.Queued && s.findWaiter(sess, m.acquired.key, m.acquired.holder) != nil:
 		r.Queued = true
 	default:

@@ -17,6 +17,9 @@ type Defects struct {
 	LostStart           bool // FinishLoad ignores a start requested during the load
 	LostRunRewinds      bool // a lost run moves its schedule's cursor back
 	SilentSkip          bool // skipped due times are not recorded
+	UnfencedCheckpoint  bool // a former holder can write the checkpoint
+	UnorderedCheckpoint bool // a delayed write replaces a newer checkpoint
+	ExtraSlot           bool // a key admits one holder more than its limit
 }
 
 // WithDefects switches on deliberate bugs. It is for tests only.

@@ -27,9 +27,7 @@ func (s *State) resumeGrants(op *ResumeGrants) error {
 	}
 	s.cluster.grantBar, s.cluster.barReason = 0, ""
 	for _, key := range s.queues.Keys() {
-		if _, taken := s.leases.Get(key); !taken {
-			s.grantNext(key, "")
-		}
+		s.serveQueue(key, "")
 	}
 	return nil
 }

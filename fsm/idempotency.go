@@ -104,7 +104,7 @@ func frees(op Op) bool {
 // clientsSend reports whether op is a routine request of programs, rather than an operator's action.
 func clientsSend(op Op) bool {
 	switch op.(type) {
-	case *OpenSession, *Acquire, *PutGroup, *JoinGroup, *RecordJob, *RecordStuck:
+	case *OpenSession, *Acquire, *PutGroup, *JoinGroup, *RecordJob, *RecordStuck, *PutCheckpoint:
 		return true
 	}
 	return frees(op)

@@ -66,21 +66,18 @@ func (s *State) markInstance(op *MarkInstance) error {
 		s.emit(Event{Type: markEvents[op.Mark], Who: sess.Identity, Note: noteOf(op.By, op.Reason, "")})
 		s.raiseInputsFor(sess)
 	}
-	if next == nil && sess.eligible() {
-		s.grantFreeKeys(sess)
-	}
+	s.serveQueuesOf(sess)
 	return nil
 }
 
-// grantFreeKeys grants, in key order, the free keys that a session is waiting for. It is
-// called when the session becomes eligible again.
-func (s *State) grantFreeKeys(sess *Session) {
+// serveQueuesOf serves, in key order, the queues in which a session waits or has waited. A session
+// that becomes eligible gets the free keys. One that ends or ceases to be eligible lets waiters
+// with a higher limit pass.
+func (s *State) serveQueuesOf(sess *Session) {
 	if sess.waits == nil {
 		return
 	}
 	for _, key := range sess.waits.Keys() {
-		if _, taken := s.leases.Get(key); !taken {
-			s.grantNext(key, "")
-		}
+		s.serveQueue(key, "")
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"iter"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -78,16 +77,7 @@ func (v *View) Job(key string) (*Job, bool) { return v.jobs.Get(key) }
 func (v *View) JobCount() int { return v.jobs.Len() }
 
 // Jobs yields, in key order, the jobs whose key has the prefix and is greater than after.
-func (v *View) Jobs(prefix, after string) iter.Seq[*Job] {
-	return func(yield func(*Job) bool) {
-		v.jobs.Ascend(max(prefix, after), func(key string, j *Job) bool {
-			if !strings.HasPrefix(key, prefix) {
-				return false
-			}
-			return key == after && after != "" || yield(j)
-		})
-	}
-}
+func (v *View) Jobs(prefix, after string) iter.Seq[*Job] { return v.jobs.page(prefix, after) }
 
 func (s *State) recordJob(op *RecordJob, r *Result) error {
 	run := JobRun{At: s.stamp, EndedAt: s.stamp, Token: op.Token, Who: nobody, Outcome: op.Outcome, Detail: op.Detail}

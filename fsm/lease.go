@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/slotkey"
 )
 
 // LeaseState is the state of a lease that is not free.
@@ -83,6 +85,7 @@ type Lease struct {
 	Who              *Identity // never nil; if barred, the owner of the grant that ended
 	State            LeaseState
 	share            share
+	limit            uint16        // see Limit
 	holdLeftMs       uint32        // see HoldLeft; it fits in the padding here
 	AcquiredAt       int64         // Unix nanoseconds
 	AcquiredRevision uint64        // revision of the grant
@@ -97,20 +100,13 @@ type Lease struct {
 	runs *runTimes // nil until a start is recorded
 }
 
-// activeFor reports whether (session, holder) holds the lease and it is not revoked.
-func (l *Lease) activeFor(sess *Session, holder string) bool {
-	return l.SessionID == sess.ID && l.Holder == holder && (l.State == Held || l.State == Transferring)
-}
-
 func (s *State) acquire(op *Acquire, r *Result) error {
 	sess, err := s.liveSession(op.SessionId)
 	if err != nil {
 		return err
 	}
-	l, taken := s.leases.Get(op.Key)
-	if taken && l.activeFor(sess, op.Holder) {
-		r.Token = l.Token
-		s.acquired = claim{l.Key, l.SessionID, l.Holder}
+	if l := s.grantOf(claim{op.Key, sess.ID, op.Holder}); l != nil && l.State != Revoked {
+		s.granted(op, l, r)
 		s.addRef(sess, s.acquired, op.Ask)
 		return nil
 	}
@@ -124,23 +120,39 @@ func (s *State) acquire(op *Acquire, r *Result) error {
 	if barred && !op.Wait {
 		return &Error{Code: CodeLeaseHeld, Message: s.grantBarMessage(), Detail: (&Lease{Key: strings.Clone(op.Key), State: Barred, Who: nobody, Note: noNote}).Record()}
 	}
-	if taken && !op.Wait {
-		return s.heldBy(l)
+	w := requestOf(op, sess, s.shareFor(sess))
+	leaseKey, obstacle := s.vacancy(w.Key, w.limit)
+	if obstacle == nil && w.limit != 0 { // a waiter with a lower limit may be ahead
+		if i, ahead := s.nextWaiter(w.Key, ""); ahead != nil {
+			q, _ := s.queues.Get(w.Key)
+			_, obstacle = s.vacancy(w.Key, q.waiters[i].limit)
+		}
 	}
-	// A free key has no eligible waiter, so granting it below does not jump the queue.
-	if taken || barred || sess.Cordoned() {
+	switch {
+	case obstacle == nil || op.Wait:
+	case obstacle.Key != op.Key:
+		return s.noSlot(obstacle)
+	default:
+		return s.heldBy(obstacle)
+	}
+	// The first eligible waiter always has an obstacle, so granting below does not jump the queue.
+	if obstacle != nil || barred || sess.Cordoned() {
 		err := s.enqueue(sess, op)
 		r.Queued = err == nil
 		return err
 	}
-	c := cost{leaseTable, s.shareFor(sess), claimSize(op.Key, op.Holder)}
+	c := cost{leaseTable, w.share, requestSize(w.Key, w.Holder, w.limit)}
 	if err := first(s.checkLeaseCount(sess, c.share), s.checkBudget(cost{}, c, sess)); err != nil {
 		return err
 	}
-	l = s.grant(sess, c.share, strings.Clone(op.Key), strings.Clone(op.Holder), milliseconds(op.LockDelayMs), uint32(op.MinHoldMs), refsOf(op.Ask))
-	r.Token = l.Token
-	s.acquired = claim{l.Key, l.SessionID, l.Holder}
+	s.granted(op, s.grant(sess, leaseKey, &w), r)
 	return nil
+}
+
+// granted makes l the result of op.
+func (s *State) granted(op *Acquire, l *Lease, r *Result) {
+	r.Token, r.SlotKey = l.Token, l.slotKey()
+	s.acquired = claim{l.Key[:len(op.Key)], l.SessionID, l.Holder} // op.Key would keep the entry alive
 }
 
 func (s *State) checkLeaseCount(sess *Session, in share) error {
@@ -152,7 +164,7 @@ func (s *State) checkLeaseCount(sess *Session, in share) error {
 
 // heldBy returns the error for a non-waiting acquire of a taken key. It omits the holder's
 // session ID, which is a secret.
-func (s *State) heldBy(l *Lease) error {
+func (s *State) heldBy(l *Lease) *Error {
 	record := l.Record()
 	record.SessionId, record.Holder, record.Asks, record.Runs = "", "", nil, nil
 	if record.Stuck != nil && s.hasBudget() {
@@ -174,12 +186,15 @@ func (s *State) heldBy(l *Lease) error {
 	return e
 }
 
-// grant gives (session, holder) a key that is free or whose lease ends in this entry.
-func (s *State) grant(sess *Session, owner share, key, holder string, delay time.Duration, holdMs uint32, a acquireRefs) *Lease {
-	if holdMs > 0 {
+// grant gives the caller of an acquire a key that is free.
+func (s *State) grant(sess *Session, key string, w *Waiter) *Lease {
+	if w.minHoldMs > 0 {
 		s.outcome.Holds = append(s.outcome.Holds, key)
 	}
-	return s.grantLease(sess, &Lease{Key: key, Holder: holder, LockDelay: delay, MinHold: milliseconds(int64(holdMs)), holdLeftMs: holdMs, refs: a, share: owner})
+	return s.grantLease(sess, &Lease{
+		Key: key, Holder: w.Holder, LockDelay: w.LockDelay, MinHold: milliseconds(int64(w.minHoldMs)), holdLeftMs: w.minHoldMs,
+		refs: w.refs, share: w.share, limit: w.limit,
+	})
 }
 
 func (s *State) grantLease(sess *Session, l *Lease) *Lease {
@@ -195,17 +210,13 @@ func (s *State) grantLease(sess *Session, l *Lease) *Lease {
 	return l
 }
 
-// grantNext grants an unheld key to its next eligible waiter and reports whether it did.
-func (s *State) grantNext(key, successor string) bool {
-	if s.cluster.grantBar != 0 {
-		return false
+// passOn frees the key of a lease that has ended, and serves those who wait for it.
+func (s *State) passOn(l *Lease) {
+	s.deleteLease(l.Key)
+	s.serveQueue(l.Key, l.Note.To)
+	if key, _, ok := slotkey.Split(l.Key); ok && s.cluster.version >= slotsVersion {
+		s.serveQueue(key, l.Note.To)
 	}
-	w, sess := s.popWaiter(key, successor)
-	if w == nil {
-		return false
-	}
-	s.grant(sess, w.share, w.Key, w.Holder, w.LockDelay, w.minHoldMs, w.refs)
-	return true
 }
 
 // endLease ends a grant and, in the same entry, passes the key to the named successor or else
@@ -258,9 +269,7 @@ func (s *State) endLease(l *Lease, reason EndReason, lost bool, failure string) 
 	if s.groups.Len() > 0 && s.grantToSuccessor(l, reason) {
 		return
 	}
-	if !s.grantNext(l.Key, l.Note.To) {
-		s.deleteLease(l.Key)
-	}
+	s.passOn(l)
 }
 
 func (s *State) transfer(op *Transfer) error {
@@ -282,7 +291,7 @@ func (s *State) transfer(op *Transfer) error {
 	if !target.eligible() {
 		return Errorf(CodeWrongState, "the instance %s drains or is cordoned", op.ToInstance)
 	}
-	if target.waitsFor(op.Key) == 0 {
+	if target.waitsFor(l.RequestedKey()) == 0 {
 		return Errorf(CodeWrongState, "the instance %s doesn't wait for the key", op.ToInstance)
 	}
 	if l.State == Transferring && l.Note.To == op.ToInstance {
@@ -370,10 +379,11 @@ func (s *State) cancelWait(op *CancelWait) error {
 	if op.Ask != 0 && !s.removeRef(sess, claim{op.Key, sess.ID, op.Holder}, op.Ask) {
 		return nil
 	}
-	left := s.leaveQueue(sess, op.Key, op.Holder)
 	// The wait may have been granted meanwhile. If the holder was also queued, the lease is a
 	// revoked one from its previous run, which releases it by token.
-	if l, ok := s.leases.Get(op.Key); ok && !left && l.SessionID == sess.ID && l.Holder == op.Holder {
+	if s.leaveQueue(sess, op.Key, op.Holder) {
+		s.serveQueue(op.Key, "") // it may have kept waiters with a higher limit back
+	} else if l := s.grantOf(claim{op.Key, sess.ID, op.Holder}); l != nil {
 		if l.holdLeftMs > 0 {
 			l = s.shortenHold(l, 0) // the caller never saw the grant, so no work ran
 		}
@@ -423,20 +433,24 @@ func (s *State) updateBar(l *Lease) {
 	}
 	s.emit(Event{Type: EventLeaseUnbarred, Key: l.Key, Token: l.Token, Who: l.Who})
 	s.touchLease(l)
-	if !s.grantNext(l.Key, l.Note.To) {
-		s.deleteLease(l.Key)
-	}
+	s.passOn(l)
 }
 
 // storeLease and deleteLease make all changes to the table of leases.
 func (s *State) storeLease(l *Lease) {
 	former, _ := s.leases.Set(l.Key, l)
 	s.usage.replace(former.cost(), l.cost())
+	if l.limit != 0 {
+		s.slots.Set(l.slotIndexKey(), l)
+	}
 }
 
 func (s *State) deleteLease(key string) {
 	former, _ := s.leases.Delete(key)
 	s.usage.remove(former.cost())
+	if former.limit != 0 {
+		s.slots.Delete(former.slotIndexKey())
+	}
 }
 
 // putLease stores a change that the holder does not need to act on.
@@ -451,4 +465,7 @@ func (s *State) putLease(next *Lease) {
 func (s *State) touchLease(l *Lease) {
 	s.touch(topic{kind: topicLease, name: l.Key})
 	s.touch(topic{kind: topicGrant, name: l.Key, session: l.SessionID, holder: l.Holder})
+	if l.limit != 0 {
+		s.touch(topic{kind: topicGrant, name: l.RequestedKey(), session: l.SessionID, holder: l.Holder})
+	}
 }

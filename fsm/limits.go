@@ -57,8 +57,8 @@ const (
 // CodeInvalidArgument that names the field, or with CodeWrongState if the version is too low.
 func Check(op Op, version uint32) error {
 	if need := Needs(op); need > version {
-		if a, ok := op.(*Acquire); ok && a.MinHoldMs != 0 {
-			return Errorf(CodeWrongState, "a minimum hold needs state version %d, but the cluster is at %d: upgrade every node first", need, version)
+		if feature := featureOf(op); feature != "" {
+			return Errorf(CodeWrongState, "%s needs state version %d, but the cluster is at %d: upgrade every node first", feature, need, version)
 		}
 		return Errorf(CodeWrongState, "the cluster is at state version %d, the command needs %d", version, need)
 	}
@@ -68,6 +68,22 @@ func Check(op Op, version uint32) error {
 		}
 	}
 	return checkOp(op)
+}
+
+// featureOf names what a user has asked for with op, if an older cluster can refuse it.
+func featureOf(op Op) string {
+	switch op := op.(type) {
+	case *PutCheckpoint, *DeleteCheckpoint:
+		return "a checkpoint"
+	case *Acquire:
+		if op.Limit != 0 {
+			return "a limit"
+		}
+		if op.MinHoldMs != 0 {
+			return "a minimum hold"
+		}
+	}
+	return ""
 }
 
 // CheckCommand is like [Check] but also validates the idempotency key.
@@ -95,7 +111,11 @@ func checkOp(op Op) error {
 	switch op := op.(type) {
 	case *Acquire:
 		return first(checkKey(op.Key), checkID("session_id", op.SessionId), checkHolder(op.Holder),
-			checkDuration("lock_delay", op.LockDelayMs, 0, MaxLockDelay), checkDuration("min_hold", op.MinHoldMs, 0, MaxMinHold))
+			checkDuration("lock_delay", op.LockDelayMs, 0, MaxLockDelay), checkDuration("min_hold", op.MinHoldMs, 0, MaxMinHold), checkLimit(op))
+	case *PutCheckpoint:
+		return checkPutCheckpoint(op)
+	case *DeleteCheckpoint:
+		return checkKey(op.Key)
 	case *Release:
 		return first(checkKey(op.Key), checkID("session_id", op.SessionId), checkNonZero("token", op.Token), checkText("failure", op.Failure, 0, MaxFailureBytes))
 	case *CancelWait:

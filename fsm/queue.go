@@ -18,6 +18,7 @@ type Waiter struct {
 	minHoldMs uint32 // fits in the padding after Position
 	refs      acquireRefs
 	share     share
+	limit     uint16
 }
 
 // queue holds the waiters for one key in arrival order. Views share the slice, so it is
@@ -25,6 +26,20 @@ type Waiter struct {
 type queue struct {
 	waiters []*Waiter
 	epoch   uint64
+}
+
+// requestOf returns the terms of an acquire, as a waiter without a position.
+func requestOf(op *Acquire, sess *Session, owner share) Waiter {
+	return Waiter{
+		Key:       strings.Clone(op.Key),
+		SessionID: sess.ID,
+		Holder:    strings.Clone(op.Holder),
+		LockDelay: milliseconds(op.LockDelayMs),
+		minHoldMs: uint32(op.MinHoldMs),
+		refs:      refsOf(op.Ask),
+		share:     owner,
+		limit:     uint16(op.Limit),
+	}
 }
 
 // enqueue adds (session, holder) to the queue of op.Key. An existing waiter keeps its
@@ -35,7 +50,7 @@ func (s *State) enqueue(sess *Session, op *Acquire) error {
 		s.addRef(sess, s.acquired, op.Ask)
 		return nil
 	}
-	c := cost{waiterTable, s.shareFor(sess), claimSize(op.Key, op.Holder)}
+	c := cost{waiterTable, s.shareFor(sess), requestSize(op.Key, op.Holder, uint16(op.Limit))}
 	if n := s.usage[c.share][waiterTable].records; n >= s.countLimit(MaxWaiters, !sess.Client) {
 		return Errorf(CodeOverloaded, "%d waiters are queued, no more are taken", n)
 	}
@@ -46,17 +61,8 @@ func (s *State) enqueue(sess *Session, op *Acquire) error {
 		return err
 	}
 	s.lastOrder++
-	w := &Waiter{
-		Key:       strings.Clone(op.Key),
-		SessionID: sess.ID,
-		Holder:    strings.Clone(op.Holder),
-		LockDelay: time.Duration(op.LockDelayMs) * time.Millisecond,
-		Revision:  s.cluster.revision,
-		Position:  s.lastOrder,
-		minHoldMs: uint32(op.MinHoldMs),
-		refs:      refsOf(op.Ask),
-		share:     c.share,
-	}
+	w := new(requestOf(op, sess, c.share))
+	w.Revision, w.Position = s.cluster.revision, s.lastOrder
 	q := s.queue(w.Key)
 	q.waiters = append(q.waiters, w)
 	s.waiters++
@@ -141,19 +147,39 @@ func (s *State) leaveQueue(sess *Session, key, holder string) bool {
 	return true
 }
 
-// popWaiter removes and returns the next waiter for key: the successor's first waiter if it is
-// eligible, otherwise the first eligible one. Waiters whose instance is draining or cordoned
-// keep their positions.
-func (s *State) popWaiter(key, successor string) (*Waiter, *Session) {
+// serveQueue grants key, or its slots, to the waiters whose turn it is. No waiter overtakes an
+// eligible one, except the named successor's.
+func (s *State) serveQueue(key, successor string) {
+	for s.cluster.grantBar == 0 {
+		if _, taken := s.leases.Get(key); taken {
+			return
+		}
+		i, sess := s.nextWaiter(key, successor)
+		if sess == nil {
+			return
+		}
+		q, _ := s.queues.Get(key)
+		w := q.waiters[i]
+		if leaseKey, obstacle := s.vacancy(w.Key, w.limit); obstacle == nil {
+			s.grant(s.popWaiter(q, i, sess), leaseKey, w)
+		} else if successor == "" {
+			return
+		}
+		successor = ""
+	}
+}
+
+// nextWaiter returns the position and the session of the next waiter for key: the successor's first
+// waiter if it is eligible, otherwise the first eligible one. Waiters whose instance is draining or
+// cordoned keep their positions. sess is nil if there is none.
+func (s *State) nextWaiter(key, successor string) (next int, sess *Session) {
 	if s.queues.Len() == 0 {
-		return nil, nil
+		return 0, nil
 	}
 	q, ok := s.queues.Get(key)
 	if !ok {
-		return nil, nil
+		return 0, nil
 	}
-	next := -1
-	var sess *Session
 	for i, w := range q.waiters {
 		ws, live := s.sessions.Get(w.SessionID)
 		if !live && s.defects.DeadGrant {
@@ -163,16 +189,18 @@ func (s *State) popWaiter(key, successor string) (*Waiter, *Session) {
 			continue
 		}
 		named := successor != "" && ws.InstanceID == successor
-		if next < 0 || named {
+		if sess == nil || named {
 			next, sess = i, ws
 		}
 		if named || successor == "" {
 			break
 		}
 	}
-	if next < 0 {
-		return nil, nil
-	}
+	return next, sess
+}
+
+// popWaiter removes a waiter from its queue, and returns its mutable session.
+func (s *State) popWaiter(q *queue, next int, sess *Session) *Session {
 	w := q.waiters[next]
 	rest := q.waiters[1:]
 	// The array keeps the waiters alive that were cut from its front, so it is replaced whenever the
@@ -181,10 +209,10 @@ func (s *State) popWaiter(key, successor string) (*Waiter, *Session) {
 		rest = make([]*Waiter, 0, len(q.waiters)-1)
 		rest = append(append(rest, q.waiters[:next]...), q.waiters[next+1:]...)
 	}
-	s.setQueue(key, rest)
+	s.setQueue(w.Key, rest)
 	s.waiters--
 	s.usage.remove(w.cost())
 	sess = s.mutableSession(sess)
-	sess.addWait(key, -1)
-	return w, sess
+	sess.addWait(w.Key, -1)
+	return sess
 }

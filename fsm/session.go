@@ -345,6 +345,7 @@ func (s *State) endSession(sess *Session, reason EndReason) {
 		}
 		s.ending = nil
 	}
+	s.serveQueuesOf(sess)
 }
 
 // labelsOf converts labels to their sorted wire form.

@@ -1,27 +1,31 @@
 package fsm
 
+import "github.com/miwnode/miwnode/internal/slotkey"
+
 // This file estimates the heap that each record takes on a 64-bit platform. The estimates decide
 // what Apply refuses and evicts, so they change only under a new state version, and they depend only
 // on what a snapshot stores.
 
 // The fixed cost of each kind of record, including its index entries.
 const (
-	sessionBytes  = 768
-	claimBytes    = 384 // a lease or a waiter; they are equal so that granting needs no room
-	groupBytes    = 2048
-	plannedBytes  = 512 // the planner's memory for one workload
-	specBytes     = 96
-	labelBytes    = 48
-	memberBytes   = 256
-	stringBytes   = 32
-	workloadBytes = 128
-	jobBytes      = 384
-	jobRunBytes   = 120
-	scheduleBytes = 512
-	resultBytes   = 448
-	eventBytes    = 88
-	ledgerBytes   = 176
-	objectBytes   = 64 // a small struct that a record points to
+	sessionBytes    = 768
+	claimBytes      = 384 // a lease or a waiter; they are equal so that granting needs no room
+	groupBytes      = 2048
+	plannedBytes    = 512 // the planner's memory for one workload
+	specBytes       = 96
+	labelBytes      = 48
+	memberBytes     = 256
+	stringBytes     = 32
+	workloadBytes   = 128
+	jobBytes        = 384
+	jobRunBytes     = 120
+	scheduleBytes   = 512
+	resultBytes     = 448
+	eventBytes      = 88
+	ledgerBytes     = 176
+	checkpointBytes = 192
+	slotBytes       = 64 // the index entry of a slot, without its key
+	objectBytes     = 64 // a small struct that a record points to
 )
 
 // textsSize returns the size of an optional struct that holds the given strings.
@@ -61,6 +65,9 @@ func (l *Lease) cost() cost {
 		return cost{}
 	}
 	n := claimSize(l.Key, l.Holder) + l.Note.size()
+	if l.limit != 0 {
+		n += slotBytes + len(l.Key)
+	}
 	if l.State == Barred {
 		n += l.Who.size() // it outlives its session
 	}
@@ -70,7 +77,25 @@ func (l *Lease) cost() cost {
 	return cost{leaseTable, l.share, n}
 }
 
-func (w *Waiter) cost() cost { return cost{waiterTable, w.share, claimSize(w.Key, w.Holder)} }
+// requestSize is the size of a waiter, and at least that of the lease that it gets.
+func requestSize(key, holder string, limit uint16) int {
+	if limit == 0 {
+		return claimSize(key, holder)
+	}
+	return claimSize(key, holder) + slotBytes + len(key) + 2*slotkey.MaxSuffixBytes
+}
+
+func (w *Waiter) cost() cost {
+	return cost{waiterTable, w.share, requestSize(w.Key, w.Holder, w.limit)}
+}
+
+// cost rounds the value up, so that an offset that gains a digit rarely needs room.
+func (c *Checkpoint) cost() cost {
+	if c == nil {
+		return cost{}
+	}
+	return cost{checkpointTable, c.share, checkpointBytes + len(c.Key) + (len(c.Value)/objectBytes+1)*objectBytes}
+}
 
 // groupCost charges a group for all of its catalogs, even those that other groups use too, because
 // each planner makes its own copy.
@@ -164,7 +189,7 @@ func (r *JobRun) size() int {
 
 func (e *idempotencyEntry) cost() cost {
 	r, a := e.cached.result, e.cached.acquired
-	n := resultBytes + len(e.key) + len(r.Message) + len(a.key) + len(a.holder)
+	n := resultBytes + len(e.key) + len(r.Message) + len(r.SlotKey) + len(a.key) + len(a.holder)
 	if h := r.HeldBy; h != nil {
 		n += claimSize(h.Key, "") + textsSize(h.InstanceId, h.NodeId, h.Name) + textsSize(h.By, h.Reason, h.Stuck.GetDetail())
 	}

@@ -59,6 +59,8 @@ func (l *loader) add(rec *fsmpb.Record) error {
 		return l.event(r.Event)
 	case *fsmpb.Record_Ledger:
 		return l.ledger(r.Ledger)
+	case *fsmpb.Record_Checkpoint:
+		return l.checkpoint(r.Checkpoint)
 	}
 	return l.addGroupRecord(rec)
 }
@@ -157,7 +159,7 @@ func (l *loader) lease(r *LeaseRecord) error {
 		sess.setLease(lease)
 	}
 	l.s.leases.Load(lease.Key, lease) // checkOrder has shown that it goes last
-	return l.groupLease(lease)
+	return first(l.indexSlot(lease, r.Limit), l.groupLease(lease))
 }
 
 func (l *loader) waiter(r *fsmpb.WaiterRecord) error {

@@ -60,6 +60,9 @@ func (v *View) writeRecords(put func(*fsmpb.Record)) {
 		put(rec)
 	}
 	v.writeGroups(put)
+	for _, c := range v.checkpoints.Scan {
+		put(&fsmpb.Record{Record: &fsmpb.Record_Checkpoint{Checkpoint: c.record()}})
+	}
 }
 
 func (c *cluster) record() *fsmpb.ClusterRecord {
@@ -195,6 +198,7 @@ func (l *Lease) fill(r *LeaseRecord) {
 	r.Stuck = l.Stuck.record()
 	r.Runs = l.runs.record()
 	r.ClientRole = l.share == clientShare
+	r.Limit = uint32(l.limit)
 }
 
 // LeaseOf is the inverse of [Lease.Record].
@@ -218,6 +222,7 @@ func LeaseOf(r *LeaseRecord) *Lease {
 		refs:             r.GetAsks(),
 		runs:             runTimesOf(r.GetRuns()),
 		share:            shareOf(r.GetClientRole()),
+		limit:            uint16(r.GetLimit()),
 	}
 }
 
@@ -232,6 +237,7 @@ func (w *Waiter) record() *fsmpb.WaiterRecord {
 		Position:    w.Position,
 		Asks:        w.refs,
 		ClientRole:  w.share == clientShare,
+		Limit:       uint32(w.limit),
 	}
 }
 
@@ -245,6 +251,7 @@ func waiterOf(r *fsmpb.WaiterRecord) *Waiter {
 		Revision:  r.Revision,
 		Position:  r.Position,
 		refs:      r.Asks,
+		limit:     uint16(r.Limit),
 		share:     shareOf(r.ClientRole),
 	}
 }

@@ -15,6 +15,8 @@ type tables struct {
 	joined      tree[string] // order of joining → session ID, instances only
 	nodes       tree[string] // node ID and boot → ID of the node's own session
 	leases      leaseTree
+	slots       tree[*Lease] // the leases of slots, by Lease.slotIndexKey
+	checkpoints tree[*Checkpoint]
 	queues      tree[*queue] // contains no empty queue
 	waiters     int          // in all queues
 	clients     tree[*client]
@@ -75,6 +77,7 @@ func NewState(opts ...Option) *State {
 	s := &State{epoch: 1}
 	s.sessions = *newTree[*Session]()
 	s.leases = *newLeaseTree()
+	s.checkpoints = *newTree[*Checkpoint]()
 	s.queues = *newTree[*queue]()
 	s.events = newRing[Event](EventRingSize)
 	s.ledger = newRing[LedgerEntry](LedgerRingSize)
@@ -94,6 +97,8 @@ func (s *State) View() *View {
 	v.joined = *s.joined.IsoCopy()
 	v.nodes = *s.nodes.IsoCopy()
 	v.leases = *s.leases.IsoCopy()
+	v.slots = *s.slots.IsoCopy()
+	v.checkpoints = *s.checkpoints.IsoCopy()
 	v.queues = *s.queues.IsoCopy()
 	v.clients = *s.clients.IsoCopy()
 	v.idempotency.byKey = *s.idempotency.byKey.IsoCopy()
@@ -239,6 +244,10 @@ func (s *State) dispatch(op Op, r *Result) error {
 		return s.expireSession(op)
 	case *MarkInstance:
 		return s.markInstance(op)
+	case *PutCheckpoint:
+		return s.putCheckpoint(op)
+	case *DeleteCheckpoint:
+		return s.deleteCheckpoint(op)
 	}
 	return s.dispatchGroup(op, r)
 }

@@ -1,6 +1,11 @@
 package fsm
 
-import "github.com/tidwall/btree"
+import (
+	"iter"
+	"strings"
+
+	"github.com/tidwall/btree"
+)
 
 // tree is an ordered copy-on-write map. The zero value is empty.
 //
@@ -37,6 +42,15 @@ func (t *tree[V]) Scan(yield func(string, V) bool) { t.m.Scan(untyped(yield)) }
 func (t *tree[V]) Ascend(from string, yield func(string, V) bool) { t.m.Ascend(from, untyped(yield)) }
 
 func (t *tree[V]) Descend(from string, yield func(string, V) bool) { t.m.Descend(from, untyped(yield)) }
+
+// page yields, in order, the values whose key has the prefix and is greater than after.
+func (t *tree[V]) page(prefix, after string) iter.Seq[V] {
+	return func(yield func(V) bool) {
+		t.Ascend(max(prefix, after), func(key string, v V) bool {
+			return strings.HasPrefix(key, prefix) && (key == after && after != "" || yield(v))
+		})
+	}
+}
 
 // Keys and Values return ordered copies, so the caller may modify the tree while iterating.
 func (t *tree[V]) Keys() []string { return t.m.Keys() }

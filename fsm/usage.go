@@ -27,6 +27,7 @@ const (
 	waiterTable
 	groupTable
 	memberTable
+	checkpointTable
 
 	// These drop their oldest records, and have limits of their own.
 	jobTable
@@ -40,7 +41,7 @@ const (
 )
 
 var tableNames = [numTables]string{
-	"sessions", "leases", "waiters", "groups", "members", "jobs", "idle_catalogs", "idempotency", "events", "history",
+	"sessions", "leases", "waiters", "groups", "members", "checkpoints", "jobs", "idle_catalogs", "idempotency", "events", "history",
 }
 
 // cost is what one record is charged. The zero value stands for no record.
@@ -102,6 +103,9 @@ func (s *State) recount() {
 		for _, m := range g.members.Scan {
 			u.add(m.cost())
 		}
+	}
+	for _, c := range s.checkpoints.Scan {
+		u.add(c.cost())
 	}
 	for _, j := range s.jobs.Scan {
 		u.add(j.cost())

@@ -38,15 +38,16 @@ func WorkerTopic(id string) string { return workerPrefix + id }
 // JobTopic returns the topic that fires when an execution of the job is recorded.
 func JobTopic(key string) string { return jobPrefix + key }
 
-// LeaseTopic returns the topic that fires on every event of the lease of key.
+// LeaseTopic returns the topic that fires on every event of the lease of key, and when its
+// checkpoint is marked as done.
 func LeaseTopic(key string) string { return leasePrefix + key }
 
 // QueueTopic returns the topic that fires when the queue of key changes.
 func QueueTopic(key string) string { return queuePrefix + key }
 
-// GrantTopic returns the topic that fires on events of the lease of key whose holder is
-// (session, holder). Waiters should watch it instead of LeaseTopic, so that a grant wakes only
-// its recipient.
+// GrantTopic returns the topic that fires on events of the lease of key, or of a slot of key, whose
+// holder is (session, holder). Waiters should watch it instead of LeaseTopic, so that a grant wakes
+// only its recipient.
 func GrantTopic(key, sessionID, holder string) string {
 	return grantPrefix + sessionID + "\x00" + holder + "\x00" + key
 }

@@ -569,6 +569,8 @@ type Command struct {
 	//	*Command_ClaimSchedule
 	//	*Command_TriggerSchedule
 	//	*Command_DeleteSchedule
+	//	*Command_PutCheckpoint
+	//	*Command_DeleteCheckpoint
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1071,6 +1073,24 @@ func (x *Command) GetDeleteSchedule() *DeleteSchedule {
 	return nil
 }
 
+func (x *Command) GetPutCheckpoint() *PutCheckpoint {
+	if x != nil {
+		if x, ok := x.Op.(*Command_PutCheckpoint); ok {
+			return x.PutCheckpoint
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetDeleteCheckpoint() *DeleteCheckpoint {
+	if x != nil {
+		if x, ok := x.Op.(*Command_DeleteCheckpoint); ok {
+			return x.DeleteCheckpoint
+		}
+	}
+	return nil
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -1267,6 +1287,14 @@ type Command_DeleteSchedule struct {
 	DeleteSchedule *DeleteSchedule `protobuf:"bytes,93,opt,name=delete_schedule,json=deleteSchedule,proto3,oneof"`
 }
 
+type Command_PutCheckpoint struct {
+	PutCheckpoint *PutCheckpoint `protobuf:"bytes,100,opt,name=put_checkpoint,json=putCheckpoint,proto3,oneof"`
+}
+
+type Command_DeleteCheckpoint struct {
+	DeleteCheckpoint *DeleteCheckpoint `protobuf:"bytes,101,opt,name=delete_checkpoint,json=deleteCheckpoint,proto3,oneof"`
+}
+
 func (*Command_InitCluster) isCommand_Op() {}
 
 func (*Command_SetVersion) isCommand_Op() {}
@@ -1362,6 +1390,10 @@ func (*Command_ClaimSchedule) isCommand_Op() {}
 func (*Command_TriggerSchedule) isCommand_Op() {}
 
 func (*Command_DeleteSchedule) isCommand_Op() {}
+
+func (*Command_PutCheckpoint) isCommand_Op() {}
+
+func (*Command_DeleteCheckpoint) isCommand_Op() {}
 
 // InitCluster is the first command of a cluster. It is refused (already_exists) if the cluster
 // has an ID.
@@ -2064,7 +2096,10 @@ type Acquire struct {
 	// Random number that identifies this call to CancelWait; 0 = none.
 	Ask uint64 `protobuf:"varint,6,opt,name=ask,proto3" json:"ask,omitempty"`
 	// The key is granted to nobody else until this long after the grant. Since state version 8.
-	MinHoldMs     int64 `protobuf:"varint,7,opt,name=min_hold_ms,json=minHoldMs,proto3" json:"min_hold_ms,omitempty"`
+	MinHoldMs int64 `protobuf:"varint,7,opt,name=min_hold_ms,json=minHoldMs,proto3" json:"min_hold_ms,omitempty"`
+	// 2 to 1000 requests one of that many slots, whose lease has the key KEY#SLOT; 0 requests the key
+	// itself. Since state version 11.
+	Limit         uint32 `protobuf:"varint,8,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2144,6 +2179,13 @@ func (x *Acquire) GetAsk() uint64 {
 func (x *Acquire) GetMinHoldMs() int64 {
 	if x != nil {
 		return x.MinHoldMs
+	}
+	return 0
+}
+
+func (x *Acquire) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
 	}
 	return 0
 }
@@ -5761,6 +5803,133 @@ func (x *FinishRun) GetAttempt() uint64 {
 	return 0
 }
 
+// PutCheckpoint replaces the value of a key's checkpoint, or marks it as done. It emits no event.
+// Since state version 11.
+type PutCheckpoint struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Key   string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Token uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"` // token of the current grant of key, which must not be revoked
+	// Orders the writes of one grant, from 1. A write that is not above the stored one is refused
+	// (etag_mismatch), unless it repeats that write.
+	Sequence uint64 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	Value    []byte `protobuf:"bytes,4,opt,name=value,proto3" json:"value,omitempty"`
+	// Records that work which runs once has succeeded, and keeps the value. sequence and value must be
+	// unset. Only DeleteCheckpoint clears it.
+	Done          bool `protobuf:"varint,5,opt,name=done,proto3" json:"done,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PutCheckpoint) Reset() {
+	*x = PutCheckpoint{}
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[62]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutCheckpoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutCheckpoint) ProtoMessage() {}
+
+func (x *PutCheckpoint) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[62]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutCheckpoint.ProtoReflect.Descriptor instead.
+func (*PutCheckpoint) Descriptor() ([]byte, []int) {
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{62}
+}
+
+func (x *PutCheckpoint) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *PutCheckpoint) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *PutCheckpoint) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *PutCheckpoint) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *PutCheckpoint) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
+// DeleteCheckpoint deletes a key's checkpoint, even while the key is held. Since state version 11.
+type DeleteCheckpoint struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteCheckpoint) Reset() {
+	*x = DeleteCheckpoint{}
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[63]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteCheckpoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteCheckpoint) ProtoMessage() {}
+
+func (x *DeleteCheckpoint) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[63]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteCheckpoint.ProtoReflect.Descriptor instead.
+func (*DeleteCheckpoint) Descriptor() ([]byte, []int) {
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{63}
+}
+
+func (x *DeleteCheckpoint) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
 type Result struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Code      uint32                 `protobuf:"varint,1,opt,name=code,proto3" json:"code,omitempty"`   // fsm.Code; 0 = done
@@ -5774,13 +5943,14 @@ type Result struct {
 	// something. Worker commands: the etag of the record.
 	Total         uint64 `protobuf:"varint,8,opt,name=total,proto3" json:"total,omitempty"`
 	WorkerId      string `protobuf:"bytes,9,opt,name=worker_id,json=workerId,proto3" json:"worker_id,omitempty"` // create_worker: the new worker; for a repeated idempotency key, the original one
+	SlotKey       string `protobuf:"bytes,10,opt,name=slot_key,json=slotKey,proto3" json:"slot_key,omitempty"`   // acquire: the key of the lease, if it is that of a slot; since state version 11
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[62]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5792,7 +5962,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[62]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5805,7 +5975,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{62}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Result) GetCode() uint32 {
@@ -5871,6 +6041,13 @@ func (x *Result) GetWorkerId() string {
 	return ""
 }
 
+func (x *Result) GetSlotKey() string {
+	if x != nil {
+		return x.SlotKey
+	}
+	return ""
+}
+
 type Record struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Record:
@@ -5891,6 +6068,7 @@ type Record struct {
 	//	*Record_Workload
 	//	*Record_Job
 	//	*Record_Worker
+	//	*Record_Checkpoint
 	Record        isRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5898,7 +6076,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[63]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5910,7 +6088,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[63]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5923,7 +6101,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{63}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Record) GetRecord() isRecord_Record {
@@ -6077,6 +6255,15 @@ func (x *Record) GetWorker() *WorkerRecord {
 	return nil
 }
 
+func (x *Record) GetCheckpoint() *CheckpointRecord {
+	if x != nil {
+		if x, ok := x.Record.(*Record_Checkpoint); ok {
+			return x.Checkpoint
+		}
+	}
+	return nil
+}
+
 type isRecord_Record interface {
 	isRecord_Record()
 }
@@ -6145,6 +6332,10 @@ type Record_Worker struct {
 	Worker *WorkerRecord `protobuf:"bytes,25,opt,name=worker,proto3,oneof"`
 }
 
+type Record_Checkpoint struct {
+	Checkpoint *CheckpointRecord `protobuf:"bytes,26,opt,name=checkpoint,proto3,oneof"` // since state version 11
+}
+
 func (*Record_Cluster) isRecord_Record() {}
 
 func (*Record_Session) isRecord_Record() {}
@@ -6177,6 +6368,8 @@ func (*Record_Job) isRecord_Record() {}
 
 func (*Record_Worker) isRecord_Record() {}
 
+func (*Record_Checkpoint) isRecord_Record() {}
+
 type ClusterRecord struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId       string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -6207,7 +6400,7 @@ type ClusterRecord struct {
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[64]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6219,7 +6412,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[64]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6232,7 +6425,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{64}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ClusterRecord) GetClusterId() string {
@@ -6350,7 +6543,7 @@ type RivalRecord struct {
 
 func (x *RivalRecord) Reset() {
 	*x = RivalRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[65]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6362,7 +6555,7 @@ func (x *RivalRecord) String() string {
 func (*RivalRecord) ProtoMessage() {}
 
 func (x *RivalRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[65]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6375,7 +6568,7 @@ func (x *RivalRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RivalRecord.ProtoReflect.Descriptor instead.
 func (*RivalRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{65}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RivalRecord) GetClusterId() string {
@@ -6405,7 +6598,7 @@ type MarkRecord struct {
 
 func (x *MarkRecord) Reset() {
 	*x = MarkRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[66]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6417,7 +6610,7 @@ func (x *MarkRecord) String() string {
 func (*MarkRecord) ProtoMessage() {}
 
 func (x *MarkRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[66]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6430,7 +6623,7 @@ func (x *MarkRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkRecord.ProtoReflect.Descriptor instead.
 func (*MarkRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{66}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *MarkRecord) GetRevision() uint64 {
@@ -6484,7 +6677,7 @@ type SessionRecord struct {
 
 func (x *SessionRecord) Reset() {
 	*x = SessionRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[67]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6496,7 +6689,7 @@ func (x *SessionRecord) String() string {
 func (*SessionRecord) ProtoMessage() {}
 
 func (x *SessionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[67]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6509,7 +6702,7 @@ func (x *SessionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRecord.ProtoReflect.Descriptor instead.
 func (*SessionRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{67}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *SessionRecord) GetOpen() *OpenSession {
@@ -6592,13 +6785,14 @@ type LeaseRecord struct {
 	MinHoldMs        uint32                 `protobuf:"varint,21,opt,name=min_hold_ms,json=minHoldMs,proto3" json:"min_hold_ms,omitempty"`    // since state version 8
 	HoldLeftMs       uint32                 `protobuf:"varint,22,opt,name=hold_left_ms,json=holdLeftMs,proto3" json:"hold_left_ms,omitempty"` // since state version 8
 	ClientRole       bool                   `protobuf:"varint,23,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"`   // since state version 10
+	Limit            uint32                 `protobuf:"varint,24,opt,name=limit,proto3" json:"limit,omitempty"`                               // since state version 11
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *LeaseRecord) Reset() {
 	*x = LeaseRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[68]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6610,7 +6804,7 @@ func (x *LeaseRecord) String() string {
 func (*LeaseRecord) ProtoMessage() {}
 
 func (x *LeaseRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[68]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6623,7 +6817,7 @@ func (x *LeaseRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseRecord.ProtoReflect.Descriptor instead.
 func (*LeaseRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{68}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *LeaseRecord) GetKey() string {
@@ -6780,6 +6974,13 @@ func (x *LeaseRecord) GetClientRole() bool {
 	return false
 }
 
+func (x *LeaseRecord) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
 type StuckRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -6791,7 +6992,7 @@ type StuckRecord struct {
 
 func (x *StuckRecord) Reset() {
 	*x = StuckRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[69]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6803,7 +7004,7 @@ func (x *StuckRecord) String() string {
 func (*StuckRecord) ProtoMessage() {}
 
 func (x *StuckRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[69]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6816,7 +7017,7 @@ func (x *StuckRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StuckRecord.ProtoReflect.Descriptor instead.
 func (*StuckRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{69}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *StuckRecord) GetRevision() uint64 {
@@ -6851,13 +7052,14 @@ type WaiterRecord struct {
 	Asks          []uint64               `protobuf:"varint,7,rep,packed,name=asks,proto3" json:"asks,omitempty"`                        // as in LeaseRecord
 	MinHoldMs     uint32                 `protobuf:"varint,8,opt,name=min_hold_ms,json=minHoldMs,proto3" json:"min_hold_ms,omitempty"`  // since state version 8
 	ClientRole    bool                   `protobuf:"varint,9,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"` // since state version 10
+	Limit         uint32                 `protobuf:"varint,10,opt,name=limit,proto3" json:"limit,omitempty"`                            // since state version 11
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WaiterRecord) Reset() {
 	*x = WaiterRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[70]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6869,7 +7071,7 @@ func (x *WaiterRecord) String() string {
 func (*WaiterRecord) ProtoMessage() {}
 
 func (x *WaiterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[70]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6882,7 +7084,7 @@ func (x *WaiterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaiterRecord.ProtoReflect.Descriptor instead.
 func (*WaiterRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{70}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *WaiterRecord) GetKey() string {
@@ -6948,6 +7150,13 @@ func (x *WaiterRecord) GetClientRole() bool {
 	return false
 }
 
+func (x *WaiterRecord) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
 type ClientRecord struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	NodeId          string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -6960,7 +7169,7 @@ type ClientRecord struct {
 
 func (x *ClientRecord) Reset() {
 	*x = ClientRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[71]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6972,7 +7181,7 @@ func (x *ClientRecord) String() string {
 func (*ClientRecord) ProtoMessage() {}
 
 func (x *ClientRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[71]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6985,7 +7194,7 @@ func (x *ClientRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientRecord.ProtoReflect.Descriptor instead.
 func (*ClientRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{71}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ClientRecord) GetNodeId() string {
@@ -7031,7 +7240,7 @@ type SeqResult struct {
 
 func (x *SeqResult) Reset() {
 	*x = SeqResult{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[72]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7043,7 +7252,7 @@ func (x *SeqResult) String() string {
 func (*SeqResult) ProtoMessage() {}
 
 func (x *SeqResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[72]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7056,7 +7265,7 @@ func (x *SeqResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeqResult.ProtoReflect.Descriptor instead.
 func (*SeqResult) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{72}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *SeqResult) GetSeq() uint64 {
@@ -7109,7 +7318,7 @@ type KeyedRecord struct {
 
 func (x *KeyedRecord) Reset() {
 	*x = KeyedRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[73]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7121,7 +7330,7 @@ func (x *KeyedRecord) String() string {
 func (*KeyedRecord) ProtoMessage() {}
 
 func (x *KeyedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[73]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7134,7 +7343,7 @@ func (x *KeyedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyedRecord.ProtoReflect.Descriptor instead.
 func (*KeyedRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{73}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *KeyedRecord) GetKey() string {
@@ -7209,7 +7418,7 @@ type EventRecord struct {
 
 func (x *EventRecord) Reset() {
 	*x = EventRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[74]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7221,7 +7430,7 @@ func (x *EventRecord) String() string {
 func (*EventRecord) ProtoMessage() {}
 
 func (x *EventRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[74]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7234,7 +7443,7 @@ func (x *EventRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventRecord.ProtoReflect.Descriptor instead.
 func (*EventRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{74}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *EventRecord) GetRevision() uint64 {
@@ -7356,7 +7565,7 @@ type WorkerNoteRecord struct {
 
 func (x *WorkerNoteRecord) Reset() {
 	*x = WorkerNoteRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[75]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7368,7 +7577,7 @@ func (x *WorkerNoteRecord) String() string {
 func (*WorkerNoteRecord) ProtoMessage() {}
 
 func (x *WorkerNoteRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[75]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7381,7 +7590,7 @@ func (x *WorkerNoteRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerNoteRecord.ProtoReflect.Descriptor instead.
 func (*WorkerNoteRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{75}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *WorkerNoteRecord) GetName() string {
@@ -7441,7 +7650,7 @@ type LedgerRecord struct {
 
 func (x *LedgerRecord) Reset() {
 	*x = LedgerRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[76]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7453,7 +7662,7 @@ func (x *LedgerRecord) String() string {
 func (*LedgerRecord) ProtoMessage() {}
 
 func (x *LedgerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[76]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7466,7 +7675,7 @@ func (x *LedgerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LedgerRecord.ProtoReflect.Descriptor instead.
 func (*LedgerRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{76}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *LedgerRecord) GetKey() string {
@@ -7576,7 +7785,7 @@ type EndRecord struct {
 
 func (x *EndRecord) Reset() {
 	*x = EndRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[77]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7588,7 +7797,7 @@ func (x *EndRecord) String() string {
 func (*EndRecord) ProtoMessage() {}
 
 func (x *EndRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[77]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7601,7 +7810,7 @@ func (x *EndRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecord.ProtoReflect.Descriptor instead.
 func (*EndRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{77}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *EndRecord) GetRecords() uint64 {
@@ -7626,7 +7835,7 @@ type CatalogRecord struct {
 
 func (x *CatalogRecord) Reset() {
 	*x = CatalogRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[78]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7638,7 +7847,7 @@ func (x *CatalogRecord) String() string {
 func (*CatalogRecord) ProtoMessage() {}
 
 func (x *CatalogRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[78]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7651,7 +7860,7 @@ func (x *CatalogRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogRecord.ProtoReflect.Descriptor instead.
 func (*CatalogRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{78}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *CatalogRecord) GetPut() *PutCatalog {
@@ -7720,7 +7929,7 @@ type GroupRecord struct {
 
 func (x *GroupRecord) Reset() {
 	*x = GroupRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[79]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7732,7 +7941,7 @@ func (x *GroupRecord) String() string {
 func (*GroupRecord) ProtoMessage() {}
 
 func (x *GroupRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[79]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7745,7 +7954,7 @@ func (x *GroupRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupRecord.ProtoReflect.Descriptor instead.
 func (*GroupRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{79}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *GroupRecord) GetName() string {
@@ -7872,7 +8081,7 @@ type MemberRecord struct {
 
 func (x *MemberRecord) Reset() {
 	*x = MemberRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[80]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7884,7 +8093,7 @@ func (x *MemberRecord) String() string {
 func (*MemberRecord) ProtoMessage() {}
 
 func (x *MemberRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[80]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7897,7 +8106,7 @@ func (x *MemberRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberRecord.ProtoReflect.Descriptor instead.
 func (*MemberRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{80}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *MemberRecord) GetJoin() *JoinGroup {
@@ -7941,7 +8150,7 @@ type FailureRecord struct {
 
 func (x *FailureRecord) Reset() {
 	*x = FailureRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[81]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7953,7 +8162,7 @@ func (x *FailureRecord) String() string {
 func (*FailureRecord) ProtoMessage() {}
 
 func (x *FailureRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[81]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7966,7 +8175,7 @@ func (x *FailureRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureRecord.ProtoReflect.Descriptor instead.
 func (*FailureRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{81}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *FailureRecord) GetInstanceId() string {
@@ -8019,7 +8228,7 @@ type LastOwnerRecord struct {
 
 func (x *LastOwnerRecord) Reset() {
 	*x = LastOwnerRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[82]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8031,7 +8240,7 @@ func (x *LastOwnerRecord) String() string {
 func (*LastOwnerRecord) ProtoMessage() {}
 
 func (x *LastOwnerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[82]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8044,7 +8253,7 @@ func (x *LastOwnerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastOwnerRecord.ProtoReflect.Descriptor instead.
 func (*LastOwnerRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{82}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *LastOwnerRecord) GetInstanceId() string {
@@ -8111,7 +8320,7 @@ type WorkloadRecord struct {
 
 func (x *WorkloadRecord) Reset() {
 	*x = WorkloadRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[83]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8123,7 +8332,7 @@ func (x *WorkloadRecord) String() string {
 func (*WorkloadRecord) ProtoMessage() {}
 
 func (x *WorkloadRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[83]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8136,7 +8345,7 @@ func (x *WorkloadRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadRecord.ProtoReflect.Descriptor instead.
 func (*WorkloadRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{83}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *WorkloadRecord) GetKey() string {
@@ -8207,7 +8416,7 @@ type JobRunRecord struct {
 
 func (x *JobRunRecord) Reset() {
 	*x = JobRunRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[84]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8219,7 +8428,7 @@ func (x *JobRunRecord) String() string {
 func (*JobRunRecord) ProtoMessage() {}
 
 func (x *JobRunRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[84]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8232,7 +8441,7 @@ func (x *JobRunRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRunRecord.ProtoReflect.Descriptor instead.
 func (*JobRunRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{84}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *JobRunRecord) GetAt() int64 {
@@ -8331,7 +8540,7 @@ type JobRecord struct {
 
 func (x *JobRecord) Reset() {
 	*x = JobRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[85]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8343,7 +8552,7 @@ func (x *JobRecord) String() string {
 func (*JobRecord) ProtoMessage() {}
 
 func (x *JobRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[85]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8356,7 +8565,7 @@ func (x *JobRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRecord.ProtoReflect.Descriptor instead.
 func (*JobRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{85}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *JobRecord) GetKey() string {
@@ -8449,7 +8658,7 @@ type SourceRecord struct {
 
 func (x *SourceRecord) Reset() {
 	*x = SourceRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[86]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8461,7 +8670,7 @@ func (x *SourceRecord) String() string {
 func (*SourceRecord) ProtoMessage() {}
 
 func (x *SourceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[86]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8474,7 +8683,7 @@ func (x *SourceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceRecord.ProtoReflect.Descriptor instead.
 func (*SourceRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{86}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *SourceRecord) GetText() string {
@@ -8522,7 +8731,7 @@ type WorkerErrorRecord struct {
 
 func (x *WorkerErrorRecord) Reset() {
 	*x = WorkerErrorRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[87]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8534,7 +8743,7 @@ func (x *WorkerErrorRecord) String() string {
 func (*WorkerErrorRecord) ProtoMessage() {}
 
 func (x *WorkerErrorRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[87]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8547,7 +8756,7 @@ func (x *WorkerErrorRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerErrorRecord.ProtoReflect.Descriptor instead.
 func (*WorkerErrorRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{87}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *WorkerErrorRecord) GetType() string {
@@ -8597,7 +8806,7 @@ type WorkerRecord struct {
 
 func (x *WorkerRecord) Reset() {
 	*x = WorkerRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[88]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8609,7 +8818,7 @@ func (x *WorkerRecord) String() string {
 func (*WorkerRecord) ProtoMessage() {}
 
 func (x *WorkerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[88]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8622,7 +8831,7 @@ func (x *WorkerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerRecord.ProtoReflect.Descriptor instead.
 func (*WorkerRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{88}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *WorkerRecord) GetWorkerId() string {
@@ -8800,6 +9009,106 @@ func (x *WorkerRecord) GetStallTimeoutMs() int64 {
 	return 0
 }
 
+type CheckpointRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	Token         uint64                 `protobuf:"varint,3,opt,name=token,proto3" json:"token,omitempty"`       // of the write of value
+	Sequence      uint64                 `protobuf:"varint,4,opt,name=sequence,proto3" json:"sequence,omitempty"` // of the write of value; 0 = there is no value
+	Done          bool                   `protobuf:"varint,5,opt,name=done,proto3" json:"done,omitempty"`
+	At            int64                  `protobuf:"varint,6,opt,name=at,proto3" json:"at,omitempty"`
+	Revision      uint64                 `protobuf:"varint,7,opt,name=revision,proto3" json:"revision,omitempty"`
+	ClientRole    bool                   `protobuf:"varint,8,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckpointRecord) Reset() {
+	*x = CheckpointRecord{}
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[91]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckpointRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckpointRecord) ProtoMessage() {}
+
+func (x *CheckpointRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[91]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckpointRecord.ProtoReflect.Descriptor instead.
+func (*CheckpointRecord) Descriptor() ([]byte, []int) {
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{91}
+}
+
+func (x *CheckpointRecord) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *CheckpointRecord) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *CheckpointRecord) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *CheckpointRecord) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *CheckpointRecord) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
+func (x *CheckpointRecord) GetAt() int64 {
+	if x != nil {
+		return x.At
+	}
+	return 0
+}
+
+func (x *CheckpointRecord) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *CheckpointRecord) GetClientRole() bool {
+	if x != nil {
+		return x.ClientRole
+	}
+	return false
+}
+
 var File_fsm_fsmpb_fsm_proto protoreflect.FileDescriptor
 
 const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
@@ -8813,7 +9122,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x04boot\x18\x02 \x01(\x04R\x04boot\x12\x1b\n" +
 	"\tlow_water\x18\x03 \x01(\x04R\blowWater\x123\n" +
 	"\bcommands\x18\x04 \x03(\v2\x17.miwnode.fsm.v1.CommandR\bcommands\x12\x18\n" +
-	"\aversion\x18\x05 \x01(\rR\aversion\"\xa7\x19\n" +
+	"\aversion\x18\x05 \x01(\rR\aversion\"\xc0\x1a\n" +
 	"\aCommand\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\x12)\n" +
@@ -8882,7 +9191,9 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x0fdefine_schedule\x18Z \x01(\v2\x1e.miwnode.fsm.v1.DefineScheduleH\x00R\x0edefineSchedule\x12F\n" +
 	"\x0eclaim_schedule\x18[ \x01(\v2\x1d.miwnode.fsm.v1.ClaimScheduleH\x00R\rclaimSchedule\x12L\n" +
 	"\x10trigger_schedule\x18\\ \x01(\v2\x1f.miwnode.fsm.v1.TriggerScheduleH\x00R\x0ftriggerSchedule\x12I\n" +
-	"\x0fdelete_schedule\x18] \x01(\v2\x1e.miwnode.fsm.v1.DeleteScheduleH\x00R\x0edeleteScheduleB\x04\n" +
+	"\x0fdelete_schedule\x18] \x01(\v2\x1e.miwnode.fsm.v1.DeleteScheduleH\x00R\x0edeleteSchedule\x12F\n" +
+	"\x0eput_checkpoint\x18d \x01(\v2\x1d.miwnode.fsm.v1.PutCheckpointH\x00R\rputCheckpoint\x12O\n" +
+	"\x11delete_checkpoint\x18e \x01(\v2 .miwnode.fsm.v1.DeleteCheckpointH\x00R\x10deleteCheckpointB\x04\n" +
 	"\x02op\"\x94\x01\n" +
 	"\vInitCluster\x12\x1d\n" +
 	"\n" +
@@ -8936,7 +9247,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\rExpireSession\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x01 \x01(\tR\tsessionId\x12\x12\n" +
-	"\x04term\x18\x02 \x01(\x04R\x04term\"\xbc\x01\n" +
+	"\x04term\x18\x02 \x01(\x04R\x04term\"\xd2\x01\n" +
 	"\aAcquire\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1d\n" +
 	"\n" +
@@ -8945,7 +9256,8 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x04wait\x18\x04 \x01(\bR\x04wait\x12\"\n" +
 	"\rlock_delay_ms\x18\x05 \x01(\x03R\vlockDelayMs\x12\x10\n" +
 	"\x03ask\x18\x06 \x01(\x04R\x03ask\x12\x1e\n" +
-	"\vmin_hold_ms\x18\a \x01(\x03R\tminHoldMs\"g\n" +
+	"\vmin_hold_ms\x18\a \x01(\x03R\tminHoldMs\x12\x14\n" +
+	"\x05limit\x18\b \x01(\rR\x05limit\"g\n" +
 	"\n" +
 	"CancelWait\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1d\n" +
@@ -9260,7 +9572,15 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\n" +
 	"error_type\x18\x04 \x01(\tR\terrorType\x12\x18\n" +
 	"\amessage\x18\x05 \x01(\tR\amessage\x12\x18\n" +
-	"\aattempt\x18\x06 \x01(\x04R\aattempt\"\x88\x02\n" +
+	"\aattempt\x18\x06 \x01(\x04R\aattempt\"}\n" +
+	"\rPutCheckpoint\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x1a\n" +
+	"\bsequence\x18\x03 \x01(\x04R\bsequence\x12\x14\n" +
+	"\x05value\x18\x04 \x01(\fR\x05value\x12\x12\n" +
+	"\x04done\x18\x05 \x01(\bR\x04done\"$\n" +
+	"\x10DeleteCheckpoint\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\"\xa3\x02\n" +
 	"\x06Result\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x16\n" +
@@ -9271,7 +9591,9 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\n" +
 	"session_id\x18\a \x01(\tR\tsessionId\x12\x14\n" +
 	"\x05total\x18\b \x01(\x04R\x05total\x12\x1b\n" +
-	"\tworker_id\x18\t \x01(\tR\bworkerId\"\x80\a\n" +
+	"\tworker_id\x18\t \x01(\tR\bworkerId\x12\x19\n" +
+	"\bslot_key\x18\n" +
+	" \x01(\tR\aslotKey\"\xc4\a\n" +
 	"\x06Record\x129\n" +
 	"\acluster\x18\x01 \x01(\v2\x1d.miwnode.fsm.v1.ClusterRecordH\x00R\acluster\x129\n" +
 	"\asession\x18\x02 \x01(\v2\x1d.miwnode.fsm.v1.SessionRecordH\x00R\asession\x123\n" +
@@ -9288,7 +9610,10 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x06member\x18\x16 \x01(\v2\x1c.miwnode.fsm.v1.MemberRecordH\x00R\x06member\x12<\n" +
 	"\bworkload\x18\x17 \x01(\v2\x1e.miwnode.fsm.v1.WorkloadRecordH\x00R\bworkload\x12-\n" +
 	"\x03job\x18\x18 \x01(\v2\x19.miwnode.fsm.v1.JobRecordH\x00R\x03job\x126\n" +
-	"\x06worker\x18\x19 \x01(\v2\x1c.miwnode.fsm.v1.WorkerRecordH\x00R\x06workerB\b\n" +
+	"\x06worker\x18\x19 \x01(\v2\x1c.miwnode.fsm.v1.WorkerRecordH\x00R\x06worker\x12B\n" +
+	"\n" +
+	"checkpoint\x18\x1a \x01(\v2 .miwnode.fsm.v1.CheckpointRecordH\x00R\n" +
+	"checkpointB\b\n" +
 	"\x06record\"\xa9\x04\n" +
 	"\rClusterRecord\x12\x1d\n" +
 	"\n" +
@@ -9335,7 +9660,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x05drain\x18\x06 \x01(\v2\x1a.miwnode.fsm.v1.MarkRecordR\x05drain\x122\n" +
 	"\x06cordon\x18\a \x01(\v2\x1a.miwnode.fsm.v1.MarkRecordR\x06cordon\x12\x1f\n" +
 	"\vclient_role\x18\b \x01(\bR\n" +
-	"clientRole\"\xbd\x05\n" +
+	"clientRole\"\xd3\x05\n" +
 	"\vLeaseRecord\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x1d\n" +
@@ -9364,11 +9689,12 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\fhold_left_ms\x18\x16 \x01(\rR\n" +
 	"holdLeftMs\x12\x1f\n" +
 	"\vclient_role\x18\x17 \x01(\bR\n" +
-	"clientRole\"Q\n" +
+	"clientRole\x12\x14\n" +
+	"\x05limit\x18\x18 \x01(\rR\x05limit\"Q\n" +
 	"\vStuckRecord\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\x03R\x02at\x12\x16\n" +
-	"\x06detail\x18\x03 \x01(\tR\x06detail\"\x88\x02\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\"\x9e\x02\n" +
 	"\fWaiterRecord\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1d\n" +
 	"\n" +
@@ -9380,7 +9706,9 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x04asks\x18\a \x03(\x04R\x04asks\x12\x1e\n" +
 	"\vmin_hold_ms\x18\b \x01(\rR\tminHoldMs\x12\x1f\n" +
 	"\vclient_role\x18\t \x01(\bR\n" +
-	"clientRole\"\x83\x01\n" +
+	"clientRole\x12\x14\n" +
+	"\x05limit\x18\n" +
+	" \x01(\rR\x05limit\"\x83\x01\n" +
 	"\fClientRecord\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04boot\x18\x02 \x01(\x04R\x04boot\x12\x1b\n" +
@@ -9574,7 +9902,17 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\brevision\x18\x16 \x01(\x04R\brevision\x12#\n" +
 	"\rstarted_after\x18\x17 \x01(\x04R\fstartedAfter\x12\x16\n" +
 	"\x06loaded\x18\x18 \x01(\x04R\x06loaded\x12(\n" +
-	"\x10stall_timeout_ms\x18\x19 \x01(\x03R\x0estallTimeoutMs*\x98\x01\n" +
+	"\x10stall_timeout_ms\x18\x19 \x01(\x03R\x0estallTimeoutMs\"\xcd\x01\n" +
+	"\x10CheckpointRecord\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\x04R\x05token\x12\x1a\n" +
+	"\bsequence\x18\x04 \x01(\x04R\bsequence\x12\x12\n" +
+	"\x04done\x18\x05 \x01(\bR\x04done\x12\x0e\n" +
+	"\x02at\x18\x06 \x01(\x03R\x02at\x12\x1a\n" +
+	"\brevision\x18\a \x01(\x04R\brevision\x12\x1f\n" +
+	"\vclient_role\x18\b \x01(\bR\n" +
+	"clientRole*\x98\x01\n" +
 	"\fMemberChange\x12\x1d\n" +
 	"\x19MEMBER_CHANGE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13MEMBER_CHANGE_ADDED\x10\x01\x12\x1a\n" +
@@ -9633,7 +9971,7 @@ func file_fsm_fsmpb_fsm_proto_rawDescGZIP() []byte {
 }
 
 var file_fsm_fsmpb_fsm_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_fsm_fsmpb_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 89)
+var file_fsm_fsmpb_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 92)
 var file_fsm_fsmpb_fsm_proto_goTypes = []any{
 	(MemberChange)(0),         // 0: miwnode.fsm.v1.MemberChange
 	(EndReason)(0),            // 1: miwnode.fsm.v1.EndReason
@@ -9703,33 +10041,36 @@ var file_fsm_fsmpb_fsm_proto_goTypes = []any{
 	(*BeginLoad)(nil),         // 65: miwnode.fsm.v1.BeginLoad
 	(*FinishLoad)(nil),        // 66: miwnode.fsm.v1.FinishLoad
 	(*FinishRun)(nil),         // 67: miwnode.fsm.v1.FinishRun
-	(*Result)(nil),            // 68: miwnode.fsm.v1.Result
-	(*Record)(nil),            // 69: miwnode.fsm.v1.Record
-	(*ClusterRecord)(nil),     // 70: miwnode.fsm.v1.ClusterRecord
-	(*RivalRecord)(nil),       // 71: miwnode.fsm.v1.RivalRecord
-	(*MarkRecord)(nil),        // 72: miwnode.fsm.v1.MarkRecord
-	(*SessionRecord)(nil),     // 73: miwnode.fsm.v1.SessionRecord
-	(*LeaseRecord)(nil),       // 74: miwnode.fsm.v1.LeaseRecord
-	(*StuckRecord)(nil),       // 75: miwnode.fsm.v1.StuckRecord
-	(*WaiterRecord)(nil),      // 76: miwnode.fsm.v1.WaiterRecord
-	(*ClientRecord)(nil),      // 77: miwnode.fsm.v1.ClientRecord
-	(*SeqResult)(nil),         // 78: miwnode.fsm.v1.SeqResult
-	(*KeyedRecord)(nil),       // 79: miwnode.fsm.v1.KeyedRecord
-	(*EventRecord)(nil),       // 80: miwnode.fsm.v1.EventRecord
-	(*WorkerNoteRecord)(nil),  // 81: miwnode.fsm.v1.WorkerNoteRecord
-	(*LedgerRecord)(nil),      // 82: miwnode.fsm.v1.LedgerRecord
-	(*EndRecord)(nil),         // 83: miwnode.fsm.v1.EndRecord
-	(*CatalogRecord)(nil),     // 84: miwnode.fsm.v1.CatalogRecord
-	(*GroupRecord)(nil),       // 85: miwnode.fsm.v1.GroupRecord
-	(*MemberRecord)(nil),      // 86: miwnode.fsm.v1.MemberRecord
-	(*FailureRecord)(nil),     // 87: miwnode.fsm.v1.FailureRecord
-	(*LastOwnerRecord)(nil),   // 88: miwnode.fsm.v1.LastOwnerRecord
-	(*WorkloadRecord)(nil),    // 89: miwnode.fsm.v1.WorkloadRecord
-	(*JobRunRecord)(nil),      // 90: miwnode.fsm.v1.JobRunRecord
-	(*JobRecord)(nil),         // 91: miwnode.fsm.v1.JobRecord
-	(*SourceRecord)(nil),      // 92: miwnode.fsm.v1.SourceRecord
-	(*WorkerErrorRecord)(nil), // 93: miwnode.fsm.v1.WorkerErrorRecord
-	(*WorkerRecord)(nil),      // 94: miwnode.fsm.v1.WorkerRecord
+	(*PutCheckpoint)(nil),     // 68: miwnode.fsm.v1.PutCheckpoint
+	(*DeleteCheckpoint)(nil),  // 69: miwnode.fsm.v1.DeleteCheckpoint
+	(*Result)(nil),            // 70: miwnode.fsm.v1.Result
+	(*Record)(nil),            // 71: miwnode.fsm.v1.Record
+	(*ClusterRecord)(nil),     // 72: miwnode.fsm.v1.ClusterRecord
+	(*RivalRecord)(nil),       // 73: miwnode.fsm.v1.RivalRecord
+	(*MarkRecord)(nil),        // 74: miwnode.fsm.v1.MarkRecord
+	(*SessionRecord)(nil),     // 75: miwnode.fsm.v1.SessionRecord
+	(*LeaseRecord)(nil),       // 76: miwnode.fsm.v1.LeaseRecord
+	(*StuckRecord)(nil),       // 77: miwnode.fsm.v1.StuckRecord
+	(*WaiterRecord)(nil),      // 78: miwnode.fsm.v1.WaiterRecord
+	(*ClientRecord)(nil),      // 79: miwnode.fsm.v1.ClientRecord
+	(*SeqResult)(nil),         // 80: miwnode.fsm.v1.SeqResult
+	(*KeyedRecord)(nil),       // 81: miwnode.fsm.v1.KeyedRecord
+	(*EventRecord)(nil),       // 82: miwnode.fsm.v1.EventRecord
+	(*WorkerNoteRecord)(nil),  // 83: miwnode.fsm.v1.WorkerNoteRecord
+	(*LedgerRecord)(nil),      // 84: miwnode.fsm.v1.LedgerRecord
+	(*EndRecord)(nil),         // 85: miwnode.fsm.v1.EndRecord
+	(*CatalogRecord)(nil),     // 86: miwnode.fsm.v1.CatalogRecord
+	(*GroupRecord)(nil),       // 87: miwnode.fsm.v1.GroupRecord
+	(*MemberRecord)(nil),      // 88: miwnode.fsm.v1.MemberRecord
+	(*FailureRecord)(nil),     // 89: miwnode.fsm.v1.FailureRecord
+	(*LastOwnerRecord)(nil),   // 90: miwnode.fsm.v1.LastOwnerRecord
+	(*WorkloadRecord)(nil),    // 91: miwnode.fsm.v1.WorkloadRecord
+	(*JobRunRecord)(nil),      // 92: miwnode.fsm.v1.JobRunRecord
+	(*JobRecord)(nil),         // 93: miwnode.fsm.v1.JobRecord
+	(*SourceRecord)(nil),      // 94: miwnode.fsm.v1.SourceRecord
+	(*WorkerErrorRecord)(nil), // 95: miwnode.fsm.v1.WorkerErrorRecord
+	(*WorkerRecord)(nil),      // 96: miwnode.fsm.v1.WorkerRecord
+	(*CheckpointRecord)(nil),  // 97: miwnode.fsm.v1.CheckpointRecord
 }
 var file_fsm_fsmpb_fsm_proto_depIdxs = []int32{
 	7,   // 0: miwnode.fsm.v1.Batch.proposals:type_name -> miwnode.fsm.v1.Proposal
@@ -9782,83 +10123,86 @@ var file_fsm_fsmpb_fsm_proto_depIdxs = []int32{
 	45,  // 47: miwnode.fsm.v1.Command.claim_schedule:type_name -> miwnode.fsm.v1.ClaimSchedule
 	46,  // 48: miwnode.fsm.v1.Command.trigger_schedule:type_name -> miwnode.fsm.v1.TriggerSchedule
 	47,  // 49: miwnode.fsm.v1.Command.delete_schedule:type_name -> miwnode.fsm.v1.DeleteSchedule
-	0,   // 50: miwnode.fsm.v1.RecordMember.change:type_name -> miwnode.fsm.v1.MemberChange
-	16,  // 51: miwnode.fsm.v1.OpenSession.labels:type_name -> miwnode.fsm.v1.Label
-	28,  // 52: miwnode.fsm.v1.OpenSession.marks:type_name -> miwnode.fsm.v1.MarkInstance
-	1,   // 53: miwnode.fsm.v1.CloseSession.reason:type_name -> miwnode.fsm.v1.EndReason
-	2,   // 54: miwnode.fsm.v1.MarkInstance.mark:type_name -> miwnode.fsm.v1.Mark
-	16,  // 55: miwnode.fsm.v1.WorkloadSpec.labels:type_name -> miwnode.fsm.v1.Label
-	29,  // 56: miwnode.fsm.v1.PutCatalog.workloads:type_name -> miwnode.fsm.v1.WorkloadSpec
-	31,  // 57: miwnode.fsm.v1.PutGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	31,  // 58: miwnode.fsm.v1.JoinGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	35,  // 59: miwnode.fsm.v1.PlanGroup.assignments:type_name -> miwnode.fsm.v1.Assignment
-	43,  // 60: miwnode.fsm.v1.RecordJob.failure:type_name -> miwnode.fsm.v1.JobFailure
-	3,   // 61: miwnode.fsm.v1.ClaimSchedule.kind:type_name -> miwnode.fsm.v1.ClaimKind
-	50,  // 62: miwnode.fsm.v1.ScheduleState.lost_run:type_name -> miwnode.fsm.v1.ScheduledRun
-	49,  // 63: miwnode.fsm.v1.ScheduleState.earlier_skips:type_name -> miwnode.fsm.v1.SkipPeriod
-	54,  // 64: miwnode.fsm.v1.RecordRuns.grants:type_name -> miwnode.fsm.v1.GrantRuns
-	55,  // 65: miwnode.fsm.v1.GrantRuns.times:type_name -> miwnode.fsm.v1.RunTimes
-	56,  // 66: miwnode.fsm.v1.RunTimes.started:type_name -> miwnode.fsm.v1.Instant
-	56,  // 67: miwnode.fsm.v1.RunTimes.stopped:type_name -> miwnode.fsm.v1.Instant
-	16,  // 68: miwnode.fsm.v1.CreateWorker.env:type_name -> miwnode.fsm.v1.Label
-	16,  // 69: miwnode.fsm.v1.CreateWorker.tags:type_name -> miwnode.fsm.v1.Label
-	16,  // 70: miwnode.fsm.v1.SetWorkerTags.tags:type_name -> miwnode.fsm.v1.Label
-	74,  // 71: miwnode.fsm.v1.Result.held_by:type_name -> miwnode.fsm.v1.LeaseRecord
-	70,  // 72: miwnode.fsm.v1.Record.cluster:type_name -> miwnode.fsm.v1.ClusterRecord
-	73,  // 73: miwnode.fsm.v1.Record.session:type_name -> miwnode.fsm.v1.SessionRecord
-	74,  // 74: miwnode.fsm.v1.Record.lease:type_name -> miwnode.fsm.v1.LeaseRecord
-	76,  // 75: miwnode.fsm.v1.Record.waiter:type_name -> miwnode.fsm.v1.WaiterRecord
-	77,  // 76: miwnode.fsm.v1.Record.client:type_name -> miwnode.fsm.v1.ClientRecord
-	79,  // 77: miwnode.fsm.v1.Record.keyed:type_name -> miwnode.fsm.v1.KeyedRecord
-	80,  // 78: miwnode.fsm.v1.Record.event:type_name -> miwnode.fsm.v1.EventRecord
-	82,  // 79: miwnode.fsm.v1.Record.ledger:type_name -> miwnode.fsm.v1.LedgerRecord
-	78,  // 80: miwnode.fsm.v1.Record.result:type_name -> miwnode.fsm.v1.SeqResult
-	83,  // 81: miwnode.fsm.v1.Record.end:type_name -> miwnode.fsm.v1.EndRecord
-	84,  // 82: miwnode.fsm.v1.Record.catalog:type_name -> miwnode.fsm.v1.CatalogRecord
-	85,  // 83: miwnode.fsm.v1.Record.group:type_name -> miwnode.fsm.v1.GroupRecord
-	86,  // 84: miwnode.fsm.v1.Record.member:type_name -> miwnode.fsm.v1.MemberRecord
-	89,  // 85: miwnode.fsm.v1.Record.workload:type_name -> miwnode.fsm.v1.WorkloadRecord
-	91,  // 86: miwnode.fsm.v1.Record.job:type_name -> miwnode.fsm.v1.JobRecord
-	94,  // 87: miwnode.fsm.v1.Record.worker:type_name -> miwnode.fsm.v1.WorkerRecord
-	71,  // 88: miwnode.fsm.v1.ClusterRecord.rivals:type_name -> miwnode.fsm.v1.RivalRecord
-	17,  // 89: miwnode.fsm.v1.SessionRecord.open:type_name -> miwnode.fsm.v1.OpenSession
-	72,  // 90: miwnode.fsm.v1.SessionRecord.drain:type_name -> miwnode.fsm.v1.MarkRecord
-	72,  // 91: miwnode.fsm.v1.SessionRecord.cordon:type_name -> miwnode.fsm.v1.MarkRecord
-	4,   // 92: miwnode.fsm.v1.LeaseRecord.state:type_name -> miwnode.fsm.v1.LeaseState
-	75,  // 93: miwnode.fsm.v1.LeaseRecord.stuck:type_name -> miwnode.fsm.v1.StuckRecord
-	55,  // 94: miwnode.fsm.v1.LeaseRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
-	68,  // 95: miwnode.fsm.v1.SeqResult.result:type_name -> miwnode.fsm.v1.Result
-	78,  // 96: miwnode.fsm.v1.KeyedRecord.result:type_name -> miwnode.fsm.v1.SeqResult
-	1,   // 97: miwnode.fsm.v1.EventRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
-	81,  // 98: miwnode.fsm.v1.EventRecord.worker:type_name -> miwnode.fsm.v1.WorkerNoteRecord
-	5,   // 99: miwnode.fsm.v1.WorkerNoteRecord.state:type_name -> miwnode.fsm.v1.WorkerState
-	93,  // 100: miwnode.fsm.v1.WorkerNoteRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
-	1,   // 101: miwnode.fsm.v1.LedgerRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
-	55,  // 102: miwnode.fsm.v1.LedgerRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
-	30,  // 103: miwnode.fsm.v1.CatalogRecord.put:type_name -> miwnode.fsm.v1.PutCatalog
-	31,  // 104: miwnode.fsm.v1.GroupRecord.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	33,  // 105: miwnode.fsm.v1.MemberRecord.join:type_name -> miwnode.fsm.v1.JoinGroup
-	1,   // 106: miwnode.fsm.v1.LastOwnerRecord.reason:type_name -> miwnode.fsm.v1.EndReason
-	72,  // 107: miwnode.fsm.v1.WorkloadRecord.pin:type_name -> miwnode.fsm.v1.MarkRecord
-	72,  // 108: miwnode.fsm.v1.WorkloadRecord.pause:type_name -> miwnode.fsm.v1.MarkRecord
-	87,  // 109: miwnode.fsm.v1.WorkloadRecord.failure:type_name -> miwnode.fsm.v1.FailureRecord
-	88,  // 110: miwnode.fsm.v1.WorkloadRecord.last:type_name -> miwnode.fsm.v1.LastOwnerRecord
-	43,  // 111: miwnode.fsm.v1.JobRunRecord.failure:type_name -> miwnode.fsm.v1.JobFailure
-	50,  // 112: miwnode.fsm.v1.JobRunRecord.scheduled:type_name -> miwnode.fsm.v1.ScheduledRun
-	90,  // 113: miwnode.fsm.v1.JobRecord.recent:type_name -> miwnode.fsm.v1.JobRunRecord
-	48,  // 114: miwnode.fsm.v1.JobRecord.schedule:type_name -> miwnode.fsm.v1.ScheduleState
-	92,  // 115: miwnode.fsm.v1.WorkerRecord.current:type_name -> miwnode.fsm.v1.SourceRecord
-	92,  // 116: miwnode.fsm.v1.WorkerRecord.next:type_name -> miwnode.fsm.v1.SourceRecord
-	92,  // 117: miwnode.fsm.v1.WorkerRecord.history:type_name -> miwnode.fsm.v1.SourceRecord
-	16,  // 118: miwnode.fsm.v1.WorkerRecord.env:type_name -> miwnode.fsm.v1.Label
-	16,  // 119: miwnode.fsm.v1.WorkerRecord.tags:type_name -> miwnode.fsm.v1.Label
-	5,   // 120: miwnode.fsm.v1.WorkerRecord.state:type_name -> miwnode.fsm.v1.WorkerState
-	93,  // 121: miwnode.fsm.v1.WorkerRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
-	122, // [122:122] is the sub-list for method output_type
-	122, // [122:122] is the sub-list for method input_type
-	122, // [122:122] is the sub-list for extension type_name
-	122, // [122:122] is the sub-list for extension extendee
-	0,   // [0:122] is the sub-list for field type_name
+	68,  // 50: miwnode.fsm.v1.Command.put_checkpoint:type_name -> miwnode.fsm.v1.PutCheckpoint
+	69,  // 51: miwnode.fsm.v1.Command.delete_checkpoint:type_name -> miwnode.fsm.v1.DeleteCheckpoint
+	0,   // 52: miwnode.fsm.v1.RecordMember.change:type_name -> miwnode.fsm.v1.MemberChange
+	16,  // 53: miwnode.fsm.v1.OpenSession.labels:type_name -> miwnode.fsm.v1.Label
+	28,  // 54: miwnode.fsm.v1.OpenSession.marks:type_name -> miwnode.fsm.v1.MarkInstance
+	1,   // 55: miwnode.fsm.v1.CloseSession.reason:type_name -> miwnode.fsm.v1.EndReason
+	2,   // 56: miwnode.fsm.v1.MarkInstance.mark:type_name -> miwnode.fsm.v1.Mark
+	16,  // 57: miwnode.fsm.v1.WorkloadSpec.labels:type_name -> miwnode.fsm.v1.Label
+	29,  // 58: miwnode.fsm.v1.PutCatalog.workloads:type_name -> miwnode.fsm.v1.WorkloadSpec
+	31,  // 59: miwnode.fsm.v1.PutGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	31,  // 60: miwnode.fsm.v1.JoinGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	35,  // 61: miwnode.fsm.v1.PlanGroup.assignments:type_name -> miwnode.fsm.v1.Assignment
+	43,  // 62: miwnode.fsm.v1.RecordJob.failure:type_name -> miwnode.fsm.v1.JobFailure
+	3,   // 63: miwnode.fsm.v1.ClaimSchedule.kind:type_name -> miwnode.fsm.v1.ClaimKind
+	50,  // 64: miwnode.fsm.v1.ScheduleState.lost_run:type_name -> miwnode.fsm.v1.ScheduledRun
+	49,  // 65: miwnode.fsm.v1.ScheduleState.earlier_skips:type_name -> miwnode.fsm.v1.SkipPeriod
+	54,  // 66: miwnode.fsm.v1.RecordRuns.grants:type_name -> miwnode.fsm.v1.GrantRuns
+	55,  // 67: miwnode.fsm.v1.GrantRuns.times:type_name -> miwnode.fsm.v1.RunTimes
+	56,  // 68: miwnode.fsm.v1.RunTimes.started:type_name -> miwnode.fsm.v1.Instant
+	56,  // 69: miwnode.fsm.v1.RunTimes.stopped:type_name -> miwnode.fsm.v1.Instant
+	16,  // 70: miwnode.fsm.v1.CreateWorker.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 71: miwnode.fsm.v1.CreateWorker.tags:type_name -> miwnode.fsm.v1.Label
+	16,  // 72: miwnode.fsm.v1.SetWorkerTags.tags:type_name -> miwnode.fsm.v1.Label
+	76,  // 73: miwnode.fsm.v1.Result.held_by:type_name -> miwnode.fsm.v1.LeaseRecord
+	72,  // 74: miwnode.fsm.v1.Record.cluster:type_name -> miwnode.fsm.v1.ClusterRecord
+	75,  // 75: miwnode.fsm.v1.Record.session:type_name -> miwnode.fsm.v1.SessionRecord
+	76,  // 76: miwnode.fsm.v1.Record.lease:type_name -> miwnode.fsm.v1.LeaseRecord
+	78,  // 77: miwnode.fsm.v1.Record.waiter:type_name -> miwnode.fsm.v1.WaiterRecord
+	79,  // 78: miwnode.fsm.v1.Record.client:type_name -> miwnode.fsm.v1.ClientRecord
+	81,  // 79: miwnode.fsm.v1.Record.keyed:type_name -> miwnode.fsm.v1.KeyedRecord
+	82,  // 80: miwnode.fsm.v1.Record.event:type_name -> miwnode.fsm.v1.EventRecord
+	84,  // 81: miwnode.fsm.v1.Record.ledger:type_name -> miwnode.fsm.v1.LedgerRecord
+	80,  // 82: miwnode.fsm.v1.Record.result:type_name -> miwnode.fsm.v1.SeqResult
+	85,  // 83: miwnode.fsm.v1.Record.end:type_name -> miwnode.fsm.v1.EndRecord
+	86,  // 84: miwnode.fsm.v1.Record.catalog:type_name -> miwnode.fsm.v1.CatalogRecord
+	87,  // 85: miwnode.fsm.v1.Record.group:type_name -> miwnode.fsm.v1.GroupRecord
+	88,  // 86: miwnode.fsm.v1.Record.member:type_name -> miwnode.fsm.v1.MemberRecord
+	91,  // 87: miwnode.fsm.v1.Record.workload:type_name -> miwnode.fsm.v1.WorkloadRecord
+	93,  // 88: miwnode.fsm.v1.Record.job:type_name -> miwnode.fsm.v1.JobRecord
+	96,  // 89: miwnode.fsm.v1.Record.worker:type_name -> miwnode.fsm.v1.WorkerRecord
+	97,  // 90: miwnode.fsm.v1.Record.checkpoint:type_name -> miwnode.fsm.v1.CheckpointRecord
+	73,  // 91: miwnode.fsm.v1.ClusterRecord.rivals:type_name -> miwnode.fsm.v1.RivalRecord
+	17,  // 92: miwnode.fsm.v1.SessionRecord.open:type_name -> miwnode.fsm.v1.OpenSession
+	74,  // 93: miwnode.fsm.v1.SessionRecord.drain:type_name -> miwnode.fsm.v1.MarkRecord
+	74,  // 94: miwnode.fsm.v1.SessionRecord.cordon:type_name -> miwnode.fsm.v1.MarkRecord
+	4,   // 95: miwnode.fsm.v1.LeaseRecord.state:type_name -> miwnode.fsm.v1.LeaseState
+	77,  // 96: miwnode.fsm.v1.LeaseRecord.stuck:type_name -> miwnode.fsm.v1.StuckRecord
+	55,  // 97: miwnode.fsm.v1.LeaseRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
+	70,  // 98: miwnode.fsm.v1.SeqResult.result:type_name -> miwnode.fsm.v1.Result
+	80,  // 99: miwnode.fsm.v1.KeyedRecord.result:type_name -> miwnode.fsm.v1.SeqResult
+	1,   // 100: miwnode.fsm.v1.EventRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
+	83,  // 101: miwnode.fsm.v1.EventRecord.worker:type_name -> miwnode.fsm.v1.WorkerNoteRecord
+	5,   // 102: miwnode.fsm.v1.WorkerNoteRecord.state:type_name -> miwnode.fsm.v1.WorkerState
+	95,  // 103: miwnode.fsm.v1.WorkerNoteRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
+	1,   // 104: miwnode.fsm.v1.LedgerRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
+	55,  // 105: miwnode.fsm.v1.LedgerRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
+	30,  // 106: miwnode.fsm.v1.CatalogRecord.put:type_name -> miwnode.fsm.v1.PutCatalog
+	31,  // 107: miwnode.fsm.v1.GroupRecord.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	33,  // 108: miwnode.fsm.v1.MemberRecord.join:type_name -> miwnode.fsm.v1.JoinGroup
+	1,   // 109: miwnode.fsm.v1.LastOwnerRecord.reason:type_name -> miwnode.fsm.v1.EndReason
+	74,  // 110: miwnode.fsm.v1.WorkloadRecord.pin:type_name -> miwnode.fsm.v1.MarkRecord
+	74,  // 111: miwnode.fsm.v1.WorkloadRecord.pause:type_name -> miwnode.fsm.v1.MarkRecord
+	89,  // 112: miwnode.fsm.v1.WorkloadRecord.failure:type_name -> miwnode.fsm.v1.FailureRecord
+	90,  // 113: miwnode.fsm.v1.WorkloadRecord.last:type_name -> miwnode.fsm.v1.LastOwnerRecord
+	43,  // 114: miwnode.fsm.v1.JobRunRecord.failure:type_name -> miwnode.fsm.v1.JobFailure
+	50,  // 115: miwnode.fsm.v1.JobRunRecord.scheduled:type_name -> miwnode.fsm.v1.ScheduledRun
+	92,  // 116: miwnode.fsm.v1.JobRecord.recent:type_name -> miwnode.fsm.v1.JobRunRecord
+	48,  // 117: miwnode.fsm.v1.JobRecord.schedule:type_name -> miwnode.fsm.v1.ScheduleState
+	94,  // 118: miwnode.fsm.v1.WorkerRecord.current:type_name -> miwnode.fsm.v1.SourceRecord
+	94,  // 119: miwnode.fsm.v1.WorkerRecord.next:type_name -> miwnode.fsm.v1.SourceRecord
+	94,  // 120: miwnode.fsm.v1.WorkerRecord.history:type_name -> miwnode.fsm.v1.SourceRecord
+	16,  // 121: miwnode.fsm.v1.WorkerRecord.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 122: miwnode.fsm.v1.WorkerRecord.tags:type_name -> miwnode.fsm.v1.Label
+	5,   // 123: miwnode.fsm.v1.WorkerRecord.state:type_name -> miwnode.fsm.v1.WorkerState
+	95,  // 124: miwnode.fsm.v1.WorkerRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
+	125, // [125:125] is the sub-list for method output_type
+	125, // [125:125] is the sub-list for method input_type
+	125, // [125:125] is the sub-list for extension type_name
+	125, // [125:125] is the sub-list for extension extendee
+	0,   // [0:125] is the sub-list for field type_name
 }
 
 func init() { file_fsm_fsmpb_fsm_proto_init() }
@@ -9915,8 +10259,10 @@ func file_fsm_fsmpb_fsm_proto_init() {
 		(*Command_ClaimSchedule)(nil),
 		(*Command_TriggerSchedule)(nil),
 		(*Command_DeleteSchedule)(nil),
+		(*Command_PutCheckpoint)(nil),
+		(*Command_DeleteCheckpoint)(nil),
 	}
-	file_fsm_fsmpb_fsm_proto_msgTypes[63].OneofWrappers = []any{
+	file_fsm_fsmpb_fsm_proto_msgTypes[65].OneofWrappers = []any{
 		(*Record_Cluster)(nil),
 		(*Record_Session)(nil),
 		(*Record_Lease)(nil),
@@ -9933,6 +10279,7 @@ func file_fsm_fsmpb_fsm_proto_init() {
 		(*Record_Workload)(nil),
 		(*Record_Job)(nil),
 		(*Record_Worker)(nil),
+		(*Record_Checkpoint)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -9940,7 +10287,7 @@ func file_fsm_fsmpb_fsm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_fsmpb_fsm_proto_rawDesc), len(file_fsm_fsmpb_fsm_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   89,
+			NumMessages:   92,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

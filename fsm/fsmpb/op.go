@@ -57,3 +57,6 @@ func (*DefineSchedule) op()  {}
 func (*ClaimSchedule) op()   {}
 func (*TriggerSchedule) op() {}
 func (*DeleteSchedule) op()  {}
+
+func (*PutCheckpoint) op()    {}
+func (*DeleteCheckpoint) op() {}

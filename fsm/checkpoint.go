@@ -1,0 +1,113 @@
+package fsm
+
+import (
+	"bytes"
+	"iter"
+
+	"github.com/miwnode/miwnode/fsm/fsmpb"
+)
+
+// MaxCheckpointBytes limits the value of a checkpoint.
+const MaxCheckpointBytes = 64 << 10
+
+// Checkpoint is what the holders of a key have stored for their successors. It outlives their
+// leases, and is immutable.
+type Checkpoint struct {
+	Key      string
+	Value    []byte // nil if only Done was set; otherwise not nil, even if it is empty
+	Token    uint64 // of the grant that wrote Value
+	Sequence uint64 // of that write
+	Done     bool   // work that runs once has succeeded under the key
+	At       int64  // of the last change, in Unix nanoseconds
+	Revision uint64 // of the last change
+
+	share share
+}
+
+// Checkpoint returns the checkpoint of key.
+func (v *View) Checkpoint(key string) (*Checkpoint, bool) { return v.checkpoints.Get(key) }
+
+// Checkpoints yields, in key order, the checkpoints whose key has the prefix and is greater than
+// after.
+func (v *View) Checkpoints(prefix, after string) iter.Seq[*Checkpoint] {
+	return v.checkpoints.page(prefix, after)
+}
+
+func (s *State) putCheckpoint(op *PutCheckpoint) error {
+	l, ok := s.leases.Get(op.Key)
+	if !ok || l.Token != op.Token && !s.defects.UnfencedCheckpoint || l.State == Revoked || l.State == Barred {
+		return Errorf(CodeStaleToken, "the lease with token %d has ended or is revoked, so it cannot write the checkpoint", op.Token)
+	}
+	former, _ := s.checkpoints.Get(op.Key)
+	next := &Checkpoint{}
+	if former != nil {
+		*next = *former
+	}
+	switch {
+	case op.Done:
+		next.Done = true
+	case next.Token != op.Token || next.Sequence < op.Sequence || s.defects.UnorderedCheckpoint:
+		next.Value, next.Token, next.Sequence = append([]byte{}, op.Value...), op.Token, op.Sequence
+	case next.Sequence == op.Sequence && bytes.Equal(next.Value, op.Value):
+		return nil // a retry
+	default:
+		return Errorf(CodeETagMismatch, "the write has sequence %d, but this grant has already written sequence %d: use a higher one for a new value", op.Sequence, next.Sequence)
+	}
+	next.Key, next.At, next.Revision, next.share = l.Key, s.stamp, s.cluster.revision, max(s.author, l.share)
+	// A checkpoint outlives its lease, so it may not use the reserve of the nodes.
+	if err := s.checkBudget(former.cost(), next.cost(), nil); err != nil {
+		return Errorf(CodeOverloaded, "the checkpoint does not fit into the budget of the replicated state: delete checkpoints that are no longer needed, or release leases")
+	}
+	s.checkpoints.Set(next.Key, next)
+	s.usage.replace(former.cost(), next.cost())
+	if op.Done {
+		s.touch(topic{kind: topicLease, name: next.Key})
+	}
+	return nil
+}
+
+func (s *State) deleteCheckpoint(op *DeleteCheckpoint) error {
+	former, ok := s.checkpoints.Delete(op.Key)
+	if !ok {
+		return Errorf(CodeNotFound, "the key has no checkpoint")
+	}
+	s.usage.remove(former.cost())
+	return nil
+}
+
+func checkPutCheckpoint(op *PutCheckpoint) error {
+	switch {
+	case len(op.Value) > MaxCheckpointBytes:
+		return invalid("value", "has %d bytes, at most %d are allowed: store the data elsewhere and checkpoint a reference to it", len(op.Value), MaxCheckpointBytes)
+	case op.Done && (op.Sequence != 0 || len(op.Value) != 0):
+		return invalid("done", "cannot be combined with a value or a sequence")
+	case !op.Done && (op.Sequence == 0 || op.Sequence >= 1<<53):
+		return invalid("sequence", "is %d, must be at least 1 and below 2^53", op.Sequence)
+	}
+	return first(checkKey(op.Key), checkNonZero("token", op.Token))
+}
+
+// recCheckpoint is the field number of a checkpoint in fsmpb.Record.
+const recCheckpoint = 26
+
+func (c *Checkpoint) record() *fsmpb.CheckpointRecord {
+	return &fsmpb.CheckpointRecord{
+		Key: c.Key, Value: c.Value, Token: c.Token, Sequence: c.Sequence, Done: c.Done, At: c.At, Revision: c.Revision,
+		ClientRole: c.share == clientShare,
+	}
+}
+
+func (l *loader) checkpoint(r *fsmpb.CheckpointRecord) error {
+	if err := l.checkOrder(recCheckpoint, r.Key); err != nil {
+		return err
+	}
+	c := &Checkpoint{
+		Key: r.Key, Value: r.Value, Token: r.Token, Sequence: r.Sequence, Done: r.Done, At: r.At, Revision: r.Revision,
+		share: shareOf(r.ClientRole),
+	}
+	if c.Sequence != 0 && c.Value == nil {
+		c.Value = []byte{}
+	}
+	l.s.checkpoints.Set(c.Key, c)
+	return nil
+}

@@ -1,0 +1,33 @@
+// Package slotkey names the leases of a key that admits several holders. Each holder has a slot,
+// and the lease of slot 2 of the key "export" has the key "export#2". The format is replicated
+// state.
+package slotkey
+
+import (
+	"strconv"
+	"strings"
+)
+
+// MaxLimit is the most slots that a key can have.
+const MaxLimit = 1000
+
+// MaxSuffixBytes is the most that Join adds to a key.
+const MaxSuffixBytes = len("#999")
+
+// Join returns the key of a slot's lease.
+func Join(key string, slot int) string { return key + "#" + strconv.Itoa(slot) }
+
+// Split is the inverse of Join. It returns leaseKey, 0 and false if leaseKey does not have that
+// form. An ordinary key can have the form too.
+func Split(leaseKey string) (key string, slot int, ok bool) {
+	i := strings.LastIndexByte(leaseKey, '#')
+	if i <= 0 {
+		return leaseKey, 0, false
+	}
+	digits := leaseKey[i+1:]
+	slot, err := strconv.Atoi(digits)
+	if err != nil || slot < 0 || slot >= MaxLimit || strconv.Itoa(slot) != digits {
+		return leaseKey, 0, false
+	}
+	return leaseKey[:i], slot, true
+}
