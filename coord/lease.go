@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/slotkey"
 	"github.com/miwnode/miwnode/internal/stall"
 	"github.com/miwnode/miwnode/internal/usercode"
 )
@@ -34,16 +35,22 @@ type Lease struct {
 	draining chan struct{} // closed when the work is asked to finish
 	handle   *handle       // nil if a Runner manages the lease
 	pulse    stall.Pulse
+
+	checkpointing chan struct{} // holds a value while Checkpoint runs
+	sequence      uint64        // of the last attempt to write a checkpoint; guarded by checkpointing
 }
 
 func newLease(ctx context.Context, c Cluster, g *grant) *Lease {
-	l := &Lease{c: c, grant: g, draining: make(chan struct{})}
+	l := &Lease{c: c, grant: g, draining: make(chan struct{}), checkpointing: make(chan struct{}, 1)}
 	l.ctx, l.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	return l
 }
 
-// Key returns the leased key.
+// Key returns the leased key. For a lease acquired with [Limit], that is KEY#SLOT.
 func (l *Lease) Key() string { return l.grant.key }
+
+// Slot returns the lease's slot, from 0 to one less than its [Limit]. Without a limit it is 0.
+func (l *Lease) Slot() int { return l.grant.slot }
 
 // Token returns the fencing token of the grant. Each grant of a key has a larger token than
 // the previous one. Pass the token with every write, and have the receiving system reject
@@ -236,6 +243,7 @@ type acquireOptions struct {
 	waitAtMost   time.Duration
 	lockDelay    time.Duration
 	minHold      time.Duration
+	limit        int
 	drainTimeout time.Duration
 	stuck        StuckConfig
 	log          *slog.Logger
@@ -263,6 +271,14 @@ func WithLockDelay(d time.Duration) AcquireOption {
 func WithMinHold(d time.Duration) AcquireOption {
 	return func(o *acquireOptions) { o.minHold = d }
 }
+
+// Limit admits up to n holders of the key at once, from 1 to 1000, in the order in which they ask.
+// Each gets a slot with a lease of its own; see [Lease.Slot]. Limit(1) is an ordinary acquire.
+//
+// If callers disagree about n, the lowest applies while its caller holds a slot or is first in the
+// queue. So no holder ever shares the key with more than its own limit allows. The error of Acquire
+// matches errors.ErrUnsupported while the cluster has a node that is too old for limits.
+func Limit(n int) AcquireOption { return func(o *acquireOptions) { o.limit = n } }
 
 // WithDrainTimeout sets how long the lease's context stays active after the instance starts
 // draining. Defaults to the node's drain timeout.
@@ -300,9 +316,9 @@ func Acquire(ctx context.Context, c Cluster, key string, options ...AcquireOptio
 	if c == nil {
 		return nil, fmt.Errorf("acquire %q: %w", key, fsm.Errorf(fsm.CodeInvalidArgument, "the cluster is nil"))
 	}
-	o := acquireOptions{drainTimeout: c.DrainTimeout(), log: discard}
+	o := acquireOptions{limit: 1, drainTimeout: c.DrainTimeout(), log: discard}
 	optionErr := usercode.Apply(&o, options)
-	if err := errors.Join(optionErr, o.stuck.Validate(), notNegative("lock delay", o.lockDelay), checkMinHold(o.minHold), notNegative("drain timeout", o.drainTimeout)); err != nil {
+	if err := errors.Join(optionErr, o.stuck.Validate(), notNegative("lock delay", o.lockDelay), checkMinHold(o.minHold), checkLimit(o.limit), notNegative("drain timeout", o.drainTimeout)); err != nil {
 		return nil, fmt.Errorf("acquire %q: %w", key, &fsm.Error{Code: fsm.CodeInvalidArgument, Message: err.Error()})
 	}
 	mon := monitorFor(c)
@@ -322,6 +338,9 @@ func acquire(ctx context.Context, mon *sessionMonitor, key string, o acquireOpti
 		defer cancel()
 	}
 	a := &acquirer{monitor: mon, key: key, kind: "handle", wait: !o.try, lockDelay: o.lockDelay, minHold: o.minHold}
+	if o.limit > 1 {
+		a.limit = uint32(o.limit)
+	}
 	a.runCleanup = func(leave func()) { mon.background(leave) }
 	g, err := a.acquire(bounded)
 	if err != nil {
@@ -381,6 +400,13 @@ func awaitUsable(mon *sessionMonitor, g *grant, try bool) (run uint64, err error
 func checkMinHold(d time.Duration) error {
 	if d < 0 || d > fsm.MaxMinHold {
 		return fmt.Errorf("minimum hold is %v: it must be between 0s and %v", d, fsm.MaxMinHold)
+	}
+	return nil
+}
+
+func checkLimit(n int) error {
+	if n < 1 || n > slotkey.MaxLimit {
+		return fmt.Errorf("limit is %d: it must be between 1 and %d", n, slotkey.MaxLimit)
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/slotkey"
 	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
@@ -37,6 +38,7 @@ type acquirer struct {
 	wait      bool
 	lockDelay time.Duration
 	minHold   time.Duration
+	limit     uint32 // as in fsm.Acquire
 	// onFirstInLine, if set, is called whenever the local replica shows the acquirer at the
 	// head of the queue.
 	onFirstInLine func()
@@ -47,6 +49,8 @@ type acquirer struct {
 // grant is a lease granted to, or still requested by, a holder in this process.
 type grant struct {
 	key, holder string
+	requested   string // the key of the queue; key differs once a slot is granted
+	slot        int
 	session     *session
 	token       uint64
 	unclaim     func()
@@ -54,6 +58,14 @@ type grant struct {
 	// instance halts or the session is ending. The receiver of the grant must call its end
 	// method.
 	acquireCtx *scope
+}
+
+// receive records the lease that was granted.
+func (g *grant) receive(key string, token uint64) {
+	g.key, g.token = key, token
+	if key != g.requested {
+		_, g.slot, _ = slotkey.Split(key)
+	}
 }
 
 // drop removes the claim and the reference to the session. It must be called once.
@@ -118,21 +130,28 @@ func (a *acquirer) try(ctx context.Context) (*grant, error) {
 		scoped.end()
 		return nil, fmt.Errorf("wait for a valid session: %w", err)
 	}
-	g := &grant{key: a.key, session: a.monitor.session(id), holder: newHolder(a.kind), acquireCtx: scoped}
+	op := &fsm.Acquire{
+		Key: a.key, SessionId: id, Holder: newHolder(a.kind), Wait: a.wait, LockDelayMs: a.lockDelay.Milliseconds(),
+		MinHoldMs: (a.minHold + time.Millisecond - 1).Milliseconds(), Limit: a.limit,
+	}
+	if a.limit != 0 {
+		if err := checkVersion(c.View(), op); err != nil {
+			scoped.end()
+			return nil, err
+		}
+	}
+	g := &grant{key: a.key, requested: a.key, session: a.monitor.session(id), holder: op.Holder, acquireCtx: scoped}
 	scoped.also(g.session.ending)
 	g.unclaim = c.Claim(a.key, g.holder)
 
-	res, err := c.Submit(scoped, &fsm.Acquire{
-		Key: a.key, SessionId: id, Holder: g.holder, Wait: a.wait, LockDelayMs: a.lockDelay.Milliseconds(),
-		MinHoldMs: (a.minHold + time.Millisecond - 1).Milliseconds(),
-	})
+	res, err := c.Submit(scoped, op)
 	applied := true // unless known otherwise
 	if err == nil {
 		err, applied = fsm.ResultErr(res), res.Code == 0
 	}
 	switch {
 	case err == nil && !res.Queued:
-		g.token = res.Token
+		g.receive(cmp.Or(res.SlotKey, a.key), res.Token)
 		return g, nil
 	case err == nil:
 		if err = a.waitInQueue(g); err == nil {
@@ -170,8 +189,8 @@ func (a *acquirer) waitInQueue(g *grant) error {
 	defer unwatch()
 	for {
 		v := c.View()
-		if l, ok := v.Lease(g.key); ok && l.SessionID == g.session.id && l.Holder == g.holder {
-			g.token = l.Token
+		if l, ok := v.Grant(g.key, g.session.id, g.holder); ok {
+			g.receive(l.Key, l.Token)
 			return nil
 		}
 		if !v.Waiting(g.key, g.session.id, g.holder) {
@@ -197,7 +216,7 @@ func (g *grant) cancelWait(ctx context.Context, c Cluster) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()
 	// If this fails, the node releases the grant once it is unclaimed.
-	_, _ = c.Submit(ctx, &fsm.CancelWait{Key: g.key, SessionId: g.session.id, Holder: g.holder})
+	_, _ = c.Submit(ctx, &fsm.CancelWait{Key: g.requested, SessionId: g.session.id, Holder: g.holder})
 }
 
 // firstInLine reports whether the next grant of the key would go to g.

@@ -109,7 +109,13 @@ func (f Facts) obstacle() string {
 // holds it. A minimum hold is not a problem: it follows a run.
 func (f Facts) Wanted(key string) []Finding {
 	why := "every instance that wants it is draining, cordoned or unable to queue"
-	if l, taken := f.View.Lease(key); taken && !f.Stale {
+	l, taken := f.View.Lease(key)
+	for slot := range f.View.Slots(key) {
+		if !taken || l.State == fsm.Barred {
+			l, taken = slot, true
+		}
+	}
+	if taken && !f.Stale {
 		if l.State != fsm.Barred || l.LockDelay == 0 {
 			return nil
 		}

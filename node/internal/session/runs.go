@@ -126,7 +126,11 @@ func (r *RunRegistry) drop(key, holder string) {
 	if r.claims[c]--; r.claims[c] <= 0 {
 		delete(r.claims, c)
 	}
-	if lease, ok := r.machine.View().Lease(key); ok {
+	view := r.machine.View()
+	if lease, ok := view.Lease(key); ok {
+		r.trackIfUnclaimed(lease)
+	}
+	for lease := range view.Slots(key) {
 		r.trackIfUnclaimed(lease)
 	}
 }
@@ -155,7 +159,7 @@ func (r *RunRegistry) isUnclaimed(lease *fsm.Lease) bool {
 	if lease.State == fsm.Barred || lease.Who == nil || lease.Who.InstanceID != r.self.InstanceID {
 		return false
 	}
-	if r.claims[claim{lease.Key, lease.Holder}] > 0 {
+	if r.claims[claim{lease.RequestedKey(), lease.Holder}] > 0 {
 		return false
 	}
 	run := r.taken[lease.Key]

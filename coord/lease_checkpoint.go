@@ -1,0 +1,122 @@
+package coord
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// LastCheckpoint returns the value that a holder of the key last stored with [Lease.Checkpoint],
+// or nil if there is none. It includes every checkpoint that was acknowledged to an earlier holder,
+// and needs no network.
+//
+// The error matches ErrLost or ErrRevoked if the lease has ended, and errors.ErrUnsupported while
+// the cluster has a node that is too old for checkpoints.
+func (l *Lease) LastCheckpoint(ctx context.Context) ([]byte, error) {
+	// The replica has applied the grant, and with it the writes of all earlier grants.
+	v := l.c.View()
+	err := checkVersion(v, &fsm.DeleteCheckpoint{Key: l.Key()})
+	if err == nil {
+		err = l.endedIn(v)
+	}
+	if err == nil {
+		err = context.Cause(ctx)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the checkpoint of %q: %w", l.Key(), err)
+	}
+	if c, ok := v.Checkpoint(l.Key()); ok {
+		return bytes.Clone(c.Value), nil
+	}
+	return nil, nil
+}
+
+// Checkpoint stores value, of at most 64 KiB, for this and later holders of the key. It returns nil
+// once a majority of the voters have the value on disk, and then counts as a [Lease.Heartbeat]. It
+// works until the lease ends, also while it is draining. Concurrent calls take turns.
+//
+// The error matches ErrLost or ErrRevoked if the lease has ended, and errors.ErrUnsupported while
+// the cluster has a node that is too old for checkpoints. After an error that matches
+// fsm.ErrUncertain the value may have been stored or may still be, but it never replaces that of a
+// later call.
+func (l *Lease) Checkpoint(ctx context.Context, value []byte) error {
+	if err := l.checkpoint(ctx, value); err != nil {
+		return fmt.Errorf("checkpoint %q: %w", l.Key(), err)
+	}
+	l.Heartbeat()
+	return nil
+}
+
+func (l *Lease) checkpoint(ctx context.Context, value []byte) error {
+	scoped := within(ctx, l.grant.session.ending)
+	defer scoped.end()
+	select {
+	case l.checkpointing <- struct{}{}:
+		defer func() { <-l.checkpointing }()
+	case <-scoped.Done():
+		return l.checkpointError(scoped, context.Cause(scoped))
+	}
+	value = bytes.Clone(value) // the proposal can outlive this call
+	for {
+		v := l.c.View()
+		if c, ok := v.Checkpoint(l.Key()); ok && c.Token == l.Token() { // a child process may have written it
+			l.sequence = max(l.sequence, c.Sequence)
+		}
+		l.sequence++
+		op := &fsm.PutCheckpoint{Key: l.Key(), Token: l.Token(), Sequence: l.sequence, Value: value}
+		if err := errors.Join(checkVersion(v, op), l.endedIn(v)); err != nil {
+			return err
+		}
+		res, err := l.c.Submit(scoped, op)
+		if err == nil {
+			err = fsm.ResultErr(res)
+		}
+		if err == nil {
+			return nil
+		}
+		if !errors.Is(err, fsm.ErrETagMismatch) {
+			return l.checkpointError(scoped, err)
+		}
+	}
+}
+
+// checkpointError adds the end of the lease to err, if that is its reason.
+func (l *Lease) checkpointError(ctx context.Context, err error) error {
+	ended := l.endedIn(l.c.View())
+	switch {
+	case ended == nil:
+		return contextError(ctx, err)
+	case errors.Is(err, fsm.ErrUncertain):
+		return fmt.Errorf("%w (%w)", err, ended)
+	}
+	return ended
+}
+
+// endedIn returns an error if the lease has ended, according to v or to this process. The error
+// matches both the cause and fsm.ErrStaleToken.
+func (l *Lease) endedIn(v *fsm.View) error {
+	var cause error
+	switch st, _ := l.grant.status(v); {
+	case l.handle != nil && l.handle.released():
+		cause = ErrReleased
+	case st == revoked:
+		cause = ErrRevoked
+	case st == gone, l.grant.session.ending.Err() != nil:
+		cause = ErrLost
+	default:
+		return nil
+	}
+	return fmt.Errorf("%w: %w", cause, fsm.Errorf(fsm.CodeStaleToken, "token %d is no longer valid", l.Token()))
+}
+
+// checkVersion returns an error that matches errors.ErrUnsupported and fsm.ErrWrongState if the
+// cluster's state version is too low for op.
+func checkVersion(v *fsm.View, op fsm.Op) error {
+	if version := v.Cluster().Version; version < fsm.Needs(op) {
+		return fmt.Errorf("%w: %w", errors.ErrUnsupported, fsm.Check(op, version))
+	}
+	return nil
+}
