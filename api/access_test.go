@@ -61,6 +61,10 @@ var routeRoles = map[string]string{
 	"POST /v1/leases/transfer": "admin",
 	"POST /v1/leases/revoke":   "admin",
 
+	"GET /v1/checkpoints":    "admin read client",
+	"PUT /v1/checkpoints":    "admin client",
+	"DELETE /v1/checkpoints": "admin",
+
 	"GET /v1/groups":                "admin read client",
 	"GET /v1/groups/{name}":         "admin read client",
 	"PUT /v1/groups/{name}":         "admin client",

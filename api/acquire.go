@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"net/http"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/slotkey"
 )
 
 // acquire acquires a lease, immediately or after waiting in the key's queue.
@@ -35,14 +37,25 @@ func (c *call) acquire() (any, int, error) {
 		w.withdrawIfUncertain(err)
 		return nil, 0, withHolder(c.node.View(), err)
 	}
-	token := res.GetToken()
+	granted := grantOf(op.Key, res.GetSlotKey(), res.GetToken())
 	if res.GetQueued() {
 		c.releaseBody()
-		if token, err = w.wait(time.Until(began.Add(time.Duration(req.Wait)))); err != nil {
+		if granted, err = w.wait(time.Until(began.Add(time.Duration(req.Wait)))); err != nil {
 			return nil, 0, err
 		}
 	}
-	return w.deliver(token)
+	return w.deliver(granted)
+}
+
+// grantOf returns the response to an acquire of key, without its revision. leaseKey may be empty
+// unless the lease is that of a slot.
+func grantOf(key, leaseKey string, token uint64) Acquired {
+	granted := Acquired{Key: cmp.Or(leaseKey, key), Token: token, Inherit: true}
+	if granted.Key != key {
+		_, slot, _ := slotkey.Split(leaseKey)
+		granted.Slot = &slot
+	}
+	return granted
 }
 
 // acquireCommand checks req and returns its command.
@@ -67,7 +80,14 @@ func (c *call) acquireCommand(req AcquireRequest) (*fsm.Acquire, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &fsm.Acquire{Key: req.Key, SessionId: req.SessionID, Holder: req.Holder, Wait: req.Wait > 0, LockDelayMs: delay, MinHoldMs: hold}, nil
+	if req.Limit < 0 || req.Limit > slotkey.MaxLimit {
+		return nil, invalid("limit is %d: it must be between 1 and %d", req.Limit, slotkey.MaxLimit)
+	}
+	op := &fsm.Acquire{Key: req.Key, SessionId: req.SessionID, Holder: req.Holder, Wait: req.Wait > 0, LockDelayMs: delay, MinHoldMs: hold}
+	if req.Limit > 1 {
+		op.Limit = uint32(req.Limit)
+	}
+	return op, nil
 }
 
 // pendingAcquire is an acquire that has been proposed and has no response yet.
@@ -77,8 +97,8 @@ type pendingAcquire struct {
 	ref uint64 // identifies this request in CancelWait
 }
 
-// wait returns the token once the local replica shows the grant.
-func (w *pendingAcquire) wait(left time.Duration) (uint64, error) {
+// wait returns the grant once the local replica shows it.
+func (w *pendingAcquire) wait(left time.Duration) (Acquired, error) {
 	wake, stop := w.c.node.Watch(fsm.GrantTopic(w.req.Key, w.req.SessionID, w.req.Holder), fsm.SessionTopic(w.req.SessionID))
 	defer stop()
 	timer := time.NewTimer(left)
@@ -86,8 +106,8 @@ func (w *pendingAcquire) wait(left time.Duration) (uint64, error) {
 	hangUpCheck := time.NewTicker(hangUpCheckInterval)
 	defer hangUpCheck.Stop()
 	for {
-		if token, over, err := w.check(); over || err != nil {
-			return token, err
+		if granted, over, err := w.check(); over || err != nil {
+			return granted, err
 		}
 		select {
 		case <-wake:
@@ -95,47 +115,48 @@ func (w *pendingAcquire) wait(left time.Duration) (uint64, error) {
 			if hungUp(w.c.r.Context()) {
 				w.c.w.Header().Set("Connection", "close") // drop any pipelined request too
 				w.withdraw()
-				return 0, context.Canceled
+				return Acquired{}, context.Canceled
 			}
 		case <-timer.C:
-			return 0, w.leaveQueue(fsm.Errorf(fsm.CodeWaitTimeout, "%q was not free within %v", w.req.Key, w.req.Wait))
+			return Acquired{}, w.leaveQueue(fsm.Errorf(fsm.CodeWaitTimeout, "%q was not free within %v", w.req.Key, w.req.Wait))
 		case <-w.c.node.Closing():
-			return 0, w.leaveQueue(fsm.Errorf(fsm.CodeClosing, "this node is shutting down; use another node"))
+			return Acquired{}, w.leaveQueue(fsm.Errorf(fsm.CodeClosing, "this node is shutting down; use another node"))
 		case <-w.c.context().Done():
 			if w.c.r.Context().Err() != nil {
 				w.withdraw()
-				return 0, w.c.r.Context().Err()
+				return Acquired{}, w.c.r.Context().Err()
 			}
-			return 0, w.leaveQueue(fsm.Errorf(fsm.CodeWaitTimeout, "%q was not free within the call's timeout", w.req.Key))
+			return Acquired{}, w.leaveQueue(fsm.Errorf(fsm.CodeWaitTimeout, "%q was not free within the call's timeout", w.req.Key))
 		}
 	}
 }
 
 // check reports the state of the wait in the local replica.
-func (w *pendingAcquire) check() (token uint64, over bool, err error) {
+func (w *pendingAcquire) check() (granted Acquired, over bool, err error) {
 	view := w.c.node.View()
-	l, held := view.Lease(w.req.Key)
-	if held && l.SessionID == w.req.SessionID && l.Holder == w.req.Holder && (l.State == fsm.Held || l.State == fsm.Transferring) && l.KeptFor(w.ref) {
-		return l.Token, true, nil
+	l, held := view.Grant(w.req.Key, w.req.SessionID, w.req.Holder)
+	if held && (l.State == fsm.Held || l.State == fsm.Transferring) && l.KeptFor(w.ref) {
+		return grantOf(w.req.Key, l.Key, l.Token), true, nil
 	}
 	if view.Waiting(w.req.Key, w.req.SessionID, w.req.Holder) {
-		return 0, false, nil
+		return Acquired{}, false, nil
 	}
 	if _, live := view.Session(w.req.SessionID); !live {
-		return 0, true, fsm.Errorf(fsm.CodeSessionExpired, "the session ended while it waited for %q", w.req.Key)
+		return Acquired{}, true, fsm.Errorf(fsm.CodeSessionExpired, "the session ended while it waited for %q", w.req.Key)
 	}
-	return 0, true, fsm.Errorf(fsm.CodeStaleToken, "the wait for %q is over: the lease was granted and has already ended, or another call of the same holder left the queue", w.req.Key)
+	return Acquired{}, true, fsm.Errorf(fsm.CodeStaleToken, "the wait for %q is over: the lease was granted and has already ended, or another call of the same holder left the queue", w.req.Key)
 }
 
-// deliver responds with the token, or withdraws the acquire if the client has disconnected.
-func (w *pendingAcquire) deliver(token uint64) (any, int, error) {
+// deliver responds with the grant, or withdraws the acquire if the client has disconnected.
+func (w *pendingAcquire) deliver(granted Acquired) (any, int, error) {
 	if w.c.r.Context().Err() != nil {
 		w.withdraw()
 		return nil, 0, w.c.r.Context().Err()
 	}
 	// From here on the grant stays, even if the write fails: the client may have read the token and
 	// started to work. If it has not, its next keep-alive lists the grant.
-	w.c.h.writeJSON(w.c.w, http.StatusOK, Acquired{Revision: w.c.node.View().Revision(), Key: w.req.Key, Token: token, Inherit: true})
+	granted.Revision = w.c.node.View().Revision()
+	w.c.h.writeJSON(w.c.w, http.StatusOK, granted)
 	return nil, 0, nil
 }
 

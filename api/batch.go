@@ -218,7 +218,9 @@ func (b *batch) resultOf(view *fsm.View, item *itemState) batchResult {
 	switch acquire, acquires := item.op.(*fsm.Acquire); {
 	case err != nil:
 	case acquires:
-		body = Acquired{Revision: view.Revision(), Key: acquire.Key, Token: item.result.GetToken(), Inherit: true}
+		granted := grantOf(acquire.Key, item.result.GetSlotKey(), item.result.GetToken())
+		granted.Revision = view.Revision()
+		body = granted
 	case item.op != nil:
 		body = Accepted{Revision: item.result.GetRevision()}
 	default:

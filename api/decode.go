@@ -143,7 +143,7 @@ func decodeStruct(raw json.RawMessage, v reflect.Value, path string) error {
 
 // isCollection reports whether decoding into t allocates for each element.
 func isCollection(t reflect.Type) bool {
-	return t.Kind() == reflect.Map || t.Kind() == reflect.Slice && t != reflect.TypeFor[json.RawMessage]()
+	return t.Kind() == reflect.Map || t.Kind() == reflect.Slice && t.Elem().Kind() != reflect.Uint8
 }
 
 func decodeValue(raw json.RawMessage, v reflect.Value, path string) error {
@@ -159,6 +159,11 @@ func decodeValue(raw json.RawMessage, v reflect.Value, path string) error {
 			*into = string(text)
 			return nil
 		}
+	case *[]byte:
+		if raw[0] != '"' || json.Unmarshal(raw, into) != nil {
+			return invalid("%s must be a string in standard base64, with padding", path)
+		}
+		return nil
 	case *uint64:
 		if n, err := strconv.ParseUint(string(raw), 10, 64); err == nil {
 			*into = n

@@ -65,14 +65,15 @@ func WithToken(token string) Option {
 }
 
 // WithReadToken gives a token the role read, which may call the routes that change nothing,
-// except for backups. It does not see the arguments, environment values or config of workers.
+// except for backups. It does not see the arguments, environment values or config of workers, or
+// the values of checkpoints.
 //
 // The handler then refuses requests without a token, even if token is empty. If two roles have
 // the same token, the handler refuses that token too, and logs an error.
 func WithReadToken(token string) Option { return withRoleToken(roleRead, token) }
 
 // WithClientToken is like [WithReadToken] for the role client, which may use sessions, leases,
-// groups and job records, but can neither change workers nor operate the cluster.
+// checkpoints, groups and job records, but can neither change workers nor operate the cluster.
 func WithClientToken(token string) Option { return withRoleToken(roleClient, token) }
 
 func withRoleToken(r role, token string) Option {
@@ -266,6 +267,10 @@ var routes = []route{
 	{method: "POST", path: "/v1/leases/transfer", write: true, handle: (*call).transfer},
 	{method: "POST", path: "/v1/leases/revoke", write: true, handle: (*call).revoke},
 	{method: "POST", path: "/v1/batch", roles: roleClient, write: true, body: -1, handle: (*call).batch},
+
+	{method: "GET", path: "/v1/checkpoints", roles: roleRead | roleClient, query: "consistency,limit,after,key,prefix", handle: (*call).checkpoints},
+	{method: "PUT", path: "/v1/checkpoints", roles: roleClient, write: true, handle: (*call).putCheckpoint},
+	{method: "DELETE", path: "/v1/checkpoints", query: "key", write: true, handle: (*call).deleteCheckpoint},
 
 	{method: "GET", path: "/v1/groups", roles: roleRead | roleClient, query: "consistency,limit,after,workload", handle: (*call).groups},
 	{method: "GET", path: "/v1/groups/{name}", roles: roleRead | roleClient, query: "consistency,limit,after", handle: (*call).group},

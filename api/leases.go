@@ -2,10 +2,14 @@ package api
 
 import (
 	"errors"
+	"iter"
 	"net/http"
 
 	"github.com/miwnode/miwnode/fsm"
 )
+
+// fewSlots is the most slots that the lookup of a key returns without waiting for its turn as a list.
+const fewSlots = 8
 
 func (c *call) leases() (any, int, error) {
 	limit, err := c.limit()
@@ -18,18 +22,19 @@ func (c *call) leases() (any, int, error) {
 		return nil, 0, invalid("give key or prefix, not both")
 	}
 	view, age, err := c.readOneOrMany(one)
+	if err == nil && one && lengthOf(view.Slots(key)) > fewSlots {
+		view, age, err = c.read()
+	}
 	if err != nil {
 		return nil, 0, err
 	}
 	resp := Leases{Revision: view.Revision(), Age: age, Leases: []Lease{}}
+	leases := view.Leases(prefix, c.query["after"])
 	if one {
-		if l, ok := view.Lease(key); ok {
-			resp.Leases = append(resp.Leases, leaseOf(view, l))
-		}
-		return resp, http.StatusOK, nil
+		leases = leasesOf(view, key, c.query["after"])
 	}
 	var size pageSize
-	for l := range view.Leases(prefix, c.query["after"]) {
+	for l := range leases {
 		if len(resp.Leases) == limit || size.full() {
 			resp.Next = resp.Leases[len(resp.Leases)-1].Key
 			break
@@ -39,10 +44,24 @@ func (c *call) leases() (any, int, error) {
 	return resp, http.StatusOK, nil
 }
 
+// leasesOf yields, in key order, the leases of key and of its slots whose key is greater than after.
+func leasesOf(view *fsm.View, key, after string) iter.Seq[*fsm.Lease] {
+	return func(yield func(*fsm.Lease) bool) {
+		if l, ok := view.Lease(key); ok && key > after && !yield(l) {
+			return
+		}
+		for l := range view.Slots(key) {
+			if l.Key > after && !yield(l) {
+				return
+			}
+		}
+	}
+}
+
 func leaseOf(view *fsm.View, l *fsm.Lease) Lease {
 	lease := Lease{
 		Key: l.Key, Token: l.Token, AcquiredAt: timestamp(l.AcquiredAt), AcquiredRevision: l.AcquiredRevision,
-		State: l.State.String(), Waiters: view.WaiterCount(l.Key), Group: l.Group, Stuck: stuckOf(l.Stuck),
+		State: l.State.String(), Waiters: view.WaiterCount(l.RequestedKey()), Limit: l.Limit(), Group: l.Group, Stuck: stuckOf(l.Stuck),
 	}
 	if l.HoldLeft() > 0 {
 		lease.MinHold = Duration(l.MinHold)

@@ -288,7 +288,7 @@ paths:
         - {$ref: '#/components/parameters/consistency'}
         - {$ref: '#/components/parameters/limit'}
         - {$ref: '#/components/parameters/after'}
-        - {name: key, in: query, schema: {type: string}, description: Only this key.}
+        - {name: key, in: query, schema: {type: string}, description: Only this key and its slots.}
         - {name: prefix, in: query, schema: {type: string}, description: Only keys with this prefix.}
       responses:
         '200':
@@ -306,7 +306,14 @@ paths:
         With min_hold, the key is granted to nobody until that long after the grant, however
         the lease ends; the release itself returns at once. The limit is 744h. A cluster below
         state version 8 refuses it with wrong_state. A repeated acquire by the same holder
-        keeps the first one's lock_delay and min_hold.
+        keeps the first one's lock_delay, min_hold and limit.
+
+        With a limit above 1, up to that many holders share the key. They wait in its one queue,
+        and each gets the lease of a slot, whose key is KEY#SLOT. Keep-alives list that key, and
+        releases, revocations and checkpoints must name it. If callers disagree, a caller is
+        admitted only if that exceeds neither its own limit nor that of any holder, and nobody
+        overtakes the first waiter. A cluster below state version 11 refuses a limit with
+        wrong_state, and an older node with invalid_argument.
       operationId: acquire
       x-roles: [admin, client]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
@@ -383,6 +390,60 @@ paths:
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/RevokeRequest'}}}}
       responses:
         '202': {$ref: '#/components/responses/Accepted'}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/checkpoints:
+    get:
+      summary: Get the checkpoint of a key, or list checkpoints, ordered by key.
+      description: |
+        The list is empty if there is none. Only a request with the key parameter gets the
+        value, and never one with the role read. Such a request is linearizable by default.
+
+        On all checkpoint routes, a cluster below state version 11 responds with wrong_state, and
+        an older node with not_found.
+      operationId: checkpoints
+      x-roles: [admin, read, client]
+      parameters:
+        - {$ref: '#/components/parameters/timeout'}
+        - {name: consistency, in: query, schema: {type: string}, description: 'local, bounded:200ms (or another duration) or linearizable. The default is linearizable with key, and local otherwise.'}
+        - {$ref: '#/components/parameters/limit'}
+        - {$ref: '#/components/parameters/after'}
+        - {name: key, in: query, schema: {type: string}, description: 'Only this key, with its value.'}
+        - {name: prefix, in: query, schema: {type: string}, description: Only keys with this prefix.}
+      responses:
+        '200':
+          description: The checkpoints.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Checkpoints'}}}
+        default: {$ref: '#/components/responses/Error'}
+    put:
+      summary: Store the checkpoint of a key, or mark it as done.
+      description: |
+        The token must be that of the key's current grant, and the grant must not be revoked.
+        Otherwise the write fails with stale_token. The checkpoint outlives the lease, and a
+        write produces no event.
+
+        Give each new value of a grant a higher sequence, and retry a write under the same one.
+        A write whose sequence is not above that of the grant's stored write fails with
+        etag_mismatch, unless it repeats that write. A delayed request therefore never replaces
+        a newer value. After etag_mismatch, read the checkpoint and continue above its sequence.
+      operationId: putCheckpoint
+      x-roles: [admin, client]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/CheckpointRequest'}}}}
+      responses:
+        '200': {$ref: '#/components/responses/Accepted'}
+        default: {$ref: '#/components/responses/Error'}
+    delete:
+      summary: Delete the checkpoint of a key, even while the key is held.
+      description: |
+        This also clears done. It fails with not_found if the key has no checkpoint.
+      operationId: deleteCheckpoint
+      x-roles: [admin]
+      parameters:
+        - {$ref: '#/components/parameters/timeout'}
+        - {$ref: '#/components/parameters/idempotencyKey'}
+        - {name: key, in: query, required: true, schema: {type: string}, description: The key.}
+      responses:
+        '204': {description: The checkpoint is deleted.}
         default: {$ref: '#/components/responses/Error'}
   /v1/groups:
     get:
@@ -1091,7 +1152,8 @@ components:
         successor: {type: string}
         by: {type: string}
         reason: {type: string}
-        waiters: {type: integer}
+        waiters: {type: integer, description: 'For a slot, the waiters of the key that it belongs to.'}
+        limit: {type: integer, description: The limit with which a slot was acquired. Other leases omit it.}
     Holder:
       type: object
       properties:
@@ -1110,11 +1172,13 @@ components:
         wait: {$ref: '#/components/schemas/Duration'}
         lock_delay: {$ref: '#/components/schemas/Duration'}
         min_hold: {$ref: '#/components/schemas/Duration'}
+        limit: {type: integer, minimum: 1, maximum: 1000, default: 1, description: 'How many holders the key admits at once. Above 1, the key may have at most 508 bytes.'}
     Acquired:
       type: object
       properties:
         revision: {$ref: '#/components/schemas/Revision'}
-        key: {type: string}
+        key: {type: string, description: 'The key of the lease, which is KEY#SLOT for a slot.'}
+        slot: {type: integer, description: 'The slot, from 0. It is present only with a limit above 1.'}
         token: {$ref: '#/components/schemas/Token'}
         inherit: {type: boolean, description: 'The node will not withdraw the grant, so it is valid for as long as the session was before the first request with this holder name. Older nodes omit it.'}
     ReleaseRequest:
@@ -1195,6 +1259,33 @@ components:
         token: {$ref: '#/components/schemas/Token'}
         reason: {type: string}
         by: {type: string}
+    CheckpointRequest:
+      type: object
+      additionalProperties: false
+      required: [key, token]
+      properties:
+        key: {type: string, minLength: 1, maxLength: 512}
+        token: {$ref: '#/components/schemas/Token'}
+        sequence: {type: integer, format: int64, minimum: 1, description: Orders the writes of one grant. It is required unless done is set.}
+        value: {type: string, contentEncoding: base64, description: At most 64 KiB before encoding. The default is an empty value.}
+        done: {type: boolean, description: 'Records that work which runs once has succeeded, and keeps the stored value. It excludes sequence and value.'}
+    Checkpoints:
+      type: object
+      properties:
+        revision: {$ref: '#/components/schemas/Revision'}
+        age: {$ref: '#/components/schemas/Duration'}
+        checkpoints: {type: array, items: {$ref: '#/components/schemas/Checkpoint'}}
+        next: {type: string}
+    Checkpoint:
+      type: object
+      properties:
+        key: {type: string}
+        size: {type: integer, description: The size of the value in bytes.}
+        token: {type: integer, format: int64, description: 'The token of the grant that wrote the value, or 0 if there is no value.'}
+        sequence: {type: integer, format: int64, description: 'The sequence of that write, or 0 if there is no value.'}
+        done: {type: boolean}
+        updated_at: {$ref: '#/components/schemas/Time'}
+        value: {type: string, contentEncoding: base64, description: 'Absent in a list, for the role read, and if there is no value.'}
     StepDownRequest:
       type: object
       additionalProperties: false

@@ -56,7 +56,7 @@ func (h *handler) propose(ctx context.Context, op fsm.Op, opts ...node.ProposeOp
 }
 
 // idempotency converts the Idempotency-Key header to the command's request ID. The fingerprint
-// of the request covers its method, path, body and If-Match header, byte for byte.
+// of the request covers its method, path, body, If-Match header and parameter key, byte for byte.
 func (c *call) idempotency() ([]node.ProposeOption, error) {
 	values := c.r.Header.Values("Idempotency-Key")
 	if len(values) == 0 {
@@ -72,6 +72,9 @@ func (c *call) idempotency() ([]node.ProposeOption, error) {
 		fingerprint.Write([]byte{0})
 	}
 	fingerprint.Write([]byte(strings.Join(c.r.Header.Values("If-Match"), ","))) // adds nothing if the header is absent
+	if key, given := c.query["key"]; given {
+		fingerprint.Write([]byte("\x00" + key))
+	}
 	return []node.ProposeOption{node.WithIdempotency(c.scopedKey(key), fingerprint.Sum(nil))}, nil
 }
 

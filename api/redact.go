@@ -11,7 +11,8 @@ import (
 
 // This file removes what a worker was given from the responses to all roles but admin. The text
 // of a worker's failure is hidden as a whole: the worker's code may have quoted a value in any
-// encoding, and the text outlives the record that has the values.
+// encoding, and the text outlives the record that has the values. It also removes the values of
+// checkpoints for the role read.
 
 // hidden replaces text that the request's role may not see.
 const hidden = "(hidden)"
@@ -44,6 +45,10 @@ func (c *call) redact(resp any) any {
 		each(r.Jobs, redactJob)
 	case History:
 		each(r.Entries, redactHistoryEntry)
+	case Checkpoints:
+		if c.role != roleClient {
+			each(r.Checkpoints, func(cp *Checkpoint) { cp.Value = nil })
+		}
 	}
 	return resp
 }

@@ -177,7 +177,8 @@ type Lease struct {
 	Successor        string    `json:"successor,omitempty"`
 	By               string    `json:"by,omitempty"`
 	Reason           string    `json:"reason,omitempty"`
-	Waiters          int       `json:"waiters"`
+	Waiters          int       `json:"waiters"`         // for a slot, those of the key that it belongs to
+	Limit            int       `json:"limit,omitempty"` // set if the lease is that of a slot
 }
 
 // Holder identifies the session that holds a lease by name and instance. It never includes the
@@ -200,13 +201,17 @@ type AcquireRequest struct {
 	// MinHold keeps the key from any other grant until this long after this one, however the
 	// lease ends. It needs state version 8.
 	MinHold Duration `json:"min_hold,omitempty"`
+	// Limit admits up to that many holders at once, at most 1000. Above 1, the lease is that of a
+	// slot, and has the key KEY#SLOT. It needs state version 11.
+	Limit int `json:"limit,omitempty"`
 }
 
 // Acquired is the response to an acquire.
 type Acquired struct {
 	Revision uint64 `json:"revision"`
-	Key      string `json:"key"`
+	Key      string `json:"key"` // of the lease, which is KEY#SLOT for a slot
 	Token    uint64 `json:"token"`
+	Slot     *int   `json:"slot,omitempty"` // from 0; nil without a limit above 1
 	// Inherit means that the node will not withdraw the grant. It is therefore valid for as long as
 	// the session was before the first request with this holder name.
 	Inherit bool `json:"inherit,omitempty"`
