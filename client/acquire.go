@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/miwnode/miwnode/internal/slotkey"
 	"github.com/miwnode/miwnode/internal/usercode"
 )
 
@@ -46,18 +48,31 @@ func WithMinHold(d time.Duration) AcquireOption {
 	return func(a *acquisition) { a.minHold = d }
 }
 
+// Limit admits up to n holders of the key at once, from 1 to 1000, in the order in which they ask.
+// Each gets a slot with a lease of its own; see [Lease.Slot]. One client can hold several. Limit(1)
+// is an ordinary acquire.
+//
+// If callers disagree about n, the lowest applies while its caller holds a slot or is first in the
+// queue. If a node of the cluster is too old for limits, the error of Acquire matches
+// [errors.ErrUnsupported].
+func Limit(n int) AcquireOption { return func(a *acquisition) { a.holders = n } }
+
 // acquisition is one call of Acquire.
 type acquisition struct {
 	key                string
 	deadline           time.Time // of the wait; zero means none
 	lockDelay, minHold time.Duration
 	stallTimeout       time.Duration
+	holders            int // see Limit
 }
 
 func newAcquisition(key string, options []AcquireOption) (*acquisition, error) {
-	a := &acquisition{key: key}
+	a := &acquisition{key: key, holders: 1}
 	if err := usercode.Apply(a, options); err != nil {
 		return nil, &Error{Code: "invalid_argument", Message: err.Error()}
+	}
+	if a.holders < 1 || a.holders > slotkey.MaxLimit {
+		return nil, &Error{Code: "invalid_argument", Message: fmt.Sprintf("the limit is %d: it must be between 1 and %d", a.holders, slotkey.MaxLimit)}
 	}
 	return a, checkStallTimeout(a.stallTimeout)
 }
@@ -160,7 +175,9 @@ func (s *Session) acquire(ctx context.Context, a *acquisition) (*Lease, error) {
 		s.expired(err)
 	case s.ctx.Err() != nil:
 		err = context.Cause(s.ctx)
-	case a.minHold != 0 && refusesMinHold(err):
+	case a.holders > 1 && refusesField(err, "limit"):
+		err = errNoLimit
+	case a.minHold != 0 && refusesField(err, "min_hold"):
 		err = errNoMinHold
 	}
 	return nil, err
@@ -171,13 +188,16 @@ func (s *Session) acquire(ctx context.Context, a *acquisition) (*Lease, error) {
 // grant. A name is never used again, so no late request can affect a later call.
 func (s *Session) request(ctx context.Context, a *acquisition) (*Lease, error) {
 	body := acquireRequest{Key: a.key, SessionID: s.id, Holder: rand.Text(), LockDelay: wireDuration(a.lockDelay), MinHold: wireDuration(a.minHold)}
+	if a.holders > 1 {
+		body.Limit = a.holders
+	}
 	s.c.mu.Lock()
 	if a.remaining() == 0 && s.c.inUse[a.key] != nil {
 		s.c.mu.Unlock()
 		return nil, heldLocally(a.key)
 	}
 	overdue := make(chan struct{}, 1)
-	s.pending[body.Holder] = pendingAcquire{a.key, overdue}
+	s.pending[body.Holder] = pendingAcquire{key: a.key, slot: body.Limit != 0, overdue: overdue}
 	// The holder name is new, so its grant, and any revocation of that, comes after the keep-alive
 	// that gave this validity. That does not hold for the validity at the time of the response.
 	inherited := s.validUntil
@@ -205,7 +225,10 @@ func (s *Session) request(ctx context.Context, a *acquisition) (*Lease, error) {
 		}
 		return nil, err
 	}
-	l := s.track(a.key, resp.Token, resp.Revision)
+	l := s.track(cmp.Or(resp.Key, a.key), resp.Token, resp.Revision)
+	if l.key != a.key {
+		_, l.slot, _ = slotkey.Split(l.key)
+	}
 	l.lockDelay = a.lockDelay
 	if s.c.hooks.InheritAtResponse { // a planted bug
 		inherited = s.validUntil
@@ -223,11 +246,14 @@ func (s *Session) request(ctx context.Context, a *acquisition) (*Lease, error) {
 	return l, nil
 }
 
-var errNoMinHold = fmt.Errorf("%w: a minimum hold needs state version 8: upgrade every node of the cluster", errors.ErrUnsupported)
+var (
+	errNoMinHold = fmt.Errorf("%w: a minimum hold needs state version 8: upgrade every node of the cluster", errors.ErrUnsupported)
+	errNoLimit   = fmt.Errorf("%w: a limit needs state version 11: upgrade every node of the cluster", errors.ErrUnsupported)
+)
 
-// refusesMinHold reports whether err comes from a node that does not know the field, or from a
+// refusesField reports whether err comes from a node that does not know the field, or from a
 // cluster that still has such a node.
-func refusesMinHold(err error) bool {
+func refusesField(err error, field string) bool {
 	e, ok := errors.AsType[*Error](err)
-	return ok && (e.Code == "wrong_state" || e.Code == "invalid_argument" && strings.Contains(e.Message, `unknown field "min_hold"`))
+	return ok && (e.Code == "wrong_state" || e.Code == "invalid_argument" && strings.Contains(e.Message, `unknown field "`+field+`"`))
 }

@@ -14,7 +14,7 @@ func (s *Session) sendAcquire(ctx context.Context, a *acquisition, body acquireR
 		k := b.join(ctx, &b.writes, batchItem{Acquire: &body})
 		defer b.writes.leave()
 		if k.wait() && (k.result.Body.Error == nil || a.remaining() == 0) {
-			return acquireResponse{Revision: k.result.Body.Revision, Token: k.result.Body.Token, Inherit: true}, k.result.err()
+			return acquireResponse{Revision: k.result.Body.Revision, Key: k.result.Body.Key, Token: k.result.Body.Token, Inherit: true}, k.result.err()
 		}
 		if k != nil && ctx.Err() != nil {
 			go func() {

@@ -41,6 +41,7 @@ type batchResult struct {
 	Status int `json:"status"`
 	Body   struct {
 		keepAliveResponse
+		Key   string           `json:"key"`
 		Token uint64           `json:"token"`
 		Error *apiclient.Error `json:"error"`
 	} `json:"body"`

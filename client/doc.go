@@ -22,7 +22,10 @@
 // [WithStallTimeout] or [Member].StallTimeout.
 //
 // Within one Client, a key has at most one Lease that has not been released, even if that lease
-// was lost or revoked.
+// was lost or revoked. With a [Limit], that applies to each slot.
+//
+// [Lease.Checkpoint] stores a value for the key's later holders, who read it with
+// [Lease.LastCheckpoint]. The cluster refuses the write of a former holder.
 //
 // # Failover and retries
 //

@@ -15,6 +15,7 @@ import (
 type Lease struct {
 	s        *Session
 	key      string
+	slot     int
 	token    uint64
 	revision uint64 // a revision at which the grant had been made
 	ctx      context.Context
@@ -32,6 +33,8 @@ type Lease struct {
 	failure    string // reported with the release
 	releases   int    // requests in flight
 	freed      bool   // the cluster has responded that the grant is over
+
+	checkpointer *checkpointer // nil until the lease uses checkpoints
 }
 
 // track adds a grant to the session. The caller holds c.mu.
@@ -50,8 +53,12 @@ func (s *Session) track(key string, token, revision uint64) *Lease {
 	return l
 }
 
-// Key returns the leased key. That of a workload is GROUP/WORKLOAD.
+// Key returns the leased key. That of a workload is GROUP/WORKLOAD, and that of a lease acquired
+// with a [Limit] above 1 is KEY#SLOT.
 func (l *Lease) Key() string { return l.key }
+
+// Slot returns the lease's slot, from 0 to one less than its [Limit]. Without a limit it is 0.
+func (l *Lease) Slot() int { return l.slot }
 
 // Token returns the fencing token. Each grant of a key has a larger token than the previous
 // one.
@@ -250,6 +257,9 @@ func (l *Lease) end(cause error) {
 	l.ended = cause
 	l.detach()
 	l.cancel(cause)
+	if l.checkpointer != nil {
+		l.checkpointer.cancel(cause)
+	}
 	if l.drainTimer != nil {
 		l.drainTimer.Stop()
 	}

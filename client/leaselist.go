@@ -3,6 +3,8 @@ package client
 import (
 	"net/url"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/slotkey"
 )
 
 // updateList applies a keep-alive to s.listed, and detaches the leases that may have changed. The
@@ -85,10 +87,12 @@ func (s *Session) discover(kept keptLease, until, now time.Duration) {
 // its grant. Keep-alives of a busy session often overtake responses.
 const lookupDelay = 100 * time.Millisecond
 
-// acquiring reports whether an acquire of key has no response yet. The caller holds c.mu.
+// acquiring reports whether an acquire that may be granted the lease on key has no response yet. The
+// caller holds c.mu.
 func (s *Session) acquiring(key string) bool {
+	slotOf, _, _ := slotkey.Split(key)
 	for _, p := range s.pending {
-		if p.key == key {
+		if p.key == key || p.slot && p.key == slotOf {
 			return true
 		}
 	}

@@ -46,6 +46,7 @@ type Session struct {
 // pendingAcquire is an acquire that has no response yet.
 type pendingAcquire struct {
 	key     string
+	slot    bool          // it asks for a slot of key
 	overdue chan struct{} // makes it send its request again
 }
 

@@ -53,10 +53,12 @@ type acquireRequest struct {
 	Wait      wireDuration `json:"wait,omitempty"`
 	LockDelay wireDuration `json:"lock_delay,omitempty"`
 	MinHold   wireDuration `json:"min_hold,omitempty"`
+	Limit     int          `json:"limit,omitempty"`
 }
 
 type acquireResponse struct {
 	Revision uint64 `json:"revision"`
+	Key      string `json:"key"` // of the lease, which differs from the requested one for a slot
 	Token    uint64 `json:"token"`
 	// Inherit is false from an older node, which may still withdraw the grant.
 	Inherit bool `json:"inherit"`
@@ -83,6 +85,22 @@ type leasesResponse struct {
 			Who string `json:"who"`
 		} `json:"holder"`
 	} `json:"leases"`
+}
+
+type checkpointRequest struct {
+	Key      string `json:"key"`
+	Token    uint64 `json:"token"`
+	Sequence uint64 `json:"sequence"`
+	Value    []byte `json:"value,omitempty"`
+}
+
+type checkpointsResponse struct {
+	Checkpoints []storedCheckpoint `json:"checkpoints"`
+}
+
+type storedCheckpoint struct {
+	Sequence uint64 `json:"sequence"`
+	Value    []byte `json:"value"`
 }
 
 type memberRequest struct {
