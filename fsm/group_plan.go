@@ -132,7 +132,8 @@ func (s *State) assign(g *group, workload string, sess *Session, m *Member, p as
 		return false, err
 	}
 	key := WorkloadKey(g.Name, workload)
-	l, taken := s.leases.Get(key)
+	_, l := s.vacancy(key, 0) // its lease, or a slot that was acquired directly
+	taken := l != nil
 	switch {
 	case s.cluster.grantBar != 0:
 		return false, Errorf(CodeWrongState, "%s", s.grantBarMessage())

@@ -106,6 +106,9 @@ func (s *State) acquire(op *Acquire, r *Result) error {
 		return err
 	}
 	if l := s.grantOf(claim{op.Key, sess.ID, op.Holder}); l != nil && l.State != Revoked {
+		if err := checkSameLimit(op, l.limitOn(op.Key)); err != nil {
+			return err
+		}
 		s.granted(op, l, r)
 		s.addRef(sess, s.acquired, op.Ask)
 		return nil
@@ -122,7 +125,7 @@ func (s *State) acquire(op *Acquire, r *Result) error {
 	}
 	w := requestOf(op, sess, s.shareFor(sess))
 	leaseKey, obstacle := s.vacancy(w.Key, w.limit)
-	if obstacle == nil && w.limit != 0 { // a waiter with a lower limit may be ahead
+	if obstacle == nil { // a waiter with another limit may be ahead
 		if i, ahead := s.nextWaiter(w.Key, ""); ahead != nil {
 			q, _ := s.queues.Get(w.Key)
 			_, obstacle = s.vacancy(w.Key, q.waiters[i].limit)
@@ -210,12 +213,15 @@ func (s *State) grantLease(sess *Session, l *Lease) *Lease {
 	return l
 }
 
-// passOn frees the key of a lease that has ended, and serves those who wait for it.
+// passOn frees the key of a lease that has ended, and serves those who wait for it. KEY#SLOT has two
+// queues, its own and that of KEY. The one that the lease came from goes first.
 func (s *State) passOn(l *Lease) {
 	s.deleteLease(l.Key)
-	s.serveQueue(l.Key, l.Note.To)
-	if key, _, ok := slotkey.Split(l.Key); ok && s.cluster.version >= slotsVersion {
-		s.serveQueue(key, l.Note.To)
+	s.serveQueue(l.RequestedKey(), l.Note.To)
+	if l.limit != 0 {
+		s.serveQueue(l.Key, "")
+	} else if key, _, ok := slotkey.Split(l.Key); ok && s.cluster.version >= slotsVersion {
+		s.serveQueue(key, "")
 	}
 }
 

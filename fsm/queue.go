@@ -46,6 +46,9 @@ func requestOf(op *Acquire, sess *Session, owner share) Waiter {
 // position.
 func (s *State) enqueue(sess *Session, op *Acquire) error {
 	if w := s.findWaiter(sess, op.Key, op.Holder); w != nil {
+		if err := checkSameLimit(op, w.limit); err != nil {
+			return err
+		}
 		s.acquired = claim{w.Key, w.SessionID, w.Holder}
 		s.addRef(sess, s.acquired, op.Ask)
 		return nil

@@ -23,6 +23,14 @@ func (l *Lease) RequestedKey() string {
 	return key
 }
 
+// limitOn returns the limit under which the lease holds key, which is its Key or its RequestedKey.
+func (l *Lease) limitOn(key string) uint16 {
+	if key == l.Key {
+		return 0
+	}
+	return l.limit
+}
+
 // slotKey returns Key if the lease is that of a slot, and "" otherwise.
 func (l *Lease) slotKey() string {
 	if l.limit == 0 {
@@ -107,6 +115,15 @@ func (s *State) noSlot(l *Lease) error {
 	err := s.heldBy(l)
 	err.Message = fmt.Sprintf("the key admits no further holder now; %s is %s", l.Key, strings.TrimPrefix(err.Message, "the key is "))
 	return err
+}
+
+// checkSameLimit refuses an acquire whose holder already holds or waits for the key under another
+// limit. The caller would get that grant, and could share the key with more holders than it allows.
+func checkSameLimit(op *Acquire, limit uint16) error {
+	if op.Limit == uint32(limit) {
+		return nil
+	}
+	return invalid("limit", "is %d, but this holder already holds or waits for the key with the limit %d: release it first, or use another holder", max(op.Limit, 1), max(limit, 1))
 }
 
 func checkLimit(op *Acquire) error {
