@@ -389,8 +389,8 @@ func TestMarkClientRole_BelowVersion10(t *testing.T) {
 func TestUsage_RandomRoles(t *testing.T) {
 	for seed := range uint64(8) {
 		g, l := newGenerator(seed), newTestLog(t)
-		l.done(&fsm.SetVersion{Version: 10})
-		l.term, g.model.term, g.model.version = 2, 2, 10
+		l.done(&fsm.SetVersion{Version: 11})
+		l.term, g.model.term, g.model.version = 2, 2, 11
 		for i := range 1000 {
 			p := g.proposal()
 			for _, c := range p.Commands {
@@ -414,6 +414,12 @@ func TestUsage_ApproximatesTheHeap(t *testing.T) {
 		return int(m.HeapAlloc)
 	}
 	tiny, keys := mostLabels(6, 1), paddedKeys(50, 20)
+	checkpoints := func(size int) func(string, int) []fsm.Op {
+		return func(id string, i int) []fsm.Op {
+			held := token(uint64(i + 1))
+			return []fsm.Op{&fsm.Acquire{Key: id, SessionId: "node"}, putCheckpoint(id, held, 1, padded(i, size)), &fsm.Release{Key: id, SessionId: "node", Token: held}}
+		}
+	}
 	for name, ops := range map[string]func(id string, i int) []fsm.Op{
 		"tiny labels": func(id string, _ int) []fsm.Op {
 			return []fsm.Op{&fsm.OpenSession{SessionId: id, TtlMs: 10_000, Labels: tiny}}
@@ -424,7 +430,15 @@ func TestUsage_ApproximatesTheHeap(t *testing.T) {
 		"members": func(id string, _ int) []fsm.Op {
 			return []fsm.Op{openMember(id), &fsm.JoinGroup{Group: "g", SessionId: id, Keys: keys, Settings: &fsm.GroupSettings{}}}
 		},
-		"jobs": func(id string, i int) []fsm.Op { return []fsm.Op{&fsm.RecordJob{Key: fmt.Sprint(i / 33), Detail: id}} },
+		"slots and waiters": func(id string, _ int) (ops []fsm.Op) {
+			for _, holder := range []string{"a", "b", "c"} {
+				ops = append(ops, &fsm.Acquire{Key: id + padded(0, 300), SessionId: "node", Holder: holder, Wait: true, Limit: 2})
+			}
+			return ops
+		},
+		"small checkpoints": checkpoints(8),
+		"large checkpoints": checkpoints(4097),
+		"jobs":              func(id string, i int) []fsm.Op { return []fsm.Op{&fsm.RecordJob{Key: fmt.Sprint(i / 33), Detail: id}} },
 		// A failure or a result must not keep the rest of its log entry alive.
 		"large entries": func(id string, i int) []fsm.Op {
 			ops := []fsm.Op{&fsm.Acquire{Key: id, SessionId: "node"}, &fsm.Release{Key: id, SessionId: "node", Token: token(uint64(i + 1)), Failure: "failed"}}
@@ -436,7 +450,7 @@ func TestUsage_ApproximatesTheHeap(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			before := liveHeap()
-			l := newLogAt(t, 10)
+			l := newLogAt(t, fsm.Version)
 			for i := range 2000 {
 				p := &fsm.Proposal{}
 				for _, op := range ops(padded(i, 32), i) {

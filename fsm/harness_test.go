@@ -217,6 +217,7 @@ func checkInvariants(t testing.TB, v *fsm.View) {
 			t.Errorf("token %d is of %q and of %q", l.Token, other, l.Key)
 		}
 		tokens[l.Token] = l.Key
+		checkSlot(t, v, l)
 		if l.State == fsm.Barred {
 			if l.SessionID != "" || l.LockDelay == 0 && l.HoldLeft() == 0 {
 				t.Errorf("barred key %q has a session, or neither a delay nor a hold", l.Key)
@@ -263,12 +264,12 @@ func checkInvariants(t testing.TB, v *fsm.View) {
 	checkWorkers(t, v)
 }
 
-// checkQueues fails if a free key has an eligible waiter while grants are not barred, or if a
-// waiter has no session.
+// checkQueues fails if the first eligible waiter of a key could be admitted while grants are not
+// barred, or if a waiter has no session.
 func checkQueues(t testing.TB, v *fsm.View, keys []string) {
 	t.Helper()
 	for _, key := range keys {
-		_, taken := v.Lease(key)
+		first := true
 		places := map[[2]string]bool{}
 		for w := range v.Waiters(key) {
 			place := [2]string{w.SessionID, w.Holder}
@@ -281,8 +282,10 @@ func checkQueues(t testing.TB, v *fsm.View, keys []string) {
 				t.Errorf("a dead session waits for %q", key)
 				continue
 			}
-			if !taken && v.Cluster().GrantBar == 0 && !s.Draining() && !s.Cordoned() {
-				t.Errorf("key %q is free and %v waits for it", key, place)
+			if first && v.Cluster().GrantBar == 0 && !s.Draining() && !s.Cordoned() {
+				if first = false; hasRoom(v, key, w.Limit()) {
+					t.Errorf("key %q has room and %v waits for it", key, place)
+				}
 			}
 			if !v.Waiting(key, w.SessionID, w.Holder) {
 				t.Errorf("Waiting(%q, %v) is false", key, place)

@@ -23,6 +23,7 @@ func TestLimits(t *testing.T) {
 	acquire := func(key, holder string, delay int64) fsm.Op {
 		return &fsm.Acquire{Key: key, SessionId: "a", Holder: holder, LockDelayMs: delay}
 	}
+	limited := func(key string, limit uint32) fsm.Op { return &fsm.Acquire{Key: key, SessionId: "a", Limit: limit} }
 	open := func(change func(*fsm.OpenSession)) fsm.Op {
 		o := &fsm.OpenSession{SessionId: "new", TtlMs: 10_000, NodeId: "n9", Boot: 1, Nonce: "x", InstanceId: "i9"}
 		change(o)
@@ -88,6 +89,24 @@ func TestLimits(t *testing.T) {
 		{"undrain that expires", mark(func(m *fsm.MarkInstance) { m.ExpiresInMs = 1 }), "expires_in is for setting"},
 		{"undrain with half a decision", mark(func(m *fsm.MarkInstance) { m.Term = 1 }), "go together"},
 
+		{"limit of 1", limited("k", 1), "limit is 1, must be 2 to 1000, or 0"},
+		{"limit of 2", limited("k", 2), ""},
+		{"limit of 1000", limited("k", 1000), ""},
+		{"limit of 1001", limited("k", 1001), "limit is 1001"},
+		{"limit beyond 16 bits", limited("k", 1<<16+2), "limit is 65538"},
+		{"limit on a key of 508", limited(long(508), 2), ""},
+		{"limit on a key of 509", limited(long(509), 2), "key has 509 bytes, at most 508"},
+		{"checkpoint of 64 KiB", putCheckpoint("k", 1, 1, long(65536)), "has ended"},
+		{"checkpoint of more", putCheckpoint("k", 1, 1, long(65537)), "value has 65537 bytes, at most 65536"},
+		{"checkpoint without a key", putCheckpoint("", 1, 1, ""), "key must not be empty"},
+		{"checkpoint without a token", putCheckpoint("k", 0, 1, ""), "token must not be 0"},
+		{"sequence of 0", putCheckpoint("k", 1, 0, ""), "sequence is 0"},
+		{"sequence below 2^53", putCheckpoint("k", 1, 1<<53-1, ""), "has ended"},
+		{"sequence of 2^53", putCheckpoint("k", 1, 1<<53, ""), "below 2^53"},
+		{"done with a value", &fsm.PutCheckpoint{Key: "k", Token: 1, Done: true, Value: []byte("v")}, "done cannot be combined"},
+		{"done with a sequence", &fsm.PutCheckpoint{Key: "k", Token: 1, Done: true, Sequence: 1}, "done cannot be combined"},
+		{"delete the checkpoint of no key", &fsm.DeleteCheckpoint{}, "key must not be empty"},
+
 		{"version 0", &fsm.SetVersion{}, "version is 0"},
 		{"leader without a term", &fsm.RecordLeader{NodeId: "n1"}, "term must not be 0"},
 		{"member without a change", &fsm.RecordMember{NodeId: "n1"}, "change is unknown"},
@@ -96,17 +115,21 @@ func TestLimits(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			l := newTestLog(t)
 			l.open("a")
+			version := fsm.Needs(c.op)
+			if version > 1 {
+				l.done(&fsm.SetVersion{Version: version})
+			}
 			err := fsm.ResultErr(l.do(c.op))
 			if c.want == "" {
-				if err != nil || fsm.Check(c.op, 1) != nil {
-					t.Errorf("apply: %v, Check: %v", err, fsm.Check(c.op, 1))
+				if err != nil || fsm.Check(c.op, version) != nil {
+					t.Errorf("apply: %v, Check: %v", err, fsm.Check(c.op, version))
 				}
 				return
 			}
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("apply: got %v, want %q", err, c.want)
 			}
-			if before := fsm.Check(c.op, 1); isErr(err, fsm.ErrInvalidArgument) && !isErr(before, fsm.ErrInvalidArgument) && !strings.Contains(c.want, "1m0s") {
+			if before := fsm.Check(c.op, version); isErr(err, fsm.ErrInvalidArgument) && !isErr(before, fsm.ErrInvalidArgument) && !strings.Contains(c.want, "1m0s") {
 				t.Errorf("Check would have let it pass: %v", before)
 			}
 		})

@@ -25,12 +25,15 @@ func (t *model) dump() (out []string) {
 	}
 	for _, key := range slices.Sorted(maps.Keys(t.leases)) {
 		l := t.leases[key]
-		out = append(out, fmt.Sprintf("lease %s %d %s session=%s holder=%s to=%s by=%s group=%s granted=%d changed=%d asks=%v hold=%d", key, l.token, l.state, l.session, l.holder, l.to, l.by, l.group, l.granted, l.changed, l.asks, l.holdLeft))
+		out = append(out, fmt.Sprintf("lease %s %d %s session=%s holder=%s to=%s by=%s group=%s granted=%d changed=%d asks=%v hold=%d limit=%d", key, l.token, l.state, l.session, l.holder, l.to, l.by, l.group, l.granted, l.changed, l.asks, l.holdLeft, l.limit))
 	}
 	for _, key := range slices.Sorted(maps.Keys(t.queues)) {
 		for _, w := range t.queues[key] {
-			out = append(out, fmt.Sprintf("waiter %s %s %s", key, w.session, w.holder))
+			out = append(out, fmt.Sprintf("waiter %s %s %s %d", key, w.session, w.holder, w.limit))
 		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(t.checkpoints)) {
+		out = append(out, fmt.Sprintf("checkpoint %s %+v", key, t.checkpoints[key]))
 	}
 	out = append(out, t.dumpGroups()...)
 	out = append(out, t.dumpWorkers()...)
@@ -52,13 +55,16 @@ func dumpView(v *fsm.View, keys []string) (out []string) {
 		out = append(out, "instance "+s.InstanceID)
 	}
 	for l := range v.Leases("", "") {
-		out = append(out, fmt.Sprintf("lease %s %d %v session=%s holder=%s to=%s by=%s group=%s granted=%d changed=%d asks=%v hold=%d", l.Key, l.Token, l.State, l.SessionID, l.Holder, l.Note.To, l.Note.By, l.Group, l.AcquiredRevision, l.ChangedRevision, l.Record().Asks, l.HoldLeft().Milliseconds()))
+		out = append(out, fmt.Sprintf("lease %s %d %v session=%s holder=%s to=%s by=%s group=%s granted=%d changed=%d asks=%v hold=%d limit=%d", l.Key, l.Token, l.State, l.SessionID, l.Holder, l.Note.To, l.Note.By, l.Group, l.AcquiredRevision, l.ChangedRevision, l.Record().Asks, l.HoldLeft().Milliseconds(), l.Limit()))
 	}
 	sort.Strings(keys)
 	for _, key := range keys {
 		for w := range v.Waiters(key) {
-			out = append(out, fmt.Sprintf("waiter %s %s %s", w.Key, w.SessionID, w.Holder))
+			out = append(out, fmt.Sprintf("waiter %s %s %s %d", w.Key, w.SessionID, w.Holder, w.Limit()))
 		}
+	}
+	for c := range v.Checkpoints("", "") {
+		out = append(out, fmt.Sprintf("checkpoint %s %+v", c.Key, modelCheckpoint{string(c.Value), c.Value != nil, c.Done, c.Token, c.Sequence, c.Revision, c.At}))
 	}
 	out = append(out, dumpGroups(v)...)
 	out = append(out, dumpWorkers(v)...)

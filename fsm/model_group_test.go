@@ -340,11 +340,11 @@ func (t *model) place(g *modelGroup, workload string, s *modelSession, by string
 	}
 	key, to := fsm.WorkloadKey(g.name, workload), s.open.InstanceId
 	l := t.leases[key]
-	if l == nil {
+	if t.room(key, 0) != "" {
 		t.grantTo(g, key, s, "workload.assigned")
 		return true, fsm.CodeDone
 	}
-	if l.group != g.name {
+	if l == nil || l.group != g.name {
 		return false, fsm.CodeLeaseHeld
 	}
 	if l.state == "revoked" {

@@ -28,6 +28,7 @@ type generator struct {
 
 var (
 	modelKeys      = []string{"k1", "k2", "k3", "k4"}
+	modelSlotKeys  = []string{"k1", "k1#0", "k1#1", "k1#2", "k2"}
 	modelGroupKeys = []string{"g/w1", "g/w2", "g/w3", "g/w4", "h/w1", "h/w3", "k1"}
 )
 
@@ -41,9 +42,11 @@ func newGenerator(seed uint64) *generator {
 	case g.workers:
 		g.model.version = 2
 	case g.groups:
-		g.model.version = 10 - uint32(seed/4%7) // job failures are refused below 6, run times below 7, holds below 8 and bars below 9
-	case seed%4 == 2:
+		g.model.version = 11 - uint32(seed/4%8) // job failures are refused below 6, run times below 7, holds below 8 and bars below 9
+	case seed%8 == 2:
 		g.model.version = 10
+	case seed%8 != 0:
+		g.model.version = 11
 	}
 	return g
 }
@@ -55,6 +58,8 @@ func (g *generator) keys() []string {
 		return slices.Concat(modelGroupKeys, modelWorkerKeys)
 	case g.groups:
 		return modelGroupKeys
+	case g.model.version >= 10:
+		return modelSlotKeys
 	}
 	return modelKeys
 }
@@ -91,11 +96,21 @@ func (g *generator) op() fsm.Op {
 		return g.groupOp()
 	}
 	if g.model.version >= 7 && g.r.IntN(10) == 0 {
+		key = g.leaseKey(key)
 		return &fsm.RecordHold{Key: key, Token: g.token(key), LeftMs: pick(g, []int64{0, 0, 2000}), Term: g.termOf()}
+	}
+	if g.model.version >= 10 && g.r.IntN(8) == 0 {
+		return g.checkpointOp(g.leaseKey(key))
 	}
 	holder := pick(g, []string{"", "", "h"})
 	ask := uint64(g.r.IntN(4))
-	switch g.r.IntN(26) {
+	n := g.r.IntN(26)
+	if n >= 15 {
+		key = g.leaseKey(key)
+	} else if g.model.version >= 11 && !g.groups && g.r.IntN(3) != 0 {
+		key = "k1"
+	}
+	switch n {
 	case 0, 1, 2:
 		if g.r.IntN(3) == 0 {
 			open := &fsm.OpenSession{SessionId: s, TtlMs: 10_000}
@@ -136,6 +151,15 @@ func (g *generator) op() fsm.Op {
 		if g.model.version >= 7 {
 			acquire.MinHoldMs = pick(g, []int64{0, 1000, 3000})
 		}
+		if g.model.version >= 11 || g.model.version == 10 && g.r.IntN(10) == 0 {
+			acquire.Limit = pick(g, []uint32{0, 2, 2, 3, 3, 3})
+			if key != "k1" && g.r.IntN(2) == 0 {
+				acquire.Limit = 0
+			}
+			if g.r.IntN(3) != 0 { // so that slots are rarely all barred
+				acquire.MinHoldMs = 0
+			}
+		}
 		return acquire
 	case 13, 14:
 		return &fsm.CancelWait{Key: key, SessionId: s, Holder: holder, Ask: ask}
@@ -150,7 +174,11 @@ func (g *generator) op() fsm.Op {
 		return release
 	case 18, 19:
 		to := "n1-1"
-		if w := g.model.queues[key]; len(w) > 0 {
+		w := g.model.queues[key]
+		if l := g.model.leases[key]; l != nil {
+			w = g.model.queues[l.requested()]
+		}
+		if len(w) > 0 {
 			if s := g.model.sessions[pick(g, w).session]; s.open.InstanceId != "" {
 				to = s.open.InstanceId
 			}
@@ -311,7 +339,7 @@ func compareResults(t *testing.T, index uint64, proposals []*fsm.Proposal, got *
 		for j, cmd := range p.Commands {
 			r, w := got.Proposals[i].Results[j], want[i][j]
 			g := modelResult{code: uint64(r.Code), token: r.Token, queued: r.Queued, total: r.Total}
-			if g.code != w.code || g.token != w.token || g.queued != w.queued || g.total != w.total {
+			if g.code != w.code || g.token != w.token || g.queued != w.queued || g.total != w.total || r.SlotKey != w.slot {
 				t.Errorf("entry %d, %T{%v} seq %d key %q: got code %v token %d queued %v (%s), want code %v token %d queued %v",
 					index, fsm.OpOf(cmd), fsm.OpOf(cmd), cmd.Seq, cmd.IdempotencyKey, fsm.Code(r.Code), g.token, r.Queued, r.Message, fsm.Code(w.code), w.token, w.queued)
 			}
@@ -352,6 +380,7 @@ func TestModel_Coverage(t *testing.T) {
 		for i := range uint64(300 * (1 + 3*(seed%2))) {
 			seen["grants barred"] = seen["grants barred"] || g.model.barred
 			seen["a rival"] = seen["a rival"] || len(g.model.rivals) > 0
+			g.model.noteSlots(seen)
 			for _, answers := range g.model.apply(i+2, 2, int64(i+1)*second, []*fsm.Proposal{g.proposal()}) {
 				for _, a := range answers {
 					codes[fsm.Code(a.code)] = true
@@ -376,6 +405,8 @@ func TestModel_Coverage(t *testing.T) {
 		"worker.created", "worker.loaded", "worker.load_failed", "worker.reloading", "worker.start_requested", "worker.start_withdrawn",
 		"worker.started", "worker.stopped", "worker.failed", "worker.deleted", "version.raised",
 		"grants barred", "a rival",
+		"slot held", "slot transferring", "slot revoked", "slot barred", "three slots", "mixed limits", "ordinary lease on a slot",
+		"waiter held back", "checkpoint", "checkpoint done", "checkpoint of an earlier grant",
 	}
 	for _, w := range want {
 		if !seen[w] {

@@ -81,6 +81,7 @@ func (t *model) end(id, reason string) {
 			t.endLease(t.leases[key], reason, reason == "expired")
 		}
 	}
+	t.serveAll()
 }
 
 func (t *model) mark(op *fsm.MarkInstance) *modelResult {
@@ -98,6 +99,7 @@ func (t *model) mark(op *fsm.MarkInstance) *modelResult {
 			t.raiseFor(s)
 		}
 		s.marks[name] = t.index
+		t.serveAll()
 		return modelDone
 	}
 	if s.marks[name] == 0 {
@@ -109,10 +111,6 @@ func (t *model) mark(op *fsm.MarkInstance) *modelResult {
 	delete(s.marks, name)
 	t.emit("instance.%s %s", map[string]string{"drain": "undrained", "cordon": "uncordoned"}[name], op.InstanceId)
 	t.raiseFor(s)
-	for _, key := range slices.Sorted(maps.Keys(t.queues)) {
-		if t.leases[key] == nil {
-			t.serve(key, "")
-		}
-	}
+	t.serveAll()
 	return modelDone
 }

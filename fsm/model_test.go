@@ -21,6 +21,7 @@ type model struct {
 	opened          int
 	leases          map[string]*modelLease
 	queues          map[string][]*modelWaiter
+	checkpoints     map[string]modelCheckpoint
 	clients         map[string]*modelClient
 	keyed           []*modelKeyed
 	events          []string
@@ -47,6 +48,8 @@ type modelLease struct {
 	asks                                      []uint64
 	group, by                                 string // of a lease that a group granted
 	stuck                                     bool
+	slotOf                                    string // the key that was requested with a limit
+	limit                                     uint32
 }
 
 type modelWaiter struct {
@@ -54,6 +57,7 @@ type modelWaiter struct {
 	delay           bool
 	hold            int64
 	asks            []uint64
+	limit           uint32
 }
 
 type modelClient struct {
@@ -65,6 +69,7 @@ type modelResult struct {
 	code, token uint64
 	total       uint64
 	queued      bool
+	slot        string
 	session     string       // that was opened
 	acquire     *fsm.Acquire // that was granted or queued
 }
@@ -84,6 +89,7 @@ func newModel() *model {
 		clients:  map[string]*modelClient{},
 		rivals:   map[string]uint64{},
 
+		checkpoints: map[string]modelCheckpoint{},
 		modelGroups: newModelGroups(),
 		workers:     map[string]*modelWorker{},
 	}
@@ -175,10 +181,9 @@ func (t *model) present(a *modelResult) *modelResult {
 	if t.sessions[a.acquire.SessionId] == nil {
 		return &modelResult{code: uint64(fsm.CodeSessionExpired), acquire: a.acquire}
 	}
-	l := t.leases[a.acquire.Key]
-	if l != nil && l.session == a.acquire.SessionId && l.holder == a.acquire.Holder &&
-		(l.state == "held" || l.state == "transferring") && (a.queued || a.token == l.token) {
-		return &modelResult{token: l.token, acquire: a.acquire}
+	l := t.grantOf(a.acquire.Key, a.acquire.SessionId, a.acquire.Holder)
+	if l != nil && l.state != "revoked" && (a.queued || a.token == l.token) {
+		return l.result(a.acquire)
 	}
 	if a.queued && t.waits(a.acquire.Key, a.acquire.SessionId, a.acquire.Holder) != nil {
 		return &modelResult{queued: true, acquire: a.acquire}
@@ -302,6 +307,10 @@ func (t *model) run(op fsm.Op) *modelResult {
 		return modelDone
 	case *fsm.MarkInstance:
 		return t.mark(op)
+	case *fsm.PutCheckpoint:
+		return t.putCheckpoint(op)
+	case *fsm.DeleteCheckpoint:
+		return t.deleteCheckpoint(op)
 	case *fsm.BarGrants:
 		t.barred = true
 		return modelDone
@@ -321,11 +330,7 @@ func (t *model) resume(op *fsm.ResumeGrants) *modelResult {
 	for _, g := range t.groups {
 		g.inputs++
 	}
-	for _, key := range slices.Sorted(maps.Keys(t.queues)) {
-		if t.leases[key] == nil {
-			t.serve(key, "")
-		}
-	}
+	t.serveAll()
 	return modelDone
 }
 
@@ -347,32 +352,42 @@ func (t *model) unbar(l *modelLease) {
 	if l.state == "barred" && !l.delay && l.holdLeft == 0 {
 		t.emit("lease.unbarred %s %d %s", l.key, l.token, l.instance)
 		delete(t.leases, l.key)
-		t.serve(l.key, l.to)
+		t.freed(l)
 	}
 }
 
 func (t *model) acquire(op *fsm.Acquire) *modelResult {
-	s, l := t.sessions[op.SessionId], t.leases[op.Key]
+	s, l := t.sessions[op.SessionId], t.grantOf(op.Key, op.SessionId, op.Holder)
+	w := &modelWaiter{op.SessionId, op.Holder, op.LockDelayMs > 0, op.MinHoldMs, modelRefs(op.Ask), op.Limit}
+	free := t.room(op.Key, op.Limit)
+	if t.barred || slices.ContainsFunc(t.queues[op.Key], func(w *modelWaiter) bool { return t.mayRun(w.session) }) {
+		free = ""
+	}
 	switch {
 	case s == nil:
 		return refusal(fsm.CodeSessionExpired)
-	case l != nil && l.session == op.SessionId && l.holder == op.Holder && (l.state == "held" || l.state == "transferring"):
+	case l != nil && l.state != "revoked":
+		if l.key == op.Key && op.Limit != 0 || l.key != op.Key && op.Limit != l.limit {
+			return refusal(fsm.CodeInvalidArgument)
+		}
 		t.askAgain(op, op.Ask)
-		return &modelResult{token: l.token, acquire: op}
+		return l.result(op)
 	case s.marks["drain"] != 0:
 		return refusal(fsm.CodeDraining)
 	case s.marks["cordon"] != 0 && !op.Wait:
 		return refusal(fsm.CodeWrongState)
-	case (l != nil || t.barred) && !op.Wait:
+	case free == "" && !op.Wait:
 		return refusal(fsm.CodeLeaseHeld)
-	case l == nil && !t.barred && s.marks["cordon"] == 0:
-		l := t.grant(op.Key, &modelWaiter{op.SessionId, op.Holder, op.LockDelayMs > 0, op.MinHoldMs, modelRefs(op.Ask)})
-		return &modelResult{token: l.token, acquire: op}
+	case free != "" && s.marks["cordon"] == 0:
+		return t.admit(op.Key, w).result(op)
 	}
-	if t.waits(op.Key, op.SessionId, op.Holder) != nil {
+	switch earlier := t.waits(op.Key, op.SessionId, op.Holder); {
+	case earlier == nil:
+		t.queues[op.Key] = append(t.queues[op.Key], w)
+	case earlier.limit != op.Limit:
+		return refusal(fsm.CodeInvalidArgument)
+	default:
 		t.askAgain(op, op.Ask)
-	} else {
-		t.queues[op.Key] = append(t.queues[op.Key], &modelWaiter{op.SessionId, op.Holder, op.LockDelayMs > 0, op.MinHoldMs, modelRefs(op.Ask)})
 	}
 	return &modelResult{queued: true, acquire: op}
 }
@@ -389,7 +404,7 @@ func (t *model) asks(key, session, holder string) *[]uint64 {
 	if w := t.waits(key, session, holder); w != nil {
 		return &w.asks
 	}
-	if l := t.leases[key]; l != nil && l.session == session && l.holder == holder {
+	if l := t.grantOf(key, session, holder); l != nil {
 		return &l.asks
 	}
 	return nil
@@ -422,7 +437,8 @@ func (t *model) cancel(op *fsm.CancelWait) *modelResult {
 	}
 	if w := t.waits(op.Key, op.SessionId, op.Holder); w != nil {
 		t.queues[op.Key] = slices.DeleteFunc(t.queues[op.Key], func(o *modelWaiter) bool { return o == w })
-	} else if l := t.leases[op.Key]; l != nil && l.session == op.SessionId && l.holder == op.Holder {
+		t.serveAll()
+	} else if l := t.grantOf(op.Key, op.SessionId, op.Holder); l != nil {
 		l.holdLeft = 0
 		t.giveUp(l)
 	}
@@ -445,7 +461,7 @@ func (t *model) transfer(op *fsm.Transfer) *modelResult {
 		return refusal(fsm.CodeNotFound)
 	case !t.mayRun(to.open.SessionId):
 		return refusal(fsm.CodeWrongState)
-	case !slices.ContainsFunc(t.queues[op.Key], func(w *modelWaiter) bool { return w.session == to.open.SessionId }):
+	case !slices.ContainsFunc(t.queues[l.requested()], func(w *modelWaiter) bool { return w.session == to.open.SessionId }):
 		return refusal(fsm.CodeWrongState)
 	case l.state == "transferring" && l.to == op.ToInstance:
 		return modelDone
@@ -470,23 +486,28 @@ func (t *model) grant(key string, w *modelWaiter) *modelLease {
 	return l
 }
 
+// serve admits the successor's first waiter if there is room for it, and then the eligible waiters
+// in order until there is no room for one.
 func (t *model) serve(key, successor string) {
-	next := -1
-	for i, w := range t.queues[key] {
-		if t.mayRun(w.session) && successor != "" && t.sessions[w.session].open.InstanceId == successor {
-			next = i
-			break
+	admitFirst := func(instance string) bool {
+		i := slices.IndexFunc(t.queues[key], func(w *modelWaiter) bool {
+			return t.mayRun(w.session) && (instance == "" || t.sessions[w.session].open.InstanceId == instance)
+		})
+		if i < 0 || t.barred || t.room(key, t.queues[key][i].limit) == "" {
+			return false
 		}
+		t.admit(key, t.queues[key][i])
+		t.queues[key] = slices.Delete(slices.Clone(t.queues[key]), i, i+1)
+		return true
 	}
-	for i, w := range t.queues[key] {
-		if next < 0 && t.mayRun(w.session) {
-			next = i
-		}
+	admitFirst(successor)
+	for admitFirst("") {
 	}
-	if next >= 0 && !t.barred {
-		w := t.queues[key][next]
-		t.queues[key] = slices.Delete(slices.Clone(t.queues[key]), next, next+1)
-		t.grant(key, w)
+}
+
+func (t *model) serveAll() {
+	for _, key := range slices.Sorted(maps.Keys(t.queues)) {
+		t.serve(key, "")
 	}
 }
 
@@ -508,6 +529,6 @@ func (t *model) endLease(l *modelLease, reason string, lost bool) {
 	}
 	delete(t.leases, l.key)
 	if !t.passOn(l, reason) {
-		t.serve(l.key, l.to)
+		t.freed(l)
 	}
 }

@@ -67,7 +67,11 @@ func (t *model) gate(op fsm.Op) *modelResult {
 	case *fsm.DeleteGroup:
 		newer, reserved = true, op.Group == "workers"
 	case *fsm.Acquire:
-		if op.MinHoldMs != 0 && t.version < 8 {
+		if op.MinHoldMs != 0 && t.version < 8 || op.Limit != 0 && t.version < 11 {
+			return refusal(fsm.CodeWrongState)
+		}
+	case *fsm.PutCheckpoint, *fsm.DeleteCheckpoint:
+		if t.version < 11 {
 			return refusal(fsm.CodeWrongState)
 		}
 	case *fsm.RecordHold:

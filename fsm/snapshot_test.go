@@ -84,7 +84,13 @@ func TestSnapshot_Golden(t *testing.T) {
 		s, err := fsm.ReadSnapshot(bytes.NewReader(data))
 		if err != nil {
 			t.Errorf("%s: %v", file, err)
-		} else if s.View().LeaseCount() != 5 {
+			continue
+		}
+		want := 5
+		if s.View().Cluster().Version >= 11 {
+			want += 2 // slots
+		}
+		if s.View().LeaseCount() != want {
 			t.Errorf("%s: %d leases", file, s.View().LeaseCount())
 		}
 	}
@@ -105,7 +111,7 @@ func TestSnapshot_EveryField(t *testing.T) {
 	data := snapshotBytes(t, l.state.View())
 	set := map[protoreflect.FullName]bool{}
 	all := map[protoreflect.FullName]bool{}
-	for _, data := range [][]byte{data, snapshotBytes(t, richLog(t).state.View()), snapshotBytes(t, richGroupLog(t).state.View()), snapshotBytes(t, richWorkerLog(t).state.View()), snapshotBytes(t, recoveredLog(t).state.View()), snapshotBytes(t, jobFailureLog(t).state.View()), snapshotBytes(t, runTimesLog(t).state.View()), snapshotBytes(t, schedulesLog(t).state.View()), snapshotBytes(t, rivalsLog(t).state.View()), snapshotBytes(t, sharesLog(t).state.View())} {
+	for _, data := range [][]byte{data, snapshotBytes(t, richLog(t).state.View()), snapshotBytes(t, richGroupLog(t).state.View()), snapshotBytes(t, richWorkerLog(t).state.View()), snapshotBytes(t, recoveredLog(t).state.View()), snapshotBytes(t, jobFailureLog(t).state.View()), snapshotBytes(t, runTimesLog(t).state.View()), snapshotBytes(t, schedulesLog(t).state.View()), snapshotBytes(t, rivalsLog(t).state.View()), snapshotBytes(t, sharesLog(t).state.View()), snapshotBytes(t, checkpointsLog(t).state.View())} {
 		for _, rec := range splitSnapshot(t, data) {
 			collectFields(rec.ProtoReflect(), set)
 		}
@@ -218,8 +224,14 @@ func TestSnapshot_Broken(t *testing.T) {
 	event := func(revision uint64, kind uint32) *fsmpb.Record {
 		return &fsmpb.Record{Record: &fsmpb.Record_Event{Event: &fsmpb.EventRecord{Revision: revision, Position: 1, Type: kind}}}
 	}
+	slot := func(key string, limit uint32) *fsmpb.Record {
+		r := lease(key, "", 4)
+		r.GetLease().Limit = limit
+		return r
+	}
+	checkpoint := &fsmpb.Record{Record: &fsmpb.Record_Checkpoint{Checkpoint: &fsmpb.CheckpointRecord{Key: "k", Done: true}}}
 	result := &fsmpb.Record{Record: &fsmpb.Record_Result{Result: &fsmpb.SeqResult{Seq: 1, Result: &fsm.Result{}}}}
-	newer := &fsmpb.Record{Record: &fsmpb.Record_Cluster{Cluster: &fsmpb.ClusterRecord{ClusterId: "c", Version: 11}}}
+	newer := &fsmpb.Record{Record: &fsmpb.Record_Cluster{Cluster: &fsmpb.ClusterRecord{ClusterId: "c", Version: 12}}}
 	cases := []struct {
 		name    string
 		records []any
@@ -233,7 +245,7 @@ func TestSnapshot_Broken(t *testing.T) {
 		{"unknown record", []any{cluster, protowire.AppendBytes(protowire.AppendTag(nil, 14, protowire.BytesType), nil), end(2)}, "unknown field 14", true},
 		{"unknown field in a record", []any{cluster, join(marshal(t, session("a")), field(2, varint(99, 1))), end(2)}, "unknown field 99", true},
 		{"empty record", []any{cluster, []byte{}, end(2)}, "empty record", false},
-		{"newer cluster", []any{newer, end(1)}, "version 11", true},
+		{"newer cluster", []any{newer, end(1)}, "version 12", true},
 		{"session before cluster", []any{session("a"), cluster, end(2)}, "out of order", false},
 		{"second cluster", []any{cluster, cluster, end(2)}, "out of order", false},
 		{"same session twice", []any{cluster, session("a"), session("a"), end(3)}, "out of order", false},
@@ -244,6 +256,9 @@ func TestSnapshot_Broken(t *testing.T) {
 		{"lease without a state", []any{cluster, session("a"), lease("k", "a", 0), end(3)}, "lease state 0", false},
 		{"lease of an unknown state", []any{cluster, session("a"), lease("k", "a", 257), end(3)}, "lease state 257", false},
 		{"same key twice", []any{cluster, lease("k", "", 4), lease("k", "", 4), end(3)}, "out of order", false},
+		{"limit without a slot", []any{cluster, slot("k", 2), end(2)}, "not a slot", false},
+		{"limit beyond the highest", []any{cluster, slot("k#0", 1<<16), end(2)}, "not a slot", false},
+		{"same checkpoint twice", []any{cluster, checkpoint, checkpoint, end(3)}, "out of order", false},
 		{"waiter of a dead session", []any{cluster, waiter("k", "a", 1), end(2)}, "not live", false},
 		{"waiters out of order", []any{cluster, session("a"), session("b"), waiter("k", "a", 2), waiter("k", "b", 1), end(5)}, "out of order", false},
 		{"answer of nobody", []any{cluster, result, end(2)}, "out of order", false},
@@ -277,9 +292,9 @@ func TestSnapshot_Broken(t *testing.T) {
 	})
 	t.Run("newer format", func(t *testing.T) {
 		data := joinSnapshot(t, cluster, end(1))
-		binary.BigEndian.PutUint32(data[8:], 11)
+		binary.BigEndian.PutUint32(data[8:], 12)
 		err := read(data)
-		if v, ok := errors.AsType[*fsm.VersionError](err); !ok || v.Need != 11 {
+		if v, ok := errors.AsType[*fsm.VersionError](err); !ok || v.Need != 12 {
 			t.Errorf("got %v", err)
 		}
 	})

@@ -136,6 +136,9 @@ func resultLine(r *fsm.Result) string {
 	if r.Token != 0 {
 		s += " token=" + tokenString(r.Token)
 	}
+	if r.SlotKey != "" {
+		s += " slot=" + r.SlotKey
+	}
 	if r.Total != 0 {
 		s += fmt.Sprintf(" total=%d", r.Total)
 	}
@@ -226,7 +229,11 @@ func parseOp(w words, verb string) fsm.Op {
 	case "expire":
 		return &fsm.ExpireSession{SessionId: p["s"], Term: w.number("term", w.l.term)}
 	case "acquire":
-		return &fsm.Acquire{Key: p["key"], SessionId: p["s"], Holder: p["h"], Wait: w.flags["wait"], LockDelayMs: w.ms("delay"), MinHoldMs: w.ms("hold")}
+		return &fsm.Acquire{Key: p["key"], SessionId: p["s"], Holder: p["h"], Wait: w.flags["wait"], LockDelayMs: w.ms("delay"), MinHoldMs: w.ms("hold"), Limit: uint32(w.number("limit", 0))}
+	case "checkpoint":
+		return &fsm.PutCheckpoint{Key: p["key"], Token: w.token(), Sequence: w.number("n", 0), Value: []byte(p["value"]), Done: w.flags["done"]}
+	case "delete-checkpoint":
+		return &fsm.DeleteCheckpoint{Key: p["key"]}
 	case "hold":
 		return &fsm.RecordHold{Key: p["key"], Token: w.token(), LeftMs: w.ms("left"), Term: w.number("term", w.l.term)}
 	case "cancel":
@@ -282,6 +289,9 @@ func showState(v *fsm.View, keys map[string]bool, out *strings.Builder) {
 	}
 	for l := range v.Leases("", "") {
 		fmt.Fprintf(out, "    lease %s token=%s %v session=%s holder=%s granted=%d changed=%d", l.Key, tokenString(l.Token), l.State, l.SessionID, l.Holder, l.AcquiredRevision, l.ChangedRevision)
+		if l.Limit() > 0 {
+			fmt.Fprintf(out, " limit=%d", l.Limit())
+		}
 		if l.MinHold > 0 {
 			fmt.Fprintf(out, " hold=%v left=%v delay=%v", l.MinHold, l.HoldLeft(), l.LockDelay)
 		}
@@ -291,6 +301,13 @@ func showState(v *fsm.View, keys map[string]bool, out *strings.Builder) {
 		for w := range v.Waiters(key) {
 			fmt.Fprintf(out, "    waiter %s session=%s holder=%s\n", w.Key, w.SessionID, w.Holder)
 		}
+	}
+	for c := range v.Checkpoints("", "") {
+		value := "none"
+		if c.Value != nil {
+			value = strconv.Quote(string(c.Value))
+		}
+		fmt.Fprintf(out, "    checkpoint %s value=%s token=%s n=%d done=%v changed=%d\n", c.Key, value, tokenString(c.Token), c.Sequence, c.Done, c.Revision)
 	}
 	showGroups(v, out)
 	showWorkers(v, out)
