@@ -119,7 +119,7 @@ func TestCompletion(t *testing.T) {
 }
 
 func TestVersion(t *testing.T) {
-	newCLI(t).run("version").ends(0).shows("miwnode", "state version 10")
+	newCLI(t).run("version").ends(0).shows("miwnode", "state version 11")
 }
 
 func TestKeygen(t *testing.T) {
