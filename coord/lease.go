@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/apphook"
 	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/internal/slotkey"
 	"github.com/miwnode/miwnode/internal/stall"
@@ -307,8 +308,8 @@ var discard = slog.New(slog.DiscardHandler)
 // Errors: fsm.ErrLeaseHeld; fsm.ErrWaitTimeout; fsm.ErrDraining and fsm.ErrClosing (this
 // instance accepts no new leases); ErrSessionLost (the session was lost during the wait);
 // fsm.ErrNoQuorum and fsm.ErrUncertain (ctx was done before the cluster responded); the cause
-// of ctx. After an error the caller holds nothing: a grant whose response was lost is
-// released.
+// of ctx; fsm.ErrNotReady (the node's Run was not called within three seconds). After an error
+// the caller holds nothing: a grant whose response was lost is released.
 func Acquire(ctx context.Context, c Cluster, key string, options ...AcquireOption) (*Lease, error) {
 	if err := checkKey(key); err != nil {
 		return nil, fmt.Errorf("acquire: %w", err)
@@ -320,6 +321,11 @@ func Acquire(ctx context.Context, c Cluster, key string, options ...AcquireOptio
 	optionErr := usercode.Apply(&o, options)
 	if err := errors.Join(optionErr, o.stuck.Validate(), notNegative("lock delay", o.lockDelay), checkMinHold(o.minHold), checkLimit(o.limit), notNegative("drain timeout", o.drainTimeout)); err != nil {
 		return nil, fmt.Errorf("acquire %q: %w", key, &fsm.Error{Code: fsm.CodeInvalidArgument, Message: err.Error()})
+	}
+	if n := apphook.Of(c); n != nil {
+		if err := apphook.AwaitRun(ctx, n.Started()); err != nil {
+			return nil, fmt.Errorf("acquire %q: %w", key, err)
+		}
 	}
 	mon := monitorFor(c)
 	l, err := acquire(ctx, mon, key, o)

@@ -58,7 +58,7 @@ func (n *Node) Attention() Attention {
 // watchAttention keeps the list up to date.
 func (n *Node) watchAttention(ctx context.Context) error {
 	tracker := attention.NewTracker()
-	timer, ready := time.NewTimer(attention.Interval), n.Ready()
+	timer, ready := time.NewTimer(attention.Interval), n.life.ready
 	defer timer.Stop()
 	// Time is counted in updates, so that a pause of the process is not taken for a problem
 	// that lasted.
@@ -80,7 +80,7 @@ func (n *Node) watchAttention(ctx context.Context) error {
 		age := n.lease.Reader.Age(view)
 		f := attention.Facts{
 			View: view, Now: n.clusterClock.Wall(), StopTimeout: n.cfg.Timing.DrainTimeout + n.cfg.Timing.KillTimeout,
-			Stale: (age < 0 || age > n.cfg.Timing.SessionTTL) && n.ReadyErr() != nil,
+			Stale: (age < 0 || age > n.cfg.Timing.SessionTTL) && n.memberErr() != nil,
 		}
 		closing := syncutil.IsClosed(n.Closing())
 		var own []attention.Finding

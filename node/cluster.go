@@ -56,6 +56,11 @@ func (n *Node) Propose(ctx context.Context, op fsm.Op, opts ...ProposeOption) (*
 		return nil, err
 	}
 	res, err := n.lease.Proposer.Propose(ctx, op, opts...)
+	if _, ok := op.(*fsm.PutCheckpoint); ok && n.cfg.Ephemeral && err == nil && res.Code == 0 {
+		n.life.checkpointOnce.Do(func() {
+			n.log.Info("this node is ephemeral: an ephemeral cluster loses its checkpoints when all replicas stop, and work that has run once then runs again")
+		})
+	}
 	return res, n.explainNoLeader(err)
 }
 

@@ -78,6 +78,10 @@ type Config struct {
 	ReapAfter time.Duration
 	// APIAddr is the address of this node's HTTP API, as advertised to peers.
 	APIAddr string
+	// ServiceURL is where other replicas reach the application's own HTTP server, such as
+	// http://10.0.0.7:8080. Without a host, as in http://:8080, they use the host that this node
+	// advertises. An App forwards requests for this node's leases to it.
+	ServiceURL string
 
 	// Secret authenticates and encrypts all traffic between nodes. Get it from
 	// transport.LoadSecret or transport.ParseSecret. Anyone who has it can act as any node. A
@@ -234,6 +238,12 @@ func (c Config) withDefaults() Config {
 		c.ReapAfter = cmp.Or(c.ReapAfter, time.Minute)
 	}
 	c.ReapAfter = cmp.Or(c.ReapAfter, time.Hour)
+	if c.ServiceURL != "" {
+		labels := map[string]string{}
+		maps.Copy(labels, c.Labels)
+		labels[serviceURLLabel] = c.ServiceURL
+		c.Labels = labels
+	}
 	c.Labels = withVersion(c.Labels, release.Application())
 	c.Timing = c.Timing.WithDefaults()
 	c.Logger = asynclog.Wrap(c.Logger)
@@ -299,6 +309,9 @@ func (c Config) Validate() error {
 	}
 	if len(c.Zone) > 128 || !utf8.ValidString(c.Zone) {
 		bad("Zone must be valid UTF-8 of at most 128 bytes")
+	}
+	if _, ok := parseServiceURL(c.ServiceURL); !ok && c.ServiceURL != "" {
+		bad("ServiceURL must be http://HOST:PORT or https://HOST:PORT without a user, path or query; omit HOST to use the advertised one")
 	}
 	if len(c.Labels) > 64 {
 		bad("Labels has %d entries: the limit is 64", len(c.Labels))

@@ -151,7 +151,7 @@ func (m *membership) discoverAddr(ctx context.Context, addr string) (*nodepb.Dis
 		return nil, fmt.Errorf("%s: %w", addr, errStranger)
 	}
 	m.observePeer(reply.Self, 0)
-	if !syncutil.IsClosed(m.n.Ready()) {
+	if !syncutil.IsClosed(m.n.life.ready) {
 		m.absences.Merge(reply.AbsentMs, time.Now())
 	}
 	for _, p := range reply.Known {

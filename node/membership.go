@@ -241,7 +241,7 @@ const pruneInterval = 5 * time.Second
 // prune tracks which members are absent, and drops the state of former members.
 func (m *membership) prune(ctx context.Context, g *gossip.Gossip) {
 	select {
-	case <-m.n.Ready(): // until then the configuration may be an old one
+	case <-m.n.life.ready: // until then the configuration may be an old one
 	case <-ctx.Done():
 	}
 	for ; ctx.Err() == nil; _ = syncutil.Sleep(ctx, pruneInterval) {

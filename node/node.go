@@ -70,11 +70,12 @@ type Node struct {
 type lifecycle struct {
 	ran     atomic.Bool
 	running atomic.Bool
-	ready   chan struct{} // closed once
+	started chan struct{} // closed when Run is called
+	ready   chan struct{} // closed when memberErr is nil for the first time
 	closing chan struct{} // closed when the node begins to leave
 	failed  chan error    // one slot: the error that stops the node
 
-	readyOnce, closeOnce sync.Once
+	readyOnce, closeOnce, checkpointOnce sync.Once
 
 	stopping context.Context // cancelled by stop, which Leave calls
 	stop     context.CancelFunc
@@ -91,6 +92,9 @@ type lifecycle struct {
 	mu      sync.Mutex
 	unready error // nil when ready
 	failure error // the first fatal error
+
+	held      error         // why the application is not ready; see apphook.Node
+	announced chan struct{} // the result of Ready
 
 	readyUntil time.Time     // when the node was last ready
 	clientTTL  time.Duration // see NoteRemoteClient
@@ -116,7 +120,7 @@ func New(cfg Config) (*Node, error) {
 	dir.Hooks = cfg.hooks
 	n := &Node{cfg: cfg, dataDir: dir, life: lifecycle{
 		ready: make(chan struct{}), closing: make(chan struct{}), failed: make(chan error, 1),
-		left: make(chan struct{}), unready: errNotStarted,
+		started: make(chan struct{}), announced: make(chan struct{}), left: make(chan struct{}), unready: errNotStarted,
 	}}
 	n.life.stopping, n.life.stop = context.WithCancel(context.Background())
 	if err := n.assemble(); err != nil {
@@ -273,6 +277,7 @@ func (n *Node) Run(ctx context.Context) error {
 	if !n.life.ran.CompareAndSwap(false, true) {
 		return ErrAlreadyRun
 	}
+	close(n.life.started)
 	n.catchSIGPIPE()
 	defer asynclog.Flush(n.log)
 	// A graceful shutdown needs all components, so their context outlives ctx.

@@ -22,13 +22,32 @@ const settleTimeouts = 60
 
 // Ready returns a channel that is closed once the node knows a leader and its replica has
 // caught up. A joining node also waits for any promotion or voter swap that involves it, so a
-// deploy may then stop the next replica.
-func (n *Node) Ready() <-chan struct{} { return n.life.ready }
+// deploy may then stop the next replica. The node of an App also waits for the App's Once work.
+func (n *Node) Ready() <-chan struct{} {
+	n.life.mu.Lock()
+	defer n.life.mu.Unlock()
+	return n.life.announced
+}
+
+// announce closes the channel of Ready if that is due. l.mu must be held.
+func (l *lifecycle) announce() {
+	if l.held == nil && syncutil.IsClosed(l.ready) && !syncutil.IsClosed(l.announced) {
+		close(l.announced)
+	}
+}
 
 // ReadyErr returns nil if the node knows a leader and its replica is caught up and writable.
 // Otherwise the error gives the reason. Readiness does not depend on whether the node is the
-// leader or holds leases.
+// leader or holds leases. The node of an App is also not ready until the App's Once work is done.
 func (n *Node) ReadyErr() error {
+	err := n.memberErr()
+	n.life.mu.Lock()
+	defer n.life.mu.Unlock()
+	return cmp.Or(err, n.life.held)
+}
+
+// memberErr returns why the node is not ready as a member of its cluster, or nil.
+func (n *Node) memberErr() error {
 	n.life.mu.Lock()
 	err := n.life.unready
 	n.life.mu.Unlock()
@@ -47,20 +66,21 @@ func (n *Node) ReadyErr() error {
 	return err
 }
 
-// setReady sets the result of ReadyErr, and reports whether the node is ready for the first
+// setReady sets the result of memberErr, and reports whether the node is ready for the first
 // time.
 func (n *Node) setReady(err error) (first bool) {
 	n.life.mu.Lock()
+	defer n.life.mu.Unlock()
 	if n.life.unready == nil {
 		n.life.readyUntil = time.Now()
 	}
 	n.life.unready = err
-	n.life.mu.Unlock()
 	if err == nil {
 		n.life.readyOnce.Do(func() {
 			close(n.life.ready)
 			first = true
 		})
+		n.life.announce()
 	}
 	return first
 }
@@ -94,7 +114,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 				return &datadir.Error{Dir: n.cfg.DataDir, Kind: datadir.ErrOtherCluster, Text: "belongs to cluster " + want + " but its log belongs to cluster " + got}
 			}
 			n.life.served.Store(true)
-			joining := !syncutil.IsClosed(n.Ready()) && (n.members.joined.Load() || !consensus.IsVoter(n.raft.Servers(), n.ident.ID))
+			joining := !syncutil.IsClosed(n.life.ready) && (n.members.joined.Load() || !consensus.IsVoter(n.raft.Servers(), n.ident.ID))
 			if joining && !n.settle(ctx) {
 				if syncutil.Sleep(ctx, settlePoll) != nil {
 					return nil

@@ -28,6 +28,7 @@ func (b *Builder) Apply(c *service.Config, stderr io.Writer) {
 	assign(b, "voters", &n.Voters, b.number)
 	assign(b, "min-voters", &n.MinVoters, b.number)
 	assign(b, "ephemeral", &n.Ephemeral, b.boolean)
+	assign(b, "service-url", &n.ServiceURL, b.text)
 	assign(b, "zone", &n.Zone, b.text)
 	assign(b, "label", &n.Labels, b.labels)
 	assign(b, "insecure", &n.Insecure, b.boolean)

@@ -75,7 +75,7 @@ func (s Values) Warnings(c service.Config) (all []string) {
 // fieldNames maps the fields of the node and API configurations to their settings.
 var fieldNames = map[string]string{
 	"DataDir": "data-dir", "BootstrapExpect": "bootstrap-expect", "BootstrapGrantDelay": "bootstrap-grant-delay", "Voters": "voters", "MinVoters": "min-voters", "Join": "join", "Zone": "zone", "Labels": "label",
-	"Bind": "bind", "Advertise": "advertise", "ID": "id", "ClusterName": "cluster-name", "Secret": "secret-file", "GossipKey": "gossip-key-file", "Insecure": "insecure",
+	"Bind": "bind", "Advertise": "advertise", "ID": "id", "ServiceURL": "service-url", "ClusterName": "cluster-name", "Secret": "secret-file", "GossipKey": "gossip-key-file", "Insecure": "insecure",
 	"SessionTTL": "session-ttl", "RenewInterval": "renew-interval", "Margin": "margin", "StopBudget": "stop-budget",
 	"DrainTimeout": "drain-timeout", "KillTimeout": "kill-timeout", "RaftTimeout": "raft-timeout",
 	"SocketGroup": "socket-group", "SocketMode": "socket-mode", "HealthAddr": "health-addr",

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/apphook"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -41,7 +42,7 @@ func (c *Cluster) WaitLeader() int {
 	leader := -1
 	c.Until(DefaultWait, "a leader", func() bool {
 		leader = c.Leader()
-		return leader >= 0 && c.Node(leader).ReadyErr() == nil
+		return leader >= 0 && apphook.Of(c.Node(leader)).MemberErr() == nil
 	})
 	return leader
 }

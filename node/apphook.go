@@ -1,0 +1,92 @@
+package node
+
+import (
+	"context"
+	"net"
+	"net/url"
+	"strconv"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/apphook"
+	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/transport"
+)
+
+// serviceURLLabel is the label of a node's session that holds Config.ServiceURL. As a label, the
+// URL is replicated together with the session's leases at every state version.
+const serviceURLLabel = "miw/service_url"
+
+func init() {
+	apphook.Of = func(node any) apphook.Node {
+		if n, ok := node.(*Node); ok {
+			return appMethods{n}
+		}
+		return nil
+	}
+}
+
+// appMethods implements apphook.Node.
+type appMethods struct{ n *Node }
+
+func (a appMethods) Started() <-chan struct{} { return a.n.life.started }
+
+func (a appMethods) MemberErr() error { return a.n.memberErr() }
+
+func (a appMethods) HoldReadiness(reason error) {
+	life := &a.n.life
+	life.mu.Lock()
+	defer life.mu.Unlock()
+	if life.held = reason; reason != nil && syncutil.IsClosed(life.announced) { // miwtest starts the node first
+		life.announced = make(chan struct{})
+	}
+	life.announce()
+}
+
+func (a appMethods) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	if a.n.cfg.Network == transport.OS() { // its TCP user timeout would end a stream to a slow reader
+		return new(net.Dialer).DialContext(ctx, "tcp", addr)
+	}
+	return a.n.cfg.Network.DialContext(ctx, addr)
+}
+
+func (a appMethods) ServiceURL(s *fsm.Session) string {
+	for _, l := range s.Labels {
+		if l.Key != serviceURLLabel || s.Client {
+			continue
+		}
+		u, ok := parseServiceURL(l.Value)
+		if !ok {
+			return ""
+		}
+		if u.Hostname() == "" {
+			addr, _ := a.n.book.Resolve(s.NodeID)
+			if s.NodeID == a.n.ident.ID {
+				addr = a.n.advertised()
+			}
+			host, _, err := net.SplitHostPort(addr)
+			if err != nil {
+				return ""
+			}
+			u.Host = net.JoinHostPort(host, u.Port())
+		}
+		return u.String()
+	}
+	return ""
+}
+
+// parseServiceURL returns the scheme and the host of a valid Config.ServiceURL.
+func parseServiceURL(s string) (_ *url.URL, ok bool) {
+	u, err := url.Parse(s)
+	if err != nil || len(s) > fsm.MaxLabelValueBytes || u.Scheme != "http" && u.Scheme != "https" {
+		return nil, false
+	}
+	if ip := net.ParseIP(u.Hostname()); ip.IsUnspecified() {
+		u.Host = ":" + u.Port() // as in a listen address
+	}
+	ok = u.User == nil && (u.Path == "" || u.Path == "/") && u.RawQuery == "" && u.Fragment == "" && u.Hostname()+u.Port() != ""
+	if u.Port() != "" {
+		port, err := strconv.ParseUint(u.Port(), 10, 16)
+		ok = ok && err == nil && port != 0
+	}
+	return &url.URL{Scheme: u.Scheme, Host: u.Host}, ok
+}
