@@ -14,7 +14,9 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/apphook"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/route"
 	"github.com/miwnode/miwnode/internal/schedule"
 	"github.com/miwnode/miwnode/internal/service"
 	"github.com/miwnode/miwnode/internal/settings"
@@ -38,6 +40,7 @@ func init() {
 type App struct {
 	svc       *service.Service
 	cfg       service.Config
+	router    *route.Router
 	listening chan struct{} // closed when the handlers can serve
 	admin     http.Handler  // requires a token; set before listening is closed
 
@@ -73,7 +76,7 @@ func New(options ...func(*Config)) (*App, error) {
 
 func newApp(svc *service.Service, cfg service.Config) *App {
 	return &App{
-		svc: svc, cfg: cfg, listening: make(chan struct{}),
+		svc: svc, cfg: cfg, router: route.New(svc.Cluster, apphook.Of(svc.Node), svc.Log), listening: make(chan struct{}),
 		declared: map[declaration]bool{}, funcs: map[string]func(context.Context, WorkerRun) error{},
 	}
 }
@@ -81,8 +84,8 @@ func newApp(svc *service.Service, cfg service.Config) *App {
 // Node returns the App's node, for its status, readiness and membership. Do not call its Run.
 func (a *App) Node() *node.Node { return a.svc.Node }
 
-// Cluster returns the node for use with package coord, as in coord.Acquire. Unlike calls on
-// [App.Node], calls on it are observed and checked under miwtest.
+// Cluster returns the node for use with package coord. Unlike calls on [App.Node], calls on it are
+// observed and checked under miwtest.
 func (a *App) Cluster() coord.Cluster { return a.svc.Cluster }
 
 // Logger returns the App's logger, which has the node's ID as an attribute.
@@ -130,6 +133,7 @@ func (a *App) run(ctx context.Context, signals <-chan os.Signal) error {
 		return node.ErrAlreadyRun
 	}
 	defer asynclog.Flush(a.cfg.Logger)
+	defer a.router.Stop()
 	if err := a.listen(); err != nil {
 		a.svc.Close()
 		return err
@@ -138,7 +142,7 @@ func (a *App) run(ctx context.Context, signals <-chan os.Signal) error {
 	if signals != nil || a.cfg.NotifySystemd {
 		a.svc.NotifySystemd(os.Getenv(service.NotifyVariable)) // stays set: the program may use the watchdog
 	}
-	return a.svc.Run(ctx, signals)
+	return a.svc.Run(a.router.NewContext(ctx), signals)
 }
 
 // listen checks the declarations, passes them to the service and binds the sockets.

@@ -43,6 +43,32 @@ func (a *App) Singleton(key string, work func(ctx context.Context, l *Lease) err
 	})
 }
 
+// Once runs work under a lease on the key name until it has succeeded once in the cluster, as for
+// a migration. On this replica, all other declared work and readiness wait for that. So a rollout
+// halts while work fails, and the replicas that do not declare it keep working. Several calls of
+// Once take effect in order.
+//
+// Work succeeds if it returns nil while its lease is valid and ctx is not done. If it stops early,
+// for example because l.Draining is closed, it must return an error. A failure is retried after a
+// backoff, on any replica that declares name. Work can use checkpoints to resume.
+//
+// Work must be safe to repeat. It runs again if its replica crashes before the success is
+// recorded, in a new cluster, and after "miwnode checkpoint delete NAME". It waits while the
+// cluster has a node that is too old for checkpoints.
+func (a *App) Once(name string, work func(ctx context.Context, l *Lease) error, options ...func(*SingletonConfig)) {
+	cfg := a.svc.RunnerConfig()
+	optionErr := usercode.Apply(&cfg, options)
+	a.declare(declaration{"once", name}, func() error {
+		if optionErr != nil {
+			return optionErr
+		}
+		if work == nil {
+			return errNilFunc
+		}
+		return a.svc.Once(name, work, cfg)
+	})
+}
+
 // declaration identifies a piece of declared work.
 type declaration struct{ kind, name string }
 
@@ -86,12 +112,15 @@ func declarationError(d declaration, err error) error {
 	return fmt.Errorf("%v: %s", d, text)
 }
 
-// checkKeys refuses singletons whose keys belong to a group, whose planner would compete with
-// them.
+// checkKeys refuses singletons and onces whose keys belong to other work, which would compete
+// with them.
 func (a *App) checkKeys() (errs []error) {
 	for d := range a.declared {
 		group, _, ok := strings.Cut(d.name, "/")
-		if d.kind == "singleton" && ok && (isReservedGroup(group) || a.declared[declaration{"group", group}]) {
+		if d.kind == "once" && a.declared[declaration{"singleton", d.name}] {
+			errs = append(errs, fmt.Errorf("%v: a singleton has the same key: give each its own name", d))
+		}
+		if (d.kind == "singleton" || d.kind == "once") && ok && (isReservedGroup(group) || a.declared[declaration{"group", group}]) {
 			errs = append(errs, fmt.Errorf("%v: the keys under %s/ belong to the group %q: choose another key", d, group, group))
 		}
 	}

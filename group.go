@@ -3,10 +3,16 @@ package miwnode
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strconv"
+	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/route"
 	"github.com/miwnode/miwnode/internal/service"
 	"github.com/miwnode/miwnode/internal/usercode"
 )
@@ -32,6 +38,8 @@ type Group struct {
 	cfg  GroupConfig
 	work coord.WorkloadFunc
 	err  error // of the declaration
+
+	keys atomic.Pointer[route.Keys] // for KeyFor
 
 	mu          sync.Mutex
 	coordinator *coord.Coordinator // nil while there are no keys
@@ -79,6 +87,9 @@ func (a *App) Group(name string, keys []string, work func(ctx context.Context, k
 func (g *Group) SetKeys(keys []string) error {
 	workloads := make([]Workload, len(keys))
 	for i, key := range keys {
+		if n, bad := strings.CutPrefix(key, badShards); bad {
+			return fmt.Errorf("Shards(%s): the number must be between 1 and %d", n, fsm.MaxWorkloads)
+		}
 		workloads[i].Key = key
 	}
 	return g.SetWorkloads(workloads)
@@ -88,6 +99,43 @@ func (g *Group) SetKeys(keys []string) error {
 func (g *Group) SetWorkloads(workloads []Workload) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if err := g.update(workloads); err != nil {
+		return err
+	}
+	keys := make([]string, len(workloads))
+	for i, w := range workloads {
+		keys[i] = w.Key
+	}
+	g.keys.Store(route.NewKeys(g.name, keys))
+	return nil
+}
+
+// KeyFor maps any ID, such as that of a user or a chat room, to the lease key of one of the keys
+// that this replica declares. It returns "" if there are none.
+//
+// The result depends only on id, the group's name and the set of keys, so it is the same on every
+// replica that declares those, in every release. Adding or removing a key moves only the IDs of
+// that key. While a deploy changes the keys, replicas disagree about those IDs.
+func (g *Group) KeyFor(id string) string { return g.keys.Load().For(id) }
+
+// badShards begins the invalid key with which Shards reports a bad number.
+const badShards = "\x00shards "
+
+// Shards returns n keys for [App.Group]: "0", "1" and so on. Run reports an error if n is not
+// positive or is more than a group can have.
+func Shards(n int) []string {
+	if n < 1 || n > fsm.MaxWorkloads {
+		return []string{badShards + strconv.Itoa(n)}
+	}
+	keys := make([]string, n)
+	for i := range keys {
+		keys[i] = strconv.Itoa(i)
+	}
+	return keys
+}
+
+// update applies valid workloads. g.mu must be held.
+func (g *Group) update(workloads []Workload) error {
 	switch {
 	case g.err != nil:
 		return g.err

@@ -90,7 +90,13 @@ func newCluster(t *testing.T, cfg Config) *Cluster {
 	}
 	t.Cleanup(c.reportLeaks) // runs last
 	c.inner = nodetest.New(t, nodetest.Config{
-		Nodes: cfg.Nodes, Seed: cfg.Seed, Timing: cfg.Timing, Edit: cfg.Edit, Log: cfg.Log, Idle: true, Unchecked: true,
+		Nodes: cfg.Nodes, Seed: cfg.Seed, Timing: cfg.Timing, Log: cfg.Log, Idle: true, Unchecked: true,
+		Edit: func(i int, nc *node.Config) {
+			nc.ServiceURL = "http://:" + servicePort
+			if cfg.Edit != nil {
+				cfg.Edit(i, nc)
+			}
+		},
 	})
 	t.Cleanup(c.end)
 	for i := range cfg.Nodes {

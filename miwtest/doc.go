@@ -7,7 +7,7 @@
 // [Cluster]. Each [Node] implements coord.Cluster, so it can replace a *node.Node in any code
 // that uses package coord. [Cluster.Deploy] runs a program on every node, and again after each
 // restart. [Node.Go] runs a program on one node until that node stops. [Node.App] replaces
-// miwnode.New.
+// miwnode.New, and [Node.Serve] and [Cluster.Do] replace an HTTP server and its clients.
 //
 //	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 //		c.Deploy(func(ctx context.Context, n *miwtest.Node) error {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/apphook"
 )
 
 // Crash stops the process of node i as kill -9 does, and keeps its data directory. It does
@@ -48,6 +49,7 @@ func (c *Cluster) Stop(i int) {
 		if err := c.inner.Stop(i); err != nil && !n.isDead() {
 			c.t.Errorf("node %d stopped with an error: %v", i, err)
 		}
+		n.shutdownServer()
 	}()
 	limit := time.NewTimer(c.timing.DrainTimeout + c.timing.KillTimeout + c.timing.SessionTTL + 10*time.Second)
 	defer limit.Stop()
@@ -289,7 +291,7 @@ func (c *Cluster) submit(op fsm.Op, again ...error) {
 	var last error
 	for end := time.Now().Add(DefaultWait); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 		for i := range c.Len() {
-			if !c.active(i) || c.Node(i).ReadyErr() != nil {
+			if !c.active(i) || apphook.Of(c.Node(i).Node).MemberErr() != nil {
 				continue
 			}
 			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)

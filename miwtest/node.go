@@ -3,6 +3,7 @@ package miwtest
 import (
 	"context"
 	"errors"
+	"net/http"
 	"sync"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/internal/service"
 	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/transport/memnet"
 )
 
 // Node is one start of a node, as the code in its process sees it. It implements
@@ -21,6 +23,7 @@ type Node struct {
 	c     *Cluster
 	index int
 	boot  int // counts the starts
+	host  *memnet.Host
 
 	ctx    context.Context // passed to the programs
 	cancel context.CancelCauseFunc
@@ -32,6 +35,7 @@ type Node struct {
 	woke   time.Time // end of the last pause; zero if none
 	ended  map[string]<-chan struct{}
 	runs   map[uint64]*run
+	server *http.Server // see Serve
 }
 
 // run is one run in the process, from Begin to Returned.
@@ -53,7 +57,7 @@ var (
 )
 
 func newNode(c *Cluster, i, boot int, inner *node.Node) *Node {
-	n := &Node{Node: inner, c: c, index: i, boot: boot, dead: make(chan struct{}), ended: map[string]<-chan struct{}{}, runs: map[uint64]*run{}}
+	n := &Node{Node: inner, c: c, index: i, boot: boot, host: c.inner.Net.Host(c.Host(i)), dead: make(chan struct{}), ended: map[string]<-chan struct{}{}, runs: map[uint64]*run{}}
 	n.die = sync.OnceFunc(func() { close(n.dead) })
 	n.ctx, n.cancel = context.WithCancelCause(context.Background())
 	return n
@@ -102,7 +106,7 @@ func (n *Node) Go(program func(ctx context.Context) error) {
 }
 
 // App returns a new App on this node, in place of miwnode.New. Its work is observed like any
-// other. It opens no sockets, but its handlers can be called directly.
+// other. It opens no sockets; call its handlers directly, or pass them to [Node.Serve].
 //
 //	c.Deploy(func(ctx context.Context, n *miwtest.Node) error {
 //		app := n.App()

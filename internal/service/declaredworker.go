@@ -30,6 +30,9 @@ func (s *Service) DeclareWorker(spec worker.Spec) error {
 		return err
 	}
 	s.Go(func(ctx context.Context) {
+		if !s.awaitOnces(ctx) {
+			return
+		}
 		var refusal attention.Refusal
 		defer attention.Register(s.Cluster.InstanceID(), func(attention.Facts) []attention.Finding {
 			return refusal.Findings(fsm.WorkerKey(declaredID(spec.Name)), "the worker "+spec.Name)

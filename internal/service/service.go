@@ -45,6 +45,8 @@ type Service struct {
 	metrics   *workerMetrics
 	scheduler *schedule.Scheduler
 	failed    chan error // holds the first error that stops the service
+	onces     []*coord.Runner
+	unblocked chan struct{} // closed when all onces are done
 
 	// Set by Listen.
 	apiOptions []api.Option
@@ -88,7 +90,7 @@ func newService(c coord.Cluster, n *node.Node, cfg Config, stuck coord.StuckConf
 	log := cfg.Logger.With("node", n.ID())
 	return &Service{
 		Node: n, Cluster: c, Log: log, cfg: cfg, stuck: stuck,
-		metrics: newWorkerMetrics(), failed: make(chan error, 1), groups: map[string]membership{},
+		metrics: newWorkerMetrics(), failed: make(chan error, 1), unblocked: make(chan struct{}), groups: map[string]membership{},
 		scheduler: schedule.New(c, schedule.Config{Logger: log, Stuck: stuck}),
 	}
 }
@@ -152,7 +154,13 @@ func (s *Service) Run(ctx context.Context, signals <-chan os.Signal) error {
 		return err
 	}
 	s.goLogged("planner for HTTP members stopped", planner.Run)
-	s.goLogged("scheduler stopped", s.scheduler.Run)
+	s.Go(s.runOnces)
+	s.goLogged("scheduler stopped", func(ctx context.Context) error {
+		if !s.awaitOnces(ctx) {
+			return nil
+		}
+		return s.scheduler.Run(ctx)
+	})
 
 	caller := ctx
 	ctx, cancel := context.WithCancel(ctx)

@@ -16,6 +16,9 @@ func (s *Service) Singleton(key string, work coord.Func, options ...func(*coord.
 		return r.Err()
 	}
 	s.Go(func(ctx context.Context) {
+		if !s.awaitOnces(ctx) {
+			return
+		}
 		if err := r.Run(ctx); err != nil {
 			s.Log.Error("singleton stopped", "key", key, "error", err)
 			s.Fail(err)
@@ -58,14 +61,16 @@ func (s *Service) Join(group string, c *coord.Coordinator) {
 	s.groups[group] = membership{leave, stopped}
 	s.goLocked(func(ctx context.Context) {
 		defer close(stopped)
-		defer context.AfterFunc(ctx, leave)()
+		ctx, cancel := context.WithCancel(ctx) // the work gets its values
+		defer cancel()
+		defer context.AfterFunc(member, cancel)()
 		if previous != nil {
 			<-previous
 		}
-		if member.Err() != nil {
+		if !s.awaitOnces(ctx) || member.Err() != nil {
 			return
 		}
-		if err := c.Run(member); err != nil {
+		if err := c.Run(ctx); err != nil {
 			s.Log.Error("group stopped", "group", group, "error", err)
 		}
 	})

@@ -1,0 +1,46 @@
+package route
+
+import (
+	"fmt"
+	"net/http"
+	"time"
+)
+
+// hopHeader marks a forwarded request. Its value is "TOKEN COUNT MILLISECONDS", and is part of the
+// protocol between releases. A client that sets it can only make its own request fail.
+const hopHeader = "Miw-Route"
+
+// maxHops limits how often a request is forwarded.
+const maxHops = 8
+
+const errTooManyHops = unroutable("the request has been forwarded too often")
+
+// hop describes how a request has reached a replica.
+type hop struct {
+	token uint64        // the request may be forwarded only to a grant with a higher token
+	count uint          // how often it has been forwarded
+	wait  time.Duration // how long it may still wait for an owner
+}
+
+func (h hop) String() string {
+	return fmt.Sprintf("%d %d %d", h.token, h.count, max(0, h.wait.Milliseconds()))
+}
+
+// takeHop returns req without the header, which a handler might copy into a request of its own, and
+// the header's value. The wait is at most timeout.
+func takeHop(req *http.Request, timeout time.Duration) (*http.Request, hop) {
+	values := req.Header[hopHeader]
+	if len(values) == 0 {
+		return req, hop{wait: timeout}
+	}
+	req = req.WithContext(req.Context())
+	req.Header = req.Header.Clone()
+	delete(req.Header, hopHeader)
+	var h hop
+	var ms uint32
+	if _, err := fmt.Sscan(values[0], &h.token, &h.count, &ms); err != nil {
+		return req, hop{wait: timeout}
+	}
+	h.wait = min(timeout, time.Duration(ms)*time.Millisecond)
+	return req, h
+}

@@ -1,0 +1,52 @@
+package route
+
+import "github.com/miwnode/miwnode/fsm"
+
+// Keys maps IDs to the keys of a group by rendezvous hashing. It is immutable.
+//
+// Applications store data by the result, so the mapping must never change: an ID belongs to the key
+// with the highest mix(hash(id) ^ hash(key)), and to the lowest such key if several have it.
+type Keys struct {
+	leaseKeys []string
+	hashes    []uint64
+}
+
+// NewKeys returns the mapping to the given keys of a group.
+func NewKeys(group string, keys []string) *Keys {
+	k := &Keys{leaseKeys: make([]string, len(keys)), hashes: make([]uint64, len(keys))}
+	for i, key := range keys {
+		k.leaseKeys[i], k.hashes[i] = fsm.WorkloadKey(group, key), hash(key)
+	}
+	return k
+}
+
+// For returns the lease key of id, or "" if k is nil or has no keys.
+func (k *Keys) For(id string) string {
+	if k == nil || len(k.hashes) == 0 {
+		return ""
+	}
+	h, best, highest := hash(id), 0, uint64(0)
+	for i, keyHash := range k.hashes {
+		if score := mix(h ^ keyHash); score > highest || score == highest && k.leaseKeys[i] < k.leaseKeys[best] {
+			best, highest = i, score
+		}
+	}
+	return k.leaseKeys[best]
+}
+
+// hash is 64-bit FNV-1a, followed by mix.
+func hash(s string) uint64 {
+	h := uint64(14695981039346656037)
+	for i := range len(s) {
+		h = (h ^ uint64(s[i])) * 1099511628211
+	}
+	return mix(h)
+}
+
+// mix is one step of SplitMix64.
+func mix(x uint64) uint64 {
+	x += 0x9e3779b97f4a7c15
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return x ^ x>>31
+}

@@ -1,0 +1,98 @@
+package miwnode
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/apphook"
+	"github.com/miwnode/miwnode/internal/route"
+	"github.com/miwnode/miwnode/internal/usercode"
+)
+
+// Serve passes the requests that [App.Route] has for the key of l to handler, for as long as the
+// lease is valid. Call it from the work that runs under l, and return its result.
+//
+// When l starts draining, Serve admits no further request, waits for those in flight and returns
+// nil. Streams that would never finish are ended at once, so that their clients reconnect to the
+// next owner: hijacked connections such as WebSockets, and GET requests that accept only
+// text/event-stream. When ctx is done or the lease ends, Serve cancels the contexts of all
+// requests, waits for them and returns the cause.
+func Serve(ctx context.Context, l *Lease, handler http.Handler) error {
+	return route.Serve(ctx, l, handler)
+}
+
+// RouteConfig configures [App.Route]. Zero fields use their defaults.
+type RouteConfig struct {
+	// Timeout is how long a request may wait for an owner. It does not limit the handler. The
+	// default is 15 s, which covers the takeover after a crash with the default TTL.
+	Timeout time.Duration
+	// TLS configures the connections to service URLs with the scheme https.
+	TLS *tls.Config
+}
+
+// Route returns a handler that passes each request to the owner of the lease that keyOf names,
+// which serves it with [Serve]. keyOf must not read the body. If it returns "", the response is 404.
+//
+// A request for another replica is forwarded to that replica's MIW_SERVICE_URL with its original
+// path, so every replica must mount Route alike. During a handover the request waits. If it finds
+// no owner in time, no handler has seen it, and the response is 503 with Retry-After. If the owner
+// fails after the request may have reached it, the response is 502. A request is never repeated.
+//
+// Keep the HTTP server running until Run has returned, and then shut it down gracefully.
+func (a *App) Route(keyOf func(*http.Request) string, options ...func(*RouteConfig)) http.Handler {
+	var c RouteConfig
+	err := usercode.Apply(&c, options)
+	if keyOf == nil {
+		err = errNilFunc
+	} else if c.Timeout < 0 {
+		err = fmt.Errorf("Timeout is %v: it must be positive, or 0 for the default", c.Timeout)
+	}
+	if err != nil {
+		a.declare(declaration{"route", "handler"}, func() error { return err })
+		return http.NotFoundHandler()
+	}
+	return a.router.Handler(keyOf, cmp.Or(c.Timeout, 15*time.Second), c.TLS)
+}
+
+// ErrNoOwner matches the error of [App.Owner] for a key that nobody holds.
+var ErrNoOwner = errors.New("the key has no owner")
+
+// Owner describes the holder of a lease.
+type Owner struct {
+	// NodeID identifies the replica. It is "" if a client holds the lease.
+	NodeID string
+	// URL is the MIW_SERVICE_URL of the replica, with its host filled in. It is "" if the replica
+	// has none, or if a client holds the lease.
+	URL string
+	// Token is the fencing token of the lease.
+	Token uint64
+	// Local reports whether the owner is this replica.
+	Local bool
+}
+
+// Owner returns the current owner of a key, for protocols that [App.Route] cannot forward. It asks
+// the leader, and so waits for a quorum until ctx is done. It returns [ErrNoOwner] if the key is
+// free or its lease is revoked. The lease can move at any time, so the receiver of a message must
+// check that its lease is still valid.
+func (a *App) Owner(ctx context.Context, key string) (Owner, error) {
+	err := apphook.AwaitRun(ctx, a.listening)
+	if err == nil {
+		err = a.svc.Cluster.Barrier(ctx)
+	}
+	if err != nil {
+		return Owner{}, fmt.Errorf("find the owner of %q: %w", key, err)
+	}
+	l, s := route.Holder(a.svc.Cluster.View(), key)
+	switch {
+	case s == nil:
+		return Owner{}, fmt.Errorf("find the owner of %q: %w", key, ErrNoOwner)
+	case s.Client:
+		return Owner{Token: l.Token}, nil
+	}
+	return Owner{NodeID: s.NodeID, URL: apphook.Of(a.svc.Node).ServiceURL(s), Token: l.Token, Local: s.InstanceID == a.svc.Cluster.InstanceID()}, nil
+}
