@@ -18,6 +18,7 @@ from ._errors import (
     LeaseHeldError,
     SessionLostError,
     UnavailableError,
+    old_node_error,
 )
 from ._failure import log
 from ._groups import group_path, workload_items, workload_names
@@ -34,6 +35,7 @@ from ._unclaimed import guard
 
 _WAIT_GRACE = 1.5  # how far the requests of an acquire may exceed its timeout
 _CLOSE_GRACE = 1.0  # how long a failed acquire waits for its session to close
+_MAX_LIMIT = 1000
 
 
 class Client:
@@ -71,7 +73,7 @@ class Client:
     @contextmanager
     def lease(
         self, key: str, *, timeout: float | None = None, min_hold: float = 0,
-        stall_timeout: float | None = None,
+        stall_timeout: float | None = None, limit: int = 1,
     ) -> Iterator[Lease]:
         """Hold a lease during a with block. The arguments are as in acquire.
 
@@ -80,7 +82,7 @@ class Client:
         """
         lease = self.acquire(
             key, timeout=timeout, min_hold=min_hold,
-            stall_timeout=stall_timeout)
+            stall_timeout=stall_timeout, limit=limit)
         try:
             yield lease
             if not lease._released and lease._pid == os.getpid():
@@ -94,7 +96,7 @@ class Client:
 
     def acquire(
         self, key: str, *, timeout: float | None = None, min_hold: float = 0,
-        stall_timeout: float | None = None,
+        stall_timeout: float | None = None, limit: int = 1,
     ) -> Lease:
         """Wait for the lease on key. The caller must release it.
 
@@ -108,19 +110,29 @@ class Client:
         With stall_timeout, the work must call Lease.heartbeat that often.
         Otherwise should_stop becomes true, and the release reports a failure
         with the stack of the calling thread. The lease stays held until then.
+
+        With limit, the key admits that many holders, each in its own slot.
         """
         return self._acquire(
-            key, timeout, min_hold, stall_timeout, thread_stack(), self._check)
+            key, timeout, min_hold, stall_timeout, limit, thread_stack(),
+            self._check)
 
     def _acquire(
         self, key: str, timeout: float | None, min_hold: float,
-        stall_timeout: float | None, stack: Stack, check: Callable[[], None],
+        stall_timeout: float | None, limit: int, stack: Stack,
+        check: Callable[[], None],
     ) -> Lease:
         """check can raise ClosedError to end the wait and the renewals."""
         stall_timeout = check_stall_timeout(stall_timeout)
         if not isinstance(key, str):
             raise ConfigError(f"key is {key!r}: it must be a string")
-        body = {"key": key}
+        if type(limit) is not int or not 1 <= limit <= _MAX_LIMIT:
+            raise ConfigError(
+                f"limit is {limit!r}: it must be an integer from 1 to "
+                f"{_MAX_LIMIT}")
+        body: JSON = {"key": key}
+        if limit > 1:
+            body["limit"] = limit
         if check_seconds("min_hold", min_hold):
             body["min_hold"] = format_duration(min_hold)
         if timeout is not None:
@@ -130,20 +142,32 @@ class Client:
             self._config.timeout if timeout == 0 else _WAIT_GRACE)
         transport, turns = self._local()
         ticket, session = object(), self._session(check)
+        slot = (key, 0)
 
         def finish(wait: float, lease: Lease | None = None) -> None:
             try:
+                turns.leave(slot, ticket)  # before it can be granted again
                 session.close(wait, lease)
             finally:
                 turns.leave(key, ticket)
 
+        def take_slot(lease: Lease) -> None:
+            """Wait for a thread that has lost the same slot to release it."""
+            nonlocal slot
+            slot = (key, lease.slot)
+            if not turns.wait(slot, ticket, wait_until, session.check):
+                raise LeaseHeldError(
+                    f"this client has lost {lease.key!r} but not released it")
+
         try:
-            if not turns.wait(key, ticket, wait_until, check):
+            if not turns.wait(key, ticket, wait_until, check, limit):
                 raise LeaseHeldError(
                     f"cannot acquire {key!r}: this client holds it, or is "
                     "acquiring it")
             while not (lease := _acquire_in(
-                    transport, session, body, wait_until, deadline)):
+                    transport, session, body, wait_until, deadline,
+                    take_slot)):
+                turns.leave(slot, ticket)
                 session.close(0)
                 time.sleep(RETRY_AFTER)
                 session = self._session(check)
@@ -156,12 +180,13 @@ class Client:
 
     def try_acquire(
         self, key: str, *, min_hold: float = 0,
-        stall_timeout: float | None = None,
+        stall_timeout: float | None = None, limit: int = 1,
     ) -> Lease | None:
-        """Acquire a key that is free, or return None."""
+        """Acquire a key or slot that is free, or return None."""
         try:
             return self.acquire(
-                key, timeout=0, min_hold=min_hold, stall_timeout=stall_timeout)
+                key, timeout=0, min_hold=min_hold, stall_timeout=stall_timeout,
+                limit=limit)
         except LeaseHeldError:
             return None
 
@@ -268,7 +293,7 @@ class Client:
 
 def _acquire_in(
     transport: Transport, session: Session, body: JSON, wait_until: float,
-    deadline: float,
+    deadline: float, take_slot: Callable[[Lease], None],
 ) -> Lease | None:
     """Open a session and acquire in it. None means: try with another one.
 
@@ -289,6 +314,9 @@ def _acquire_in(
         grant = transport.call(request, deadline, session.check).body
         lease = (
             session.inherit(grant, before) or session.confirm(grant, deadline))
+        if lease and "slot" in grant:
+            lease.slot = grant["slot"]
+            take_slot(lease)
         if lease and not lease.should_stop:
             return lease
         reason = "the grant could not be confirmed"
@@ -297,6 +325,8 @@ def _acquire_in(
     except SessionLostError as e:
         reason = str(e)
     except APIError as e:
+        if e.message.startswith('unknown field "limit"'):
+            raise old_node_error("a limit") from e
         if e.code != "stale_token":  # granted, and ended since
             raise
         reason = str(e)

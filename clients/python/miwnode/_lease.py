@@ -7,6 +7,7 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 
+from ._checkpoints import Checkpoints
 from ._errors import LeaseLostError, StalledError
 from ._time import deadline_after, now
 
@@ -16,10 +17,14 @@ class Lease:
 
     key is the key, and token the fencing token to send with every write.
     workload is the name of the workload if a group granted the lease.
+    With a limit above 1, slot tells the holders apart and key is KEY#SLOT.
+    Otherwise slot is 0.
 
     The properties read the clock, so they are right at once after a pause or
     a suspend. A lease that has become invalid never becomes valid again.
     """
+
+    _checkpoints: Checkpoints  # set by the session
 
     def __init__(
         self, key: str, token: int, workload: str, deadline: float,
@@ -28,6 +33,8 @@ class Lease:
         self.key = key
         self.token = token
         self.workload = workload
+        self.slot = 0
+        self._sequence = 0  # of the last checkpoint that was sent
         self._deadline = deadline
         self._stop_budget = stop_budget
         self._pid = os.getpid()
@@ -86,6 +93,22 @@ class Lease:
         """
         if self._stalled:
             raise StalledError(f"the work on {self.key!r} {self._failure}")
+        self._check_valid()
+
+    def checkpoint(self, value: bytes) -> None:
+        """Store up to 64 KiB durably, for this and later holders of the key.
+
+        It works while the lease is valid, even after should_stop, and then
+        raises LeaseLostError. Success counts as a heartbeat. After an error
+        the value may still be stored, but never replaces that of a later call.
+        """
+        self._checkpoints.write(self, value, lambda: None)
+
+    def last_checkpoint(self) -> bytes | None:
+        """Return the value that a holder of the key stored last, or None."""
+        return self._checkpoints.read(self, lambda: None)
+
+    def _check_valid(self) -> None:
         if not self.valid:
             raise LeaseLostError(
                 f"lost the lease on {self.key!r}: {self._lost}")

@@ -8,6 +8,7 @@ import threading
 from collections.abc import Callable
 from logging import DEBUG, INFO, WARNING
 
+from ._checkpoints import Checkpoints
 from ._errors import (
     APIError,
     ConfigError,
@@ -48,6 +49,7 @@ class Session:
         self.updated = threading.Event()  # set after each keep-alive
         self._transport = transport
         self.threads = transport.threads
+        self._checkpoints = Checkpoints(transport, ttl)
         self._name = name
         self._ttl = ttl
         self.check_client = check_client
@@ -104,11 +106,18 @@ class Session:
         with self._lock:
             if token in self.leases or self._revision >= grant["revision"]:
                 return None
-            lease = Lease(grant["key"], token, "", before, self._stop_budget)
+            lease = self._new_lease(grant, before)
             self.leases = {**self.leases, token: lease}
             self._revision = grant["revision"]
         self._renew_if_behind()
         self.check()
+        return lease
+
+    def _new_lease(self, grant: JSON, deadline: float) -> Lease:
+        lease = Lease(
+            grant["key"], grant["token"], grant.get("workload", ""), deadline,
+            self._stop_budget)
+        lease._checkpoints = self._checkpoints
         return lease
 
     def _renew_if_behind(self) -> None:
@@ -274,9 +283,8 @@ class Session:
                 lease._lose("it was revoked")
         leases = {}
         for token, item in listed.items():
-            leases[token] = lease = self.leases.get(token) or Lease(
-                item["key"], token, item.get("workload", ""), deadline,
-                self._stop_budget)
+            leases[token] = lease = (
+                self.leases.get(token) or self._new_lease(item, deadline))
             if item["state"] not in _RENEWED:
                 lease._lose("it was revoked")
             else:

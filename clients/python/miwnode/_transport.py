@@ -213,7 +213,7 @@ class _Call:
             timeout = attempt.wait + 1 if left else timeout
         mark = "&" if "?" in request.path else "?"
         target = f"{request.path}{mark}timeout={format_duration(timeout)}"
-        data = json.dumps(body).encode()
+        data = b"" if request.method == "GET" else json.dumps(body).encode()
         headers = {"Content-Type": "application/json", **request.headers}
         if attempt.token:
             headers["Authorization"] = f"Bearer {attempt.token}"

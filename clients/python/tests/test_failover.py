@@ -39,6 +39,7 @@ class FailoverTest(TestCase):
             waiter = background(self.client(node, 15).acquire, self.key)
             witness.wait_queued(self.key)
             fault(node)
+            lease.checkpoint(b"after the fault")
             # Only a keep-alive sent after the fault extends it this far.
             end = now() + 13.5
             eventually("it is renewed", lambda: (
@@ -47,6 +48,7 @@ class FailoverTest(TestCase):
             self.assertFalse(waiter.done())
         successor = waiter.result(PATIENCE)
         self.assertGreater(successor.token, lease.token)
+        self.assertEqual(successor.last_checkpoint(), b"after the fault")
 
         # The node finds an abandoned acquire, and must not undo the grant.
         node.restore()

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TypeVar
 
+from .._checkpoints import MAX_CALLS
 from .._client import Client
 from .._errors import ClosedError
 
@@ -25,10 +26,14 @@ class Bridge:
         self._cancelled = False
         self._callbacks: deque[Callable[[], object]] = deque()
         self._waking = False
+        self._calls = asyncio.Semaphore(MAX_CALLS)  # of call_apart
 
     def check(self) -> None:
         """Raise ClosedError if the blocking client should give up."""
         self._client._check()
+        self._check_cancelled()
+
+    def _check_cancelled(self) -> None:
         if self._cancelled or self.loop.is_closed():
             raise ClosedError("the call was cancelled, or its loop closed")
 
@@ -69,6 +74,17 @@ class Bridge:
                     await self.clean_up(lambda: undo(result.result()))
             raise
         return result.result()
+
+    async def call_apart(
+        self, function: Callable[[Callable[[], None]], T],
+    ) -> T:
+        """Like call, but a cancellation does not end the lease or member.
+
+        function gets a check that fails only if this call is cancelled.
+        """
+        async with self._calls:  # so that a waiting call needs no thread
+            own = Bridge(self._client)
+            return await own.call(lambda: function(own._check_cancelled))
 
     async def clean_up(self, function: Callable[[], None]) -> None:
         """Call function to its end, even if cancelled or out of threads."""

@@ -33,7 +33,7 @@ class Client:
 
     def lease(
         self, key: str, *, timeout: float | None = None, min_hold: float = 0,
-        stall_timeout: float | None = None,
+        stall_timeout: float | None = None, limit: int = 1,
     ) -> LeaseBlock:
         """Hold a lease during an async with block.
 
@@ -42,11 +42,11 @@ class Client:
         """
         return LeaseBlock(lambda: self.acquire(
             key, timeout=timeout, min_hold=min_hold,
-            stall_timeout=stall_timeout))
+            stall_timeout=stall_timeout, limit=limit))
 
     async def acquire(
         self, key: str, *, timeout: float | None = None, min_hold: float = 0,
-        stall_timeout: float | None = None,
+        stall_timeout: float | None = None, limit: int = 1,
     ) -> Lease:
         """Wait for the lease on key. A cancelled call leaves no grant.
 
@@ -57,7 +57,7 @@ class Client:
         while True:
             lease = await bridge.call(
                 lambda: self._client._acquire(
-                    key, timeout, min_hold, stall_timeout, stack,
+                    key, timeout, min_hold, stall_timeout, limit, stack,
                     bridge.check),
                 undo=_lease.Lease.release)
             if lease.valid:
@@ -68,12 +68,13 @@ class Client:
 
     async def try_acquire(
         self, key: str, *, min_hold: float = 0,
-        stall_timeout: float | None = None,
+        stall_timeout: float | None = None, limit: int = 1,
     ) -> Lease | None:
-        """Acquire a key that is free, or return None."""
+        """Acquire a key or slot that is free, or return None."""
         try:
             return await self.acquire(
-                key, timeout=0, min_hold=min_hold, stall_timeout=stall_timeout)
+                key, timeout=0, min_hold=min_hold, stall_timeout=stall_timeout,
+                limit=limit)
         except LeaseHeldError:
             return None
 

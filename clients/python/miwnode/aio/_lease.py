@@ -16,12 +16,14 @@ from ._scope import CancelScope, current_task
 
 
 class Lease:
-    """Like miwnode.Lease, but wait and release are coroutines."""
+    """Like miwnode.Lease, but the methods that block are coroutines."""
 
     def __init__(self, lease: _lease.Lease, bridge: Bridge) -> None:
         self.key = lease.key
         self.token = lease.token
         self.workload = lease.workload
+        self.slot = lease.slot
+        self._writing = asyncio.Lock()  # keeps checkpoints in call order
         self._lease = lease
         self._bridge = bridge
         self._stopped = bridge.loop.create_future()
@@ -55,6 +57,22 @@ class Lease:
     def check(self) -> None:
         """Raise LeaseLostError if the lease is invalid or the work stalled."""
         self._lease.check()
+
+    async def checkpoint(self, value: bytes) -> None:
+        """Store up to 64 KiB durably, for this and later holders of the key.
+
+        A cancelled call may still store its value, but never replaces that of
+        a later call.
+        """
+        lease = self._lease
+        async with self._writing:
+            await self._bridge.call_apart(
+                lambda check: lease._checkpoints.write(lease, value, check))
+
+    async def last_checkpoint(self) -> bytes | None:
+        """Return the value that a holder of the key stored last, or None."""
+        return await self._bridge.call_apart(
+            lambda check: self._lease._checkpoints.read(self._lease, check))
 
     async def wait(self, timeout: float | None = None) -> bool:
         """Sleep until should_stop or the timeout, and return should_stop."""
