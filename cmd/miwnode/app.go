@@ -91,7 +91,7 @@ miwnode exec also returns the exit code of its command.`,
 	}
 	group("run", demo.Command(), a.execCommand())
 	group("read", a.statusCommand(), a.membersCommand(), a.instancesCommand(), a.leasesCommand(), a.groupsCommand(), a.workersCommand("workers", "  miwnode workers"), a.schedulesCommand(), a.jobsCommand(), a.historyCommand(), a.eventsCommand(), a.whyCommand(), a.planCommand())
-	group("operate", a.workerCommand(), a.drainCommand(), a.undrainCommand(), a.cordonCommand(), a.uncordonCommand(), a.moveCommand(), a.pinCommand(), a.unpinCommand(), a.pauseCommand(), a.resumeCommand(), a.triggerCommand(), a.forgetCommand(), a.revokeCommand(), a.stepDownCommand())
+	group("operate", a.workerCommand(), a.drainCommand(), a.undrainCommand(), a.cordonCommand(), a.uncordonCommand(), a.moveCommand(), a.pinCommand(), a.unpinCommand(), a.pauseCommand(), a.resumeCommand(), a.triggerCommand(), a.forgetCommand(), a.revokeCommand(), a.checkpointCommand(), a.stepDownCommand())
 	group("read", a.healthCommand(), a.uiCommand())
 	group("operate", a.leaveCommand(), a.rejoinCommand(), a.backupCommand(), a.restoreCommand(), a.recoverCommand(), a.inspectCommand())
 	group("prove", bench.Command(), a.tortureCommand())
@@ -117,6 +117,14 @@ var clientGroups = map[string]struct{}{"read": {}, "operate": {}}
 func isChange(cmd *cobra.Command) bool {
 	operates := cmd.GroupID == "operate" || cmd.HasParent() && cmd.Parent().GroupID != ""
 	return operates && cmd.Flag("consistency") == nil
+}
+
+// subcommandOnly refuses the arguments of a command that only has subcommands.
+func subcommandOnly(cmd *cobra.Command, args []string) error {
+	if len(args) > 0 {
+		return cmdutil.UnknownCommand(cmd, args[0])
+	}
+	return nil
 }
 
 // hideClientFlags hides the global flags from the help of a command that calls no node.
@@ -190,6 +198,11 @@ func (a *app) client(cmd *cobra.Command) (*api.Client, error) {
 	if err := a.applyEnv(cmd); err != nil {
 		return nil, err
 	}
+	return a.connect(cmd)
+}
+
+// connect is client for a caller that has called applyEnv.
+func (a *app) connect(cmd *cobra.Command) (*api.Client, error) {
 	a.changes = isChange(cmd)
 	cfg := api.ClientConfig{Addr: a.addr, TLSCA: a.tlsCA}
 	if cfg.Addr == "" {

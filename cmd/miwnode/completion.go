@@ -22,6 +22,17 @@ func (a *app) completeKeys(cmd *cobra.Command, args []string, word string) ([]st
 	return keys, cobra.ShellCompDirectiveNoFileComp
 }
 
+// completeCheckpoints completes the keys that have a checkpoint.
+func (a *app) completeCheckpoints(cmd *cobra.Command, args []string, word string) (keys []string, _ cobra.ShellCompDirective) {
+	var page api.Checkpoints
+	if a.completionCall(cmd, args, api.Request{Method: "GET", Path: checkpointsPath, Query: url.Values{"prefix": {word}}}, &page) {
+		for _, c := range page.Checkpoints {
+			keys = append(keys, c.Key)
+		}
+	}
+	return keys, cobra.ShellCompDirectiveNoFileComp
+}
+
 // completeNodes completes the IDs of cluster members.
 func (a *app) completeNodes(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	var page api.Members

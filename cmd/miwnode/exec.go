@@ -20,6 +20,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/slotkey"
 	"github.com/miwnode/miwnode/internal/stall"
 	"github.com/miwnode/miwnode/node"
 )
@@ -55,6 +56,14 @@ starts on several hosts runs only once, however short it is.
 With --stall-timeout, the command must touch the file in MIW_HEARTBEAT_FILE at least
 that often. Otherwise it is stopped, and the lease is released as failed.
 
+With --once, the command runs until it has succeeded once in the cluster. If the key is
+marked as done, exec runs nothing and exits with 0. Otherwise it marks the key after
+the command has exited with 0 without being interrupted. A crash before that lets the
+command run again, and so does miwnode checkpoint delete KEY.
+
+With --limit N, up to N commands hold the key at a time, in the order of their arrival.
+Each has a slot from 0 to N-1 in MIW_SLOT, and its own lease on the key KEY#SLOT.
+
 The exit code is that of the command, or one of these:
 
   69     no node or no quorum was available during all of --wait, or the socket
@@ -68,6 +77,8 @@ The exit code is that of the command, or one of these:
   miwnode exec --key nightly --wait 10s -- ./report.sh    # give up after 10s (exit code 124)
   miwnode exec --key nightly --wait 0s -- ./report.sh     # run only if the key is free now
   miwnode exec --key nightly --wait 0s --min-hold 5m -- ./report.sh    # and not again for 5m
+  miwnode exec --key schema-v2 --once -- ./migrate.sh     # skip it once it has succeeded
+  miwnode exec --key export --limit 3 -- ./export.sh      # at most three at a time
   miwnode exec --key migrate --ttl 30s -- sh -c 'echo "token $MIW_TOKEN"; ./migrate'`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
@@ -98,6 +109,14 @@ The exit code is that of the command, or one of these:
 			if err := stall.Check(e.stallTimeout); err != nil {
 				return cmdutil.UsageError(cmd, "--stall-timeout is %v: %v", e.stallTimeout, err)
 			}
+			switch {
+			case e.slots > slotkey.MaxLimit:
+				return cmdutil.UsageError(cmd, "--limit is %d: it must be between 1 and %d", e.slots, slotkey.MaxLimit)
+			case e.once && e.slots != 0:
+				return cmdutil.UsageError(cmd, "--once and --limit exclude each other: work that runs once has one holder")
+			case e.once && e.minHold != 0:
+				return cmdutil.UsageError(cmd, "--once and --min-hold exclude each other: --once already prevents a second run")
+			}
 			c, err := a.client(cmd)
 			if err != nil {
 				return err
@@ -118,6 +137,8 @@ The exit code is that of the command, or one of these:
 	cmd.Flags().DurationVar(&e.linger, "linger", 10*time.Second, "maximum time for processes that the command leaves running to finish")
 	cmd.Flags().DurationVar(&e.minHold, "min-hold", 0, "keep the key unavailable until this long after the grant, even if the command ends sooner")
 	cmd.Flags().DurationVar(&e.stallTimeout, "stall-timeout", 0, "stop the command if it does not touch $MIW_HEARTBEAT_FILE for this long (default: no limit)")
+	cmd.Flags().BoolVar(&e.once, "once", false, "run the command only if it has not yet succeeded under this key")
+	cmd.Flags().Var(&e.slots, "limit", "number of commands that may hold the key at a time, up to 1000 (default: 1)")
 	return cmd
 }
 
@@ -131,12 +152,15 @@ type execution struct {
 	ttl     time.Duration
 	linger  time.Duration
 	minHold time.Duration
+	once    bool
+	slots   positiveInt // --limit, or 0
 	argv    []string
 
 	stallTimeout time.Duration
 	stalls       *cmdutil.StallWatch
 
-	sawInterrupt bool // this process or the command got SIGINT
+	sawInterrupt bool      // this process or the command got SIGINT
+	lastSignal   os.Signal // that was forwarded to the command, or nil
 }
 
 // run acquires the lease and runs the command under it.
@@ -168,12 +192,21 @@ func (e *execution) run(ctx context.Context) error {
 	acquireCtx, cancel := signals.Interruptible(ctx)
 	s, lease, err := w.acquire(acquireCtx)
 	cancel()
+	if errors.Is(err, errAlreadyDone) {
+		e.report("%q is already done; to run it again, use miwnode checkpoint delete", e.key)
+		return nil
+	}
 	if err != nil {
 		return err
 	}
 	defer closeSession(s, lease, e.a.timeout)
 	signals.NotifyIgnored() // the command may handle them
 	return e.supervise(ctx, g, s, lease, signals)
+}
+
+// report prints one line on standard error. It gives up if nobody reads it.
+func (e *execution) report(format string, args ...any) {
+	asynclog.Within(cmdutil.StderrTimeout, func() { _ = cmdutil.PrintLine(e.a.stderr, "miwnode exec: "+format, args...) })
 }
 
 func (e *execution) lookupError(err error) error {
@@ -201,11 +234,10 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *client.Ses
 	if err := g.Feed(e.feed(s, lease)); err != nil {
 		return err
 	}
-	env := []string{"MIW_KEY=" + e.key, fmt.Sprintf("MIW_TOKEN=%d", lease.Token()), "MIW_ADDR=" + absoluteAddr(e.client.Addr())}
 	p, err := g.Spawn(ctx, guard.Spec{
-		Argv: e.argv, Env: slices.Concat(os.Environ(), env, e.stalls.Env()),
+		Argv: e.argv, Env: slices.Concat(os.Environ(), e.env(lease), e.stalls.Env()),
 		Stdin: asFile(e.a.stdin), Stdout: asFile(e.a.stdout), Stderr: asFile(e.a.stderr),
-		Key: e.key, Token: lease.Token(),
+		Key: lease.Key(), Token: lease.Token(),
 		Linger: e.linger, LingerAfterTerm: max(e.linger, node.DefaultDrainTimeout),
 	})
 	if err != nil {
@@ -222,9 +254,7 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *client.Ses
 	}
 	e.sawInterrupt = e.sawInterrupt || status.Signal == syscall.SIGINT
 	if left := p.StoppedDescendants(); len(left) > 0 {
-		asynclog.Within(cmdutil.StderrTimeout, func() {
-			cmdutil.PrintLine(e.a.stderr, "miwnode exec: stopped processes that the command left running (see --linger): %s", strings.Join(left, ", "))
-		})
+		e.report("stopped processes that the command left running (see --linger): %s", strings.Join(left, ", "))
 	}
 	if err := e.stalls.Err(); err != nil {
 		return e.releaseStalled(ctx, s, lease, err)
@@ -236,7 +266,7 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *client.Ses
 		lost = errors.New("the guard process died")
 	}
 	if lost != nil {
-		return cmdutil.WithExitCode(cmdutil.ExitLeaseLost, fmt.Errorf("lost the lease on %q: %w; the command was stopped", e.key, lost))
+		return cmdutil.WithExitCode(cmdutil.ExitLeaseLost, fmt.Errorf("lost the lease on %q: %w; the command was stopped", lease.Key(), lost))
 	}
 	if code := status.ExitCode(); code != 0 {
 		return cmdutil.WithExitCode(code, nil)
@@ -244,7 +274,29 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *client.Ses
 	if e.sawInterrupt && len(p.StoppedDescendants()) > 0 {
 		return cmdutil.WithExitCode(cmdutil.ExitSignal+int(syscall.SIGINT), nil)
 	}
+	if e.once {
+		return e.markDone(ctx, p, lease, signals.C)
+	}
 	return nil
+}
+
+// env returns the variables by which the command finds its lease and the node.
+func (e *execution) env(lease *client.Lease) []string {
+	env := []string{"MIW_KEY=" + lease.Key(), fmt.Sprintf("MIW_TOKEN=%d", lease.Token()), "MIW_ADDR=" + absoluteAddr(e.client.Addr())}
+	if e.slots != 0 {
+		env = append(env, fmt.Sprintf("MIW_SLOT=%d", lease.Slot()))
+	}
+	if !isURL(e.client.Addr()) {
+		return env
+	}
+	// The command could open these files anyway. What came through a pipe or standard input is
+	// meant for exec alone.
+	for name, path := range map[string]string{"MIW_API_TOKEN_FILE": e.a.tokenFile, "MIW_TLS_CA": e.a.tlsCA} {
+		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && path != "/dev/stdin" && !strings.HasPrefix(path, "/dev/fd/") {
+			env = append(env, name+"="+absoluteAddr(path))
+		}
+	}
+	return env
 }
 
 // watch extends the guard's deadlines and forwards signals until the command exits. If the
@@ -261,7 +313,7 @@ func (e *execution) watch(g *guard.Guard, p *guard.Process, s *client.Session, l
 			return lost
 		case <-renewed:
 		case sig := <-signals.C:
-			e.sawInterrupt = e.sawInterrupt || sig == os.Interrupt
+			e.sawInterrupt, e.lastSignal = e.sawInterrupt || sig == os.Interrupt, sig
 			_ = p.Signal(sig.(syscall.Signal)) // fails only if the command has exited
 		case <-draining:
 			if draining = nil; lease.Context().Err() == nil {

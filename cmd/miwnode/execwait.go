@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,7 +19,6 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/apiclient"
-	"github.com/miwnode/miwnode/internal/asynclog"
 	"github.com/miwnode/miwnode/internal/errdetail"
 	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node"
@@ -118,14 +118,18 @@ func (w *leaseWaiter) acquire(ctx context.Context) (*client.Session, *client.Lea
 // try opens one session and waits for the lease in it.
 func (w *leaseWaiter) try(ctx context.Context) (*client.Session, *client.Lease, error) {
 	s, err := w.open(ctx)
-	w.recordResult(err)
 	if err != nil {
 		return nil, nil, err
 	}
 	lease, err := w.queue(ctx, s)
+	if err == nil {
+		err = w.checkNotDone(ctx) // the previous holder may have succeeded
+	}
 	switch {
 	case errors.Is(err, client.ErrRevoked):
 		err = cmdutil.WithExitCode(cmdutil.ExitLeaseLost, fmt.Errorf("lost the lease on %q before the command started: %w", w.e.key, errRevoked))
+	case errors.Is(err, errors.ErrUnsupported) && w.e.slots > 1:
+		err = fmt.Errorf("--limit: %w", err)
 	case errors.Is(err, errors.ErrUnsupported):
 		err = fmt.Errorf("--min-hold: %w", err)
 	case err == nil && syncutil.IsClosed(lease.Draining()) && lease.Valid():
@@ -144,8 +148,13 @@ func (w *leaseWaiter) open(ctx context.Context) (*client.Session, error) {
 		ctx, cancel = context.WithDeadlineCause(ctx, w.began.Add(openWithin(w.e.wait)), errWaitExpired)
 		defer cancel()
 	}
+	if err := w.checkNotDone(ctx); err != nil {
+		return nil, err
+	}
 	s, err := w.leases.OpenSession(ctx)
-	return s, nodeError(err)
+	err = nodeError(err)
+	w.recordResult(err)
+	return s, err
 }
 
 // queue waits for the lease, and meanwhile reports its holder.
@@ -157,6 +166,9 @@ func (w *leaseWaiter) queue(ctx context.Context, s *client.Session) (*client.Lea
 	wg.Go(func() { w.reportHolder(ctx, w.e.sessionName()) })
 
 	options := []client.AcquireOption{client.WithMinHold(w.e.minHold)}
+	if w.e.slots > 1 {
+		options = append(options, client.Limit(int(w.e.slots)))
+	}
 	if w.e.limited {
 		options = append(options, client.WaitAtMost(w.remaining()))
 	}
@@ -247,10 +259,7 @@ func (w *leaseWaiter) recordResult(err error) {
 }
 
 func (w *leaseWaiter) report(format string, args ...any) {
-	why := fmt.Sprintf(format, args...)
-	asynclog.Within(cmdutil.StderrTimeout, func() {
-		_ = cmdutil.PrintLine(w.e.a.stderr, "miwnode exec: waiting for %q: %s", w.e.key, why)
-	})
+	w.e.report("waiting for %q: %s", w.e.key, fmt.Sprintf(format, args...))
 }
 
 // reportHolder prints the holder of the lease if the wait lasts longer than quietWait.
@@ -285,21 +294,41 @@ func (w *leaseWaiter) describeHolder(ctx context.Context, own string) string {
 	if len(page.Leases) == 0 {
 		return w.describeGrantBar(ctx)
 	}
-	text := ""
-	switch l := page.Leases[0]; {
-	case l.Holder == nil && l.MinHold > 0:
-		text = fmt.Sprintf("it was granted %s ago (token %d) with a minimum hold of %v", age(l.AcquiredAt), l.Token, l.MinHold)
-	case l.Holder == nil:
-		text = fmt.Sprintf("it is barred (token %d): the previous holder may still be running", l.Token)
-	case l.Holder.Name == own:
+	if own != "" && slices.ContainsFunc(page.Leases, func(l api.Lease) bool { return l.Holder != nil && l.Holder.Name == own }) {
 		return ""
-	default:
-		text = fmt.Sprintf("%s holds it (token %d, acquired %s ago through node %s)", holderName(l.Holder), l.Token, age(l.AcquiredAt), l.Holder.NodeID)
+	}
+	text := describeLease(page.Leases[0])
+	if page.Leases[0].Limit > 0 {
+		text = describeSlots(page.Leases, max(1, int(w.e.slots)))
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.holder = text
 	return text
+}
+
+func describeLease(l api.Lease) string {
+	switch {
+	case l.Holder == nil && l.MinHold > 0:
+		return fmt.Sprintf("it was granted %s ago (token %d) with a minimum hold of %v", age(l.AcquiredAt), l.Token, l.MinHold)
+	case l.Holder == nil:
+		return fmt.Sprintf("it is barred (token %d): the previous holder may still be running", l.Token)
+	}
+	return fmt.Sprintf("%s holds it (token %d, acquired %s ago through node %s)", holderName(l.Holder), l.Token, age(l.AcquiredAt), l.Holder.NodeID)
+}
+
+// describeSlots explains why the slots that are in use keep out a caller with the given limit.
+func describeSlots(slots []api.Lease, limit int) string {
+	allowed, why := limit, ""
+	for _, l := range slots {
+		if l.Limit < allowed {
+			allowed, why = l.Limit, ", which a holder has set"
+		}
+	}
+	if len(slots) < allowed {
+		why = ", but an earlier waiter has a lower one"
+	}
+	return fmt.Sprintf("slots in use: %d, with a limit of %d%s; slot %q: %s", len(slots), allowed, why, slots[0].Key, describeLease(slots[0]))
 }
 
 // describeGrantBar explains why grants are barred. It returns "" if they are not.

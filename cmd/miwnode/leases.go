@@ -21,7 +21,7 @@ func (a *app) leasesCommand() *cobra.Command {
 		path: "/v1/leases",
 		flags: func(cmd *cobra.Command) {
 			page.flags(cmd)
-			cmd.Flags().StringVar(&key, "key", "", "show only this key")
+			cmd.Flags().StringVar(&key, "key", "", "show only this key, or its slots")
 			cmd.Flags().StringVar(&prefix, "prefix", "", "show only keys with this prefix")
 			a.completeFlag(cmd, "key", a.completeKeys)
 		},
@@ -51,8 +51,12 @@ func (a *app) leasesCommand() *cobra.Command {
 				return a.printLine("No leases are held. Try: miwnode exec%s --key demo -- sleep 60", a.targetFlags())
 			}
 			columns := []string{"KEY", "TOKEN", "STATE", "HOLDER", "WHO", "NODE", "SINCE", "TTL", "WAITERS", "TO"}
-			if slices.ContainsFunc(resp.Leases, func(l api.Lease) bool { return l.MinHold > 0 }) {
+			holds := slices.ContainsFunc(resp.Leases, func(l api.Lease) bool { return l.MinHold > 0 })
+			if holds {
 				columns = append(columns, "MIN-HOLD")
+			}
+			if slices.ContainsFunc(resp.Leases, func(l api.Lease) bool { return l.Limit > 0 }) {
+				columns = append(columns, "LIMIT")
 			}
 			t := newTable(a.stdout, columns...)
 			for _, l := range sortedByName(resp.Leases, func(l api.Lease) string { return l.Key }) {
@@ -60,7 +64,11 @@ func (a *app) leasesCommand() *cobra.Command {
 				if l.Holder != nil {
 					name, who, node = holderName(l.Holder), whoOf(l), l.Holder.NodeID
 				}
-				cells := []any{l.Key, l.Token, l.State, name, who, node, age(l.AcquiredAt), l.TTL, l.Waiters, shortID(l.Successor), l.MinHold}
+				cells := []any{l.Key, l.Token, l.State, name, who, node, age(l.AcquiredAt), l.TTL, l.Waiters, shortID(l.Successor)}
+				if holds {
+					cells = append(cells, l.MinHold)
+				}
+				cells = append(cells, max(l.Limit, 1))
 				t.row(cells[:len(columns)]...)
 			}
 			if err := t.flush(); err != nil {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -25,6 +26,9 @@ stuck.
 
 If the grant has already ended and its minimum hold still bars the key, revoke ends
 the hold.
+
+If the key has several holders, as under exec --limit, name one by its slot, KEY#SLOT,
+or by --token.
 
 Only the current grant is revoked. A later grant of the same key is never affected.`,
 		Example: `  miwnode revoke mailer --reason "stuck since noon"
@@ -48,6 +52,13 @@ Only the current grant is revoked. A later grant of the same key is never affect
 			q := url.Values{"key": {req.Key}, "consistency": {"linearizable"}}
 			if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/leases", Query: q}, &page); err != nil {
 				return err
+			}
+			if len(page.Leases) > 0 && page.Leases[0].Key != req.Key { // its slots
+				i := slices.IndexFunc(page.Leases, func(l api.Lease) bool { return l.Token == req.Token })
+				if i < 0 {
+					return fmt.Errorf("%q is held in slots: name one, such as %q, or give its token with --token; miwnode leases --key lists them", req.Key, page.Leases[0].Key)
+				}
+				req.Key, page.Leases = page.Leases[i].Key, page.Leases[i:i+1]
 			}
 			if req.Token == 0 {
 				if len(page.Leases) == 0 {

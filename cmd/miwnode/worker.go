@@ -37,12 +37,7 @@ in effect after the worker is stopped.`,
   miwnode worker reload mailer --source ./mailer2.sh
   miwnode worker stop mailer
   miwnode worker delete mailer`,
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return cmdutil.UnknownCommand(cmd, args[0])
-			}
-			return nil
-		},
+		Args: subcommandOnly,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(

@@ -1,0 +1,93 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"time"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/syncutil"
+)
+
+const (
+	checkpointsPath = "/v1/checkpoints"
+	// checkpointRetry is the pause before a request is repeated during an outage.
+	checkpointRetry = 100 * time.Millisecond
+)
+
+var errNoCheckpoints = errors.New("checkpoints need state version 11: upgrade every node of the cluster")
+
+// checkpointStore reads and writes the checkpoint of one key.
+type checkpointStore struct {
+	a          *app
+	client     *api.Client
+	key        string
+	retryUntil time.Time // until then, a request is repeated during an outage
+}
+
+// read returns the current checkpoint, which is zero if there is none, and the revision of the
+// cluster.
+func (s checkpointStore) read(ctx context.Context) (_ api.Checkpoint, revision uint64, _ error) {
+	var page api.Checkpoints
+	query := url.Values{"key": {s.key}, "consistency": {"linearizable"}}
+	if err := s.send(ctx, api.Request{Method: "GET", Path: checkpointsPath, Query: query}, &page); err != nil || len(page.Checkpoints) == 0 {
+		return api.Checkpoint{}, page.Revision, err
+	}
+	return page.Checkpoints[0], page.Revision, nil
+}
+
+// write stores value under the grant with the given token, within --timeout.
+func (s checkpointStore) write(ctx context.Context, token uint64, value []byte) error {
+	s.retryUntil = time.Now().Add(s.a.timeout)
+	for {
+		stored, sequence, err := s.read(ctx)
+		if err != nil {
+			return err
+		}
+		// An earlier process may have a write in flight. Its sequence came from a revision that is not
+		// above this one, so it cannot replace this write.
+		if stored.Token == token {
+			sequence = max(sequence, stored.Sequence)
+		}
+		err = s.put(ctx, api.CheckpointRequest{Key: s.key, Token: token, Sequence: sequence + 1, Value: value})
+		if !errors.Is(err, fsm.ErrETagMismatch) {
+			return err
+		}
+		if !time.Now().Before(s.retryUntil) {
+			return fmt.Errorf("other processes kept writing the checkpoint of %q for %v: let them take turns, or increase --timeout", s.key, s.a.timeout)
+		}
+	}
+}
+
+func (s checkpointStore) put(ctx context.Context, body api.CheckpointRequest) error {
+	err := s.send(ctx, api.Request{Method: "PUT", Path: checkpointsPath, Body: body}, nil)
+	if errors.Is(err, fsm.ErrStaleToken) {
+		return cmdutil.WithExitCode(cmdutil.ExitLeaseLost, fmt.Errorf("lost the lease on %q: %w", s.key, err))
+	}
+	return err
+}
+
+// send sends a request that is safe to repeat, and so needs no idempotency key.
+func (s checkpointStore) send(ctx context.Context, req api.Request, out any) error {
+	timeout := s.a.timeout
+	for {
+		_, err := s.a.send(ctx, s.client, req, timeout, out)
+		timeout = min(timeout, time.Until(s.retryUntil)-checkpointRetry)
+		if err == nil || !isTransient(err) || timeout < checkpointRetry || syncutil.Sleep(ctx, checkpointRetry) != nil {
+			return checkpointError(err)
+		}
+	}
+}
+
+// checkpointError replaces the errors with which an old node or a mixed cluster refuses to read or
+// write checkpoints.
+func checkpointError(err error) error {
+	if code := fsm.CodeOf(err); code == fsm.CodeNotFound || code == fsm.CodeWrongState {
+		return errNoCheckpoints
+	}
+	return err
+}

@@ -1,0 +1,54 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"syscall"
+	"time"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/client"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/guard"
+)
+
+// errAlreadyDone ends the wait of exec --once.
+var errAlreadyDone = errors.New("already done")
+
+// checkNotDone returns errAlreadyDone if exec has --once and the key is marked as done.
+func (w *leaseWaiter) checkNotDone(ctx context.Context) error {
+	if !w.e.once {
+		return nil
+	}
+	stored, _, err := checkpointStore{a: w.e.a, client: w.e.client, key: w.e.key}.read(ctx)
+	switch w.recordResult(err); {
+	case errors.Is(err, errNoCheckpoints):
+		return fmt.Errorf("--once: %w", err)
+	case stored.Done:
+		return errAlreadyDone
+	}
+	return err
+}
+
+// markDone marks the key as done after the command has exited with code 0, unless it was
+// interrupted: a command that is asked to stop may well exit with 0.
+func (e *execution) markDone(ctx context.Context, p *guard.Process, lease *client.Lease, pending <-chan os.Signal) error {
+	select {
+	case e.lastSignal = <-pending: // the command may have got it too, as from systemd
+	default:
+	}
+	if sig, ok := e.lastSignal.(syscall.Signal); ok {
+		return cmdutil.WithExitCode(cmdutil.ExitSignal+int(sig), fmt.Errorf("%q is not marked as done, because the command exited after signal %d (%v)", e.key, int(sig), sig))
+	}
+	if len(p.StoppedDescendants()) > 0 {
+		return fmt.Errorf("%q is not marked as done, because processes of the command had to be stopped: let it wait for them, or increase --linger", e.key)
+	}
+	// The lease can survive an outage of up to its TTL.
+	store := checkpointStore{a: e.a, client: e.client, key: e.key, retryUntil: time.Now().Add(e.ttl)}
+	if err := store.put(ctx, api.CheckpointRequest{Key: e.key, Token: lease.Token(), Done: true}); err != nil {
+		return cmdutil.WithExitCode(exitCodeOf(err), fmt.Errorf("the command succeeded, but may run again because marking it as done failed: %s", errorText(err)))
+	}
+	return nil
+}
