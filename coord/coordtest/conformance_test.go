@@ -414,6 +414,22 @@ func TestConformanceUnclaimedGrants(t *testing.T) {
 		second()
 		e.after(time.Second, "key free", e.free("k"))
 	})
+	conform(t, "a slot is kept by a claim on its key, or by its run", func(e *env) {
+		slot := func(holder string) *fsm.Result {
+			return e.submit(e.a, &fsm.Acquire{Key: "k", SessionId: e.session, Holder: holder, Limit: 3})
+		}
+		drop := e.a.Claim("k", "claimed")
+		slot("claimed")
+		run := e.begin("k#1", slot("running").Token)
+		slot("unclaimed")
+		e.after(time.Second, "slot 2 free", e.free("k#2"))
+		e.never(2*time.Second, "slot 0 free", e.free("k#0"))
+		drop()
+		e.after(time.Second, "slot 0 free", e.free("k#0"))
+		equal(e, "slot 1 free", e.free("k#1")(), false)
+		e.a.Returned(run)
+		e.after(time.Second, "slot 1 free", e.free("k#1"))
+	})
 	conform(t, "a late claim keeps the grant", func(e *env) {
 		e.acquire("k")
 		time.Sleep(500 * time.Millisecond)

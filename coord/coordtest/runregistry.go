@@ -11,6 +11,7 @@ import (
 // unclaimedFor is how long a grant may stay unclaimed before it is released.
 const unclaimedFor = time.Second
 
+// claimKey has the key that the holder asked for, which for a slot is not that of its lease.
 type claimKey struct{ key, holder string }
 
 // runRegistry holds the claims and runs of one process.
@@ -58,7 +59,7 @@ func (i *Instance) onApplied(out *fsm.Outcome) {
 	for _, e := range out.Events {
 		if e.Type == fsm.EventLeaseGranted && e.Who.InstanceID == i.InstanceID() {
 			if l, ok := i.machine.View().Lease(e.Key); ok {
-				i.releaseUnclaimedLocked(claimKey{l.Key, l.Holder})
+				i.releaseUnclaimedLocked(claimKey{l.RequestedKey(), l.Holder})
 			}
 		}
 	}
@@ -70,11 +71,20 @@ func (i *Instance) releaseUnclaimed(k claimKey) {
 	i.releaseUnclaimedLocked(k)
 }
 
-// releaseUnclaimedLocked releases the grant to k, if there is one and it is still unclaimed
-// after a second. World.mu is held.
+// releaseUnclaimedLocked releases the grants to k, of the key or of its slots, that are still
+// unclaimed after a second. World.mu is held.
 func (i *Instance) releaseUnclaimedLocked(k claimKey) {
-	granted, there := i.machine.View().Lease(k.key)
-	if !there || granted.Holder != k.holder || granted.Who.InstanceID != i.InstanceID() || i.runs.claimed(k, granted.Token) || i.w.closed || i.life.Err() != nil {
+	v := i.machine.View()
+	if l, ok := v.Lease(k.key); ok {
+		i.releaseLater(k, l)
+	}
+	for l := range v.Slots(k.key) {
+		i.releaseLater(k, l)
+	}
+}
+
+func (i *Instance) releaseLater(k claimKey, granted *fsm.Lease) {
+	if granted.Holder != k.holder || granted.Who.InstanceID != i.InstanceID() || i.runs.claimed(granted) || i.w.closed || i.life.Err() != nil {
 		return
 	}
 	var t *time.Timer
@@ -82,8 +92,8 @@ func (i *Instance) releaseUnclaimedLocked(k claimKey) {
 		i.w.mu.Lock()
 		delete(i.w.timers, t)
 		i.w.mu.Unlock()
-		l, there := i.View().Lease(k.key)
-		if i.runs.claimed(k, granted.Token) || !there || l.Token != granted.Token || l.State == fsm.Barred {
+		l, there := i.View().Lease(granted.Key)
+		if i.runs.claimed(granted) || !there || l.Token != granted.Token || l.State == fsm.Barred {
 			return
 		}
 		ctx, cancel := context.WithTimeout(i.life, i.w.timing.Renew)
@@ -96,11 +106,11 @@ func (i *Instance) releaseUnclaimedLocked(k claimKey) {
 }
 
 // claimed reports whether a grant has a claim or an outstanding run.
-func (s *runRegistry) claimed(k claimKey, token uint64) bool {
+func (s *runRegistry) claimed(l *fsm.Lease) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r := s.runs[s.busy[k.key]]
-	return s.claims[k] > 0 || r != nil && r.Token == token
+	r := s.runs[s.busy[l.Key]]
+	return s.claims[claimKey{l.RequestedKey(), l.Holder}] > 0 || r != nil && r.Token == l.Token
 }
 
 // Begin waits until the key has no outstanding run in this process, then registers one.
@@ -166,7 +176,7 @@ func (i *Instance) Returned(run uint64) {
 	s.notify()
 	s.mu.Unlock()
 	if l, ok := i.View().Lease(r.Key); ok && l.Token == r.Token {
-		i.releaseUnclaimed(claimKey{l.Key, l.Holder})
+		i.releaseUnclaimed(claimKey{l.RequestedKey(), l.Holder})
 	}
 }
 
