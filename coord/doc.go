@@ -42,6 +42,16 @@
 // lease can pass on. M allows for clocks that run at different rates. A network
 // or cluster fault does not stop work before the first of these deadlines.
 //
+// # Checkpoints and limits
+//
+// [Lease.Checkpoint] stores up to 64 KiB under the lease's key, and the next holder
+// reads it with [Lease.LastCheckpoint]. A former holder cannot write, and a delayed
+// write never replaces a newer one.
+//
+// With [Limit], a key admits several holders, first come, first served. Each has a
+// slot ([Lease.Slot]), which is a lease on the key KEY#SLOT with its own token and
+// checkpoint. The guarantees below then apply to each slot.
+//
 // # Hung work
 //
 // With a StallTimeout, a run must call [Lease.Heartbeat] at least that often.

@@ -1,7 +1,7 @@
 // Package fsm implements the replicated state machine of miwnode. The state holds
 // sessions, instances, leases and their queues, groups and their workloads, workers,
-// job executions, cached results and the event history. The package is pure: it uses
-// no clock, no I/O and no goroutines. [Machine] adapts it to hashicorp/raft.
+// checkpoints, job executions, cached results and the event history. The package is pure:
+// it uses no clock, no I/O and no goroutines. [Machine] adapts it to hashicorp/raft.
 //
 // # Overview
 //
@@ -19,6 +19,10 @@
 //   - A refused command changes nothing. Its Result has a stable [Code].
 //   - A key has at most one holder. The entry that ends a grant also makes the next
 //     one, unless no waiter may have the key, or a lock delay or a minimum hold bars it.
+//   - An acquire with a limit gets a lease on a slot, KEY#SLOT. A key never has more
+//     slots in use than the limit of any of their holders.
+//   - Only the current, unrevoked grant of a key writes its [Checkpoint], and a write
+//     never replaces a later one of the same grant.
 //   - Tokens increase over all grants of all keys and stay below 2^53. Release,
 //     transfer and revoke name the token, never just the key.
 //   - A group grants a workload only while it is wanted and not paused, and only to a
@@ -32,7 +36,7 @@
 //   - A command with a sequence number is applied once, however often it is proposed.
 //     A duplicate gets the first result, checked against the current state.
 //   - Every transition emits one event, in the entry that made it. A reader can detect
-//     that it has missed events.
+//     that it has missed events. Checkpoints emit none.
 //   - An entry that this binary does not understand halts the Machine. The replica is
 //     left unchanged and no later entry is applied.
 //   - Session IDs are secrets. They never appear in events, history or errors.
