@@ -61,7 +61,7 @@ race: ## the short tests under the race detector
 	$(RACE) -short ./node $(filter-out %/fsm,$(UNIT))
 	$(RACE) -short -run Machine ./fsm
 
-sim: ## simulated clusters: 540 seeds, 60 under the race detector; planted bugs; the model; a million leases
+sim: ## simulated clusters: 560 seeds, 62 under the race detector; planted bugs; the model; a million leases
 	$(GO) test -timeout 30m -skip '^TestProcess' ./jepsen/...
 	$(RACE) -skip '^TestProcess' ./jepsen
 	$(GO) test -run '^($(SIMS))' $(filter-out ./jepsen/%,$(call having,$(SIMS)))
@@ -107,7 +107,7 @@ soak: export MIW_SOAK = 1
 soak: ## every test with activity floors and real-time limits, then many seeds: make soak SEEDS=100000
 	$(GO) test -timeout 2h -count=1 -p 1 ./...
 	cd deploy && $(GO) test -count=1 -timeout 30m .
-	$(GO) test ./jepsen -run '^TestSim(Group|Catalog|Members|Deploy|Hang|Client)?$$' -count=1 -timeout 24h -seeds $$((($(SEEDS) + 4) / 5))
+	$(GO) test ./jepsen -run '^TestSim(Group|Catalog|Members|Deploy|Hang|Client|App)?$$' -count=1 -timeout 24h -seeds $$((($(SEEDS) + 4) / 5))
 	$(GO) test ./jepsen -run '^TestSimLifecycle$$' -count=1 -timeout 24h -seeds $$((($(SEEDS) + 4) / 5))
 	$(GO) test ./internal/schedule -run '^TestSim$$' -count=1 -timeout 24h -seeds $$((($(SEEDS) + 9) / 10))
 
