@@ -204,10 +204,10 @@ func (p *process) take(key string, options ...AcquireOption) *Lease {
 }
 
 // takeLater starts to wait for key.
-func (p *process) takeLater(key string) <-chan *Lease {
+func (p *process) takeLater(key string, options ...AcquireOption) <-chan *Lease {
 	got := make(chan *Lease, 1)
 	go func() {
-		l, err := p.Acquire(p.cluster.Context(5*time.Minute), key)
+		l, err := p.Acquire(p.cluster.Context(5*time.Minute), key, options...)
 		if err != nil {
 			p.cluster.t.Errorf("acquire %s: %v", key, err)
 		}
