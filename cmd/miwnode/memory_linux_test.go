@@ -217,6 +217,7 @@ func (n *cappedNode) largestRequests() map[string]largestRequest {
 		"GET /v1/workers":                  list,
 		"GET /v1/schedules":                list,
 		"GET /v1/jobs":                     list,
+		"GET /v1/checkpoints":              list,
 		"GET /v1/history":                  list,
 		"GET /v1/events/recent":            list,
 		"GET /v1/events":                   {extra: 1000},
@@ -235,6 +236,7 @@ func (n *cappedNode) largestRequests() map[string]largestRequest {
 		"POST /v1/leases/stuck":            {body: map[string]any{"key": "free", "token": 1, "session_id": n.session, "detail": long}},
 		"POST /v1/batch":                   {extra: 100, body: map[string]any{"items": batch}},
 		"POST /v1/jobs/record":             {body: api.RecordJobRequest{Key: "job", Detail: long}},
+		"PUT /v1/checkpoints":              {body: api.CheckpointRequest{Key: "free", Token: 1, Sequence: 1, Value: []byte(long[:700_000])}},
 	}
 }
 
