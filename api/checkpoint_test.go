@@ -104,7 +104,9 @@ func TestCheckpoints_Roles(t *testing.T) {
 		token := s.call("POST", "/v1/leases/acquire", acquireBody(key, session), asRole("admin")...).ok(200).number("token")
 		return s.call("PUT", "/v1/checkpoints", checkpointBody(key, token, 1, "two"), asRole(role)...)
 	}
-	read := func(role, query string) *response { return s.call("GET", "/v1/checkpoints?"+query, "", asRole(role)...) }
+	read := func(role, query string) *response {
+		return s.call("GET", "/v1/checkpoints?"+query, "", asRole(role)...)
+	}
 
 	write("client", "k").ok(200)
 	write("client", "schedules/a").refused(403, "permission_denied", "schedules/")

@@ -306,7 +306,7 @@ paths:
         With min_hold, the key is granted to nobody until that long after the grant, however
         the lease ends; the release itself returns at once. The limit is 744h. A cluster below
         state version 8 refuses it with wrong_state. A repeated acquire by the same holder
-        keeps the first one's lock_delay, min_hold and limit.
+        keeps the first one's lock_delay and min_hold, and is refused if its limit differs.
 
         With a limit above 1, up to that many holders share the key. They wait in its one queue,
         and each gets the lease of a slot, whose key is KEY#SLOT. Keep-alives list that key, and

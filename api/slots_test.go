@@ -29,6 +29,7 @@ func TestAcquire_Limit(t *testing.T) {
 	for _, limit := range []int{1, 12, 13} {
 		try("more", limit).refused(409, "lease_held").want("error.detail.limit", 12)
 	}
+	try("0", 1).refused(400, "invalid_argument", "with the limit 12")
 	for _, limit := range []int{-1, 1001, 1<<30 + 2} {
 		try("more", limit).refused(400, "invalid_argument", "between 1 and 1000")
 	}
