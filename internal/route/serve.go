@@ -27,10 +27,11 @@ type server struct {
 	handler  http.Handler
 	requests context.Context // cancelled when all requests must end
 	streams  context.Context // also cancelled when the lease starts draining
-	// open is read-locked by each request in flight. Serve locks it for good, which refuses further
-	// requests and waits for those.
-	open     sync.RWMutex
-	hijacked sync.Map // of *hijackedConn that are open
+	hijacked sync.Map        // of *hijackedConn that are open
+
+	mu       sync.Mutex
+	closed   bool
+	inFlight sync.WaitGroup
 }
 
 // Serve implements miwnode.Serve.
@@ -59,7 +60,10 @@ func Serve(ctx context.Context, l *coord.Lease, handler http.Handler) error {
 		endStreams(errDraining)
 	case <-ctx.Done():
 	}
-	s.open.Lock()
+	s.mu.Lock()
+	s.closed = true
+	s.mu.Unlock()
+	s.inFlight.Wait()
 	for conn := range s.hijacked.Range { // their handlers have left them to other goroutines
 		_ = conn.(*hijackedConn).Close()
 	}
@@ -69,15 +73,25 @@ func Serve(ctx context.Context, l *coord.Lease, handler http.Handler) error {
 	return context.Cause(ctx)
 }
 
+// admit counts a request as in flight, unless the lease no longer allows one.
+func (s *server) admit() bool {
+	if s.requests.Err() != nil || syncutil.IsClosed(s.lease.Draining()) || !s.lease.Valid() {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.closed {
+		s.inFlight.Add(1)
+	}
+	return !s.closed
+}
+
 // serve calls the handler and returns true, unless the server admits no further request.
 func (s *server) serve(w http.ResponseWriter, req *http.Request) bool {
-	if !s.open.TryRLock() {
+	if !s.admit() {
 		return false
 	}
-	defer s.open.RUnlock()
-	if s.streams.Err() != nil || syncutil.IsClosed(s.lease.Draining()) || !s.lease.Valid() {
-		return false
-	}
+	defer s.inFlight.Done()
 	ctx, cancel := context.WithCancelCause(req.Context())
 	c := &call{ResponseWriter: w, server: s, cancel: cancel}
 	defer c.finish()

@@ -1,0 +1,235 @@
+// The tests of this file run in a bubble.
+
+package miwnode_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/miwnode/miwnode"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/service"
+	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/miwtest"
+	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/node/nodetest"
+)
+
+// lines collects text from several goroutines.
+type lines struct {
+	mu  sync.Mutex
+	all []string
+}
+
+func (l *lines) add(format string, args ...any) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.all = append(l.all, fmt.Sprintf(format, args...))
+}
+
+func (l *lines) Write(p []byte) (int, error) {
+	l.add("%s", p)
+	return len(p), nil
+}
+
+func (l *lines) get() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Clone(l.all)
+}
+
+// with returns the lines that contain text.
+func (l *lines) with(text string) []string {
+	return slices.DeleteFunc(l.get(), func(line string) bool { return !strings.Contains(line, text) })
+}
+
+func (l *lines) asLog(c *miwtest.Config) { c.Log = slog.New(slog.NewTextHandler(l, nil)) }
+
+func TestOnce_WorkAndReadinessWait(t *testing.T) {
+	t.Parallel()
+	var log lines
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		var steps lines
+		finish := make(chan struct{})
+		deploy(c, func(_ int, app *miwnode.App) {
+			declareEach(app, func() error { steps.add("work"); return nil })
+			app.Once("first", func(context.Context, *miwnode.Lease) error { steps.add("first"); return nil })
+			app.Once("second", func(context.Context, *miwnode.Lease) error { <-finish; steps.add("second"); return nil })
+		})
+		time.Sleep(time.Minute)
+		for i := range c.Len() {
+			n := c.Node(i)
+			if err := n.ReadyErr(); !errors.Is(err, fsm.ErrNotReady) || !strings.Contains(err.Error(), `"second"`) || syncutil.IsClosed(n.Ready()) || n.Status().Ready {
+				t.Errorf("node %d during the second step: %v", i, err)
+			}
+		}
+		close(finish)
+		c.WaitReady()
+		c.WaitOwned("mailer", "shards/a", "schedules/report")
+		for i := range c.Len() {
+			<-c.Node(i).Ready()
+			c.Restart(i)
+			c.WaitReady()
+		}
+		if got := slices.Compact(steps.get()); !slices.Equal(got, []string{"first", "second", "work"}) || len(steps.with("s")) != 2 {
+			t.Errorf("steps: %q", steps.get())
+		}
+		if warnings := log.with("level=WARN"); len(warnings) > 0 {
+			t.Errorf("warnings: %q", warnings)
+		}
+	}, func(c *miwtest.Config) { c.Nodes = 6 }, log.asLog)
+}
+
+func TestOnce_FailureHaltsOnlyTheNewReplica(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		var upgraded, fixed atomic.Bool
+		deploy(c, func(i int, app *miwnode.App) {
+			app.Group("shards", miwnode.Shards(6), holdKey)
+			if i == 0 && upgraded.Load() {
+				app.Once("migrate", func(context.Context, *miwnode.Lease) error {
+					if !fixed.Load() {
+						return errors.New("no such table")
+					}
+					return nil
+				})
+			}
+		})
+		time.Sleep(10 * time.Second)
+		upgraded.Store(true)
+		c.Restart(0)
+		time.Sleep(time.Minute)
+		if c.Node(0).ReadyErr() == nil || len(c.Keys(0)) > 0 || len(running(c, "shards/")) != 6 {
+			t.Fatalf("ready: %v; its work: %v; all work: %v", c.Node(0).ReadyErr(), c.Keys(0), running(c, "shards/"))
+		}
+		c.WaitReady(1, 2)
+		wantAttention(t, c, "failing migrate")
+		fixed.Store(true)
+		c.Until(2*time.Minute, "work on the new replica", func() bool { return c.Node(0).ReadyErr() == nil && len(c.Keys(0)) == 2 })
+		time.Sleep(10 * time.Second) // until its peers have its next report
+		wantAttention(t, c)
+	})
+}
+
+func TestOnce_InterruptedRunIsRepeatedAndResumes(t *testing.T) {
+	t.Parallel()
+	for name, interrupt := range map[string]func(*miwtest.Cluster, int){
+		"crash":         (*miwtest.Cluster).Crash,
+		"lost session":  (*miwtest.Cluster).LoseSession,
+		"drain timeout": (*miwtest.Cluster).Drain,
+		"revocation":    func(c *miwtest.Cluster, _ int) { c.Revoke("migrate") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+				var runs lines
+				deploy(c, func(_ int, app *miwnode.App) {
+					app.Singleton("mailer", hold)
+					app.Once("migrate", func(ctx context.Context, l *miwnode.Lease) error {
+						at, err := l.LastCheckpoint(ctx)
+						if runs.add("from %q", at); err != nil || at != nil {
+							return err
+						}
+						err = l.Checkpoint(ctx, []byte("half"))
+						<-ctx.Done()
+						return err // nil, although the work is unfinished
+					})
+				})
+				owner := c.WaitOwner("migrate")
+				time.Sleep(time.Second)
+				interrupt(c, owner)
+				c.Until(time.Minute, "the work", func() bool { return c.Owner("mailer") >= 0 })
+				if c.Running(owner) {
+					c.WaitReady(owner) // also if it is drained, and so cannot get the lease
+				}
+				if want := []string{`from ""`, `from "half"`}; !slices.Equal(runs.get(), want) {
+					t.Errorf("runs: %q, want %q", runs.get(), want)
+				}
+			})
+		})
+	}
+}
+
+func TestApp_MixedVersions(t *testing.T) {
+	t.Parallel()
+	var old atomic.Bool
+	old.Store(true)
+	var log lines
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, nodetest.Config{
+			Nodes: 3, Edit: func(_ int, cfg *node.Config) { cfg.ServiceURL = "http://:8080" },
+			Seams: func(i int, hooks *node.TestHooks) {
+				if i == 2 && old.Load() {
+					hooks.Version = 10
+				}
+			},
+		})
+		app := service.NewApp(service.NewSimulated(c.Node(0), c.Node(0), slog.New(slog.NewTextHandler(&log, nil)))).(*miwnode.App)
+		var steps lines
+		app.Once("migrate", func(context.Context, *miwnode.Lease) error { steps.add("migrate"); return nil })
+		app.Singleton("mailer", func(ctx context.Context, l *miwnode.Lease) error { steps.add("mailer"); return hold(ctx, l) })
+		var running sync.WaitGroup
+		defer running.Wait()
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		running.Go(func() { _ = app.Run(ctx) })
+		time.Sleep(20 * time.Second)
+		const advice = "needs state version 11, but the cluster is at 10: upgrade every node first"
+		if err := c.Node(0).ReadyErr(); err == nil || !strings.Contains(err.Error(), advice) || len(log.with(advice)) != 1 || len(steps.get()) > 0 {
+			t.Errorf("readiness: %v; log: %q", err, log.with(advice))
+		}
+		if items := c.Node(2).Attention().Items; len(items) != 1 || items[0].Kind != "refused" || items[0].Key != "migrate" {
+			t.Errorf("needs attention: %+v", items)
+		}
+
+		l, err := app.Acquire(t.Context(), "export", miwnode.Limit(1))
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, readErr := l.LastCheckpoint(t.Context())
+		_, limitErr := app.Acquire(t.Context(), "other", miwnode.Limit(2))
+		for _, err := range []error{readErr, l.Checkpoint(t.Context(), nil), limitErr} {
+			if !errors.Is(err, errors.ErrUnsupported) || !strings.Contains(err.Error(), advice) {
+				t.Errorf("got %v", err)
+			}
+		}
+		if owner, err := app.Owner(t.Context(), "export"); err != nil || owner.URL == "" {
+			t.Errorf("routing needs no state version: %+v, %v", owner, err)
+		}
+		if err := l.Release(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+
+		old.Store(false)
+		c.Restart(2)
+		c.Until(time.Minute, "the work", func() bool { return slices.Equal(steps.get(), []string{"migrate", "mailer"}) })
+		c.WaitReady()
+	})
+}
+
+func TestCheckpoint_EphemeralNodeSaysSoOnce(t *testing.T) {
+	t.Parallel()
+	for ephemeral, want := range map[bool]int{true: 1, false: 0} {
+		var log lines
+		miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+			deploy(c, func(_ int, app *miwnode.App) {
+				app.Singleton("outbox", func(ctx context.Context, l *miwnode.Lease) error { return l.Checkpoint(ctx, []byte("1")) })
+			})
+			time.Sleep(10 * time.Second)
+			synctest.Wait()
+			if got := log.with("loses its checkpoints"); len(got) != want || len(c.Runs("outbox")) < 2 {
+				t.Errorf("ephemeral=%v: %q after %d runs", ephemeral, got, len(c.Runs("outbox")))
+			}
+		}, log.asLog, func(c *miwtest.Config) {
+			c.Nodes, c.Edit = 1, func(_ int, cfg *node.Config) { cfg.Ephemeral = ephemeral }
+		})
+	}
+}
