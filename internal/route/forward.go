@@ -74,6 +74,9 @@ func (f *forwarder) forward(to target, deadline time.Time, w http.ResponseWriter
 				// Otherwise the server discards the rest of the body before it sends the response.
 				w.Header().Set("Connection", "close")
 			}
+			if wantsEvents(req) && resp.StatusCode == http.StatusOK {
+				resp.Body = &eventStream{resp.Body, context.AfterFunc(f.r.stopped, func() { cancel(nil) })}
+			}
 			return nil
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, cause error) {
@@ -142,6 +145,26 @@ func (b *requestBody) Read(p []byte) (int, error) {
 }
 
 func (*requestBody) Close() error { return nil }
+
+// eventStream is a response that ends when the Router stops, because http.Server.Shutdown would
+// wait for it forever. Its client reconnects to another replica.
+type eventStream struct {
+	io.ReadCloser
+	unwatch func() bool // false if the Router has stopped
+}
+
+func (s *eventStream) Read(p []byte) (int, error) {
+	n, err := s.ReadCloser.Read(p)
+	if err != nil && !s.unwatch() {
+		err = io.EOF
+	}
+	return n, err
+}
+
+func (s *eventStream) Close() error {
+	s.unwatch()
+	return s.ReadCloser.Close()
+}
 
 // untilDead returns a context that is cancelled if the target's session ends other than by a graceful
 // stop, so that no request waits for a frozen host. A replica that stops gracefully still completes

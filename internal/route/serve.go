@@ -95,7 +95,7 @@ func (s *server) serve(w http.ResponseWriter, req *http.Request) bool {
 	ctx, cancel := context.WithCancelCause(req.Context())
 	c := &call{ResponseWriter: w, server: s, cancel: cancel}
 	defer c.finish()
-	if accept := req.Header["Accept"]; req.Method == http.MethodGet && len(accept) == 1 && accept[0] == "text/event-stream" {
+	if wantsEvents(req) {
 		c.abortWith(s.streams)
 	} else {
 		c.abortWith(s.requests)
@@ -105,6 +105,12 @@ func (s *server) serve(w http.ResponseWriter, req *http.Request) bool {
 	}
 	s.handler.ServeHTTP(w, req.WithContext(ctx))
 	return true
+}
+
+// wantsEvents reports whether req asks for a stream of server-sent events.
+func wantsEvents(req *http.Request) bool {
+	accept := req.Header["Accept"]
+	return req.Method == http.MethodGet && len(accept) == 1 && accept[0] == "text/event-stream"
 }
 
 // call is one request in flight. As a ResponseWriter, it notices when its connection is hijacked.
