@@ -24,6 +24,10 @@
 // token with every write, so that storage can reject a former holder. After a drain has been
 // undone, the replica takes work again.
 //
+// A lease's Checkpoint method stores progress for the next owner. [App.Route] and [Serve]
+// bring HTTP requests to the owner of a key. [App.Once] runs a migration before all other work,
+// and [App.Acquire] takes a lease for a single task, optionally with a [Limit].
+//
 // An App is wiring over packages node, coord and api. [App.Node] and [App.Cluster] give access
 // to the rest of their API.
 //

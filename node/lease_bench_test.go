@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node"
 )
@@ -104,6 +105,27 @@ func BenchmarkPairs(b *testing.B) {
 			})
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "pairs/s")
 			b.ReportMetric(2*float64(b.N)/float64(nodes[0].View().Revision()-before), "commands/entry")
+		})
+	}
+}
+
+// BenchmarkCheckpoints has 128 owners on three nodes write one checkpoint after another.
+func BenchmarkCheckpoints(b *testing.B) {
+	for _, size := range []int{16, 1 << 10, fsm.MaxCheckpointBytes} {
+		b.Run(fmt.Sprintf("bytes=%d", size), func(b *testing.B) {
+			nodes, _ := benchNodes(b, 3)
+			ctx, value := context.Background(), make([]byte, size)
+			leases := make([]*coord.Lease, 128)
+			for i := range leases {
+				l, err := coord.Acquire(ctx, nodes[i%3], "bench/"+strconv.Itoa(i))
+				if err != nil {
+					b.Fatal(err)
+				}
+				defer l.Release(ctx)
+				leases[i] = l
+			}
+			share(b, len(leases), func(c, _ int) error { return leases[c].Checkpoint(ctx, value) })
+			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "checkpoints/s")
 		})
 	}
 }

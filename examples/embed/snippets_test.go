@@ -68,13 +68,13 @@ func serveAPI(n *node.Node, mux *http.ServeMux) error {
 	return nil
 }
 
-func acquire(ctx context.Context, app *miwnode.App, migrate func(context.Context, uint64) error) error {
-	lease, err := coord.Acquire(ctx, app.Cluster(), "migration") // waits until the key is free
+func acquire(ctx context.Context, app *miwnode.App, export func(context.Context, int) error) error {
+	lease, err := app.Acquire(ctx, "export", miwnode.Limit(2)) // waits for one of two slots
 	if err != nil {
 		return err
 	}
 	defer lease.Release(ctx)
-	return migrate(lease.Context(), lease.Token())
+	return export(lease.Context(), lease.Slot())
 }
 
 func group(ctx context.Context, n *node.Node, consume func(context.Context, string, *coord.Lease) error) error {
