@@ -72,6 +72,11 @@ var stateTables = []stateTable{
 			api.ReleaseRequest{Key: l.Key, Token: l.Token, SessionID: n.session, Failure: longText(i, fsm.MaxFailureBytes)}, nil)
 	}},
 	{"stuck", 16, fsm.MaxLeases, 100, func(n *cappedNode, i int) bool { return n.addStuckLease(-i) }},
+	{"checkpoints", 16, fsm.MaxLeases, 100, func(n *cappedNode, i int) bool {
+		var l api.Acquired
+		return n.add("client", "POST /v1/leases/acquire", api.AcquireRequest{Key: longText(i, 100), SessionID: n.session, Limit: 2}, &l) &&
+			n.add("client", "PUT /v1/checkpoints", api.CheckpointRequest{Key: l.Key, Token: l.Token, Sequence: 1, Value: make([]byte, fsm.MaxCheckpointBytes)}, nil)
+	}},
 	{"workers", 4, fsm.MaxWorkers, fsm.MaxWorkers, func(n *cappedNode, i int) bool {
 		return n.add("admin", "POST /v1/workers", api.CreateWorkerRequest{
 			Name: longText(i, fsm.MaxNameBytes), Runtime: "func", Source: "f", Args: []string{longText(i, fsm.MaxWorkerArgBytes)},
