@@ -27,11 +27,7 @@ type requester interface {
 // call makes one API call, limited by --timeout. It takes a URL for a proxy in front of several
 // nodes, and splits a long wait into several requests.
 func (a *app) call(ctx context.Context, c requester, req api.Request, out any) ([]byte, error) {
-	left := a.timeout
-	if end, ok := ctx.Deadline(); ok {
-		// Leave the node time to report the cause before ctx expires.
-		left = max(100*time.Millisecond, min(left, time.Until(end)-300*time.Millisecond))
-	}
+	left := a.timeoutWithin(ctx)
 	if !isURL(c.Addr()) {
 		return a.send(ctx, c, req, left, out)
 	}
@@ -59,6 +55,15 @@ func (a *app) call(ctx context.Context, c requester, req api.Request, out any) (
 		}
 		return raw, err
 	}
+}
+
+// timeoutWithin returns --timeout, or less if the node needs that to report the cause of a failure
+// before ctx expires.
+func (a *app) timeoutWithin(ctx context.Context) time.Duration {
+	if end, ok := ctx.Deadline(); ok {
+		return max(100*time.Millisecond, min(a.timeout, time.Until(end)-300*time.Millisecond))
+	}
+	return a.timeout
 }
 
 // send sends one request. The timeout is passed to the node, which gets one more second to

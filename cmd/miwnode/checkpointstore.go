@@ -73,13 +73,14 @@ func (s checkpointStore) put(ctx context.Context, body api.CheckpointRequest) er
 
 // send sends a request that is safe to repeat, and so needs no idempotency key.
 func (s checkpointStore) send(ctx context.Context, req api.Request, out any) error {
-	timeout := s.a.timeout
+	timeout := s.a.timeoutWithin(ctx)
 	for {
 		_, err := s.a.send(ctx, s.client, req, timeout, out)
-		timeout = min(timeout, time.Until(s.retryUntil)-checkpointRetry)
-		if err == nil || !isTransient(err) || timeout < checkpointRetry || syncutil.Sleep(ctx, checkpointRetry) != nil {
+		left := time.Until(s.retryUntil)
+		if err == nil || !isTransient(err) || left < 2*checkpointRetry || syncutil.Sleep(ctx, checkpointRetry) != nil {
 			return checkpointError(err)
 		}
+		timeout = min(timeout, left-checkpointRetry)
 	}
 }
 
