@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -178,12 +179,16 @@ func (r *appReplica) migrate(ctx context.Context, l *miwnode.Lease, version int)
 		return errors.New("the migration failed")
 	}
 	r.record.onceSucceeded(l.Key())
+	if !r.calm.Load() && r.intN(2) == 0 {
+		r.pauseSuccessor(l.Key())
+	}
 	return nil
 }
 
-// interrupt ends l by a crash, a revocation or a partition. Random faults rarely hit a short run.
+// interrupt ends l by a crash, a revocation, a partition or a shutdown. Random faults rarely hit a
+// short run.
 func (r *appReplica) interrupt(l *miwnode.Lease) {
-	switch name := r.sn.name; r.intN(3) {
+	switch name := r.sn.name; r.intN(4) {
 	case 0:
 		r.exit(r.sn, r.p, l.Key())
 	case 1:
@@ -193,7 +198,30 @@ func (r *appReplica) interrupt(l *miwnode.Lease) {
 		r.net.Isolate(name)
 		defer r.net.Rejoin(name)
 		sleeps(l.Context(), appTiming.SessionTTL)
+	case 3: // the run is cancelled while its lease is still valid
+		if err := errors.Join(r.Leave(r.ctx, name), r.Start(name, false)); err != nil {
+			r.t.Error(err)
+		}
 	}
+}
+
+// pauseSuccessor briefly pauses the first node that waits for key. It then learns at the same time
+// that the Once is done and that it has the lease.
+func (r *appReplica) pauseSuccessor(key string) {
+	v := r.p.n.View()
+	waiters := slices.Collect(v.Waiters(key))
+	if len(waiters) == 0 {
+		return
+	}
+	session, _ := v.Session(waiters[0].SessionID)
+	name := jepsen.HostOf(session.NodeID)
+	over := r.r.Fault("pause", []string{name}, "pause "+name+" while it waits for "+key)
+	r.Pause(name)
+	r.wg.Go(func() {
+		defer over()
+		time.Sleep(100 * time.Millisecond)
+		r.Resume(name)
+	})
 }
 
 // count increments a counter in the checkpoint of l, and reads it before each write.
