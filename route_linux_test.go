@@ -647,9 +647,11 @@ func (f *fleet) recordsOf(r *fleetReplica) (records []fleetRecord) {
 
 // records returns the records of all replicas, by token and then in the order of writing.
 func (f *fleet) records() (records []fleetRecord) {
+	now := monotonic() // the replicas keep writing while one file after another is read
 	for _, r := range f.all {
 		records = append(records, f.recordsOf(r)...)
 	}
+	records = slices.DeleteFunc(records, func(r fleetRecord) bool { return r.At > now })
 	slices.SortStableFunc(records, func(a, b fleetRecord) int { return cmp.Compare(a.Token, b.Token) })
 	return records
 }
@@ -736,7 +738,7 @@ func (f *fleet) checkItems(records []fleetRecord) {
 			saved[r.Key] = r.ID + 1
 		} else if r.Event == "item" {
 			if r.ID < saved[r.Key] || r.ID > next[r.Key] || r.ID < next[r.Key] && !f.faults {
-				f.t.Errorf("%s processed item %d of %s after %d were processed and %d checkpointed", r.replica.id, r.ID, r.Key, next[r.Key], saved[r.Key])
+				f.t.Errorf("%s processed item %d of %s under token %d after %d were processed and %d checkpointed", r.replica.id, r.ID, r.Key, r.Token, next[r.Key], saved[r.Key])
 			}
 			if items++; r.ID < next[r.Key] {
 				repeated++
