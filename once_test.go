@@ -72,6 +72,10 @@ func TestOnce_WorkAndReadinessWait(t *testing.T) {
 				t.Errorf("node %d during the second step: %v", i, err)
 			}
 		}
+		wantAttention(t, c, "unowned mailer", "unowned schedules", "unowned shards", "unowned workers")
+		if item := c.Node(0).Attention().Items[0]; item.Detail != `it waits until "second" has succeeded once` {
+			t.Errorf("the reason is %q", item.Detail)
+		}
 		close(finish)
 		c.WaitReady()
 		c.WaitOwned("mailer", "shards/a", "schedules/report")
@@ -83,7 +87,7 @@ func TestOnce_WorkAndReadinessWait(t *testing.T) {
 		if got := slices.Compact(steps.get()); !slices.Equal(got, []string{"first", "second", "work"}) || len(steps.with("s")) != 2 {
 			t.Errorf("steps: %q", steps.get())
 		}
-		if warnings := log.with("level=WARN"); len(warnings) > 0 {
+		if warnings := log.with("level=WARN"); len(warnings) != 1 || !strings.Contains(warnings[0], "work is unowned") {
 			t.Errorf("warnings: %q", warnings)
 		}
 	}, func(c *miwtest.Config) { c.Nodes = 6 }, log.asLog)
@@ -186,7 +190,7 @@ func TestApp_MixedVersions(t *testing.T) {
 		if err := c.Node(0).ReadyErr(); err == nil || !strings.Contains(err.Error(), advice) || len(log.with(advice)) != 1 || len(steps.get()) > 0 {
 			t.Errorf("readiness: %v; log: %q", err, log.with(advice))
 		}
-		if items := c.Node(2).Attention().Items; len(items) != 1 || items[0].Kind != "refused" || items[0].Key != "migrate" {
+		if items := c.Node(2).Attention().Items; len(items) != 2 || items[0].Kind+" "+items[0].Key != "refused migrate" || items[1].Kind+" "+items[1].Key != "unowned mailer" {
 			t.Errorf("needs attention: %+v", items)
 		}
 

@@ -123,7 +123,11 @@ func (n *Node) watchReady(ctx context.Context) error {
 			}
 			following = leader
 			if n.setReady(nil) {
-				n.log.Info("node is ready", "cluster", n.ident.ClusterID(), "leader", leader)
+				msg := "node is ready"
+				if !syncutil.IsClosed(n.Ready()) {
+					msg = "node has caught up, and becomes ready after the work that runs once"
+				}
+				n.log.Info(msg, "cluster", n.ident.ClusterID(), "leader", leader)
 			}
 		}
 		select {

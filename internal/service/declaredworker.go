@@ -30,7 +30,7 @@ func (s *Service) DeclareWorker(spec worker.Spec) error {
 		return err
 	}
 	s.Go(func(ctx context.Context) {
-		if !s.awaitOnces(ctx) {
+		if !s.awaitOnces(ctx, fsm.WorkersGroup) {
 			return
 		}
 		var refusal attention.Refusal

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -64,8 +65,19 @@ func (s *Service) holdReadiness(key, why string) {
 	apphook.Of(s.Node).HoldReadiness(fsm.Errorf(fsm.CodeNotReady, "declared work waits until %q has succeeded once%s", key, why))
 }
 
-// awaitOnces waits until all onces are done. It returns false if ctx is done first.
-func (s *Service) awaitOnces(ctx context.Context) bool {
+// awaitOnces waits until all onces are done. It returns false if ctx is done first. Meanwhile the
+// waiting singleton or group, if one is named, needs attention unless another replica runs it.
+func (s *Service) awaitOnces(ctx context.Context, name string) bool {
+	if len(s.onces) > 0 && name != "" {
+		defer attention.Register(s.Cluster.InstanceID(), func(f attention.Facts) []attention.Finding {
+			_, held := f.View.Lease(name)
+			pending := slices.IndexFunc(s.onces, func(r *coord.Runner) bool { return !s.onceDone(r.Key()) })
+			if g, ok := f.View.Group(name); held || pending < 0 || ok && g.MemberCount() > 0 {
+				return nil
+			}
+			return []attention.Finding{f.Unowned(name, fmt.Sprintf("it waits until %q has succeeded once", s.onces[pending].Key()))}
+		})()
+	}
 	select {
 	case <-s.unblocked:
 	case <-ctx.Done():
@@ -84,7 +96,7 @@ func (s *Service) runOnces(ctx context.Context) {
 			if ctx.Err() != nil || syncutil.IsClosed(s.Cluster.Closing()) {
 				return
 			}
-			s.Log.Info("declared work waits until this has succeeded once", "key", r.Key())
+			s.Log.Info("declared work and readiness wait for work that runs once", "key", r.Key())
 			if err := s.runOnce(ctx, r); err != nil {
 				s.Log.Error("once stopped", "key", r.Key(), "error", err)
 				s.Fail(err)
@@ -94,6 +106,7 @@ func (s *Service) runOnces(ctx context.Context) {
 	}
 	if len(s.onces) > 0 {
 		apphook.Of(s.Node).HoldReadiness(nil)
+		s.Log.Info("the work that runs once is done; starting the declared work")
 	}
 	close(s.unblocked)
 }
@@ -140,7 +153,7 @@ func (s *Service) awaitOnceSupport(ctx context.Context, key string) bool {
 			s.holdReadiness(key, "; "+why)
 			if !warned {
 				warned = true
-				s.Log.Warn("declared work waits for work that cannot run once yet", "key", key, "reason", why)
+				s.Log.Warn("work that runs once cannot start, and declared work and readiness wait for it", "key", key, "reason", why)
 			}
 		}
 		if syncutil.Sleep(ctx, onceRetry) != nil {

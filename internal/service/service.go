@@ -13,11 +13,13 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/worker"
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/schedule"
 	"github.com/miwnode/miwnode/node"
 )
@@ -47,6 +49,8 @@ type Service struct {
 	failed    chan error // holds the first error that stops the service
 	onces     []*coord.Runner
 	unblocked chan struct{} // closed when all onces are done
+
+	hasSchedules atomic.Bool
 
 	// Set by Listen.
 	apiOptions []api.Option
@@ -156,7 +160,11 @@ func (s *Service) Run(ctx context.Context, signals <-chan os.Signal) error {
 	s.goLogged("planner for HTTP members stopped", planner.Run)
 	s.Go(s.runOnces)
 	s.goLogged("scheduler stopped", func(ctx context.Context) error {
-		if !s.awaitOnces(ctx) {
+		name := ""
+		if s.hasSchedules.Load() {
+			name = fsm.SchedulesGroup
+		}
+		if !s.awaitOnces(ctx, name) {
 			return nil
 		}
 		return s.scheduler.Run(ctx)

@@ -16,7 +16,7 @@ func (s *Service) Singleton(key string, work coord.Func, options ...func(*coord.
 		return r.Err()
 	}
 	s.Go(func(ctx context.Context) {
-		if !s.awaitOnces(ctx) {
+		if !s.awaitOnces(ctx, key) {
 			return
 		}
 		if err := r.Run(ctx); err != nil {
@@ -32,6 +32,7 @@ func (s *Service) SetSchedules(defs []schedule.Definition) error {
 	if s.ShuttingDown() {
 		return ErrShuttingDown
 	}
+	s.hasSchedules.Store(len(defs) > 0)
 	return s.scheduler.Set(defs)
 }
 
@@ -67,7 +68,7 @@ func (s *Service) Join(group string, c *coord.Coordinator) {
 		if previous != nil {
 			<-previous
 		}
-		if !s.awaitOnces(ctx) || member.Err() != nil {
+		if !s.awaitOnces(ctx, group) || member.Err() != nil {
 			return
 		}
 		if err := c.Run(ctx); err != nil {

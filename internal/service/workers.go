@@ -34,7 +34,7 @@ func (s *Service) openWorkers() ([]api.Option, error) {
 		return nil, err
 	}
 	s.goLogged("worker catalog stopped", func(ctx context.Context) error {
-		if !s.awaitOnces(ctx) || !s.waitForFirstWorker(ctx) {
+		if !s.awaitOnces(ctx, "") || !s.waitForFirstWorker(ctx) {
 			return nil
 		}
 		return catalog.Run(ctx)
