@@ -19,9 +19,12 @@ import (
 //
 // When l starts draining, Serve admits no further request, waits for those in flight and returns
 // nil. Streams that would never finish are ended at once, so that their clients reconnect to the
-// next owner: hijacked connections such as WebSockets, and GET requests that accept only
-// text/event-stream. When ctx is done or the lease ends, Serve cancels the contexts of all
-// requests, waits for them and returns the cause.
+// next owner: hijacked connections such as WebSockets, and responses to GET with the type
+// text/event-stream.
+//
+// When ctx is done, the drain times out or the lease ends, Serve cancels the contexts of all
+// requests, waits for them and returns the cause. A request whose handler then writes nothing gets
+// status 502, and a response that had begun is aborted.
 func Serve(ctx context.Context, l *Lease, handler http.Handler) error {
 	return route.Serve(ctx, l, handler)
 }

@@ -143,6 +143,7 @@ func TestRoute_DeployFailsAndRepeatsNoRequest(t *testing.T) {
 
 func TestServe_LeaseOutlastsRequestsInFlight(t *testing.T) {
 	t.Parallel()
+	var log lines
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		var steps lines
 		deployRooms(c, 1, func(_ int, _ *miwnode.Lease, _ http.ResponseWriter, r *http.Request) {
@@ -157,17 +158,18 @@ func TestServe_LeaseOutlastsRequestsInFlight(t *testing.T) {
 			}
 			steps.add("end %s: %v", id, context.Cause(r.Context()))
 		})
+		first := make(chan int, 1)
 		drainDuring := func(id string) (other int) {
 			owner := c.WaitOwner("rooms/0")
 			other = (owner + 1) % 3
-			go send(c, other, "GET", "/room/"+id+"/", "")
+			go func() { status, _, _ := send(c, other, "GET", "/room/"+id+"/", ""); first <- status }()
 			time.Sleep(time.Second)
 			c.Calm()
 			c.Drain(owner)
 			time.Sleep(time.Second)
 			return other
 		}
-		if status, body, _ := send(c, drainDuring("slow"), "POST", "/room/next/", "x"); status != 200 {
+		if status, body, _ := send(c, drainDuring("slow"), "POST", "/room/next/", "x"); status != 200 || <-first != 200 {
 			t.Errorf("during a short handover: %d %s", status, body)
 		}
 		other, began := drainDuring("endless"), time.Now()
@@ -176,6 +178,14 @@ func TestServe_LeaseOutlastsRequestsInFlight(t *testing.T) {
 			t.Errorf("during a long handover: %d %v after %v", status, header, took)
 		}
 		send(c, other, "POST", "/room/last/", "x")
+		if status := <-first; status != 502 {
+			t.Errorf("a request that the drain timeout has cancelled got %d", status)
+		}
+		for _, warning := range []string{"requests in flight delay the handover", "responding with 503", "the drain has timed out"} {
+			if len(log.with(warning)) != 1 {
+				t.Errorf("the log lacks %q: %q", warning, log.with("level=WARN"))
+			}
+		}
 		want := []string{
 			"begin slow", "end slow: <nil>", "begin next", "end next: <nil>",
 			"begin endless", "end endless: " + coord.ErrDrained.Error(), "begin last", "end last: <nil>",
@@ -183,6 +193,34 @@ func TestServe_LeaseOutlastsRequestsInFlight(t *testing.T) {
 		if !slices.Equal(steps.get(), want) {
 			t.Errorf("got %q", steps.get())
 		}
+	}, log.asLog)
+}
+
+func TestServe_CancelledResponseIsNotComplete(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		deployRooms(c, 1, func(_ int, _ *miwnode.Lease, w http.ResponseWriter, r *http.Request) {
+			if r.PathValue("id") == "download" {
+				_, _ = io.WriteString(w, "the first half")
+				w.(http.Flusher).Flush()
+			}
+			if <-r.Context().Done(); r.PathValue("id") == "polite" {
+				w.WriteHeader(http.StatusConflict)
+			}
+		})
+		var clients sync.WaitGroup
+		for id, want := range map[string]int{"download": 0, "silent": 502, "polite": 409} {
+			for via := range c.Len() {
+				clients.Go(func() {
+					if status, body, _ := send(c, via, "GET", "/room/"+id+"/", ""); status != want {
+						t.Errorf("%s through node %d: %d %q, want %d", id, via, status, body, want)
+					}
+				})
+			}
+		}
+		time.Sleep(time.Second)
+		c.Revoke("rooms/0")
+		clients.Wait()
 	})
 }
 
@@ -305,7 +343,6 @@ func TestRoute_Streams(t *testing.T) {
 			var out io.WriteCloser
 			switch id {
 			case "events":
-				req.Header.Set("Accept", "text/event-stream")
 			case "duplex":
 				req.Method, req.ContentLength = "POST", -1
 				req.Body, out = io.Pipe()
@@ -361,9 +398,13 @@ func TestRoute_BadServiceURLs(t *testing.T) {
 					t.Errorf("URL %q, through node %d: %d %s", url, via, status, body)
 				}
 			}
-			if len(log.with(advice)) == 0 {
+			if len(log.with(advice)) == 0 || (url == "") != (len(log.with("cannot forward requests to this one")) > 0) {
 				t.Errorf("URL %q: the log lacks advice: %q", url, log.with("level=WARN"))
 			}
+			time.Sleep(5 * time.Second)
+			wantAttention(t, c, "failing rooms/0")
+			time.Sleep(2 * time.Minute)
+			wantAttention(t, c)
 		}, log.asLog, func(c *miwtest.Config) { c.Edit = func(_ int, cfg *node.Config) { cfg.ServiceURL = url } })
 	}
 }

@@ -30,6 +30,8 @@ type appMethods struct{ n *Node }
 
 func (a appMethods) Started() <-chan struct{} { return a.n.life.started }
 
+func (a appMethods) ReadyErr() error { return a.n.ReadyErr() }
+
 func (a appMethods) MemberErr() error { return a.n.memberErr() }
 
 func (a appMethods) HoldReadiness(reason error) {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"log"
 	"log/slog"
 	"net/http"
@@ -15,7 +16,7 @@ import (
 
 // The functions in this file hold the snippets of docs/. They are compiled but not run, and
 // TestDocs_GoSnippetsAreCompiled compares the pages with them.
-var _ = []any{overview, configure, mount, serveAPI, acquire, group, groupOptions, outbox}
+var _ = []any{overview, configure, mount, serveAPI, acquire, group, groupOptions, outbox, saveShard}
 
 func overview(ctx context.Context, keys []string, consume func(context.Context, string, *miwnode.Lease) error, report func(context.Context, miwnode.ScheduleRun) error) error {
 	app, err := miwnode.New(miwnode.FromEnv())
@@ -109,6 +110,16 @@ func outbox(app *miwnode.App, messages <-chan string, send func(context.Context,
 			}
 		}
 	}, func(c *miwnode.SingletonConfig) { c.StallTimeout = time.Minute })
+}
+
+func saveShard(ctx context.Context, l *miwnode.Lease, shard interface {
+	http.Handler
+	Encode() []byte
+},
+) error {
+	err := miwnode.Serve(ctx, l, shard)
+	// After a drain timeout, ctx is done but the lease is still held.
+	return errors.Join(err, l.Checkpoint(context.WithoutCancel(ctx), shard.Encode()))
 }
 
 func groupOptions(app *miwnode.App, consume func(context.Context, string, *miwnode.Lease) error) {

@@ -17,6 +17,7 @@ type Node interface {
 	Started() <-chan struct{}
 	// HoldReadiness makes Ready wait and ReadyErr return reason, until it is called with nil.
 	HoldReadiness(reason error)
+	ReadyErr() error
 	// MemberErr is ReadyErr without the reason of HoldReadiness.
 	MemberErr() error
 	// ServiceURL returns the URL that a session announces. It is "" if there is none, and for the

@@ -74,7 +74,7 @@ func (f *forwarder) forward(to target, deadline time.Time, w http.ResponseWriter
 				// Otherwise the server discards the rest of the body before it sends the response.
 				w.Header().Set("Connection", "close")
 			}
-			if wantsEvents(req) && resp.StatusCode == http.StatusOK {
+			if isEventStream(req.Method, resp.Header) {
 				resp.Body = &eventStream{resp.Body, context.AfterFunc(f.r.stopped, func() { cancel(nil) })}
 			}
 			return nil
@@ -88,7 +88,7 @@ func (f *forwarder) forward(to target, deadline time.Time, w http.ResponseWriter
 			if req.Context().Err() == nil {
 				f.r.warn("the owner has not responded to a request; responding with 502", to.key, cause)
 			}
-			http.Error(w, "the replica that serves this request has not responded; it may have been processed", http.StatusBadGateway)
+			badGateway(w)
 		},
 	}
 	proxy.ServeHTTP(w, req.WithContext(ctx))

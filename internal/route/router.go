@@ -7,6 +7,7 @@
 package route
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -20,15 +21,12 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/apphook"
+	"github.com/miwnode/miwnode/internal/attention"
 	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
-const (
-	// redialInterval is the time between two attempts to connect to an owner.
-	redialInterval = 100 * time.Millisecond
-	// warnInterval is the least time between two warnings about failed requests.
-	warnInterval = 10 * time.Second
-)
+// redialInterval is the time between two attempts to connect to an owner.
+const redialInterval = 100 * time.Millisecond
 
 // Router routes the requests of one replica. It is safe for concurrent use.
 type Router struct {
@@ -43,12 +41,15 @@ type Router struct {
 
 	mu       sync.Mutex
 	peers    map[string]context.Context // by session ID; see untilDead
-	warnedAt time.Time
+	warnedAt map[string]time.Time       // by message
+	refused  attention.Finding          // the last request that got a 503 although its key had an owner
+
+	reportOnce, urlOnce sync.Once
 }
 
 // New returns a Router on a node. c is that node, or a wrapper of it.
 func New(c coord.Cluster, node apphook.Node, log *slog.Logger) *Router {
-	r := &Router{c: c, node: node, log: log, peers: map[string]context.Context{}}
+	r := &Router{c: c, node: node, log: log, peers: map[string]context.Context{}, warnedAt: map[string]time.Time{}}
 	r.stopped, r.stop = context.WithCancel(context.Background())
 	return r
 }
@@ -118,7 +119,7 @@ func (r *Router) route(f *forwarder, key string, from hop, w http.ResponseWriter
 			unavailable(w) // a middleware's timeout may have ended it, with the client still there
 			return
 		case errors.As(err, new(unroutable)), !time.Now().Before(deadline):
-			r.warn("no owner has taken a request; responding with 503", key, err)
+			r.reportRefusal(v, key, err)
 			unavailable(w)
 			return
 		case changed == nil: // most requests never wait, and need no watch
@@ -142,11 +143,6 @@ func (r *Router) route(f *forwarder, key string, from hop, w http.ResponseWriter
 	}
 }
 
-func unavailable(w http.ResponseWriter) {
-	w.Header().Set("Retry-After", "1")
-	http.Error(w, "no replica can serve this request now; it was not processed", http.StatusServiceUnavailable)
-}
-
 // unroutable is a reason that waiting does not remove.
 type unroutable string
 
@@ -167,7 +163,7 @@ func (r *Router) owner(v *fsm.View, key string, from hop) (target, error) {
 	l, s := Holder(v, key)
 	switch {
 	case s == nil:
-		return target{}, errors.New("the key has no owner: check that a replica declares it, and see miwnode status")
+		return target{}, errors.New("the key has no owner: " + cmp.Or(v.Cluster().GrantBarReason, "see miwnode status, and check that a replica declares it"))
 	case l.State == fsm.Transferring:
 		return target{}, errors.New("the key is moving, and its owner has not released it")
 	case s.InstanceID == r.c.InstanceID():
@@ -209,14 +205,4 @@ func (r *Router) relay(v *fsm.View, key string, from hop) (target, error) {
 		return target{}, errTooManyHops
 	}
 	return others[rand.IntN(len(others))], nil
-}
-
-// warn logs a failed request, unless another was logged recently.
-func (r *Router) warn(msg, key string, err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if now := time.Now(); now.Sub(r.warnedAt) >= warnInterval {
-		r.warnedAt = now
-		r.log.Warn(msg, "key", key, "error", err)
-	}
 }

@@ -1,11 +1,9 @@
 package route
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"sync"
 	"time"
@@ -14,15 +12,14 @@ import (
 	"github.com/miwnode/miwnode/internal/syncutil"
 )
 
-// abortGrace is how long a cancelled request may still use its connection. After that, a handler
-// that is blocked on a slow client is interrupted, because the process exits if work outlives a lost
-// lease by the stop budget.
-const abortGrace = 50 * time.Millisecond
+// slowDrain is how long requests in flight may delay a handover before that is logged.
+const slowDrain = 10 * time.Second
 
 var errDraining = errors.New("the key is moving to another replica")
 
 // server passes requests to a handler under one lease.
 type server struct {
+	router   *Router
 	lease    *coord.Lease
 	handler  http.Handler
 	requests context.Context // cancelled when all requests must end
@@ -49,12 +46,13 @@ func Serve(ctx context.Context, l *coord.Lease, handler http.Handler) error {
 	streams, endStreams := context.WithCancelCause(ctx)
 	defer endStreams(nil)
 
-	s := &server{lease: l, handler: handler, requests: ctx, streams: streams}
+	s := &server{router: r, lease: l, handler: handler, requests: ctx, streams: streams}
 	if _, taken := r.servers.LoadOrStore(l.Key(), s); taken {
 		return fmt.Errorf("serve %q: the key is being served already: combine the handlers in an http.ServeMux", l.Key())
 	}
 	defer r.servers.Delete(l.Key())
 	r.serving.Send()
+	r.checkOwnURL()
 	select {
 	case <-l.Draining():
 		endStreams(errDraining)
@@ -63,7 +61,11 @@ func Serve(ctx context.Context, l *coord.Lease, handler http.Handler) error {
 	s.mu.Lock()
 	s.closed = true
 	s.mu.Unlock()
+	slow := time.AfterFunc(slowDrain, func() {
+		r.warn("requests in flight delay the handover, and new requests wait", l.Key(), errors.New("make slow handlers return when the lease is draining"))
+	})
 	s.inFlight.Wait()
+	slow.Stop()
 	for conn := range s.hijacked.Range { // their handlers have left them to other goroutines
 		_ = conn.(*hijackedConn).Close()
 	}
@@ -93,95 +95,21 @@ func (s *server) serve(w http.ResponseWriter, req *http.Request) bool {
 	}
 	defer s.inFlight.Done()
 	ctx, cancel := context.WithCancelCause(req.Context())
-	c := &call{ResponseWriter: w, server: s, cancel: cancel}
+	c := &call{ResponseWriter: w, server: s, method: req.Method, cancel: cancel}
+	c.abortWith(s.requests)
 	defer c.finish()
-	if wantsEvents(req) {
-		c.abortWith(s.streams)
-	} else {
-		c.abortWith(s.requests)
-	}
-	if req.Header["Upgrade"] != nil {
-		w = c // other requests keep all the optional interfaces of their writer
-	}
-	s.handler.ServeHTTP(w, req.WithContext(ctx))
-	return true
-}
+	s.handler.ServeHTTP(c, req.WithContext(ctx))
 
-// wantsEvents reports whether req asks for a stream of server-sent events.
-func wantsEvents(req *http.Request) bool {
-	accept := req.Header["Accept"]
-	return req.Method == http.MethodGet && len(accept) == 1 && accept[0] == "text/event-stream"
-}
-
-// call is one request in flight. As a ResponseWriter, it notices when its connection is hijacked.
-type call struct {
-	http.ResponseWriter
-	server *server
-	cancel context.CancelCauseFunc
-
-	mu       sync.Mutex
-	unwatch  func() bool
-	conn     net.Conn // set once it is hijacked
-	finished bool
-}
-
-// abortWith ends the request when ctx is done, in place of the context of an earlier call.
-func (c *call) abortWith(ctx context.Context) {
-	if c.unwatch != nil {
-		c.unwatch()
-	}
-	c.unwatch = context.AfterFunc(ctx, func() {
-		c.cancel(context.Cause(ctx))
-		time.AfterFunc(abortGrace, c.interrupt)
-	})
-}
-
-// interrupt makes the reads and writes of a handler that is still running fail.
-func (c *call) interrupt() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	// A handler whose context ends assumes that its client has gone, and just returns. The client
+	// must not take that for a success.
 	switch {
-	case c.finished:
-	case c.conn != nil:
-		_ = c.conn.Close()
-	default:
-		control := http.NewResponseController(c.ResponseWriter)
-		_, _ = control.SetReadDeadline(time.Now()), control.SetWriteDeadline(time.Now()) // a middleware may hide them
+	case s.requests.Err() == nil || c.stream:
+	case !c.started:
+		s.router.warn("a request was cancelled because its lease has ended or the drain has timed out", s.lease.Key(), context.Cause(s.requests))
+		badGateway(w)
+	case c.startedInTime && ctx.Value(http.ServerContextKey) != nil:
+		s.router.warn("a response was cut off because its lease has ended or the drain has timed out", s.lease.Key(), context.Cause(s.requests))
+		panic(http.ErrAbortHandler)
 	}
-}
-
-func (c *call) finish() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.finished = true
-	c.unwatch()
-	c.cancel(nil)
-}
-
-func (c *call) Unwrap() http.ResponseWriter { return c.ResponseWriter }
-
-func (c *call) Flush() { _ = http.NewResponseController(c.ResponseWriter).Flush() }
-
-func (c *call) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	conn, rw, err := http.NewResponseController(c.ResponseWriter).Hijack()
-	if err != nil {
-		return nil, nil, err
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.conn = &hijackedConn{conn, c.server}
-	c.server.hijacked.Store(c.conn, nil)
-	c.abortWith(c.server.streams)
-	return c.conn, rw, nil
-}
-
-// hijackedConn is a connection that the server closes when it stops, unless it is closed before.
-type hijackedConn struct {
-	net.Conn
-	server *server
-}
-
-func (c *hijackedConn) Close() error {
-	c.server.hijacked.Delete(c)
-	return c.Conn.Close()
+	return true
 }

@@ -1,0 +1,130 @@
+package route
+
+import (
+	"bufio"
+	"context"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+)
+
+// abortGrace is how long a cancelled request may still use its connection. After that, a handler
+// that is blocked on a slow client is interrupted, because the process exits if work outlives a lost
+// lease by the stop budget.
+const abortGrace = 50 * time.Millisecond
+
+// call is one request in flight. As its ResponseWriter, it notices when the response begins and
+// whether it is a stream without an end.
+type call struct {
+	http.ResponseWriter
+	server *server
+	method string
+	cancel context.CancelCauseFunc
+
+	// Only the handler changes these.
+	started       bool // the response has begun
+	startedInTime bool // it began before the request was cancelled, and so may be incomplete
+	stream        bool
+	unwatch       func() bool
+
+	mu       sync.Mutex
+	conn     net.Conn // set once it is hijacked
+	finished bool
+}
+
+// isEventStream reports whether a response is a subscription to server-sent events. The response to
+// a POST is expected to end by itself.
+func isEventStream(method string, response http.Header) bool {
+	return method == http.MethodGet && strings.HasPrefix(response.Get("Content-Type"), "text/event-stream")
+}
+
+// abortWith ends the request when ctx is done, in place of the context of an earlier call.
+func (c *call) abortWith(ctx context.Context) {
+	if c.unwatch != nil {
+		c.unwatch()
+	}
+	c.unwatch = context.AfterFunc(ctx, func() {
+		c.cancel(context.Cause(ctx))
+		time.AfterFunc(abortGrace, c.interrupt)
+	})
+}
+
+// interrupt makes the reads and writes of a handler that is still running fail.
+func (c *call) interrupt() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case c.finished:
+	case c.conn != nil:
+		_ = c.conn.Close()
+	default:
+		control := http.NewResponseController(c.ResponseWriter)
+		_, _ = control.SetReadDeadline(time.Now()), control.SetWriteDeadline(time.Now()) // a middleware may hide them
+	}
+}
+
+func (c *call) finish() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.finished = true
+	c.unwatch()
+	c.cancel(nil)
+}
+
+// start is called whenever the handler writes to the response.
+func (c *call) start() {
+	if c.started {
+		return
+	}
+	c.started, c.startedInTime = true, c.server.requests.Err() == nil
+	if c.stream = isEventStream(c.method, c.Header()); c.stream {
+		c.abortWith(c.server.streams)
+	}
+}
+
+func (c *call) WriteHeader(status int) {
+	if status >= http.StatusOK {
+		c.start()
+	}
+	c.ResponseWriter.WriteHeader(status)
+}
+
+func (c *call) Write(p []byte) (int, error) {
+	c.start()
+	return c.ResponseWriter.Write(p)
+}
+
+func (c *call) Flush() { _ = c.FlushError() }
+
+func (c *call) FlushError() error {
+	c.start()
+	return http.NewResponseController(c.ResponseWriter).Flush()
+}
+
+func (c *call) Unwrap() http.ResponseWriter { return c.ResponseWriter }
+
+func (c *call) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	conn, rw, err := http.NewResponseController(c.ResponseWriter).Hijack()
+	if err != nil {
+		return nil, nil, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.conn, c.started, c.stream = &hijackedConn{conn, c.server}, true, true
+	c.server.hijacked.Store(c.conn, nil)
+	c.abortWith(c.server.streams)
+	return c.conn, rw, nil
+}
+
+// hijackedConn is a connection that the server closes when it stops, unless it is closed before.
+type hijackedConn struct {
+	net.Conn
+	server *server
+}
+
+func (c *hijackedConn) Close() error {
+	c.server.hijacked.Delete(c)
+	return c.Conn.Close()
+}
