@@ -408,6 +408,7 @@ func (f *fleet) pause(r *fleetReplica) {
 	began := monotonic()
 	f.check(r.cmd.Process.Signal(syscall.SIGSTOP))
 	f.awaitTakeover(r)
+	f.awaitWork(monotonic()) // from now on, checkExclusion notices any request that r admits
 	var late sync.WaitGroup
 	for range 4 * fleetShards {
 		req := f.newRequest(http.MethodPost, rand.N(1000), r)
@@ -481,6 +482,12 @@ func (f *fleet) settle() {
 			return latest.Load() == nil || latest.Load().lastLine.Load() < int64(since)
 		})
 	})
+	f.awaitWork(since)
+}
+
+// awaitWork waits until the ready replicas have worked under every key since the given time.
+func (f *fleet) awaitWork(since time.Duration) {
+	f.t.Helper()
 	f.await("a checkpoint and a request under each key", func() bool {
 		<-time.After(200 * time.Millisecond)
 		keys := map[string]bool{}
