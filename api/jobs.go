@@ -38,11 +38,10 @@ func (c *call) jobs() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	key, one := c.query["key"]
-	prefix, many := c.query["prefix"]
+	key, prefix, one, err := c.keyOrPrefix()
 	switch {
-	case one && many:
-		return nil, 0, invalid("give key or prefix, not both")
+	case err != nil:
+		return nil, 0, err
 	case one && key == "":
 		return nil, 0, invalid("key is empty: name a job, or omit the parameter for all")
 	}

@@ -16,10 +16,9 @@ func (c *call) leases() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	key, one := c.query["key"]
-	prefix, many := c.query["prefix"]
-	if one && many {
-		return nil, 0, invalid("give key or prefix, not both")
+	key, prefix, one, err := c.keyOrPrefix()
+	if err != nil {
+		return nil, 0, err
 	}
 	view, age, err := c.readOneOrMany(one)
 	if err == nil && one && lengthOf(view.Slots(key)) > fewSlots {

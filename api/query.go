@@ -197,3 +197,13 @@ func parsePosition(s string) (revision uint64, position uint32, ok bool) {
 func formatPosition(revision uint64, position uint32) string {
 	return strconv.FormatUint(revision, 10) + "." + strconv.FormatUint(uint64(position), 10)
 }
+
+// keyOrPrefix returns the parameters that select from a list. one reports whether key is given.
+func (c *call) keyOrPrefix() (key, prefix string, one bool, err error) {
+	key, one = c.query["key"]
+	prefix, many := c.query["prefix"]
+	if one && many {
+		err = invalid("give key or prefix, not both")
+	}
+	return key, prefix, one, err
+}
