@@ -46,7 +46,8 @@ type RouteConfig struct {
 // no owner in time, no handler has seen it, and the response is 503 with Retry-After. If the owner
 // fails after the request may have reached it, the response is 502. A request is never repeated.
 //
-// Keep the HTTP server running until Run has returned, and then shut it down gracefully.
+// Keep the HTTP server running until Run has returned, and then shut it down gracefully. Streams of
+// server-sent events that this replica forwards end when Run returns.
 func (a *App) Route(keyOf func(*http.Request) string, options ...func(*RouteConfig)) http.Handler {
 	var c RouteConfig
 	err := usercode.Apply(&c, options)

@@ -385,6 +385,27 @@ func TestRoute_Streams(t *testing.T) {
 	})
 }
 
+// Otherwise http.Server.Shutdown would wait for the stream, and the deploy with it.
+func TestRoute_ForwardedEventsEndWithTheReplica(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		deployRooms(c, 1, func(_ int, _ *miwnode.Lease, w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Content-Type", "text/event-stream; charset=utf-8")
+			_, _ = io.WriteString(w, "data: hello\n\n")
+			w.(http.Flusher).Flush()
+			<-r.Context().Done()
+		})
+		via, got := (c.Owner("rooms/0")+1)%3, make(chan string, 1)
+		go func() { _, body, _ := send(c, via, "GET", "/room/a/", ""); got <- body }()
+		time.Sleep(time.Second)
+		began := time.Now()
+		c.Stop(via)
+		if body := <-got; body != "data: hello\n\n" || time.Since(began) > 10*time.Second {
+			t.Errorf("got %q after %v", body, time.Since(began))
+		}
+	})
+}
+
 func TestRoute_BadServiceURLs(t *testing.T) {
 	t.Parallel()
 	for url, advice := range map[string]string{"": "set MIW_SERVICE_URL on every replica", "http://10.0.0.1:8080": "an MIW_SERVICE_URL of its own"} {
