@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/syncutil"
 	"github.com/miwnode/miwnode/node/internal/consensus"
@@ -31,7 +33,7 @@ func (n *Node) Ready() <-chan struct{} {
 
 // announce closes the channel of Ready if that is due. l.mu must be held.
 func (l *lifecycle) announce() {
-	if l.held == nil && syncutil.IsClosed(l.ready) && !syncutil.IsClosed(l.announced) {
+	if l.held == nil && l.stoppedEarly == nil && syncutil.IsClosed(l.ready) && !syncutil.IsClosed(l.announced) {
 		close(l.announced)
 	}
 }
@@ -43,7 +45,7 @@ func (n *Node) ReadyErr() error {
 	err := n.memberErr()
 	n.life.mu.Lock()
 	defer n.life.mu.Unlock()
-	return cmp.Or(err, n.life.held)
+	return cmp.Or(err, n.life.stoppedEarly, n.life.held)
 }
 
 // memberErr returns why the node is not ready as a member of its cluster, or nil.
@@ -114,7 +116,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 				return &datadir.Error{Dir: n.cfg.DataDir, Kind: datadir.ErrOtherCluster, Text: "belongs to cluster " + want + " but its log belongs to cluster " + got}
 			}
 			n.life.served.Store(true)
-			joining := !syncutil.IsClosed(n.life.ready) && (n.members.joined.Load() || !consensus.IsVoter(n.raft.Servers(), n.ident.ID))
+			joining := !syncutil.IsClosed(n.life.ready) && (n.members.joined.Load() || mayBeJoining(n.raft.Servers(), n.ident.ID))
 			if joining && !n.settle(ctx) {
 				if syncutil.Sleep(ctx, settlePoll) != nil {
 					return nil
@@ -122,7 +124,12 @@ func (n *Node) watchReady(ctx context.Context) error {
 				continue
 			}
 			following = leader
-			if n.setReady(nil) {
+			if joining && syncutil.IsClosed(n.Closing()) { // it gets no vote, so it replaces nobody
+				n.life.mu.Lock()
+				n.life.stoppedEarly = fsm.Errorf(fsm.CodeClosing, "the node began to stop before it was ready")
+				n.life.mu.Unlock()
+				n.setReady(nil)
+			} else if n.setReady(nil) {
 				msg := "node is ready"
 				if !syncutil.IsClosed(n.Ready()) {
 					msg = "node has caught up, and becomes ready after the work that runs once"
@@ -137,6 +144,18 @@ func (n *Node) watchReady(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// mayBeJoining reports whether a member may have restarted before the voter changes for it were
+// complete. During a swap it already votes, and the number of voters is even.
+func mayBeJoining(servers []raft.Server, id string) bool {
+	voters := 0
+	for _, s := range servers {
+		if s.Suffrage == raft.Voter {
+			voters++
+		}
+	}
+	return !consensus.IsVoter(servers, id) || voters > 2 && voters%2 == 0
 }
 
 // settle reports whether a new member can stand in for the next one that stops: the

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/apphook"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
@@ -23,7 +24,7 @@ func TestVoters_LearnerDeclines(t *testing.T) {
 			for range tt.declining {
 				i := c.Add()
 				c.Node(i).DeclineVotes()
-				c.Until(time.Second, "a ready learner", func() bool { return c.Node(i).ReadyErr() == nil })
+				c.Until(time.Second, "a learner that waits for nothing", func() bool { return apphook.Of(c.Node(i)).MemberErr() == nil })
 			}
 			time.Sleep(time.Minute)
 			if got := c.Node(0).Status().Quorum.Voters; got != tt.nodes {

@@ -18,7 +18,7 @@ type Node interface {
 	// HoldReadiness makes Ready wait and ReadyErr return reason, until it is called with nil.
 	HoldReadiness(reason error)
 	ReadyErr() error
-	// MemberErr is ReadyErr without the reason of HoldReadiness.
+	// MemberErr is nil if the node works as a member, even if it tells a deploy that it is not ready.
 	MemberErr() error
 	// ServiceURL returns the URL that a session announces. It is "" if there is none, and for the
 	// session of a client.
