@@ -1,15 +1,12 @@
 package miwnode_test
 
 import (
-	"context"
 	"errors"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/miwnode/miwnode"
-	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -52,30 +49,4 @@ func TestAcquire_LimitAdmitsInOrder(t *testing.T) {
 			t.Errorf("got %q", order.get())
 		}
 	})
-}
-
-func TestAcquire_BeforeRunFailsWithAdvice(t *testing.T) {
-	t.Parallel()
-	app := newLocal(t)
-	errs := make(chan error)
-	go func() { _, err := app.Acquire(context.Background(), "migration"); errs <- err }()
-	go func() { _, err := coord.Acquire(context.Background(), app.Cluster(), "migration"); errs <- err }()
-	go func() { _, err := app.Owner(context.Background(), "migration"); errs <- err }()
-	for range 3 {
-		if err := <-errs; err == nil || !strings.Contains(err.Error(), "Run has not been called") || !strings.Contains(err.Error(), "App.Once") {
-			t.Errorf("got %v", err)
-		}
-	}
-
-	go func() { // this call may precede Run too
-		l, err := coord.Acquire(t.Context(), app.Cluster(), "migration")
-		if err == nil {
-			err = l.Release(t.Context())
-		}
-		errs <- err
-	}()
-	start(t, app)
-	if err := <-errs; err != nil {
-		t.Error(err)
-	}
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/coord/worker/execrt"
 	"github.com/miwnode/miwnode/fsm"
@@ -204,5 +205,31 @@ func TestLocal_ReportsBadOptions(t *testing.T) {
 		if !strings.Contains(got, want) {
 			t.Errorf("the error lacks %q:\n%s", want, got)
 		}
+	}
+}
+
+func TestAcquire_BeforeRunFailsWithAdvice(t *testing.T) {
+	t.Parallel()
+	app := newLocal(t)
+	errs := make(chan error)
+	go func() { _, err := app.Acquire(context.Background(), "migration"); errs <- err }()
+	go func() { _, err := coord.Acquire(context.Background(), app.Cluster(), "migration"); errs <- err }()
+	go func() { _, err := app.Owner(context.Background(), "migration"); errs <- err }()
+	for range 3 {
+		if err := <-errs; err == nil || !strings.Contains(err.Error(), "Run has not been called") || !strings.Contains(err.Error(), "App.Once") {
+			t.Errorf("got %v", err)
+		}
+	}
+
+	go func() { // this call may precede Run too
+		l, err := coord.Acquire(t.Context(), app.Cluster(), "migration")
+		if err == nil {
+			err = l.Release(t.Context())
+		}
+		errs <- err
+	}()
+	start(t, app)
+	if err := <-errs; err != nil {
+		t.Error(err)
 	}
 }
