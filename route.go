@@ -54,7 +54,7 @@ func (a *App) Route(keyOf func(*http.Request) string, options ...func(*RouteConf
 	if keyOf == nil {
 		err = errNilFunc
 	} else if c.Timeout < 0 {
-		err = fmt.Errorf("Timeout is %v: it must be positive, or 0 for the default", c.Timeout)
+		err = fmt.Errorf("RouteConfig.Timeout is %v: it must be positive, or 0 for the default", c.Timeout)
 	}
 	if err != nil {
 		a.declare(declaration{"route", "handler"}, func() error { return err })
