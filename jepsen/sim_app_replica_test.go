@@ -1,3 +1,5 @@
+// The replicas of this file run in a bubble.
+
 package jepsen_test
 
 import (
