@@ -162,6 +162,35 @@ func TestOnce_InterruptedRunIsRepeatedAndResumes(t *testing.T) {
 	}
 }
 
+// A deploy would otherwise stop the next replica while this one gives up its vote.
+func TestOnce_SuccessDuringAStopDoesNotMakeTheReplicaReady(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		n := c.Node(0)
+		app := n.App()
+		app.Once("migrate", hold) // succeeds when the node begins to stop
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		go func() { _ = app.Run(ctx) }()
+		c.WaitOwner("migrate")
+		other, err := app.Acquire(ctx, "other") // prolongs the stop
+		if err != nil {
+			t.Fatal(err)
+		}
+		stopped := make(chan struct{})
+		go func() { defer close(stopped); c.Stop(0) }()
+		time.Sleep(5 * time.Second)
+		if done, ok := n.View().Checkpoint("migrate"); !ok || !done.Done {
+			t.Error("the migration has not succeeded")
+		}
+		if err := n.ReadyErr(); !errors.Is(err, fsm.ErrClosing) || syncutil.IsClosed(n.Ready()) {
+			t.Errorf("readiness during the stop: %v", err)
+		}
+		_ = other.Release(ctx)
+		<-stopped
+	})
+}
+
 func TestApp_MixedVersions(t *testing.T) {
 	t.Parallel()
 	var old atomic.Bool

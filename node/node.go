@@ -93,9 +93,8 @@ type lifecycle struct {
 	unready error // nil when ready
 	failure error // the first fatal error
 
-	held         error         // why the application is not ready; see apphook.Node
-	stoppedEarly error         // set if the node began to stop while it was joining, and so is never ready
-	announced    chan struct{} // the result of Ready
+	held      error         // why the application is not ready; see apphook.Node
+	announced chan struct{} // the result of Ready
 
 	readyUntil time.Time     // when the node was last ready
 	clientTTL  time.Duration // see NoteRemoteClient

@@ -31,9 +31,10 @@ func (n *Node) Ready() <-chan struct{} {
 	return n.life.announced
 }
 
-// announce closes the channel of Ready if that is due. l.mu must be held.
+// announce closes the channel of Ready if that is due. A node that is stopping does not become
+// ready, because it cannot stand in for the next replica of a deploy. l.mu must be held.
 func (l *lifecycle) announce() {
-	if l.held == nil && l.stoppedEarly == nil && syncutil.IsClosed(l.ready) && !syncutil.IsClosed(l.announced) {
+	if l.held == nil && syncutil.IsClosed(l.ready) && !syncutil.IsClosed(l.closing) && !syncutil.IsClosed(l.announced) {
 		close(l.announced)
 	}
 }
@@ -45,7 +46,10 @@ func (n *Node) ReadyErr() error {
 	err := n.memberErr()
 	n.life.mu.Lock()
 	defer n.life.mu.Unlock()
-	return cmp.Or(err, n.life.stoppedEarly, n.life.held)
+	if err = cmp.Or(err, n.life.held); err == nil && !syncutil.IsClosed(n.life.announced) {
+		return fsm.Errorf(fsm.CodeClosing, "the node began to stop before it was ready")
+	}
+	return err
 }
 
 // memberErr returns why the node is not ready as a member of its cluster, or nil.
@@ -124,12 +128,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 				continue
 			}
 			following = leader
-			if joining && syncutil.IsClosed(n.Closing()) { // it gets no vote, so it replaces nobody
-				n.life.mu.Lock()
-				n.life.stoppedEarly = fsm.Errorf(fsm.CodeClosing, "the node began to stop before it was ready")
-				n.life.mu.Unlock()
-				n.setReady(nil)
-			} else if n.setReady(nil) {
+			if n.setReady(nil) && !syncutil.IsClosed(n.Closing()) {
 				msg := "node is ready"
 				if !syncutil.IsClosed(n.Ready()) {
 					msg = "node has caught up, and becomes ready after the work that runs once"
