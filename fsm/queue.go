@@ -153,7 +153,7 @@ func (s *State) leaveQueue(sess *Session, key, holder string) bool {
 // serveQueue grants key, or its slots, to the waiters whose turn it is. No waiter overtakes an
 // eligible one, except the named successor's.
 func (s *State) serveQueue(key, successor string) {
-	for s.cluster.grantBar == 0 {
+	for s.cluster.grantBar == 0 && s.queues.Len() > 0 {
 		if _, taken := s.leases.Get(key); taken {
 			return
 		}
