@@ -277,8 +277,8 @@ func WithMinHold(d time.Duration) AcquireOption {
 // Each gets a slot with a lease of its own; see [Lease.Slot]. Limit(1) is an ordinary acquire.
 //
 // If callers disagree about n, the lowest applies while its caller holds a slot or is first in the
-// queue. So no holder ever shares the key with more than its own limit allows. The error of Acquire
-// matches errors.ErrUnsupported while the cluster has a node that is too old for limits.
+// queue. The error of Acquire matches errors.ErrUnsupported while the cluster has a node that is too
+// old for limits.
 func Limit(n int) AcquireOption { return func(o *acquireOptions) { o.limit = n } }
 
 // WithDrainTimeout sets how long the lease's context stays active after the instance starts

@@ -79,8 +79,8 @@ func (t *tables) grantOf(c claim) (found *Lease) {
 }
 
 // vacancy returns the key of the lease that a caller with the given limit can have now. If there
-// is none, it returns a lease that is in the way. A caller is admitted only if that exceeds neither
-// its own limit nor that of any holder, and an ordinary holder has the limit 1.
+// is none, it returns a lease that is in the way. The number of holders must stay within the
+// caller's limit and that of every holder. An ordinary holder has the limit 1.
 func (s *State) vacancy(key string, limit uint16) (leaseKey string, obstacle *Lease) {
 	if l, taken := s.leases.Get(key); taken {
 		return "", l

@@ -7,7 +7,8 @@ import (
 )
 
 // hopHeader marks a forwarded request. Its value is "TOKEN COUNT MILLISECONDS", and is part of the
-// protocol between releases. A client that sets it can only make its own request fail.
+// protocol between releases. A client that sets it can make only its own request fail, but that
+// failure is logged and listed like any other.
 const hopHeader = "Miw-Route"
 
 // maxHops limits how often a request is forwarded.

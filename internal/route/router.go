@@ -1,9 +1,10 @@
 // Package route passes HTTP requests to the replica that holds a lease.
 //
-// A request is sent to another replica at most once per replica that it passes. If the receiver no
-// longer holds the lease, it waits and forwards the request itself, so no body is buffered or
-// replayed. Each hop carries the token of the grant that its sender saw, and the receiver forwards
-// only to a later grant. That rules out loops, also between replicas whose states differ in age.
+// A replica sends a request at most once. If the receiver no longer holds the lease, it waits and
+// forwards the request itself, so no body is buffered or replayed.
+//
+// Each hop carries the token of the grant that its sender saw, and the receiver forwards only to a
+// later grant. That rules out loops, even if one replica's state is behind another's.
 package route
 
 import (

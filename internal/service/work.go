@@ -62,7 +62,7 @@ func (s *Service) Join(group string, c *coord.Coordinator) {
 	s.groups[group] = membership{leave, stopped}
 	s.goLocked(func(ctx context.Context) {
 		defer close(stopped)
-		ctx, cancel := context.WithCancel(ctx) // the work gets its values
+		ctx, cancel := context.WithCancel(ctx) // unlike member, it has the values that Run was given
 		defer cancel()
 		defer context.AfterFunc(member, cancel)()
 		if previous != nil {
