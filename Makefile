@@ -109,7 +109,7 @@ soak: ## every test with activity floors and real-time limits, then many seeds: 
 	cd deploy && $(GO) test -count=1 -timeout 30m .
 	$(GO) test ./jepsen -run '^TestSim(Group|Catalog|Members|Deploy|Hang|Client|App)?$$' -count=1 -timeout 24h -seeds $$((($(SEEDS) + 4) / 5))
 	$(GO) test ./jepsen -run '^TestSimLifecycle$$' -count=1 -timeout 24h -seeds $$((($(SEEDS) + 4) / 5))
-	$(GO) test ./internal/schedule -run '^TestSim$$' -count=1 -timeout 24h -seeds $$((($(SEEDS) + 9) / 10))
+	$(GO) test ./internal/app/schedule -run '^TestSim$$' -count=1 -timeout 24h -seeds $$((($(SEEDS) + 9) / 10))
 
 fuzz: ## every fuzz target for 30 seconds
 	@for p in $$($(GO) list ./...); do for f in $$($(GO) test $$p -list '^Fuzz' | grep ^Fuzz); do \

@@ -6,7 +6,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/apphook"
+	"github.com/miwnode/miwnode/internal/hook/apphook"
 )
 
 var (

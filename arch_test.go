@@ -91,6 +91,36 @@ func TestImportDirection(t *testing.T) {
 	}
 }
 
+// internalLevels maps each directory of internal/ to the directories of this module that its
+// packages may import. Those of app and testing, which are above the node, may import any.
+var internalLevels = map[string][]string{
+	"base":      nil,
+	"platform":  nil,
+	"dashboard": nil,
+	"config":    {"internal/base", "internal/config"},
+	"hook":      {"internal/base", "fsm"},
+	"shared":    {"internal/base", "internal/platform", "internal/config", "internal/shared", "fsm"},
+}
+
+func TestInternalLevels(t *testing.T) {
+	for _, p := range listPackages(t, "./internal/...") {
+		level, _, _ := strings.Cut(strings.TrimPrefix(p.ImportPath, module+"/internal/"), "/")
+		allowed, known := internalLevels[level]
+		if !known {
+			if level != "app" && level != "testing" {
+				t.Errorf("%s is in no level; see docs/architecture.md", p.ImportPath)
+			}
+			continue
+		}
+		for _, imp := range p.Imports {
+			rel, ours := strings.CutPrefix(imp+"/", module+"/")
+			if ours && !slices.ContainsFunc(allowed, func(dir string) bool { return strings.HasPrefix(rel, dir+"/") }) {
+				t.Errorf("%s imports %s, but its level may import only %v", p.ImportPath, imp, allowed)
+			}
+		}
+	}
+}
+
 // TestOnlyFsmMachineKnowsRaft keeps raft out of the replicated state, except for its adapter.
 func TestOnlyFsmMachineKnowsRaft(t *testing.T) {
 	machine := []string{"machine.go", "watch.go"} // the adapter and its waiters

@@ -12,9 +12,9 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/route"
-	"github.com/miwnode/miwnode/internal/service"
-	"github.com/miwnode/miwnode/internal/usercode"
+	"github.com/miwnode/miwnode/internal/app/route"
+	"github.com/miwnode/miwnode/internal/app/service"
+	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
 // Workload is a key of a group, with its weight and labels.

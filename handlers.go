@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/internal/credential"
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/config/credential"
 	"github.com/miwnode/miwnode/node"
 )
 

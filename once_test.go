@@ -17,8 +17,8 @@ import (
 
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/service"
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/app/service"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/miwtest"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"

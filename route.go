@@ -9,9 +9,9 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/apphook"
-	"github.com/miwnode/miwnode/internal/route"
-	"github.com/miwnode/miwnode/internal/usercode"
+	"github.com/miwnode/miwnode/internal/app/route"
+	"github.com/miwnode/miwnode/internal/base/usercode"
+	"github.com/miwnode/miwnode/internal/hook/apphook"
 )
 
 // Serve passes the requests that [App.Route] has for the key of l to handler, for as long as the

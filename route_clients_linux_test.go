@@ -19,7 +19,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // fleetRequest is a request as its client sees it.

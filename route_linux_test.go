@@ -20,8 +20,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/soak"
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/testing/soak"
 )
 
 // fleetShards is the number of keys in each of the groups "rooms" and "outbox".

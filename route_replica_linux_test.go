@@ -21,7 +21,7 @@ import (
 
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // monotonic reads a clock that all processes share.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/schedule"
-	"github.com/miwnode/miwnode/internal/usercode"
+	"github.com/miwnode/miwnode/internal/app/schedule"
+	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
 // Missed is the policy for due times that could not start on time, because no replica held the

@@ -17,7 +17,7 @@ import (
 
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/soak"
+	"github.com/miwnode/miwnode/internal/testing/soak"
 )
 
 // TestStallReplica is a process of TestProcess_StalledRunMoves. Its run hangs when standard input

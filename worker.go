@@ -6,9 +6,9 @@ import (
 	"fmt"
 
 	"github.com/miwnode/miwnode/coord/worker"
-	"github.com/miwnode/miwnode/internal/runwatch"
-	"github.com/miwnode/miwnode/internal/stall"
-	"github.com/miwnode/miwnode/internal/usercode"
+	"github.com/miwnode/miwnode/internal/base/stall"
+	"github.com/miwnode/miwnode/internal/base/usercode"
+	"github.com/miwnode/miwnode/internal/hook/runwatch"
 )
 
 // WorkerRun describes one run of a worker.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/slotkey"
+	"github.com/miwnode/miwnode/internal/shared/slotkey"
 )
 
 // acquire acquires a lease, immediately or after waiting in the key's queue.

@@ -16,7 +16,7 @@ import (
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/workercode"
+	"github.com/miwnode/miwnode/internal/shared/workercode"
 )
 
 const (

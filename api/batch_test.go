@@ -13,7 +13,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/clientrole"
+	"github.com/miwnode/miwnode/internal/hook/clientrole"
 	"github.com/miwnode/miwnode/node"
 )
 

@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/nodebatch"
+	"github.com/miwnode/miwnode/internal/hook/nodebatch"
 	"github.com/miwnode/miwnode/node"
 )
 

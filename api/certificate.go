@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/miwnode/miwnode/internal/credential"
+	"github.com/miwnode/miwnode/internal/config/credential"
 	"github.com/miwnode/miwnode/node"
 )
 

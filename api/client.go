@@ -8,8 +8,8 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/miwnode/miwnode/internal/apiclient"
-	"github.com/miwnode/miwnode/internal/errdetail"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
+	"github.com/miwnode/miwnode/internal/shared/errdetail"
 )
 
 // ClientConfig configures a Client.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/miwnode/miwnode/internal/apiclient"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 // Backup writes a consistent backup of the cluster to w. Only ctx limits how long

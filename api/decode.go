@@ -15,8 +15,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/duration"
-	"github.com/miwnode/miwnode/internal/userfile"
+	"github.com/miwnode/miwnode/internal/config/duration"
+	"github.com/miwnode/miwnode/internal/config/userfile"
 )
 
 // maxElements bounds the lists and maps of requests, by field name. A field that

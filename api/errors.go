@@ -6,7 +6,7 @@ import (
 	"net/http"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/apiclient"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 // statuses maps each error code to its HTTP status. Every code must have an entry.

@@ -16,7 +16,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/soak"
+	"github.com/miwnode/miwnode/internal/testing/soak"
 	"github.com/miwnode/miwnode/node"
 )
 

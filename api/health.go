@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/errdetail"
+	"github.com/miwnode/miwnode/internal/shared/errdetail"
 )
 
 // healthz returns 200 while the process is serving.

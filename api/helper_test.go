@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/internal/leakcheck"
+	"github.com/miwnode/miwnode/internal/testing/leakcheck"
 	"github.com/miwnode/miwnode/node"
 )
 

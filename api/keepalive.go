@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/leaselist"
+	"github.com/miwnode/miwnode/internal/hook/leaselist"
 )
 
 // fewLeases is the most leases that a keep-alive holds without a budget.

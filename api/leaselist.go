@@ -6,7 +6,7 @@ import (
 	"strconv"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/apiclient"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 // knownList names the list of leases that the sender of a keep-alive already has.

@@ -11,7 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/errdetail"
+	"github.com/miwnode/miwnode/internal/shared/errdetail"
 )
 
 type openAPIDoc struct {

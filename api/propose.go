@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/clientrole"
+	"github.com/miwnode/miwnode/internal/hook/clientrole"
 	"github.com/miwnode/miwnode/node"
 )
 

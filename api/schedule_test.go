@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/schedule"
+	"github.com/miwnode/miwnode/internal/app/schedule"
 )
 
 func TestSchedules(t *testing.T) {

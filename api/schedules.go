@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/schedule"
+	"github.com/miwnode/miwnode/internal/app/schedule"
 )
 
 // schedules lists the schedules without their recent runs.

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/miwnode/miwnode/internal/unixsock"
+	"github.com/miwnode/miwnode/internal/platform/unixsock"
 )
 
 // Connecting takes write permission on a socket, and search permission on every directory

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/miwnode/miwnode/internal/credential"
+	"github.com/miwnode/miwnode/internal/config/credential"
 )
 
 // ReadToken returns the first token of a token file. The file has one token per line, each of

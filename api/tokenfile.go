@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/miwnode/miwnode/internal/credential"
+	"github.com/miwnode/miwnode/internal/config/credential"
 )
 
 // tokenFields names the field of ServerConfig that has each role's token file.

@@ -17,8 +17,8 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/client"
-	"github.com/miwnode/miwnode/internal/clienthook"
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/hook/clienthook"
 )
 
 // buildMiwnode builds ../cmd/miwnode in dir, with profile.go added to it.

@@ -8,7 +8,7 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/apiclient"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 // How long a node gets no batches after one has failed, and after it has refused the route.

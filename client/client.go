@@ -10,11 +10,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/apiclient"
-	"github.com/miwnode/miwnode/internal/asynclog"
-	"github.com/miwnode/miwnode/internal/bootclock"
-	"github.com/miwnode/miwnode/internal/clienthook"
-	"github.com/miwnode/miwnode/internal/credential"
+	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/config/credential"
+	"github.com/miwnode/miwnode/internal/hook/clienthook"
+	"github.com/miwnode/miwnode/internal/platform/bootclock"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 // maxReleases limits the releases outside batches, and so the connections that a member with many

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/asynclog"
-	"github.com/miwnode/miwnode/internal/duration"
-	"github.com/miwnode/miwnode/internal/userfile"
+	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/config/duration"
+	"github.com/miwnode/miwnode/internal/config/userfile"
 )
 
 // Config configures a Client. Only Addrs is required.

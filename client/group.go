@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/asynclog"
-	"github.com/miwnode/miwnode/internal/syncutil"
-	"github.com/miwnode/miwnode/internal/usercode"
+	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
 // Group is a set of workloads that its members share.

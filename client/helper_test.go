@@ -19,8 +19,8 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/internal/bootclock"
-	"github.com/miwnode/miwnode/internal/leakcheck"
+	"github.com/miwnode/miwnode/internal/platform/bootclock"
+	"github.com/miwnode/miwnode/internal/testing/leakcheck"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 

@@ -3,8 +3,8 @@ package client
 import (
 	"context"
 
-	"github.com/miwnode/miwnode/internal/bootclock"
-	"github.com/miwnode/miwnode/internal/clienthook"
+	"github.com/miwnode/miwnode/internal/hook/clienthook"
+	"github.com/miwnode/miwnode/internal/platform/bootclock"
 )
 
 func init() {

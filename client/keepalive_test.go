@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/apiclient"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 // The tests of this file sleep in a bubble.

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/stall"
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/stall"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // Lease is one grant of a key. It must be released, even after it was lost.

@@ -4,7 +4,7 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/slotkey"
+	"github.com/miwnode/miwnode/internal/shared/slotkey"
 )
 
 // updateList applies a keep-alive to s.listed, and detaches the leases that may have changed. The

@@ -13,8 +13,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/apiclient"
-	"github.com/miwnode/miwnode/internal/usercode"
+	"github.com/miwnode/miwnode/internal/base/usercode"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // Session holds leases for as long as the cluster receives its keep-alives, which it sends in

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/attention"
+	"github.com/miwnode/miwnode/internal/shared/attention"
 )
 
 // slowStart is how long a singleton may hold its lease without starting before that is reported.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // coordinatorLoop is the event loop of one Coordinator.Run call. Only the goroutine of Run may

@@ -7,7 +7,7 @@ import (
 	"log/slog"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/usercode"
+	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
 // localWorkload tracks a workload that this instance is running or preparing. Only the

@@ -6,8 +6,8 @@ import (
 
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/stall"
-	"github.com/miwnode/miwnode/internal/usercode"
+	"github.com/miwnode/miwnode/internal/base/stall"
+	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
 // Causes of cancellation. context.Cause returns one of these for [Lease.Context] and for the

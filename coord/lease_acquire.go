@@ -13,8 +13,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/slotkey"
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/shared/slotkey"
 )
 
 // leaveTimeout limits how long an abandoned acquire tries to leave the queue. If that fails,

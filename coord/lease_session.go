@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // sessionMonitor is shared by all leases and runners of one Cluster, so that any number of

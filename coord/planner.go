@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/asynclog"
-	"github.com/miwnode/miwnode/internal/usercode"
+	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
 // PlannerConfig configures a [Planner]. Zero fields use their defaults.

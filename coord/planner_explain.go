@@ -7,7 +7,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord/internal/loads"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/attention"
+	"github.com/miwnode/miwnode/internal/shared/attention"
 )
 
 // Explanation describes where a workload is placed, and why.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/attention"
+	"github.com/miwnode/miwnode/internal/shared/attention"
 )
 
 // Planning configures how an instance plans a group while it is the group's planner. Zero

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/stall"
+	"github.com/miwnode/miwnode/internal/base/stall"
 )
 
 // maxForgotten limits the failures that one planning pass clears.

@@ -13,10 +13,10 @@ import (
 	"unicode"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/asynclog"
-	"github.com/miwnode/miwnode/internal/attention"
-	"github.com/miwnode/miwnode/internal/syncutil"
-	"github.com/miwnode/miwnode/internal/usercode"
+	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/base/usercode"
+	"github.com/miwnode/miwnode/internal/shared/attention"
 )
 
 // Func is the work of a [Runner]. It runs while the lease is held and must return soon after

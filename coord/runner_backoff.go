@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/stall"
+	"github.com/miwnode/miwnode/internal/base/stall"
 )
 
 // resumeBackoff delays a starting Runner whose key has stalled repeatedly. A stall may exit the

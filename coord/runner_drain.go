@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/usercode"
+	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
 // Drainable is work that can be asked to finish its current tasks and accept no new ones.

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/usercode"
+	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
 // Hooks are optional callbacks for the events of a [Runner]. They are called one at a time, in

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/usercode"
+	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
 // preparer calls a Runner's Prepare function once per grant: when the Runner reaches the head

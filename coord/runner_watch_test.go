@@ -16,7 +16,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/coordtest"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/runwatch"
+	"github.com/miwnode/miwnode/internal/hook/runwatch"
 )
 
 // wantFailure checks the first failure of key that the cluster has recorded.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/slotkey"
+	"github.com/miwnode/miwnode/internal/shared/slotkey"
 )
 
 // LeaseState is the state of a lease that is not free.

@@ -1,6 +1,6 @@
 package fsm
 
-import "github.com/miwnode/miwnode/internal/slotkey"
+import "github.com/miwnode/miwnode/internal/shared/slotkey"
 
 // This file estimates the heap that each record takes on a 64-bit platform. The estimates decide
 // what Apply refuses and evicts, so they change only under a new state version, and they depend only

@@ -5,7 +5,7 @@ import (
 	"iter"
 	"strings"
 
-	"github.com/miwnode/miwnode/internal/slotkey"
+	"github.com/miwnode/miwnode/internal/shared/slotkey"
 )
 
 // This file admits several holders to one key. Each holds an ordinary lease on a slot of the key,

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm/fsmpb"
-	"github.com/miwnode/miwnode/internal/snapshothead"
+	"github.com/miwnode/miwnode/internal/shared/snapshothead"
 )
 
 // A snapshot consists of:

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // Session identifies the node's session and how to close it.

@@ -11,7 +11,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/miwnode/miwnode/internal/userfile"
+	"github.com/miwnode/miwnode/internal/config/userfile"
 	"github.com/miwnode/miwnode/transport"
 )
 

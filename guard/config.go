@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/base/asynclog"
 )
 
 // Defaults of Config.

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/guard"
-	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/base/asynclog"
 )
 
 // Ensure a guard that was stopped acts on the newest feed, not on a deadline that was moved meanwhile.

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/base/asynclog"
 )
 
 // roleVariable makes Main run this process as a guard or a watchdog.

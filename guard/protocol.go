@@ -15,7 +15,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/base/asynclog"
 )
 
 // protocolVersion is checked in the handshake, although both ends are always the same binary.

@@ -19,7 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/base/asynclog"
 )
 
 // watchdogName is the process title of a watchdog. It omits the program's name, so that

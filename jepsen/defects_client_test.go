@@ -16,7 +16,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/client"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/clienthook"
+	"github.com/miwnode/miwnode/internal/hook/clienthook"
 	"github.com/miwnode/miwnode/jepsen"
 )
 

@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/apiclient"
-	"github.com/miwnode/miwnode/internal/sysproc"
+	"github.com/miwnode/miwnode/internal/platform/sysproc"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 // harness is the cluster of a Torture run, with its network, disks, clients and observer.

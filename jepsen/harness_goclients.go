@@ -4,7 +4,7 @@ import (
 	"context"
 	"io"
 
-	"github.com/miwnode/miwnode/internal/apiclient"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 // openGoClients connects the Go clients to the nodes' sockets.

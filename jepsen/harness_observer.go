@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/stall"
+	"github.com/miwnode/miwnode/internal/base/stall"
 )
 
 // In the process tier, work runs in separate commands. Each reports its start and stop over a

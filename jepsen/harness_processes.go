@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/sysproc"
+	"github.com/miwnode/miwnode/internal/platform/sysproc"
 )
 
 // Settings configures a cluster of processes.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/miwnode/miwnode/internal/sockowner"
+	"github.com/miwnode/miwnode/internal/platform/sockowner"
 )
 
 // markVariable is the environment variable that identifies the processes of a cluster, even

@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/sysproc"
+	"github.com/miwnode/miwnode/internal/platform/sysproc"
 )
 
 // settle waits for the cluster to recover and then records its final state. It waits less if

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/soak"
+	"github.com/miwnode/miwnode/internal/testing/soak"
 	"github.com/miwnode/miwnode/jepsen"
 )
 

@@ -20,7 +20,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/sysproc"
+	"github.com/miwnode/miwnode/internal/platform/sysproc"
 	"github.com/miwnode/miwnode/jepsen"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/sysproc"
+	"github.com/miwnode/miwnode/internal/platform/sysproc"
 	"github.com/miwnode/miwnode/jepsen"
 )
 

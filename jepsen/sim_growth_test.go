@@ -24,8 +24,8 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm/fsmpb"
-	"github.com/miwnode/miwnode/internal/soak"
-	"github.com/miwnode/miwnode/internal/testhook"
+	"github.com/miwnode/miwnode/internal/hook/testhook"
+	"github.com/miwnode/miwnode/internal/testing/soak"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 )

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/client"
-	"github.com/miwnode/miwnode/internal/clienthook"
+	"github.com/miwnode/miwnode/internal/hook/clienthook"
 )
 
 const (

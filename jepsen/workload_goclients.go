@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/client"
-	"github.com/miwnode/miwnode/internal/clienthook"
+	"github.com/miwnode/miwnode/internal/hook/clienthook"
 )
 
 // All keys of the Go clients begin with goPrefix.

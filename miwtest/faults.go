@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/apphook"
+	"github.com/miwnode/miwnode/internal/hook/apphook"
 )
 
 // Crash stops the process of node i as kill -9 does, and keeps its data directory. It does

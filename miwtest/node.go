@@ -9,8 +9,8 @@ import (
 
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/internal/asynclog"
-	"github.com/miwnode/miwnode/internal/service"
+	"github.com/miwnode/miwnode/internal/app/service"
+	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport/memnet"
 )

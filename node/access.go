@@ -16,9 +16,9 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/miwnode/miwnode/internal/credential"
-	"github.com/miwnode/miwnode/internal/sockowner"
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/config/credential"
+	"github.com/miwnode/miwnode/internal/platform/sockowner"
 	"github.com/miwnode/miwnode/transport"
 )
 

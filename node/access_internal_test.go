@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/miwnode/miwnode/internal/sockowner"
+	"github.com/miwnode/miwnode/internal/platform/sockowner"
 )
 
 // A keyless node either checks the user of its peers, in its guard too, or warns.

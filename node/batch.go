@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/nodebatch"
+	"github.com/miwnode/miwnode/internal/hook/nodebatch"
 )
 
 func init() {

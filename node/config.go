@@ -13,8 +13,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/asynclog"
-	"github.com/miwnode/miwnode/internal/release"
+	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/base/release"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/transport"
 )

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/gossip"
 	"github.com/miwnode/miwnode/node/internal/logging"
 	"github.com/miwnode/miwnode/node/internal/voters"

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/leakcheck"
+	"github.com/miwnode/miwnode/internal/testing/leakcheck"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 

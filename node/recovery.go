@@ -12,7 +12,7 @@ import (
 
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/workercode"
+	"github.com/miwnode/miwnode/internal/shared/workercode"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 )

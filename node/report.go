@@ -4,7 +4,7 @@ import (
 	"crypto/x509"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/release"
+	"github.com/miwnode/miwnode/internal/base/release"
 	"github.com/miwnode/miwnode/node/internal/gossip"
 )
 

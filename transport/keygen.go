@@ -19,8 +19,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/credential"
-	"github.com/miwnode/miwnode/internal/userfile"
+	"github.com/miwnode/miwnode/internal/config/credential"
+	"github.com/miwnode/miwnode/internal/config/userfile"
 )
 
 // Names of the files that NewCA and NewNodeCert write.

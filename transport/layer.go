@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // layer passes the streams of one kind to raft or memberlist. A new layer replaces the

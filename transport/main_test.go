@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/leakcheck"
+	"github.com/miwnode/miwnode/internal/testing/leakcheck"
 	"github.com/miwnode/miwnode/transport"
 	"github.com/miwnode/miwnode/transport/memnet"
 )

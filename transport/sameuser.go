@@ -9,7 +9,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/sockowner"
+	"github.com/miwnode/miwnode/internal/platform/sockowner"
 	"github.com/miwnode/miwnode/transport/transportpb"
 )
 

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/credential"
+	"github.com/miwnode/miwnode/internal/config/credential"
 )
 
 // alpn is the ALPN protocol name. It keeps servers of other protocols from accepting these

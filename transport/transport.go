@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/credential"
-	"github.com/miwnode/miwnode/internal/openfiles"
+	"github.com/miwnode/miwnode/internal/config/credential"
+	"github.com/miwnode/miwnode/internal/platform/openfiles"
 )
 
 // Transport is a node's endpoint for all streams and packets between nodes.

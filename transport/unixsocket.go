@@ -4,7 +4,7 @@ import (
 	"context"
 	"net"
 
-	"github.com/miwnode/miwnode/internal/unixsock"
+	"github.com/miwnode/miwnode/internal/platform/unixsock"
 )
 
 // DialUnix connects to the unix socket at path, which may exceed the kernel's length limit.

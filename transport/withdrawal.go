@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/credential"
+	"github.com/miwnode/miwnode/internal/config/credential"
 )
 
 // withdrawalGrace is how long calls in flight may take to finish after the secret or CA of

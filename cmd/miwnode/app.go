@@ -16,8 +16,8 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/demo"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/server"
-	"github.com/miwnode/miwnode/internal/apiclient"
-	"github.com/miwnode/miwnode/internal/userfile"
+	"github.com/miwnode/miwnode/internal/config/userfile"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 // app holds the process environment and the global flags of one invocation.

@@ -14,7 +14,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/stall"
+	"github.com/miwnode/miwnode/internal/base/stall"
 )
 
 func (a *app) checkpointCommand() *cobra.Command {

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 func TestProcess_Demo(t *testing.T) {

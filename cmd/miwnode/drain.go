@@ -17,7 +17,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/duration"
+	"github.com/miwnode/miwnode/internal/config/duration"
 )
 
 func (a *app) drainCommand() *cobra.Command {

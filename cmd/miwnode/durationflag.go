@@ -4,7 +4,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/miwnode/miwnode/internal/duration"
+	"github.com/miwnode/miwnode/internal/config/duration"
 )
 
 // durationFlag is a pflag duration that also accepts days.

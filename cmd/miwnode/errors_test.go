@@ -9,7 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/errdetail"
+	"github.com/miwnode/miwnode/internal/shared/errdetail"
 )
 
 // Nodes of release b5662ae send no reason, so the hint follows from their messages.

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/internal/soak"
-	"github.com/miwnode/miwnode/internal/syncutil"
-	"github.com/miwnode/miwnode/internal/sysproc"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/platform/sysproc"
+	"github.com/miwnode/miwnode/internal/testing/soak"
 )
 
 // pidIn reads the PID that a command wrote to a file.

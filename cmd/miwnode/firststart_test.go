@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/internal/soak"
-	"github.com/miwnode/miwnode/internal/sysproc"
+	"github.com/miwnode/miwnode/internal/platform/sysproc"
+	"github.com/miwnode/miwnode/internal/testing/soak"
 )
 
 // Twelve nodes that expect three contain four disjoint bootstrap sets. Started at once, they

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/internal/sysproc"
+	"github.com/miwnode/miwnode/internal/platform/sysproc"
 )
 
 // owners returns the node or name that owns each workload of a group, or "" if the

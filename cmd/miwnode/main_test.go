@@ -23,8 +23,8 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/guard"
-	"github.com/miwnode/miwnode/internal/leakcheck"
-	"github.com/miwnode/miwnode/internal/sysproc"
+	"github.com/miwnode/miwnode/internal/platform/sysproc"
+	"github.com/miwnode/miwnode/internal/testing/leakcheck"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/internal/nginxtest"
+	"github.com/miwnode/miwnode/internal/testing/nginxtest"
 )
 
 // faulty returns addresses of the nodes at which change sees each response. If it returns an

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/internal/nginxtest"
-	"github.com/miwnode/miwnode/internal/soak"
+	"github.com/miwnode/miwnode/internal/testing/nginxtest"
+	"github.com/miwnode/miwnode/internal/testing/soak"
 )
 
 // nodePool is three nodes that serve their API over TCP, with a token.

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/miwnode/miwnode/internal/sysproc"
+	"github.com/miwnode/miwnode/internal/platform/sysproc"
 )
 
 // If a node and its guard are killed together and not restarted, the children of a wrapper

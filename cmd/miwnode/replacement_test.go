@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/soak"
+	"github.com/miwnode/miwnode/internal/testing/soak"
 )
 
 // verifyAvailable is verify for a deployment that must never lose its quorum.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/internal/soak"
+	"github.com/miwnode/miwnode/internal/testing/soak"
 )
 
 // writeGroup writes a group file in which count workloads run the script. The script can block

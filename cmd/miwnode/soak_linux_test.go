@@ -27,8 +27,8 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/client"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/apiclient"
-	"github.com/miwnode/miwnode/internal/soak"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
+	"github.com/miwnode/miwnode/internal/testing/soak"
 	"github.com/miwnode/miwnode/node"
 )
 

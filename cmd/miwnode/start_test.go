@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/internal/service"
+	"github.com/miwnode/miwnode/internal/app/service"
 )
 
 // A flag overrides the environment, then the file, then the default. --print-config shows

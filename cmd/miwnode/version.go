@@ -9,7 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/release"
+	"github.com/miwnode/miwnode/internal/base/release"
 )
 
 // version is set by release builds with -ldflags -X. If it is empty, the module version is

@@ -14,7 +14,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/duration"
+	"github.com/miwnode/miwnode/internal/config/duration"
 )
 
 const workerArg = "WORKER (a name, an ID, or an ID prefix of at least 8 characters)"

@@ -24,9 +24,9 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/stall"
-	"github.com/miwnode/miwnode/internal/userfile"
-	"github.com/miwnode/miwnode/internal/workercode"
+	"github.com/miwnode/miwnode/internal/base/stall"
+	"github.com/miwnode/miwnode/internal/config/userfile"
+	"github.com/miwnode/miwnode/internal/shared/workercode"
 )
 
 // uploadTimeout is the minimum timeout for uploading a file.

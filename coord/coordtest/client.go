@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // Client stands for an instance that uses the HTTP API. It only has a session, which it renews

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // localSession is an instance's view of one of its sessions. Guarded by sessionManager.mu.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord/internal/loads"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/usercode"
+	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
 // None is the instance index that means no instance.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord/placement"
-	"github.com/miwnode/miwnode/internal/soak"
+	"github.com/miwnode/miwnode/internal/testing/soak"
 )
 
 // large returns 10,000 workloads spread evenly over 200 instances, plus one empty instance.

@@ -1,6 +1,6 @@
 package placement
 
-import "github.com/miwnode/miwnode/internal/usercode"
+import "github.com/miwnode/miwnode/internal/base/usercode"
 
 // PanicError is the error of an [Assigner] that panicked. Package coord uses the
 // same type for a run or a Prepare function that panicked. Its field Value is the value of the

@@ -13,8 +13,8 @@ import (
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/asynclog"
-	"github.com/miwnode/miwnode/internal/usercode"
+	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
 // Catalog loads workers on one instance and runs those that the workers group grants to it. It

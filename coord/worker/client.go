@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/stall"
+	"github.com/miwnode/miwnode/internal/base/stall"
 )
 
 // State is the part of a node that a Client uses. *node.Node and every coord.Cluster implement

@@ -7,7 +7,7 @@ import (
 	"log/slog"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/usercode"
+	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
 // Error types. The values are stable, so programs can compare them. A Runtime may add its own.

@@ -3,7 +3,7 @@ package worker_test
 import (
 	"testing"
 
-	"github.com/miwnode/miwnode/internal/leakcheck"
+	"github.com/miwnode/miwnode/internal/testing/leakcheck"
 )
 
 func TestMain(m *testing.M) { leakcheck.Main(m) }

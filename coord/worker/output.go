@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/miwnode/miwnode/internal/asynclog"
+	"github.com/miwnode/miwnode/internal/base/asynclog"
 )
 
 // maxLine is the length at which a line of output is split in the log.

@@ -9,9 +9,9 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/runwatch"
-	"github.com/miwnode/miwnode/internal/syncutil"
-	"github.com/miwnode/miwnode/internal/usercode"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/base/usercode"
+	"github.com/miwnode/miwnode/internal/hook/runwatch"
 )
 
 // prepare loads a worker before it moves to this instance.

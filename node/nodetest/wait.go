@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/apphook"
+	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/node"
 )
 

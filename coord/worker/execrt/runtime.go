@@ -13,7 +13,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/guard"
-	"github.com/miwnode/miwnode/internal/stall"
+	"github.com/miwnode/miwnode/internal/base/stall"
 )
 
 // Spawner starts commands under a guard. *node.Node implements it with the node's guard.

@@ -20,8 +20,8 @@ import (
 	"github.com/miwnode/miwnode/coord/worker/wasmrt"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/guard"
-	"github.com/miwnode/miwnode/internal/asynclog"
-	"github.com/miwnode/miwnode/internal/leakcheck"
+	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/testing/leakcheck"
 	"github.com/miwnode/miwnode/node"
 )
 

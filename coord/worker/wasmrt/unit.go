@@ -14,7 +14,7 @@ import (
 	"github.com/tetratelabs/wazero/sys"
 
 	"github.com/miwnode/miwnode/coord/worker"
-	"github.com/miwnode/miwnode/internal/runwatch"
+	"github.com/miwnode/miwnode/internal/hook/runwatch"
 )
 
 // unit is a worker loaded in this process.

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/miwnode/miwnode/internal/nginxtest"
+	"github.com/miwnode/miwnode/internal/testing/nginxtest"
 )
 
 func TestBehindNginx(t *testing.T) {

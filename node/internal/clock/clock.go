@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/bootclock"
+	"github.com/miwnode/miwnode/internal/platform/bootclock"
 )
 
 // Clock is a node's only source of time for leases. Instants are durations since a fixed

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/bootclock"
+	"github.com/miwnode/miwnode/internal/platform/bootclock"
 )
 
 // Fake is a clock with its own rate and offset, for tests whose nodes must disagree about

@@ -1,7 +1,7 @@
 package failpoint
 
 import (
-	"github.com/miwnode/miwnode/internal/testhook"
+	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/node/internal/clock"
 )
 

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // Memberlist accepts a new address for a member only after it has declared the member dead, and

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/clientrole"
+	"github.com/miwnode/miwnode/internal/hook/clientrole"
 	"github.com/miwnode/miwnode/node/internal/fakecluster"
 )
 

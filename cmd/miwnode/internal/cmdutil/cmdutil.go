@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/internal/settings"
+	"github.com/miwnode/miwnode/internal/app/settings"
 )
 
 // DefaultDataDir is the default of --data-dir.

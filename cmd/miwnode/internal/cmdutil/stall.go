@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/stall"
-	"github.com/miwnode/miwnode/internal/syncutil"
+	"github.com/miwnode/miwnode/internal/base/stall"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // killGrace is how long processes may take to exit after SIGKILL before they count as stuck.

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/stall"
+	"github.com/miwnode/miwnode/internal/base/stall"
 )
 
 // unkillable is a process that exits only when it is closed.

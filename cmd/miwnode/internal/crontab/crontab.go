@@ -12,7 +12,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/miwnode/miwnode/internal/schedule"
+	"github.com/miwnode/miwnode/internal/app/schedule"
 )
 
 // Entry is a line of a crontab that runs a command.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/schedule"
+	"github.com/miwnode/miwnode/internal/app/schedule"
 )
 
 func parse(text string) (entries []Entry, errs, notes []string) {

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/miwnode/miwnode/internal/schedule"
+	"github.com/miwnode/miwnode/internal/app/schedule"
 )
 
 // pendingName is a name comment that waits for its entry.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/duration"
-	"github.com/miwnode/miwnode/internal/schedule"
+	"github.com/miwnode/miwnode/internal/app/schedule"
+	"github.com/miwnode/miwnode/internal/config/duration"
 )
 
 var (

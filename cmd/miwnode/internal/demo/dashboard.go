@@ -8,7 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/uiserver"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/apiclient"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 	"github.com/miwnode/miwnode/node"
 )
 

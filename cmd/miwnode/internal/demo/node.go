@@ -10,7 +10,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/internal/schedule"
+	"github.com/miwnode/miwnode/internal/app/schedule"
 	"github.com/miwnode/miwnode/node"
 )
 

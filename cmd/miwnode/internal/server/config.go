@@ -9,8 +9,8 @@ import (
 	"unicode"
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
-	"github.com/miwnode/miwnode/internal/service"
-	"github.com/miwnode/miwnode/internal/settings"
+	"github.com/miwnode/miwnode/internal/app/service"
+	"github.com/miwnode/miwnode/internal/app/settings"
 )
 
 // startConfig is the parsed form of the settings.

@@ -13,8 +13,8 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/crontab"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/settings"
-	"github.com/miwnode/miwnode/internal/userfile"
+	"github.com/miwnode/miwnode/internal/app/settings"
+	"github.com/miwnode/miwnode/internal/config/userfile"
 )
 
 // crontabFile is a file of --crontab.

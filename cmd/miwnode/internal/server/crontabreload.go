@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/crontab"
-	"github.com/miwnode/miwnode/internal/settings"
+	"github.com/miwnode/miwnode/internal/app/settings"
 )
 
 // reloadCrontabs applies all crontabs or none, because an entry may have moved from one file to

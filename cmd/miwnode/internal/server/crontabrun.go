@@ -12,9 +12,9 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/crontab"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/guard"
-	"github.com/miwnode/miwnode/internal/runwatch"
-	"github.com/miwnode/miwnode/internal/schedule"
-	"github.com/miwnode/miwnode/internal/service"
+	"github.com/miwnode/miwnode/internal/app/schedule"
+	"github.com/miwnode/miwnode/internal/app/service"
+	"github.com/miwnode/miwnode/internal/hook/runwatch"
 )
 
 // setCrontabs makes the entries of files the schedules of the node.

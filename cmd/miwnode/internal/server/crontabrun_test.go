@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/guard"
-	"github.com/miwnode/miwnode/internal/runwatch"
+	"github.com/miwnode/miwnode/internal/hook/runwatch"
 )
 
 func TestCrontab_GuardDeadlineInterruptsTheRun(t *testing.T) {

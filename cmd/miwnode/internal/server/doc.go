@@ -1,5 +1,5 @@
 // Package server implements "miwnode start". It adds commands to what an embedding program
-// has too: the settings of internal/settings and the wiring of internal/service.
+// has too: the settings of internal/app/settings and the wiring of internal/app/service.
 //
 // flags.go declares the settings as flags. config.go adds the singletons, groups and crontabs
 // to the parsed settings, and preflight.go adds the checks of --check-config that depend on the

@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
-	"github.com/miwnode/miwnode/internal/settings"
+	"github.com/miwnode/miwnode/internal/app/settings"
 )
 
 // stringFlag is a string flag that records every value if it is repeated.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/settings"
-	"github.com/miwnode/miwnode/internal/yamlfile"
+	"github.com/miwnode/miwnode/internal/app/settings"
+	"github.com/miwnode/miwnode/internal/config/yamlfile"
 )
 
 // groupFile is one document of a --group file: a group whose workloads are commands.

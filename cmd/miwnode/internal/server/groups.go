@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/miwnode/miwnode/internal/service"
+	"github.com/miwnode/miwnode/internal/app/service"
 )
 
 // groupService keeps the node in the groups of the --group files. It is not safe for

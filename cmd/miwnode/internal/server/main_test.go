@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/guard"
-	"github.com/miwnode/miwnode/internal/leakcheck"
+	"github.com/miwnode/miwnode/internal/testing/leakcheck"
 )
 
 func TestMain(m *testing.M) {

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"syscall"
 
-	"github.com/miwnode/miwnode/internal/credential"
-	"github.com/miwnode/miwnode/internal/settings"
+	"github.com/miwnode/miwnode/internal/app/settings"
+	"github.com/miwnode/miwnode/internal/config/credential"
 )
 
 // preflight reports what start would reject on this host although the settings are valid.

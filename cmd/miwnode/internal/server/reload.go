@@ -11,9 +11,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/miwnode/miwnode/internal/credential"
-	"github.com/miwnode/miwnode/internal/service"
-	"github.com/miwnode/miwnode/internal/settings"
+	"github.com/miwnode/miwnode/internal/app/service"
+	"github.com/miwnode/miwnode/internal/app/settings"
+	"github.com/miwnode/miwnode/internal/config/credential"
 )
 
 // reloader applies changed files to a running node at SIGHUP. Each credential, the config file,

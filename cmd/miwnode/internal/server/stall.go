@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/duration"
-	"github.com/miwnode/miwnode/internal/settings"
-	"github.com/miwnode/miwnode/internal/stall"
+	"github.com/miwnode/miwnode/internal/app/settings"
+	"github.com/miwnode/miwnode/internal/base/stall"
+	"github.com/miwnode/miwnode/internal/config/duration"
 )
 
 func parseStallTimeout(text string) (time.Duration, error) {

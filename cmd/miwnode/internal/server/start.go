@@ -18,9 +18,9 @@ import (
 	"github.com/miwnode/miwnode/coord/worker/execrt"
 	"github.com/miwnode/miwnode/coord/worker/wasmrt"
 	"github.com/miwnode/miwnode/guard"
-	"github.com/miwnode/miwnode/internal/asynclog"
-	"github.com/miwnode/miwnode/internal/service"
-	"github.com/miwnode/miwnode/internal/settings"
+	"github.com/miwnode/miwnode/internal/app/service"
+	"github.com/miwnode/miwnode/internal/app/settings"
+	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/node"
 )
 

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/apiclient"
-	"github.com/miwnode/miwnode/internal/leakcheck"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
+	"github.com/miwnode/miwnode/internal/testing/leakcheck"
 )
 
 func TestMain(m *testing.M) { leakcheck.Main(m) }

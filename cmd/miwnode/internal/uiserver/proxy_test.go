@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/apiclient"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 func drop(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }

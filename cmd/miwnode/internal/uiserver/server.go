@@ -21,8 +21,8 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/apiclient"
-	"github.com/miwnode/miwnode/internal/loopback"
+	"github.com/miwnode/miwnode/internal/platform/loopback"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 // DefaultAddr selects a free port.

@@ -1,0 +1,83 @@
+package route
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/shared/attention"
+)
+
+// This file tells clients and operators about requests that fail.
+
+const (
+	// warnInterval is the least time between two warnings of one kind.
+	warnInterval = 10 * time.Second
+	// refusalListed is how long a refused request keeps its key in the list of work that needs
+	// attention.
+	refusalListed = time.Minute
+)
+
+func unavailable(w http.ResponseWriter) {
+	w.Header().Set("Retry-After", "1")
+	http.Error(w, "no replica can serve this request now; it was not processed", http.StatusServiceUnavailable)
+}
+
+func badGateway(w http.ResponseWriter) {
+	http.Error(w, "the replica that serves this request has not responded; it may have been processed", http.StatusBadGateway)
+}
+
+// warn logs a failed request, unless it has logged msg recently.
+func (r *Router) warn(msg, key string, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if now := time.Now(); now.Sub(r.warnedAt[msg]) >= warnInterval {
+		r.warnedAt[msg] = now
+		r.log.Warn(msg, "key", key, "error", err)
+	}
+}
+
+// reportRefusal reports a request that gets a 503. If its key has an owner, the replicated state
+// shows no problem, so the Router adds the key to the work that needs attention.
+func (r *Router) reportRefusal(v *fsm.View, key string, err error) {
+	if unready := r.node.ReadyErr(); unready != nil {
+		err = fmt.Errorf("%w; this replica is %w", err, unready)
+	}
+	r.warn("no owner has taken a request; responding with 503", key, err)
+	if _, owner := Holder(v, key); owner == nil || r.node.MemberErr() != nil {
+		return
+	}
+	r.mu.Lock()
+	r.refused = attention.Failed(key, "a request for it got status 503", err.Error(), time.Now().UnixNano())
+	r.mu.Unlock()
+	r.reportOnce.Do(func() { context.AfterFunc(r.stopped, attention.Register(r.c.InstanceID(), r.findings)) })
+}
+
+// findings is the Router's attention.Source.
+func (r *Router) findings(attention.Facts) []attention.Finding {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Since(time.Unix(0, r.refused.At)) > refusalListed {
+		return nil
+	}
+	return []attention.Finding{r.refused}
+}
+
+// checkOwnURL warns once if there are other replicas, and they cannot forward requests to this one.
+func (r *Router) checkOwnURL() {
+	v := r.c.View()
+	own, live := v.Instance(r.c.InstanceID())
+	if !live || r.node.ServiceURL(own) != "" {
+		return
+	}
+	for s := range v.Instances() {
+		if !s.Client && s.NodeID != own.NodeID {
+			r.urlOnce.Do(func() {
+				r.log.Warn("other replicas cannot forward requests to this one: set MIW_SERVICE_URL, for example to http://:8080")
+			})
+			return
+		}
+	}
+}

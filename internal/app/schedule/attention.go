@@ -1,0 +1,61 @@
+package schedule
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/shared/attention"
+)
+
+// overrun is how long a due time may wait for the previous run before it is overdue.
+const overrun = time.Minute
+
+// overdueSource returns the attention.Source of the Scheduler. Only an instance that declares a
+// schedule knows its jitter.
+func (s *Scheduler) overdueSource() attention.Source {
+	// Describe parses the expression, so its result is kept while the record is unchanged.
+	var known map[*fsm.Job]Status
+	return func(f attention.Facts) (all []attention.Finding) {
+		defs, cluster := s.definitions(), f.View.Cluster()
+		if len(defs) == 0 || f.Stale {
+			return nil
+		}
+		if cluster.Version < fsm.Needs(&fsm.DefineSchedule{}) {
+			return []attention.Finding{{Kind: attention.Refused, Key: fsm.SchedulesGroup, Detail: "schedules do not run until every node is upgraded", After: attention.Grace}}
+		}
+		described := make(map[*fsm.Job]Status, len(known))
+		for name, def := range defs {
+			key := fsm.WorkloadKey(fsm.SchedulesGroup, name)
+			job, stored := f.View.Job(key)
+			if _, owned := f.View.Lease(key); !owned || !stored || job.Schedule == nil {
+				continue // it is paused, or its group reports it
+			}
+			status := known[job]
+			if !status.Next.Add(def.offset(cluster.ID)).After(f.Now) {
+				status, _ = Describe(f.View, name)
+			}
+			described[job] = status
+			if why := overdue(status, def.offset(cluster.ID), f.Now); why != "" {
+				all = append(all, attention.Finding{Kind: attention.Overdue, Key: key, Detail: why, After: attention.Grace - grace})
+			}
+		}
+		known = described
+		return all
+	}
+}
+
+// overdue returns why a schedule is overdue, or "" if it is not. offset is that of its jitter.
+func overdue(s Status, offset time.Duration, now time.Time) string {
+	late, running := now.Sub(s.Next.Add(offset)), s.Last != nil && s.Last.Outcome == fsm.OutcomeStarted
+	switch {
+	case s.Next.IsZero():
+	case time.Unix(s.Job.Schedule.Cursor, 0).Sub(now) > time.Minute:
+		return fmt.Sprintf("its last due time is in the future, so nothing runs until %s; if a clock was wrong, reset it with miwnode forget", s.Next.Format(time.RFC3339))
+	case running && late > overrun:
+		return fmt.Sprintf("the run due at %s has not started, because an earlier run has not ended", s.Next.Format(time.RFC3339))
+	case !running && late > grace:
+		return fmt.Sprintf("the run due at %s has not started", s.Next.Format(time.RFC3339))
+	}
+	return ""
+}

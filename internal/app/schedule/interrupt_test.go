@@ -1,0 +1,62 @@
+package schedule_test
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	. "github.com/miwnode/miwnode/internal/app/schedule"
+	"github.com/miwnode/miwnode/internal/hook/runwatch"
+	"github.com/miwnode/miwnode/miwtest"
+)
+
+// lapsingNode has a session that is not valid for a while, but does not end.
+type lapsingNode struct {
+	*miwtest.Node
+	from, until time.Duration // since midnight
+}
+
+func (n lapsingNode) Trusted(session string) time.Duration {
+	if now := time.Since(midnight); n.from <= now && now < n.until {
+		return 0
+	}
+	return n.Node.Trusted(session)
+}
+
+func TestLateRenewal_LosesTheRun(t *testing.T) {
+	const ms = time.Millisecond
+	for name, tc := range map[string]struct {
+		from, until time.Duration
+		result      error // of the first attempt, which lasts from 30 s to 32 s
+		calls       int32
+	}{
+		"the guard stops the command": {0, 0, runwatch.ErrInterrupted, 2},
+		"the function returns nil":    {31900 * ms, 32200 * ms, nil, 2},
+		"the function fails":          {31900 * ms, 32200 * ms, errors.New("lease is not valid"), 2},
+		"between claim and start":     {29900 * ms, 30200 * ms, nil, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+				var calls atomic.Int32
+				def := Definition{Name: "r", Expression: "@every 30s", Retries: 1, Func: func(_ context.Context, r Run) error {
+					if calls.Add(1); r.Attempt > 1 {
+						return nil
+					}
+					time.Sleep(2 * time.Second)
+					return tc.result
+				}}
+				c.Deploy(func(ctx context.Context, n *miwtest.Node) error {
+					scheduler := New(lapsingNode{n, tc.from, tc.until}, Config{})
+					return errors.Join(scheduler.Set([]Definition{def}), scheduler.Run(ctx))
+				})
+				(&service{Cluster: c, t: t}).expect(40*time.Second, "r", "30 lost", "30 succeeded")
+				if got := calls.Load(); got != tc.calls {
+					t.Errorf("%d calls, want %d", got, tc.calls)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,142 @@
+package schedule
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/base/usercode"
+	"github.com/miwnode/miwnode/internal/hook/runwatch"
+)
+
+const (
+	// recordDelay is how long after its timeout a run that has not returned is recorded as
+	// failed. If the process then ends, the run is not lost, and so it is not retried.
+	recordDelay = 500 * time.Millisecond
+	// stuckDelay is added to the kill timeout of a run that has timed out. A command is killed
+	// at the kill timeout, and needs a moment to exit.
+	stuckDelay = time.Second
+)
+
+// execute starts the run that this holder has claimed, records its outcome and waits until it has
+// returned. It records nothing for an interrupted run: the end of the lease, which follows, closes
+// it as lost.
+func (h *holder) execute(ctx context.Context, open *fsm.JobRun, total uint64) error {
+	if open.Token != h.token || !h.lease.Valid() { // the process may have been stopped since the claim
+		return abandon(ctx)
+	}
+	if total == h.started || h.def == nil {
+		return errors.New("the outcome of the last run was not recorded")
+	}
+	h.started = total
+	claimed := open.Scheduled
+	run := Run{Name: h.def.Name, Due: Due(claimed).In(h.def.expr.zone), Attempt: int(claimed.Attempt), Manual: claimed.Manual, Lease: h.lease}
+	log := h.log.With("due", run.Due, "attempt", run.Attempt, "token", h.token)
+	log.Log(ctx, infoIf(!h.ran || run.Manual), "scheduled run started")
+	h.ran, h.lastManual = true, run.Manual
+
+	begun, outcome := time.Now(), h.def.start(ctx, run)
+	var late <-chan time.Time
+	if h.def.Timeout > 0 {
+		late = time.After(h.def.afterTimeout(recordDelay))
+	}
+	var interrupted bool
+	select {
+	case err := <-outcome:
+		h.lastEnd = h.clock()
+		interrupted = h.record(ctx, log.With("took", time.Since(begun)), err)
+	case <-late:
+		interrupted = h.record(ctx, log.With("took", time.Since(begun)), h.def.timeoutError())
+		<-outcome
+		h.lastEnd = h.clock()
+	}
+	if interrupted {
+		return abandon(ctx)
+	}
+	return nil
+}
+
+// abandon makes the lease of an interrupted run end. Usually it is about to be lost. If a late
+// renewal has saved it, abandon returns an error, which releases it.
+func abandon(ctx context.Context) error {
+	if syncutil.Sleep(ctx, retryDelay) != nil {
+		return nil
+	}
+	return runwatch.ErrInterrupted
+}
+
+func infoIf(notable bool) slog.Level {
+	if notable {
+		return slog.LevelInfo
+	}
+	return slog.LevelDebug
+}
+
+// record logs the outcome of the open run and, unless it was interrupted, stores it.
+func (h *holder) record(ctx context.Context, log *slog.Logger, err error) (interrupted bool) {
+	record := &fsm.RecordJob{Key: h.lease.Key(), Token: h.token, Outcome: fsm.OutcomeSucceeded}
+	switch {
+	// The guard and the function can each notice a late renewal before ctx is canceled.
+	case ctx.Err() != nil, errors.Is(err, runwatch.ErrInterrupted), !h.lease.Valid():
+		log.Warn("scheduled run interrupted", "cause", cmp.Or(context.Cause(ctx), runwatch.ErrInterrupted))
+		return true
+	case err != nil:
+		if p, ok := errors.AsType[*usercode.PanicError](err); ok {
+			log = log.With("stack", string(p.Stack))
+		}
+		log.Warn("scheduled run failed", "error", err)
+		record.Outcome, record.Detail = fsm.OutcomeFailed, fsm.ClipLines(err.Error(), fsm.MaxDetailBytes)
+	default:
+		log.Log(ctx, infoIf(h.failing || h.lastManual), "scheduled run succeeded")
+	}
+	h.failing = err != nil
+	for {
+		// A refusal is final, so only errors of the proposal are retried.
+		if _, err := h.c.Submit(ctx, record); err == nil || syncutil.Sleep(ctx, retryDelay) != nil {
+			return false
+		}
+	}
+}
+
+// start calls the function on a new goroutine, and returns the channel that receives its outcome.
+// If the function ignores its context, package coord reports it as stuck and cancels ctx.
+func (d *Definition) start(ctx context.Context, r Run) <-chan error {
+	outcome := make(chan error, 1)
+	go func() {
+		watched, unwatch := d.withTimeout(ctx, stuckDelay)
+		returned := runwatch.Cancellation(watched, d.ExitWhenStuck)
+		usercode.Run(func() error {
+			ctx, cancel := d.withTimeout(ctx, 0)
+			defer cancel()
+			err := d.Func(ctx, r)
+			return cmp.Or(context.Cause(ctx), err)
+		}, func(err error) {
+			returned()
+			unwatch()
+			outcome <- err
+		})
+	}()
+	return outcome
+}
+
+// withTimeout returns a context that ends at delay after the timeout, if there is one.
+func (d *Definition) withTimeout(ctx context.Context, delay time.Duration) (context.Context, context.CancelFunc) {
+	if d.Timeout == 0 {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeoutCause(ctx, d.afterTimeout(delay), d.timeoutError())
+}
+
+// afterTimeout adds delay to the timeout, unless the sum overflows.
+func (d *Definition) afterTimeout(delay time.Duration) time.Duration {
+	return max(d.Timeout, d.Timeout+delay)
+}
+
+func (d *Definition) timeoutError() error {
+	return fmt.Errorf("timed out after %v: %w", d.Timeout, context.DeadlineExceeded)
+}

@@ -1,0 +1,218 @@
+package schedule
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/shared/attention"
+)
+
+// Config configures a Scheduler.
+type Config struct {
+	Logger *slog.Logger // nil discards the log
+	Stuck  coord.StuckConfig
+	Now    func() time.Time // replaces the cluster's time, for tests
+}
+
+// Scheduler declares schedules for one instance, and runs those that are granted to it. It is
+// safe for concurrent use.
+type Scheduler struct {
+	c      coord.Cluster
+	cfg    Config
+	log    *slog.Logger
+	defs   atomic.Pointer[map[string]*compiled] // by name
+	replan syncutil.Broadcast                   // the definitions have changed or the clock has stepped
+}
+
+// New returns a Scheduler without schedules.
+func New(c coord.Cluster, cfg Config) *Scheduler {
+	s := &Scheduler{c: c, cfg: cfg, log: asynclog.Wrap(cfg.Logger)}
+	s.defs.Store(new(map[string]*compiled))
+	return s
+}
+
+func (s *Scheduler) definitions() map[string]*compiled { return *s.defs.Load() }
+
+// timeKeeper is implemented by a Cluster that compares its clock with those of other members.
+type timeKeeper interface {
+	ClusterTime() (now time.Time, known bool)
+}
+
+// clock returns the time by which schedules are due, without the monotonic reading that would hide
+// its steps.
+func (s *Scheduler) clock() time.Time {
+	now := time.Now()
+	if s.cfg.Now != nil {
+		now = s.cfg.Now()
+	} else if c, ok := s.c.(timeKeeper); ok {
+		now, _ = c.ClusterTime()
+	}
+	return now.Round(0)
+}
+
+// awaitClock waits until the cluster's time is known. It returns false if the Scheduler must stop.
+func (s *Scheduler) awaitClock(ctx context.Context) bool {
+	c, ok := s.c.(timeKeeper)
+	if !ok {
+		return true
+	}
+	for {
+		if _, known := c.ClusterTime(); known {
+			return true
+		}
+		if syncutil.Sleep(ctx, 20*time.Millisecond) != nil || syncutil.IsClosed(s.c.Closing()) {
+			return false
+		}
+	}
+}
+
+// Set replaces the schedules, before or during Run. A run in progress continues; that of a
+// removed schedule has the drain timeout to finish. If a definition is invalid, nothing changes.
+func (s *Scheduler) Set(defs []Definition) error {
+	if len(defs) > fsm.MaxWorkloads {
+		return fmt.Errorf("there are %d schedules: at most %d are allowed", len(defs), fsm.MaxWorkloads)
+	}
+	next := make(map[string]*compiled, len(defs))
+	var errs []error
+	for _, d := range defs {
+		c, err := compile(d)
+		if _, twice := next[d.Name]; twice && err == nil {
+			err = fmt.Errorf("schedule %q is declared twice: names must be unique", d.Name)
+		}
+		next[d.Name], errs = c, append(errs, err)
+	}
+	if err := errors.Join(errs...); err != nil {
+		return err
+	}
+	now, current := time.Now(), s.definitions()
+	for name, c := range next {
+		c.since = now
+		if old := current[name]; old != nil && old.expr.is(c.expr.text, c.expr.zone.String()) {
+			c.since = old.since
+		}
+	}
+	s.defs.Store(&next)
+	s.replan.Send()
+	return nil
+}
+
+// Run takes part in the group of schedules until ctx is done or the node closes, and then
+// drains as a coord.Coordinator does. It stays out of the group while there are no schedules.
+func (s *Scheduler) Run(ctx context.Context) error {
+	defer asynclog.Flush(s.log)
+	defer attention.Register(s.c.InstanceID(), s.overdueSource())()
+	for s.awaitSchedules(ctx) {
+		if err := s.coordinate(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitSchedules waits until there are schedules and the cluster supports them. It returns
+// false if the Scheduler must stop.
+func (s *Scheduler) awaitSchedules(ctx context.Context) bool {
+	needed := fsm.Needs(&fsm.DefineSchedule{})
+	warn := sync.OnceFunc(func() {
+		s.log.Warn("schedules do not run until every node is upgraded", "needed_state_version", needed)
+	})
+	for ctx.Err() == nil && !syncutil.IsClosed(s.c.Closing()) {
+		replan := s.replan.Wait()
+		var poll <-chan time.Time
+		if len(s.definitions()) > 0 {
+			if _, err := s.c.Session(ctx); err == nil { // the replica is now current
+				if s.c.View().Cluster().Version >= needed {
+					return s.awaitClock(ctx)
+				}
+				warn()
+			}
+			poll = time.After(time.Second)
+		}
+		select {
+		case <-replan:
+		case <-poll:
+		case <-ctx.Done():
+		case <-s.c.Closing():
+		}
+	}
+	return false
+}
+
+// group returns the declaration of the current schedules.
+func (s *Scheduler) group() coord.Group {
+	// A move that waits for a long run must not hold up the others.
+	g := coord.Group{Name: fsm.SchedulesGroup, Rebalance: coord.RebalanceGraceful, MaxMoves: fsm.MaxWorkloads}
+	for name := range s.definitions() {
+		g.Workloads = append(g.Workloads, coord.Workload{Key: name})
+	}
+	return g
+}
+
+// coordinate runs a Coordinator until it stops or the last schedule is removed.
+func (s *Scheduler) coordinate(ctx context.Context) error {
+	replan, declared, g := s.replan.Wait(), s.defs.Load(), s.group()
+	if len(g.Workloads) == 0 {
+		return nil
+	}
+	co, err := coord.NewCoordinator(s.c, g, s.hold, func(c *coord.CoordinatorConfig) {
+		c.Prepare, c.PrepareTimeout = s.awaitIdle, math.MaxInt64
+		c.Stuck, c.Logger = s.cfg.Stuck, asynclog.WarningsOnly(s.log) // its "runs" are not scheduled runs
+	})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	done := make(chan error, 1)
+	go func() { done <- co.Run(ctx) }()
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	wall, monotonic := s.clock(), time.Now()
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-tick.C: // timers follow the monotonic clock, so they miss steps and suspends
+			if (s.clock().Sub(wall) - time.Since(monotonic)).Abs() > 100*time.Millisecond {
+				wall, monotonic = s.clock(), time.Now()
+				s.replan.Send()
+			}
+		case <-replan:
+			replan = s.replan.Wait()
+			if current := s.defs.Load(); current != declared {
+				declared = current
+				if err := co.Update(s.group()); err != nil { // the group is empty
+					cancel()
+				}
+			}
+		}
+	}
+}
+
+// awaitIdle delays the move of a schedule to this instance until it has no open run. The state
+// machine opens no further run once the move has begun.
+func (s *Scheduler) awaitIdle(ctx context.Context, w coord.Workload) error {
+	key := fsm.WorkloadKey(fsm.SchedulesGroup, w.Key)
+	changed, stop := s.c.Watch(fsm.JobTopic(key))
+	defer stop()
+	for {
+		if run, _ := openRun(s.c.View(), key); run == nil {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}

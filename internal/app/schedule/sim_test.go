@@ -1,0 +1,313 @@
+package schedule
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/node/nodetest"
+)
+
+var (
+	seeds     = flag.Uint64("seeds", 12, "number of seeds of TestSim; 2 with -short")
+	firstSeed = flag.Uint64("from", 1, "first seed of TestSim")
+)
+
+// TestSim runs schedules on real nodes under crashes, partitions, pauses, clock steps, hung
+// runs and deploys that change an expression, and checks them with an audit.
+func TestSim(t *testing.T) {
+	n := *seeds
+	if testing.Short() {
+		n = 2
+	}
+	var mu sync.Mutex
+	totals := map[string]int{}
+	t.Cleanup(func() { t.Logf("%d seeds: %v", n, totals) })
+	for seed := *firstSeed; seed < *firstSeed+n; seed++ {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			t.Parallel()
+			a := simulate(t, seed, fsm.Defects{})
+			for _, violation := range a.violations() {
+				t.Error(violation)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			a.addTotals(totals)
+		})
+	}
+}
+
+func TestSim_CatchesPlantedBugs(t *testing.T) {
+	if testing.Short() {
+		t.Skip("searches seeds")
+	}
+	for want, defects := range map[string]fsm.Defects{"started twice": {LostRunRewinds: true}, "unaccounted for": {SilentSkip: true}} {
+		t.Run(want, func(t *testing.T) {
+			t.Parallel()
+			for seed := range uint64(50) {
+				found := simulate(t, seed+1, defects).violations()
+				if i := slices.IndexFunc(found, func(v string) bool { return strings.Contains(v, want) }); i >= 0 {
+					t.Logf("seed %d: %s", seed+1, found[i])
+					return
+				}
+			}
+			t.Error("the bug was not caught")
+		})
+	}
+}
+
+// simDefinitions returns the schedules of a release of the simulated service.
+func simDefinitions(release int) []Definition {
+	return []Definition{
+		{Name: "latest", Expression: "@every 2s"},
+		{Name: "skip", Expression: "*/3 * * * * *", Zone: "Europe/Berlin", Missed: Skip, Timeout: 2 * time.Second},
+		{Name: "all", Expression: "@every 2s", Missed: RunAll, Window: 20 * time.Second, Jitter: 3 * time.Second},
+		{Name: "retry", Expression: "@every 5s", Retries: 2},
+		{Name: "changing", Expression: []string{"@every 3s", "@every 4s"}[release%2], Missed: Missed(release % 2)},
+	}
+}
+
+// simulation is a cluster with a Scheduler in the process of each node.
+type simulation struct {
+	*nodetest.Cluster
+	t        *testing.T
+	rng      *rand.Rand
+	audit    *audit
+	procs    []*simProcess
+	skew     []atomic.Int64 // of each host's wall clock
+	furthest time.Duration  // the largest skew so far
+	release  int
+	// hung makes the runs of the schedule with a timeout ignore their context.
+	hung atomic.Bool
+}
+
+type simProcess struct {
+	stop context.CancelFunc
+	done chan struct{}
+	// halts counts the pauses and the crash. The goroutines of a halted process keep running
+	// in the bubble, so their runs may appear to overlap with others.
+	halts atomic.Int64
+}
+
+func simulate(t *testing.T, seed uint64, defects fsm.Defects) *audit {
+	a := newAudit()
+	synctest.Test(t, func(t *testing.T) {
+		nodes := 3 + 2*int(seed%5/4)
+		s := &simulation{t: t, rng: rand.New(rand.NewPCG(seed, 0)), audit: a, procs: make([]*simProcess, nodes), skew: make([]atomic.Int64, nodes)}
+		s.Cluster = nodetest.New(t, nodetest.Config{
+			Nodes: nodes, Seed: seed, Idle: true, Timing: node.Timing{SessionTTL: 5 * time.Second, DrainTimeout: 3 * time.Second, KillTimeout: time.Second},
+			Seams: func(_ int, h *node.TestHooks) { h.Defects.FSM, h.SnapshotEntries = defects, 200 },
+		})
+		for i := range nodes {
+			s.start(i)
+		}
+		s.WaitReady()
+		go func() {
+			for syncutil.Sleep(t.Context(), 250*time.Millisecond) == nil {
+				s.observe()
+			}
+		}()
+		// Every seed has each of the first five faults. Faults overlap, within the limit of
+		// one process that is down or paused.
+		faults := []func(){s.crash, s.partition, s.stepClock, s.deploy, s.operate, s.pause}
+		plan := slices.Clone(faults[:5])
+		for range 5 {
+			plan = append(plan, faults[s.rng.IntN(len(faults))])
+		}
+		s.rng.Shuffle(len(plan), func(i, j int) { plan[i], plan[j] = plan[j], plan[i] })
+		for _, fault := range plan {
+			s.sleep(5 * time.Second)
+			fault()
+		}
+		s.settle()
+		s.hang()
+		for _, p := range s.procs {
+			p.stop()
+		}
+		for _, p := range s.procs {
+			<-p.done
+		}
+		s.Converge()
+		a.final = s.observe()
+	})
+	return a
+}
+
+func (s *simulation) sleep(most time.Duration) { time.Sleep(time.Duration(s.rng.Int64N(int64(most)))) }
+func (s *simulation) anyNode() int             { return s.rng.IntN(s.Len()) }
+
+func (s *simulation) start(i int) {
+	s.Start(i)
+	ctx, stop := context.WithCancel(s.t.Context())
+	p := &simProcess{stop: stop, done: make(chan struct{})}
+	s.procs[i] = p
+	scheduler := New(s.Node(i), Config{Stuck: coord.StuckConfig{WhenLost: coord.PolicyReport}})
+	defs := simDefinitions(s.release)
+	for j := range defs {
+		defs[j].Func = func(ctx context.Context, r Run) error { return s.work(ctx, p, r) }
+	}
+	if err := scheduler.Set(defs); err != nil {
+		s.t.Fatal(err)
+	}
+	go func() {
+		defer close(p.done)
+		if err := scheduler.Run(ctx); err != nil {
+			s.t.Error(err)
+		}
+	}()
+}
+
+// work usually takes a second or less, and sometimes longer than the period or the drain timeout.
+func (s *simulation) work(ctx context.Context, p *simProcess, r Run) (err error) {
+	end := s.audit.begin(r, &p.halts)
+	defer func() { end(err == nil) }()
+	for r.Name == "skip" && s.hung.Load() {
+		time.Sleep(100 * time.Millisecond)
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	dice := rand.New(rand.NewPCG(uint64(r.Due.Unix()), r.Lease.Token()+uint64(len(r.Name))))
+	takes := time.Duration(dice.Int64N(int64(time.Second)))
+	if dice.IntN(8) == 0 {
+		takes *= 8
+	}
+	if err := syncutil.Sleep(ctx, takes); err != nil || dice.IntN(10) != 0 {
+		return err
+	}
+	return errors.New("planned failure")
+}
+
+// observe passes the newest replica to the audit, and returns it.
+func (s *simulation) observe() *fsm.View {
+	newest := s.Node(0).View()
+	for i := range s.Len() {
+		if v := s.Node(i).View(); v.Revision() > newest.Revision() {
+			newest = v
+		}
+	}
+	s.audit.observe(newest)
+	return newest
+}
+
+func (s *simulation) crash() {
+	i := s.anyNode()
+	p := s.procs[i]
+	p.halts.Add(1)
+	s.Crash(i)
+	p.stop()
+	s.sleep(12 * time.Second)
+	<-p.done
+	s.start(i)
+}
+
+func (s *simulation) pause() {
+	i := s.anyNode()
+	s.procs[i].halts.Add(1)
+	s.Pause(i)
+	s.sleep(12 * time.Second)
+	s.Resume(i)
+	s.procs[i].halts.Add(1)
+}
+
+// partition isolates a node or cuts a link. It heals in the background, so that the next faults
+// can take the quorum away.
+func (s *simulation) partition() {
+	i, j := s.anyNode(), s.anyNode()
+	heal := func() { s.Heal(i, j) }
+	if i == j || s.rng.IntN(2) == 0 {
+		s.Isolate(i)
+		heal = func() { s.Rejoin(i) }
+	} else {
+		s.Cut(i, j)
+	}
+	timer := time.AfterFunc(time.Duration(s.rng.Int64N(int64(15*time.Second))), heal)
+	s.t.Cleanup(func() { timer.Stop() })
+}
+
+// stepClock sets the wall clock of one host, or of all, up to three minutes off.
+func (s *simulation) stepClock() {
+	most := []time.Duration{time.Second, 10 * time.Second, 10 * time.Second, 3 * time.Minute}[s.rng.IntN(4)]
+	skew := time.Duration(s.rng.Int64N(int64(2*most))) - most
+	only := s.rng.IntN(s.Len() + 1)
+	for i := range s.Len() {
+		if only == i || only == s.Len() {
+			s.setSkew(i, skew)
+		}
+	}
+}
+
+func (s *simulation) setSkew(i int, skew time.Duration) {
+	s.furthest = max(s.furthest, skew)
+	s.Clock(i).StepWall(skew - time.Duration(s.skew[i].Swap(int64(skew))))
+}
+
+// deploy restarts the nodes one at a time with the next release.
+func (s *simulation) deploy() {
+	s.release++
+	for _, i := range s.rng.Perm(s.Len()) {
+		p := s.procs[i]
+		p.stop()
+		_ = s.Stop(i) // a hand-over may fail during a partition
+		<-p.done
+		s.start(i)
+		s.sleep(4 * time.Second)
+	}
+}
+
+// hang makes a run ignore its timeout. It must be reported, and the schedule must continue once
+// the run returns.
+func (s *simulation) hang() {
+	status := func() Status {
+		st, _ := Describe(s.observe(), "skip")
+		return st
+	}
+	s.hung.Store(true)
+	defer s.hung.Store(false)
+	s.Until(30*time.Second, "the hung run is reported", func() bool { return status().Stuck })
+	total := status().Job.Total
+	s.hung.Store(false)
+	s.Until(time.Minute, "the schedule continues", func() bool { return status().Job.Total > total })
+}
+
+// operate triggers a schedule, pauses it several times in a row, and then for a while.
+func (s *simulation) operate() {
+	name, n := simDefinitions(0)[s.rng.IntN(5)].Name, s.Node(s.anyNode())
+	trigger, resume := &fsm.TriggerSchedule{Name: name}, &fsm.SetPause{Group: fsm.SchedulesGroup, Workload: name}
+	pause := &fsm.SetPause{Group: fsm.SchedulesGroup, Workload: name, Paused: true, ExpiresInMs: 1000 + s.rng.Int64N(10_000)}
+	for _, op := range []fsm.Op{trigger, trigger, pause, resume, pause, resume, pause} {
+		_, _ = n.Propose(s.Context(2*time.Second), op) // there may be no quorum
+		s.sleep(2 * time.Second)
+	}
+}
+
+// settle ends all faults except for one wrong clock, and waits until every schedule has succeeded
+// again and is up to date.
+func (s *simulation) settle() {
+	s.Net.HealAll()
+	for i := range s.Len() {
+		s.setSkew(i, s.furthest)
+	}
+	s.Clock(s.anyNode()).StepWall(time.Duration(4*s.rng.IntN(2)-2) * time.Hour)
+	now := func() time.Time { return time.Now().Add(s.furthest) }
+	healed := now()
+	s.Until(3*time.Minute, "every schedule runs again", func() bool {
+		all := slices.Collect(List(s.observe(), ""))
+		return len(all) == len(simDefinitions(0)) && !slices.ContainsFunc(all, func(st Status) bool {
+			return st.Job.Schedule.LastSuccessAt <= healed.UnixNano() || now().Sub(time.Unix(st.Job.Schedule.Cursor, 0)).Abs() > 11*time.Second
+		})
+	})
+}

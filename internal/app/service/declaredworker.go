@@ -1,0 +1,106 @@
+package service
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/base32"
+	"errors"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/worker"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/shared/attention"
+)
+
+// declareTimeout limits one attempt to declare a worker.
+const declareTimeout = 10 * time.Second
+
+// DeclareWorker makes Run create a worker unless it exists. The worker's ID is derived from
+// its name, so the state machine accepts only the first of any number of declarations.
+func (s *Service) DeclareWorker(spec worker.Spec) error {
+	if err := worker.NewClient(s.Cluster).Check(spec); err != nil {
+		return err
+	}
+	s.Go(func(ctx context.Context) {
+		if !s.awaitOnces(ctx, fsm.WorkersGroup) {
+			return
+		}
+		var refusal attention.Refusal
+		defer attention.Register(s.Cluster.InstanceID(), func(attention.Facts) []attention.Finding {
+			return refusal.Findings(fsm.WorkerKey(declaredID(spec.Name)), "the worker "+spec.Name)
+		})()
+		for failures := 1; ; failures++ {
+			if _, err := s.Cluster.Session(ctx); err != nil { // the node is stopping
+				return
+			}
+			err := refusal.Note(s.ensureWorker(ctx, spec))
+			if err == nil || ctx.Err() != nil {
+				return
+			}
+			s.Log.Warn("cannot declare the worker; retrying", "name", spec.Name, "error", err)
+			if syncutil.Sleep(ctx, coord.Backoff{}.Delay(failures, rand.Float64())) != nil {
+				return
+			}
+		}
+	})
+	return nil
+}
+
+func (s *Service) ensureWorker(ctx context.Context, spec worker.Spec) error {
+	ctx, cancel := context.WithTimeout(ctx, declareTimeout)
+	defer cancel()
+	id, by := declaredID(spec.Name), worker.By(s.Node.ID())
+	workers := worker.NewClient(fixedID{s.Cluster, id})
+	if _, err := workers.Create(ctx, spec, by); !errors.Is(err, fsm.ErrAlreadyExists) {
+		return err
+	}
+	w, err := workers.Get(id)
+	if err != nil {
+		return nil // an operator has just deleted it
+	}
+	if differs(w.Worker, spec) {
+		s.Log.Warn("the worker keeps the settings with which it was created: to apply the declared ones, delete it and restart a replica", "name", spec.Name, "worker_id", id)
+	}
+	if w.State == fsm.WorkerLoadFailed { // no running replica had the function then
+		_, err = workers.Reload(ctx, id, worker.Source{}, worker.IfEtag(w.Etag), by)
+	}
+	return err
+}
+
+// declaredID returns the ID of the declared worker with the given name. Replicas of different
+// releases must agree on it.
+func declaredID(name string) string {
+	sum := sha256.Sum256([]byte("declared worker " + name))
+	return "w" + strings.ToLower(base32.StdEncoding.WithPadding(base32.NoPadding).EncodeToString(sum[:16]))
+}
+
+// fixedID creates workers under one ID instead of a random one.
+type fixedID struct {
+	worker.State
+	id string
+}
+
+func (f fixedID) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
+	if create, ok := op.(*fsm.CreateWorker); ok {
+		create.WorkerId = f.id
+	}
+	return f.State.Submit(ctx, op)
+}
+
+// differs reports whether spec has other values for the fields that cannot change.
+func differs(w *fsm.Worker, spec worker.Spec) bool {
+	env := map[string]string{}
+	for _, l := range w.Env {
+		env[l.Key] = l.Value
+	}
+	return w.Restart != cmp.Or(spec.Restart, worker.RestartOnFailure) || !slices.Equal(w.Args, spec.Args) ||
+		!maps.Equal(env, spec.Env) || !bytes.Equal(w.Config, spec.Config)
+}
