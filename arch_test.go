@@ -95,7 +95,7 @@ func TestImportDirection(t *testing.T) {
 // packages may import. Those of app and testing, which are above the node, may import any.
 var internalLevels = map[string][]string{
 	"base":      nil,
-	"platform":  nil,
+	"platform":  {"internal/base"},
 	"dashboard": nil,
 	"config":    {"internal/base", "internal/config"},
 	"hook":      {"internal/base", "fsm"},

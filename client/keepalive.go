@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strconv"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // renewEvery returns the interval between keep-alives.
@@ -37,10 +39,7 @@ func (s *Session) keepAliveRequest(retry func(error) bool) request {
 
 // renewSoon requests a keep-alive that is sent after the call.
 func (s *Session) renewSoon() {
-	select {
-	case s.kick <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(s.kick)
 }
 
 // deadlineLoop enforces the session's deadlines and requests its keep-alives until it ends. It

@@ -4,6 +4,7 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/shared/slotkey"
 )
 
@@ -114,10 +115,7 @@ func (s *Session) releaseUnlessPending(key string, token uint64) {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
 	if p, pending := s.pending[resp.Leases[0].Holder.Who]; pending {
-		select {
-		case p.overdue <- struct{}{}:
-		default:
-		}
+		syncutil.Notify(p.overdue)
 	} else if s.leases[token] == nil {
 		s.track(key, token, s.revision).abandon()
 	}

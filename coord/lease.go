@@ -12,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/stall"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/base/usercode"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/shared/slotkey"
@@ -181,12 +182,7 @@ type handle struct {
 }
 
 func (h *handle) released() bool {
-	select {
-	case <-h.releasing:
-		return true
-	default:
-		return false
-	}
+	return syncutil.IsClosed(h.releasing)
 }
 
 func (h *handle) release(ctx context.Context, l *Lease) error {

@@ -187,10 +187,7 @@ func (s *session) unref() {
 }
 
 func (mon *sessionMonitor) poke() {
-	select {
-	case mon.kick <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(mon.kick)
 }
 
 func (mon *sessionMonitor) inUse() bool {

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // AllTopic is the topic for every entry that changes something.
@@ -180,10 +182,7 @@ func (w *watchers) wakeAll() {
 
 func (w *watchers) notify(t topic) {
 	for ch := range w.by[t] {
-		select {
-		case ch <- struct{}{}:
-		default: // a notification is already pending
-		}
+		syncutil.Notify(ch) // a notification is already pending
 	}
 }
 

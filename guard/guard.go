@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 const (
@@ -153,10 +154,7 @@ func (g *Guard) sendFeed() {
 	}
 	g.feeds.unacked = append(g.feeds.unacked, g.feeds.last)
 	g.link.put(message{Feed: g.feeds.last}, nil)
-	select {
-	case g.deadlinesChanged <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(g.deadlinesChanged)
 }
 
 // Spawn starts a command. It returns once the command's record is on disk and the command is
@@ -469,10 +467,7 @@ func (g *Guard) handleMessage(l *link, m message) {
 			g.feeds.unackedSince = 0
 		}
 		g.mu.Unlock()
-		select {
-		case g.deadlinesChanged <- struct{}{}:
-		default:
-		}
+		syncutil.Notify(g.deadlinesChanged)
 	case m.Note != nil:
 		g.logFromGuard(m.Note, l.pid)
 	}

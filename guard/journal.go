@@ -5,6 +5,8 @@ package guard
 import (
 	"os"
 	"sync"
+
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // compactAfter is how much the runs file may exceed twice its last compacted size.
@@ -72,10 +74,7 @@ func (j *journal) flush() {
 	if len(j.waiting) == 0 {
 		return
 	}
-	select {
-	case j.work <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(j.work)
 }
 
 // take returns the outcomes since the last call.

@@ -21,6 +21,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // link is the owner's connection to one guard process.
@@ -204,10 +206,7 @@ func (l *link) put(m message, files []int) error {
 	} else {
 		l.queue = append(l.queue, o)
 	}
-	select {
-	case l.work <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(l.work)
 	return nil
 }
 

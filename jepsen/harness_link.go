@@ -8,6 +8,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // retransmit is TCP's initial retransmission timeout, by which a lost segment is delayed.
@@ -45,12 +47,7 @@ func (l *link) mend() {
 
 // isOpen requires that mu is held.
 func (l *link) isOpen() bool {
-	select {
-	case <-l.open:
-		return true
-	default:
-		return false
-	}
+	return syncutil.IsClosed(l.open)
 }
 
 func (l *link) shape(delay, jitter time.Duration, loss float64) {

@@ -80,12 +80,7 @@ func (s *session) trusted() time.Duration {
 }
 
 func (s *session) lost() bool {
-	select {
-	case <-s.gone:
-		return true
-	default:
-		return false
-	}
+	return syncutil.IsClosed(s.gone)
 }
 
 // Run issues operations until ctx is done.

@@ -11,6 +11,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport/memnet"
 )
@@ -67,12 +68,7 @@ func newNode(c *Cluster, i, boot int, inner *node.Node) *Node {
 func (n *Node) Index() int { return n.index }
 
 func (n *Node) isDead() bool {
-	select {
-	case <-n.dead:
-		return true
-	default:
-		return false
-	}
+	return syncutil.IsClosed(n.dead)
 }
 
 // pauseState reports whether the process is paused and, if not, how long ago it resumed (0 if

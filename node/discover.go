@@ -73,10 +73,7 @@ func (m *membership) observePeer(p *nodepb.Peer, boot uint64) {
 	}
 	m.mu.Unlock()
 	if before == nil || !stale && (before.peer.ClusterId != p.ClusterId || before.peer.PromisedTo != p.PromisedTo) {
-		select {
-		case m.wake <- struct{}{}:
-		default:
-		}
+		syncutil.Notify(m.wake)
 	}
 	if err := m.commitments.release(p.NodeId, p.Abandoned); err != nil {
 		m.n.log.Warn("cannot release the bootstrap commitment: check the data directory", "founder", p.NodeId, "err", err)

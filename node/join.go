@@ -215,10 +215,7 @@ func (m *membership) adopt(clusterID string) error {
 		}
 		return err
 	}
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(m.wake)
 	m.changes.Send()
 	return nil
 }

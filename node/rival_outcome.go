@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/internal/rivals"
@@ -67,10 +68,7 @@ func (r *rivalMonitor) loseTo(self, winner *rivals.State) {
 		})
 	}
 	r.mu.Unlock()
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(r.wake)
 }
 
 // afterLoss tells the other members once, and restarts a node that is to rejoin as soon as the

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 const (
@@ -41,10 +43,7 @@ func newOutbox(c net.Conn) *outbox {
 
 // wakeWriter wakes the writer after frames have been appended.
 func (o *outbox) wakeWriter() {
-	select {
-	case o.wake <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(o.wake)
 }
 
 // lock waits until there is room for a frame. It returns with o.mu held unless it returns an

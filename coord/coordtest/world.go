@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // Timing holds the durations of a World. Zero means the default in brackets.
@@ -124,12 +125,7 @@ func (w *World) RestoreQuorum() {
 }
 
 func (w *World) hasQuorum() bool {
-	select {
-	case <-w.quorum:
-		return true
-	default:
-		return false
-	}
+	return syncutil.IsClosed(w.quorum)
 }
 
 // Propose commits one command at the leader, as for an operator.

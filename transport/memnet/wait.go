@@ -1,6 +1,10 @@
 package memnet
 
-import "time"
+import (
+	"time"
+
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+)
 
 // waiter blocks operations until they are notified or a time is reached. It has no goroutine,
 // and its timer runs only while something is due. Guarded by Net.mu.
@@ -48,10 +52,7 @@ func (w *waiter) notify() {
 	if w.waiting == 0 {
 		return
 	}
-	select {
-	case w.wake <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(w.wake)
 }
 
 // arm wakes a waiting operation at the given time, unless it would wake earlier.

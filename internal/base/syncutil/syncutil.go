@@ -29,6 +29,15 @@ func IsClosed(c <-chan struct{}) bool {
 	}
 }
 
+// Notify sends on c unless that would block. If c has a buffer of one, its receiver wakes once
+// for any number of calls.
+func Notify(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
 // Broadcast wakes any number of waiting goroutines. The zero value is ready to use.
 type Broadcast struct {
 	mu sync.Mutex

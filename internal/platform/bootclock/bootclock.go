@@ -5,6 +5,8 @@ package bootclock
 import (
 	"sync"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // GoTicks implements Ticks with Go's timers. After a suspend, the next tick is up to d late.
@@ -18,10 +20,7 @@ func GoTicks(d time.Duration) (<-chan struct{}, func()) {
 		for {
 			select {
 			case <-t.C:
-				select {
-				case c <- struct{}{}:
-				default:
-				}
+				syncutil.Notify(c)
 			case <-done:
 				return
 			}

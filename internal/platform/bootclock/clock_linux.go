@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // Now reads the clock that runs through a suspend.
@@ -50,10 +52,7 @@ func Ticks(d time.Duration) (<-chan struct{}, func()) {
 			if _, err := f.Read(buf[:]); err != nil {
 				return // closed
 			}
-			select {
-			case c <- struct{}{}:
-			default:
-			}
+			syncutil.Notify(c)
 		}
 	})
 	return c, sync.OnceFunc(func() { f.Close(); wg.Wait() })

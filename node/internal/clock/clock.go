@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/platform/bootclock"
 )
 
@@ -133,10 +134,7 @@ func (t *Timer) fire() {
 	default:
 		t.armed = false
 		delete(t.set.pending, t)
-		select {
-		case t.c <- struct{}{}:
-		default:
-		}
+		syncutil.Notify(t.c)
 	}
 }
 

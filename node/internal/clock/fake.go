@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/platform/bootclock"
 )
 
@@ -75,10 +76,7 @@ func (c *Fake) Ticks(d time.Duration) (<-chan struct{}, func()) {
 				if c.isFrozen() {
 					continue // a stopped process receives no ticks
 				}
-				select {
-				case ticks <- struct{}{}:
-				default:
-				}
+				syncutil.Notify(ticks)
 			case <-done:
 				return
 			}

@@ -76,10 +76,7 @@ func (b *AddressBook) Learn(id, addr string, boot uint64) {
 			close(c)
 			delete(b.moved, id)
 		}
-		select {
-		case b.change <- struct{}{}:
-		default:
-		}
+		syncutil.Notify(b.change)
 	}
 }
 
@@ -215,10 +212,7 @@ func (b *AddressBook) Forget(id string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.drop(id)
-	select {
-	case b.change <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(b.change)
 }
 
 func (b *AddressBook) drop(id string) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/propose"
@@ -75,10 +76,7 @@ func New(cfg consensus.Config, propose propose.Func, paused func() time.Duration
 }
 
 func (r *Recorder) notify() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(r.wake)
 }
 
 // Run commits the collected times until ctx is done.

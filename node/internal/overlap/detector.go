@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -400,10 +401,7 @@ func (d *Detector) reportOverlap(a, b *trackedRun, v comparison) {
 		Key: a.key.name, TokenA: a.token, TokenB: b.token, InstanceA: a.node.instance, InstanceB: b.node.instance,
 		CertainNs: int64(v.certain), UncertaintyNs: int64(v.uncertainty), Term: d.term,
 	})
-	select {
-	case d.wake <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(d.wake)
 }
 
 // reportGap measures the time between two consecutive runs, but only after a handover. Then no

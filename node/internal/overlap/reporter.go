@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -116,10 +117,7 @@ func NewReporter(cfg consensus.Config, detector *Detector) *Reporter {
 }
 
 func (r *Reporter) notify() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(r.wake)
 }
 
 // readClock returns the current instant and whether this process was stopped, suspended or

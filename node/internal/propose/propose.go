@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/hook/clientrole"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/consensus"
@@ -314,10 +315,7 @@ func (p *Proposer) enqueue(c *command, repeat RequestID, reserved bool) error {
 }
 
 func (p *Proposer) notify() {
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(p.wake)
 }
 
 func (p *Proposer) uncertain(seq uint64, format string, args ...any) error {

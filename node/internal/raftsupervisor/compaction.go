@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // Raft counts only entries, which range from a few bytes to megabytes, and ignores what a
@@ -51,10 +53,7 @@ func (v *logVolume) add(index uint64, size int) {
 	defer v.mu.Unlock()
 	for v.rest += size; v.rest >= volumeUnit; v.rest -= volumeUnit {
 		v.marks = append(v.marks, index)
-		select {
-		case v.grown <- struct{}{}:
-		default:
-		}
+		syncutil.Notify(v.grown)
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // After minStreak appends in close succession, the next one will probably carry the commit index
@@ -48,10 +50,7 @@ func (t *Transport) wakeAfter(d time.Duration) {
 
 // WakeNotifier makes NotifyCommits check for due notices. It never blocks.
 func (t *Transport) WakeNotifier() {
-	select {
-	case t.wake <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(t.wake)
 }
 
 // NotifyCommits sends new commit indexes to peers until stopped is closed.

@@ -5,6 +5,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 )
 
@@ -35,10 +36,7 @@ type subscription struct {
 }
 
 func (s *subscription) notify() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(s.wake)
 }
 
 // Subscribe makes the leader of term replicate to a learner in batches, except when changed

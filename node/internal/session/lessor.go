@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 )
@@ -185,10 +186,7 @@ func (l *lessor) push(d *deadline, at time.Duration) {
 	d.at, d.queued = at, at
 	heap.Push(&l.queue, d)
 	if l.queue[0] == d {
-		select {
-		case l.wake <- struct{}{}:
-		default:
-		}
+		syncutil.Notify(l.wake)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
@@ -111,10 +112,7 @@ func (m *Manager) runReturned() {
 }
 
 func (m *Manager) notify() {
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(m.wake)
 }
 
 // broadcast wakes the callers that wait for a session or a confirmation. m.mu must be held.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/downtime"
@@ -147,10 +148,7 @@ func (r *RunRegistry) trackIfUnclaimed(lease *fsm.Lease) {
 		return
 	}
 	r.unclaimed[lease.Key] = unclaimedGrant{token: lease.Token, due: r.clock.Boot() + unclaimedAfter}
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(r.wake)
 }
 
 // isUnclaimed reports whether the grant belongs to this node and has neither a claim nor a

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/propose"
 )
 
@@ -52,10 +53,7 @@ func (l *suspendLog) record(d time.Duration, grants map[string]uint64) {
 		}
 	}
 	l.mu.Unlock()
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(l.wake)
 }
 
 // run proposes the queued records until ctx is done.

@@ -59,10 +59,7 @@ func (s *Subscriber) count(topics []string, delta int) {
 			continue
 		}
 		if s.watched[topic] = n; n == 1 && delta > 0 {
-			select {
-			case s.added <- struct{}{}:
-			default:
-			}
+			syncutil.Notify(s.added)
 		}
 	}
 }

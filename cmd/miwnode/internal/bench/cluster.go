@@ -14,6 +14,7 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/load"
 	"github.com/miwnode/miwnode/node"
 )
@@ -373,10 +374,7 @@ func (s *runTracker) gapsSoFar() []time.Duration {
 }
 
 func (s *runTracker) notify() {
-	select {
-	case s.changed <- struct{}{}:
-	default:
-	}
+	syncutil.Notify(s.changed)
 }
 
 // wait blocks until the numbers of runs by owner satisfy until.

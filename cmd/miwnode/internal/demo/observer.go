@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // timeline prints the demo's messages, each with the time since the start.
@@ -127,10 +128,7 @@ func (o *observer) suspend(workloads []string) {
 }
 
 func (o *observer) wake() {
-	select {
-	case o.changed <- struct{}{}:
-	default: // a signal is already pending
-	}
+	syncutil.Notify(o.changed) // a signal is already pending
 }
 
 // owner returns the node that runs the workload, or "" if none does.
