@@ -3,21 +3,13 @@ package miwnode
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
 )
 
-var (
-	// ErrHeld matches the error of [App.Acquire] with [Try] if the key admits no further holder.
-	ErrHeld = fsm.ErrLeaseHeld
-	// ErrLost matches the cause with which work is cancelled when its lease has expired, and the
-	// error of a checkpoint under such a lease.
-	ErrLost = coord.ErrLost
-)
-
-// AcquireOption configures [App.Acquire]. Package coord has further options.
+// AcquireOption configures [App.Acquire].
 type AcquireOption = coord.AcquireOption
 
 // Limit admits up to n holders of the key at once, from 1 to 1000. Each has its own token and its
@@ -30,8 +22,16 @@ func Limit(n int) AcquireOption { return coord.Limit(n) }
 // Try makes [App.Acquire] fail with [ErrHeld] instead of waiting.
 func Try() AcquireOption { return coord.Try() }
 
+// WaitAtMost makes [App.Acquire] fail with [ErrWaitTimeout] if the key is not granted within d,
+// or with [ErrNoQuorum] if it could not even join the queue for the key in that time.
+func WaitAtMost(d time.Duration) AcquireOption { return coord.WaitAtMost(d) }
+
 // Acquire waits for a lease on key until ctx is done. The callers of all replicas are served first
 // come, first served. Use the lease's Context for the work, and call its Release afterwards.
+//
+// After an error the caller holds nothing. Besides the errors that the options describe, Acquire
+// fails if this replica is draining or shutting down, or loses its session during the wait. If ctx
+// is done before the cluster has responded, the error matches [ErrNoQuorum] or [ErrUncertain].
 //
 // Acquire needs a running App, and fails if Run is not called within three seconds. Declare work
 // that must precede everything else with [App.Once] instead.

@@ -58,7 +58,8 @@ type App struct {
 //
 //	miwnode.New(miwnode.FromEnv(), func(c *miwnode.Config) { c.Logger = logger })
 //
-// New reports all configuration errors at once. Its other errors are those of [node.New].
+// New reports all configuration errors at once. It also fails if the data directory is in use or
+// cannot be opened; see [node.New].
 func New(options ...func(*Config)) (*App, error) {
 	cfg, warnings, err := configure(options)
 	if err != nil {
@@ -81,7 +82,8 @@ func newApp(svc *service.Service, cfg service.Config) *App {
 	}
 }
 
-// Node returns the App's node, for its status, readiness and membership. Do not call its Run.
+// Node returns the App's node, for its status, readiness and membership. For example, its ReadyErr
+// method returns nil if the replica is ready, and otherwise the reason. Do not call its Run.
 func (a *App) Node() *node.Node { return a.svc.Node }
 
 // Cluster returns the node for use with package coord. Unlike calls on [App.Node], calls on it are
@@ -97,7 +99,7 @@ func (a *App) Logger() *slog.Logger { return a.svc.Log }
 //
 // Run returns an error if a declaration is invalid, if the node cannot start or continue, or
 // if the restart policy of a singleton gives up. By default, work that fails is retried.
-// After an error that matches [node.ErrRejoin], start the program again: the node then joins
+// After an error that matches [ErrRejoin], start the program again: the node then joins
 // its cluster as an empty node.
 //
 // Run does not handle SIGINT or SIGTERM; see [App.Main]. It can be called only once.
@@ -108,14 +110,14 @@ func (a *App) Run(ctx context.Context) error { return a.run(ctx, nil) }
 // would return an error, Main prints it to standard error and exits with code 1. Under
 // systemd, Main reports when the node is ready.
 //
-// After [node.ErrRejoin], Main instead restarts the program in place, with the arguments,
+// After [ErrRejoin], Main instead restarts the program in place, with the arguments,
 // environment and working directory that it was started with. Deferred calls do not run.
 func (a *App) Main() {
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
 	err := a.run(context.Background(), signals)
-	if errors.Is(err, node.ErrRejoin) {
+	if errors.Is(err, ErrRejoin) {
 		err = service.Restart(err, a.svc.Log, signals)
 	}
 	if err != nil {

@@ -16,8 +16,17 @@ import (
 
 // Config configures an [App]. The options of [New] change it, in order.
 type Config struct {
-	// Node configures the node. DataDir is "miw-data" unless an option changes it. A node
-	// without Bind, Advertise, Join and peers to wait for listens on a free loopback port.
+	// Node configures the node. [FromEnv] sets it from the environment, including the cluster's
+	// secret. These are its common fields:
+	//
+	//   - DataDir is the data directory, "miw-data" by default.
+	//   - Bind is the host:port for the traffic between replicas.
+	//   - Join lists the hosts, or host:port addresses, at which to look for the other replicas.
+	//   - BootstrapExpect is the number of replicas that form a new cluster together.
+	//   - ServiceURL is where the other replicas reach this one's HTTP server, for [App.Route].
+	//   - Timing.SessionTTL is how long the leases of an unreachable replica last, 10 s by default.
+	//
+	// A node without Bind, Advertise, Join and peers to wait for listens on a free loopback port.
 	Node node.Config
 	// API configures the listeners of the admin API. Socket defaults to miw.sock in the data
 	// directory, where the CLI looks for it. TCP is off unless Listen is set, which also

@@ -12,16 +12,43 @@ import (
 	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
-// Lease is the exclusive right under which work runs. Its Token is the fencing token, and its
-// Draining channel is closed when the work should finish and return.
+// Lease is the exclusive right to a key, under which work runs. It is safe for concurrent use.
+// Work needs these methods:
+//
+//   - Key() string returns the key, and Slot() int its slot under a [Limit].
+//   - Token() uint64 returns the fencing token, which grows with each grant of the key. Send it
+//     with every write, so that storage can reject a former holder.
+//   - Draining() returns a channel that is closed when the work should finish and return, as
+//     during a deploy.
+//   - Context() returns a context that is cancelled when the work must stop. Declared work
+//     receives such a context as its argument.
+//   - Valid() bool reports whether this replica may still act under the lease. It sends no
+//     request. Confirm(ctx) error asks the cluster instead.
+//   - Heartbeat() reports progress, for work that has a StallTimeout.
+//   - Checkpoint(ctx, value []byte) error stores up to 64 KiB for this and later holders of the
+//     key. It works until the lease ends, also during a drain. After [ErrUncertain] the value
+//     may have been stored, but it never replaces that of a later call.
+//   - LastCheckpoint(ctx) ([]byte, error) returns the last stored value, or nil if there is none.
+//   - Release(ctx) error gives up a lease from [App.Acquire]. The App releases the leases of
+//     declared work.
+//
+// Once the lease has expired or was revoked, Confirm, Checkpoint and LastCheckpoint return an
+// error that matches [ErrLost] or [ErrRevoked].
 type Lease = coord.Lease
 
-// ErrStalled matches the cause with which work is cancelled if it does not call Heartbeat on its
-// lease within its StallTimeout.
-var ErrStalled = coord.ErrStalled
-
-// SingletonConfig configures a singleton. Compared with a bare [coord.Runner], it starts with
-// Drain.Resume set, graceful rebalancing and the App's logger.
+// SingletonConfig configures [App.Singleton] and [App.Once]. Its common fields are durations:
+//
+//   - StallTimeout fails a run that does not call Heartbeat on its lease for this long. The
+//     default is no limit.
+//   - RestartDelay is the time between a run that returned nil and the next. The default is the
+//     node's renew interval, 2 s, and a negative value means none.
+//   - Drain.Timeout is how long a run may continue after it is asked to finish. The default is
+//     the node's drain timeout, 30 s.
+//   - Backoff.Initial and Backoff.Max bound the delay before this replica tries again after a
+//     failure.
+//
+// [coord.RunnerConfig] describes the others. A singleton starts with Drain.Resume set, graceful
+// rebalancing and the App's logger.
 type SingletonConfig = coord.RunnerConfig
 
 // Singleton runs work on one of the replicas that declare the key. If work returns nil, it is

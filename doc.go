@@ -28,8 +28,16 @@
 // bring HTTP requests to the owner of a key. [App.Once] runs a migration before all other work,
 // and [App.Acquire] takes a lease for a single task, optionally with a [Limit].
 //
-// An App is wiring over packages node, coord and api. [App.Node] and [App.Cluster] give access
-// to the rest of their API.
+// # Which packages to import
+//
+// Applications need at most three packages of this module:
+//
+//   - miwnode, this package, for a service that embeds a node;
+//   - [github.com/miwnode/miwnode/client], for a program that uses a cluster without being part of it;
+//   - [github.com/miwnode/miwnode/miwtest], for tests.
+//
+// The others are the parts that an App is built from. They serve rare needs, such as a custom
+// assigner or another worker runtime, and [App.Node] and [App.Cluster] lead to them.
 //
 // # The guard
 //

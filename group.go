@@ -17,17 +17,33 @@ import (
 	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
-// Workload is a key of a group, with its weight and labels.
+// Workload is a key of a group, for [Group.SetWorkloads]. It has these fields:
+//
+//   - Key string identifies the workload within its group.
+//   - Weight float64 is its load relative to the other workloads. The default is 1.
+//   - DisplayName string and Labels map[string]string describe it to operators.
 type Workload = coord.Workload
 
-// GroupConfig configures a group. [coord.Group] describes the first four fields.
+// GroupConfig configures a group. Zero fields use their defaults.
 type GroupConfig struct {
+	// Assigner decides which replica runs which key. The default keeps the loads even with as
+	// few moves as possible. Package coord/placement has others.
 	Assigner coord.Assigner
-	// Rebalance starts as coord.RebalanceGraceful.
+	// Rebalance determines how work is stopped when its key moves away from a healthy replica.
+	// It starts as graceful: the work has DrainTimeout to finish.
 	Rebalance coord.Rebalance
-	MaxMoves  int
-	Capacity  float64
-	// CoordinatorConfig has Prepare, the hooks and the timeouts, such as StallTimeout.
+	// MaxMoves limits the keys that move at once to even out the loads. The default is a tenth of
+	// the group, but at least one.
+	MaxMoves int
+	// Capacity limits the sum of the weights on this replica. The default is no limit.
+	Capacity float64
+	// CoordinatorConfig adds the settings of the work. These are the common ones:
+	//
+	//   - StallTimeout and RestartDelay are like those of [SingletonConfig].
+	//   - DrainTimeout is how long a run may continue after it is asked to finish. The default is
+	//     the node's drain timeout, 30 s.
+	//   - Prepare, a func(context.Context, Workload) error, warms up a key on its next owner
+	//     while the current owner keeps running.
 	coord.CoordinatorConfig
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"net/http"
 	"time"
@@ -62,9 +61,6 @@ func (a *App) Route(keyOf func(*http.Request) string, options ...func(*RouteConf
 	}
 	return a.router.Handler(keyOf, cmp.Or(c.Timeout, 15*time.Second), c.TLS)
 }
-
-// ErrNoOwner matches the error of [App.Owner] for a key that nobody holds.
-var ErrNoOwner = errors.New("the key has no owner")
 
 // Owner describes the holder of a lease.
 type Owner struct {

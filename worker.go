@@ -11,11 +11,24 @@ import (
 	"github.com/miwnode/miwnode/internal/hook/runwatch"
 )
 
-// WorkerRun describes one run of a worker.
+// WorkerRun describes one run of a worker. Its common fields are:
+//
+//   - Name string and WorkerID string identify the worker.
+//   - Lease is the [Lease] under which the run takes place.
+//   - Args []string, Env map[string]string and Config json.RawMessage come from the [WorkerSpec].
+//   - Log is a *slog.Logger with attributes that identify the worker.
+//
+// Its Draining method returns a channel that is closed when the run should finish and return.
 type WorkerRun = worker.Run
 
-// WorkerSpec is the record of a worker. [App.Worker] sets its Name, Runtime and Source, and
-// starts with Start set.
+// WorkerSpec is the record of a worker. [App.Worker] sets its Name, Runtime and Source. Options
+// can set these fields:
+//
+//   - Restart is "on_failure", which is the default, "always" or "never".
+//   - Start is true at first. If it is false, the worker waits for "miwnode worker start".
+//   - StallTimeout is like that of [SingletonConfig].
+//   - Args []string, Env map[string]string and Config json.RawMessage are passed to each run.
+//   - Tags map[string]string label the worker for operators.
 type WorkerSpec = worker.Spec
 
 // Worker declares a function worker: work that runs on one replica, and that operators stop,

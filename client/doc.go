@@ -1,5 +1,7 @@
 // Package client takes leases and joins groups through the HTTP API of a cluster. It is for
-// programs that do not embed a node, and links none of the node's dependencies.
+// programs that do not embed a node, and links none of the node's dependencies. Such a program
+// needs no other package of this module. A service that embeds a node uses package
+// [github.com/miwnode/miwnode] instead.
 //
 // [Client.Acquire] takes the lease on a key. [Client.Join] runs a function for each workload
 // that a group grants to this process. Both hold their leases in a [Session], which the client

@@ -1,13 +1,13 @@
 // Package miwtest tests code that runs under leases, against a cluster of real nodes in one
-// process, with simulated time and fault injection.
+// process, with simulated time and fault injection. The tests of an application need only this
+// package and [github.com/miwnode/miwnode].
 //
 // # Overview
 //
 // [Run] starts three nodes in a testing/synctest bubble and calls a function with the
-// [Cluster]. Each [Node] implements coord.Cluster, so it can replace a *node.Node in any code
-// that uses package coord. [Cluster.Deploy] runs a program on every node, and again after each
-// restart. [Node.Go] runs a program on one node until that node stops. [Node.App] replaces
-// miwnode.New, and [Node.Serve] and [Cluster.Do] replace an HTTP server and its clients.
+// [Cluster]. [Cluster.Deploy] runs a program on every node, and again after each restart.
+// [Node.Go] runs a program on one node until that node stops. [Node.App] replaces miwnode.New,
+// and [Node.Serve] and [Cluster.Do] replace an HTTP server and its clients.
 //
 //	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 //		c.Deploy(func(ctx context.Context, n *miwtest.Node) error {

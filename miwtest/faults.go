@@ -203,7 +203,7 @@ func (c *Cluster) Drain(i int) {
 	c.drained[i] = true
 }
 
-// Undrain reverses Drain. A Coordinator always resumes; a Runner resumes only if
+// Undrain reverses Drain. The work of an App resumes. A bare coord.Runner resumes only if
 // DrainConfig.Resume is set.
 func (c *Cluster) Undrain(i int) {
 	c.t.Helper()
@@ -240,7 +240,7 @@ func (c *Cluster) StepDown() (leader int) {
 }
 
 // Revoke revokes the lease on a key, as an operator does. The lease's context is canceled with
-// coord.ErrRevoked, and the key is granted again once it is released, or after a TTL.
+// miwnode.ErrRevoked, and the key is granted again once it is released, or after a TTL.
 func (c *Cluster) Revoke(key string) {
 	c.t.Helper()
 	l := c.lease(key)

@@ -16,9 +16,12 @@ import (
 	"github.com/miwnode/miwnode/transport/memnet"
 )
 
-// Node is one start of a node, as the code in its process sees it. It implements
-// coord.Cluster. The embedded *node.Node can be used too, but calls made directly on it are
-// not observed, and their effects outlive a crash.
+// Node is one start of a node, as the code in its process sees it. Most tests need only
+// [Node.App], [Node.Serve] and [Node.Index].
+//
+// For code that uses package coord without an App, a Node implements coord.Cluster. The embedded
+// *node.Node can be used too, as in ReadyErr, but calls made directly on it are not observed, and
+// their effects outlive a crash.
 type Node struct {
 	*node.Node
 	c     *Cluster
@@ -92,7 +95,9 @@ func (n *Node) recentlyPaused() bool {
 // Go runs a program in this node's process. The program's context is canceled when the node is
 // stopped or crashes. A program that returns an error before that fails the test.
 //
-//	n.Go(coord.NewRunner(n, "mailer", sendMails).Run)
+//	app := n.App()
+//	app.Singleton("mailer", sendMails)
+//	n.Go(app.Run)
 func (n *Node) Go(program func(ctx context.Context) error) {
 	go func() {
 		if err := program(n.ctx); err != nil && n.ctx.Err() == nil && !n.isDead() {

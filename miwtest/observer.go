@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode"
 )
 
 // Observer checks the operations on one resource that a lease protects. It may be used by any
@@ -24,7 +24,7 @@ func (c *Cluster) Observe(name string) *Observer { return &Observer{c, name} }
 // lease can be granted elsewhere. Operations under the same lease may overlap.
 //
 //	defer obs.Begin(lease)()
-func (o *Observer) Begin(l *coord.Lease) (done func()) {
+func (o *Observer) Begin(l *miwnode.Lease) (done func()) {
 	o.c.t.Helper()
 	n, session := o.c.holder(l.Token())
 	if n == nil {

@@ -20,7 +20,7 @@ func (c *Cluster) Until(limit time.Duration, what string, ok func() bool) {
 }
 
 // Owner returns the node that currently runs the work of a key, or -1. For a lease from
-// coord.Acquire it is the node that holds the lease. The key of a workload is GROUP/WORKLOAD.
+// App.Acquire it is the node that holds the lease. The key of a workload is GROUP/WORKLOAD.
 func (c *Cluster) Owner(key string) int { return c.runs.running(key) }
 
 // WaitOwner waits until one of the given nodes, or any node if none is given, runs the work of

@@ -1,0 +1,42 @@
+package miwnode
+
+import (
+	"errors"
+
+	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node"
+)
+
+// Reasons why work must stop. Use [errors.Is] to compare them with the [context.Cause] of the
+// work's context. The methods of a [Lease] that has ended return ErrLost or ErrRevoked too.
+var (
+	// ErrLost means that the lease has expired, for example because this replica was cut off
+	// from the cluster.
+	ErrLost = coord.ErrLost
+	// ErrRevoked means that an operator or the planner of a group has revoked the lease.
+	ErrRevoked = coord.ErrRevoked
+	// ErrStalled means that the work did not call Heartbeat on its lease within its StallTimeout.
+	ErrStalled = coord.ErrStalled
+)
+
+// Errors of calls to the cluster. Test for them with [errors.Is]. If a call needs a feature that
+// a node of the cluster is too old for, its error matches [errors.ErrUnsupported].
+var (
+	// ErrHeld means that [App.Acquire] with [Try] found the key held, or all its slots taken.
+	ErrHeld = fsm.ErrLeaseHeld
+	// ErrWaitTimeout means that [App.Acquire] did not get the key within the time of [WaitAtMost].
+	ErrWaitTimeout = fsm.ErrWaitTimeout
+	// ErrNoQuorum means that this replica could not reach a majority of the voters in time, and
+	// that the call changed nothing.
+	ErrNoQuorum = fsm.ErrNoQuorum
+	// ErrUncertain means that the cluster did not respond in time, so the call may or may not
+	// have taken effect.
+	ErrUncertain = fsm.ErrUncertain
+	// ErrNoOwner means that [App.Owner] found nobody holding the key.
+	ErrNoOwner = errors.New("the key has no owner")
+)
+
+// ErrRejoin matches the error of [App.Run] if the node can continue only by joining a cluster as
+// an empty node. Start the program again, as [App.Main] does.
+var ErrRejoin = node.ErrRejoin
