@@ -66,17 +66,18 @@ func TestDocs_ReadmeListsEveryPage(t *testing.T) {
 }
 
 // TestDocs_GoSnippetsAreCompiled checks that each Go block of the user's manual
-// is copied, apart from its indentation, from examples/ or the client's examples.
+// is copied, apart from its indentation, from examples/ or from the example
+// tests of the packages miwnode, client and miwtest.
 func TestDocs_GoSnippetsAreCompiled(t *testing.T) {
 	indent := regexp.MustCompile(`(?m)^\t+`)
 	var sources []string
-	for _, path := range append(filesWithSuffix(t, "examples/embed", ".go"), "client/example_test.go", "examples/schedule/main.go",
-		"examples/outbox/main.go", "examples/rooms/main.go", "examples/migration/main.go") {
+	for _, path := range exampleFiles(t) {
 		sources = append(sources, "\n"+indent.ReplaceAllString(readText(t, path), ""))
 	}
-	for _, page := range []string{"README.md", "docs/getting-started.md", "docs/groups.md", "docs/schedules.md", "docs/embedding.md", "docs/recipes.md", "docs/clients.md", "docs/security.md"} {
+	needGo := []string{"README.md", "docs/getting-started.md", "docs/groups.md", "docs/schedules.md", "docs/embedding.md", "docs/recipes.md", "docs/clients.md", "docs/security.md"}
+	for _, page := range append(filesWithSuffix(t, "docs", ".md"), "README.md") {
 		blocks := regexp.MustCompile("(?ms)^```go(\n.*?\n)```$").FindAllStringSubmatch(readText(t, page), -1)
-		if len(blocks) == 0 {
+		if len(blocks) == 0 && slices.Contains(needGo, filepath.ToSlash(page)) {
 			t.Errorf("%s has no Go block", page)
 		}
 		for _, m := range blocks {

@@ -1,5 +1,5 @@
-// Package consumer is an example that distributes the partitions of a queue over the instances
-// of a service. Each partition is read by one instance at a time.
+// Package consumer is an example that distributes the partitions of a queue over the replicas
+// of a service. Each partition is read by one replica at a time.
 //
 // consumer_test.go tests it against crashes and deploys with package miwtest.
 package consumer
@@ -7,7 +7,7 @@ package consumer
 import (
 	"context"
 
-	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode"
 )
 
 // Queue is the source of messages.
@@ -21,28 +21,19 @@ type Queue interface {
 	Commit(ctx context.Context, partition string, offset int, token uint64) error
 }
 
-// Handler processes a message. A message is delivered again if its instance dies before the
+// Handler processes a message. A message is delivered again if its replica dies before the
 // offset is committed.
-type Handler func(ctx context.Context, l *coord.Lease, partition, message string) error
+type Handler func(ctx context.Context, l *miwnode.Lease, partition, message string) error
 
-// Run reads the partitions assigned to this instance. It blocks until ctx is done or the node
-// leaves.
-func Run(ctx context.Context, c coord.Cluster, partitions []string, q Queue, handle Handler) error {
-	g := coord.Group{Name: "queue", Rebalance: coord.RebalanceGraceful}
-	for _, p := range partitions {
-		g.Workloads = append(g.Workloads, coord.Workload{Key: p})
-	}
-	share, err := coord.NewCoordinator(c, g, func(ctx context.Context, w coord.Workload, l *coord.Lease) error {
-		return read(ctx, w.Key, l, q, handle)
+// Declare makes the replica read its share of the partitions once app runs.
+func Declare(app *miwnode.App, partitions []string, q Queue, handle Handler) {
+	app.Group("queue", partitions, func(ctx context.Context, partition string, l *miwnode.Lease) error {
+		return read(ctx, partition, l, q, handle)
 	})
-	if err != nil {
-		return err
-	}
-	return share.Run(ctx)
 }
 
 // read handles the messages of one partition until the lease is drained or lost.
-func read(ctx context.Context, partition string, l *coord.Lease, q Queue, handle Handler) error {
+func read(ctx context.Context, partition string, l *miwnode.Lease, q Queue, handle Handler) error {
 	waiting, stop := context.WithCancel(ctx)
 	defer stop()
 	go func() { // a drain cancels the wait for a message, but not its handling

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/examples/consumer"
 	"github.com/miwnode/miwnode/miwtest"
 )
@@ -20,10 +20,12 @@ func TestConsumer(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		q := newQueue()
 		c.Deploy(func(ctx context.Context, n *miwtest.Node) error {
-			return consumer.Run(ctx, n, partitions, q, func(_ context.Context, l *coord.Lease, partition, message string) error {
+			app := n.App()
+			consumer.Declare(app, partitions, q, func(_ context.Context, l *miwnode.Lease, partition, message string) error {
 				defer c.Observe(partition).Begin(l)()
 				return q.note(message)
 			})
+			return app.Run(ctx)
 		})
 		c.WaitOwned("queue/p0", "queue/p1", "queue/p2", "queue/p3", "queue/p4", "queue/p5")
 		c.Until(time.Minute, "two on each", func() bool { return len(c.Keys(0)) == 2 && len(c.Keys(1)) == 2 && len(c.Keys(2)) == 2 })

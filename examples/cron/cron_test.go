@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/examples/cron"
 	"github.com/miwnode/miwnode/miwtest"
 )
@@ -14,7 +14,7 @@ func TestReport(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		obs := c.Observe("report")
 		c.Deploy(func(ctx context.Context, n *miwtest.Node) error {
-			return cron.Run(ctx, n, "report", time.Minute, func(ctx context.Context, l *coord.Lease, due time.Time) error {
+			return cron.Run(ctx, n, "report", time.Minute, func(ctx context.Context, l *miwnode.Lease, due time.Time) error {
 				defer obs.Begin(l)()
 				return nil // send it
 			})

@@ -9,14 +9,11 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode"
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/node"
 )
 
 // The functions in this file hold the snippets of docs/. They are compiled but not run, and
 // TestDocs_GoSnippetsAreCompiled compares the pages with them.
-var _ = []any{overview, configure, mount, serveAPI, acquire, group, groupOptions, outbox, saveShard}
+var _ = []any{overview, configure, mount, acquire, groupOptions, outbox, saveShard}
 
 func overview(ctx context.Context, keys []string, consume func(context.Context, string, *miwnode.Lease) error, report func(context.Context, miwnode.ScheduleRun) error) error {
 	app, err := miwnode.New(miwnode.FromEnv())
@@ -60,15 +57,6 @@ func mount(app *miwnode.App, mux *http.ServeMux) error {
 	return nil
 }
 
-func serveAPI(n *node.Node, mux *http.ServeMux) error {
-	token, err := api.ReadToken("api.token")
-	if err != nil {
-		return err
-	}
-	mux.Handle("/miw/", http.StripPrefix("/miw", api.Handler(n, api.WithToken(token))))
-	return nil
-}
-
 func acquire(ctx context.Context, app *miwnode.App, export func(context.Context, int) error) error {
 	lease, err := app.Acquire(ctx, "export", miwnode.Limit(2)) // waits for one of two slots
 	if err != nil {
@@ -76,21 +64,6 @@ func acquire(ctx context.Context, app *miwnode.App, export func(context.Context,
 	}
 	defer lease.Release(ctx)
 	return export(lease.Context(), lease.Slot())
-}
-
-func group(ctx context.Context, n *node.Node, consume func(context.Context, string, *coord.Lease) error) error {
-	shards, err := coord.NewCoordinator(n, coord.Group{
-		Name:      "shards",
-		Workloads: []coord.Workload{{Key: "a"}, {Key: "b"}, {Key: "c", Weight: 2}},
-		Rebalance: coord.RebalanceGraceful,
-	}, func(ctx context.Context, w coord.Workload, l *coord.Lease) error {
-		log.Printf("running shard %s", w.Key)
-		return consume(ctx, w.Key, l)
-	})
-	if err != nil {
-		return err
-	}
-	return shards.Run(ctx)
 }
 
 func outbox(app *miwnode.App, messages <-chan string, send func(context.Context, string) error) {
