@@ -79,25 +79,25 @@ func renderReference(t *testing.T, root *cobra.Command) string {
 	writeDescription(&b, root)
 	writeExamples(&b, root)
 
-	b.WriteString("## Commands\n\n")
+	b.WriteString("## Commands\n\n| Group | Commands |\n|---|---|\n")
 	var commands []*cobra.Command
 	for _, group := range root.Groups() {
-		fmt.Fprintf(&b, "| %s | Description |\n|---|---|\n", strings.TrimSuffix(group.Title, ":"))
+		var links []string
 		for _, top := range root.Commands() {
-			if top.GroupID != group.ID || top.Hidden || top.Name() == "help" {
-				continue
-			}
-			for _, cmd := range visibleCommands(top) {
-				commands = append(commands, cmd)
-				path := cmd.CommandPath()
-				fmt.Fprintf(&b, "| [`%s`](#%s) | %s |\n", strings.TrimPrefix(path, "miwnode "), strings.ReplaceAll(path, " ", "-"), markdownText(cmd.Short))
+			if top.GroupID == group.ID && !top.Hidden && top.Name() != "help" {
+				commands = append(commands, visibleCommands(top)...)
+				links = append(links, fmt.Sprintf("[`%s`](#miwnode-%[1]s)", top.Name()))
 			}
 		}
-		b.WriteString("\n")
+		fmt.Fprintf(&b, "| %s | %s |\n", strings.TrimSuffix(group.Title, " commands:"), strings.Join(links, ", "))
 	}
 
-	b.WriteString("## Global flags\n\nThese flags select the node that a command calls. A flag overrides its environment variable.\nEvery command also accepts `-h` or `--help`.\n\n")
-	writeFlags(&b, root.PersistentFlags())
+	b.WriteString("\n## Global flags\n\nThese flags select the node that a command calls. They apply to every command whose section does\nnot say otherwise. A flag overrides its environment variable.\n\n")
+	writeFlags(&b, flagRows(root.PersistentFlags()))
+
+	common := commonFlags(commands)
+	b.WriteString("## Common flags\n\nEach command names those of these flags that it accepts. Every command accepts `-h` and `--help`.\n\n")
+	writeFlags(&b, common)
 
 	for _, cmd := range commands {
 		fmt.Fprintf(&b, "## %s\n\n", cmd.CommandPath())
@@ -105,13 +105,41 @@ func renderReference(t *testing.T, root *cobra.Command) string {
 		if !cmd.HasAvailableLocalFlags() && cmd.HasAvailableSubCommands() {
 			use = cmd.CommandPath() + " COMMAND"
 		}
-		fmt.Fprintf(&b, "```text\n%s\n```\n\n", use)
+		if strings.TrimSuffix(use, " [flags]") != cmd.CommandPath() {
+			fmt.Fprintf(&b, "`%s`\n\n", use)
+		}
 		writeDescription(&b, cmd)
-		writeFlags(&b, cmd.LocalFlags())
-		writeGlobalFlags(t, &b, cmd)
 		writeExamples(&b, cmd)
+		var own []flagRow
+		var shared []string
+		for _, row := range flagRows(cmd.LocalFlags()) {
+			if slices.Contains(common, row) {
+				shared = append(shared, "`--"+row.name+"`")
+			} else {
+				own = append(own, row)
+			}
+		}
+		writeFlags(&b, own)
+		if len(shared) > 0 {
+			fmt.Fprintf(&b, "[Common flags](#common-flags): %s.\n\n", strings.Join(shared, ", "))
+		}
+		writeGlobalFlags(t, &b, cmd)
 	}
 	return strings.TrimSuffix(b.String(), "\n")
+}
+
+// commonFlags returns the flags that at least three commands describe in the same way.
+func commonFlags(commands []*cobra.Command) (common []flagRow) {
+	uses := make(map[flagRow]int)
+	for _, cmd := range commands {
+		for _, row := range flagRows(cmd.LocalFlags()) {
+			if uses[row]++; uses[row] == 3 {
+				common = append(common, row)
+			}
+		}
+	}
+	slices.SortFunc(common, func(a, b flagRow) int { return strings.Compare(a.name, b.name) })
+	return common
 }
 
 // writeDescription writes the help text of cmd. Indented paragraphs become code blocks.
@@ -126,17 +154,17 @@ func writeDescription(b *strings.Builder, cmd *cobra.Command) {
 }
 
 func writeExamples(b *strings.Builder, cmd *cobra.Command) {
-	fmt.Fprintf(b, "Examples:\n\n```sh\n%s\n```\n\n", dedent(cmd.Example))
+	fmt.Fprintf(b, "```sh\n%s\n```\n\n", dedent(cmd.Example))
 }
 
 // flagUsage splits the usage of a flag into its description, the default if that is given
 // in words, and the environment variable.
 var flagUsage = regexp.MustCompile(`^(.*?)(?: \(default: (.*)\))?(?: \[\$(\w+)\])?$`)
 
-// writeFlags writes a table of the flags, with a column for variables if any flag has one.
-func writeFlags(b *strings.Builder, flags *pflag.FlagSet) {
-	rows := [][]string{{"Flag", "Description", "Default", "Environment"}}
-	columns := 3
+// flagRow is a flag's name and the cells of its row in a table.
+type flagRow struct{ name, flag, description, def, env string }
+
+func flagRows(flags *pflag.FlagSet) (rows []flagRow) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if f.Hidden || f.Name == "help" {
 			return
@@ -159,24 +187,37 @@ func writeFlags(b *strings.Builder, flags *pflag.FlagSet) {
 			def = "`" + f.DefValue + "`"
 		}
 		if m[3] != "" {
-			env, columns = "`"+m[3]+"`", 4
+			env = "`" + m[3] + "`"
 		}
-		rows = append(rows, []string{"`" + name + "`", markdownText(m[1]), def, env})
+		rows = append(rows, flagRow{f.Name, "`" + name + "`", markdownText(m[1]), def, env})
 	})
-	if len(rows) == 1 {
+	return rows
+}
+
+// writeFlags writes a table of flags, without the columns at its end that no flag uses.
+func writeFlags(b *strings.Builder, rows []flagRow) {
+	if len(rows) == 0 {
 		return
 	}
-	for i, row := range rows {
-		fmt.Fprintf(b, "| %s |\n", strings.Join(row[:columns], " | "))
-		if i == 0 {
-			b.WriteString(strings.Repeat("|---", columns) + "|\n")
+	columns := 2
+	for _, row := range rows {
+		if row.env != "" {
+			columns = 4
+		} else if row.def != "" {
+			columns = max(columns, 3)
 		}
+	}
+	line := func(cells ...string) { fmt.Fprintf(b, "| %s |\n", strings.Join(cells[:columns], " | ")) }
+	line("Flag", "Description", "Default", "Environment")
+	b.WriteString(strings.Repeat("|---", columns) + "|\n")
+	for _, row := range rows {
+		line(row.flag, row.description, row.def, row.env)
 	}
 	b.WriteString("\n")
 }
 
-// writeGlobalFlags names the global flags that apply to cmd. Commands hide the others only
-// while they print their help, so it reads the printed help.
+// writeGlobalFlags names the global flags that apply to cmd, unless all do. Commands hide the
+// others only while they print their help, so it reads the printed help.
 func writeGlobalFlags(t *testing.T, b *strings.Builder, cmd *cobra.Command) {
 	var help strings.Builder
 	cmd.SetOut(&help)
@@ -193,9 +234,9 @@ func writeGlobalFlags(t *testing.T, b *strings.Builder, cmd *cobra.Command) {
 		}
 	})
 	switch len(shown) {
-	case 0:
 	case total:
-		b.WriteString("The [global flags](#global-flags) apply.\n\n")
+	case 0:
+		b.WriteString("No global flag applies.\n\n")
 	default:
 		fmt.Fprintf(b, "Of the [global flags](#global-flags), only these apply: %s.\n\n", strings.Join(shown, ", "))
 	}
