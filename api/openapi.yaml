@@ -348,6 +348,9 @@ paths:
         same holder to get its token, or find it with a keep-alive.
         If the batch renews a session, its writes time out after a tenth of that session's TTL.
         After overloaded, for the batch or for an item, the single routes may still have room.
+        A keep-alive gets not_ready if it would delay the others, and overloaded if the changed
+        sessions of the batch hold more than 4,096 leases. A batch takes no Idempotency-Key.
+        Nodes before 0.3.0 respond with not_found.
       operationId: batch
       x-roles: [admin, client]
       parameters: [{$ref: '#/components/parameters/timeout'}]
