@@ -20,6 +20,11 @@
 // batches. [Store.Close] does not move them, so raft.db alone can lack committed entries even
 // after a clean shutdown. The term and the vote are committed directly to bolt.
 //
+// hashicorp/raft-wal also needs only one sync, but it would replace raft-boltdb and its files.
+// tidwall/wal does not preallocate.
+//
+// checkBolt rejects unknown buckets and keys, so adding one to raft.db prevents a downgrade.
+//
 // # Files
 //
 //   - store.go: [Store], the log store and stable store that raft uses

@@ -23,7 +23,7 @@ import (
 // Frames follow back to back from frameStart. A frame is valid only if it has the current
 // epoch and the next sequence number, so frames left from earlier epochs are ignored. The last
 // frame may be torn, because its append never returned. A damaged frame that is followed by an
-// intact one means that data was lost.
+// intact one means that data was lost. Integers are little-endian, and checksums are CRC-32C.
 type wal struct {
 	file  walFile
 	id    walID
