@@ -139,6 +139,14 @@ func TestWire(t *testing.T) {
 			}
 		}
 	})
+	t.Run("no op", func(t *testing.T) {
+		if fsm.OpOf(nil) != nil || fsm.OpOf(fsm.NewCommand(nil)) != nil {
+			t.Error("a command without an op has one")
+		}
+		if op := (*fsm.Revoke)(nil); fsm.OpOf(fsm.NewCommand(op)) != op {
+			t.Error("a nil pointer is lost by NewCommand and OpOf")
+		}
+	})
 	// Older encodings stay in testdata under their own names.
 	t.Run("every file is read", func(t *testing.T) {
 		for file, data := range dumps(t, "testdata/wire/*.golden") {

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
@@ -233,66 +234,16 @@ func decodeOp(n protowire.Number, r reader) (*Command, error) {
 	case 81:
 		return decodeRecordRuns(r)
 	}
-	if f := newOp[n]; f != nil {
-		return decodeCold(f(), r)
+	if field := opOneof.Fields().ByNumber(n); field != nil {
+		return decodeByReflection(field, r)
 	}
 	r.unknown(n, protowire.BytesType, "Command")
 	return nil, r.err
 }
 
-// newOp maps field numbers of Command to constructors of the ops that are decoded by
-// reflection.
-var newOp = map[protowire.Number]func() Op{
-	10: func() Op { return &InitCluster{} },
-	11: func() Op { return &SetVersion{} },
-	12: func() Op { return &RecordLeader{} },
-	13: func() Op { return &RecordMember{} },
-	14: func() Op { return &ResumeGrants{} },
-	15: func() Op { return &BarGrants{} },
-	16: func() Op { return &RaiseTokens{} },
-	20: func() Op { return &OpenSession{} },
-	21: func() Op { return &CloseSession{} },
-	22: func() Op { return &ExpireSession{} },
-	33: func() Op { return &Transfer{} },
-	34: func() Op { return &Revoke{} },
-	35: func() Op { return &FreeRevoked{} },
-	36: func() Op { return &LiftBar{} },
-	37: func() Op { return &RecordHold{} },
-	40: func() Op { return &MarkInstance{} },
-	50: func() Op { return &PutCatalog{} },
-	51: func() Op { return &PutGroup{} },
-	52: func() Op { return &JoinGroup{} },
-	53: func() Op { return &LeaveGroup{} },
-	54: func() Op { return &PlanGroup{} },
-	55: func() Op { return &MoveWorkload{} },
-	56: func() Op { return &SetPin{} },
-	57: func() Op { return &SetPause{} },
-	58: func() Op { return &Prepared{} },
-	59: func() Op { return &ForgetFailure{} },
-	60: func() Op { return &RecordJob{} },
-	61: func() Op { return &RecordOverlap{} },
-	62: func() Op { return &RecordStuck{} },
-	63: func() Op { return &DeleteGroup{} },
-	70: func() Op { return &CreateWorker{} },
-	71: func() Op { return &StartWorker{} },
-	72: func() Op { return &StopWorker{} },
-	73: func() Op { return &ReloadWorker{} },
-	74: func() Op { return &DeleteWorker{} },
-	75: func() Op { return &SetWorkerTags{} },
-	76: func() Op { return &BeginLoad{} },
-	77: func() Op { return &FinishLoad{} },
-	78: func() Op { return &FinishRun{} },
-	80: func() Op { return &RecordSleep{} },
-	90: func() Op { return &DefineSchedule{} },
-	91: func() Op { return &ClaimSchedule{} },
-	92: func() Op { return &TriggerSchedule{} },
-	93: func() Op { return &DeleteSchedule{} },
-
-	100: func() Op { return &PutCheckpoint{} },
-	101: func() Op { return &DeleteCheckpoint{} },
-}
-
-func decodeCold(op Op, r reader) (*Command, error) {
+func decodeByReflection(field protoreflect.FieldDescriptor, r reader) (*Command, error) {
+	c := &Command{}
+	op := c.ProtoReflect().Mutable(field).Message().Interface()
 	if err := proto.Unmarshal(r.data[r.i:r.end], op); err != nil {
 		return nil, err
 	}
@@ -309,7 +260,7 @@ func decodeCold(op Op, r reader) (*Command, error) {
 	if version > Version {
 		return nil, &VersionError{Need: version, What: "entry sets the cluster version"}
 	}
-	return NewCommand(op), nil
+	return c, nil
 }
 
 func decodeAcquire(r reader) (*Command, error) {
