@@ -109,16 +109,20 @@ func (s *State) recordLastOwner(g *group, workload string, l *Lease, reason EndR
 	s.setState(g, next)
 }
 
+// reportedGrant looks up the session that reports on a workload's grant, the group and the lease.
+func (s *State) reportedGrant(sessionID, name, workload string, token uint64) (sess *Session, g *group, l *Lease, err error) {
+	if sess, err = s.liveSession(sessionID); err != nil {
+		return nil, nil, nil, err
+	}
+	if g, err = s.group(name); err != nil {
+		return nil, nil, nil, err
+	}
+	l, err = s.leaseByToken(WorkloadKey(g.Name, workload), token)
+	return sess, g, l, err
+}
+
 func (s *State) forgetFailure(op *ForgetFailure) error {
-	sess, err := s.liveSession(op.SessionId)
-	if err != nil {
-		return err
-	}
-	g, err := s.group(op.Group)
-	if err != nil {
-		return err
-	}
-	l, err := s.leaseByToken(WorkloadKey(g.Name, op.Workload), op.Token)
+	sess, g, l, err := s.reportedGrant(op.SessionId, op.Group, op.Workload, op.Token)
 	if err != nil {
 		return err
 	}

@@ -281,7 +281,7 @@ func checkPlanGroup(op *PlanGroup) error {
 	return nil
 }
 
-// checkMark applies the expiry and clearing rules of instance marks to a pin or pause.
+// checkMark validates the fields that set or clear a drain, a cordon, a pin or a pause.
 func checkMark(set bool, expiresInMs int64, markedRevision, term uint64) error {
 	switch {
 	case set && (markedRevision != 0 || term != 0):

@@ -119,13 +119,19 @@ func (s *State) mark(g *group, workload string, kind MarkKind, by, reason string
 	return m
 }
 
-func (s *State) setPin(op *SetPin) error {
-	if op.MarkedRevision != 0 {
-		if err := s.checkTerm(op.Term); err != nil {
-			return err
+// groupToMark returns the group in which a pin or a pause is set or cleared. A command with a
+// markedRevision is the leader's decision that the mark has expired, so its term is checked.
+func (s *State) groupToMark(name string, markedRevision, term uint64) (*group, error) {
+	if markedRevision != 0 {
+		if err := s.checkTerm(term); err != nil {
+			return nil, err
 		}
 	}
-	g, err := s.group(op.Group)
+	return s.group(name)
+}
+
+func (s *State) setPin(op *SetPin) error {
+	g, err := s.groupToMark(op.Group, op.MarkedRevision, op.Term)
 	if err != nil {
 		return err
 	}
@@ -137,9 +143,9 @@ func (s *State) setPin(op *SetPin) error {
 	if err := g.checkCanMark(next); err != nil {
 		return err
 	}
-	sess := s.instance(op.InstanceId)
-	if sess == nil {
-		return Errorf(CodeNotFound, "no live instance %s", op.InstanceId)
+	sess, err := s.liveInstance(op.InstanceId)
+	if err != nil {
+		return err
 	}
 	// Unlike mayRun, this accepts a paused workload.
 	m, member := g.memberOf(sess)
@@ -179,12 +185,7 @@ func (s *State) unpin(g *group, next *workloadState, op *SetPin) error {
 }
 
 func (s *State) setPause(op *SetPause) error {
-	if op.MarkedRevision != 0 {
-		if err := s.checkTerm(op.Term); err != nil {
-			return err
-		}
-	}
-	g, err := s.group(op.Group)
+	g, err := s.groupToMark(op.Group, op.MarkedRevision, op.Term)
 	if err != nil {
 		return err
 	}

@@ -95,6 +95,14 @@ func (s *State) instance(id string) *Session {
 	return sess
 }
 
+// liveInstance is like instance, but refuses an ID that no live instance has.
+func (s *State) liveInstance(id string) (*Session, error) {
+	if sess := s.instance(id); sess != nil {
+		return sess, nil
+	}
+	return nil, Errorf(CodeNotFound, "no live instance %s", id)
+}
+
 // mayRun returns an error if the workload may not be granted to the session's instance.
 func (s *State) mayRun(g *group, workload string, sess *Session) error {
 	m, ok := g.memberOf(sess)
@@ -196,9 +204,9 @@ func (s *State) moveWorkload(op *MoveWorkload) error {
 	if _, wanted := g.find(op.Workload); !wanted {
 		return Errorf(CodeNotFound, "the group doesn't want %s", op.Workload)
 	}
-	sess := s.instance(op.ToInstance)
-	if sess == nil {
-		return Errorf(CodeNotFound, "no live instance %s", op.ToInstance)
+	sess, err := s.liveInstance(op.ToInstance)
+	if err != nil {
+		return err
 	}
 	if err := s.mayRun(g, op.Workload, sess); err != nil {
 		return err
@@ -268,15 +276,7 @@ func (s *State) touchKey(key string) {
 }
 
 func (s *State) prepared(op *Prepared) error {
-	sess, err := s.liveSession(op.SessionId)
-	if err != nil {
-		return err
-	}
-	g, err := s.group(op.Group)
-	if err != nil {
-		return err
-	}
-	l, err := s.leaseByToken(WorkloadKey(g.Name, op.Workload), op.Token)
+	sess, g, l, err := s.reportedGrant(op.SessionId, op.Group, op.Workload, op.Token)
 	if err != nil {
 		return err
 	}

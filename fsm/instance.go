@@ -29,11 +29,10 @@ func (s *State) markInstance(op *MarkInstance) error {
 			return err
 		}
 	}
-	sessionID, ok := s.instances.Get(op.InstanceId)
-	if !ok {
-		return Errorf(CodeNotFound, "no live instance %s", op.InstanceId)
+	sess, err := s.liveInstance(op.InstanceId)
+	if err != nil {
+		return err
 	}
-	sess, _ := s.sessions.Get(sessionID)
 	present := sess.Drain
 	if op.Mark == MarkCordon || op.Mark == MarkUncordon {
 		present = sess.Cordon
@@ -49,8 +48,8 @@ func (s *State) markInstance(op *MarkInstance) error {
 		}
 	} else if present == nil {
 		return nil // not set: nothing to clear
-	} else if op.MarkedRevision != 0 && op.MarkedRevision != present.Revision {
-		return Errorf(CodeWrongState, "the mark was set anew at revision %d", present.Revision)
+	} else if err := checkMarkRevision(present, op.MarkedRevision); err != nil {
+		return err
 	}
 	sess = s.mutableSession(sess)
 	if op.Mark == MarkDrain || op.Mark == MarkUndrain {

@@ -289,11 +289,10 @@ func (s *State) transfer(op *Transfer) error {
 	if s.cluster.grantBar != 0 {
 		return Errorf(CodeWrongState, "%s", s.grantBarMessage())
 	}
-	to, ok := s.instances.Get(op.ToInstance)
-	if !ok {
-		return Errorf(CodeNotFound, "no live instance %s", op.ToInstance)
+	target, err := s.liveInstance(op.ToInstance)
+	if err != nil {
+		return err
 	}
-	target, _ := s.sessions.Get(to)
 	if !target.eligible() {
 		return Errorf(CodeWrongState, "the instance %s drains or is cordoned", op.ToInstance)
 	}

@@ -223,20 +223,11 @@ func checkMarkInstance(op *MarkInstance) error {
 	}
 	switch op.Mark {
 	case MarkDrain, MarkCordon:
-		if op.MarkedRevision != 0 || op.Term != 0 {
-			return invalid("marked_revision", "and term are for clearing")
-		}
+		return checkMark(true, op.ExpiresInMs, op.MarkedRevision, op.Term)
 	case MarkUndrain, MarkUncordon:
-		if op.ExpiresInMs != 0 {
-			return invalid("expires_in", "is for setting")
-		}
-		if (op.MarkedRevision == 0) != (op.Term == 0) {
-			return invalid("marked_revision", "and term go together")
-		}
-	default:
-		return invalid("mark", "is unknown")
+		return checkMark(false, op.ExpiresInMs, op.MarkedRevision, op.Term)
 	}
-	return nil
+	return invalid("mark", "is unknown")
 }
 
 // LabelsOf converts labels to the sorted form that commands require.
