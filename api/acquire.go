@@ -80,8 +80,8 @@ func (c *call) acquireCommand(req AcquireRequest) (*fsm.Acquire, error) {
 	if err != nil {
 		return nil, err
 	}
-	if req.Limit < 0 || req.Limit > slotkey.MaxLimit {
-		return nil, invalid("limit is %d: it must be between 1 and %d", req.Limit, slotkey.MaxLimit)
+	if err := slotkey.CheckLimit(req.Limit); err != nil && req.Limit != 0 {
+		return nil, invalid("%v", err)
 	}
 	op := &fsm.Acquire{Key: req.Key, SessionId: req.SessionID, Holder: req.Holder, Wait: req.Wait > 0, LockDelayMs: delay, MinHoldMs: hold}
 	if req.Limit > 1 {

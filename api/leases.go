@@ -21,7 +21,7 @@ func (c *call) leases() (any, int, error) {
 		return nil, 0, err
 	}
 	view, age, err := c.readOneOrMany(one)
-	if err == nil && one && lengthOf(view.Slots(key)) > fewSlots {
+	if err == nil && one && lengthOf(view.LeasesOf(key)) > fewSlots {
 		view, age, err = c.read()
 	}
 	if err != nil {
@@ -46,10 +46,7 @@ func (c *call) leases() (any, int, error) {
 // leasesOf yields, in key order, the leases of key and of its slots whose key is greater than after.
 func leasesOf(view *fsm.View, key, after string) iter.Seq[*fsm.Lease] {
 	return func(yield func(*fsm.Lease) bool) {
-		if l, ok := view.Lease(key); ok && key > after && !yield(l) {
-			return
-		}
-		for l := range view.Slots(key) {
+		for l := range view.LeasesOf(key) {
 			if l.Key > after && !yield(l) {
 				return
 			}

@@ -71,8 +71,8 @@ func newAcquisition(key string, options []AcquireOption) (*acquisition, error) {
 	if err := usercode.Apply(a, options); err != nil {
 		return nil, &Error{Code: "invalid_argument", Message: err.Error()}
 	}
-	if a.holders < 1 || a.holders > slotkey.MaxLimit {
-		return nil, &Error{Code: "invalid_argument", Message: fmt.Sprintf("the limit is %d: it must be between 1 and %d", a.holders, slotkey.MaxLimit)}
+	if err := slotkey.CheckLimit(a.holders); err != nil {
+		return nil, &Error{Code: "invalid_argument", Message: err.Error()}
 	}
 	return a, checkStallTimeout(a.stallTimeout)
 }

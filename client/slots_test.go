@@ -15,7 +15,7 @@ import (
 // slots returns the slots of key that are not free.
 func (c *cluster) slots(key string) string {
 	var keys []string
-	for l := range c.Node(c.WaitLeader()).View().Slots(key) {
+	for l := range c.Node(c.WaitLeader()).View().LeasesOf(key) {
 		keys = append(keys, l.Key)
 	}
 	return strings.Join(keys, " ")

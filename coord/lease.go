@@ -315,7 +315,7 @@ func Acquire(ctx context.Context, c Cluster, key string, options ...AcquireOptio
 	}
 	o := acquireOptions{limit: 1, drainTimeout: c.DrainTimeout(), log: discard}
 	optionErr := usercode.Apply(&o, options)
-	if err := errors.Join(optionErr, o.stuck.Validate(), notNegative("lock delay", o.lockDelay), checkMinHold(o.minHold), checkLimit(o.limit), notNegative("drain timeout", o.drainTimeout)); err != nil {
+	if err := errors.Join(optionErr, o.stuck.Validate(), notNegative("lock delay", o.lockDelay), checkMinHold(o.minHold), slotkey.CheckLimit(o.limit), notNegative("drain timeout", o.drainTimeout)); err != nil {
 		return nil, fmt.Errorf("acquire %q: %w", key, &fsm.Error{Code: fsm.CodeInvalidArgument, Message: err.Error()})
 	}
 	if n := apphook.Of(c); n != nil {
@@ -402,13 +402,6 @@ func awaitUsable(mon *sessionMonitor, g *grant, try bool) (run uint64, err error
 func checkMinHold(d time.Duration) error {
 	if d < 0 || d > fsm.MaxMinHold {
 		return fmt.Errorf("minimum hold is %v: it must be between 0s and %v", d, fsm.MaxMinHold)
-	}
-	return nil
-}
-
-func checkLimit(n int) error {
-	if n < 1 || n > slotkey.MaxLimit {
-		return fmt.Errorf("limit is %d: it must be between 1 and %d", n, slotkey.MaxLimit)
 	}
 	return nil
 }

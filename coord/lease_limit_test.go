@@ -92,7 +92,7 @@ func TestLimit_AbandonedWait(t *testing.T) {
 		equal(t, a.View().WaiterCount("k"), 1, "waiters")
 
 		wantErr(t, second.Release(ctx), nil)
-		equal(t, len(slices.Collect(a.View().Slots("k"))), 2, "slots, with the unclaimed one")
+		equal(t, len(slices.Collect(a.View().LeasesOf("k"))), 2, "slots, with the unclaimed one")
 		time.Sleep(2 * time.Second)
 		equal(t, mustAcquire(t, b, "k", coord.Limit(2), coord.Try()).Slot(), 1, "slot")
 	})

@@ -30,7 +30,8 @@ type Stuck struct {
 	Detail   string // stack trace of the run
 }
 
-// isStall reports whether the detail of a stuck run says that its heartbeats have stopped.
+// isStall reports whether the detail of a stuck run says that its heartbeats have stopped. The
+// rule is replicated, so it does not depend on package stall, which writes the text.
 func (s *State) isStall(detail string) bool {
 	return s.cluster.version >= stallVersion && strings.HasPrefix(detail, "stalled: ")
 }

@@ -30,10 +30,14 @@ type (
 // gives each triggered run a due time of its own.
 const scheduleAccountingVersion = 10
 
+// Limits on the definition of a schedule.
 const (
-	maxExpressionBytes = 400
-	maxZoneBytes       = 64
-	maxDue             = 1 << 33 // in the year 2242
+	MaxScheduleExpressionBytes = 400
+	MaxScheduleZoneBytes       = 64
+)
+
+const (
+	maxDue = 1 << 33 // in the year 2242
 	// maxScheduleLead is how far a cursor may move beyond the entry's stamp. A cursor never
 	// moves back, so a holder whose clock is far ahead would otherwise use up future runs.
 	maxScheduleLead = time.Minute
@@ -49,8 +53,8 @@ func checkDue(field string, due int64) error {
 }
 
 func checkDefineSchedule(op *DefineSchedule) error {
-	return first(checkScheduleName(op.Name), checkNonZero("token", op.Token), checkText("expression", op.Expression, 1, maxExpressionBytes),
-		checkText("zone", op.Zone, 1, maxZoneBytes), checkDue("since", op.Since))
+	return first(checkScheduleName(op.Name), checkNonZero("token", op.Token), checkText("expression", op.Expression, 1, MaxScheduleExpressionBytes),
+		checkText("zone", op.Zone, 1, MaxScheduleZoneBytes), checkDue("since", op.Since))
 }
 
 func checkClaimSchedule(op *ClaimSchedule) error {

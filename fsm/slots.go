@@ -56,8 +56,14 @@ func (t *tables) slotsOf(key string) iter.Seq[*Lease] {
 	}
 }
 
-// Slots yields the leases that callers with a limit have on key, including barred ones.
-func (v *View) Slots(key string) iter.Seq[*Lease] { return v.slotsOf(key) }
+// LeasesOf yields, in key order, the lease of key and those of its slots, including barred ones.
+func (v *View) LeasesOf(key string) iter.Seq[*Lease] {
+	return func(yield func(*Lease) bool) {
+		if l, ok := v.leases.Get(key); !ok || yield(l) {
+			v.slotsOf(key)(yield)
+		}
+	}
+}
 
 // Grant returns the lease that (session, holder) has got by acquiring key: that of the key or of
 // one of its slots. It returns a revoked lease only if there is no other.

@@ -14,7 +14,7 @@ func checkSlot(t testing.TB, v *fsm.View, l *fsm.Lease) {
 	if l.Limit() == 0 {
 		return
 	}
-	slots := slices.Collect(v.Slots(l.RequestedKey()))
+	slots := slotsOf(v, l.RequestedKey())
 	if !slices.Contains(slots, l) || len(slots) > l.Limit() {
 		t.Errorf("%q has the limit %d, and the slots are %v", l.Key, l.Limit(), slots)
 	}
@@ -30,7 +30,7 @@ func checkSlot(t testing.TB, v *fsm.View, l *fsm.Lease) {
 
 // hasRoom reports whether key admits one more holder with the limit.
 func hasRoom(v *fsm.View, key string, limit int) bool {
-	slots := slices.Collect(v.Slots(key))
+	slots := slotsOf(v, key)
 	if _, taken := v.Lease(key); taken || slices.ContainsFunc(slots, func(l *fsm.Lease) bool { return len(slots) >= min(limit, l.Limit()) }) {
 		return false
 	}
@@ -71,4 +71,9 @@ func TestSlots_HighestLimit(t *testing.T) {
 	if lease := leases - l.tableBytes("leases"); lease != waiter {
 		t.Errorf("the waiter cost %d bytes, its lease %d", waiter, lease)
 	}
+}
+
+// slotsOf returns the leases of the slots of key.
+func slotsOf(v *fsm.View, key string) []*fsm.Lease {
+	return slices.DeleteFunc(slices.Collect(v.LeasesOf(key)), func(l *fsm.Lease) bool { return l.Key == key })
 }

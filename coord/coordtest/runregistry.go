@@ -74,11 +74,7 @@ func (i *Instance) releaseUnclaimed(k claimKey) {
 // releaseUnclaimedLocked releases the grants to k, of the key or of its slots, that are still
 // unclaimed after a second. World.mu is held.
 func (i *Instance) releaseUnclaimedLocked(k claimKey) {
-	v := i.machine.View()
-	if l, ok := v.Lease(k.key); ok {
-		i.releaseLater(k, l)
-	}
-	for l := range v.Slots(k.key) {
+	for l := range i.machine.View().LeasesOf(k.key) {
 		i.releaseLater(k, l)
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/robfig/cron/v3"
 
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/config/duration"
 )
 
@@ -30,10 +31,8 @@ type Expression struct {
 }
 
 const (
-	never              = math.MaxInt64 // a due time that does not come
-	maxExpressionBytes = 400
-	maxZoneBytes       = 64
-	maxEvery           = 366 * 24 * time.Hour
+	never    = math.MaxInt64 // a due time that does not come
+	maxEvery = 366 * 24 * time.Hour
 	// anyDay is the library's flag for a day field that does not restrict the other one.
 	anyDay = 1 << 63
 )
@@ -53,8 +52,8 @@ func Parse(expression, zone string) (*Expression, error) {
 		return nil, err
 	}
 	switch {
-	case len(e.text) > maxExpressionBytes:
-		return nil, fmt.Errorf("the cron expression has %d bytes: at most %d are allowed", len(e.text), maxExpressionBytes)
+	case len(e.text) > fsm.MaxScheduleExpressionBytes:
+		return nil, fmt.Errorf("the cron expression has %d bytes: at most %d are allowed", len(e.text), fsm.MaxScheduleExpressionBytes)
 	case len(words) > 0 && words[0] == "@every":
 		err = e.parseEvery(words[1:])
 	case descriptors[e.text] != "":
@@ -80,7 +79,7 @@ func loadZone(name string) (*time.Location, error) {
 		return zone.(*time.Location), nil
 	}
 	zone, err := time.LoadLocation(name)
-	if err != nil || name == "Local" || name == "localtime" || len(name) > maxZoneBytes { // replicas must agree on the zone
+	if err != nil || name == "Local" || name == "localtime" || len(name) > fsm.MaxScheduleZoneBytes { // replicas must agree on the zone
 		return nil, fmt.Errorf("unknown time zone %q: use an IANA name such as Europe/Berlin", name)
 	}
 	zones.Store(name, zone)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/stall"
 )
 
 // Kind is the reason why work needs attention. If several apply to a key, the lowest is listed.
@@ -61,12 +62,10 @@ type Facts struct {
 	StopTimeout time.Duration
 }
 
-const stalledPrefix = "stalled: "
-
 // Failed returns the finding for a failure with the given message.
 func Failed(key, summary, message string, at int64) Finding {
 	kind := Failing
-	if strings.HasPrefix(message, stalledPrefix) {
+	if stall.IsFailure(message) {
 		kind = Stalled
 	}
 	message, _, _ = strings.Cut(message, "\n") // a stack trace may follow
@@ -109,13 +108,13 @@ func (f Facts) obstacle() string {
 // holds it. A minimum hold is not a problem: it follows a run.
 func (f Facts) Wanted(key string) []Finding {
 	why := "every instance that wants it is draining, cordoned or unable to queue"
-	l, taken := f.View.Lease(key)
-	for slot := range f.View.Slots(key) {
-		if !taken || l.State == fsm.Barred {
-			l, taken = slot, true
+	var l *fsm.Lease // the first that has a holder, or else the last barred one
+	for l = range f.View.LeasesOf(key) {
+		if l.State != fsm.Barred {
+			break
 		}
 	}
-	if taken && !f.Stale {
+	if l != nil && !f.Stale {
 		if l.State != fsm.Barred || l.LockDelay == 0 {
 			return nil
 		}

@@ -4,12 +4,21 @@
 package slotkey
 
 import (
+	"fmt"
 	"strconv"
 	"strings"
 )
 
 // MaxLimit is the most slots that a key can have.
 const MaxLimit = 1000
+
+// CheckLimit returns an error unless a user may ask for n holders of a key.
+func CheckLimit(n int) error {
+	if n < 1 || n > MaxLimit {
+		return fmt.Errorf("limit is %d: it must be between 1 and %d", n, MaxLimit)
+	}
+	return nil
+}
 
 // MaxSuffixBytes is the most that Join adds to a key.
 const MaxSuffixBytes = len("#999")

@@ -127,11 +127,7 @@ func (r *RunRegistry) drop(key, holder string) {
 	if r.claims[c]--; r.claims[c] <= 0 {
 		delete(r.claims, c)
 	}
-	view := r.machine.View()
-	if lease, ok := view.Lease(key); ok {
-		r.trackIfUnclaimed(lease)
-	}
-	for lease := range view.Slots(key) {
+	for lease := range r.machine.View().LeasesOf(key) {
 		r.trackIfUnclaimed(lease)
 	}
 }
