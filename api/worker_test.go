@@ -249,7 +249,7 @@ func TestWorkers_WhileLoading(t *testing.T) {
 	if got := f.call("POST", "/v1/workers/"+id+"/start", "").ok(202); got.text("state") != "loading" || got.at("start_requested") != true {
 		t.Errorf("got %s", got.raw)
 	}
-	f.call("POST", "/v1/workers/"+id+"/reload", "").refused(409, "wrong_state", "loading already")
+	f.call("POST", "/v1/workers/"+id+"/reload", "").refused(409, "wrong_state", "already loading")
 	f.call("POST", "/v1/workers/"+id+"/stop", "").ok(202)
 	f.call("POST", "/v1/workers/"+id+"/start", "").ok(202)
 	f.call("GET", "/readyz", "").ok(200) // does not wait for workers

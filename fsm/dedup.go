@@ -98,7 +98,7 @@ func (s *State) applyProposal(p *Proposal) []*Result {
 	if p.GetNodeId() != "" {
 		if c = s.client(p.NodeId, p.Boot); c == nil {
 			for _, r := range out {
-				refuse(r, Errorf(CodeWrongState, "boot %d of node %s is a closed boot", p.Boot, p.NodeId))
+				s.refuse(r, Errorf(CodeWrongState, "the command is from boot %d of node %s, which has since restarted", p.Boot, p.NodeId))
 			}
 			return out
 		}
@@ -118,11 +118,11 @@ func (s *State) runOnce(c *client, cmd *Command, r *Result) *Result {
 		return s.runOncePerKey(cmd, r)
 	}
 	if c == nil {
-		refuse(r, invalid("node_id", "must be set where a command has a sequence number"))
+		s.refuse(r, invalid("node_id", "is required if a command has a sequence number"))
 		return r
 	}
 	if seq < c.lowWater {
-		refuse(r, Errorf(CodeWrongState, "command %d was answered before and its answer is forgotten", seq))
+		s.refuse(r, Errorf(CodeWrongState, "command %d is a duplicate whose result is no longer cached", seq))
 		return r
 	}
 	i, known := c.find(seq)
@@ -130,7 +130,7 @@ func (s *State) runOnce(c *client, cmd *Command, r *Result) *Result {
 		return s.replay(c.results[i], r)
 	}
 	if len(c.results) >= MaxResults {
-		refuse(r, Errorf(CodeOverloaded, "%d answers of this boot are remembered, no more are: raise the low-water mark", len(c.results)))
+		s.refuse(r, Errorf(CodeOverloaded, "the limit of %d unacknowledged results for this node has been reached; retry later", len(c.results)))
 		return r
 	}
 	r = s.runOncePerKey(cmd, r)
@@ -144,7 +144,7 @@ func (s *State) runOnce(c *client, cmd *Command, r *Result) *Result {
 func (s *State) replay(m *cachedResult, r *Result) *Result {
 	if id := m.result.SessionId; id != "" {
 		if _, err := s.liveSession(id); err != nil {
-			refuse(r, err)
+			s.refuse(r, err)
 			return r
 		}
 	}
@@ -153,7 +153,7 @@ func (s *State) replay(m *cachedResult, r *Result) *Result {
 	}
 	sess, err := s.liveSession(m.acquired.session)
 	if err != nil {
-		refuse(r, err)
+		s.refuse(r, err)
 		return r
 	}
 	switch l := s.grantOf(m.acquired); {
@@ -162,7 +162,7 @@ func (s *State) replay(m *cachedResult, r *Result) *Result {
 	case m.result.Queued && s.findWaiter(sess, m.acquired.key, m.acquired.holder) != nil:
 		r.Queued = true
 	default:
-		refuse(r, Errorf(CodeStaleToken, "the acquire was answered before and what it got is gone"))
+		s.refuse(r, Errorf(CodeStaleToken, "this acquire already succeeded, and its grant or its place in the queue has ended"))
 		return r
 	}
 	s.acquired = m.acquired

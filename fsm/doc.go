@@ -1,7 +1,9 @@
 // Package fsm implements the replicated state machine of miwnode. The state holds
 // sessions, instances, leases and their queues, groups and their workloads, workers,
 // checkpoints, job executions, cached results and the event history. The package is pure:
-// it uses no clock, no I/O and no goroutines. [Machine] adapts it to hashicorp/raft.
+// it uses no clock, no I/O and no goroutines. [Machine] adapts it to hashicorp/raft. It is
+// for miwnode's own packages and for tools that read the state directly. Applications need
+// only the packages miwnode, client and miwtest.
 //
 // # Overview
 //

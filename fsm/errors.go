@@ -120,6 +120,8 @@ type Error struct {
 	Message string
 	// Detail holds machine-readable details. It is nil for most codes.
 	Detail any
+
+	formerMessage string // Message as worded below wordingVersion, or "" if that is the same
 }
 
 func sentinel(c Code) *Error { return &Error{Code: c} }
@@ -140,7 +142,7 @@ func (e *Error) Is(target error) bool {
 
 // Errorf returns an [*Error] with the given code and a formatted message.
 func Errorf(code Code, format string, args ...any) error {
-	return &Error{Code: code, Message: fmt.Sprintf(format, args...)}
+	return newRefusal(code, "", format, args...)
 }
 
 // CodeOf returns the code of the first [*Error] in err's chain. It returns CodeDone for nil

@@ -205,7 +205,7 @@ func (g *group) memberOf(sess *Session) (*Member, bool) {
 func (s *State) group(name string) (*group, error) {
 	g, ok := s.groups.Get(name)
 	if !ok {
-		return nil, Errorf(CodeNotFound, "no group %s", name)
+		return nil, Errorf(CodeNotFound, `group "%s" does not exist`, name)
 	}
 	return g, nil
 }
@@ -315,7 +315,7 @@ func (s *State) checkGroupCapacity(own bool) error {
 	if n < s.countLimit(MaxGroups, own) || s.unusedGroup(s.author) != nil {
 		return nil
 	}
-	return Errorf(CodeOverloaded, "there are %d groups, no more are taken", n)
+	return Errorf(CodeOverloaded, "the limit on groups has been reached (%d exist); delete unused groups", n)
 }
 
 // makeRoomForGroup evicts the group of a full share that has been unused the longest, if any.
@@ -374,7 +374,7 @@ func (s *State) deleteGroup(op *DeleteGroup) error {
 		return err
 	}
 	if n := g.members.Len(); n > 0 {
-		return Errorf(CodeWrongState, "the group has members (%d): have them leave it first", n)
+		return Errorf(CodeWrongState, "the group still has members (%d); they must leave before it can be deleted", n)
 	}
 	if s.holdsAny(g) {
 		return Errorf(CodeWrongState, "a workload of the group is still held: wait until it has stopped")

@@ -172,7 +172,7 @@ func (s *State) putCatalog(op *PutCatalog) error {
 		grown -= e.size()
 	}
 	if s.catalogBytes+grown > maxAllCatalogs && !s.hasBudget() {
-		return Errorf(CodeOverloaded, "the catalogs have %d bytes, no more are taken", s.catalogBytes)
+		return Errorf(CodeOverloaded, "the limit on the size of all workload lists has been reached (%d bytes are in use); shrink or delete groups", s.catalogBytes)
 	}
 	if !known {
 		next.made = s.nextOrder()
@@ -224,11 +224,11 @@ func (e *catalogEntry) assemble() error {
 	}
 	for i := 1; i < n; i++ {
 		if c.specs[i-1].Key >= c.specs[i].Key {
-			return invalid("workloads", "must be sorted over all parts, each key once: %q", c.specs[i].Key)
+			return invalid("workloads", "must be sorted across all parts and have no duplicates, but %q is out of order or repeated", c.specs[i].Key)
 		}
 	}
 	if hash := hashSpecs(c.specs); hash != e.hash {
-		return invalid("hash", "is %s, but its parts have %s", e.hash, hash)
+		return invalid("hash", "is %s, but the hash of the parts is %s", e.hash, hash)
 	}
 	e.catalog = c
 	// Make the parts slices of the catalog, so that the specs are stored once.
@@ -248,7 +248,7 @@ func (s *State) completeCatalog(hash string) (*Catalog, error) {
 	}
 	e, ok := s.catalogs.Get(hash)
 	if !ok || e.catalog == nil {
-		return nil, Errorf(CodeNotFound, "no whole catalog has the hash %s: put it first", hash)
+		return nil, Errorf(CodeNotFound, "catalog %s is missing or incomplete; send all its parts first", hash)
 	}
 	return e.catalog, nil
 }

@@ -63,8 +63,8 @@ func TestNewCatalog_Refused(t *testing.T) {
 	}{
 		{"none", nil, ""},
 		{"10,000", many[:fsm.MaxWorkloads], ""},
-		{"10,001", many, "workloads are 10001, a group has at most 10000"},
-		{"twice", specsOf("b", "a", "b"), `workloads have the key "b" twice`},
+		{"10,001", many, "workloads has 10001 entries, but a group can have at most 10000"},
+		{"twice", specsOf("b", "a", "b"), `workloads list the key "b" twice`},
 		{"empty key", []fsm.Spec{{}}, "workload must not be empty"},
 		{"blank key", []fsm.Spec{{Key: " \t "}}, "workload has the control character"},
 		{"spaces", []fsm.Spec{{Key: "  "}}, "workload must not be blank"},
@@ -74,7 +74,7 @@ func TestNewCatalog_Refused(t *testing.T) {
 		{"weight below 0", []fsm.Spec{{Key: "a", Weight: -1}}, "workload a: weight is -1, must be above 0"},
 		{"weight NaN", []fsm.Spec{{Key: "a", Weight: math.NaN()}}, "workload a: weight is NaN"},
 		{"weight without end", []fsm.Spec{{Key: "a", Weight: math.Inf(1)}}, "workload a: weight is +Inf"},
-		{"label twice", []fsm.Spec{{Key: "a", Labels: []fsm.Label{{Key: "x"}, {Key: "x"}}}}, "workload a: labels must be sorted by key, each key once"},
+		{"label twice", []fsm.Spec{{Key: "a", Labels: []fsm.Label{{Key: "x"}, {Key: "x"}}}}, "workload a: labels must be sorted by key and have no duplicate keys"},
 		{"name of 257", []fsm.Spec{{Key: "a", DisplayName: strings.Repeat("n", 257)}}, "workload a: display_name has 257 bytes"},
 		{"20 MB", large, "bytes together, at most 16777216"},
 	} {

@@ -128,7 +128,7 @@ func (s *State) forgetFailure(op *ForgetFailure) error {
 		return err
 	}
 	if l.SessionID != sess.ID {
-		return Errorf(CodeStaleToken, "token %d is not a grant of this session", op.Token)
+		return Errorf(CodeStaleToken, "the lease with token %d is not held by this session", op.Token)
 	}
 	if next := g.stateOf(op.Workload); next.failure != nil {
 		next.failure = nil
@@ -148,7 +148,7 @@ func (s *State) recordStuck(op *RecordStuck) error {
 		return err
 	}
 	if l.SessionID != sess.ID {
-		return Errorf(CodeStaleToken, "token %d is not a grant of this session", op.Token)
+		return Errorf(CodeStaleToken, "the lease with token %d is not held by this session", op.Token)
 	}
 	if l.Stuck != nil && (s.isStall(l.Stuck.Detail) || !s.isStall(op.Detail)) {
 		return nil

@@ -68,7 +68,7 @@ func checkGroupOp(op Op) error {
 		return checkRecordJob(op)
 	case *RecordOverlap:
 		if op.CertainNs <= 0 || op.UncertaintyNs < 0 {
-			return invalid("certain", "must be above 0 and uncertainty not below")
+			return invalid("certain", "must be above 0, and uncertainty must not be negative")
 		}
 		return first(checkKey(op.Key), checkNonZero("token_a", op.TokenA), checkNonZero("token_b", op.TokenB), checkNonZero("term", op.Term),
 			checkText("instance_a", op.InstanceA, 0, MaxIDBytes), checkText("instance_b", op.InstanceB, 0, MaxIDBytes))
@@ -104,7 +104,7 @@ func checkGroupName(s string) error {
 	case strings.Contains(s, "/"):
 		return invalid("group", "must not contain a slash")
 	case s == "miw":
-		return invalid("group", "must not be miw: keys below miw/ are the product's own")
+		return invalid("group", `must not be "miw", because keys that begin with "miw/" are reserved`)
 	}
 	return nil
 }
@@ -155,13 +155,13 @@ func checkPutCatalog(op *PutCatalog) error {
 		return err
 	}
 	if op.Parts == 0 || op.Parts > maxCatalogParts || op.Part >= op.Parts {
-		return invalid("part", "is %d of %d, must be one of 1 to %d", op.Part, op.Parts, maxCatalogParts)
+		return invalid("part", "is %d of %d; it must be below the number of parts, which must be 1 to %d", op.Part, op.Parts, maxCatalogParts)
 	}
 	if len(op.Workloads) > MaxWorkloads {
 		return tooManyWorkloads(len(op.Workloads))
 	}
 	if n := partSize(op.Workloads); n > maxPartBytes {
-		return invalid("workloads", "have %d bytes, a part has at most %d", n, maxPartBytes)
+		return invalid("workloads", "have %d bytes, but one part of a catalog can have at most %d", n, maxPartBytes)
 	}
 	return checkSpecs(op.Workloads)
 }
@@ -177,7 +177,7 @@ func checkSpecs(specs []*WorkloadSpec) error {
 		}
 		switch strings.Compare(specs[i-1].GetKey(), w.GetKey()) {
 		case 0:
-			return invalid("workloads", "have the key %q twice", w.GetKey())
+			return invalid("workloads", "list the key %q twice", w.GetKey())
 		case 1:
 			return invalid("workloads", "must be sorted by key")
 		}
@@ -201,7 +201,7 @@ func checkSpec(w *WorkloadSpec) error {
 
 func checkLabels(prefix string, labels []*fsmpb.Label) error {
 	if len(labels) > MaxLabels {
-		return invalid(prefix+"labels", "are %d, at most %d are allowed", len(labels), MaxLabels)
+		return invalid(prefix+"labels", "has %d entries, at most %d are allowed", len(labels), MaxLabels)
 	}
 	for i, l := range labels {
 		if err := checkText(prefix+"label key", l.GetKey(), 1, MaxLabelKeyBytes); err != nil {
@@ -211,7 +211,7 @@ func checkLabels(prefix string, labels []*fsmpb.Label) error {
 			return err
 		}
 		if i > 0 && labels[i-1].GetKey() >= l.GetKey() {
-			return invalid(prefix+"labels", "must be sorted by key, each key once")
+			return invalid(prefix+"labels", "must be sorted by key and have no duplicate keys")
 		}
 	}
 	return nil
@@ -225,10 +225,10 @@ func checkJoinGroup(op *JoinGroup) error {
 		}
 	}
 	if declared != 1 {
-		return invalid("declaration", "must be one of a catalog, keys, all and runtimes")
+		return invalid("declaration", "must have exactly one of catalog, keys, all and runtimes")
 	}
 	if x := op.Capacity; !(x >= 0) || math.IsInf(x, 0) {
-		return invalid("capacity", "is %v, must be finite and not below 0", x)
+		return invalid("capacity", "is %v, must be finite and not negative", x)
 	}
 	if len(op.Keys) > MaxWorkloads {
 		return tooManyWorkloads(len(op.Keys))
@@ -239,12 +239,12 @@ func checkJoinGroup(op *JoinGroup) error {
 			return err
 		}
 		if i > 0 && op.Keys[i-1] >= k {
-			return invalid("workloads", "must be sorted, each once: %q", k)
+			return invalid("workloads", "must be sorted and have no duplicates, but %q is out of order or repeated", k)
 		}
 		size += len(k) + 4
 	}
 	if size > maxPartBytes {
-		return invalid("workloads", "have %d bytes together, at most %d are allowed: declare all, or a catalog", size, maxPartBytes)
+		return invalid("workloads", "have %d bytes together, at most %d are allowed: declare all workloads instead", size, maxPartBytes)
 	}
 	return first(checkGroupName(op.Group), checkID("session_id", op.SessionId), checkOptionalHash(op.CatalogHash), checkRuntimes(op.Runtimes), checkSettings(op.Settings))
 }
@@ -272,7 +272,7 @@ func checkPlanGroup(op *PlanGroup) error {
 			return err
 		}
 		if int(a.GetInstance()) >= len(op.Instances) || int(a.GetReason()) > len(op.Reasons) {
-			return invalid("assignment", "of %q names an instance or a reason that the plan doesn't list", a.GetWorkload())
+			return invalid("assignment", "of %q refers to an instance or a reason that is not in the plan", a.GetWorkload())
 		}
 	}
 	if n := proto.Size(op); n > MaxCommandBytes {
@@ -285,11 +285,11 @@ func checkPlanGroup(op *PlanGroup) error {
 func checkMark(set bool, expiresInMs int64, markedRevision, term uint64) error {
 	switch {
 	case set && (markedRevision != 0 || term != 0):
-		return invalid("marked_revision", "and term are for clearing")
+		return invalid("marked_revision", "and term are allowed only when a mark is cleared")
 	case !set && expiresInMs != 0:
-		return invalid("expires_in", "is for setting")
+		return invalid("expires_in", "is allowed only when a mark is set")
 	case (markedRevision == 0) != (term == 0):
-		return invalid("marked_revision", "and term go together")
+		return invalid("marked_revision", "and term must be set together")
 	}
 	return checkDuration("expires_in", expiresInMs, 0, MaxMarkExpiry)
 }
@@ -297,13 +297,13 @@ func checkMark(set bool, expiresInMs int64, markedRevision, term uint64) error {
 func checkRecordJob(op *RecordJob) error {
 	switch {
 	case op.Outcome == OutcomeLost:
-		return invalid("outcome", "must not be lost: only the end of a lease says so")
+		return invalid("outcome", `must not be "lost", which only the cluster records, when a lease ends during a run`)
 	case op.Token == 0 && op.Outcome == OutcomeStarted:
-		return invalid("token", "must be set to start a run: without a lease nothing would close it")
+		return invalid("token", "is required to start a run, so that the end of the lease can close the run")
 	case op.Token == 0 && op.LeaseKey != "":
-		return invalid("token", "must be set where lease_key is")
+		return invalid("token", "is required if lease_key is set")
 	case op.Token != 0 && op.InstanceId != "":
-		return invalid("instance_id", "is for records without a token")
+		return invalid("instance_id", "is allowed only if token is not set")
 	case op.Failure != nil && op.Outcome == OutcomeStarted:
 		return invalid("failure", "must not be set to start a run")
 	case op.LeaseKey != "":
@@ -365,7 +365,7 @@ func clip(s string, limit int, several bool) string {
 }
 
 func tooManyWorkloads(n int) error {
-	return invalid("workloads", "are %d, a group has at most %d", n, MaxWorkloads)
+	return invalid("workloads", "has %d entries, but a group can have at most %d", n, MaxWorkloads)
 }
 
 // partSize returns the encoded size of specs, including length prefixes.

@@ -92,10 +92,10 @@ func (s *State) sweepStates(g *group) {
 // checkCanMark refuses a mark on an unwanted workload, or one over the limit.
 func (g *group) checkCanMark(st *workloadState) error {
 	if _, wanted := g.find(st.key); !wanted {
-		return Errorf(CodeNotFound, "the group doesn't want %s", st.key)
+		return Errorf(CodeNotFound, `group "%s" has no workload "%s"`, g.Name, st.key)
 	}
 	if g.marked >= MaxWorkloads && !st.marked() {
-		return Errorf(CodeOverloaded, "the group has %d pinned or paused workloads, no more are taken", g.marked)
+		return Errorf(CodeOverloaded, "the limit of %d pinned or paused workloads has been reached; unpin or resume some", g.marked)
 	}
 	return nil
 }
@@ -104,7 +104,7 @@ func (g *group) checkCanMark(st *workloadState) error {
 // matches any mark.
 func checkMarkRevision(present *Mark, revision uint64) error {
 	if present != nil && revision != 0 && revision != present.Revision {
-		return Errorf(CodeWrongState, "the mark was set anew at revision %d", present.Revision)
+		return Errorf(CodeWrongState, "the mark was set again at revision %d, so it has not expired", present.Revision)
 	}
 	return nil
 }
@@ -151,11 +151,11 @@ func (s *State) setPin(op *SetPin) error {
 	m, member := g.memberOf(sess)
 	switch {
 	case !member:
-		return Errorf(CodeWrongState, "the instance %s is no member of the group", op.InstanceId)
+		return Errorf(CodeWrongState, "instance %s is not a member of the group", op.InstanceId)
 	case !sess.eligible():
-		return Errorf(CodeWrongState, "the instance %s drains or is cordoned", op.InstanceId)
+		return Errorf(CodeWrongState, "instance %s is draining or cordoned; choose another instance", op.InstanceId)
 	case !m.Declares(g.specOf(op.Workload)):
-		return Errorf(CodeWrongState, "the instance %s doesn't declare %s", op.InstanceId, op.Workload)
+		return Errorf(CodeWrongState, `instance %s does not declare workload "%s"; choose an instance that does`, op.InstanceId, op.Workload)
 	}
 	next.pin = &Pin{
 		Mark:       *s.mark(g, op.Workload, PinMark, op.By, op.Reason, op.ExpiresInMs),

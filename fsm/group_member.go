@@ -71,7 +71,7 @@ func (s *State) joinGroup(op *JoinGroup) error {
 		return err
 	}
 	if sess.InstanceID == "" {
-		return Errorf(CodeWrongState, "the session has no instance: open one that has")
+		return Errorf(CodeWrongState, `only an instance can join a group; open the session with "instance": true`)
 	}
 	catalog, err := s.completeCatalog(op.CatalogHash)
 	if err != nil {
@@ -79,7 +79,7 @@ func (s *State) joinGroup(op *JoinGroup) error {
 	}
 	g, known := s.groups.Get(op.Group)
 	if !known && op.Settings == nil && len(op.Runtimes) == 0 {
-		return Errorf(CodeNotFound, "no group %s: put it first", op.Group)
+		return Errorf(CodeNotFound, `group "%s" does not exist; create it before joining it`, op.Group)
 	}
 	next, former, rejoins := memberOf(op, catalog), noMember, false
 	next.SessionID, next.share = sess.ID, s.shareFor(sess)
@@ -88,7 +88,7 @@ func (s *State) joinGroup(op *JoinGroup) error {
 			former = noMember
 		}
 		if !rejoins && g.members.Len() >= s.countLimit(MaxMembers, !sess.Client) {
-			return Errorf(CodeOverloaded, "the group has %d members, no more are taken", g.members.Len())
+			return Errorf(CodeOverloaded, "the limit on members has been reached (the group has %d)", g.members.Len())
 		}
 		if err := checkWorkloadCount(g.sourcesWith(former.catalog, -1, false, catalog, 1)); err != nil {
 			return err
@@ -128,7 +128,7 @@ func (s *State) checkMemberRoom(g *group, former, next *Member, sess *Session) e
 	keys := s.memberKeys
 	keys[former.share] -= former.listed()
 	if next.listed() > 0 && keys[next.share]+next.listed() > s.countLimit(MaxMemberKeys, !sess.Client) {
-		return Errorf(CodeOverloaded, "members declare %d keys one by one, no more are taken: declare all, or a catalog", s.memberKeys[next.share])
+		return Errorf(CodeOverloaded, "the limit on workload keys that members list has been reached (%d are listed); declare all workloads instead", s.memberKeys[next.share])
 	}
 	sources := g.sourcesWith(former.catalog, -1, false, next.catalog, 1)
 	return first(s.checkBudget(former.cost(), next.cost(), sess),

@@ -26,13 +26,13 @@ func (s *State) planGroup(op *PlanGroup, r *Result) error {
 	}
 	l, ok := s.leases.Get(PlannerKey(g.Name))
 	if !ok || l.Token != op.PlannerToken || l.State != Held && l.State != Transferring {
-		return Errorf(CodeStaleToken, "token %d is not that of the group's planner", op.PlannerToken)
+		return Errorf(CodeStaleToken, "token %d does not hold the group's planner lease", op.PlannerToken)
 	}
 	if planner, _ := s.sessions.Get(l.SessionID); !g.mayPlan(planner) {
-		return Errorf(CodeWrongState, "the instance %s can't plan for the group: it is no member with a planner", l.Who.InstanceID)
+		return Errorf(CodeWrongState, "instance %s cannot plan for the group, because it is not a member that has a planner", l.Who.InstanceID)
 	}
 	if op.Inputs != g.Inputs && !s.defects.StalePlan {
-		return Errorf(CodeWrongState, "the plan is for the inputs %d, but they are at %d: plan anew", op.Inputs, g.Inputs)
+		return Errorf(CodeWrongState, "the plan is for version %d of the group's inputs, but the current version is %d; plan again", op.Inputs, g.Inputs)
 	}
 	g = s.mutableGroup(g)
 	targets := s.planTargets(g, op.Instances)
@@ -100,20 +100,20 @@ func (s *State) liveInstance(id string) (*Session, error) {
 	if sess := s.instance(id); sess != nil {
 		return sess, nil
 	}
-	return nil, Errorf(CodeNotFound, "no live instance %s", id)
+	return nil, Errorf(CodeNotFound, "instance %s has ended or does not exist", id)
 }
 
 // mayRun returns an error if the workload may not be granted to the session's instance.
 func (s *State) mayRun(g *group, workload string, sess *Session) error {
 	m, ok := g.memberOf(sess)
 	if !ok {
-		return Errorf(CodeWrongState, "the instance %s is no member of the group", sess.InstanceID)
+		return Errorf(CodeWrongState, "instance %s is not a member of the group", sess.InstanceID)
 	}
 	if sess.Draining() {
-		return Errorf(CodeDraining, "the instance %s drains and takes nothing new", sess.InstanceID)
+		return Errorf(CodeDraining, "instance %s is draining and accepts no new leases", sess.InstanceID)
 	}
 	if sess.Cordoned() {
-		return Errorf(CodeWrongState, "the instance %s is cordoned and takes nothing new", sess.InstanceID)
+		return Errorf(CodeWrongState, "instance %s is cordoned and accepts no new leases", sess.InstanceID)
 	}
 	return g.grantable(workload, m, sess)
 }
@@ -122,13 +122,13 @@ func (s *State) mayRun(g *group, workload string, sess *Session) error {
 func (g *group) grantable(workload string, m *Member, sess *Session) error {
 	spec, wanted := g.find(workload)
 	if !wanted {
-		return Errorf(CodeNotFound, "the group doesn't want %s", workload)
+		return Errorf(CodeNotFound, `group "%s" has no workload "%s"`, g.Name, workload)
 	}
 	if !m.Declares(spec) {
-		return Errorf(CodeWrongState, "the instance %s doesn't declare %s", sess.InstanceID, workload)
+		return Errorf(CodeWrongState, `instance %s does not declare workload "%s"; choose an instance that does`, sess.InstanceID, workload)
 	}
 	if g.state(workload).pause != nil {
-		return Errorf(CodeWrongState, "%s is paused", workload)
+		return Errorf(CodeWrongState, `workload "%s" is paused; resume it first`, workload)
 	}
 	return nil
 }
@@ -156,7 +156,7 @@ func (s *State) assign(g *group, workload string, sess *Session, m *Member, p as
 	case l.Group != g.Name:
 		return false, s.heldBy(l)
 	case l.State == Revoked:
-		return false, Errorf(CodeWrongState, "the lease is revoked: wait until it is free")
+		return false, Errorf(CodeWrongState, "the workload's lease is revoked; retry when it has been freed")
 	case p.successor.By == ByPlanner && s.operatorsMove(g, workload, l):
 		return false, nil
 	case l.SessionID == sess.ID && l.State == Held:
@@ -202,7 +202,7 @@ func (s *State) moveWorkload(op *MoveWorkload) error {
 		return err
 	}
 	if _, wanted := g.find(op.Workload); !wanted {
-		return Errorf(CodeNotFound, "the group doesn't want %s", op.Workload)
+		return Errorf(CodeNotFound, `group "%s" has no workload "%s"`, g.Name, op.Workload)
 	}
 	sess, err := s.liveInstance(op.ToInstance)
 	if err != nil {
@@ -212,7 +212,7 @@ func (s *State) moveWorkload(op *MoveWorkload) error {
 		return err
 	}
 	if p := g.state(op.Workload).pin; p != nil && p.InstanceID != op.ToInstance && s.instance(p.InstanceID) != nil {
-		return Errorf(CodeWrongState, "%s is pinned to the instance %s", op.Workload, p.InstanceID)
+		return Errorf(CodeWrongState, `workload "%s" is pinned to instance %s; unpin it first`, op.Workload, p.InstanceID)
 	}
 	m, _ := g.memberOf(sess)
 	_, err = s.assign(s.mutableGroup(g), op.Workload, s.mutableSession(sess), m, assignmentNotesOf(op.By, op.Reason, op.ToInstance))
@@ -281,7 +281,7 @@ func (s *State) prepared(op *Prepared) error {
 		return err
 	}
 	if l.Group != g.Name || sess.InstanceID == "" || l.Note.To != sess.InstanceID {
-		return Errorf(CodeWrongState, "the instance %s is not the successor", sess.InstanceID)
+		return Errorf(CodeWrongState, "the workload is not being moved to instance %s", sess.InstanceID)
 	}
 	if l.State != Held {
 		return nil // the owner is already stopping

@@ -55,7 +55,7 @@ func TestGroupSnapshot_Broken(t *testing.T) {
 		{"catalog with another hash", func(r []*fsmpb.Record) []*fsmpb.Record {
 			catalog(r).Put.Workloads[0].Weight = 7
 			return r
-		}, "but its parts have"},
+		}, "but the hash of the parts is"},
 		{"catalog of an idle one in use", func(r []*fsmpb.Record) []*fsmpb.Record {
 			c := catalog(r)
 			for _, rec := range r {
@@ -75,7 +75,7 @@ func TestGroupSnapshot_Broken(t *testing.T) {
 		{"group of an unknown catalog", func(r []*fsmpb.Record) []*fsmpb.Record {
 			group(r).CatalogHash = strings.Repeat("0b", 32)
 			return r
-		}, "no whole catalog"},
+		}, "is missing or incomplete"},
 		{"group with a bad name", func(r []*fsmpb.Record) []*fsmpb.Record {
 			group(r).Name = "a/b"
 			return r
@@ -99,7 +99,7 @@ func TestGroupSnapshot_Broken(t *testing.T) {
 		{"member of an unknown catalog", func(r []*fsmpb.Record) []*fsmpb.Record {
 			member(r).Join.CatalogHash = strings.Repeat("0b", 32)
 			return r
-		}, "no whole catalog"},
+		}, "is missing or incomplete"},
 		{"member twice", func(r []*fsmpb.Record) []*fsmpb.Record {
 			i := find(r, func(r *fsmpb.Record) bool { return r.GetMember() != nil })
 			return append(append(append([]*fsmpb.Record{}, r[:i+1]...), r[i]), r[i+1:]...)

@@ -50,7 +50,7 @@ func (s *State) runOncePerKey(cmd *Command, r *Result) *Result {
 	}
 	if e, ok := s.idempotency.byKey.Get(key); ok {
 		if !bytes.Equal(e.hash, cmd.IdempotencyHash) {
-			refuse(r, Errorf(CodeInvalidArgument, "the idempotency key (in HTTP the header Idempotency-Key) was used with another body; give each new request a key of its own"))
+			s.refuse(r, Errorf(CodeInvalidArgument, "the idempotency key (in HTTP the header Idempotency-Key) was used with another body; give each new request a key of its own"))
 			return r
 		}
 		r = s.replay(&e.cached, r)
@@ -65,7 +65,7 @@ func (s *State) runOncePerKey(cmd *Command, r *Result) *Result {
 			s.run(cmd, r)
 			return r
 		}
-		refuse(r, Errorf(CodeOverloaded, "%d idempotency keys are kept for %v, no more are taken", n, IdempotencyWindow))
+		s.refuse(r, Errorf(CodeOverloaded, "the limit on idempotency keys has been reached (%d are stored, each for %v); retry later", n, IdempotencyWindow))
 		return r
 	}
 	s.run(cmd, r)

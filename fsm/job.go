@@ -94,7 +94,7 @@ func (s *State) recordJob(op *RecordJob, r *Result) error {
 		}
 		l, err := s.leaseByToken(run.LeaseKey, op.Token)
 		if err != nil {
-			return Errorf(CodeStaleToken, "token %d is not that of a present grant of %s", op.Token, run.LeaseKey)
+			return Errorf(CodeStaleToken, `token %d does not hold the lease "%s"`, op.Token, run.LeaseKey)
 		}
 		run.LeaseKey, run.Who = l.Key, l.Who
 	} else if sess := s.instance(op.InstanceId); sess != nil {
@@ -253,7 +253,7 @@ func (s *State) checkOpenRunCapacity(job, leaseKey string) error {
 		}
 	}
 	if _, open := slices.BinarySearch(jobs, job); !open && len(jobs) >= limit {
-		return Errorf(CodeOverloaded, "%d jobs run under this grant, no more are taken", len(jobs))
+		return Errorf(CodeOverloaded, "the limit on running jobs under one lease has been reached (%d are running); finish one first", len(jobs))
 	}
 	return nil
 }
@@ -280,7 +280,7 @@ func (s *State) makeRoomForJob(job *Job, records, bytes int) error {
 		return true
 	})
 	if records > 0 || bytes > 0 {
-		return Errorf(CodeOverloaded, "%d jobs are running, no more are taken", used.records)
+		return Errorf(CodeOverloaded, "the limit on job records has been reached, and too few of the %d records can be evicted; finish running jobs", used.records)
 	}
 	for _, other := range evicted {
 		s.deleteJob(other)

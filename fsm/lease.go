@@ -114,10 +114,10 @@ func (s *State) acquire(op *Acquire, r *Result) error {
 		return nil
 	}
 	if sess.Draining() {
-		return Errorf(CodeDraining, "the instance %s drains and takes nothing new", sess.InstanceID)
+		return Errorf(CodeDraining, "instance %s is draining and accepts no new leases", sess.InstanceID)
 	}
 	if sess.Cordoned() && !op.Wait {
-		return Errorf(CodeWrongState, "the instance %s is cordoned and takes nothing new", sess.InstanceID)
+		return Errorf(CodeWrongState, "instance %s is cordoned and accepts no new leases", sess.InstanceID)
 	}
 	barred := s.cluster.grantBar != 0
 	if barred && !op.Wait {
@@ -160,7 +160,7 @@ func (s *State) granted(op *Acquire, l *Lease, r *Result) {
 
 func (s *State) checkLeaseCount(sess *Session, in share) error {
 	if n := s.usage[in][leaseTable].records; n >= s.countLimit(MaxLeases, !sess.Client) {
-		return Errorf(CodeOverloaded, "%d leases are held, no more are granted", n)
+		return Errorf(CodeOverloaded, "the limit on leases has been reached (%d are held); release unused leases", n)
 	}
 	return nil
 }
@@ -178,7 +178,8 @@ func (s *State) heldBy(l *Lease) *Error {
 	case l.State == Barred && l.holdLeftMs > 0:
 		e.Message = fmt.Sprintf("the key is barred by a minimum hold until %v after it was granted to %s", l.MinHold, cmp.Or(l.Who.Name, l.Who.InstanceID, "an unnamed session"))
 	case l.State == Barred:
-		e.Message = "the key is barred after its holder was lost"
+		e = newRefusal(CodeLeaseHeld, "", "the key is barred until its lock delay ends, because its holder was lost")
+		e.Detail = record
 	case l.Who.InstanceID != "":
 		e.Message = "held by instance " + l.Who.InstanceID
 	case l.Who.Name != "":
@@ -284,7 +285,7 @@ func (s *State) transfer(op *Transfer) error {
 		return err
 	}
 	if l.State == Revoked {
-		return Errorf(CodeWrongState, "the lease is revoked")
+		return Errorf(CodeWrongState, "the lease is revoked and cannot be transferred")
 	}
 	if s.cluster.grantBar != 0 {
 		return Errorf(CodeWrongState, "%s", s.grantBarMessage())
@@ -294,10 +295,10 @@ func (s *State) transfer(op *Transfer) error {
 		return err
 	}
 	if !target.eligible() {
-		return Errorf(CodeWrongState, "the instance %s drains or is cordoned", op.ToInstance)
+		return Errorf(CodeWrongState, "instance %s is draining or cordoned; choose another instance", op.ToInstance)
 	}
 	if target.waitsFor(l.RequestedKey()) == 0 {
-		return Errorf(CodeWrongState, "the instance %s doesn't wait for the key", op.ToInstance)
+		return Errorf(CodeWrongState, "instance %s is not waiting for the key; choose an instance that is", op.ToInstance)
 	}
 	if l.State == Transferring && l.Note.To == op.ToInstance {
 		return nil
@@ -331,7 +332,7 @@ func (s *State) leaseByToken(key string, token uint64) (*Lease, error) {
 }
 
 func staleToken(token, present uint64) error {
-	return Errorf(CodeStaleToken, "token %d is not the present one, %d", token, present)
+	return Errorf(CodeStaleToken, "token %d is stale; the current token is %d", token, present)
 }
 
 func (s *State) changeLease(l *Lease, state LeaseState, note *Note, event EventType) {
@@ -352,13 +353,13 @@ func (s *State) release(op *Release) error {
 	}
 	l, ok := s.leases.Get(op.Key)
 	if !ok {
-		return Errorf(CodeStaleToken, "nobody holds the key: token %d was released or lost before", op.Token)
+		return Errorf(CodeStaleToken, "nobody holds the key; the lease with token %d was already released or lost", op.Token)
 	}
 	if l.Token != op.Token && !s.defects.ReleaseByKey {
 		return staleToken(op.Token, l.Token)
 	}
 	if l.SessionID != sess.ID {
-		return Errorf(CodeStaleToken, "token %d is not a grant of this session", op.Token)
+		return Errorf(CodeStaleToken, "the lease with token %d is not held by this session", op.Token)
 	}
 	s.releaseLease(l, strings.Clone(op.Failure))
 	return nil
@@ -406,7 +407,7 @@ func (s *State) freeRevoked(op *FreeRevoked) error {
 		return err
 	}
 	if l.State != Revoked {
-		return Errorf(CodeWrongState, "the lease is %v", l.State)
+		return Errorf(CodeWrongState, "the lease is %v, not revoked", l.State)
 	}
 	s.endLease(l, EndRevoked, true, "")
 	return nil

@@ -60,7 +60,7 @@ func Check(op Op, version uint32) error {
 		if feature := featureOf(op); feature != "" {
 			return Errorf(CodeWrongState, "%s needs state version %d, but the cluster is at %d: upgrade every node first", feature, need, version)
 		}
-		return Errorf(CodeWrongState, "the cluster is at state version %d, the command needs %d", version, need)
+		return Errorf(CodeWrongState, "the cluster is at state version %d, but the command needs %d: upgrade every node first", version, need)
 	}
 	if version >= workersVersion {
 		if err := checkReserved(op); err != nil {
@@ -182,10 +182,10 @@ func checkOpenSession(op *OpenSession) error {
 		return invalid("boot", "and nonce must be set in a node's own session")
 	}
 	if op.NodeId == "" && (op.Boot != 0 || op.Nonce != "" || op.RestartProved) {
-		return invalid("node_id", "must be set where boot, nonce or restart_proved is")
+		return invalid("node_id", "is required if boot, nonce or restart_proved is set")
 	}
 	if op.NodeId != "" && op.ViaNodeId != "" {
-		return invalid("via_node_id", "is for sessions of clients only")
+		return invalid("via_node_id", "is allowed only in a client's session")
 	}
 	if err := first(checkLabels("", op.Labels), checkOwnMarks(op)); err != nil {
 		return err
@@ -203,7 +203,7 @@ func checkOpenSession(op *OpenSession) error {
 
 func checkOwnMarks(op *OpenSession) error {
 	if len(op.Marks) > 2 {
-		return invalid("marks", "are %d, at most 2", len(op.Marks))
+		return invalid("marks", "has %d entries, at most 2 are allowed", len(op.Marks))
 	}
 	for _, m := range op.Marks {
 		if m.GetInstanceId() != op.InstanceId || m.GetMark() != MarkDrain && m.GetMark() != MarkCordon {
@@ -245,7 +245,7 @@ func first(errs ...error) error {
 }
 
 func invalid(field, format string, args ...any) error {
-	return Errorf(CodeInvalidArgument, "%s %s", field, fmt.Sprintf(format, args...))
+	return newRefusal(CodeInvalidArgument, field+" ", format, args...)
 }
 
 func checkKey(s string) error    { return checkText("key", s, 1, MaxKeyBytes) }

@@ -383,10 +383,10 @@ func TestLimits_OpenSessionMarks(t *testing.T) {
 		want    string
 	}{
 		{3, []*fsm.MarkInstance{drain}, "the command needs 4"},
-		{4, []*fsm.MarkInstance{drain, drain, drain}, "marks are 3, at most 2"},
+		{4, []*fsm.MarkInstance{drain, drain, drain}, "marks has 3 entries, at most 2 are allowed"},
 		{4, []*fsm.MarkInstance{{InstanceId: "i-a", Mark: fsm.MarkUndrain}}, "marks must drain or cordon"},
 		{4, []*fsm.MarkInstance{{InstanceId: "i-b", Mark: fsm.MarkDrain}}, "the session's own instance"},
-		{4, []*fsm.MarkInstance{{InstanceId: "i-a", Mark: fsm.MarkDrain, Term: 1}}, "are for clearing"},
+		{4, []*fsm.MarkInstance{{InstanceId: "i-a", Mark: fsm.MarkDrain, Term: 1}}, "are allowed only when a mark is cleared"},
 	} {
 		op := openNode("a")
 		op.Marks = c.marks

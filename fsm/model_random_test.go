@@ -45,8 +45,10 @@ func newGenerator(seed uint64) *generator {
 		g.model.version = 11 - uint32(seed/4%8) // job failures are refused below 6, run times below 7, holds below 8 and bars below 9
 	case seed%8 == 2:
 		g.model.version = 10
-	case seed%8 != 0:
+	case seed%8 == 4:
 		g.model.version = 11
+	case seed%8 == 6:
+		g.model.version = 12
 	}
 	return g
 }

@@ -88,7 +88,7 @@ func (s *State) scheduleLease(name string, token uint64) (*Lease, error) {
 		return nil, Errorf(CodeStaleToken, "token %d does not hold %s", token, key)
 	}
 	if l.State != Held || l.Note.To != "" {
-		return nil, Errorf(CodeWrongState, "the holder of %s is about to give it up", key)
+		return nil, Errorf(CodeWrongState, "the holder of %s has been asked to give up the lease", key)
 	}
 	return l, nil
 }
@@ -96,7 +96,7 @@ func (s *State) scheduleLease(name string, token uint64) (*Lease, error) {
 func (s *State) schedule(name string) (*Job, error) {
 	job, ok := s.jobs.Get(WorkloadKey(SchedulesGroup, name))
 	if !ok || job.Schedule == nil {
-		return nil, Errorf(CodeNotFound, "there is no schedule %s", name)
+		return nil, Errorf(CodeNotFound, `schedule "%s" does not exist`, name)
 	}
 	return job, nil
 }
@@ -198,7 +198,7 @@ func (s *State) claimSchedule(op *ClaimSchedule, r *Result) error {
 		run.Scheduled.Attempt++
 	case fsmpb.ClaimKind_CLAIM_KIND_TRIGGER:
 		if unixSeconds(st.TriggeredAt) != op.Due {
-			return Errorf(CodeWrongState, "no trigger from %d is pending", op.Due)
+			return Errorf(CodeWrongState, "no manual run that was triggered at %d is pending", op.Due)
 		}
 		run.Scheduled.Manual = true
 		if s.cluster.version >= scheduleAccountingVersion {

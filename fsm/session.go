@@ -146,7 +146,7 @@ func (s *State) markLeasesChanged(sess *Session) *Session {
 func (s *State) liveSession(id string) (*Session, error) {
 	sess, ok := s.sessions.Get(id)
 	if !ok {
-		return nil, Errorf(CodeSessionExpired, "the session is not live: open a new one")
+		return nil, Errorf(CodeSessionExpired, "the session has ended or does not exist; open a new one")
 	}
 	return sess, nil
 }
@@ -173,7 +173,7 @@ func (s *State) openSession(op *OpenSession, r *Result) error {
 			r.SessionId = present.ID
 			return nil // a duplicate
 		}
-		return Errorf(CodeAlreadyExists, "another session has this ID")
+		return Errorf(CodeAlreadyExists, "another session already has this ID")
 	}
 	if ttl := time.Duration(op.TtlMs) * time.Millisecond; ttl > s.cluster.maxTTL {
 		return invalid("ttl", "is %v, must be %v to %v", ttl, MinSessionTTL, s.cluster.maxTTL)
@@ -186,11 +186,11 @@ func (s *State) openSession(op *OpenSession, r *Result) error {
 		}
 	}
 	if taken, ok := s.instances.Get(op.InstanceId); ok && op.InstanceId != "" && !slices.Contains(earlier, taken) {
-		return Errorf(CodeAlreadyExists, "the instance %s is live in another session", op.InstanceId)
+		return Errorf(CodeAlreadyExists, "instance %s is in use by another session; close that session or wait for it to expire", op.InstanceId)
 	}
 	o := openingOf(op, s.author, s.stamp, s.cluster.revision, 0)
 	if n := s.usage[o.share][sessionTable].records; n-len(earlier) >= s.countLimit(MaxSessions, !o.Client) {
-		return Errorf(CodeOverloaded, "%d sessions are open, no more are taken", n)
+		return Errorf(CodeOverloaded, "the limit on sessions has been reached (%d are open); close unused sessions", n)
 	}
 	if o.Client { // a node without a session could do nothing
 		if err := s.checkBudget(cost{}, o.cost(), nil); err != nil {
@@ -237,10 +237,10 @@ func (s *State) earlierBoots(op *OpenSession) (earlier []string, err error) {
 		case sess.NodeID != op.NodeId || len(k) != len(last):
 			return false
 		case sess.Boot > op.Boot:
-			err = Errorf(CodeWrongState, "boot %d of node %s has a session already, this is boot %d", sess.Boot, op.NodeId, op.Boot)
+			err = Errorf(CodeWrongState, "boot %d of node %s already has a session, so the earlier boot %d cannot open one", sess.Boot, op.NodeId, op.Boot)
 			return false
 		case sess.Boot == op.Boot:
-			err = Errorf(CodeAlreadyExists, "boot %d of node %s has another live session", op.Boot, op.NodeId)
+			err = Errorf(CodeAlreadyExists, "boot %d of node %s already has a session", op.Boot, op.NodeId)
 			return false
 		}
 		if op.RestartProved {

@@ -118,8 +118,10 @@ func (s *State) vacancy(key string, limit uint16) (leaseKey string, obstacle *Le
 // noSlot returns the error for a non-waiting acquire of a key whose slots are in use. l is one of
 // them.
 func (s *State) noSlot(l *Lease) error {
-	err := s.heldBy(l)
-	err.Message = fmt.Sprintf("the key admits no further holder now; %s is %s", l.Key, strings.TrimPrefix(err.Message, "the key is "))
+	held := s.heldBy(l)
+	status := strings.TrimPrefix(held.messageAt(s.cluster.version), "the key is ")
+	err := newRefusal(CodeLeaseHeld, "", "the key has reached its limit of holders; %s is %s", l.Key, status)
+	err.Detail = held.Detail
 	return err
 }
 

@@ -173,24 +173,23 @@ func (s *State) run(c *Command, r *Result) {
 	}
 	op := OpOf(c)
 	if err := checkCommand(c, op, version); err != nil {
-		refuse(r, err)
+		s.refuse(r, err)
 		return
 	}
 	if err := s.dispatch(op, r); err != nil {
-		refuse(r, err)
+		s.refuse(r, err)
 	}
 }
 
-// refuse stores err in r.
+// refuse stores err in r, in the wording of the cluster's state version.
 //
-// The message is replicated state: results are cached for deduplication, written to
-// snapshots and hashed. Rewording a message that Apply can produce, including those
-// of Check, makes replicas diverge during a rolling upgrade. The same holds for text
-// in events, notes and the ledger. Change such text only under a new state version.
-func refuse(r *Result, err error) {
+// Rewording a message that Apply can produce, including those of Check, makes replicas
+// diverge during a rolling upgrade. The same holds for text in events, notes and the
+// ledger. Change such text only under a new state version; see wording.go.
+func (s *State) refuse(r *Result, err error) {
 	r.Code = uint32(CodeOf(err))
 	if e, ok := errors.AsType[*Error](err); ok {
-		r.Message = e.Message
+		r.Message = e.messageAt(s.cluster.version)
 		if held, ok := e.Detail.(*LeaseRecord); ok {
 			r.HeldBy = held
 		}
@@ -209,7 +208,7 @@ func (s *State) dispatch(op Op, r *Result) error {
 		return s.recordMember(op)
 	}
 	if s.cluster.id == "" {
-		return Errorf(CodeWrongState, "the cluster has no ID yet")
+		return Errorf(CodeWrongState, "the cluster has not been initialized yet")
 	}
 	switch op := op.(type) {
 	case *Acquire:
@@ -329,12 +328,12 @@ func (s *State) checkTerm(term uint64) error {
 	if term == s.term || s.defects.ExpiryWithoutTerm {
 		return nil
 	}
-	return Errorf(CodeWrongState, "decided in term %d, but this is term %d", term, s.term)
+	return Errorf(CodeWrongState, "the leader of term %d made this decision, but the current term is %d", term, s.term)
 }
 
 func (s *State) initCluster(op *InitCluster) error {
 	if s.cluster.id != "" {
-		return Errorf(CodeAlreadyExists, "the cluster has the ID %s", s.cluster.id)
+		return Errorf(CodeAlreadyExists, "the cluster is already initialized, with the ID %s", s.cluster.id)
 	}
 	s.cluster.id = op.ClusterId
 	s.cluster.generation = 1
@@ -348,7 +347,7 @@ func (s *State) initCluster(op *InitCluster) error {
 
 func (s *State) setVersion(op *SetVersion) error {
 	if op.Version <= s.cluster.version {
-		return Errorf(CodeWrongState, "the cluster is at state version %d already", s.cluster.version)
+		return Errorf(CodeWrongState, "the cluster is already at state version %d", s.cluster.version)
 	}
 	if s.cluster.version < workersVersion && op.Version >= workersVersion {
 		s.reserveWorkers()

@@ -45,7 +45,7 @@ func (s *State) touchWorker(w *Worker) {
 // limit.
 func (s *State) checkWorkerCapacity(former, next *Worker) error {
 	if n := next.size() - former.size(); n > 0 && s.workerBytes+n > maxAllWorkers {
-		return Errorf(CodeOverloaded, "the workers have %d bytes, no more are taken", s.workerBytes)
+		return Errorf(CodeOverloaded, "the limit on the size of all worker records has been reached (%d bytes are in use); delete unused workers", s.workerBytes)
 	}
 	return nil
 }

@@ -15,20 +15,20 @@ import (
 func (s *State) worker(id string, etag uint64) (*Worker, error) {
 	w, ok := s.workers.Get(id)
 	if !ok {
-		return nil, Errorf(CodeNotFound, "no worker %s", id)
+		return nil, Errorf(CodeNotFound, "worker %s does not exist", id)
 	}
 	if etag != 0 && etag != w.Etag {
-		return nil, Errorf(CodeETagMismatch, "the worker is at etag %d, not %d: it was changed meanwhile, read it again", w.Etag, etag)
+		return nil, Errorf(CodeETagMismatch, "the worker has changed: its etag is %d, not %d; read it again", w.Etag, etag)
 	}
 	return w, nil
 }
 
 func (s *State) createWorker(op *CreateWorker, r *Result) error {
 	if _, ok := s.workers.Get(op.WorkerId); ok {
-		return Errorf(CodeAlreadyExists, "there is a worker %s", op.WorkerId)
+		return Errorf(CodeAlreadyExists, "worker %s already exists", op.WorkerId)
 	}
 	if s.workers.Len() >= MaxWorkers {
-		return Errorf(CodeOverloaded, "there are %d workers, no more are taken", s.workers.Len())
+		return Errorf(CodeOverloaded, "the limit of %d workers has been reached; delete unused workers", s.workers.Len())
 	}
 	src := s.sourceOf(op.Source, op.Sha256, op.By)
 	next := &Worker{
@@ -78,7 +78,7 @@ func (s *State) startWorker(op *StartWorker, r *Result) error {
 	next := *w
 	switch {
 	case w.State == WorkerLoadFailed:
-		return Errorf(CodeWrongState, "the load of the worker failed: reload it, so that it can start")
+		return Errorf(CodeWrongState, "the worker failed to load; reload it before starting it")
 	case w.State == WorkerRunning, w.State == WorkerLoading && w.StartRequested:
 		r.Total = w.Etag
 		return nil
@@ -128,7 +128,7 @@ func (s *State) reloadWorker(op *ReloadWorker, r *Result) error {
 		return err
 	}
 	if w.State == WorkerLoading {
-		return Errorf(CodeWrongState, "the worker is loading already")
+		return Errorf(CodeWrongState, "the worker is already loading; wait for the load to finish")
 	}
 	next := *w
 	src := w.reloadSource()
@@ -183,7 +183,7 @@ func (s *State) beginLoad(op *BeginLoad, r *Result) error {
 	}
 	l, ok := s.leases.Get(LoadKey(w.ID))
 	if !ok || l.Token != op.Token || l.State != Held && l.State != Transferring {
-		return Errorf(CodeStaleToken, "token %d is not that of who may load the worker", op.Token)
+		return Errorf(CodeStaleToken, "token %d does not hold the lease for loading the worker", op.Token)
 	}
 	if err := checkLoading(w); err != nil {
 		return err
@@ -204,7 +204,7 @@ func checkLoading(w *Worker) error {
 	if w.State == WorkerLoading {
 		return nil
 	}
-	return Errorf(CodeWrongState, "the worker is not loading, it is %v", w.State)
+	return Errorf(CodeWrongState, "the worker is not loading; its state is %v", w.State)
 }
 
 func (s *State) finishLoad(op *FinishLoad, r *Result) error {
@@ -216,10 +216,10 @@ func (s *State) finishLoad(op *FinishLoad, r *Result) error {
 		return err
 	}
 	if op.Attempt != w.Attempt && !s.defects.LateLoad {
-		return Errorf(CodeWrongState, "the attempt %d is over, the present one is %d", op.Attempt, w.Attempt)
+		return Errorf(CodeWrongState, "load attempt %d has been superseded by attempt %d", op.Attempt, w.Attempt)
 	}
 	if op.Ok && w.Next.SHA256 != "" && op.Sha256 != w.Next.SHA256 {
-		return invalid("sha256", "is %q, but the worker is to have %s", op.Sha256, w.Next.SHA256)
+		return invalid("sha256", "is %q, but the worker requires %s", op.Sha256, w.Next.SHA256)
 	}
 	next := *w
 	next.Tries, next.DriverToken = op.Tries, 0
@@ -271,14 +271,14 @@ func (s *State) finishRun(op *FinishRun, r *Result) error {
 	l, err := s.leaseByToken(WorkerKey(w.ID), op.Token)
 	// A run from before the last start must not end the worker.
 	if err != nil || l.Group != WorkersGroup || w.Wanted() && l.Token <= w.StartedAfter {
-		return Errorf(CodeStaleToken, "token %d is not that of who runs the worker", op.Token)
+		return Errorf(CodeStaleToken, "token %d does not belong to the worker's current run", op.Token)
 	}
 	if !w.Wanted() {
-		return Errorf(CodeWrongState, "the worker is not to run, it is %v", w.State)
+		return Errorf(CodeWrongState, "the worker is not running; its state is %v", w.State)
 	}
 	// Nor may a run of code that a reload has replaced.
 	if op.Attempt != w.Loaded {
-		return Errorf(CodeWrongState, "what ran was loaded by attempt %d, and has been replaced by that of attempt %d", op.Attempt, w.Loaded)
+		return Errorf(CodeWrongState, "the run used the code from load attempt %d, which attempt %d has replaced", op.Attempt, w.Loaded)
 	}
 	next := *w
 	next.KeepsRunning, next.Error = false, nil

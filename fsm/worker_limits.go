@@ -39,7 +39,7 @@ func checkWorkerOp(op Op) error {
 		return first(checkWorkerID(op.WorkerId), checkAuthor(op.By, ""))
 	case *ReloadWorker:
 		if op.Source == "" && op.Sha256 != "" {
-			return invalid("sha256", "is for another source")
+			return invalid("sha256", "is allowed only together with a new source")
 		}
 		if op.Source != "" {
 			if err := checkSource(op.Source, op.Sha256); err != nil {
@@ -55,10 +55,10 @@ func checkWorkerOp(op Op) error {
 		return first(checkWorkerID(op.WorkerId), checkNonZero("token", op.Token))
 	case *FinishLoad:
 		if op.Size < 0 {
-			return invalid("size", "is %d, must not be below 0", op.Size)
+			return invalid("size", "is %d, must not be negative", op.Size)
 		}
 		if !op.Ok && (op.Sha256 != "" || op.Size != 0) {
-			return invalid("sha256", "and size are for what was loaded")
+			return invalid("sha256", "and size are allowed only if the load succeeded")
 		}
 		return first(checkWorkerID(op.WorkerId), checkNonZero("attempt", op.Attempt), checkOptionalDigest(op.Sha256), checkOutcome(op.Ok, op.ErrorType, op.Message))
 	case *FinishRun:
@@ -88,7 +88,7 @@ func checkCreateWorker(op *CreateWorker) error {
 // checkWorkerID requires the format of a random ID, because a chosen ID might be reused.
 func checkWorkerID(s string) error {
 	if len(s) != workerIDBytes || s[0] != 'w' || strings.Trim(s[1:], "abcdefghijklmnopqrstuvwxyz234567") != "" {
-		return invalid("worker_id", "must be w and 26 characters of base32 in lower case")
+		return invalid("worker_id", `must be "w" followed by 26 lower-case base32 characters`)
 	}
 	return nil
 }
@@ -99,7 +99,7 @@ func checkRuntimeName(s string) error {
 		return err
 	}
 	if strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789_-") != "" {
-		return invalid("runtime", "must be of the characters a to z, 0 to 9, _ and -")
+		return invalid("runtime", "may contain only a to z, 0 to 9, _ and -")
 	}
 	return nil
 }
@@ -116,7 +116,7 @@ func checkSource(source, sha256 string) error {
 		return invalid("source", "must have 64 hexadecimal digits in lower case after sha256:")
 	}
 	if sha256 != "" && sha256 != digest {
-		return invalid("sha256", "is not that of the source")
+		return invalid("sha256", "differs from the digest in source")
 	}
 	return nil
 }
@@ -132,7 +132,7 @@ func checkOptionalDigest(s string) error {
 
 func checkArgs(args []string, env []*fsmpb.Label) error {
 	if len(args) > MaxWorkerArgs {
-		return invalid("args", "are %d, at most %d are allowed", len(args), MaxWorkerArgs)
+		return invalid("args", "has %d entries, at most %d are allowed", len(args), MaxWorkerArgs)
 	}
 	if len(env) > MaxWorkerEnv {
 		return invalid("env", "has %d variables, at most %d are allowed", len(env), MaxWorkerEnv)
@@ -155,7 +155,7 @@ func checkArgs(args []string, env []*fsmpb.Label) error {
 			return err
 		}
 		if i > 0 && env[i-1].Key >= l.Key {
-			return invalid("env", "must be sorted by key, each key once")
+			return invalid("env", "must be sorted by key and have no duplicate keys")
 		}
 		size += len(l.Key) + len(l.Value)
 	}
@@ -181,7 +181,7 @@ func checkConfig(config []byte) error {
 
 func checkTags(tags []*fsmpb.Label) error {
 	if len(tags) > MaxWorkerTags {
-		return invalid("tags", "are %d, at most %d are allowed", len(tags), MaxWorkerTags)
+		return invalid("tags", "has %d entries, at most %d are allowed", len(tags), MaxWorkerTags)
 	}
 	for i, l := range tags {
 		if err := checkText("tag key", l.GetKey(), 1, MaxLabelKeyBytes); err != nil {
@@ -191,7 +191,7 @@ func checkTags(tags []*fsmpb.Label) error {
 			return err
 		}
 		if i > 0 && tags[i-1].GetKey() >= l.GetKey() {
-			return invalid("tags", "must be sorted by key, each key once")
+			return invalid("tags", "must be sorted by key and have no duplicate keys")
 		}
 	}
 	return nil
@@ -200,7 +200,7 @@ func checkTags(tags []*fsmpb.Label) error {
 // checkOutcome requires an error type for a failure, and no error fields for a success.
 func checkOutcome(ok bool, errorType, message string) error {
 	if ok && (errorType != "" || message != "") {
-		return invalid("error_type", "and message are for failures")
+		return invalid("error_type", "and message are allowed only for a failure")
 	}
 	if ok {
 		return nil
@@ -211,7 +211,7 @@ func checkOutcome(ok bool, errorType, message string) error {
 // checkRuntimes validates the runtimes that a member declares.
 func checkRuntimes(runtimes []string) error {
 	if len(runtimes) > MaxMemberRuntimes {
-		return invalid("runtimes", "are %d, at most %d are allowed", len(runtimes), MaxMemberRuntimes)
+		return invalid("runtimes", "has %d entries, at most %d are allowed", len(runtimes), MaxMemberRuntimes)
 	}
 	size := 0
 	for i, r := range runtimes {
@@ -219,10 +219,10 @@ func checkRuntimes(runtimes []string) error {
 			return err
 		}
 		if i > 0 && runtimes[i-1] >= r {
-			return invalid("runtimes", "must be sorted, each once: %q", r)
+			return invalid("runtimes", "must be sorted and have no duplicates, but %q is out of order or repeated", r)
 		}
 		if size += len(r) + 4; size > maxPartBytes {
-			return invalid("runtimes", "have %d bytes and more together, at most %d are allowed", size, maxPartBytes)
+			return invalid("runtimes", "have at least %d bytes together, at most %d are allowed", size, maxPartBytes)
 		}
 	}
 	return nil
@@ -234,7 +234,7 @@ func checkProvided(s string) error {
 		return err
 	}
 	if of != (name == RuntimeFunc) {
-		return invalid("runtimes", "must be names of runtimes, or func:<name>: %q", s)
+		return invalid("runtimes", "must be runtime names or func:<name>, but one is %q", s)
 	}
 	if of {
 		return checkText("runtimes: function", function, 1, MaxSourceBytes)
@@ -248,15 +248,15 @@ func checkReserved(op Op) error {
 	switch op := op.(type) {
 	case *PutGroup:
 		if op.Group == WorkersGroup {
-			return invalid("group", "must not be %s: the workers are its workloads", WorkersGroup)
+			return invalid("group", `must not be "%s", which is reserved for workers; choose another name`, WorkersGroup)
 		}
 	case *DeleteGroup:
 		if op.Group == WorkersGroup {
-			return invalid("group", "must not be %s: it is there for the workers", WorkersGroup)
+			return invalid("group", `must not be "%s", which is reserved for workers and cannot be deleted`, WorkersGroup)
 		}
 	case *JoinGroup:
 		if (op.Group == WorkersGroup) != (len(op.Runtimes) > 0) {
-			return invalid("runtimes", "are for the group %s, which is joined with nothing else", WorkersGroup)
+			return invalid("runtimes", `are required to join the group "%s", and are not allowed in any other group`, WorkersGroup)
 		}
 	}
 	return nil

@@ -175,7 +175,7 @@ SHELL=`+c.path("shell")+`
 	}
 	n.cli.run("forget", "drains").ends(0).shows("deleted")
 	n.cli.run("schedules", "drains").ends(1).complains("no schedule")
-	n.cli.run("trigger", "nothing").ends(1).complains("no schedule")
+	n.cli.run("trigger", "nothing").ends(1).complains(`schedule "nothing" does not exist`)
 }
 
 func TestStart_CheckCrontab(t *testing.T) {

@@ -1,0 +1,4 @@
+package fsm
+
+// FormerFormats exposes the table of reworded refusals to the tests.
+var FormerFormats = formerFormats
