@@ -2,50 +2,30 @@ package guard
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"strings"
 
-	"github.com/miwnode/miwnode/internal/config/userfile"
-	"github.com/miwnode/miwnode/transport"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 // closeHTTP deletes the session through a node's API. An unknown or expired session counts as
 // closed.
 func closeHTTP(ctx context.Context, s Session) error {
-	h := s.HTTP
-	rt := &http.Transport{DisableKeepAlives: true}
-	base := strings.TrimSuffix(h.Addr, "/")
-	if !strings.HasPrefix(h.Addr, "http://") && !strings.HasPrefix(h.Addr, "https://") {
-		base = "http://miwnode"
-		rt.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return transport.DialUnix(ctx, h.Addr)
-		}
+	addr := s.HTTP.Addr
+	if !strings.HasPrefix(addr, "http://") && !strings.HasPrefix(addr, "https://") {
+		addr = "unix://" + addr
 	}
-	if h.CAFile != "" {
-		pem, err := userfile.Read(h.CAFile)
-		if err != nil {
-			return fmt.Errorf("read CA file: %w", err)
-		}
-		pool := x509.NewCertPool()
-		if !pool.AppendCertsFromPEM(pem) {
-			return fmt.Errorf("read CA file: %s contains no certificate", h.CAFile)
-		}
-		rt.TLSClientConfig = &tls.Config{RootCAs: pool}
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodDelete, base+"/v1/sessions/"+url.PathEscape(s.ID), nil)
+	node, err := apiclient.New(addr, s.HTTP.CAFile)
 	if err != nil {
 		return fmt.Errorf("close session: %w", err)
 	}
-	if h.Token != "" {
-		req.Header.Set("Authorization", "Bearer "+h.Token)
-	}
-	resp, err := rt.RoundTrip(req)
+	defer node.HTTP.CloseIdleConnections()
+	// The session's ID is a secret, and only this address may confirm the close.
+	node.HTTP.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	resp, err := node.Send(ctx, apiclient.Request{Method: http.MethodDelete, Path: "/v1/sessions/" + url.PathEscape(s.ID), Token: s.HTTP.Token})
 	if err != nil {
 		return fmt.Errorf("close session: %w", err)
 	}

@@ -266,3 +266,14 @@ func listen(t *testing.T) net.Listener {
 	t.Cleanup(func() { l.Close() })
 	return l
 }
+
+func TestCloseHTTP_FollowsNoRedirect(t *testing.T) {
+	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the redirect was followed") }))
+	defer other.Close()
+	node := httptest.NewServer(http.RedirectHandler(other.URL+"/v1/sessions/a", http.StatusTemporaryRedirect))
+	defer node.Close()
+	err := guard.CloseOnce(t.Context(), guard.Session{ID: "a", HTTP: &guard.HTTP{Addr: node.URL}})
+	if err == nil || !strings.Contains(err.Error(), "status 307") {
+		t.Errorf("got %v, want an error with status 307", err)
+	}
+}
