@@ -10,6 +10,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/usercode"
+	"github.com/miwnode/miwnode/internal/shared/errdetail"
 )
 
 // Lease is the exclusive right to a key, under which work runs. It is safe for concurrent use.
@@ -129,10 +130,7 @@ func (a *App) declare(d declaration, add func() error) (err error) {
 
 // declarationError returns err with d as its subject, in place of the one that it has.
 func declarationError(d declaration, err error) error {
-	text := err.Error()
-	if e, ok := errors.AsType[*fsm.Error](err); ok {
-		text = e.Message
-	}
+	text := errdetail.Message(err)
 	if _, cause, ok := strings.Cut(text, fmt.Sprintf("%q: ", d.name)); ok {
 		text = strings.TrimPrefix(cause, fsm.CodeInvalidArgument.String()+": ")
 	}

@@ -13,11 +13,7 @@ import (
 )
 
 // acquire acquires a lease, immediately or after waiting in the key's queue.
-func (c *call) acquire() (any, int, error) {
-	var req AcquireRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) acquire(req AcquireRequest) (any, int, error) {
 	op, err := c.acquireCommand(req)
 	if err != nil {
 		return nil, 0, err

@@ -8,11 +8,7 @@ import (
 )
 
 // putCheckpoint stores a value, or the mark done, under the token of the key's current grant.
-func (c *call) putCheckpoint() (any, int, error) {
-	var req CheckpointRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) putCheckpoint(req CheckpointRequest) (any, int, error) {
 	if err := c.checkKeys(req.Key); err != nil {
 		return nil, 0, err
 	}
@@ -25,10 +21,6 @@ func (c *call) deleteCheckpoint() (any, int, error) {
 
 // checkpoints lists checkpoints without their values, or returns that of one key with its value.
 func (c *call) checkpoints() (any, int, error) {
-	limit, err := c.limit()
-	if err != nil {
-		return nil, 0, err
-	}
 	key, prefix, one, err := c.keyOrPrefix()
 	switch {
 	case err != nil:
@@ -60,8 +52,8 @@ func (c *call) checkpoints() (any, int, error) {
 		return resp, http.StatusOK, nil
 	}
 	for stored := range view.Checkpoints(prefix, c.query["after"]) {
-		if len(resp.Checkpoints) == limit {
-			resp.Next = resp.Checkpoints[limit-1].Key
+		if len(resp.Checkpoints) == c.limit {
+			resp.Next = resp.Checkpoints[c.limit-1].Key
 			break
 		}
 		resp.Checkpoints = append(resp.Checkpoints, checkpointOf(stored))

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strconv"
@@ -123,7 +124,7 @@ func decodeStruct(raw json.RawMessage, v reflect.Value, path string) error {
 		}
 		i, known := fields[name]
 		if !known {
-			return invalid("unknown field %.100q; valid fields: %s", full, strings.Join(sortedKeys(fields), ", "))
+			return invalid("unknown field %.100q; valid fields: %s", full, strings.Join(slices.Sorted(maps.Keys(fields)), ", "))
 		}
 		if seen[i] {
 			return invalid("field %q is given twice", full)
@@ -246,13 +247,4 @@ func describeType(t reflect.Type) string {
 	default:
 		return "a whole number"
 	}
-}
-
-func sortedKeys[V any](m map[string]V) []string {
-	keys := make([]string, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-	slices.Sort(keys)
-	return keys
 }

@@ -133,10 +133,6 @@ func (c *call) recentEvents() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	limit, err := c.limit()
-	if err != nil {
-		return nil, 0, err
-	}
 	before := fsm.AfterRevision(math.MaxUint64)
 	if after, given := c.query["after"]; given {
 		var ok bool
@@ -153,8 +149,8 @@ func (c *call) recentEvents() (any, int, error) {
 		if !matches(e.Type.String(), e.Key) {
 			continue
 		}
-		if len(resp.Events) == limit {
-			oldest := resp.Events[limit-1]
+		if len(resp.Events) == c.limit {
+			oldest := resp.Events[c.limit-1]
 			resp.Next = formatPosition(oldest.Revision, oldest.Position)
 			break
 		}

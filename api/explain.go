@@ -56,11 +56,7 @@ func whyIdle(view *fsm.View, w *fsm.Worker) Why {
 }
 
 // plan returns the moves that a change of members would cause. It changes nothing.
-func (c *call) plan() (any, int, error) {
-	var req PlanRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) plan(req PlanRequest) (any, int, error) {
 	if slices.Contains(req.Without, "") {
 		return nil, 0, invalid("without has an empty name: name instances")
 	}

@@ -9,11 +9,7 @@ import (
 
 // joinGroup makes a session's instance a member of a group. The session's keep-alive responses
 // list the workloads that it is granted.
-func (c *call) joinGroup() (any, int, error) {
-	var req JoinRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) joinGroup(req JoinRequest) (any, int, error) {
 	if err := c.checkGroupName(c.r.PathValue("name")); err != nil {
 		return nil, 0, err
 	}
@@ -42,30 +38,18 @@ func (c *call) joinGroup() (any, int, error) {
 
 // leaveGroup removes an instance from a group. The instance must stop and release its
 // workloads.
-func (c *call) leaveGroup() (any, int, error) {
-	var req LeaveRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) leaveGroup(req LeaveRequest) (any, int, error) {
 	return c.proposeAndAccept(http.StatusOK, &fsm.LeaveGroup{Group: c.r.PathValue("name"), SessionId: req.SessionID})
 }
 
 // deleteGroup deletes a group that has no members.
-func (c *call) deleteGroup() (any, int, error) {
-	var req DeleteGroupRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) deleteGroup(req DeleteGroupRequest) (any, int, error) {
 	return c.proposeAndAccept(http.StatusOK, &fsm.DeleteGroup{Group: c.r.PathValue("name"), By: req.By})
 }
 
 // steer returns the handler for move, pin, unpin, pause or resume.
 func steer(makeOp func(group string, req SteerRequest, expires int64) (fsm.Op, error)) func(*call) (any, int, error) {
-	return func(c *call) (any, int, error) {
-		var req SteerRequest
-		if err := decodeJSON(c.body, &req); err != nil {
-			return nil, 0, err
-		}
+	return withBody(func(c *call, req SteerRequest) (any, int, error) {
 		expires, err := millis("expires_in", req.ExpiresIn, maxTimeout)
 		if err != nil {
 			return nil, 0, err
@@ -75,7 +59,7 @@ func steer(makeOp func(group string, req SteerRequest, expires int64) (fsm.Op, e
 			return nil, 0, err
 		}
 		return c.proposeAndAccept(http.StatusAccepted, op)
-	}
+	})
 }
 
 func moveOp(group string, req SteerRequest, _ int64) (fsm.Op, error) {

@@ -13,10 +13,6 @@ const pageWorkloads = 10000
 // groups lists groups with all their workloads. With ?workload=, it lists only the groups that
 // want that workload and omits their other workloads.
 func (c *call) groups() (any, int, error) {
-	limit, err := c.limit()
-	if err != nil {
-		return nil, 0, err
-	}
 	workload, one := c.query["workload"]
 	view, age, err := c.read()
 	if err != nil {
@@ -33,7 +29,7 @@ func (c *call) groups() (any, int, error) {
 				continue
 			}
 		}
-		if n := len(resp.Groups); n == limit || shown > pageWorkloads || size.full() {
+		if n := len(resp.Groups); n == c.limit || shown > pageWorkloads || size.full() {
 			resp.Next = resp.Groups[n-1].Name
 			break
 		}
@@ -50,10 +46,6 @@ func (c *call) groups() (any, int, error) {
 
 // group returns one group with a page of its workloads.
 func (c *call) group() (any, int, error) {
-	limit, err := c.limit()
-	if err != nil {
-		return nil, 0, err
-	}
 	view, age, err := c.read()
 	if err != nil {
 		return nil, 0, err
@@ -62,7 +54,7 @@ func (c *call) group() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	resp := groupOf(view, g, workloadPage{limit: limit, after: c.query["after"]})
+	resp := groupOf(view, g, workloadPage{limit: c.limit, after: c.query["after"]})
 	resp.Revision, resp.Age = view.Revision(), age
 	return resp, http.StatusOK, nil
 }

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -236,6 +238,17 @@ type route struct {
 	handle func(*call) (resp any, status int, err error)
 }
 
+// withBody returns the handle function of a route whose body is a JSON object of type T.
+func withBody[T any](handle func(*call, T) (any, int, error)) func(*call) (any, int, error) {
+	return func(c *call) (any, int, error) {
+		var req T
+		if err := decodeJSON(c.body, &req); err != nil {
+			return nil, 0, err
+		}
+		return handle(c, req)
+	}
+}
+
 var routes = []route{
 	{method: "GET", path: "/healthz", public: true, body: smallBody, handle: (*call).healthz},
 	{method: "GET", path: "/readyz", public: true, body: smallBody, handle: (*call).readyz},
@@ -247,7 +260,7 @@ var routes = []route{
 	{method: "DELETE", path: "/v1/members/{id}", write: true, handle: (*call).removeMember},
 	{method: "POST", path: "/v1/leave", write: true, handle: (*call).leave},
 	{method: "POST", path: "/v1/rejoin", write: true, handle: (*call).rejoin},
-	{method: "POST", path: "/v1/raft/step-down", write: true, handle: (*call).stepDown},
+	{method: "POST", path: "/v1/raft/step-down", write: true, handle: withBody((*call).stepDown)},
 	{method: "GET", path: "/v1/backup", stream: true, handle: (*call).backup},
 
 	{method: "GET", path: "/v1/instances", roles: roleRead, query: "consistency,limit,after", handle: (*call).instances},
@@ -256,52 +269,52 @@ var routes = []route{
 	{method: "POST", path: "/v1/instances/{id}/cordon", write: true, handle: mark(fsm.MarkCordon)},
 	{method: "POST", path: "/v1/instances/{id}/uncordon", write: true, handle: mark(fsm.MarkUncordon)},
 
-	{method: "POST", path: "/v1/sessions", roles: roleClient, write: true, handle: (*call).openSession},
+	{method: "POST", path: "/v1/sessions", roles: roleClient, write: true, handle: withBody((*call).openSession)},
 	{method: "POST", path: "/v1/sessions/{id}/keepalive", roles: roleClient, handle: (*call).keepAlive},
 	{method: "DELETE", path: "/v1/sessions/{id}", roles: roleClient, write: true, handle: (*call).closeSession},
 
 	{method: "GET", path: "/v1/leases", roles: roleRead | roleClient, query: "consistency,limit,after,key,prefix", handle: (*call).leases},
-	{method: "POST", path: "/v1/leases/acquire", roles: roleClient, write: true, handle: (*call).acquire},
-	{method: "POST", path: "/v1/leases/release", roles: roleClient, write: true, handle: (*call).release},
-	{method: "POST", path: "/v1/leases/stuck", roles: roleClient, write: true, handle: (*call).recordStuck},
-	{method: "POST", path: "/v1/leases/transfer", write: true, handle: (*call).transfer},
-	{method: "POST", path: "/v1/leases/revoke", write: true, handle: (*call).revoke},
+	{method: "POST", path: "/v1/leases/acquire", roles: roleClient, write: true, handle: withBody((*call).acquire)},
+	{method: "POST", path: "/v1/leases/release", roles: roleClient, write: true, handle: withBody((*call).release)},
+	{method: "POST", path: "/v1/leases/stuck", roles: roleClient, write: true, handle: withBody((*call).recordStuck)},
+	{method: "POST", path: "/v1/leases/transfer", write: true, handle: withBody((*call).transfer)},
+	{method: "POST", path: "/v1/leases/revoke", write: true, handle: withBody((*call).revoke)},
 	{method: "POST", path: "/v1/batch", roles: roleClient, write: true, body: -1, handle: (*call).batch},
 
 	{method: "GET", path: "/v1/checkpoints", roles: roleRead | roleClient, query: "consistency,limit,after,key,prefix", handle: (*call).checkpoints},
-	{method: "PUT", path: "/v1/checkpoints", roles: roleClient, write: true, handle: (*call).putCheckpoint},
+	{method: "PUT", path: "/v1/checkpoints", roles: roleClient, write: true, handle: withBody((*call).putCheckpoint)},
 	{method: "DELETE", path: "/v1/checkpoints", query: "key", write: true, handle: (*call).deleteCheckpoint},
 
 	{method: "GET", path: "/v1/groups", roles: roleRead | roleClient, query: "consistency,limit,after,workload", handle: (*call).groups},
 	{method: "GET", path: "/v1/groups/{name}", roles: roleRead | roleClient, query: "consistency,limit,after", handle: (*call).group},
-	{method: "PUT", path: "/v1/groups/{name}", roles: roleClient, write: true, body: maxGroupBody, handle: (*call).putGroup},
-	{method: "DELETE", path: "/v1/groups/{name}", write: true, handle: (*call).deleteGroup},
-	{method: "POST", path: "/v1/groups/{name}/join", roles: roleClient, write: true, handle: (*call).joinGroup},
-	{method: "POST", path: "/v1/groups/{name}/leave", roles: roleClient, write: true, handle: (*call).leaveGroup},
+	{method: "PUT", path: "/v1/groups/{name}", roles: roleClient, write: true, body: maxGroupBody, handle: withBody((*call).putGroup)},
+	{method: "DELETE", path: "/v1/groups/{name}", write: true, handle: withBody((*call).deleteGroup)},
+	{method: "POST", path: "/v1/groups/{name}/join", roles: roleClient, write: true, handle: withBody((*call).joinGroup)},
+	{method: "POST", path: "/v1/groups/{name}/leave", roles: roleClient, write: true, handle: withBody((*call).leaveGroup)},
 	{method: "POST", path: "/v1/groups/{name}/move", write: true, handle: steer(moveOp)},
 	{method: "POST", path: "/v1/groups/{name}/pin", write: true, handle: steer(pinOp)},
 	{method: "POST", path: "/v1/groups/{name}/unpin", write: true, handle: steer(unpinOp)},
 	{method: "POST", path: "/v1/groups/{name}/pause", write: true, handle: steer(pauseOp)},
 	{method: "POST", path: "/v1/groups/{name}/resume", write: true, handle: steer(resumeOp)},
 	{method: "GET", path: "/v1/groups/{name}/why", roles: roleRead, query: "consistency,workload", handle: (*call).why},
-	{method: "POST", path: "/v1/groups/{name}/plan", roles: roleRead, query: "consistency", handle: (*call).plan},
+	{method: "POST", path: "/v1/groups/{name}/plan", roles: roleRead, query: "consistency", handle: withBody((*call).plan)},
 
-	{method: "POST", path: "/v1/workers", write: true, handle: (*call).createWorker},
+	{method: "POST", path: "/v1/workers", write: true, handle: withBody((*call).createWorker)},
 	{method: "GET", path: "/v1/workers", roles: roleRead, query: "consistency,limit,after,state,runtime,name,tag...", handle: (*call).workers},
 	{method: "GET", path: "/v1/workers/{id}", roles: roleRead, query: "consistency", handle: (*call).worker},
-	{method: "DELETE", path: "/v1/workers/{id}", write: true, handle: (*call).deleteWorker},
+	{method: "DELETE", path: "/v1/workers/{id}", write: true, handle: withBody((*call).deleteWorker)},
 	{method: "POST", path: "/v1/workers/{id}/start", write: true, handle: workerAction(Catalog.Start)},
 	{method: "POST", path: "/v1/workers/{id}/stop", write: true, handle: workerAction(Catalog.Stop)},
-	{method: "POST", path: "/v1/workers/{id}/reload", write: true, handle: (*call).reloadWorker},
-	{method: "PUT", path: "/v1/workers/{id}/tags", write: true, handle: (*call).tagWorker},
+	{method: "POST", path: "/v1/workers/{id}/reload", write: true, handle: withBody((*call).reloadWorker)},
+	{method: "PUT", path: "/v1/workers/{id}/tags", write: true, handle: withBody((*call).tagWorker)},
 	{method: "PUT", path: "/v1/artifacts", body: -1, handle: (*call).putArtifact},
 
 	{method: "GET", path: "/v1/schedules", roles: roleRead, query: "consistency,limit,after", handle: (*call).schedules},
 	{method: "GET", path: "/v1/schedules/{name}", roles: roleRead, query: "consistency", handle: (*call).schedule},
-	{method: "DELETE", path: "/v1/schedules/{name}", write: true, handle: (*call).deleteSchedule},
-	{method: "POST", path: "/v1/schedules/{name}/trigger", write: true, handle: (*call).triggerSchedule},
+	{method: "DELETE", path: "/v1/schedules/{name}", write: true, handle: withBody((*call).deleteSchedule)},
+	{method: "POST", path: "/v1/schedules/{name}/trigger", write: true, handle: withBody((*call).triggerSchedule)},
 
-	{method: "POST", path: "/v1/jobs/record", roles: roleClient, write: true, handle: (*call).recordJob},
+	{method: "POST", path: "/v1/jobs/record", roles: roleClient, write: true, handle: withBody((*call).recordJob)},
 	{method: "GET", path: "/v1/jobs", roles: roleRead | roleClient, query: "consistency,limit,after,key,prefix", handle: (*call).jobs},
 
 	{method: "GET", path: "/v1/history", roles: roleRead, query: "consistency,limit,after,key,since", handle: (*call).history},
@@ -362,6 +375,7 @@ type call struct {
 	query map[string]string
 	// repeated holds the parameters that may be given more than once.
 	repeated map[string][]string
+	limit    int // the page size, if the route returns a list
 	body     []byte
 	reserved int64           // bytes of the share's body budget
 	queued   time.Duration   // spent waiting for them; counts against the timeout
@@ -434,6 +448,9 @@ func (c *call) run(rt route, known map[string]bool) (any, int, error) {
 			return nil, 0, err
 		}
 	}
+	if c.limit, err = c.parseLimit(); err != nil {
+		return nil, 0, err
+	}
 	if rt.stream {
 		c.releaseBody()
 	}
@@ -486,10 +503,10 @@ func queryOf(r *http.Request, known map[string]bool) (query map[string]string, r
 		return nil, nil, err
 	}
 	query, repeated = make(map[string]string, len(values)), map[string][]string{}
-	for _, name := range sortedKeys(values) {
+	for _, name := range slices.Sorted(maps.Keys(values)) {
 		switch many, is := known[name]; {
 		case !is:
-			return nil, nil, invalid("unknown parameter %q; valid parameters: %s", name, strings.Join(sortedKeys(known), ", "))
+			return nil, nil, invalid("unknown parameter %q; valid parameters: %s", name, strings.Join(slices.Sorted(maps.Keys(known)), ", "))
 		case many:
 			repeated[name] = values[name]
 		case len(values[name]) != 1:

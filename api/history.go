@@ -11,15 +11,11 @@ import (
 // history lists grants, oldest first within a page. Pages go back in time: a page has only
 // tokens below ?after=.
 func (c *call) history() (any, int, error) {
-	limit, err := c.limit()
-	if err != nil {
-		return nil, 0, err
-	}
 	since, err := c.uint("since")
 	if err != nil {
 		return nil, 0, err
 	}
-	query := fsm.HistoryQuery{Key: c.query["key"], Since: since, Limit: limit}
+	query := fsm.HistoryQuery{Key: c.query["key"], Since: since, Limit: c.limit}
 	if _, given := c.query["after"]; given {
 		after, err := c.uint("after")
 		if err != nil {

@@ -10,10 +10,6 @@ import (
 )
 
 func (c *call) instances() (any, int, error) {
-	limit, err := c.limit()
-	if err != nil {
-		return nil, 0, err
-	}
 	var after fsm.EventID
 	if s, given := c.query["after"]; given {
 		var ok bool
@@ -33,7 +29,7 @@ func (c *call) instances() (any, int, error) {
 		if c.query["after"] != "" && !after.Less(at) {
 			continue
 		}
-		if len(resp.Instances) == limit || size.full() {
+		if len(resp.Instances) == c.limit || size.full() {
 			resp.Next = formatPosition(last.Revision, last.Position)
 			break
 		}
@@ -61,23 +57,15 @@ func markOf(m *fsm.Mark) *Mark {
 
 // mark returns the handler for drain, undrain, cordon or uncordon.
 func mark(kind fsmpb.Mark) func(*call) (any, int, error) {
-	return func(c *call) (any, int, error) {
-		var req MarkRequest
-		if err := decodeJSON(c.body, &req); err != nil {
-			return nil, 0, err
-		}
+	return withBody(func(c *call, req MarkRequest) (any, int, error) {
 		expires, err := millis("expires_in", req.ExpiresIn, maxTimeout)
 		if err != nil {
 			return nil, 0, err
 		}
-		res, err := c.propose(&fsm.MarkInstance{
+		return c.proposeAndAccept(http.StatusAccepted, &fsm.MarkInstance{
 			InstanceId: c.r.PathValue("id"), Mark: kind, Reason: req.Reason, By: req.By, ExpiresInMs: expires,
 		})
-		if err != nil {
-			return nil, 0, err
-		}
-		return Accepted{Revision: res.GetRevision()}, http.StatusAccepted, nil
-	}
+	})
 }
 
 // millis checks a duration from a request and converts it to milliseconds, rounding up.

@@ -9,11 +9,7 @@ import (
 
 // recordJob records one execution. A record with a token is accepted only while the lease is
 // held under that token. A record without one is attributed to this node's instance.
-func (c *call) recordJob() (any, int, error) {
-	var req RecordJobRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) recordJob(req RecordJobRequest) (any, int, error) {
 	if err := c.checkKeys(req.Key, req.LeaseKey); err != nil {
 		return nil, 0, err
 	}
@@ -34,10 +30,6 @@ func (c *call) recordJob() (any, int, error) {
 // jobs lists job records. With ?key=, it always returns a record, even for a job that never
 // ran.
 func (c *call) jobs() (any, int, error) {
-	limit, err := c.limit()
-	if err != nil {
-		return nil, 0, err
-	}
 	key, prefix, one, err := c.keyOrPrefix()
 	switch {
 	case err != nil:
@@ -60,7 +52,7 @@ func (c *call) jobs() (any, int, error) {
 	}
 	var size pageSize
 	for j := range view.Jobs(prefix, c.query["after"]) {
-		if len(resp.Jobs) == limit || size.full() {
+		if len(resp.Jobs) == c.limit || size.full() {
 			resp.Next = resp.Jobs[len(resp.Jobs)-1].Key
 			break
 		}

@@ -12,10 +12,6 @@ import (
 const fewSlots = 8
 
 func (c *call) leases() (any, int, error) {
-	limit, err := c.limit()
-	if err != nil {
-		return nil, 0, err
-	}
 	key, prefix, one, err := c.keyOrPrefix()
 	if err != nil {
 		return nil, 0, err
@@ -34,7 +30,7 @@ func (c *call) leases() (any, int, error) {
 	}
 	var size pageSize
 	for l := range leases {
-		if len(resp.Leases) == limit || size.full() {
+		if len(resp.Leases) == c.limit || size.full() {
 			resp.Next = resp.Leases[len(resp.Leases)-1].Key
 			break
 		}
@@ -75,11 +71,7 @@ func leaseOf(view *fsm.View, l *fsm.Lease) Lease {
 }
 
 // release releases a lease by its token.
-func (c *call) release() (any, int, error) {
-	var req ReleaseRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) release(req ReleaseRequest) (any, int, error) {
 	return c.proposeAndAccept(http.StatusOK, req.command())
 }
 
@@ -88,21 +80,13 @@ func (r ReleaseRequest) command() *fsm.Release {
 }
 
 // transfer asks the holder to hand the lease to a waiter of another instance.
-func (c *call) transfer() (any, int, error) {
-	var req TransferRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) transfer(req TransferRequest) (any, int, error) {
 	return c.proposeAndAccept(http.StatusAccepted, &fsm.Transfer{Key: req.Key, Token: req.Token, ToInstance: req.To, By: req.By, Reason: req.Reason})
 }
 
 // revoke takes a lease from its holder, which must stop before its TTL runs out. On a key that
 // is barred by a minimum hold, it ends the hold.
-func (c *call) revoke() (any, int, error) {
-	var req RevokeRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) revoke(req RevokeRequest) (any, int, error) {
 	return c.proposeAndAccept(http.StatusAccepted, &fsm.Revoke{Key: req.Key, Token: req.Token, Reason: req.Reason, By: req.By})
 }
 

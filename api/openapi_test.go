@@ -103,7 +103,7 @@ func TestOpenAPI_Routes(t *testing.T) {
 	}
 	served := map[string][]string{}
 	for _, rt := range routes {
-		served[rt.method+" "+rt.path] = sortedKeys(rt.parameters())
+		served[rt.method+" "+rt.path] = slices.Sorted(maps.Keys(rt.parameters()))
 		want := rt.allowed()
 		if rt.public {
 			want = append(want, "none")
@@ -238,7 +238,7 @@ func TestOpenAPI_Fields(t *testing.T) {
 				fields[field] = part.Field(i).Type
 			}
 		}
-		got, want := slices.Sorted(maps.Keys(schema.Properties)), sortedKeys(fields)
+		got, want := slices.Sorted(maps.Keys(schema.Properties)), slices.Sorted(maps.Keys(fields))
 		if !slices.Equal(got, want) {
 			t.Errorf("schema %s: describes %v, the type has %v", name, got, want)
 		}

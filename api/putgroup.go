@@ -3,7 +3,6 @@ package api
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -11,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/shared/errdetail"
 )
 
 const (
@@ -24,11 +24,7 @@ const (
 // putGroup sets a group's workloads and settings. It first writes the workloads as a catalog
 // in several parts. One final command then points the group at the catalog, which makes the
 // change atomic.
-func (c *call) putGroup() (any, int, error) {
-	var req PutGroupRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) putGroup(req PutGroupRequest) (any, int, error) {
 	op := &fsm.PutGroup{
 		Group: c.r.PathValue("name"), By: req.By,
 		Settings: &fsm.GroupSettings{Assigner: req.Assigner, Rebalance: req.Rebalance, MaxMoves: req.MaxMoves},
@@ -118,7 +114,7 @@ func (c *call) checkGroup(op *fsm.PutGroup, workloads []WorkloadRequest) ([]fsm.
 			problems = append(problems, fmt.Sprintf("%sworkload %.512s: weight is 0, must be above 0 and finite", name, w.Key))
 		}
 		if _, _, err := fsm.NewCatalog(specs[i : i+1]); err != nil {
-			problems = append(problems, name+messageOf(err))
+			problems = append(problems, name+errdetail.Message(err))
 		}
 		if before, twice := first[w.Key]; twice {
 			problems = append(problems, fmt.Sprintf("%skey %.512q duplicates workloads[%d]", name, w.Key, before))
@@ -153,7 +149,7 @@ func settingProblems(op *fsm.PutGroup) (problems []string) {
 	} {
 		part.Group = cmp.Or(part.Group, "any")
 		if err := fsm.Check(part, fsm.Version); err != nil {
-			problems = append(problems, fmt.Sprintf("%.1024s", messageOf(err)))
+			problems = append(problems, fmt.Sprintf("%.1024s", errdetail.Message(err)))
 		}
 	}
 	return problems
@@ -170,11 +166,4 @@ func validationError(problems []string) error {
 		problems, more = problems[:maxProblems], fmt.Sprintf("; and %d more", n-maxProblems)
 	}
 	return &fsm.Error{Code: fsm.CodeInvalidArgument, Message: strings.Join(problems, "; ") + more, Detail: map[string][]string{"faults": problems}}
-}
-
-func messageOf(err error) string {
-	if e := (*fsm.Error)(nil); errors.As(err, &e) {
-		return e.Message
-	}
-	return err.Error()
 }

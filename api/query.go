@@ -84,12 +84,10 @@ func (c *call) uint(name string) (uint64, error) {
 	return n, nil
 }
 
-// limit returns the page size of a list.
-func (c *call) limit() (int, error) {
-	if c.query["limit"] == "" {
-		if _, given := c.query["limit"]; !given {
-			return defaultLimit, nil
-		}
+// parseLimit returns the page size that ?limit= asks for.
+func (c *call) parseLimit() (int, error) {
+	if _, given := c.query["limit"]; !given {
+		return defaultLimit, nil
 	}
 	n, err := c.uint("limit")
 	if err != nil || n == 0 {

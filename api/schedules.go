@@ -12,18 +12,14 @@ import (
 
 // schedules lists the schedules without their recent runs.
 func (c *call) schedules() (any, int, error) {
-	limit, err := c.limit()
-	if err != nil {
-		return nil, 0, err
-	}
 	view, age, err := c.read()
 	if err != nil {
 		return nil, 0, err
 	}
 	resp := Schedules{Revision: view.Revision(), Age: age, Schedules: []Schedule{}}
 	for s := range schedule.List(view, c.query["after"]) {
-		if len(resp.Schedules) == limit {
-			resp.Next = resp.Schedules[limit-1].Name
+		if len(resp.Schedules) == c.limit {
+			resp.Next = resp.Schedules[c.limit-1].Name
 			break
 		}
 		resp.Schedules = append(resp.Schedules, scheduleOf(s))
@@ -47,20 +43,12 @@ func (c *call) schedule() (any, int, error) {
 }
 
 // triggerSchedule asks the owner of a schedule for a run.
-func (c *call) triggerSchedule() (any, int, error) {
-	var req ScheduleRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) triggerSchedule(req ScheduleRequest) (any, int, error) {
 	return c.proposeAndAccept(http.StatusAccepted, &fsm.TriggerSchedule{Name: c.r.PathValue("name"), By: req.By})
 }
 
 // deleteSchedule deletes the record of a schedule.
-func (c *call) deleteSchedule() (any, int, error) {
-	var req ScheduleRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) deleteSchedule(req ScheduleRequest) (any, int, error) {
 	return c.proposeAndAccept(http.StatusOK, &fsm.DeleteSchedule{Name: c.r.PathValue("name"), By: req.By})
 }
 

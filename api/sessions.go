@@ -19,11 +19,7 @@ import (
 
 // openSession opens a session for a client. The ID is a secret of 128 random bits, and anyone
 // who knows it can act for the session.
-func (c *call) openSession() (any, int, error) {
-	var req OpenSessionRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) openSession(req OpenSessionRequest) (any, int, error) {
 	limit := c.node.View().Cluster().MaxSessionTTL
 	if req.TTL == 0 {
 		return nil, 0, invalid(`ttl is missing: give a duration such as "10s", from %v to %v`, fsm.MinSessionTTL, limit)

@@ -58,10 +58,6 @@ func (c *call) status() (any, int, error) {
 }
 
 func (c *call) members() (any, int, error) {
-	limit, err := c.limit()
-	if err != nil {
-		return nil, 0, err
-	}
 	view, age, err := c.readForDiagnosis()
 	if err != nil {
 		return nil, 0, err
@@ -71,8 +67,8 @@ func (c *call) members() (any, int, error) {
 		if m.NodeID <= c.query["after"] && c.query["after"] != "" {
 			continue
 		}
-		if len(resp.Members) == limit {
-			resp.Next = resp.Members[limit-1].NodeID
+		if len(resp.Members) == c.limit {
+			resp.Next = resp.Members[c.limit-1].NodeID
 			break
 		}
 		member := Member{
@@ -93,11 +89,7 @@ func (c *call) members() (any, int, error) {
 }
 
 // stepDown transfers raft leadership to the given node, or to the most up-to-date voter.
-func (c *call) stepDown() (any, int, error) {
-	var req StepDownRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) stepDown(req StepDownRequest) (any, int, error) {
 	if err := c.node.StepDown(c.context(), req.To); err != nil {
 		return nil, 0, err
 	}

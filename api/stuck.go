@@ -16,11 +16,7 @@ type StuckRequest struct {
 	Detail string `json:"detail,omitempty"`
 }
 
-func (c *call) recordStuck() (any, int, error) {
-	var req StuckRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) recordStuck(req StuckRequest) (any, int, error) {
 	detail := fsm.ClipLines(req.Detail, fsm.MaxStuckBytes)
 	return c.proposeAndAccept(http.StatusOK, &fsm.RecordStuck{Key: req.Key, Token: req.Token, SessionId: req.SessionID, Detail: detail})
 }

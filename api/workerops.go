@@ -62,11 +62,7 @@ func (c *call) recordOnlyCatalog() Catalog { return worker.NewClient(callSubmitt
 
 // createWorker records a worker. The source is checked when it is loaded. A file on this node
 // is imported first, so that other nodes can fetch it with its current contents.
-func (c *call) createWorker() (any, int, error) {
-	var req CreateWorkerRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) createWorker(req CreateWorkerRequest) (any, int, error) {
 	if err := c.knownRuntime(req.Runtime); err != nil {
 		return nil, 0, err
 	}
@@ -138,15 +134,11 @@ func (c *call) knownRuntime(name string) error {
 
 // workerAction returns the handler for a change without parameters: start or stop.
 func workerAction(change func(cat Catalog, ctx context.Context, id string, options ...worker.Option) (uint64, error)) func(*call) (any, int, error) {
-	return func(c *call) (any, int, error) {
-		var req WorkerRequest
-		if err := decodeJSON(c.body, &req); err != nil {
-			return nil, 0, err
-		}
+	return withBody(func(c *call, req WorkerRequest) (any, int, error) {
 		return c.changeWorker(req.By, func(ctx context.Context, cat Catalog, id string, options []worker.Option) (uint64, error) {
 			return change(cat, ctx, id, options...)
 		})
-	}
+	})
 }
 
 // changeWorker makes a change with the request's If-Match and Idempotency-Key. The status is
@@ -174,11 +166,7 @@ func (c *call) changeWorker(by string, change func(ctx context.Context, cat Cata
 	return resp, http.StatusOK, nil
 }
 
-func (c *call) reloadWorker() (any, int, error) {
-	var req ReloadWorkerRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) reloadWorker(req ReloadWorkerRequest) (any, int, error) {
 	if req.Source == "" && req.SHA256 != "" {
 		return nil, 0, invalid("sha256 needs a source: give both, or neither to reload the current source")
 	}
@@ -203,11 +191,7 @@ func (c *call) reloadWorker() (any, int, error) {
 	})
 }
 
-func (c *call) tagWorker() (any, int, error) {
-	var req WorkerTagsRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) tagWorker(req WorkerTagsRequest) (any, int, error) {
 	if req.Tags == nil {
 		return nil, 0, invalid("tags is missing: it replaces all tags; use {} to remove them")
 	}
@@ -217,11 +201,7 @@ func (c *call) tagWorker() (any, int, error) {
 }
 
 // deleteWorker deletes a worker in any state. A running worker is stopped.
-func (c *call) deleteWorker() (any, int, error) {
-	var req WorkerRequest
-	if err := decodeJSON(c.body, &req); err != nil {
-		return nil, 0, err
-	}
+func (c *call) deleteWorker(req WorkerRequest) (any, int, error) {
 	etag, err := c.ifMatch()
 	if err != nil {
 		return nil, 0, err

@@ -15,10 +15,6 @@ const pageWorkerBytes = 4 << 20
 
 // workers lists the workers that match all filters.
 func (c *call) workers() (any, int, error) {
-	limit, err := c.limit()
-	if err != nil {
-		return nil, 0, err
-	}
 	filter, err := c.workerFilter()
 	if err != nil {
 		return nil, 0, err
@@ -34,7 +30,7 @@ func (c *call) workers() (any, int, error) {
 		if named && w.Name != name {
 			continue
 		}
-		if n := len(resp.Workers); n == limit || size > pageWorkerBytes {
+		if n := len(resp.Workers); n == c.limit || size > pageWorkerBytes {
 			resp.Next = resp.Workers[n-1].WorkerID
 			break
 		}

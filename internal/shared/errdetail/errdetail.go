@@ -76,3 +76,11 @@ type reasoner interface {
 	error
 	Reason() Reason
 }
+
+// Message returns the message of err without its error code.
+func Message(err error) string {
+	if e, ok := errors.AsType[*fsm.Error](err); ok {
+		return e.Message
+	}
+	return err.Error()
+}

@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -54,12 +55,12 @@ func entriesByName(files []crontabFile) map[string]crontab.Entry {
 // crontabChanges describes how the entries differ, apart from their places.
 func crontabChanges(before, after map[string]crontab.Entry) []string {
 	var added, removed, rescheduled, replaced []string
-	for _, name := range sortedNames(before) {
+	for _, name := range slices.Sorted(maps.Keys(before)) {
 		if _, kept := after[name]; !kept {
 			removed = append(removed, name)
 		}
 	}
-	for _, name := range sortedNames(after) {
+	for _, name := range slices.Sorted(maps.Keys(after)) {
 		old, known := before[name]
 		switch e := after[name]; {
 		case !known:

@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -16,6 +17,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/settings"
 	"github.com/miwnode/miwnode/internal/config/yamlfile"
+	"github.com/miwnode/miwnode/internal/shared/errdetail"
 )
 
 // groupFile is one document of a --group file: a group whose workloads are commands.
@@ -98,7 +100,7 @@ func (r *groupReader) fields(n *yaml.Node, what string, set map[string]func(*yam
 		r.errorf(n, what+" must be a map%s", hint)
 		return given
 	}
-	valid := sync.OnceValue(func() string { return strings.Join(sortedNames(set), ", ") })
+	valid := sync.OnceValue(func() string { return strings.Join(slices.Sorted(maps.Keys(set)), ", ") })
 	for key, value := range yamlfile.Entries(n) {
 		f, known := set[key.Value]
 		switch {
@@ -115,15 +117,6 @@ func (r *groupReader) fields(n *yaml.Node, what string, set map[string]func(*yam
 		}
 	}
 	return given
-}
-
-func sortedNames[V any](m map[string]V) []string {
-	names := make([]string, 0, len(m))
-	for name := range m {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	return names
 }
 
 func (r *groupReader) text(name string, into *string) func(*yaml.Node) {
@@ -173,7 +166,7 @@ func (r *groupReader) read(n *yaml.Node, g *groupFile) {
 		"group": func(n *yaml.Node) {
 			r.text("group", &g.name)(n)
 			if err := fsm.Check(&fsm.PutGroup{Group: g.name}, fsm.Version); err != nil && n.Kind == yaml.ScalarNode && !yamlfile.IsNull(n) {
-				r.errorf(n, "%s", errorMessage(err))
+				r.errorf(n, "%s", errdetail.Message(err))
 			}
 		},
 		"assigner":  r.oneOf("assigner", &g.assigner, "sticky", "balanced", "primary"),
@@ -239,7 +232,7 @@ func (r *groupReader) workload(n *yaml.Node) (w groupWorkload) {
 	if given["key"] && r.errs.Total == errsBefore {
 		// Leave the remaining validation to fsm.
 		if _, _, err := fsm.NewCatalog([]fsm.Spec{w.spec()}); err != nil {
-			r.errorf(n, "%s", errorMessage(err))
+			r.errorf(n, "%s", errdetail.Message(err))
 		}
 	}
 	return w
@@ -247,7 +240,7 @@ func (r *groupReader) workload(n *yaml.Node) (w groupWorkload) {
 
 func (w groupWorkload) spec() fsm.Spec {
 	s := fsm.Spec{Key: w.key, DisplayName: w.displayName, Weight: w.weight}
-	for _, k := range sortedNames(w.labels) {
+	for _, k := range slices.Sorted(maps.Keys(w.labels)) {
 		s.Labels = append(s.Labels, fsm.Label{Key: k, Value: w.labels[k]})
 	}
 	return s
@@ -306,14 +299,6 @@ func (r *groupReader) command(n *yaml.Node) []string {
 		r.notes.AddAt(r.path, n.Line, "run: %s", c.note)
 	}
 	return c.argv
-}
-
-// errorMessage returns the message of err without its error code.
-func errorMessage(err error) string {
-	if e, ok := errors.AsType[*fsm.Error](err); ok {
-		return e.Message
-	}
-	return err.Error()
 }
 
 // readGroups reads the files of --group.

@@ -3,6 +3,8 @@ package server
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/miwnode/miwnode/internal/app/service"
 )
@@ -54,14 +56,14 @@ func (s *groupService) update(files []groupFile) (changes []string, err error) {
 			}
 		}
 	}
-	for _, name := range sortedNames(s.running) {
+	for _, name := range slices.Sorted(maps.Keys(s.running)) {
 		if members[name] == nil {
 			s.service.Leave(name)
 			delete(s.running, name)
 			changes = append(changes, "group "+name+" removed")
 		}
 	}
-	for _, name := range sortedNames(members) {
+	for _, name := range slices.Sorted(maps.Keys(members)) {
 		g, running := s.running[name]
 		if !running {
 			s.running[name] = members[name]
