@@ -16,6 +16,7 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/demo"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/server"
+	"github.com/miwnode/miwnode/internal/app/settings"
 	"github.com/miwnode/miwnode/internal/config/userfile"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
@@ -71,7 +72,7 @@ miwnode exec also returns the exit code of its command.`,
 	root.SetFlagErrorFunc(flagError)
 	flags := root.PersistentFlags()
 	flags.StringVar(&a.addr, "addr", "", "address of the node: a Unix socket as PATH or unix://PATH, or an http(s) URL (default: miw.sock in --data-dir) [$MIW_ADDR]")
-	flags.StringVar(&a.dataDir, "data-dir", cmdutil.DefaultDataDir, "data directory of the node [$MIW_DATA_DIR]")
+	flags.StringVar(&a.dataDir, "data-dir", settings.DefaultDataDir, "data directory of the node [$MIW_DATA_DIR]")
 	flags.DurationVar(&a.timeout, "timeout", defaultTimeout, "timeout for each request [$MIW_TIMEOUT]")
 	flags.StringVar(&a.tokenFile, "api-token-file", "", "file with the API token, for requests over TCP [$MIW_API_TOKEN_FILE]")
 	flags.StringVar(&a.tlsCA, "tls-ca", "", "PEM file with the CA certificate that verifies an https node [$MIW_TLS_CA]")
@@ -125,6 +126,28 @@ func subcommandOnly(cmd *cobra.Command, args []string) error {
 		return cmdutil.UnknownCommand(cmd, args[0])
 	}
 	return nil
+}
+
+// noArgs refuses any argument, with advice on what to do instead.
+func noArgs(advice string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) > 0 {
+			return cmdutil.UsageError(cmd, "unexpected argument %q: %s", args[0], advice)
+		}
+		return nil
+	}
+}
+
+// outputFlag declares -o, and makes cmd check its value before it runs.
+func (a *app) outputFlag(cmd *cobra.Command, usage string) {
+	cmd.Flags().StringVarP(&a.output, "output", "o", "", usage)
+	cmdutil.CompleteWords(cmd, "output", "json")
+	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
+		if a.output != "" && a.output != "json" {
+			return cmdutil.UsageError(cmd, "-o is %q: it must be json", a.output)
+		}
+		return nil
+	}
 }
 
 // hideClientFlags hides the global flags from the help of a command that calls no node.
@@ -201,6 +224,18 @@ func (a *app) client(cmd *cobra.Command) (*api.Client, error) {
 	return a.connect(cmd)
 }
 
+// withClient returns a RunE function that calls run with a client.
+func (a *app) withClient(run func(cmd *cobra.Command, c *api.Client, args []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		c, err := a.client(cmd)
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		return run(cmd, c, args)
+	}
+}
+
 // connect is client for a caller that has called applyEnv.
 func (a *app) connect(cmd *cobra.Command) (*api.Client, error) {
 	a.changes = isChange(cmd)
@@ -231,7 +266,7 @@ func (a *app) targetFlags() string {
 	switch {
 	case a.addr != "":
 		return " --addr " + a.addr
-	case a.dataDir != cmdutil.DefaultDataDir:
+	case a.dataDir != settings.DefaultDataDir:
 		return " --data-dir " + a.dataDir
 	}
 	return ""

@@ -16,12 +16,7 @@ func (a *app) certCommand() *cobra.Command {
 		Use: "cert", Short: "Create a CA and node certificates for TLS",
 		Example: `  miwnode cert ca --out pki
   miwnode cert node --ca pki --id node-1 --host 10.0.0.5 --out pki/node-1`,
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return cmdutil.UnknownCommand(cmd, args[0])
-			}
-			return nil
-		},
+		Args: subcommandOnly,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(a.certCACommand(), a.certNodeCommand())

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
 	"net/url"
@@ -46,12 +45,7 @@ The exit code is 75 if the lease has ended, and 69 if an outage lasts for all of
 --timeout. After 69 the value may have been stored.`,
 		Example: `  echo "$offset" | miwnode checkpoint set
   miwnode checkpoint set <state.json`,
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return cmdutil.UsageError(cmd, "unexpected argument %q: the value comes from standard input, and the key from MIW_KEY", args[0])
-			}
-			return nil
-		},
+		Args: noArgs("the value comes from standard input, and the key from MIW_KEY"),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			store, token, err := a.ownCheckpoint(cmd, "run it from a command of miwnode exec, --singleton, --group, --crontab or a worker")
 			if err != nil {
@@ -134,17 +128,13 @@ func (a *app) checkpointListCommand() *cobra.Command {
 			cmd.Flags().StringVar(&prefix, "prefix", "", "show only keys with this prefix")
 		},
 		query: func([]string) url.Values {
-			if prefix == "" {
-				return page.query()
-			}
-			return withParameter(page.query(), "prefix", prefix)
+			q := page.query()
+			setIfGiven(q, "prefix", prefix)
+			return q
 		},
 		explain: checkpointError,
-		show: func(raw []byte) error {
-			var resp api.Checkpoints
-			switch err := json.Unmarshal(raw, &resp); {
-			case err != nil:
-				return err
+		show: decoded(func(resp api.Checkpoints) error {
+			switch {
 			case len(resp.Checkpoints) == 0 && page.after != "":
 				return a.printEndOfList(page)
 			case len(resp.Checkpoints) == 0 && prefix != "":
@@ -156,9 +146,8 @@ func (a *app) checkpointListCommand() *cobra.Command {
 			for _, c := range sortedByName(resp.Checkpoints, func(c api.Checkpoint) string { return c.Key }) {
 				t.row(c.Key, c.Size, age(c.UpdatedAt), c.Done)
 			}
-			defer a.printNextPage(resp.Next)
-			return t.flush()
-		},
+			return a.flushPage(t, resp.Next)
+		}),
 	})
 }
 
@@ -170,17 +159,12 @@ once under the key runs again. The current holder can store a new checkpoint, so
 it first.`,
 		Example: "  miwnode checkpoint delete shards/a",
 		Args:    cmdutil.ExactArgs(1, "KEY"), ValidArgsFunction: a.completeCheckpoints,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := a.client(cmd)
-			if err != nil {
-				return err
-			}
-			defer c.Close()
+		RunE: a.withClient(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			// After this read, not_found cannot mean that the node lacks the route.
 			if _, _, err := (checkpointStore{a: a, client: c, key: args[0]}).read(cmd.Context()); err != nil {
 				return err
 			}
-			_, err = a.call(cmd.Context(), c, api.Request{Method: "DELETE", Path: checkpointsPath, Query: url.Values{"key": args}}, nil)
+			_, err := a.call(cmd.Context(), c, api.Request{Method: "DELETE", Path: checkpointsPath, Query: url.Values{"key": args}}, nil)
 			if fsm.CodeOf(err) == fsm.CodeNotFound {
 				return noCheckpoint(args[0])
 			}
@@ -188,7 +172,7 @@ it first.`,
 				return err
 			}
 			return a.printLine("%s: checkpoint deleted", args[0])
-		},
+		}),
 	}
 }
 

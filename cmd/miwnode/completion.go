@@ -1,61 +1,108 @@
 package main
 
 import (
+	"fmt"
 	"net/url"
 
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/fsm"
 )
+
+// complete offers the words that list gets from the node, for the first argument only. A completion
+// has no way to show an error.
+func (a *app) complete(cmd *cobra.Command, args []string, list func(*api.Client) ([]string, error)) ([]string, cobra.ShellCompDirective) {
+	if c, err := a.client(cmd); err == nil && len(args) == 0 {
+		defer c.Close()
+		if words, err := list(c); err == nil {
+			return words, cobra.ShellCompDirectiveNoFileComp
+		}
+	}
+	return nil, cobra.ShellCompDirectiveNoFileComp
+}
+
+// collect returns the word for each item.
+func collect[T any](items []T, word func(T) string) (words []string) {
+	for _, item := range items {
+		words = append(words, word(item))
+	}
+	return words
+}
 
 // completeKeys completes the keys of held leases.
 func (a *app) completeKeys(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
-	var page api.Leases
-	if !a.completionCall(cmd, args, api.Request{Method: "GET", Path: "/v1/leases", Query: url.Values{"prefix": {word}}}, &page) {
-		return nil, cobra.ShellCompDirectiveNoFileComp
-	}
-	var keys []string
-	for _, l := range page.Leases {
-		keys = append(keys, l.Key)
-	}
-	return keys, cobra.ShellCompDirectiveNoFileComp
+	return a.complete(cmd, args, func(c *api.Client) ([]string, error) {
+		var page api.Leases
+		_, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: "/v1/leases", Query: url.Values{"prefix": {word}}}, &page)
+		return collect(page.Leases, func(l api.Lease) string { return l.Key }), err
+	})
 }
 
 // completeCheckpoints completes the keys that have a checkpoint.
-func (a *app) completeCheckpoints(cmd *cobra.Command, args []string, word string) (keys []string, _ cobra.ShellCompDirective) {
-	var page api.Checkpoints
-	if a.completionCall(cmd, args, api.Request{Method: "GET", Path: checkpointsPath, Query: url.Values{"prefix": {word}}}, &page) {
-		for _, c := range page.Checkpoints {
-			keys = append(keys, c.Key)
-		}
-	}
-	return keys, cobra.ShellCompDirectiveNoFileComp
+func (a *app) completeCheckpoints(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
+	return a.complete(cmd, args, func(c *api.Client) ([]string, error) {
+		var page api.Checkpoints
+		_, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: checkpointsPath, Query: url.Values{"prefix": {word}}}, &page)
+		return collect(page.Checkpoints, func(c api.Checkpoint) string { return c.Key }), err
+	})
 }
 
 // completeNodes completes the IDs of cluster members.
 func (a *app) completeNodes(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	var page api.Members
-	if !a.completionCall(cmd, args, api.Request{Method: "GET", Path: "/v1/members"}, &page) {
-		return nil, cobra.ShellCompDirectiveNoFileComp
-	}
-	var nodes []string
-	for _, m := range page.Members {
-		nodes = append(nodes, m.NodeID)
-	}
-	return nodes, cobra.ShellCompDirectiveNoFileComp
+	return a.complete(cmd, args, func(c *api.Client) ([]string, error) {
+		var page api.Members
+		_, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: "/v1/members"}, &page)
+		return collect(page.Members, func(m api.Member) string { return m.NodeID }), err
+	})
 }
 
-// completionCall sends a request for shell completion and reports whether it succeeded. A
-// completion has no way to show an error.
-func (a *app) completionCall(cmd *cobra.Command, args []string, req api.Request, out any) bool {
-	c, err := a.client(cmd)
-	if err != nil || len(args) > 0 {
-		return false
-	}
-	defer c.Close()
-	_, err = a.call(cmd.Context(), c, req, out)
-	return err == nil
+// completeWorkers completes the names of workers.
+func (a *app) completeWorkers(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+	return a.complete(cmd, args, func(c *api.Client) ([]string, error) {
+		var page api.Workers
+		_, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: "/v1/workers"}, &page)
+		return collect(page.Workers, func(w api.Worker) string { return w.Name }), err
+	})
+}
+
+// completeSchedules completes the names of schedules.
+func (a *app) completeSchedules(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+	return a.complete(cmd, args, func(c *api.Client) ([]string, error) {
+		var page api.Schedules
+		_, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: "/v1/schedules", Query: url.Values{"limit": {fmt.Sprint(fsm.MaxWorkloads)}}}, &page)
+		return collect(page.Schedules, func(s api.Schedule) string { return s.Name }), err
+	})
+}
+
+// completeInstances completes the IDs of instances.
+func (a *app) completeInstances(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+	return a.complete(cmd, args, func(c *api.Client) ([]string, error) {
+		all, err := a.allInstances(cmd.Context(), c)
+		return collect(all, func(i api.Instance) string { return i.InstanceID }), err
+	})
+}
+
+// completeGroupNames completes the names of groups.
+func (a *app) completeGroupNames(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+	return a.complete(cmd, args, func(c *api.Client) ([]string, error) {
+		groups, err := a.allGroups(cmd.Context(), c, nil)
+		return collect(groups, func(g api.Group) string { return g.Name }), err
+	})
+}
+
+// completeWorkloads completes GROUP/WORKLOAD names.
+func (a *app) completeWorkloads(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+	return a.complete(cmd, args, func(c *api.Client) (names []string, _ error) {
+		groups, err := a.allGroups(cmd.Context(), c, nil)
+		for _, g := range groups {
+			for _, w := range g.Workloads {
+				names = append(names, g.Name+"/"+w.Key)
+			}
+		}
+		return names, err
+	})
 }
 
 // completeFlag registers by as the completion of a flag, ignoring positional arguments.

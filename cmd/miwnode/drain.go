@@ -21,8 +21,7 @@ import (
 )
 
 func (a *app) drainCommand() *cobra.Command {
-	var wait string
-	var limit time.Duration // 0 = none
+	var wait waitFlag
 	m := markCommand{
 		verb: "drain", short: "Hand over all work of an instance", expires: true,
 		long: `Drain an instance: it finishes its current runs, accepts no new work and hands over
@@ -38,12 +37,10 @@ running (DOWNTIME) and how long the key had no holder (LEASE GAP); see miwnode h
 		example: `  miwnode drain node-1 --reason deploy
   miwnode drain node-1 --wait        # wait, then report the new owners and the downtime
   miwnode drain node-1 --wait=2m -o json`,
-		watch: func() bool { return wait != "" },
+		watch: func() bool { return wait.text != "" },
 		flags: func(cmd *cobra.Command) {
-			cmd.Flags().StringVar(&wait, "wait", "", "wait until the instance holds no leases and report where they moved; --wait=2m sets a timeout")
-			cmd.Flags().Lookup("wait").NoOptDefVal = "forever"
-			cmd.Flags().StringVarP(&a.output, "output", "o", "", "output format of the report of --wait: json")
-			cmdutil.CompleteWords(cmd, "output", "json")
+			wait.declare(cmd, "wait until the instance holds no leases and report where they moved; --wait=2m sets a timeout")
+			a.outputFlag(cmd, "output format of the report of --wait: json")
 		},
 	}
 	m.after = func(ctx context.Context, c *api.Client, i api.Instance, before *holdings) error {
@@ -54,12 +51,8 @@ running (DOWNTIME) and how long the key had no holder (LEASE GAP); see miwnode h
 			}
 			return a.printLine("%s: draining, %s to hand over (see miwnode instances for progress)%s", shortID(i.InstanceID), cmdutil.Count(uint64(i.Leases), "lease"), h.clientLeaseNote())
 		}
-		watch := ctx
-		if limit > 0 {
-			var cancel context.CancelFunc
-			watch, cancel = context.WithTimeoutCause(ctx, limit, errWaitExpired)
-			defer cancel()
-		}
+		watch, cancel := wait.limit(ctx)
+		defer cancel()
 		d, took, err := a.watchDrain(watch, c, i, before)
 		if err != nil {
 			return err
@@ -69,7 +62,7 @@ running (DOWNTIME) and how long the key had no holder (LEASE GAP); see miwnode h
 	cmd := a.newMarkCommand(m)
 	one := cmd.Args
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
-		if len(args) == 2 && wait == "forever" {
+		if len(args) == 2 && wait.text == "forever" {
 			if _, err := duration.Parse(args[1]); err == nil {
 				return cmdutil.UsageError(cmd, "unexpected argument %q: use --wait=%s", args[1], args[1])
 			}
@@ -78,24 +71,16 @@ running (DOWNTIME) and how long the key had no holder (LEASE GAP); see miwnode h
 	}
 	check := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if wait != "" && wait != "forever" {
-			var err error
-			if limit, err = duration.Parse(wait); err != nil || limit <= 0 {
-				return cmdutil.UsageError(cmd, "--wait is %q: it must be a duration such as 2m", wait)
-			}
+		if err := wait.check(cmd); err != nil {
+			return err
 		}
-		switch {
-		case a.output != "" && a.output != "json":
-			return cmdutil.UsageError(cmd, "-o is %q: it must be json", a.output)
-		case a.output != "" && wait == "":
+		if a.output != "" && wait.text == "" {
 			return cmdutil.UsageError(cmd, "-o json needs --wait: there is no report without it")
 		}
 		return check(cmd, args)
 	}
 	return cmd
 }
-
-var errWaitExpired = errors.New("wait timed out")
 
 // holdings is the set of leases that an instance held at a revision.
 type holdings struct {
@@ -118,15 +103,7 @@ func (h *holdings) clientLeaseNote() string {
 
 func (a *app) holdings(ctx context.Context, c *api.Client, i api.Instance) (*holdings, error) {
 	h := &holdings{tokens: map[string]uint64{}, granted: map[string]bool{}}
-	for after := ""; ; {
-		var page api.Leases
-		q := url.Values{}
-		if after != "" {
-			q.Set("after", after)
-		}
-		if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/leases", Query: q}, &page); err != nil {
-			return nil, err
-		}
+	err := eachPage(ctx, a, c, "/v1/leases", nil, func(page api.Leases) string {
 		if h.revision == 0 {
 			h.revision = page.Revision
 		}
@@ -140,10 +117,9 @@ func (a *app) holdings(ctx context.Context, c *api.Client, i api.Instance) (*hol
 				h.clientLeases++
 			}
 		}
-		if after = page.Next; after == "" {
-			return h, nil
-		}
-	}
+		return page.Next
+	})
+	return h, err
 }
 
 // planGrace is how long the report waits, once the instance holds nothing, for group
@@ -235,5 +211,3 @@ func (a *app) drainUnfinished(ctx context.Context, err error, left map[string]ui
 	}
 	return err
 }
-
-func sorted(set map[string]bool) []string { return slices.Sorted(maps.Keys(set)) }

@@ -34,9 +34,6 @@ behind receives a resync event.`,
   miwnode events --type 'lease.*' --key mailer
   miwnode events --since 0 --count 20 -o json`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if a.output != "" && a.output != "json" {
-				return cmdutil.UsageError(cmd, "-o is %q: it must be json", a.output)
-			}
 			c, err := a.client(cmd)
 			if err != nil {
 				return err
@@ -71,9 +68,7 @@ behind receives a resync event.`,
 			if cmd.Flags().Changed("since") {
 				query.Set("since", strconv.FormatInt(since, 10))
 			}
-			if kind != "" {
-				query.Set("type", kind)
-			}
+			setIfGiven(query, "type", kind)
 			if key != "" {
 				if key, err = a.leaseKey(ctx, c, "events", key); err != nil {
 					return err
@@ -83,7 +78,7 @@ behind receives a resync event.`,
 			return a.follow(ctx, c, query, count)
 		},
 	}
-	cmd.Flags().StringVarP(&a.output, "output", "o", "", "output format: json prints one event per line")
+	a.outputFlag(cmd, "output format: json prints one event per line")
 	cmd.Flags().Int64Var(&since, "since", 0, "start after this revision (default: the current revision)")
 	cmd.Flags().StringVar(&kind, "type", "", "show only this event type, or a prefix such as lease.*")
 	cmd.Flags().StringVar(&key, "key", "", "show only events of this key, or of the worker with this name or ID")

@@ -19,6 +19,7 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/app/settings"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/stall"
 	"github.com/miwnode/miwnode/internal/shared/slotkey"
@@ -166,7 +167,7 @@ type execution struct {
 // run acquires the lease and runs the command under it.
 func (e *execution) run(ctx context.Context) error {
 	asynclog.CatchSIGPIPE()
-	if err := os.Unsetenv(cmdutil.SecretVariable); err != nil { // in a node's container, every process inherits it
+	if err := os.Unsetenv(settings.SecretVariable); err != nil { // in a node's container, every process inherits it
 		return err
 	}
 	if _, err := exec.LookPath(e.argv[0]); err != nil && !errors.Is(err, exec.ErrDot) && os.Getenv("PATH") != "" {

@@ -111,7 +111,7 @@ func (w *leaseWaiter) acquire(ctx context.Context) (*client.Session, *client.Lea
 		case errors.Is(err, client.ErrHeld), w.expired(), ctx.Err() != nil:
 			return nil, nil, w.timeoutError(ctx)
 		}
-		w.pause(ctx)
+		_ = syncutil.Sleep(ctx, min(250*time.Millisecond, w.remaining())) // the next try reports the end of ctx
 	}
 }
 
@@ -228,15 +228,6 @@ func (w *leaseWaiter) closeTimeout() time.Duration {
 	return closeGrace + max(0, time.Until(w.began.Add(w.e.wait+waitGrace)))
 }
 
-func (w *leaseWaiter) pause(ctx context.Context) {
-	t := time.NewTimer(min(250*time.Millisecond, w.remaining()))
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	}
-}
-
 // recordResult records the result of a request, and reports the start of an outage.
 func (w *leaseWaiter) recordResult(err error) {
 	w.mu.Lock()
@@ -264,11 +255,7 @@ func (w *leaseWaiter) report(format string, args ...any) {
 
 // reportHolder prints the holder of the lease if the wait lasts longer than quietWait.
 func (w *leaseWaiter) reportHolder(ctx context.Context, own string) {
-	t := time.NewTimer(min(quietWait, w.remaining()))
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
+	if syncutil.Sleep(ctx, min(quietWait, w.remaining())) != nil {
 		return
 	}
 	holder := w.describeHolder(ctx, own)

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/url"
 	"slices"
@@ -34,17 +33,9 @@ func (a *app) groupsCommand() *cobra.Command {
 		},
 		show: func(raw []byte) error {
 			if one {
-				var g api.Group
-				if err := json.Unmarshal(raw, &g); err != nil {
-					return err
-				}
-				return a.showGroup(g, page)
+				return decoded(func(g api.Group) error { return a.showGroup(g, page) })(raw)
 			}
-			var resp api.Groups
-			if err := json.Unmarshal(raw, &resp); err != nil {
-				return err
-			}
-			return a.showGroups(resp, page)
+			return decoded(func(resp api.Groups) error { return a.showGroups(resp, page) })(raw)
 		},
 	})
 	cmd.ValidArgsFunction = a.completeGroupNames
@@ -61,12 +52,7 @@ members or running workloads, so stop the programs that belong to it first. An
 instance that joins later creates the group again.`,
 		Example: "  miwnode groups delete shards",
 		Args:    cmdutil.ExactArgs(1, "GROUP"), ValidArgsFunction: a.completeGroupNames,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := a.client(cmd)
-			if err != nil {
-				return err
-			}
-			defer c.Close()
+		RunE: a.withClient(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if err := checkByAndReason(cmd, req.By, ""); err != nil {
 				return err
 			}
@@ -75,7 +61,7 @@ instance that joins later creates the group again.`,
 				return err
 			}
 			return a.printLine("%s: deleted", args[0])
-		},
+		}),
 	}
 	cmd.Flags().StringVar(&req.By, "by", "", "author to record with the change (default: user@host)")
 	return cmd
@@ -106,11 +92,7 @@ func (a *app) showGroups(resp api.Groups, page paging) error {
 		}
 		t.row(g.Name, g.Assigner, len(g.Members), total, g.Counts["active"], nonActiveSummary(g.Counts), plannerOf(g, namesOf(g)))
 	}
-	if err := t.flush(); err != nil {
-		return err
-	}
-	a.printNextPage(resp.Next)
-	return nil
+	return a.flushPage(t, resp.Next)
 }
 
 // nonActiveSummary lists the counts of workloads that are not active, most severe first.
@@ -190,11 +172,7 @@ func (a *app) showWorkloads(g api.Group, memberNames names, page paging) error {
 		}
 		t.row(w.Key, w.Status, memberNames.name(w.Owner), token, age(w.Since), memberNames.name(w.Successor), workloadRemark(w, memberNames))
 	}
-	if err := t.flush(); err != nil {
-		return err
-	}
-	a.printNextPage(g.Next)
-	return nil
+	return a.flushPage(t, g.Next)
 }
 
 // workloadRemark describes the pause, pin, transfer and failure of a workload.

@@ -1,8 +1,8 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"net/url"
 	"strconv"
 	"time"
@@ -58,11 +58,7 @@ Both are "-" if no earlier grant is known.`,
 			}
 			return "/v1/history", q, nil
 		},
-		show: func(raw []byte) error {
-			var resp api.History
-			if err := json.Unmarshal(raw, &resp); err != nil {
-				return err
-			}
+		show: decoded(func(resp api.History) error {
 			switch {
 			case len(resp.Entries) == 0 && key != "":
 				return a.printLine("No history of %q: it was not granted%s.", key, map[bool]string{true: " after that revision"}[since != 0])
@@ -74,10 +70,7 @@ Both are "-" if no earlier grant is known.`,
 			t := newTable(a.stdout, "KEY", "TOKEN", "HOLDER", "NODE", "FROM", "UNTIL", "ENDED", "LEASE GAP", "DOWNTIME", "BY", "REASON")
 			for _, e := range resp.Entries {
 				ended, by, reason := grantEnding(e)
-				name := e.Name
-				if name == "" {
-					name = shortID(e.InstanceID)
-				}
+				name := cmp.Or(e.Name, shortID(e.InstanceID))
 				t.row(e.Key, e.Token, name, e.NodeID, e.GrantedAt, e.EndedAt, ended, leaseGap(e), downtimeText(e), by, reason)
 			}
 			if err := t.flush(); err != nil {
@@ -87,7 +80,7 @@ Both are "-" if no earlier grant is known.`,
 				_ = a.printLine("For older entries, add --after %s", resp.Next)
 			}
 			return nil
-		},
+		}),
 	})
 }
 

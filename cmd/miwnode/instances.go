@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding/json"
 	"net/url"
 
 	"github.com/spf13/cobra"
@@ -16,11 +15,7 @@ func (a *app) instancesCommand() *cobra.Command {
 		example: `  miwnode instances
   miwnode instances --consistency linearizable`,
 		path: "/v1/instances", flags: page.flags, query: func([]string) url.Values { return page.query() },
-		show: func(raw []byte) error {
-			var resp api.Instances
-			if err := json.Unmarshal(raw, &resp); err != nil {
-				return err
-			}
+		show: decoded(func(resp api.Instances) error {
 			if len(resp.Instances) == 0 && page.after != "" {
 				return a.printEndOfList(page)
 			}
@@ -32,12 +27,8 @@ func (a *app) instancesCommand() *cobra.Command {
 				state, because := instanceState(i)
 				t.row(shortID(i.InstanceID), i.NodeID, i.JoinedAt, i.Leases, state, because, i.Zone, i.Labels)
 			}
-			if err := t.flush(); err != nil {
-				return err
-			}
-			a.printNextPage(resp.Next)
-			return nil
-		},
+			return a.flushPage(t, resp.Next)
+		}),
 	})
 }
 

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"net/url"
 
 	"github.com/spf13/cobra"
@@ -32,16 +31,10 @@ func (a *app) jobsCommand() *cobra.Command {
 				key = args[0]
 				q.Set("key", key)
 			}
-			if prefix != "" {
-				q.Set("prefix", prefix)
-			}
+			setIfGiven(q, "prefix", prefix)
 			return "/v1/jobs", q, nil
 		},
-		show: func(raw []byte) error {
-			var resp api.Jobs
-			if err := json.Unmarshal(raw, &resp); err != nil {
-				return err
-			}
+		show: decoded(func(resp api.Jobs) error {
 			switch {
 			case key != "" && len(resp.Jobs) == 1:
 				return a.showJob(resp.Jobs[0])
@@ -60,12 +53,8 @@ func (a *app) jobsCommand() *cobra.Command {
 				}
 				t.row(j.Key, j.Total, j.LastAt, outcome, j.Owner, j.NodeID)
 			}
-			if err := t.flush(); err != nil {
-				return err
-			}
-			a.printNextPage(resp.Next)
-			return nil
-		},
+			return a.flushPage(t, resp.Next)
+		}),
 	})
 }
 

@@ -1,7 +1,7 @@
 package main
 
 import (
-	"encoding/json"
+	"cmp"
 	"net/url"
 	"slices"
 
@@ -27,19 +27,11 @@ func (a *app) leasesCommand() *cobra.Command {
 		},
 		query: func([]string) url.Values {
 			q := page.query()
-			if key != "" {
-				q.Set("key", key)
-			}
-			if prefix != "" {
-				q.Set("prefix", prefix)
-			}
+			setIfGiven(q, "key", key)
+			setIfGiven(q, "prefix", prefix)
 			return q
 		},
-		show: func(raw []byte) error {
-			var resp api.Leases
-			if err := json.Unmarshal(raw, &resp); err != nil {
-				return err
-			}
+		show: decoded(func(resp api.Leases) error {
 			switch {
 			case len(resp.Leases) == 0 && key != "":
 				return a.printLine("%q is free.", key)
@@ -71,12 +63,8 @@ func (a *app) leasesCommand() *cobra.Command {
 				cells = append(cells, max(l.Limit, 1))
 				t.row(cells[:len(columns)]...)
 			}
-			if err := t.flush(); err != nil {
-				return err
-			}
-			a.printNextPage(resp.Next)
-			return nil
-		},
+			return a.flushPage(t, resp.Next)
+		}),
 	})
 }
 
@@ -90,9 +78,4 @@ func whoOf(l api.Lease) string {
 }
 
 // holderName returns the name of a holder, or its short instance ID if it has none.
-func holderName(h *api.Holder) string {
-	if h.Name != "" {
-		return h.Name
-	}
-	return shortID(h.InstanceID)
-}
+func holderName(h *api.Holder) string { return cmp.Or(h.Name, shortID(h.InstanceID)) }

@@ -30,12 +30,7 @@ is set; after a timeout the node continues to leave. If a supervisor restarts th
 node within 10m, it joins again without a vote, and its next stop removes it.`,
 		Example: `  miwnode leave --data-dir n3
   miwnode leave --addr http://127.0.0.1:7480 --timeout 10m`,
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return cmdutil.UsageError(cmd, "unexpected argument %q: select the node with --addr or --data-dir, or use miwnode members remove if it is gone", args[0])
-			}
-			return nil
-		},
+		Args: noArgs("select the node with --addr or --data-dir, or use miwnode members remove if it is gone"),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			id, err := a.postToNode(cmd, "/v1/leave", leaveTimeout, "miwnode members on another node shows whether it has left")
 			if err != nil {
@@ -60,12 +55,7 @@ the loser are not merged into the winner.
 The command needs no quorum, and returns before the restart. Nothing changes if the
 node's cluster has not lost to a rival.`,
 		Example: `  miwnode rejoin --data-dir n3`,
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return cmdutil.UsageError(cmd, "unexpected argument %q: select the node with --addr or --data-dir", args[0])
-			}
-			return nil
-		},
+		Args:    noArgs("select the node with --addr or --data-dir"),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			id, err := a.postToNode(cmd, "/v1/rejoin", a.timeout, "miwnode status shows whether it has rejoined")
 			if err != nil {
@@ -129,16 +119,11 @@ would break the quorum, or if the leader runs a release without this command.
 Removal needs a quorum: if a majority of the voters is gone, see miwnode recover.`,
 		Example:           `  miwnode members remove node-3`,
 		ValidArgsFunction: a.completeNodes,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := a.client(cmd)
-			if err != nil {
-				return err
-			}
-			defer c.Close()
+		RunE: a.withClient(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if _, err := a.call(cmd.Context(), c, api.Request{Method: "DELETE", Path: "/v1/members/" + api.PathEscape(args[0])}, nil); err != nil {
 				return err
 			}
 			return a.printLine("%s was removed from the cluster", args[0])
-		},
+		}),
 	}
 }

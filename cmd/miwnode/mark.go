@@ -1,12 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"net/url"
+	"slices"
 	"strings"
-	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
@@ -57,15 +55,11 @@ func (a *app) uncordonCommand() *cobra.Command {
 }
 
 func (a *app) newMarkCommand(m markCommand) *cobra.Command {
-	var req api.MarkRequest
-	var expires time.Duration
+	var flags markFlags
 	cmd := &cobra.Command{
 		Use: m.verb + " INSTANCE", Short: m.short, Long: m.long, Example: m.example, Args: cmdutil.ExactArgs(1, "INSTANCE (an instance ID, a prefix of one, or a node ID)"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := checkExpiry(cmd, expires); err != nil {
-				return err
-			}
-			if err := checkByAndReason(cmd, req.By, req.Reason); err != nil {
+			if err := flags.check(cmd); err != nil {
 				return err
 			}
 			c, err := a.client(cmd)
@@ -85,10 +79,7 @@ func (a *app) newMarkCommand(m markCommand) *cobra.Command {
 					return err
 				}
 			}
-			req.ExpiresIn = api.Duration(expires)
-			if req.By == "" {
-				req.By = a.author()
-			}
+			req := api.MarkRequest{By: cmp.Or(flags.by, a.author()), Reason: flags.reason, ExpiresIn: api.Duration(flags.expiresIn)}
 			path := "/v1/instances/" + api.PathEscape(i.InstanceID) + "/" + m.verb
 			if _, err := a.call(ctx, c, api.Request{Method: "POST", Path: path, Body: req}, nil); err != nil {
 				return err
@@ -99,46 +90,15 @@ func (a *app) newMarkCommand(m markCommand) *cobra.Command {
 			if m.marked != nil && !m.marked(i) {
 				return a.printLine("%s: was not %s; nothing to undo.", shortID(i.InstanceID), m.mark)
 			}
-			return a.printLine("%s: %s", shortID(i.InstanceID), past(m.verb))
+			return a.printLine("%s: %sed", shortID(i.InstanceID), m.verb)
 		},
 		ValidArgsFunction: a.completeInstances,
 	}
-	cmd.Flags().StringVar(&req.Reason, "reason", "", "reason to record with the change")
-	cmd.Flags().StringVar(&req.By, "by", "", "author to record with the change (default: user@host)")
-	if m.expires {
-		cmd.Flags().DurationVar(&expires, "expires-in", 0, "undo the change automatically after this duration (default: never)")
-	}
+	flags.declare(cmd, m.expires)
 	if m.flags != nil {
 		m.flags(cmd)
 	}
 	return cmd
-}
-
-// maxExpiry is the largest value of --expires-in.
-const maxExpiry = 366 * 24 * time.Hour
-
-func checkExpiry(cmd *cobra.Command, d time.Duration) error {
-	if cmd.Flags().Changed("expires-in") && (d <= 0 || d > maxExpiry) {
-		return cmdutil.UsageError(cmd, "--expires-in is %v: it must be more than 0s and at most 366 days", d)
-	}
-	return nil
-}
-
-// checkByAndReason rejects an author or a reason that cannot be shown in a table.
-func checkByAndReason(cmd *cobra.Command, by, reason string) error {
-	for _, f := range []struct{ name, text string }{{"by", by}, {"reason", reason}} {
-		switch {
-		case !utf8.ValidString(f.text):
-			return cmdutil.UsageError(cmd, "--%s is %q: it is not valid UTF-8", f.name, f.text)
-		case strings.ContainsFunc(f.text, unicode.IsControl):
-			return cmdutil.UsageError(cmd, "--%s is %q: it contains a control character", f.name, f.text)
-		}
-	}
-	return nil
-}
-
-func past(verb string) string {
-	return verb + "ed"
 }
 
 // instance resolves name, which is an instance ID, a node ID or a unique prefix of an
@@ -152,14 +112,12 @@ func (a *app) instance(ctx context.Context, c *api.Client, name string) (api.Ins
 		return api.Instance{}, err
 	}
 	var near []api.Instance
-	ids := map[string]bool{}
 	for _, i := range all {
 		if i.InstanceID == name {
 			return i, nil
 		}
 		if i.NodeID == name && !strings.HasPrefix(i.InstanceID, "http:") || strings.HasPrefix(i.InstanceID, name) {
 			near = append(near, i)
-			ids[i.InstanceID] = true
 		}
 	}
 	switch len(near) {
@@ -168,40 +126,15 @@ func (a *app) instance(ctx context.Context, c *api.Client, name string) (api.Ins
 	case 0:
 		return api.Instance{}, a.qualifyNotFound(ctx, c, fsm.Errorf(fsm.CodeNotFound, "no instance %q; see miwnode instances", name))
 	}
-	return api.Instance{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q is ambiguous: it matches %s; use a longer prefix", name, strings.Join(sorted(ids), ", "))
+	ids := collect(near, func(i api.Instance) string { return i.InstanceID })
+	slices.Sort(ids)
+	return api.Instance{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q is ambiguous: it matches %s; use a longer prefix", name, strings.Join(ids, ", "))
 }
 
-func (a *app) allInstances(ctx context.Context, c *api.Client) ([]api.Instance, error) {
-	var all []api.Instance
-	for after := ""; ; {
-		var page api.Instances
-		q := url.Values{}
-		if after != "" {
-			q.Set("after", after)
-		}
-		if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/instances", Query: q}, &page); err != nil {
-			return nil, err
-		}
+func (a *app) allInstances(ctx context.Context, c *api.Client) (all []api.Instance, err error) {
+	err = eachPage(ctx, a, c, "/v1/instances", nil, func(page api.Instances) string {
 		all = append(all, page.Instances...)
-		if after = page.Next; after == "" {
-			return all, nil
-		}
-	}
-}
-
-func (a *app) completeInstances(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	c, err := a.client(cmd)
-	if err != nil || len(args) > 0 {
-		return nil, cobra.ShellCompDirectiveNoFileComp
-	}
-	defer c.Close()
-	all, err := a.allInstances(cmd.Context(), c)
-	if err != nil {
-		return nil, cobra.ShellCompDirectiveNoFileComp
-	}
-	var names []string
-	for _, i := range all {
-		names = append(names, i.InstanceID)
-	}
-	return names, cobra.ShellCompDirectiveNoFileComp
+		return page.Next
+	})
+	return all, err
 }

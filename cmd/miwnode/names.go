@@ -21,10 +21,7 @@ func namesOf(g api.Group) names {
 	n := names{of: map[string]string{}}
 	often := map[string]int{}
 	for _, m := range g.Members {
-		name := m.NodeID
-		if strings.HasPrefix(m.InstanceID, "http:") {
-			name = cmp.Or(m.Name, m.InstanceID)
-		}
+		name := nameOf(api.Instance{InstanceID: m.InstanceID, NodeID: m.NodeID, Name: m.Name})
 		n.of[m.InstanceID] = name
 		often[name]++
 	}

@@ -25,9 +25,6 @@ others.`,
   miwnode plan shards --without node-1    # before removing node-1
   miwnode plan shards --add 2             # before adding two instances`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if a.output != "" && a.output != "json" {
-				return cmdutil.UsageError(cmd, "-o is %q: it must be json", a.output)
-			}
 			if add < 0 {
 				return cmdutil.UsageError(cmd, "--add is %d: it must not be negative", add)
 			}
@@ -65,7 +62,7 @@ others.`,
 		},
 		ValidArgsFunction: a.completeGroupNames,
 	}
-	cmd.Flags().StringVarP(&a.output, "output", "o", "", "output format: json prints the API response unchanged")
+	a.outputFlag(cmd, "output format: json prints the API response unchanged")
 	cmd.Flags().StringArrayVar(&without, "without", nil, "plan without this instance: an instance ID, a prefix of one, or a node ID (repeatable)")
 	cmd.Flags().IntVar(&add, "add", 0, "plan with this many additional instances")
 	return cmd

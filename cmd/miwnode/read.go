@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/url"
@@ -40,9 +41,6 @@ func (a *app) newReadCommand(r readCommand) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: r.use, Short: r.short, Long: r.long, Example: r.example, Args: r.args,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if a.output != "" && a.output != "json" {
-				return cmdutil.UsageError(cmd, "-o is %q: it must be json", a.output)
-			}
 			c, err := a.client(cmd)
 			if err != nil {
 				return err
@@ -57,9 +55,7 @@ func (a *app) newReadCommand(r readCommand) *cobra.Command {
 			case r.query != nil:
 				query = r.query(args)
 			}
-			if consistency != "" {
-				query.Set("consistency", consistency)
-			}
+			setIfGiven(query, "consistency", consistency)
 			raw, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: path, Query: query}, nil)
 			if r.explain != nil {
 				err = r.explain(err)
@@ -81,14 +77,24 @@ func (a *app) newReadCommand(r readCommand) *cobra.Command {
 	if cmd.Args == nil {
 		cmd.Args = cmdutil.NoArgs
 	}
-	cmd.Flags().StringVarP(&a.output, "output", "o", "", "output format: json prints the API response unchanged")
+	a.outputFlag(cmd, "output format: json prints the API response unchanged")
 	cmd.Flags().StringVar(&consistency, "consistency", "", "read consistency: local, bounded:DURATION (such as bounded:200ms) or linearizable (default: local)")
 	cmdutil.CompleteWords(cmd, "consistency", "local", "bounded:200ms", "linearizable")
-	cmdutil.CompleteWords(cmd, "output", "json")
 	if r.flags != nil {
 		r.flags(cmd)
 	}
 	return cmd
+}
+
+// decoded adapts show to the raw response that a readCommand prints.
+func decoded[T any](show func(T) error) func(raw []byte) error {
+	return func(raw []byte) error {
+		var resp T
+		if err := json.Unmarshal(raw, &resp); err != nil {
+			return err
+		}
+		return show(resp)
+	}
 }
 
 // checkQuorum returns an error if the node has no quorum.
@@ -156,13 +162,6 @@ func (a *app) printLines(lines ...string) error {
 // note prints one line on standard error, with control characters escaped.
 func (a *app) note(format string, args ...any) {
 	_ = cmdutil.PrintLine(a.stderr, "miwnode: "+format, args...)
-}
-
-// printNextPage prints the flag that fetches the next page, if there is one.
-func (a *app) printNextPage(next string) {
-	if next != "" {
-		_ = a.printLine("more: --after %s", next)
-	}
 }
 
 func age(at time.Time) string {

@@ -32,12 +32,7 @@ If FILE is -, the backup goes to standard output, which must not be a terminal. 
 exit code is 0 only if all of it was written and its checksum matches.`,
 		Example: `  miwnode backup miw.backup
   miwnode backup - > miw.backup`,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := a.client(cmd)
-			if err != nil {
-				return err
-			}
-			defer c.Close()
+		RunE: a.withClient(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			ctx := cmd.Context()
 			if a.timeoutGiven(cmd) {
 				var cancel context.CancelFunc
@@ -54,7 +49,7 @@ exit code is 0 only if all of it was written and its checksum matches.`,
 				return err
 			}
 			return a.printLine("wrote %s: revision %d, %s", args[0], in.LastIndex, keptState(in.State))
-		},
+		}),
 	}
 }
 
@@ -219,9 +214,6 @@ the highest last index.`,
 		Example: `  miwnode inspect n3
   miwnode inspect miw.backup -o json`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if a.output != "" && a.output != "json" {
-				return cmdutil.UsageError(cmd, "-o is %q: it must be json", a.output)
-			}
 			in, err := a.inspect(cmd, args[0])
 			if err != nil {
 				return err
@@ -232,8 +224,7 @@ the highest last index.`,
 			return a.showInspection(in)
 		},
 	}
-	cmd.Flags().StringVarP(&a.output, "output", "o", "", "output format: json prints one JSON object")
-	cmdutil.CompleteWords(cmd, "output", "json")
+	a.outputFlag(cmd, "output format: json prints one JSON object")
 	return offline(cmd, "data-dir")
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/url"
@@ -34,20 +35,13 @@ Only the current grant is revoked. A later grant of the same key is never affect
 		Example: `  miwnode revoke mailer --reason "stuck since noon"
   miwnode revoke mailer --token 1099511627790`,
 		Args: cmdutil.ExactArgs(1, "KEY"), ValidArgsFunction: a.completeKeys,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := a.client(cmd)
-			if err != nil {
-				return err
-			}
-			defer c.Close()
+		RunE: a.withClient(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			ctx := cmd.Context()
 			req.Key = args[0]
 			if err := checkByAndReason(cmd, req.By, req.Reason); err != nil {
 				return err
 			}
-			if req.By == "" {
-				req.By = a.author()
-			}
+			req.By = cmp.Or(req.By, a.author())
 			var page api.Leases
 			q := url.Values{"key": {req.Key}, "consistency": {"linearizable"}}
 			if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/leases", Query: q}, &page); err != nil {
@@ -82,7 +76,7 @@ Only the current grant is revoked. A later grant of the same key is never affect
 				return a.printLine("%s: the minimum hold of token %d is ended", req.Key, req.Token)
 			}
 			return a.printLine("%s: token %d is revoked; its holder stops within its session TTL. To end its minimum hold too, revoke it again after that", req.Key, req.Token)
-		},
+		}),
 	}
 	cmd.Flags().Uint64Var(&req.Token, "token", 0, "revoke only the grant with this token (default: the current grant)")
 	cmd.Flags().StringVar(&req.Reason, "reason", "", "reason to record in the history")

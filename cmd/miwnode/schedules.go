@@ -1,8 +1,8 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/url"
 	"strings"
@@ -37,17 +37,9 @@ pin and why take its name. miwnode trigger runs it now.`,
 		},
 		show: func(raw []byte) error {
 			if one {
-				var s api.Schedule
-				if err := json.Unmarshal(raw, &s); err != nil {
-					return err
-				}
-				return a.showSchedule(s)
+				return decoded(a.showSchedule)(raw)
 			}
-			var resp api.Schedules
-			if err := json.Unmarshal(raw, &resp); err != nil {
-				return err
-			}
-			return a.showSchedules(resp, page)
+			return decoded(func(resp api.Schedules) error { return a.showSchedules(resp, page) })(raw)
 		},
 	})
 	cmd.ValidArgsFunction = a.completeSchedules
@@ -81,11 +73,7 @@ func (a *app) showSchedules(resp api.Schedules, page paging) error {
 		}
 		t.row(s.Name, s.Status, s.NodeID, wholeSeconds(last.At), last.Outcome, wholeSeconds(s.NextDue), s.Zone, s.Expression)
 	}
-	if err := t.flush(); err != nil {
-		return err
-	}
-	a.printNextPage(resp.Next)
-	return nil
+	return a.flushPage(t, resp.Next)
 }
 
 func (a *app) showSchedule(s api.Schedule) error {
@@ -202,9 +190,7 @@ func (a *app) scheduleAction(cmd *cobra.Command, method, suffix, done string) *c
 			return err
 		}
 		defer c.Close()
-		if req.By == "" {
-			req.By = a.author()
-		}
+		req.By = cmp.Or(req.By, a.author())
 		path := a.schedulePath(cmd.Context(), c, args[0]) + suffix
 		if _, err := a.call(cmd.Context(), c, api.Request{Method: method, Path: path, Body: req}, nil); err != nil {
 			return err
@@ -213,16 +199,4 @@ func (a *app) scheduleAction(cmd *cobra.Command, method, suffix, done string) *c
 	}
 	cmd.Flags().StringVar(&req.By, "by", "", "author to record (default: user@host)")
 	return cmd
-}
-
-// completeSchedules completes the names of schedules.
-func (a *app) completeSchedules(cmd *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
-	var page api.Schedules
-	query := url.Values{"limit": {fmt.Sprint(fsm.MaxWorkloads)}}
-	if a.completionCall(cmd, args, api.Request{Method: "GET", Path: "/v1/schedules", Query: query}, &page) {
-		for _, s := range page.Schedules {
-			names = append(names, s.Name)
-		}
-	}
-	return names, cobra.ShellCompDirectiveNoFileComp
 }

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/app/settings"
 	"github.com/miwnode/miwnode/internal/testing/soak"
 )
 
@@ -229,7 +229,7 @@ func TestStart_CheckCredentials(t *testing.T) {
 			r.ends(2).complains(tt.want)
 		}
 	}
-	if _, err := os.Stat(c.path(cmdutil.DefaultDataDir)); !os.IsNotExist(err) {
+	if _, err := os.Stat(c.path(settings.DefaultDataDir)); !os.IsNotExist(err) {
 		t.Errorf("--check-config made the data directory: %v", err)
 	}
 

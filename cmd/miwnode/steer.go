@@ -1,9 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -93,19 +93,15 @@ func (a *app) resumeCommand() *cobra.Command {
 }
 
 func (a *app) newSteerCommand(s steerCommand) *cobra.Command {
-	var req api.SteerRequest
+	var flags markFlags
 	var to string
-	var expires time.Duration
 	cmd := &cobra.Command{
 		Use: s.verb + " WORKLOAD", Short: s.short, Long: s.long, Example: s.example, Args: cmdutil.ExactArgs(1, workloadArg),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if s.target && to == "" {
 				return cmdutil.UsageError(cmd, "--to is missing: specify an instance or its node")
 			}
-			if err := checkExpiry(cmd, expires); err != nil {
-				return err
-			}
-			if err := checkByAndReason(cmd, req.By, req.Reason); err != nil {
+			if err := flags.check(cmd); err != nil {
 				return err
 			}
 			c, err := a.client(cmd)
@@ -113,7 +109,7 @@ func (a *app) newSteerCommand(s steerCommand) *cobra.Command {
 				return err
 			}
 			defer c.Close()
-			req.ExpiresIn = api.Duration(expires)
+			req := api.SteerRequest{By: cmp.Or(flags.by, a.author()), Reason: flags.reason, ExpiresIn: api.Duration(flags.expiresIn)}
 			r, target, err := a.steer(cmd.Context(), c, s.verb, args[0], to, req)
 			if err != nil {
 				return err
@@ -122,16 +118,10 @@ func (a *app) newSteerCommand(s steerCommand) *cobra.Command {
 		},
 		ValidArgsFunction: a.completeWorkloads,
 	}
-	cmd.Flags().StringVar(&req.Reason, "reason", "", "reason to record with the change")
-	cmd.Flags().StringVar(&req.By, "by", "", "author to record with the change (default: user@host)")
+	flags.declare(cmd, s.expires)
 	if s.target {
 		cmd.Flags().StringVar(&to, "to", "", "target instance: an instance ID, a prefix of one, or a node ID")
-		_ = cmd.RegisterFlagCompletionFunc("to", func(cmd *cobra.Command, _ []string, word string) ([]string, cobra.ShellCompDirective) {
-			return a.completeInstances(cmd, nil, word)
-		})
-	}
-	if s.expires {
-		cmd.Flags().DurationVar(&expires, "expires-in", 0, "undo the change automatically after this duration (default: never)")
+		a.completeFlag(cmd, "to", a.completeInstances)
 	}
 	return cmd
 }
@@ -150,9 +140,6 @@ func (a *app) steer(ctx context.Context, c *api.Client, verb, name, to string, r
 		}
 	}
 	req.Workload, req.To = r.key, target.InstanceID
-	if req.By == "" {
-		req.By = a.author()
-	}
 	_, err = a.call(ctx, c, api.Request{Method: "POST", Path: r.path(verb), Body: req}, nil)
 	return r, target, err
 }

@@ -2,8 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
-	"net/url"
 
 	"github.com/spf13/cobra"
 
@@ -20,12 +18,7 @@ func (a *app) stepDownCommand() *cobra.Command {
 not depend on which node is the leader.`,
 		Example: `  miwnode step-down
   miwnode step-down --to node-2`,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := a.client(cmd)
-			if err != nil {
-				return err
-			}
-			defer c.Close()
+		RunE: a.withClient(func(cmd *cobra.Command, c *api.Client, _ []string) error {
 			if req.To != "" {
 				leads, err := a.isLeader(cmd.Context(), c, req.To)
 				if err != nil {
@@ -38,9 +31,8 @@ not depend on which node is the leader.`,
 			if _, err := a.call(cmd.Context(), c, api.Request{Method: "POST", Path: "/v1/raft/step-down", Body: req}, nil); err != nil {
 				return err
 			}
-			_, err = fmt.Fprintln(a.stdout, "the leader is stepping down; miwnode status shows the new leader")
-			return err
-		},
+			return a.printLine("the leader is stepping down; miwnode status shows the new leader")
+		}),
 	}
 	cmd.Flags().StringVar(&req.To, "to", "", "node to transfer leadership to (default: the most up-to-date voter)")
 	a.completeFlag(cmd, "to", a.completeNodes)
@@ -49,23 +41,19 @@ not depend on which node is the leader.`,
 
 // isLeader reports whether node is the leader. It returns an error if node is not a
 // member.
-func (a *app) isLeader(ctx context.Context, c *api.Client, node string) (bool, error) {
-	for after := ""; ; {
-		var page api.Members
-		q := url.Values{}
-		if after != "" {
-			q.Set("after", after)
-		}
-		if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/members", Query: q}, &page); err != nil {
-			return false, err
-		}
+func (a *app) isLeader(ctx context.Context, c *api.Client, node string) (leads bool, err error) {
+	found := false
+	err = eachPage(ctx, a, c, "/v1/members", nil, func(page api.Members) string {
 		for _, m := range page.Members {
 			if m.NodeID == node {
-				return m.Leader, nil
+				found, leads = true, m.Leader
+				return ""
 			}
 		}
-		if after = page.Next; after == "" {
-			return false, fsm.Errorf(fsm.CodeNotFound, "no node %q; see miwnode members", node)
-		}
+		return page.Next
+	})
+	if err == nil && !found {
+		err = fsm.Errorf(fsm.CodeNotFound, "no node %q; see miwnode members", node)
 	}
+	return leads, err
 }

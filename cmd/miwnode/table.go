@@ -15,8 +15,7 @@ import (
 // table writes aligned columns; the first row is the heading. Cells are escaped, so a row
 // is always one line.
 type table struct {
-	w    *tabwriter.Writer
-	rows int
+	w *tabwriter.Writer
 }
 
 func newTable(out io.Writer, heading ...string) *table {
@@ -26,7 +25,6 @@ func newTable(out io.Writer, heading ...string) *table {
 }
 
 func (t *table) row(cells ...any) {
-	t.rows++
 	texts := make([]string, len(cells))
 	for i, c := range cells {
 		texts[i] = cell(c)

@@ -27,19 +27,15 @@ func (a *app) versionCommand() *cobra.Command {
 		Use: "version", Short: "Show the binary version and the state version it supports", Args: cmdutil.NoArgs,
 		Example: `  miwnode version
   miwnode version -o json`,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			switch a.output {
-			case "":
+		RunE: func(*cobra.Command, []string) error {
+			if a.output == "" {
 				return a.printLine("%s", versionLine())
-			case "json":
-				return json.NewEncoder(a.stdout).Encode(map[string]any{
-					"version": release.Version(), "state_version": fsm.Version, "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
-				})
 			}
-			return cmdutil.UsageError(cmd, "-o is %q: it must be json", a.output)
+			return json.NewEncoder(a.stdout).Encode(map[string]any{
+				"version": release.Version(), "state_version": fsm.Version, "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
+			})
 		},
 	}
-	cmd.Flags().StringVarP(&a.output, "output", "o", "", "output format: json prints one JSON object")
-	cmdutil.CompleteWords(cmd, "output", "json")
+	a.outputFlag(cmd, "output format: json prints one JSON object")
 	return cmd
 }

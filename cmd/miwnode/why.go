@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/url"
 
@@ -27,13 +26,7 @@ func (a *app) whyCommand() *cobra.Command {
 			memberNames, err = a.namesIn(ctx, c, r.group)
 			return r.path("why"), url.Values{"workload": {r.key}}, err
 		},
-		show: func(raw []byte) error {
-			var why api.Why
-			if err := json.Unmarshal(raw, &why); err != nil {
-				return err
-			}
-			return a.showWhy(why, memberNames)
-		},
+		show: decoded(func(why api.Why) error { return a.showWhy(why, memberNames) }),
 	})
 	cmd.ValidArgsFunction = a.completeWorkloads
 	return cmd

@@ -14,7 +14,6 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/config/duration"
 )
 
 const workerArg = "WORKER (a name, an ID, or an ID prefix of at least 8 characters)"
@@ -67,22 +66,14 @@ func (a *app) workersCommand(use, command string) *cobra.Command {
 		},
 		query: func([]string) url.Values {
 			q := page.query()
-			if state != "" {
-				q.Set("state", state)
-			}
-			if runtime != "" {
-				q.Set("runtime", runtime)
-			}
+			setIfGiven(q, "state", state)
+			setIfGiven(q, "runtime", runtime)
 			if len(tags) > 0 {
 				q["tag"] = tags
 			}
 			return q
 		},
-		show: func(raw []byte) error {
-			var resp api.Workers
-			if err := json.Unmarshal(raw, &resp); err != nil {
-				return err
-			}
+		show: decoded(func(resp api.Workers) error {
 			switch {
 			case len(resp.Workers) == 0 && page.after != "":
 				return a.printEndOfList(page)
@@ -95,12 +86,11 @@ func (a *app) workersCommand(use, command string) *cobra.Command {
 			for _, w := range sortedByName(resp.Workers, func(w api.Worker) string { return w.Name }) {
 				t.row(w.Name, w.State, w.Runtime, w.NodeID, age(w.ChangedAt), w.Source, w.Tags, workerRemark(w), w.WorkerID)
 			}
-			if err := t.flush(); err != nil {
+			if err := a.flushPage(t, resp.Next); err != nil {
 				return err
 			}
-			a.printNextPage(resp.Next)
 			return a.noteRedaction(resp.Workers[0])
-		},
+		}),
 	})
 }
 
@@ -190,16 +180,12 @@ func (a *app) workerShowCommand() *cobra.Command {
 			w, err := a.worker(callCtx, c, args[0])
 			return workerPath(w.WorkerID), url.Values{}, err
 		},
-		show: func(raw []byte) error {
-			var w api.Worker
-			if err := json.Unmarshal(raw, &w); err != nil {
-				return err
-			}
+		show: decoded(func(w api.Worker) error {
 			if err := a.showWorker(ctx, client, w); err != nil {
 				return err
 			}
 			return a.noteRedaction(w)
-		},
+		}),
 	})
 	cmd.ValidArgsFunction = a.completeWorkers
 	return cmd
@@ -319,49 +305,6 @@ func (a *app) showWorkerEvents(ctx context.Context, c *api.Client, w api.Worker)
 
 // recentRevisions is a number of revisions that the retained events always cover.
 const recentRevisions = 10_000
-
-// completeWorkers completes worker names.
-func (a *app) completeWorkers(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	var page api.Workers
-	if !a.completionCall(cmd, args, api.Request{Method: "GET", Path: "/v1/workers"}, &page) {
-		return nil, cobra.ShellCompDirectiveNoFileComp
-	}
-	var names []string
-	for _, w := range page.Workers {
-		names = append(names, w.Name)
-	}
-	return names, cobra.ShellCompDirectiveNoFileComp
-}
-
-// waitFlag is the flag --wait[=DURATION] of a command that starts an asynchronous
-// operation.
-type waitFlag struct{ text string }
-
-func (w *waitFlag) declare(cmd *cobra.Command, usage string) {
-	cmd.Flags().StringVar(&w.text, "wait", "", usage)
-	cmd.Flags().Lookup("wait").NoOptDefVal = "forever"
-}
-
-func (w *waitFlag) check(cmd *cobra.Command) error {
-	if w.text == "" || w.text == "forever" {
-		return nil
-	}
-	switch d, err := duration.Parse(w.text); {
-	case err != nil:
-		return cmdutil.UsageError(cmd, "--wait is %q: %v", w.text, err)
-	case d <= 0:
-		return cmdutil.UsageError(cmd, "--wait is %q: it must be a positive duration such as 2m", w.text)
-	}
-	return nil
-}
-
-// limit applies the duration of --wait, if any, to ctx.
-func (w *waitFlag) limit(ctx context.Context) (context.Context, context.CancelFunc) {
-	if d, err := duration.Parse(w.text); err == nil {
-		return context.WithTimeoutCause(ctx, d, errWaitExpired)
-	}
-	return context.WithCancel(ctx)
-}
 
 // workerErrorText returns the message of e after its type, unless the message begins with that.
 func workerErrorText(e api.WorkerError) string {

@@ -89,11 +89,10 @@ MIW_HEARTBEAT_FILE, and a module by calling the import miwnode.heartbeat.`,
 	f.DurationVar((*time.Duration)(&k.req.StallTimeout), "stall-timeout", 0, "fail a run that reports no progress for this long (default: no limit)")
 	f.BoolVar(&k.req.Start, "start", false, "start the worker once it is loaded")
 	f.StringVar(&k.req.By, "by", "", "author to record with the change (default: user@host)")
-	f.StringVarP(&a.output, "output", "o", "", "output format: json prints the API response unchanged")
+	a.outputFlag(cmd, "output format: json prints the API response unchanged")
 	k.wait.declare(cmd, "wait until the worker is loaded or, with --start, assigned to a node; --wait=1m sets a timeout")
 	cmdutil.CompleteWords(cmd, "runtime", "exec", "wasm", "func")
 	cmdutil.CompleteWords(cmd, "restart", "on_failure", "always", "never")
-	cmdutil.CompleteWords(cmd, "output", "json")
 	return cmd
 }
 
@@ -104,9 +103,6 @@ func sourceFlags(cmd *cobra.Command, source, digest *string) {
 
 // buildRequest validates the flags and fills in the request.
 func (k *workerCreate) buildRequest(cmd *cobra.Command) error {
-	if k.a.output != "" && k.a.output != "json" {
-		return cmdutil.UsageError(cmd, "-o is %q: it must be json", k.a.output)
-	}
 	if k.req.Source == "" {
 		return cmdutil.UsageError(cmd, "--source is missing")
 	}

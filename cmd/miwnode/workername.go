@@ -61,10 +61,7 @@ func (a *app) workerOr(ctx context.Context, c *api.Client, name string, none err
 	case len(found) == 1:
 		return found[0], nil
 	}
-	var ids []string
-	for _, w := range found {
-		ids = append(ids, w.WorkerID)
-	}
+	ids := collect(found, func(w api.Worker) string { return w.WorkerID })
 	return api.Worker{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q is ambiguous: it matches %s; use the full ID", name, strings.Join(ids, ", "))
 }
 
@@ -83,10 +80,7 @@ func (a *app) leaseKey(ctx context.Context, c *api.Client, what, key string) (st
 	if err != nil || len(found) == 0 {
 		return key, err
 	}
-	var keys []string
-	for _, w := range found {
-		keys = append(keys, workerKey(w))
-	}
+	keys := collect(found, workerKey)
 	var held api.Leases
 	if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/leases", Query: url.Values{"key": {key}}}, &held); err != nil {
 		return key, err

@@ -5,8 +5,6 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/spf13/cobra"
-
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
 )
@@ -54,10 +52,7 @@ func (a *app) workload(ctx context.Context, c *api.Client, name string) (workloa
 	case 0:
 		return a.workerAsWorkload(ctx, c, name)
 	}
-	var names []string
-	for _, r := range found {
-		names = append(names, r.String())
-	}
+	names := collect(found, workloadRef.String)
 	return workloadRef{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q is in %d groups; use one of %s", name, len(names), strings.Join(names, ", "))
 }
 
@@ -92,48 +87,10 @@ func (a *app) workloadsOf(ctx context.Context, c *api.Client, key string) ([]wor
 	return found, nil
 }
 
-func (a *app) allGroups(ctx context.Context, c *api.Client, query url.Values) ([]api.Group, error) {
-	var all []api.Group
-	for {
-		var page api.Groups
-		if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/groups", Query: query}, &page); err != nil {
-			return nil, err
-		}
+func (a *app) allGroups(ctx context.Context, c *api.Client, query url.Values) (all []api.Group, err error) {
+	err = eachPage(ctx, a, c, "/v1/groups", query, func(page api.Groups) string {
 		all = append(all, page.Groups...)
-		if page.Next == "" {
-			return all, nil
-		}
-		query.Set("after", page.Next)
-	}
-}
-
-// completeWorkloads completes GROUP/WORKLOAD names.
-func (a *app) completeWorkloads(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	return a.completeGroups(cmd, args, func(g api.Group) (names []string) {
-		for _, w := range g.Workloads {
-			names = append(names, g.Name+"/"+w.Key)
-		}
-		return names
+		return page.Next
 	})
-}
-
-func (a *app) completeGroupNames(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	return a.completeGroups(cmd, args, func(g api.Group) []string { return []string{g.Name} })
-}
-
-func (a *app) completeGroups(cmd *cobra.Command, args []string, of func(api.Group) []string) ([]string, cobra.ShellCompDirective) {
-	c, err := a.client(cmd)
-	if err != nil || len(args) > 0 {
-		return nil, cobra.ShellCompDirectiveNoFileComp
-	}
-	defer c.Close()
-	groups, err := a.allGroups(cmd.Context(), c, url.Values{})
-	if err != nil {
-		return nil, cobra.ShellCompDirectiveNoFileComp
-	}
-	var names []string
-	for _, g := range groups {
-		names = append(names, of(g)...)
-	}
-	return names, cobra.ShellCompDirectiveNoFileComp
+	return all, err
 }

@@ -8,18 +8,10 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/internal/app/settings"
 )
-
-// DefaultDataDir is the default of --data-dir.
-const DefaultDataDir = settings.DefaultDataDir
 
 // StderrTimeout is how long time-critical code waits for a write to standard error.
 const StderrTimeout = 200 * time.Millisecond
-
-// SecretVariable is the environment variable that holds the cluster secret itself. It
-// deliberately has no flag and no key in the config file.
-const SecretVariable = settings.SecretVariable
 
 // SocketPath returns the path of the API socket in dataDir. The path is absolute unless
 // the working directory cannot be determined.
