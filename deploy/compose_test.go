@@ -143,7 +143,9 @@ func newProject(t *testing.T) *project {
 // addSingleton configures the project to run testdata/singleton.
 func (p *project) addSingleton() {
 	t, dir := p.t, p.t.TempDir()
-	run(t, []string{"CGO_ENABLED=0"}, "go", "build", "-o", dir, "./testdata/singleton")
+	if err := buildStatic(".", "-o", dir, "./testdata/singleton"); err != nil {
+		t.Fatal(err)
+	}
 	p.runsFile = write(t, filepath.Join(dir, "runs"), "")
 	if err := os.Chmod(p.runsFile, 0o666); err != nil {
 		t.Fatal(err)
