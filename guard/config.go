@@ -204,7 +204,7 @@ func ExitCode(err error) int {
 	return 1
 }
 
-// Orphan is a process from an earlier start that Leftovers could not kill or cannot prove
+// Orphan is a process from an earlier start that KillOrphans could not kill or cannot prove
 // dead.
 type Orphan struct {
 	PID    int    // 0 for a process group, or for a guard in another pid namespace

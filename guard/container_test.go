@@ -147,9 +147,9 @@ func TestProcess_InitReapsOnlyOrphans(t *testing.T) {
 func TestProcess_ContainerRestart(t *testing.T) {
 	wantLeft := func(t *testing.T, dir string, want int) {
 		t.Helper()
-		left, err := guard.Leftovers(dir, waitTimeout)
+		left, err := guard.KillOrphans(dir, waitTimeout)
 		if err != nil || len(left) != want || want > 0 && left[0].Key != "k" {
-			t.Fatalf("Leftovers: %v, %v; want %d", left, err, want)
+			t.Fatalf("KillOrphans: %v, %v; want %d", left, err, want)
 		}
 	}
 	t.Run("owner is PID 1", func(t *testing.T) {

@@ -58,7 +58,7 @@
 //   - The guard closes a session only if the control socket is closed, a pidfd reports that
 //     the node's process has exited, and the guard has no children left, including its
 //     watchdog. No timeout is involved, so a stopped node is never taken for dead.
-//   - A command runs only after its record is on disk, so a later call of [Leftovers] finds it
+//   - A command runs only after its record is on disk, so a later call of [KillOrphans] finds it
 //     even if node, guard and watchdog were killed together.
 //   - If node and guard are killed together, for example by name, the kernel kills each
 //     command. The watchdog immediately kills every process that is in a command's process
@@ -71,10 +71,10 @@
 // If node, guard and watchdog are all killed together, the kernel kills each command but not
 // its descendants, such as a program that a shell waits for, a background job or a daemon.
 // These outlive the lease until the node restarts on the same data directory and kills them
-// ([Leftovers]). If only node and guard are killed, the same applies to a process that has
+// ([KillOrphans]). If only node and guard are killed, the same applies to a process that has
 // left the command's group, cleared its environment and lost its parent, because nothing
 // identifies it. Where this matters, run the service in a container or a systemd unit, which
-// kills all its processes when it stops. If the kernel's boot ID is hidden, Leftovers kills
+// kills all its processes when it stops. If the kernel's boot ID is hidden, KillOrphans kills
 // only processes that have the guard's mark, and their descendants.
 //
 // The guard does not survive its machine, container or pid namespace; the session then ends by
@@ -86,7 +86,7 @@
 //
 // A program that calls [Main] needs no init process, because it reaps orphans when it is PID
 // 1. Running as PID 1 is also preferable: the kernel kills every process of a container when
-// PID 1 exits, so [Leftovers] in the restarted container can prove that the commands are dead.
+// PID 1 exits, so [KillOrphans] in the restarted container can prove that the commands are dead.
 // It cannot do so for an owner with another PID.
 //
 // # Concurrency

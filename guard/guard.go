@@ -61,8 +61,8 @@ type feeds struct {
 }
 
 // Start starts a guard process for this process. It first kills the processes left by an
-// earlier guard of the data directory, as Leftovers does, which takes up to LeftoverTimeout.
-// Processes that it cannot kill are logged, and Leftovers returns them.
+// earlier guard of the data directory, as KillOrphans does, which takes up to LeftoverTimeout.
+// Processes that it cannot kill are logged, and KillOrphans returns them.
 //
 // Main must have been called at the start of main; otherwise the error matches ErrNoMain.
 // Available reports this in advance.
@@ -85,7 +85,7 @@ func Start(cfg Config) (*Guard, error) {
 		if kernelBoot() == "" {
 			cfg.Logger.Warn("the kernel's boot ID is hidden, so a restart after a crash may have to wait for the session TTL: allow reading /proc/sys (ProcSubset=all)")
 		}
-		left, err := Leftovers(g.cfg.Dir, cfg.LeftoverTimeout)
+		left, err := KillOrphans(g.cfg.Dir, cfg.LeftoverTimeout)
 		if err != nil {
 			return nil, fmt.Errorf("kill processes left by an earlier guard: %w", err)
 		}

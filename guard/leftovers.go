@@ -28,7 +28,7 @@ var orphansAtStart = struct {
 	left map[string][]Orphan
 }{left: map[string][]Orphan{}}
 
-// Leftovers kills the processes that an earlier start on the data directory left behind.
+// KillOrphans kills the processes that an earlier start on the data directory left behind.
 // Within the timeout, it waits for an orphaned guard to finish (and kills one that does not),
 // kills the recorded process groups and every process with the directory's mark, and waits
 // until they are gone. It returns the processes that it could not kill or cannot prove dead,
@@ -36,10 +36,10 @@ var orphansAtStart = struct {
 // only if their owner was its PID 1 and has exited.
 //
 // The error matches ErrFolderInUse if the directory's guard belongs to another live process.
-// If this process guards the directory itself, Leftovers returns what Start found.
+// If this process guards the directory itself, KillOrphans returns what Start found.
 //
 // The caller must hold the node's lock on the data directory.
-func Leftovers(dir string, timeout time.Duration) ([]Orphan, error) {
+func KillOrphans(dir string, timeout time.Duration) ([]Orphan, error) {
 	end := BootTime() + timeout
 	d, err := openDataDir(dir, false)
 	if errors.Is(err, os.ErrNotExist) {

@@ -23,8 +23,8 @@ type Process struct{}
 // Start returns ErrUnsupported on this system.
 func Start(Config) (*Guard, error) { return nil, ErrUnsupported }
 
-// Leftovers returns ErrUnsupported on this system.
-func Leftovers(string, time.Duration) ([]Orphan, error) { return nil, ErrUnsupported }
+// KillOrphans returns ErrUnsupported on this system.
+func KillOrphans(string, time.Duration) ([]Orphan, error) { return nil, ErrUnsupported }
 
 // BootTime returns 0 on this system.
 func BootTime() time.Duration { return 0 }

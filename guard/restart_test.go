@@ -52,9 +52,9 @@ func TestProcess_BothKilled(t *testing.T) {
 		t.Fatal("grandchildren are gone already: the test shows nothing")
 	}
 	began := guard.BootTime()
-	left, err := guard.Leftovers(dir, waitTimeout)
+	left, err := guard.KillOrphans(dir, waitTimeout)
 	if err != nil || len(left) > 0 {
-		t.Errorf("Leftovers: %v, %v; want nothing left", left, err)
+		t.Errorf("KillOrphans: %v, %v; want nothing left", left, err)
 	}
 	t.Logf("ended what was left in %v", guard.BootTime()-began)
 	for name, p := range all {
@@ -65,16 +65,16 @@ func TestProcess_BothKilled(t *testing.T) {
 	srv.none(t)
 	n.out.ended(t)
 	// A second check finds nothing and is fast; so is a start.
-	if left, err := guard.Leftovers(dir, 0); err != nil || len(left) > 0 {
-		t.Errorf("second Leftovers: %v, %v", left, err)
+	if left, err := guard.KillOrphans(dir, 0); err != nil || len(left) > 0 {
+		t.Errorf("second KillOrphans: %v, %v", left, err)
 	}
 	g := start(t, guard.Config{Dir: dir})
 	wait(t, spawn(t, g, guard.Spec{Argv: []string{"true"}}))
-	if left, err := guard.Leftovers(dir, 0); err != nil || len(left) > 0 {
-		t.Errorf("Leftovers under an own guard: %v, %v", left, err)
+	if left, err := guard.KillOrphans(dir, 0); err != nil || len(left) > 0 {
+		t.Errorf("KillOrphans under an own guard: %v, %v", left, err)
 	}
 	if g.PID() == 0 || syscall.Kill(g.PID(), 0) != nil {
-		t.Error("Leftovers killed the process's own guard")
+		t.Error("KillOrphans killed the process's own guard")
 	}
 }
 
@@ -90,9 +90,9 @@ func TestProcess_Restart_OldGuard(t *testing.T) {
 		child := n.child(t)
 		n.kill(t, syscall.SIGKILL)
 		n.awaitGone(t, "node")
-		left, err := guard.Leftovers(dir, waitTimeout)
+		left, err := guard.KillOrphans(dir, waitTimeout)
 		if err != nil || len(left) > 0 || !child.gone(0) {
-			t.Errorf("Leftovers: %v, %v; command gone: %v", left, err, child.gone(0))
+			t.Errorf("KillOrphans: %v, %v; command gone: %v", left, err, child.gone(0))
 		}
 		g := start(t, guard.Config{Dir: dir})
 		wait(t, spawn(t, g, guard.Spec{Argv: []string{"true"}}))
@@ -109,8 +109,8 @@ func TestProcess_Restart_OldGuard(t *testing.T) {
 		n.guard.kill(t, syscall.SIGSTOP)
 		n.kill(t, syscall.SIGKILL)
 		n.awaitGone(t, "node")
-		if left, err := guard.Leftovers(dir, time.Second); err != nil || len(left) > 0 {
-			t.Errorf("Leftovers: %v, %v; want nothing left", left, err)
+		if left, err := guard.KillOrphans(dir, time.Second); err != nil || len(left) > 0 {
+			t.Errorf("KillOrphans: %v, %v; want nothing left", left, err)
 		}
 		n.guard.awaitGone(t, "guard")
 		for name, p := range all {
@@ -127,8 +127,8 @@ func TestProcess_DataDirInUse(t *testing.T) {
 	n := startNode(t, dir)
 	n.tell(t, order{Feed: &feedOrder{Stop: time.Minute, Kill: time.Minute}})
 	child := n.child(t)
-	if _, err := guard.Leftovers(dir, time.Minute); !errors.Is(err, guard.ErrFolderInUse) {
-		t.Errorf("Leftovers: %v, want ErrFolderInUse", err)
+	if _, err := guard.KillOrphans(dir, time.Minute); !errors.Is(err, guard.ErrFolderInUse) {
+		t.Errorf("KillOrphans: %v, want ErrFolderInUse", err)
 	}
 	if _, err := guard.Start(guard.Config{Dir: dir}); !errors.Is(err, guard.ErrFolderInUse) {
 		t.Errorf("Start: %v, want ErrFolderInUse", err)
@@ -153,8 +153,8 @@ func TestProcess_CopiedDataDir(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if left, err := guard.Leftovers(twin, time.Second); err != nil || len(left) > 0 {
-		t.Errorf("Leftovers of the copy: %v, %v", left, err)
+	if left, err := guard.KillOrphans(twin, time.Second); err != nil || len(left) > 0 {
+		t.Errorf("KillOrphans of the copy: %v, %v", left, err)
 	}
 	if child.gone(0) {
 		t.Error("the original's command was killed")
@@ -163,9 +163,9 @@ func TestProcess_CopiedDataDir(t *testing.T) {
 
 // Records from another pid namespace and a damaged file are reported, because they cannot be
 // proved dead.
-func TestLeftovers_NoProof(t *testing.T) {
+func TestKillOrphans_NoProof(t *testing.T) {
 	dir := t.TempDir()
-	if left, err := guard.Leftovers(dir, 0); err != nil || len(left) > 0 {
+	if left, err := guard.KillOrphans(dir, 0); err != nil || len(left) > 0 {
 		t.Errorf("a data directory without a guard: %v, %v", left, err)
 	}
 	g := start(t, guard.Config{Dir: dir})
@@ -183,7 +183,7 @@ func TestLeftovers_NoProof(t *testing.T) {
 	}
 	look := func() []guard.Orphan {
 		t.Helper()
-		left, err := guard.Leftovers(dir, 0)
+		left, err := guard.KillOrphans(dir, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -217,7 +217,7 @@ func TestLeftovers_NoProof(t *testing.T) {
 }
 
 // A process that reused a recorded PID is not killed, nor are the members of its Unix session.
-func TestLeftovers_ReusedPID(t *testing.T) {
+func TestKillOrphans_ReusedPID(t *testing.T) {
 	dir := t.TempDir()
 	g := start(t, guard.Config{Dir: dir})
 	g.Close(context.Background())
@@ -242,8 +242,8 @@ func TestLeftovers_ReusedPID(t *testing.T) {
 	fmt.Fprintf(f, `{"run":1,"namespace":%d,"pgid":%d,"start":5,"sid":%d}`+"\n", st.Ino, bystander.pid, bystander.pid)
 	fmt.Fprintf(f, `{"run":2,"namespace":%d,"start":5,"sid":%d}`+"\n", st.Ino, bystander.pid)
 	f.Close()
-	if left, err := guard.Leftovers(dir, time.Second); err != nil || len(left) > 0 {
-		t.Errorf("Leftovers: %v, %v", left, err)
+	if left, err := guard.KillOrphans(dir, time.Second); err != nil || len(left) > 0 {
+		t.Errorf("KillOrphans: %v, %v", left, err)
 	}
 	if bystander.gone(0) || all["member"].gone(0) {
 		t.Error("a bystander was killed")
@@ -252,7 +252,7 @@ func TestLeftovers_ReusedPID(t *testing.T) {
 
 // If node, guard and watchdog die before a command's process group is recorded, its first
 // record finds a descendant that has neither a parent nor the mark.
-func TestProcess_Leftovers_FirstRecordOnly(t *testing.T) {
+func TestProcess_KillOrphans_FirstRecordOnly(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
 	n.tell(t, newCloserServer(t, "closed").feed(time.Minute))
@@ -274,8 +274,8 @@ func TestProcess_Leftovers_FirstRecordOnly(t *testing.T) {
 	if err != nil || kin.gone(0) {
 		t.Fatalf("error %v; the descendant is gone: %v", err, kin.gone(0))
 	}
-	if left, err := guard.Leftovers(dir, waitTimeout); err != nil || len(left) > 0 || !kin.gone(0) {
-		t.Errorf("Leftovers: %v, %v; the descendant is gone: %v", left, err, kin.gone(0))
+	if left, err := guard.KillOrphans(dir, waitTimeout); err != nil || len(left) > 0 || !kin.gone(0) {
+		t.Errorf("KillOrphans: %v, %v; the descendant is gone: %v", left, err, kin.gone(0))
 	}
 }
 
@@ -324,8 +324,8 @@ func TestProcess_RunsFile(t *testing.T) {
 	if bytes.Count(b, []byte("\n")) > 3 {
 		t.Errorf("the runs file keeps what is over: %s", b)
 	}
-	if left, err := guard.Leftovers(dir, 0); err != nil || len(left) > 0 {
-		t.Errorf("Leftovers after Close: %v, %v", left, err)
+	if left, err := guard.KillOrphans(dir, 0); err != nil || len(left) > 0 {
+		t.Errorf("KillOrphans after Close: %v, %v", left, err)
 	}
 }
 

@@ -35,9 +35,9 @@ func TestScenario(t *testing.T) {
 		n.tell(t, order{Spawn: []string{"sh", "-c", "sleep 1000 & setsid sleep 1000 & echo up sh $$; wait"}})
 		n.out.up(t)
 		n.kill(t, syscall.SIGKILL)
-		left, err := guard.Leftovers(dir, waitTimeout)
+		left, err := guard.KillOrphans(dir, waitTimeout)
 		if err != nil || len(left) > 0 {
-			t.Errorf("Leftovers: %v, %v; want the proof that nothing is left", left, err)
+			t.Errorf("KillOrphans: %v, %v; want the proof that nothing is left", left, err)
 		}
 		n.out.ended(t)
 		n.guard.awaitGone(t, "guard")

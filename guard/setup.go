@@ -123,7 +123,7 @@ func (s *supervisor) lockDataDir(init *initMessage) error {
 		}
 	}
 	boot := kernelBoot()
-	// Keep the records of commands that Leftovers could not kill.
+	// Keep the records of commands that KillOrphans could not kill.
 	kept, err := readRuns(dir, d.mark, boot)
 	if err != nil && !errors.Is(err, errRunsDamaged) && !errors.Is(err, errUnknownBoot) {
 		return err

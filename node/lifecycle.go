@@ -204,7 +204,7 @@ func (n *Node) restartProved(context.Context) bool {
 
 // killOrphans kills the processes that earlier starts left, and waits for them to exit.
 func killOrphans(dir string, limit time.Duration) ([]guard.Orphan, error) {
-	left, err := guard.Leftovers(dir, limit)
+	left, err := guard.KillOrphans(dir, limit)
 	if errors.Is(err, guard.ErrUnsupported) {
 		return nil, nil // no guard, so nothing was spawned through one
 	}
