@@ -47,9 +47,9 @@ type ScheduleConfig struct {
 type ScheduleRun struct {
 	// Name is the name of the schedule.
 	Name string
-	// Due is the time for which the run is, in the schedule's zone. For a manual run it is the
-	// time of the trigger, which unlike a scheduled time is never a whole second. Only the
-	// retries of a run share its Due.
+	// Due is the scheduled time of the run, in the schedule's zone. For a manual run it is the
+	// time of the trigger, which unlike a scheduled time is never a whole second. Two runs have
+	// the same Due only if one is a retry of the other.
 	Due time.Time
 	// Attempt is 1, except in the retry of a lost run.
 	Attempt int

@@ -48,7 +48,7 @@ func (rt route) allowed() (names []string) {
 // refusal returns the error for a role that may not call the route.
 func (rt route) refusal(r role) error {
 	if r == roleNone {
-		return fsm.Errorf(fsm.CodeUnauthenticated, "send the token of this node's token file as Authorization: Bearer")
+		return fsm.Errorf(fsm.CodeUnauthenticated, "the API token is missing or wrong: send a token from this node's token file in the header Authorization: Bearer TOKEN")
 	}
 	return fsm.Errorf(fsm.CodePermissionDenied, "the token has the role %s, which may not call %s %s: use a token with the role %s",
 		r, rt.method, rt.path, strings.Join(rt.allowed(), " or "))

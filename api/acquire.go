@@ -162,7 +162,7 @@ func (w *pendingAcquire) leaveQueue(why error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.c.r.Context()), w.timeLeft())
 	defer cancel()
 	if err := w.cancel(ctx); err != nil {
-		uncertain := fsm.Errorf(fsm.CodeUncertain, "%v; the queue could not be left: %v", why, err)
+		uncertain := fsm.Errorf(fsm.CodeUncertain, "%v; the request may still be in the queue, because withdrawing it failed: %v", why, err)
 		w.withdrawIfUncertain(uncertain)
 		return uncertain
 	}

@@ -42,7 +42,7 @@ func (c *call) backup() (any, int, error) {
 	case c.h.backups <- struct{}{}:
 		defer func() { <-c.h.backups }()
 	default:
-		return nil, 0, fsm.Errorf(fsm.CodeOverloaded, "this node is sending %d backups already", maxBackups)
+		return nil, 0, fsm.Errorf(fsm.CodeOverloaded, "this node is already sending %d backups: retry later, or use another node", maxBackups)
 	}
 	// The transfer may take long, but the wait for a leader must not.
 	ctx, cancel := context.WithTimeout(c.context(), defaultTimeout)

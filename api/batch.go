@@ -252,7 +252,7 @@ func (b *batch) keptAlive(view *fsm.View, item *itemState) (KeptAlive, error) {
 	known := knownList{named: true, changes: true, revision: item.keepAlive.LeasesSince}
 	if known.revision != s.ChangedRevision {
 		if b.listed+s.LeaseCount() > maxBatchLeases {
-			return resp, fsm.Errorf(fsm.CodeOverloaded, "the changed sessions of a batch may hold at most %d leases: use POST /v1/sessions/{id}/keepalive for this session", maxBatchLeases)
+			return resp, fsm.Errorf(fsm.CodeOverloaded, "a batch can list at most %d leases of sessions whose leases have changed: use POST /v1/sessions/{id}/keepalive for this session", maxBatchLeases)
 		}
 		b.listed += s.LeaseCount()
 	}

@@ -1,5 +1,7 @@
 // Package api serves a node's HTTP API (JSON, server-sent events, metrics and health probes)
-// and provides the client that the command line uses.
+// and provides the client that the command line uses. It is for programs that run a node without
+// an App, and for tools that operate a cluster. Applications serve the API with the handlers of
+// miwnode.App, and take leases over it with package client.
 //
 // # Overview
 //

@@ -91,7 +91,7 @@ func (c *call) parseLimit() (int, error) {
 	}
 	n, err := c.uint("limit")
 	if err != nil || n == 0 {
-		return 0, invalid("limit is %q: it must be a whole number from 1", c.query["limit"])
+		return 0, invalid("limit is %q: it must be a whole number of at least 1", c.query["limit"])
 	}
 	return int(min(n, maxLimit)), nil
 }

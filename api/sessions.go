@@ -50,7 +50,7 @@ func (c *call) openSession(req OpenSessionRequest) (any, int, error) {
 	if first := res.GetSessionId(); first != "" && first != op.SessionId {
 		s, live := c.node.View().Session(first)
 		if !live {
-			return nil, 0, fsm.Errorf(fsm.CodeSessionExpired, "the session that this Idempotency-Key opened is gone")
+			return nil, 0, fsm.Errorf(fsm.CodeSessionExpired, "an earlier request with this Idempotency-Key opened a session, which has ended: retry with a new key")
 		}
 		resp.SessionID, resp.InstanceID = s.ID, s.InstanceID
 	}

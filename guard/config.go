@@ -72,7 +72,7 @@ func (c Config) Validate() error {
 		errs = append(errs, fmt.Errorf("LeftoverTimeout: %v is negative; 0 means %v", c.LeftoverTimeout, DefaultLeftoverTimeout))
 	}
 	if c.Inherit && c.Dir != "" {
-		errs = append(errs, errors.New("the fields Inherit and Dir exclude each other"))
+		errs = append(errs, errors.New("the fields Inherit and Dir cannot both be set"))
 	}
 	return errors.Join(errs...)
 }

@@ -1,5 +1,7 @@
 // Package guard runs commands under a separate process that stops them when their lease or
-// their owner ends, and that closes a dead owner's session at once.
+// their owner ends, and that closes a dead owner's session at once. Applications do not import
+// it, because package miwnode starts a guard by itself. It is for programs that run a node without
+// an App, which call [Main], and for those that run commands under leases themselves.
 //
 // # Overview
 //

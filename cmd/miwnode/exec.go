@@ -114,9 +114,9 @@ The exit code is that of the command, or one of these:
 			case e.slots > slotkey.MaxLimit:
 				return cmdutil.UsageError(cmd, "--limit is %d: it must be between 1 and %d", e.slots, slotkey.MaxLimit)
 			case e.once && e.slots != 0:
-				return cmdutil.UsageError(cmd, "--once and --limit exclude each other: work that runs once has one holder")
+				return cmdutil.UsageError(cmd, "--once and --limit cannot be combined: work that runs once has one holder")
 			case e.once && e.minHold != 0:
-				return cmdutil.UsageError(cmd, "--once and --min-hold exclude each other: --once already prevents a second run")
+				return cmdutil.UsageError(cmd, "--once and --min-hold cannot be combined: --once already prevents a second run")
 			}
 			c, err := a.client(cmd)
 			if err != nil {

@@ -313,7 +313,7 @@ func describeSlots(slots []api.Lease, limit int) string {
 		}
 	}
 	if len(slots) < allowed {
-		why = ", but an earlier waiter has a lower one"
+		why = ", but an earlier waiter has set a lower limit"
 	}
 	return fmt.Sprintf("slots in use: %d, with a limit of %d%s; slot %q: %s", len(slots), allowed, why, slots[0].Key, describeLease(slots[0]))
 }

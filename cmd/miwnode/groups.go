@@ -143,7 +143,7 @@ func (a *app) showGroup(g api.Group, page paging) error {
 
 func (a *app) showMembers(g api.Group, memberNames names) error {
 	if len(g.Members) == 0 {
-		return a.printLine("No members: nothing runs until an instance joins (miwnode start --group FILE, a coordinator in Go, or POST /v1/groups/%s/join).", g.Name)
+		return a.printLine("No members: nothing runs until an instance joins (miwnode start --group FILE, App.Group in Go, or POST /v1/groups/%s/join).", g.Name)
 	}
 	t := newTable(a.stdout, "MEMBER", "WORKLOADS", "DECLARES", "CAPACITY", "STATE", "ZONE", "JOINED", "INSTANCE")
 	for _, m := range g.Members {
