@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/route"
 	"github.com/miwnode/miwnode/internal/app/service"
@@ -28,7 +29,7 @@ type Workload = coord.Workload
 type GroupConfig struct {
 	// Assigner decides which replica runs which key. The default keeps the loads even with as
 	// few moves as possible. Package coord/placement has others.
-	Assigner coord.Assigner
+	Assigner placement.Assigner
 	// Rebalance determines how work is stopped when its key moves away from a healthy replica.
 	// It starts as graceful: the work has DrainTimeout to finish.
 	Rebalance coord.Rebalance

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -82,7 +83,7 @@ func (c *call) plan(req PlanRequest) (any, int, error) {
 
 // assignerError converts the failure of a custom assigner to a wrong_state error.
 func assignerError(err error) error {
-	if e := (*coord.AssignError)(nil); errors.As(err, &e) {
+	if e := (*placement.AssignError)(nil); errors.As(err, &e) {
 		return fsm.Errorf(fsm.CodeWrongState, "the group cannot be planned: %v", err)
 	}
 	return err

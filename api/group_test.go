@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node"
 )
@@ -463,11 +463,11 @@ func TestGroup_CustomAssigner(t *testing.T) {
 	g.call("POST", "/v1/groups/own/plan", "").refused(409, "wrong_state", "custom assigner")
 	g.call("GET", "/v1/groups/own/why?workload=a", "").ok(200)
 
-	own := serve(t, g.node, api.WithAssigner("own", coord.AssignerFunc(func(coord.Problem) coord.Assignment { return coord.Assignment{0} })))
+	own := serve(t, g.node, api.WithAssigner("own", placement.AssignerFunc(func(placement.Problem) placement.Assignment { return placement.Assignment{0} })))
 	if plan := own.call("POST", "/v1/groups/own/plan", "").ok(200); plan.text("moves.0.to") != g.instance {
 		t.Errorf("got %s", plan.raw)
 	}
-	bad := serve(t, g.node, api.WithAssigner("own", coord.AssignerFunc(func(coord.Problem) coord.Assignment { panic("oops") })))
+	bad := serve(t, g.node, api.WithAssigner("own", placement.AssignerFunc(func(placement.Problem) placement.Assignment { panic("oops") })))
 	bad.call("POST", "/v1/groups/own/plan", "").refused(409, "wrong_state", "oops")
 }
 

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/miwnode/miwnode/artifact"
-	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/platform/openfiles"
@@ -93,7 +93,7 @@ func WithLogger(log *slog.Logger) Option {
 
 // WithAssigner registers a group's custom assigner, which the why and plan routes need. Groups
 // with a built-in assigner need no registration.
-func WithAssigner(group string, a coord.Assigner) Option {
+func WithAssigner(group string, a placement.Assigner) Option {
 	return func(h *handler) { h.assigners[group] = a }
 }
 
@@ -116,12 +116,12 @@ type handler struct {
 	tokens      *tokenSet         // nil: no authentication
 	warnings    []string          // added to the node's warnings in the status
 	allowedHost func(host string) bool
-	assigners   map[string]coord.Assigner // by group
-	catalog     Catalog                   // nil: worker changes are only recorded
-	artifacts   *artifact.Store           // nil: none
-	uploads     chan struct{}             // a slot per upload
-	backups     chan struct{}             // a slot per backup
-	gatherers   prometheus.Gatherers      // in addition to the node's
+	assigners   map[string]placement.Assigner // by group
+	catalog     Catalog                       // nil: worker changes are only recorded
+	artifacts   *artifact.Store               // nil: none
+	uploads     chan struct{}                 // a slot per upload
+	backups     chan struct{}                 // a slot per backup
+	gatherers   prometheus.Gatherers          // in addition to the node's
 	origin      *http.CrossOriginProtection
 	mux         *http.ServeMux
 	metrics     http.Handler
@@ -176,7 +176,7 @@ func (h *handler) alert(level slog.Level, warning string) {
 }
 
 func newHandler(n Node, opts []Option) *handler {
-	h := &handler{node: n, log: noLogger, origin: http.NewCrossOriginProtection(), mux: http.NewServeMux(), assigners: map[string]coord.Assigner{}}
+	h := &handler{node: n, log: noLogger, origin: http.NewCrossOriginProtection(), mux: http.NewServeMux(), assigners: map[string]placement.Assigner{}}
 	h.uploads = make(chan struct{}, maxUploads)
 	h.backups = make(chan struct{}, maxBackups)
 	h.fixedTokens = map[role][]string{}

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
@@ -139,7 +140,7 @@ func NewCoordinator(c Cluster, g Group, run WorkloadFunc, options ...func(*Coord
 	co := &Coordinator{c: c, name: g.Name, run: run, cfg: cfg.withDefaults(c), local: make(map[string]*localWorkload)}
 	co.declared.Store(d)
 	co.log = co.cfg.Logger.With(slog.String("group", g.Name))
-	co.planner = newPlanner(c, g.Name, func() Assigner { return co.declared.Load().Assigner }, co.cfg.Planning, co.log)
+	co.planner = newPlanner(c, g.Name, func() placement.Assigner { return co.declared.Load().Assigner }, co.cfg.Planning, co.log)
 	return co, nil
 }
 

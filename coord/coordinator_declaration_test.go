@@ -7,6 +7,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/coordtest"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -44,7 +45,7 @@ func TestCoordinator_Update(t *testing.T) {
 // time, and exactly the new version afterwards.
 func TestCoordinator_RollingUpdate(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-		m := newTestGroup(t, w, coord.Group{Name: "g", Assigner: coord.Primary{}, Workloads: works("kept", "removed")})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Assigner: placement.Primary{}, Workloads: works("kept", "removed")})
 		m.work = finishing(time.Second)
 		a := m.join("a")
 		settle()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/coordtest"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -52,7 +53,7 @@ func TestCoordinator_DrainWaitsForPrepare(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-				m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}}, takes(tc.takes))
+				m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: placement.Primary{}}, takes(tc.takes))
 				var asked atomic.Int64
 				var start time.Time
 				m.work = func(ctx context.Context, who string, _ coord.Workload, l *coord.Lease) error {
@@ -88,7 +89,7 @@ func TestCoordinator_DrainWaitsForPrepare(t *testing.T) {
 
 	t.Run("taken back", func(t *testing.T) {
 		bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-			m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}, MaxMoves: 2}, takes(10*time.Second))
+			m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: placement.Primary{}, MaxMoves: 2}, takes(10*time.Second))
 			var cause atomic.Value
 			m.work = func(ctx context.Context, _ string, _ coord.Workload, l *coord.Lease) error {
 				<-l.Draining()

@@ -11,12 +11,13 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/coordtest"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 )
 
 var handoverCases = []testCase{
 	{name: "each_change_is_followed_at_once", test: func(t *testing.T, w *coordtest.World) {
-		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2"), Assigner: coord.Primary{}})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2"), Assigner: placement.Primary{}})
 		start := time.Now()
 		a := m.join("a")
 		await(func() bool { return m.starts("w2") == 1 })
@@ -166,7 +167,7 @@ var handoverCases = []testCase{
 		m.watch.check(t)
 	}},
 	{name: "a_workload_still_running_elsewhere_is_not_started", test: func(t *testing.T, w *coordtest.World) {
-		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: placement.Primary{}})
 		m.work = finishing(7 * time.Second)
 		a := m.join("a")
 		settle()
@@ -185,7 +186,7 @@ var handoverCases = []testCase{
 		m.watch.check(t)
 	}},
 	{name: "an_owner_that_dies_while_it_hands_over_blocks_nothing", test: func(t *testing.T, w *coordtest.World) {
-		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: placement.Primary{}})
 		m.work = finishing(time.Hour)
 		a := m.join("a")
 		settle()
@@ -242,8 +243,8 @@ var handoverCases = []testCase{
 		equal(t, m.watch.count(), "b 6", "runs")
 	}},
 	{name: "two_coordinators_share_a_node", test: func(t *testing.T, w *coordtest.World) {
-		m := newTestGroup(t, w, coord.Group{Name: "balanced", Workloads: many(4), Assigner: coord.Balanced{}})
-		primary := coord.Group{Name: "primary", Workloads: works("p1", "p2"), Assigner: coord.Primary{}}
+		m := newTestGroup(t, w, coord.Group{Name: "balanced", Workloads: many(4), Assigner: placement.Balanced{}})
+		primary := coord.Group{Name: "primary", Workloads: works("p1", "p2"), Assigner: placement.Primary{}}
 		a, b := m.join("a"), m.join("b")
 		a2 := m.coordinate(a.Instance, "a", primary)
 		b2 := m.coordinate(b.Instance, "b", primary)
@@ -308,8 +309,8 @@ var handoverCases = []testCase{
 		equal(t, m.starts("w1")+m.starts("w2"), 3, "runs in all")
 	}},
 	{name: "custom_assigner_function_is_used", test: func(t *testing.T, w *coordtest.World) {
-		last := coord.AssignerFunc(func(p coord.Problem) coord.Assignment {
-			a := make(coord.Assignment, len(p.Workloads))
+		last := placement.AssignerFunc(func(p placement.Problem) placement.Assignment {
+			a := make(placement.Assignment, len(p.Workloads))
 			order := p.JoinOrder()
 			for x := range a {
 				a[x] = order[len(order)-1]
@@ -356,7 +357,7 @@ var handoverCases = []testCase{
 		equal(t, holder(w, "g/w1"), "", "owner")
 	}},
 	{name: "owned_since_survives_changes_and_resets_with_a_grant", test: func(t *testing.T, w *coordtest.World) {
-		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}, Rebalance: coord.RebalanceGraceful})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: placement.Primary{}, Rebalance: coord.RebalanceGraceful})
 		m.work = finishing(5 * time.Second)
 		a := m.join("a")
 		settle()
@@ -388,7 +389,7 @@ var handoverCases = []testCase{
 		equalLines(t, list(a.View()), list(b.View())...)
 	}},
 	{name: "a_non_owner_changes_no_status", test: func(t *testing.T, w *coordtest.World) {
-		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}})
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: placement.Primary{}})
 		m.join("a")
 		settle()
 		before, _ := w.View().Lease("g/w1")
@@ -434,7 +435,7 @@ var handoverCases = []testCase{
 	}},
 	{name: "a_drainable_for_each_run", test: func(t *testing.T, w *coordtest.World) {
 		var tr trace
-		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}, Rebalance: coord.RebalanceGraceful},
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: placement.Primary{}, Rebalance: coord.RebalanceGraceful},
 			func(c *coord.CoordinatorConfig) {
 				c.Drainable = func(coord.Workload) coord.Drainable {
 					tr.add("new")

@@ -63,7 +63,7 @@
 // # Groups
 //
 // One instance of a group holds the planner lease. It calls the group's
-// [Assigner] ([Sticky] by default; see package [placement]) and proposes the
+// [placement.Assigner] ([placement.Sticky] by default) and proposes the
 // resulting changes. A workload without an owner is granted in the log entry of
 // the plan. A workload with an owner gets a named successor, and is granted to
 // the successor in the entry that releases it:

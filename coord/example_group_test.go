@@ -7,6 +7,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/coordtest"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -51,7 +52,7 @@ func ExampleNewCoordinator_prepare() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
 
-	group := coord.Group{Name: "models", Workloads: []coord.Workload{{Key: "m"}}, Assigner: coord.Primary{}}
+	group := coord.Group{Name: "models", Workloads: []coord.Workload{{Key: "m"}}, Assigner: placement.Primary{}}
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	began := make(chan string, 2)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -39,7 +40,7 @@ type Group struct {
 	// Assigner decides which instance runs which workload. Defaults to Sticky. All instances
 	// should use the same one: the planner uses its own Assigner, provided that it is of the
 	// kind named in the group's settings.
-	Assigner Assigner
+	Assigner placement.Assigner
 	// Rebalance determines how a run is stopped when its workload moves away from a healthy
 	// instance. The default, RebalanceImmediate, cancels it immediately. RebalanceGraceful
 	// gives it up to the drain timeout to finish, which suits most work.
@@ -179,13 +180,13 @@ func (g Group) settings() *fsm.GroupSettings {
 }
 
 // kindOf returns the name that group settings use for a.
-func kindOf(a Assigner) string {
+func kindOf(a placement.Assigner) string {
 	switch a.(type) {
-	case nil, Sticky, *Sticky:
+	case nil, placement.Sticky, *placement.Sticky:
 		return fsm.AssignSticky
-	case Balanced, *Balanced:
+	case placement.Balanced, *placement.Balanced:
 		return fsm.AssignBalanced
-	case Primary, *Primary:
+	case placement.Primary, *placement.Primary:
 		return fsm.AssignPrimary
 	}
 	return fsm.AssignCustom
@@ -193,12 +194,12 @@ func kindOf(a Assigner) string {
 
 // assignerFor returns the Assigner that the settings name: own if it is of that kind,
 // otherwise the built-in one.
-func assignerFor(s fsm.Settings, own Assigner) (Assigner, error) {
+func assignerFor(s fsm.Settings, own placement.Assigner) (placement.Assigner, error) {
 	if own != nil && kindOf(own) == s.Assigner {
 		return own, nil
 	}
 	if s.Assigner == fsm.AssignCustom {
 		return nil, fsm.Errorf(fsm.CodeWrongState, "the group uses a custom assigner, which this program does not have")
 	}
-	return AssignerOf(s.Assigner)
+	return placement.AssignerOf(s.Assigner)
 }

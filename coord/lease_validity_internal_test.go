@@ -45,7 +45,8 @@ func TestMinValidityAndStopGrace(t *testing.T) {
 		if got := stopGrace(c.ttl); got != c.grace {
 			t.Errorf("grace(%v) = %v, want %v", c.ttl, got, c.grace)
 		}
-		if d := DefaultTimings(); c.ttl == d.LeaseTTL && minValidity(c.ttl) > c.ttl-d.Margin-d.StopBudget-d.RenewInterval {
+		const margin, renew = time.Second, 2 * time.Second // the defaults for a TTL of 10 s
+		if c.ttl == 10*time.Second && minValidity(c.ttl) > c.ttl-margin-DefaultStopBudget-renew {
 			t.Error("a healthy session has too little")
 		}
 	}

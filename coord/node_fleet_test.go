@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
@@ -160,8 +161,8 @@ func TestFleet_Churn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const nodes, workloads = 30, 90
 		f := newNodeFleet(t, nodes,
-			coord.Group{Name: "balanced", Workloads: prefixed("b", workloads), Assigner: coord.Balanced{}, Rebalance: coord.RebalanceGraceful, MaxMoves: workloads},
-			coord.Group{Name: "primary", Workloads: prefixed("p", 10), Assigner: coord.Primary{}, Rebalance: coord.RebalanceGraceful},
+			coord.Group{Name: "balanced", Workloads: prefixed("b", workloads), Assigner: placement.Balanced{}, Rebalance: coord.RebalanceGraceful, MaxMoves: workloads},
+			coord.Group{Name: "primary", Workloads: prefixed("p", 10), Assigner: placement.Primary{}, Rebalance: coord.RebalanceGraceful},
 			coord.Group{Name: "sticky", Workloads: prefixed("s", workloads), Rebalance: coord.RebalanceGraceful},
 		)
 		const late = 5 // that join later

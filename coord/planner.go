@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/usercode"
@@ -120,7 +121,7 @@ func (p *Planner) reconcile(v *fsm.View, group string) {
 	switch {
 	case mine && h == nil:
 		ctx, cancel := context.WithCancel(context.Background())
-		h = &hostedGroup{planner: newPlanner(p.c, group, func() Assigner { return nil }, p.cfg.Planning, p.cfg.Logger.With(slog.String("group", group))), cancel: cancel, done: make(chan struct{})}
+		h = &hostedGroup{planner: newPlanner(p.c, group, func() placement.Assigner { return nil }, p.cfg.Planning, p.cfg.Logger.With(slog.String("group", group))), cancel: cancel, done: make(chan struct{})}
 		h.planner.passes = p.passes
 		p.mu.Lock()
 		p.groups[group] = h

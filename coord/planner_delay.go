@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -101,7 +102,7 @@ func (ad *assignDelay) until(at time.Time) bool {
 }
 
 func (ad *assignDelay) reason(w *fsm.Workload, pi *planInput) string {
-	back := pi.members.returned(w.Last) != None
+	back := pi.members.returned(w.Last) != placement.None
 	if (w.Last == nil || orphaned(w.Last.Reason) && !back) && ad.until(ad.settled) {
 		return "instances are still joining"
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/miwnode/miwnode/coord/internal/loads"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/shared/attention"
 )
@@ -56,8 +57,8 @@ const maxAdded = 1000
 // WhatIf only reads v and costs as much as computing one plan.
 //
 // Errors: fsm.ErrNotFound (no such group), fsm.ErrInvalidArgument (an instance is not a
-// member), fsm.ErrWrongState (own is not the group's custom assigner), *AssignError.
-func WhatIf(v *fsm.View, group string, change Change, own Assigner) ([]PlannedMove, error) {
+// member), fsm.ErrWrongState (own is not the group's custom assigner), *placement.AssignError.
+func WhatIf(v *fsm.View, group string, change Change, own placement.Assigner) ([]PlannedMove, error) {
 	pi, err := planInputOf(v, group)
 	if err != nil {
 		return nil, err
@@ -67,7 +68,7 @@ func WhatIf(v *fsm.View, group string, change Change, own Assigner) ([]PlannedMo
 	}
 	for _, id := range change.Without {
 		i := pi.members.at(id)
-		if i == None {
+		if i == placement.None {
 			return nil, fsm.Errorf(fsm.CodeInvalidArgument, "instance %s is not a member of group %s", id, group)
 		}
 		pi.simulateDrain(i)
@@ -77,7 +78,7 @@ func WhatIf(v *fsm.View, group string, change Change, own Assigner) ([]PlannedMo
 	if err != nil {
 		return nil, err
 	}
-	now, later, err := pi.moves(a, MoveLimits{Most: pi.group.Settings.MaxMoves, UnderWay: pi.underWay})
+	now, later, err := pi.moves(a, placement.MoveLimits{Most: pi.group.Settings.MaxMoves, UnderWay: pi.underWay})
 	if err != nil {
 		return nil, err
 	}
@@ -101,7 +102,7 @@ func planInputOf(v *fsm.View, group string) (*planInput, error) {
 }
 
 func (pi *planInput) id(i int) string {
-	if i == None {
+	if i == placement.None {
 		return ""
 	}
 	return pi.problem.Instances[i].ID
@@ -124,7 +125,7 @@ func (pi *planInput) simulateJoins(n int) {
 		last = max(last, in.JoinedRevision)
 	}
 	for i := range n {
-		p.Instances = append(p.Instances, InstanceInfo{ID: fmt.Sprintf("new-%d", i+1), JoinedRevision: last + 1 + uint64(i), Eligible: true})
+		p.Instances = append(p.Instances, placement.InstanceInfo{ID: fmt.Sprintf("new-%d", i+1), JoinedRevision: last + 1 + uint64(i), Eligible: true})
 	}
 	if can := p.Can; can != nil {
 		p.Can = func(instance, workload int) bool { return instance >= known || can(instance, workload) }
@@ -135,7 +136,7 @@ func (pi *planInput) simulateJoins(n int) {
 // group's custom assigner is not given, Because omits the assigner's decision.
 //
 // Why returns fsm.ErrNotFound if the group does not exist or has no such workload.
-func Why(v *fsm.View, group, workload string, own Assigner) (*Explanation, error) {
+func Why(v *fsm.View, group, workload string, own placement.Assigner) (*Explanation, error) {
 	pi, err := planInputOf(v, group)
 	if err != nil {
 		return nil, err
@@ -286,7 +287,7 @@ func hasCandidate(g *fsm.Group) bool {
 func (pi *planInput) explainPin(w *fsm.Workload, add func(string, ...any)) {
 	i, to := pi.members.pinOf(w.Pin), w.Pin.InstanceID
 	add("it is pinned to %s%s", to, markedBy(&w.Pin.Mark))
-	if i == None {
+	if i == placement.None {
 		add("%s is not in the group: other instances may run it until an instance of that node joins", to)
 		return
 	}
@@ -299,8 +300,8 @@ func (pi *planInput) explainPin(w *fsm.Workload, add func(string, ...any)) {
 }
 
 // explainAssigner adds the assigner's current decision for the workload.
-func (pi *planInput) explainAssigner(w *fsm.Workload, own Assigner, add func(string, ...any)) {
-	at := slices.IndexFunc(pi.problem.Workloads, func(info WorkloadInfo) bool { return info.Key == w.Key })
+func (pi *planInput) explainAssigner(w *fsm.Workload, own placement.Assigner, add func(string, ...any)) {
+	at := slices.IndexFunc(pi.problem.Workloads, func(info placement.WorkloadInfo) bool { return info.Key == w.Key })
 	if at < 0 {
 		return
 	}
@@ -309,7 +310,7 @@ func (pi *planInput) explainAssigner(w *fsm.Workload, own Assigner, add func(str
 	if err != nil {
 		return
 	}
-	now, later, err := pi.moves(a, MoveLimits{Most: -1})
+	now, later, err := pi.moves(a, placement.MoveLimits{Most: -1})
 	if err != nil {
 		add("the assigner %s failed, so the last plan stays in effect: %v", name, err)
 		return
@@ -325,7 +326,7 @@ func (pi *planInput) explainAssigner(w *fsm.Workload, own Assigner, add func(str
 			return
 		}
 	}
-	if to := pi.owners[at]; to != None {
+	if to := pi.owners[at]; to != placement.None {
 		add("the assigner %s leaves it with %s, which has %s", name, pi.id(to), pi.loads().Describe(to))
 	}
 }

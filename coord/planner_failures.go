@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -32,7 +33,7 @@ func (t failureTracker) apply(pi *planInput) {
 		h := t.note(info.Key, f, pi.failedOn[info.Key])
 		var tried []int
 		for _, id := range h.instances {
-			if i := pi.members.atSite(id); i != None && i != pi.problem.Current[w] && i != pi.problem.Pinned[w] {
+			if i := pi.members.atSite(id); i != placement.None && i != pi.problem.Current[w] && i != pi.problem.Pinned[w] {
 				tried = append(tried, i)
 			}
 		}

@@ -5,6 +5,7 @@ import (
 	"math"
 	"strings"
 
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -14,7 +15,7 @@ type planInput struct {
 	members *memberIndex
 	// problem is the input of the Assigner. Its Current holds each workload's preferred
 	// instance: the owner, the named successor, or a previous owner that has restarted.
-	problem Problem
+	problem placement.Problem
 	// owners holds each workload's owner or named successor, strictly as recorded in the
 	// replicated state.
 	owners   []int
@@ -47,7 +48,7 @@ func newPlanInput(v *fsm.View, g *fsm.Group, wait delayFunc) *planInput {
 	pi := &planInput{group: g, failures: make(map[string]*fsm.Failure), failedOn: make(map[string]string), unstable: make(map[string]bool)}
 	n := g.WantedCount()
 	p := &pi.problem
-	p.Workloads = make([]WorkloadInfo, 0, n)
+	p.Workloads = make([]placement.WorkloadInfo, 0, n)
 	pi.owners, pi.specs, pi.leases = make([]int, 0, n), make([]*fsm.Spec, 0, n), make([]*fsm.Lease, 0, n)
 	p.Current, p.Pinned, p.Avoid = make([]int, 0, n), make([]int, 0, n), make([]int, 0, n)
 
@@ -86,7 +87,7 @@ func (idx *memberIndex) at(instanceID string) int {
 	if i, ok := idx.byInstance[instanceID]; ok {
 		return i
 	}
-	return None
+	return placement.None
 }
 
 func (pi *planInput) readMembers() *memberIndex {
@@ -99,7 +100,7 @@ func (pi *planInput) readMembers() *memberIndex {
 		if !s.Client {
 			idx.byNode[s.NodeID] = i
 		}
-		pi.problem.Instances = append(pi.problem.Instances, InstanceInfo{
+		pi.problem.Instances = append(pi.problem.Instances, placement.InstanceInfo{
 			ID: s.InstanceID, JoinedRevision: s.Revision, Position: s.Position, Zone: s.Zone, Labels: pi.labels(s.Labels),
 			Capacity: m.Capacity, Eligible: !s.Draining() && !s.Cordoned(), Draining: s.Draining(),
 		})
@@ -148,15 +149,15 @@ func (pi *planInput) waitReason(w *fsm.Workload, wait delayFunc) string {
 // add adds the workload to the problem.
 func (pi *planInput) add(w *fsm.Workload) {
 	members := pi.members
-	info := WorkloadInfo{Key: w.Key, Weight: w.Weight, Labels: pi.labels(w.Labels)}
-	owner, preferred := None, None
+	info := placement.WorkloadInfo{Key: w.Key, Weight: w.Weight, Labels: pi.labels(w.Labels)}
+	owner, preferred := placement.None, placement.None
 	pin := members.pinOf(w.Pin)
 	if l := w.Lease; l == nil {
 		if w.Last != nil {
 			info.MovedRevision = w.Last.Revision
 		}
 		// A cordoned instance keeps its workloads, but fsm grants it no new ones.
-		if back := members.returned(w.Last); back != None && !endedInFailure(w) && pi.problem.Instances[back].Eligible {
+		if back := members.returned(w.Last); back != placement.None && !endedInFailure(w) && pi.problem.Instances[back].Eligible {
 			preferred = back
 		}
 	} else {
@@ -166,22 +167,22 @@ func (pi *planInput) add(w *fsm.Workload) {
 		if to := l.Note.To; to != "" {
 			owner = members.at(to)
 			switch {
-			case owner == None:
+			case owner == placement.None:
 			case pi.problem.Instances[owner].Draining:
-				owner = None
+				owner = placement.None
 			case l.Note.By != fsm.ByPlanner:
 				pin = owner // an operator's move acts as a pin while it is in flight
 			case owner != preferred && owner != pin && pi.mayStay(preferred, w.Spec):
 				pi.underWay++
 			}
 		} else if l.State == fsm.Transferring {
-			owner = None
+			owner = placement.None
 		}
-		if owner != None {
+		if owner != placement.None {
 			preferred = owner
 		}
 	}
-	avoid := None
+	avoid := placement.None
 	if w.Failure != nil {
 		avoid = members.atSite(pi.failedOn[w.Key])
 	}
@@ -194,7 +195,7 @@ func (pi *planInput) add(w *fsm.Workload) {
 // mayStay reports whether the workload could stay on its owner, so that moving it only serves
 // balance.
 func (pi *planInput) mayStay(owner int, workload *fsm.Spec) bool {
-	return owner != None && !pi.problem.Instances[owner].Draining && pi.members.members[owner].Declares(workload)
+	return owner != placement.None && !pi.problem.Instances[owner].Draining && pi.members.members[owner].Declares(workload)
 }
 
 // hasAlternative reports whether an instance other than the given one can take the workload.
@@ -211,27 +212,27 @@ func (pi *planInput) hasAlternative(instanceID string, workload *fsm.Spec) bool 
 // current instance of the same node.
 func (idx *memberIndex) pinOf(pin *fsm.Pin) int {
 	if pin == nil {
-		return None
+		return placement.None
 	}
-	if i := idx.at(pin.InstanceID); i != None {
+	if i := idx.at(pin.InstanceID); i != placement.None {
 		return i
 	}
 	if i, ok := idx.byNode[pin.NodeID]; ok && pin.NodeID != "" {
 		return i
 	}
-	return None
+	return placement.None
 }
 
 // returned returns the member that replaces a previous owner which died without releasing the
 // workload: the current instance of the same node.
 func (idx *memberIndex) returned(last *fsm.LastOwner) int {
 	if last == nil || last.Client || !orphaned(last.Reason) {
-		return None
+		return placement.None
 	}
 	if i, ok := idx.byNode[last.NodeID]; ok {
 		return i
 	}
-	return None
+	return placement.None
 }
 
 // orphaned reports whether a grant that ended for this reason was never released.
@@ -288,32 +289,32 @@ func (pi *planInput) readDeclarations() {
 }
 
 // withOwners returns the problem with Current set to owners.
-func (pi *planInput) withOwners() Problem {
+func (pi *planInput) withOwners() placement.Problem {
 	p := pi.problem
 	p.Current = pi.owners
 	return p
 }
 
 // noBalance allows no rebalancing moves.
-var noBalance = MoveLimits{UnderWay: math.MaxInt}
+var noBalance = placement.MoveLimits{UnderWay: math.MaxInt}
 
 // moves calls the Assigner and returns the moves that its result requires.
-func (pi *planInput) moves(a Assigner, limits MoveLimits) (now, later []Move, err error) {
-	to, err := Place(a, pi.problem)
+func (pi *planInput) moves(a placement.Assigner, limits placement.MoveLimits) (now, later []placement.Move, err error) {
+	to, err := placement.Place(a, pi.problem)
 	if err != nil {
 		return nil, nil, err
 	}
 	for _, w := range pi.reserved {
-		to[w] = None
+		to[w] = placement.None
 	}
 	if len(pi.unstable) > 0 && pi.group.Settings.Assigner == fsm.AssignSticky {
 		pi.keepHealthy(to)
 	}
-	now, later = Moves(pi.withOwners(), to, limits)
+	now, later = placement.Moves(pi.withOwners(), to, limits)
 	for i := range now {
 		m := &now[i]
 		switch {
-		case m.Cause != CauseOwnerless || m.To == None:
+		case m.Cause != placement.CauseOwnerless || m.To == placement.None:
 		case pi.leases[m.Workload] != nil:
 			m.Because = "its owner is stopping, and it has no successor"
 		case m.To == pi.problem.Current[m.Workload]:

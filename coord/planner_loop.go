@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/shared/attention"
 )
@@ -76,7 +77,7 @@ type PlannerStatus struct {
 type planner struct {
 	c        Cluster
 	group    string
-	assigner func() Assigner // the program's Assigner; a nil result uses the group's settings
+	assigner func() placement.Assigner // the program's Assigner; a nil result uses the group's settings
 	cfg      Planning
 	log      *slog.Logger
 	passes   chan struct{} // if not nil, a semaphore that limits the concurrent passes of several planners
@@ -85,7 +86,7 @@ type planner struct {
 	status PlannerStatus
 }
 
-func newPlanner(c Cluster, group string, a func() Assigner, cfg Planning, log *slog.Logger) *planner {
+func newPlanner(c Cluster, group string, a func() placement.Assigner, cfg Planning, log *slog.Logger) *planner {
 	return &planner{c: c, group: group, assigner: a, cfg: cfg.withDefaults(), log: log, status: PlannerStatus{Group: group}}
 }
 
@@ -235,10 +236,10 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 	seeks := g.Inputs != g.PlannedInputs || pl.needsBalance
 	limits := noBalance
 	if seeks && !now.Before(settled) && !now.Before(pl.balanceAt) {
-		limits = MoveLimits{Most: g.Settings.MaxMoves, UnderWay: pi.underWay}
+		limits = placement.MoveLimits{Most: g.Settings.MaxMoves, UnderWay: pi.underWay}
 	}
 	assigner, err := assignerFor(g.Settings, pl.assigner())
-	var moves, later []Move
+	var moves, later []placement.Move
 	if err == nil {
 		moves, later, err = pi.moves(assigner, limits)
 	}
@@ -258,7 +259,7 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 		if !pl.propose(ctx, parts, now, g.Inputs) {
 			return earliest(next, now.Add(pl.c.RenewInterval()/2))
 		}
-		if whole || slices.ContainsFunc(moves, func(m Move) bool { return m.Cause == CauseRebalance }) {
+		if whole || slices.ContainsFunc(moves, func(m placement.Move) bool { return m.Cause == placement.CauseRebalance }) {
 			pl.balanceAt = now.Add(pl.cfg.CoolDown)
 		}
 		marks = false
@@ -379,7 +380,7 @@ func (f *planFault) backingOff(now time.Time, inputs uint64) bool {
 }
 
 // proposals encodes a plan as one command, or as several if it is too large for one.
-func proposals(g *fsm.Group, pi *planInput, token uint64, moves []Move, more bool) []*fsm.PlanGroup {
+func proposals(g *fsm.Group, pi *planInput, token uint64, moves []placement.Move, more bool) []*fsm.PlanGroup {
 	var parts []*fsm.PlanGroup
 	var instances, reasons map[string]uint32
 	size := 0
@@ -389,7 +390,7 @@ func proposals(g *fsm.Group, pi *planInput, token uint64, moves []Move, more boo
 	}
 	begin()
 	for _, m := range moves {
-		if m.To == None {
+		if m.To == placement.None {
 			continue // fsm tells the owner to stop; a later plan assigns it
 		}
 		if size > fsm.MaxCommandBytes*3/4 || len(reasons) >= maxReasons {
@@ -424,9 +425,9 @@ const maxReasons = 500
 
 // reasonOf returns the reason to store in the replicated state. It drops the target-specific
 // part, so that many moves share one string.
-func reasonOf(m Move) string {
+func reasonOf(m placement.Move) string {
 	reason := m.Because
-	if m.Cause != CauseRebalance {
+	if m.Cause != placement.CauseRebalance {
 		reason, _, _ = strings.Cut(reason, ", and ")
 	}
 	return fsm.Clip(reason, fsm.MaxReasonBytes)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/coordtest"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -281,7 +282,7 @@ func TestPlanner_Prepare(t *testing.T) {
 	}
 	t.Run("well", func(t *testing.T) {
 		bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-			m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}}, prepare(2*time.Second, nil))
+			m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: placement.Primary{}}, prepare(2*time.Second, nil))
 			a := m.join("a")
 			b := m.join("b")
 			settle()
@@ -318,7 +319,7 @@ func TestPlanner_Prepare(t *testing.T) {
 	})
 	t.Run("taken back", func(t *testing.T) {
 		bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-			m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}}, prepare(time.Minute, nil))
+			m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: placement.Primary{}}, prepare(time.Minute, nil))
 			a := m.join("a")
 			b := m.join("b")
 			time.Sleep(2 * time.Minute)
@@ -336,7 +337,7 @@ func TestPlanner_Prepare(t *testing.T) {
 	t.Run("forgotten", func(t *testing.T) {
 		bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 			var tr trace
-			m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}}, prepare(0, nil))
+			m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1"), Assigner: placement.Primary{}}, prepare(0, nil))
 			forget := func(name string) func(*coord.CoordinatorConfig) {
 				return func(c *coord.CoordinatorConfig) {
 					c.Forget = func(x coord.Workload) {
@@ -586,14 +587,14 @@ func TestPlanner_FaultyAssigner(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		var mode atomic.Value
 		mode.Store("")
-		faulty := coord.AssignerFunc(func(p coord.Problem) coord.Assignment {
+		faulty := placement.AssignerFunc(func(p placement.Problem) placement.Assignment {
 			switch mode.Load() {
 			case "panics":
 				panic("boom")
 			case "lies":
-				return make(coord.Assignment, len(p.Workloads)-1)
+				return make(placement.Assignment, len(p.Workloads)-1)
 			}
-			return coord.Sticky{}.Assign(p)
+			return placement.Sticky{}.Assign(p)
 		})
 		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(4), Assigner: faulty, MaxMoves: 4})
 		a := m.join("a")

@@ -3,6 +3,8 @@ package coord
 import (
 	"maps"
 	"time"
+
+	"github.com/miwnode/miwnode/coord/placement"
 )
 
 // probationFactor is the length of the probation as a multiple of Backoff.Max.
@@ -36,7 +38,7 @@ func (p probation) apply(pi *planInput, now time.Time, length time.Duration) (en
 			continue
 		}
 		// Rebalancing must not send it back to where it failed.
-		if i := pi.members.atSite(e.failedOn); pi.problem.Avoid[w] == None && i != pi.problem.Current[w] {
+		if i := pi.members.atSite(e.failedOn); pi.problem.Avoid[w] == placement.None && i != pi.problem.Current[w] {
 			pi.problem.Avoid[w] = i
 		}
 		if now.Before(e.until) {
@@ -57,18 +59,18 @@ func (p probation) prune(now time.Time) bool {
 
 // keepHealthy removes from to the moves of healthy workloads that only make room for unstable
 // ones. A move remains if it is required, or improves the loads of the healthy workloads alone.
-func (pi *planInput) keepHealthy(to Assignment) {
+func (pi *planInput) keepHealthy(to placement.Assignment) {
 	p, table := &pi.problem, pi.loads()
 	var optional []int
 	unstable := false
 	for w, from := range pi.owners {
-		if from != None {
+		if from != placement.None {
 			table.Load[from] -= table.Size(w)
 		}
 		switch {
 		case pi.unstable[p.Workloads[w].Key]:
 			unstable = true
-		case to[w] == None:
+		case to[w] == placement.None:
 		case from != to[w] && p.Pinned[w] != to[w] && pi.mayStay(from, pi.specs[w]):
 			table.Load[from] += table.Size(w)
 			optional = append(optional, w)

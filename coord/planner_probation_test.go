@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/coordtest"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -33,7 +34,7 @@ func failAfter(d time.Duration, failing []coord.Workload) func(context.Context, 
 // Ensures that workloads that keep failing restart no healthy one, even while other changes make
 // the planner rebalance.
 func TestPlanner_FailuresMoveNoNeighbor(t *testing.T) {
-	for _, a := range []coord.Assigner{coord.Sticky{}, coord.Balanced{}, coord.Primary{}} {
+	for _, a := range []placement.Assigner{placement.Sticky{}, placement.Balanced{}, placement.Primary{}} {
 		for _, size := range []struct{ members, workloads, failing int }{{2, 4, 1}, {3, 6, 1}, {7, 28, 5}} {
 			for _, after := range []time.Duration{50 * time.Millisecond, 5 * time.Second, 70 * time.Second} {
 				t.Run(fmt.Sprint(a, size, after), func(t *testing.T) {
@@ -57,7 +58,7 @@ func TestPlanner_FailuresMoveNoNeighbor(t *testing.T) {
 						for _, r := range runs {
 							where[r.who] = true
 						}
-						_, sticky := a.(coord.Sticky)
+						_, sticky := a.(placement.Sticky)
 						equal(t, len(runs) >= 4, true, "it is retried")
 						equal(t, len(where) > 1, sticky, "it changes its member")
 						if after < time.Minute {

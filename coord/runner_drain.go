@@ -38,7 +38,7 @@ type DrainConfig struct {
 func (d DrainConfig) Validate() error {
 	var errs []error
 	if d.Timeout < 0 {
-		errs = append(errs, fmt.Errorf("Drain.Timeout is %v: it must be positive; try %v", d.Timeout, DefaultTimings().DrainTimeout))
+		errs = append(errs, fmt.Errorf("Drain.Timeout is %v: it must be positive; try %v", d.Timeout, 30*time.Second))
 	}
 	if d.KillTimeout < 0 {
 		errs = append(errs, fmt.Errorf("Drain.KillTimeout is %v: it must be positive; try %v", d.KillTimeout, 5*time.Second))

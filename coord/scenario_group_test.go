@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/coordtest"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -222,7 +223,7 @@ func lostRun(t *testing.T, w *coordtest.World) {
 
 func oneWakes(t *testing.T, w *coordtest.World) {
 	a := w.Join("a")
-	group := coord.Group{Name: "g", Workloads: works("w1"), Assigner: coord.Primary{}}
+	group := coord.Group{Name: "g", Workloads: works("w1"), Assigner: placement.Primary{}}
 	m := newTestGroup(t, w, group)
 	m.coordinate(a, "a", group)
 	members := make([]*member, 50)
@@ -241,7 +242,7 @@ func oneWakes(t *testing.T, w *coordtest.World) {
 }
 
 func loadReports(t *testing.T, w *coordtest.World) {
-	m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(40), Assigner: coord.Sticky{DeadBand: 0.2}})
+	m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(40), Assigner: placement.Sticky{DeadBand: 0.2}})
 	put := func(n int) {
 		var specs []fsm.Spec
 		for i, x := range many(40) {

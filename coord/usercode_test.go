@@ -10,13 +10,14 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/coordtest"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 )
 
 // The tests in this file run in a bubble.
 
 // runOneWorkload runs the workload g/k for ten seconds, and returns the status before the stop.
-func runOneWorkload(t *testing.T, w *coordtest.World, a coord.Assigner, work func() error, option func(*coord.CoordinatorConfig)) coord.CoordinatorStatus {
+func runOneWorkload(t *testing.T, w *coordtest.World, a placement.Assigner, work func() error, option func(*coord.CoordinatorConfig)) coord.CoordinatorStatus {
 	t.Helper()
 	g := coord.Group{Name: "g", Workloads: []coord.Workload{{Key: "k"}}, Assigner: a}
 	c, err := coord.NewCoordinator(w.Join("a"), g, func(context.Context, coord.Workload, *coord.Lease) error { return work() }, option)
@@ -69,7 +70,7 @@ func TestMisbehavingCode(t *testing.T) {
 					wantFailure(t, w, "g/k", want)
 				}},
 				{name: "assigner", test: func(t *testing.T, w *coordtest.World) {
-					a := coord.AssignerFunc(func(coord.Problem) coord.Assignment { panic(bad()) })
+					a := placement.AssignerFunc(func(placement.Problem) placement.Assignment { panic(bad()) })
 					if got := runOneWorkload(t, w, a, succeed, func(*coord.CoordinatorConfig) {}).Planner.Error; !strings.Contains(got, strings.TrimPrefix(want, "panic")) {
 						t.Errorf("the planner's error is %q", got)
 					}

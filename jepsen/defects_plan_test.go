@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/jepsen"
 	"github.com/miwnode/miwnode/node"
@@ -41,12 +42,12 @@ func (p *slowAssigner) set(forced map[string]string, d time.Duration) {
 	p.forced, p.delay = forced, d
 }
 
-// Assign implements coord.Assigner, in a bubble.
-func (p *slowAssigner) Assign(x coord.Problem) coord.Assignment {
+// Assign implements placement.Assigner, in a bubble.
+func (p *slowAssigner) Assign(x placement.Problem) placement.Assignment {
 	p.mu.Lock()
 	forced, d := p.forced, p.delay
 	p.mu.Unlock()
-	answer := coord.Sticky{}.Assign(x)
+	answer := placement.Sticky{}.Assign(x)
 	for w, info := range x.Workloads {
 		for i, in := range x.Instances {
 			if in.ID == forced[info.Key] {

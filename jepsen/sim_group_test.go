@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/jepsen"
 )
@@ -42,9 +43,9 @@ func drawGroup(seed int64) *groupConfig {
 	c.group = coord.Group{Name: "g", Rebalance: coord.Rebalance(rng.IntN(2)), MaxMoves: rng.IntN(5)}
 	switch rng.IntN(10) {
 	case 0:
-		c.group.Assigner = coord.Balanced{}
+		c.group.Assigner = placement.Balanced{}
 	case 1:
-		c.group.Assigner = coord.Primary{}
+		c.group.Assigner = placement.Primary{}
 	}
 	for i := range c.workloads {
 		c.group.Workloads = append(c.group.Workloads, coord.Workload{Key: fmt.Sprintf("w%02d", i)})

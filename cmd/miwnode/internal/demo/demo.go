@@ -19,6 +19,7 @@ import (
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 	"github.com/miwnode/miwnode/internal/app/schedule"
@@ -28,7 +29,7 @@ import (
 // demoGroup is a group of sample workloads.
 type demoGroup struct {
 	name, description string
-	assigner          coord.Assigner
+	assigner          placement.Assigner
 	workloads         []string
 }
 
@@ -36,8 +37,8 @@ type demoGroup struct {
 const demoMail = "mail/mailer"
 
 var demoGroups = []demoGroup{
-	{"shards", "spread evenly (balanced)", coord.Balanced{}, []string{"a", "b", "c", "d", "e", "f"}},
-	{"mail", "all on one node, with the others on standby (primary)", coord.Primary{}, []string{"mailer", "sweeper"}},
+	{"shards", "spread evenly (balanced)", placement.Balanced{}, []string{"a", "b", "c", "d", "e", "f"}},
+	{"mail", "all on one node, with the others on standby (primary)", placement.Primary{}, []string{"mailer", "sweeper"}},
 }
 
 func (g demoGroup) group() coord.Group {

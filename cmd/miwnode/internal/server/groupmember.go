@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
@@ -38,7 +39,7 @@ func (c workloadCommand) equal(other workloadCommand) bool {
 }
 
 func newGroupMember(svc *service.Service, f groupFile, cfg startConfig) (*groupMember, error) {
-	assigner, err := coord.AssignerOf(f.assigner)
+	assigner, err := placement.AssignerOf(f.assigner)
 	if err != nil {
 		return nil, err
 	}
