@@ -118,12 +118,3 @@ func ExampleLease_Transfer() {
 	// a is told: lease moves to another instance
 	// b has it, with a larger token: true
 }
-
-// Timings are validated together, and each error suggests a valid value.
-func ExampleTimings_Validate() {
-	t := coord.DefaultTimings()
-	t.LeaseTTL = 5 * time.Second
-	fmt.Println(t.Validate())
-	// Output:
-	// LeaseTTL is 5s: the session's TTL (5s) must exceed the keep-alive interval (2s) + Margin (1s) + StopBudget (1s) + 2*Election (1s) = 5s; try 5.1s, or RenewInterval below 2s
-}

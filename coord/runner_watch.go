@@ -11,6 +11,10 @@ import (
 	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
+// DefaultStopBudget is the time between cancelling work and stopping it by force, unless the
+// Cluster has a method StopBudget.
+const DefaultStopBudget = time.Second
+
 // hang tells the stop controller that a run is hung.
 type hang struct {
 	cause error // a *stalledRun, or the cause of a cancellation that the work has ignored

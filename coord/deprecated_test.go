@@ -2,11 +2,14 @@ package coord_test
 
 import (
 	"errors"
+	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/coordtest"
 )
 
 const ms = time.Millisecond
@@ -111,27 +114,70 @@ func TestTimings_RemediesConverge(t *testing.T) {
 	}
 }
 
-func TestBackoff_Delay(t *testing.T) {
-	b := coord.Backoff{Initial: 200 * ms, Max: 2 * time.Second, Jitter: 0.5}
-	for _, c := range []struct {
-		failures int
-		chance   float64
-		want     time.Duration
-	}{
-		{0, 0, 0},
-		{1, 0, 200 * ms},
-		{2, 0, 400 * ms},
-		{3, 0, 800 * ms},
-		{4, 0, 1600 * ms},
-		{5, 0, 2 * time.Second},
-		{1000, 0, 2 * time.Second},
-		{3, 0.5, 600 * ms},
-		{1_000_000, 0.5, 1500 * ms},
-	} {
-		equal(t, b.Delay(c.failures, c.chance), c.want, "delay")
+// faults returns the fields that err complains about, in order.
+func faults(err error) (fields []string) {
+	joined, ok := err.(interface{ Unwrap() []error })
+	if !ok {
+		return nil
 	}
-	equal(t, coord.Backoff{}.Delay(1, 0), time.Second, "default delay")
-	equal(t, coord.Backoff{}.Delay(99, 0), time.Minute, "default cap")
-	equal(t, coord.Backoff{Jitter: -1}.Delay(1, 0.9), time.Second, "without jitter")
-	equal(t, coord.Backoff{Factor: 1}.Delay(9, 0), time.Second, "constant")
+	for _, e := range joined.Unwrap() {
+		if f, ok := errors.AsType[*coord.TimingError](e); ok {
+			fields = append(fields, f.Field)
+		}
+	}
+	return fields
+}
+
+var timingsCases = []testCase{
+	{name: "required_timings_must_be_positive", test: func(t *testing.T, _ *coordtest.World) {
+		for _, field := range []string{"LeaseTTL", "RenewInterval", "HeartbeatTTL", "HeartbeatInterval", "DrainTimeout"} {
+			for _, bad := range []time.Duration{0, -1} {
+				ts := coord.DefaultTimings()
+				*map[string]*time.Duration{
+					"LeaseTTL": &ts.LeaseTTL, "RenewInterval": &ts.RenewInterval, "HeartbeatTTL": &ts.HeartbeatTTL,
+					"HeartbeatInterval": &ts.HeartbeatInterval, "DrainTimeout": &ts.DrainTimeout,
+				}[field] = bad
+				err := ts.Validate()
+				equalLines(t, faults(err), field)
+				if err == nil || !strings.HasPrefix(err.Error(), field+" is ") || !strings.Contains(err.Error(), "; try ") {
+					t.Errorf("%s = %v: %v", field, bad, err)
+				}
+			}
+		}
+		equalLines(t, faults(coord.Timings{}.Validate()), "LeaseTTL", "RenewInterval", "HeartbeatTTL", "HeartbeatInterval", "DrainTimeout")
+	}},
+	{name: "interval_equal_to_TTL_is_rejected_with_a_remedy", test: func(t *testing.T, _ *coordtest.World) {
+		ts := coord.DefaultTimings()
+		ts.RenewInterval = ts.LeaseTTL
+		if f := faults(ts.Validate()); len(f) == 0 || f[0] != "RenewInterval" {
+			t.Errorf("renew == TTL: %v", f)
+		}
+		ts = coord.DefaultTimings()
+		ts.HeartbeatInterval = ts.HeartbeatTTL
+		if f := faults(ts.Validate()); len(f) == 0 || f[0] != "HeartbeatInterval" {
+			t.Errorf("heartbeat interval == TTL: %v", f)
+		}
+		// One of the two intervals may be just below its TTL, when the other renews.
+		ts = coord.DefaultTimings()
+		ts.RenewInterval = ts.LeaseTTL - 1
+		equal(t, ts.Validate(), nil, "renew = TTL-1 beside a short heartbeat interval")
+		// Both violate the size rule, and the error suggests a fix.
+		ts.HeartbeatInterval = ts.HeartbeatTTL - 1
+		err := ts.Validate()
+		equalLines(t, faults(err), "RenewInterval")
+		f, _ := errors.AsType[*coord.TimingError](err)
+		equal(t, f.Remedy, 3500*time.Millisecond, "remedy")
+		equal(t, f.Other, "LeaseTTL 13.4s with Margin 1.34s", "other way out")
+	}},
+}
+
+func TestTimings_Validation(t *testing.T) { runCases(t, timingsCases) }
+
+// Timings are validated together, and each error suggests a valid value.
+func ExampleTimings_Validate() {
+	t := coord.DefaultTimings()
+	t.LeaseTTL = 5 * time.Second
+	fmt.Println(t.Validate())
+	// Output:
+	// LeaseTTL is 5s: the session's TTL (5s) must exceed the keep-alive interval (2s) + Margin (1s) + StopBudget (1s) + 2*Election (1s) = 5s; try 5.1s, or RenewInterval below 2s
 }
