@@ -15,53 +15,32 @@ import (
 type Judgement = Eligibility
 
 // None is the instance index that means no instance.
+//
+// Deprecated: Use [placement.None].
 const None = placement.None
 
-// Assigner decides which instance runs which workload of a group. See
-// [placement.Assigner].
-type Assigner = placement.Assigner
+// Types of package placement.
+//
+// Deprecated: Use the type of the same name in package [placement].
+type (
+	Assigner     = placement.Assigner
+	AssignerFunc = placement.AssignerFunc
+	Sticky       = placement.Sticky
+	Balanced     = placement.Balanced
+	Primary      = placement.Primary
+	Problem      = placement.Problem
+	WorkloadInfo = placement.WorkloadInfo
+	InstanceInfo = placement.InstanceInfo
+	Assignment   = placement.Assignment
+	AssignError  = placement.AssignError
+	Move         = placement.Move
+	MoveLimits   = placement.MoveLimits
+	Cause        = placement.Cause
+)
 
-// AssignerFunc adapts a function to [Assigner].
-type AssignerFunc = placement.AssignerFunc
-
-// Sticky, the default [Assigner], keeps loads even with as few moves as
-// possible. See [placement.Sticky].
-type Sticky = placement.Sticky
-
-// Balanced is an [Assigner] that gives each instance a contiguous range of the
-// sorted keys. See [placement.Balanced].
-type Balanced = placement.Balanced
-
-// Primary is an [Assigner] that gives all workloads to the instance that joined
-// first. See [placement.Primary].
-type Primary = placement.Primary
-
-// Problem is the input of an [Assigner]. See [placement.Problem].
-type Problem = placement.Problem
-
-// WorkloadInfo describes a workload of a [Problem]. See [placement.WorkloadInfo].
-type WorkloadInfo = placement.WorkloadInfo
-
-// InstanceInfo describes an instance of a [Problem]. See [placement.InstanceInfo].
-type InstanceInfo = placement.InstanceInfo
-
-// Assignment is the result of an [Assigner]. See [placement.Assignment].
-type Assignment = placement.Assignment
-
-// AssignError reports an invalid result or a panic of an [Assigner]. See
-// [placement.AssignError].
-type AssignError = placement.AssignError
-
-// Move is a change of a workload's owner. See [placement.Move].
-type Move = placement.Move
-
-// MoveLimits limits concurrent rebalancing moves. See [placement.MoveLimits].
-type MoveLimits = placement.MoveLimits
-
-// Cause is the reason for a [Move].
-type Cause = placement.Cause
-
-// Causes of moves, most urgent first. See [placement.Cause].
+// Causes of moves, most urgent first.
+//
+// Deprecated: Use the constant of the same name in package [placement].
 const (
 	CauseOwnerless  = placement.CauseOwnerless
 	CauseDraining   = placement.CauseDraining
@@ -70,20 +49,27 @@ const (
 	CauseRebalance  = placement.CauseRebalance
 )
 
-// Place calls a and validates its result. See [placement.Place].
+// Place calls a and validates its result.
+//
+// Deprecated: Use [placement.Place].
 func Place(a Assigner, p Problem) (Assignment, error) { return placement.Place(a, p) }
 
 // Moves returns the moves that lead from the current owners to the given
-// assignment. See [placement.Moves].
+// assignment.
+//
+// Deprecated: Use [placement.Moves].
 func Moves(p Problem, to Assignment, limits MoveLimits) (now, later []Move) {
 	return placement.Moves(p, to, limits)
 }
 
-// AssignerName returns the name of a. See [placement.AssignerName].
+// AssignerName returns the name of a.
+//
+// Deprecated: Use [placement.AssignerName].
 func AssignerName(a Assigner) string { return placement.AssignerName(a) }
 
-// AssignerOf returns the built-in [Assigner] with the given name; "" means
-// [Sticky].
+// AssignerOf returns the built-in assigner with the given name.
+//
+// Deprecated: Use [placement.AssignerOf].
 func AssignerOf(name string) (Assigner, error) { return placement.AssignerOf(name) }
 
 // Timings holds the five conventional lease and heartbeat durations, and three more that are
@@ -91,6 +77,9 @@ func AssignerOf(name string) (Assigner, error) { return placement.AssignerOf(nam
 // [Timings.KeepAliveInterval] and [Timings.RestartDelay] return the values to configure.
 //
 // The first five fields have no default and must be positive. The others may be zero.
+//
+// Deprecated: A node does not use Timings, and its defaults for short TTLs differ. Set the
+// durations in miwnode.Config or node.Config, which are validated when the node is created.
 type Timings struct {
 	// LeaseTTL is the maximum time that a lease lasts after its last renewal.
 	LeaseTTL time.Duration
@@ -116,12 +105,16 @@ type Timings struct {
 }
 
 // Defaults of Timings.
+//
+// Deprecated: See [Timings].
 const (
 	DefaultMargin   = time.Second
 	DefaultElection = 500 * time.Millisecond
 )
 
 // DefaultTimings returns the timings that a node uses by default.
+//
+// Deprecated: See [Timings].
 func DefaultTimings() Timings {
 	return Timings{
 		LeaseTTL: 10 * time.Second, RenewInterval: 2 * time.Second,
@@ -149,6 +142,8 @@ func (t Timings) WithDefaults() Timings {
 }
 
 // TimingError describes an invalid field of [Timings] and suggests a valid value.
+//
+// Deprecated: See [Timings].
 type TimingError struct {
 	Field  string
 	Value  time.Duration

@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/coordtest"
+	"github.com/miwnode/miwnode/coord/placement"
 )
 
 const ms = time.Millisecond
@@ -180,4 +181,22 @@ func ExampleTimings_Validate() {
 	fmt.Println(t.Validate())
 	// Output:
 	// LeaseTTL is 5s: the session's TTL (5s) must exceed the keep-alive interval (2s) + Margin (1s) + StopBudget (1s) + 2*Election (1s) = 5s; try 5.1s, or RenewInterval below 2s
+}
+
+func TestDeprecated_PlacementNames(t *testing.T) {
+	a, err := coord.AssignerOf("primary")
+	equal(t, err, nil, "error of AssignerOf")
+	equal(t, coord.AssignerName(a), placement.AssignerName(placement.Primary{}), "name")
+	none := []int{coord.None}
+	p := coord.Problem{
+		Workloads: []coord.WorkloadInfo{{Key: "w", Weight: 1}},
+		Instances: []coord.InstanceInfo{{ID: "a", Eligible: true}},
+		Current:   none, Pinned: none, Avoid: none,
+	}
+	to, err := coord.Place(a, p)
+	equal(t, err, nil, "error of Place")
+	now, later := coord.Moves(p, to, coord.MoveLimits{})
+	if len(now) != 1 || now[0].To != 0 || now[0].Cause != coord.CauseOwnerless || len(later) != 0 {
+		t.Errorf("moves %+v now and %+v later", now, later)
+	}
 }
