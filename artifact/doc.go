@@ -1,4 +1,6 @@
-// Package artifact stores worker code by content digest and downloads it over https.
+// Package artifact stores worker code by content digest and downloads it over https. It is for
+// programs that assemble a node or a worker catalog themselves. Applications do not need it,
+// because miwnode.App sets it up.
 //
 // # Overview
 //

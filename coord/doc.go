@@ -1,5 +1,6 @@
-// Package coord provides leases, singleton work and groups of workloads for
-// applications that embed a node.
+// Package coord provides leases, singleton work and groups of workloads on top of a
+// node. It is for advanced programs that assemble a node themselves. Applications need
+// only the packages miwnode, client and miwtest; miwnode.App is built on this one.
 //
 // # Overview
 //
@@ -130,6 +131,7 @@
 //
 // # Testing
 //
-// Package coordtest provides an in-memory Cluster. In a testing/synctest bubble,
-// hours of leases, partitions and drains take milliseconds.
+// Test an application with package miwtest. For code that calls this package
+// directly, package coordtest provides an in-memory Cluster. In a testing/synctest
+// bubble, hours of leases, partitions and drains take milliseconds.
 package coord

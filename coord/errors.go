@@ -58,7 +58,7 @@ var (
 	errBeginFailed = errors.New("the node cannot begin the run")
 )
 
-// PanicError is the error of a run, a Prepare function or an [placement.Assigner] that
+// PanicError is the error of a run, a Prepare function or an assigner that
 // panicked. It holds the panic's Value and the Stack of the goroutine.
 type PanicError = placement.PanicError
 

@@ -1,5 +1,6 @@
 // Package coordtest provides an in-memory fake cluster for tests of code that uses package
-// coord.
+// coord. It is for programs that call coord directly. To test an application that uses
+// miwnode.App, use package miwtest.
 //
 // # Overview
 //

@@ -1,4 +1,6 @@
-// Package placement decides which instance of a group runs which workload.
+// Package placement decides which instance of a group runs which workload. It is for programs
+// that replace a group's default assigner with another built-in one or with their own. Other
+// applications do not need it.
 //
 // An [Assigner] maps a [Problem] (workloads, instances and current owners) to an
 // [Assignment]. Three are built in:

@@ -1,5 +1,6 @@
-// Package worker manages a catalog of workers: programs and functions that the
-// cluster stores, loads, places, starts, stops and replaces at run time.
+// Package worker manages a catalog of workers: programs and functions that the cluster stores,
+// loads, places, starts, stops and replaces at run time. It is for programs that host a
+// catalog or add a runtime themselves. Applications declare workers with miwnode.App.Worker.
 //
 // # Overview
 //

@@ -1,5 +1,5 @@
-// Package execrt runs workers as operating system commands. It is the "exec" runtime
-// of a worker.Catalog.
+// Package execrt runs workers as operating system commands. It is the "exec" runtime of a
+// worker.Catalog. Only programs that assemble their own Catalog need it.
 //
 // # Overview
 //

@@ -1,4 +1,5 @@
-// Package runtimetest is a conformance suite for implementations of worker.Runtime.
+// Package runtimetest is a conformance suite for implementations of worker.Runtime. Only the
+// authors of a runtime need it.
 //
 // # Overview
 //

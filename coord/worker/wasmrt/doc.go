@@ -1,5 +1,5 @@
 // Package wasmrt runs workers as WebAssembly modules. It is the "wasm" runtime of a
-// worker.Catalog.
+// worker.Catalog. Only programs that choose the runtimes of their Catalog need it.
 //
 // # Overview
 //
