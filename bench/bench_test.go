@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"math"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -159,14 +158,4 @@ func TestLongestStall_IgnoresClientTimeout(t *testing.T) {
 			t.Errorf("got %v, %v; want %v", got, err, outage)
 		}
 	})
-}
-
-func TestCPUTime(t *testing.T) {
-	self := []int{os.Getpid()}
-	before, err1 := cpuTime(self)
-	rss, err2 := residentMB(self[0])
-	after, err3 := cpuTime(self)
-	if err := errors.Join(err1, err2, err3); err != nil || before <= 0 || after < before || rss <= 0 {
-		t.Errorf("CPU time is %v and then %v, memory is %v MB, error is %v", before, after, rss, err)
-	}
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 )
 
 // product is one of the systems that are compared.
@@ -71,10 +72,9 @@ type serverConfig struct {
 // server is a server process.
 type server struct {
 	serverConfig
-	cmd    *exec.Cmd
-	stdin  io.Writer
-	exited chan struct{}
-	conn   conn // nil until connect
+	*localcluster.Process // nil until launch
+	stdin                 io.Writer
+	conn                  conn // nil until connect
 }
 
 // cluster is the server processes of one product, for one round of a case.
@@ -101,12 +101,11 @@ func (c *cluster) path(name string) string { return filepath.Join(c.dir, c.name,
 // grow adds servers up to a total of size, without starting them.
 func (c *cluster) grow(size int) error {
 	for i := len(c.servers); i < size; i++ {
-		peer, err1 := freeAddr()
-		client, err2 := freeAddr()
-		if err := errors.Join(err1, err2); err != nil {
+		addrs, err := localcluster.FreeAddrs(2)
+		if err != nil {
 			return err
 		}
-		c.servers = append(c.servers, &server{serverConfig: serverConfig{Index: i, Dir: c.path(strconv.Itoa(i)), Peer: peer, Client: client}})
+		c.servers = append(c.servers, &server{serverConfig: serverConfig{Index: i, Dir: c.path(strconv.Itoa(i)), Peer: addrs[0], Client: addrs[1]}})
 	}
 	for _, s := range c.servers {
 		s.Founders = []string{c.servers[0].Peer, c.servers[1].Peer, c.servers[2].Peer}
@@ -131,15 +130,9 @@ func (c *cluster) launch(servers ...*server) error {
 		if s.stdin, err = cmd.StdinPipe(); err != nil {
 			return err
 		}
-		if err := cmd.Start(); err != nil {
+		if s.Process, err = localcluster.Start(cmd); err != nil {
 			return err
 		}
-		exited := make(chan struct{})
-		s.cmd, s.exited = cmd, exited
-		go func() {
-			_ = cmd.Wait() // the log says why
-			close(exited)
-		}()
 	}
 	return nil
 }
@@ -152,14 +145,7 @@ func (c *cluster) connect(ctx context.Context, servers ...*server) error {
 		if s.conn != nil {
 			continue
 		}
-		ctx, cancel := context.WithCancel(ctx)
-		go func(exited <-chan struct{}) {
-			select {
-			case <-exited:
-				cancel()
-			case <-ctx.Done():
-			}
-		}(s.exited)
+		ctx, cancel := s.WhileRunning(ctx)
 		conn, err := c.product.dial(ctx, s.serverConfig)
 		cancel()
 		if err != nil {
@@ -167,7 +153,7 @@ func (c *cluster) connect(ctx context.Context, servers ...*server) error {
 		}
 		s.conn = conn
 		// A guard outlives its node, to close the node's session.
-		for _, pid := range family(s.cmd.Process.Pid)[1:] {
+		for _, pid := range descendants(s.PID()) {
 			if _, err := fmt.Fprintln(c.cleaner, pid); err != nil {
 				return err
 			}
@@ -191,7 +177,7 @@ func (c *cluster) start(ctx context.Context) (servers []*server, err error) {
 	if err := c.connect(ctx, c.servers...); err != nil {
 		return nil, err
 	}
-	err = retry(ctx, func(ctx context.Context) error {
+	err = localcluster.Retry(ctx, func(ctx context.Context) error {
 		for i, s := range c.servers {
 			if leads, err := s.conn.leads(ctx); err != nil || leads {
 				servers = []*server{s, c.servers[(i+1)%3], c.servers[(i+2)%3]}
@@ -206,25 +192,23 @@ func (c *cluster) start(ctx context.Context) (servers []*server, err error) {
 // kill sends SIGKILL to a server, and returns the time at which it did. The server's descendants
 // live until the cluster is closed.
 func (c *cluster) kill(s *server) time.Time {
-	for _, pid := range family(s.cmd.Process.Pid)[1:] {
+	for _, pid := range descendants(s.PID()) {
 		if p, err := os.FindProcess(pid); err == nil {
 			c.orphans = append(c.orphans, p)
 		}
 	}
 	at := time.Now()
-	_ = s.cmd.Process.Kill() // it may have exited
+	_ = s.Cmd.Process.Kill() // it may have exited
 	return at
 }
 
 // restart stops a server with SIGTERM, and starts it again without waiting for it.
-func (c *cluster) restart(ctx context.Context, s *server) error {
-	if err := s.cmd.Process.Signal(syscall.SIGTERM); err != nil {
-		return err
+func (c *cluster) restart(s *server) error {
+	if syncutil.IsClosed(s.Exited()) {
+		return fmt.Errorf("server %d has exited", s.Index)
 	}
-	select {
-	case <-s.exited:
-	case <-ctx.Done():
-		return fmt.Errorf("server %d does not stop: %w", s.Index, ctx.Err())
+	if err := localcluster.Stop(time.Minute, s.Process); err != nil {
+		return err
 	}
 	return c.launch(s)
 }
@@ -239,7 +223,7 @@ func (c *cluster) close(failure error) error {
 		s.disconnect()
 	}
 	for _, s := range c.servers {
-		if s.cmd != nil {
+		if s.Process != nil {
 			c.kill(s)
 		}
 	}
@@ -248,22 +232,9 @@ func (c *cluster) close(failure error) error {
 		_ = p.Release()
 	}
 	for _, s := range c.servers {
-		if s.cmd != nil {
-			<-s.exited
+		if s.Process != nil {
+			<-s.Exited()
 		}
 	}
 	return errors.Join(failure, os.RemoveAll(c.path("")))
-}
-
-// retry calls op until it succeeds, with a time limit on each call. Once ctx is done, it returns
-// the last error.
-func retry(ctx context.Context, op operation) error {
-	for {
-		attempt, cancel := context.WithTimeout(ctx, time.Second)
-		err := op(attempt)
-		cancel()
-		if err == nil || syncutil.Sleep(ctx, 5*time.Millisecond) != nil {
-			return err
-		}
-	}
 }

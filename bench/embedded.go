@@ -14,6 +14,7 @@ import (
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/load"
 )
 
@@ -93,7 +94,7 @@ func embeddedPairs(ctx context.Context, servers []*server, callers placement, d 
 	var all []time.Duration
 	for _, s := range servers {
 		var latencies []time.Duration
-		err := retry(ctx, func(context.Context) error {
+		err := localcluster.Retry(ctx, func(context.Context) error {
 			text, err := os.ReadFile(s.Dir + ".json")
 			return errors.Join(err, json.Unmarshal(text, &latencies))
 		})

@@ -17,6 +17,8 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 )
 
 // serveEtcd runs an etcd server with the default settings, which include fsync.
@@ -61,7 +63,7 @@ func dialEtcd(ctx context.Context, cfg serverConfig) (conn, error) {
 		return nil, err
 	}
 	e := &etcdConn{client: client}
-	err = retry(ctx, func(ctx context.Context) error {
+	err = localcluster.Retry(ctx, func(ctx context.Context) error {
 		lease, err := client.Grant(ctx, int64(sessionTTL.Seconds()))
 		if err == nil {
 			e.session, err = concurrency.NewSession(client, concurrency.WithLease(lease.ID))
@@ -123,7 +125,7 @@ func (e *etcdConn) openSession(ctx context.Context) (operation, error) {
 }
 
 func (e *etcdConn) awaitWaiter(ctx context.Context, key string) error {
-	return retry(ctx, func(ctx context.Context) error {
+	return localcluster.Retry(ctx, func(ctx context.Context) error {
 		resp, err := e.client.Get(ctx, key+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 		if err == nil && resp.Count < 2 {
 			err = errors.New("nobody waits")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 )
 
 const (
@@ -65,7 +66,7 @@ func measureFleet(ctx context.Context, c *cluster, t *table) error {
 	if err != nil {
 		return err
 	}
-	rss, err := residentMB(leader.cmd.Process.Pid)
+	rss, err := localcluster.ResidentMB(leader.PID())
 	if err != nil {
 		return err
 	}
@@ -117,7 +118,7 @@ func fleetRoles(ctx context.Context, c *cluster) (leader, learner *server, err e
 		return nil, nil, err
 	}
 	defer client.Close()
-	err = retry(ctx, func(ctx context.Context) error {
+	err = localcluster.Retry(ctx, func(ctx context.Context) error {
 		var list api.Members
 		if _, err := client.Do(ctx, api.Request{Method: "GET", Path: "/v1/members", Query: map[string][]string{"limit": {"1000"}}}, &list); err != nil {
 			return err

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/load"
 )
 
@@ -28,12 +29,12 @@ func (u usage) allServers() (sum float64) {
 	return sum
 }
 
-// processes returns the ID of this process, and then those of each server's family. Finding
-// them in a large fleet takes too long to be done under load.
+// processes returns the ID of this process, and then those of each server with its descendants.
+// Finding them in a large fleet takes too long to be done under load.
 func (c *cluster) processes() [][]int {
 	groups := [][]int{{os.Getpid()}}
 	for _, s := range c.servers {
-		groups = append(groups, family(s.cmd.Process.Pid))
+		groups = append(groups, append(descendants(s.PID()), s.PID()))
 	}
 	return groups
 }
@@ -45,23 +46,9 @@ func (c *cluster) meter(ctx context.Context, groups [][]int, d time.Duration, ph
 		finish := c.startProfiles(ctx, filepath.Join(c.profiles, c.name+phase), profiled)
 		defer func() { err = errors.Join(err, finish()) }()
 	}
-	before, begin := make([]time.Duration, len(groups)), make([]time.Time, len(groups))
-	for i, pids := range groups {
-		if before[i], err = cpuTime(pids); err != nil {
-			return u, err
-		}
-		begin[i] = time.Now()
-	}
-	if err := syncutil.Sleep(ctx, d); err != nil {
+	shares, err := localcluster.CPUShares(ctx, d, groups...)
+	if err != nil {
 		return u, err
-	}
-	shares := make([]float64, len(groups))
-	for i, pids := range groups {
-		after, err := cpuTime(pids)
-		if err != nil {
-			return u, err
-		}
-		shares[i] = (after - before[i]).Seconds() / time.Since(begin[i]).Seconds()
 	}
 	return usage{client: shares[0], servers: shares[1:]}, nil
 }
@@ -71,7 +58,7 @@ func (c *cluster) meter(ctx context.Context, groups [][]int, d time.Duration, ph
 func (c *cluster) startProfiles(ctx context.Context, prefix string, servers []*server) (finish func() error) {
 	signal := func(sig os.Signal) {
 		for _, s := range servers {
-			_ = s.cmd.Process.Signal(sig) // the measurement fails if it has exited
+			_ = s.Cmd.Process.Signal(sig) // the measurement fails if it has exited
 		}
 	}
 	signal(syscall.SIGUSR1)
@@ -85,7 +72,7 @@ func (c *cluster) startProfiles(ctx context.Context, prefix string, servers []*s
 				name = fmt.Sprintf("%s-follower%d.pprof", prefix, i)
 			}
 			var data []byte
-			err := retry(ctx, func(context.Context) (err error) {
+			err := localcluster.Retry(ctx, func(context.Context) (err error) {
 				data, err = os.ReadFile(s.profile())
 				return err
 			})

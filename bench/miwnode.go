@@ -19,6 +19,7 @@ import (
 	"github.com/miwnode/miwnode/client"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/hook/clienthook"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 )
 
 // buildMiwnode builds ../cmd/miwnode in dir, with profile.go added to it.
@@ -82,7 +83,7 @@ func dialMiwnode(ctx context.Context, cfg serverConfig) (_ conn, err error) {
 	if m.library, err = client.New(client.Config{Addrs: []string{"http://" + cfg.Client}, TTL: sessionTTL}); err != nil {
 		return nil, err
 	}
-	err = retry(ctx, func(ctx context.Context) error {
+	err = localcluster.Retry(ctx, func(ctx context.Context) error {
 		status, err := m.status(ctx)
 		if err == nil && !status.Ready {
 			err = errors.New(status.ReadyReason)
@@ -157,7 +158,7 @@ func (m *miwnodeConn) openSession(ctx context.Context) (operation, error) {
 }
 
 func (m *miwnodeConn) awaitWaiter(ctx context.Context, key string) error {
-	return retry(ctx, func(ctx context.Context) error {
+	return localcluster.Retry(ctx, func(ctx context.Context) error {
 		var list api.Leases
 		_, err := m.api.Do(ctx, api.Request{Method: "GET", Path: "/v1/leases", Query: map[string][]string{"key": {key}}}, &list)
 		if err == nil && (len(list.Leases) == 0 || list.Leases[0].Waiters == 0) {

@@ -14,6 +14,8 @@ import (
 	natsserver "github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 )
 
 // serveNATS runs a NATS server with JetStream, as with "sync_interval: always".
@@ -50,14 +52,14 @@ var natsHolder = []byte("holder")
 
 func dialNATS(ctx context.Context, cfg serverConfig) (conn, error) {
 	n := &natsConn{}
-	err := retry(ctx, func(context.Context) (err error) {
+	err := localcluster.Retry(ctx, func(context.Context) (err error) {
 		n.conn, err = nats.Connect(cfg.Client, nats.NoReconnect())
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	if err := retry(ctx, n.openBucket); err != nil {
+	if err := localcluster.Retry(ctx, n.openBucket); err != nil {
 		n.close()
 		return nil, err
 	}

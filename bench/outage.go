@@ -98,7 +98,7 @@ func deploy(ctx context.Context, c *cluster, t *table) error {
 				return err
 			}
 			s.disconnect()
-			if err := c.restart(ctx, s); err != nil {
+			if err := c.restart(s); err != nil {
 				return err
 			}
 			if err := c.connect(ctx, s); err != nil {

@@ -8,18 +8,16 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"os/signal"
-	"path/filepath"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 )
 
 // roleVariable makes this program run as one of its own children. The child's only argument
@@ -90,68 +88,15 @@ func clean(dir string) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	return retry(ctx, func(context.Context) error { return os.RemoveAll(dir) }) // dying servers may still write
+	return localcluster.Retry(ctx, func(context.Context) error { return os.RemoveAll(dir) }) // dying servers may still write
 }
 
-// lastPort starts below the range of outgoing connections, so that none takes a server's port.
-var lastPort = 10_000 + rand.IntN(15_000)
-
-// freeAddr returns a loopback address that is free for TCP and UDP.
-func freeAddr() (addr string, err error) {
-	for range 1000 {
-		lastPort++
-		addr = "127.0.0.1:" + strconv.Itoa(lastPort)
-		var tcp, udp io.Closer
-		if tcp, err = net.Listen("tcp", addr); err != nil {
-			continue
-		}
-		udp, err = net.ListenPacket("udp", addr)
-		_ = tcp.Close()
-		if err == nil {
-			return addr, udp.Close()
-		}
-	}
-	return "", err
-}
-
-// family returns pid and the IDs of its descendants, such as a node's guard.
-func family(pid int) []int {
-	pids := []int{pid}
-	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
-	for _, list := range lists {
-		text, _ := os.ReadFile(list) // the thread may have exited
-		for field := range strings.FieldsSeq(string(text)) {
-			if child, err := strconv.Atoi(field); err == nil {
-				pids = append(pids, family(child)...)
-			}
-		}
+// descendants returns the IDs of the descendants of a process, such as a node's guard.
+func descendants(pid int) (pids []int) {
+	for _, child := range localcluster.Children(pid) {
+		pids = append(append(pids, child), descendants(child)...)
 	}
 	return pids
-}
-
-// cpuTime returns the user and system time of the processes. It reads their CPU clocks, because
-// the 10ms ticks in /proc are too coarse for an idle server.
-func cpuTime(pids []int) (time.Duration, error) {
-	var sum time.Duration
-	for _, pid := range pids {
-		var t unix.Timespec
-		if err := unix.ClockGettime(int32(^pid<<3|2), &t); err != nil { // as clock_getcpuclockid(3)
-			return 0, fmt.Errorf("CPU time of process %d: %w", pid, err)
-		}
-		sum += time.Duration(t.Nano())
-	}
-	return sum, nil
-}
-
-// residentMB returns the resident memory of a process.
-func residentMB(pid int) (float64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))
-	if err != nil {
-		return 0, err
-	}
-	var size, pages int
-	_, err = fmt.Sscan(string(text), &size, &pages)
-	return float64(pages*os.Getpagesize()) / (1 << 20), err
 }
 
 // hostTime reads a monotonic clock that all processes share.

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -171,7 +172,10 @@ func TestProcess_Unguarded(t *testing.T) {
 // Each of several nodes in one process has its own guard.
 func TestNode_Guards(t *testing.T) {
 	dir := t.TempDir()
-	binds := freePorts(t, 2)
+	binds, err := localcluster.FreeAddrs(2)
+	if err != nil {
+		t.Fatal(err)
+	}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var wg sync.WaitGroup

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -26,6 +25,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -427,7 +427,10 @@ func (p *program) kill() time.Duration {
 func startPrograms(t *testing.T, edit func(*settings)) []*program {
 	t.Helper()
 	dir := t.TempDir()
-	binds := freePorts(t, 3)
+	binds, err := localcluster.FreeAddrs(3)
+	if err != nil {
+		t.Fatal(err)
+	}
 	var all []*program
 	for i, bind := range binds {
 		id := fmt.Sprintf("n%d", i+1)
@@ -447,18 +450,4 @@ func startPrograms(t *testing.T, edit func(*settings)) []*program {
 		}
 	}
 	return all
-}
-
-// freePorts returns loopback addresses that are currently unused.
-func freePorts(t *testing.T, n int) (addrs []string) {
-	t.Helper()
-	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer l.Close()
-		addrs = append(addrs, l.Addr().String())
-	}
-	return addrs
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 )
 
 // otherUserCLI runs miwnode as another user, from a directory that it can use.
@@ -39,7 +39,7 @@ func TestProcessOtherUserIsKeptOut(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c, other := newCLI(t), otherUserCLI(t)
 			c.write("token", "0123456789abcdef")
-			addrs, err := cmdutil.FreeAddrs(2)
+			addrs, err := localcluster.FreeAddrs(2)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -62,7 +62,7 @@ func TestProcessAccessWarnings(t *testing.T) {
 		t.Skip("starts processes")
 	}
 	c := newCLI(t)
-	addrs, err := cmdutil.FreeAddrs(1)
+	addrs, err := localcluster.FreeAddrs(1)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/internal/testing/soak"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -176,7 +176,7 @@ func TestProcess_Secured(t *testing.T) {
 	c.run("keygen", "--out", "gossip.key").ends(0)
 	c.run("keygen", "--out", "api.token").ends(0)
 	c.run("cert", "ca", "--out", "pki").ends(0).shows("ca.crt", "ca.key")
-	addrs, err := cmdutil.FreeAddrs(3)
+	addrs, err := localcluster.FreeAddrs(3)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -203,7 +203,7 @@ func TestProcess_Secured(t *testing.T) {
 	}
 	nodes[0].cli.run("members").ends(0).shows("n1", "n2", "n3")
 
-	api0, err := cmdutil.FreeAddrs(1)
+	api0, err := localcluster.FreeAddrs(1)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
 )
 
@@ -48,7 +49,7 @@ func newDeployment(t *testing.T, flags ...string) *deployment {
 	if runtime.GOOS != "linux" {
 		t.Skip("commands need Linux")
 	}
-	d := &deployment{cli: newCLI(t), host: privateHost(), addrs: map[*nodeProcess]string{}, leaseKeys: map[string]string{}}
+	d := &deployment{cli: newCLI(t), host: localcluster.PrivateHost(), addrs: map[*nodeProcess]string{}, leaseKeys: map[string]string{}}
 	script := d.write("work.sh", workScript)
 	d.flags = append([]string{"--bootstrap-expect", "3", "--group", d.path("group.yaml")}, flags...)
 	for _, name := range []string{"mailer", "sweeper"} {

@@ -9,11 +9,11 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 )
 
 func TestHealthAddr(t *testing.T) {
-	addrs, err := cmdutil.FreeAddrs(3)
+	addrs, err := localcluster.FreeAddrs(3)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +88,7 @@ func TestHealthAddr_Invalid(t *testing.T) {
 }
 
 func TestHealthAddrWithAZone(t *testing.T) {
-	addrs, err := cmdutil.FreeAddrs(1)
+	addrs, err := localcluster.FreeAddrs(1)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 )
 
 // brokenOutput returns a file that accepts no writes.
@@ -41,15 +42,13 @@ func brokenOutput(t *testing.T, fault string) *os.File {
 // startWithOutput is start with the given standard output and standard error.
 func (c *cli) startWithOutput(out *os.File, args ...string) *running {
 	c.t.Helper()
-	p := &running{t: c.t, line: "miwnode " + args[0], cmd: c.command(c.t.Context(), args...), done: make(chan struct{})}
+	p := &running{t: c.t, line: "miwnode " + args[0], cmd: c.command(c.t.Context(), args...)}
 	p.cmd.Stdout, p.cmd.Stderr = out, out
-	if err := p.cmd.Start(); err != nil {
+	proc, err := localcluster.Start(p.cmd)
+	if err != nil {
 		c.t.Fatal(err)
 	}
-	go func() {
-		defer close(p.done)
-		_ = p.cmd.Wait()
-	}()
+	p.done = proc.Exited()
 	c.t.Cleanup(func() { <-p.done })
 	return p
 }

@@ -8,7 +8,6 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -21,8 +20,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
 	"github.com/miwnode/miwnode/internal/testing/leakcheck"
 )
@@ -176,7 +175,7 @@ type running struct {
 	t    testing.TB
 	line string
 	cmd  *exec.Cmd
-	done chan struct{}
+	done <-chan struct{}
 	read chan struct{} // closed when all output has been read
 
 	mu   sync.Mutex
@@ -186,34 +185,27 @@ type running struct {
 
 func (c *cli) start(args ...string) *running {
 	c.t.Helper()
-	p := &running{t: c.t, line: "miwnode " + strings.Join(args, " "), cmd: c.command(context.Background(), args...), done: make(chan struct{}), read: make(chan struct{}), wake: make(chan struct{})}
+	p := &running{t: c.t, line: "miwnode " + strings.Join(args, " "), cmd: c.command(context.Background(), args...), read: make(chan struct{}), wake: make(chan struct{})}
 	r, w, err := os.Pipe()
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	p.cmd.Stdout, p.cmd.Stderr = w, w
-	if err := p.cmd.Start(); err != nil {
+	proc, err := localcluster.Start(p.cmd)
+	if err != nil {
 		c.t.Fatal(err)
 	}
+	p.done = proc.Exited()
 	w.Close()
 	go func() {
 		defer close(p.read)
 		defer r.Close()
 		_, _ = io.Copy(p, r)
 	}()
-	go func() {
-		_ = p.cmd.Wait()
-		close(p.done)
-	}()
 	c.t.Cleanup(func() {
 		_ = p.cmd.Process.Signal(sysproc.SIGCONT)
-		_ = p.cmd.Process.Signal(syscall.SIGTERM)
-		select {
-		case <-p.done:
-		case <-time.After(limit):
-			_ = p.cmd.Process.Kill()
-			<-p.done
-			c.t.Errorf("%s: did not end after TERM", p.line)
+		if err := localcluster.Stop(limit, proc); err != nil {
+			c.t.Errorf("%s: %v", p.line, err)
 		}
 		<-p.read
 		if c.t.Failed() {
@@ -384,23 +376,17 @@ func (n *nodeProcess) holder(key string) (node string, token uint64) {
 	return l.Leases[0].Holder.NodeID, l.Leases[0].Token
 }
 
-// privateHost returns a loopback address on which no other test listens. Nodes keep dialing
-// stopped members, and restart on their old port, so parallel tests must not share a host.
-func privateHost() string {
-	return fmt.Sprintf("127.%d.%d.%d", 1+rand.N(254), rand.N(256), 1+rand.N(254))
-}
-
 // clusterAddrs returns n addresses for the nodes of one cluster.
 func clusterAddrs(t testing.TB, n int) (addrs []string) {
 	t.Helper()
 	if runtime.GOOS != "linux" { // only 127.0.0.1 is configured
-		addrs, err := cmdutil.FreeAddrs(n)
+		addrs, err := localcluster.FreeAddrs(n)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return addrs
 	}
-	host := privateHost()
+	host := localcluster.PrivateHost()
 	for i := range n {
 		addrs = append(addrs, fmt.Sprintf("%s:%d", host, 20001+i))
 	}

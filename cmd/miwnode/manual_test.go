@@ -14,6 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 )
 
 // commandsOf returns the commands in sh block n, counted from 0, of a section of
@@ -72,7 +73,7 @@ func TestProcess_ManualGettingStarted(t *testing.T) {
 	}
 	const page = "getting-started.md"
 	c := newManualCLI(t)
-	addrs, err := cmdutil.FreeAddrs(3)
+	addrs, err := localcluster.FreeAddrs(3)
 	if err != nil {
 		t.Fatal(err)
 	}

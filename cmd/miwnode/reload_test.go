@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -308,7 +308,7 @@ func TestProcess_RollingReload(t *testing.T) {
 			c := newCLI(t)
 			oldKey, nextKey, oldCA, nextCA := newKey(), newKey(), c.newCA("old"), c.newCA("next")
 			c.write("shard.sh", shardScript)
-			addrs, err := cmdutil.FreeAddrs(3)
+			addrs, err := localcluster.FreeAddrs(3)
 			if err != nil {
 				t.Fatal(err)
 			}

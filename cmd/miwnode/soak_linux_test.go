@@ -27,6 +27,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/client"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
 	"github.com/miwnode/miwnode/internal/testing/soak"
 	"github.com/miwnode/miwnode/node"
@@ -324,7 +325,7 @@ func (lc *loadedCluster) joinAddr() string {
 // proposes several times faster than HTTP clients, and so also makes larger entries.
 func (lc *loadedCluster) throughLearner(dir string, f func(*node.Node)) {
 	n, err := node.New(node.Config{
-		DataDir: dir, Bind: privateHost() + ":20001", Join: []string{lc.joinAddr()}, Voters: 3, Ephemeral: true,
+		DataDir: dir, Bind: localcluster.PrivateHost() + ":20001", Join: []string{lc.joinAddr()}, Voters: 3, Ephemeral: true,
 		Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
@@ -470,7 +471,7 @@ func TestSoak_ManyLeases(t *testing.T) {
 	lc.phase("kill leader", func() { lc.restart(lc.leaderIndex(), syscall.SIGKILL) })
 	var fourth *nodeProcess
 	lc.phase("fourth node", func() {
-		fourth = c.launchNode("n4", "--bind", privateHost()+":20001", "--join", lc.joinAddr(), "--voters", "3")
+		fourth = c.launchNode("n4", "--bind", localcluster.PrivateHost()+":20001", "--join", lc.joinAddr(), "--voters", "3")
 		lc.caughtUp(fourth)
 	})
 	t.Log(fourth.memory(*soakLeases))

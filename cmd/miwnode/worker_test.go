@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 )
 
 // script writes a worker that announces its start, appends its PID to a file, and runs
@@ -154,7 +154,7 @@ func (n *nodeProcess) metrics() string {
 // A file is uploaded over TCP, and stored even by a node that runs no workers.
 func TestWorker_Upload(t *testing.T) {
 	c := newCLI(t)
-	addrs, err := cmdutil.FreeAddrs(1)
+	addrs, err := localcluster.FreeAddrs(1)
 	if err != nil {
 		t.Fatal(err)
 	}

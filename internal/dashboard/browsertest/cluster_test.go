@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"log"
-	"math/rand/v2"
 	"net/http"
 	"os"
 	"os/exec"
@@ -16,12 +15,12 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 )
 
 const (
@@ -81,11 +80,7 @@ type cluster struct {
 	nodes map[string]*exec.Cmd // the running ones
 }
 
-var (
-	nodeIDs  = []string{"node-1", "node-2", "node-3"}
-	subnet   = fmt.Sprintf("127.%d.%d.", 100+rand.N(100), rand.N(256))
-	lastHost atomic.Int32
-)
+var nodeIDs = []string{"node-1", "node-2", "node-3"}
 
 // sampleWork returns the flags for a singleton, a group and two schedules.
 func sampleWork(t testing.TB) []string {
@@ -101,7 +96,7 @@ func sampleWork(t testing.TB) []string {
 }
 
 func startCluster(t testing.TB, flags ...string) *cluster {
-	c := &cluster{t: t, dir: t.TempDir(), ip: fmt.Sprint(subnet, lastHost.Add(1)), flags: flags, nodes: map[string]*exec.Cmd{}}
+	c := &cluster{t: t, dir: t.TempDir(), ip: localcluster.PrivateHost(), flags: flags, nodes: map[string]*exec.Cmd{}}
 	for flag, token := range map[string]string{"api-token-file": adminToken, "api-read-token-file": readToken, "api-client-token-file": clientToken} {
 		check(t, os.WriteFile(filepath.Join(c.dir, flag), []byte(token), 0o600))
 		c.flags = append(c.flags, "--"+flag, filepath.Join(c.dir, flag))
