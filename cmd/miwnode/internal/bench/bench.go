@@ -28,34 +28,47 @@ type cell struct {
 	name, variant string
 	description   string
 	slow          bool // takes minutes, so it runs only if selected
-	run           func(ctx context.Context, b *bench) (load.Row, error)
+	run           measurement
 }
 
+// measurement makes one run of a cell.
+type measurement func(ctx context.Context, b *bench) (load.Row, error)
+
+// placement returns the index of the node for a caller, given the index of the leader.
+type placement func(leader, caller int) int
+
+func onLeader(leader, _ int) int   { return leader }
+func onFollower(leader, _ int) int { return (leader + 1) % 3 }
+func spread(_, caller int) int     { return caller % 3 }
+
+// What becomes of a killed node.
+const staysDown, restarts = false, true
+
 var allCells = []cell{
-	{"start", "", "time from starting three new nodes to the first lease", false, benchStart},
-	{"pairs", "leader", "acquire and release, 1 caller on the leader", false, benchPairsLeader},
-	{"pairs", "follower", "acquire and release, 1 caller on a follower", false, benchPairsFollower},
-	{"pairs", "spread", "acquire and release, 128 callers across three nodes", false, benchPairsSpread},
-	{"renewals", "", "keep-alives confirmed by the leader, 128 sessions in flight", false, benchRenewals},
-	{"handover", "", "time from a release on one node until the waiter's node sees its grant", false, benchHandover},
-	{"reads", "local", "in-process read of a key's owner", false, benchReadsLocal},
-	{"reads", "linearizable", "linearizable read on a follower", false, benchReadsLinearizable},
-	{"drain", "", "time to drain a node with 100 singletons until all run elsewhere", false, benchDrain},
-	{"group-drain", "", "gap per workload when one of three nodes that share 300 is drained", false, benchGroupDrain},
-	{"group-prepare", "", "like group-drain, but the next owner takes 2s to prepare", false, benchGroupPrepare},
-	{"group-start", "", "time from starting three new nodes until 10,000 workloads run", false, benchGroupStart},
-	{"worker-create", "", "latency of creating a worker on an idle cluster whose loads never finish", false, benchWorkerCreate},
-	{"worker-start", "", "time for 16 callers to create 1,000 workers until all run", false, benchWorkerStart},
-	{"worker-restore", "", "time from quorum until 1,000 workers are restored, after a full restart", false, benchWorkerRestore},
-	{"worker-load", "killed", "time from kill -9 of a loading node and its guard until the worker is loaded", false, benchWorkerLoadKilled},
-	{"worker-load", "restart", "like worker-load/killed, but the node restarts immediately", false, benchWorkerLoadRestart},
-	{"failover", "default", "time from kill -9 of the Raft leader until an acquire succeeds", false, benchFailoverDefault},
-	{"failover", "200ms", "like failover/default, with --raft-timeout 200ms", false, benchFailoverFast},
-	{"crash", "guard", "time from kill -9 of a holder until the waiter on another node runs", false, benchCrashGuard},
-	{"crash", "leader", "like crash/guard, but the killed node is the Raft leader", false, benchCrashLeader},
-	{"crash", "restart", "time from restart until the work runs, after kill -9 of node and guard", false, benchCrashRestart},
+	{"start", "", "time from starting three new nodes to the first lease", false, inProcess(benchStart)},
+	{"pairs", "leader", "acquire and release, 1 caller on the leader", false, inProcess(benchPairs(1, onLeader))},
+	{"pairs", "follower", "acquire and release, 1 caller on a follower", false, inProcess(benchPairs(1, onFollower))},
+	{"pairs", "spread", "acquire and release, 128 callers across three nodes", false, inProcess(benchPairs(128, spread))},
+	{"renewals", "", "keep-alives confirmed by the leader, 128 sessions in flight", false, inProcess(benchRenewals)},
+	{"handover", "", "time from a release on one node until the waiter's node sees its grant", false, inProcess(benchHandover)},
+	{"reads", "local", "in-process read of a key's owner", false, inProcess(benchReadsLocal)},
+	{"reads", "linearizable", "linearizable read on a follower", false, inProcess(benchReadsLinearizable)},
+	{"drain", "", "time to drain a node with 100 singletons until all run elsewhere", false, inProcess(benchDrain)},
+	{"group-drain", "", "gap per workload when one of three nodes that share 300 is drained", false, inProcess(benchGroupDrain(nil))},
+	{"group-prepare", "", "like group-drain, but the next owner takes 2s to prepare", false, inProcess(benchGroupDrain(prepareSlowly))},
+	{"group-start", "", "time from starting three new nodes until 10,000 workloads run", false, inProcess(benchGroupStart)},
+	{"worker-create", "", "latency of creating a worker on an idle cluster whose loads never finish", false, inProcess(benchWorkerCreate)},
+	{"worker-start", "", "time for 16 callers to create 1,000 workers until all run", false, inProcess(benchWorkerStart)},
+	{"worker-restore", "", "time from quorum until 1,000 workers are restored, after a full restart", false, inProcess(benchWorkerRestore)},
+	{"worker-load", "killed", "time from kill -9 of a loading node and its guard until the worker is loaded", false, benchWorkerLoad(staysDown)},
+	{"worker-load", "restart", "like worker-load/killed, but the node restarts immediately", false, benchWorkerLoad(restarts)},
+	{"failover", "default", "time from kill -9 of the Raft leader until an acquire succeeds", false, benchFailover()},
+	{"failover", "200ms", "like failover/default, with --raft-timeout 200ms", false, benchFailover("--raft-timeout", "200ms")},
+	{"crash", "guard", "time from kill -9 of a holder until the waiter on another node runs", false, benchCrash(onFollower, staysDown)},
+	{"crash", "leader", "like crash/guard, but the killed node is the Raft leader", false, benchCrash(onLeader, staysDown)},
+	{"crash", "restart", "time from restart until the work runs, after kill -9 of node and guard", false, benchCrash(onFollower, restarts)},
 	{"idle", "", "CPU of three idle nodes over --window, and memory of one", true, benchIdle},
-	{"hold", "", "additional CPU for holding 10,000 leases, over --window", true, benchHold},
+	{"hold", "", "additional CPU for holding 10,000 leases, over --window", true, inProcess(benchHold)},
 }
 
 // bench holds the settings that all cells use.

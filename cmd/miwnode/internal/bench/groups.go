@@ -2,130 +2,86 @@ package bench
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/load"
-	"github.com/miwnode/miwnode/node"
 )
 
-// benchGroup is a group that runs on all three nodes of a cluster and reports its runs to
-// a tracker.
-type benchGroup struct {
-	tracker *runTracker
-	stop    context.CancelFunc
-	ended   sync.WaitGroup
+// prepareFunc prepares the next owner of a workload, before the old owner is asked to stop.
+type prepareFunc = func(context.Context, coord.Workload) error
+
+func prepareSlowly(ctx context.Context, _ coord.Workload) error {
+	return syncutil.Sleep(ctx, 2*time.Second)
 }
 
-// startGroup joins every node of c to a group with the given number of workloads.
-func (c *cluster) startGroup(ctx context.Context, workloads int, prepare func(context.Context, coord.Workload) error) (*benchGroup, error) {
+// startGroup joins every node of c to a group with the given number of workloads, and returns
+// the tracker of their runs.
+func (c *cluster) startGroup(workloads int, prepare prepareFunc) (*runTracker, error) {
 	all := make([]coord.Workload, workloads)
 	for i := range all {
 		all[i].Key = fmt.Sprintf("w%05d", i)
 	}
-	runCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
-	g := &benchGroup{tracker: newRunTracker(), stop: stop}
+	tracker := newRunTracker()
 	for _, n := range c.nodes {
 		work := func(ctx context.Context, w coord.Workload, l *coord.Lease) error {
-			defer g.tracker.begin(w.Key, n.ID())()
-			select {
-			case <-l.Draining():
-			case <-ctx.Done():
-			}
-			return nil
+			return tracker.run(ctx, w.Key, n, l.Draining())
 		}
 		co, err := coord.NewCoordinator(n, coord.Group{Name: "bench", Workloads: all, Rebalance: coord.RebalanceGraceful}, work,
 			func(c *coord.CoordinatorConfig) { c.Prepare = prepare })
 		if err != nil {
-			return nil, errors.Join(err, g.close())
+			return nil, err
 		}
-		g.ended.Go(func() { _ = co.Run(runCtx) })
+		c.work.start(co.Run)
 	}
-	return g, nil
+	return tracker, nil
 }
 
-func (g *benchGroup) close() error {
-	g.stop()
-	g.ended.Wait()
-	return nil
-}
-
-// waitForRuns waits until each nodes[i] runs counts[i] workloads.
-func (g *benchGroup) waitForRuns(ctx context.Context, nodes []*node.Node, counts ...int) error {
-	return g.tracker.wait(ctx, func(by map[string]int) bool {
-		for i, n := range nodes {
-			if by[n.ID()] != counts[i] {
-				return false
-			}
-		}
-		return true
-	})
-}
-
-func benchGroupDrain(ctx context.Context, b *bench) (load.Row, error) {
-	return b.groupDrain(ctx, nil)
-}
-
-// benchGroupPrepare measures the gap when the successor needs two seconds to prepare,
-// which it does before the old owner is asked to stop.
-func benchGroupPrepare(ctx context.Context, b *bench) (load.Row, error) {
-	return b.groupDrain(ctx, func(ctx context.Context, _ coord.Workload) error { return pause(ctx, 2*time.Second) })
-}
-
-// groupDrain drains one of three nodes that share 300 workloads. It measures the gap from
+// benchGroupDrain drains one of three nodes that share 300 workloads. It measures the gap from
 // the end of each moved run to the start of the next.
-func (b *bench) groupDrain(ctx context.Context, prepare func(context.Context, coord.Workload) error) (load.Row, error) {
-	return b.inCluster(ctx, func(c *cluster) (row load.Row, err error) {
+func benchGroupDrain(prepare prepareFunc) func(context.Context, *cluster) (load.Row, error) {
+	return func(ctx context.Context, c *cluster) (row load.Row, err error) {
 		const workloads = 300
-		g, err := c.startGroup(ctx, workloads, prepare)
+		tracker, err := c.startGroup(workloads, prepare)
 		if err != nil {
 			return row, err
 		}
-		defer g.close()
-		nodes := []*node.Node{c.nodes[c.leader], c.follower(0), c.follower(1)}
-		if err := g.waitForRuns(ctx, nodes, workloads/3, workloads/3, workloads/3); err != nil {
+		victim := c.follower(0)
+		waitForRuns := func(onVictim, onOthers int) error {
+			return tracker.wait(ctx, func(by map[string]int) bool {
+				return by[victim.ID()] == onVictim && by[c.follower(1).ID()] == onOthers && by[c.nodes[c.leader].ID()] == onOthers
+			})
+		}
+		if err := waitForRuns(workloads/3, workloads/3); err != nil {
 			return row, err
 		}
-		victim := nodes[1]
-		r, err := victim.Submit(ctx, &fsm.MarkInstance{InstanceId: victim.InstanceID(), Mark: fsm.MarkDrain, By: "bench"})
-		if err == nil {
-			err = fsm.ResultErr(r)
-		}
-		if err == nil {
-			err = g.waitForRuns(ctx, nodes, workloads/2, 0, workloads/2)
-		}
-		if err != nil {
+		if err := drain(ctx, victim); err != nil {
 			return row, err
 		}
-		gaps := g.tracker.gapsSoFar()
+		if err := waitForRuns(0, workloads/2); err != nil {
+			return row, err
+		}
+		gaps := tracker.gapsSoFar()
 		if len(gaps) != workloads/3 {
 			return row, fmt.Errorf("%d workloads moved, want %d", len(gaps), workloads/3)
 		}
-		return load.Row{P50: load.MS(load.Quantile(gaps, 0.5)), P99: load.MS(load.Quantile(gaps, 0.99)), Overlap: g.tracker.overlaps}, nil
-	})
+		return load.Row{P50: load.MS(load.Quantile(gaps, 0.5)), P99: load.MS(load.Quantile(gaps, 0.99)), Overlap: tracker.overlaps}, nil
+	}
 }
 
 // benchGroupStart measures the time from starting three new nodes until a group of the
 // maximum size runs, and the number of log entries written by then.
-func benchGroupStart(ctx context.Context, b *bench) (load.Row, error) {
-	begin := time.Now()
-	return b.inCluster(ctx, func(c *cluster) (row load.Row, err error) {
-		g, err := c.startGroup(ctx, fsm.MaxWorkloads, nil)
-		if err != nil {
-			return row, err
-		}
-		defer g.close()
-		all := func(by map[string]int) bool {
-			return by[c.nodes[0].ID()]+by[c.nodes[1].ID()]+by[c.nodes[2].ID()] == fsm.MaxWorkloads
-		}
-		if err := g.tracker.wait(ctx, all); err != nil {
-			return row, err
-		}
-		took := time.Since(begin)
-		return load.Row{P50: load.MS(took), Entries: float64(c.nodes[c.leader].Status().CommitIndex), Overlap: g.tracker.overlaps}, nil
-	})
+func benchGroupStart(ctx context.Context, c *cluster) (row load.Row, err error) {
+	tracker, err := c.startGroup(fsm.MaxWorkloads, nil)
+	if err != nil {
+		return row, err
+	}
+	if err := tracker.waitForTotal(ctx, fsm.MaxWorkloads); err != nil {
+		return row, err
+	}
+	took := time.Since(c.started)
+	return load.Row{P50: load.MS(took), Entries: float64(c.nodes[c.leader].Status().CommitIndex), Overlap: tracker.overlaps}, nil
 }

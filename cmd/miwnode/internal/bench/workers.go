@@ -18,6 +18,8 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
 	"github.com/miwnode/miwnode/load"
 	"github.com/miwnode/miwnode/node"
@@ -47,53 +49,33 @@ func (stalledRuntime) Load(ctx context.Context, _ worker.Program) (worker.Unit, 
 // runtime returns a worker runtime for n that reports its runs to s.
 func (s *runTracker) runtime(n *node.Node) worker.Runtime {
 	return worker.Funcs(map[string]func(context.Context, worker.Run) error{benchFunc: func(ctx context.Context, run worker.Run) error {
-		defer s.begin(run.WorkerID, n.ID())()
-		select {
-		case <-run.Draining():
-		case <-ctx.Done():
-		}
-		return nil
+		return s.run(ctx, run.WorkerID, n, run.Draining())
 	}})
 }
 
-// benchCatalogs holds the worker catalog of each node in a cluster.
-type benchCatalogs struct {
-	all   []*worker.Catalog
-	stop  context.CancelFunc
-	ended sync.WaitGroup
-}
-
 // startCatalogs runs a catalog on every node of c, each with its own runtime.
-func (c *cluster) startCatalogs(ctx context.Context, runtime func(*node.Node) worker.Runtime) (*benchCatalogs, error) {
-	runCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
-	w := &benchCatalogs{stop: stop}
+func (c *cluster) startCatalogs(runtime func(*node.Node) worker.Runtime) (catalogs []*worker.Catalog, err error) {
 	for _, n := range c.nodes {
 		cat, err := worker.NewCatalog(n, func(c *worker.Config) { c.Runtimes = []worker.Runtime{runtime(n)} })
 		if err != nil {
-			w.close()
 			return nil, err
 		}
-		w.all = append(w.all, cat)
-		w.ended.Go(func() { _ = cat.Run(runCtx) })
+		catalogs = append(catalogs, cat)
+		c.work.start(cat.Run)
 	}
-	return w, nil
+	return catalogs, nil
 }
 
-func (w *benchCatalogs) close() {
-	w.stop()
-	w.ended.Wait()
-}
-
-// create creates benchWorkers workers from 16 callers across the three nodes. All but the
+// createWorkers creates benchWorkers workers from 16 callers across the three nodes. All but the
 // last idle workers are started.
-func (w *benchCatalogs) create(ctx context.Context, idle int) error {
+func createWorkers(ctx context.Context, catalogs []*worker.Catalog, idle int) error {
 	const callers = 16
 	var wg sync.WaitGroup
 	errs := make([]error, callers)
 	for caller := range callers {
 		wg.Go(func() {
 			for i := caller; i < benchWorkers && errs[caller] == nil; i += callers {
-				_, errs[caller] = w.all[caller%3].Create(ctx, worker.Spec{Name: "w" + strconv.Itoa(i), Runtime: worker.RuntimeFunc, Source: benchFunc, Start: i < benchWorkers-idle})
+				_, errs[caller] = catalogs[caller%3].Create(ctx, worker.Spec{Name: "w" + strconv.Itoa(i), Runtime: worker.RuntimeFunc, Source: benchFunc, Start: i < benchWorkers-idle})
 			}
 		})
 	}
@@ -103,102 +85,82 @@ func (w *benchCatalogs) create(ctx context.Context, idle int) error {
 
 // benchWorkerCreate measures sequential creates through a follower. The workers stay in
 // the loading state.
-func benchWorkerCreate(ctx context.Context, b *bench) (load.Row, error) {
-	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
-		w, err := c.startCatalogs(ctx, func(*node.Node) worker.Runtime { return stalledRuntime{} })
-		if err != nil {
-			return load.Row{}, err
-		}
-		defer w.close()
-		at := w.all[(c.leader+1)%3]
-		var calls []time.Duration
-		for i := range 100 {
-			begin := time.Now()
-			if _, err := at.Create(ctx, worker.Spec{Name: "w" + strconv.Itoa(i), Runtime: worker.RuntimeFunc, Source: benchFunc, Start: true}); err != nil {
-				return load.Row{}, err
-			}
-			calls = append(calls, time.Since(begin))
-			if err := pause(ctx, 20*time.Millisecond); err != nil { // let the cluster go idle
-				return load.Row{}, err
-			}
-		}
-		return load.Row{Callers: 1, P50: load.MS(load.Quantile(calls, 0.5)), P99: load.MS(load.Quantile(calls, 0.99))}, nil
-	})
-}
-
-func benchWorkerStart(ctx context.Context, b *bench) (load.Row, error) {
-	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
-		tracker := newRunTracker()
-		w, err := c.startCatalogs(ctx, tracker.runtime)
-		if err != nil {
-			return load.Row{}, err
-		}
-		defer w.close()
+func benchWorkerCreate(ctx context.Context, c *cluster) (load.Row, error) {
+	catalogs, err := c.startCatalogs(func(*node.Node) worker.Runtime { return stalledRuntime{} })
+	if err != nil {
+		return load.Row{}, err
+	}
+	at := catalogs[(c.leader+1)%3]
+	var calls []time.Duration
+	for i := range 100 {
 		begin := time.Now()
-		if err := w.create(ctx, 0); err != nil {
+		if _, err := at.Create(ctx, worker.Spec{Name: "w" + strconv.Itoa(i), Runtime: worker.RuntimeFunc, Source: benchFunc, Start: true}); err != nil {
 			return load.Row{}, err
 		}
-		if err := c.waitForRuns(ctx, tracker, benchWorkers); err != nil {
+		calls = append(calls, time.Since(begin))
+		if err := syncutil.Sleep(ctx, 20*time.Millisecond); err != nil { // let the cluster go idle
 			return load.Row{}, err
 		}
-		return load.Row{Callers: 16, P50: load.MS(time.Since(begin)), Overlap: tracker.overlaps}, nil
-	})
+	}
+	return load.Row{Callers: 1, P50: load.MS(load.Quantile(calls, 0.5)), P99: load.MS(load.Quantile(calls, 0.99))}, nil
 }
 
-// waitForRuns waits until the nodes run exactly want workers.
-func (c *cluster) waitForRuns(ctx context.Context, tracker *runTracker, want int) error {
-	return tracker.wait(ctx, func(by map[string]int) bool {
-		sum := 0
-		for _, n := range c.nodes {
-			sum += by[n.ID()]
-		}
-		return sum == want
-	})
+func benchWorkerStart(ctx context.Context, c *cluster) (load.Row, error) {
+	tracker := newRunTracker()
+	catalogs, err := c.startCatalogs(tracker.runtime)
+	if err != nil {
+		return load.Row{}, err
+	}
+	begin := time.Now()
+	if err := createWorkers(ctx, catalogs, 0); err != nil {
+		return load.Row{}, err
+	}
+	if err := tracker.waitForTotal(ctx, benchWorkers); err != nil {
+		return load.Row{}, err
+	}
+	return load.Row{Callers: 16, P50: load.MS(time.Since(begin)), Overlap: tracker.overlaps}, nil
 }
 
 // benchWorkerRestore restarts all three nodes. It measures the time from the election of a
 // leader until every worker is back in its earlier state.
-func benchWorkerRestore(ctx context.Context, b *bench) (load.Row, error) {
-	return b.inCluster(ctx, func(c *cluster) (load.Row, error) {
-		const idle = benchWorkers / 5
-		tracker := newRunTracker()
-		w, err := c.startCatalogs(ctx, tracker.runtime)
-		if err != nil {
+func benchWorkerRestore(ctx context.Context, c *cluster) (load.Row, error) {
+	const idle = benchWorkers / 5
+	tracker := newRunTracker()
+	catalogs, err := c.startCatalogs(tracker.runtime)
+	if err != nil {
+		return load.Row{}, err
+	}
+	if err := createWorkers(ctx, catalogs, idle); err != nil {
+		return load.Row{}, err
+	}
+	if err := c.waitForWorkerStates(ctx, tracker, benchWorkers-idle); err != nil {
+		return load.Row{}, err
+	}
+	c.nodeRuns.stop()
+	c.work.stop()
+	if err := c.boot(); err != nil {
+		return load.Row{}, err
+	}
+	if _, err := c.startCatalogs(tracker.runtime); err != nil {
+		return load.Row{}, err
+	}
+	for !slices.ContainsFunc(c.nodes, func(n *node.Node) bool { return n.Status().Role == node.RoleLeader }) {
+		if err := syncutil.Sleep(ctx, time.Millisecond); err != nil {
 			return load.Row{}, err
 		}
-		defer func() { w.close() }()
-		if err := w.create(ctx, idle); err != nil {
-			return load.Row{}, err
-		}
-		if err := c.waitForWorkerStates(ctx, tracker, benchWorkers-idle); err != nil {
-			return load.Row{}, err
-		}
-		c.shutdown()
-		w.close()
-		if err := c.boot(ctx); err != nil {
-			return load.Row{}, err
-		}
-		if w, err = c.startCatalogs(ctx, tracker.runtime); err != nil {
-			return load.Row{}, err
-		}
-		for !slices.ContainsFunc(c.nodes, func(n *node.Node) bool { return n.Status().Role == node.RoleLeader }) {
-			if err := pause(ctx, time.Millisecond); err != nil {
-				return load.Row{}, err
-			}
-		}
-		begin := time.Now()
-		if err := c.waitForWorkerStates(ctx, tracker, benchWorkers-idle); err != nil {
-			return load.Row{}, err
-		}
-		took := time.Since(begin)
-		return load.Row{P50: load.MS(took), Overlap: tracker.overlaps}, c.ready(ctx)
-	})
+	}
+	begin := time.Now()
+	if err := c.waitForWorkerStates(ctx, tracker, benchWorkers-idle); err != nil {
+		return load.Row{}, err
+	}
+	took := time.Since(begin)
+	return load.Row{P50: load.MS(took), Overlap: tracker.overlaps}, c.ready(ctx)
 }
 
 // waitForWorkerStates waits until the given number of workers run and all others are
 // stopped.
 func (c *cluster) waitForWorkerStates(ctx context.Context, tracker *runTracker, running int) error {
-	if err := c.waitForRuns(ctx, tracker, running); err != nil {
+	if err := tracker.waitForTotal(ctx, running); err != nil {
 		return err
 	}
 	return waitFor(ctx, c.nodes[0], fsm.WorkersTopic, func(v *fsm.View) bool {
@@ -210,102 +172,70 @@ func (c *cluster) waitForWorkerStates(ctx context.Context, tracker *runTracker, 
 	})
 }
 
-func benchWorkerLoadKilled(ctx context.Context, b *bench) (load.Row, error) {
-	return b.workerLoad(ctx, false)
-}
-
-func benchWorkerLoadRestart(ctx context.Context, b *bench) (load.Row, error) {
-	return b.workerLoad(ctx, true)
-}
-
-// workerLoad kills a follower and its guard while the follower downloads the code of a
-// worker, and measures the time until the worker is loaded. Downloads succeed from then
-// on.
-func (b *bench) workerLoad(ctx context.Context, restart bool) (row load.Row, err error) {
-	o, err := b.startGatedServer()
-	if err != nil {
-		return row, err
-	}
-	defer func() { err = errors.Join(err, o.close()) }()
-	c, err := b.startProcessesWith(ctx, []string{"SSL_CERT_FILE=" + o.caFile()}, "--allow-private-sources")
-	if err != nil {
-		return row, err
-	}
-	defer func() { err = errors.Join(err, c.close()) }()
-	var created api.WorkerChanged
-	create := api.Request{Method: "POST", Path: "/v1/workers", Body: api.CreateWorkerRequest{
-		Name: "bench", Runtime: worker.RuntimeExec, Source: o.url, SHA256: fmt.Sprintf("%x", sha256.Sum256([]byte(gatedCode))),
-	}}
-	if _, err := c.procs[0].client.Do(ctx, create, &created); err != nil {
-		return row, err
-	}
-	if err := o.next(ctx); err != nil {
-		return row, err
-	}
-	loader, err := c.loadingNode(ctx, created.WorkerID)
-	if err != nil {
-		return row, err
-	}
-	survivor := c.procs[(loader+1)%3]
-	if leader, err := c.leader(ctx); err != nil {
-		return row, err
-	} else if leader == loader {
-		if err := c.transferLeadership(ctx, leader, (loader+1)%3); err != nil {
+// benchWorkerLoad kills a follower and its guard while the follower downloads the code of a
+// worker, and measures the time until the worker is loaded. Downloads succeed from then on.
+func benchWorkerLoad(restart bool) measurement {
+	return func(ctx context.Context, b *bench) (row load.Row, err error) {
+		o, err := b.startGatedServer()
+		if err != nil {
 			return row, err
 		}
-	}
-	for g := (api.Group{}); len(g.Members) < 3; {
-		if err := pause(ctx, 5*time.Millisecond); err != nil {
+		defer func() { err = errors.Join(err, o.close()) }()
+		c, err := b.startProcesses(ctx, []string{"SSL_CERT_FILE=" + o.caFile()}, "--allow-private-sources")
+		if err != nil {
 			return row, err
 		}
-		if _, err := survivor.client.Do(ctx, api.Request{Method: "GET", Path: "/v1/groups/" + fsm.WorkersGroup}, &g); err != nil {
+		defer func() { err = errors.Join(err, c.close()) }()
+		var created api.WorkerChanged
+		create := api.Request{Method: "POST", Path: "/v1/workers", Body: api.CreateWorkerRequest{
+			Name: "bench", Runtime: worker.RuntimeExec, Source: o.url, SHA256: fmt.Sprintf("%x", sha256.Sum256([]byte(gatedCode))),
+		}}
+		if _, err := c.procs[0].client.Do(ctx, create, &created); err != nil {
 			return row, err
 		}
-	}
-	guards := c.procs[loader].guards()
-	begin := time.Now()
-	c.procs[loader].kill()
-	for _, pid := range guards {
-		sysproc.Kill(pid)
-	}
-	close(o.gate)
-	if restart {
-		if c.procs[loader], err = c.start(ctx, loader); err != nil {
+		if err := receive(ctx, o.requested); err != nil {
 			return row, err
 		}
-	}
-	for w := (api.Worker{}); w.State != fsm.WorkerStopped.String(); {
-		if err := pause(ctx, 5*time.Millisecond); err != nil {
+		loader, err := c.waitForHolder(ctx, fsm.LoadKey(created.WorkerID), 0)
+		if err != nil {
 			return row, err
 		}
-		if _, err := survivor.client.Do(ctx, api.Request{Method: "GET", Path: "/v1/workers/" + created.WorkerID}, &w); err != nil {
+		survivor := c.procs[(loader+1)%3]
+		if err := c.placeLeader(ctx, func(leader int) bool { return leader != loader }); err != nil {
 			return row, err
 		}
-		if w.State == fsm.WorkerLoadFailed.String() {
-			return row, fmt.Errorf("the load failed: %+v", w.Error)
-		}
-	}
-	return load.Row{P50: load.MS(time.Since(begin))}, nil
-}
-
-// loadingNode returns the index of the node that is loading a worker.
-func (c *processCluster) loadingNode(ctx context.Context, id string) (int, error) {
-	for {
-		var leases api.Leases
-		get := api.Request{Method: "GET", Path: "/v1/leases", Query: map[string][]string{"key": {fsm.LoadKey(id)}}}
-		if _, err := c.procs[0].client.Do(ctx, get, &leases); err != nil {
-			return 0, err
-		}
-		for _, l := range leases.Leases {
-			for i, p := range c.procs {
-				if l.Holder != nil && p.status.NodeID == l.Holder.NodeID {
-					return i, nil
-				}
+		for g := (api.Group{}); len(g.Members) < 3; {
+			if err := syncutil.Sleep(ctx, 5*time.Millisecond); err != nil {
+				return row, err
+			}
+			if err := survivor.get(ctx, "/v1/groups/"+fsm.WorkersGroup, &g); err != nil {
+				return row, err
 			}
 		}
-		if err := pause(ctx, 5*time.Millisecond); err != nil {
-			return 0, err
+		guards := localcluster.Children(c.procs[loader].PID())
+		begin := time.Now()
+		c.procs[loader].Kill()
+		for _, pid := range guards {
+			sysproc.Kill(pid)
 		}
+		close(o.gate)
+		if restart {
+			if err := c.start(c.procs[loader]); err != nil {
+				return row, err
+			}
+		}
+		for w := (api.Worker{}); w.State != fsm.WorkerStopped.String(); {
+			if err := syncutil.Sleep(ctx, 5*time.Millisecond); err != nil {
+				return row, err
+			}
+			if err := survivor.get(ctx, "/v1/workers/"+created.WorkerID, &w); err != nil {
+				return row, err
+			}
+			if w.State == fsm.WorkerLoadFailed.String() {
+				return row, fmt.Errorf("the load failed: %+v", w.Error)
+			}
+		}
+		return load.Row{P50: load.MS(time.Since(begin))}, nil
 	}
 }
 
@@ -358,16 +288,6 @@ func (o *gatedServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case <-o.gate:
 		_, _ = w.Write([]byte(gatedCode))
 	case <-r.Context().Done():
-	}
-}
-
-// next waits for a request.
-func (o *gatedServer) next(ctx context.Context) error {
-	select {
-	case <-o.requested:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }
 

@@ -3,7 +3,6 @@
 package cmdutil
 
 import (
-	"net"
 	"path/filepath"
 	"time"
 
@@ -21,18 +20,4 @@ func SocketPath(dataDir string) string {
 		return abs
 	}
 	return path
-}
-
-// FreeAddrs returns n loopback addresses whose ports are currently unused.
-func FreeAddrs(n int) ([]string, error) {
-	var addrs []string
-	for range n {
-		ln, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			return nil, err
-		}
-		defer ln.Close()
-		addrs = append(addrs, ln.Addr().String())
-	}
-	return addrs, nil
 }
