@@ -4,7 +4,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"strconv"
 	"time"
 
@@ -16,7 +15,7 @@ import (
 type benchCase struct {
 	name, about string
 	except      []string // the products that it does not apply to
-	role        string   // in which miwnode is embedded, or "" for miwnode start
+	embedded    bool     // miwnode runs in an application with a singleton, not as miwnode start
 	ownRounds   bool     // run is called once, and makes the rounds itself
 	// run measures a cluster that has not been started, and adds the figures to t.
 	run func(ctx context.Context, c *cluster, t *table) error
@@ -29,14 +28,10 @@ var allCases = []benchCase{
 	{name: "http-bare", about: "acquire and release with one request each, 128 callers on three servers", run: pairs(spread, conn.bareLock)},
 	{name: "http-leader", about: "like http, 1 caller on the leader", run: pairs(onLeader, conn.lock)},
 	{name: "http-follower", about: "like http, 1 caller on a follower", run: pairs(onFollower, conn.lock)},
-	{name: "embedded", about: "like http, but miwnode's callers are in the servers' processes", except: notNATS, role: roleEmbedded, run: pairs(spread, conn.lock)},
-	{name: "embedded-leader", about: "like embedded, 1 caller on the leader", except: notNATS, role: roleEmbedded, run: pairs(onLeader, conn.lock)},
-	{name: "embedded-follower", about: "like embedded, 1 caller on a follower", except: notNATS, role: roleEmbedded, run: pairs(onFollower, conn.lock)},
 	{name: "renewals", about: "keep-alives of 128 sessions on the leader", except: notNATS, run: renewals},
 	{name: "handover", about: "from a release on one follower until a waiter on the other holds the key", except: notNATS, run: handover},
-	{name: "start", about: "from starting three new servers until the first acquire", run: firstLock},
 	{name: "failover", about: "from SIGKILL of the leader until the next write", run: failover},
-	{name: "deploy", about: "a singleton and a writer while the servers restart one by one", except: notNATS, role: roleSingleton, run: deploy},
+	{name: "deploy", about: "a singleton and a writer while the servers restart one by one", except: notNATS, embedded: true, run: deploy},
 	{name: "fleet", about: "one writer, and no load, as the cluster grows", except: []string{"etcd", "nats"}, ownRounds: true, run: fleet},
 }
 
@@ -56,11 +51,6 @@ func pairs(callers placement, lock func(conn, context.Context, string) (operatio
 		if err != nil {
 			return err
 		}
-		if c.product.name == "miwnode" && c.role == roleEmbedded {
-			row, u, err := c.underLoad(ctx, "", servers, func() (load.Row, error) { return embeddedPairs(ctx, servers, callers, c.duration) })
-			t.addLoad(c.product.name, row, u, false)
-			return err
-		}
 		var ops []operation
 		for i, s := range servers {
 			for range callers[i] {
@@ -75,30 +65,19 @@ func pairs(callers placement, lock func(conn, context.Context, string) (operatio
 			}
 		}
 		row, u, err := c.repeat(ctx, "", servers, ops...)
-		t.addLoad(c.product.name, row, u, true)
+		t.addLoad(c.product.name, row, u)
 		return err
 	}
 }
 
-// repeat calls each operation in a loop of its own.
-func (c *cluster) repeat(ctx context.Context, phase string, profiled []*server, ops ...operation) (load.Row, usage, error) {
-	return c.underLoad(ctx, phase, profiled, func() (load.Row, error) {
-		return load.Repeat(ctx, c.duration, len(ops), func(ctx context.Context, caller int) error { return ops[caller](ctx) })
-	})
-}
-
-// addLoad adds the figures of a measurement under load. Embedded callers have no CPU time
-// apart from that of the servers.
-func (t *table) addLoad(column string, row load.Row, u usage, separateClient bool) {
+// addLoad adds the figures of a measurement under load.
+func (t *table) addLoad(column string, row load.Row, u usage) {
 	perOp := func(share float64) float64 { return share * 1e6 / row.PerS }
 	t.add(column, rate, row.PerS)
 	t.add(column, "P50, ms", row.P50)
 	t.add(column, "P99, ms", row.P99)
-	t.add(column, "total CPU, µs/op", perOp(u.allServers()+u.client))
-	if separateClient {
-		t.add(column, "server CPU, µs/op", perOp(u.allServers()))
-		t.add(column, "client CPU, µs/op", perOp(u.client))
-	}
+	t.add(column, "server CPU, µs/op", perOp(u.allServers()))
+	t.add(column, "client CPU, µs/op", perOp(u.client))
 }
 
 func renewals(ctx context.Context, c *cluster, t *table) error {
@@ -113,7 +92,7 @@ func renewals(ctx context.Context, c *cluster, t *table) error {
 		}
 	}
 	row, u, err := c.repeat(ctx, "", servers, ops...)
-	t.addLoad(c.product.name, row, u, true)
+	t.addLoad(c.product.name, row, u)
 	return err
 }
 
@@ -167,20 +146,4 @@ func handOver(ctx context.Context, from, to leaseConn, key string) (time.Duratio
 		return 0, err
 	}
 	return granted.Sub(released), nil
-}
-
-func firstLock(ctx context.Context, c *cluster, t *table) error {
-	begin := time.Now()
-	if err := c.launch(c.servers...); err != nil {
-		return err
-	}
-	if err := c.connect(ctx, c.servers[0]); err != nil {
-		return err
-	}
-	unlock, err := c.servers[0].conn.lock(ctx, "start")
-	if err != nil {
-		return fmt.Errorf("acquire: %w", err)
-	}
-	t.add(c.product.name, "time, ms", load.MS(time.Since(begin)))
-	return unlock(ctx)
 }

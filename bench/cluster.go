@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -72,24 +71,23 @@ type serverConfig struct {
 // server is a server process.
 type server struct {
 	serverConfig
-	*localcluster.Process // nil until launch
-	stdin                 io.Writer
+	*localcluster.Process      // nil until launch
 	conn                  conn // nil until connect
 }
 
 // cluster is the server processes of one product, for one round of a case.
 type cluster struct {
 	*bench
-	product product
-	name    string
-	role    string // in which miwnode is embedded, or "" for miwnode start
-	servers []*server
-	orphans []*os.Process // descendants of killed servers
+	product  product
+	name     string
+	embedded bool // see benchCase
+	servers  []*server
+	orphans  []*os.Process // descendants of killed servers
 }
 
 // newCluster returns a cluster of three servers that have not been started.
-func (b *bench) newCluster(p product, name, role string) (*cluster, error) {
-	c := &cluster{bench: b, product: p, name: name, role: role}
+func (b *bench) newCluster(p product, name string, embedded bool) (*cluster, error) {
+	c := &cluster{bench: b, product: p, name: name, embedded: embedded}
 	if err := os.Mkdir(c.path(""), 0o700); err != nil {
 		return nil, err
 	}
@@ -127,9 +125,6 @@ func (c *cluster) launch(servers ...*server) error {
 		}
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 		cmd.Stderr = log
-		if s.stdin, err = cmd.StdinPipe(); err != nil {
-			return err
-		}
 		if s.Process, err = localcluster.Start(cmd); err != nil {
 			return err
 		}

@@ -33,10 +33,6 @@
 // etcd's conditional put and delete, and two conditional updates in NATS, whose caller
 // remembers the key's revision.
 //
-// In the embedded cases, miwnode's callers use the Go API in the three processes that embed
-// the nodes, while etcd's use gRPC. They compare two ways to deploy, not two implementations
-// of raft, and only their total CPU time is comparable.
-//
 // In renewals, a majority confirms each of miwnode's keep-alives. The sessions of both products
 // share a client. etcd renews over open streams. miwnode's are sessions of package client: an
 // internal hook makes each one's keep-alive loop run again as soon as it has applied a response.

@@ -97,7 +97,7 @@ func parseFlags(args []string) (*bench, error) {
 	f.IntVar(&b.rounds, "rounds", 3, "rounds of each case and product")
 	f.DurationVar(&b.duration, "duration", 2*time.Second, "measured time of one round")
 	f.DurationVar(&b.idle, "idle", 5*time.Second, "measured time of an idle fleet")
-	f.StringVar(&b.miwnode, "miwnode", "", "miwnode `binary` to measure instead of building ../cmd/miwnode; embedded nodes are part of this program")
+	f.StringVar(&b.miwnode, "miwnode", "", "miwnode `binary` to measure instead of building ../cmd/miwnode; the nodes of deploy are part of this program")
 	f.StringVar(&b.profiles, "profile", "", "`directory` for CPU profiles of the servers and the client")
 	f.Usage = func() {
 		fmt.Fprintln(f.Output(), "Cases:")
@@ -184,7 +184,7 @@ func (b *bench) measure(ctx context.Context, c benchCase) (*table, error) {
 	for round := range b.rounds {
 		for _, p := range b.productsOf(c) {
 			ctx, cancel := context.WithTimeout(ctx, b.timeLimit(c))
-			cl, err := b.newCluster(p, fmt.Sprintf("%s-%s-%d", c.name, p.name, round+1), c.role)
+			cl, err := b.newCluster(p, fmt.Sprintf("%s-%s-%d", c.name, p.name, round+1), c.embedded)
 			if err == nil {
 				err = cl.close(c.run(ctx, cl, t))
 			}

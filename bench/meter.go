@@ -87,19 +87,18 @@ func (c *cluster) startProfiles(ctx context.Context, prefix string, servers []*s
 	}
 }
 
-// underLoad calls generate, which must keep to the timing of load.Repeat, and meters the part
-// after the warm-up.
-func (c *cluster) underLoad(ctx context.Context, phase string, profiled []*server, generate func() (load.Row, error)) (load.Row, usage, error) {
+// repeat calls each operation in a loop of its own, and meters the part after the warm-up.
+func (c *cluster) repeat(ctx context.Context, phase string, profiled []*server, ops ...operation) (load.Row, usage, error) {
 	var u usage
 	groups, metered := c.processes(), make(chan error)
 	go func() {
-		err := syncutil.Sleep(ctx, c.duration/5)
+		err := syncutil.Sleep(ctx, c.duration/5) // the warm-up of load.Repeat
 		if err == nil {
 			u, err = c.meter(ctx, groups, c.duration, phase, profiled)
 		}
 		metered <- err
 	}()
-	row, err := generate()
+	row, err := load.Repeat(ctx, c.duration, len(ops), func(ctx context.Context, caller int) error { return ops[caller](ctx) })
 	if err = errors.Join(err, <-metered); err == nil && row.PerS == 0 {
 		err = errors.New("no operation completed: raise -duration")
 	}

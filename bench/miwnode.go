@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/client"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
@@ -48,8 +49,8 @@ func buildMiwnode(ctx context.Context, dir string) (string, error) {
 
 func miwnodeCommand(c *cluster, cfg serverConfig) *exec.Cmd {
 	cmd := exec.Command(c.miwnode, "start")
-	if c.role != "" {
-		cmd = childCommand(c.role, cfg)
+	if c.embedded {
+		cmd = childCommand(roleSingleton, cfg)
 		cmd.Env = append(cmd.Env, "MIW_INSECURE=true") // or an App requires an API token
 	}
 	cmd.Env = append(cmd.Environ(), "MIW_DATA_DIR="+cfg.Dir, "MIW_BIND="+cfg.Peer, "MIW_API="+cfg.Client,
@@ -58,6 +59,18 @@ func miwnodeCommand(c *cluster, cfg serverConfig) *exec.Cmd {
 		cmd.Env = append(cmd.Env, "MIW_BOOTSTRAP_EXPECT=3")
 	}
 	return cmd
+}
+
+// serveSingleton runs an application that embeds a node and contends for the singleton.
+func serveSingleton(ctx context.Context) error {
+	app, err := miwnode.New(miwnode.FromEnv())
+	if err != nil {
+		return err
+	}
+	app.Singleton(singletonKey, func(_ context.Context, l *miwnode.Lease) error {
+		return recordTerm(app.Node().DataDir(), l.Draining())
+	})
+	return app.Run(ctx)
 }
 
 // miwnodeConn calls the HTTP API over TCP: through package client for lock and openSession, and

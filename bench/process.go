@@ -28,7 +28,6 @@ const roleVariable = "BENCH_ROLE"
 const (
 	roleEtcd      = "etcd"
 	roleNATS      = "nats"
-	roleEmbedded  = "embedded"  // a miwnode that runs callers on request
 	roleSingleton = "singleton" // a miwnode that contends for a singleton
 	roleCleaner   = "cleaner"
 )
@@ -53,8 +52,8 @@ func runChild(role string) error {
 		return serveEtcd(ctx, cfg)
 	case roleNATS:
 		return serveNATS(ctx, cfg)
-	case roleEmbedded, roleSingleton:
-		return serveEmbedded(ctx, role)
+	case roleSingleton:
+		return serveSingleton(ctx)
 	case roleCleaner:
 		return clean(cfg.Dir)
 	}
