@@ -23,14 +23,15 @@ type benchCase struct {
 
 var notNATS = []string{"nats"}
 
+// allCases must not use the name of a cell of "miwnode bench", so that one name means one figure.
 var allCases = []benchCase{
 	{name: "http", about: "acquire and release through the client library, 128 callers on three servers", run: pairs(spread, conn.lock)},
 	{name: "http-bare", about: "acquire and release with one request each, 128 callers on three servers", run: pairs(spread, conn.bareLock)},
 	{name: "http-leader", about: "like http, 1 caller on the leader", run: pairs(onLeader, conn.lock)},
 	{name: "http-follower", about: "like http, 1 caller on a follower", run: pairs(onFollower, conn.lock)},
-	{name: "renewals", about: "keep-alives of 128 sessions on the leader", except: notNATS, run: renewals},
-	{name: "handover", about: "from a release on one follower until a waiter on the other holds the key", except: notNATS, run: handover},
-	{name: "failover", about: "from SIGKILL of the leader until the next write", run: failover},
+	{name: "http-renewals", about: "keep-alives of 128 sessions on the leader", except: notNATS, run: renewals},
+	{name: "http-handover", about: "from a release on one follower until a waiter on the other holds the key", except: notNATS, run: handover},
+	{name: "leader-kill", about: "from SIGKILL of the leader until the next write", run: leaderKill},
 	{name: "deploy", about: "a singleton and a writer while the servers restart one by one", except: notNATS, embedded: true, run: deploy},
 	{name: "fleet", about: "one writer, and no load, as the cluster grows", except: []string{"etcd", "nats"}, ownRounds: true, run: fleet},
 }

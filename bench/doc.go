@@ -1,7 +1,8 @@
 //go:build linux
 
 // Command bench compares miwnode with etcd and NATS on this machine. It needs Linux, and is a
-// separate module so that miwnode does not depend on them.
+// separate module so that miwnode does not depend on them. Measurements of miwnode alone, such as
+// those of embedded callers, belong to the command "miwnode bench".
 //
 //	cd bench
 //	go run .                                  # everything
@@ -33,13 +34,14 @@
 // etcd's conditional put and delete, and two conditional updates in NATS, whose caller
 // remembers the key's revision.
 //
-// In renewals, a majority confirms each of miwnode's keep-alives. The sessions of both products
-// share a client. etcd renews over open streams. miwnode's are sessions of package client: an
-// internal hook makes each one's keep-alive loop run again as soon as it has applied a response.
+// In http-renewals, a majority confirms each of miwnode's keep-alives. The sessions of both
+// products share a client. etcd renews over open streams. miwnode's are sessions of package
+// client: an internal hook makes each one's keep-alive loop run again as soon as it has applied
+// a response.
 //
-// The cases failover and deploy start a write every 5ms through the other two servers, without
-// waiting for earlier ones, so they do not depend on a client's timeouts and resolve no less
-// than 5ms. Only the leader's process is killed: its host resets the connections, and
+// The cases leader-kill and deploy start a write every 5ms through the other two servers,
+// without waiting for earlier ones, so they do not depend on a client's timeouts and resolve no
+// less than 5ms. Only the leader's process is killed: its host resets the connections, and
 // miwnode's guard survives. The default election timeouts differ: 500ms in miwnode, 1s in etcd
 // and 4s or more in NATS.
 //

@@ -46,7 +46,7 @@ func probe(ctx context.Context, conns []conn, succeeded func()) {
 	}
 }
 
-func failover(ctx context.Context, c *cluster, t *table) error {
+func leaderKill(ctx context.Context, c *cluster, t *table) error {
 	servers, err := c.start(ctx)
 	if err != nil {
 		return err
