@@ -7,6 +7,21 @@ import "time"
 // Deprecated: Use [FaultSet].
 type Plague = FaultSet
 
+// Plagues is the former name of [FaultSets].
+//
+// Deprecated: Use [FaultSets].
+func Plagues() []FaultSet { return FaultSets() }
+
+// ChoosePlagues is the former name of [ChooseFaultSets].
+//
+// Deprecated: Use [ChooseFaultSets].
+func ChoosePlagues(names []string) ([]FaultSet, error) { return ChooseFaultSets(names) }
+
+// PlagueNames is the former name of [FaultSetNames].
+//
+// Deprecated: Use [FaultSetNames].
+func PlagueNames(all []FaultSet) []string { return FaultSetNames(all) }
+
 // Visitation is the former name of [BalancedSchedule].
 //
 // Deprecated: Use [BalancedSchedule].

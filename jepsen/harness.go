@@ -119,7 +119,7 @@ func (h *harness) open() error {
 		t.Setup.Missing = append(t.Setup.Missing, err.Error())
 	}
 	h.all = t.Plagues
-	t.Setup.Network, t.Setup.Machine, t.Setup.Nemesis = h.net.Name()+", "+h.disks.Kind(), machine(), PlagueNames(h.faultSets)
+	t.Setup.Network, t.Setup.Machine, t.Setup.Nemesis = h.net.Name()+", "+h.disks.Kind(), machine(), FaultSetNames(h.faultSets)
 	t.Setup.Timing = map[string]string{
 		"session-ttl": s.TTL.String(), "renew-interval": s.Renew.String(), "margin": s.Margin.String(), "stop-budget": s.StopBudget.String(),
 		"drain-timeout": s.DrainTimeout.String(), "kill-timeout": s.KillTimeout.String(), "raft-timeout": s.RaftTimeout.String(),

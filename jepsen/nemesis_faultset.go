@@ -35,8 +35,8 @@ type FaultSet struct {
 	Faults     []Fault
 }
 
-// Plagues returns all fault sets.
-func Plagues() []FaultSet {
+// FaultSets returns all fault sets.
+func FaultSets() []FaultSet {
 	all := AllFaults()
 	some := func(names ...string) (picked []Fault) {
 		for _, f := range all {
@@ -62,9 +62,9 @@ func Plagues() []FaultSet {
 	}
 }
 
-// ChoosePlagues returns the named fault sets. Without names it returns all sets.
-func ChoosePlagues(names []string) ([]FaultSet, error) {
-	all := Plagues()
+// ChooseFaultSets returns the named fault sets. Without names it returns all sets.
+func ChooseFaultSets(names []string) ([]FaultSet, error) {
+	all := FaultSets()
 	if len(names) == 0 {
 		return all, nil
 	}
@@ -72,7 +72,7 @@ func ChoosePlagues(names []string) ([]FaultSet, error) {
 	for _, name := range names {
 		i := slices.IndexFunc(all, func(p FaultSet) bool { return p.Name == name })
 		if i < 0 {
-			return nil, fmt.Errorf("unknown fault set %q (valid: %s)", name, strings.Join(PlagueNames(all), ", "))
+			return nil, fmt.Errorf("unknown fault set %q (valid: %s)", name, strings.Join(FaultSetNames(all), ", "))
 		}
 		if !slices.ContainsFunc(chosen, func(p FaultSet) bool { return p.Name == name }) {
 			chosen = append(chosen, all[i])
@@ -88,8 +88,8 @@ func needs(sets []FaultSet, v Verb) bool {
 	})
 }
 
-// PlagueNames returns the names of the fault sets.
-func PlagueNames(all []FaultSet) (names []string) {
+// FaultSetNames returns the names of the fault sets.
+func FaultSetNames(all []FaultSet) (names []string) {
 	for _, p := range all {
 		names = append(names, p.Name)
 	}

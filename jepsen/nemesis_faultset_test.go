@@ -12,11 +12,11 @@ import (
 
 // TestFaultSetSelection ensures that names are validated, and that the default is all sets.
 func TestFaultSetSelection(t *testing.T) {
-	all, err := jepsen.ChoosePlagues(nil)
+	all, err := jepsen.ChooseFaultSets(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, want := strings.Join(jepsen.PlagueNames(all), " "), "partition kill pause restart slow-network full-disk step-down drain replace scale hang http"; got != want {
+	if got, want := strings.Join(jepsen.FaultSetNames(all), " "), "partition kill pause restart slow-network full-disk step-down drain replace scale hang http"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 	for _, p := range all {
@@ -24,11 +24,11 @@ func TestFaultSetSelection(t *testing.T) {
 			t.Errorf("%s has %d faults and the description %q", p.Name, len(p.Faults), p.What)
 		}
 	}
-	some, err := jepsen.ChoosePlagues([]string{"pause", "scale", "kill", "pause"})
-	if err != nil || !slices.Equal(jepsen.PlagueNames(some), []string{"pause", "scale", "kill"}) {
-		t.Errorf("%v, %v", jepsen.PlagueNames(some), err)
+	some, err := jepsen.ChooseFaultSets([]string{"pause", "scale", "kill", "pause"})
+	if err != nil || !slices.Equal(jepsen.FaultSetNames(some), []string{"pause", "scale", "kill"}) {
+		t.Errorf("%v, %v", jepsen.FaultSetNames(some), err)
 	}
-	if _, err := jepsen.ChoosePlagues([]string{"flood"}); err == nil || !strings.Contains(err.Error(), `"flood"`) || !strings.Contains(err.Error(), "partition") {
+	if _, err := jepsen.ChooseFaultSets([]string{"flood"}); err == nil || !strings.Contains(err.Error(), `"flood"`) || !strings.Contains(err.Error(), "partition") {
 		t.Errorf("%v: want an error that lists the valid names", err)
 	}
 }
@@ -36,7 +36,7 @@ func TestFaultSetSelection(t *testing.T) {
 // TestBalancedSchedule ensures that a seed determines the schedule, that all fault sets occur
 // equally often, and that all faults end in time.
 func TestBalancedSchedule(t *testing.T) {
-	all := jepsen.Plagues()
+	all := jepsen.FaultSets()
 	nodes := []string{"n1", "n2", "n3"}
 	const length = 10 * time.Minute
 	steps := jepsen.BalancedSchedule(7, all, nodes, length)

@@ -60,7 +60,7 @@ and checks what was recorded; a second Ctrl-C exits immediately.`,
 				return a.recheck(check)
 			}
 			var err error
-			if t.Plagues, err = jepsen.ChoosePlagues(nemesis); err != nil {
+			if t.Plagues, err = jepsen.ChooseFaultSets(nemesis); err != nil {
 				return cmdutil.UsageError(cmd, "--nemesis: %v", err)
 			}
 			if err := checkTorture(cmd, &t); err != nil {
@@ -81,7 +81,7 @@ and checks what was recorded; a second Ctrl-C exits immediately.`,
 	f.DurationVar(&t.TTL, "ttl", 4*time.Second, "session TTL of the nodes; their other timings are derived from it")
 	f.StringVar(&check, "check", "", "check the recording in this report directory again, and rewrite the report")
 	_ = cmd.RegisterFlagCompletionFunc("nemesis", func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
-		return jepsen.PlagueNames(jepsen.Plagues()), cobra.ShellCompDirectiveNoFileComp
+		return jepsen.FaultSetNames(jepsen.FaultSets()), cobra.ShellCompDirectiveNoFileComp
 	})
 	cmd.AddCommand(tortureWorkerCommand())
 	return cmd
@@ -89,7 +89,7 @@ and checks what was recorded; a second Ctrl-C exits immediately.`,
 
 func faultTable() string {
 	var b strings.Builder
-	for _, p := range jepsen.Plagues() {
+	for _, p := range jepsen.FaultSets() {
 		fmt.Fprintf(&b, "  %-14s %s\n", p.Name, p.What)
 	}
 	return b.String()

@@ -47,7 +47,7 @@ func newTortureStatus(out io.Writer, t *jepsen.Torture) *tortureStatus {
 }
 
 func (s *tortureStatus) begin() {
-	s.line("%d nodes, %v, seed %d: %s", s.t.Nodes, s.t.Length, s.t.Seed, strings.Join(jepsen.PlagueNames(s.t.Plagues), ", "))
+	s.line("%d nodes, %v, seed %d: %s", s.t.Nodes, s.t.Length, s.t.Seed, strings.Join(jepsen.FaultSetNames(s.t.Plagues), ", "))
 	s.wg.Go(func() {
 		tick := time.NewTicker(redrawEvery)
 		defer tick.Stop()
