@@ -86,40 +86,30 @@ func (s *Setup) notices() (all []string) {
 
 // Gauge records a sample of a process's resources.
 func (r *Recorder) Gauge(g Gauge) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.closed {
+	r.update(func() {
 		g.At = r.Now()
 		r.h.Gauges = append(r.h.Gauges, g)
-	}
+	})
 }
 
 // Exit records an unexpected exit of a node's process.
 func (r *Recorder) Exit(e Exit) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.closed {
+	r.update(func() {
 		e.At = r.Now()
 		r.h.Exits = append(r.h.Exits, e)
-	}
+	})
 }
 
 // Leave records a graceful stop.
 func (r *Recorder) Leave(l Leave) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.closed {
-		r.h.Leaves = append(r.h.Leaves, l)
-	}
+	r.update(func() { r.h.Leaves = append(r.h.Leaves, l) })
 }
 
 // Found records a violation of the named check.
 func (r *Recorder) Found(check, format string, args ...any) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.closed {
+	r.update(func() {
 		r.h.Found = append(r.h.Found, Finding{Check: check, At: r.Now(), What: fmt.Sprintf(format, args...)})
-	}
+	})
 }
 
 // SetUp records the setup of the run.

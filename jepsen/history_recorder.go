@@ -216,11 +216,18 @@ func (r *Recorder) AddRun(run Run) {
 	r.h.Runs = append(r.h.Runs, run)
 }
 
-// Event records an event that a reader received.
-func (r *Recorder) Event(e Event) {
+// update calls change with the mutex held, unless the history is complete.
+func (r *Recorder) update(change func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.closed {
+		change()
+	}
+}
+
+// Event records an event that a reader received.
+func (r *Recorder) Event(e Event) {
+	r.update(func() {
 		e.At = r.Now()
 		r.h.Events = append(r.h.Events, e)
 		if r.newest.before(&e) < 0 {
@@ -229,26 +236,22 @@ func (r *Recorder) Event(e Event) {
 				r.grants++
 			}
 		}
-	}
+	})
 }
 
 // Sample records the state hash of a node's replica.
 func (r *Recorder) Sample(node string, revision uint64, hash string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.closed {
+	r.update(func() {
 		r.h.Samples = append(r.h.Samples, Sample{Node: node, At: r.Now(), Revision: revision, Hash: hash})
-	}
+	})
 }
 
 // Rest records the steady state of a group.
 func (r *Recorder) Rest(s SteadyState) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.closed {
+	r.update(func() {
 		s.At = r.Now()
 		r.h.Rests = append(r.h.Rests, s)
-	}
+	})
 }
 
 // Trouble records that a disk write failed in a process. The returned function updates the
@@ -260,11 +263,7 @@ func (r *Recorder) Trouble(t DiskFailure) (change func(func(t *DiskFailure))) {
 	t.At, t.Said, t.Ended = r.Now(), Never, Never
 	r.h.Troubles = append(r.h.Troubles, t)
 	return func(f func(t *DiskFailure)) {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		if !r.closed {
-			f(&r.h.Troubles[i])
-		}
+		r.update(func() { f(&r.h.Troubles[i]) })
 	}
 }
 
@@ -289,21 +288,15 @@ func (r *Recorder) window(w Window) (over func()) {
 	w.From, w.To = r.Now(), Never
 	r.h.Windows = append(r.h.Windows, w)
 	return func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		if !r.closed {
-			r.h.Windows[i].To = r.Now()
-		}
+		r.update(func() { r.h.Windows[i].To = r.Now() })
 	}
 }
 
 // Notef adds a line to the timeline.
 func (r *Recorder) Notef(node, format string, args ...any) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.closed {
+	r.update(func() {
 		r.h.Notes = append(r.h.Notes, Note{At: r.Now(), Node: node, Text: fmt.Sprintf(format, args...)})
-	}
+	})
 }
 
 // ReadUntil records that the event log is about to be read to its end for the last time. Later

@@ -34,9 +34,5 @@ func (r *Recorder) Pulse(ctx context.Context, nodes []string) {
 
 // AddWindow records a fault that has already ended.
 func (r *Recorder) AddWindow(w Window) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.closed {
-		r.h.Windows = append(r.h.Windows, w)
-	}
+	r.update(func() { r.h.Windows = append(r.h.Windows, w) })
 }
