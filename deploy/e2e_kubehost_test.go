@@ -49,7 +49,7 @@ func buildKubeFiles(t *testing.T) kubeFiles {
 	build("empty", "--target=empty", buildDir) // tagged, so that it can be removed
 	build("plain", buildDir)
 	dir := t.TempDir()
-	write(t, filepath.Join(dir, "Dockerfile"), replace(t, codeBlock(t, "../docs/embedding.md", "dockerfile"), "FROM miwnode", "FROM "+f.image+":plain"))
+	write(t, filepath.Join(dir, "Dockerfile"), replace(t, codeBlock(t, "../docs/deploy.md", "dockerfile"), "FROM miwnode", "FROM "+f.image+":plain"))
 	for tag, edits := range map[string][]string{"readme": nil, "slow": slowDrain, "crash": lateCrash} {
 		// Starting many pods can stall the machine for seconds, and a shorter period would then skip runs.
 		buildReadmeProgram(t, dir, append([]string{"@every 1s", "@every 5s"}, edits...)...)

@@ -17,7 +17,7 @@ func TestComposeEmbedded(t *testing.T) {
 	p := newProject(t)
 	dir := t.TempDir()
 	buildReadmeProgram(t, dir)
-	dockerfile := strings.Replace(codeBlock(t, "../docs/embedding.md", "dockerfile"), "FROM miwnode", "FROM "+p.name, 1)
+	dockerfile := strings.Replace(codeBlock(t, "../docs/deploy.md", "dockerfile"), "FROM miwnode", "FROM "+p.name, 1)
 	write(t, filepath.Join(dir, "Dockerfile"), dockerfile)
 	for _, version := range []string{"v1", "v2"} {
 		image := p.name + "-app:" + version

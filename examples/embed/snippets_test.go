@@ -13,7 +13,7 @@ import (
 
 // The functions in this file hold the snippets of docs/. They are compiled but not run, and
 // TestDocs_GoSnippetsAreCompiled compares the pages with them.
-var _ = []any{overview, configure, mount, acquire, groupOptions, outbox, saveShard}
+var _ = []any{overview, configure, mount, acquire, groupOptions, outbox, saveShard, worker}
 
 func overview(ctx context.Context, keys []string, consume func(context.Context, string, *miwnode.Lease) error, report func(context.Context, miwnode.ScheduleRun) error) error {
 	app, err := miwnode.New(miwnode.FromEnv())
@@ -99,4 +99,10 @@ func groupOptions(app *miwnode.App, consume func(context.Context, string, *miwno
 	app.Group("shards", []string{"eu", "us"}, func(ctx context.Context, key string, l *miwnode.Lease) error {
 		return consume(ctx, key, l)
 	}, func(c *miwnode.GroupConfig) { c.DrainTimeout = time.Minute })
+}
+
+func worker(app *miwnode.App, reindex func(context.Context, string, uint64) error) {
+	app.Worker("reindex", func(ctx context.Context, r miwnode.WorkerRun) error {
+		return reindex(ctx, r.Args[0], r.Lease.Token()) // after nil, the worker is done
+	}, func(s *miwnode.WorkerSpec) { s.Args = []string{"orders"} })
 }
