@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 )
@@ -14,10 +15,29 @@ var releaseBuilds struct {
 	dir string
 }
 
-// buildRelease builds a released commit, once for all tests, and returns the binary's path. The
-// source is in the same directory.
-func buildRelease(t *testing.T, commit string) string {
+// releaseCommits maps the name of each release in .ci/release to its commit.
+func releaseCommits(t *testing.T) map[string]string {
 	t.Helper()
+	list, err := os.ReadFile("../../.ci/release")
+	if err != nil {
+		t.Fatal(err)
+	}
+	commits := map[string]string{}
+	for line := range strings.Lines(string(list)) {
+		name, commit, _ := strings.Cut(strings.TrimSpace(line), " ")
+		commits[name] = commit
+	}
+	return commits
+}
+
+// buildRelease builds a release, once for all tests, and returns the binary's path. The
+// source is in the same directory.
+func buildRelease(t *testing.T, name string) string {
+	t.Helper()
+	commit := releaseCommits(t)[name]
+	if commit == "" {
+		t.Fatalf("release %s is not in .ci/release", name)
+	}
 	if err := exec.Command("git", "cat-file", "-e", commit).Run(); err != nil {
 		t.Skipf("needs a git clone with commit %s: %v", commit, err) // in CI, "make api" has failed by now
 	}
@@ -29,10 +49,10 @@ func buildRelease(t *testing.T, commit string) string {
 			t.Fatal(err)
 		}
 	}
-	dir := filepath.Join(releaseBuilds.dir, commit)
+	dir := filepath.Join(releaseBuilds.dir, name)
 	archive, binary := dir+".tar", filepath.Join(dir, "miwnode")
 	if _, err := os.Stat(binary); err != nil {
-		runTool(t, "git", "-C", "../..", "archive", "--prefix", commit+"/", "-o", archive, commit)
+		runTool(t, "git", "-C", "../..", "archive", "--prefix", name+"/", "-o", archive, commit)
 		runTool(t, "tar", "-xf", archive, "-C", releaseBuilds.dir)
 		runTool(t, "go", "build", "-C", dir, "-buildvcs=false", "-o", binary, "./cmd/miwnode")
 	}

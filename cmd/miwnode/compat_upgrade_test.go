@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/url"
 	"os"
 	"slices"
@@ -19,9 +20,9 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// pastRelease is a commit in .ci/release.
+// pastRelease is a release in .ci/release.
 type pastRelease struct {
-	name    string // the abbreviated commit, which also names its directory in testdata
+	name    string // such as 0.1.0; it also names its directory in testdata
 	version uint32 // its newest state version
 }
 
@@ -33,13 +34,8 @@ func (r pastRelease) hasSchedules() bool { return r.version >= 8 }
 
 // eachRelease runs a subtest for each release.
 func eachRelease(t *testing.T, test func(*testing.T, pastRelease)) {
-	versions := map[string]uint32{"b5662ae": 4, "eac6678": 8}
-	commits, err := os.ReadFile("../../.ci/release")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for commit := range strings.FieldsSeq(string(commits)) {
-		name := commit[:7]
+	versions := map[string]uint32{"0.1.0": 4, "0.2.0": 8}
+	for _, name := range slices.Sorted(maps.Keys(releaseCommits(t))) {
 		if versions[name] == 0 {
 			t.Fatalf("add the state version of release %s to eachRelease", name)
 		}

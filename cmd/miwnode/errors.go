@@ -152,7 +152,7 @@ func isSocketDenied(err error) bool {
 }
 
 // legacyReason infers the reason of an error from its text. It exists only for nodes of
-// release b5662ae, which send no reason; do not add cases.
+// release 0.1.0, which send no reason; do not add cases.
 func legacyReason(err error) errdetail.Reason {
 	switch text := err.Error(); {
 	case strings.Contains(text, "this node ID"):

@@ -12,7 +12,7 @@ import (
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
 )
 
-// Nodes of release b5662ae send no reason, so the hint follows from their messages.
+// Nodes of release 0.1.0 send no reason, so the hint follows from their messages.
 func TestHint_ReleasedMessages(t *testing.T) {
 	for text, want := range map[string]string{
 		"no leader is known: 1 of 3 voters answer, it takes 2":                                                 "restart a majority of the voters (see miwnode members); if they are permanently lost, see miwnode recover --help and docs/recovery.md",

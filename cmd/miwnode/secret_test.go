@@ -129,14 +129,14 @@ func TestProcess_SecretRotation(t *testing.T) {
 	}
 }
 
-// A node of release b5662ae takes one gossip key, and gets the new one by a restart.
+// A node of release 0.1.0 takes one gossip key, and gets the new one by a restart.
 func TestProcess_GossipKeyRotationWithRelease(t *testing.T) {
 	if !soak.Enabled() {
 		t.Skip("builds a release; runs with MIW_SOAK=1")
 	}
 	c := newCLI(t)
 	old, next := c.run("keygen").ends(0).out, c.run("keygen").ends(0).out
-	nodes, _ := c.startKeyed("--gossip-key-file", old, [3]string{2: buildRelease(t, "b5662ae")})
+	nodes, _ := c.startKeyed("--gossip-key-file", old, [3]string{2: buildRelease(t, "0.1.0")})
 	w := newFencedWriter(t, nodes)
 	defer w.start()()
 	rotate := func(text string) {
