@@ -78,11 +78,18 @@ process: ## real processes: kill -9, SIGSTOP, a rolling upgrade, partitions in n
 # The suites mostly wait, so they run together, once everything is compiled.
 modules: ## lint and test contrib/, the PostgreSQL example and the Python client
 	staticcheck=$$($(TOOL) -n honnef.co/go/tools/cmd/staticcheck); for m in $(MODULES); do \
-		(cd $$m && $(GO) vet ./... && $$staticcheck ./... && $(GO) mod tidy -diff && $(GO) test -run '^$$' ./...) || exit 1; done
+		(cd $$m && $(GO) vet ./... && $$staticcheck ./... && $(GO) test -run '^$$' ./...) || exit 1; done
+	$(MAKE) --no-print-directory $(MODULES:%/=%.tidy)
 	$(PYTHON) -m flake8 clients/python examples/python
 	$(PYTHON) -m mypy --strict --cache-dir /dev/null clients/python/miwnode examples/python
 	$(GO) build -o bin/miwnode ./cmd/miwnode
 	$(MAKE) --no-print-directory -j $(MODULES:%/=%.gotest) $(PYTESTS:.py=.pytest)
+
+# go mod tidy ignores go.work, and a module may require a version of miwnode that has no tag yet.
+# It therefore checks a copy of go.mod in which the checkout replaces that version.
+%.tidy:
+	tmp=$$(mktemp -d) && trap 'rm -r "$$tmp"' EXIT && cd $* && cp go.mod go.sum "$$tmp" && export GOWORK=off && \
+		$(GO) mod edit -replace github.com/miwnode/miwnode=../.. "$$tmp/go.mod" && $(GO) mod tidy -diff -modfile="$$tmp/go.mod"
 
 %.gotest:
 	cd $* && $(GO) test -count=1 ./...
