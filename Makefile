@@ -19,8 +19,11 @@ MODULES = $(dir $(wildcard contrib/*/go.mod examples/*/go.mod))
 PYTESTS = $(notdir $(wildcard clients/python/tests/test_*.py))
 # The system's Python, which sees the distribution's packages.
 PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
+# What `make dist` builds. Without a VERSION on the command line, the commit's tag gives it.
+PLATFORMS = linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
+VERSION   =
 
-.PHONY: help check test unit lint weblint fmt api race sim process modules deploy kubernetes systemd browser soak fuzz golden proto bench benchlint build
+.PHONY: help check test unit lint weblint fmt api race sim process modules deploy kubernetes systemd browser soak fuzz golden proto bench benchlint build dist distcheck
 
 help: ## this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | sort | expand -t12
@@ -138,3 +141,9 @@ proto: ## regenerate *.pb.go (needs protoc)
 
 build: ## the binary, here
 	$(GO) build -trimpath -o miwnode ./cmd/miwnode
+
+dist: ## the release files of HEAD, in dist/: archives, Debian packages, the Python wheel, checksums
+	VERSION='$(VERSION)' PLATFORMS='$(PLATFORMS)' PYTHON='$(PYTHON)' bash packaging/build
+
+distcheck: dist ## make dist, then install and run its files and the Go modules; RUN=regexp selects checks
+	cd deploy && VERSION='$(VERSION)' PYTHON='$(PYTHON)' $(GO) test -tags e2e -count=1 -timeout 1h -v -run '^TestE2EDist$$/$(RUN)'
