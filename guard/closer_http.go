@@ -17,6 +17,9 @@ func closeHTTP(ctx context.Context, s Session) error {
 	addr := s.HTTP.Addr
 	if !strings.HasPrefix(addr, "http://") && !strings.HasPrefix(addr, "https://") {
 		addr = "unix://" + addr
+	} else if u, err := url.Parse(addr); err == nil {
+		u.User = nil // apiclient would refuse it
+		addr = u.String()
 	}
 	node, err := apiclient.New(addr, s.HTTP.CAFile)
 	if err != nil {

@@ -277,3 +277,17 @@ func TestCloseHTTP_FollowsNoRedirect(t *testing.T) {
 		t.Errorf("got %v, want an error with status 307", err)
 	}
 }
+
+func TestCloseHTTP_IgnoresUserInURL(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if got := r.Header.Get("Authorization"); got != "" {
+			t.Errorf("the request has the credentials %q", got)
+		}
+		w.WriteHeader(http.StatusNoContent)
+	}))
+	defer node.Close()
+	addr := strings.Replace(node.URL, "://", "://user:password@", 1)
+	if err := guard.CloseOnce(t.Context(), guard.Session{ID: "a", HTTP: &guard.HTTP{Addr: addr}}); err != nil {
+		t.Error(err)
+	}
+}
