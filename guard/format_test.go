@@ -5,6 +5,7 @@ package guard_test
 import (
 	"bytes"
 	"encoding/binary"
+	"fmt"
 	"io"
 	"log/slog"
 	"os/exec"
@@ -143,12 +144,32 @@ func FuzzCutFrame(f *testing.F) {
 
 func FuzzParseRuns(f *testing.F) {
 	f.Add([]byte("{\"version\":1,\"mark\":\"m\",\"kernel_boot\":\"b\"}\n{\"run\":1}\n{\"end\":1}\n"))
-	f.Fuzz(func(t *testing.T, b []byte) { guard.ParseRuns(b, "m", "b") })
+	f.Add([]byte("{\"version\":1,\"mark\":\"m\",\"kernel_boot\":\"b\"}\n{\"run\":1}\n"))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		live, err := guard.ParseRuns(b, "m", "b")
+		if records := max(bytes.Count(b, []byte("\n"))-1, 0); live > records {
+			t.Errorf("%d live runs in %d records", live, records)
+		}
+		// A crash may leave an incomplete last line.
+		if got, tornErr := guard.ParseRuns(append(bytes.Clone(b), `{"run":`...), "m", "b"); got != live || (tornErr == nil) != (err == nil) {
+			t.Errorf("with an incomplete line: %d live runs, error %v; want %d, %v", got, tornErr, live, err)
+		}
+	})
 }
 
 func FuzzParseStat(f *testing.F) {
 	f.Add([]byte("9 (sh) S 10 11 12 34816 11 4194304 1 2 3 4 5 6 7 8 20 0 1 0 98765 1 2 3"))
-	f.Fuzz(func(t *testing.T, b []byte) { guard.ParseStat(b) })
+	f.Add([]byte("a) Z 1 1 1 (b"))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if got, err := guard.ParseStat(b); err != nil && got != (guard.Stat{}) {
+			t.Errorf("got %+v with error %v", got, err)
+		}
+		// A process chooses its own name, which must not affect the other fields.
+		got, err := guard.ParseStat(fmt.Appendf(nil, "9 (%s) S 10 11 12 34816 11 4194304 1 2 3 4 5 6 7 8 20 0 1 0 98765 1 2 3", b))
+		if want := (guard.Stat{PID: 9, PPID: 10, PGID: 11, SID: 12, Start: 98765, State: 'S'}); err != nil || got != want {
+			t.Errorf("as a name: got %+v, %v; want %+v", got, err, want)
+		}
+	})
 }
 
 // After its owner's death, a guard logs with the level and format of the owner's logger.
