@@ -20,8 +20,8 @@ import (
 // Disks and processors take no time in a bubble, so a long gap is a back-off or a
 // timeout. BenchmarkDeployGap measures real time.
 func TestNode_DeployGap(t *testing.T) {
-	if testing.Short() && scale > 1 {
-		t.Skip("this many nodes take long under the race detector; make test runs it without")
+	if testing.Short() {
+		t.Skip("simulates a large cluster; runs without -short")
 	}
 	replacements := 6
 	if soak.Enabled() {

@@ -155,8 +155,8 @@ func prefixed(letter string, n int) []coord.Workload {
 // Ensures that a fleet of thirty, under deploys, joins, leaves and drains, never runs a
 // workload twice, leaves gaps of milliseconds, and converges to each assigner's placement.
 func TestFleet_Churn(t *testing.T) {
-	if testing.Short() && scale > 1 {
-		t.Skip("thirty nodes under the race detector take minutes")
+	if testing.Short() {
+		t.Skip("simulates a large cluster; runs without -short")
 	}
 	synctest.Test(t, func(t *testing.T) {
 		const nodes, workloads = 30, 90
@@ -271,8 +271,8 @@ func TestFleet_PreparedDeploy(t *testing.T) {
 // Ensures that a group of five nodes and 195 programs over HTTP costs nothing
 // while nothing changes: no plan, and no entry of the log.
 func TestFleet_Idle(t *testing.T) {
-	if testing.Short() && scale > 1 {
-		t.Skip("two hundred instances under the race detector take minutes")
+	if testing.Short() {
+		t.Skip("simulates a large cluster; runs without -short")
 	}
 	synctest.Test(t, func(t *testing.T) {
 		const nodes, sessions, workloads = 5, 195, 1000
@@ -353,8 +353,8 @@ func TestFleet_Idle(t *testing.T) {
 // Ensures that when one of ten nodes dies, its workloads are running again once its session
 // has expired (plus an election if it was the leader), and that no other workload is affected.
 func TestFleet_CrashOfOneOfTen(t *testing.T) {
-	if testing.Short() && scale > 1 {
-		t.Skip("ten nodes under the race detector take long; make test runs it without")
+	if testing.Short() {
+		t.Skip("simulates a large cluster; runs without -short")
 	}
 	const nodes, workloads, ttl = 10, 100, 10 * time.Second
 	for _, tc := range []struct {
@@ -411,8 +411,8 @@ func TestFleet_CrashOfOneOfTen(t *testing.T) {
 // Ensures that a rolling restart of real nodes moves no workload more than twice, although the
 // planner moves too and sees releases one by one.
 func TestFleet_RollingRestart(t *testing.T) {
-	if testing.Short() && scale > 1 {
-		t.Skip("this many nodes take long under the race detector; make test runs it without")
+	if testing.Short() {
+		t.Skip("simulates a large cluster; runs without -short")
 	}
 	sizes := []int{1, 6, 60}
 	for _, nodes := range []int{3, 6} {

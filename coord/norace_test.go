@@ -2,4 +2,4 @@
 
 package coord_test
 
-const scale = 1
+var scale = 1

@@ -117,8 +117,8 @@ func TestPlanner_RetriesSkippedGrants(t *testing.T) {
 // Ensures that a fleet of three has ten thousand workloads running within a few
 // entries of the log.
 func TestPlanner_TenThousand(t *testing.T) {
-	if testing.Short() && scale > 1 {
-		t.Skip("ten thousand workloads under the race detector take long; make test runs it without")
+	if testing.Short() {
+		t.Skip("simulates a large cluster; runs without -short")
 	}
 	bubble(t, coordtest.Timing{Latency: time.Millisecond}, func(t *testing.T, w *coordtest.World) {
 		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(10_000)})

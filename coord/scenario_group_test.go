@@ -264,7 +264,7 @@ func loadReports(t *testing.T, w *coordtest.World) {
 	start, since := time.Now(), w.View().Revision()
 	for n := range 10_000 / scale { // for ten seconds
 		put(n)
-		time.Sleep(scale * time.Millisecond)
+		time.Sleep(time.Duration(scale) * time.Millisecond)
 	}
 	equal(t, begun(&m.watch, start), 0, "runs begun: nothing moves inside the dead band")
 	if n := plans(t, w, since); n > 11 {

@@ -2,4 +2,4 @@
 
 package placement_test
 
-const scale = 1
+var scale = 1

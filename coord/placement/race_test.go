@@ -2,5 +2,5 @@
 
 package placement_test
 
-// scale makes the long tests short where every step costs ten times as much.
-const scale = 10
+// scale divides the size of long tests, which run ten times slower under the race detector.
+var scale = 10

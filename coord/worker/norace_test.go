@@ -2,4 +2,4 @@
 
 package worker_test
 
-const scale = 1
+var scale = 1

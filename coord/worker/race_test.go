@@ -2,5 +2,5 @@
 
 package worker_test
 
-// scale divides the size of tests, which run ten times slower under the race detector.
-const scale = 10
+// scale divides the size of long tests, which run ten times slower under the race detector.
+var scale = 10
