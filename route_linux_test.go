@@ -60,9 +60,6 @@ func TestProcess_RouteSurvivesKillsAndPauses(t *testing.T) {
 // runFleets runs rounds of a scenario on three replicas under constant requests, and checks what
 // the clients and the replicas have recorded.
 func runFleets(t *testing.T, ttl time.Duration, faults bool, round func(*fleet)) {
-	if testing.Short() {
-		t.Skip("real processes")
-	}
 	t.Parallel()
 	kinds, rounds := []string{"persistent"}, 1
 	if soak.Enabled() {

@@ -138,9 +138,6 @@ func startStallReplicas(t *testing.T, name string) <-chan replicaLine {
 }
 
 func TestProcess_StalledRunMoves(t *testing.T) {
-	if testing.Short() {
-		t.Skip("real processes")
-	}
 	var cases sync.WaitGroup // they mostly wait, so they need no core each
 	for _, name := range []string{"singleton_obeys", "singleton_ignores", "group_obeys", "group_ignores", "worker_ignores"} {
 		cases.Go(func() { t.Run(name, func(t *testing.T) { testStalledRunMoves(t, name) }) })

@@ -375,10 +375,9 @@ func awaitBoot(t *testing.T, at time.Duration) {
 	}
 }
 
-// pick returns fewer rounds in short mode and under the race detector, where each process
-// start takes 0.2 s.
+// pick returns fewer rounds under the race detector, where each process start takes 0.2 s.
 func pick(few, many int) int {
-	if testing.Short() || raceEnabled {
+	if raceEnabled {
 		return few
 	}
 	return many

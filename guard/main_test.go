@@ -7,7 +7,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"net"
 	"os"
@@ -24,6 +23,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // Like many programs, this one cannot initialize without its environment and directory. Only
@@ -55,10 +55,7 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0)
 	}
-	flag.Parse()
-	if skip := flag.Lookup("test.skip").Value; testing.Short() && skip.String() == "" {
-		_ = skip.Set("^TestProcess")
-	}
+	testenv.Setup()
 	goleak.VerifyTestMain(m)
 }
 

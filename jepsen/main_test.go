@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/jepsen"
 )
 
@@ -26,6 +27,7 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 2 && os.Args[1] == "dial" {
 		os.Exit(dial(os.Args[2]))
 	}
+	testenv.Setup()
 	code := m.Run()
 	if binaryDir != "" {
 		os.RemoveAll(binaryDir)

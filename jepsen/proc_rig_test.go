@@ -411,9 +411,6 @@ func (g *rig) owner(key string, since, within time.Duration) (jepsen.Run, bool) 
 
 func processTier(t *testing.T) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("the process tier takes minutes; skipped with -short")
-	}
 	if runtime.GOOS != "linux" {
 		t.Skip("the process tier needs Linux")
 	}

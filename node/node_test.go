@@ -1,7 +1,6 @@
 package node_test
 
 import (
-	"flag"
 	"log/slog"
 	"os"
 	"strings"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/leakcheck"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
@@ -18,10 +18,7 @@ import (
 // commands.
 func TestMain(m *testing.M) {
 	roles(os.Args)
-	flag.Parse()
-	if skip := flag.Lookup("test.skip").Value; testing.Short() && skip.String() == "" {
-		_ = skip.Set("^TestProcess")
-	}
+	testenv.Setup()
 	leakcheck.Main(m)
 }
 

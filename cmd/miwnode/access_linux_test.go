@@ -32,9 +32,6 @@ func otherUserCLI(t *testing.T) *cli {
 }
 
 func TestProcessOtherUserIsKeptOut(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts processes")
-	}
 	for name, flags := range map[string][]string{"api off": nil, "token": {"--api=127.0.0.1:0", "--api-token-file=token"}} {
 		t.Run(name, func(t *testing.T) {
 			c, other := newCLI(t), otherUserCLI(t)
@@ -58,9 +55,6 @@ func TestProcessOtherUserIsKeptOut(t *testing.T) {
 }
 
 func TestProcessAccessWarnings(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts processes")
-	}
 	c := newCLI(t)
 	addrs, err := localcluster.FreeAddrs(1)
 	if err != nil {

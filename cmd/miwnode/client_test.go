@@ -268,9 +268,6 @@ func (r *clientRig) checkSteps(output string) {
 }
 
 func TestProcess_Client(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for TTLs; runs without -short")
-	}
 	t.Parallel()
 	t.Run("kill -9 over unix sockets", func(t *testing.T) {
 		t.Parallel()

@@ -19,9 +19,6 @@ import (
 // quorum, and resumes.
 func TestProcess_Cluster(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("starts three processes; runs without -short")
-	}
 	c := newCLI(t)
 	script := `job=sh -c 'echo "runs with $MIW_TOKEN"; exec sleep 1000'`
 	nodes := c.startCluster(3, "--singleton", script, "--session-ttl", "5s", "--renew-interval", "500ms")
@@ -169,9 +166,6 @@ func TestProcess_Cluster(t *testing.T) {
 // A cluster runs on the credentials from keygen and cert, and serves its API over TLS with
 // a token.
 func TestProcess_Secured(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts three processes; runs without -short")
-	}
 	c := newCLI(t)
 	c.run("keygen", "--out", "gossip.key").ends(0)
 	c.run("keygen", "--out", "api.token").ends(0)

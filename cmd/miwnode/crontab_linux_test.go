@@ -33,9 +33,6 @@ func counted(outcome string, n uint64) func(api.Schedule) bool {
 
 func TestProcess_Crontab(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("starts three processes; runs without -short")
-	}
 	c := newCLI(t)
 	// While the file "hold" exists, a run of tick does not end.
 	entries := "HOME=" + c.dir + `

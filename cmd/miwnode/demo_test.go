@@ -12,9 +12,6 @@ import (
 )
 
 func TestProcess_Demo(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes 14 seconds; runs without -short")
-	}
 	t.Run("script", func(t *testing.T) {
 		t.Parallel()
 		c := newCLI(t)

@@ -43,9 +43,6 @@ exec sleep 100000
 
 func newDeployment(t *testing.T, flags ...string) *deployment {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("starts many processes; runs without -short")
-	}
 	if runtime.GOOS != "linux" {
 		t.Skip("commands need Linux")
 	}

@@ -37,9 +37,6 @@ func wrappedShell(ctx context.Context, t *testing.T, n *nodeProcess, wrapper str
 
 // A command sees the same under exec as under flock(1), and its caller gets the same status.
 func TestProcess_ExecMatchesFlock(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts many processes; runs without -short")
-	}
 	n := newCLI(t).startNode("miw-data", "--bind", "127.0.0.1:0")
 	for _, test := range []struct {
 		name, script string
@@ -163,9 +160,6 @@ func (term terminal) converse(steps ...string) {
 // The same keys have the same effect under exec as under flock(1). The terminal echoes the
 // input, so the expected output is always computed: $((1+1)) or a variable.
 func TestProcess_ExecMatchesFlock_Terminal(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts many processes; runs without -short")
-	}
 	n := newCLI(t).startNode("miw-data", "--bind", "127.0.0.1:0")
 	const (
 		ctrlC, ctrlZ = "\x03", "\x1a"
@@ -219,9 +213,6 @@ func TestProcess_ExecMatchesFlock_Terminal(t *testing.T) {
 
 // exec names the descendants that it has to stop, and holds the lease until they are gone.
 func TestProcess_ExecLinger(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts processes; runs without -short")
-	}
 	c := newCLI(t)
 	n := c.startNode("miw-data", "--bind", "127.0.0.1:0")
 	c.run("exec", "--key", "k", "--linger", "300ms", "--", "sh", "-c", "sleep 100 & echo $! >left; exit 3").ends(3).

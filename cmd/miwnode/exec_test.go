@@ -195,9 +195,6 @@ func TestExec_OpenWithin(t *testing.T) {
 // When the lease is lost, the command and its descendants stop before the key is granted
 // again.
 func TestProcess_ExecLost(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for TTLs; runs without -short")
-	}
 	c := newCLI(t)
 	n := c.startNode("miw-data", "--bind", "127.0.0.1:0")
 	stubborn := `trap "" TERM; sh -c 'trap "" TERM; echo $$ > grandchild; exec sleep 1000' & echo $$ > child; while :; do wait; done`

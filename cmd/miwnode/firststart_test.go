@@ -14,9 +14,6 @@ import (
 // Twelve nodes that expect three contain four disjoint bootstrap sets. Started at once, they
 // must still form one cluster. The test is not parallel, because it keeps every core busy.
 func TestProcess_SimultaneousFirstStarts(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts twelve processes; runs without -short")
-	}
 	rounds := 2
 	if soak.Enabled() {
 		rounds = 200

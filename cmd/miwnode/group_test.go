@@ -86,9 +86,6 @@ workloads:
 // An operator inspects and steers twelve workloads on three nodes.
 func TestProcess_Group(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("starts three processes; runs without -short")
-	}
 	c := newCLI(t)
 	shards, err := filepath.Abs("../../examples/shards.yaml")
 	if err != nil {

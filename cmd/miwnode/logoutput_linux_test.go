@@ -55,9 +55,6 @@ func (c *cli) startWithOutput(out *os.File, args ...string) *running {
 
 func TestProcessBrokenLogOutput(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("real processes")
-	}
 	for _, fault := range []string{"unread", "closed", "full"} {
 		t.Run(fault, func(t *testing.T) {
 			c, out := newCLI(t).with("MIW_DATA_DIR=n"), brokenOutput(t, fault)
@@ -91,9 +88,6 @@ func TestProcessBrokenLogOutput(t *testing.T) {
 }
 
 func TestProcessLogIsFlushedAtExit(t *testing.T) {
-	if testing.Short() {
-		t.Skip("real processes")
-	}
 	n := newCLI(t).startNode("n", "--bind", "127.0.0.1:0", "--singleton", `s=sh -c 'trap "seq 5000; exit" TERM; echo up; sleep 600 & wait'`)
 	n.says("msg=up ")
 	n.signal(syscall.SIGTERM)

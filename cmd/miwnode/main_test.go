@@ -24,6 +24,7 @@ import (
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
 	"github.com/miwnode/miwnode/internal/testing/leakcheck"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
@@ -42,10 +43,7 @@ func TestMain(m *testing.M) {
 			signal.Notify(make(chan os.Signal, 1), sig)
 		}
 	}
-	flag.Parse()
-	if skip := flag.Lookup("test.skip").Value; testing.Short() && skip.String() == "" {
-		_ = skip.Set("^TestProcess")
-	}
+	testenv.Setup()
 	leakcheck.Main(removingReleases{m})
 }
 

@@ -68,8 +68,8 @@ func newManualCLI(t *testing.T) *cli {
 // TestProcess_ManualGettingStarted runs the commands of docs/getting-started.md,
 // with free ports in place of the page's.
 func TestProcess_ManualGettingStarted(t *testing.T) {
-	if testing.Short() || runtime.GOOS != "linux" {
-		t.Skip("starts three processes with guards; runs without -short on Linux")
+	if runtime.GOOS != "linux" {
+		t.Skip("the guard needs Linux")
 	}
 	const page = "getting-started.md"
 	c := newManualCLI(t)
@@ -163,9 +163,6 @@ func TestProcess_ManualGettingStarted(t *testing.T) {
 // TestProcess_ManualWorkers runs the commands of docs/workers.md and checks their output.
 func TestProcess_ManualWorkers(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("starts three processes; runs without -short")
-	}
 	c := newManualCLI(t)
 	nodes := c.startCluster(3)
 	shows := map[string][]string{
@@ -215,9 +212,6 @@ func TestProcess_ManualWorkers(t *testing.T) {
 // TestProcess_ManualGroups runs the commands of docs/groups.md and checks their output.
 func TestProcess_ManualGroups(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("starts three processes; runs without -short")
-	}
 	const page, section = "groups.md", "Run a group of commands"
 	for _, line := range commandsOf(t, page, section, 0) {
 		if !strings.HasSuffix(line, " --group examples/shards.yaml") {

@@ -17,8 +17,8 @@ import (
 // script are gone before another node's run starts.
 func TestProcess_OrphansStopWhenNodeAndGuardAreKilled(t *testing.T) {
 	t.Parallel()
-	if testing.Short() || runtime.GOOS != "linux" {
-		t.Skip("starts three processes, with guards; runs without -short on Linux")
+	if runtime.GOOS != "linux" {
+		t.Skip("the guard needs Linux")
 	}
 	c := newCLI(t)
 	// The shell does not exec its child, so the child survives the shell's termination.

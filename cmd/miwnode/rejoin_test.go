@@ -14,8 +14,8 @@ import (
 // join list. Each then has a cluster of its own.
 func startRivals(t *testing.T, sig syscall.Signal, args ...string) (nodes []*nodeProcess) {
 	t.Helper()
-	if testing.Short() || runtime.GOOS != "linux" {
-		t.Skip("starts three processes with guards; runs without -short on Linux")
+	if runtime.GOOS != "linux" {
+		t.Skip("the guard needs Linux")
 	}
 	// A node that restarts without the secret cannot join.
 	c := newCLI(t).with("MIW_SECRET=AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA=")

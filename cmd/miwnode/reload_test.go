@@ -297,9 +297,6 @@ func TestStart_HangupNeverKills(t *testing.T) {
 // Three nodes get new credentials and then a new group file, one node at a time. No other
 // lease ends, and the guard of a killed node can still close its session.
 func TestProcess_RollingReload(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts six processes; runs without -short")
-	}
 	t.Parallel()
 	const ttl = 5 * time.Second
 	for _, keyFlag := range []string{"--secret-file", "--gossip-key-file"} {

@@ -128,9 +128,6 @@ func (r *runbook) tokenAbove(key string, last uint64) (token uint64) {
 
 func TestProcess_Runbook(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("starts three processes; runs without -short")
-	}
 	examples, err := filepath.Abs("../../examples")
 	if err != nil {
 		t.Fatal(err)

@@ -37,9 +37,6 @@ func (c *cli) words(name string) []string {
 // One node starts 1,000 commands under one guard. When it hangs, each runs its SIGTERM handler,
 // and none is alive once the cluster has ended the leases.
 func TestProcess_ThousandCommands(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts 1,000 processes; runs without -short")
-	}
 	const count = 1000
 	c := newCLI(t)
 	file := c.writeGroup(count, `trap 'echo $$ >>term' TERM; echo $$ >>up; while :; do read x <>idle; done`)

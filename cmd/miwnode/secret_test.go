@@ -66,9 +66,6 @@ func (c *cli) startKeyed(flag, key string, binaries [3]string, args ...string) (
 // writes while their secret is rotated. No lease ends and no command restarts.
 func TestProcess_SecretRotation(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("starts four processes; runs without -short")
-	}
 	c := newCLI(t)
 	old, next := c.run("keygen").ends(0).out, c.run("keygen").ends(0).out
 	work := c.script("work.sh", "pids")
@@ -161,9 +158,7 @@ func TestProcess_GossipKeyRotationWithRelease(t *testing.T) {
 // Three nodes share one certificate. After a bad renewal, the guard of a killed
 // node still closes its session.
 func TestProcess_BadRenewal(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts three processes; runs without -short")
-	}
+	t.Parallel()
 	c := newCLI(t)
 	c.run("cert", "ca", "--out", ".").ends(0)
 	c.run("cert", "node", "--ca", ".", "--id", "shared", "--host", "*.miw.example", "--out", ".").ends(0)

@@ -16,9 +16,6 @@ import (
 )
 
 func TestProcessSocketGroup(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts processes")
-	}
 	const group, memberID, strangerID = 54320, 54322, 54323
 	owner := otherUserCLI(t) // before t.Parallel: a concurrent fork would keep the new binary busy
 	t.Parallel()

@@ -216,9 +216,6 @@ func TestWorker_BadInput(t *testing.T) {
 // drain, a crash and a shutdown, and each of its processes is gone before the next starts.
 func TestProcess_Worker(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("starts three processes; runs without -short")
-	}
 	c := newCLI(t)
 	nodes := c.startCluster(3, "--session-ttl", "5s", "--renew-interval", "500ms")
 	c.write("solo.sh", `#!/bin/sh

@@ -11,11 +11,13 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // The test binary is its own guard.
 func TestMain(m *testing.M) {
 	guard.Main()
+	testenv.Setup()
 	goleak.VerifyTestMain(guarded{m})
 }
 

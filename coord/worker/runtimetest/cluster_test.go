@@ -22,12 +22,14 @@ import (
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/testing/leakcheck"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 )
 
 // The test binary also serves as the guard of each node.
 func TestMain(m *testing.M) {
 	guard.Main()
+	testenv.Setup()
 	leakcheck.Main(m)
 }
 
