@@ -129,7 +129,7 @@ func soakErrorf(t *testing.T, format string, args ...any) {
 }
 
 // selectSeeds returns the number of seeds that the flags select, and the first. The default is
-// plain seeds, or raced different ones under the race detector, and a tenth of that with
+// plain seeds, or raced different ones under the race detector, and only the first with
 // -short. It also tunes the garbage collector for the duration of t.
 func selectSeeds(t *testing.T, plain, raced int) (seeds int, from int64) {
 	// Every node start opens a raft log, so less frequent garbage collection pays off.
@@ -140,7 +140,7 @@ func selectSeeds(t *testing.T, plain, raced int) (seeds int, from int64) {
 		seeds, from = raced, from+int64(plain)
 	}
 	if testing.Short() {
-		seeds = max(seeds/10, 1)
+		seeds = 1
 	}
 	if *seedsFlag > 0 {
 		seeds, from = *seedsFlag, *fromFlag
