@@ -12,7 +12,9 @@ UNIT    = $(shell $(GO) list ./... | grep -v /jepsen)
 # so the targets name their slowest package first: it would otherwise run alone at the end.
 having  = $(addprefix ./,$(sort $(dir $(shell git grep -lE '^func ($(1))' -- '*_test.go' ':!deploy' ':!bench' $(MODULES:%=':!%')))))
 PROCESS = $(call having,TestProcess)
-# The tests outside jepsen that `make sim` runs in full, and `make unit` therefore skips.
+# The packages whose tests are smaller under the race detector.
+SCALED  = $(addprefix ./,$(dir $(shell git grep -lE '^//go:build .*!race' -- '*_test.go' ':!jepsen')))
+# The tests outside jepsen that `make sim` runs in full.
 SIMS    = TestSim|TestNode_ShutdownInTime
 # What `make modules` tests: Go modules that keep their dependencies out of ours, and the Python client.
 MODULES = $(dir $(wildcard contrib/*/go.mod examples/*/go.mod))
@@ -33,8 +35,9 @@ check: unit lint weblint benchlint api race sim process modules deploy browser #
 test: ## the short tests; they need only Go
 	$(GO) test -short ./...
 
-unit: ## the short tests, except those that make sim runs in full
-	$(GO) test -short -skip '^(TestProcess|$(SIMS))' ./node $(UNIT)
+unit: ## at full size, the tests that make race shortens or leaves out
+	$(GO) test -timeout 30m -skip '^TestProcess' $(SCALED)
+	$(GO) test -short ./fsm
 
 lint: ## format, go vet for Linux, macOS and Windows, staticcheck, tidy go.mod
 	@out=$$($(TOOL) mvdan.cc/gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')); test -z "$$out" || { echo "gofumpt would change (make fmt):"; echo "$$out"; exit 1; }
@@ -72,9 +75,10 @@ sim: ## simulated clusters: 560 seeds, 62 under the race detector; planted bugs;
 
 # jepsen checks takeover bounds in real time, so no other package runs beside it: their tests keep every core
 # busy for seconds, which causes elections. The test with a thousand commands would disturb all others.
+# The rest mostly wait, so more of them run at once than there are cores.
 process: ## real processes: kill -9, SIGSTOP, a rolling upgrade, partitions in network namespaces
 	$(GO) test -timeout 30m -count=1 -run '^TestProcess' ./jepsen
-	$(GO) test -timeout 30m -count=1 -run '^TestProcess' -skip ThousandCommands $(filter-out ./jepsen/,$(PROCESS))
+	$(GO) test -timeout 30m -count=1 -run '^TestProcess' -skip ThousandCommands -parallel 4 ./cmd/miwnode $(filter-out ./jepsen/,$(PROCESS))
 	$(GO) test -count=1 -run ThousandCommands ./cmd/miwnode
 	$(RACE) -count=1 -run '^TestProcess' ./guard ./node
 
