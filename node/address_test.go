@@ -106,6 +106,7 @@ func awaitGossip(c *nodetest.Cluster) {
 }
 
 func TestAddress_LeadsToThePeersAndFollowsChanges(t *testing.T) {
+	t.Parallel()
 	for name, edit := range map[string]func(int, *node.Config){
 		"bridge":            ordinaryHost{}.bindAll,
 		"hidden interfaces": ordinaryHost{noList: true}.bindAll,
@@ -154,6 +155,7 @@ func TestAddress_LeadsToThePeersAndFollowsChanges(t *testing.T) {
 }
 
 func TestAddress_LossOfAFixedOneIsUnhealthy(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Edit: func(i int, cfg *node.Config) {
 			if i > 0 {
@@ -186,6 +188,7 @@ func (hostBehindNAT) LocalAddrs() ([]netip.Addr, error) {
 }
 
 func TestAddress_BindNameThatIsLoopbackIsRefused(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Idle: true, Unchecked: true, Edit: func(i int, cfg *node.Config) {
 			ordinaryHost{}.bindAll(i, cfg)
@@ -198,6 +201,7 @@ func TestAddress_BindNameThatIsLoopbackIsRefused(t *testing.T) {
 }
 
 func TestAddress_LinkLocal(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Idle: true, Edit: func(_ int, cfg *node.Config) {
 			cfg.Bind = net.JoinHostPort(cfg.Network.(*memnet.Host).IP(), "7400")
@@ -211,12 +215,14 @@ func TestAddress_LinkLocal(t *testing.T) {
 }
 
 func TestAddress_SlowDNSOnlyDelaysTheStart(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodetest.New(t, nodetest.Config{Edit: ordinaryHost{dnsDelay: 6 * time.Second}.bindAll}).WaitReady()
 	})
 }
 
 func TestGossip_NodeAtANewAddressStaysAliveUntilItDies(t *testing.T) {
+	t.Parallel()
 	for seed, away := range []time.Duration{0, 0, time.Second, time.Second, 3500 * time.Millisecond, 3500 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
 			c := nodetest.New(t, nodetest.Config{Nodes: 5, Seed: uint64(seed)})
@@ -256,6 +262,7 @@ func TestGossip_NodeAtANewAddressStaysAliveUntilItDies(t *testing.T) {
 }
 
 func TestGossip_BlockedUDPIsReported(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var drop atomic.Bool
 		book, log := warningLog()
@@ -279,6 +286,7 @@ func TestGossip_BlockedUDPIsReported(t *testing.T) {
 }
 
 func TestAddress_UnreachableReplacementIsUnhealthy(t *testing.T) {
+	t.Parallel()
 	bubble(t, "leader", nodetest.Config{Edit: ordinaryHost{}.bindAll}, func(t *testing.T, c *nodetest.Cluster) {
 		awaitGossip(c)
 		i := c.WaitLeader()
@@ -319,6 +327,7 @@ func (c aliasSocket) WriteTo(b []byte, to net.Addr) (int, error) {
 }
 
 func TestGossip_MovesWhileTheFormerAddressResponds(t *testing.T) {
+	t.Parallel()
 	var now atomic.Value
 	bubble(t, "three nodes", nodetest.Config{Edit: func(i int, cfg *node.Config) {
 		ordinaryHost{}.bindAll(i, cfg)

@@ -85,6 +85,7 @@ func artifacts(t *testing.T, f func(t *testing.T, c *nodetest.Cluster, all []*ar
 
 // Any member that has the artifact sends it. A second call makes no request.
 func TestArtifact_Fetch(t *testing.T) {
+	t.Parallel()
 	artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
 		d := keep(t, all[2], bulk())
 		empty := keep(t, all[1], "")
@@ -103,6 +104,7 @@ func TestArtifact_Fetch(t *testing.T) {
 
 // The error distinguishes "no member has it" from "a member could not be reached".
 func TestArtifact_NotFound(t *testing.T) {
+	t.Parallel()
 	artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
 		d := artifact.Digest(sha256.Sum256([]byte("nobody has this")))
 		fetch := func() error { return c.Node(0).FetchArtifact(c.Context(40*time.Second), d, all[0]) }
@@ -133,6 +135,7 @@ func TestArtifact_NotFound(t *testing.T) {
 
 // A single node has no peer to fetch from.
 func TestArtifact_Alone(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1})
 		c.WaitReady()
@@ -155,6 +158,7 @@ func partOf(s *artifact.Store, d artifact.Digest) int64 {
 
 // A transfer whose sender dies or becomes unreachable resumes with another member.
 func TestArtifact_PeerVanishes(t *testing.T) {
+	t.Parallel()
 	for _, how := range []string{"crash", "cut"} {
 		t.Run(how, func(t *testing.T) {
 			artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
@@ -192,6 +196,7 @@ func TestArtifact_PeerVanishes(t *testing.T) {
 
 // If two members have the artifact, one may die during the transfer without failing the fetch.
 func TestArtifact_OtherTakesOver(t *testing.T) {
+	t.Parallel()
 	artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
 		c.Net.SetDefault(20*time.Millisecond, 0, 0)
 		d := keep(t, all[1], bulk())
@@ -213,6 +218,7 @@ func TestArtifact_OtherTakesOver(t *testing.T) {
 
 // A damaged copy is detected wherever it is, and an intact copy is found if one exists.
 func TestArtifact_Damaged(t *testing.T) {
+	t.Parallel()
 	text := bulk()
 	other := "X" + text[1:]
 	for _, c := range []struct {
@@ -258,6 +264,7 @@ func TestArtifact_Damaged(t *testing.T) {
 
 // Cancelling the context stops a transfer, and the error is the context's cause.
 func TestArtifact_Cancelled(t *testing.T) {
+	t.Parallel()
 	artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
 		c.Net.SetDefault(20*time.Millisecond, 0, 0)
 		d := keep(t, all[1], bulk())
@@ -276,6 +283,7 @@ func TestArtifact_Cancelled(t *testing.T) {
 
 // All nodes fetch a few artifacts, with more concurrent fetches than there are slots.
 func TestArtifact_Many(t *testing.T) {
+	t.Parallel()
 	artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
 		var digests []artifact.Digest
 		for i := range 12 {
@@ -302,6 +310,7 @@ func TestArtifact_Many(t *testing.T) {
 
 // Only members of the cluster are served, and invalid requests are refused.
 func TestArtifact_MembersOnly(t *testing.T) {
+	t.Parallel()
 	artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
 		n := c.Node(0)
 		d := keep(t, all[0], bulk())
@@ -336,6 +345,7 @@ func TestArtifact_MembersOnly(t *testing.T) {
 
 // Replication completes once a majority of the voters that store artifacts have a copy.
 func TestArtifact_Spread(t *testing.T) {
+	t.Parallel()
 	artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
 		spread := func(content string) (artifact.Digest, error) {
 			d := keep(t, all[0], content)
@@ -363,6 +373,7 @@ func TestArtifact_Spread(t *testing.T) {
 
 // A voter's existing copy counts only if it is intact, and is then kept as long as a new one.
 func TestArtifact_SpreadAgain(t *testing.T) {
+	t.Parallel()
 	artifacts(t, func(t *testing.T, c *nodetest.Cluster, all []*artifact.Store) {
 		c.Isolate(2)
 		old, damaged := keep(t, all[0], "old"), keep(t, all[0], "damaged")
@@ -386,6 +397,7 @@ func TestArtifact_SpreadAgain(t *testing.T) {
 
 // A warning is logged if too few voters store artifacts.
 func TestArtifact_SpreadToFew(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log, err := os.Create(filepath.Join(t.TempDir(), "log"))
 		if err != nil {

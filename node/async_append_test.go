@@ -32,6 +32,7 @@ func (d *heldDisk) hooks(i int, s *node.TestHooks) {
 // A leader sends entries before they are on its own disk, and raft counts the leader at once.
 // An entry that the followers have acknowledged must not commit before that write completes.
 func TestLeader_CommitsOnlyWhatIsOnItsDisk(t *testing.T) {
+	t.Parallel()
 	for name, fate := range map[string]error{"the disk goes on": nil, "the leader crashes and loses it": errors.New("the power is off")} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -19,6 +19,7 @@ import (
 // Five nodes that expect three bootstrap exactly one cluster despite partitions and crashes:
 // each node commits once, and any two sets of three out of five share a node.
 func TestBootstrap_UnderFaults(t *testing.T) {
+	t.Parallel()
 	seeds := uint64(40)
 	if testing.Short() {
 		seeds = 8
@@ -71,6 +72,7 @@ func TestBootstrap_UnderFaults(t *testing.T) {
 
 // A committed node waits for its initiator, and is released once the initiator gives up.
 func TestBootstrap_CommitmentHolds(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 9, Edit: func(i int, cfg *node.Config) { cfg.ID = fmt.Sprintf("n%d", i) }})
 		c.WaitReady()
@@ -104,6 +106,7 @@ func TestBootstrap_CommitmentHolds(t *testing.T) {
 // writes the entry. The log is empty, yet raft reports existing state. The node completes the
 // bootstrap after a restart.
 func TestBootstrap_InitiatorDiesBeforeFirstEntry(t *testing.T) {
+	t.Parallel()
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -221,6 +224,7 @@ func openFiles(t *testing.T) int {
 
 // One node of three stops 200 times, each time within three seconds.
 func TestNode_ShutdownInTime(t *testing.T) {
+	t.Parallel()
 	stops := 200
 	if testing.Short() {
 		stops = 30
@@ -247,6 +251,7 @@ func TestNode_ShutdownInTime(t *testing.T) {
 // A second node on the same data directory is refused, before and after Run is called. The
 // directory is free again once the first node has stopped.
 func TestDataDir_InUse(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 11})
 		c.WaitReady()
@@ -268,6 +273,7 @@ func TestDataDir_InUse(t *testing.T) {
 // A restart on the same machine proves that the previous process has exited, so its leases are
 // freed at once and not after the TTL.
 func TestNode_RestartFreesAtOnce(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Seed: 12})
 		c.WaitReady()
@@ -288,6 +294,7 @@ func TestNode_RestartFreesAtOnce(t *testing.T) {
 
 // The node waits for a port that is in use and for a name that does not resolve.
 func TestNode_WaitsForPortAndName(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 2, Seed: 13, Idle: true, Edit: func(i int, cfg *node.Config) {
 			if i == 1 {

@@ -30,6 +30,7 @@ func bubble(t *testing.T, name string, cfg nodetest.Config, f func(t *testing.T,
 
 // TestScenario_Cluster covers failures reported by users of similar systems.
 func TestScenario_Cluster(t *testing.T) {
+	t.Parallel()
 	bubble(t, "no_quorum_ends_in_time", nodetest.Config{Seed: 21}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		session, err := c.Node(0).Session(c.Context(5 * time.Second))
@@ -390,6 +391,7 @@ func TestScenario_Cluster(t *testing.T) {
 // A follower's replica has a committed entry within one round trip, without waiting for raft's
 // commit timeout.
 func TestNode_FollowerLearnsCommitInOneRoundTrip(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Seed: 7})
 		c.Net.SetDefault(time.Millisecond, 0, 0) // one way
@@ -423,6 +425,7 @@ func TestNode_FollowerLearnsCommitInOneRoundTrip(t *testing.T) {
 // A failed write of the term or vote stops the node but not the process. The other nodes
 // continue.
 func TestNode_StorageFails(t *testing.T) {
+	t.Parallel()
 	for _, what := range []string{"stable", "log"} {
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

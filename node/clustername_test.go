@@ -12,6 +12,7 @@ import (
 // Every test in this file runs in a bubble.
 
 func TestClusterName_KeepsServicesApart(t *testing.T) {
+	t.Parallel()
 	cfg := nodetest.Config{Nodes: 6, Expect: 3, Idle: true, Unchecked: true, Edit: func(i int, cfg *node.Config) {
 		name := []string{"a", "b"}[i/3]
 		cfg.Join, cfg.ClusterName, cfg.Ephemeral = []string{name}, name, true
@@ -35,6 +36,7 @@ func TestClusterName_KeepsServicesApart(t *testing.T) {
 
 // Two StatefulSets have the same node IDs.
 func TestClusterName_SameNodeIDs(t *testing.T) {
+	t.Parallel()
 	cfg := nodetest.Config{Nodes: 6, Expect: 3, Idle: true, Unchecked: true, Edit: func(i int, cfg *node.Config) {
 		name := []string{"a", "b"}[i/3]
 		cfg.Join, cfg.ClusterName = []string{name}, name
@@ -75,6 +77,7 @@ func TestClusterName_SameNodeIDs(t *testing.T) {
 }
 
 func TestClusterName_CanBeAddedAndChanged(t *testing.T) {
+	t.Parallel()
 	names := []string{"", "a", "a"}
 	cfg := nodetest.Config{Edit: func(i int, cfg *node.Config) { cfg.ClusterName = names[i] }}
 	bubble(t, "members stay together", cfg, func(t *testing.T, c *nodetest.Cluster) {

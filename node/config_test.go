@@ -134,6 +134,7 @@ func TestNew_ReportsAllConfigErrors(t *testing.T) {
 }
 
 func TestInstanceID_UniqueWithinProcess(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 2, Seed: 1})
 		host, _ := os.Hostname()

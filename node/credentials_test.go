@@ -19,6 +19,7 @@ func newKeyLine() string { return transport.EncodeGossipKey(transport.NewGossipK
 
 // Each step of a rotation reaches one node at a time. Gossip must keep every member alive.
 func TestCredentials_Rotation(t *testing.T) {
+	t.Parallel()
 	for name, load := range map[string]func(*node.Config, string) error{
 		"secret": func(c *node.Config, path string) (err error) { c.Secret, err = transport.LoadSecret(path); return err },
 		"gossip key": func(c *node.Config, path string) (err error) {
@@ -86,6 +87,7 @@ func TestCredentials_Rotation(t *testing.T) {
 
 // Replicas with a wrong secret neither join nor start a second cluster, and report why.
 func TestCredentials_WrongSecret(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		right, wrong, path := newKeyLine(), newKeyLine(), filepath.Join(t.TempDir(), "secret")
 		if err := os.WriteFile(path, []byte(wrong), 0o600); err != nil {
@@ -127,6 +129,7 @@ func TestCredentials_WrongSecret(t *testing.T) {
 }
 
 func TestAdvertise_NameResolvesLate(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log lines
 		var bind string

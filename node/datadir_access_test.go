@@ -15,6 +15,7 @@ import (
 )
 
 func TestDataDir_InaccessibleIsNotDamaged(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSnapshotting(t, 1)
 		s.fill(0, 400)

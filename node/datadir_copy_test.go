@@ -18,6 +18,7 @@ import (
 // A copy in place of the original is refused. With Moved it starts, but the start is no proof
 // that the original has exited, so the previous session must expire.
 func TestDataDirCopy_NeedsMoved(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		moved := false
 		c := nodetest.New(t, nodetest.Config{Seed: 51, Edit: func(_ int, cfg *node.Config) { cfg.Moved = moved }})
@@ -49,6 +50,7 @@ func TestDataDirCopy_NeedsMoved(t *testing.T) {
 // number, and locks the original out once it has a higher one. The refused process reports
 // why.
 func TestDataDirCopy_ConflictsWithOriginal(t *testing.T) {
+	t.Parallel()
 	for name, leads := range map[string]bool{"leader": true, "follower": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -112,6 +114,7 @@ func TestDataDirCopy_ConflictsWithOriginal(t *testing.T) {
 // clusters differ, and no message advises removing a data directory. A node that has no
 // cluster yet learns that its ID is taken.
 func TestDuplicateID_InAnotherCluster(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log := &logBuffer{}
 		var join []string

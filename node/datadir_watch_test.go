@@ -15,6 +15,7 @@ import (
 // A node stops, and Run reports why, if its data directory disappears. Otherwise its open
 // files would keep accepting writes that are lost at the next start.
 func TestDataDir_RemovedUnderRunningNode(t *testing.T) {
+	t.Parallel()
 	for name, tc := range map[string]struct {
 		harm func(t *testing.T, dir string)
 		want string

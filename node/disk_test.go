@@ -140,6 +140,7 @@ func oneNodeCannotWrite(cause string) func(*testing.T) {
 
 // If no other node could take over, the leader stays and renews leases.
 func TestDisk_NoNodeCanWrite(t *testing.T) {
+	t.Parallel()
 	for _, nodes := range []int{1, 3} {
 		for cause, inject := range diskFaults {
 			t.Run(fmt.Sprint(nodes, "/", cause), func(t *testing.T) {
@@ -167,6 +168,7 @@ func TestDisk_NoNodeCanWrite(t *testing.T) {
 }
 
 func TestDisk_SlowOrNearlyFullOnlyWarns(t *testing.T) {
+	t.Parallel()
 	for _, latency := range []time.Duration{300 * time.Millisecond, 1200 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newDiskCluster(t, 3)
@@ -196,6 +198,7 @@ func TestDisk_SlowOrNearlyFullOnlyWarns(t *testing.T) {
 }
 
 func TestDisk_FullAtStartIsNoDamage(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSnapshotting(t, 1)
 		s.Crash(0)
@@ -239,6 +242,7 @@ func removedSnapshots(t *testing.T) {
 }
 
 func TestSnapshots_ArePrivate(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSnapshotting(t, 1)
 		s.fill(0, 200)

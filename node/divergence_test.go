@@ -37,6 +37,7 @@ func newCorrupting(t *testing.T, offset int) (c *nodetest.Cluster, victim int) {
 }
 
 func TestDivergence_MinorityStopsUntilRebuilt(t *testing.T) {
+	t.Parallel()
 	for offset, role := range []string{"leader", "follower"} {
 		t.Run(role, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -71,6 +72,7 @@ func TestDivergence_MinorityStopsUntilRebuilt(t *testing.T) {
 }
 
 func TestDivergence_FollowerStopsServingWithoutMajority(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, victim := newCorrupting(t, 1)
 		leader, down, n := c.Leader(), (victim+1)%3, c.Node(victim)
@@ -100,6 +102,7 @@ func TestDivergence_FollowerStopsServingWithoutMajority(t *testing.T) {
 }
 
 func TestDivergence_NoFalseAlarms(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSnapshotting(t, 2)
 		victim, _ := s.lagging()

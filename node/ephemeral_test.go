@@ -41,6 +41,7 @@ func clientLease(t *testing.T, c *nodetest.Cluster, i int) *fsm.Release {
 }
 
 func TestEphemeral_RestartsEmpty(t *testing.T) {
+	t.Parallel()
 	bubble(t, "two restart, and the third is deleted", deployment(4, 0), func(t *testing.T, c *nodetest.Cluster) {
 		deploy(c, 0, 1, 2)
 		c.WaitReady()
@@ -127,6 +128,7 @@ func TestEphemeral_RestartsEmpty(t *testing.T) {
 
 // The voters are lost at once. The learners have no vote to lose, and would block a bootstrap.
 func TestEphemeral_OrphanedLearners(t *testing.T) {
+	t.Parallel()
 	cfg := deployment(6, 0)
 	cfg.Voters = 3
 	bubble(t, "", cfg, func(t *testing.T, c *nodetest.Cluster) {
@@ -156,6 +158,7 @@ func TestEphemeral_OrphanedLearners(t *testing.T) {
 
 // A replica that is told to stop during its admission or the bootstrap leaves no member behind.
 func TestEphemeral_StopWhileStarting(t *testing.T) {
+	t.Parallel()
 	for delay := time.Duration(0); delay < 120*time.Millisecond; delay += 8 * time.Millisecond {
 		bubble(t, fmt.Sprint(delay), deployment(6, 0), func(t *testing.T, c *nodetest.Cluster) {
 			c.Net.SetDefault(2*time.Millisecond, 0, 0)
@@ -169,6 +172,7 @@ func TestEphemeral_StopWhileStarting(t *testing.T) {
 }
 
 func TestEphemeral_LastVoterEndsLeases(t *testing.T) {
+	t.Parallel()
 	stopLast := func(t *testing.T, c *nodetest.Cluster) (lease *fsm.Release, stopped chan error) {
 		deploy(c, 0, 1, 2)
 		c.WaitReady()
@@ -211,6 +215,7 @@ func TestEphemeral_LastVoterEndsLeases(t *testing.T) {
 }
 
 func TestEphemeral_BootstrapGrantDelay(t *testing.T) {
+	t.Parallel()
 	bubble(t, "the next cluster waits", deployment(6, 20*time.Second), func(t *testing.T, c *nodetest.Cluster) {
 		deploy(c, 0, 1, 2)
 		c.WaitReady()
@@ -237,6 +242,7 @@ func TestEphemeral_BootstrapGrantDelay(t *testing.T) {
 
 // A supervisor restarts each node that has left, until the replica count is lowered.
 func TestLeave_UnderASupervisor(t *testing.T) {
+	t.Parallel()
 	for name, edit := range map[string]func(int, *node.Config){"persistent": named, "ephemeral": ephemeral} {
 		bubble(t, name, nodetest.Config{Edit: edit}, func(t *testing.T, c *nodetest.Cluster) {
 			c.WaitReady()
@@ -265,6 +271,7 @@ func TestLeave_UnderASupervisor(t *testing.T) {
 // An ephemeral voter that exits with its vote never returns, so a scale-down must outlast a
 // short time without a leader.
 func TestEphemeral_ScaleDownDuringOutage(t *testing.T) {
+	t.Parallel()
 	for size, outage := range map[int]time.Duration{3: 25 * time.Second, 7: 5 * time.Second} {
 		bubble(t, fmt.Sprint(size, " nodes, ", outage), deployment(size, 0), func(t *testing.T, c *nodetest.Cluster) {
 			all := []int{0, 1, 2, 3, 4, 5, 6}[:size]
@@ -310,6 +317,7 @@ func TestEphemeral_ScaleDownDuringOutage(t *testing.T) {
 
 // The replicas that a scale-down keeps are cut off, so they lose their votes to those that stop.
 func TestEphemeral_ScaleDownWhileSurvivorsAreCutOff(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		size, keep        int
 		outage, reapAfter time.Duration

@@ -89,6 +89,7 @@ func TestSim_LeaderExitStartsElection(t *testing.T) {
 }
 
 func TestFailover(t *testing.T) {
+	t.Parallel()
 	for behind := 1; behind <= 2; behind++ {
 		bubble(t, fmt.Sprint("longest_log_wins/", behind), nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
 			makeLeader(t, c, 0)
@@ -195,6 +196,7 @@ func (l recordingListener) Accept() (net.Conn, error) {
 
 // Two of three voters get all the evidence, but the leader reaches one of them at all times.
 func TestFailover_StaggeredFalseExitsKeepLeader(t *testing.T) {
+	t.Parallel()
 	networks, edit := rejectingNetworks()
 	bubble(t, "", nodetest.Config{Edit: edit}, func(t *testing.T, c *nodetest.Cluster) {
 		makeLeader(t, c, 0)

@@ -28,6 +28,7 @@ func wantDuplicate(t *testing.T, c *nodetest.Cluster, newcomer, original int) {
 }
 
 func TestDuplicateID(t *testing.T) {
+	t.Parallel()
 	for _, role := range []string{"leader", "follower", "learner"} {
 		for _, tt := range []struct {
 			dir, via string
@@ -99,6 +100,7 @@ func TestDuplicateID(t *testing.T) {
 
 // A node whose old address drops all packets is back without a long timeout.
 func TestDuplicateID_OriginalIsDead(t *testing.T) {
+	t.Parallel()
 	for _, wiped := range []bool{false, true} {
 		t.Run(fmt.Sprint("wiped ", wiped), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -135,6 +137,7 @@ func bootstrapping(t *testing.T, via [4][]int) *nodetest.Cluster {
 }
 
 func TestDuplicateID_BeforeBootstrap(t *testing.T) {
+	t.Parallel()
 	for name, via := range map[string][4][]int{
 		"via another node": {{1}, {0}, {0}, {0}},
 		"via the original": {{1}, {0}, {0}, {1}},
@@ -160,6 +163,7 @@ func TestDuplicateID_BeforeBootstrap(t *testing.T) {
 // The duplicate is accepted while the original is down. Its higher boot number
 // must not count once it is gone.
 func TestDuplicateID_GoneBeforeBootstrap(t *testing.T) {
+	t.Parallel()
 	for name, met := range map[string]int{"initiator met it": 0, "other node met it": 2} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

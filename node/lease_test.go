@@ -17,6 +17,7 @@ import (
 
 // TestLease_GrantRenewalAndLoss checks which node gets a lease, keeps it and loses it.
 func TestLease_GrantRenewalAndLoss(t *testing.T) {
+	t.Parallel()
 	cfg := nodetest.Config{Seed: 11, Timing: benchTiming}
 	submit := func(t *testing.T, n *node.Node, op fsm.Op) *fsm.Result {
 		t.Helper()

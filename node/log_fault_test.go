@@ -20,6 +20,7 @@ func (h faultyHandler) WithAttrs([]slog.Attr) slog.Handler        { h("WithAttrs
 func (h faultyHandler) WithGroup(string) slog.Handler             { return h }
 
 func TestLog_FaultyHandler(t *testing.T) {
+	t.Parallel()
 	for _, method := range []string{"Enabled", "Handle", "WithAttrs"} {
 		for _, fault := range []string{"blocks", "panics"} {
 			t.Run(method+" "+fault, func(t *testing.T) {

@@ -22,6 +22,7 @@ func warningLog() (*logBuffer, *slog.Logger) {
 }
 
 func TestLog_HealthyLifecycleIsQuiet(t *testing.T) {
+	t.Parallel()
 	sizes, seeds := []int{1, 3, 5}, uint64(2)
 	if soak.Enabled() {
 		sizes, seeds = []int{1, 3, 5, 7, 9}, 12
@@ -101,6 +102,7 @@ func runQuietLifecycle(t *testing.T, size int, ephemeral bool, seed uint64) {
 
 // The first transfer leaves a pooled connection to the successor, which its restart closes.
 func TestLog_TransferToRestartedVoter(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		book, log := warningLog()
 		c := nodetest.New(t, nodetest.Config{Nodes: 2, Log: log})
@@ -125,6 +127,7 @@ func TestLog_TransferToRestartedVoter(t *testing.T) {
 }
 
 func TestLog_UnavailableVoter(t *testing.T) {
+	t.Parallel()
 	stop := func(c *nodetest.Cluster, i int) { _ = c.Stop(i) }
 	for _, tt := range []struct {
 		name          string
@@ -166,6 +169,7 @@ func TestLog_UnavailableVoter(t *testing.T) {
 
 // A wait that is normal at a start becomes a warning if it lasts.
 func TestLog_LongWaitAtStart(t *testing.T) {
+	t.Parallel()
 	for want, tt := range map[string]struct {
 		edit  func(int, *node.Config)
 		quiet time.Duration

@@ -42,6 +42,7 @@ func (b *logBuffer) with(text string) (found []string) {
 // A node logs once what others do to its instance. A first start logs nothing about a restart
 // proof, and raft's messages about a dead peer are rate-limited.
 func TestNode_LogOfAnInstance(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		book := &logBuffer{}
 		c := nodetest.New(t, nodetest.Config{Seed: 74, Log: slog.New(slog.NewTextHandler(book, nil))})
@@ -119,6 +120,7 @@ func TestNode_LogOfATakenPort(t *testing.T) {
 // Garbage packets cannot fill the log: each kind of message appears once a minute, with a
 // count of the suppressed ones.
 func TestNode_LogOfGarbagePackets(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		book := &logBuffer{}
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 75, Log: slog.New(slog.NewTextHandler(book, nil))})

@@ -88,6 +88,7 @@ func moveBack(t *testing.T, dir string) {
 // Writes acknowledged by a cluster of one or three nodes survive a crash and restart of all
 // nodes.
 func TestNode_FullRestart(t *testing.T) {
+	t.Parallel()
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -121,6 +122,7 @@ func TestNode_FullRestart(t *testing.T) {
 
 // All addresses may change at once, because names are resolved again.
 func TestNode_AddressChange(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 3})
 		c.WaitReady()
@@ -153,6 +155,7 @@ func TestNode_AddressChange(t *testing.T) {
 // A joiner starts as a learner and gets a vote once it has caught up. Above the target number
 // of voters it stays a learner, and serves like any other node.
 func TestNode_Join(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 4, Voters: 3})
 		c.WaitReady()
@@ -177,6 +180,7 @@ func TestNode_Join(t *testing.T) {
 
 // The survivors elect a leader and continue. The crashed node returns as a follower.
 func TestNode_LeaderCrash(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 5})
 		c.WaitReady()
@@ -200,6 +204,7 @@ func TestNode_LeaderCrash(t *testing.T) {
 // A graceful stop hands leadership over: the others are never without a leader
 // for an election timeout.
 func TestNode_Leave(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 6})
 		c.WaitReady()
@@ -238,6 +243,7 @@ func TestNode_Leave(t *testing.T) {
 // A wiped node returns as a new node, or under its old ID as a learner whose previous vote
 // does not count.
 func TestScenario_Membership(t *testing.T) {
+	t.Parallel()
 	t.Run("a_wiped_node_never_bootstraps_again", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 75})
@@ -318,6 +324,7 @@ func TestScenario_Membership(t *testing.T) {
 // A leader whose disk fails while it waits for its runs during shutdown can commit nothing. It
 // must not keep the others from electing a new leader.
 func TestNode_StorageFailsWhileItLeaves(t *testing.T) {
+	t.Parallel()
 	var broken [3]atomic.Bool
 	bubble(t, "leader", nodetest.Config{Seed: 6, Seams: func(i int, s *node.TestHooks) {
 		s.Step = func(step node.Failpoint) error {

@@ -39,6 +39,7 @@ func (s firewalledSocket) WriteTo(b []byte, addr net.Addr) (int, error) {
 }
 
 func TestMetrics_GossipSendFailures(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var closed atomic.Bool
 		c := nodetest.New(t, nodetest.Config{Edit: func(i int, cfg *node.Config) {
@@ -68,6 +69,7 @@ func TestMetrics_GossipSendFailures(t *testing.T) {
 }
 
 func TestMetrics_FailingWork(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1})
 		c.WaitReady()
@@ -123,6 +125,7 @@ func TestMetrics_FailingWork(t *testing.T) {
 }
 
 func TestMetrics_StateBudget(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1})
 		c.WaitReady()
@@ -136,6 +139,7 @@ func TestMetrics_StateBudget(t *testing.T) {
 }
 
 func TestMetrics_DiskSpace(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1)
 		c.usedMiB[0].Store(16)

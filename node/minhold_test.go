@@ -13,6 +13,7 @@ import (
 
 // A minimum hold is never short, and outlasts its time only by what no running node witnessed.
 func TestMinHold_AcrossLeaders(t *testing.T) {
+	t.Parallel()
 	const hold = 80 * time.Second
 	hours := func(i int) (float64, time.Duration) { return 1, time.Duration(i*i) * time.Hour }
 	for _, tt := range []struct {
@@ -56,6 +57,7 @@ func TestMinHold_AcrossLeaders(t *testing.T) {
 }
 
 func TestMinHold_RefusedDuringUpgrade(t *testing.T) {
+	t.Parallel()
 	old := func(_ int, s *node.TestHooks) { s.Version = 7 }
 	bubble(t, "", nodetest.Config{Nodes: 1, Seams: old}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()

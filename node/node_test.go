@@ -3,6 +3,7 @@ package node_test
 import (
 	"log/slog"
 	"os"
+	"runtime/debug"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -19,12 +20,14 @@ import (
 func TestMain(m *testing.M) {
 	roles(os.Args)
 	testenv.Setup()
+	debug.SetGCPercent(400) // simulated clusters allocate much and keep little
 	leakcheck.Main(m)
 }
 
 // Three new nodes promptly bootstrap a cluster, elect a leader and grant a lease to each node
 // in turn.
 func TestNode_FirstLease(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 1})
@@ -58,6 +61,7 @@ func TestNode_FirstLease(t *testing.T) {
 // Startup messages are accurate when they are logged: the node listens before it belongs to a
 // cluster, and is ready after that. A restarted node logs its cluster.
 func TestNode_LogsStartupProgress(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log := &logBuffer{}
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 3, Log: slog.New(slog.NewTextHandler(log, nil))})

@@ -99,6 +99,7 @@ func TestBootstrap_OnceAmongManyReplicas(t *testing.T) {
 }
 
 func TestBootstrap_MissingHosts(t *testing.T) {
+	t.Parallel()
 	bubble(t, "three of five listed hosts start first", nodetest.Config{Nodes: 5, Expect: 3, Idle: true}, func(t *testing.T, c *nodetest.Cluster) {
 		c.Isolate(4) // one host refuses connections, and the other is silent
 		startAll(c, 0, 1, 2)
@@ -158,6 +159,7 @@ func (n partialWhile) Lookup(ctx context.Context, name string) ([]string, error)
 
 // An ephemeral initiator that dies after it has collected the commitments never returns.
 func TestBootstrap_EphemeralInitiatorIsLost(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var c *nodetest.Cluster
 		c = nodetest.New(t, nodetest.Config{
@@ -188,6 +190,7 @@ func TestBootstrap_EphemeralInitiatorIsLost(t *testing.T) {
 
 // A stale answer leads new replicas to another service with the same credentials.
 func TestJoin_NotTheServiceAtAStaleAddress(t *testing.T) {
+	t.Parallel()
 	bubble(t, "", nodetest.Config{Nodes: 6, Expect: 3, Idle: true, Unchecked: true, Edit: func(i int, cfg *node.Config) {
 		cfg.Join = []string{[]string{"other", "app"}[i/3]}
 	}}, func(t *testing.T, c *nodetest.Cluster) {
@@ -209,6 +212,7 @@ func TestJoin_NotTheServiceAtAStaleAddress(t *testing.T) {
 // The address book of an ephemeral node outlives its state, and another service may have taken
 // over those addresses.
 func TestJoin_NotTheServiceAtAFormerAddress(t *testing.T) {
+	t.Parallel()
 	name := "app"
 	cfg := deployment(5, 0)
 	cfg.Edit = func(_ int, cfg *node.Config) { cfg.Join, cfg.Ephemeral = []string{name}, true }
@@ -231,6 +235,7 @@ func TestJoin_NotTheServiceAtAFormerAddress(t *testing.T) {
 
 // All replicas name only the first one. After a restart it finds them in its address book.
 func TestJoin_SeedRestartsEmpty(t *testing.T) {
+	t.Parallel()
 	for _, expect := range []int{1, 3} {
 		bubble(t, fmt.Sprint(expect), nodetest.Config{Expect: expect, Idle: true, Edit: func(_ int, cfg *node.Config) {
 			cfg.Join, cfg.Ephemeral = []string{"n1"}, true

@@ -13,6 +13,7 @@ import (
 // The nodes' clocks differ by hours in offset and by 5% in rate. A planted bug that starts
 // work twice is detected and recorded. Without the bug, nothing is.
 func TestNode_DoubleRun(t *testing.T) {
+	t.Parallel()
 	for name, tc := range map[string]struct{ bug, leaderHolds bool }{
 		"no bug": {}, "a follower holds": {bug: true}, "the leader holds": {bug: true, leaderHolds: true},
 	} {
@@ -67,6 +68,7 @@ func TestNode_DoubleRun(t *testing.T) {
 
 // A node that is paused during its work and resumes later is not reported as an overlap.
 func TestNode_PausedWhileItWorks(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Seed: 61})
 		c.WaitReady()

@@ -12,6 +12,7 @@ import (
 
 // Starting and gossiping need some address of a name, not all of them.
 func TestPartialLookup_IsEnoughToJoinAndGossip(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var bind string
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Edit: func(i int, cfg *node.Config) {

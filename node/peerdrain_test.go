@@ -15,6 +15,7 @@ import (
 
 // When all nodes stop, those that are idle must keep the cluster up for one that is draining.
 func TestStopAll_WaitsForDrains(t *testing.T) {
+	t.Parallel()
 	for _, ephemeral := range []bool{false, true} {
 		for _, tt := range []struct {
 			nodes, leader int

@@ -19,6 +19,7 @@ import (
 // A node without a snapshot restarts with an empty replica. The first leader after such a
 // restart must not initialize the cluster again.
 func TestNode_FullRestartDoesNotBootstrapAgain(t *testing.T) {
+	t.Parallel()
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -54,6 +55,7 @@ func TestNode_FullRestartDoesNotBootstrapAgain(t *testing.T) {
 // The survivor of a cluster that has lost its majority never reports all voters alive while
 // there is no quorum.
 func TestStatus_QuorumOnLastSurvivor(t *testing.T) {
+	t.Parallel()
 	for _, leads := range []bool{true, false} {
 		for _, how := range []string{"crashed", "cut off"} {
 			t.Run(fmt.Sprintf("leads_%t/%s", leads, how), func(t *testing.T) {
@@ -117,6 +119,7 @@ func TestStatus_QuorumOnLastSurvivor(t *testing.T) {
 
 // Without a quorum, a survivor names the missing voters and says what to do.
 func TestStatus_NamesMissingVoters(t *testing.T) {
+	t.Parallel()
 	const (
 		start     = "start them with their data directories; if they are gone for good, run miwnode recover on a survivor"
 		startSome = "start the other missing voters with their data directories; if they are gone for good, run miwnode recover on a survivor"
@@ -170,6 +173,7 @@ func TestStatus_NamesMissingVoters(t *testing.T) {
 }
 
 func TestStatus_BeforeTheCluster(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Seed: 73, Idle: true})
 		for i, want := range []string{"1 of 3 expected nodes seen", "2 of 3 expected nodes seen"} {

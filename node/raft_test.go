@@ -20,6 +20,7 @@ import (
 // Raft may be restarted under a running node at any time: the replica never goes back, no
 // acknowledged write is lost, and the session survives.
 func TestNode_RaftRestartsInProcess(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Seed: 14})
 		c.WaitReady()
@@ -81,6 +82,7 @@ func TestNode_RaftRestartsInProcess(t *testing.T) {
 // A committed entry that this version does not understand halts every node that applies it,
 // with an error that gives the remedy. The process keeps running.
 func TestNode_UnknownEntryHalts(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Seed: 15})
 		c.WaitReady()
@@ -124,6 +126,7 @@ func TestNode_UnknownEntryHalts(t *testing.T) {
 
 // A data directory whose log and identity belong to different clusters is refused.
 func TestNode_LogOfAnotherCluster(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 16})
 		c.WaitReady()
@@ -158,6 +161,7 @@ func TestNode_LogOfAnotherCluster(t *testing.T) {
 
 // A guard closes the session of its own node's boot and no other.
 func TestNode_CloseCrashed(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Seed: 17})
 		c.WaitReady()

@@ -13,6 +13,7 @@ import (
 )
 
 func TestRead_HaltedMachine(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n, err := New(Config{DataDir: t.TempDir()})
 		if err != nil {

@@ -13,6 +13,7 @@ import (
 // readiness must mean that the next voter may be killed.
 
 func TestReadiness_ReplacementRestartsDuringTheSwap(t *testing.T) {
+	t.Parallel()
 	for _, size := range []int{3, 5} {
 		bubble(t, fmt.Sprint(size), nodetest.Config{Nodes: size}, func(t *testing.T, c *nodetest.Cluster) {
 			c.WaitVoters(size)
@@ -37,6 +38,7 @@ func TestReadiness_ReplacementRestartsDuringTheSwap(t *testing.T) {
 }
 
 func TestReadiness_ReplacementStopsBeforeItsPromotion(t *testing.T) {
+	t.Parallel()
 	bubble(t, "3", nodetest.Config{Nodes: 3}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		c.Crash((c.WaitLeader() + 1) % 3)

@@ -14,6 +14,7 @@ import (
 // A node starts on a reattached volume without Moved. The volume may be a clone, so neither
 // that start nor the next one closes the session opened from the previous device.
 func TestReattachedVolume(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Seed: 54})
 		c.WaitReady()

@@ -11,6 +11,7 @@ import (
 // A node that comes back has a session within a second, however long it was away. The leader
 // does not wait for raft's backoff after failed requests.
 func TestReconnect_OpensSessionAtOnce(t *testing.T) {
+	t.Parallel()
 	for _, away := range []time.Duration{3 * time.Second, 18 * time.Second, 2 * time.Minute} {
 		t.Run(away.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -96,6 +96,7 @@ func wantSuperseded(t *testing.T, c *nodetest.Cluster, i int) {
 
 // The old generation has other states at the same revisions, so these clusters are unchecked.
 func TestScenario_Recovery(t *testing.T) {
+	t.Parallel()
 	bubble(t, "one_recover_after_losing_the_majority", nodetest.Config{Seed: 107, Unchecked: true}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		submit(t, c, 0, &fsm.PutGroup{Group: "g"})
@@ -180,6 +181,7 @@ func isVoter(n *node.Node, id string) bool {
 }
 
 func TestRecover_BarOutlastsRestartsAndClocks(t *testing.T) {
+	t.Parallel()
 	hours := func(i int) (float64, time.Duration) { return 1, time.Duration(i*i) * time.Hour }
 	bubble(t, "", nodetest.Config{Unchecked: true, Clock: hours}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
@@ -227,6 +229,7 @@ func TestRecover_BarOutlastsRestartsAndClocks(t *testing.T) {
 }
 
 func TestRecover_LaterGenerationWins(t *testing.T) {
+	t.Parallel()
 	supersede := func(_ int, cfg *node.Config) { cfg.Supersede = true }
 	bubble(t, "an old backup against two recoveries", nodetest.Config{Unchecked: true, Edit: supersede}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
@@ -280,6 +283,7 @@ func stopAt(step int) node.RecoverOptions {
 var errPowerCut = errors.New("power cut")
 
 func TestRecover_Interrupted(t *testing.T) {
+	t.Parallel()
 	for _, rerun := range []bool{true, false} {
 		for step, done := 0, false; !done && !t.Failed(); step++ {
 			synctest.Test(t, func(t *testing.T) {
@@ -320,6 +324,7 @@ func TestRecover_Interrupted(t *testing.T) {
 }
 
 func TestRestore_Interrupted(t *testing.T) {
+	t.Parallel()
 	ids := func(_ int, cfg *node.Config) { cfg.ID = "n1" }
 	bubble(t, "", nodetest.Config{Nodes: 1, Edit: ids}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
@@ -350,6 +355,7 @@ func TestRestore_Interrupted(t *testing.T) {
 }
 
 func TestRestoreFrom_AcceptsOnlyAWholeBackup(t *testing.T) {
+	t.Parallel()
 	ids := func(_ int, cfg *node.Config) { cfg.ID = "n1" }
 	bubble(t, "", nodetest.Config{Nodes: 1, Edit: ids}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
@@ -385,6 +391,7 @@ func TestRestoreFrom_AcceptsOnlyAWholeBackup(t *testing.T) {
 }
 
 func TestRecovery_BadInputChangesNothing(t *testing.T) {
+	t.Parallel()
 	bubble(t, "", nodetest.Config{Nodes: 1}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		loadWorker(t, c, stores(t, c)[0], "code")
@@ -434,6 +441,7 @@ func TestRecovery_BadInputChangesNothing(t *testing.T) {
 }
 
 func TestInspect_ReadsSnapshotLogAndJournal(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSnapshotting(t, 1)
 		s.fill(0, 400)
@@ -460,6 +468,7 @@ func TestInspect_ReadsSnapshotLogAndJournal(t *testing.T) {
 }
 
 func TestBackup_FailsBeforeWriting(t *testing.T) {
+	t.Parallel()
 	bubble(t, "", nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		all := stores(t, c)
@@ -480,6 +489,7 @@ func TestBackup_FailsBeforeWriting(t *testing.T) {
 }
 
 func TestBootstrap_TokensGrowAcrossClusters(t *testing.T) {
+	t.Parallel()
 	bubble(t, "", nodetest.Config{Nodes: 1}, func(t *testing.T, c *nodetest.Cluster) {
 		last := uint64(time.Now().UnixMicro())
 		for range 3 {
@@ -505,6 +515,7 @@ func TestBootstrap_TokensGrowAcrossClusters(t *testing.T) {
 // A backup is restored on a spare node while its cluster is healthy.
 // During an upgrade, a backup has the format that the older release reads.
 func TestBackup_Formats(t *testing.T) {
+	t.Parallel()
 	for version, format := range map[uint32]byte{8: 1, 9: 2} {
 		cfg := nodetest.Config{Nodes: 1, Unchecked: true, Seams: func(_ int, h *node.TestHooks) { h.Version = version }}
 		bubble(t, fmt.Sprint("state version ", version), cfg, func(t *testing.T, c *nodetest.Cluster) {
@@ -529,6 +540,7 @@ func TestBackup_Formats(t *testing.T) {
 }
 
 func TestRestore_BesideAQuorum(t *testing.T) {
+	t.Parallel()
 	supersede := false
 	cfg := nodetest.Config{Unchecked: true, Edit: func(_ int, cfg *node.Config) { cfg.Supersede = supersede }}
 	restore := func(t *testing.T, c *nodetest.Cluster) (spare int) {

@@ -60,6 +60,7 @@ func appendEntries(t *testing.T, c *nodetest.Cluster, i, count int) {
 }
 
 func TestMembers_NoLagWhenCaughtUp(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Seed: 1})
 		c.Net.SetDefault(20*time.Millisecond, 5*time.Millisecond, 0)
@@ -88,6 +89,7 @@ func TestMembers_NoLagWhenCaughtUp(t *testing.T) {
 
 // Every node sees the lag of a member whose disk hangs, that member included.
 func TestMembers_LagWhileReplicationIsBlocked(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var blocked atomic.Int32
 		blocked.Store(-1)
@@ -123,6 +125,7 @@ func TestMembers_LagWhileReplicationIsBlocked(t *testing.T) {
 
 // A minority has no way to tell how far behind it is, although its replicas agree.
 func TestMembers_LagUnknownAcrossPartition(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 5, Seed: 3})
 		c.WaitReady()
@@ -147,6 +150,7 @@ func TestMembers_LagUnknownAcrossPartition(t *testing.T) {
 }
 
 func TestMembers_Certificates(t *testing.T) {
+	t.Parallel()
 	const day = 24 * time.Hour
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {

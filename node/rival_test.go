@@ -91,6 +91,7 @@ func restartToRejoin(t *testing.T, c *nodetest.Cluster, i int, limit time.Durati
 func persistent(*node.Config) {}
 
 func TestRival_EphemeralLoserJoins(t *testing.T) {
+	t.Parallel()
 	for _, sizes := range [][2]int{{3, 3}, {3, 9}, {7, 4}} {
 		t.Run(fmt.Sprint(sizes), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -121,6 +122,7 @@ func TestRival_EphemeralLoserJoins(t *testing.T) {
 }
 
 func TestRival_PersistentLoserKeepsItsData(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSplit(t, 3, 3, persistent)
 		wantFailure(t, s.Node(3).Rejoin(), fsm.ErrWrongState, "has not lost")
@@ -160,6 +162,7 @@ func TestRival_PersistentLoserKeepsItsData(t *testing.T) {
 }
 
 func TestRival_Ranking(t *testing.T) {
+	t.Parallel()
 	t.Run("the expected size beats age", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSplit(t, 3, 3, persistent)
@@ -206,6 +209,7 @@ func TestRival_Ranking(t *testing.T) {
 
 // Each replica has once run without join addresses, and has a cluster of its own.
 func TestRival_ReplicasThatRanAlone(t *testing.T) {
+	t.Parallel()
 	for _, nodes := range []int{2, 3, 8} {
 		alone := true
 		bubble(t, fmt.Sprint(nodes), nodetest.Config{Nodes: nodes, Unchecked: true, Edit: func(_ int, cfg *node.Config) {
@@ -236,6 +240,7 @@ func TestRival_ReplicasThatRanAlone(t *testing.T) {
 }
 
 func TestRival_StrangersStopNothing(t *testing.T) {
+	t.Parallel()
 	for name, answers := range map[string]struct {
 		a, b []int
 		stay time.Duration
@@ -272,6 +277,7 @@ func TestRival_StrangersStopNothing(t *testing.T) {
 // Without mutual evidence nothing is given up, but a cluster below its expected size does not
 // start beside one that it finds.
 func TestRival_OneSidedEvidence(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSplit(t, 3, 3, persistent)
 		for _, i := range []int{0, 1} {

@@ -13,6 +13,7 @@ import (
 // A drain or cordon stays in effect when the instance's session is lost and another is opened,
 // and the instance is granted nothing in between.
 func TestSession_MarksOutliveIt(t *testing.T) {
+	t.Parallel()
 	const reason = "its disk fails"
 	for _, tc := range []struct {
 		name    string
@@ -87,6 +88,7 @@ func TestSession_MarksOutliveIt(t *testing.T) {
 
 // An undrain of a session that has just opened is not undone by the previous session's drain.
 func TestSession_UndrainedAsItOpens(t *testing.T) {
+	t.Parallel()
 	for name, cut := range map[string]bool{"answered": false, "cut off before the answer": true} {
 		bubble(t, name, nodetest.Config{Seed: 7}, func(t *testing.T, c *nodetest.Cluster) {
 			c.WaitReady()

@@ -49,6 +49,7 @@ func (c throttledConn) Write(b []byte) (sent int, err error) {
 }
 
 func TestReplication_CatchesUpOverSlowLink(t *testing.T) {
+	t.Parallel()
 	for name, tc := range map[string]struct {
 		entries, sessions int
 		snapshotEntries   uint64

@@ -121,6 +121,7 @@ func partial(files map[string][]byte) (dirs []string) {
 // TestScenario_Snapshots covers snapshot transfer failures reported by users of similar
 // systems.
 func TestScenario_Snapshots(t *testing.T) {
+	t.Parallel()
 	t.Run("shutdown_in_the_middle_of_an_install", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSnapshotting(t, 103)
@@ -223,6 +224,7 @@ func TestScenario_Snapshots(t *testing.T) {
 // log grows long. Otherwise a node that never runs for minutes would take longer to start each
 // time.
 func TestNode_SnapshotsSoon(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &snapshotting{t: t, Cluster: nodetest.New(t, nodetest.Config{Nodes: 1})}
 		s.WaitReady()

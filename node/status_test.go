@@ -11,6 +11,7 @@ import (
 )
 
 func TestNode_Status(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Seed: 19, Edit: func(i int, cfg *node.Config) {
 			cfg.Zone, cfg.APIAddr, cfg.Labels = string(rune('x'+i)), "api", map[string]string{"k": "v"}
@@ -76,6 +77,7 @@ func TestNode_Status(t *testing.T) {
 
 // The metrics have their documented names.
 func TestNode_Metrics(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 20})
 		c.WaitReady()

@@ -15,6 +15,7 @@ import (
 
 // TestScenario_TaskExitsEarly checks that no loop can exit unnoticed.
 func TestScenario_TaskExitsEarly(t *testing.T) {
+	t.Parallel()
 	// A loop must not exit while the node still reports itself healthy.
 	t.Run("a_background_task_that_exits_stops_the_node", func(t *testing.T) {
 		for _, end := range []error{nil, errors.New("out of luck"), context.Canceled} {

@@ -43,6 +43,7 @@ func (l *lines) count(part string) int {
 // none or with different ones. Both sides log a clear message, and the other nodes are not
 // affected.
 func TestNode_TLSAndGossipKey(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	issue := func(ca, id, out string) func(*testing.T) *transport.TLS {
 		t.Helper()

@@ -29,6 +29,7 @@ func wantQuiet(t *testing.T, c *nodetest.Cluster) {
 
 // The nodes start zone by zone. The cluster then survives the loss of each zone in turn.
 func TestVoters_SurviveTheLossOfAZone(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		zones  string // of each node
 		voters int
@@ -58,6 +59,7 @@ func statefulSet(i int, cfg *node.Config) { cfg.ID = fmt.Sprint("miwnode-", i) }
 
 // All pods of a StatefulSet start and stop in any order. The first three then have a quorum.
 func TestSim_ScaleToZeroAndBackToThree(t *testing.T) {
+	t.Parallel()
 	sizes := []struct{ nodes, voters int }{{5, 5}, {7, 7}, {5, 3}, {7, 5}, {9, 7}, {4, 5}, {6, 7}}
 	pauses := []time.Duration{time.Second, time.Nanosecond, 50 * time.Millisecond, 5 * time.Second, 70 * time.Second}
 	seeds := 2 * len(sizes)
@@ -98,6 +100,7 @@ func TestSim_ScaleToZeroAndBackToThree(t *testing.T) {
 }
 
 func TestVoters_Preferred(t *testing.T) {
+	t.Parallel()
 	bubble(t, "swapped in for the leader", nodetest.Config{Nodes: 6, Expect: 3, Voters: 3, Idle: true, Edit: statefulSet}, func(t *testing.T, c *nodetest.Cluster) {
 		for i := 5; i >= 0; i-- {
 			if c.Start(i); i <= 3 {

@@ -76,6 +76,7 @@ func makeLeader(t *testing.T, c *nodetest.Cluster, i int) {
 }
 
 func TestVoters_GracefulStop(t *testing.T) {
+	t.Parallel()
 	for _, leader := range []int{0, 1} {
 		bubble(t, fmt.Sprint("a learner takes over, leader ", leader), nodetest.Config{Voters: 3}, func(t *testing.T, c *nodetest.Cluster) {
 			makeLeader(t, c, leader)
@@ -152,6 +153,7 @@ func TestVoters_GracefulStop(t *testing.T) {
 }
 
 func TestVoters_Failure(t *testing.T) {
+	t.Parallel()
 	bubble(t, "readiness waits for the swap", nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
 		makeLeader(t, c, 2)
 		c.Isolate(0)
@@ -229,6 +231,7 @@ func TestVoters_Failure(t *testing.T) {
 }
 
 func TestVoters_LiveMajorityElects(t *testing.T) {
+	t.Parallel()
 	fixed := func(_ int, cfg *node.Config) { cfg.MinVoters = 5 }
 	bubble(t, "a voter missed the promotions", nodetest.Config{Edit: fixed}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
@@ -256,6 +259,7 @@ func TestVoters_LiveMajorityElects(t *testing.T) {
 // The leadership check and the leader's asynchronous write follow the configuration, from
 // three voters to one and back.
 func TestVoters_ProofAndDurabilityFollowTheConfiguration(t *testing.T) {
+	t.Parallel()
 	for _, voters := range [][]int{{2}, {2, 1}, {2, 1, 2}, {2, 1, 2, 3}} {
 		disk := &heldDisk{over: make(chan error)}
 		disk.node.Store(-1)
@@ -294,6 +298,7 @@ func TestVoters_ProofAndDurabilityFollowTheConfiguration(t *testing.T) {
 }
 
 func TestLeave(t *testing.T) {
+	t.Parallel()
 	bubble(t, "down to the last", nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
 		makeLeader(t, c, 0)
 		for i := range 2 {
@@ -337,6 +342,7 @@ func TestLeave(t *testing.T) {
 }
 
 func TestVoters_WorkerCodeOutlivesItsNodes(t *testing.T) {
+	t.Parallel()
 	setup := func(t *testing.T, c *nodetest.Cluster) ([]*artifact.Store, artifact.Digest) {
 		c.WaitReady()
 		all := stores(t, c)
@@ -362,6 +368,7 @@ func TestVoters_WorkerCodeOutlivesItsNodes(t *testing.T) {
 }
 
 func TestBootstrap_NotBesideUnreachableReplicas(t *testing.T) {
+	t.Parallel()
 	for name, edit := range map[string]func(*node.Config){
 		"ephemeral":  func(cfg *node.Config) { cfg.Ephemeral = true },
 		"persistent": func(cfg *node.Config) { cfg.Join = []string{"app"} },
@@ -407,6 +414,7 @@ func TestBootstrap_NotBesideUnreachableReplicas(t *testing.T) {
 }
 
 func TestStatus_Accuracy(t *testing.T) {
+	t.Parallel()
 	bubble(t, "failure tolerance, and a learner's count", nodetest.Config{Nodes: 6, Edit: ephemeral}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		leader, learner := c.WaitLeader(), -1
@@ -461,6 +469,7 @@ func TestStatus_Accuracy(t *testing.T) {
 }
 
 func TestScenario_Voters(t *testing.T) {
+	t.Parallel()
 	bubble(t, "no_removal_in_a_minority", nodetest.Config{Seed: 81}, func(t *testing.T, c *nodetest.Cluster) {
 		makeLeader(t, c, 0)
 		c.Isolate(0)

@@ -20,6 +20,7 @@ import (
 func named(i int, cfg *node.Config) { cfg.ID = fmt.Sprintf("n%d", i) }
 
 func TestScenario_Wiped(t *testing.T) {
+	t.Parallel()
 	// A grant is on the disks of the leader and of a node that is then wiped. The third node
 	// has neither the grant nor the entry that demotes the wiped node. With the wiped node's
 	// vote it would become leader and grant the key a second time.
@@ -88,6 +89,7 @@ func TestScenario_Wiped(t *testing.T) {
 // A node that cannot record the cluster it has joined stops with an error, as after any other
 // failed write.
 func TestNode_JoinOnAFullDisk(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var writes atomic.Int32
 		c := nodetest.New(t, nodetest.Config{Seams: func(i int, s *node.TestHooks) {
@@ -110,6 +112,7 @@ func TestNode_JoinOnAFullDisk(t *testing.T) {
 // The leader remembers the address of removed members for a while. They must not
 // hide the member that had it last.
 func TestReplace_RepeatedlyAtOneAddress(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{})
 		c.WaitReady()
@@ -132,6 +135,7 @@ func TestReplace_RepeatedlyAtOneAddress(t *testing.T) {
 // A node starts once without its volume, and replaces itself. Later the volume is back, and the
 // peers have restarted and lost their address books. A grant is only on the disks that are down.
 func TestReplace_OldDirectoryNeverVotes(t *testing.T) {
+	t.Parallel()
 	for _, nodes := range []int{3, 5, 7} {
 		bubble(t, fmt.Sprint(nodes), nodetest.Config{
 			Nodes: nodes, Voters: nodes, Edit: func(i int, cfg *node.Config) { named(i, cfg); cfg.MinVoters = nodes },
