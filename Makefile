@@ -15,7 +15,7 @@ PROCESS = $(call having,TestProcess)
 # The packages whose tests are smaller under the race detector.
 SCALED  = $(addprefix ./,$(dir $(shell git grep -lE '^//go:build .*!race' -- '*_test.go' ':!jepsen')))
 # The tests outside jepsen that `make sim` runs in full.
-SIMS    = TestSim|TestNode_ShutdownInTime
+SIMS    = TestSim|TestNode_ShutdownInTime|TestScenario_Cluster
 # What `make modules` tests: Go modules that keep their dependencies out of ours, and the Python client.
 MODULES = $(dir $(wildcard contrib/*/go.mod examples/*/go.mod))
 PYTESTS = $(notdir $(wildcard clients/python/tests/test_*.py))

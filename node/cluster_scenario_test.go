@@ -299,11 +299,15 @@ func TestScenario_Cluster(t *testing.T) {
 		acquire(t, c, out, "k")
 	})
 
+	stops := 100
+	if testing.Short() {
+		stops = 15
+	}
 	bubble(t, "leave_and_shutdown_in_time", nodetest.Config{Seed: 89}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		rng := rand.New(rand.NewPCG(89, 0))
 		joiner := c.Add()
-		for range 200 {
+		for range 2 * stops {
 			time.Sleep(time.Duration(rng.Int64N(int64(700 * time.Millisecond))))
 			if rng.IntN(4) == 0 {
 				c.Isolate(joiner)
@@ -362,7 +366,7 @@ func TestScenario_Cluster(t *testing.T) {
 	bubble(t, "shutdown_ends", nodetest.Config{Seed: 103}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		rng := rand.New(rand.NewPCG(103, 0))
-		for range 100 {
+		for range stops {
 			i := rng.IntN(3)
 			switch rng.IntN(4) {
 			case 0:
