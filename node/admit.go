@@ -6,7 +6,7 @@ import (
 	"net"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/voters"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -47,7 +47,7 @@ func (m *membership) handleJoin(ctx context.Context, peer transport.Identity, q 
 	}
 	q.Forwarded = true
 	var reply nodepb.JoinReply
-	if err := m.n.call(ctx, leader, consensus.MethodJoin, q, &reply); err != nil {
+	if err := m.n.call(ctx, leader, protocol.MethodJoin, q, &reply); err != nil {
 		return nil, err
 	}
 	return &reply, nil
@@ -58,7 +58,7 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 	if host, _, err := net.SplitHostPort(q.Addr); err != nil || isLoopback(host) && !isLoopback(hostOf(m.n.advertised())) {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s advertises %q, which other machines cannot reach: set its advertised address", q.NodeId, q.Addr)
 	}
-	if q.Fresh && consensus.IsMember(m.n.raft.Servers(), q.NodeId) {
+	if q.Fresh && protocol.IsMember(m.n.raft.Servers(), q.NodeId) {
 		if err := m.confirmNotMember(ctx, q); err != nil {
 			return nil, err
 		}
@@ -102,7 +102,7 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 // belongs to no cluster. A request delayed by a partition may arrive after a later one has been served.
 func (m *membership) confirmNotMember(ctx context.Context, q *nodepb.JoinRequest) error {
 	var reply nodepb.DiscoverReply
-	if err := m.n.callAddr(ctx, q.Addr, q.NodeId, consensus.MethodDiscover, &nodepb.DiscoverRequest{Self: m.self()}, &reply); err != nil {
+	if err := m.n.callAddr(ctx, q.Addr, q.NodeId, protocol.MethodDiscover, &nodepb.DiscoverRequest{Self: m.self()}, &reply); err != nil {
 		return fsm.Errorf(fsm.CodeNotReady, "the leader cannot reach node %s at %s: %v", q.NodeId, q.Addr, err)
 	}
 	if reply.Self.GetClusterId() != "" {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -212,5 +212,5 @@ func (a *artifacts) read(ctx context.Context, d artifact.Digest, offset int64, p
 	ctx, cancel := context.WithTimeout(ctx, artifactChunkLimit)
 	defer cancel()
 	reply := &nodepb.ReadArtifactReply{}
-	return reply, a.n.call(ctx, peer, consensus.MethodReadArtifact, &nodepb.ReadArtifactRequest{Sha256: d[:], Offset: offset}, reply)
+	return reply, a.n.call(ctx, peer, protocol.MethodReadArtifact, &nodepb.ReadArtifactRequest{Sha256: d[:], Offset: offset}, reply)
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -74,7 +74,7 @@ func (n *Node) SpreadArtifact(ctx context.Context, d artifact.Digest) error {
 // replicateTo asks a node to store an artifact, and retries until it has or ctx is done.
 func (a *artifacts) replicateTo(ctx context.Context, d artifact.Digest, id string) error {
 	for {
-		err := a.n.call(ctx, id, consensus.MethodKeepArtifact, &nodepb.KeepArtifactRequest{Sha256: d[:]}, &nodepb.KeepArtifactReply{})
+		err := a.n.call(ctx, id, protocol.MethodKeepArtifact, &nodepb.KeepArtifactRequest{Sha256: d[:]}, &nodepb.KeepArtifactReply{})
 		switch {
 		case err == nil:
 			return nil
@@ -168,5 +168,5 @@ func (a *artifacts) copyTo(ctx context.Context, d artifact.Digest, id string) er
 	if _, err := a.read(probe, d, artifact.MaxSize, id); !errors.Is(err, fsm.ErrNotFound) {
 		return err
 	}
-	return a.n.call(ctx, id, consensus.MethodKeepArtifact, &nodepb.KeepArtifactRequest{Sha256: d[:]}, &nodepb.KeepArtifactReply{})
+	return a.n.call(ctx, id, protocol.MethodKeepArtifact, &nodepb.KeepArtifactRequest{Sha256: d[:]}, &nodepb.KeepArtifactReply{})
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/shared/attention"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -129,7 +129,7 @@ func (n *Node) reportAttention(ctx context.Context) error {
 		for _, s := range n.raft.Servers() {
 			if id := string(s.ID); id != n.ident.ID {
 				// A lost report is repeated or expires. Older releases refuse the method.
-				calls.Go(func() { _ = n.call(limit, id, consensus.MethodAttention, q, new(nodepb.ReportAttentionReply)) })
+				calls.Go(func() { _ = n.call(limit, id, protocol.MethodAttention, q, new(nodepb.ReportAttentionReply)) })
 			}
 		}
 		calls.Wait()

@@ -14,7 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -92,7 +92,7 @@ func (m *membership) collectCommitments(ctx context.Context, want bootstrapCommi
 	defer cancel()
 	return cmp.Or(each(set[1:], func(p *nodepb.Peer) error {
 		reply := &nodepb.PromiseReply{}
-		err := m.n.callAddr(ctx, p.Addr, p.NodeId, consensus.MethodPromise, &nodepb.PromiseRequest{ClusterId: want.ClusterID, Members: set}, reply)
+		err := m.n.callAddr(ctx, p.Addr, p.NodeId, protocol.MethodPromise, &nodepb.PromiseRequest{ClusterId: want.ClusterID, Members: set}, reply)
 		if err == nil && !reply.Given {
 			err = errors.New(reply.Reason)
 		}

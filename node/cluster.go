@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/propose"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/session"
 )
 
@@ -67,7 +67,7 @@ func (n *Node) Propose(ctx context.Context, op fsm.Op, opts ...ProposeOption) (*
 // checkProposing returns an error while the local replica differs from the leader's.
 func (n *Node) checkProposing() error {
 	if err := n.leaderMismatch(); err != nil {
-		return &consensus.ContextError{Err: fsm.Errorf(fsm.CodeNoQuorum, "not proposed"), Cause: err}
+		return &protocol.ContextError{Err: fsm.Errorf(fsm.CodeNoQuorum, "not proposed"), Cause: err}
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -28,7 +28,7 @@ func (m *membership) self() *nodepb.Peer {
 		NodeId: id.NodeID, Addr: id.Addr, ClusterId: id.ClusterID, Boot: id.Boot, Sequence: m.described,
 		Expect: uint32(m.n.cfg.BootstrapExpect), PromisedTo: current.ClusterID, Abandoned: current.Abandoned, MaxVersion: m.n.version(),
 		Leaving:  syncutil.IsClosed(m.n.Closing()) || m.n.hasLeft(),
-		NonVoter: m.n.raft.Instance.Load() != nil && !consensus.IsVoter(m.n.raft.Servers(), id.NodeID),
+		NonVoter: m.n.raft.Instance.Load() != nil && !protocol.IsVoter(m.n.raft.Servers(), id.NodeID),
 	}
 }
 
@@ -133,7 +133,7 @@ func (m *membership) discoverAddr(ctx context.Context, addr string) (*nodepb.Dis
 	ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
 	defer cancel()
 	q, reply := &nodepb.DiscoverRequest{Self: m.self(), Known: m.recent(), ReplicaAddrs: m.replicaAddrs()}, &nodepb.DiscoverReply{}
-	if err := m.n.callAddr(ctx, addr, "", consensus.MethodDiscover, q, reply); err != nil {
+	if err := m.n.callAddr(ctx, addr, "", protocol.MethodDiscover, q, reply); err != nil {
 		refused, ok := errors.AsType[*transport.RefusedError](err)
 		foreign := ok && refused.Refusal == transport.RefusedOtherCluster
 		if !foreign && reachedNode(err) && m.n.ident.ClusterID() == "" && slices.Contains(m.joinAnswer.Load().addrs, addr) {

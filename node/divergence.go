@@ -11,9 +11,9 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/checksum"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -77,7 +77,7 @@ func (n *Node) fetchChecksums(ctx context.Context, own checksum.History, voters 
 	replies := make(map[string]*nodepb.ChecksumReply)
 	for i, reply := range each(voters, func(id string) *nodepb.ChecksumReply {
 		reply := new(nodepb.ChecksumReply)
-		if n.call(ctx, id, consensus.MethodChecksum, &nodepb.ChecksumRequest{From: own.First(), To: own.Last().Revision}, reply) != nil {
+		if n.call(ctx, id, protocol.MethodChecksum, &nodepb.ChecksumRequest{From: own.First(), To: own.Last().Revision}, reply) != nil {
 			return nil
 		}
 		return reply

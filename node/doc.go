@@ -92,7 +92,7 @@
 // is in packages under node/internal:
 //   - Leases: session (keep-alives and expiry), propose (writes), readindex (reads) and
 //     overlap (detection of concurrent runs). They reach raft through the interfaces in
-//     consensus.
+//     protocol.
 //   - Raft: raftsupervisor (start, restart and configuration changes), rafttransport (requests
 //     between nodes) and raftstore (the durable log and snapshots).
 //   - Membership: voters (which members vote), rivals (which of two clusters continues) and

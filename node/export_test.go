@@ -6,7 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/voters"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -30,7 +30,7 @@ func (n *Node) ReadArtifactAs(ctx context.Context, peer transport.Identity, q *n
 	if err != nil {
 		return nil, err
 	}
-	answer, err := n.dispatch(ctx, peer, consensus.MethodReadArtifact, body)
+	answer, err := n.dispatch(ctx, peer, protocol.MethodReadArtifact, body)
 	if err != nil {
 		return nil, fromWire(err)
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/guard"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -211,7 +211,7 @@ func (n *Node) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) 
 		case <-n.life.closing:
 			return nil, errStopped
 		case <-ctx.Done():
-			return nil, consensus.Canceled(ctx, "the node has not been started")
+			return nil, protocol.Canceled(ctx, "the node has not been started")
 		}
 	}
 	if g.guard == nil {
@@ -228,7 +228,7 @@ func (n *Node) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) 
 		case <-n.life.closing:
 			return nil, err
 		case <-ctx.Done():
-			return nil, consensus.Canceled(ctx, "no session allows a command to run")
+			return nil, protocol.Canceled(ctx, "no session allows a command to run")
 		}
 	}
 }

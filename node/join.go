@@ -12,8 +12,8 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -225,7 +225,7 @@ func (m *membership) join(ctx context.Context, through *nodepb.Peer) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	var reply nodepb.JoinReply
-	if err := m.n.callAddr(ctx, through.Addr, through.NodeId, consensus.MethodJoin, m.joinRequest(), &reply); err != nil {
+	if err := m.n.callAddr(ctx, through.Addr, through.NodeId, protocol.MethodJoin, m.joinRequest(), &reply); err != nil {
 		if e, ok := errors.AsType[*fsm.Error](err); ok && e.Code == fsm.CodeAlreadyExists {
 			return duplicateError(e.Message)
 		}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 )
 
@@ -208,7 +208,7 @@ func (n *Node) raiseVersion(ctx context.Context, _ uint64) error {
 		changed := n.members.changed()
 		var again <-chan time.Time
 		if err := n.tryRaise(ctx); errors.Is(err, fsm.ErrNoQuorum) || errors.Is(err, fsm.ErrUncertain) {
-			again = time.After(consensus.LeaderRetry)
+			again = time.After(protocol.LeaderRetry)
 		} else if err != nil {
 			return err
 		}

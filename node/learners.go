@@ -6,7 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/subscription"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -31,9 +31,9 @@ func (n *Node) handleSubscribe(_ context.Context, peer transport.Identity, q *no
 	run := n.raft.Instance.Load()
 	term, ok := n.raft.Leading()
 	if run == nil || !ok {
-		return nil, consensus.NotLeaderError()
+		return nil, protocol.NotLeaderError()
 	}
-	if !consensus.IsLearner(n.raft.Servers(), peer.NodeID) {
+	if !protocol.IsLearner(n.raft.Servers(), peer.NodeID) {
 		return nil, fsm.Errorf(fsm.CodeWrongState, "node %s is not a learner", peer.NodeID)
 	}
 	topics := make([]string, len(q.Topics))
@@ -41,7 +41,7 @@ func (n *Node) handleSubscribe(_ context.Context, peer transport.Identity, q *no
 		topics[i] = string(topic)
 	}
 	changed, unwatch := n.machine.Watch(topics...)
-	run.Transport.Subscribe(consensus.SenderOf(peer), term, changed, unwatch)
+	run.Transport.Subscribe(protocol.SenderOf(peer), term, changed, unwatch)
 	return &nodepb.SubscribeReply{}, nil
 }
 
@@ -50,7 +50,7 @@ func (n *Node) handleSubscribe(_ context.Context, peer transport.Identity, q *no
 func (n *Node) withReplication(h handler) handler {
 	return func(ctx context.Context, peer transport.Identity, body []byte) (proto.Message, error) {
 		if run := n.raft.Instance.Load(); run != nil {
-			defer run.Transport.Serve(consensus.SenderOf(peer))()
+			defer run.Transport.Serve(protocol.SenderOf(peer))()
 		}
 		return h(ctx, peer, body)
 	}

@@ -11,8 +11,8 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/internal/voters"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -35,7 +35,7 @@ const (
 // the quorum depends on it, or some members run an older version) or
 // fsm.ErrNoQuorum. With fsm.ErrUncertain the node stops but may still be a member.
 func (n *Node) Leave(ctx context.Context) error {
-	err := n.callLeaderWithRetry(ctx, consensus.MethodLeave, &nodepb.LeaveRequest{Remove: true, DryRun: true}, &nodepb.LeaveReply{})
+	err := n.callLeaderWithRetry(ctx, protocol.MethodLeave, &nodepb.LeaveRequest{Remove: true, DryRun: true}, &nodepb.LeaveReply{})
 	if err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func (n *Node) Leave(ctx context.Context) error {
 // still responds, or no majority of the other voters does) or fsm.ErrNoQuorum. With
 // fsm.ErrUncertain the removal may still commit.
 func (n *Node) RemoveMember(ctx context.Context, id string) error {
-	err := n.callLeaderWithRetry(ctx, consensus.MethodRemoveMember, &nodepb.RemoveMemberRequest{NodeId: id}, &nodepb.RemoveMemberReply{})
+	err := n.callLeaderWithRetry(ctx, protocol.MethodRemoveMember, &nodepb.RemoveMemberRequest{NodeId: id}, &nodepb.RemoveMemberReply{})
 	if err != nil && fsm.CodeOf(err) == fsm.CodeInternal {
 		return fsm.Errorf(fsm.CodeUncertain, "the leader did not respond: %v", err)
 	}
@@ -174,7 +174,7 @@ func (n *Node) leave(ctx context.Context) {
 	}
 	// A voter that could not hand over keeps its state, since the quorum may depend on it. So does
 	// the last one if it leaves members behind, which may only be cut off.
-	if n.disposable() && (last && len(n.raft.Servers()) == 1 || n.life.removed.Load() || !consensus.IsVoter(n.raft.Servers(), n.ident.ID)) {
+	if n.disposable() && (last && len(n.raft.Servers()) == 1 || n.life.removed.Load() || !protocol.IsVoter(n.raft.Servers(), n.ident.ID)) {
 		if err := recovery.MarkReset(n.dataDir, true); err != nil {
 			n.log.Warn("cannot mark the data directory as discarded: do not start a node on it", "err", err)
 		}
@@ -255,7 +255,7 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 	var waiting error
 	for {
 		reply := &nodepb.LeaveReply{}
-		err := n.callLeader(ctx, consensus.MethodLeave, q, reply)
+		err := n.callLeader(ctx, protocol.MethodLeave, q, reply)
 		switch {
 		case err == nil && reply.WaitingFor == "":
 			return reply, nil
@@ -280,7 +280,7 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 
 // leaderWait returns how long the cluster may be without a leader before handOver gives up.
 func (n *Node) leaderWait() time.Duration {
-	if n.cfg.Ephemeral && consensus.IsVoter(n.raft.Servers(), n.ident.ID) {
+	if n.cfg.Ephemeral && protocol.IsVoter(n.raft.Servers(), n.ident.ID) {
 		return ephemeralVoterTimeouts * n.cfg.Timing.RaftTimeout
 	}
 	return electionTimeouts * n.cfg.Timing.RaftTimeout
@@ -292,7 +292,7 @@ func (n *Node) voteCanMove() bool {
 	successor := slices.ContainsFunc(servers, func(s raft.Server) bool {
 		return s.Suffrage != raft.Voter && (gossiped[string(s.ID)].State == "alive" || n.responsive(string(s.ID)))
 	})
-	return consensus.IsVoter(servers, n.ident.ID) && (successor || len(n.raft.Voters()) > n.cfg.MinVoters)
+	return protocol.IsVoter(servers, n.ident.ID) && (successor || len(n.raft.Voters()) > n.cfg.MinVoters)
 }
 
 // handleLeave serves handOver on the leader.

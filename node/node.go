@@ -18,9 +18,9 @@ import (
 	"github.com/miwnode/miwnode/node/internal/checksum"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/clustertime"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failover"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/raftstore"
 	"github.com/miwnode/miwnode/node/internal/raftsupervisor"
 	"github.com/miwnode/miwnode/node/internal/recovery"
@@ -197,21 +197,21 @@ func (n *Node) assemble() (err error) {
 	n.metrics = newMetrics(n)
 	n.raft.ObserveApply, n.raft.ObserveCommit = observed(n.metrics.apply), observed(n.metrics.commit)
 	n.members = newMembership(n, commitments)
-	shared := consensus.Config{
-		Self: consensus.Self{
+	shared := protocol.Config{
+		Self: protocol.Self{
 			NodeID: n.ident.ID, Boot: n.ident.Boot(), Nonce: n.ident.Nonce, InstanceID: n.ident.InstanceID,
 			Zone: cfg.Zone, Labels: cfg.Labels,
 		},
-		Timing: consensus.Timing{
+		Timing: protocol.Timing{
 			SessionTTL: cfg.Timing.SessionTTL, RenewInterval: cfg.Timing.RenewInterval, Margin: cfg.Timing.Margin,
 			StopBudget: cfg.Timing.StopBudget, RaftTimeout: cfg.Timing.RaftTimeout,
 		},
 		Clock: n.clock, StampClock: n.clusterClock, Log: n.log, Machine: n.machine, Raft: n.raft, Peers: peerCaller{n}, ActivityFile: n.dataDir.Path(datadir.ActivityFile),
 		RestartProved: n.restartProved, ReplicaErr: n.leaderMismatch, Verify: n.raft.VerifyLeader, Defects: cfg.hooks.Defects, Hooks: cfg.hooks,
-		Observe: consensus.Observer{Renewed: observed(n.metrics.renew), Stopped: observed(n.metrics.stop), Overlapped: n.metrics.overlaps.Inc, Gap: observed(n.metrics.gap)},
+		Observe: protocol.Observer{Renewed: observed(n.metrics.renew), Stopped: observed(n.metrics.stop), Overlapped: n.metrics.overlaps.Inc, Gap: observed(n.metrics.gap)},
 	}
 	n.lease = session.NewService(shared)
-	n.subscriber = subscription.New(shared, func() bool { return consensus.IsLearner(n.raft.Servers(), n.ident.ID) })
+	n.subscriber = subscription.New(shared, func() bool { return protocol.IsLearner(n.raft.Servers(), n.ident.ID) })
 	n.guard = newGuardClient(n)
 	n.artifacts = newArtifacts(n)
 	n.handlers = n.methods()

@@ -6,7 +6,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
 const (
@@ -25,7 +25,7 @@ func (n *Node) awaitPeerDrains(ctx context.Context, began time.Time, costsQuorum
 	spread := signalSpreadTimeouts * timing.RaftTimeout
 	ctx, cancel := context.WithDeadline(ctx, began.Add(spread+timing.DrainTimeout+timing.KillTimeout))
 	defer cancel()
-	for ctx.Err() == nil && consensus.IsVoter(n.raft.Servers(), n.ident.ID) && n.raft.LeaderlessFor() <= electionTimeouts*timing.RaftTimeout {
+	for ctx.Err() == nil && protocol.IsVoter(n.raft.Servers(), n.ident.ID) && n.raft.LeaderlessFor() <= electionTimeouts*timing.RaftTimeout {
 		working, draining := peerWork(n.View(), n.ident.ID)
 		mayDrain := working && costsQuorum && time.Since(began) < spread
 		if !draining && !mayDrain {

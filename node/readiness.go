@@ -11,8 +11,8 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/voters"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -154,7 +154,7 @@ func mayBeJoining(servers []raft.Server, id string) bool {
 			voters++
 		}
 	}
-	return !consensus.IsVoter(servers, id) || voters > 2 && voters%2 == 0
+	return !protocol.IsVoter(servers, id) || voters > 2 && voters%2 == 0
 }
 
 // settle reports whether a new member can stand in for the next one that stops: the
@@ -191,7 +191,7 @@ func (n *Node) pollSettled(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*failTimeouts*n.cfg.Timing.RaftTimeout)
 	defer cancel()
 	var reply nodepb.SettleReply
-	if err := n.callLeader(ctx, consensus.MethodSettle, &nodepb.SettleRequest{}, &reply); err != nil {
+	if err := n.callLeader(ctx, protocol.MethodSettle, &nodepb.SettleRequest{}, &reply); err != nil {
 		return "", err
 	}
 	return reply.WaitingFor, n.Barrier(ctx) // so that Status shows the changes

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -51,7 +51,7 @@ func (n *Node) restartEmpty(why string) error {
 // loses nothing if the voters are only hidden.
 func (n *Node) resetIfOrphaned(ctx context.Context) {
 	orphaned := func() bool {
-		return n.disposable() && n.noQuorum() && !consensus.IsVoter(n.raft.Servers(), n.ident.ID) && !n.mayHaveHolders()
+		return n.disposable() && n.noQuorum() && !protocol.IsVoter(n.raft.Servers(), n.ident.ID) && !n.mayHaveHolders()
 	}
 	if !orphaned() {
 		return

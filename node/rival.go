@@ -15,7 +15,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/internal/rivals"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -81,7 +81,7 @@ func (r *rivalMonitor) run(ctx context.Context) error {
 			wait = rivalRetry
 		case r.holding.Load():
 			wait = rivalRetry
-		case n.noQuorum() || consensus.IsVoter(n.raft.Servers(), n.ident.ID):
+		case n.noQuorum() || protocol.IsVoter(n.raft.Servers(), n.ident.ID):
 			if r.check(ctx); r.unresolved() != nil {
 				wait = rivalRetry
 			}
@@ -282,7 +282,7 @@ func (n *Node) compareWith(ctx context.Context, addr string, self *rivals.State)
 	defer t.Close()
 	body, err := proto.Marshal(&nodepb.CompareRequest{Cluster: self})
 	if err == nil {
-		body, _, err = t.Call(ctx, addr, "", consensus.MethodCompare, body)
+		body, _, err = t.Call(ctx, addr, "", protocol.MethodCompare, body)
 	}
 	reply := &nodepb.CompareReply{}
 	if err == nil {

@@ -7,8 +7,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -38,27 +38,27 @@ func withoutPeer[Q, R proto.Message](f func(context.Context, Q) (R, error)) func
 // methods returns the handler of each RPC method.
 func (n *Node) methods() map[transport.Method]handler {
 	return map[transport.Method]handler{
-		consensus.MethodPropose:      n.withReplication(handle(n.lease.HandlePropose)),
-		consensus.MethodKeepAlive:    n.withReplication(handle(n.lease.HandleKeepAlive)),
-		consensus.MethodTerm:         handle(withoutPeer(n.lease.HandleTerm)),
-		consensus.MethodReadIndex:    n.withReplication(handle(withoutPeer(n.lease.HandleReadIndex))),
-		consensus.MethodDiscover:     handle(n.members.handleDiscover),
-		consensus.MethodPromise:      handle(n.members.handlePromise),
-		consensus.MethodJoin:         handle(n.members.handleJoin),
-		consensus.MethodStepDown:     handle(withoutPeer(n.handleStepDown)),
-		consensus.MethodCloseCrashed: handle(n.handleCloseCrashed),
-		consensus.MethodReportRuns:   handle(n.lease.HandleReportRuns),
-		consensus.MethodReadArtifact: handle(n.artifacts.handleRead),
-		consensus.MethodKeepArtifact: handle(n.artifacts.handleKeep),
-		consensus.MethodChecksum:     handle(withoutPeer(n.handleChecksum)),
-		consensus.MethodSettle:       handle(n.handleSettle),
-		consensus.MethodLeave:        handle(n.handleLeave),
-		consensus.MethodRemoveMember: handle(withoutPeer(n.handleRemoveMember)),
-		consensus.MethodLeaderExited: handle(withoutPeer(n.failover.Handle)),
-		consensus.MethodSubscribe:    handle(n.handleSubscribe),
-		consensus.MethodClock:        handle(withoutPeer(n.clusterClock.Handle)),
-		consensus.MethodCompare:      handle(withoutPeer(n.rivals.handleCompare)),
-		consensus.MethodAttention:    handle(n.handleAttention),
+		protocol.MethodPropose:      n.withReplication(handle(n.lease.HandlePropose)),
+		protocol.MethodKeepAlive:    n.withReplication(handle(n.lease.HandleKeepAlive)),
+		protocol.MethodTerm:         handle(withoutPeer(n.lease.HandleTerm)),
+		protocol.MethodReadIndex:    n.withReplication(handle(withoutPeer(n.lease.HandleReadIndex))),
+		protocol.MethodDiscover:     handle(n.members.handleDiscover),
+		protocol.MethodPromise:      handle(n.members.handlePromise),
+		protocol.MethodJoin:         handle(n.members.handleJoin),
+		protocol.MethodStepDown:     handle(withoutPeer(n.handleStepDown)),
+		protocol.MethodCloseCrashed: handle(n.handleCloseCrashed),
+		protocol.MethodReportRuns:   handle(n.lease.HandleReportRuns),
+		protocol.MethodReadArtifact: handle(n.artifacts.handleRead),
+		protocol.MethodKeepArtifact: handle(n.artifacts.handleKeep),
+		protocol.MethodChecksum:     handle(withoutPeer(n.handleChecksum)),
+		protocol.MethodSettle:       handle(n.handleSettle),
+		protocol.MethodLeave:        handle(n.handleLeave),
+		protocol.MethodRemoveMember: handle(withoutPeer(n.handleRemoveMember)),
+		protocol.MethodLeaderExited: handle(withoutPeer(n.failover.Handle)),
+		protocol.MethodSubscribe:    handle(n.handleSubscribe),
+		protocol.MethodClock:        handle(withoutPeer(n.clusterClock.Handle)),
+		protocol.MethodCompare:      handle(withoutPeer(n.rivals.handleCompare)),
+		protocol.MethodAttention:    handle(n.handleAttention),
 	}
 }
 
@@ -70,7 +70,7 @@ func (n *Node) dispatch(ctx context.Context, peer transport.Identity, m transpor
 	}
 	// Unless both nodes are in the same cluster, only discovery, bootstrap, join and the
 	// comparison of clusters are allowed.
-	if m != consensus.MethodDiscover && m != consensus.MethodPromise && m != consensus.MethodJoin && m != consensus.MethodCompare {
+	if m != protocol.MethodDiscover && m != protocol.MethodPromise && m != protocol.MethodJoin && m != protocol.MethodCompare {
 		if cluster := n.ident.ClusterID(); cluster == "" || peer.ClusterID != cluster {
 			return nil, wireError(fsm.Errorf(fsm.CodeNotReady, "caller and receiver have not joined the same cluster"))
 		}
@@ -116,7 +116,7 @@ func (n *Node) call(ctx context.Context, nodeID string, m transport.Method, req,
 	if nodeID != n.ident.ID {
 		var err error
 		if addr, err = n.book.Resolve(nodeID); err != nil {
-			return consensus.NotSent(err)
+			return protocol.NotSent(err)
 		}
 	}
 	return n.callAddr(ctx, addr, nodeID, m, req, resp)
@@ -126,7 +126,7 @@ func (n *Node) call(ctx context.Context, nodeID string, m transport.Method, req,
 func (n *Node) callAddr(ctx context.Context, addr, nodeID string, m transport.Method, req, resp proto.Message) error {
 	body, err := proto.Marshal(req)
 	if err != nil {
-		return consensus.NotSent(err)
+		return protocol.NotSent(err)
 	}
 	var out []byte
 	if nodeID == n.ident.ID {
@@ -134,12 +134,12 @@ func (n *Node) callAddr(ctx context.Context, addr, nodeID string, m transport.Me
 	} else {
 		t := n.trans.Load()
 		if t == nil {
-			return consensus.NotSent(transport.ErrClosed)
+			return protocol.NotSent(transport.ErrClosed)
 		}
 		var peer transport.Identity
 		out, peer, err = t.Call(ctx, addr, nodeID, m, body)
-		if err == nil && m == consensus.MethodTerm { // the response counts toward a quorum
-			err = consensus.CheckDirectory(nodeID, consensus.DirectoryOf(n.raft.Servers(), nodeID), peer.Directory)
+		if err == nil && m == protocol.MethodTerm { // the response counts toward a quorum
+			err = protocol.CheckDirectory(nodeID, protocol.DirectoryOf(n.raft.Servers(), nodeID), peer.Directory)
 		}
 	}
 	if err != nil {
@@ -221,11 +221,11 @@ func (n *Node) CloseCrashed(ctx context.Context, sessionID, nodeID string, boot 
 type responseFailpoints struct{ before, after failpoint.Name }
 
 var methodFailpoints = map[transport.Method]responseFailpoints{
-	consensus.MethodPropose:   {failpoint.CommandsAnswer, failpoint.CommandsAnswered},
-	consensus.MethodKeepAlive: {failpoint.KeepAliveAnswer, failpoint.KeepAliveAnswered},
-	consensus.MethodTerm:      {failpoint.TermAnswer, failpoint.TermAnswered},
-	consensus.MethodReadIndex: {failpoint.ReadAnswer, failpoint.ReadAnswered},
-	consensus.MethodPromise:   {failpoint.PromiseAnswer, failpoint.PromiseAnswered},
+	protocol.MethodPropose:   {failpoint.CommandsAnswer, failpoint.CommandsAnswered},
+	protocol.MethodKeepAlive: {failpoint.KeepAliveAnswer, failpoint.KeepAliveAnswered},
+	protocol.MethodTerm:      {failpoint.TermAnswer, failpoint.TermAnswered},
+	protocol.MethodReadIndex: {failpoint.ReadAnswer, failpoint.ReadAnswered},
+	protocol.MethodPromise:   {failpoint.PromiseAnswer, failpoint.PromiseAnswered},
 }
 
 // beforeResponse triggers the failpoint before the response to m.

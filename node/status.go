@@ -12,7 +12,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -291,7 +291,7 @@ func (n *Node) explainNoLeader(err error) error {
 	if n.ident.ClusterID() == "" {
 		code = fsm.CodeNotReady
 	}
-	return &consensus.ContextError{Err: n.noLeaderError(code, ""), Cause: err}
+	return &protocol.ContextError{Err: n.noLeaderError(code, ""), Cause: err}
 }
 
 // Members returns the members, sorted by node ID: the servers in raft's configuration and,

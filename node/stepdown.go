@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -29,7 +29,7 @@ func (n *Node) StepDown(ctx context.Context, to string) error {
 	if leader == "" || leader == n.ident.ID {
 		return n.noLeaderError(fsm.CodeNoQuorum, "")
 	}
-	err := n.call(ctx, leader, consensus.MethodStepDown, &nodepb.StepDownRequest{To: to}, &nodepb.StepDownReply{})
+	err := n.call(ctx, leader, protocol.MethodStepDown, &nodepb.StepDownRequest{To: to}, &nodepb.StepDownReply{})
 	if err != nil && fsm.CodeOf(err) == fsm.CodeInternal {
 		return fsm.Errorf(fsm.CodeUncertain, "leader %s did not respond: %v", leader, err)
 	}
@@ -38,7 +38,7 @@ func (n *Node) StepDown(ctx context.Context, to string) error {
 
 func (n *Node) handleStepDown(ctx context.Context, q *nodepb.StepDownRequest) (*nodepb.StepDownReply, error) {
 	if _, ok := n.raft.Leading(); !ok {
-		return nil, consensus.NotLeaderError() // never forwarded twice
+		return nil, protocol.NotLeaderError() // never forwarded twice
 	}
 	ctx, cancel := context.WithTimeout(ctx, stepDownLimit)
 	defer cancel()

@@ -11,7 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -34,8 +34,8 @@ type Clock struct {
 	clock.Clock
 	ID      string
 	Log     *slog.Logger
-	Raft    consensus.Leadership
-	Peers   consensus.Caller
+	Raft    protocol.Leadership
+	Peers   protocol.Caller
 	Timeout time.Duration // of a request
 	// Members returns the IDs of all members, in the order in which their clocks are preferred.
 	Members func() []string
@@ -152,7 +152,7 @@ func (c *Clock) compare(ctx context.Context, peers []string) comparison {
 		calls.Go(func() {
 			var reply nodepb.ClockReply
 			sent := c.Boot()
-			err := c.Peers.Call(ctx, id, consensus.MethodClock, &nodepb.ClockRequest{}, &reply)
+			err := c.Peers.Call(ctx, id, protocol.MethodClock, &nodepb.ClockRequest{}, &reply)
 			received := c.Boot()
 			mu.Lock()
 			defer mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 	"github.com/miwnode/miwnode/node/internal/clock"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -69,7 +69,7 @@ func TestActivityFile(t *testing.T) {
 }
 
 func newTestRecorder() *Recorder {
-	cfg := consensus.Config{Clock: clock.NewFake(1, 0), Machine: fsm.NewMachine(fsm.MachineOptions{})}
+	cfg := protocol.Config{Clock: clock.NewFake(1, 0), Machine: fsm.NewMachine(fsm.MachineOptions{})}
 	r := New(cfg, nil, func() time.Duration { return 0 })
 	r.shared.lead(0)
 	return r

@@ -11,8 +11,8 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/clock"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/propose"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -28,8 +28,8 @@ const (
 
 // Recorder collects the times of runs and commits them as fsm.RecordRuns.
 type Recorder struct {
-	self     consensus.Self
-	lead     consensus.Leadership
+	self     protocol.Self
+	lead     protocol.Leadership
 	machine  *fsm.Machine
 	propose  propose.Func
 	clock    clock.Clock
@@ -63,7 +63,7 @@ type Recorder struct {
 
 // New returns a Recorder. paused returns how long this process was paused, if it has only just
 // resumed.
-func New(cfg consensus.Config, propose propose.Func, paused func() time.Duration) *Recorder {
+func New(cfg protocol.Config, propose propose.Func, paused func() time.Duration) *Recorder {
 	return &Recorder{
 		self: cfg.Self, lead: cfg.Raft, machine: cfg.Machine, propose: propose, clock: cfg.Clock, log: cfg.Log,
 		paused: paused, interval: cfg.Timing.RenewInterval / 4, file: cfg.ActivityFile,

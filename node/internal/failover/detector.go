@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -36,7 +36,7 @@ type Detector struct {
 	Timeout time.Duration // raft's heartbeat timeout
 	Log     *slog.Logger
 	Raft    Raft
-	Peers   consensus.Caller
+	Peers   protocol.Caller
 	Streams *Streams
 	// Identify returns the identity of the process at a member's address.
 	Identify func(ctx context.Context, id string) (transport.Identity, error)
@@ -89,7 +89,7 @@ func (d *Detector) poll(ctx context.Context, q *nodepb.LeaderExitedRequest, vote
 		}
 		calls.Go(func() {
 			reply := new(nodepb.LeaderExitedReply)
-			if d.Peers.Call(ctx, id, consensus.MethodLeaderExited, q, reply) != nil {
+			if d.Peers.Call(ctx, id, protocol.MethodLeaderExited, q, reply) != nil {
 				return // it is down, or too old to know the method
 			}
 			mu.Lock()

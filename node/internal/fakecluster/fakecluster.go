@@ -14,7 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/session"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -40,7 +40,7 @@ type Cluster struct {
 	OnCommit func(n *Node, data []byte) error
 }
 
-// Node is one member of the cluster. It implements consensus.Leadership and consensus.Caller.
+// Node is one member of the cluster. It implements protocol.Leadership and protocol.Caller.
 // Cluster.Mu guards its fields.
 type Node struct {
 	Cluster     *Cluster
@@ -63,13 +63,13 @@ type Node struct {
 }
 
 // Timing is the timing of every node.
-var Timing = consensus.Timing{
+var Timing = protocol.Timing{
 	SessionTTL: 6 * time.Second, RenewInterval: time.Second, Margin: time.Second, StopBudget: time.Second,
 	RaftTimeout: 300 * time.Millisecond,
 }
 
 // Option changes the configuration of node i.
-type Option func(i int, cfg *consensus.Config)
+type Option func(i int, cfg *protocol.Config)
 
 // New starts n nodes with the first as leader. Call it inside a synctest bubble.
 func New(t testing.TB, n int, opts ...Option) *Cluster {
@@ -95,8 +95,8 @@ func New(t testing.TB, n int, opts ...Option) *Cluster {
 func (c *Cluster) AddNode(i int, boot uint64, opts ...Option) *Node {
 	n := &Node{Cluster: c, ID: fmt.Sprintf("n%d", i), Boot: boot, Clock: clock.NewFake(1, time.Duration(i+1)*time.Hour), change: make(chan struct{})}
 	n.Machine = fsm.NewMachine(fsm.MachineOptions{OnApplied: func(o *fsm.Outcome) { n.Service.Applied(o) }})
-	cfg := consensus.Config{
-		Self:   consensus.Self{NodeID: n.ID, Boot: boot, Nonce: fmt.Sprintf("nonce%d", boot), InstanceID: fmt.Sprintf("host:%d:i%d", boot, i)},
+	cfg := protocol.Config{
+		Self:   protocol.Self{NodeID: n.ID, Boot: boot, Nonce: fmt.Sprintf("nonce%d", boot), InstanceID: fmt.Sprintf("host:%d:i%d", boot, i)},
 		Timing: Timing, Clock: n.Clock, Machine: n.Machine, Raft: n, Peers: n,
 	}
 	for _, o := range opts {
@@ -291,7 +291,7 @@ func (n *Node) SetLag(lags bool) {
 	}
 }
 
-// The methods from Term to Apply implement consensus.Leadership.
+// The methods from Term to Apply implement protocol.Leadership.
 
 func (n *Node) Term() uint64 { n.Cluster.Mu.Lock(); defer n.Cluster.Mu.Unlock(); return n.RaftTerm }
 
@@ -372,7 +372,7 @@ func (n *Node) Apply(ctx context.Context, data []byte) (*fsm.Outcome, error) {
 	}
 }
 
-// Call implements consensus.Caller.
+// Call implements protocol.Caller.
 func (n *Node) Call(ctx context.Context, nodeID string, m transport.Method, req, resp proto.Message) error {
 	var to *Node
 	n.Cluster.Mu.Lock()
@@ -383,7 +383,7 @@ func (n *Node) Call(ctx context.Context, nodeID string, m transport.Method, req,
 	}
 	n.Cluster.Mu.Unlock()
 	if to == nil {
-		return consensus.NotSent(errors.New("no such node"))
+		return protocol.NotSent(errors.New("no such node"))
 	}
 	leg := func(from, to *Node) error {
 		n.Cluster.Mu.Lock()
@@ -431,15 +431,15 @@ func (n *Node) Call(ctx context.Context, nodeID string, m transport.Method, req,
 
 func (n *Node) handle(ctx context.Context, peer transport.Identity, m transport.Method, req proto.Message) (proto.Message, error) {
 	switch m {
-	case consensus.MethodPropose:
+	case protocol.MethodPropose:
 		return n.Service.HandlePropose(ctx, peer, req.(*nodepb.ProposeRequest))
-	case consensus.MethodKeepAlive:
+	case protocol.MethodKeepAlive:
 		return n.Service.HandleKeepAlive(ctx, peer, req.(*nodepb.KeepAliveRequest))
-	case consensus.MethodReportRuns:
+	case protocol.MethodReportRuns:
 		return n.Service.HandleReportRuns(ctx, peer, req.(*nodepb.RunReport))
-	case consensus.MethodTerm:
+	case protocol.MethodTerm:
 		return n.Service.HandleTerm(ctx, req.(*nodepb.TermRequest))
-	case consensus.MethodReadIndex:
+	case protocol.MethodReadIndex:
 		return n.Service.HandleReadIndex(ctx, req.(*nodepb.ReadIndexRequest))
 	}
 	return nil, errors.New("no such method")

@@ -10,7 +10,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/clock"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -33,12 +33,12 @@ const (
 // term. It only observes: no lease depends on it.
 type Detector struct {
 	machine   *fsm.Machine
-	commit    consensus.LeaderCommitFunc
-	lead      consensus.Leadership
+	commit    protocol.LeaderCommitFunc
+	lead      protocol.Leadership
 	clock     clock.Clock
 	suspend   *clock.SuspendDetector
 	log       *slog.Logger
-	observe   consensus.Observer
+	observe   protocol.Observer
 	wake      chan struct{} // capacity 1; an overlap waits to be recorded
 	handovers handoverLog
 
@@ -53,7 +53,7 @@ type Detector struct {
 }
 
 // NewDetector returns a Detector that records overlaps through commit.
-func NewDetector(cfg consensus.Config, commit consensus.LeaderCommitFunc) *Detector {
+func NewDetector(cfg protocol.Config, commit protocol.LeaderCommitFunc) *Detector {
 	return &Detector{
 		machine: cfg.Machine, commit: commit, lead: cfg.Raft, clock: cfg.Clock, log: cfg.Log, observe: cfg.Observe,
 		suspend: clock.NewSuspendDetector(cfg.Clock), wake: make(chan struct{}, 1),
@@ -93,7 +93,7 @@ func (d *Detector) Serve(ctx context.Context, term uint64) error {
 			}
 			if err := d.record(ctx, term, ops); err != nil {
 				d.log.Debug("recording overlaps failed; retrying", "error", err)
-				_ = clock.Sleep(ctx, d.clock, consensus.LeaderRetry)
+				_ = clock.Sleep(ctx, d.clock, protocol.LeaderRetry)
 				continue
 			}
 			d.mu.Lock()
@@ -140,11 +140,11 @@ func (d *Detector) Applied(o *fsm.Outcome) {
 }
 
 // Handle processes a report that was sent without a keep-alive.
-func (d *Detector) Handle(from consensus.Sender, q *nodepb.RunReport) (*nodepb.RunReply, error) {
+func (d *Detector) Handle(from protocol.Sender, q *nodepb.RunReport) (*nodepb.RunReply, error) {
 	arrived := d.clock.Boot()
 	term, ok := d.lead.Serving()
 	if !ok {
-		return nil, consensus.NotLeaderError()
+		return nil, protocol.NotLeaderError()
 	}
 	reply := d.Accept(from, term, q, arrived)
 	if reply == nil {
@@ -155,7 +155,7 @@ func (d *Detector) Handle(from consensus.Sender, q *nodepb.RunReport) (*nodepb.R
 
 // Accept processes a report. It returns nil if the report is missing or stale, if the detector
 // is not serving term, or if this host was just suspended.
-func (d *Detector) Accept(from consensus.Sender, term uint64, q *nodepb.RunReport, arrived time.Duration) *nodepb.RunReply {
+func (d *Detector) Accept(from protocol.Sender, term uint64, q *nodepb.RunReport, arrived time.Duration) *nodepb.RunReply {
 	if q == nil {
 		return nil
 	}
@@ -208,7 +208,7 @@ func (d *Detector) Accept(from consensus.Sender, term uint64, q *nodepb.RunRepor
 
 // trackNode starts a new record for a node. The runs of the old record, if any, are abandoned
 // with what is known about them.
-func (d *Detector) trackNode(from consensus.Sender, epoch uint64, old *trackedNode) *trackedNode {
+func (d *Detector) trackNode(from protocol.Sender, epoch uint64, old *trackedNode) *trackedNode {
 	n := &trackedNode{Sender: from, epoch: epoch, needsResend: old == nil, running: map[*trackedRun]struct{}{}, undecided: map[*trackedKey]struct{}{}}
 	if old != nil {
 		n.instance = old.instance

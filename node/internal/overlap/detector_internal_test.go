@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/node/internal/clock"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -14,13 +14,13 @@ import (
 func TestDetector_ReportsAreChecked(t *testing.T) {
 	clk := clock.NewFake(1, 0)
 	var overlaps int
-	d := NewDetector(consensus.Config{Clock: clk, Log: slog.New(slog.DiscardHandler), Observe: consensus.Observer{Overlapped: func() { overlaps++ }}}, nil)
+	d := NewDetector(protocol.Config{Clock: clk, Log: slog.New(slog.DiscardHandler), Observe: protocol.Observer{Overlapped: func() { overlaps++ }}}, nil)
 	d.term, d.nodes, d.keys = 7, map[string]*trackedNode{}, map[string]*trackedKey{}
 	d.handovers.reset(true)
 	report := func(seq uint64, runs ...*nodepb.RunInterval) *nodepb.RunReport {
 		return &nodepb.RunReport{Term: 7, Seq: seq, Sent: int64(clk.Boot()), Runs: runs, InstanceId: "i"}
 	}
-	a := consensus.Sender{NodeID: "a", Boot: 2}
+	a := protocol.Sender{NodeID: "a", Boot: 2}
 	running := &nodepb.RunInterval{Run: 1, Key: "k", Token: 1}
 	if r := d.Accept(a, 7, report(5, running), clk.Boot()); r == nil || r.Term != 7 {
 		t.Fatalf("not taken: %v", r)
@@ -28,7 +28,7 @@ func TestDetector_ReportsAreChecked(t *testing.T) {
 	for name, r := range map[string]*nodepb.RunReply{
 		"the same again":    d.Accept(a, 7, report(5), clk.Boot()),
 		"an older one":      d.Accept(a, 7, report(4), clk.Boot()),
-		"an earlier boot":   d.Accept(consensus.Sender{NodeID: "a", Boot: 1}, 7, report(9), clk.Boot()),
+		"an earlier boot":   d.Accept(protocol.Sender{NodeID: "a", Boot: 1}, 7, report(9), clk.Boot()),
 		"of another term":   d.Accept(a, 6, report(9), clk.Boot()),
 		"nothing to report": d.Accept(a, 7, nil, clk.Boot()),
 	} {
@@ -46,7 +46,7 @@ func TestDetector_ReportsAreChecked(t *testing.T) {
 	// More runs of one key than fit, and more keys.
 	seq := uint64(10)
 	for i := range uint64(20) {
-		d.Accept(consensus.Sender{NodeID: fmt.Sprint("n", i), Boot: 1}, 7, report(1, &nodepb.RunInterval{Run: i + 2, Key: "k", Token: i + 2}), clk.Boot())
+		d.Accept(protocol.Sender{NodeID: fmt.Sprint("n", i), Boot: 1}, 7, report(1, &nodepb.RunInterval{Run: i + 2, Key: "k", Token: i + 2}), clk.Boot())
 	}
 	if n := len(d.keys["k"].runs); n != maxRunsPerKey {
 		t.Errorf("%d runs of one key, want %d", n, maxRunsPerKey)

@@ -10,9 +10,9 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/fakecluster"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -25,9 +25,9 @@ type observations struct {
 
 // option gives the nodes clocks of different rates and offsets, and counts.
 func (s *observations) option(defects func(i int) failpoint.Defects) fakecluster.Option {
-	return func(i int, cfg *consensus.Config) {
+	return func(i int, cfg *protocol.Config) {
 		cfg.Clock = clock.NewFake([]float64{1, 0.975, 1.025}[i%3], time.Duration(i*i)*17*time.Hour)
-		cfg.Observe = consensus.Observer{
+		cfg.Observe = protocol.Observer{
 			Overlapped: func() { s.overlaps.Add(1) },
 			Gap: func(d time.Duration) {
 				s.mu.Lock()
@@ -368,7 +368,7 @@ func TestDetector_CostsNothingWhenIdle(t *testing.T) {
 		var alone atomic.Int64
 		c.Mu.Lock()
 		c.Before = func(_ *fakecluster.Node, m transport.Method) error {
-			if m == consensus.MethodReportRuns {
+			if m == protocol.MethodReportRuns {
 				alone.Add(1)
 			}
 			return nil

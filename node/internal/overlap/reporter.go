@@ -10,7 +10,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/clock"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -35,9 +35,9 @@ const (
 // process that was paused cannot know when its work stopped, so it starts a new epoch, which
 // withdraws its earlier reports.
 type Reporter struct {
-	self        consensus.Self
-	lead        consensus.Leadership
-	call        consensus.Caller
+	self        protocol.Self
+	lead        protocol.Leadership
+	call        protocol.Caller
 	detector    *Detector
 	clock       clock.Clock
 	suspend     *clock.SuspendDetector
@@ -96,7 +96,7 @@ type report struct {
 }
 
 // NewReporter returns a Reporter that reports to detector when this node leads.
-func NewReporter(cfg consensus.Config, detector *Detector) *Reporter {
+func NewReporter(cfg protocol.Config, detector *Detector) *Reporter {
 	margin := max(cfg.Timing.Margin, cfg.Timing.SessionTTL/10)
 	return &Reporter{
 		self:       cfg.Self,
@@ -279,7 +279,7 @@ func (r *Reporter) HandleReply(p *report, reply *nodepb.RunReply) {
 	r.inFlight = false
 	if reply == nil {
 		r.echo = echo{} // there is no reply to echo
-		r.sendAt = now + 5*consensus.Backoff(r.failures)
+		r.sendAt = now + 5*protocol.Backoff(r.failures)
 		r.failures++
 		return
 	}
@@ -384,7 +384,7 @@ func (r *Reporter) checkClock() {
 // send sends a report without a keep-alive.
 func (r *Reporter) send(ctx context.Context, p *report) {
 	defer r.notify()
-	ctx, cancel := context.WithTimeoutCause(ctx, r.timeout, consensus.ErrSlowLeader)
+	ctx, cancel := context.WithTimeoutCause(ctx, r.timeout, protocol.ErrSlowLeader)
 	defer cancel()
 	reply, err := r.deliver(ctx, p.Msg)
 	if err != nil {
@@ -402,6 +402,6 @@ func (r *Reporter) deliver(ctx context.Context, msg *nodepb.RunReport) (*nodepb.
 		return r.detector.Handle(r.self.Sender(), msg)
 	default:
 		reply := new(nodepb.RunReply)
-		return reply, r.call.Call(ctx, leader, consensus.MethodReportRuns, msg, reply)
+		return reply, r.call.Call(ctx, leader, protocol.MethodReportRuns, msg, reply)
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
 // maxHandovers limits the handovers that are remembered.
@@ -12,7 +12,7 @@ const maxHandovers = 16 << 10
 
 // trackedNode is the leader's record of a node during one epoch of its reporter.
 type trackedNode struct {
-	consensus.Sender
+	protocol.Sender
 	instance string
 	epoch    uint64
 	clock    clockMap

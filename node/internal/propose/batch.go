@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -92,7 +92,7 @@ func (p *Proposer) appendProposal(dst []byte, commands []*command) []byte {
 // peer that could use another's IDs could fix the results of that node's future commands. The
 // commands themselves are not inspected: the peer has checked them, and each is checked again
 // when it is applied.
-func checkProposal(batch []byte, n uint32, from consensus.Sender) (needs uint32, err error) {
+func checkProposal(batch []byte, n uint32, from protocol.Sender) (needs uint32, err error) {
 	bad := fsm.Errorf(fsm.CodeInvalidArgument, "batch is not a single proposal of %d commands", n)
 	num, typ, tag := protowire.ConsumeTag(batch)
 	if tag < 0 || num != batchProposals || typ != protowire.BytesType {
@@ -102,7 +102,7 @@ func checkProposal(batch []byte, n uint32, from consensus.Sender) (needs uint32,
 	if size < 0 || tag+size != len(batch) {
 		return 0, bad
 	}
-	var by consensus.Sender
+	var by protocol.Sender
 	count := uint32(0)
 	for len(inner) > 0 {
 		num, _, size := protowire.ConsumeField(inner)
@@ -202,7 +202,7 @@ func (p *Proposer) submit(ctx context.Context, c *queuedProposal) (proposalReply
 	waited := p.peers.remove(c)
 	p.mu.Unlock()
 	if waited {
-		return proposalReply{}, consensus.Canceled(ctx, "the commands were not proposed")
+		return proposalReply{}, protocol.Canceled(ctx, "the commands were not proposed")
 	}
 	select {
 	case r := <-c.reply:
@@ -214,7 +214,7 @@ func (p *Proposer) submit(ctx context.Context, c *queuedProposal) (proposalReply
 
 // Handle commits another node's commands on the leader. A leader that has not yet applied its
 // barrier queues them until it has.
-func (p *Proposer) Handle(ctx context.Context, from consensus.Sender, q *nodepb.ProposeRequest) (*nodepb.ProposeReply, error) {
+func (p *Proposer) Handle(ctx context.Context, from protocol.Sender, q *nodepb.ProposeRequest) (*nodepb.ProposeReply, error) {
 	if len(q.Batch) > maxEntryBytes {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "proposal has %d bytes; the limit is %d", len(q.Batch), maxEntryBytes)
 	}
@@ -223,7 +223,7 @@ func (p *Proposer) Handle(ctx context.Context, from consensus.Sender, q *nodepb.
 		return nil, err
 	}
 	if _, ok := p.lead.Leading(); !ok {
-		return nil, consensus.NotLeaderError()
+		return nil, protocol.NotLeaderError()
 	}
 	r, err := p.submit(ctx, &queuedProposal{batch: q.Batch, n: int(q.Commands), needs: needs, reply: make(chan proposalReply, 1)})
 	if err != nil {
@@ -257,7 +257,7 @@ func (p *Proposer) rejectProposals() {
 	p.peers = peerQueue{}
 	p.mu.Unlock()
 	for _, c := range list {
-		c.reply <- proposalReply{err: consensus.NotLeaderError()}
+		c.reply <- proposalReply{err: protocol.NotLeaderError()}
 	}
 }
 
@@ -291,7 +291,7 @@ func (p *Proposer) nextEntry(term uint64) *entry {
 		p.peers.list = p.peers.list[1:]
 		p.peers.bytes -= len(c.batch)
 		if late {
-			c.reply <- proposalReply{err: consensus.NotLeaderError()}
+			c.reply <- proposalReply{err: protocol.NotLeaderError()}
 			continue
 		}
 		if c.needs > version {
@@ -326,7 +326,7 @@ func (p *Proposer) nextEntry(term uint64) *entry {
 // commit proposes e and delivers the results.
 func (p *Proposer) commit(ctx context.Context, e *entry) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	defer context.AfterFunc(p.leaderCtx.Context(), func() { cancel(consensus.ErrNewLeader) })()
+	defer context.AfterFunc(p.leaderCtx.Context(), func() { cancel(protocol.ErrNewLeader) })()
 	defer cancel(nil)
 	sent := p.clock.Boot()
 	out, err := p.apply(ctx, e.data)
@@ -405,10 +405,10 @@ func (p *Proposer) forward(ctx context.Context) {
 
 // send sends one request to the leader and delivers the results.
 func (p *Proposer) send(ctx context.Context, leader string, q *nodepb.ProposeRequest, commands []*command) {
-	cctx, cancel := context.WithTimeoutCause(p.leaderCtx.Context(), p.timeout, consensus.ErrSlowLeader)
+	cctx, cancel := context.WithTimeoutCause(p.leaderCtx.Context(), p.timeout, protocol.ErrSlowLeader)
 	var reply nodepb.ProposeReply
 	sent := p.clock.Boot()
-	err := p.call.Call(cctx, leader, consensus.MethodPropose, q, &reply)
+	err := p.call.Call(cctx, leader, protocol.MethodPropose, q, &reply)
 	// If this side gave up, the cause (such as the node stopping) can look like a refusal by
 	// the leader, but it implies nothing about the request's outcome.
 	gaveUp := cctx.Err() != nil && !errors.Is(err, transport.ErrNotSent)

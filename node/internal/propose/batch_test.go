@@ -9,14 +9,14 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
 // A peer's batch goes into the log unchanged, so its framing must be valid.
 func TestPropose_MalformedProposal(t *testing.T) {
-	p := &Proposer{self: consensus.Self{NodeID: "n1", Boot: 3}, clock: clock.NewFake(1, 0), window: window{low: 1, next: 5}}
+	p := &Proposer{self: protocol.Self{NodeID: "n1", Boot: 3}, clock: clock.NewFake(1, 0), window: window{low: 1, next: 5}}
 	good := p.appendProposal(nil, []*command{{seq: 2, body: []byte{1, 2}}, {seq: 300, body: nil}})
-	me := consensus.Sender{NodeID: "n1", Boot: 3}
+	me := protocol.Sender{NodeID: "n1", Boot: 3}
 	if _, err := checkProposal(good, 2, me); err != nil {
 		t.Errorf("a good one: %v", err)
 	}
@@ -36,7 +36,7 @@ func TestPropose_MalformedProposal(t *testing.T) {
 		t.Errorf("3 commands announced, 2 there: %v, want ErrInvalidArgument", err)
 	}
 	// A peer may propose only for its own node ID and boot.
-	for _, other := range []consensus.Sender{{NodeID: "n2", Boot: 3}, {NodeID: "n1", Boot: 2}, {NodeID: "n1", Boot: 4}, {}} {
+	for _, other := range []protocol.Sender{{NodeID: "n2", Boot: 3}, {NodeID: "n1", Boot: 2}, {NodeID: "n1", Boot: 4}, {}} {
 		if _, err := checkProposal(good, 2, other); !errors.Is(err, fsm.ErrPermissionDenied) {
 			t.Errorf("from %+v: %v, want ErrPermissionDenied", other, err)
 		}
@@ -61,7 +61,7 @@ func mustMarshal(t *testing.T, m proto.Message) []byte {
 
 // Directly encoded proposals, concatenated, decode as one batch.
 func TestPropose_Encoding(t *testing.T) {
-	p := &Proposer{self: consensus.Self{NodeID: "n1", Boot: 3}, clock: clock.NewFake(1, 0), window: window{low: 7, next: 9}}
+	p := &Proposer{self: protocol.Self{NodeID: "n1", Boot: 3}, clock: clock.NewFake(1, 0), window: window{low: 7, next: 9}}
 	body := []byte{0x52, 0} // an InitCluster without content
 	data := p.appendProposal(nil, []*command{{seq: 7, body: body}, {seq: 1 << 40, body: body}})
 	p.self.NodeID = "another"

@@ -15,8 +15,8 @@ import (
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/hook/clientrole"
 	"github.com/miwnode/miwnode/node/internal/clock"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
 const (
@@ -75,14 +75,14 @@ func WithRequest(id RequestID) Option {
 // other nodes they go into one request to the leader, with two requests in flight. There is no
 // goroutine per command.
 type Proposer struct {
-	self            consensus.Self
-	lead            consensus.Leadership
-	call            consensus.Caller
+	self            protocol.Self
+	lead            protocol.Leadership
+	call            protocol.Caller
 	machine         *fsm.Machine
 	clock           clock.Clock
 	log             *slog.Logger
 	timeout         time.Duration // for a request to the leader
-	leaderCtx       *consensus.LeaderContext
+	leaderCtx       *protocol.LeaderContext
 	limit           int  // maxQueued, or less in tests
 	ackBeforeCommit bool // planted bug
 	hooks           *failpoint.Hooks
@@ -143,7 +143,7 @@ type retainedID struct {
 }
 
 // New returns a Proposer. It sends nothing until Run is called.
-func New(cfg consensus.Config) *Proposer {
+func New(cfg protocol.Config) *Proposer {
 	return &Proposer{
 		self:            cfg.Self,
 		lead:            cfg.Raft,
@@ -152,7 +152,7 @@ func New(cfg consensus.Config) *Proposer {
 		clock:           cfg.Clock,
 		log:             cfg.Log,
 		timeout:         max(2*time.Second, 4*cfg.Timing.RaftTimeout),
-		leaderCtx:       consensus.NewLeaderContext(cfg.Raft),
+		leaderCtx:       protocol.NewLeaderContext(cfg.Raft),
 		limit:           maxQueued,
 		ackBeforeCommit: cfg.Defects.AckBeforeCommit,
 		hooks:           cfg.Hooks,
@@ -216,7 +216,7 @@ func (p *Proposer) prepare(ctx context.Context, op fsm.Op, o proposeOptions) (*c
 			if ctx.Err() == nil {
 				return nil, fsm.Errorf(fsm.CodeNotReady, "the local replica is empty: %v", err)
 			}
-			return nil, consensus.Canceled(ctx, "the command was not sent: the local replica is empty")
+			return nil, protocol.Canceled(ctx, "the command was not sent: the local replica is empty")
 		}
 	}
 	if fromClient {
@@ -233,7 +233,7 @@ func (p *Proposer) prepare(ctx context.Context, op fsm.Op, o proposeOptions) (*c
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "encode command: %v", err)
 	}
 	if ctx.Err() != nil {
-		return nil, consensus.Canceled(ctx, "the command was not sent")
+		return nil, protocol.Canceled(ctx, "the command was not sent")
 	}
 	c := &command{body: body, needs: needs, fromClient: fromClient, reply: make(chan commandReply, 1)}
 	if p.Granted != nil {
@@ -344,10 +344,10 @@ func (p *Proposer) abandon(ctx context.Context, c *command) (*fsm.Result, error)
 		if p.lead.Leader() == "" {
 			why = "no leader is known; the command was not sent"
 		}
-		return nil, consensus.Canceled(ctx, why)
+		return nil, protocol.Canceled(ctx, why)
 	}
 	p.retain(c)
-	return nil, &consensus.ContextError{Err: p.uncertain(c.seq, "no response; the command may have been applied"), Cause: context.Cause(ctx)}
+	return nil, &protocol.ContextError{Err: p.uncertain(c.seq, "no response; the command may have been applied"), Cause: context.Cause(ctx)}
 }
 
 // retain keeps the request ID of an uncertain command open for a retry, and with it all later
@@ -434,7 +434,7 @@ func (p *Proposer) requeue(commands []*command, sent bool) {
 
 // backOff delays the next attempt after a failure. p.mu must be held.
 func (p *Proposer) backOff() {
-	p.retryAt = p.clock.Boot() + consensus.Backoff(p.failures)
+	p.retryAt = p.clock.Boot() + protocol.Backoff(p.failures)
 	p.failures++
 }
 

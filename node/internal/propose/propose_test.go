@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/fakecluster"
 	"github.com/miwnode/miwnode/node/internal/propose"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -77,7 +77,7 @@ func TestPropose_LostLeadership(t *testing.T) {
 		}
 		c.After = func(_ *fakecluster.Node, m transport.Method) error {
 			switch {
-			case m != consensus.MethodPropose:
+			case m != protocol.MethodPropose:
 			case fault.CompareAndSwap(3, 0):
 				return errors.New("connection reset")
 			case fault.CompareAndSwap(4, 0):
@@ -87,8 +87,8 @@ func TestPropose_LostLeadership(t *testing.T) {
 			return nil
 		}
 		c.Before = func(_ *fakecluster.Node, m transport.Method) error {
-			if m == consensus.MethodPropose && fault.CompareAndSwap(5, 0) {
-				return consensus.NotSent(errors.New("connection refused"))
+			if m == protocol.MethodPropose && fault.CompareAndSwap(5, 0) {
+				return protocol.NotSent(errors.New("connection refused"))
 			}
 			return nil
 		}
@@ -344,7 +344,7 @@ func TestPropose_RejectsForgedSender(t *testing.T) {
 // The AckBeforeCommit defect acknowledges a release that may never be committed.
 func TestPropose_AckBeforeCommitDefect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := fakecluster.New(t, 3, func(_ int, cfg *consensus.Config) { cfg.Defects.AckBeforeCommit = true })
+		c := fakecluster.New(t, 3, func(_ int, cfg *protocol.Config) { cfg.Defects.AckBeforeCommit = true })
 		n := c.Nodes[1]
 		id := n.OpenSession()
 		defer n.Service.Runs.Claim("k", "")()

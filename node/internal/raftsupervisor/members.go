@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/voters"
 )
 
@@ -24,7 +24,7 @@ func (s *Supervisor) Change(ctx context.Context, c voters.Change) error {
 	inst.Transport.Unsubscribe(c.ID)
 	switch id := raft.ServerID(c.ID); c.Kind {
 	case fsm.MemberPromoted:
-		addr := consensus.ServerAddress(c.ID, consensus.DirectoryOf(s.Servers(), c.ID))
+		addr := protocol.ServerAddress(c.ID, protocol.DirectoryOf(s.Servers(), c.ID))
 		return s.awaitChange(ctx, inst, inst.Raft.AddVoter(id, addr, 0, s.Timeout))
 	case fsm.MemberDemoted:
 		return s.awaitChange(ctx, inst, inst.Raft.DemoteVoter(id, 0, s.Timeout))
@@ -47,16 +47,16 @@ func (s *Supervisor) Confirm(ctx context.Context) error {
 }
 
 // AddLearner adds id as a learner unless it is already a member, and binds it to its data
-// directory; see consensus.ServerAddress. fresh means that the node has no log. A fresh voter is
+// directory; see protocol.ServerAddress. fresh means that the node has no log. A fresh voter is
 // demoted, because it no longer knows how it voted. record is called after a change has committed.
 func (s *Supervisor) AddLearner(ctx context.Context, id, directory string, fresh bool, record func(voters.Change) error) error {
 	inst, servers := s.Instance.Load(), s.Servers()
 	if inst == nil {
 		return fsm.Errorf(fsm.CodeNoQuorum, "raft is not running")
 	}
-	member, bound := consensus.IsMember(servers, id), consensus.DirectoryOf(servers, id)
+	member, bound := protocol.IsMember(servers, id), protocol.DirectoryOf(servers, id)
 	// Reasons are stored in the replicated state; do not reword them.
-	if fresh && consensus.IsVoter(servers, id) {
+	if fresh && protocol.IsVoter(servers, id) {
 		c := voters.Change{ID: id, Kind: fsm.MemberDemoted, Reason: "came back without its log"}
 		if err := s.exclude(ctx, c, record); err != nil {
 			return err
@@ -64,7 +64,7 @@ func (s *Supervisor) AddLearner(ctx context.Context, id, directory string, fresh
 	}
 	switch {
 	case member && !fresh:
-		return consensus.CheckDirectory(id, bound, directory)
+		return protocol.CheckDirectory(id, bound, directory)
 	case member && bound == directory:
 		// Raft reports a configuration as soon as it is appended. Until it is committed,
 		// peers that lack it may still count the node as a voter. The node must stay out
@@ -77,7 +77,7 @@ func (s *Supervisor) AddLearner(ctx context.Context, id, directory string, fresh
 		}
 	}
 	inst.Transport.Unsubscribe(id)
-	err := s.awaitChange(ctx, inst, inst.Raft.AddNonvoter(raft.ServerID(id), consensus.ServerAddress(id, directory), 0, s.Timeout))
+	err := s.awaitChange(ctx, inst, inst.Raft.AddNonvoter(raft.ServerID(id), protocol.ServerAddress(id, directory), 0, s.Timeout))
 	if err != nil || member {
 		return err
 	}
@@ -89,7 +89,7 @@ func (s *Supervisor) AddLearner(ctx context.Context, id, directory string, fresh
 // elsewhere either responds, and is kept, or joins again.
 func (s *Supervisor) Replace(ctx context.Context, old, by string, record func(voters.Change) error) error {
 	inst := s.Instance.Load()
-	if inst == nil || old == s.ID || !consensus.IsMember(s.Servers(), old) {
+	if inst == nil || old == s.ID || !protocol.IsMember(s.Servers(), old) {
 		return nil
 	}
 	if at, ok := inst.Transport.LastContact(old); ok && time.Since(at) < 2*s.Timeout {

@@ -16,10 +16,10 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/checksum"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/logging"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/raftstore"
 	"github.com/miwnode/miwnode/node/internal/rafttransport"
 )
@@ -100,7 +100,7 @@ type Instance struct {
 	wg        sync.WaitGroup
 }
 
-var _ consensus.Leadership = (*Supervisor)(nil)
+var _ protocol.Leadership = (*Supervisor)(nil)
 
 // Start starts a raft instance.
 func (s *Supervisor) Start() error {
@@ -311,7 +311,7 @@ func (s *Supervisor) Serving() (uint64, bool) {
 func (s *Supervisor) Committed() (uint64, error) {
 	inst := s.Instance.Load()
 	if inst == nil {
-		return 0, consensus.NotLeaderError()
+		return 0, protocol.NotLeaderError()
 	}
 	// Only commands advance the revision. A leader's committed entries are on its disk.
 	for index := inst.Raft.CommitIndex(); index > s.Machine.View().Revision(); index-- {

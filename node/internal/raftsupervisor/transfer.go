@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/rafttransport"
 )
 
@@ -36,7 +36,7 @@ func (s *Supervisor) Transfer(ctx context.Context, to string) error {
 		s.Log.Info("leadership transferred", "to", to)
 		return nil
 	case errors.Is(err, raft.ErrNotLeader):
-		return consensus.NotLeaderError()
+		return protocol.NotLeaderError()
 	case errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return fsm.Errorf(fsm.CodeWrongState, "a leadership transfer is in progress")
 	}
@@ -105,7 +105,7 @@ func (s *Supervisor) Resign(cause error) {
 // know that the term has no live leader.
 func (s *Supervisor) Campaign(ctx context.Context, term uint64) bool {
 	inst := s.Instance.Load()
-	if inst == nil || !consensus.IsVoter(s.Servers(), s.ID) {
+	if inst == nil || !protocol.IsVoter(s.Servers(), s.ID) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)

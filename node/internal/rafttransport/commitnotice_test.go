@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
 func TestCommitNotice_WaitsForTheNextAppendOfABusyLeader(t *testing.T) {
@@ -43,7 +43,7 @@ func TestCommitNotice_WaitsForTheNextAppendOfABusyLeader(t *testing.T) {
 		commit(time.Millisecond, 15)
 		lastNoticeAfter(4 * time.Millisecond)
 		commit(time.Millisecond, 3)
-		p.Serve(consensus.Sender{NodeID: "b"})()
+		p.Serve(protocol.Sender{NodeID: "b"})()
 		lastNoticeAfter(0)
 		commit(5*time.Millisecond, 50)
 	})

@@ -8,11 +8,11 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/transport"
 )
 
-// memberDialer is a stream layer that accepts the addresses of consensus.ServerAddress. It
+// memberDialer is a stream layer that accepts the addresses of protocol.ServerAddress. It
 // connects only to a process on the data directory that the address names. Requests from such a
 // process are not restricted: raft's own rules cover them, and the receiver's configuration may
 // be out of date.
@@ -23,14 +23,14 @@ type memberDialer struct {
 
 // Dial implements raft.StreamLayer.
 func (d *memberDialer) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	id, directory := consensus.ParseServerAddress(to)
+	id, directory := protocol.ParseServerAddress(to)
 	conn, err := d.StreamLayer.Dial(raft.ServerAddress(id), timeout)
 	if err != nil {
 		return nil, err
 	}
 	if directory != "" {
 		peer := conn.(interface{ Peer() transport.Identity }).Peer()
-		if err := consensus.CheckDirectory(id, directory, peer.Directory); err != nil {
+		if err := protocol.CheckDirectory(id, directory, peer.Directory); err != nil {
 			_ = conn.Close() // nothing was sent
 			return nil, err
 		}
@@ -48,7 +48,7 @@ func (t *Transport) closeUnused(servers []raft.Server) {
 		}
 		// Raft closes a pooled connection only when a request on it fails. A peer that
 		// still runs rejects this one, which has no term.
-		id, _ := consensus.ParseServerAddress(addr)
+		id, _ := protocol.ParseServerAddress(addr)
 		for range raftMaxPool {
 			_ = t.NetworkTransport.AppendEntries(raft.ServerID(id), addr, &raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})
 		}

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
 const (
@@ -42,7 +42,7 @@ func (s *subscription) notify() {
 // Subscribe makes the leader of term replicate to a learner in batches, except when changed
 // receives a value. It replaces the learner's previous subscription. unwatch is called when
 // changed is no longer used.
-func (t *Transport) Subscribe(peer consensus.Sender, term uint64, changed <-chan struct{}, unwatch func()) {
+func (t *Transport) Subscribe(peer protocol.Sender, term uint64, changed <-chan struct{}, unwatch func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	id := raft.ServerID(peer.NodeID)
@@ -81,7 +81,7 @@ func (t *Transport) subscriptionOf(id raft.ServerID, term uint64) *subscription 
 	if s == nil || s.term != term {
 		return nil
 	}
-	if t.raft.State() != raft.Leader || t.raft.CurrentTerm() != term || !consensus.IsLearner(t.raft.GetConfiguration().Configuration().Servers, string(id)) {
+	if t.raft.State() != raft.Leader || t.raft.CurrentTerm() != term || !protocol.IsLearner(t.raft.GetConfiguration().Configuration().Servers, string(id)) {
 		t.unsubscribe(id)
 		return nil
 	}
@@ -91,7 +91,7 @@ func (t *Transport) subscriptionOf(id raft.ServerID, term uint64) *subscription 
 // Serve suspends batching for a peer while this node handles one of its requests. After done,
 // the peer also gets everything that is committed by then, which the response may refer to.
 // That includes a deferred commit notice.
-func (t *Transport) Serve(peer consensus.Sender) (done func()) {
+func (t *Transport) Serve(peer protocol.Sender) (done func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	id := raft.ServerID(peer.NodeID)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
 const (
@@ -98,8 +98,8 @@ func (t *Transport) awaitConfiguration(id raft.ServerID, q *raft.AppendEntriesRe
 	// Raft starts to replicate a new configuration before GetConfiguration reports it, so check
 	// the entry too. Skip that check for an entry of an earlier term: a later entry may have
 	// promoted the peer, and the commit may then need its acknowledgement.
-	noVote := config.Term == q.Term && !consensus.IsVoter(raft.DecodeConfiguration(config.Data).Servers, string(id))
-	for r != nil && r.CommitIndex() < config.Index && (noVote || !consensus.IsVoter(r.GetConfiguration().Configuration().Servers, string(id))) {
+	noVote := config.Term == q.Term && !protocol.IsVoter(raft.DecodeConfiguration(config.Data).Servers, string(id))
+	for r != nil && r.CommitIndex() < config.Index && (noVote || !protocol.IsVoter(r.GetConfiguration().Configuration().Servers, string(id))) {
 		if r.CurrentTerm() != q.Term || r.State() != raft.Leader {
 			return ErrTermOver
 		}

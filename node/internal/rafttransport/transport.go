@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
 // Transport wraps raft's network transport. It withholds an acknowledgement until the entries
@@ -234,7 +234,7 @@ func (t *Transport) LastError(id string) error {
 func (t *Transport) Forget(servers []raft.Server) {
 	t.mu.Lock()
 	for id, c := range t.contact {
-		if !consensus.IsMember(servers, string(id)) && c.inFlight == 0 {
+		if !protocol.IsMember(servers, string(id)) && c.inFlight == 0 {
 			delete(t.contact, id)
 			delete(t.progress, id)
 			t.unsubscribe(id)
@@ -273,7 +273,7 @@ func (t *Transport) awaitPeer(id raft.ServerID, term uint64) error {
 		if r.CurrentTerm() != term || r.State() != raft.Leader {
 			return ErrTermOver
 		}
-		if !consensus.IsMember(r.GetConfiguration().Configuration().Servers, string(id)) {
+		if !protocol.IsMember(r.GetConfiguration().Configuration().Servers, string(id)) {
 			return errNotMember
 		}
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -54,14 +54,14 @@ func NotServingError(cause error) error {
 // Reader serves reads from the local replica, waiting until it is as fresh as requested.
 type Reader struct {
 	self      string
-	lead      consensus.Leadership
-	call      consensus.Caller
+	lead      protocol.Leadership
+	call      protocol.Caller
 	clock     clock.Clock
 	machine   *fsm.Machine
 	verifier  *LeaderVerifier
 	Timeout   time.Duration
 	index     *flightGroup[uint64]
-	leaderCtx *consensus.LeaderContext
+	leaderCtx *protocol.LeaderContext
 
 	mu      sync.Mutex
 	known   bool
@@ -76,7 +76,7 @@ type coverage struct {
 }
 
 // NewReader returns a Reader that uses verifier when this node leads.
-func NewReader(cfg consensus.Config, verifier *LeaderVerifier) *Reader {
+func NewReader(cfg protocol.Config, verifier *LeaderVerifier) *Reader {
 	rd := &Reader{
 		self:      cfg.Self.NodeID,
 		lead:      cfg.Raft,
@@ -85,7 +85,7 @@ func NewReader(cfg consensus.Config, verifier *LeaderVerifier) *Reader {
 		machine:   cfg.Machine,
 		verifier:  verifier,
 		Timeout:   2 * cfg.Timing.RaftTimeout,
-		leaderCtx: consensus.NewLeaderContext(cfg.Raft),
+		leaderCtx: protocol.NewLeaderContext(cfg.Raft),
 	}
 	rd.index = newFlightGroup(rd.fetchIndex)
 	return rd
@@ -123,7 +123,7 @@ func (r *Reader) Read(ctx context.Context, c Consistency) (*fsm.View, Freshness,
 				return nil, Freshness{}, NotServingError(halted)
 			}
 			if err != nil {
-				return nil, Freshness{}, consensus.Canceled(ctx, "the local replica lags behind")
+				return nil, Freshness{}, protocol.Canceled(ctx, "the local replica lags behind")
 			}
 			r.Covers(began, revision)
 			v := r.machine.View()
@@ -131,17 +131,17 @@ func (r *Reader) Read(ctx context.Context, c Consistency) (*fsm.View, Freshness,
 		case errors.Is(err, fsm.ErrClosing):
 			return nil, Freshness{}, err
 		case ctx.Err() != nil:
-			return nil, Freshness{}, consensus.Canceled(ctx, "no leader confirmed the read")
+			return nil, Freshness{}, protocol.Canceled(ctx, "no leader confirmed the read")
 		}
-		if consensus.WaitRetry(ctx, r.clock, r.lead, try) != nil {
-			return nil, Freshness{}, consensus.Canceled(ctx, "no leader confirmed the read: "+err.Error())
+		if protocol.WaitRetry(ctx, r.clock, r.lead, try) != nil {
+			return nil, Freshness{}, protocol.Canceled(ctx, "no leader confirmed the read: "+err.Error())
 		}
 	}
 }
 
 // fetchIndex gets the read index from the leader, once for all waiting reads.
 func (r *Reader) fetchIndex() (uint64, error) {
-	ctx, cancel := context.WithTimeoutCause(r.leaderCtx.Context(), r.Timeout, consensus.ErrSlowLeader)
+	ctx, cancel := context.WithTimeoutCause(r.leaderCtx.Context(), r.Timeout, protocol.ErrSlowLeader)
 	defer cancel()
 	switch leader := r.lead.Leader(); leader {
 	case "":
@@ -150,7 +150,7 @@ func (r *Reader) fetchIndex() (uint64, error) {
 		return r.verifiedIndex(ctx)
 	default:
 		var reply nodepb.ReadIndexReply
-		if err := r.call.Call(ctx, leader, consensus.MethodReadIndex, &nodepb.ReadIndexRequest{}, &reply); err != nil {
+		if err := r.call.Call(ctx, leader, protocol.MethodReadIndex, &nodepb.ReadIndexRequest{}, &reply); err != nil {
 			return 0, err
 		}
 		return reply.Revision, nil
@@ -175,7 +175,7 @@ func (r *Reader) verifiedIndex(ctx context.Context) (uint64, error) {
 	}
 	term, ok := r.lead.Serving()
 	if !ok {
-		return 0, consensus.NotLeaderError()
+		return 0, protocol.NotLeaderError()
 	}
 	revision, err := r.lead.Committed()
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/fakecluster"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/readindex"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -83,7 +83,7 @@ func TestRead_Bounded(t *testing.T) {
 		var asked atomic.Int32
 		c.Mu.Lock()
 		c.Before = func(_ *fakecluster.Node, m transport.Method) error {
-			if m == consensus.MethodReadIndex {
+			if m == protocol.MethodReadIndex {
 				asked.Add(1)
 			}
 			return nil
@@ -116,7 +116,7 @@ func TestRead_Shared(t *testing.T) {
 		c.Mu.Lock()
 		c.Delay = 10 * time.Millisecond
 		c.Before = func(from *fakecluster.Node, m transport.Method) error {
-			if m == consensus.MethodReadIndex {
+			if m == protocol.MethodReadIndex {
 				asked.Add(1)
 			}
 			return nil

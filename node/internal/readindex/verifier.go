@@ -9,7 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -31,8 +31,8 @@ const quickRound = 5 * time.Millisecond
 // voters that completed the previous one.
 type LeaderVerifier struct {
 	self       string
-	lead       consensus.Leadership
-	call       consensus.Caller
+	lead       protocol.Leadership
+	call       protocol.Caller
 	clock      clock.Clock
 	timeout    time.Duration
 	raftVerify func() error // replaces the round, for Defects.VerifyLeaderProof
@@ -68,7 +68,7 @@ type termResponse struct {
 }
 
 // NewLeaderVerifier returns a LeaderVerifier. The caller must call Run.
-func NewLeaderVerifier(cfg consensus.Config) *LeaderVerifier {
+func NewLeaderVerifier(cfg protocol.Config) *LeaderVerifier {
 	v := &LeaderVerifier{
 		self:    cfg.Self.NodeID,
 		lead:    cfg.Raft,
@@ -115,7 +115,7 @@ func (v *LeaderVerifier) Verify(ctx context.Context, term uint64) error {
 		return err
 	case verified != term:
 		// Leadership in another term does not back a deadline or read index from this one.
-		return consensus.NotLeaderError()
+		return protocol.NotLeaderError()
 	}
 	return nil
 }
@@ -124,11 +124,11 @@ func (v *LeaderVerifier) Verify(ctx context.Context, term uint64) error {
 func (v *LeaderVerifier) runRound() (uint64, error) {
 	term, ok := v.lead.Serving()
 	if !ok {
-		return 0, consensus.NotLeaderError()
+		return 0, protocol.NotLeaderError()
 	}
 	if v.raftVerify != nil {
 		if err := v.raftVerify(); err != nil {
-			return 0, consensus.NotLeaderError()
+			return 0, protocol.NotLeaderError()
 		}
 		return term, nil
 	}
@@ -145,7 +145,7 @@ func (v *LeaderVerifier) runRound() (uint64, error) {
 	}
 	// The responses prove nothing if this node has left the term meanwhile.
 	if now, ok := v.lead.Serving(); !ok || now != term || v.lead.Term() != term {
-		return 0, consensus.NotLeaderError()
+		return 0, protocol.NotLeaderError()
 	}
 	return term, nil
 }
@@ -186,7 +186,7 @@ func (v *LeaderVerifier) collectTerms(term uint64, voters []string, need int, ch
 			case resp.err != nil, resp.term < term:
 				askAll()
 			case resp.term > term:
-				return consensus.NotLeaderError()
+				return protocol.NotLeaderError()
 			default:
 				need--
 				v.quick = append(v.quick, resp.voter)
@@ -200,7 +200,7 @@ func (v *LeaderVerifier) collectTerms(term uint64, voters []string, need int, ch
 		case <-changed:
 			changed = v.lead.Changed()
 			if now, ok := v.lead.Serving(); !ok || now != term {
-				return consensus.NotLeaderError()
+				return protocol.NotLeaderError()
 			}
 		case <-timeout.C():
 			if len(unasked) > 0 {
@@ -244,7 +244,7 @@ func (v *LeaderVerifier) probeVoter(ctx context.Context, voter string, probe *vo
 		v.mu.Unlock()
 		var reply nodepb.TermReply
 		cctx, cancel := context.WithTimeoutCause(ctx, v.timeout, errSlowVoter)
-		err := v.call.Call(cctx, voter, consensus.MethodTerm, &nodepb.TermRequest{}, &reply)
+		err := v.call.Call(cctx, voter, protocol.MethodTerm, &nodepb.TermRequest{}, &reply)
 		cancel()
 		q.responses <- termResponse{voter: voter, term: reply.GetTerm(), err: err}
 	}

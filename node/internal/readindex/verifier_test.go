@@ -11,9 +11,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/fakecluster"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/readindex"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -54,7 +54,7 @@ func newVerifierFixture(t *testing.T, n int, ask func(ctx context.Context, voter
 		c.AddNode(i, 1)
 	}
 	v := &fakeVoters{Node: c.Nodes[0], asked: map[string]int{}, ask: ask}
-	verifier := readindex.NewLeaderVerifier(consensus.Config{Self: consensus.Self{NodeID: "n0"}, Timing: fakecluster.Timing, Clock: c.Nodes[0].Clock, Raft: c.Nodes[0], Peers: v})
+	verifier := readindex.NewLeaderVerifier(protocol.Config{Self: protocol.Self{NodeID: "n0"}, Timing: fakecluster.Timing, Clock: c.Nodes[0].Clock, Raft: c.Nodes[0], Peers: v})
 	c.Nodes[0].LeaderTerm, c.Nodes[0].Serves, c.Nodes[0].RaftTerm = 1, true, 1
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -290,8 +290,8 @@ func TestLeaderVerifier_VerifyLeaderDefect(t *testing.T) {
 		c.AddNode(0, 1)
 		c.AddNode(1, 1)
 		c.Nodes[0].LeaderTerm, c.Nodes[0].Serves, c.Nodes[0].RaftTerm = 1, true, 1
-		verifier := readindex.NewLeaderVerifier(consensus.Config{
-			Self: consensus.Self{NodeID: "n0"}, Timing: fakecluster.Timing, Clock: c.Nodes[0].Clock, Raft: c.Nodes[0], Peers: c.Nodes[0],
+		verifier := readindex.NewLeaderVerifier(protocol.Config{
+			Self: protocol.Self{NodeID: "n0"}, Timing: fakecluster.Timing, Clock: c.Nodes[0].Clock, Raft: c.Nodes[0], Peers: c.Nodes[0],
 			Verify: func() error { return nil }, Defects: failpoint.Defects{VerifyLeaderProof: true},
 		})
 		c.Isolate(c.Nodes[0])

@@ -10,9 +10,9 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/hook/leaselist"
 	"github.com/miwnode/miwnode/node/internal/clock"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/downtime"
 	"github.com/miwnode/miwnode/node/internal/overlap"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/readindex"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -42,9 +42,9 @@ type KeepAliveResponse struct {
 // KeepAlives sends keep-alives to the leader, and handles them when this node leads. One
 // request carries all waiting sessions, both the node's own and those of its clients.
 type KeepAlives struct {
-	self     consensus.Self
-	lead     consensus.Leadership
-	call     consensus.Caller
+	self     protocol.Self
+	lead     protocol.Leadership
+	call     protocol.Caller
 	clock    clock.Clock
 	machine  *fsm.Machine
 	verifier *readindex.LeaderVerifier
@@ -56,8 +56,8 @@ type KeepAlives struct {
 	detector *overlap.Detector // receives the reports when this node leads
 	downtime *downtime.Recorder
 
-	leaderCtx  *consensus.LeaderContext
-	replicaErr func() error // see consensus.Config.ReplicaErr
+	leaderCtx  *protocol.LeaderContext
+	replicaErr func() error // see protocol.Config.ReplicaErr
 
 	mu       sync.Mutex
 	waiting  []*renewalBatch
@@ -84,7 +84,7 @@ type confirmation struct {
 	ttl      time.Duration
 }
 
-func newKeepAlives(cfg consensus.Config, verifier *readindex.LeaderVerifier, l *lessor, rd *readindex.Reader) *KeepAlives {
+func newKeepAlives(cfg protocol.Config, verifier *readindex.LeaderVerifier, l *lessor, rd *readindex.Reader) *KeepAlives {
 	return &KeepAlives{
 		self:      cfg.Self,
 		lead:      cfg.Raft,
@@ -96,7 +96,7 @@ func newKeepAlives(cfg consensus.Config, verifier *readindex.LeaderVerifier, l *
 		reader:    rd,
 		margin:    cfg.Timing.Margin,
 		timeout:   2 * cfg.Timing.RaftTimeout,
-		leaderCtx: consensus.NewLeaderContext(cfg.Raft),
+		leaderCtx: protocol.NewLeaderContext(cfg.Raft),
 
 		replicaErr: cfg.ReplicaErr,
 	}
@@ -191,7 +191,7 @@ func (k *KeepAlives) sendLoop() {
 		k.waiting = append(k.waiting[:0], k.waiting[1:]...)
 		k.mu.Unlock()
 
-		ctx, cancel := context.WithTimeoutCause(k.leaderCtx.Context(), k.timeout, consensus.ErrSlowLeader)
+		ctx, cancel := context.WithTimeoutCause(k.leaderCtx.Context(), k.timeout, protocol.ErrSlowLeader)
 		q := &nodepb.KeepAliveRequest{SessionIds: b.ids}
 		report := k.reporter.Report()
 		if report != nil {
@@ -227,7 +227,7 @@ func (k *KeepAlives) deliver(ctx context.Context, q *nodepb.KeepAliveRequest) (*
 		return k.handle(ctx, k.self.Sender(), q)
 	default:
 		reply := new(nodepb.KeepAliveReply)
-		if err := k.call.Call(ctx, leader, consensus.MethodKeepAlive, q, reply); err != nil {
+		if err := k.call.Call(ctx, leader, protocol.MethodKeepAlive, q, reply); err != nil {
 			return nil, err
 		}
 		return reply, nil
@@ -238,18 +238,18 @@ func (k *KeepAlives) deliver(ctx context.Context, q *nodepb.KeepAliveRequest) (*
 // check afterwards, so the check proves leadership at the time of arrival. Otherwise a newer
 // leader, unknown to this node, could have granted the leases elsewhere while this node
 // confirms them.
-func (k *KeepAlives) handle(ctx context.Context, from consensus.Sender, q *nodepb.KeepAliveRequest) (*nodepb.KeepAliveReply, error) {
+func (k *KeepAlives) handle(ctx context.Context, from protocol.Sender, q *nodepb.KeepAliveRequest) (*nodepb.KeepAliveReply, error) {
 	if len(q.SessionIds) == 0 || len(q.SessionIds) > maxRenewals {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "keep-alive has %d sessions; it must have 1 to %d", len(q.SessionIds), maxRenewals)
 	}
 	arrived := k.clock.Boot()
 	term, ok := k.lead.Serving()
 	if !ok {
-		return nil, consensus.NotLeaderError()
+		return nil, protocol.NotLeaderError()
 	}
 	statuses, ok := k.lessor.renew(term, q.SessionIds, arrived, make([]renewalStatus, 0, len(q.SessionIds)))
 	if !ok {
-		return nil, consensus.NotLeaderError()
+		return nil, protocol.NotLeaderError()
 	}
 	if err := k.verifier.Verify(ctx, term); err != nil {
 		return nil, err
@@ -318,10 +318,10 @@ func withRetries[T any](ctx context.Context, k *KeepAlives, renew func() (T, err
 		case err == nil, errors.Is(err, fsm.ErrSessionExpired), errors.Is(err, fsm.ErrClosing), errors.Is(err, fsm.ErrInvalidArgument):
 			return result, err
 		case ctx.Err() != nil:
-			return result, consensus.Canceled(ctx, "the keep-alive was not confirmed")
+			return result, protocol.Canceled(ctx, "the keep-alive was not confirmed")
 		}
-		if consensus.WaitRetry(ctx, k.clock, k.lead, try) != nil {
-			return result, consensus.Canceled(ctx, "the keep-alive was not confirmed: "+err.Error())
+		if protocol.WaitRetry(ctx, k.clock, k.lead, try) != nil {
+			return result, protocol.Canceled(ctx, "the keep-alive was not confirmed: "+err.Error())
 		}
 	}
 }
@@ -330,7 +330,7 @@ func withRetries[T any](ctx context.Context, k *KeepAlives, renew func() (T, err
 func (k *KeepAlives) awaitReplica(ctx context.Context, id string, c confirmation) (KeepAliveResponse, error) {
 	for _, revision := range []uint64{c.changed, c.revision} {
 		if err := k.machine.Wait(ctx, revision); err != nil {
-			return KeepAliveResponse{}, consensus.Canceled(ctx, "the local replica lags behind the keep-alive response")
+			return KeepAliveResponse{}, protocol.Canceled(ctx, "the local replica lags behind the keep-alive response")
 		}
 		view := k.machine.View()
 		s, ok := view.Session(id)

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/fakecluster"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/session"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -92,7 +92,7 @@ func TestKeepAlive_OneRequest(t *testing.T) {
 		c.Mu.Lock()
 		c.Delay = 10 * time.Millisecond
 		c.Before = func(_ *fakecluster.Node, m transport.Method) error {
-			if m == consensus.MethodKeepAlive {
+			if m == protocol.MethodKeepAlive {
 				requests.Add(1)
 			}
 			return nil

@@ -11,7 +11,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/clock"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
 const (
@@ -30,9 +30,9 @@ const (
 //
 // Deadlines are in lessor time: boot time minus the time this process was paused.
 type lessor struct {
-	lead    consensus.Leadership
+	lead    protocol.Leadership
 	machine *fsm.Machine
-	commit  consensus.LeaderCommitFunc
+	commit  protocol.LeaderCommitFunc
 	clock   clock.Clock
 	log     *slog.Logger
 	wake    chan struct{} // capacity 1; the queue has an earlier deadline
@@ -101,7 +101,7 @@ func (q *deadlines) Pop() any {
 	return d
 }
 
-func newLessor(cfg consensus.Config, commit consensus.LeaderCommitFunc) *lessor {
+func newLessor(cfg protocol.Config, commit protocol.LeaderCommitFunc) *lessor {
 	return &lessor{
 		lead:       cfg.Raft,
 		machine:    cfg.Machine,
@@ -227,7 +227,7 @@ func (l *lessor) serve(ctx context.Context, term uint64) error {
 		case <-l.wake:
 		case got := <-done:
 			if !l.handleCommit(inFlight, got) {
-				retryAt = l.clock.Boot() + consensus.LeaderRetry
+				retryAt = l.clock.Boot() + protocol.LeaderRetry
 			}
 			inFlight = nil
 		case <-ctx.Done():

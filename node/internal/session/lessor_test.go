@@ -13,7 +13,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
 // lessorFixture is a lessor on a real state machine. The test can make its proposals fail.
@@ -35,7 +35,7 @@ type lessorFixture struct {
 func newLessorFixture(t *testing.T) *lessorFixture {
 	b := &lessorFixture{t: t, clock: clock.NewFake(1, 0), term: 1}
 	b.machine = fsm.NewMachine(fsm.MachineOptions{OnApplied: func(o *fsm.Outcome) { b.l.applied(o) }})
-	b.l = newLessor(consensus.Config{Clock: b.clock, Machine: b.machine, Log: slog.New(slog.DiscardHandler)}, b.commit)
+	b.l = newLessor(protocol.Config{Clock: b.clock, Machine: b.machine, Log: slog.New(slog.DiscardHandler)}, b.commit)
 	b.apply(&fsm.InitCluster{ClusterId: "test", Version: fsm.Version})
 	t.Cleanup(b.depose)
 	return b

@@ -10,9 +10,9 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/clock"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/propose"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
 const (
@@ -24,22 +24,22 @@ const (
 // when validity ends, and opens the next one once the previous one is gone from the replicated
 // state.
 type Manager struct {
-	self          consensus.Self
-	timing        consensus.Timing
-	lead          consensus.Leadership
+	self          protocol.Self
+	timing        protocol.Timing
+	lead          protocol.Leadership
 	machine       *fsm.Machine
 	clock         clock.Clock
 	log           *slog.Logger
 	propose       propose.Func
 	keepAlives    *KeepAlives
 	runs          *RunRegistry
-	restartProved func(ctx context.Context) bool // see consensus.Config.RestartProved
+	restartProved func(ctx context.Context) bool // see protocol.Config.RestartProved
 	policy        validityPolicy
 	defects       failpoint.Defects
 	hooks         *failpoint.Hooks
 	suspend       *clock.SuspendDetector
 	suspendLog    *suspendLog
-	observe       consensus.Observer
+	observe       protocol.Observer
 	wake          chan struct{} // capacity 1; wakes maintain
 	marks         ownMarks      // owned by run
 
@@ -67,7 +67,7 @@ type heldSession struct {
 	requested    time.Duration // a keep-alive must be sent at or after this instant
 }
 
-func newManager(cfg consensus.Config, propose propose.Func, keepAlives *KeepAlives, runs *RunRegistry) *Manager {
+func newManager(cfg protocol.Config, propose propose.Func, keepAlives *KeepAlives, runs *RunRegistry) *Manager {
 	m := &Manager{
 		self:          cfg.Self,
 		timing:        cfg.Timing,
@@ -145,7 +145,7 @@ func (m *Manager) Session(ctx context.Context) (string, error) {
 		case <-m.leaving.Done():
 			return "", context.Cause(m.leaving)
 		case <-ctx.Done():
-			return "", consensus.Canceled(ctx, "no session is open and confirmed")
+			return "", protocol.Canceled(ctx, "no session is open and confirmed")
 		}
 	}
 }
@@ -210,7 +210,7 @@ func (m *Manager) Confirm(ctx context.Context, id string) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return consensus.Canceled(ctx, "the session was not confirmed")
+			return protocol.Canceled(ctx, "the session was not confirmed")
 		}
 	}
 }
@@ -481,7 +481,7 @@ func (m *Manager) handleKeepAliveResult(s *heldSession, got keepAliveResult, b *
 	now := m.clock.Boot()
 	if got.err != nil {
 		b.tries++
-		b.next = now + consensus.Backoff(b.tries)
+		b.next = now + protocol.Backoff(b.tries)
 		b.retry = b.next
 		if errors.Is(got.err, fsm.ErrSessionExpired) {
 			// The verified leader has no such session, so it will soon be gone from this
@@ -548,7 +548,7 @@ func (m *Manager) close(ctx context.Context) error {
 		if n := len(m.runs.List()); n > 0 {
 			what = "the session stays open: runs have not returned"
 		}
-		return consensus.Canceled(ctx, what)
+		return protocol.Canceled(ctx, what)
 	}
 }
 

@@ -12,8 +12,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/clock"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/fakecluster"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -109,11 +109,11 @@ func TestSession_LostReplies(t *testing.T) {
 		var nth atomic.Int32
 		lose := func(which int32) func(*fakecluster.Node, transport.Method) error {
 			return func(_ *fakecluster.Node, m transport.Method) error {
-				if m == consensus.MethodKeepAlive && nth.Load()%3 == which {
+				if m == protocol.MethodKeepAlive && nth.Load()%3 == which {
 					nth.Add(1)
 					return errors.New("connection reset")
 				}
-				if m == consensus.MethodKeepAlive && which == 1 {
+				if m == protocol.MethodKeepAlive && which == 1 {
 					nth.Add(1)
 				}
 				return nil
@@ -200,7 +200,7 @@ func TestSession_ClockRates(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := fakecluster.New(t, 3, func(i int, cfg *consensus.Config) {
+				c := fakecluster.New(t, 3, func(i int, cfg *protocol.Config) {
 					cfg.Clock = clock.NewFake(rates[i], time.Duration(i)*time.Hour)
 				})
 				a, b := c.Nodes[1], c.Nodes[2]
@@ -309,7 +309,7 @@ func TestSession_Confirm(t *testing.T) {
 		c.Mu.Lock()
 		c.Delay = 50 * time.Millisecond
 		c.Before = func(_ *fakecluster.Node, m transport.Method) error {
-			if m == consensus.MethodKeepAlive {
+			if m == protocol.MethodKeepAlive {
 				sent.Add(1)
 			}
 			return nil
@@ -397,7 +397,7 @@ func TestSession_GoneFromTheState(t *testing.T) {
 // With the NoMargin defect, a session is trusted for its whole TTL.
 func TestSession_NoMarginDefect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := fakecluster.New(t, 3, func(_ int, cfg *consensus.Config) { cfg.Defects.NoMargin = true })
+		c := fakecluster.New(t, 3, func(_ int, cfg *protocol.Config) { cfg.Defects.NoMargin = true })
 		n := c.Nodes[1]
 		id := n.OpenSession()
 		time.Sleep(1100 * time.Millisecond)

@@ -14,8 +14,8 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/fakecluster"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -39,7 +39,7 @@ func TestSession_OpenCountsFromFirstAttempt(t *testing.T) {
 				began := n.Clock.Boot()
 				var keepAlives atomic.Int32
 				c.Before = func(_ *fakecluster.Node, m transport.Method) error {
-					if m == consensus.MethodKeepAlive {
+					if m == protocol.MethodKeepAlive {
 						if keepAlives.Add(1); name == "soon" {
 							return errors.New("lost")
 						}
@@ -108,7 +108,7 @@ func TestSession_RestartProof(t *testing.T) {
 				c.Mu.Lock()
 				c.Nodes = slices.Delete(c.Nodes, 1, 2)
 				c.Mu.Unlock()
-				again := c.AddNode(1, 2, func(_ int, cfg *consensus.Config) {
+				again := c.AddNode(1, 2, func(_ int, cfg *protocol.Config) {
 					cfg.RestartProved = func(context.Context) bool { return proved }
 				})
 				c.Mu.Lock()

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/fakecluster"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -31,19 +31,19 @@ func TestScenario_LeaseRules(t *testing.T) {
 			var kind atomic.Int64
 			c.Mu.Lock()
 			c.Before = func(from *fakecluster.Node, m transport.Method) error {
-				if from != n || m != consensus.MethodKeepAlive {
+				if from != n || m != protocol.MethodKeepAlive {
 					return nil
 				}
 				switch kind.Add(1) % 4 {
 				case 0:
 					return fsm.Errorf(fsm.CodeNotReady, "lost leadership before")
 				case 1:
-					return consensus.NotSent(errors.New("refused"))
+					return protocol.NotSent(errors.New("refused"))
 				}
 				return nil
 			}
 			c.After = func(from *fakecluster.Node, m transport.Method) error {
-				if from != n || m != consensus.MethodKeepAlive {
+				if from != n || m != protocol.MethodKeepAlive {
 					return nil
 				}
 				if kind.Load()%4 == 2 {

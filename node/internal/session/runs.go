@@ -12,10 +12,10 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/clock"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/downtime"
 	"github.com/miwnode/miwnode/node/internal/overlap"
 	"github.com/miwnode/miwnode/node/internal/propose"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
 const (
@@ -46,13 +46,13 @@ type Run struct {
 // sessions: if a lease is lost and acquired again, the new run waits for the old one to
 // return.
 type RunRegistry struct {
-	self      consensus.Self
+	self      protocol.Self
 	propose   propose.Func
 	machine   *fsm.Machine
 	clock     clock.Clock
 	log       *slog.Logger
 	wake      chan struct{}
-	observe   consensus.Observer
+	observe   protocol.Observer
 	reporter  *overlap.Reporter
 	downtime  *downtime.Recorder
 	doubleRun bool // Defects.DoubleRun
@@ -91,7 +91,7 @@ type unclaimedGrant struct {
 	due   time.Duration
 }
 
-func newRunRegistry(cfg consensus.Config, propose propose.Func) *RunRegistry {
+func newRunRegistry(cfg protocol.Config, propose propose.Func) *RunRegistry {
 	r := &RunRegistry{
 		self:      cfg.Self,
 		propose:   propose,

@@ -10,10 +10,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/consensus"
 	"github.com/miwnode/miwnode/node/internal/downtime"
 	"github.com/miwnode/miwnode/node/internal/overlap"
 	"github.com/miwnode/miwnode/node/internal/propose"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/readindex"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -35,7 +35,7 @@ type Service struct {
 }
 
 // NewService creates and connects the parts. Call Run to start them.
-func NewService(cfg consensus.Config) Service {
+func NewService(cfg protocol.Config) Service {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
@@ -109,17 +109,17 @@ func (s Service) CloseSession(ctx context.Context) error {
 // HandlePropose commits a peer's commands. The proposal must name the node and boot that the
 // handshake established.
 func (s Service) HandlePropose(ctx context.Context, peer transport.Identity, q *nodepb.ProposeRequest) (*nodepb.ProposeReply, error) {
-	return s.Proposer.Handle(ctx, consensus.SenderOf(peer), q)
+	return s.Proposer.Handle(ctx, protocol.SenderOf(peer), q)
 }
 
 // HandleKeepAlive renews the sessions in a peer's request.
 func (s Service) HandleKeepAlive(ctx context.Context, peer transport.Identity, q *nodepb.KeepAliveRequest) (*nodepb.KeepAliveReply, error) {
-	return s.KeepAlives.handle(ctx, consensus.SenderOf(peer), q)
+	return s.KeepAlives.handle(ctx, protocol.SenderOf(peer), q)
 }
 
 // HandleReportRuns passes a peer's run report to the overlap detector.
 func (s Service) HandleReportRuns(_ context.Context, peer transport.Identity, q *nodepb.RunReport) (*nodepb.RunReply, error) {
-	return s.Detector.Handle(consensus.SenderOf(peer), q)
+	return s.Detector.Handle(protocol.SenderOf(peer), q)
 }
 
 // HandleTerm returns this node's raft term for a leader's quorum check.

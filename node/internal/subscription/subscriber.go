@@ -8,7 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/node/internal/consensus"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -26,7 +26,7 @@ type topicSet map[string]bool
 
 // Subscriber keeps the leader informed of the topics that are watched on this node.
 type Subscriber struct {
-	cfg     consensus.Config
+	cfg     protocol.Config
 	learner func() bool
 	added   chan struct{} // capacity 1: a topic has got its first watcher
 
@@ -35,7 +35,7 @@ type Subscriber struct {
 }
 
 // New returns a Subscriber. learner reports whether this node is a learner.
-func New(cfg consensus.Config, learner func() bool) *Subscriber {
+func New(cfg protocol.Config, learner func() bool) *Subscriber {
 	return &Subscriber{cfg: cfg, learner: learner, added: make(chan struct{}, 1), watched: make(map[string]int)}
 }
 
@@ -127,7 +127,7 @@ func (s *Subscriber) Run(ctx context.Context) error {
 			default:
 				sent = nil
 				failures++
-				_ = consensus.WaitRetry(ctx, s.cfg.Clock, s.cfg.Raft, failures) // Sleep checks ctx
+				_ = protocol.WaitRetry(ctx, s.cfg.Clock, s.cfg.Raft, failures) // Sleep checks ctx
 			}
 			if syncutil.Sleep(ctx, minGap) != nil {
 				return nil
@@ -153,5 +153,5 @@ func (s *Subscriber) send(ctx context.Context, leader string, topics topicSet) e
 	for topic := range topics {
 		q.Topics = append(q.Topics, []byte(topic))
 	}
-	return s.cfg.Peers.Call(ctx, leader, consensus.MethodSubscribe, q, &nodepb.SubscribeReply{})
+	return s.cfg.Peers.Call(ctx, leader, protocol.MethodSubscribe, q, &nodepb.SubscribeReply{})
 }

@@ -1,3 +1,0 @@
-// Package consensus defines what the lease protocol needs from raft and from peers,
-// and holds the configuration and errors that its packages share.
-package consensus
