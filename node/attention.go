@@ -77,7 +77,7 @@ func (n *Node) watchAttention(ctx context.Context) error {
 		if n.ident.ClusterID() == "" || strings.HasPrefix(view.Cluster().GrantBarReason, "the cluster is new") {
 			continue // a first start; the status says what it waits for
 		}
-		age := n.lease.Reader.Age(view)
+		age := n.reader.Age(view)
 		f := attention.Facts{
 			View: view, Now: n.clusterClock.Wall(), StopTimeout: n.cfg.Timing.DrainTimeout + n.cfg.Timing.KillTimeout,
 			Stale: (age < 0 || age > n.cfg.Timing.SessionTTL) && n.memberErr() != nil,
@@ -87,7 +87,7 @@ func (n *Node) watchAttention(ctx context.Context) error {
 		if !closing {
 			own = attention.Declared(n.ident.InstanceID, f)
 		}
-		for _, key := range n.lease.Runs.StuckKeys() {
+		for _, key := range n.sessions.Runs.StuckKeys() {
 			own = append(own, attention.StuckRun(key, n.ident.ID, 0))
 		}
 		list := tracker.Update(f, now, own, n.attention.peers.Findings(n.clock.Boot()))

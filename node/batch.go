@@ -27,10 +27,10 @@ func (b batchMethods) ProposeAll(ctx context.Context, ops []fsm.Op, done func(in
 		}
 		return
 	}
-	b.n.lease.Proposer.ProposeAll(ctx, ops, func(i int, r *fsm.Result, err error) { done(i, r, b.n.explainNoLeader(err)) })
+	b.n.proposer.ProposeAll(ctx, ops, func(i int, r *fsm.Result, err error) { done(i, r, b.n.explainNoLeader(err)) })
 }
 
 // KeepAliveAll is Node.KeepAlive for several sessions. It calls done for each before it returns.
 func (b batchMethods) KeepAliveAll(ctx context.Context, ids []string, done func(int, KeepAliveResponse, error)) {
-	b.n.lease.KeepAlives.SendAll(ctx, ids, func(i int, r KeepAliveResponse, err error) { done(i, r, b.n.explainNoLeader(err)) })
+	b.n.sessions.KeepAlives.SendAll(ctx, ids, func(i int, r KeepAliveResponse, err error) { done(i, r, b.n.explainNoLeader(err)) })
 }

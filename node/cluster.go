@@ -55,7 +55,7 @@ func (n *Node) Propose(ctx context.Context, op fsm.Op, opts ...ProposeOption) (*
 	if err := n.checkProposing(); err != nil {
 		return nil, err
 	}
-	res, err := n.lease.Proposer.Propose(ctx, op, opts...)
+	res, err := n.proposer.Propose(ctx, op, opts...)
 	if _, ok := op.(*fsm.PutCheckpoint); ok && n.cfg.Ephemeral && err == nil && res.Code == 0 {
 		n.life.checkpointOnce.Do(func() {
 			n.log.Info("this node is ephemeral: an ephemeral cluster loses its checkpoints when all replicas stop, and work that has run once then runs again")
@@ -85,7 +85,7 @@ type KeepAliveResponse = session.KeepAliveResponse
 // caught up with the leader's response. The client counts TrustedFor from when it sent its
 // request. The error matches fsm.ErrSessionExpired if the session is gone.
 func (n *Node) KeepAlive(ctx context.Context, sessionID string) (KeepAliveResponse, error) {
-	a, err := n.lease.KeepAlives.Send(ctx, sessionID)
+	a, err := n.sessions.KeepAlives.Send(ctx, sessionID)
 	return a, n.explainNoLeader(err)
 }
 
@@ -99,69 +99,71 @@ func (n *Node) TrustedFor(ttl time.Duration) time.Duration {
 // Barrier returns once the local replica includes every write that was acknowledged on any
 // node before the call.
 func (n *Node) Barrier(ctx context.Context) error {
-	_, _, err := n.lease.Reader.Read(ctx, Linearizable)
+	_, _, err := n.reader.Read(ctx, Linearizable)
 	return err
 }
 
 // Session waits until this node has an open, locally valid session, and returns its ID.
 func (n *Node) Session(ctx context.Context) (id string, err error) {
-	id, err = n.lease.Manager.Session(ctx)
+	id, err = n.sessions.Manager.Session(ctx)
 	return id, n.explainNoLeader(err)
 }
 
 // SessionEnding returns a channel that is closed when work under the session is asked to stop.
 // A session that is ending never becomes valid again.
-func (n *Node) SessionEnding(id string) <-chan struct{} { return n.lease.Manager.Ending(id) }
+func (n *Node) SessionEnding(id string) <-chan struct{} { return n.sessions.Manager.Ending(id) }
 
 // SessionEnded returns a channel that is closed when work under the session is forced to stop.
-func (n *Node) SessionEnded(id string) <-chan struct{} { return n.lease.Manager.Ended(id) }
+func (n *Node) SessionEnded(id string) <-chan struct{} { return n.sessions.Manager.Ended(id) }
 
 // Trusted returns the time left until SessionEnding is closed. It is zero or negative if the
 // session is not valid.
-func (n *Node) Trusted(id string) time.Duration { return n.lease.Manager.Trusted(id) }
+func (n *Node) Trusted(id string) time.Duration { return n.sessions.Manager.Trusted(id) }
 
 // Confirm returns nil once a keep-alive sent after the call has been confirmed and the local
 // replica has caught up with the response.
-func (n *Node) Confirm(ctx context.Context, id string) error { return n.lease.Manager.Confirm(ctx, id) }
+func (n *Node) Confirm(ctx context.Context, id string) error {
+	return n.sessions.Manager.Confirm(ctx, id)
+}
 
 // Claim registers that a holder in this process is waiting for or holds (key, holder), until
 // drop is called. An unclaimed grant to this node's session is released after one second.
-func (n *Node) Claim(key, holder string) (drop func()) { return n.lease.Runs.Claim(key, holder) }
+func (n *Node) Claim(key, holder string) (drop func()) { return n.sessions.Runs.Claim(key, holder) }
 
 // Begin waits until no other run of the key is outstanding in this process, and registers a
 // new one. The run is outstanding until Returned is called.
 func (n *Node) Begin(ctx context.Context, key string, token uint64) (run uint64, err error) {
-	return n.lease.Runs.Begin(ctx, key, token)
+	return n.sessions.Runs.Begin(ctx, key, token)
 }
 
 // Started records that the run's work begins now.
-func (n *Node) Started(run uint64) { n.lease.Runs.Started(run) }
+func (n *Node) Started(run uint64) { n.sessions.Runs.Started(run) }
 
 // Finished records that the run's work is over. Call it before releasing the lease.
-func (n *Node) Finished(run uint64) { n.lease.Runs.Finished(run) }
+func (n *Node) Finished(run uint64) { n.sessions.Runs.Finished(run) }
 
 // SetRunning tells the history whether the work under a grant is running. It is for a run that
 // supervises the real work and waits between its restarts, as that of a worker does.
 func (n *Node) SetRunning(key string, token uint64, running bool) {
 	if running {
-		n.lease.Downtime.Started(key, token)
+		n.sessions.Downtime.Started(key, token)
 	} else {
-		n.lease.Downtime.Stopped(token, true)
+		n.sessions.Downtime.Stopped(token, true)
 	}
 }
 
 // Stopping records that the run was asked to stop.
-func (n *Node) Stopping(run uint64) { n.lease.Runs.Stopping(run) }
+func (n *Node) Stopping(run uint64) { n.sessions.Runs.Stopping(run) }
 
 // Stuck records that the run did not return in time. stack shows where it is blocked.
-func (n *Node) Stuck(run uint64, stack string) { n.lease.Runs.Stuck(run, stack) }
+func (n *Node) Stuck(run uint64, stack string) { n.sessions.Runs.Stuck(run, stack) }
 
 // HeldUp returns how long this process was stopped, suspended or starved, if it has only just
 // resumed. It returns 0 if there was no such pause or none is known.
-func (n *Node) HeldUp() time.Duration { return n.lease.Reporter.PausedFor() }
+func (n *Node) HeldUp() time.Duration { return n.sessions.Reporter.PausedFor() }
 
 // Returned records that the run has returned, which lets the next run of its key begin.
-func (n *Node) Returned(run uint64) { n.lease.Runs.Returned(run) }
+func (n *Node) Returned(run uint64) { n.sessions.Runs.Returned(run) }
 
 // Run describes an outstanding run of this process. It is a struct with these fields:
 //   - ID uint64: the value that Begin returned.
@@ -173,7 +175,7 @@ func (n *Node) Returned(run uint64) { n.lease.Runs.Returned(run) }
 type Run = session.Run
 
 // Runs lists the outstanding runs of this process, oldest first.
-func (n *Node) Runs() []Run { return n.lease.Runs.List() }
+func (n *Node) Runs() []Run { return n.sessions.Runs.List() }
 
 // Draining reports whether the instance is marked draining or the node is leaving.
 func (n *Node) Draining() bool {

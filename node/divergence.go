@@ -103,8 +103,8 @@ func (n *Node) stopDiverged(reason string) error {
 	record := datadir.DivergedRecord{Format: datadir.Format, Reason: reason}
 	err := record.Err(n.dataDir.Root)
 	n.fail(err)
-	n.lease.Manager.Leave(fsm.Errorf(fsm.CodeClosing, "%s", reason))
-	n.lease.Manager.FinishAll()
+	n.sessions.Manager.Leave(fsm.Errorf(fsm.CodeClosing, "%s", reason))
+	n.sessions.Manager.FinishAll()
 	if err := n.dataDir.Write(datadir.DivergedFile, record); err != nil {
 		n.log.Error("cannot mark the data directory as diverged", "err", err)
 	}

@@ -94,7 +94,7 @@ func (g *guardClient) run(ctx context.Context) error {
 	var last guardUpdate
 	for {
 		joined, reloaded := g.n.members.changed(), g.n.creds.changes.Wait()
-		id, stopAt, moved := g.n.lease.Manager.Deadline()
+		id, stopAt, moved := g.n.sessions.Manager.Deadline()
 		if id != "" {
 			if next := (guardUpdate{id, stopAt, g.rpc()}); !next.same(last) {
 				g.feed(next)
@@ -201,7 +201,7 @@ func (g *guardClient) nextFeed() <-chan struct{} {
 // is done. The error matches ErrNoGuard if the node has no guard: guard.Main was not called at
 // the start of main, or the system does not support guards.
 func (n *Node) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) {
-	defer n.lease.Downtime.Spawning(s.Token)()
+	defer n.sessions.Downtime.Spawning(s.Token)()
 	g := n.guard
 	select {
 	case <-g.started:

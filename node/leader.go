@@ -23,7 +23,7 @@ type leaderTask struct {
 // leaderTasks lists the tasks. Their names are values of a metric label.
 func (n *Node) leaderTasks() []leaderTask {
 	return []leaderTask{
-		{"lessor", n.lease.Serve},
+		{"lessor", n.sessions.Serve},
 		{"members", n.reconcile},
 		{"version", n.raiseVersion},
 	}

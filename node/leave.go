@@ -231,7 +231,7 @@ func (n *Node) drain(ctx context.Context) bool {
 func (n *Node) closeSession(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, closeSessionLimit)
 	defer cancel()
-	if err := n.lease.CloseSession(ctx); err != nil {
+	if err := n.sessions.CloseSession(ctx); err != nil {
 		n.log.Info("cannot close the session; it will expire", "err", err)
 	}
 }

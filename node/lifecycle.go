@@ -137,7 +137,7 @@ func (n *Node) markDraining(ctx context.Context) (done <-chan struct{}) {
 // awaitRuns waits, without a timeout, until all runs have returned. It returns false if giveUp
 // is closed first.
 func (n *Node) awaitRuns(giveUp <-chan struct{}) bool {
-	idle := n.lease.Runs.Idle()
+	idle := n.sessions.Runs.Idle()
 	if n.cfg.hooks.Defects.DrainForgets && len(n.Runs()) == 1 {
 		return true
 	}

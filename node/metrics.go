@@ -203,13 +203,13 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 		held = s.LeaseCount()
 	}
 	gauge(descHeld, float64(held))
-	if age, ok := n.lease.Manager.RenewAge(); ok {
+	if age, ok := n.sessions.Manager.RenewAge(); ok {
 		gauge(descRenewAge, age.Seconds())
 	}
-	if uncertainty, ok := n.lease.Detector.Uncertainty(); ok {
+	if uncertainty, ok := n.sessions.Detector.Uncertainty(); ok {
 		gauge(descUncertainty, uncertainty.Seconds())
 	}
-	gauge(descStuck, float64(len(n.lease.Runs.StuckKeys())))
+	gauge(descStuck, float64(len(n.sessions.Runs.StuckKeys())))
 	for kind, count := range n.Attention().Counts {
 		gauge(descAttention, float64(count), kind)
 	}

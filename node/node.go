@@ -20,9 +20,11 @@ import (
 	"github.com/miwnode/miwnode/node/internal/clustertime"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failover"
+	"github.com/miwnode/miwnode/node/internal/propose"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/raftstore"
 	"github.com/miwnode/miwnode/node/internal/raftsupervisor"
+	"github.com/miwnode/miwnode/node/internal/readindex"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/internal/session"
 	"github.com/miwnode/miwnode/node/internal/subscription"
@@ -39,7 +41,9 @@ type Node struct {
 	ident    *datadir.Identity
 	book     *datadir.AddressBook
 	machine  *fsm.Machine
-	lease    session.Service
+	proposer *propose.Proposer
+	reader   *readindex.Reader
+	sessions session.Service
 	members  *membership
 	rivals   *rivalMonitor
 	conflict idConflict
@@ -210,7 +214,8 @@ func (n *Node) assemble() (err error) {
 		RestartProved: n.restartProved, ReplicaErr: n.leaderMismatch, Verify: n.raft.VerifyLeader, Defects: cfg.hooks.Defects, Hooks: cfg.hooks,
 		Observe: protocol.Observer{Renewed: observed(n.metrics.renew), Stopped: observed(n.metrics.stop), Overlapped: n.metrics.overlaps.Inc, Gap: observed(n.metrics.gap)},
 	}
-	n.lease = session.NewService(shared)
+	n.proposer, n.reader = propose.New(shared), readindex.NewReader(shared)
+	n.sessions = session.NewService(shared, n.proposer, n.reader)
 	n.subscriber = subscription.New(shared, func() bool { return protocol.IsLearner(n.raft.Servers(), n.ident.ID) })
 	n.guard = newGuardClient(n)
 	n.artifacts = newArtifacts(n)
@@ -249,7 +254,10 @@ func (n *Node) components(bg *background) []component {
 			bg.run("address book", func(ctx context.Context) error { return n.book.Run(ctx, n.raft.CurrentServers) })
 			bg.run("address", n.watchAddress)
 			bg.run("clocks", n.clusterClock.Run)
-			bg.run("lease service", n.lease.Run)
+			bg.run("proposer", n.proposer.Run)
+			bg.run("leader verifier", n.reader.Verifier.Run)
+			bg.run("reader", n.reader.Run)
+			bg.run("sessions", n.sessions.Run)
 			bg.run("leadership", n.watchLeadership)
 			bg.run("failover", n.failover.Run)
 			bg.run("subscription", n.subscribe)
@@ -344,7 +352,7 @@ func (n *Node) releaseDataDir(killed bool) {
 		n.log.Error("raft log write is blocked; data directory stays locked until the process exits")
 		return
 	}
-	idle := n.lease.Runs.Idle()
+	idle := n.sessions.Runs.Idle()
 	select {
 	case <-idle:
 	default:
@@ -386,7 +394,7 @@ func (n *Node) applied(o *fsm.Outcome) {
 	if run := n.raft.Instance.Load(); run != nil {
 		run.Transport.WakeNotifier()
 	}
-	n.lease.Applied(o)
+	n.sessions.Applied(o)
 	n.metrics.applied(o)
 	n.logMarks(o)
 }

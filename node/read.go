@@ -47,14 +47,14 @@ func (n *Node) Read(ctx context.Context, c Consistency) (*fsm.View, Freshness, e
 			return nil, Freshness{}, err
 		}
 	}
-	view, fresh, err := n.lease.Reader.Read(ctx, c)
+	view, fresh, err := n.reader.Read(ctx, c)
 	return view, fresh, n.explainNoLeader(err)
 }
 
 // awaitLoaded returns nil if the replica is loaded. While a leader is known it
 // waits briefly, so that a read right after the node's first write succeeds.
 func (n *Node) awaitLoaded(ctx context.Context) error {
-	r := n.lease.Reader
+	r := n.reader
 	if r.Age(n.View()) >= 0 {
 		return nil
 	}

@@ -22,7 +22,7 @@ func TestRead_HaltedMachine(t *testing.T) {
 		defer n.dataDir.Release()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		n.lease.Reader.Covers(n.clock.Boot(), 0)
+		n.reader.Covers(n.clock.Boot(), 0)
 		if _, _, err := n.Read(ctx, Local); err != nil {
 			t.Fatal(err)
 		}
@@ -38,7 +38,7 @@ func TestRead_HaltedMachine(t *testing.T) {
 			check(name, err)
 		}
 		check("barrier", n.Barrier(ctx))
-		_, err = n.lease.Reader.Handle(ctx, nil)
+		_, err = n.reader.Handle(ctx, nil)
 		check("a follower's read index", err)
 	})
 }

@@ -52,7 +52,7 @@ func mostUrgent(all []namedCertificate) (first *x509.Certificate) {
 // report describes this node to its peers. It never blocks.
 func (n *Node) report() gossip.Report {
 	view := n.View()
-	age := n.lease.Reader.Age(view) // each keep-alive renews it
+	age := n.reader.Age(view) // each keep-alive renews it
 	r := gossip.Report{
 		Revision: view.Revision(), Release: release.Version(), ClockOffset: n.clusterClock.Offset().Round(time.Millisecond),
 		Current: n.raft.Leader() != "" && age >= 0 && age <= 2*n.cfg.Timing.RenewInterval,

@@ -50,9 +50,9 @@ func (r *rivalMonitor) loseTo(self, winner *rivals.State) {
 		return
 	}
 	servers := n.raft.Servers()
-	n.lease.Manager.StopAll()
+	n.sessions.Manager.StopAll()
 	err := errors.Join(n.raft.Stop(), n.dataDir.Write(recovery.LostFile, record))
-	n.lease.Manager.StopAll() // a session may have opened meanwhile
+	n.sessions.Manager.StopAll() // a session may have opened meanwhile
 	n.log.Error("this node has stopped its work", "why", r.lossReason())
 	if err != nil {
 		n.fail(fmt.Errorf("%w: give up the cluster: %w", ErrStorage, err))

@@ -38,16 +38,16 @@ func withoutPeer[Q, R proto.Message](f func(context.Context, Q) (R, error)) func
 // methods returns the handler of each RPC method.
 func (n *Node) methods() map[transport.Method]handler {
 	return map[transport.Method]handler{
-		protocol.MethodPropose:      n.withReplication(handle(n.lease.HandlePropose)),
-		protocol.MethodKeepAlive:    n.withReplication(handle(n.lease.HandleKeepAlive)),
-		protocol.MethodTerm:         handle(withoutPeer(n.lease.HandleTerm)),
-		protocol.MethodReadIndex:    n.withReplication(handle(withoutPeer(n.lease.HandleReadIndex))),
+		protocol.MethodPropose:      n.withReplication(handle(n.handlePropose)),
+		protocol.MethodKeepAlive:    n.withReplication(handle(n.sessions.HandleKeepAlive)),
+		protocol.MethodTerm:         handle(withoutPeer(n.reader.Verifier.Handle)),
+		protocol.MethodReadIndex:    n.withReplication(handle(withoutPeer(n.reader.Handle))),
 		protocol.MethodDiscover:     handle(n.members.handleDiscover),
 		protocol.MethodPromise:      handle(n.members.handlePromise),
 		protocol.MethodJoin:         handle(n.members.handleJoin),
 		protocol.MethodStepDown:     handle(withoutPeer(n.handleStepDown)),
 		protocol.MethodCloseCrashed: handle(n.handleCloseCrashed),
-		protocol.MethodReportRuns:   handle(n.lease.HandleReportRuns),
+		protocol.MethodReportRuns:   handle(n.sessions.HandleReportRuns),
 		protocol.MethodReadArtifact: handle(n.artifacts.handleRead),
 		protocol.MethodKeepArtifact: handle(n.artifacts.handleKeep),
 		protocol.MethodChecksum:     handle(withoutPeer(n.handleChecksum)),
@@ -176,6 +176,12 @@ func (n *Node) admit(k transport.Kind, peer transport.Identity) error {
 		n.book.Learn(peer.NodeID, peer.Addr, peer.Boot)
 	}
 	return nil
+}
+
+// handlePropose commits a peer's commands. The proposal must name the node and boot that the
+// handshake established.
+func (n *Node) handlePropose(ctx context.Context, peer transport.Identity, q *nodepb.ProposeRequest) (*nodepb.ProposeReply, error) {
+	return n.proposer.Handle(ctx, protocol.SenderOf(peer), q)
 }
 
 // handleCloseCrashed closes the session of one boot of the calling node. The caller is that

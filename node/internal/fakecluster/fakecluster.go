@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"testing"
@@ -14,7 +15,9 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/propose"
 	"github.com/miwnode/miwnode/node/internal/protocol"
+	"github.com/miwnode/miwnode/node/internal/readindex"
 	"github.com/miwnode/miwnode/node/internal/session"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -48,6 +51,8 @@ type Node struct {
 	Boot        uint64
 	Clock       *clock.Fake
 	Machine     *fsm.Machine
+	Proposer    *propose.Proposer
+	Reader      *readindex.Reader
 	Service     session.Service
 	RaftTerm    uint64
 	LeaderTerm  uint64 // the term in which it considers itself leader, or 0
@@ -97,7 +102,7 @@ func (c *Cluster) AddNode(i int, boot uint64, opts ...Option) *Node {
 	n.Machine = fsm.NewMachine(fsm.MachineOptions{OnApplied: func(o *fsm.Outcome) { n.Service.Applied(o) }})
 	cfg := protocol.Config{
 		Self:   protocol.Self{NodeID: n.ID, Boot: boot, Nonce: fmt.Sprintf("nonce%d", boot), InstanceID: fmt.Sprintf("host:%d:i%d", boot, i)},
-		Timing: Timing, Clock: n.Clock, Machine: n.Machine, Raft: n, Peers: n,
+		Timing: Timing, Clock: n.Clock, Machine: n.Machine, Raft: n, Peers: n, Log: slog.New(slog.DiscardHandler),
 	}
 	for _, o := range opts {
 		o(i, &cfg)
@@ -105,7 +110,8 @@ func (c *Cluster) AddNode(i int, boot uint64, opts ...Option) *Node {
 	if tc, ok := cfg.Clock.(*clock.Fake); ok {
 		n.Clock = tc
 	}
-	n.Service = session.NewService(cfg)
+	n.Proposer, n.Reader = propose.New(cfg), readindex.NewReader(cfg)
+	n.Service = session.NewService(cfg, n.Proposer, n.Reader)
 	c.Mu.Lock()
 	defer c.Mu.Unlock()
 	c.Nodes = append(c.Nodes, n)
@@ -116,7 +122,9 @@ func (c *Cluster) AddNode(i int, boot uint64, opts ...Option) *Node {
 func (n *Node) Start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.Stop = cancel
-	n.done.Go(func() { _ = n.Service.Run(ctx) })
+	for _, run := range []func(context.Context) error{n.Proposer.Run, n.Reader.Verifier.Run, n.Reader.Run, n.Service.Run} {
+		n.done.Go(func() { _ = run(ctx) })
+	}
 }
 
 // Halt stops the node like a killed process, without notifying its peers.
@@ -432,15 +440,15 @@ func (n *Node) Call(ctx context.Context, nodeID string, m transport.Method, req,
 func (n *Node) handle(ctx context.Context, peer transport.Identity, m transport.Method, req proto.Message) (proto.Message, error) {
 	switch m {
 	case protocol.MethodPropose:
-		return n.Service.HandlePropose(ctx, peer, req.(*nodepb.ProposeRequest))
+		return n.Proposer.Handle(ctx, protocol.SenderOf(peer), req.(*nodepb.ProposeRequest))
 	case protocol.MethodKeepAlive:
 		return n.Service.HandleKeepAlive(ctx, peer, req.(*nodepb.KeepAliveRequest))
 	case protocol.MethodReportRuns:
 		return n.Service.HandleReportRuns(ctx, peer, req.(*nodepb.RunReport))
 	case protocol.MethodTerm:
-		return n.Service.HandleTerm(ctx, req.(*nodepb.TermRequest))
+		return n.Reader.Verifier.Handle(ctx, req.(*nodepb.TermRequest))
 	case protocol.MethodReadIndex:
-		return n.Service.HandleReadIndex(ctx, req.(*nodepb.ReadIndexRequest))
+		return n.Reader.Handle(ctx, req.(*nodepb.ReadIndexRequest))
 	}
 	return nil, errors.New("no such method")
 }
@@ -448,7 +456,7 @@ func (n *Node) handle(ctx context.Context, peer transport.Identity, m transport.
 // Must proposes op and fails the test unless it succeeds.
 func (n *Node) Must(op fsm.Op) *fsm.Result {
 	n.Cluster.T.Helper()
-	res, err := n.Service.Proposer.Propose(context.Background(), op)
+	res, err := n.Proposer.Propose(context.Background(), op)
 	if err == nil {
 		err = fsm.ResultErr(res)
 	}

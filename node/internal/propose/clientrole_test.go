@@ -17,7 +17,7 @@ import (
 func TestPropose_ClientsTimeoutKeepsNoResults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
-		p, id := c.Nodes[1].Service.Proposer, c.Nodes[1].OpenSession()
+		p, id := c.Nodes[1].Proposer, c.Nodes[1].OpenSession()
 		c.Mu.Lock()
 		c.OnCommit = func(*fakecluster.Node, []byte) error { return fsm.ErrUncertain }
 		c.Mu.Unlock()
@@ -31,7 +31,7 @@ func TestPropose_ClientsTimeoutKeepsNoResults(t *testing.T) {
 func TestPropose_ClientsLeaveRoomInTheQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
-		p, id := c.Nodes[1].Service.Proposer, c.Nodes[1].OpenSession()
+		p, id := c.Nodes[1].Proposer, c.Nodes[1].OpenSession()
 		c.Depose(c.Nodes[0])
 		p.SetLimit(100)
 		client := clientrole.Mark(t.Context())

@@ -25,7 +25,7 @@ func clusterWithDisk(t *testing.T, write time.Duration) *fakecluster.Cluster {
 // proposeTogether commits count commands in one batch.
 func proposeTogether(t *testing.T, n *fakecluster.Node, count int) {
 	ops := slices.Repeat([]fsm.Op{&fsm.Release{Key: "k", Token: 1, SessionId: "s"}}, count)
-	n.Service.Proposer.ProposeAll(t.Context(), ops, func(_ int, _ *fsm.Result, err error) {
+	n.Proposer.ProposeAll(t.Context(), ops, func(_ int, _ *fsm.Result, err error) {
 		if err != nil {
 			t.Error(err)
 		}

@@ -1,6 +1,7 @@
 package propose
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -149,7 +150,7 @@ func New(cfg protocol.Config) *Proposer {
 		lead:            cfg.Raft,
 		call:            cfg.Peers,
 		machine:         cfg.Machine,
-		clock:           cfg.Clock,
+		clock:           cmp.Or(cfg.StampClock, cfg.Clock),
 		log:             cfg.Log,
 		timeout:         max(2*time.Second, 4*cfg.Timing.RaftTimeout),
 		leaderCtx:       protocol.NewLeaderContext(cfg.Raft),

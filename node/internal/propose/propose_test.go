@@ -126,7 +126,7 @@ func TestPropose_Outcomes(t *testing.T) {
 		lead, n := c.Nodes[0], c.Nodes[1]
 		id := n.OpenSession()
 		acquire := func(key string) error {
-			_, err := n.Service.Proposer.Propose(fakecluster.TimeoutIn(t, time.Second), &fsm.Acquire{Key: key, SessionId: id})
+			_, err := n.Proposer.Propose(fakecluster.TimeoutIn(t, time.Second), &fsm.Acquire{Key: key, SessionId: id})
 			return err
 		}
 		// No leader: definitely not applied.
@@ -163,11 +163,11 @@ func TestPropose_Outcomes(t *testing.T) {
 		}
 		defer n.Service.Runs.Claim("unknown", "")()
 		op := &fsm.Acquire{Key: "unknown", SessionId: id}
-		first, err := n.Service.Proposer.Propose(fakecluster.TimeoutIn(t, 2*time.Second), op, propose.WithRequest(request))
+		first, err := n.Proposer.Propose(fakecluster.TimeoutIn(t, 2*time.Second), op, propose.WithRequest(request))
 		if err != nil {
 			t.Fatal(err)
 		}
-		again, err := n.Service.Proposer.Propose(fakecluster.TimeoutIn(t, 2*time.Second), op, propose.WithRequest(request))
+		again, err := n.Proposer.Propose(fakecluster.TimeoutIn(t, 2*time.Second), op, propose.WithRequest(request))
 		if !errors.Is(err, fsm.ErrUncertain) {
 			t.Errorf("a request ID whose answer was given: %+v, %v; want ErrUncertain", again, err)
 		}
@@ -175,13 +175,13 @@ func TestPropose_Outcomes(t *testing.T) {
 			t.Errorf("lease %+v, want token %d", l, first.Token)
 		}
 		// A command that is out of bounds is refused before it is sent.
-		if _, err := n.Service.Proposer.Propose(t.Context(), &fsm.Acquire{Key: "", SessionId: id}); !errors.Is(err, fsm.ErrInvalidArgument) {
+		if _, err := n.Proposer.Propose(t.Context(), &fsm.Acquire{Key: "", SessionId: id}); !errors.Is(err, fsm.ErrInvalidArgument) {
 			t.Errorf("empty key: %v, want ErrInvalidArgument", err)
 		}
 		// A refusal is a result.
 		defer c.Nodes[2].Service.Runs.Claim("taken", "")()
 		c.Nodes[2].Must(&fsm.Acquire{Key: "taken", SessionId: c.Nodes[2].OpenSession()})
-		r, err := n.Service.Proposer.Propose(t.Context(), &fsm.Acquire{Key: "taken", SessionId: id})
+		r, err := n.Proposer.Propose(t.Context(), &fsm.Acquire{Key: "taken", SessionId: id})
 		if err != nil || fsm.Code(r.GetCode()) != fsm.CodeLeaseHeld {
 			t.Errorf("a held lease: %v, %v; want the result lease_held and no error", r, err)
 		}
@@ -202,7 +202,7 @@ func TestPropose_RetryOfAppliedCommand(t *testing.T) {
 		c.Mu.Unlock()
 		defer n.Service.Runs.Claim("k", "")()
 		op := &fsm.Acquire{Key: "k", SessionId: id}
-		_, err := n.Service.Proposer.Propose(fakecluster.TimeoutIn(t, time.Second), op)
+		_, err := n.Proposer.Propose(fakecluster.TimeoutIn(t, time.Second), op)
 		e, ok := errors.AsType[*fsm.Error](err)
 		if !ok || e.Code != fsm.CodeUncertain {
 			t.Fatalf("%v, want ErrUncertain", err)
@@ -215,14 +215,14 @@ func TestPropose_RetryOfAppliedCommand(t *testing.T) {
 			n.Must(&fsm.Acquire{Key: fmt.Sprint(i), SessionId: id})
 		}
 		l, _ := n.Machine.View().Lease("k")
-		r, err := n.Service.Proposer.Propose(fakecluster.TimeoutIn(t, time.Second), op, propose.WithRequest(e.Detail.(propose.RequestID)))
+		r, err := n.Proposer.Propose(fakecluster.TimeoutIn(t, time.Second), op, propose.WithRequest(e.Detail.(propose.RequestID)))
 		if err != nil || r.Token != l.Token {
 			t.Errorf("%v, %v; want the first answer, token %d", r, err, l.Token)
 		}
 		// After its lifetime the ID is released, and the low-water mark advances.
 		time.Sleep(2 * propose.RequestIDLifetime)
 		n.Must(&fsm.Release{Key: "0", Token: fakecluster.MustLease(t, n, "0").Token, SessionId: id})
-		if span, held := n.Service.Proposer.RequestIDs(); span > 1 || held != 0 {
+		if span, held := n.Proposer.RequestIDs(); span > 1 || held != 0 {
 			t.Errorf("%d request IDs open, %d held; want none", span, held)
 		}
 	})
@@ -238,10 +238,10 @@ func TestPropose_Overload(t *testing.T) {
 		var full, done atomic.Int32
 		var wg sync.WaitGroup
 		const limit = 1000
-		n.Service.Proposer.SetLimit(limit)
+		n.Proposer.SetLimit(limit)
 		for i := range limit + 1000 {
 			wg.Go(func() {
-				_, err := n.Service.Proposer.Propose(context.Background(), &fsm.Acquire{Key: fmt.Sprint(i), SessionId: id})
+				_, err := n.Proposer.Propose(context.Background(), &fsm.Acquire{Key: fmt.Sprint(i), SessionId: id})
 				switch {
 				case err == nil:
 					done.Add(1)
@@ -258,7 +258,7 @@ func TestPropose_Overload(t *testing.T) {
 		}
 		back := make(chan error, 1) // a release is still accepted
 		go func() {
-			_, err := n.Service.Proposer.Propose(context.Background(), &fsm.Release{Key: "k", Token: 1, SessionId: id})
+			_, err := n.Proposer.Propose(context.Background(), &fsm.Release{Key: "k", Token: 1, SessionId: id})
 			back <- err
 		}()
 		c.Elect(2)
@@ -282,7 +282,7 @@ func TestPropose_Cancel(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		got := make(chan error, 1)
 		go func() {
-			_, err := n.Service.Proposer.Propose(ctx, &fsm.Acquire{Key: "k", SessionId: id})
+			_, err := n.Proposer.Propose(ctx, &fsm.Acquire{Key: "k", SessionId: id})
 			got <- err
 		}()
 		synctest.Wait()
@@ -307,7 +307,7 @@ func TestPropose_Stop(t *testing.T) {
 		c.Isolate(c.Nodes[0])
 		got := make(chan error, 1)
 		go func() {
-			_, err := n.Service.Proposer.Propose(context.Background(), &fsm.Acquire{Key: "sent", SessionId: id})
+			_, err := n.Proposer.Propose(context.Background(), &fsm.Acquire{Key: "sent", SessionId: id})
 			got <- err
 		}()
 		synctest.Wait()
@@ -315,7 +315,7 @@ func TestPropose_Stop(t *testing.T) {
 		if err := <-got; !errors.Is(err, fsm.ErrUncertain) {
 			t.Errorf("sent: %v, want ErrUncertain", err)
 		}
-		if _, err := n.Service.Proposer.Propose(context.Background(), &fsm.Acquire{Key: "k", SessionId: id}); !errors.Is(err, fsm.ErrClosing) {
+		if _, err := n.Proposer.Propose(context.Background(), &fsm.Acquire{Key: "k", SessionId: id}); !errors.Is(err, fsm.ErrClosing) {
 			t.Errorf("after the stop: %v, want ErrClosing", err)
 		}
 	})
@@ -326,16 +326,16 @@ func TestPropose_RejectsForgedSender(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
 		leader, victim := c.Nodes[0], c.Nodes[1]
-		q := victim.Service.Proposer.FirstRequest(t, &fsm.OpenSession{SessionId: "forged", TtlMs: 6000})
-		for _, peer := range []transport.Identity{{NodeID: "n2", Boot: 1}, {NodeID: "n1", Boot: 2}} {
-			if _, err := leader.Service.HandlePropose(t.Context(), peer, q); !errors.Is(err, fsm.ErrPermissionDenied) {
+		q := victim.Proposer.FirstRequest(t, &fsm.OpenSession{SessionId: "forged", TtlMs: 6000})
+		for _, peer := range []protocol.Sender{{NodeID: "n2", Boot: 1}, {NodeID: "n1", Boot: 2}} {
+			if _, err := leader.Proposer.Handle(t.Context(), peer, q); !errors.Is(err, fsm.ErrPermissionDenied) {
 				t.Errorf("boot %d of %s in the name of n1: %v, want ErrPermissionDenied", peer.Boot, peer.NodeID, err)
 			}
 		}
 		if _, ok := leader.Machine.View().Session("forged"); ok {
 			t.Error("a forged proposal was applied")
 		}
-		if _, err := leader.Service.HandlePropose(t.Context(), transport.Identity{NodeID: "n1", Boot: 1}, q); err != nil {
+		if _, err := leader.Proposer.Handle(t.Context(), protocol.Sender{NodeID: "n1", Boot: 1}, q); err != nil {
 			t.Errorf("in its own name: %v", err)
 		}
 	})

@@ -58,7 +58,7 @@ type Reader struct {
 	call      protocol.Caller
 	clock     clock.Clock
 	machine   *fsm.Machine
-	verifier  *LeaderVerifier
+	Verifier  *LeaderVerifier
 	Timeout   time.Duration
 	index     *flightGroup[uint64]
 	leaderCtx *protocol.LeaderContext
@@ -75,15 +75,15 @@ type coverage struct {
 	revision uint64
 }
 
-// NewReader returns a Reader that uses verifier when this node leads.
-func NewReader(cfg protocol.Config, verifier *LeaderVerifier) *Reader {
+// NewReader returns a Reader. The caller must run it and its Verifier.
+func NewReader(cfg protocol.Config) *Reader {
 	rd := &Reader{
 		self:      cfg.Self.NodeID,
 		lead:      cfg.Raft,
 		call:      cfg.Peers,
 		clock:     cfg.Clock,
 		machine:   cfg.Machine,
-		verifier:  verifier,
+		Verifier:  NewLeaderVerifier(cfg),
 		Timeout:   2 * cfg.Timing.RaftTimeout,
 		leaderCtx: protocol.NewLeaderContext(cfg.Raft),
 	}
@@ -181,7 +181,7 @@ func (r *Reader) verifiedIndex(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	return revision, r.verifier.Verify(ctx, term)
+	return revision, r.Verifier.Verify(ctx, term)
 }
 
 // Covers records that revision includes every write acknowledged before the instant at.

@@ -26,16 +26,16 @@ func TestRead_Linearizable(t *testing.T) {
 		defer lead.Service.Runs.Claim("k", "")()
 		n.SetLag(true)
 		token := lead.Must(&fsm.Acquire{Key: "k", SessionId: id}).Token
-		if v, fresh, err := n.Service.Reader.Read(t.Context(), readindex.Local); err != nil || fresh.Revision != v.Revision() {
+		if v, fresh, err := n.Reader.Read(t.Context(), readindex.Local); err != nil || fresh.Revision != v.Revision() {
 			t.Errorf("local: %+v, %v", fresh, err)
 		} else if _, ok := v.Lease("k"); ok {
 			t.Error("the lagging replica has the write already: the test shows nothing")
 		}
-		if _, _, err := n.Service.Reader.Read(fakecluster.TimeoutIn(t, time.Second), readindex.Linearizable); !errors.Is(err, fsm.ErrNoQuorum) {
+		if _, _, err := n.Reader.Read(fakecluster.TimeoutIn(t, time.Second), readindex.Linearizable); !errors.Is(err, fsm.ErrNoQuorum) {
 			t.Errorf("a replica that does not catch up: %v, want ErrNoQuorum at the deadline", err)
 		}
 		go func() { time.Sleep(time.Second); n.SetLag(false) }()
-		v, fresh, err := n.Service.Reader.Read(fakecluster.TimeoutIn(t, 5*time.Second), readindex.Linearizable)
+		v, fresh, err := n.Reader.Read(fakecluster.TimeoutIn(t, 5*time.Second), readindex.Linearizable)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -60,13 +60,13 @@ func TestRead_DeposedLeader(t *testing.T) {
 			t.Fatal("the old leader knows: the test shows nothing")
 		}
 		began := time.Now()
-		if _, _, err := old.Service.Reader.Read(fakecluster.TimeoutIn(t, 2*time.Second), readindex.Linearizable); !errors.Is(err, fsm.ErrNoQuorum) {
+		if _, _, err := old.Reader.Read(fakecluster.TimeoutIn(t, 2*time.Second), readindex.Linearizable); !errors.Is(err, fsm.ErrNoQuorum) {
 			t.Errorf("%v, want ErrNoQuorum", err)
 		}
 		if d := time.Since(began); d != 2*time.Second {
 			t.Errorf("took %v, want the 2s it was given", d)
 		}
-		if _, _, err := c.Nodes[2].Service.Reader.Read(fakecluster.TimeoutIn(t, 2*time.Second), readindex.Linearizable); err != nil {
+		if _, _, err := c.Nodes[2].Reader.Read(fakecluster.TimeoutIn(t, 2*time.Second), readindex.Linearizable); err != nil {
 			t.Errorf("through the new leader: %v", err)
 		}
 	})
@@ -89,18 +89,18 @@ func TestRead_Bounded(t *testing.T) {
 			return nil
 		}
 		c.Mu.Unlock()
-		if _, fresh, err := n.Service.Reader.Read(t.Context(), readindex.Bounded(time.Second)); err != nil || fresh.Age > time.Second || asked.Load() != 0 {
+		if _, fresh, err := n.Reader.Read(t.Context(), readindex.Bounded(time.Second)); err != nil || fresh.Age > time.Second || asked.Load() != 0 {
 			t.Errorf("bounded by 1s: %+v, %v, asked %d times; want the replica as it is", fresh, err, asked.Load())
 		}
-		if _, fresh, err := n.Service.Reader.Read(t.Context(), readindex.Bounded(100*time.Millisecond)); err != nil || fresh.Age > 100*time.Millisecond || asked.Load() != 1 {
+		if _, fresh, err := n.Reader.Read(t.Context(), readindex.Bounded(100*time.Millisecond)); err != nil || fresh.Age > 100*time.Millisecond || asked.Load() != 1 {
 			t.Errorf("bounded by 100ms: %+v, %v, asked %d times; want one question", fresh, err, asked.Load())
 		}
 		c.Isolate(n)
 		time.Sleep(5 * time.Second)
-		if _, fresh, err := n.Service.Reader.Read(t.Context(), readindex.Local); err != nil || fresh.Age < 5*time.Second {
+		if _, fresh, err := n.Reader.Read(t.Context(), readindex.Local); err != nil || fresh.Age < 5*time.Second {
 			t.Errorf("local while cut off: %+v, %v; want an age of 5s and more", fresh, err)
 		}
-		if _, _, err := n.Service.Reader.Read(fakecluster.TimeoutIn(t, time.Second), readindex.Bounded(time.Second)); !errors.Is(err, fsm.ErrNoQuorum) {
+		if _, _, err := n.Reader.Read(fakecluster.TimeoutIn(t, time.Second), readindex.Bounded(time.Second)); !errors.Is(err, fsm.ErrNoQuorum) {
 			t.Errorf("bounded while cut off: %v, want ErrNoQuorum", err)
 		}
 	})
@@ -125,7 +125,7 @@ func TestRead_Shared(t *testing.T) {
 		var wg sync.WaitGroup
 		for range 1000 {
 			wg.Go(func() {
-				if _, _, err := n.Service.Reader.Read(t.Context(), readindex.Linearizable); err != nil {
+				if _, _, err := n.Reader.Read(t.Context(), readindex.Linearizable); err != nil {
 					t.Error(err)
 				}
 			})

@@ -47,7 +47,6 @@ type KeepAlives struct {
 	call     protocol.Caller
 	clock    clock.Clock
 	machine  *fsm.Machine
-	verifier *readindex.LeaderVerifier
 	lessor   *lessor
 	reader   *readindex.Reader
 	margin   time.Duration
@@ -84,14 +83,13 @@ type confirmation struct {
 	ttl      time.Duration
 }
 
-func newKeepAlives(cfg protocol.Config, verifier *readindex.LeaderVerifier, l *lessor, rd *readindex.Reader) *KeepAlives {
+func newKeepAlives(cfg protocol.Config, l *lessor, rd *readindex.Reader) *KeepAlives {
 	return &KeepAlives{
 		self:      cfg.Self,
 		lead:      cfg.Raft,
 		call:      cfg.Peers,
 		clock:     cfg.Clock,
 		machine:   cfg.Machine,
-		verifier:  verifier,
 		lessor:    l,
 		reader:    rd,
 		margin:    cfg.Timing.Margin,
@@ -251,7 +249,7 @@ func (k *KeepAlives) handle(ctx context.Context, from protocol.Sender, q *nodepb
 	if !ok {
 		return nil, protocol.NotLeaderError()
 	}
-	if err := k.verifier.Verify(ctx, term); err != nil {
+	if err := k.reader.Verifier.Verify(ctx, term); err != nil {
 		return nil, err
 	}
 	// Read the state after the quorum check. A response carries the newest change that this

@@ -1,9 +1,7 @@
 package session
 
 import (
-	"cmp"
 	"context"
-	"log/slog"
 	"sync"
 	"time"
 
@@ -19,43 +17,33 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// Service bundles the parts of a node that propose commands, verify leadership, renew
-// sessions, serve reads, detect overlaps and record downtime.
+// Service bundles the parts of a node that renew and expire sessions, track runs, detect
+// overlaps and record downtime.
 type Service struct {
-	Proposer   *propose.Proposer
-	verifier   *readindex.LeaderVerifier
 	lessor     *lessor
 	KeepAlives *KeepAlives
 	Manager    *Manager
 	Runs       *RunRegistry
-	Reader     *readindex.Reader
 	Detector   *overlap.Detector
 	Reporter   *overlap.Reporter
 	Downtime   *downtime.Recorder
 }
 
-// NewService creates and connects the parts. Call Run to start them.
-func NewService(cfg protocol.Config) Service {
-	if cfg.Log == nil {
-		cfg.Log = slog.New(slog.DiscardHandler)
-	}
+// NewService creates and connects the parts. The caller runs the service, the proposer and the
+// reader.
+func NewService(cfg protocol.Config, proposer *propose.Proposer, reader *readindex.Reader) Service {
 	var s Service
-	stamping := cfg
-	stamping.Clock = cmp.Or(cfg.StampClock, cfg.Clock)
-	s.Proposer = propose.New(stamping)
-	s.verifier = readindex.NewLeaderVerifier(cfg)
-	s.lessor = newLessor(cfg, s.Proposer.CommitAsLeader)
-	s.Reader = readindex.NewReader(cfg, s.verifier)
-	s.Detector = overlap.NewDetector(cfg, s.Proposer.CommitAsLeader)
+	s.lessor = newLessor(cfg, proposer.CommitAsLeader)
+	s.Detector = overlap.NewDetector(cfg, proposer.CommitAsLeader)
 	s.Reporter = overlap.NewReporter(cfg, s.Detector)
-	s.Downtime = downtime.New(cfg, s.Proposer.Propose, s.Reporter.PausedFor)
-	s.KeepAlives = newKeepAlives(cfg, s.verifier, s.lessor, s.Reader)
+	s.Downtime = downtime.New(cfg, proposer.Propose, s.Reporter.PausedFor)
+	s.KeepAlives = newKeepAlives(cfg, s.lessor, reader)
 	s.KeepAlives.reporter, s.KeepAlives.detector, s.KeepAlives.downtime = s.Reporter, s.Detector, s.Downtime
-	s.Runs = newRunRegistry(cfg, s.Proposer.Propose)
+	s.Runs = newRunRegistry(cfg, proposer.Propose)
 	s.Runs.reporter, s.Runs.downtime = s.Reporter, s.Downtime
-	s.Manager = newManager(cfg, s.Proposer.Propose, s.KeepAlives, s.Runs)
+	s.Manager = newManager(cfg, proposer.Propose, s.KeepAlives, s.Runs)
 	if cfg.Defects.AcquireTrusts {
-		s.Proposer.Granted = s.Manager.granted
+		proposer.Granted = s.Manager.granted
 	}
 	return s
 }
@@ -65,8 +53,7 @@ func NewService(cfg protocol.Config) Service {
 func (s Service) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range []func(context.Context) error{
-		s.Proposer.Run, s.verifier.Run, s.KeepAlives.run, s.Reader.Run, s.Runs.run, s.Manager.run, s.Manager.suspendLog.run, s.Reporter.Run,
-		s.Downtime.Run,
+		s.KeepAlives.run, s.Runs.run, s.Manager.run, s.Manager.suspendLog.run, s.Reporter.Run, s.Downtime.Run,
 	} {
 		g.Go(func() error { return run(ctx) })
 	}
@@ -106,12 +93,6 @@ func (s Service) CloseSession(ctx context.Context) error {
 	return s.Manager.close(ctx)
 }
 
-// HandlePropose commits a peer's commands. The proposal must name the node and boot that the
-// handshake established.
-func (s Service) HandlePropose(ctx context.Context, peer transport.Identity, q *nodepb.ProposeRequest) (*nodepb.ProposeReply, error) {
-	return s.Proposer.Handle(ctx, protocol.SenderOf(peer), q)
-}
-
 // HandleKeepAlive renews the sessions in a peer's request.
 func (s Service) HandleKeepAlive(ctx context.Context, peer transport.Identity, q *nodepb.KeepAliveRequest) (*nodepb.KeepAliveReply, error) {
 	return s.KeepAlives.handle(ctx, protocol.SenderOf(peer), q)
@@ -120,14 +101,4 @@ func (s Service) HandleKeepAlive(ctx context.Context, peer transport.Identity, q
 // HandleReportRuns passes a peer's run report to the overlap detector.
 func (s Service) HandleReportRuns(_ context.Context, peer transport.Identity, q *nodepb.RunReport) (*nodepb.RunReply, error) {
 	return s.Detector.Handle(protocol.SenderOf(peer), q)
-}
-
-// HandleTerm returns this node's raft term for a leader's quorum check.
-func (s Service) HandleTerm(ctx context.Context, q *nodepb.TermRequest) (*nodepb.TermReply, error) {
-	return s.verifier.Handle(ctx, q)
-}
-
-// HandleReadIndex returns the revision that a peer must apply before a linearizable read.
-func (s Service) HandleReadIndex(ctx context.Context, q *nodepb.ReadIndexRequest) (*nodepb.ReadIndexReply, error) {
-	return s.Reader.Handle(ctx, q)
 }
