@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/leaselist"
+	"github.com/miwnode/miwnode/internal/hook/apihook"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
 	"github.com/miwnode/miwnode/node"
 )
@@ -182,7 +182,7 @@ func (b *batch) renew() (shortest time.Duration) {
 	if len(ids) == 0 {
 		return 0
 	}
-	batchNodeOf(b.c.node).KeepAliveAll(leaselist.Omit(b.c.context()), ids, func(i int, resp node.KeepAliveResponse, err error) {
+	batchNodeOf(b.c.node).KeepAliveAll(apihook.OmitLeases(b.c.context()), ids, func(i int, resp node.KeepAliveResponse, err error) {
 		resp.Leases = nil // another implementation of Node may list them anyway
 		items[i].renewal, items[i].err = resp, err
 	})

@@ -13,7 +13,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/clientrole"
+	"github.com/miwnode/miwnode/internal/hook/apihook"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -143,7 +143,7 @@ func (n *directNode) unreadBatch(ctx context.Context, body string) {
 func TestBatch_AppliesTheRoleToEachItem(t *testing.T) {
 	n := newDirectNode(t)
 	n.beforeProposals(func(ctx context.Context) error {
-		if !clientrole.Marked(ctx) {
+		if !apihook.HasClientRole(ctx) {
 			t.Error("a command is not charged to the role client")
 		}
 		return nil

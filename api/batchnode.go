@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/nodebatch"
+	"github.com/miwnode/miwnode/internal/hook/apihook"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -17,7 +17,7 @@ type batchNode interface {
 }
 
 func batchNodeOf(n Node) batchNode {
-	if methods := nodebatch.Of(n); methods != nil {
+	if methods := apihook.BatchMethods(n); methods != nil {
 		return methods.(batchNode)
 	}
 	return concurrentCalls{n}

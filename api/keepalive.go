@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/leaselist"
+	"github.com/miwnode/miwnode/internal/hook/apihook"
 )
 
 // fewLeases is the most leases that a keep-alive holds without a budget.
@@ -31,7 +31,7 @@ func (c *call) keepAlive() (any, int, error) {
 		return nil, 0, err
 	}
 	id := c.r.PathValue("id")
-	ka, err := c.node.KeepAlive(leaselist.Omit(c.context()), id)
+	ka, err := c.node.KeepAlive(apihook.OmitLeases(c.context()), id)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/clientrole"
+	"github.com/miwnode/miwnode/internal/hook/apihook"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -33,7 +33,7 @@ func (c *call) propose(op fsm.Op) (*fsm.Result, error) {
 func (c *call) detachedContext() (context.Context, context.CancelFunc) {
 	ctx := context.WithoutCancel(c.r.Context())
 	if c.role != roleAdmin {
-		ctx = clientrole.Mark(ctx)
+		ctx = apihook.WithClientRole(ctx)
 	}
 	if deadline, ok := c.r.Context().Deadline(); ok && (c.deadline.IsZero() || deadline.Before(c.deadline)) {
 		return context.WithDeadline(ctx, deadline) // set by the server that mounts the handler

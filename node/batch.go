@@ -4,11 +4,11 @@ import (
 	"context"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/nodebatch"
+	"github.com/miwnode/miwnode/internal/hook/apihook"
 )
 
 func init() {
-	nodebatch.Of = func(node any) any {
+	apihook.BatchMethods = func(node any) any {
 		if n, ok := node.(*Node); ok {
 			return batchMethods{n}
 		}

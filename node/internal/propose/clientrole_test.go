@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/clientrole"
+	"github.com/miwnode/miwnode/internal/hook/apihook"
 	"github.com/miwnode/miwnode/node/internal/fakecluster"
 )
 
@@ -21,7 +21,7 @@ func TestPropose_ClientsTimeoutKeepsNoResults(t *testing.T) {
 		c.Mu.Lock()
 		c.OnCommit = func(*fakecluster.Node, []byte) error { return fsm.ErrUncertain }
 		c.Mu.Unlock()
-		_, err := p.Propose(clientrole.Mark(fakecluster.TimeoutIn(t, time.Second)), &fsm.Release{Key: "k", Token: 1, SessionId: id})
+		_, err := p.Propose(apihook.WithClientRole(fakecluster.TimeoutIn(t, time.Second)), &fsm.Release{Key: "k", Token: 1, SessionId: id})
 		if span, _ := p.RequestIDs(); !errors.Is(err, fsm.ErrUncertain) || span != 0 {
 			t.Errorf("%v with %d open request IDs, want ErrUncertain and none", err, span)
 		}
@@ -34,7 +34,7 @@ func TestPropose_ClientsLeaveRoomInTheQueue(t *testing.T) {
 		p, id := c.Nodes[1].Proposer, c.Nodes[1].OpenSession()
 		c.Depose(c.Nodes[0])
 		p.SetLimit(100)
-		client := clientrole.Mark(t.Context())
+		client := apihook.WithClientRole(t.Context())
 		var refused atomic.Int32
 		var wg sync.WaitGroup
 		for i := range 200 {

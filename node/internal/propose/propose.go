@@ -14,7 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/internal/hook/clientrole"
+	"github.com/miwnode/miwnode/internal/hook/apihook"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/protocol"
@@ -211,7 +211,7 @@ func (p *Proposer) prepare(ctx context.Context, op fsm.Op, o proposeOptions) (*c
 	cmd := fsm.NewCommand(op)
 	cmd.IdempotencyKey, cmd.IdempotencyHash = o.key, o.hash
 	needs := fsm.Needs(op)
-	fromClient := clientrole.Marked(ctx)
+	fromClient := apihook.HasClientRole(ctx)
 	if needs > 1 || fromClient { // an empty replica does not know the cluster's version
 		if err := p.machine.Wait(ctx, 1); err != nil {
 			if ctx.Err() == nil {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/leaselist"
+	"github.com/miwnode/miwnode/internal/hook/apihook"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/downtime"
 	"github.com/miwnode/miwnode/node/internal/overlap"
@@ -336,7 +336,7 @@ func (k *KeepAlives) awaitReplica(ctx context.Context, id string, c confirmation
 			continue // the replica may not have applied the session's opening yet
 		}
 		a := KeepAliveResponse{Revision: view.Revision(), TTL: c.ttl, TrustedFor: c.ttl - max(k.margin, c.ttl/10)}
-		if s.LeaseCount() > 0 && !leaselist.Omitted(ctx) {
+		if s.LeaseCount() > 0 && !apihook.LeasesOmitted(ctx) {
 			a.Leases = slices.AppendSeq(make([]*fsm.Lease, 0, s.LeaseCount()), view.SessionLeases(id))
 		}
 		return a, nil
