@@ -10,9 +10,9 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/node/internal/checksum"
 	"github.com/miwnode/miwnode/node/internal/datadir"
-	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -92,7 +92,7 @@ func (n *Node) fetchChecksums(ctx context.Context, own checksum.History, voters 
 func (n *Node) reportMismatch(peer string, revision uint64) {
 	n.log.Error("replicas differ", "peer", peer, "revision", revision)
 	n.metrics.mismatches.Inc()
-	if hook := failpoint.Internal(n.cfg.hooks).Diverged; hook != nil {
+	if hook := testhook.Of(n.cfg.hooks).Diverged; hook != nil {
 		hook(fmt.Errorf("replicas of %s and %s differ at revision %d", n.ident.ID, peer, revision))
 	}
 }

@@ -38,5 +38,16 @@ type Hooks struct {
 	HeartbeatFastPath bool
 }
 
-// Attach adds h to a *node.TestHooks. It is set when package node is imported.
-var Attach func(nodeHooks any, h Hooks)
+// Slot holds the Hooks of a node. node.TestHooks embeds it, which exports nothing.
+type Slot struct{ hooks Hooks }
+
+func (s *Slot) slot() *Slot { return s }
+
+// nodeHooks is a *node.TestHooks.
+type nodeHooks interface{ slot() *Slot }
+
+// Attach adds h to a *node.TestHooks.
+func Attach(to nodeHooks, h Hooks) { to.slot().hooks = h }
+
+// Of returns the hooks that were attached to a *node.TestHooks.
+func Of(from nodeHooks) Hooks { return from.slot().hooks }

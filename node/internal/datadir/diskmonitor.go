@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
@@ -82,7 +83,7 @@ type DiskMonitor struct {
 
 // NewDiskMonitor returns a monitor for dir. A write that takes slowAfter counts as slow.
 func NewDiskMonitor(dir string, slowAfter time.Duration, hooks *failpoint.Hooks) *DiskMonitor {
-	m := &DiskMonitor{slowAfter: slowAfter, space: failpoint.Internal(hooks).DiskSpace}
+	m := &DiskMonitor{slowAfter: slowAfter, space: testhook.Of(hooks).DiskSpace}
 	if m.space == nil {
 		m.space = func() (free, total uint64) { return diskSpace(dir) }
 	}

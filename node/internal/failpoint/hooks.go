@@ -38,12 +38,8 @@ type Hooks struct {
 	// Defects are planted bugs that a suite must catch.
 	Defects Defects
 
-	hooks testhook.Hooks
+	slot
 }
 
-func init() {
-	testhook.Attach = func(hooks any, h testhook.Hooks) { hooks.(*Hooks).hooks = h }
-}
-
-// Internal returns the hooks that package testhook has attached to h.
-func Internal(h *Hooks) testhook.Hooks { return h.hooks }
+// slot keeps the embedded field of Hooks unexported.
+type slot = testhook.Slot

@@ -15,6 +15,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/node/internal/checksum"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
@@ -147,7 +148,7 @@ func (s *Supervisor) startLocked() error {
 		if newest != nil && rafttransport.DropSuperseded(cache, newest.Index, newest.Term) != nil {
 			return
 		}
-		inst.Raft, failure = failpoint.Internal(s.Hooks).NewRaft(cfg, replayFilter{s.Machine, s.Hooks, s.ObserveApply, &s.Checksums, inst.volume}, inst.Transport.HoldLog(cache), s.Store.GateVotes(s.Admission), s.Snapshots, inst.Transport)
+		inst.Raft, failure = testhook.Of(s.Hooks).NewRaft(cfg, replayFilter{s.Machine, s.Hooks, s.ObserveApply, &s.Checksums, inst.volume}, inst.Transport.HoldLog(cache), s.Store.GateVotes(s.Admission), s.Snapshots, inst.Transport)
 		// Raft falls back to the older snapshot even if the log does not cover the difference.
 		if failure == nil && newest != nil && inst.Raft.LastIndex() < newest.Index {
 			failure = fmt.Errorf("%w: snapshot %s cannot be loaded; to rebuild this node, %s", datadir.ErrDamaged, newest.ID, datadir.RebuildAdvice)

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
@@ -54,7 +55,7 @@ func Open(c Config) *Transport {
 		t.calls = withResponseFailpoints(t.calls, t.closing, c.Hooks.Step)
 	}
 	t.keepStaleProgress = c.Hooks.Defects.FormerNudge
-	t.fastPath = failpoint.Internal(c.Hooks).HeartbeatFastPath
+	t.fastPath = testhook.Of(c.Hooks).HeartbeatFastPath
 	return t
 }
 
