@@ -246,30 +246,17 @@ var (
 	descReload = prometheus.NewDesc("miw_credentials_reload_failed", "1 while the secret, gossip key or TLS files are invalid and the previous ones are in use.", nil, nil)
 )
 
-// credentialMetrics collects the state of the keys and certificates.
-type credentialMetrics struct{ cfg *Config }
-
-// Describe implements prometheus.Collector.
-func (credentialMetrics) Describe(ch chan<- *prometheus.Desc) {
-	ch <- descKey
-	ch <- descExpiry
-	ch <- descReload
-}
-
-// Collect implements prometheus.Collector.
-func (m credentialMetrics) Collect(ch chan<- prometheus.Metric) {
-	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
-		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
-	}
-	keys, cert := m.cfg.keys(), m.cfg.certificate()
+// collectCredentials collects the state of the keys and certificates.
+func (n *Node) collectCredentials(out scrape) {
+	keys, cert := n.cfg.keys(), n.cfg.certificate()
 	if k := keys.Last(); k != nil {
 		for i, fingerprint := range k.Fingerprints() {
-			gauge(descKey, boolToFloat(i == 0), fingerprint)
+			out.gauge(descKey, boolToFloat(i == 0), fingerprint)
 		}
 	}
 	if c := cert.Last(); c != nil {
-		gauge(descExpiry, float64(c.Pair.Leaf.NotAfter.Unix()), "node")
-		gauge(descExpiry, float64(c.IssuerNotAfter.Unix()), "issuer")
+		out.gauge(descExpiry, float64(c.Pair.Leaf.NotAfter.Unix()), "node")
+		out.gauge(descExpiry, float64(c.IssuerNotAfter.Unix()), "issuer")
 	}
-	gauge(descReload, boolToFloat(keys.Err() != nil || cert.Err() != nil))
+	out.gauge(descReload, boolToFloat(keys.Err() != nil || cert.Err() != nil))
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
@@ -39,44 +40,45 @@ type metrics struct {
 var latencyBuckets = prometheus.ExponentialBuckets(0.0001, 2.5, 12)
 
 func newMetrics(n *Node) *metrics {
+	reg := prometheus.NewRegistry()
+	auto := promauto.With(reg)
 	m := &metrics{
-		n: n, reg: prometheus.NewRegistry(),
-		grants: prometheus.NewCounter(prometheus.CounterOpts{
+		n: n, reg: reg,
+		grants: auto.NewCounter(prometheus.CounterOpts{
 			Name: "miw_lease_grants_total", Help: "Grants applied to this node's replica since it started.",
 		}),
-		ended: prometheus.NewCounterVec(prometheus.CounterOpts{
+		ended: auto.NewCounterVec(prometheus.CounterOpts{
 			Name: "miw_lease_ended_total", Help: "Leases that ended in this node's replica since it started, by reason.",
 		}, []string{"reason"}),
-		gap: prometheus.NewHistogram(prometheus.HistogramOpts{
+		gap: auto.NewHistogram(prometheus.HistogramOpts{
 			Name: "miw_handover_gap_seconds", Help: "Time from the end of a run to the start of the next run of the same key, if that one was already waiting. Measured by the leader.", Buckets: latencyBuckets,
 		}),
-		apply: prometheus.NewHistogram(prometheus.HistogramOpts{
+		apply: auto.NewHistogram(prometheus.HistogramOpts{
 			Name: "miw_apply_seconds", Help: "Time to apply one log entry.", Buckets: prometheus.ExponentialBuckets(0.000002, 3, 12),
 		}),
-		commit: prometheus.NewHistogram(prometheus.HistogramOpts{
+		commit: auto.NewHistogram(prometheus.HistogramOpts{
 			Name: "miw_commit_seconds", Help: "Time from proposing an entry on the leader to applying it there.", Buckets: latencyBuckets,
 		}),
-		taskRestarts: prometheus.NewCounterVec(prometheus.CounterOpts{
+		taskRestarts: auto.NewCounterVec(prometheus.CounterOpts{
 			Name: "miw_duty_restarts_total", Help: "Leader tasks that exited early and were restarted.",
 		}, []string{"duty"}),
-		renew: prometheus.NewHistogram(prometheus.HistogramOpts{
+		renew: auto.NewHistogram(prometheus.HistogramOpts{
 			Name: "miw_renew_latency_seconds", Help: "Time from sending a keep-alive of this node's session to its confirmation.", Buckets: latencyBuckets,
 		}),
-		stop: prometheus.NewHistogram(prometheus.HistogramOpts{
+		stop: auto.NewHistogram(prometheus.HistogramOpts{
 			Name: "miw_worker_stop_seconds", Help: "Time from the stop request for a run of this process to its return.", Buckets: prometheus.ExponentialBuckets(0.001, 3, 12),
 		}),
-		overlaps: prometheus.NewCounter(prometheus.CounterOpts{
+		overlaps: auto.NewCounter(prometheus.CounterOpts{
 			Name: "miw_overlap_total", Help: "Pairs of runs of one key that certainly overlapped, detected by this node as leader.",
 		}),
-		mismatches: prometheus.NewCounter(prometheus.CounterOpts{
+		mismatches: auto.NewCounter(prometheus.CounterOpts{
 			Name: "miw_replica_mismatches_total", Help: "Times that this node found a voter's replica to differ from its own.",
 		}),
-		singletonFailures: prometheus.NewCounter(prometheus.CounterOpts{
+		singletonFailures: auto.NewCounter(prometheus.CounterOpts{
 			Name: "miw_singleton_failures_total", Help: "Leases outside groups that were released because their run failed, counted by this node as leader.",
 		}),
 	}
 	m.reg.MustRegister(
-		m.mismatches, m.singletonFailures,
 		gossipFailureCounter("packet", &m.gossipFailures.Packets),
 		gossipFailureCounter("probe", &m.gossipFailures.Probes),
 		gossipFailureCounter("stream", &m.gossipFailures.Streams),
@@ -97,9 +99,13 @@ func newMetrics(n *Node) *metrics {
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "miw_disk_size_bytes", Help: "Size of the data directory's file system.",
 		}, func() float64 { return float64(n.disk.State().Total) }),
+		droppedLogRecords,
+		collector{stateDescs, n.collectState},
+		collector{[]*prometheus.Desc{descKey, descExpiry, descReload}, n.collectCredentials},
+		collector{[]*prometheus.Desc{descLastSuccess, descOutcomes}, n.collectSchedules},
+		collector{[]*prometheus.Desc{descWorkloads, descFailing}, n.collectWorkloads},
+		collector{[]*prometheus.Desc{descStateBytes, descBudgetUsed, descBudget}, n.collectUsage},
 	)
-	m.reg.MustRegister(m.grants, m.ended, m.gap, m.apply, m.commit, m.renew, m.stop, m.overlaps, m.taskRestarts, &stateCollector{n: n})
-	m.reg.MustRegister(droppedLogRecords, credentialMetrics{&n.cfg}, scheduleMetrics{n}, workloadMetrics{n}, usageMetrics{n})
 	return m
 }
 
@@ -139,8 +145,26 @@ func (m *metrics) applied(o *fsm.Outcome) {
 
 func (m *metrics) taskRestarted(name string) { m.taskRestarts.WithLabelValues(name).Inc() }
 
-// stateCollector computes gauges from the node's state at each scrape.
-type stateCollector struct{ n *Node }
+// collector is a prometheus.Collector that computes its metrics at each scrape.
+type collector struct {
+	descs   []*prometheus.Desc
+	collect func(scrape)
+}
+
+func (c collector) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range c.descs {
+		ch <- d
+	}
+}
+
+func (c collector) Collect(ch chan<- prometheus.Metric) { c.collect(ch) }
+
+// scrape receives the metrics of a collector.
+type scrape chan<- prometheus.Metric
+
+func (out scrape) gauge(d *prometheus.Desc, v float64, labels ...string) {
+	out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
+}
 
 var (
 	descLeader      = prometheus.NewDesc("miw_is_leader", "1 if this node is the raft leader.", nil, nil)
@@ -159,59 +183,50 @@ var (
 	descWorkers     = prometheus.NewDesc("miw_workers", "Workers of the cluster by state.", []string{"state"}, nil)
 	descReady       = prometheus.NewDesc("miw_ready", "1 if the node knows a leader and its replica is caught up.", nil, nil)
 	descRoutines    = prometheus.NewDesc("miw_goroutines", "Goroutines of the process.", nil, nil)
+
+	stateDescs = []*prometheus.Desc{descLeader, descTerm, descQuorum, descFailures, descRevision, descLog, descMembers, descHeld, descStuck, descAttention, descClockOffset, descReady, descRenewAge, descUncertainty, descWorkers, descRoutines}
 )
 
-// Describe implements prometheus.Collector.
-func (c *stateCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descLeader, descTerm, descQuorum, descFailures, descRevision, descLog, descMembers, descHeld, descStuck, descAttention, descClockOffset, descReady, descRenewAge, descUncertainty, descWorkers, descRoutines} {
-		ch <- d
-	}
-}
-
-// Collect implements prometheus.Collector.
-func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
-	n := c.n
-	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
-		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
-	}
+// collectState collects the state of the node and of its view of the cluster.
+func (n *Node) collectState(out scrape) {
 	term, leads := n.raft.Leading()
-	gauge(descTerm, float64(term))
-	gauge(descLeader, boolToFloat(leads))
+	out.gauge(descTerm, float64(term))
+	out.gauge(descLeader, boolToFloat(leads))
 	quorum := n.quorum()
-	gauge(descQuorum, boolToFloat(quorum.OK))
-	gauge(descFailures, float64(quorum.FailureTolerance()))
-	gauge(descReady, boolToFloat(n.ReadyErr() == nil))
-	gauge(descRoutines, float64(runtime.NumGoroutine()))
-	gauge(descClockOffset, n.clusterClock.Offset().Seconds(), n.ident.ID)
+	out.gauge(descQuorum, boolToFloat(quorum.OK))
+	out.gauge(descFailures, float64(quorum.FailureTolerance()))
+	out.gauge(descReady, boolToFloat(n.ReadyErr() == nil))
+	out.gauge(descRoutines, float64(runtime.NumGoroutine()))
+	out.gauge(descClockOffset, n.clusterClock.Offset().Seconds(), n.ident.ID)
 	view := n.View()
-	gauge(descRevision, float64(view.Revision()))
+	out.gauge(descRevision, float64(view.Revision()))
 	if st, err := os.Stat(n.dataDir.Path(datadir.RaftFile)); err == nil {
-		gauge(descLog, float64(st.Size()))
+		out.gauge(descLog, float64(st.Size()))
 	}
 	states := map[string]int{"alive": 0, "suspect": 0, "dead": 0, "left": 0}
 	for _, m := range n.Members() {
 		states[m.Gossip]++
 	}
 	for state, count := range states {
-		gauge(descMembers, float64(count), state)
+		out.gauge(descMembers, float64(count), state)
 	}
 	for state, count := range countWorkers(view) {
-		gauge(descWorkers, float64(count), state)
+		out.gauge(descWorkers, float64(count), state)
 	}
 	held := 0
 	if s, ok := view.Instance(n.ident.InstanceID); ok {
 		held = s.LeaseCount()
 	}
-	gauge(descHeld, float64(held))
+	out.gauge(descHeld, float64(held))
 	if age, ok := n.sessions.Manager.RenewAge(); ok {
-		gauge(descRenewAge, age.Seconds())
+		out.gauge(descRenewAge, age.Seconds())
 	}
 	if uncertainty, ok := n.sessions.Detector.Uncertainty(); ok {
-		gauge(descUncertainty, uncertainty.Seconds())
+		out.gauge(descUncertainty, uncertainty.Seconds())
 	}
-	gauge(descStuck, float64(len(n.sessions.Runs.StuckKeys())))
+	out.gauge(descStuck, float64(len(n.sessions.Runs.StuckKeys())))
 	for kind, count := range n.Attention().Counts {
-		gauge(descAttention, float64(count), kind)
+		out.gauge(descAttention, float64(count), kind)
 	}
 }
 

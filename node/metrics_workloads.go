@@ -8,10 +8,6 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// workloadMetrics counts the workloads of each group in the replicated state. The number of
-// series depends only on the number of groups.
-type workloadMetrics struct{ n *Node }
-
 var (
 	descWorkloads = prometheus.NewDesc("miw_workloads", "Workloads of a group by status.", []string{"group", "status"}, nil)
 	// The status "failed" lasts only until the next retry, so a scrape sees it by chance.
@@ -19,15 +15,10 @@ var (
 		"Workloads of a group that are not paused, and have failed with no healthy run since.", []string{"group"}, nil)
 )
 
-// Describe implements prometheus.Collector.
-func (workloadMetrics) Describe(ch chan<- *prometheus.Desc) {
-	ch <- descWorkloads
-	ch <- descFailing
-}
-
-// Collect implements prometheus.Collector.
-func (m workloadMetrics) Collect(ch chan<- prometheus.Metric) {
-	for g := range m.n.View().Groups() {
+// collectWorkloads counts the workloads of each group in the replicated state. The number of
+// series depends only on the number of groups.
+func (n *Node) collectWorkloads(out scrape) {
+	for g := range n.View().Groups() {
 		counts, failing := map[fsm.WorkloadStatus]int{}, 0
 		for w := range g.Workloads("") {
 			counts[w.Status]++
@@ -36,9 +27,9 @@ func (m workloadMetrics) Collect(ch chan<- prometheus.Metric) {
 			}
 		}
 		for s := fsm.StatusInactive; s <= fsm.StatusFailed; s++ {
-			ch <- prometheus.MustNewConstMetric(descWorkloads, prometheus.GaugeValue, float64(counts[s]), g.Name, s.String())
+			out.gauge(descWorkloads, float64(counts[s]), g.Name, s.String())
 		}
-		ch <- prometheus.MustNewConstMetric(descFailing, prometheus.GaugeValue, float64(failing), g.Name)
+		out.gauge(descFailing, float64(failing), g.Name)
 	}
 }
 

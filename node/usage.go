@@ -20,30 +20,20 @@ func budgetWarnings(u fsm.Usage) (warnings []string) {
 	return warnings
 }
 
-// usageMetrics collects the size of the replicated state and its budgets.
-type usageMetrics struct{ n *Node }
-
 var (
 	descStateBytes = prometheus.NewDesc("miw_state_bytes", "Estimated memory of the replicated state, by table.", []string{"table"}, nil)
 	descBudgetUsed = prometheus.NewDesc("miw_state_budget_used_bytes", "Part of the replicated state that counts toward a budget.", []string{"budget"}, nil)
 	descBudget     = prometheus.NewDesc("miw_state_budget_bytes", "Size of a budget of the replicated state.", []string{"budget"}, nil)
 )
 
-// Describe implements prometheus.Collector.
-func (usageMetrics) Describe(ch chan<- *prometheus.Desc) {
-	ch <- descStateBytes
-	ch <- descBudgetUsed
-	ch <- descBudget
-}
-
-// Collect implements prometheus.Collector.
-func (m usageMetrics) Collect(ch chan<- prometheus.Metric) {
-	u := m.n.View().Usage()
+// collectUsage collects the size of the replicated state and its budgets.
+func (n *Node) collectUsage(out scrape) {
+	u := n.View().Usage()
 	for table, bytes := range u.Tables {
-		ch <- prometheus.MustNewConstMetric(descStateBytes, prometheus.GaugeValue, float64(bytes), table)
+		out.gauge(descStateBytes, float64(bytes), table)
 	}
 	for _, b := range u.Budgets {
-		ch <- prometheus.MustNewConstMetric(descBudgetUsed, prometheus.GaugeValue, float64(b.Bytes), b.Name)
-		ch <- prometheus.MustNewConstMetric(descBudget, prometheus.GaugeValue, float64(b.Limit), b.Name)
+		out.gauge(descBudgetUsed, float64(b.Bytes), b.Name)
+		out.gauge(descBudget, float64(b.Limit), b.Name)
 	}
 }
