@@ -238,7 +238,7 @@ func (d *churn) footprint() (f footprint) {
 var cappedSites = []string{
 	"miwnode/miwnode/node/internal/checksum.(*Recorder).Applied",
 	"miwnode/miwnode/transport.(*peerIncarnations).observe",
-	"miwnode/miwnode/transport.(*logLimiter).allow",
+	"miwnode/miwnode/internal/base/loglimit.(*Limiter).Check",
 	"miwnode/miwnode/transport.(*Transport).logRefusal",
 }
 

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/loglimit"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/datadir"
-	"github.com/miwnode/miwnode/node/internal/logging"
 )
 
 // confirmLocation clears the Reattached flag once this start has a session and
@@ -44,7 +44,7 @@ func onlyBoot(v *fsm.View, nodeID string, boot uint64) (found bool) {
 // watchDisk logs disk problems, and resigns leadership while the node cannot
 // write. It does no I/O, which could block as the write does.
 func (n *Node) watchDisk(ctx context.Context) error {
-	limiter, failing := logging.NewLimiter(datadir.SlowWriteMemory), false
+	limiter, failing := &loglimit.Limiter{Interval: datadir.SlowWriteMemory}, false
 	for {
 		overdue := n.disk.Overdue.Wait()
 		s := n.disk.State()

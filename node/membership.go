@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/miwnode/miwnode/internal/base/loglimit"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/gossip"
-	"github.com/miwnode/miwnode/node/internal/logging"
 	"github.com/miwnode/miwnode/node/internal/voters"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -22,7 +22,7 @@ type membership struct {
 	n           *Node
 	joinBegan   time.Time // owned by joinOrBootstrap
 	commitments *commitmentStore
-	logLimiter  *logging.Limiter
+	logLimiter  *loglimit.Limiter
 	// changeLock is held by the leader while it changes the members or raises the state
 	// version, because each depends on the other.
 	changeLock *semaphore.Weighted
@@ -60,7 +60,7 @@ type seenPeer struct {
 
 func newMembership(n *Node, p *commitmentStore) *membership {
 	m := &membership{
-		n: n, commitments: p, logLimiter: logging.NewLimiter(logInterval), changeLock: semaphore.NewWeighted(1),
+		n: n, commitments: p, logLimiter: &loglimit.Limiter{Interval: logInterval}, changeLock: semaphore.NewWeighted(1),
 		seen: make(map[string]*seenPeer), wake: make(chan struct{}, 1), joinDone: make(chan struct{}),
 	}
 	m.staying, m.stopStaying = context.WithCancel(context.Background())

@@ -44,7 +44,7 @@ func (t *Transport) readPackets() {
 				return
 			}
 			delay = min(max(2*delay, time.Millisecond), time.Second)
-			if suppressed, ok := t.logLimit.allow("packets"); ok {
+			if suppressed, ok := t.logLimit.Check("packets"); ok {
 				t.log.Error("cannot read packets", "error", err, "retry_in", delay, "suppressed", suppressed)
 			}
 			if !t.sleep(delay) {
@@ -87,7 +87,7 @@ func (g *gossipLayer) FinalAdvertiseAddr(ip string, port int) (net.IP, int, erro
 		if err == nil {
 			return at.Addr().AsSlice(), port, nil
 		}
-		if suppressed, ok := t.logLimit.allow("advertise"); ok {
+		if suppressed, ok := t.logLimit.Check("advertise"); ok {
 			t.log.Warn("the advertised name does not resolve, retrying", "name", host, "error", err, "suppressed", suppressed)
 		}
 		if !t.sleep(time.Second) {

@@ -67,7 +67,7 @@ func (t *Transport) makeRoom(s *stream) {
 		return
 	}
 	_ = idlest.Close()
-	if suppressed, ok := t.logLimit.allow("evict"); ok {
+	if suppressed, ok := t.logLimit.Check("evict"); ok {
 		t.log.Warn("too many inbound connections: closed the idlest", "kind", s.kind.String(), "limit", t.limits.streams[class],
 			"peer", idlest.peer.NodeID, "remote", idlest.RemoteAddr().String(), "suppressed", suppressed)
 	}

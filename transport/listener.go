@@ -123,7 +123,7 @@ func (t *Transport) accept() {
 			}
 			// Most likely out of file descriptors, which is temporary.
 			delay = min(max(2*delay, 5*time.Millisecond), time.Second)
-			if suppressed, ok := t.logLimit.allow("accept"); ok {
+			if suppressed, ok := t.logLimit.Check("accept"); ok {
 				t.log.Error("cannot accept connections", "error", err, "retry_in", delay, "suppressed", suppressed)
 			}
 			if !t.sleep(delay) {
@@ -400,7 +400,7 @@ func (t *Transport) logRefusal(refused *RefusedError, conn net.Conn, dialled boo
 	if err != nil || dialled {
 		host = remote
 	}
-	suppressed, ok := t.logLimit.allow(fmt.Sprintf("refused %d %t %s %s", refused.Refusal, dialled, refused.Peer.NodeID, host))
+	suppressed, ok := t.logLimit.Check(fmt.Sprintf("refused %d %t %s %s", refused.Refusal, dialled, refused.Peer.NodeID, host))
 	if !ok {
 		return
 	}
@@ -445,7 +445,7 @@ func (t *Transport) logIncompleteHandshake(err error, conn net.Conn) {
 	if serr != nil {
 		host = remote
 	}
-	if suppressed, ok := t.logLimit.allow("slow " + host); ok {
+	if suppressed, ok := t.logLimit.Check("slow " + host); ok {
 		level := slog.LevelInfo
 		if suppressed > 0 {
 			level = slog.LevelWarn

@@ -9,6 +9,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/base/loglimit"
 	"github.com/miwnode/miwnode/internal/platform/sockowner"
 	"github.com/miwnode/miwnode/transport/transportpb"
 )
@@ -20,7 +21,7 @@ type sameUserNetwork struct {
 	uid              uint32
 	streams, packets bool // what is checked
 	log              *slog.Logger
-	logLimit         logLimiter
+	logLimit         loglimit.Limiter
 }
 
 // restrictedNetwork returns c.Network with the checks that c.SameUser asks for.
@@ -47,7 +48,7 @@ func (n *sameUserNetwork) check(local, remote net.Addr) error {
 		err = &RefusedError{Refusal: RefusedNotAdmitted, PeerAddr: remote.String(), Reason: fmt.Sprintf(
 			"a node of uid %d does not talk to another user (uid %d): run all nodes as one user, or give them a secret (--secret-file)", n.uid, uid)}
 	}
-	if suppressed, ok := n.logLimit.allow(fmt.Sprint(local.Network(), uid)); ok {
+	if suppressed, ok := n.logLimit.Check(fmt.Sprint(local.Network(), uid)); ok {
 		n.log.Warn("peer refused", "network", local.Network(), "error", err, "suppressed", suppressed)
 	}
 	return err

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/base/loglimit"
 	"github.com/miwnode/miwnode/internal/config/credential"
 	"github.com/miwnode/miwnode/internal/platform/openfiles"
 )
@@ -31,7 +32,7 @@ type Transport struct {
 	limits     limits
 	handshakes pendingHandshakes
 	peers      peerIncarnations
-	logLimit   logLimiter
+	logLimit   loglimit.Limiter
 	streams    streamTable
 	gossip     atomic.Pointer[gossipLayer] // the current layer
 	rpc        rpc

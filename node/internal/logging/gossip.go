@@ -6,6 +6,8 @@ import (
 	"net"
 	"strings"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/base/loglimit"
 )
 
 // gossipLogInterval limits how often each kind of memberlist error is logged. Anyone who can
@@ -17,7 +19,7 @@ const gossipLogInterval = time.Minute
 // lines are logged at debug level.
 func NewGossipLogger(l *slog.Logger) *log.Logger {
 	l = l.With("part", "gossip")
-	limiter := NewLimiter(gossipLogInterval)
+	limiter := &loglimit.Limiter{Interval: gossipLogInterval}
 	return log.New(&lineWriter{emit: func(line string) {
 		isError := strings.HasPrefix(line, "[ERR]")
 		if i := strings.Index(line, "memberlist: "); i >= 0 {
@@ -27,7 +29,7 @@ func NewGossipLogger(l *slog.Logger) *log.Logger {
 			l.Debug(line)
 			return
 		}
-		ok, skipped := limiter.count(errorKind(line))
+		skipped, ok := limiter.Check(errorKind(line))
 		switch {
 		case !ok:
 		case skipped > 0:

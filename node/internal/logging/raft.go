@@ -15,6 +15,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/miwnode/miwnode/internal/base/loglimit"
 )
 
 // RaftLogger is an hclog.Logger that writes to slog. Raft logs routine events at info and warn
@@ -22,7 +24,7 @@ import (
 // dropped.
 type RaftLogger struct {
 	log     *slog.Logger
-	limiter *Limiter // limits the errors that raft repeats at every retry
+	limiter *loglimit.Limiter // limits the errors that raft repeats at every retry
 	name    string
 	args    []any
 }
@@ -31,7 +33,7 @@ var _ hclog.Logger = (*RaftLogger)(nil)
 
 // NewRaftLogger returns a logger for raft that writes to l.
 func NewRaftLogger(l *slog.Logger) *RaftLogger {
-	return &RaftLogger{log: l.With("part", "raft"), limiter: NewLimiter(raftLogInterval)}
+	return &RaftLogger{log: l.With("part", "raft"), limiter: &loglimit.Limiter{Interval: raftLogInterval}}
 }
 
 // raftLogInterval limits how often the same raft error about the same peer is logged.
@@ -85,7 +87,7 @@ func (l *RaftLogger) Log(level hclog.Level, msg string, args ...any) {
 		}
 	}
 	if to > slog.LevelDebug {
-		ok, skipped := l.limiter.count(msg + peerKey(args))
+		skipped, ok := l.limiter.Check(msg + peerKey(args))
 		if !ok {
 			return
 		}
