@@ -18,6 +18,7 @@ import (
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/config/credential"
+	"github.com/miwnode/miwnode/internal/platform/loopback"
 	"github.com/miwnode/miwnode/internal/platform/sockowner"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -30,7 +31,7 @@ func (c Config) whyAnyUser() string {
 	switch {
 	case c.Insecure:
 		return "remove --insecure, or " + useKeys
-	case !isLoopback(host):
+	case !loopback.IsHost(host):
 		return "the advertised address is not loopback, so " + useKeys
 	case !sockowner.Supported || c.Network != transport.OS():
 		return "the user of a peer can be checked on Linux sockets only, so " + useKeys

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/platform/loopback"
 	"github.com/miwnode/miwnode/node/internal/advertise"
 )
 
@@ -74,7 +75,7 @@ func (n *Node) firstAddress(ctx context.Context) (addr string, awaitRoute bool) 
 
 // watchAddress follows the changes of the machine's addresses.
 func (n *Node) watchAddress(ctx context.Context) error {
-	for ; ctx.Err() == nil && !isLoopback(hostOf(n.cfg.Bind)); _ = syncutil.Sleep(ctx, addressInterval) {
+	for ; ctx.Err() == nil && !loopback.IsHost(hostOf(n.cfg.Bind)); _ = syncutil.Sleep(ctx, addressInterval) {
 		n.checkAddress()
 	}
 	<-ctx.Done()
@@ -146,7 +147,7 @@ func (n *Node) checkReplacement(r advertise.Routes) error {
 func (n *Node) checkFixedAddress() error {
 	bound, advertised := advertise.IP(n.Addr()), advertise.IP(n.advertised())
 	if bound.IsLoopback() {
-		if n.cfg.Advertise == "" && !isLoopback(hostOf(n.cfg.Bind)) && n.ident.ClusterID() == "" && len(n.routes().Peers) > 0 {
+		if n.cfg.Advertise == "" && !loopback.IsHost(hostOf(n.cfg.Bind)) && n.ident.ClusterID() == "" && len(n.routes().Peers) > 0 {
 			n.fail(fmt.Errorf("the bind address %s resolves to %s on this machine, which peers on other machines cannot reach: "+
 				"remove the name from --bind (node.Config.Bind), and give it to --advertise (node.Config.Advertise)", n.cfg.Bind, bound))
 		}

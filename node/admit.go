@@ -6,6 +6,7 @@ import (
 	"net"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/platform/loopback"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/voters"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -55,7 +56,7 @@ func (m *membership) handleJoin(ctx context.Context, peer transport.Identity, q 
 
 // admit handles a join request on the leader.
 func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.JoinReply, error) {
-	if host, _, err := net.SplitHostPort(q.Addr); err != nil || isLoopback(host) && !isLoopback(hostOf(m.n.advertised())) {
+	if host, _, err := net.SplitHostPort(q.Addr); err != nil || loopback.IsHost(host) && !loopback.IsHost(hostOf(m.n.advertised())) {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s advertises %q, which other machines cannot reach: set its advertised address", q.NodeId, q.Addr)
 	}
 	if q.Fresh && protocol.IsMember(m.n.raft.Servers(), q.NodeId) {

@@ -11,8 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/protocol"
@@ -47,7 +45,7 @@ func (n *Node) ServeArtifacts(s *artifact.Store) { n.artifacts.store.Store(s) }
 
 // requestedDigest checks that peer is a member and parses the digest in its request.
 func (a *artifacts) requestedDigest(peer transport.Identity, sha256 []byte) (d artifact.Digest, err error) {
-	if !a.isMember(peer.NodeID) {
+	if !protocol.IsMember(a.n.raft.Servers(), peer.NodeID) {
 		return d, fsm.Errorf(fsm.CodePermissionDenied, "node %s is not a member of the cluster", peer.NodeID)
 	}
 	if len(sha256) != len(d) {
@@ -138,16 +136,11 @@ func (a *artifacts) sources() (peers, away []string) {
 		case m.NodeID == a.n.ident.ID:
 		case rank(m) >= 0:
 			peers = append(peers, m.NodeID)
-		case a.isMember(m.NodeID):
+		case protocol.IsMember(a.n.raft.Servers(), m.NodeID):
 			away = append(away, m.NodeID)
 		}
 	}
 	return peers, away
-}
-
-// isMember reports whether a node is in the raft configuration.
-func (a *artifacts) isMember(id string) bool {
-	return slices.ContainsFunc(a.n.raft.Servers(), func(s raft.Server) bool { return string(s.ID) == id })
 }
 
 // fetch tries the peers in turn until one has sent the rest of the artifact.

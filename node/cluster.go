@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/propose"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/session"
@@ -179,10 +180,8 @@ func (n *Node) Runs() []Run { return n.sessions.Runs.List() }
 
 // Draining reports whether the instance is marked draining or the node is leaving.
 func (n *Node) Draining() bool {
-	select {
-	case <-n.life.closing:
+	if syncutil.IsClosed(n.life.closing) {
 		return true
-	default:
 	}
 	s, ok := n.View().Instance(n.InstanceID())
 	return ok && s.Drain != nil

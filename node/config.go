@@ -15,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/release"
+	"github.com/miwnode/miwnode/internal/platform/loopback"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -356,19 +357,19 @@ func (c Config) checkAddrs() (errs []error) {
 		if advertised == "" || isUnspecified(advertised) {
 			bad("Advertise is %q: peers need an address or a name they can dial", c.Advertise)
 		}
-		if isLoopback(advertised) && !isLoopback(bind) {
+		if loopback.IsHost(advertised) && !loopback.IsHost(bind) {
 			bad("Advertise is %q while Bind is %q: peers on other machines cannot reach a loopback address", c.Advertise, c.Bind)
 		}
 	}
-	if isLoopback(advertised) {
+	if loopback.IsHost(advertised) {
 		for _, j := range c.Join {
-			if host, err := splitAddr(j); err == nil && isIP(host) && !isLoopback(host) {
+			if host, err := splitAddr(j); err == nil && isIP(host) && !loopback.IsHost(host) {
 				bad("Advertise is %q while Join names %q: peers there cannot reach a loopback address; set Bind or Advertise", cmp.Or(c.Advertise, c.Bind), j)
 				break
 			}
 		}
 	}
-	if !isLoopback(bind) && !c.Insecure && c.Secret == nil && (c.TLS == nil || len(c.gossipKeys()) == 0) {
+	if !loopback.IsHost(bind) && !c.Insecure && c.Secret == nil && (c.TLS == nil || len(c.gossipKeys()) == 0) {
 		bad("Bind is %q, not loopback: set Secret (miwnode keygen generates one), or set TLS and GossipKey, or set Insecure", c.Bind)
 	}
 	return errs
@@ -423,14 +424,6 @@ func splitAddr(addr string) (host string, err error) {
 func isIP(host string) bool {
 	_, err := netip.ParseAddr(host)
 	return err == nil
-}
-
-func isLoopback(host string) bool {
-	if host == "localhost" {
-		return true
-	}
-	ip, err := netip.ParseAddr(host)
-	return err == nil && ip.IsLoopback()
 }
 
 func isUnspecified(host string) bool {

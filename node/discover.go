@@ -84,10 +84,7 @@ func (m *membership) observePeer(p *nodepb.Peer, boot uint64) {
 // observeHandshake is observePeer for a peer of which only the handshake is known.
 func (m *membership) observeHandshake(peer transport.Identity) {
 	if current := m.commitments.get(); current.ClusterID != "" && current.ClusterID == peer.ClusterID {
-		select {
-		case m.wake <- struct{}{}: // the cluster that this node committed to exists: discover again
-		default:
-		}
+		syncutil.Notify(m.wake) // the cluster that this node committed to exists: discover again
 	}
 }
 

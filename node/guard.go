@@ -7,12 +7,12 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -34,16 +34,14 @@ const guardCloseLimit = 2 * time.Second
 // sends the guard the deadline for its commands and the session to close if this process dies.
 type guardClient struct {
 	n           *Node
-	started     chan struct{} // closed once guard and unavailable are set
-	guard       *guard.Guard  // nil if there is no guard
-	unavailable error         // why there is no guard
-
-	mu  sync.Mutex
-	fed chan struct{} // closed at the next feed
+	started     chan struct{}      // closed once guard and unavailable are set
+	guard       *guard.Guard       // nil if there is no guard
+	unavailable error              // why there is no guard
+	fed         syncutil.Broadcast // sent after each update of the guard
 }
 
 func newGuardClient(n *Node) *guardClient {
-	return &guardClient{n: n, started: make(chan struct{}), fed: make(chan struct{})}
+	return &guardClient{n: n, started: make(chan struct{})}
 }
 
 // guardUnavailable returns the reason why a node with this configuration has no guard, or nil.
@@ -141,10 +139,7 @@ func (g *guardClient) feed(next guardUpdate) {
 		g.n.log.Warn("cannot send the session to the guard", "err", err)
 		return
 	}
-	g.mu.Lock()
-	close(g.fed)
-	g.fed = make(chan struct{})
-	g.mu.Unlock()
+	g.fed.Send()
 }
 
 // maxGuardPeers is the size of a cluster above which the guard is told only of the voters. It is
@@ -184,13 +179,6 @@ func (g *guardClient) rpc() *guard.RPC {
 	return r
 }
 
-// nextFeed returns a channel that is closed after the next update of the guard.
-func (g *guardClient) nextFeed() <-chan struct{} {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.fed
-}
-
 // Spawn runs a command under the node's guard process. The guard stops the command and all its
 // descendants before the node's session can expire, and when this process dies. If the
 // command's lease ends before the session does, the caller must stop the command
@@ -203,9 +191,7 @@ func (g *guardClient) nextFeed() <-chan struct{} {
 func (n *Node) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) {
 	defer n.sessions.Downtime.Spawning(s.Token)()
 	g := n.guard
-	select {
-	case <-g.started:
-	default:
+	if !syncutil.IsClosed(g.started) {
 		select {
 		case <-g.started:
 		case <-n.life.closing:
@@ -218,7 +204,7 @@ func (n *Node) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) 
 		return nil, fmt.Errorf("%w: %w", ErrNoGuard, g.unavailable)
 	}
 	for {
-		fed := g.nextFeed()
+		fed := g.fed.Wait()
 		p, err := g.guard.Spawn(ctx, s)
 		if !errors.Is(err, guard.ErrNotFed) {
 			return p, err

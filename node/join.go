@@ -81,7 +81,7 @@ func (m *membership) resume(ctx context.Context) (err error) {
 	default:
 		err = m.commitments.abandon(current.ClusterID)
 	}
-	if err == nil && m.n.ident.ClusterID() != "" && slices.Equal(m.n.raft.Voters(), []string{m.n.ident.ID}) {
+	if err == nil && m.n.ident.ClusterID() != "" && m.n.isLastVoter() {
 		m.n.raft.Campaign(ctx, m.n.raft.Term()) // the only voter need not wait for a timeout
 	}
 	return err

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"syscall"
 	"time"
@@ -50,7 +51,7 @@ func (b *background) run(name string, f func(context.Context) error) {
 		if err == nil {
 			err = errors.New("exited unexpectedly")
 		}
-		b.fail(&taskError{name, err})
+		b.fail(fmt.Errorf("%s: %w", name, err))
 	})
 }
 
@@ -59,14 +60,6 @@ func (b *background) stop() error {
 	b.wg.Wait()
 	return nil
 }
-
-type taskError struct {
-	name string
-	err  error
-}
-
-func (e *taskError) Error() string { return e.name + ": " + e.err.Error() }
-func (e *taskError) Unwrap() error { return e.err }
 
 // markClosing signals that the node is shutting down.
 func (n *Node) markClosing() { n.life.closeOnce.Do(func() { close(n.life.closing) }) }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/checksum"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/clustertime"
@@ -352,18 +353,13 @@ func (n *Node) releaseDataDir(killed bool) {
 		n.log.Error("raft log write is blocked; data directory stays locked until the process exits")
 		return
 	}
-	idle := n.sessions.Runs.Idle()
-	select {
-	case <-idle:
-	default:
-		if !killed {
-			n.log.Warn("runs are outstanding: the data directory stays locked until they return", "runs", len(n.Runs()))
-			go func() {
-				<-idle
-				n.dataDir.Release()
-			}()
-			return
-		}
+	if idle := n.sessions.Runs.Idle(); !killed && !syncutil.IsClosed(idle) {
+		n.log.Warn("runs are outstanding: the data directory stays locked until they return", "runs", len(n.Runs()))
+		go func() {
+			<-idle
+			n.dataDir.Release()
+		}()
+		return
 	}
 	n.dataDir.Release()
 }

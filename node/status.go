@@ -132,13 +132,9 @@ func (n *Node) role() Role {
 	case raft.Candidate:
 		return RoleCandidate
 	case raft.Follower:
-		for _, s := range h.Servers() {
-			if string(s.ID) != h.ID {
-				continue
-			}
-			if s.Suffrage == raft.Voter {
-				return RoleFollower
-			}
+		if servers := h.Servers(); protocol.IsVoter(servers, h.ID) {
+			return RoleFollower
+		} else if protocol.IsLearner(servers, h.ID) {
 			return RoleLearner
 		}
 	}

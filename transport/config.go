@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/platform/loopback"
 )
 
 // Kind identifies the protocol that a stream carries.
@@ -145,7 +147,7 @@ func (c Config) validateBind() error {
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 		return fieldError("Bind", "port %q of %q is not a number up to 65535", port, bind)
 	}
-	if isLoopback(host) || c.Insecure || c.Secret != nil {
+	if loopback.IsHost(host) || c.Insecure || c.Secret != nil {
 		return nil
 	}
 	var missing []string
@@ -175,7 +177,7 @@ func (c Config) validateAdvertise() error {
 		return fieldError("Advertise", "%s is not a reachable address: use the host or host:port at which other nodes reach this node", c.Advertise)
 	}
 	// validateBind reports a Bind that cannot be parsed.
-	if bound, _, err := net.SplitHostPort(cmp.Or(c.Bind, DefaultBind)); err == nil && isLoopback(host) && !isLoopback(bound) {
+	if bound, _, err := net.SplitHostPort(cmp.Or(c.Bind, DefaultBind)); err == nil && loopback.IsHost(host) && !loopback.IsHost(bound) {
 		return fieldError("Advertise", "%s is reachable from this machine only, but Bind %s accepts other machines, which would be given that address: "+
 			"advertise an address of this machine, or bind a loopback address", c.Advertise, c.Bind)
 	}

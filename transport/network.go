@@ -182,15 +182,6 @@ func splitHostPort(s, port string) (string, string, error) {
 	return host, p, nil
 }
 
-// isLoopback reports whether host is a loopback address or localhost.
-func isLoopback(host string) bool {
-	if host == "localhost" {
-		return true
-	}
-	ip, err := netip.ParseAddr(host)
-	return err == nil && ip.Unmap().IsLoopback()
-}
-
 // isUnspecified reports whether host means all addresses of the machine.
 func isUnspecified(host string) bool {
 	if host == "" {

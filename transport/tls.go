@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/config/credential"
+	"github.com/miwnode/miwnode/internal/platform/loopback"
 )
 
 // alpn is the ALPN protocol name. It keeps servers of other protocols from accepting these
@@ -160,7 +161,7 @@ func checkNames(cert *x509.Certificate, nodeID, advertise string) error {
 	if err != nil {
 		return fmt.Errorf("advertised address: %w", err)
 	}
-	if isLoopback(host) {
+	if loopback.IsHost(host) {
 		return nil
 	}
 	var all []string
@@ -175,7 +176,7 @@ func checkNames(cert *x509.Certificate, nodeID, advertise string) error {
 		}
 	} else if (&x509.Certificate{DNSNames: hosts}).VerifyHostname(host) == nil {
 		return nil
-	} else if byDNSName && len(cert.IPAddresses) == 0 && !slices.ContainsFunc(hosts, func(h string) bool { return h != nodeID && !isLoopback(h) }) {
+	} else if byDNSName && len(cert.IPAddresses) == 0 && !slices.ContainsFunc(hosts, func(h string) bool { return h != nodeID && !loopback.IsHost(h) }) {
 		return nil
 	}
 	all = append(all, hosts...)

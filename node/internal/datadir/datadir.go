@@ -159,14 +159,12 @@ const CheckInterval = 5 * time.Second
 // nil when ctx is done. Open files keep working without the directory, so nothing else would
 // reveal that their data will be missing at the next start.
 func (d *Dir) Watch(ctx context.Context) error {
-	for {
-		if err := syncutil.Sleep(ctx, CheckInterval); err != nil {
-			return nil
-		}
+	for syncutil.Sleep(ctx, CheckInterval) == nil {
 		if err := d.check(); err != nil {
 			return fmt.Errorf("%w: %w", ErrStorage, err)
 		}
 	}
+	return nil
 }
 
 // check returns an error if the directory is removed, replaced or not writable.

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -190,7 +191,7 @@ func (p *Proposer) submit(ctx context.Context, c *queuedProposal) (proposalReply
 	p.peers.list = append(p.peers.list, c)
 	p.peers.bytes += len(c.batch)
 	if p.group.arrived(c.n) {
-		p.notify()
+		syncutil.Notify(p.wake)
 	}
 	p.mu.Unlock()
 	select {
@@ -433,7 +434,7 @@ func (p *Proposer) send(ctx context.Context, leader string, q *nodepb.ProposeReq
 		}
 	}
 	p.mu.Unlock()
-	p.notify()
+	syncutil.Notify(p.wake)
 	if err != nil {
 		return
 	}

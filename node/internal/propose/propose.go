@@ -310,13 +310,9 @@ func (p *Proposer) enqueue(c *command, repeat RequestID, reserved bool) error {
 	p.bytes += len(c.body)
 	p.queue = append(p.queue, c)
 	if p.group.arrived(1) {
-		p.notify()
+		syncutil.Notify(p.wake)
 	}
 	return nil
-}
-
-func (p *Proposer) notify() {
-	syncutil.Notify(p.wake)
 }
 
 func (p *Proposer) uncertain(seq uint64, format string, args ...any) error {
