@@ -231,7 +231,6 @@ func (m *membership) join(ctx context.Context, through *nodepb.Peer) error {
 		}
 		return err
 	}
-	m.joined.Store(true)
 	m.admitter.Store(reply.LeaderId)
 	if m.n.ident.ClusterID() == "" {
 		if err := m.n.raft.Admission.Set(datadir.AdmissionRecord{ClusterID: reply.ClusterId, Index: reply.Index, Term: reply.Term}); err != nil {

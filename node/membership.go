@@ -28,8 +28,7 @@ type membership struct {
 	changeLock *semaphore.Weighted
 	reconciler atomic.Pointer[reconciler] // nil unless this node leads
 	absences   voters.Absences
-	joined     atomic.Bool                // the node has joined during this start
-	admitter   atomic.Value               // ID of the leader that admitted it
+	admitter   atomic.Value               // ID of the leader that admitted the node during this start
 	sawCluster atomic.Bool                // a peer has reported that it belongs to a cluster
 	slowDNS    atomic.Bool                // a lookup of the join names has timed out
 	joinAnswer atomic.Pointer[joinAnswer] // the latest; never nil
@@ -193,6 +192,9 @@ func (m *membership) stopGossip() error {
 // changed returns a channel that is closed at the next change of the members or their
 // metadata.
 func (m *membership) changed() <-chan struct{} { return m.changes.Wait() }
+
+// joined reports whether the node has joined during this start.
+func (m *membership) joined() bool { return m.admitter.Load() != nil }
 
 // lastSeen returns when a peer was last seen in discovery, or zero if not recently.
 func (m *membership) lastSeen(id string) time.Time {

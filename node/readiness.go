@@ -120,7 +120,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 				return &datadir.Error{Dir: n.cfg.DataDir, Kind: datadir.ErrOtherCluster, Text: "belongs to cluster " + want + " but its log belongs to cluster " + got}
 			}
 			n.life.served.Store(true)
-			joining := !syncutil.IsClosed(n.life.ready) && (n.members.joined.Load() || mayBeJoining(n.raft.Servers(), n.ident.ID))
+			joining := !syncutil.IsClosed(n.life.ready) && (n.members.joined() || mayBeJoining(n.raft.Servers(), n.ident.ID))
 			if joining && !n.settle(ctx) {
 				if syncutil.Sleep(ctx, settlePoll) != nil {
 					return nil
