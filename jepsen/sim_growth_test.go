@@ -239,7 +239,7 @@ var cappedSites = []string{
 	"miwnode/miwnode/node/internal/checksum.(*Recorder).Applied",
 	"miwnode/miwnode/transport.(*peerIncarnations).observe",
 	"miwnode/miwnode/internal/base/loglimit.(*Limiter).Check",
-	"miwnode/miwnode/transport.(*Transport).logRefusal",
+	"miwnode/miwnode/transport.(*Transport).reportRefusal",
 }
 
 // heapSampling is the runtime.MemProfileRate of the test.

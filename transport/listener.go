@@ -235,7 +235,7 @@ func (t *Transport) readHello(g *pendingHandshake) (*stream, *RefusedError, erro
 		refusal := &RefusedError{Refusal: RefusedNeedsTLS, Reason: "the caller uses plaintext, but this node requires TLS: " + sameSecurity}
 		return nil, t.sendRefusal(raw, refusal), nil
 	case !isTLS && head[0] != magic[0]:
-		return nil, t.refuseUnknownProtocol(raw, head[:1]), nil
+		return nil, refuseUnknownProtocol(head[:1]), nil
 	}
 	conn := raw
 	var cert *tls.ConnectionState
@@ -257,7 +257,7 @@ func (t *Transport) readHello(g *pendingHandshake) (*stream, *RefusedError, erro
 	kind := Kind(head[4])
 	switch {
 	case string(head[:3]) != magic:
-		return nil, t.refuseUnknownProtocol(conn, head[:]), nil
+		return nil, refuseUnknownProtocol(head[:]), nil
 	case head[3] != version:
 		refusal := &RefusedError{Refusal: RefusedVersion, Reason: fmt.Sprintf("the caller uses handshake version %q, but this node supports version %q: run releases that have a version in common",
 			head[3], byte(version))}
@@ -345,7 +345,7 @@ func (t *Transport) checkPeer(kind Kind, self, peer handshakeInfo, cert *tls.Con
 }
 
 // refuseUnknownProtocol returns the refusal for a client that uses another protocol.
-func (t *Transport) refuseUnknownProtocol(conn net.Conn, head []byte) *RefusedError {
+func refuseUnknownProtocol(head []byte) *RefusedError {
 	// No response is sent, because the client would not understand it.
 	return &RefusedError{Refusal: RefusedBadHandshake, Reason: fmt.Sprintf("received data begins with %q and is not a miwnode handshake", head)}
 }
@@ -385,16 +385,11 @@ func isTimeout(err error) bool {
 	return errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded) || (errors.As(err, &t) && t.Timeout())
 }
 
-// reportRefusal calls Config.Refused and logs the refusal.
+// reportRefusal calls Config.Refused and logs the refusal, with rate limiting.
 func (t *Transport) reportRefusal(refused *RefusedError, conn net.Conn, dialled bool) {
 	if t.cfg.Refused != nil {
 		t.cfg.Refused(refused)
 	}
-	t.logRefusal(refused, conn, dialled)
-}
-
-// logRefusal logs a refusal, with rate limiting.
-func (t *Transport) logRefusal(refused *RefusedError, conn net.Conn, dialled bool) {
 	remote := conn.RemoteAddr().String()
 	host, _, err := net.SplitHostPort(remote)
 	if err != nil || dialled {

@@ -101,7 +101,7 @@ func newTransport(cfg Config) (*Transport, error) {
 // resolveAdvertiseAddr determines the advertised address and checks it against the
 // certificate.
 func (t *Transport) resolveAdvertiseAddr() error {
-	_, port, err := net.SplitHostPort(t.listener.Addr().String())
+	host, port, err := net.SplitHostPort(t.listener.Addr().String())
 	if err != nil {
 		return fmt.Errorf("bound address: %w", err)
 	}
@@ -115,10 +115,6 @@ func (t *Transport) resolveAdvertiseAddr() error {
 		}
 		t.advertise.Store(net.JoinHostPort(host, p))
 	} else {
-		host, _, err := net.SplitHostPort(t.listener.Addr().String())
-		if err != nil {
-			return fmt.Errorf("bound address: %w", err)
-		}
 		if isUnspecified(host) {
 			if host, err = t.ownHost(); err != nil {
 				return err
