@@ -22,7 +22,7 @@ func (m *membership) handleJoin(ctx context.Context, peer transport.Identity, q 
 	mine := m.n.ident.ClusterID()
 	switch {
 	case mine == "":
-		return nil, fsm.Errorf(fsm.CodeNotReady, "this node does not belong to a cluster either")
+		return nil, fsm.Errorf(fsm.CodeNotReady, "the node that was asked does not belong to a cluster yet")
 	case !q.Forwarded && q.NodeId != peer.NodeID:
 		return nil, fsm.Errorf(fsm.CodePermissionDenied, "node %s sent a join request for node %s", peer.NodeID, q.NodeId)
 	}

@@ -117,7 +117,7 @@ func (m *membership) checkNoCluster(ctx context.Context) error {
 		if err := cmp.Or(m.checkPoll(p), context.Cause(ctx)); err != nil || p.down == nil || waited {
 			return err
 		}
-		m.setBlocked(fmt.Errorf("it waits up to %v for every join address before it bootstraps: %w", missingHostWait, p.down))
+		m.setBlocked(fmt.Errorf("it waits up to %v for every join address to respond before it bootstraps: %w", missingHostWait, p.down))
 		if err := syncutil.Sleep(ctx, discoverWait); err != nil {
 			return err
 		}
@@ -143,7 +143,7 @@ func (m *membership) checkPoll(p poll) error {
 		missing = cmp.Or(missing, p.down)
 	}
 	if missing != nil {
-		return fmt.Errorf("it bootstraps only when every join address has responded that it has no cluster: %w", missing)
+		return fmt.Errorf("it bootstraps only after every join address has responded and none belongs to a cluster: %w", missing)
 	}
 	return nil
 }

@@ -59,7 +59,7 @@ func (n *Node) clockWarnings() (warnings []string) {
 	}
 	for i, id := range slices.SortedFunc(maps.Keys(offsets), func(a, b string) int { return cmp.Or(cmp.Compare(size(b), size(a)), cmp.Compare(a, b)) }) {
 		if i == maxClockWarnings {
-			return append(warnings, fmt.Sprintf("%d clocks are wrong in all; see the metric miw_clock_offset_seconds", len(offsets)))
+			return append(warnings, fmt.Sprintf("in total, %d nodes have a wrong clock; see the metric miw_clock_offset_seconds", len(offsets)))
 		}
 		side := "ahead of"
 		if offsets[id] < 0 {

@@ -158,7 +158,7 @@ func (m *membership) whyNoCluster() string {
 		case p.ClusterId != "":
 			return fmt.Sprintf("the node belongs to no cluster yet: it is joining cluster %s through node %s", p.ClusterId, p.NodeId)
 		case p.PromisedTo != "" && current.ClusterID == "":
-			return fmt.Sprintf("the node belongs to no cluster yet: node %s takes part in a bootstrap, or its status shows what that waits for", p.NodeId)
+			return fmt.Sprintf("the node belongs to no cluster yet: node %s is committed to a bootstrap; if this persists, miwnode status on that node shows why", p.NodeId)
 		case int(p.Expect) == expect:
 			free++
 		}
@@ -170,7 +170,7 @@ func (m *membership) whyNoCluster() string {
 		return fmt.Sprintf("the node belongs to no cluster yet: it is waiting for node %s, which began to bootstrap one; "+
 			"restart that node or, if its data is lost, restart this one with an empty data directory", current.Initiator)
 	case expect > 0 && free >= expect:
-		return fmt.Sprintf("the node belongs to no cluster yet: all %d expected nodes are seen; the one with the lowest ID bootstraps the cluster, or its status shows why not; last error: %s", expect, errText(last))
+		return fmt.Sprintf("the node belongs to no cluster yet: all %d expected nodes are seen; the one with the lowest ID bootstraps the cluster; if this persists, miwnode status on that node shows why; last error: %s", expect, errText(last))
 	case expect > 0:
 		return fmt.Sprintf("the node belongs to no cluster yet: %d of %d expected nodes seen; start the others and check the join addresses; last error: %s", free, expect, errText(last))
 	}

@@ -49,7 +49,7 @@ func (n *Node) Leave(ctx context.Context) error {
 		if n.life.removed.Load() {
 			return nil
 		}
-		return fsm.Errorf(fsm.CodeUncertain, "node %s stops but may still be a member: if miwnode members lists it, remove it", n.ident.ID)
+		return fsm.Errorf(fsm.CodeUncertain, "node %s is stopping but may still be a member: if miwnode members lists it, remove it", n.ident.ID)
 	case <-ctx.Done():
 		return fsm.Errorf(fsm.CodeUncertain, "node %s is still leaving: %v", n.ident.ID, context.Cause(ctx))
 	}

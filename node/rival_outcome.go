@@ -36,7 +36,7 @@ func (r *rivalMonitor) recordWin(ctx context.Context, o *rivals.Other) {
 		_, err = n.Submit(ctx, op)
 	}
 	if err == nil {
-		n.log.Warn("won against a rival cluster; leases with lower tokens than its own are granted again", "rival", o.ClusterId, "token_floor", op.TokenFloor)
+		n.log.Warn("won against a rival cluster; leases whose tokens are below the rival's are revoked and granted again", "rival", o.ClusterId, "token_floor", op.TokenFloor)
 		_, _ = n.compareWith(ctx, o.Addr, r.describe(ctx, nil)) // the next check repeats it
 	}
 }
@@ -111,7 +111,7 @@ func (r *rivalMonitor) warnings() (all []string) {
 		case o.Lost:
 			all = append(all, fmt.Sprintf("node %s at %s belongs to a cluster that has lost to a rival; unless it is ephemeral, run miwnode rejoin on it", o.NodeId, o.Addr))
 		case o.Rival(time.Now()):
-			all = append(all, fmt.Sprintf("node %s at %s belongs to the rival cluster %s; one of the two gives up once the winner has a leader and all its members are upgraded", o.NodeId, o.Addr, o.ClusterId))
+			all = append(all, fmt.Sprintf("node %s at %s belongs to the rival cluster %s; the losing cluster stops once the winning one has a leader and all its members are upgraded", o.NodeId, o.Addr, o.ClusterId))
 		case members < expect || r.holding.Load():
 			all = append(all, fmt.Sprintf("this cluster has %d of %d expected members, and node %s at %s belongs to another one; "+
 				"if both run the same work, give all replicas the same join addresses, and otherwise remove that address from --join", members, expect, o.NodeId, o.Addr))

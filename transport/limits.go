@@ -68,7 +68,7 @@ func (t *Transport) makeRoom(s *stream) {
 	}
 	_ = idlest.Close()
 	if suppressed, ok := t.logLimit.Check("evict"); ok {
-		t.log.Warn("too many inbound connections: closed the idlest", "kind", s.kind.String(), "limit", t.limits.streams[class],
+		t.log.Warn("too many inbound connections: closed the one that was idle longest", "kind", s.kind.String(), "limit", t.limits.streams[class],
 			"peer", idlest.peer.NodeID, "remote", idlest.RemoteAddr().String(), "suppressed", suppressed)
 	}
 }

@@ -31,7 +31,7 @@ func (a *app) statusCommand() *cobra.Command {
 			}
 			ready := "yes"
 			if !s.Ready {
-				ready = "no: " + s.ReadyReason
+				ready = "no: " + strings.TrimPrefix(s.ReadyReason, "not_ready: ")
 			}
 			quorum := fmt.Sprintf("yes, %d of %d voters alive", s.Quorum.Alive, s.Quorum.Voters)
 			if !s.Quorum.OK {

@@ -26,7 +26,7 @@ func (e *ContextError) Error() string { return e.Err.Error() + ": " + e.Cause.Er
 
 // NotLeaderError returns the error of a node that is not the leader or is not serving yet.
 func NotLeaderError() error {
-	return fsm.Errorf(fsm.CodeNotReady, "this node is not the leader, or has not applied its barrier yet")
+	return fsm.Errorf(fsm.CodeNotReady, "this node is not the leader, or has just been elected and is not serving yet")
 }
 
 // ErrSlowLeader is the cause when a call to the leader times out.
