@@ -1,6 +1,6 @@
 // Package load runs an operation from concurrent callers and reports rates and latency
 // quantiles. `miwnode bench` and the comparison in bench/ share it, so that the same code
-// measures every product.
+// measures every product. It is not for applications.
 package load
 
 import (

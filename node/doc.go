@@ -1,5 +1,6 @@
 // Package node runs one member of a cluster inside the calling process: raft, gossip, the RPC
-// transport and the replicated state.
+// transport and the replicated state. It is for programs that assemble a node themselves.
+// Applications need only packages miwnode, client and miwtest.
 //
 // # Overview
 //
@@ -16,7 +17,7 @@
 //	}
 //	g.Go(func() error { return n.Run(ctx) })
 //
-// Applications use a node through package coord, which provides leases, runners and drains;
+// A program uses a node through package coord, which provides leases, runners and drains;
 // *Node implements coord.Cluster. Package api serves a node over HTTP.
 //
 // # Guard process
@@ -84,20 +85,23 @@
 //
 // # Testing
 //
-// Package nodetest runs whole clusters in a testing/synctest bubble.
+// Test an application with package miwtest. [TestHooks], [TestClock], [Defects] and the Step
+// constants serve this project's own tests, and are not for applications.
 //
 // # Implementation
 //
 // This package holds the lifecycle, bootstrap, membership changes and RPC dispatch. The rest
 // is in packages under node/internal:
-//   - Leases: session (keep-alives and expiry), propose (writes), readindex (reads) and
-//     overlap (detection of concurrent runs). They reach raft through the interfaces in
-//     protocol.
+//   - Leases: session (keep-alives and expiry), propose (writes), readindex (reads), overlap
+//     (detection of concurrent runs) and downtime (when work started and stopped). They reach
+//     raft through the interfaces in protocol.
 //   - Raft: raftsupervisor (start, restart and configuration changes), rafttransport (requests
-//     between nodes) and raftstore (the durable log and snapshots).
-//   - Membership: voters (which members vote), rivals (which of two clusters continues) and
-//     gossip.
+//     between nodes), raftstore (the durable log and snapshots), failover (early elections)
+//     and subscription (the changes that a learner waits for).
+//   - Membership: voters (which members vote), rivals (which of two clusters continues),
+//     advertise (the address that peers dial) and gossip.
 //   - Disk: datadir (the lock and the small files), recovery (backup, restore and recovery)
 //     and checksum (comparison of replicas).
-//   - Support: clock, logging, and failpoint and fakecluster for tests.
+//   - Time: clock (lease deadlines) and clustertime (the time of day that members agree on).
+//   - Support: logging, and failpoint and fakecluster for tests.
 package node

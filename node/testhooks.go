@@ -10,12 +10,13 @@ import (
 // noHooks is the hooks value of a node that is not under test. It is compared by address.
 var noHooks failpoint.Hooks
 
-// SetTestHooks installs test hooks in a configuration.
+// SetTestHooks installs test hooks in a configuration. It is not for applications.
 func SetTestHooks(c *Config, h TestHooks) { c.hooks = &h }
 
 // TestClock is a clock with its own rate and offset, for tests whose nodes must
 // disagree about time. It runs on Go's timers, so in a synctest bubble it follows the
 // bubble's time. Its methods are Now, SetRate, Suspend, StepWall, Freeze and Thaw.
+// It is not for applications.
 type TestClock = clock.TestClock
 
 // NewTestClock returns a clock that starts at offset and runs at rate. A rate of 1.02
@@ -24,8 +25,8 @@ func NewTestClock(rate float64, offset time.Duration) *TestClock {
 	return clock.NewTestClock(rate, offset)
 }
 
-// TestHooks lets cluster tests (packages nodetest and jepsen) control a node. Production code
-// never sets them. The zero value changes nothing, except that a node with hooks starts no
+// TestHooks lets cluster tests (packages nodetest and jepsen) control a node. It is not for
+// applications. The zero value changes nothing, except that a node with hooks starts no
 // guard process. It is a struct with these optional fields:
 //   - Clock *TestClock replaces the machine's clock.
 //   - Kill <-chan struct{}, when closed, stops Run as kill -9 would: nothing is released or
@@ -68,8 +69,8 @@ type Defects = failpoint.Defects
 // after data becomes durable or a response is sent. TestHooks.Step is called at each.
 type Failpoint = failpoint.Name
 
-// The failpoints. A write is durable only at the failpoint named in the past tense. A
-// crash before that may leave all, part or none of it.
+// The failpoints, which are not for applications. A write is durable only at the failpoint named
+// in the past tense. A crash before that may leave all, part or none of it.
 const (
 	// The log: the write and sync of entries to the write-ahead log, the start of its next
 	// epoch (Begin), the move of entries to raft.db, and truncation (Cut).
@@ -141,7 +142,7 @@ const (
 	StepPromiseAnswered   = failpoint.PromiseAnswered
 )
 
-// Steps lists all failpoints.
+// Steps lists all failpoints. It is not for applications.
 func Steps() []Failpoint { return failpoint.All() }
 
 // ErrTorn, returned at StepLogSync, simulates a power failure in which half of the

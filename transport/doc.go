@@ -1,5 +1,6 @@
 // Package transport carries all traffic between the nodes of a cluster over one port: gossip
-// packets, gossip streams, raft streams and RPCs.
+// packets, gossip streams, raft streams and RPCs. It is for programs that configure package
+// node directly. Applications need only packages miwnode, client and miwtest.
 //
 // # Overview
 //

@@ -1,5 +1,6 @@
 // Package nodetest runs a cluster of real nodes in one test. The nodes use real raft and real
-// files, on an in-memory network inside a testing/synctest bubble.
+// files, on an in-memory network inside a testing/synctest bubble. It is for tests of code that
+// uses package node directly. Test an application with package miwtest.
 //
 // # Overview
 //

@@ -1,5 +1,6 @@
 // Package memnet is an in-memory network for tests, with TCP-like streams, packets and fault
-// injection. It is designed for testing/synctest bubbles.
+// injection. It is designed for testing/synctest bubbles, and is the network of the test kits.
+// Applications use it through package miwtest.
 //
 // # Overview
 //

@@ -1,0 +1,2 @@
+// Package transportpb holds the messages of the handshake. It is not for applications.
+package transportpb
