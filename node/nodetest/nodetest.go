@@ -67,7 +67,6 @@ type Cluster struct {
 
 // member holds what outlives a node's restarts: its host, data directory and clock.
 type member struct {
-	index  int
 	host   string
 	dir    string
 	clock  *node.TestClock
@@ -146,7 +145,7 @@ func (c *Cluster) add(joiner bool) int {
 		rate, offset = c.cfg.Clock(i)
 	}
 	c.members = append(c.members, &member{
-		index: i, host: fmt.Sprintf("n%d", i+1), dir: filepath.Join(c.dir, fmt.Sprintf("n%d", i+1)),
+		host: fmt.Sprintf("n%d", i+1), dir: filepath.Join(c.dir, fmt.Sprintf("n%d", i+1)),
 		clock: node.NewTestClock(rate, offset), joiner: joiner,
 	})
 	return i

@@ -21,7 +21,6 @@ type Identity struct {
 	Directory  string // see IdentityRecord
 	Nonce      string // random for each start
 	InstanceID string // host:pid:uuid
-	kernelBoot string // "" if the system has none
 	// Previous is the record as it was before this start.
 	Previous IdentityRecord
 	Fresh    bool   // first start on this directory
@@ -86,7 +85,7 @@ func OpenIdentity(d *Dir, wantID, kernelBoot string, moved bool) (*Identity, err
 		kernelBoot = readKernelBoot()
 	}
 	id := &Identity{
-		dir: d, ID: rec.NodeID, Nonce: RandomHex(16), kernelBoot: kernelBoot,
+		dir: d, ID: rec.NodeID, Nonce: RandomHex(16),
 		InstanceID: newInstanceID(), Previous: rec, Fresh: !found,
 	}
 	rec.Format = Format
