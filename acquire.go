@@ -22,16 +22,18 @@ func Limit(n int) AcquireOption { return coord.Limit(n) }
 // Try makes [App.Acquire] fail with [ErrHeld] instead of waiting.
 func Try() AcquireOption { return coord.Try() }
 
-// WaitAtMost makes [App.Acquire] fail with [ErrWaitTimeout] if the key is not granted within d,
-// or with [ErrNoQuorum] if it could not even join the queue for the key in that time.
+// WaitAtMost makes [App.Acquire] fail with [ErrWaitTimeout] if the key is not granted within d.
+// If the cluster did not respond in that time, the error also matches [ErrNoQuorum] or
+// [ErrUncertain], so test for those first.
 func WaitAtMost(d time.Duration) AcquireOption { return coord.WaitAtMost(d) }
 
 // Acquire waits for a lease on key until ctx is done. The callers of all replicas are served first
 // come, first served. Use the lease's Context for the work, and call its Release afterwards.
 //
 // After an error the caller holds nothing. Besides the errors that the options describe, Acquire
-// fails if this replica is draining or shutting down, or loses its session during the wait. If ctx
-// is done before the cluster has responded, the error matches [ErrNoQuorum] or [ErrUncertain].
+// fails with [ErrDraining] or [ErrClosing] if this replica takes no new work, and it fails if the
+// replica loses its session during the wait. If ctx is done before the cluster has responded, the
+// error matches [ErrNoQuorum] or [ErrUncertain].
 //
 // Acquire needs a running App, and fails if Run is not called within three seconds. Declare work
 // that must precede everything else with [App.Once] instead.

@@ -50,3 +50,39 @@ func TestAcquire_LimitAdmitsInOrder(t *testing.T) {
 		}
 	})
 }
+
+func TestAcquire_ErrorsTellTheCause(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		apps := startApps(c)
+		acquire := func(i int, key string) error {
+			_, err := apps[i].Acquire(t.Context(), key, miwnode.WaitAtMost(3*time.Second))
+			return err
+		}
+		outage := func(err error) bool {
+			return errors.Is(err, miwnode.ErrNoQuorum) || errors.Is(err, miwnode.ErrUncertain)
+		}
+		held, err := apps[0].Acquire(t.Context(), "held")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := acquire(1, "held"); !errors.Is(err, miwnode.ErrWaitTimeout) || outage(err) {
+			t.Errorf("on a held key: %v", err)
+		}
+		if err := held.Release(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		c.Drain(1)
+		if err := acquire(1, "free"); !errors.Is(err, miwnode.ErrDraining) {
+			t.Errorf("on a drained replica: %v", err)
+		}
+		c.Stop(1)
+		if err := acquire(1, "free"); !errors.Is(err, miwnode.ErrClosing) {
+			t.Errorf("on a stopped replica: %v", err)
+		}
+		c.Crash(2)
+		if err := acquire(0, "free"); !errors.Is(err, miwnode.ErrWaitTimeout) || !outage(err) {
+			t.Errorf("without a quorum: %v", err)
+		}
+	})
+}

@@ -26,7 +26,12 @@ var (
 	// ErrHeld means that [App.Acquire] with [Try] found the key held, or all its slots taken.
 	ErrHeld = fsm.ErrLeaseHeld
 	// ErrWaitTimeout means that [App.Acquire] did not get the key within the time of [WaitAtMost].
+	// If an outage was the cause, the error also matches ErrNoQuorum or ErrUncertain.
 	ErrWaitTimeout = fsm.ErrWaitTimeout
+	// ErrDraining means that this replica is drained, and takes no new lease. Use another replica.
+	ErrDraining = fsm.ErrDraining
+	// ErrClosing means that this replica is shutting down, as in a deploy. Use another replica.
+	ErrClosing = fsm.ErrClosing
 	// ErrNoQuorum means that this replica could not reach a majority of the voters in time, and
 	// that the call changed nothing.
 	ErrNoQuorum = fsm.ErrNoQuorum

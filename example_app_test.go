@@ -187,10 +187,10 @@ func ExampleApp_Acquire() {
 		// Another caller, on this or any other replica:
 		other, err := app.Acquire(ctx, "export", miwnode.WaitAtMost(time.Second))
 		switch {
+		case errors.Is(err, miwnode.ErrNoQuorum), errors.Is(err, miwnode.ErrUncertain):
+			fmt.Println("the cluster is unavailable")
 		case errors.Is(err, miwnode.ErrWaitTimeout):
 			fmt.Println("another export is running")
-		case errors.Is(err, miwnode.ErrNoQuorum):
-			fmt.Println("the cluster is unavailable")
 		case err != nil:
 			fmt.Println(err)
 		default:

@@ -250,7 +250,7 @@ type acquireOptions struct {
 func Try() AcquireOption { return func(o *acquireOptions) { o.try = true } }
 
 // WaitAtMost makes Acquire return fsm.ErrWaitTimeout if the key is not granted within d. If
-// Acquire could not even join the queue, it returns that error (fsm.ErrNoQuorum) instead.
+// Acquire could not even join the queue, the error also matches fsm.ErrNoQuorum or fsm.ErrUncertain.
 func WaitAtMost(d time.Duration) AcquireOption {
 	return func(o *acquireOptions) { o.waitAtMost = max(d, time.Nanosecond) }
 }

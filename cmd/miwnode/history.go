@@ -61,7 +61,7 @@ Both are "-" if no earlier grant is known.`,
 		show: decoded(func(resp api.History) error {
 			switch {
 			case len(resp.Entries) == 0 && key != "":
-				return a.printLine("No history of %q: it was not granted%s.", key, map[bool]string{true: " after that revision"}[since != 0])
+				return a.printLine("No history of %q: it was not granted%s. The key of a workload or a schedule is GROUP/WORKLOAD or schedules/NAME.", key, map[bool]string{true: " after that revision"}[since != 0])
 			case len(resp.Entries) == 0 && since != 0:
 				return a.printLine("No history after revision %d: no grant began or ended.", since)
 			case len(resp.Entries) == 0:
