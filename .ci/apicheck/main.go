@@ -70,19 +70,32 @@ func load(dir string) (*apidiff.Module, error) {
 	}
 	m := &apidiff.Module{Path: pkgs[0].Module.Path}
 	for _, p := range pkgs {
-		if p.Name != "main" && !slices.Contains(strings.Split(p.PkgPath, "/"), "internal") {
+		if p.Name != "main" && !isInternal(p.Types) {
 			m.Packages = append(m.Packages, p.Types)
 		}
 	}
 	return m, nil
 }
 
+func isInternal(p *types.Package) bool {
+	return p != nil && slices.Contains(strings.Split(p.Path(), "/"), "internal")
+}
+
 // restoreNames gives each type that has moved out of a package, or was renamed, its old
-// package and name. apidiff then compares its fields and methods.
+// package and name. apidiff then compares its fields and methods. An exported alias of an
+// internal type counts as the type's declaration, because callers have no other name for it.
 func restoreNames(old, now *types.Package) {
 	for _, name := range old.Scope().Names() {
-		if was, ok := old.Scope().Lookup(name).(*types.TypeName); !ok || was.IsAlias() {
+		was, ok := old.Scope().Lookup(name).(*types.TypeName)
+		if !ok {
 			continue
+		}
+		if was.IsAlias() {
+			target, ok := types.Unalias(was.Type()).(*types.Named)
+			if !ok || !was.Exported() || !isInternal(target.Obj().Pkg()) {
+				continue
+			}
+			*target.Obj() = *types.NewTypeName(was.Pos(), old, name, target)
 		}
 		if is, ok := successor(now, name).(*types.TypeName); ok {
 			if target, ok := types.Unalias(is.Type()).(*types.Named); ok {

@@ -36,3 +36,23 @@ func TestMovedType(t *testing.T) {
 		}
 	}
 }
+
+func TestAliasOfInternalType(t *testing.T) {
+	const alias = "import \"m/internal/x\"\ntype T = x."
+	old := module(t, alias+"U", "type U struct{ N int }\nfunc (U) M() {}")
+	for _, tt := range []struct {
+		a, moved string
+		want     []string
+	}{
+		{alias + "V", "type V struct{ N int }\nfunc (V) M() {}", nil},
+		{"type T struct{ N int }\nfunc (T) M() {}", "", nil},
+		{alias + "U", "type U struct{}\nfunc (U) M() {}", []string{"./a.T.N: removed"}},
+		{alias + "V", "type V struct{ N string }\nfunc (V) M() {}", []string{"./a.T.N: changed from int to string"}},
+		{"type T struct{ N int }", "", []string{"./internal/x.m/a.T.M: removed"}},
+	} {
+		got, err := incompatible(old, module(t, tt.a, tt.moved))
+		if err != nil || !slices.Equal(got, tt.want) {
+			t.Errorf("%s, %s: got %q, %v; want %q", tt.a, tt.moved, got, err, tt.want)
+		}
+	}
+}
