@@ -8,7 +8,6 @@ import (
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/propose"
 	"github.com/miwnode/miwnode/node/internal/protocol"
-	"github.com/miwnode/miwnode/node/internal/session"
 )
 
 // View returns the current state of the local replica.
@@ -73,21 +72,23 @@ func (n *Node) checkProposing() error {
 	return nil
 }
 
-// KeepAliveResponse is the result of a confirmed keep-alive. It is a struct with these fields:
-//   - Revision uint64: the revision of the replica from which Leases was read.
-//   - TTL time.Duration: the session's TTL.
-//   - TrustedFor time.Duration: TTL minus the margin. The session is valid for this long,
-//     counted from when the client sent its request.
-//   - Leases []*fsm.Lease: the session's leases. A lease is confirmed only if it is listed
-//     here as held.
-type KeepAliveResponse = session.KeepAliveResponse
+// KeepAliveResponse is the result of a confirmed keep-alive.
+type KeepAliveResponse struct {
+	Revision uint64        // the revision of the replica from which Leases was read
+	TTL      time.Duration // the session's TTL
+	// TrustedFor is TTL minus the margin. The session is valid for this long, counted from when
+	// the client sent its request.
+	TrustedFor time.Duration
+	// Leases are the session's leases. A lease is confirmed only if it is listed here as held.
+	Leases []*fsm.Lease
+}
 
 // KeepAlive renews a session on behalf of a client, and returns once the local replica has
 // caught up with the leader's response. The client counts TrustedFor from when it sent its
 // request. The error matches fsm.ErrSessionExpired if the session is gone.
 func (n *Node) KeepAlive(ctx context.Context, sessionID string) (KeepAliveResponse, error) {
 	a, err := n.sessions.KeepAlives.Send(ctx, sessionID)
-	return a, n.explainNoLeader(err)
+	return KeepAliveResponse(a), n.explainNoLeader(err)
 }
 
 // TrustedFor returns how long a client may consider a session with the given TTL valid,
@@ -166,17 +167,25 @@ func (n *Node) HeldUp() time.Duration { return n.sessions.Reporter.PausedFor() }
 // Returned records that the run has returned, which lets the next run of its key begin.
 func (n *Node) Returned(run uint64) { n.sessions.Runs.Returned(run) }
 
-// Run describes an outstanding run of this process. It is a struct with these fields:
-//   - ID uint64: the value that Begin returned.
-//   - Key string and Token uint64: the lease under which it runs.
-//   - Age time.Duration: the time since it began.
-//   - StoppingFor time.Duration: the time since it was asked to stop, or zero.
-//   - StuckFor time.Duration: the time since it was reported stuck, or zero.
-//   - Stack string: where it is stuck.
-type Run = session.Run
+// Run describes an outstanding run of this process.
+type Run struct {
+	ID          uint64        // the value that Begin returned
+	Key         string        // the key of its lease
+	Token       uint64        // the token of its lease
+	Age         time.Duration // the time since it began
+	StoppingFor time.Duration // the time since it was asked to stop, or zero
+	StuckFor    time.Duration // the time since it was reported stuck, or zero
+	Stack       string        // where it is stuck
+}
 
 // Runs lists the outstanding runs of this process, oldest first.
-func (n *Node) Runs() []Run { return n.sessions.Runs.List() }
+func (n *Node) Runs() []Run {
+	runs := []Run{}
+	for _, r := range n.sessions.Runs.List() {
+		runs = append(runs, Run(r))
+	}
+	return runs
+}
 
 // Draining reports whether the instance is marked draining or the node is leaving.
 func (n *Node) Draining() bool {

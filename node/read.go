@@ -22,10 +22,13 @@ var (
 // Bounded reads a replica that includes every write acknowledged more than d ago.
 func Bounded(d time.Duration) Consistency { return readindex.Bounded(d) }
 
-// Freshness describes the replica that a read returned. It is a struct with the fields
-// Revision (uint64) and Age (time.Duration). The replica includes every write acknowledged
-// more than Age ago. Age is negative if the node has not heard from a leader.
-type Freshness = readindex.Freshness
+// Freshness describes the replica that a read returned.
+type Freshness struct {
+	Revision uint64 // the revision that was read
+	// Age bounds the staleness: the replica includes every write acknowledged more than Age ago.
+	// It is negative if the node has not heard from a leader.
+	Age time.Duration
+}
 
 // Read returns the local replica once it is as fresh as c requires.
 //
@@ -48,7 +51,7 @@ func (n *Node) Read(ctx context.Context, c Consistency) (*fsm.View, Freshness, e
 		}
 	}
 	view, fresh, err := n.reader.Read(ctx, c)
-	return view, fresh, n.explainNoLeader(err)
+	return view, Freshness(fresh), n.explainNoLeader(err)
 }
 
 // awaitLoaded returns nil if the replica is loaded. While a leader is known it

@@ -37,13 +37,10 @@ var (
 // Bounded reads a state that includes every write acknowledged more than d ago.
 func Bounded(d time.Duration) Consistency { return Consistency{kind: readBounded, max: max(0, d)} }
 
-// Freshness describes how stale the result of a read may be.
+// Freshness is converted to node.Freshness, which describes the fields.
 type Freshness struct {
-	// Revision is the revision that was read.
 	Revision uint64
-	// Age bounds the staleness: the result includes every write acknowledged more than Age
-	// ago. It is negative if unknown, because the node has not heard from a leader.
-	Age time.Duration
+	Age      time.Duration
 }
 
 // NotServingError returns the error for a read on a node whose state machine has halted.

@@ -27,16 +27,12 @@ const (
 	maxSharedLag = 25 * time.Millisecond
 )
 
-// KeepAliveResponse is the result of a client's keep-alive.
+// KeepAliveResponse is converted to node.KeepAliveResponse, which describes the fields.
 type KeepAliveResponse struct {
-	// Revision is the revision of the local replica from which Leases was read.
-	Revision uint64
-	TTL      time.Duration
-	// TrustedFor is TTL minus the margin. It counts from the moment the client sent its
-	// request.
+	Revision   uint64
+	TTL        time.Duration
 	TrustedFor time.Duration
-	// Leases are the session's leases. A lease is confirmed only if it is listed here as held.
-	Leases []*fsm.Lease
+	Leases     []*fsm.Lease
 }
 
 // KeepAlives sends keep-alives to the leader, and handles them when this node leads. One

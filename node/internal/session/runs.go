@@ -26,19 +26,15 @@ const (
 	sweepEvery = 30 * time.Second
 )
 
-// Run is an outstanding run of work in this process. It occupies its key's slot until it
-// returns.
+// Run is converted to node.Run, which describes the fields.
 type Run struct {
-	ID    uint64
-	Key   string
-	Token uint64
-	// Age is the time since the run began, StoppingFor the time since it was signalled to
-	// stop, and StuckFor the time since it was found stuck. The last two are zero if that has
-	// not happened.
+	ID          uint64
+	Key         string
+	Token       uint64
 	Age         time.Duration
 	StoppingFor time.Duration
 	StuckFor    time.Duration
-	Stack       string // stack trace of a stuck run
+	Stack       string
 }
 
 // RunRegistry tracks, for each key, the holders in this process that wait for or hold its
