@@ -33,6 +33,25 @@ func TestProcess_Linger(t *testing.T) {
 	wait(t, spawn(t, g, guard.Spec{Argv: []string{"sh", "-c", "sleep 100 & kill -9 $$"}, Linger: time.Hour}))
 }
 
+// SIGINT ends the linger even if the guard reads it before it has noticed the command's exit.
+func TestProcess_Linger_InterruptRightAfterExit(t *testing.T) {
+	g := start(t, guard.Config{})
+	out := newOutput(t)
+	const script = `trap "exit 0" USR1; (echo up; exec sleep 100) & wait`
+	p := spawn(t, g, guard.Spec{Argv: []string{"sh", "-c", script}, Stdout: out.w, Linger: time.Hour})
+	out.line(t)
+	supervisor, command := watch(t, g.PID()), watch(t, p.PID())
+	supervisor.kill(t, syscall.SIGSTOP)
+	command.kill(t, syscall.SIGUSR1)
+	command.awaitGone(t, "command")
+	p.Signal(syscall.SIGINT)
+	supervisor.kill(t, syscall.SIGCONT)
+	wait(t, p)
+	if got := p.StoppedDescendants(); len(got) != 1 {
+		t.Errorf("stopped %q, want the sleep", got)
+	}
+}
+
 // After SIGTERM, a program has until Stop or the deadline, although its script exits at once.
 // Its handler's own children are left alone, and an orphan outside the group gets SIGTERM too.
 func TestProcess_LingerAfterTerm(t *testing.T) {

@@ -65,6 +65,7 @@ func (s *supervisor) signal(r *run, sig unix.Signal) {
 	case unix.SIGTERM:
 		r.termSentAt = BootTime()
 	case unix.SIGINT, unix.SIGQUIT:
+		s.checkExit(r)
 		if r.exited() { // a shell's background jobs ignore these two
 			r.linger, r.lingerAfterTerm = 0, 0
 		}
