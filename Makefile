@@ -25,19 +25,18 @@ PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 PLATFORMS = linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 VERSION   =
 
-.PHONY: help check test unit lint weblint fmt api race sim process modules deploy kubernetes systemd browser soak fuzz golden proto bench benchlint build dist distcheck
+.PHONY: help check test unit lint weblint fmt api race sim process modules deploy kubernetes systemd browser soak fuzz golden proto bench benchlint build dist distlint distcheck
 
 help: ## this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | sort | expand -t12
 
-check: unit lint weblint benchlint api race sim process modules deploy browser ## everything that CI runs
+check: test unit lint weblint distlint benchlint api race sim process modules deploy browser ## everything that CI runs
 
 test: ## the short tests; they need only Go
 	$(GO) test -short ./...
 
-unit: ## at full size, the tests that make race shortens or leaves out
+unit: ## at full size, the tests that make test and make race shorten
 	$(GO) test -timeout 30m -skip '^TestProcess' $(SCALED)
-	$(GO) test -short ./fsm
 
 lint: ## format, go vet for Linux, macOS and Windows, staticcheck, tidy go.mod
 	@out=$$($(TOOL) mvdan.cc/gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')); test -z "$$out" || { echo "gofumpt would change (make fmt):"; echo "$$out"; exit 1; }
@@ -148,6 +147,13 @@ build: ## the binary, here
 
 dist: ## the release files of HEAD, in dist/: archives, Debian packages, the Python wheel, checksums
 	VERSION='$(VERSION)' PLATFORMS='$(PLATFORMS)' PYTHON='$(PYTHON)' bash packaging/build
+
+# manpages.go compiles only as a part of cmd/miwnode, with modules that go.mod lacks.
+distlint: ## shellcheck and go vet on packaging/
+	shellcheck packaging/build packaging/debian/p*
+	tmp=$$(mktemp -d) && trap 'rm -r "$$tmp"' EXIT && cp go.mod go.sum "$$tmp" && sed '/^\/\/go:build/d' packaging/manpages.go >"$$tmp/m.go" && \
+		echo "{\"Replace\": {\"cmd/miwnode/manpages.go\": \"$$tmp/m.go\"}}" >"$$tmp/overlay" && \
+		$(GO) vet -mod=mod -modfile="$$tmp/go.mod" -overlay="$$tmp/overlay" ./cmd/miwnode
 
 distcheck: dist ## make dist, then install and run its files and the Go modules; RUN=regexp selects checks
 	cd deploy && VERSION='$(VERSION)' PYTHON='$(PYTHON)' $(GO) test -tags e2e -count=1 -timeout 1h -v -run '^TestE2EDist$$/$(RUN)'
