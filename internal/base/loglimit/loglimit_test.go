@@ -13,13 +13,13 @@ func TestLimiter(t *testing.T) {
 			if !l.Allow("a") || !l.Allow("b") {
 				t.Error("the first line of a key was suppressed")
 			}
-			time.Sleep(interval - 1)
+			time.Sleep(interval - time.Nanosecond)
 			for range 2 {
 				if l.Allow("a") {
 					t.Errorf("a second line was allowed within %v", interval)
 				}
 			}
-			time.Sleep(1)
+			time.Sleep(time.Nanosecond)
 			if suppressed, ok := l.Check("a"); !ok || suppressed != 2 {
 				t.Errorf("after %v: got %d, %t; want 2, true", interval, suppressed, ok)
 			}

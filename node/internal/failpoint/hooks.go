@@ -38,6 +38,7 @@ type Hooks struct {
 	// Defects are planted bugs that a suite must catch.
 	Defects Defects
 
+	//lint:ignore U1000 testhook.Attach and testhook.Of reach it through its promoted method.
 	slot
 }
 
