@@ -15,7 +15,7 @@ import (
 // startCurrent is startReady for a node whose cluster has reached the newest state version.
 func startCurrent(t *testing.T) *node.Node {
 	n := startReady(t)
-	waitUntil(t, n, "the newest state version", func() bool { return n.View().Cluster().Version == fsm.Version })
+	waitUntil(t, n, "state version 12", func() bool { return n.View().Cluster().Version == 12 })
 	return n
 }
 

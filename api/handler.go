@@ -260,6 +260,7 @@ var routes = []route{
 	{method: "DELETE", path: "/v1/members/{id}", write: true, handle: (*call).removeMember},
 	{method: "POST", path: "/v1/leave", write: true, handle: (*call).leave},
 	{method: "POST", path: "/v1/rejoin", write: true, handle: (*call).rejoin},
+	{method: "POST", path: "/v1/upgrade/finalize", write: true, handle: (*call).finalizeUpgrade},
 	{method: "POST", path: "/v1/raft/step-down", write: true, handle: withBody((*call).stepDown)},
 	{method: "GET", path: "/v1/backup", stream: true, handle: (*call).backup},
 

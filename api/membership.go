@@ -15,7 +15,7 @@ import (
 // timeouts several times over.
 const leaveTimeout = 2 * time.Minute
 
-// leaver, rejoiner and memberRemover are optional parts of Node.
+// These interfaces are optional parts of Node.
 type (
 	leaver interface {
 		Leave(ctx context.Context) error
@@ -26,12 +26,16 @@ type (
 	memberRemover interface {
 		RemoveMember(ctx context.Context, id string) error
 	}
+	upgrader interface {
+		FinalizeUpgrade(ctx context.Context) error
+	}
 )
 
 var (
 	_ leaver        = (*node.Node)(nil)
 	_ rejoiner      = (*node.Node)(nil)
 	_ memberRemover = (*node.Node)(nil)
+	_ upgrader      = (*node.Node)(nil)
 )
 
 // unsupported is the error for a Node that lacks an optional method.
@@ -86,6 +90,21 @@ func (c *call) removeMember() (any, int, error) {
 		return nil, 0, err
 	}
 	return nil, http.StatusNoContent, n.RemoveMember(c.context(), c.r.PathValue("id"))
+}
+
+// finalizeUpgrade raises the cluster to this node's newest state version, and returns the status.
+func (c *call) finalizeUpgrade() (any, int, error) {
+	n, ok := c.node.(upgrader)
+	if !ok {
+		return nil, 0, unsupported("FinalizeUpgrade")
+	}
+	if err := decodeJSON(c.body, &struct{}{}); err != nil {
+		return nil, 0, err
+	}
+	if err := n.FinalizeUpgrade(c.context()); err != nil {
+		return nil, 0, err
+	}
+	return c.status()
 }
 
 // Leave drains the node, removes it from its cluster and stops it. It returns once

@@ -104,6 +104,7 @@ func TestMembership_Refusals(t *testing.T) {
 	guarded, minimal := serve(t, n, api.WithToken("secret")), serve(t, struct{ api.Node }{n})
 	for _, r := range []struct{ method, path, missing string }{
 		{"POST", "/v1/leave", "Leave"}, {"POST", "/v1/rejoin", "Rejoin"}, {"DELETE", "/v1/members/n2", "RemoveMember"}, {"GET", "/v1/backup", "Backup"},
+		{"POST", "/v1/upgrade/finalize", "FinalizeUpgrade"},
 	} {
 		guarded.call(r.method, r.path, "").refused(401, "unauthenticated")
 		minimal.call(r.method, r.path, "").refused(409, "wrong_state", r.missing)
@@ -114,6 +115,19 @@ func TestMembership_Refusals(t *testing.T) {
 	s = serve(t, n)
 	s.call("POST", "/v1/rejoin", `{"node_id": "n2"}`).refused(400, "invalid_argument", "node_id")
 	s.call("POST", "/v1/rejoin", "").refused(409, "wrong_state")
+	s.call("POST", "/v1/upgrade/finalize", `{"version": 12}`).refused(400, "invalid_argument", "version")
+}
+
+func TestFinalizeUpgrade(t *testing.T) {
+	s := serve(t, startReady(t))
+	if got := s.call("GET", "/v1/status", "").ok(200).at("rollback"); got != "possible" {
+		t.Errorf("rollback is %v in a new cluster, want possible", got)
+	}
+	for range 2 {
+		if got := s.call("POST", "/v1/upgrade/finalize", "").ok(200).at("rollback"); got != "impossible" {
+			t.Errorf("rollback is %v, want impossible", got)
+		}
+	}
 }
 
 func TestMembership_Shrink(t *testing.T) {

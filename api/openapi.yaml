@@ -148,6 +148,21 @@ paths:
       responses:
         '204': {description: The node is stopping and joins the winner at its next start.}
         default: {$ref: '#/components/responses/Error'}
+  /v1/upgrade/finalize:
+    post:
+      summary: Raise the cluster to the newest state version without waiting for the upgrade delay.
+      description: |
+        Releases without that version can then no longer run in the cluster. Succeeds if the
+        cluster already has it. Fails with wrong_state, changing nothing, if a member runs an
+        older release or does not respond.
+      operationId: finalizeUpgrade
+      x-roles: [admin]
+      parameters: [{$ref: '#/components/parameters/timeout'}]
+      responses:
+        '200':
+          description: The status of the node at the new version.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Status'}}}
+        default: {$ref: '#/components/responses/Error'}
   /v1/backup:
     get:
       summary: Download a consistent backup of the replicated state and worker code, for miwnode restore.
@@ -1013,6 +1028,8 @@ components:
         warnings: {type: array, items: {type: string}, description: 'Conditions that need attention although the node works, such as an open port or a slow disk. The text is for humans and may change.'}
         grant_bar: {$ref: '#/components/schemas/Duration', description: 'Present while the cluster grants no lease, for example after a recovery. It is the total time that a leader must serve before grants resume, not the time remaining.'}
         grant_bar_reason: {type: string, description: 'Present with grant_bar: a sentence that explains it. The text is for humans and may change.'}
+        rollback: {type: string, enum: [possible, impossible, unknown], description: Whether a release with an older state version can still run in the cluster.}
+        rollback_reason: {type: string, description: 'Explains rollback, and what a pending upgrade waits for. The text is for humans and may change.'}
         attention: {type: array, maxItems: 100, items: {$ref: '#/components/schemas/AttentionItem'}, description: 'The work of the whole cluster that needs attention, by kind and key. The node updates it every second, whatever the consistency of the request.'}
         attention_counts: {type: object, additionalProperties: {type: integer}, description: 'The number of entries of each kind, including those that the list omits. The metric miw_attention has the same values.'}
         attention_total: {type: integer, minimum: 0, description: The sum of attention_counts.}

@@ -17,6 +17,8 @@ type statusResponse struct {
 	Warnings       []string       `json:"warnings"`
 	GrantBar       Duration       `json:"grant_bar,omitempty"` // see fsm.Cluster.GrantBar
 	GrantBarReason string         `json:"grant_bar_reason,omitempty"`
+	Rollback       string         `json:"rollback,omitempty"`
+	RollbackReason string         `json:"rollback_reason,omitempty"`
 }
 
 // quorumResponse adds what Quorum has as a method, for clients in other languages.
@@ -47,14 +49,18 @@ func (c *call) status() (any, int, error) {
 	}
 	quorum := Quorum{Voters: s.Quorum.Voters, Alive: s.Quorum.Alive, OK: s.Quorum.OK}
 	cluster := view.Cluster()
-	return statusResponse{Attention: c.attention(view), Quorum: quorumResponse{quorum, quorum.FailureTolerance()}, Warnings: warnings, GrantBar: Duration(cluster.GrantBar), GrantBarReason: cluster.GrantBarReason, Status: Status{
-		Revision: view.Revision(), Age: age,
-		NodeID: s.NodeID, InstanceID: s.InstanceID, Boot: s.Boot,
-		ClusterID: s.ClusterID, Generation: s.Generation, Version: s.Version,
-		Role: string(s.Role), LeaderID: s.LeaderID, Term: s.Term,
-		CommitIndex: s.CommitIndex, AppliedIndex: s.AppliedIndex,
-		Ready: s.Ready, ReadyReason: s.ReadyReason, Draining: s.Draining,
-	}}, http.StatusOK, nil
+	return statusResponse{
+		Attention: c.attention(view), Quorum: quorumResponse{quorum, quorum.FailureTolerance()}, Warnings: warnings,
+		GrantBar: Duration(cluster.GrantBar), GrantBarReason: cluster.GrantBarReason, Rollback: s.Rollback, RollbackReason: s.RollbackReason,
+		Status: Status{
+			Revision: view.Revision(), Age: age,
+			NodeID: s.NodeID, InstanceID: s.InstanceID, Boot: s.Boot,
+			ClusterID: s.ClusterID, Generation: s.Generation, Version: s.Version,
+			Role: string(s.Role), LeaderID: s.LeaderID, Term: s.Term,
+			CommitIndex: s.CommitIndex, AppliedIndex: s.AppliedIndex,
+			Ready: s.Ready, ReadyReason: s.ReadyReason, Draining: s.Draining,
+		},
+	}, http.StatusOK, nil
 }
 
 func (c *call) members() (any, int, error) {

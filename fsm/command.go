@@ -8,7 +8,7 @@ import (
 
 // Version is the newest state version that this binary can apply. The replicated
 // [Cluster.Version] determines which commands may be proposed.
-const Version uint32 = 12
+const Version uint32 = 13
 
 // membershipVersion is the state version that added recovery, the token floor and the limit on
 // client records of non-members.

@@ -100,6 +100,12 @@ func TestSnapshot_Golden(t *testing.T) {
 	}
 }
 
+func TestSnapshot_GoldenV13(t *testing.T) {
+	l := wordingLog(t)
+	l.done(&fsm.SetVersion{Version: 13})
+	golden(t, "snapshot/v13.golden", []byte(hex.Dump(snapshotBytes(t, reload(t, l.state).View()))))
+}
+
 // Every field of every record is set in some test state and survives a snapshot.
 func TestSnapshot_EveryField(t *testing.T) {
 	l := richLog(t)

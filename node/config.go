@@ -17,6 +17,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/release"
 	"github.com/miwnode/miwnode/internal/platform/loopback"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
+	"github.com/miwnode/miwnode/node/internal/upgrade"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -77,6 +78,11 @@ type Config struct {
 	// ReapAfter is how long a non-voter may be unreachable before this node, as
 	// leader, removes it. Default: 1 hour, or 1 minute with Ephemeral.
 	ReapAfter time.Duration
+	// UpgradeDelay is how long all members must have supported a state version above 12 before
+	// this node, as leader, raises the cluster to it. Until then the previous release can still run
+	// in the cluster. Node.FinalizeUpgrade ends the delay, and so does the first use of a feature
+	// that needs the version. The default is 24 hours; use time.Nanosecond for no delay.
+	UpgradeDelay time.Duration
 	// APIAddr is the address of this node's HTTP API, as advertised to peers.
 	APIAddr string
 	// ServiceURL is where other replicas reach the application's own HTTP server, such as
@@ -112,7 +118,8 @@ type Config struct {
 	// other network the node has no guard process.
 	Network transport.Network
 
-	hooks *failpoint.Hooks
+	hooks            *failpoint.Hooks
+	immediateVersion uint32 // upgrade.ImmediateVersion, or less in tests
 }
 
 // Timing holds a node's timeouts and intervals. Zero selects the default, shown in brackets.
@@ -239,6 +246,8 @@ func (c Config) withDefaults() Config {
 		c.ReapAfter = cmp.Or(c.ReapAfter, time.Minute)
 	}
 	c.ReapAfter = cmp.Or(c.ReapAfter, time.Hour)
+	c.UpgradeDelay = cmp.Or(c.UpgradeDelay, 24*time.Hour)
+	c.immediateVersion = cmp.Or(c.immediateVersion, upgrade.ImmediateVersion)
 	if c.ServiceURL != "" {
 		labels := map[string]string{}
 		maps.Copy(labels, c.Labels)
@@ -299,6 +308,9 @@ func (c Config) Validate() error {
 	}
 	if c.ReapAfter < 0 {
 		bad("ReapAfter is %v: it must be positive", c.ReapAfter)
+	}
+	if c.UpgradeDelay < 0 {
+		bad("UpgradeDelay is %v: it must be positive", c.UpgradeDelay)
 	}
 	for _, j := range c.Join {
 		if err := checkJoin(j); err != nil {

@@ -29,6 +29,8 @@ func (m *membership) self() *nodepb.Peer {
 		Expect: uint32(m.n.cfg.BootstrapExpect), PromisedTo: current.ClusterID, Abandoned: current.Abandoned, MaxVersion: m.n.version(),
 		Leaving:  syncutil.IsClosed(m.n.Closing()) || m.n.hasLeft(),
 		NonVoter: m.n.raft.Instance.Load() != nil && !protocol.IsVoter(m.n.raft.Servers(), id.NodeID),
+
+		UpgradeElapsedMs: m.n.upgradeTimer.Elapsed().Milliseconds(),
 	}
 }
 
@@ -78,6 +80,7 @@ func (m *membership) observePeer(p *nodepb.Peer, boot uint64) {
 	if err := m.commitments.release(p.NodeId, p.Abandoned); err != nil {
 		m.n.log.Warn("cannot release the bootstrap commitment: check the data directory", "founder", p.NodeId, "err", err)
 	}
+	m.n.mergeUpgradeTimer(p)
 	m.adoptIfCommitted(p.ClusterId)
 }
 

@@ -63,3 +63,6 @@ func (o RecoverOptions) InterruptedBy(stop func() error) RecoverOptions {
 
 // Connected reports whether the peer has a raft connection to this node.
 func (n *Node) Connected(id string) bool { return n.failover.Streams.Connected(id) }
+
+// SetImmediateVersion makes the state versions above version wait for the upgrade delay.
+func (c *Config) SetImmediateVersion(version uint32) { c.immediateVersion = version }

@@ -237,6 +237,7 @@ func (m *membership) join(ctx context.Context, through *nodepb.Peer) error {
 			m.n.fail(err)
 			return err
 		}
+		m.n.upgradeTimer.Start(m.n.upgradeElapsedOf(through))
 		m.n.log.Info("joined", "cluster", reply.ClusterId, "leader", reply.LeaderId)
 	}
 	return m.adopt(reply.ClusterId)

@@ -1,15 +1,12 @@
 package node
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"sync"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 )
 
@@ -165,14 +162,6 @@ func (n *Node) firstEntryOps(ctx context.Context, term uint64) ([]fsm.Op, error)
 	return append(ops, &fsm.RecordLeader{NodeId: n.ident.ID, Term: term}), nil
 }
 
-// initialVersion returns the state version of a new cluster.
-func (n *Node) initialVersion() uint32 {
-	if p := n.members.commitments.get(); p.ClusterID == n.ident.ClusterID() {
-		return min(n.version(), max(1, p.Version))
-	}
-	return 1 // raised once all members have reported their versions
-}
-
 // record commits the leader's own commands in one entry. It ignores their results.
 func (n *Node) record(ctx context.Context, ops ...fsm.Op) error {
 	p := &fsm.Proposal{NodeId: n.ident.ID, Boot: n.ident.Boot()}
@@ -201,53 +190,3 @@ func (n *Node) runLeaderTask(ctx context.Context, term uint64, task leaderTask) 
 		}
 	}
 }
-
-// raiseVersion raises the replicated version once every member can apply it.
-func (n *Node) raiseVersion(ctx context.Context, _ uint64) error {
-	for {
-		changed := n.members.changed()
-		var again <-chan time.Time
-		if err := n.tryRaise(ctx); errors.Is(err, fsm.ErrNoQuorum) || errors.Is(err, fsm.ErrUncertain) {
-			again = time.After(protocol.LeaderRetry)
-		} else if err != nil {
-			return err
-		}
-		select {
-		case <-again:
-		case <-changed:
-		case <-ctx.Done():
-			return nil
-		}
-	}
-}
-
-func (n *Node) tryRaise(ctx context.Context) error {
-	if err := n.members.changeLock.Acquire(ctx, 1); err != nil {
-		return err
-	}
-	defer n.members.changeLock.Release(1)
-	current, supported := n.View().Cluster().Version, n.commonVersion()
-	if supported <= current {
-		return nil
-	}
-	if err := n.record(ctx, &fsm.SetVersion{Version: supported}); err != nil {
-		return err
-	}
-	n.log.Info("state version raised", "from", current, "to", supported)
-	return nil
-}
-
-// commonVersion returns the newest state version that all members, including learners,
-// support. It returns 0 if the version of a member is unknown.
-func (n *Node) commonVersion() uint32 {
-	supported := n.version()
-	for _, s := range n.raft.Servers() {
-		if id := string(s.ID); id != n.ident.ID {
-			supported = min(supported, n.members.version(id))
-		}
-	}
-	return supported
-}
-
-// version returns the newest state version that this node can apply.
-func (n *Node) version() uint32 { return cmp.Or(n.cfg.hooks.Version, fsm.Version) }

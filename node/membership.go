@@ -206,12 +206,16 @@ func (m *membership) lastSeen(id string) time.Time {
 	return time.Time{}
 }
 
-// version returns the newest state version that a member supports, or 0 if it is unknown.
-func (m *membership) version(id string) uint32 {
-	if s, ok := m.gossiped()[id]; ok {
-		return s.Meta.Version
+// peers returns what gossip knows of the other members, by ID. It is the zero value for a member
+// that gossip has not heard of.
+func (m *membership) peers() map[string]gossip.Member {
+	gossiped, peers := m.gossiped(), make(map[string]gossip.Member)
+	for _, s := range m.n.raft.Servers() {
+		if id := string(s.ID); id != m.n.ident.ID {
+			peers[id] = gossiped[id]
+		}
 	}
-	return 0
+	return peers
 }
 
 // gossiped returns the members that gossip knows, or nil before gossip starts.

@@ -29,6 +29,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/internal/session"
 	"github.com/miwnode/miwnode/node/internal/subscription"
+	"github.com/miwnode/miwnode/node/internal/upgrade"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -53,6 +54,7 @@ type Node struct {
 	handlers map[transport.Method]handler
 
 	clusterClock *clustertime.Clock
+	upgradeTimer upgrade.Timer
 
 	failover   *failover.Detector
 	subscriber *subscription.Subscriber
@@ -179,6 +181,9 @@ func (n *Node) assemble() (err error) {
 	if err := n.readLeft(); err != nil {
 		return err
 	}
+	if n.ident.ClusterID() != "" {
+		n.upgradeTimer.Start(upgrade.Load(n.dataDir, n.upgradeStart()))
+	}
 	if n.rivals, err = newRivalMonitor(n); err != nil {
 		return err
 	}
@@ -216,6 +221,7 @@ func (n *Node) assemble() (err error) {
 		Observe: protocol.Observer{Renewed: observed(n.metrics.renew), Stopped: observed(n.metrics.stop), Overlapped: n.metrics.overlaps.Inc, Gap: observed(n.metrics.gap)},
 	}
 	n.proposer, n.reader = propose.New(shared), readindex.NewReader(shared)
+	n.proposer.Upgrade = n.upgradeForCommand
 	n.sessions = session.NewService(shared, n.proposer, n.reader)
 	n.subscriber = subscription.New(shared, func() bool { return protocol.IsLearner(n.raft.Servers(), n.ident.ID) })
 	n.guard = newGuardClient(n)
@@ -263,6 +269,7 @@ func (n *Node) components(bg *background) []component {
 			bg.run("failover", n.failover.Run)
 			bg.run("subscription", n.subscribe)
 			bg.run("membership", n.members.run)
+			bg.run("upgrade timer", n.runUpgradeTimer)
 			bg.run("other clusters", n.rivals.run)
 			bg.run("readiness", n.watchReady)
 			bg.run("attention", n.watchAttention)

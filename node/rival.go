@@ -118,7 +118,7 @@ func (r *rivalMonitor) awaitNoRival(ctx context.Context) error {
 			return nil
 		}
 		r.holding.Store(true)
-		_ = r.n.tryRaise(ctx) // recording a win needs state version 9
+		_ = r.n.raiseImmediate(ctx) // recording a win needs state version 9
 		if err := syncutil.Sleep(ctx, rivalRetry); err != nil {
 			return err
 		}

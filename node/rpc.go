@@ -59,6 +59,7 @@ func (n *Node) methods() map[transport.Method]handler {
 		protocol.MethodClock:        handle(withoutPeer(n.clusterClock.Handle)),
 		protocol.MethodCompare:      handle(withoutPeer(n.rivals.handleCompare)),
 		protocol.MethodAttention:    handle(n.handleAttention),
+		protocol.MethodUpgrade:      n.withReplication(handle(withoutPeer(n.handleUpgrade))),
 	}
 }
 

@@ -226,7 +226,7 @@ func TestVoters_Failure(t *testing.T) {
 		if err := c.Node(2).RemoveMember(c.Context(5*time.Second), c.Node(0).ID()); err != nil {
 			t.Fatal(err)
 		}
-		c.Until(5*time.Second, "the new state version", func() bool { return c.Node(1).Status().Version == fsm.Version })
+		c.Until(5*time.Second, "the new state version", func() bool { return c.Node(1).Status().Version == 12 })
 	})
 }
 

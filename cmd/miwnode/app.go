@@ -94,7 +94,7 @@ miwnode exec also returns the exit code of its command.`,
 	group("read", a.statusCommand(), a.membersCommand(), a.instancesCommand(), a.leasesCommand(), a.groupsCommand(), a.workersCommand("workers", "  miwnode workers"), a.schedulesCommand(), a.jobsCommand(), a.historyCommand(), a.eventsCommand(), a.whyCommand(), a.planCommand())
 	group("operate", a.workerCommand(), a.drainCommand(), a.undrainCommand(), a.cordonCommand(), a.uncordonCommand(), a.moveCommand(), a.pinCommand(), a.unpinCommand(), a.pauseCommand(), a.resumeCommand(), a.triggerCommand(), a.forgetCommand(), a.revokeCommand(), a.checkpointCommand(), a.stepDownCommand())
 	group("read", a.healthCommand(), a.uiCommand())
-	group("operate", a.leaveCommand(), a.rejoinCommand(), a.backupCommand(), a.restoreCommand(), a.recoverCommand(), a.inspectCommand())
+	group("operate", a.leaveCommand(), a.rejoinCommand(), a.upgradeCommand(), a.backupCommand(), a.restoreCommand(), a.recoverCommand(), a.inspectCommand())
 	group("prove", bench.Command(), a.tortureCommand())
 	group("prepare", a.keygenCommand(), a.certCommand(), a.versionCommand(), a.completionCommand())
 	acceptDays(root)

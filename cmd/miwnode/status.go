@@ -24,7 +24,9 @@ func (a *app) statusCommand() *cobra.Command {
 			var s struct {
 				api.Status
 				api.Attention
-				Warnings []string `json:"warnings"`
+				Warnings       []string `json:"warnings"`
+				Rollback       string   `json:"rollback"`
+				RollbackReason string   `json:"rollback_reason"`
 			}
 			if err := json.Unmarshal(raw, &s); err != nil {
 				return err
@@ -53,6 +55,9 @@ func (a *app) statusCommand() *cobra.Command {
 			t.row("cluster", s.ClusterID)
 			t.row("generation", s.Generation)
 			t.row("version", s.Version)
+			if s.Rollback != "" { // an older node does not say
+				t.row("rollback", s.Rollback+": "+s.RollbackReason)
+			}
 			for _, w := range s.Warnings {
 				t.row("warning", w)
 			}

@@ -155,7 +155,7 @@ func TestFailureStatus_RollingUpgrade(t *testing.T) {
 		c.Crash(oldNode)
 		version = fsm.Version
 		c.Start(oldNode)
-		c.Until(time.Minute, "the state version is raised", func() bool { return c.Node(0).View().Cluster().Version == fsm.Version })
+		c.Until(time.Minute, "the state version is raised", func() bool { return c.Node(0).View().Cluster().Version == 12 })
 		wantFailure(failureOf(cat.Client, created.ID).Count+1, true)
 	})
 }

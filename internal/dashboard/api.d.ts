@@ -4,7 +4,7 @@ declare namespace API {
   interface Access { role: string; sign_in?: string }
   interface Status {
     node_id: string; leader_id: string; term: number; version: number; age?: string;
-    ready: boolean; ready_reason?: string; warnings: string[]; grant_bar?: string; grant_bar_reason?: string;
+    ready: boolean; ready_reason?: string; warnings: string[]; grant_bar?: string; grant_bar_reason?: string; rollback?: string;
     quorum: { voters: number; alive: number; ok: boolean; failure_tolerance: number };
     attention?: AttentionItem[]; attention_counts?: Record<string, number>; attention_total?: number;
   }

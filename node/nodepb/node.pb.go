@@ -827,10 +827,11 @@ type Peer struct {
 	Leaving    bool     `protobuf:"varint,8,opt,name=leaving,proto3" json:"leaving,omitempty"`                         // it is shutting down or has left, and must not be promoted
 	NonVoter   bool     `protobuf:"varint,9,opt,name=non_voter,json=nonVoter,proto3" json:"non_voter,omitempty"`       // it has no vote in its latest configuration
 	// These order the descriptions of one node, which can overtake each other.
-	Boot          uint64 `protobuf:"varint,10,opt,name=boot,proto3" json:"boot,omitempty"`
-	Sequence      uint64 `protobuf:"varint,11,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Boot             uint64 `protobuf:"varint,10,opt,name=boot,proto3" json:"boot,omitempty"`
+	Sequence         uint64 `protobuf:"varint,11,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	UpgradeElapsedMs int64  `protobuf:"varint,12,opt,name=upgrade_elapsed_ms,json=upgradeElapsedMs,proto3" json:"upgrade_elapsed_ms,omitempty"` // the part of the upgrade delay that has passed
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Peer) Reset() {
@@ -936,6 +937,13 @@ func (x *Peer) GetBoot() uint64 {
 func (x *Peer) GetSequence() uint64 {
 	if x != nil {
 		return x.Sequence
+	}
+	return 0
+}
+
+func (x *Peer) GetUpgradeElapsedMs() int64 {
+	if x != nil {
+		return x.UpgradeElapsedMs
 	}
 	return 0
 }
@@ -1497,6 +1505,103 @@ func (*RemoveMemberReply) Descriptor() ([]byte, []int) {
 	return file_node_nodepb_node_proto_rawDescGZIP(), []int{24}
 }
 
+// Upgrade asks the leader to raise the state version without waiting for the upgrade delay.
+type UpgradeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"` // for the leader's log
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpgradeRequest) Reset() {
+	*x = UpgradeRequest{}
+	mi := &file_node_nodepb_node_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpgradeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpgradeRequest) ProtoMessage() {}
+
+func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
+func (*UpgradeRequest) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *UpgradeRequest) GetVersion() uint32 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *UpgradeRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+type UpgradeReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpgradeReply) Reset() {
+	*x = UpgradeReply{}
+	mi := &file_node_nodepb_node_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpgradeReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpgradeReply) ProtoMessage() {}
+
+func (x *UpgradeReply) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpgradeReply.ProtoReflect.Descriptor instead.
+func (*UpgradeReply) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *UpgradeReply) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
 type StepDownRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	To            string                 `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`
@@ -1506,7 +1611,7 @@ type StepDownRequest struct {
 
 func (x *StepDownRequest) Reset() {
 	*x = StepDownRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[25]
+	mi := &file_node_nodepb_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1518,7 +1623,7 @@ func (x *StepDownRequest) String() string {
 func (*StepDownRequest) ProtoMessage() {}
 
 func (x *StepDownRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[25]
+	mi := &file_node_nodepb_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1531,7 +1636,7 @@ func (x *StepDownRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepDownRequest.ProtoReflect.Descriptor instead.
 func (*StepDownRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{25}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *StepDownRequest) GetTo() string {
@@ -1549,7 +1654,7 @@ type StepDownReply struct {
 
 func (x *StepDownReply) Reset() {
 	*x = StepDownReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[26]
+	mi := &file_node_nodepb_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1561,7 +1666,7 @@ func (x *StepDownReply) String() string {
 func (*StepDownReply) ProtoMessage() {}
 
 func (x *StepDownReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[26]
+	mi := &file_node_nodepb_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1574,7 +1679,7 @@ func (x *StepDownReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepDownReply.ProtoReflect.Descriptor instead.
 func (*StepDownReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{26}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{28}
 }
 
 // CloseCrashed is sent by a guard: the process of that boot and its commands have exited.
@@ -1589,7 +1694,7 @@ type CloseCrashedRequest struct {
 
 func (x *CloseCrashedRequest) Reset() {
 	*x = CloseCrashedRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[27]
+	mi := &file_node_nodepb_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1601,7 +1706,7 @@ func (x *CloseCrashedRequest) String() string {
 func (*CloseCrashedRequest) ProtoMessage() {}
 
 func (x *CloseCrashedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[27]
+	mi := &file_node_nodepb_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1614,7 +1719,7 @@ func (x *CloseCrashedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseCrashedRequest.ProtoReflect.Descriptor instead.
 func (*CloseCrashedRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{27}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CloseCrashedRequest) GetSessionId() string {
@@ -1647,7 +1752,7 @@ type CloseCrashedReply struct {
 
 func (x *CloseCrashedReply) Reset() {
 	*x = CloseCrashedReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[28]
+	mi := &file_node_nodepb_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1659,7 +1764,7 @@ func (x *CloseCrashedReply) String() string {
 func (*CloseCrashedReply) ProtoMessage() {}
 
 func (x *CloseCrashedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[28]
+	mi := &file_node_nodepb_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1672,7 +1777,7 @@ func (x *CloseCrashedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseCrashedReply.ProtoReflect.Descriptor instead.
 func (*CloseCrashedReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{28}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CloseCrashedReply) GetClosed() bool {
@@ -1702,7 +1807,7 @@ type RunReport struct {
 
 func (x *RunReport) Reset() {
 	*x = RunReport{}
-	mi := &file_node_nodepb_node_proto_msgTypes[29]
+	mi := &file_node_nodepb_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1714,7 +1819,7 @@ func (x *RunReport) String() string {
 func (*RunReport) ProtoMessage() {}
 
 func (x *RunReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[29]
+	mi := &file_node_nodepb_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1727,7 +1832,7 @@ func (x *RunReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunReport.ProtoReflect.Descriptor instead.
 func (*RunReport) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{29}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RunReport) GetTerm() uint64 {
@@ -1808,7 +1913,7 @@ type RunInterval struct {
 
 func (x *RunInterval) Reset() {
 	*x = RunInterval{}
-	mi := &file_node_nodepb_node_proto_msgTypes[30]
+	mi := &file_node_nodepb_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1820,7 +1925,7 @@ func (x *RunInterval) String() string {
 func (*RunInterval) ProtoMessage() {}
 
 func (x *RunInterval) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[30]
+	mi := &file_node_nodepb_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1833,7 +1938,7 @@ func (x *RunInterval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunInterval.ProtoReflect.Descriptor instead.
 func (*RunInterval) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{30}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RunInterval) GetRun() uint64 {
@@ -1895,7 +2000,7 @@ type RunReply struct {
 
 func (x *RunReply) Reset() {
 	*x = RunReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[31]
+	mi := &file_node_nodepb_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1907,7 +2012,7 @@ func (x *RunReply) String() string {
 func (*RunReply) ProtoMessage() {}
 
 func (x *RunReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[31]
+	mi := &file_node_nodepb_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1920,7 +2025,7 @@ func (x *RunReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunReply.ProtoReflect.Descriptor instead.
 func (*RunReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{31}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RunReply) GetTerm() uint64 {
@@ -1949,7 +2054,7 @@ type ReadArtifactRequest struct {
 
 func (x *ReadArtifactRequest) Reset() {
 	*x = ReadArtifactRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[32]
+	mi := &file_node_nodepb_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1961,7 +2066,7 @@ func (x *ReadArtifactRequest) String() string {
 func (*ReadArtifactRequest) ProtoMessage() {}
 
 func (x *ReadArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[32]
+	mi := &file_node_nodepb_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1974,7 +2079,7 @@ func (x *ReadArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadArtifactRequest.ProtoReflect.Descriptor instead.
 func (*ReadArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{32}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ReadArtifactRequest) GetSha256() []byte {
@@ -2001,7 +2106,7 @@ type ReadArtifactReply struct {
 
 func (x *ReadArtifactReply) Reset() {
 	*x = ReadArtifactReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[33]
+	mi := &file_node_nodepb_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2013,7 +2118,7 @@ func (x *ReadArtifactReply) String() string {
 func (*ReadArtifactReply) ProtoMessage() {}
 
 func (x *ReadArtifactReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[33]
+	mi := &file_node_nodepb_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2026,7 +2131,7 @@ func (x *ReadArtifactReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadArtifactReply.ProtoReflect.Descriptor instead.
 func (*ReadArtifactReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{33}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ReadArtifactReply) GetSize() int64 {
@@ -2054,7 +2159,7 @@ type KeepArtifactRequest struct {
 
 func (x *KeepArtifactRequest) Reset() {
 	*x = KeepArtifactRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[34]
+	mi := &file_node_nodepb_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2066,7 +2171,7 @@ func (x *KeepArtifactRequest) String() string {
 func (*KeepArtifactRequest) ProtoMessage() {}
 
 func (x *KeepArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[34]
+	mi := &file_node_nodepb_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2079,7 +2184,7 @@ func (x *KeepArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepArtifactRequest.ProtoReflect.Descriptor instead.
 func (*KeepArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{34}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *KeepArtifactRequest) GetSha256() []byte {
@@ -2097,7 +2202,7 @@ type KeepArtifactReply struct {
 
 func (x *KeepArtifactReply) Reset() {
 	*x = KeepArtifactReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[35]
+	mi := &file_node_nodepb_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2109,7 +2214,7 @@ func (x *KeepArtifactReply) String() string {
 func (*KeepArtifactReply) ProtoMessage() {}
 
 func (x *KeepArtifactReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[35]
+	mi := &file_node_nodepb_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2122,7 +2227,7 @@ func (x *KeepArtifactReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepArtifactReply.ProtoReflect.Descriptor instead.
 func (*KeepArtifactReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{35}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{37}
 }
 
 // Checksum asks for the checksums of a replica over a range of revisions.
@@ -2136,7 +2241,7 @@ type ChecksumRequest struct {
 
 func (x *ChecksumRequest) Reset() {
 	*x = ChecksumRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[36]
+	mi := &file_node_nodepb_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2148,7 +2253,7 @@ func (x *ChecksumRequest) String() string {
 func (*ChecksumRequest) ProtoMessage() {}
 
 func (x *ChecksumRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[36]
+	mi := &file_node_nodepb_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2161,7 +2266,7 @@ func (x *ChecksumRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumRequest.ProtoReflect.Descriptor instead.
 func (*ChecksumRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{36}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ChecksumRequest) GetFrom() uint64 {
@@ -2191,7 +2296,7 @@ type ChecksumReply struct {
 
 func (x *ChecksumReply) Reset() {
 	*x = ChecksumReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[37]
+	mi := &file_node_nodepb_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2203,7 +2308,7 @@ func (x *ChecksumReply) String() string {
 func (*ChecksumReply) ProtoMessage() {}
 
 func (x *ChecksumReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[37]
+	mi := &file_node_nodepb_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2216,7 +2321,7 @@ func (x *ChecksumReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumReply.ProtoReflect.Descriptor instead.
 func (*ChecksumReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{37}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ChecksumReply) GetFrom() uint64 {
@@ -2266,7 +2371,7 @@ type LeaderExitedRequest struct {
 
 func (x *LeaderExitedRequest) Reset() {
 	*x = LeaderExitedRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[38]
+	mi := &file_node_nodepb_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2278,7 +2383,7 @@ func (x *LeaderExitedRequest) String() string {
 func (*LeaderExitedRequest) ProtoMessage() {}
 
 func (x *LeaderExitedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[38]
+	mi := &file_node_nodepb_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2291,7 +2396,7 @@ func (x *LeaderExitedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderExitedRequest.ProtoReflect.Descriptor instead.
 func (*LeaderExitedRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{38}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *LeaderExitedRequest) GetTerm() uint64 {
@@ -2327,7 +2432,7 @@ type LeaderExitedReply struct {
 
 func (x *LeaderExitedReply) Reset() {
 	*x = LeaderExitedReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[39]
+	mi := &file_node_nodepb_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2339,7 +2444,7 @@ func (x *LeaderExitedReply) String() string {
 func (*LeaderExitedReply) ProtoMessage() {}
 
 func (x *LeaderExitedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[39]
+	mi := &file_node_nodepb_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2352,7 +2457,7 @@ func (x *LeaderExitedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderExitedReply.ProtoReflect.Descriptor instead.
 func (*LeaderExitedReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{39}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *LeaderExitedReply) GetTerm() uint64 {
@@ -2395,7 +2500,7 @@ type SubscribeRequest struct {
 
 func (x *SubscribeRequest) Reset() {
 	*x = SubscribeRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[40]
+	mi := &file_node_nodepb_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2407,7 +2512,7 @@ func (x *SubscribeRequest) String() string {
 func (*SubscribeRequest) ProtoMessage() {}
 
 func (x *SubscribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[40]
+	mi := &file_node_nodepb_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2420,7 +2525,7 @@ func (x *SubscribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeRequest.ProtoReflect.Descriptor instead.
 func (*SubscribeRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{40}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SubscribeRequest) GetTopics() [][]byte {
@@ -2438,7 +2543,7 @@ type SubscribeReply struct {
 
 func (x *SubscribeReply) Reset() {
 	*x = SubscribeReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[41]
+	mi := &file_node_nodepb_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2450,7 +2555,7 @@ func (x *SubscribeReply) String() string {
 func (*SubscribeReply) ProtoMessage() {}
 
 func (x *SubscribeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[41]
+	mi := &file_node_nodepb_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2463,7 +2568,7 @@ func (x *SubscribeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeReply.ProtoReflect.Descriptor instead.
 func (*SubscribeReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{41}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{43}
 }
 
 // Compare exchanges descriptions with a node of another cluster. The caller connects as a node
@@ -2477,7 +2582,7 @@ type CompareRequest struct {
 
 func (x *CompareRequest) Reset() {
 	*x = CompareRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[42]
+	mi := &file_node_nodepb_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2489,7 +2594,7 @@ func (x *CompareRequest) String() string {
 func (*CompareRequest) ProtoMessage() {}
 
 func (x *CompareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[42]
+	mi := &file_node_nodepb_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2502,7 +2607,7 @@ func (x *CompareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareRequest.ProtoReflect.Descriptor instead.
 func (*CompareRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{42}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *CompareRequest) GetCluster() *ClusterState {
@@ -2521,7 +2626,7 @@ type CompareReply struct {
 
 func (x *CompareReply) Reset() {
 	*x = CompareReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[43]
+	mi := &file_node_nodepb_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2533,7 +2638,7 @@ func (x *CompareReply) String() string {
 func (*CompareReply) ProtoMessage() {}
 
 func (x *CompareReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[43]
+	mi := &file_node_nodepb_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2546,7 +2651,7 @@ func (x *CompareReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareReply.ProtoReflect.Descriptor instead.
 func (*CompareReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{43}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *CompareReply) GetCluster() *ClusterState {
@@ -2578,7 +2683,7 @@ type ClusterState struct {
 
 func (x *ClusterState) Reset() {
 	*x = ClusterState{}
-	mi := &file_node_nodepb_node_proto_msgTypes[44]
+	mi := &file_node_nodepb_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2590,7 +2695,7 @@ func (x *ClusterState) String() string {
 func (*ClusterState) ProtoMessage() {}
 
 func (x *ClusterState) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[44]
+	mi := &file_node_nodepb_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2603,7 +2708,7 @@ func (x *ClusterState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterState.ProtoReflect.Descriptor instead.
 func (*ClusterState) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{44}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ClusterState) GetClusterId() string {
@@ -2708,7 +2813,7 @@ type ReportAttentionRequest struct {
 
 func (x *ReportAttentionRequest) Reset() {
 	*x = ReportAttentionRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[45]
+	mi := &file_node_nodepb_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2720,7 +2825,7 @@ func (x *ReportAttentionRequest) String() string {
 func (*ReportAttentionRequest) ProtoMessage() {}
 
 func (x *ReportAttentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[45]
+	mi := &file_node_nodepb_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2733,7 +2838,7 @@ func (x *ReportAttentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAttentionRequest.ProtoReflect.Descriptor instead.
 func (*ReportAttentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{45}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ReportAttentionRequest) GetFindings() []*AttentionFinding {
@@ -2751,7 +2856,7 @@ type ReportAttentionReply struct {
 
 func (x *ReportAttentionReply) Reset() {
 	*x = ReportAttentionReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[46]
+	mi := &file_node_nodepb_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2763,7 +2868,7 @@ func (x *ReportAttentionReply) String() string {
 func (*ReportAttentionReply) ProtoMessage() {}
 
 func (x *ReportAttentionReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[46]
+	mi := &file_node_nodepb_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2776,7 +2881,7 @@ func (x *ReportAttentionReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAttentionReply.ProtoReflect.Descriptor instead.
 func (*ReportAttentionReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{46}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{48}
 }
 
 type AttentionFinding struct {
@@ -2791,7 +2896,7 @@ type AttentionFinding struct {
 
 func (x *AttentionFinding) Reset() {
 	*x = AttentionFinding{}
-	mi := &file_node_nodepb_node_proto_msgTypes[47]
+	mi := &file_node_nodepb_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2803,7 +2908,7 @@ func (x *AttentionFinding) String() string {
 func (*AttentionFinding) ProtoMessage() {}
 
 func (x *AttentionFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[47]
+	mi := &file_node_nodepb_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2816,7 +2921,7 @@ func (x *AttentionFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttentionFinding.ProtoReflect.Descriptor instead.
 func (*AttentionFinding) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{47}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *AttentionFinding) GetKind() uint32 {
@@ -2856,7 +2961,7 @@ type ClockRequest struct {
 
 func (x *ClockRequest) Reset() {
 	*x = ClockRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[48]
+	mi := &file_node_nodepb_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2868,7 +2973,7 @@ func (x *ClockRequest) String() string {
 func (*ClockRequest) ProtoMessage() {}
 
 func (x *ClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[48]
+	mi := &file_node_nodepb_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2881,7 +2986,7 @@ func (x *ClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockRequest.ProtoReflect.Descriptor instead.
 func (*ClockRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{48}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{50}
 }
 
 type ClockReply struct {
@@ -2894,7 +2999,7 @@ type ClockReply struct {
 
 func (x *ClockReply) Reset() {
 	*x = ClockReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[49]
+	mi := &file_node_nodepb_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2906,7 +3011,7 @@ func (x *ClockReply) String() string {
 func (*ClockReply) ProtoMessage() {}
 
 func (x *ClockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[49]
+	mi := &file_node_nodepb_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2919,7 +3024,7 @@ func (x *ClockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockReply.ProtoReflect.Descriptor instead.
 func (*ClockReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{49}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ClockReply) GetWall() int64 {
@@ -2994,7 +3099,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\rreplica_addrs\x18\x04 \x03(\tR\freplicaAddrs\x1a;\n" +
 	"\rAbsentMsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xb1\x02\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xdf\x02\n" +
 	"\x04Peer\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1d\n" +
@@ -3010,7 +3115,8 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\tnon_voter\x18\t \x01(\bR\bnonVoter\x12\x12\n" +
 	"\x04boot\x18\n" +
 	" \x01(\x04R\x04boot\x12\x1a\n" +
-	"\bsequence\x18\v \x01(\x04R\bsequence\"`\n" +
+	"\bsequence\x18\v \x01(\x04R\bsequence\x12,\n" +
+	"\x12upgrade_elapsed_ms\x18\f \x01(\x03R\x10upgradeElapsedMs\"`\n" +
 	"\x0ePromiseRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12/\n" +
@@ -3050,7 +3156,12 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\fcosts_quorum\x18\x03 \x01(\bR\vcostsQuorum\".\n" +
 	"\x13RemoveMemberRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"\x13\n" +
-	"\x11RemoveMemberReply\"!\n" +
+	"\x11RemoveMemberReply\"B\n" +
+	"\x0eUpgradeRequest\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\rR\aversion\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\"*\n" +
+	"\fUpgradeReply\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision\"!\n" +
 	"\x0fStepDownRequest\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\tR\x02to\"\x0f\n" +
 	"\rStepDownReply\"a\n" +
@@ -3163,7 +3274,7 @@ func file_node_nodepb_node_proto_rawDescGZIP() []byte {
 	return file_node_nodepb_node_proto_rawDescData
 }
 
-var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
+var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
 var file_node_nodepb_node_proto_goTypes = []any{
 	(*ProposeRequest)(nil),         // 0: miwnode.node.v1.ProposeRequest
 	(*ProposeReply)(nil),           // 1: miwnode.node.v1.ProposeReply
@@ -3190,55 +3301,57 @@ var file_node_nodepb_node_proto_goTypes = []any{
 	(*LeaveReply)(nil),             // 22: miwnode.node.v1.LeaveReply
 	(*RemoveMemberRequest)(nil),    // 23: miwnode.node.v1.RemoveMemberRequest
 	(*RemoveMemberReply)(nil),      // 24: miwnode.node.v1.RemoveMemberReply
-	(*StepDownRequest)(nil),        // 25: miwnode.node.v1.StepDownRequest
-	(*StepDownReply)(nil),          // 26: miwnode.node.v1.StepDownReply
-	(*CloseCrashedRequest)(nil),    // 27: miwnode.node.v1.CloseCrashedRequest
-	(*CloseCrashedReply)(nil),      // 28: miwnode.node.v1.CloseCrashedReply
-	(*RunReport)(nil),              // 29: miwnode.node.v1.RunReport
-	(*RunInterval)(nil),            // 30: miwnode.node.v1.RunInterval
-	(*RunReply)(nil),               // 31: miwnode.node.v1.RunReply
-	(*ReadArtifactRequest)(nil),    // 32: miwnode.node.v1.ReadArtifactRequest
-	(*ReadArtifactReply)(nil),      // 33: miwnode.node.v1.ReadArtifactReply
-	(*KeepArtifactRequest)(nil),    // 34: miwnode.node.v1.KeepArtifactRequest
-	(*KeepArtifactReply)(nil),      // 35: miwnode.node.v1.KeepArtifactReply
-	(*ChecksumRequest)(nil),        // 36: miwnode.node.v1.ChecksumRequest
-	(*ChecksumReply)(nil),          // 37: miwnode.node.v1.ChecksumReply
-	(*LeaderExitedRequest)(nil),    // 38: miwnode.node.v1.LeaderExitedRequest
-	(*LeaderExitedReply)(nil),      // 39: miwnode.node.v1.LeaderExitedReply
-	(*SubscribeRequest)(nil),       // 40: miwnode.node.v1.SubscribeRequest
-	(*SubscribeReply)(nil),         // 41: miwnode.node.v1.SubscribeReply
-	(*CompareRequest)(nil),         // 42: miwnode.node.v1.CompareRequest
-	(*CompareReply)(nil),           // 43: miwnode.node.v1.CompareReply
-	(*ClusterState)(nil),           // 44: miwnode.node.v1.ClusterState
-	(*ReportAttentionRequest)(nil), // 45: miwnode.node.v1.ReportAttentionRequest
-	(*ReportAttentionReply)(nil),   // 46: miwnode.node.v1.ReportAttentionReply
-	(*AttentionFinding)(nil),       // 47: miwnode.node.v1.AttentionFinding
-	(*ClockRequest)(nil),           // 48: miwnode.node.v1.ClockRequest
-	(*ClockReply)(nil),             // 49: miwnode.node.v1.ClockReply
-	nil,                            // 50: miwnode.node.v1.DiscoverReply.AbsentMsEntry
-	(*fsmpb.Result)(nil),           // 51: miwnode.fsm.v1.Result
-	(*fsmpb.Instant)(nil),          // 52: miwnode.fsm.v1.Instant
+	(*UpgradeRequest)(nil),         // 25: miwnode.node.v1.UpgradeRequest
+	(*UpgradeReply)(nil),           // 26: miwnode.node.v1.UpgradeReply
+	(*StepDownRequest)(nil),        // 27: miwnode.node.v1.StepDownRequest
+	(*StepDownReply)(nil),          // 28: miwnode.node.v1.StepDownReply
+	(*CloseCrashedRequest)(nil),    // 29: miwnode.node.v1.CloseCrashedRequest
+	(*CloseCrashedReply)(nil),      // 30: miwnode.node.v1.CloseCrashedReply
+	(*RunReport)(nil),              // 31: miwnode.node.v1.RunReport
+	(*RunInterval)(nil),            // 32: miwnode.node.v1.RunInterval
+	(*RunReply)(nil),               // 33: miwnode.node.v1.RunReply
+	(*ReadArtifactRequest)(nil),    // 34: miwnode.node.v1.ReadArtifactRequest
+	(*ReadArtifactReply)(nil),      // 35: miwnode.node.v1.ReadArtifactReply
+	(*KeepArtifactRequest)(nil),    // 36: miwnode.node.v1.KeepArtifactRequest
+	(*KeepArtifactReply)(nil),      // 37: miwnode.node.v1.KeepArtifactReply
+	(*ChecksumRequest)(nil),        // 38: miwnode.node.v1.ChecksumRequest
+	(*ChecksumReply)(nil),          // 39: miwnode.node.v1.ChecksumReply
+	(*LeaderExitedRequest)(nil),    // 40: miwnode.node.v1.LeaderExitedRequest
+	(*LeaderExitedReply)(nil),      // 41: miwnode.node.v1.LeaderExitedReply
+	(*SubscribeRequest)(nil),       // 42: miwnode.node.v1.SubscribeRequest
+	(*SubscribeReply)(nil),         // 43: miwnode.node.v1.SubscribeReply
+	(*CompareRequest)(nil),         // 44: miwnode.node.v1.CompareRequest
+	(*CompareReply)(nil),           // 45: miwnode.node.v1.CompareReply
+	(*ClusterState)(nil),           // 46: miwnode.node.v1.ClusterState
+	(*ReportAttentionRequest)(nil), // 47: miwnode.node.v1.ReportAttentionRequest
+	(*ReportAttentionReply)(nil),   // 48: miwnode.node.v1.ReportAttentionReply
+	(*AttentionFinding)(nil),       // 49: miwnode.node.v1.AttentionFinding
+	(*ClockRequest)(nil),           // 50: miwnode.node.v1.ClockRequest
+	(*ClockReply)(nil),             // 51: miwnode.node.v1.ClockReply
+	nil,                            // 52: miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	(*fsmpb.Result)(nil),           // 53: miwnode.fsm.v1.Result
+	(*fsmpb.Instant)(nil),          // 54: miwnode.fsm.v1.Instant
 }
 var file_node_nodepb_node_proto_depIdxs = []int32{
-	51, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
-	29, // 1: miwnode.node.v1.KeepAliveRequest.report:type_name -> miwnode.node.v1.RunReport
+	53, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
+	31, // 1: miwnode.node.v1.KeepAliveRequest.report:type_name -> miwnode.node.v1.RunReport
 	5,  // 2: miwnode.node.v1.KeepAliveRequest.activity:type_name -> miwnode.node.v1.Activity
 	7,  // 3: miwnode.node.v1.KeepAliveReply.answers:type_name -> miwnode.node.v1.SessionAnswer
-	31, // 4: miwnode.node.v1.KeepAliveReply.report:type_name -> miwnode.node.v1.RunReply
+	33, // 4: miwnode.node.v1.KeepAliveReply.report:type_name -> miwnode.node.v1.RunReply
 	4,  // 5: miwnode.node.v1.KeepAliveReply.clock:type_name -> miwnode.node.v1.ClockReading
 	5,  // 6: miwnode.node.v1.KeepAliveReply.activities:type_name -> miwnode.node.v1.Activity
-	52, // 7: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
+	54, // 7: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
 	6,  // 8: miwnode.node.v1.Activity.idle:type_name -> miwnode.node.v1.IdleGrant
 	14, // 9: miwnode.node.v1.DiscoverRequest.self:type_name -> miwnode.node.v1.Peer
 	14, // 10: miwnode.node.v1.DiscoverRequest.known:type_name -> miwnode.node.v1.Peer
 	14, // 11: miwnode.node.v1.DiscoverReply.self:type_name -> miwnode.node.v1.Peer
 	14, // 12: miwnode.node.v1.DiscoverReply.known:type_name -> miwnode.node.v1.Peer
-	50, // 13: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	52, // 13: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
 	14, // 14: miwnode.node.v1.PromiseRequest.members:type_name -> miwnode.node.v1.Peer
-	30, // 15: miwnode.node.v1.RunReport.runs:type_name -> miwnode.node.v1.RunInterval
-	44, // 16: miwnode.node.v1.CompareRequest.cluster:type_name -> miwnode.node.v1.ClusterState
-	44, // 17: miwnode.node.v1.CompareReply.cluster:type_name -> miwnode.node.v1.ClusterState
-	47, // 18: miwnode.node.v1.ReportAttentionRequest.findings:type_name -> miwnode.node.v1.AttentionFinding
+	32, // 15: miwnode.node.v1.RunReport.runs:type_name -> miwnode.node.v1.RunInterval
+	46, // 16: miwnode.node.v1.CompareRequest.cluster:type_name -> miwnode.node.v1.ClusterState
+	46, // 17: miwnode.node.v1.CompareReply.cluster:type_name -> miwnode.node.v1.ClusterState
+	49, // 18: miwnode.node.v1.ReportAttentionRequest.findings:type_name -> miwnode.node.v1.AttentionFinding
 	19, // [19:19] is the sub-list for method output_type
 	19, // [19:19] is the sub-list for method input_type
 	19, // [19:19] is the sub-list for extension type_name
@@ -3257,7 +3370,7 @@ func file_node_nodepb_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_nodepb_node_proto_rawDesc), len(file_node_nodepb_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   51,
+			NumMessages:   53,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -2,6 +2,7 @@ package settings
 
 import (
 	"io"
+	"time"
 
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/node"
@@ -45,6 +46,9 @@ func (b *Builder) Apply(c *service.Config, stderr io.Writer) {
 	if b.text("reap-after") != "" {
 		n.ReapAfter = b.duration("reap-after")
 	}
+	assign(b, "upgrade-delay", &n.UpgradeDelay, func(name string) time.Duration {
+		return max(b.durationOrZero(name), time.Nanosecond) // a zero field would select the default
+	})
 	assign(b, "health-addr", &c.HealthAddr, b.text)
 	b.unreadCreds = !b.secrets(n)
 

@@ -87,6 +87,8 @@ type Proposer struct {
 	limit           int  // maxQueued, or less in tests
 	ackBeforeCommit bool // planted bug
 	hooks           *failpoint.Hooks
+	// Upgrade, if set, may raise the state version for a valid command that needs a newer one.
+	Upgrade func(ctx context.Context, needs uint32) error
 	// Granted is called with each result, for Defects.AcquireTrusts only.
 	Granted func(op fsm.Op, sent time.Duration, r *fsm.Result)
 	wake    chan struct{} // capacity 1; wakes Run
@@ -218,6 +220,14 @@ func (p *Proposer) prepare(ctx context.Context, op fsm.Op, o proposeOptions) (*c
 				return nil, fsm.Errorf(fsm.CodeNotReady, "the local replica is empty: %v", err)
 			}
 			return nil, protocol.Canceled(ctx, "the command was not sent: the local replica is empty")
+		}
+	}
+	if needs > p.version() && p.Upgrade != nil {
+		if err := fsm.CheckCommand(cmd, min(needs, fsm.Version)); err != nil {
+			return nil, err
+		}
+		if err := p.Upgrade(ctx, needs); err != nil {
+			return nil, err
 		}
 	}
 	if fromClient {

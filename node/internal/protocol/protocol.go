@@ -62,6 +62,7 @@ const (
 	MethodCompare      transport.Method = 19
 	MethodAttention    transport.Method = 20
 	MethodClock        transport.Method = 21
+	MethodUpgrade      transport.Method = 22
 )
 
 // LeaderCommitFunc commits a leader's own commands in one entry, and only in the given term.

@@ -1,0 +1,13 @@
+// Package upgrade delays a new state version, so that the previous release can still run in the
+// cluster.
+//
+// The previous release must be able to apply the whole log, so the delay cannot be replicated
+// state. Instead each member has a [Timer]. A new member copies that of a peer, and two members
+// that exchange their times both keep the shorter one. The leader exchanges times with every member
+// before it raises the version, so it is enough that one member has seen an older release. The
+// timers do not use the wall clock.
+package upgrade
+
+// ImmediateVersion is the newest state version that a cluster adopts as soon as all members support
+// it. Programs written for release 0.3.0 rely on that.
+const ImmediateVersion = 12
