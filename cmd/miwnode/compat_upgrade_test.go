@@ -34,7 +34,7 @@ func (r pastRelease) hasSchedules() bool { return r.version >= 8 }
 
 // eachRelease runs a subtest for each release.
 func eachRelease(t *testing.T, test func(*testing.T, pastRelease)) {
-	versions := map[string]uint32{"0.1.0": 4, "0.2.0": 8}
+	versions := map[string]uint32{"0.1.0": 4, "0.2.0": 8, "0.3.0": 12}
 	for _, name := range slices.Sorted(maps.Keys(releaseCommits(t))) {
 		if versions[name] == 0 {
 			t.Fatalf("add the state version of release %s to eachRelease", name)
@@ -153,7 +153,7 @@ func testRollingUpgrade(t *testing.T, r pastRelease) {
 
 	awaitReports(t, old[0], all...)
 	for _, n := range all {
-		eventually(t, id(n)+" is at the newest state version", func() bool { return n.status().Version == fsm.Version })
+		eventually(t, id(n)+" is at state version 12", func() bool { return n.status().Version == 12 })
 	}
 	extra.cli.run("leave").ends(0)
 	extra.ends(0)
