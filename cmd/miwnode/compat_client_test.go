@@ -27,6 +27,9 @@ const holderTTL = 4 * time.Second
 // hasClients reports whether the release has client tokens, and the Go and Python clients.
 func (r pastRelease) hasClients() bool { return r.version >= 8 }
 
+// hasAsyncClient reports whether the release has the Python client for asyncio.
+func (r pastRelease) hasAsyncClient() bool { return r.version >= 12 }
+
 // The clients of a release work against nodes of this build, and the other way round. Both work
 // against a mixed cluster with either leader.
 func TestProcess_ClientCompatibility(t *testing.T) {
@@ -35,9 +38,13 @@ func TestProcess_ClientCompatibility(t *testing.T) {
 		if !r.hasClients() {
 			t.Skip("the release has no client libraries")
 		}
+		t.Parallel()
 		old := buildRelease(t, r.name)
 		oldClients, newClients := clientTests(t, "old", filepath.Dir(old), old), clientTests(t, "new", "../..", "")
 		newClients["new-aio"] = pythonTest(t, "../..", "holder_aio.py")
+		if r.hasAsyncClient() {
+			oldClients["old-aio"] = pythonTest(t, filepath.Dir(old), "holder_aio.py")
+		}
 		all := maps.Clone(oldClients)
 		maps.Copy(all, newClients)
 		var wg sync.WaitGroup // the tests mostly wait, so more run at once than -parallel allows

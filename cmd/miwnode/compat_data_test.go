@@ -4,6 +4,7 @@ import (
 	"archive/zip"
 	"bytes"
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -24,6 +25,9 @@ import (
 // fixtureParts name the state in a fixture for where its entries are.
 var fixtureParts = []string{"snapshot", "log", "journal"}
 
+// hasCheckpoints reports whether the release has checkpoints, work that runs once, and slots.
+func (r pastRelease) hasCheckpoints() bool { return r.version >= 11 }
+
 // A node started on a data directory of a release has all the state that the
 // release recorded, keeps it over a second start, and continues from it.
 func TestReleasedDataDirectory(t *testing.T) { eachRelease(t, testReleasedDataDirectory) }
@@ -38,6 +42,10 @@ func testReleasedDataDirectory(t *testing.T, r pastRelease) {
 		if r.hasSchedules() {
 			checkReleasedSchedules(t, n.View(), false)
 			checkReleasedHolds(t, n)
+		}
+		if r.hasCheckpoints() {
+			checkReleasedCheckpoints(t, n.View())
+			checkReleasedSlots(t, n)
 		}
 
 		// Each lease passes to its first waiter, under a token that was never used.
@@ -86,6 +94,9 @@ func testRecoverRelease(t *testing.T, r pastRelease) {
 			checkReleasedSchedules(t, v, true)
 			checkReleasedHolds(t, n)
 			barred = 6 // by the minimum holds
+		}
+		if r.hasCheckpoints() {
+			checkReleasedCheckpoints(t, v)
 		}
 		if _, ok := v.Group("journal"); !ok || v.Cluster().Generation != 2 || v.LeaseCount() != barred || v.LastToken() <= in.State.LastToken() {
 			t.Errorf("%+v with %d groups, %d leases and last token %d", v.Cluster(), v.GroupCount(), v.LeaseCount(), v.LastToken())
@@ -237,6 +248,45 @@ func checkReleasedHolds(t *testing.T, n *node.Node) {
 				t.Errorf("acquire %s: %v, want it refused as held", key, err)
 			}
 		}
+	}
+}
+
+// checkReleasedCheckpoints checks the fixture's checkpoints and its records of work that has run once.
+func checkReleasedCheckpoints(t *testing.T, v *fsm.View) {
+	t.Helper()
+	for _, name := range fixtureParts {
+		var got []string
+		for c := range v.Checkpoints(name, "") {
+			got = append(got, fmt.Sprintf("%s %#v sequence=%d done=%t", c.Key, c.Value, c.Sequence, c.Done))
+		}
+		want := []string{
+			name + "-cursor []byte{0x0, 0xff} sequence=2 done=false",
+			name + "-empty []byte{} sequence=1 done=false",
+			name + "-once []byte(nil) sequence=0 done=true",
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("the checkpoints are %q, want %q", got, want)
+		}
+	}
+}
+
+// checkReleasedSlots checks the holders of the fixture's slots, and that a released slot passes to the waiter.
+func checkReleasedSlots(t *testing.T, n *node.Node) {
+	t.Helper()
+	for _, name := range fixtureParts {
+		held := func(slot, holder string) *fsm.Lease {
+			l, ok := n.View().Lease(name + "-slots#" + slot)
+			if !ok || l.Holder != holder || l.Limit() != 2 {
+				t.Fatalf("slot %s of %s-slots is %+v, want the holder %s and a limit of 2", slot, name, l, holder)
+			}
+			return l
+		}
+		held("0", "first")
+		l := held("1", "second")
+		if _, err := n.Propose(t.Context(), &fsm.Release{Key: l.Key, Token: l.Token, SessionId: l.SessionID}); err != nil {
+			t.Fatal(err)
+		}
+		held("1", "third")
 	}
 }
 
