@@ -82,11 +82,20 @@ func TestUpgradeDelay_NewCluster(t *testing.T) {
 	})
 }
 
-func TestUpgradeDelay_BeginsWithTheLastMember(t *testing.T) {
+func TestUpgradeDelay_BeginsAfterTheLastOlderMember(t *testing.T) {
 	t.Parallel()
 	var v versions
+	v.set(12, 2)
+	bubble(t, "it leaves", delayed(3, time.Minute, &v), func(t *testing.T, c *nodetest.Cluster) {
+		time.Sleep(90 * time.Second)
+		due := time.Now().Add(time.Minute)
+		if err := c.Node(2).Leave(c.Context(10 * time.Second)); err != nil {
+			t.Fatal(err)
+		}
+		wantRaise(t, c, due, 15*time.Second)
+	})
 	v.set(8, 2)
-	bubble(t, "", delayed(3, time.Minute, &v), func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "it is upgraded", delayed(3, time.Minute, &v), func(t *testing.T, c *nodetest.Cluster) {
 		time.Sleep(90 * time.Second)
 		wantRollback(t, c.Node(0), "possible: releases with state version 8 can still run; state version 13 waits because node "+c.Node(2).ID()+" runs an older release")
 		restartAt(c, &v, fsm.Version, 2)
