@@ -75,11 +75,11 @@ func (n *Node) olderMember() (first string) {
 	return first
 }
 
-// upgradeBlocker names a member that prevents the upgrade according to gossip, or returns nil.
+// upgradeBlocker names a member that appears to prevent the upgrade, or returns nil.
 func (n *Node) upgradeBlocker() error {
 	peers := n.members.peers()
 	for _, id := range slices.Sorted(maps.Keys(peers)) {
-		if peers[id].State != "alive" {
+		if peers[id].State != "alive" && !n.responsive(id) {
 			return silentMemberError(id)
 		}
 	}
