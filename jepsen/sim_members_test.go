@@ -137,10 +137,17 @@ func (s *simCluster) notReady() (faults []string) {
 	return faults
 }
 
+// delaysUpgrade reports whether the nodes have the default upgrade delay, which outlasts the run.
+// Otherwise they have none.
+func delaysUpgrade(seed int64) bool { return seed/2%2 == 0 }
+
 // unrecovered is notReady plus a check that the state version is the newest that all members
-// support.
+// support and the upgrade delay allows.
 func (s *simCluster) unrecovered() []string {
 	faults, want := s.notReady(), fsm.Version
+	if delaysUpgrade(s.cfg.seed) {
+		want = 12
+	}
 	for _, sn := range s.nodes {
 		if sn.outdated.Load() {
 			want = outdatedVersion

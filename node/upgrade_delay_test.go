@@ -16,6 +16,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
+// Every test in this file runs in a bubble.
+
 // delayed returns a cluster with an upgrade delay. Its long timeouts make idle minutes cheap.
 func delayed(nodes int, delay time.Duration, v *versions) nodetest.Config {
 	return nodetest.Config{
