@@ -28,6 +28,7 @@ type (
 	}
 	upgrader interface {
 		FinalizeUpgrade(ctx context.Context) error
+		RollbackStatus() (status, reason string)
 	}
 )
 

@@ -47,11 +47,15 @@ func (c *call) status() (any, int, error) {
 	if n, ok := c.node.(warner); ok {
 		warnings = append(warnings, n.Warnings()...)
 	}
+	var rollback, rollbackReason string
+	if n, ok := c.node.(upgrader); ok {
+		rollback, rollbackReason = n.RollbackStatus()
+	}
 	quorum := Quorum{Voters: s.Quorum.Voters, Alive: s.Quorum.Alive, OK: s.Quorum.OK}
 	cluster := view.Cluster()
 	return statusResponse{
 		Attention: c.attention(view), Quorum: quorumResponse{quorum, quorum.FailureTolerance()}, Warnings: warnings,
-		GrantBar: Duration(cluster.GrantBar), GrantBarReason: cluster.GrantBarReason, Rollback: s.Rollback, RollbackReason: s.RollbackReason,
+		GrantBar: Duration(cluster.GrantBar), GrantBarReason: cluster.GrantBarReason, Rollback: rollback, RollbackReason: rollbackReason,
 		Status: Status{
 			Revision: view.Revision(), Age: age,
 			NodeID: s.NodeID, InstanceID: s.InstanceID, Boot: s.Boot,

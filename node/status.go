@@ -34,11 +34,6 @@ type Status struct {
 	ReadyReason  string // why the node is not ready
 	Draining     bool
 	Quorum       Quorum
-
-	// Rollback says whether a release with an older state version can still run in the cluster:
-	// "possible", "impossible" or "unknown". RollbackReason explains it to a person.
-	Rollback       string
-	RollbackReason string
 }
 
 // Quorum is a node's view of the voters.
@@ -107,7 +102,6 @@ func (n *Node) Status() Status {
 	if run := n.raft.Instance.Load(); run != nil {
 		s.Term, s.CommitIndex, s.AppliedIndex = run.Raft.CurrentTerm(), run.Raft.CommitIndex(), run.Raft.AppliedIndex()
 	}
-	s.Rollback, s.RollbackReason = n.rollbackStatus(cluster.Version)
 	if err := n.ReadyErr(); err != nil {
 		s.ReadyReason = err.Error()
 	} else {

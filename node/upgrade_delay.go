@@ -97,8 +97,10 @@ func olderMemberError(id string) error {
 	return fmt.Errorf("node %s runs an older release: upgrade it first", id)
 }
 
-// rollbackStatus returns Status.Rollback and its reason, for a replica at the given state version.
-func (n *Node) rollbackStatus(version uint32) (rollback, reason string) {
+// RollbackStatus says whether a release with an older state version can still run in the cluster:
+// "possible", "impossible" or "unknown". The wording of reason may change. It never blocks.
+func (n *Node) RollbackStatus() (status, reason string) {
+	version := n.View().Cluster().Version
 	switch {
 	case version >= n.version():
 		return "impossible", fmt.Sprintf("releases without state version %d can no longer run in the cluster", version)

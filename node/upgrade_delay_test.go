@@ -44,8 +44,8 @@ func wantRaise(t *testing.T, c *nodetest.Cluster, due time.Time, slack time.Dura
 
 func wantRollback(t *testing.T, n *node.Node, want string) {
 	t.Helper()
-	if s := n.Status(); !strings.Contains(s.Rollback+": "+s.RollbackReason, want) {
-		t.Errorf("rollback %s: %s; want %q", s.Rollback, s.RollbackReason, want)
+	if status, reason := n.RollbackStatus(); !strings.Contains(status+": "+reason, want) {
+		t.Errorf("rollback %s: %s; want %q", status, reason, want)
 	}
 }
 
@@ -245,7 +245,8 @@ func TestUpgradeDelay_UnderFaults(t *testing.T) {
 				c.Rejoin(cutOff)
 			}
 			if !raisedWithin(delay + 40*time.Second) {
-				t.Fatalf("the version did not rise: %s", c.Node(c.WaitLeader()).Status().RollbackReason)
+				_, reason := c.Node(c.WaitLeader()).RollbackStatus()
+				t.Fatalf("the version did not rise: %s", reason)
 			}
 		})
 	}
