@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 )
 
 // AcquireOption configures [App.Acquire].
@@ -35,11 +34,13 @@ func WaitAtMost(d time.Duration) AcquireOption { return coord.WaitAtMost(d) }
 // replica loses its session during the wait. If ctx is done before the cluster has responded, the
 // error matches [ErrNoQuorum] or [ErrUncertain].
 //
-// Acquire needs a running App, and fails if Run is not called within three seconds. Declare work
+// Acquire waits for Run to be called, and logs a warning if that takes three seconds. Declare work
 // that must precede everything else with [App.Once] instead.
 func (a *App) Acquire(ctx context.Context, key string, options ...AcquireOption) (*Lease, error) {
-	if err := apphook.AwaitRun(ctx, a.listening); err != nil {
-		return nil, fmt.Errorf("acquire %q: %w", key, err)
+	if a.svc.Simulated() { // miwtest starts the node first, so coord.Acquire would not wait
+		if err := a.awaitRun(ctx, key); err != nil {
+			return nil, fmt.Errorf("acquire %q: %w", key, err)
+		}
 	}
 	return coord.Acquire(a.router.NewContext(ctx), a.svc.Cluster, key, append([]AcquireOption{coord.WithLogger(a.cfg.Logger)}, options...)...)
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/app/settings"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/node"
 )
@@ -42,6 +43,7 @@ type App struct {
 	cfg       service.Config
 	router    *route.Router
 	listening chan struct{} // closed when the handlers can serve
+	failed    chan struct{} // closed instead of listening if Run cannot start
 	admin     http.Handler  // requires a token; set before listening is closed
 
 	mu         sync.Mutex
@@ -77,7 +79,8 @@ func New(options ...func(*Config)) (*App, error) {
 
 func newApp(svc *service.Service, cfg service.Config) *App {
 	return &App{
-		svc: svc, cfg: cfg, router: route.New(svc.Cluster, apphook.Of(svc.Node), svc.Log), listening: make(chan struct{}),
+		svc: svc, cfg: cfg, router: route.New(svc.Cluster, apphook.Of(svc.Node), svc.Log),
+		listening: make(chan struct{}), failed: make(chan struct{}),
 		declared: map[declaration]bool{}, funcs: map[string]func(context.Context, WorkerRun) error{},
 	}
 }
@@ -138,6 +141,7 @@ func (a *App) run(ctx context.Context, signals <-chan os.Signal) error {
 	defer a.router.Stop()
 	if err := a.listen(); err != nil {
 		a.svc.Close()
+		close(a.failed)
 		return err
 	}
 	close(a.listening)
@@ -145,6 +149,22 @@ func (a *App) run(ctx context.Context, signals <-chan os.Signal) error {
 		a.svc.NotifySystemd(os.Getenv(service.NotifyVariable)) // stays set: the program may use the watchdog
 	}
 	return a.svc.Run(a.router.NewContext(ctx), signals)
+}
+
+// awaitRun makes a call about key wait for Run.
+func (a *App) awaitRun(ctx context.Context, key string) error {
+	if syncutil.IsClosed(a.listening) {
+		return nil
+	}
+	defer apphook.WarnBeforeRun(a.svc.Log, a.listening, key)()
+	select {
+	case <-a.listening:
+		return nil
+	case <-a.failed:
+		return fmt.Errorf("%w: Run has failed", ErrClosing)
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 }
 
 // listen checks the declarations, passes them to the service and binds the sockets.

@@ -208,28 +208,69 @@ func TestLocal_ReportsBadOptions(t *testing.T) {
 	}
 }
 
-func TestAcquire_BeforeRunFailsWithAdvice(t *testing.T) {
-	t.Parallel()
-	app := newLocal(t)
-	errs := make(chan error)
-	go func() { _, err := app.Acquire(context.Background(), "migration"); errs <- err }()
-	go func() { _, err := coord.Acquire(context.Background(), app.Cluster(), "migration"); errs <- err }()
-	go func() { _, err := app.Owner(context.Background(), "migration"); errs <- err }()
-	for range 3 {
-		if err := <-errs; err == nil || !strings.Contains(err.Error(), "Run has not been called") || !strings.Contains(err.Error(), "App.Once") {
-			t.Errorf("got %v", err)
-		}
-	}
+// runWarnings is a log that reports each warning about a call that waits for Run.
+type runWarnings chan struct{}
 
-	go func() { // this call may precede Run too
-		l, err := coord.Acquire(t.Context(), app.Cluster(), "migration")
+func (w runWarnings) Write(line []byte) (int, error) {
+	if s := string(line); strings.Contains(s, "WARN") && strings.Contains(s, "Run has not been called") && strings.Contains(s, "App.Once") {
+		w <- struct{}{}
+	}
+	return len(line), nil
+}
+
+// callBeforeRun starts the three calls that wait for Run, and returns once each has warned.
+func callBeforeRun(t *testing.T) (*miwnode.App, <-chan error) {
+	warned, errs := make(runWarnings, 3), make(chan error, 3)
+	app := newLocal(t, func(c *miwnode.Config) { c.Logger = slog.New(slog.NewTextHandler(warned, nil)) })
+	release := func(l *miwnode.Lease, err error) {
 		if err == nil {
 			err = l.Release(t.Context())
 		}
 		errs <- err
-	}()
-	start(t, app)
-	if err := <-errs; err != nil {
-		t.Error(err)
 	}
+	go func() { release(app.Acquire(t.Context(), "a")) }()
+	go func() { release(coord.Acquire(t.Context(), app.Node(), "b")) }()
+	go func() { _, err := app.Owner(t.Context(), "c"); errs <- err }()
+	for range 3 {
+		select {
+		case <-warned:
+		case err := <-errs:
+			t.Fatalf("a call returned before Run: %v", err)
+		}
+	}
+	return app, errs
+}
+
+func TestBeforeRun_CallsWarnAndWait(t *testing.T) {
+	t.Parallel()
+	app, errs := callBeforeRun(t)
+	start(t, app)
+	for range 3 {
+		if err := <-errs; err != nil && !errors.Is(err, miwnode.ErrNoOwner) {
+			t.Error(err)
+		}
+	}
+}
+
+func TestBeforeRun_CallsEndIfRunFails(t *testing.T) {
+	t.Parallel()
+	app, errs := callBeforeRun(t)
+	app.Singleton("mailer", nil)
+	if app.Run(t.Context()) == nil {
+		t.Fatal("Run accepted an invalid declaration")
+	}
+	for range 3 {
+		if err := <-errs; !errors.Is(err, miwnode.ErrClosing) {
+			t.Errorf("got %v, want ErrClosing", err)
+		}
+	}
+}
+
+func TestBeforeRun_WaitAtMostApplies(t *testing.T) {
+	t.Parallel()
+	app := newLocal(t)
+	if _, err := app.Acquire(t.Context(), "a", miwnode.WaitAtMost(time.Millisecond)); !errors.Is(err, miwnode.ErrWaitTimeout) {
+		t.Errorf("got %v, want ErrWaitTimeout", err)
+	}
+	start(t, app)
 }

@@ -76,11 +76,11 @@ type Owner struct {
 }
 
 // Owner returns the current owner of a key, for protocols that [App.Route] cannot forward. It asks
-// the leader, and so waits for a quorum until ctx is done. It returns [ErrNoOwner] if the key is
-// free or its lease is revoked. The lease can move at any time, so the receiver of a message must
-// check that its lease is still valid.
+// the leader, and so waits for Run and a quorum until ctx is done. It returns [ErrNoOwner] if the
+// key is free or its lease is revoked. The lease can move at any time, so the receiver of a message
+// must check that its lease is still valid.
 func (a *App) Owner(ctx context.Context, key string) (Owner, error) {
-	err := apphook.AwaitRun(ctx, a.listening)
+	err := a.awaitRun(ctx, key)
 	if err == nil {
 		err = a.svc.Cluster.Barrier(ctx)
 	}

@@ -299,13 +299,13 @@ var discard = slog.New(slog.DiscardHandler)
 // Each call is a separate holder, so two calls in one process exclude each other.
 //
 // Acquire returns once the lease is usable: the session has enough validity left, and any work
-// that this process ran under an earlier grant of the key has returned.
+// that this process ran under an earlier grant of the key has returned. It also waits for the
+// node's Run to be called, and the node logs a warning if that takes three seconds.
 //
 // Errors: fsm.ErrLeaseHeld; fsm.ErrWaitTimeout; fsm.ErrDraining and fsm.ErrClosing (this
 // instance accepts no new leases); ErrSessionLost (the session was lost during the wait);
 // fsm.ErrNoQuorum and fsm.ErrUncertain (ctx was done before the cluster responded); the cause
-// of ctx; fsm.ErrNotReady (the node's Run was not called within three seconds). After an error
-// the caller holds nothing: a grant whose response was lost is released.
+// of ctx. After an error the caller holds nothing: a grant whose response was lost is released.
 func Acquire(ctx context.Context, c Cluster, key string, options ...AcquireOption) (*Lease, error) {
 	if err := checkKey(key); err != nil {
 		return nil, fmt.Errorf("acquire: %w", err)
@@ -319,9 +319,7 @@ func Acquire(ctx context.Context, c Cluster, key string, options ...AcquireOptio
 		return nil, fmt.Errorf("acquire %q: %w", key, &fsm.Error{Code: fsm.CodeInvalidArgument, Message: err.Error()})
 	}
 	if n := apphook.Of(c); n != nil {
-		if err := apphook.AwaitRun(ctx, n.Started()); err != nil {
-			return nil, fmt.Errorf("acquire %q: %w", key, err)
-		}
+		defer n.WarnBeforeRun(key)()
 	}
 	mon := monitorFor(c)
 	l, err := acquire(ctx, mon, key, o)

@@ -28,7 +28,9 @@ func init() {
 // appMethods implements apphook.Node.
 type appMethods struct{ n *Node }
 
-func (a appMethods) Started() <-chan struct{} { return a.n.life.started }
+func (a appMethods) WarnBeforeRun(key string) (stop func()) {
+	return apphook.WarnBeforeRun(a.n.log, a.n.life.started, key)
+}
 
 func (a appMethods) ReadyErr() error { return a.n.ReadyErr() }
 

@@ -4,6 +4,7 @@ package apphook
 
 import (
 	"context"
+	"log/slog"
 	"net"
 	"time"
 
@@ -13,8 +14,8 @@ import (
 
 // Node is a *node.Node as an App sees it.
 type Node interface {
-	// Started returns a channel that is closed when Run is called.
-	Started() <-chan struct{}
+	// WarnBeforeRun is the function of that name, for the node's logger and Run method.
+	WarnBeforeRun(key string) (stop func())
 	// HoldReadiness makes Ready wait and ReadyErr return reason, until it is called with nil.
 	HoldReadiness(reason error)
 	ReadyErr() error
@@ -30,21 +31,19 @@ type Node interface {
 // Of returns the Node of a *node.Node, and nil for any other value. Package node sets it.
 var Of = func(node any) Node { return nil }
 
-// runGrace is how long a call waits for Run, which another goroutine may be about to call.
+// runGrace is how long a call waits silently for Run, which another goroutine may be about to call.
 const runGrace = 3 * time.Second
 
-// AwaitRun waits until started is closed. It fails with advice if that does not happen soon,
-// because the caller is then likely to be the one that would call Run.
-func AwaitRun(ctx context.Context, started <-chan struct{}) error {
+// WarnBeforeRun logs advice unless started is closed or stop is called soon. A call that still
+// waits for Run by then may be blocking the goroutine that would call it.
+func WarnBeforeRun(log *slog.Logger, started <-chan struct{}, key string) (stop func()) {
 	if syncutil.IsClosed(started) {
-		return nil
+		return func() {}
 	}
-	select {
-	case <-started:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-time.After(runGrace):
-		return fsm.Errorf(fsm.CodeNotReady, "Run has not been called, so there is no cluster to ask: declare start-up work such as a migration with App.Once, or call Run first in another goroutine")
-	}
+	timer := time.AfterFunc(runGrace, func() {
+		if !syncutil.IsClosed(started) {
+			log.Warn("a call is waiting because Run has not been called: declare start-up work such as a migration with App.Once, or call Run in another goroutine", "key", key)
+		}
+	})
+	return func() { timer.Stop() }
 }
