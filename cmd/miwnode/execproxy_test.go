@@ -1,12 +1,18 @@
 package main
 
 import (
+	"encoding/pem"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"os"
+	"path/filepath"
 	"sync"
+	"syscall"
 	"testing"
+
+	"github.com/miwnode/miwnode/fsm"
 )
 
 func TestProcess_ExecWaitsThroughProxyErrors(t *testing.T) {
@@ -29,4 +35,35 @@ func TestProcess_ExecWaitsThroughProxyErrors(t *testing.T) {
 	defer proxy.Close()
 	c.run("exec", "--addr", proxy.URL, "--api-token-file", "token", "--key", "k", "--", "echo", "ran").
 		ends(0).shows("ran").says("a proxy responded with 502 Bad Gateway; retrying")
+}
+
+func TestProcess_ProxyWithOnlyHTTP2(t *testing.T) {
+	t.Parallel()
+	c, addrs := newCLI(t), clusterAddrs(t, 2)
+	c.run("keygen", "--out", "token").ends(0)
+	c.startNode("n", "--bind", addrs[0], "--api", addrs[1], "--api-token-file", "token")
+	proxy := httptest.NewUnstartedServer(httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: addrs[1]}))
+	proxy.EnableHTTP2, proxy.Config.Protocols = true, new(http.Protocols)
+	proxy.Config.Protocols.SetHTTP2(true)
+	proxy.StartTLS()
+	t.Cleanup(proxy.Close)
+	ca := filepath.Join(t.TempDir(), "ca.crt")
+	if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: proxy.Certificate().Raw}), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c = c.with("MIW_ADDR="+proxy.URL, "MIW_TLS_CA="+ca, "MIW_API_TOKEN_FILE=token")
+	c.run("status").ends(0)
+	c.run("backup", "miw.backup").ends(0)
+
+	stream := signIn(c.start("ui")).events("")
+	events := c.start("events", "--since", "0")
+	holder := c.start("exec", "--key", "nightly", "--", "sh", "-c", "echo holds; exec sleep 600")
+	holder.says("holds")
+	events.says("nightly")
+	awaitEvent(t, stream, fsm.EventLeaseGranted.String())
+
+	proxy.CloseClientConnections()
+	holder.signal(syscall.SIGTERM)
+	holder.ends(143)
+	c.run("exec", "--key", "nightly", "--wait", "0s", "--", "true").ends(0)
 }

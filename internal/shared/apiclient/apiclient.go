@@ -5,7 +5,6 @@ package apiclient
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
 	"errors"
@@ -18,7 +17,6 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
-	"time"
 
 	"github.com/miwnode/miwnode/internal/config/userfile"
 	"github.com/miwnode/miwnode/internal/platform/unixsock"
@@ -34,9 +32,7 @@ type Client struct {
 // New returns a client for a unix socket or an http(s) URL. caFile may be empty. It does not
 // connect until the first request.
 func New(addr, caFile string) (*Client, error) {
-	transport := &http.Transport{MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute, Proxy: nil, Protocols: new(http.Protocols), TLSHandshakeTimeout: handshakeTimeout}
-	// HTTP/2 would put all requests on one connection, and keep that after they have timed out.
-	transport.Protocols.SetHTTP1(true)
+	transport := &http.Transport{MaxIdleConnsPerHost: maxIdleConns, IdleConnTimeout: idleTimeout, Proxy: nil}
 	c := &Client{Addr: strings.TrimPrefix(addr, "unix://"), HTTP: &http.Client{Transport: transport}}
 	c.HTTP.CheckRedirect = c.checkRedirect
 	scheme, _, isURL := strings.Cut(addr, "://")
@@ -55,22 +51,20 @@ func New(addr, caFile string) (*Client, error) {
 		return nil, fmt.Errorf("address %q: a URL must have a host, and no query or user", addr)
 	}
 	c.base = strings.TrimRight(addr, "/")
+	fallback := &fallbackTransport{http1: transport, idle: map[string][]*http.ClientConn{}}
+	transport.DialTLSContext, c.HTTP.Transport = fallback.dialTLS, fallback
 	if caFile != "" {
 		pem, err := userfile.Read(caFile)
 		if err != nil {
 			return nil, fmt.Errorf("TLS CA: %w", err)
 		}
-		pool := x509.NewCertPool()
-		if !pool.AppendCertsFromPEM(pem) {
+		fallback.roots = x509.NewCertPool()
+		if !fallback.roots.AppendCertsFromPEM(pem) {
 			return nil, fmt.Errorf("TLS CA: %s holds no PEM certificate", caFile)
 		}
-		transport.TLSClientConfig = &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}
 	}
 	return c, nil
 }
-
-// handshakeTimeout limits a TLS handshake, which continues if its request gets another connection.
-const handshakeTimeout = 10 * time.Second
 
 // IsSocket reports whether the address is a unix socket. A URL may be a pool of nodes.
 func (c *Client) IsSocket() bool { return !strings.HasPrefix(c.Addr, c.base) }
