@@ -10,6 +10,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -57,6 +58,31 @@ func TestProcess_ClientCompatibility(t *testing.T) {
 		run("old nodes", newClients, old, old, old)
 		run("mixed with a new leader", all, "", old, old)
 		wg.Wait()
+	})
+}
+
+// A name that is not a clean path reaches a node of each release over TCP, and a proxy that cleans
+// paths does not turn it into another name.
+func TestProcess_UncleanNamesOnReleasedNodes(t *testing.T) {
+	t.Parallel()
+	eachRelease(t, func(t *testing.T, r pastRelease) {
+		if !r.hasSchedules() {
+			t.Skip("the release has no schedules")
+		}
+		c, addrs := newCLI(t), clusterAddrs(t, 2)
+		old := c.with()
+		old.binary = buildRelease(t, r.name)
+		old.startNode("n", "--bind", addrs[0], "--api", addrs[1])
+		proxy := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
+			r.SetURL(&url.URL{Scheme: "http", Host: addrs[1]})
+			r.Out.URL.Path = path.Clean(r.Out.URL.Path)
+		}})
+		defer proxy.Close()
+		for _, name := range []string{"/b", "b/", "a//b", "a/../b"} {
+			quoted := fmt.Sprintf("%q", name)
+			c.run("schedules", name, "--addr", "http://"+addrs[1]).ends(1).complains("not found", quoted)
+			c.run("schedules", name, "--addr", proxy.URL).complains(quoted)
+		}
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/http"
 	"net/url"
 	"path"
 	"strings"
@@ -46,9 +47,18 @@ func (c *Client) doNamed(ctx context.Context, req Request, out any) ([]byte, err
 	if name == "" || !refused || !strings.HasPrefix(e.Message, `unknown parameter "`+NameParameter+`"`) {
 		return raw, err
 	}
-	if c.IsSocket() || path.Clean("/"+name) == "/"+name {
+	if c.IsSocket() || path.Clean("/"+name) == "/"+name || c.keepsName(ctx, req, name) {
 		return c.do(ctx, req, out)
 	}
 	e.Message = fmt.Sprintf("a proxy could change the slashes or dots of %q on the way to a node of this release: use the node's socket, or upgrade it", name)
 	return raw, e
+}
+
+// keepsName reports whether the name in the path of req reaches an older node unchanged. Such a
+// node quotes the path of a request for which it has no route.
+func (c *Client) keepsName(ctx context.Context, req Request, name string) bool {
+	escaped := strings.Split(req.Path, "/")[3]
+	_, err := c.do(ctx, Request{Method: http.MethodGet, Path: "/v1/-/" + escaped + "/-", Token: req.Token}, nil)
+	e, ok := err.(*Error)
+	return ok && e.Message == "there is nothing at /v1/-/"+name+"/-"
 }
