@@ -74,7 +74,11 @@ func TestCoordinator_DrainWaitsForPrepare(t *testing.T) {
 				start = time.Now()
 				tc.ends(w, a)
 				time.Sleep(2 * time.Minute)
-				equal(t, time.Duration(asked.Load()), tc.asked, "asked to finish")
+				// If the planner has just made a pass, it pauses before the next one.
+				const pause = 20 * time.Millisecond
+				if got := time.Duration(asked.Load()); got != tc.asked && got != tc.asked+pause {
+					t.Errorf("asked to finish: got %v, want %v or exactly %v more", got, tc.asked, pause)
+				}
 				runs := m.watch.of("g/w1")
 				if tc.alone {
 					equal(t, len(runs), 1, "runs")
