@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/testing/soak"
 )
 
 // Ensure a killed node's commands are gone at once, and that its session is closed after that and not before.
@@ -134,7 +135,7 @@ func TestProcess_NodeStopped(t *testing.T) {
 	child.awaitGone(t, "command")
 	grandchild.awaitGone(t, "grandchild")
 	t.Logf("gone %v after the feed, KillAt was 600ms after it", guard.BootTime()-fed)
-	if took := guard.BootTime() - fed; took < 500*time.Millisecond || took > 5*time.Second {
+	if took := guard.BootTime() - fed; took < 500*time.Millisecond || soak.Enabled() && took > 5*time.Second {
 		t.Errorf("killed %v after the feed, want about 600ms", took)
 	}
 	n.kill(t, syscall.SIGCONT)

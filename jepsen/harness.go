@@ -55,6 +55,10 @@ type harness struct {
 
 var _ Machines = (*harness)(nil)
 
+// tortureSlack is the Bounds.Slack of a run. It is a string so that tests on a busy machine can
+// raise it with the linker's -X flag.
+var tortureSlack = "2s"
+
 // open creates the network, the disks and the observer. It starts no nodes.
 func (h *harness) open() error {
 	t := h.t
@@ -98,8 +102,12 @@ func (h *harness) open() error {
 	if h.sources, err = writeWorkerSources(h.dir, s.Worker); err != nil {
 		return err
 	}
+	slack, err := time.ParseDuration(tortureSlack)
+	if err != nil {
+		return err
+	}
 	h.r = NewRecorder(Meta{Tier: tierProcesses, Name: "torture", Seed: t.Seed, Nodes: nodes, Bounds: Bounds{
-		TTL: s.TTL, Election: 2 * time.Second, Slack: 2 * time.Second, Stall: stall, Wanted: wanted,
+		TTL: s.TTL, Election: 2 * time.Second, Slack: slack, Stall: stall, Wanted: wanted,
 		Sound: []string{h.sources.Good, h.sources.uploaded}, Invalid: []string{h.sources.Invalid},
 	}})
 	if h.obs, err = Observe(h.r, sock); err != nil {

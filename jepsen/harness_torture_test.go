@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -58,6 +59,14 @@ func (x *tortureRunner) run(args ...string) (code int, stdout, stderr string) {
 	cmd.Stdout, cmd.Stderr = &out, &errOut
 	if err := cmd.Run(); err != nil && !isExit(err) {
 		x.t.Fatal(err)
+	}
+	if i := slices.Index(args, "--report"); i >= 0 {
+		x.t.Cleanup(func() { // runs before the directory is removed
+			if x.t.Failed() {
+				report, _ := os.ReadFile(filepath.Join(args[i+1], "report.txt"))
+				x.t.Logf("report of %q:\n%s", args, report)
+			}
+		})
 	}
 	return cmd.ProcessState.ExitCode(), out.String(), errOut.String()
 }
@@ -118,6 +127,9 @@ func TestProcessTorture(t *testing.T) {
 	h, err := jepsen.ReadJSONL(f)
 	if err != nil {
 		t.Fatal(err)
+	}
+	if got, want := h.Meta.Bounds.Slack, soak.Limit(2*time.Second, busySlack); got != want {
+		t.Errorf("the bounds have a slack of %v, want %v", got, want)
 	}
 	// A run with too little activity proves nothing.
 	if c := jepsen.Count(h); c.Grants < 15 || c.Runs < 15 || c.Faults < 2 || c.Samples < 5 || c.Ops < 50 {

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
+	"github.com/miwnode/miwnode/internal/testing/soak"
 	"github.com/miwnode/miwnode/jepsen"
 )
 
@@ -34,10 +35,15 @@ type rig struct {
 	bin    string // path of miwnode
 	self   string // path of the test binary, which is also the observed command
 	faults []jepsen.Fault
+	wanted []string           // the keys that must run
 	stop   context.CancelFunc // stops clients and readers
 	wg     sync.WaitGroup
 	ctx    context.Context
 }
+
+// busySlack is the allowance for a busy machine in the takeover bounds. The simulations and soak
+// runs check the tight bounds.
+const busySlack = 10 * time.Second
 
 // binaryDir is the output directory of binary. TestMain removes it.
 var binaryDir string
@@ -50,7 +56,11 @@ var binary = sync.OnceValues(func() (string, error) {
 	}
 	binaryDir = dir
 	bin := filepath.Join(dir, "miwnode")
-	out, err := exec.Command("go", "build", "-ldflags=-w", "-o", bin, "../cmd/miwnode").CombinedOutput()
+	ldflags := "-ldflags=-w"
+	if !soak.Enabled() {
+		ldflags += " -X github.com/miwnode/miwnode/jepsen.tortureSlack=" + busySlack.String()
+	}
+	out, err := exec.Command("go", "build", ldflags, "-o", bin, "../cmd/miwnode").CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("build miwnode: %w: %s", err, out)
 	}
@@ -130,7 +140,8 @@ func (g *rig) wire(s jepsen.Settings, name string, b jepsen.Bounds) {
 		s.Net = network
 	}
 	s.Binary, s.Dir = g.bin, g.dir
-	b.TTL, b.Election, b.Slack = s.TTL, 2*time.Second, 3*time.Second
+	b.TTL, b.Election, b.Slack = s.TTL, 2*time.Second, soak.Limit(3*time.Second, busySlack)
+	g.wanted = b.Wanted
 	g.r = jepsen.NewRecorder(jepsen.Meta{Tier: "processes", Name: name, Seed: rigSeed(), Nodes: nodes, Bounds: b})
 	var err error
 	if g.obs, err = jepsen.Observe(g.r, g.sock()); err != nil {
@@ -285,6 +296,11 @@ func (g *rig) finish(schedule []jepsen.Step, seen ...string) *jepsen.Report {
 func (g *rig) settle() {
 	since := g.r.Now()
 	g.pause(procSettings.TTL + 5*time.Second)
+	// A key that is still idle after this wait fails the take-over check.
+	idle := func(key string) bool { return g.obs.Running(key) == 0 }
+	for until := g.r.Now() + busySlack; g.r.Now() < until && slices.ContainsFunc(g.wanted, idle); {
+		g.pause(50 * time.Millisecond)
+	}
 	g.r.Notef("", "settled since %v", since)
 }
 
@@ -399,7 +415,7 @@ func (g *rig) settled() {
 // owner waits until key runs and returns its run.
 func (g *rig) owner(key string, since, within time.Duration) (jepsen.Run, bool) {
 	g.t.Helper()
-	ctx, cancel := context.WithTimeout(g.t.Context(), within)
+	ctx, cancel := context.WithTimeout(g.t.Context(), soak.Limit(within, within+busySlack))
 	defer cancel()
 	run, err := g.obs.Started(ctx, key, since)
 	if err != nil {

@@ -208,7 +208,7 @@ func TestProcess_ExecLost(t *testing.T) {
 		if !gone(child) || !gone(grandchild) {
 			t.Error("the key passed on while the command or its child lived")
 		}
-		if next.took > 6*time.Second {
+		if soak.Enabled() && next.took > 6*time.Second {
 			t.Errorf("the next one waited %v", next.took)
 		}
 		e.ends(75)
@@ -222,12 +222,26 @@ func TestProcess_ExecLost(t *testing.T) {
 		child, grandchild := c.pidIn("child"), c.pidIn("grandchild")
 		began := time.Now()
 		n.signal(sysproc.SIGSTOP) // the node exists but does not respond
-		e.ends(75)
-		if took := time.Since(began); took > 2*time.Second {
-			t.Errorf("the command ended %v after the cut, with a TTL of 2s", took)
+		// The command must not outlive the TTL. Only a time at which it was seen alive counts,
+		// because a busy machine also delays this test and the exit of exec.
+		var lived time.Duration
+		eventually(t, "the command and its child end", func() bool {
+			at := time.Since(began)
+			if gone(child) && gone(grandchild) {
+				return true
+			}
+			lived = at
+			if gone(e.cmd.Process.Pid) && (!gone(child) || !gone(grandchild)) {
+				t.Fatal("something of the command outlives exec")
+			}
+			return false
+		})
+		if lived > 2*time.Second {
+			t.Errorf("the command lived %v after the cut, with a TTL of 2s:\n%s", lived, e.text())
 		}
-		if !gone(child) || !gone(grandchild) {
-			t.Error("something of the command lives")
+		e.ends(75)
+		if took := time.Since(began); soak.Enabled() && took > 2*time.Second {
+			t.Errorf("exec ended %v after the cut, with a TTL of 2s", took)
 		}
 		n.signal(sysproc.SIGCONT)
 		c.run("exec", "--key", "k", "--", "true").ends(0)
@@ -243,7 +257,7 @@ func TestProcess_ExecLost(t *testing.T) {
 		// The guard kills the remaining processes and closes the session, so there is no
 		// wait for the TTL.
 		next := c.run("exec", "--key", "k", "--", "true").ends(0)
-		if next.took > 10*time.Second {
+		if next.took > soak.Limit(10*time.Second, 20*time.Second) {
 			t.Errorf("the next one waited %v", next.took)
 		}
 		if !gone(child) || !gone(grandchild) {

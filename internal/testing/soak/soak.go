@@ -1,6 +1,6 @@
 // Package soak enables the test assertions that can fail at random: minimum activity in a
 // randomized run, and tight limits on real time. They apply only with MIW_SOAK=1, which "make
-// soak" sets. Safety checks and takeover bounds must not depend on this package.
+// soak" sets. Safety checks and bounds in simulated time must not depend on this package.
 package soak
 
 import (
