@@ -2,12 +2,13 @@ package jepsen_test
 
 import (
 	"flag"
+	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
 
+	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/jepsen"
 )
@@ -29,6 +30,7 @@ func TestMain(m *testing.M) {
 	}
 	testenv.Setup()
 	code := m.Run()
+	replay.Cleanup()
 	if binaryDir != "" {
 		os.RemoveAll(binaryDir)
 	}
@@ -43,11 +45,20 @@ func reportDir(t *testing.T) string {
 	return t.ArtifactDir()
 }
 
+// replayCommand returns the command that runs the seed of t again.
+func replayCommand(t *testing.T, seed int64) string {
+	if replay.Exact() {
+		test, _, _ := strings.Cut(t.Name(), "/")
+		return replay.Command(test, seed)
+	}
+	return fmt.Sprintf("go test ./jepsen -run '^%s$' -seed %d -count 20 -failfast", strings.ReplaceAll(t.Name(), "/", "$/^"), seed)
+}
+
 // verify checks h. On a violation it writes a report and fails t.
 func verify(t *testing.T, h *jepsen.History, schedule []jepsen.Step, extra ...jepsen.Verdict) *jepsen.Report {
 	t.Helper()
 	r := &jepsen.Report{History: h, Schedule: schedule, Verdicts: append(jepsen.Check(h), extra...)}
-	r.Replay = "go test ./jepsen -run '" + t.Name() + "' -seed " + strconv.FormatInt(h.Meta.Seed, 10)
+	r.Replay = replayCommand(t, h.Meta.Seed)
 	if !r.OK() {
 		dir := reportDir(t)
 		if err := r.Write(dir); err != nil {

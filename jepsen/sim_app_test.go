@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/jepsen"
 	"github.com/miwnode/miwnode/node"
 )
@@ -49,35 +50,25 @@ type appSim struct {
 
 // TestSimApp checks the checkpoints, limits and Once of package miwnode under faults and deploys.
 func TestSimApp(t *testing.T) {
-	var mu sync.Mutex
-	totals := map[string]int{}
-	t.Cleanup(func() {
-		var lines []string
-		for _, what := range slices.Sorted(maps.Keys(totals)) {
-			lines = append(lines, fmt.Sprintf("%9d %s", totals[what], what))
-		}
-		t.Logf("totals:\n%s", strings.Join(lines, "\n"))
+	var totals replay.Totals
+	checkTotals(t, &totals, func(n map[string]int) {
 		for _, what := range appActivities {
-			if totals["seeds"] >= 20 && totals[what] == 0 {
-				t.Errorf("no %s in %d seeds", what, totals["seeds"])
+			if n["seeds"] >= 20 && n[what] == 0 {
+				t.Errorf("no %s in %d seeds", what, n["seeds"])
 			}
 		}
 	})
 	run := func(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict) {
 		record := newAppRecord()
 		h, steps, extra := simulateApp(t, cfg, faults, record)
-		mu.Lock()
-		defer mu.Unlock()
-		totals["seeds"]++
-		totals["faults"] += len(steps)
-		for what, n := range record.counts {
-			totals[what] += n
-		}
+		totals.Add("seeds", 1)
+		totals.Add("faults", len(steps))
+		totals.AddAll(record.counts)
 		return h, steps, extra
 	}
 	runSeeds(t, 20, 2, func(seed int64) seedRun {
 		return seedRun{run: run, faults: appFaults(), cfg: simConfig{seed: seed, name: "applications"}}
-	}, func(c jepsen.Counts) bool { return c.Grants >= 20 && c.Runs >= 20 && c.Faults >= 3 })
+	}, func(c jepsen.Counts) bool { return c.Grants >= 20 && c.Runs >= 20 && c.Faults >= 3 }, &totals)
 }
 
 // TestDefect_App plants bugs in checkpoints, limits and Once.

@@ -15,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/jepsen"
 	"github.com/miwnode/miwnode/node"
 )
@@ -470,9 +471,7 @@ func simulateCatalog(t *testing.T, cfg simConfig, _ []jepsen.Fault) (*jepsen.His
 // nodes of a simulated cluster, while nodes, especially those loading a worker, crash, pause,
 // restart and are partitioned.
 func TestSimCatalog(t *testing.T) {
-	var mu sync.Mutex
-	var all jepsen.CatalogCounts
-	seeds, runs := 0, 0
+	var totals replay.Totals
 	run := func(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict) {
 		h, steps, extra := simulateCatalog(t, cfg, faults)
 		c := jepsen.CountCatalog(h)
@@ -480,17 +479,12 @@ func TestSimCatalog(t *testing.T) {
 		if cfg.steps == nil && (c.Workers < 3 || c.Changes < 10 || c.Starts < 3 || c.Loads < 2) {
 			soakErrorf(t, "too little activity: %+v", c)
 		}
-		mu.Lock()
-		defer mu.Unlock()
-		all.Add(c)
-		seeds++
-		runs += len(h.Runs)
+		totals.AddAll(map[string]int{"seeds": 1, "runs": len(h.Runs), "changes": c.Changes, "starts": c.Starts, "loads": c.Loads})
 		return h, steps, extra
 	}
-	t.Cleanup(func() {
-		t.Logf("all: %+v, %d runs", all, runs)
+	checkTotals(t, &totals, func(n map[string]int) {
 		// A single seed may have few, if it stops and deletes its workers early.
-		if seeds >= catalogSeeds && (runs < 40*seeds || all.Changes < 60*seeds || all.Starts < 25*seeds || all.Loads < 18*seeds) {
+		if seeds := n["seeds"]; seeds >= catalogSeeds && (n["runs"] < 40*seeds || n["changes"] < 60*seeds || n["starts"] < 25*seeds || n["loads"] < 18*seeds) {
 			t.Errorf("too little activity in %d seeds", seeds)
 		}
 	})
@@ -498,5 +492,5 @@ func TestSimCatalog(t *testing.T) {
 		return seedRun{run: run, cfg: simConfig{seed: seed, name: "workers under random faults", stubborn: 60}}
 	}, func(c jepsen.Counts) bool {
 		return c.Grants >= 8 && c.Runs >= 2 && c.Faults >= 2 && c.Rests == 1
-	})
+	}, &totals)
 }

@@ -10,13 +10,13 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/jepsen"
 	"github.com/miwnode/miwnode/node"
 )
@@ -119,24 +119,18 @@ func simulateClients(t *testing.T, cfg simConfig, faults []jepsen.Fault) (h *jep
 // TestSimClient runs package client against the API handlers of 1 to 5 nodes, under HTTP faults.
 // Most seeds add the faults of TestSim. In the others, sessions live longer.
 func TestSimClient(t *testing.T) {
-	var mu sync.Mutex
-	seeds, total := 0, jepsen.Activity{}
-	t.Cleanup(func() {
-		t.Logf("in %d seeds: %v", seeds, total)
+	var totals replay.Totals
+	checkTotals(t, &totals, func(n map[string]int) {
 		for _, name := range jepsen.ActivityNames() {
-			if seeds >= clientSeeds && total[name] < seeds/4 {
-				t.Errorf("too little activity: %d %s in %d seeds", total[name], name, seeds)
+			if seeds := n["seeds"]; seeds >= clientSeeds && n[name] < seeds/4 {
+				t.Errorf("too little activity: %d %s in %d seeds", n[name], name, seeds)
 			}
 		}
 	})
 	counting := func(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict) {
 		h, steps, extra := simulateClients(t, cfg, faults)
-		mu.Lock()
-		defer mu.Unlock()
-		seeds++
-		for name, n := range h.Activity() {
-			total[name] += n
-		}
+		totals.Add("seeds", 1)
+		totals.AddAll(h.Activity())
 		return h, steps, extra
 	}
 	runSeeds(t, clientSeeds, clientRaced, func(seed int64) seedRun {
@@ -147,5 +141,5 @@ func TestSimClient(t *testing.T) {
 			faults = append(faults, simFaults()...)
 		}
 		return seedRun{run: counting, faults: faults, cfg: cfg}
-	}, func(c jepsen.Counts) bool { return c.Grants >= 20 && c.Runs >= 20 && c.Faults >= 4 })
+	}, func(c jepsen.Counts) bool { return c.Grants >= 20 && c.Runs >= 20 && c.Faults >= 4 }, &totals)
 }

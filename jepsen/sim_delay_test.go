@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/miwnode/miwnode/internal/hook/testhook"
+	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/jepsen"
 	"github.com/miwnode/miwnode/node"
 )
@@ -107,7 +107,7 @@ func (b *boot) raftCall(c testhook.Component, name string) {
 	if d == nil || d.life.proc != b.proc || b.s.r.Now() >= d.until || !d.matches(c, name) {
 		return
 	}
-	delayed[c].Add(1)
+	delayed.Add(string(c), 1)
 	over := b.s.r.Fault(jepsen.FaultDelay, []string{b.sn.name}, fmt.Sprintf("%s: a goroutine waits %v at %s %q", b.sn.name, d.step.Jump.Round(time.Millisecond), c, name))
 	defer over()
 	// A node that stops may wait for this goroutine on a mutex, which halts the bubble's clock.
@@ -119,16 +119,14 @@ func (b *boot) raftCall(c testhook.Component, name string) {
 }
 
 // delayed counts the delays of all seeds.
-var delayed = map[testhook.Component]*atomic.Int64{
-	testhook.LogStore: {}, testhook.StableStore: {}, testhook.SnapshotStore: {}, testhook.Transport: {}, testhook.Logger: {}, testhook.FSM: {},
-}
+var delayed replay.Totals
 
 // checkDelayCoverage fails a run of many seeds that never delayed a call to some component.
 func checkDelayCoverage(t *testing.T) {
 	t.Helper()
-	for c, n := range delayed {
-		t.Logf("%-22s delayed %d times", c, n.Load())
-		if n.Load() == 0 {
+	t.Log("delayed calls:", &delayed)
+	for _, c := range []testhook.Component{testhook.LogStore, testhook.StableStore, testhook.SnapshotStore, testhook.Transport, testhook.Logger, testhook.FSM} {
+		if delayed.Counts()[string(c)] == 0 {
 			t.Errorf("no call to the %s was delayed", c)
 		}
 	}

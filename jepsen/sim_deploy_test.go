@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/jepsen"
 )
 
@@ -45,26 +45,21 @@ type deployConfig struct {
 // TestSimDeploy replaces and scales the replicas of a simulated application under
 // all the other faults, while it runs singletons, a group and an uploaded worker.
 func TestSimDeploy(t *testing.T) {
-	var mu sync.Mutex
-	var all jepsen.DeployCounts
-	seeds := 0
-	t.Cleanup(func() {
-		t.Logf("%d seeds: %+v", seeds, all)
-		if seeds >= deploySeeds && (all.Started < 5*seeds || all.Killed < seeds/2 || all.Left < seeds/2 || all.Disturbed < 2*seeds || all.ToOne < seeds/4 || all.Removed == 0) {
+	var totals replay.Totals
+	checkTotals(t, &totals, func(n map[string]int) {
+		seeds := n["seeds"]
+		if seeds >= deploySeeds && (n["started"] < 5*seeds || n["killed"] < seeds/2 || n["left"] < seeds/2 || n["disturbed"] < 2*seeds || n["to one"] < seeds/4 || n["removed"] == 0) {
 			t.Errorf("too little activity in %d seeds", seeds)
 		}
 	})
 	run := func(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict) {
 		cfg.deploy = drawDeploy(cfg.seed)
 		h, steps, extra := simulateDeploy(t, cfg, faults)
-		mu.Lock()
-		defer mu.Unlock()
 		c := cfg.deploy.counts
-		seeds++
-		all = jepsen.DeployCounts{
-			Started: all.Started + c.Started, Stopped: all.Stopped + c.Stopped, Killed: all.Killed + c.Killed, Left: all.Left + c.Left, Removed: all.Removed + c.Removed,
-			Disturbed: all.Disturbed + c.Disturbed, RolledBack: all.RolledBack + c.RolledBack, ToOne: all.ToOne + c.ToOne, FromOne: all.FromOne + c.FromOne,
-		}
+		totals.AddAll(map[string]int{
+			"seeds": 1, "started": c.Started, "stopped": c.Stopped, "killed": c.Killed, "left": c.Left, "removed": c.Removed,
+			"disturbed": c.Disturbed, "rolled back": c.RolledBack, "to one": c.ToOne, "from one": c.FromOne,
+		})
 		return h, steps, extra
 	}
 	runSeeds(t, deploySeeds, deployRaced, func(seed int64) seedRun {
@@ -75,7 +70,7 @@ func TestSimDeploy(t *testing.T) {
 		return seedRun{run: run, faults: simFaults(), cfg: simConfig{
 			seed: seed, name: "deploys under random faults", singletons: []string{"solo1", "solo2"}, group: group, stubborn: 60, restless: -1,
 		}}
-	}, func(c jepsen.Counts) bool { return c.Grants >= 15 && c.Runs >= 15 && c.Samples >= 5 })
+	}, func(c jepsen.Counts) bool { return c.Grants >= 15 && c.Runs >= 15 && c.Samples >= 5 }, &totals)
 }
 
 func drawDeploy(seed int64) *deployConfig {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/jepsen"
 	"github.com/miwnode/miwnode/node"
 )
@@ -164,6 +165,9 @@ func (e *simEndpoint) LeaveGroup(ctx context.Context, group, session string) err
 // simLogger is silent unless MIW_SIM_LOG names a file to append to.
 func simLogger(now func() time.Duration) *slog.Logger {
 	path := os.Getenv("MIW_SIM_LOG")
+	if path == "" && replay.Exact() {
+		path = os.DevNull // logging changes the run, and a replay with logs must not differ
+	}
 	if path == "" {
 		return nil
 	}

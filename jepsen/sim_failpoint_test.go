@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/internal/hook/testhook"
+	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/jepsen"
 	"github.com/miwnode/miwnode/node"
 )
@@ -60,7 +61,7 @@ func (b *boot) step(step node.Failpoint) error {
 	if b.dead.Load() {
 		return errDead
 	}
-	taken[step].passed.Add(1)
+	failpointsReached.Add(string(step), 1)
 	if err := b.write(step); err != nil {
 		return err
 	}
@@ -84,7 +85,7 @@ func (b *boot) die(d *armedCrash) bool {
 		return false
 	}
 	s := b.s
-	taken[d.Step].hit.Add(1)
+	failpointCrashes.Add(string(d.Step), 1)
 	s.c.Kill(b.sn.index)
 	s.r.Kill(b.proc, "crash")
 	over := s.r.Fault("crash-at", []string{b.sn.name}, b.sn.name+" dies at "+string(d.Step))
@@ -162,7 +163,7 @@ func (b *boot) refused(a *diskFault, step node.Failpoint) {
 	if before := a.over.Swap(&over); before != nil {
 		(*before)()
 	}
-	refusals.Add(1)
+	refusals.Add("processes", 1)
 	change := s.r.Trouble(jepsen.DiskFailure{Node: b.sn.name, Proc: b.proc, What: a.err.Error()})
 	s.wg.Go(func() {
 		p := s.processOf(b.sn.name)
@@ -330,20 +331,11 @@ func TestSimBootstrap(t *testing.T) {
 	}
 }
 
-// stepCount counts, over all seeds, how often a failpoint was reached and how often a node
-// crashed at it.
-type stepCount struct{ passed, hit atomic.Int64 }
-
-var taken = func() map[node.Failpoint]*stepCount {
-	m := map[node.Failpoint]*stepCount{}
-	for _, step := range node.Steps() {
-		m[step] = &stepCount{}
-	}
-	return m
-}()
+// How often, over all seeds, each failpoint was reached, and how often a node crashed at it.
+var failpointsReached, failpointCrashes replay.Totals
 
 // refusals counts, over all seeds, the processes that had a failed write.
-var refusals atomic.Int64
+var refusals replay.Totals
 
 // leastRefusals is the minimum of refusals in a run of all seeds.
 const leastRefusals = 60
@@ -357,18 +349,19 @@ func checkFailpointCoverage(t *testing.T) {
 	t.Helper()
 	var never, unhit []string
 	for _, step := range node.Steps() {
-		c := taken[step]
-		t.Logf("%-22s reached %7d times, %d crashes", step, c.passed.Load(), c.hit.Load())
-		if c.passed.Load() == 0 {
+		reached, crashes := failpointsReached.Counts()[string(step)], failpointCrashes.Counts()[string(step)]
+		t.Logf("%-22s reached %7d times, %d crashes", step, reached, crashes)
+		if reached == 0 {
 			never = append(never, string(step))
 		}
-		if c.hit.Load() == 0 {
+		if crashes == 0 {
 			unhit = append(unhit, string(step))
 		}
 	}
-	t.Logf("%d processes had a failed write; nodes crashed at %d failpoints", refusals.Load(), len(node.Steps())-len(unhit))
-	if n := refusals.Load(); n < leastRefusals {
-		t.Errorf("%d processes had a failed write, want at least %d", n, leastRefusals)
+	refused := refusals.Counts()["processes"]
+	t.Logf("%d processes had a failed write; nodes crashed at %d failpoints", refused, len(node.Steps())-len(unhit))
+	if refused < leastRefusals {
+		t.Errorf("%d processes had a failed write, want at least %d", refused, leastRefusals)
 	}
 	if len(never) > 0 {
 		t.Errorf("failpoints never reached: %q", never)

@@ -14,6 +14,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/jepsen"
 )
 
@@ -350,13 +351,12 @@ func (s *simCluster) settles(operator *jepsen.GroupOperator, rng *rand.Rand) {
 // TestSimGroup runs a group in a simulated cluster while instances join, leave, crash, pause
 // and restart, and are drained, cordoned and partitioned.
 func TestSimGroup(t *testing.T) {
-	var seeds, runs atomic.Int64
-	t.Cleanup(func() {
-		t.Logf("%d runs in %d seeds", runs.Load(), seeds.Load())
+	var totals replay.Totals
+	checkTotals(t, &totals, func(n map[string]int) {
 		// A single seed may have few: under Primary, little moves unless the first instance is
 		// hit.
-		if seeds.Load() >= groupSeeds && runs.Load() < 100*seeds.Load() {
-			t.Errorf("too little activity: %d runs in %d seeds", runs.Load(), seeds.Load())
+		if n["seeds"] >= groupSeeds && n["runs"] < 100*n["seeds"] {
+			t.Errorf("too little activity: %d runs in %d seeds", n["runs"], n["seeds"])
 		}
 	})
 	runSeeds(t, groupSeeds, groupRaced, func(seed int64) seedRun {
@@ -364,8 +364,8 @@ func TestSimGroup(t *testing.T) {
 			seed: seed, name: "group under random faults", group: drawGroup(seed), operator: true, stubborn: 60,
 		}}
 	}, func(c jepsen.Counts) bool {
-		seeds.Add(1)
-		runs.Add(int64(c.Runs))
+		totals.Add("seeds", 1)
+		totals.Add("runs", c.Runs)
 		return c.Grants > 24 && c.Runs > 24 && c.Moves > 0 && c.Faults >= 5 && c.Rests == 2
-	})
+	}, &totals)
 }

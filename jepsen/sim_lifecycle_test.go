@@ -1,13 +1,12 @@
 package jepsen_test
 
 import (
-	"fmt"
 	"math/rand/v2"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 
+	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/internal/testing/soak"
 	"github.com/miwnode/miwnode/jepsen"
 )
@@ -51,42 +50,24 @@ const lifecycleFloorSeeds = 300
 // TestSimLifecycle starts, stops, recreates and scales replicas that find each other through
 // unreliable DNS, and checks that they act as one cluster.
 func TestSimLifecycle(t *testing.T) {
-	seeds, from := selectSeeds(t, 40, 6)
-	var (
-		mu     sync.Mutex
-		ran    int
-		counts = map[string]int{}
-	)
-	t.Cleanup(func() {
-		var lines []string
+	seeds, from := selectSeeds(40, 6)
+	var totals replay.Totals
+	checkTotals(t, &totals, func(n map[string]int) {
 		for _, f := range lifecycleFloors {
-			lines = append(lines, fmt.Sprintf("%6d %s", counts[f.ingredient], f.ingredient))
-			if soak.Enabled() && ran >= lifecycleFloorSeeds && 100*counts[f.ingredient] < f.percent*ran {
-				t.Errorf("%d of %d seeds had %q, want at least %d%%", counts[f.ingredient], ran, f.ingredient, f.percent)
+			if ran := n["seeds"]; soak.Enabled() && ran >= lifecycleFloorSeeds && 100*n[f.ingredient] < f.percent*ran {
+				t.Errorf("%d of %d seeds had %q, want at least %d%%", n[f.ingredient], ran, f.ingredient, f.percent)
 			}
 		}
-		t.Logf("ingredients of %d seeds:\n%s", ran, strings.Join(lines, "\n"))
 	})
-	for seed := from; seed < from+int64(seeds); seed++ {
-		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				ingredients := runLifecycle(t, seed)
-				mu.Lock()
-				defer mu.Unlock()
-				ran++
-				for ingredient, used := range ingredients {
-					if used {
-						counts[ingredient]++
-					}
-				}
-			})
-		})
-	}
+	replay.Run(t, from, seeds, func(t *testing.T, seed int64) (story any) {
+		synctest.Test(t, func(t *testing.T) { story = runLifecycle(t, seed, &totals) })
+		return story
+	}, &totals)
 }
 
-// runLifecycle runs and checks one seed, and returns its ingredients.
-func runLifecycle(t *testing.T, seed int64) map[string]bool {
+// runLifecycle runs and checks one seed, and counts its ingredients. It returns the story and
+// the final status.
+func runLifecycle(t *testing.T, seed int64, totals *replay.Totals) []string {
 	rng := rand.New(rand.NewPCG(uint64(seed), 0x6c696665))
 	s := newLifecycleSim(t, drawLifecycleConfig(seed, rng))
 	(&lifecycleWorkload{lifecycleSim: s, rng: rng, retired: map[int]*lifecycleReplica{}}).run()
@@ -100,8 +81,14 @@ func runLifecycle(t *testing.T, seed int64) map[string]bool {
 				faults = append(faults, v.Check+": "+f)
 			}
 		}
-		t.Errorf("seed %d fails %v\n%s\nsettings: %+v\nstory:\n%s\nstatus:\n%sreplay: MIW_SIM_LOG=FILE go test ./jepsen -run 'TestSimLifecycle$' -seed %d -count 20 -failfast",
-			seed, failed, strings.Join(faults, "\n"), s.cfg, strings.Join(s.story, "\n"), status, seed)
+		t.Errorf("seed %d fails %v\n%s\nsettings: %+v\nstory:\n%s\nstatus:\n%sreplay: %s",
+			seed, failed, strings.Join(faults, "\n"), s.cfg, strings.Join(s.story, "\n"), status, replayCommand(t, seed))
 	}
-	return s.ingredients
+	totals.Add("seeds", 1)
+	for ingredient, used := range s.ingredients {
+		if used {
+			totals.Add(ingredient, 1)
+		}
+	}
+	return append(s.story, status)
 }

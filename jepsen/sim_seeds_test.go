@@ -8,13 +8,12 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
-	"runtime/debug"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/jepsen"
 )
 
@@ -130,11 +129,8 @@ func soakErrorf(t *testing.T, format string, args ...any) {
 
 // selectSeeds returns the number of seeds that the flags select, and the first. The default is
 // plain seeds, or raced different ones under the race detector, and only the first with
-// -short. It also tunes the garbage collector for the duration of t.
-func selectSeeds(t *testing.T, plain, raced int) (seeds int, from int64) {
-	// Every node start opens a raft log, so less frequent garbage collection pays off.
-	percent := debug.SetGCPercent(400)
-	t.Cleanup(func() { debug.SetGCPercent(percent) })
+// -short.
+func selectSeeds(plain, raced int) (seeds int, from int64) {
 	seeds, from = plain, *fromFlag
 	if raceEnabled {
 		seeds, from = raced, from+int64(plain)
@@ -152,9 +148,10 @@ func selectSeeds(t *testing.T, plain, raced int) (seeds int, from int64) {
 }
 
 // runSeeds runs the seeds of selectSeeds, or that of -schedule. Most seeds must have enough
-// activity, and all of them when soaking.
-func runSeeds(t *testing.T, plain, raced int, of func(seed int64) seedRun, enough func(jepsen.Counts) bool) {
-	seeds, from := selectSeeds(t, plain, raced)
+// activity, and all of them when soaking. A seed may run in another process, so it must count
+// only in totals.
+func runSeeds(t *testing.T, plain, raced int, of func(seed int64) seedRun, enough func(jepsen.Counts) bool, totals ...*replay.Totals) {
+	seeds, from := selectSeeds(plain, raced)
 	var steps []jepsen.Step
 	if *scheduleFlag != "" {
 		seed, read, err := jepsen.ReadSchedule(*scheduleFlag)
@@ -163,31 +160,53 @@ func runSeeds(t *testing.T, plain, raced int, of func(seed int64) seedRun, enoug
 		}
 		seeds, from, steps = 1, cmp.Or(*seedFlag, seed), read
 	}
-	var ran, idle atomic.Int64
-	t.Cleanup(func() {
-		t.Logf("too little activity in %d of %d seeds", idle.Load(), ran.Load())
-		if idle.Load() > 2+ran.Load()/10 {
+	var activity replay.Totals
+	checkTotals(t, &activity, func(n map[string]int) {
+		if n["idle seeds"] > 2+n["seeds"]/10 {
 			t.Error("too many seeds had too little activity")
 		}
 	})
-	for i := range seeds {
-		seed := from + int64(i)
-		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-			t.Parallel()
-			o := of(seed)
-			o.cfg.steps = steps
-			if *defectFlag != "" {
-				plantBug(t, &o.cfg, *defectFlag)
+	replay.Run(t, from, seeds, func(t *testing.T, seed int64) any {
+		o := of(seed)
+		o.cfg.steps = steps
+		if *defectFlag != "" {
+			plantBug(t, &o.cfg, *defectFlag)
+		}
+		h, steps, extra := o.run(t, o.cfg, o.faults)
+		r := verify(t, h, steps, extra...)
+		t.Log(r.Summary())
+		activity.Add("seeds", 1)
+		if c := jepsen.Count(h); *scheduleFlag == "" && !enough(c) {
+			activity.Add("idle seeds", 1)
+			soakErrorf(t, "too little activity: %+v", c)
+		}
+		o.investigate(t, r)
+		return h
+	}, append(totals, &activity, &failpointsReached, &failpointCrashes, &refusals, &delayed)...)
+}
+
+// checkTotals logs and checks totals once all seeds of t have run.
+func checkTotals(t *testing.T, totals *replay.Totals, check func(map[string]int)) {
+	if replay.Exact() {
+		return // the parent process has the totals
+	}
+	t.Cleanup(func() {
+		t.Log("totals:", totals)
+		check(totals.Counts())
+	})
+}
+
+// TestExactReplay checks that two runs of a seed in exact mode have the same history, even if
+// only one of them writes logs.
+func TestExactReplay(t *testing.T) {
+	seeds, from := selectSeeds(1, 1)
+	for _, test := range []string{
+		"TestSim", "TestSimApp", "TestSimCatalog", "TestSimClient", "TestSimDeploy", "TestSimGroup", "TestSimHang", "TestSimLifecycle", "TestSimMembers",
+	} {
+		t.Run(test, func(t *testing.T) {
+			for i := range int64(seeds) {
+				replay.Compare(t, test, from+i, "MIW_SIM_LOG="+filepath.Join(t.TempDir(), "log"))
 			}
-			h, steps, extra := o.run(t, o.cfg, o.faults)
-			r := verify(t, h, steps, extra...)
-			t.Log(r.Summary())
-			ran.Add(1)
-			if c := jepsen.Count(h); *scheduleFlag == "" && !enough(c) {
-				idle.Add(1)
-				soakErrorf(t, "too little activity: %+v", c)
-			}
-			o.investigate(t, r)
 		})
 	}
 }

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"flag"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -17,38 +15,43 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
 var (
-	seeds     = flag.Uint64("seeds", 12, "number of seeds of TestSim; 2 with -short")
-	firstSeed = flag.Uint64("from", 1, "first seed of TestSim")
+	seeds     = flag.Int("seeds", 12, "number of seeds of TestSimSchedule; 2 with -short")
+	firstSeed = flag.Int64("from", 1, "first seed of TestSimSchedule")
 )
 
-// TestSim runs schedules on real nodes under crashes, partitions, pauses, clock steps, hung
+func TestMain(m *testing.M) {
+	defer replay.Cleanup()
+	m.Run()
+}
+
+// TestSimSchedule runs schedules on real nodes under crashes, partitions, pauses, clock steps, hung
 // runs and deploys that change an expression, and checks them with an audit.
-func TestSim(t *testing.T) {
+func TestSimSchedule(t *testing.T) {
 	n := *seeds
 	if testing.Short() {
 		n = 2
 	}
-	var mu sync.Mutex
-	totals := map[string]int{}
-	t.Cleanup(func() { t.Logf("%d seeds: %v", n, totals) })
-	for seed := *firstSeed; seed < *firstSeed+n; seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			a := simulate(t, seed, fsm.Defects{})
-			for _, violation := range a.violations() {
-				t.Error(violation)
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			a.addTotals(totals)
-		})
-	}
+	var totals replay.Totals
+	t.Cleanup(func() { t.Log("totals:", &totals) })
+	replay.Run(t, *firstSeed, n, func(t *testing.T, seed int64) any {
+		a := simulate(t, uint64(seed), fsm.Defects{})
+		for _, violation := range a.violations() {
+			t.Error(violation)
+		}
+		counts := map[string]int{"seeds": 1}
+		a.addTotals(counts)
+		totals.AddAll(counts)
+		return []any{counts, a.revision}
+	}, &totals)
 }
+
+func TestExactReplay(t *testing.T) { replay.Compare(t, "TestSimSchedule", *firstSeed) }
 
 func TestSim_CatchesPlantedBugs(t *testing.T) {
 	if testing.Short() {
