@@ -3,6 +3,7 @@ GO     ?= go
 TOOL    = $(GO) tool -modfile=.ci/tools.mod
 PROTOS := fsm/fsmpb/fsm.proto node/nodepb/node.proto transport/transportpb/transport.proto
 SEEDS  ?= 10000
+FROM   ?= 1
 # By default the race detector sleeps for a second when a process exits, and remaps shadow memory for every large buffer.
 # The other targets vet the same code.
 RACE    = CGO_ENABLED=1 GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864" $(GO) test -race -vet=off -timeout 30m
@@ -12,10 +13,12 @@ UNIT    = $(shell $(GO) list ./... | grep -v /jepsen)
 # so the targets name their slowest package first: it would otherwise run alone at the end.
 having  = $(addprefix ./,$(sort $(dir $(shell git grep -lE '^func ($(1))' -- '*_test.go' ':!deploy' ':!bench' $(MODULES:%=':!%')))))
 PROCESS = $(call having,TestProcess)
-# The packages whose tests are smaller under the race detector.
-SCALED  = $(addprefix ./,$(dir $(shell git grep -lE '^//go:build .*!race' -- '*_test.go' ':!jepsen')))
-# The tests outside jepsen that `make sim` runs in full.
-SIMS    = TestSim|TestNode_ShutdownInTime|TestScenario_Cluster
+# The packages that have the flag -exact, and the simulations that take seeds.
+EXACT   = ./jepsen ./internal/app/schedule ./internal/testing/replay
+SEEDED  = TestSim(App|Catalog|Client|Deploy|Group|Hang|Lifecycle|Members|Schedule)?
+# The other test files that -short affects, directly or through coord's variable scale, and their tests.
+SHORTENED = $(shell git grep -lF 'testing.Short()' -- '*_test.go' $(EXACT:./%=':!%') $(MODULES:%=':!%') ':!deploy' ':!bench'; git grep -lw scale -- 'coord/*_test.go')
+LONG    = $(shell grep -ho '^func Test[[:alnum:]_]*' $(SHORTENED) | cut -c6- | sort -u | paste -sd '|' -)
 # What `make modules` tests: Go modules that keep their dependencies out of ours, and the Python client.
 MODULES = $(dir $(wildcard contrib/*/go.mod examples/*/go.mod))
 PYTESTS = $(notdir $(wildcard clients/python/tests/test_*.py))
@@ -25,18 +28,21 @@ PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 PLATFORMS = linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 VERSION   =
 
-.PHONY: help check test unit lint weblint fmt api race sim process modules deploy kubernetes systemd browser soak fuzz golden proto bench benchlint build dist distlint distcheck
+.PHONY: help check quick replay search test unit lint weblint fmt api race sim process modules deploy kubernetes systemd browser soak fuzz golden proto bench benchlint build dist distlint distcheck
 
 help: ## this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | sort | expand -t12
 
 check: test unit lint weblint distlint benchlint api race sim process modules deploy browser ## everything that CI runs
 
+quick: lint test ## for the edit loop: lint, the short tests unless they are cached, and three more seeds of each simulation
+	$(GO) test ./jepsen -run '^$(SEEDED)$$' -from 2 -seeds 3
+
 test: ## the short tests; they need only Go
 	$(GO) test -short ./...
 
 unit: ## at full size, the tests that make test and make race shorten
-	$(GO) test -timeout 30m -skip '^TestProcess' $(SCALED)
+	$(GO) test -timeout 30m -run '^($(LONG))$$' -skip '^TestProcess' ./node $(addprefix ./,$(sort $(dir $(SHORTENED))))
 
 lint: ## format, go vet for Linux, macOS and Windows, staticcheck, tidy go.mod
 	@out=$$($(TOOL) mvdan.cc/gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')); test -z "$$out" || { echo "gofumpt would change (make fmt):"; echo "$$out"; exit 1; }
@@ -66,17 +72,27 @@ race: ## the short tests under the race detector
 	$(RACE) -short ./node $(filter-out %/fsm,$(UNIT))
 	$(RACE) -short -run Machine ./fsm
 
-sim: ## simulated clusters: 560 seeds, 62 under the race detector; planted bugs; the model; a million leases
-	$(GO) test -timeout 30m -skip '^TestProcess' ./jepsen/...
+# One seed in five runs on the ordinary runtime, which preempts. make test has run jepsen's checkers at full size.
+sim: ## simulated clusters: 572 seeds, most of them in exact mode, and 62 under the race detector; planted bugs; the model
+	$(GO) test -timeout 30m -skip '^Test(Process|Check|Register|History|Recorder|Report|Loopback|.*Checker$$)' ./jepsen ./internal/testing/replay -exact 80
+	$(GO) test -run '^Test(Sim|Exact)' ./internal/app/schedule -exact 80
+	$(GO) test -timeout 30m ./jepsen/model
 	$(RACE) -skip '^TestProcess' ./jepsen
-	$(GO) test -run '^($(SIMS))' $(filter-out ./jepsen/%,$(call having,$(SIMS)))
-	$(GO) test -run '^TestLimits_Tables$$/leases_and_waiters' ./fsm
 
-# jepsen checks takeover bounds in real time, so no other package runs beside it: their tests keep every core
-# busy for seconds, which causes elections. The test with a thousand commands would disturb all others.
-# The rest mostly wait, so more of them run at once than there are cores.
+replay: ## one seed in exact mode: make replay TEST=TestSim SEED=17
+	$(if $(and $(TEST),$(SEED)),,$(error usage: make replay TEST=TestSim SEED=17))
+	$(call exact,$(TEST)) -v -from $(SEED) -seeds 1 $(FLAGS)
+
+search: ## many seeds in exact mode: make search TEST=TestSim SEEDS=1000 FROM=1; without TEST, of each simulation
+	$(call exact,$(or $(TEST),$(SEEDED))) -from $(FROM) -seeds $(SEEDS) $(FLAGS)
+
+exact = $(GO) test -p 1 -timeout 0 -run '^($(1))$$' \
+	$(or $(filter $(EXACT:=/),$(call having,($(1))[^[:alnum:]_])),$(error no simulation is named $(1))) -exact 100
+
+# No other package runs beside jepsen: their tests keep every core busy for seconds, which causes elections.
+# The test with a thousand commands would disturb all others. The rest mostly wait, so several run at once.
 process: ## real processes: kill -9, SIGSTOP, a rolling upgrade, partitions in network namespaces
-	$(GO) test -timeout 30m -count=1 -run '^TestProcess' ./jepsen
+	$(GO) test -timeout 30m -count=1 -run '^TestProcess' -parallel 3 ./jepsen
 	$(GO) test -timeout 30m -count=1 -run '^TestProcess' -skip ThousandCommands -parallel 4 ./cmd/miwnode $(filter-out ./jepsen/,$(PROCESS))
 	$(GO) test -count=1 -run ThousandCommands ./cmd/miwnode
 	$(RACE) -count=1 -run '^TestProcess' ./guard ./node
@@ -120,9 +136,7 @@ soak: export MIW_SOAK = 1
 soak: ## every test with activity floors and real-time limits, then many seeds: make soak SEEDS=100000
 	$(GO) test -timeout 2h -count=1 -p 1 ./...
 	cd deploy && $(GO) test -count=1 -timeout 30m .
-	$(GO) test ./jepsen -run '^TestSim(Group|Catalog|Members|Deploy|Hang|Client|App)?$$' -count=1 -timeout 24h -seeds $$((($(SEEDS) + 4) / 5))
-	$(GO) test ./jepsen -run '^TestSimLifecycle$$' -count=1 -timeout 24h -seeds $$((($(SEEDS) + 4) / 5))
-	$(GO) test ./internal/app/schedule -run '^TestSim$$' -count=1 -timeout 24h -seeds $$((($(SEEDS) + 9) / 10))
+	$(MAKE) --no-print-directory search SEEDS=$$((($(SEEDS) + 4) / 5))
 
 fuzz: ## every fuzz target for 30 seconds
 	@for p in $$($(GO) list ./...); do for f in $$($(GO) test $$p -list '^Fuzz' | grep ^Fuzz); do \
