@@ -35,8 +35,10 @@ var edits = []edit{
 	{"runtime/chan.go", 1, "c.dataqsiz = uint(size)", "$0; lastChanSerial++; c.serial = lastChanSerial"},
 	{"runtime/select.go", 1, "return uintptr(unsafe.Pointer(c))", "return c.serial"},
 
-	// A goroutine keeps the processor until it blocks, even during a slow system call.
-	{"runtime/proc.go", 1, "func retake(now int64) uint32 {", "$0 return 0;"},
+	// A goroutine keeps the processor until it blocks, even during a slow system call. That ends
+	// with the first bubble, because the checks of a history have timeouts in real time.
+	{"runtime/proc.go", 1, "func retake(now int64) uint32 {", "var replayDone atomic.Bool; $0 if !replayDone.Load() { return 0 };"},
+	{"runtime/synctest.go", 1, "total := bubble.total", "$0; replayDone.Store(true)"},
 
 	// A mutex changes the order of its waiters once one has waited for a millisecond.
 	{"runtime/sema.go", 1, "func internal_sync_nanotime() int64 {", "$0 if gp := getg(); gp.bubble != nil { return gp.bubble.now };"},

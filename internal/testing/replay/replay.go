@@ -12,7 +12,6 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -52,6 +51,7 @@ func Exact() bool { return *resultFlag != "" }
 // Run calls simulate for n consecutive seeds, in parallel subtests of the top-level test t, which
 // must not be parallel itself. simulate returns its history, as any value that JSON can encode.
 // It may run in another process, from which only its additions to totals are copied back.
+// Only its first synctest bubble is repeated exactly.
 func Run(t *testing.T, from int64, n int, simulate func(t *testing.T, seed int64) (history any), totals ...*Totals) {
 	if Exact() {
 		t.Run(fmt.Sprint("seed=", *seedFlag), func(t *testing.T) { runExactly(t, simulate, totals) })
@@ -100,8 +100,7 @@ func Compare(t *testing.T, test string, seed int64, env ...string) {
 func runExactly(t *testing.T, simulate func(*testing.T, int64) any, totals []*Totals) {
 	var history any
 	defer func() { // also after t.FailNow
-		// The next random number reveals most differences that the history does not record.
-		text, err := json.Marshal([]any{history, rand.Uint64()})
+		text, err := json.Marshal(history)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,6 +1,7 @@
 package replay
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
@@ -83,6 +84,14 @@ func TestRun(t *testing.T) {
 				history = append(history, i)
 			}
 		})
+		// After the bubble, a timeout must be able to end a computation.
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		for began := time.Now(); ctx.Err() == nil; {
+			if time.Since(began) > time.Minute {
+				t.Fatal("a busy goroutine was not preempted")
+			}
+		}
 		return history
 	}, &totals)
 }
