@@ -126,7 +126,7 @@ func TestProcess_GuardTerminated(t *testing.T) {
 func TestProcess_NodeStopped(t *testing.T) {
 	srv := newCloserServer(t, "closed")
 	n := startNode(t, t.TempDir())
-	n.tell(t, srv.feed(10*time.Second))
+	n.tell(t, srv.feed(time.Minute)) // longer than the test waits, so only the last feed can explain the kill
 	n.tell(t, order{Spawn: childArgv("ignore-term", "+", "name=session", "setsid", "ignore-term")})
 	all := n.out.ups(t, 2)
 	child, grandchild := all["child"], all["session"]
