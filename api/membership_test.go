@@ -103,7 +103,10 @@ func TestMembership_Refusals(t *testing.T) {
 	n := startReady(t)
 	guarded, minimal := serve(t, n, api.WithToken("secret")), serve(t, struct{ api.Node }{n})
 	for _, r := range []struct{ method, path, missing string }{
-		{"POST", "/v1/leave", "Leave"}, {"POST", "/v1/rejoin", "Rejoin"}, {"DELETE", "/v1/members/n2", "RemoveMember"}, {"GET", "/v1/backup", "Backup"},
+		{"POST", "/v1/leave", "Leave"},
+		{"POST", "/v1/rejoin", "Rejoin"},
+		{"DELETE", "/v1/members/n2", "RemoveMember"},
+		{"GET", "/v1/backup", "Backup"},
 		{"POST", "/v1/upgrade/finalize", "FinalizeUpgrade"},
 	} {
 		guarded.call(r.method, r.path, "").refused(401, "unauthenticated")
