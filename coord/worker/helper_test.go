@@ -169,6 +169,7 @@ func (w *world) untilWithin(d time.Duration, what string, is func() bool) {
 func (w *world) untilState(id string, want fsm.WorkerState) {
 	w.t.Helper()
 	w.until(fmt.Sprintf("worker %v", want), func() bool { return w.worker(id).State == want })
+	synctest.Wait() // that was the leader's record; let the replicas apply it too
 }
 
 // untilRuns waits until the worker is running, and returns the instance.
