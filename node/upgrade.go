@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -59,11 +60,16 @@ func (n *Node) handleUpgrade(ctx context.Context, q *nodepb.UpgradeRequest) (*no
 
 // raiseVersion is the leader task that raises the state version when that is due.
 func (n *Node) raiseVersion(ctx context.Context, _ uint64) error {
-	for n.View().Cluster().Version < n.version() {
+	for announced := false; n.View().Cluster().Version < n.version(); {
 		changed, wait := n.members.changed(), upgradeInterval
 		err := n.raiseImmediate(ctx)
-		if err == nil && n.upgradeTimer.Elapsed() >= n.upgradeDelay() && n.upgradeBlocker() == nil {
+		switch left := n.upgradeDelay() - n.upgradeTimer.Elapsed(); {
+		case err != nil || n.upgradeBlocker() != nil:
+		case left <= 0:
 			err = n.finalize(ctx, n.version(), n.upgradeDelay(), "the upgrade delay has passed")
+		case !announced && n.View().Cluster().Version < n.version():
+			announced = true
+			n.log.Info("a rollback is possible until the upgrade delay ends", "next_state_version", n.version(), "remaining", left.Round(time.Second))
 		}
 		switch {
 		case errors.Is(err, fsm.ErrNoQuorum), errors.Is(err, fsm.ErrUncertain), errors.Is(err, fsm.ErrNotReady):
@@ -135,7 +141,7 @@ func (n *Node) confirmVersion(ctx context.Context, id string, version uint32) er
 	}
 	n.mergeUpgradeTimer(reply.Self)
 	if reply.Self.MaxVersion < version {
-		return olderMemberError(id)
+		return fmt.Errorf("node %s runs an older release: upgrade it first", id)
 	}
 	return nil
 }

@@ -84,17 +84,13 @@ func (n *Node) upgradeBlocker() error {
 		}
 	}
 	if id := n.olderMember(); id != "" {
-		return olderMemberError(id)
+		return fmt.Errorf("node %s runs an older release", id)
 	}
 	return nil
 }
 
 func silentMemberError(id string) error {
 	return fmt.Errorf("node %s does not respond: start it, or remove it with miwnode members remove", id)
-}
-
-func olderMemberError(id string) error {
-	return fmt.Errorf("node %s runs an older release: upgrade it first", id)
 }
 
 // RollbackStatus says whether a release with an older state version can still run in the cluster:
