@@ -56,7 +56,11 @@ func openDataDir(dir string, create bool) (*dataDir, error) {
 	return &dataDir{dir: dir, f: f}, nil
 }
 
-func (d *dataDir) close() { d.f.Close() }
+func (d *dataDir) close() {
+	// A concurrent fork would keep the lock beyond the close.
+	_ = unix.Flock(int(d.f.Fd()), unix.LOCK_UN)
+	d.f.Close()
+}
 
 // tryLock takes the lock without blocking and sets the mark. It returns ErrFolderInUse if the
 // lock is held.

@@ -195,6 +195,7 @@ func (d *Dir) Release() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.lock != nil {
+		unlock(d.lock)
 		_ = d.lock.Close()
 		d.lock = nil
 	}

@@ -29,3 +29,20 @@ func TestLockHolder(t *testing.T) {
 		}
 	}
 }
+
+// A child process has a copy of every descriptor between its fork and its exec.
+func TestRelease_WithInheritedDescriptor(t *testing.T) {
+	dir := t.TempDir()
+	for _, lock := range []func(string) (*Dir, error){Open, Lock, Open} {
+		d, err := lock(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		inherited, err := unix.FcntlInt(d.lock.Fd(), unix.F_DUPFD_CLOEXEC, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer unix.Close(inherited)
+		d.Release()
+	}
+}

@@ -15,6 +15,8 @@ func CheckSystem(dir string) error {
 
 func lockExclusive(*os.File) error { return errors.ErrUnsupported }
 
+func unlock(*os.File) {}
+
 func writable(string) error { return nil }
 
 func lockIDOf(*os.File) (LockFileID, error) { return LockFileID{}, errors.ErrUnsupported }

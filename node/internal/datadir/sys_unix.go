@@ -29,6 +29,10 @@ func lockExclusive(f *os.File) error {
 	}
 }
 
+// unlock releases the flock on f. Closing f is not enough: a child process that another
+// goroutine is starting shares the lock until its exec.
+func unlock(f *os.File) { _ = unix.Flock(int(f.Fd()), unix.LOCK_UN) }
+
 // writable checks write access to dir without writing anything.
 func writable(dir string) error { return unix.Access(dir, unix.W_OK|unix.X_OK) }
 
