@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/url"
@@ -40,10 +41,12 @@ func (a appMethods) HoldReadiness(reason error) {
 	life := &a.n.life
 	life.mu.Lock()
 	defer life.mu.Unlock()
-	if life.held = reason; reason != nil && syncutil.IsClosed(life.announced) { // miwtest starts the node first
+	life.held = cmp.Or(reason, errSettling)
+	if life.oncePending.Store(reason != nil); reason == nil {
+		syncutil.Notify(life.onceDone)
+	} else if syncutil.IsClosed(life.announced) { // miwtest starts the node first
 		life.announced = make(chan struct{})
 	}
-	life.announce()
 }
 
 func (a appMethods) Dial(ctx context.Context, addr string) (net.Conn, error) {

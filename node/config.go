@@ -68,7 +68,8 @@ type Config struct {
 	Voters int
 	// MinVoters is the floor: a voter that stops or fails loses its vote without
 	// a replacement only while there are more voters than this. Default: the
-	// larger of 3 and BootstrapExpect, at most Voters.
+	// larger of 3 and BootstrapExpect, at most Voters. The default drops to 3 if the
+	// cluster could otherwise not tolerate a failure.
 	MinVoters int
 	// Ephemeral declares that DataDir does not outlive the process. The node is removed from
 	// the cluster when it stops, regardless of MinVoters, and bootstraps only after every Join
@@ -234,6 +235,12 @@ func (t Timing) Validate() error {
 	return errors.Join(errs...)
 }
 
+// voterFloor returns MinVoters or its default. withDefaults leaves the field as it is, because
+// only the default gives way to fault tolerance.
+func (c Config) voterFloor() int {
+	return cmp.Or(c.MinVoters, min(max(3, c.BootstrapExpect), c.Voters))
+}
+
 // withDefaults returns c with defaults in place of its zero fields.
 func (c Config) withDefaults() Config {
 	c.Bind = cmp.Or(c.Bind, DefaultBind)
@@ -241,7 +248,6 @@ func (c Config) withDefaults() Config {
 	if c.BootstrapExpect == 0 && len(c.Join) == 0 {
 		c.BootstrapExpect = 1
 	}
-	c.MinVoters = cmp.Or(c.MinVoters, min(max(3, c.BootstrapExpect), c.Voters))
 	if c.Ephemeral {
 		c.ReapAfter = cmp.Or(c.ReapAfter, time.Minute)
 	}
@@ -294,7 +300,7 @@ func (c Config) Validate() error {
 	}
 	switch c.Voters {
 	case 1, 3, 5, 7:
-		if c.MinVoters < 1 || c.MinVoters > c.Voters {
+		if c.MinVoters < 0 || c.MinVoters > c.Voters {
 			bad("MinVoters is %d: it must be between 1 and Voters (%d)", c.MinVoters, c.Voters)
 		}
 	default:

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -113,7 +112,7 @@ func (n *Node) callLeader(ctx context.Context, m transport.Method, q, reply prot
 // gives up when ctx is done.
 func (n *Node) leave(ctx context.Context) {
 	n.log.Info("node leaving")
-	began := time.Now()
+	began, heldBack := time.Now(), n.heldBack()
 	n.markClosing()
 	if !n.life.remove.Load() {
 		n.forgetLeft()
@@ -174,7 +173,8 @@ func (n *Node) leave(ctx context.Context) {
 	}
 	// A voter that could not hand over keeps its state, since the quorum may depend on it. So does
 	// the last one if it leaves members behind, which may only be cut off.
-	if n.disposable() && (last && len(n.raft.Servers()) == 1 || n.life.removed.Load() || !protocol.IsVoter(n.raft.Servers(), n.ident.ID)) {
+	needed := protocol.IsVoter(n.raft.Servers(), n.ident.ID) || heldBack && err != nil
+	if n.disposable() && (last && len(n.raft.Servers()) == 1 || n.life.removed.Load() || !needed) {
 		if err := recovery.MarkReset(n.dataDir, true); err != nil {
 			n.log.Warn("cannot mark the data directory as discarded: do not start a node on it", "err", err)
 		}
@@ -286,13 +286,10 @@ func (n *Node) leaderWait() time.Duration {
 	return electionTimeouts * n.cfg.Timing.RaftTimeout
 }
 
-// voteCanMove reports whether the node has a vote that the leader could demote.
+// voteCanMove reports whether the leader may change the voters when this node stops: there are
+// more members than the floor, or enough for three to remain without a quorum.
 func (n *Node) voteCanMove() bool {
-	servers, gossiped := n.raft.Servers(), n.members.gossiped()
-	successor := slices.ContainsFunc(servers, func(s raft.Server) bool {
-		return s.Suffrage != raft.Voter && (gossiped[string(s.ID)].State == "alive" || n.responsive(string(s.ID)))
-	})
-	return protocol.IsVoter(servers, n.ident.ID) && (successor || len(n.raft.Voters()) > n.cfg.MinVoters)
+	return len(n.raft.Servers()) > min(len(n.raft.Voters()), n.cfg.voterFloor(), 5)
 }
 
 // handleLeave serves handOver on the leader.

@@ -90,9 +90,11 @@ type lifecycle struct {
 	removed  atomic.Bool   // the leader has confirmed the removal
 	left     chan struct{} // closed when the node has left or failed
 
-	leftCluster string      // see hasLeft; set by New
-	served      atomic.Bool // a leader has served this start of the node
-	provisional atomic.Bool // see Node.provisional
+	leftCluster string        // see hasLeft; set by New
+	oncePending atomic.Bool   // see voters.Member
+	onceDone    chan struct{} // one slot
+	served      atomic.Bool   // a leader has served this start of the node
+	provisional atomic.Bool   // see Node.provisional
 
 	orphans orphanCheck
 
@@ -128,6 +130,7 @@ func New(cfg Config) (*Node, error) {
 	n := &Node{cfg: cfg, dataDir: dir, life: lifecycle{
 		ready: make(chan struct{}), closing: make(chan struct{}), failed: make(chan error, 1),
 		started: make(chan struct{}), announced: make(chan struct{}), left: make(chan struct{}), unready: errNotStarted,
+		onceDone: make(chan struct{}, 1),
 	}}
 	n.life.stopping, n.life.stop = context.WithCancel(context.Background())
 	if err := n.assemble(); err != nil {
@@ -272,6 +275,7 @@ func (n *Node) components(bg *background) []component {
 			bg.run("upgrade timer", n.runUpgradeTimer)
 			bg.run("other clusters", n.rivals.run)
 			bg.run("readiness", n.watchReady)
+			bg.run("readiness after once", n.settleAfterOnce)
 			bg.run("attention", n.watchAttention)
 			bg.run("attention reports", n.reportAttention)
 			bg.run("guard", n.guard.run)

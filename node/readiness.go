@@ -7,8 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/datadir"
@@ -18,12 +16,14 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// settleTimeouts bounds, in raft timeouts, how long a new member waits for the voter
-// changes, and again for the code of workers, before it is ready regardless.
+// settleTimeouts bounds, in raft timeouts, how long a starting member waits for the code of
+// workers, and for voter changes that fault tolerance does not depend on.
 const settleTimeouts = 60
 
+var errSettling = fsm.Errorf(fsm.CodeNotReady, "joined, and waiting for the leader to update the voters")
+
 // Ready returns a channel that is closed once the node knows a leader and its replica has
-// caught up. A joining node also waits for any promotion or voter swap that involves it, so a
+// caught up. With three or more replicas, it also waits until the voters can lose any one, so a
 // deploy may then stop the next replica. The node of an App also waits for the App's Once work.
 func (n *Node) Ready() <-chan struct{} {
 	n.life.mu.Lock()
@@ -120,8 +120,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 				return &datadir.Error{Dir: n.cfg.DataDir, Kind: datadir.ErrOtherCluster, Text: "belongs to cluster " + want + " but its log belongs to cluster " + got}
 			}
 			n.life.served.Store(true)
-			joining := !syncutil.IsClosed(n.life.ready) && (n.members.joined() || mayBeJoining(n.raft.Servers(), n.ident.ID))
-			if joining && !n.settle(ctx) {
+			if !syncutil.IsClosed(n.life.ready) && !n.prepare(ctx) {
 				if syncutil.Sleep(ctx, settlePoll) != nil {
 					return nil
 				}
@@ -145,63 +144,88 @@ func (n *Node) watchReady(ctx context.Context) error {
 	}
 }
 
-// mayBeJoining reports whether a member may have restarted before the voter changes for it were
-// complete. During a swap it already votes, and the number of voters is even.
-func mayBeJoining(servers []raft.Server, id string) bool {
-	voters := 0
-	for _, s := range servers {
-		if s.Suffrage == raft.Voter {
-			voters++
-		}
-	}
-	return !protocol.IsVoter(servers, id) || voters > 2 && voters%2 == 0
-}
-
-// settle reports whether a new member can stand in for the next one that stops: the
-// leader has made its voter changes, and the node has the code of the workers. It
-// returns false if the leader does not respond, so an outage does not use up the wait.
-func (n *Node) settle(ctx context.Context) bool {
-	limit := settleTimeouts * n.cfg.Timing.RaftTimeout
-	n.setReady(fsm.Errorf(fsm.CodeNotReady, "joined, and waiting for the leader to update the voters"))
-	for start := time.Now(); ; {
-		waitingFor, err := n.pollSettled(ctx)
-		if errors.Is(err, fsm.ErrInvalidArgument) { // an older leader
-			break
-		}
-		if err != nil {
+// prepare does what a node needs before it is first ready as a member. It returns false if the
+// leader does not respond.
+func (n *Node) prepare(ctx context.Context) bool {
+	joining := n.members.joined() || !protocol.IsVoter(n.raft.Servers(), n.ident.ID)
+	if !n.life.oncePending.Load() { // otherwise settleAfterOnce does it
+		if n.setReady(errSettling); !n.settle(ctx) {
 			return false
 		}
-		if waitingFor == "" {
-			break
-		}
-		if time.Since(start) > limit {
-			n.log.Warn("the voter changes for this node have not finished: check miwnode status before stopping another node", "waiting_for", waitingFor)
-			break
-		}
 	}
-	n.setReady(fsm.Errorf(fsm.CodeNotReady, "joined, and fetching the code of workers"))
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	n.artifacts.fetchMissing(ctx)
+	if joining {
+		n.setReady(fsm.Errorf(fsm.CodeNotReady, "joined, and fetching the code of workers"))
+		ctx, cancel := context.WithTimeout(ctx, settleTimeouts*n.cfg.Timing.RaftTimeout)
+		defer cancel()
+		n.artifacts.fetchMissing(ctx)
+	}
 	return true
 }
 
-// pollSettled returns what the leader is still waiting for, or "".
-func (n *Node) pollSettled(ctx context.Context) (string, error) {
+// settleAfterOnce ends the hold on readiness when the Once work is done and the node has the vote
+// that the leader has withheld meanwhile.
+func (n *Node) settleAfterOnce(ctx context.Context) error {
+	for {
+		select {
+		case <-n.life.onceDone:
+		case <-ctx.Done():
+			return nil
+		}
+		for !n.settle(ctx) {
+			if syncutil.Sleep(ctx, reconcileInterval) != nil {
+				return nil
+			}
+		}
+		n.life.mu.Lock()
+		if !n.life.oncePending.Load() {
+			n.life.held = nil
+			n.life.announce()
+		}
+		n.life.mu.Unlock()
+	}
+}
+
+// settle waits for the leader's voter changes, after which this member can stand in for the next
+// one that stops. It returns false if the leader does not respond, so an outage does not use up
+// the wait.
+func (n *Node) settle(ctx context.Context) bool {
+	for start := time.Now(); ; {
+		reply, err := n.pollSettled(ctx)
+		switch {
+		case err != nil:
+			return errors.Is(err, fsm.ErrInvalidArgument) // an older leader
+		case reply.WaitingFor == "":
+			return true
+		case time.Since(start) <= settleTimeouts*n.cfg.Timing.RaftTimeout:
+		case !reply.LacksTolerance:
+			n.log.Warn("the voter changes for this node have not finished: check miwnode status before stopping another node", "waiting_for", reply.WaitingFor)
+			return true
+		case n.members.logLimiter.Allow("settle"):
+			n.log.Warn("node is not ready until the cluster can tolerate a failure: check miwnode members", "waiting_for", reply.WaitingFor)
+		}
+	}
+}
+
+// pollSettled returns what the leader is still waiting for.
+func (n *Node) pollSettled(ctx context.Context) (*nodepb.SettleReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*failTimeouts*n.cfg.Timing.RaftTimeout)
 	defer cancel()
 	var reply nodepb.SettleReply
 	if err := n.callLeader(ctx, protocol.MethodSettle, &nodepb.SettleRequest{}, &reply); err != nil {
-		return "", err
+		return nil, err
 	}
-	return reply.WaitingFor, n.Barrier(ctx) // so that Status shows the changes
+	return &reply, n.Barrier(ctx) // so that Status shows the changes
 }
 
 // handleSettle serves settle on the leader.
 func (n *Node) handleSettle(ctx context.Context, peer transport.Identity, _ *nodepb.SettleRequest) (*nodepb.SettleReply, error) {
 	reply := &nodepb.SettleReply{}
-	return reply, n.awaitMembers(ctx, func(*reconciler) error { return n.raft.Confirm(ctx) }, func(_ *reconciler, s voters.Cluster) bool {
-		reply.WaitingFor = s.JoinWait(peer.NodeID)
+	return reply, n.awaitMembers(ctx, func(r *reconciler) error {
+		rec := r.record(peer.NodeID)
+		rec.oncePending, rec.readySince = false, time.Time{}
+		return n.raft.Confirm(ctx)
+	}, func(_ *reconciler, s voters.Cluster) bool {
+		reply.WaitingFor, reply.LacksTolerance = s.JoinWait(peer.NodeID), s.LacksTolerance(peer.NodeID)
 		return reply.WaitingFor == ""
 	})
 }

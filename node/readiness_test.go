@@ -17,7 +17,8 @@ func TestReadiness_ReplacementRestartsDuringTheSwap(t *testing.T) {
 	for _, size := range []int{3, 5} {
 		bubble(t, fmt.Sprint(size), nodetest.Config{Nodes: size}, func(t *testing.T, c *nodetest.Cluster) {
 			c.WaitVoters(size)
-			c.Crash(c.WaitLeader())
+			dead := c.WaitLeader()
+			c.Crash(dead)
 			leader, added := c.WaitLeader(), c.Add()
 			for end := time.Now().Add(time.Minute); c.Node(added).Status().Quorum.Voters <= size; time.Sleep(10 * time.Microsecond) {
 				if time.Now().After(end) {
@@ -30,8 +31,8 @@ func TestReadiness_ReplacementRestartsDuringTheSwap(t *testing.T) {
 			c.Start(added)
 			c.Rejoin(leader)
 			c.WaitReady(added)
-			if got := c.Node(added).Status().Quorum.Voters; got != size {
-				t.Errorf("the replacement is ready while there are %d voters, including the dead one", got)
+			if n := c.Node(added); isVoter(n, c.Node(dead).ID()) || !isVoter(n, n.ID()) {
+				t.Errorf("the replacement of node %d is ready with the members %s", dead, membersOf(c, added))
 			}
 		})
 	}

@@ -107,6 +107,7 @@ func TestMembers_LagWhileReplicationIsBlocked(t *testing.T) {
 		c.WaitReady()
 		leader := c.WaitLeader()
 		slow, other := (leader+1)%3, (leader+2)%3
+		appendEntries(t, c, leader, 1) // the lag is counted from the last command
 		time.Sleep(5 * time.Second)
 		blocked.Store(int32(slow))
 		for _, total := range []int{10, 20} {

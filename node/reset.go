@@ -51,7 +51,7 @@ func (n *Node) restartEmpty(why string) error {
 // loses nothing if the voters are only hidden.
 func (n *Node) resetIfOrphaned(ctx context.Context) {
 	orphaned := func() bool {
-		return n.disposable() && n.noQuorum() && !protocol.IsVoter(n.raft.Servers(), n.ident.ID) && !n.mayHaveHolders()
+		return n.disposable() && n.noQuorum() && !protocol.IsVoter(n.raft.Servers(), n.ident.ID) && !n.heldBack() && !n.mayHaveHolders()
 	}
 	if !orphaned() {
 		return
@@ -61,6 +61,13 @@ func (n *Node) resetIfOrphaned(ctx context.Context) {
 	if p.complete() && !slices.ContainsFunc(p.peers, voter) && orphaned() && ctx.Err() == nil {
 		_ = n.restartEmpty("no voter of its cluster is left at the join addresses") // the node stops either way
 	}
+}
+
+// heldBack reports whether the node is a learner that a lone voter may have left without a vote, in
+// case its rollout fails. If that voter is lost, the node may have the only copy of the state.
+func (n *Node) heldBack() bool {
+	return (n.cfg.BootstrapExpect <= 1 || n.life.oncePending.Load()) && n.cfg.Voters > 1 && !n.hasLeft() &&
+		len(n.raft.Voters()) == 1 && protocol.IsLearner(n.raft.Servers(), n.ident.ID)
 }
 
 // mayHaveHolders reports whether work may be running under this cluster's leases, on this node

@@ -113,7 +113,31 @@ func (n *Node) Status() Status {
 // Warnings describes problems that need attention although the node still works,
 // such as a slow or nearly full disk. It never blocks.
 func (n *Node) Warnings() []string {
-	return slices.Concat(n.accessWarnings(), n.networkWarnings(), n.disk.State().Warnings(), n.snapshots.Warnings(), n.clockWarnings(), n.grantBarWarnings(), budgetWarnings(n.View().Usage()), n.rivals.warnings(), n.lifecycleWarnings())
+	return slices.Concat(n.accessWarnings(), n.networkWarnings(), n.disk.State().Warnings(), n.snapshots.Warnings(), n.clockWarnings(), n.grantBarWarnings(), budgetWarnings(n.View().Usage()), n.rivals.warnings(), n.lifecycleWarnings(), n.toleranceWarnings())
+}
+
+// toleranceWarnings says why three or more running replicas cannot tolerate a failure.
+func (n *Node) toleranceWarnings() []string {
+	q, running := n.quorum(), 1
+	for _, peer := range n.members.peers() {
+		if peer.State == "alive" {
+			running++
+		}
+	}
+	var why string
+	switch {
+	case !q.OK || q.FailureTolerance() > 0 || running < 3:
+		return nil
+	case n.cfg.Voters == 1:
+		why = "--voters is 1; set it to 3 or more"
+	case q.Alive >= 3 && q.Voters <= n.cfg.MinVoters:
+		why = fmt.Sprintf("--min-voters is %d, so voters that are down keep their votes; start them, lower it, or run miwnode members remove", n.cfg.MinVoters)
+	case q.Voters < 3:
+		why = "a replica does not vote after miwnode leave, or until its Once work is done; miwnode members lists the voters"
+	default:
+		return nil // the leader is changing the voters, or gossip is behind
+	}
+	return []string{fmt.Sprintf("%d replicas are running, but the loss of one voter would cost the quorum: %s", running, why)}
 }
 
 // role returns the node's current raft role.

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/soak"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
@@ -57,7 +58,8 @@ func TestVoters_SurviveTheLossOfAZone(t *testing.T) {
 
 func statefulSet(i int, cfg *node.Config) { cfg.ID = fmt.Sprint("miwnode-", i) }
 
-// All pods of a StatefulSet start and stop in any order. The first three then have a quorum.
+// All pods of a StatefulSet start and stop in any order. The first three then have a quorum, unless
+// two others went on without them. The state is kept in either case.
 func TestSim_ScaleToZeroAndBackToThree(t *testing.T) {
 	t.Parallel()
 	sizes := []struct{ nodes, voters int }{{5, 5}, {7, 7}, {5, 3}, {7, 5}, {9, 7}, {4, 5}, {6, 7}}
@@ -70,19 +72,28 @@ func TestSim_ScaleToZeroAndBackToThree(t *testing.T) {
 	}
 	for seed := range seeds {
 		size, pause := sizes[seed%len(sizes)], pauses[seed%len(pauses)]
-		bubble(t, fmt.Sprint("seed", seed), nodetest.Config{Nodes: size.nodes, Expect: 3, Voters: size.voters, Seed: uint64(seed), Idle: true, Edit: statefulSet}, func(t *testing.T, c *nodetest.Cluster) {
+		expect := min(size.nodes, []int{3, 5, 3}[seed%3])
+		bubble(t, fmt.Sprint("seed", seed), nodetest.Config{Nodes: size.nodes, Expect: expect, Voters: size.voters, Seed: uint64(seed), Idle: true, Edit: statefulSet}, func(t *testing.T, c *nodetest.Cluster) {
 			r := rand.New(rand.NewPCG(uint64(seed), 0))
 			latency := time.Duration(1+r.IntN(8)) * time.Millisecond
 			c.Net.SetDefault(latency, latency, 0)
 			for k, i := range r.Perm(size.nodes) {
-				if c.Start(i); k >= 2 {
+				if c.Start(i); k+1 >= expect {
 					c.WaitReady()
 				}
 			}
 			order := r.Perm(size.nodes)
 			t.Logf("%+v stop in the order %v, up to %v apart", size, order, pause)
 			var wg sync.WaitGroup
-			for _, i := range order {
+			submit(t, c, 0, &fsm.PutGroup{Group: "g"})
+			var lastPreferred time.Time
+			restart := 3
+			for k, i := range order {
+				if i < 3 {
+					lastPreferred, restart = time.Now(), 3
+				} else if k < size.nodes-1 && time.Since(lastPreferred) > 5*time.Second {
+					restart = size.nodes
+				}
 				wg.Go(func() {
 					if took := stopAll(t, c, i); took > 8*time.Second {
 						t.Errorf("node %d took %v to stop", i, took)
@@ -91,10 +102,13 @@ func TestSim_ScaleToZeroAndBackToThree(t *testing.T) {
 				time.Sleep(time.Duration(r.Int64N(int64(pause))))
 			}
 			wg.Wait()
-			for i := range 3 {
+			for i := range restart {
 				c.Start(i)
 			}
 			c.WaitReady()
+			if _, ok := c.Node(0).View().Group("g"); !ok {
+				t.Error("the state is lost")
+			}
 		})
 	}
 }
@@ -110,17 +124,6 @@ func TestVoters_Preferred(t *testing.T) {
 		awaitMembers(c, 2*time.Second, "0 1 2 (3) (4) (5)")
 		wantQuiet(t, c)
 	})
-	bubble(t, "a leader that did not see it stop", nodetest.Config{Nodes: 6, Expect: 3, Idle: true, Edit: statefulSet}, func(t *testing.T, c *nodetest.Cluster) {
-		startInOrder(c)
-		makeLeader(t, c, 1)
-		c.Isolate(2)
-		stopAll(t, c, 0)
-		c.Rejoin(2)
-		time.Sleep(20 * time.Second)
-		makeLeader(t, c, 2)
-		time.Sleep(time.Minute)
-		wantMembers(t, c, "0 1 2 3 4 (5)")
-	})
 	bubble(t, "replaced if it crashes as the leader", nodetest.Config{Nodes: 6, Expect: 3, Idle: true, Edit: statefulSet}, func(t *testing.T, c *nodetest.Cluster) {
 		startInOrder(c)
 		time.Sleep(5 * time.Second)
@@ -128,15 +131,14 @@ func TestVoters_Preferred(t *testing.T) {
 		c.Crash(0)
 		awaitMembers(c, 10*time.Second, "(0) 1 2 3 4 5")
 	})
-	bubble(t, "stops at once and keeps its vote", nodetest.Config{Nodes: 6, Expect: 3, Idle: true, Edit: statefulSet}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "learners replace those that stop", nodetest.Config{Nodes: 7, Expect: 3, Idle: true, Edit: statefulSet}, func(t *testing.T, c *nodetest.Cluster) {
 		startInOrder(c)
 		makeLeader(t, c, 1)
 		for i := range 2 {
 			if took := stopAll(t, c, i); took > time.Second {
 				t.Errorf("node %d took %v to stop", i, took)
 			}
-			time.Sleep(time.Minute)
-			wantMembers(t, c, "0 1 2 3 4 (5)")
 		}
+		wantMembers(t, c, "(0) (1) 2 3 4 5 6")
 	})
 }

@@ -171,13 +171,11 @@ func TestVoters_Failure(t *testing.T) {
 		c.WaitReady(joiner)
 		wantMembers(t, c, "(0) 1 2 3")
 	})
-	bubble(t, "two together get a longer grace", nodetest.Config{Nodes: 5, Edit: func(_ int, cfg *node.Config) { cfg.MinVoters = 3 }}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "two together", nodetest.Config{Nodes: 5, Edit: func(_ int, cfg *node.Config) { cfg.MinVoters = 3 }}, func(t *testing.T, c *nodetest.Cluster) {
 		makeLeader(t, c, 4)
 		c.Crash(0)
 		c.Crash(1)
-		time.Sleep(25 * time.Second)
-		wantMembers(t, c, "0 1 2 3 4")
-		awaitMembers(c, 10*time.Second, "(0) (1) 2 3 4")
+		awaitMembers(c, 4*time.Second, "(0) (1) 2 3 4")
 	})
 	bubble(t, "reaped although every leader is new", nodetest.Config{Edit: func(_ int, cfg *node.Config) { cfg.ReapAfter = 2 * time.Minute }}, func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()

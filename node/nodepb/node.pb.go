@@ -830,6 +830,7 @@ type Peer struct {
 	Boot             uint64 `protobuf:"varint,10,opt,name=boot,proto3" json:"boot,omitempty"`
 	Sequence         uint64 `protobuf:"varint,11,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	UpgradeElapsedMs int64  `protobuf:"varint,12,opt,name=upgrade_elapsed_ms,json=upgradeElapsedMs,proto3" json:"upgrade_elapsed_ms,omitempty"` // the part of the upgrade delay that has passed
+	OncePending      bool   `protobuf:"varint,40,opt,name=once_pending,json=oncePending,proto3" json:"once_pending,omitempty"`                  // it has work that must succeed once before it is ready
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -946,6 +947,13 @@ func (x *Peer) GetUpgradeElapsedMs() int64 {
 		return x.UpgradeElapsedMs
 	}
 	return 0
+}
+
+func (x *Peer) GetOncePending() bool {
+	if x != nil {
+		return x.OncePending
+	}
+	return false
 }
 
 // Promise commits a node without state to one bootstrap set.
@@ -1222,7 +1230,7 @@ func (x *JoinReply) GetTerm() uint64 {
 	return 0
 }
 
-// Settle returns once the voter changes that a new member makes possible have committed.
+// Settle returns once the voter changes that a starting member makes possible have committed.
 type SettleRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1260,10 +1268,11 @@ func (*SettleRequest) Descriptor() ([]byte, []int) {
 }
 
 type SettleReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	WaitingFor    string                 `protobuf:"bytes,1,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	WaitingFor     string                 `protobuf:"bytes,1,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`              // "" = settled
+	LacksTolerance bool                   `protobuf:"varint,2,opt,name=lacks_tolerance,json=lacksTolerance,proto3" json:"lacks_tolerance,omitempty"` // the caller must keep waiting, however long that takes
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SettleReply) Reset() {
@@ -1301,6 +1310,13 @@ func (x *SettleReply) GetWaitingFor() string {
 		return x.WaitingFor
 	}
 	return ""
+}
+
+func (x *SettleReply) GetLacksTolerance() bool {
+	if x != nil {
+		return x.LacksTolerance
+	}
+	return false
 }
 
 // Leave notifies the leader that the caller is shutting down.
@@ -3099,7 +3115,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\rreplica_addrs\x18\x04 \x03(\tR\freplicaAddrs\x1a;\n" +
 	"\rAbsentMsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xdf\x02\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x82\x03\n" +
 	"\x04Peer\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1d\n" +
@@ -3116,7 +3132,8 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x04boot\x18\n" +
 	" \x01(\x04R\x04boot\x12\x1a\n" +
 	"\bsequence\x18\v \x01(\x04R\bsequence\x12,\n" +
-	"\x12upgrade_elapsed_ms\x18\f \x01(\x03R\x10upgradeElapsedMs\"`\n" +
+	"\x12upgrade_elapsed_ms\x18\f \x01(\x03R\x10upgradeElapsedMs\x12!\n" +
+	"\fonce_pending\x18( \x01(\bR\voncePending\"`\n" +
 	"\x0ePromiseRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12/\n" +
@@ -3140,10 +3157,11 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\tleader_id\x18\x02 \x01(\tR\bleaderId\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x04 \x01(\x04R\x04term\"\x0f\n" +
-	"\rSettleRequest\".\n" +
+	"\rSettleRequest\"W\n" +
 	"\vSettleReply\x12\x1f\n" +
 	"\vwaiting_for\x18\x01 \x01(\tR\n" +
-	"waitingFor\"Y\n" +
+	"waitingFor\x12'\n" +
+	"\x0flacks_tolerance\x18\x02 \x01(\bR\x0elacksTolerance\"Y\n" +
 	"\fLeaveRequest\x12\x16\n" +
 	"\x06remove\x18\x01 \x01(\bR\x06remove\x12\x18\n" +
 	"\adrained\x18\x02 \x01(\bR\adrained\x12\x17\n" +

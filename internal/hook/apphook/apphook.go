@@ -17,6 +17,7 @@ type Node interface {
 	// WarnBeforeRun is the function of that name, for the node's logger and Run method.
 	WarnBeforeRun(key string) (stop func())
 	// HoldReadiness makes Ready wait and ReadyErr return reason, until it is called with nil.
+	// Meanwhile the leader treats the node as one with a pending Once.
 	HoldReadiness(reason error)
 	ReadyErr() error
 	// MemberErr is nil if the node works as a member, even if it tells a deploy that it is not ready.

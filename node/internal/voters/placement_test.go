@@ -26,8 +26,8 @@ func TestPlan_SpreadsOverZones(t *testing.T) {
 		}
 		room, largest := 0, 0
 		for z := range zones {
-			room += min(inZone(s.Members, fmt.Sprint("z", z)), target/2)
-			largest = max(largest, s.Count(func(m Member) bool { return m.Voter && m.Zone == fmt.Sprint("z", z) }))
+			room += min(s.Members.count(func(m Member) bool { return m.Zone == fmt.Sprint("z", z) }), target/2)
+			largest = max(largest, s.Members.count(func(m Member) bool { return m.Voter && m.Zone == fmt.Sprint("z", z) }))
 		}
 		if room >= target && largest > target/2 {
 			t.Fatalf("%v, target %d: a zone has %d voters after %s", fields, target, largest, steps)

@@ -11,7 +11,7 @@ import (
 // stateOf parses members such as "A B:down c:leaving". Uppercase IDs are voters, and the first
 // member is the leader.
 func stateOf(t *testing.T, text string) Cluster {
-	s := Cluster{Target: 5, Floor: 3, Shrink: true, FailAfter: 2 * time.Second, FailTogetherAfter: 30 * time.Second, ReapAfter: time.Hour}
+	s := Cluster{Target: 5, Floor: 3, Shrink: true, FailAfter: 2 * time.Second, LearnerWait: 30 * time.Second, ReapAfter: time.Hour}
 	for _, field := range strings.Fields(text) {
 		words := strings.Split(field, ":")
 		m := Member{ID: strings.ToLower(words[0]), Reachable: true, CaughtUp: true}
@@ -31,6 +31,10 @@ func stateOf(t *testing.T, text string) Cluster {
 				m.CaughtUp, m.LaggingFor = false, time.Minute
 			case word == "leaving":
 				m.Leaving = true
+			case word == "waited":
+				m.ReadyFor, m.LeavingFor = time.Hour, time.Hour
+			case word == "once":
+				m.OncePending = true
 			case word == "left":
 				m.Left = true
 			case word == "declined":
@@ -72,7 +76,7 @@ func planAll(s Cluster) string {
 		}
 		if c.Kind == fsm.MemberRemoved {
 			steps[len(steps)-1] = "x" + c.ID
-			s.Members = s.where(func(m Member) bool { return m.ID != c.ID })
+			s.Members = s.Members.where(func(m Member) bool { return m.ID != c.ID })
 		}
 	}
 	return strings.Join(steps, " ")
@@ -80,6 +84,8 @@ func planAll(s Cluster) string {
 
 func TestPlan(t *testing.T) {
 	target := func(n int) func(*Cluster) { return func(s *Cluster) { s.Target, s.Floor = n, min(n, 3) } }
+	floor5 := func(s *Cluster) { s.Floor = 5 }
+	single := func(s *Cluster) { s.Ephemeral, s.SingleReplica = true, true }
 	old := func(s *Cluster) { s.Shrink = false }
 	for _, c := range []struct {
 		name, members string
@@ -93,9 +99,9 @@ func TestPlan(t *testing.T) {
 		{"enough voters", "A b", "", target(1)},
 		{"as many as are missing, by ID", "A d c b", "+b +c", target(3)},
 		{"zones without a voter first", "A:z1 b:z1 c:z2 d:z3", "+c +d", target(3)},
-		{"too many voters", "A:z1 B:z2 C:z2 D:z3", "-b", target(3)},
+		{"too many voters", "A:z1 B:z2 C:z2 D:z3", "-c", target(3)},
 
-		{"a zone with a majority", "A:z1 B:z1 C:z1 D:z2 E:z2 f:z2 g:z3 h:z3", "+g -b", nil},
+		{"a zone with a majority", "A:z1 B:z1 C:z1 D:z2 E:z2 f:z2 g:z3 h:z3", "+g -c", nil},
 		{"all in one zone", "A:z1 B:z1 C:z1 d:z2 e:z2 f:z3", "+d -b +f -c", target(3)},
 		{"even enough", "A:z1 B:z1 C:z2 D:z2 E:z3 f:z4 g:z5", "", nil},
 		{"two zones", "A:z1 B:z1 C:z1 D:z2 E:z2 f:z2", "", nil},
@@ -110,12 +116,12 @@ func TestPlan(t *testing.T) {
 		{"a leaving voter with a successor", "A B C:leaving d", "+d -c", target(3)},
 		{"a leaving voter above the floor", "A B C D:leaving", "-d", nil},
 		{"a leaving voter at the floor", "A B C:leaving", "", nil},
-		{"several down to the floor", "A B C:leaving D:leaving E:leaving", "-c -d", nil},
+		{"several down to the floor", "A B C:leaving D:leaving E:leaving", "-d -e", nil},
 		{"surge of three", "A:leaving B:leaving C:leaving D E f", ">e +f -a -b -c", nil},
 		{"the only voter", "A:leaving b", "+b >b -a", target(1)},
 		{"ephemeral down to one", "A:ephemeral B:ephemeral C:ephemeral", "-b -c xb xc", nil},
 		{"ephemeral leader", "A:ephemeral B C", ">c -a xa", nil},
-		{"not removed before it has its demotion", "A B C:ephemeral:behind", "-c", nil},
+		{"not removed before it has its demotion", "A B c:ephemeral:behind", "", nil},
 		{"later entries do not matter", "A B c:ephemeral:behind:informed", "xc", nil},
 		{"nor does the leader wait for long", "A B C:ephemeral:slow", "-c xc", nil},
 		{"not removed while it drains", "A B C:draining", "-c", nil},
@@ -125,9 +131,7 @@ func TestPlan(t *testing.T) {
 		{"and gets it once it has failed", "A B:down C:leaving D", "-b", nil},
 		{"the same above a floor of five", "A B:silent C:leaving D E F", "", func(s *Cluster) { s.Floor = 5 }},
 		{"or for two silent voters", "A B:silent C:silent D:leaving E F G", "", func(s *Cluster) { s.Target, s.Floor = 7, 5 }},
-		{"room for both demotions", "A B:silent C:leaving D E", "-c", nil},
-		{"a leaver that cannot return goes first", "A B:silent C:draining D", "-c", nil},
-		{"a leaver ends the longer grace", "A B:down C:down D:leaving E", "-b -c", nil},
+		{"failed voters go before a leaver", "A B:down C:down D:leaving E", "-b -c", nil},
 		{"a leader without a vote", "a B C D", ">d", target(3)},
 
 		{"a swap promotes first", "A B C:down d", "+d -c", nil},
@@ -144,9 +148,22 @@ func TestPlan(t *testing.T) {
 		{"a voter that has exited needs no timeout", "A B C:leaving:silent d", "+d -c", nil},
 		{"a failed voter above the floor", "A B C D:down", "-d", nil},
 		{"a failed voter at the floor", "A B C:old", "", nil},
-		{"two that failed together", "A B C D:down E:down", "", nil},
-		{"after the longer grace", "A B C D:gone E:gone", "-d -e", nil},
+		{"two that failed together", "A B C D:down E:down", "-d -e", nil},
+		{"the default floor holds while one more can fail", "A B C D E:gone", "", floor5},
+		{"and then gives way", "A B C D:down E:gone", "-d -e", floor5},
+		{"unless all may be stopping", "A B C D:leaving E:leaving", "", floor5},
+		{"an explicit floor does not", "A B C D:gone E:gone", "", func(s *Cluster) { s.Floor, s.FloorFixed = 5, true }},
 		{"no change without a healthy majority", "A B:behind C:behind D:down e", "", nil},
+
+		{"a pending Once is not needed", "A B C d:once e:once", "", nil},
+		{"one makes three", "A B C:draining d:once e:once", "+d -c", nil},
+		{"but not two", "A B:draining D:once", "-d -b", nil},
+		{"except in a handover", "A:draining d:once e:once", "+d >d -a", nil},
+		{"leadership avoids it", "A:leaving B C:once", ">b", nil},
+		{"a single replica", "A b", "", single},
+		{"after five minutes", "A b:waited", "+b", single},
+		{"on the way to three", "A b c", "+b +c", single},
+		{"it hands over", "A:draining b", "+b >b -a", single},
 
 		{"preferred learners first", "P-0 a p-2 p-1", "+p-1 +p-2", target(3)},
 		{"preferred learners are swapped in", "P-0 P-3 P-4 p-1 p-2 p-5", "+p-1 -p-3 +p-2 -p-4", target(3)},
@@ -154,20 +171,11 @@ func TestPlan(t *testing.T) {
 		{"but not at the cost of a zone", "P-0:z1 P-1:z2 P-3:z3 p-2:z1", "", target(3)},
 		{"within a zone", "P-0:z1 P-1:z2 P-3:z3 p-2:z3 p-4:z4", "+p-2 -p-3", target(3)},
 		{"not while a zone is unknown", "P-0 P-1 P-3 p-2:z?", "", target(3)},
-		{"a preferred voter stops", "P-4 P-0:leaving P-1 P-2 P-3 p-5", "", nil},
-		{"and stays away", "P-4 P-0:gone:left P-1 P-2 P-3 p-5", "", nil},
-		{"for too long", "P-4 P-0:old:left P-1 P-2 P-3", "-p-0 xp-0", nil},
-		{"it holds up no promotion", "P-2 P-0:down:left P-1 p-3 p-4", "+p-3 +p-4", nil},
-		{"four voters do without it", "P-2 P-0:leaving P-1 P-3", "-p-0", nil},
-		{"the others are a majority without it", "P-2 P-0:leaving P-1 p-3", "+p-3 -p-0", target(3)},
-		{"but not without two", "P-2 P-0:leaving P-1:leaving p-3 p-4", "+p-3 -p-1", target(3)},
-		{"it asks to be removed", "P-4 P-0:ephemeral P-1 P-2 P-3", "-p-0 xp-0", nil},
-		{"the last one shrinks seven voters", "P-6 P-0:down:left P-1:down:left P-2:leaving P-3 P-4 P-5", "-p-3 -p-4", target(7)},
-		{"not the one before it", "P-6 P-0:down:left P-1:leaving P-2 P-3 P-4 P-5", "", target(7)},
-		{"a preferred voter crashes", "P-4 P-0:down P-1 P-2 P-3", "", nil},
-		{"and does not return", "P-4 P-0:gone P-1 P-2 P-3", "-p-0", nil},
-		{"a learner replaces it", "P-4 P-0:down P-1 P-2 P-3 p-5", "+p-5 -p-0", nil},
-		{"not under a leaving leader", "P-1:leaving P-0:gone P-2:leaving P-3:leaving P-4:leaving", "-p-3 -p-2", nil},
+		{"a preferred voter stops", "P-4 P-0:leaving P-1 P-2 P-3 p-5", "+p-5 -p-0", nil},
+		{"the others keep the quorum", "P-4 p-0:gone p-1:gone P-2:leaving P-3", "", nil},
+		{"until they stop too", "P-4 p-0:gone p-1:gone:left P-2:leaving P-3:leaving", "+p-1 -p-3", nil},
+		{"no preferred member has the log", "P-4 p-0:gone p-1:gone P-2:gone P-3:leaving", "", nil},
+		{"no vote moves without need", "P-0 P-1:leaving p-2:gone P-3:down", "", nil},
 
 		{"a learner that is long gone", "A B C d:gone e:old", "xe", nil},
 		{"unless gossip hears it", "A B C d:old:gossips", "", nil},
@@ -194,7 +202,7 @@ func TestMarkPreferred(t *testing.T) {
 	} {
 		var got []string
 		for _, m := range stateOf(t, members).Members {
-			if m.Preferred {
+			if m.preference > 0 {
 				got = append(got, m.ID)
 			}
 		}
@@ -226,40 +234,54 @@ func TestSupports(t *testing.T) {
 	}
 }
 
-func TestPlan_Waits(t *testing.T) {
-	for _, c := range []struct{ members, id, join, exit string }{
-		{"A B C D", "d", "", ""},
-		{"A B C d", "d", waitChange, waitChange},
-		{"A B C d:behind", "d", waitPromotion, ""},
-		{"A B C:silent D", "d", WaitVoters, ""},
-		{"A b:down C", "c", WaitVoters, ""},
-		{"A b:gone C", "c", "", ""},
-		{"A B C D E f", "f", "", ""},
-		{"A:z1 B:z1 C:z1 D:z2 E:z2 f:z3:behind", "f", waitPromotion, ""},
-		{"A B C:leaving", "c", "", ""},
-		{"A B:unheard C:leaving", "c", WaitVoters, WaitVoters},
-		{"A B:silent C:leaving", "c", WaitVoters, ""},
-		{"A B:unheard:leaving C:leaving", "c", "", ""},
-		{"A B:silent C:leaving D", "c", WaitVoters, WaitVoters},
-		{"A B C:leaving d:behind", "c", "", waitCatchUp},
-		{"A B:silent C:ephemeral", "c", WaitVoters, WaitVoters},
-		{"A:leaving B:behind C:behind", "a", WaitVoters, waitCatchUp},
-		{"A:ephemeral b:draining", "a", "", waitLeavers},
-		{"A:ephemeral b:declined", "a", "", waitLeavers},
-		{"A:ephemeral b:retired", "a", "", ""},
-		{"A b:retired", "b", "", ""},
-		{"P-1 P-0:leaving P-2 P-3 p-4:behind", "p-0", "", ""},
-		{"P-2 P-0:down:left P-1:down:left P-3:leaving P-4", "p-3", "", ""},
-		{"P-0 P-1 P-3 P-4 P-5 p-2:behind", "p-2", waitPromotion, ""},
-		{"A:ephemeral", "a", "", ""},
-		{"A:ephemeral b:silent", "a", WaitVoters, "member b to respond"},
-		{"A:ephemeral b:down", "a", WaitVoters, ""},
-		{"A:ephemeral b:silent:leaving", "a", "", ""},
-		{"A:leaving b:silent", "a", WaitVoters, ""},
+func TestJoinWait(t *testing.T) {
+	for members, want := range map[string]string{
+		"A B C X":                              "",
+		"A B C x":                              waitChange,
+		"A B C x:behind":                       waitPromotion,
+		"A B C:silent X":                       WaitVoters,
+		"A b:down X":                           WaitVoters,
+		"A b:gone X":                           "",
+		"X b:down":                             "",
+		"A B C D E x":                          "",
+		"A X C:down d:behind":                  waitTolerance,
+		"A X C:down d:slow":                    "",
+		"A:z1 B:z1 C:z1 D:z2 E:z2 x:z3:behind": waitPromotion,
+		"A x:retired":                          "",
 	} {
-		s := stateOf(t, c.members)
-		if join, exit := s.JoinWait(c.id), s.ExitWait(c.id); join != c.join || exit != c.exit {
-			t.Errorf("%q: %s waits for %q to join and %q to exit, want %q and %q", c.members, c.id, join, exit, c.join, c.exit)
+		if got := stateOf(t, members).JoinWait("x"); got != want {
+			t.Errorf("%q: x waits for %q, want %q", members, got, want)
+		}
+	}
+}
+
+func TestExitWait(t *testing.T) {
+	for _, c := range []struct{ members, id, want string }{
+		{"A B C:leaving", "c", ""},
+		{"A B C:leaving d", "c", waitChange},
+		{"A B:unheard C:leaving", "c", WaitVoters},
+		{"A B:silent C:leaving", "c", ""},
+		{"A B:unheard:leaving C:leaving", "c", ""},
+		{"A B:silent C:leaving D", "c", WaitVoters},
+		{"A B C:leaving d:behind", "c", waitCatchUp},
+		{"A B:silent C:ephemeral", "c", WaitVoters},
+		{"A:leaving B:behind C:behind", "a", waitCatchUp},
+		{"A:ephemeral b:draining", "a", waitLeavers},
+		{"A:ephemeral b:declined", "a", waitLeavers},
+		{"A:ephemeral b:retired", "a", ""},
+		{"A b:retired", "b", ""},
+		{"P-4 p-0:leaving P-2 P-3", "p-0", ""},
+		{"P-4 p-0:gone P-2:leaving P-3", "p-2", waitLeavers},
+		{"P-4 p-0:gone P-2:leaving:waited P-3", "p-2", ""},
+		{"A:leaving B:down:leaving C:down:leaving", "a", ""},
+		{"A:ephemeral", "a", ""},
+		{"A:ephemeral b:silent", "a", "member b to respond"},
+		{"A:ephemeral b:down", "a", ""},
+		{"A:ephemeral b:silent:leaving", "a", ""},
+		{"A:leaving b:silent", "a", ""},
+	} {
+		if got := stateOf(t, c.members).ExitWait(c.id); got != c.want {
+			t.Errorf("%q: %s waits for %q, want %q", c.members, c.id, got, c.want)
 		}
 	}
 }

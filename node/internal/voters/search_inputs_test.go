@@ -1,0 +1,17 @@
+package voters
+
+import "time"
+
+// This file sets the inputs that differ from those of 0.3.0; see TestSearch_FindsReleasedFaults.
+
+func describeCluster(s Cluster, c scenario) Cluster {
+	s.FloorFixed, s.SingleReplica, s.LearnerWait = c.minVoters > 0, c.ephemeral && c.expect == 1, 30*time.Second
+	return s
+}
+
+func describeMember(m Member, r replica) Member {
+	if m.OncePending = r.is(migrating); r.is(waited) {
+		m.ReadyFor, m.LeavingFor = time.Hour, time.Hour
+	}
+	return m
+}

@@ -1,0 +1,214 @@
+package voters
+
+import (
+	"flag"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+var searchSize = flag.Int("members", 0, "the number of members in TestSearch, at most 7 (default: by scenario)")
+
+// TestSearch visits every state that the model can reach under the real rules, and checks the
+// properties in docs/membership.md. It reports the shortest path to each kind of fault.
+func TestSearch(t *testing.T) {
+	for _, tt := range []struct {
+		name string
+		size int // unless -members or -short is given
+		scenario
+	}{
+		{"ephemeral", 7, scenario{target: 5, expect: 3, ephemeral: true, downFor: 3 * time.Second}},
+		{"ephemeral_expect_1", 5, scenario{target: 5, expect: 1, ephemeral: true}},
+		{"ephemeral_expect_5", 7, scenario{target: 5, expect: 5, ephemeral: true}},
+		{"ephemeral_min_5", 7, scenario{target: 5, expect: 3, minVoters: 5, ephemeral: true}},
+		{"ephemeral_once", 7, scenario{target: 5, expect: 3, ephemeral: true, once: true}},
+		{"ephemeral_once_expect_1", 4, scenario{target: 5, expect: 1, ephemeral: true, once: true}},
+		{"ephemeral_zones", 5, scenario{target: 3, expect: 3, ephemeral: true, zones: "aaabbcc"}},
+		{"persistent", 7, scenario{target: 5, expect: 3, downFor: 3 * time.Second}},
+		{"persistent_leave", 5, scenario{target: 5, expect: 3, leave: true}},
+		{"persistent_expect_4", 5, scenario{target: 5, expect: 4}},
+		{"persistent_expect_5", 6, scenario{target: 5, expect: 5}},
+		{"persistent_expect_7", 7, scenario{target: 7, expect: 7}},
+		{"persistent_min_1", 7, scenario{target: 5, expect: 3, minVoters: 1}},
+		{"persistent_min_4", 5, scenario{target: 5, expect: 3, minVoters: 4, leave: true}},
+		{"persistent_voters_1", 7, scenario{target: 1, expect: 1}},
+		{"persistent_voters_3", 7, scenario{target: 3, expect: 3}},
+		{"persistent_once", 5, scenario{target: 5, expect: 3, once: true}},
+		{"persistent_once_expect_5", 5, scenario{target: 5, expect: 5, once: true}},
+		{"persistent_zones", 5, scenario{target: 5, expect: 3, zones: "aaabbcc"}},
+		{"statefulset", 6, scenario{target: 5, expect: 3, statefulSet: true}},
+		{"statefulset_expect_5", 5, scenario{target: 5, expect: 5, statefulSet: true}},
+		{"statefulset_min_3", 5, scenario{target: 3, expect: 3, minVoters: 3, statefulSet: true}},
+		{"statefulset_zones", 4, scenario{target: 3, expect: 3, statefulSet: true, zones: "aaabbcc"}},
+	} {
+		if *searchSize > 0 {
+			tt.size = *searchSize
+		} else if testing.Short() {
+			tt.size = 3
+		}
+		if tt.size < tt.expect {
+			continue
+		}
+		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
+			states, faults := tt.search(tt.size)
+			t.Logf("%d states of up to %d members", states, tt.size)
+			for _, fault := range slices.Sorted(maps.Keys(faults)) {
+				t.Errorf("%s\n%s", fault, faults[fault])
+			}
+		})
+	}
+}
+
+// search returns the number of states, and the path to each kind of fault.
+func (c scenario) search(size int) (states int, faults map[string]string) {
+	type edge struct {
+		from  world
+		event string
+	}
+	var start world
+	for i := range c.expect {
+		start[i] = votes | serving
+	}
+	seen, faults := map[world]edge{start: {}}, map[string]string{}
+	for queue := []world{start}; len(queue) > 0; queue = queue[1:] {
+		w := queue[0]
+		next := func(to world, event string) {
+			to = c.canonical(to)
+			if _, ok := seen[to]; !ok {
+				seen[to], queue = edge{w, event}, append(queue, to)
+			}
+		}
+		c.events(w, size, next)
+		if w.count(leads, nil) == 0 || w.count(changing, nil) > 0 || w.spare(replica.running) < 0 {
+			continue
+		}
+		c.decide(w, next, func(failed bool, fault string) {
+			if !failed || faults[fault] != "" {
+				return
+			}
+			var path []string
+			for at := w; at != start; at = seen[at].from {
+				path = append(path, seen[at].event)
+			}
+			slices.Reverse(path)
+			change, _ := c.view(w).Plan()
+			faults[fault] = fmt.Sprintf("after: %s\nstate: %v\nplan: %+v", strings.Join(path, ", "), w, change)
+		})
+	}
+	return len(seen), faults
+}
+
+type reporter func(failed bool, fault string)
+
+// owesTolerance reports whether three replicas that may vote are running, and the settings let the
+// cluster lose one.
+func (c scenario) owesTolerance(w world) bool {
+	mayVote := min(w.count(0, replica.stays), 2*w.count(0, replica.established)-1, c.target)
+	return mayVote >= 3 && mayVote-1 > c.minVoters/2
+}
+
+// decide checks the leader's decisions in w, and calls next with their results.
+func (c scenario) decide(w world, next func(world, string), report reporter) {
+	s := c.view(w)
+	change, pending := s.Plan()
+	if pending {
+		c.checkChange(w, change, report)
+		if i := slices.Index(replicaIDs, change.ID); change.Transfer || change.Kind == fsm.MemberRemoved {
+			next(w.after(change), "transfer or removal")
+		} else if s.Supports(change) {
+			next(w.with(i, w[i]|changing), ChangeNames[change.Kind])
+		}
+	}
+	// In a quiet state, time changes nothing.
+	quiet := !pending && w.count(0, func(r replica) bool { return r.in(lagging, silent) || r.in(stopping, exited) && !r.is(waited) }) == 0
+	exposed := c.owesTolerance(w) && w.spare(replica.stays) < 1
+	leavers, exits := 0, 0
+	for i, r := range w {
+		switch {
+		case r.in(serving) && !r.is(migrating) && (exposed || quiet):
+			ready := s.JoinWait(replicaIDs[i]) == ""
+			report(ready && exposed, "a replica is ready without fault tolerance")
+			report(!ready && quiet, "a replica never becomes ready")
+		case r.in(stopping):
+			if leavers++; s.ExitWait(replicaIDs[i]) == "" {
+				exits++
+				after := w.with(i, r.enter(exited)&^(leads|migrating))
+				c.checkExit(w, after, i, report)
+				next(after, "exit")
+			}
+		}
+	}
+	report(quiet && leavers > 0 && exits == 0, "a replica never exits")
+	if quiet && leavers == 0 {
+		report(exposed, "the cluster settles without fault tolerance")
+		c.checkSettled(w, report)
+	}
+}
+
+func (c scenario) checkChange(w world, change Change, report reporter) {
+	end, steps := w, 0
+	for step, ok := change, true; ok && steps < 30; step, ok = c.view(end).Plan() {
+		end, steps = end.after(step), steps+1
+		for i, r := range end {
+			if step.Transfer && !r.running() {
+				end[i] = w[i]&^votes | r&votes // the next leader finds out in time
+			}
+		}
+	}
+	report(steps == 30, "the changes never end")
+
+	after, r := w.after(change), w[slices.Index(replicaIDs, change.ID)]
+	voters, promoted := w.count(votes, nil), change.Kind == fsm.MemberPromoted
+	handover := w.count(votes, func(r replica) bool { return r.in(stopping) }) > 0
+	old := func(r replica) bool { return r.running() && !r.is(migrating) }
+	report(after.spare(replica.running) < 0, "a change costs the quorum")
+	report(c.owesTolerance(w) && !r.is(votes|migrating) && w.spare(replica.stays) > 0 && after.spare(replica.stays) < 1, "a change costs fault tolerance")
+	report(after.count(votes, nil) > c.target+1, "--voters is exceeded by more than a swap")
+	report(w.count(removing, nil) == 0 && end.count(votes, nil) < min(voters, c.minVoters), "--min-voters is not obeyed")
+	report(promoted && r.is(removing), "leave is not obeyed")
+	report(promoted && r.is(migrating) && !handover && 2*after.count(votes|migrating, nil) >= voters+1 ||
+		!handover && w.spare(old) >= 0 && after.spare(old) < 0, "a pending Once gets half the votes")
+	report(promoted && c.ephemeral && c.expect == 1 && voters == 1 && !handover && !r.is(waited) && end.count(votes, nil) == 2,
+		"a lone voter promotes a second too early")
+}
+
+func (c scenario) checkExit(w, after world, i int, report reporter) {
+	ends := after.spare(replica.running) < 0
+	// The quorum may end only if the floor keeps too many votes with replicas that have stopped.
+	staying := after.count(0, replica.stays)
+	report(ends && (staying > c.floor()/2 || c.owesTolerance(after) || c.ephemeral && staying > 0), "an exit costs the quorum")
+	report(w[i].is(removing|votes) && staying > 0, "leave is not obeyed")
+	old := func(r replica) bool { return r.running() && !r.is(migrating) }
+	report(!ends && w.spare(old) >= 0 && after.spare(old) < 0 && after.count(0, replica.established) > c.floor()/2, "an exit leaves the quorum to a pending Once")
+	if lowest := (world{w[0], w[1], w[2]}); c.statefulSet && lowest.count(0, replica.running) > 0 {
+		majority := lowest.count(votes, nil) > w.count(votes, nil)/2
+		report(ends && !majority, "the first three replicas cannot start by themselves")
+		last := i < 3 && lowest.count(0, replica.running) == 1
+		report(last && !majority && !w[i].is(waited), "the last of the first three replicas does not wait for a shutdown")
+	}
+}
+
+func (c scenario) checkSettled(w world, report reporter) {
+	voters, established := w.count(votes, nil), w.count(0, replica.established)
+	report(voters > c.target, "--voters is not obeyed")
+	heldBack := c.ephemeral && c.expect == 1 && established == 2 && w.count(waited, replica.stays) == 0
+	report(w.count(votes, replica.stays) < min(established, c.target) && !heldBack, "a learner is idle although a voter is missing")
+	report(established > 1 && w.spare(replica.established) < 0, "the quorum depends on a pending Once")
+	room, largest := 0, 0
+	for _, zone := range "abc" {
+		var in world
+		for i, z := range c.zones {
+			if z == zone {
+				in[i] = w[i]
+			}
+		}
+		room, largest = room+min(in.count(0, replica.stays), c.target/2), max(largest, in.count(votes, nil))
+	}
+	report(room >= c.target && largest > c.target/2, "one zone has a majority")
+}

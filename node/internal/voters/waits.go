@@ -1,0 +1,153 @@
+package voters
+
+import (
+	"slices"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// The conditions that JoinWait and ExitWait return.
+const (
+	waitChange    = "a membership change"
+	WaitVoters    = "the voters to respond"
+	waitCatchUp   = "a successor to catch up"
+	waitPromotion = "its promotion to voter"
+	waitTolerance = "enough voters to tolerate a failure"
+	waitLeavers   = "other members to leave"
+)
+
+// eventual returns the result of Wanted if the reachable members catch up and the others fail.
+func (s Cluster) eventual() Members {
+	s.Members = slices.Clone(s.Members)
+	for i := range s.Members {
+		s.Members[i].CaughtUp, s.Members[i].UnreachableFor = true, s.FailAfter
+	}
+	return s.Wanted()
+}
+
+// differs reports whether w is not the current set of voters, and the leader can change that.
+func (s Cluster) differs(w Members) bool {
+	quorum := s.Members.count(func(m Member) bool { return m.Voter && !s.failed(m) }) > s.voters()/2
+	return s.Shrink && quorum && s.Any(func(m Member) bool { return m.Voter != w.has(m.ID) })
+}
+
+// AwaitsLearner reports whether a learner will be promoted once it has caught up.
+func (s Cluster) AwaitsLearner() bool { return slices.ContainsFunc(s.eventual(), Member.willing) }
+
+// mayReturn reports whether m is a learner that has only just become unreachable.
+func (s Cluster) mayReturn(m Member) bool {
+	return !m.Voter && !m.Reachable && !m.Leaving && max(m.UnreachableFor, m.AbsentFor) < s.LearnerWait
+}
+
+// LacksTolerance reports whether one failure would cost the quorum, although the running members
+// and the settings allow better. A learner other than id counts only while it may yet catch up.
+func (s Cluster) LacksTolerance(id string) bool {
+	running := s.Members.where(func(m Member) bool {
+		return m.Reachable && !m.Leaving && (m.Voter || m.ID == id || m.LaggingFor < s.LearnerWait)
+	})
+	established := running.count(func(m Member) bool { return !m.OncePending })
+	possible := min(len(running), 2*established-1, s.Target)
+	return s.Shrink && possible-1 > max(3, s.lowestFloor())/2 && running.count(isVoter)-1 <= s.voters()/2
+}
+
+// JoinWait returns what the starting member id waits for before it is ready, or "".
+func (s Cluster) JoinWait(id string) string {
+	m, known := s.Member(id)
+	_, pending := s.Plan()
+	switch returning := s.Members.count(s.mayReturn); {
+	case pending || !known:
+		return waitChange
+	case s.Any(s.undecided), s.voters() < min(3, s.Floor) && returning > 0 && returning+s.Members.count(isReachable) >= 3:
+		return WaitVoters
+	case m.willing() && s.eventual().has(id):
+		return waitPromotion
+	case s.LacksTolerance(id):
+		return waitTolerance
+	}
+	return ""
+}
+
+// ExitWait returns what the leaving member id waits for before it exits, or "".
+func (s Cluster) ExitWait(id string) string {
+	m, known := s.Member(id)
+	_, pending := s.Plan()
+	leads, eventual := id == s.Leader, s.eventual()
+	stays := func(o Member) bool { return o.Reachable && !o.Leaving }
+	// A learner may have been admitted too recently to have responded. An ephemeral cluster ends
+	// with its last voter, so that one also waits out a short partition.
+	successor := slices.IndexFunc(s.Members, func(o Member) bool {
+		return s.mayReturn(o) && (s.Ephemeral || max(o.UnreachableFor, o.AbsentFor) < s.FailAfter)
+	})
+	switch {
+	case !known:
+	case pending:
+		return waitChange
+	case m.preference > 0 && !m.Remove && m.LeavingFor < 3*s.FailAfter && s.Members.count(stays) > len(eventual)/2 &&
+		!s.Any(func(o Member) bool { return stays(o) && o.preference >= m.preference }):
+		return waitLeavers // a shutdown needs a preferred member; see fill
+	case !m.Voter && !eventual.has(id):
+		if s.Shrink && m.Remove && m.Drained {
+			return WaitVoters
+		}
+	case s.Shrink && slices.ContainsFunc(eventual, Member.willing),
+		leads && s.Any(func(o Member) bool { return o.Voter && stays(o) }):
+		return waitCatchUp
+	case s.Shrink && m.Remove && s.voters() == 1 && successor >= 0: // the learner could never elect a leader
+		return "member " + s.Members[successor].ID + " to respond"
+	case s.differs(eventual), s.differs(s.Wanted()):
+		return WaitVoters
+	case leads && m.Drained && s.Any(func(o Member) bool { return o.ID != id && o.Reachable && o.Leaving && o.DeclinedFor < s.FailAfter/2 }):
+		return waitLeavers
+	case !s.CostsQuorum(id):
+	case s.LacksTolerance(id), s.Any(func(o Member) bool { return s.staying(o) && !o.Reachable && o.UnreachableFor < s.FailAfter/4 }):
+		return WaitVoters // a voter may not have had the time to respond to a new leader
+	}
+	return ""
+}
+
+// CostsQuorum reports whether stopping id would leave a cluster of several voters without a
+// quorum.
+func (s Cluster) CostsQuorum(id string) bool {
+	voters := s.voters()
+	return voters > 1 && s.Members.count(func(m Member) bool { return m.Voter && m.Reachable && m.ID != id }) <= voters/2
+}
+
+// Successors returns the learners on which CheckLeave relies if the leader is the only voter. No
+// other rule may have made the leader ask them whether they are leaving.
+func (s Cluster) Successors() []Member {
+	if s.voters() > 1 {
+		return nil
+	}
+	return s.Members.where(Member.willing)
+}
+
+// CheckLeave returns why the running member id cannot be removed, or nil.
+func (s Cluster) CheckLeave(id string) error {
+	successor := s.Any(func(m Member) bool { return m.ID != id && m.Reachable && !m.Leaving })
+	switch m, _ := s.Member(id); {
+	case !s.Shrink:
+		return fsm.Errorf(fsm.CodeWrongState, "some members run a version without this command: upgrade them, or remove those that are gone")
+	case m.Voter && !successor:
+		return fsm.Errorf(fsm.CodeWrongState, "node %s is the only member that is running: start another one first, or just stop it", id)
+	case m.Voter && s.voters() > 1 && !s.quorate(id, false):
+		return errCostsQuorum(id)
+	}
+	return nil
+}
+
+// CheckRemoval returns why an operator cannot remove id as gone, or nil.
+func (s Cluster) CheckRemoval(id string) error {
+	switch m, known := s.Member(id); {
+	case !known:
+		return fsm.Errorf(fsm.CodeNotFound, "no member %q: miwnode members lists them", id)
+	case m.Reachable:
+		return fsm.Errorf(fsm.CodeWrongState, "node %s still responds: stop it first, or run miwnode leave on it", id)
+	case !s.quorate(id, false):
+		return errCostsQuorum(id)
+	}
+	return nil
+}
+
+func errCostsQuorum(id string) error {
+	return fsm.Errorf(fsm.CodeWrongState, "without node %s no majority of the voters would respond: start or remove the unreachable voters first", id)
+}

@@ -1,0 +1,151 @@
+package voters
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// secondVoterDelay is how long a learner must have been ready to join a lone voter; see
+// Cluster.SingleReplica.
+const secondVoterDelay = 5 * time.Minute
+
+// The values of Member.preference.
+const (
+	belowFloor = iota + 1
+	firstThree
+)
+
+// MarkPreferred marks the members that a StatefulSet starts first: NAME-N with N below the floor,
+// provided that NAME-0 is a member. Ephemeral members and a floor of one gain nothing by it.
+func (s Cluster) MarkPreferred() {
+	for _, zero := range s.Members {
+		name, ok := strings.CutSuffix(zero.ID, "-0")
+		for n := 0; ok && !s.Ephemeral && s.Floor > 1 && n < s.Floor; n++ {
+			if i := s.Members.index(name + "-" + strconv.Itoa(n)); i >= 0 && n < 3 {
+				s.Members[i].preference = firstThree
+			} else if i >= 0 {
+				s.Members[i].preference = belowFloor
+			}
+		}
+	}
+}
+
+// Wanted returns the members that should vote, in the order in which to promote them.
+func (s Cluster) Wanted() Members {
+	if !s.Shrink {
+		return s.choose(s.Members.where(isVoter), s.Target, anyMember)
+	}
+	w := s.choose(make(Members, 0, s.Target), s.Target, func(m Member) bool { return !m.OncePending })
+	established := len(w)
+
+	// Members with a pending Once may all crash, so they stay a minority.
+	limit := s.Target
+	if established > 0 {
+		limit = min(limit, 2*established-1)
+	}
+	w = s.choose(w, limit, isVoter)
+	w = s.choose(w, min(max(3, s.lowestFloor()), s.Target, 2*established-1), anyMember)
+
+	// The floor takes priority, and so does a handover without which the quorum would end.
+	floor := s.floor(w)
+	w = s.choose(w, floor, isVoter)
+	remaining := s.Members.count(func(m Member) bool { return m.Voter && !m.Remove })
+	w = s.choose(w, min(floor, remaining)/2+1, anyMember)
+
+	if s.SingleReplica && s.voters() == 1 && len(w) == 2 && w.has(s.Leader) {
+		return w.where(func(m Member) bool { return m.Voter || m.ReadyFor >= secondVoterDelay })
+	}
+	return s.fill(w, floor)
+}
+
+// choose adds the best of the members that are staying and satisfy ok, until w has size members.
+func (s Cluster) choose(w Members, size int, ok func(Member) bool) Members {
+	known := !s.Any(func(m Member) bool { return m.Voter && m.ZoneUnknown })
+	zoned := !s.Any(func(m Member) bool { return s.staying(m) && m.Zone == "" })
+	swap := known && !s.Any(func(m Member) bool { return s.staying(m) && !m.Healthy() })
+	return s.extend(w, size, func(w Members, m Member) (rank, bool) {
+		inZone := w.count(func(o Member) bool { return o.Zone == m.Zone })
+		return rank{
+			first(m.ID == s.Leader && !known),
+			first(m.Voter || swap && !m.ZoneUnknown && (zoned && m.Zone != "" || m.preference > 0)), // others only fill vacancies
+			first(m.Zone != "" && inZone < (s.Target-1)/2),                                          // the cluster can still lose the zone
+			-m.preference, first(m.Voter), first(m.ID == s.Leader), first(m.Healthy()), inZone,
+		}, ok(m) && (s.staying(m) || m.willing() && m.CaughtUp)
+	})
+}
+
+// lowestFloor returns the floor that holds even at the cost of fault tolerance.
+func (s Cluster) lowestFloor() int {
+	if s.FloorFixed {
+		return s.Floor
+	}
+	return min(3, s.Floor)
+}
+
+// floor returns the number of voters to keep, given that those in w are staying.
+func (s Cluster) floor(w Members) int {
+	// If all members are stopped together, any majority of the default floor can start again.
+	othersMayStop := s.Any(func(m Member) bool { return m.Voter && m.Leaving && m.LeavingFor < s.FailAfter })
+	switch {
+	case s.FloorFixed:
+	case len(w) > 0 && s.Any(func(m Member) bool { return m.Voter && m.Remove && m.Reachable }):
+		return 1
+	case s.voters() < s.Floor, len(w) >= 3 && len(w)-1 <= s.Floor/2 && !othersMayStop:
+		return s.lowestFloor()
+	}
+	return s.Floor
+}
+
+// fill adds voters that are leaving or have failed, up to the floor, while a majority is running.
+//
+// If those that stay are no majority, the cluster is shutting down. Preferred members then get a
+// majority, even if they have stopped, so that they can start by themselves. One of them must be
+// running, because no other could have the whole log.
+func (s Cluster) fill(w Members, floor int) Members {
+	shutdown := len(w) <= floor/2 && s.Any(func(m Member) bool { return m.preference > 0 && m.Reachable && !m.Remove })
+	if self, _ := s.Member(s.Leader); len(w) == 0 {
+		w = append(w, self)
+	}
+	return s.extend(w, floor, func(w Members, m Member) (rank, bool) {
+		running, preference := w.count(isReachable), 0
+		if shutdown && w.count(isFirstThree) <= floor/2 && m.DeclinedFor < s.FailAfter {
+			preference = m.preference
+		}
+		r := rank{first(m.Reachable && running <= floor/2), -preference, first(m.Reachable), first(m.Voter), first(m.Leaving || m.Left)}
+		return r, (m.Voter || preference > 0) && !m.Remove && (m.Reachable || running > (len(w)+1)/2)
+	})
+}
+
+// rank orders members by several criteria. The lowest is the best.
+type rank [8]int
+
+// first ranks true before false.
+func first(b bool) int {
+	if b {
+		return 0
+	}
+	return 1
+}
+
+// extend adds the accepted member with the best rank, then the lowest ID, until w has size members.
+func (s Cluster) extend(w Members, size int, rate func(Members, Member) (_ rank, accepted bool)) Members {
+	for len(w) < size {
+		best, bestRank := Member{}, rank{}
+		for _, m := range s.Members {
+			if w.has(m.ID) {
+				continue
+			}
+			if r, ok := rate(w, m); ok && (best.ID == "" || cmp.Or(slices.Compare(r[:], bestRank[:]), cmp.Compare(m.ID, best.ID)) < 0) {
+				best, bestRank = m, r
+			}
+		}
+		if best.ID == "" {
+			break
+		}
+		w = append(w, best)
+	}
+	return w
+}

@@ -1,0 +1,177 @@
+package node_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/hook/apphook"
+	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/node/nodetest"
+)
+
+// Every test in this file runs in a bubble.
+
+// startWithOnce starts nodes as an App with a pending Once does, and lets them join.
+func startWithOnce(c *nodetest.Cluster, nodes ...int) {
+	for _, i := range nodes {
+		c.Isolate(i)
+		c.Start(i)
+		apphook.Of(c.Node(i)).HoldReadiness(errors.New("migrating"))
+		c.Rejoin(i)
+	}
+	time.Sleep(10 * time.Second)
+}
+
+func TestRollout_PendingOnce(t *testing.T) {
+	t.Parallel()
+	run := func(name string, f func(*testing.T, *nodetest.Cluster)) {
+		bubble(t, name, deployment(5, 0), func(t *testing.T, c *nodetest.Cluster) {
+			deploy(c, 0, 1, 2)
+			makeLeader(t, c, 2)
+			publish(c, "app", 0, 1, 2, 3, 4)
+			startWithOnce(c, 3, 4)
+			wantMembers(t, c, "0 1 2 (3) (4)")
+			f(t, c)
+		})
+	}
+	for stopped := 1; stopped <= 2; stopped++ {
+		run(fmt.Sprint("it fails after ", stopped, " old replicas have stopped"), func(t *testing.T, c *nodetest.Cluster) {
+			for i := 2; i > 2-stopped; i-- {
+				if c.WaitLeader() != i { // the next leader must find out about the Once
+					must(t, c.Node(i).StepDown(c.Context(2*time.Second), c.Node(i).ID()))
+				}
+				stopAll(t, c, i)
+			}
+			c.Crash(3)
+			c.Crash(4)
+			time.Sleep(10 * time.Second)
+			acquire(t, c, 0, "k")
+		})
+	}
+	run("all old replicas hand over", func(t *testing.T, c *nodetest.Cluster) {
+		stopAll(t, c, 0, 1, 2)
+		acquire(t, c, 3, "k")
+	})
+	run("it succeeds", func(t *testing.T, c *nodetest.Cluster) {
+		for _, i := range []int{3, 4} {
+			n := c.Node(i)
+			apphook.Of(n).HoldReadiness(nil)
+			if c.WaitReady(i); !isVoter(n, n.ID()) {
+				t.Errorf("node %d is ready without a vote", i)
+			}
+		}
+	})
+}
+
+func TestRollout_SingleReplica(t *testing.T) {
+	t.Parallel()
+	cfg := deployment(3, 0)
+	edit := cfg.Edit
+	cfg.Edit = func(i int, cfg *node.Config) {
+		edit(i, cfg)
+		cfg.BootstrapExpect = 1
+	}
+	run := func(name string, f func(*testing.T, *nodetest.Cluster)) {
+		bubble(t, name, cfg, func(t *testing.T, c *nodetest.Cluster) {
+			deploy(c, 0)
+			c.WaitReady()
+			submit(t, c, 0, &fsm.PutGroup{Group: "g"})
+			deploy(c, 0, 1)
+			c.Until(3*time.Second, "the second replica to be ready", func() bool { return c.Node(1).ReadyErr() == nil })
+			f(t, c)
+			leader := c.WaitLeader()
+			if _, ok := c.Node(leader).View().Group("g"); !ok || acquire(t, c, leader, "k") == 0 {
+				t.Error("the state is lost")
+			}
+		})
+	}
+	run("the second keeps crashing", func(t *testing.T, c *nodetest.Cluster) {
+		for range 2 {
+			time.Sleep(4 * time.Minute)
+			c.Restart(1)
+		}
+		c.Crash(1)
+		time.Sleep(10 * time.Second)
+	})
+	run("the first hands over", func(t *testing.T, c *nodetest.Cluster) { stopAll(t, c, 0) })
+	run("both stay", func(t *testing.T, c *nodetest.Cluster) { awaitMembers(c, 301*time.Second, "0 1") })
+	run("a third starts", func(t *testing.T, c *nodetest.Cluster) {
+		deploy(c, 0, 1, 2)
+		c.WaitReady()
+		c.Crash(0)
+	})
+	run("the first is lost", func(t *testing.T, c *nodetest.Cluster) {
+		c.Crash(0)
+		publish(c, "app", 1)
+		time.Sleep(2 * time.Minute)
+		must(t, c.Stop(1))
+		c.Start(1)
+		time.Sleep(time.Minute)
+		must(t, c.Stop(1))
+		recoverNode(t, c, 1, assumeDead)
+	})
+	cfg.Seams = func(_ int, h *node.TestHooks) { h.Version = 12 }
+	run("an older release would discard the state", func(t *testing.T, c *nodetest.Cluster) { wantMembers(t, c, "0 1") })
+}
+
+// Five replicas lose two. Whichever replica is ready next, any other may then be killed.
+func TestReadiness_MeansFaultTolerance(t *testing.T) {
+	t.Parallel()
+	for _, ephemeral := range []bool{false, true} {
+		for name, start := range map[string]func(*testing.T, *nodetest.Cluster) int{
+			"restart": func(_ *testing.T, c *nodetest.Cluster) int {
+				c.Crash(3)
+				c.Crash(4)
+				c.Restart(0)
+				return 0
+			},
+			"replacement": func(t *testing.T, c *nodetest.Cluster) int {
+				stopAll(t, c, 3, 4)
+				time.Sleep(5 * time.Second)
+				c.Crash(0)
+				return c.Add()
+			},
+		} {
+			bubble(t, fmt.Sprint(name, ", ephemeral ", ephemeral), nodetest.Config{Nodes: 5, Edit: func(_ int, cfg *node.Config) { cfg.Ephemeral = ephemeral }}, func(t *testing.T, c *nodetest.Cluster) {
+				c.WaitReady()
+				c.WaitReady(start(t, c))
+				c.Crash(1)
+				acquire(t, c, c.WaitLeader(), "k")
+			})
+		}
+	}
+}
+
+func TestStatus_SettingsThatCostFaultTolerance(t *testing.T) {
+	t.Parallel()
+	want := func(t *testing.T, c *nodetest.Cluster, text string) {
+		t.Helper()
+		time.Sleep(time.Minute)
+		for i := range 3 {
+			if got := strings.Join(c.Node(i).Warnings(), "; "); !strings.Contains(got, text) || text == "" && got != "" {
+				t.Errorf("node %d warns %q, want %q", i, got, text)
+			}
+		}
+	}
+	bubble(t, "voters", nodetest.Config{Voters: 1}, func(t *testing.T, c *nodetest.Cluster) { want(t, c, "--voters is 1") })
+	bubble(t, "min-voters", nodetest.Config{Nodes: 5, Edit: func(_ int, cfg *node.Config) { cfg.MinVoters = 5 }}, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady()
+		c.Crash(4)
+		want(t, c, "")
+		c.Crash(3)
+		c.Restart(0)
+		c.WaitReady()
+		want(t, c, "--min-voters is 5")
+		wantMembers(t, c, "0 1 2 3 4")
+	})
+	bubble(t, "leave", nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
+		want(t, c, "")
+		must(t, errors.Join(c.Node(2).Leave(c.Context(time.Minute)), c.Err(2)))
+		c.Start(2)
+		want(t, c, "would cost the quorum: a replica does not vote after miwnode leave")
+	})
+}
