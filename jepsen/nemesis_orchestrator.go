@@ -363,7 +363,8 @@ func (o *orchestrator) serves(ctx context.Context, replicas []replica) bool {
 
 // awaitVoters waits until no deleted replica is a voter and there are enough voters
 // to lose one. It paces a stop that does not follow the start of a new replica. Below
-// the floor the cluster keeps a dead voter by design, so an operator removes it.
+// the floor the cluster may keep a dead voter, so an operator removes it. Three replicas
+// must demote it by themselves, because it costs their fault tolerance.
 func (o *orchestrator) awaitVoters(ctx context.Context) bool {
 	all := o.current()
 	return o.await(ctx, "the voters to match the existing replicas", func() bool {
@@ -371,7 +372,7 @@ func (o *orchestrator) awaitVoters(ctx context.Context) bool {
 		for _, r := range all {
 			voters := o.p.Voters(ctx, r.host)
 			dead := slices.IndexFunc(voters, func(id string) bool { return !slices.Contains(all, replica{hostOf(id), id}) })
-			if dead >= 0 && len(all) < o.floor() {
+			if dead >= 0 && len(all) < o.floor() && len(all) != 3 {
 				o.removeMember(ctx, r.host, voters[dead])
 			}
 			if dead < 0 && len(voters) >= min(len(all), 3) && slices.Contains(voters, r.id) {

@@ -241,6 +241,7 @@ func TestJoinWait(t *testing.T) {
 		"A B C x:behind":                       waitPromotion,
 		"A B C:silent X":                       WaitVoters,
 		"A b:down X":                           WaitVoters,
+		"A B C:down x:down":                    waitPromotion,
 		"A b:gone X":                           "",
 		"X b:down":                             "",
 		"A B C D E x":                          "",

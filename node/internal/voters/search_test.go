@@ -135,6 +135,10 @@ func (c scenario) decide(w world, next func(world, string), report reporter) {
 			ready := s.JoinWait(replicaIDs[i]) == ""
 			report(ready && exposed, "a replica is ready without fault tolerance")
 			report(!ready && quiet, "a replica never becomes ready")
+		case r.in(lagging, silent, down): // it may be running and ask before the leader has noticed
+			actual := w.with(i, r.enter(serving))
+			report(c.owesTolerance(actual) && actual.spare(replica.stays) < 1 && s.JoinWait(replicaIDs[i]) == "",
+				"a replica is ready without fault tolerance")
 		case r.in(stopping):
 			if leavers++; s.ExitWait(replicaIDs[i]) == "" {
 				exits++

@@ -25,10 +25,9 @@ func (s Cluster) eventual() Members {
 	return s.Wanted()
 }
 
-// differs reports whether w is not the current set of voters, and the leader can change that.
+// differs reports whether w is not the current set of voters.
 func (s Cluster) differs(w Members) bool {
-	quorum := s.Members.count(func(m Member) bool { return m.Voter && !s.failed(m) }) > s.voters()/2
-	return s.Shrink && quorum && s.Any(func(m Member) bool { return m.Voter != w.has(m.ID) })
+	return s.Shrink && s.Any(func(m Member) bool { return m.Voter != w.has(m.ID) })
 }
 
 // AwaitsLearner reports whether a learner will be promoted once it has caught up.
@@ -40,14 +39,15 @@ func (s Cluster) mayReturn(m Member) bool {
 }
 
 // LacksTolerance reports whether one failure would cost the quorum, although the running members
-// and the settings allow better. A learner other than id counts only while it may yet catch up.
+// and the settings allow better. The member id is known to be running. Any other learner counts
+// only while it may yet catch up.
 func (s Cluster) LacksTolerance(id string) bool {
 	running := s.Members.where(func(m Member) bool {
-		return m.Reachable && !m.Leaving && (m.Voter || m.ID == id || m.LaggingFor < s.LearnerWait)
+		return !m.Leaving && (m.ID == id || m.Reachable && (m.Voter || m.LaggingFor < s.LearnerWait))
 	})
 	established := running.count(func(m Member) bool { return !m.OncePending })
 	possible := min(len(running), 2*established-1, s.Target)
-	return s.Shrink && possible-1 > max(3, s.lowestFloor())/2 && running.count(isVoter)-1 <= s.voters()/2
+	return s.Shrink && possible-1 > max(3, s.lowestFloor())/2 && running.where(isReachable).count(isVoter)-1 <= s.voters()/2
 }
 
 // JoinWait returns what the starting member id waits for before it is ready, or "".
@@ -59,7 +59,7 @@ func (s Cluster) JoinWait(id string) string {
 		return waitChange
 	case s.Any(s.undecided), s.voters() < min(3, s.Floor) && returning > 0 && returning+s.Members.count(isReachable) >= 3:
 		return WaitVoters
-	case m.willing() && s.eventual().has(id):
+	case !m.Voter && !m.Leaving && (!m.Reachable || s.eventual().has(id)):
 		return waitPromotion
 	case s.LacksTolerance(id):
 		return waitTolerance
@@ -73,6 +73,7 @@ func (s Cluster) ExitWait(id string) string {
 	_, pending := s.Plan()
 	leads, eventual := id == s.Leader, s.eventual()
 	stays := func(o Member) bool { return o.Reachable && !o.Leaving }
+	quorum := s.Members.count(func(o Member) bool { return o.Voter && !s.failed(o) }) > s.voters()/2
 	// A learner may have been admitted too recently to have responded. An ephemeral cluster ends
 	// with its last voter, so that one also waits out a short partition.
 	successor := slices.IndexFunc(s.Members, func(o Member) bool {
@@ -94,7 +95,7 @@ func (s Cluster) ExitWait(id string) string {
 		return waitCatchUp
 	case s.Shrink && m.Remove && s.voters() == 1 && successor >= 0: // the learner could never elect a leader
 		return "member " + s.Members[successor].ID + " to respond"
-	case s.differs(eventual), s.differs(s.Wanted()):
+	case (quorum || m.Remove) && (s.differs(eventual) || s.differs(s.Wanted())):
 		return WaitVoters
 	case leads && m.Drained && s.Any(func(o Member) bool { return o.ID != id && o.Reachable && o.Leaving && o.DeclinedFor < s.FailAfter/2 }):
 		return waitLeavers
