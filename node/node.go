@@ -400,6 +400,11 @@ func (n *Node) applied(o *fsm.Outcome) {
 	n.sessions.Applied(o)
 	n.metrics.applied(o)
 	n.logMarks(o)
+	for _, e := range o.Events {
+		if e.Type == fsm.EventLeaderChanged { // raft does not report a new term of the same leader
+			n.raft.Changes.Send()
+		}
+	}
 }
 
 // logMarks logs the drains and cordons that other nodes apply to this instance.

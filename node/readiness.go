@@ -95,16 +95,17 @@ func (n *Node) setReady(err error) (first bool) {
 // only once its replica has caught up with the new leader.
 func (n *Node) watchReady(ctx context.Context) error {
 	following := "" // the leader with which the replica has caught up
+	var followedTerm uint64
 	for {
 		changed := n.raft.Changed()
-		leader := n.raft.Leader()
+		leader, term := n.raft.Leader(), n.raft.Term()
 		switch {
 		case n.ident.ClusterID() == "":
 			n.setReady(errNoLeader)
 		case leader == "":
 			following = ""
 			n.setReady(errNoLeader)
-		case leader != following:
+		case leader != following || term != followedTerm:
 			following = "" // if the previous leader returns meanwhile, the node must catch up again
 			limit, cancel := context.WithTimeout(ctx, n.cfg.Timing.RaftTimeout)
 			err := n.Barrier(limit)
@@ -127,7 +128,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 				}
 				continue
 			}
-			following = leader
+			following, followedTerm = leader, term
 			if n.setReady(nil) && !syncutil.IsClosed(n.Closing()) {
 				msg := "node is ready"
 				if !syncutil.IsClosed(n.Ready()) {
