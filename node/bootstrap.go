@@ -14,6 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -22,6 +23,10 @@ import (
 // missingHostWait is how long a new node waits for a join address at which nothing runs, before
 // it may bootstrap without it. A member there may be restarting.
 const missingHostWait = 5 * time.Second
+
+// missingHalfWait replaces missingHostWait while at least half of a list of hosts is missing. Those
+// hosts may be a whole cluster that is restarting.
+const missingHalfWait = 2 * time.Minute
 
 // bootstrapSet selects the initial members of a cluster: the n smallest IDs among the nodes
 // that see each other and expect n. It returns nil if there are too few, or if a peer belongs
@@ -109,7 +114,7 @@ func (m *membership) collectCommitments(ctx context.Context, want bootstrapCommi
 // New replicas must not bootstrap beside old ones that they cannot reach, so each join address
 // must respond if the node is ephemeral, has seen a cluster, or finds more replicas under one
 // name than it expects. Otherwise Join may list hosts that are not up yet, and the node waits
-// for those only until missingHostWait has passed.
+// for those only until missingHostWait or missingHalfWait has passed.
 func (m *membership) checkNoCluster(ctx context.Context) error {
 	for {
 		waited := time.Since(m.joinBegan) >= missingHostWait
@@ -144,6 +149,10 @@ func (m *membership) checkPoll(p poll) error {
 	}
 	if missing != nil {
 		return fmt.Errorf("it bootstraps only after every join address has responded and none belongs to a cluster: %w", missing)
+	}
+	hostList := len(m.n.cfg.Join) > 1 && !testhook.Of(m.n.cfg.hooks).ImplicitJoin
+	if running := len(p.peers) + 1; hostList && p.down != nil && p.absent >= running && time.Since(m.joinBegan) < missingHalfWait {
+		return fmt.Errorf("only %d of %d hosts respond, so it waits up to %v for the others before it bootstraps: %w", running, running+p.absent, missingHalfWait, p.down)
 	}
 	return nil
 }

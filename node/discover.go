@@ -175,6 +175,7 @@ type poll struct {
 	widest int   // see joinAnswer
 	down   error // a join name or address at which nothing seems to run
 	hidden error // a node may be running that has not responded
+	absent int   // the number of join names under which nothing seems to run
 }
 
 // complete reports whether every join address has responded.
@@ -185,6 +186,7 @@ func (m *membership) pollAll(ctx context.Context) poll {
 	answer := m.resolveJoin(ctx)
 	p := poll{widest: answer.widest, down: answer.err, hidden: answer.partial}
 	var mu sync.Mutex
+	down := make(map[string]bool)
 	var direct, indirect []*nodepb.Peer
 	each(m.withoutSelf(slices.Concat(answer.addrs, m.n.book.Addrs(m.n.ident.ID))), func(addr string) error {
 		reply, err := m.discoverAddr(ctx, addr)
@@ -197,10 +199,15 @@ func (m *membership) pollAll(ctx context.Context) poll {
 		case stalled, listed && (errors.Is(err, errStranger) || reachedNode(err)):
 			p.hidden = err
 		case listed:
-			p.down = err
+			p.down, down[addr] = err, true
 		}
 		return nil
 	})
+	for _, addrs := range answer.byName {
+		if !slices.ContainsFunc(addrs, func(addr string) bool { return !down[addr] }) {
+			p.absent++
+		}
+	}
 	newest := make(map[string]*nodepb.Peer)
 	for _, peer := range slices.Concat(indirect, m.recent(), direct) { // older releases do not order theirs
 		if other := newest[peer.NodeId]; peer.NodeId != m.n.ident.ID && (other == nil || compareAge(peer, other) >= 0) {

@@ -15,10 +15,11 @@ import (
 
 // joinAnswer is what the join names resolve to.
 type joinAnswer struct {
-	addrs   []string // sorted, without duplicates; may include the node's own
-	widest  int      // the largest number of IPv4 or IPv6 addresses that one name has
-	err     error    // of a lookup that failed, wholly or in part
-	partial error    // of a lookup that may hide running replicas
+	addrs   []string   // sorted, without duplicates; may include the node's own
+	byName  [][]string // the addresses of each name
+	widest  int        // the largest number of IPv4 or IPv6 addresses that one name has
+	err     error      // of a lookup that failed, wholly or in part
+	partial error      // of a lookup that may hide running replicas
 }
 
 // slowLookupTimeout replaces discoverTimeout for a new node whose lookups have timed out.
@@ -37,6 +38,7 @@ func (m *membership) resolveJoin(ctx context.Context) (answer joinAnswer) {
 		found, err := m.n.cfg.Network.Lookup(ctx, name)
 		return joinAnswer{addrs: found, err: err}
 	}) {
+		answer.byName = append(answer.byName, one.addrs)
 		ipv4 := slices.DeleteFunc(slices.Clone(one.addrs), func(a string) bool { return strings.HasPrefix(a, "[") })
 		answer.widest = max(answer.widest, len(ipv4), len(one.addrs)-len(ipv4))
 		answer.addrs, answer.err = append(answer.addrs, one.addrs...), cmp.Or(answer.err, one.err)

@@ -100,13 +100,33 @@ func TestBootstrap_OnceAmongManyReplicas(t *testing.T) {
 
 func TestBootstrap_MissingHosts(t *testing.T) {
 	t.Parallel()
-	bubble(t, "three of five listed hosts start first", nodetest.Config{Nodes: 5, Expect: 3, Idle: true}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "three of five listed hosts start first", nodetest.Config{Nodes: 5, Expect: 3, Idle: true, Edit: func(_ int, cfg *node.Config) {
+		cfg.Join = strings.Fields("n1 n2 n3 n4 n5")
+	}}, func(t *testing.T, c *nodetest.Cluster) {
 		c.Isolate(4) // one host refuses connections, and the other is silent
 		startAll(c, 0, 1, 2)
 		c.Until(10*time.Second, "a cluster", func() bool { return c.Node(0).ReadyErr() == nil })
 		c.Rejoin(4)
 		startAll(c, 3, 4)
 		wantOneCluster(t, c, 0, 1, 2, 3, 4)
+	})
+	six := nodetest.Config{Nodes: 6, Expect: 3, Idle: true, Edit: func(_ int, cfg *node.Config) {
+		cfg.Join = strings.Fields("n1 n2 n3 n4 n5 n6")
+	}}
+	bubble(t, "three of six wait for two minutes", six, func(t *testing.T, c *nodetest.Cluster) {
+		startAll(c, 0, 1, 2)
+		time.Sleep(119 * time.Second)
+		wantNoCluster(t, c, 0, 1, 2)
+		if status := c.Describe(); !strings.Contains(status, "only 3 of 6 hosts respond") {
+			t.Error(status)
+		}
+		c.Until(10*time.Second, "a cluster", func() bool { return c.Node(0).ReadyErr() == nil })
+	})
+	bubble(t, "a fourth of six ends the wait", six, func(t *testing.T, c *nodetest.Cluster) {
+		startAll(c, 0, 1, 2)
+		time.Sleep(10 * time.Second)
+		c.Start(3)
+		c.Until(10*time.Second, "a cluster", func() bool { return c.Node(0).ReadyErr() == nil })
 	})
 	bubble(t, "a stalled process is not a missing host", nodetest.Config{Nodes: 4, Expect: 3, Idle: true}, func(t *testing.T, c *nodetest.Cluster) {
 		ln, pc, err := c.Net.Host(c.Host(3)).Listen(addrOf(c, 3))

@@ -8,11 +8,13 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport/memnet"
 )
@@ -211,12 +213,7 @@ func (c *Cluster) Config(i int) node.Config {
 	host := c.Net.Host(m.host)
 	cfg := node.Config{
 		DataDir: m.dir, Bind: host.IP() + ":" + port, Insecure: true, Network: host, Logger: c.cfg.Log,
-		Voters: c.cfg.Voters, Timing: c.cfg.Timing,
-	}
-	for j := range c.Len() {
-		if j != i {
-			cfg.Join = append(cfg.Join, c.Host(j)+":"+port)
-		}
+		Voters: c.cfg.Voters, Timing: c.cfg.Timing, Join: c.others(i),
 	}
 	if !m.joiner {
 		cfg.BootstrapExpect = c.cfg.Expect
@@ -225,6 +222,16 @@ func (c *Cluster) Config(i int) node.Config {
 		c.cfg.Edit(i, &cfg)
 	}
 	return cfg
+}
+
+// others returns the addresses of all nodes but i.
+func (c *Cluster) others(i int) (addrs []string) {
+	for j := range c.Len() {
+		if j != i {
+			addrs = append(addrs, c.Host(j)+":"+port)
+		}
+	}
+	return addrs
 }
 
 // Start starts node i. It does not wait until the node is ready.
@@ -250,6 +257,9 @@ func (c *Cluster) TryStart(i int) error {
 	if c.cfg.Seams != nil {
 		c.cfg.Seams(i, &hooks)
 	}
+	internal := testhook.Of(&hooks)
+	internal.ImplicitJoin = slices.Equal(cfg.Join, c.others(i))
+	testhook.Attach(&hooks, internal)
 	node.SetTestHooks(&cfg, hooks)
 	n, err := node.New(cfg)
 	if err != nil {

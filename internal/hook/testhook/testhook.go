@@ -32,6 +32,9 @@ type Hooks struct {
 	Diverged func(err error)
 	// DiskSpace replaces the free and total bytes of the data directory's file system.
 	DiskSpace func() (free, total uint64)
+	// ImplicitJoin means that the test has not chosen the join list, so a bootstrap does not wait
+	// longer if half of it is missing.
+	ImplicitJoin bool
 
 	// HeartbeatFastPath is a planted bug: raft handles heartbeats outside its main
 	// goroutine (hashicorp/raft#695).
