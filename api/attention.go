@@ -17,8 +17,8 @@ type Attention struct {
 
 // AttentionItem is one singleton, workload, schedule, worker or group that needs attention.
 type AttentionItem struct {
-	Kind   string    `json:"kind"`           // stuck, stalled, refused, unowned, overdue or failing
-	Key    string    `json:"key"`            // the key of its lease, or the name of a group
+	Kind   string    `json:"kind"`           // stuck, stalled, refused, unowned, overdue, failing or displaced
+	Key    string    `json:"key"`            // the key of its lease, the name of a group, or the place of displaced state
 	Name   string    `json:"name,omitempty"` // of a worker
 	Detail string    `json:"detail"`
 	Since  time.Time `json:"since"`

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -11,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/shared/attention"
 	"github.com/miwnode/miwnode/node/internal/protocol"
+	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -18,14 +20,14 @@ import (
 // Attention lists the cluster's work that needs an operator's attention.
 type Attention struct {
 	Items  []AttentionItem // at most 100, by kind and key
-	Counts map[string]int  // of every kind, including what Items omits
+	Counts map[string]int  // of every kind, including what Items omits; displaced only if not 0
 	Total  int             // the sum of Counts
 }
 
 // AttentionItem is one singleton, workload, schedule, worker or group that needs attention.
 type AttentionItem struct {
-	Kind   string // stuck, stalled, refused, unowned, overdue or failing
-	Key    string // the key of its lease, or the name of a group
+	Kind   string // stuck, stalled, refused, unowned, overdue, failing or displaced
+	Key    string // the key of its lease, the name of a group, or the place of displaced state
 	Detail string // one line for humans, which may change
 	Since  time.Time
 }
@@ -46,6 +48,9 @@ func (n *Node) Attention() Attention {
 	}
 	a := Attention{Counts: map[string]int{}}
 	for kind, count := range list.Counts {
+		if count == 0 && attention.Kind(kind) == attention.Displaced {
+			continue // callers may compare the counts of a healthy cluster with those of release 0.3.0
+		}
 		a.Counts[attention.Kind(kind).String()] = count
 		a.Total += count
 	}
@@ -57,7 +62,7 @@ func (n *Node) Attention() Attention {
 
 // watchAttention keeps the list up to date.
 func (n *Node) watchAttention(ctx context.Context) error {
-	tracker := attention.NewTracker()
+	tracker, setAside := attention.NewTracker(), recovery.SetAside(n.dataDir)
 	timer, ready := time.NewTimer(attention.Interval), n.life.ready
 	defer timer.Stop()
 	// Time is counted in updates, so that a pause of the process is not taken for a problem
@@ -90,6 +95,10 @@ func (n *Node) watchAttention(ctx context.Context) error {
 		for _, key := range n.sessions.Runs.StuckKeys() {
 			own = append(own, attention.StuckRun(key, n.ident.ID, 0))
 		}
+		if len(setAside) > 0 { // only a start adds to them
+			setAside = recovery.SetAside(n.dataDir)
+		}
+		own = append(own, n.displaced(setAside)...)
 		list := tracker.Update(f, now, own, n.attention.peers.Findings(n.clock.Boot()))
 		if f.Stale {
 			list.Own = nil // the peers may know better
@@ -99,6 +108,22 @@ func (n *Node) watchAttention(ctx context.Context) error {
 			n.logAttention(&list)
 		}
 	}
+}
+
+// displaced returns the findings for state that has lost to a rival: the node's own, and that in
+// the given subdirectories.
+func (n *Node) displaced(subdirs []string) (all []attention.Finding) {
+	add := func(key, advice string) {
+		detail := fmt.Sprintf("node %s has checkpoints, Once records or workers of a cluster that lost to a rival; %s", n.ident.ID, advice)
+		all = append(all, attention.Finding{Kind: attention.Displaced, Key: key, Detail: detail})
+	}
+	if lost := n.rivals.lost.Load(); lost != nil && lost.HadState {
+		add(n.ident.ID, "miwnode rejoin sets them aside")
+	}
+	for _, dir := range subdirs {
+		add(n.ident.ID+"/"+dir, "move "+dir+" out of its data directory, or delete it")
+	}
+	return all
 }
 
 // logAttention logs the new entries of the kinds that have no owner to log them.

@@ -30,7 +30,7 @@ func (m *membership) self() *nodepb.Peer {
 		Leaving:  syncutil.IsClosed(m.n.Closing()) || m.n.hasLeft(),
 		NonVoter: m.n.raft.Instance.Load() != nil && !protocol.IsVoter(m.n.raft.Servers(), id.NodeID),
 
-		UpgradeElapsedMs: m.n.upgradeTimer.Elapsed().Milliseconds(),
+		UpgradeElapsedMs: m.n.upgradeTimer.Elapsed().Milliseconds(), ServedMs: m.n.served.counted().Milliseconds(),
 	}
 }
 
@@ -82,6 +82,7 @@ func (m *membership) observePeer(p *nodepb.Peer, boot uint64) {
 	}
 	m.n.mergeUpgradeTimer(p)
 	m.adoptIfCommitted(p.ClusterId)
+	m.n.served.merge(p)
 }
 
 // observeHandshake is observePeer for a peer of which only the handshake is known.

@@ -240,7 +240,9 @@ func (m *membership) join(ctx context.Context, through *nodepb.Peer) error {
 		m.n.upgradeTimer.Start(m.n.upgradeElapsedOf(through))
 		m.n.log.Info("joined", "cluster", reply.ClusterId, "leader", reply.LeaderId)
 	}
-	return m.adopt(reply.ClusterId)
+	err := m.adopt(reply.ClusterId)
+	m.n.served.merge(through)
+	return err
 }
 
 func (m *membership) joinRequest() *nodepb.JoinRequest {

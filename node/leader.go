@@ -23,6 +23,7 @@ func (n *Node) leaderTasks() []leaderTask {
 		{"lessor", n.sessions.Serve},
 		{"members", n.reconcile},
 		{"version", n.raiseVersion},
+		{"served", n.served.count},
 	}
 }
 

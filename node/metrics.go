@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/shared/attention"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/gossip"
 )
@@ -225,8 +226,9 @@ func (n *Node) collectState(out scrape) {
 		out.gauge(descUncertainty, uncertainty.Seconds())
 	}
 	out.gauge(descStuck, float64(len(n.sessions.Runs.StuckKeys())))
-	for kind, count := range n.Attention().Counts {
-		out.gauge(descAttention, float64(count), kind)
+	counts := n.Attention().Counts
+	for kind := range attention.Kinds {
+		out.gauge(descAttention, float64(counts[kind.String()]), kind.String())
 	}
 }
 

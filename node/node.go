@@ -48,6 +48,7 @@ type Node struct {
 	sessions session.Service
 	members  *membership
 	rivals   *rivalMonitor
+	served   *servedTime
 	conflict idConflict
 	metrics  *metrics
 	guard    *guardClient
@@ -184,6 +185,7 @@ func (n *Node) assemble() (err error) {
 	if n.ident.ClusterID() != "" {
 		n.upgradeTimer.Start(upgrade.Load(n.dataDir, n.upgradeStart()))
 	}
+	n.served = loadServedTime(n)
 	if n.rivals, err = newRivalMonitor(n); err != nil {
 		return err
 	}
@@ -271,6 +273,7 @@ func (n *Node) components(bg *background) []component {
 			bg.run("membership", n.members.run)
 			bg.run("upgrade timer", n.runUpgradeTimer)
 			bg.run("other clusters", n.rivals.run)
+			bg.run("time served", n.served.save)
 			bg.run("readiness", n.watchReady)
 			bg.run("attention", n.watchAttention)
 			bg.run("attention reports", n.reportAttention)

@@ -45,10 +45,12 @@ type rivalMonitor struct {
 	holding  atomic.Bool   // this node leads and waits in awaitNoRival
 	rejoin   atomic.Bool   // Node.Rejoin has been called
 	lost     atomic.Pointer[recovery.LostRecord]
+	preview  recovery.Preview
 
 	mu      sync.Mutex
 	members map[string]transport.Identity // of this cluster, by join address
 	others  map[string]*rivals.Other      // by cluster ID; nil before the first check
+	self    *rivals.State                 // what others were compared with
 	// contacts counts the requests of possible rivals. The latest check began at checked.
 	contacts, checked uint64
 	notify            func(context.Context) // tells the other members that the cluster has lost
@@ -89,6 +91,9 @@ func (r *rivalMonitor) run(ctx context.Context) error {
 			r.mu.Lock()
 			r.members, r.others = nil, nil
 			r.mu.Unlock()
+		}
+		if n.raft.Leader() != "" {
+			r.preview.Release()
 		}
 		if err := n.checkProvisional(ctx); err != nil {
 			return err
@@ -131,7 +136,7 @@ func (r *rivalMonitor) suspects(starting bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, o := range r.others {
-		if starting || o.Mutual {
+		if starting || o.Mutual || o.Precedes(r.self) {
 			return true
 		}
 	}
@@ -161,21 +166,16 @@ func (r *rivalMonitor) check(ctx context.Context) *rivals.State {
 				responses[s.ClusterId] = append(responses[s.ClusterId], s)
 			}
 		}
-		for id, list := range responses {
-			others[id] = rivals.Combine(self, list)
-			others[id].Continue(self, previous[id], time.Now())
-		}
+		others = rivals.Assess(self, responses, previous, time.Now())
 	}
 	if ctx.Err() != nil {
 		return nil
 	}
 	r.mu.Lock()
-	r.others, r.checked = others, contacts
+	r.self, r.others, r.checked = self, others, contacts
 	r.mu.Unlock()
-	for _, o := range others {
-		if o.Rival(time.Now()) && o.Beaten {
-			r.recordWin(ctx, o)
-		}
+	for _, o := range r.found() {
+		r.resolve(ctx, self, o)
 	}
 	for _, warning := range r.warnings() {
 		if n.members.logLimiter.Allow("rival") {
@@ -248,13 +248,36 @@ func (r *rivalMonitor) describe(ctx context.Context, joinAddrs []string) *rivals
 	members := slices.Collect(maps.Keys(r.members))
 	r.mu.Unlock()
 	view := n.View()
-	return &rivals.State{
+	s := &rivals.State{
 		ClusterId: n.ident.ClusterID(), NodeId: n.ident.ID, Addr: n.advertised(),
 		JoinAddrs: joinAddrs, OwnAddrs: own, MemberAddrs: members,
 		Full:      len(n.raft.Servers()) >= max(1, n.cfg.BootstrapExpect),
 		HasLeader: n.raft.Leader() != "" && view.Cluster().LeaderTerm == n.raft.Term(), NoQuorum: n.noQuorum(),
-		Active: n.mayHaveHolders(), LastToken: view.LastToken(), Defeated: slices.Collect(maps.Keys(view.Rivals())), Lost: r.lost.Load() != nil,
+		Active: n.mayHaveHolders(), LastToken: view.LastToken(), Lost: r.lost.Load() != nil,
+		RanksByState: r.ranksByState(), HasState: rivals.HasState(view),
 	}
+	if s.Lost {
+		return s
+	}
+	s.Defeated = slices.Collect(maps.Keys(view.Rivals()))
+	if !s.HasLeader && (!s.HasState || n.served.counted() == 0) {
+		stored, err := r.preview.Of(view, n.raft.Store)
+		s.HasState = s.HasState || err != nil || rivals.HasState(stored) // a log that cannot be read may have state
+		view = cmp.Or(stored, view)
+	}
+	s.LastToken, s.HasGranted, s.ServedMs = view.LastToken(), rivals.HasGranted(view), n.served.orEstimate(view).Milliseconds()
+	return s
+}
+
+// ranksByState reports whether no running member uses the order of release 0.3.0. A member that is
+// down takes no part in the decision, and the others may not all know its release.
+func (r *rivalMonitor) ranksByState() bool {
+	for _, peer := range r.n.members.peers() {
+		if peer.State == "alive" && peer.Meta.Version < rivals.OrderVersion {
+			return false
+		}
+	}
+	return r.n.version() >= rivals.OrderVersion
 }
 
 // noQuorum reports whether the node has known no leader for longer than an election takes.
@@ -298,12 +321,15 @@ func (r *rivalMonitor) handleCompare(ctx context.Context, q *nodepb.CompareReque
 	}
 	joinAddrs := r.n.members.resolveJoin(ctx).addrs
 	self := r.describe(ctx, joinAddrs)
-	if rivals.Mutual(self, q.Cluster) {
+	if o := rivals.Combine(self, []*rivals.State{q.Cluster}); o.Mutual || o.Precedes(self) {
 		// From here on, this node does not begin to serve without a check of its own. The caller
 		// relies on that if the response says that the cluster has no leader.
 		r.mu.Lock()
 		r.contacts++
 		r.mu.Unlock()
+		if _, serving := r.n.raft.Serving(); serving && o.Precedes(self) {
+			syncutil.Notify(r.wake)
+		}
 	}
 	r.loseTo(self, q.Cluster)
 	// The response must describe the cluster as it is after the steps above.

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
@@ -15,38 +18,86 @@ import (
 	"github.com/miwnode/miwnode/node/internal/rivals"
 )
 
+// resolve acts on what a check has learned about another cluster.
+func (r *rivalMonitor) resolve(ctx context.Context, self *rivals.State, o *rivals.Other) {
+	n := r.n
+	_, serving := n.raft.Serving()
+	switch {
+	case r.lost.Load() != nil:
+	case o.Precedes(self) && serving:
+		// The next leader waits in awaitNoRival.
+		ctx, cancel := context.WithTimeout(ctx, rivalRetry)
+		defer cancel()
+		r.tell(ctx, n.raft.Servers(), o.State)
+		n.raft.RequestRestart("this cluster must not grant, because another one has state")
+	case !o.Rival(time.Now()):
+	case o.Precedes(self):
+		// Only a leader that does not serve knows that nothing was granted, and decides for all.
+		if winner := proto.CloneOf(o.State); n.disposable() && self.HasLeader && r.holding.Load() {
+			winner.Defeated, winner.Lost = []string{self.ClusterId}, false
+			r.giveUp(self, winner)
+		} else if n.disposable() && self.NoQuorum {
+			r.giveUp(self, winner)
+		}
+	case o.Beaten:
+		r.recordWin(ctx, o)
+	case serving && o.NoQuorum && o.Outranks(self) && o.LastToken > self.LastToken:
+		// Neither can win, but fenced storage must accept the holders of this cluster.
+		_ = r.raiseTokens(ctx, &fsm.RaiseTokens{TokenFloor: o.LastToken + tokenSlack}) // the next check repeats it
+	}
+}
+
 // recordWin raises the tokens above those of the beaten rival, and records the win, which the
 // next check reports to the rival.
 func (r *rivalMonitor) recordWin(ctx context.Context, o *rivals.Other) {
 	n := r.n
 	recorded, again := n.View().Rivals()[o.ClusterId]
-	op := &fsm.RaiseTokens{RivalId: o.ClusterId, TokenFloor: o.LastToken + tokenSlack}
-	if again && recorded >= o.LastToken || fsm.Needs(op) > n.View().Cluster().Version {
+	if again && recorded >= o.LastToken {
 		return
 	}
+	op := &fsm.RaiseTokens{RivalId: o.ClusterId, TokenFloor: o.LastToken + tokenSlack}
 	if !o.HasLeader && !again { // its replicas may be out of date
 		op.TokenFloor = max(op.TokenFloor, recovery.TokenFloor(n.clock.Wall()))
 	}
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
-	defer cancel()
-	var err error
-	if _, leads := n.raft.Leading(); leads { // it may not be serving yet
-		err = n.record(ctx, op)
-	} else {
-		_, err = n.Submit(ctx, op)
-	}
-	if err == nil {
+	if r.raiseTokens(ctx, op) {
 		n.log.Warn("won against a rival cluster; leases whose tokens are below the rival's are revoked and granted again", "rival", o.ClusterId, "token_floor", op.TokenFloor)
 		_, _ = n.compareWith(ctx, o.Addr, r.describe(ctx, nil)) // the next check repeats it
 	}
 }
 
-// loseTo gives up this node's cluster if winner has recorded a win against it. The node stops
-// raft, so it grants and renews nothing, and stops its work.
-func (r *rivalMonitor) loseTo(self, winner *rivals.State) {
+// raiseTokens reports whether it has committed op.
+func (r *rivalMonitor) raiseTokens(ctx context.Context, op *fsm.RaiseTokens) bool {
 	n := r.n
-	record := &recovery.LostRecord{Format: datadir.Format, ClusterID: winner.ClusterId, NodeID: winner.NodeId, Addr: winner.Addr}
-	if self.ClusterId == "" || !rivals.LosesTo(self, winner) || !r.lost.CompareAndSwap(nil, record) {
+	if fsm.Needs(op) > n.View().Cluster().Version {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	defer cancel()
+	if _, leads := n.raft.Leading(); leads { // it may not be serving yet
+		return n.record(ctx, op) == nil
+	}
+	_, err := n.Submit(ctx, op)
+	return err == nil
+}
+
+// loseTo gives up this node's cluster if winner has recorded a win against it.
+func (r *rivalMonitor) loseTo(self, winner *rivals.State) {
+	if self.ClusterId == "" || !rivals.LosesTo(self, winner) {
+		return
+	}
+	// The cluster may have got state, or recorded a win of its own, since self was made.
+	self, view := proto.CloneOf(self), r.n.View()
+	self.HasState, self.Defeated = self.HasState || rivals.HasState(view), slices.Collect(maps.Keys(view.Rivals()))
+	if rivals.LosesTo(self, winner) {
+		r.giveUp(self, winner)
+	}
+}
+
+// giveUp stops raft for good, so the node grants and renews nothing, and stops its work.
+func (r *rivalMonitor) giveUp(self, winner *rivals.State) {
+	n := r.n
+	record := &recovery.LostRecord{Format: datadir.Format, ClusterID: winner.ClusterId, NodeID: winner.NodeId, Addr: winner.Addr, HadState: self.HasState}
+	if !r.lost.CompareAndSwap(nil, record) {
 		return
 	}
 	servers := n.raft.Servers()
@@ -58,17 +109,20 @@ func (r *rivalMonitor) loseTo(self, winner *rivals.State) {
 		n.fail(fmt.Errorf("%w: give up the cluster: %w", ErrStorage, err))
 	}
 	r.mu.Lock()
-	r.notify = func(ctx context.Context) {
-		each(servers, func(s raft.Server) error {
-			addr, err := n.book.Resolve(string(s.ID))
-			if err == nil && string(s.ID) != n.ident.ID {
-				_, err = n.compareWith(ctx, addr, winner)
-			}
-			return err // that member learns it from the winner
-		})
-	}
+	r.notify = func(ctx context.Context) { r.tell(ctx, servers, winner) }
 	r.mu.Unlock()
 	syncutil.Notify(r.wake)
+}
+
+// tell passes the description of another cluster on to the other members.
+func (r *rivalMonitor) tell(ctx context.Context, members []raft.Server, other *rivals.State) {
+	each(members, func(s raft.Server) error {
+		addr, err := r.n.book.Resolve(string(s.ID))
+		if err == nil && string(s.ID) != r.n.ident.ID {
+			_, err = r.n.compareWith(ctx, addr, other)
+		}
+		return err // that member learns it in its own check
+	})
 }
 
 // afterLoss tells the other members once, and restarts a node that is to rejoin as soon as the
@@ -106,15 +160,28 @@ func (r *rivalMonitor) warnings() (all []string) {
 		return []string{why}
 	}
 	members, expect := len(r.n.raft.Servers()), r.n.cfg.BootstrapExpect
-	for _, o := range r.found() {
-		switch {
+	others := r.found()
+	r.mu.Lock()
+	self := r.self
+	r.mu.Unlock()
+	const joinRemedy = "if both run the same work, give all replicas the same join addresses, and otherwise remove that address from --join"
+	const remedy = "start its other voters or run miwnode recover on it; to do without its state, restart its nodes with empty data directories"
+	for _, o := range others {
+		switch rival := o.Rival(time.Now()); {
+		case o.Precedes(self) && o.NoQuorum:
+			all = append(all, fmt.Sprintf("this cluster grants nothing, because node %s at %s belongs to another one that has state but no quorum; %s", o.NodeId, o.Addr, remedy))
+		case o.Precedes(self) && !rival:
+			all = append(all, fmt.Sprintf("this cluster grants nothing, because node %s at %s belongs to another one that has state; %s", o.NodeId, o.Addr, joinRemedy))
+		case rival && o.NoQuorum && o.HasState && o.Outranks(self):
+			all = append(all, fmt.Sprintf("node %s at %s belongs to the rival cluster %s, which has state and replaces this one once it has a quorum; %s", o.NodeId, o.Addr, o.ClusterId, remedy))
+		case rival && self.NoQuorum && self.HasState && !o.Outranks(self):
+			all = append(all, fmt.Sprintf("this cluster has state, and replaces the rival of node %s at %s once it has a quorum; %s", o.NodeId, o.Addr, remedy))
 		case o.Lost:
 			all = append(all, fmt.Sprintf("node %s at %s belongs to a cluster that has lost to a rival; unless it is ephemeral, run miwnode rejoin on it", o.NodeId, o.Addr))
-		case o.Rival(time.Now()):
+		case rival:
 			all = append(all, fmt.Sprintf("node %s at %s belongs to the rival cluster %s; the losing cluster stops once the winning one has a leader and all its members are upgraded", o.NodeId, o.Addr, o.ClusterId))
 		case members < expect || r.holding.Load():
-			all = append(all, fmt.Sprintf("this cluster has %d of %d expected members, and node %s at %s belongs to another one; "+
-				"if both run the same work, give all replicas the same join addresses, and otherwise remove that address from --join", members, expect, o.NodeId, o.Addr))
+			all = append(all, fmt.Sprintf("this cluster has %d of %d expected members, and node %s at %s belongs to another one; %s", members, expect, o.NodeId, o.Addr, joinRemedy))
 		}
 	}
 	return all

@@ -42,6 +42,11 @@ func newSplit(t *testing.T, sizeA, sizeB int, edit func(*node.Config)) split {
 			s.b = append(s.b, i)
 		}
 	}
+	s.start()
+	return s
+}
+
+func (s split) start() {
 	publish(s.Cluster, "a", s.a...)
 	publish(s.Cluster, "b", s.b...)
 	for _, side := range [][]int{s.a, s.b} {
@@ -49,7 +54,6 @@ func newSplit(t *testing.T, sizeA, sizeB int, edit func(*node.Config)) split {
 		s.WaitReady()
 		time.Sleep(5 * time.Second)
 	}
-	return s
 }
 
 func (s split) all() []int { return slices.Concat(s.a, s.b) }
@@ -163,16 +167,16 @@ func TestRival_PersistentLoserKeepsItsData(t *testing.T) {
 
 func TestRival_Ranking(t *testing.T) {
 	t.Parallel()
-	t.Run("the expected size beats age", func(t *testing.T) {
+	t.Run("age beats the expected size", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSplit(t, 3, 3, persistent)
 			must(t, s.Node(0).Leave(s.Context(time.Minute)))
 			s.heal()
-			s.Until(5*time.Second, "the loss", func() bool { return hasLost(s.Node(1)) && hasLost(s.Node(2)) })
-			acquire(t, s.Cluster, 3, "k")
+			s.Until(5*time.Second, "the loss", func() bool { return hasLost(s.Node(3)) && hasLost(s.Node(4)) })
+			acquire(t, s.Cluster, 1, "k")
 		})
 	})
-	t.Run("a quorum beats age", func(t *testing.T) {
+	t.Run("without state, a quorum beats age", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSplit(t, 3, 3, persistent)
 			s.Crash(0)
@@ -186,6 +190,7 @@ func TestRival_Ranking(t *testing.T) {
 	t.Run("a starting winner waits for the loser's client", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSplit(t, 3, 3, persistent)
+			saveState(t, s.Cluster, 0)
 			stopAll(t, s.Cluster, s.a...)
 			must(t, s.Node(3).Leave(s.Context(time.Minute)))
 			s.WaitReady(4, 5)

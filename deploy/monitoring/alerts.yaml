@@ -102,6 +102,13 @@ groups:
           summary: The nodes of {{ $labels.job }} have formed two clusters.
           runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnoderivalcluster
 
+      - alert: MiwnodeStateDisplaced
+        expr: job_kind:miw_attention:max{kind="displaced"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Nodes of {{ $labels.job }} have set aside the state of a rival cluster; see miwnode status.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodestatedisplaced
+
       - alert: MiwnodeReplicaDiverged
         expr: |
           group by (job) (

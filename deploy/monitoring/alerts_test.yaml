@@ -333,6 +333,19 @@ tests:
           - {labels: '{alertname="MiwnodeScheduleOverdue", severity="warning", job="a", kind="overdue"}', value: 1}
       - {eval_time: 21m, expr: *firing, exp_samples: []}
 
+  - name: state is set aside
+    interval: 1m
+    input_series:
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x60}
+      - {series: 'miw_attention{job="a", instance="1", kind="displaced"}', values: 0x4 1x9 0x30}
+    promql_expr_test:
+      - {eval_time: 4m, expr: *firing, exp_samples: []}
+      - eval_time: 6m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeStateDisplaced", severity="warning", job="a", kind="displaced"}', value: 1}
+      - {eval_time: 16m, expr: *firing, exp_samples: []}
+
   - name: work fails every four minutes
     interval: 1m
     input_series:

@@ -830,6 +830,7 @@ type Peer struct {
 	Boot             uint64 `protobuf:"varint,10,opt,name=boot,proto3" json:"boot,omitempty"`
 	Sequence         uint64 `protobuf:"varint,11,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	UpgradeElapsedMs int64  `protobuf:"varint,12,opt,name=upgrade_elapsed_ms,json=upgradeElapsedMs,proto3" json:"upgrade_elapsed_ms,omitempty"` // the part of the upgrade delay that has passed
+	ServedMs         int64  `protobuf:"varint,13,opt,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty"`                           // how long its cluster has served; 0 = not counted
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -944,6 +945,13 @@ func (x *Peer) GetSequence() uint64 {
 func (x *Peer) GetUpgradeElapsedMs() int64 {
 	if x != nil {
 		return x.UpgradeElapsedMs
+	}
+	return 0
+}
+
+func (x *Peer) GetServedMs() int64 {
+	if x != nil {
+		return x.ServedMs
 	}
 	return 0
 }
@@ -2675,8 +2683,12 @@ type ClusterState struct {
 	NoQuorum      bool                   `protobuf:"varint,9,opt,name=no_quorum,json=noQuorum,proto3" json:"no_quorum,omitempty"`         // it has had no leader for longer than an election takes
 	Active        bool                   `protobuf:"varint,10,opt,name=active,proto3" json:"active,omitempty"`                            // work may be running under its leases
 	LastToken     uint64                 `protobuf:"varint,11,opt,name=last_token,json=lastToken,proto3" json:"last_token,omitempty"`
-	Defeated      []string               `protobuf:"bytes,12,rep,name=defeated,proto3" json:"defeated,omitempty"` // IDs of the clusters that it has won against
-	Lost          bool                   `protobuf:"varint,13,opt,name=lost,proto3" json:"lost,omitempty"`        // it has lost to a rival, and grants nothing
+	Defeated      []string               `protobuf:"bytes,12,rep,name=defeated,proto3" json:"defeated,omitempty"`                                // IDs of the clusters that it has won against
+	Lost          bool                   `protobuf:"varint,13,opt,name=lost,proto3" json:"lost,omitempty"`                                       // it has lost to a rival, and grants nothing
+	RanksByState  bool                   `protobuf:"varint,14,opt,name=ranks_by_state,json=ranksByState,proto3" json:"ranks_by_state,omitempty"` // no running member is older than the fields below
+	HasState      bool                   `protobuf:"varint,15,opt,name=has_state,json=hasState,proto3" json:"has_state,omitempty"`               // it has checkpoints, Once records or workers
+	HasGranted    bool                   `protobuf:"varint,16,opt,name=has_granted,json=hasGranted,proto3" json:"has_granted,omitempty"`         // it has granted a lease at some time
+	ServedMs      int64                  `protobuf:"varint,17,opt,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty"`               // how long it has been able to grant leases
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2800,6 +2812,34 @@ func (x *ClusterState) GetLost() bool {
 		return x.Lost
 	}
 	return false
+}
+
+func (x *ClusterState) GetRanksByState() bool {
+	if x != nil {
+		return x.RanksByState
+	}
+	return false
+}
+
+func (x *ClusterState) GetHasState() bool {
+	if x != nil {
+		return x.HasState
+	}
+	return false
+}
+
+func (x *ClusterState) GetHasGranted() bool {
+	if x != nil {
+		return x.HasGranted
+	}
+	return false
+}
+
+func (x *ClusterState) GetServedMs() int64 {
+	if x != nil {
+		return x.ServedMs
+	}
+	return 0
 }
 
 // ReportAttention tells a peer about problems that the replicated state does not show. It replaces
@@ -3099,7 +3139,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\rreplica_addrs\x18\x04 \x03(\tR\freplicaAddrs\x1a;\n" +
 	"\rAbsentMsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xdf\x02\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xfc\x02\n" +
 	"\x04Peer\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1d\n" +
@@ -3116,7 +3156,8 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x04boot\x18\n" +
 	" \x01(\x04R\x04boot\x12\x1a\n" +
 	"\bsequence\x18\v \x01(\x04R\bsequence\x12,\n" +
-	"\x12upgrade_elapsed_ms\x18\f \x01(\x03R\x10upgradeElapsedMs\"`\n" +
+	"\x12upgrade_elapsed_ms\x18\f \x01(\x03R\x10upgradeElapsedMs\x12\x1b\n" +
+	"\tserved_ms\x18\r \x01(\x03R\bservedMs\"`\n" +
 	"\x0ePromiseRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12/\n" +
@@ -3228,7 +3269,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x0eCompareRequest\x127\n" +
 	"\acluster\x18\x01 \x01(\v2\x1d.miwnode.node.v1.ClusterStateR\acluster\"G\n" +
 	"\fCompareReply\x127\n" +
-	"\acluster\x18\x01 \x01(\v2\x1d.miwnode.node.v1.ClusterStateR\acluster\"\xf0\x02\n" +
+	"\acluster\x18\x01 \x01(\v2\x1d.miwnode.node.v1.ClusterStateR\acluster\"\xf1\x03\n" +
 	"\fClusterState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -3247,7 +3288,12 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\n" +
 	"last_token\x18\v \x01(\x04R\tlastToken\x12\x1a\n" +
 	"\bdefeated\x18\f \x03(\tR\bdefeated\x12\x12\n" +
-	"\x04lost\x18\r \x01(\bR\x04lost\"W\n" +
+	"\x04lost\x18\r \x01(\bR\x04lost\x12$\n" +
+	"\x0eranks_by_state\x18\x0e \x01(\bR\franksByState\x12\x1b\n" +
+	"\thas_state\x18\x0f \x01(\bR\bhasState\x12\x1f\n" +
+	"\vhas_granted\x18\x10 \x01(\bR\n" +
+	"hasGranted\x12\x1b\n" +
+	"\tserved_ms\x18\x11 \x01(\x03R\bservedMs\"W\n" +
 	"\x16ReportAttentionRequest\x12=\n" +
 	"\bfindings\x18\x01 \x03(\v2!.miwnode.node.v1.AttentionFindingR\bfindings\"\x16\n" +
 	"\x14ReportAttentionReply\"f\n" +

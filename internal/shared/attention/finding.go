@@ -21,11 +21,12 @@ const (
 	Unowned
 	Overdue
 	Failing
-	Kinds // the number of kinds
+	Displaced // not work, but the state of a cluster that has lost to a rival
+	Kinds     // the number of kinds
 )
 
 func (k Kind) String() string {
-	return [Kinds]string{"stuck", "stalled", "refused", "unowned", "overdue", "failing"}[k]
+	return [Kinds]string{"stuck", "stalled", "refused", "unowned", "overdue", "failing", "displaced"}[k]
 }
 
 const (

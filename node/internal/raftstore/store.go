@@ -208,6 +208,14 @@ func (s *Store) WaitDurable(index uint64, stopped <-chan struct{}) error {
 // ReadDurable reads an entry that is on disk. Unlike GetLog, it returns read errors.
 func (s *Store) ReadDurable(index uint64, log *raft.Log) error { return s.disk.get(index, log) }
 
+// DurableRange returns the first and the last index that ReadDurable can read.
+func (s *Store) DurableRange() (first, last uint64, err error) {
+	if first, err = s.disk.first(); err == nil {
+		last, err = s.disk.last()
+	}
+	return first, last, err
+}
+
 // ResetTerm sets the stored term to zero.
 func (s *Store) ResetTerm() error {
 	return s.save([]byte(TermKey), func() error { return s.bolt.SetUint64([]byte(TermKey), 0) })

@@ -102,7 +102,7 @@ func readReplica(d *datadir.Dir) (*replica, error) {
 	r.warnings = append(r.warnings, log.Warnings...)
 	newest, err := r.loadSnapshot(d)
 	if err == nil {
-		err = r.replay(log)
+		err = r.replay(log.Last, log.Get)
 	}
 	if _, newer := errors.AsType[*fsm.VersionError](err); newer {
 		return nil, &datadir.Error{Dir: d.Root, Kind: datadir.ErrNewer, Text: err.Error()}
@@ -174,14 +174,14 @@ func (r *replica) loadSnapshot(d *datadir.Dir) (newest uint64, err error) {
 }
 
 // replay applies the entries that follow the snapshot.
-func (r *replica) replay(log *raftstore.OfflineLog) (err error) {
+func (r *replica) replay(last uint64, get func(index uint64) (*raft.Log, error)) (err error) {
 	defer func() {
 		if p := recover(); p != nil { // raft panics on a configuration that it cannot decode
 			err = fmt.Errorf("log entry %d: %v", r.index+1, p)
 		}
 	}()
-	for index := r.index + 1; index <= log.Last; index++ {
-		entry, err := log.Get(index)
+	for index := r.index + 1; index <= last; index++ {
+		entry, err := get(index)
 		if err != nil {
 			return fmt.Errorf("log entry %d is not in a usable snapshot and cannot be read: %w", index, err)
 		}

@@ -3,6 +3,8 @@ package recovery
 import (
 	"fmt"
 	"os"
+	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/miwnode/miwnode/node/internal/datadir"
@@ -15,6 +17,8 @@ const (
 	resetFile = "reset.json"
 	// discardedDir holds the latest state that an ephemeral node has set aside.
 	discardedDir = "discarded"
+	// formerDir begins the names of the subdirectories that only an operator deletes.
+	formerDir = "former-cluster"
 )
 
 // LostRecord is the content of LostFile. It names the winner and one of its nodes.
@@ -23,6 +27,25 @@ type LostRecord struct {
 	ClusterID string `json:"cluster_id"`
 	NodeID    string `json:"node_id"`
 	Addr      string `json:"addr"`
+	HadState  bool   `json:"had_state,omitempty"` // the loser had checkpoints, Once records or workers
+}
+
+// lostState reports whether the subdirectory holds a cluster that had state and lost to a rival.
+func lostState(d *datadir.Dir, subdir string) bool {
+	var lost LostRecord
+	_, _ = d.Read(filepath.Join(subdir, LostFile), &lost) // most have no such file
+	return lost.HadState
+}
+
+// SetAside returns the subdirectories that hold the state of clusters that have lost to a rival.
+func SetAside(d *datadir.Dir) (subdirs []string) {
+	entries, _ := os.ReadDir(d.Root) // Dir.Watch reports a directory that is gone
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), formerDir) && lostState(d, e.Name()) {
+			subdirs = append(subdirs, e.Name())
+		}
+	}
+	return subdirs
 }
 
 // resetRecord is the content of resetFile.
@@ -32,10 +55,11 @@ type resetRecord struct {
 }
 
 // MarkReset makes the next start on d begin without a cluster. The former state moves to a
-// subdirectory, which for an ephemeral node replaces that of the previous reset.
+// subdirectory, which for an ephemeral node replaces that of the previous reset, unless SetAside
+// is to list it.
 func MarkReset(d *datadir.Dir, ephemeral bool) error {
-	keep := unusedName(d, "former-cluster")
-	if ephemeral {
+	keep := unusedName(d, formerDir)
+	if ephemeral && !lostState(d, ".") {
 		keep = discardedDir
 		if err := os.RemoveAll(d.Path(keep)); err != nil {
 			return err

@@ -53,7 +53,7 @@ type Other struct {
 	Nested  bool // in addition, the join addresses of one include those of the other
 	Covered bool // this node's join addresses include those of the other cluster
 
-	// Beaten means that this node's cluster has ranked higher for settleTime. Continue sets it.
+	// Beaten means that this node's cluster has ranked higher for settleTime. Assess sets it.
 	Beaten bool
 
 	mutualSince, aheadSince time.Time
@@ -62,11 +62,15 @@ type Other struct {
 // Combine merges the responses of the nodes of another cluster. It errs in that cluster's favor.
 func Combine(self *State, responses []*State) *Other {
 	first := responses[0]
-	o := &Other{State: &State{ClusterId: first.ClusterId, NodeId: first.NodeId, Addr: first.Addr, NoQuorum: true}}
+	o := &Other{State: &State{ClusterId: first.ClusterId, NodeId: first.NodeId, Addr: first.Addr, NoQuorum: true, RanksByState: true}}
+	o.JoinAddrs, o.OwnAddrs, o.MemberAddrs = first.JoinAddrs, first.OwnAddrs, first.MemberAddrs
 	for _, r := range responses {
 		o.Full, o.HasLeader, o.Active, o.Lost = o.Full || r.Full, o.HasLeader || r.HasLeader, o.Active || r.Active, o.Lost || r.Lost
 		o.NoQuorum = o.NoQuorum && (r.NoQuorum || r.Lost)
 		o.LastToken = max(o.LastToken, r.LastToken)
+		if !r.Lost {
+			o.RanksByState, o.HasState, o.ServedMs = o.RanksByState && r.RanksByState, o.HasState || r.HasState, max(o.ServedMs, r.ServedMs)
+		}
 		mutual := Mutual(self, r)
 		o.Mutual = o.Mutual || mutual
 		o.Nested = o.Nested || mutual && (covers(self, r) || covers(r, self))
@@ -75,38 +79,27 @@ func Combine(self *State, responses []*State) *Other {
 	return o
 }
 
-// Continue carries over the history from the previous check, which is nil if that did not find
-// the cluster.
-func (o *Other) Continue(self *State, previous *Other, now time.Time) {
-	if previous == nil {
-		previous = &Other{}
+// Assess combines the responses of one check, and carries over the history from the previous one.
+// All maps are by cluster ID.
+func Assess(self *State, responses map[string][]*State, previous map[string]*Other, now time.Time) map[string]*Other {
+	others, losing := make(map[string]*Other), false
+	for id, list := range responses {
+		o := Combine(self, list)
+		if others[id] = o; o.Mutual {
+			o.mutualSince = cmp.Or(cmp.Or(previous[id], o).mutualSince, now)
+		}
+		losing = losing || o.Rival(now) && o.HasLeader && !byState(self, o.State) && o.Outranks(self)
 	}
-	if o.Mutual {
-		o.mutualSince = cmp.Or(previous.mutualSince, now)
+	for id, o := range others {
+		if losing && byState(self, o.State) {
+			continue // under two orders, each of three clusters could beat the next
+		}
+		if o.Mutual && self.HasLeader && (o.HasLeader || o.NoQuorum) && outranks(self, o.State) {
+			o.aheadSince = cmp.Or(cmp.Or(previous[id], o).aheadSince, now)
+			o.Beaten = now.Sub(o.aheadSince) >= settleTime
+		}
 	}
-	if o.Mutual && self.HasLeader && (o.HasLeader || o.NoQuorum) && outranks(self, o.State) {
-		o.aheadSince = cmp.Or(previous.aheadSince, now)
-		o.Beaten = now.Sub(o.aheadSince) >= settleTime
-	}
-}
-
-// outranks reports whether cluster a continues in place of b. A lower token means an older
-// cluster, which is more likely to hold data.
-func outranks(a, b *State) bool {
-	return cmp.Or(
-		prefer(!a.Lost, !b.Lost), prefer(a.Full, b.Full), prefer(a.HasLeader, b.HasLeader), prefer(a.Active, b.Active),
-		cmp.Compare(b.LastToken, a.LastToken), cmp.Compare(b.ClusterId, a.ClusterId),
-	) > 0
-}
-
-func prefer(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return 1
-	}
-	return -1
+	return others
 }
 
 // Rival reports whether the cluster belongs to the same service. Two services find each other
@@ -116,18 +109,23 @@ func (o *Other) Rival(now time.Time) bool {
 	return o.Nested || o.Mutual && now.Sub(o.mutualSince) > 2*staleLimit
 }
 
+// Precedes reports whether the cluster of self must not make its first grant, because the other one
+// has state. It has no work to lose, so it waits on weaker evidence than Rival.
+func (o *Other) Precedes(self *State) bool {
+	return byState(self, o.State) && o.HasState && !self.HasState && !self.HasGranted && (o.Mutual || o.Covered)
+}
+
 // Blocks reports whether a new leader must wait before it serves. A cluster that is starting
-// has no work to lose, so it waits on weaker evidence.
+// has no work to lose, so it waits on weaker evidence, and for the election of a likely winner.
 func (o *Other) Blocks(self *State, starting bool, now time.Time) bool {
-	if !o.Rival(now) && !(starting && (o.Mutual || o.Covered && !self.Full)) {
+	switch {
+	case o.Precedes(self), starting && o.Mutual && !o.NoQuorum && byState(self, o.State) && o.Outranks(self):
+		return true
+	case !o.Rival(now) && !(starting && (o.Mutual || o.Covered && !self.Full)):
 		return false
 	}
 	return o.Active || o.Mutual && o.HasLeader && !o.Beaten
 }
 
-// LosesTo reports whether the cluster of self must give up, because other has recorded a win
-// against it. If both have, the lower ID wins.
-func LosesTo(self, other *State) bool {
-	return slices.Contains(other.Defeated, self.ClusterId) &&
-		(!slices.Contains(self.Defeated, other.ClusterId) || other.ClusterId < self.ClusterId)
-}
+// Outranks reports whether the other cluster ranks above that of self.
+func (o *Other) Outranks(self *State) bool { return outranks(o.State, self) }

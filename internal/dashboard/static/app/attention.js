@@ -102,7 +102,7 @@ export function instanceProblems(i) {
  */
 export function workProblem({ kind, key, name, detail, since }, groups) {
   const group = groups.find((g) => g.name === key);
-  const target = group ? href(isBuiltIn(group) ? [key] : ["groups", key]) : kind === "refused" ? undefined : keyHref(key);
+  const target = group ? href(isBuiltIn(group) ? [key] : ["groups", key]) : kind === "refused" || kind === "displaced" ? undefined : keyHref(key);
   return { tone: "bad", kind, subject: name ? "workers/" + name : key, text: sentence(detail), href: target, since: Date.parse(since) };
 }
 

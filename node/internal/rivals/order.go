@@ -1,0 +1,54 @@
+package rivals
+
+import (
+	"cmp"
+	"slices"
+)
+
+// OrderVersion is the state version of the first release that ranks clusters by their state. The
+// members must support it, but their cluster need not be at it.
+const OrderVersion = 13
+
+// byState reports whether two clusters are ranked by their state, and not as in release 0.3.0.
+func byState(a, b *State) bool { return a.RanksByState && b.RanksByState }
+
+// outranks reports whether cluster a continues in place of b. A cluster with state keeps its rank
+// without a leader, although it cannot win until it has one.
+func outranks(a, b *State) bool {
+	first := cmp.Or(prefer(!a.Lost, !b.Lost), prefer(a.Full, b.Full))
+	if byState(a, b) {
+		first = cmp.Or(
+			prefer(a.HasState, b.HasState), prefer(a.HasState || a.HasLeader, b.HasState || b.HasLeader),
+			cmp.Compare(a.ServedMs, b.ServedMs),
+		)
+	}
+	return cmp.Or(
+		first, prefer(a.HasLeader, b.HasLeader), prefer(a.Active, b.Active),
+		cmp.Compare(b.LastToken, a.LastToken), cmp.Compare(b.ClusterId, a.ClusterId),
+	) > 0
+}
+
+func prefer(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return 1
+	}
+	return -1
+}
+
+// overrules reports whether a has state and outranks b by so much that a win of b must have been
+// based on an outdated report, such as that of a member that was down.
+func overrules(a, b *State) bool {
+	return byState(a, b) && a.HasState && (!b.HasState || a.ServedMs > 2*b.ServedMs+maxStep.Milliseconds())
+}
+
+// LosesTo reports whether the cluster of self must give up, because other has recorded a win
+// against it. If both have and neither overrules the other, the lower ID wins.
+func LosesTo(self, other *State) bool {
+	if !slices.Contains(other.Defeated, self.ClusterId) || other.Lost || overrules(self, other) {
+		return false
+	}
+	return !slices.Contains(self.Defeated, other.ClusterId) || overrules(other, self) || other.ClusterId < self.ClusterId
+}
