@@ -18,6 +18,7 @@ const (
 	checkLifecycleStranger = "stranger"
 	checkLifecycleRecovery = "recovery"
 	checkLifecycleExits    = "exits"
+	checkLifecycleState    = "checkpoints"
 )
 
 const (
@@ -30,10 +31,11 @@ const (
 
 // lifecycleHistory is the recording of one seed. Times count from its start.
 type lifecycleHistory struct {
-	processes []*processRecord
-	runs      []*runRecord
-	answers   []answerRecord
-	rounds    []roundRecord
+	processes   []*processRecord
+	runs        []*runRecord
+	checkpoints []*checkpointRecord
+	answers     []answerRecord
+	rounds      []roundRecord
 	// disturbances lists the times at which the stranger was unready or had other members.
 	disturbances []string
 }
@@ -47,6 +49,7 @@ type processRecord struct {
 	alone             bool   // it had no join list
 	resumed           bool   // its data directory already belonged to the cluster
 	rejoined          bool   // the operator called Rejoin
+	lostTo            string // the cluster for which it gave up its own
 	failure           string // an unexpected error of New or Run
 }
 
@@ -65,6 +68,13 @@ func (r *runRecord) String() string {
 		end = r.end.String()
 	}
 	return fmt.Sprintf("%s (cluster %.8s, token %d, %v to %s)", r.process.name, r.process.cluster, r.token, r.start, end)
+}
+
+// checkpointRecord is the attempt of a run to replace the checkpoint with its own token.
+type checkpointRecord struct {
+	run   *runRecord
+	found uint64 // the previous value, or 0
+	saved bool   // the write was acknowledged
 }
 
 // answerRecord is an answer to a lookup of the join name that omitted running replicas.
@@ -97,13 +107,14 @@ func checkLifecycle(h *lifecycleHistory) []jepsen.Verdict {
 	h.checkRuns(report)
 	h.checkRounds(report)
 	h.checkStranger(report)
+	h.checkCheckpoints(report)
 	for _, p := range h.processes {
 		if p.failure != "" {
 			report(checkLifecycleExits, "%s: %s", p.name, p.failure)
 		}
 	}
 	var verdicts []jepsen.Verdict
-	for _, check := range []string{checkLifecycleOverlap, checkLifecycleTokens, checkLifecycleSplit, checkLifecycleStranger, checkLifecycleRecovery, checkLifecycleExits} {
+	for _, check := range []string{checkLifecycleOverlap, checkLifecycleTokens, checkLifecycleSplit, checkLifecycleStranger, checkLifecycleRecovery, checkLifecycleExits, checkLifecycleState} {
 		verdicts = append(verdicts, jepsen.NewVerdict(check, len(h.processes), faults[check]))
 	}
 	return verdicts
@@ -267,6 +278,28 @@ func (h *lifecycleHistory) checkRounds(report reportFunc) {
 	}
 }
 
+// checkCheckpoints requires that a cluster keeps each checkpoint, and gives it up only for a
+// cluster that has one too.
+func (h *lifecycleHistory) checkCheckpoints(report reportFunc) {
+	for _, c := range h.checkpoints {
+		if !c.saved {
+			continue
+		}
+		cluster := c.run.process.cluster
+		for _, later := range h.checkpoints {
+			if later.run.process.cluster == cluster && later.run.token > c.run.token && later.found < c.run.token {
+				report(checkLifecycleState, "%v does not find the checkpoint of %v", later.run, c.run)
+			}
+		}
+		for _, p := range h.processes {
+			ofWinner := func(w *checkpointRecord) bool { return w.run.process.cluster == p.lostTo && w.run.start <= p.end }
+			if p.cluster == cluster && p.lostTo != "" && c.run.start < p.end && !slices.ContainsFunc(h.checkpoints, ofWinner) {
+				report(checkLifecycleState, "%s gives up the checkpoint of %v for cluster %.8s, which has none", p.name, c.run, p.lostTo)
+			}
+		}
+	}
+}
+
 // checkStranger requires that the stranger kept its readiness, its members and its only run.
 func (h *lifecycleHistory) checkStranger(report reportFunc) {
 	i := slices.IndexFunc(h.processes, func(p *processRecord) bool { return p.stranger })
@@ -298,7 +331,7 @@ func TestLifecycleChecker(t *testing.T) {
 	build := func() split {
 		h := split{
 			a:        &processRecord{name: "a", cluster: "A", ready: s, end: notYet},
-			b:        &processRecord{name: "b", cluster: "B", start: 10 * s, ready: 11 * s, end: 25 * s},
+			b:        &processRecord{name: "b", cluster: "B", start: 10 * s, ready: 11 * s, end: 25 * s, lostTo: "A"},
 			stranger: &processRecord{name: "s", cluster: "S", ready: s, end: notYet, stranger: true},
 		}
 		h.runA, h.runB = &runRecord{h.a, 100, s, 26 * s}, &runRecord{h.b, 200, 11 * s, 25 * s}
@@ -350,6 +383,11 @@ func TestLifecycleChecker(t *testing.T) {
 		{"the stranger is unready", func(h split) { h.disturbances = []string{"s: no leader"} }, "stranger"},
 		{"the stranger loses its run", func(h split) { h.runStranger.end = 30 * s }, "stranger"},
 		{"a replica joins the stranger", func(h split) { h.processes = append(h.processes, &processRecord{cluster: "S"}) }, "stranger"},
+		{"a checkpoint is kept", func(h split) { h.checkpoints = []*checkpointRecord{{h.runA, 0, true}, {h.runRaised, 100, true}} }, ""},
+		{"a checkpoint disappears", func(h split) { h.checkpoints = []*checkpointRecord{{h.runA, 0, true}, {h.runRaised, 0, true}} }, "checkpoints"},
+		{"a write fails", func(h split) { h.checkpoints = []*checkpointRecord{{h.runA, 0, false}, {h.runRaised, 0, true}} }, ""},
+		{"state loses to state", func(h split) { h.checkpoints = []*checkpointRecord{{h.runA, 0, true}, {h.runB, 0, true}} }, ""},
+		{"state loses to no state", func(h split) { h.checkpoints = []*checkpointRecord{{h.runB, 0, true}, {h.runRaised, 0, true}} }, "checkpoints"},
 		{"Run fails", func(h split) { h.b.failure = "duplicate node ID" }, "exits"},
 	} {
 		h := build()

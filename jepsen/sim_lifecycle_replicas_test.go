@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -34,6 +35,7 @@ type lifecycleSim struct {
 	history     lifecycleHistory
 	story       []string
 	ingredients map[string]bool
+	granting    []string // the clusters in the order of their first runs, apart from the stranger
 	lastIP      int
 	finished    bool // the history is complete
 }
@@ -228,6 +230,7 @@ func (s *lifecycleSim) reap(r *lifecycleReplica, requested bool) (again bool) {
 		return false
 	}
 	s.recordExit(r, fmt.Sprintf("exits: %v", err))
+	p.noteLoss(err)
 	rejoins := errors.Is(err, node.ErrRejoin) && (p.rejoined || s.cfg.ephemeral && !r.stranger)
 	switch {
 	case rejoins:
@@ -318,6 +321,7 @@ func (s *lifecycleSim) work(ctx context.Context, n *node.Node, p *processRecord)
 				s.notef("%s runs the singleton in %.8s with token %d", p.name, p.cluster, run.token)
 			}
 		})
+		s.checkpoint(ctx, lease, run)
 		select {
 		case <-ctx.Done():
 		case <-lease.Draining():
@@ -345,6 +349,38 @@ func (s *lifecycleSim) work(ctx context.Context, n *node.Node, p *processRecord)
 	}
 }
 
+// checkpoint replaces the checkpoint with the token of a run, if its cluster is to have state.
+func (s *lifecycleSim) checkpoint(ctx context.Context, lease *coord.Lease, run *runRecord) {
+	value, err := lease.LastCheckpoint(ctx)
+	record, writes := &checkpointRecord{run: run}, false
+	record.found, _ = strconv.ParseUint(string(value), 10, 64) // 0 if there is none
+	s.locked(func() {
+		p := run.process
+		if err != nil || p.stranger || p.end != notYet || s.finished {
+			return
+		}
+		if !slices.Contains(s.granting, p.cluster) {
+			s.granting = append(s.granting, p.cluster)
+		}
+		if writes = s.cfg.hasState(slices.Index(s.granting, p.cluster)); writes {
+			s.history.checkpoints = append(s.history.checkpoints, record)
+		}
+	})
+	if writes && lease.Checkpoint(ctx, strconv.AppendUint(nil, run.token, 10)) == nil {
+		s.locked(func() {
+			record.saved, s.ingredients["checkpoints"] = true, true
+			s.notef("%s saves a checkpoint", run.process.name)
+		})
+	}
+}
+
+// noteLoss records the winner that an error of the process names, if any.
+func (p *processRecord) noteLoss(err error) {
+	if _, rest, lost := strings.Cut(fmt.Sprint(err), "has lost to cluster "); lost {
+		p.lostTo, _, _ = strings.Cut(rest, " ")
+	}
+}
+
 // observe fills in the state of the replicas at the end of a round, and checks the stranger.
 // The caller holds s.mu.
 func (s *lifecycleSim) observe(round *roundRecord, replicas []*lifecycleReplica) {
@@ -359,6 +395,7 @@ func (s *lifecycleSim) observe(round *roundRecord, replicas []*lifecycleReplica)
 			r.process.cluster = cluster
 		}
 		if err := r.node.ReadyErr(); err != nil {
+			r.process.noteLoss(err)
 			round.unready = append(round.unready, fmt.Sprintf("%s: %v", r.process.name, err))
 		}
 	}

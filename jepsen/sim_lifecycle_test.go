@@ -43,6 +43,7 @@ var lifecycleFloors = []struct {
 	{"two clusters ran the singleton", 5},
 	{"ErrRejoin", 4},
 	{"Rejoin", 2},
+	{"checkpoints", 40},
 }
 
 const lifecycleFloorSeeds = 300

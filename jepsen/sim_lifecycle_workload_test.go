@@ -61,6 +61,10 @@ func drawLifecycleConfig(seed int64, rng *rand.Rand) lifecycleConfig {
 
 func (c lifecycleConfig) expect() int { return min(3, c.size) }
 
+// hasState reports whether the nth cluster that runs the singleton saves checkpoints. By seed that
+// is none, every other one, or all.
+func (c lifecycleConfig) hasState(nth int) bool { return c.seed>>(nth%2)&1 != 0 }
+
 func staticIP(slot int) string { return fmt.Sprintf("10.2.0.%d", slot+1) }
 
 func (c lifecycleConfig) join() (list []string) {
