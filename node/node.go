@@ -48,6 +48,7 @@ type Node struct {
 	sessions session.Service
 	members  *membership
 	rivals   *rivalMonitor
+	served   *servedTime
 	conflict idConflict
 	metrics  *metrics
 	guard    *guardClient
@@ -187,6 +188,7 @@ func (n *Node) assemble() (err error) {
 	if n.ident.ClusterID() != "" {
 		n.upgradeTimer.Start(upgrade.Load(n.dataDir, n.upgradeStart()))
 	}
+	n.served = loadServedTime(n)
 	if n.rivals, err = newRivalMonitor(n); err != nil {
 		return err
 	}
@@ -274,6 +276,7 @@ func (n *Node) components(bg *background) []component {
 			bg.run("membership", n.members.run)
 			bg.run("upgrade timer", n.runUpgradeTimer)
 			bg.run("other clusters", n.rivals.run)
+			bg.run("time served", n.served.save)
 			bg.run("readiness", n.watchReady)
 			bg.run("readiness after once", n.settleAfterOnce)
 			bg.run("attention", n.watchAttention)
@@ -404,6 +407,11 @@ func (n *Node) applied(o *fsm.Outcome) {
 	n.sessions.Applied(o)
 	n.metrics.applied(o)
 	n.logMarks(o)
+	for _, e := range o.Events {
+		if e.Type == fsm.EventLeaderChanged { // raft does not report a new term of the same leader
+			n.raft.Changes.Send()
+		}
+	}
 }
 
 // logMarks logs the drains and cordons that other nodes apply to this instance.
