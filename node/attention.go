@@ -62,7 +62,7 @@ func (n *Node) Attention() Attention {
 
 // watchAttention keeps the list up to date.
 func (n *Node) watchAttention(ctx context.Context) error {
-	tracker, setAside := attention.NewTracker(), recovery.SetAside(n.dataDir)
+	tracker, setAside := attention.NewTracker(), recovery.SetAside(n.dataDir, n.ident.ClusterID())
 	timer, ready := time.NewTimer(attention.Interval), n.life.ready
 	defer timer.Stop()
 	// Time is counted in updates, so that a pause of the process is not taken for a problem
@@ -96,7 +96,7 @@ func (n *Node) watchAttention(ctx context.Context) error {
 			own = append(own, attention.StuckRun(key, n.ident.ID, 0))
 		}
 		if len(setAside) > 0 { // only a start adds to them
-			setAside = recovery.SetAside(n.dataDir)
+			setAside = recovery.SetAside(n.dataDir, n.ident.ClusterID())
 		}
 		own = append(own, n.displaced(setAside)...)
 		list := tracker.Update(f, now, own, n.attention.peers.Findings(n.clock.Boot()))
@@ -114,7 +114,7 @@ func (n *Node) watchAttention(ctx context.Context) error {
 // the given subdirectories.
 func (n *Node) displaced(subdirs []string) (all []attention.Finding) {
 	add := func(key, advice string) {
-		detail := fmt.Sprintf("node %s has checkpoints, Once records or workers of a cluster that lost to a rival; %s", n.ident.ID, advice)
+		detail := fmt.Sprintf("node %s has checkpoints, Once records or workers of a cluster that lost to a rival or lost all its voters; %s", n.ident.ID, advice)
 		all = append(all, attention.Finding{Kind: attention.Displaced, Key: key, Detail: detail})
 	}
 	if lost := n.rivals.lost.Load(); lost != nil && lost.HadState {

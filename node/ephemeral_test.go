@@ -134,6 +134,7 @@ func TestEphemeral_OrphanedLearners(t *testing.T) {
 	bubble(t, "", cfg, func(t *testing.T, c *nodetest.Cluster) {
 		deploy(c, 0, 1, 2)
 		c.WaitReady()
+		saveState(t, c, 0)
 		deploy(c, 0, 1, 2, 3, 4)
 		c.WaitReady()
 		for i := range 3 {
@@ -153,6 +154,7 @@ func TestEphemeral_OrphanedLearners(t *testing.T) {
 			}
 		}
 		wantOneCluster(t, c, 3, 4, 5)
+		c.Until(10*time.Second, "the state to be listed", func() bool { return c.Node(5).Attention().Counts["displaced"] == 2 })
 	})
 }
 

@@ -66,3 +66,8 @@ func (n *Node) Connected(id string) bool { return n.failover.Streams.Connected(i
 
 // SetImmediateVersion makes the state versions above version wait for the upgrade delay.
 func (c *Config) SetImmediateVersion(version uint32) { c.immediateVersion = version }
+
+// HearOfDefeat tells the node that the cluster with the given ID has recorded a win against its own.
+func (n *Node) HearOfDefeat(ctx context.Context, winner string) {
+	n.rivals.loseTo(n.rivals.describe(ctx, nil), &nodepb.ClusterState{ClusterId: winner, Defeated: []string{n.ClusterID()}, RanksByState: true})
+}

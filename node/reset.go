@@ -7,8 +7,10 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
+	"github.com/miwnode/miwnode/node/internal/rivals"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -59,6 +61,13 @@ func (n *Node) resetIfOrphaned(ctx context.Context) {
 	p := n.members.pollAll(ctx)
 	voter := func(peer *nodepb.Peer) bool { return peer.ClusterId == n.ident.ClusterID() && !peer.NonVoter }
 	if p.complete() && !slices.ContainsFunc(p.peers, voter) && orphaned() && ctx.Err() == nil {
+		if n.rivals.withLog(&rivals.State{}).HasState {
+			lost := recovery.LostRecord{Format: datadir.Format, ClusterID: n.ident.ClusterID(), HadState: true}
+			if err := n.dataDir.Write(recovery.LostFile, lost); err != nil {
+				n.fail(fmt.Errorf("%w: %w", ErrStorage, err))
+				return
+			}
+		}
 		_ = n.restartEmpty("no voter of its cluster is left at the join addresses") // the node stops either way
 	}
 }

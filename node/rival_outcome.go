@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,9 +36,9 @@ func (r *rivalMonitor) resolve(ctx context.Context, self *rivals.State, o *rival
 		// Only a leader that does not serve knows that nothing was granted, and decides for all.
 		if winner := proto.CloneOf(o.State); n.disposable() && self.HasLeader && r.holding.Load() {
 			winner.Defeated, winner.Lost = []string{self.ClusterId}, false
-			r.giveUp(self, winner)
+			r.giveUp(self, winner, o.Precedes)
 		} else if n.disposable() && self.NoQuorum {
-			r.giveUp(self, winner)
+			r.giveUp(self, winner, o.Precedes)
 		}
 	case o.Beaten:
 		r.recordWin(ctx, o)
@@ -82,31 +83,49 @@ func (r *rivalMonitor) raiseTokens(ctx context.Context, op *fsm.RaiseTokens) boo
 
 // loseTo gives up this node's cluster if winner has recorded a win against it.
 func (r *rivalMonitor) loseTo(self, winner *rivals.State) {
-	if self.ClusterId == "" || !rivals.LosesTo(self, winner) {
-		return
-	}
-	// The cluster may have got state, or recorded a win of its own, since self was made.
-	self, view := proto.CloneOf(self), r.n.View()
-	self.HasState, self.Defeated = self.HasState || rivals.HasState(view), slices.Collect(maps.Keys(view.Rivals()))
-	if rivals.LosesTo(self, winner) {
-		r.giveUp(self, winner)
+	loses := func(self *rivals.State) bool { return rivals.LosesTo(self, winner) }
+	if self.ClusterId != "" && r.lost.Load() == nil && loses(self) && loses(r.withLog(self)) {
+		r.giveUp(self, winner, loses)
 	}
 }
 
-// giveUp stops raft for good, so the node grants and renews nothing, and stops its work.
-func (r *rivalMonitor) giveUp(self, winner *rivals.State) {
-	n := r.n
-	record := &recovery.LostRecord{Format: datadir.Format, ClusterID: winner.ClusterId, NodeID: winner.NodeId, Addr: winner.Addr, HadState: self.HasState}
-	if !r.lost.CompareAndSwap(nil, record) {
-		return
+// withLog adds to self the state and the wins in the node's log, whether or not they are applied.
+func (r *rivalMonitor) withLog(self *rivals.State) *rivals.State {
+	self, view := proto.CloneOf(self), r.n.View()
+	stored, _ := r.preview.Of(view, r.n.raft.Store) // a read fails if it overlaps a compaction
+	stored = cmp.Or(stored, view)
+	if !self.NoQuorum { // otherwise a win would stay uncommitted, and the node undecided
+		view = stored
 	}
+	self.HasState, self.Defeated = self.HasState || rivals.HasState(stored), slices.Collect(maps.Keys(view.Rivals()))
+	return self
+}
+
+// giveUp stops raft for good, so the node grants and renews nothing, and stops its work.
+//
+// The cluster may be committing its first state or a win of its own. giveUp therefore checks that
+// it still loses once raft has stopped: if such an entry commits, a majority finds it in its log.
+func (r *rivalMonitor) giveUp(self, winner *rivals.State, loses func(self *rivals.State) bool) {
+	n := r.n
+	record := &recovery.LostRecord{Format: datadir.Format, ClusterID: winner.ClusterId, NodeID: winner.NodeId, Addr: winner.Addr}
 	servers := n.raft.Servers()
-	n.sessions.Manager.StopAll()
-	err := errors.Join(n.raft.Stop(), n.dataDir.Write(recovery.LostFile, record))
-	n.sessions.Manager.StopAll() // a session may have opened meanwhile
-	n.log.Error("this node has stopped its work", "why", r.lossReason())
+	err := n.raft.StopIf(func() bool {
+		self = r.withLog(self)
+		record.HadState = self.HasState
+		return loses(self) && r.lost.CompareAndSwap(nil, record)
+	})
+	lost := r.lost.Load() == record
+	if lost {
+		n.sessions.Manager.StopAll()
+		err = errors.Join(err, n.dataDir.Write(recovery.LostFile, record))
+		n.sessions.Manager.StopAll() // a session may have opened meanwhile
+		n.log.Error("this node has stopped its work", "why", r.lossReason())
+	}
 	if err != nil {
 		n.fail(fmt.Errorf("%w: give up the cluster: %w", ErrStorage, err))
+	}
+	if !lost {
+		return
 	}
 	r.mu.Lock()
 	r.notify = func(ctx context.Context) { r.tell(ctx, servers, winner) }

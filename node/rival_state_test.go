@@ -244,3 +244,26 @@ func TestRival_DisplacedStateNeedsAttention(t *testing.T) {
 		})
 	}
 }
+
+// An entry that is in the log may commit, and the rival would then give up as well.
+func TestRival_UnappliedEntriesCount(t *testing.T) {
+	t.Parallel()
+	const rival = "ffffffff-ffff-ffff-ffff-ffffffffffff" // it loses a tie
+	for _, name := range []string{"win", "checkpoint", "neither"} {
+		bubble(t, name, nodetest.Config{Unchecked: true}, func(t *testing.T, c *nodetest.Cluster) {
+			makeLeader(t, c, 0)
+			time.Sleep(5 * time.Second)
+			op := map[string]fsm.Op{
+				"win":        &fsm.RaiseTokens{RivalId: rival, TokenFloor: 1},
+				"checkpoint": &fsm.PutCheckpoint{Key: "k", Token: acquire(t, c, 0, "k"), Sequence: 1},
+				"neither":    &fsm.PutGroup{Group: "g"},
+			}[name]
+			c.Isolate(0)
+			_, err := c.Node(0).Submit(c.Context(50*time.Millisecond), op)
+			wantFailure(t, err, fsm.ErrUncertain, "")
+			if c.Node(0).HearOfDefeat(t.Context(), rival); hasLost(c.Node(0)) != (name == "neither") {
+				t.Errorf("the node has given up: %v", hasLost(c.Node(0)))
+			}
+		})
+	}
+}

@@ -106,7 +106,7 @@ groups:
         expr: job_kind:miw_attention:max{kind="displaced"} > 0
         labels: {severity: warning}
         annotations:
-          summary: Nodes of {{ $labels.job }} have set aside the state of a rival cluster; see miwnode status.
+          summary: Nodes of {{ $labels.job }} have set aside the state of a former cluster; see miwnode status.
           runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodestatedisplaced
 
       - alert: MiwnodeReplicaDiverged

@@ -204,6 +204,18 @@ func (s *Supervisor) Stop() error {
 	return s.stopLocked(raftStopLimit)
 }
 
+// StopIf stops raft, and calls confirm while the log cannot change. If that returns false, it starts
+// raft again.
+func (s *Supervisor) StopIf(confirm func() bool) error {
+	s.starting.Lock()
+	defer s.starting.Unlock()
+	running := s.Instance.Load() != nil
+	if err := s.stopLocked(raftStopLimit); confirm() || err != nil || !running {
+		return err
+	}
+	return s.startLocked()
+}
+
 func (s *Supervisor) stopLocked(within time.Duration) error {
 	inst := s.Instance.Swap(nil)
 	if inst == nil {

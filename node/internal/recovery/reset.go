@@ -21,7 +21,8 @@ const (
 	formerDir = "former-cluster"
 )
 
-// LostRecord is the content of LostFile. It names the winner and one of its nodes.
+// LostRecord is the content of LostFile. It names the winner and one of its nodes. A learner that
+// has lost all its voters names its own cluster, and no node.
 type LostRecord struct {
 	Format    int    `json:"format"`
 	ClusterID string `json:"cluster_id"`
@@ -30,18 +31,20 @@ type LostRecord struct {
 	HadState  bool   `json:"had_state,omitempty"` // the loser had checkpoints, Once records or workers
 }
 
-// lostState reports whether the subdirectory holds a cluster that had state and lost to a rival.
-func lostState(d *datadir.Dir, subdir string) bool {
+// lostState reports whether the subdirectory holds a cluster that had state and was given up. A
+// learner that is back in the same cluster, current, has lost nothing.
+func lostState(d *datadir.Dir, subdir, current string) bool {
 	var lost LostRecord
 	_, _ = d.Read(filepath.Join(subdir, LostFile), &lost) // most have no such file
-	return lost.HadState
+	return lost.HadState && (lost.NodeID != "" || lost.ClusterID != current)
 }
 
-// SetAside returns the subdirectories that hold the state of clusters that have lost to a rival.
-func SetAside(d *datadir.Dir) (subdirs []string) {
+// SetAside returns the subdirectories that hold the state of clusters that the node has given up.
+// current is the ID of its cluster.
+func SetAside(d *datadir.Dir, current string) (subdirs []string) {
 	entries, _ := os.ReadDir(d.Root) // Dir.Watch reports a directory that is gone
 	for _, e := range entries {
-		if strings.HasPrefix(e.Name(), formerDir) && lostState(d, e.Name()) {
+		if strings.HasPrefix(e.Name(), formerDir) && lostState(d, e.Name(), current) {
 			subdirs = append(subdirs, e.Name())
 		}
 	}
@@ -59,7 +62,7 @@ type resetRecord struct {
 // is to list it.
 func MarkReset(d *datadir.Dir, ephemeral bool) error {
 	keep := unusedName(d, formerDir)
-	if ephemeral && !lostState(d, ".") {
+	if ephemeral && !lostState(d, ".", "") {
 		keep = discardedDir
 		if err := os.RemoveAll(d.Path(keep)); err != nil {
 			return err
