@@ -255,6 +255,7 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 	var waiting error
 	for {
 		reply := &nodepb.LeaveReply{}
+		q.WaitedMs = time.Since(since).Milliseconds()
 		err := n.callLeader(ctx, protocol.MethodLeave, q, reply)
 		switch {
 		case err == nil && reply.WaitingFor == "":
@@ -304,6 +305,9 @@ func (n *Node) handleLeave(ctx context.Context, peer transport.Identity, q *node
 			return fsm.Errorf(fsm.CodeWrongState, "node %s has been started again", id)
 		}
 		rec.boot = peer.Boot
+		if !rec.Leaving || rec.Declined {
+			rec.leavingSince = time.Now().Add(-time.Duration(q.WaitedMs) * time.Millisecond)
+		}
 		rec.Departure = voters.Departure{Leaving: true, Remove: rec.Remove || q.Remove, Drained: rec.Drained || q.Drained}
 		return n.raft.Confirm(ctx)
 	}, func(r *reconciler, s voters.Cluster) bool {

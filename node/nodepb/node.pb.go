@@ -1330,9 +1330,10 @@ func (x *SettleReply) GetLacksTolerance() bool {
 // Leave notifies the leader that the caller is shutting down.
 type LeaveRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Remove        bool                   `protobuf:"varint,1,opt,name=remove,proto3" json:"remove,omitempty"`               // remove it from the cluster, ignoring the minimum of voters
-	Drained       bool                   `protobuf:"varint,2,opt,name=drained,proto3" json:"drained,omitempty"`             // it no longer needs the cluster, and exits once it may
-	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // only check that it can be removed
+	Remove        bool                   `protobuf:"varint,1,opt,name=remove,proto3" json:"remove,omitempty"`                     // remove it from the cluster, ignoring the minimum of voters
+	Drained       bool                   `protobuf:"varint,2,opt,name=drained,proto3" json:"drained,omitempty"`                   // it no longer needs the cluster, and exits once it may
+	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`       // only check that it can be removed
+	WaitedMs      int64                  `protobuf:"varint,4,opt,name=waited_ms,json=waitedMs,proto3" json:"waited_ms,omitempty"` // how long it has waited, also for earlier leaders
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1386,6 +1387,13 @@ func (x *LeaveRequest) GetDryRun() bool {
 		return x.DryRun
 	}
 	return false
+}
+
+func (x *LeaveRequest) GetWaitedMs() int64 {
+	if x != nil {
+		return x.WaitedMs
+	}
+	return 0
 }
 
 type LeaveReply struct {
@@ -3202,11 +3210,12 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\vSettleReply\x12\x1f\n" +
 	"\vwaiting_for\x18\x01 \x01(\tR\n" +
 	"waitingFor\x12'\n" +
-	"\x0flacks_tolerance\x18\x02 \x01(\bR\x0elacksTolerance\"Y\n" +
+	"\x0flacks_tolerance\x18\x02 \x01(\bR\x0elacksTolerance\"v\n" +
 	"\fLeaveRequest\x12\x16\n" +
 	"\x06remove\x18\x01 \x01(\bR\x06remove\x12\x18\n" +
 	"\adrained\x18\x02 \x01(\bR\adrained\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"h\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x1b\n" +
+	"\twaited_ms\x18\x04 \x01(\x03R\bwaitedMs\"h\n" +
 	"\n" +
 	"LeaveReply\x12\x1f\n" +
 	"\vwaiting_for\x18\x01 \x01(\tR\n" +
