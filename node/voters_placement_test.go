@@ -91,7 +91,7 @@ func TestSim_ScaleToZeroAndBackToThree(t *testing.T) {
 			for k, i := range order {
 				if i < 3 {
 					lastPreferred, restart = time.Now(), 3
-				} else if k < size.nodes-1 && time.Since(lastPreferred) > 5*time.Second {
+				} else if k < size.nodes-1 && time.Since(lastPreferred) > 4500*time.Millisecond {
 					restart = size.nodes
 				}
 				wg.Go(func() {

@@ -83,7 +83,7 @@ func (s Cluster) ExitWait(id string) string {
 	case !known:
 	case pending:
 		return waitChange
-	case m.preference > 0 && !m.Remove && m.LeavingFor < 3*s.FailAfter && s.Members.count(stays) > len(eventual)/2 &&
+	case m.preference > 0 && !m.Remove && m.LeavingFor < 5*s.FailAfter/2 && s.Members.count(stays) > len(eventual)/2 &&
 		!s.Any(func(o Member) bool { return stays(o) && o.preference >= m.preference }):
 		return waitLeavers // a shutdown needs a preferred member; see fill
 	case !m.Voter && !eventual.has(id):
