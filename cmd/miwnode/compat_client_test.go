@@ -39,7 +39,6 @@ func TestProcess_ClientCompatibility(t *testing.T) {
 		if !r.hasClients() {
 			t.Skip("the release has no client libraries")
 		}
-		t.Parallel()
 		old := buildRelease(t, r.name)
 		oldClients, newClients := clientTests(t, "old", filepath.Dir(old), old), clientTests(t, "new", "../..", "")
 		newClients["new-aio"] = pythonTest(t, "../..", "holder_aio.py")
