@@ -15,3 +15,6 @@ func describeMember(m Member, r replica) Member {
 	}
 	return m
 }
+
+// mayTimeOut reports whether a replica becomes ready if it has waited for too long.
+func mayTimeOut(s Cluster, id string) bool { return !s.LacksTolerance(id) }

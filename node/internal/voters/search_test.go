@@ -128,6 +128,7 @@ func (c scenario) decide(w world, next func(world, string), report reporter) {
 	// In a quiet state, time changes nothing.
 	quiet := !pending && w.count(0, func(r replica) bool { return r.in(lagging, silent) || r.in(stopping, exited) && !r.is(waited) }) == 0
 	exposed := c.owesTolerance(w) && w.spare(replica.stays) < 1
+	c.checkTimeout(w, s, report)
 	leavers, exits := 0, 0
 	for i, r := range w {
 		switch {
@@ -152,6 +153,22 @@ func (c scenario) decide(w world, next func(world, string), report reporter) {
 	if quiet && leavers == 0 {
 		report(exposed, "the cluster settles without fault tolerance")
 		c.checkSettled(w, report)
+	}
+}
+
+// checkTimeout checks the replicas that stop waiting to become ready. The replica itself and any
+// number of silent voters may be running without the leader's knowledge.
+func (c scenario) checkTimeout(w world, s Cluster, report reporter) {
+	for i, r := range w {
+		if !r.in(lagging, serving, silent, down) || r.is(migrating) {
+			continue
+		}
+		actual := w
+		for j := i; j >= 0; j = slices.IndexFunc(actual[:], func(r replica) bool { return r.in(silent) }) {
+			actual[j] = actual[j].enter(serving)
+			report(c.owesTolerance(actual) && actual.spare(replica.stays) < 1 && mayTimeOut(s, replicaIDs[i]),
+				"a replica stops waiting without fault tolerance")
+		}
 	}
 }
 

@@ -39,11 +39,11 @@ func (s Cluster) mayReturn(m Member) bool {
 }
 
 // LacksTolerance reports whether one failure would cost the quorum, although the running members
-// and the settings allow better. The member id is known to be running. Any other learner counts
-// only while it may yet catch up.
+// and the settings allow better. The member id is known to be running. Any other voter counts
+// until it has failed, and a learner while it may yet catch up.
 func (s Cluster) LacksTolerance(id string) bool {
 	running := s.Members.where(func(m Member) bool {
-		return !m.Leaving && (m.ID == id || m.Reachable && (m.Voter || m.LaggingFor < s.LearnerWait))
+		return !m.Leaving && (m.ID == id || s.staying(m) || m.Reachable && m.LaggingFor < s.LearnerWait)
 	})
 	established := running.count(func(m Member) bool { return !m.OncePending })
 	possible := min(len(running), 2*established-1, s.Target)
