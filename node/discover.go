@@ -13,6 +13,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -281,6 +282,11 @@ func (m *membership) handleDiscover(ctx context.Context, peer transport.Identity
 	if q.Self.GetNodeId() != peer.NodeID {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s sent a discovery request as node %s", peer.NodeID, q.Self.GetNodeId())
 	}
+	if hook := testhook.Of(m.n.cfg.hooks).Discover; hook != nil {
+		if err := hook(); err != nil {
+			return nil, err
+		}
+	}
 	if !m.isStranger(q.Self, q.ReplicaAddrs, q.Self.Addr) {
 		m.observePeer(q.Self, peer.Boot)
 		for _, p := range q.Known {
@@ -300,4 +306,15 @@ func (m *membership) handleDiscover(ctx context.Context, peer transport.Identity
 		reply.ReplicaAddrs = m.replicaAddrs()
 	}
 	return reply, nil
+}
+
+// queryMember returns a member's description of itself, or nil if it does not respond in time.
+func (n *Node) queryMember(ctx context.Context, id string, timeout time.Duration) *nodepb.Peer {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	var reply nodepb.DiscoverReply
+	if n.call(ctx, id, protocol.MethodDiscover, &nodepb.DiscoverRequest{Self: n.members.self()}, &reply) != nil {
+		return nil
+	}
+	return reply.Self
 }

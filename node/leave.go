@@ -288,7 +288,8 @@ func (n *Node) leaderWait() time.Duration {
 }
 
 // voteCanMove reports whether the leader may change the voters when this node stops: there are
-// more members than the floor, or enough for three to remain without a quorum.
+// learners, or more voters than the floor, or more than five. With six voters, the three that
+// remain would be no majority, so the default floor drops.
 func (n *Node) voteCanMove() bool {
 	return len(n.raft.Servers()) > min(len(n.raft.Voters()), n.cfg.voterFloor(), 5)
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/datadir"
-	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/internal/rivals"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -97,16 +96,12 @@ func (s *servedTime) count(ctx context.Context, _ uint64) error {
 
 // exchange merges the time with that of every member that responds.
 func (s *servedTime) exchange(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
-	defer cancel()
-	q := &nodepb.DiscoverRequest{Self: s.n.members.self()}
-	each(s.n.raft.Servers(), func(member raft.Server) (err error) {
+	each(s.n.raft.Servers(), func(member raft.Server) (peer *nodepb.Peer) {
 		if id := string(member.ID); id != s.n.ident.ID {
-			var reply nodepb.DiscoverReply
-			err = s.n.call(ctx, id, protocol.MethodDiscover, q, &reply)
-			s.merge(reply.Self)
+			peer = s.n.queryMember(ctx, id, discoverTimeout)
+			s.merge(peer)
 		}
-		return err
+		return peer
 	})
 }
 

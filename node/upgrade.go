@@ -132,15 +132,12 @@ func (n *Node) finalize(ctx context.Context, version uint32, delay time.Duration
 // confirmVersion returns nil if a member responds that it supports version. It also exchanges the
 // times of the two upgrade timers.
 func (n *Node) confirmVersion(ctx context.Context, id string, version uint32) error {
-	ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
-	defer cancel()
-	var reply nodepb.DiscoverReply
-	err := n.call(ctx, id, protocol.MethodDiscover, &nodepb.DiscoverRequest{Self: n.members.self()}, &reply)
-	if err != nil || reply.Self.GetClusterId() != n.ident.ClusterID() {
+	peer := n.queryMember(ctx, id, discoverTimeout)
+	if peer == nil || peer.ClusterId != n.ident.ClusterID() {
 		return silentMemberError(id)
 	}
-	n.mergeUpgradeTimer(reply.Self)
-	if reply.Self.MaxVersion < version {
+	n.mergeUpgradeTimer(peer)
+	if peer.MaxVersion < version {
 		return fmt.Errorf("node %s runs an older release: upgrade it first", id)
 	}
 	return nil

@@ -4,11 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
+	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
@@ -64,6 +66,48 @@ func TestRollout_PendingOnce(t *testing.T) {
 				t.Errorf("node %d is ready without a vote", i)
 			}
 		}
+	})
+}
+
+// A leader must not assume that a voter has no pending Once.
+func TestRollout_UnreportedOnce(t *testing.T) {
+	t.Parallel()
+	var failing atomic.Bool
+	cfg := deployment(5, 0)
+	cfg.Seams = func(i int, h *node.TestHooks) {
+		testhook.Attach(h, testhook.Hooks{Discover: func() error {
+			if i == 3 && failing.Load() {
+				return errors.New("overloaded")
+			}
+			return nil
+		}})
+	}
+	bubble(t, "the voter does not respond to a new leader", cfg, func(t *testing.T, c *nodetest.Cluster) {
+		deploy(c, 0, 1, 2)
+		makeLeader(t, c, 1)
+		publish(c, "app", 0, 1, 2, 3, 4)
+		startWithOnce(c, 3)
+		stopAll(t, c, 2)
+		startWithOnce(c, 4)
+		wantMembers(t, c, "0 1 3 (4)")
+		failing.Store(true)
+		stopAll(t, c, 1)
+		c.Crash(3)
+		c.Crash(4)
+		time.Sleep(10 * time.Second)
+		acquire(t, c, 0, "k")
+	})
+	bubble(t, "voters restart with a Once", nodetest.Config{Nodes: 5}, func(t *testing.T, c *nodetest.Cluster) {
+		makeLeader(t, c, 0)
+		for i := 2; i < 5; i++ {
+			c.Crash(i)
+			startWithOnce(c, i)
+		}
+		for i := 2; i < 5; i++ {
+			c.Crash(i)
+		}
+		time.Sleep(10 * time.Second)
+		acquire(t, c, 0, "k")
 	})
 }
 

@@ -35,6 +35,8 @@ type Hooks struct {
 	// ImplicitJoin means that the test has not chosen the join list, so a bootstrap does not wait
 	// longer if half of it is missing.
 	ImplicitJoin bool
+	// Discover is called for each discovery request, which fails if it returns an error.
+	Discover func() error
 
 	// HeartbeatFastPath is a planted bug: raft handles heartbeats outside its main
 	// goroutine (hashicorp/raft#695).
