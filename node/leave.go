@@ -288,8 +288,8 @@ func (n *Node) leaderWait() time.Duration {
 }
 
 // voteCanMove reports whether the leader may change the voters when this node stops: there are
-// learners, or more voters than the floor, or more than five. With six voters, the three that
-// remain would be no majority, so the default floor drops.
+// learners, or more voters than the floor, or more than five. Three running replicas are no
+// majority of six voters, so the leader then goes below the default floor.
 func (n *Node) voteCanMove() bool {
 	return len(n.raft.Servers()) > min(len(n.raft.Voters()), n.cfg.voterFloor(), 5)
 }

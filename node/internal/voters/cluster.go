@@ -80,7 +80,8 @@ func (all Members) index(id string) int {
 
 func (all Members) has(id string) bool { return all.index(id) >= 0 }
 
-func (all Members) where(ok func(Member) bool) Members {
+// Where returns the members for which ok returns true.
+func (all Members) Where(ok func(Member) bool) Members {
 	return slices.DeleteFunc(slices.Clone(all), func(m Member) bool { return !ok(m) })
 }
 

@@ -76,7 +76,7 @@ func planAll(s Cluster) string {
 		}
 		if c.Kind == fsm.MemberRemoved {
 			steps[len(steps)-1] = "x" + c.ID
-			s.Members = s.Members.where(func(m Member) bool { return m.ID != c.ID })
+			s.Members = s.Members.Where(func(m Member) bool { return m.ID != c.ID })
 		}
 	}
 	return strings.Join(steps, " ")

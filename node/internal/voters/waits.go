@@ -42,12 +42,12 @@ func (s Cluster) mayReturn(m Member) bool {
 // and the settings allow better. The member id is known to be running. Any other voter counts
 // until it has failed, and a learner while it may yet catch up.
 func (s Cluster) LacksTolerance(id string) bool {
-	running := s.Members.where(func(m Member) bool {
+	running := s.Members.Where(func(m Member) bool {
 		return !m.Leaving && (m.ID == id || s.staying(m) || m.Reachable && m.LaggingFor < s.LearnerWait)
 	})
 	established := running.count(func(m Member) bool { return !m.OncePending })
 	possible := min(len(running), 2*established-1, s.Target)
-	return s.Shrink && possible-1 > max(3, s.lowestFloor())/2 && running.where(isReachable).count(isVoter)-1 <= s.voters()/2
+	return s.Shrink && possible-1 > max(3, s.lowestFloor())/2 && running.Where(isReachable).count(isVoter)-1 <= s.voters()/2
 }
 
 // JoinWait returns what the starting member id waits for before it is ready, or "".
@@ -119,7 +119,7 @@ func (s Cluster) Successors() []Member {
 	if s.voters() > 1 {
 		return nil
 	}
-	return s.Members.where(Member.willing)
+	return s.Members.Where(Member.willing)
 }
 
 // CheckLeave returns why the running member id cannot be removed, or nil.

@@ -36,7 +36,7 @@ func (s Cluster) MarkPreferred() {
 // Wanted returns the members that should vote, in the order in which to promote them.
 func (s Cluster) Wanted() Members {
 	if !s.Shrink {
-		return s.choose(s.Members.where(isVoter), s.Target, anyMember)
+		return s.choose(s.Members.Where(isVoter), s.Target, anyMember)
 	}
 	w := s.choose(make(Members, 0, s.Target), s.Target, func(m Member) bool { return !m.OncePending })
 	established := len(w)
@@ -56,7 +56,7 @@ func (s Cluster) Wanted() Members {
 	w = s.choose(w, min(floor, remaining)/2+1, anyMember)
 
 	if s.SingleReplica && s.voters() == 1 && len(w) == 2 && w.has(s.Leader) {
-		return w.where(func(m Member) bool { return m.Voter || m.ReadyFor >= secondVoterDelay })
+		return w.Where(func(m Member) bool { return m.Voter || m.ReadyFor >= secondVoterDelay })
 	}
 	return s.fill(w, floor)
 }
