@@ -93,6 +93,65 @@ func TestOnce_WorkAndReadinessWait(t *testing.T) {
 	}, func(c *miwtest.Config) { c.Nodes = 6 }, log.asLog)
 }
 
+// Each replica but the first restarts with a Once that ends its process.
+func TestOnce_CrashLeavesTheQuorum(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{2, 3, 5} {
+		miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+			var upgraded atomic.Bool
+			began := make(chan struct{}, size)
+			deploy(c, func(_ int, app *miwnode.App) {
+				app.Singleton("mailer", func(ctx context.Context, _ *miwnode.Lease) error { <-ctx.Done(); return nil })
+				if upgraded.Load() {
+					app.Once("migrate", func(ctx context.Context, _ *miwnode.Lease) error {
+						began <- struct{}{}
+						<-ctx.Done()
+						return nil
+					})
+				}
+			})
+			c.WaitOwned("mailer")
+			upgraded.Store(true)
+			for i := 1; i < size; i++ {
+				c.Crash(i)
+				c.Start(i)
+				select {
+				case <-began:
+				case <-time.After(time.Minute):
+					t.Fatalf("the Once of replica %d of %d does not start", i, size)
+				}
+				c.Crash(i)
+			}
+			time.Sleep(time.Minute)
+			c.WaitOwner("mailer", 0)
+		}, func(c *miwtest.Config) { c.Nodes = size })
+	}
+}
+
+// Neither a Once that all replicas wait for nor one that is done changes the voters.
+func TestOnce_KeepsTheVoters(t *testing.T) {
+	t.Parallel()
+	var log lines
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		deploy(c, func(_ int, app *miwnode.App) {
+			app.Once("migrate", func(context.Context, *miwnode.Lease) error { time.Sleep(5 * time.Second); return nil })
+		})
+		for range 3 {
+			for i := range c.Len() {
+				c.Crash(i)
+			}
+			for i := range c.Len() {
+				c.Start(i)
+			}
+			time.Sleep(time.Minute)
+			c.WaitReady()
+		}
+		if demoted := log.with("member demoted"); len(demoted) > 0 {
+			t.Errorf("%q", demoted)
+		}
+	}, log.asLog)
+}
+
 func TestOnce_FailureHaltsOnlyTheNewReplica(t *testing.T) {
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {

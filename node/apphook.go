@@ -37,17 +37,19 @@ func (a appMethods) ReadyErr() error { return a.n.ReadyErr() }
 
 func (a appMethods) MemberErr() error { return a.n.memberErr() }
 
-func (a appMethods) HoldReadiness(reason error) {
+func (a appMethods) HoldReadiness(reason error, onceKeys ...string) {
 	life := &a.n.life
 	life.mu.Lock()
 	defer life.mu.Unlock()
 	life.held = cmp.Or(reason, errSettling)
-	if life.oncePending.Store(reason != nil); reason == nil {
+	if life.onceKeys.Store(onceKeys); reason == nil {
 		syncutil.Notify(life.onceDone)
 	} else if syncutil.IsClosed(life.announced) { // miwtest starts the node first
 		life.announced = make(chan struct{})
 	}
 }
+
+func (a appMethods) AwaitVoters(ctx context.Context) error { return a.n.awaitVoters(ctx) }
 
 func (a appMethods) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if a.n.cfg.Network == transport.OS() { // its TCP user timeout would end a stream to a slow reader

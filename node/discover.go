@@ -31,7 +31,7 @@ func (m *membership) self() *nodepb.Peer {
 		Leaving:  syncutil.IsClosed(m.n.Closing()) || m.n.hasLeft(),
 		NonVoter: m.n.raft.Instance.Load() != nil && !protocol.IsVoter(m.n.raft.Servers(), id.NodeID),
 
-		OncePending:      m.n.life.oncePending.Load(),
+		OnceKeys:         m.n.life.awaitedOnces(),
 		UpgradeElapsedMs: m.n.upgradeTimer.Elapsed().Milliseconds(), ServedMs: m.n.served.counted().Milliseconds(),
 	}
 }

@@ -92,7 +92,7 @@ type lifecycle struct {
 	left     chan struct{} // closed when the node has left or failed
 
 	leftCluster string        // see hasLeft; set by New
-	oncePending atomic.Bool   // see voters.Member
+	onceKeys    atomic.Value  // see awaitedOnces
 	onceDone    chan struct{} // one slot
 	served      atomic.Bool   // a leader has served this start of the node
 	provisional atomic.Bool   // see Node.provisional

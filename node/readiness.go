@@ -149,7 +149,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 // leader does not respond.
 func (n *Node) prepare(ctx context.Context) bool {
 	joining := n.members.joined() || !protocol.IsVoter(n.raft.Servers(), n.ident.ID)
-	if !n.life.oncePending.Load() { // otherwise settleAfterOnce does it
+	if len(n.life.awaitedOnces()) == 0 { // otherwise settleAfterOnce does it
 		if n.setReady(errSettling); !n.settle(ctx) {
 			return false
 		}
@@ -163,6 +163,12 @@ func (n *Node) prepare(ctx context.Context) bool {
 	return true
 }
 
+// awaitedOnces returns the keys of the Once work that holds up readiness. Some may be done already.
+func (l *lifecycle) awaitedOnces() []string {
+	keys, _ := l.onceKeys.Load().([]string)
+	return keys
+}
+
 // settleAfterOnce ends the hold on readiness when the Once work is done and the node has the vote
 // that the leader has withheld meanwhile.
 func (n *Node) settleAfterOnce(ctx context.Context) error {
@@ -172,18 +178,24 @@ func (n *Node) settleAfterOnce(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		for !n.settle(ctx) {
-			if syncutil.Sleep(ctx, reconcileInterval) != nil {
-				return nil
-			}
+		if n.awaitVoters(ctx) != nil {
+			return nil
 		}
 		n.life.mu.Lock()
-		if !n.life.oncePending.Load() {
+		if len(n.life.awaitedOnces()) == 0 {
 			n.life.held = nil
 			n.life.announce()
 		}
 		n.life.mu.Unlock()
 	}
+}
+
+// awaitVoters retries settle until it succeeds or ctx is done.
+func (n *Node) awaitVoters(ctx context.Context) (err error) {
+	for err == nil && !n.settle(ctx) {
+		err = syncutil.Sleep(ctx, reconcileInterval)
+	}
+	return err
 }
 
 // settle waits for the leader's voter changes, after which this member can stand in for the next
@@ -212,18 +224,18 @@ func (n *Node) pollSettled(ctx context.Context) (*nodepb.SettleReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*failTimeouts*n.cfg.Timing.RaftTimeout)
 	defer cancel()
 	var reply nodepb.SettleReply
-	if err := n.callLeader(ctx, protocol.MethodSettle, &nodepb.SettleRequest{}, &reply); err != nil {
+	if err := n.callLeader(ctx, protocol.MethodSettle, &nodepb.SettleRequest{OnceKeys: n.life.awaitedOnces()}, &reply); err != nil {
 		return nil, err
 	}
 	return &reply, n.Barrier(ctx) // so that Status shows the changes
 }
 
 // handleSettle serves settle on the leader.
-func (n *Node) handleSettle(ctx context.Context, peer transport.Identity, _ *nodepb.SettleRequest) (*nodepb.SettleReply, error) {
+func (n *Node) handleSettle(ctx context.Context, peer transport.Identity, req *nodepb.SettleRequest) (*nodepb.SettleReply, error) {
 	reply := &nodepb.SettleReply{}
 	return reply, n.awaitMembers(ctx, func(r *reconciler) error {
 		rec := r.record(peer.NodeID)
-		rec.oncePending, rec.readySince = false, time.Time{}
+		rec.onceKeys, rec.readySince = req.OnceKeys, time.Time{}
 		return n.raft.Confirm(ctx)
 	}, func(_ *reconciler, s voters.Cluster) bool {
 		reply.WaitingFor, reply.LacksTolerance = s.JoinWait(peer.NodeID), s.LacksTolerance(peer.NodeID)

@@ -75,7 +75,7 @@ func (n *Node) resetIfOrphaned(ctx context.Context) {
 // heldBack reports whether the node is a learner that a lone voter may have left without a vote, in
 // case its rollout fails. If that voter is lost, the node may have the only copy of the state.
 func (n *Node) heldBack() bool {
-	return (n.cfg.BootstrapExpect <= 1 || n.life.oncePending.Load()) && n.cfg.Voters > 1 && !n.hasLeft() &&
+	return (n.cfg.BootstrapExpect <= 1 || len(n.life.awaitedOnces()) > 0) && n.cfg.Voters > 1 && !n.hasLeft() &&
 		len(n.raft.Voters()) == 1 && protocol.IsLearner(n.raft.Servers(), n.ident.ID)
 }
 

@@ -827,11 +827,11 @@ type Peer struct {
 	Leaving    bool     `protobuf:"varint,8,opt,name=leaving,proto3" json:"leaving,omitempty"`                         // it is shutting down or has left, and must not be promoted
 	NonVoter   bool     `protobuf:"varint,9,opt,name=non_voter,json=nonVoter,proto3" json:"non_voter,omitempty"`       // it has no vote in its latest configuration
 	// These order the descriptions of one node, which can overtake each other.
-	Boot             uint64 `protobuf:"varint,10,opt,name=boot,proto3" json:"boot,omitempty"`
-	Sequence         uint64 `protobuf:"varint,11,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	UpgradeElapsedMs int64  `protobuf:"varint,12,opt,name=upgrade_elapsed_ms,json=upgradeElapsedMs,proto3" json:"upgrade_elapsed_ms,omitempty"` // the part of the upgrade delay that has passed
-	ServedMs         int64  `protobuf:"varint,13,opt,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty"`                           // how long its cluster has served; 0 = not counted
-	OncePending      bool   `protobuf:"varint,14,opt,name=once_pending,json=oncePending,proto3" json:"once_pending,omitempty"`                  // it has work that must succeed once before it is ready
+	Boot             uint64   `protobuf:"varint,10,opt,name=boot,proto3" json:"boot,omitempty"`
+	Sequence         uint64   `protobuf:"varint,11,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	UpgradeElapsedMs int64    `protobuf:"varint,12,opt,name=upgrade_elapsed_ms,json=upgradeElapsedMs,proto3" json:"upgrade_elapsed_ms,omitempty"` // the part of the upgrade delay that has passed
+	ServedMs         int64    `protobuf:"varint,13,opt,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty"`                           // how long its cluster has served; 0 = not counted
+	OnceKeys         []string `protobuf:"bytes,14,rep,name=once_keys,json=onceKeys,proto3" json:"once_keys,omitempty"`                            // the work that must have succeeded once before it is ready
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -957,11 +957,11 @@ func (x *Peer) GetServedMs() int64 {
 	return 0
 }
 
-func (x *Peer) GetOncePending() bool {
+func (x *Peer) GetOnceKeys() []string {
 	if x != nil {
-		return x.OncePending
+		return x.OnceKeys
 	}
-	return false
+	return nil
 }
 
 // Promise commits a node without state to one bootstrap set.
@@ -1241,6 +1241,7 @@ func (x *JoinReply) GetTerm() uint64 {
 // Settle returns once the voter changes that a starting member makes possible have committed.
 type SettleRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	OnceKeys      []string               `protobuf:"bytes,1,rep,name=once_keys,json=onceKeys,proto3" json:"once_keys,omitempty"` // see Peer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1273,6 +1274,13 @@ func (x *SettleRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use SettleRequest.ProtoReflect.Descriptor instead.
 func (*SettleRequest) Descriptor() ([]byte, []int) {
 	return file_node_nodepb_node_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *SettleRequest) GetOnceKeys() []string {
+	if x != nil {
+		return x.OnceKeys
+	}
+	return nil
 }
 
 type SettleReply struct {
@@ -3163,7 +3171,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\rreplica_addrs\x18\x04 \x03(\tR\freplicaAddrs\x1a;\n" +
 	"\rAbsentMsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x9f\x03\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x99\x03\n" +
 	"\x04Peer\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1d\n" +
@@ -3181,8 +3189,8 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	" \x01(\x04R\x04boot\x12\x1a\n" +
 	"\bsequence\x18\v \x01(\x04R\bsequence\x12,\n" +
 	"\x12upgrade_elapsed_ms\x18\f \x01(\x03R\x10upgradeElapsedMs\x12\x1b\n" +
-	"\tserved_ms\x18\r \x01(\x03R\bservedMs\x12!\n" +
-	"\fonce_pending\x18\x0e \x01(\bR\voncePending\"`\n" +
+	"\tserved_ms\x18\r \x01(\x03R\bservedMs\x12\x1b\n" +
+	"\tonce_keys\x18\x0e \x03(\tR\bonceKeys\"`\n" +
 	"\x0ePromiseRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12/\n" +
@@ -3205,8 +3213,9 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1b\n" +
 	"\tleader_id\x18\x02 \x01(\tR\bleaderId\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x12\n" +
-	"\x04term\x18\x04 \x01(\x04R\x04term\"\x0f\n" +
-	"\rSettleRequest\"W\n" +
+	"\x04term\x18\x04 \x01(\x04R\x04term\",\n" +
+	"\rSettleRequest\x12\x1b\n" +
+	"\tonce_keys\x18\x01 \x03(\tR\bonceKeys\"W\n" +
 	"\vSettleReply\x12\x1f\n" +
 	"\vwaiting_for\x18\x01 \x01(\tR\n" +
 	"waitingFor\x12'\n" +

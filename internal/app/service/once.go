@@ -62,7 +62,11 @@ func (s *Service) markDone(ctx context.Context, l *coord.Lease) error {
 }
 
 func (s *Service) holdReadiness(key, why string) {
-	apphook.Of(s.Node).HoldReadiness(fsm.Errorf(fsm.CodeNotReady, "declared work waits until %q has succeeded once%s", key, why))
+	var keys []string
+	for _, r := range s.onces {
+		keys = append(keys, r.Key())
+	}
+	apphook.Of(s.Node).HoldReadiness(fsm.Errorf(fsm.CodeNotReady, "declared work waits until %q has succeeded once%s", key, why), keys...)
 }
 
 // awaitOnces waits until all onces are done. It returns false if ctx is done first. Meanwhile the
@@ -97,6 +101,9 @@ func (s *Service) runOnces(ctx context.Context) {
 				return
 			}
 			s.Log.Info("declared work and readiness wait for work that runs once", "key", r.Key())
+			if apphook.Of(s.Node).AwaitVoters(ctx) != nil {
+				return
+			}
 			if err := s.runOnce(ctx, r); err != nil {
 				s.Log.Error("once stopped", "key", r.Key(), "error", err)
 				s.Fail(err)

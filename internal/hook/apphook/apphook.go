@@ -17,8 +17,11 @@ type Node interface {
 	// WarnBeforeRun is the function of that name, for the node's logger and Run method.
 	WarnBeforeRun(key string) (stop func())
 	// HoldReadiness makes Ready wait and ReadyErr return reason, until it is called with nil.
-	// Meanwhile the leader treats the node as one with a pending Once.
-	HoldReadiness(reason error)
+	// The leader treats the node as one with a pending Once until all of onceKeys are done.
+	HoldReadiness(reason error, onceKeys ...string)
+	// AwaitVoters waits until the leader has changed the voters so that a pending Once can crash
+	// the node. It fails only if ctx is done.
+	AwaitVoters(ctx context.Context) error
 	ReadyErr() error
 	// MemberErr is nil if the node works as a member, even if it tells a deploy that it is not ready.
 	MemberErr() error

@@ -159,7 +159,7 @@ func TestPlan(t *testing.T) {
 		{"one makes three", "A B C:draining d:once e:once", "+d -c", nil},
 		{"but not two", "A B:draining D:once", "-d -b", nil},
 		{"except in a handover", "A:draining d:once e:once", "+d >d -a", nil},
-		{"leadership avoids it", "A:leaving B C:once", ">b", nil},
+		{"leadership avoids it", "A:leaving B C:once", ">b -c -a", nil},
 		{"a single replica", "A b", "", single},
 		{"after five minutes", "A b:waited", "+b", single},
 		{"on the way to three", "A b c", "+b +c", single},

@@ -15,7 +15,8 @@ import (
 var searchSize = flag.Int("members", 0, "the number of members in TestSearch, at most 7 (default: by scenario)")
 
 // TestSearch visits every state that the model can reach under the real rules, and checks the
-// properties in docs/membership.md. It reports the shortest path to each kind of fault.
+// properties in docs/membership.md. It reports the shortest path to each kind of fault. Every
+// scenario runs with and without replicas that have a pending Once.
 func TestSearch(t *testing.T) {
 	for _, tt := range []struct {
 		name string
@@ -25,43 +26,52 @@ func TestSearch(t *testing.T) {
 		{"ephemeral", 7, scenario{target: 5, expect: 3, ephemeral: true, downFor: 3 * time.Second}},
 		{"ephemeral_expect_1", 5, scenario{target: 5, expect: 1, ephemeral: true}},
 		{"ephemeral_expect_5", 7, scenario{target: 5, expect: 5, ephemeral: true}},
+		{"ephemeral_expect_7", 7, scenario{target: 7, expect: 7, ephemeral: true}},
 		{"ephemeral_min_5", 7, scenario{target: 5, expect: 3, minVoters: 5, ephemeral: true}},
-		{"ephemeral_once", 7, scenario{target: 5, expect: 3, ephemeral: true, once: true}},
-		{"ephemeral_once_expect_1", 4, scenario{target: 5, expect: 1, ephemeral: true, once: true}},
 		{"ephemeral_zones", 5, scenario{target: 3, expect: 3, ephemeral: true, zones: "aaabbcc"}},
 		{"persistent", 7, scenario{target: 5, expect: 3, downFor: 3 * time.Second}},
 		{"persistent_leave", 5, scenario{target: 5, expect: 3, leave: true}},
 		{"persistent_expect_4", 5, scenario{target: 5, expect: 4}},
 		{"persistent_expect_5", 6, scenario{target: 5, expect: 5}},
+		{"persistent_expect_6", 6, scenario{target: 7, expect: 6}},
 		{"persistent_expect_7", 7, scenario{target: 7, expect: 7}},
 		{"persistent_min_1", 7, scenario{target: 5, expect: 3, minVoters: 1}},
 		{"persistent_min_4", 5, scenario{target: 5, expect: 3, minVoters: 4, leave: true}},
+		{"persistent_min_7", 7, scenario{target: 7, expect: 3, minVoters: 7}},
 		{"persistent_voters_1", 7, scenario{target: 1, expect: 1}},
 		{"persistent_voters_3", 7, scenario{target: 3, expect: 3}},
-		{"persistent_once", 5, scenario{target: 5, expect: 3, once: true}},
-		{"persistent_once_expect_5", 5, scenario{target: 5, expect: 5, once: true}},
 		{"persistent_zones", 5, scenario{target: 5, expect: 3, zones: "aaabbcc"}},
 		{"statefulset", 6, scenario{target: 5, expect: 3, statefulSet: true}},
 		{"statefulset_expect_5", 5, scenario{target: 5, expect: 5, statefulSet: true}},
 		{"statefulset_min_3", 5, scenario{target: 3, expect: 3, minVoters: 3, statefulSet: true}},
 		{"statefulset_zones", 4, scenario{target: 3, expect: 3, statefulSet: true, zones: "aaabbcc"}},
 	} {
-		if *searchSize > 0 {
-			tt.size = *searchSize
-		} else if testing.Short() {
-			tt.size = 3
-		}
-		if tt.size < tt.expect {
-			continue
-		}
-		t.Run(tt.name, func(t *testing.T) {
-			t.Parallel()
-			states, faults := tt.search(tt.size)
-			t.Logf("%d states of up to %d members", states, tt.size)
-			for _, fault := range slices.Sorted(maps.Keys(faults)) {
-				t.Errorf("%s\n%s", fault, faults[fault])
+		for _, suffix := range []string{"", "_once"} {
+			c, size := tt.scenario, tt.size
+			switch c.once = suffix != ""; {
+			case c.once && (c.statefulSet && c.expect > 3 || c.zones != "" && *searchSize > 0):
+				size = min(*searchSize, 5) // already over a million states
+			case *searchSize > 0:
+				size = *searchSize
+			case testing.Short():
+				size = 3
+			case c.once && (c.statefulSet || c.zones != ""):
+				size = 4
+			case c.once:
+				size = min(size, 5)
 			}
-		})
+			if size < c.expect {
+				continue
+			}
+			t.Run(tt.name+suffix, func(t *testing.T) {
+				t.Parallel()
+				states, faults := c.search(size)
+				t.Logf("%d states of up to %d members", states, size)
+				for _, fault := range slices.Sorted(maps.Keys(faults)) {
+					t.Errorf("%s\n%s", fault, faults[fault])
+				}
+			})
+		}
 	}
 }
 
@@ -107,10 +117,18 @@ func (c scenario) search(size int) (states int, faults map[string]string) {
 type reporter func(failed bool, fault string)
 
 // owesTolerance reports whether three replicas that may vote are running, and the settings let the
-// cluster lose one.
+// cluster lose one without depending on a pending Once.
 func (c scenario) owesTolerance(w world) bool {
 	mayVote := min(w.count(0, replica.stays), 2*w.count(0, replica.established)-1, c.target)
-	return mayVote >= 3 && mayVote-1 > c.minVoters/2
+	return mayVote >= 3 && mayVote-1 > c.minVoters/2 && w.count(0, replica.established) > c.minVoters/2
+}
+
+// dependsOnOnce reports whether the quorum would end with the replicas that have a pending Once,
+// although the settings let the others have it.
+func (c scenario) dependsOnOnce(w world) bool {
+	old := func(r replica) bool { return r.running() && !r.is(migrating) }
+	return w.count(0, replica.established) > c.minVoters/2 && w.spare(old) < 0 &&
+		w.count(votes|migrating, replica.stays) > 0
 }
 
 // decide checks the leader's decisions in w, and calls next with their results.
@@ -136,6 +154,12 @@ func (c scenario) decide(w world, next func(world, string), report reporter) {
 			ready := s.JoinWait(replicaIDs[i]) == ""
 			report(ready && exposed, "a replica is ready without fault tolerance")
 			report(!ready && quiet, "a replica never becomes ready")
+		case r.stays() && r.is(migrating):
+			if depends := c.dependsOnOnce(w); depends || quiet {
+				starts := s.JoinWait(replicaIDs[i]) == ""
+				report(starts && depends, "a Once starts while the quorum depends on it")
+				report(!starts && quiet, "a Once never starts")
+			}
 		case r.in(lagging, silent, down): // it may be running and ask before the leader has noticed
 			actual := w.with(i, r.enter(serving))
 			report(c.owesTolerance(actual) && actual.spare(replica.stays) < 1 && s.JoinWait(replicaIDs[i]) == "",
@@ -206,7 +230,7 @@ func (c scenario) checkExit(w, after world, i int, report reporter) {
 	report(ends && (staying > c.floor()/2 || c.owesTolerance(after) || c.ephemeral && staying > 0), "an exit costs the quorum")
 	report(w[i].is(removing|votes) && staying > 0, "leave is not obeyed")
 	old := func(r replica) bool { return r.running() && !r.is(migrating) }
-	report(!ends && w.spare(old) >= 0 && after.spare(old) < 0 && after.count(0, replica.established) > c.floor()/2, "an exit leaves the quorum to a pending Once")
+	report(!ends && w.spare(old) >= 0 && c.dependsOnOnce(after), "an exit leaves the quorum to a pending Once")
 	if lowest := (world{w[0], w[1], w[2]}); c.statefulSet && lowest.count(0, replica.running) > 0 {
 		majority := lowest.count(votes, nil) > w.count(votes, nil)/2
 		report(ends && !majority, "the first three replicas cannot start by themselves")
@@ -220,7 +244,7 @@ func (c scenario) checkSettled(w world, report reporter) {
 	report(voters > c.target, "--voters is not obeyed")
 	heldBack := c.ephemeral && c.expect == 1 && established == 2 && w.count(waited, replica.stays) == 0
 	report(w.count(votes, replica.stays) < min(established, c.target) && !heldBack, "a learner is idle although a voter is missing")
-	report(established > 1 && w.spare(replica.established) < 0, "the quorum depends on a pending Once")
+	report(c.dependsOnOnce(w), "the quorum depends on a pending Once")
 	room, largest := 0, 0
 	for _, zone := range "abc" {
 		var in world
@@ -229,7 +253,7 @@ func (c scenario) checkSettled(w world, report reporter) {
 				in[i] = w[i]
 			}
 		}
-		room, largest = room+min(in.count(0, replica.stays), c.target/2), max(largest, in.count(votes, nil))
+		room, largest = room+min(in.count(0, replica.established), c.target/2), max(largest, in.count(votes, nil))
 	}
 	report(room >= c.target && largest > c.target/2, "one zone has a majority")
 }

@@ -46,17 +46,22 @@ func (s Cluster) LacksTolerance(id string) bool {
 		return !m.Leaving && (m.ID == id || s.staying(m) || m.Reachable && m.LaggingFor < s.LearnerWait)
 	})
 	established := running.count(func(m Member) bool { return !m.OncePending })
-	possible := min(len(running), 2*established-1, s.Target)
-	return s.Shrink && possible-1 > max(3, s.lowestFloor())/2 && running.Where(isReachable).count(isVoter)-1 <= s.voters()/2
+	half := max(3, s.lowestFloor()) / 2
+	return s.Shrink && established > half && min(len(running), s.Target)-1 > half && running.Where(isReachable).count(isVoter)-1 <= s.voters()/2
 }
 
-// JoinWait returns what the starting member id waits for before it is ready, or "".
+// JoinWait returns what the starting member id waits for before it is ready, or "". A member with
+// a pending Once first waits before it runs that work.
 func (s Cluster) JoinWait(id string) string {
 	m, known := s.Member(id)
 	_, pending := s.Plan()
 	switch returning := s.Members.count(s.mayReturn); {
 	case pending || !known:
 		return waitChange
+	case m.OncePending:
+		if m.Voter && !m.Reachable || s.differs(s.eventual()) {
+			return WaitVoters
+		}
 	case s.Any(s.undecided), s.voters() < min(3, s.Floor) && returning > 0 && returning+s.Members.count(isReachable) >= 3:
 		return WaitVoters
 	case !m.Voter && !m.Leaving && (!m.Reachable || s.eventual().has(id)):

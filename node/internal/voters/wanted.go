@@ -47,10 +47,15 @@ func (s Cluster) Wanted() Members {
 		limit = min(limit, 2*established-1)
 	}
 	w = s.choose(w, limit, isVoter)
-	w = s.choose(w, min(max(3, s.lowestFloor()), s.Target, 2*established-1), anyMember)
+	if size := min(max(3, s.lowestFloor()), s.Target); established > size/2 {
+		w = s.choose(w, size, anyMember)
+	}
 
-	// The floor takes priority, and so does a handover without which the quorum would end.
+	// An explicit floor takes priority, and so does a handover without which the quorum would end.
 	floor := s.floor(w)
+	if !s.FloorFixed && s.Any(func(m Member) bool { return m.OncePending && m.Reachable }) {
+		floor = min(floor, limit)
+	}
 	w = s.choose(w, floor, isVoter)
 	remaining := s.Members.count(func(m Member) bool { return m.Voter && !m.Remove })
 	w = s.choose(w, min(floor, remaining)/2+1, anyMember)
