@@ -93,17 +93,18 @@ func TestOnce_WorkAndReadinessWait(t *testing.T) {
 	}, func(c *miwtest.Config) { c.Nodes = 6 }, log.asLog)
 }
 
-// Each replica but the first restarts with a Once that ends its process.
+// Each replica but the first restarts with a Once that ends its process. The keys differ, so that
+// none has to wait for the lease of a replica that has crashed.
 func TestOnce_CrashLeavesTheQuorum(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{2, 3, 5} {
 		miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 			var upgraded atomic.Bool
 			began := make(chan struct{}, size)
-			deploy(c, func(_ int, app *miwnode.App) {
+			deploy(c, func(i int, app *miwnode.App) {
 				app.Singleton("mailer", func(ctx context.Context, _ *miwnode.Lease) error { <-ctx.Done(); return nil })
 				if upgraded.Load() {
-					app.Once("migrate", func(ctx context.Context, _ *miwnode.Lease) error {
+					app.Once(fmt.Sprint("migrate-", i), func(ctx context.Context, _ *miwnode.Lease) error {
 						began <- struct{}{}
 						<-ctx.Done()
 						return nil
