@@ -55,6 +55,7 @@ func (r replica) in(phase ...replica) bool    { return slices.Contains(phase, r&
 func (r replica) running() bool               { return r.in(lagging, serving, stopping) }
 func (r replica) stays() bool                 { return r.in(lagging, serving) }
 func (r replica) established() bool           { return r.stays() && !r.is(migrating) }
+func (r replica) old() bool                   { return r.running() && !r.is(migrating) }
 func (r replica) enter(phase replica) replica { return r&^phases | phase }
 
 type world [7]replica

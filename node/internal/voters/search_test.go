@@ -57,7 +57,7 @@ func TestSearch(t *testing.T) {
 				size = 3
 			case c.once && (c.statefulSet || c.zones != ""):
 				size = 4
-			case c.once:
+			case c.once && tt.name != "ephemeral":
 				size = min(size, 5)
 			}
 			if size < c.expect {
@@ -126,8 +126,7 @@ func (c scenario) owesTolerance(w world) bool {
 // dependsOnOnce reports whether the quorum would end with the replicas that have a pending Once,
 // although the settings let the others have it.
 func (c scenario) dependsOnOnce(w world) bool {
-	old := func(r replica) bool { return r.running() && !r.is(migrating) }
-	return w.count(0, replica.established) > c.minVoters/2 && w.spare(old) < 0 &&
+	return w.count(0, replica.established) > c.minVoters/2 && w.spare(replica.old) < 0 &&
 		w.count(votes|migrating, replica.stays) > 0
 }
 
@@ -211,14 +210,13 @@ func (c scenario) checkChange(w world, change Change, report reporter) {
 	after, r := w.after(change), w[slices.Index(replicaIDs, change.ID)]
 	voters, promoted := w.count(votes, nil), change.Kind == fsm.MemberPromoted
 	handover := w.count(votes, func(r replica) bool { return r.in(stopping) }) > 0
-	old := func(r replica) bool { return r.running() && !r.is(migrating) }
 	report(after.spare(replica.running) < 0, "a change costs the quorum")
 	report(c.owesTolerance(w) && !r.is(votes|migrating) && w.spare(replica.stays) > 0 && after.spare(replica.stays) < 1, "a change costs fault tolerance")
 	report(after.count(votes, nil) > c.target+1, "--voters is exceeded by more than a swap")
 	report(w.count(removing, nil) == 0 && end.count(votes, nil) < min(voters, c.minVoters), "--min-voters is not obeyed")
 	report(promoted && r.is(removing), "leave is not obeyed")
 	report(promoted && r.is(migrating) && !handover && 2*after.count(votes|migrating, nil) >= voters+1 ||
-		!handover && w.spare(old) >= 0 && after.spare(old) < 0, "a pending Once gets half the votes")
+		!handover && w.spare(replica.old) >= 0 && after.spare(replica.old) < 0, "a pending Once gets half the votes")
 	report(promoted && c.ephemeral && c.expect == 1 && voters == 1 && !handover && !r.is(waited) && end.count(votes, nil) == 2,
 		"a lone voter promotes a second too early")
 }
@@ -229,8 +227,8 @@ func (c scenario) checkExit(w, after world, i int, report reporter) {
 	staying := after.count(0, replica.stays)
 	report(ends && (staying > c.floor()/2 || c.owesTolerance(after) || c.ephemeral && staying > 0), "an exit costs the quorum")
 	report(w[i].is(removing|votes) && staying > 0, "leave is not obeyed")
-	old := func(r replica) bool { return r.running() && !r.is(migrating) }
-	report(!ends && w.spare(old) >= 0 && c.dependsOnOnce(after), "an exit leaves the quorum to a pending Once")
+	report(!ends && w.spare(replica.old) >= 0 && (c.dependsOnOnce(after) || after.spare(replica.old) < 0 && after.count(0, replica.established) > c.floor()/2),
+		"an exit leaves the quorum to a pending Once")
 	if lowest := (world{w[0], w[1], w[2]}); c.statefulSet && lowest.count(0, replica.running) > 0 {
 		majority := lowest.count(votes, nil) > w.count(votes, nil)/2
 		report(ends && !majority, "the first three replicas cannot start by themselves")
