@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -352,6 +353,9 @@ func TestNode_StorageFailsWhileItLeaves(t *testing.T) {
 		}
 		if err := n.ReadyErr(); err == nil {
 			t.Error("it reports that it is ready")
+		}
+		if err := n.Leave(c.Context(time.Minute)); !errors.Is(err, fsm.ErrNoQuorum) || !strings.Contains(err.Error(), syscall.EIO.Error()) {
+			t.Errorf("Leave = %v, want the storage failure as the cause", err)
 		}
 		n.Returned(run)
 		if err := <-stopped; !errors.Is(err, node.ErrStorage) {

@@ -237,7 +237,7 @@ func (n *Node) whyNoLeader() (string, errdetail.Reason) {
 	if why := n.rivals.lossReason(); why != "" {
 		return why, errdetail.LostToRival
 	}
-	if err := cmp.Or(n.addressErr(), n.wrongSecret(), n.members.refused()); err != nil {
+	if err := cmp.Or(n.stopErr(), n.addressErr(), n.wrongSecret(), n.members.refused()); err != nil {
 		return "no leader is known: " + err.Error(), ""
 	}
 	if why := n.idConflictReason(); why != "" {
