@@ -337,13 +337,16 @@ func (o *orchestrator) stop(ctx context.Context, batch []replica, how stopMethod
 }
 
 // disturbedSince reports whether a fault that the orchestrator did not cause was
-// active since t, or so shortly before that an election may have been in progress.
+// active since t, or so shortly before that an election may have been in progress. A failed
+// write counts until its node has drained and exited, which checkDiskTrouble bounds.
 func (o *orchestrator) disturbedSince(t time.Duration) bool {
 	o.r.mu.Lock()
 	defer o.r.mu.Unlock()
-	return slices.ContainsFunc(o.r.h.Windows, func(w Window) bool {
+	t -= o.r.h.Meta.Bounds.Election
+	failed := slices.ContainsFunc(o.r.h.Troubles, func(f DiskFailure) bool { return f.Ended >= t })
+	return failed || slices.ContainsFunc(o.r.h.Windows, func(w Window) bool {
 		own := w.Fault == faultStop || w.Fault == faultKill || w.Fault == faultNoMajority
-		return w.disturbs() && !own && w.To >= t-o.r.h.Meta.Bounds.Election
+		return w.disturbs() && !own && w.To >= t
 	})
 }
 
