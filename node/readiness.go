@@ -17,7 +17,7 @@ import (
 )
 
 // settleTimeouts bounds, in raft timeouts, how long a starting member waits for the code of
-// workers, and for voter changes that fault tolerance does not depend on.
+// workers, and for voter changes that neither the quorum nor fault tolerance depends on.
 const settleTimeouts = 60
 
 var errSettling = fsm.Errorf(fsm.CodeNotReady, "joined, and waiting for the leader to update the voters")
@@ -210,7 +210,7 @@ func (n *Node) settle(ctx context.Context) bool {
 		case reply.WaitingFor == "":
 			return true
 		case time.Since(start) <= settleTimeouts*n.cfg.Timing.RaftTimeout:
-		case !reply.LacksTolerance:
+		case !reply.MustWait:
 			n.log.Warn("the voter changes for this node have not finished: check miwnode status before stopping another node", "waiting_for", reply.WaitingFor)
 			return true
 		case n.members.logLimiter.Allow("settle"):
@@ -238,7 +238,7 @@ func (n *Node) handleSettle(ctx context.Context, peer transport.Identity, req *n
 		rec.onceKeys, rec.readySince = req.OnceKeys, time.Time{}
 		return n.raft.Confirm(ctx)
 	}, func(_ *reconciler, s voters.Cluster) bool {
-		reply.WaitingFor, reply.LacksTolerance = s.JoinWait(peer.NodeID), s.LacksTolerance(peer.NodeID)
+		reply.WaitingFor, reply.MustWait = s.JoinWait(peer.NodeID), s.MustWait(peer.NodeID)
 		return reply.WaitingFor == ""
 	})
 }

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
@@ -197,6 +199,50 @@ func TestRollout_InPlaceWithASlowOnce(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The only voter restarts with a Once, and the old replica that must take its vote is slow.
+func TestRollout_OnceWaitsForASlowSuccessor(t *testing.T) {
+	t.Parallel()
+	var slow atomic.Bool
+	cfg := nodetest.Config{Nodes: 1, Voters: 1, Seams: func(i int, h *node.TestHooks) {
+		testhook.Attach(h, testhook.Hooks{Stored: func([]*raft.Log) {
+			if i == 1 && slow.Load() {
+				time.Sleep(300 * time.Millisecond)
+			}
+		}})
+	}}
+	bubble(t, "it has not responded yet", nodetest.Config{Nodes: 1, Voters: 1}, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady(c.Add())
+		c.Crash(0)
+		c.Pause(1)
+		launchWithOnce(c, 0)
+		c.WaitLeader()
+		time.AfterFunc(time.Second, func() { c.Resume(1) })
+		must(t, apphook.Of(c.Node(0)).AwaitVoters(c.Context(time.Minute)))
+		c.Crash(0)
+		time.Sleep(5 * time.Second)
+		acquire(t, c, 1, "k")
+	})
+	bubble(t, "it lags for two minutes", cfg, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady(c.Add())
+		c.Crash(0)
+		slow.Store(true)
+		launchWithOnce(c, 0)
+		go func() {
+			for ; slow.Load(); time.Sleep(50 * time.Millisecond) {
+				_, _ = c.Node(0).Submit(t.Context(), &fsm.PutGroup{Group: "g"}) // only to keep node 1 behind
+			}
+		}()
+		hook := apphook.Of(c.Node(0))
+		if hook.AwaitVoters(c.Context(2*time.Minute)) == nil {
+			t.Error("the Once starts on the only voter")
+		}
+		slow.Store(false)
+		must(t, hook.AwaitVoters(c.Context(time.Minute)))
+		c.Crash(0)
+		acquire(t, c, 1, "k")
+	})
 }
 
 func stopOrKill(t *testing.T, c *nodetest.Cluster, i int, kill bool) {

@@ -1284,11 +1284,11 @@ func (x *SettleRequest) GetOnceKeys() []string {
 }
 
 type SettleReply struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	WaitingFor     string                 `protobuf:"bytes,1,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`              // "" = settled
-	LacksTolerance bool                   `protobuf:"varint,2,opt,name=lacks_tolerance,json=lacksTolerance,proto3" json:"lacks_tolerance,omitempty"` // the caller must keep waiting, however long that takes
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	WaitingFor    string                 `protobuf:"bytes,1,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"` // "" = settled
+	MustWait      bool                   `protobuf:"varint,2,opt,name=must_wait,json=mustWait,proto3" json:"must_wait,omitempty"`      // the caller must keep waiting, however long that takes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SettleReply) Reset() {
@@ -1328,9 +1328,9 @@ func (x *SettleReply) GetWaitingFor() string {
 	return ""
 }
 
-func (x *SettleReply) GetLacksTolerance() bool {
+func (x *SettleReply) GetMustWait() bool {
 	if x != nil {
-		return x.LacksTolerance
+		return x.MustWait
 	}
 	return false
 }
@@ -3215,11 +3215,11 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x04 \x01(\x04R\x04term\",\n" +
 	"\rSettleRequest\x12\x1b\n" +
-	"\tonce_keys\x18\x01 \x03(\tR\bonceKeys\"W\n" +
+	"\tonce_keys\x18\x01 \x03(\tR\bonceKeys\"K\n" +
 	"\vSettleReply\x12\x1f\n" +
 	"\vwaiting_for\x18\x01 \x01(\tR\n" +
-	"waitingFor\x12'\n" +
-	"\x0flacks_tolerance\x18\x02 \x01(\bR\x0elacksTolerance\"v\n" +
+	"waitingFor\x12\x1b\n" +
+	"\tmust_wait\x18\x02 \x01(\bR\bmustWait\"v\n" +
 	"\fLeaveRequest\x12\x16\n" +
 	"\x06remove\x18\x01 \x01(\bR\x06remove\x12\x18\n" +
 	"\adrained\x18\x02 \x01(\bR\adrained\x12\x17\n" +

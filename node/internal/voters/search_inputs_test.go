@@ -16,5 +16,5 @@ func describeMember(m Member, r replica) Member {
 	return m
 }
 
-// mayTimeOut reports whether a replica becomes ready if it has waited for too long.
-func mayTimeOut(s Cluster, id string) bool { return !s.LacksTolerance(id) }
+// mayTimeOut reports whether a replica continues if it has waited for too long.
+func mayTimeOut(s Cluster, id string) bool { return !s.MustWait(id) }

@@ -179,18 +179,23 @@ func (c scenario) decide(w world, next func(world, string), report reporter) {
 	}
 }
 
-// checkTimeout checks the replicas that stop waiting to become ready. The replica itself and any
-// number of silent voters may be running without the leader's knowledge.
+// checkTimeout checks the replicas that stop waiting to become ready or to run a Once. The replica
+// itself and any number of silent voters may be running without the leader's knowledge.
 func (c scenario) checkTimeout(w world, s Cluster, report reporter) {
 	for i, r := range w {
-		if !r.in(lagging, serving, silent, down) || r.is(migrating) {
+		if !r.in(lagging, serving, silent, down) {
 			continue
 		}
 		actual := w
 		for j := i; j >= 0; j = slices.IndexFunc(actual[:], func(r replica) bool { return r.in(silent) }) {
 			actual[j] = actual[j].enter(serving)
-			report(c.owesTolerance(actual) && actual.spare(replica.stays) < 1 && mayTimeOut(s, replicaIDs[i]),
-				"a replica stops waiting without fault tolerance")
+			if !r.is(migrating) {
+				report(c.owesTolerance(actual) && actual.spare(replica.stays) < 1 && mayTimeOut(s, replicaIDs[i]),
+					"a replica stops waiting without fault tolerance")
+			} else if c.dependsOnOnce(actual) {
+				report(mayTimeOut(s, replicaIDs[i]), "a Once stops waiting while the quorum depends on it")
+				report(s.JoinWait(replicaIDs[i]) == "", "a Once starts while the quorum depends on it")
+			}
 		}
 	}
 }

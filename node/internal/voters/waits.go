@@ -38,16 +38,30 @@ func (s Cluster) mayReturn(m Member) bool {
 	return !m.Voter && !m.Reachable && !m.Leaving && max(m.UnreachableFor, m.AbsentFor) < s.LearnerWait
 }
 
-// LacksTolerance reports whether one failure would cost the quorum, although the running members
+// lacksTolerance reports whether one failure would cost the quorum, although the running members
 // and the settings allow better. The member id is known to be running. Any other voter counts
 // until it has failed, and a learner while it may yet catch up.
-func (s Cluster) LacksTolerance(id string) bool {
+func (s Cluster) lacksTolerance(id string) bool {
 	running := s.Members.Where(func(m Member) bool {
 		return !m.Leaving && (m.ID == id || s.staying(m) || m.Reachable && m.LaggingFor < s.LearnerWait)
 	})
 	established := running.count(func(m Member) bool { return !m.OncePending })
 	half := max(3, s.lowestFloor()) / 2
 	return s.Shrink && established > half && min(len(running), s.Target)-1 > half && running.Where(isReachable).count(isVoter)-1 <= s.voters()/2
+}
+
+// dependsOnOnce reports whether members without a pending Once may be running, and lack a quorum.
+func (s Cluster) dependsOnOnce() bool {
+	old := s.Members.Where(func(m Member) bool { return !m.OncePending && !m.Leaving && !s.failed(m) })
+	return len(old) > 0 && old.Where(isReachable).count(isVoter) <= s.voters()/2
+}
+
+// MustWait reports whether the starting member id has to wait for JoinWait without a timeout.
+func (s Cluster) MustWait(id string) bool {
+	if m, _ := s.Member(id); m.OncePending {
+		return s.dependsOnOnce()
+	}
+	return s.lacksTolerance(id)
 }
 
 // JoinWait returns what the starting member id waits for before it is ready, or "". A member with
@@ -59,14 +73,15 @@ func (s Cluster) JoinWait(id string) string {
 	case pending || !known:
 		return waitChange
 	case m.OncePending:
-		if m.Voter && !m.Reachable || s.differs(s.eventual()) {
+		silent := s.Any(func(o Member) bool { return !o.Reachable && !s.failed(o) })
+		if m.Voter && !m.Reachable || silent && s.dependsOnOnce() || s.differs(s.eventual()) {
 			return WaitVoters
 		}
 	case s.Any(s.undecided), s.voters() < min(3, s.Floor) && returning > 0 && returning+s.Members.count(isReachable) >= 3:
 		return WaitVoters
 	case !m.Voter && !m.Leaving && (!m.Reachable || s.eventual().has(id)):
 		return waitPromotion
-	case s.LacksTolerance(id):
+	case s.lacksTolerance(id):
 		return waitTolerance
 	}
 	return ""
@@ -105,7 +120,7 @@ func (s Cluster) ExitWait(id string) string {
 	case leads && m.Drained && s.Any(func(o Member) bool { return o.ID != id && o.Reachable && o.Leaving && o.DeclinedFor < s.FailAfter/2 }):
 		return waitLeavers
 	case !s.CostsQuorum(id):
-	case s.LacksTolerance(id), s.Any(func(o Member) bool { return s.staying(o) && !o.Reachable && o.UnreachableFor < s.FailAfter/4 }):
+	case s.lacksTolerance(id), s.Any(func(o Member) bool { return s.staying(o) && !o.Reachable && o.UnreachableFor < s.FailAfter/4 }):
 		return WaitVoters // a voter may not have had the time to respond to a new leader
 	}
 	return ""
