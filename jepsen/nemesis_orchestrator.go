@@ -59,6 +59,7 @@ type orchestrator struct {
 	absent  map[string]func() // by host; ends its FaultAbsent window
 	paced   bool              // a new replica has become ready since the last stop
 	stuckAt string            // the wait that was cancelled
+	killed  time.Time         // when the last replica was killed
 	counts  deployCounts
 
 	mu       sync.Mutex
@@ -332,7 +333,9 @@ func (o *orchestrator) stop(ctx context.Context, batch []replica, how stopMethod
 			o.p.Terminate(r.host)
 		})
 	}
-	wg.Wait()
+	if wg.Wait(); how == byKill {
+		o.killed = time.Now()
+	}
 	return over
 }
 
@@ -369,6 +372,8 @@ func (o *orchestrator) serves(ctx context.Context, replicas []replica) bool {
 // the floor the cluster may keep a dead voter, so an operator removes it. Three replicas
 // must demote it by themselves, because it costs their fault tolerance.
 func (o *orchestrator) awaitVoters(ctx context.Context) bool {
+	// The promotion of a learner that has just been killed may not have reached the followers yet.
+	time.Sleep(4*o.poll - time.Since(o.killed))
 	all := o.current()
 	return o.await(ctx, "the voters to match the existing replicas", func() bool {
 		agree := map[string]int{}
