@@ -38,6 +38,17 @@ func (n *Node) ReadArtifactAs(ctx context.Context, peer transport.Identity, q *n
 	return reply, proto.Unmarshal(answer, reply)
 }
 
+// ServeLeave and ServeSettle serve, on the leader, a request of one start of a node.
+func (n *Node) ServeLeave(ctx context.Context, from *Node) error {
+	_, err := n.handleLeave(ctx, from.identity(), &nodepb.LeaveRequest{Drained: true})
+	return err
+}
+
+func (n *Node) ServeSettle(ctx context.Context, from *Node, onceKeys ...string) error {
+	_, err := n.handleSettle(ctx, from.identity(), &nodepb.SettleRequest{OnceKeys: onceKeys})
+	return err
+}
+
 // AdmitFresh serves, on the leader, a join request in which joiner claims to have no log.
 func (n *Node) AdmitFresh(ctx context.Context, joiner *Node) error {
 	q := joiner.members.joinRequest()

@@ -314,8 +314,8 @@ func (n *Node) handleLeave(ctx context.Context, peer transport.Identity, q *node
 	}, func(r *reconciler, s voters.Cluster) bool {
 		_, reply.Member = s.Member(id)
 		reply.WaitingFor, reply.CostsQuorum = s.ExitWait(id), s.CostsQuorum(id)
-		if reply.WaitingFor == "" && q.Drained {
-			r.record(id).exited = true
+		if rec := r.record(id); reply.WaitingFor == "" && q.Drained && peer.Boot >= rec.boot {
+			rec.exited = true
 		}
 		return reply.WaitingFor == ""
 	})

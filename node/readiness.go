@@ -234,8 +234,9 @@ func (n *Node) pollSettled(ctx context.Context) (*nodepb.SettleReply, error) {
 func (n *Node) handleSettle(ctx context.Context, peer transport.Identity, req *nodepb.SettleRequest) (*nodepb.SettleReply, error) {
 	reply := &nodepb.SettleReply{}
 	return reply, n.awaitMembers(ctx, func(r *reconciler) error {
-		rec := r.record(peer.NodeID)
-		rec.onceKeys, rec.readySince = req.OnceKeys, time.Time{}
+		if rec := r.record(peer.NodeID); peer.Boot >= rec.boot {
+			rec.onceKeys, rec.readySince = req.OnceKeys, time.Time{}
+		}
 		return n.raft.Confirm(ctx)
 	}, func(_ *reconciler, s voters.Cluster) bool {
 		reply.WaitingFor, reply.MustWait = s.JoinWait(peer.NodeID), s.MustWait(peer.NodeID)

@@ -245,6 +245,53 @@ func TestRollout_OnceWaitsForASlowSuccessor(t *testing.T) {
 	})
 }
 
+// What one start of a member has told the leader must not be applied to the next.
+func TestVoters_MessagesOfAnEarlierStart(t *testing.T) {
+	t.Parallel()
+	bubble(t, "a request to leave", nodetest.Config{Nodes: 5, Edit: func(_ int, cfg *node.Config) { cfg.MinVoters = 3 }}, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady()
+		makeLeader(t, c, 0)
+		c.Crash(4) // the request waits until this voter counts as failed
+		time.Sleep(time.Second)
+		former, served := c.Node(1), make(chan error)
+		go func() { served <- c.Node(0).ServeLeave(t.Context(), former) }()
+		time.Sleep(100 * time.Millisecond)
+		c.Restart(1)
+		must(t, <-served)
+		time.Sleep(10 * time.Second)
+		wantMembers(t, c, "0 1 2 3 (4)")
+	})
+	bubble(t, "a request to settle", nodetest.Config{Voters: 3}, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady(c.Add())
+		makeLeader(t, c, 0)
+		former := c.Node(1)
+		c.Restart(1)
+		c.WaitReady()
+		must(t, c.Node(0).ServeSettle(t.Context(), former, "migrate"))
+		time.Sleep(10 * time.Second)
+		wantMembers(t, c, "0 1 2 (3)")
+	})
+	var slow atomic.Bool
+	bubble(t, "a response to the leader's query", nodetest.Config{Voters: 3, Seams: func(i int, h *node.TestHooks) {
+		testhook.Attach(h, testhook.Hooks{Discover: func() error {
+			if i == 2 && slow.Load() {
+				time.Sleep(450 * time.Millisecond)
+			}
+			return nil
+		}})
+	}}, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady(c.Add())
+		makeLeader(t, c, 2)
+		slow.Store(true)
+		must(t, c.Node(2).StepDown(c.Context(time.Second), c.Node(0).ID()))
+		time.Sleep(50 * time.Millisecond)
+		slow.Store(false)
+		c.Crash(1)
+		startWithOnce(c, 1)
+		wantMembers(t, c, "0 (1) 2 3")
+	})
+}
+
 func stopOrKill(t *testing.T, c *nodetest.Cluster, i int, kill bool) {
 	if t.Helper(); kill {
 		c.Crash(i)
