@@ -245,6 +245,32 @@ func TestRollout_OnceWaitsForASlowSuccessor(t *testing.T) {
 	})
 }
 
+// A replica that is restarting loses its vote while a Once is pending on another. The deploy must
+// not continue with two voters, because the replica could not restore the quorum when it returns.
+func TestRollout_OnceDuringARestart(t *testing.T) {
+	t.Parallel()
+	for _, down := range []time.Duration{5 * time.Second, 25 * time.Second} {
+		for bits := range 4 {
+			crashed, kill := bits&1 != 0, bits&2 != 0
+			bubble(t, fmt.Sprintf("down for %v, crashed %t, kill %t", down, crashed, kill), nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
+				c.WaitReady()
+				makeLeader(t, c, 0)
+				c.Crash(2)
+				startWithOnce(c, 2)
+				stopOrKill(t, c, 1, crashed)
+				back := time.Now().Add(down)
+				time.AfterFunc(down, func() { c.Start(1) })
+				awaitMembers(c, 4*time.Second, "0 (1) (2)")
+				apphook.Of(c.Node(2)).HoldReadiness(nil)
+				c.Until(time.Minute, "node 2 to be ready", func() bool { return c.Node(2).ReadyErr() == nil })
+				stopOrKill(t, c, 0, kill)
+				time.Sleep(time.Until(back) + 15*time.Second)
+				acquire(t, c, 2, "k")
+			})
+		}
+	}
+}
+
 // What one start of a member has told the leader must not be applied to the next.
 func TestVoters_MessagesOfAnEarlierStart(t *testing.T) {
 	t.Parallel()

@@ -33,9 +33,9 @@ func (s Cluster) differs(w Members) bool {
 // AwaitsLearner reports whether a learner will be promoted once it has caught up.
 func (s Cluster) AwaitsLearner() bool { return slices.ContainsFunc(s.eventual(), Member.willing) }
 
-// mayReturn reports whether m is a learner that has only just become unreachable.
+// mayReturn reports whether m is a learner that has only just stopped or become unreachable.
 func (s Cluster) mayReturn(m Member) bool {
-	return !m.Voter && !m.Reachable && !m.Leaving && max(m.UnreachableFor, m.AbsentFor) < s.LearnerWait
+	return !m.Voter && !m.Reachable && !m.Remove && !m.Declined && max(m.UnreachableFor, m.AbsentFor) < s.LearnerWait
 }
 
 // lacksTolerance reports whether one failure would cost the quorum, although the running members
@@ -97,7 +97,7 @@ func (s Cluster) ExitWait(id string) string {
 	// A learner may have been admitted too recently to have responded. An ephemeral cluster ends
 	// with its last voter, so that one also waits out a short partition.
 	successor := slices.IndexFunc(s.Members, func(o Member) bool {
-		return s.mayReturn(o) && (s.Ephemeral || max(o.UnreachableFor, o.AbsentFor) < s.FailAfter)
+		return s.mayReturn(o) && !o.Leaving && (s.Ephemeral || max(o.UnreachableFor, o.AbsentFor) < s.FailAfter)
 	})
 	switch {
 	case !known:
