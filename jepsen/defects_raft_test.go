@@ -48,6 +48,8 @@ func TestDefect_HeartbeatFastPath(t *testing.T) {
 type disks struct {
 	mu    sync.Mutex
 	hangs map[string]chan struct{} // by node; a write fails once its channel is closed
+	// onWrite is called with the name of each node that begins a log write.
+	onWrite atomic.Pointer[func(string)]
 }
 
 func (d *disks) install(cfg *simConfig) {
@@ -55,6 +57,9 @@ func (d *disks) install(cfg *simConfig) {
 	cfg.singletons = nil
 	cfg.hooks = func(name string, s *node.TestHooks) {
 		s.LogStore = func(int) error {
+			if f := d.onWrite.Load(); f != nil {
+				(*f)(name)
+			}
 			d.mu.Lock()
 			c := d.hangs[name]
 			d.mu.Unlock()
@@ -146,7 +151,13 @@ func (d *disks) unheardCommit(t *testing.T, s *simCluster) {
 	healed := s.r.Fault("cut", []string{a, b, c}, a+" is cut off from "+c+", then from all")
 	s.net.Isolate(c)
 	s.net.SetDelay(b, a, 100*time.Millisecond, 0)
-	time.AfterFunc(50*time.Millisecond, func() { s.net.CutOneWay(a, b) })
+	// The grant may have to wait for b's response to an earlier request.
+	d.onWrite.Store(new(func(name string) {
+		if name == b {
+			d.onWrite.Store(nil)
+			time.AfterFunc(50*time.Millisecond, func() { s.net.CutOneWay(a, b) })
+		}
+	}))
 	if !client.acquire(ctx, a, "raw1", session) {
 		t.Errorf("%s did not grant the key", a)
 	}
