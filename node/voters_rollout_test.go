@@ -245,22 +245,29 @@ func TestRollout_OnceWaitsForASlowSuccessor(t *testing.T) {
 	})
 }
 
-// A replica that is restarting loses its vote while a Once is pending on another. The deploy must
-// not continue with two voters, because the replica could not restore the quorum when it returns.
+// A replica that is restarting loses its vote while a Once is pending on another. It must get the
+// vote back before the deploy continues, so that it can restore the quorum when it returns.
 func TestRollout_OnceDuringARestart(t *testing.T) {
 	t.Parallel()
-	for _, down := range []time.Duration{5 * time.Second, 25 * time.Second} {
-		for bits := range 4 {
-			crashed, kill := bits&1 != 0, bits&2 != 0
-			bubble(t, fmt.Sprintf("down for %v, crashed %t, kill %t", down, crashed, kill), nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
-				c.WaitReady()
+	for _, down := range []time.Duration{5 * time.Second, 25 * time.Second, 2 * time.Minute} {
+		for bits := range 8 {
+			crashed, kill, ephemeral := bits&1 != 0, bits&2 != 0, bits&4 != 0
+			if ephemeral && !crashed {
+				continue // it has left the cluster
+			}
+			cfg := nodetest.Config{Edit: func(_ int, cfg *node.Config) { cfg.Ephemeral = ephemeral }}
+			bubble(t, fmt.Sprintf("down for %v, crashed %t, kill %t, ephemeral %t", down, crashed, kill, ephemeral), cfg, func(t *testing.T, c *nodetest.Cluster) {
+				c.WaitReady(c.Add())
+				c.Crash(3) // a former replica, which must not get the vote
+				awaitMembers(c, 10*time.Second, "0 1 2 (3)")
 				makeLeader(t, c, 0)
 				c.Crash(2)
 				startWithOnce(c, 2)
 				stopOrKill(t, c, 1, crashed)
 				back := time.Now().Add(down)
 				time.AfterFunc(down, func() { c.Start(1) })
-				awaitMembers(c, 4*time.Second, "0 (1) (2)")
+				awaitMembers(c, 4*time.Second, "0 (1) (2) (3)")
+				time.Sleep(max(0, down-50*time.Second)) // the longest Once outlasts an ephemeral cluster's ReapAfter
 				apphook.Of(c.Node(2)).HoldReadiness(nil)
 				c.Until(time.Minute, "node 2 to be ready", func() bool { return c.Node(2).ReadyErr() == nil })
 				stopOrKill(t, c, 0, kill)

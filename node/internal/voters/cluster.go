@@ -66,6 +66,12 @@ func (m Member) Healthy() bool { return m.Reachable && m.CaughtUp }
 // willing reports whether m is a learner that responds and would accept a vote.
 func (m Member) willing() bool { return !m.Voter && m.Reachable && !m.Leaving }
 
+// mayReturn reports whether m may want a vote at its next start.
+func (m Member) mayReturn() bool { return !m.Remove && !m.Declined }
+
+// goneFor returns how long m has not responded, to this leader or an earlier one.
+func (m Member) goneFor() time.Duration { return max(m.UnreachableFor, m.AbsentFor) }
+
 func anyMember(Member) bool      { return true }
 func isVoter(m Member) bool      { return m.Voter }
 func isReachable(m Member) bool  { return m.Reachable }

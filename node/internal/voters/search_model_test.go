@@ -159,7 +159,7 @@ func (c scenario) view(w world) Cluster {
 func (c scenario) canonical(w world) world {
 	for i, r := range w {
 		switch {
-		case r.in(exited, silent) && r&(votes|changing) == 0:
+		case r.in(exited) && r&(votes|changing) == 0:
 			w[i] = down
 		case r.in(serving) && (r.is(votes) || c.expect > 1):
 			w[i] &^= waited

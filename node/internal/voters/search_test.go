@@ -130,6 +130,13 @@ func (c scenario) dependsOnOnce(w world) bool {
 		w.count(votes|migrating, replica.stays) > 0
 }
 
+// lacksThirdVoter reports whether a member that is not running could restore the quorum of two
+// replicas if it had a vote, and the settings allow that vote.
+func (c scenario) lacksThirdVoter(w world) bool {
+	return c.floor() >= 3 && w.count(votes, nil) == 2 && w.count(votes, replica.established) == 2 &&
+		w.count(0, func(r replica) bool { return !r.stays() && !r.is(removing) }) > 0
+}
+
 // decide checks the leader's decisions in w, and calls next with their results.
 func (c scenario) decide(w world, next func(world, string), report reporter) {
 	s := c.view(w)
@@ -149,9 +156,10 @@ func (c scenario) decide(w world, next func(world, string), report reporter) {
 	leavers, exits := 0, 0
 	for i, r := range w {
 		switch {
-		case r.in(serving) && !r.is(migrating) && (exposed || quiet):
+		case r.in(serving) && !r.is(migrating) && (exposed || quiet || c.lacksThirdVoter(w)):
 			ready := s.JoinWait(replicaIDs[i]) == ""
 			report(ready && exposed, "a replica is ready without fault tolerance")
+			report(ready && c.lacksThirdVoter(w), "a replica is ready although a stopped third member has no vote")
 			report(!ready && quiet, "a replica never becomes ready")
 		case r.stays() && r.is(migrating):
 			if depends := c.dependsOnOnce(w); depends || quiet {
@@ -215,12 +223,17 @@ func (c scenario) checkChange(w world, change Change, report reporter) {
 	after, r := w.after(change), w[slices.Index(replicaIDs, change.ID)]
 	voters, promoted := w.count(votes, nil), change.Kind == fsm.MemberPromoted
 	handover := w.count(votes, func(r replica) bool { return r.in(stopping) }) > 0
+	if i := slices.Index(replicaIDs, change.Candidate); i >= 0 && change.Kind == fsm.MemberDemoted {
+		next, ok := c.view(after.with(i, after[i].enter(lagging))).Plan() // it does not have the demotion yet
+		report(ok && next.ID == change.ID && next.Kind == fsm.MemberPromoted, "a swap is undone before the successor catches up")
+	}
 	report(after.spare(replica.running) < 0, "a change costs the quorum")
 	report(c.owesTolerance(w) && !r.is(votes|migrating) && w.spare(replica.stays) > 0 && after.spare(replica.stays) < 1, "a change costs fault tolerance")
 	report(after.count(votes, nil) > c.target+1, "--voters is exceeded by more than a swap")
 	report(w.count(removing, nil) == 0 && end.count(votes, nil) < min(voters, c.minVoters), "--min-voters is not obeyed")
 	report(promoted && r.is(removing), "leave is not obeyed")
-	report(promoted && r.is(migrating) && !handover && 2*after.count(votes|migrating, nil) >= voters+1 ||
+	third := voters == 2 && r.in(stopping) // it will not run its Once, and the quorum does not grow
+	report(promoted && r.is(migrating) && !third && !handover && 2*after.count(votes|migrating, nil) >= voters+1 ||
 		!handover && w.spare(replica.old) >= 0 && after.spare(replica.old) < 0, "a pending Once gets half the votes")
 	report(promoted && c.ephemeral && c.expect == 1 && voters == 1 && !handover && !r.is(waited) && end.count(votes, nil) == 2,
 		"a lone voter promotes a second too early")

@@ -33,17 +33,12 @@ func (s Cluster) differs(w Members) bool {
 // AwaitsLearner reports whether a learner will be promoted once it has caught up.
 func (s Cluster) AwaitsLearner() bool { return slices.ContainsFunc(s.eventual(), Member.willing) }
 
-// mayReturn reports whether m is a learner that has only just stopped or become unreachable.
-func (s Cluster) mayReturn(m Member) bool {
-	return !m.Voter && !m.Reachable && !m.Remove && !m.Declined && max(m.UnreachableFor, m.AbsentFor) < s.LearnerWait
-}
-
 // lacksTolerance reports whether one failure would cost the quorum, although the running members
 // and the settings allow better. The member id is known to be running. Any other voter counts
-// until it has failed, and a learner while it may yet catch up.
+// until it has failed, and a learner while it may yet respond and catch up.
 func (s Cluster) lacksTolerance(id string) bool {
 	running := s.Members.Where(func(m Member) bool {
-		return !m.Leaving && (m.ID == id || s.staying(m) || m.Reachable && m.LaggingFor < s.LearnerWait)
+		return !m.Leaving && (m.ID == id || s.staying(m) || (m.Reachable || m.goneFor() < s.FailAfter) && m.LaggingFor < s.LearnerWait)
 	})
 	established := running.count(func(m Member) bool { return !m.OncePending })
 	half := max(3, s.lowestFloor()) / 2
@@ -69,7 +64,7 @@ func (s Cluster) MustWait(id string) bool {
 func (s Cluster) JoinWait(id string) string {
 	m, known := s.Member(id)
 	_, pending := s.Plan()
-	switch returning := s.Members.count(s.mayReturn); {
+	switch {
 	case pending || !known:
 		return waitChange
 	case m.OncePending:
@@ -77,11 +72,11 @@ func (s Cluster) JoinWait(id string) string {
 		if m.Voter && !m.Reachable || silent && s.dependsOnOnce() || s.differs(s.eventual()) {
 			return WaitVoters
 		}
-	case s.Any(s.undecided), s.voters() < min(3, s.Floor) && returning > 0 && returning+s.Members.count(isReachable) >= 3:
+	case s.Any(s.undecided):
 		return WaitVoters
 	case !m.Voter && !m.Leaving && (!m.Reachable || s.eventual().has(id)):
 		return waitPromotion
-	case s.lacksTolerance(id):
+	case s.lacksTolerance(id), s.voters() < 3 && len(s.eventual()) >= 3:
 		return waitTolerance
 	}
 	return ""
@@ -97,7 +92,7 @@ func (s Cluster) ExitWait(id string) string {
 	// A learner may have been admitted too recently to have responded. An ephemeral cluster ends
 	// with its last voter, so that one also waits out a short partition.
 	successor := slices.IndexFunc(s.Members, func(o Member) bool {
-		return s.mayReturn(o) && !o.Leaving && (s.Ephemeral || max(o.UnreachableFor, o.AbsentFor) < s.FailAfter)
+		return !o.Voter && !o.Reachable && !o.Leaving && (o.goneFor() < s.FailAfter || s.Ephemeral && o.goneFor() < s.LearnerWait)
 	})
 	switch {
 	case !known:

@@ -63,7 +63,7 @@ func (s Cluster) Wanted() Members {
 	if s.SingleReplica && s.voters() == 1 && len(w) == 2 && w.has(s.Leader) {
 		return w.Where(func(m Member) bool { return m.Voter || m.ReadyFor >= secondVoterDelay })
 	}
-	return s.fill(w, floor)
+	return s.addThird(s.fill(w, floor), floor)
 }
 
 // choose adds the best of the members that are staying and satisfy ok, until w has size members.
@@ -121,6 +121,14 @@ func (s Cluster) fill(w Members, floor int) Members {
 		}
 		r := rank{first(m.Reachable && running <= floor/2), -preference, first(m.Reachable), first(m.Voter), first(m.Leaving || m.Left)}
 		return r, (m.Voter || preference > 0) && !m.Remove && (m.Reachable || running > (len(w)+1)/2)
+	})
+}
+
+// addThird adds a stopped learner to two running voters. It does not enlarge the quorum, and can
+// restore it. The one that was seen last is the most likely to return.
+func (s Cluster) addThird(w Members, floor int) Members {
+	return s.extend(w, min(3, floor), func(w Members, m Member) (rank, bool) {
+		return rank{int(m.goneFor().Seconds())}, (m.Leaving || s.failed(m)) && m.mayReturn() && w.count(isReachable) == 2
 	})
 }
 
