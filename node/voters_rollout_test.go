@@ -250,13 +250,13 @@ func TestRollout_OnceWaitsForASlowSuccessor(t *testing.T) {
 func TestRollout_OnceDuringARestart(t *testing.T) {
 	t.Parallel()
 	for _, down := range []time.Duration{5 * time.Second, 25 * time.Second, 2 * time.Minute} {
-		for bits := range 8 {
-			crashed, kill, ephemeral := bits&1 != 0, bits&2 != 0, bits&4 != 0
+		for bits := range 16 {
+			crashed, kill, ephemeral, election := bits&1 != 0, bits&2 != 0, bits&4 != 0, bits&8 != 0
 			if ephemeral && !crashed {
 				continue // it has left the cluster
 			}
 			cfg := nodetest.Config{Edit: func(_ int, cfg *node.Config) { cfg.Ephemeral = ephemeral }}
-			bubble(t, fmt.Sprintf("down for %v, crashed %t, kill %t, ephemeral %t", down, crashed, kill, ephemeral), cfg, func(t *testing.T, c *nodetest.Cluster) {
+			bubble(t, fmt.Sprintf("down for %v, crashed %t, kill %t, ephemeral %t, election %t", down, crashed, kill, ephemeral, election), cfg, func(t *testing.T, c *nodetest.Cluster) {
 				c.WaitReady(c.Add())
 				c.Crash(3) // a former replica, which must not get the vote
 				awaitMembers(c, 10*time.Second, "0 1 2 (3)")
@@ -267,6 +267,10 @@ func TestRollout_OnceDuringARestart(t *testing.T) {
 				back := time.Now().Add(down)
 				time.AfterFunc(down, func() { c.Start(1) })
 				awaitMembers(c, 4*time.Second, "0 (1) (2) (3)")
+				if election {
+					c.Crash(0)
+					c.Start(0)
+				}
 				time.Sleep(max(0, down-50*time.Second)) // the longest Once outlasts an ephemeral cluster's ReapAfter
 				apphook.Of(c.Node(2)).HoldReadiness(nil)
 				c.Until(time.Minute, "node 2 to be ready", func() bool { return c.Node(2).ReadyErr() == nil })

@@ -310,6 +310,16 @@ func TestLeave(t *testing.T) {
 		}
 		acquire(t, c, 2, "k")
 	})
+	bubble(t, "beside a former replica", nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady(c.Add())
+		c.Crash(3)
+		awaitMembers(c, 10*time.Second, "0 1 2 (3)")
+		for i, want := range []string{"1 2 (3)", "2 (3)"} {
+			must(t, errors.Join(c.Node(i).Leave(c.Context(10*time.Second)), c.Err(i)))
+			time.Sleep(10 * time.Second)
+			wantMembers(t, c, want)
+		}
+	})
 	bubble(t, "not at the cost of the quorum", nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
 		makeLeader(t, c, 0)
 		c.Isolate(1)

@@ -20,6 +20,8 @@ type Cluster struct {
 	// crashed, the first would lose the quorum for good.
 	SingleReplica bool
 	Shrink        bool // every member supports automatic demotion and removal
+	// ReducedForOnce means that a Once, and not the user, has left fewer than three voters.
+	ReducedForOnce bool
 
 	FailAfter   time.Duration // how long a voter may be unreachable before it loses its vote
 	LearnerWait time.Duration // how long other members wait for a learner to return or catch up
@@ -75,6 +77,7 @@ func (m Member) goneFor() time.Duration { return max(m.UnreachableFor, m.AbsentF
 func anyMember(Member) bool      { return true }
 func isVoter(m Member) bool      { return m.Voter }
 func isReachable(m Member) bool  { return m.Reachable }
+func awaitsOnce(m Member) bool   { return m.OncePending && m.Reachable }
 func isFirstThree(m Member) bool { return m.preference == firstThree }
 
 // Members is a list of members.

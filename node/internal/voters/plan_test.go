@@ -87,6 +87,7 @@ func TestPlan(t *testing.T) {
 	floor5 := func(s *Cluster) { s.Floor = 5 }
 	single := func(s *Cluster) { s.Ephemeral, s.SingleReplica = true, true }
 	old := func(s *Cluster) { s.Shrink = false }
+	reduced := func(s *Cluster) { s.ReducedForOnce = true }
 	for _, c := range []struct {
 		name, members string
 		want          string // + promote, - demote, x remove, > transfer leadership
@@ -96,12 +97,13 @@ func TestPlan(t *testing.T) {
 		{"a learner that lags", "A b:behind", "", nil},
 		{"a learner that is silent", "A b:silent", "", nil},
 		{"a learner that is leaving", "A b:leaving", "", nil},
-		{"the third voter is the last to stop", "A b c:gone d:down", "+b +d", nil},
-		{"no third voter that has left", "A B c:retired d:draining", "", nil},
-		{"no third voter above the floor", "A B c:old", "xc", func(s *Cluster) { s.Floor = 2 }},
-		{"the third member is kept during a Once", "A B:once C:old", "-c -b", nil},
-		{"and votes again after it", "A b c:old", "+b +c", nil},
-		{"a lone replica keeps no absent members", "A b:old c:old", "xb xc", nil},
+		{"the third voter is the last to stop", "A b c:gone d:down", "+b +d", reduced},
+		{"no third voter that has left", "A B c:retired d:draining", "", reduced},
+		{"no third voter above the floor", "A B c:old", "xc", func(s *Cluster) { s.ReducedForOnce, s.Floor = true, 2 }},
+		{"no third voter in a cluster that the user has shrunk", "A B c:old d:down", "xc", nil},
+		{"the third member is kept during a Once", "A B:once C:old", "-c -b", reduced},
+		{"and votes again after it", "A b c:old", "+b +c", reduced},
+		{"a lone replica keeps no absent members", "A b:old c:old", "xb xc", reduced},
 		{"enough voters", "A b", "", target(1)},
 		{"as many as are missing, by ID", "A d c b", "+b +c", target(3)},
 		{"zones without a voter first", "A:z1 b:z1 c:z2 d:z3", "+c +d", target(3)},
@@ -246,9 +248,9 @@ func TestJoinWait(t *testing.T) {
 		"A B C x":                              waitChange,
 		"A B C x:behind":                       waitPromotion,
 		"A B C:silent X":                       WaitVoters,
-		"A b:silent X":                         waitTolerance,
+		"A b:down X":                           WaitVoters,
 		"A B C:down x:down":                    waitPromotion,
-		"A b:gone X":                           waitChange,
+		"A b:gone X":                           "",
 		"A B:gone X":                           "",
 		"X b:down":                             "",
 		"A B C D E x":                          "",

@@ -16,6 +16,7 @@ type scenario struct {
 	target, expect, minVoters int
 	ephemeral, statefulSet    bool
 	once, leave               bool          // members start with a pending Once, or run miwnode leave
+	reduced                   bool          // the leader takes a Once for the cause of having fewer than three voters
 	zones                     string        // of each member, from a to c
 	downFor                   time.Duration // how long a voter in the phase down has been unreachable
 }

@@ -98,7 +98,7 @@ func (c scenario) search(size int) (states int, faults map[string]string) {
 		if w.count(leads, nil) == 0 || w.count(changing, nil) > 0 || w.spare(replica.running) < 0 {
 			continue
 		}
-		c.decide(w, next, func(failed bool, fault string) {
+		report := func(failed bool, fault string) {
 			if !failed || faults[fault] != "" {
 				return
 			}
@@ -109,7 +109,12 @@ func (c scenario) search(size int) (states int, faults map[string]string) {
 			slices.Reverse(path)
 			change, _ := c.view(w).Plan()
 			faults[fault] = fmt.Sprintf("after: %s\nstate: %v\nplan: %+v", strings.Join(path, ", "), w, change)
-		})
+		}
+		c.reduced = false
+		c.decide(w, next, report)
+		if c.reduced = true; w.count(votes, nil) <= 3 {
+			c.decide(w, next, report)
+		}
 	}
 	return len(seen), faults
 }
@@ -133,7 +138,7 @@ func (c scenario) dependsOnOnce(w world) bool {
 // lacksThirdVoter reports whether a member that is not running could restore the quorum of two
 // replicas if it had a vote, and the settings allow that vote.
 func (c scenario) lacksThirdVoter(w world) bool {
-	return c.floor() >= 3 && w.count(votes, nil) == 2 && w.count(votes, replica.established) == 2 &&
+	return c.reduced && c.floor() >= 3 && w.count(votes, nil) == 2 && w.count(votes, replica.established) == 2 &&
 		w.count(0, func(r replica) bool { return !r.stays() && !r.is(removing) }) > 0
 }
 
@@ -232,6 +237,9 @@ func (c scenario) checkChange(w world, change Change, report reporter) {
 	report(after.count(votes, nil) > c.target+1, "--voters is exceeded by more than a swap")
 	report(w.count(removing, nil) == 0 && end.count(votes, nil) < min(voters, c.minVoters), "--min-voters is not obeyed")
 	report(promoted && r.is(removing), "leave is not obeyed")
+	report(promoted && !r.stays() && !c.reduced && !c.statefulSet, "a stopped member gets a vote that no Once has taken")
+	report(change.Kind == fsm.MemberDemoted && voters <= 3 && c.floor() >= 3 && w.count(votes|removing, nil) == 0 &&
+		end.count(votes, nil) < 3 && !strings.Contains(change.Reason, "Once"), "the third vote is taken for good")
 	third := voters == 2 && r.in(stopping) // it will not run its Once, and the quorum does not grow
 	report(promoted && r.is(migrating) && !third && !handover && 2*after.count(votes|migrating, nil) >= voters+1 ||
 		!handover && w.spare(replica.old) >= 0 && after.spare(replica.old) < 0, "a pending Once gets half the votes")

@@ -33,6 +33,11 @@ func (s Cluster) differs(w Members) bool {
 // AwaitsLearner reports whether a learner will be promoted once it has caught up.
 func (s Cluster) AwaitsLearner() bool { return slices.ContainsFunc(s.eventual(), Member.willing) }
 
+// returning reports whether m is a learner that has only just stopped or become unreachable.
+func (s Cluster) returning(m Member) bool {
+	return !m.Voter && !m.Reachable && m.mayReturn() && m.goneFor() < s.LearnerWait
+}
+
 // lacksTolerance reports whether one failure would cost the quorum, although the running members
 // and the settings allow better. The member id is known to be running. Any other voter counts
 // until it has failed, and a learner while it may yet respond and catch up.
@@ -64,7 +69,7 @@ func (s Cluster) MustWait(id string) bool {
 func (s Cluster) JoinWait(id string) string {
 	m, known := s.Member(id)
 	_, pending := s.Plan()
-	switch {
+	switch returning := s.Members.count(s.returning); {
 	case pending || !known:
 		return waitChange
 	case m.OncePending:
@@ -72,7 +77,7 @@ func (s Cluster) JoinWait(id string) string {
 		if m.Voter && !m.Reachable || silent && s.dependsOnOnce() || s.differs(s.eventual()) {
 			return WaitVoters
 		}
-	case s.Any(s.undecided):
+	case s.Any(s.undecided), s.voters() < min(3, s.Floor) && returning > 0 && returning+s.Members.count(isReachable) >= 3:
 		return WaitVoters
 	case !m.Voter && !m.Leaving && (!m.Reachable || s.eventual().has(id)):
 		return waitPromotion
@@ -92,7 +97,7 @@ func (s Cluster) ExitWait(id string) string {
 	// A learner may have been admitted too recently to have responded. An ephemeral cluster ends
 	// with its last voter, so that one also waits out a short partition.
 	successor := slices.IndexFunc(s.Members, func(o Member) bool {
-		return !o.Voter && !o.Reachable && !o.Leaving && (o.goneFor() < s.FailAfter || s.Ephemeral && o.goneFor() < s.LearnerWait)
+		return s.returning(o) && !o.Leaving && (s.Ephemeral || o.goneFor() < s.FailAfter)
 	})
 	switch {
 	case !known:

@@ -53,7 +53,7 @@ func (s Cluster) Wanted() Members {
 
 	// An explicit floor takes priority, and so does a handover without which the quorum would end.
 	floor := s.floor(w)
-	if !s.FloorFixed && s.Any(func(m Member) bool { return m.OncePending && m.Reachable }) {
+	if !s.FloorFixed && s.Any(awaitsOnce) {
 		floor = min(floor, limit)
 	}
 	w = s.choose(w, floor, isVoter)
@@ -124,9 +124,12 @@ func (s Cluster) fill(w Members, floor int) Members {
 	})
 }
 
-// addThird adds a stopped learner to two running voters. It does not enlarge the quorum, and can
-// restore it. The one that was seen last is the most likely to return.
+// addThird returns the third vote that a Once has taken, even to a learner that has stopped. It does
+// not enlarge the quorum, and can restore it. The one that was seen last is the most likely to return.
 func (s Cluster) addThird(w Members, floor int) Members {
+	if !s.ReducedForOnce {
+		return w
+	}
 	return s.extend(w, min(3, floor), func(w Members, m Member) (rank, bool) {
 		return rank{int(m.goneFor().Seconds())}, (m.Leaving || s.failed(m)) && m.mayReturn() && w.count(isReachable) == 2
 	})
