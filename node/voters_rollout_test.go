@@ -250,13 +250,13 @@ func TestRollout_OnceWaitsForASlowSuccessor(t *testing.T) {
 func TestRollout_OnceDuringARestart(t *testing.T) {
 	t.Parallel()
 	for _, down := range []time.Duration{5 * time.Second, 25 * time.Second, 2 * time.Minute} {
-		for bits := range 16 {
-			crashed, kill, ephemeral, election := bits&1 != 0, bits&2 != 0, bits&4 != 0, bits&8 != 0
+		for bits := range 32 {
+			crashed, kill, ephemeral, election, seen := bits&1 != 0, bits&2 != 0, bits&4 != 0, bits&8 != 0, bits&16 != 0
 			if ephemeral && !crashed {
 				continue // it has left the cluster
 			}
 			cfg := nodetest.Config{Edit: func(_ int, cfg *node.Config) { cfg.Ephemeral = ephemeral }}
-			bubble(t, fmt.Sprintf("down for %v, crashed %t, kill %t, ephemeral %t, election %t", down, crashed, kill, ephemeral, election), cfg, func(t *testing.T, c *nodetest.Cluster) {
+			bubble(t, fmt.Sprintf("down for %v, crashed %t, kill %t, ephemeral %t, election %t, seen %t", down, crashed, kill, ephemeral, election, seen), cfg, func(t *testing.T, c *nodetest.Cluster) {
 				c.WaitReady(c.Add())
 				c.Crash(3) // a former replica, which must not get the vote
 				awaitMembers(c, 10*time.Second, "0 1 2 (3)")
@@ -267,6 +267,11 @@ func TestRollout_OnceDuringARestart(t *testing.T) {
 				back := time.Now().Add(down)
 				time.AfterFunc(down, func() { c.Start(1) })
 				awaitMembers(c, 4*time.Second, "0 (1) (2) (3)")
+				if seen { // the leader has heard from the former replica more recently
+					startWithOnce(c, 3)
+					c.Crash(3)
+					time.Sleep(3 * time.Second)
+				}
 				if election {
 					c.Crash(0)
 					c.Start(0)
@@ -279,6 +284,30 @@ func TestRollout_OnceDuringARestart(t *testing.T) {
 				acquire(t, c, 2, "k")
 			})
 		}
+	}
+}
+
+// The leader cannot know which of two stopped members will return. The deploy must wait for both.
+func TestRollout_OnceReplacedDuringARestart(t *testing.T) {
+	t.Parallel()
+	for bits := range 4 {
+		crashed, kill := bits&1 != 0, bits&2 != 0
+		bubble(t, fmt.Sprintf("crashed %t, kill %t", crashed, kill), nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
+			c.WaitReady()
+			makeLeader(t, c, 0)
+			c.Crash(2)
+			startWithOnce(c, 2)
+			stopOrKill(t, c, 1, crashed)
+			time.AfterFunc(25*time.Second, func() { c.Start(1) })
+			awaitMembers(c, 4*time.Second, "0 (1) (2)")
+			stopOrKill(t, c, 2, kill)
+			time.Sleep(3 * time.Second)
+			next := c.Add()
+			c.Until(time.Minute, "the replacement to be ready", func() bool { return c.Node(next).ReadyErr() == nil })
+			stopOrKill(t, c, 0, kill)
+			time.Sleep(40 * time.Second)
+			acquire(t, c, next, "k")
+		})
 	}
 }
 

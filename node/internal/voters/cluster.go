@@ -20,7 +20,8 @@ type Cluster struct {
 	// crashed, the first would lose the quorum for good.
 	SingleReplica bool
 	Shrink        bool // every member supports automatic demotion and removal
-	// ReducedForOnce means that a Once, and not the user, has left fewer than three voters.
+	// ReducedForOnce means that a Once, and not the user, has left fewer than three voters,
+	// and that three voters have not been running since.
 	ReducedForOnce bool
 
 	FailAfter   time.Duration // how long a voter may be unreachable before it loses its vote
@@ -37,6 +38,8 @@ type Member struct {
 	OncePending bool // it has work that must succeed once before it is ready
 	Left        bool // it seems to have stopped gracefully, possibly under an earlier leader
 	preference  int  // see Cluster.MarkPreferred
+	// demotionOrder is higher for a later demotion, and zero if none is known; see DemotionTracker.
+	demotionOrder int
 
 	Reachable      bool // it responds to raft and can write
 	CaughtUp       bool
@@ -115,6 +118,11 @@ func (s Cluster) Member(id string) (Member, bool) {
 }
 
 func (s Cluster) voters() int { return s.Members.count(isVoter) }
+
+// runningVoters returns the number of voters that respond and are not leaving.
+func (s Cluster) runningVoters() int {
+	return s.Members.count(func(m Member) bool { return m.Voter && m.Reachable && !m.Leaving })
+}
 
 // failed reports whether m is not expected back soon.
 func (s Cluster) failed(m Member) bool {

@@ -9,24 +9,32 @@ import (
 // onceSuffix ends the reason of a demotion that leaves fewer than three voters because of a Once.
 const onceSuffix = " while a Once is pending"
 
-// DemotionTracker derives Cluster.ReducedForOnce from the replicated events, so that it survives a
-// change of leader. The zero value is ready to use.
+// DemotionTracker finds the votes that a Once has taken. It reads the replicated events, because
+// the leader's own observations do not survive an election. The zero value is ready to use.
 type DemotionTracker struct {
 	cursor  fsm.EventID
-	forOnce bool
+	forOnce bool     // the latest demotion was due to a Once
+	demoted []string // member IDs, in the order of their demotions
 }
 
-// ReducedForOnce reports whether s has fewer than three voters, and the latest demotion was due to
-// a Once. It assumes so if it has missed that event, because a third voter cannot cost the quorum.
-func (t *DemotionTracker) ReducedForOnce(s Cluster, view *fsm.View) bool {
+// Update sets s.ReducedForOnce and the order in which members get their votes back. If it has missed
+// the latest demotion, it assumes that a Once caused it, because a third voter cannot cost the quorum.
+func (t *DemotionTracker) Update(s *Cluster, view *fsm.View) {
 	events, complete := view.Events(t.cursor)
 	// Only this leader can have demoted a member since the first call, and it calls after each change.
-	t.forOnce = t.forOnce || !complete && t.cursor == fsm.EventID{}
+	t.forOnce = t.forOnce || !complete && t.cursor == fsm.EventID{} && s.voters() < 3
 	for e := range events {
 		if t.cursor = e.ID; e.Type == fsm.EventMemberDemoted {
-			t.forOnce = strings.HasSuffix(e.Note.Reason, onceSuffix)
+			t.forOnce, t.demoted = strings.HasSuffix(e.Note.Reason, onceSuffix), append(t.demoted, e.Who.NodeID)
 		}
 	}
-	t.forOnce = t.forOnce && s.voters() < 3
-	return t.forOnce
+	if t.forOnce = t.forOnce && s.runningVoters() < 3; !t.forOnce {
+		t.demoted = nil
+	}
+	s.ReducedForOnce = t.forOnce
+	for order, id := range t.demoted {
+		if i := s.Members.index(id); i >= 0 {
+			s.Members[i].demotionOrder = order + 1
+		}
+	}
 }

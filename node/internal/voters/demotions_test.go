@@ -24,11 +24,15 @@ func TestDemotionTracker(t *testing.T) {
 			plan("A b")
 		}
 	}
+	update := func(tracker *DemotionTracker, members string) Cluster {
+		s := stateOf(t, members)
+		tracker.Update(&s, state.View())
+		return s
+	}
 	var leader DemotionTracker
 	want := func(when, members string, sameLeader, newLeader bool) {
 		t.Helper()
-		s := stateOf(t, members)
-		if a, b := leader.ReducedForOnce(s, state.View()), new(DemotionTracker).ReducedForOnce(s, state.View()); a != sameLeader || b != newLeader {
+		if a, b := update(&leader, members).ReducedForOnce, update(new(DemotionTracker), members).ReducedForOnce; a != sameLeader || b != newLeader {
 			t.Errorf("%s: got %t and, on a new leader, %t; want %t and %t", when, a, b, sameLeader, newLeader)
 		}
 	}
@@ -37,8 +41,19 @@ func TestDemotionTracker(t *testing.T) {
 	want("while the cluster grows", "A B", false, false)
 	plan("A B:once C:down")
 	want("after a Once", "A B", true, true)
+	want("while the third voter is down", "A B C:down", true, true)
+	plan("A B:once D:down")
+	for members, steps := range map[string]string{
+		"A B c:down d:down": "+d", "A B c:down d:gone": "+d", "A B c:gone e:down": "+c",
+		"A B c:down d:silent": "", "A B c:down d:slow": "",
+	} {
+		if a, b := planAll(update(&leader, members)), planAll(update(new(DemotionTracker), members)); a != steps || b != steps {
+			t.Errorf("%s: got %q and, on a new leader, %q; want %q", members, a, b, steps)
+		}
+	}
 	evict()
 	want("long after a Once", "A B", true, true)
+	want("long after a Once, while the third voter is down", "A B C:down", true, false)
 	want("with three voters again", "A B C", false, false)
 	plan("A B:once C:draining")
 	want("after a leave", "A B", false, false)

@@ -6,7 +6,7 @@ import "time"
 
 func describeCluster(s Cluster, c scenario) Cluster {
 	s.FloorFixed, s.SingleReplica, s.LearnerWait = c.minVoters > 0, c.ephemeral && c.expect == 1, 30*time.Second
-	s.ReducedForOnce = c.reduced && s.voters() < 3
+	s.ReducedForOnce = c.reduced && s.runningVoters() < 3
 	return s
 }
 

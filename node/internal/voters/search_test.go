@@ -136,10 +136,13 @@ func (c scenario) dependsOnOnce(w world) bool {
 }
 
 // lacksThirdVoter reports whether a member that is not running could restore the quorum of two
-// replicas if it had a vote, and the settings allow that vote.
+// replicas if it had a vote, and the settings allow that vote. If another stopped member has the
+// third vote, only one that has just stopped counts.
 func (c scenario) lacksThirdVoter(w world) bool {
-	return c.reduced && c.floor() >= 3 && w.count(votes, nil) == 2 && w.count(votes, replica.established) == 2 &&
-		w.count(0, func(r replica) bool { return !r.stays() && !r.is(removing) }) > 0
+	owed := func(r replica) bool {
+		return !r.is(votes) && !r.is(removing) && (r.in(silent) || !r.stays() && w.count(votes, nil) == 2)
+	}
+	return c.reduced && c.floor() >= 3 && w.count(votes, replica.running) == 2 && w.count(votes, replica.established) == 2 && w.count(0, owed) > 0
 }
 
 // decide checks the leader's decisions in w, and calls next with their results.

@@ -38,6 +38,16 @@ func (s Cluster) returning(m Member) bool {
 	return !m.Voter && !m.Reachable && m.mayReturn() && m.goneFor() < s.LearnerWait
 }
 
+// awaitsThird reports whether a learner that has only just stopped may return as the third voter.
+// After a Once, a stopped voter does not count: addThird may have picked a deleted replica.
+func (s Cluster) awaitsThird() bool {
+	voters, returning := s.voters(), s.Members.count(s.returning)
+	if s.ReducedForOnce {
+		voters = s.runningVoters()
+	}
+	return voters < min(3, s.Floor) && returning > 0 && returning+s.Members.count(isReachable) >= 3
+}
+
 // lacksTolerance reports whether one failure would cost the quorum, although the running members
 // and the settings allow better. The member id is known to be running. Any other voter counts
 // until it has failed, and a learner while it may yet respond and catch up.
@@ -69,7 +79,7 @@ func (s Cluster) MustWait(id string) bool {
 func (s Cluster) JoinWait(id string) string {
 	m, known := s.Member(id)
 	_, pending := s.Plan()
-	switch returning := s.Members.count(s.returning); {
+	switch {
 	case pending || !known:
 		return waitChange
 	case m.OncePending:
@@ -77,7 +87,7 @@ func (s Cluster) JoinWait(id string) string {
 		if m.Voter && !m.Reachable || silent && s.dependsOnOnce() || s.differs(s.eventual()) {
 			return WaitVoters
 		}
-	case s.Any(s.undecided), s.voters() < min(3, s.Floor) && returning > 0 && returning+s.Members.count(isReachable) >= 3:
+	case s.Any(s.undecided), s.awaitsThird():
 		return WaitVoters
 	case !m.Voter && !m.Leaving && (!m.Reachable || s.eventual().has(id)):
 		return waitPromotion

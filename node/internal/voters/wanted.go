@@ -125,14 +125,24 @@ func (s Cluster) fill(w Members, floor int) Members {
 }
 
 // addThird returns the third vote that a Once has taken, even to a learner that has stopped. It does
-// not enlarge the quorum, and can restore it. The one that was seen last is the most likely to return.
+// not enlarge the quorum, and can restore it. It waits while that learner may still be running.
 func (s Cluster) addThird(w Members, floor int) Members {
-	if !s.ReducedForOnce {
-		return w
+	m := s.third(func(m Member) bool { return !w.has(m.ID) && (m.Leaving || !awaitsOnce(m)) })
+	if floor >= 3 && len(w) == 2 && w.count(isReachable) == 2 && m.ID != "" && (m.Leaving || s.failed(m)) {
+		return append(w, m)
 	}
-	return s.extend(w, min(3, floor), func(w Members, m Member) (rank, bool) {
-		return rank{int(m.goneFor().Seconds())}, (m.Leaving || s.failed(m)) && m.mayReturn() && w.count(isReachable) == 2
-	})
+	return w
+}
+
+// third returns the member, among those that satisfy ok, to which a Once owes the third vote. That
+// is the one demoted last, because a deploy has probably deleted the others.
+func (s Cluster) third(ok func(Member) bool) Member {
+	if !s.ReducedForOnce || s.voters() >= 3 || s.Floor < 3 {
+		return Member{}
+	}
+	return cmp.Or(s.extend(nil, 1, func(_ Members, m Member) (rank, bool) {
+		return rank{-m.demotionOrder, int(m.goneFor().Seconds())}, m.mayReturn() && ok(m)
+	})...)
 }
 
 // rank orders members by several criteria. The lowest is the best.
