@@ -8,6 +8,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/recovery"
+	"github.com/miwnode/miwnode/node/internal/voters"
 )
 
 // leaderTask is a loop that only the leader runs, from the first committed entry of its term
@@ -157,7 +158,7 @@ func (n *Node) firstEntryOps(ctx context.Context, term uint64) ([]fsm.Op, error)
 		}
 		for _, s := range n.raft.Servers() {
 			// The reason is stored in the replicated state: do not reword it.
-			ops = append(ops, &fsm.RecordMember{NodeId: string(s.ID), Change: fsm.MemberAdded, Reason: "founded the cluster"})
+			ops = append(ops, &fsm.RecordMember{NodeId: string(s.ID), Change: fsm.MemberAdded, Reason: voters.FounderReason})
 		}
 	}
 	return append(ops, &fsm.RecordLeader{NodeId: n.ident.ID, Term: term}), nil

@@ -91,11 +91,12 @@ type lifecycle struct {
 	removed  atomic.Bool   // the leader has confirmed the removal
 	left     chan struct{} // closed when the node has left or failed
 
-	leftCluster string        // see hasLeft; set by New
-	onceKeys    atomic.Value  // see awaitedOnces
-	onceDone    chan struct{} // one slot
-	served      atomic.Bool   // a leader has served this start of the node
-	provisional atomic.Bool   // see Node.provisional
+	leftCluster string                 // see hasLeft; set by New
+	onceKeys    atomic.Value           // see awaitedOnces
+	settlingFor atomic.Pointer[string] // what settle waits for beyond its timeout
+	onceDone    chan struct{}          // one slot
+	served      atomic.Bool            // a leader has served this start of the node
+	provisional atomic.Bool            // see Node.provisional
 
 	orphans orphanCheck
 

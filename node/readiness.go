@@ -49,6 +49,9 @@ func (n *Node) ReadyErr() error {
 	if err = cmp.Or(err, n.life.held); err == nil && !syncutil.IsClosed(n.life.announced) {
 		return fsm.Errorf(fsm.CodeClosing, "the node began to stop before it was ready")
 	}
+	if what := n.life.settlingFor.Load(); what != nil && errors.Is(err, errSettling) {
+		return fsm.Errorf(fsm.CodeNotReady, "joined, and waiting for %s", *what)
+	}
 	return err
 }
 
@@ -202,6 +205,7 @@ func (n *Node) awaitVoters(ctx context.Context) (err error) {
 // one that stops. It returns false if the leader does not respond, so an outage does not use up
 // the wait.
 func (n *Node) settle(ctx context.Context) bool {
+	defer n.life.settlingFor.Store(nil)
 	for start := time.Now(); ; {
 		reply, err := n.pollSettled(ctx)
 		switch {
@@ -213,8 +217,10 @@ func (n *Node) settle(ctx context.Context) bool {
 		case !reply.MustWait:
 			n.log.Warn("the voter changes for this node have not finished: check miwnode status before stopping another node", "waiting_for", reply.WaitingFor)
 			return true
-		case n.members.logLimiter.Allow("settle"):
-			n.log.Warn("node is not ready until the cluster can tolerate a failure: check miwnode members", "waiting_for", reply.WaitingFor)
+		default:
+			if n.life.settlingFor.Store(&reply.WaitingFor); n.members.logLimiter.Allow("settle") {
+				n.log.Warn("node is not ready until the cluster can tolerate a failure: check miwnode members", "waiting_for", reply.WaitingFor)
+			}
 		}
 	}
 }

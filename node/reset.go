@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
@@ -73,9 +74,11 @@ func (n *Node) resetIfOrphaned(ctx context.Context) {
 }
 
 // heldBack reports whether the node is a learner that a lone voter may have left without a vote, in
-// case its rollout fails. If that voter is lost, the node may have the only copy of the state.
+// case its rollout fails or while two other members are missing. If that voter is lost, the node may
+// have the only copy of the state.
 func (n *Node) heldBack() bool {
-	return (n.cfg.BootstrapExpect <= 1 || len(n.life.awaitedOnces()) > 0) && n.cfg.Voters > 1 && !n.hasLeft() &&
+	awaitsThird := len(n.raft.Servers()) >= 4 && !syncutil.IsClosed(n.Ready())
+	return (n.cfg.BootstrapExpect <= 1 || len(n.life.awaitedOnces()) > 0 || awaitsThird) && n.cfg.Voters > 1 && !n.hasLeft() &&
 		len(n.raft.Voters()) == 1 && protocol.IsLearner(n.raft.Servers(), n.ident.ID)
 }
 

@@ -20,9 +20,6 @@ type Cluster struct {
 	// crashed, the first would lose the quorum for good.
 	SingleReplica bool
 	Shrink        bool // every member supports automatic demotion and removal
-	// ReducedForOnce means that a Once, and not the user, has left fewer than three voters,
-	// and that three voters have not been running since.
-	ReducedForOnce bool
 
 	FailAfter   time.Duration // how long a voter may be unreachable before it loses its vote
 	LearnerWait time.Duration // how long other members wait for a learner to return or catch up
@@ -35,11 +32,10 @@ type Member struct {
 	Zone        string
 	ZoneUnknown bool // gossip has not reported the member yet
 	Voter       bool
-	OncePending bool // it has work that must succeed once before it is ready
-	Left        bool // it seems to have stopped gracefully, possibly under an earlier leader
-	preference  int  // see Cluster.MarkPreferred
-	// demotionOrder is higher for a later demotion, and zero if none is known; see DemotionTracker.
-	demotionOrder int
+	OncePending bool      // it has work that must succeed once before it is ready
+	Left        bool      // it seems to have stopped gracefully, possibly under an earlier leader
+	preference  int       // see Cluster.MarkPreferred
+	claim       voteClaim // see DemotionTracker
 
 	Reachable      bool // it responds to raft and can write
 	CaughtUp       bool
@@ -68,8 +64,11 @@ type Departure struct {
 // Healthy reports whether m is reachable and caught up.
 func (m Member) Healthy() bool { return m.Reachable && m.CaughtUp }
 
+// stays reports whether m responds and is not leaving.
+func (m Member) stays() bool { return m.Reachable && !m.Leaving }
+
 // willing reports whether m is a learner that responds and would accept a vote.
-func (m Member) willing() bool { return !m.Voter && m.Reachable && !m.Leaving }
+func (m Member) willing() bool { return !m.Voter && m.stays() }
 
 // mayReturn reports whether m may want a vote at its next start.
 func (m Member) mayReturn() bool { return !m.Remove && !m.Declined }
@@ -118,11 +117,6 @@ func (s Cluster) Member(id string) (Member, bool) {
 }
 
 func (s Cluster) voters() int { return s.Members.count(isVoter) }
-
-// runningVoters returns the number of voters that respond and are not leaving.
-func (s Cluster) runningVoters() int {
-	return s.Members.count(func(m Member) bool { return m.Voter && m.Reachable && !m.Leaving })
-}
 
 // failed reports whether m is not expected back soon.
 func (s Cluster) failed(m Member) bool {

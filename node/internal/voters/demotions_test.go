@@ -1,6 +1,7 @@
 package voters
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -21,42 +22,46 @@ func TestDemotionTracker(t *testing.T) {
 	}
 	evict := func() {
 		for last := index; state.View().OldestEvent().Revision <= last+10; {
-			plan("A b")
+			plan("A z")
 		}
 	}
-	update := func(tracker *DemotionTracker, members string) Cluster {
+	// claims returns the missing members, in uppercase if their votes were taken.
+	claims := func(tracker *DemotionTracker, members string) (ids string) {
 		s := stateOf(t, members)
-		tracker.Update(&s, state.View())
-		return s
+		tracker.Update(s, state.View())
+		for _, m := range s.Members.Where(isMissing) {
+			ids += map[voteClaim]string{voteWithheld: m.ID, voteTaken: strings.ToUpper(m.ID)}[m.claim]
+		}
+		return ids
 	}
 	var leader DemotionTracker
-	want := func(when, members string, sameLeader, newLeader bool) {
+	want := func(when, members, sameLeader, newLeader string) {
 		t.Helper()
-		if a, b := update(&leader, members).ReducedForOnce, update(new(DemotionTracker), members).ReducedForOnce; a != sameLeader || b != newLeader {
-			t.Errorf("%s: got %t and, on a new leader, %t; want %t and %t", when, a, b, sameLeader, newLeader)
+		if a, b := claims(&leader, members), claims(new(DemotionTracker), members); a != sameLeader || b != newLeader {
+			t.Errorf("%s: got %q and, on a new leader, %q; want %q and %q", when, a, b, sameLeader, newLeader)
 		}
 	}
 	apply(&fsm.InitCluster{ClusterId: "c", Version: 12})
+	apply(&fsm.RecordMember{NodeId: "c", Change: fsm.MemberAdded, Reason: FounderReason})
+	want("while the cluster grows", "A C d:down", "", "")
+	plan("A b C")
+	want("with three voters", "A B:once C:down d:down", "", "")
+	want("after a demotion that was not recorded", "A B:once c:down d:down", "C", "Cd")
+	plan("A B:once c:down")
+	want("while a learner runs", "A b:once c:down d:once", "C", "C")
+	want("after it has stopped", "A b:down c:down d:down", "BCd", "BCd")
+	apply(&fsm.RecordMember{NodeId: "b", Change: fsm.MemberAdded})
+	want("after a member has joined again", "A b:down c:down", "bC", "bC")
+	evict()
+	want("long after a Once", "A b c:down", "C", "c")
 	plan("A b")
-	want("while the cluster grows", "A B", false, false)
-	plan("A B:once C:down")
-	want("after a Once", "A B", true, true)
-	want("while the third voter is down", "A B C:down", true, true)
-	plan("A B:once D:down")
-	for members, steps := range map[string]string{
-		"A B c:down d:down": "+d", "A B c:down d:gone": "+d", "A B c:gone e:down": "+c",
-		"A B c:down d:silent": "", "A B c:down d:slow": "",
-	} {
-		if a, b := planAll(update(&leader, members)), planAll(update(new(DemotionTracker), members)); a != steps || b != steps {
-			t.Errorf("%s: got %q and, on a new leader, %q; want %q", members, a, b, steps)
-		}
-	}
+	plan("A B c")
+	want("with three voters again", "A B C d:down", "", "")
+	plan("A B C:draining")
+	want("after a leave", "A B d:down", "", "")
 	evict()
-	want("long after a Once", "A B", true, true)
-	want("long after a Once, while the third voter is down", "A B C:down", true, false)
-	want("with three voters again", "A B C", false, false)
-	plan("A B:once C:draining")
-	want("after a leave", "A B", false, false)
-	evict()
-	want("long after a leave", "A B", false, true)
+	want("long after a leave", "A B d:down", "", "d")
+	plan("A B:draining C:down")
+	plan("A B:draining c:down")
+	want("after a leave while a voter is down", "A c:down d:down", "c", "cd")
 }

@@ -35,6 +35,10 @@ func stateOf(t *testing.T, text string) Cluster {
 				m.ReadyFor, m.LeavingFor = time.Hour, time.Hour
 			case word == "once":
 				m.OncePending = true
+			case word == "taken":
+				m.claim = voteTaken
+			case word == "withheld":
+				m.claim = voteWithheld
 			case word == "left":
 				m.Left = true
 			case word == "declined":
@@ -87,7 +91,6 @@ func TestPlan(t *testing.T) {
 	floor5 := func(s *Cluster) { s.Floor = 5 }
 	single := func(s *Cluster) { s.Ephemeral, s.SingleReplica = true, true }
 	old := func(s *Cluster) { s.Shrink = false }
-	reduced := func(s *Cluster) { s.ReducedForOnce = true }
 	for _, c := range []struct {
 		name, members string
 		want          string // + promote, - demote, x remove, > transfer leadership
@@ -97,15 +100,15 @@ func TestPlan(t *testing.T) {
 		{"a learner that lags", "A b:behind", "", nil},
 		{"a learner that is silent", "A b:silent", "", nil},
 		{"a learner that is leaving", "A b:leaving", "", nil},
-		{"the third voter is the last to stop", "A b c:gone d:down", "+b +d", reduced},
-		{"no third voter that has left", "A B c:retired d:draining", "", reduced},
-		{"no third voter above the floor", "A B c:old", "xc", func(s *Cluster) { s.ReducedForOnce, s.Floor = true, 2 }},
+		{"a vote that a Once has taken returns", "A b c:down d:old:taken", "+b +d", nil},
+		{"not to a member that has left", "A B c:retired:taken d:draining:taken", "", nil},
+		{"nor to one of two", "A b c:old:taken d:down:withheld", "", nil},
+		{"the cluster then keeps one voter", "A B c:down:taken d:down:taken", "-b", nil},
+		{"which hands over", "A:leaving b c:down:taken d:down:taken", "+b >b -a", nil},
+		{"until a third replica runs", "A b c:down:taken d:down:taken e", "+b +e", nil},
+		{"or a member that never voted is reaped", "A b c:old:taken d:old:withheld", "xd +b +c", nil},
+		{"a member that voted is not reaped", "A b:old:taken c:old:taken", "", nil},
 		{"no third voter in a cluster that the user has shrunk", "A B c:old d:down", "xc", nil},
-		{"the third member is kept during a Once", "A B:once C:old", "-c -b", reduced},
-		{"also beside a former replica", "A b:once c:old d:down", "", reduced},
-		{"but only one absent member is", "A b:once c:old d:old", "xd", reduced},
-		{"it votes again after the Once", "A b c:old", "+b +c", reduced},
-		{"a lone replica keeps no absent members", "A b:old c:old", "xb xc", reduced},
 		{"enough voters", "A b", "", target(1)},
 		{"as many as are missing, by ID", "A d c b", "+b +c", target(3)},
 		{"zones without a voter first", "A:z1 b:z1 c:z2 d:z3", "+c +d", target(3)},

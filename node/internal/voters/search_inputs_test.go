@@ -6,7 +6,11 @@ import "time"
 
 func describeCluster(s Cluster, c scenario) Cluster {
 	s.FloorFixed, s.SingleReplica, s.LearnerWait = c.minVoters > 0, c.ephemeral && c.expect == 1, 30*time.Second
-	s.ReducedForOnce = c.reduced && s.runningVoters() < 3
+	for i := range s.Members {
+		if c.reduced && s.mayBeReduced() {
+			s.Members[i].claim = voteTaken
+		}
+	}
 	return s
 }
 

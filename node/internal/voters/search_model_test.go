@@ -16,7 +16,7 @@ type scenario struct {
 	target, expect, minVoters int
 	ephemeral, statefulSet    bool
 	once, leave               bool          // members start with a pending Once, or run miwnode leave
-	reduced                   bool          // the leader takes a Once for the cause of having fewer than three voters
+	reduced                   bool          // every learner has a claim to the third vote
 	zones                     string        // of each member, from a to c
 	downFor                   time.Duration // how long a voter in the phase down has been unreachable
 }
@@ -202,6 +202,9 @@ func (c scenario) events(w world, size int, next func(world, string)) {
 		}
 		if !quorum && r.is(votes) && !r.running() {
 			next(w.with(i, votes|serving), "restart")
+			if c.once {
+				next(w.with(i, votes|serving|migrating), "restart with a Once")
+			}
 		}
 	}
 	next(restarted, "cold restart")

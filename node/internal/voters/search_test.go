@@ -112,7 +112,7 @@ func (c scenario) search(size int) (states int, faults map[string]string) {
 		}
 		c.reduced = false
 		c.decide(w, next, report)
-		if c.reduced = true; w.count(votes, nil) <= 3 {
+		if c.reduced = true; w.count(votes, nil) < 3 {
 			c.decide(w, next, report)
 		}
 	}
@@ -135,14 +135,25 @@ func (c scenario) dependsOnOnce(w world) bool {
 		w.count(votes|migrating, replica.stays) > 0
 }
 
-// lacksThirdVoter reports whether a member that is not running could restore the quorum of two
-// replicas if it had a vote, and the settings allow that vote. If another stopped member has the
-// third vote, only one that has just stopped counts.
-func (c scenario) lacksThirdVoter(w world) bool {
-	owed := func(r replica) bool {
-		return !r.is(votes) && !r.is(removing) && (r.in(silent) || !r.stays() && w.count(votes, nil) == 2)
+// missing returns the number of stopped members that might vote if the voters had not been reduced.
+func (c scenario) missing(w world) int {
+	if !c.reduced || c.floor() < 3 || w.count(votes, nil) >= 3 {
+		return 0
 	}
-	return c.reduced && c.floor() >= 3 && w.count(votes, replica.running) == 2 && w.count(votes, replica.established) == 2 && w.count(0, owed) > 0
+	return w.count(0, func(r replica) bool { return !r.is(votes) && !r.is(removing) && !r.stays() })
+}
+
+// lacksThirdVoter reports whether the return of a missing member would not restore the quorum after
+// a deploy deletes a replica other than r.
+func (c scenario) lacksThirdVoter(w world, r replica) bool {
+	heldBack := c.ephemeral && c.expect == 1 && w.count(votes, nil) == 1
+	return (c.missing(w) == 1 || c.thirdUnknown(w)) && !heldBack && w.count(0, replica.running) == 2 && w.count(0, replica.established) == 2 &&
+		!(r.is(votes) && w.count(votes, nil) == 1)
+}
+
+// thirdUnknown reports whether only the user can tell which member should be the third voter.
+func (c scenario) thirdUnknown(w world) bool {
+	return c.minVoters == 0 && c.missing(w) > 1 && w.count(0, replica.stays) < 3
 }
 
 // decide checks the leader's decisions in w, and calls next with their results.
@@ -164,11 +175,12 @@ func (c scenario) decide(w world, next func(world, string), report reporter) {
 	leavers, exits := 0, 0
 	for i, r := range w {
 		switch {
-		case r.in(serving) && !r.is(migrating) && (exposed || quiet || c.lacksThirdVoter(w)):
+		case r.in(serving) && !r.is(migrating) && (exposed || quiet || c.lacksThirdVoter(w, r)):
 			ready := s.JoinWait(replicaIDs[i]) == ""
 			report(ready && exposed, "a replica is ready without fault tolerance")
-			report(ready && c.lacksThirdVoter(w), "a replica is ready although a stopped third member has no vote")
-			report(!ready && quiet, "a replica never becomes ready")
+			report(ready && c.lacksThirdVoter(w, r), "a replica is ready although a stopped third member has no vote")
+			report(c.lacksThirdVoter(w, r) && c.thirdUnknown(w) && mayTimeOut(s, replicaIDs[i]), "a replica stops waiting for the third voter")
+			report(!ready && quiet && (r.is(votes) || !c.thirdUnknown(w)), "a replica never becomes ready")
 		case r.stays() && r.is(migrating):
 			if depends := c.dependsOnOnce(w); depends || quiet {
 				starts := s.JoinWait(replicaIDs[i]) == ""
@@ -241,8 +253,9 @@ func (c scenario) checkChange(w world, change Change, report reporter) {
 	report(w.count(removing, nil) == 0 && end.count(votes, nil) < min(voters, c.minVoters), "--min-voters is not obeyed")
 	report(promoted && r.is(removing), "leave is not obeyed")
 	report(promoted && !r.stays() && !c.reduced && !c.statefulSet, "a stopped member gets a vote that no Once has taken")
+	report(promoted && !r.stays() && c.missing(w) > 1 && !c.statefulSet, "the leader guesses which stopped member will return")
 	report(change.Kind == fsm.MemberDemoted && voters <= 3 && c.floor() >= 3 && w.count(votes|removing, nil) == 0 &&
-		end.count(votes, nil) < 3 && !strings.Contains(change.Reason, "Once"), "the third vote is taken for good")
+		end.count(votes, nil) < 3 && !c.thirdUnknown(w) && !strings.Contains(change.Reason, "Once"), "the third vote is taken for good")
 	third := voters == 2 && r.in(stopping) // it will not run its Once, and the quorum does not grow
 	report(promoted && r.is(migrating) && !third && !handover && 2*after.count(votes|migrating, nil) >= voters+1 ||
 		!handover && w.spare(replica.old) >= 0 && after.spare(replica.old) < 0, "a pending Once gets half the votes")
@@ -270,7 +283,7 @@ func (c scenario) checkSettled(w world, report reporter) {
 	voters, established := w.count(votes, nil), w.count(0, replica.established)
 	report(voters > c.target, "--voters is not obeyed")
 	heldBack := c.ephemeral && c.expect == 1 && established == 2 && w.count(waited, replica.stays) == 0
-	report(w.count(votes, replica.stays) < min(established, c.target) && !heldBack, "a learner is idle although a voter is missing")
+	report(w.count(votes, replica.stays) < min(established, c.target) && !heldBack && !c.thirdUnknown(w), "a learner is idle although a voter is missing")
 	report(c.dependsOnOnce(w), "the quorum depends on a pending Once")
 	room, largest := 0, 0
 	for _, zone := range "abc" {

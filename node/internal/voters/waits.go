@@ -2,6 +2,7 @@ package voters
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/miwnode/miwnode/fsm"
 )
@@ -39,13 +40,14 @@ func (s Cluster) returning(m Member) bool {
 }
 
 // awaitsThird reports whether a learner that has only just stopped may return as the third voter.
-// After a Once, a stopped voter does not count: addThird may have picked a deleted replica.
 func (s Cluster) awaitsThird() bool {
-	voters, returning := s.voters(), s.Members.count(s.returning)
-	if s.ReducedForOnce {
-		voters = s.runningVoters()
-	}
-	return voters < min(3, s.Floor) && returning > 0 && returning+s.Members.count(isReachable) >= 3
+	returning := s.Members.count(s.returning)
+	return s.voters() < min(3, s.Floor) && returning > 0 && returning+s.Members.count(isReachable) >= 3
+}
+
+// awaitsMissing reports whether id waits because of thirdUnknown. An only voter depends on no other.
+func (s Cluster) awaitsMissing(id string) bool {
+	return s.thirdUnknown() && (id != s.Leader || s.voters() > 1)
 }
 
 // lacksTolerance reports whether one failure would cost the quorum, although the running members
@@ -71,7 +73,7 @@ func (s Cluster) MustWait(id string) bool {
 	if m, _ := s.Member(id); m.OncePending {
 		return s.dependsOnOnce()
 	}
-	return s.lacksTolerance(id)
+	return s.lacksTolerance(id) || s.awaitsMissing(id)
 }
 
 // JoinWait returns what the starting member id waits for before it is ready, or "". A member with
@@ -87,6 +89,12 @@ func (s Cluster) JoinWait(id string) string {
 		if m.Voter && !m.Reachable || silent && s.dependsOnOnce() || s.differs(s.eventual()) {
 			return WaitVoters
 		}
+	case s.awaitsMissing(id):
+		var ids []string
+		for _, o := range s.Members.Where(isMissing) {
+			ids = append(ids, o.ID)
+		}
+		return "a third replica: start one, or run miwnode members remove for those of " + strings.Join(ids, ", ") + " that will not return"
 	case s.Any(s.undecided), s.awaitsThird():
 		return WaitVoters
 	case !m.Voter && !m.Leaving && (!m.Reachable || s.eventual().has(id)):
@@ -102,7 +110,6 @@ func (s Cluster) ExitWait(id string) string {
 	m, known := s.Member(id)
 	_, pending := s.Plan()
 	leads, eventual := id == s.Leader, s.eventual()
-	stays := func(o Member) bool { return o.Reachable && !o.Leaving }
 	quorum := s.Members.count(func(o Member) bool { return o.Voter && !s.failed(o) }) > s.voters()/2
 	// A learner may have been admitted too recently to have responded. An ephemeral cluster ends
 	// with its last voter, so that one also waits out a short partition.
@@ -113,15 +120,15 @@ func (s Cluster) ExitWait(id string) string {
 	case !known:
 	case pending:
 		return waitChange
-	case m.preference > 0 && !m.Remove && m.LeavingFor < 5*s.FailAfter/2 && s.Members.count(stays) > len(eventual)/2 &&
-		!s.Any(func(o Member) bool { return stays(o) && o.preference >= m.preference }):
+	case m.preference > 0 && !m.Remove && m.LeavingFor < 5*s.FailAfter/2 && s.Members.count(Member.stays) > len(eventual)/2 &&
+		!s.Any(func(o Member) bool { return o.stays() && o.preference >= m.preference }):
 		return waitLeavers // a shutdown needs a preferred member; see fill
 	case !m.Voter && !eventual.has(id):
 		if s.Shrink && m.Remove && m.Drained {
 			return WaitVoters
 		}
 	case s.Shrink && slices.ContainsFunc(eventual, Member.willing),
-		leads && s.Any(func(o Member) bool { return o.Voter && stays(o) }):
+		leads && s.Any(func(o Member) bool { return o.Voter && o.stays() }):
 		return waitCatchUp
 	case s.Shrink && m.Remove && s.voters() == 1 && successor >= 0: // the learner could never elect a leader
 		return "member " + s.Members[successor].ID + " to respond"
@@ -154,7 +161,7 @@ func (s Cluster) Successors() []Member {
 
 // CheckLeave returns why the running member id cannot be removed, or nil.
 func (s Cluster) CheckLeave(id string) error {
-	successor := s.Any(func(m Member) bool { return m.ID != id && m.Reachable && !m.Leaving })
+	successor := s.Any(func(m Member) bool { return m.ID != id && m.stays() })
 	switch m, _ := s.Member(id); {
 	case !s.Shrink:
 		return fsm.Errorf(fsm.CodeWrongState, "some members run a version without this command: upgrade them, or remove those that are gone")

@@ -60,6 +60,9 @@ func (s Cluster) Wanted() Members {
 	remaining := s.Members.count(func(m Member) bool { return m.Voter && !m.Remove })
 	w = s.choose(w, min(floor, remaining)/2+1, anyMember)
 
+	if len(w) > 0 && s.thirdUnknown() {
+		return append(w.Where(isVoter), w...)[:1]
+	}
 	if s.SingleReplica && s.voters() == 1 && len(w) == 2 && w.has(s.Leader) {
 		return w.Where(func(m Member) bool { return m.Voter || m.ReadyFor >= secondVoterDelay })
 	}
@@ -110,7 +113,8 @@ func (s Cluster) floor(w Members) int {
 // majority, even if they have stopped, so that they can start by themselves. One of them must be
 // running, because no other could have the whole log.
 func (s Cluster) fill(w Members, floor int) Members {
-	shutdown := len(w) <= floor/2 && s.Any(func(m Member) bool { return m.preference > 0 && m.Reachable && !m.Remove })
+	shutdown := len(w) <= floor/2 && w.count(isVoter) < s.voters() &&
+		s.Any(func(m Member) bool { return m.preference > 0 && m.Reachable && !m.Remove })
 	if self, _ := s.Member(s.Leader); len(w) == 0 {
 		w = append(w, self)
 	}
@@ -124,25 +128,21 @@ func (s Cluster) fill(w Members, floor int) Members {
 	})
 }
 
-// addThird returns the third vote that a Once has taken, even to a learner that has stopped. It does
-// not enlarge the quorum, and can restore it. It waits while that learner may still be running.
+// addThird gives the third vote to the only missing member. That does not enlarge the quorum, and the
+// member can restore it. It waits while the member may still be running.
 func (s Cluster) addThird(w Members, floor int) Members {
-	m := s.third(func(m Member) bool { return !w.has(m.ID) && (m.Leaving || !awaitsOnce(m)) })
-	if floor >= 3 && len(w) == 2 && w.count(isReachable) == 2 && m.ID != "" && (m.Leaving || s.failed(m)) {
-		return append(w, m)
+	third := s.Members.Where(func(m Member) bool { return isMissing(m) && !w.has(m.ID) })
+	if floor >= 3 && len(w) == 2 && w.count(isReachable) == 2 && len(third) == 1 && (third[0].Leaving || s.failed(third[0])) {
+		return append(w, third[0])
 	}
 	return w
 }
 
-// third returns the member, among those that satisfy ok, to which a Once owes the third vote. That
-// is the one demoted last, because a deploy has probably deleted the others.
-func (s Cluster) third(ok func(Member) bool) Member {
-	if !s.ReducedForOnce || s.voters() >= 3 || s.Floor < 3 {
-		return Member{}
-	}
-	return cmp.Or(s.extend(nil, 1, func(_ Members, m Member) (rank, bool) {
-		return rank{-m.demotionOrder, int(m.goneFor().Seconds())}, m.mayReturn() && ok(m)
-	})...)
+// thirdUnknown reports whether the third vote would go to one of several stopped members. A deploy
+// may have deleted any of them, so the cluster keeps a single voter and no other member is ready.
+func (s Cluster) thirdUnknown() bool {
+	running := s.Members.count(func(m Member) bool { return m.Reachable && (m.Voter || !m.Leaving && m.LaggingFor < s.LearnerWait) })
+	return !s.FloorFixed && running < 3 && s.Members.count(isMissing) > 1
 }
 
 // rank orders members by several criteria. The lowest is the best.
