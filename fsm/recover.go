@@ -59,5 +59,6 @@ func (s *State) Recover(index uint64, r Recovery) error {
 	s.raiseTokens(floor)
 
 	s.clients = tree[*client]{}
+	// The voter rules read this reason.
 	return s.recordMember(&RecordMember{NodeId: r.NodeID, Change: MemberAdded, Reason: fmt.Sprintf("started generation %d", s.cluster.generation)})
 }

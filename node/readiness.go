@@ -49,7 +49,7 @@ func (n *Node) ReadyErr() error {
 	if err = cmp.Or(err, n.life.held); err == nil && !syncutil.IsClosed(n.life.announced) {
 		return fsm.Errorf(fsm.CodeClosing, "the node began to stop before it was ready")
 	}
-	if what := n.life.settlingFor.Load(); what != nil && errors.Is(err, errSettling) {
+	if what := n.life.settlingFor.Load(); what != nil && err == errSettling { //nolint:errorlint // errors.Is compares only the codes
 		return fsm.Errorf(fsm.CodeNotReady, "joined, and waiting for %s", *what)
 	}
 	return err

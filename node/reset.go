@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
@@ -77,8 +76,7 @@ func (n *Node) resetIfOrphaned(ctx context.Context) {
 // case its rollout fails or while two other members are missing. If that voter is lost, the node may
 // have the only copy of the state.
 func (n *Node) heldBack() bool {
-	awaitsThird := len(n.raft.Servers()) >= 4 && !syncutil.IsClosed(n.Ready())
-	return (n.cfg.BootstrapExpect <= 1 || len(n.life.awaitedOnces()) > 0 || awaitsThird) && n.cfg.Voters > 1 && !n.hasLeft() &&
+	return (n.cfg.BootstrapExpect <= 1 || len(n.life.awaitedOnces()) > 0 || len(n.raft.Servers()) >= 4) && n.cfg.Voters > 1 && !n.hasLeft() &&
 		len(n.raft.Voters()) == 1 && protocol.IsLearner(n.raft.Servers(), n.ident.ID)
 }
 

@@ -169,3 +169,31 @@ func TestRollout_OnceWithTwoMembersGone(t *testing.T) {
 		}
 	}
 }
+
+// A busy cluster evicts old events. The next leader must still find the demotions.
+func TestRollout_OnceInABusyCluster(t *testing.T) {
+	t.Parallel()
+	bubble(t, "the demotions are recorded again", nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady()
+		c.Crash(2)
+		startWithOnce(c, 2)
+		c.Crash(1)
+		awaitMembers(c, 10*time.Second, "0 (1) (2)")
+		c.Crash(2)
+		last := fsm.EventID{Revision: c.Node(0).View().Revision() + 1}
+		for i := range fsm.EventRingSize / 16 {
+			submit(t, c, 0, &fsm.PutGroup{Group: fmt.Sprint("g", i)})
+		}
+		time.Sleep(5 * time.Second)
+		events, _ := c.Node(0).View().Events(last)
+		repeated := 0
+		for e := range events {
+			if e.Type == fsm.EventMemberDemoted {
+				repeated++
+			}
+		}
+		if repeated != 2 {
+			t.Errorf("%d demotions were recorded again, want 2", repeated)
+		}
+	})
+}

@@ -20,14 +20,11 @@ func TestDemotionTracker(t *testing.T) {
 		c, _ := stateOf(t, members).Plan()
 		apply(c.Op())
 	}
-	evict := func() {
-		for last := index; state.View().OldestEvent().Revision <= last+10; {
-			plan("A z")
-		}
-	}
+	ephemeral := false
 	// claims returns the missing members, in uppercase if their votes were taken.
 	claims := func(tracker *DemotionTracker, members string) (ids string) {
 		s := stateOf(t, members)
+		s.Ephemeral = ephemeral
 		tracker.Update(s, state.View())
 		for _, m := range s.Members.Where(isMissing) {
 			ids += map[voteClaim]string{voteWithheld: m.ID, voteTaken: strings.ToUpper(m.ID)}[m.claim]
@@ -41,27 +38,47 @@ func TestDemotionTracker(t *testing.T) {
 			t.Errorf("%s: got %q and, on a new leader, %q; want %q and %q", when, a, b, sameLeader, newLeader)
 		}
 	}
+	added := func(id, reason string) { apply(&fsm.RecordMember{NodeId: id, Change: fsm.MemberAdded, Reason: reason}) }
+	evict := func(members string) {
+		for last := index; state.View().OldestEvent().Revision <= last; {
+			for range 1000 {
+				added("z", "joined")
+			}
+			claims(&leader, members)
+			for _, op := range leader.Repeat(stateOf(t, members)) {
+				apply(op)
+			}
+		}
+	}
 	apply(&fsm.InitCluster{ClusterId: "c", Version: 12})
-	apply(&fsm.RecordMember{NodeId: "c", Change: fsm.MemberAdded, Reason: FounderReason})
+	added("c", ReasonFounder)
 	want("while the cluster grows", "A C d:down", "", "")
 	plan("A b C")
 	want("with three voters", "A B:once C:down d:down", "", "")
-	want("after a demotion that was not recorded", "A B:once c:down d:down", "C", "Cd")
+	want("after a demotion that was not recorded", "A B:once c:down d:down", "c", "cd")
 	plan("A B:once c:down")
-	want("while a learner runs", "A b:once c:down d:once", "C", "C")
-	want("after it has stopped", "A b:down c:down d:down", "BCd", "BCd")
-	apply(&fsm.RecordMember{NodeId: "b", Change: fsm.MemberAdded})
-	want("after a member has joined again", "A b:down c:down", "bC", "bC")
-	evict()
-	want("long after a Once", "A b c:down", "C", "c")
+	want("while a learner runs", "A b:once c:down d:once", "c", "c")
+	want("after it has stopped", "A b:down c:down d:down", "Bcd", "Bcd")
+	evict("A b:down c:down")
+	want("long after a Once", "A b:down c:down", "Bc", "Bc")
+	want("in a StatefulSet", "S-0 s-1 s-2:down s-3:down", "s-2", "s-2")
+	added("b", "joined")
+	want("after a member has joined again", "A b:down c:down", "bc", "bc")
 	plan("A b")
 	plan("A B c")
 	want("with three voters again", "A B C d:down", "", "")
-	plan("A B C:draining")
-	want("after a leave", "A B d:down", "", "")
-	evict()
-	want("long after a leave", "A B d:down", "", "d")
+	ephemeral = true
+	plan("A B C d")
+	plan("A B C D:down")
+	plan("A B:draining C")
+	want("after a leave", "A C d:down", "", "")
+	evict("A C d:down")
+	want("long after a leave", "A C d:down e:down", "", "")
+	plan("A b C")
+	want("before the next", "A B C:down d:down", "", "")
 	plan("A B:draining C:down")
 	plan("A B:draining c:down")
 	want("after a leave while a voter is down", "A c:down d:down", "c", "cd")
+	added("a", "started generation 2")
+	want("after a recovery", "A e:down", "", "")
 }
