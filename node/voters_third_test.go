@@ -121,6 +121,16 @@ func TestRollout_OnceReplacedDuringARestart(t *testing.T) {
 	}
 }
 
+// loseDemotedMembers lets a Once demote nodes 1 and 2, and leaves both crashed.
+func loseDemotedMembers(c *nodetest.Cluster) {
+	c.WaitReady()
+	c.Crash(2)
+	startWithOnce(c, 2)
+	c.Crash(1)
+	awaitMembers(c, 10*time.Second, "0 (1) (2)")
+	c.Crash(2)
+}
+
 // Neither demoted member returns. The cluster keeps working, and says how to end the wait.
 func TestRollout_OnceWithTwoMembersGone(t *testing.T) {
 	t.Parallel()
@@ -145,12 +155,7 @@ func TestRollout_OnceWithTwoMembersGone(t *testing.T) {
 			cfg.Edit = func(_ int, cfg *node.Config) { cfg.Join, cfg.Ephemeral = []string{"app"}, ephemeral }
 			bubble(t, fmt.Sprint(name, ", ephemeral ", ephemeral), cfg, func(t *testing.T, c *nodetest.Cluster) {
 				deploy(c, 0, 1, 2)
-				c.WaitReady()
-				c.Crash(2)
-				startWithOnce(c, 2)
-				c.Crash(1)
-				awaitMembers(c, 10*time.Second, "0 (1) (2)")
-				c.Crash(2)
+				loseDemotedMembers(c)
 				c.Restart(0)
 				deploy(c, 0, 3)
 				time.Sleep(3 * time.Minute)
@@ -174,12 +179,7 @@ func TestRollout_OnceWithTwoMembersGone(t *testing.T) {
 func TestRollout_OnceInABusyCluster(t *testing.T) {
 	t.Parallel()
 	bubble(t, "the demotions are recorded again", nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
-		c.WaitReady()
-		c.Crash(2)
-		startWithOnce(c, 2)
-		c.Crash(1)
-		awaitMembers(c, 10*time.Second, "0 (1) (2)")
-		c.Crash(2)
+		loseDemotedMembers(c)
 		last := fsm.EventID{Revision: c.Node(0).View().Revision() + 1}
 		for i := range fsm.EventRingSize / 16 {
 			submit(t, c, 0, &fsm.PutGroup{Group: fmt.Sprint("g", i)})

@@ -83,7 +83,7 @@ func (t *DemotionTracker) Update(s Cluster, view *fsm.View) {
 	}
 }
 
-// votersBefore undoes the events on the current voters.
+// votersBefore returns the IDs of the members that were voters before the events.
 func votersBefore(s Cluster, events []*fsm.Event) map[string]bool {
 	voting := map[string]bool{}
 	for _, m := range s.Members.Where(isVoter) {
@@ -107,7 +107,8 @@ func (t *DemotionTracker) read(e *fsm.Event, ephemeral bool) {
 		delete(t.voting, id)
 		if strings.HasSuffix(reason, onceSuffix) {
 			t.reduced, t.claims[id], t.age = true, voteTaken, 0
-		} else if ephemeral && reason == reasonUnreachable && len(t.voting) < 3 { // so that another can stop
+		} else if ephemeral && reason == reasonUnreachable && len(t.voting) < 3 {
+			// It was demoted so that another voter could leave.
 			t.reduced, t.claims[id] = true, voteWithheld
 		}
 	case e.Type == fsm.EventMemberPromoted, added && reason == ReasonFounder:

@@ -139,7 +139,7 @@ func (s Cluster) addThird(w Members, floor int) Members {
 }
 
 // thirdUnknown reports whether the third vote would go to one of several stopped members. A deploy
-// may have deleted any of them, so the cluster keeps a single voter and no other member is ready.
+// may have deleted any of them, so the cluster keeps a single voter and no learner becomes ready.
 func (s Cluster) thirdUnknown() bool {
 	running := s.Members.count(func(m Member) bool { return m.Reachable && (m.Voter || !m.Leaving && m.LaggingFor < s.LearnerWait) })
 	return !s.FloorFixed && running < 3 && s.Members.count(isMissing) > 1
