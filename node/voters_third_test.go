@@ -66,8 +66,8 @@ func TestRollout_OnceReplacedDuringARestart(t *testing.T) {
 		for _, down := range []time.Duration{5 * time.Second, 25 * time.Second, 45 * time.Second, 3 * time.Minute} {
 			for bits := range 64 {
 				once, crashed, killed, killLast, ephemeral, election := bits&1 != 0, bits&2 != 0, bits&4 != 0, bits&8 != 0, bits&16 != 0, bits&32 != 0
-				if ephemeral && (!crashed || late == 3 && down > time.Minute) {
-					continue // the late replica has left the cluster, or is a learner beyond ReapAfter
+				if ephemeral && !crashed {
+					continue // the late replica has left the cluster
 				}
 				leave := ephemeral && !once && !killed && killLast && late == 1 // it also costs the late replica its vote
 				if cases++; cases%13 != 0 && !leave && os.Getenv("MIW_SOAK") != "1" {
@@ -175,10 +175,10 @@ func TestRollout_OnceWithTwoMembersGone(t *testing.T) {
 	}
 }
 
-// A busy cluster evicts old events. The next leader must still find the demotions.
+// A busy cluster evicts old events. The next leader must still find the reduction.
 func TestRollout_OnceInABusyCluster(t *testing.T) {
 	t.Parallel()
-	bubble(t, "the demotions are recorded again", nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
+	bubble(t, "the reduction is recorded again", nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
 		loseDemotedMembers(c)
 		last := fsm.EventID{Revision: c.Node(0).View().Revision() + 1}
 		for i := range fsm.EventRingSize / 16 {
@@ -192,8 +192,8 @@ func TestRollout_OnceInABusyCluster(t *testing.T) {
 				repeated++
 			}
 		}
-		if repeated != 2 {
-			t.Errorf("%d demotions were recorded again, want 2", repeated)
+		if repeated != 1 {
+			t.Errorf("%d demotions were recorded again, want 1", repeated)
 		}
 	})
 }

@@ -15,6 +15,7 @@ type Cluster struct {
 
 	Target, Floor int  // desired and minimum number of voters
 	FloorFixed    bool // the user has set Floor
+	Expect        int  // the number of replicas that bootstrap the cluster
 	Ephemeral     bool // a member that has failed does not return with its log
 	// SingleReplica means that a second member is probably part of a deploy. If it voted and
 	// crashed, the first would lose the quorum for good.
@@ -32,10 +33,10 @@ type Member struct {
 	Zone        string
 	ZoneUnknown bool // gossip has not reported the member yet
 	Voter       bool
-	OncePending bool      // it has work that must succeed once before it is ready
-	Left        bool      // it seems to have stopped gracefully, possibly under an earlier leader
-	preference  int       // see Cluster.MarkPreferred
-	claim       voteClaim // see DemotionTracker
+	OncePending bool // it has work that must succeed once before it is ready
+	Left        bool // it seems to have stopped gracefully, possibly under an earlier leader
+	preference  int  // see Cluster.MarkPreferred
+	claim       bool // it might be one of three voters; see DemotionTracker
 
 	Reachable      bool // it responds to raft and can write
 	CaughtUp       bool

@@ -13,72 +13,54 @@ const (
 	recoveredPrefix   = "started generation "      // of the only voter after a recovery
 	reasonUnreachable = "unreachable"              // a demotion without a successor
 	onceSuffix        = " while a Once is pending" // a demotion that leaves fewer than three voters
+	reasonWithheld    = "remains a learner while there are fewer than three voters"
 )
 
-// repeatAfter is the number of events after which the demotions for a Once are recorded again.
+// repeatAfter is the number of events after which a reduction is recorded again.
 const repeatAfter = fsm.EventRingSize / 16
 
-// voteClaim says why a learner might be one of three voters if they had not been reduced.
-type voteClaim int
-
-const (
-	noClaim      voteClaim = iota
-	voteWithheld           // it may have voted or run since the reduction began
-	voteTaken              // it was demoted for a Once
-)
-
 // isMissing reports whether m is a stopped learner that may return as the third voter.
-func isMissing(m Member) bool { return m.claim != noClaim && !m.Voter && !m.stays() && m.mayReturn() }
+func isMissing(m Member) bool { return m.claim && !m.Voter && !m.stays() && m.mayReturn() }
 
 // mayBeReduced reports whether there are fewer than three voters, although the settings ask for three.
 func (s Cluster) mayBeReduced() bool { return s.Shrink && s.voters() < 3 && s.Floor >= 3 }
 
 // DemotionTracker finds the members that lack a vote because a Once, or the stop of an ephemeral
-// member, has reduced the voters to fewer than three. It reads the replicated events, because the
+// member, keeps the voters below three. It reads the replicated events, because the
 // leader's own observations do not survive an election. The zero value is ready to use.
 type DemotionTracker struct {
 	cursor  fsm.EventID
-	age     int // events since the last demotion for a Once
+	age     int // events since the reduction was last recorded
 	reduced bool
-	voting  map[string]bool      // the voters at the cursor
-	claims  map[string]voteClaim // a member without an entry has voteWithheld
+	voting  map[string]bool // the voters at the cursor
+	former  map[string]bool // members that stopped before the reduction, and have not run since
 }
 
 // Update sets the claims of the members. Call it after Cluster.MarkPreferred.
 func (t *DemotionTracker) Update(s Cluster, view *fsm.View) {
 	unread, _ := view.Events(t.cursor)
 	events := slices.Collect(unread)
-	if t.claims == nil {
-		t.voting, t.claims = votersBefore(s, events), map[string]voteClaim{}
+	if t.voting == nil {
+		t.voting, t.former = votersBefore(s, events), map[string]bool{}
 	}
 	for _, e := range events {
 		t.read(e, s.Ephemeral)
 	}
 	for _, m := range s.Members {
 		if !m.Voter && t.voting[m.ID] { // a leader has failed before it recorded the demotion
-			t.reduced, t.claims[m.ID] = true, voteWithheld
+			t.reduced, t.former[m.ID] = true, false
 			delete(t.voting, m.ID)
 		}
 	}
-	t.reduced = t.reduced && s.mayBeReduced()
+	t.reduced = t.reduced && s.mayBeReduced() && s.voters() < len(s.Members)
 	for i, m := range s.Members {
-		claim, known := t.claims[m.ID]
-		switch {
-		case !t.reduced && !m.stays():
-			claim = noClaim
-		case !t.reduced, !known, m.stays() && claim == noClaim:
-			claim = voteWithheld
-		}
-		if t.claims[m.ID] = claim; t.reduced {
-			s.Members[i].claim = claim
-		}
+		t.former[m.ID] = !m.stays() && (t.former[m.ID] || !t.reduced)
+		s.Members[i].claim = t.reduced && !t.former[m.ID]
 	}
 	// A StatefulSet restarts its first three members first, and may wait for each to be ready.
 	if s.Any(func(m Member) bool { return isMissing(m) && isFirstThree(m) }) {
 		for i, m := range s.Members {
-			if !isFirstThree(m) {
-				s.Members[i].claim = noClaim
-			}
+			s.Members[i].claim = m.claim && isFirstThree(m)
 		}
 	}
 }
@@ -105,31 +87,33 @@ func (t *DemotionTracker) read(e *fsm.Event, ephemeral bool) {
 	switch id, reason, added := e.Who.NodeID, e.Note.Reason, e.Type == fsm.EventMemberAdded; {
 	case e.Type == fsm.EventMemberDemoted:
 		delete(t.voting, id)
-		if strings.HasSuffix(reason, onceSuffix) {
-			t.reduced, t.claims[id], t.age = true, voteTaken, 0
-		} else if ephemeral && reason == reasonUnreachable && len(t.voting) < 3 {
-			// It was demoted so that another voter could leave.
-			t.reduced, t.claims[id] = true, voteWithheld
+		forLeave := ephemeral && reason == reasonUnreachable && len(t.voting) < 3 // so that another voter could leave
+		if forLeave || reason == reasonWithheld || strings.HasSuffix(reason, onceSuffix) {
+			t.reduced, t.former[id], t.age = true, false, 0
 		}
 	case e.Type == fsm.EventMemberPromoted, added && reason == ReasonFounder:
 		if t.voting[id] = true; len(t.voting) >= 3 {
 			t.reduced = false
-			clear(t.claims)
+			clear(t.former)
 		}
 	case added && strings.HasPrefix(reason, recoveredPrefix):
 		t.reduced, t.voting = false, map[string]bool{id: true}
 	case added, e.Type == fsm.EventMemberRemoved:
 		delete(t.voting, id)
-		delete(t.claims, id)
+		delete(t.former, id)
 	}
 }
 
-// Repeat returns the demotions to record again, before the event ring evicts them.
-func (t *DemotionTracker) Repeat(s Cluster) (ops []fsm.Op) {
+// Unrecorded returns an event that the next leader needs in order to find a reduction, or nil. A
+// Once may withhold votes without demoting any member, and the event ring evicts old demotions.
+func (t *DemotionTracker) Unrecorded(s Cluster) fsm.Op {
+	threeReplicas := s.Expect >= 3 || s.Members.count(Member.stays) >= 3
 	for _, m := range s.Members {
-		if t.age >= repeatAfter && !m.Voter && t.claims[m.ID] == voteTaken {
-			ops = append(ops, Change{ID: m.ID, Kind: fsm.MemberDemoted, Reason: "repeated: no vote" + onceSuffix}.Op())
+		pending := m.willing() && m.OncePending
+		begins := !t.reduced && s.mayBeReduced() && threeReplicas && pending && !s.eventual().has(m.ID)
+		if begins || t.reduced && t.age >= repeatAfter && (pending || isMissing(m)) {
+			return Change{ID: m.ID, Kind: fsm.MemberDemoted, Reason: reasonWithheld}.Op()
 		}
 	}
-	return ops
+	return nil
 }

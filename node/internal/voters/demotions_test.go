@@ -1,7 +1,6 @@
 package voters
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -20,14 +19,17 @@ func TestDemotionTracker(t *testing.T) {
 		c, _ := stateOf(t, members).Plan()
 		apply(c.Op())
 	}
-	ephemeral := false
-	// claims returns the missing members, in uppercase if their votes were taken.
+	ephemeral, expect := false, 1
+	// claims returns the missing members.
 	claims := func(tracker *DemotionTracker, members string) (ids string) {
 		s := stateOf(t, members)
-		s.Ephemeral = ephemeral
+		s.Ephemeral, s.Expect = ephemeral, expect
 		tracker.Update(s, state.View())
+		if op := tracker.Unrecorded(s); op != nil {
+			apply(op)
+		}
 		for _, m := range s.Members.Where(isMissing) {
-			ids += map[voteClaim]string{voteWithheld: m.ID, voteTaken: strings.ToUpper(m.ID)}[m.claim]
+			ids += m.ID
 		}
 		return ids
 	}
@@ -45,9 +47,6 @@ func TestDemotionTracker(t *testing.T) {
 				added("z", "joined")
 			}
 			claims(&leader, members)
-			for _, op := range leader.Repeat(stateOf(t, members)) {
-				apply(op)
-			}
 		}
 	}
 	apply(&fsm.InitCluster{ClusterId: "c", Version: 12})
@@ -58,9 +57,9 @@ func TestDemotionTracker(t *testing.T) {
 	want("after a demotion that was not recorded", "A B:once c:down d:down", "c", "cd")
 	plan("A B:once c:down")
 	want("while a learner runs", "A b:once c:down d:once", "c", "c")
-	want("after it has stopped", "A b:down c:down d:down", "Bcd", "Bcd")
+	want("after it has stopped", "A b:down c:down d:down", "bcd", "bcd")
 	evict("A b:down c:down")
-	want("long after a Once", "A b:down c:down", "Bc", "Bc")
+	want("long after a Once", "A b:down c:down", "bc", "bc")
 	want("in a StatefulSet", "S-0 s-1 s-2:down s-3:down", "s-2", "s-2")
 	added("b", "joined")
 	want("after a member has joined again", "A b:down c:down", "bc", "bc")
@@ -79,6 +78,18 @@ func TestDemotionTracker(t *testing.T) {
 	plan("A B:draining C:down")
 	plan("A B:draining c:down")
 	want("after a leave while a voter is down", "A c:down d:down", "c", "cd")
+	evict("A c:down")
+	want("long after that", "A c:down", "c", "c")
 	added("a", "started generation 2")
 	want("after a recovery", "A e:down", "", "")
+	want("while a single replica is deployed", "A f:once", "", "")
+	want("after that has failed", "A f:down", "", "")
+	want("while a Once withholds two votes", "A f:down g:once h:once", "", "f")
+	want("after that has failed", "A g:down h:down", "gh", "gh")
+	want("after both are removed", "A", "", "")
+	want("after a later crash", "A i:down", "", "i")
+	added("a", "started generation 3")
+	expect = 3
+	want("while a Once withholds a vote from one of three replicas", "A j:once", "", "")
+	want("after that has failed", "A j:down", "j", "j")
 }

@@ -35,10 +35,8 @@ func stateOf(t *testing.T, text string) Cluster {
 				m.ReadyFor, m.LeavingFor = time.Hour, time.Hour
 			case word == "once":
 				m.OncePending = true
-			case word == "taken":
-				m.claim = voteTaken
-			case word == "withheld":
-				m.claim = voteWithheld
+			case word == "claim":
+				m.claim = true
 			case word == "left":
 				m.Left = true
 			case word == "declined":
@@ -100,14 +98,14 @@ func TestPlan(t *testing.T) {
 		{"a learner that lags", "A b:behind", "", nil},
 		{"a learner that is silent", "A b:silent", "", nil},
 		{"a learner that is leaving", "A b:leaving", "", nil},
-		{"a vote that a Once has taken returns", "A b c:down d:old:taken", "+b +d", nil},
-		{"not to a member that has left", "A B c:retired:taken d:draining:taken", "", nil},
-		{"nor to one of two", "A b c:old:taken d:down:withheld", "", nil},
-		{"the cluster then keeps one voter", "A B c:down:taken d:down:taken", "-b", nil},
-		{"which hands over", "A:leaving b c:down:taken d:down:taken", "+b >b -a", nil},
-		{"until a third replica runs", "A b c:down:taken d:down:taken e", "+b +e", nil},
-		{"or a member that never voted is reaped", "A b c:old:taken d:old:withheld", "xd +b +c", nil},
-		{"a member that voted is not reaped", "A b:old:taken c:old:taken", "", nil},
+		{"a vote that a Once has taken returns", "A b c:down d:old:claim", "+b +d", nil},
+		{"not to a member that has left", "A B c:retired:claim d:draining:claim", "", nil},
+		{"nor to one of two", "A b c:old:claim d:down:claim", "", nil},
+		{"the cluster then keeps one voter", "A B c:down:claim d:down:claim", "-b", nil},
+		{"which hands over", "A:leaving b c:down:claim d:down:claim", "+b >b -a", nil},
+		{"until a third replica runs", "A b c:down:claim d:down:claim e", "+b +e", nil},
+		{"only a fourth missing member is reaped", "A b c:old:claim d:old:claim e:old:claim f:old:claim", "xc", nil},
+		{"and a former replica", "A b:old:claim c:old:claim d:old", "xd", nil},
 		{"no third voter in a cluster that the user has shrunk", "A B c:old d:down", "xc", nil},
 		{"enough voters", "A b", "", target(1)},
 		{"as many as are missing, by ID", "A d c b", "+b +c", target(3)},

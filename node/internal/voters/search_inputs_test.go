@@ -7,9 +7,7 @@ import "time"
 func describeCluster(s Cluster, c scenario) Cluster {
 	s.FloorFixed, s.SingleReplica, s.LearnerWait = c.minVoters > 0, c.ephemeral && c.expect == 1, 30*time.Second
 	for i := range s.Members {
-		if c.reduced && s.mayBeReduced() {
-			s.Members[i].claim = voteTaken
-		}
+		s.Members[i].claim = c.reduced && s.mayBeReduced()
 	}
 	return s
 }
