@@ -49,10 +49,10 @@ func TestSearch(t *testing.T) {
 		for _, suffix := range []string{"", "_once"} {
 			c, size := tt.scenario, tt.size
 			switch c.once = suffix != ""; {
-			case c.once && (c.statefulSet && c.expect > 3 || c.zones != "" && *searchSize > 0):
-				size = min(*searchSize, 5) // already over a million states
 			case *searchSize > 0:
 				size = *searchSize
+			case c.once && c.statefulSet && c.expect > 3:
+				continue // millions of states at its smallest size
 			case testing.Short():
 				size = 3
 			case c.once && (c.statefulSet || c.zones != ""):
@@ -79,8 +79,9 @@ func TestSearch(t *testing.T) {
 func (c scenario) search(size int) (states int, faults map[string]string) {
 	type edge struct {
 		from  world
-		event string
+		event uint16 // an index into events, so that the garbage collector does not scan the states
 	}
+	var events []string
 	var start world
 	for i := range c.expect {
 		start[i] = votes | serving
@@ -91,7 +92,10 @@ func (c scenario) search(size int) (states int, faults map[string]string) {
 		next := func(to world, event string) {
 			to = c.canonical(to)
 			if _, ok := seen[to]; !ok {
-				seen[to], queue = edge{w, event}, append(queue, to)
+				if !slices.Contains(events, event) {
+					events = append(events, event)
+				}
+				seen[to], queue = edge{w, uint16(slices.Index(events, event))}, append(queue, to)
 			}
 		}
 		c.events(w, size, next)
@@ -104,7 +108,7 @@ func (c scenario) search(size int) (states int, faults map[string]string) {
 			}
 			var path []string
 			for at := w; at != start; at = seen[at].from {
-				path = append(path, seen[at].event)
+				path = append(path, events[seen[at].event])
 			}
 			slices.Reverse(path)
 			change, _ := c.view(w).Plan()
