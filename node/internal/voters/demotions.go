@@ -26,13 +26,14 @@ func isMissing(m Member) bool { return m.claim && !m.Voter && !m.stays() && m.ma
 func (s Cluster) mayBeReduced() bool { return s.Shrink && s.voters() < 3 && s.Floor >= 3 }
 
 // DemotionTracker finds the members that lack a vote because a Once, or the stop of an ephemeral
-// member, keeps the voters below three. It reads the replicated events, because the
-// leader's own observations do not survive an election. The zero value is ready to use.
+// member, keeps the voters below three. Such a reduction ends with three voters or without learners.
+// The tracker reads the replicated events, because the leader's own observations do not survive an
+// election. The zero value is ready to use.
 type DemotionTracker struct {
 	cursor  fsm.EventID
 	age     int // events since the reduction was last recorded
 	reduced bool
-	voting  map[string]bool // the voters at the cursor
+	votes   map[string]bool // whether each member at the cursor is a voter
 	former  map[string]bool // members that stopped before the reduction, and have not run since
 }
 
@@ -40,17 +41,20 @@ type DemotionTracker struct {
 func (t *DemotionTracker) Update(s Cluster, view *fsm.View) {
 	unread, _ := view.Events(t.cursor)
 	events := slices.Collect(unread)
-	if t.voting == nil {
-		t.voting, t.former = votersBefore(s, events), map[string]bool{}
+	if t.votes == nil {
+		t.votes, t.former = votesBefore(s, events), map[string]bool{}
 	}
 	for _, e := range events {
 		t.read(e, s.Ephemeral)
 	}
 	for _, m := range s.Members {
-		if !m.Voter && t.voting[m.ID] { // a leader has failed before it recorded the demotion
-			t.reduced, t.former[m.ID] = true, false
-			delete(t.voting, m.ID)
+		if m.Voter {
+			continue
 		}
+		if t.votes[m.ID] { // a leader has failed before it recorded the demotion
+			t.reduced, t.former[m.ID] = true, false
+		}
+		t.votes[m.ID] = false
 	}
 	t.reduced = t.reduced && s.mayBeReduced() && s.voters() < len(s.Members)
 	for i, m := range s.Members {
@@ -65,42 +69,54 @@ func (t *DemotionTracker) Update(s Cluster, view *fsm.View) {
 	}
 }
 
-// votersBefore returns the IDs of the members that were voters before the events.
-func votersBefore(s Cluster, events []*fsm.Event) map[string]bool {
-	voting := map[string]bool{}
-	for _, m := range s.Members.Where(isVoter) {
-		voting[m.ID] = true
+// votesBefore returns the members before the events, and whether each was a voter.
+func votesBefore(s Cluster, events []*fsm.Event) map[string]bool {
+	votes := map[string]bool{}
+	for _, m := range s.Members {
+		votes[m.ID] = m.Voter
 	}
 	for _, e := range slices.Backward(events) {
-		if e.Type == fsm.EventMemberDemoted {
-			voting[e.Who.NodeID] = true
+		if e.Type == fsm.EventMemberDemoted || e.Type == fsm.EventMemberPromoted || e.Type == fsm.EventMemberRemoved {
+			votes[e.Who.NodeID] = e.Type == fsm.EventMemberDemoted
 		}
-		if e.Type == fsm.EventMemberPromoted || e.Type == fsm.EventMemberAdded {
-			delete(voting, e.Who.NodeID)
+		if e.Type == fsm.EventMemberAdded {
+			delete(votes, e.Who.NodeID)
 		}
 	}
-	return voting
+	return votes
+}
+
+func (t *DemotionTracker) voters() (n int) {
+	for _, votes := range t.votes {
+		if votes {
+			n++
+		}
+	}
+	return n
 }
 
 func (t *DemotionTracker) read(e *fsm.Event, ephemeral bool) {
 	t.cursor, t.age = e.ID, t.age+1
 	switch id, reason, added := e.Who.NodeID, e.Note.Reason, e.Type == fsm.EventMemberAdded; {
 	case e.Type == fsm.EventMemberDemoted:
-		delete(t.voting, id)
-		forLeave := ephemeral && reason == reasonUnreachable && len(t.voting) < 3 // so that another voter could leave
+		t.votes[id] = false
+		forLeave := ephemeral && reason == reasonUnreachable && t.voters() < 3 // so that another voter could leave
 		if forLeave || reason == reasonWithheld || strings.HasSuffix(reason, onceSuffix) {
 			t.reduced, t.former[id], t.age = true, false, 0
 		}
 	case e.Type == fsm.EventMemberPromoted, added && reason == ReasonFounder:
-		if t.voting[id] = true; len(t.voting) >= 3 {
+		if t.votes[id] = true; t.voters() >= min(3, len(t.votes)) {
 			t.reduced = false
 			clear(t.former)
 		}
 	case added && strings.HasPrefix(reason, recoveredPrefix):
-		t.reduced, t.voting = false, map[string]bool{id: true}
-	case added, e.Type == fsm.EventMemberRemoved:
-		delete(t.voting, id)
+		t.reduced, t.votes = false, map[string]bool{id: true}
+	case added:
+		t.votes[id], t.former[id] = false, false
+	case e.Type == fsm.EventMemberRemoved:
+		delete(t.votes, id)
 		delete(t.former, id)
+		t.reduced = t.reduced && t.voters() < len(t.votes)
 	}
 }
 

@@ -86,9 +86,12 @@ func TestDemotionTracker(t *testing.T) {
 	want("after that has failed", "A f:down", "", "")
 	want("while a Once withholds two votes", "A f:down g:once h:once", "", "f")
 	want("after that has failed", "A g:down h:down", "gh", "gh")
-	want("after both are removed", "A", "", "")
-	want("after a later crash", "A i:down", "", "i")
-	added("a", "started generation 3")
+	for _, id := range []string{"e", "f", "g", "h"} {
+		apply(&fsm.RecordMember{NodeId: id, Change: fsm.MemberRemoved})
+	}
+	want("after all are removed", "A", "", "")
+	added("i", "joined")
+	want("after a later crash", "A i:down", "", "")
 	expect = 3
 	want("while a Once withholds a vote from one of three replicas", "A j:once", "", "")
 	want("after that has failed", "A j:down", "j", "j")

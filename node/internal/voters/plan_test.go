@@ -105,6 +105,7 @@ func TestPlan(t *testing.T) {
 		{"which hands over", "A:leaving b c:down:claim d:down:claim", "+b >b -a", nil},
 		{"until a third replica runs", "A b c:down:claim d:down:claim e", "+b +e", nil},
 		{"only a fourth missing member is reaped", "A b c:old:claim d:old:claim e:old:claim f:old:claim", "xc", nil},
+		{"and any in a single-replica service", "A b:old:claim c:old:claim", "xb xc", func(s *Cluster) { s.SingleReplica = true }},
 		{"and a former replica", "A b:old:claim c:old:claim d:old", "xd", nil},
 		{"no third voter in a cluster that the user has shrunk", "A B c:old d:down", "xc", nil},
 		{"enough voters", "A b", "", target(1)},
