@@ -37,6 +37,7 @@ type Member struct {
 	Left        bool // it seems to have stopped gracefully, possibly under an earlier leader
 	preference  int  // see Cluster.MarkPreferred
 	claim       bool // it might be one of three voters; see DemotionTracker
+	keep        bool // the claim is due to a Once, and outlasts ReapAfter
 
 	Reachable      bool // it responds to raft and can write
 	CaughtUp       bool

@@ -13,7 +13,6 @@ const (
 	recoveredPrefix   = "started generation "      // of the only voter after a recovery
 	reasonUnreachable = "unreachable"              // a demotion without a successor
 	onceSuffix        = " while a Once is pending" // a demotion that leaves fewer than three voters
-	reasonWithheld    = "remains a learner while there are fewer than three voters"
 )
 
 // repeatAfter is the number of events after which a reduction is recorded again.
@@ -25,9 +24,9 @@ func isMissing(m Member) bool { return m.claim && !m.Voter && !m.stays() && m.ma
 // mayBeReduced reports whether there are fewer than three voters, although the settings ask for three.
 func (s Cluster) mayBeReduced() bool { return s.Shrink && s.voters() < 3 && s.Floor >= 3 }
 
-// DemotionTracker finds the members that lack a vote because a Once, or the stop of an ephemeral
-// member, keeps the voters below three. Such a reduction ends with three voters or without learners.
-// The tracker reads the replicated events, because the leader's own observations do not survive an
+// DemotionTracker finds the members that might vote if there were three voters. A reduction begins
+// when a Once keeps the voters below three, and ends with three voters or without learners. The
+// tracker reads the replicated events, because the leader's own observations do not survive an
 // election. The zero value is ready to use.
 type DemotionTracker struct {
 	cursor  fsm.EventID
@@ -35,6 +34,7 @@ type DemotionTracker struct {
 	reduced bool
 	votes   map[string]bool // whether each member at the cursor is a voter
 	former  map[string]bool // members that stopped before the reduction, and have not run since
+	owed    map[string]bool // members that have a claim even without a reduction
 }
 
 // Update sets the claims of the members. Call it after Cluster.MarkPreferred.
@@ -42,24 +42,18 @@ func (t *DemotionTracker) Update(s Cluster, view *fsm.View) {
 	unread, _ := view.Events(t.cursor)
 	events := slices.Collect(unread)
 	if t.votes == nil {
-		t.votes, t.former = votesBefore(s, events), map[string]bool{}
+		t.votes, t.former, t.owed = votesBefore(s, events), map[string]bool{}, map[string]bool{}
 	}
 	for _, e := range events {
 		t.read(e, s.Ephemeral)
 	}
-	for _, m := range s.Members {
-		if m.Voter {
-			continue
-		}
-		if t.votes[m.ID] { // a leader has failed before it recorded the demotion
-			t.reduced, t.former[m.ID] = true, false
-		}
-		t.votes[m.ID] = false
-	}
 	t.reduced = t.reduced && s.mayBeReduced() && s.voters() < len(s.Members)
 	for i, m := range s.Members {
+		// A learner still votes at the cursor if a leader failed before it recorded the demotion.
+		t.owed[m.ID] = !m.Voter && s.mayBeReduced() && (t.owed[m.ID] || t.votes[m.ID])
+		t.votes[m.ID] = t.votes[m.ID] && m.Voter
 		t.former[m.ID] = !m.stays() && (t.former[m.ID] || !t.reduced)
-		s.Members[i].claim = t.reduced && !t.former[m.ID]
+		s.Members[i].claim, s.Members[i].keep = t.owed[m.ID] || t.reduced && !t.former[m.ID], t.reduced
 	}
 	// A StatefulSet restarts its first three members first, and may wait for each to be ready.
 	if s.Any(func(m Member) bool { return isMissing(m) && isFirstThree(m) }) {
@@ -100,22 +94,24 @@ func (t *DemotionTracker) read(e *fsm.Event, ephemeral bool) {
 	switch id, reason, added := e.Who.NodeID, e.Note.Reason, e.Type == fsm.EventMemberAdded; {
 	case e.Type == fsm.EventMemberDemoted:
 		t.votes[id] = false
-		forLeave := ephemeral && reason == reasonUnreachable && t.voters() < 3 // so that another voter could leave
-		if forLeave || reason == reasonWithheld || strings.HasSuffix(reason, onceSuffix) {
+		t.owed[id] = ephemeral && reason == reasonUnreachable && t.voters() < 3 // so that another voter could leave
+		if strings.HasSuffix(reason, onceSuffix) {
 			t.reduced, t.former[id], t.age = true, false, 0
 		}
 	case e.Type == fsm.EventMemberPromoted, added && reason == ReasonFounder:
 		if t.votes[id] = true; t.voters() >= min(3, len(t.votes)) {
 			t.reduced = false
 			clear(t.former)
+			clear(t.owed)
 		}
 	case added && strings.HasPrefix(reason, recoveredPrefix):
 		t.reduced, t.votes = false, map[string]bool{id: true}
 	case added:
-		t.votes[id], t.former[id] = false, false
+		t.votes[id], t.former[id], t.owed[id] = false, false, false
 	case e.Type == fsm.EventMemberRemoved:
 		delete(t.votes, id)
 		delete(t.former, id)
+		delete(t.owed, id)
 		t.reduced = t.reduced && t.voters() < len(t.votes)
 	}
 }
@@ -128,7 +124,7 @@ func (t *DemotionTracker) Unrecorded(s Cluster) fsm.Op {
 		pending := m.willing() && m.OncePending
 		begins := !t.reduced && s.mayBeReduced() && threeReplicas && pending && !s.eventual().has(m.ID)
 		if begins || t.reduced && t.age >= repeatAfter && (pending || isMissing(m)) {
-			return Change{ID: m.ID, Kind: fsm.MemberDemoted, Reason: reasonWithheld}.Op()
+			return Change{ID: m.ID, Kind: fsm.MemberDemoted, Reason: "no vote" + onceSuffix}.Op()
 		}
 	}
 	return nil

@@ -1,6 +1,7 @@
 package voters
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -20,7 +21,7 @@ func TestDemotionTracker(t *testing.T) {
 		apply(c.Op())
 	}
 	ephemeral, expect := false, 1
-	// claims returns the missing members.
+	// claims returns the missing members, in uppercase if they outlast ReapAfter.
 	claims := func(tracker *DemotionTracker, members string) (ids string) {
 		s := stateOf(t, members)
 		s.Ephemeral, s.Expect = ephemeral, expect
@@ -29,7 +30,7 @@ func TestDemotionTracker(t *testing.T) {
 			apply(op)
 		}
 		for _, m := range s.Members.Where(isMissing) {
-			ids += m.ID
+			ids += map[bool]string{false: m.ID, true: strings.ToUpper(m.ID)}[m.keep]
 		}
 		return ids
 	}
@@ -54,15 +55,15 @@ func TestDemotionTracker(t *testing.T) {
 	want("while the cluster grows", "A C d:down", "", "")
 	plan("A b C")
 	want("with three voters", "A B:once C:down d:down", "", "")
-	want("after a demotion that was not recorded", "A B:once c:down d:down", "c", "cd")
+	want("after a demotion that was not recorded", "A B:once c:down d:down", "c", "c")
 	plan("A B:once c:down")
-	want("while a learner runs", "A b:once c:down d:once", "c", "c")
-	want("after it has stopped", "A b:down c:down d:down", "bcd", "bcd")
+	want("while a learner runs", "A b:once c:down d:once", "C", "C")
+	want("after it has stopped", "A b:down c:down d:down", "BCD", "BCD")
 	evict("A b:down c:down")
-	want("long after a Once", "A b:down c:down", "bc", "bc")
-	want("in a StatefulSet", "S-0 s-1 s-2:down s-3:down", "s-2", "s-2")
+	want("long after a Once", "A b:down c:down", "BC", "BC")
+	want("in a StatefulSet", "S-0 s-1 s-2:down s-3:down", "S-2", "S-2")
 	added("b", "joined")
-	want("after a member has joined again", "A b:down c:down", "bc", "bc")
+	want("after a member has joined again", "A b:down c:down", "BC", "BC")
 	plan("A b")
 	plan("A B c")
 	want("with three voters again", "A B C d:down", "", "")
@@ -77,15 +78,13 @@ func TestDemotionTracker(t *testing.T) {
 	want("before the next", "A B C:down d:down", "", "")
 	plan("A B:draining C:down")
 	plan("A B:draining c:down")
-	want("after a leave while a voter is down", "A c:down d:down", "c", "cd")
-	evict("A c:down")
-	want("long after that", "A c:down", "c", "c")
+	want("after a leave while a voter is down", "A c:down d:down", "c", "c")
 	added("a", "started generation 2")
 	want("after a recovery", "A e:down", "", "")
 	want("while a single replica is deployed", "A f:once", "", "")
 	want("after that has failed", "A f:down", "", "")
-	want("while a Once withholds two votes", "A f:down g:once h:once", "", "f")
-	want("after that has failed", "A g:down h:down", "gh", "gh")
+	want("while a Once withholds two votes", "A f:down g:once h:once", "", "F")
+	want("after that has failed", "A g:down h:down", "GH", "GH")
 	for _, id := range []string{"e", "f", "g", "h"} {
 		apply(&fsm.RecordMember{NodeId: id, Change: fsm.MemberRemoved})
 	}
@@ -94,5 +93,5 @@ func TestDemotionTracker(t *testing.T) {
 	want("after a later crash", "A i:down", "", "")
 	expect = 3
 	want("while a Once withholds a vote from one of three replicas", "A j:once", "", "")
-	want("after that has failed", "A j:down", "j", "j")
+	want("after that has failed", "A j:down", "J", "J")
 }

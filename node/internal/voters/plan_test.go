@@ -36,7 +36,7 @@ func stateOf(t *testing.T, text string) Cluster {
 			case word == "once":
 				m.OncePending = true
 			case word == "claim":
-				m.claim = true
+				m.claim, m.keep = true, true
 			case word == "left":
 				m.Left = true
 			case word == "declined":
