@@ -373,3 +373,34 @@ func TestEphemeral_ScaleDownWhileSurvivorsAreCutOff(t *testing.T) {
 		acquire(t, c, 3, "k")
 	})
 }
+
+// A short ReapAfter must not shorten the last voter's wait for the only replica that stays.
+func TestEphemeral_ScaleDownAfterTheSurvivorIsReaped(t *testing.T) {
+	t.Parallel()
+	cfg := nodetest.Config{Nodes: 4, Expect: 3, Edit: func(_ int, cfg *node.Config) { cfg.Ephemeral, cfg.ReapAfter = true, 3*time.Second }}
+	for _, returns := range []bool{true, false} {
+		bubble(t, fmt.Sprint("it returns: ", returns), cfg, func(t *testing.T, c *nodetest.Cluster) {
+			c.WaitReady()
+			makeLeader(t, c, 2)
+			submit(t, c, 0, &fsm.PutGroup{Group: "g"})
+			c.Crash(3)
+			awaitMembers(c, 20*time.Second, "0 1 2")
+			reaped := time.Now()
+			must(t, c.Stop(2))
+			must(t, c.Stop(1))
+			if returns {
+				time.AfterFunc(10*time.Second, func() { c.Start(3) })
+			}
+			must(t, c.Stop(0))
+			if took := time.Since(reaped); took < 10*time.Second || took > 29*time.Second {
+				t.Fatalf("the last voter exited after %v", took)
+			}
+			if returns {
+				acquire(t, c, 3, "k")
+				if _, ok := c.Node(3).View().Group("g"); !ok {
+					t.Error("the state is lost")
+				}
+			}
+		})
+	}
+}

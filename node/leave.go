@@ -314,6 +314,9 @@ func (n *Node) handleLeave(ctx context.Context, peer transport.Identity, q *node
 	}, func(r *reconciler, s voters.Cluster) bool {
 		_, reply.Member = s.Member(id)
 		reply.WaitingFor, reply.CostsQuorum = s.ExitWait(id), s.CostsQuorum(id)
+		if reply.WaitingFor == "" {
+			reply.WaitingFor = s.ReapedWait(id, n.View(), n.clusterClock.Wall())
+		}
 		if rec := r.record(id); reply.WaitingFor == "" && q.Drained && peer.Boot >= rec.boot {
 			rec.exited = true
 		}

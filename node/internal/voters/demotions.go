@@ -7,11 +7,12 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// The reasons in member events that DemotionTracker reads.
+// The reasons in member events that this package reads.
 const (
 	ReasonFounder     = "founded the cluster"
-	recoveredPrefix   = "started generation "      // of the only voter after a recovery
-	reasonUnreachable = "unreachable"              // a demotion without a successor
+	recoveredPrefix   = "started generation " // of the only voter after a recovery
+	reasonUnreachable = "unreachable"         // a demotion without a successor
+	reasonReaped      = "unreachable for too long"
 	onceSuffix        = " while a Once is pending" // a demotion that leaves fewer than three voters
 )
 

@@ -3,6 +3,7 @@ package voters
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/miwnode/miwnode/fsm"
 )
@@ -139,6 +140,27 @@ func (s Cluster) ExitWait(id string) string {
 	case !s.CostsQuorum(id):
 	case s.lacksTolerance(id), s.Any(func(o Member) bool { return s.staying(o) && !o.Reachable && o.UnreachableFor < s.FailAfter/4 }):
 		return WaitVoters // a voter may not have had the time to respond to a new leader
+	}
+	return ""
+}
+
+// ReapedWait extends ExitWait to members that a ReapAfter below LearnerWait has already removed. The
+// last voter of an ephemeral cluster waits for them as long as for learners.
+func (s Cluster) ReapedWait(id string, view *fsm.View, now time.Time) string {
+	if !s.Ephemeral || id != s.Leader || s.voters() > 1 || s.ReapAfter >= s.LearnerWait {
+		return ""
+	}
+	rejoined := map[string]bool{}
+	for e := range view.EventsBefore(fsm.EventID{Revision: view.Revision() + 1}) {
+		switch {
+		case e.Type == fsm.EventMemberAdded:
+			rejoined[e.Who.NodeID] = true
+		case e.Type != fsm.EventMemberRemoved:
+		case now.Sub(time.Unix(0, e.At))+s.ReapAfter >= s.LearnerWait:
+			return ""
+		case e.Note.Reason == reasonReaped && !rejoined[e.Who.NodeID]:
+			return "node " + e.Who.NodeID + " to join again"
+		}
 	}
 	return ""
 }
