@@ -321,13 +321,6 @@ func TestDowntime_HolderDies(t *testing.T) {
 		o.submit(o.leader, &fsm.Revoke{Key: "k", Token: token})
 		o.bounded(o.leader, token, 1)
 	})
-	test("between two runs", func(o *outage) {
-		token := o.hold(o.follower, o.other, func(c *coord.RunnerConfig) { c.Restart, c.RestartDelay = coord.RestartAlways, time.Hour })
-		o.exit <- nil
-		time.Sleep(8 * time.Second)
-		o.Crash(o.follower)
-		o.bounded(o.leader, token, 0)
-	})
 	test("the next holder is dead too", func(o *outage) {
 		token := o.hold(o.follower, o.other)
 		o.run(o.leader)
@@ -347,6 +340,68 @@ func TestDowntime_HolderDies(t *testing.T) {
 			o.bounded(o.leader, token, 1)
 		})
 	}
+}
+
+// The wait between two healthy runs is not downtime. That begins when the holder can no longer start
+// the next run.
+func TestDowntime_BetweenRuns(t *testing.T) {
+	t.Parallel()
+	test := func(name string, f func(o *outage, token uint64)) {
+		testOutage(t, name, nodetest.Config{}, func(o *outage) {
+			o.skew()
+			token := o.hold(o.follower, o.other, func(c *coord.RunnerConfig) { c.Restart, c.RestartDelay = coord.RestartAlways, time.Minute })
+			o.exit <- nil
+			time.Sleep(20 * time.Second)
+			o.begin(token)
+			o.end(token)
+			f(o, token)
+		})
+	}
+	test("drain", func(o *outage, token uint64) {
+		o.drain(o.follower)
+		o.measured(o.leader, token, 0)
+		if n := o.handoverGaps(); n != 0 {
+			o.t.Errorf("%d handover gaps were measured, want none", n)
+		}
+	})
+	test("drain during the next run", func(o *outage, token uint64) {
+		time.Sleep(time.Minute)
+		o.drain(o.follower)
+		o.measured(o.leader, token, 0)
+		if n := o.handoverGaps(); n != 1 {
+			o.t.Errorf("%d handover gaps were measured, want 1", n)
+		}
+	})
+	test("shutdown", func(o *outage, token uint64) {
+		if err := o.Stop(o.follower); err != nil {
+			o.t.Fatal(err)
+		}
+		o.measured(o.leader, token, 0)
+	})
+	test("crash", func(o *outage, token uint64) {
+		o.Crash(o.follower)
+		o.bounded(o.leader, token, 1)
+	})
+	test("pause", func(o *outage, token uint64) {
+		o.Pause(o.follower)
+		o.bounded(o.leader, token, 1)
+		o.Resume(o.follower)
+		time.Sleep(5 * time.Second)
+		o.bounded(o.leader, token, 1)
+	})
+}
+
+// handoverGaps waits for the nodes' reports, and returns the number of gaps that the leader has measured.
+func (o *outage) handoverGaps() uint64 {
+	time.Sleep(6 * time.Second)
+	families, err := o.Node(o.leader).Metrics().Gather()
+	for _, f := range families {
+		if f.GetName() == "miw_handover_gap_seconds" {
+			return f.Metric[0].Histogram.GetSampleCount()
+		}
+	}
+	o.t.Fatalf("the metric is missing: %v", err)
+	return 0
 }
 
 // Without a node that has stayed up, only wall clocks and the data directories span the outage.

@@ -21,6 +21,8 @@ type leaseHold struct {
 	run     *run             // the current run; nil between runs
 	restart <-chan time.Time // fires when the next run is due
 	id      uint64           // the node's ID of the last run, until Cluster.Returned is called
+
+	restDone func() // of the last run; see endRest
 }
 
 // holdResult describes why a leaseHold ended. completed, failure and beginErr are zero if it
@@ -87,7 +89,7 @@ func (h *leaseHold) watch(stop <-chan struct{}) (end holdResult) {
 			h.start()
 		case workDone:
 			e := h.run
-			h.run, h.id = nil, e.id.Load()
+			h.run, h.id, h.restDone = nil, e.id.Load(), e.restDone
 			e.cancel(context.Canceled)
 			stalled, worked := h.stopper.state.stalled, e.took
 			if stalled != nil {
@@ -126,6 +128,7 @@ func (h *leaseHold) watch(stop <-chan struct{}) (end holdResult) {
 }
 
 func (h *leaseHold) start() {
+	h.endRest()
 	h.r.set(func(s *Status) { s.State = StateStarting })
 	h.run = h.r.start(h.lease, h.stopper.hung)
 }
@@ -208,6 +211,7 @@ func (h *leaseHold) returned() {
 // ignores cancellation of ctx. The run stays registered with the node until then, so that the
 // node shuts down only after its last release.
 func (h *leaseHold) release(ctx context.Context, end holdResult) {
+	h.endRest()
 	h.lease.cancel(ErrReleased)
 	limit := releaseTimeout
 	if h.lease.grant.session.ending.Err() != nil {

@@ -36,6 +36,7 @@ type run struct {
 	begun     time.Time
 	took      time.Duration
 	err       error
+	restDone  func() // set by beginRest
 }
 
 // start begins a run of the function under the lease.
@@ -67,6 +68,7 @@ func (e *run) do() {
 	n := e.id.Load()
 	e.lease.c.Started(n)
 	defer e.lease.c.Finished(n)
+	defer e.beginRest()
 	defer e.Stalls(e.r.cfg.StallTimeout)()
 	usercode.Run(func() error { return e.r.work(e.ctx, e.lease) }, func(err error) { e.err, e.took = err, time.Since(e.begun) })
 }

@@ -1,10 +1,13 @@
 package worker_test
 
 import (
+	"context"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
@@ -28,5 +31,36 @@ func TestDowntime_IncludesTheWaitForARestart(t *testing.T) {
 		e := c.Node(0).View().History(fsm.HistoryQuery{Key: key})[1]
 		equal(t, e.DowntimeKind, fsm.DowntimeMeasured, "kind")
 		equal(t, (e.Downtime - e.Gap).Round(time.Second), 7*time.Second, "downtime under the lease")
+	})
+}
+
+func TestDowntime_ExcludesTheWaitAfterAHealthyRun(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, nodetest.Config{Nodes: 1})
+		c.WaitReady()
+		cat, err := worker.NewCatalog(c.Node(0), alwaysFailing(nil, time.Minute))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var running sync.WaitGroup
+		defer running.Wait()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		running.Go(func() { _ = cat.Run(ctx) })
+		created, err := cat.Create(ctx, worker.Spec{Name: "x", Runtime: worker.RuntimeFunc, Source: "f", Start: true, Restart: worker.RestartAlways})
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(15 * time.Second)
+		key := fsm.WorkerKey(created.ID)
+		l, _ := c.Node(0).View().Lease(key)
+		if _, err := c.Node(0).Submit(ctx, &fsm.Revoke{Key: key, Token: l.Token}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Second)
+		e := c.Node(0).View().History(fsm.HistoryQuery{Key: key})[1]
+		equal(t, e.DowntimeKind, fsm.DowntimeMeasured, "kind")
+		equal(t, (e.Downtime - e.Gap).Round(time.Second), 0, "downtime under the lease")
 	})
 }

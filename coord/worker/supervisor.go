@@ -123,6 +123,7 @@ func (s *supervisor) loop(rec *fsm.Worker) error {
 			s.recordFailure(err, took, v.after)
 		default:
 			s.recordRecovery()
+			s.setRunning(true) // the wait after a healthy run is not downtime
 		}
 		if next = s.waitBetweenRuns(v.after); next != nil {
 			s.swapUnit(next)
@@ -170,19 +171,23 @@ func (s *supervisor) swapUnit(next *loadedUnit) {
 }
 
 // runReporter is implemented by a Cluster whose history counts a worker that waits for its restart
-// as not running.
+// after a failure as not running.
 type runReporter interface {
 	SetRunning(key string, token uint64, running bool)
+}
+
+func (s *supervisor) setRunning(running bool) {
+	if c, ok := s.c.(runReporter); ok {
+		c.SetRunning(s.lease.Key(), s.lease.Token(), running)
+	}
 }
 
 // run runs the worker once. If the run was stopped for a reload, next is the new code. If it
 // ended without a valid lease, it may not have finished, and err matches runwatch.ErrInterrupted.
 func (s *supervisor) run(rec *fsm.Worker) (next *loadedUnit, took time.Duration, err error) {
 	s.runs++
-	if c, ok := s.c.(runReporter); ok {
-		c.SetRunning(s.lease.Key(), s.lease.Token(), true)
-		defer c.SetRunning(s.lease.Key(), s.lease.Token(), false)
-	}
+	s.setRunning(true)
+	defer s.setRunning(false)
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	drain := make(chan struct{})

@@ -1947,6 +1947,7 @@ type RunInterval struct {
 	End           int64                  `protobuf:"varint,5,opt,name=end,proto3" json:"end,omitempty"` // if over
 	Over          bool                   `protobuf:"varint,6,opt,name=over,proto3" json:"over,omitempty"`
 	Unknown       bool                   `protobuf:"varint,7,opt,name=unknown,proto3" json:"unknown,omitempty"` // the run is over, but its end time is unknown
+	Rests         bool                   `protobuf:"varint,8,opt,name=rests,proto3" json:"rests,omitempty"`     // the run succeeded, and its holder waits until the next one is due
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2026,6 +2027,13 @@ func (x *RunInterval) GetOver() bool {
 func (x *RunInterval) GetUnknown() bool {
 	if x != nil {
 		return x.Unknown
+	}
+	return false
+}
+
+func (x *RunInterval) GetRests() bool {
+	if x != nil {
+		return x.Rests
 	}
 	return false
 }
@@ -3259,7 +3267,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\recho_received\x18\a \x01(\x03R\fechoReceived\x120\n" +
 	"\x04runs\x18\b \x03(\v2\x1c.miwnode.node.v1.RunIntervalR\x04runs\x12\x1f\n" +
 	"\vinstance_id\x18\t \x01(\tR\n" +
-	"instanceId\"\x9d\x01\n" +
+	"instanceId\"\xb3\x01\n" +
 	"\vRunInterval\x12\x10\n" +
 	"\x03run\x18\x01 \x01(\x04R\x03run\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
@@ -3267,7 +3275,8 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x05start\x18\x04 \x01(\x03R\x05start\x12\x10\n" +
 	"\x03end\x18\x05 \x01(\x03R\x03end\x12\x12\n" +
 	"\x04over\x18\x06 \x01(\bR\x04over\x12\x18\n" +
-	"\aunknown\x18\a \x01(\bR\aunknown\"4\n" +
+	"\aunknown\x18\a \x01(\bR\aunknown\x12\x14\n" +
+	"\x05rests\x18\b \x01(\bR\x05rests\"4\n" +
 	"\bRunReply\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05again\x18\x02 \x01(\bR\x05again\"E\n" +

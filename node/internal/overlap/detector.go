@@ -277,7 +277,7 @@ func (d *Detector) updateRun(n *trackedNode, seq uint64, x *nodepb.RunInterval, 
 		d.abandonRun(r, now)
 	case x.Over:
 		delete(n.running, r)
-		r.over, r.ended = true, time.Duration(x.End)
+		r.over, r.ended, r.rests = true, time.Duration(x.End), x.Rests
 		if r.startKnown {
 			n.unmapped = append(n.unmapped, r)
 		}
@@ -408,7 +408,7 @@ func (d *Detector) reportOverlap(a, b *trackedRun, v comparison) {
 // one else held the key between them, and a waiter wanted it the whole time.
 func (d *Detector) reportGap(a, b *trackedRun, end, start timeBounds) {
 	k := a.key
-	if d.handovers.from(b.token) != a.token {
+	if a.rests || d.handovers.from(b.token) != a.token {
 		return
 	}
 	for _, r := range k.runs {

@@ -59,6 +59,7 @@ type Reporter struct {
 	open         map[uint64]*localRun // unfinished runs, by ID
 	pending      []*localRun          // changes that the leader has not accepted yet
 	sendAt       time.Duration        // when pending is sent without a keep-alive
+	resting      int                  // calls of Rest that are not done
 	failures     int
 	inFlight     bool
 	term         uint64 // of the leader that accepted the last report
@@ -82,6 +83,7 @@ type localRun struct {
 	start, end time.Duration
 	over       bool
 	unknown    bool // the time at which it finished is unknown
+	rests      bool // see Reporter.Rest
 	pending    bool
 	changes    int
 }
@@ -181,6 +183,22 @@ func (r *Reporter) Started(id uint64, key string, token uint64) time.Duration {
 	return now
 }
 
+// Rest records, before Finished, that the time after a run is not a gap in its work. The reporter
+// keeps detecting pauses until done is called.
+func (r *Reporter) Rest(id uint64) (done func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if run := r.open[id]; run != nil {
+		run.rests = true
+	}
+	r.resting++
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.resting--
+	}
+}
+
 // Finished records that a run's work has returned. It returns the current instant and what
 // PausedFor would.
 func (r *Reporter) Finished(id uint64) (now, pausedFor time.Duration) {
@@ -257,7 +275,7 @@ func (r *Reporter) Report() *report {
 	for _, run := range p.runs {
 		p.changes = append(p.changes, run.changes)
 		p.ends = p.ends || run.over
-		x := &nodepb.RunInterval{Run: run.id, Key: run.key, Token: run.token, Start: int64(run.start), Over: run.over, Unknown: run.unknown}
+		x := &nodepb.RunInterval{Run: run.id, Key: run.key, Token: run.token, Start: int64(run.start), Over: run.over, Unknown: run.unknown, Rests: run.rests}
 		if run.over {
 			x.End = int64(run.end)
 		}
@@ -376,7 +394,7 @@ func (r *Reporter) checkClock() {
 		r.log.Info("this process was paused; its earlier runs are no longer checked for overlaps", "for", r.pauseLength)
 	}
 	r.lastCheck, r.paused = now, false
-	if len(r.open) == 0 && len(r.pending) == 0 && r.unechoed == 0 && now-r.lastActivity > watchLinger {
+	if len(r.open) == 0 && r.resting == 0 && len(r.pending) == 0 && r.unechoed == 0 && now-r.lastActivity > watchLinger {
 		r.watching = false
 	}
 }

@@ -48,6 +48,7 @@ type trackedRun struct {
 	startKnown     bool
 	endKnown       bool
 	over           bool
+	rests          bool // the time after it is idle, and not a gap
 	gapMeasured    bool // the gap before it was measured
 	abandoned      bool // no updates are expected; end is an instant at which it was still running
 	wasAbandoned   bool // its instants may be from different epochs

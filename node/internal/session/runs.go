@@ -77,6 +77,7 @@ type slot struct {
 	began    time.Duration
 	stopping time.Duration // 0 until signalled to stop
 	stuck    time.Duration // 0 until found stuck
+	rests    bool          // see RunRegistry.Rest
 	stack    string
 	free     chan struct{} // closed by Returned
 }
@@ -307,12 +308,28 @@ func (r *RunRegistry) Started(run uint64) {
 	}
 }
 
+// Rest records, before Finished, that the run's work is idle rather than down until done is called.
+func (r *RunRegistry) Rest(run uint64) (done func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	x := r.runsOf[run]
+	if x == nil {
+		return func() {}
+	}
+	x.rests = true
+	unwatch := r.reporter.Rest(run)
+	return sync.OnceFunc(func() {
+		r.downtime.Stopped(x.token, true)
+		unwatch()
+	})
+}
+
 // Finished records that the run's work has finished.
 func (r *RunRegistry) Finished(run uint64) {
 	now, pausedFor := r.reporter.Finished(run)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if x := r.runsOf[run]; x != nil {
+	if x := r.runsOf[run]; x != nil && !x.rests {
 		r.downtime.StoppedAt(x.token, now, pausedFor)
 	}
 }
@@ -360,7 +377,9 @@ func (r *RunRegistry) Returned(run uint64) {
 			r.trackIfUnclaimed(lease)
 		}
 		r.reporter.Dropped(run)
-		r.downtime.Stopped(x.token, false)
+		if !x.rests {
+			r.downtime.Stopped(x.token, false)
+		}
 		if x.stopping != 0 {
 			r.observe.RecordStop(r.clock.Boot() - x.stopping)
 		}
