@@ -2,6 +2,7 @@ package coord
 
 import (
 	"context"
+	"runtime"
 	"sync"
 	"time"
 
@@ -19,6 +20,8 @@ type sessionMonitor struct {
 	work sync.WaitGroup
 	kick chan struct{} // signals that sessions may have become empty or non-empty
 
+	running runningClock
+
 	mu         sync.Mutex
 	halt       context.Context // cancelled, with the cause, when the instance drains or the node closes
 	cancelHalt context.CancelCauseFunc
@@ -34,8 +37,9 @@ type session struct {
 	ended   <-chan struct{} // closed when work must be stopped by force
 	quit    chan struct{}
 
-	refs    int // refs and samples are guarded by monitor.mu
+	refs    int // this and the following fields are guarded by monitor.mu
 	samples []validitySample
+	endsAt  time.Time // according to the last sample in which the session was valid
 }
 
 // keptSamples is the number of validity samples kept, one per renew interval. They cover more
@@ -57,6 +61,7 @@ func monitorFor(c Cluster) *sessionMonitor {
 	if mon == nil {
 		mon = &sessionMonitor{c: c, quit: make(chan struct{}), kick: make(chan struct{}, 1), sessions: make(map[string]*session), groups: make(map[string]bool)}
 		mon.halt, mon.cancelHalt = context.WithCancelCause(context.Background())
+		mon.running.tolerance, mon.running.yield = stopBudgetOf(c)/10, runtime.Gosched
 		wake, unwatch := c.Watch(fsm.InstanceTopic(c.InstanceID()))
 		mon.work.Go(func() { mon.run(wake, unwatch) })
 		monitors.of[c] = mon
@@ -202,7 +207,11 @@ func (mon *sessionMonitor) sample() {
 	mon.mu.Lock()
 	defer mon.mu.Unlock()
 	for id, s := range mon.sessions {
-		until := time.Now().Add(mon.c.Trusted(id))
+		now := time.Now()
+		until := now.Add(mon.c.Trusted(id))
+		if until.After(now) {
+			s.endsAt = until
+		}
 		s.samples = append(s.samples, validitySample{until: until, revision: mon.c.View().Revision()})
 		if n := len(s.samples) - keptSamples; n > 0 {
 			s.samples = append(s.samples[:0], s.samples[n:]...)
@@ -215,6 +224,13 @@ func (s *session) revokedUntil(revision uint64) time.Time {
 	s.monitor.mu.Lock()
 	defer s.monitor.mu.Unlock()
 	return revokedUntil(s.samples, revision)
+}
+
+// overdue reports whether the session's work should have been cancelled some time ago.
+func (s *session) overdue() bool {
+	s.monitor.mu.Lock()
+	defer s.monitor.mu.Unlock()
+	return !s.endsAt.IsZero() && time.Since(s.endsAt) > s.monitor.running.tolerance
 }
 
 // registerGroup registers a Coordinator of the group. It returns false if one is already

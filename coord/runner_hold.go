@@ -162,7 +162,7 @@ func (h *leaseHold) stuck(s StuckRun, p Policy, stalled *stalledRun) (recorded <
 	f := h.r.cfg.Hooks.Stuck
 	msg := "work is stuck; keeping its lease until it returns, so that it starts nowhere else"
 	if s.Lost {
-		msg = "work is stuck and its lease is lost: it ignores its context, or the process was paused"
+		msg = "work is stuck and its lease is lost: it ignores its context"
 	} else if p == PolicyExit {
 		msg = "work is stuck; exiting, so that it can start elsewhere"
 	}

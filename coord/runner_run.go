@@ -29,6 +29,7 @@ type run struct {
 	goroutine atomic.Pointer[usercode.Goroutine] // the one that calls the work
 	external  atomic.Bool                        // see runwatch.External
 	expiring  atomic.Bool                        // Cancellation is waiting for the kill timeout
+	returned  atomic.Bool                        // the function has returned; done may be closed much later on a busy CPU
 	hung      chan<- hang                        // to the stop controller
 	done      chan struct{}
 
@@ -70,7 +71,10 @@ func (e *run) do() {
 	defer e.lease.c.Finished(n)
 	defer e.beginRest()
 	defer e.Stalls(e.r.cfg.StallTimeout)()
-	usercode.Run(func() error { return e.r.work(e.ctx, e.lease) }, func(err error) { e.err, e.took = err, time.Since(e.begun) })
+	usercode.Run(func() error { return e.r.work(e.ctx, e.lease) }, func(err error) {
+		e.returned.Store(true)
+		e.err, e.took = err, time.Since(e.begun)
+	})
 }
 
 // prepare performs the steps before the call. It waits for Prepare, for any other local run of
@@ -105,14 +109,7 @@ func (e *run) abort() bool {
 func (e *run) wasEntered() bool { return e.phase.Load() == entered }
 
 // inProgress reports whether the function was called and has not returned.
-func (e *run) inProgress() bool {
-	select {
-	case <-e.done:
-		return false
-	default:
-		return e.wasEntered()
-	}
-}
+func (e *run) inProgress() bool { return e.wasEntered() && !e.returned.Load() }
 
 func (e *run) stack() string {
 	if g := e.goroutine.Load(); g != nil {

@@ -44,6 +44,8 @@ type stopController struct {
 	kill  <-chan time.Time
 	force <-chan time.Time
 	hung  chan hang // from run.watch
+	// The running time that the work has before forceStop and reportStuck; nil until cancelRun.
+	stopBudget, killBudget *budget
 	pendingExit
 	handoverWait
 	state stopState
@@ -58,7 +60,9 @@ type stopState struct {
 	isStuck     bool
 	isLost      bool // another process may get the key without a release by this one
 	forced      bool
-	stalled     *stalledRun // nil unless the run has stalled
+	toldLate    bool          // a pause or starvation delayed the cancellation
+	heldUp      time.Duration // the longest pause that the node reported to forceStop
+	stalled     *stalledRun   // nil unless the run has stalled
 	// lateStall is a stall during the kill timeout. It counts only if the run outlasts that.
 	lateStall *stalledRun
 }
@@ -106,10 +110,15 @@ const stuckReportInterval = time.Minute
 // begin starts watching the grant. The caller must call unwatch.
 func (sc *stopController) begin() (unwatch func()) {
 	g := sc.lease.grant
-	sc.wake, unwatch = sc.monitor.c.Watch(fsm.GrantTopic(g.key, g.session.id, g.holder))
+	var stopWatch func()
+	sc.wake, stopWatch = sc.monitor.c.Watch(fsm.GrantTopic(g.key, g.session.id, g.holder))
 	sc.halt = sc.monitor.halted()
 	sc.lost, sc.ended = g.session.ending.Done(), g.session.ended
-	return unwatch
+	return func() {
+		stopWatch()
+		sc.stopBudget.stop()
+		sc.killBudget.stop()
+	}
 }
 
 // stopEvent is the reason why next returned.
@@ -181,7 +190,11 @@ func (sc *stopController) next(done, stop <-chan struct{}, restart <-chan time.T
 	case <-sc.exitDeadline:
 		sc.finishExit()
 	case <-sc.kill:
-		sc.reportStuck()
+		if d := sc.killBudget.owed(); d > 0 {
+			sc.kill = time.After(d)
+		} else {
+			sc.reportStuck()
+		}
 	case <-sc.force:
 		sc.force = nil
 		sc.forceStop()
@@ -315,8 +328,16 @@ func (sc *stopController) cancelRun(cause error) {
 	}
 	sc.drain, sc.halt, sc.handoverWait = nil, nil, handoverWait{}
 	sc.lease.cancel(cause)
-	sc.kill = time.After(sc.killTimeout + sc.on.killMargin())
+	sc.stopBudget = sc.monitor.startBudget(stopBudgetOf(sc.monitor.c))
+	sc.state.toldLate = sc.lease.grant.session.overdue() || heldUp(sc.monitor.c) > 0
+	sc.stuckAfter(sc.killTimeout + sc.on.killMargin())
 	sc.on.cancelled(cause)
+}
+
+// stuckAfter schedules reportStuck after d of running time.
+func (sc *stopController) stuckAfter(d time.Duration) {
+	sc.killBudget.stop()
+	sc.killBudget, sc.kill = sc.monitor.startBudget(d), time.After(d)
 }
 
 // stopHung stops a run that has stalled, or whose work has ignored a cancellation of its own for
@@ -334,7 +355,7 @@ func (sc *stopController) stopHung(h hang) {
 		if stalled.external { // it is killed only at the end of the budget
 			budget += sc.killTimeout
 		}
-		sc.kill = time.After(budget)
+		sc.stuckAfter(budget)
 	default:
 		if h.exit {
 			sc.stuck.WhileHeld = PolicyExit
@@ -365,8 +386,24 @@ func (sc *stopController) forceStop() {
 	if sc.state.forced || !sc.on.busy() {
 		return
 	}
+	if d := sc.unusedStopBudget(); d > 0 {
+		sc.force = time.After(d)
+		return
+	}
 	sc.state.forced, sc.state.isStuck = true, true
 	sc.enforce(sc.stuck.WhenLost)
+}
+
+// unusedStopBudget returns the part of the stop budget that the work could not use because the
+// process was paused or starved, before or after the cancellation. Otherwise it returns 0, even if
+// the lease ended without notice.
+func (sc *stopController) unusedStopBudget() time.Duration {
+	// Only the node notices a suspend, which stops the monotonic clock.
+	sc.state.heldUp = max(sc.state.heldUp, heldUp(sc.monitor.c))
+	if left := sc.stopBudget.left(); left > 0 && (sc.state.toldLate || sc.state.heldUp > 0) {
+		return max(left, runningTick)
+	}
+	return sc.stopBudget.owed()
 }
 
 // reportStuck applies the WhileHeld policy to work that has not returned within the kill
@@ -397,9 +434,7 @@ func (sc *stopController) stuckRun() StuckRun {
 	run := StuckRun{
 		Key: sc.lease.Key(), Token: sc.lease.Token(), Cause: sc.state.cause,
 		Age: time.Since(sc.state.requestedAt), Lost: sc.state.isLost,
-	}
-	if c, ok := sc.monitor.c.(pauseReporter); ok {
-		run.HeldUp = c.HeldUp()
+		HeldUp: max(sc.state.heldUp, heldUp(sc.monitor.c)),
 	}
 	if sc.state.stalled != nil {
 		run.Cause = sc.state.stalled

@@ -62,7 +62,8 @@ type StuckConfig struct {
 	WhileHeld Policy
 	// WhenLost applies to work that has not returned by the time another process may get its
 	// lease: T - M after the last confirmed keep-alive was sent. It is PolicyExit (the
-	// default) or PolicyReport.
+	// default) or PolicyReport. If the process was paused or starved of CPU, the work first gets
+	// one stop budget of running time from its cancellation.
 	WhenLost Policy
 	// Exit exits the process. The default prints the reason to standard error and calls
 	// os.Exit. If the Cluster has a method Exit(code int), as a fake with a simulated process
@@ -127,6 +128,14 @@ type StuckRun struct {
 
 // pauseReporter is implemented by a Cluster that knows how long its process was paused.
 type pauseReporter interface{ HeldUp() time.Duration }
+
+// heldUp returns how long the process of c was paused, if it has only just resumed.
+func heldUp(c Cluster) time.Duration {
+	if c, ok := c.(pauseReporter); ok {
+		return c.HeldUp()
+	}
+	return 0
+}
 
 // exitMessage returns the line printed before the process exits because of r.
 func (r StuckRun) exitMessage() string {

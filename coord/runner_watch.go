@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/stall"
-	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
@@ -44,7 +43,7 @@ func checkStallTimeout(d time.Duration) error {
 	return nil
 }
 
-// stopBudgetOf returns how long a stalled run has to return.
+// stopBudgetOf returns how long a run that has stalled or lost its lease has to return.
 func stopBudgetOf(c Cluster) time.Duration {
 	if c, ok := c.(interface{ StopBudget() time.Duration }); ok {
 		return c.StopBudget()
@@ -91,7 +90,7 @@ func (e *run) Cancellation(ctx context.Context, exit bool) (returned func()) {
 		}
 		e.expiring.Store(true)
 		defer e.expiring.Store(false)
-		if syncutil.Sleep(calling, e.r.cfg.Drain.KillTimeout+e.killMargin()) != nil {
+		if e.lease.grant.session.monitor.sleepRunning(calling, e.r.cfg.Drain.KillTimeout+e.killMargin()) != nil {
 			return nil
 		}
 		return &hang{cause: context.Cause(ctx), exit: exit}
