@@ -131,9 +131,12 @@ func TestLocal_Handlers(t *testing.T) {
 		}
 	}
 	check(probes, "/readyz", "", 503)
+	check(probes, "/servingz", "", 503)
 	check(admin, "/v1/status", first, 503)
 	stop := start(t, app)
 	check(probes, "/healthz", "", 200)
+	await(t, "ServingErr", func() bool { return app.ServingErr() == nil })
+	check(probes, "/servingz", "", 200)
 	check(probes, "/metrics", "", 200)
 	check(probes, "/v1/status", first, 404)
 	check(admin, "/v1/status", "", 401)
@@ -146,6 +149,7 @@ func TestLocal_Handlers(t *testing.T) {
 	check(admin, "/v1/status", first, 401)
 	stop()
 	check(probes, "/readyz", "", 503)
+	check(probes, "/servingz", "", 503)
 }
 
 // An exec worker needs the guard, so this also shows that a test binary has one without a

@@ -31,6 +31,7 @@ func serveRoles(t *testing.T, n api.Node) *testAPI {
 // routeRoles lists who may call each route. The role none has no valid token.
 var routeRoles = map[string]string{
 	"GET /healthz":   "admin read client none",
+	"GET /servingz":  "admin read client none",
 	"GET /readyz":    "admin read client none",
 	"GET /v1/access": "admin read client none",
 	"GET /metrics":   "admin read",

@@ -24,7 +24,8 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// Node is the part of a node that a Handler uses. *node.Node implements it.
+// Node is the part of a node that a Handler uses. *node.Node implements it. Unless an
+// implementation also has the method [node.Node.ServingErr], /servingz responds as /readyz does.
 type Node interface {
 	ID() string
 	Status() node.Status
@@ -56,8 +57,8 @@ const maxTimeout = 366 * 24 * time.Hour
 type Option func(*handler)
 
 // WithToken gives a token the role admin, which may call every route. The handler then requires
-// the header "Authorization: Bearer <token>", except for /healthz, /readyz, /v1/access and the
-// dashboard's files. An empty token disables authentication, unless another role has a token.
+// the header "Authorization: Bearer <token>", except for /healthz, /readyz, /servingz, /v1/access and
+// the dashboard's files. An empty token disables authentication, unless another role has a token.
 func WithToken(token string) Option {
 	return func(h *handler) {
 		if delete(h.fixedTokens, roleAdmin); token != "" {
@@ -252,6 +253,7 @@ func withBody[T any](handle func(*call, T) (any, int, error)) func(*call) (any, 
 var routes = []route{
 	{method: "GET", path: "/healthz", public: true, body: smallBody, handle: (*call).healthz},
 	{method: "GET", path: "/readyz", public: true, body: smallBody, handle: (*call).readyz},
+	{method: "GET", path: "/servingz", public: true, body: smallBody, handle: (*call).servingz},
 	{method: "GET", path: "/metrics", roles: roleRead, stream: true, handle: (*call).metrics},
 
 	{method: "GET", path: "/v1/access", public: true, body: smallBody, handle: (*call).access},

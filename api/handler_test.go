@@ -435,6 +435,17 @@ func TestHandler_ClusterViews(t *testing.T) {
 	})
 }
 
+// leaderlessNode has been ready, and has lost its leader since.
+type leaderlessNode struct{ *node.Node }
+
+func (leaderlessNode) ReadyErr() error { return errors.New("no leader is known") }
+
+func TestServing(t *testing.T) {
+	s := serve(t, leaderlessNode{startReady(t)})
+	s.call("GET", "/readyz", "").refused(503, "not_ready", "no leader is known")
+	s.call("GET", "/servingz", "").ok(200)
+}
+
 func TestReady(t *testing.T) {
 	n := startReady(t)
 	s := serve(t, stubNode{Node: n, ready: errors.New("no leader is known")})

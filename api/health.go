@@ -15,16 +15,22 @@ import (
 )
 
 // healthz returns 200 while the process is serving.
-func (c *call) healthz() (any, int, error) {
-	if err := c.node.Healthy(); err != nil {
-		return nil, 0, c.notReady(err)
-	}
-	return Health{Revision: c.node.View().Revision(), OK: true}, http.StatusOK, nil
-}
+func (c *call) healthz() (any, int, error) { return c.probe(c.node.Healthy()) }
 
 // readyz returns 200 when the node knows a leader and its replica is caught up.
-func (c *call) readyz() (any, int, error) {
-	if err := c.node.ReadyErr(); err != nil {
+func (c *call) readyz() (any, int, error) { return c.probe(c.node.ReadyErr()) }
+
+// servingz returns 200 when the replica may take traffic that needs no lease.
+func (c *call) servingz() (any, int, error) {
+	if n, ok := c.node.(interface{ ServingErr() error }); ok {
+		return c.probe(n.ServingErr())
+	}
+	return c.readyz()
+}
+
+// probe returns the response to a probe whose check has returned err.
+func (c *call) probe(err error) (any, int, error) {
+	if err != nil {
 		return nil, 0, c.notReady(err)
 	}
 	return Health{Revision: c.node.View().Revision(), OK: true}, http.StatusOK, nil

@@ -13,10 +13,10 @@ import (
 // maxHealthConnections is the default connection limit of a health server.
 const maxHealthConnections = 64
 
-var healthPaths = []string{"/healthz", "/readyz", "/metrics"}
+var healthPaths = []string{"/healthz", "/readyz", "/servingz", "/metrics"}
 
 // NewHealthServer binds the TCP address addr for probes and metric scrapers. Run
-// serves /healthz, /readyz and /metrics there over plain HTTP, without a token,
+// serves /healthz, /readyz, /servingz and /metrics there over plain HTTP, without a token,
 // and nothing else. [WithLogger], [WithMetrics] and [WithMaxConnections] apply.
 // As with [NewServer], Run retries a port that is taken.
 func NewHealthServer(n Node, addr string, opts ...Option) (*Server, error) {
@@ -47,7 +47,7 @@ func newHealthHandler(n Node, opts []Option) *handler {
 		}
 	}
 	h.mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
-		h.writeError(w, fsm.Errorf(fsm.CodeNotFound, "this address serves only GET /healthz, /readyz and /metrics"), false)
+		h.writeError(w, fsm.Errorf(fsm.CodeNotFound, "this address serves only GET /healthz, /readyz, /servingz and /metrics"), false)
 	})
 	return h
 }

@@ -59,6 +59,20 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Health'}
         default: {$ref: '#/components/responses/Error'}
+  /servingz:
+    get:
+      summary: Readiness probe for a service with traffic that needs no lease.
+      description: |
+        Returns 200 from when the node is first ready until it has stopped or failed, even
+        without a quorum. It also returns 200 during a first rollout, while the node lacks
+        nothing but more replicas to bootstrap with; see docs/deploy.md#probes.
+      operationId: servingz
+      x-roles: [admin, read, client, none]
+      security: [{}]
+      parameters: [{$ref: '#/components/parameters/timeout'}]
+      responses:
+        '200': {$ref: '#/components/responses/Health'}
+        default: {$ref: '#/components/responses/Error'}
   /metrics:
     get:
       summary: Get Prometheus metrics, all prefixed with miw_.

@@ -330,7 +330,7 @@ type Event struct {
 	Certain Duration `json:"certain,omitempty"`
 }
 
-// Health is the response to GET /healthz and GET /readyz.
+// Health is the response to GET /healthz, /readyz and /servingz.
 type Health struct {
 	Revision uint64 `json:"revision"`
 	OK       bool   `json:"ok"`

@@ -14,6 +14,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
+	"github.com/miwnode/miwnode/internal/platform/loopback"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -179,6 +180,9 @@ type poll struct {
 	down   error // a join name or address at which nothing seems to run
 	hidden error // a node may be running that has not responded
 	absent int   // the number of join names under which nothing seems to run
+
+	refused   int  // the number of join addresses at which a node has refused the call
+	listsSelf bool // peers can find this node at a join address
 }
 
 // complete reports whether every join address has responded.
@@ -187,7 +191,9 @@ func (p poll) complete() bool { return p.down == nil && p.hidden == nil }
 // pollAll queries the join addresses and all other known peers, and waits for every response.
 func (m *membership) pollAll(ctx context.Context) poll {
 	answer := m.resolveJoin(ctx)
+	m.n.checkAddress() // as in candidates
 	p := poll{widest: answer.widest, down: answer.err, hidden: answer.partial}
+	p.listsSelf = slices.Contains(answer.addrs, m.n.Addr()) || slices.Contains(answer.addrs, m.n.advertised())
 	var mu sync.Mutex
 	down := make(map[string]bool)
 	var direct, indirect []*nodepb.Peer
@@ -199,8 +205,14 @@ func (m *membership) pollAll(ctx context.Context) poll {
 		switch listed := slices.Contains(answer.addrs, addr); {
 		case err == nil:
 			direct, indirect = append(direct, cmp.Or(reply.Self, &nodepb.Peer{})), append(indirect, reply.Known...)
-		case stalled, listed && (errors.Is(err, errStranger) || reachedNode(err)):
+			if listed && reply.Self.GetNodeId() == m.n.ident.ID && !loopback.IsHost(hostOf(addr)) {
+				p.listsSelf = true // the node advertises a name, or another of its addresses
+			}
+		case stalled:
 			p.hidden = err
+		case listed && (errors.Is(err, errStranger) || reachedNode(err)):
+			p.hidden = err
+			p.refused++
 		case listed:
 			p.down, down[addr] = err, true
 		}

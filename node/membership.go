@@ -33,6 +33,8 @@ type membership struct {
 	slowDNS    atomic.Bool                // a lookup of the join names has timed out
 	joinAnswer atomic.Pointer[joinAnswer] // the latest; never nil
 
+	rollout atomic.Pointer[firstRollout] // never nil
+
 	staying     context.Context // cancelled by stopJoining
 	stopStaying context.CancelFunc
 	joinDone    chan struct{} // closed once the node belongs to a cluster, or never will
@@ -64,13 +66,16 @@ func newMembership(n *Node, p *commitmentStore) *membership {
 	}
 	m.staying, m.stopStaying = context.WithCancel(context.Background())
 	m.joinAnswer.Store(&joinAnswer{})
+	m.rollout.Store(&firstRollout{})
 	return m
 }
 
 // run gets the node into a cluster, starts gossip and keeps the node connected.
 func (m *membership) run(ctx context.Context) error {
 	defer m.discovering.Wait()
+	defer m.stopStaying()
 	defer context.AfterFunc(ctx, m.stopStaying)()
+	m.discovering.Go(func() { m.watchFirstRollout(m.staying) })
 	n, err := m.n, m.joinOrBootstrap(ctx)
 	close(m.joinDone)
 	if err != nil && ctx.Err() == nil {

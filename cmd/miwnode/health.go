@@ -14,18 +14,28 @@ import (
 )
 
 func (a *app) healthCommand() *cobra.Command {
-	var ready bool
+	var ready, serving bool
 	var healthAddr string
 	cmd := &cobra.Command{
 		Use: "health", Short: "Check whether a node is healthy or ready", Args: cmdutil.NoArgs,
 		Long: `Probe a node, for example in an image without curl. The exit code is 0 if /healthz
-(with --ready, /readyz) succeeds, and 1 if it fails or the node does not respond.
+succeeds, and 1 if it fails or the node does not respond. --ready probes /readyz
+instead, and --serving probes /servingz.
 
 The probe goes to --health-addr if that is set, and otherwise to the API like any
 other command. Flags take precedence over environment variables.`,
 		Example: `  miwnode health
   miwnode health --ready --health-addr :7481`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			path, state := "/healthz", "healthy"
+			switch {
+			case ready && serving:
+				return cmdutil.UsageError(cmd, "give either --ready or --serving")
+			case ready:
+				path, state = "/readyz", "ready"
+			case serving:
+				path, state = "/servingz", "serving"
+			}
 			origin := "--health-addr"
 			if !cmd.Flag("health-addr").Changed && !cmd.Flag("addr").Changed && !cmd.Flag("data-dir").Changed {
 				origin = "MIW_HEALTH_ADDR"
@@ -47,19 +57,16 @@ other command. Flags take precedence over environment variables.`,
 					return err
 				}
 			}
-			return a.probe(cmd, ready)
+			return a.probe(cmd, path, state)
 		},
 	}
 	cmd.Flags().BoolVar(&ready, "ready", false, "probe readiness instead of liveness")
+	cmd.Flags().BoolVar(&serving, "serving", false, "probe readiness for traffic that needs no lease")
 	cmd.Flags().StringVar(&healthAddr, "health-addr", "", "the node's --health-addr [$MIW_HEALTH_ADDR]")
 	return cmd
 }
 
-func (a *app) probe(cmd *cobra.Command, ready bool) error {
-	path, state := "/healthz", "healthy"
-	if ready {
-		path, state = "/readyz", "ready"
-	}
+func (a *app) probe(cmd *cobra.Command, path, state string) error {
 	c, err := a.client(cmd)
 	if err != nil {
 		return err

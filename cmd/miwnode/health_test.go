@@ -28,10 +28,13 @@ func TestHealthAddr(t *testing.T) {
 	first.says("listener=health")
 	probe.run("health").ends(0).shows("healthy")
 	probe.run("health", "--ready").ends(1).complains("not ready")
+	probe.run("health", "--serving").ends(1).complains("no cluster yet")
+	probe.run("health", "--serving", "--ready").ends(2).complains("either --ready or --serving")
 
 	second := c.startNode("n2", "--bind", addrs[1], "--join", addrs[0], "--bootstrap-expect", "2")
 	first.ready()
 	probe.run("health", "--ready").ends(0).shows("ready")
+	probe.run("health", "--serving").ends(0).shows("serving")
 
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	for _, call := range []struct {
@@ -41,6 +44,7 @@ func TestHealthAddr(t *testing.T) {
 	}{
 		{"GET", "/healthz", 200, `"ok":true`},
 		{"GET", "/readyz", 200, `"ok":true`},
+		{"GET", "/servingz", 200, `"ok":true`},
 		{"GET", "/metrics", 200, "\nmiw_"},
 		{"GET", "/v1/status", 404, "serves only"},
 		{"GET", "/healthz/../v1/leases", 404, "serves only"},

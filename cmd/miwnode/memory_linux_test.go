@@ -205,6 +205,7 @@ func (n *cappedNode) largestRequests() map[string]largestRequest {
 	}, 128)
 	return map[string]largestRequest{
 		"GET /healthz":                     {},
+		"GET /servingz":                    {},
 		"GET /readyz":                      {},
 		"GET /metrics":                     {},
 		"GET /v1/access":                   {query: long[:60_000]},

@@ -58,7 +58,7 @@ var All = []Setting{
 	{"api-max-connections", KindString, "4096", "maximum number of API connections, for TCP and the Unix socket each; capped at an eighth of ulimit -n"},
 	{"socket-group", KindString, "", "name or number of a group whose members may use miw.sock; they get the whole API, and search permission on the data directory"},
 	{"socket-mode", KindString, "", "octal mode of miw.sock; connecting takes write permission (default: 0600, or 0660 with --socket-group)"},
-	{"health-addr", KindString, "", "host:port for plain HTTP without a token, serving only /healthz, /readyz and /metrics"},
+	{"health-addr", KindString, "", "host:port for plain HTTP without a token, serving only /healthz, /readyz, /servingz and /metrics"},
 	{"join", KindList, "", "address of a member to join: host:port, a host (port 7400), or srv:NAME for DNS SRV records (repeatable, or separated by commas or spaces)"},
 	{"bootstrap-expect", KindString, "", "number of nodes that bootstrap a new cluster together (default: 1 without --join)"},
 	{"cluster-name", KindString, "", "name of the cluster; the node does not join or bootstrap with nodes that have another"},

@@ -104,7 +104,7 @@ func TestForwardedRoutes(t *testing.T) {
 			}
 		}
 	}
-	if got, want := strings.Join(refusedGets, " "), "/healthz /metrics /readyz /v1/backup"; got != want {
+	if got, want := strings.Join(refusedGets, " "), "/healthz /metrics /readyz /servingz /v1/backup"; got != want {
 		t.Errorf("refused GET %s, want %s", got, want)
 	}
 	want := "groups/x/move groups/x/pause groups/x/pin groups/x/plan groups/x/resume groups/x/unpin " +
