@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/hook/apphook"
 )
 
 // AcquireOption configures [App.Acquire].
@@ -29,10 +30,14 @@ func WaitAtMost(d time.Duration) AcquireOption { return coord.WaitAtMost(d) }
 // Acquire waits for a lease on key until ctx is done. The callers of all replicas are served first
 // come, first served. Use the lease's Context for the work, and call its Release afterwards.
 //
+// Acquire also works on a replica that is cordoned, drained or stopping. In the last two cases the
+// lease's Draining channel is closed, and its context ends with the drain timeout. A caller that is
+// waiting when its replica enters such a state, or loses its session, moves to the end of the queue.
+//
 // After an error the caller holds nothing. Besides the errors that the options describe, Acquire
-// fails with [ErrDraining] or [ErrClosing] if this replica takes no new work, and it fails if the
-// replica loses its session during the wait. If ctx is done before the cluster has responded, the
-// error matches [ErrNoQuorum] or [ErrUncertain].
+// fails with [ErrClosing] once a stopping replica has no work, locks or waiting callers left, or its
+// drain timeout has passed. If ctx is done before the cluster has responded, the error matches
+// [ErrNoQuorum] or [ErrUncertain].
 //
 // Acquire waits for Run to be called, and logs a warning if that takes three seconds. Declare work
 // that must precede everything else with [App.Once] instead.
@@ -42,5 +47,6 @@ func (a *App) Acquire(ctx context.Context, key string, options ...AcquireOption)
 			return nil, fmt.Errorf("acquire %q: %w", key, err)
 		}
 	}
-	return coord.Acquire(a.router.NewContext(ctx), a.svc.Cluster, key, append([]AcquireOption{coord.WithLogger(a.cfg.Logger)}, options...)...)
+	locks := apphook.WithLocks(apphook.Of(a.svc.Node)).(AcquireOption)
+	return coord.Acquire(a.router.NewContext(ctx), a.svc.Cluster, key, append([]AcquireOption{coord.WithLogger(a.cfg.Logger), locks}, options...)...)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode"
+	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -73,8 +74,8 @@ func TestAcquire_ErrorsTellTheCause(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Drain(1)
-		if err := acquire(1, "free"); !errors.Is(err, miwnode.ErrDraining) {
-			t.Errorf("on a drained replica: %v", err)
+		if _, err := coord.Acquire(t.Context(), apps[1].Cluster(), "free"); !errors.Is(err, miwnode.ErrDraining) {
+			t.Errorf("coord.Acquire on a drained replica: %v", err)
 		}
 		c.Stop(1)
 		if err := acquire(1, "free"); !errors.Is(err, miwnode.ErrClosing) {

@@ -28,7 +28,8 @@ var (
 	// ErrWaitTimeout means that [App.Acquire] did not get the key within the time of [WaitAtMost].
 	// If an outage was the cause, the error also matches ErrNoQuorum or ErrUncertain.
 	ErrWaitTimeout = fsm.ErrWaitTimeout
-	// ErrDraining means that this replica is drained, and takes no new lease. Use another replica.
+	// ErrDraining means that this replica is drained. Calls of package coord return it;
+	// [App.Acquire] does not.
 	ErrDraining = fsm.ErrDraining
 	// ErrClosing means that this replica is shutting down, as in a deploy. Use another replica.
 	ErrClosing = fsm.ErrClosing

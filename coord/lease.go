@@ -244,6 +244,7 @@ type acquireOptions struct {
 	drainTimeout time.Duration
 	stuck        StuckConfig
 	log          *slog.Logger
+	locks        apphook.Locks // set by App.Acquire
 }
 
 // Try makes Acquire return fsm.ErrLeaseHeld instead of waiting if the key is not free.
@@ -321,8 +322,17 @@ func Acquire(ctx context.Context, c Cluster, key string, options ...AcquireOptio
 	if n := apphook.Of(c); n != nil {
 		defer n.WarnBeforeRun(key)()
 	}
+	if o.waitAtMost > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, o.waitAtMost, fsm.Errorf(fsm.CodeWaitTimeout, "not granted within %v", o.waitAtMost))
+		defer cancel()
+	}
+	obtain := acquire
+	if o.locks != nil {
+		obtain = acquireLock
+	}
 	mon := monitorFor(c)
-	l, err := acquire(ctx, mon, key, o)
+	l, err := obtain(ctx, mon, key, o)
 	if err != nil {
 		mon.unref()
 		return nil, fmt.Errorf("acquire %q: %w", key, err)
@@ -331,18 +341,12 @@ func Acquire(ctx context.Context, c Cluster, key string, options ...AcquireOptio
 }
 
 func acquire(ctx context.Context, mon *sessionMonitor, key string, o acquireOptions) (*Lease, error) {
-	bounded := ctx
-	if o.waitAtMost > 0 {
-		var cancel context.CancelFunc
-		bounded, cancel = context.WithTimeoutCause(ctx, o.waitAtMost, fsm.Errorf(fsm.CodeWaitTimeout, "not granted within %v", o.waitAtMost))
-		defer cancel()
-	}
-	a := &acquirer{monitor: mon, key: key, kind: "handle", wait: !o.try, lockDelay: o.lockDelay, minHold: o.minHold}
+	a := &acquirer{monitor: mon, key: key, kind: "handle", wait: !o.try, lockDelay: o.lockDelay, minHold: o.minHold, locks: o.locks}
 	if o.limit > 1 {
 		a.limit = uint32(o.limit)
 	}
 	a.runCleanup = func(leave func()) { mon.background(leave) }
-	g, err := a.acquire(bounded)
+	g, err := a.acquire(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -362,6 +366,11 @@ func acquire(ctx context.Context, mon *sessionMonitor, key string, o acquireOpti
 			g.drop()
 		})
 		return nil, err
+	}
+	if o.locks != nil {
+		if deadline := o.locks.DrainDeadline(); !deadline.IsZero() {
+			o.drainTimeout = min(o.drainTimeout, time.Until(deadline))
+		}
 	}
 	mon.c.Started(l.handle.run)
 	l.handle.watcher.Go(func() { l.watch(o) })

@@ -14,6 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/shared/slotkey"
 )
 
@@ -38,7 +39,8 @@ type acquirer struct {
 	wait      bool
 	lockDelay time.Duration
 	minHold   time.Duration
-	limit     uint32 // as in fsm.Acquire
+	limit     uint32        // as in fsm.Acquire
+	locks     apphook.Locks // see acquireLock; nil for all other callers
 	// onFirstInLine, if set, is called whenever the local replica shows the acquirer at the
 	// head of the queue.
 	onFirstInLine func()
@@ -121,11 +123,16 @@ func (a *acquirer) try(ctx context.Context) (*grant, error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	if cause := a.monitor.refresh(); cause != nil {
+	scoped, session := within(ctx), c.Session
+	if a.locks != nil {
+		session = a.locks.LockSession
+	} else if cause := a.monitor.refresh(); cause != nil {
+		scoped.end()
 		return nil, haltError(cause)
+	} else {
+		scoped.also(a.monitor.halted())
 	}
-	scoped := within(ctx, a.monitor.halted())
-	id, err := c.Session(scoped)
+	id, err := session(scoped)
 	if err = contextError(scoped, err); err != nil {
 		scoped.end()
 		return nil, fmt.Errorf("wait for a valid session: %w", err)
@@ -159,6 +166,8 @@ func (a *acquirer) try(ctx context.Context) (*grant, error) {
 		}
 		_, applied = c.View().Session(id) // an expired session leaves nothing to clean up
 		applied = applied && !errors.Is(err, errPlaceLost)
+	case a.locks != nil && (errors.Is(err, fsm.ErrDraining) || errors.Is(err, fsm.ErrWrongState) && marked(c.View(), id)):
+		err = errMarked
 	case errors.Is(err, fsm.ErrSessionExpired):
 		err, applied = ErrSessionLost, false
 	case errors.Is(err, fsm.ErrStaleToken): // an earlier send of this request was granted, and that grant has ended
@@ -185,6 +194,9 @@ func (a *acquirer) waitInQueue(g *grant) error {
 	if a.onFirstInLine != nil {
 		topics = append(topics, fsm.QueueTopic(g.key))
 	}
+	if a.locks != nil {
+		topics = append(topics, fsm.InstanceTopic(c.InstanceID()))
+	}
 	wake, unwatch := c.Watch(topics...)
 	defer unwatch()
 	for {
@@ -198,6 +210,9 @@ func (a *acquirer) waitInQueue(g *grant) error {
 				return ErrSessionLost
 			}
 			return errPlaceLost
+		}
+		if a.locks != nil && marked(v, g.session.id) {
+			return errMarked
 		}
 		if a.onFirstInLine != nil && firstInLine(v, g) {
 			a.onFirstInLine()

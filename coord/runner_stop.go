@@ -498,11 +498,17 @@ func (l *Lease) watch(o acquireOptions) {
 		return
 	}
 	key, token := slog.String("key", l.Key()), slog.Uint64("token", l.Token())
+	level := slog.LevelInfo
+	if l.c.Draining() { // every lock of a drained replica is asked to stop
+		level = slog.LevelDebug
+	}
 	sc := &stopController{
 		monitor: h.monitor, lease: l, log: o.log, stuck: o.stuck.withDefaults(l.c, PolicyReport),
 		drainTimeout: o.drainTimeout, killTimeout: l.c.KillTimeout(),
 		on: stopCallbacks{
-			stopping: func(cause error) { o.log.Info("lease holder asked to stop", key, token, slog.Any("cause", cause)) },
+			stopping: func(cause error) {
+				o.log.Log(context.Background(), level, "lease holder asked to stop", key, token, slog.Any("cause", cause))
+			},
 			cancelled: func(cause error) {
 				l.c.Finished(h.run) // the caller must not act after the context is cancelled
 				o.log.Debug("lease context cancelled", key, token, slog.Any("cause", cause))

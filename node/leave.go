@@ -113,6 +113,7 @@ func (n *Node) callLeader(ctx context.Context, m transport.Method, q, reply prot
 func (n *Node) leave(ctx context.Context) {
 	n.log.Info("node leaving")
 	began, heldBack := time.Now(), n.heldBack()
+	defer n.life.locks.closeAfter(n.cfg.Timing.DrainTimeout).Stop()
 	n.markClosing()
 	if !n.life.remove.Load() {
 		n.forgetLeft()
@@ -218,11 +219,11 @@ func (n *Node) endLeases(ctx context.Context) bool {
 	return true
 }
 
-// drain waits for the node's runs to return. It returns false if ctx is done first.
+// drain waits for the node's runs and calls for locks to return. It returns false if ctx is done first.
 func (n *Node) drain(ctx context.Context) bool {
 	marking, marked := context.WithCancel(ctx)
 	done := n.markDraining(marking)
-	returned := n.awaitRuns(ctx.Done())
+	returned := n.awaitIdle(ctx.Done())
 	marked()
 	<-done
 	return returned

@@ -156,6 +156,7 @@ func (n *Node) awaitRuns(giveUp <-chan struct{}) bool {
 // locally and its work stops, and waits for the runs to return.
 func (n *Node) stopAfterFailure() {
 	n.markClosing()
+	n.life.locks.close()
 	n.setReady(n.stopErr())
 	_ = n.raft.Stop()
 	_ = n.unbind()

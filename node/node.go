@@ -82,6 +82,7 @@ type lifecycle struct {
 	ready   chan struct{} // closed when memberErr is nil for the first time
 	closing chan struct{} // closed when the node begins to leave
 	failed  chan error    // one slot: the error that stops the node
+	locks   *lockCalls
 
 	readyOnce, closeOnce, checkpointOnce sync.Once
 
@@ -134,6 +135,7 @@ func New(cfg Config) (*Node, error) {
 		started: make(chan struct{}), announced: make(chan struct{}), left: make(chan struct{}), unready: errNotStarted,
 		onceDone: make(chan struct{}, 1),
 	}}
+	n.life.locks = newLockCalls()
 	n.life.stopping, n.life.stop = context.WithCancel(context.Background())
 	if err := n.assemble(); err != nil {
 		dir.Release()
@@ -327,6 +329,7 @@ func (n *Node) Run(ctx context.Context) error {
 		err = nil // cancelled while starting
 	}
 	n.markClosing()
+	n.life.locks.close()
 	close(n.life.left)
 	n.life.running.Store(false)
 	n.setReady(errStopped)

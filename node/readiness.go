@@ -46,7 +46,7 @@ func (n *Node) ReadyErr() error {
 	err := n.memberErr()
 	n.life.mu.Lock()
 	defer n.life.mu.Unlock()
-	if err = cmp.Or(err, n.life.held); err == nil && !syncutil.IsClosed(n.life.announced) {
+	if err = cmp.Or(err, n.life.held, n.life.locks.err()); err == nil && !syncutil.IsClosed(n.life.announced) {
 		return fsm.Errorf(fsm.CodeClosing, "the node began to stop before it was ready")
 	}
 	if what := n.life.settlingFor.Load(); what != nil && err == errSettling { //nolint:errorlint // errors.Is compares only the codes

@@ -19,14 +19,15 @@ const exclusionGrace = 15 * time.Second
 var errNotListed = errors.New("the join addresses do not include this node")
 
 // ServingErr is the readiness check for a service with traffic that needs no lease. It returns nil
-// from when the node is first ready until it has stopped or failed, even without a quorum.
+// from when the node is first ready until it has stopped or failed, even without a quorum. If the
+// application calls App.Acquire, it fails as soon as the stopping node refuses those calls.
 //
 // It also returns nil during the rollout that adds miwnode to a service, while too few replicas
 // run to bootstrap. For that, the node must be empty and find itself at its join addresses, every
 // address must respond, none may belong to a cluster or refuse the node, and no Once may be pending.
 func (n *Node) ServingErr() error {
 	f := servingFacts{rollout: *n.members.rollout.Load(), unready: n.ReadyErr(), oncePending: len(n.life.awaitedOnces()) > 0}
-	f.wasReady, f.empty, f.stopped = syncutil.IsClosed(n.Ready()), n.ident.ClusterID() == "", n.stopErr()
+	f.wasReady, f.empty, f.stopped = syncutil.IsClosed(n.Ready()), n.ident.ClusterID() == "", cmp.Or(n.stopErr(), n.life.locks.err())
 	return f.err()
 }
 

@@ -70,7 +70,7 @@ func (r *Router) NewContext(ctx context.Context) context.Context {
 func Holder(v *fsm.View, key string) (*fsm.Lease, *fsm.Session) {
 	if l, ok := v.Lease(key); ok && (l.State == fsm.Held || l.State == fsm.Transferring) {
 		s, _ := v.Session(l.SessionID)
-		return l, s
+		return l, apphook.ReplicaSession(v, s)
 	}
 	return nil, nil
 }

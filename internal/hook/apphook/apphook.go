@@ -14,6 +14,7 @@ import (
 
 // Node is a *node.Node as an App sees it.
 type Node interface {
+	Locks
 	// WarnBeforeRun is the function of that name, for the node's logger and Run method.
 	WarnBeforeRun(key string) (stop func())
 	// HoldReadiness makes Ready wait and ReadyErr return reason, until it is called with nil.

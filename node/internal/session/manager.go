@@ -42,6 +42,7 @@ type Manager struct {
 	observe       protocol.Observer
 	wake          chan struct{} // capacity 1; wakes maintain
 	marks         ownMarks      // owned by run
+	locks         lockSession
 
 	mu       sync.Mutex
 	current  *heldSession            // the session for new work, or nil
@@ -58,6 +59,7 @@ type Manager struct {
 // heldSession is one session of this node. Manager.mu guards its fields.
 type heldSession struct {
 	id           string
+	forLocks     bool // see lockSession; never changes
 	validity     *validity
 	ending       chan struct{} // closed when work is signalled to stop
 	over         chan struct{} // closed when work is forced to stop
@@ -86,6 +88,7 @@ func newManager(cfg protocol.Config, propose propose.Func, keepAlives *KeepAlive
 		suspendLog:    newSuspendLog(cfg.Self.InstanceID, propose, cfg.Log),
 		observe:       cfg.Observe,
 		wake:          make(chan struct{}, 1),
+		locks:         lockSession{wanted: make(chan struct{}, 1), wake: make(chan struct{}, 1)},
 		sessions:      map[string]*heldSession{},
 		changed:       make(chan struct{}),
 		closed:        make(chan struct{}),
@@ -113,6 +116,7 @@ func (m *Manager) runReturned() {
 
 func (m *Manager) notify() {
 	syncutil.Notify(m.wake)
+	syncutil.Notify(m.locks.wake)
 }
 
 // broadcast wakes the callers that wait for a session or a confirmation. m.mu must be held.
@@ -123,6 +127,11 @@ func (m *Manager) broadcast() {
 
 // Session waits until a session is open and valid, and returns its ID.
 func (m *Manager) Session(ctx context.Context) (string, error) {
+	return m.await(ctx, func(*fsm.View) *heldSession { return m.current })
+}
+
+// await waits until choose, which is called with m.mu held, returns a valid session.
+func (m *Manager) await(ctx context.Context, choose func(*fsm.View) *heldSession) (string, error) {
 	for {
 		now := m.checkClocks()
 		// Take the channel before the view, which may lack a session that opens in between.
@@ -131,7 +140,7 @@ func (m *Manager) Session(ctx context.Context) (string, error) {
 		m.mu.Unlock()
 		view := m.machine.View()
 		m.mu.Lock()
-		if s := m.current; s != nil {
+		if s := choose(view); s != nil {
 			m.advance(s, now)
 			// maintain may not have noticed yet that the session is gone.
 			if _, live := view.Session(s.id); live && s.validity.remaining(now) > 0 {
@@ -295,6 +304,8 @@ func (m *Manager) run(ctx context.Context) error {
 	octx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(m.leaving, func() { cancel(context.Cause(m.leaving)) })()
+	var locks sync.WaitGroup
+	locks.Go(func() { m.runLockSessions(ctx, octx) })
 	for octx.Err() == nil {
 		s, err := m.open(octx)
 		if err != nil {
@@ -302,6 +313,8 @@ func (m *Manager) run(ctx context.Context) error {
 		}
 		m.maintain(ctx, s)
 	}
+	cancel(nil)
+	locks.Wait()
 	close(m.closed)
 	<-ctx.Done()
 	return nil
@@ -350,7 +363,11 @@ func (m *Manager) maintain(ctx context.Context, s *heldSession) {
 	hctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	woken, unwatch := m.machine.Watch(fsm.InstanceTopic(m.self.InstanceID))
+	topic, wake := fsm.InstanceTopic(m.self.InstanceID), m.wake
+	if s.forLocks {
+		topic, wake = fsm.SessionTopic(s.id), m.locks.wake
+	}
+	woken, unwatch := m.machine.Watch(topic)
 	defer unwatch()
 	ticks, stopTicks := m.clock.Ticks(clock.SuspendTickFor(m.timing.Margin))
 	defer stopTicks()
@@ -367,7 +384,9 @@ func (m *Manager) maintain(ctx context.Context, s *heldSession) {
 	for {
 		now := m.checkClocks()
 		view := m.machine.View()
-		m.marks.update(view, m.self.InstanceID)
+		if !s.forLocks {
+			m.marks.update(view, m.self.InstanceID)
+		}
 		if _, ok := view.Session(s.id); !ok {
 			return
 		}
@@ -419,7 +438,7 @@ func (m *Manager) maintain(ctx context.Context, s *heldSession) {
 		case <-timer.C():
 		case <-ticks:
 		case <-woken:
-		case <-m.wake:
+		case <-wake:
 		case <-leading:
 			leading = m.lead.Changed()
 			busy.retry = 0

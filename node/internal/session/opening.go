@@ -54,7 +54,7 @@ func (m *Manager) open(ctx context.Context) (*heldSession, error) {
 				if err := failpoint.Hit(m.hooks, failpoint.SessionOpened); err != nil {
 					return nil, err
 				}
-				return m.opened(id, firstSent), nil
+				return m.opened(id, firstSent, false), nil
 			}
 			// The session opened, but ended before this replica had it or before its marks
 			// were restored.
@@ -116,8 +116,8 @@ func newSessionID() string {
 
 // opened makes the session the current one. If opening took so long that little validity
 // remains, the session is not handed out until a keep-alive is confirmed.
-func (m *Manager) opened(id string, firstSent time.Duration) *heldSession {
-	s := &heldSession{id: id, validity: newValidity(m.policy, firstSent), ending: make(chan struct{}), over: make(chan struct{})}
+func (m *Manager) opened(id string, firstSent time.Duration, forLocks bool) *heldSession {
+	s := &heldSession{id: id, forLocks: forLocks, validity: newValidity(m.policy, firstSent), ending: make(chan struct{}), over: make(chan struct{})}
 	now := m.clock.Boot()
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -129,8 +129,12 @@ func (m *Manager) opened(id string, firstSent time.Duration) *heldSession {
 		s.requested = now
 	}
 	m.sessions[id] = s
-	m.current = s
 	m.broadcast()
+	if forLocks {
+		m.locks.current = s
+		return s
+	}
+	m.current = s
 	m.log.Info("session opened", "instance", m.self.InstanceID, "ttl", m.timing.SessionTTL)
 	return s
 }

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -54,6 +55,8 @@ type RunRegistry struct {
 	doubleRun bool // Defects.DoubleRun
 	// onReturn is called after each run returns, with no lock held.
 	onReturn func()
+	// lockSession holds the ID of the latest lock session.
+	lockSession atomic.Value
 
 	mu        sync.Mutex
 	claims    map[claim]int             // calls of Claim that have not been dropped
@@ -147,7 +150,7 @@ func (r *RunRegistry) trackIfUnclaimed(lease *fsm.Lease) {
 // isUnclaimed reports whether the grant belongs to this node and has neither a claim nor a
 // run. r.mu must be held.
 func (r *RunRegistry) isUnclaimed(lease *fsm.Lease) bool {
-	if lease.State == fsm.Barred || lease.Who == nil || lease.Who.InstanceID != r.self.InstanceID {
+	if lease.State == fsm.Barred || lease.Who == nil || lease.Who.InstanceID != r.self.InstanceID && lease.SessionID != r.lockSession.Load() {
 		return false
 	}
 	if r.claims[claim{lease.RequestedKey(), lease.Holder}] > 0 {
@@ -163,7 +166,7 @@ func (r *RunRegistry) applied(o *fsm.Outcome) {
 		if r.doubleRun {
 			r.plantDoubleRun(e)
 		}
-		if e.Type != fsm.EventLeaseGranted || e.Who == nil || e.Who.InstanceID != r.self.InstanceID {
+		if e.Type != fsm.EventLeaseGranted || e.Who == nil || e.Who.InstanceID != r.self.InstanceID && e.Who.Name != r.self.InstanceID {
 			continue
 		}
 		if lease, ok := r.machine.View().Lease(e.Key); ok {
@@ -214,14 +217,19 @@ func (r *RunRegistry) run(ctx context.Context) error {
 	}
 }
 
-// sweep checks every lease of this node's session against the claims.
+// sweep checks every lease of this node's sessions against the claims.
 func (r *RunRegistry) sweep() {
 	view := r.machine.View()
-	session, ok := view.NodeSession(r.self.NodeID)
-	if !ok {
-		return
+	if session, ok := view.NodeSession(r.self.NodeID); ok {
+		r.sweepSession(view, session.ID)
 	}
-	for lease := range view.SessionLeases(session.ID) {
+	if id, ok := r.lockSession.Load().(string); ok {
+		r.sweepSession(view, id)
+	}
+}
+
+func (r *RunRegistry) sweepSession(view *fsm.View, id string) {
+	for lease := range view.SessionLeases(id) {
 		r.mu.Lock()
 		r.trackIfUnclaimed(lease)
 		r.mu.Unlock()

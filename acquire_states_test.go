@@ -1,0 +1,189 @@
+package miwnode_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/miwnode/miwnode"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/miwtest"
+)
+
+// The tests in this file sleep in a bubble.
+
+func mustAcquire(t *testing.T, app *miwnode.App, key string) *miwnode.Lease {
+	t.Helper()
+	l, err := app.Acquire(t.Context(), key, miwnode.WaitAtMost(20*time.Second))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
+
+// lockOnce acquires key and releases it.
+func lockOnce(app *miwnode.App, key string, hold time.Duration, options ...miwnode.AcquireOption) error {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	l, err := app.Acquire(ctx, key, options...)
+	if err != nil {
+		return err
+	}
+	select {
+	case <-time.After(hold):
+	case <-l.Context().Done():
+	}
+	return errors.Join(context.Cause(l.Context()), l.Release(ctx))
+}
+
+func cordon(c *miwtest.Cluster) {
+	_, _ = c.Node(0).Submit(context.Background(), &fsm.MarkInstance{InstanceId: c.Node(0).InstanceID(), Mark: fsm.MarkCordon})
+}
+
+// Ensures that in every state a replica serves both new and waiting callers, or is not ready.
+func TestAcquire_InEveryState(t *testing.T) {
+	t.Parallel()
+	type cluster = *miwtest.Cluster
+	for _, s := range []struct {
+		name  string
+		enter func(c cluster)
+		want  error
+	}{
+		{"ready", func(cluster) {}, nil},
+		{"pending once", func(cluster) {}, nil},
+		{"cordoned", cordon, nil},
+		{"drained", func(c cluster) { c.Drain(0) }, nil},
+		{"undrained", func(c cluster) { c.Drain(0); time.Sleep(time.Second); c.Undrain(0) }, nil},
+		{"session expired", func(c cluster) { c.Expire(0) }, nil},
+		{"drained and sessions lost", func(c cluster) { c.Drain(0); c.Isolate(0); time.Sleep(15 * time.Second); c.Rejoin(0) }, nil},
+		{"stopping", func(c cluster) { go c.Stop(0) }, nil},
+		{"drained and stopping", func(c cluster) { c.Drain(0); go c.Stop(0) }, nil},
+		{"leaving", func(c cluster) { go c.Node(0).Leave(context.Background()) }, nil},
+		{"no quorum", func(c cluster) { c.Isolate(0) }, miwnode.ErrNoQuorum},
+		{"stopped", func(c cluster) { c.Stop(0) }, miwnode.ErrClosing},
+	} {
+		t.Run(s.name, func(t *testing.T) {
+			miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+				app, other := c.Node(0).App(), c.Node(1).App()
+				if s.name == "pending once" {
+					app.Once("migrate", func(_ context.Context, l *miwnode.Lease) error { <-l.Draining(); return errors.New("stopped") })
+				}
+				c.Node(1).Go(other.Run)
+				held := mustAcquire(t, other, "held")
+				waiter := make(chan error, 1)
+				go func() { waiter <- lockOnce(app, "held", time.Second) }()
+				time.Sleep(time.Second) // the call precedes Run
+				c.Node(0).Go(app.Run)
+				time.Sleep(time.Second)
+				s.enter(c)
+				time.Sleep(3 * time.Second)
+
+				for _, option := range []miwnode.AcquireOption{miwnode.Try(), miwnode.Limit(1), miwnode.Limit(2)} {
+					if err := lockOnce(app, "free", time.Second, option); !errors.Is(err, s.want) {
+						t.Errorf("on a free key: %v, want %v", err, s.want)
+					}
+				}
+				if s.want != nil {
+					if app.Node().ReadyErr() == nil {
+						t.Error("the replica is ready, but serves no locks")
+					}
+				} else if err := lockOnce(app, "held", 0, miwnode.Try()); !errors.Is(err, miwnode.ErrHeld) {
+					t.Errorf("on a held key: %v", err)
+				}
+				if err := held.Release(t.Context()); err != nil {
+					t.Error(err)
+				}
+				if err := <-waiter; !errors.Is(err, s.want) {
+					t.Errorf("the caller that was waiting: %v, want %v", err, s.want)
+				}
+				c.Stop(0)
+			})
+		})
+	}
+}
+
+// A lost session is replaced only after its runs have returned, which must not block other locks.
+func TestAcquire_BesideASlowHolderOfALostSession(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		c.Expect(miwtest.Stuck)
+		app := startApps(c)[0]
+		slow := mustAcquire(t, app, "slow")
+		defer slow.Release(t.Context())
+		c.Isolate(1)
+		c.Isolate(2)
+		time.Sleep(12 * time.Second)
+		c.Rejoin(1)
+		c.Rejoin(2)
+		if err := lockOnce(app, "free", time.Second); err != nil || slow.Valid() {
+			t.Errorf("got %v; the old lease is valid: %v", err, slow.Valid())
+		}
+	})
+}
+
+func TestAcquire_LockOfACordonedReplicaIsAnOrdinaryLease(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		apps := startApps(c)
+		cordon(c)
+		l := mustAcquire(t, apps[0], "k")
+		time.Sleep(time.Minute)
+		if o, err := apps[1].Owner(t.Context(), "k"); err != nil || o.NodeID != c.Node(0).ID() || !l.Valid() {
+			t.Errorf("owner %+v, error %v, valid %v", o, err, l.Valid())
+		}
+		// A grant whose response was lost has no claim.
+		record, _ := c.Node(0).View().Lease("k")
+		if res, err := c.Node(0).Submit(t.Context(), &fsm.Acquire{Key: "unclaimed", SessionId: record.SessionID, Holder: "h"}); err != nil || res.Token == 0 {
+			t.Fatal(res, err)
+		}
+		if err := lockOnce(apps[1], "unclaimed", 0, miwnode.WaitAtMost(2*time.Second)); err != nil {
+			t.Error(err)
+		}
+		context.AfterFunc(l.Context(), func() { _ = l.Release(t.Context()) })
+		c.Isolate(0)
+		defer mustAcquire(t, apps[1], "k").Release(t.Context())
+		if cause := context.Cause(l.Context()); !errors.Is(cause, miwnode.ErrLost) {
+			t.Errorf("at the next grant, the old lease's context had the cause %v", cause)
+		}
+	})
+}
+
+func TestAcquire_OverlappingLocksDoNotProlongAShutdown(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		app, limit := startApps(c)[0], c.Node(0).DrainTimeout()
+		deadline := time.Now().Add(4*time.Second + limit)
+		var callers sync.WaitGroup
+		for i := range 4 {
+			callers.Go(func() {
+				for {
+					err := lockOnce(app, fmt.Sprint("k", i%3), 9*time.Second)
+					if err != nil && time.Now().Before(deadline) {
+						t.Errorf("%v before the drain timeout: %v", time.Until(deadline), err)
+						return
+					}
+					if errors.Is(err, miwnode.ErrClosing) {
+						if app.Node().ReadyErr() == nil || app.ServingErr() == nil {
+							t.Error("the replica is ready, but serves no locks")
+						}
+						return
+					}
+				}
+			})
+			time.Sleep(time.Second)
+		}
+		c.Stop(0)
+		if late := time.Since(deadline); late > 2*time.Second {
+			t.Errorf("stopped %v after the drain timeout", late)
+		}
+		callers.Wait()
+		for s := range c.Node(1).View().Sessions() {
+			if s.NodeID == app.Node().ID() {
+				t.Errorf("a session was left open: %+v", s.Identity)
+			}
+		}
+	})
+}

@@ -1,0 +1,41 @@
+package coord
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/hook/apphook"
+)
+
+func init() {
+	apphook.WithLocks = func(l apphook.Locks) any { return AcquireOption(func(o *acquireOptions) { o.locks = l }) }
+}
+
+// errMarked means that the session of a lock was drained or cordoned before the grant.
+var errMarked = errors.New("the session is drained or cordoned")
+
+// acquireLock is acquire for App.Acquire, whose callers serve requests and cannot move to another
+// replica. It continues under another session when its own is lost or can get no grant.
+func acquireLock(ctx context.Context, mon *sessionMonitor, key string, o acquireOptions) (*Lease, error) {
+	closed, end := o.locks.BeginLock()
+	defer end()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	refusal := func() error { return haltError(ErrShutDown) }
+	defer context.AfterFunc(closed, func() { cancel(refusal()) })()
+	for closed.Err() == nil && ctx.Err() == nil {
+		l, err := acquire(ctx, mon, key, o)
+		if !errors.Is(err, errMarked) && !errors.Is(err, ErrSessionLost) {
+			return l, err
+		}
+	}
+	return nil, cmp.Or(context.Cause(ctx), refusal())
+}
+
+// marked reports whether a session is drained or cordoned.
+func marked(v *fsm.View, session string) bool {
+	s, ok := v.Session(session)
+	return ok && (s.Draining() || s.Cordoned())
+}
