@@ -420,10 +420,11 @@ func (d *Detector) reportGap(a, b *trackedRun, end, start timeBounds) {
 	d.observe.RecordGap(gapBetween(end, start))
 }
 
-// sweep drops old runs and silent nodes.
+// sweep drops old runs and silent nodes. It drops finished runs early to make room for the next
+// report, so that a high rate of locks does not keep other work from being checked.
 func (d *Detector) sweep(now time.Duration) {
 	i := 0
-	for ; i < len(d.finished) && now-d.finished[i].at > runRetention; i++ {
+	for ; i < len(d.finished) && (now-d.finished[i].at > runRetention || d.total > maxTrackedRuns-maxReported); i++ {
 		if r := d.finished[i].trackedRun; r.abandoned || r.over { // unless it was reported again
 			d.remove(r)
 		}

@@ -78,3 +78,19 @@ func TestDetector_ReportsAreChecked(t *testing.T) {
 		t.Errorf("left of the silent: %d runs, %d nodes, %d keys", d.total, len(d.nodes), len(d.keys))
 	}
 }
+
+func TestDetector_FinishedRunsMakeRoom(t *testing.T) {
+	clk := clock.NewFake(1, 0)
+	d := NewDetector(protocol.Config{Clock: clk}, nil)
+	d.reset()
+	n := d.trackNode(protocol.Sender{NodeID: "a"}, 0, nil)
+	for i := range maxTrackedRuns {
+		r := d.addRun(fmt.Sprint("order/", i), n, 0)
+		r.over = true
+		d.finished = append(d.finished, finishedRun{r, 0})
+	}
+	d.sweep(0)
+	if d.addRun("mailer", n, 0) == nil {
+		t.Error("finished locks keep a new run from being checked")
+	}
+}
