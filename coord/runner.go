@@ -17,6 +17,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/base/usercode"
 	"github.com/miwnode/miwnode/internal/shared/attention"
+	"github.com/miwnode/miwnode/internal/shared/holderkind"
 )
 
 // Func is the work of a [Runner]. It runs while the lease is held and must return soon after
@@ -313,7 +314,7 @@ func (r *Runner) loop(ctx context.Context, mon *sessionMonitor) error {
 
 func (r *Runner) acquire(ctx context.Context, mon *sessionMonitor) (*grant, error) {
 	r.set(func(s *Status) { s.State, s.Token = StateWaiting, 0 })
-	a := &acquirer{monitor: mon, key: r.key, kind: "runner", wait: true, lockDelay: r.cfg.LockDelay}
+	a := &acquirer{monitor: mon, key: r.key, kind: holderkind.Runner, wait: true, lockDelay: r.cfg.LockDelay}
 	a.runCleanup = func(leave func()) { leave() }
 	if r.cfg.Prepare != nil {
 		a.onFirstInLine = r.preparer.begin

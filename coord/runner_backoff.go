@@ -23,7 +23,7 @@ func (r *Runner) resumeBackoff(ctx context.Context, mon *sessionMonitor) {
 	if _, err := r.c.Session(until); err != nil { // before that, the replica may be out of date
 		return
 	}
-	events, _ := r.c.View().Events(fsm.EventID{})
+	events := r.c.View().RetainedEvents(fsm.EventID{})
 	stalls, last, now := consecutiveStalls(events, r.key, r.cfg.Backoff.Max)
 	if stalls < 2 {
 		return

@@ -36,7 +36,7 @@ func filledMachine(b testing.TB, n int) (*fsm.Machine, uint64) {
 			}
 		}
 	}
-	apply(&fsm.InitCluster{ClusterId: "c1", Version: 1})
+	apply(&fsm.InitCluster{ClusterId: "c1", Version: fsm.Version})
 	for i := range 3 {
 		apply(openNode(sessionName(i)))
 	}

@@ -20,6 +20,7 @@ const (
 	DowntimeMeasured DowntimeKind = 2
 	DowntimeAtMost   DowntimeKind = 3 // the earlier holder could not report when its work stopped
 	DowntimeAtLeast  DowntimeKind = 4 // a client's grant or release stands in for its start or stop
+	DowntimeIdle     DowntimeKind = 5 // there was none, because nobody wanted the key
 )
 
 // String returns the name used in the HTTP API, or "" for the zero value.
@@ -33,6 +34,8 @@ func (k DowntimeKind) String() string {
 		return "upper_bound"
 	case DowntimeAtLeast:
 		return "lower_bound"
+	case DowntimeIdle:
+		return "idle"
 	}
 	return "unknown"
 }
@@ -78,6 +81,17 @@ const (
 	// dies before its next keep-alive leaves no other.
 	shortGrant = time.Minute
 )
+
+// idleBetween reports whether nobody wanted a key between two consecutive grants.
+func idleBetween(former, next *LedgerEntry) bool {
+	switch note := former.Note; {
+	case former.EndedRevision == next.GrantedRevision: // the next holder was waiting
+		return false
+	case former.EndReason == EndMoved:
+		return note.By == ByPause || note.By == ByGroup && note.Reason == "unwanted"
+	}
+	return (former.class == otherGrant || former.class == lockGrant) && former.endedCleanly()
+}
 
 // downtime returns how long no work ran before the runs in next. earlier holds the key's
 // preceding grants, oldest first.
@@ -159,20 +173,29 @@ func (s *State) recordRuns(op *RecordRuns) {
 	if len(past) == 0 {
 		return
 	}
-	// Reports follow the end of a grant closely, so the scan is short.
-	edit := s.ledger.editor()
-	for i := s.ledger.len() - 1; i >= 0 && len(past) > 0; i-- {
-		e := s.ledger.at(i)
-		if !e.EndReason.ends() {
-			continue
-		}
-		for _, g := range past[e.Token] {
-			if g.Key == e.Key {
-				e = edit(i)
+	// Reports follow the end of a grant closely, so a scan of all rings in step is short.
+	var edit [numClasses]func(int) *LedgerEntry
+	for depth, more := 1, true; more && len(past) > 0; depth++ {
+		more = false
+		for class := range s.ledger {
+			r := &s.ledger[class]
+			i := r.len() - depth
+			if more = more || i > 0; i < 0 || !r.at(i).EndReason.ends() {
+				continue
+			}
+			e := r.at(i)
+			for _, g := range past[e.Token] {
+				if g.Key != e.Key {
+					continue
+				}
+				if edit[class] == nil {
+					edit[class] = r.editor()
+				}
+				e = edit[class](i)
 				e.runs = e.runs.with(g.Times)
 			}
+			delete(past, e.Token)
 		}
-		delete(past, e.Token)
 	}
 }
 

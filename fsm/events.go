@@ -147,6 +147,8 @@ type Event struct {
 	Type   EventType
 	// EndReason is set in lease.ended, session.closed, session.expired and instance.left.
 	EndReason EndReason
+
+	declared bool // a grant of declared work began or ended; set from classVersion
 }
 
 // WorkerNote describes a worker after a transition or, in worker.deleted, before it. It is
@@ -175,6 +177,9 @@ func (s *State) emit(e Event) {
 		oldest := s.events.pop()
 		s.usage.remove(oldest.cost())
 		s.cluster.dropped = oldest.ID
+		if s.cluster.version >= classVersion && oldest.archived() {
+			s.archive.add(oldest)
+		}
 	}
 	s.outcome.Events = append(s.outcome.Events, s.events.push(e))
 }

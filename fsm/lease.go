@@ -209,7 +209,7 @@ func (s *State) grantLease(sess *Session, l *Lease) *Lease {
 	l.AcquiredRevision, l.ChangedRevision = s.cluster.revision, s.cluster.revision
 	s.storeLease(l)
 	s.markLeasesChanged(sess).setLease(l)
-	s.emit(Event{Type: EventLeaseGranted, Key: l.Key, Token: l.Token, Who: l.Who})
+	s.emit(Event{Type: EventLeaseGranted, Key: l.Key, Token: l.Token, Who: l.Who, declared: s.storedClass(l) == declaredGrant})
 	s.touchLease(l)
 	return l
 }
@@ -243,6 +243,7 @@ func (s *State) endLease(l *Lease, reason EndReason, lost bool, failure string) 
 	} else if failure != "" && s.cluster.version >= stallVersion {
 		ledgerNote = noteOf("", failure, "")
 	}
+	class := s.storedClass(l)
 	s.addToLedger(LedgerEntry{
 		Key:             l.Key,
 		Token:           l.Token,
@@ -253,9 +254,10 @@ func (s *State) endLease(l *Lease, reason EndReason, lost bool, failure string) 
 		EndedRevision:   s.cluster.revision,
 		EndReason:       reason,
 		Note:            ledgerNote,
+		class:           class,
 		runs:            l.runs,
 	})
-	s.emit(Event{Type: EventLeaseEnded, Key: l.Key, Token: l.Token, Who: l.Who, Note: note, EndReason: reason})
+	s.emit(Event{Type: EventLeaseEnded, Key: l.Key, Token: l.Token, Who: l.Who, Note: note, EndReason: reason, declared: class == declaredGrant})
 	s.touchLease(l)
 	if sess, ok := s.sessions.Get(l.SessionID); ok {
 		s.markLeasesChanged(sess).removeLease(l)

@@ -32,13 +32,24 @@ type LedgerEntry struct {
 	Downtime     time.Duration
 	DowntimeKind DowntimeKind
 
-	runs *runTimes // nil until a start is recorded
+	class grantClass
+	runs  *runTimes // nil until a start is recorded
+}
+
+// endedCleanly reports whether the holder gave up the grant on its own, and without a failure.
+func (e *LedgerEntry) endedCleanly() bool {
+	return (e.EndReason == EndReleased || e.EndReason == EndClosed) && e.Note.Reason == ""
+}
+
+// compareEntries orders entries by token, then by their end. An open grant follows its annotations.
+func compareEntries(a, b *LedgerEntry) int {
+	return cmp.Or(cmp.Compare(a.Token, b.Token), cmp.Compare(a.EndedRevision-1, b.EndedRevision-1)) // 0 wraps around
 }
 
 func (s *State) addToLedger(e LedgerEntry) {
 	s.usage.add(e.cost())
 	for s.ledger.full() || s.ringTooLarge(ledgerTable) {
-		s.usage.remove(s.ledger.pop().cost())
+		s.usage.remove(s.ledger.evict())
 	}
 	s.ledger.push(e)
 }
@@ -50,6 +61,10 @@ type HistoryQuery struct {
 	Limit int    // return at most this many of the newest; <= 0 means 1000
 	// Before, unless it is 0, selects only grants with a smaller token.
 	Before uint64
+	// OmitLocks leaves out short locks, including leases that would be one if they ended at Now,
+	// in Unix nanoseconds. Below state version 13, it judges past grants by their length and key.
+	OmitLocks bool
+	Now       int64
 }
 
 const defaultHistoryLimit = 1000
@@ -59,7 +74,14 @@ const defaultHistoryLimit = 1000
 func (v *View) History(q HistoryQuery) []*LedgerEntry {
 	var out []*LedgerEntry
 	before := func(token uint64) bool { return q.Before == 0 || token < q.Before }
-	for e := range v.ledger.from(0) {
+	var work map[string]bool
+	if q.OmitLocks {
+		work = v.workKeys()
+	}
+	for e := range v.ledger.all() {
+		if q.OmitLocks && (e.class == lockGrant || !work[e.Key]) {
+			continue
+		}
 		if (q.Key == "" || q.Key == e.Key) && e.EndedRevision > q.Since && before(e.Token) {
 			out = append(out, e)
 		}
@@ -73,6 +95,9 @@ func (v *View) History(q HistoryQuery) []*LedgerEntry {
 	var floor uint64
 	add := func(l *Lease) {
 		if l.Token < floor || l.State == Barred || l.AcquiredRevision <= q.Since || !before(l.Token) {
+			return
+		}
+		if q.OmitLocks && l.class(q.Now) == lockGrant && !work[l.Key] {
 			return
 		}
 		if open = append(open, l); len(open)/2 > limit {
@@ -96,10 +121,11 @@ func (v *View) History(q HistoryQuery) []*LedgerEntry {
 			GrantedAt:       l.AcquiredAt,
 			GrantedRevision: l.AcquiredRevision,
 			Note:            l.Note,
+			class:           l.class(q.Now),
 			runs:            l.runs,
 		})
 	}
-	slices.SortStableFunc(out, func(a, b *LedgerEntry) int { return cmp.Compare(a.Token, b.Token) })
+	slices.SortStableFunc(out, compareEntries)
 	if len(out) > limit {
 		out = out[len(out)-limit:]
 	}
@@ -112,10 +138,13 @@ func (v *View) withGaps(entries []*LedgerEntry) []*LedgerEntry {
 	for _, e := range entries {
 		ended[e.Key] = nil
 	}
-	for e := range v.ledger.from(0) {
+	for e := range v.ledger.all() {
 		if grants, ok := ended[e.Key]; ok && e.EndReason.ends() {
 			ended[e.Key] = append(grants, e)
 		}
+	}
+	for _, grants := range ended {
+		slices.SortFunc(grants, compareEntries)
 	}
 	out := make([]*LedgerEntry, len(entries))
 	for i, e := range entries {
@@ -123,13 +152,17 @@ func (v *View) withGaps(entries []*LedgerEntry) []*LedgerEntry {
 		out[i] = &c
 		grants := ended[c.Key]
 		n, _ := slices.BinarySearchFunc(grants, c.Token, func(e *LedgerEntry, token uint64) int { return cmp.Compare(e.Token, token) })
-		if n == 0 || !c.EndReason.ends() {
+		if n == 0 || !c.EndReason.ends() || !v.ledger.adjacent(grants[n-1], e) {
 			continue
 		}
 		former := grants[n-1]
 		c.Former = former.Token
 		c.Gap = max(0, time.Duration(c.GrantedAt-former.EndedAt))
-		if v.cluster.version >= runTimesVersion {
+		switch {
+		case v.cluster.version < runTimesVersion:
+		case idleBetween(former, &c):
+			c.DowntimeKind = DowntimeIdle
+		default:
 			c.Downtime, c.DowntimeKind = downtime(grants[:n], c.runs)
 		}
 	}

@@ -247,6 +247,10 @@ func (l *loader) event(r *fsmpb.EventRecord) error {
 	}
 	e := eventOf(r, l.identity(Identity{InstanceID: r.InstanceId, NodeID: r.NodeId, Name: r.Name}))
 	ring := &l.s.events
+	if l.s.cluster.version >= classVersion && ring.len() == 0 && !l.s.cluster.dropped.Less(e.ID) {
+		ring = &l.s.archive.ring
+		l.s.archive.bytes += e.cost().bytes
+	}
 	if l.last > recEvent || l.last == 0 || ring.full() || ring.len() > 0 && !ring.at(ring.len()-1).ID.Less(e.ID) {
 		return errOrder
 	}
@@ -262,6 +266,9 @@ func (l *loader) ledger(r *fsmpb.LedgerRecord) error {
 	}
 	if !knownReason(r.EndReason) {
 		return &VersionError{What: fmt.Sprintf("end reason %d", r.EndReason)}
+	}
+	if r.Class >= uint32(numClasses) {
+		return &VersionError{What: fmt.Sprintf("grant class %d", r.Class)}
 	}
 	l.last = recLedger
 	e := ledgerOf(r, l.identity(Identity{InstanceID: r.InstanceId, NodeID: r.NodeId, Name: r.Name}))

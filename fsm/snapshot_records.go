@@ -49,13 +49,13 @@ func (v *View) writeRecords(put func(*fsmpb.Record)) {
 
 	event := &fsmpb.Record_Event{Event: &fsmpb.EventRecord{}}
 	rec = &fsmpb.Record{Record: event}
-	for e := range v.events.from(0) {
+	for e := range v.RetainedEvents(EventID{}) {
 		e.fill(event.Event)
 		put(rec)
 	}
 	ledger := &fsmpb.Record_Ledger{Ledger: &fsmpb.LedgerRecord{}}
 	rec = &fsmpb.Record{Record: ledger}
-	for e := range v.ledger.from(0) {
+	for e := range v.ledger.all() {
 		e.fill(ledger.Ledger)
 		put(rec)
 	}
@@ -290,6 +290,7 @@ func (e *Event) fill(r *fsmpb.EventRecord) {
 	r.At = e.At
 	r.Number = e.Note.Number
 	r.Worker = e.Worker.record()
+	r.Declared = e.declared
 }
 
 func eventOf(r *fsmpb.EventRecord, who *Identity) Event {
@@ -307,6 +308,7 @@ func eventOf(r *fsmpb.EventRecord, who *Identity) Event {
 		Type:      EventType(r.Type),
 		EndReason: EndReason(r.EndReason),
 		Worker:    workerNoteOf(r.Worker),
+		declared:  r.Declared,
 	}
 }
 
@@ -325,6 +327,7 @@ func (e *LedgerEntry) fill(r *fsmpb.LedgerRecord) {
 	r.Reason = e.Note.Reason
 	r.To = e.Note.To
 	r.Runs = e.runs.record()
+	r.Class = uint32(e.class)
 }
 
 func ledgerOf(r *fsmpb.LedgerRecord, who *Identity) LedgerEntry {
@@ -338,6 +341,7 @@ func ledgerOf(r *fsmpb.LedgerRecord, who *Identity) LedgerEntry {
 		EndedRevision:   r.EndedRevision,
 		EndReason:       EndReason(r.EndReason),
 		Note:            noteOf(r.By, r.Reason, r.To),
+		class:           grantClass(r.Class),
 		runs:            runTimesOf(r.Runs),
 	}
 }

@@ -22,7 +22,8 @@ type tables struct {
 	clients     tree[*client]
 	idempotency idempotencyTable
 	events      ring[Event]
-	ledger      ring[LedgerEntry]
+	archive     eventArchive
+	ledger      ledger
 	usage       usage
 	groupTables
 	jobTables
@@ -80,7 +81,10 @@ func NewState(opts ...Option) *State {
 	s.checkpoints = *newTree[*Checkpoint]()
 	s.queues = *newTree[*queue]()
 	s.events = newRing[Event](EventRingSize)
-	s.ledger = newRing[LedgerEntry](LedgerRingSize)
+	s.archive.ring = newRing[Event](archiveSize)
+	for class := range s.ledger {
+		s.ledger[class].ring = newRing[LedgerEntry](LedgerRingSize)
+	}
 	s.cluster.maxTTL = DefaultMaxSessionTTL
 	for _, o := range opts {
 		o(s)

@@ -119,7 +119,7 @@ func (s *State) recount() {
 	for e := range s.events.from(0) {
 		u.add(e.cost())
 	}
-	for e := range s.ledger.from(0) {
+	for e := range s.ledger.all() {
 		u.add(e.cost())
 	}
 	s.usage = u
@@ -150,5 +150,6 @@ func (v *View) Usage() Usage {
 	for t, name := range tableNames {
 		u.Tables[name] = v.usage[clusterShare][t].bytes + v.usage[clientShare][t].bytes
 	}
+	u.Tables[tableNames[eventTable]] += v.archive.bytes
 	return u
 }

@@ -176,17 +176,18 @@ func (v *View) ClientBoot(nodeID string) uint64 {
 // Events yields the events after since, oldest first. ok is false if some of them were evicted
 // from the ring; the reader has then missed events and must read the state again.
 func (v *View) Events(since EventID) (events iter.Seq[*Event], ok bool) {
-	start := sort.Search(v.events.len(), func(i int) bool { return since.Less(v.events.at(i).ID) })
-	return v.events.from(start), !since.Less(v.cluster.dropped)
+	return eventsAfter(&v.events, since), !since.Less(v.cluster.dropped)
 }
 
-// EventsBefore yields the events in the ring that precede the given ID, newest first.
+// EventsBefore yields those of [View.RetainedEvents] that precede the given ID, newest first.
 func (v *View) EventsBefore(id EventID) iter.Seq[*Event] {
-	end := sort.Search(v.events.len(), func(i int) bool { return !v.events.at(i).ID.Less(id) })
 	return func(yield func(*Event) bool) {
-		for i := end - 1; i >= 0; i-- {
-			if !yield(v.events.at(i)) {
-				return
+		for _, r := range []*ring[Event]{&v.events, &v.archive.ring} {
+			end := sort.Search(r.len(), func(i int) bool { return !r.at(i).ID.Less(id) })
+			for i := end - 1; i >= 0; i-- {
+				if !yield(r.at(i)) {
+					return
+				}
 			}
 		}
 	}

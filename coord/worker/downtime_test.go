@@ -34,7 +34,7 @@ func TestDowntime_IncludesTheWaitForARestart(t *testing.T) {
 	})
 }
 
-func TestDowntime_ExcludesTheWaitAfterAHealthyRun(t *testing.T) {
+func TestDowntime_ExcludesIdleTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1})
@@ -62,5 +62,20 @@ func TestDowntime_ExcludesTheWaitAfterAHealthyRun(t *testing.T) {
 		e := c.Node(0).View().History(fsm.HistoryQuery{Key: key})[1]
 		equal(t, e.DowntimeKind, fsm.DowntimeMeasured, "kind")
 		equal(t, (e.Downtime - e.Gap).Round(time.Second), 0, "downtime under the lease")
+
+		for _, op := range []fsm.Op{
+			&fsm.StopWorker{WorkerId: created.ID},
+			&fsm.StartWorker{WorkerId: created.ID},
+			&fsm.SetPause{Group: fsm.WorkersGroup, Workload: created.ID, Paused: true},
+			&fsm.SetPause{Group: fsm.WorkersGroup, Workload: created.ID},
+		} {
+			if r, err := c.Node(0).Submit(ctx, op); err != nil || r.Code != 0 {
+				t.Fatalf("%T: %v, %v", op, r, err)
+			}
+			time.Sleep(5 * time.Second)
+		}
+		grants := c.Node(0).View().History(fsm.HistoryQuery{Key: key})
+		equal(t, grants[2].DowntimeKind, fsm.DowntimeIdle, "after a stop")
+		equal(t, grants[3].DowntimeKind, fsm.DowntimeIdle, "after a pause")
 	})
 }

@@ -7410,8 +7410,9 @@ type EventRecord struct {
 	Reason        string                 `protobuf:"bytes,11,opt,name=reason,proto3" json:"reason,omitempty"` // free text of the author
 	To            string                 `protobuf:"bytes,12,opt,name=to,proto3" json:"to,omitempty"`         // successor of a transfer
 	At            int64                  `protobuf:"varint,13,opt,name=at,proto3" json:"at,omitempty"`
-	Number        uint64                 `protobuf:"varint,14,opt,name=number,proto3" json:"number,omitempty"` // term of leader.changed, version of version.raised
-	Worker        *WorkerNoteRecord      `protobuf:"bytes,15,opt,name=worker,proto3" json:"worker,omitempty"`  // set in worker events
+	Number        uint64                 `protobuf:"varint,14,opt,name=number,proto3" json:"number,omitempty"`     // term of leader.changed, version of version.raised
+	Worker        *WorkerNoteRecord      `protobuf:"bytes,15,opt,name=worker,proto3" json:"worker,omitempty"`      // set in worker events
+	Declared      bool                   `protobuf:"varint,16,opt,name=declared,proto3" json:"declared,omitempty"` // the start or end of a grant of declared work; since state version 13
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7551,6 +7552,13 @@ func (x *EventRecord) GetWorker() *WorkerNoteRecord {
 	return nil
 }
 
+func (x *EventRecord) GetDeclared() bool {
+	if x != nil {
+		return x.Declared
+	}
+	return false
+}
+
 // WorkerNoteRecord describes the worker of an event. The event's key contains its ID.
 type WorkerNoteRecord struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -7642,8 +7650,9 @@ type LedgerRecord struct {
 	EndReason       EndReason              `protobuf:"varint,10,opt,name=end_reason,json=endReason,proto3,enum=miwnode.fsm.v1.EndReason" json:"end_reason,omitempty"`
 	By              string                 `protobuf:"bytes,11,opt,name=by,proto3" json:"by,omitempty"`
 	Reason          string                 `protobuf:"bytes,12,opt,name=reason,proto3" json:"reason,omitempty"`
-	To              string                 `protobuf:"bytes,13,opt,name=to,proto3" json:"to,omitempty"`     // instance that a transfer named
-	Runs            *RunTimes              `protobuf:"bytes,14,opt,name=runs,proto3" json:"runs,omitempty"` // since state version 7
+	To              string                 `protobuf:"bytes,13,opt,name=to,proto3" json:"to,omitempty"`        // instance that a transfer named
+	Runs            *RunTimes              `protobuf:"bytes,14,opt,name=runs,proto3" json:"runs,omitempty"`    // since state version 7
+	Class           uint32                 `protobuf:"varint,15,opt,name=class,proto3" json:"class,omitempty"` // 1 = declared work, 2 = other lease, 3 = short lock; since state version 13
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -7774,6 +7783,13 @@ func (x *LedgerRecord) GetRuns() *RunTimes {
 		return x.Runs
 	}
 	return nil
+}
+
+func (x *LedgerRecord) GetClass() uint32 {
+	if x != nil {
+		return x.Class
+	}
+	return 0
 }
 
 type EndRecord struct {
@@ -9730,7 +9746,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\bposition\x18\x05 \x01(\rR\bposition\x121\n" +
 	"\x06result\x18\x06 \x01(\v2\x19.miwnode.fsm.v1.SeqResultR\x06result\x12\x1f\n" +
 	"\vclient_role\x18\a \x01(\bR\n" +
-	"clientRole\"\xa3\x03\n" +
+	"clientRole\"\xbf\x03\n" +
 	"\vEventRecord\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x12\n" +
@@ -9749,13 +9765,14 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x02to\x18\f \x01(\tR\x02to\x12\x0e\n" +
 	"\x02at\x18\r \x01(\x03R\x02at\x12\x16\n" +
 	"\x06number\x18\x0e \x01(\x04R\x06number\x128\n" +
-	"\x06worker\x18\x0f \x01(\v2 .miwnode.fsm.v1.WorkerNoteRecordR\x06worker\"\xd5\x01\n" +
+	"\x06worker\x18\x0f \x01(\v2 .miwnode.fsm.v1.WorkerNoteRecordR\x06worker\x12\x1a\n" +
+	"\bdeclared\x18\x10 \x01(\bR\bdeclared\"\xd5\x01\n" +
 	"\x10WorkerNoteRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aruntime\x18\x02 \x01(\tR\aruntime\x121\n" +
 	"\x05state\x18\x03 \x01(\x0e2\x1b.miwnode.fsm.v1.WorkerStateR\x05state\x12'\n" +
 	"\x0fstart_requested\x18\x04 \x01(\bR\x0estartRequested\x127\n" +
-	"\x05error\x18\x05 \x01(\v2!.miwnode.fsm.v1.WorkerErrorRecordR\x05error\"\xb0\x03\n" +
+	"\x05error\x18\x05 \x01(\v2!.miwnode.fsm.v1.WorkerErrorRecordR\x05error\"\xc6\x03\n" +
 	"\fLedgerRecord\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x1f\n" +
@@ -9774,7 +9791,8 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x02by\x18\v \x01(\tR\x02by\x12\x16\n" +
 	"\x06reason\x18\f \x01(\tR\x06reason\x12\x0e\n" +
 	"\x02to\x18\r \x01(\tR\x02to\x12,\n" +
-	"\x04runs\x18\x0e \x01(\v2\x18.miwnode.fsm.v1.RunTimesR\x04runs\"%\n" +
+	"\x04runs\x18\x0e \x01(\v2\x18.miwnode.fsm.v1.RunTimesR\x04runs\x12\x14\n" +
+	"\x05class\x18\x0f \x01(\rR\x05class\"%\n" +
 	"\tEndRecord\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\"\xf2\x01\n" +
 	"\rCatalogRecord\x12,\n" +
