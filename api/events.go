@@ -39,6 +39,9 @@ const (
 // state, which is at least that new, and continue with the stream.
 type Resync struct {
 	Revision uint64 `json:"revision"`
+	// Initial is set in a stream from revision 0 if the missing events happened before it began.
+	// The retained events after Revision follow.
+	Initial bool `json:"initial,omitempty"`
 }
 
 // events streams server-sent events. Each reader moves through the replicated ring of events
@@ -64,6 +67,9 @@ func (c *call) events() (any, int, error) {
 	s := &stream{c: c, rc: http.NewResponseController(c.w), at: at, matches: matches}
 	view := c.node.View()
 	cluster, readers := view.Cluster().ID, c.r.Header.Get(apiclient.ClusterHeader)
+	if at.Revision == 0 {
+		s.replayUntil = view.Revision()
+	}
 	s.verified = cluster != "" && readers != ""
 	header := c.w.Header()
 	header.Set(apiclient.ClusterHeader, cluster)
@@ -168,6 +174,9 @@ type stream struct {
 	matches func(eventType, key string) bool
 	// verified reports that at needs no further check for being from another cluster.
 	verified bool
+	// replayUntil is the revision at which a stream from revision 0 began, and otherwise 0.
+	replayUntil uint64
+	missed      bool // the replay has skipped events, and has not yet sent a resync
 }
 
 // foreignPosition reports whether the position of a reader that has not named its cluster is
@@ -199,7 +208,7 @@ func mayHaveIssued(view *fsm.View, id fsm.EventID) bool {
 
 // resync moves the stream to the end of the view, and tells the reader.
 func (s *stream) resync(view *fsm.View) bool {
-	s.at = fsm.AfterRevision(view.Revision())
+	s.at, s.missed = fsm.AfterRevision(view.Revision()), false
 	var out bytes.Buffer
 	appendEvent(&out, formatPosition(s.at.Revision, s.at.Position), "resync", Resync{Revision: view.Revision()})
 	return s.write(out.Bytes())
@@ -213,16 +222,23 @@ func (s *stream) advance() (more, ok bool) {
 	}
 	foreign := !s.verified && s.foreignPosition()
 	view := s.c.node.View()
-	events, complete := view.Events(s.at)
-	if foreign || !complete {
+	_, complete := view.Events(s.at)
+	oldest := view.OldestEvent()
+	s.missed = s.missed || !complete
+	if foreign || !complete && oldest.Revision > s.replayUntil {
 		return false, s.resync(view)
 	}
 	var out bytes.Buffer
 	n := 0
-	for e := range events {
+	for e := range view.RetainedEvents(s.at) {
 		if n == eventBatch || out.Len() > eventBatchBytes {
 			more = true
 			break
+		}
+		if s.missed && e.ID == oldest {
+			s.missed = false
+			gap := precedingID(oldest)
+			appendEvent(&out, formatPosition(gap.Revision, gap.Position), "resync", Resync{Revision: gap.Revision, Initial: true})
 		}
 		n++
 		s.at = e.ID
@@ -231,6 +247,14 @@ func (s *stream) advance() (more, ok bool) {
 		}
 	}
 	return more, out.Len() == 0 || s.write(out.Bytes())
+}
+
+// precedingID returns the position from which a stream continues with the event id.
+func precedingID(id fsm.EventID) fsm.EventID {
+	if id.Position--; id.Position == 0 {
+		return fsm.AfterRevision(id.Revision - 1)
+	}
+	return id
 }
 
 // writePosition sends a comment and an ID without data, which sets the position that the reader

@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -149,8 +150,8 @@ func wrappedRing() (state *fsm.State, apply func(index uint64, ops ...fsm.Op)) {
 		}
 		state.Apply(index, 1, &fsm.Batch{Proposals: []*fsm.Proposal{{Commands: cmds}}})
 	}
-	apply(1, &fsm.InitCluster{ClusterId: "c", Version: 1})
-	apply(2, &fsm.OpenSession{SessionId: "session-of-the-test", TtlMs: 10000})
+	apply(1, &fsm.InitCluster{ClusterId: "c", Version: fsm.Version})
+	apply(2, &fsm.OpenSession{SessionId: "session-of-the-test", TtlMs: 10000, InstanceId: "http:test"})
 	for i := range uint64(33) {
 		var ops []fsm.Op
 		for j := range uint64(1000) {
@@ -181,6 +182,42 @@ func TestEvents_Resync(t *testing.T) {
 	wake <- struct{}{}
 	if v := dataOf(t, next()); v.Type != "session.opened" || v.Revision != 36 {
 		t.Errorf("after the resync came %+v, want what follows it", v)
+	}
+}
+
+// A stream from revision 0 has the retained events, even if the oldest are dropped faster than it
+// sends them.
+func TestEvents_SinceZero(t *testing.T) {
+	state, apply := wrappedRing()
+	apply(36, &fsm.Acquire{Key: "recent", SessionId: "session-of-the-test"})
+	var views []*fsm.View
+	for i := range uint64(20) {
+		views = append(views, state.View())
+		var ops []fsm.Op
+		for j := range 600 {
+			ops = append(ops, &fsm.Acquire{Key: fmt.Sprint(i, "/", j), SessionId: "session-of-the-test"})
+		}
+		apply(37+i, ops...)
+	}
+	var reads atomic.Int64
+	s := serve(t, viewNode{Node: startReady(t), view: func() *fsm.View { return views[min(reads.Add(1), 19)] }})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	next := s.stream(ctx, "/v1/events?since=0&key=recent")
+	e, gaps := next(), 0
+	for ; e.Type == "resync"; e, gaps = next(), gaps+1 {
+		if !strings.Contains(string(e.Data), `"initial":true`) {
+			t.Fatalf("the stream skipped the retained events: %s", e.Data)
+		}
+	}
+	if e.ID != "36.1" || gaps < 2 {
+		t.Errorf("got event %s after %d gaps, want 36.1 after several", e.ID, gaps)
+	}
+	next = s.stream(ctx, "/v1/events?since=0")
+	for _, want := range []string{"2.2 instance.joined", "8.1865 resync", "8.1866 lease.ended"} {
+		if e := next(); e.ID+" "+e.Type != want {
+			t.Errorf("got %s %s, want %s", e.ID, e.Type, want)
+		}
 	}
 }
 

@@ -320,7 +320,7 @@ var routes = []route{
 	{method: "POST", path: "/v1/jobs/record", roles: roleClient, write: true, handle: withBody((*call).recordJob)},
 	{method: "GET", path: "/v1/jobs", roles: roleRead | roleClient, query: "consistency,limit,after,key,prefix", handle: (*call).jobs},
 
-	{method: "GET", path: "/v1/history", roles: roleRead, query: "consistency,limit,after,key,since", handle: (*call).history},
+	{method: "GET", path: "/v1/history", roles: roleRead, query: "consistency,limit,after,key,since,locks", handle: (*call).history},
 	{method: "GET", path: "/v1/events", roles: roleRead, query: "since,type,key", stream: true, handle: (*call).events},
 	{method: "GET", path: "/v1/events/recent", roles: roleRead, query: "consistency,limit,after,key,type", handle: (*call).recentEvents},
 }

@@ -65,6 +65,7 @@ func TestBadInput(t *testing.T) {
 		{"zero timeout", "GET", "/v1/status?timeout=0s", "", "timeout"},
 		{"bad query", "GET", "/v1/status?%zz", "", "query"},
 		{"bad after", "GET", "/v1/instances?after=x", "", "after"},
+		{"bad locks", "GET", "/v1/history?locks=no", "", "locks"},
 		{"bad since", "GET", "/v1/history?since=-1", "", "since"},
 		{"bad type", "GET", "/v1/events?type=*.x", "", "type"},
 		{"bad last event", "GET", "/v1/events?since=x", "", "since"},

@@ -16,6 +16,12 @@ func (c *call) history() (any, int, error) {
 		return nil, 0, err
 	}
 	query := fsm.HistoryQuery{Key: c.query["key"], Since: since, Limit: c.limit}
+	switch locks, given := c.query["locks"]; {
+	case locks == "false":
+		query.OmitLocks, query.Now = true, time.Now().UnixNano()
+	case given && locks != "true":
+		return nil, 0, invalid("locks is %q: it must be true or false", locks)
+	}
 	if _, given := c.query["after"]; given {
 		after, err := c.uint("after")
 		if err != nil {

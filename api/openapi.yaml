@@ -904,6 +904,7 @@ paths:
         - {$ref: '#/components/parameters/after'}
         - {name: key, in: query, schema: {type: string}, description: Only this key.}
         - {name: since, in: query, schema: {$ref: '#/components/schemas/Revision'}, description: Only grants that began or ended after this revision.}
+        - {name: locks, in: query, schema: {type: boolean, default: true}, description: 'With false, short locks are left out.'}
       responses:
         '200':
           description: The grants.
@@ -918,6 +919,10 @@ paths:
         Resync, and then the events that follow. The stream starts with an ID without data,
         and sends another every 15 seconds. A stream that is resumed from the last ID received,
         on any node, repeats no event.
+
+        With since=0, the stream starts with all events that the cluster retains. If it has
+        dropped others, a resync with initial set marks the point from which none is missing.
+        There can be several while the reader catches up.
 
         A position from a cluster that has since been re-created or restored also causes a
         resync. To detect that in every case, send back the response header Miw-Cluster of the
@@ -1738,14 +1743,15 @@ components:
         downtime: {$ref: '#/components/schemas/Duration'}
         downtime_kind:
           type: string
-          enum: [measured, upper_bound, lower_bound, unknown]
+          enum: [measured, upper_bound, lower_bound, idle, unknown]
           description: |
             What is known about downtime, the time from the end of the key's last run under an
             earlier grant to the start of its first run under this one. It is an upper_bound if the
             earlier holder died or could not tell when its work stopped, and a lower_bound after a
             clean handover from or to an HTTP client, which does not report its runs. An upper_bound
-            before a client's grant ends at that grant. With unknown, downtime is absent. Both are
-            absent if no earlier grant is known, and below state version 7.
+            before a client's grant ends at that grant. It is idle if nobody wanted the key in
+            between. With idle and unknown, downtime is absent. Both are absent if no earlier grant
+            is known, and below state version 7.
     RecentEvents:
       type: object
       properties:
@@ -1782,6 +1788,7 @@ components:
       type: object
       properties:
         revision: {$ref: '#/components/schemas/Revision'}
+        initial: {type: boolean, description: The missing events happened before this stream from revision 0 began.}
     ErrorReason:
       type: object
       description: The detail of some no_quorum and not_ready errors. Later releases may add reasons.

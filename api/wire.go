@@ -282,9 +282,9 @@ type HistoryEntry struct {
 	FormerToken uint64 `json:"former_token,omitempty"`
 	// Downtime is how long the key's work was not running before this grant: from the end of
 	// the last run under an earlier grant to the start of the first run under this one. It is
-	// nil if DowntimeKind is empty or "unknown".
+	// nil if DowntimeKind is empty, "idle" or "unknown".
 	Downtime *Duration `json:"downtime,omitempty"`
-	// DowntimeKind is "measured", "upper_bound", "lower_bound" or "unknown". It is empty if no
+	// DowntimeKind is "measured", "upper_bound", "lower_bound", "idle" or "unknown". It is empty if no
 	// earlier grant is known, and below state version 7.
 	DowntimeKind string `json:"downtime_kind,omitempty"`
 }
