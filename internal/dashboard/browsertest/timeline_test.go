@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/miwnode/miwnode/api"
 )
 
 func writeCrontab(t *testing.T, content string) string {
@@ -90,6 +92,19 @@ func TestTimeline(t *testing.T) {
 	p.see(".legend", "^node-1 node-2 node-3$")
 	p.screenshot("deploy")
 	hatchBeyondRecentRuns(t, p)
+	hideShortLocks(c, p)
+}
+
+func hideShortLocks(c *cluster, p *tab) {
+	session := call[api.Session](c, "POST", "/v1/sessions", object{"ttl": "60s", "name": "shop"}).SessionID
+	token := call[struct{ Token uint64 }](c, "POST", "/v1/leases/acquire", object{"key": "order/1", "session_id": session}).Token
+	call[object](c, "POST", "/v1/leases/release", object{"key": "order/1", "session_id": session, "token": token})
+	call[object](c, "POST", "/v1/leases/acquire", object{"key": "order/2", "session_id": session})
+	p.visit("#/timeline?q=order/&locks=show")
+	p.see(".labels", "instances order/1 order/2$")
+	p.screenshot("locks")
+	p.visit("#/timeline?q=order/")
+	p.see("section", "Nothing matches")
 }
 
 func TestTimeline_StalledWork(t *testing.T) {

@@ -100,7 +100,7 @@ export function scheduleRuns(key) {
  * @param {number} limit
  * @returns {Result<API.History>}
  */
-export const history = (limit, key = "") => one(path(["v1", "history"], { limit, key }), /^lease\./);
+export const history = (limit, key = "", locks = key !== "") => one(path(["v1", "history"], { limit, key, locks: locks ? "" : "false" }), /^lease\./);
 
 /**
  * @param {{limit: number, type?: string, key?: string, after?: string}} params

@@ -90,7 +90,7 @@ const grantTable = (grants) => table([...grants].reverse(), {
     Owner: (g) => ownerLink(g),
     Ended: (g) => [badge(g.end_reason ?? "held"), dim(withNames(note(g)))],
     "Held for#": (g) => length({ at: g.granted_at, ended_at: g.ended_at }),
-    "Downtime before#": (g) => downtimeText(g) || dim(g.former_token ? "unknown" : "–"),
+    "Downtime before#": (g) => downtimeText(g) || dim(g.former_token ? g.downtime_kind ?? "unknown" : "–"),
     "Token#": (g) => dim(g.token),
   },
 });

@@ -22,7 +22,7 @@ export function overviewView() {
     memberSections(),
     section(["Ownership in the last 15 minutes", link(href(["timeline"]), "Full timeline")], loaded(query.history(1000), (history) => {
       const { keys, more } = mostRecent(cachedGrantsByKey(history.entries, undefined));
-      if (keys.length === 0) return empty("No lease has been granted yet.");
+      if (keys.length === 0) return empty("No lease has been granted yet, or only short locks. The full timeline can show those.");
       return [timeline(keys, history, 900e3), more && h("p", { class: "hint" }, `These are the ${timelineRows} keys that were granted last. The full timeline has the others.`)];
     })),
   ];

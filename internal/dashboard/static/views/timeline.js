@@ -58,16 +58,19 @@ function keyState(key) {
 
 export function timelineView() {
   const [range, , length] = ranges.find(([value]) => value === route().params.range) ?? ranges[1];
+  const locks = route().params.locks ? "show" : "";
   return [
     heading("Timeline", searchBox("Search keys and owners"), h("select", {
       "aria-label": "Period", value: range, onchange: (/** @type {{target: HTMLSelectElement}} */ e) => setParams({ range: e.target.value }),
-    }, ranges.map(([value, text]) => h("option", { value }, text)))),
-    section(null, loaded(query.history(10000), (history) => {
+    }, ranges.map(([value, text]) => h("option", { value }, text))), h("select", {
+      "aria-label": "Locks", value: locks, onchange: (/** @type {{target: HTMLSelectElement}} */ e) => setParams({ locks: e.target.value }),
+    }, h("option", { value: "" }, "Without short locks"), h("option", { value: "show" }, "With short locks"))),
+    section(null, loaded(query.history(10000, "", locks !== ""), (history) => {
       const since = connection().asOf - length;
       const all = cachedGrantsByKey(history.entries, history.next ? query.leases().data?.items : undefined)
         .filter(([key, grants]) => (!isInternal(key) || isInternal(searchText())) && grants.some((g) => !g.ended_at || Date.parse(g.ended_at) > since));
       const keys = search(all, ([key, grants]) => [key, keyName(key), ...grants.flatMap((g) => [g.node_id, g.name, g.instance_id, g.end_reason])]);
-      if (keys.length === 0) return empty(all.length ? `Nothing matches “${searchText()}”.` : "No key had an owner in this period.");
+      if (keys.length === 0) return empty(all.length ? `Nothing matches “${searchText()}”.` : `No key had an owner in this period${locks ? "" : ", not counting short locks"}.`);
       const { shown, pager } = paginate(sortedByName(keys, ([key]) => keyName(key)), "page", 50);
       return [timeline(shown, history, length), pager, h("p", { class: "hint" },
         "Hatching marks work that is down or failing, shading a drain, and a vertical line a new leader. Below a schedule are its runs: green succeeded, red failed or lost, amber skipped, gray running. Drag the strip at the bottom to select a period, or the rows to pan. Zoom with Ctrl and the mouse wheel, + and −, or a double click.")];
