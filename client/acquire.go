@@ -64,6 +64,7 @@ type acquisition struct {
 	lockDelay, minHold time.Duration
 	stallTimeout       time.Duration
 	holders            int // see Limit
+	holderPrefix       string
 }
 
 func newAcquisition(key string, options []AcquireOption) (*acquisition, error) {
@@ -187,7 +188,7 @@ func (s *Session) acquire(ctx context.Context, a *acquisition) (*Lease, error) {
 // strangers, and a retry under the same name gets the same place in the queue or the same
 // grant. A name is never used again, so no late request can affect a later call.
 func (s *Session) request(ctx context.Context, a *acquisition) (*Lease, error) {
-	body := acquireRequest{Key: a.key, SessionID: s.id, Holder: rand.Text(), LockDelay: wireDuration(a.lockDelay), MinHold: wireDuration(a.minHold)}
+	body := acquireRequest{Key: a.key, SessionID: s.id, Holder: a.holderPrefix + rand.Text(), LockDelay: wireDuration(a.lockDelay), MinHold: wireDuration(a.minHold)}
 	if a.holders > 1 {
 		body.Limit = a.holders
 	}

@@ -8,6 +8,9 @@ import (
 )
 
 func init() {
+	clienthook.HolderKind = func(kind string) any {
+		return AcquireOption(func(a *acquisition) { a.holderPrefix = kind + "-" })
+	}
 	clienthook.Renew = func(session any) error {
 		s := session.(*Session)
 		renewed := s.renewed.Wait()

@@ -18,6 +18,7 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/config/duration"
+	"github.com/miwnode/miwnode/internal/shared/holderkind"
 )
 
 func (a *app) drainCommand() *cobra.Command {
@@ -87,6 +88,7 @@ type holdings struct {
 	revision     uint64
 	tokens       map[string]uint64 // by key
 	granted      map[string]bool   // keys that a group granted
+	work         map[string]bool   // keys that are not held as locks
 	clientLeases uint64            // number of leases that clients acquired through the instance's node
 }
 
@@ -102,7 +104,7 @@ func (h *holdings) clientLeaseNote() string {
 }
 
 func (a *app) holdings(ctx context.Context, c *api.Client, i api.Instance) (*holdings, error) {
-	h := &holdings{tokens: map[string]uint64{}, granted: map[string]bool{}}
+	h := &holdings{tokens: map[string]uint64{}, granted: map[string]bool{}, work: map[string]bool{}}
 	err := eachPage(ctx, a, c, "/v1/leases", nil, func(page api.Leases) string {
 		if h.revision == 0 {
 			h.revision = page.Revision
@@ -113,6 +115,7 @@ func (a *app) holdings(ctx context.Context, c *api.Client, i api.Instance) (*hol
 			case l.Holder.InstanceID == i.InstanceID:
 				h.tokens[l.Key] = l.Token
 				h.granted[l.Key] = l.Group != ""
+				h.work[l.Key] = l.Group != "" || strings.HasPrefix(l.Holder.Who, holderkind.Runner+"-") || strings.HasPrefix(i.InstanceID, "http:")
 			case l.Holder.NodeID == i.NodeID && !strings.HasPrefix(i.InstanceID, "http:"):
 				h.clientLeases++
 			}

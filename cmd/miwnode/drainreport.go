@@ -39,6 +39,7 @@ type drainReport struct {
 type drainedLease struct {
 	Key  string            `json:"key"`
 	Next *api.HistoryEntry `json:"next,omitempty"` // nil if the key has no new owner
+	lock bool              // it needs none
 }
 
 // reportDrain prints the new owner of each key and its downtime, taken from the history.
@@ -53,7 +54,7 @@ func (a *app) reportDrain(ctx context.Context, c *api.Client, i api.Instance, d 
 				return err
 			}
 			if next == nil || next.DowntimeKind != fsm.DowntimeUnknown.String() || syncutil.Sleep(grace, historyPoll) != nil {
-				r.Leases = append(r.Leases, drainedLease{key, next})
+				r.Leases = append(r.Leases, drainedLease{key, next, !h.work[key]})
 				break
 			}
 		}
@@ -70,9 +71,13 @@ func (a *app) showDrain(r drainReport, stays string) error {
 	}
 	t := newTable(a.stdout, "KEY", "TO", "TOKEN", "LEASE GAP", "DOWNTIME")
 	var moved []api.HistoryEntry
+	var lost uint64
 	for _, l := range r.Leases {
 		if l.Next == nil {
 			t.row(l.Key, "no waiter", "", "", "")
+			if !l.lock {
+				lost++
+			}
 			continue
 		}
 		moved = append(moved, *l.Next)
@@ -87,7 +92,7 @@ func (a *app) showDrain(r drainReport, stays string) error {
 	} else if r.Left {
 		end = "drained and left"
 	}
-	if lost := uint64(len(r.Leases) - len(moved)); lost > 0 {
+	if lost > 0 {
 		verb := map[bool]string{true: "has", false: "have"}[lost == 1]
 		stays = fmt.Sprintf("; WARNING: %s %s no owner now, so that work is not running (undrain the instance, or start another node to take it over)%s", cmdutil.Count(lost, "lease"), verb, stays)
 	}
@@ -98,9 +103,12 @@ func (a *app) showDrain(r drainReport, stays string) error {
 	return a.printLine("%s: %s in %s; %d of %d leases moved%s.", shortID(r.InstanceID), end, cmdutil.ShortDuration(time.Duration(r.Took)), len(moved), len(r.Leases), stays)
 }
 
-// longestDowntime describes the longest downtime before any of the grants, of which there must
-// be one.
+// longestDowntime describes the longest downtime before any of the grants.
 func longestDowntime(grants []api.HistoryEntry) string {
+	grants = slices.DeleteFunc(slices.Clone(grants), func(e api.HistoryEntry) bool { return e.DowntimeKind == fsm.DowntimeIdle.String() })
+	if len(grants) == 0 {
+		return "0s"
+	}
 	has := func(kind fsm.DowntimeKind) bool {
 		return slices.ContainsFunc(grants, func(e api.HistoryEntry) bool { return e.DowntimeKind == kind.String() })
 	}

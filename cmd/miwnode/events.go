@@ -28,7 +28,9 @@ func (a *app) eventsCommand() *cobra.Command {
 If the connection breaks and the node returns within --timeout, the stream resumes
 after the last printed event, so none is missed. Otherwise the command exits with
 code 69; increase --timeout to wait through a restart. A reader that falls too far
-behind receives a resync event.`,
+behind receives a resync event.
+
+With --since 0, the stream starts with all events that the cluster retains.`,
 		Example: `  miwnode events
   miwnode events --timeout 10m    # resume after an outage of up to ten minutes
   miwnode events --type 'lease.*' --key mailer
@@ -108,8 +110,16 @@ func checkEventType(kind string) error {
 }
 
 func (a *app) follow(ctx context.Context, c *api.Client, query url.Values, count int) error {
-	shown := 0
+	shown, noted := 0, false
 	err := c.Events(ctx, query, a.timeout, func(e api.StreamEvent) bool {
+		var resync api.Resync
+		if e.Type == "resync" && json.Unmarshal(e.Data, &resync) == nil && resync.Initial {
+			if !noted {
+				fmt.Fprintln(a.stderr, "miwnode: the cluster has dropped some older events; showing those that it retains")
+			}
+			noted = true
+			return true
+		}
 		if a.output == "json" {
 			fmt.Fprintf(a.stdout, "%s\n", e.Data)
 		} else {

@@ -59,6 +59,14 @@ func TestExec(t *testing.T) {
 			t.Errorf("history %+v, want one grant that was released", h.Entries)
 		}
 	})
+	t.Run("is not a short lock", func(t *testing.T) {
+		c.in(t).run("upgrade", "finalize").ends(0)
+		c.in(t).run("exec", "--key", "service", "--", "true").ends(0)
+		for range 2 {
+			c.in(t).run("exec", "--key", "nightly", "--wait", "0s", "--", "true").ends(0)
+		}
+		c.in(t).run("history", "--no-locks").ends(0).shows("service", "nightly", " idle ")
+	})
 	t.Run("returns the exit code of the command", func(t *testing.T) {
 		for script, code := range map[string]int{"exit 0": 0, "exit 7": 7, "kill -9 $$": 137, "kill -15 $$": 143} {
 			r := c.in(t).run("exec", "--key", "k", "--", "sh", "-c", script).ends(code)

@@ -19,8 +19,10 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/hook/clienthook"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
+	"github.com/miwnode/miwnode/internal/shared/holderkind"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -165,7 +167,11 @@ func (w *leaseWaiter) queue(ctx context.Context, s *client.Session) (*client.Lea
 	defer cancel()
 	wg.Go(func() { w.reportHolder(ctx, w.e.sessionName()) })
 
-	options := []client.AcquireOption{client.WithMinHold(w.e.minHold)}
+	kind := holderkind.Runner
+	if w.e.limited || w.e.minHold > 0 || w.e.slots > 1 { // the time between two such commands is not downtime
+		kind = holderkind.Job
+	}
+	options := []client.AcquireOption{client.WithMinHold(w.e.minHold), clienthook.HolderKind(kind).(client.AcquireOption)}
 	if w.e.slots > 1 {
 		options = append(options, client.Limit(int(w.e.slots)))
 	}

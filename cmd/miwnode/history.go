@@ -18,18 +18,21 @@ func (a *app) historyCommand() *cobra.Command {
 	var page paging
 	var key string
 	var since uint64
+	var noLocks bool
 	return a.newReadCommand(readCommand{
 		use: "history", short: "Show past lease holders and the downtime between them",
 		long: `Show the grants of each key, oldest first.
 
 DOWNTIME is how long the work was not running before the grant: from the end of the
-last run under an earlier grant to the start of the first run under this one.
+last run under an earlier grant to the start of the first run under this one. The
+wait between two healthy runs does not count.
 
   4.2ms    measured by both holders
   <=12.4s  at most this: the earlier holder died, or could not tell when its work
            stopped; counted from when it was last known to be working
   >=20µs   at least this: a client (exec, HTTP) was one of the holders, and only its
            grant or release is known
+  idle     none: nobody wanted the key, as between two uses of a lock
   unknown  the run has not started, or a start or stop was not recorded
 
 LEASE GAP is the time for which the key had no holder before the grant. It is 0s when
@@ -37,12 +40,14 @@ the key passes straight to a waiter, even if the earlier holder died long before
 
 Both are "-" if no earlier grant is known.`,
 		example: `  miwnode history
+  miwnode history --no-locks
   miwnode history --key mailer --limit 5`,
 		flags: func(cmd *cobra.Command) {
 			page.flags(cmd)
 			cmd.Flags().StringVar(&key, "key", "", "show only this key, or the worker with this name or ID")
 			a.completeFlag(cmd, "key", a.completeKeys)
 			cmd.Flags().Uint64Var(&since, "since", 0, "show only grants that began or ended after this revision")
+			cmd.Flags().BoolVar(&noLocks, "no-locks", false, "leave out locks that were held for less than a minute")
 		},
 		find: func(ctx context.Context, c *api.Client, _ []string) (string, url.Values, error) {
 			q := page.query()
@@ -56,10 +61,15 @@ Both are "-" if no earlier grant is known.`,
 			if since != 0 {
 				q.Set("since", strconv.FormatUint(since, 10))
 			}
+			if noLocks {
+				q.Set("locks", "false")
+			}
 			return "/v1/history", q, nil
 		},
 		show: decoded(func(resp api.History) error {
 			switch {
+			case len(resp.Entries) == 0 && noLocks:
+				return a.printLine("No history. Omit --no-locks to include short locks.")
 			case len(resp.Entries) == 0 && key != "":
 				return a.printLine("No history of %q: it was not granted%s. The key of a workload or a schedule is GROUP/WORKLOAD or schedules/NAME.", key, map[bool]string{true: " after that revision"}[since != 0])
 			case len(resp.Entries) == 0 && since != 0:
@@ -114,6 +124,8 @@ func downtimeText(e api.HistoryEntry) string {
 	switch {
 	case e.FormerToken == 0:
 		return ""
+	case e.DowntimeKind == fsm.DowntimeIdle.String():
+		return "idle"
 	case e.Downtime == nil:
 		return "unknown"
 	case e.DowntimeKind == fsm.DowntimeAtMost.String():

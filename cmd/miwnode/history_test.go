@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -12,6 +13,7 @@ func TestDowntimeText(t *testing.T) {
 		return api.HistoryEntry{FormerToken: 1, DowntimeKind: kind, Downtime: new(api.Duration(d))}
 	}
 	unknown := api.HistoryEntry{FormerToken: 1, DowntimeKind: "unknown"}
+	idle := api.HistoryEntry{FormerToken: 1, DowntimeKind: "idle"}
 	for _, c := range []struct {
 		grants []api.HistoryEntry
 		want   string
@@ -24,6 +26,8 @@ func TestDowntimeText(t *testing.T) {
 		{[]api.HistoryEntry{entry("measured", 3*time.Second), entry("lower_bound", time.Second)}, ">=3s"},
 		{[]api.HistoryEntry{entry("upper_bound", 3*time.Second), entry("lower_bound", time.Second)}, "unknown"},
 		{[]api.HistoryEntry{entry("measured", time.Second), unknown}, "unknown"},
+		{[]api.HistoryEntry{entry("measured", time.Second), idle}, "1s"},
+		{[]api.HistoryEntry{idle}, "0s"},
 	} {
 		if got := longestDowntime(c.grants); got != c.want {
 			t.Errorf("got %q, want %q", got, c.want)
@@ -35,5 +39,15 @@ func TestDowntimeText(t *testing.T) {
 	}
 	if got := downtimeText(api.HistoryEntry{}); got != "" {
 		t.Errorf("got %q for a first grant", got)
+	}
+}
+
+func TestDrainReport_FreeLockIsNoWarning(t *testing.T) {
+	var out strings.Builder
+	a := &app{}
+	a.stdout = &out
+	err := a.showDrain(drainReport{Leases: []drainedLease{{Key: "order", lock: true}, {Key: "mailer"}}}, "")
+	if err != nil || !strings.Contains(out.String(), "WARNING: 1 lease has no owner") {
+		t.Errorf("got %q, %v; want a warning about one lease", out.String(), err)
 	}
 }

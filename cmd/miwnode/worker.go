@@ -279,11 +279,12 @@ func (a *app) showWorkerEvents(ctx context.Context, c *api.Client, w api.Worker)
 	defer cancel()
 	q := url.Values{"key": {workerKey(w)}, "type": {"worker.*"}, "since": {"0"}}
 	events, err := c.PastEvents(ctx, q)
-	if err == nil && len(events) > 0 && events[0].Type == "resync" {
-		// The oldest events have been discarded, so request only recent ones.
+	if err == nil && len(events) == 1 && events[0].Type == "resync" {
+		// Up to 0.3.0, a node that has dropped its oldest events sends none, so request recent ones.
 		q.Set("since", fmt.Sprint(max(0, int64(w.Revision)-recentRevisions)))
 		events, err = c.PastEvents(ctx, q)
 	}
+	events = slices.DeleteFunc(events, func(e api.StreamEvent) bool { return e.Type == "resync" })
 	if err != nil || len(events) == 0 {
 		return err
 	}
@@ -291,7 +292,7 @@ func (a *app) showWorkerEvents(ctx context.Context, c *api.Client, w api.Worker)
 	t := newTable(a.stdout, "WHEN", "EVENT", "BY", "NODE", "REASON")
 	for _, e := range events[max(0, len(events)-shownEvents):] {
 		var v api.Event
-		if json.Unmarshal(e.Data, &v) != nil || e.Type == "resync" {
+		if json.Unmarshal(e.Data, &v) != nil {
 			continue
 		}
 		because := ""

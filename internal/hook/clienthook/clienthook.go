@@ -1,4 +1,4 @@
-// Package clienthook lets the fault-injection tests and the benchmarks control a client, without
+// Package clienthook lets the CLI, the fault-injection tests and the benchmarks control a client, without
 // adding to the exported API of package client.
 package clienthook
 
@@ -33,3 +33,7 @@ var Attach func(client any, h Hooks)
 // Renew makes a *client.Session send its next keep-alive now, and waits until a keep-alive has been
 // confirmed and applied, or the session has ended. It is set when package client is imported.
 var Renew func(session any) error
+
+// HolderKind returns a client.AcquireOption that starts the holder's name with a prefix of package
+// holderkind. It is set when package client is imported.
+var HolderKind func(kind string) any
