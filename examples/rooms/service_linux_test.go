@@ -13,8 +13,6 @@ import (
 	"syscall"
 	"testing"
 	"time"
-
-	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // TestMain runs the program instead of the tests if ROOMS_MAIN is set.
@@ -23,7 +21,6 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
-	testenv.Setup()
 	m.Run()
 }
 
@@ -107,6 +104,9 @@ func load(t *testing.T, n int, requests ...string) (stop func()) {
 }
 
 func TestProcess_ServesThroughADeployAndALostQuorum(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts three processes")
+	}
 	dir := t.TempDir()
 	var replicas [3]*exec.Cmd
 	start := func(indexes ...int) {
