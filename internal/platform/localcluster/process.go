@@ -1,4 +1,4 @@
-// Package localcluster starts, stops and measures the server processes of a cluster on this
+// Package localcluster starts, stops, limits and measures the server processes of a cluster on this
 // machine, and chooses their addresses. The benchmarks and the process tests share it.
 package localcluster
 

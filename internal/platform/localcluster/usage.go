@@ -27,6 +27,14 @@ func Children(pid int) (pids []int) {
 	return pids
 }
 
+// Descendants returns the IDs of the descendants of a process, parents first.
+func Descendants(pid int) (pids []int) {
+	for _, child := range Children(pid) {
+		pids = append(append(pids, child), Descendants(child)...)
+	}
+	return pids
+}
+
 // CPUShares waits for d, and returns the user and system time that each group of processes has
 // used meanwhile, as a share of one core.
 func CPUShares(ctx context.Context, d time.Duration, groups ...[]int) (shares []float64, err error) {
