@@ -42,6 +42,7 @@ func TestParseFlags_Errors(t *testing.T) {
 		"-cases fleet -products etcd": "case fleet does not apply to etcd",
 		"-sizes 2":                    "at least 3",
 		"-sizes 3,x":                  `"x"`,
+		"-goroutines 4,0":             `-goroutines has "0"`,
 		"-rounds 0":                   "must be positive",
 		"-o yaml":                     "table or json",
 		"-profile p -miwnode m":       "omit -miwnode",
@@ -84,6 +85,17 @@ func TestTable(t *testing.T) {
 	want = `{"case":"case","column":"theirs","figure":"per s","median":4000,"ratio":0.5,"samples":[4000]}`
 	if lines := strings.Split(strings.TrimSpace(out.String()), "\n"); len(lines) != 5 || lines[2] != want {
 		t.Errorf("got\n%swant five lines, the third being\n%s", &out, want)
+	}
+}
+
+func TestTable_CountsRounds(t *testing.T) {
+	tab := &table{}
+	for _, v := range []float64{1, 0, 1} {
+		tab.add("ours", "4: "+allKept, 1)
+		tab.add("theirs", "4: "+allKept, v)
+	}
+	if c := (cell{"theirs", "4: " + allKept}); tab.format(c) != "2 of 3" || tab.ratio(c) != 0 {
+		t.Errorf("got %q with ratio %v, want 2 of 3 without one", tab.format(c), tab.ratio(c))
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 type benchCase struct {
 	name, about string
 	except      []string // the products that it does not apply to
-	embedded    bool     // miwnode runs in an application with a singleton, not as miwnode start
+	embedded    string   // the role of the application that embeds miwnode, or "" for miwnode start
 	ownRounds   bool     // run is called once, and makes the rounds itself
 	// run measures a cluster that has not been started, and adds the figures to t.
 	run func(ctx context.Context, c *cluster, t *table) error
@@ -32,7 +32,8 @@ var allCases = []benchCase{
 	{name: "http-renewals", about: "keep-alives of 128 sessions on the leader", except: notNATS, run: renewals},
 	{name: "http-handover", about: "from a release on one follower until a waiter on the other holds the key", except: notNATS, run: handover},
 	{name: "leader-kill", about: "from SIGKILL of the leader until the next write", run: leaderKill},
-	{name: "deploy", about: "a singleton and a writer while the servers restart one by one", except: notNATS, embedded: true, run: deploy},
+	{name: "deploy", about: "a singleton and a writer while the servers restart one by one", except: notNATS, embedded: roleSingleton, run: deploy},
+	{name: "busy", about: "three replicas with 0.25 CPU each hold a lease for 25s beside busy goroutines", except: notNATS, run: busy},
 	{name: "fleet", about: "one writer, and no load, as the cluster grows", except: []string{"etcd", "nats"}, ownRounds: true, run: fleet},
 }
 

@@ -80,13 +80,13 @@ type cluster struct {
 	*bench
 	product  product
 	name     string
-	embedded bool // see benchCase
+	embedded string // see benchCase
 	servers  []*server
 	orphans  []*os.Process // descendants of killed servers
 }
 
 // newCluster returns a cluster of three servers that have not been started.
-func (b *bench) newCluster(p product, name string, embedded bool) (*cluster, error) {
+func (b *bench) newCluster(p product, name, embedded string) (*cluster, error) {
 	c := &cluster{bench: b, product: p, name: name, embedded: embedded}
 	if err := os.Mkdir(c.path(""), 0o700); err != nil {
 		return nil, err
@@ -147,11 +147,18 @@ func (c *cluster) connect(ctx context.Context, servers ...*server) error {
 			return fmt.Errorf("server %d is not ready: %w", s.Index, err)
 		}
 		s.conn = conn
-		// A guard outlives its node, to close the node's session.
-		for _, pid := range descendants(s.PID()) {
-			if _, err := fmt.Fprintln(c.cleaner, pid); err != nil {
-				return err
-			}
+		if err := c.cleanUpAfter(s); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// cleanUpAfter tells the cleaner of a server's guard, which outlives its node to close the session.
+func (c *cluster) cleanUpAfter(s *server) error {
+	for _, pid := range localcluster.Descendants(s.PID()) {
+		if _, err := fmt.Fprintln(c.cleaner, pid); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -187,7 +194,7 @@ func (c *cluster) start(ctx context.Context) (servers []*server, err error) {
 // kill sends SIGKILL to a server, and returns the time at which it did. The server's descendants
 // live until the cluster is closed.
 func (c *cluster) kill(s *server) time.Time {
-	for _, pid := range descendants(s.PID()) {
+	for _, pid := range localcluster.Descendants(s.PID()) {
 		if p, err := os.FindProcess(pid); err == nil {
 			c.orphans = append(c.orphans, p)
 		}

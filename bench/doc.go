@@ -8,6 +8,7 @@
 //	go run .                                  # everything
 //	go run . -cases http -products miwnode    # about ten seconds
 //	go run . -cases fleet -sizes 60 -rounds 1
+//	go run . -cases busy -goroutines 10,16    # a minute for each number and round
 //	go run . -cases http -rounds 1 -profile profiles
 //	go run . -help                            # lists the cases
 //
@@ -48,6 +49,12 @@
 // In deploy, miwnode's singleton runs in the processes that restart. etcd's contenders are
 // clients that stop before their server and start after it, although an application that uses
 // etcd can be deployed without restarting it.
+//
+// In busy, each of three application replicas holds a lease with a TTL of 10s, and has a cgroup
+// limit of 0.25 CPU. miwnode's nodes and guards run within that limit. etcd's servers have none.
+// A round ends at the first loss. The quota received is that of the replica that got least: well
+// below 100%, the machine was too busy for a valid result. The case needs permission to create
+// cgroups, as described in docs/testing.md. Without it, a run of several cases skips this one.
 //
 // The case fleet grows one cluster of "miwnode start" processes, which share this machine's
 // cores and disk. A write is one acquire or one release over HTTP. Five nodes vote once there

@@ -20,18 +20,22 @@ import (
 
 // bench holds the settings of a run.
 type bench struct {
-	cases    []benchCase
-	products []product
-	sizes    []int // of the fleet, ascending
-	rounds   int
-	duration time.Duration // of one measurement under load
-	idle     time.Duration // of one measurement without load
-	json     bool
-	miwnode  string    // path of the binary
-	profiles string    // directory for CPU profiles, or ""
-	dir      string    // holds the data of all servers
-	cleaner  io.Writer // see startCleaner
+	cases      []benchCase
+	products   []product
+	sizes      []int // of the fleet, ascending
+	goroutines []int // of the case busy, ascending
+	rounds     int
+	duration   time.Duration // of one measurement under load
+	idle       time.Duration // of one measurement without load
+	json       bool
+	miwnode    string    // path of the binary
+	profiles   string    // directory for CPU profiles, or ""
+	dir        string    // holds the data of all servers
+	cleaner    io.Writer // see startCleaner
 }
+
+// errSkipped marks a case that cannot run on this machine.
+var errSkipped = errors.New("skipped")
 
 func main() {
 	var err error
@@ -77,6 +81,10 @@ func run(args []string) (err error) {
 		if ctx.Err() != nil {
 			return errors.New("interrupted")
 		}
+		if errors.Is(err, errSkipped) && len(b.cases) > 1 {
+			fmt.Fprintf(os.Stderr, "bench: %s: %v\n", c.name, err)
+			continue
+		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", c.name, err)
 		}
@@ -93,11 +101,12 @@ func parseFlags(args []string) (*bench, error) {
 	caseList := f.String("cases", "", "comma-separated cases (default all)")
 	productList := f.String("products", "", "comma-separated products: miwnode, etcd, nats (default all)")
 	sizeList := f.String("sizes", "3,20,60,100", "comma-separated numbers of nodes for the fleet case")
+	busyList := f.String("goroutines", "4,16,64", "comma-separated numbers of busy goroutines in each replica for the busy case")
 	output := f.String("o", "table", "output format: table or json")
 	f.IntVar(&b.rounds, "rounds", 3, "rounds of each case and product")
 	f.DurationVar(&b.duration, "duration", 2*time.Second, "measured time of one round")
 	f.DurationVar(&b.idle, "idle", 5*time.Second, "measured time of an idle fleet")
-	f.StringVar(&b.miwnode, "miwnode", "", "miwnode `binary` to measure instead of building ../cmd/miwnode; the nodes of deploy are part of this program")
+	f.StringVar(&b.miwnode, "miwnode", "", "miwnode `binary` to measure instead of building ../cmd/miwnode; the nodes of deploy and busy are part of this program")
 	f.StringVar(&b.profiles, "profile", "", "`directory` for CPU profiles of the servers and the client")
 	f.Usage = func() {
 		fmt.Fprintln(f.Output(), "Cases:")
@@ -136,7 +145,10 @@ func parseFlags(args []string) (*bench, error) {
 			return nil, err
 		}
 	}
-	b.sizes, err = parseSizes(*sizeList)
+	if b.goroutines, err = parseNumbers("-goroutines", *busyList, 1); err != nil {
+		return nil, err
+	}
+	b.sizes, err = parseNumbers("-sizes", "3,"+*sizeList, 3) // 3 is the base of the ratios
 	return b, err
 }
 
@@ -159,18 +171,17 @@ func choose[T any](kind, list string, all []T, name func(T) string) ([]T, error)
 	return slices.DeleteFunc(slices.Clone(all), func(v T) bool { return !slices.Contains(wanted, name(v)) }), nil
 }
 
-// parseSizes returns the sizes in ascending order. They always include 3, the base of the ratios.
-func parseSizes(list string) ([]int, error) {
-	sizes := []int{3}
+// parseNumbers returns the distinct numbers in the value of a flag, in ascending order.
+func parseNumbers(name, list string, least int) (numbers []int, _ error) {
 	for text := range strings.SplitSeq(list, ",") {
 		n, err := strconv.Atoi(text)
-		if err != nil || n < 3 {
-			return nil, fmt.Errorf("-sizes has %q: a size must be a number of at least 3", text)
+		if err != nil || n < least {
+			return nil, fmt.Errorf("%s has %q: each value must be a number of at least %d", name, text, least)
 		}
-		sizes = append(sizes, n)
+		numbers = append(numbers, n)
 	}
-	slices.Sort(sizes)
-	return slices.Compact(sizes), nil
+	slices.Sort(numbers)
+	return slices.Compact(numbers), nil
 }
 
 // productsOf returns the selected products that c applies to.
@@ -189,6 +200,9 @@ func (b *bench) measure(ctx context.Context, c benchCase) (*table, error) {
 				err = cl.close(c.run(ctx, cl, t))
 			}
 			cancel()
+			if errors.Is(err, errSkipped) {
+				return nil, err
+			}
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", p.name, err)
 			}
@@ -202,6 +216,9 @@ func (b *bench) measure(ctx context.Context, c benchCase) (*table, error) {
 
 // timeLimit returns the time after which a run of c is taken to hang.
 func (b *bench) timeLimit(c benchCase) time.Duration {
+	if c.name == "busy" {
+		return 2 * time.Minute * time.Duration(len(b.goroutines))
+	}
 	limit := time.Minute + 3*b.duration
 	if c.ownRounds {
 		limit = (limit*time.Duration(b.rounds) + b.idle) * time.Duration(len(b.sizes))

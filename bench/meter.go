@@ -34,7 +34,7 @@ func (u usage) allServers() (sum float64) {
 func (c *cluster) processes() [][]int {
 	groups := [][]int{{os.Getpid()}}
 	for _, s := range c.servers {
-		groups = append(groups, append(descendants(s.PID()), s.PID()))
+		groups = append(groups, append(localcluster.Descendants(s.PID()), s.PID()))
 	}
 	return groups
 }

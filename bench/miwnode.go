@@ -49,8 +49,8 @@ func buildMiwnode(ctx context.Context, dir string) (string, error) {
 
 func miwnodeCommand(c *cluster, cfg serverConfig) *exec.Cmd {
 	cmd := exec.Command(c.miwnode, "start")
-	if c.embedded {
-		cmd = childCommand(roleSingleton, cfg)
+	if c.embedded != "" {
+		cmd = childCommand(c.embedded, cfg)
 		cmd.Env = append(cmd.Env, "MIW_INSECURE=true") // or an App requires an API token
 	}
 	cmd.Env = append(cmd.Environ(), "MIW_DATA_DIR="+cfg.Dir, "MIW_BIND="+cfg.Peer, "MIW_API="+cfg.Client,

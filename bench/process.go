@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -26,10 +27,12 @@ const roleVariable = "BENCH_ROLE"
 
 // The roles.
 const (
-	roleEtcd      = "etcd"
-	roleNATS      = "nats"
-	roleSingleton = "singleton" // a miwnode that contends for a singleton
-	roleCleaner   = "cleaner"
+	roleEtcd        = "etcd"
+	roleNATS        = "nats"
+	roleSingleton   = "singleton" // a miwnode that contends for a singleton
+	roleBusyMiwnode = "busy-miwnode"
+	roleBusyEtcd    = "busy-etcd"
+	roleCleaner     = "cleaner"
 )
 
 func childCommand(role string, cfg serverConfig) *exec.Cmd {
@@ -54,6 +57,10 @@ func runChild(role string) error {
 		return serveNATS(ctx, cfg)
 	case roleSingleton:
 		return serveSingleton(ctx)
+	case roleBusyMiwnode:
+		return serveBusyMiwnode(ctx, cfg)
+	case roleBusyEtcd:
+		return serveBusyEtcd(ctx, cfg)
 	case roleCleaner:
 		return clean(cfg.Dir)
 	}
@@ -62,7 +69,7 @@ func runChild(role string) error {
 
 // startCleaner starts a process that cleans up when the returned pipe is closed, which also
 // happens if this process is killed. It kills the processes whose IDs were written to the pipe,
-// and removes dir.
+// and removes dir and the cgroups of the run.
 func startCleaner(dir string) (pipe io.WriteCloser, wait func() error, err error) {
 	cmd := childCommand(roleCleaner, serverConfig{Dir: dir})
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -74,7 +81,7 @@ func startCleaner(dir string) (pipe io.WriteCloser, wait func() error, err error
 }
 
 // clean is the process of startCleaner.
-func clean(dir string) error {
+func clean(dir string) (err error) {
 	var handles []int // unlike an ID, a handle never comes to mean another process
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		pid, _ := strconv.Atoi(lines.Text())
@@ -85,17 +92,12 @@ func clean(dir string) error {
 	for _, fd := range handles {
 		_ = unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0) // most have exited
 	}
+	if limits, _ := localcluster.NewCPULimits(dir); limits != nil {
+		err = limits.RemoveAll()
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	return localcluster.Retry(ctx, func(context.Context) error { return os.RemoveAll(dir) }) // dying servers may still write
-}
-
-// descendants returns the IDs of the descendants of a process, such as a node's guard.
-func descendants(pid int) (pids []int) {
-	for _, child := range localcluster.Children(pid) {
-		pids = append(append(pids, child), descendants(child)...)
-	}
-	return pids
+	return errors.Join(err, localcluster.Retry(ctx, func(context.Context) error { return os.RemoveAll(dir) })) // dying servers may still write
 }
 
 // hostTime reads a monotonic clock that all processes share.

@@ -7,11 +7,18 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"text/tabwriter"
 )
 
-// rate names the only figure for which more is better.
+// rate names the only figure with a ratio for which more is better.
 const rate = "per s"
+
+// Figures whose names end like this have no ratio.
+const (
+	allKept  = "all leases kept" // a sample is 1 or 0
+	received = "quota received, %"
+)
 
 // table collects the samples of one case. A column is a product or a fleet size.
 type table struct {
@@ -40,7 +47,7 @@ func (t *table) add(column, figure string, value float64) {
 func (t *table) ratio(c cell) float64 {
 	base, value := median(t.samples[cell{t.columns[0], c.figure}]), median(t.samples[c])
 	switch {
-	case c.column == t.columns[0] || base == 0 || value == 0:
+	case c.column == t.columns[0] || base == 0 || value == 0, strings.HasSuffix(c.figure, allKept), strings.HasSuffix(c.figure, received):
 		return 0
 	case c.figure == rate:
 		return base / value
@@ -73,6 +80,10 @@ func (t *table) print(w io.Writer, asJSON bool) error {
 func (t *table) format(c cell) string {
 	if len(t.samples[c]) == 0 {
 		return "-"
+	}
+	if strings.HasSuffix(c.figure, allKept) {
+		kept := slices.DeleteFunc(slices.Clone(t.samples[c]), func(v float64) bool { return v == 0 })
+		return fmt.Sprintf("%d of %d", len(kept), len(t.samples[c]))
 	}
 	value := median(t.samples[c])
 	text := fmt.Sprintf("%.3g", value)
