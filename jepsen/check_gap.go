@@ -221,7 +221,7 @@ func (g *Gap) bound(b Bounds) (from, most time.Duration, ok bool) {
 	if g.Cause == nil || len(g.Cause.Nodes) > 1 {
 		return 0, 0, false
 	}
-	if g.Cause.Fault == DiskSlow || g.Cause.Fault == faultFlapping || g.Cause.Fault == faultDelay { // the session may expire at any time during these
+	if slices.Contains([]string{DiskSlow, faultFlapping, faultDelay, faultThrottle, faultBusy}, g.Cause.Fault) { // the session may expire at any time during these
 		return max(g.Old.Stop, g.Cause.To), most + b.TTL, g.Cause.To != Never
 	}
 	switch k.name {

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
@@ -31,6 +32,9 @@ type harness struct {
 	orchestrator *orchestrator // nil: the members are fixed
 	noDeploys    error         // why the binary does not support deploys, or nil
 	noHangs      error         // the same for stall timeouts
+
+	limits           *localcluster.CPULimits // nil unless a fault needs them and they work
+	noLimits, noBusy error                   // why verbThrottle and verbBusy are unavailable, or nil
 
 	goClients *goClients
 	sockets   map[string]*apiclient.Client // by node; they carry the requests of goClients
@@ -51,6 +55,7 @@ type harness struct {
 	mu      sync.Mutex
 	ending  bool                     // guarded by mu; no more nodes may be started
 	leaving map[string]chan struct{} // guarded by mu; closed when the node has stopped
+	starved map[string]int           // guarded by mu; number of active faults, by node
 }
 
 var _ Machines = (*harness)(nil)
@@ -115,6 +120,14 @@ func (h *harness) open() error {
 	}
 	if h.Processes, err = newProcesses(s, hosts, h.r, h.obs); err != nil {
 		return err
+	}
+	if needs(t.Plagues, verbThrottle) {
+		h.starved = map[string]int{}
+		h.limits, h.noLimits = localcluster.NewCPULimits(h.dir)
+		h.noBusy = supports(t.Binary, "torture", "busy goroutines", "busy goroutines")
+		if h.noLimits == nil && h.noBusy == nil {
+			h.wrapper = []string{"torture", "busy", h.dir}
+		}
 	}
 	if err := h.openGoClients(); err != nil {
 		return err
@@ -396,6 +409,10 @@ func (h *harness) Can(v Verb) error {
 	switch v {
 	case VerbCrashHost, VerbDisk, VerbDrain:
 		return nil
+	case verbThrottle:
+		return h.noLimits
+	case verbBusy:
+		return h.noBusy
 	case verbHang:
 		return h.noHangs
 	case verbDeploy:

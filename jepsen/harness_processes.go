@@ -47,6 +47,8 @@ type Processes struct {
 	r   *Recorder
 	obs *Observer
 
+	wrapper []string // the arguments before "start"
+
 	mu    sync.Mutex
 	procs map[string]*process // guarded by mu
 	names []string
@@ -170,6 +172,8 @@ func (p *Processes) Can(v Verb) error {
 		return fmt.Errorf("%s is not supported for real processes", v)
 	case VerbStep, VerbAil:
 		return errNoFailpoints
+	case verbThrottle, verbBusy:
+		return errNoStarvation
 	case verbHang:
 		return errNoHangs
 	case verbDeploy:
@@ -209,7 +213,7 @@ func (p *Processes) Start(node string, _ bool) error {
 		}
 		args = append(args, "--group", path)
 	}
-	cmd := p.Command(node, append([]string{p.s.Binary}, args...)...)
+	cmd := p.Command(node, slices.Concat([]string{p.s.Binary}, p.wrapper, args)...)
 	cmd.Env = append(cmd.Env, fmt.Sprintf("%s=%d", bootVariable, pr.boots))
 	exited := make(chan struct{})
 	log, flush, err := p.pipeLog(node, pr.proc(), cmd, exited)

@@ -1,6 +1,7 @@
 package jepsen
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -9,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
 )
 
@@ -63,8 +65,8 @@ func newRunDir() (dir string, release func(), err error) {
 // runDirPrefix starts the name of every run's directory.
 const runDirPrefix = "miwt-"
 
-// removeStaleRuns removes the processes, mounts, namespaces and directories of runs that were
-// killed, and returns notices that describe them.
+// removeStaleRuns removes the processes, cgroups, mounts, namespaces and directories of runs that
+// were killed, and returns notices that describe them.
 func removeStaleRuns(parent string) (notices []string) {
 	var parts []string
 	dirs, _ := filepath.Glob(filepath.Join(parent, runDirPrefix+"*"))
@@ -79,7 +81,10 @@ func removeStaleRuns(parent string) (notices []string) {
 			for _, n := range nodes {
 				unmount(n)
 			}
-			if err := os.RemoveAll(dir); err != nil {
+			if limits, _ := localcluster.NewCPULimits(dir); limits != nil {
+				err = limits.RemoveAll()
+			}
+			if err := errors.Join(err, os.RemoveAll(dir)); err != nil {
 				notices = append(notices, fmt.Sprintf("cannot remove %s, left by a killed run: %v", dir, err))
 			}
 		}

@@ -179,9 +179,12 @@ func (h *harness) kill() {
 	}
 }
 
-// close removes all processes, namespaces, mounts and files of the run.
-func (h *harness) close() error {
+// close removes all processes, cgroups, namespaces, mounts and files of the run.
+func (h *harness) close() (err error) {
 	h.kill()
+	if h.limits != nil {
+		err = h.limits.RemoveAll()
+	}
 	if h.Processes != nil {
 		h.clients.Wait()
 		h.operators.Wait()
@@ -196,7 +199,7 @@ func (h *harness) close() error {
 	if h.disks != nil {
 		h.disks.Close()
 	}
-	if err := os.RemoveAll(h.dir); err != nil {
+	if err := errors.Join(err, os.RemoveAll(h.dir)); err != nil {
 		return fmt.Errorf("torture: clean up: %w", err)
 	}
 	return nil

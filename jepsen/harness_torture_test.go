@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/internal/testing/soak"
 	"github.com/miwnode/miwnode/jepsen"
 )
@@ -307,6 +308,45 @@ func TestProcessTorture_Hang(t *testing.T) {
 	code, out, errOut = x.run(append(args, filepath.Join(t.TempDir(), "report"), "--binary", buggy)...)
 	if code != 1 || !strings.Contains(errOut, "never silently idle (liveness)") {
 		t.Errorf("planted bug: exit code %d, want 1 and the name of the guarantee\n%s\n%s", code, out, errOut)
+	}
+	x.leavesNothing()
+}
+
+// TestProcessTorture_Starve ensures that the guarantees hold while all nodes are busy, and that the
+// limit reaches a node. Without permission, the run must say why it cannot.
+func TestProcessTorture_Starve(t *testing.T) {
+	t.Parallel()
+	x := newTortureRunner(t)
+	args := []string{"--for", "6s", "--network", "loopback", "--nemesis", "starve", "--seed", "1", "--report", filepath.Join(t.TempDir(), "report")}
+	if _, err := localcluster.NewCPULimits(x.tmp); err != nil {
+		if code, _, errOut := x.run(args...); code != 1 || !strings.Contains(errOut, "throttle: a CPU limit needs") {
+			t.Errorf("exit code %d, want 1 and the reason\n%s", code, errOut)
+		}
+		t.Skip(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	cmd := x.command(ctx, args...)
+	lines := started(t, cmd)
+	await(t, lines, "+ busy-all")
+	seen := make(chan error, 1)
+	go func() {
+		seen <- localcluster.Retry(ctx, func(context.Context) error {
+			for _, pid := range localcluster.Children(cmd.Process.Pid) {
+				groups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid))
+				args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+				if bytes.Contains(groups, []byte("/miwt-")) && bytes.Contains(args, []byte("torture\x00busy")) {
+					return nil
+				}
+			}
+			return errors.New("no busy node was in a cgroup of the run")
+		})
+	}()
+	out, _ := io.ReadAll(lines)
+	err := cmd.Wait()
+	cancel()
+	if err := errors.Join(err, <-seen); err != nil || !bytes.Contains(out, []byte("held    P1 one owner")) {
+		t.Errorf("%v, want a run in which all guarantees held\n%s", err, out)
 	}
 	x.leavesNothing()
 }

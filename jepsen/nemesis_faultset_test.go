@@ -16,7 +16,7 @@ func TestFaultSetSelection(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, want := strings.Join(jepsen.FaultSetNames(all), " "), "partition kill pause restart slow-network full-disk step-down drain replace scale hang http"; got != want {
+	if got, want := strings.Join(jepsen.FaultSetNames(all), " "), "partition kill pause restart slow-network full-disk step-down drain replace scale hang starve http"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 	for _, p := range all {

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/jepsen"
 )
 
@@ -83,7 +84,7 @@ and checks what was recorded; a second Ctrl-C exits immediately.`,
 	_ = cmd.RegisterFlagCompletionFunc("nemesis", func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 		return jepsen.FaultSetNames(jepsen.FaultSets()), cobra.ShellCompDirectiveNoFileComp
 	})
-	cmd.AddCommand(tortureWorkerCommand())
+	cmd.AddCommand(tortureWorkerCommand(), a.tortureBusyCommand())
 	return cmd
 }
 
@@ -234,6 +235,23 @@ func writeVerdicts(w io.Writer, rep *jepsen.Report) {
 		for _, f := range v.Faults {
 			fmt.Fprintf(w, "            %s\n", f)
 		}
+	}
+}
+
+// tortureBusyCommand returns the hidden command through which torture starts a node that it can
+// keep busy. It is a separate command so that no setting or signal can do that to a real node.
+func (a *app) tortureBusyCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "busy DIR COMMAND...", Hidden: true, Args: cobra.MinimumNArgs(2), DisableFlagParsing: true,
+		Short:   "Run a miwnode command beside busy goroutines (used internally by torture)",
+		Example: "  miwnode torture busy /tmp/run start",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			go localcluster.ServeBusy(args[0])
+			if code := run(cmd.Context(), args[1:], a.process); code != 0 {
+				return cmdutil.WithExitCode(code, nil)
+			}
+			return nil
+		},
 	}
 }
 
