@@ -15,7 +15,7 @@ func (h *harness) coverUnseen(ctx context.Context, n *Nemesis) (steps []Step) {
 		check func(*History) Verdict
 		fault string
 	}{{checkHandOver, faultDrain}, {checkBounds, faultDrain}, {checkDiskTrouble, FaultDisk}} {
-		for range tries {
+		for try := range tries {
 			if ctx.Err() != nil || n.fault(need.fault) == nil || need.check(h.r.snapshot()).Checked > 0 {
 				break
 			}
@@ -24,7 +24,8 @@ func (h *harness) coverUnseen(ctx context.Context, n *Nemesis) (steps []Step) {
 			if err != nil {
 				return steps // the recovery and take-over checks report it
 			}
-			s := Step{At: time.Second, For: writesFailAfter + time.Second, Fault: need.fault, Node: owner}
+			// Each try lasts longer, because filling a disk takes seconds on a busy machine.
+			s := Step{At: time.Second, For: writesFailAfter + time.Duration(1+3*try)*time.Second, Fault: need.fault, Node: owner}
 			at := h.r.Now() - h.t.began
 			n.Run(ctx, []Step{s})
 			s.At += at

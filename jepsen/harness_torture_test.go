@@ -102,7 +102,9 @@ func TestProcessTorture(t *testing.T) {
 	t.Parallel()
 	x := newTortureRunner(t)
 	dir := filepath.Join(t.TempDir(), "report")
-	code, out, errOut := x.run("--nodes", "3", "--for", "15s", "--network", "loopback", "--seed", "11", "--report", dir)
+	// Without starve, which needs permission, the seed gives every user the same schedule.
+	sets := slices.DeleteFunc(jepsen.FaultSetNames(jepsen.FaultSets()), func(name string) bool { return name == "starve" })
+	code, out, errOut := x.run("--nemesis", strings.Join(sets, ","), "--nodes", "3", "--for", "15s", "--network", "loopback", "--seed", "11", "--report", dir)
 	if code != 0 {
 		t.Fatalf("exit code %d\n%s\n%s", code, out, errOut)
 	}
