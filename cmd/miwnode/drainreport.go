@@ -71,13 +71,14 @@ func (a *app) showDrain(r drainReport, stays string) error {
 	}
 	t := newTable(a.stdout, "KEY", "TO", "TOKEN", "LEASE GAP", "DOWNTIME")
 	var moved []api.HistoryEntry
-	var lost uint64
+	var locks int
 	for _, l := range r.Leases {
+		if l.Next == nil && l.lock {
+			locks++
+			continue
+		}
 		if l.Next == nil {
 			t.row(l.Key, "no waiter", "", "", "")
-			if !l.lock {
-				lost++
-			}
 			continue
 		}
 		moved = append(moved, *l.Next)
@@ -92,7 +93,10 @@ func (a *app) showDrain(r drainReport, stays string) error {
 	} else if r.Left {
 		end = "drained and left"
 	}
-	if lost > 0 {
+	if locks > 0 {
+		stays = "; " + cmdutil.Count(uint64(locks), "lock") + " ended" + stays
+	}
+	if lost := uint64(len(r.Leases) - locks - len(moved)); lost > 0 {
 		verb := map[bool]string{true: "has", false: "have"}[lost == 1]
 		stays = fmt.Sprintf("; WARNING: %s %s no owner now, so that work is not running (undrain the instance, or start another node to take it over)%s", cmdutil.Count(lost, "lease"), verb, stays)
 	}
@@ -100,7 +104,7 @@ func (a *app) showDrain(r drainReport, stays string) error {
 		gap := slices.MaxFunc(moved, func(a, b api.HistoryEntry) int { return cmp.Compare(a.Gap, b.Gap) }).Gap
 		stays = fmt.Sprintf(", longest gap between leases %s, longest downtime %s%s", cmdutil.ShortDuration(time.Duration(gap)), longestDowntime(moved), stays)
 	}
-	return a.printLine("%s: %s in %s; %d of %d leases moved%s.", shortID(r.InstanceID), end, cmdutil.ShortDuration(time.Duration(r.Took)), len(moved), len(r.Leases), stays)
+	return a.printLine("%s: %s in %s; %d of %d leases moved%s.", shortID(r.InstanceID), end, cmdutil.ShortDuration(time.Duration(r.Took)), len(moved), len(r.Leases)-locks, stays)
 }
 
 // longestDowntime describes the longest downtime before any of the grants.
