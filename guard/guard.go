@@ -17,6 +17,7 @@ import (
 
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/platform/runqueue"
 )
 
 const (
@@ -372,9 +373,10 @@ func (g *Guard) hangCheckAt() time.Duration {
 func (g *Guard) checkHung(l *link) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if f := &g.feeds; f.unackedSince > 0 && f.acked != nil && BootTime() < f.acked.KillAt+busyGrace && isRunnable(l.pid) {
-		// It competes for the CPU with the commands that it is stopping. Killing it would deny the
-		// rest their SIGTERM, and the watchdog enforces KillAt meanwhile.
+	if f := &g.feeds; f.unackedSince > 0 && f.acked != nil && BootTime() < f.acked.KillAt+busyGrace && (isRunnable(l.pid) || runqueue.Long()) {
+		// It competes for the CPU with the commands that it is stopping, or this process is too busy
+		// to read its response. Killing it would deny the commands their SIGTERM, and the watchdog
+		// enforces KillAt meanwhile.
 		f.lateOnce, f.unackedSince = false, BootTime()
 		return
 	}

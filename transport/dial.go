@@ -9,6 +9,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/platform/runqueue"
 	"github.com/miwnode/miwnode/transport/transportpb"
 )
 
@@ -21,6 +22,7 @@ func (t *Transport) dial(ctx context.Context, kind Kind, addr, want string, owne
 	if err != nil {
 		return nil, err
 	}
+	raw = runqueue.Wrap(raw)
 	// Interrupt the handshake's I/O when ctx is done.
 	stop := context.AfterFunc(ctx, func() { _ = raw.SetDeadline(time.Unix(1, 0)) })
 	s, refused, err := t.dialHandshake(ctx, raw, kind, want, owner)

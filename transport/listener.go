@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/platform/runqueue"
 	"github.com/miwnode/miwnode/transport/transportpb"
 )
 
@@ -138,7 +139,7 @@ func (t *Transport) accept() {
 				return
 			}
 		}
-		g := t.handshakes.begin(c)
+		g := t.handshakes.begin(runqueue.Wrap(c))
 		t.tasks.Go(func() {
 			s := t.acceptHandshake(g)
 			t.handshakes.end(g)

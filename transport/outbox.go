@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/platform/runqueue"
 )
 
 const (
@@ -97,9 +98,10 @@ func (o *outbox) run() {
 		case <-o.dead:
 			return
 		}
-		if o.others.Load() > 0 {
+		if o.others.Load() > 0 && !runqueue.Long() {
 			// On a busy connection, let other callers append first, for fewer and larger
-			// writes. A single call is not delayed.
+			// writes. A single call is not delayed, and neither is one that would wait behind a
+			// busy application.
 			runtime.Gosched()
 		}
 		o.mu.Lock()
