@@ -163,7 +163,7 @@ func (a *artifacts) handOver(ctx context.Context) {
 
 // copyTo makes a member fetch an artifact if it promptly reports that it lacks it.
 func (a *artifacts) copyTo(ctx context.Context, d artifact.Digest, id string) error {
-	probe, cancel := context.WithTimeout(ctx, 2*a.n.cfg.Timing.RaftTimeout)
+	probe, cancel := context.WithTimeout(ctx, 2*a.n.raftTimeout())
 	defer cancel()
 	if _, err := a.read(probe, d, artifact.MaxSize, id); !errors.Is(err, fsm.ErrNotFound) {
 		return err

@@ -93,7 +93,7 @@ func (m *membership) bootstrap(ctx context.Context, set []*nodepb.Peer) (blocked
 
 // collectCommitments requests a commitment from every other member of the set.
 func (m *membership) collectCommitments(ctx context.Context, want bootstrapCommitment, set []*nodepb.Peer) error {
-	ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
+	ctx, cancel := context.WithTimeout(ctx, m.n.latency.Stretch(discoverTimeout))
 	defer cancel()
 	return cmp.Or(each(set[1:], func(p *nodepb.Peer) error {
 		reply := &nodepb.PromiseReply{}

@@ -134,7 +134,7 @@ func (m *membership) noteErr(err error) {
 
 // discoverAddr exchanges peer descriptions with the node at addr.
 func (m *membership) discoverAddr(ctx context.Context, addr string) (*nodepb.DiscoverReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, discoverTimeout)
+	ctx, cancel := context.WithTimeout(ctx, m.n.latency.Stretch(discoverTimeout))
 	defer cancel()
 	q, reply := &nodepb.DiscoverRequest{Self: m.self(), Known: m.recent(), ReplicaAddrs: m.replicaAddrs()}, &nodepb.DiscoverReply{}
 	if err := m.n.callAddr(ctx, addr, "", protocol.MethodDiscover, q, reply); err != nil {

@@ -72,7 +72,7 @@ func (n *Node) compareReplicas(ctx context.Context) error {
 // fetchChecksums queries the voters. Those that are down, or too old to know the method, are
 // missing from the result.
 func (n *Node) fetchChecksums(ctx context.Context, own checksum.History, voters []string) map[string]*nodepb.ChecksumReply {
-	ctx, cancel := context.WithTimeout(ctx, 2*n.cfg.Timing.RaftTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*n.raftTimeout())
 	defer cancel()
 	replies := make(map[string]*nodepb.ChecksumReply)
 	for i, reply := range each(voters, func(id string) *nodepb.ChecksumReply {

@@ -46,6 +46,7 @@ func onlyBoot(v *fsm.View, nodeID string, boot uint64) (found bool) {
 func (n *Node) watchDisk(ctx context.Context) error {
 	limiter, failing := &loglimit.Limiter{Interval: datadir.SlowWriteMemory}, false
 	for {
+		n.latency.Refresh() // a write may only be waiting for the CPU
 		overdue := n.disk.Overdue.Wait()
 		s := n.disk.State()
 		err := s.WriteErr()

@@ -222,7 +222,7 @@ func (m *membership) adopt(clusterID string) error {
 
 // join asks a member to add this node as a learner.
 func (m *membership) join(ctx context.Context, through *nodepb.Peer) error {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	ctx, cancel := context.WithTimeout(ctx, m.n.latency.Stretch(joinTimeout))
 	defer cancel()
 	var reply nodepb.JoinReply
 	if err := m.n.callAddr(ctx, through.Addr, through.NodeId, protocol.MethodJoin, m.joinRequest(), &reply); err != nil {
@@ -270,7 +270,7 @@ func (m *membership) stayConnected(ctx context.Context) {
 			continue
 		}
 		// Give an election in progress time to finish.
-		if syncutil.Sleep(ctx, 2*m.n.cfg.Timing.RaftTimeout+wait/2+rand.N(wait)) != nil {
+		if syncutil.Sleep(ctx, 2*m.n.raftTimeout()+wait/2+rand.N(wait)) != nil {
 			return
 		}
 		wait = min(2*wait, joinWaitMax)
@@ -299,7 +299,7 @@ func (m *membership) rejoin(ctx context.Context, memberSince time.Time) {
 	m.mu.Lock()
 	last, m.refusal = errors.Join(last, m.lastErr), refusal
 	m.mu.Unlock()
-	level := warnIf(m.n.noQuorum() && time.Since(memberSince) > noQuorumTimeouts*m.n.cfg.Timing.RaftTimeout)
+	level := warnIf(m.n.noQuorum() && time.Since(memberSince) > noQuorumTimeouts*m.n.raftTimeout())
 	if why, _ := m.n.whyNoLeader(); m.n.raft.Leader() == "" && m.logLimiter.Allow("alone/"+level.String()) {
 		m.n.log.Log(ctx, level, "no leader", "why", why, "voters", m.n.raft.Voters(), "reached", len(m.recent()), "last_error", errText(last))
 	}

@@ -230,7 +230,7 @@ func (n *Node) drain(ctx context.Context) bool {
 }
 
 func (n *Node) closeSession(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, closeSessionLimit)
+	ctx, cancel := context.WithTimeout(ctx, n.latency.Stretch(closeSessionLimit))
 	defer cancel()
 	if err := n.sessions.CloseSession(ctx); err != nil {
 		n.log.Info("cannot close the session; it will expire", "err", err)
@@ -244,7 +244,8 @@ func (n *Node) closeSession(ctx context.Context) {
 func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*nodepb.LeaveReply, error) {
 	q := &nodepb.LeaveRequest{Remove: n.cfg.Ephemeral || n.life.remove.Load() || n.hasLeft(), Drained: drained}
 	timeout := n.cfg.Timing.RaftTimeout
-	soon, deadline := since.Add((electionTimeouts-1)*timeout), time.Now().Add(handOverTimeouts*timeout)
+	soon := since.Add(min((electionTimeouts-1)*n.raftTimeout(), handOverTimeouts*timeout))
+	deadline := time.Now().Add(handOverTimeouts * timeout)
 	optional := !q.Remove && !n.voteCanMove()
 	if optional {
 		deadline = soon
@@ -270,7 +271,7 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 		case ctx.Err() != nil && waiting != nil:
 			return nil, waiting
 		case errors.Is(err, fsm.ErrInvalidArgument), // an older leader
-			optional && time.Since(since) > timeout,
+			optional && time.Since(since) > n.raftTimeout(),
 			time.Now().After(soon) && n.leaderlessFor() > n.leaderWait():
 			return nil, err
 		}

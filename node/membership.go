@@ -100,7 +100,8 @@ func (m *membership) runAt(ctx context.Context, at gossipAddress) (gossipAddress
 	}
 	g, err := gossip.Start(n.trans.Load(), gossip.Config{
 		ID: n.ident.ID, Label: n.ident.ClusterID(), IP: at.ip, Secure: n.secureGossip,
-		Report: n.report, Book: n.book, Failures: &n.metrics.gossipFailures, Log: n.log,
+		Report: n.report, Book: n.book, Failures: &n.metrics.gossipFailures, Log: n.log, Latency: n.latency,
+		Responds: func(ctx context.Context, id string) bool { return n.queryMember(ctx, id, 2*n.raftTimeout()) != nil },
 	}, gossip.Meta{
 		Boot: n.ident.Boot(), Version: n.version(), Addr: at.addr, Zone: n.cfg.Zone, API: n.cfg.APIAddr, SameUser: n.cfg.sameUserOnly(),
 	})

@@ -92,6 +92,12 @@ func newMetrics(n *Node) *metrics {
 			return boolToFloat(n.rivals.lost.Load() != nil || n.rivals.holding.Load() || n.rivals.unresolved() != nil)
 		}),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "miw_scheduling_delay_seconds", Help: "Longest time that goroutines of this process have repeatedly waited for a CPU in the last 5 to 10 seconds.",
+		}, func() float64 { return n.latency.SchedulingDelay().Seconds() }),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "miw_raft_timeout_seconds", Help: "The raft timeout in effect, which grows while this process or its peers are slow.",
+		}, func() float64 { return n.raftTimeout().Seconds() }),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "miw_disk_write_pending_seconds", Help: "Age of the oldest unfinished write of the raft log, term or vote.",
 		}, func() float64 { return n.disk.State().Pending.Seconds() }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{

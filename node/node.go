@@ -21,6 +21,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/clustertime"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failover"
+	"github.com/miwnode/miwnode/node/internal/latency"
 	"github.com/miwnode/miwnode/node/internal/propose"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/raftstore"
@@ -54,6 +55,7 @@ type Node struct {
 	guard    *guardClient
 	handlers map[transport.Method]handler
 
+	latency      *latency.Meter
 	clusterClock *clustertime.Clock
 	upgradeTimer upgrade.Timer
 
@@ -155,8 +157,9 @@ func (n *Node) assemble() (err error) {
 	if err := datadir.CheckNotDiverged(n.dataDir); err != nil {
 		return err
 	}
+	n.latency = &latency.Meter{Tolerated: cfg.Timing.RaftTimeout / 2, Limit: cfg.Timing.SessionTTL}
 	n.disk = datadir.NewDiskMonitor(cfg.DataDir, max(cfg.Timing.RaftTimeout, DefaultRaftTimeout), cfg.hooks)
-	n.dataDir.Monitor = n.disk
+	n.dataDir.Monitor, n.disk.SchedulingDelay = n.disk, n.latency.MaxSchedulingDelay
 	if n.ident, err = datadir.OpenIdentity(n.dataDir, cfg.ID, cfg.hooks.KernelBoot, cfg.Moved); err != nil {
 		return err
 	}
@@ -203,12 +206,13 @@ func (n *Node) assemble() (err error) {
 	})
 	n.raft = &raftsupervisor.Supervisor{
 		ID: n.ident.ID, Log: n.log, Timeout: cfg.Timing.RaftTimeout, Machine: n.machine, Disk: n.disk, RestartRequests: make(chan string, 1),
-		Admission: admission, Hooks: cfg.hooks,
+		Latency: n.latency, Admission: admission, Hooks: cfg.hooks,
 		Stream: func() raft.StreamLayer { return n.failover.Streams.Track(n.trans.Load().Raft(n.book.Locate)) },
 	}
+	n.latency.OnChange = n.raft.UpdateTimeouts
 	n.failover = &failover.Detector{
 		ID: n.ident.ID, Timeout: cfg.Timing.RaftTimeout, Log: n.log, Raft: n.raft, Peers: peerCaller{n},
-		Streams: failover.NewStreams(), Identify: n.identifyMember,
+		Latency: n.latency, Streams: failover.NewStreams(), Identify: n.identifyMember,
 	}
 	n.clusterClock = newClusterClock(n)
 	n.raft.Checksums.Loaded(n.View())
@@ -225,7 +229,7 @@ func (n *Node) assemble() (err error) {
 			StopBudget: cfg.Timing.StopBudget, RaftTimeout: cfg.Timing.RaftTimeout,
 		},
 		Clock: n.clock, StampClock: n.clusterClock, Log: n.log, Machine: n.machine, Raft: n.raft, Peers: peerCaller{n}, ActivityFile: n.dataDir.Path(datadir.ActivityFile),
-		RestartProved: n.restartProved, ReplicaErr: n.leaderMismatch, Verify: n.raft.VerifyLeader, Defects: cfg.hooks.Defects, Hooks: cfg.hooks,
+		Latency: n.latency, RestartProved: n.restartProved, ReplicaErr: n.leaderMismatch, Verify: n.raft.VerifyLeader, Defects: cfg.hooks.Defects, Hooks: cfg.hooks,
 		Observe: protocol.Observer{Renewed: observed(n.metrics.renew), Stopped: observed(n.metrics.stop), Overlapped: n.metrics.overlaps.Inc, Gap: observed(n.metrics.gap)},
 	}
 	n.proposer, n.reader = propose.New(shared), readindex.NewReader(shared)
@@ -259,6 +263,7 @@ func (n *Node) components(bg *background) []component {
 		{"gossip", func(context.Context) error { return nil }, n.members.stopGossip}, // started by membership
 		{"background", func(context.Context) error {
 			n.logListening()
+			bg.run("scheduling delay", n.watchCPU)
 			bg.run("data directory", n.dataDir.Watch)
 			bg.run("data location", n.confirmLocation)
 			bg.run("credentials", n.watchCredentials)

@@ -65,7 +65,7 @@ func (n *Node) awaitLoaded(ctx context.Context) error {
 	if leader == "" {
 		return n.noLeaderError(fsm.CodeNotReady, "the replica is not loaded yet: ")
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*n.raftTimeout())
 	defer cancel()
 	if n.Barrier(ctx) != nil {
 		return fsm.Errorf(fsm.CodeNotReady, "the replica is not loaded yet: it is catching up with leader %s", leader)

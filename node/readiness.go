@@ -110,7 +110,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 			n.setReady(errNoLeader)
 		case leader != following || term != followedTerm:
 			following = "" // if the previous leader returns meanwhile, the node must catch up again
-			limit, cancel := context.WithTimeout(ctx, n.cfg.Timing.RaftTimeout)
+			limit, cancel := context.WithTimeout(ctx, n.latency.Stretch(n.raftTimeout()))
 			err := n.Barrier(limit)
 			cancel()
 			if err != nil {
@@ -227,7 +227,7 @@ func (n *Node) settle(ctx context.Context) bool {
 
 // pollSettled returns what the leader is still waiting for.
 func (n *Node) pollSettled(ctx context.Context) (*nodepb.SettleReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*failTimeouts*n.cfg.Timing.RaftTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*failTimeouts*n.raftTimeout())
 	defer cancel()
 	var reply nodepb.SettleReply
 	if err := n.callLeader(ctx, protocol.MethodSettle, &nodepb.SettleRequest{OnceKeys: n.life.awaitedOnces()}, &reply); err != nil {

@@ -113,7 +113,7 @@ func (n *Node) Status() Status {
 // Warnings describes problems that need attention although the node still works,
 // such as a slow or nearly full disk. It never blocks.
 func (n *Node) Warnings() []string {
-	return slices.Concat(n.accessWarnings(), n.networkWarnings(), n.disk.State().Warnings(), n.snapshots.Warnings(), n.clockWarnings(), n.grantBarWarnings(), budgetWarnings(n.View().Usage()), n.rivals.warnings(), n.lifecycleWarnings(), n.toleranceWarnings())
+	return slices.Concat(n.cpuWarnings(), n.accessWarnings(), n.networkWarnings(), n.disk.State().Warnings(), n.snapshots.Warnings(), n.clockWarnings(), n.grantBarWarnings(), budgetWarnings(n.View().Usage()), n.rivals.warnings(), n.lifecycleWarnings(), n.toleranceWarnings())
 }
 
 // toleranceWarnings says why three or more running replicas cannot tolerate a failure.
@@ -206,14 +206,14 @@ func (n *Node) responsive(id string) bool {
 		return false
 	}
 	at, ok := run.Transport.LastContact(id)
-	return ok && time.Since(at) < n.cfg.Timing.RaftTimeout && !n.unresponsive(id)
+	return ok && time.Since(at) < n.raftTimeout() && !n.unresponsive(id)
 }
 
 // unresponsive reports whether raft's requests to the peer get no response. The limit is
 // shorter than the time that a leader takes to notice the loss of its majority.
 func (n *Node) unresponsive(id string) bool {
 	run := n.raft.Instance.Load()
-	return run != nil && run.Transport.Silent(id, n.cfg.Timing.RaftTimeout/4)
+	return run != nil && run.Transport.Silent(id, n.latency.Stretch(n.cfg.Timing.RaftTimeout/4))
 }
 
 // lostLeader reports whether the peer is the last known leader and has not been heard from
@@ -223,7 +223,7 @@ func (n *Node) lostLeader(id string) bool {
 	if run == nil || n.raft.LastLeader.Load() != raft.ServerID(id) {
 		return false
 	}
-	silentFrom := run.Raft.LastContact().Add(n.cfg.Timing.RaftTimeout)
+	silentFrom := run.Raft.LastContact().Add(n.raftTimeout())
 	return time.Now().After(silentFrom) && n.members.lastSeen(id).Before(silentFrom)
 }
 
@@ -248,7 +248,9 @@ func (n *Node) whyNoLeader() (string, errdetail.Reason) {
 	}
 	q, missing := n.pollVoters()
 	majority := q.Voters/2 + 1
-	switch {
+	switch cpu := n.cpuWarnings(); {
+	case cpu != nil && q.Voters > 0:
+		return fmt.Sprintf("no leader is known: %d of %d voters respond in time, and %s", q.Alive, q.Voters, cpu[0]), errdetail.ShortOfCPU
 	case q.Voters == 0:
 		return "no leader is known: this node has not received the cluster's configuration yet", ""
 	case q.Alive >= majority:
@@ -304,7 +306,13 @@ func quorumAdvice(ephemeral bool, voters, empty int) string {
 // explainNoLeader adds the reason why no leader is known to an fsm.ErrNoQuorum. Before the
 // node has a cluster, the result also matches fsm.ErrNotReady, because no quorum was lost.
 func (n *Node) explainNoLeader(err error) error {
-	if err == nil || fsm.CodeOf(err) != fsm.CodeNoQuorum || n.raft.Leader() != "" {
+	if err == nil || fsm.CodeOf(err) != fsm.CodeNoQuorum {
+		return err
+	}
+	if n.raft.Leader() != "" {
+		if cpu := n.cpuWarnings(); cpu != nil {
+			return &protocol.ContextError{Err: errdetail.New(fsm.CodeNoQuorum, errdetail.ShortOfCPU, "no leader responded in time, and "+cpu[0]), Cause: err}
+		}
 		return err
 	}
 	code := fsm.CodeNoQuorum

@@ -132,7 +132,7 @@ func (n *Node) finalize(ctx context.Context, version uint32, delay time.Duration
 // confirmVersion returns nil if a member responds that it supports version. It also exchanges the
 // times of the two upgrade timers.
 func (n *Node) confirmVersion(ctx context.Context, id string, version uint32) error {
-	peer := n.queryMember(ctx, id, discoverTimeout)
+	peer := n.queryMember(ctx, id, n.latency.Stretch(discoverTimeout))
 	if peer == nil || peer.ClusterId != n.ident.ClusterID() {
 		return silentMemberError(id)
 	}

@@ -37,6 +37,8 @@ type Hooks struct {
 	ImplicitJoin bool
 	// Discover is called for each discovery request, which fails if it returns an error.
 	Discover func() error
+	// PublicRaftConfig limits the node to raft's API, as an unknown version of raft would.
+	PublicRaftConfig bool
 
 	// HeartbeatFastPath is a planted bug: raft handles heartbeats outside its main
 	// goroutine (hashicorp/raft#695).

@@ -72,6 +72,9 @@ type DiskMonitor struct {
 	slowAfter time.Duration
 	space     func() (free, total uint64)
 	Overdue   syncutil.Broadcast // signaled when a write is slow or waits for space
+	// SchedulingDelay returns how long goroutines wait for a CPU, as a writer does after each
+	// system call. That time is not the disk's.
+	SchedulingDelay func() time.Duration
 
 	mu          sync.Mutex
 	running     context.Context // writes wait for space until it is done; nil during startup
@@ -83,18 +86,21 @@ type DiskMonitor struct {
 
 // NewDiskMonitor returns a monitor for dir. A write that takes slowAfter counts as slow.
 func NewDiskMonitor(dir string, slowAfter time.Duration, hooks *failpoint.Hooks) *DiskMonitor {
-	m := &DiskMonitor{slowAfter: slowAfter, space: testhook.Of(hooks).DiskSpace}
+	m := &DiskMonitor{slowAfter: slowAfter, space: testhook.Of(hooks).DiskSpace, SchedulingDelay: func() time.Duration { return 0 }}
 	if m.space == nil {
 		m.space = func() (free, total uint64) { return diskSpace(dir) }
 	}
 	return m
 }
 
+// slowLimit returns the duration from which a write is slow.
+func (m *DiskMonitor) slowLimit() time.Duration { return max(m.slowAfter, 8*m.SchedulingDelay()) }
+
 // State returns the last known state. It does not access the disk.
 func (m *DiskMonitor) State() DiskState {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s := DiskState{slowAfter: m.slowAfter, Free: m.free, Total: m.total}
+	s := DiskState{slowAfter: m.slowLimit(), Free: m.free, Total: m.total}
 	if len(m.writes) > 0 {
 		s.Pending = time.Since(m.writes[0])
 	}
@@ -139,7 +145,7 @@ func (m *DiskMonitor) Track(write func() error) error {
 		defer m.mu.Unlock()
 		i := slices.Index(m.writes, start)
 		m.writes = slices.Delete(m.writes, i, i+1)
-		if !overdue.Stop() {
+		if !overdue.Stop() && time.Since(start) >= m.slowLimit()/2 {
 			m.lastSlow, m.lastSlowAt = time.Since(start), time.Now()
 		}
 	}()

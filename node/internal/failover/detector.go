@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node/internal/latency"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -34,6 +35,7 @@ type Raft interface {
 type Detector struct {
 	ID      string
 	Timeout time.Duration // raft's heartbeat timeout
+	Latency *latency.Meter
 	Log     *slog.Logger
 	Raft    Raft
 	Peers   protocol.Caller
@@ -60,7 +62,7 @@ func (d *Detector) Run(ctx context.Context) error {
 // check campaigns if the leader has exited and this node is the best candidate. Every voter that
 // agrees runs its own check, so the candidate needs no instruction from the others.
 func (d *Detector) check(ctx context.Context, q *nodepb.LeaderExitedRequest, voters []string) {
-	ctx, cancel := context.WithTimeout(ctx, d.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, d.Latency.Stretch(d.Timeout))
 	defer cancel()
 	own, _ := d.Handle(ctx, q) // it never fails
 	if !own.Exited || d.poll(ctx, q, voters, own).candidate() != d.ID {
@@ -95,7 +97,7 @@ func (d *Detector) poll(ctx context.Context, q *nodepb.LeaderExitedRequest, vote
 			mu.Lock()
 			defer mu.Unlock()
 			if p.responses[id] = reply; grace == nil && p.candidate() != "" {
-				grace = time.AfterFunc(d.Timeout/10, cancel)
+				grace = time.AfterFunc(d.Latency.Stretch(d.Timeout)/10, cancel)
 			}
 		})
 	}
@@ -108,10 +110,10 @@ func (d *Detector) poll(ctx context.Context, q *nodepb.LeaderExitedRequest, vote
 
 // Handle reports whether this node has its own evidence that the leader has exited.
 func (d *Detector) Handle(ctx context.Context, q *nodepb.LeaderExitedRequest) (*nodepb.LeaderExitedReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, d.Timeout/2)
+	ctx, cancel := context.WithTimeout(ctx, d.Latency.Stretch(d.Timeout)/2)
 	defer cancel()
 	// An exit ends all connections together. One that ends much later is a separate fault.
-	together, stop := context.WithTimeout(ctx, d.Timeout/5)
+	together, stop := context.WithTimeout(ctx, d.Latency.Stretch(d.Timeout)/5)
 	defer stop()
 	reply := &nodepb.LeaderExitedReply{}
 	if d.Raft.Term() == q.Term && d.Streams.awaitDisconnect(together, q.Leader) && d.probe(ctx, q) && !d.Streams.Connected(q.Leader) {

@@ -16,7 +16,9 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/platform/runqueue"
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/latency"
 	"github.com/miwnode/miwnode/node/internal/logging"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -94,6 +96,11 @@ type Config struct {
 	Book     *datadir.AddressBook     // receives the address of each live node
 	Failures *SendFailures
 	Log      *slog.Logger
+
+	// Memberlist's timeouts are fixed, and expire for live members of a slow cluster. While
+	// Latency reports one, Responds decides whether a member is dead.
+	Latency  *latency.Meter
+	Responds func(ctx context.Context, id string) bool
 }
 
 // Start starts gossip on t, and publishes meta.
@@ -115,6 +122,7 @@ func Start(t *transport.Transport, c Config, meta Meta) (*Gossip, error) {
 	cfg.SuspicionMult, cfg.SuspicionMaxTimeoutMult = gossipSuspicion, gossipSuspicionMax
 	cfg.DeadNodeReclaimTime = gossipReclaim
 	cfg.TCPTimeout = gossipTCPTimeout
+	cfg.DisableTcpPingsForNode = func(string) bool { return runqueue.Long() } // the handshake would only cost CPU
 	cfg.Delegate, cfg.Events, cfg.Ping = g, g, g
 	cfg.Logger = logging.NewGossipLogger(c.Log)
 	cfg.Logger.SetOutput(probeLog{g, cfg.Logger.Writer()})
@@ -174,7 +182,7 @@ func (g *Gossip) record(n *memberlist.Node, state string) {
 	if old.at != nil && old.at.String() != at.String() {
 		m.movedAt = time.Now()
 	}
-	if state != "alive" && g.hasMoved(n.Name, m) {
+	if state != "alive" && g.hasMoved(n.Name, m) || state == "dead" && g.cfg.Latency.Slow() {
 		m.State, m.doubt = "alive", time.Now()
 	}
 	g.seen[n.Name] = m

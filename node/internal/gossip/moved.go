@@ -30,13 +30,20 @@ func (g *Gossip) ConfirmDeaths(ctx context.Context, lookup func(context.Context,
 	for ctx.Err() == nil {
 		changed := g.Changes.Wait()
 		var wg sync.WaitGroup
+		doubts := 0
 		for id, m := range g.Members() {
 			if !m.doubt.IsZero() {
+				doubts++
 				wg.Go(func() { g.confirmDeath(ctx, id, m.doubt, lookup) })
 			}
 		}
 		wg.Wait()
+		var again <-chan time.Time
+		if doubts > 0 {
+			again = time.After(time.Duration(doubts) * time.Second)
+		}
 		select {
+		case <-again:
 		case <-changed:
 		case <-ctx.Done():
 		}
@@ -44,8 +51,12 @@ func (g *Gossip) ConfirmDeaths(ctx context.Context, lookup func(context.Context,
 }
 
 // confirmDeath exchanges state with the member at its latest address. A live member learns of its
-// supposed death in one exchange and refutes it in the next, which ends the doubt.
+// supposed death in one exchange and refutes it in the next, which ends the doubt. In a slow
+// cluster, a member that responds stays in doubt, because it would soon be declared dead again.
 func (g *Gossip) confirmDeath(ctx context.Context, id string, doubt time.Time, lookup func(context.Context, ...string) []string) {
+	if g.cfg.Latency.Slow() && !g.hasMoved(id, g.Members()[id]) && g.cfg.Responds(ctx, id) {
+		return
+	}
 	ctx, cancel := context.WithTimeout(ctx, gossipTCPTimeout)
 	defer cancel()
 	for try := 0; try < confirmTries && g.Members()[id].doubt.Equal(doubt); try++ {

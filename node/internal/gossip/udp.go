@@ -34,7 +34,7 @@ type probeLog struct {
 }
 
 func (l probeLog) Write(line []byte) (int, error) {
-	if match := tcpOnlyLine.FindSubmatch(line); match != nil {
+	if match := tcpOnlyLine.FindSubmatch(line); match != nil && !l.g.cfg.Latency.Slow() {
 		l.g.noteTCPProbe(string(match[1]))
 	}
 	return l.next.Write(line)

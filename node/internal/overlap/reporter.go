@@ -10,6 +10,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/latency"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -43,6 +44,7 @@ type Reporter struct {
 	suspend     *clock.SuspendDetector
 	log         *slog.Logger
 	timeout     time.Duration
+	latency     *latency.Meter
 	maxSilence  time.Duration // after this long without a report, one is sent without a keep-alive
 	maxCheckGap time.Duration // a longer gap between clock checks means that the process was paused
 	wake        chan struct{}
@@ -109,6 +111,7 @@ func NewReporter(cfg protocol.Config, detector *Detector) *Reporter {
 		suspend:    clock.NewSuspendDetector(cfg.Clock),
 		log:        cfg.Log,
 		timeout:    2 * cfg.Timing.RaftTimeout,
+		latency:    cfg.Latency,
 		maxSilence: 2 * cfg.Timing.RenewInterval,
 		// Shorter pauses are harmless: a run that is forced to stop at the end of validity is
 		// over one margin before another may start.
@@ -391,7 +394,9 @@ func (r *Reporter) checkClock() {
 	now, paused := r.readClock()
 	if paused {
 		r.pauseLength, r.resumed = now-r.lastCheck, now
-		r.log.Info("this process was paused; its earlier runs are no longer checked for overlaps", "for", r.pauseLength)
+		if !r.latency.Slow() { // a lack of CPU has its own message
+			r.log.Info("this process was paused; its earlier runs are no longer checked for overlaps", "for", r.pauseLength)
+		}
 	}
 	r.lastCheck, r.paused = now, false
 	if len(r.open) == 0 && r.resting == 0 && len(r.pending) == 0 && r.unechoed == 0 && now-r.lastActivity > watchLinger {
@@ -402,7 +407,7 @@ func (r *Reporter) checkClock() {
 // send sends a report without a keep-alive.
 func (r *Reporter) send(ctx context.Context, p *report) {
 	defer r.notify()
-	ctx, cancel := context.WithTimeoutCause(ctx, r.timeout, protocol.ErrSlowLeader)
+	ctx, cancel := context.WithTimeoutCause(ctx, r.latency.Stretch(r.timeout), protocol.ErrSlowLeader)
 	defer cancel()
 	reply, err := r.deliver(ctx, p.Msg)
 	if err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/miwnode/miwnode/internal/hook/apihook"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
+	"github.com/miwnode/miwnode/node/internal/latency"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
@@ -83,6 +84,7 @@ type Proposer struct {
 	clock           clock.Clock
 	log             *slog.Logger
 	timeout         time.Duration // for a request to the leader
+	latency         *latency.Meter
 	leaderCtx       *protocol.LeaderContext
 	limit           int  // maxQueued, or less in tests
 	ackBeforeCommit bool // planted bug
@@ -155,6 +157,7 @@ func New(cfg protocol.Config) *Proposer {
 		clock:           cmp.Or(cfg.StampClock, cfg.Clock),
 		log:             cfg.Log,
 		timeout:         max(2*time.Second, 4*cfg.Timing.RaftTimeout),
+		latency:         cfg.Latency,
 		leaderCtx:       protocol.NewLeaderContext(cfg.Raft),
 		limit:           maxQueued,
 		ackBeforeCommit: cfg.Defects.AckBeforeCommit,

@@ -8,6 +8,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
+	"github.com/miwnode/miwnode/node/internal/latency"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -42,6 +43,7 @@ type Config struct {
 	Machine *fsm.Machine
 	Raft    Leadership
 	Peers   Caller
+	Latency *latency.Meter // may be nil
 	// StampClock is Clock with the wall time that log entries are stamped with. nil means Clock.
 	StampClock clock.Clock
 	// RestartProved reports whether every process of the node's earlier boots is gone. It is

@@ -9,10 +9,15 @@ import (
 // LeaderContext provides a context that is cancelled when the known leader changes, so that
 // calls to the previous leader stop waiting.
 type LeaderContext struct {
+	// UntilReplaced keeps the context while no leader is known, because the last one may only be
+	// slow. Set it before the first use.
+	UntilReplaced bool
+
 	lead Leadership
 
 	mu      sync.Mutex
 	leader  string // that ctx is for
+	term    uint64 // in which ctx was created
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 	stopped bool // Watch has returned
@@ -33,12 +38,24 @@ func NewLeaderContext(lead Leadership) *LeaderContext {
 func (c *LeaderContext) Context() context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if leader := c.lead.Leader(); leader != c.leader && !c.stopped {
+	leader, term := c.lead.Leader(), c.lead.Term()
+	changed := leader != c.leader
+	if c.UntilReplaced {
+		changed = leader != "" && (changed || term != c.term)
+	}
+	if changed && !c.stopped {
 		c.cancel(ErrNewLeader)
-		c.leader = leader
+		c.leader, c.term = leader, term
 		c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	}
 	return c.ctx
+}
+
+// Leader returns the leader that the latest context is for.
+func (c *LeaderContext) Leader() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.leader
 }
 
 // Watch follows leader changes until ctx is done, then cancels the last context.

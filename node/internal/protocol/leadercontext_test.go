@@ -16,6 +16,7 @@ type settableLeader struct {
 
 func (l *settableLeader) Leader() string           { id := <-l.id; l.id <- id; return id }
 func (l *settableLeader) Changed() <-chan struct{} { return l.changes.Wait() }
+func (l *settableLeader) Term() uint64             { return 1 }
 func (l *settableLeader) set(id string)            { <-l.id; l.id <- id }
 
 func TestLeaderContext(t *testing.T) {

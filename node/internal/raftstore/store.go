@@ -38,7 +38,8 @@ type Store struct {
 
 	closed atomic.Bool
 
-	voteTerm uint64 // buffered by SetUint64 and saved by Set, both on raft's main goroutine
+	voteTerm  uint64      // buffered by SetUint64 and saved by Set, both on raft's main goroutine
+	termSaved atomic.Bool // this process has synced the term, which an earlier one may only have written
 
 	mu  sync.Mutex
 	err error
@@ -365,6 +366,10 @@ func (s *Store) SetUint64(key []byte, val uint64) error {
 		s.voteTerm = val
 		return nil
 	}
+	// Raft saves its term again when it becomes a follower, which must not wait for the disk.
+	if stored, err := s.bolt.GetUint64(key); err == nil && stored == val && s.termSaved.Load() && s.Err() == nil {
+		return nil
+	}
 	err := s.appender.drain()
 	if err == nil {
 		err = s.save(key, func() error { return s.bolt.SetUint64(key, val) })
@@ -372,6 +377,7 @@ func (s *Store) SetUint64(key []byte, val uint64) error {
 	if err != nil {
 		runtime.Goexit()
 	}
+	s.termSaved.Store(true)
 	return nil
 }
 

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
@@ -107,13 +109,8 @@ func (s *Supervisor) compact(inst *Instance) {
 		if !snapshotDue(entries, volume.after(index), size) {
 			continue
 		}
-		cfg := inst.Raft.ReloadableConfig()
-		cfg.TrailingLogs = volume.trailing(last)
-		err := inst.Raft.ReloadConfig(cfg)
-		if err == nil {
-			err = inst.Wait(context.Background(), inst.Raft.Snapshot())
-		}
-		if err != nil { // raft has logged it
+		s.reconfigure(inst, func(cfg *raft.ReloadableConfig) { cfg.TrailingLogs = volume.trailing(last) })
+		if inst.Wait(context.Background(), inst.Raft.Snapshot()) != nil { // raft has logged it
 			grown = nil // retry only at the next interval
 		}
 	}

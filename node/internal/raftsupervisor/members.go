@@ -25,11 +25,11 @@ func (s *Supervisor) Change(ctx context.Context, c voters.Change) error {
 	switch id := raft.ServerID(c.ID); c.Kind {
 	case fsm.MemberPromoted:
 		addr := protocol.ServerAddress(c.ID, protocol.DirectoryOf(s.Servers(), c.ID))
-		return s.awaitChange(ctx, inst, inst.Raft.AddVoter(id, addr, 0, s.Timeout))
+		return s.awaitChange(ctx, inst, inst.Raft.AddVoter(id, addr, 0, s.stretched()))
 	case fsm.MemberDemoted:
-		return s.awaitChange(ctx, inst, inst.Raft.DemoteVoter(id, 0, s.Timeout))
+		return s.awaitChange(ctx, inst, inst.Raft.DemoteVoter(id, 0, s.stretched()))
 	default:
-		return s.awaitChange(ctx, inst, inst.Raft.RemoveServer(id, 0, s.Timeout))
+		return s.awaitChange(ctx, inst, inst.Raft.RemoveServer(id, 0, s.stretched()))
 	}
 }
 
@@ -40,7 +40,7 @@ func (s *Supervisor) Confirm(ctx context.Context) error {
 	if inst == nil {
 		return fsm.Errorf(fsm.CodeNoQuorum, "raft is not running")
 	}
-	if err := s.awaitChange(ctx, inst, inst.Raft.Barrier(s.Timeout)); err != nil {
+	if err := s.awaitChange(ctx, inst, inst.Raft.Barrier(s.stretched())); err != nil {
 		return fsm.Errorf(fsm.CodeNoQuorum, "the leader cannot commit: %v", err)
 	}
 	return nil
@@ -77,7 +77,7 @@ func (s *Supervisor) AddLearner(ctx context.Context, id, directory string, fresh
 		}
 	}
 	inst.Transport.Unsubscribe(id)
-	err := s.awaitChange(ctx, inst, inst.Raft.AddNonvoter(raft.ServerID(id), protocol.ServerAddress(id, directory), 0, s.Timeout))
+	err := s.awaitChange(ctx, inst, inst.Raft.AddNonvoter(raft.ServerID(id), protocol.ServerAddress(id, directory), 0, s.stretched()))
 	if err != nil || member {
 		return err
 	}
@@ -92,7 +92,7 @@ func (s *Supervisor) Replace(ctx context.Context, old, by string, record func(vo
 	if inst == nil || old == s.ID || !protocol.IsMember(s.Servers(), old) {
 		return nil
 	}
-	if at, ok := inst.Transport.LastContact(old); ok && time.Since(at) < 2*s.Timeout {
+	if at, ok := inst.Transport.LastContact(old); ok && time.Since(at) < 2*s.stretched() {
 		return fsm.Errorf(fsm.CodeNotReady, "node %s has the same address and responded recently", old)
 	}
 	c := voters.Change{ID: old, Kind: fsm.MemberRemoved, Reason: "silent, and node " + by + " has come up at its address"}
@@ -113,7 +113,7 @@ func (s *Supervisor) exclude(ctx context.Context, c voters.Change, record func(v
 
 // awaitChange waits for a configuration change or a barrier to commit.
 func (s *Supervisor) awaitChange(ctx context.Context, inst *Instance, f raft.Future) error {
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.Latency.Stretch(changeTimeout))
 	defer cancel()
 	s.Changing.Store(true)
 	defer inst.Transport.Flush()() // a learner is not caught up until it has the entry

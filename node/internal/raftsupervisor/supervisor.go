@@ -19,6 +19,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/checksum"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
+	"github.com/miwnode/miwnode/node/internal/latency"
 	"github.com/miwnode/miwnode/node/internal/logging"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/raftstore"
@@ -38,17 +39,14 @@ const (
 	raftRefusalLimit = 2 * time.Second
 )
 
-// heartbeatLease returns how long a leader keeps leading without responses. It is longer
-// than the transport's heartbeat interval and shorter than a follower's timeout.
-func heartbeatLease(timeout time.Duration) time.Duration { return timeout * 3 / 4 }
-
 // Supervisor is the node's interface to raft. It can restart raft inside the process, which
 // recovers from a leadership transfer that never completes. The state machine keeps its state
 // across restarts.
 type Supervisor struct {
 	ID              string
 	Log             *slog.Logger
-	Timeout         time.Duration // heartbeat and election timeout
+	Timeout         time.Duration  // heartbeat and election timeout
+	Latency         *latency.Meter // stretches Timeout
 	Machine         *fsm.Machine
 	Store           *raftstore.Store
 	Snapshots       *raftstore.Snapshots
@@ -96,7 +94,9 @@ type Instance struct {
 	Transport *rafttransport.Transport
 	stopped   chan struct{} // closed when raft has stopped; fails all pending futures
 	watch     chan raft.Observation
+	slowed    chan struct{} // capacity 1; the delays have changed
 	volume    *logVolume
+	config    liveConfig
 	inbox     sync.WaitGroup // the inbox goroutine, which uses the log as raft does
 	wg        sync.WaitGroup
 }
@@ -126,9 +126,9 @@ func (s *Supervisor) startLocked() error {
 	cfg.Logger = logger
 
 	cache := &logCache{LogStore: s.Store}
-	inst := &Instance{stopped: make(chan struct{}), watch: make(chan raft.Observation, 16), volume: newLogVolume()}
+	inst := &Instance{stopped: make(chan struct{}), slowed: make(chan struct{}, 1), watch: make(chan raft.Observation, 16), volume: newLogVolume()}
 	inst.Transport = rafttransport.Open(rafttransport.Config{
-		ID: s.ID, Stream: s.Stream(), Timeout: s.Timeout, Logger: logger, Hooks: s.Hooks,
+		ID: s.ID, Stream: s.Stream(), Timeout: s.Timeout, Latency: s.Latency, Logger: logger, Hooks: s.Hooks,
 		Logs: cache, Durable: s.Store.WaitDurable, Admission: s.Admission, Disk: s.Disk,
 	})
 
@@ -171,14 +171,22 @@ func (s *Supervisor) startLocked() error {
 	inst.Transport.Bind(inst.Raft)
 	s.Store.SetRaft(inst.Raft)
 	inst.Transport.Receive(inst.Raft, &inst.inbox)
+	if s.Latency != nil && !testhook.Of(s.Hooks).PublicRaftConfig {
+		inst.config.private = privateConfig(inst.Raft)
+	}
 	inst.Raft.RegisterObserver(raft.NewObserver(inst.watch, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
-		case raft.LeaderObservation, raft.RaftState:
+		case raft.RaftState:
+			s.reconfigure(inst, nil) // here, so that raft begins the new state with its timeouts
+			return true
+		case raft.LeaderObservation:
 			return true
 		}
 		return false
 	}))
 	inst.wg.Go(func() { s.compact(inst) })
+	inst.wg.Go(func() { s.enforceLease(inst) })
+	inst.wg.Go(func() { s.prepareElection(inst) })
 	inst.wg.Go(func() { inst.Transport.NotifyCommits(inst.stopped) })
 	inst.wg.Go(func() {
 		for {
@@ -192,6 +200,7 @@ func (s *Supervisor) startLocked() error {
 		}
 	})
 	s.Instance.Store(inst)
+	s.UpdateTimeouts()
 	s.Changes.Send()
 	return nil
 }
@@ -232,6 +241,7 @@ func (s *Supervisor) stopLocked(within time.Duration) error {
 		inst.inbox.Wait()
 		close(done)
 	}()
+	within += 2 * s.Latency.Stretch(0)
 	limit := time.NewTimer(within)
 	defer limit.Stop()
 	var err error
@@ -420,7 +430,7 @@ func (s *Supervisor) Apply(ctx context.Context, data []byte) (*fsm.Outcome, erro
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "%v", err)
 	}
 	start := time.Now()
-	f := inst.Raft.Apply(data, s.Timeout)
+	f := inst.Raft.Apply(data, s.stretched())
 	err := inst.Wait(ctx, f)
 	switch {
 	case err == nil:
@@ -447,7 +457,7 @@ func (s *Supervisor) Barrier(ctx context.Context) error {
 	if inst == nil {
 		return raft.ErrNotLeader
 	}
-	err := inst.Wait(ctx, inst.Raft.Barrier(s.Timeout))
+	err := inst.Wait(ctx, inst.Raft.Barrier(s.stretched()))
 	s.noteRefusal(err)
 	return err
 }
@@ -456,7 +466,7 @@ func (s *Supervisor) Barrier(ctx context.Context) error {
 // restart once raft has refused every entry for raftRefusalLimit.
 func (s *Supervisor) noteRefusal(err error) bool {
 	refused := errors.Is(err, raft.ErrLeadershipTransferInProgress) || errors.Is(err, raft.ErrEnqueueTimeout)
-	if refused && s.refused.count() > raftRefusalLimit {
+	if refused && s.refused.count() > raftRefusalLimit+3*s.Latency.Stretch(0) {
 		s.RequestRestart("the leader keeps refusing commands")
 	}
 	return refused

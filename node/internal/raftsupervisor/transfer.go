@@ -26,7 +26,7 @@ func (s *Supervisor) Transfer(ctx context.Context, to string) error {
 	if err != nil {
 		return err
 	}
-	limit, cancel := context.WithTimeout(ctx, 2*s.Timeout+s.Timeout/2)
+	limit, cancel := context.WithTimeout(ctx, s.stretched()*5/2)
 	defer cancel()
 	defer inst.Transport.Expedite(raft.ServerID(to))()
 	err = inst.Wait(limit, inst.Raft.LeadershipTransferToServer(raft.ServerID(to), raft.ServerAddress(to)))
@@ -63,7 +63,7 @@ func (s *Supervisor) successor(inst *Instance, to string) (string, error) {
 			return to, nil
 		}
 		index, _ := inst.Transport.Acked(id)
-		if inst.Transport.Available(id, s.Timeout) && (best == "" || index > bestIndex) {
+		if inst.Transport.Available(id, s.stretched()) && (best == "" || index > bestIndex) {
 			best, bestIndex = id, index
 		}
 	}
@@ -89,7 +89,7 @@ func (s *Supervisor) Resign(cause error) {
 	}
 	voters, available := s.Voters(), 0
 	for _, id := range voters {
-		if id != s.ID && inst.Transport.Available(id, s.Timeout) {
+		if id != s.ID && inst.Transport.Available(id, s.stretched()) {
 			available++
 		}
 	}
@@ -108,13 +108,13 @@ func (s *Supervisor) Campaign(ctx context.Context, term uint64) bool {
 	if inst == nil || !protocol.IsVoter(s.Servers(), s.ID) {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, s.stretched())
 	defer cancel()
 	started := make(chan bool, 1)
 	go func() { // raft may be waiting for the disk
 		// Raft may be handling a vote request. Once it has refused this barrier, its term and
 		// state reflect that.
-		following := errors.Is(inst.Wait(ctx, inst.Raft.Barrier(s.Timeout)), raft.ErrNotLeader) &&
+		following := errors.Is(inst.Wait(ctx, inst.Raft.Barrier(s.stretched())), raft.ErrNotLeader) &&
 			inst.Raft.CurrentTerm() == term && inst.Raft.State() == raft.Follower
 		started <- following && ctx.Err() == nil && inst.Transport.Campaign() == nil
 	}()

@@ -11,6 +11,7 @@ import (
 	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
+	"github.com/miwnode/miwnode/node/internal/latency"
 )
 
 // raftIOTimeout bounds a raft request of ordinary size; see scaledTimeouts.
@@ -24,6 +25,7 @@ type Config struct {
 	ID      string
 	Stream  raft.StreamLayer
 	Timeout time.Duration // raft's heartbeat and election timeout
+	Latency *latency.Meter
 	Logger  hclog.Logger
 	Hooks   *failpoint.Hooks
 
@@ -42,14 +44,15 @@ func Open(c Config) *Transport {
 	}
 	dialer := &memberDialer{StreamLayer: c.Stream}
 	t := New(c.ID, raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: scaledTimeouts{dialer}, MaxPool: raftMaxPool, Timeout: raftIOTimeout, MaxRPCsInFlight: 1, Logger: c.Logger,
+		Stream: scaledTimeouts{dialer, c.Latency}, MaxPool: raftMaxPool, Timeout: raftIOTimeout, MaxRPCsInFlight: 1, Logger: c.Logger,
 	}), durable)
-	t.logs, t.timeout, t.dialer = c.Logs, c.Timeout, dialer
+	t.logs, t.timeout, t.latency, t.dialer = c.Logs, c.Timeout, c.Latency, dialer
 	t.TimeoutScale = math.MaxInt            // scaledTimeouts covers snapshots too
 	if !c.Hooks.Defects.VerifyLeaderProof { // that defect needs raft's own heartbeats as its proof of leadership
 		t.heartbeatGap = heartbeatInterval(c.Timeout)
 	}
 	t.inbox = &inbox{admission: c.Admission, logs: c.Logs, disk: c.Disk, out: make(chan raft.RPC), closing: t.closing, maxWait: c.Timeout / 20}
+	t.inbox.latency, t.inbox.heartbeats.interval = c.Latency, learnerHeartbeatInterval(c.Timeout)
 	t.calls = t.inbox.out
 	if c.Hooks.Step != nil {
 		t.calls = withResponseFailpoints(t.calls, t.closing, c.Hooks.Step)
@@ -66,7 +69,7 @@ func (t *Transport) Receive(r *raft.Raft, wg *sync.WaitGroup) {
 	if !t.fastPath {
 		t.NetworkTransport.SetHeartbeatHandler(t.inbox.deliver)
 	}
-	wg.Go(func() { t.inbox.run(t.NetworkTransport.Consumer()) })
+	wg.Go(func() { t.inbox.run(t.NetworkTransport.Consumer(), t.breakTie) })
 }
 
 // HoldLog wraps logs for use by raft, so that compaction keeps the entries that a peer needs

@@ -12,6 +12,8 @@
 //   - replication.go: outgoing appends, heartbeats and snapshots
 //   - commitnotice.go: empty appends that announce a new commit index
 //   - learners.go: batched replication to learners that are not waiting for anything
+//   - delays.go: how late the peers respond, and whether a majority still does
+//   - election.go: requests for votes
 //   - inbox.go: incoming requests
 //   - failpoints.go: fault injection for tests
 package rafttransport

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/latency"
 )
 
 // snapshotIdleTimeout is how long a snapshot transfer may deliver no data.
@@ -25,10 +26,13 @@ type inbox struct {
 	closing   <-chan struct{}
 	// maxWait is how long a heartbeat waits for raft before the inbox responds.
 	maxWait time.Duration
+
+	latency    *latency.Meter
+	heartbeats heartbeatDelays
 }
 
 // run passes requests on until the transport closes.
-func (in *inbox) run(requests <-chan raft.RPC) {
+func (in *inbox) run(requests <-chan raft.RPC, breakTie func(rpc raft.RPC, from string, term uint64) bool) {
 	for {
 		select {
 		case rpc := <-requests:
@@ -41,7 +45,11 @@ func (in *inbox) run(requests <-chan raft.RPC) {
 				// configuration, unless the request has no ID. The vote goes to Addr.
 				q.ID = nil
 			case *raft.RequestPreVoteRequest:
+				from := string(q.ID)
 				q.ID = in.anyVoter() // the same, except that the ID is required
+				if breakTie(rpc, from, q.Term) {
+					continue
+				}
 			case *raft.AppendEntriesRequest:
 				limitCommitIndex(q)
 				if applied := in.raft.AppliedIndex(); q.PrevLogEntry <= applied && TermAt(in.logs, q.PrevLogEntry) == 0 {
@@ -86,6 +94,9 @@ func (in *inbox) deliver(rpc raft.RPC) {
 	if term, ok := requestTerm(rpc.Command); ok && term < in.admission.Get().Term {
 		rpc.Respond(nil, datadir.ErrBeforeAdmission)
 		return
+	}
+	if q, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && isHeartbeat(q) && q.ID != nil {
+		in.latency.Observe(in.heartbeats.next(q.Term, time.Now()))
 	}
 	select {
 	case in.out <- rpc:
@@ -147,7 +158,7 @@ func (in *inbox) installSnapshot(rpc raft.RPC, q *raft.InstallSnapshotRequest) {
 		_, _ = io.Copy(io.Discard, rpc.Reader)
 		rpc.RespChan <- <-response
 	}()
-	response <- in.install(q, idleTimeoutReader{r})
+	response <- in.install(q, idleTimeoutReader{r, in.latency})
 }
 
 func (in *inbox) install(q *raft.InstallSnapshotRequest, body io.Reader) raft.RPCResponse {
@@ -193,10 +204,13 @@ func TermAt(logs raft.LogStore, index uint64) uint64 {
 }
 
 // idleTimeoutReader fails permanently once a read takes snapshotIdleTimeout.
-type idleTimeoutReader struct{ conn net.Conn }
+type idleTimeoutReader struct {
+	conn    net.Conn
+	latency *latency.Meter
+}
 
 func (r idleTimeoutReader) Read(b []byte) (int, error) {
-	_ = r.conn.SetReadDeadline(time.Now().Add(snapshotIdleTimeout)) // fails only if Read does
+	_ = r.conn.SetReadDeadline(time.Now().Add(r.latency.Stretch(snapshotIdleTimeout))) // fails only if Read does
 	n, err := r.conn.Read(b)
 	if err != nil && !errors.Is(err, io.EOF) {
 		_ = r.conn.Close()

@@ -1,12 +1,15 @@
 package rafttransport
 
 import (
+	"errors"
 	"io"
 	"net"
+	"os"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/miwnode/miwnode/node/internal/latency"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
@@ -152,7 +155,7 @@ func (t *Transport) sendHeartbeat(id raft.ServerID, to raft.ServerAddress, q *ra
 	if err := t.checkTerm(q.Term); err != nil {
 		return err
 	}
-	if err := t.trackCall(id, func() error { return t.NetworkTransport.AppendEntries(id, to, q, r) }); err != nil {
+	if err := t.trackCall(id, t.timed(id, func() error { return t.NetworkTransport.AppendEntries(id, to, q, r) })); err != nil {
 		t.markLost(id)
 		return err
 	}
@@ -233,28 +236,50 @@ func (t *Transport) checkTerm(term uint64) error {
 	return nil
 }
 
-// scaledTimeouts is a stream layer on which a request's timeout grows with its size.
-type scaledTimeouts struct{ raft.StreamLayer }
+// scaledTimeouts is a stream layer on which a request's timeout grows with its size, and with
+// the measured delays.
+type scaledTimeouts struct {
+	raft.StreamLayer
+	latency *latency.Meter
+}
 
 // Dial implements raft.StreamLayer.
 func (l scaledTimeouts) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	conn, err := l.StreamLayer.Dial(to, timeout)
+	conn, err := l.StreamLayer.Dial(to, timeout+2*l.latency.Stretch(0))
 	if err != nil {
 		return nil, err
 	}
-	return &scaledConn{Conn: conn}, nil
+	return &scaledConn{Conn: conn, latency: l.latency}, nil
 }
 
 // scaledConn extends its deadline by the time that each write takes at
 // minLinkRate. One goroutine uses it at a time.
 type scaledConn struct {
 	net.Conn
+	latency  *latency.Meter
 	deadline time.Time
 }
 
 func (c *scaledConn) SetDeadline(t time.Time) error {
 	c.deadline = t
+	if !t.IsZero() {
+		t = t.Add(c.latency.Stretch(0))
+	}
 	return c.Conn.SetDeadline(t)
+}
+
+// Read keeps waiting if the delays have grown since the deadline was set. A new connection would
+// take several round trips.
+func (c *scaledConn) Read(b []byte) (int, error) {
+	for {
+		n, err := c.Conn.Read(b)
+		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+			return n, err
+		}
+		if c.latency.Refresh(); time.Since(c.deadline) >= c.latency.Stretch(0) || c.SetDeadline(c.deadline) != nil {
+			return n, err
+		}
+	}
 }
 
 func (c *scaledConn) Write(b []byte) (int, error) {

@@ -2,7 +2,6 @@ package rafttransport
 
 import (
 	"errors"
-	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node/internal/latency"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
@@ -35,6 +35,7 @@ type Transport struct {
 	fastPath bool
 	inbox    *inbox
 	dialer   *memberDialer
+	votes    sync.Map        // the newest *voteRequest in flight, by raft.ServerID
 	calls    <-chan raft.RPC // incoming requests, for raft to consume
 	// heartbeatGap is the minimum time between a peer's response and the next heartbeat to it.
 	heartbeatGap time.Duration
@@ -42,7 +43,8 @@ type Transport struct {
 	Resigned atomic.Uint64
 
 	logs     raft.LogStore
-	timeout  time.Duration      // raft's heartbeat timeout
+	timeout  time.Duration // raft's heartbeat timeout
+	latency  *latency.Meter
 	opened   time.Time          // origin of the learners' heartbeat schedule
 	advances syncutil.Broadcast // the log or the commit index may have advanced
 
@@ -62,6 +64,7 @@ type Transport struct {
 // contact records how a peer has responded to raft's calls.
 type contact struct {
 	lastResponse time.Time     // zero if it has never responded
+	lastSupport  time.Time     // of its last response that accepted this node as the leader
 	lastFailure  time.Time     // zero if no call has failed since the last response
 	lastErr      error         // of the call that failed at lastFailure
 	inFlight     int           // number of calls in flight
@@ -70,6 +73,7 @@ type contact struct {
 	lost         bool          // the last heartbeat failed, and no response has arrived since
 	slow         bool          // its last heartbeat response reported a slow disk
 	wakeup       chan struct{} // closed by wakeAll; nil if there are no waiters
+	delays       latency.Series
 }
 
 // raftMaxPool is the number of idle connections that raft keeps to each peer.
@@ -313,35 +317,6 @@ var (
 	errNotMember = errors.New("peer is no longer a member")
 )
 
-// RequestVote implements raft.Transport.
-func (t *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, q *raft.RequestVoteRequest, r *raft.RequestVoteResponse) error {
-	return t.trackCall(id, skipClosed(func() error { return t.NetworkTransport.RequestVote(id, to, q, r) }))
-}
-
-// RequestPreVote implements raft.WithPreVote.
-func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, q *raft.RequestPreVoteRequest, r *raft.RequestPreVoteResponse) error {
-	return t.trackCall(id, skipClosed(func() error { return t.NetworkTransport.RequestPreVote(id, to, q, r) }))
-}
-
-// TimeoutNow implements raft.Transport.
-func (t *Transport) TimeoutNow(id raft.ServerID, to raft.ServerAddress, q *raft.TimeoutNowRequest, r *raft.TimeoutNowResponse) error {
-	return skipClosed(func() error { return t.NetworkTransport.TimeoutNow(id, to, q, r) })()
-}
-
-// skipClosed returns a call that is repeated while it fails on a connection that this node has
-// closed. Those to an earlier start of a peer stay in raft's pool until a request fails on them,
-// and raft does not retry the requests of an election or a leadership transfer.
-func skipClosed(call func() error) func() error {
-	return func() error {
-		for range raftMaxPool {
-			if err := call(); !errors.Is(err, net.ErrClosed) {
-				return err
-			}
-		}
-		return call()
-	}
-}
-
 // trackCall runs call and records its outcome in the peer's contact.
 func (t *Transport) trackCall(id raft.ServerID, call func() error) error {
 	t.mu.Lock()
@@ -387,6 +362,9 @@ func (t *Transport) recordResponse(id raft.ServerID, to raft.ServerAddress, q *r
 		if !t.keepStaleProgress {
 			clear(t.progress)
 		}
+	}
+	if c := t.contact[id]; c != nil && q.Term == t.term && r.Term <= q.Term {
+		c.lastSupport = time.Now()
 	}
 	if heartbeat || q.Term != t.term || !r.Success || r.Term != q.Term {
 		return

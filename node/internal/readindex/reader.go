@@ -8,6 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/latency"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -56,7 +57,8 @@ type Reader struct {
 	clock     clock.Clock
 	machine   *fsm.Machine
 	Verifier  *LeaderVerifier
-	Timeout   time.Duration
+	timeout   time.Duration
+	latency   *latency.Meter
 	index     *flightGroup[uint64]
 	leaderCtx *protocol.LeaderContext
 
@@ -81,7 +83,8 @@ func NewReader(cfg protocol.Config) *Reader {
 		clock:     cfg.Clock,
 		machine:   cfg.Machine,
 		Verifier:  NewLeaderVerifier(cfg),
-		Timeout:   2 * cfg.Timing.RaftTimeout,
+		timeout:   cfg.Timing.RaftTimeout,
+		latency:   cfg.Latency,
 		leaderCtx: protocol.NewLeaderContext(cfg.Raft),
 	}
 	rd.index = newFlightGroup(rd.fetchIndex)
@@ -138,7 +141,7 @@ func (r *Reader) Read(ctx context.Context, c Consistency) (*fsm.View, Freshness,
 
 // fetchIndex gets the read index from the leader, once for all waiting reads.
 func (r *Reader) fetchIndex() (uint64, error) {
-	ctx, cancel := context.WithTimeoutCause(r.leaderCtx.Context(), r.Timeout, protocol.ErrSlowLeader)
+	ctx, cancel := r.latency.WithTimeout(r.leaderCtx.Context(), 2, r.timeout, protocol.ErrSlowLeader)
 	defer cancel()
 	switch leader := r.lead.Leader(); leader {
 	case "":

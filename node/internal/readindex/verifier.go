@@ -7,8 +7,11 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/latency"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -16,6 +19,9 @@ import (
 // quickRound is how long a round relies on the voters that completed the previous round, counted
 // from the start of that one.
 const quickRound = 5 * time.Millisecond
+
+// maxOwnRounds limits the callers that run a round of their own at a time.
+const maxOwnRounds = 12
 
 // LeaderVerifier proves that this node is the leader. The proof is a round that began after
 // the request arrived: the other voters are asked for their current term, and a majority of the
@@ -28,17 +34,20 @@ const quickRound = 5 * time.Millisecond
 //
 // All callers that are waiting when a round begins share it. A caller that arrives during a
 // round waits for the next. While rounds follow each other closely, a round first asks only the
-// voters that completed the previous one.
+// voters that completed the previous one. In a slow cluster a few callers do not wait, and run
+// a round of their own.
 type LeaderVerifier struct {
 	self       string
 	lead       protocol.Leadership
 	call       protocol.Caller
 	clock      clock.Clock
 	timeout    time.Duration
+	latency    *latency.Meter
 	raftVerify func() error // replaces the round, for Defects.VerifyLeaderProof
 
-	rounds *flightGroup[uint64]
-	// Only the round in progress uses these.
+	rounds    *flightGroup[uint64]
+	ownRounds *semaphore.Weighted
+	// Only the shared round in progress uses these.
 	quick      []string      // the voters that completed the previous round
 	quickUntil time.Duration // when the next round asks the others too
 
@@ -58,6 +67,7 @@ type voterProbe struct {
 // round is one query of all voters.
 type round struct {
 	term      uint64
+	shared    bool
 	responses chan termResponse // buffered for every voter
 }
 
@@ -75,13 +85,15 @@ func NewLeaderVerifier(cfg protocol.Config) *LeaderVerifier {
 		call:    cfg.Peers,
 		clock:   cfg.Clock,
 		timeout: cfg.Timing.RaftTimeout,
+		latency: cfg.Latency,
 		ctx:     context.Background(),
 		probes:  map[string]*voterProbe{},
 	}
 	if cfg.Defects.VerifyLeaderProof {
 		v.raftVerify = cfg.Verify
 	}
-	v.rounds = newFlightGroup(v.runRound)
+	v.rounds = newFlightGroup(func() (uint64, error) { return v.runRound(true) })
+	v.ownRounds = semaphore.NewWeighted(maxOwnRounds)
 	return v
 }
 
@@ -92,6 +104,7 @@ func (v *LeaderVerifier) Run(ctx context.Context) error {
 	v.mu.Unlock()
 	<-ctx.Done()
 	v.rounds.stop(fsm.Errorf(fsm.CodeClosing, "the node has stopped"))
+	_ = v.ownRounds.Acquire(context.Background(), maxOwnRounds) // it fails only with its context
 	v.wg.Wait()
 	return nil
 }
@@ -109,7 +122,7 @@ func (v *LeaderVerifier) Handle(context.Context, *nodepb.TermRequest) (*nodepb.T
 // after the call. It fails with fsm.ErrNotReady if the node is not that leader, and with
 // fsm.ErrNoQuorum if no majority responds in time.
 func (v *LeaderVerifier) Verify(ctx context.Context, term uint64) error {
-	verified, err := v.rounds.do(ctx)
+	verified, err := v.nextRound(ctx)
 	switch {
 	case err != nil:
 		return err
@@ -120,8 +133,17 @@ func (v *LeaderVerifier) Verify(ctx context.Context, term uint64) error {
 	return nil
 }
 
+// nextRound returns the result of a round that begins after the call.
+func (v *LeaderVerifier) nextRound(ctx context.Context) (uint64, error) {
+	if v.latency.Slow() && v.ownRounds.TryAcquire(1) {
+		defer v.ownRounds.Release(1)
+		return v.runRound(false)
+	}
+	return v.rounds.do(ctx)
+}
+
 // runRound runs one round and returns the term that it verified.
-func (v *LeaderVerifier) runRound() (uint64, error) {
+func (v *LeaderVerifier) runRound(shared bool) (uint64, error) {
 	term, ok := v.lead.Serving()
 	if !ok {
 		return 0, protocol.NotLeaderError()
@@ -139,7 +161,7 @@ func (v *LeaderVerifier) runRound() (uint64, error) {
 		agree++
 	}
 	if agree < need {
-		if err := v.collectTerms(term, voters, need-agree, changed); err != nil {
+		if err := v.collectTerms(term, shared, voters, need-agree, changed); err != nil {
 			return 0, err
 		}
 	}
@@ -151,8 +173,8 @@ func (v *LeaderVerifier) runRound() (uint64, error) {
 }
 
 // collectTerms waits until need of the other voters have responded with term.
-func (v *LeaderVerifier) collectTerms(term uint64, voters []string, need int, changed <-chan struct{}) error {
-	q := &round{term: term, responses: make(chan termResponse, len(voters))}
+func (v *LeaderVerifier) collectTerms(term uint64, shared bool, voters []string, need int, changed <-chan struct{}) error {
+	q := &round{term: term, shared: shared, responses: make(chan termResponse, len(voters))}
 	unasked := slices.DeleteFunc(slices.Clone(voters), func(voter string) bool { return voter == v.self })
 	left, began := len(unasked), v.clock.Boot()
 	v.mu.Lock()
@@ -171,13 +193,16 @@ func (v *LeaderVerifier) collectTerms(term uint64, voters []string, need int, ch
 			}
 		}
 	}
-	askAll := func() { ask(voters, began+v.timeout) }
-	if began < v.quickUntil && len(v.quick) == need && need < left {
+	askAll := func() { ask(voters, began+v.latency.Stretch(v.timeout)) }
+	if shared && began < v.quickUntil && len(v.quick) == need && need < left {
 		ask(v.quick, v.quickUntil)
 	} else {
 		askAll()
 	}
-	v.quick, v.quickUntil = nil, began+quickRound
+	var agreed []string
+	if shared {
+		defer func() { v.quick, v.quickUntil = agreed, began+quickRound }()
+	}
 	for {
 		select {
 		case resp := <-q.responses:
@@ -189,7 +214,7 @@ func (v *LeaderVerifier) collectTerms(term uint64, voters []string, need int, ch
 				return protocol.NotLeaderError()
 			default:
 				need--
-				v.quick = append(v.quick, resp.voter)
+				agreed = append(agreed, resp.voter)
 			}
 			if need <= 0 {
 				return nil
@@ -203,11 +228,14 @@ func (v *LeaderVerifier) collectTerms(term uint64, voters []string, need int, ch
 				return protocol.NotLeaderError()
 			}
 		case <-timeout.C():
-			if len(unasked) > 0 {
+			if len(unasked) == 0 {
+				v.latency.Refresh()
+			}
+			if len(unasked) > 0 || v.clock.Boot() < began+v.latency.Stretch(v.timeout) {
 				askAll()
 				continue
 			}
-			return fsm.Errorf(fsm.CodeNoQuorum, "no majority of the voters responded within %v", v.timeout)
+			return fsm.Errorf(fsm.CodeNoQuorum, "no majority of the voters responded within %v", v.latency.Stretch(v.timeout).Round(time.Millisecond))
 		case <-ctx.Done():
 			return fsm.Errorf(fsm.CodeClosing, "the node has stopped")
 		}
@@ -216,6 +244,10 @@ func (v *LeaderVerifier) collectTerms(term uint64, voters []string, need int, ch
 
 // dispatch queries the voter for q, now or once its probe is free. v.mu must be held.
 func (v *LeaderVerifier) dispatch(ctx context.Context, voter string, q *round) {
+	if !q.shared {
+		v.wg.Go(func() { v.query(ctx, voter, q) })
+		return
+	}
 	probe := v.probes[voter]
 	if probe == nil {
 		probe = &voterProbe{}
@@ -242,12 +274,17 @@ func (v *LeaderVerifier) probeVoter(ctx context.Context, voter string, probe *vo
 			return
 		}
 		v.mu.Unlock()
-		var reply nodepb.TermReply
-		cctx, cancel := context.WithTimeoutCause(ctx, v.timeout, errSlowVoter)
-		err := v.call.Call(cctx, voter, protocol.MethodTerm, &nodepb.TermRequest{}, &reply)
-		cancel()
-		q.responses <- termResponse{voter: voter, term: reply.GetTerm(), err: err}
+		v.query(ctx, voter, q)
 	}
+}
+
+// query asks the voter for its term, and passes the response to q.
+func (v *LeaderVerifier) query(ctx context.Context, voter string, q *round) {
+	var reply nodepb.TermReply
+	cctx, cancel := v.latency.WithTimeout(ctx, 1, v.timeout, errSlowVoter)
+	err := v.call.Call(cctx, voter, protocol.MethodTerm, &nodepb.TermRequest{}, &reply)
+	cancel()
+	q.responses <- termResponse{voter: voter, term: reply.GetTerm(), err: err}
 }
 
 var errSlowVoter = errors.New("voter did not respond in time")

@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/fakecluster"
+	"github.com/miwnode/miwnode/node/internal/latency"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/readindex"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -22,9 +23,10 @@ import (
 // fakeVoters responds to term requests through the test's function.
 type fakeVoters struct {
 	*fakecluster.Node
-	mu    sync.Mutex
-	asked map[string]int
-	ask   func(ctx context.Context, voter string, nth int) (term uint64, err error)
+	mu     sync.Mutex
+	asked  map[string]int
+	delays latency.Meter
+	ask    func(ctx context.Context, voter string, nth int) (term uint64, err error)
 }
 
 func (f *fakeVoters) Call(ctx context.Context, voter string, m transport.Method, _, resp proto.Message) error {
@@ -54,7 +56,7 @@ func newVerifierFixture(t *testing.T, n int, ask func(ctx context.Context, voter
 		c.AddNode(i, 1)
 	}
 	v := &fakeVoters{Node: c.Nodes[0], asked: map[string]int{}, ask: ask}
-	verifier := readindex.NewLeaderVerifier(protocol.Config{Self: protocol.Self{NodeID: "n0"}, Timing: fakecluster.Timing, Clock: c.Nodes[0].Clock, Raft: c.Nodes[0], Peers: v})
+	verifier := readindex.NewLeaderVerifier(protocol.Config{Self: protocol.Self{NodeID: "n0"}, Timing: fakecluster.Timing, Clock: c.Nodes[0].Clock, Raft: c.Nodes[0], Peers: v, Latency: &v.delays})
 	c.Nodes[0].LeaderTerm, c.Nodes[0].Serves, c.Nodes[0].RaftTerm = 1, true, 1
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -213,6 +215,28 @@ func TestLeaderVerifier_OldResponsesDoNotCount(t *testing.T) {
 		close(release)
 		if err := <-got; !errors.Is(err, fsm.ErrNoQuorum) {
 			t.Errorf("second proof: %v, want ErrNoQuorum: n2's answer is of the first round", err)
+		}
+	})
+}
+
+// In a slow cluster a caller does not wait for the round in progress, and does not use its responses.
+func TestLeaderVerifier_OverlappingRounds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		verifier, _, v := newVerifierFixture(t, 3, func(_ context.Context, _ string, nth int) (uint64, error) {
+			time.Sleep(time.Second)
+			return uint64(nth), nil // the voters enter term 2 after the first round's queries
+		})
+		v.delays.Limit = time.Minute
+		v.delays.Observe(time.Second)
+		first := make(chan error, 1)
+		go func() { first <- verifier.Verify(t.Context(), 1) }()
+		time.Sleep(time.Millisecond)
+		began := time.Now()
+		if err := verifier.Verify(t.Context(), 1); !errors.Is(err, fsm.ErrNotReady) || time.Since(began) != time.Second {
+			t.Errorf("second proof: %v after %v, want ErrNotReady after 1s", err, time.Since(began))
+		}
+		if err := <-first; err != nil {
+			t.Errorf("first proof: %v", err)
 		}
 	})
 }

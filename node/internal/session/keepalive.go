@@ -11,6 +11,7 @@ import (
 	"github.com/miwnode/miwnode/internal/hook/apihook"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/downtime"
+	"github.com/miwnode/miwnode/node/internal/latency"
 	"github.com/miwnode/miwnode/node/internal/overlap"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/readindex"
@@ -20,8 +21,10 @@ import (
 const (
 	// maxRenewals limits the sessions in one request.
 	maxRenewals = 4096
-	// maxRequestsInFlight limits a node's concurrent keep-alive requests.
+	// maxRequestsInFlight limits a node's concurrent keep-alive requests, so that they are batched.
+	// maxSlowRequests replaces it in a slow cluster.
 	maxRequestsInFlight = 2
+	maxSlowRequests     = 6
 	// maxSharedLag is how long the sessions of SendAll wait for the local replica to catch up
 	// with one of them.
 	maxSharedLag = 25 * time.Millisecond
@@ -47,6 +50,7 @@ type KeepAlives struct {
 	reader   *readindex.Reader
 	margin   time.Duration
 	timeout  time.Duration
+	latency  *latency.Meter
 	reporter *overlap.Reporter // its reports are attached to keep-alives
 	detector *overlap.Detector // receives the reports when this node leads
 	downtime *downtime.Recorder
@@ -80,6 +84,8 @@ type confirmation struct {
 }
 
 func newKeepAlives(cfg protocol.Config, l *lessor, rd *readindex.Reader) *KeepAlives {
+	leaderCtx := protocol.NewLeaderContext(cfg.Raft)
+	leaderCtx.UntilReplaced = true
 	return &KeepAlives{
 		self:      cfg.Self,
 		lead:      cfg.Raft,
@@ -89,8 +95,9 @@ func newKeepAlives(cfg protocol.Config, l *lessor, rd *readindex.Reader) *KeepAl
 		lessor:    l,
 		reader:    rd,
 		margin:    cfg.Timing.Margin,
-		timeout:   2 * cfg.Timing.RaftTimeout,
-		leaderCtx: protocol.NewLeaderContext(cfg.Raft),
+		timeout:   cfg.Timing.RaftTimeout,
+		latency:   cfg.Latency,
+		leaderCtx: leaderCtx,
 
 		replicaErr: cfg.ReplicaErr,
 	}
@@ -135,7 +142,7 @@ func (k *KeepAlives) request(ctx context.Context, ids ...string) (*renewalBatch,
 			b.ids = append(b.ids, id)
 		}
 	}
-	if k.inFlight < maxRequestsInFlight {
+	if k.inFlight < maxRequestsInFlight || k.inFlight < maxSlowRequests && k.latency.Slow() {
 		k.inFlight++
 		k.wg.Go(k.sendLoop)
 	}
@@ -185,7 +192,7 @@ func (k *KeepAlives) sendLoop() {
 		k.waiting = append(k.waiting[:0], k.waiting[1:]...)
 		k.mu.Unlock()
 
-		ctx, cancel := context.WithTimeoutCause(k.leaderCtx.Context(), k.timeout, protocol.ErrSlowLeader)
+		ctx, cancel := k.latency.WithTimeout(k.leaderCtx.Context(), 2, k.timeout, protocol.ErrSlowLeader)
 		q := &nodepb.KeepAliveRequest{SessionIds: b.ids}
 		report := k.reporter.Report()
 		if report != nil {
@@ -214,7 +221,11 @@ func (k *KeepAlives) sendLoop() {
 }
 
 func (k *KeepAlives) deliver(ctx context.Context, q *nodepb.KeepAliveRequest) (*nodepb.KeepAliveReply, error) {
-	switch leader := k.lead.Leader(); leader {
+	leader := k.lead.Leader()
+	if leader == "" && k.latency.Slow() {
+		leader = k.leaderCtx.Leader() // its heartbeat may only be late
+	}
+	switch leader {
 	case "":
 		return nil, fsm.Errorf(fsm.CodeNotReady, "no leader is known")
 	case k.self.NodeID:

@@ -11,6 +11,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/latency"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
@@ -34,6 +35,7 @@ type lessor struct {
 	machine *fsm.Machine
 	commit  protocol.LeaderCommitFunc
 	clock   clock.Clock
+	latency *latency.Meter
 	log     *slog.Logger
 	wake    chan struct{} // capacity 1; the queue has an earlier deadline
 
@@ -107,6 +109,7 @@ func newLessor(cfg protocol.Config, commit protocol.LeaderCommitFunc) *lessor {
 		machine:    cfg.Machine,
 		commit:     commit,
 		clock:      cfg.Clock,
+		latency:    cfg.Latency,
 		log:        cfg.Log,
 		wake:       make(chan struct{}, 1),
 		holds:      holdEnds{},
@@ -380,7 +383,8 @@ func (l *lessor) applied(o *fsm.Outcome) {
 func (l *lessor) compensatePause(now time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if pause := now - l.lastCheck; pause > lessorCheckInterval+lessorSlack {
+	// A busy process is late for every check. If that counted, no session would ever expire.
+	if pause := now - l.lastCheck; pause > l.latency.Stretch(lessorCheckInterval+lessorSlack) {
 		l.paused += pause
 		l.log.Warn("leader was paused; extending all session deadlines by the pause", "for", pause)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/clock"
+	"github.com/miwnode/miwnode/node/internal/latency"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
@@ -277,6 +278,26 @@ func TestLessor_PauseGivesTimeBack(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A leader that is late for every check still expires the session of a dead node.
+func TestLessor_BusyLeaderExpiresSessions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newLessorFixture(t)
+		b.l.latency = &latency.Meter{Limit: time.Minute}
+		b.l.latency.Observe(time.Second)
+		b.elect(1)
+		b.open("s", 6*time.Second)
+		for second := 1; second <= 7; second++ {
+			b.clock.Freeze()
+			time.Sleep(time.Second)
+			b.clock.Thaw()
+			synctest.Wait()
+			if live := b.live("s"); second < 6 && !live || second > 6 && live {
+				t.Errorf("after %d of 6 seconds, live = %v", second, live)
+			}
+		}
+	})
 }
 
 // A revoked lease is freed T after the revoke, T being the TTL of its holder's

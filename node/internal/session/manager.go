@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"math"
 	"sync"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
+	"github.com/miwnode/miwnode/node/internal/latency"
 	"github.com/miwnode/miwnode/node/internal/propose"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 )
@@ -26,6 +28,7 @@ const (
 type Manager struct {
 	self          protocol.Self
 	timing        protocol.Timing
+	latency       *latency.Meter
 	lead          protocol.Leadership
 	machine       *fsm.Machine
 	clock         clock.Clock
@@ -73,6 +76,7 @@ func newManager(cfg protocol.Config, propose propose.Func, keepAlives *KeepAlive
 	m := &Manager{
 		self:          cfg.Self,
 		timing:        cfg.Timing,
+		latency:       cfg.Latency,
 		lead:          cfg.Raft,
 		machine:       cfg.Machine,
 		clock:         cfg.Clock,
@@ -375,7 +379,7 @@ func (m *Manager) maintain(ctx context.Context, s *heldSession) {
 	defer timer.Stop()
 
 	var (
-		sent     = make(chan keepAliveResult, 1)
+		sent     = make(chan keepAliveResult, maxSlowRequests)
 		closing  = make(chan error, 1)
 		leading  = m.lead.Changed()
 		covering = make(chan struct{}, 1)
@@ -414,8 +418,8 @@ func (m *Manager) maintain(ctx context.Context, s *heldSession) {
 				covering <- struct{}{}
 			})
 		}
-		if !busy.sending && !refused && (now >= busy.next || requested > busy.last && now >= busy.retry) {
-			busy.sending, busy.last = true, now
+		if !refused && now >= busy.due(requested, m.renewInterval()) {
+			busy.sending, busy.last = busy.sending+1, now
 			wg.Go(func() {
 				c, err := m.keepAlives.renew(hctx, s.id)
 				sent <- keepAliveResult{c, err}
@@ -425,12 +429,8 @@ func (m *Manager) maintain(ctx context.Context, s *heldSession) {
 			busy.closing = true
 			wg.Go(func() { closing <- m.closeOne(hctx, s.id) })
 		}
-		if !busy.sending && !refused {
-			at := busy.next
-			if requested > busy.last {
-				at = min(at, busy.retry)
-			}
-			wakeAt = min(wakeAt, at)
+		if !refused {
+			wakeAt = min(wakeAt, busy.due(requested, m.renewInterval()))
 		}
 		timer.SetAt(wakeAt)
 
@@ -484,7 +484,7 @@ func (m *Manager) granted(op fsm.Op, sent time.Duration, r *fsm.Result) {
 
 // maintainState tracks the background operations and retry times of maintain.
 type maintainState struct {
-	sending    bool
+	sending    int           // keep-alives in flight
 	last       time.Duration // when the newest keep-alive was started
 	next       time.Duration // when the next is due; 0 means now
 	retry      time.Duration // earliest time for a requested keep-alive
@@ -494,9 +494,32 @@ type maintainState struct {
 	closeAfter time.Duration
 }
 
+// due returns when to send the next keep-alive. A slow one does not hold it up, or validity would
+// have to last for two whole round trips.
+func (b *maintainState) due(requested, interval time.Duration) time.Duration {
+	switch {
+	case b.sending >= maxSlowRequests:
+		return math.MaxInt64
+	case b.sending > 0:
+		return b.last + interval
+	case requested > b.last:
+		return min(b.next, b.retry)
+	}
+	return min(b.next, b.last+interval)
+}
+
+// renewInterval returns the time between two keep-alives. It is shorter in a slow cluster, which
+// leaves more of the TTL for an election.
+func (m *Manager) renewInterval() time.Duration {
+	if m.latency.Slow() {
+		return m.timing.RenewInterval / 3
+	}
+	return m.timing.RenewInterval
+}
+
 // handleKeepAliveResult extends the session's validity or schedules a retry.
 func (m *Manager) handleKeepAliveResult(s *heldSession, got keepAliveResult, b *maintainState) {
-	b.sending = false
+	b.sending--
 	now := m.clock.Boot()
 	if got.err != nil {
 		b.tries++
@@ -548,7 +571,7 @@ func (m *Manager) RenewAge() (time.Duration, bool) {
 
 // closeOne proposes to close the session.
 func (m *Manager) closeOne(ctx context.Context, id string) error {
-	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, m.latency.Stretch(closeTimeout))
 	defer cancel()
 	_, err := m.propose(ctx, &fsm.CloseSession{SessionId: id, Reason: fsm.CloseClosed})
 	return err

@@ -147,7 +147,7 @@ func (s *Subscriber) Run(ctx context.Context) error {
 }
 
 func (s *Subscriber) send(ctx context.Context, leader string, topics topicSet) error {
-	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timing.RaftTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Latency.Stretch(s.cfg.Timing.RaftTimeout))
 	defer cancel()
 	q := &nodepb.SubscribeRequest{Topics: make([][]byte, 0, len(topics))}
 	for topic := range topics {

@@ -1,0 +1,156 @@
+// Package latency stretches a node's timeouts while live peers respond slowly, because they are
+// distant or because either process is short of CPU.
+//
+// Only responses that arrive are measured, so the silence of a dead peer stretches nothing. No
+// lease deadline is ever stretched: the timeouts decide only when to retry and when to elect.
+package latency
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/platform/runqueue"
+)
+
+const (
+	// A delay counts for one to two windows.
+	window = 5 * time.Second
+	// delayFactor is how many times the recent delay a timeout allows for.
+	delayFactor = 3
+)
+
+// Meter tracks the recent delays of one node. A nil Meter stretches nothing.
+type Meter struct {
+	// Tolerated is the part of a timeout that already allows for delays. Limit is the most
+	// that a timeout is stretched by.
+	Tolerated, Limit time.Duration
+	// OnChange is called when the result of Stretch has changed. It may be nil.
+	OnChange func()
+
+	extra atomic.Int64 // a time.Duration
+
+	mu         sync.Mutex
+	all, local peak
+	measured   time.Duration // the last measurement of Run
+	measuredAt time.Time
+}
+
+// peak is the longest recent delay.
+type peak struct {
+	current, previous time.Duration
+	since             time.Time // when the current window began
+}
+
+// add records a delay, and returns the peak.
+func (p *peak) add(d time.Duration, now time.Time) time.Duration {
+	if age := now.Sub(p.since); age >= 2*window {
+		*p = peak{since: now}
+	} else if age >= window {
+		*p = peak{previous: p.current, since: p.since.Add(window)}
+	}
+	p.current = max(p.current, d)
+	return max(p.current, p.previous)
+}
+
+// Series filters the delays of one peer. One or two long ones are pauses or partitions that have
+// ended, and say nothing about the next.
+type Series struct {
+	last  [2]time.Duration
+	ended time.Time // when the newer of them did
+}
+
+// Next records a delay that ends now, and returns the shortest of the last three. It returns 0 for
+// one that overlaps the previous, since a single pause explains both.
+func (s *Series) Next(d time.Duration, now time.Time) time.Duration {
+	if d > now.Sub(s.ended) {
+		return 0
+	}
+	shortest := min(d, s.last[0], s.last[1])
+	s.last, s.ended = [2]time.Duration{d, s.last[0]}, now
+	return shortest
+}
+
+// Run measures the scheduling delay of the process until ctx is done. It calls measured after each
+// measurement.
+func (m *Meter) Run(ctx context.Context, measured func()) {
+	runqueue.Watch(ctx, func(wait, late time.Duration) {
+		m.mu.Lock()
+		sustained := min(m.measured, max(wait, late)) // a timer that is late once shows a pause
+		m.measured, m.measuredAt = max(wait, late), time.Now()
+		m.local.add(sustained, m.measuredAt)
+		m.mu.Unlock()
+		m.Observe(max(wait, sustained))
+		measured()
+	})
+}
+
+// Observe records how long a peer took to respond.
+func (m *Meter) Observe(delay time.Duration) {
+	if m == nil {
+		return
+	}
+	m.mu.Lock()
+	extra := int64(min(max(0, delayFactor*m.all.add(delay, time.Now())-m.Tolerated), m.Limit))
+	changed := m.extra.Swap(extra) != extra
+	m.mu.Unlock()
+	if changed && m.OnChange != nil {
+		m.OnChange()
+	}
+}
+
+// SchedulingDelay returns how long goroutines of this process have recently waited for a CPU.
+func (m *Meter) SchedulingDelay() time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.local.add(0, time.Now())
+}
+
+// MaxSchedulingDelay is like SchedulingDelay, but also counts a wait that has not been repeated or
+// has not ended yet.
+func (m *Meter) MaxSchedulingDelay() time.Duration {
+	delay := m.SchedulingDelay()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if runqueue.Long() {
+		return max(delay, m.measured, min(time.Since(m.measuredAt), m.Limit))
+	}
+	return delay
+}
+
+// Stretch returns the timeout for one round trip, given the one that suits a fast cluster.
+func (m *Meter) Stretch(timeout time.Duration) time.Duration {
+	if m == nil {
+		return timeout
+	}
+	return timeout + time.Duration(m.extra.Load())
+}
+
+// Slow reports whether timeouts are stretched, or a long wait for the CPU is being measured.
+func (m *Meter) Slow() bool { return m.Stretch(0) > 0 || runqueue.Long() }
+
+// Refresh measures the scheduling delay now. Call it before acting on an expired timeout: the
+// application may have become busy since the last measurement.
+func (m *Meter) Refresh() { m.Observe(runqueue.Yield()) }
+
+// WithTimeout returns a context that is cancelled with cause after a number of round trips. It
+// also allows for delays that are measured meanwhile.
+func (m *Meter) WithTimeout(parent context.Context, trips int, each time.Duration, cause error) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(parent)
+	start := time.Now()
+	left := func() time.Duration { return time.Duration(trips)*m.Stretch(each) - time.Since(start) }
+	timer := time.AfterFunc(left(), func() {
+		for m.Refresh(); left() > 0; m.Refresh() {
+			if syncutil.Sleep(ctx, left()) != nil {
+				return
+			}
+		}
+		cancel(cause)
+	})
+	return ctx, func() {
+		timer.Stop()
+		cancel(nil)
+	}
+}

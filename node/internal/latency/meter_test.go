@@ -1,0 +1,48 @@
+package latency
+
+import (
+	"context"
+	"io"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestMeter_Stretch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &Meter{Tolerated: 250 * time.Millisecond, Limit: 10 * time.Second}
+		for _, ms := range []struct{ after, delay, want time.Duration }{
+			{0, 80, 500}, {0, 250, 1000}, {9000, 1, 1000}, {1000, 1, 500}, {0, 60000, 10500}, {10000, 0, 500},
+		} {
+			time.Sleep(ms.after * time.Millisecond)
+			m.Observe(ms.delay * time.Millisecond)
+			if got := m.Stretch(500 * time.Millisecond); got != ms.want*time.Millisecond {
+				t.Errorf("step %d: got %v", ms, got)
+			}
+		}
+	})
+}
+
+func TestMeter_TimeoutAllowsForLaterDelays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, start := &Meter{Limit: time.Minute}, time.Now()
+		ctx, cancel := m.WithTimeout(t.Context(), 2, time.Second, io.EOF)
+		defer cancel()
+		m.Observe(time.Second)
+		if <-ctx.Done(); time.Since(start) != 8*time.Second || context.Cause(ctx) != io.EOF {
+			t.Errorf("%v after %v, want EOF after 8s", context.Cause(ctx), time.Since(start))
+		}
+	})
+}
+
+func TestSeries_IgnoresPauses(t *testing.T) {
+	var s Series
+	for _, sec := range []struct{ end, delay, want time.Duration }{
+		{10, 5, 0}, {10, 4, 0}, {10, 3, 0}, // three calls during one pause
+		{20, 6, 0}, {30, 7, 5}, {40, 1, 1}, {50, 9, 1},
+	} {
+		if got := s.Next(sec.delay*time.Second, time.Unix(int64(sec.end), 0)); got != sec.want*time.Second {
+			t.Errorf("step %d: got %v", sec, got)
+		}
+	}
+}

@@ -1,0 +1,202 @@
+package node_test
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/hook/testhook"
+	"github.com/miwnode/miwnode/internal/platform/localcluster"
+	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/node/nodetest"
+)
+
+// The tests that sleep run in a bubble.
+
+// keepSessions returns a check that the nodes still have the sessions that they have now.
+func keepSessions(t *testing.T, nodes ...*node.Node) (check func()) {
+	var ids []string
+	for _, n := range nodes {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		id, err := n.Session(ctx)
+		if cancel(); err != nil {
+			t.Fatal(err)
+		}
+		ids = append(ids, id)
+	}
+	return func() {
+		t.Helper()
+		for i, n := range nodes {
+			if n.Trusted(ids[i]) == 0 {
+				t.Errorf("node %s lost its session", n.ID())
+			}
+		}
+	}
+}
+
+// slowDown raises the one-way delay of all links in steps.
+func slowDown(c *nodetest.Cluster, delay time.Duration) {
+	for d := 50 * time.Millisecond; d < 2*delay; d *= 2 {
+		c.Net.SetDefault(min(d, delay), d/20, 0)
+		time.Sleep(20 * d)
+	}
+}
+
+func TestSlowCluster_DistantVoter(t *testing.T) {
+	t.Parallel()
+	for _, roundTrip := range []time.Duration{220 * time.Millisecond, 400 * time.Millisecond} {
+		bubble(t, roundTrip.String(), nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
+			c.WaitReady()
+			leader := c.WaitLeader()
+			near, far := (leader+1)%3, (leader+2)%3
+			check := keepSessions(t, c.Node(near), c.Node(far))
+			for _, i := range []int{leader, near} {
+				c.Net.SetDelay(c.Host(i), c.Host(far), roundTrip/2, 0)
+				c.Net.SetDelay(c.Host(far), c.Host(i), roundTrip/2, 0)
+			}
+			time.Sleep(10 * time.Second)
+			term := c.Node(near).Status().Term
+			if err := c.Stop(leader); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Minute)
+			if check(); c.Node(near).Status().Term > term+3 {
+				t.Errorf("%d elections after one stop", c.Node(near).Status().Term-term)
+			}
+		})
+	}
+}
+
+// A keep-alive takes more than half of the time for which it is valid.
+func TestSlowCluster_KeepsLeaderAndSessions(t *testing.T) {
+	t.Parallel()
+	book, log := warningLog()
+	bubble(t, "delay", nodetest.Config{Log: log}, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady()
+		check, term := keepSessions(t, c.Node(0), c.Node(1), c.Node(2)), c.Node(0).Status().Term
+		slowDown(c, 1200*time.Millisecond)
+		for range 60 {
+			time.Sleep(time.Second)
+			for i := range 3 {
+				if s := c.Node(i).Status(); s.Term != term || !s.Ready || s.Quorum.Alive != 3 {
+					t.Fatalf("want term %d, ready and 3 voters alive: %+v", term, s)
+				}
+			}
+		}
+		acquire(t, c, 1, "k")
+		c.Net.SetDefault(0, 0, 0)
+		time.Sleep(15 * time.Second)
+		check()
+		if got := metricValue(t, c.Node(1), "miw_raft_timeout_seconds"); got != 0.5 {
+			t.Errorf("the timeout is %v s after the delay has ended, want 0.5", got)
+		}
+		if warnings := book.with("WARN"); warnings != nil {
+			t.Errorf("warnings: %q", warnings)
+		}
+	})
+}
+
+func TestSlowCluster_LeaderFreezes(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(6) {
+		bubble(t, fmt.Sprint(seed), nodetest.Config{Seed: seed}, func(t *testing.T, c *nodetest.Cluster) {
+			c.WaitReady()
+			leader := c.WaitLeader()
+			a, b := c.Node((leader+1)%3), c.Node((leader+2)%3)
+			check, term := keepSessions(t, a, b), a.Status().Term
+			slowDown(c, 250*time.Millisecond)
+			c.Pause(leader)
+			time.Sleep(30 * time.Second)
+			if check(); a.Status().Term != term+1 {
+				t.Errorf("%d elections, want 1", a.Status().Term-term)
+			}
+			if q := []int{a.Status().Quorum.Alive, b.Status().Quorum.Alive}; q[0] != 2 || q[1] != 2 {
+				t.Errorf("the survivors count %v voters as alive, want 2", q)
+			}
+			c.Resume(leader)
+		})
+	}
+}
+
+// A leader of a fast cluster steps down in time, whether it checks its lease itself or leaves that
+// to raft. It needs no disk space for that.
+func TestSlowCluster_PublicRaftConfig(t *testing.T) {
+	t.Parallel()
+	for _, public := range []bool{false, true} {
+		var used atomic.Uint64
+		bubble(t, fmt.Sprint(public), nodetest.Config{Seams: func(_ int, h *node.TestHooks) {
+			testhook.Attach(h, testhook.Hooks{PublicRaftConfig: public, DiskSpace: func() (uint64, uint64) { return 1<<30 - used.Load(), 1 << 30 }})
+		}}, func(t *testing.T, c *nodetest.Cluster) {
+			c.WaitReady()
+			leader := c.WaitLeader()
+			time.Sleep(5 * time.Second)
+			used.Store(1 << 30)
+			c.Isolate(leader)
+			time.Sleep(400 * time.Millisecond)
+			if s := c.Node(leader).Status(); s.Role != node.RoleFollower || s.LeaderID != "" {
+				t.Errorf("the isolated leader has role %s and leader %q", s.Role, s.LeaderID)
+			}
+			if pending := metricValue(t, c.Node(leader), "miw_disk_write_pending_seconds"); pending > 0 {
+				t.Error("stepping down waits for the disk")
+			}
+			used.Store(0)
+			c.Rejoin(leader)
+			slowDown(c, 60*time.Millisecond)
+			acquire(t, c, leader, "k")
+		})
+	}
+}
+
+// Busy goroutines on one processor make every other goroutine wait for about half a second.
+func TestProcess_ShortOfCPU(t *testing.T) {
+	if testing.Short() {
+		t.Skip("keeps a CPU busy in real time")
+	}
+	addrs, err := localcluster.FreeAddrs(3)
+	if err != nil {
+		t.Fatal(err)
+	}
+	book, log := warningLog()
+	var (
+		wg    sync.WaitGroup
+		nodes []*node.Node
+	)
+	defer wg.Wait()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	for _, addr := range addrs {
+		n, err := node.New(node.Config{DataDir: t.TempDir(), Bind: addr, Join: addrs, BootstrapExpect: 3, Logger: log})
+		if err != nil {
+			t.Fatal(err)
+		}
+		wg.Go(func() { _ = n.Run(ctx) })
+		nodes = append(nodes, n)
+	}
+	check := keepSessions(t, nodes...)
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	busy, cancel := context.WithTimeout(ctx, 12*time.Second)
+	defer cancel()
+	for range 26 {
+		wg.Go(func() {
+			for busy.Err() == nil {
+			}
+		})
+	}
+	<-busy.Done()
+	check()
+	for _, n := range nodes {
+		named := slices.ContainsFunc(n.Warnings(), func(w string) bool { return strings.Contains(w, "short of CPU") })
+		if delay := metricValue(t, n, "miw_scheduling_delay_seconds"); !named || delay < 0.25 {
+			t.Errorf("the scheduling delay is %v s, and the warnings are %q", delay, n.Warnings())
+		}
+	}
+	if len(book.with("short of CPU")) < 3 || book.with("miwnode recover") != nil || book.with("check the disk") != nil {
+		t.Errorf("the log should blame only the CPU: %q", book.with(""))
+	}
+}
