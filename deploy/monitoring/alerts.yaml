@@ -204,8 +204,16 @@ groups:
           summary: The state of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its {{ $labels.budget }} budget.
           runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodestatebudgetnearlyfull
 
+      - alert: MiwnodeShortOfCPU
+        expr: max_over_time(miw_scheduling_delay_seconds[5m]) > 0.25
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Goroutines on node {{ $labels.instance }} of {{ $labels.job }} wait {{ $value | humanizeDuration }} for a CPU.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeshortofcpu
+
       - alert: MiwnodeDiskSlow
-        expr: max_over_time(miw_disk_write_pending_seconds[5m]) > 0.25
+        expr: max_over_time(miw_disk_write_pending_seconds[5m]) > 0.25 unless max_over_time(miw_scheduling_delay_seconds[5m]) > 0.25
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -414,6 +414,19 @@ tests:
         exp_samples:
           - {labels: '{alertname="MiwnodeStateBudgetNearlyFull", severity="warning", job="a", budget="client"}', value: 1}
 
+  - name: one node stays short of CPU, which delays its writes, and another is busy once
+    interval: 1m
+    input_series:
+      - {series: 'miw_scheduling_delay_seconds{job="a", instance="1"}', values: 0 0.6x12}
+      - {series: 'miw_disk_write_pending_seconds{job="a", instance="1"}', values: 0 0.6x12}
+      - {series: 'miw_scheduling_delay_seconds{job="a", instance="2"}', values: 0 2 0x11}
+    promql_expr_test:
+      - {eval_time: 10m, expr: *firing, exp_samples: []}
+      - eval_time: 11m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeShortOfCPU", severity="warning", job="a", instance="1"}', value: 1}
+
   - name: one disk stays slow, and another stalls once
     interval: 1m
     input_series:
