@@ -262,13 +262,18 @@ func copyFile(to, from string) error {
 	return out.Close()
 }
 
-// Replay records every event that the node still retains.
+// Replay records the events that the node still retains without a gap.
 func (e *HTTPEndpoint) Replay(ctx context.Context, r *Recorder, reader string) error {
 	rctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	all, err := e.c.PastEvents(rctx, url.Values{"since": {"0"}})
-	resync := false
-	for _, s := range all {
+	start, resync := 0, false
+	for i, s := range all {
+		if s.Type == "resync" {
+			start = i // the events before it have gaps
+		}
+	}
+	for _, s := range all[start:] {
 		if s.Type == "resync" {
 			resync = true
 			continue
