@@ -48,7 +48,7 @@ func readStream(t *testing.T, n api.Node, query, lastID string) (types []string,
 // A stream that is resumed from any ID that a node has sent neither repeats nor skips an event.
 func TestEvents_Resume(t *testing.T) {
 	n := startReady(t)
-	state, apply := wrappedRing()
+	state, apply := wrappedRing(1)
 	replica := func() api.Node {
 		view := state.View()
 		return viewNode{Node: n, view: func() *fsm.View { return view }}

@@ -141,7 +141,7 @@ func TestEvents(t *testing.T) {
 // wrappedRing returns a state at revision 35 that has had more events than it keeps, and a
 // function that applies one more entry. Entries 3 to 35 each grant and release the key k a
 // thousand times.
-func wrappedRing() (state *fsm.State, apply func(index uint64, ops ...fsm.Op)) {
+func wrappedRing(version uint32) (state *fsm.State, apply func(index uint64, ops ...fsm.Op)) {
 	state = fsm.NewState()
 	apply = func(index uint64, ops ...fsm.Op) {
 		var cmds []*fsm.Command
@@ -150,7 +150,7 @@ func wrappedRing() (state *fsm.State, apply func(index uint64, ops ...fsm.Op)) {
 		}
 		state.Apply(index, 1, &fsm.Batch{Proposals: []*fsm.Proposal{{Commands: cmds}}})
 	}
-	apply(1, &fsm.InitCluster{ClusterId: "c", Version: fsm.Version})
+	apply(1, &fsm.InitCluster{ClusterId: "c", Version: version})
 	apply(2, &fsm.OpenSession{SessionId: "session-of-the-test", TtlMs: 10000, InstanceId: "http:test"})
 	for i := range uint64(33) {
 		var ops []fsm.Op
@@ -166,7 +166,7 @@ func wrappedRing() (state *fsm.State, apply func(index uint64, ops ...fsm.Op)) {
 // A reader whose position has left the ring gets one resync event, and then later events.
 func TestEvents_Resync(t *testing.T) {
 	n := startReady(t)
-	state, apply := wrappedRing()
+	state, apply := wrappedRing(1)
 	wake := make(chan struct{}, 1)
 	views := viewNode{Node: n, view: state.View, wake: wake}
 	s := serve(t, views)
@@ -188,7 +188,7 @@ func TestEvents_Resync(t *testing.T) {
 // A stream from revision 0 has the retained events, even if the oldest are dropped faster than it
 // sends them.
 func TestEvents_SinceZero(t *testing.T) {
-	state, apply := wrappedRing()
+	state, apply := wrappedRing(13)
 	apply(36, &fsm.Acquire{Key: "recent", SessionId: "session-of-the-test"})
 	var views []*fsm.View
 	for i := range uint64(20) {
@@ -278,7 +278,7 @@ func TestRecentEvents(t *testing.T) {
 }
 
 func TestRecentEvents_Pages(t *testing.T) {
-	state, _ := wrappedRing()
+	state, _ := wrappedRing(1)
 	s := serve(t, viewNode{Node: startReady(t), view: state.View})
 	for _, tt := range []struct{ query, ids, next string }{
 		{"limit=3", "[35.1998 35.1999 35.2000]", "35.1998"},

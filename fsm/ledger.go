@@ -61,7 +61,7 @@ type HistoryQuery struct {
 	Limit int    // return at most this many of the newest; <= 0 means 1000
 	// Before, unless it is 0, selects only grants with a smaller token.
 	Before uint64
-	// OmitLocks leaves out short locks, including leases that would be one if they ended at Now,
+	// OmitLocks leaves out short locks, except those that are still held and five seconds old at Now,
 	// in Unix nanoseconds. Below state version 13, it judges past grants by their length and key.
 	OmitLocks bool
 	Now       int64
@@ -97,7 +97,7 @@ func (v *View) History(q HistoryQuery) []*LedgerEntry {
 		if l.Token < floor || l.State == Barred || l.AcquiredRevision <= q.Since || !before(l.Token) {
 			return
 		}
-		if q.OmitLocks && l.class(q.Now) == lockGrant && !work[l.Key] {
+		if q.OmitLocks && l.class(q.Now) == lockGrant && time.Duration(q.Now-l.AcquiredAt) < listedAfter && !work[l.Key] {
 			return
 		}
 		if open = append(open, l); len(open)/2 > limit {

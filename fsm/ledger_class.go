@@ -14,6 +14,9 @@ const classVersion = 13
 // lockTime is how long a lease must be held to be more than a short lock.
 const lockTime = time.Minute
 
+// listedAfter is how long a lease must have been held to be listed as work while it is still held.
+const listedAfter = 5 * time.Second
+
 // A grantClass selects the ring of a ledger entry. The numbers are stored in snapshots.
 type grantClass uint8
 

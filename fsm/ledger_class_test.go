@@ -140,7 +140,7 @@ func TestHistory_OmitLocks(t *testing.T) {
 		l.done(&fsm.Acquire{Key: "import", SessionId: "app"})
 		l.done(&fsm.Acquire{Key: "order/2", SessionId: "app"})
 		l.wantWork("mailer failing import mailer import")
-		l.stamp += 60 * second
+		l.stamp += 5 * second
 		l.wantWork("mailer failing import mailer import order/2")
 	}
 }

@@ -99,9 +99,8 @@ func hideShortLocks(c *cluster, p *tab) {
 	session := call[api.Session](c, "POST", "/v1/sessions", object{"ttl": "60s", "name": "shop"}).SessionID
 	token := call[struct{ Token uint64 }](c, "POST", "/v1/leases/acquire", object{"key": "order/1", "session_id": session}).Token
 	call[object](c, "POST", "/v1/leases/release", object{"key": "order/1", "session_id": session, "token": token})
-	call[object](c, "POST", "/v1/leases/acquire", object{"key": "order/2", "session_id": session})
 	p.visit("#/timeline?q=order/&locks=show")
-	p.see(".labels", "instances order/1 order/2$")
+	p.see(".labels", "instances order/1$")
 	p.screenshot("locks")
 	p.visit("#/timeline?q=order/")
 	p.see("section", "Nothing matches")
