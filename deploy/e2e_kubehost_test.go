@@ -57,6 +57,17 @@ func buildKubeFiles(t *testing.T) kubeFiles {
 	}
 	run(t, nil, "cp", filepath.Join(f.binaries, "pause"), filepath.Join(dir, "app"))
 	build("pause", dir)
+	if err := buildStatic("..", "-o", filepath.Join(dir, "app"), "deploy/testdata/adoption/main.go"); err != nil {
+		t.Fatal(err)
+	}
+	for _, release := range []string{"0", "1", "2"} { // without the variables of the miwnode image
+		write(t, filepath.Join(dir, "Dockerfile"), fmt.Sprintf(`FROM scratch
+			COPY --from=%s:plain /usr/local/bin/miwnode /bin/
+			COPY app /bin/
+			USER 65532
+			ENTRYPOINT ["app", %q]`, f.image, release))
+		build("release"+release, dir)
+	}
 	run(t, nil, append([]string{"docker", "save", "-o", f.archive}, images...)...)
 	return f
 }

@@ -41,6 +41,9 @@ func TestE2EKubernetes(t *testing.T) {
 					add("rollout", testRollout)
 					add("scale", testScale)
 					add("delete", testDelete)
+					if dnsCache && kind == "deployment" {
+						add("adoption", testAdoption)
+					}
 					if !dnsCache {
 						add("slow-drain", testSlowDrain)
 						if kind == "statefulset" {

@@ -93,6 +93,7 @@ spec:
             - {name: cluster, containerPort: 7400, protocol: TCP}
             - {name: gossip, containerPort: 7400, protocol: UDP}
             - {name: health, containerPort: 7481, protocol: TCP}
+          # Use /servingz if the pods have traffic that needs no lease; see docs/adoption.md.
           readinessProbe:
             httpGet: {path: /readyz, port: health}
             periodSeconds: 2
