@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -26,8 +27,11 @@ var errNotListed = errors.New("the join addresses do not include this node")
 // run to bootstrap. For that, the node must be empty and find itself at its join addresses, every
 // address must respond, none may belong to a cluster or refuse the node, and no Once may be pending.
 func (n *Node) ServingErr() error {
-	f := servingFacts{rollout: *n.members.rollout.Load(), unready: n.ReadyErr(), oncePending: len(n.life.awaitedOnces()) > 0}
-	f.wasReady, f.empty, f.stopped = syncutil.IsClosed(n.Ready()), n.ident.ClusterID() == "", cmp.Or(n.stopErr(), n.life.locks.err())
+	f := servingFacts{rollout: *n.members.rollout.Load(), unready: n.ReadyErr(), empty: n.ident.ClusterID() == ""}
+	f.stopped = cmp.Or(n.stopErr(), n.life.locks.err())
+	n.life.mu.Lock()
+	f.wasReady, f.oncePending = syncutil.IsClosed(n.life.announced), n.life.held != nil
+	n.life.mu.Unlock()
 	return f.err()
 }
 
@@ -46,7 +50,7 @@ func (f servingFacts) err() error {
 		return nil
 	case f.empty && f.rollout.serving:
 		return fsm.Errorf(fsm.CodeNotReady, "a Once is pending, and too few replicas run to bootstrap the cluster that it needs: start the others, or add the Once in a later deploy")
-	case f.empty && f.rollout.obstacle != nil:
+	case f.empty && f.rollout.obstacle != nil && !strings.Contains(errText(f.unready), f.rollout.obstacle.Error()):
 		return fmt.Errorf("%w; it cannot serve without a cluster: %s", f.unready, f.rollout.obstacle.Error())
 	}
 	return f.unready

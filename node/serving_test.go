@@ -80,7 +80,7 @@ func TestServing_FirstRollout(t *testing.T) {
 		publish(c, "app", 0, 1)
 		c.Start(0)
 		wantServing(t, c, 10*time.Second)
-		wantText(t, c.Node(0).ServingErr(), "cannot serve without a cluster: "+c.Net.Host(c.Host(1)).IP())
+		wantText(t, c.Node(0).ServingErr(), c.Net.Host(c.Host(1)).IP())
 		publish(c, "app", 0)
 		awaitServing(c, 0)
 		c.Start(1)
@@ -90,6 +90,8 @@ func TestServing_FirstRollout(t *testing.T) {
 		publish(c, "app", 0, 1)
 		wantServing(t, c, 10*time.Second, 0)
 		wantText(t, c.Node(1).ServingErr(), "add the Once in a later deploy")
+		apphook.Of(c.Node(1)).HoldReadiness(nil)
+		wantServing(t, c, time.Second, 0) // after its Once, a node still waits for its vote
 		stopAll(t, c, 0)
 		wantText(t, c.Node(0).ServingErr(), "has stopped")
 	})
