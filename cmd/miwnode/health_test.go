@@ -28,6 +28,7 @@ func TestHealthAddr(t *testing.T) {
 	first.says("listener=health")
 	probe.run("health").ends(0).shows("healthy")
 	probe.run("health", "--ready").ends(1).complains("not ready")
+	first.says("waiting for a cluster")
 	probe.run("health", "--serving").ends(1).complains("no cluster yet")
 	probe.run("health", "--serving", "--ready").ends(2).complains("either --ready or --serving")
 
