@@ -39,7 +39,8 @@ type session struct {
 
 	refs    int // this and the following fields are guarded by monitor.mu
 	samples []validitySample
-	endsAt  time.Time // according to the last sample in which the session was valid
+	endsAt  time.Time   // according to the last sample in which the session was valid
+	recheck *time.Timer // see readValidity; may be nil
 }
 
 // keptSamples is the number of validity samples kept, one per renew interval. They cover more
@@ -206,17 +207,36 @@ func (mon *sessionMonitor) inUse() bool {
 func (mon *sessionMonitor) sample() {
 	mon.mu.Lock()
 	defer mon.mu.Unlock()
-	for id, s := range mon.sessions {
-		now := time.Now()
-		until := now.Add(mon.c.Trusted(id))
-		if until.After(now) {
-			s.endsAt = until
-		}
+	for _, s := range mon.sessions {
+		until := s.readValidity()
 		s.samples = append(s.samples, validitySample{until: until, revision: mon.c.View().Revision()})
 		if n := len(s.samples) - keptSamples; n > 0 {
 			s.samples = append(s.samples[:0], s.samples[n:]...)
 		}
 	}
+}
+
+// readValidity returns when the session is ending, and updates endsAt. If that precedes the next
+// sample, it reads again then, or a renewed session would seem overdue. monitor.mu must be held.
+func (s *session) readValidity() time.Time {
+	mon := s.monitor
+	now, left := time.Now(), mon.c.Trusted(s.id)
+	if left <= 0 {
+		return now
+	}
+	if s.endsAt = now.Add(left); left < mon.c.RenewInterval() {
+		if s.recheck != nil {
+			s.recheck.Stop()
+		}
+		s.recheck = time.AfterFunc(left, func() {
+			mon.mu.Lock()
+			defer mon.mu.Unlock()
+			if s.refs > 0 {
+				s.readValidity()
+			}
+		})
+	}
+	return s.endsAt
 }
 
 // revokedUntil applies the function revokedUntil to the session's samples.
