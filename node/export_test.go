@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -81,4 +82,11 @@ func (c *Config) SetImmediateVersion(version uint32) { c.immediateVersion = vers
 // HearOfDefeat tells the node that the cluster with the given ID has recorded a win against its own.
 func (n *Node) HearOfDefeat(ctx context.Context, winner string) {
 	n.rivals.loseTo(n.rivals.describe(ctx, nil), &nodepb.ClusterState{ClusterId: winner, Defeated: []string{n.ClusterID()}, RanksByState: true})
+}
+
+// GuardTimeLeft returns the time from now until the StopAt that the guard was last fed.
+func (n *Node) GuardTimeLeft() time.Duration {
+	n.guard.mu.Lock()
+	defer n.guard.mu.Unlock()
+	return n.guard.last.stopAt - n.clock.Boot()
 }

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -38,6 +39,9 @@ type guardClient struct {
 	guard       *guard.Guard       // nil if there is no guard
 	unavailable error              // why there is no guard
 	fed         syncutil.Broadcast // sent after each update of the guard
+
+	mu   sync.Mutex // held during an update
+	last guardUpdate
 }
 
 func newGuardClient(n *Node) *guardClient {
@@ -89,24 +93,36 @@ func (g *guardClient) run(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
-	var last guardUpdate
 	for {
 		joined, reloaded := g.n.members.changed(), g.n.creds.changes.Wait()
-		id, stopAt, moved := g.n.sessions.Manager.Deadline()
-		if id != "" {
-			if next := (guardUpdate{id, stopAt, g.rpc()}); !next.same(last) {
-				g.feed(next)
-				last = next
-			}
-		}
+		moved, locksMoved := g.update()
 		select {
 		case <-moved:
+		case <-locksMoved:
 		case <-joined:
 		case <-reloaded:
 		case <-ctx.Done():
 			return nil
 		}
 	}
+}
+
+// update feeds the guard if its state is out of date, and returns the channels that signal a change
+// of the deadline. The guard has one deadline for all commands, so it gets the earliest.
+func (g *guardClient) update() (moved, locksMoved <-chan struct{}) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	id, stopAt, moved := g.n.sessions.Manager.Deadline()
+	limit, locksMoved := g.n.sessions.Manager.LockDeadline()
+	next := g.last
+	if id != "" {
+		next = guardUpdate{id, stopAt, g.rpc()}
+	}
+	if next.stopAt = min(next.stopAt, limit); next.session != "" && !next.same(g.last) {
+		g.feed(next)
+		g.last = next
+	}
+	return moved, locksMoved
 }
 
 // guardUpdate is the state that the node sends to the guard.
@@ -126,11 +142,9 @@ func (g *guardClient) feed(next guardUpdate) {
 	// Read the guard's clock first, so that a pause between the two reads makes the deadline
 	// too early, never too late.
 	now := guard.BootTime()
-	left := next.stopAt - g.n.clock.Boot()
-	if left <= 0 {
-		return
-	}
-	f := guard.Feed{StopAt: now + left, KillAt: now + left + cfg.StopBudget}
+	// A deadline that has passed is sent too, because the guard may have a later one.
+	stopAt := max(1, now+next.stopAt-g.n.clock.Boot())
+	f := guard.Feed{StopAt: stopAt, KillAt: stopAt + cfg.StopBudget}
 	// Without peers, there is no node through which to close the session.
 	if len(next.rpc.Peers) > 0 {
 		f.Session = &guard.Session{ID: next.session, TTL: cfg.SessionTTL, RPC: next.rpc}
@@ -185,6 +199,9 @@ func (g *guardClient) rpc() *guard.RPC {
 // (guard.Process.Stop). The caller must also wait for it to exit before releasing the lease.
 // The function of a coord.Runner is the natural place for both.
 //
+// While App.Acquire holds a lease under the second session of a drained, cordoned or stopping
+// replica, the deadline of that session also applies to all commands.
+//
 // Spawn waits until Run has started the guard and the node has a valid session, or until ctx
 // is done. The error matches ErrNoGuard if the node has no guard: guard.Main was not called at
 // the start of main, or the system does not support guards.
@@ -203,6 +220,7 @@ func (n *Node) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) 
 	if g.guard == nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoGuard, g.unavailable)
 	}
+	g.update() // the lease may be the first of a lock session
 	for {
 		fed := g.fed.Wait()
 		p, err := g.guard.Spawn(ctx, s)

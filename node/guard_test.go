@@ -16,7 +16,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/node"
 )
@@ -251,6 +254,52 @@ func TestNode_Guards(t *testing.T) {
 	}
 	leave()
 	wg.Wait()
+}
+
+// Ensures that the guard enforces the deadline of a lock session, but only while that has a run.
+func TestNode_GuardFollowsTheLockSession(t *testing.T) {
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	binds, err := localcluster.FreeAddrs(1)
+	check(err)
+	n, err := node.New(node.Config{DataDir: t.TempDir(), Bind: binds[0], Join: binds, BootstrapExpect: 1, Timing: node.Timing{SessionTTL: 4 * time.Second}})
+	check(err)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithTimeout(t.Context(), programPatience)
+	defer cancel()
+	wg.Go(func() { _ = n.Run(ctx) })
+	own, err := n.Session(ctx)
+	check(err)
+	_, err = n.Submit(ctx, &fsm.MarkInstance{InstanceId: n.InstanceID(), Mark: fsm.MarkCordon})
+	check(err)
+	second, err := apphook.Of(n).LockSession(ctx)
+	check(err)
+	check(n.Confirm(ctx, second)) // first, so that the node's own session lasts longer
+	check(n.Confirm(ctx, own))
+
+	l, err := coord.Acquire(ctx, n, "k", apphook.WithLocks(apphook.Of(n)).(coord.AcquireOption))
+	check(err)
+	defer l.Release(ctx)
+	spec := guard.Spec{Argv: []string{"sleep", "600"}}
+	p, err := n.Spawn(ctx, spec)
+	check(err)
+	// The session is read twice, because it may be renewed in between.
+	if before, left, after := n.Trusted(second), n.GuardTimeLeft(), n.Trusted(second); left > before && after <= before {
+		t.Errorf("the first command may run for %v, but its lease is valid for %v", left, before)
+	}
+	_, err = n.Submit(ctx, &fsm.CloseSession{SessionId: second, Reason: fsm.CloseClosed})
+	check(err)
+	if status, err := p.Wait(ctx); err != nil || status.Reason != guard.ReasonDeadline {
+		t.Fatalf("the command of a closed session: %v, %v", status, err)
+	}
+	_ = l.Release(ctx)
+	_, err = n.Spawn(ctx, spec)
+	check(err)
 }
 
 // awaitWaiter waits until the program's instance is queued for the work.

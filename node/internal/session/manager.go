@@ -92,7 +92,7 @@ func newManager(cfg protocol.Config, propose propose.Func, keepAlives *KeepAlive
 		suspendLog:    newSuspendLog(cfg.Self.InstanceID, propose, cfg.Log),
 		observe:       cfg.Observe,
 		wake:          make(chan struct{}, 1),
-		locks:         lockSession{wanted: make(chan struct{}, 1), wake: make(chan struct{}, 1)},
+		locks:         lockSession{wanted: make(chan struct{}, 1)},
 		sessions:      map[string]*heldSession{},
 		changed:       make(chan struct{}),
 		closed:        make(chan struct{}),
@@ -116,11 +116,15 @@ func (m *Manager) runReturned() {
 	if waiting {
 		m.notify()
 	}
+	for range m.locks.all.Range { // the run may have been the last of a lock session
+		m.locks.wake.Send()
+		break
+	}
 }
 
 func (m *Manager) notify() {
 	syncutil.Notify(m.wake)
-	syncutil.Notify(m.locks.wake)
+	m.locks.wake.Send()
 }
 
 // broadcast wakes the callers that wait for a session or a confirmation. m.mu must be held.
@@ -367,9 +371,9 @@ func (m *Manager) maintain(ctx context.Context, s *heldSession) {
 	hctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	topic, wake := fsm.InstanceTopic(m.self.InstanceID), m.wake
+	topic, wake := fsm.InstanceTopic(m.self.InstanceID), (<-chan struct{})(m.wake)
 	if s.forLocks {
-		topic, wake = fsm.SessionTopic(s.id), m.locks.wake
+		topic = fsm.SessionTopic(s.id)
 	}
 	woken, unwatch := m.machine.Watch(topic)
 	defer unwatch()
@@ -388,13 +392,19 @@ func (m *Manager) maintain(ctx context.Context, s *heldSession) {
 	for {
 		now := m.checkClocks()
 		view := m.machine.View()
-		if !s.forLocks {
+		if s.forLocks {
+			wake = m.locks.wake.Wait()
+		} else {
 			m.marks.update(view, m.self.InstanceID)
 		}
-		if _, ok := view.Session(s.id); !ok {
+		record, ok := view.Session(s.id)
+		if !ok {
 			return
 		}
 		m.mu.Lock()
+		if s.forLocks && m.idleLockSession(view, record, now) {
+			s.validity.stop(now)
+		}
 		before := s.validity.sent
 		s.validity.cover(view.Revision())
 		if s.validity.sent != before {

@@ -131,7 +131,8 @@ func (m *Manager) opened(id string, firstSent time.Duration, forLocks bool) *hel
 	m.sessions[id] = s
 	m.broadcast()
 	if forLocks {
-		m.locks.current = s
+		m.locks.current, m.locks.chosen = s, now
+		m.locks.all.Store(id, s)
 		return s
 	}
 	m.current = s

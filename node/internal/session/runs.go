@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -55,8 +54,8 @@ type RunRegistry struct {
 	doubleRun bool // Defects.DoubleRun
 	// onReturn is called after each run returns, with no lock held.
 	onReturn func()
-	// lockSession holds the ID of the latest lock session.
-	lockSession atomic.Value
+	// lockSessions has the IDs of the open lock sessions as keys.
+	lockSessions sync.Map
 
 	mu        sync.Mutex
 	claims    map[claim]int             // calls of Claim that have not been dropped
@@ -150,7 +149,8 @@ func (r *RunRegistry) trackIfUnclaimed(lease *fsm.Lease) {
 // isUnclaimed reports whether the grant belongs to this node and has neither a claim nor a
 // run. r.mu must be held.
 func (r *RunRegistry) isUnclaimed(lease *fsm.Lease) bool {
-	if lease.State == fsm.Barred || lease.Who == nil || lease.Who.InstanceID != r.self.InstanceID && lease.SessionID != r.lockSession.Load() {
+	_, forLocks := r.lockSessions.Load(lease.SessionID)
+	if lease.State == fsm.Barred || lease.Who == nil || lease.Who.InstanceID != r.self.InstanceID && !forLocks {
 		return false
 	}
 	if r.claims[claim{lease.RequestedKey(), lease.Holder}] > 0 {
@@ -223,8 +223,8 @@ func (r *RunRegistry) sweep() {
 	if session, ok := view.NodeSession(r.self.NodeID); ok {
 		r.sweepSession(view, session.ID)
 	}
-	if id, ok := r.lockSession.Load().(string); ok {
-		r.sweepSession(view, id)
+	for id := range r.lockSessions.Range {
+		r.sweepSession(view, id.(string))
 	}
 }
 
