@@ -34,9 +34,14 @@ func WaitAtMost(d time.Duration) AcquireOption { return coord.WaitAtMost(d) }
 // lease's Draining channel is closed, and its context ends with the drain timeout. A caller that is
 // waiting when its replica enters such a state, or loses its session, moves to the end of the queue.
 //
+// A drain still moves work that holds a key until it is told to stop. Once a holder has called
+// Draining and released its lease during a drain or shutdown, or the drain timeout has cancelled the
+// lease, this replica refuses that key with [ErrDraining] or [ErrClosing] until the drain ends.
+// A request handler should therefore use only the lease's Context.
+//
 // After an error the caller holds nothing. Besides the errors that the options describe, Acquire
-// fails with [ErrClosing] once a stopping replica has no work, locks or waiting callers left, or its
-// drain timeout has passed. If ctx is done before the cluster has responded, the error matches
+// fails with [ErrClosing] once a stopping replica has no work, locks or waiting callers left, or half
+// its drain timeout has passed. If ctx is done before the cluster has responded, the error matches
 // [ErrNoQuorum] or [ErrUncertain].
 //
 // Acquire waits for Run to be called, and logs a warning if that takes three seconds. Declare work

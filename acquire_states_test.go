@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -108,9 +109,15 @@ func TestAcquire_InEveryState(t *testing.T) {
 // A lost session is replaced only after its runs have returned, which must not block other locks.
 func TestAcquire_BesideASlowHolderOfALostSession(t *testing.T) {
 	t.Parallel()
+	t.Run("own session", func(t *testing.T) { testSlowHolder(t, func(*miwtest.Cluster) {}) })
+	t.Run("lock session", func(t *testing.T) { testSlowHolder(t, cordon) })
+}
+
+func testSlowHolder(t *testing.T, prepare func(*miwtest.Cluster)) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		c.Expect(miwtest.Stuck)
 		app := startApps(c)[0]
+		prepare(c)
 		slow := mustAcquire(t, app, "slow")
 		defer slow.Release(t.Context())
 		c.Isolate(1)
@@ -161,7 +168,7 @@ func TestAcquire_OverlappingLocksDoNotProlongAShutdown(t *testing.T) {
 			callers.Go(func() {
 				for {
 					err := lockOnce(app, fmt.Sprint("k", i%3), 9*time.Second)
-					if err != nil && time.Now().Before(deadline) {
+					if err != nil && time.Until(deadline) > limit/2 {
 						t.Errorf("%v before the drain timeout: %v", time.Until(deadline), err)
 						return
 					}
@@ -183,6 +190,98 @@ func TestAcquire_OverlappingLocksDoNotProlongAShutdown(t *testing.T) {
 		for s := range c.Node(1).View().Sessions() {
 			if s.NodeID == app.Node().ID() {
 				t.Errorf("a session was left open: %+v", s.Identity)
+			}
+		}
+	})
+}
+
+func TestAcquire_ShutdownUnderSteadyTrafficCancelsNoHolder(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		app := startApps(c)[0]
+		var callers sync.WaitGroup
+		defer callers.Wait()
+		for i := range 2 {
+			callers.Go(func() {
+				var err error
+				for err == nil {
+					err = lockOnce(app, fmt.Sprint("k", i), 4*time.Second)
+				}
+				if !errors.Is(err, miwnode.ErrClosing) {
+					t.Error(err)
+				}
+			})
+			time.Sleep(time.Second)
+		}
+		callers.Go(func() { c.Stop(0) })
+		time.Sleep(time.Second)
+		if app.Node().ReadyErr() == nil || app.ServingErr() == nil {
+			t.Error("a stopping replica asks for more traffic")
+		}
+	})
+}
+
+// Ensures that a drain moves the work of a loop that holds its key until it is told to stop.
+func TestAcquire_RefusesAKeyThatWasGivenUpForTheDrain(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		app := startApps(c)[0]
+		var grants atomic.Int32
+		var loops sync.WaitGroup
+		loop := func(key string, limit int, told func(*miwnode.Lease) <-chan struct{}, want error) {
+			loops.Go(func() {
+				for range 2 {
+					l, err := app.Acquire(t.Context(), key, miwnode.Limit(limit))
+					if err != nil {
+						if !errors.Is(err, want) {
+							t.Errorf("%s: %v, want %v", key, err, want)
+						}
+						return
+					}
+					grants.Add(1)
+					<-told(l)
+					_ = l.Release(t.Context())
+				}
+			})
+			time.Sleep(time.Second)
+		}
+		loop("a", 1, (*miwnode.Lease).Draining, miwnode.ErrDraining)
+		loop("slots", 2, (*miwnode.Lease).Draining, miwnode.ErrDraining)
+		loop("b", 1, func(l *miwnode.Lease) <-chan struct{} { return l.Context().Done() }, miwnode.ErrDraining)
+		c.Drain(0)
+		loops.Wait()
+		c.Undrain(0)
+		c.Drain(0)
+		if err := lockOnce(app, "b", 0); err != nil {
+			t.Errorf("in the next drain: %v", err)
+		}
+		c.Undrain(0)
+		loops.Go(func() { _ = lockOnce(app, "request", 5*time.Second) })
+		loop("a", 1, (*miwnode.Lease).Draining, miwnode.ErrClosing)
+		c.Stop(0)
+		loops.Wait()
+		if n := grants.Load(); n != 4 {
+			t.Errorf("%d grants, want one for each of 4 loops", n)
+		}
+	})
+}
+
+func TestAcquire_IdleLockSessionIsClosedAfterAnUndrain(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		app := startApps(c)[0]
+		for range 2 {
+			c.Drain(0)
+			l := mustAcquire(t, app, "k")
+			record, _ := c.Node(0).View().Lease("k")
+			c.Undrain(0)
+			time.Sleep(20 * time.Second)
+			if err := errors.Join(context.Cause(l.Context()), l.Release(t.Context())); err != nil {
+				t.Error(err)
+			}
+			time.Sleep(5 * time.Second)
+			if _, open := c.Node(0).View().Session(record.SessionID); open {
+				t.Error("the session is still open")
 			}
 		}
 	})

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -35,6 +36,7 @@ type Lease struct {
 	ctx      context.Context
 	cancel   context.CancelCauseFunc
 	draining chan struct{} // closed when the work is asked to finish
+	watched  atomic.Bool   // Draining was called
 	handle   *handle       // nil if a Runner manages the lease
 	pulse    stall.Pulse
 
@@ -68,7 +70,12 @@ func (l *Lease) Context() context.Context { return l.ctx }
 // Draining returns a channel that is closed when the work should finish its current tasks and
 // accept no new ones, because the instance is draining or the Runner is stopping. The context
 // is cancelled only after the drain timeout.
-func (l *Lease) Draining() <-chan struct{} { return l.draining }
+func (l *Lease) Draining() <-chan struct{} {
+	if !l.watched.Load() { // an inner loop should not write to shared memory
+		l.watched.Store(true)
+	}
+	return l.draining
+}
 
 // Heartbeat reports that the work is making progress, which restarts its StallTimeout. Without
 // one, or on a nil Lease, it has no effect. It does not renew the lease. It sends no message,
@@ -166,6 +173,7 @@ func (l *Lease) Release(ctx context.Context) error {
 type handle struct {
 	log       *slog.Logger
 	monitor   *sessionMonitor
+	locks     apphook.Locks // set by App.Acquire
 	run       uint64
 	releasing chan struct{} // closed by the first Release
 	// acquiredAt is the stack of the Acquire call, reported if the lease is not released in
@@ -194,6 +202,9 @@ func (h *handle) release(ctx context.Context, l *Lease) error {
 	first := false
 	h.once.Do(func() {
 		first = true
+		if h.locks != nil && l.yields() {
+			h.locks.Yield(l.grant.requested)
+		}
 		l.c.Finished(h.run)
 		l.cancel(ErrReleased)
 		close(h.releasing)
@@ -352,7 +363,7 @@ func acquire(ctx context.Context, mon *sessionMonitor, key string, o acquireOpti
 	}
 	l := newLease(ctx, mon.c, g)
 	pcs := make([]uintptr, 16)
-	l.handle = &handle{monitor: mon, log: o.log, releasing: make(chan struct{}), acquiredAt: pcs[:runtime.Callers(3, pcs)]}
+	l.handle = &handle{monitor: mon, locks: o.locks, log: o.log, releasing: make(chan struct{}), acquiredAt: pcs[:runtime.Callers(3, pcs)]}
 	l.handle.run, err = awaitUsable(mon, g, o.try)
 	g.acquireCtx.end()
 	if err != nil {

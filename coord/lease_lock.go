@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
 )
 
@@ -26,12 +27,22 @@ func acquireLock(ctx context.Context, mon *sessionMonitor, key string, o acquire
 	refusal := func() error { return haltError(ErrShutDown) }
 	defer context.AfterFunc(closed, func() { cancel(refusal()) })()
 	for closed.Err() == nil && ctx.Err() == nil {
+		if o.locks.Yielded(key) {
+			return nil, haltError(mon.refresh())
+		}
 		l, err := acquire(ctx, mon, key, o)
 		if !errors.Is(err, errMarked) && !errors.Is(err, ErrSessionLost) {
 			return l, err
 		}
 	}
 	return nil, cmp.Or(context.Cause(ctx), refusal())
+}
+
+// yields reports whether the holder keeps its lease until it is told to stop, and was told. Unlike
+// a request, such work asks for the key again at once, and a drain must move it to another replica.
+func (l *Lease) yields() bool {
+	cause := context.Cause(l.ctx)
+	return l.watched.Load() && syncutil.IsClosed(l.draining) || errors.Is(cause, ErrDrained) || errors.Is(cause, ErrShutDown)
 }
 
 // marked reports whether a session is drained or cordoned.

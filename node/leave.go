@@ -113,7 +113,7 @@ func (n *Node) callLeader(ctx context.Context, m transport.Method, q, reply prot
 func (n *Node) leave(ctx context.Context) {
 	n.log.Info("node leaving")
 	began, heldBack := time.Now(), n.heldBack()
-	defer n.life.locks.closeAfter(n.cfg.Timing.DrainTimeout).Stop()
+	defer n.stopLocks().Stop()
 	n.markClosing()
 	if !n.life.remove.Load() {
 		n.forgetLeft()

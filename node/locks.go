@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"hash/maphash"
 	"sync"
 	"time"
 
@@ -9,10 +10,15 @@ import (
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
-var errNoLocks = fsm.Errorf(fsm.CodeClosing, "the node is closing and accepts no new leases")
+var errStopping = fsm.Errorf(fsm.CodeClosing, "the node is stopping, and will soon refuse locks")
 
-// lockCalls admits the calls of App.Acquire. A stopping node admits them until it is idle or its
-// drain timeout has passed.
+// maxYielded limits lockCalls.yielded to a few megabytes.
+const maxYielded = 1 << 17
+
+var yieldSeed = maphash.MakeSeed()
+
+// lockCalls admits the calls of App.Acquire. A stopping node admits them until it is idle or half
+// of its drain timeout has passed, which leaves the other half to the last holders.
 type lockCalls struct {
 	closed context.Context // cancelled once calls are refused
 	close  context.CancelFunc
@@ -22,6 +28,9 @@ type lockCalls struct {
 	used     bool
 	pending  int       // calls that have not returned; a granted lock is a run
 	deadline time.Time // of the drain; zero until the node stops
+
+	yielded map[uint64]bool // hashes of the keys that were given up for the drain
+	drain   uint64          // the revision of that drain's mark
 }
 
 func newLockCalls() *lockCalls {
@@ -59,20 +68,61 @@ func (a appMethods) DrainDeadline() time.Time {
 	return l.deadline
 }
 
-// closeAfter starts the drain timeout.
-func (l *lockCalls) closeAfter(d time.Duration) *time.Timer {
+func (a appMethods) Yield(key string) {
+	l := a.n.life.locks
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.deadline = time.Now().Add(d)
-	return time.AfterFunc(d, l.close)
+	if !a.n.trackDrain() {
+		return
+	}
+	if l.yielded == nil || len(l.yielded) >= maxYielded { // a forgotten key is granted once more
+		l.yielded = map[uint64]bool{}
+	}
+	l.yielded[maphash.String(yieldSeed, key)] = true
 }
 
-// err returns an error if the application takes locks and the node no longer admits them.
+func (a appMethods) Yielded(key string) bool {
+	l := a.n.life.locks
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.yielded != nil && a.n.trackDrain() && l.yielded[maphash.String(yieldSeed, key)]
+}
+
+// trackDrain reports whether the node is drained or stopping, and forgets the keys that were given
+// up for an earlier drain. lockCalls.mu must be held.
+func (n *Node) trackDrain() bool {
+	l := n.life.locks
+	if !l.deadline.IsZero() {
+		return true
+	}
+	own, live := n.View().Instance(n.InstanceID())
+	if !live || !own.Draining() {
+		l.yielded = nil
+		return false
+	}
+	if own.Drain.Revision != l.drain {
+		l.yielded, l.drain = nil, own.Drain.Revision
+	}
+	return true
+}
+
+// stopLocks starts the drain timeout.
+func (n *Node) stopLocks() *time.Timer {
+	l, d := n.life.locks, n.cfg.Timing.DrainTimeout
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	n.trackDrain()
+	l.deadline = time.Now().Add(d)
+	return time.AfterFunc(d/2, l.close)
+}
+
+// err returns an error if the application takes locks and the node has begun to stop. Its traffic
+// must move away while locks are still served.
 func (l *lockCalls) err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.used && l.closed.Err() != nil {
-		return errNoLocks
+	if l.used && (!l.deadline.IsZero() || l.closed.Err() != nil) {
+		return errStopping
 	}
 	return nil
 }

@@ -42,6 +42,7 @@ func (l *lifecycle) announce() {
 // ReadyErr returns nil if the node knows a leader and its replica is caught up and writable.
 // Otherwise the error gives the reason. Readiness does not depend on whether the node is the
 // leader or holds leases. The node of an App is also not ready until the App's Once work is done.
+// If the application calls App.Acquire, the node is not ready once it begins to stop.
 func (n *Node) ReadyErr() error {
 	err := n.memberErr()
 	n.life.mu.Lock()

@@ -21,7 +21,7 @@ var errNotListed = errors.New("the join addresses do not include this node")
 
 // ServingErr is the readiness check for a service with traffic that needs no lease. It returns nil
 // from when the node is first ready until it has stopped or failed, even without a quorum. If the
-// application calls App.Acquire, it fails as soon as the stopping node refuses those calls.
+// application calls App.Acquire, it fails as soon as the node begins to stop.
 //
 // It also returns nil during the rollout that adds miwnode to a service, while too few replicas
 // run to bootstrap. For that, the node must be empty and find itself at its join addresses, every

@@ -16,6 +16,10 @@ type Locks interface {
 	LockSession(ctx context.Context) (string, error)
 	// DrainDeadline returns when the drain timeout of a stopping node ends, or else zero.
 	DrainDeadline() time.Time
+	// Yield records that a holder gave up key for the current drain or shutdown, if there is one.
+	Yield(key string)
+	// Yielded reports whether Yield was called for key during the current drain or shutdown.
+	Yielded(key string) bool
 }
 
 // WithLocks returns the coord.AcquireOption that makes an acquire use l. Package coord sets it.
