@@ -373,7 +373,9 @@ func (g *Guard) hangCheckAt() time.Duration {
 func (g *Guard) checkHung(l *link) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if f := &g.feeds; f.unackedSince > 0 && f.acked != nil && BootTime() < f.acked.KillAt+busyGrace && (isRunnable(l.pid) || runqueue.Long()) {
+	f := &g.feeds
+	canWait := f.acked != nil && BootTime() < f.acked.KillAt+busyGrace || len(g.procs) == 0 && runqueue.Long()
+	if f.unackedSince > 0 && canWait && (isRunnable(l.pid) || runqueue.Long()) {
 		// It competes for the CPU with the commands that it is stopping, or this process is too busy
 		// to read its response. Killing it would deny the commands their SIGTERM, and the watchdog
 		// enforces KillAt meanwhile.

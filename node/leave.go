@@ -18,7 +18,8 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// Limits of a leaving node's wait for the leader, in raft timeouts.
+// Limits of a leaving node's wait for the leader, in raft timeouts. They grow in a slow cluster,
+// where moving leadership and a vote takes dozens of round trips.
 const (
 	handOverTimeouts       = 20
 	electionTimeouts       = 5  // while there is no leader
@@ -245,7 +246,7 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 	q := &nodepb.LeaveRequest{Remove: n.cfg.Ephemeral || n.life.remove.Load() || n.hasLeft(), Drained: drained}
 	timeout := n.cfg.Timing.RaftTimeout
 	soon := since.Add(min((electionTimeouts-1)*n.raftTimeout(), handOverTimeouts*timeout))
-	deadline := time.Now().Add(handOverTimeouts * timeout)
+	deadline := time.Now().Add(handOverTimeouts * n.raftTimeout())
 	optional := !q.Remove && !n.voteCanMove()
 	if optional {
 		deadline = soon
@@ -284,9 +285,9 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 // leaderWait returns how long the cluster may be without a leader before handOver gives up.
 func (n *Node) leaderWait() time.Duration {
 	if n.cfg.Ephemeral && protocol.IsVoter(n.raft.Servers(), n.ident.ID) {
-		return ephemeralVoterTimeouts * n.cfg.Timing.RaftTimeout
+		return ephemeralVoterTimeouts*n.cfg.Timing.RaftTimeout + handOverTimeouts*n.latency.Stretch(0)
 	}
-	return electionTimeouts * n.cfg.Timing.RaftTimeout
+	return n.latency.Stretch(electionTimeouts * n.cfg.Timing.RaftTimeout)
 }
 
 // voteCanMove reports whether the leader may change the voters when this node stops: there are

@@ -124,6 +124,56 @@ func TestSlowCluster_LeaderFreezes(t *testing.T) {
 	}
 }
 
+// ephemeralVoters returns the configuration of an ephemeral cluster with three voters.
+func ephemeralVoters(nodes int) nodetest.Config {
+	return nodetest.Config{Nodes: nodes, Expect: 3, Voters: 3, Edit: func(_ int, cfg *node.Config) { cfg.Ephemeral = true }}
+}
+
+func TestSlowCluster_ScaleDownKeepsQuorum(t *testing.T) {
+	t.Parallel()
+	for _, delay := range []time.Duration{300 * time.Millisecond, 800 * time.Millisecond, 1200 * time.Millisecond} {
+		bubble(t, delay.String(), ephemeralVoters(3), func(t *testing.T, c *nodetest.Cluster) {
+			c.WaitReady()
+			leader := c.WaitLeader()
+			slowDown(c, delay)
+			var stops sync.WaitGroup
+			stops.Go(func() { _ = c.Stop(leader) })
+			stops.Go(func() { _ = c.Stop((leader + 1) % 3) })
+			began := time.Now()
+			stops.Wait()
+			t.Log("the stops took", time.Since(began))
+			acquire(t, c, (leader+2)%3, "k")
+		})
+	}
+}
+
+// One voter dies and another stops, while a learner is far away.
+func TestSlowCluster_SlowLearner(t *testing.T) {
+	t.Parallel()
+	for nodes, limit := range map[int]time.Duration{5: 30 * time.Second, 6: 5 * time.Second} {
+		bubble(t, fmt.Sprint(nodes), ephemeralVoters(nodes), func(t *testing.T, c *nodetest.Cluster) {
+			c.WaitReady()
+			roles := map[node.Role][]int{}
+			for i := range nodes {
+				role := c.Node(i).Status().Role
+				roles[role] = append(roles[role], i)
+			}
+			leader, far := roles[node.RoleLeader][0], roles[node.RoleLearner][0]
+			for d := 150 * time.Millisecond; d < 2*time.Second; d *= 2 {
+				c.Net.SetDelay(c.Host(leader), c.Host(far), d, 0)
+				c.Net.SetDelay(c.Host(far), c.Host(leader), d, 0)
+				time.Sleep(20 * d)
+			}
+			c.Crash(roles[node.RoleFollower][0])
+			began := time.Now()
+			if err := c.Stop(roles[node.RoleFollower][1]); err != nil || time.Since(began) > limit {
+				t.Errorf("Stop returned %v after %v, want nil within %v", err, time.Since(began), limit)
+			}
+			acquire(t, c, leader, "k")
+		})
+	}
+}
+
 // A leader of a fast cluster steps down in time, whether it checks its lease itself or leaves that
 // to raft. It needs no disk space for that.
 func TestSlowCluster_PublicRaftConfig(t *testing.T) {

@@ -11,6 +11,7 @@ package runqueue
 import (
 	"context"
 	"runtime"
+	"sync/atomic"
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
@@ -36,18 +37,34 @@ func Yield() time.Duration {
 // Long reports whether [Watch] currently finds the run queue long.
 func Long() bool { return sockets.active.Load() > 0 }
 
+// yielding is when the latest measurement of a long queue began.
+var yielding atomic.Pointer[time.Time]
+
+// Waiting returns how long the measurement in progress has taken so far, or 0 if the queue is short.
+func Waiting() time.Duration {
+	if since := yielding.Load(); since != nil && Long() {
+		return time.Since(*since)
+	}
+	return 0
+}
+
 // Watch measures the run queue until ctx is done, and polls the connections of [Wrap] while it is
 // long. It calls observe with each result of [Yield], and with how late the timer before it was.
 // The latter also shows a process that the operating system does not run.
 func Watch(ctx context.Context, observe func(wait, late time.Duration)) {
 	for start := time.Now(); syncutil.Sleep(ctx, sampleInterval) == nil; start = time.Now() {
-		late := time.Since(start) - sampleInterval
+		woke := time.Now()
+		late := woke.Sub(start) - sampleInterval
 		started := make(chan func(), 1)
-		begin := time.AfterFunc(longWait-late, func() { started <- sockets.start() })
+		begin := time.AfterFunc(longWait-late, func() {
+			yielding.Store(&woke)
+			started <- sockets.start()
+		})
 		if observe(Yield(), late); begin.Stop() {
 			continue
 		}
 		for short := 0; short < shortWaits && ctx.Err() == nil; {
+			yielding.Store(new(time.Now()))
 			if wait := Yield(); wait < pollInterval {
 				short++
 			} else {

@@ -20,6 +20,8 @@ const (
 	window = 5 * time.Second
 	// delayFactor is how many times the recent delay a timeout allows for.
 	delayFactor = 3
+	// maxSpread is how much the delays of a busy peer vary.
+	maxSpread = 4
 )
 
 // Meter tracks the recent delays of one node. A nil Meter stretches nothing.
@@ -27,7 +29,7 @@ type Meter struct {
 	// Tolerated is the part of a timeout that already allows for delays. Limit is the most
 	// that a timeout is stretched by.
 	Tolerated, Limit time.Duration
-	// OnChange is called when the result of Stretch has changed. It may be nil.
+	// OnChange is called when a measurement has changed the result of Stretch. It may be nil.
 	OnChange func()
 
 	extra atomic.Int64 // a time.Duration
@@ -35,7 +37,6 @@ type Meter struct {
 	mu         sync.Mutex
 	all, local peak
 	measured   time.Duration // the last measurement of Run
-	measuredAt time.Time
 }
 
 // peak is the longest recent delay.
@@ -62,15 +63,15 @@ type Series struct {
 	ended time.Time // when the newer of them did
 }
 
-// Next records a delay that ends now, and returns the shortest of the last three. It returns 0 for
-// one that overlaps the previous, since a single pause explains both.
+// Next records a delay that ends now, and returns the longest of the last three, up to maxSpread
+// times the shortest. It returns 0 for one that overlaps the previous, since one pause explains both.
 func (s *Series) Next(d time.Duration, now time.Time) time.Duration {
 	if d > now.Sub(s.ended) {
 		return 0
 	}
-	shortest := min(d, s.last[0], s.last[1])
+	delay := min(max(d, s.last[0], s.last[1]), maxSpread*min(d, s.last[0], s.last[1]))
 	s.last, s.ended = [2]time.Duration{d, s.last[0]}, now
-	return shortest
+	return delay
 }
 
 // Run measures the scheduling delay of the process until ctx is done. It calls measured after each
@@ -79,8 +80,8 @@ func (m *Meter) Run(ctx context.Context, measured func()) {
 	runqueue.Watch(ctx, func(wait, late time.Duration) {
 		m.mu.Lock()
 		sustained := min(m.measured, max(wait, late)) // a timer that is late once shows a pause
-		m.measured, m.measuredAt = max(wait, late), time.Now()
-		m.local.add(sustained, m.measuredAt)
+		m.measured = max(wait, late)
+		m.local.add(sustained, time.Now())
 		m.mu.Unlock()
 		m.Observe(max(wait, sustained))
 		measured()
@@ -93,12 +94,17 @@ func (m *Meter) Observe(delay time.Duration) {
 		return
 	}
 	m.mu.Lock()
-	extra := int64(min(max(0, delayFactor*m.all.add(delay, time.Now())-m.Tolerated), m.Limit))
+	extra := int64(m.extraFor(m.all.add(delay, time.Now())))
 	changed := m.extra.Swap(extra) != extra
 	m.mu.Unlock()
 	if changed && m.OnChange != nil {
 		m.OnChange()
 	}
+}
+
+// extraFor returns what a timeout is stretched by for a delay.
+func (m *Meter) extraFor(delay time.Duration) time.Duration {
+	return min(max(0, delayFactor*delay-m.Tolerated), m.Limit)
 }
 
 // SchedulingDelay returns how long goroutines of this process have recently waited for a CPU.
@@ -115,7 +121,7 @@ func (m *Meter) MaxSchedulingDelay() time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if runqueue.Long() {
-		return max(delay, m.measured, min(time.Since(m.measuredAt), m.Limit))
+		return max(delay, m.measured, runqueue.Waiting())
 	}
 	return delay
 }
@@ -125,7 +131,7 @@ func (m *Meter) Stretch(timeout time.Duration) time.Duration {
 	if m == nil {
 		return timeout
 	}
-	return timeout + time.Duration(m.extra.Load())
+	return timeout + max(time.Duration(m.extra.Load()), m.extraFor(runqueue.Waiting()))
 }
 
 // Slow reports whether timeouts are stretched, or a long wait for the CPU is being measured.

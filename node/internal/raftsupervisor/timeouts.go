@@ -20,6 +20,9 @@ func heartbeatLease(timeout time.Duration) time.Duration { return timeout * 3 / 
 // stretched returns Timeout, stretched by the current delays.
 func (s *Supervisor) stretched() time.Duration { return s.Latency.Stretch(s.Timeout) }
 
+// transferTimeout limits each of the two phases of a leadership transfer, which take two round trips.
+func (s *Supervisor) transferTimeout() time.Duration { return s.Latency.Stretch(s.stretched()) }
+
 // liveConfig changes the configuration of a running raft.
 type liveConfig struct {
 	mu sync.Mutex
@@ -62,7 +65,7 @@ func (s *Supervisor) reconfigure(inst *Instance, change func(*raft.ReloadableCon
 	cfg.HeartbeatTimeout = cfg.ElectionTimeout
 	if leads {
 		// A leader derives its heartbeat interval from the one, and limits a transfer by the other.
-		cfg.HeartbeatTimeout, cfg.ElectionTimeout = s.Timeout, s.stretched()
+		cfg.HeartbeatTimeout, cfg.ElectionTimeout = s.Timeout, s.transferTimeout()
 	}
 	if change != nil {
 		change(&cfg)

@@ -26,7 +26,7 @@ func (s *Supervisor) Transfer(ctx context.Context, to string) error {
 	if err != nil {
 		return err
 	}
-	limit, cancel := context.WithTimeout(ctx, s.stretched()*5/2)
+	limit, cancel := context.WithTimeout(ctx, s.transferTimeout()*5/2)
 	defer cancel()
 	defer inst.Transport.Expedite(raft.ServerID(to))()
 	err = inst.Wait(limit, inst.Raft.LeadershipTransferToServer(raft.ServerID(to), raft.ServerAddress(to)))

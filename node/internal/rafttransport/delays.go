@@ -9,7 +9,12 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/node/internal/latency"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 )
+
+// smallCluster is the size up to which the delays of learners count, because each may soon have to
+// take a vote. In a fleet, some learner would always be slow.
+const smallCluster = 5
 
 // timed returns a call that reports its duration to the meter if the peer responds. It must run
 // inside trackCall.
@@ -20,9 +25,14 @@ func (t *Transport) timed(id raft.ServerID, call func() error) func() error {
 			return err
 		}
 		t.mu.Lock()
-		delay := t.contact[id].delays.Next(time.Since(start), time.Now())
+		r, delay := t.raft, t.contact[id].delays.Next(time.Since(start), time.Now())
 		t.mu.Unlock()
-		t.latency.Observe(delay)
+		if r == nil {
+			return nil
+		}
+		if servers := r.GetConfiguration().Configuration().Servers; len(servers) <= smallCluster || protocol.IsVoter(servers, string(id)) {
+			t.latency.Observe(delay)
+		}
 		return nil
 	}
 }
