@@ -1801,4 +1801,4 @@ components:
             no_cluster: the node has neither bootstrapped nor joined a cluster yet.
             id_conflict: peers refuse the node because another process has its node ID.
             lost_to_rival: the node has given up its cluster, because a rival cluster has won.
-            short_of_cpu: the node's process waits so long for a CPU that it may miss responses.
+            short_of_cpu: the node or a voter waits so long for a CPU that responses may be late.

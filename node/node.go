@@ -56,6 +56,7 @@ type Node struct {
 	handlers map[transport.Method]handler
 
 	latency      *latency.Meter
+	starvedVoter atomic.Pointer[delayReport] // the latest
 	clusterClock *clustertime.Clock
 	upgradeTimer upgrade.Timer
 

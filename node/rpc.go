@@ -58,6 +58,7 @@ func (n *Node) methods() map[transport.Method]handler {
 		protocol.MethodSubscribe:    handle(n.handleSubscribe),
 		protocol.MethodClock:        handle(withoutPeer(n.clusterClock.Handle)),
 		protocol.MethodCompare:      handle(withoutPeer(n.rivals.handleCompare)),
+		protocol.MethodDelay:        handle(n.handleDelay),
 		protocol.MethodAttention:    handle(n.handleAttention),
 		protocol.MethodUpgrade:      n.withReplication(handle(withoutPeer(n.handleUpgrade))),
 	}

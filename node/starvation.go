@@ -3,35 +3,109 @@ package node
 import (
 	"context"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/loglimit"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/platform/runqueue"
+	"github.com/miwnode/miwnode/node/internal/protocol"
+	"github.com/miwnode/miwnode/node/nodepb"
+	"github.com/miwnode/miwnode/transport"
 )
+
+const (
+	// delayReportInterval is how often a node repeats a scheduling delay that has not grown.
+	delayReportInterval = 2 * time.Second
+	// delayReportMemory is how long a peer counts as short of CPU after its last report.
+	delayReportMemory = 5 * delayReportInterval
+)
+
+// delayReport is the scheduling delay that a node has reported.
+type delayReport struct {
+	nodeID string
+	delay  time.Duration
+	at     time.Time
+}
 
 // raftTimeout returns Timing.RaftTimeout, stretched while this process or its peers are slow.
 func (n *Node) raftTimeout() time.Duration { return n.latency.Stretch(n.cfg.Timing.RaftTimeout) }
 
-// cpuWarnings reports that the process is short of CPU, well before that costs a lease.
-func (n *Node) cpuWarnings() []string {
-	delay := n.latency.SchedulingDelay()
-	if delay < max(n.cfg.Timing.SessionTTL, DefaultSessionTTL)/40 {
-		return nil
-	}
-	return []string{fmt.Sprintf("this process is short of CPU: its goroutines wait up to %v to run, which slows the node and can cost its leases; "+
-		"raise the CPU limit, limit the application's concurrency, or raise --session-ttl", delay.Round(10*time.Millisecond))}
+// shortOfCPU reports whether a scheduling delay deserves a warning. That is well before it costs a lease.
+func (n *Node) shortOfCPU(delay time.Duration) bool {
+	return delay >= max(n.cfg.Timing.SessionTTL, DefaultSessionTTL)/40
 }
 
-// watchCPU measures the scheduling delay, and logs when the process is short of CPU.
+func cpuWarning(who string, delay time.Duration) string {
+	return fmt.Sprintf("%s is short of CPU: its goroutines wait up to %v to run, which slows the cluster and can cost leases; "+
+		"raise the CPU limit, limit the application's concurrency, or raise --session-ttl", who, delay.Round(10*time.Millisecond))
+}
+
+// cpuWarnings reports that this process is short of CPU, or else that a voter is.
+func (n *Node) cpuWarnings() []string {
+	if delay := n.latency.SchedulingDelay(); n.shortOfCPU(delay) {
+		return []string{cpuWarning("this process", delay)}
+	}
+	if r := n.starvedVoter.Load(); r != nil && time.Since(r.at) < delayReportMemory {
+		return []string{cpuWarning("node "+r.nodeID, r.delay)}
+	}
+	return nil
+}
+
+// watchCPU measures the scheduling delay. While that is long, it tells the peers and the log.
 func (n *Node) watchCPU(ctx context.Context) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	changed := make(chan struct{}, 1)
+	wg.Go(func() { n.latency.Run(ctx, func() { syncutil.Notify(changed) }) })
 	limiter, logged := &loglimit.Limiter{Interval: time.Minute}, false
-	n.latency.Run(ctx, func() {
-		if warnings := n.cpuWarnings(); warnings != nil && limiter.Allow("") {
+	for sent := (delayReport{}); ; {
+		var growing <-chan time.Time // a measurement takes as long as the delay
+		if runqueue.Long() {
+			growing = time.After(max(100*time.Millisecond, n.latency.SchedulingDelay()))
+		}
+		select {
+		case <-changed:
+		case <-growing:
+		case <-ctx.Done():
+			return nil
+		}
+		if delay := n.latency.SchedulingDelay(); n.shortOfCPU(delay) && limiter.Allow("") {
 			logged = true
-			n.log.Warn(warnings[0])
-		} else if warnings == nil && logged {
+			n.log.Warn(cpuWarning("this process", delay))
+		} else if !n.shortOfCPU(delay) && logged {
 			logged = false
 			n.log.Info("this process is no longer short of CPU")
 		}
-	})
-	return nil
+		delay := n.latency.MaxSchedulingDelay()
+		if n.latency.ExtraFor(delay) > 0 && (delay > sent.delay*3/2 || time.Since(sent.at) >= delayReportInterval) {
+			sent = delayReport{delay: delay, at: time.Now()}
+			n.reportDelay(ctx, &wg, delay)
+		}
+	}
+}
+
+// reportDelay sends the scheduling delay to the voters, and from a leader to all members. It starts
+// the calls in wg.
+func (n *Node) reportDelay(ctx context.Context, wg *sync.WaitGroup, delay time.Duration) {
+	servers, q := n.raft.Servers(), &nodepb.ReportDelayRequest{DelayMs: uint32(delay.Milliseconds())}
+	_, leads := n.raft.Leading()
+	for _, s := range servers {
+		if id := string(s.ID); id != n.ident.ID && (leads || protocol.MayVote(servers, id)) {
+			wg.Go(func() {
+				ctx, cancel := context.WithTimeout(ctx, delayReportMemory)
+				defer cancel()
+				_ = n.call(ctx, id, protocol.MethodDelay, q, new(nodepb.ReportDelayReply)) // older releases refuse the method
+			})
+		}
+	}
+}
+
+func (n *Node) handleDelay(_ context.Context, peer transport.Identity, q *nodepb.ReportDelayRequest) (*nodepb.ReportDelayReply, error) {
+	servers, delay := n.raft.Servers(), time.Duration(q.DelayMs)*time.Millisecond
+	n.latency.ObservePeer(delay, protocol.MayVote(servers, peer.NodeID))
+	if n.shortOfCPU(delay) && protocol.IsVoter(servers, peer.NodeID) {
+		n.starvedVoter.Store(&delayReport{peer.NodeID, delay, time.Now()})
+	}
+	return new(nodepb.ReportDelayReply), nil
 }

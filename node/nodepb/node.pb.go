@@ -3121,6 +3121,87 @@ func (x *ClockReply) GetClusterTime() int64 {
 	return 0
 }
 
+// A node that is short of CPU tells its peers, which would otherwise time out before they can measure it.
+type ReportDelayRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	DelayMs       uint32                 `protobuf:"varint,1,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"` // how long the sender's goroutines wait for a CPU
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportDelayRequest) Reset() {
+	*x = ReportDelayRequest{}
+	mi := &file_node_nodepb_node_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportDelayRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportDelayRequest) ProtoMessage() {}
+
+func (x *ReportDelayRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportDelayRequest.ProtoReflect.Descriptor instead.
+func (*ReportDelayRequest) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *ReportDelayRequest) GetDelayMs() uint32 {
+	if x != nil {
+		return x.DelayMs
+	}
+	return 0
+}
+
+type ReportDelayReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportDelayReply) Reset() {
+	*x = ReportDelayReply{}
+	mi := &file_node_nodepb_node_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportDelayReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportDelayReply) ProtoMessage() {}
+
+func (x *ReportDelayReply) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportDelayReply.ProtoReflect.Descriptor instead.
+func (*ReportDelayReply) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{53}
+}
+
 var File_node_nodepb_node_proto protoreflect.FileDescriptor
 
 const file_node_nodepb_node_proto_rawDesc = "" +
@@ -3351,7 +3432,10 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\n" +
 	"ClockReply\x12\x12\n" +
 	"\x04wall\x18\x01 \x01(\x03R\x04wall\x12!\n" +
-	"\fcluster_time\x18\x02 \x01(\x03R\vclusterTimeB(Z&github.com/miwnode/miwnode/node/nodepbb\x06proto3"
+	"\fcluster_time\x18\x02 \x01(\x03R\vclusterTime\"/\n" +
+	"\x12ReportDelayRequest\x12\x19\n" +
+	"\bdelay_ms\x18\x01 \x01(\rR\adelayMs\"\x12\n" +
+	"\x10ReportDelayReplyB(Z&github.com/miwnode/miwnode/node/nodepbb\x06proto3"
 
 var (
 	file_node_nodepb_node_proto_rawDescOnce sync.Once
@@ -3365,7 +3449,7 @@ func file_node_nodepb_node_proto_rawDescGZIP() []byte {
 	return file_node_nodepb_node_proto_rawDescData
 }
 
-var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
+var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
 var file_node_nodepb_node_proto_goTypes = []any{
 	(*ProposeRequest)(nil),         // 0: miwnode.node.v1.ProposeRequest
 	(*ProposeReply)(nil),           // 1: miwnode.node.v1.ProposeReply
@@ -3419,25 +3503,27 @@ var file_node_nodepb_node_proto_goTypes = []any{
 	(*AttentionFinding)(nil),       // 49: miwnode.node.v1.AttentionFinding
 	(*ClockRequest)(nil),           // 50: miwnode.node.v1.ClockRequest
 	(*ClockReply)(nil),             // 51: miwnode.node.v1.ClockReply
-	nil,                            // 52: miwnode.node.v1.DiscoverReply.AbsentMsEntry
-	(*fsmpb.Result)(nil),           // 53: miwnode.fsm.v1.Result
-	(*fsmpb.Instant)(nil),          // 54: miwnode.fsm.v1.Instant
+	(*ReportDelayRequest)(nil),     // 52: miwnode.node.v1.ReportDelayRequest
+	(*ReportDelayReply)(nil),       // 53: miwnode.node.v1.ReportDelayReply
+	nil,                            // 54: miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	(*fsmpb.Result)(nil),           // 55: miwnode.fsm.v1.Result
+	(*fsmpb.Instant)(nil),          // 56: miwnode.fsm.v1.Instant
 }
 var file_node_nodepb_node_proto_depIdxs = []int32{
-	53, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
+	55, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
 	31, // 1: miwnode.node.v1.KeepAliveRequest.report:type_name -> miwnode.node.v1.RunReport
 	5,  // 2: miwnode.node.v1.KeepAliveRequest.activity:type_name -> miwnode.node.v1.Activity
 	7,  // 3: miwnode.node.v1.KeepAliveReply.answers:type_name -> miwnode.node.v1.SessionAnswer
 	33, // 4: miwnode.node.v1.KeepAliveReply.report:type_name -> miwnode.node.v1.RunReply
 	4,  // 5: miwnode.node.v1.KeepAliveReply.clock:type_name -> miwnode.node.v1.ClockReading
 	5,  // 6: miwnode.node.v1.KeepAliveReply.activities:type_name -> miwnode.node.v1.Activity
-	54, // 7: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
+	56, // 7: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
 	6,  // 8: miwnode.node.v1.Activity.idle:type_name -> miwnode.node.v1.IdleGrant
 	14, // 9: miwnode.node.v1.DiscoverRequest.self:type_name -> miwnode.node.v1.Peer
 	14, // 10: miwnode.node.v1.DiscoverRequest.known:type_name -> miwnode.node.v1.Peer
 	14, // 11: miwnode.node.v1.DiscoverReply.self:type_name -> miwnode.node.v1.Peer
 	14, // 12: miwnode.node.v1.DiscoverReply.known:type_name -> miwnode.node.v1.Peer
-	52, // 13: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	54, // 13: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
 	14, // 14: miwnode.node.v1.PromiseRequest.members:type_name -> miwnode.node.v1.Peer
 	32, // 15: miwnode.node.v1.RunReport.runs:type_name -> miwnode.node.v1.RunInterval
 	46, // 16: miwnode.node.v1.CompareRequest.cluster:type_name -> miwnode.node.v1.ClusterState
@@ -3461,7 +3547,7 @@ func file_node_nodepb_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_nodepb_node_proto_rawDesc), len(file_node_nodepb_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   53,
+			NumMessages:   55,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

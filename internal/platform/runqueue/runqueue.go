@@ -50,8 +50,9 @@ func Waiting() time.Duration {
 
 // Watch measures the run queue until ctx is done, and polls the connections of [Wrap] while it is
 // long. It calls observe with each result of [Yield], and with how late the timer before it was.
-// The latter also shows a process that the operating system does not run.
-func Watch(ctx context.Context, observe func(wait, late time.Duration)) {
+// The latter also shows a process that the operating system does not run. It calls polling when
+// that has begun.
+func Watch(ctx context.Context, polling func(), observe func(wait, late time.Duration)) {
 	for start := time.Now(); syncutil.Sleep(ctx, sampleInterval) == nil; start = time.Now() {
 		woke := time.Now()
 		late := woke.Sub(start) - sampleInterval
@@ -59,6 +60,7 @@ func Watch(ctx context.Context, observe func(wait, late time.Duration)) {
 		begin := time.AfterFunc(longWait-late, func() {
 			yielding.Store(&woke)
 			started <- sockets.start()
+			polling()
 		})
 		if observe(Yield(), late); begin.Stop() {
 			continue

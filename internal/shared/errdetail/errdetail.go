@@ -21,7 +21,7 @@ const (
 	IDConflict Reason = "id_conflict"
 	// LostToRival means that the node has given up its cluster, because a rival has won.
 	LostToRival Reason = "lost_to_rival"
-	// ShortOfCPU means that the node's process waits so long for a CPU that it may miss responses.
+	// ShortOfCPU means that the node or a voter waits so long for a CPU that responses may be late.
 	ShortOfCPU Reason = "short_of_cpu"
 	// DataDir means that the node cannot use its data directory. It is never sent over HTTP.
 	DataDir Reason = "data_dir"

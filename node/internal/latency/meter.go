@@ -34,9 +34,10 @@ type Meter struct {
 
 	extra atomic.Int64 // a time.Duration
 
-	mu         sync.Mutex
-	all, local peak
-	measured   time.Duration // the last measurement of Run
+	mu                   sync.Mutex
+	all, local, learners peak
+	measured             time.Duration // the last measurement of Run
+	waited               time.Duration // its wait in the run queue
 }
 
 // peak is the longest recent delay.
@@ -74,27 +75,49 @@ func (s *Series) Next(d time.Duration, now time.Time) time.Duration {
 	return delay
 }
 
-// Run measures the scheduling delay of the process until ctx is done. It calls measured after each
-// measurement.
-func (m *Meter) Run(ctx context.Context, measured func()) {
-	runqueue.Watch(ctx, func(wait, late time.Duration) {
+// Run measures the scheduling delay of the process until ctx is done. It calls changed after each
+// measurement, and when one turns out to be long.
+func (m *Meter) Run(ctx context.Context, changed func()) {
+	runqueue.Watch(ctx, changed, func(wait, late time.Duration) {
 		m.mu.Lock()
 		sustained := min(m.measured, max(wait, late)) // a timer that is late once shows a pause
-		m.measured = max(wait, late)
+		m.measured, m.waited = max(wait, late), wait
 		m.local.add(sustained, time.Now())
 		m.mu.Unlock()
 		m.Observe(max(wait, sustained))
-		measured()
+		changed()
 	})
 }
 
-// Observe records how long a peer took to respond.
+// ObservePeer is Observe for a peer that the quorum may depend on. The delay of any other counts only
+// for ExtraForIO, because in a fleet some learner would always be slow.
+func (m *Meter) ObservePeer(delay time.Duration, mayVote bool) {
+	if mayVote || m == nil {
+		m.Observe(delay)
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.learners.add(delay, time.Now())
+}
+
+// ExtraForIO returns what the timeouts of a connection to any peer are stretched by.
+func (m *Meter) ExtraForIO() time.Duration {
+	if m == nil {
+		return 0
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return max(m.Stretch(0), m.ExtraFor(m.learners.add(0, time.Now())))
+}
+
+// Observe records a delay.
 func (m *Meter) Observe(delay time.Duration) {
 	if m == nil {
 		return
 	}
 	m.mu.Lock()
-	extra := int64(m.extraFor(m.all.add(delay, time.Now())))
+	extra := int64(m.ExtraFor(m.all.add(delay, time.Now())))
 	changed := m.extra.Swap(extra) != extra
 	m.mu.Unlock()
 	if changed && m.OnChange != nil {
@@ -102,8 +125,8 @@ func (m *Meter) Observe(delay time.Duration) {
 	}
 }
 
-// extraFor returns what a timeout is stretched by for a delay.
-func (m *Meter) extraFor(delay time.Duration) time.Duration {
+// ExtraFor returns what a timeout is stretched by for a delay.
+func (m *Meter) ExtraFor(delay time.Duration) time.Duration {
 	return min(max(0, delayFactor*delay-m.Tolerated), m.Limit)
 }
 
@@ -121,7 +144,7 @@ func (m *Meter) MaxSchedulingDelay() time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if runqueue.Long() {
-		return max(delay, m.measured, runqueue.Waiting())
+		return max(delay, m.waited, runqueue.Waiting())
 	}
 	return delay
 }
@@ -131,7 +154,7 @@ func (m *Meter) Stretch(timeout time.Duration) time.Duration {
 	if m == nil {
 		return timeout
 	}
-	return timeout + max(time.Duration(m.extra.Load()), m.extraFor(runqueue.Waiting()))
+	return timeout + max(time.Duration(m.extra.Load()), m.ExtraFor(runqueue.Waiting()))
 }
 
 // Slow reports whether timeouts are stretched, or a long wait for the CPU is being measured.

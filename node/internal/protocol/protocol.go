@@ -63,6 +63,7 @@ const (
 	MethodAttention    transport.Method = 20
 	MethodClock        transport.Method = 21
 	MethodUpgrade      transport.Method = 22
+	MethodDelay        transport.Method = 23
 )
 
 // LeaderCommitFunc commits a leader's own commands in one entry, and only in the given term.

@@ -57,3 +57,7 @@ func CheckDirectory(id, bound, got string) error {
 	return fsm.Errorf(fsm.CodePermissionDenied, "node %s has joined with another data directory since this one was in use: "+
 		"start it on that directory, or on an empty one", id)
 }
+
+// MayVote reports whether id is a voter, or the cluster is so small that any node may soon have to
+// take a vote.
+func MayVote(servers []raft.Server, id string) bool { return len(servers) <= 5 || IsVoter(servers, id) }

@@ -12,10 +12,6 @@ import (
 	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
-// smallCluster is the size up to which the delays of learners count, because each may soon have to
-// take a vote. In a fleet, some learner would always be slow.
-const smallCluster = 5
-
 // timed returns a call that reports its duration to the meter if the peer responds. It must run
 // inside trackCall.
 func (t *Transport) timed(id raft.ServerID, call func() error) func() error {
@@ -27,12 +23,7 @@ func (t *Transport) timed(id raft.ServerID, call func() error) func() error {
 		t.mu.Lock()
 		r, delay := t.raft, t.contact[id].delays.Next(time.Since(start), time.Now())
 		t.mu.Unlock()
-		if r == nil {
-			return nil
-		}
-		if servers := r.GetConfiguration().Configuration().Servers; len(servers) <= smallCluster || protocol.IsVoter(servers, string(id)) {
-			t.latency.Observe(delay)
-		}
+		t.latency.ObservePeer(delay, r == nil || protocol.MayVote(r.GetConfiguration().Configuration().Servers, string(id)))
 		return nil
 	}
 }

@@ -245,7 +245,7 @@ type scaledTimeouts struct {
 
 // Dial implements raft.StreamLayer.
 func (l scaledTimeouts) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	conn, err := l.StreamLayer.Dial(to, timeout+2*l.latency.Stretch(0))
+	conn, err := l.StreamLayer.Dial(to, timeout+2*l.latency.ExtraForIO())
 	if err != nil {
 		return nil, err
 	}
@@ -263,7 +263,7 @@ type scaledConn struct {
 func (c *scaledConn) SetDeadline(t time.Time) error {
 	c.deadline = t
 	if !t.IsZero() {
-		t = t.Add(c.latency.Stretch(0))
+		t = t.Add(c.latency.ExtraForIO())
 	}
 	return c.Conn.SetDeadline(t)
 }
@@ -276,7 +276,7 @@ func (c *scaledConn) Read(b []byte) (int, error) {
 		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
 			return n, err
 		}
-		if c.latency.Refresh(); time.Since(c.deadline) >= c.latency.Stretch(0) || c.SetDeadline(c.deadline) != nil {
+		if c.latency.Refresh(); time.Since(c.deadline) >= c.latency.ExtraForIO() || c.SetDeadline(c.deadline) != nil {
 			return n, err
 		}
 	}
