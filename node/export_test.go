@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -89,4 +90,11 @@ func (n *Node) GuardTimeLeft() time.Duration {
 	n.guard.mu.Lock()
 	defer n.guard.mu.Unlock()
 	return n.guard.last.stopAt - n.clock.Boot()
+}
+
+// ReportDelay tells the peers of n that it is short of CPU, and waits for their responses.
+func ReportDelay(n *Node, delay time.Duration) {
+	var wg sync.WaitGroup
+	n.reportDelay(context.Background(), &wg, delay)
+	wg.Wait()
 }

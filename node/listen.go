@@ -27,7 +27,7 @@ func (n *Node) bind(ctx context.Context) error {
 		return err
 	}
 	cfg := n.clientConfig()
-	cfg.Bind, cfg.Insecure = n.cfg.Bind, n.cfg.Insecure
+	cfg.Bind, cfg.Insecure, cfg.ExtraTimeout = n.cfg.Bind, n.cfg.Insecure, n.latency.ExtraForIO
 	cfg.Admit, cfg.Answered, cfg.Logger = n.admitUnique, afterResponse(n.cfg.hooks), n.log
 	cfg.Refused = func(e *transport.RefusedError) {
 		n.noteWrongSecret(e)

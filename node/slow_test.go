@@ -124,6 +124,30 @@ func TestSlowCluster_LeaderFreezes(t *testing.T) {
 	}
 }
 
+// Nodes that have only been told of a delay wait for a stalled voter, and name the cause.
+func TestSlowCluster_ReportedDelay(t *testing.T) {
+	t.Parallel()
+	bubble(t, "leader", nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady()
+		leader := c.WaitLeader()
+		follower := c.Node((leader + 1) % 3)
+		term := follower.Status().Term
+		node.ReportDelay(c.Node(leader), 3*time.Second)
+		c.Pause(leader)
+		want := "node " + c.Node(leader).ID() + " is short of CPU"
+		if err := follower.Barrier(c.Context(4 * time.Second)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("Barrier: %v, want %q", err, want)
+		}
+		c.Resume(leader)
+		if got := follower.Warnings(); follower.Status().Term != term || !strings.Contains(fmt.Sprint(got), want) {
+			t.Errorf("%d elections and warnings %q, want none and %q", follower.Status().Term-term, got, want)
+		}
+		if time.Sleep(10 * time.Second); len(follower.Warnings()) > 0 {
+			t.Errorf("warnings after the reports have ended: %q", follower.Warnings())
+		}
+	})
+}
+
 // ephemeralVoters returns the configuration of an ephemeral cluster with three voters.
 func ephemeralVoters(nodes int) nodetest.Config {
 	return nodetest.Config{Nodes: nodes, Expect: 3, Voters: 3, Edit: func(_ int, cfg *node.Config) { cfg.Ephemeral = true }}

@@ -107,6 +107,9 @@ type Config struct {
 	// the RPC connection is closed. The peer is pinged in the meantime. Defaults to
 	// DefaultPeerTimeout.
 	PeerTimeout time.Duration
+	// ExtraTimeout returns the time to add to PeerTimeout and to the timeout of a handshake, because
+	// peers are known to be slow. It is optional, and must not block.
+	ExtraTimeout func() time.Duration
 	// Logger receives refusals (rate limited) and errors. Nil discards them.
 	Logger *slog.Logger
 
@@ -118,6 +121,9 @@ func (c Config) withDefaults() Config {
 		c.Network = OS()
 	}
 	c.Bind = cmp.Or(c.Bind, DefaultBind)
+	if c.ExtraTimeout == nil {
+		c.ExtraTimeout = func() time.Duration { return 0 }
+	}
 	c.PeerTimeout = cmp.Or(c.PeerTimeout, DefaultPeerTimeout)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.Admit == nil {

@@ -16,7 +16,7 @@ import (
 // dial opens a stream and performs the dialer's side of the handshake within handshakeTimeout.
 // An empty want accepts any node. If owner is not nil, it owns the stream.
 func (t *Transport) dial(ctx context.Context, kind Kind, addr, want string, owner *layer) (*stream, error) {
-	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout+t.cfg.ExtraTimeout())
 	defer cancel()
 	raw, err := t.cfg.Network.DialContext(ctx, addr)
 	if err != nil {

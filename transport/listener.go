@@ -220,7 +220,7 @@ func (c *sniffed) Read(p []byte) (int, error) {
 // with respondToHello.
 func (t *Transport) readHello(g *pendingHandshake) (*stream, *RefusedError, error) {
 	raw := g.conn
-	if err := raw.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
+	if err := raw.SetDeadline(time.Now().Add(handshakeTimeout + t.cfg.ExtraTimeout())); err != nil {
 		return nil, nil, err
 	}
 	var head [prefaceSize]byte

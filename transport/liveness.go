@@ -50,8 +50,8 @@ func (c *clientConn) checkLiveness() {
 	var cause error
 	switch active := c.slots.active > 0; {
 	case (active || w.sent) && !w.read:
-		if w.silent++; w.silent >= maxSilentChecks {
-			cause = fmt.Errorf("%w: nothing received for %v", ErrPeerSilent, c.t.cfg.PeerTimeout)
+		if w.silent++; w.silent >= maxSilentChecks+int(c.t.cfg.ExtraTimeout()/w.tick) {
+			cause = fmt.Errorf("%w: nothing received for %v", ErrPeerSilent, (time.Duration(w.silent) * w.tick).Round(time.Millisecond))
 			break
 		}
 		c.out.buf = appendSignal(c.out.buf, 0, framePing)
