@@ -135,8 +135,8 @@ func TestSlowCluster_ReportedDelay(t *testing.T) {
 		node.ReportDelay(c.Node(leader), 3*time.Second)
 		c.Pause(leader)
 		want := "node " + c.Node(leader).ID() + " is short of CPU"
-		if err := follower.Barrier(c.Context(4 * time.Second)); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("Barrier: %v, want %q", err, want)
+		if _, _, err := follower.Read(c.Context(4*time.Second), node.Linearizable); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("Read: %v, want %q", err, want)
 		}
 		c.Resume(leader)
 		if got := follower.Warnings(); follower.Status().Term != term || !strings.Contains(fmt.Sprint(got), want) {
