@@ -138,7 +138,7 @@ func (n *Node) logAttention(list *attention.List) {
 // reportAttention sends this node's own findings to its peers. It does not use the log, which may
 // be what refuses a declaration. A healthy node sends nothing.
 func (n *Node) reportAttention(ctx context.Context) error {
-	for reported := false; syncutil.Sleep(ctx, attention.ReportInterval) == nil; {
+	for reported := false; syncutil.Sleep(ctx, syncutil.UntilTick(attention.ReportInterval)) == nil; {
 		q := new(nodepb.ReportAttentionRequest)
 		if list := n.attention.list.Load(); list != nil {
 			for _, f := range n.attention.peers.ToReport(n.ident.ID, list.Own) {

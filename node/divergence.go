@@ -40,7 +40,7 @@ func (n *Node) handleChecksum(_ context.Context, q *nodepb.ChecksumRequest) (*no
 // differs from those of a majority of the voters.
 func (n *Node) compareReplicas(ctx context.Context) error {
 	var verified checksum.Sum // the last one that a majority shared
-	for syncutil.Sleep(ctx, compareInterval) == nil {
+	for syncutil.Sleep(ctx, syncutil.UntilTick(compareInterval)) == nil {
 		own, voters := n.raft.Checksums.History(), n.raft.Voters()
 		if own.Last() == verified && n.leaderMismatch() == nil {
 			continue

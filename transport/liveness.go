@@ -3,8 +3,6 @@ package transport
 import (
 	"fmt"
 	"time"
-
-	"github.com/miwnode/miwnode/internal/platform/runqueue"
 )
 
 // maxSilentChecks is the number of consecutive checks without data after which a peer with an
@@ -40,7 +38,6 @@ func (w *liveness) frameReceived() { w.sent, w.read = false, true }
 // checkLiveness runs on the timer. It pings a silent peer, and closes the connection if the
 // peer stays silent or the connection is idle.
 func (c *clientConn) checkLiveness() {
-	runqueue.Yield()
 	c.out.mu.Lock()
 	if c.out.err != nil {
 		c.out.mu.Unlock()

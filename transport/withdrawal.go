@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/config/credential"
 )
 
@@ -20,7 +21,7 @@ func (t *Transport) followCredentials() {
 	if secret := (*keyReloader)(t.cfg.Secret); secret != nil {
 		follow(t, secret, "secret", func(_, _ *credential.Keys) bool { return true })
 		t.tasks.Go(func() {
-			for t.sleep(credential.ReloadInterval) {
+			for t.sleep(syncutil.UntilTick(credential.ReloadInterval)) {
 				secret.Current()
 			}
 		})

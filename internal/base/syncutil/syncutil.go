@@ -19,6 +19,13 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
+// UntilTick returns the time until the clock is next at a multiple of d. Periodic checks that wait
+// for it run together, and waking the process is most of their cost.
+func UntilTick(d time.Duration) time.Duration {
+	now := time.Now()
+	return now.Truncate(d).Add(d).Sub(now)
+}
+
 // IsClosed reports whether c, on which nothing is ever sent, is closed.
 func IsClosed(c <-chan struct{}) bool {
 	select {

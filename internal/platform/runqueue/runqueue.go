@@ -53,9 +53,14 @@ func Waiting() time.Duration {
 // The latter also shows a process that the operating system does not run. It calls polling when
 // that has begun.
 func Watch(ctx context.Context, polling func(), observe func(wait, late time.Duration)) {
-	for start := time.Now(); syncutil.Sleep(ctx, sampleInterval) == nil; start = time.Now() {
+	for {
+		// Of timers that fire together, the last one's goroutine runs first.
+		due := time.Now().Add(syncutil.UntilTick(sampleInterval) + 20*time.Microsecond)
+		if syncutil.Sleep(ctx, time.Until(due)) != nil {
+			return
+		}
 		woke := time.Now()
-		late := woke.Sub(start) - sampleInterval
+		late := woke.Sub(due)
 		started := make(chan func(), 1)
 		begin := time.AfterFunc(longWait-late, func() {
 			yielding.Store(&woke)

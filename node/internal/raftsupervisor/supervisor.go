@@ -173,6 +173,7 @@ func (s *Supervisor) startLocked() error {
 	inst.Transport.Receive(inst.Raft, &inst.inbox)
 	if s.Latency != nil && !testhook.Of(s.Hooks).PublicRaftConfig {
 		inst.config.private = privateConfig(inst.Raft)
+		inst.Transport.LongLease.Store(inst.config.private != nil)
 	}
 	inst.Raft.RegisterObserver(raft.NewObserver(inst.watch, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {

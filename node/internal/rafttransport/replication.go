@@ -17,6 +17,8 @@ const (
 	// maxAppendBytes limits the entry data in one request. Raft limits only the
 	// number of entries.
 	maxAppendBytes = 1 << 20
+	// heartbeatsPerCall is how many heartbeats a voter gets for one call from raft.
+	heartbeatsPerCall = 4
 	// minLinkRate is the lowest throughput, in bytes per second, at which a follower is
 	// guaranteed to catch up.
 	minLinkRate = 128 << 10
@@ -141,14 +143,30 @@ func (t *Transport) append(id raft.ServerID, to raft.ServerAddress, q *raft.Appe
 }
 
 // heartbeat sends a heartbeat. For a subscribed learner it keeps sending them until one fails:
-// raft has no use for a learner's responses, and would wait on a timer of its own for each.
+// raft has no use for a learner's responses, and would wait on a timer of its own for each. For the
+// same reason it sends a voter several.
 func (t *Transport) heartbeat(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
 	t.pace(id)
-	for {
-		if err := t.sendHeartbeat(id, to, q, r); err != nil || !t.awaitHeartbeat(id, q.Term) {
+	for sent := 1; ; sent++ {
+		if err := t.sendHeartbeat(id, to, q, r); err != nil {
 			return err
 		}
+		if !t.awaitHeartbeat(id, q.Term) && (sent >= heartbeatsPerCall || !t.awaitVoterHeartbeat(id)) {
+			return nil
+		}
 	}
+}
+
+// awaitVoterHeartbeat reports whether the next heartbeat to a voter is due and can be sent without raft.
+func (t *Transport) awaitVoterHeartbeat(id raft.ServerID) bool {
+	wanted := func() bool {
+		return t.raft.State() == raft.Leader && protocol.IsVoter(t.raft.GetConfiguration().Configuration().Servers, string(id))
+	}
+	if !t.LongLease.Load() || t.heartbeatGap == 0 || t.latency.Slow() || !wanted() {
+		return false
+	}
+	t.pace(id)
+	return wanted()
 }
 
 func (t *Transport) sendHeartbeat(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {

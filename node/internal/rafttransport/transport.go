@@ -41,6 +41,8 @@ type Transport struct {
 	heartbeatGap time.Duration
 	// Resigned is the term in which this node has stopped sending as leader.
 	Resigned atomic.Uint64
+	// LongLease means that raft's leader lease outlasts heartbeatsPerCall heartbeats.
+	LongLease atomic.Bool
 
 	logs     raft.LogStore
 	timeout  time.Duration // raft's heartbeat timeout
@@ -175,12 +177,12 @@ func (t *Transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (ra
 // pace delays a heartbeat to a peer that has just responded. Raft sends a heartbeat every
 // tenth to fifth of the heartbeat timeout, and each wakes several goroutines in two processes,
 // although a follower waits for a whole timeout. Heartbeats to a peer that is not responding
-// are not delayed.
+// are not delayed. The others leave together.
 func (t *Transport) pace(id raft.ServerID) {
 	t.mu.Lock()
 	var delay time.Duration
 	if c := t.contact[id]; c != nil && c.lastFailure.IsZero() && !c.lastResponse.IsZero() {
-		delay = t.heartbeatGap - time.Since(c.lastResponse)
+		delay = min(t.heartbeatGap-time.Since(c.lastResponse), syncutil.UntilTick(t.heartbeatGap))
 	}
 	t.mu.Unlock()
 	if delay <= 0 {

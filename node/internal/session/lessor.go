@@ -220,7 +220,7 @@ func (l *lessor) serve(ctx context.Context, term uint64) error {
 				})
 			}
 		}
-		next := min(l.next(inFlight != nil), now+lessorCheckInterval)
+		next := min(l.next(inFlight != nil), now+syncutil.UntilTick(lessorCheckInterval))
 		if next < retryAt {
 			next = min(retryAt, now+lessorCheckInterval)
 		}
