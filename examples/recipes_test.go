@@ -11,7 +11,8 @@ import (
 
 func TestRecipesAreShortAndImportOnePackage(t *testing.T) {
 	const module = "github.com/miwnode/miwnode"
-	for _, dir := range []string{"outbox", "rooms", "migration"} {
+	// rooms is a complete web service, with its own server and signal handling.
+	for dir, limit := range map[string]int{"outbox": 60, "migration": 60, "rooms": 130} {
 		p, err := build.ImportDir(dir, 0)
 		if err != nil {
 			t.Fatal(err)
@@ -20,8 +21,8 @@ func TestRecipesAreShortAndImportOnePackage(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if lines := strings.Count(string(source), "\n"); lines > 60 || len(p.GoFiles) != 1 {
-			t.Errorf("%s has the files %v and %d lines in main.go, want only that file and at most 60 lines", dir, p.GoFiles, lines)
+		if lines := strings.Count(string(source), "\n"); lines > limit || len(p.GoFiles) != 1 {
+			t.Errorf("%s has the files %v and %d lines in main.go, want only that file and at most %d lines", dir, p.GoFiles, lines, limit)
 		}
 		imports := slices.DeleteFunc(p.Imports, func(path string) bool { return !strings.Contains(path, ".") })
 		if !slices.Equal(imports, []string{module}) {
