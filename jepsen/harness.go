@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
@@ -527,16 +528,40 @@ func (h *harness) beginLeave(node string) <-chan struct{} {
 	return left
 }
 
-// leave stops a node gracefully, and kills it if that exceeds leaveBound.
+// awaitLeaveBound waits until ctx is done or the bound of a stop has passed, and returns the bound.
+// Time in which a node is starved does not count: a voter then waits longer rather than take its vote away.
+func (h *harness) awaitLeaveBound(ctx context.Context, from time.Duration) time.Duration {
+	const step = 100 * time.Millisecond
+	bound := h.leaveBound()
+	for h.r.Now()-from < bound && syncutil.Sleep(ctx, step) == nil {
+		h.mu.Lock()
+		for _, faults := range h.starved {
+			if faults > 0 {
+				bound += step
+				break
+			}
+		}
+		h.mu.Unlock()
+	}
+	return bound
+}
+
+// leave stops a node gracefully, and kills it if that exceeds its bound.
 func (h *harness) leave(node string) {
 	if !h.Up(node) {
 		return
 	}
 	from := h.r.Now()
-	ctx, cancel := context.WithTimeout(context.Background(), h.leaveBound())
-	defer cancel()
+	ctx, cancel := context.WithCancel(context.Background())
+	bound := make(chan time.Duration)
+	go func() {
+		limit := h.awaitLeaveBound(ctx, from)
+		cancel()
+		bound <- limit
+	}()
 	err := h.Processes.Leave(ctx, node)
-	h.r.Leave(Leave{Node: node, From: from, Took: h.r.Now() - from, Bound: h.leaveBound(), Done: err == nil})
+	cancel()
+	h.r.Leave(Leave{Node: node, From: from, Took: h.r.Now() - from, Bound: <-bound, Done: err == nil})
 	if err != nil {
 		h.Crash(node)
 	}
