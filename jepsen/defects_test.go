@@ -98,7 +98,7 @@ func TestDefect(t *testing.T) {
 	})
 	t.Run("verify_leader_as_proof", func(t *testing.T) {
 		t.Parallel()
-		runDirected(t, directedCase{name: "VerifyLeader as proof", defects: node.Defects{VerifyLeaderProof: true}, schedule: frozenLeader, want: jepsen.CheckOverlap})
+		runDirected(t, directedCase{name: "VerifyLeader as proof", defects: node.Defects{VerifyLeaderProof: true}, schedule: frozenLeader, want: jepsen.CheckOverlap, edit: func(c *simConfig) { c.raftLease = true }})
 	})
 }
 

@@ -34,6 +34,8 @@ type simConfig struct {
 	clientDefects clientDefects
 	// fastPath plants the bug testhook.Hooks.HeartbeatFastPath.
 	fastPath bool
+	// raftLease leaves the leader lease to raft, so that a parked main loop also delays its check.
+	raftLease bool
 	// rates are the clock rates of the nodes. If nil, they are drawn within 2.5% of true time.
 	rates []float64
 	// singletons are the keys that every node tries to run.

@@ -186,7 +186,9 @@ func (s *Supervisor) startLocked() error {
 		return false
 	}))
 	inst.wg.Go(func() { s.compact(inst) })
-	inst.wg.Go(func() { s.enforceLease(inst) })
+	if inst.config.private != nil {
+		inst.wg.Go(func() { s.enforceLease(inst) })
+	}
 	inst.wg.Go(func() { s.prepareElection(inst) })
 	inst.wg.Go(func() { inst.Transport.NotifyCommits(inst.stopped) })
 	inst.wg.Go(func() {
