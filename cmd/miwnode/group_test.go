@@ -137,12 +137,15 @@ func TestProcess_Group(t *testing.T) {
 		c.run("unpin", key).ends(0)
 
 		key = keyOf(n1.owners("shards"), "n3")
+		requested := time.Now()
 		c.run("move", "shards/"+key, "--to", "n1", "--reason", "slow").ends(0).shows("moving to")
 		eventually(t, "it has moved", func() bool {
 			var g api.Group
 			n1.get("/v1/groups/shards", &g)
 			return slices.ContainsFunc(g.Workloads, func(w api.GroupWorkload) bool {
-				return w.Key == key && w.LastOwner != nil && w.LastOwner.NodeID == "n3"
+				// A rebalance may already have taken it from n1 again.
+				last := w.LastOwner
+				return w.Key == key && last != nil && last.EndedAt.After(requested) && (last.NodeID == "n3" || last.NodeID == "n1")
 			})
 		})
 		c.run("pause", key, "--reason", "noisy").ends(0)
