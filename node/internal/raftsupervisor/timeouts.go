@@ -60,11 +60,11 @@ func (s *Supervisor) reconfigure(inst *Instance, change func(*raft.ReloadableCon
 	inst.config.mu.Lock()
 	defer inst.config.mu.Unlock()
 	cfg, leads := inst.Raft.ReloadableConfig(), inst.Raft.State() == raft.Leader
-	// A pre-vote that comes too early does no harm, so these allow for less than other timeouts.
+	// A pre-vote that comes too early does no harm, so these timeouts get only half of the stretch.
 	cfg.ElectionTimeout = s.Timeout + s.Latency.Stretch(0)/2
 	cfg.HeartbeatTimeout = cfg.ElectionTimeout
 	if leads {
-		// A leader derives its heartbeat interval from the one, and limits a transfer by the other.
+		// On a leader, HeartbeatTimeout sets the heartbeat interval, and ElectionTimeout limits a transfer.
 		cfg.HeartbeatTimeout, cfg.ElectionTimeout = s.Timeout, s.transferTimeout()
 	}
 	if change != nil {
@@ -133,7 +133,7 @@ func (s *Supervisor) prepareElection(inst *Instance) {
 			if leader := s.Leader(); leader != "" && leader != s.ID && slices.Contains(s.Voters(), s.ID) {
 				if wait -= time.Since(inst.Raft.LastContact()); wait <= 0 {
 					s.reconfigure(inst, nil)
-					s.reconfigure(inst, func(c *raft.ReloadableConfig) { c.HeartbeatTimeout-- }) // raft checks at once when it falls
+					s.reconfigure(inst, func(c *raft.ReloadableConfig) { c.HeartbeatTimeout-- }) // a lower timeout makes raft check at once
 					wait = s.Timeout
 				} else if time.Since(connected) > connectInterval {
 					connected = time.Now()

@@ -144,8 +144,8 @@ func (t *Transport) append(id raft.ServerID, to raft.ServerAddress, q *raft.Appe
 }
 
 // heartbeat sends a heartbeat. For a subscribed learner it keeps sending them until one fails:
-// raft has no use for a learner's responses, and would wait on a timer of its own for each. For the
-// same reason it sends a voter several.
+// raft has no use for a learner's responses, and would wait on a timer of its own for each. To save
+// those timers, it also sends a voter up to heartbeatsPerCall heartbeats before it returns.
 func (t *Transport) heartbeat(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
 	t.pace(id)
 	for sent := 1; ; sent++ {

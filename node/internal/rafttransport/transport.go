@@ -177,7 +177,7 @@ func (t *Transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (ra
 // pace delays a heartbeat to a peer that has just responded. Raft sends a heartbeat every
 // tenth to fifth of the heartbeat timeout, and each wakes several goroutines in two processes,
 // although a follower waits for a whole timeout. Heartbeats to a peer that is not responding
-// are not delayed. The others leave together.
+// are not delayed. Heartbeats to all other peers are sent at the same instants.
 func (t *Transport) pace(id raft.ServerID) {
 	t.mu.Lock()
 	var delay time.Duration
