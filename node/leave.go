@@ -285,7 +285,7 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 // leaderWait returns how long the cluster may be without a leader before handOver gives up.
 func (n *Node) leaderWait() time.Duration {
 	if n.cfg.Ephemeral && protocol.IsVoter(n.raft.Servers(), n.ident.ID) {
-		return ephemeralVoterTimeouts*n.cfg.Timing.RaftTimeout + handOverTimeouts*n.latency.Stretch(0)
+		return ephemeralVoterTimeouts*n.cfg.Timing.RaftTimeout + handOverTimeouts*n.latency.Extra()
 	}
 	return n.latency.Stretch(electionTimeouts * n.cfg.Timing.RaftTimeout)
 }

@@ -108,7 +108,7 @@ func (m *Meter) ExtraForIO() time.Duration {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return max(m.Stretch(0), m.ExtraFor(m.learners.add(0, time.Now())))
+	return max(m.Extra(), m.ExtraFor(m.learners.add(0, time.Now())))
 }
 
 // Observe records a delay.
@@ -149,16 +149,19 @@ func (m *Meter) MaxSchedulingDelay() time.Duration {
 	return delay
 }
 
-// Stretch returns the timeout for one round trip, given the one that suits a fast cluster.
-func (m *Meter) Stretch(timeout time.Duration) time.Duration {
+// Extra returns what the timeout for one round trip is stretched by now.
+func (m *Meter) Extra() time.Duration {
 	if m == nil {
-		return timeout
+		return 0
 	}
-	return timeout + max(time.Duration(m.extra.Load()), m.ExtraFor(runqueue.Waiting()))
+	return max(time.Duration(m.extra.Load()), m.ExtraFor(runqueue.Waiting()))
 }
 
+// Stretch returns the timeout for one round trip, given the one that suits a fast cluster.
+func (m *Meter) Stretch(timeout time.Duration) time.Duration { return timeout + m.Extra() }
+
 // Slow reports whether timeouts are stretched, or a long wait for the CPU is being measured.
-func (m *Meter) Slow() bool { return m.Stretch(0) > 0 || runqueue.Long() }
+func (m *Meter) Slow() bool { return m.Extra() > 0 || runqueue.Long() }
 
 // Refresh measures the scheduling delay now. Call it before acting on an expired timeout: the
 // application may have become busy since the last measurement.

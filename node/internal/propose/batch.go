@@ -406,7 +406,7 @@ func (p *Proposer) forward(ctx context.Context) {
 
 // send sends one request to the leader and delivers the results.
 func (p *Proposer) send(ctx context.Context, leader string, q *nodepb.ProposeRequest, commands []*command) {
-	cctx, cancel := context.WithTimeoutCause(p.leaderCtx.Context(), p.timeout+2*p.latency.Stretch(0), protocol.ErrSlowLeader)
+	cctx, cancel := context.WithTimeoutCause(p.leaderCtx.Context(), p.timeout+2*p.latency.Extra(), protocol.ErrSlowLeader)
 	var reply nodepb.ProposeReply
 	sent := p.clock.Boot()
 	err := p.call.Call(cctx, leader, protocol.MethodPropose, q, &reply)

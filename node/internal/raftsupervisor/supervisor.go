@@ -244,7 +244,7 @@ func (s *Supervisor) stopLocked(within time.Duration) error {
 		inst.inbox.Wait()
 		close(done)
 	}()
-	within += 2 * s.Latency.Stretch(0)
+	within += 2 * s.Latency.Extra()
 	limit := time.NewTimer(within)
 	defer limit.Stop()
 	var err error
@@ -469,7 +469,7 @@ func (s *Supervisor) Barrier(ctx context.Context) error {
 // restart once raft has refused every entry for raftRefusalLimit.
 func (s *Supervisor) noteRefusal(err error) bool {
 	refused := errors.Is(err, raft.ErrLeadershipTransferInProgress) || errors.Is(err, raft.ErrEnqueueTimeout)
-	if refused && s.refused.count() > raftRefusalLimit+3*s.Latency.Stretch(0) {
+	if refused && s.refused.count() > raftRefusalLimit+3*s.Latency.Extra() {
 		s.RequestRestart("the leader keeps refusing commands")
 	}
 	return refused

@@ -61,7 +61,7 @@ func (s *Supervisor) reconfigure(inst *Instance, change func(*raft.ReloadableCon
 	defer inst.config.mu.Unlock()
 	cfg, leads := inst.Raft.ReloadableConfig(), inst.Raft.State() == raft.Leader
 	// A pre-vote that comes too early does no harm, so these timeouts get only half of the stretch.
-	cfg.ElectionTimeout = s.Timeout + s.Latency.Stretch(0)/2
+	cfg.ElectionTimeout = s.Timeout + s.Latency.Extra()/2
 	cfg.HeartbeatTimeout = cfg.ElectionTimeout
 	if leads {
 		// On a leader, HeartbeatTimeout sets the heartbeat interval, and ElectionTimeout limits a transfer.

@@ -29,7 +29,8 @@ func (t *Transport) timed(id raft.ServerID, call func() error) func() error {
 }
 
 // heartbeatDelays measures on a follower how late its leader's heartbeats are. A leader sends the
-// next one an interval after the response to the last, so that includes the round trip.
+// next one at most an interval after the response to the last, so the result is a lower bound of the
+// round trip.
 type heartbeatDelays struct {
 	interval time.Duration
 

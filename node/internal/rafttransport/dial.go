@@ -1,6 +1,7 @@
 package rafttransport
 
 import (
+	"errors"
 	"net"
 	"slices"
 	"sync"
@@ -46,12 +47,32 @@ func (t *Transport) closeUnused(servers []raft.Server) {
 		if slices.ContainsFunc(servers, func(s raft.Server) bool { return s.Address == addr }) {
 			continue
 		}
-		// Raft closes a pooled connection only when a request on it fails. A peer that
-		// still runs rejects this one, which has no term.
+		// Raft closes a pooled connection only when a request on it fails.
 		id, _ := protocol.ParseServerAddress(addr)
 		for range raftMaxPool {
-			_ = t.NetworkTransport.AppendEntries(raft.ServerID(id), addr, &raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})
+			t.sendEmpty(raft.ServerID(id), addr)
 		}
 		t.dialer.dialed.Delete(addr)
+	}
+}
+
+// sendEmpty uses one of raft's connections for a request without a term, which the peer rejects.
+func (t *Transport) sendEmpty(id raft.ServerID, to raft.ServerAddress) {
+	_ = t.NetworkTransport.AppendEntries(id, to, &raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})
+}
+
+// retryPooled returns a call that is repeated, once for each pooled connection, while it fails with
+// one of the causes. After a reset or a restart of the peer, dead connections stay in raft's pool
+// until a request fails on them. Raft does not retry the requests of an election or a leadership
+// transfer, and retries heartbeats too slowly for the leader lease.
+func retryPooled(call func() error, causes ...error) func() error {
+	return func() error {
+		for range raftMaxPool {
+			err := call()
+			if !slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) }) {
+				return err
+			}
+		}
+		return call()
 	}
 }

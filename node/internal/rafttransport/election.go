@@ -1,7 +1,6 @@
 package rafttransport
 
 import (
-	"errors"
 	"net"
 	"sync"
 	"time"
@@ -30,7 +29,7 @@ func (t *Transport) requestVote(id raft.ServerID, granted *bool, call func() err
 	t.votes.Store(id, request)
 	defer t.votes.CompareAndDelete(id, request)
 	defer close(request.done)
-	err := t.trackCall(id, t.timed(id, skipClosed(call)))
+	err := t.trackCall(id, t.timed(id, retryPooled(call, net.ErrClosed)))
 	request.granted = err == nil && *granted
 	return err
 }
@@ -50,7 +49,7 @@ func (t *Transport) breakTie(rpc raft.RPC, from string, term uint64) bool {
 				rpc.Respond(&raft.RequestPreVoteResponse{Term: term}, nil)
 				return
 			}
-		case <-time.After(t.latency.Stretch(0) / 2):
+		case <-time.After(t.latency.Extra() / 2):
 		case <-t.closing:
 		}
 		t.inbox.deliver(rpc)
@@ -59,14 +58,12 @@ func (t *Transport) breakTie(rpc raft.RPC, from string, term uint64) bool {
 }
 
 // Connect fills raft's pool of connections to the servers, so that an election in a slow cluster
-// need not wait for handshakes. The peers reject the requests, which have no term.
+// need not wait for handshakes.
 func (t *Transport) Connect(servers []raft.Server) {
 	var wg sync.WaitGroup
 	for _, s := range servers {
 		for range raftMaxPool {
-			wg.Go(func() {
-				_ = t.NetworkTransport.AppendEntries(s.ID, s.Address, &raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})
-			})
+			wg.Go(func() { t.sendEmpty(s.ID, s.Address) })
 		}
 	}
 	wg.Wait()
@@ -74,19 +71,5 @@ func (t *Transport) Connect(servers []raft.Server) {
 
 // TimeoutNow implements raft.Transport.
 func (t *Transport) TimeoutNow(id raft.ServerID, to raft.ServerAddress, q *raft.TimeoutNowRequest, r *raft.TimeoutNowResponse) error {
-	return skipClosed(func() error { return t.NetworkTransport.TimeoutNow(id, to, q, r) })()
-}
-
-// skipClosed returns a call that is repeated while it fails on a connection that this node has
-// closed. Those to an earlier start of a peer stay in raft's pool until a request fails on them,
-// and raft does not retry the requests of an election or a leadership transfer.
-func skipClosed(call func() error) func() error {
-	return func() error {
-		for range raftMaxPool {
-			if err := call(); !errors.Is(err, net.ErrClosed) {
-				return err
-			}
-		}
-		return call()
-	}
+	return retryPooled(func() error { return t.NetworkTransport.TimeoutNow(id, to, q, r) }, net.ErrClosed)()
 }

@@ -174,16 +174,7 @@ func (t *Transport) sendHeartbeat(id raft.ServerID, to raft.ServerAddress, q *ra
 	if err := t.checkTerm(q.Term); err != nil {
 		return err
 	}
-	send := func() error {
-		// After a reset every pooled connection fails. Raft would try one per heartbeat, which
-		// takes longer than the leader lease.
-		for try := 0; ; try++ {
-			err := t.NetworkTransport.AppendEntries(id, to, q, r)
-			if try == raftMaxPool || !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
-				return err
-			}
-		}
-	}
+	send := retryPooled(func() error { return t.NetworkTransport.AppendEntries(id, to, q, r) }, io.EOF, syscall.ECONNRESET, syscall.EPIPE)
 	if err := t.trackCall(id, t.timed(id, send)); err != nil {
 		t.markLost(id)
 		return err
