@@ -46,7 +46,7 @@ type link struct {
 type outgoing struct {
 	frame []byte
 	files []int
-	feed  bool
+	feed  *feedMessage // nil for other messages
 }
 
 // launch starts a guard process and waits until it is ready.
@@ -189,7 +189,7 @@ func (l *link) follow(g *Guard, in *bufio.Reader) {
 }
 
 // put queues a message and, unless it returns an error, takes ownership of the descriptors. A
-// feed replaces a feed at the end of the queue.
+// feed replaces a feed at the end of the queue that it supersedes.
 func (l *link) put(m message, files []int) error {
 	frame, err := appendFrame(nil, m)
 	if err != nil {
@@ -200,14 +200,20 @@ func (l *link) put(m message, files []int) error {
 	if l.closed {
 		return ErrGuardDied
 	}
-	o := outgoing{frame: frame, files: files, feed: m.Feed != nil}
-	if n := len(l.queue); o.feed && n > 0 && l.queue[n-1].feed {
+	o := outgoing{frame: frame, files: files, feed: m.Feed}
+	if n := len(l.queue); n > 0 && supersedes(o.feed, l.queue[n-1].feed) {
 		l.queue[n-1] = o
 	} else {
 		l.queue = append(l.queue, o)
 	}
 	syncutil.Notify(l.work)
 	return nil
+}
+
+// supersedes reports whether next can be sent in place of queued. If queued has expired by then, the
+// guard must see it, because it stops the running commands.
+func supersedes(next, queued *feedMessage) bool {
+	return next != nil && queued != nil && next.At < queued.StopAt
 }
 
 // write sends the queued messages. It has its own goroutine, so that a guard that does not

@@ -114,6 +114,11 @@ func (g *guardClient) update() (moved, locksMoved <-chan struct{}) {
 	defer g.mu.Unlock()
 	id, stopAt, moved := g.n.sessions.Manager.Deadline()
 	limit, locksMoved := g.n.sessions.Manager.LockDeadline()
+	if now := g.n.clock.Boot(); id != "" && id != g.last.session && g.last.stopAt > now {
+		// The previous session ended before its deadline. Its commands must not inherit the new one.
+		g.last.stopAt = now
+		g.feed(g.last)
+	}
 	next := g.last
 	if id != "" {
 		next = guardUpdate{id, stopAt, g.rpc()}

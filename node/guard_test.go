@@ -256,9 +256,9 @@ func TestNode_Guards(t *testing.T) {
 	wg.Wait()
 }
 
-// Ensures that the guard enforces the deadline of a lock session, but only while that has a run.
-func TestNode_GuardFollowsTheLockSession(t *testing.T) {
-	check := func(err error) {
+// runGuardedNode runs a cluster of one node with a guard. check ends the test at an error.
+func runGuardedNode(t *testing.T) (ctx context.Context, n *node.Node, check func(error)) {
+	check = func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
@@ -266,13 +266,35 @@ func TestNode_GuardFollowsTheLockSession(t *testing.T) {
 	}
 	binds, err := localcluster.FreeAddrs(1)
 	check(err)
-	n, err := node.New(node.Config{DataDir: t.TempDir(), Bind: binds[0], Join: binds, BootstrapExpect: 1, Timing: node.Timing{SessionTTL: 4 * time.Second}})
+	n, err = node.New(node.Config{DataDir: t.TempDir(), Bind: binds[0], Join: binds, BootstrapExpect: 1, Timing: node.Timing{SessionTTL: 4 * time.Second}})
 	check(err)
 	var wg sync.WaitGroup
-	defer wg.Wait()
+	t.Cleanup(wg.Wait)
 	ctx, cancel := context.WithTimeout(t.Context(), programPatience)
-	defer cancel()
+	t.Cleanup(cancel)
 	wg.Go(func() { _ = n.Run(ctx) })
+	return ctx, n, check
+}
+
+// Ensures that the next session does not keep the commands of a closed one running.
+func TestNode_GuardStopsCommandsOfAClosedSession(t *testing.T) {
+	ctx, n, check := runGuardedNode(t)
+	for range 5 {
+		id, err := n.Session(ctx)
+		check(err)
+		p, err := n.Spawn(ctx, guard.Spec{Argv: []string{"sleep", "600"}})
+		check(err)
+		_, err = n.Submit(ctx, &fsm.CloseSession{SessionId: id, Reason: fsm.CloseClosed})
+		check(err)
+		if status, err := p.Wait(ctx); err != nil || status.Reason != guard.ReasonDeadline {
+			t.Fatalf("the command of a closed session: %v, %v", status, err)
+		}
+	}
+}
+
+// Ensures that the guard enforces the deadline of a lock session, but only while that has a run.
+func TestNode_GuardFollowsTheLockSession(t *testing.T) {
+	ctx, n, check := runGuardedNode(t)
 	own, err := n.Session(ctx)
 	check(err)
 	_, err = n.Submit(ctx, &fsm.MarkInstance{InstanceId: n.InstanceID(), Mark: fsm.MarkCordon})
