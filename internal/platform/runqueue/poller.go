@@ -1,6 +1,7 @@
 package runqueue
 
 import (
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -10,9 +11,10 @@ import (
 
 const (
 	pollInterval = 5 * time.Millisecond
-	// pollGoroutines share the ticks. One that another timer displaces to the back of the queue
-	// misses the ticks of that time.
-	pollGoroutines = 32
+	// The timers of repeat are one time slice of the Go scheduler apart, and cover three periods of
+	// a CPU limit.
+	timerSpacing = 10 * time.Millisecond
+	pollTimers   = 32
 )
 
 // sockets is shared by all nodes of the process, as the run queue is.
@@ -31,25 +33,45 @@ func (p *poller) start() (stop func()) {
 	for c := range p.conns.Range {
 		c.(*polledConn).interrupt()
 	}
-	tick, done := time.NewTicker(pollInterval), make(chan struct{})
-	var wg sync.WaitGroup
-	for range pollGoroutines {
-		wg.Go(func() {
-			for {
-				select {
-				case <-tick.C:
-					p.poll()
-				case <-done:
-					return
-				}
-			}
-		})
-	}
+	stopTimers := repeat(p.poll)
 	return func() {
 		p.active.Add(-1)
-		close(done)
-		wg.Wait()
+		stopTimers()
 		p.poll()
+	}
+}
+
+// repeat calls f every pollInterval, or as soon as the scheduler allows, until stop is called.
+//
+// A busy or throttled process runs many expired timers together. Only the goroutine of the last one
+// runs next, and a single short timer would always be the first. So repeat spreads several over the
+// time for which the process may not run.
+func repeat(f func()) (stop func()) {
+	var (
+		timers  [pollTimers]*time.Timer
+		stopped atomic.Bool
+		began   = time.Now()
+		due     atomic.Int64 // a time.Duration since began
+	)
+	tick := func() {
+		now, at := time.Since(began), due.Load()
+		if stopped.Load() || now < time.Duration(at) || !due.CompareAndSwap(at, int64(now+pollInterval)) {
+			return
+		}
+		for i, t := range timers {
+			t.Reset(pollInterval + time.Duration(i)*timerSpacing)
+		}
+		f()
+	}
+	for i := range timers {
+		timers[i] = time.AfterFunc(math.MaxInt64, tick)
+	}
+	tick()
+	return func() {
+		stopped.Store(true) // a tick in progress may set the timers once more
+		for _, t := range timers {
+			t.Stop()
+		}
 	}
 }
 

@@ -4,7 +4,7 @@
 // When an application keeps more goroutines busy than it has CPUs, the Go scheduler queues a
 // goroutine whose socket has become readable behind all of them. Under a CPU limit that takes
 // seconds. A goroutine that is woken by a timer or a channel runs next, or at worst waits in the
-// queue of one processor. So while the queue is long, a timer polls the sockets and wakes their
+// queue of one processor. So while the queue is long, timers poll the sockets and wake their
 // readers through channels. Only latency depends on this behavior of the scheduler.
 package runqueue
 
