@@ -125,6 +125,28 @@ func TestSlowCluster_LeaderFreezes(t *testing.T) {
 	}
 }
 
+// Only one follower has stretched its timeout. It keeps its leader through a short stall, and supports
+// the other's campaign before that timeout expires.
+func TestSlowCluster_UnequalTimeouts(t *testing.T) {
+	t.Parallel()
+	bubble(t, "follower", nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady()
+		leader := c.WaitLeader()
+		candidate, patient := c.Node((leader+1)%3), c.Node((leader+2)%3)
+		time.Sleep(5 * time.Second)
+		term := patient.Status().Term
+		node.ReportDelay(candidate, 3*time.Second) // the others' timeout becomes 4.9 s
+		c.Pause(leader)
+		defer c.Resume(leader)
+		if time.Sleep(2 * time.Second); patient.Status().Term != term {
+			t.Error("a stall of 2 s caused an election")
+		}
+		if time.Sleep(2 * time.Second); patient.Status().LeaderID != candidate.ID() {
+			t.Errorf("the leader after 4 s is %q, want %q", patient.Status().LeaderID, candidate.ID())
+		}
+	})
+}
+
 // Nodes that have only been told of a delay wait for a stalled voter, and name the cause.
 func TestSlowCluster_ReportedDelay(t *testing.T) {
 	t.Parallel()

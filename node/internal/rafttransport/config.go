@@ -69,7 +69,7 @@ func (t *Transport) Receive(r *raft.Raft, wg *sync.WaitGroup) {
 	if !t.fastPath {
 		t.NetworkTransport.SetHeartbeatHandler(t.inbox.deliver)
 	}
-	wg.Go(func() { t.inbox.run(t.NetworkTransport.Consumer(), t.breakTie) })
+	wg.Go(func() { t.inbox.run(t.NetworkTransport.Consumer(), t.handleSlowPreVote) })
 }
 
 // HoldLog wraps logs for use by raft, so that compaction keeps the entries that a peer needs

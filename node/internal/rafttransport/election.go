@@ -8,53 +8,82 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// voteRequest is this node's request for a vote or a pre-vote.
-type voteRequest struct {
-	done    chan struct{}
-	granted bool // valid after done
-}
-
 // RequestVote implements raft.Transport.
 func (t *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, q *raft.RequestVoteRequest, r *raft.RequestVoteResponse) error {
-	return t.requestVote(id, &r.Granted, func() error { return t.NetworkTransport.RequestVote(id, to, q, r) })
+	return t.requestVote(id, func() error { return t.NetworkTransport.RequestVote(id, to, q, r) })
 }
 
 // RequestPreVote implements raft.WithPreVote.
 func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, q *raft.RequestPreVoteRequest, r *raft.RequestPreVoteResponse) error {
-	return t.requestVote(id, &r.Granted, func() error { return t.NetworkTransport.RequestPreVote(id, to, q, r) })
-}
-
-func (t *Transport) requestVote(id raft.ServerID, granted *bool, call func() error) error {
-	request := &voteRequest{done: make(chan struct{})}
-	t.votes.Store(id, request)
-	defer t.votes.CompareAndDelete(id, request)
-	defer close(request.done)
-	err := t.trackCall(id, t.timed(id, retryPooled(call, net.ErrClosed)))
-	request.granted = err == nil && *granted
+	err := t.requestVote(id, func() error { return t.NetworkTransport.RequestPreVote(id, to, q, r) })
+	if err == nil && r.Granted && t.latency.Slow() {
+		r.Granted = t.ties.allow(q.Term, t.id, string(id), t.latency.Stretch(t.timeout))
+	}
 	return err
 }
 
-// breakTie takes over a peer's pre-vote request that has crossed a request of this node, and reports
-// whether it has. In a slow cluster both would often be granted, and the vote would be split. So the
-// node with the lower ID waits for its own response, and refuses if that is a grant.
-func (t *Transport) breakTie(rpc raft.RPC, from string, term uint64) bool {
-	value, ok := t.votes.Load(raft.ServerID(from))
-	if !ok || from < t.id || !t.latency.Slow() {
-		return false
+func (t *Transport) requestVote(id raft.ServerID, call func() error) error {
+	return t.trackCall(id, t.timed(id, retryPooled(call, net.ErrClosed)))
+}
+
+// handleSlowPreVote responds to a candidate's pre-vote request in a slow cluster.
+func (t *Transport) handleSlowPreVote(candidate string, q *raft.RequestPreVoteRequest) raft.RPCResponse {
+	t.forgetSilentLeader(q)
+	result := t.inbox.call(q, nil)
+	if r, ok := result.Response.(*raft.RequestPreVoteResponse); ok && r.Granted {
+		r.Granted = t.ties.allow(q.Term, candidate, t.id, t.latency.Stretch(t.timeout))
 	}
-	go func() {
-		select {
-		case <-value.(*voteRequest).done:
-			if value.(*voteRequest).granted {
-				rpc.Respond(&raft.RequestPreVoteResponse{Term: term}, nil)
-				return
-			}
-		case <-time.After(t.latency.Extra() / 2):
-		case <-t.closing:
-		}
-		t.inbox.deliver(rpc)
-	}()
-	return true
+	return result
+}
+
+// forgetSilentLeader lets a follower support a candidate before its own timeout has expired, if the
+// leader has been silent for the unstretched timeout and half of the rest. Each voter stretches its
+// timeout by a different amount, and the election would otherwise begin after the longest. It also
+// postpones this node's own campaign, so it applies only to a candidate whose log is up to date.
+func (t *Transport) forgetSilentLeader(q *raft.RequestPreVoteRequest) {
+	r := t.inbox.raft
+	term, last := r.CurrentTerm(), r.LastIndex()
+	leader, _ := r.LeaderWithID()
+	silent := time.Since(r.LastContact()) > (t.timeout+r.ReloadableConfig().HeartbeatTimeout)/2
+	upToDate := q.Term > term && q.LastLogTerm == term && q.LastLogIndex >= last
+	if leader != "" && r.State() == raft.Follower && silent && upToDate {
+		t.StepDown(term)
+	}
+}
+
+// tieBreaker keeps two candidates from both counting the other's pre-vote, which would split the
+// vote. The one with the lower ID decides: the first grant that it sees counts, in either direction.
+// It withholds only one grant per peer and term, so a candidate that cannot win blocks no other.
+type tieBreaker struct {
+	self string
+
+	mu     sync.Mutex
+	term   uint64
+	grants map[string]preVoteGrant // the latest in term, by peer
+}
+
+type preVoteGrant struct {
+	candidate string
+	at        time.Time
+	withheld  bool
+}
+
+// allow reports whether a pre-vote that voter has granted to candidate counts. One of the two is this
+// node. Grants compete only if they are less than window apart.
+func (b *tieBreaker) allow(term uint64, candidate, voter string, window time.Duration) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if term > b.term || b.grants == nil {
+		b.term, b.grants = term, map[string]preVoteGrant{}
+	}
+	peer := max(candidate, voter)
+	last := b.grants[peer]
+	if peer == b.self || term < b.term || last.withheld {
+		return true
+	}
+	tie := last.candidate == voter && time.Since(last.at) < window
+	b.grants[peer] = preVoteGrant{candidate, time.Now(), tie}
+	return !tie
 }
 
 // Connect fills raft's pool of connections to the servers, so that an election in a slow cluster

@@ -32,7 +32,7 @@ type inbox struct {
 }
 
 // run passes requests on until the transport closes.
-func (in *inbox) run(requests <-chan raft.RPC, breakTie func(rpc raft.RPC, from string, term uint64) bool) {
+func (in *inbox) run(requests <-chan raft.RPC, slowPreVote func(candidate string, q *raft.RequestPreVoteRequest) raft.RPCResponse) {
 	for {
 		select {
 		case rpc := <-requests:
@@ -47,7 +47,8 @@ func (in *inbox) run(requests <-chan raft.RPC, breakTie func(rpc raft.RPC, from 
 			case *raft.RequestPreVoteRequest:
 				from := string(q.ID)
 				q.ID = in.anyVoter() // the same, except that the ID is required
-				if breakTie(rpc, from, q.Term) {
+				if in.latency.Slow() {
+					rpc.RespChan <- slowPreVote(from, q)
 					continue
 				}
 			case *raft.AppendEntriesRequest:

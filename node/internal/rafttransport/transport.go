@@ -35,7 +35,7 @@ type Transport struct {
 	fastPath bool
 	inbox    *inbox
 	dialer   *memberDialer
-	votes    sync.Map        // the newest *voteRequest in flight, by raft.ServerID
+	ties     tieBreaker
 	calls    <-chan raft.RPC // incoming requests, for raft to consume
 	// heartbeatGap is the minimum time between a peer's response and the next heartbeat to it.
 	heartbeatGap time.Duration
@@ -128,7 +128,7 @@ func New(id string, network *raft.NetworkTransport, durable func(uint64, <-chan 
 	return &Transport{
 		NetworkTransport: network, id: id, durable: durable, closing: make(chan struct{}), wake: make(chan struct{}, 1),
 		progress: make(map[raft.ServerID]*peerProgress), contact: make(map[raft.ServerID]*contact), holds: make(map[raft.ServerID]logHold),
-		subscribed: make(map[raft.ServerID]*subscription), opened: time.Now(),
+		subscribed: make(map[raft.ServerID]*subscription), opened: time.Now(), ties: tieBreaker{self: id},
 	}
 }
 
