@@ -283,9 +283,17 @@ func (s *Supervisor) Restart(why string) error {
 // Wait waits until f completes, ctx is done or the instance has stopped. Raft itself never
 // completes the futures that are queued when it shuts down (hashicorp/raft#498).
 func (inst *Instance) Wait(ctx context.Context, f raft.Future) error {
+	return inst.call(ctx, func() raft.Future { return f })
+}
+
+// call is Wait for the future that submit returns. It starts its goroutine before it calls submit:
+// in a busy process only the goroutine that was woken last runs at once, and that should be raft's.
+func (inst *Instance) call(ctx context.Context, submit func() raft.Future) error {
+	submitted, done := make(chan raft.Future, 1), make(chan error, 1)
+	go func() { done <- (<-submitted).Error() }()
+	f := submit()
 	setShutdownCh(f, inst.stopped)
-	done := make(chan error, 1)
-	go func() { done <- f.Error() }()
+	submitted <- f
 	select {
 	case err := <-done:
 		return err
@@ -433,8 +441,11 @@ func (s *Supervisor) Apply(ctx context.Context, data []byte) (*fsm.Outcome, erro
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "%v", err)
 	}
 	start := time.Now()
-	f := inst.Raft.Apply(data, s.stretched())
-	err := inst.Wait(ctx, f)
+	var f raft.ApplyFuture
+	err := inst.call(ctx, func() raft.Future {
+		f = inst.Raft.Apply(data, s.stretched())
+		return f
+	})
 	switch {
 	case err == nil:
 		s.ObserveCommit(time.Since(start))

@@ -14,7 +14,7 @@
 // holder's deadline comes first. Keep-alives are not log entries: KeepAlives.handle confirms
 // one only after a quorum check that began after it arrived.
 //
-// The leader's side is in lessor.go and the holder's in manager.go, opening.go and
+// The leader's side is in lessor.go and the holder's in manager.go, opening.go, maintain.go and
 // validity.go; keepalive.go connects them. runs.go allows one run per key in a process,
 // marks.go handles drains, cordons, pins and pauses, suspendlog.go records host suspends, and
 // service.go wires everything together.

@@ -247,6 +247,9 @@ func (k *KeepAlives) handle(ctx context.Context, from protocol.Sender, q *nodepb
 	if len(q.SessionIds) == 0 || len(q.SessionIds) > maxRenewals {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "keep-alive has %d sessions; it must have 1 to %d", len(q.SessionIds), maxRenewals)
 	}
+	if k.latency.Slow() { // after a refusal, the retry would take another round trip
+		k.lessor.awaitServing(ctx, k.latency.Stretch(k.timeout))
+	}
 	arrived := k.clock.Boot()
 	term, ok := k.lead.Serving()
 	if !ok {

@@ -11,8 +11,10 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/fakecluster"
+	"github.com/miwnode/miwnode/node/internal/latency"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/session"
+	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -111,4 +113,33 @@ func TestKeepAlive_OneRequest(t *testing.T) {
 			t.Errorf("%d requests for 100 sessions, want the first few and one for the rest", got)
 		}
 	})
+}
+
+// A new leader of a slow cluster holds a keep-alive, and confirms it only if it begins to serve.
+func TestKeepAlive_WaitsForANewLeaderToServe(t *testing.T) {
+	for name, tt := range map[string]struct {
+		then func(*fakecluster.Cluster)
+		want error
+		took time.Duration
+	}{
+		"serves":       {func(c *fakecluster.Cluster) { c.Elect(1) }, nil, 500 * time.Millisecond},
+		"is deposed":   {func(c *fakecluster.Cluster) { c.Elect(2) }, fsm.ErrNotReady, 500 * time.Millisecond},
+		"never serves": {func(*fakecluster.Cluster) {}, fsm.ErrNotReady, fakecluster.Timing.RaftTimeout + time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			slow := &latency.Meter{Limit: time.Second}
+			slow.Observe(time.Second)
+			c := fakecluster.New(t, 3, func(_ int, cfg *protocol.Config) { cfg.Latency = slow })
+			q, elected := &nodepb.KeepAliveRequest{SessionIds: []string{c.Nodes[2].OpenSession()}}, c.Nodes[1]
+			c.Mu.Lock()
+			elected.LeaderTerm = elected.RaftTerm + 1
+			c.Mu.Unlock()
+			began := time.Now()
+			time.AfterFunc(500*time.Millisecond, func() { tt.then(c) })
+			_, err := elected.Service.HandleKeepAlive(t.Context(), transport.Identity{}, q)
+			if took := time.Since(began); !errors.Is(err, tt.want) || took.Truncate(100*time.Millisecond) != tt.took {
+				t.Errorf("the leader %s: %v after %v, want %v after %v", name, err, took, tt.want, tt.took)
+			}
+		})
+	}
 }

@@ -37,7 +37,8 @@ type lessor struct {
 	clock   clock.Clock
 	latency *latency.Meter
 	log     *slog.Logger
-	wake    chan struct{} // capacity 1; the queue has an earlier deadline
+	wake    chan struct{}      // capacity 1; the queue has an earlier deadline
+	began   syncutil.Broadcast // sent when term has been set
 
 	mu         sync.Mutex
 	term       uint64        // the term being served, or 0
@@ -125,6 +126,29 @@ const (
 	expiring                      // the expiry is decided; no more renewals in this term
 	unknown                       // the replica has no such session
 )
+
+// awaitServing waits while this node leads a term that the lessor does not serve yet, for at most
+// limit.
+func (l *lessor) awaitServing(ctx context.Context, limit time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for {
+		began, changed := l.began.Wait(), l.lead.Changed()
+		term, leads := l.lead.Leading()
+		l.mu.Lock()
+		serves := l.term == term
+		l.mu.Unlock()
+		if serves || !leads {
+			return
+		}
+		select {
+		case <-began:
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
 
 // renew extends the sessions' deadlines to arrived + TTL; it never shortens one. The caller
 // may respond only after a quorum check that begins later. ok is false if the lessor is not
@@ -253,6 +277,7 @@ func (l *lessor) begin(term uint64) {
 	l.sessions, l.timers, l.queue = map[string]*deadline{}, map[timerName]*deadline{}, nil
 	l.lastCheck = l.clock.Boot()
 	l.mu.Unlock()
+	l.began.Send()
 	// From here on, applied adds new timers. The scan below adds the existing ones.
 	view := l.machine.View()
 	now := l.clock.Boot()

@@ -179,6 +179,9 @@ func (m *Manager) handleKeepAliveResult(s *heldSession, got keepAliveResult, b *
 	if got.err != nil {
 		b.tries++
 		b.next = now + protocol.Backoff(b.tries)
+		if errors.Is(got.err, protocol.ErrNewLeader) {
+			b.next = now
+		}
 		b.retry = b.next
 		if errors.Is(got.err, fsm.ErrSessionExpired) {
 			// The verified leader has no such session, so it will soon be gone from this
