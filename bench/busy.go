@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"syscall"
 	"time"
 
 	"github.com/miwnode/miwnode"
@@ -21,10 +22,14 @@ import (
 const (
 	busyQuota   = 0.25 // of a core, for each replica
 	busySeconds = 25
+	freezeAfter = 8 // seconds of load
 )
 
-// busy runs one round for each number of goroutines, each on a cluster of its own.
-func busy(ctx context.Context, c *cluster, t *table) error {
+func busy(ctx context.Context, c *cluster, t *table) error       { return busyRounds(ctx, c, false, t) }
+func busyFreeze(ctx context.Context, c *cluster, t *table) error { return busyRounds(ctx, c, true, t) }
+
+// busyRounds runs one round for each number of goroutines, each on a cluster of its own.
+func busyRounds(ctx context.Context, c *cluster, freeze bool, t *table) error {
 	limits, err := localcluster.NewCPULimits(c.dir)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errSkipped, err)
@@ -45,14 +50,14 @@ func busy(ctx context.Context, c *cluster, t *table) error {
 		if err != nil {
 			return err
 		}
-		if err := replicas.close(busyRound(ctx, replicas, limits, n, t)); err != nil {
+		if err := replicas.close(busyRound(ctx, replicas, limits, n, freeze, t)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func busyRound(ctx context.Context, c *cluster, limits *localcluster.CPULimits, goroutines int, t *table) error {
+func busyRound(ctx context.Context, c *cluster, limits *localcluster.CPULimits, goroutines int, freeze bool, t *table) error {
 	if err := c.launch(c.servers...); err != nil {
 		return err
 	}
@@ -69,7 +74,15 @@ func busyRound(ctx context.Context, c *cluster, limits *localcluster.CPULimits, 
 	}
 	used, seconds := make([]float64, len(groups)), 0.0
 	var interrupted error // expected only if a replica has exited
-	for ; seconds < busySeconds && checkFirstTerms(c.servers) == nil; seconds++ {
+	running := slices.Clone(c.servers)
+	for ; seconds < busySeconds && checkFirstTerms(running) == nil; seconds++ {
+		if freeze && seconds == freezeAfter {
+			i, err := freezeLeader(ctx, c)
+			if err != nil {
+				return err
+			}
+			running, groups, used = slices.Delete(running, i, i+1), slices.Delete(groups, i, i+1), slices.Delete(used, i, i+1)
+		}
 		var shares []float64
 		if shares, interrupted = localcluster.CPUShares(ctx, time.Second, groups...); interrupted != nil {
 			break
@@ -87,12 +100,21 @@ func busyRound(ctx context.Context, c *cluster, limits *localcluster.CPULimits, 
 		return err
 	}
 	kept := 0.0
-	if checkFirstTerms(c.servers) == nil {
+	if checkFirstTerms(running) == nil {
 		kept, err = 1, interrupted
 	}
 	t.add(c.product.name, fmt.Sprint(goroutines, " goroutines: ", allKept), kept)
 	t.add(c.product.name, fmt.Sprint(goroutines, " goroutines: ", received), 100*slices.Min(used)/max(seconds, 1)/busyQuota)
 	return err
+}
+
+// freezeLeader stops the leader's process, and returns its index.
+func freezeLeader(ctx context.Context, c *cluster) (int, error) {
+	leader, _, err := fleetRoles(ctx, c)
+	if err != nil {
+		return 0, err
+	}
+	return leader.Index, leader.Cmd.Process.Signal(syscall.SIGSTOP)
 }
 
 // checkFirstTerms returns nil if every replica holds the first lease that it acquired.

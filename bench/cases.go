@@ -34,6 +34,7 @@ var allCases = []benchCase{
 	{name: "leader-kill", about: "from SIGKILL of the leader until the next write", run: leaderKill},
 	{name: "deploy", about: "a singleton and a writer while the servers restart one by one", except: notNATS, embedded: roleSingleton, run: deploy},
 	{name: "busy", about: "three replicas with 0.25 CPU each hold a lease for 25s beside busy goroutines", except: notNATS, run: busy},
+	{name: "busy-freeze", about: "like busy, but the leader gets SIGSTOP after 8s", except: []string{"etcd", "nats"}, run: busyFreeze},
 	{name: "fleet", about: "one writer, and no load, as the cluster grows", except: []string{"etcd", "nats"}, ownRounds: true, run: fleet},
 }
 

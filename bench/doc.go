@@ -55,6 +55,7 @@
 // A round ends at the first loss. The quota received is that of the replica that got least: well
 // below 100%, the machine was too busy for a valid result. The case needs permission to create
 // cgroups, as described in docs/testing.md. Without it, a run of several cases skips this one.
+// In busy-freeze, only the leases of the two surviving replicas count.
 //
 // The case fleet grows one cluster of "miwnode start" processes, which share this machine's
 // cores and disk. A write is one acquire or one release over HTTP. Five nodes vote once there

@@ -101,7 +101,7 @@ func parseFlags(args []string) (*bench, error) {
 	caseList := f.String("cases", "", "comma-separated cases (default all)")
 	productList := f.String("products", "", "comma-separated products: miwnode, etcd, nats (default all)")
 	sizeList := f.String("sizes", "3,20,60,100", "comma-separated numbers of nodes for the fleet case")
-	busyList := f.String("goroutines", "4,16,64", "comma-separated numbers of busy goroutines in each replica for the busy case")
+	busyList := f.String("goroutines", "4,16,64", "comma-separated numbers of busy goroutines in each replica for the busy cases")
 	output := f.String("o", "table", "output format: table or json")
 	f.IntVar(&b.rounds, "rounds", 3, "rounds of each case and product")
 	f.DurationVar(&b.duration, "duration", 2*time.Second, "measured time of one round")
@@ -216,7 +216,7 @@ func (b *bench) measure(ctx context.Context, c benchCase) (*table, error) {
 
 // timeLimit returns the time after which a run of c is taken to hang.
 func (b *bench) timeLimit(c benchCase) time.Duration {
-	if c.name == "busy" {
+	if strings.HasPrefix(c.name, "busy") {
 		return 2 * time.Minute * time.Duration(len(b.goroutines))
 	}
 	limit := time.Minute + 3*b.duration
