@@ -189,7 +189,7 @@ func (l *link) follow(g *Guard, in *bufio.Reader) {
 }
 
 // put queues a message and, unless it returns an error, takes ownership of the descriptors. A
-// feed replaces a feed at the end of the queue that it supersedes.
+// feed replaces a feed at the end of the queue, unless that one has expired.
 func (l *link) put(m message, files []int) error {
 	frame, err := appendFrame(nil, m)
 	if err != nil {

@@ -114,8 +114,10 @@ func (g *guardClient) update() (moved, locksMoved <-chan struct{}) {
 	defer g.mu.Unlock()
 	id, stopAt, moved := g.n.sessions.Manager.Deadline()
 	limit, locksMoved := g.n.sessions.Manager.LockDeadline()
-	if now := g.n.clock.Boot(); id != "" && id != g.last.session && g.last.stopAt > now {
-		// The previous session ended before its deadline. Its commands must not inherit the new one.
+	// The commands of a session that was closed early must stop, and not inherit the next deadline. But
+	// a node that shuts down closes its own session while a lock session may still have commands.
+	lost := syncutil.IsClosed(g.n.sessions.Manager.Ended(g.last.session)) && (id != "" || !syncutil.IsClosed(g.n.life.closing))
+	if now := g.n.clock.Boot(); lost && g.last.stopAt > now {
 		g.last.stopAt = now
 		g.feed(g.last)
 	}
@@ -205,7 +207,7 @@ func (g *guardClient) rpc() *guard.RPC {
 // The function of a coord.Runner is the natural place for both.
 //
 // While App.Acquire holds a lease under the second session of a drained, cordoned or stopping
-// replica, the deadline of that session also applies to all commands.
+// replica, the deadlines of both sessions apply to all commands.
 //
 // Spawn waits until Run has started the guard and the node has a valid session, or until ctx
 // is done. The error matches ErrNoGuard if the node has no guard: guard.Main was not called at
