@@ -125,26 +125,24 @@ func TestSlowCluster_LeaderFreezes(t *testing.T) {
 	}
 }
 
-// Only one follower has stretched its timeout. It keeps its leader through a short stall, and supports
-// the other's campaign before that timeout expires.
-func TestSlowCluster_UnequalTimeouts(t *testing.T) {
+// The survivors campaign together, and each needs the pre-votes of all others.
+func TestSlowCluster_BareMajorityElects(t *testing.T) {
 	t.Parallel()
-	bubble(t, "follower", nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
-		c.WaitReady()
-		leader := c.WaitLeader()
-		candidate, patient := c.Node((leader+1)%3), c.Node((leader+2)%3)
-		time.Sleep(5 * time.Second)
-		term := patient.Status().Term
-		node.ReportDelay(candidate, 3*time.Second) // the others' timeout becomes 4.9 s
-		c.Pause(leader)
-		defer c.Resume(leader)
-		if time.Sleep(2 * time.Second); patient.Status().Term != term {
-			t.Error("a stall of 2 s caused an election")
-		}
-		if time.Sleep(2 * time.Second); patient.Status().LeaderID != candidate.ID() {
-			t.Errorf("the leader after 4 s is %q, want %q", patient.Status().LeaderID, candidate.ID())
-		}
-	})
+	for seed := range uint64(6) {
+		nodes := 5 + 2*int(seed%2)
+		bubble(t, fmt.Sprint(seed), nodetest.Config{Seed: seed, Nodes: nodes, Voters: nodes}, func(t *testing.T, c *nodetest.Cluster) {
+			c.WaitReady()
+			slowDown(c, 250*time.Millisecond)
+			leader := c.WaitLeader()
+			for i := range nodes / 2 {
+				c.Isolate((leader + i) % nodes)
+			}
+			time.Sleep(30 * time.Second)
+			if s := c.Node((leader + nodes - 1) % nodes).Status(); s.LeaderID == "" || s.LeaderID == c.Node(leader).ID() {
+				t.Errorf("no new leader: %+v", s)
+			}
+		})
+	}
 }
 
 // Nodes that have only been told of a delay wait for a stalled voter, and name the cause.

@@ -52,7 +52,7 @@ func Open(c Config) *Transport {
 		t.heartbeatGap = heartbeatInterval(c.Timeout)
 	}
 	t.inbox = &inbox{admission: c.Admission, logs: c.Logs, disk: c.Disk, out: make(chan raft.RPC), closing: t.closing, maxWait: c.Timeout / 20}
-	t.inbox.latency, t.inbox.heartbeats.interval = c.Latency, learnerHeartbeatInterval(c.Timeout)
+	t.inbox.latency, t.inbox.ties, t.inbox.heartbeats.interval = c.Latency, &t.ties, learnerHeartbeatInterval(c.Timeout)
 	t.calls = t.inbox.out
 	if c.Hooks.Step != nil {
 		t.calls = withResponseFailpoints(t.calls, t.closing, c.Hooks.Step)
@@ -69,7 +69,7 @@ func (t *Transport) Receive(r *raft.Raft, wg *sync.WaitGroup) {
 	if !t.fastPath {
 		t.NetworkTransport.SetHeartbeatHandler(t.inbox.deliver)
 	}
-	wg.Go(func() { t.inbox.run(t.NetworkTransport.Consumer(), t.handleSlowPreVote) })
+	wg.Go(func() { t.inbox.run(t.NetworkTransport.Consumer()) })
 }
 
 // HoldLog wraps logs for use by raft, so that compaction keeps the entries that a peer needs

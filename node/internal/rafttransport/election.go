@@ -17,7 +17,7 @@ func (t *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, q *raft
 func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, q *raft.RequestPreVoteRequest, r *raft.RequestPreVoteResponse) error {
 	err := t.requestVote(id, func() error { return t.NetworkTransport.RequestPreVote(id, to, q, r) })
 	if err == nil && r.Granted && t.latency.Slow() {
-		r.Granted = t.ties.allow(q.Term, t.id, string(id), t.latency.Stretch(t.timeout))
+		r.Granted = t.ties.allow(q.Term, t.id, string(id))
 	}
 	return err
 }
@@ -26,36 +26,22 @@ func (t *Transport) requestVote(id raft.ServerID, call func() error) error {
 	return t.trackCall(id, t.timed(id, retryPooled(call, net.ErrClosed)))
 }
 
-// handleSlowPreVote responds to a candidate's pre-vote request in a slow cluster.
-func (t *Transport) handleSlowPreVote(candidate string, q *raft.RequestPreVoteRequest) raft.RPCResponse {
-	t.forgetSilentLeader(q)
-	result := t.inbox.call(q, nil)
+// preVote returns raft's response to a candidate, without the grant if that would cause a tie.
+func (in *inbox) preVote(candidate string, q *raft.RequestPreVoteRequest) raft.RPCResponse {
+	result := in.call(q, nil)
 	if r, ok := result.Response.(*raft.RequestPreVoteResponse); ok && r.Granted {
-		r.Granted = t.ties.allow(q.Term, candidate, t.id, t.latency.Stretch(t.timeout))
+		r.Granted = in.ties.allow(q.Term, candidate, in.ties.self)
 	}
 	return result
 }
 
-// forgetSilentLeader lets a follower support a candidate before its own timeout has expired, if the
-// leader has been silent for the unstretched timeout and half of the rest. Each voter stretches its
-// timeout by a different amount, and the election would otherwise begin after the longest. It also
-// postpones this node's own campaign, so it applies only to a candidate whose log is up to date.
-func (t *Transport) forgetSilentLeader(q *raft.RequestPreVoteRequest) {
-	r := t.inbox.raft
-	term, last := r.CurrentTerm(), r.LastIndex()
-	leader, _ := r.LeaderWithID()
-	silent := time.Since(r.LastContact()) > (t.timeout+r.ReloadableConfig().HeartbeatTimeout)/2
-	upToDate := q.Term > term && q.LastLogTerm == term && q.LastLogIndex >= last
-	if leader != "" && r.State() == raft.Follower && silent && upToDate {
-		t.StepDown(term)
-	}
-}
-
 // tieBreaker keeps two candidates from both counting the other's pre-vote, which would split the
 // vote. The one with the lower ID decides: the first grant that it sees counts, in either direction.
-// It withholds only one grant per peer and term, so a candidate that cannot win blocks no other.
+// It withholds only one grant per peer and term, so it delays a candidate by at most one round for
+// each peer.
 type tieBreaker struct {
-	self string
+	self   string
+	window func() time.Duration // grants that are further apart do not compete
 
 	mu     sync.Mutex
 	term   uint64
@@ -69,8 +55,8 @@ type preVoteGrant struct {
 }
 
 // allow reports whether a pre-vote that voter has granted to candidate counts. One of the two is this
-// node. Grants compete only if they are less than window apart.
-func (b *tieBreaker) allow(term uint64, candidate, voter string, window time.Duration) bool {
+// node.
+func (b *tieBreaker) allow(term uint64, candidate, voter string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if term > b.term || b.grants == nil {
@@ -81,7 +67,7 @@ func (b *tieBreaker) allow(term uint64, candidate, voter string, window time.Dur
 	if peer == b.self || term < b.term || last.withheld {
 		return true
 	}
-	tie := last.candidate == voter && time.Since(last.at) < window
+	tie := last.candidate == voter && time.Since(last.at) < b.window()
 	b.grants[peer] = preVoteGrant{candidate, time.Now(), tie}
 	return !tie
 }

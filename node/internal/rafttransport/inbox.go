@@ -29,10 +29,11 @@ type inbox struct {
 
 	latency    *latency.Meter
 	heartbeats heartbeatDelays
+	ties       *tieBreaker
 }
 
 // run passes requests on until the transport closes.
-func (in *inbox) run(requests <-chan raft.RPC, slowPreVote func(candidate string, q *raft.RequestPreVoteRequest) raft.RPCResponse) {
+func (in *inbox) run(requests <-chan raft.RPC) {
 	for {
 		select {
 		case rpc := <-requests:
@@ -48,7 +49,7 @@ func (in *inbox) run(requests <-chan raft.RPC, slowPreVote func(candidate string
 				from := string(q.ID)
 				q.ID = in.anyVoter() // the same, except that the ID is required
 				if in.latency.Slow() {
-					rpc.RespChan <- slowPreVote(from, q)
+					rpc.RespChan <- in.preVote(from, q)
 					continue
 				}
 			case *raft.AppendEntriesRequest:

@@ -125,11 +125,13 @@ var (
 // New wraps network for outgoing requests. durable waits until the entries up to an index are
 // on this node's disk. Use [Open] for a transport that also receives requests.
 func New(id string, network *raft.NetworkTransport, durable func(uint64, <-chan struct{}) error) *Transport {
-	return &Transport{
+	t := &Transport{
 		NetworkTransport: network, id: id, durable: durable, closing: make(chan struct{}), wake: make(chan struct{}, 1),
 		progress: make(map[raft.ServerID]*peerProgress), contact: make(map[raft.ServerID]*contact), holds: make(map[raft.ServerID]logHold),
-		subscribed: make(map[raft.ServerID]*subscription), opened: time.Now(), ties: tieBreaker{self: id},
+		subscribed: make(map[raft.ServerID]*subscription), opened: time.Now(),
 	}
+	t.ties = tieBreaker{self: id, window: func() time.Duration { return t.latency.Stretch(t.timeout) }}
+	return t
 }
 
 // Close implements raft.WithClose. It cancels calls that are waiting for the disk or for a
