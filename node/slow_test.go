@@ -169,25 +169,48 @@ func TestSlowCluster_ReportedDelay(t *testing.T) {
 	})
 }
 
-// ephemeralVoters returns the configuration of an ephemeral cluster with three voters.
+// ephemeralVoters returns the configuration of an ephemeral cluster with up to three voters.
 func ephemeralVoters(nodes int) nodetest.Config {
-	return nodetest.Config{Nodes: nodes, Expect: 3, Voters: 3, Edit: func(_ int, cfg *node.Config) { cfg.Ephemeral = true }}
+	return nodetest.Config{Nodes: nodes, Expect: min(nodes, 3), Voters: 3, Edit: func(_ int, cfg *node.Config) { cfg.Ephemeral = true }}
 }
 
 func TestSlowCluster_ScaleDownKeepsQuorum(t *testing.T) {
 	t.Parallel()
-	for _, delay := range []time.Duration{300 * time.Millisecond, 800 * time.Millisecond, 1200 * time.Millisecond} {
-		bubble(t, delay.String(), ephemeralVoters(3), func(t *testing.T, c *nodetest.Cluster) {
+	for _, nodes := range []int{2, 3, 5} {
+		for _, ms := range []time.Duration{300, 800, 1200, 1600} {
+			bubble(t, fmt.Sprint(nodes, "/", ms*time.Millisecond), ephemeralVoters(nodes), func(t *testing.T, c *nodetest.Cluster) {
+				c.WaitReady()
+				leader := c.WaitLeader()
+				slowDown(c, ms*time.Millisecond)
+				var stops sync.WaitGroup
+				for i := range nodes - 1 {
+					stops.Go(func() { _ = c.Stop((leader + i) % nodes) })
+				}
+				stops.Wait()
+				acquire(t, c, (leader+nodes-1)%nodes, "k")
+			})
+		}
+	}
+}
+
+// A round trip takes longer than the normal timeout of a request, and the election takes longer than
+// a measured delay counts.
+func TestSlowCluster_TimeoutsStayStretchedForAnElection(t *testing.T) {
+	t.Parallel()
+	for phase := range time.Duration(5) {
+		bubble(t, fmt.Sprint(phase*time.Second), nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
 			c.WaitReady()
+			slowDown(c, 2200*time.Millisecond)
+			time.Sleep(phase * time.Second)
 			leader := c.WaitLeader()
-			slowDown(c, delay)
-			var stops sync.WaitGroup
-			stops.Go(func() { _ = c.Stop(leader) })
-			stops.Go(func() { _ = c.Stop((leader + 1) % 3) })
-			began := time.Now()
-			stops.Wait()
-			t.Log("the stops took", time.Since(began))
-			acquire(t, c, (leader+2)%3, "k")
+			survivor := c.Node((leader + 1) % 3)
+			c.Isolate(leader)
+			if time.Sleep(90 * time.Second); survivor.Status().LeaderID == "" {
+				t.Errorf("no new leader: %+v", survivor.Status())
+			}
+			if got := metricValue(t, c.Node(leader), "miw_raft_timeout_seconds"); got != 0.5 {
+				t.Errorf("the timeout is %v s after a long isolation, want 0.5", got)
+			}
 		})
 	}
 }

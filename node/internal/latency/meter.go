@@ -125,6 +125,14 @@ func (m *Meter) Observe(delay time.Duration) {
 	}
 }
 
+// Hold keeps the current stretch from expiring for another window.
+func (m *Meter) Hold() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now := time.Now()
+	m.all.add(m.all.add(0, now), now)
+}
+
 // ExtraFor returns what a timeout is stretched by for a delay.
 func (m *Meter) ExtraFor(delay time.Duration) time.Duration {
 	return min(max(0, delayFactor*delay-m.Tolerated), m.Limit)

@@ -122,9 +122,17 @@ func (s *Supervisor) enforceLease(inst *Instance) {
 // connectInterval is how often a voter of a slow cluster checks its connections to the others.
 const connectInterval = 10 * time.Second
 
+// A node keeps its timeouts stretched while it has no leader or that has been silent for holdAfter, up
+// to holdLimit. An election has too few responses to measure the delay, and once the timeouts are back
+// to normal, no response arrives in time.
+const (
+	holdAfter = 2 * time.Second
+	holdLimit = time.Minute
+)
+
 // prepareElection shortens the failover of a slow cluster, until the instance has stopped. It
-// connects a voter to the others in advance. It also makes raft notice a silent leader after one
-// heartbeat timeout, where raft's random timer takes up to three.
+// connects a voter to the others in advance, and keeps the timeouts stretched. It also makes raft
+// notice a silent leader after one heartbeat timeout, where raft's random timer takes up to three.
 func (s *Supervisor) prepareElection(inst *Instance) {
 	for connected := (time.Time{}); ; {
 		var check <-chan time.Time
@@ -138,11 +146,14 @@ func (s *Supervisor) prepareElection(inst *Instance) {
 				} else if time.Since(connected) > connectInterval {
 					connected = time.Now()
 					go inst.Transport.Connect(slices.DeleteFunc(slices.Clone(s.Servers()), func(v raft.Server) bool {
-						return v.Suffrage != raft.Voter || string(v.ID) == s.ID || string(v.ID) == leader
+						return v.Suffrage != raft.Voter || string(v.ID) == s.ID
 					}))
 				}
 			}
-			check = time.After(wait)
+			if silent := s.LeaderlessFor(); (s.Leader() == "" || silent > holdAfter) && silent < holdLimit {
+				s.Latency.Hold()
+			}
+			check = time.After(min(wait, holdAfter/2))
 		}
 		select {
 		case <-check:
