@@ -25,7 +25,8 @@ const (
 	freezeAfter = 8 // seconds of load
 )
 
-func busy(ctx context.Context, c *cluster, t *table) error       { return busyRounds(ctx, c, false, t) }
+func busy(ctx context.Context, c *cluster, t *table) error { return busyRounds(ctx, c, false, t) }
+
 func busyFreeze(ctx context.Context, c *cluster, t *table) error { return busyRounds(ctx, c, true, t) }
 
 // busyRounds runs one round for each number of goroutines, each on a cluster of its own.
