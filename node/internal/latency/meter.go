@@ -127,6 +127,9 @@ func (m *Meter) Observe(delay time.Duration) {
 
 // Hold keeps the current stretch from expiring for another window.
 func (m *Meter) Hold() {
+	if m == nil {
+		return
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := time.Now()

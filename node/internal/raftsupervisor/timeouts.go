@@ -122,9 +122,9 @@ func (s *Supervisor) enforceLease(inst *Instance) {
 // connectInterval is how often a voter of a slow cluster checks its connections to the others.
 const connectInterval = 10 * time.Second
 
-// A node keeps its timeouts stretched while it has no leader or that has been silent for holdAfter, up
-// to holdLimit. An election has too few responses to measure the delay, and once the timeouts are back
-// to normal, no response arrives in time.
+// An election has too few responses to measure the delay, and if the timeouts returned to normal, no
+// response would arrive in time. So they stay stretched, for up to holdLimit, once the leader is
+// unknown or has been silent for holdAfter.
 const (
 	holdAfter = 2 * time.Second
 	holdLimit = time.Minute
