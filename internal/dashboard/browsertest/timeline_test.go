@@ -115,6 +115,7 @@ func TestTimeline_StalledWork(t *testing.T) {
 	p.visit("#/timeline?q=mailer")
 	p.see(".labels", "instances mailer$")
 	p.seeTip(`^mailer: stalled .*no heartbeat for 1s`)
+	p.seeTip(`^mailer: stalled .*no heartbeat for 1s.* mailer: not running since`) // during the backoff
 }
 
 // The cluster keeps 32 runs. If they have all failed, the hatching goes back to the last success.

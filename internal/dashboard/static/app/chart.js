@@ -82,12 +82,12 @@ function keyRow(key, entries, whole, { isDown, problem, runs, schedule }, versio
     });
   }
   const latest = grants[grants.length - 1];
-  if (latest?.ended_at && isDown) {
-    bars.push({ a: end(latest), b: whole.b, color: "bad", style: "gap", tip: () => [name + ": not running", "since " + dateTime(end(latest), 3)] });
+  const isHung = problem && ["stalled", "stuck", "overdue"].includes(problem.kind); // such work may have a holder
+  const cause = () => (isHung ? [`${name}: ${problem.kind}`, withNames(problem.detail)] : []);
+  if (latest?.ended_at && isDown) { // the shortest bar supplies the tooltip, so this one gives the cause too
+    bars.push({ a: end(latest), b: whole.b, color: "bad", style: "gap", tip: () => [...cause(), name + ": not running", "since " + dateTime(end(latest), 3)] });
   }
-  if (problem && ["stalled", "stuck", "overdue"].includes(problem.kind)) { // such work may have a holder
-    bars.push({ a: Date.parse(problem.since), b: whole.b, color: "bad", style: "gap", tip: () => [`${name}: ${problem.kind}`, withNames(problem.detail)] });
-  }
+  if (isHung) bars.push({ a: Date.parse(problem.since), b: whole.b, color: "bad", style: "gap", tip: cause });
   if (runs && schedule) bars.push(...runBars(name, runs, schedule, first && !first.former_token ? start(first) : whole.a, whole.b));
   for (const e of entries.filter((e) => e.end_reason === "overlap")) {
     bars.push({ a: end(e), b: end(e), color: "bad", style: "overlap", tip: () => [name + ": two runs overlapped", "reported at " + dateTime(end(e), 3), e.reason ?? ""] });
