@@ -98,3 +98,6 @@ func ReportDelay(n *Node, delay time.Duration) {
 	n.reportDelay(context.Background(), &wg, delay)
 	wg.Wait()
 }
+
+// UpdateGuard sends the guard the current deadline.
+func (n *Node) UpdateGuard() { n.guard.update() }

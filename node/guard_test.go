@@ -316,6 +316,11 @@ func TestNode_GuardFollowsTheLockSession(t *testing.T) {
 	}
 	_, err = n.Submit(ctx, &fsm.CloseSession{SessionId: second, Reason: fsm.CloseClosed})
 	check(err)
+	<-n.SessionEnded(second)
+	n.UpdateGuard()
+	if left := n.GuardTimeLeft(); left > 0 {
+		t.Errorf("the command of a closed session may run for another %v", left)
+	}
 	if status, err := p.Wait(ctx); err != nil || status.Reason != guard.ReasonDeadline {
 		t.Fatalf("the command of a closed session: %v, %v", status, err)
 	}

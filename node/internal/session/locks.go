@@ -82,7 +82,7 @@ func (m *Manager) idleLockSession(view *fsm.View, s *fsm.Session, now time.Durat
 
 // LockDeadline is like Deadline for the lock sessions that have runs, even if they are lost or gone.
 // It returns the earliest of their instants, which may have passed, or else the maximum duration.
-// The result can rise when changed or the channel of Deadline is closed, and fall when a run begins.
+// The result can change when changed or the channel of Deadline is closed, and fall when a run begins.
 func (m *Manager) LockDeadline() (stopAt time.Duration, changed <-chan struct{}) {
 	stopAt, changed = math.MaxInt64, m.locks.wake.Wait()
 	for _, v := range m.locks.all.Range {

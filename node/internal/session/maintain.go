@@ -188,7 +188,7 @@ func (m *Manager) handleKeepAliveResult(s *heldSession, got keepAliveResult, b *
 			// replica too. No other session is opened until then.
 			m.mu.Lock()
 			s.refused = true
-			s.validity.end()
+			s.validity.end(now)
 			m.advance(s, now)
 			m.mu.Unlock()
 			return

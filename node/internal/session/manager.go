@@ -293,8 +293,9 @@ func (m *Manager) advance(s *heldSession, now time.Duration) {
 func (m *Manager) finish(s *heldSession) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s.validity.end()
-	m.advance(s, m.clock.Boot())
+	now := m.clock.Boot()
+	s.validity.end(now)
+	m.advance(s, now)
 	delete(m.sessions, s.id)
 	m.broadcast()
 }

@@ -129,7 +129,10 @@ func (v *validity) stop(now time.Duration) {
 }
 
 // end ends validity at once, because the session is gone.
-func (v *validity) end() { v.ending, v.over = true, true }
+func (v *validity) end(now time.Duration) {
+	v.stop(now)
+	v.over = true
+}
 
 // remaining returns the time until work must be signalled to stop, or 0 if the session is not
 // valid.

@@ -59,8 +59,8 @@ func TestValidity_Histories(t *testing.T) {
 		"slept, then confirmed":            {func(x *validity) { x.markResumed(2 * sec); x.confirm(ack{sent: 2 * sec}, 0) }, 2 * sec, want{left: 4 * sec}},
 		"slept past the end":               {func(x *validity) { x.markResumed(30 * sec) }, 30 * sec, want{ending: true, over: true}},
 		"slept past the end, an answer":    {func(x *validity) { x.markResumed(30 * sec); x.advance(30 * sec); x.confirm(ack{sent: 30 * sec}, 0) }, 30 * sec, want{ending: true, over: true}},
-		"gone from the state":              {func(x *validity) { x.end() }, sec, want{ending: true, over: true}},
-		"gone, then an answer":             {func(x *validity) { x.end(); x.confirm(ack{sent: sec}, 0) }, sec, want{ending: true, over: true}},
+		"gone from the state":              {func(x *validity) { x.end(sec) }, sec, want{ending: true, over: true}},
+		"gone, then an answer":             {func(x *validity) { x.end(sec); x.confirm(ack{sent: sec}, 0) }, sec, want{ending: true, over: true}},
 		"lag: later answers stay in order": {func(x *validity) { x.confirm(ack{3 * sec, 12}, 8); x.confirm(ack{2 * sec, 9}, 8); x.cover(10) }, 3 * sec, want{left: 3 * sec}},
 	} {
 		t.Run(name, func(t *testing.T) {
