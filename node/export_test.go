@@ -95,9 +95,14 @@ func (n *Node) GuardTimeLeft() time.Duration {
 // ReportDelay tells the peers of n that it is short of CPU, and waits for their responses.
 func ReportDelay(n *Node, delay time.Duration) {
 	var wg sync.WaitGroup
-	n.reportDelay(context.Background(), &wg, delay)
+	n.reportDelay(context.Background(), &wg, &nodepb.ReportDelayRequest{DelayMs: uint32(delay.Milliseconds())})
 	wg.Wait()
 }
 
 // UpdateGuard sends the guard the current deadline.
 func (n *Node) UpdateGuard() { n.guard.update() }
+
+// MarkAbsent makes n believe that gossip has not heard of a member for an hour.
+func MarkAbsent(n *Node, id string) {
+	n.members.absences.Merge(map[string]int64{id: time.Hour.Milliseconds()}, time.Now())
+}

@@ -95,7 +95,7 @@ func (n *Node) watchSnapshots(ctx context.Context) error {
 		}
 		n.snapshots.SetLost(err)
 		if _, leads := n.raft.Leading(); leads && err != nil && ctx.Err() == nil {
-			_ = n.raft.Transfer(ctx, "") // retried after the next check
+			_ = n.transferLeadership(ctx, "") // retried after the next check
 		}
 	}
 	return nil

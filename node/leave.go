@@ -246,20 +246,20 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 	q := &nodepb.LeaveRequest{Remove: n.cfg.Ephemeral || n.life.remove.Load() || n.hasLeft(), Drained: drained}
 	timeout := n.cfg.Timing.RaftTimeout
 	soon := since.Add(min((electionTimeouts-1)*n.raftTimeout(), handOverTimeouts*timeout))
-	deadline := time.Now().Add(handOverTimeouts * n.raftTimeout())
 	optional := !q.Remove && !n.voteCanMove()
-	if optional {
-		deadline = soon
-	} else if late := since.Add(n.leaderWait()); late.After(deadline) {
-		deadline = late
+	deadline := func() time.Time { return soon }
+	if !optional {
+		deadline = n.handOverDeadline(since)
 	}
-	ctx, cancel := context.WithDeadline(ctx, deadline)
-	defer cancel()
 	var waiting error
 	for {
 		reply := &nodepb.LeaveReply{}
 		q.WaitedMs = time.Since(since).Milliseconds()
-		err := n.callLeader(ctx, protocol.MethodLeave, q, reply)
+		call, cancel := context.WithDeadline(ctx, deadline())
+		err := n.callLeader(call, protocol.MethodLeave, q, reply)
+		cancel()
+		left := time.Until(deadline())
+		expired := left <= 0 || ctx.Err() != nil
 		switch {
 		case err == nil && reply.WaitingFor == "":
 			return reply, nil
@@ -267,20 +267,41 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 			err = errors.New("still waiting for " + reply.WaitingFor)
 			waiting = err
 			if drained && n.members.logLimiter.Allow("hand over/"+reply.WaitingFor) {
-				n.log.Info("waiting to leave the cluster", "for", reply.WaitingFor, "timeout", time.Until(deadline).Round(time.Second))
+				n.log.Info("waiting to leave the cluster", "for", reply.WaitingFor, "timeout", left.Round(time.Second))
 			}
-		case ctx.Err() != nil && waiting != nil:
+		case expired && waiting != nil:
 			return nil, waiting
 		case errors.Is(err, fsm.ErrInvalidArgument), // an older leader
 			optional && time.Since(since) > n.raftTimeout(),
 			time.Now().After(soon) && n.leaderlessFor() > n.leaderWait():
 			return nil, err
 		}
-		if syncutil.Sleep(ctx, settlePoll) != nil {
+		if expired || syncutil.Sleep(ctx, settlePoll) != nil {
 			return nil, err
 		}
 	}
 }
+
+// handOverDeadline returns a function that reports when handOver gives up. That time is postponed
+// if the cluster becomes slower. Votes move one at a time, so in a slow cluster a voter's wait also
+// starts again when the voters or the leader change. The number of restarts is limited.
+func (n *Node) handOverDeadline(since time.Time) func() time.Time {
+	began, lastVoters, lastLeader := time.Now(), n.raft.Voters(), n.raft.Leader()
+	restarts := 2 * (len(lastVoters) + 1)
+	var deadline time.Time
+	return func() time.Time {
+		current, leader := n.raft.Voters(), n.raft.Leader()
+		changed := leader != "" && (leader != lastLeader || !slices.Equal(current, lastVoters))
+		if changed && restarts > 0 && n.latency.Extra() > 0 && slices.Contains(current, n.ident.ID) {
+			began, since, lastVoters, lastLeader = time.Now(), time.Now(), current, leader
+			restarts--
+		}
+		deadline = latest(deadline, began.Add(handOverTimeouts*n.raftTimeout()), since.Add(n.leaderWait()))
+		return deadline
+	}
+}
+
+func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
 
 // leaderWait returns how long the cluster may be without a leader before handOver gives up.
 func (n *Node) leaderWait() time.Duration {
@@ -299,7 +320,7 @@ func (n *Node) voteCanMove() bool {
 
 // handleLeave serves handOver on the leader.
 func (n *Node) handleLeave(ctx context.Context, peer transport.Identity, q *nodepb.LeaveRequest) (*nodepb.LeaveReply, error) {
-	id, reply := peer.NodeID, &nodepb.LeaveReply{}
+	id, reply, arrived := peer.NodeID, &nodepb.LeaveReply{}, time.Now()
 	if q.DryRun {
 		return reply, n.checkChange(ctx, func(s voters.Cluster) error { return s.CheckLeave(id) }, nil)
 	}
@@ -312,8 +333,12 @@ func (n *Node) handleLeave(ctx context.Context, peer transport.Identity, q *node
 		if !rec.Leaving || rec.Declined {
 			rec.leavingSince = time.Now().Add(-time.Duration(q.WaitedMs) * time.Millisecond)
 		}
-		rec.Departure = voters.Departure{Leaving: true, Remove: rec.Remove || q.Remove, Drained: rec.Drained || q.Drained}
-		return n.raft.Confirm(ctx)
+		if d := (voters.Departure{Leaving: true, Remove: rec.Remove || q.Remove, Drained: rec.Drained || q.Drained}); d != rec.Departure {
+			rec.Departure, rec.announcedAt = d, arrived
+		}
+		// A member is caught up only if it has the latest confirmation. Repeated requests share one, or
+		// a slow successor would never catch up.
+		return r.confirmSince(ctx, latest(rec.announcedAt, arrived.Add(-n.latency.ExtraForIO())))
 	}, func(r *reconciler, s voters.Cluster) bool {
 		_, reply.Member = s.Member(id)
 		reply.WaitingFor, reply.CostsQuorum = s.ExitWait(id), s.CostsQuorum(id)

@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"runtime"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/internal/testing/soak"
@@ -103,6 +105,25 @@ func TestSlowCluster_KeepsLeaderAndSessions(t *testing.T) {
 	})
 }
 
+// The transfer takes longer than StepDown waits.
+func TestSlowCluster_StepDown(t *testing.T) {
+	t.Parallel()
+	book, log := warningLog()
+	bubble(t, "delay", nodetest.Config{Log: log}, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady()
+		leader := c.WaitLeader()
+		successor := c.Node((leader + 1) % 3)
+		slowDown(c, 1200*time.Millisecond)
+		if err := c.Node(leader).StepDown(t.Context(), successor.ID()); !errors.Is(err, fsm.ErrUncertain) {
+			t.Errorf("StepDown: %v, want ErrUncertain", err)
+		}
+		time.Sleep(30 * time.Second)
+		if role, restarts := successor.Status().Role, book.with("restarting raft"); role != node.RoleLeader || restarts != nil {
+			t.Errorf("the successor has role %s, and the restarts are %q", role, restarts)
+		}
+	})
+}
+
 func TestSlowCluster_LeaderFreezes(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(6) {
@@ -172,25 +193,6 @@ func TestSlowCluster_ReportedDelay(t *testing.T) {
 // ephemeralVoters returns the configuration of an ephemeral cluster with up to three voters.
 func ephemeralVoters(nodes int) nodetest.Config {
 	return nodetest.Config{Nodes: nodes, Expect: min(nodes, 3), Voters: 3, Edit: func(_ int, cfg *node.Config) { cfg.Ephemeral = true }}
-}
-
-func TestSlowCluster_ScaleDownKeepsQuorum(t *testing.T) {
-	t.Parallel()
-	for _, nodes := range []int{2, 3, 5} {
-		for _, ms := range []time.Duration{300, 800, 1200, 1600} {
-			bubble(t, fmt.Sprint(nodes, "/", ms*time.Millisecond), ephemeralVoters(nodes), func(t *testing.T, c *nodetest.Cluster) {
-				c.WaitReady()
-				leader := c.WaitLeader()
-				slowDown(c, ms*time.Millisecond)
-				var stops sync.WaitGroup
-				for i := range nodes - 1 {
-					stops.Go(func() { _ = c.Stop((leader + i) % nodes) })
-				}
-				stops.Wait()
-				acquire(t, c, (leader+nodes-1)%nodes, "k")
-			})
-		}
-	}
 }
 
 // A round trip takes longer than the normal timeout of a request, and the election takes longer than

@@ -80,15 +80,38 @@ func (n *Node) watchCPU(ctx context.Context) error {
 		delay := n.latency.MaxSchedulingDelay()
 		if n.latency.ExtraFor(delay) > 0 && (delay > sent.delay*3/2 || time.Since(sent.at) >= delayReportInterval) {
 			sent = delayReport{delay: delay, at: time.Now()}
-			n.reportDelay(ctx, &wg, delay)
+			n.reportDelay(ctx, &wg, &nodepb.ReportDelayRequest{DelayMs: uint32(delay.Milliseconds())})
 		}
 	}
 }
 
-// reportDelay sends the scheduling delay to the voters, and from a leader to all members. It starts
+// transferLeadership transfers leadership, and meanwhile reports the delays of the members. Only a
+// leader measures those. Without them, the other voters would depose a slow successor before its
+// first heartbeat, and a fast successor could not connect to a slow member.
+func (n *Node) transferLeadership(ctx context.Context, to string) error {
+	if n.latency.ExtraForIO() > 0 {
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		reporting, stop := context.WithCancel(ctx)
+		defer stop()
+		wg.Go(func() {
+			for err := error(nil); err == nil; err = syncutil.Sleep(reporting, delayReportInterval) {
+				voters, members := n.latency.Delays()
+				n.reportDelay(reporting, &wg, &nodepb.ReportDelayRequest{VoterDelayMs: uint32(voters.Milliseconds()), MemberDelayMs: uint32(members.Milliseconds())})
+			}
+		})
+		// A transfer to a fast successor must not overtake the report.
+		if syncutil.Sleep(ctx, reconcileInterval) != nil {
+			return protocol.Canceled(ctx, "leadership was not transferred")
+		}
+	}
+	return n.raft.Transfer(ctx, to)
+}
+
+// reportDelay sends q to the voters, and from a leader to all members. It starts
 // the calls in wg.
-func (n *Node) reportDelay(ctx context.Context, wg *sync.WaitGroup, delay time.Duration) {
-	servers, q := n.raft.Servers(), &nodepb.ReportDelayRequest{DelayMs: uint32(delay.Milliseconds())}
+func (n *Node) reportDelay(ctx context.Context, wg *sync.WaitGroup, q *nodepb.ReportDelayRequest) {
+	servers := n.raft.Servers()
 	_, leads := n.raft.Leading()
 	for _, s := range servers {
 		if id := string(s.ID); id != n.ident.ID && (leads || protocol.MayVote(servers, id)) {
@@ -104,6 +127,9 @@ func (n *Node) reportDelay(ctx context.Context, wg *sync.WaitGroup, delay time.D
 func (n *Node) handleDelay(_ context.Context, peer transport.Identity, q *nodepb.ReportDelayRequest) (*nodepb.ReportDelayReply, error) {
 	servers, delay := n.raft.Servers(), time.Duration(q.DelayMs)*time.Millisecond
 	n.latency.ObservePeer(delay, protocol.MayVote(servers, peer.NodeID))
+	if q.MemberDelayMs > 0 {
+		n.latency.Inherit(time.Duration(q.VoterDelayMs)*time.Millisecond, time.Duration(q.MemberDelayMs)*time.Millisecond)
+	}
 	if n.shortOfCPU(delay) && protocol.IsVoter(servers, peer.NodeID) {
 		n.starvedVoter.Store(&delayReport{peer.NodeID, delay, time.Now()})
 	}

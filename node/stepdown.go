@@ -9,7 +9,7 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-// stepDownLimit bounds a leadership transfer, regardless of the caller's deadline.
+// stepDownLimit bounds the wait for a leadership transfer, regardless of the caller's deadline.
 const stepDownLimit = 2 * time.Second
 
 // StepDown transfers raft leadership to the node with ID to, or to the best voter if to is
@@ -18,12 +18,12 @@ const stepDownLimit = 2 * time.Second
 //   - fsm.ErrNoQuorum: there is no leader, or no other voter responds.
 //   - fsm.ErrNotFound: there is no such member.
 //   - fsm.ErrWrongState: the target cannot lead, or is already the leader.
-//   - fsm.ErrUncertain: the transfer did not finish in time.
+//   - fsm.ErrUncertain: the transfer did not finish in time. In a slow cluster it may still succeed.
 func (n *Node) StepDown(ctx context.Context, to string) error {
 	ctx, cancel := context.WithTimeout(ctx, stepDownLimit)
 	defer cancel()
 	if _, ok := n.raft.Leading(); ok {
-		return n.raft.Transfer(ctx, to)
+		return n.awaitTransfer(ctx, to)
 	}
 	leader := n.raft.Leader()
 	if leader == "" || leader == n.ident.ID {
@@ -42,5 +42,18 @@ func (n *Node) handleStepDown(ctx context.Context, q *nodepb.StepDownRequest) (*
 	}
 	ctx, cancel := context.WithTimeout(ctx, stepDownLimit)
 	defer cancel()
-	return &nodepb.StepDownReply{}, n.raft.Transfer(ctx, q.To)
+	return &nodepb.StepDownReply{}, n.awaitTransfer(ctx, q.To)
+}
+
+// awaitTransfer starts a leadership transfer, and waits for it until ctx is done. The transfer has
+// its own timeout. Cancelling it would restart raft.
+func (n *Node) awaitTransfer(ctx context.Context, to string) error {
+	result := make(chan error, 1)
+	go func() { result <- n.transferLeadership(context.WithoutCancel(ctx), to) }()
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return fsm.Errorf(fsm.CodeUncertain, "the leadership transfer has not finished yet: %v", context.Cause(ctx))
+	}
 }

@@ -3123,8 +3123,11 @@ func (x *ClockReply) GetClusterTime() int64 {
 
 // A node that is short of CPU tells its peers, which would otherwise time out before they can measure it.
 type ReportDelayRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	DelayMs       uint32                 `protobuf:"varint,1,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"` // how long the sender's goroutines wait for a CPU
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	DelayMs uint32                 `protobuf:"varint,1,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"` // how long the sender's goroutines wait for a CPU
+	// A leader that transfers leadership passes on what it has measured; see latency.Meter.Delays.
+	VoterDelayMs  uint32 `protobuf:"varint,2,opt,name=voter_delay_ms,json=voterDelayMs,proto3" json:"voter_delay_ms,omitempty"`
+	MemberDelayMs uint32 `protobuf:"varint,3,opt,name=member_delay_ms,json=memberDelayMs,proto3" json:"member_delay_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3162,6 +3165,20 @@ func (*ReportDelayRequest) Descriptor() ([]byte, []int) {
 func (x *ReportDelayRequest) GetDelayMs() uint32 {
 	if x != nil {
 		return x.DelayMs
+	}
+	return 0
+}
+
+func (x *ReportDelayRequest) GetVoterDelayMs() uint32 {
+	if x != nil {
+		return x.VoterDelayMs
+	}
+	return 0
+}
+
+func (x *ReportDelayRequest) GetMemberDelayMs() uint32 {
+	if x != nil {
+		return x.MemberDelayMs
 	}
 	return 0
 }
@@ -3432,9 +3449,11 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\n" +
 	"ClockReply\x12\x12\n" +
 	"\x04wall\x18\x01 \x01(\x03R\x04wall\x12!\n" +
-	"\fcluster_time\x18\x02 \x01(\x03R\vclusterTime\"/\n" +
+	"\fcluster_time\x18\x02 \x01(\x03R\vclusterTime\"}\n" +
 	"\x12ReportDelayRequest\x12\x19\n" +
-	"\bdelay_ms\x18\x01 \x01(\rR\adelayMs\"\x12\n" +
+	"\bdelay_ms\x18\x01 \x01(\rR\adelayMs\x12$\n" +
+	"\x0evoter_delay_ms\x18\x02 \x01(\rR\fvoterDelayMs\x12&\n" +
+	"\x0fmember_delay_ms\x18\x03 \x01(\rR\rmemberDelayMs\"\x12\n" +
 	"\x10ReportDelayReplyB(Z&github.com/miwnode/miwnode/node/nodepbb\x06proto3"
 
 var (

@@ -22,6 +22,10 @@ const (
 	delayFactor = 3
 	// maxSpread is how much the delays of a busy peer vary.
 	maxSpread = 4
+	// holdLimit is how long Hold has an effect after the last long delay.
+	holdLimit = time.Minute
+	// inheritFor is how long a new leader may take to connect to a slow member and measure it.
+	inheritFor = 30 * time.Second
 )
 
 // Meter tracks the recent delays of one node. A nil Meter stretches nothing.
@@ -36,6 +40,9 @@ type Meter struct {
 
 	mu                   sync.Mutex
 	all, local, learners peak
+	lastLong             time.Time     // when a delay within maxSpread of the peak was last observed
+	inherited            time.Duration // see Inherit
+	inheritedAt          time.Time
 	measured             time.Duration // the last measurement of Run
 	waited               time.Duration // its wait in the run queue
 }
@@ -106,9 +113,42 @@ func (m *Meter) ExtraForIO() time.Duration {
 	if m == nil {
 		return 0
 	}
+	_, members := m.Delays()
+	return max(m.Extra(), m.ExtraFor(members))
+}
+
+// Delays returns the longest recent delay of the nodes that the quorum may depend on, and of all members.
+func (m *Meter) Delays() (voters, members time.Duration) {
+	if m == nil {
+		return 0, 0
+	}
+	inherited := m.Inherited()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return max(m.Extra(), m.ExtraFor(m.learners.add(0, time.Now())))
+	voters = m.all.add(0, time.Now())
+	return voters, max(voters, inherited, m.learners.add(0, time.Now()))
+}
+
+// Inherit carries a result of Delays over a change of leader. It is that of the previous leader, or
+// what the new one measured as a follower.
+func (m *Meter) Inherit(voters, members time.Duration) {
+	m.Observe(voters)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.inherited, m.inheritedAt = members, time.Now()
+}
+
+// Inherited returns the delay of all members from a recent call of Inherit, or 0.
+func (m *Meter) Inherited() time.Duration {
+	if m == nil {
+		return 0
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if time.Since(m.inheritedAt) >= inheritFor {
+		return 0
+	}
+	return m.inherited
 }
 
 // Observe records a delay.
@@ -117,7 +157,11 @@ func (m *Meter) Observe(delay time.Duration) {
 		return
 	}
 	m.mu.Lock()
-	extra := int64(m.ExtraFor(m.all.add(delay, time.Now())))
+	longest := m.all.add(delay, time.Now())
+	if delay >= longest/maxSpread {
+		m.lastLong = time.Now()
+	}
+	extra := int64(m.ExtraFor(longest))
 	changed := m.extra.Swap(extra) != extra
 	m.mu.Unlock()
 	if changed && m.OnChange != nil {
@@ -125,15 +169,16 @@ func (m *Meter) Observe(delay time.Duration) {
 	}
 }
 
-// Hold keeps the current stretch from expiring for another window.
+// Hold keeps the current stretch from expiring for another window, up to holdLimit.
 func (m *Meter) Hold() {
 	if m == nil {
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	now := time.Now()
-	m.all.add(m.all.add(0, now), now)
+	if now := time.Now(); now.Sub(m.lastLong) < holdLimit {
+		m.all.add(m.all.add(0, now), now)
+	}
 }
 
 // ExtraFor returns what a timeout is stretched by for a delay.

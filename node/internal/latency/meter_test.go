@@ -23,6 +23,36 @@ func TestMeter_Stretch(t *testing.T) {
 	})
 }
 
+func TestMeter_HoldEndsAfterTheLastLongDelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &Meter{Limit: time.Minute}
+		for sec := range 120 {
+			if m.Observe(100 * time.Millisecond); sec == 0 || sec == 40 {
+				m.Observe(4 * time.Second)
+			}
+			m.Hold()
+			if held := m.Extra() == 12*time.Second; held != (sec < 105) {
+				t.Fatalf("stretched by %v after %d s", m.Extra(), sec)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
+
+func TestMeter_InheritedDelaysExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &Meter{Limit: time.Minute}
+		m.Inherit(time.Second, 2*time.Second)
+		for _, want := range [][2]time.Duration{{3 * time.Second, 6 * time.Second}, {0, 6 * time.Second}, {0, 0}} {
+			m.Observe(0)
+			if got := [2]time.Duration{m.Extra(), m.ExtraForIO()}; got != want {
+				t.Errorf("Extra and ExtraForIO are %v, want %v", got, want)
+			}
+			time.Sleep(15 * time.Second)
+		}
+	})
+}
+
 func TestMeter_TimeoutAllowsForLaterDelays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, start := &Meter{Limit: time.Minute}, time.Now()

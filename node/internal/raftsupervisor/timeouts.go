@@ -20,8 +20,9 @@ func heartbeatLease(timeout time.Duration) time.Duration { return timeout * 3 / 
 // stretched returns Timeout, stretched by the current delays.
 func (s *Supervisor) stretched() time.Duration { return s.Latency.Stretch(s.Timeout) }
 
-// transferTimeout limits each of the two phases of a leadership transfer, which take two round trips.
-func (s *Supervisor) transferTimeout() time.Duration { return s.Latency.Stretch(s.stretched()) }
+// transferTimeout limits each of the two phases of a leadership transfer. The first can take
+// seven round trips, with the requests ahead of it and a new connection.
+func (s *Supervisor) transferTimeout() time.Duration { return s.Timeout + 3*s.Latency.Extra() }
 
 // liveConfig changes the configuration of a running raft.
 type liveConfig struct {
@@ -102,6 +103,9 @@ func (s *Supervisor) enforceLease(inst *Instance) {
 		if inst.Raft.State() == raft.Leader {
 			if now != term {
 				term, began = now, time.Now()
+				if s.Latency.Extra() > 0 {
+					s.Latency.Inherit(s.Latency.Delays())
+				}
 			}
 			if left() <= 0 {
 				if s.Latency.Refresh(); left() <= 0 {
@@ -123,12 +127,9 @@ func (s *Supervisor) enforceLease(inst *Instance) {
 const connectInterval = 10 * time.Second
 
 // An election has too few responses to measure the delay, and if the timeouts returned to normal, no
-// response would arrive in time. So they stay stretched, for up to holdLimit, once the leader is
-// unknown or has been silent for holdAfter.
-const (
-	holdAfter = 2 * time.Second
-	holdLimit = time.Minute
-)
+// response would arrive in time. So they stay stretched while the leader is unknown, and once it
+// has been silent for holdAfter. A leader does the same when its majority is silent.
+const holdAfter = 2 * time.Second
 
 // prepareElection shortens the failover of a slow cluster, until the instance has stopped. It
 // connects a voter to the others in advance, and keeps the timeouts stretched. It also makes raft
@@ -150,7 +151,11 @@ func (s *Supervisor) prepareElection(inst *Instance) {
 					}))
 				}
 			}
-			if silent := s.LeaderlessFor(); (s.Leader() == "" || silent > holdAfter) && silent < holdLimit {
+			silent := s.LeaderlessFor()
+			if s.Leader() == s.ID {
+				silent = inst.Transport.WithoutMajorityFor(s.Voters())
+			}
+			if s.Leader() == "" || silent > holdAfter {
 				s.Latency.Hold()
 			}
 			check = time.After(min(wait, holdAfter/2))

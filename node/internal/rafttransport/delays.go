@@ -12,9 +12,9 @@ import (
 	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
-// timed returns a call that reports its duration to the meter if the peer responds. It must run
-// inside trackCall.
-func (t *Transport) timed(id raft.ServerID, call func() error) func() error {
+// timed returns a call that reports its duration to the meter if the peer responds. A single response
+// is enough to confirm a delay up to expected. The call must run inside trackCall.
+func (t *Transport) timed(id raft.ServerID, expected time.Duration, call func() error) func() error {
 	return func() error {
 		start := time.Now()
 		if err := call(); err != nil {
@@ -23,6 +23,7 @@ func (t *Transport) timed(id raft.ServerID, call func() error) func() error {
 		t.mu.Lock()
 		r, delay := t.raft, t.contact[id].delays.Next(time.Since(start), time.Now())
 		t.mu.Unlock()
+		delay = max(delay, min(expected, time.Since(start)))
 		t.latency.ObservePeer(delay, r == nil || protocol.MayVote(r.GetConfiguration().Configuration().Servers, string(id)))
 		return nil
 	}

@@ -23,7 +23,8 @@ func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, q *r
 }
 
 func (t *Transport) requestVote(id raft.ServerID, call func() error) error {
-	return t.trackCall(id, t.timed(id, retryPooled(call, net.ErrClosed)))
+	expected, _ := t.latency.Delays()
+	return t.trackCall(id, t.timed(id, expected, retryPooled(call, net.ErrClosed)))
 }
 
 // preVote returns raft's response to a candidate, without the grant if that would cause a tie.

@@ -175,7 +175,7 @@ func (t *Transport) sendHeartbeat(id raft.ServerID, to raft.ServerAddress, q *ra
 		return err
 	}
 	send := retryPooled(func() error { return t.NetworkTransport.AppendEntries(id, to, q, r) }, io.EOF, syscall.ECONNRESET, syscall.EPIPE)
-	if err := t.trackCall(id, t.timed(id, send)); err != nil {
+	if err := t.trackCall(id, t.timed(id, t.latency.Inherited(), send)); err != nil {
 		t.markLost(id)
 		return err
 	}

@@ -1,0 +1,133 @@
+package node_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/node/nodetest"
+)
+
+// The tests that sleep run in a bubble.
+
+// slowScaleDown stops some nodes of an ephemeral cluster while some links are slow. Nodes are
+// numbered by their role at the start: the leader, the followers, the learners.
+type slowScaleDown struct {
+	nodes, voters int
+	slow          uint          // bit i is set if all links of node i are slow
+	delay         time.Duration // one way
+	during        bool          // the delay only begins to grow with the first stop
+	stop          []int
+	gap           time.Duration // between two stops
+}
+
+var (
+	scaleDownSizes  = [][2]int{{2, 3}, {3, 3}, {5, 3}, {5, 5}, {9, 7}} // nodes and voters
+	scaleDownDelays = []time.Duration{300 * time.Millisecond, 800 * time.Millisecond, 1200 * time.Millisecond, 1600 * time.Millisecond, 2200 * time.Millisecond}
+)
+
+func TestSlowCluster_ScaleDownKeepsQuorum(t *testing.T) {
+	t.Parallel()
+	for _, when := range []string{"before", "during", "survivor"} {
+		for _, size := range scaleDownSizes {
+			for _, delay := range scaleDownDelays {
+				s := slowScaleDown{nodes: size[0], voters: size[1], slow: 1<<size[0] - 1, delay: delay, during: when == "during"}
+				for i := range s.nodes - 1 {
+					s.stop = append(s.stop, i)
+				}
+				if when == "survivor" {
+					s.slow, s.gap = 1<<(s.nodes-1), 200*time.Millisecond
+				}
+				if soak.Enabled() || delay == 1200*time.Millisecond || when == "before" && s.voters == 3 {
+					s.run(t, fmt.Sprintf("%s/%d,%d/%v", when, s.nodes, s.voters, delay))
+				}
+			}
+		}
+	}
+}
+
+func TestSlowCluster_RandomScaleDown(t *testing.T) {
+	t.Parallel()
+	seeds := uint64(4)
+	if soak.Enabled() {
+		seeds = 300
+	}
+	for seed := range seeds {
+		r := rand.New(rand.NewPCG(seed, 0))
+		nodes := 2 + r.IntN(8)
+		slowScaleDown{
+			nodes: nodes, voters: 3 + 2*r.IntN(3), slow: r.Uint()&r.Uint()%(1<<nodes) | 1<<r.IntN(nodes),
+			delay: scaleDownDelays[r.IntN(len(scaleDownDelays))], during: r.IntN(4) == 0,
+			stop: r.Perm(nodes)[:max(1, nodes-1-r.IntN(2))], gap: []time.Duration{0, 200 * time.Millisecond, 3 * time.Second}[r.IntN(3)],
+		}.run(t, fmt.Sprint(seed))
+	}
+}
+
+func (s slowScaleDown) run(t *testing.T, name string) {
+	cfg := ephemeralVoters(s.nodes)
+	cfg.Voters = s.voters
+	bubble(t, name, cfg, func(t *testing.T, c *nodetest.Cluster) {
+		t.Logf("%+v", s)
+		c.WaitReady()
+		var byRole []int
+		for _, role := range []node.Role{node.RoleLeader, node.RoleFollower, node.RoleLearner} {
+			for i := range s.nodes {
+				if c.Node(i).Status().Role == role {
+					byRole = append(byRole, i)
+				}
+			}
+		}
+		cluster := c.Node(0).ClusterID()
+		var wg sync.WaitGroup
+		if wg.Go(func() { s.slowDown(c, byRole) }); !s.during {
+			wg.Wait()
+			// The timeouts of gossip are fixed, so only the leader may know that a slow node is alive.
+			for i, n := range byRole {
+				for _, observer := range byRole[1:] {
+					if s.slow&(1<<i) != 0 && observer != n {
+						node.MarkAbsent(c.Node(observer), c.Node(n).ID())
+					}
+				}
+			}
+		}
+		for _, i := range s.stop {
+			wg.Go(func() { _ = c.Stop(byRole[i]) })
+			time.Sleep(s.gap)
+		}
+		wg.Wait()
+		if s.nodes-len(s.stop) > 1 { // the longest delays allow no session between two nodes
+			s.setDelay(c, byRole, 0, 0)
+			time.Sleep(node.DefaultSessionTTL)
+		}
+		for i, n := range byRole {
+			if !slices.Contains(s.stop, i) {
+				if acquire(t, c, n, fmt.Sprint("k", i)); c.Node(n).ClusterID() != cluster {
+					t.Errorf("node %d has lost the state", n)
+				}
+			}
+		}
+	})
+}
+
+// slowDown raises the delay in steps.
+func (s slowScaleDown) slowDown(c *nodetest.Cluster, byRole []int) {
+	for d := 50 * time.Millisecond; d < 2*s.delay; d *= 2 {
+		s.setDelay(c, byRole, min(d, s.delay), d/20)
+		time.Sleep(20 * d)
+	}
+}
+
+func (s slowScaleDown) setDelay(c *nodetest.Cluster, byRole []int, delay, jitter time.Duration) {
+	for i, from := range byRole {
+		for j, to := range byRole {
+			if i != j && s.slow&(1<<i|1<<j) != 0 {
+				c.Net.SetDelay(c.Host(from), c.Host(to), delay, jitter)
+			}
+		}
+	}
+}
