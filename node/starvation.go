@@ -85,31 +85,7 @@ func (n *Node) watchCPU(ctx context.Context) error {
 	}
 }
 
-// transferLeadership transfers leadership, and meanwhile reports the delays of the members. Only a
-// leader measures those. Without them, the other voters would depose a slow successor before its
-// first heartbeat, and a fast successor could not connect to a slow member.
-func (n *Node) transferLeadership(ctx context.Context, to string) error {
-	if n.latency.ExtraForIO() > 0 {
-		var wg sync.WaitGroup
-		defer wg.Wait()
-		reporting, stop := context.WithCancel(ctx)
-		defer stop()
-		wg.Go(func() {
-			for err := error(nil); err == nil; err = syncutil.Sleep(reporting, delayReportInterval) {
-				voters, members := n.latency.Delays()
-				n.reportDelay(reporting, &wg, &nodepb.ReportDelayRequest{VoterDelayMs: uint32(voters.Milliseconds()), MemberDelayMs: uint32(members.Milliseconds())})
-			}
-		})
-		// A transfer to a fast successor must not overtake the report.
-		if syncutil.Sleep(ctx, reconcileInterval) != nil {
-			return protocol.Canceled(ctx, "leadership was not transferred")
-		}
-	}
-	return n.raft.Transfer(ctx, to)
-}
-
-// reportDelay sends q to the voters, and from a leader to all members. It starts
-// the calls in wg.
+// reportDelay sends q to the voters, and from a leader to all members. It starts the calls in wg.
 func (n *Node) reportDelay(ctx context.Context, wg *sync.WaitGroup, q *nodepb.ReportDelayRequest) {
 	servers := n.raft.Servers()
 	_, leads := n.raft.Leading()

@@ -2,9 +2,11 @@ package node
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -56,4 +58,27 @@ func (n *Node) awaitTransfer(ctx context.Context, to string) error {
 	case <-ctx.Done():
 		return fsm.Errorf(fsm.CodeUncertain, "the leadership transfer has not finished yet: %v", context.Cause(ctx))
 	}
+}
+
+// transferLeadership transfers leadership, and meanwhile reports the delays of the members. Only a
+// leader measures those. Without them, the other voters would depose a slow successor before its
+// first heartbeat, and a fast successor could not connect to a slow member.
+func (n *Node) transferLeadership(ctx context.Context, to string) error {
+	if n.latency.ExtraForIO() > 0 {
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		reporting, stop := context.WithCancel(ctx)
+		defer stop()
+		wg.Go(func() {
+			for err := error(nil); err == nil; err = syncutil.Sleep(reporting, delayReportInterval) {
+				voters, members := n.latency.Delays()
+				n.reportDelay(reporting, &wg, &nodepb.ReportDelayRequest{VoterDelayMs: uint32(voters.Milliseconds()), MemberDelayMs: uint32(members.Milliseconds())})
+			}
+		})
+		// A transfer to a fast successor must not overtake the report.
+		if syncutil.Sleep(ctx, reconcileInterval) != nil {
+			return protocol.Canceled(ctx, "leadership was not transferred")
+		}
+	}
+	return n.raft.Transfer(ctx, to)
 }
