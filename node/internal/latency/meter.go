@@ -73,9 +73,13 @@ type Series struct {
 
 // Next records a delay that ends now, and returns the longest of the last three, up to maxSpread
 // times the shortest. It returns 0 for one that overlaps the previous, since one pause explains both.
+// A delay that begins long after the previous one starts a new series.
 func (s *Series) Next(d time.Duration, now time.Time) time.Duration {
-	if d > now.Sub(s.ended) {
+	switch gap := now.Add(-d).Sub(s.ended); {
+	case gap < 0:
 		return 0
+	case gap > maxSpread*d:
+		s.last = [2]time.Duration{}
 	}
 	delay := min(max(d, s.last[0], s.last[1]), maxSpread*min(d, s.last[0], s.last[1]))
 	s.last, s.ended = [2]time.Duration{d, s.last[0]}, now
