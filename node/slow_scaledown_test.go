@@ -131,3 +131,24 @@ func (s slowScaleDown) setDelay(c *nodetest.Cluster, byRole []int, delay, jitter
 		}
 	}
 }
+
+// The previous leader must not forget the delay of its successor before it has measured that again.
+func TestSlowCluster_TimeoutsStayStretchedAfterATransfer(t *testing.T) {
+	t.Parallel()
+	for phase := range time.Duration(5) {
+		bubble(t, fmt.Sprint(phase*time.Second), nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
+			c.WaitReady()
+			leader := c.WaitLeader()
+			byRole := []int{leader, (leader + 1) % 3, (leader + 2) % 3}
+			slowScaleDown{slow: 1 << 1, delay: 950 * time.Millisecond}.slowDown(c, byRole)
+			time.Sleep(phase * time.Second)
+			successor := c.Node(byRole[1])
+			_ = c.Node(leader).StepDown(t.Context(), successor.ID()) // it does not wait long enough
+			for began := time.Now(); time.Since(began) < 30*time.Second; time.Sleep(500 * time.Millisecond) {
+				if metricValue(t, c.Node(leader), "miw_raft_timeout_seconds") == 0.5 {
+					t.Fatalf("the timeout is back to normal %v after the transfer", time.Since(began))
+				}
+			}
+		})
+	}
+}

@@ -65,6 +65,7 @@ func (n *Node) awaitTransfer(ctx context.Context, to string) error {
 // first heartbeat, and a fast successor could not connect to a slow member.
 func (n *Node) transferLeadership(ctx context.Context, to string) error {
 	if n.latency.ExtraForIO() > 0 {
+		n.latency.Inherit(n.latency.Delays())
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		reporting, stop := context.WithCancel(ctx)

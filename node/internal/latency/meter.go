@@ -134,7 +134,7 @@ func (m *Meter) Delays() (voters, members time.Duration) {
 }
 
 // Inherit carries a result of Delays over a change of leader. It is that of the previous leader, or
-// what the new one measured as a follower.
+// this node's own from the previous term.
 func (m *Meter) Inherit(voters, members time.Duration) {
 	m.Observe(voters)
 	m.mu.Lock()

@@ -68,9 +68,16 @@ func TestMeter_TimeoutAllowsForLaterDelays(t *testing.T) {
 func TestSeries_IgnoresPauses(t *testing.T) {
 	var s Series
 	for _, sec := range []struct{ end, delay, want time.Duration }{
-		{10, 5, 0}, {10, 4, 0}, {10, 3, 0}, // three calls during one pause
-		{20, 6, 0}, {30, 7, 7}, {32, 1, 4}, {50, 0, 0},
-		{60, 1, 0}, {70, 1, 0}, {80, 1, 0}, // three separate outages
+		{10, 5, 0},
+		{10, 4, 0},
+		{10, 3, 0}, // three calls during one pause
+		{20, 6, 0},
+		{30, 7, 7},
+		{32, 1, 4},
+		{50, 0, 0},
+		{60, 1, 0},
+		{70, 1, 0},
+		{80, 1, 0}, // three separate outages
 	} {
 		if got := s.Next(sec.delay*time.Second, time.Unix(int64(sec.end), 0)); got != sec.want*time.Second {
 			t.Errorf("step %d: got %v", sec, got)

@@ -103,9 +103,6 @@ func (s *Supervisor) enforceLease(inst *Instance) {
 		if inst.Raft.State() == raft.Leader {
 			if now != term {
 				term, began = now, time.Now()
-				if s.Latency.Extra() > 0 {
-					s.Latency.Inherit(s.Latency.Delays())
-				}
 			}
 			if left() <= 0 {
 				if s.Latency.Refresh(); left() <= 0 {
@@ -128,14 +125,20 @@ const connectInterval = 10 * time.Second
 
 // An election has too few responses to measure the delay, and if the timeouts returned to normal, no
 // response would arrive in time. So they stay stretched while the leader is unknown, and once it
-// has been silent for holdAfter. A leader does the same when its majority is silent.
+// has been silent for holdAfter. A leader does the same when its majority is silent, and every node
+// after a change of leader.
 const holdAfter = 2 * time.Second
 
 // prepareElection shortens the failover of a slow cluster, until the instance has stopped. It
 // connects a voter to the others in advance, and keeps the timeouts stretched. It also makes raft
 // notice a silent leader after one heartbeat timeout, where raft's random timer takes up to three.
 func (s *Supervisor) prepareElection(inst *Instance) {
+	var term uint64
 	for connected := (time.Time{}); ; {
+		changed, before := s.Changes.Wait(), term
+		if term = inst.Raft.CurrentTerm(); term != before && s.Latency.Extra() > 0 {
+			s.Latency.Inherit(s.Latency.Delays())
+		}
 		var check <-chan time.Time
 		if s.Latency.Slow() {
 			wait := inst.Raft.ReloadableConfig().HeartbeatTimeout
@@ -155,13 +158,14 @@ func (s *Supervisor) prepareElection(inst *Instance) {
 			if s.Leader() == s.ID {
 				silent = inst.Transport.WithoutMajorityFor(s.Voters())
 			}
-			if s.Leader() == "" || silent > holdAfter {
+			if s.Leader() == "" || silent > holdAfter || s.Latency.Inherited() > 0 {
 				s.Latency.Hold()
 			}
 			check = time.After(min(wait, holdAfter/2))
 		}
 		select {
 		case <-check:
+		case <-changed:
 		case <-inst.slowed:
 		case <-inst.stopped:
 			return
