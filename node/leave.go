@@ -283,16 +283,16 @@ func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*no
 }
 
 // handOverDeadline returns a function that reports when handOver gives up. That time is postponed
-// if the cluster becomes slower. Votes move one at a time, so in a slow cluster a voter's wait also
-// starts again when the voters or the leader change. The number of restarts is limited.
+// if the cluster becomes slower. Votes move one at a time, so a voter's wait also starts again when
+// the voters change, or the leader of a slow cluster does. The number of restarts is limited.
 func (n *Node) handOverDeadline(since time.Time) func() time.Time {
 	began, lastVoters, lastLeader := time.Now(), n.raft.Voters(), n.raft.Leader()
 	restarts := 2 * (len(lastVoters) + 1)
 	var deadline time.Time
 	return func() time.Time {
 		current, leader := n.raft.Voters(), n.raft.Leader()
-		changed := leader != "" && (leader != lastLeader || !slices.Equal(current, lastVoters))
-		if changed && restarts > 0 && n.latency.Extra() > 0 && slices.Contains(current, n.ident.ID) {
+		changed := leader != "" && (leader != lastLeader && n.latency.Extra() > 0 || !slices.Equal(current, lastVoters))
+		if changed && restarts > 0 && slices.Contains(current, n.ident.ID) {
 			began, since, lastVoters, lastLeader = time.Now(), time.Now(), current, leader
 			restarts--
 		}

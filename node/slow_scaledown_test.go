@@ -51,6 +51,12 @@ func TestSlowCluster_ScaleDownKeepsQuorum(t *testing.T) {
 	}
 }
 
+// The leader stays, so the fast voters never learn why their demotion takes long.
+func TestSlowCluster_FastVotersWaitForSlowOnes(t *testing.T) {
+	t.Parallel()
+	slowScaleDown{nodes: 8, voters: 7, slow: 0b10001100, delay: 2200 * time.Millisecond, stop: []int{3, 2, 4, 5, 6, 7, 1}, gap: 200 * time.Millisecond}.run(t, "8")
+}
+
 func TestSlowCluster_RandomScaleDown(t *testing.T) {
 	t.Parallel()
 	seeds := uint64(4)
