@@ -75,6 +75,10 @@ func TestSlowCluster_RandomScaleDown(t *testing.T) {
 }
 
 func (s slowScaleDown) run(t *testing.T, name string) {
+	if testing.Short() && s.nodes > 3 {
+		t.Run(name, func(t *testing.T) { t.Skip("simulates a large cluster for many minutes") })
+		return
+	}
 	cfg := ephemeralVoters(s.nodes)
 	cfg.Voters = s.voters
 	bubble(t, name, cfg, func(t *testing.T, c *nodetest.Cluster) {
