@@ -174,7 +174,7 @@ func (t *Transport) sendHeartbeat(id raft.ServerID, to raft.ServerAddress, q *ra
 	if err := t.checkTerm(q.Term); err != nil {
 		return err
 	}
-	send := retryPooled(func() error { return t.NetworkTransport.AppendEntries(id, to, q, r) }, io.EOF, syscall.ECONNRESET, syscall.EPIPE)
+	send := retryPooled(func() error { return t.NetworkTransport.AppendEntries(id, to, q, r) }, net.ErrClosed, io.EOF, syscall.ECONNRESET, syscall.EPIPE)
 	if err := t.trackCall(id, t.timed(id, t.latency.Inherited(), send)); err != nil {
 		t.markLost(id)
 		return err
