@@ -96,7 +96,13 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 		return nil, err
 	}
 	m.changes.Send()
-	return &nodepb.JoinReply{ClusterId: m.n.ident.ClusterID(), LeaderId: m.n.ident.ID, Index: m.n.raft.Confirmed.Load(), Term: term}, nil
+	addrs := make(map[string]string)
+	for _, s := range m.n.raft.Servers() {
+		if entry, ok := m.n.book.Lookup(string(s.ID)); ok {
+			addrs[string(s.ID)] = entry.Addr
+		}
+	}
+	return &nodepb.JoinReply{ClusterId: m.n.ident.ClusterID(), LeaderId: m.n.ident.ID, Index: m.n.raft.Confirmed.Load(), Term: term, Addrs: addrs}, nil
 }
 
 // confirmNotMember checks that a node that is about to replace a member with its ID still

@@ -32,7 +32,7 @@ func (m *membership) self() *nodepb.Peer {
 		Leaving:  syncutil.IsClosed(m.n.Closing()) || m.n.hasLeft(),
 		NonVoter: m.n.raft.Instance.Load() != nil && !protocol.IsVoter(m.n.raft.Servers(), id.NodeID),
 
-		OnceKeys:         m.n.life.awaitedOnces(),
+		OnceKeys: m.n.life.awaitedOnces(), MemberDelays: m.n.memberDelays(),
 		UpgradeElapsedMs: m.n.upgradeTimer.Elapsed().Milliseconds(), ServedMs: m.n.served.counted().Milliseconds(),
 	}
 }
@@ -84,6 +84,7 @@ func (m *membership) observePeer(p *nodepb.Peer, boot uint64) {
 		m.n.log.Warn("cannot release the bootstrap commitment: check the data directory", "founder", p.NodeId, "err", err)
 	}
 	m.n.mergeUpgradeTimer(p)
+	m.n.rememberDelays(p.MemberDelays)
 	m.adoptIfCommitted(p.ClusterId)
 	m.n.served.merge(p)
 }

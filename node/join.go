@@ -232,6 +232,11 @@ func (m *membership) join(ctx context.Context, through *nodepb.Peer) error {
 		return err
 	}
 	m.admitter.Store(reply.LeaderId)
+	for id, addr := range reply.Addrs {
+		if _, known := m.n.book.Lookup(id); !known {
+			m.n.book.Learn(id, addr, 0)
+		}
+	}
 	if m.n.ident.ClusterID() == "" {
 		if err := m.n.raft.Admission.Set(datadir.AdmissionRecord{ClusterID: reply.ClusterId, Index: reply.Index, Term: reply.Term}); err != nil {
 			m.n.fail(err)

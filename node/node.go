@@ -265,6 +265,7 @@ func (n *Node) components(bg *background) []component {
 		{"background", func(context.Context) error {
 			n.logListening()
 			bg.run("scheduling delay", n.watchCPU)
+			bg.run("member delay", n.reportMemberDelay)
 			bg.run("data directory", n.dataDir.Watch)
 			bg.run("data location", n.confirmLocation)
 			bg.run("credentials", n.watchCredentials)

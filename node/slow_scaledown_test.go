@@ -24,10 +24,16 @@ type slowScaleDown struct {
 	during        bool          // the delay only begins to grow with the first stop
 	stop          []int
 	gap           time.Duration // between two stops
+
+	// These happen before the stops, in this order.
+	deploy bool          // the fast nodes are replaced one at a time
+	crash  bool          // the leader crashes
+	wait   time.Duration // after the crash
 }
 
 var (
 	scaleDownSizes  = [][2]int{{2, 3}, {3, 3}, {5, 3}, {5, 5}, {9, 7}} // nodes and voters
+	scaleDownWaits  = []time.Duration{0, 5 * time.Second, 2 * time.Minute}
 	scaleDownDelays = []time.Duration{300 * time.Millisecond, 800 * time.Millisecond, 1200 * time.Millisecond, 1600 * time.Millisecond, 2200 * time.Millisecond}
 )
 
@@ -57,6 +63,35 @@ func TestSlowCluster_FastVotersWaitForSlowOnes(t *testing.T) {
 	slowScaleDown{nodes: 8, voters: 7, slow: 0b10001100, delay: 2200 * time.Millisecond, stop: []int{3, 2, 4, 5, 6, 7, 1}, gap: 200 * time.Millisecond}.run(t, "8")
 }
 
+// Only the leader has measured the delay of the survivor, and it has no time to pass that on.
+func TestSlowCluster_ScaleDownAfterLeaderCrash(t *testing.T) {
+	t.Parallel()
+	for _, nodes := range []int{3, 4} { // the survivor is a voter or a learner
+		for _, delay := range scaleDownDelays {
+			for _, wait := range scaleDownWaits {
+				if soak.Enabled() || delay == 1200*time.Millisecond {
+					slowScaleDown{nodes: nodes, voters: 3, slow: 1 << (nodes - 1), delay: delay, crash: true, wait: wait, stop: []int{1, 2}[:nodes-2]}.
+						run(t, fmt.Sprintf("%d/%v/%v", nodes, delay, wait))
+				}
+			}
+		}
+	}
+}
+
+func TestSlowCluster_SuccessorsReachSlowMembers(t *testing.T) {
+	t.Parallel()
+	const ms = time.Millisecond
+	for name, s := range map[string]slowScaleDown{
+		"new nodes learn the address":   {nodes: 6, slow: 1 << 4, delay: 1600 * ms, deploy: true, stop: []int{2, 1, 0, 5}},
+		"new nodes learn the delay":     {nodes: 3, slow: 1 << 1, delay: 800 * ms, deploy: true, crash: true, wait: 2 * time.Minute, stop: []int{1}},
+		"a slow voter keeps its vote":   {nodes: 4, slow: 0b1010, delay: 2200 * ms, deploy: true, crash: true, stop: []int{0, 3, 2}, gap: 200 * ms},
+		"an only voter needs a learner": {nodes: 9, slow: 0b1000010, delay: 2200 * ms, crash: true, stop: []int{1, 8, 2, 7, 5, 3, 4}},
+	} {
+		s.voters = 3
+		s.run(t, name)
+	}
+}
+
 func TestSlowCluster_RandomScaleDown(t *testing.T) {
 	t.Parallel()
 	seeds := uint64(4)
@@ -66,11 +101,15 @@ func TestSlowCluster_RandomScaleDown(t *testing.T) {
 	for seed := range seeds {
 		r := rand.New(rand.NewPCG(seed, 0))
 		nodes := 2 + r.IntN(8)
-		slowScaleDown{
+		s := slowScaleDown{
 			nodes: nodes, voters: 3 + 2*r.IntN(3), slow: r.Uint()&r.Uint()%(1<<nodes) | 1<<r.IntN(nodes),
 			delay: scaleDownDelays[r.IntN(len(scaleDownDelays))], during: r.IntN(4) == 0,
 			stop: r.Perm(nodes)[:max(1, nodes-1-r.IntN(2))], gap: []time.Duration{0, 200 * time.Millisecond, 3 * time.Second}[r.IntN(3)],
-		}.run(t, fmt.Sprint(seed))
+		}
+		if !s.during {
+			s.deploy, s.crash, s.wait = r.IntN(3) == 0, nodes > 2 && r.IntN(2) == 0, scaleDownWaits[r.IntN(len(scaleDownWaits))]
+		}
+		s.run(t, fmt.Sprint(seed))
 	}
 }
 
@@ -105,31 +144,59 @@ func (s slowScaleDown) run(t *testing.T, name string) {
 				}
 			}
 		}
+		if s.deploy {
+			s.replaceFastNodes(c, byRole)
+		}
+		crashed := -1
+		if s.crash {
+			c.Until(5*time.Minute, "a leader", func() bool { return c.Leader() >= 0 })
+			crashed = c.Leader()
+			c.Crash(crashed)
+			time.Sleep(s.wait)
+			s.stop = slices.DeleteFunc(s.stop, func(i int) bool { return byRole[i] == crashed })
+			s.stop = s.stop[:min(len(s.stop), s.nodes-2)]
+		}
 		for _, i := range s.stop {
 			wg.Go(func() { _ = c.Stop(byRole[i]) })
 			time.Sleep(s.gap)
 		}
 		wg.Wait()
-		if s.nodes-len(s.stop) > 1 { // the longest delays allow no session between two nodes
+		survivors := slices.DeleteFunc(slices.Clone(byRole), func(n int) bool { return n == crashed || slices.Contains(s.stop, slices.Index(byRole, n)) })
+		if len(survivors) > 1 { // the longest delays allow no session between two nodes
 			s.setDelay(c, byRole, 0, 0)
 			time.Sleep(node.DefaultSessionTTL)
 		}
-		for i, n := range byRole {
-			if !slices.Contains(s.stop, i) {
-				if acquire(t, c, n, fmt.Sprint("k", i)); c.Node(n).ClusterID() != cluster {
-					t.Errorf("node %d has lost the state", n)
-				}
+		for _, n := range survivors {
+			if acquire(t, c, n, fmt.Sprint("k", n)); c.Node(n).ClusterID() != cluster {
+				t.Errorf("node %d has lost the state", n)
 			}
 		}
 	})
 }
 
-// slowDown raises the delay in steps.
-func (s slowScaleDown) slowDown(c *nodetest.Cluster, byRole []int) {
-	for d := 50 * time.Millisecond; d < 2*s.delay; d *= 2 {
-		s.setDelay(c, byRole, min(d, s.delay), d/20)
-		time.Sleep(20 * d)
+// replaceFastNodes stops each fast node once its replacement is ready. Like a rollout, it gives up at
+// a replacement that does not become ready.
+func (s slowScaleDown) replaceFastNodes(c *nodetest.Cluster, byRole []int) {
+	for i, old := range byRole {
+		if s.slow&(1<<i) != 0 {
+			continue
+		}
+		added := c.AddIdle()
+		s.setDelay(c, append(slices.Clone(byRole), added), s.delay, s.delay/20)
+		c.Start(added)
+		select {
+		case <-c.Node(added).Ready():
+			byRole[i] = added
+			_ = c.Stop(old)
+		case <-time.After(time.Minute):
+			_ = c.Stop(added)
+			return
+		}
 	}
+}
+
+func (s slowScaleDown) slowDown(c *nodetest.Cluster, byRole []int) {
+	raiseDelay(s.delay, func(delay, jitter time.Duration) { s.setDelay(c, byRole, delay, jitter) })
 }
 
 func (s slowScaleDown) setDelay(c *nodetest.Cluster, byRole []int, delay, jitter time.Duration) {

@@ -45,8 +45,13 @@ func keepSessions(t *testing.T, nodes ...*node.Node) (check func()) {
 
 // slowDown raises the one-way delay of all links in steps.
 func slowDown(c *nodetest.Cluster, delay time.Duration) {
+	raiseDelay(delay, func(delay, jitter time.Duration) { c.Net.SetDefault(delay, jitter, 0) })
+}
+
+// raiseDelay calls set with a delay that doubles until it reaches the given one.
+func raiseDelay(delay time.Duration, set func(delay, jitter time.Duration)) {
 	for d := 50 * time.Millisecond; d < 2*delay; d *= 2 {
-		c.Net.SetDefault(min(d, delay), d/20, 0)
+		set(min(d, delay), d/20)
 		time.Sleep(20 * d)
 	}
 }
@@ -320,4 +325,46 @@ func TestProcess_ShortOfCPU(t *testing.T) {
 	if len(book.with("short of CPU")) < 3 || book.with("miwnode recover") != nil || book.with("check the disk") != nil {
 		t.Errorf("the log should blame only the CPU: %q", book.with(""))
 	}
+}
+
+// The link is fast between the outages, but only for one write and no heartbeat.
+func TestSlowCluster_RepeatedOutagesAreNoDelay(t *testing.T) {
+	t.Parallel()
+	bubble(t, "pauses", nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady()
+		leader := c.WaitLeader()
+		paused := (leader + 1) % 3
+		for i := range 6 {
+			c.Pause(paused)
+			time.Sleep(700 * time.Millisecond)
+			c.Resume(paused)
+			acquire(t, c, leader, fmt.Sprint("k", i))
+			time.Sleep(5 * time.Millisecond)
+			if got := metricValue(t, c.Node(leader), "miw_raft_timeout_seconds"); got != 0.5 {
+				t.Fatalf("the timeout is %v s after %d outages", got, i+1)
+			}
+		}
+	})
+}
+
+// Every node knows the delay of the learner, and must not wait that long for the frozen leader.
+func TestSlowCluster_SlowLearnerDoesNotDelayFailover(t *testing.T) {
+	t.Parallel()
+	bubble(t, "6", nodetest.Config{Nodes: 3, Voters: 3}, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady()
+		all := []int{0, 1, 2, c.Add(), c.Add(), c.Add()}
+		c.WaitReady()
+		slowScaleDown{slow: 1 << 5, delay: 1600 * time.Millisecond}.slowDown(c, all)
+		leader := c.WaitLeader()
+		check := keepSessions(t, c.Node((leader+1)%3), c.Node((leader+2)%3), c.Node(3), c.Node(4))
+		began := time.Now()
+		c.Pause(leader)
+		if acquire(t, c, 3, "k"); time.Since(began) > 4*time.Second {
+			t.Errorf("the failover took %v", time.Since(began))
+		}
+		time.Sleep(2 * node.DefaultSessionTTL)
+		check()
+		c.Resume(leader)
+		slowScaleDown{slow: 1 << 5}.setDelay(c, all, 0, 0)
+	})
 }

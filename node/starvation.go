@@ -19,6 +19,10 @@ const (
 	delayReportInterval = 2 * time.Second
 	// delayReportMemory is how long a peer counts as short of CPU after its last report.
 	delayReportMemory = 5 * delayReportInterval
+	// memberReportInterval is how often a leader reports the delay of its slowest member.
+	memberReportInterval = 4 * time.Second
+	// minReportedDelay is the delay up to which a successor can connect to a member without a report.
+	minReportedDelay = 400 * time.Millisecond
 )
 
 // delayReport is the scheduling delay that a node has reported.
@@ -85,6 +89,36 @@ func (n *Node) watchCPU(ctx context.Context) error {
 	}
 }
 
+// memberDelays returns the recent delays of slow members; see nodepb.Peer.
+func (n *Node) memberDelays() map[uint32]uint32 {
+	delays := make(map[uint32]uint32)
+	for delay, remaining := range n.latency.Remembered() {
+		ms := uint32(delay.Milliseconds())
+		delays[ms] = max(delays[ms], uint32(remaining.Milliseconds()))
+	}
+	return delays
+}
+
+// rememberDelays records a peer's result of memberDelays.
+func (n *Node) rememberDelays(delays map[uint32]uint32) {
+	for delay, remaining := range delays {
+		n.latency.Remember(time.Duration(delay)*time.Millisecond, time.Duration(remaining)*time.Millisecond)
+	}
+}
+
+// reportMemberDelay tells the members about a slow one while this node leads. Only a leader measures
+// all members, and after its crash the successor would time out before it could connect to that one.
+func (n *Node) reportMemberDelay(ctx context.Context) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for syncutil.Sleep(ctx, syncutil.UntilTick(memberReportInterval)) == nil {
+		if _, leads := n.raft.Leading(); leads && n.latency.ExtraForIO() > n.latency.ExtraFor(minReportedDelay) {
+			n.reportDelay(ctx, &wg, &nodepb.ReportDelayRequest{MemberDelays: n.memberDelays()})
+		}
+	}
+	return nil
+}
+
 // reportDelay sends q to the voters, and from a leader to all members. It starts the calls in wg.
 func (n *Node) reportDelay(ctx context.Context, wg *sync.WaitGroup, q *nodepb.ReportDelayRequest) {
 	servers := n.raft.Servers()
@@ -103,8 +137,10 @@ func (n *Node) reportDelay(ctx context.Context, wg *sync.WaitGroup, q *nodepb.Re
 func (n *Node) handleDelay(_ context.Context, peer transport.Identity, q *nodepb.ReportDelayRequest) (*nodepb.ReportDelayReply, error) {
 	servers, delay := n.raft.Servers(), time.Duration(q.DelayMs)*time.Millisecond
 	n.latency.ObservePeer(delay, protocol.MayVote(servers, peer.NodeID))
-	if q.MemberDelayMs > 0 {
-		n.latency.Inherit(time.Duration(q.VoterDelayMs)*time.Millisecond, time.Duration(q.MemberDelayMs)*time.Millisecond)
+	n.rememberDelays(q.MemberDelays)
+	if q.VoterDelayMs != nil {
+		n.latency.LeaderChanging()
+		n.latency.Confirm(time.Duration(q.GetVoterDelayMs()) * time.Millisecond)
 	}
 	if n.shortOfCPU(delay) && protocol.IsVoter(servers, peer.NodeID) {
 		n.starvedVoter.Store(&delayReport{peer.NodeID, delay, time.Now()})

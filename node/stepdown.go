@@ -65,15 +65,15 @@ func (n *Node) awaitTransfer(ctx context.Context, to string) error {
 // first heartbeat, and a fast successor could not connect to a slow member.
 func (n *Node) transferLeadership(ctx context.Context, to string) error {
 	if n.latency.ExtraForIO() > 0 {
-		n.latency.Inherit(n.latency.Delays())
+		n.latency.LeaderChanging()
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		reporting, stop := context.WithCancel(ctx)
 		defer stop()
 		wg.Go(func() {
 			for err := error(nil); err == nil; err = syncutil.Sleep(reporting, delayReportInterval) {
-				voters, members := n.latency.Delays()
-				n.reportDelay(reporting, &wg, &nodepb.ReportDelayRequest{VoterDelayMs: uint32(voters.Milliseconds()), MemberDelayMs: uint32(members.Milliseconds())})
+				voters := n.latency.VoterDelay()
+				n.reportDelay(reporting, &wg, &nodepb.ReportDelayRequest{VoterDelayMs: new(uint32(voters.Milliseconds())), MemberDelays: n.memberDelays()})
 			}
 		})
 		// A transfer to a fast successor must not overtake the report.

@@ -832,8 +832,10 @@ type Peer struct {
 	UpgradeElapsedMs int64    `protobuf:"varint,12,opt,name=upgrade_elapsed_ms,json=upgradeElapsedMs,proto3" json:"upgrade_elapsed_ms,omitempty"` // the part of the upgrade delay that has passed
 	ServedMs         int64    `protobuf:"varint,13,opt,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty"`                           // how long its cluster has served; 0 = not counted
 	OnceKeys         []string `protobuf:"bytes,14,rep,name=once_keys,json=onceKeys,proto3" json:"once_keys,omitempty"`                            // the work that must have succeeded once before it is ready
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Recent delays of slow members, each with the time until it expires, in milliseconds.
+	MemberDelays  map[uint32]uint32 `protobuf:"bytes,15,rep,name=member_delays,json=memberDelays,proto3" json:"member_delays,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Peer) Reset() {
@@ -960,6 +962,13 @@ func (x *Peer) GetServedMs() int64 {
 func (x *Peer) GetOnceKeys() []string {
 	if x != nil {
 		return x.OnceKeys
+	}
+	return nil
+}
+
+func (x *Peer) GetMemberDelays() map[uint32]uint32 {
+	if x != nil {
+		return x.MemberDelays
 	}
 	return nil
 }
@@ -1174,8 +1183,9 @@ type JoinReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	LeaderId      string                 `protobuf:"bytes,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
-	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"` // a committed entry at which a fresh joiner is not a voter
-	Term          uint64                 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`   // the leader's term
+	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`                                                                          // a committed entry at which a fresh joiner is not a voter
+	Term          uint64                 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`                                                                            // the leader's term
+	Addrs         map[string]string      `protobuf:"bytes,5,rep,name=addrs,proto3" json:"addrs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // of the members, by node ID; gossip omits those it takes for dead
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1236,6 +1246,13 @@ func (x *JoinReply) GetTerm() uint64 {
 		return x.Term
 	}
 	return 0
+}
+
+func (x *JoinReply) GetAddrs() map[string]string {
+	if x != nil {
+		return x.Addrs
+	}
+	return nil
 }
 
 // Settle returns once the voter changes that a starting member makes possible have committed.
@@ -3123,11 +3140,10 @@ func (x *ClockReply) GetClusterTime() int64 {
 
 // A node that is short of CPU tells its peers, which would otherwise time out before they can measure it.
 type ReportDelayRequest struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	DelayMs uint32                 `protobuf:"varint,1,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"` // how long the sender's goroutines wait for a CPU
-	// A leader that transfers leadership passes on what it has measured; see latency.Meter.Delays.
-	VoterDelayMs  uint32 `protobuf:"varint,2,opt,name=voter_delay_ms,json=voterDelayMs,proto3" json:"voter_delay_ms,omitempty"`
-	MemberDelayMs uint32 `protobuf:"varint,3,opt,name=member_delay_ms,json=memberDelayMs,proto3" json:"member_delay_ms,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	DelayMs       uint32                 `protobuf:"varint,1,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`                                                                                           // how long the sender's goroutines wait for a CPU
+	VoterDelayMs  *uint32                `protobuf:"varint,2,opt,name=voter_delay_ms,json=voterDelayMs,proto3,oneof" json:"voter_delay_ms,omitempty"`                                                                    // from a leader that is transferring leadership
+	MemberDelays  map[uint32]uint32      `protobuf:"bytes,4,rep,name=member_delays,json=memberDelays,proto3" json:"member_delays,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // see Peer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3170,17 +3186,17 @@ func (x *ReportDelayRequest) GetDelayMs() uint32 {
 }
 
 func (x *ReportDelayRequest) GetVoterDelayMs() uint32 {
-	if x != nil {
-		return x.VoterDelayMs
+	if x != nil && x.VoterDelayMs != nil {
+		return *x.VoterDelayMs
 	}
 	return 0
 }
 
-func (x *ReportDelayRequest) GetMemberDelayMs() uint32 {
+func (x *ReportDelayRequest) GetMemberDelays() map[uint32]uint32 {
 	if x != nil {
-		return x.MemberDelayMs
+		return x.MemberDelays
 	}
-	return 0
+	return nil
 }
 
 type ReportDelayReply struct {
@@ -3277,7 +3293,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\rreplica_addrs\x18\x04 \x03(\tR\freplicaAddrs\x1a;\n" +
 	"\rAbsentMsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x99\x03\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xa8\x04\n" +
 	"\x04Peer\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1d\n" +
@@ -3296,7 +3312,11 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\bsequence\x18\v \x01(\x04R\bsequence\x12,\n" +
 	"\x12upgrade_elapsed_ms\x18\f \x01(\x03R\x10upgradeElapsedMs\x12\x1b\n" +
 	"\tserved_ms\x18\r \x01(\x03R\bservedMs\x12\x1b\n" +
-	"\tonce_keys\x18\x0e \x03(\tR\bonceKeys\"`\n" +
+	"\tonce_keys\x18\x0e \x03(\tR\bonceKeys\x12L\n" +
+	"\rmember_delays\x18\x0f \x03(\v2'.miwnode.node.v1.Peer.MemberDelaysEntryR\fmemberDelays\x1a?\n" +
+	"\x11MemberDelaysEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"`\n" +
 	"\x0ePromiseRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12/\n" +
@@ -3313,13 +3333,18 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x05fresh\x18\x05 \x01(\bR\x05fresh\x12\x1c\n" +
 	"\tforwarded\x18\x06 \x01(\bR\tforwarded\x12\x12\n" +
 	"\x04boot\x18\a \x01(\x04R\x04boot\x12\x1c\n" +
-	"\tdirectory\x18\b \x01(\tR\tdirectory\"q\n" +
+	"\tdirectory\x18\b \x01(\tR\tdirectory\"\xe8\x01\n" +
 	"\tJoinReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1b\n" +
 	"\tleader_id\x18\x02 \x01(\tR\bleaderId\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x12\n" +
-	"\x04term\x18\x04 \x01(\x04R\x04term\",\n" +
+	"\x04term\x18\x04 \x01(\x04R\x04term\x12;\n" +
+	"\x05addrs\x18\x05 \x03(\v2%.miwnode.node.v1.JoinReply.AddrsEntryR\x05addrs\x1a8\n" +
+	"\n" +
+	"AddrsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\",\n" +
 	"\rSettleRequest\x12\x1b\n" +
 	"\tonce_keys\x18\x01 \x03(\tR\bonceKeys\"K\n" +
 	"\vSettleReply\x12\x1f\n" +
@@ -3449,11 +3474,15 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\n" +
 	"ClockReply\x12\x12\n" +
 	"\x04wall\x18\x01 \x01(\x03R\x04wall\x12!\n" +
-	"\fcluster_time\x18\x02 \x01(\x03R\vclusterTime\"}\n" +
+	"\fcluster_time\x18\x02 \x01(\x03R\vclusterTime\"\x90\x02\n" +
 	"\x12ReportDelayRequest\x12\x19\n" +
-	"\bdelay_ms\x18\x01 \x01(\rR\adelayMs\x12$\n" +
-	"\x0evoter_delay_ms\x18\x02 \x01(\rR\fvoterDelayMs\x12&\n" +
-	"\x0fmember_delay_ms\x18\x03 \x01(\rR\rmemberDelayMs\"\x12\n" +
+	"\bdelay_ms\x18\x01 \x01(\rR\adelayMs\x12)\n" +
+	"\x0evoter_delay_ms\x18\x02 \x01(\rH\x00R\fvoterDelayMs\x88\x01\x01\x12Z\n" +
+	"\rmember_delays\x18\x04 \x03(\v25.miwnode.node.v1.ReportDelayRequest.MemberDelaysEntryR\fmemberDelays\x1a?\n" +
+	"\x11MemberDelaysEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01B\x11\n" +
+	"\x0f_voter_delay_msJ\x04\b\x03\x10\x04\"\x12\n" +
 	"\x10ReportDelayReplyB(Z&github.com/miwnode/miwnode/node/nodepbb\x06proto3"
 
 var (
@@ -3468,7 +3497,7 @@ func file_node_nodepb_node_proto_rawDescGZIP() []byte {
 	return file_node_nodepb_node_proto_rawDescData
 }
 
-var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
+var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 58)
 var file_node_nodepb_node_proto_goTypes = []any{
 	(*ProposeRequest)(nil),         // 0: miwnode.node.v1.ProposeRequest
 	(*ProposeReply)(nil),           // 1: miwnode.node.v1.ProposeReply
@@ -3525,34 +3554,40 @@ var file_node_nodepb_node_proto_goTypes = []any{
 	(*ReportDelayRequest)(nil),     // 52: miwnode.node.v1.ReportDelayRequest
 	(*ReportDelayReply)(nil),       // 53: miwnode.node.v1.ReportDelayReply
 	nil,                            // 54: miwnode.node.v1.DiscoverReply.AbsentMsEntry
-	(*fsmpb.Result)(nil),           // 55: miwnode.fsm.v1.Result
-	(*fsmpb.Instant)(nil),          // 56: miwnode.fsm.v1.Instant
+	nil,                            // 55: miwnode.node.v1.Peer.MemberDelaysEntry
+	nil,                            // 56: miwnode.node.v1.JoinReply.AddrsEntry
+	nil,                            // 57: miwnode.node.v1.ReportDelayRequest.MemberDelaysEntry
+	(*fsmpb.Result)(nil),           // 58: miwnode.fsm.v1.Result
+	(*fsmpb.Instant)(nil),          // 59: miwnode.fsm.v1.Instant
 }
 var file_node_nodepb_node_proto_depIdxs = []int32{
-	55, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
+	58, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
 	31, // 1: miwnode.node.v1.KeepAliveRequest.report:type_name -> miwnode.node.v1.RunReport
 	5,  // 2: miwnode.node.v1.KeepAliveRequest.activity:type_name -> miwnode.node.v1.Activity
 	7,  // 3: miwnode.node.v1.KeepAliveReply.answers:type_name -> miwnode.node.v1.SessionAnswer
 	33, // 4: miwnode.node.v1.KeepAliveReply.report:type_name -> miwnode.node.v1.RunReply
 	4,  // 5: miwnode.node.v1.KeepAliveReply.clock:type_name -> miwnode.node.v1.ClockReading
 	5,  // 6: miwnode.node.v1.KeepAliveReply.activities:type_name -> miwnode.node.v1.Activity
-	56, // 7: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
+	59, // 7: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
 	6,  // 8: miwnode.node.v1.Activity.idle:type_name -> miwnode.node.v1.IdleGrant
 	14, // 9: miwnode.node.v1.DiscoverRequest.self:type_name -> miwnode.node.v1.Peer
 	14, // 10: miwnode.node.v1.DiscoverRequest.known:type_name -> miwnode.node.v1.Peer
 	14, // 11: miwnode.node.v1.DiscoverReply.self:type_name -> miwnode.node.v1.Peer
 	14, // 12: miwnode.node.v1.DiscoverReply.known:type_name -> miwnode.node.v1.Peer
 	54, // 13: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
-	14, // 14: miwnode.node.v1.PromiseRequest.members:type_name -> miwnode.node.v1.Peer
-	32, // 15: miwnode.node.v1.RunReport.runs:type_name -> miwnode.node.v1.RunInterval
-	46, // 16: miwnode.node.v1.CompareRequest.cluster:type_name -> miwnode.node.v1.ClusterState
-	46, // 17: miwnode.node.v1.CompareReply.cluster:type_name -> miwnode.node.v1.ClusterState
-	49, // 18: miwnode.node.v1.ReportAttentionRequest.findings:type_name -> miwnode.node.v1.AttentionFinding
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	55, // 14: miwnode.node.v1.Peer.member_delays:type_name -> miwnode.node.v1.Peer.MemberDelaysEntry
+	14, // 15: miwnode.node.v1.PromiseRequest.members:type_name -> miwnode.node.v1.Peer
+	56, // 16: miwnode.node.v1.JoinReply.addrs:type_name -> miwnode.node.v1.JoinReply.AddrsEntry
+	32, // 17: miwnode.node.v1.RunReport.runs:type_name -> miwnode.node.v1.RunInterval
+	46, // 18: miwnode.node.v1.CompareRequest.cluster:type_name -> miwnode.node.v1.ClusterState
+	46, // 19: miwnode.node.v1.CompareReply.cluster:type_name -> miwnode.node.v1.ClusterState
+	49, // 20: miwnode.node.v1.ReportAttentionRequest.findings:type_name -> miwnode.node.v1.AttentionFinding
+	57, // 21: miwnode.node.v1.ReportDelayRequest.member_delays:type_name -> miwnode.node.v1.ReportDelayRequest.MemberDelaysEntry
+	22, // [22:22] is the sub-list for method output_type
+	22, // [22:22] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_node_nodepb_node_proto_init() }
@@ -3560,13 +3595,14 @@ func file_node_nodepb_node_proto_init() {
 	if File_node_nodepb_node_proto != nil {
 		return
 	}
+	file_node_nodepb_node_proto_msgTypes[52].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_nodepb_node_proto_rawDesc), len(file_node_nodepb_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   55,
+			NumMessages:   58,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

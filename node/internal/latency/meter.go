@@ -24,8 +24,6 @@ const (
 	maxSpread = 4
 	// holdLimit is how long Hold has an effect after the last long delay.
 	holdLimit = time.Minute
-	// inheritFor is how long a new leader may take to connect to a slow member and measure it.
-	inheritFor = 30 * time.Second
 )
 
 // Meter tracks the recent delays of one node. A nil Meter stretches nothing.
@@ -41,10 +39,11 @@ type Meter struct {
 	mu                   sync.Mutex
 	all, local, learners peak
 	lastLong             time.Time     // when a delay within maxSpread of the peak was last observed
-	inherited            time.Duration // see Inherit
-	inheritedAt          time.Time
 	measured             time.Duration // the last measurement of Run
 	waited               time.Duration // its wait in the run queue
+
+	remembered    []rememberedDelay // none covers another
+	leaderChanged time.Time
 }
 
 // peak is the longest recent delay.
@@ -86,6 +85,11 @@ func (s *Series) Next(d time.Duration, now time.Time) time.Duration {
 	return delay
 }
 
+// Limit records that the delay is now at most d, so that longer ones before it no longer count.
+func (s *Series) Limit(d time.Duration) {
+	s.last = [2]time.Duration{min(s.last[0], d), min(s.last[1], d)}
+}
+
 // Run measures the scheduling delay of the process until ctx is done. It calls changed after each
 // measurement, and when one turns out to be long.
 func (m *Meter) Run(ctx context.Context, changed func()) {
@@ -101,12 +105,13 @@ func (m *Meter) Run(ctx context.Context, changed func()) {
 }
 
 // ObservePeer is Observe for a peer that the quorum may depend on. The delay of any other counts only
-// for ExtraForIO, because in a fleet some learner would always be slow.
+// for ExtraForIO and Inherited, because in a fleet some learner would always be slow.
 func (m *Meter) ObservePeer(delay time.Duration, mayVote bool) {
 	if mayVote || m == nil {
 		m.Observe(delay)
 		return
 	}
+	m.Remember(delay, rememberFor)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.learners.add(delay, time.Now())
@@ -117,49 +122,28 @@ func (m *Meter) ExtraForIO() time.Duration {
 	if m == nil {
 		return 0
 	}
-	_, members := m.Delays()
-	return max(m.Extra(), m.ExtraFor(members))
+	m.mu.Lock()
+	learners := m.learners.add(0, time.Now())
+	m.mu.Unlock()
+	return max(m.Extra(), m.ExtraFor(max(learners, m.Inherited())))
 }
 
-// Delays returns the longest recent delay of the nodes that the quorum may depend on, and of all members.
-func (m *Meter) Delays() (voters, members time.Duration) {
-	if m == nil {
-		return 0, 0
-	}
-	inherited := m.Inherited()
+// VoterDelay returns the longest recent delay of the nodes that the quorum may depend on.
+func (m *Meter) VoterDelay() time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	voters = m.all.add(0, time.Now())
-	return voters, max(voters, inherited, m.learners.add(0, time.Now()))
-}
-
-// Inherit carries a result of Delays over a change of leader. It is that of the previous leader, or
-// this node's own from the previous term.
-func (m *Meter) Inherit(voters, members time.Duration) {
-	m.Observe(voters)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.inherited, m.inheritedAt = members, time.Now()
-}
-
-// Inherited returns the delay of all members from a recent call of Inherit, or 0.
-func (m *Meter) Inherited() time.Duration {
-	if m == nil {
-		return 0
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if time.Since(m.inheritedAt) >= inheritFor {
-		return 0
-	}
-	return m.inherited
+	return m.all.add(0, time.Now())
 }
 
 // Observe records a delay.
 func (m *Meter) Observe(delay time.Duration) {
-	if m == nil {
-		return
+	if m != nil {
+		m.Remember(delay, rememberFor)
+		m.stretchFor(delay)
 	}
+}
+
+func (m *Meter) stretchFor(delay time.Duration) {
 	m.mu.Lock()
 	longest := m.all.add(delay, time.Now())
 	if delay >= longest/maxSpread {

@@ -39,16 +39,61 @@ func TestMeter_HoldEndsAfterTheLastLongDelay(t *testing.T) {
 	})
 }
 
-func TestMeter_InheritedDelaysExpire(t *testing.T) {
+func TestMeter_RememberedDelayCountsOnlyWhileTheLeaderChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &Meter{Limit: time.Minute}
-		m.Inherit(time.Second, 2*time.Second)
+		m.Remember(2*time.Second, time.Minute)
+		if m.Confirm(time.Second); m.ExtraForIO() != 0 {
+			t.Errorf("stretched by %v under a stable leader", m.ExtraForIO())
+		}
+		m.LeaderChanging()
+		m.Confirm(time.Second)
 		for _, want := range [][2]time.Duration{{3 * time.Second, 6 * time.Second}, {0, 6 * time.Second}, {0, 0}} {
 			m.Observe(0)
 			if got := [2]time.Duration{m.Extra(), m.ExtraForIO()}; got != want {
 				t.Errorf("Extra and ExtraForIO are %v, want %v", got, want)
 			}
 			time.Sleep(15 * time.Second)
+		}
+	})
+}
+
+func TestMeter_OnlyAMeasurementProlongsADelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := &Meter{Limit: time.Minute}, &Meter{Limit: time.Minute}
+		a.Observe(2 * time.Second)
+		for sec := 1; sec < 90; sec++ {
+			report := a.Remembered()
+			time.Sleep(time.Second)
+			for delay, remaining := range report {
+				b.Remember(delay, remaining)
+			}
+			b.LeaderChanging()
+			b.Confirm(5 * time.Second)
+			if kept := b.Inherited() == 2*time.Second; kept != (sec < 59) {
+				t.Fatalf("inherited %v after %d s", b.Inherited(), sec)
+			}
+			a, b = b, a
+		}
+	})
+}
+
+func TestMeter_InheritsTheLongestDelayThatHasNotExpired(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &Meter{Limit: time.Minute}
+		m.Observe(4 * time.Second)
+		for sec := range 90 {
+			if m.Observe(200 * time.Millisecond); sec%7 == 0 {
+				m.ObservePeer(time.Second, false)
+			}
+			want := time.Second
+			if sec < 58 {
+				want = 4 * time.Second
+			}
+			if m.LeaderChanging(); m.Inherited() != want {
+				t.Fatalf("inherited %v after %d s, want %v", m.Inherited(), sec, want)
+			}
+			time.Sleep(time.Second)
 		}
 	})
 }

@@ -136,8 +136,8 @@ func (s *Supervisor) prepareElection(inst *Instance) {
 	var term uint64
 	for connected := (time.Time{}); ; {
 		changed, before := s.Changes.Wait(), term
-		if term = inst.Raft.CurrentTerm(); term != before && s.Latency.Extra() > 0 {
-			s.Latency.Inherit(s.Latency.Delays())
+		if term = inst.Raft.CurrentTerm(); term != before || s.Leader() == "" {
+			s.Latency.LeaderChanging()
 		}
 		var check <-chan time.Time
 		if s.Latency.Slow() {

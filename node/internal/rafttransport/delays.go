@@ -12,9 +12,9 @@ import (
 	"github.com/miwnode/miwnode/node/internal/protocol"
 )
 
-// timed returns a call that reports its duration to the meter if the peer responds. A single response
-// is enough to confirm a delay up to expected. The call must run inside trackCall.
-func (t *Transport) timed(id raft.ServerID, expected time.Duration, call func() error) func() error {
+// timed returns a call that reports its duration to the meter if the peer responds. The call must run
+// inside trackCall.
+func (t *Transport) timed(id raft.ServerID, call func() error) func() error {
 	return func() error {
 		start := time.Now()
 		if err := call(); err != nil {
@@ -23,10 +23,35 @@ func (t *Transport) timed(id raft.ServerID, expected time.Duration, call func() 
 		t.mu.Lock()
 		r, delay := t.raft, t.contact[id].delays.Next(time.Since(start), time.Now())
 		t.mu.Unlock()
-		delay = max(delay, min(expected, time.Since(start)))
-		t.latency.ObservePeer(delay, r == nil || protocol.MayVote(r.GetConfiguration().Configuration().Servers, string(id)))
+		needed := r == nil || mayNeed(r.GetConfiguration().Configuration().Servers, id)
+		if t.latency.ObservePeer(delay, needed); needed {
+			t.latency.Confirm(time.Since(start))
+		}
 		return nil
 	}
+}
+
+// limitDelay records the duration of an append. That includes the peer's disk, so it cannot show that a
+// link is slow. It can show that the link was fast between two outages that followed each other
+// within a heartbeat interval. In a slow cluster it is ignored, because the delays of a busy peer vary.
+func (t *Transport) limitDelay(id raft.ServerID, took time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if c := t.contact[id]; c != nil && !t.latency.Slow() {
+		c.delays.Limit(took)
+	}
+}
+
+// mayNeed reports whether the quorum may soon depend on the peer. With fewer than three voters that
+// is true of any learner, because it may be the only one left to take a vote.
+func mayNeed(servers []raft.Server, id raft.ServerID) bool {
+	voters := 0
+	for _, s := range servers {
+		if s.Suffrage == raft.Voter {
+			voters++
+		}
+	}
+	return voters < 3 || protocol.MayVote(servers, string(id))
 }
 
 // heartbeatDelays measures on a follower how late its leader's heartbeats are. A leader sends the

@@ -2,9 +2,11 @@ package rafttransport
 
 import (
 	"errors"
+	"io"
 	"net"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -60,6 +62,9 @@ func (t *Transport) closeUnused(servers []raft.Server) {
 func (t *Transport) sendEmpty(id raft.ServerID, to raft.ServerAddress) {
 	_ = t.NetworkTransport.AppendEntries(id, to, &raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})
 }
+
+// closedErrors are the errors of a request on a connection that either side has closed.
+var closedErrors = []error{net.ErrClosed, io.EOF, syscall.ECONNRESET, syscall.EPIPE}
 
 // retryPooled returns a call that is repeated, once for each pooled connection, while it fails with
 // one of the causes. After a reset or a restart of the peer, dead connections stay in raft's pool

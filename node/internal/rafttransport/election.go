@@ -23,8 +23,7 @@ func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, q *r
 }
 
 func (t *Transport) requestVote(id raft.ServerID, call func() error) error {
-	expected, _ := t.latency.Delays()
-	return t.trackCall(id, t.timed(id, expected, retryPooled(call, net.ErrClosed)))
+	return t.trackCall(id, t.timed(id, retryPooled(call, closedErrors...)))
 }
 
 // preVote returns raft's response to a candidate, without the grant if that would cause a tie.
@@ -85,7 +84,8 @@ func (t *Transport) Connect(servers []raft.Server) {
 	wg.Wait()
 }
 
-// TimeoutNow implements raft.Transport.
+// TimeoutNow implements raft.Transport. It is not repeated if the peer has closed the connection: the
+// request may have arrived, and a second one would depose the successor.
 func (t *Transport) TimeoutNow(id raft.ServerID, to raft.ServerAddress, q *raft.TimeoutNowRequest, r *raft.TimeoutNowResponse) error {
 	return retryPooled(func() error { return t.NetworkTransport.TimeoutNow(id, to, q, r) }, net.ErrClosed)()
 }

@@ -5,7 +5,6 @@ import (
 	"io"
 	"net"
 	"os"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -130,9 +129,11 @@ func (t *Transport) append(id raft.ServerID, to raft.ServerAddress, q *raft.Appe
 		return err
 	}
 	t.recordSend(id, q)
+	start := time.Now()
 	if err := t.trackCall(id, func() error { return t.NetworkTransport.AppendEntries(id, to, q, r) }); err != nil {
 		return err
 	}
+	t.limitDelay(id, time.Since(start))
 	t.SetSlow(id, false)
 	if n := len(q.Entries); n > 0 {
 		if err := t.durable(q.Entries[n-1].Index, t.closing); err != nil {
@@ -174,8 +175,8 @@ func (t *Transport) sendHeartbeat(id raft.ServerID, to raft.ServerAddress, q *ra
 	if err := t.checkTerm(q.Term); err != nil {
 		return err
 	}
-	send := retryPooled(func() error { return t.NetworkTransport.AppendEntries(id, to, q, r) }, net.ErrClosed, io.EOF, syscall.ECONNRESET, syscall.EPIPE)
-	if err := t.trackCall(id, t.timed(id, t.latency.Inherited(), send)); err != nil {
+	send := retryPooled(func() error { return t.NetworkTransport.AppendEntries(id, to, q, r) }, closedErrors...)
+	if err := t.trackCall(id, t.timed(id, send)); err != nil {
 		t.markLost(id)
 		return err
 	}

@@ -80,9 +80,9 @@ func (m *Manager) idleLockSession(view *fsm.View, s *fsm.Session, now time.Durat
 	return live && !own.Draining() && !own.Cordoned() && s.LeaseCount() == 0 && now-m.locks.chosen > m.timing.SessionTTL
 }
 
-// LockDeadline is like Deadline for the lock sessions that have runs, even if they are lost or gone.
-// It returns the earliest of their instants, which may have passed, or else the maximum duration.
-// The result can change when changed or the channel of Deadline is closed, and fall when a run begins.
+// LockDeadline returns the earliest time at which a run under a lock session must stop, or the maximum
+// duration if there is no such run. Lost and closed sessions count too, so the time may have passed.
+// Call it again when a run begins, and when changed or the channel of Deadline is closed.
 func (m *Manager) LockDeadline() (stopAt time.Duration, changed <-chan struct{}) {
 	stopAt, changed = math.MaxInt64, m.locks.wake.Wait()
 	for _, v := range m.locks.all.Range {
