@@ -11,6 +11,7 @@ import (
 	"github.com/miwnode/miwnode/internal/testing/soak"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
+	"github.com/miwnode/miwnode/transport"
 )
 
 // The tests that sleep run in a bubble.
@@ -24,6 +25,7 @@ type slowScaleDown struct {
 	during        bool          // the delay only begins to grow with the first stop
 	stop          []int
 	gap           time.Duration // between two stops
+	secret        bool          // TLS adds a round trip to each handshake
 
 	// These happen before the stops, in this order.
 	deploy bool          // the fast nodes are replaced one at a time
@@ -109,6 +111,7 @@ func TestSlowCluster_RandomScaleDown(t *testing.T) {
 		if !s.during {
 			s.deploy, s.crash, s.wait = r.IntN(3) == 0, nodes > 2 && r.IntN(2) == 0, scaleDownWaits[r.IntN(len(scaleDownWaits))]
 		}
+		s.secret = r.IntN(2) == 0
 		s.run(t, fmt.Sprint(seed))
 	}
 }
@@ -120,6 +123,13 @@ func (s slowScaleDown) run(t *testing.T, name string) {
 	}
 	cfg := ephemeralVoters(s.nodes)
 	cfg.Voters = s.voters
+	if s.secret {
+		secret, err := transport.ParseSecret(newKeyLine())
+		if err != nil {
+			t.Fatal(err)
+		}
+		cfg.Edit = func(_ int, c *node.Config) { c.Ephemeral, c.Secret = true, secret }
+	}
 	bubble(t, name, cfg, func(t *testing.T, c *nodetest.Cluster) {
 		t.Logf("%+v", s)
 		c.WaitReady()
