@@ -106,3 +106,19 @@ func (n *Node) UpdateGuard() { n.guard.update() }
 func MarkAbsent(n *Node, id string) {
 	n.members.absences.Merge(map[string]int64{id: time.Hour.Milliseconds()}, time.Now())
 }
+
+// RememberedDelay returns the longest delay that n will still remember after the given time.
+func RememberedDelay(n *Node, after time.Duration) (longest time.Duration) {
+	for delay, remaining := range n.latency.Remembered() {
+		if remaining > after {
+			longest = max(longest, delay)
+		}
+	}
+	return longest
+}
+
+// KnowsAddress reports whether n has an address for the node id.
+func KnowsAddress(n *Node, id string) bool {
+	_, ok := n.book.Lookup(id)
+	return ok
+}

@@ -84,12 +84,11 @@ func TestSlowCluster_SuccessorsReachSlowMembers(t *testing.T) {
 	t.Parallel()
 	const ms = time.Millisecond
 	for name, s := range map[string]slowScaleDown{
-		"new nodes learn the address":   {nodes: 6, slow: 1 << 4, delay: 1600 * ms, deploy: true, stop: []int{2, 1, 0, 5}},
-		"new nodes learn the delay":     {nodes: 3, slow: 1 << 1, delay: 800 * ms, deploy: true, crash: true, wait: 2 * time.Minute, stop: []int{1}},
-		"a slow voter keeps its vote":   {nodes: 4, slow: 0b1010, delay: 2200 * ms, deploy: true, crash: true, stop: []int{0, 3, 2}, gap: 200 * ms},
-		"an only voter needs a learner": {nodes: 9, slow: 0b1000010, delay: 2200 * ms, crash: true, stop: []int{1, 8, 2, 7, 5, 3, 4}},
+		"deploy":           {nodes: 6, voters: 3, slow: 1 << 4, delay: 1600 * ms, deploy: true, stop: []int{2, 1, 0, 5}},
+		"deploy and crash": {nodes: 3, voters: 5, slow: 1 << 1, delay: 800 * ms, deploy: true, crash: true, wait: 2 * time.Minute, stop: []int{1}},
+		"slow voter":       {nodes: 4, voters: 3, slow: 0b1010, delay: 2200 * ms, deploy: true, crash: true, stop: []int{0, 3, 2}, gap: 200 * ms},
+		"only voter":       {nodes: 6, voters: 1, slow: 1, delay: 1200 * ms, stop: []int{0}},
 	} {
-		s.voters = 3
 		s.run(t, name)
 	}
 }
@@ -122,7 +121,7 @@ func (s slowScaleDown) run(t *testing.T, name string) {
 		return
 	}
 	cfg := ephemeralVoters(s.nodes)
-	cfg.Voters = s.voters
+	cfg.Voters, cfg.Expect = s.voters, min(cfg.Expect, s.voters)
 	if s.secret {
 		secret, err := transport.ParseSecret(newKeyLine())
 		if err != nil {

@@ -368,3 +368,34 @@ func TestSlowCluster_SlowLearnerDoesNotDelayFailover(t *testing.T) {
 		slowScaleDown{slow: 1 << 5}.setDelay(c, all, 0, 0)
 	})
 }
+
+// Any node may have to lead, even one that has just joined.
+func TestSlowCluster_AllNodesKnowASlowMember(t *testing.T) {
+	t.Parallel()
+	bubble(t, "learner", nodetest.Config{Nodes: 3, Voters: 3}, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady()
+		all := []int{0, 1, 2, c.Add()}
+		c.WaitReady()
+		slow := slowScaleDown{slow: 1 << 3, delay: 1600 * time.Millisecond}
+		slow.slowDown(c, all)
+		check := func(i int) {
+			t.Helper()
+			if got := node.RememberedDelay(c.Node(i), 30*time.Second); got < 2*slow.delay {
+				t.Fatalf("node %d would allow for %v in an election", i, got)
+			}
+		}
+		for sec := range 120 {
+			check(sec % 3)
+			time.Sleep(time.Second)
+		}
+		c.Isolate(3)
+		time.Sleep(14 * time.Second) // discovery and gossip no longer list it
+		added := c.Add()
+		c.Until(time.Second, "the join", func() bool { return c.Node(added).ClusterID() != "" })
+		if check(added); !node.KnowsAddress(c.Node(added), c.Node(3).ID()) {
+			t.Error("the new node lacks the address of the slow one")
+		}
+		c.Rejoin(3)
+		slow.setDelay(c, all, 0, 0)
+	})
+}
