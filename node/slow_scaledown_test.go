@@ -59,13 +59,13 @@ func TestSlowCluster_ScaleDownKeepsQuorum(t *testing.T) {
 	}
 }
 
-// The leader stays, so the fast voters never learn why their demotion takes long.
+// The leader stays, so the timeouts of the fast voters are not stretched while they wait.
 func TestSlowCluster_FastVotersWaitForSlowOnes(t *testing.T) {
 	t.Parallel()
 	slowScaleDown{nodes: 8, voters: 7, slow: 0b10001100, delay: 2200 * time.Millisecond, stop: []int{3, 2, 4, 5, 6, 7, 1}, gap: 200 * time.Millisecond}.run(t, "8")
 }
 
-// Only the leader has measured the delay of the survivor, and it has no time to pass that on.
+// Only the leader has measured the delay of the survivor, and it crashes without a transfer.
 func TestSlowCluster_ScaleDownAfterLeaderCrash(t *testing.T) {
 	t.Parallel()
 	for _, nodes := range []int{3, 4} { // the survivor is a voter or a learner

@@ -106,8 +106,8 @@ func (n *Node) rememberDelays(delays map[uint32]uint32) {
 	}
 }
 
-// reportMemberDelay tells the members about a slow one while this node leads. Only a leader measures
-// all members, and after its crash the successor would time out before it could connect to that one.
+// reportMemberDelay periodically sends the delays of slow members from the leader to all members.
+// Only the leader measures them all. If it crashes, its successor needs them for its dial timeouts.
 func (n *Node) reportMemberDelay(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()

@@ -64,7 +64,7 @@ func (m *Meter) LeaderChanging() {
 }
 
 // Confirm stretches the timeouts on evidence that is too weak for Observe, such as one slow response
-// of a voter. It counts only up to the inherited delay, and does not prolong that.
+// of a voter. The delay is capped at Inherited, and is not remembered.
 func (m *Meter) Confirm(delay time.Duration) {
 	if delay = min(delay, m.Inherited()); delay > 0 {
 		m.stretchFor(delay)
