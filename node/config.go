@@ -76,6 +76,14 @@ type Config struct {
 	// address has responded that it has no cluster. With Join, a later start on the directory of
 	// a node that has stopped gracefully begins empty. See also ErrRejoin.
 	Ephemeral bool
+	// AutoRecover lets ephemeral replicas recover from the loss of their quorum without an operator,
+	// once the lost voters have been replaced for this long. Setting it declares that a replica that
+	// Join no longer resolves to has stopped, or will within its drain time. If that is false, a
+	// lease can have two holders. Writes that no survivor has are lost.
+	//
+	// It needs Ephemeral and Join, and must be at least 45 seconds and at least Timing.DrainTimeout
+	// plus Timing.KillTimeout. The default, 0, turns it off. See docs/membership.md.
+	AutoRecover time.Duration
 	// ReapAfter is how long a non-voter may be unreachable before this node, as
 	// leader, removes it. Default: 1 hour, or 1 minute with Ephemeral.
 	ReapAfter time.Duration

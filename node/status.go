@@ -34,6 +34,21 @@ type Status struct {
 	ReadyReason  string // why the node is not ready
 	Draining     bool
 	Quorum       Quorum
+
+	// RecoveryWait says what an automatic recovery is waiting for. It is "" if the node knows a
+	// leader or Config.AutoRecover is not set.
+	RecoveryWait string
+	// LastRecovery is the automatic recovery that began this generation, or zero.
+	LastRecovery Recovery
+}
+
+// Recovery describes an automatic recovery.
+type Recovery struct {
+	At     time.Time
+	NodeID string // the survivor whose state was kept
+	// LastLeaderContact is when that survivor last heard from a leader; later writes are lost. If it
+	// has restarted since, this is the time of its newest event, or zero if it had none.
+	LastLeaderContact time.Time
 }
 
 // Quorum is a node's view of the voters.
