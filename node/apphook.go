@@ -1,15 +1,14 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"net"
 	"net/url"
 	"strconv"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
+	"github.com/miwnode/miwnode/node/internal/lifecycle"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -30,7 +29,7 @@ func init() {
 type appMethods struct{ n *Node }
 
 func (a appMethods) WarnBeforeRun(key string) (stop func()) {
-	return apphook.WarnBeforeRun(a.n.log, a.n.life.started, key)
+	return apphook.WarnBeforeRun(a.n.log, a.n.life.Reached(lifecycle.Starting), key)
 }
 
 func (a appMethods) ReadyErr() error { return a.n.ReadyErr() }
@@ -38,15 +37,7 @@ func (a appMethods) ReadyErr() error { return a.n.ReadyErr() }
 func (a appMethods) MemberErr() error { return a.n.memberErr() }
 
 func (a appMethods) HoldReadiness(reason error, onceKeys ...string) {
-	life := &a.n.life
-	life.mu.Lock()
-	defer life.mu.Unlock()
-	life.held = cmp.Or(reason, errSettling)
-	if life.onceKeys.Store(onceKeys); reason == nil {
-		syncutil.Notify(life.onceDone)
-	} else if syncutil.IsClosed(life.announced) { // miwtest starts the node first
-		life.announced = make(chan struct{})
-	}
+	a.n.life.Hold(reason, onceKeys)
 }
 
 func (a appMethods) AwaitVoters(ctx context.Context) error { return a.n.awaitVoters(ctx) }

@@ -33,7 +33,7 @@ var errNoArtifactStore = errors.New("the node does not store artifacts")
 // If ctx is done first, the error matches fsm.ErrNoQuorum, and a retry resumes the transfers.
 func (n *Node) SpreadArtifact(ctx context.Context, d artifact.Digest) error {
 	select {
-	case <-n.life.ready: // the voters are known
+	case <-n.life.CaughtUp(): // the voters are known
 	case <-ctx.Done():
 		err := n.memberErr()
 		return errdetail.New(fsm.CodeNoQuorum, errdetail.ReasonOf(err), fmt.Sprintf("the code is on this node only: %v", err))

@@ -63,7 +63,7 @@ func (n *Node) Attention() Attention {
 // watchAttention keeps the list up to date.
 func (n *Node) watchAttention(ctx context.Context) error {
 	tracker, setAside := attention.NewTracker(), recovery.SetAside(n.dataDir, n.ident.ClusterID())
-	timer, ready := time.NewTimer(attention.Interval), n.life.ready
+	timer, ready := time.NewTimer(attention.Interval), n.life.CaughtUp()
 	defer timer.Stop()
 	// Time is counted in updates, so that a pause of the process is not taken for a problem
 	// that lasted.

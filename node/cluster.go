@@ -57,7 +57,7 @@ func (n *Node) Propose(ctx context.Context, op fsm.Op, opts ...ProposeOption) (*
 	}
 	res, err := n.proposer.Propose(ctx, op, opts...)
 	if _, ok := op.(*fsm.PutCheckpoint); ok && n.cfg.Ephemeral && err == nil && res.Code == 0 {
-		n.life.checkpointOnce.Do(func() {
+		n.notices.checkpoints.Do(func() {
 			n.log.Info("this node is ephemeral: an ephemeral cluster loses its checkpoints when all replicas stop, and work that has run once then runs again")
 		})
 	}
@@ -193,7 +193,7 @@ func (n *Node) Runs() []Run {
 
 // Draining reports whether the instance is marked draining or the node is leaving.
 func (n *Node) Draining() bool {
-	if syncutil.IsClosed(n.life.closing) {
+	if syncutil.IsClosed(n.Closing()) {
 		return true
 	}
 	s, ok := n.View().Instance(n.InstanceID())

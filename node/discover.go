@@ -32,7 +32,7 @@ func (m *membership) self() *nodepb.Peer {
 		Leaving:  syncutil.IsClosed(m.n.Closing()) || m.n.hasLeft(),
 		NonVoter: m.n.raft.Instance.Load() != nil && !protocol.IsVoter(m.n.raft.Servers(), id.NodeID),
 
-		OnceKeys: m.n.life.awaitedOnces(), MemberDelays: m.n.memberDelays(),
+		OnceKeys: m.n.life.AwaitedOnces(), MemberDelays: m.n.memberDelays(),
 		UpgradeElapsedMs: m.n.upgradeTimer.Elapsed().Milliseconds(), ServedMs: m.n.served.counted().Milliseconds(),
 	}
 }
@@ -153,7 +153,7 @@ func (m *membership) discoverAddr(ctx context.Context, addr string) (*nodepb.Dis
 		return nil, fmt.Errorf("%s: %w", addr, errStranger)
 	}
 	m.observePeer(reply.Self, 0)
-	if !syncutil.IsClosed(m.n.life.ready) {
+	if !syncutil.IsClosed(m.n.life.CaughtUp()) {
 		m.absences.Merge(reply.AbsentMs, time.Now())
 	}
 	for _, p := range reply.Known {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
+	"sync/atomic"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/datadir"
@@ -11,6 +13,14 @@ import (
 	"github.com/miwnode/miwnode/node/internal/rivals"
 	"github.com/miwnode/miwnode/transport"
 )
+
+// generationState is what a node knows about the generation of its cluster.
+type generationState struct {
+	provisional atomic.Bool // see Node.provisional
+
+	mu          sync.Mutex
+	formerAddrs []string // where the next checkProvisional also looks for an earlier generation
+}
 
 // checkGeneration handles a peer of another cluster. A node of an old generation stops
 // permanently: with other such nodes it could grant the same leases as the new generation. A
@@ -26,9 +36,9 @@ func (n *Node) checkGeneration(peer transport.Identity) {
 			n.fail(record.Err(n.dataDir.Root))
 		})
 	case recovery.Supersedes(mine, peer.ClusterID) && n.provisional():
-		n.life.mu.Lock()
-		n.life.formerAddrs = distinct(append(n.life.formerAddrs, peer.Addr))
-		n.life.mu.Unlock()
+		n.generation.mu.Lock()
+		n.generation.formerAddrs = distinct(append(n.generation.formerAddrs, peer.Addr))
+		n.generation.mu.Unlock()
 	case recovery.Supersedes(mine, peer.ClusterID) && n.members.logLimiter.Allow("generation/"+peer.NodeID):
 		// The peer may be the guard of a dead node, which gives up on its own.
 		n.log.Warn("refused a connection from an old generation; if that node still runs, stop it, move its data directory aside and start it with an empty one", "peer", peer.NodeID, "addr", peer.Addr)
@@ -38,23 +48,23 @@ func (n *Node) checkGeneration(peer transport.Identity) {
 // provisional reports whether the node's generation gives way to an earlier one with a quorum. It
 // does until another node has joined it or it has granted a lease.
 func (n *Node) provisional() bool {
-	return n.life.provisional.Load() && !recovery.HasGranted(n.ident.ClusterID(), n.View().LastToken())
+	return n.generation.provisional.Load() && !recovery.HasGranted(n.ident.ClusterID(), n.View().LastToken())
 }
 
 // checkProvisional returns an error if the node's generation is provisional and an earlier one
 // has a quorum. It runs before the node listens, because older releases stop at the first
 // handshake with a later generation, and then periodically.
 func (n *Node) checkProvisional(ctx context.Context) error {
-	if n.life.provisional.Load() && (n.cfg.Supersede || len(n.raft.Servers()) > 1) {
-		n.life.provisional.Store(false)
+	if n.generation.provisional.Load() && (n.cfg.Supersede || len(n.raft.Servers()) > 1) {
+		n.generation.provisional.Store(false)
 		return recovery.Confirm(n.dataDir)
 	}
 	// These addresses are checked only once, so that a trial with another secret does not keep
 	// disturbing the running cluster.
-	n.life.mu.Lock()
-	addrs := n.life.formerAddrs
-	n.life.formerAddrs = nil
-	n.life.mu.Unlock()
+	n.generation.mu.Lock()
+	addrs := n.generation.formerAddrs
+	n.generation.formerAddrs = nil
+	n.generation.mu.Unlock()
 	for n.provisional() {
 		peer, decided, err := n.findFormerQuorum(ctx, addrs)
 		switch {

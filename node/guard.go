@@ -14,6 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node/internal/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -116,7 +117,7 @@ func (g *guardClient) update() (moved, locksMoved <-chan struct{}) {
 	limit, locksMoved := g.n.sessions.Manager.LockDeadline()
 	// The commands of a session that was closed early must stop, and not inherit the next deadline. But
 	// a node that shuts down closes its own session while a lock session may still have commands.
-	lost := syncutil.IsClosed(g.n.sessions.Manager.Ended(g.last.session)) && (id != "" || !syncutil.IsClosed(g.n.life.closing))
+	lost := syncutil.IsClosed(g.n.sessions.Manager.Ended(g.last.session)) && (id != "" || !syncutil.IsClosed(g.n.Closing()))
 	if now := g.n.clock.Boot(); lost && g.last.stopAt > now {
 		g.last.stopAt = now
 		g.feed(g.last)
@@ -218,8 +219,8 @@ func (n *Node) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) 
 	if !syncutil.IsClosed(g.started) {
 		select {
 		case <-g.started:
-		case <-n.life.closing:
-			return nil, errStopped
+		case <-n.Closing():
+			return nil, lifecycle.ErrStopped
 		case <-ctx.Done():
 			return nil, protocol.Canceled(ctx, "the node has not been started")
 		}
@@ -236,7 +237,7 @@ func (n *Node) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) 
 		}
 		select {
 		case <-fed:
-		case <-n.life.closing:
+		case <-n.Closing():
 			return nil, err
 		case <-ctx.Done():
 			return nil, protocol.Canceled(ctx, "no session allows a command to run")

@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -279,7 +280,7 @@ func (m *membership) stayConnected(ctx context.Context) {
 			return
 		}
 		wait = min(2*wait, joinWaitMax)
-		if m.n.raft.Leader() == "" && m.n.rivals.lost.Load() == nil {
+		if m.n.raft.Leader() == "" && m.n.standing() != lifecycle.Lost {
 			m.discover(ctx)
 			m.rejoin(ctx, memberSince)
 			m.n.resetIfOrphaned(ctx)

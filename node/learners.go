@@ -16,7 +16,7 @@ import (
 // begins once the node is ready, so that joining and catching up are not delayed.
 func (n *Node) subscribe(ctx context.Context) error {
 	select {
-	case <-n.life.ready:
+	case <-n.life.CaughtUp():
 		return n.subscriber.Run(ctx)
 	case <-ctx.Done():
 		return nil

@@ -11,6 +11,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/internal/voters"
@@ -42,11 +43,10 @@ func (n *Node) Leave(ctx context.Context) error {
 	if err := n.dataDir.Write(leftFile, leftRecord{Format: datadir.Format, ClusterID: n.ident.ClusterID(), At: n.clock.Wall()}); err != nil {
 		n.log.Warn("cannot record the departure: the node votes again if it is restarted", "err", err)
 	}
-	n.life.remove.Store(true)
-	n.life.stop()
+	n.departure.request()
 	select {
-	case <-n.life.left:
-		if n.life.removed.Load() {
+	case <-n.life.Reached(lifecycle.Stopped):
+		if n.departure.removed.Load() {
 			return nil
 		}
 		return fsm.Errorf(fsm.CodeUncertain, "node %s is stopping but may still be a member: if miwnode members lists it, remove it", n.ident.ID)
@@ -115,14 +115,14 @@ func (n *Node) leave(ctx context.Context) {
 	n.log.Info("node leaving")
 	began, heldBack := time.Now(), n.heldBack()
 	defer n.stopLocks().Stop()
-	n.markClosing()
-	if !n.life.remove.Load() {
+	n.life.Advance(lifecycle.Leaving)
+	if n.departure.requested.Err() == nil {
 		n.forgetLeft()
 	}
 	if n.members.stopJoining(ctx); n.ident.ClusterID() == "" {
 		return
 	}
-	if n.rivals.lost.Load() != nil {
+	if n.standing() == lifecycle.Lost {
 		n.awaitRuns(ctx.Done())
 		return
 	}
@@ -168,7 +168,7 @@ func (n *Node) leave(ctx context.Context) {
 	case reply.CostsQuorum:
 		n.log.Warn("the cluster has no quorum without this node until a stopped voter starts again; to shrink a cluster, use miwnode leave or --ephemeral")
 	default:
-		n.life.removed.Store(!reply.Member)
+		n.departure.removed.Store(!reply.Member)
 	}
 	if ctx.Err() != nil {
 		return
@@ -176,7 +176,7 @@ func (n *Node) leave(ctx context.Context) {
 	// A voter that could not hand over keeps its state, since the quorum may depend on it. So does
 	// the last one if it leaves members behind, which may only be cut off.
 	needed := protocol.IsVoter(n.raft.Servers(), n.ident.ID) || heldBack && err != nil
-	if n.disposable() && (last && len(n.raft.Servers()) == 1 || n.life.removed.Load() || !needed) {
+	if n.disposable() && (last && len(n.raft.Servers()) == 1 || n.departure.removed.Load() || !needed) {
 		if err := recovery.MarkReset(n.dataDir, true); err != nil {
 			n.log.Warn("cannot mark the data directory as discarded: do not start a node on it", "err", err)
 		}
@@ -243,7 +243,7 @@ func (n *Node) closeSession(ctx context.Context) {
 // has no leader, or only leadership to hand over, gives up soon after the time since. An
 // ephemeral voter waits longer: it never returns, so its exit could make a short outage permanent.
 func (n *Node) handOver(ctx context.Context, since time.Time, drained bool) (*nodepb.LeaveReply, error) {
-	q := &nodepb.LeaveRequest{Remove: n.cfg.Ephemeral || n.life.remove.Load() || n.hasLeft(), Drained: drained}
+	q := &nodepb.LeaveRequest{Remove: n.cfg.Ephemeral || n.departure.requested.Err() != nil || n.hasLeft(), Drained: drained}
 	timeout := n.cfg.Timing.RaftTimeout
 	soon := since.Add(min((electionTimeouts-1)*n.raftTimeout(), handOverTimeouts*timeout))
 	optional := !q.Remove && !n.voteCanMove()

@@ -1,8 +1,10 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"os"
+	"sync/atomic"
 	"time"
 )
 
@@ -12,6 +14,14 @@ const (
 	// leftMemory is longer than a supervisor takes to restart a node.
 	leftMemory = 10 * time.Minute
 )
+
+// departure is the state of Leave.
+type departure struct {
+	requested context.Context // cancelled by request
+	request   context.CancelFunc
+	removed   atomic.Bool // the leader has confirmed the removal
+	cluster   string      // see hasLeft; set by New
+}
 
 // leftRecord is the content of leftFile.
 type leftRecord struct {
@@ -25,7 +35,7 @@ func (n *Node) readLeft() error {
 	var left leftRecord
 	found, err := n.dataDir.Read(leftFile, &left)
 	if found && n.clock.Wall().Sub(left.At) < leftMemory {
-		n.life.leftCluster = left.ClusterID
+		n.departure.cluster = left.ClusterID
 	}
 	return err
 }
@@ -33,7 +43,7 @@ func (n *Node) readLeft() error {
 // hasLeft reports whether the node has been restarted after it left this cluster. It then does
 // not vote, and is removed again when it stops.
 func (n *Node) hasLeft() bool {
-	return n.life.leftCluster != "" && n.life.leftCluster == n.ident.ClusterID()
+	return n.departure.cluster != "" && n.departure.cluster == n.ident.ClusterID()
 }
 
 // forgetLeft lets the next start vote again.

@@ -11,14 +11,11 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node/internal/lifecycle"
 )
 
-var (
-	// errNoLeader records that no leader is known. ReadyErr reports the current reason instead.
-	errNoLeader   = errors.New("no leader")
-	errNotStarted = fsm.Errorf(fsm.CodeNotReady, "the node has not been started")
-	errStopped    = fsm.Errorf(fsm.CodeClosing, "the node has stopped")
-)
+// errNoLeader records that no leader is known. ReadyErr reports the current reason instead.
+var errNoLeader = errors.New("no leader")
 
 const (
 	drainMarkWait     = 500 * time.Millisecond // for the drain mark to commit, before waiting for runs
@@ -56,16 +53,26 @@ func (b *background) run(name string, f func(context.Context) error) {
 }
 
 func (b *background) stop() error {
-	b.cancel(errStopped)
+	b.cancel(lifecycle.ErrStopped)
 	b.wg.Wait()
 	return nil
 }
 
-// markClosing signals that the node is shutting down.
-func (n *Node) markClosing() { n.life.closeOnce.Do(func() { close(n.life.closing) }) }
+// standing returns the node's relation to its cluster.
+func (n *Node) standing() lifecycle.Standing {
+	switch {
+	case n.rivals.lost.Load() != nil:
+		return lifecycle.Lost
+	case n.ident.ClusterID() != "":
+		return lifecycle.Member
+	case n.members.commitments.get().ClusterID != "":
+		return lifecycle.Committed
+	}
+	return lifecycle.Searching
+}
 
 // Closing returns a channel that is closed when the node begins to shut down.
-func (n *Node) Closing() <-chan struct{} { return n.life.closing }
+func (n *Node) Closing() <-chan struct{} { return n.life.Reached(lifecycle.Leaving) }
 
 // waitForExit starts a graceful shutdown when ctx is done or Leave is called, and returns once
 // it is complete. It returns earlier if the node fails or is killed, even during the shutdown.
@@ -74,7 +81,7 @@ func (n *Node) waitForExit(ctx context.Context) (killed bool, err error) {
 	defer abort(nil)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(n.life.stopping, cancel)()
+	defer context.AfterFunc(n.departure.requested, cancel)()
 	left := make(chan struct{})
 	cancelLeave := context.AfterFunc(ctx, func() {
 		defer close(left)
@@ -83,10 +90,11 @@ func (n *Node) waitForExit(ctx context.Context) (killed bool, err error) {
 	select {
 	case <-left:
 		return false, n.stopErr()
-	case err = <-n.life.failed:
+	case <-n.life.Failed():
+		err = n.life.Failure()
 	case <-n.cfg.hooks.Kill:
 	}
-	abort(errStopped)
+	abort(lifecycle.ErrStopped)
 	if !cancelLeave() {
 		<-left
 	}
@@ -155,9 +163,9 @@ func (n *Node) awaitRuns(giveUp <-chan struct{}) bool {
 // stopAfterFailure disconnects a failed node from its peers, so that its session expires
 // locally and its work stops, and waits for the runs to return.
 func (n *Node) stopAfterFailure() {
-	n.markClosing()
-	n.life.locks.close()
-	n.setReady(n.stopErr())
+	n.life.Advance(lifecycle.Leaving)
+	n.locks.close()
+	n.life.SetMemberErr(n.stopErr())
 	_ = n.raft.Stop()
 	_ = n.unbind()
 	n.awaitRuns(n.cfg.hooks.Kill)
@@ -175,7 +183,7 @@ type orphanCheck struct {
 func (n *Node) restartProved(context.Context) bool {
 	ok, why := n.ident.SameHost()
 	ok = ok || n.cfg.hooks.Defects.CopyProof
-	l := &n.life.orphans
+	l := &n.orphans
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !ok {

@@ -46,7 +46,7 @@ func (n *Node) bind(ctx context.Context) error {
 		if _, unresolved := errors.AsType[*net.DNSError](err); !unresolved && !awaitRoute && !retryBind(err) {
 			return err
 		}
-		n.setReady(fsm.Errorf(fsm.CodeNotReady, "cannot listen on %s yet: %v", n.cfg.Bind, err))
+		n.life.SetMemberErr(fsm.Errorf(fsm.CodeNotReady, "cannot listen on %s yet: %v", n.cfg.Bind, err))
 		if due := n.members.logLimiter.Allow("bind"); due && awaitRoute {
 			n.log.Log(ctx, warnIf(time.Since(began) > advertiseGrace), "waiting for a route to a join address: set --advertise if this persists", "err", err)
 		} else if due {
@@ -68,7 +68,7 @@ func (n *Node) awaitAdvertise(ctx context.Context) error {
 	if host := hostOf(n.cfg.Advertise); host == "" || isIP(host) {
 		return nil
 	}
-	n.setReady(fsm.Errorf(fsm.CodeNotReady, "resolving the advertised name %s", n.cfg.Advertise)) // a lookup can take seconds to fail
+	n.life.SetMemberErr(fsm.Errorf(fsm.CodeNotReady, "resolving the advertised name %s", n.cfg.Advertise)) // a lookup can take seconds to fail
 	began := time.Now()
 	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 2*time.Second) {
 		lookup, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -77,7 +77,7 @@ func (n *Node) awaitAdvertise(ctx context.Context) error {
 		if err == nil || len(found) > 0 || ctx.Err() != nil { // a partial answer is enough
 			return ctx.Err()
 		}
-		n.setReady(fsm.Errorf(fsm.CodeNotReady, "the advertised name does not resolve yet: %v", err))
+		n.life.SetMemberErr(fsm.Errorf(fsm.CodeNotReady, "the advertised name does not resolve yet: %v", err))
 		if n.members.logLimiter.Allow("advertise") {
 			n.log.Log(ctx, warnIf(time.Since(began) > advertiseGrace), "the advertised name does not resolve yet, retrying: check --advertise if this persists", "advertise", n.cfg.Advertise, "err", err)
 		}

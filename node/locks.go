@@ -45,7 +45,7 @@ func (a appMethods) LockSession(ctx context.Context) (string, error) {
 }
 
 func (a appMethods) BeginLock() (closed context.Context, end func()) {
-	l := a.n.life.locks
+	l := a.n.locks
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.used = true; l.closed.Err() != nil {
@@ -62,14 +62,14 @@ func (a appMethods) BeginLock() (closed context.Context, end func()) {
 }
 
 func (a appMethods) DrainDeadline() time.Time {
-	l := a.n.life.locks
+	l := a.n.locks
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.deadline
 }
 
 func (a appMethods) Yield(key string) {
-	l := a.n.life.locks
+	l := a.n.locks
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !a.n.trackDrain() {
@@ -82,7 +82,7 @@ func (a appMethods) Yield(key string) {
 }
 
 func (a appMethods) Yielded(key string) bool {
-	l := a.n.life.locks
+	l := a.n.locks
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.yielded != nil && a.n.trackDrain() && l.yielded[maphash.String(yieldSeed, key)]
@@ -91,7 +91,7 @@ func (a appMethods) Yielded(key string) bool {
 // trackDrain reports whether the node is drained or stopping, and forgets the keys that were given
 // up for an earlier drain. lockCalls.mu must be held.
 func (n *Node) trackDrain() bool {
-	l := n.life.locks
+	l := n.locks
 	if !l.deadline.IsZero() {
 		return true
 	}
@@ -108,7 +108,7 @@ func (n *Node) trackDrain() bool {
 
 // stopLocks starts the drain timeout.
 func (n *Node) stopLocks() *time.Timer {
-	l, d := n.life.locks, n.cfg.Timing.DrainTimeout
+	l, d := n.locks, n.cfg.Timing.DrainTimeout
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	n.trackDrain()
@@ -130,7 +130,7 @@ func (l *lockCalls) err() error {
 // awaitIdle waits until there is neither a run nor a call of App.Acquire, and refuses further
 // calls. It returns false if giveUp is closed first.
 func (n *Node) awaitIdle(giveUp <-chan struct{}) bool {
-	l := n.life.locks
+	l := n.locks
 	for n.awaitRuns(giveUp) {
 		l.mu.Lock()
 		pending := l.pending > 0

@@ -12,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/loglimit"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/gossip"
+	"github.com/miwnode/miwnode/node/internal/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/voters"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -81,7 +82,7 @@ func (m *membership) run(ctx context.Context) error {
 	if err != nil && ctx.Err() == nil {
 		return err
 	}
-	if err != nil || n.ident.ClusterID() == "" || n.rivals.lost.Load() != nil {
+	if err != nil || n.ident.ClusterID() == "" || n.standing() == lifecycle.Lost {
 		<-ctx.Done()
 		return nil
 	}
@@ -144,7 +145,7 @@ const maxGossipJoins = 4
 // missing returns the addresses of some members that gossip does not report as alive. It
 // includes the leader if that is among them: the leader needs this node's zone and version.
 func (m *membership) missing(ctx context.Context) []string {
-	if m.n.rivals.lost.Load() != nil {
+	if m.n.standing() == lifecycle.Lost {
 		return nil
 	}
 	gossiped := m.gossiped()
@@ -253,7 +254,7 @@ const pruneInterval = 5 * time.Second
 // prune tracks which members are absent, and drops the state of former members.
 func (m *membership) prune(ctx context.Context, g *gossip.Gossip) {
 	select {
-	case <-m.n.life.ready: // until then the configuration may be an old one
+	case <-m.n.life.CaughtUp(): // until then the configuration may be an old one
 	case <-ctx.Done():
 	}
 	for ; ctx.Err() == nil; _ = syncutil.Sleep(ctx, pruneInterval) {

@@ -14,6 +14,7 @@ import (
 	"github.com/miwnode/miwnode/internal/shared/attention"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/gossip"
+	"github.com/miwnode/miwnode/node/internal/lifecycle"
 )
 
 // metrics holds the node's metrics. Each node has its own registry, because a process may run
@@ -89,7 +90,7 @@ func newMetrics(n *Node) *metrics {
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "miw_rival_cluster", Help: "1 while the node knows of a rival cluster, or its cluster has lost to one.",
 		}, func() float64 {
-			return boolToFloat(n.rivals.lost.Load() != nil || n.rivals.holding.Load() || n.rivals.unresolved() != nil)
+			return boolToFloat(n.standing() == lifecycle.Lost || n.rivals.holding.Load() || n.rivals.unresolved() != nil)
 		}),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "miw_scheduling_delay_seconds", Help: "Longest time that goroutines of this process have repeatedly waited for a CPU in the last 5 to 10 seconds.",

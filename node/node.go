@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -22,6 +21,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failover"
 	"github.com/miwnode/miwnode/node/internal/latency"
+	"github.com/miwnode/miwnode/node/internal/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/propose"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/raftstore"
@@ -74,47 +74,12 @@ type Node struct {
 	trans atomic.Pointer[transport.Transport]
 	raft  *raftsupervisor.Supervisor // created by New, started by Run
 
-	life lifecycle
-}
-
-// lifecycle tracks a node's progress from start to shutdown.
-type lifecycle struct {
-	ran     atomic.Bool
-	running atomic.Bool
-	started chan struct{} // closed when Run is called
-	ready   chan struct{} // closed when memberErr is nil for the first time
-	closing chan struct{} // closed when the node begins to leave
-	failed  chan error    // one slot: the error that stops the node
-	locks   *lockCalls
-
-	readyOnce, closeOnce, checkpointOnce sync.Once
-
-	stopping context.Context // cancelled by stop, which Leave calls
-	stop     context.CancelFunc
-	remove   atomic.Bool   // Leave was called
-	removed  atomic.Bool   // the leader has confirmed the removal
-	left     chan struct{} // closed when the node has left or failed
-
-	leftCluster string                 // see hasLeft; set by New
-	onceKeys    atomic.Value           // see awaitedOnces
-	settlingFor atomic.Pointer[string] // what settle waits for beyond its timeout
-	onceDone    chan struct{}          // one slot
-	served      atomic.Bool            // a leader has served this start of the node
-	provisional atomic.Bool            // see Node.provisional
-
-	orphans orphanCheck
-
-	mu      sync.Mutex
-	unready error // nil when ready
-	failure error // the first fatal error
-
-	held      error         // why the application is not ready; see apphook.Node
-	announced chan struct{} // the result of Ready
-
-	readyUntil time.Time     // when the node was last ready
-	clientTTL  time.Duration // see NoteRemoteClient
-
-	formerAddrs []string // where the next checkProvisional also looks for an earlier generation
+	life       *lifecycle.State
+	locks      *lockCalls
+	departure  departure
+	orphans    orphanCheck
+	notices    ephemeralNotices
+	generation generationState
 }
 
 // New validates cfg, locks the data directory, and reads or creates the node's identity in it.
@@ -133,13 +98,8 @@ func New(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	dir.Hooks = cfg.hooks
-	n := &Node{cfg: cfg, dataDir: dir, life: lifecycle{
-		ready: make(chan struct{}), closing: make(chan struct{}), failed: make(chan error, 1),
-		started: make(chan struct{}), announced: make(chan struct{}), left: make(chan struct{}), unready: errNotStarted,
-		onceDone: make(chan struct{}, 1),
-	}}
-	n.life.locks = newLockCalls()
-	n.life.stopping, n.life.stop = context.WithCancel(context.Background())
+	n := &Node{cfg: cfg, dataDir: dir, life: lifecycle.NewState(), locks: newLockCalls()}
+	n.departure.requested, n.departure.request = context.WithCancel(context.Background())
 	if err := n.assemble(); err != nil {
 		dir.Release()
 		asynclog.Flush(cfg.Logger)
@@ -173,8 +133,8 @@ func (n *Node) assemble() (err error) {
 		n.log.Info("starting as an empty node", "former_state", kept)
 	}
 	provisional, formerAddrs, err := recovery.ReadProvisional(n.dataDir)
-	n.life.formerAddrs = formerAddrs
-	if n.life.provisional.Store(provisional); err != nil {
+	n.generation.formerAddrs = formerAddrs
+	if n.generation.provisional.Store(provisional); err != nil {
 		return err
 	}
 	if n.book, err = datadir.OpenAddressBook(n.dataDir); err != nil {
@@ -307,10 +267,9 @@ func (n *Node) components(bg *background) []component {
 // entry that only a newer version understands. It also returns ErrRejoin, after which the node
 // must be started again.
 func (n *Node) Run(ctx context.Context) error {
-	if !n.life.ran.CompareAndSwap(false, true) {
+	if !n.life.Advance(lifecycle.Starting) {
 		return ErrAlreadyRun
 	}
-	close(n.life.started)
 	n.catchSIGPIPE()
 	defer asynclog.Flush(n.log)
 	// A graceful shutdown needs all components, so their context outlives ctx.
@@ -330,19 +289,17 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 	killed := false
 	if err == nil {
-		n.life.running.Store(true)
+		n.life.Advance(lifecycle.Running)
 		killed, err = n.waitForExit(ctx)
 	} else if ctx.Err() != nil {
 		err = nil // cancelled while starting
 	}
-	n.markClosing()
-	n.life.locks.close()
-	close(n.life.left)
-	n.life.running.Store(false)
-	n.setReady(errStopped)
+	n.life.Advance(lifecycle.Leaving)
+	n.locks.close()
+	n.life.Advance(lifecycle.Stopped)
 	// Close the transport first, so that a component that waits for a peer does not keep the
 	// others from stopping.
-	bg.cancel(errStopped)
+	bg.cancel(lifecycle.ErrStopped)
 	if n.trans.Load() != nil {
 		_ = n.unbind()
 	}
@@ -402,9 +359,9 @@ func (n *Node) openStorage(context.Context) (err error) {
 
 func (n *Node) closeStorage() error { return n.raft.Store.Close() }
 
-// startRaft starts raft, unless the node's cluster has lost to a rival.
+// startRaft starts raft, if the node's standing allows it.
 func (n *Node) startRaft(context.Context) error {
-	if n.rivals.lost.Load() != nil {
+	if !n.standing().RunsRaft() {
 		return nil
 	}
 	return n.raft.Start()
@@ -439,17 +396,7 @@ func (n *Node) logMarks(o *fsm.Outcome) {
 }
 
 // fail stops the node with err. Only the first error is kept. It never blocks.
-func (n *Node) fail(err error) {
-	n.life.mu.Lock()
-	if n.life.failure == nil {
-		n.life.failure = err
-	}
-	n.life.mu.Unlock()
-	select {
-	case n.life.failed <- err:
-	default:
-	}
-}
+func (n *Node) fail(err error) { n.life.Fail(err) }
 
 // Healthy returns nil unless the node has failed or stopped, or its peers cannot reach it because
 // the machine has lost its address.
@@ -461,17 +408,7 @@ func (n *Node) Healthy() error {
 }
 
 // stopErr returns nil unless the node has failed or stopped.
-func (n *Node) stopErr() error {
-	n.life.mu.Lock()
-	defer n.life.mu.Unlock()
-	switch {
-	case n.life.failure != nil:
-		return n.life.failure
-	case !n.life.running.Load() && n.life.ran.Load() && errors.Is(n.life.unready, errStopped):
-		return errStopped
-	}
-	return nil
-}
+func (n *Node) stopErr() error { return n.life.Err() }
 
 // Addr returns the bound host:port, or "" until Run has bound it.
 func (n *Node) Addr() string {

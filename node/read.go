@@ -36,10 +36,7 @@ type Freshness struct {
 // it may be empty, or older than what the node served before the restart, and a Local read
 // fails with fsm.ErrNotReady. So does every read on a node that has failed.
 func (n *Node) Read(ctx context.Context, c Consistency) (*fsm.View, Freshness, error) {
-	n.life.mu.Lock()
-	failure := n.life.failure
-	n.life.mu.Unlock()
-	if failure != nil {
+	if failure := n.life.Failure(); failure != nil {
 		return nil, Freshness{}, readindex.NotServingError(failure)
 	}
 	if err := n.leaderMismatch(); err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/voters"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -20,79 +21,38 @@ import (
 // workers, and for voter changes that neither the quorum nor fault tolerance depends on.
 const settleTimeouts = 60
 
-var errSettling = fsm.Errorf(fsm.CodeNotReady, "joined, and waiting for the leader to update the voters")
-
 // Ready returns a channel that is closed once the node knows a leader and its replica has
 // caught up. With three or more replicas, it also waits until the voters can lose any one, so a
 // deploy may then stop the next replica. The node of an App also waits for the App's Once work.
-func (n *Node) Ready() <-chan struct{} {
-	n.life.mu.Lock()
-	defer n.life.mu.Unlock()
-	return n.life.announced
-}
-
-// announce closes the channel of Ready if that is due. A node that is stopping does not become
-// ready, because it cannot stand in for the next replica of a deploy. l.mu must be held.
-func (l *lifecycle) announce() {
-	if l.held == nil && syncutil.IsClosed(l.ready) && !syncutil.IsClosed(l.closing) && !syncutil.IsClosed(l.announced) {
-		close(l.announced)
-	}
-}
+func (n *Node) Ready() <-chan struct{} { return n.life.Ready() }
 
 // ReadyErr returns nil if the node knows a leader and its replica is caught up and writable.
 // Otherwise the error gives the reason. Readiness does not depend on whether the node is the
 // leader or holds leases. The node of an App is also not ready until the App's Once work is done.
 // If the application calls App.Acquire, the node is not ready once it begins to stop.
 func (n *Node) ReadyErr() error {
-	err := n.memberErr()
-	n.life.mu.Lock()
-	defer n.life.mu.Unlock()
-	if err = cmp.Or(err, n.life.held, n.life.locks.err()); err == nil && !syncutil.IsClosed(n.life.announced) {
-		return fsm.Errorf(fsm.CodeClosing, "the node began to stop before it was ready")
-	}
-	if what := n.life.settlingFor.Load(); what != nil && err == errSettling { //nolint:errorlint // errors.Is compares only the codes
-		return fsm.Errorf(fsm.CodeNotReady, "joined, and waiting for %s", *what)
-	}
-	return err
+	member := n.memberErr()
+	f := n.life.Facts()
+	f.Member, f.Locks = member, n.locks.err()
+	return lifecycle.Readiness(f)
 }
 
 // memberErr returns why the node is not ready as a member of its cluster, or nil.
 func (n *Node) memberErr() error {
-	n.life.mu.Lock()
-	err := n.life.unready
-	n.life.mu.Unlock()
+	err := n.life.Facts().Member
 	if n.stopErr() == nil {
 		if cause := cmp.Or(n.disk.State().WriteErr(), n.snapshots.LostErr()); cause != nil {
 			return fsm.Errorf(fsm.CodeNotReady, "%v", cause)
 		}
 		err = cmp.Or(n.leaderMismatch(), err)
 	}
-	if errors.Is(err, errNoLeader) || n.rivals.lost.Load() != nil && n.stopErr() == nil {
+	if errors.Is(err, errNoLeader) || n.standing() == lifecycle.Lost && n.stopErr() == nil {
 		return n.noLeaderError(fsm.CodeNotReady, "")
 	}
 	if err != nil && (n.rivals.holding.Load() || n.rivals.unresolved() != nil) {
 		return fsm.Errorf(fsm.CodeNotReady, "waiting for another cluster to stop: %s", strings.Join(n.rivals.warnings(), "; "))
 	}
 	return err
-}
-
-// setReady sets the result of memberErr, and reports whether the node is ready for the first
-// time.
-func (n *Node) setReady(err error) (first bool) {
-	n.life.mu.Lock()
-	defer n.life.mu.Unlock()
-	if n.life.unready == nil {
-		n.life.readyUntil = time.Now()
-	}
-	n.life.unready = err
-	if err == nil {
-		n.life.readyOnce.Do(func() {
-			close(n.life.ready)
-			first = true
-		})
-		n.life.announce()
-	}
-	return first
 }
 
 // watchReady keeps ReadyErr up to date. After each change of leader, the node is ready again
@@ -105,17 +65,17 @@ func (n *Node) watchReady(ctx context.Context) error {
 		leader, term := n.raft.Leader(), n.raft.Term()
 		switch {
 		case n.ident.ClusterID() == "":
-			n.setReady(errNoLeader)
+			n.life.SetMemberErr(errNoLeader)
 		case leader == "":
 			following = ""
-			n.setReady(errNoLeader)
+			n.life.SetMemberErr(errNoLeader)
 		case leader != following || term != followedTerm:
 			following = "" // if the previous leader returns meanwhile, the node must catch up again
 			limit, cancel := context.WithTimeout(ctx, n.latency.Stretch(n.raftTimeout()))
 			err := n.Barrier(limit)
 			cancel()
 			if err != nil {
-				n.setReady(fsm.Errorf(fsm.CodeNotReady, "catching up with leader %s: %v", leader, err))
+				n.life.SetMemberErr(fsm.Errorf(fsm.CodeNotReady, "catching up with leader %s: %v", leader, err))
 				if syncutil.Sleep(ctx, 20*time.Millisecond) != nil {
 					return nil
 				}
@@ -124,15 +84,15 @@ func (n *Node) watchReady(ctx context.Context) error {
 			if got, want := n.View().Cluster().ID, n.ident.ClusterID(); got != want {
 				return &datadir.Error{Dir: n.cfg.DataDir, Kind: datadir.ErrOtherCluster, Text: "belongs to cluster " + want + " but its log belongs to cluster " + got}
 			}
-			n.life.served.Store(true)
-			if !syncutil.IsClosed(n.life.ready) && !n.prepare(ctx) {
+			n.life.MarkServed()
+			if !syncutil.IsClosed(n.life.CaughtUp()) && !n.prepare(ctx) {
 				if syncutil.Sleep(ctx, settlePoll) != nil {
 					return nil
 				}
 				continue
 			}
 			following, followedTerm = leader, term
-			if n.setReady(nil) && !syncutil.IsClosed(n.Closing()) {
+			if n.life.SetMemberErr(nil) && !syncutil.IsClosed(n.Closing()) {
 				msg := "node is ready"
 				if !syncutil.IsClosed(n.Ready()) {
 					msg = "node has caught up, and becomes ready after the work that runs once"
@@ -153,13 +113,13 @@ func (n *Node) watchReady(ctx context.Context) error {
 // leader does not respond.
 func (n *Node) prepare(ctx context.Context) bool {
 	joining := n.members.joined() || !protocol.IsVoter(n.raft.Servers(), n.ident.ID)
-	if len(n.life.awaitedOnces()) == 0 { // otherwise settleAfterOnce does it
-		if n.setReady(errSettling); !n.settle(ctx) {
+	if len(n.life.AwaitedOnces()) == 0 { // otherwise settleAfterOnce does it
+		if n.life.SetMemberErr(lifecycle.ErrSettling); !n.settle(ctx) {
 			return false
 		}
 	}
 	if joining {
-		n.setReady(fsm.Errorf(fsm.CodeNotReady, "joined, and fetching the code of workers"))
+		n.life.SetMemberErr(fsm.Errorf(fsm.CodeNotReady, "joined, and fetching the code of workers"))
 		ctx, cancel := context.WithTimeout(ctx, settleTimeouts*n.cfg.Timing.RaftTimeout)
 		defer cancel()
 		n.artifacts.fetchMissing(ctx)
@@ -167,30 +127,19 @@ func (n *Node) prepare(ctx context.Context) bool {
 	return true
 }
 
-// awaitedOnces returns the keys of the Once work that holds up readiness. Some may be done already.
-func (l *lifecycle) awaitedOnces() []string {
-	keys, _ := l.onceKeys.Load().([]string)
-	return keys
-}
-
 // settleAfterOnce ends the hold on readiness when the Once work is done and the node has the vote
 // that the leader has withheld meanwhile.
 func (n *Node) settleAfterOnce(ctx context.Context) error {
 	for {
 		select {
-		case <-n.life.onceDone:
+		case <-n.life.OnceDone():
 		case <-ctx.Done():
 			return nil
 		}
 		if n.awaitVoters(ctx) != nil {
 			return nil
 		}
-		n.life.mu.Lock()
-		if len(n.life.awaitedOnces()) == 0 {
-			n.life.held = nil
-			n.life.announce()
-		}
-		n.life.mu.Unlock()
+		n.life.Release()
 	}
 }
 
@@ -206,7 +155,7 @@ func (n *Node) awaitVoters(ctx context.Context) (err error) {
 // one that stops. It returns false if the leader does not respond, so an outage does not use up
 // the wait.
 func (n *Node) settle(ctx context.Context) bool {
-	defer n.life.settlingFor.Store(nil)
+	defer n.life.SetSettlingFor("")
 	for start := time.Now(); ; {
 		reply, err := n.pollSettled(ctx)
 		switch {
@@ -219,7 +168,7 @@ func (n *Node) settle(ctx context.Context) bool {
 			n.log.Warn("the voter changes for this node have not finished: check miwnode status before stopping another node", "waiting_for", reply.WaitingFor)
 			return true
 		default:
-			if n.life.settlingFor.Store(&reply.WaitingFor); n.members.logLimiter.Allow("settle") {
+			if n.life.SetSettlingFor(reply.WaitingFor); n.members.logLimiter.Allow("settle") {
 				n.log.Warn("node is not ready until the cluster can tolerate a failure: check miwnode members", "waiting_for", reply.WaitingFor)
 			}
 		}
@@ -231,7 +180,7 @@ func (n *Node) pollSettled(ctx context.Context) (*nodepb.SettleReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*failTimeouts*n.raftTimeout())
 	defer cancel()
 	var reply nodepb.SettleReply
-	if err := n.callLeader(ctx, protocol.MethodSettle, &nodepb.SettleRequest{OnceKeys: n.life.awaitedOnces()}, &reply); err != nil {
+	if err := n.callLeader(ctx, protocol.MethodSettle, &nodepb.SettleRequest{OnceKeys: n.life.AwaitedOnces()}, &reply); err != nil {
 		return nil, err
 	}
 	return &reply, n.Barrier(ctx) // so that Status shows the changes

@@ -2,8 +2,17 @@ package node
 
 import (
 	"fmt"
+	"sync"
 	"time"
 )
+
+// ephemeralNotices records what an ephemeral node has reported about the loss of its cluster.
+type ephemeralNotices struct {
+	checkpoints sync.Once
+
+	mu        sync.Mutex
+	clientTTL time.Duration // the longest that the grant delay does not cover
+}
 
 // NoteRemoteClient tells the node that a client that may outlive it has opened a session. An
 // ephemeral node then warns unless Config.BootstrapGrantDelay covers the session's TTL.
@@ -11,10 +20,10 @@ func (n *Node) NoteRemoteClient(ttl time.Duration) {
 	if !n.cfg.Ephemeral || ttl <= n.cfg.BootstrapGrantDelay {
 		return
 	}
-	n.life.mu.Lock()
-	longer := ttl > n.life.clientTTL
-	n.life.clientTTL = max(n.life.clientTTL, ttl)
-	n.life.mu.Unlock()
+	n.notices.mu.Lock()
+	longer := ttl > n.notices.clientTTL
+	n.notices.clientTTL = max(n.notices.clientTTL, ttl)
+	n.notices.mu.Unlock()
 	if longer {
 		n.log.Warn(grantDelayWarning(ttl))
 	}
@@ -30,10 +39,10 @@ func (n *Node) lifecycleWarnings() (all []string) {
 	if n.hasLeft() {
 		all = append(all, "this node was restarted after miwnode leave, and does not vote: to complete the removal, stop it through its supervisor or scale down; its next start makes it a full member again")
 	}
-	n.life.mu.Lock()
-	defer n.life.mu.Unlock()
-	if n.life.clientTTL > 0 {
-		all = append(all, grantDelayWarning(n.life.clientTTL))
+	n.notices.mu.Lock()
+	defer n.notices.mu.Unlock()
+	if n.notices.clientTTL > 0 {
+		all = append(all, grantDelayWarning(n.notices.clientTTL))
 	}
 	return all
 }

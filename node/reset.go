@@ -8,6 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/internal/rivals"
@@ -21,7 +22,7 @@ import (
 // Rejoin fails with fsm.ErrWrongState on any other node, and on one without Config.Join.
 func (n *Node) Rejoin() error {
 	switch {
-	case n.rivals.lost.Load() == nil:
+	case n.standing() != lifecycle.Lost:
 		return fsm.Errorf(fsm.CodeWrongState, "the cluster of node %s has not lost to a rival, so the node keeps its data: miwnode status shows its state", n.ident.ID)
 	case len(n.cfg.Join) == 0:
 		return fsm.Errorf(fsm.CodeWrongState, "node %s has no join addresses, and would bootstrap another cluster: restart it with --join first", n.ident.ID)
@@ -76,21 +77,19 @@ func (n *Node) resetIfOrphaned(ctx context.Context) {
 // case its rollout fails or while two other members are missing. If that voter is lost, the node may
 // have the only copy of the state.
 func (n *Node) heldBack() bool {
-	return (n.cfg.BootstrapExpect <= 1 || len(n.life.awaitedOnces()) > 0 || len(n.raft.Servers()) >= 4) && n.cfg.Voters > 1 && !n.hasLeft() &&
+	return (n.cfg.BootstrapExpect <= 1 || len(n.life.AwaitedOnces()) > 0 || len(n.raft.Servers()) >= 4) && n.cfg.Voters > 1 && !n.hasLeft() &&
 		len(n.raft.Voters()) == 1 && protocol.IsLearner(n.raft.Servers(), n.ident.ID)
 }
 
 // mayHaveHolders reports whether work may be running under this cluster's leases, on this node
 // or in a client.
 func (n *Node) mayHaveHolders() bool {
-	n.life.mu.Lock()
-	ready, until := n.life.unready == nil, n.life.readyUntil
-	n.life.mu.Unlock()
-	if _, serving := n.raft.Serving(); serving || ready || len(n.Runs()) > 0 {
+	f := n.life.Facts()
+	if _, serving := n.raft.Serving(); serving || f.Member == nil || len(n.Runs()) > 0 {
 		return true
 	}
 	for s := range n.View().Sessions() {
-		if s.Client && s.LeaseCount() > 0 && time.Since(until) < s.TTL {
+		if s.Client && s.LeaseCount() > 0 && time.Since(f.MemberUntil) < s.TTL {
 			return true
 		}
 	}

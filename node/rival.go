@@ -111,7 +111,7 @@ func (r *rivalMonitor) run(ctx context.Context) error {
 func (r *rivalMonitor) awaitNoRival(ctx context.Context) error {
 	defer r.holding.Store(false)
 	for {
-		starting := !r.n.life.served.Load() && !r.n.members.joined()
+		starting := !r.n.life.Served() && !r.n.members.joined()
 		if !r.suspects(starting) {
 			return nil
 		}

@@ -28,10 +28,9 @@ var errNotListed = errors.New("the join addresses do not include this node")
 // address must respond, none may belong to a cluster or refuse the node, and no Once may be pending.
 func (n *Node) ServingErr() error {
 	f := servingFacts{rollout: *n.members.rollout.Load(), unready: n.ReadyErr(), empty: n.ident.ClusterID() == ""}
-	f.stopped = cmp.Or(n.stopErr(), n.life.locks.err())
-	n.life.mu.Lock()
-	f.wasReady, f.oncePending = syncutil.IsClosed(n.life.announced), n.life.held != nil
-	n.life.mu.Unlock()
+	f.stopped = cmp.Or(n.stopErr(), n.locks.err())
+	life := n.life.Facts()
+	f.wasReady, f.oncePending = life.Announced, life.Held != nil
 	return f.err()
 }
 

@@ -11,6 +11,9 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node/internal/lifecycle"
 )
 
 // TestScenario_TaskExitsEarly checks that no loop can exit unnoticed.
@@ -21,10 +24,10 @@ func TestScenario_TaskExitsEarly(t *testing.T) {
 		for _, end := range []error{nil, errors.New("out of luck"), context.Canceled} {
 			t.Run(fmt.Sprint(end), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					n := &Node{life: lifecycle{failed: make(chan error, 1)}}
-					n.life.ran.Store(true)
-					n.life.running.Store(true)
-					bg := newBackground(t.Context(), n.fail)
+					n := &Node{life: lifecycle.NewState()}
+					n.life.Advance(lifecycle.Running)
+					failures := 0
+					bg := newBackground(t.Context(), func(err error) { failures++; n.fail(err) })
 					quit := make(chan struct{})
 					bg.run("scheduler", func(context.Context) error { <-quit; return end })
 					bg.run("other", func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
@@ -41,16 +44,14 @@ func TestScenario_TaskExitsEarly(t *testing.T) {
 					if err := n.Healthy(); err == nil || err.Error() != want {
 						t.Errorf("Healthy reports %v, want %s", err, want)
 					}
-					if err := <-n.life.failed; err.Error() != want { // this stops Run
+					if err := n.life.Failure(); !syncutil.IsClosed(n.life.Failed()) || err.Error() != want { // this stops Run
 						t.Errorf("Run is to end with %v, want %s", err, want)
 					}
 					if err := bg.stop(); err != nil {
 						t.Error(err)
 					}
-					select {
-					case err := <-n.life.failed:
-						t.Errorf("a cancelled task counts as failed: %v", err)
-					default:
+					if failures != 1 {
+						t.Error("a cancelled task counts as failed")
 					}
 				})
 			})

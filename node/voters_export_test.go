@@ -1,4 +1,8 @@
 package node
 
+import (
+	"github.com/miwnode/miwnode/node/internal/lifecycle"
+)
+
 // DeclineVotes makes the node tell its peers that it is leaving, although it keeps running.
-func (n *Node) DeclineVotes() { n.markClosing() }
+func (n *Node) DeclineVotes() { n.life.Advance(lifecycle.Leaving) }
