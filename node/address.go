@@ -49,10 +49,10 @@ func (c Config) chooseAddress(r advertise.Routes, id string, current netip.Addr)
 // routes inspects the routes to the peers that are known so far.
 func (n *Node) routes() advertise.Routes {
 	peers := n.book.Addrs(n.ident.ID)
-	for _, p := range n.members.recent() {
+	for _, p := range n.members.seen.Recent() {
 		peers = append(peers, p.Addr)
 	}
-	return advertise.Inspect(n.cfg.Network, slices.Concat(n.cfg.Join, n.members.joinAnswer.Load().addrs), peers)
+	return advertise.Inspect(n.cfg.Network, slices.Concat(n.cfg.Join, n.members.resolver.Last().Addrs), peers)
 }
 
 // firstAddress returns the address to advertise at the start, or "" for the transport's default.

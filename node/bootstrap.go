@@ -15,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
+	"github.com/miwnode/miwnode/node/internal/discovery"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -86,16 +87,16 @@ func (m *membership) bootstrap(ctx context.Context, set []*nodepb.Peer) (blocked
 		return nil, err
 	}
 	// The members adopt the cluster before the first election, or are released.
-	each(set[1:], func(p *nodepb.Peer) error { _, err := m.discoverAddr(ctx, p.Addr); return err })
+	syncutil.Each(set[1:], func(p *nodepb.Peer) error { _, err := m.discoverAddr(ctx, p.Addr); return err })
 	m.n.raft.Campaign(ctx, m.n.raft.Term())
 	return blocked, nil
 }
 
 // collectCommitments requests a commitment from every other member of the set.
 func (m *membership) collectCommitments(ctx context.Context, want bootstrapCommitment, set []*nodepb.Peer) error {
-	ctx, cancel := context.WithTimeout(ctx, m.n.latency.Stretch(discoverTimeout))
+	ctx, cancel := context.WithTimeout(ctx, m.n.latency.Stretch(discovery.Timeout))
 	defer cancel()
-	return cmp.Or(each(set[1:], func(p *nodepb.Peer) error {
+	return cmp.Or(syncutil.Each(set[1:], func(p *nodepb.Peer) error {
 		reply := &nodepb.PromiseReply{}
 		err := m.n.callAddr(ctx, p.Addr, p.NodeId, protocol.MethodPromise, &nodepb.PromiseRequest{ClusterId: want.ClusterID, Members: set}, reply)
 		if err == nil && !reply.Given {
@@ -119,10 +120,10 @@ func (m *membership) checkNoCluster(ctx context.Context) error {
 	for {
 		waited := time.Since(m.joinBegan) >= missingHostWait
 		p := m.pollAll(ctx)
-		if err := cmp.Or(m.checkPoll(p), context.Cause(ctx)); err != nil || p.down == nil || waited {
+		if err := cmp.Or(m.checkPoll(p), context.Cause(ctx)); err != nil || p.Down == nil || waited {
 			return err
 		}
-		m.setBlocked(fmt.Errorf("it waits up to %v for every join address to respond before it bootstraps: %w", missingHostWait, p.down))
+		m.setBlocked(fmt.Errorf("it waits up to %v for every join address to respond before it bootstraps: %w", missingHostWait, p.Down))
 		if err := syncutil.Sleep(ctx, discoverWait); err != nil {
 			return err
 		}
@@ -130,9 +131,9 @@ func (m *membership) checkNoCluster(ctx context.Context) error {
 }
 
 // checkPoll returns why the result of a poll rules out a bootstrap, or nil.
-func (m *membership) checkPoll(p poll) error {
+func (m *membership) checkPoll(p discovery.Poll) error {
 	own := m.commitments.get()
-	for _, peer := range p.peers {
+	for _, peer := range p.Peers {
 		switch {
 		case peer.ClusterId != "":
 			return fmt.Errorf("node %s belongs to cluster %s", peer.NodeId, peer.ClusterId)
@@ -143,16 +144,16 @@ func (m *membership) checkPoll(p poll) error {
 	if err := m.n.wrongSecret(); err != nil {
 		return err
 	}
-	missing := p.hidden
-	if m.n.cfg.Ephemeral || m.sawCluster.Load() || p.widest > m.n.cfg.BootstrapExpect {
-		missing = cmp.Or(missing, p.down)
+	missing := p.Hidden
+	if m.n.cfg.Ephemeral || m.sawCluster.Load() || p.Widest > m.n.cfg.BootstrapExpect {
+		missing = cmp.Or(missing, p.Down)
 	}
 	if missing != nil {
 		return fmt.Errorf("it bootstraps only after every join address has responded and none belongs to a cluster: %w", missing)
 	}
 	hostList := len(m.n.cfg.Join) > 1 && !testhook.Of(m.n.cfg.hooks).ImplicitJoin
-	if running := len(p.peers) + 1; hostList && p.down != nil && p.absent >= running && time.Since(m.joinBegan) < missingHalfWait {
-		return fmt.Errorf("only %d of %d hosts respond, so it waits up to %v for the others before it bootstraps: %w", running, running+p.absent, missingHalfWait, p.down)
+	if running := len(p.Peers) + 1; hostList && p.Down != nil && p.Absent >= running && time.Since(m.joinBegan) < missingHalfWait {
+		return fmt.Errorf("only %d of %d hosts respond, so it waits up to %v for the others before it bootstraps: %w", running, running+p.Absent, missingHalfWait, p.Down)
 	}
 	return nil
 }
@@ -161,7 +162,7 @@ func (m *membership) checkPoll(p poll) error {
 // its data directory, and can never release it. That takes the same evidence as a bootstrap.
 func (m *membership) releaseIfOrphaned(ctx context.Context, current bootstrapCommitment) error {
 	p := m.pollAll(ctx)
-	if !p.complete() || slices.ContainsFunc(p.peers, current.pending) {
+	if !p.Complete() || slices.ContainsFunc(p.Peers, current.pending) {
 		return nil
 	}
 	return m.commitments.release(current.Initiator, []string{current.ClusterID})

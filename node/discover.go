@@ -1,20 +1,17 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
-	"github.com/miwnode/miwnode/internal/platform/loopback"
+	"github.com/miwnode/miwnode/node/internal/discovery"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
@@ -37,27 +34,6 @@ func (m *membership) self() *nodepb.Peer {
 	}
 }
 
-// compareAge orders two descriptions of one node, the earlier first.
-func compareAge(a, b *nodepb.Peer) int {
-	return cmp.Or(cmp.Compare(a.Boot, b.Boot), cmp.Compare(a.Sequence, b.Sequence))
-}
-
-// recent returns the peers seen within peerMemory, sorted by ID.
-func (m *membership) recent() []*nodepb.Peer {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	var list []*nodepb.Peer
-	for id, s := range m.seen {
-		if time.Since(s.at) > peerMemory {
-			delete(m.seen, id)
-			continue
-		}
-		list = append(list, s.peer)
-	}
-	slices.SortFunc(list, func(a, b *nodepb.Peer) int { return cmp.Compare(a.NodeId, b.NodeId) })
-	return list
-}
-
 // observePeer records a peer's description of itself.
 func (m *membership) observePeer(p *nodepb.Peer, boot uint64) {
 	if p == nil || p.NodeId == "" || p.NodeId == m.n.ident.ID {
@@ -70,14 +46,7 @@ func (m *membership) observePeer(p *nodepb.Peer, boot uint64) {
 	if p.ClusterId != "" {
 		m.sawCluster.Store(true)
 	}
-	m.mu.Lock()
-	before := m.seen[p.NodeId]
-	stale := before != nil && compareAge(p, before.peer) < 0 && time.Since(before.at) <= peerMemory
-	if !stale {
-		m.seen[p.NodeId] = &seenPeer{peer: p, at: time.Now()}
-	}
-	m.mu.Unlock()
-	if before == nil || !stale && (before.peer.ClusterId != p.ClusterId || before.peer.PromisedTo != p.PromisedTo) {
+	if m.seen.Observe(p) {
 		syncutil.Notify(m.wake)
 	}
 	if err := m.commitments.release(p.NodeId, p.Abandoned); err != nil {
@@ -135,13 +104,13 @@ func (m *membership) noteErr(err error) {
 
 // discoverAddr exchanges peer descriptions with the node at addr.
 func (m *membership) discoverAddr(ctx context.Context, addr string) (*nodepb.DiscoverReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, m.n.latency.Stretch(discoverTimeout))
+	ctx, cancel := context.WithTimeout(ctx, m.n.latency.Stretch(discovery.Timeout))
 	defer cancel()
-	q, reply := &nodepb.DiscoverRequest{Self: m.self(), Known: m.recent(), ReplicaAddrs: m.replicaAddrs()}, &nodepb.DiscoverReply{}
+	q, reply := &nodepb.DiscoverRequest{Self: m.self(), Known: m.seen.Recent(), ReplicaAddrs: m.replicaAddrs()}, &nodepb.DiscoverReply{}
 	if err := m.n.callAddr(ctx, addr, "", protocol.MethodDiscover, q, reply); err != nil {
 		refused, ok := errors.AsType[*transport.RefusedError](err)
 		foreign := ok && refused.Refusal == transport.RefusedOtherCluster
-		if !foreign && reachedNode(err) && m.n.ident.ClusterID() == "" && slices.Contains(m.joinAnswer.Load().addrs, addr) {
+		if !foreign && reachedNode(err) && m.n.ident.ClusterID() == "" && slices.Contains(m.resolver.Last().Addrs, addr) {
 			// A member that serves no calls yet still names its cluster in a handshake.
 			if peer, _ := m.n.identify(ctx, m.n.trans.Load(), addr); peer.ClusterID != "" {
 				m.sawCluster.Store(true)
@@ -172,70 +141,23 @@ func reachedNode(err error) bool {
 	return rejected || errors.Is(err, transport.ErrConnLost)
 }
 
-// poll is the result of pollAll.
-type poll struct {
-	// peers holds the newest description of each node that has responded, or that this node or
-	// a responding one has recently heard from.
-	peers  []*nodepb.Peer
-	widest int   // see joinAnswer
-	down   error // a join name or address at which nothing seems to run
-	hidden error // a node may be running that has not responded
-	absent int   // the number of join names under which nothing seems to run
-
-	refused   int  // the number of join addresses at which a node has refused the call
-	listsSelf bool // peers can find this node at a join address
-}
-
-// complete reports whether every join address has responded.
-func (p poll) complete() bool { return p.down == nil && p.hidden == nil }
-
 // pollAll queries the join addresses and all other known peers, and waits for every response.
-func (m *membership) pollAll(ctx context.Context) poll {
+func (m *membership) pollAll(ctx context.Context) discovery.Poll {
 	answer := m.resolveJoin(ctx)
 	m.n.checkAddress() // as in candidates
-	p := poll{widest: answer.widest, down: answer.err, hidden: answer.partial}
-	p.listsSelf = slices.Contains(answer.addrs, m.n.Addr()) || slices.Contains(answer.addrs, m.n.advertised())
-	var mu sync.Mutex
-	down := make(map[string]bool)
-	var direct, indirect []*nodepb.Peer
-	each(m.withoutSelf(slices.Concat(answer.addrs, m.n.book.Addrs(m.n.ident.ID))), func(addr string) error {
+	responses := syncutil.Each(m.withoutSelf(slices.Concat(answer.Addrs, m.n.book.Addrs(m.n.ident.ID))), func(addr string) discovery.Response {
 		reply, err := m.discoverAddr(ctx, addr)
-		stalled := (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, transport.ErrPeerSilent)) && m.accepts(ctx, addr)
-		mu.Lock()
-		defer mu.Unlock()
-		switch listed := slices.Contains(answer.addrs, addr); {
-		case err == nil:
-			direct, indirect = append(direct, cmp.Or(reply.Self, &nodepb.Peer{})), append(indirect, reply.Known...)
-			if listed && reply.Self.GetNodeId() == m.n.ident.ID && !loopback.IsHost(hostOf(addr)) {
-				p.listsSelf = true // the node advertises a name, or another of its addresses
-			}
-		case stalled:
-			p.hidden = err
-		case listed && (errors.Is(err, errStranger) || reachedNode(err)):
-			p.hidden = err
-			p.refused++
-		case listed:
-			p.down, down[addr] = err, true
-		}
-		return nil
+		return discovery.Response{Addr: addr, Reply: reply, Err: err, Stalled: m.stalled(ctx, addr, err), Refused: errors.Is(err, errStranger) || reachedNode(err)}
 	})
-	for _, addrs := range answer.byName {
-		if !slices.ContainsFunc(addrs, func(addr string) bool { return !down[addr] }) {
-			p.absent++
-		}
-	}
-	newest := make(map[string]*nodepb.Peer)
-	for _, peer := range slices.Concat(indirect, m.recent(), direct) { // older releases do not order theirs
-		if other := newest[peer.NodeId]; peer.NodeId != m.n.ident.ID && (other == nil || compareAge(peer, other) >= 0) {
-			newest[peer.NodeId] = peer
-		}
-	}
-	p.peers = slices.Collect(maps.Values(newest))
-	return p
+	return m.seen.Poll(answer, responses, m.n.ident.ID, m.n.Addr(), m.n.advertised())
 }
 
-// accepts reports whether a process listens at addr, even one that is stopped or overloaded.
-func (m *membership) accepts(ctx context.Context, addr string) bool {
+// stalled reports whether a call has timed out although a process listens at addr, such as one that
+// is stopped or overloaded.
+func (m *membership) stalled(ctx context.Context, addr string, callErr error) bool {
+	if !errors.Is(callErr, context.DeadlineExceeded) && !errors.Is(callErr, transport.ErrPeerSilent) {
+		return false
+	}
 	ctx, cancel := context.WithTimeout(ctx, m.n.cfg.Timing.RaftTimeout)
 	defer cancel()
 	conn, err := m.n.cfg.Network.DialContext(ctx, addr)
@@ -245,23 +167,12 @@ func (m *membership) accepts(ctx context.Context, addr string) bool {
 	return err == nil
 }
 
-// each calls f concurrently for every item, and returns the results in order.
-func each[T, R any](items []T, f func(T) R) []R {
-	results := make([]R, len(items))
-	var wg sync.WaitGroup
-	for i, item := range items {
-		wg.Go(func() { results[i] = f(item) })
-	}
-	wg.Wait()
-	return results
-}
-
 // candidates returns the join addresses and the last known addresses of peers. In a large
 // cluster those are the voters and a random few: without a leader, every node repeats this.
 func (m *membership) candidates(ctx context.Context) []string {
 	answer := m.resolveJoin(ctx)
-	if m.noteErr(answer.err); answer.err != nil && ctx.Err() == nil {
-		m.logLimited("lookup", "join name does not resolve", "err", answer.err)
+	if m.noteErr(answer.Err); answer.Err != nil && ctx.Err() == nil {
+		m.logLimited("lookup", "join name does not resolve", "err", answer.Err)
 	}
 	m.n.checkAddress() // before the peers in the answer learn this node's address
 	known := m.n.book.Addrs(m.n.ident.ID)
@@ -273,7 +184,7 @@ func (m *membership) candidates(ctx context.Context) []string {
 			}
 		}
 	}
-	return m.withoutSelf(append(known, answer.addrs...))
+	return m.withoutSelf(append(known, answer.Addrs...))
 }
 
 // sample returns up to n random elements of addrs, which it reorders.
@@ -309,9 +220,9 @@ func (m *membership) handleDiscover(ctx context.Context, peer transport.Identity
 	if len(m.n.raft.Servers()) <= 1 {
 		m.n.checkAddress() // the caller may be the first peer that this node learns of
 	}
-	reply := &nodepb.DiscoverReply{Self: m.self(), Known: m.recent(), AbsentMs: m.absences.Report(time.Now())}
+	reply := &nodepb.DiscoverReply{Self: m.self(), Known: m.seen.Recent(), AbsentMs: m.absences.Report(time.Now())}
 	if q.Self.ClusterId == "" && reply.Self.ClusterId != "" {
-		if !slices.Contains(m.joinAnswer.Load().addrs, q.Self.Addr) { // the last answer may predate the caller
+		if !slices.Contains(m.resolver.Last().Addrs, q.Self.Addr) { // the last answer may predate the caller
 			ctx, cancel := context.WithTimeout(ctx, discoverWait)
 			defer cancel()
 			m.resolveJoin(ctx)

@@ -75,7 +75,7 @@ func (n *Node) fetchChecksums(ctx context.Context, own checksum.History, voters 
 	ctx, cancel := context.WithTimeout(ctx, 2*n.raftTimeout())
 	defer cancel()
 	replies := make(map[string]*nodepb.ChecksumReply)
-	for i, reply := range each(voters, func(id string) *nodepb.ChecksumReply {
+	for i, reply := range syncutil.Each(voters, func(id string) *nodepb.ChecksumReply {
 		reply := new(nodepb.ChecksumReply)
 		if n.call(ctx, id, protocol.MethodChecksum, &nodepb.ChecksumRequest{From: own.First(), To: own.Last().Revision}, reply) != nil {
 			return nil

@@ -95,9 +95,9 @@ func (n *Node) findFormerQuorum(ctx context.Context, addrs []string) (peer trans
 		return peer, false, err
 	}
 	defer t.Close()
-	addrs = distinct(slices.Concat(addrs, n.members.resolveJoin(ctx).addrs, n.book.Addrs(n.ident.ID)))
+	addrs = distinct(slices.Concat(addrs, n.members.resolveJoin(ctx).Addrs, n.book.Addrs(n.ident.ID)))
 	decided = true
-	for i, p := range each(addrs, func(addr string) transport.Identity { p, _ := n.identify(ctx, t, addr); return p }) {
+	for i, p := range syncutil.Each(addrs, func(addr string) transport.Identity { p, _ := n.identify(ctx, t, addr); return p }) {
 		if !recovery.Supersedes(n.ident.ClusterID(), p.ClusterID) {
 			continue
 		}

@@ -20,13 +20,11 @@ import (
 )
 
 const (
-	discoverTimeout = 2 * time.Second // for one request to one peer
-	discoverWait    = 200 * time.Millisecond
-	joinTimeout     = 5 * time.Second
-	peerMemory      = 5 * time.Second // how long a peer counts as seen after contact
-	joinWaitMin     = 20 * time.Millisecond
-	joinWaitMax     = 2 * time.Second
-	logInterval     = 10 * time.Second
+	discoverWait = 200 * time.Millisecond
+	joinTimeout  = 5 * time.Second
+	joinWaitMin  = 20 * time.Millisecond
+	joinWaitMax  = 2 * time.Second
+	logInterval  = 10 * time.Second
 
 	maxDiscoverPeers = 12 // in one round, besides the voters and the join addresses
 )
@@ -94,7 +92,7 @@ func (m *membership) attempt(ctx context.Context) error {
 	if m.n.ident.ClusterID() != "" || m.n.stopErr() != nil { // discovery may have met a member with this node's ID
 		return nil
 	}
-	peers := recovery.WithoutSuperseded(m.recent())
+	peers := recovery.WithoutSuperseded(m.seen.Recent())
 	for _, p := range peers {
 		if p.ClusterId == "" || m.staying.Err() != nil {
 			continue
@@ -145,7 +143,7 @@ func (m *membership) setBlocked(err error) {
 // whyNoCluster explains what the node is waiting for. Older clients match the substring "no
 // cluster yet".
 func (m *membership) whyNoCluster() string {
-	peers, current := m.recent(), m.commitments.get()
+	peers, current := m.seen.Recent(), m.commitments.get()
 	m.mu.Lock()
 	last, blocked := m.lastErr, m.blocked
 	m.mu.Unlock()
@@ -292,7 +290,7 @@ func (m *membership) stayConnected(ctx context.Context) {
 // memberSince, in which the node waited for a cluster, does not count toward a warning.
 func (m *membership) rejoin(ctx context.Context, memberSince time.Time) {
 	var last, refusal error
-	for _, p := range m.recent() {
+	for _, p := range m.seen.Recent() {
 		if p.ClusterId != m.n.ident.ClusterID() || m.n.raft.Leader() != "" || syncutil.IsClosed(m.n.Closing()) {
 			continue
 		}
@@ -307,7 +305,7 @@ func (m *membership) rejoin(ctx context.Context, memberSince time.Time) {
 	m.mu.Unlock()
 	level := warnIf(m.n.noQuorum() && time.Since(memberSince) > noQuorumTimeouts*m.n.raftTimeout())
 	if why, _ := m.n.whyNoLeader(); m.n.raft.Leader() == "" && m.logLimiter.Allow("alone/"+level.String()) {
-		m.n.log.Log(ctx, level, "no leader", "why", why, "voters", m.n.raft.Voters(), "reached", len(m.recent()), "last_error", errText(last))
+		m.n.log.Log(ctx, level, "no leader", "why", why, "voters", m.n.raft.Voters(), "reached", len(m.seen.Recent()), "last_error", errText(last))
 	}
 }
 

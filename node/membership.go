@@ -11,10 +11,10 @@ import (
 
 	"github.com/miwnode/miwnode/internal/base/loglimit"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node/internal/discovery"
 	"github.com/miwnode/miwnode/node/internal/gossip"
 	"github.com/miwnode/miwnode/node/internal/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/voters"
-	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // membership gets the node into a cluster, and reconnects it when it has lost contact. Until
@@ -29,10 +29,10 @@ type membership struct {
 	changeLock *semaphore.Weighted
 	reconciler atomic.Pointer[reconciler] // nil unless this node leads
 	absences   voters.Absences
-	admitter   atomic.Value               // ID of the leader that admitted the node during this start
-	sawCluster atomic.Bool                // a peer has reported that it belongs to a cluster
-	slowDNS    atomic.Bool                // a lookup of the join names has timed out
-	joinAnswer atomic.Pointer[joinAnswer] // the latest; never nil
+	admitter   atomic.Value // ID of the leader that admitted the node during this start
+	sawCluster atomic.Bool  // a peer has reported that it belongs to a cluster
+	resolver   discovery.Resolver
+	seen       discovery.Peers
 
 	rollout atomic.Pointer[firstRollout] // never nil
 
@@ -41,11 +41,10 @@ type membership struct {
 	joinDone    chan struct{} // closed once the node belongs to a cluster, or never will
 
 	mu      sync.Mutex
-	seen    map[string]*seenPeer // by node ID
-	lastErr error                // why the last round found nothing
-	blocked error                // why the last join or bootstrap did not go ahead
-	refusal error                // why the cluster does not take this node back
-	gossip  *gossip.Gossip       // nil until the node belongs to a cluster
+	lastErr error          // why the last round found nothing
+	blocked error          // why the last join or bootstrap did not go ahead
+	refusal error          // why the cluster does not take this node back
+	gossip  *gossip.Gossip // nil until the node belongs to a cluster
 
 	stranger  sighting
 	described uint64 // the sequence number of this node's latest description
@@ -55,18 +54,13 @@ type membership struct {
 	changes     syncutil.Broadcast
 }
 
-type seenPeer struct {
-	peer *nodepb.Peer
-	at   time.Time
-}
-
 func newMembership(n *Node, p *commitmentStore) *membership {
 	m := &membership{
 		n: n, commitments: p, logLimiter: &loglimit.Limiter{Interval: logInterval}, changeLock: semaphore.NewWeighted(1),
-		seen: make(map[string]*seenPeer), wake: make(chan struct{}, 1), joinDone: make(chan struct{}),
+		resolver: discovery.Resolver{Network: n.cfg.Network, Names: n.cfg.Join},
+		wake:     make(chan struct{}, 1), joinDone: make(chan struct{}),
 	}
 	m.staying, m.stopStaying = context.WithCancel(context.Background())
-	m.joinAnswer.Store(&joinAnswer{})
 	m.rollout.Store(&firstRollout{})
 	return m
 }
@@ -202,16 +196,6 @@ func (m *membership) changed() <-chan struct{} { return m.changes.Wait() }
 
 // joined reports whether the node has joined during this start.
 func (m *membership) joined() bool { return m.admitter.Load() != nil }
-
-// lastSeen returns when a peer was last seen in discovery, or zero if not recently.
-func (m *membership) lastSeen(id string) time.Time {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if s := m.seen[id]; s != nil {
-		return s.at
-	}
-	return time.Time{}
-}
 
 // peers returns what gossip knows of the other members, by ID. It is the zero value for a member
 // that gossip has not heard of.

@@ -61,7 +61,7 @@ func (n *Node) resetIfOrphaned(ctx context.Context) {
 	}
 	p := n.members.pollAll(ctx)
 	voter := func(peer *nodepb.Peer) bool { return peer.ClusterId == n.ident.ClusterID() && !peer.NonVoter }
-	if p.complete() && !slices.ContainsFunc(p.peers, voter) && orphaned() && ctx.Err() == nil {
+	if p.Complete() && !slices.ContainsFunc(p.Peers, voter) && orphaned() && ctx.Err() == nil {
 		if n.rivals.withLog(&rivals.State{}).HasState {
 			lost := recovery.LostRecord{Format: datadir.Format, ClusterID: n.ident.ClusterID(), HadState: true}
 			if err := n.dataDir.Write(recovery.LostFile, lost); err != nil {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node/internal/discovery"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/internal/rivals"
@@ -153,14 +154,14 @@ func (r *rivalMonitor) check(ctx context.Context) *rivals.State {
 	r.mu.Lock()
 	n, previous, contacts := r.n, r.others, r.contacts
 	r.mu.Unlock()
-	joinAddrs := n.members.resolveJoin(ctx).addrs
+	joinAddrs := n.members.resolveJoin(ctx).Addrs
 	foreign := r.identify(ctx, joinAddrs)
 
 	self, others := &rivals.State{}, map[string]*rivals.Other{}
 	if len(foreign) > 0 {
 		self = r.describe(ctx, joinAddrs)
 		responses := map[string][]*rivals.State{}
-		for _, s := range each(foreign, func(addr string) *rivals.State { s, _ := n.compareWith(ctx, addr, self); return s }) {
+		for _, s := range syncutil.Each(foreign, func(addr string) *rivals.State { s, _ := n.compareWith(ctx, addr, self); return s }) {
 			if s.GetClusterId() != "" && !recovery.Related(s.ClusterId, self.ClusterId) {
 				r.loseTo(self, s)
 				responses[s.ClusterId] = append(responses[s.ClusterId], s)
@@ -194,7 +195,7 @@ func (r *rivalMonitor) identify(ctx context.Context, addrs []string) (foreign []
 	r.mu.Unlock()
 	self, gossiped := n.identity(), n.members.gossiped()
 	members := make(map[string]transport.Identity)
-	for i, peer := range each(addrs, func(addr string) transport.Identity {
+	for i, peer := range syncutil.Each(addrs, func(addr string) transport.Identity {
 		if addr == self.Addr {
 			return self
 		}
@@ -293,7 +294,7 @@ func (n *Node) leaderlessFor() time.Duration {
 // compareWith exchanges descriptions with the node of another cluster at addr. The handshake
 // keeps clusters apart, so this node connects as one that has none.
 func (n *Node) compareWith(ctx context.Context, addr string, self *rivals.State) (*rivals.State, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*discoverTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*discovery.Timeout)
 	defer cancel()
 	cfg, id := n.clientConfig(), n.identity()
 	id.ClusterID = ""
@@ -319,7 +320,7 @@ func (r *rivalMonitor) handleCompare(ctx context.Context, q *nodepb.CompareReque
 	if q.Cluster == nil {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "the request describes no cluster")
 	}
-	joinAddrs := r.n.members.resolveJoin(ctx).addrs
+	joinAddrs := r.n.members.resolveJoin(ctx).Addrs
 	self := r.describe(ctx, joinAddrs)
 	if o := rivals.Combine(self, []*rivals.State{q.Cluster}); o.Mutual || o.Precedes(self) {
 		// From here on, this node does not begin to serve without a check of its own. The caller

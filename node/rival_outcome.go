@@ -135,7 +135,7 @@ func (r *rivalMonitor) giveUp(self, winner *rivals.State, loses func(self *rival
 
 // tell passes the description of another cluster on to the other members.
 func (r *rivalMonitor) tell(ctx context.Context, members []raft.Server, other *rivals.State) {
-	each(members, func(s raft.Server) error {
+	syncutil.Each(members, func(s raft.Server) error {
 		addr, err := r.n.book.Resolve(string(s.ID))
 		if err == nil && string(s.ID) != r.n.ident.ID {
 			_, err = r.n.compareWith(ctx, addr, other)

@@ -10,6 +10,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/discovery"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/internal/rivals"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -96,9 +97,9 @@ func (s *servedTime) count(ctx context.Context, _ uint64) error {
 
 // exchange merges the time with that of every member that responds.
 func (s *servedTime) exchange(ctx context.Context) {
-	each(s.n.raft.Servers(), func(member raft.Server) (peer *nodepb.Peer) {
+	syncutil.Each(s.n.raft.Servers(), func(member raft.Server) (peer *nodepb.Peer) {
 		if id := string(member.ID); id != s.n.ident.ID {
-			peer = s.n.queryMember(ctx, id, discoverTimeout)
+			peer = s.n.queryMember(ctx, id, discovery.Timeout)
 			s.merge(peer)
 		}
 		return peer

@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node/internal/discovery"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -63,12 +64,12 @@ type firstRollout struct {
 }
 
 // next returns the state after a poll, for a node that bootstraps with expect nodes.
-func (r firstRollout) next(p poll, expect int, now time.Time) firstRollout {
-	cluster := slices.ContainsFunc(p.peers, func(peer *nodepb.Peer) bool { return peer.ClusterId != "" })
+func (r firstRollout) next(p discovery.Poll, expect int, now time.Time) firstRollout {
+	cluster := slices.ContainsFunc(p.Peers, func(peer *nodepb.Peer) bool { return peer.ClusterId != "" })
 	if r.serving {
 		// A later replica that is starting or broken must not take this one out of service. But the
 		// first answer may have omitted a cluster, which does not identify itself if it refuses.
-		if !cluster && p.refused <= len(p.peers)+1 {
+		if !cluster && p.Refused <= len(p.Peers)+1 {
 			return firstRollout{serving: true}
 		}
 		if r.excluded = cmp.Or(r.excluded, now); now.Sub(r.excluded) < exclusionGrace {
@@ -78,14 +79,14 @@ func (r firstRollout) next(p poll, expect int, now time.Time) firstRollout {
 	switch {
 	case cluster:
 		return firstRollout{}
-	case !p.complete():
-		return firstRollout{obstacle: cmp.Or(p.hidden, p.down)}
-	case !p.listsSelf:
+	case !p.Complete():
+		return firstRollout{obstacle: cmp.Or(p.Hidden, p.Down)}
+	case !p.ListsSelf:
 		return firstRollout{obstacle: errNotListed}
 	}
 	// The replica that completes the set must become ready, so a failed bootstrap halts the rollout.
 	running := 1
-	for _, peer := range p.peers {
+	for _, peer := range p.Peers {
 		if int(peer.Expect) == expect && !peer.Leaving {
 			running++
 		}

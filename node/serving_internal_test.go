@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/node/internal/discovery"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -36,12 +37,12 @@ func TestServing_Decision(t *testing.T) {
 
 func TestServing_Polls(t *testing.T) {
 	empty, member := &nodepb.Peer{Expect: 3}, &nodepb.Peer{ClusterId: "c"}
-	with := func(peers ...*nodepb.Peer) poll { return poll{listsSelf: true, peers: peers} }
-	refusedBy := func(count int, peers ...*nodepb.Peer) poll {
-		return poll{listsSelf: true, peers: peers, hidden: errors.New("refused"), refused: count}
+	with := func(peers ...*nodepb.Peer) discovery.Poll { return discovery.Poll{ListsSelf: true, Peers: peers} }
+	refusedBy := func(count int, peers ...*nodepb.Peer) discovery.Poll {
+		return discovery.Poll{ListsSelf: true, Peers: peers, Hidden: errors.New("refused"), Refused: count}
 	}
 	for name, tc := range map[string]struct {
-		poll          poll
+		poll          discovery.Poll
 		begins, stays bool
 	}{
 		"first":               {with(), true, true},
@@ -49,8 +50,8 @@ func TestServing_Polls(t *testing.T) {
 		"third":               {with(empty, empty), false, true},
 		"one of three leaves": {with(empty, &nodepb.Peer{Expect: 3, Leaving: true}), true, true},
 		"one expects five":    {with(empty, &nodepb.Peer{Expect: 5}), true, true},
-		"not listed":          {poll{}, false, true},
-		"address down":        {poll{listsSelf: true, down: errors.New("down")}, false, true},
+		"not listed":          {discovery.Poll{}, false, true},
+		"address down":        {discovery.Poll{ListsSelf: true, Down: errors.New("down")}, false, true},
 		"one of two refuses":  {refusedBy(1), false, true},
 		"two of four refuse":  {refusedBy(2, empty), false, true},
 		"two of three refuse": {refusedBy(2), false, false},

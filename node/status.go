@@ -239,7 +239,7 @@ func (n *Node) lostLeader(id string) bool {
 		return false
 	}
 	silentFrom := run.Raft.LastContact().Add(n.raftTimeout())
-	return time.Now().After(silentFrom) && n.members.lastSeen(id).Before(silentFrom)
+	return time.Now().After(silentFrom) && n.members.seen.LastSeen(id).Before(silentFrom)
 }
 
 // noLeaderError returns an error whose message, after prefix, explains why no leader is known.
@@ -279,7 +279,7 @@ func (n *Node) whyNoLeader() (string, errdetail.Reason) {
 // describeMissing lists voters with their last addresses. It also counts those in whose place a
 // node without a cluster is running.
 func (n *Node) describeMissing(ids []string) (text string, empty int) {
-	peers := n.members.recent()
+	peers := n.members.seen.Recent()
 	var list []string
 	for _, id := range slices.Sorted(slices.Values(ids)) {
 		name := id

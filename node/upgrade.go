@@ -11,6 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node/internal/discovery"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -114,7 +116,7 @@ func (n *Node) finalize(ctx context.Context, version uint32, delay time.Duration
 		return nil
 	}
 	asked := n.raft.Servers()
-	if err := cmp.Or(each(asked, func(s raft.Server) error { return n.confirmVersion(ctx, string(s.ID), version) })...); err != nil {
+	if err := cmp.Or(syncutil.Each(asked, func(s raft.Server) error { return n.confirmVersion(ctx, string(s.ID), version) })...); err != nil {
 		return fsm.Errorf(fsm.CodeWrongState, "the cluster cannot move to state version %d: %v", version, err)
 	}
 	return n.withMembers(ctx, func(*reconciler) error {
@@ -132,7 +134,7 @@ func (n *Node) finalize(ctx context.Context, version uint32, delay time.Duration
 // confirmVersion returns nil if a member responds that it supports version. It also exchanges the
 // times of the two upgrade timers.
 func (n *Node) confirmVersion(ctx context.Context, id string, version uint32) error {
-	peer := n.queryMember(ctx, id, n.latency.Stretch(discoverTimeout))
+	peer := n.queryMember(ctx, id, n.latency.Stretch(discovery.Timeout))
 	if peer == nil || peer.ClusterId != n.ident.ClusterID() {
 		return silentMemberError(id)
 	}
