@@ -22,7 +22,7 @@ func (m *membership) self() *nodepb.Peer {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.described++
-	id, current := m.n.identity(), m.commitments.get()
+	id, current := m.n.identity(), m.commitments.Get()
 	return &nodepb.Peer{
 		NodeId: id.NodeID, Addr: id.Addr, ClusterId: id.ClusterID, Boot: id.Boot, Sequence: m.described,
 		Expect: uint32(m.n.cfg.BootstrapExpect), PromisedTo: current.ClusterID, Abandoned: current.Abandoned, MaxVersion: m.n.version(),
@@ -49,7 +49,7 @@ func (m *membership) observePeer(p *nodepb.Peer, boot uint64) {
 	if m.seen.Observe(p) {
 		syncutil.Notify(m.wake)
 	}
-	if err := m.commitments.release(p.NodeId, p.Abandoned); err != nil {
+	if err := m.commitments.Release(p.NodeId, p.Abandoned); err != nil {
 		m.n.log.Warn("cannot release the bootstrap commitment: check the data directory", "founder", p.NodeId, "err", err)
 	}
 	m.n.mergeUpgradeTimer(p)
@@ -60,7 +60,7 @@ func (m *membership) observePeer(p *nodepb.Peer, boot uint64) {
 
 // observeHandshake is observePeer for a peer of which only the handshake is known.
 func (m *membership) observeHandshake(peer transport.Identity) {
-	if current := m.commitments.get(); current.ClusterID != "" && current.ClusterID == peer.ClusterID {
+	if current := m.commitments.Get(); current.ClusterID != "" && current.ClusterID == peer.ClusterID {
 		syncutil.Notify(m.wake) // the cluster that this node committed to exists: discover again
 	}
 }

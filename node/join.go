@@ -3,15 +3,14 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/hook/testhook"
+	"github.com/miwnode/miwnode/node/internal/bootstrap"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/protocol"
@@ -42,7 +41,7 @@ func (m *membership) joinOrBootstrap(ctx context.Context) error {
 			if err := m.attempt(ctx); err != nil || m.n.ident.ClusterID() != "" {
 				return err
 			}
-		} else if stopping = nil; m.commitments.close() {
+		} else if stopping = nil; m.commitments.Close() {
 			return nil
 		}
 		select {
@@ -72,13 +71,13 @@ func (m *membership) stopJoining(ctx context.Context) {
 // resume settles a bootstrap attempt that a crash has interrupted. It has succeeded if the node
 // has written raft's configuration.
 func (m *membership) resume(ctx context.Context) (err error) {
-	current := m.commitments.get()
+	current := m.commitments.Get()
 	switch {
 	case m.n.ident.ClusterID() != "" || current.Initiator != m.n.ident.ID:
 	case m.n.raft.HasState():
 		err = m.adopt(current.ClusterID)
 	default:
-		err = m.commitments.abandon(current.ClusterID)
+		err = m.commitments.Abandon(current.ClusterID)
 	}
 	if err == nil && m.n.ident.ClusterID() != "" && m.n.isLastVoter() {
 		m.n.raft.Campaign(ctx, m.n.raft.Term()) // the only voter need not wait for a timeout
@@ -92,8 +91,7 @@ func (m *membership) attempt(ctx context.Context) error {
 	if m.n.ident.ClusterID() != "" || m.n.stopErr() != nil { // discovery may have met a member with this node's ID
 		return nil
 	}
-	peers := recovery.WithoutSuperseded(m.seen.Recent())
-	for _, p := range peers {
+	for _, p := range m.bootstrapFacts().Peers {
 		if p.ClusterId == "" || m.staying.Err() != nil {
 			continue
 		}
@@ -107,28 +105,29 @@ func (m *membership) attempt(ctx context.Context) error {
 		}
 		return nil
 	}
-	self, current := m.self(), m.commitments.get()
-	if current.ClusterID != "" {
+	f := m.bootstrapFacts()
+	switch step, current := bootstrap.Next(f), f.Commitment; step.Action {
+	case bootstrap.Wait:
+	case bootstrap.AwaitInitiator, bootstrap.CheckInitiator:
 		m.logLimited("bound", "committed to a bootstrap set; waiting for its initiator", "founder", current.Initiator, "members", current.Members)
-		if m.n.cfg.Ephemeral && !slices.ContainsFunc(peers, current.pending) {
+		if step.Action == bootstrap.CheckInitiator {
 			return m.releaseIfOrphaned(m.staying, current)
 		}
 		return nil
-	}
-	if set := bootstrapSet(self, peers, m.n.cfg.BootstrapExpect); set != nil && set[0] == self {
+	case bootstrap.Initiate:
 		var blocked, err error
 		if len(current.Abandoned) > 0 { // each attempt writes to disk, so first see whether the obstacle is gone
 			blocked = m.checkNoCluster(m.staying)
 		}
 		if blocked == nil {
-			blocked, err = m.bootstrap(ctx, set)
+			blocked, err = m.bootstrap(ctx, append([]*nodepb.Peer{m.self()}, step.Others...))
 		}
 		if m.setBlocked(blocked); blocked == nil {
 			return err
 		}
 	}
 	if m.logLimiter.Allow("wait") {
-		m.n.log.Log(ctx, warnIf(time.Since(m.joinBegan) > clusterGrace), "waiting for a cluster", "why", m.whyNoCluster())
+		m.n.log.Log(ctx, warnIf(time.Since(m.joinBegan) > clusterGrace), "waiting for a cluster", "why", bootstrap.Next(m.bootstrapFacts()).Reason)
 	}
 	return nil
 }
@@ -140,40 +139,18 @@ func (m *membership) setBlocked(err error) {
 	m.blocked = err
 }
 
-// whyNoCluster explains what the node is waiting for. Older clients match the substring "no
-// cluster yet".
-func (m *membership) whyNoCluster() string {
-	peers, current := m.seen.Recent(), m.commitments.get()
+// bootstrapFacts returns what the node knows while it has no cluster.
+func (m *membership) bootstrapFacts() bootstrap.Facts {
+	cfg := &m.n.cfg
+	f := bootstrap.Facts{
+		ID: m.n.ident.ID, Peers: recovery.WithoutSuperseded(m.seen.Recent()), Commitment: m.commitments.Get(),
+		Expect: cfg.BootstrapExpect, Join: cfg.Join, Ephemeral: cfg.Ephemeral, HostList: len(cfg.Join) > 1 && !testhook.Of(cfg.hooks).ImplicitJoin,
+		SawCluster: m.sawCluster.Load(), WrongSecret: m.n.wrongSecret(),
+	}
 	m.mu.Lock()
-	last, blocked := m.lastErr, m.blocked
-	m.mu.Unlock()
-	expect, free := m.n.cfg.BootstrapExpect, 1
-	for _, p := range peers {
-		switch {
-		case p.ClusterId != "" && errors.Is(blocked, fsm.ErrNoQuorum):
-			return fmt.Sprintf("the node belongs to no cluster yet: cluster %s exists, but node %s knows no leader to admit this one; miwnode status on that node shows why", p.ClusterId, p.NodeId)
-		case p.ClusterId != "" && blocked != nil:
-			return fmt.Sprintf("the node belongs to no cluster yet: it cannot join cluster %s through node %s: %v", p.ClusterId, p.NodeId, blocked)
-		case p.ClusterId != "":
-			return fmt.Sprintf("the node belongs to no cluster yet: it is joining cluster %s through node %s", p.ClusterId, p.NodeId)
-		case p.PromisedTo != "" && current.ClusterID == "":
-			return fmt.Sprintf("the node belongs to no cluster yet: node %s is committed to a bootstrap; if this persists, miwnode status on that node shows why", p.NodeId)
-		case int(p.Expect) == expect:
-			free++
-		}
-	}
-	switch {
-	case expect > 0 && free >= expect && blocked != nil:
-		return fmt.Sprintf("the node belongs to no cluster yet: %v", blocked)
-	case current.ClusterID != "" && current.Initiator != m.n.ident.ID:
-		return fmt.Sprintf("the node belongs to no cluster yet: it is waiting for node %s, which began to bootstrap one; "+
-			"restart that node or, if its data is lost, restart this one with an empty data directory", current.Initiator)
-	case expect > 0 && free >= expect:
-		return fmt.Sprintf("the node belongs to no cluster yet: all %d expected nodes are seen; the one with the lowest ID bootstraps the cluster; if this persists, miwnode status on that node shows why; last error: %s", expect, errText(last))
-	case expect > 0:
-		return fmt.Sprintf("the node belongs to no cluster yet: %d of %d expected nodes seen; start the others and check the join addresses; last error: %s", free, expect, errText(last))
-	}
-	return fmt.Sprintf("the node belongs to no cluster yet: no member responds at %s; last error: %s", strings.Join(m.n.cfg.Join, ", "), errText(last))
+	defer m.mu.Unlock()
+	f.LastErr, f.Blocked = errText(m.lastErr), m.blocked
+	return f
 }
 
 func errText(err error) string {
@@ -193,7 +170,7 @@ func (m *membership) logLimited(key, msg string, args ...any) {
 // adoptIfCommitted adopts the cluster that this node has committed to, once a member of that
 // cluster is seen.
 func (m *membership) adoptIfCommitted(clusterID string) {
-	current := m.commitments.get()
+	current := m.commitments.Get()
 	if clusterID == "" || m.n.ident.ClusterID() != "" || current.ClusterID != clusterID {
 		return
 	}

@@ -47,7 +47,7 @@ type sighting struct{ first, last time.Time }
 // isStranger reports whether a node without a cluster must ignore peer, which it has met at addr
 // and which expects its replicas at theirs.
 func (m *membership) isStranger(peer *nodepb.Peer, theirs []string, addr string) bool {
-	if m.n.ident.ClusterID() != "" || len(m.n.cfg.Join) == 0 || len(theirs) == 0 || peer.GetClusterId() == m.commitments.get().ClusterID {
+	if m.n.ident.ClusterID() != "" || len(m.n.cfg.Join) == 0 || len(theirs) == 0 || peer.GetClusterId() == m.commitments.Get().ClusterID {
 		return false
 	}
 	mine := m.resolver.Last()

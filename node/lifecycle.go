@@ -65,7 +65,7 @@ func (n *Node) standing() lifecycle.Standing {
 		return lifecycle.Lost
 	case n.ident.ClusterID() != "":
 		return lifecycle.Member
-	case n.members.commitments.get().ClusterID != "":
+	case n.members.commitments.Get().ClusterID != "":
 		return lifecycle.Committed
 	}
 	return lifecycle.Searching

@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/internal/base/loglimit"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node/internal/bootstrap"
 	"github.com/miwnode/miwnode/node/internal/discovery"
 	"github.com/miwnode/miwnode/node/internal/gossip"
 	"github.com/miwnode/miwnode/node/internal/lifecycle"
@@ -22,7 +23,7 @@ import (
 type membership struct {
 	n           *Node
 	joinBegan   time.Time // owned by joinOrBootstrap
-	commitments *commitmentStore
+	commitments *bootstrap.Store
 	logLimiter  *loglimit.Limiter
 	// changeLock is held by the leader while it changes the members or raises the state
 	// version, because each depends on the other.
@@ -54,7 +55,7 @@ type membership struct {
 	changes     syncutil.Broadcast
 }
 
-func newMembership(n *Node, p *commitmentStore) *membership {
+func newMembership(n *Node, p *bootstrap.Store) *membership {
 	m := &membership{
 		n: n, commitments: p, logLimiter: &loglimit.Limiter{Interval: logInterval}, changeLock: semaphore.NewWeighted(1),
 		resolver: discovery.Resolver{Network: n.cfg.Network, Names: n.cfg.Join},

@@ -15,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node/internal/bootstrap"
 	"github.com/miwnode/miwnode/node/internal/checksum"
 	"github.com/miwnode/miwnode/node/internal/clock"
 	"github.com/miwnode/miwnode/node/internal/clustertime"
@@ -140,7 +141,7 @@ func (n *Node) assemble() (err error) {
 	if n.book, err = datadir.OpenAddressBook(n.dataDir); err != nil {
 		return err
 	}
-	commitments, err := openCommitmentStore(n.dataDir, n.ident)
+	commitments, err := bootstrap.OpenStore(n.dataDir, n.ident)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
+	"github.com/miwnode/miwnode/node/internal/bootstrap"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -259,7 +260,7 @@ func (n *Node) whyNoLeader() (string, errdetail.Reason) {
 		return "no leader is known: " + why, errdetail.IDConflict
 	}
 	if n.ident.ClusterID() == "" {
-		return n.members.whyNoCluster(), errdetail.NoCluster
+		return bootstrap.Next(n.members.bootstrapFacts()).Reason, errdetail.NoCluster
 	}
 	q, missing := n.pollVoters()
 	majority := q.Voters/2 + 1

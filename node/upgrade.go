@@ -160,7 +160,7 @@ func (n *Node) setVersion(ctx context.Context, version uint32, reason string) er
 
 // initialVersion returns the state version of a new cluster.
 func (n *Node) initialVersion() uint32 {
-	p := n.members.commitments.get()
+	p := n.members.commitments.Get()
 	if p.ClusterID != n.ident.ClusterID() {
 		return 1 // raised once all members have reported their versions
 	}

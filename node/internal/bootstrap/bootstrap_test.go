@@ -1,4 +1,4 @@
-package node
+package bootstrap
 
 import (
 	"errors"
@@ -48,52 +48,52 @@ func TestBootstrapSet(t *testing.T) {
 // initiator has given up.
 func TestCommitment_SurvivesRestartUntilAbandoned(t *testing.T) {
 	dir := t.TempDir()
-	open := func() *commitmentStore {
+	open := func() *Store {
 		f := &datadir.Dir{Root: dir}
 		ident, err := datadir.OpenIdentity(f, "c", "k", false)
 		if err != nil {
 			t.Fatal(err)
 		}
-		p, err := openCommitmentStore(f, ident)
+		p, err := OpenStore(f, ident)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return p
 	}
-	x := bootstrapCommitment{ClusterID: "X", Initiator: "a", Members: []string{"a", "b"}}
-	y := bootstrapCommitment{ClusterID: "Y", Initiator: "b", Members: []string{"b", "c"}}
-	if err := open().commit(x); err != nil {
+	x := Commitment{ClusterID: "X", Initiator: "a", Members: []string{"a", "b"}}
+	y := Commitment{ClusterID: "Y", Initiator: "b", Members: []string{"b", "c"}}
+	if err := open().Commit(x); err != nil {
 		t.Fatal(err)
 	}
 	p := open()
-	if got := fmt.Sprint(p.get().ClusterID, p.get().Members); got != "X[a b]" {
+	if got := fmt.Sprint(p.Get().ClusterID, p.Get().Members); got != "X[a b]" {
 		t.Errorf("after a restart the commitment is %s", got)
 	}
-	if err := p.commit(x); err != nil {
+	if err := p.Commit(x); err != nil {
 		t.Errorf("the same commitment again: %v", err)
 	}
-	if err := p.commit(y); err == nil {
+	if err := p.Commit(y); err == nil {
 		t.Error("a second commitment was made")
 	}
-	if err := p.commit(bootstrapCommitment{ClusterID: "W", Initiator: "a"}); err == nil {
+	if err := p.Commit(Commitment{ClusterID: "W", Initiator: "a"}); err == nil {
 		t.Error("a delayed request of the same initiator replaced the commitment")
 	}
-	if err := p.release("b", []string{"X"}); err != nil || p.get().ClusterID != "X" {
+	if err := p.Release("b", []string{"X"}); err != nil || p.Get().ClusterID != "X" {
 		t.Errorf("released by the word of another: %v", err)
 	}
-	if err := p.release("a", []string{"W"}); err != nil || p.get().ClusterID != "X" {
+	if err := p.Release("a", []string{"W"}); err != nil || p.Get().ClusterID != "X" {
 		t.Errorf("released by another attempt's end: %v", err)
 	}
-	if err := p.release("a", []string{"W", "X"}); err != nil || p.get().ClusterID != "" {
+	if err := p.Release("a", []string{"W", "X"}); err != nil || p.Get().ClusterID != "" {
 		t.Errorf("not released: %v", err)
 	}
-	if err := p.commit(y); err != nil {
+	if err := p.Commit(y); err != nil {
 		t.Errorf("a commitment after the release: %v", err)
 	}
-	if err := p.abandon("Y"); err != nil {
+	if err := p.Abandon("Y"); err != nil {
 		t.Fatal(err)
 	}
-	if now := open().get(); now.ClusterID != "" || fmt.Sprint(now.Abandoned) != "[Y]" {
+	if now := open().Get(); now.ClusterID != "" || fmt.Sprint(now.Abandoned) != "[Y]" {
 		t.Errorf("after abandoning: %+v", now)
 	}
 }
@@ -102,13 +102,13 @@ func TestCommitment_SurvivesRestartUntilAbandoned(t *testing.T) {
 // cluster no longer needs the file.
 func TestCommitment_FileLost(t *testing.T) {
 	f := &datadir.Dir{Root: t.TempDir()}
-	open := func() (*datadir.Identity, *commitmentStore, error) {
+	open := func() (*datadir.Identity, *Store, error) {
 		t.Helper()
 		ident, err := datadir.OpenIdentity(f, "", "k", false)
 		if err != nil {
 			t.Fatal(err)
 		}
-		p, err := openCommitmentStore(f, ident)
+		p, err := OpenStore(f, ident)
 		return ident, p, err
 	}
 	lose := func() {
@@ -121,23 +121,23 @@ func TestCommitment_FileLost(t *testing.T) {
 	if err != nil {
 		t.Fatalf("without a commitment: %v", err)
 	}
-	x := bootstrapCommitment{ClusterID: "X", Initiator: "a", Members: []string{"a", "b"}}
-	if err := p.commit(x); err != nil {
+	x := Commitment{ClusterID: "X", Initiator: "a", Members: []string{"a", "b"}}
+	if err := p.Commit(x); err != nil {
 		t.Fatal(err)
 	}
 	lose()
 	if _, _, err = open(); !errors.Is(err, datadir.ErrDamaged) || !strings.Contains(err.Error(), "promise.json is missing, but this node has committed to a bootstrap set") {
 		t.Fatalf("without the commitment file: %v", err)
 	}
-	if err := f.Write(datadir.PromiseFile, bootstrapCommitment{Format: datadir.Format, ClusterID: "X", Initiator: "a"}); err != nil {
+	if err := f.Write(datadir.PromiseFile, Commitment{Format: datadir.Format, ClusterID: "X", Initiator: "a"}); err != nil {
 		t.Fatal(err)
 	}
 	ident, p, err := open()
 	if err != nil {
 		t.Fatalf("with the file restored: %v", err)
 	}
-	if p.get().ClusterID != "X" {
-		t.Errorf("restored as %+v", p.get())
+	if p.Get().ClusterID != "X" {
+		t.Errorf("restored as %+v", p.Get())
 	}
 	if err := ident.Adopt("X"); err != nil {
 		t.Fatal(err)
@@ -155,7 +155,7 @@ func TestCommitment_IdentityNotWritable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := openCommitmentStore(f, ident)
+	p, err := OpenStore(f, ident)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -163,7 +163,7 @@ func TestCommitment_IdentityNotWritable(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 {
-		if err := p.commit(bootstrapCommitment{ClusterID: "X", Initiator: "a", Members: []string{"a", "b"}}); err == nil {
+		if err := p.Commit(Commitment{ClusterID: "X", Initiator: "a", Members: []string{"a", "b"}}); err == nil {
 			t.Error("a commitment was made that the identity does not record")
 		}
 	}

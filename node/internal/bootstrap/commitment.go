@@ -1,4 +1,4 @@
-package node
+package bootstrap
 
 import (
 	"errors"
@@ -10,10 +10,10 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-// bootstrapCommitment binds a node without state to one bootstrap set. The node is released
-// by proof that the initiator has permanently abandoned the attempt; see also releaseIfOrphaned.
+// Commitment binds a node without state to one bootstrap set. The node is released
+// by proof that the initiator has permanently abandoned the attempt; see also CheckInitiator.
 // The wire protocol and the file name call it a promise.
-type bootstrapCommitment struct {
+type Commitment struct {
 	Format    int      `json:"format"`
 	ClusterID string   `json:"cluster_id,omitempty"` // empty if there is no commitment
 	Initiator string   `json:"asker,omitempty"`      // the only node that may bootstrap this cluster
@@ -25,24 +25,25 @@ type bootstrapCommitment struct {
 	Abandoned []string `json:"abandoned,omitempty"`
 }
 
-// pending reports whether peer shows that the attempt is in progress or has succeeded.
-func (c bootstrapCommitment) pending(peer *nodepb.Peer) bool {
+// Pending reports whether peer shows that the attempt is in progress or has succeeded.
+func (c Commitment) Pending(peer *nodepb.Peer) bool {
 	return peer.ClusterId == c.ClusterID || peer.NodeId == c.Initiator && peer.PromisedTo == c.ClusterID
 }
 
-// commitmentStore keeps the commitment in the data directory. The identity file records that
+// Store keeps the commitment in the data directory. The identity file records that
 // one exists, so a node that has lost the file is not treated as uncommitted.
-type commitmentStore struct {
+type Store struct {
 	dir   *datadir.Dir
 	ident *datadir.Identity
 
 	mu      sync.Mutex
-	current bootstrapCommitment
+	current Commitment
 	closed  bool // the node is shutting down
 }
 
-func openCommitmentStore(f *datadir.Dir, ident *datadir.Identity) (*commitmentStore, error) {
-	p := &commitmentStore{dir: f, ident: ident}
+// OpenStore loads the commitment.
+func OpenStore(f *datadir.Dir, ident *datadir.Identity) (*Store, error) {
+	p := &Store{dir: f, ident: ident}
 	found, err := f.Read(datadir.PromiseFile, &p.current)
 	switch {
 	case err != nil:
@@ -55,15 +56,16 @@ func openCommitmentStore(f *datadir.Dir, ident *datadir.Identity) (*commitmentSt
 	return p, err
 }
 
-func (p *commitmentStore) get() bootstrapCommitment {
+// Get returns the current commitment.
+func (p *Store) Get() Commitment {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.current
 }
 
-// commit makes a commitment durable; the caller may report it only afterwards. Repeating a
+// Commit makes a commitment durable; the caller may report it only afterwards. Repeating a
 // commitment succeeds.
-func (p *commitmentStore) commit(want bootstrapCommitment) error {
+func (p *Store) Commit(want Commitment) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
@@ -78,35 +80,35 @@ func (p *commitmentStore) commit(want bootstrapCommitment) error {
 	return p.set(want)
 }
 
-// close refuses all further commitments, and reports whether the node is free of one.
-func (p *commitmentStore) close() bool {
+// Close refuses all further commitments, and reports whether the node is free of one.
+func (p *Store) Close() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true
 	return p.current.ClusterID == ""
 }
 
-// abandon permanently gives up an attempt that this node initiated.
-func (p *commitmentStore) abandon(clusterID string) error {
+// Abandon permanently gives up an attempt that this node initiated.
+func (p *Store) Abandon(clusterID string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.current.ClusterID != clusterID {
 		return nil
 	}
-	return p.set(bootstrapCommitment{Abandoned: append(slices.Clone(p.current.Abandoned), clusterID)})
+	return p.set(Commitment{Abandoned: append(slices.Clone(p.current.Abandoned), clusterID)})
 }
 
-// release drops the commitment if its initiator has abandoned the attempt.
-func (p *commitmentStore) release(initiator string, abandoned []string) error {
+// Release drops the commitment if its initiator has abandoned the attempt.
+func (p *Store) Release(initiator string, abandoned []string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.current.Initiator != initiator || p.current.ClusterID == "" || !slices.Contains(abandoned, p.current.ClusterID) {
 		return nil
 	}
-	return p.set(bootstrapCommitment{Abandoned: p.current.Abandoned})
+	return p.set(Commitment{Abandoned: p.current.Abandoned})
 }
 
-func (p *commitmentStore) set(c bootstrapCommitment) error {
+func (p *Store) set(c Commitment) error {
 	c.Format = datadir.Format
 	if err := p.dir.Write(datadir.PromiseFile, c); err != nil {
 		return err
