@@ -18,6 +18,7 @@ type model struct {
 var (
 	lease     = model{"lease.pml", []string{"-m5000"}}
 	bootstrap = model{"bootstrap.pml", []string{"-m300000", "-w21"}}
+	recovery  = model{"recovery.pml", []string{"-m2000", "-w19"}}
 )
 
 // drops lists the macros that remove a rule from the lease model, and the assertion that must
