@@ -14,6 +14,9 @@ type Recovery struct {
 	// AssumeDead asserts that every lease holder has stopped, so that neither the bar on
 	// grants nor lock delays apply. Minimum holds still do.
 	AssumeDead bool
+	// InPlace means that the surviving nodes keep running. Commands that they retry are still applied
+	// only once.
+	InPlace bool
 }
 
 // Recover starts a new generation, as if by an entry with the given index. It ends all
@@ -58,7 +61,13 @@ func (s *State) Recover(index uint64, r Recovery) error {
 	s.cluster.counter = 0
 	s.raiseTokens(floor)
 
-	s.clients = tree[*client]{}
+	for _, c := range s.clients.Values() {
+		if r.InPlace {
+			s.client(c.nodeID, c.boot).retired = index // until it joins
+		} else {
+			s.clients.Delete(c.nodeID)
+		}
+	}
 	// The voter rules read this reason.
 	return s.recordMember(&RecordMember{NodeId: r.NodeID, Change: MemberAdded, Reason: fmt.Sprintf("started generation %d", s.cluster.generation)})
 }

@@ -187,16 +187,18 @@ func (n *Node) networkWarnings() (all []string) {
 }
 
 // gossipAddress is the advertised address, and the IP address that gossip spreads for it.
+// Gossip is also bound to one cluster ID.
 type gossipAddress struct {
-	addr string
-	ip   netip.Addr
+	addr    string
+	ip      netip.Addr
+	cluster string
 }
 
 // nextGossipAddress waits until the address for gossip differs from current, or ctx is done.
 func (n *Node) nextGossipAddress(ctx context.Context, current gossipAddress) gossipAddress {
 	for {
 		changed, addr := n.address.changes.Wait(), n.advertised()
-		next := gossipAddress{addr, advertise.IP(addr)}
+		next := gossipAddress{addr, advertise.IP(addr), n.ident.ClusterID()}
 		var again <-chan time.Time
 		if !next.ip.IsValid() {
 			next.ip, again = n.resolveForGossip(ctx, current.ip), time.After(nameInterval)

@@ -17,12 +17,18 @@ import (
 // Older releases cannot dial such a member.
 const directoryVersion = 9
 
+// provisionalVersion is the state version of the first release whose joiners inherit that a
+// generation is provisional. An older member stops the nodes of earlier generations.
+const provisionalVersion = 13
+
 // handleJoin adds a node as a learner, or forwards the request to the leader.
 func (m *membership) handleJoin(ctx context.Context, peer transport.Identity, q *nodepb.JoinRequest) (*nodepb.JoinReply, error) {
 	mine := m.n.ident.ClusterID()
 	switch {
 	case mine == "":
 		return nil, fsm.Errorf(fsm.CodeNotReady, "the node that was asked does not belong to a cluster yet")
+	case peer.ClusterID != "" && peer.ClusterID != mine: // the connection predates a recovery
+		return nil, fsm.Errorf(fsm.CodeNotReady, "node %s belongs to another generation", peer.NodeID)
 	case !q.Forwarded && q.NodeId != peer.NodeID:
 		return nil, fsm.Errorf(fsm.CodePermissionDenied, "node %s sent a join request for node %s", peer.NodeID, q.NodeId)
 	}
@@ -95,6 +101,9 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 	if err := m.n.raft.AddLearner(ctx, q.NodeId, q.Directory, q.Fresh, record); err != nil {
 		return nil, err
 	}
+	if q.MaxVersion < provisionalVersion {
+		m.n.generation.Confirm(m.n.ident.ClusterID())
+	}
 	m.changes.Send()
 	addrs := make(map[string]string)
 	for _, s := range m.n.raft.Servers() {
@@ -102,7 +111,10 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 			addrs[string(s.ID)] = entry.Addr
 		}
 	}
-	return &nodepb.JoinReply{ClusterId: m.n.ident.ClusterID(), LeaderId: m.n.ident.ID, Index: m.n.raft.Confirmed.Load(), Term: term, Addrs: addrs}, nil
+	return &nodepb.JoinReply{
+		ClusterId: m.n.ident.ClusterID(), LeaderId: m.n.ident.ID, Index: m.n.raft.Confirmed.Load(), Term: term, Addrs: addrs,
+		Generation: m.n.describeGeneration(),
+	}, nil
 }
 
 // confirmNotMember checks that a node that is about to replace a member with its ID still

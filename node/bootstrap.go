@@ -13,6 +13,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node/internal/autorecover"
 	"github.com/miwnode/miwnode/node/internal/bootstrap"
 	"github.com/miwnode/miwnode/node/internal/discovery"
 	"github.com/miwnode/miwnode/node/internal/protocol"
@@ -89,6 +90,25 @@ func (m *membership) checkNoCluster(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+// checkLoneWait delays a node with Config.AutoRecover that would bootstrap alone. Its first answers
+// may omit a survivor, or a predecessor that is still draining.
+func (m *membership) checkLoneWait(ctx context.Context) error {
+	if m.n.cfg.AutoRecover == 0 || m.n.cfg.BootstrapExpect != 1 {
+		return nil
+	}
+	l := m.n.recovery.resolve(ctx, 0)
+	why := l.Err
+	if why == nil && !l.listed {
+		why = errNotListed
+	}
+	left := autorecover.MinWait - m.loneWait.Observe(why == nil, fmt.Sprint(l.Addrs), time.Now())
+	if left <= 0 {
+		return nil
+	}
+	return fmt.Errorf("with --auto-recover, it bootstraps alone once the join names have listed it, without a change, for %v: %w",
+		autorecover.MinWait, cmp.Or(why, fmt.Errorf("%v are left", left.Round(time.Second))))
 }
 
 // releaseIfOrphaned drops the commitment of an ephemeral node to an initiator that is gone with

@@ -1,40 +1,51 @@
 package node
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/internal/rivals"
+	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
 
 // generationState is what a node knows about the generation of its cluster.
 type generationState struct {
-	provisional atomic.Bool // see Node.provisional
+	*recovery.Current
+	superseded sync.Once
+	holding    atomic.Value // a string; see holdForGeneration
 
 	mu          sync.Mutex
-	formerAddrs []string // where the next checkProvisional also looks for an earlier generation
+	formerAddrs []string           // where the next checkProvisional also looks for an earlier generation
+	later       transport.Identity // a node of a later, provisional generation
+	laterAt     time.Time          // when that was seen
 }
 
-// checkGeneration handles a peer of another cluster. A node of an old generation stops
-// permanently: with other such nodes it could grant the same leases as the new generation. A
-// provisional generation stops only nodes that have no quorum.
+// checkGeneration handles a peer of another cluster. A node of an old generation stops: with other
+// such nodes it could grant the same leases as the new generation. A provisional generation stops
+// only nodes that have no quorum and keep their state.
 func (n *Node) checkGeneration(peer transport.Identity) {
-	switch mine := n.ident.ClusterID(); {
-	case recovery.Supersedes(peer.ClusterID, mine) && (!peer.Provisional || n.noQuorum()):
-		n.conflict.superseded.Do(func() {
-			record := recovery.SupersededRecord{Format: datadir.Format, ClusterID: peer.ClusterID, NodeID: peer.NodeID, Addr: peer.Addr}
-			if err := n.dataDir.Write(recovery.SupersededFile, record); err != nil {
-				n.log.Error("cannot mark the data directory as superseded", "err", err)
-			}
-			n.fail(record.Err(n.dataDir.Root))
-		})
+	promise := n.recovery.promise() // it ends after the cluster ID has changed
+	mine := n.ident.ClusterID()
+	switch later := recovery.Supersedes(peer.ClusterID, mine); {
+	case promise != nil && promise.Attempt.ClusterId == peer.ClusterID:
+		syncutil.Notify(n.recovery.wake)
+	case later && peer.Provisional && (n.disposable() || !n.noQuorum()):
+		n.generation.mu.Lock()
+		n.generation.later, n.generation.laterAt = peer, time.Now()
+		n.generation.mu.Unlock()
+	case later:
+		n.generation.superseded.Do(func() { n.stopSuperseded(peer) })
 	case recovery.Supersedes(mine, peer.ClusterID) && n.provisional():
 		n.generation.mu.Lock()
 		n.generation.formerAddrs = distinct(append(n.generation.formerAddrs, peer.Addr))
@@ -45,19 +56,87 @@ func (n *Node) checkGeneration(peer transport.Identity) {
 	}
 }
 
+func (n *Node) stopSuperseded(by transport.Identity) {
+	if n.disposable() {
+		_ = n.restartEmpty(fmt.Sprintf("the cluster was recovered without it, and node %s at %s runs the new generation", by.NodeID, by.Addr)) // the node stops either way
+		return
+	}
+	record := recovery.SupersededRecord{Format: datadir.Format, ClusterID: by.ClusterID, NodeID: by.NodeID, Addr: by.Addr}
+	if err := n.dataDir.Write(recovery.SupersededFile, record); err != nil {
+		n.log.Error("cannot mark the data directory as superseded", "err", err)
+	}
+	n.fail(record.Err(n.dataDir.Root))
+}
+
+// laterGeneration describes a later, provisional generation that was recently seen, or returns "".
+func (n *Node) laterGeneration() string {
+	g, mine := &n.generation, n.ident.ClusterID()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if time.Since(g.laterAt) > 2*rivalInterval || !recovery.Supersedes(g.later.ClusterID, mine) {
+		return ""
+	}
+	return fmt.Sprintf("node %s at %s runs a recovered cluster, which replaces this one at its first grant", g.later.NodeID, g.later.Addr)
+}
+
+// awaitNoOtherCluster delays a new leader while a rival or a later generation may grant the same
+// leases. A provisional generation gives way once it sees this leader.
+func (n *Node) awaitNoOtherCluster(ctx context.Context) error {
+	defer n.holdForGeneration("")
+	err := n.recovery.awaitCurrent(ctx)
+	for ; err == nil; err = syncutil.Sleep(ctx, rivalRetry) {
+		err = n.rivals.awaitNoRival(ctx)
+		later := n.laterGeneration()
+		if err != nil || later == "" {
+			break
+		}
+		n.holdForGeneration(later)
+	}
+	return cmp.Or(err, n.stopErr())
+}
+
+// holdForGeneration reports why this leader does not serve, or with "" that the wait is over.
+func (n *Node) holdForGeneration(why string) {
+	if n.generation.holding.Store(why); why != "" && n.members.logLimiter.Allow("generation") {
+		n.log.Warn("this leader does not serve yet", "why", why)
+	}
+}
+
+func (n *Node) generationWarnings() []string {
+	if why, _ := n.generation.holding.Load().(string); why != "" {
+		return []string{"this leader does not serve yet, because " + why}
+	}
+	return nil
+}
+
 // provisional reports whether the node's generation gives way to an earlier one with a quorum. It
-// does until another node has joined it or it has granted a lease.
+// does until it has granted a lease or admitted a node of release 0.3.0.
 func (n *Node) provisional() bool {
-	return n.generation.provisional.Load() && !recovery.HasGranted(n.ident.ClusterID(), n.View().LastToken())
+	return n.generation.Provisional(n.ident.ClusterID(), n.View().LastToken())
+}
+
+func (n *Node) describeGeneration() *nodepb.Generation {
+	return n.generation.Describe(n.ident.ClusterID(), n.View().LastToken())
+}
+
+// lastRecovery returns Status.LastRecovery.
+func (n *Node) lastRecovery() (r Recovery) {
+	g := n.describeGeneration()
+	if g.RecoveredBy != "" {
+		r.At, r.NodeID = time.UnixMilli(g.RecoveredAtMs), g.RecoveredBy
+	}
+	if g.LeaderContactMs != 0 {
+		r.LastLeaderContact = time.UnixMilli(g.LeaderContactMs)
+	}
+	return r
 }
 
 // checkProvisional returns an error if the node's generation is provisional and an earlier one
 // has a quorum. It runs before the node listens, because older releases stop at the first
 // handshake with a later generation, and then periodically.
 func (n *Node) checkProvisional(ctx context.Context) error {
-	if n.generation.provisional.Load() && (n.cfg.Supersede || len(n.raft.Servers()) > 1) {
-		n.generation.provisional.Store(false)
-		return recovery.Confirm(n.dataDir)
+	if err := n.generation.Save(n.ident.ClusterID(), n.View().LastToken()); err != nil {
+		return err
 	}
 	// These addresses are checked only once, so that a trial with another secret does not keep
 	// disturbing the running cluster.
@@ -71,11 +150,7 @@ func (n *Node) checkProvisional(ctx context.Context) error {
 		case err != nil:
 			return err
 		case peer.NodeID != "":
-			return &datadir.Error{Dir: n.dataDir.Root, Kind: datadir.ErrOtherCluster, Text: fmt.Sprintf(
-				"holds a recovered or restored cluster, but the former cluster still runs: node %s at %s belongs to it; "+
-					"to try a backup, start with another secret and --workers=false, and without --join, --singleton or --group; "+
-					"to replace that cluster and lose its newer writes, stop its nodes first, or start with --supersede (node.Config.Supersede)",
-				peer.NodeID, peer.Addr)}
+			return n.giveWay(peer, len(addrs) > 0 && n.trans.Load() == nil)
 		case decided:
 			return nil
 		}
@@ -84,6 +159,34 @@ func (n *Node) checkProvisional(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// giveWay returns the error that stops a provisional node in favor of peer's generation, or nil if a
+// first grant has reached the log meanwhile. restored means that the node starts from a backup.
+func (n *Node) giveWay(peer transport.Identity, restored bool) error {
+	provisional := true
+	if n.trans.Load() != nil {
+		if err := n.raft.StopIf(func() bool {
+			stored, _ := n.rivals.preview.Of(n.View(), n.raft.Store) // as in withLog
+			provisional = n.generation.Provisional(n.ident.ClusterID(), cmp.Or(stored, n.View()).LastToken())
+			return provisional
+		}); err != nil {
+			return err
+		}
+	}
+	switch {
+	case !provisional:
+		n.generation.Confirm(n.ident.ClusterID())
+		return nil
+	case n.disposable() && !restored:
+		_ = n.restartEmpty(fmt.Sprintf("its cluster was recovered, but the former one still runs on node %s at %s", peer.NodeID, peer.Addr))
+		return n.stopErr()
+	}
+	return &datadir.Error{Dir: n.dataDir.Root, Kind: datadir.ErrOtherCluster, Text: fmt.Sprintf(
+		"holds a recovered or restored cluster, but the former cluster still runs: node %s at %s belongs to it; "+
+			"to try a backup, start with another secret and --workers=false, and without --join, --singleton or --group; "+
+			"to replace that cluster and lose its newer writes, stop its nodes first, or start with --supersede (node.Config.Supersede)",
+		peer.NodeID, peer.Addr)}
 }
 
 // findFormerQuorum returns a node of an earlier generation that has a leader, or that cannot tell
@@ -98,11 +201,13 @@ func (n *Node) findFormerQuorum(ctx context.Context, addrs []string) (peer trans
 	addrs = distinct(slices.Concat(addrs, n.members.resolveJoin(ctx).Addrs, n.book.Addrs(n.ident.ID)))
 	decided = true
 	for i, p := range syncutil.Each(addrs, func(addr string) transport.Identity { p, _ := n.identify(ctx, t, addr); return p }) {
-		if !recovery.Supersedes(n.ident.ClusterID(), p.ClusterID) {
+		if !recovery.Supersedes(n.ident.ClusterID(), p.ClusterID) || recovery.Supersedes(n.describeGeneration().YieldsTo, p.ClusterID) {
 			continue
 		}
 		s, err := n.compareWith(ctx, addrs[i], &rivals.State{})
-		if err != nil && n.trans.Load() == nil || s.GetHasLeader() {
+		// A node that would discard its state does not act on a call that has merely failed.
+		unknown := err != nil && n.trans.Load() == nil && (!n.disposable() || errors.Is(err, fsm.ErrInvalidArgument))
+		if unknown || s.GetHasLeader() && s.ClusterId == p.ClusterID {
 			return p, true, ctx.Err()
 		}
 		decided = decided && (err != nil || s.GetNoQuorum() || s.GetLost())

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"time"
@@ -115,8 +116,9 @@ func (m *membership) attempt(ctx context.Context) error {
 		}
 		return nil
 	case bootstrap.Initiate:
-		var blocked, err error
-		if len(current.Abandoned) > 0 { // each attempt writes to disk, so first see whether the obstacle is gone
+		var err error
+		blocked := m.checkLoneWait(m.staying)
+		if blocked == nil && len(current.Abandoned) > 0 { // each attempt writes to disk, so first see whether the obstacle is gone
 			blocked = m.checkNoCluster(m.staying)
 		}
 		if blocked == nil {
@@ -216,6 +218,10 @@ func (m *membership) join(ctx context.Context, through *nodepb.Peer) error {
 	if m.n.ident.ClusterID() == "" {
 		if err := m.n.raft.Admission.Set(datadir.AdmissionRecord{ClusterID: reply.ClusterId, Index: reply.Index, Term: reply.Term}); err != nil {
 			m.n.fail(err)
+			return err
+		}
+		if err := m.n.generation.Inherit(reply.ClusterId, reply.Generation); err != nil {
+			m.n.fail(fmt.Errorf("%w: %w", ErrStorage, err))
 			return err
 		}
 		m.n.upgradeTimer.Start(m.n.upgradeElapsedOf(through))

@@ -113,7 +113,7 @@ func (n *Node) commitFirstEntry(ctx context.Context, term uint64) error {
 			err = n.record(ctx, ops...)
 		}
 		if err == nil {
-			if err := n.rivals.awaitNoRival(ctx); err != nil {
+			if err := n.awaitNoOtherCluster(ctx); err != nil {
 				return err
 			}
 			n.raft.ServedTerm.Store(term)

@@ -113,7 +113,7 @@ func (n *Node) callLeader(ctx context.Context, m transport.Method, q, reply prot
 // gives up when ctx is done.
 func (n *Node) leave(ctx context.Context) {
 	n.log.Info("node leaving")
-	began, heldBack := time.Now(), n.heldBack()
+	began, heldBack := time.Now(), n.heldBack() || n.awaitsRecovery()
 	defer n.stopLocks().Stop()
 	n.life.Advance(lifecycle.Leaving)
 	if n.departure.requested.Err() == nil {

@@ -63,6 +63,8 @@ func (n *Node) standing() lifecycle.Standing {
 	switch {
 	case n.rivals.lost.Load() != nil:
 		return lifecycle.Lost
+	case n.recovery.promise() != nil:
+		return lifecycle.Promised
 	case n.ident.ClusterID() != "":
 		return lifecycle.Member
 	case n.members.commitments.Get().ClusterID != "":

@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/internal/base/loglimit"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node/internal/autorecover"
 	"github.com/miwnode/miwnode/node/internal/bootstrap"
 	"github.com/miwnode/miwnode/node/internal/discovery"
 	"github.com/miwnode/miwnode/node/internal/gossip"
@@ -22,7 +23,8 @@ import (
 // the node belongs to a cluster it uses only RPC, not gossip.
 type membership struct {
 	n           *Node
-	joinBegan   time.Time // owned by joinOrBootstrap
+	joinBegan   time.Time         // owned by joinOrBootstrap
+	loneWait    autorecover.Timer // likewise
 	commitments *bootstrap.Store
 	logLimiter  *loglimit.Limiter
 	// changeLock is held by the leader while it changes the members or raises the state
@@ -95,7 +97,7 @@ func (m *membership) runAt(ctx context.Context, at gossipAddress) (gossipAddress
 		former.Withdraw()
 	}
 	g, err := gossip.Start(n.trans.Load(), gossip.Config{
-		ID: n.ident.ID, Label: n.ident.ClusterID(), IP: at.ip, Secure: n.secureGossip,
+		ID: n.ident.ID, Label: at.cluster, IP: at.ip, Secure: n.secureGossip,
 		Report: n.report, Book: n.book, Failures: &n.metrics.gossipFailures, Log: n.log, Latency: n.latency,
 		Responds: func(ctx context.Context, id string) bool { return n.queryMember(ctx, id, 2*n.raftTimeout()) != nil },
 	}, gossip.Meta{

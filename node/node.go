@@ -50,6 +50,7 @@ type Node struct {
 	sessions session.Service
 	members  *membership
 	rivals   *rivalMonitor
+	recovery *autoRecovery
 	served   *servedTime
 	conflict idConflict
 	metrics  *metrics
@@ -133,10 +134,11 @@ func (n *Node) assemble() (err error) {
 	if kept != "" {
 		n.log.Info("starting as an empty node", "former_state", kept)
 	}
-	provisional, formerAddrs, err := recovery.ReadProvisional(n.dataDir)
-	n.generation.formerAddrs = formerAddrs
-	if n.generation.provisional.Store(provisional); err != nil {
+	if n.generation.Current, n.generation.formerAddrs, err = recovery.OpenCurrent(n.dataDir, n.ident.ClusterID()); err != nil {
 		return err
+	}
+	if cfg.Supersede {
+		n.generation.Confirm(n.ident.ClusterID())
 	}
 	if n.book, err = datadir.OpenAddressBook(n.dataDir); err != nil {
 		return err
@@ -180,7 +182,7 @@ func (n *Node) assemble() (err error) {
 	n.raft.Checksums.Loaded(n.View())
 	n.metrics = newMetrics(n)
 	n.raft.ObserveApply, n.raft.ObserveCommit = observed(n.metrics.apply), observed(n.metrics.commit)
-	n.members = newMembership(n, commitments)
+	n.members, n.recovery = newMembership(n, commitments), newAutoRecovery(n)
 	shared := protocol.Config{
 		Self: protocol.Self{
 			NodeID: n.ident.ID, Boot: n.ident.Boot(), Nonce: n.ident.Nonce, InstanceID: n.ident.InstanceID,
@@ -219,6 +221,7 @@ func (n *Node) components(bg *background) []component {
 		{"generation", n.checkProvisional, nil},
 		{"guard", n.guard.start, n.guard.stop},
 		{"storage", n.openStorage, n.closeStorage},
+		{"recovery", n.recovery.resume, nil},
 		{"transport", n.bind, n.unbind},
 		{"raft", n.startRaft, n.raft.Stop},
 		{"calls", func(context.Context) error { n.trans.Load().Serve(n.dispatch); return nil }, nil},
@@ -247,6 +250,7 @@ func (n *Node) components(bg *background) []component {
 			bg.run("membership", n.members.run)
 			bg.run("upgrade timer", n.runUpgradeTimer)
 			bg.run("other clusters", n.rivals.run)
+			bg.run("automatic recovery", n.recovery.run)
 			bg.run("time served", n.served.save)
 			bg.run("readiness", n.watchReady)
 			bg.run("readiness after once", n.settleAfterOnce)
@@ -438,7 +442,8 @@ func (n *Node) Boot() uint64 { return n.ident.Boot() }
 // Nonce returns the random value that identifies this start in handshakes.
 func (n *Node) Nonce() string { return n.ident.Nonce }
 
-// ClusterID returns the cluster ID, or "" until the node belongs to a cluster.
+// ClusterID returns the cluster ID, or "" until the node belongs to a cluster. It changes at an
+// automatic recovery.
 func (n *Node) ClusterID() string { return n.ident.ClusterID() }
 
 // DataDir returns the path of the data directory.

@@ -49,6 +49,9 @@ func (n *Node) memberErr() error {
 	if errors.Is(err, errNoLeader) || n.standing() == lifecycle.Lost && n.stopErr() == nil {
 		return n.noLeaderError(fsm.CodeNotReady, "")
 	}
+	if why := n.generationWarnings(); err != nil && why != nil {
+		return fsm.Errorf(fsm.CodeNotReady, "%s", why[0])
+	}
 	if err != nil && (n.rivals.holding.Load() || n.rivals.unresolved() != nil) {
 		return fsm.Errorf(fsm.CodeNotReady, "waiting for another cluster to stop: %s", strings.Join(n.rivals.warnings(), "; "))
 	}
@@ -85,6 +88,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 				return &datadir.Error{Dir: n.cfg.DataDir, Kind: datadir.ErrOtherCluster, Text: "belongs to cluster " + want + " but its log belongs to cluster " + got}
 			}
 			n.life.MarkServed()
+			n.recovery.continuity.Set()
 			if !syncutil.IsClosed(n.life.CaughtUp()) && !n.prepare(ctx) {
 				if syncutil.Sleep(ctx, settlePoll) != nil {
 					return nil

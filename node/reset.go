@@ -54,7 +54,7 @@ func (n *Node) restartEmpty(why string) error {
 // loses nothing if the voters are only hidden.
 func (n *Node) resetIfOrphaned(ctx context.Context) {
 	orphaned := func() bool {
-		return n.disposable() && n.noQuorum() && !protocol.IsVoter(n.raft.Servers(), n.ident.ID) && !n.heldBack() && !n.mayHaveHolders()
+		return n.disposable() && !n.awaitsRecovery() && n.noQuorum() && !protocol.IsVoter(n.raft.Servers(), n.ident.ID) && !n.heldBack() && !n.mayHaveHolders()
 	}
 	if !orphaned() {
 		return
@@ -71,6 +71,11 @@ func (n *Node) resetIfOrphaned(ctx context.Context) {
 		}
 		_ = n.restartEmpty("no voter of its cluster is left at the join addresses") // the node stops either way
 	}
+}
+
+// awaitsRecovery reports whether an automatic recovery may need the node's state.
+func (n *Node) awaitsRecovery() bool {
+	return n.cfg.AutoRecover > 0 && n.noQuorum() || n.standing() == lifecycle.Promised
 }
 
 // heldBack reports whether the node is a learner that a lone voter may have left without a vote, in

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/semaphore"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
@@ -291,27 +290,12 @@ func (n *Node) leaderlessFor() time.Duration {
 	return min(n.raft.LeaderlessFor(), time.Since(n.rivals.started))
 }
 
-// compareWith exchanges descriptions with the node of another cluster at addr. The handshake
-// keeps clusters apart, so this node connects as one that has none.
+// compareWith exchanges descriptions with the node of another cluster at addr.
 func (n *Node) compareWith(ctx context.Context, addr string, self *rivals.State) (*rivals.State, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*discovery.Timeout)
 	defer cancel()
-	cfg, id := n.clientConfig(), n.identity()
-	id.ClusterID = ""
-	cfg.Identity = func() transport.Identity { return id }
-	t, err := transport.NewClient(cfg)
-	if err != nil {
-		return nil, err
-	}
-	defer t.Close()
-	body, err := proto.Marshal(&nodepb.CompareRequest{Cluster: self})
-	if err == nil {
-		body, _, err = t.Call(ctx, addr, "", protocol.MethodCompare, body)
-	}
 	reply := &nodepb.CompareReply{}
-	if err == nil {
-		err = proto.Unmarshal(body, reply)
-	}
+	err := n.callOtherCluster(ctx, addr, protocol.MethodCompare, &nodepb.CompareRequest{Cluster: self}, reply)
 	return reply.Cluster, err
 }
 

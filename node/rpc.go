@@ -58,6 +58,8 @@ func (n *Node) methods() map[transport.Method]handler {
 		protocol.MethodSubscribe:    handle(n.handleSubscribe),
 		protocol.MethodClock:        handle(withoutPeer(n.clusterClock.Handle)),
 		protocol.MethodCompare:      handle(withoutPeer(n.rivals.handleCompare)),
+		protocol.MethodSurvey:       handle(withoutPeer(n.recovery.handleSurvey)),
+		protocol.MethodRecover:      handle(n.recovery.handleRecover),
 		protocol.MethodDelay:        handle(n.handleDelay),
 		protocol.MethodAttention:    handle(n.handleAttention),
 		protocol.MethodUpgrade:      n.withReplication(handle(withoutPeer(n.handleUpgrade))),
@@ -70,9 +72,9 @@ func (n *Node) dispatch(ctx context.Context, peer transport.Identity, m transpor
 	if h == nil {
 		return nil, wireError(fsm.Errorf(fsm.CodeInvalidArgument, "unknown method %d: the caller runs a newer version", m))
 	}
-	// Unless both nodes are in the same cluster, only discovery, bootstrap, join and the
-	// comparison of clusters are allowed.
-	if m != protocol.MethodDiscover && m != protocol.MethodPromise && m != protocol.MethodJoin && m != protocol.MethodCompare {
+	switch m {
+	case protocol.MethodDiscover, protocol.MethodPromise, protocol.MethodJoin, protocol.MethodCompare, protocol.MethodSurvey, protocol.MethodRecover:
+	default:
 		if cluster := n.ident.ClusterID(); cluster == "" || peer.ClusterID != cluster {
 			return nil, wireError(fsm.Errorf(fsm.CodeNotReady, "caller and receiver have not joined the same cluster"))
 		}
@@ -150,12 +152,34 @@ func (n *Node) callAddr(ctx context.Context, addr, nodeID string, m transport.Me
 	return proto.Unmarshal(out, resp)
 }
 
+// callOtherCluster is callAddr for a node of another cluster. The handshake keeps clusters apart,
+// so this node connects as one that has none.
+func (n *Node) callOtherCluster(ctx context.Context, addr string, m transport.Method, req, resp proto.Message) error {
+	cfg, id := n.clientConfig(), n.identity()
+	id.ClusterID = ""
+	cfg.Identity = func() transport.Identity { return id }
+	t, err := transport.NewClient(cfg)
+	if err != nil {
+		return err
+	}
+	defer t.Close()
+	body, err := proto.Marshal(req)
+	if err == nil {
+		body, _, err = t.Call(ctx, addr, "", m, body)
+	}
+	if err != nil {
+		return fromWire(err)
+	}
+	return proto.Unmarshal(body, resp)
+}
+
 // identity returns what this node sends in a handshake.
 func (n *Node) identity() transport.Identity {
 	id := transport.Identity{
 		ClusterID: n.ident.ClusterID(), NodeID: n.ident.ID, Boot: n.ident.Boot(), Nonce: n.ident.Nonce,
-		Directory: n.ident.Directory, Provisional: n.provisional(),
+		Directory: n.ident.Directory,
 	}
+	id.Provisional = n.generation.Provisional(id.ClusterID, n.View().LastToken())
 	if t := n.trans.Load(); t != nil {
 		id.Addr = t.AdvertiseAddr()
 	}
@@ -173,6 +197,9 @@ func (n *Node) admit(k transport.Kind, peer transport.Identity) error {
 			return &transport.RefusedError{Refusal: transport.RefusedNotServing, Reason: "belongs to no cluster yet"}
 		}
 		return &transport.RefusedError{Refusal: transport.RefusedNotServing, Reason: "the peer belongs to no cluster yet"}
+	}
+	if k != transport.KindRPC && !peer.Provisional { // a guard makes calls too, and never sets it
+		n.generation.Confirm(mine)
 	}
 	if peer.NodeID != n.ident.ID && (mine == "" || peer.ClusterID == mine) {
 		n.book.Learn(peer.NodeID, peer.Addr, peer.Boot)

@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
 	"github.com/miwnode/miwnode/node/internal/bootstrap"
+	"github.com/miwnode/miwnode/node/internal/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -114,6 +115,7 @@ func (n *Node) Status() Status {
 		NodeID: n.ident.ID, InstanceID: n.ident.InstanceID, Boot: n.ident.Boot(), ClusterID: n.ident.ClusterID(),
 		Generation: cluster.Generation, Version: cluster.Version, Role: n.role(), LeaderID: n.raft.Leader(),
 		Revision: view.Revision(), Draining: n.Draining(), Quorum: n.quorum(),
+		RecoveryWait: n.recovery.waitReason(), LastRecovery: n.lastRecovery(),
 	}
 	if run := n.raft.Instance.Load(); run != nil {
 		s.Term, s.CommitIndex, s.AppliedIndex = run.Raft.CurrentTerm(), run.Raft.CommitIndex(), run.Raft.AppliedIndex()
@@ -259,8 +261,16 @@ func (n *Node) whyNoLeader() (string, errdetail.Reason) {
 	if why := n.idConflictReason(); why != "" {
 		return "no leader is known: " + why, errdetail.IDConflict
 	}
-	if n.ident.ClusterID() == "" {
+	wait := n.recovery.waitReason()
+	switch standing, later := n.standing(), n.laterGeneration(); {
+	case standing < lifecycle.Member && wait != "":
+		return "the node belongs to no cluster yet: the cluster has no leader to admit it; " + wait, errdetail.NoCluster
+	case standing < lifecycle.Member:
 		return bootstrap.Next(n.members.bootstrapFacts()).Reason, errdetail.NoCluster
+	case standing == lifecycle.Promised:
+		return "no leader is known: this node awaits the outcome of a recovery; " + wait, ""
+	case later != "":
+		return "no leader is known: " + later + "; this node keeps its state until then", ""
 	}
 	q, missing := n.pollVoters()
 	majority := q.Voters/2 + 1
@@ -274,7 +284,7 @@ func (n *Node) whyNoLeader() (string, errdetail.Reason) {
 	}
 	names, empty := n.describeMissing(missing)
 	return fmt.Sprintf("no leader is known: %d of %d voters respond, %d needed; missing: %s; %s",
-		q.Alive, q.Voters, majority, names, quorumAdvice(n.cfg.Ephemeral, q.Voters, empty)), ""
+		q.Alive, q.Voters, majority, names, cmp.Or(wait, quorumAdvice(n.cfg.Ephemeral, q.Voters, empty))), ""
 }
 
 // describeMissing lists voters with their last addresses. It also counts those in whose place a

@@ -834,6 +834,7 @@ type Peer struct {
 	OnceKeys         []string `protobuf:"bytes,14,rep,name=once_keys,json=onceKeys,proto3" json:"once_keys,omitempty"`                            // the work that must have succeeded once before it is ready
 	// Recent delays of slow members, each with the time until it expires, in milliseconds.
 	MemberDelays  map[uint32]uint32 `protobuf:"bytes,15,rep,name=member_delays,json=memberDelays,proto3" json:"member_delays,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Provisional   bool              `protobuf:"varint,16,opt,name=provisional,proto3" json:"provisional,omitempty"` // see Generation
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -971,6 +972,13 @@ func (x *Peer) GetMemberDelays() map[uint32]uint32 {
 		return x.MemberDelays
 	}
 	return nil
+}
+
+func (x *Peer) GetProvisional() bool {
+	if x != nil {
+		return x.Provisional
+	}
+	return false
 }
 
 // Promise commits a node without state to one bootstrap set.
@@ -1186,6 +1194,7 @@ type JoinReply struct {
 	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`                                                                          // a committed entry at which a fresh joiner is not a voter
 	Term          uint64                 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`                                                                            // the leader's term
 	Addrs         map[string]string      `protobuf:"bytes,5,rep,name=addrs,proto3" json:"addrs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // of the members, by node ID; gossip omits those it takes for dead
+	Generation    *Generation            `protobuf:"bytes,6,opt,name=generation,proto3" json:"generation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1255,6 +1264,487 @@ func (x *JoinReply) GetAddrs() map[string]string {
 	return nil
 }
 
+func (x *JoinReply) GetGeneration() *Generation {
+	if x != nil {
+		return x.Generation
+	}
+	return nil
+}
+
+// Generation is what the members of a recovered cluster know beyond its replicated state.
+// Generation, SurvivorLog and RecoveryAttempt are also stored as JSON: do not rename their fields.
+type Generation struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Provisional bool                   `protobuf:"varint,1,opt,name=provisional,proto3" json:"provisional,omitempty"`          // it has granted nothing, and gives way to an earlier one with a leader
+	YieldsTo    string                 `protobuf:"bytes,2,opt,name=yields_to,json=yieldsTo,proto3" json:"yields_to,omitempty"` // cluster ID of the earliest such generation; "" = any
+	// Set after an automatic recovery. Times are Unix milliseconds.
+	RecoveredBy     string `protobuf:"bytes,3,opt,name=recovered_by,json=recoveredBy,proto3" json:"recovered_by,omitempty"`
+	RecoveredAtMs   int64  `protobuf:"varint,4,opt,name=recovered_at_ms,json=recoveredAtMs,proto3" json:"recovered_at_ms,omitempty"`
+	LeaderContactMs int64  `protobuf:"varint,5,opt,name=leader_contact_ms,json=leaderContactMs,proto3" json:"leader_contact_ms,omitempty"` // 0 = unknown
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *Generation) Reset() {
+	*x = Generation{}
+	mi := &file_node_nodepb_node_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Generation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Generation) ProtoMessage() {}
+
+func (x *Generation) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Generation.ProtoReflect.Descriptor instead.
+func (*Generation) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *Generation) GetProvisional() bool {
+	if x != nil {
+		return x.Provisional
+	}
+	return false
+}
+
+func (x *Generation) GetYieldsTo() string {
+	if x != nil {
+		return x.YieldsTo
+	}
+	return ""
+}
+
+func (x *Generation) GetRecoveredBy() string {
+	if x != nil {
+		return x.RecoveredBy
+	}
+	return ""
+}
+
+func (x *Generation) GetRecoveredAtMs() int64 {
+	if x != nil {
+		return x.RecoveredAtMs
+	}
+	return 0
+}
+
+func (x *Generation) GetLeaderContactMs() int64 {
+	if x != nil {
+		return x.LeaderContactMs
+	}
+	return 0
+}
+
+// Survey asks any node for what an automatic recovery depends on.
+type SurveyRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Leads         bool                   `protobuf:"varint,1,opt,name=leads,proto3" json:"leads,omitempty"` // the caller is a leader that is about to serve
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SurveyRequest) Reset() {
+	*x = SurveyRequest{}
+	mi := &file_node_nodepb_node_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SurveyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SurveyRequest) ProtoMessage() {}
+
+func (x *SurveyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SurveyRequest.ProtoReflect.Descriptor instead.
+func (*SurveyRequest) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *SurveyRequest) GetLeads() bool {
+	if x != nil {
+		return x.Leads
+	}
+	return false
+}
+
+type SurveyReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	Directory     string                 `protobuf:"bytes,2,opt,name=directory,proto3" json:"directory,omitempty"`
+	Boot          uint64                 `protobuf:"varint,3,opt,name=boot,proto3" json:"boot,omitempty"`
+	Addr          string                 `protobuf:"bytes,4,opt,name=addr,proto3" json:"addr,omitempty"`
+	ClusterId     string                 `protobuf:"bytes,5,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Confirmed     string                 `protobuf:"bytes,6,opt,name=confirmed,proto3" json:"confirmed,omitempty"` // the latest generation that it knows not to be provisional
+	AutoRecoverMs int64                  `protobuf:"varint,7,opt,name=auto_recover_ms,json=autoRecoverMs,proto3" json:"auto_recover_ms,omitempty"`
+	Answer        []string               `protobuf:"bytes,8,rep,name=answer,proto3" json:"answer,omitempty"` // what its join names resolve to, sorted
+	LookupError   string                 `protobuf:"bytes,9,opt,name=lookup_error,json=lookupError,proto3" json:"lookup_error,omitempty"`
+	Listed        bool                   `protobuf:"varint,10,opt,name=listed,proto3" json:"listed,omitempty"` // the answer includes it
+	NoQuorum      bool                   `protobuf:"varint,11,opt,name=no_quorum,json=noQuorum,proto3" json:"no_quorum,omitempty"`
+	LeaderSurveys uint64                 `protobuf:"varint,12,opt,name=leader_surveys,json=leaderSurveys,proto3" json:"leader_surveys,omitempty"` // the number of requests with leads; each restarts the wait
+	Continuous    bool                   `protobuf:"varint,13,opt,name=continuous,proto3" json:"continuous,omitempty"`                            // no recovery can have happened without it
+	Leaving       bool                   `protobuf:"varint,14,opt,name=leaving,proto3" json:"leaving,omitempty"`
+	Replacement   bool                   `protobuf:"varint,15,opt,name=replacement,proto3" json:"replacement,omitempty"`                // it started empty, and fails every readiness probe
+	PromisedTo    string                 `protobuf:"bytes,16,opt,name=promised_to,json=promisedTo,proto3" json:"promised_to,omitempty"` // cluster ID of the attempt that has its promise
+	Log           *SurvivorLog           `protobuf:"bytes,17,opt,name=log,proto3" json:"log,omitempty"`                                 // only without a quorum
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SurveyReply) Reset() {
+	*x = SurveyReply{}
+	mi := &file_node_nodepb_node_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SurveyReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SurveyReply) ProtoMessage() {}
+
+func (x *SurveyReply) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SurveyReply.ProtoReflect.Descriptor instead.
+func (*SurveyReply) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *SurveyReply) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *SurveyReply) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
+}
+
+func (x *SurveyReply) GetBoot() uint64 {
+	if x != nil {
+		return x.Boot
+	}
+	return 0
+}
+
+func (x *SurveyReply) GetAddr() string {
+	if x != nil {
+		return x.Addr
+	}
+	return ""
+}
+
+func (x *SurveyReply) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *SurveyReply) GetConfirmed() string {
+	if x != nil {
+		return x.Confirmed
+	}
+	return ""
+}
+
+func (x *SurveyReply) GetAutoRecoverMs() int64 {
+	if x != nil {
+		return x.AutoRecoverMs
+	}
+	return 0
+}
+
+func (x *SurveyReply) GetAnswer() []string {
+	if x != nil {
+		return x.Answer
+	}
+	return nil
+}
+
+func (x *SurveyReply) GetLookupError() string {
+	if x != nil {
+		return x.LookupError
+	}
+	return ""
+}
+
+func (x *SurveyReply) GetListed() bool {
+	if x != nil {
+		return x.Listed
+	}
+	return false
+}
+
+func (x *SurveyReply) GetNoQuorum() bool {
+	if x != nil {
+		return x.NoQuorum
+	}
+	return false
+}
+
+func (x *SurveyReply) GetLeaderSurveys() uint64 {
+	if x != nil {
+		return x.LeaderSurveys
+	}
+	return 0
+}
+
+func (x *SurveyReply) GetContinuous() bool {
+	if x != nil {
+		return x.Continuous
+	}
+	return false
+}
+
+func (x *SurveyReply) GetLeaving() bool {
+	if x != nil {
+		return x.Leaving
+	}
+	return false
+}
+
+func (x *SurveyReply) GetReplacement() bool {
+	if x != nil {
+		return x.Replacement
+	}
+	return false
+}
+
+func (x *SurveyReply) GetPromisedTo() string {
+	if x != nil {
+		return x.PromisedTo
+	}
+	return ""
+}
+
+func (x *SurveyReply) GetLog() *SurvivorLog {
+	if x != nil {
+		return x.Log
+	}
+	return nil
+}
+
+type SurvivorLog struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Floor         uint64                 `protobuf:"varint,1,opt,name=floor,proto3" json:"floor,omitempty"` // token floor of the generation that wrote it
+	LastTerm      uint64                 `protobuf:"varint,2,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`
+	LastIndex     uint64                 `protobuf:"varint,3,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
+	Term          uint64                 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`                                                                              // raft's current term
+	Voters        map[string]string      `protobuf:"bytes,5,rep,name=voters,proto3" json:"voters,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // the directory that each is bound to, or "", by node ID
+	MayVote       bool                   `protobuf:"varint,6,opt,name=may_vote,json=mayVote,proto3" json:"may_vote,omitempty"`                                                         // it has reached the point of the node's admission
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SurvivorLog) Reset() {
+	*x = SurvivorLog{}
+	mi := &file_node_nodepb_node_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SurvivorLog) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SurvivorLog) ProtoMessage() {}
+
+func (x *SurvivorLog) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SurvivorLog.ProtoReflect.Descriptor instead.
+func (*SurvivorLog) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *SurvivorLog) GetFloor() uint64 {
+	if x != nil {
+		return x.Floor
+	}
+	return 0
+}
+
+func (x *SurvivorLog) GetLastTerm() uint64 {
+	if x != nil {
+		return x.LastTerm
+	}
+	return 0
+}
+
+func (x *SurvivorLog) GetLastIndex() uint64 {
+	if x != nil {
+		return x.LastIndex
+	}
+	return 0
+}
+
+func (x *SurvivorLog) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *SurvivorLog) GetVoters() map[string]string {
+	if x != nil {
+		return x.Voters
+	}
+	return nil
+}
+
+func (x *SurvivorLog) GetMayVote() bool {
+	if x != nil {
+		return x.MayVote
+	}
+	return false
+}
+
+// RecoveryAttempt asks a survivor to stop raft until it knows the attempt's outcome. The reply is
+// a PromiseReply, and a refusal is an error.
+type RecoveryAttempt struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // of the new generation
+	Generation    *Generation            `protobuf:"bytes,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	Directory     string                 `protobuf:"bytes,3,opt,name=directory,proto3" json:"directory,omitempty"` // the initiator's
+	Log           *SurvivorLog           `protobuf:"bytes,4,opt,name=log,proto3" json:"log,omitempty"`             // the initiator's
+	Index         uint64                 `protobuf:"varint,5,opt,name=index,proto3" json:"index,omitempty"`        // of the first snapshot
+	Term          uint64                 `protobuf:"varint,6,opt,name=term,proto3" json:"term,omitempty"`
+	WaitMs        int64                  `protobuf:"varint,7,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecoveryAttempt) Reset() {
+	*x = RecoveryAttempt{}
+	mi := &file_node_nodepb_node_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecoveryAttempt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecoveryAttempt) ProtoMessage() {}
+
+func (x *RecoveryAttempt) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecoveryAttempt.ProtoReflect.Descriptor instead.
+func (*RecoveryAttempt) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *RecoveryAttempt) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *RecoveryAttempt) GetGeneration() *Generation {
+	if x != nil {
+		return x.Generation
+	}
+	return nil
+}
+
+func (x *RecoveryAttempt) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
+}
+
+func (x *RecoveryAttempt) GetLog() *SurvivorLog {
+	if x != nil {
+		return x.Log
+	}
+	return nil
+}
+
+func (x *RecoveryAttempt) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *RecoveryAttempt) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *RecoveryAttempt) GetWaitMs() int64 {
+	if x != nil {
+		return x.WaitMs
+	}
+	return 0
+}
+
 // Settle returns once the voter changes that a starting member makes possible have committed.
 type SettleRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1265,7 +1755,7 @@ type SettleRequest struct {
 
 func (x *SettleRequest) Reset() {
 	*x = SettleRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[19]
+	mi := &file_node_nodepb_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1277,7 +1767,7 @@ func (x *SettleRequest) String() string {
 func (*SettleRequest) ProtoMessage() {}
 
 func (x *SettleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[19]
+	mi := &file_node_nodepb_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1290,7 +1780,7 @@ func (x *SettleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest.ProtoReflect.Descriptor instead.
 func (*SettleRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{19}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SettleRequest) GetOnceKeys() []string {
@@ -1310,7 +1800,7 @@ type SettleReply struct {
 
 func (x *SettleReply) Reset() {
 	*x = SettleReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[20]
+	mi := &file_node_nodepb_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1322,7 +1812,7 @@ func (x *SettleReply) String() string {
 func (*SettleReply) ProtoMessage() {}
 
 func (x *SettleReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[20]
+	mi := &file_node_nodepb_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1335,7 +1825,7 @@ func (x *SettleReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleReply.ProtoReflect.Descriptor instead.
 func (*SettleReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{20}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SettleReply) GetWaitingFor() string {
@@ -1365,7 +1855,7 @@ type LeaveRequest struct {
 
 func (x *LeaveRequest) Reset() {
 	*x = LeaveRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[21]
+	mi := &file_node_nodepb_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1377,7 +1867,7 @@ func (x *LeaveRequest) String() string {
 func (*LeaveRequest) ProtoMessage() {}
 
 func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[21]
+	mi := &file_node_nodepb_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1390,7 +1880,7 @@ func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
 func (*LeaveRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{21}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *LeaveRequest) GetRemove() bool {
@@ -1432,7 +1922,7 @@ type LeaveReply struct {
 
 func (x *LeaveReply) Reset() {
 	*x = LeaveReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[22]
+	mi := &file_node_nodepb_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1444,7 +1934,7 @@ func (x *LeaveReply) String() string {
 func (*LeaveReply) ProtoMessage() {}
 
 func (x *LeaveReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[22]
+	mi := &file_node_nodepb_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1457,7 +1947,7 @@ func (x *LeaveReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveReply.ProtoReflect.Descriptor instead.
 func (*LeaveReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{22}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *LeaveReply) GetWaitingFor() string {
@@ -1491,7 +1981,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[23]
+	mi := &file_node_nodepb_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1503,7 +1993,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[23]
+	mi := &file_node_nodepb_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1516,7 +2006,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{23}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RemoveMemberRequest) GetNodeId() string {
@@ -1534,7 +2024,7 @@ type RemoveMemberReply struct {
 
 func (x *RemoveMemberReply) Reset() {
 	*x = RemoveMemberReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[24]
+	mi := &file_node_nodepb_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1546,7 +2036,7 @@ func (x *RemoveMemberReply) String() string {
 func (*RemoveMemberReply) ProtoMessage() {}
 
 func (x *RemoveMemberReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[24]
+	mi := &file_node_nodepb_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1559,7 +2049,7 @@ func (x *RemoveMemberReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberReply.ProtoReflect.Descriptor instead.
 func (*RemoveMemberReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{24}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{29}
 }
 
 // Upgrade asks the leader to raise the state version without waiting for the upgrade delay.
@@ -1573,7 +2063,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[25]
+	mi := &file_node_nodepb_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1585,7 +2075,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[25]
+	mi := &file_node_nodepb_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1598,7 +2088,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{25}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *UpgradeRequest) GetVersion() uint32 {
@@ -1624,7 +2114,7 @@ type UpgradeReply struct {
 
 func (x *UpgradeReply) Reset() {
 	*x = UpgradeReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[26]
+	mi := &file_node_nodepb_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1636,7 +2126,7 @@ func (x *UpgradeReply) String() string {
 func (*UpgradeReply) ProtoMessage() {}
 
 func (x *UpgradeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[26]
+	mi := &file_node_nodepb_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1649,7 +2139,7 @@ func (x *UpgradeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeReply.ProtoReflect.Descriptor instead.
 func (*UpgradeReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{26}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *UpgradeReply) GetRevision() uint64 {
@@ -1668,7 +2158,7 @@ type StepDownRequest struct {
 
 func (x *StepDownRequest) Reset() {
 	*x = StepDownRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[27]
+	mi := &file_node_nodepb_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1680,7 +2170,7 @@ func (x *StepDownRequest) String() string {
 func (*StepDownRequest) ProtoMessage() {}
 
 func (x *StepDownRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[27]
+	mi := &file_node_nodepb_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1693,7 +2183,7 @@ func (x *StepDownRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepDownRequest.ProtoReflect.Descriptor instead.
 func (*StepDownRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{27}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StepDownRequest) GetTo() string {
@@ -1711,7 +2201,7 @@ type StepDownReply struct {
 
 func (x *StepDownReply) Reset() {
 	*x = StepDownReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[28]
+	mi := &file_node_nodepb_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1723,7 +2213,7 @@ func (x *StepDownReply) String() string {
 func (*StepDownReply) ProtoMessage() {}
 
 func (x *StepDownReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[28]
+	mi := &file_node_nodepb_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1736,7 +2226,7 @@ func (x *StepDownReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepDownReply.ProtoReflect.Descriptor instead.
 func (*StepDownReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{28}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{33}
 }
 
 // CloseCrashed is sent by a guard: the process of that boot and its commands have exited.
@@ -1751,7 +2241,7 @@ type CloseCrashedRequest struct {
 
 func (x *CloseCrashedRequest) Reset() {
 	*x = CloseCrashedRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[29]
+	mi := &file_node_nodepb_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1763,7 +2253,7 @@ func (x *CloseCrashedRequest) String() string {
 func (*CloseCrashedRequest) ProtoMessage() {}
 
 func (x *CloseCrashedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[29]
+	mi := &file_node_nodepb_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1776,7 +2266,7 @@ func (x *CloseCrashedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseCrashedRequest.ProtoReflect.Descriptor instead.
 func (*CloseCrashedRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{29}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CloseCrashedRequest) GetSessionId() string {
@@ -1809,7 +2299,7 @@ type CloseCrashedReply struct {
 
 func (x *CloseCrashedReply) Reset() {
 	*x = CloseCrashedReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[30]
+	mi := &file_node_nodepb_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1821,7 +2311,7 @@ func (x *CloseCrashedReply) String() string {
 func (*CloseCrashedReply) ProtoMessage() {}
 
 func (x *CloseCrashedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[30]
+	mi := &file_node_nodepb_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1834,7 +2324,7 @@ func (x *CloseCrashedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseCrashedReply.ProtoReflect.Descriptor instead.
 func (*CloseCrashedReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{30}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CloseCrashedReply) GetClosed() bool {
@@ -1864,7 +2354,7 @@ type RunReport struct {
 
 func (x *RunReport) Reset() {
 	*x = RunReport{}
-	mi := &file_node_nodepb_node_proto_msgTypes[31]
+	mi := &file_node_nodepb_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1876,7 +2366,7 @@ func (x *RunReport) String() string {
 func (*RunReport) ProtoMessage() {}
 
 func (x *RunReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[31]
+	mi := &file_node_nodepb_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1889,7 +2379,7 @@ func (x *RunReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunReport.ProtoReflect.Descriptor instead.
 func (*RunReport) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{31}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RunReport) GetTerm() uint64 {
@@ -1971,7 +2461,7 @@ type RunInterval struct {
 
 func (x *RunInterval) Reset() {
 	*x = RunInterval{}
-	mi := &file_node_nodepb_node_proto_msgTypes[32]
+	mi := &file_node_nodepb_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1983,7 +2473,7 @@ func (x *RunInterval) String() string {
 func (*RunInterval) ProtoMessage() {}
 
 func (x *RunInterval) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[32]
+	mi := &file_node_nodepb_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1996,7 +2486,7 @@ func (x *RunInterval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunInterval.ProtoReflect.Descriptor instead.
 func (*RunInterval) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{32}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RunInterval) GetRun() uint64 {
@@ -2065,7 +2555,7 @@ type RunReply struct {
 
 func (x *RunReply) Reset() {
 	*x = RunReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[33]
+	mi := &file_node_nodepb_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2077,7 +2567,7 @@ func (x *RunReply) String() string {
 func (*RunReply) ProtoMessage() {}
 
 func (x *RunReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[33]
+	mi := &file_node_nodepb_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2090,7 +2580,7 @@ func (x *RunReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunReply.ProtoReflect.Descriptor instead.
 func (*RunReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{33}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RunReply) GetTerm() uint64 {
@@ -2119,7 +2609,7 @@ type ReadArtifactRequest struct {
 
 func (x *ReadArtifactRequest) Reset() {
 	*x = ReadArtifactRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[34]
+	mi := &file_node_nodepb_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2131,7 +2621,7 @@ func (x *ReadArtifactRequest) String() string {
 func (*ReadArtifactRequest) ProtoMessage() {}
 
 func (x *ReadArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[34]
+	mi := &file_node_nodepb_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2144,7 +2634,7 @@ func (x *ReadArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadArtifactRequest.ProtoReflect.Descriptor instead.
 func (*ReadArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{34}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ReadArtifactRequest) GetSha256() []byte {
@@ -2171,7 +2661,7 @@ type ReadArtifactReply struct {
 
 func (x *ReadArtifactReply) Reset() {
 	*x = ReadArtifactReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[35]
+	mi := &file_node_nodepb_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2183,7 +2673,7 @@ func (x *ReadArtifactReply) String() string {
 func (*ReadArtifactReply) ProtoMessage() {}
 
 func (x *ReadArtifactReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[35]
+	mi := &file_node_nodepb_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2196,7 +2686,7 @@ func (x *ReadArtifactReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadArtifactReply.ProtoReflect.Descriptor instead.
 func (*ReadArtifactReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{35}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ReadArtifactReply) GetSize() int64 {
@@ -2224,7 +2714,7 @@ type KeepArtifactRequest struct {
 
 func (x *KeepArtifactRequest) Reset() {
 	*x = KeepArtifactRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[36]
+	mi := &file_node_nodepb_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2236,7 +2726,7 @@ func (x *KeepArtifactRequest) String() string {
 func (*KeepArtifactRequest) ProtoMessage() {}
 
 func (x *KeepArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[36]
+	mi := &file_node_nodepb_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2249,7 +2739,7 @@ func (x *KeepArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepArtifactRequest.ProtoReflect.Descriptor instead.
 func (*KeepArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{36}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *KeepArtifactRequest) GetSha256() []byte {
@@ -2267,7 +2757,7 @@ type KeepArtifactReply struct {
 
 func (x *KeepArtifactReply) Reset() {
 	*x = KeepArtifactReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[37]
+	mi := &file_node_nodepb_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2279,7 +2769,7 @@ func (x *KeepArtifactReply) String() string {
 func (*KeepArtifactReply) ProtoMessage() {}
 
 func (x *KeepArtifactReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[37]
+	mi := &file_node_nodepb_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2292,7 +2782,7 @@ func (x *KeepArtifactReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepArtifactReply.ProtoReflect.Descriptor instead.
 func (*KeepArtifactReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{37}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{42}
 }
 
 // Checksum asks for the checksums of a replica over a range of revisions.
@@ -2306,7 +2796,7 @@ type ChecksumRequest struct {
 
 func (x *ChecksumRequest) Reset() {
 	*x = ChecksumRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[38]
+	mi := &file_node_nodepb_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2318,7 +2808,7 @@ func (x *ChecksumRequest) String() string {
 func (*ChecksumRequest) ProtoMessage() {}
 
 func (x *ChecksumRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[38]
+	mi := &file_node_nodepb_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2331,7 +2821,7 @@ func (x *ChecksumRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumRequest.ProtoReflect.Descriptor instead.
 func (*ChecksumRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{38}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ChecksumRequest) GetFrom() uint64 {
@@ -2361,7 +2851,7 @@ type ChecksumReply struct {
 
 func (x *ChecksumReply) Reset() {
 	*x = ChecksumReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[39]
+	mi := &file_node_nodepb_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2373,7 +2863,7 @@ func (x *ChecksumReply) String() string {
 func (*ChecksumReply) ProtoMessage() {}
 
 func (x *ChecksumReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[39]
+	mi := &file_node_nodepb_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2386,7 +2876,7 @@ func (x *ChecksumReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumReply.ProtoReflect.Descriptor instead.
 func (*ChecksumReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{39}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ChecksumReply) GetFrom() uint64 {
@@ -2436,7 +2926,7 @@ type LeaderExitedRequest struct {
 
 func (x *LeaderExitedRequest) Reset() {
 	*x = LeaderExitedRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[40]
+	mi := &file_node_nodepb_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2448,7 +2938,7 @@ func (x *LeaderExitedRequest) String() string {
 func (*LeaderExitedRequest) ProtoMessage() {}
 
 func (x *LeaderExitedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[40]
+	mi := &file_node_nodepb_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2461,7 +2951,7 @@ func (x *LeaderExitedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderExitedRequest.ProtoReflect.Descriptor instead.
 func (*LeaderExitedRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{40}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *LeaderExitedRequest) GetTerm() uint64 {
@@ -2497,7 +2987,7 @@ type LeaderExitedReply struct {
 
 func (x *LeaderExitedReply) Reset() {
 	*x = LeaderExitedReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[41]
+	mi := &file_node_nodepb_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2509,7 +2999,7 @@ func (x *LeaderExitedReply) String() string {
 func (*LeaderExitedReply) ProtoMessage() {}
 
 func (x *LeaderExitedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[41]
+	mi := &file_node_nodepb_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2522,7 +3012,7 @@ func (x *LeaderExitedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderExitedReply.ProtoReflect.Descriptor instead.
 func (*LeaderExitedReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{41}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *LeaderExitedReply) GetTerm() uint64 {
@@ -2565,7 +3055,7 @@ type SubscribeRequest struct {
 
 func (x *SubscribeRequest) Reset() {
 	*x = SubscribeRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[42]
+	mi := &file_node_nodepb_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2577,7 +3067,7 @@ func (x *SubscribeRequest) String() string {
 func (*SubscribeRequest) ProtoMessage() {}
 
 func (x *SubscribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[42]
+	mi := &file_node_nodepb_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2590,7 +3080,7 @@ func (x *SubscribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeRequest.ProtoReflect.Descriptor instead.
 func (*SubscribeRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{42}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SubscribeRequest) GetTopics() [][]byte {
@@ -2608,7 +3098,7 @@ type SubscribeReply struct {
 
 func (x *SubscribeReply) Reset() {
 	*x = SubscribeReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[43]
+	mi := &file_node_nodepb_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2620,7 +3110,7 @@ func (x *SubscribeReply) String() string {
 func (*SubscribeReply) ProtoMessage() {}
 
 func (x *SubscribeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[43]
+	mi := &file_node_nodepb_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2633,7 +3123,7 @@ func (x *SubscribeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeReply.ProtoReflect.Descriptor instead.
 func (*SubscribeReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{43}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{48}
 }
 
 // Compare exchanges descriptions with a node of another cluster. The caller connects as a node
@@ -2647,7 +3137,7 @@ type CompareRequest struct {
 
 func (x *CompareRequest) Reset() {
 	*x = CompareRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[44]
+	mi := &file_node_nodepb_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2659,7 +3149,7 @@ func (x *CompareRequest) String() string {
 func (*CompareRequest) ProtoMessage() {}
 
 func (x *CompareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[44]
+	mi := &file_node_nodepb_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2672,7 +3162,7 @@ func (x *CompareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareRequest.ProtoReflect.Descriptor instead.
 func (*CompareRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{44}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *CompareRequest) GetCluster() *ClusterState {
@@ -2691,7 +3181,7 @@ type CompareReply struct {
 
 func (x *CompareReply) Reset() {
 	*x = CompareReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[45]
+	mi := &file_node_nodepb_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2703,7 +3193,7 @@ func (x *CompareReply) String() string {
 func (*CompareReply) ProtoMessage() {}
 
 func (x *CompareReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[45]
+	mi := &file_node_nodepb_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2716,7 +3206,7 @@ func (x *CompareReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareReply.ProtoReflect.Descriptor instead.
 func (*CompareReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{45}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *CompareReply) GetCluster() *ClusterState {
@@ -2752,7 +3242,7 @@ type ClusterState struct {
 
 func (x *ClusterState) Reset() {
 	*x = ClusterState{}
-	mi := &file_node_nodepb_node_proto_msgTypes[46]
+	mi := &file_node_nodepb_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2764,7 +3254,7 @@ func (x *ClusterState) String() string {
 func (*ClusterState) ProtoMessage() {}
 
 func (x *ClusterState) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[46]
+	mi := &file_node_nodepb_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2777,7 +3267,7 @@ func (x *ClusterState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterState.ProtoReflect.Descriptor instead.
 func (*ClusterState) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{46}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ClusterState) GetClusterId() string {
@@ -2910,7 +3400,7 @@ type ReportAttentionRequest struct {
 
 func (x *ReportAttentionRequest) Reset() {
 	*x = ReportAttentionRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[47]
+	mi := &file_node_nodepb_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2922,7 +3412,7 @@ func (x *ReportAttentionRequest) String() string {
 func (*ReportAttentionRequest) ProtoMessage() {}
 
 func (x *ReportAttentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[47]
+	mi := &file_node_nodepb_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2935,7 +3425,7 @@ func (x *ReportAttentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAttentionRequest.ProtoReflect.Descriptor instead.
 func (*ReportAttentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{47}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ReportAttentionRequest) GetFindings() []*AttentionFinding {
@@ -2953,7 +3443,7 @@ type ReportAttentionReply struct {
 
 func (x *ReportAttentionReply) Reset() {
 	*x = ReportAttentionReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[48]
+	mi := &file_node_nodepb_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2965,7 +3455,7 @@ func (x *ReportAttentionReply) String() string {
 func (*ReportAttentionReply) ProtoMessage() {}
 
 func (x *ReportAttentionReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[48]
+	mi := &file_node_nodepb_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2978,7 +3468,7 @@ func (x *ReportAttentionReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAttentionReply.ProtoReflect.Descriptor instead.
 func (*ReportAttentionReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{48}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{53}
 }
 
 type AttentionFinding struct {
@@ -2993,7 +3483,7 @@ type AttentionFinding struct {
 
 func (x *AttentionFinding) Reset() {
 	*x = AttentionFinding{}
-	mi := &file_node_nodepb_node_proto_msgTypes[49]
+	mi := &file_node_nodepb_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3005,7 +3495,7 @@ func (x *AttentionFinding) String() string {
 func (*AttentionFinding) ProtoMessage() {}
 
 func (x *AttentionFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[49]
+	mi := &file_node_nodepb_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3018,7 +3508,7 @@ func (x *AttentionFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttentionFinding.ProtoReflect.Descriptor instead.
 func (*AttentionFinding) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{49}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AttentionFinding) GetKind() uint32 {
@@ -3058,7 +3548,7 @@ type ClockRequest struct {
 
 func (x *ClockRequest) Reset() {
 	*x = ClockRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[50]
+	mi := &file_node_nodepb_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3070,7 +3560,7 @@ func (x *ClockRequest) String() string {
 func (*ClockRequest) ProtoMessage() {}
 
 func (x *ClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[50]
+	mi := &file_node_nodepb_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3083,7 +3573,7 @@ func (x *ClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockRequest.ProtoReflect.Descriptor instead.
 func (*ClockRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{50}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{55}
 }
 
 type ClockReply struct {
@@ -3096,7 +3586,7 @@ type ClockReply struct {
 
 func (x *ClockReply) Reset() {
 	*x = ClockReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[51]
+	mi := &file_node_nodepb_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3108,7 +3598,7 @@ func (x *ClockReply) String() string {
 func (*ClockReply) ProtoMessage() {}
 
 func (x *ClockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[51]
+	mi := &file_node_nodepb_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3121,7 +3611,7 @@ func (x *ClockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockReply.ProtoReflect.Descriptor instead.
 func (*ClockReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{51}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ClockReply) GetWall() int64 {
@@ -3150,7 +3640,7 @@ type ReportDelayRequest struct {
 
 func (x *ReportDelayRequest) Reset() {
 	*x = ReportDelayRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[52]
+	mi := &file_node_nodepb_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3162,7 +3652,7 @@ func (x *ReportDelayRequest) String() string {
 func (*ReportDelayRequest) ProtoMessage() {}
 
 func (x *ReportDelayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[52]
+	mi := &file_node_nodepb_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3175,7 +3665,7 @@ func (x *ReportDelayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportDelayRequest.ProtoReflect.Descriptor instead.
 func (*ReportDelayRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{52}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ReportDelayRequest) GetDelayMs() uint32 {
@@ -3207,7 +3697,7 @@ type ReportDelayReply struct {
 
 func (x *ReportDelayReply) Reset() {
 	*x = ReportDelayReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[53]
+	mi := &file_node_nodepb_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3219,7 +3709,7 @@ func (x *ReportDelayReply) String() string {
 func (*ReportDelayReply) ProtoMessage() {}
 
 func (x *ReportDelayReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[53]
+	mi := &file_node_nodepb_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3232,7 +3722,7 @@ func (x *ReportDelayReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportDelayReply.ProtoReflect.Descriptor instead.
 func (*ReportDelayReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{53}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{58}
 }
 
 var File_node_nodepb_node_proto protoreflect.FileDescriptor
@@ -3293,7 +3783,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\rreplica_addrs\x18\x04 \x03(\tR\freplicaAddrs\x1a;\n" +
 	"\rAbsentMsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xa8\x04\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xca\x04\n" +
 	"\x04Peer\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1d\n" +
@@ -3313,7 +3803,8 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x12upgrade_elapsed_ms\x18\f \x01(\x03R\x10upgradeElapsedMs\x12\x1b\n" +
 	"\tserved_ms\x18\r \x01(\x03R\bservedMs\x12\x1b\n" +
 	"\tonce_keys\x18\x0e \x03(\tR\bonceKeys\x12L\n" +
-	"\rmember_delays\x18\x0f \x03(\v2'.miwnode.node.v1.Peer.MemberDelaysEntryR\fmemberDelays\x1a?\n" +
+	"\rmember_delays\x18\x0f \x03(\v2'.miwnode.node.v1.Peer.MemberDelaysEntryR\fmemberDelays\x12 \n" +
+	"\vprovisional\x18\x10 \x01(\bR\vprovisional\x1a?\n" +
 	"\x11MemberDelaysEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"`\n" +
@@ -3333,18 +3824,75 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x05fresh\x18\x05 \x01(\bR\x05fresh\x12\x1c\n" +
 	"\tforwarded\x18\x06 \x01(\bR\tforwarded\x12\x12\n" +
 	"\x04boot\x18\a \x01(\x04R\x04boot\x12\x1c\n" +
-	"\tdirectory\x18\b \x01(\tR\tdirectory\"\xe8\x01\n" +
+	"\tdirectory\x18\b \x01(\tR\tdirectory\"\xa5\x02\n" +
 	"\tJoinReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1b\n" +
 	"\tleader_id\x18\x02 \x01(\tR\bleaderId\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x04 \x01(\x04R\x04term\x12;\n" +
-	"\x05addrs\x18\x05 \x03(\v2%.miwnode.node.v1.JoinReply.AddrsEntryR\x05addrs\x1a8\n" +
+	"\x05addrs\x18\x05 \x03(\v2%.miwnode.node.v1.JoinReply.AddrsEntryR\x05addrs\x12;\n" +
+	"\n" +
+	"generation\x18\x06 \x01(\v2\x1b.miwnode.node.v1.GenerationR\n" +
+	"generation\x1a8\n" +
 	"\n" +
 	"AddrsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\",\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc2\x01\n" +
+	"\n" +
+	"Generation\x12 \n" +
+	"\vprovisional\x18\x01 \x01(\bR\vprovisional\x12\x1b\n" +
+	"\tyields_to\x18\x02 \x01(\tR\byieldsTo\x12!\n" +
+	"\frecovered_by\x18\x03 \x01(\tR\vrecoveredBy\x12&\n" +
+	"\x0frecovered_at_ms\x18\x04 \x01(\x03R\rrecoveredAtMs\x12*\n" +
+	"\x11leader_contact_ms\x18\x05 \x01(\x03R\x0fleaderContactMs\"%\n" +
+	"\rSurveyRequest\x12\x14\n" +
+	"\x05leads\x18\x01 \x01(\bR\x05leads\"\x95\x04\n" +
+	"\vSurveyReply\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1c\n" +
+	"\tdirectory\x18\x02 \x01(\tR\tdirectory\x12\x12\n" +
+	"\x04boot\x18\x03 \x01(\x04R\x04boot\x12\x12\n" +
+	"\x04addr\x18\x04 \x01(\tR\x04addr\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x05 \x01(\tR\tclusterId\x12\x1c\n" +
+	"\tconfirmed\x18\x06 \x01(\tR\tconfirmed\x12&\n" +
+	"\x0fauto_recover_ms\x18\a \x01(\x03R\rautoRecoverMs\x12\x16\n" +
+	"\x06answer\x18\b \x03(\tR\x06answer\x12!\n" +
+	"\flookup_error\x18\t \x01(\tR\vlookupError\x12\x16\n" +
+	"\x06listed\x18\n" +
+	" \x01(\bR\x06listed\x12\x1b\n" +
+	"\tno_quorum\x18\v \x01(\bR\bnoQuorum\x12%\n" +
+	"\x0eleader_surveys\x18\f \x01(\x04R\rleaderSurveys\x12\x1e\n" +
+	"\n" +
+	"continuous\x18\r \x01(\bR\n" +
+	"continuous\x12\x18\n" +
+	"\aleaving\x18\x0e \x01(\bR\aleaving\x12 \n" +
+	"\vreplacement\x18\x0f \x01(\bR\vreplacement\x12\x1f\n" +
+	"\vpromised_to\x18\x10 \x01(\tR\n" +
+	"promisedTo\x12.\n" +
+	"\x03log\x18\x11 \x01(\v2\x1c.miwnode.node.v1.SurvivorLogR\x03log\"\x8b\x02\n" +
+	"\vSurvivorLog\x12\x14\n" +
+	"\x05floor\x18\x01 \x01(\x04R\x05floor\x12\x1b\n" +
+	"\tlast_term\x18\x02 \x01(\x04R\blastTerm\x12\x1d\n" +
+	"\n" +
+	"last_index\x18\x03 \x01(\x04R\tlastIndex\x12\x12\n" +
+	"\x04term\x18\x04 \x01(\x04R\x04term\x12@\n" +
+	"\x06voters\x18\x05 \x03(\v2(.miwnode.node.v1.SurvivorLog.VotersEntryR\x06voters\x12\x19\n" +
+	"\bmay_vote\x18\x06 \x01(\bR\amayVote\x1a9\n" +
+	"\vVotersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfe\x01\n" +
+	"\x0fRecoveryAttempt\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12;\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\v2\x1b.miwnode.node.v1.GenerationR\n" +
+	"generation\x12\x1c\n" +
+	"\tdirectory\x18\x03 \x01(\tR\tdirectory\x12.\n" +
+	"\x03log\x18\x04 \x01(\v2\x1c.miwnode.node.v1.SurvivorLogR\x03log\x12\x14\n" +
+	"\x05index\x18\x05 \x01(\x04R\x05index\x12\x12\n" +
+	"\x04term\x18\x06 \x01(\x04R\x04term\x12\x17\n" +
+	"\await_ms\x18\a \x01(\x03R\x06waitMs\",\n" +
 	"\rSettleRequest\x12\x1b\n" +
 	"\tonce_keys\x18\x01 \x03(\tR\bonceKeys\"K\n" +
 	"\vSettleReply\x12\x1f\n" +
@@ -3497,7 +4045,7 @@ func file_node_nodepb_node_proto_rawDescGZIP() []byte {
 	return file_node_nodepb_node_proto_rawDescData
 }
 
-var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 58)
+var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
 var file_node_nodepb_node_proto_goTypes = []any{
 	(*ProposeRequest)(nil),         // 0: miwnode.node.v1.ProposeRequest
 	(*ProposeReply)(nil),           // 1: miwnode.node.v1.ProposeReply
@@ -3518,76 +4066,87 @@ var file_node_nodepb_node_proto_goTypes = []any{
 	(*PromiseReply)(nil),           // 16: miwnode.node.v1.PromiseReply
 	(*JoinRequest)(nil),            // 17: miwnode.node.v1.JoinRequest
 	(*JoinReply)(nil),              // 18: miwnode.node.v1.JoinReply
-	(*SettleRequest)(nil),          // 19: miwnode.node.v1.SettleRequest
-	(*SettleReply)(nil),            // 20: miwnode.node.v1.SettleReply
-	(*LeaveRequest)(nil),           // 21: miwnode.node.v1.LeaveRequest
-	(*LeaveReply)(nil),             // 22: miwnode.node.v1.LeaveReply
-	(*RemoveMemberRequest)(nil),    // 23: miwnode.node.v1.RemoveMemberRequest
-	(*RemoveMemberReply)(nil),      // 24: miwnode.node.v1.RemoveMemberReply
-	(*UpgradeRequest)(nil),         // 25: miwnode.node.v1.UpgradeRequest
-	(*UpgradeReply)(nil),           // 26: miwnode.node.v1.UpgradeReply
-	(*StepDownRequest)(nil),        // 27: miwnode.node.v1.StepDownRequest
-	(*StepDownReply)(nil),          // 28: miwnode.node.v1.StepDownReply
-	(*CloseCrashedRequest)(nil),    // 29: miwnode.node.v1.CloseCrashedRequest
-	(*CloseCrashedReply)(nil),      // 30: miwnode.node.v1.CloseCrashedReply
-	(*RunReport)(nil),              // 31: miwnode.node.v1.RunReport
-	(*RunInterval)(nil),            // 32: miwnode.node.v1.RunInterval
-	(*RunReply)(nil),               // 33: miwnode.node.v1.RunReply
-	(*ReadArtifactRequest)(nil),    // 34: miwnode.node.v1.ReadArtifactRequest
-	(*ReadArtifactReply)(nil),      // 35: miwnode.node.v1.ReadArtifactReply
-	(*KeepArtifactRequest)(nil),    // 36: miwnode.node.v1.KeepArtifactRequest
-	(*KeepArtifactReply)(nil),      // 37: miwnode.node.v1.KeepArtifactReply
-	(*ChecksumRequest)(nil),        // 38: miwnode.node.v1.ChecksumRequest
-	(*ChecksumReply)(nil),          // 39: miwnode.node.v1.ChecksumReply
-	(*LeaderExitedRequest)(nil),    // 40: miwnode.node.v1.LeaderExitedRequest
-	(*LeaderExitedReply)(nil),      // 41: miwnode.node.v1.LeaderExitedReply
-	(*SubscribeRequest)(nil),       // 42: miwnode.node.v1.SubscribeRequest
-	(*SubscribeReply)(nil),         // 43: miwnode.node.v1.SubscribeReply
-	(*CompareRequest)(nil),         // 44: miwnode.node.v1.CompareRequest
-	(*CompareReply)(nil),           // 45: miwnode.node.v1.CompareReply
-	(*ClusterState)(nil),           // 46: miwnode.node.v1.ClusterState
-	(*ReportAttentionRequest)(nil), // 47: miwnode.node.v1.ReportAttentionRequest
-	(*ReportAttentionReply)(nil),   // 48: miwnode.node.v1.ReportAttentionReply
-	(*AttentionFinding)(nil),       // 49: miwnode.node.v1.AttentionFinding
-	(*ClockRequest)(nil),           // 50: miwnode.node.v1.ClockRequest
-	(*ClockReply)(nil),             // 51: miwnode.node.v1.ClockReply
-	(*ReportDelayRequest)(nil),     // 52: miwnode.node.v1.ReportDelayRequest
-	(*ReportDelayReply)(nil),       // 53: miwnode.node.v1.ReportDelayReply
-	nil,                            // 54: miwnode.node.v1.DiscoverReply.AbsentMsEntry
-	nil,                            // 55: miwnode.node.v1.Peer.MemberDelaysEntry
-	nil,                            // 56: miwnode.node.v1.JoinReply.AddrsEntry
-	nil,                            // 57: miwnode.node.v1.ReportDelayRequest.MemberDelaysEntry
-	(*fsmpb.Result)(nil),           // 58: miwnode.fsm.v1.Result
-	(*fsmpb.Instant)(nil),          // 59: miwnode.fsm.v1.Instant
+	(*Generation)(nil),             // 19: miwnode.node.v1.Generation
+	(*SurveyRequest)(nil),          // 20: miwnode.node.v1.SurveyRequest
+	(*SurveyReply)(nil),            // 21: miwnode.node.v1.SurveyReply
+	(*SurvivorLog)(nil),            // 22: miwnode.node.v1.SurvivorLog
+	(*RecoveryAttempt)(nil),        // 23: miwnode.node.v1.RecoveryAttempt
+	(*SettleRequest)(nil),          // 24: miwnode.node.v1.SettleRequest
+	(*SettleReply)(nil),            // 25: miwnode.node.v1.SettleReply
+	(*LeaveRequest)(nil),           // 26: miwnode.node.v1.LeaveRequest
+	(*LeaveReply)(nil),             // 27: miwnode.node.v1.LeaveReply
+	(*RemoveMemberRequest)(nil),    // 28: miwnode.node.v1.RemoveMemberRequest
+	(*RemoveMemberReply)(nil),      // 29: miwnode.node.v1.RemoveMemberReply
+	(*UpgradeRequest)(nil),         // 30: miwnode.node.v1.UpgradeRequest
+	(*UpgradeReply)(nil),           // 31: miwnode.node.v1.UpgradeReply
+	(*StepDownRequest)(nil),        // 32: miwnode.node.v1.StepDownRequest
+	(*StepDownReply)(nil),          // 33: miwnode.node.v1.StepDownReply
+	(*CloseCrashedRequest)(nil),    // 34: miwnode.node.v1.CloseCrashedRequest
+	(*CloseCrashedReply)(nil),      // 35: miwnode.node.v1.CloseCrashedReply
+	(*RunReport)(nil),              // 36: miwnode.node.v1.RunReport
+	(*RunInterval)(nil),            // 37: miwnode.node.v1.RunInterval
+	(*RunReply)(nil),               // 38: miwnode.node.v1.RunReply
+	(*ReadArtifactRequest)(nil),    // 39: miwnode.node.v1.ReadArtifactRequest
+	(*ReadArtifactReply)(nil),      // 40: miwnode.node.v1.ReadArtifactReply
+	(*KeepArtifactRequest)(nil),    // 41: miwnode.node.v1.KeepArtifactRequest
+	(*KeepArtifactReply)(nil),      // 42: miwnode.node.v1.KeepArtifactReply
+	(*ChecksumRequest)(nil),        // 43: miwnode.node.v1.ChecksumRequest
+	(*ChecksumReply)(nil),          // 44: miwnode.node.v1.ChecksumReply
+	(*LeaderExitedRequest)(nil),    // 45: miwnode.node.v1.LeaderExitedRequest
+	(*LeaderExitedReply)(nil),      // 46: miwnode.node.v1.LeaderExitedReply
+	(*SubscribeRequest)(nil),       // 47: miwnode.node.v1.SubscribeRequest
+	(*SubscribeReply)(nil),         // 48: miwnode.node.v1.SubscribeReply
+	(*CompareRequest)(nil),         // 49: miwnode.node.v1.CompareRequest
+	(*CompareReply)(nil),           // 50: miwnode.node.v1.CompareReply
+	(*ClusterState)(nil),           // 51: miwnode.node.v1.ClusterState
+	(*ReportAttentionRequest)(nil), // 52: miwnode.node.v1.ReportAttentionRequest
+	(*ReportAttentionReply)(nil),   // 53: miwnode.node.v1.ReportAttentionReply
+	(*AttentionFinding)(nil),       // 54: miwnode.node.v1.AttentionFinding
+	(*ClockRequest)(nil),           // 55: miwnode.node.v1.ClockRequest
+	(*ClockReply)(nil),             // 56: miwnode.node.v1.ClockReply
+	(*ReportDelayRequest)(nil),     // 57: miwnode.node.v1.ReportDelayRequest
+	(*ReportDelayReply)(nil),       // 58: miwnode.node.v1.ReportDelayReply
+	nil,                            // 59: miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	nil,                            // 60: miwnode.node.v1.Peer.MemberDelaysEntry
+	nil,                            // 61: miwnode.node.v1.JoinReply.AddrsEntry
+	nil,                            // 62: miwnode.node.v1.SurvivorLog.VotersEntry
+	nil,                            // 63: miwnode.node.v1.ReportDelayRequest.MemberDelaysEntry
+	(*fsmpb.Result)(nil),           // 64: miwnode.fsm.v1.Result
+	(*fsmpb.Instant)(nil),          // 65: miwnode.fsm.v1.Instant
 }
 var file_node_nodepb_node_proto_depIdxs = []int32{
-	58, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
-	31, // 1: miwnode.node.v1.KeepAliveRequest.report:type_name -> miwnode.node.v1.RunReport
+	64, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
+	36, // 1: miwnode.node.v1.KeepAliveRequest.report:type_name -> miwnode.node.v1.RunReport
 	5,  // 2: miwnode.node.v1.KeepAliveRequest.activity:type_name -> miwnode.node.v1.Activity
 	7,  // 3: miwnode.node.v1.KeepAliveReply.answers:type_name -> miwnode.node.v1.SessionAnswer
-	33, // 4: miwnode.node.v1.KeepAliveReply.report:type_name -> miwnode.node.v1.RunReply
+	38, // 4: miwnode.node.v1.KeepAliveReply.report:type_name -> miwnode.node.v1.RunReply
 	4,  // 5: miwnode.node.v1.KeepAliveReply.clock:type_name -> miwnode.node.v1.ClockReading
 	5,  // 6: miwnode.node.v1.KeepAliveReply.activities:type_name -> miwnode.node.v1.Activity
-	59, // 7: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
+	65, // 7: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
 	6,  // 8: miwnode.node.v1.Activity.idle:type_name -> miwnode.node.v1.IdleGrant
 	14, // 9: miwnode.node.v1.DiscoverRequest.self:type_name -> miwnode.node.v1.Peer
 	14, // 10: miwnode.node.v1.DiscoverRequest.known:type_name -> miwnode.node.v1.Peer
 	14, // 11: miwnode.node.v1.DiscoverReply.self:type_name -> miwnode.node.v1.Peer
 	14, // 12: miwnode.node.v1.DiscoverReply.known:type_name -> miwnode.node.v1.Peer
-	54, // 13: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
-	55, // 14: miwnode.node.v1.Peer.member_delays:type_name -> miwnode.node.v1.Peer.MemberDelaysEntry
+	59, // 13: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	60, // 14: miwnode.node.v1.Peer.member_delays:type_name -> miwnode.node.v1.Peer.MemberDelaysEntry
 	14, // 15: miwnode.node.v1.PromiseRequest.members:type_name -> miwnode.node.v1.Peer
-	56, // 16: miwnode.node.v1.JoinReply.addrs:type_name -> miwnode.node.v1.JoinReply.AddrsEntry
-	32, // 17: miwnode.node.v1.RunReport.runs:type_name -> miwnode.node.v1.RunInterval
-	46, // 18: miwnode.node.v1.CompareRequest.cluster:type_name -> miwnode.node.v1.ClusterState
-	46, // 19: miwnode.node.v1.CompareReply.cluster:type_name -> miwnode.node.v1.ClusterState
-	49, // 20: miwnode.node.v1.ReportAttentionRequest.findings:type_name -> miwnode.node.v1.AttentionFinding
-	57, // 21: miwnode.node.v1.ReportDelayRequest.member_delays:type_name -> miwnode.node.v1.ReportDelayRequest.MemberDelaysEntry
-	22, // [22:22] is the sub-list for method output_type
-	22, // [22:22] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	61, // 16: miwnode.node.v1.JoinReply.addrs:type_name -> miwnode.node.v1.JoinReply.AddrsEntry
+	19, // 17: miwnode.node.v1.JoinReply.generation:type_name -> miwnode.node.v1.Generation
+	22, // 18: miwnode.node.v1.SurveyReply.log:type_name -> miwnode.node.v1.SurvivorLog
+	62, // 19: miwnode.node.v1.SurvivorLog.voters:type_name -> miwnode.node.v1.SurvivorLog.VotersEntry
+	19, // 20: miwnode.node.v1.RecoveryAttempt.generation:type_name -> miwnode.node.v1.Generation
+	22, // 21: miwnode.node.v1.RecoveryAttempt.log:type_name -> miwnode.node.v1.SurvivorLog
+	37, // 22: miwnode.node.v1.RunReport.runs:type_name -> miwnode.node.v1.RunInterval
+	51, // 23: miwnode.node.v1.CompareRequest.cluster:type_name -> miwnode.node.v1.ClusterState
+	51, // 24: miwnode.node.v1.CompareReply.cluster:type_name -> miwnode.node.v1.ClusterState
+	54, // 25: miwnode.node.v1.ReportAttentionRequest.findings:type_name -> miwnode.node.v1.AttentionFinding
+	63, // 26: miwnode.node.v1.ReportDelayRequest.member_delays:type_name -> miwnode.node.v1.ReportDelayRequest.MemberDelaysEntry
+	27, // [27:27] is the sub-list for method output_type
+	27, // [27:27] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_node_nodepb_node_proto_init() }
@@ -3595,14 +4154,14 @@ func file_node_nodepb_node_proto_init() {
 	if File_node_nodepb_node_proto != nil {
 		return
 	}
-	file_node_nodepb_node_proto_msgTypes[52].OneofWrappers = []any{}
+	file_node_nodepb_node_proto_msgTypes[57].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_nodepb_node_proto_rawDesc), len(file_node_nodepb_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   58,
+			NumMessages:   64,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -23,6 +23,14 @@ type Commitment struct {
 	// Abandoned lists the cluster IDs of this node's own failed attempts. They are never
 	// bootstrapped.
 	Abandoned []string `json:"abandoned,omitempty"`
+	// Recovery is the open promise of a member, or nil.
+	Recovery *RecoveryPromise `json:"recovery,omitempty"`
+}
+
+// RecoveryPromise binds a survivor to one attempt at an automatic recovery.
+type RecoveryPromise struct {
+	Attempt *nodepb.RecoveryAttempt `json:"attempt"`
+	Log     *nodepb.SurvivorLog     `json:"log"` // the survivor's own
 }
 
 // Pending reports whether peer shows that the attempt is in progress or has succeeded.
@@ -47,6 +55,8 @@ func OpenStore(f *datadir.Dir, ident *datadir.Identity) (*Store, error) {
 	found, err := f.Read(datadir.PromiseFile, &p.current)
 	switch {
 	case err != nil:
+	case p.current.Recovery != nil && p.current.Recovery.Attempt.GetClusterId() == "":
+		err = &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: datadir.PromiseFile + " has an incomplete promise; start with an empty data directory"}
 	case found: // a crash may have come before the identity was updated
 		err = ident.SetPromised()
 	case ident.Promised():
@@ -108,8 +118,20 @@ func (p *Store) Release(initiator string, abandoned []string) error {
 	return p.set(Commitment{Abandoned: p.current.Abandoned})
 }
 
-func (p *Store) set(c Commitment) error {
-	c.Format = datadir.Format
+// SetRecovery durably makes a promise, or ends it if r is nil.
+func (p *Store) SetRecovery(r *RecoveryPromise) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.write(p.current, r)
+}
+
+func (p *Store) set(c Commitment) error { return p.write(c, p.current.Recovery) }
+
+func (p *Store) write(c Commitment, r *RecoveryPromise) error {
+	c.Format, c.Recovery = datadir.Format, r
+	if r != nil {
+		c.Format = datadir.RecoveryPromiseFormat
+	}
 	if err := p.dir.Write(datadir.PromiseFile, c); err != nil {
 		return err
 	}

@@ -31,6 +31,10 @@ const (
 // release wrote the file.
 const Format = 1
 
+// RecoveryPromiseFormat is the format of PromiseFile while it holds a promise to a recovery. Release
+// 0.3.0, which would ignore the promise, then refuses the directory.
+const RecoveryPromiseFormat = 2
+
 // errLocked means that another open file holds the lock.
 var errLocked = errors.New("locked")
 
@@ -221,10 +225,14 @@ func (d *Dir) Read(name string, v any) (found bool, err error) {
 			Text: fmt.Sprintf("%s is damaged or truncated (%d bytes); restore the directory, or start with an empty one as a new node", name, len(b)),
 		}
 	}
-	if head.Format > Format {
+	newest := Format
+	if name == PromiseFile {
+		newest = RecoveryPromiseFormat
+	}
+	if head.Format > newest {
 		return false, &Error{
 			Dir: d.Root, Kind: ErrNewer,
-			Text: fmt.Sprintf("%s has format %d, but this version supports up to %d; run the newer version", name, head.Format, Format),
+			Text: fmt.Sprintf("%s has format %d, but this version supports up to %d; run the newer version", name, head.Format, newest),
 		}
 	}
 	if err := json.Unmarshal(b, v); err != nil {

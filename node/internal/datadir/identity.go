@@ -132,6 +132,18 @@ func (id *Identity) Adopt(clusterID string) error {
 			Text: fmt.Sprintf("belongs to cluster %s, not to %s", rec.ClusterID, clusterID),
 		}
 	}
+	return id.setCluster(clusterID)
+}
+
+// EnterGeneration binds the directory to a later generation of its cluster.
+func (id *Identity) EnterGeneration(clusterID string) error {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	return id.setCluster(clusterID)
+}
+
+func (id *Identity) setCluster(clusterID string) error {
+	rec := id.Record
 	if rec.ClusterID == clusterID {
 		return nil
 	}

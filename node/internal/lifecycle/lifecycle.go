@@ -30,7 +30,8 @@ const (
 	Searching Standing = iota // it has no cluster
 	Committed                 // it has no cluster, and is bound to a bootstrap attempt
 	Member
-	Lost // its cluster has lost to a rival
+	Promised // it is a member, and is bound to an attempt at a recovery
+	Lost     // its cluster has lost to a rival
 )
 
 // RunsRaft reports whether raft may run on a node with this standing.

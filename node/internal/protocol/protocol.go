@@ -64,6 +64,8 @@ const (
 	MethodClock        transport.Method = 21
 	MethodUpgrade      transport.Method = 22
 	MethodDelay        transport.Method = 23
+	MethodSurvey       transport.Method = 24
+	MethodRecover      transport.Method = 25
 )
 
 // LeaderCommitFunc commits a leader's own commands in one entry, and only in the given term.

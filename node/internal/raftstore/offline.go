@@ -95,8 +95,13 @@ func WriteFirstSnapshot(d *datadir.Dir, nodeID string, term, index uint64, view 
 	if err != nil {
 		return err
 	}
-	alone := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(nodeID), Address: raft.ServerAddress(nodeID)}}}
 	_ = makePrivate(d.Path(SnapshotsDir)) // the node warns at startup if the file system has no permissions
+	return WriteLoneSnapshot(store, nodeID, term, index, view)
+}
+
+// WriteLoneSnapshot writes a snapshot in which the node is the only member.
+func WriteLoneSnapshot(store raft.SnapshotStore, nodeID string, term, index uint64, view *fsm.View) error {
+	alone := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(nodeID), Address: raft.ServerAddress(nodeID)}}}
 	sink, err := store.Create(raft.SnapshotVersionMax, index, term, alone, index, idTransport{})
 	if err != nil {
 		return err

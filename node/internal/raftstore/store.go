@@ -217,9 +217,9 @@ func (s *Store) DurableRange() (first, last uint64, err error) {
 	return first, last, err
 }
 
-// ResetTerm sets the stored term to zero.
-func (s *Store) ResetTerm() error {
-	return s.save([]byte(TermKey), func() error { return s.bolt.SetUint64([]byte(TermKey), 0) })
+// SetTerm sets the stored term on behalf of the node, not of raft.
+func (s *Store) SetTerm(term uint64) error {
+	return s.save([]byte(TermKey), func() error { return s.bolt.SetUint64([]byte(TermKey), term) })
 }
 
 // Err returns the first storage failure, or nil.

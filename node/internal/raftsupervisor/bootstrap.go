@@ -49,5 +49,5 @@ func (s *Supervisor) UndoPartialBootstrap() error {
 	if err != nil || !partial {
 		return err
 	}
-	return s.Store.ResetTerm()
+	return s.Store.SetTerm(0)
 }

@@ -56,6 +56,8 @@ type Supervisor struct {
 	RestartRequests chan string // reasons for requested restarts; capacity 1
 
 	starting   chanMutex // serializes starts and stops
+	closed     bool      // guarded by starting: Resume does nothing
+	suspended  atomic.Bool
 	Instance   atomic.Pointer[Instance]
 	ServedTerm atomic.Uint64 // newest term whose barrier has been applied here
 	LastLeader atomic.Value  // raft.ServerID of the last known leader
@@ -213,6 +215,7 @@ func (s *Supervisor) startLocked() error {
 func (s *Supervisor) Stop() error {
 	s.starting.Lock()
 	defer s.starting.Unlock()
+	s.closed = true
 	return s.stopLocked(raftStopLimit)
 }
 
@@ -222,7 +225,8 @@ func (s *Supervisor) StopIf(confirm func() bool) error {
 	s.starting.Lock()
 	defer s.starting.Unlock()
 	running := s.Instance.Load() != nil
-	if err := s.stopLocked(raftStopLimit); confirm() || err != nil || !running {
+	err := s.stopLocked(raftStopLimit)
+	if s.closed = confirm() || err != nil || s.closed; s.closed || !running {
 		return err
 	}
 	return s.startLocked()
@@ -381,6 +385,9 @@ func (s *Supervisor) Leader() string {
 
 // LeaderlessFor returns how long this node has neither led nor heard from a leader.
 func (s *Supervisor) LeaderlessFor() time.Duration {
+	if s.suspended.Load() {
+		return math.MaxInt64
+	}
 	inst := s.Instance.Load()
 	if inst == nil || inst.Raft.State() == raft.Leader {
 		return 0

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -50,36 +51,32 @@ func Supersedes(a, b string) bool {
 // Related reports whether two clusters are generations of one.
 func Related(a, b string) bool { return parseGeneration(a).origin == parseGeneration(b).origin }
 
-// HasGranted reports whether a recovered or restored cluster has granted a lease since.
-func HasGranted(clusterID string, lastToken uint64) bool {
-	return lastToken > parseGeneration(clusterID).floor
+// Floor returns the number that all tokens of a generation exceed, or 0 for the first generation.
+func Floor(clusterID string) uint64 { return parseGeneration(clusterID).floor }
+
+// NextGeneration returns the cluster ID for a generation that begins with the state former, and whose
+// tokens exceed lastToken.
+func NextGeneration(former *fsm.View, lastToken uint64, now time.Time) string {
+	return generation{
+		origin: parseGeneration(former.Cluster().ID).origin, number: former.Cluster().Generation + 1,
+		floor: max(lastToken+1, TokenFloor(now)), random: datadir.RandomHex(4),
+	}.clusterID()
 }
 
-// provisionalFile marks a generation that no other node has joined yet. It may be a trial, so it
-// does not start beside an earlier generation that has a quorum.
-const provisionalFile = "provisional.json"
-
-type provisionalRecord struct {
-	Format int      `json:"format"`
-	Addrs  []string `json:"addrs,omitempty"`
-}
-
-// ReadProvisional reports whether the generation in d has not been confirmed, and returns the
-// addresses of the members in the backup that it was restored from.
-func ReadProvisional(d *datadir.Dir) (provisional bool, addrs []string, err error) {
-	var record provisionalRecord
-	provisional, err = d.Read(provisionalFile, &record)
-	return provisional, record.Addrs, err
-}
-
-// Confirm makes the generation in d replace all earlier ones.
-func Confirm(d *datadir.Dir) error { return removeAll(d, provisionalFile) }
-
-// WithoutSuperseded drops the peers whose generation another peer has replaced.
+// WithoutSuperseded drops the peers whose generation another peer has replaced. The peers of a
+// provisional generation come last, because it gives way to one that can admit a node.
 func WithoutSuperseded(peers []*nodepb.Peer) []*nodepb.Peer {
-	return slices.DeleteFunc(slices.Clone(peers), func(p *nodepb.Peer) bool {
-		return slices.ContainsFunc(peers, func(other *nodepb.Peer) bool { return Supersedes(other.ClusterId, p.ClusterId) })
-	})
+	var first, last []*nodepb.Peer
+	for _, p := range peers {
+		switch {
+		case slices.ContainsFunc(peers, func(o *nodepb.Peer) bool { return !o.Provisional && Supersedes(o.ClusterId, p.ClusterId) }):
+		case p.Provisional:
+			last = append(last, p)
+		default:
+			first = append(first, p)
+		}
+	}
+	return append(first, last...)
 }
 
 // SupersededRecord is the content of SupersededFile.

@@ -61,6 +61,7 @@ func (b *backupReader) inspect() (*Report, error) {
 // replica is the content of a data directory, read without raft.
 type replica struct {
 	nodeID      string
+	clusterID   string // in the identity file
 	state       *fsm.State
 	servers     []raft.Server
 	term, index uint64 // of the last entry
@@ -79,7 +80,7 @@ func readReplica(d *datadir.Dir) (*replica, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &replica{nodeID: ident.NodeID, state: fsm.NewState()}
+	r := &replica{nodeID: ident.NodeID, clusterID: ident.ClusterID, state: fsm.NewState()}
 	if plan, pending, err := ReadPlan(d); err != nil {
 		return nil, err
 	} else if pending {
@@ -100,24 +101,54 @@ func readReplica(d *datadir.Dir) (*replica, error) {
 	}
 	defer log.Close()
 	r.warnings = append(r.warnings, log.Warnings...)
-	newest, err := r.loadSnapshot(d)
-	if err == nil {
-		err = r.replay(log.Last, log.Get)
+	if err := r.load(d, log.Last, log.Get); err != nil {
+		return nil, err
 	}
-	if _, newer := errors.AsType[*fsm.VersionError](err); newer {
-		return nil, &datadir.Error{Dir: d.Root, Kind: datadir.ErrNewer, Text: err.Error()}
-	}
-	switch {
-	case r.refused != nil && (err != nil || r.index < newest):
-		return nil, r.refused
-	case err != nil:
-		return nil, cmp.Or(d.AccessError(err), damagedError(d, "%v", err))
-	case r.index < newest:
-		return nil, damagedError(d, "the snapshot at index %d is damaged and the log ends at %d", newest, r.index)
-	case r.state.View().Cluster().ID == "":
+	if r.state.View().Cluster().ID == "" {
 		return nil, damagedError(d, "node %s has not received the cluster's state", r.nodeID)
 	}
 	return r, nil
+}
+
+// ReadStopped returns the result of the whole log of a node whose raft has stopped. If the node has
+// not received the cluster's state, it returns the result of first.
+func ReadStopped(d *datadir.Dir, log *raftstore.Store, first *fsm.InitCluster) (*fsm.State, error) {
+	r := &replica{state: fsm.NewState()}
+	last, err := log.LastIndex()
+	if err == nil {
+		err = r.load(d, last, durableEntries(log))
+	}
+	if err == nil && r.state.View().Cluster().ID == "" {
+		r.state.Apply(r.index+1, r.term, &fsm.Batch{Proposals: []*fsm.Proposal{{Commands: []*fsm.Command{fsm.NewCommand(first)}}}})
+	}
+	return r.state, err
+}
+
+func durableEntries(log *raftstore.Store) func(uint64) (*raft.Log, error) {
+	return func(index uint64) (*raft.Log, error) {
+		entry := new(raft.Log)
+		return entry, log.ReadDurable(index, entry)
+	}
+}
+
+// load loads the newest snapshot, and applies the log up to last.
+func (r *replica) load(d *datadir.Dir, last uint64, get func(uint64) (*raft.Log, error)) error {
+	newest, err := r.loadSnapshot(d)
+	if err == nil {
+		err = r.replay(last, get)
+	}
+	if _, newer := errors.AsType[*fsm.VersionError](err); newer {
+		return &datadir.Error{Dir: d.Root, Kind: datadir.ErrNewer, Text: err.Error()}
+	}
+	switch {
+	case r.refused != nil && (err != nil || r.index < newest):
+		return r.refused
+	case err != nil:
+		return cmp.Or(d.AccessError(err), damagedError(d, "%v", err))
+	case r.index < newest:
+		return damagedError(d, "the snapshot at index %d is damaged and the log ends at %d", newest, r.index)
+	}
+	return nil
 }
 
 func readState(path string) (*fsm.State, error) {
@@ -205,7 +236,7 @@ func (r *replica) replay(last uint64, get func(index uint64) (*raft.Log, error))
 
 func (r *replica) report(d *datadir.Dir) *Report {
 	view := r.state.View()
-	report := &Report{NodeID: r.nodeID, LastTerm: r.term, LastIndex: r.index, LastEvent: lastEvent(view), State: view, Warnings: r.warnings}
+	report := &Report{NodeID: r.nodeID, LastTerm: r.term, LastIndex: r.index, LastEvent: LastEvent(view), State: view, Warnings: r.warnings}
 	var book datadir.PeersRecord
 	_, _ = d.Read(datadir.PeersFile, &book) // addresses are optional
 	for _, s := range r.servers {
@@ -229,8 +260,8 @@ func (r *replica) report(d *datadir.Dir) *Report {
 	return report
 }
 
-// lastEvent returns the time of the newest event.
-func lastEvent(view *fsm.View) (at time.Time) {
+// LastEvent returns the time of the newest event.
+func LastEvent(view *fsm.View) (at time.Time) {
 	events, _ := view.Events(fsm.EventID{})
 	for e := range events {
 		if e.At != 0 {

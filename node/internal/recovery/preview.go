@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"sync"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/raftstore"
 )
@@ -40,11 +38,7 @@ func (p *Preview) Of(applied *fsm.View, log *raftstore.Store) (*fsm.View, error)
 			return nil, err
 		}
 	}
-	err = r.replay(last, func(index uint64) (*raft.Log, error) {
-		entry := new(raft.Log)
-		return entry, log.ReadDurable(index, entry)
-	})
-	if err != nil {
+	if err := r.replay(last, durableEntries(log)); err != nil {
 		return nil, err
 	}
 	p.revision, p.last, p.view = applied.Revision(), last, r.state.View()

@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -53,6 +54,8 @@ type Plan struct {
 	Keep       string `json:"keep,omitempty"`       // subdirectory for the former files; none after Restore
 	Incomplete bool   `json:"incomplete,omitempty"` // Restore is still unpacking
 
+	// From is the directory's cluster ID. It differs from that of the state during an automatic recovery.
+	From  string   `json:"from,omitempty"`
 	Addrs []string `json:"addrs,omitempty"` // of the members in the backup
 }
 
@@ -87,6 +90,9 @@ func Recover(dir string, opts Options) (kept string, err error) {
 	if !pending {
 		view := r.state.View()
 		plan = Plan{Format: datadir.Format, Term: r.term, Index: r.index, Keep: unusedName(d, fmt.Sprintf("generation-%d", view.Cluster().Generation))}
+		if Related(r.clusterID, view.Cluster().ID) {
+			plan.From = r.clusterID
+		}
 		steps = append(steps, func() error { return writeState(d, view) })
 	}
 	plan.AssumeDead = opts.AssumeDead
@@ -133,13 +139,10 @@ func StartGeneration(d *datadir.Dir, plan Plan, now time.Time, opts Options) (st
 	}
 	former := state.View()
 	var steps []func() error
-	switch id := former.Cluster().ID; {
+	switch id := cmp.Or(plan.From, former.Cluster().ID); {
 	case Supersedes(ident.ClusterID, id):
 	case plan.Keep == "" && ident.ClusterID == "", plan.Keep != "" && ident.ClusterID == id:
-		ident.ClusterID = generation{
-			origin: parseGeneration(id).origin, number: former.Cluster().Generation + 1,
-			floor: max(former.LastToken()+1, TokenFloor(now)), random: datadir.RandomHex(4),
-		}.clusterID()
+		ident.ClusterID = NextGeneration(former, max(former.LastToken(), Floor(id)), now)
 		// This copy of the directory is the original from now on.
 		if lockID, err := d.LockID(); err == nil {
 			ident.LockFileID = lockID

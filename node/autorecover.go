@@ -1,0 +1,183 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node/internal/autorecover"
+	"github.com/miwnode/miwnode/node/internal/lifecycle"
+	"github.com/miwnode/miwnode/node/internal/recovery"
+)
+
+// surveyInterval is the mean pause between two surveys.
+const surveyInterval = 2 * time.Second
+
+// autoRecovery begins a new generation after the quorum is lost; see Config.AutoRecover. Package
+// autorecover decides.
+type autoRecovery struct {
+	n          *Node
+	wake       chan struct{} // one slot
+	continuity autorecover.Continuity
+	waiting    atomic.Value // a string; see Status.RecoveryWait
+
+	// promising is held while the node's promise changes, or is reported.
+	promising     *semaphore.Weighted
+	leaderSurveys atomic.Uint64 // see nodepb.SurveyReply
+	lookup        atomic.Pointer[joinLookup]
+
+	// Owned by run.
+	conditions, initiatorGone autorecover.Timer
+	leaderContact             time.Time
+}
+
+func newAutoRecovery(n *Node) *autoRecovery {
+	return &autoRecovery{n: n, wake: make(chan struct{}, 1), promising: semaphore.NewWeighted(1), continuity: autorecover.Continuity{Dir: n.dataDir}}
+}
+
+// run surveys the replicas while the node has no leader. A node that was restarted without the
+// setting still settles its promise.
+func (r *autoRecovery) run(ctx context.Context) error {
+	for n := r.n; ctx.Err() == nil && (n.cfg.AutoRecover > 0 || r.promise() != nil); {
+		r.continuity.Refresh(n.clock.Wall())
+		if changed := n.raft.Changed(); n.raft.Leader() != "" {
+			r.follow(ctx, changed)
+			continue
+		}
+		select {
+		case <-time.After(surveyInterval*3/4 + rand.N(surveyInterval/2)):
+		case <-r.wake:
+		case <-ctx.Done():
+		}
+		standing := n.standing()
+		if standing == lifecycle.Promised || n.noQuorum() && (standing == lifecycle.Member || n.members.sawCluster.Load()) {
+			r.round(ctx)
+		}
+	}
+	<-ctx.Done()
+	return nil
+}
+
+// follow waits for a while, or until the leader changes.
+func (r *autoRecovery) follow(ctx context.Context, changed <-chan struct{}) {
+	r.conditions, r.leaderContact = autorecover.Timer{}, r.n.clock.Wall()
+	r.waiting.Store("")
+	select {
+	case <-changed:
+	case <-time.After(autorecover.RefreshInterval):
+	case <-ctx.Done():
+	}
+	r.leaderContact = latest(r.leaderContact, r.n.clock.Wall().Add(-r.n.leaderlessFor()))
+}
+
+// round makes one survey, and acts on it.
+func (r *autoRecovery) round(ctx context.Context) {
+	promise := r.promise()
+	s, err := r.survey(ctx, false)
+	if err != nil {
+		r.conditions = autorecover.Timer{}
+		return
+	}
+	if promise != nil {
+		r.settle(ctx, s, promise.Attempt)
+	}
+	err = s.Obstacle()
+	left := s.Wait() - r.conditions.Observe(err == nil, s.Fingerprint(), time.Now())
+	switch open := s.CheckPromises(""); {
+	case s.Self.ClusterId == "" && len(s.Survivors()) == 0: // the node waits for a bootstrap
+		r.waiting.Store("")
+	case err != nil:
+		r.waiting.Store("automatic recovery is blocked: " + err.Error())
+	case left > 0:
+		r.waiting.Store(fmt.Sprintf("automatic recovery begins in about %v if nothing changes", max(left.Round(time.Second), time.Second)))
+	case open != nil:
+		r.waiting.Store("automatic recovery is due, but " + open.Error())
+	case s.Survivors()[0].NodeId != r.n.ident.ID:
+		r.waiting.Store(fmt.Sprintf("automatic recovery is due on node %s, which has the best log", s.Survivors()[0].NodeId))
+	default:
+		if err := r.initiate(ctx, s); err != nil && ctx.Err() == nil {
+			r.n.log.Warn("automatic recovery was abandoned; its wait begins again", "err", err)
+		}
+		r.conditions = autorecover.Timer{}
+		r.waiting.Store("")
+	}
+}
+
+// waitReason returns Status.RecoveryWait.
+func (r *autoRecovery) waitReason() string {
+	why, _ := r.waiting.Load().(string)
+	switch {
+	case r.n.raft.Leader() != "":
+		return ""
+	case why == "" && r.n.cfg.AutoRecover > 0 && r.n.ident.ClusterID() != "":
+		return "automatic recovery checks its conditions if no leader is elected"
+	}
+	return why
+}
+
+// awaitCurrent delays a new leader that may have missed a recovery, because stopped voters can
+// return with their data and form a quorum beside the new generation.
+func (r *autoRecovery) awaitCurrent(ctx context.Context) error {
+	n := r.n
+	defer n.holdForGeneration("")
+	var stable autorecover.Timer
+	for began, pause := time.Now(), rivalRetry; n.cfg.AutoRecover > 0 && !r.continuity.Holds(); {
+		err := r.checkCurrent(ctx, &stable)
+		if err == nil {
+			r.continuity.Set()
+			break
+		}
+		if time.Since(began) > noQuorumTimeouts*n.raftTimeout() { // replicas do not all start at once
+			n.holdForGeneration("the cluster may have been recovered without it: " + err.Error())
+			pause = surveyInterval
+		}
+		if err := syncutil.Sleep(ctx, pause); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkCurrent makes one survey for awaitCurrent, and returns nil if the leader may serve.
+func (r *autoRecovery) checkCurrent(ctx context.Context, stable *autorecover.Timer) error {
+	s, err := r.survey(ctx, true)
+	if err != nil {
+		return err
+	}
+	var members []string
+	for _, server := range r.n.raft.Servers() {
+		members = append(members, string(server.ID))
+	}
+	evidence, err := s.CheckCurrent(members)
+	switch left := s.Wait() - stable.Observe(err == nil, s.Replicas(), time.Now()); {
+	case err != nil || evidence == autorecover.Vouched:
+		return err
+	case evidence == autorecover.AllMembers: // other replicas may have bootstrapped meanwhile
+		return r.fence(ctx, r.n.cfg.BootstrapGrantDelay)
+	case left > 0:
+		return fmt.Errorf("it waits another %v for unlisted replicas to stop", left.Round(time.Second))
+	}
+	return r.fence(ctx, MaxSessionTTL)
+}
+
+// fence revokes all leases, raises the tokens and bars grants, because another cluster or generation
+// may have run and left holders behind.
+func (r *autoRecovery) fence(ctx context.Context, bar time.Duration) error {
+	n, view := r.n, r.n.View()
+	var ops []fsm.Op
+	if bar > view.Cluster().GrantBar {
+		ops = append(ops, &fsm.BarGrants{BarMs: max(2, bar.Milliseconds()), Reason: "the cluster was down"})
+	}
+	ops = append(ops, &fsm.RaiseTokens{TokenFloor: max(view.LastToken(), recovery.TokenFloor(n.clock.Wall()))})
+	if slices.ContainsFunc(ops, func(op fsm.Op) bool { return fsm.Needs(op) > view.Cluster().Version }) {
+		return syncutil.Sleep(ctx, bar) // an older member could not apply them
+	}
+	return n.record(ctx, ops...)
+}

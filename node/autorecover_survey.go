@@ -1,0 +1,119 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node/internal/autorecover"
+	"github.com/miwnode/miwnode/node/internal/discovery"
+	"github.com/miwnode/miwnode/node/internal/lifecycle"
+	"github.com/miwnode/miwnode/node/internal/protocol"
+	"github.com/miwnode/miwnode/node/nodepb"
+	"github.com/miwnode/miwnode/transport"
+)
+
+// joinLookup is a recent answer for the join names. Every node surveys every other, so their
+// requests share one.
+type joinLookup struct {
+	discovery.Answer
+	listed bool // the answer includes this node
+	at     time.Time
+}
+
+// resolve returns an answer that is younger than maxAge, or a new one.
+func (r *autoRecovery) resolve(ctx context.Context, maxAge time.Duration) *joinLookup {
+	if l := r.lookup.Load(); l != nil && time.Since(l.at) < maxAge {
+		return l
+	}
+	n, l := r.n, &joinLookup{at: time.Now()}
+	l.Answer = n.members.resolveJoin(ctx)
+	if l.listed = l.Lists(n.Addr(), n.advertised()); !l.listed {
+		ctx, cancel := context.WithTimeout(ctx, discovery.Timeout)
+		defer cancel()
+		own, _ := n.cfg.Network.Lookup(ctx, n.advertised()) // it may be a name
+		l.listed = l.Lists(own...)
+	}
+	if ctx.Err() == nil {
+		r.lookup.Store(l)
+	}
+	return l
+}
+
+// survey queries the listed addresses and those of known peers. leads is set by a new leader.
+func (r *autoRecovery) survey(ctx context.Context, leads bool) (s autorecover.Survey, err error) {
+	n := r.n
+	if s.Self, err = r.describe(ctx, r.resolve(ctx, 0)); err != nil {
+		return s, err
+	}
+	s.Responses = syncutil.Each(distinct(slices.Concat(s.Self.Answer, n.book.Addrs(n.ident.ID))), func(addr string) autorecover.Response {
+		if addr == n.Addr() || addr == n.advertised() {
+			return autorecover.Response{Addr: addr, Node: s.Self}
+		}
+		reply := &nodepb.SurveyReply{}
+		err := r.call(ctx, discovery.Timeout, addr, protocol.MethodSurvey, &nodepb.SurveyRequest{Leads: leads}, reply)
+		if errors.Is(err, fsm.ErrInvalidArgument) { // an older release
+			var peer transport.Identity
+			peer, err = n.identify(ctx, n.trans.Load(), addr)
+			reply = &nodepb.SurveyReply{NodeId: peer.NodeID, Addr: addr, ClusterId: peer.ClusterID}
+		}
+		if err != nil {
+			_, rejected := errors.AsType[*fsm.Error](err)
+			return autorecover.Response{Addr: addr, Err: err, Stalled: rejected || n.members.stalled(ctx, addr, err)}
+		}
+		return autorecover.Response{Addr: addr, Node: reply}
+	})
+	return s, ctx.Err()
+}
+
+// call calls a node that may belong to another generation.
+func (r *autoRecovery) call(ctx context.Context, timeout time.Duration, addr string, m transport.Method, q, reply proto.Message) error {
+	ctx, cancel := context.WithTimeout(ctx, r.n.latency.Stretch(timeout))
+	defer cancel()
+	err := r.n.callAddr(ctx, addr, "", m, q, reply)
+	if e, ok := errors.AsType[*transport.RefusedError](err); ok && e.Refusal == transport.RefusedOtherCluster {
+		return r.n.callOtherCluster(ctx, addr, m, q, reply)
+	}
+	return err
+}
+
+func (r *autoRecovery) handleSurvey(ctx context.Context, q *nodepb.SurveyRequest) (*nodepb.SurveyReply, error) {
+	if q.Leads {
+		r.leaderSurveys.Add(1)
+	}
+	return r.describe(ctx, r.resolve(ctx, surveyInterval))
+}
+
+// describe returns this node's part of a survey.
+func (r *autoRecovery) describe(ctx context.Context, l *joinLookup) (_ *nodepb.SurveyReply, err error) {
+	if err := r.promising.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer r.promising.Release(1)
+	n, id := r.n, r.n.identity()
+	d := &nodepb.SurveyReply{
+		NodeId: id.NodeID, Directory: id.Directory, Boot: id.Boot, Addr: id.Addr, ClusterId: id.ClusterID, Confirmed: id.ClusterID,
+		AutoRecoverMs: n.cfg.AutoRecover.Milliseconds(), Answer: l.Addrs, Listed: l.listed,
+		NoQuorum: n.noQuorum(), LeaderSurveys: r.leaderSurveys.Load(), Continuous: r.continuity.Holds(),
+		Leaving:     syncutil.IsClosed(n.Closing()) || n.standing() == lifecycle.Lost,
+		Replacement: n.ident.Previous.ClusterID == "" && n.ServingErr() != nil,
+	}
+	if l.Err != nil {
+		d.LookupError = strings.ToValidUTF8(l.Err.Error(), "?")
+	}
+	if id.Provisional {
+		d.Confirmed = n.describeGeneration().YieldsTo
+	}
+	if p := r.promise(); p != nil {
+		d.PromisedTo, d.Log = p.Attempt.ClusterId, p.Log
+	} else if d.NoQuorum {
+		d.Log, err = n.raft.DescribeLog()
+	}
+	return d, err
+}

@@ -1,0 +1,109 @@
+package autorecover
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/recovery"
+)
+
+const (
+	// continuityFile is empty. Its modification time is when the node was last continuous. It is not
+	// synced, because an older time is safe.
+	continuityFile = "running"
+	// RefreshInterval is how often Refresh must be called.
+	RefreshInterval = 5 * time.Second
+	// maxRestart is a downtime into which no recovery fits.
+	maxRestart = MinWait - 10*time.Second
+)
+
+// Continuity records whether a node is continuous: no recovery can have happened without it. A
+// recovery needs the promise of every running survivor, so that holds unless the node has been down
+// for long, or has promised, since a leader last served it.
+type Continuity struct {
+	Dir   *datadir.Dir
+	holds atomic.Bool
+	file  sync.Mutex
+}
+
+// Holds reports whether the node is continuous.
+func (c *Continuity) Holds() bool { return c.holds.Load() }
+
+// Set records that the node's generation is known to be the current one.
+func (c *Continuity) Set() { c.holds.Store(true) }
+
+// Load inherits the continuity of the previous start, if that has only just ended.
+func (c *Continuity) Load(now time.Time) {
+	if info, err := os.Stat(c.Dir.Path(continuityFile)); err == nil {
+		down := now.Sub(info.ModTime())
+		c.holds.Store(down >= 0 && down < maxRestart)
+	}
+}
+
+// Refresh saves the continuity for the next start. After a failure, that start only checks more.
+func (c *Continuity) Refresh(now time.Time) {
+	c.file.Lock()
+	defer c.file.Unlock()
+	if path := c.Dir.Path(continuityFile); c.Holds() && os.WriteFile(path, nil, 0o600) == nil {
+		_ = os.Chtimes(path, now, now)
+	}
+}
+
+// Clear ends the continuity.
+func (c *Continuity) Clear() error {
+	c.file.Lock()
+	defer c.file.Unlock()
+	c.holds.Store(false)
+	return errors.Join(os.RemoveAll(c.Dir.Path(continuityFile)), datadir.SyncDir(c.Dir.Root))
+}
+
+// Evidence is what a survey tells a leader that is not continuous.
+type Evidence int
+
+// The kinds of evidence, the weakest first.
+const (
+	// NoneListed means that no later generation is listed. One may be draining, or have left clients.
+	NoneListed Evidence = iota
+	// AllMembers means that all members of a first generation are back, so none of them has recovered it.
+	AllMembers
+	// Vouched means that a continuous member lists the leader.
+	Vouched
+)
+
+// CheckCurrent returns an error if a recovery may have replaced this node's generation, or may be
+// about to. members holds the IDs in the node's configuration.
+func (s Survey) CheckCurrent(members []string) (Evidence, error) {
+	mine, vouched := s.Self.ClusterId, false
+	for _, n := range s.nodes(false) {
+		switch {
+		case recovery.Supersedes(n.ClusterId, mine), n.Continuous && recovery.Supersedes(mine, n.ClusterId):
+			return NoneListed, fmt.Errorf("node %s at %s runs another generation", n.NodeId, n.Addr)
+		case recovery.Related(n.PromisedTo, mine) && n.PromisedTo != mine:
+			return NoneListed, fmt.Errorf("node %s at %s awaits the outcome of a recovery", n.NodeId, n.Addr)
+		}
+		vouched = vouched || n.ClusterId == mine && n.Continuous && slices.Equal(n.Answer, s.Self.Answer)
+	}
+	if vouched && s.Self.Listed {
+		return Vouched, nil
+	}
+	err, present := s.checkComplete(), 0
+	for _, n := range s.nodes(true) {
+		if n.AutoRecoverMs > 0 { // an older release reports no answer
+			err = cmp.Or(err, s.checkAnswer(n))
+		}
+		if n.ClusterId == mine && slices.Contains(members, n.NodeId) {
+			present++
+		}
+	}
+	if err == nil && present == len(members) && recovery.Floor(mine) == 0 {
+		return AllMembers, nil
+	}
+	return NoneListed, err
+}

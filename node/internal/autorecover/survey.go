@@ -1,0 +1,202 @@
+// Package autorecover decides when the survivors of a lost quorum may begin a new generation.
+// docs/membership.md lists the conditions, and jepsen/model/recovery.pml is a model of them.
+package autorecover
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/miwnode/miwnode/node/internal/recovery"
+	"github.com/miwnode/miwnode/node/nodepb"
+)
+
+// Response is what a survey has found at one address.
+type Response struct {
+	Addr    string
+	Node    *nodepb.SurveyReply // nil if no node has responded
+	Err     error
+	Stalled bool // a process accepts connections, but does not respond
+}
+
+// Survey is the result of querying every listed and remembered address. An address is listed if
+// the join names resolve to it.
+type Survey struct {
+	Self      *nodepb.SurveyReply
+	Responses []Response // including this node's, at each of its listed addresses
+}
+
+func (s Survey) lists(addr string) bool { return slices.Contains(s.Self.Answer, addr) }
+
+// nodes returns the nodes that have responded, sorted by ID. A node may have several addresses.
+func (s Survey) nodes(listedOnly bool) (all []*nodepb.SurveyReply) {
+	for _, r := range s.Responses {
+		if r.Node != nil && (!listedOnly || s.lists(r.Addr)) && !contains(all, r.Node) {
+			all = append(all, r.Node)
+		}
+	}
+	slices.SortFunc(all, func(a, b *nodepb.SurveyReply) int { return cmp.Compare(a.NodeId, b.NodeId) })
+	return all
+}
+
+func contains(nodes []*nodepb.SurveyReply, n *nodepb.SurveyReply) bool {
+	return slices.ContainsFunc(nodes, func(o *nodepb.SurveyReply) bool { return o.NodeId == n.NodeId && o.Directory == n.Directory })
+}
+
+// Survivors returns the listed nodes that belong to a cluster, the one with the best log first.
+func (s Survey) Survivors() []*nodepb.SurveyReply {
+	survivors := slices.DeleteFunc(s.nodes(true), func(n *nodepb.SurveyReply) bool { return n.ClusterId == "" })
+	slices.SortStableFunc(survivors, func(a, b *nodepb.SurveyReply) int { return CompareLogs(b.Log, a.Log) })
+	return survivors
+}
+
+// CompareLogs returns a positive number if a is the better log.
+func CompareLogs(a, b *nodepb.SurvivorLog) int {
+	return cmp.Or(cmp.Compare(a.GetFloor(), b.GetFloor()), cmp.Compare(a.GetLastTerm(), b.GetLastTerm()), cmp.Compare(a.GetLastIndex(), b.GetLastIndex()))
+}
+
+// Wait returns the longest setting of any listed node.
+func (s Survey) Wait() (d time.Duration) {
+	for _, n := range s.nodes(true) {
+		d = max(d, time.Duration(n.AutoRecoverMs)*time.Millisecond)
+	}
+	return d
+}
+
+// Fingerprint returns what must not change during the wait. A node that drops out of the answer may
+// run for its drain time, and a log changes only under a leader.
+func (s Survey) Fingerprint() string {
+	b := []byte(s.Replicas())
+	for _, n := range s.nodes(true) {
+		b = fmt.Appendln(b, n.Boot, n.Log.GetLastTerm(), n.Log.GetLastIndex(), n.LeaderSurveys)
+	}
+	return string(b)
+}
+
+// Replicas returns the part of Fingerprint that identifies the listed nodes and their clusters.
+func (s Survey) Replicas() string {
+	b := fmt.Appendln(nil, s.Self.Answer)
+	for _, n := range s.nodes(true) {
+		b = fmt.Appendln(b, n.NodeId, n.Directory, n.ClusterId)
+	}
+	return string(b)
+}
+
+// Obstacle returns the first condition for a recovery that does not hold, or nil.
+func (s Survey) Obstacle() error {
+	if err := cmp.Or(s.checkComplete(), s.checkAgreement()); err != nil {
+		return err
+	}
+	survivors := s.Survivors()
+	if len(survivors) == 0 {
+		return errors.New("no listed node belongs to a cluster")
+	}
+	return cmp.Or(checkLeaderless(survivors), s.checkUnlisted(survivors), checkNoElection(survivors), s.checkReplacement())
+}
+
+// checkComplete checks that the survey has reached every listed node, and that this is one of them.
+func (s Survey) checkComplete() error {
+	if err := checkLookup(s.Self); err != nil {
+		return err
+	}
+	for _, r := range s.Responses {
+		if r.Node == nil && s.lists(r.Addr) {
+			return fmt.Errorf("the join names list %s, which does not respond (%w); if that replica is gone for good, remove it, or the Kubernetes Node of a dead host", r.Addr, r.Err)
+		}
+	}
+	return nil
+}
+
+func checkLookup(n *nodepb.SurveyReply) error {
+	switch {
+	case n.LookupError != "":
+		return fmt.Errorf("node %s cannot resolve the join names: %s", n.NodeId, n.LookupError)
+	case !n.Listed:
+		return fmt.Errorf("the join names do not list node %s at %s; they must list replicas that are not ready too", n.NodeId, n.Addr)
+	}
+	return nil
+}
+
+func (s Survey) checkAnswer(n *nodepb.SurveyReply) error {
+	if err := checkLookup(n); err != nil || slices.Equal(n.Answer, s.Self.Answer) {
+		return err
+	}
+	return fmt.Errorf("the join names resolve to %v on node %s, but to %v on node %s", n.Answer, n.NodeId, s.Self.Answer, s.Self.NodeId)
+}
+
+func (s Survey) checkAgreement() error {
+	for _, n := range s.nodes(true) {
+		switch err := s.checkAnswer(n); {
+		case n.AutoRecoverMs == 0:
+			return fmt.Errorf("node %s at %s runs without --auto-recover", n.NodeId, n.Addr)
+		case err != nil:
+			return err
+		case n.Leaving:
+			return fmt.Errorf("node %s is stopping", n.NodeId)
+		}
+	}
+	return nil
+}
+
+// checkLeaderless accepts several generations of one cluster, which remain if an initiator dies.
+func checkLeaderless(survivors []*nodepb.SurveyReply) error {
+	for _, n := range survivors {
+		switch {
+		case !recovery.Related(n.ClusterId, survivors[0].ClusterId):
+			return fmt.Errorf("nodes %s and %s belong to different clusters", survivors[0].NodeId, n.NodeId)
+		case !n.NoQuorum:
+			return fmt.Errorf("node %s has a leader, had one moments ago, or has just started", n.NodeId)
+		}
+	}
+	return nil
+}
+
+// checkUnlisted checks that no member runs at a remembered address. Any other node there shows that
+// the member has gone.
+func (s Survey) checkUnlisted(survivors []*nodepb.SurveyReply) error {
+	for _, r := range s.Responses {
+		switch {
+		case r.Stalled:
+			return fmt.Errorf("a process at %s, the address of a former member, accepts connections but does not respond; stop it", r.Addr)
+		case recovery.Related(r.Node.GetClusterId(), survivors[0].ClusterId) && !contains(survivors, r.Node):
+			return fmt.Errorf("node %s at %s still runs, although the join names do not list it", r.Node.NodeId, r.Addr)
+		}
+	}
+	return nil
+}
+
+// checkNoElection applies raft's rules for votes. Counting the survivors in each configuration would
+// not do: they can be a majority of an outdated one, and never elect a leader.
+func checkNoElection(survivors []*nodepb.SurveyReply) error {
+	for _, candidate := range survivors {
+		votes := 0
+		for _, n := range survivors {
+			if wouldVote(n, candidate) {
+				votes++
+			}
+		}
+		if voters := len(candidate.Log.GetVoters()); wouldVote(candidate, candidate) && votes > voters/2 {
+			return fmt.Errorf("%d of %d voters are running and can elect node %s; check the network between them, and their disks", votes, voters, candidate.NodeId)
+		}
+	}
+	return nil
+}
+
+func wouldVote(n, candidate *nodepb.SurveyReply) bool {
+	return n.ClusterId == candidate.ClusterId && n.Log.GetMayVote() && CompareLogs(candidate.Log, n.Log) >= 0 &&
+		hasVoter(candidate.Log, n) && (len(n.Log.Voters) == 0 || hasVoter(n.Log, candidate))
+}
+
+func hasVoter(log *nodepb.SurvivorLog, n *nodepb.SurveyReply) bool {
+	directory, ok := log.GetVoters()[n.NodeId]
+	return ok && (directory == "" || directory == n.Directory)
+}
+
+func (s Survey) checkReplacement() error {
+	if !slices.ContainsFunc(s.nodes(true), (*nodepb.SurveyReply).GetReplacement) {
+		return errors.New("the join names list no new replica that is not ready, so they may be filtered by health; start another replica")
+	}
+	return nil
+}

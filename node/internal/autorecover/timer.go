@@ -1,0 +1,32 @@
+package autorecover
+
+import (
+	"time"
+)
+
+const (
+	// MinWait is the shortest wait before a recovery, and the wait before a node bootstraps alone.
+	MinWait = 45 * time.Second
+	// maxGap is the longest time between two observations of one period. Time during which the
+	// process was paused does not count as observed.
+	maxGap = 20 * time.Second
+)
+
+// Timer measures for how long a condition has held without a change. The zero value is ready.
+type Timer struct {
+	fingerprint string
+	since, last time.Time
+}
+
+// Observe records an observation, and returns the length of the current period.
+func (t *Timer) Observe(holds bool, fingerprint string, now time.Time) time.Duration {
+	switch {
+	case !holds:
+		*t = Timer{}
+	case fingerprint != t.fingerprint || now.Sub(t.last) > maxGap:
+		*t = Timer{fingerprint, now, now}
+	default:
+		t.last = now
+	}
+	return t.last.Sub(t.since)
+}
