@@ -238,3 +238,24 @@ func TestRemovedMembers_KeepSessionAndResults(t *testing.T) {
 		t.Errorf("a command that was in flight during the removal got %v", late)
 	}
 }
+
+// A node that keeps running retries its commands in the new generation.
+func TestRecover_InPlaceKeepsResults(t *testing.T) {
+	for _, inPlace := range []bool{false, true} {
+		l := richLog(t)
+		put := func() {
+			cmd := fsm.NewCommand(&fsm.PutGroup{Group: "retried"})
+			cmd.Seq = 1
+			l.index++
+			l.state.Apply(l.index, l.term, &fsm.Batch{Proposals: []*fsm.Proposal{{NodeId: "survivor", Boot: 1, Commands: []*fsm.Command{cmd}}}})
+		}
+		l.done(&fsm.SetVersion{Version: fsm.Version})
+		put()
+		l.done(&fsm.DeleteGroup{Group: "retried"})
+		l.recover(fsm.Recovery{InPlace: inPlace})
+		put()
+		if _, again := l.state.View().Group("retried"); again == inPlace {
+			t.Errorf("InPlace %v: applied again: %v", inPlace, again)
+		}
+	}
+}

@@ -262,6 +262,7 @@ func TestRecover_LaterGenerationWins(t *testing.T) {
 		c.WaitLeader()
 		recoverNode(t, c, survivor, assumeDead)
 		c.WaitReady()
+		acquire(t, c, survivor, "k") // until then, the earlier generation is preferred
 		fresh := c.Add()
 		c.WaitReady(fresh)
 		if got, want := c.Node(fresh).ClusterID(), c.Node(survivor).ClusterID(); got != want {

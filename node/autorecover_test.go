@@ -1,0 +1,373 @@
+package node_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/node/nodetest"
+)
+
+// Every test in this file runs in a bubble.
+
+const recoverAfter = 45 * time.Second
+
+// recovering is ephemeral replicas with AutoRecover. The first ones run, node 0 leads, and there
+// is a checkpoint.
+type recovering struct {
+	*nodetest.Cluster
+	t     *testing.T
+	first string // the cluster ID
+	token uint64
+	step  atomic.Pointer[func(int, node.Failpoint) error]
+}
+
+func recoveryTest(t *testing.T, name string, replicas int, f func(*testing.T, *recovering)) {
+	r := &recovering{}
+	bubble(t, name, nodetest.Config{
+		Nodes: 10, Expect: replicas, Idle: true, Unchecked: true,
+		Edit: func(i int, cfg *node.Config) {
+			cfg.ID, cfg.Join, cfg.Ephemeral, cfg.AutoRecover = fmt.Sprint("n", i), []string{"app"}, true, recoverAfter
+		},
+		Seams: func(i int, h *node.TestHooks) {
+			h.Step = func(name node.Failpoint) error {
+				if step := r.step.Load(); step != nil {
+					return (*step)(i, name)
+				}
+				return nil
+			}
+		},
+	}, func(t *testing.T, c *nodetest.Cluster) {
+		deploy(c, []int{0, 1, 2, 3, 4}[:replicas]...)
+		c.WaitReady()
+		makeLeader(t, c, 0)
+		saveState(t, c, 0)
+		time.Sleep(5 * time.Second)
+		r.Cluster, r.t, r.first, r.token = c, t, c.Node(0).ClusterID(), c.Node(0).View().LastToken()
+		f(t, r)
+	})
+}
+
+func (r *recovering) crash(nodes ...int) {
+	for _, i := range nodes {
+		r.Kill(i)
+	}
+	for _, i := range nodes {
+		r.Crash(i)
+	}
+}
+
+func (r *recovering) cut(a []int, b ...int) {
+	for _, i := range a {
+		for _, j := range b {
+			r.Cut(i, j)
+		}
+	}
+}
+
+// await polls slowly, because the waits are long.
+func (r *recovering) await(limit time.Duration, what string, ok func() bool) {
+	r.t.Helper()
+	for end := time.Now().Add(limit); !ok(); time.Sleep(250 * time.Millisecond) {
+		if time.Now().After(end) {
+			r.t.Fatalf("not within %v: %s\n%s", limit, what, r.Describe())
+		}
+	}
+}
+
+// wantState waits until the nodes are ready in one cluster, with the checkpoint.
+func (r *recovering) wantState(limit time.Duration, nodes ...int) {
+	r.t.Helper()
+	r.await(limit, "all are ready", func() bool {
+		return !slices.ContainsFunc(nodes, func(i int) bool { return r.Node(i).ReadyErr() != nil })
+	})
+	wantOneCluster(r.t, r.Cluster, nodes...)
+	if _, ok := r.Node(nodes[0]).View().Checkpoint("state"); !ok {
+		r.t.Error("the checkpoint is lost")
+	}
+}
+
+// wantRecovered is wantState for a new generation.
+func (r *recovering) wantRecovered(nodes ...int) {
+	r.t.Helper()
+	time.Sleep(recoverAfter)
+	if id := r.Node(nodes[0]).ClusterID(); id != r.first {
+		r.t.Fatalf("cluster %q before the wait has passed", id)
+	}
+	r.wantState(25*time.Second, nodes...)
+}
+
+// wantGrant checks that grants are barred for a minute, and continue with a higher token.
+func (r *recovering) wantGrant(i int) {
+	r.t.Helper()
+	barred := func() bool { return r.Node(i).View().Cluster().GrantBar > 0 }
+	if time.Sleep(50 * time.Second); !barred() {
+		r.t.Error("grants are not barred")
+	}
+	r.await(15*time.Second, "the end of the bar", func() bool { return !barred() })
+	token := acquire(r.t, r.Cluster, i, "k")
+	if token <= r.token {
+		r.t.Errorf("token %d after %d", token, r.token)
+	}
+	r.token = token
+}
+
+func (r *recovering) wantBlocked(i int, why string) {
+	r.t.Helper()
+	time.Sleep(2 * recoverAfter)
+	if s := r.Node(i).Status(); s.ClusterID != r.first || !strings.Contains(s.RecoveryWait, why) || !strings.Contains(s.ReadyReason, why) {
+		r.t.Fatalf("%+v, want it to wait for %q", s, why)
+	}
+}
+
+func TestAutoRecover_Replaced(t *testing.T) {
+	t.Parallel()
+	recoveryTest(t, "two of three", 3, func(t *testing.T, r *recovering) {
+		lost := time.Now()
+		r.crash(0, 1)
+		publish(r.Cluster, "app", 2)
+		r.wantBlocked(2, "start another replica")
+		deploy(r.Cluster, 2, 3, 4)
+		publish(r.Cluster, "app", 1, 2, 3, 4)
+		r.wantBlocked(2, "which does not respond")
+		wantFailure(t, r.Node(3).ServingErr(), fsm.ErrNotReady, "automatic recovery is blocked")
+		must(t, r.Node(2).ServingErr())
+		deploy(r.Cluster, 2, 3, 4)
+		r.wantRecovered(2, 3, 4)
+		r.wantGrant(2)
+		r.crash(4)
+		r.Start(4)
+		r.WaitReady()
+		for i := 2; i <= 4; i++ {
+			s := r.Node(i).Status()
+			if last := s.LastRecovery; last.NodeID != "n2" || last.LastLeaderContact.Sub(lost).Abs() > time.Second || s.RecoveryWait != "" || s.Generation != 2 || s.Quorum.Voters != 3 {
+				t.Errorf("%+v, after a loss at %v", s, lost)
+			}
+		}
+	})
+	recoveryTest(t, "one of two, twice", 2, func(_ *testing.T, r *recovering) {
+		for i := range 2 {
+			r.crash(i)
+			deploy(r.Cluster, i+1, i+2)
+			r.wantRecovered(i+1, i+2)
+			r.wantGrant(i + 2)
+			r.first = r.Node(i + 1).ClusterID()
+		}
+	})
+	recoveryTest(t, "with the same IDs and addresses", 3, func(_ *testing.T, r *recovering) {
+		r.crash(0, 1)
+		r.Wipe(0)
+		r.Wipe(1)
+		deploy(r.Cluster, 0, 1, 2)
+		r.wantRecovered(2, 0, 1)
+	})
+	recoveryTest(t, "the best log wins", 5, func(t *testing.T, r *recovering) {
+		r.Isolate(3)
+		submit(t, r.Cluster, 4, &fsm.PutGroup{Group: "late"})
+		time.Sleep(100 * time.Millisecond)
+		r.crash(0, 1, 2)
+		r.Rejoin(3)
+		deploy(r.Cluster, 3, 4, 5)
+		r.wantRecovered(3, 4, 5)
+		if _, ok := r.Node(3).View().Group("late"); !ok {
+			t.Error("a write of the best survivor is lost")
+		}
+		r.wantGrant(3)
+		for _, m := range r.Node(3).Members() {
+			if m.Gossip != "alive" || !m.Voter {
+				t.Errorf("member %+v", m)
+			}
+		}
+	})
+	recoveryTest(t, "a learner keeps its state across a restart", 2, func(t *testing.T, r *recovering) {
+		r.crash(0)
+		publish(r.Cluster, "app", 1)
+		time.Sleep(30 * time.Second)
+		must(t, r.Stop(1))
+		deploy(r.Cluster, 1, 2)
+		r.wantRecovered(1, 2)
+	})
+}
+
+func TestAutoRecover_LoneBootstrap(t *testing.T) {
+	t.Parallel()
+	bubble(t, "waits", nodetest.Config{Nodes: 1, Idle: true, Edit: func(_ int, cfg *node.Config) {
+		cfg.Join, cfg.BootstrapExpect, cfg.Ephemeral, cfg.AutoRecover = []string{"app"}, 1, true, time.Hour
+	}}, func(t *testing.T, c *nodetest.Cluster) {
+		deploy(c, 0)
+		time.Sleep(40 * time.Second)
+		publish(c, "app")
+		time.Sleep(10 * time.Second)
+		publish(c, "app", 0)
+		time.Sleep(44 * time.Second)
+		wantFailure(t, c.Node(0).ServingErr(), fsm.ErrNotReady, "bootstraps alone")
+		c.Until(10*time.Second, "the bootstrap", func() bool { return c.Node(0).ReadyErr() == nil })
+	})
+}
+
+// Node 3 initiates and node 4 promises. Each crashes at each durable step, with and without its data.
+func TestAutoRecover_CrashAtEachStep(t *testing.T) {
+	t.Parallel()
+	durable := []node.Failpoint{node.StepPromiseWrite, node.StepPromiseWritten, node.StepSnapshotClose, node.StepSnapshotClosed, node.StepIdentityWritten}
+	for _, victim := range []int{3, 4} {
+		for _, wipe := range []bool{false, true} {
+			for step := range int32(7) {
+				if testing.Short() && step != 3 {
+					continue
+				}
+				recoveryTest(t, fmt.Sprintf("node=%d,wipe=%v,step=%d", victim, wipe, step), 5, func(_ *testing.T, r *recovering) {
+					var count atomic.Int32
+					r.step.Store(new(func(i int, name node.Failpoint) error {
+						if i != victim || !slices.Contains(durable, name) || count.Add(1) != step+1 {
+							return nil
+						}
+						r.Kill(i)
+						return errors.New("crashed")
+					}))
+					r.crash(0, 1, 2)
+					deploy(r.Cluster, 3, 4, 5)
+					r.await(2*recoverAfter, "the crash", func() bool { return !r.Running(victim) })
+					if wipe {
+						r.Wipe(victim)
+					}
+					r.Start(victim)
+					r.wantState(recoverAfter+30*time.Second, 3, 4, 5)
+				})
+			}
+		}
+	}
+}
+
+func TestAutoRecover_PromiseSurvivesRestart(t *testing.T) {
+	t.Parallel()
+	recoveryTest(t, "the initiator is silent", 5, func(t *testing.T, r *recovering) {
+		r.step.Store(new(func(i int, name node.Failpoint) error {
+			if i == 4 && name == node.StepPromiseWritten {
+				r.Kill(3)
+			}
+			return nil
+		}))
+		r.crash(0, 1, 2)
+		deploy(r.Cluster, 3, 4, 5)
+		r.await(2*recoverAfter, "the promise", func() bool { return !r.Running(3) })
+		r.crash(4)
+		r.Start(4)
+		r.wantBlocked(4, "which does not respond")
+		// Earlier releases refuse any format but 1.
+		wantFormat := func(want string) {
+			if b, err := os.ReadFile(filepath.Join(r.Dir(4), "promise.json")); !strings.Contains(string(b), `"format": `+want) {
+				t.Errorf("want format %s: %s, %v", want, b, err)
+			}
+		}
+		if wantFormat("2"); r.Node(4).Status().Role != node.RoleNone {
+			t.Error("raft runs during a promise")
+		}
+		deploy(r.Cluster, 4, 5)
+		r.wantRecovered(4, 5)
+		wantFormat("1")
+	})
+}
+
+func TestAutoRecover_VotersReturn(t *testing.T) {
+	t.Parallel()
+	recovered := func(r *recovering) {
+		r.crash(0, 1)
+		deploy(r.Cluster, 2, 3, 4)
+		r.wantRecovered(2, 3, 4)
+	}
+	recoveryTest(t, "behind a partition", 3, func(t *testing.T, r *recovering) {
+		recovered(r)
+		r.wantGrant(2)
+		r.cut([]int{0, 1}, 2, 3, 4)
+		deploy(r.Cluster, 0, 1, 2, 3, 4)
+		time.Sleep(2 * time.Minute)
+		if a, b := r.Node(0).ReadyErr(), r.Node(1).ReadyErr(); a == nil || b == nil || !strings.Contains(fmt.Sprint(a, b), "may have been recovered") {
+			t.Fatalf("the old generation reports %v and %v", a, b)
+		}
+		r.Net.HealAll()
+		restartToRejoin(t, r.Cluster, 0, 15*time.Second)
+		restartToRejoin(t, r.Cluster, 1, 15*time.Second)
+		r.wantState(time.Minute, 0, 1, 2, 3, 4)
+	})
+	recoveryTest(t, "after the new generation has died", 3, func(_ *testing.T, r *recovering) {
+		recovered(r)
+		r.wantGrant(2)
+		r.crash(2, 3, 4)
+		deploy(r.Cluster, 0, 1)
+		r.wantState(recoverAfter+15*time.Second, 0, 1)
+		r.wantGrant(0)
+	})
+	recoveryTest(t, "one keeps its state until the first grant", 3, func(t *testing.T, r *recovering) {
+		recovered(r)
+		deploy(r.Cluster, 0, 2, 3, 4)
+		time.Sleep(2 * time.Minute)
+		wantFailure(t, r.Node(0).ReadyErr(), fsm.ErrNotReady, "keeps its state")
+		acquire(t, r.Cluster, 2, "k")
+		restartToRejoin(t, r.Cluster, 0, 15*time.Second)
+	})
+	recoveryTest(t, "at once, beside a dead host", 3, func(_ *testing.T, r *recovering) {
+		r.crash(0, 1, 2)
+		time.Sleep(20 * time.Second)
+		startAll(r.Cluster, 0, 1)
+		r.wantState(10*time.Second, 0, 1)
+	})
+}
+
+// The declaration is false: the majority runs on, unlisted and cut off.
+func TestAutoRecover_MajorityWinsWithinTheBar(t *testing.T) {
+	t.Parallel()
+	recoveryTest(t, "healed", 3, func(t *testing.T, r *recovering) {
+		r.cut([]int{0, 1}, 2, 3, 4)
+		deploy(r.Cluster, 2, 3, 4)
+		r.wantRecovered(2, 3, 4)
+		time.Sleep(30 * time.Second)
+		r.Net.HealAll()
+		deploy(r.Cluster, 0, 1, 2, 3, 4)
+		for i := 2; i <= 4; i++ {
+			restartToRejoin(t, r.Cluster, i, 15*time.Second)
+		}
+		if r.wantState(time.Minute, 0, 1, 2, 3, 4); r.Node(2).ClusterID() != r.first {
+			t.Error("the majority has lost")
+		}
+	})
+}
+
+func TestRecover_ProvisionalUntilFirstGrant(t *testing.T) {
+	t.Parallel()
+	for name, version := range map[string]uint32{"a joiner inherits it": fsm.Version, "a joiner of 0.3.0 ends it": 12} {
+		cfg := nodetest.Config{Unchecked: true, Seams: func(i int, h *node.TestHooks) {
+			if i != 2 {
+				h.Version = version
+			}
+		}}
+		bubble(t, name, cfg, func(t *testing.T, c *nodetest.Cluster) {
+			c.WaitReady()
+			c.Converge()
+			c.Crash(2)
+			joiner := c.AddIdle()
+			(&recovering{Cluster: c}).cut([]int{0, 1}, 2, joiner)
+			recoverNode(t, c, 2, node.RecoverOptions{})
+			for range 2 {
+				c.Crash(joiner)
+				c.Start(joiner)
+				wantOneCluster(t, c, 2, joiner)
+				time.Sleep(10 * time.Second)
+			}
+			c.Net.HealAll()
+			time.Sleep(15 * time.Second)
+			for i := range c.Len() {
+				if want := i < 2 == (version > 12); c.Running(i) != want {
+					t.Errorf("node %d runs: %v", i, !want)
+				}
+			}
+		})
+	}
+}
