@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/autorecover"
+	"github.com/miwnode/miwnode/node/internal/discovery"
 	"github.com/miwnode/miwnode/node/internal/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 )
@@ -57,12 +58,17 @@ func (r *autoRecovery) run(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 		standing := n.standing()
-		if standing == lifecycle.Promised || n.noQuorum() && (standing == lifecycle.Member || n.members.sawCluster.Load()) {
+		if standing == lifecycle.Promised || r.leaderless() && (standing == lifecycle.Member || n.members.sawCluster.Load()) {
 			r.round(ctx)
 		}
 	}
 	<-ctx.Done()
 	return nil
+}
+
+// leaderless reports whether the node has known no leader since before the last survey.
+func (r *autoRecovery) leaderless() bool {
+	return r.n.raft.Leader() == "" && r.n.leaderlessFor() > 2*surveyInterval+discovery.Timeout
 }
 
 // follow waits for a while, or until the leader changes.
@@ -91,7 +97,8 @@ func (r *autoRecovery) round(ctx context.Context) {
 	err = s.Obstacle()
 	left := s.Wait() - r.conditions.Observe(err == nil, s.Fingerprint(), time.Now())
 	switch open := s.CheckPromises(""); {
-	case s.Self.ClusterId == "" && len(s.Survivors()) == 0: // the node waits for a bootstrap
+	case s.Self.ClusterId != r.n.ident.ClusterID(), // the survey is out of date
+		s.Self.ClusterId == "" && len(s.Survivors()) == 0: // the node waits for a bootstrap
 		r.waiting.Store("")
 	case err != nil:
 		r.waiting.Store("automatic recovery is blocked: " + err.Error())
@@ -151,13 +158,17 @@ func (r *autoRecovery) checkCurrent(ctx context.Context, stable *autorecover.Tim
 	if err != nil {
 		return err
 	}
+	if other := s.Overruling(); other != nil {
+		_ = r.n.restartEmpty(fmt.Sprintf("node %s at %s belongs to a generation that has replaced this one", other.NodeId, other.Addr))
+		return r.n.stopErr()
+	}
 	var members []string
 	for _, server := range r.n.raft.Servers() {
 		members = append(members, string(server.ID))
 	}
 	evidence, err := s.CheckCurrent(members)
 	switch left := s.Wait() - stable.Observe(err == nil, s.Replicas(), time.Now()); {
-	case err != nil || evidence == autorecover.Vouched:
+	case err != nil, evidence == autorecover.Vouched, r.continuity.Recent(r.n.clock.Wall()):
 		return err
 	case evidence == autorecover.AllMembers: // other replicas may have bootstrapped meanwhile
 		return r.fence(ctx, r.n.cfg.BootstrapGrantDelay)

@@ -49,7 +49,7 @@ func (r *autoRecovery) change(ctx context.Context, f func() error) error {
 func (r *autoRecovery) makePromise(ctx context.Context, choose func(*nodepb.SurvivorLog) (*nodepb.RecoveryAttempt, error)) error {
 	n, refusal := r.n, errors.New("it has a leader, has promised already, or is stopping")
 	err := r.change(ctx, func() error {
-		if n.standing() != lifecycle.Member || !n.noQuorum() || syncutil.IsClosed(n.Closing()) {
+		if n.standing() != lifecycle.Member || !r.leaderless() || syncutil.IsClosed(n.Closing()) {
 			return nil
 		}
 		log, err := n.raft.Suspend()
@@ -187,7 +187,13 @@ func (r *autoRecovery) enter(a *nodepb.RecoveryAttempt) error {
 // before the node listens.
 func (r *autoRecovery) resume(context.Context) error {
 	n, p := r.n, r.promise()
-	if r.continuity.Load(n.clock.Wall()); n.ident.ClusterID() == "" {
+	_, last, err := n.raft.Store.DurableRange()
+	if err != nil {
+		return err
+	}
+	// At the first start after Recover or Restore, an operator has made this generation the current one.
+	manual := last == 0 && p == nil && n.raft.Admission.Get().Index == 0 && recovery.Floor(n.ident.ClusterID()) > 0
+	if manual || n.ident.ClusterID() == "" {
 		r.continuity.Set()
 	}
 	switch snapshot := n.raft.Snapshots.Newest(); {
@@ -198,6 +204,6 @@ func (r *autoRecovery) resume(context.Context) error {
 	case p.Attempt.Generation.GetRecoveredBy() == n.ident.ID:
 		return r.release()
 	}
-	_, err := n.raft.Suspend()
+	_, err = n.raft.Suspend()
 	return err
 }

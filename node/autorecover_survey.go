@@ -100,7 +100,8 @@ func (r *autoRecovery) describe(ctx context.Context, l *joinLookup) (_ *nodepb.S
 	d := &nodepb.SurveyReply{
 		NodeId: id.NodeID, Directory: id.Directory, Boot: id.Boot, Addr: id.Addr, ClusterId: id.ClusterID, Confirmed: id.ClusterID,
 		AutoRecoverMs: n.cfg.AutoRecover.Milliseconds(), Answer: l.Addrs, Listed: l.listed,
-		NoQuorum: n.noQuorum(), LeaderSurveys: r.leaderSurveys.Load(), Continuous: r.continuity.Holds(),
+		NoQuorum: r.leaderless(), LeaderSurveys: r.leaderSurveys.Load(),
+		Continuous:  r.continuity.Holds() && n.life.Served(),
 		Leaving:     syncutil.IsClosed(n.Closing()) || n.standing() == lifecycle.Lost,
 		Replacement: n.ident.Previous.ClusterID == "" && n.ServingErr() != nil,
 	}

@@ -313,11 +313,58 @@ func TestAutoRecover_VotersReturn(t *testing.T) {
 		acquire(t, r.Cluster, 2, "k")
 		restartToRejoin(t, r.Cluster, 0, 15*time.Second)
 	})
-	recoveryTest(t, "at once, beside a dead host", 3, func(_ *testing.T, r *recovering) {
+	recoveryTest(t, "at once", 3, func(t *testing.T, r *recovering) {
 		r.crash(0, 1, 2)
-		time.Sleep(20 * time.Second)
-		startAll(r.Cluster, 0, 1)
+		time.Sleep(10 * time.Second)
+		deploy(r.Cluster, 0, 1)
 		r.wantState(10*time.Second, 0, 1)
+		acquire(t, r.Cluster, 0, "k")
+	})
+	recoveryTest(t, "at once, after a long drain", 3, func(t *testing.T, r *recovering) {
+		r.cut([]int{0, 1}, 2, 3, 4)
+		deploy(r.Cluster, 2, 3, 4)
+		r.wantRecovered(2, 3, 4)
+		r.crash(0, 1)
+		deploy(r.Cluster, 0, 1, 2, 3, 4)
+		if r.wantGrant(2); r.Node(0).ReadyErr() == nil {
+			t.Error("both generations serve")
+		}
+	})
+	recoveryTest(t, "beside a third generation without a quorum", 3, func(t *testing.T, r *recovering) {
+		recovered(r)
+		r.wantGrant(2)
+		r.first = r.Node(2).ClusterID()
+		r.crash(3, 4)
+		deploy(r.Cluster, 2, 5, 6)
+		r.wantRecovered(2, 5, 6)
+		r.crash(5, 6)
+		deploy(r.Cluster, 0, 1, 2)
+		time.Sleep(15 * time.Second)
+		deploy(r.Cluster, 0, 1, 2) // their leader has stopped, to rejoin
+		if r.wantState(2*recoverAfter, 0, 1, 2); r.Node(0).Status().LastRecovery.NodeID != "n2" {
+			t.Error("the oldest state has won")
+		}
+	})
+	recoveryTest(t, "while the new generation restarts after its first grant", 3, func(t *testing.T, r *recovering) {
+		recovered(r)
+		r.wantGrant(2)
+		r.crash(2, 3, 4)
+		publish(r.Cluster, "app", 0, 1, 2, 3, 4)
+		startAll(r.Cluster, 0, 1)
+		time.Sleep(5 * time.Second)
+		r.Start(2)
+		if restartToRejoin(t, r.Cluster, 0, 15*time.Second); !r.Running(2) {
+			t.Error(r.Err(2))
+		}
+	})
+}
+
+func TestAutoRecover_ManualRecoveryDoesNotWait(t *testing.T) {
+	t.Parallel()
+	recoveryTest(t, "beside dead hosts", 3, func(t *testing.T, r *recovering) {
+		r.crash(0, 1, 2)
+		recoverNode(t, r.Cluster, 2, assumeDead)
+		acquire(t, r.Cluster, 2, "k")
 	})
 }
 
@@ -370,4 +417,34 @@ func TestRecover_ProvisionalUntilFirstGrant(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The leader's response reaches node 2, but the entry does not.
+func TestAutoRecover_LostWriteIsRetried(t *testing.T) {
+	t.Parallel()
+	recoveryTest(t, "pending", 3, func(t *testing.T, r *recovering) {
+		resume := make(chan struct{})
+		r.step.Store(new(func(i int, name node.Failpoint) error {
+			if i == 2 && name == node.StepAppendAnswer {
+				<-resume
+			}
+			return nil
+		}))
+		submit(t, r.Cluster, 0, &fsm.PutGroup{Group: "early"})
+		time.Sleep(50 * time.Millisecond)
+		done := make(chan error, 1)
+		go func() {
+			_, err := r.Node(2).Submit(t.Context(), &fsm.PutGroup{Group: "late"})
+			done <- err
+		}()
+		time.Sleep(50 * time.Millisecond)
+		r.crash(0, 1)
+		close(resume)
+		deploy(r.Cluster, 2, 3)
+		r.wantRecovered(2, 3)
+		must(t, <-done)
+		if _, ok := r.Node(2).View().Group("late"); !ok {
+			t.Error("Submit has succeeded, but its write is lost")
+		}
+	})
 }

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/datadir"
@@ -119,6 +121,15 @@ func (n *Node) describeGeneration() *nodepb.Generation {
 	return n.generation.Describe(n.ident.ClusterID(), n.View().LastToken())
 }
 
+// keptAddresses returns the members whose addresses the node keeps, or nil for all nodes. A provisional
+// generation looks for its predecessor at the addresses of former members.
+func (n *Node) keptAddresses() []raft.Server {
+	if n.provisional() {
+		return nil
+	}
+	return n.raft.CurrentServers()
+}
+
 // lastRecovery returns Status.LastRecovery.
 func (n *Node) lastRecovery() (r Recovery) {
 	g := n.describeGeneration()
@@ -135,7 +146,11 @@ func (n *Node) lastRecovery() (r Recovery) {
 // has a quorum. It runs before the node listens, because older releases stop at the first
 // handshake with a later generation, and then periodically.
 func (n *Node) checkProvisional(ctx context.Context) error {
-	if err := n.generation.Save(n.ident.ClusterID(), n.View().LastToken()); err != nil {
+	clusterID, lastToken := n.ident.ClusterID(), n.View().LastToken()
+	if len(n.raft.Servers()) <= 1 && n.lastRecovery().At.IsZero() {
+		lastToken = 0 // it may be a trial, whose next start must still look for the former cluster
+	}
+	if err := n.generation.Save(clusterID, lastToken); err != nil {
 		return err
 	}
 	// These addresses are checked only once, so that a trial with another secret does not keep
@@ -164,21 +179,26 @@ func (n *Node) checkProvisional(ctx context.Context) error {
 // giveWay returns the error that stops a provisional node in favor of peer's generation, or nil if a
 // first grant has reached the log meanwhile. restored means that the node starts from a backup.
 func (n *Node) giveWay(peer transport.Identity, restored bool) error {
-	provisional := true
-	if n.trans.Load() != nil {
-		if err := n.raft.StopIf(func() bool {
+	var err error
+	provisional, starting := true, n.trans.Load() == nil
+	if starting {
+		var lastToken uint64
+		lastToken, err = recovery.LastToken(n.dataDir)
+		provisional = n.generation.Provisional(n.ident.ClusterID(), lastToken)
+	} else {
+		err = n.raft.StopIf(func() bool {
 			stored, _ := n.rivals.preview.Of(n.View(), n.raft.Store) // as in withLog
 			provisional = n.generation.Provisional(n.ident.ClusterID(), cmp.Or(stored, n.View()).LastToken())
 			return provisional
-		}); err != nil {
-			return err
-		}
+		})
 	}
-	switch {
-	case !provisional:
+	switch trial := starting && n.lastRecovery().At.IsZero(); {
+	case err != nil:
+		return err
+	case !provisional && !trial:
 		n.generation.Confirm(n.ident.ClusterID())
 		return nil
-	case n.disposable() && !restored:
+	case provisional && n.disposable() && !restored:
 		_ = n.restartEmpty(fmt.Sprintf("its cluster was recovered, but the former one still runs on node %s at %s", peer.NodeID, peer.Addr))
 		return n.stopErr()
 	}

@@ -237,7 +237,7 @@ func (n *Node) components(bg *background) []component {
 			bg.run("disk", n.watchDisk)
 			bg.run("snapshots", n.watchSnapshots)
 			bg.run("replica comparison", n.compareReplicas)
-			bg.run("address book", func(ctx context.Context) error { return n.book.Run(ctx, n.raft.CurrentServers) })
+			bg.run("address book", func(ctx context.Context) error { return n.book.Run(ctx, n.keptAddresses) })
 			bg.run("address", n.watchAddress)
 			bg.run("clocks", n.clusterClock.Run)
 			bg.run("proposer", n.proposer.Run)

@@ -835,6 +835,7 @@ type Peer struct {
 	// Recent delays of slow members, each with the time until it expires, in milliseconds.
 	MemberDelays  map[uint32]uint32 `protobuf:"bytes,15,rep,name=member_delays,json=memberDelays,proto3" json:"member_delays,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	Provisional   bool              `protobuf:"varint,16,opt,name=provisional,proto3" json:"provisional,omitempty"` // see Generation
+	HasLeader     bool              `protobuf:"varint,17,opt,name=has_leader,json=hasLeader,proto3" json:"has_leader,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -977,6 +978,13 @@ func (x *Peer) GetMemberDelays() map[uint32]uint32 {
 func (x *Peer) GetProvisional() bool {
 	if x != nil {
 		return x.Provisional
+	}
+	return false
+}
+
+func (x *Peer) GetHasLeader() bool {
+	if x != nil {
+		return x.HasLeader
 	}
 	return false
 }
@@ -3783,7 +3791,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\rreplica_addrs\x18\x04 \x03(\tR\freplicaAddrs\x1a;\n" +
 	"\rAbsentMsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xca\x04\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xe9\x04\n" +
 	"\x04Peer\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1d\n" +
@@ -3804,7 +3812,9 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\tserved_ms\x18\r \x01(\x03R\bservedMs\x12\x1b\n" +
 	"\tonce_keys\x18\x0e \x03(\tR\bonceKeys\x12L\n" +
 	"\rmember_delays\x18\x0f \x03(\v2'.miwnode.node.v1.Peer.MemberDelaysEntryR\fmemberDelays\x12 \n" +
-	"\vprovisional\x18\x10 \x01(\bR\vprovisional\x1a?\n" +
+	"\vprovisional\x18\x10 \x01(\bR\vprovisional\x12\x1d\n" +
+	"\n" +
+	"has_leader\x18\x11 \x01(\bR\thasLeader\x1a?\n" +
 	"\x11MemberDelaysEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"`\n" +

@@ -12,6 +12,7 @@ import (
 
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/recovery"
+	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 const (
@@ -20,13 +21,13 @@ const (
 	continuityFile = "running"
 	// RefreshInterval is how often Refresh must be called.
 	RefreshInterval = 5 * time.Second
-	// maxRestart is a downtime into which no recovery fits.
-	maxRestart = MinWait - 10*time.Second
+	// maxRestart is well below the time for which a new generation grants nothing.
+	maxRestart = 25 * time.Second
 )
 
 // Continuity records whether a node is continuous: no recovery can have happened without it. A
-// recovery needs the promise of every running survivor, so that holds unless the node has been down
-// for long, or has promised, since a leader last served it.
+// recovery needs the promise of every running survivor, so that holds unless the node has restarted
+// or promised since a leader last served it.
 type Continuity struct {
 	Dir   *datadir.Dir
 	holds atomic.Bool
@@ -39,12 +40,11 @@ func (c *Continuity) Holds() bool { return c.holds.Load() }
 // Set records that the node's generation is known to be the current one.
 func (c *Continuity) Set() { c.holds.Store(true) }
 
-// Load inherits the continuity of the previous start, if that has only just ended.
-func (c *Continuity) Load(now time.Time) {
-	if info, err := os.Stat(c.Dir.Path(continuityFile)); err == nil {
-		down := now.Sub(info.ModTime())
-		c.holds.Store(down >= 0 && down < maxRestart)
-	}
+// Recent reports whether the node was continuous until a restart moments ago. A recovery may have
+// happened since, but cannot have granted a lease.
+func (c *Continuity) Recent(now time.Time) bool {
+	info, err := os.Stat(c.Dir.Path(continuityFile))
+	return err == nil && !now.Before(info.ModTime()) && now.Sub(info.ModTime()) < maxRestart
 }
 
 // Refresh saves the continuity for the next start. After a failure, that start only checks more.
@@ -76,6 +76,19 @@ const (
 	// Vouched means that a continuous member lists the leader.
 	Vouched
 )
+
+// Overruling returns a node whose generation prevails over that of a leader that is not continuous, or
+// nil. Either a later generation has granted, or this one has not and an earlier one has resumed.
+// That node may have no quorum, and cannot recover beside a leader.
+func (s Survey) Overruling() *nodepb.SurveyReply {
+	for _, n := range s.nodes(true) {
+		resumed := n.Continuous && recovery.Supersedes(s.Self.ClusterId, n.ClusterId) && !recovery.Supersedes(s.Self.Confirmed, n.ClusterId)
+		if resumed || recovery.Supersedes(n.Confirmed, s.Self.ClusterId) {
+			return n
+		}
+	}
+	return nil
+}
 
 // CheckCurrent returns an error if a recovery may have replaced this node's generation, or may be
 // about to. members holds the IDs in the node's configuration.

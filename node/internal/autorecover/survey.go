@@ -185,13 +185,9 @@ func checkNoElection(survivors []*nodepb.SurveyReply) error {
 }
 
 func wouldVote(n, candidate *nodepb.SurveyReply) bool {
-	return n.ClusterId == candidate.ClusterId && n.Log.GetMayVote() && CompareLogs(candidate.Log, n.Log) >= 0 &&
-		hasVoter(candidate.Log, n) && (len(n.Log.Voters) == 0 || hasVoter(n.Log, candidate))
-}
-
-func hasVoter(log *nodepb.SurvivorLog, n *nodepb.SurveyReply) bool {
-	directory, ok := log.GetVoters()[n.NodeId]
-	return ok && (directory == "" || directory == n.Directory)
+	directory, voter := candidate.Log.GetVoters()[n.NodeId]
+	return voter && (directory == "" || directory == n.Directory) &&
+		n.ClusterId == candidate.ClusterId && n.Log.GetMayVote() && CompareLogs(candidate.Log, n.Log) >= 0
 }
 
 func (s Survey) checkReplacement() error {

@@ -154,6 +154,23 @@ func TestCheckCurrent(t *testing.T) {
 	}
 }
 
+func TestOverruling(t *testing.T) {
+	for name, tc := range map[string]testCase[string]{
+		"same generation":      {func(f fixture) { f.b.Continuous = true }, ""},
+		"later, provisional":   {func(f fixture) { f.b.ClusterId = later }, ""},
+		"later has granted":    {func(f fixture) { f.b.ClusterId, f.b.Confirmed = "c.3.600.r", later }, "b"},
+		"earlier":              {func(f fixture) { f.a.ClusterId = later }, ""},
+		"earlier has resumed":  {func(f fixture) { f.a.ClusterId, f.b.Continuous = later, true }, "b"},
+		"but this has granted": {func(f fixture) { f.a.ClusterId, f.a.Confirmed, f.b.Continuous = later, later, true }, ""},
+	} {
+		f := newFixture()
+		tc.edit(f)
+		if got := f.Overruling().GetNodeId(); got != tc.want {
+			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
+	}
+}
+
 func TestWaitRestarts(t *testing.T) {
 	start := time.Unix(1, 0)
 	for name, tc := range map[string]testCase[time.Duration]{

@@ -408,7 +408,7 @@ func (p *Proposer) forward(ctx context.Context) {
 func (p *Proposer) send(ctx context.Context, leader string, q *nodepb.ProposeRequest, commands []*command) {
 	cctx, cancel := context.WithTimeoutCause(p.leaderCtx.Context(), p.timeout+2*p.latency.Extra(), protocol.ErrSlowLeader)
 	var reply nodepb.ProposeReply
-	sent := p.clock.Boot()
+	sent, cluster := p.clock.Boot(), p.machine.View().Cluster().ID
 	err := p.call.Call(cctx, leader, protocol.MethodPropose, q, &reply)
 	// If this side gave up, the cause (such as the node stopping) can look like a refusal by
 	// the leader, but it implies nothing about the request's outcome.
@@ -446,6 +446,12 @@ func (p *Proposer) send(ctx context.Context, leader string, q *nodepb.ProposeReq
 		for _, c := range commands {
 			p.complete(c, commandReply{err: p.uncertain(c.seq, "applied, but not yet by the local replica: %v", err)})
 		}
+		return
+	}
+	if now := p.machine.View().Cluster(); now.ID != cluster && now.Generation > 1 {
+		// A recovery has passed the revision, and may have lost the entry.
+		p.requeue(commands, true)
+		syncutil.Notify(p.wake)
 		return
 	}
 	p.group.completed(len(commands), sent, p.clock.Boot())

@@ -63,20 +63,19 @@ func NextGeneration(former *fsm.View, lastToken uint64, now time.Time) string {
 	}.clusterID()
 }
 
-// WithoutSuperseded drops the peers whose generation another peer has replaced. The peers of a
-// provisional generation come last, because it gives way to one that can admit a node.
+// WithoutSuperseded drops the peers whose generation another peer has replaced, or is about to give
+// way to that of another peer. If there are peers with a cluster, at least one of them remains.
 func WithoutSuperseded(peers []*nodepb.Peer) []*nodepb.Peer {
-	var first, last []*nodepb.Peer
-	for _, p := range peers {
-		switch {
-		case slices.ContainsFunc(peers, func(o *nodepb.Peer) bool { return !o.Provisional && Supersedes(o.ClusterId, p.ClusterId) }):
-		case p.Provisional:
-			last = append(last, p)
-		default:
-			first = append(first, p)
-		}
+	drop := func(loses func(p, other *nodepb.Peer) bool) {
+		peers = slices.DeleteFunc(slices.Clone(peers), func(p *nodepb.Peer) bool {
+			return slices.ContainsFunc(peers, func(other *nodepb.Peer) bool { return loses(p, other) })
+		})
 	}
-	return append(first, last...)
+	drop(func(p, other *nodepb.Peer) bool {
+		return !other.Provisional && Supersedes(other.ClusterId, p.ClusterId)
+	})
+	drop(func(p, other *nodepb.Peer) bool { return other.HasLeader && Supersedes(p.ClusterId, other.ClusterId) })
+	return peers
 }
 
 // SupersededRecord is the content of SupersededFile.

@@ -110,6 +110,20 @@ func readReplica(d *datadir.Dir) (*replica, error) {
 	return r, nil
 }
 
+// LastToken returns the newest token in the whole log of a node that has not opened its storage.
+func LastToken(d *datadir.Dir) (uint64, error) {
+	log, err := raftstore.OpenOfflineLog(d)
+	if err != nil {
+		return 0, err
+	}
+	defer log.Close()
+	r := &replica{state: fsm.NewState()}
+	if err := r.load(d, log.Last, log.Get); err != nil {
+		return 0, err
+	}
+	return r.state.View().LastToken(), nil
+}
+
 // ReadStopped returns the result of the whole log of a node whose raft has stopped. If the node has
 // not received the cluster's state, it returns the result of first.
 func ReadStopped(d *datadir.Dir, log *raftstore.Store, first *fsm.InitCluster) (*fsm.State, error) {
