@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -40,7 +41,8 @@ type lifecycleHistory struct {
 	disturbances []string
 }
 
-// processRecord is one start of a replica. It belongs to at most one cluster.
+// processRecord is one start of a replica. It belongs to at most one cluster, in one or more
+// generations.
 type processRecord struct {
 	name              string
 	cluster           string // empty if it never had one
@@ -51,6 +53,7 @@ type processRecord struct {
 	rejoined          bool   // the operator called Rejoin
 	lostTo            string // the cluster for which it gave up its own
 	failure           string // an unexpected error of New or Run
+	killed            atomic.Bool
 }
 
 func (p *processRecord) aliveAt(t time.Duration) bool { return p.start <= t && t < p.end }

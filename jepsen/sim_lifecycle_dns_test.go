@@ -25,9 +25,10 @@ const (
 	dnsPartial    dnsFault = "partial DNS"    // older records are missing, with an error
 	dnsIncomplete dnsFault = "incomplete DNS" // each replica misses some records, without an error
 	dnsHiding     dnsFault = "hiding DNS"     // each replica sees only its own side
+	dnsFailing    dnsFault = "failing DNS"    // the lookups of some replicas fail
 )
 
-// maxDNSLag is the age of the oldest answer under dnsStale.
+// maxDNSLag is the default of dnsModel.maxLag.
 const maxDNSLag = 8 * time.Second
 
 // dnsRecord lists the address of a replica from its start until its exit, ready or not.
@@ -41,6 +42,7 @@ type dnsRecord struct {
 // dnsModel computes the answers for both join names. It has no clock and no lock.
 type dnsModel struct {
 	records []*dnsRecord
+	maxLag  time.Duration // the age of the oldest answer under dnsStale
 	fault   dnsFault
 	since   time.Duration // the start of the fault
 	salt    uint64        // varies the fault's choices
@@ -58,8 +60,11 @@ func (d *dnsModel) answer(asker *dnsRecord, now time.Duration, foreign func(addr
 	if asker.name != ownJoinName {
 		fault = dnsCorrect
 	}
+	if fault == dnsFailing && d.draw(asker.replica, 0) < 0.6 {
+		return nil, true
+	}
 	if fault == dnsStale {
-		at = max(d.since, now-time.Duration(d.draw(asker.replica, 0)*float64(maxDNSLag)))
+		at = max(d.since, now-time.Duration(d.draw(asker.replica, 0)*float64(d.maxLag)))
 	}
 	var others []string
 	for _, r := range d.records {
@@ -114,6 +119,11 @@ func (n lifecycleNetwork) Lookup(ctx context.Context, name string) ([]string, er
 	if len(answer.omitted) > 0 && !asker.stranger {
 		s.history.answers = append(s.history.answers, answer)
 	}
+	return lookupResult(name, addrs, partial)
+}
+
+// lookupResult adds the resolver's error to an answer.
+func lookupResult(name string, addrs []string, partial bool) ([]string, error) {
 	switch {
 	case partial:
 		return addrs, &net.DNSError{Err: "server misbehaving", Name: name, IsTemporary: true}

@@ -18,8 +18,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// The replicas of TestSimLifecycle, with their supervisors and their work. All of it runs
-// in a bubble.
+// The replicas of TestSimLifecycle and TestSimRecovery, with their supervisors and their work. All
+// of it runs in a bubble.
 
 // lifecycleSim runs replicas and records what they do.
 type lifecycleSim struct {
@@ -28,6 +28,11 @@ type lifecycleSim struct {
 	log   *slog.Logger // nil without MIW_SIM_LOG
 	began time.Time
 	wg    sync.WaitGroup
+
+	// A simulation may replace these before it starts a replica. The first two run with mu held.
+	editConfig func(*lifecycleReplica, *node.Config)
+	editHooks  func(*lifecycleReplica, *node.TestHooks)
+	onRun      func(context.Context, *coord.Lease, *runRecord)
 
 	mu          sync.Mutex          // guards the following, the records and the replicas
 	all         []*lifecycleReplica // by index in nodes
@@ -68,9 +73,10 @@ func (r *lifecycleReplica) running() bool { return r.node != nil && r.process.en
 func newLifecycleSim(t *testing.T, cfg lifecycleConfig) *lifecycleSim {
 	s := &lifecycleSim{cfg: cfg, began: time.Now(), ingredients: map[string]bool{}}
 	s.log = simLogger(s.now)
+	s.dns.maxLag, s.onRun = maxDNSLag, s.checkpoint
 	// Replica 0 never starts. It exists because nodetest creates at least one node.
 	s.all = []*lifecycleReplica{{}}
-	s.nodes = nodetest.New(t, nodetest.Config{Nodes: 1, Seed: uint64(cfg.seed), Idle: true, Unchecked: true, Edit: s.configure})
+	s.nodes = nodetest.New(t, nodetest.Config{Nodes: 1, Seed: uint64(cfg.seed), Idle: true, Unchecked: true, Edit: s.configure, Seams: s.hook})
 	s.nodes.Net.SetDefault(cfg.latency, cfg.latency, 0)
 	return s
 }
@@ -93,6 +99,14 @@ func (s *lifecycleSim) notef(format string, args ...any) {
 	if s.log != nil {
 		s.log.Info("story: " + line)
 	}
+}
+
+// shortCluster abbreviates a cluster ID, and keeps its generations apart.
+func shortCluster(id string) string {
+	if parts := strings.Split(id, "."); len(parts) == 4 {
+		return fmt.Sprintf("%.8s.%s.%.4s", parts[0], parts[1], parts[3])
+	}
+	return fmt.Sprintf("%.8s", id)
 }
 
 // use records that the seed has an ingredient.
@@ -118,6 +132,15 @@ func (s *lifecycleSim) configure(i int, c *node.Config) {
 		c.Join, c.BootstrapExpect = nil, 0
 	default:
 		c.Join, c.BootstrapExpect, c.Ephemeral = s.cfg.join(), s.cfg.expect(), s.cfg.ephemeral
+	}
+	if s.editConfig != nil {
+		s.editConfig(r, c)
+	}
+}
+
+func (s *lifecycleSim) hook(i int, h *node.TestHooks) {
+	if s.editHooks != nil {
+		s.locked(func() { s.editHooks(s.all[i], h) })
 	}
 }
 
@@ -195,7 +218,7 @@ func (s *lifecycleSim) launch(r *lifecycleReplica) bool {
 	n, done := s.nodes.Node(r.index), s.nodes.Done(r.index)
 	r.node, p.cluster = n, n.ClusterID()
 	p.resumed = p.cluster != "" && r.starts > 1
-	s.notef("%s starts as %.12s at %s, cluster %.8q", p.name, n.ID(), r.ip, p.cluster)
+	s.notef("%s starts as %.12s at %s, cluster %q", p.name, n.ID(), r.ip, shortCluster(p.cluster))
 
 	ctx, cancel := context.WithCancel(context.Background())
 	s.wg.Go(func() {
@@ -203,7 +226,7 @@ func (s *lifecycleSim) launch(r *lifecycleReplica) bool {
 		case <-n.Ready():
 			s.locked(func() {
 				p.ready, p.cluster = s.now(), n.ClusterID()
-				s.notef("%s is ready in %.8s", p.name, p.cluster)
+				s.notef("%s is ready in %s", p.name, shortCluster(p.cluster))
 			})
 		case <-done:
 		}
@@ -226,7 +249,8 @@ func (s *lifecycleSim) reap(r *lifecycleReplica, requested bool) (again bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := r.process
-	if s.finished || p.end != notYet { // it was killed
+	if s.finished || p.killed.Load() {
+		s.recordKill(r, p)
 		return false
 	}
 	s.recordExit(r, fmt.Sprintf("exits: %v", err))
@@ -249,7 +273,7 @@ func (s *lifecycleSim) recordExit(r *lifecycleReplica, how string) {
 	if cluster := r.node.ClusterID(); cluster != "" {
 		r.process.cluster = cluster
 	}
-	s.notef("%s of %.8q %s", r.process.name, r.process.cluster, how)
+	s.notef("%s of %q %s", r.process.name, shortCluster(r.process.cluster), how)
 }
 
 // end has the supervisor of a replica call f, and waits until the replica is down.
@@ -276,18 +300,22 @@ func (s *lifecycleSim) stop(r *lifecycleReplica) {
 func (s *lifecycleSim) crash(r *lifecycleReplica) {
 	s.end(r, func() {
 		s.nodes.Kill(r.index)
-		s.locked(func() {
-			if s.finished {
-				return
-			}
-			s.recordExit(r, "is killed")
-			for _, run := range s.history.runs {
-				if run.process == r.process {
-					run.end = min(run.end, s.now())
-				}
-			}
-		})
+		s.locked(func() { s.recordKill(r, r.process) })
 	})
+}
+
+// recordKill ends the records of a process and its runs, unless it has exited. The caller holds s.mu.
+func (s *lifecycleSim) recordKill(r *lifecycleReplica, p *processRecord) {
+	if s.finished || p.end != notYet {
+		return
+	}
+	p.killed.Store(true)
+	s.recordExit(r, "is killed")
+	for _, run := range s.history.runs {
+		if run.process == p {
+			run.end = min(run.end, s.now())
+		}
+	}
 }
 
 // leave removes a replica from its cluster, and reports whether it has stopped.
@@ -318,10 +346,10 @@ func (s *lifecycleSim) work(ctx context.Context, n *node.Node, p *processRecord)
 			if p.end == notYet && !s.finished {
 				p.cluster = n.ClusterID()
 				s.history.runs = append(s.history.runs, run)
-				s.notef("%s runs the singleton in %.8s with token %d", p.name, p.cluster, run.token)
+				s.notef("%s runs the singleton in %s with token %d", p.name, shortCluster(p.cluster), run.token)
 			}
 		})
-		s.checkpoint(ctx, lease, run)
+		s.onRun(ctx, lease, run)
 		select {
 		case <-ctx.Done():
 		case <-lease.Draining():
@@ -434,8 +462,8 @@ func (s *lifecycleSim) finish() string {
 			if r.running() {
 				st := r.node.Status()
 				r.process.cluster = st.ClusterID
-				fmt.Fprintf(&status, "%s %.12s at %s: cluster %.8q, %s, term %d, leader %.12q, %d of %d voters alive, readiness error: %v\n",
-					r.process.name, st.NodeID, r.ip, st.ClusterID, st.Role, st.Term, st.LeaderID, st.Quorum.Alive, st.Quorum.Voters, r.node.ReadyErr())
+				fmt.Fprintf(&status, "%s %.12s at %s: cluster %q, %s, term %d, leader %.12q, %d of %d voters alive, readiness error: %v\n",
+					r.process.name, st.NodeID, r.ip, shortCluster(st.ClusterID), st.Role, st.Term, st.LeaderID, st.Quorum.Alive, st.Quorum.Voters, r.node.ReadyErr())
 			}
 		}
 	})

@@ -11,12 +11,14 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// lifecycleFloors gives the percentage of seeds that must have each ingredient in a soak run
-// of at least lifecycleFloorSeeds.
-var lifecycleFloors = []struct {
+// ingredientFloor is the percentage of seeds that must have an ingredient in a soak run of at least
+// lifecycleFloorSeeds.
+type ingredientFloor struct {
 	ingredient string
 	percent    int
-}{
+}
+
+var lifecycleFloors = []ingredientFloor{
 	{"ephemeral", 30},
 	{"persistent", 20},
 	{generatedIDs, 15},
@@ -52,29 +54,39 @@ const lifecycleFloorSeeds = 300
 // unreliable DNS, and checks that they act as one cluster.
 func TestSimLifecycle(t *testing.T) {
 	seeds, from := selectSeeds(40, 6)
+	runStories(t, from, seeds, lifecycleFloors, runLifecycle)
+}
+
+// runStories runs each seed in a bubble, and checks the ingredients of all.
+func runStories(t *testing.T, from int64, seeds int, floors []ingredientFloor, run func(*testing.T, int64, *replay.Totals) []string) {
 	var totals replay.Totals
 	checkTotals(t, &totals, func(n map[string]int) {
-		for _, f := range lifecycleFloors {
+		for _, f := range floors {
 			if ran := n["seeds"]; soak.Enabled() && ran >= lifecycleFloorSeeds && 100*n[f.ingredient] < f.percent*ran {
 				t.Errorf("%d of %d seeds had %q, want at least %d%%", n[f.ingredient], ran, f.ingredient, f.percent)
 			}
 		}
 	})
 	replay.Run(t, from, seeds, func(t *testing.T, seed int64) (story any) {
-		synctest.Test(t, func(t *testing.T) { story = runLifecycle(t, seed, &totals) })
+		synctest.Test(t, func(t *testing.T) { story = run(t, seed, &totals) })
 		return story
 	}, &totals)
 }
 
-// runLifecycle runs and checks one seed, and counts its ingredients. It returns the story and
-// the final status.
+// runLifecycle runs and checks one seed.
 func runLifecycle(t *testing.T, seed int64, totals *replay.Totals) []string {
 	rng := rand.New(rand.NewPCG(uint64(seed), 0x6c696665))
 	s := newLifecycleSim(t, drawLifecycleConfig(seed, rng))
 	(&lifecycleWorkload{lifecycleSim: s, rng: rng, retired: map[int]*lifecycleReplica{}}).run()
 	status := s.finish()
 	s.ingredients["two clusters ran the singleton"] = s.history.hasOverlap()
-	verdicts := checkLifecycle(&s.history)
+	return s.conclude(t, s.cfg, checkLifecycle(&s.history), status, totals)
+}
+
+// conclude reports the failed checks and counts the ingredients. It returns the story and the final
+// status.
+func (s *lifecycleSim) conclude(t *testing.T, settings any, verdicts []jepsen.Verdict, status string, totals *replay.Totals) []string {
+	seed := s.cfg.seed
 	if failed := jepsen.FailedChecks(verdicts); len(failed) > 0 {
 		var faults []string
 		for _, v := range verdicts {
@@ -83,7 +95,7 @@ func runLifecycle(t *testing.T, seed int64, totals *replay.Totals) []string {
 			}
 		}
 		t.Errorf("seed %d fails %v\n%s\nsettings: %+v\nstory:\n%s\nstatus:\n%sreplay: %s",
-			seed, failed, strings.Join(faults, "\n"), s.cfg, strings.Join(s.story, "\n"), status, replayCommand(t, seed))
+			seed, failed, strings.Join(faults, "\n"), settings, strings.Join(s.story, "\n"), status, replayCommand(t, seed))
 	}
 	totals.Add("seeds", 1)
 	for ingredient, used := range s.ingredients {
