@@ -15,7 +15,7 @@ having  = $(addprefix ./,$(sort $(dir $(shell git grep -lE '^func ($(1))' -- '*_
 PROCESS = $(call having,TestProcess)
 # The packages that have the flag -exact, and the simulations that take seeds.
 EXACT   = ./jepsen ./internal/app/schedule ./internal/testing/replay
-SEEDED  = TestSim(App|Catalog|Client|Deploy|Group|Hang|Lifecycle|Members|Schedule)?
+SEEDED  = TestSim(App|Catalog|Client|Deploy|Group|Hang|Lifecycle|Members|Recovery|Schedule)?
 # The other test files that -short affects, directly or through coord's variable scale, and their tests.
 SHORTENED = $(shell git grep -lF 'testing.Short()' -- '*_test.go' $(EXACT:./%=':!%') $(MODULES:%=':!%') ':!deploy' ':!bench'; git grep -lw scale -- 'coord/*_test.go')
 LONG    = $(shell grep -ho '^func Test[[:alnum:]_]*' $(SHORTENED) | cut -c6- | sort -u | paste -sd '|' -)
@@ -73,7 +73,7 @@ race: ## the short tests under the race detector
 	$(RACE) -short -run Machine ./fsm
 
 # One seed in five runs on the ordinary runtime, which preempts. make test has run jepsen's checkers at full size.
-sim: ## simulated clusters: 572 seeds, most of them in exact mode, and 62 under the race detector; planted bugs; the model
+sim: ## simulated clusters: 584 seeds, most of them in exact mode, and 64 under the race detector; planted bugs; the model
 	$(GO) test -timeout 30m -skip '^Test(Process|Check|Register|History|Recorder|Report|Loopback|.*Checker$$)' ./jepsen ./internal/testing/replay -exact 80
 	$(GO) test -run '^Test(Sim|Exact)' ./internal/app/schedule -exact 80
 	$(GO) test -timeout 30m ./jepsen/model

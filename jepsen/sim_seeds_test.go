@@ -201,7 +201,7 @@ func checkTotals(t *testing.T, totals *replay.Totals, check func(map[string]int)
 func TestExactReplay(t *testing.T) {
 	seeds, from := selectSeeds(1, 1)
 	for _, test := range []string{
-		"TestSim", "TestSimApp", "TestSimCatalog", "TestSimClient", "TestSimDeploy", "TestSimGroup", "TestSimHang", "TestSimLifecycle", "TestSimMembers",
+		"TestSim", "TestSimApp", "TestSimCatalog", "TestSimClient", "TestSimDeploy", "TestSimGroup", "TestSimHang", "TestSimLifecycle", "TestSimMembers", "TestSimRecovery",
 	} {
 		t.Run(test, func(t *testing.T) {
 			for i := range int64(seeds) {
