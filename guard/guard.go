@@ -160,7 +160,7 @@ func (g *Guard) sendFeed() {
 
 // Spawn starts a command. It returns once the command's record is on disk and the command is
 // running, or with the reason why it is not. If ctx is done first, the command is killed in
-// case it starts.
+// case it has started, and Spawn waits for that. After an error, none of its processes is left.
 func (g *Guard) Spawn(ctx context.Context, s Spec) (*Process, error) {
 	if err := s.validate(); err != nil {
 		return nil, err
@@ -226,16 +226,10 @@ func (g *Guard) spawn(ctx context.Context, s Spec, job *jobControl) (*Process, e
 		closeFiles(files)
 		return nil, err
 	}
-	select {
-	case err := <-p.started:
-		if err != nil {
-			return nil, err
-		}
-		return p, nil
-	case <-ctx.Done():
-		p.Stop(-1)
-		return nil, context.Cause(ctx)
+	if err := p.awaitStart(ctx); err != nil {
+		return nil, err
 	}
+	return p, nil
 }
 
 // Close stops the guard and its commands, which get SIGTERM and then SIGKILL when their stop

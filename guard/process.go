@@ -34,6 +34,21 @@ type Process struct {
 	start    uint64 // likewise
 }
 
+// awaitStart waits until the command runs. It fails only once no process of the command exists or
+// can still start, because the caller may then release the lease.
+func (p *Process) awaitStart(ctx context.Context) error {
+	select {
+	case err := <-p.started:
+		return err
+	case <-ctx.Done():
+	}
+	p.Stop(-1)
+	if <-p.started == nil {
+		<-p.done
+	}
+	return context.Cause(ctx)
+}
+
 // PID returns the process ID of the command, which is also its process group ID.
 func (p *Process) PID() int {
 	p.guard.mu.Lock()

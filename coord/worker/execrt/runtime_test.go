@@ -172,14 +172,29 @@ func gone(t *testing.T, pid string) {
 	}
 }
 
+// notifyingSpawner closes spawned when Spawn has succeeded.
+type notifyingSpawner struct {
+	execrt.Spawner
+	spawned chan struct{}
+}
+
+func (n notifyingSpawner) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) {
+	p, err := n.Spawner.Spawn(ctx, s)
+	if err == nil {
+		close(n.spawned)
+	}
+	return p, err
+}
+
 // When Run returns, all descendants of the command are gone, whether it was stopped or lost
 // its lease.
 func TestRun_KillsDescendants(t *testing.T) {
 	for name, cause := range map[string]error{"stopped": coord.ErrDrained, "lost": coord.ErrLost} {
 		t.Run(name, func(t *testing.T) {
-			dir := ""
-			b := start(t, newRuntime(t, func(c *execrt.Config) { dir = c.Dir }), "family")
+			dir, spawned := "", make(chan struct{})
+			b := start(t, newRuntime(t, func(c *execrt.Config) { dir, c.Spawner = c.Dir, notifyingSpawner{c.Spawner, spawned} }), "family")
 			b.log.Await("it", "ready")
+			<-spawned // a command can write before Spawn returns, and a canceled Spawn reports no signal
 			files, err := filepath.Glob(filepath.Join(dir, "work-*", "child"))
 			if err != nil || len(files) != 1 {
 				t.Fatal(files, err)
