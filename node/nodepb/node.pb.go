@@ -138,6 +138,7 @@ type KeepAliveRequest struct {
 	Report         *RunReport             `protobuf:"bytes,2,opt,name=report,proto3" json:"report,omitempty"`                                        // the sender's runs, while it has any
 	Activity       *Activity              `protobuf:"bytes,3,opt,name=activity,proto3" json:"activity,omitempty"`                                    // the sender's own, while it has runs
 	WantActivities bool                   `protobuf:"varint,4,opt,name=want_activities,json=wantActivities,proto3" json:"want_activities,omitempty"` // the sender is a voter, and may be the next leader
+	Faults         []*VoterFault          `protobuf:"bytes,5,rep,name=faults,proto3" json:"faults,omitempty"`                                        // those that the sender observes
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -200,6 +201,13 @@ func (x *KeepAliveRequest) GetWantActivities() bool {
 	return false
 }
 
+func (x *KeepAliveRequest) GetFaults() []*VoterFault {
+	if x != nil {
+		return x.Faults
+	}
+	return nil
+}
+
 type KeepAliveReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -207,6 +215,7 @@ type KeepAliveReply struct {
 	Report        *RunReply              `protobuf:"bytes,3,opt,name=report,proto3" json:"report,omitempty"`   // absent if the report was not accepted
 	Clock         *ClockReading          `protobuf:"bytes,4,opt,name=clock,proto3" json:"clock,omitempty"`
 	Activities    []*Activity            `protobuf:"bytes,5,rep,name=activities,proto3" json:"activities,omitempty"` // all that the leader knows, if the request wants them
+	Faults        []*VoterFault          `protobuf:"bytes,6,rep,name=faults,proto3" json:"faults,omitempty"`         // all that the leader knows
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -276,6 +285,196 @@ func (x *KeepAliveReply) GetActivities() []*Activity {
 	return nil
 }
 
+func (x *KeepAliveReply) GetFaults() []*VoterFault {
+	if x != nil {
+		return x.Faults
+	}
+	return nil
+}
+
+// VoterFault is a reason not to count on a voter; see voters.Fault.
+type VoterFault struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reporter      string                 `protobuf:"bytes,1,opt,name=reporter,proto3" json:"reporter,omitempty"`
+	Voter         string                 `protobuf:"bytes,2,opt,name=voter,proto3" json:"voter,omitempty"`
+	Link          bool                   `protobuf:"varint,3,opt,name=link,proto3" json:"link,omitempty"`
+	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VoterFault) Reset() {
+	*x = VoterFault{}
+	mi := &file_node_nodepb_node_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VoterFault) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VoterFault) ProtoMessage() {}
+
+func (x *VoterFault) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VoterFault.ProtoReflect.Descriptor instead.
+func (*VoterFault) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *VoterFault) GetReporter() string {
+	if x != nil {
+		return x.Reporter
+	}
+	return ""
+}
+
+func (x *VoterFault) GetVoter() string {
+	if x != nil {
+		return x.Voter
+	}
+	return ""
+}
+
+func (x *VoterFault) GetLink() bool {
+	if x != nil {
+		return x.Link
+	}
+	return false
+}
+
+func (x *VoterFault) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+// DialBack asks a member to open a new connection to the caller. It also exchanges the faults
+// that keep-alives would carry.
+type DialBackRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	TimeoutMs     uint32                 `protobuf:"varint,1,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	Faults        []*VoterFault          `protobuf:"bytes,2,rep,name=faults,proto3" json:"faults,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DialBackRequest) Reset() {
+	*x = DialBackRequest{}
+	mi := &file_node_nodepb_node_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DialBackRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DialBackRequest) ProtoMessage() {}
+
+func (x *DialBackRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DialBackRequest.ProtoReflect.Descriptor instead.
+func (*DialBackRequest) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *DialBackRequest) GetTimeoutMs() uint32 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
+}
+
+func (x *DialBackRequest) GetFaults() []*VoterFault {
+	if x != nil {
+		return x.Faults
+	}
+	return nil
+}
+
+type DialBackReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Error         string                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`                     // empty if it has connected
+	CanLead       bool                   `protobuf:"varint,2,opt,name=can_lead,json=canLead,proto3" json:"can_lead,omitempty"` // it follows the caller, votes, and can connect to a majority without the caller
+	Faults        []*VoterFault          `protobuf:"bytes,3,rep,name=faults,proto3" json:"faults,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DialBackReply) Reset() {
+	*x = DialBackReply{}
+	mi := &file_node_nodepb_node_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DialBackReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DialBackReply) ProtoMessage() {}
+
+func (x *DialBackReply) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DialBackReply.ProtoReflect.Descriptor instead.
+func (*DialBackReply) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *DialBackReply) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *DialBackReply) GetCanLead() bool {
+	if x != nil {
+		return x.CanLead
+	}
+	return false
+}
+
+func (x *DialBackReply) GetFaults() []*VoterFault {
+	if x != nil {
+		return x.Faults
+	}
+	return nil
+}
+
 // ClockReading is the leader's shared clock when the request arrived and when it was answered.
 type ClockReading struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -288,7 +487,7 @@ type ClockReading struct {
 
 func (x *ClockReading) Reset() {
 	*x = ClockReading{}
-	mi := &file_node_nodepb_node_proto_msgTypes[4]
+	mi := &file_node_nodepb_node_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -300,7 +499,7 @@ func (x *ClockReading) String() string {
 func (*ClockReading) ProtoMessage() {}
 
 func (x *ClockReading) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[4]
+	mi := &file_node_nodepb_node_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -313,7 +512,7 @@ func (x *ClockReading) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockReading.ProtoReflect.Descriptor instead.
 func (*ClockReading) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{4}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ClockReading) GetClock() uint64 {
@@ -351,7 +550,7 @@ type Activity struct {
 
 func (x *Activity) Reset() {
 	*x = Activity{}
-	mi := &file_node_nodepb_node_proto_msgTypes[5]
+	mi := &file_node_nodepb_node_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -363,7 +562,7 @@ func (x *Activity) String() string {
 func (*Activity) ProtoMessage() {}
 
 func (x *Activity) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[5]
+	mi := &file_node_nodepb_node_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -376,7 +575,7 @@ func (x *Activity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activity.ProtoReflect.Descriptor instead.
 func (*Activity) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{5}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Activity) GetHolder() string {
@@ -417,7 +616,7 @@ type IdleGrant struct {
 
 func (x *IdleGrant) Reset() {
 	*x = IdleGrant{}
-	mi := &file_node_nodepb_node_proto_msgTypes[6]
+	mi := &file_node_nodepb_node_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -429,7 +628,7 @@ func (x *IdleGrant) String() string {
 func (*IdleGrant) ProtoMessage() {}
 
 func (x *IdleGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[6]
+	mi := &file_node_nodepb_node_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -442,7 +641,7 @@ func (x *IdleGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdleGrant.ProtoReflect.Descriptor instead.
 func (*IdleGrant) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{6}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *IdleGrant) GetToken() uint64 {
@@ -470,7 +669,7 @@ type SessionAnswer struct {
 
 func (x *SessionAnswer) Reset() {
 	*x = SessionAnswer{}
-	mi := &file_node_nodepb_node_proto_msgTypes[7]
+	mi := &file_node_nodepb_node_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -482,7 +681,7 @@ func (x *SessionAnswer) String() string {
 func (*SessionAnswer) ProtoMessage() {}
 
 func (x *SessionAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[7]
+	mi := &file_node_nodepb_node_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -495,7 +694,7 @@ func (x *SessionAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionAnswer.ProtoReflect.Descriptor instead.
 func (*SessionAnswer) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{7}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SessionAnswer) GetCode() uint32 {
@@ -528,7 +727,7 @@ type TermRequest struct {
 
 func (x *TermRequest) Reset() {
 	*x = TermRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[8]
+	mi := &file_node_nodepb_node_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -540,7 +739,7 @@ func (x *TermRequest) String() string {
 func (*TermRequest) ProtoMessage() {}
 
 func (x *TermRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[8]
+	mi := &file_node_nodepb_node_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -553,7 +752,7 @@ func (x *TermRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TermRequest.ProtoReflect.Descriptor instead.
 func (*TermRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{8}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{11}
 }
 
 type TermReply struct {
@@ -565,7 +764,7 @@ type TermReply struct {
 
 func (x *TermReply) Reset() {
 	*x = TermReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[9]
+	mi := &file_node_nodepb_node_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -577,7 +776,7 @@ func (x *TermReply) String() string {
 func (*TermReply) ProtoMessage() {}
 
 func (x *TermReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[9]
+	mi := &file_node_nodepb_node_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -590,7 +789,7 @@ func (x *TermReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TermReply.ProtoReflect.Descriptor instead.
 func (*TermReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{9}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TermReply) GetTerm() uint64 {
@@ -610,7 +809,7 @@ type ReadIndexRequest struct {
 
 func (x *ReadIndexRequest) Reset() {
 	*x = ReadIndexRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[10]
+	mi := &file_node_nodepb_node_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -622,7 +821,7 @@ func (x *ReadIndexRequest) String() string {
 func (*ReadIndexRequest) ProtoMessage() {}
 
 func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[10]
+	mi := &file_node_nodepb_node_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -635,7 +834,7 @@ func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexRequest.ProtoReflect.Descriptor instead.
 func (*ReadIndexRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{10}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{13}
 }
 
 type ReadIndexReply struct {
@@ -647,7 +846,7 @@ type ReadIndexReply struct {
 
 func (x *ReadIndexReply) Reset() {
 	*x = ReadIndexReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[11]
+	mi := &file_node_nodepb_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -659,7 +858,7 @@ func (x *ReadIndexReply) String() string {
 func (*ReadIndexReply) ProtoMessage() {}
 
 func (x *ReadIndexReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[11]
+	mi := &file_node_nodepb_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -672,7 +871,7 @@ func (x *ReadIndexReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexReply.ProtoReflect.Descriptor instead.
 func (*ReadIndexReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{11}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReadIndexReply) GetRevision() uint64 {
@@ -694,7 +893,7 @@ type DiscoverRequest struct {
 
 func (x *DiscoverRequest) Reset() {
 	*x = DiscoverRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[12]
+	mi := &file_node_nodepb_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -706,7 +905,7 @@ func (x *DiscoverRequest) String() string {
 func (*DiscoverRequest) ProtoMessage() {}
 
 func (x *DiscoverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[12]
+	mi := &file_node_nodepb_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -719,7 +918,7 @@ func (x *DiscoverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscoverRequest.ProtoReflect.Descriptor instead.
 func (*DiscoverRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{12}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DiscoverRequest) GetSelf() *Peer {
@@ -757,7 +956,7 @@ type DiscoverReply struct {
 
 func (x *DiscoverReply) Reset() {
 	*x = DiscoverReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[13]
+	mi := &file_node_nodepb_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -769,7 +968,7 @@ func (x *DiscoverReply) String() string {
 func (*DiscoverReply) ProtoMessage() {}
 
 func (x *DiscoverReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[13]
+	mi := &file_node_nodepb_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -782,7 +981,7 @@ func (x *DiscoverReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscoverReply.ProtoReflect.Descriptor instead.
 func (*DiscoverReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{13}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DiscoverReply) GetSelf() *Peer {
@@ -842,7 +1041,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_node_nodepb_node_proto_msgTypes[14]
+	mi := &file_node_nodepb_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -854,7 +1053,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[14]
+	mi := &file_node_nodepb_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -867,7 +1066,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{14}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Peer) GetNodeId() string {
@@ -1000,7 +1199,7 @@ type PromiseRequest struct {
 
 func (x *PromiseRequest) Reset() {
 	*x = PromiseRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[15]
+	mi := &file_node_nodepb_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1012,7 +1211,7 @@ func (x *PromiseRequest) String() string {
 func (*PromiseRequest) ProtoMessage() {}
 
 func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[15]
+	mi := &file_node_nodepb_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1025,7 +1224,7 @@ func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseRequest.ProtoReflect.Descriptor instead.
 func (*PromiseRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{15}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PromiseRequest) GetClusterId() string {
@@ -1052,7 +1251,7 @@ type PromiseReply struct {
 
 func (x *PromiseReply) Reset() {
 	*x = PromiseReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[16]
+	mi := &file_node_nodepb_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1064,7 +1263,7 @@ func (x *PromiseReply) String() string {
 func (*PromiseReply) ProtoMessage() {}
 
 func (x *PromiseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[16]
+	mi := &file_node_nodepb_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1077,7 +1276,7 @@ func (x *PromiseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseReply.ProtoReflect.Descriptor instead.
 func (*PromiseReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{16}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PromiseReply) GetGiven() bool {
@@ -1111,7 +1310,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[17]
+	mi := &file_node_nodepb_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1123,7 +1322,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[17]
+	mi := &file_node_nodepb_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1136,7 +1335,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{17}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *JoinRequest) GetNodeId() string {
@@ -1209,7 +1408,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[18]
+	mi := &file_node_nodepb_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1221,7 +1420,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[18]
+	mi := &file_node_nodepb_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1234,7 +1433,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{18}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *JoinReply) GetClusterId() string {
@@ -1295,7 +1494,7 @@ type Generation struct {
 
 func (x *Generation) Reset() {
 	*x = Generation{}
-	mi := &file_node_nodepb_node_proto_msgTypes[19]
+	mi := &file_node_nodepb_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1307,7 +1506,7 @@ func (x *Generation) String() string {
 func (*Generation) ProtoMessage() {}
 
 func (x *Generation) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[19]
+	mi := &file_node_nodepb_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1320,7 +1519,7 @@ func (x *Generation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Generation.ProtoReflect.Descriptor instead.
 func (*Generation) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{19}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Generation) GetProvisional() bool {
@@ -1368,7 +1567,7 @@ type SurveyRequest struct {
 
 func (x *SurveyRequest) Reset() {
 	*x = SurveyRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[20]
+	mi := &file_node_nodepb_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1380,7 +1579,7 @@ func (x *SurveyRequest) String() string {
 func (*SurveyRequest) ProtoMessage() {}
 
 func (x *SurveyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[20]
+	mi := &file_node_nodepb_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1393,7 +1592,7 @@ func (x *SurveyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SurveyRequest.ProtoReflect.Descriptor instead.
 func (*SurveyRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{20}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SurveyRequest) GetLeads() bool {
@@ -1428,7 +1627,7 @@ type SurveyReply struct {
 
 func (x *SurveyReply) Reset() {
 	*x = SurveyReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[21]
+	mi := &file_node_nodepb_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1440,7 +1639,7 @@ func (x *SurveyReply) String() string {
 func (*SurveyReply) ProtoMessage() {}
 
 func (x *SurveyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[21]
+	mi := &file_node_nodepb_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1453,7 +1652,7 @@ func (x *SurveyReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SurveyReply.ProtoReflect.Descriptor instead.
 func (*SurveyReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{21}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SurveyReply) GetNodeId() string {
@@ -1589,7 +1788,7 @@ type SurvivorLog struct {
 
 func (x *SurvivorLog) Reset() {
 	*x = SurvivorLog{}
-	mi := &file_node_nodepb_node_proto_msgTypes[22]
+	mi := &file_node_nodepb_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1601,7 +1800,7 @@ func (x *SurvivorLog) String() string {
 func (*SurvivorLog) ProtoMessage() {}
 
 func (x *SurvivorLog) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[22]
+	mi := &file_node_nodepb_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1614,7 +1813,7 @@ func (x *SurvivorLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SurvivorLog.ProtoReflect.Descriptor instead.
 func (*SurvivorLog) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{22}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SurvivorLog) GetFloor() uint64 {
@@ -1676,7 +1875,7 @@ type RecoveryAttempt struct {
 
 func (x *RecoveryAttempt) Reset() {
 	*x = RecoveryAttempt{}
-	mi := &file_node_nodepb_node_proto_msgTypes[23]
+	mi := &file_node_nodepb_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1688,7 +1887,7 @@ func (x *RecoveryAttempt) String() string {
 func (*RecoveryAttempt) ProtoMessage() {}
 
 func (x *RecoveryAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[23]
+	mi := &file_node_nodepb_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1701,7 +1900,7 @@ func (x *RecoveryAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryAttempt.ProtoReflect.Descriptor instead.
 func (*RecoveryAttempt) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{23}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RecoveryAttempt) GetClusterId() string {
@@ -1763,7 +1962,7 @@ type SettleRequest struct {
 
 func (x *SettleRequest) Reset() {
 	*x = SettleRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[24]
+	mi := &file_node_nodepb_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1775,7 +1974,7 @@ func (x *SettleRequest) String() string {
 func (*SettleRequest) ProtoMessage() {}
 
 func (x *SettleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[24]
+	mi := &file_node_nodepb_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1788,7 +1987,7 @@ func (x *SettleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest.ProtoReflect.Descriptor instead.
 func (*SettleRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{24}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SettleRequest) GetOnceKeys() []string {
@@ -1808,7 +2007,7 @@ type SettleReply struct {
 
 func (x *SettleReply) Reset() {
 	*x = SettleReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[25]
+	mi := &file_node_nodepb_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1820,7 +2019,7 @@ func (x *SettleReply) String() string {
 func (*SettleReply) ProtoMessage() {}
 
 func (x *SettleReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[25]
+	mi := &file_node_nodepb_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1833,7 +2032,7 @@ func (x *SettleReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleReply.ProtoReflect.Descriptor instead.
 func (*SettleReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{25}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SettleReply) GetWaitingFor() string {
@@ -1863,7 +2062,7 @@ type LeaveRequest struct {
 
 func (x *LeaveRequest) Reset() {
 	*x = LeaveRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[26]
+	mi := &file_node_nodepb_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1875,7 +2074,7 @@ func (x *LeaveRequest) String() string {
 func (*LeaveRequest) ProtoMessage() {}
 
 func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[26]
+	mi := &file_node_nodepb_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1888,7 +2087,7 @@ func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
 func (*LeaveRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{26}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *LeaveRequest) GetRemove() bool {
@@ -1930,7 +2129,7 @@ type LeaveReply struct {
 
 func (x *LeaveReply) Reset() {
 	*x = LeaveReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[27]
+	mi := &file_node_nodepb_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1942,7 +2141,7 @@ func (x *LeaveReply) String() string {
 func (*LeaveReply) ProtoMessage() {}
 
 func (x *LeaveReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[27]
+	mi := &file_node_nodepb_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1955,7 +2154,7 @@ func (x *LeaveReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveReply.ProtoReflect.Descriptor instead.
 func (*LeaveReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{27}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *LeaveReply) GetWaitingFor() string {
@@ -1989,7 +2188,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[28]
+	mi := &file_node_nodepb_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2001,7 +2200,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[28]
+	mi := &file_node_nodepb_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2014,7 +2213,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{28}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RemoveMemberRequest) GetNodeId() string {
@@ -2032,7 +2231,7 @@ type RemoveMemberReply struct {
 
 func (x *RemoveMemberReply) Reset() {
 	*x = RemoveMemberReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[29]
+	mi := &file_node_nodepb_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2044,7 +2243,7 @@ func (x *RemoveMemberReply) String() string {
 func (*RemoveMemberReply) ProtoMessage() {}
 
 func (x *RemoveMemberReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[29]
+	mi := &file_node_nodepb_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2057,7 +2256,7 @@ func (x *RemoveMemberReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberReply.ProtoReflect.Descriptor instead.
 func (*RemoveMemberReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{29}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{32}
 }
 
 // Upgrade asks the leader to raise the state version without waiting for the upgrade delay.
@@ -2071,7 +2270,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[30]
+	mi := &file_node_nodepb_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2083,7 +2282,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[30]
+	mi := &file_node_nodepb_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2096,7 +2295,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{30}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *UpgradeRequest) GetVersion() uint32 {
@@ -2122,7 +2321,7 @@ type UpgradeReply struct {
 
 func (x *UpgradeReply) Reset() {
 	*x = UpgradeReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[31]
+	mi := &file_node_nodepb_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2134,7 +2333,7 @@ func (x *UpgradeReply) String() string {
 func (*UpgradeReply) ProtoMessage() {}
 
 func (x *UpgradeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[31]
+	mi := &file_node_nodepb_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2147,7 +2346,7 @@ func (x *UpgradeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeReply.ProtoReflect.Descriptor instead.
 func (*UpgradeReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{31}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *UpgradeReply) GetRevision() uint64 {
@@ -2166,7 +2365,7 @@ type StepDownRequest struct {
 
 func (x *StepDownRequest) Reset() {
 	*x = StepDownRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[32]
+	mi := &file_node_nodepb_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2178,7 +2377,7 @@ func (x *StepDownRequest) String() string {
 func (*StepDownRequest) ProtoMessage() {}
 
 func (x *StepDownRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[32]
+	mi := &file_node_nodepb_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2191,7 +2390,7 @@ func (x *StepDownRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepDownRequest.ProtoReflect.Descriptor instead.
 func (*StepDownRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{32}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *StepDownRequest) GetTo() string {
@@ -2209,7 +2408,7 @@ type StepDownReply struct {
 
 func (x *StepDownReply) Reset() {
 	*x = StepDownReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[33]
+	mi := &file_node_nodepb_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2221,7 +2420,7 @@ func (x *StepDownReply) String() string {
 func (*StepDownReply) ProtoMessage() {}
 
 func (x *StepDownReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[33]
+	mi := &file_node_nodepb_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2234,7 +2433,7 @@ func (x *StepDownReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepDownReply.ProtoReflect.Descriptor instead.
 func (*StepDownReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{33}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{36}
 }
 
 // CloseCrashed is sent by a guard: the process of that boot and its commands have exited.
@@ -2249,7 +2448,7 @@ type CloseCrashedRequest struct {
 
 func (x *CloseCrashedRequest) Reset() {
 	*x = CloseCrashedRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[34]
+	mi := &file_node_nodepb_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2261,7 +2460,7 @@ func (x *CloseCrashedRequest) String() string {
 func (*CloseCrashedRequest) ProtoMessage() {}
 
 func (x *CloseCrashedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[34]
+	mi := &file_node_nodepb_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2274,7 +2473,7 @@ func (x *CloseCrashedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseCrashedRequest.ProtoReflect.Descriptor instead.
 func (*CloseCrashedRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{34}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CloseCrashedRequest) GetSessionId() string {
@@ -2307,7 +2506,7 @@ type CloseCrashedReply struct {
 
 func (x *CloseCrashedReply) Reset() {
 	*x = CloseCrashedReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[35]
+	mi := &file_node_nodepb_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2319,7 +2518,7 @@ func (x *CloseCrashedReply) String() string {
 func (*CloseCrashedReply) ProtoMessage() {}
 
 func (x *CloseCrashedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[35]
+	mi := &file_node_nodepb_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2332,7 +2531,7 @@ func (x *CloseCrashedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseCrashedReply.ProtoReflect.Descriptor instead.
 func (*CloseCrashedReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{35}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CloseCrashedReply) GetClosed() bool {
@@ -2362,7 +2561,7 @@ type RunReport struct {
 
 func (x *RunReport) Reset() {
 	*x = RunReport{}
-	mi := &file_node_nodepb_node_proto_msgTypes[36]
+	mi := &file_node_nodepb_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2374,7 +2573,7 @@ func (x *RunReport) String() string {
 func (*RunReport) ProtoMessage() {}
 
 func (x *RunReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[36]
+	mi := &file_node_nodepb_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2387,7 +2586,7 @@ func (x *RunReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunReport.ProtoReflect.Descriptor instead.
 func (*RunReport) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{36}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RunReport) GetTerm() uint64 {
@@ -2469,7 +2668,7 @@ type RunInterval struct {
 
 func (x *RunInterval) Reset() {
 	*x = RunInterval{}
-	mi := &file_node_nodepb_node_proto_msgTypes[37]
+	mi := &file_node_nodepb_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2481,7 +2680,7 @@ func (x *RunInterval) String() string {
 func (*RunInterval) ProtoMessage() {}
 
 func (x *RunInterval) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[37]
+	mi := &file_node_nodepb_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2494,7 +2693,7 @@ func (x *RunInterval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunInterval.ProtoReflect.Descriptor instead.
 func (*RunInterval) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{37}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RunInterval) GetRun() uint64 {
@@ -2563,7 +2762,7 @@ type RunReply struct {
 
 func (x *RunReply) Reset() {
 	*x = RunReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[38]
+	mi := &file_node_nodepb_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2575,7 +2774,7 @@ func (x *RunReply) String() string {
 func (*RunReply) ProtoMessage() {}
 
 func (x *RunReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[38]
+	mi := &file_node_nodepb_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2588,7 +2787,7 @@ func (x *RunReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunReply.ProtoReflect.Descriptor instead.
 func (*RunReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{38}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RunReply) GetTerm() uint64 {
@@ -2617,7 +2816,7 @@ type ReadArtifactRequest struct {
 
 func (x *ReadArtifactRequest) Reset() {
 	*x = ReadArtifactRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[39]
+	mi := &file_node_nodepb_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2629,7 +2828,7 @@ func (x *ReadArtifactRequest) String() string {
 func (*ReadArtifactRequest) ProtoMessage() {}
 
 func (x *ReadArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[39]
+	mi := &file_node_nodepb_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2642,7 +2841,7 @@ func (x *ReadArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadArtifactRequest.ProtoReflect.Descriptor instead.
 func (*ReadArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{39}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ReadArtifactRequest) GetSha256() []byte {
@@ -2669,7 +2868,7 @@ type ReadArtifactReply struct {
 
 func (x *ReadArtifactReply) Reset() {
 	*x = ReadArtifactReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[40]
+	mi := &file_node_nodepb_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2681,7 +2880,7 @@ func (x *ReadArtifactReply) String() string {
 func (*ReadArtifactReply) ProtoMessage() {}
 
 func (x *ReadArtifactReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[40]
+	mi := &file_node_nodepb_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2694,7 +2893,7 @@ func (x *ReadArtifactReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadArtifactReply.ProtoReflect.Descriptor instead.
 func (*ReadArtifactReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{40}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReadArtifactReply) GetSize() int64 {
@@ -2722,7 +2921,7 @@ type KeepArtifactRequest struct {
 
 func (x *KeepArtifactRequest) Reset() {
 	*x = KeepArtifactRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[41]
+	mi := &file_node_nodepb_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2734,7 +2933,7 @@ func (x *KeepArtifactRequest) String() string {
 func (*KeepArtifactRequest) ProtoMessage() {}
 
 func (x *KeepArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[41]
+	mi := &file_node_nodepb_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2747,7 +2946,7 @@ func (x *KeepArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepArtifactRequest.ProtoReflect.Descriptor instead.
 func (*KeepArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{41}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *KeepArtifactRequest) GetSha256() []byte {
@@ -2765,7 +2964,7 @@ type KeepArtifactReply struct {
 
 func (x *KeepArtifactReply) Reset() {
 	*x = KeepArtifactReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[42]
+	mi := &file_node_nodepb_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2777,7 +2976,7 @@ func (x *KeepArtifactReply) String() string {
 func (*KeepArtifactReply) ProtoMessage() {}
 
 func (x *KeepArtifactReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[42]
+	mi := &file_node_nodepb_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2790,7 +2989,7 @@ func (x *KeepArtifactReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepArtifactReply.ProtoReflect.Descriptor instead.
 func (*KeepArtifactReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{42}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{45}
 }
 
 // Checksum asks for the checksums of a replica over a range of revisions.
@@ -2804,7 +3003,7 @@ type ChecksumRequest struct {
 
 func (x *ChecksumRequest) Reset() {
 	*x = ChecksumRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[43]
+	mi := &file_node_nodepb_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2816,7 +3015,7 @@ func (x *ChecksumRequest) String() string {
 func (*ChecksumRequest) ProtoMessage() {}
 
 func (x *ChecksumRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[43]
+	mi := &file_node_nodepb_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2829,7 +3028,7 @@ func (x *ChecksumRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumRequest.ProtoReflect.Descriptor instead.
 func (*ChecksumRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{43}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ChecksumRequest) GetFrom() uint64 {
@@ -2859,7 +3058,7 @@ type ChecksumReply struct {
 
 func (x *ChecksumReply) Reset() {
 	*x = ChecksumReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[44]
+	mi := &file_node_nodepb_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2871,7 +3070,7 @@ func (x *ChecksumReply) String() string {
 func (*ChecksumReply) ProtoMessage() {}
 
 func (x *ChecksumReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[44]
+	mi := &file_node_nodepb_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2884,7 +3083,7 @@ func (x *ChecksumReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumReply.ProtoReflect.Descriptor instead.
 func (*ChecksumReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{44}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ChecksumReply) GetFrom() uint64 {
@@ -2934,7 +3133,7 @@ type LeaderExitedRequest struct {
 
 func (x *LeaderExitedRequest) Reset() {
 	*x = LeaderExitedRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[45]
+	mi := &file_node_nodepb_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2946,7 +3145,7 @@ func (x *LeaderExitedRequest) String() string {
 func (*LeaderExitedRequest) ProtoMessage() {}
 
 func (x *LeaderExitedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[45]
+	mi := &file_node_nodepb_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2959,7 +3158,7 @@ func (x *LeaderExitedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderExitedRequest.ProtoReflect.Descriptor instead.
 func (*LeaderExitedRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{45}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *LeaderExitedRequest) GetTerm() uint64 {
@@ -2995,7 +3194,7 @@ type LeaderExitedReply struct {
 
 func (x *LeaderExitedReply) Reset() {
 	*x = LeaderExitedReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[46]
+	mi := &file_node_nodepb_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3007,7 +3206,7 @@ func (x *LeaderExitedReply) String() string {
 func (*LeaderExitedReply) ProtoMessage() {}
 
 func (x *LeaderExitedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[46]
+	mi := &file_node_nodepb_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3020,7 +3219,7 @@ func (x *LeaderExitedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderExitedReply.ProtoReflect.Descriptor instead.
 func (*LeaderExitedReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{46}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *LeaderExitedReply) GetTerm() uint64 {
@@ -3063,7 +3262,7 @@ type SubscribeRequest struct {
 
 func (x *SubscribeRequest) Reset() {
 	*x = SubscribeRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[47]
+	mi := &file_node_nodepb_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3075,7 +3274,7 @@ func (x *SubscribeRequest) String() string {
 func (*SubscribeRequest) ProtoMessage() {}
 
 func (x *SubscribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[47]
+	mi := &file_node_nodepb_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3088,7 +3287,7 @@ func (x *SubscribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeRequest.ProtoReflect.Descriptor instead.
 func (*SubscribeRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{47}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *SubscribeRequest) GetTopics() [][]byte {
@@ -3106,7 +3305,7 @@ type SubscribeReply struct {
 
 func (x *SubscribeReply) Reset() {
 	*x = SubscribeReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[48]
+	mi := &file_node_nodepb_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3118,7 +3317,7 @@ func (x *SubscribeReply) String() string {
 func (*SubscribeReply) ProtoMessage() {}
 
 func (x *SubscribeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[48]
+	mi := &file_node_nodepb_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3131,7 +3330,7 @@ func (x *SubscribeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeReply.ProtoReflect.Descriptor instead.
 func (*SubscribeReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{48}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{51}
 }
 
 // Compare exchanges descriptions with a node of another cluster. The caller connects as a node
@@ -3145,7 +3344,7 @@ type CompareRequest struct {
 
 func (x *CompareRequest) Reset() {
 	*x = CompareRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[49]
+	mi := &file_node_nodepb_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3157,7 +3356,7 @@ func (x *CompareRequest) String() string {
 func (*CompareRequest) ProtoMessage() {}
 
 func (x *CompareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[49]
+	mi := &file_node_nodepb_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3170,7 +3369,7 @@ func (x *CompareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareRequest.ProtoReflect.Descriptor instead.
 func (*CompareRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{49}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *CompareRequest) GetCluster() *ClusterState {
@@ -3189,7 +3388,7 @@ type CompareReply struct {
 
 func (x *CompareReply) Reset() {
 	*x = CompareReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[50]
+	mi := &file_node_nodepb_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3201,7 +3400,7 @@ func (x *CompareReply) String() string {
 func (*CompareReply) ProtoMessage() {}
 
 func (x *CompareReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[50]
+	mi := &file_node_nodepb_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3214,7 +3413,7 @@ func (x *CompareReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareReply.ProtoReflect.Descriptor instead.
 func (*CompareReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{50}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *CompareReply) GetCluster() *ClusterState {
@@ -3250,7 +3449,7 @@ type ClusterState struct {
 
 func (x *ClusterState) Reset() {
 	*x = ClusterState{}
-	mi := &file_node_nodepb_node_proto_msgTypes[51]
+	mi := &file_node_nodepb_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3262,7 +3461,7 @@ func (x *ClusterState) String() string {
 func (*ClusterState) ProtoMessage() {}
 
 func (x *ClusterState) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[51]
+	mi := &file_node_nodepb_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3275,7 +3474,7 @@ func (x *ClusterState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterState.ProtoReflect.Descriptor instead.
 func (*ClusterState) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{51}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ClusterState) GetClusterId() string {
@@ -3408,7 +3607,7 @@ type ReportAttentionRequest struct {
 
 func (x *ReportAttentionRequest) Reset() {
 	*x = ReportAttentionRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[52]
+	mi := &file_node_nodepb_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3420,7 +3619,7 @@ func (x *ReportAttentionRequest) String() string {
 func (*ReportAttentionRequest) ProtoMessage() {}
 
 func (x *ReportAttentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[52]
+	mi := &file_node_nodepb_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3433,7 +3632,7 @@ func (x *ReportAttentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAttentionRequest.ProtoReflect.Descriptor instead.
 func (*ReportAttentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{52}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ReportAttentionRequest) GetFindings() []*AttentionFinding {
@@ -3451,7 +3650,7 @@ type ReportAttentionReply struct {
 
 func (x *ReportAttentionReply) Reset() {
 	*x = ReportAttentionReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[53]
+	mi := &file_node_nodepb_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3463,7 +3662,7 @@ func (x *ReportAttentionReply) String() string {
 func (*ReportAttentionReply) ProtoMessage() {}
 
 func (x *ReportAttentionReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[53]
+	mi := &file_node_nodepb_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3476,7 +3675,7 @@ func (x *ReportAttentionReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAttentionReply.ProtoReflect.Descriptor instead.
 func (*ReportAttentionReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{53}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{56}
 }
 
 type AttentionFinding struct {
@@ -3491,7 +3690,7 @@ type AttentionFinding struct {
 
 func (x *AttentionFinding) Reset() {
 	*x = AttentionFinding{}
-	mi := &file_node_nodepb_node_proto_msgTypes[54]
+	mi := &file_node_nodepb_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3503,7 +3702,7 @@ func (x *AttentionFinding) String() string {
 func (*AttentionFinding) ProtoMessage() {}
 
 func (x *AttentionFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[54]
+	mi := &file_node_nodepb_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3516,7 +3715,7 @@ func (x *AttentionFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttentionFinding.ProtoReflect.Descriptor instead.
 func (*AttentionFinding) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{54}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *AttentionFinding) GetKind() uint32 {
@@ -3556,7 +3755,7 @@ type ClockRequest struct {
 
 func (x *ClockRequest) Reset() {
 	*x = ClockRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[55]
+	mi := &file_node_nodepb_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3568,7 +3767,7 @@ func (x *ClockRequest) String() string {
 func (*ClockRequest) ProtoMessage() {}
 
 func (x *ClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[55]
+	mi := &file_node_nodepb_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3581,7 +3780,7 @@ func (x *ClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockRequest.ProtoReflect.Descriptor instead.
 func (*ClockRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{55}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{58}
 }
 
 type ClockReply struct {
@@ -3594,7 +3793,7 @@ type ClockReply struct {
 
 func (x *ClockReply) Reset() {
 	*x = ClockReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[56]
+	mi := &file_node_nodepb_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3606,7 +3805,7 @@ func (x *ClockReply) String() string {
 func (*ClockReply) ProtoMessage() {}
 
 func (x *ClockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[56]
+	mi := &file_node_nodepb_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3619,7 +3818,7 @@ func (x *ClockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockReply.ProtoReflect.Descriptor instead.
 func (*ClockReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{56}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ClockReply) GetWall() int64 {
@@ -3648,7 +3847,7 @@ type ReportDelayRequest struct {
 
 func (x *ReportDelayRequest) Reset() {
 	*x = ReportDelayRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[57]
+	mi := &file_node_nodepb_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3660,7 +3859,7 @@ func (x *ReportDelayRequest) String() string {
 func (*ReportDelayRequest) ProtoMessage() {}
 
 func (x *ReportDelayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[57]
+	mi := &file_node_nodepb_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3673,7 +3872,7 @@ func (x *ReportDelayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportDelayRequest.ProtoReflect.Descriptor instead.
 func (*ReportDelayRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{57}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ReportDelayRequest) GetDelayMs() uint32 {
@@ -3705,7 +3904,7 @@ type ReportDelayReply struct {
 
 func (x *ReportDelayReply) Reset() {
 	*x = ReportDelayReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[58]
+	mi := &file_node_nodepb_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3717,7 +3916,7 @@ func (x *ReportDelayReply) String() string {
 func (*ReportDelayReply) ProtoMessage() {}
 
 func (x *ReportDelayReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[58]
+	mi := &file_node_nodepb_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3730,7 +3929,7 @@ func (x *ReportDelayReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportDelayReply.ProtoReflect.Descriptor instead.
 func (*ReportDelayReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{58}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{61}
 }
 
 var File_node_nodepb_node_proto protoreflect.FileDescriptor
@@ -3743,13 +3942,14 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\bcommands\x18\x02 \x01(\rR\bcommands\"\\\n" +
 	"\fProposeReply\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x120\n" +
-	"\aresults\x18\x02 \x03(\v2\x16.miwnode.fsm.v1.ResultR\aresults\"\xc7\x01\n" +
+	"\aresults\x18\x02 \x03(\v2\x16.miwnode.fsm.v1.ResultR\aresults\"\xfc\x01\n" +
 	"\x10KeepAliveRequest\x12\x1f\n" +
 	"\vsession_ids\x18\x01 \x03(\tR\n" +
 	"sessionIds\x122\n" +
 	"\x06report\x18\x02 \x01(\v2\x1a.miwnode.node.v1.RunReportR\x06report\x125\n" +
 	"\bactivity\x18\x03 \x01(\v2\x19.miwnode.node.v1.ActivityR\bactivity\x12'\n" +
-	"\x0fwant_activities\x18\x04 \x01(\bR\x0ewantActivities\"\x89\x02\n" +
+	"\x0fwant_activities\x18\x04 \x01(\bR\x0ewantActivities\x123\n" +
+	"\x06faults\x18\x05 \x03(\v2\x1b.miwnode.node.v1.VoterFaultR\x06faults\"\xbe\x02\n" +
 	"\x0eKeepAliveReply\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x128\n" +
 	"\aanswers\x18\x02 \x03(\v2\x1e.miwnode.node.v1.SessionAnswerR\aanswers\x121\n" +
@@ -3757,7 +3957,22 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x05clock\x18\x04 \x01(\v2\x1d.miwnode.node.v1.ClockReadingR\x05clock\x129\n" +
 	"\n" +
 	"activities\x18\x05 \x03(\v2\x19.miwnode.node.v1.ActivityR\n" +
-	"activities\"Z\n" +
+	"activities\x123\n" +
+	"\x06faults\x18\x06 \x03(\v2\x1b.miwnode.node.v1.VoterFaultR\x06faults\"j\n" +
+	"\n" +
+	"VoterFault\x12\x1a\n" +
+	"\breporter\x18\x01 \x01(\tR\breporter\x12\x14\n" +
+	"\x05voter\x18\x02 \x01(\tR\x05voter\x12\x12\n" +
+	"\x04link\x18\x03 \x01(\bR\x04link\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"e\n" +
+	"\x0fDialBackRequest\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\x01 \x01(\rR\ttimeoutMs\x123\n" +
+	"\x06faults\x18\x02 \x03(\v2\x1b.miwnode.node.v1.VoterFaultR\x06faults\"u\n" +
+	"\rDialBackReply\x12\x14\n" +
+	"\x05error\x18\x01 \x01(\tR\x05error\x12\x19\n" +
+	"\bcan_lead\x18\x02 \x01(\bR\acanLead\x123\n" +
+	"\x06faults\x18\x03 \x03(\v2\x1b.miwnode.node.v1.VoterFaultR\x06faults\"Z\n" +
 	"\fClockReading\x12\x14\n" +
 	"\x05clock\x18\x01 \x01(\x06R\x05clock\x12\x18\n" +
 	"\aarrived\x18\x02 \x01(\x03R\aarrived\x12\x1a\n" +
@@ -4055,108 +4270,115 @@ func file_node_nodepb_node_proto_rawDescGZIP() []byte {
 	return file_node_nodepb_node_proto_rawDescData
 }
 
-var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
+var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 67)
 var file_node_nodepb_node_proto_goTypes = []any{
 	(*ProposeRequest)(nil),         // 0: miwnode.node.v1.ProposeRequest
 	(*ProposeReply)(nil),           // 1: miwnode.node.v1.ProposeReply
 	(*KeepAliveRequest)(nil),       // 2: miwnode.node.v1.KeepAliveRequest
 	(*KeepAliveReply)(nil),         // 3: miwnode.node.v1.KeepAliveReply
-	(*ClockReading)(nil),           // 4: miwnode.node.v1.ClockReading
-	(*Activity)(nil),               // 5: miwnode.node.v1.Activity
-	(*IdleGrant)(nil),              // 6: miwnode.node.v1.IdleGrant
-	(*SessionAnswer)(nil),          // 7: miwnode.node.v1.SessionAnswer
-	(*TermRequest)(nil),            // 8: miwnode.node.v1.TermRequest
-	(*TermReply)(nil),              // 9: miwnode.node.v1.TermReply
-	(*ReadIndexRequest)(nil),       // 10: miwnode.node.v1.ReadIndexRequest
-	(*ReadIndexReply)(nil),         // 11: miwnode.node.v1.ReadIndexReply
-	(*DiscoverRequest)(nil),        // 12: miwnode.node.v1.DiscoverRequest
-	(*DiscoverReply)(nil),          // 13: miwnode.node.v1.DiscoverReply
-	(*Peer)(nil),                   // 14: miwnode.node.v1.Peer
-	(*PromiseRequest)(nil),         // 15: miwnode.node.v1.PromiseRequest
-	(*PromiseReply)(nil),           // 16: miwnode.node.v1.PromiseReply
-	(*JoinRequest)(nil),            // 17: miwnode.node.v1.JoinRequest
-	(*JoinReply)(nil),              // 18: miwnode.node.v1.JoinReply
-	(*Generation)(nil),             // 19: miwnode.node.v1.Generation
-	(*SurveyRequest)(nil),          // 20: miwnode.node.v1.SurveyRequest
-	(*SurveyReply)(nil),            // 21: miwnode.node.v1.SurveyReply
-	(*SurvivorLog)(nil),            // 22: miwnode.node.v1.SurvivorLog
-	(*RecoveryAttempt)(nil),        // 23: miwnode.node.v1.RecoveryAttempt
-	(*SettleRequest)(nil),          // 24: miwnode.node.v1.SettleRequest
-	(*SettleReply)(nil),            // 25: miwnode.node.v1.SettleReply
-	(*LeaveRequest)(nil),           // 26: miwnode.node.v1.LeaveRequest
-	(*LeaveReply)(nil),             // 27: miwnode.node.v1.LeaveReply
-	(*RemoveMemberRequest)(nil),    // 28: miwnode.node.v1.RemoveMemberRequest
-	(*RemoveMemberReply)(nil),      // 29: miwnode.node.v1.RemoveMemberReply
-	(*UpgradeRequest)(nil),         // 30: miwnode.node.v1.UpgradeRequest
-	(*UpgradeReply)(nil),           // 31: miwnode.node.v1.UpgradeReply
-	(*StepDownRequest)(nil),        // 32: miwnode.node.v1.StepDownRequest
-	(*StepDownReply)(nil),          // 33: miwnode.node.v1.StepDownReply
-	(*CloseCrashedRequest)(nil),    // 34: miwnode.node.v1.CloseCrashedRequest
-	(*CloseCrashedReply)(nil),      // 35: miwnode.node.v1.CloseCrashedReply
-	(*RunReport)(nil),              // 36: miwnode.node.v1.RunReport
-	(*RunInterval)(nil),            // 37: miwnode.node.v1.RunInterval
-	(*RunReply)(nil),               // 38: miwnode.node.v1.RunReply
-	(*ReadArtifactRequest)(nil),    // 39: miwnode.node.v1.ReadArtifactRequest
-	(*ReadArtifactReply)(nil),      // 40: miwnode.node.v1.ReadArtifactReply
-	(*KeepArtifactRequest)(nil),    // 41: miwnode.node.v1.KeepArtifactRequest
-	(*KeepArtifactReply)(nil),      // 42: miwnode.node.v1.KeepArtifactReply
-	(*ChecksumRequest)(nil),        // 43: miwnode.node.v1.ChecksumRequest
-	(*ChecksumReply)(nil),          // 44: miwnode.node.v1.ChecksumReply
-	(*LeaderExitedRequest)(nil),    // 45: miwnode.node.v1.LeaderExitedRequest
-	(*LeaderExitedReply)(nil),      // 46: miwnode.node.v1.LeaderExitedReply
-	(*SubscribeRequest)(nil),       // 47: miwnode.node.v1.SubscribeRequest
-	(*SubscribeReply)(nil),         // 48: miwnode.node.v1.SubscribeReply
-	(*CompareRequest)(nil),         // 49: miwnode.node.v1.CompareRequest
-	(*CompareReply)(nil),           // 50: miwnode.node.v1.CompareReply
-	(*ClusterState)(nil),           // 51: miwnode.node.v1.ClusterState
-	(*ReportAttentionRequest)(nil), // 52: miwnode.node.v1.ReportAttentionRequest
-	(*ReportAttentionReply)(nil),   // 53: miwnode.node.v1.ReportAttentionReply
-	(*AttentionFinding)(nil),       // 54: miwnode.node.v1.AttentionFinding
-	(*ClockRequest)(nil),           // 55: miwnode.node.v1.ClockRequest
-	(*ClockReply)(nil),             // 56: miwnode.node.v1.ClockReply
-	(*ReportDelayRequest)(nil),     // 57: miwnode.node.v1.ReportDelayRequest
-	(*ReportDelayReply)(nil),       // 58: miwnode.node.v1.ReportDelayReply
-	nil,                            // 59: miwnode.node.v1.DiscoverReply.AbsentMsEntry
-	nil,                            // 60: miwnode.node.v1.Peer.MemberDelaysEntry
-	nil,                            // 61: miwnode.node.v1.JoinReply.AddrsEntry
-	nil,                            // 62: miwnode.node.v1.SurvivorLog.VotersEntry
-	nil,                            // 63: miwnode.node.v1.ReportDelayRequest.MemberDelaysEntry
-	(*fsmpb.Result)(nil),           // 64: miwnode.fsm.v1.Result
-	(*fsmpb.Instant)(nil),          // 65: miwnode.fsm.v1.Instant
+	(*VoterFault)(nil),             // 4: miwnode.node.v1.VoterFault
+	(*DialBackRequest)(nil),        // 5: miwnode.node.v1.DialBackRequest
+	(*DialBackReply)(nil),          // 6: miwnode.node.v1.DialBackReply
+	(*ClockReading)(nil),           // 7: miwnode.node.v1.ClockReading
+	(*Activity)(nil),               // 8: miwnode.node.v1.Activity
+	(*IdleGrant)(nil),              // 9: miwnode.node.v1.IdleGrant
+	(*SessionAnswer)(nil),          // 10: miwnode.node.v1.SessionAnswer
+	(*TermRequest)(nil),            // 11: miwnode.node.v1.TermRequest
+	(*TermReply)(nil),              // 12: miwnode.node.v1.TermReply
+	(*ReadIndexRequest)(nil),       // 13: miwnode.node.v1.ReadIndexRequest
+	(*ReadIndexReply)(nil),         // 14: miwnode.node.v1.ReadIndexReply
+	(*DiscoverRequest)(nil),        // 15: miwnode.node.v1.DiscoverRequest
+	(*DiscoverReply)(nil),          // 16: miwnode.node.v1.DiscoverReply
+	(*Peer)(nil),                   // 17: miwnode.node.v1.Peer
+	(*PromiseRequest)(nil),         // 18: miwnode.node.v1.PromiseRequest
+	(*PromiseReply)(nil),           // 19: miwnode.node.v1.PromiseReply
+	(*JoinRequest)(nil),            // 20: miwnode.node.v1.JoinRequest
+	(*JoinReply)(nil),              // 21: miwnode.node.v1.JoinReply
+	(*Generation)(nil),             // 22: miwnode.node.v1.Generation
+	(*SurveyRequest)(nil),          // 23: miwnode.node.v1.SurveyRequest
+	(*SurveyReply)(nil),            // 24: miwnode.node.v1.SurveyReply
+	(*SurvivorLog)(nil),            // 25: miwnode.node.v1.SurvivorLog
+	(*RecoveryAttempt)(nil),        // 26: miwnode.node.v1.RecoveryAttempt
+	(*SettleRequest)(nil),          // 27: miwnode.node.v1.SettleRequest
+	(*SettleReply)(nil),            // 28: miwnode.node.v1.SettleReply
+	(*LeaveRequest)(nil),           // 29: miwnode.node.v1.LeaveRequest
+	(*LeaveReply)(nil),             // 30: miwnode.node.v1.LeaveReply
+	(*RemoveMemberRequest)(nil),    // 31: miwnode.node.v1.RemoveMemberRequest
+	(*RemoveMemberReply)(nil),      // 32: miwnode.node.v1.RemoveMemberReply
+	(*UpgradeRequest)(nil),         // 33: miwnode.node.v1.UpgradeRequest
+	(*UpgradeReply)(nil),           // 34: miwnode.node.v1.UpgradeReply
+	(*StepDownRequest)(nil),        // 35: miwnode.node.v1.StepDownRequest
+	(*StepDownReply)(nil),          // 36: miwnode.node.v1.StepDownReply
+	(*CloseCrashedRequest)(nil),    // 37: miwnode.node.v1.CloseCrashedRequest
+	(*CloseCrashedReply)(nil),      // 38: miwnode.node.v1.CloseCrashedReply
+	(*RunReport)(nil),              // 39: miwnode.node.v1.RunReport
+	(*RunInterval)(nil),            // 40: miwnode.node.v1.RunInterval
+	(*RunReply)(nil),               // 41: miwnode.node.v1.RunReply
+	(*ReadArtifactRequest)(nil),    // 42: miwnode.node.v1.ReadArtifactRequest
+	(*ReadArtifactReply)(nil),      // 43: miwnode.node.v1.ReadArtifactReply
+	(*KeepArtifactRequest)(nil),    // 44: miwnode.node.v1.KeepArtifactRequest
+	(*KeepArtifactReply)(nil),      // 45: miwnode.node.v1.KeepArtifactReply
+	(*ChecksumRequest)(nil),        // 46: miwnode.node.v1.ChecksumRequest
+	(*ChecksumReply)(nil),          // 47: miwnode.node.v1.ChecksumReply
+	(*LeaderExitedRequest)(nil),    // 48: miwnode.node.v1.LeaderExitedRequest
+	(*LeaderExitedReply)(nil),      // 49: miwnode.node.v1.LeaderExitedReply
+	(*SubscribeRequest)(nil),       // 50: miwnode.node.v1.SubscribeRequest
+	(*SubscribeReply)(nil),         // 51: miwnode.node.v1.SubscribeReply
+	(*CompareRequest)(nil),         // 52: miwnode.node.v1.CompareRequest
+	(*CompareReply)(nil),           // 53: miwnode.node.v1.CompareReply
+	(*ClusterState)(nil),           // 54: miwnode.node.v1.ClusterState
+	(*ReportAttentionRequest)(nil), // 55: miwnode.node.v1.ReportAttentionRequest
+	(*ReportAttentionReply)(nil),   // 56: miwnode.node.v1.ReportAttentionReply
+	(*AttentionFinding)(nil),       // 57: miwnode.node.v1.AttentionFinding
+	(*ClockRequest)(nil),           // 58: miwnode.node.v1.ClockRequest
+	(*ClockReply)(nil),             // 59: miwnode.node.v1.ClockReply
+	(*ReportDelayRequest)(nil),     // 60: miwnode.node.v1.ReportDelayRequest
+	(*ReportDelayReply)(nil),       // 61: miwnode.node.v1.ReportDelayReply
+	nil,                            // 62: miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	nil,                            // 63: miwnode.node.v1.Peer.MemberDelaysEntry
+	nil,                            // 64: miwnode.node.v1.JoinReply.AddrsEntry
+	nil,                            // 65: miwnode.node.v1.SurvivorLog.VotersEntry
+	nil,                            // 66: miwnode.node.v1.ReportDelayRequest.MemberDelaysEntry
+	(*fsmpb.Result)(nil),           // 67: miwnode.fsm.v1.Result
+	(*fsmpb.Instant)(nil),          // 68: miwnode.fsm.v1.Instant
 }
 var file_node_nodepb_node_proto_depIdxs = []int32{
-	64, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
-	36, // 1: miwnode.node.v1.KeepAliveRequest.report:type_name -> miwnode.node.v1.RunReport
-	5,  // 2: miwnode.node.v1.KeepAliveRequest.activity:type_name -> miwnode.node.v1.Activity
-	7,  // 3: miwnode.node.v1.KeepAliveReply.answers:type_name -> miwnode.node.v1.SessionAnswer
-	38, // 4: miwnode.node.v1.KeepAliveReply.report:type_name -> miwnode.node.v1.RunReply
-	4,  // 5: miwnode.node.v1.KeepAliveReply.clock:type_name -> miwnode.node.v1.ClockReading
-	5,  // 6: miwnode.node.v1.KeepAliveReply.activities:type_name -> miwnode.node.v1.Activity
-	65, // 7: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
-	6,  // 8: miwnode.node.v1.Activity.idle:type_name -> miwnode.node.v1.IdleGrant
-	14, // 9: miwnode.node.v1.DiscoverRequest.self:type_name -> miwnode.node.v1.Peer
-	14, // 10: miwnode.node.v1.DiscoverRequest.known:type_name -> miwnode.node.v1.Peer
-	14, // 11: miwnode.node.v1.DiscoverReply.self:type_name -> miwnode.node.v1.Peer
-	14, // 12: miwnode.node.v1.DiscoverReply.known:type_name -> miwnode.node.v1.Peer
-	59, // 13: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
-	60, // 14: miwnode.node.v1.Peer.member_delays:type_name -> miwnode.node.v1.Peer.MemberDelaysEntry
-	14, // 15: miwnode.node.v1.PromiseRequest.members:type_name -> miwnode.node.v1.Peer
-	61, // 16: miwnode.node.v1.JoinReply.addrs:type_name -> miwnode.node.v1.JoinReply.AddrsEntry
-	19, // 17: miwnode.node.v1.JoinReply.generation:type_name -> miwnode.node.v1.Generation
-	22, // 18: miwnode.node.v1.SurveyReply.log:type_name -> miwnode.node.v1.SurvivorLog
-	62, // 19: miwnode.node.v1.SurvivorLog.voters:type_name -> miwnode.node.v1.SurvivorLog.VotersEntry
-	19, // 20: miwnode.node.v1.RecoveryAttempt.generation:type_name -> miwnode.node.v1.Generation
-	22, // 21: miwnode.node.v1.RecoveryAttempt.log:type_name -> miwnode.node.v1.SurvivorLog
-	37, // 22: miwnode.node.v1.RunReport.runs:type_name -> miwnode.node.v1.RunInterval
-	51, // 23: miwnode.node.v1.CompareRequest.cluster:type_name -> miwnode.node.v1.ClusterState
-	51, // 24: miwnode.node.v1.CompareReply.cluster:type_name -> miwnode.node.v1.ClusterState
-	54, // 25: miwnode.node.v1.ReportAttentionRequest.findings:type_name -> miwnode.node.v1.AttentionFinding
-	63, // 26: miwnode.node.v1.ReportDelayRequest.member_delays:type_name -> miwnode.node.v1.ReportDelayRequest.MemberDelaysEntry
-	27, // [27:27] is the sub-list for method output_type
-	27, // [27:27] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	67, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
+	39, // 1: miwnode.node.v1.KeepAliveRequest.report:type_name -> miwnode.node.v1.RunReport
+	8,  // 2: miwnode.node.v1.KeepAliveRequest.activity:type_name -> miwnode.node.v1.Activity
+	4,  // 3: miwnode.node.v1.KeepAliveRequest.faults:type_name -> miwnode.node.v1.VoterFault
+	10, // 4: miwnode.node.v1.KeepAliveReply.answers:type_name -> miwnode.node.v1.SessionAnswer
+	41, // 5: miwnode.node.v1.KeepAliveReply.report:type_name -> miwnode.node.v1.RunReply
+	7,  // 6: miwnode.node.v1.KeepAliveReply.clock:type_name -> miwnode.node.v1.ClockReading
+	8,  // 7: miwnode.node.v1.KeepAliveReply.activities:type_name -> miwnode.node.v1.Activity
+	4,  // 8: miwnode.node.v1.KeepAliveReply.faults:type_name -> miwnode.node.v1.VoterFault
+	4,  // 9: miwnode.node.v1.DialBackRequest.faults:type_name -> miwnode.node.v1.VoterFault
+	4,  // 10: miwnode.node.v1.DialBackReply.faults:type_name -> miwnode.node.v1.VoterFault
+	68, // 11: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
+	9,  // 12: miwnode.node.v1.Activity.idle:type_name -> miwnode.node.v1.IdleGrant
+	17, // 13: miwnode.node.v1.DiscoverRequest.self:type_name -> miwnode.node.v1.Peer
+	17, // 14: miwnode.node.v1.DiscoverRequest.known:type_name -> miwnode.node.v1.Peer
+	17, // 15: miwnode.node.v1.DiscoverReply.self:type_name -> miwnode.node.v1.Peer
+	17, // 16: miwnode.node.v1.DiscoverReply.known:type_name -> miwnode.node.v1.Peer
+	62, // 17: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	63, // 18: miwnode.node.v1.Peer.member_delays:type_name -> miwnode.node.v1.Peer.MemberDelaysEntry
+	17, // 19: miwnode.node.v1.PromiseRequest.members:type_name -> miwnode.node.v1.Peer
+	64, // 20: miwnode.node.v1.JoinReply.addrs:type_name -> miwnode.node.v1.JoinReply.AddrsEntry
+	22, // 21: miwnode.node.v1.JoinReply.generation:type_name -> miwnode.node.v1.Generation
+	25, // 22: miwnode.node.v1.SurveyReply.log:type_name -> miwnode.node.v1.SurvivorLog
+	65, // 23: miwnode.node.v1.SurvivorLog.voters:type_name -> miwnode.node.v1.SurvivorLog.VotersEntry
+	22, // 24: miwnode.node.v1.RecoveryAttempt.generation:type_name -> miwnode.node.v1.Generation
+	25, // 25: miwnode.node.v1.RecoveryAttempt.log:type_name -> miwnode.node.v1.SurvivorLog
+	40, // 26: miwnode.node.v1.RunReport.runs:type_name -> miwnode.node.v1.RunInterval
+	54, // 27: miwnode.node.v1.CompareRequest.cluster:type_name -> miwnode.node.v1.ClusterState
+	54, // 28: miwnode.node.v1.CompareReply.cluster:type_name -> miwnode.node.v1.ClusterState
+	57, // 29: miwnode.node.v1.ReportAttentionRequest.findings:type_name -> miwnode.node.v1.AttentionFinding
+	66, // 30: miwnode.node.v1.ReportDelayRequest.member_delays:type_name -> miwnode.node.v1.ReportDelayRequest.MemberDelaysEntry
+	31, // [31:31] is the sub-list for method output_type
+	31, // [31:31] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_node_nodepb_node_proto_init() }
@@ -4164,14 +4386,14 @@ func file_node_nodepb_node_proto_init() {
 	if File_node_nodepb_node_proto != nil {
 		return
 	}
-	file_node_nodepb_node_proto_msgTypes[57].OneofWrappers = []any{}
+	file_node_nodepb_node_proto_msgTypes[60].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_nodepb_node_proto_rawDesc), len(file_node_nodepb_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   64,
+			NumMessages:   67,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
