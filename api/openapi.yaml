@@ -1090,7 +1090,7 @@ components:
         last_contact: {$ref: '#/components/schemas/Duration'}
         lag: {type: integer, format: int64, description: 'Log entries that the member had not applied at its last report, although another member had them a second earlier. It is absent if unknown.'}
         release: {type: string, maxLength: 64, description: The version of miwnode that the member runs. It is absent until the member reports it.}
-        certificate_expires_at: {$ref: '#/components/schemas/Time', description: 'When the member''s certificate expires. If its API has a certificate of its own, the more urgent one counts. It is absent if the member has reported none.'}
+        certificate_expires_at: {$ref: '#/components/schemas/Time', description: 'When the member''s certificate expires. Of its own, its CAs'' and its API''s certificates, the most urgent one counts. It is absent if the member has reported none.'}
         certificate_expiring: {type: boolean, description: Less than a tenth of that certificate's lifetime is left. Absent means false.}
     Instances:
       type: object

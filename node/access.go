@@ -221,8 +221,7 @@ func (n *Node) wrongSecret() error {
 	return nil
 }
 
-// credentialWarnings reports failed reloads, a peer with another secret, and a
-// certificate in the last tenth of its life.
+// credentialWarnings reports failed reloads, and a peer with another secret.
 func (n *Node) credentialWarnings() (all []string) {
 	if err := n.cfg.keys().Err(); err != nil {
 		all = append(all, fmt.Sprintf("cannot reload the %s, so the previous one is in use and a restart would fail: %v", n.cfg.keysName(), err))
@@ -232,11 +231,6 @@ func (n *Node) credentialWarnings() (all []string) {
 	}
 	if err := n.wrongSecret(); err != nil {
 		all = append(all, err.Error())
-	}
-	for _, c := range n.certificates() {
-		if expiring(c.NotBefore, c.NotAfter) {
-			all = append(all, fmt.Sprintf("the %s is valid only until %s: renew it", c.name, c.NotAfter.Format(time.RFC3339)))
-		}
 	}
 	return all
 }

@@ -70,6 +70,8 @@ type Node struct {
 	mismatches checksum.Mismatches
 	snapshots  raftstore.SnapshotHealth
 	attention  attentionState
+	faults     faultState
+	inbound    inboundState
 	address    addressState
 
 	// Set by Run.
@@ -233,6 +235,9 @@ func (n *Node) components(bg *background) []component {
 			bg.run("data directory", n.dataDir.Watch)
 			bg.run("data location", n.confirmLocation)
 			bg.run("credentials", n.watchCredentials)
+			bg.run("certificate expiry", n.watchExpiry)
+			bg.run("inbound connections", n.watchInbound)
+			bg.run("voter links", n.watchLinks)
 			bg.run("disk space", n.disk.Run)
 			bg.run("disk", n.watchDisk)
 			bg.run("snapshots", n.watchSnapshots)

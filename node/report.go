@@ -19,10 +19,9 @@ type namedCertificate struct {
 	*x509.Certificate
 }
 
-func (n *Node) certificates() (all []namedCertificate) {
-	if c := n.cfg.certificate().Last(); c != nil {
-		all = append(all, namedCertificate{"TLS certificate", c.Pair.Leaf})
-	}
+// certificates returns the chain of the cluster port, and the API's own certificate.
+func (n *Node) certificates() []namedCertificate {
+	all := n.chain()
 	if current := n.creds.apiCert.Load(); current != nil && *current != nil {
 		if c := (*current)(); c != nil {
 			all = append(all, namedCertificate{"API certificate", c})

@@ -39,7 +39,8 @@ func withoutPeer[Q, R proto.Message](f func(context.Context, Q) (R, error)) func
 func (n *Node) methods() map[transport.Method]handler {
 	return map[transport.Method]handler{
 		protocol.MethodPropose:      n.withReplication(handle(n.handlePropose)),
-		protocol.MethodKeepAlive:    n.withReplication(handle(n.sessions.HandleKeepAlive)),
+		protocol.MethodKeepAlive:    n.withReplication(handle(n.handleKeepAlive)),
+		protocol.MethodDialBack:     handle(n.handleDialBack),
 		protocol.MethodTerm:         handle(withoutPeer(n.reader.Verifier.Handle)),
 		protocol.MethodReadIndex:    n.withReplication(handle(withoutPeer(n.reader.Handle))),
 		protocol.MethodDiscover:     handle(n.members.handleDiscover),
@@ -111,6 +112,9 @@ func fromWire(err error) error {
 type peerCaller struct{ n *Node }
 
 func (c peerCaller) Call(ctx context.Context, nodeID string, m transport.Method, req, resp proto.Message) error {
+	if m == protocol.MethodKeepAlive {
+		return c.n.callKeepAlive(ctx, nodeID, req.(*nodepb.KeepAliveRequest), resp.(*nodepb.KeepAliveReply))
+	}
 	return c.n.call(ctx, nodeID, m, req, resp)
 }
 

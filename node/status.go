@@ -56,8 +56,10 @@ type Recovery struct {
 // Quorum is a node's view of the voters.
 type Quorum struct {
 	Voters int
-	Alive  int
-	OK     bool
+	// Alive counts the voters that respond, can write and vote, and can open connections to each
+	// other. It is at least a majority while OK is true.
+	Alive int
+	OK    bool
 }
 
 // FailureTolerance returns how many more voters can fail before the quorum is lost.
@@ -101,7 +103,7 @@ type Member struct {
 	// Release is the version of miwnode that the member runs, or "" if unknown.
 	Release string
 	// CertificateExpiresAt is when the member's certificate expires, or zero if it has none or
-	// has not reported. If its API has a certificate of its own, the more urgent one counts.
+	// has not reported. Of its own, its CAs' and its API's certificates, the most urgent one counts.
 	CertificateExpiresAt time.Time
 	// CertificateExpiring reports that less than a tenth of that certificate's life is left.
 	CertificateExpiring bool
@@ -131,7 +133,7 @@ func (n *Node) Status() Status {
 // Warnings describes problems that need attention although the node still works,
 // such as a slow or nearly full disk. It never blocks.
 func (n *Node) Warnings() []string {
-	return slices.Concat(n.cpuWarnings(), n.accessWarnings(), n.networkWarnings(), n.disk.State().Warnings(), n.snapshots.Warnings(), n.clockWarnings(), n.grantBarWarnings(), budgetWarnings(n.View().Usage()), n.rivals.warnings(), n.lifecycleWarnings(), n.toleranceWarnings())
+	return slices.Concat(n.cpuWarnings(), n.accessWarnings(), n.expiryWarnings(), n.networkWarnings(), n.disk.State().Warnings(), n.snapshots.Warnings(), n.clockWarnings(), n.grantBarWarnings(), budgetWarnings(n.View().Usage()), n.rivals.warnings(), n.lifecycleWarnings(), n.faultWarnings(), n.toleranceWarnings())
 }
 
 // toleranceWarnings says why three or more running replicas cannot tolerate a failure.
@@ -186,7 +188,7 @@ func (n *Node) role() Role {
 // quorum counts the voters that appear to be alive. A leader uses raft's responses. A follower
 // knows that a majority responds to its leader, and uses gossip for the rest. Without a
 // leader, gossip counts only if raft's requests do not contradict it, because gossip takes
-// seconds to detect a failure.
+// seconds to detect a failure. With a leader, a voter that has a known fault does not count.
 func (n *Node) quorum() Quorum {
 	q, _ := n.pollVoters()
 	return q
@@ -213,6 +215,10 @@ func (n *Node) pollVoters() (q Quorum, missing []string) {
 		q.Alive = min(max(q.Alive, majority), q.Voters)
 	}
 	q.OK = q.Voters > 0 && q.Alive >= majority && leader != ""
+	if q.OK {
+		alive := slices.DeleteFunc(voters, func(id string) bool { return slices.Contains(missing, id) })
+		q.Alive = max(n.knownFaults().Usable(alive), majority)
+	}
 	return q, missing
 }
 
@@ -255,7 +261,7 @@ func (n *Node) whyNoLeader() (string, errdetail.Reason) {
 	if why := n.rivals.lossReason(); why != "" {
 		return why, errdetail.LostToRival
 	}
-	if err := cmp.Or(n.stopErr(), n.addressErr(), n.wrongSecret(), n.members.refused()); err != nil {
+	if err := cmp.Or(n.stopErr(), n.addressErr(), n.wrongSecret(), n.expiredErr(), n.inbound.err(), n.members.refused()); err != nil {
 		return "no leader is known: " + err.Error(), ""
 	}
 	if why := n.idConflictReason(); why != "" {

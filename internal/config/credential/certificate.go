@@ -25,6 +25,8 @@ type Certificate struct {
 	SharedName string
 	// IssuerNotAfter is when the first certificate above the node's own expires.
 	IssuerNotAfter time.Time
+	// Issuers are the certificates above the node's own, in the chain that is valid longest.
+	Issuers []*x509.Certificate
 
 	roots *x509.CertPool
 }
@@ -44,19 +46,25 @@ func ParseCertificate(pem [][]byte, names [3]string, sharedName string) (*Certif
 	if err != nil {
 		return nil, fmt.Errorf("%s cannot be verified with %s: %w", names[1], names[0], err)
 	}
-	for _, chain := range chains {
-		issuers := chain[min(1, len(chain)-1):]
-		first := slices.MinFunc(issuers, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
-		if first.NotAfter.After(c.IssuerNotAfter) {
-			c.IssuerNotAfter = first.NotAfter
-		}
-	}
+	best := slices.MaxFunc(chains, func(a, b []*x509.Certificate) int {
+		return slices.CompareFunc(issuerExpiries(a), issuerExpiries(b), time.Time.Compare)
+	})
+	c.IssuerNotAfter, c.Issuers = issuerExpiries(best)[0], best[1:]
 	if sharedName != "" {
 		if err := c.Pair.Leaf.VerifyHostname(sharedName); err != nil {
 			return nil, fmt.Errorf("%s is not valid for the shared name: %w", names[1], err)
 		}
 	}
 	return c, nil
+}
+
+// issuerExpiries returns when the issuers in a chain expire, in order. A chain of one is its own issuer.
+func issuerExpiries(chain []*x509.Certificate) (all []time.Time) {
+	for _, cert := range chain[min(1, len(chain)-1):] {
+		all = append(all, cert.NotAfter)
+	}
+	slices.SortFunc(all, time.Time.Compare)
+	return all
 }
 
 // Verify checks a chain against the CAs, for any key usage and any name.

@@ -66,6 +66,7 @@ const (
 	MethodDelay        transport.Method = 23
 	MethodSurvey       transport.Method = 24
 	MethodRecover      transport.Method = 25
+	MethodDialBack     transport.Method = 26
 )
 
 // LeaderCommitFunc commits a leader's own commands in one entry, and only in the given term.

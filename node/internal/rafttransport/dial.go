@@ -42,6 +42,16 @@ func (d *memberDialer) Dial(to raft.ServerAddress, timeout time.Duration) (net.C
 	return conn, nil
 }
 
+// Probe opens a new connection to a server, and closes it. Established connections outlive a
+// certificate and often a firewall rule, so they do not show that an election could open one.
+func (t *Transport) Probe(to raft.ServerAddress, timeout time.Duration) error {
+	conn, err := t.dialer.Dial(to, timeout)
+	if err == nil {
+		_ = conn.Close() // nothing was sent
+	}
+	return err
+}
+
 // closeUnused closes the pooled connections to addresses that are not among servers.
 func (t *Transport) closeUnused(servers []raft.Server) {
 	for key := range t.dialer.dialed.Range {

@@ -225,6 +225,15 @@ func (t *Transport) Available(id string, limit time.Duration) bool {
 	return c != nil && !c.slow && time.Since(c.lastResponse) < limit
 }
 
+// Unusable reports whether the peer cannot write, has failed a heartbeat, or has left a call
+// unanswered for the limit. Unlike the opposite of Available, it is false before the first call.
+func (t *Transport) Unusable(id string, limit time.Duration) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	c := t.contact[raft.ServerID(id)]
+	return c != nil && (c.slow || c.lost || c.inFlight > 0 && time.Since(c.since) > limit)
+}
+
 // Failing reports whether the last call to the peer failed.
 func (t *Transport) Failing(id string) bool { return t.LastError(id) != nil }
 
