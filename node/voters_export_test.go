@@ -5,4 +5,7 @@ import (
 )
 
 // DeclineVotes makes the node tell its peers that it is leaving, although it keeps running.
-func (n *Node) DeclineVotes() { n.life.Advance(lifecycle.Leaving) }
+func (n *Node) DeclineVotes() {
+	<-n.life.Reached(lifecycle.Starting)
+	n.life.Advance(lifecycle.Leaving)
+}
