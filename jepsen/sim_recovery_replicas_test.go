@@ -9,6 +9,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -172,10 +173,21 @@ func (s *recoverySim) poll() {
 		if r := is.LastRecovery; r.NodeID != "" {
 			s.recordRecovery(recoveryRecord{r.At.Sub(s.began), r.NodeID})
 		}
-		if c, ok := p.node.View().Checkpoint("singleton"); ok && is.Ready && p.listing.until == notYet {
+		if c, ok := p.node.View().Checkpoint("singleton"); ok && is.Ready && p.listing.until == notYet && !s.tentative(p.node.View(), checkpointTime(c.Value)) {
 			p.applied = timedCheckpoint{is.ClusterID, max(checkpointTime(c.Value), p.applied.valueIn(is.ClusterID))}
 		}
 	}
+}
+
+// tentative reports whether a checkpoint may exist only in a provisional generation. A recovery applies
+// entries that were never committed, and the former majority rightly lacks them if it returns.
+func (s *recoverySim) tentative(view *fsm.View, value time.Duration) bool {
+	for _, progress := range s.progress {
+		if value <= progress.saved {
+			return false
+		}
+	}
+	return view.Cluster().Generation > 1 && view.Cluster().GrantBar > 0
 }
 
 // valueIn returns the value of c if it belongs to any generation of a cluster, and otherwise 0.
