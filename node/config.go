@@ -359,11 +359,33 @@ func (c Config) Validate() error {
 	case c.keys() != nil && c.keys().Last() == nil:
 		bad("Secret or GossipKeys is a zero value: get it from package transport's Load or Parse functions")
 	}
+	errs = append(errs, c.checkAutoRecover())
 	errs = append(errs, c.checkAddrs()...)
 	if err := c.Timing.Validate(); err != nil {
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
+}
+
+// checkAutoRecover checks AutoRecover and the settings that it depends on.
+func (c Config) checkAutoRecover() error {
+	const shortest = 45 * time.Second // longer than Kubernetes caches a DNS answer
+	var problem string
+	switch drain := c.Timing.DrainTimeout + c.Timing.KillTimeout; {
+	case c.AutoRecover == 0:
+		return nil
+	case !c.Ephemeral:
+		problem = "it needs Ephemeral, because a replica that keeps its data directory can return"
+	case len(c.Join) == 0:
+		problem = "it needs Join with a name that resolves to every replica"
+	case c.AutoRecover < drain && drain > shortest:
+		problem = fmt.Sprintf("it must be at least DrainTimeout + KillTimeout = %v, the time that a replica may take to stop", drain)
+	case c.AutoRecover < shortest:
+		problem = fmt.Sprintf("it must be at least %v", shortest)
+	default:
+		return nil
+	}
+	return fmt.Errorf("AutoRecover is %v: %s; 0 turns it off", c.AutoRecover, problem)
 }
 
 // checkAddrs checks that Bind, Advertise and Join are consistent with each other.

@@ -29,6 +29,7 @@ func (b *Builder) Apply(c *service.Config, stderr io.Writer) {
 	assign(b, "voters", &n.Voters, b.number)
 	assign(b, "min-voters", &n.MinVoters, b.number)
 	assign(b, "ephemeral", &n.Ephemeral, b.boolean)
+	assign(b, "auto-recover", &n.AutoRecover, b.durationOrZero)
 	assign(b, "service-url", &n.ServiceURL, b.text)
 	assign(b, "zone", &n.Zone, b.text)
 	assign(b, "label", &n.Labels, b.labels)

@@ -93,6 +93,28 @@ func TestSettings_GrantDelayAndSupersede(t *testing.T) {
 	}
 }
 
+func TestSettings_AutoRecover(t *testing.T) {
+	t.Parallel()
+	file := write(t, "auto-recover: 45s\nephemeral: true\njoin: [app]")
+	if cfg, err := load(t, nil, "--config", file); err != nil || cfg.Node.AutoRecover != 45*time.Second {
+		t.Errorf("file: got %v, %v", cfg.Node.AutoRecover, err)
+	}
+	if cfg, err := load(t, map[string]string{"MIW_AUTO_RECOVER": "0"}, "--config", file, "--ephemeral=false"); err != nil || cfg.Node.AutoRecover != 0 {
+		t.Errorf("turned off: got %v, %v", cfg.Node.AutoRecover, err)
+	}
+	for args, want := range map[string]string{
+		"--auto-recover=1m --join=app":                                 "--auto-recover is 1m0s: it needs --ephemeral",
+		"--auto-recover=1m --ephemeral":                                "--auto-recover is 1m0s: it needs --join",
+		"--auto-recover=44s --ephemeral --join=app":                    "--auto-recover is 44s: it must be at least 45s; 0 turns it off",
+		"--auto-recover=1s --ephemeral --join=app":                     "it must be at least 45s",
+		"--auto-recover=1m --ephemeral --join=app --drain-timeout=56s": "it must be at least --drain-timeout + --kill-timeout = 1m1s",
+	} {
+		if _, err := load(t, nil, strings.Fields(args)...); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", args, err, want)
+		}
+	}
+}
+
 func TestSettings_SocketModeIsOctal(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []string{"660", "0660", "0o660", `"0660"`} {
