@@ -1047,11 +1047,21 @@ components:
         warnings: {type: array, items: {type: string}, description: 'Conditions that need attention although the node works, such as an open port or a slow disk. The text is for humans and may change.'}
         grant_bar: {$ref: '#/components/schemas/Duration', description: 'Present while the cluster grants no lease, for example after a recovery. It is the total time that a leader must serve before grants resume, not the time remaining.'}
         grant_bar_reason: {type: string, description: 'Present with grant_bar: a sentence that explains it. The text is for humans and may change.'}
+        recovery_wait: {type: string, description: 'What an automatic recovery is waiting for. It is absent if the node knows a leader or runs without --auto-recover. The text is for humans and may change.'}
+        last_recovery: {$ref: '#/components/schemas/Recovery'}
         rollback: {type: string, enum: [possible, impossible, unknown], description: Whether a release with an older state version can still run in the cluster.}
         rollback_reason: {type: string, description: 'Explains rollback, and what a pending upgrade waits for. The text is for humans and may change.'}
         attention: {type: array, maxItems: 100, items: {$ref: '#/components/schemas/AttentionItem'}, description: 'The work of the whole cluster that needs attention, by kind and key. The node updates it every second, whatever the consistency of the request.'}
         attention_counts: {type: object, additionalProperties: {type: integer}, description: 'The number of entries of each kind, including those that the list omits. The metric miw_attention has the same values.'}
         attention_total: {type: integer, minimum: 0, description: The sum of attention_counts.}
+    Recovery:
+      type: object
+      description: The automatic recovery that began this generation. It is absent if there was none.
+      required: [at, node_id]
+      properties:
+        at: {type: string, format: date-time}
+        node_id: {type: string, description: The survivor whose state was kept.}
+        last_leader_contact: {type: string, format: date-time, description: 'When that survivor last heard from a leader, or the time of its newest event if it had restarted since. Later writes are lost. It is absent if unknown.'}
     AttentionItem:
       type: object
       required: [kind, key, detail, since]

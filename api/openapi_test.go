@@ -133,6 +133,7 @@ func TestOpenAPI_Fields(t *testing.T) {
 		Health{},
 		Status{},
 		Quorum{},
+		Recovery{},
 		AttentionItem{},
 		Members{},
 		Member{},

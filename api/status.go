@@ -62,7 +62,8 @@ func (c *call) status() (any, int, error) {
 			ClusterID: s.ClusterID, Generation: s.Generation, Version: s.Version,
 			Role: string(s.Role), LeaderID: s.LeaderID, Term: s.Term,
 			CommitIndex: s.CommitIndex, AppliedIndex: s.AppliedIndex,
-			Ready: s.Ready, ReadyReason: s.ReadyReason, Draining: s.Draining,
+			Ready: s.Ready, ReadyReason: s.ReadyReason, Draining: s.Draining, RecoveryWait: s.RecoveryWait,
+			LastRecovery: Recovery{At: s.LastRecovery.At.UTC(), NodeID: s.LastRecovery.NodeID, LastLeaderContact: s.LastRecovery.LastLeaderContact.UTC()},
 		},
 	}, http.StatusOK, nil
 }

@@ -2,7 +2,9 @@ package api_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
+	"time"
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
@@ -43,5 +45,34 @@ func TestStatus_GrantBar(t *testing.T) {
 	apply(4, &fsm.BarGrants{BarMs: 1, Reason: "the cluster has lost"})
 	if got := s.call("GET", "/v1/status", "").ok(200).at("grant_bar_reason"); got != "the cluster has lost and grants no lease" {
 		t.Errorf("grant_bar_reason is %v", got)
+	}
+}
+
+// statusNode is a node with a fixed status.
+type statusNode struct {
+	api.Node
+	status node.Status
+}
+
+func (n statusNode) Status() node.Status { return n.status }
+
+func TestStatus_AutomaticRecovery(t *testing.T) {
+	n, at := startReady(t), time.Date(2026, 1, 2, 4, 4, 5, 0, time.FixedZone("", 3600))
+	for _, tt := range []struct {
+		status node.Status
+		want   string
+	}{
+		{node.Status{}, "<nil> <nil>"},
+		{node.Status{RecoveryWait: "a replacement"}, "a replacement <nil>"},
+		{node.Status{LastRecovery: node.Recovery{At: at, NodeID: "n3"}}, "<nil> map[at:2026-01-02T03:04:05Z node_id:n3]"},
+		{
+			node.Status{LastRecovery: node.Recovery{At: at, NodeID: "n3", LastLeaderContact: at.Add(-time.Minute)}},
+			"<nil> map[at:2026-01-02T03:04:05Z last_leader_contact:2026-01-02T03:03:05Z node_id:n3]",
+		},
+	} {
+		resp := serve(t, statusNode{n, tt.status}).call("GET", "/v1/status", "").ok(200)
+		if got := fmt.Sprintf("%v %v", resp.at("recovery_wait"), resp.at("last_recovery")); got != tt.want {
+			t.Errorf("got %s, want %s", got, tt.want)
+		}
 	}
 }

@@ -25,6 +25,15 @@ type Status struct {
 	ReadyReason  string    `json:"ready_reason,omitempty"`
 	Draining     bool      `json:"draining"`
 	Quorum       Quorum    `json:"quorum"`
+	RecoveryWait string    `json:"recovery_wait,omitempty"` // what an automatic recovery is waiting for
+	LastRecovery Recovery  `json:"last_recovery,omitzero"`
+}
+
+// Recovery is the automatic recovery that began the cluster's generation.
+type Recovery struct {
+	At                time.Time `json:"at"`
+	NodeID            string    `json:"node_id"`                      // the survivor whose state was kept
+	LastLeaderContact time.Time `json:"last_leader_contact,omitzero"` // of that survivor; later writes are lost
 }
 
 // Quorum is the node's view of the voters.

@@ -122,7 +122,8 @@ func hintFor(err error) string {
 		return "start a node here with miwnode start, or select one with --data-dir or --addr"
 	}
 	reason := cmp.Or(errdetail.ReasonOf(err), legacyReason(err))
-	if reason == errdetail.IDConflict || reason == errdetail.LostToRival || reason == errdetail.ShortOfCPU || strings.Contains(err.Error(), "miwnode recover on a survivor") {
+	if reason == errdetail.IDConflict || reason == errdetail.LostToRival || reason == errdetail.ShortOfCPU ||
+		strings.Contains(err.Error(), "miwnode recover on a survivor") || strings.Contains(err.Error(), "automatic recovery") {
 		return "" // the message includes the remedy
 	}
 	switch fsm.CodeOf(err) {

@@ -113,6 +113,11 @@ func (a *app) revision(ctx context.Context, c *api.Client) (uint64, error) {
 		return s.Revision, nil
 	}
 	why := strings.TrimPrefix(s.ReadyReason, "not_ready: ")
+	alive := fmt.Sprintf("%d of %d voters are alive", s.Quorum.Alive, s.Quorum.Voters)
+	if s.RecoveryWait != "" { // miwnode status has printed that text already
+		const seeStatus = "the node's status says what automatic recovery waits for"
+		why, alive = strings.Replace(why, s.RecoveryWait, seeStatus, 1), alive+"; "+seeStatus
+	}
 	if s.ClusterID == "" {
 		return s.Revision, a.notReadyError(ctx, c, why)
 	}
@@ -120,7 +125,7 @@ func (a *app) revision(ctx context.Context, c *api.Client) (uint64, error) {
 	if (s.Quorum.Alive > s.Quorum.Voters/2 || s.Quorum.Voters == 0) && s.ReadyReason != "" {
 		return s.Revision, a.notReadyError(ctx, c, fmt.Sprintf("%s; this is the replica of node %s at revision %d", why, s.NodeID, s.Revision))
 	}
-	return s.Revision, fsm.Errorf(fsm.CodeNoQuorum, "%d of %d voters are alive; this is the replica of node %s at revision %d", s.Quorum.Alive, s.Quorum.Voters, s.NodeID, s.Revision)
+	return s.Revision, fsm.Errorf(fsm.CodeNoQuorum, "%s; this is the replica of node %s at revision %d", alive, s.NodeID, s.Revision)
 }
 
 // notReadyError returns a not_ready error with the given message. The status response

@@ -42,6 +42,9 @@ func (a *app) statusCommand() *cobra.Command {
 			t := newTable(a.stdout, "node", s.NodeID)
 			t.row("role", s.Role)
 			t.row("ready", ready)
+			if !strings.Contains(ready, s.RecoveryWait) {
+				t.row("recovery", s.RecoveryWait)
+			}
 			t.row("draining", map[bool]string{true: "yes", false: "no"}[s.Draining])
 			t.row("quorum", quorum)
 			t.row("tolerance", toleranceText(s.Quorum))
@@ -54,6 +57,9 @@ func (a *app) statusCommand() *cobra.Command {
 			t.row("boot", s.Boot)
 			t.row("cluster", s.ClusterID)
 			t.row("generation", s.Generation)
+			if !s.LastRecovery.At.IsZero() {
+				t.row("recovered", recoveryText(s.LastRecovery))
+			}
 			t.row("version", s.Version)
 			if s.Rollback != "" { // an older node does not say
 				t.row("rollback", s.Rollback+": "+s.RollbackReason)
@@ -78,6 +84,15 @@ func (a *app) statusCommand() *cobra.Command {
 			return t.flush()
 		},
 	})
+}
+
+// recoveryText describes an automatic recovery and the writes that it lost.
+func recoveryText(r api.Recovery) string {
+	lost := "its last contact with a leader is unknown, and later writes are lost"
+	if !r.LastLeaderContact.IsZero() {
+		lost = fmt.Sprintf("writes after its last contact with a leader, at %s, are lost", cell(r.LastLeaderContact))
+	}
+	return fmt.Sprintf("automatically at %s from node %s; %s", cell(r.At), r.NodeID, lost)
 }
 
 // attentionSummary counts the work that needs attention by kind.

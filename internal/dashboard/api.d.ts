@@ -6,6 +6,7 @@ declare namespace API {
     node_id: string; leader_id: string; term: number; version: number; age?: string;
     ready: boolean; ready_reason?: string; warnings: string[]; grant_bar?: string; grant_bar_reason?: string; rollback?: string;
     quorum: { voters: number; alive: number; ok: boolean; failure_tolerance: number };
+    recovery_wait?: string; last_recovery?: { at: string; node_id: string; last_leader_contact?: string };
     attention?: AttentionItem[]; attention_counts?: Record<string, number>; attention_total?: number;
   }
   interface AttentionItem { kind: string; key: string; name?: string; detail: string; since: string }

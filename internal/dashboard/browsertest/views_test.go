@@ -57,6 +57,7 @@ func TestViews(t *testing.T) {
 	followEvents(c, p)
 	switchTheme(t, p)
 	leakNothing(t, p)
+	showRecovery(p)
 }
 
 // agreeOnAttention compares the overview of one node with miwnode status on another.
@@ -70,6 +71,26 @@ func agreeOnAttention(t *testing.T, c *cluster, p *tab) {
 	next(`attention +2 failing$`)
 	next(`failing +billing .*code 1`)
 	next(`failing +workers/\w+ \(thumbnails\) .*code 3`)
+}
+
+// showRecovery adds an automatic recovery to the status responses, because a real one takes minutes.
+func showRecovery(p *tab) {
+	eval[bool](p, `{
+		const original = fetch;
+		window.recoveredAt = new Date();
+		window.fetch = async (url, options) => {
+			const resp = await original(url, options);
+			return !String(url).includes("v1/status") ? resp : Response.json({
+				...await resp.json(), recovery_wait: "automatic recovery needs a replacement",
+				last_recovery: {at: recoveredAt, node_id: "node-3", last_leader_contact: "2020-06-15T12:00:07Z"},
+			}, {headers: resp.headers});
+		};
+		true
+	}`)
+	p.visit("#/")
+	p.see(".problems.cluster", `Automatic recovery needs a replacement\. recovered cluster .* from node-3, which last heard from a leader at .*:07\. Later writes are lost`)
+	eval[bool](p, `recoveredAt = new Date(Date.now() - 25 * 3600e3); true`)
+	p.see(".problems.cluster", `needs a replacement\.$`)
 }
 
 func searchByKeyboard(t *testing.T, p *tab) {

@@ -19,6 +19,9 @@ import { href } from "./route.js";
 /** The lag, in log entries, from which a member is reported. */
 const maxLag = 1000;
 
+/** How long an automatic recovery is reported, in milliseconds. */
+const recoveryShownFor = 24 * 3600e3;
+
 /**
  * Groups that have views of their own.
  * @param {API.Group} group
@@ -57,6 +60,22 @@ export function statusProblems({ node_id: subject, warnings, quorum, ready, read
   else if (!ready) all.push({ tone: "warn", kind: "not ready", subject, text: sentence(ready_reason ?? "") });
   if (!attention) all.push({ tone: "warn", kind: "warning", subject, text: "The node runs an older release, which does not list the work that needs attention." });
   if (grant_bar_reason) all.push({ tone: "warn", kind: "grants barred", subject: "cluster", text: sentence(grant_bar_reason) });
+  return all;
+}
+
+/**
+ * @param {API.Status} status
+ * @param {number} now
+ * @returns {Problem[]}
+ */
+export function recoveryProblems({ node_id: subject, recovery_wait: wait, last_recovery: last }, now) {
+  /** @type {Problem[]} */
+  const all = wait ? [{ tone: "warn", kind: "recovery", subject, text: sentence(wait) }] : [];
+  if (last && now - Date.parse(last.at) < recoveryShownFor) {
+    const contact = last.last_leader_contact ? dateTime(Date.parse(last.last_leader_contact)) : "an unknown time";
+    const text = `It recovered automatically at ${dateTime(Date.parse(last.at))} from ${last.node_id}, which last heard from a leader at ${contact}. Later writes are lost.`;
+    all.push({ tone: "warn", kind: "recovered", subject: "cluster", text });
+  }
   return all;
 }
 

@@ -83,6 +83,7 @@ function attentionSection() {
   const cluster = [
     overlaps?.events.flatMap(attention.overlapProblems),
     status && attention.statusProblems(status),
+    status && attention.recoveryProblems(status, asOf),
     lists.members.data?.items.flatMap((m) => attention.memberProblems(m, nodeInstances().get(m.node_id), asOf))
       .filter((p) => p.kind !== "certificate" || p.subject !== status?.node_id), // the status has that warning
     attention.capacityProblems([...nodeInstances().values()]),
