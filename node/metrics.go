@@ -112,6 +112,7 @@ func newMetrics(n *Node) *metrics {
 		collector{[]*prometheus.Desc{descKey, descExpiry, descReload}, n.collectCredentials},
 		collector{[]*prometheus.Desc{descLastSuccess, descOutcomes}, n.collectSchedules},
 		collector{[]*prometheus.Desc{descWorkloads, descFailing}, n.collectWorkloads},
+		collector{[]*prometheus.Desc{descRecoveryWait, descRecoveryTime, descRecoveryContact}, n.collectRecovery},
 		collector{[]*prometheus.Desc{descStateBytes, descBudgetUsed, descBudget}, n.collectUsage},
 	)
 	return m

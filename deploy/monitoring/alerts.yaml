@@ -43,6 +43,20 @@ groups:
           summary: Cluster {{ $labels.job }} has no quorum or no leader, so its work has stopped.
           runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodenoquorum
 
+      # The value is the survivor's last contact with a leader.
+      - alert: MiwnodeRecoveredAutomatically
+        expr: |
+          max by (job) (
+            miw_recovery_leader_contact_timestamp_seconds
+            and time() - (miw_recovery_timestamp_seconds > 0) < 3600
+          )
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Cluster {{ $labels.job }} recovered from a lost quorum, without the writes after
+            {{ if $value }}{{ $value | humanizeTimestamp }}{{ else }}an unknown time{{ end }}.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnoderecoveredautomatically
+
       # A rolling restart of three nodes has no tolerance for most of its duration.
       - alert: MiwnodeNoFailureTolerance
         expr: |

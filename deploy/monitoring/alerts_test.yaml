@@ -505,6 +505,35 @@ tests:
         exp_samples:
           - {labels: '{alertname="MiwnodeGossipSendsFailing", severity="warning", job="a", kind="packet"}', value: 1}
 
+  - name: an automatic recovery, whose survivor is replaced later
+    interval: 1m
+    input_series:
+      - {series: 'miw_recovery_timestamp_seconds{job="a", instance="1"}', values: 0x9 590x9 stale}
+      - {series: 'miw_recovery_leader_contact_timestamp_seconds{job="a", instance="1"}', values: 0x9 520x9 stale}
+      - {series: 'miw_recovery_timestamp_seconds{job="a", instance="2"}', values: _x15 590x70}
+      - {series: 'miw_recovery_leader_contact_timestamp_seconds{job="a", instance="2"}', values: _x15 520x70}
+      - {series: 'miw_recovery_timestamp_seconds{job="b", instance="1"}', values: 0x9 590x9 stale}
+      - {series: 'miw_recovery_leader_contact_timestamp_seconds{job="b", instance="1"}', values: 0x19 stale}
+    promql_expr_test:
+      - {eval_time: 9m, expr: *firing, exp_samples: []}
+      - eval_time: 69m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeRecoveredAutomatically", severity="warning", job="a"}', value: 1}
+      - {eval_time: 70m, expr: *firing, exp_samples: []}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: MiwnodeRecoveredAutomatically
+        exp_alerts:
+          - exp_labels: {severity: warning, job: a}
+            exp_annotations:
+              summary: Cluster a recovered from a lost quorum, without the writes after 1970-01-01 00:08:40 +0000 UTC.
+              runbook_url: &recovered https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnoderecoveredautomatically
+          - exp_labels: {severity: warning, job: b}
+            exp_annotations:
+              summary: Cluster b recovered from a lost quorum, without the writes after an unknown time.
+              runbook_url: *recovered
+
   - name: a long deploy whose restarts fall between scrapes
     interval: 1m
     input_series:
