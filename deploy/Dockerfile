@@ -14,6 +14,7 @@ USER 65532:65532
 ENV MIW_DATA_DIR=/data/node MIW_BIND=:7400 MIW_API=off MIW_HEALTH_ADDR=:7481
 VOLUME /data
 EXPOSE 7400/tcp 7400/udp 7481/tcp
-HEALTHCHECK --interval=2s --timeout=3s --start-period=30s CMD ["miwnode", "health", "--ready", "--timeout=1s"]
+# With MIW_AUTO_RECOVER, a single replica takes 45 s to become ready.
+HEALTHCHECK --interval=2s --timeout=3s --start-period=60s CMD ["miwnode", "health", "--ready", "--timeout=1s"]
 ENTRYPOINT ["miwnode"]
 CMD ["start"]

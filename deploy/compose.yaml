@@ -6,6 +6,10 @@ services:
       MIW_JOIN: node # resolves to every replica of this service
       MIW_BOOTSTRAP_EXPECT: "3"
       MIW_EPHEMERAL: "true"
+      # Recovers once a lost majority has been replaced. Safe on one host, but not under Swarm.
+      MIW_AUTO_RECOVER: 60s
+      # A new cluster waits for the holders of a lost one: keep this above the TTL of any client.
+      MIW_BOOTSTRAP_GRANT_DELAY: 40s
       MIW_SECRET: ${MIW_SECRET:?set it to the output of miwnode keygen}
       # MIW_SINGLETON: mailer=/usr/local/bin/mailer --queue main
     deploy:

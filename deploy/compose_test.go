@@ -150,7 +150,7 @@ func (p *project) addSingleton() {
 	if err := os.Chmod(p.runsFile, 0o666); err != nil {
 		t.Fatal(err)
 	}
-	p.configure(`environment: {MIW_SINGLETON: job=/shared/singleton, GODEBUG: netdns=go}`,
+	p.configure(`environment: {MIW_SINGLETON: job=/shared/singleton, MIW_BOOTSTRAP_GRANT_DELAY: 1s, GODEBUG: netdns=go}`,
 		fmt.Sprintf(`volumes: ["%[1]s/runs:/shared/runs", "%[1]s/singleton:/shared/singleton:ro"]`, dir))
 	t.Cleanup(func() {
 		if t.Failed() {

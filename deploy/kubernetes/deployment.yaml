@@ -1,4 +1,4 @@
-# Ephemeral replicas: the state lasts as long as a majority of the pods does.
+# Ephemeral replicas: the state lasts as long as one of the pods does.
 #
 #   miwnode keygen > secret && kubectl create secret generic miwnode --from-file=secret
 #
@@ -10,6 +10,7 @@ metadata:
 spec:
   clusterIP: None
   # A pod is ready only once it has found its peers, so they must resolve before that.
+  # MIW_AUTO_RECOVER also relies on this: a pod stays listed until it has exited.
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: miwnode
@@ -86,6 +87,9 @@ spec:
             # Pods that are deleted with --force leave DNS at once, but can go on draining. A new
             # cluster waits for them: keep this above --drain-timeout + --kill-timeout.
             - {name: MIW_BOOTSTRAP_GRANT_DELAY, value: 40s}
+            # Recovers once a lost majority has been replaced. It takes a pod that has left DNS to
+            # be stopping, so never force-delete the pods of a host that may still be running.
+            - {name: MIW_AUTO_RECOVER, value: 60s}
             - {name: MIW_SECRET_FILE, value: /etc/miwnode/secret}
             # Only for miwnode start:
             # - {name: MIW_SINGLETON, value: "mailer=/usr/local/bin/mailer --queue main"}
