@@ -28,7 +28,7 @@ PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 PLATFORMS = linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 VERSION   =
 
-.PHONY: help check quick replay search test unit lint weblint fmt api race sim process modules deploy kubernetes systemd browser soak fuzz golden proto bench benchlint build dist distlint distcheck
+.PHONY: help check quick replay search test unit lint weblint fmt api race sim process modules deploy kubernetes compose systemd browser soak fuzz golden proto bench benchlint build dist distlint distcheck
 
 help: ## this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | sort | expand -t12
@@ -125,6 +125,9 @@ deploy: ## deploy/: Compose on the local Docker engine, the manifests, the syste
 
 kubernetes: ## the manifests and their runbook on a real Kubernetes in a container; RUN=regexp selects scenarios
 	cd deploy && $(GO) test -tags e2e -count=1 -timeout 2h -parallel 6 -v -run '^TestE2EKubernetes$$/$(RUN)'
+
+compose: ## automatic recovery with the Compose file on the local Docker engine; RUN=regexp selects scenarios
+	cd deploy && $(GO) test -tags e2e -count=1 -timeout 30m -parallel 6 -v -run '^TestE2ECompose$$/$(RUN)'
 
 systemd: ## the unit under a real systemd in three containers; RUN=regexp selects scenarios
 	cd deploy && $(GO) test -tags e2e -count=1 -timeout 1h -v -run '^TestE2ESystemd$$/$(RUN)'

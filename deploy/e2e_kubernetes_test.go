@@ -41,6 +41,11 @@ func TestE2EKubernetes(t *testing.T) {
 					add("rollout", testRollout)
 					add("scale", testScale)
 					add("delete", testDelete)
+					if kind == "deployment" {
+						for name, l := range losses {
+							add("replace-"+name, func(n *namespace) { l.test(n.t, kubeReplicas{n, dnsCache}) })
+						}
+					}
 					if dnsCache && kind == "deployment" {
 						add("adoption", testAdoption)
 					}
@@ -157,10 +162,9 @@ func (n *namespace) awaitBlocked(cause string) {
 	})
 }
 
-// testDeadHost adds a node without a kubelet. Its pod never finishes terminating and stays in DNS.
-func testDeadHost(n *namespace) {
-	const address = "10.244.0.250" // on the pods' bridge, and never assigned
-	n.install(3)
+// addDeadHost adds a node without a kubelet. Its pod never finishes terminating and stays in DNS.
+// The result is the script that removes the pod.
+func (n *namespace) addDeadHost(address string) (remove string) {
 	n.sh(fmt.Sprintf(`kubectl create -f - <<EOF
 ---
 {apiVersion: v1, kind: Node, metadata: {name: %[1]s}, spec: {unschedulable: true}}
@@ -170,6 +174,13 @@ func testDeadHost(n *namespace) {
 EOF
 		kubectl patch pod lost --subresource=status -p '{"status": {"phase": "Running", "podIP": "%[2]s", "podIPs": [{"ip": "%[2]s"}]}}'
 		kubectl delete pod lost --wait=false`, n.name, address))
+	return "NODE=" + n.name + "\n" + n.documented("Dead host") + "kubectl wait --for=delete --timeout=2m pod/lost"
+}
+
+func testDeadHost(n *namespace) {
+	const address = "10.244.0.250" // on the pods' bridge, and never assigned
+	n.install(3)
+	remove := n.addDeadHost(address)
 	n.step("lose 1", 3, losePods(n.victims(1)))
 	n.step("delete 1", 3, deletePods(n.victims(1), ""))
 	n.step("3 to 0", 0, scaleTo(0))
@@ -179,7 +190,7 @@ EOF
 		n.sh(scaleTo(3))
 		n.awaitBlocked(address)
 	}
-	n.step("out of service", 3, "NODE="+n.name+"\n"+n.documented("Dead host")+"kubectl wait --for=delete --timeout=2m pod/lost")
+	n.step("out of service", 3, remove)
 }
 
 func testBadRelease(n *namespace) {
