@@ -16,6 +16,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/release"
 	"github.com/miwnode/miwnode/internal/platform/loopback"
+	"github.com/miwnode/miwnode/node/internal/autorecover"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/upgrade"
 	"github.com/miwnode/miwnode/transport"
@@ -369,7 +370,6 @@ func (c Config) Validate() error {
 
 // checkAutoRecover checks AutoRecover and the settings that it depends on.
 func (c Config) checkAutoRecover() error {
-	const shortest = 45 * time.Second // longer than Kubernetes caches a DNS answer
 	var problem string
 	switch drain := c.Timing.DrainTimeout + c.Timing.KillTimeout; {
 	case c.AutoRecover == 0:
@@ -378,10 +378,10 @@ func (c Config) checkAutoRecover() error {
 		problem = "it needs Ephemeral, because a replica that keeps its data directory can return"
 	case len(c.Join) == 0:
 		problem = "it needs Join with a name that resolves to every replica"
-	case c.AutoRecover < drain && drain > shortest:
+	case c.AutoRecover < drain && drain > autorecover.MinWait:
 		problem = fmt.Sprintf("it must be at least DrainTimeout + KillTimeout = %v, the time that a replica may take to stop", drain)
-	case c.AutoRecover < shortest:
-		problem = fmt.Sprintf("it must be at least %v", shortest)
+	case c.AutoRecover < autorecover.MinWait:
+		problem = fmt.Sprintf("it must be at least %v", autorecover.MinWait)
 	default:
 		return nil
 	}
