@@ -59,7 +59,7 @@ func (s Values) Warnings(c service.Config) (all []string) {
 		if len(c.Node.Join) == 0 {
 			all = append(all, fmt.Sprintf("--bootstrap-expect is %d without --join: this node cannot discover the others, so they must list it in their --join", expect))
 		}
-		if expect%2 == 0 {
+		if expect%2 == 0 && (expect > 2 || c.Node.AutoRecover == 0) { // a second replica can recover the state
 			all = append(all, fmt.Sprintf("--bootstrap-expect is %d: an even number tolerates no more failures than %d", expect, expect-1))
 		}
 	}

@@ -102,6 +102,9 @@ func TestSettings_AutoRecover(t *testing.T) {
 	if cfg, err := load(t, map[string]string{"MIW_AUTO_RECOVER": "0"}, "--config", file, "--ephemeral=false"); err != nil || cfg.Node.AutoRecover != 0 {
 		t.Errorf("turned off: got %v, %v", cfg.Node.AutoRecover, err)
 	}
+	if cfg, err := load(t, nil, "--config", file, "--bootstrap-expect=2"); err != nil || len(cfg.warnings()) > 0 {
+		t.Errorf("two replicas: got the warnings %q, %v", cfg.warnings(), err)
+	}
 	for args, want := range map[string]string{
 		"--auto-recover=1m --join=app":                                 "--auto-recover is 1m0s: it needs --ephemeral",
 		"--auto-recover=1m --ephemeral":                                "--auto-recover is 1m0s: it needs --join",
