@@ -167,7 +167,7 @@ func (r *autoRecovery) checkCurrent(ctx context.Context, stable *autorecover.Tim
 		members = append(members, string(server.ID))
 	}
 	evidence, err := s.CheckCurrent(members)
-	switch left := s.Wait() - stable.Observe(err == nil, s.Replicas(), time.Now()); {
+	switch left := s.Wait() - stable.Observe(s.Self.Listed && s.Self.LookupError == "", fmt.Sprint(s.Self.Answer), time.Now()); {
 	case err != nil, evidence == autorecover.Vouched, r.continuity.Recent(r.n.clock.Wall()):
 		return err
 	case evidence == autorecover.AllMembers: // other replicas may have bootstrapped meanwhile

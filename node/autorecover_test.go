@@ -246,18 +246,23 @@ func TestAutoRecover_CrashAtEachStep(t *testing.T) {
 	}
 }
 
+// killInitiator loses three of five voters, and then node 3 once node 4 has promised to it.
+func (r *recovering) killInitiator() {
+	r.step.Store(new(func(i int, name node.Failpoint) error {
+		if i == 4 && name == node.StepPromiseWritten {
+			r.Kill(3)
+		}
+		return nil
+	}))
+	r.crash(0, 1, 2)
+	deploy(r.Cluster, 3, 4, 5)
+	r.await(2*recoverAfter, "the promise", func() bool { return !r.Running(3) })
+}
+
 func TestAutoRecover_PromiseSurvivesRestart(t *testing.T) {
 	t.Parallel()
 	recoveryTest(t, "the initiator is silent", 5, func(t *testing.T, r *recovering) {
-		r.step.Store(new(func(i int, name node.Failpoint) error {
-			if i == 4 && name == node.StepPromiseWritten {
-				r.Kill(3)
-			}
-			return nil
-		}))
-		r.crash(0, 1, 2)
-		deploy(r.Cluster, 3, 4, 5)
-		r.await(2*recoverAfter, "the promise", func() bool { return !r.Running(3) })
+		r.killInitiator()
 		r.crash(4)
 		r.Start(4)
 		r.wantBlocked(4, "which does not respond")
@@ -312,6 +317,11 @@ func TestAutoRecover_VotersReturn(t *testing.T) {
 		wantFailure(t, r.Node(0).ReadyErr(), fsm.ErrNotReady, "keeps its state")
 		acquire(t, r.Cluster, 2, "k")
 		restartToRejoin(t, r.Cluster, 0, 15*time.Second)
+	})
+	recoveryTest(t, "beside a promise whose initiator has died", 5, func(_ *testing.T, r *recovering) {
+		r.killInitiator()
+		deploy(r.Cluster, 0, 1, 2, 4, 5)
+		r.wantRecovered(0, 1, 2, 4, 5) // after one wait, not two
 	})
 	recoveryTest(t, "at once", 3, func(t *testing.T, r *recovering) {
 		r.crash(0, 1, 2)

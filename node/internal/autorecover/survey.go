@@ -68,18 +68,9 @@ func (s Survey) Wait() (d time.Duration) {
 // Fingerprint returns what must not change during the wait. A node that drops out of the answer may
 // run for its drain time, and a log changes only under a leader.
 func (s Survey) Fingerprint() string {
-	b := []byte(s.Replicas())
-	for _, n := range s.nodes(true) {
-		b = fmt.Appendln(b, n.Boot, n.Log.GetLastTerm(), n.Log.GetLastIndex(), n.LeaderSurveys)
-	}
-	return string(b)
-}
-
-// Replicas returns the part of Fingerprint that identifies the listed nodes and their clusters.
-func (s Survey) Replicas() string {
 	b := fmt.Appendln(nil, s.Self.Answer)
 	for _, n := range s.nodes(true) {
-		b = fmt.Appendln(b, n.NodeId, n.Directory, n.ClusterId)
+		b = fmt.Appendln(b, n.NodeId, n.Directory, n.Boot, n.ClusterId, n.Log.GetLastTerm(), n.Log.GetLastIndex(), n.LeaderSurveys)
 	}
 	return string(b)
 }
