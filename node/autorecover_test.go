@@ -281,6 +281,27 @@ func TestAutoRecover_PromiseSurvivesRestart(t *testing.T) {
 	})
 }
 
+// A restarted promiser holds no election, so the new generation does not wait for one.
+func TestAutoRecover_BothRestartAfterCommit(t *testing.T) {
+	t.Parallel()
+	recoveryTest(t, "listens at once", 5, func(_ *testing.T, r *recovering) {
+		r.step.Store(new(func(i int, name node.Failpoint) error {
+			if i == 3 && name == node.StepSnapshotClosed {
+				r.Kill(4)
+			}
+			return nil
+		}))
+		r.crash(0, 1, 2)
+		deploy(r.Cluster, 3, 4, 5)
+		r.await(2*recoverAfter, "the commit", func() bool { return r.Node(3).ReadyErr() == nil && !r.Running(4) })
+		r.crash(3, 5)
+		r.Start(4)
+		time.Sleep(100 * time.Millisecond)
+		r.Start(3)
+		r.await(2*time.Second, "node 3 listens", func() bool { return r.Node(3).Addr() != "" })
+	})
+}
+
 func TestAutoRecover_VotersReturn(t *testing.T) {
 	t.Parallel()
 	recovered := func(r *recovering) {

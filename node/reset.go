@@ -75,7 +75,7 @@ func (n *Node) resetIfOrphaned(ctx context.Context) {
 
 // awaitsRecovery reports whether an automatic recovery may need the node's state.
 func (n *Node) awaitsRecovery() bool {
-	return n.cfg.AutoRecover > 0 && n.noQuorum() || n.standing() == lifecycle.Promised
+	return n.cfg.AutoRecover > 0 && n.noQuorum() || n.recovery.promise() != nil
 }
 
 // heldBack reports whether the node is a learner that a lone voter may have left without a vote, in

@@ -282,7 +282,7 @@ func (r *rivalMonitor) ranksByState() bool {
 
 // noQuorum reports whether the node has known no leader for longer than an election takes.
 func (n *Node) noQuorum() bool {
-	return n.leaderlessFor() > noQuorumTimeouts*n.raftTimeout()
+	return n.leaderlessFor() > noQuorumTimeouts*n.raftTimeout() || n.recovery.promise() != nil
 }
 
 // leaderlessFor returns how long this start of the node has known no leader.
