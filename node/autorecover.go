@@ -173,7 +173,7 @@ func (r *autoRecovery) checkCurrent(ctx context.Context, stable *autorecover.Tim
 	case evidence == autorecover.AllMembers: // other replicas may have bootstrapped meanwhile
 		return r.fence(ctx, r.n.cfg.BootstrapGrantDelay)
 	case left > 0:
-		return fmt.Errorf("it waits another %v for unlisted replicas to stop", left.Round(time.Second))
+		return fmt.Errorf("it waits another %v, in case replicas that the join names no longer list are still draining", left.Round(time.Second))
 	}
 	return r.fence(ctx, MaxSessionTTL)
 }

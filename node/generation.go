@@ -52,6 +52,8 @@ func (n *Node) checkGeneration(peer transport.Identity) {
 		n.generation.mu.Lock()
 		n.generation.formerAddrs = distinct(append(n.generation.formerAddrs, peer.Addr))
 		n.generation.mu.Unlock()
+	case recovery.Supersedes(mine, peer.ClusterID) && n.cfg.AutoRecover > 0:
+		n.members.logLimited("generation/"+peer.NodeID, "refused a connection from an old generation; that node must restart empty", "peer", peer.NodeID, "addr", peer.Addr)
 	case recovery.Supersedes(mine, peer.ClusterID) && n.members.logLimiter.Allow("generation/"+peer.NodeID):
 		// The peer may be the guard of a dead node, which gives up on its own.
 		n.log.Warn("refused a connection from an old generation; if that node still runs, stop it, move its data directory aside and start it with an empty one", "peer", peer.NodeID, "addr", peer.Addr)

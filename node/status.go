@@ -270,7 +270,7 @@ func (n *Node) whyNoLeader() (string, errdetail.Reason) {
 	wait := n.recovery.waitReason()
 	switch standing, later := n.standing(), n.laterGeneration(); {
 	case standing < lifecycle.Member && wait != "":
-		return "the node belongs to no cluster yet: the cluster has no leader to admit it; " + wait, errdetail.NoCluster
+		return "the node belongs to no cluster yet: no leader has admitted it; " + wait, errdetail.NoCluster
 	case standing < lifecycle.Member:
 		return bootstrap.Next(n.members.bootstrapFacts()).Reason, errdetail.NoCluster
 	case standing == lifecycle.Promised:

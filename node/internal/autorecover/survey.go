@@ -94,7 +94,7 @@ func (s Survey) checkComplete() error {
 	}
 	for _, r := range s.Responses {
 		if r.Node == nil && s.lists(r.Addr) {
-			return fmt.Errorf("the join names list %s, which does not respond (%w); if that replica is gone for good, remove it, or the Kubernetes Node of a dead host", r.Addr, r.Err)
+			return fmt.Errorf("the join names list %s, which does not respond (%w); if that replica is gone for good, delete its container or pod, or the Kubernetes Node of a dead host", r.Addr, r.Err)
 		}
 	}
 	return nil
@@ -138,7 +138,7 @@ func checkLeaderless(survivors []*nodepb.SurveyReply) error {
 		case !recovery.Related(n.ClusterId, survivors[0].ClusterId):
 			return fmt.Errorf("nodes %s and %s belong to different clusters", survivors[0].NodeId, n.NodeId)
 		case !n.NoQuorum:
-			return fmt.Errorf("node %s has a leader, had one moments ago, or has just started", n.NodeId)
+			return fmt.Errorf("node %s has a leader, had one moments ago, or has just started; if this persists, see miwnode status on the leader", n.NodeId)
 		}
 	}
 	return nil

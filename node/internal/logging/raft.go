@@ -52,6 +52,10 @@ func errorLevel(msg string, args []any) slog.Level {
 		if slices.Contains(args, any(raft.ErrRaftShutdown)) { // the node stopped during an election
 			return slog.LevelDebug
 		}
+	case "failed to get log":
+		if slices.Contains(args, any(raft.ErrLogNotFound)) { // the follower gets a snapshot instead
+			return slog.LevelDebug
+		}
 	case "failed to send snapshot to": // the end that is at fault, if any, logs the cause
 		return slog.LevelInfo
 	}

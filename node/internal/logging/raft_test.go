@@ -37,6 +37,8 @@ func TestErrorLevel(t *testing.T) {
 		{"failed to send snapshot to", []any{"peer", "n2", "error", errors.New("i/o timeout")}, slog.LevelInfo},
 		{"failed to persist vote", []any{"error", raft.ErrRaftShutdown}, slog.LevelDebug},
 		{"failed to persist vote", []any{"error", errors.New("no space left on device")}, slog.LevelWarn},
+		{"failed to get log", []any{"index", 1, "error", raft.ErrLogNotFound}, slog.LevelDebug},
+		{"failed to get log", []any{"index", 1, "error", errors.New("input/output error")}, slog.LevelWarn},
 		{"failed to restore snapshot", []any{"error", errors.New("unexpected EOF")}, slog.LevelWarn},
 		{"failed to open snapshot", []any{"id", "2-9", "error", errors.New("CRC mismatch")}, slog.LevelWarn},
 	} {
