@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -32,7 +33,10 @@ type autoRecovery struct {
 	// promising is held while the node's promise changes, or is reported.
 	promising     *semaphore.Weighted
 	leaderSurveys atomic.Uint64 // see nodepb.SurveyReply
-	lookup        atomic.Pointer[joinLookup]
+
+	mu         sync.Mutex
+	lookup     joinLookup // the latest
+	sameAnswer autorecover.Timer
 
 	// Owned by run.
 	conditions, initiatorGone autorecover.Timer
@@ -134,9 +138,8 @@ func (r *autoRecovery) waitReason() string {
 func (r *autoRecovery) awaitCurrent(ctx context.Context) error {
 	n := r.n
 	defer n.holdForGeneration("")
-	var stable autorecover.Timer
 	for began, pause := time.Now(), rivalRetry; n.cfg.AutoRecover > 0 && !r.continuity.Holds(); {
-		err := r.checkCurrent(ctx, &stable)
+		err := r.checkCurrent(ctx)
 		if err == nil {
 			r.continuity.Set()
 			break
@@ -153,7 +156,7 @@ func (r *autoRecovery) awaitCurrent(ctx context.Context) error {
 }
 
 // checkCurrent makes one survey for awaitCurrent, and returns nil if the leader may serve.
-func (r *autoRecovery) checkCurrent(ctx context.Context, stable *autorecover.Timer) error {
+func (r *autoRecovery) checkCurrent(ctx context.Context) error {
 	s, err := r.survey(ctx, true)
 	if err != nil {
 		return err
@@ -167,7 +170,7 @@ func (r *autoRecovery) checkCurrent(ctx context.Context, stable *autorecover.Tim
 		members = append(members, string(server.ID))
 	}
 	evidence, err := s.CheckCurrent(members)
-	switch left := s.Wait() - stable.Observe(s.Self.Listed && s.Self.LookupError == "", fmt.Sprint(s.Self.Answer), time.Now()); {
+	switch left := s.Wait() - r.lastLookup().stableFor; {
 	case err != nil, evidence == autorecover.Vouched, r.continuity.Recent(r.n.clock.Wall()):
 		return err
 	case evidence == autorecover.AllMembers: // other replicas may have bootstrapped meanwhile

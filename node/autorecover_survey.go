@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -25,14 +26,22 @@ type joinLookup struct {
 	discovery.Answer
 	listed bool // the answer includes this node
 	at     time.Time
+	// stableFor is how long the answer has listed this node without a change, whatever its role was.
+	stableFor time.Duration
+}
+
+func (r *autoRecovery) lastLookup() joinLookup {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.lookup
 }
 
 // resolve returns an answer that is younger than maxAge, or a new one.
-func (r *autoRecovery) resolve(ctx context.Context, maxAge time.Duration) *joinLookup {
-	if l := r.lookup.Load(); l != nil && time.Since(l.at) < maxAge {
+func (r *autoRecovery) resolve(ctx context.Context, maxAge time.Duration) joinLookup {
+	if l := r.lastLookup(); time.Since(l.at) < maxAge {
 		return l
 	}
-	n, l := r.n, &joinLookup{at: time.Now()}
+	n, l := r.n, joinLookup{at: time.Now()}
 	l.Answer = n.members.resolveJoin(ctx)
 	if l.listed = l.Lists(n.Addr(), n.advertised()); !l.listed {
 		ctx, cancel := context.WithTimeout(ctx, discovery.Timeout)
@@ -41,7 +50,10 @@ func (r *autoRecovery) resolve(ctx context.Context, maxAge time.Duration) *joinL
 		l.listed = l.Lists(own...)
 	}
 	if ctx.Err() == nil {
-		r.lookup.Store(l)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		l.stableFor = r.sameAnswer.Observe(l.listed && l.Err == nil, fmt.Sprint(l.Addrs), time.Now())
+		r.lookup = l
 	}
 	return l
 }
@@ -91,7 +103,7 @@ func (r *autoRecovery) handleSurvey(ctx context.Context, q *nodepb.SurveyRequest
 }
 
 // describe returns this node's part of a survey.
-func (r *autoRecovery) describe(ctx context.Context, l *joinLookup) (_ *nodepb.SurveyReply, err error) {
+func (r *autoRecovery) describe(ctx context.Context, l joinLookup) (_ *nodepb.SurveyReply, err error) {
 	if err := r.promising.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}

@@ -341,8 +341,8 @@ func TestAutoRecover_VotersReturn(t *testing.T) {
 	})
 	recoveryTest(t, "beside a promise whose initiator has died", 5, func(_ *testing.T, r *recovering) {
 		r.killInitiator()
-		deploy(r.Cluster, 0, 1, 2, 4, 5)
-		r.wantRecovered(0, 1, 2, 4, 5) // after one wait, not two
+		deploy(r.Cluster, 0, 1, 4, 5) // the election needs node 4
+		r.wantRecovered(0, 1, 4, 5)   // after one wait, not two
 	})
 	recoveryTest(t, "at once", 3, func(t *testing.T, r *recovering) {
 		r.crash(0, 1, 2)

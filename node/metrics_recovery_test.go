@@ -8,6 +8,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
+// Every test in this file runs in a bubble.
+
 func TestMetrics_AutomaticRecovery(t *testing.T) {
 	t.Parallel()
 	cfg := nodetest.Config{Nodes: 5, Expect: 3, Idle: true, Unchecked: true, Edit: func(_ int, cfg *node.Config) {

@@ -78,7 +78,7 @@ byte granted[N];                         /* durable: the number of the latest ge
 byte voters = VOTERS;                    /* a recovered generation has one voter, its initiator */
 byte confirmed = 7;                      /* volatile: nodes that have served or been served since their start and their last promise */
 byte waited, timedOut;                   /* volatile: nodes for which the conditions have held, or the initiator is gone, for D */
-byte cleared;                            /* volatile: unconfirmed leaders whose answer has not changed for D */
+byte cleared;                            /* volatile: nodes whose answer has not changed for D */
 
 #define OPEN 0
 #define ABANDONED G
@@ -191,7 +191,7 @@ inline derive() {
   }
   waited = waited & (RULE(NO_RESTART) -> met : up);                                                       /* 1 */
   unopposed = unopposed & leaders & ~confirmed; vouched = vouched & leaders & ~confirmed;
-  timedOut = timedOut & deserted; cleared = cleared & leaders & ~confirmed
+  timedOut = timedOut & deserted; cleared = cleared & up
 }
 
 inline promise(n, to) {
@@ -233,7 +233,7 @@ inline raiseFloor(g) {
 
 /* One tick is D, the drain time, the longest TTL, the bar and the longest lag of a DNS answer. */
 inline tick() {
-  timedOut = deserted; cleared = leaders & ~confirmed;
+  timedOut = deserted; cleared = up;
   EACH(i, G) {
     holders = holders & ~(!SERVES(i) << i); /* a leader renews until its last instant */
     bar[i] = bar[i] && !SERVES(i)
