@@ -28,6 +28,7 @@ type autoRecovery struct {
 	n          *Node
 	wake       chan struct{} // one slot
 	continuity autorecover.Continuity
+	waited     atomic.Bool  // this leader has done the wait of awaitCurrent
 	waiting    atomic.Value // a string; see Status.RecoveryWait
 
 	// promising is held while the node's promise changes, or is reported.
@@ -138,6 +139,7 @@ func (r *autoRecovery) waitReason() string {
 func (r *autoRecovery) awaitCurrent(ctx context.Context) error {
 	n := r.n
 	defer n.holdForGeneration("")
+	defer r.waited.Store(false)
 	for began, pause := time.Now(), rivalRetry; n.cfg.AutoRecover > 0 && !r.continuity.Holds(); {
 		err := r.checkCurrent(ctx)
 		if err == nil {
@@ -155,6 +157,12 @@ func (r *autoRecovery) awaitCurrent(ctx context.Context) error {
 	return nil
 }
 
+// returning reports whether awaitCurrent may keep the node's generation from serving for some time. A
+// provisional generation does not give way yet, because its nodes would be without any state meanwhile.
+func (r *autoRecovery) returning() bool {
+	return r.n.cfg.AutoRecover > 0 && !r.continuity.Holds() && !r.waited.Load()
+}
+
 // checkCurrent makes one survey for awaitCurrent, and returns nil if the leader may serve.
 func (r *autoRecovery) checkCurrent(ctx context.Context) error {
 	s, err := r.survey(ctx, true)
@@ -170,8 +178,10 @@ func (r *autoRecovery) checkCurrent(ctx context.Context) error {
 		members = append(members, string(server.ID))
 	}
 	evidence, err := s.CheckCurrent(members)
-	switch left := s.Wait() - r.lastLookup().stableFor; {
-	case err != nil, evidence == autorecover.Vouched, r.continuity.Recent(r.n.clock.Wall()):
+	left, recent := s.Wait()-r.lastLookup().stableFor, r.continuity.Recent(r.n.clock.Wall())
+	r.waited.Store(s.CheckComplete() == nil && (left <= 0 || recent))
+	switch {
+	case err != nil, evidence == autorecover.Vouched, recent:
 		return err
 	case evidence == autorecover.AllMembers: // other replicas may have bootstrapped meanwhile
 		return r.fence(ctx, r.n.cfg.BootstrapGrantDelay)

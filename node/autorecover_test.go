@@ -344,6 +344,16 @@ func TestAutoRecover_VotersReturn(t *testing.T) {
 		deploy(r.Cluster, 0, 1, 4, 5) // the election needs node 4
 		r.wantRecovered(0, 1, 4, 5)   // after one wait, not two
 	})
+	recoveryTest(t, "and win only once they can serve", 3, func(t *testing.T, r *recovering) {
+		recovered(r)
+		deploy(r.Cluster, 0, 1, 2, 3, 4)
+		time.Sleep(recoverAfter)
+		r.wantState(0, 2, 3, 4)
+		for i := 2; i <= 4; i++ {
+			restartToRejoin(t, r.Cluster, i, 15*time.Second)
+		}
+		r.wantState(10*time.Second, 0, 1, 2, 3, 4)
+	})
 	recoveryTest(t, "at once", 3, func(t *testing.T, r *recovering) {
 		r.crash(0, 1, 2)
 		time.Sleep(10 * time.Second)
@@ -380,11 +390,8 @@ func TestAutoRecover_VotersReturn(t *testing.T) {
 		recovered(r)
 		r.wantGrant(2)
 		r.crash(2, 3, 4)
-		publish(r.Cluster, "app", 0, 1, 2, 3, 4)
-		startAll(r.Cluster, 0, 1)
-		time.Sleep(5 * time.Second)
-		r.Start(2)
-		if restartToRejoin(t, r.Cluster, 0, 15*time.Second); !r.Running(2) {
+		deploy(r.Cluster, 0, 1, 2)
+		if restartToRejoin(t, r.Cluster, 0, recoverAfter+15*time.Second); !r.Running(2) {
 			t.Error(r.Err(2))
 		}
 	})

@@ -229,10 +229,10 @@ func (n *Node) findFormerQuorum(ctx context.Context, addrs []string) (peer trans
 		s, err := n.compareWith(ctx, addrs[i], &rivals.State{})
 		// A node that would discard its state does not act on a call that has merely failed.
 		unknown := err != nil && n.trans.Load() == nil && (!n.disposable() || errors.Is(err, fsm.ErrInvalidArgument))
-		if unknown || s.GetHasLeader() && s.ClusterId == p.ClusterID {
+		if unknown || s.GetHasLeader() && !s.Returning && s.ClusterId == p.ClusterID {
 			return p, true, ctx.Err()
 		}
-		decided = decided && (err != nil || s.GetNoQuorum() || s.GetLost())
+		decided = decided && (err != nil || s.GetNoQuorum() || s.GetLost() || s.GetReturning())
 	}
 	return peer, decided, ctx.Err()
 }

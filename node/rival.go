@@ -254,7 +254,7 @@ func (r *rivalMonitor) describe(ctx context.Context, joinAddrs []string) *rivals
 		Full:      len(n.raft.Servers()) >= max(1, n.cfg.BootstrapExpect),
 		HasLeader: n.raft.Leader() != "" && view.Cluster().LeaderTerm == n.raft.Term(), NoQuorum: n.noQuorum(),
 		Active: n.mayHaveHolders(), LastToken: view.LastToken(), Lost: r.lost.Load() != nil,
-		RanksByState: r.ranksByState(), HasState: rivals.HasState(view),
+		RanksByState: r.ranksByState(), HasState: rivals.HasState(view), Returning: n.recovery.returning(),
 	}
 	if s.Lost {
 		return s

@@ -1033,8 +1033,8 @@ type Peer struct {
 	OnceKeys         []string `protobuf:"bytes,14,rep,name=once_keys,json=onceKeys,proto3" json:"once_keys,omitempty"`                            // the work that must have succeeded once before it is ready
 	// Recent delays of slow members, each with the time until it expires, in milliseconds.
 	MemberDelays  map[uint32]uint32 `protobuf:"bytes,15,rep,name=member_delays,json=memberDelays,proto3" json:"member_delays,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	Provisional   bool              `protobuf:"varint,16,opt,name=provisional,proto3" json:"provisional,omitempty"` // see Generation
-	HasLeader     bool              `protobuf:"varint,17,opt,name=has_leader,json=hasLeader,proto3" json:"has_leader,omitempty"`
+	Provisional   bool              `protobuf:"varint,16,opt,name=provisional,proto3" json:"provisional,omitempty"`              // see Generation
+	HasLeader     bool              `protobuf:"varint,17,opt,name=has_leader,json=hasLeader,proto3" json:"has_leader,omitempty"` // and is not returning; see ClusterState
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3443,6 +3443,7 @@ type ClusterState struct {
 	HasState      bool                   `protobuf:"varint,15,opt,name=has_state,json=hasState,proto3" json:"has_state,omitempty"`               // it has checkpoints, Once records or workers
 	HasGranted    bool                   `protobuf:"varint,16,opt,name=has_granted,json=hasGranted,proto3" json:"has_granted,omitempty"`         // it has granted a lease at some time
 	ServedMs      int64                  `protobuf:"varint,17,opt,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty"`               // how long it has been able to grant leases
+	Returning     bool                   `protobuf:"varint,18,opt,name=returning,proto3" json:"returning,omitempty"`                             // it has been down, and its generation cannot serve yet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3594,6 +3595,13 @@ func (x *ClusterState) GetServedMs() int64 {
 		return x.ServedMs
 	}
 	return 0
+}
+
+func (x *ClusterState) GetReturning() bool {
+	if x != nil {
+		return x.Returning
+	}
+	return false
 }
 
 // ReportAttention tells a peer about problems that the replicated state does not show. It replaces
@@ -4210,7 +4218,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x0eCompareRequest\x127\n" +
 	"\acluster\x18\x01 \x01(\v2\x1d.miwnode.node.v1.ClusterStateR\acluster\"G\n" +
 	"\fCompareReply\x127\n" +
-	"\acluster\x18\x01 \x01(\v2\x1d.miwnode.node.v1.ClusterStateR\acluster\"\xf1\x03\n" +
+	"\acluster\x18\x01 \x01(\v2\x1d.miwnode.node.v1.ClusterStateR\acluster\"\x8f\x04\n" +
 	"\fClusterState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -4234,7 +4242,8 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\thas_state\x18\x0f \x01(\bR\bhasState\x12\x1f\n" +
 	"\vhas_granted\x18\x10 \x01(\bR\n" +
 	"hasGranted\x12\x1b\n" +
-	"\tserved_ms\x18\x11 \x01(\x03R\bservedMs\"W\n" +
+	"\tserved_ms\x18\x11 \x01(\x03R\bservedMs\x12\x1c\n" +
+	"\treturning\x18\x12 \x01(\bR\treturning\"W\n" +
 	"\x16ReportAttentionRequest\x12=\n" +
 	"\bfindings\x18\x01 \x03(\v2!.miwnode.node.v1.AttentionFindingR\bfindings\"\x16\n" +
 	"\x14ReportAttentionReply\"f\n" +

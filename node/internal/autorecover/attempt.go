@@ -86,7 +86,7 @@ func (s Survey) Outcome(a *nodepb.RecoveryAttempt) Outcome {
 		return Committed
 	case i >= 0 && nodes[i].PromisedTo != a.ClusterId:
 		return Abandoned
-	case i < 0 && s.checkComplete() == nil && !slices.ContainsFunc(s.Responses, func(r Response) bool { return r.Stalled }):
+	case i < 0 && s.CheckComplete() == nil && !slices.ContainsFunc(s.Responses, func(r Response) bool { return r.Stalled }):
 		return InitiatorGone
 	}
 	return Undecided

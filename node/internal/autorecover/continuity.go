@@ -106,7 +106,7 @@ func (s Survey) CheckCurrent(members []string) (Evidence, error) {
 	if vouched && s.Self.Listed {
 		return Vouched, nil
 	}
-	err, present := s.checkComplete(), 0
+	err, present := s.CheckComplete(), 0
 	for _, n := range s.nodes(true) {
 		if n.AutoRecoverMs > 0 { // an older release reports no answer
 			err = cmp.Or(err, s.checkAnswer(n))

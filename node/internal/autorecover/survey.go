@@ -77,7 +77,7 @@ func (s Survey) Fingerprint() string {
 
 // Obstacle returns the first condition for a recovery that does not hold, or nil.
 func (s Survey) Obstacle() error {
-	if err := cmp.Or(s.checkComplete(), s.checkAgreement()); err != nil {
+	if err := cmp.Or(s.CheckComplete(), s.checkAgreement()); err != nil {
 		return err
 	}
 	survivors := s.Survivors()
@@ -87,8 +87,8 @@ func (s Survey) Obstacle() error {
 	return cmp.Or(checkLeaderless(survivors), s.checkUnlisted(survivors), checkNoElection(survivors), s.checkReplacement())
 }
 
-// checkComplete checks that the survey has reached every listed node, and that this is one of them.
-func (s Survey) checkComplete() error {
+// CheckComplete checks that the survey has reached every listed node, and that this is one of them.
+func (s Survey) CheckComplete() error {
 	if err := checkLookup(s.Self); err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package raftsupervisor
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -71,6 +72,19 @@ func TestAdmission_NoElectionFromReplayedConfiguration(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAdmission_NoPreVoteBeforeIt(t *testing.T) {
+	runScripted(t, func(t *testing.T, s *scriptedRaft) {
+		s.Admission.Record.Store(&datadir.AdmissionRecord{Index: 6, Term: 5})
+		for _, last := range []uint64{5, 6} {
+			q := &raft.RequestPreVoteRequest{RPCHeader: headerOf("f"), Term: 6, LastLogIndex: last}
+			err := s.Instance.Load().Transport.RequestPreVote("a", "a", q, &raft.RequestPreVoteResponse{})
+			if errors.Is(err, datadir.ErrBeforeAdmission) != (last < 6) {
+				t.Errorf("with %d entries: %v", last, err)
+			}
+		}
+	})
 }
 
 func TestAdmission_IsStoredForOneCluster(t *testing.T) {

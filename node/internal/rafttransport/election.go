@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/miwnode/miwnode/node/internal/datadir"
 )
 
 // RequestVote implements raft.Transport.
@@ -15,6 +17,11 @@ func (t *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, q *raft
 
 // RequestPreVote implements raft.WithPreVote.
 func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, q *raft.RequestPreVoteRequest, r *raft.RequestPreVoteResponse) error {
+	// The node cannot win with an outdated configuration. But empty nodes that have taken the IDs in
+	// it would grant pre-votes, and each new term would depose the leader that it needs to catch up.
+	if q.LastLogIndex < t.inbox.admission.Get().Index {
+		return datadir.ErrBeforeAdmission
+	}
 	err := t.requestVote(id, func() error { return t.NetworkTransport.RequestPreVote(id, to, q, r) })
 	if err == nil && r.Granted && t.latency.Slow() {
 		r.Granted = t.ties.allow(q.Term, t.id, string(id))
