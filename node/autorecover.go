@@ -143,6 +143,7 @@ func (r *autoRecovery) awaitCurrent(ctx context.Context) error {
 	for began, pause := time.Now(), rivalRetry; n.cfg.AutoRecover > 0 && !r.continuity.Holds(); {
 		err := r.checkCurrent(ctx)
 		if err == nil {
+			n.rivals.requireCheck() // the last one may not have reached every listed node
 			r.continuity.Set()
 			break
 		}

@@ -349,11 +349,33 @@ func TestAutoRecover_VotersReturn(t *testing.T) {
 		deploy(r.Cluster, 0, 1, 2, 3, 4)
 		time.Sleep(recoverAfter)
 		r.wantState(0, 2, 3, 4)
-		for i := 2; i <= 4; i++ {
-			restartToRejoin(t, r.Cluster, i, 15*time.Second)
+		r.await(30*time.Second, "the voters serve", func() bool {
+			deploy(r.Cluster, 0, 1, 2, 3, 4) // restarts the nodes that give way
+			return r.Node(0).ReadyErr() == nil
+		})
+		if r.wantState(10*time.Second, 0, 1, 2, 3, 4); r.Node(2).ClusterID() != r.first {
+			t.Error("the majority has lost")
 		}
-		r.wantState(10*time.Second, 0, 1, 2, 3, 4)
 	})
+	for delay := range 4 {
+		recoveryTest(t, "beside a new cluster", 1, func(t *testing.T, r *recovering) {
+			r.crash(0)
+			deploy(r.Cluster, 1)
+			r.WaitReady(1)
+			acquire(t, r.Cluster, 1, "k")
+			r.Cut(0, 1)
+			deploy(r.Cluster, 0, 1)
+			time.Sleep(time.Duration(10+delay) * time.Second)
+			r.Heal(0, 1)
+			r.await(time.Minute, "node 0 serves", func() bool {
+				deploy(r.Cluster, 0, 1) // restarts the loser
+				return r.Node(0).ReadyErr() == nil
+			})
+			if r.Node(1).ReadyErr() == nil && r.Node(1).ClusterID() != r.first {
+				t.Error("both clusters serve")
+			}
+		})
+	}
 	recoveryTest(t, "at once", 3, func(t *testing.T, r *recovering) {
 		r.crash(0, 1, 2)
 		time.Sleep(10 * time.Second)

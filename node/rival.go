@@ -143,6 +143,13 @@ func (r *rivalMonitor) suspects(starting bool) bool {
 	return starting && r.others == nil || r.contacts != r.checked
 }
 
+// requireCheck keeps this node from beginning to serve without a new check.
+func (r *rivalMonitor) requireCheck() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.contacts++
+}
+
 // check compares this cluster with every other one at the join addresses. It returns the
 // description of this one, or nil if ctx is done.
 func (r *rivalMonitor) check(ctx context.Context) *rivals.State {
@@ -309,9 +316,7 @@ func (r *rivalMonitor) handleCompare(ctx context.Context, q *nodepb.CompareReque
 	if o := rivals.Combine(self, []*rivals.State{q.Cluster}); o.Mutual || o.Precedes(self) {
 		// From here on, this node does not begin to serve without a check of its own. The caller
 		// relies on that if the response says that the cluster has no leader.
-		r.mu.Lock()
-		r.contacts++
-		r.mu.Unlock()
+		r.requireCheck()
 		if _, serving := r.n.raft.Serving(); serving && o.Precedes(self) {
 			syncutil.Notify(r.wake)
 		}
