@@ -193,7 +193,7 @@ func (r *autoRecovery) resume(context.Context) error {
 	}
 	// At the first start after Recover or Restore, an operator has made this generation the current one.
 	manual := last == 0 && p == nil && n.raft.Admission.Get().Index == 0 && recovery.Floor(n.ident.ClusterID()) > 0
-	if manual || n.ident.ClusterID() == "" {
+	if manual || n.standing() == lifecycle.Searching {
 		r.continuity.Set()
 	}
 	switch snapshot := n.raft.Snapshots.Newest(); {

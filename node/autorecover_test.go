@@ -419,6 +419,32 @@ func TestAutoRecover_VotersReturn(t *testing.T) {
 	})
 }
 
+// Node 1 crashes while it bootstraps, with raft's configuration but without its cluster ID.
+func TestAutoRecover_InterruptedBootstrapReturns(t *testing.T) {
+	t.Parallel()
+	recoveryTest(t, "behind a partition", 1, func(t *testing.T, r *recovering) {
+		var logged atomic.Bool
+		r.crash(0)
+		deploy(r.Cluster, 1)
+		time.Sleep(time.Second)
+		r.step.Store(new(func(i int, name node.Failpoint) error {
+			if logged.CompareAndSwap(false, name == node.StepLogSynced); logged.Load() && name == node.StepIdentityWrite {
+				r.Kill(i)
+				return errors.New("crashed")
+			}
+			return nil
+		}))
+		r.await(time.Minute, "the crash", func() bool { return !r.Running(1) })
+		r.step.Store(nil)
+		deploy(r.Cluster, 2)
+		r.WaitReady(2)
+		r.Cut(1, 2)
+		deploy(r.Cluster, 1, 2)
+		time.Sleep(time.Minute)
+		wantFailure(t, r.Node(1).ReadyErr(), fsm.ErrNotReady, "does not serve yet")
+	})
+}
+
 func TestAutoRecover_ManualRecoveryDoesNotWait(t *testing.T) {
 	t.Parallel()
 	recoveryTest(t, "beside dead hosts", 3, func(t *testing.T, r *recovering) {
