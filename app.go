@@ -102,8 +102,7 @@ func (a *App) Logger() *slog.Logger { return a.svc.Log }
 //
 // Run returns an error if a declaration is invalid, if the node cannot start or continue, or
 // if the restart policy of a singleton gives up. By default, work that fails is retried.
-// After an error that matches [ErrRejoin], start the program again: the node then joins
-// its cluster as an empty node.
+// After an error that matches [ErrRejoin], start the program again on the same data directory.
 //
 // Run does not handle SIGINT or SIGTERM; see [App.Main]. It can be called only once.
 func (a *App) Run(ctx context.Context) error { return a.run(ctx, nil) }

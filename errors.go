@@ -43,6 +43,6 @@ var (
 	ErrNoOwner = errors.New("the key has no owner")
 )
 
-// ErrRejoin matches the error of [App.Run] if the node can continue only by joining a cluster as
+// ErrRejoin matches the error of [App.Run] if the node can continue only after a restart, usually as
 // an empty node. Start the program again, as [App.Main] does.
 var ErrRejoin = node.ErrRejoin

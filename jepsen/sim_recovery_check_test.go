@@ -66,8 +66,17 @@ type outageRecord struct {
 	healed, resumed, end time.Duration
 	unsettled            string           // why the replicas were not one working cluster at end
 	lost                 bool             // a replica was unlisted
+	unreplaced           bool             // the quorum was lost, and every new replica had already been ready
 	newClusters          int              // new generations count too
 	survivors            []*processRecord // those that must still run at end
+}
+
+// extraWait returns how long the survivors wait for a replacement that does not come.
+func (o outageRecord) extraWait() time.Duration {
+	if o.unreplaced {
+		return 3*time.Minute + 30*time.Second // they first notice the loss, and a poll takes seconds
+	}
+	return 0
 }
 
 // clusterOrigin returns the part of a cluster ID that all its generations share.
@@ -136,14 +145,17 @@ func (h *recoveryHistory) checkOutages(report reportFunc) {
 	for _, o := range h.outages {
 		if o.unsettled != "" {
 			report(checkLifecycleRecovery, "%v after the last fault at %v, %s", o.end-o.healed, o.healed, o.unsettled)
-		} else if o.resumed-o.healed > resumeLimit {
+		} else if o.resumed-o.healed > resumeLimit+o.extraWait() {
 			report(checkLifecycleRecovery, "the work resumes %v after the last fault at %v", o.resumed-o.healed, o.healed)
 		}
 		if !o.lost && o.newClusters > 0 {
 			report(checkNeedlessRecovery, "the cluster has changed by %v, although no replica was lost", o.end)
 		}
+		mayRestart := o.unreplaced
 		for _, p := range o.survivors {
-			if p.end <= o.end {
+			if p.end <= o.end && mayRestart {
+				mayRestart = false
+			} else if p.end <= o.end {
 				report(checkSurvivorRestarts, "the survivor %s exits at %v", p.name, p.end)
 			}
 		}
@@ -171,6 +183,8 @@ func TestRecoveryChecker(t *testing.T) {
 		{"too late", func(h history) { h.outages[0].resumed = 166 * s }, "recovery"},
 		{"unready", func(h history) { h.outages[0].unsettled = "b is not ready" }, "recovery"},
 		{"the survivor restarts", func(h history) { h.processes[1].end = 75 * s }, "restarts"},
+		{"a substitute", func(h history) { h.processes[1].end, h.outages[0].unreplaced, h.outages[0].resumed = 75*s, true, 375*s }, ""},
+		{"a late substitute", func(h history) { h.outages[0].unreplaced, h.outages[0].resumed = true, 376*s }, "recovery"},
 		{"a restart loop", func(h history) { h.processes = slices.Repeat(h.processes, 10) }, "restarts"},
 		{"Run fails", func(h history) { h.processes[1].failure = "superseded" }, "exits"},
 	} {

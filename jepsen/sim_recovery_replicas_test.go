@@ -2,6 +2,8 @@ package jepsen_test
 
 import (
 	"context"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -22,6 +24,8 @@ type recoverySim struct {
 	*lifecycleSim
 	settings recoveryConfig
 	trap     atomic.Pointer[recoveryTrap]
+	// resetTrap is the step at which a replica that has given up its generation loses the one that won.
+	resetTrap atomic.Pointer[node.Failpoint]
 
 	// Guarded by mu:
 	pods     []*recoveryPod // in the order of all, without replica 0
@@ -34,13 +38,14 @@ type recoverySim struct {
 // recoveryPod is a replica as its orchestrator sees it.
 type recoveryPod struct {
 	*lifecycleReplica
-	listing *dnsRecord
-	sides   uint64          // one bit for each partition; replicas reach each other if all are equal
-	kill    func()          // kills the latest process without waiting for anything
-	member  atomic.Bool     // it had a cluster at the last poll
-	status  node.Status     // of the last poll
-	applied timedCheckpoint // the newest that it had while ready; zero once it is unlisted
-	block   *blockRecord    // of its last lookup
+	listing  *dnsRecord
+	sides    uint64          // one bit for each partition; replicas reach each other if all are equal
+	kill     func()          // kills the latest process without waiting for anything
+	member   atomic.Bool     // it had a cluster at the last poll
+	status   node.Status     // of the last poll
+	applied  timedCheckpoint // the newest that it had while ready; zero once it is unlisted
+	hadState bool            // applied has been set
+	block    *blockRecord    // of its last lookup
 }
 
 func newRecoverySim(t *testing.T, cfg recoveryConfig) *recoverySim {
@@ -79,8 +84,16 @@ func (s *recoverySim) hookPod(r *lifecycleReplica, h *node.TestHooks) {
 		}
 	}
 	p.kill, p.block = kill, nil
+	has := func(file string) bool {
+		_, err := os.Stat(filepath.Join(s.nodes.Dir(r.index), file))
+		return err == nil
+	}
+	reset, former := has("reset.json") && !has("lost.json"), p.status.ClusterID
 	h.SnapshotEntries = s.settings.snapshotEntries
 	h.Step = func(step node.Failpoint) error { // it may run under the node's locks, so it must not take s.mu
+		if t := s.resetTrap.Load(); reset && t != nil && *t == step && s.resetTrap.CompareAndSwap(t, nil) {
+			s.wg.Go(func() { s.locked(func() { s.killWinners(p, former) }) })
+		}
 		if t := s.trap.Load(); t != nil && !process.killed.Load() && s.nodes.Running(r.index) {
 			if step == node.StepPromiseWrite && p.member.Load() {
 				t.initiator.CompareAndSwap(nil, &kill)
@@ -97,6 +110,23 @@ func (s *recoverySim) hookPod(r *lifecycleReplica, h *node.TestHooks) {
 			return errDead
 		}
 		return nil
+	}
+}
+
+// killWinners kills the members of all generations but the one that loser has just left. The caller
+// holds s.mu.
+func (s *recoverySim) killWinners(loser *recoveryPod, former string) {
+	if loser.process.ready != notYet {
+		return
+	}
+	s.count("loss of the winning generation", true)
+	if loser.hadState && loser.applied.value == 0 && loser.listing.until == notYet {
+		loser.applied = timedCheckpoint{former, 1} // it has returned, so any checkpoint will do
+	}
+	for _, p := range s.pods {
+		if p != loser && p.running() && p.member.Load() && p.status.ClusterID != former {
+			p.kill()
+		}
 	}
 }
 
@@ -174,6 +204,7 @@ func (s *recoverySim) poll() {
 			s.recordRecovery(recoveryRecord{r.At.Sub(s.began), r.NodeID})
 		}
 		if c, ok := p.node.View().Checkpoint("singleton"); ok && is.Ready && p.listing.until == notYet && !s.tentative(p.node.View(), checkpointTime(c.Value)) {
+			p.hadState = true
 			p.applied = timedCheckpoint{is.ClusterID, max(checkpointTime(c.Value), p.applied.valueIn(is.ClusterID))}
 		}
 	}

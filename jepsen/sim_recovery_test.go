@@ -16,6 +16,8 @@ var recoveryFloors = []ingredientFloor{
 	{"crash inside a recovery", 7},
 	{"fault before the first grant", 4},
 	{"return after a recovery", 2},
+	{"loss of the winning generation", 1},
+	{"recovery without a replacement", 1},
 	{"new bootstrap", 7},
 	{"one replica", 3},
 	{"six or more replicas", 3},

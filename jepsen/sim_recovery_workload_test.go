@@ -86,7 +86,7 @@ type recoveryWorkload struct {
 	rng        *rand.Rand
 	scheduled  []scheduledStep
 	up         []*recoveryPod // the replicas that should be running now
-	size       int            // their number once nothing is scheduled
+	size       int            // their number once nothing is scheduled, plus those killed after a rollout
 	free       []string       // addresses that replicas have given up
 	sideBits   int            // how many bits of recoveryPod.sides have been used
 	partitions uint64         // the bits of the current partitions
@@ -152,6 +152,10 @@ func (w *recoveryWorkload) round() {
 		}
 		return
 	}
+	if w.size <= 4 && w.chance(5) {
+		w.killAfterRollout()
+		return
+	}
 	victims, spared := w.pickVictims()
 	var delay time.Duration
 	if len(spared) > 0 && w.chance(min(25*len(spared), 60)) {
@@ -167,6 +171,9 @@ func (w *recoveryWorkload) round() {
 	if w.chance(15) {
 		w.after(w.upTo(delay, time.Minute), func() { w.partition(w.faultLength(40)) })
 	}
+	if w.chance(60) {
+		w.resetTrap.Store(new(oneOf(w.rng, node.StepIdentityWritten, node.StepTermSaved, node.StepSnapshotCreate, node.StepLogSynced)))
+	}
 	switch n := w.rng.IntN(100); {
 	case n < 35:
 		trap := &recoveryTrap{step: oneOf(w.rng, recoverySteps...), killsInitiator: w.chance(30)}
@@ -179,6 +186,22 @@ func (w *recoveryWorkload) round() {
 	case n < 62:
 		w.after(delay+time.Second+w.upTo(time.Minute), func() { w.interrupt("fault during the wait") })
 	}
+}
+
+// killAfterRollout starts a successor for each replica, and then kills the old ones.
+func (w *recoveryWorkload) killAfterRollout() {
+	w.use("kill after a rollout")
+	old := slices.Clone(w.up)
+	for range old {
+		w.grow(w.upTo(time.Second))
+	}
+	w.after(time.Second+w.upTo(time.Second, 20*time.Second), func() {
+		w.outage.survivors, w.up = nil, w.up[len(old):]
+		for _, p := range old {
+			w.killPod(p)
+			w.unlist(p)
+		}
+	})
 }
 
 // pickVictims returns any subset of the replicas, but mostly one that costs the quorum and leaves a
@@ -233,8 +256,12 @@ func (w *recoveryWorkload) inflict(fate replicaFate, group []*recoveryPod) {
 	}
 	w.use(string(fate))
 	listed, absent := w.faultLength(12), time.Second+w.upTo(130*time.Second)
+	if w.chance(50) { // around the recovery, or after its first grant
+		absent = oneOf(w.rng, 50*time.Second, 115*time.Second) + w.upTo(20*time.Second)
+	}
 	drain := w.settings.drainTime() - maxPollInterval
 	cutOff := fate == fateHidden && w.chance(70)
+	early := w.cfg.ids != ordinalIDs && w.chance(50) // the replacement may become ready beside its predecessor
 	if cutOff {
 		w.separate(group)
 	}
@@ -274,9 +301,10 @@ func (w *recoveryWorkload) inflict(fate replicaFate, group []*recoveryPod) {
 				w.killPod(p)
 				w.after(0, func() { w.vacate(p) })
 			})
-			// A replacement that became ready beside its predecessor would not permit a recovery.
 			if cutOff {
 				runs = 0
+			} else if early {
+				runs = w.upTo(0, runs)
 			}
 			w.after(runs+w.upTo(3*time.Second), replace)
 		}
@@ -421,8 +449,10 @@ func (w *recoveryWorkload) advance() {
 		trapped = slices.DeleteFunc(slices.Clone(w.up), func(p *recoveryPod) bool { return !p.process.killed.Load() })
 	})
 	if len(trapped) > 0 {
-		w.use("crash inside a recovery")
-		w.use("crash at " + string(w.trap.Load().step))
+		if t := w.trap.Load(); t != nil && t.left.Load() <= 0 {
+			w.use("crash inside a recovery")
+			w.use("crash at " + string(t.step))
+		}
 		w.outage.survivors = nil
 		w.strike(trapped, fateReplaced, fateReplaced, fateRestarted, fateRestarted, fateReturns)
 	}
@@ -451,14 +481,16 @@ func (w *recoveryWorkload) settle() bool {
 		if w.advance(); len(w.scheduled) > 0 {
 			continue
 		}
-		w.locked(func() { o.unsettled = w.unsettled() })
-		if o.end = w.now(); o.unsettled == "" || o.end > o.healed+settleLimit {
+		w.locked(func() { o.unsettled, o.unreplaced = w.unsettled(), o.unreplaced || w.unreplaced() })
+		if o.end = w.now(); o.unsettled == "" || o.end > o.healed+settleLimit+o.extraWait() {
 			break
 		}
 	}
 	w.trap.Store(nil)
+	w.resetTrap.Store(nil)
 	w.onRecovery = nil
 	w.locked(func() {
+		w.count("recovery without a replacement", o.unreplaced)
 		if runs := w.history.runs; len(runs) > 0 {
 			o.resumed = runs[len(runs)-1].start
 			w.count("new bootstrap", clusterOrigin(runs[0].process.cluster) != clusterOrigin(runs[len(runs)-1].process.cluster))
@@ -469,6 +501,15 @@ func (w *recoveryWorkload) settle() bool {
 		w.notef("-- the round ends")
 	})
 	return o.unsettled == ""
+}
+
+// unreplaced reports whether there is no leader long after the last fault, and no replica is new. The
+// caller holds w.mu.
+func (w *recoveryWorkload) unreplaced() bool {
+	return w.now() > w.outage.healed+autoRecoverWait &&
+		!slices.ContainsFunc(w.up, func(p *recoveryPod) bool {
+			return p.status.Role == node.RoleLeader || !p.process.resumed && p.process.ready == notYet
+		})
 }
 
 // unsettled explains why the replicas are not one cluster that has worked since the last fault, or

@@ -17,6 +17,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/discovery"
 	"github.com/miwnode/miwnode/node/internal/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/recovery"
+	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // surveyInterval is the mean pause between two surveys.
@@ -31,6 +32,11 @@ type autoRecovery struct {
 	waited     atomic.Bool  // this leader has done the wait of awaitCurrent
 	waiting    atomic.Value // a string; see Status.RecoveryWait
 
+	reserve      atomic.Pointer[nodepb.Reserve] // nil once the node has caught up
+	listing      atomic.Pointer[autorecover.Listing]
+	replacement  bool        // the node has started empty, or as a substitute
+	otherTraffic atomic.Bool // ServingErr has been called
+
 	// promising is held while the node's promise changes, or is reported.
 	promising     *semaphore.Weighted
 	leaderSurveys atomic.Uint64 // see nodepb.SurveyReply
@@ -40,20 +46,29 @@ type autoRecovery struct {
 	sameAnswer autorecover.Timer
 
 	// Owned by run.
-	conditions, initiatorGone autorecover.Timer
-	leaderContact             time.Time
+	conditions, initiatorGone, unreplaced autorecover.Timer
+	leaderContact                         time.Time
 }
 
-func newAutoRecovery(n *Node) *autoRecovery {
-	return &autoRecovery{n: n, wake: make(chan struct{}, 1), promising: semaphore.NewWeighted(1), continuity: autorecover.Continuity{Dir: n.dataDir}}
+func newAutoRecovery(n *Node) (*autoRecovery, error) {
+	r := &autoRecovery{n: n, wake: make(chan struct{}, 1), promising: semaphore.NewWeighted(1), continuity: autorecover.Continuity{Dir: n.dataDir}}
+	r.listing.Store(autorecover.LoadListing(n.dataDir))
+	r.replacement = n.ident.Previous.ClusterID == "" || r.listing.Load().Substitute
+	reserve, err := recovery.ReadReserve(n.dataDir)
+	r.reserve.Store(reserve)
+	return r, err
 }
+
+// hasReserve reports whether the node has a former state that it would reinstate.
+func (r *autoRecovery) hasReserve() bool { return r.n.cfg.AutoRecover > 0 && r.reserve.Load() != nil }
 
 // run surveys the replicas while the node has no leader. A node that was restarted without the
 // setting still settles its promise.
 func (r *autoRecovery) run(ctx context.Context) error {
 	for n := r.n; ctx.Err() == nil && (n.cfg.AutoRecover > 0 || r.promise() != nil); {
 		r.continuity.Refresh(n.clock.Wall())
-		if changed := n.raft.Changed(); n.raft.Leader() != "" {
+		if changed, leader := n.raft.Changed(), n.raft.Leader(); leader != "" {
+			r.updateListing(ctx, leader)
 			r.follow(ctx, changed)
 			continue
 		}
@@ -63,7 +78,7 @@ func (r *autoRecovery) run(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 		standing := n.standing()
-		if standing == lifecycle.Promised || r.leaderless() && (standing == lifecycle.Member || n.members.sawCluster.Load()) {
+		if standing == lifecycle.Promised || r.leaderless() && (standing == lifecycle.Member || n.members.sawCluster.Load() || r.hasReserve()) {
 			r.round(ctx)
 		}
 	}
@@ -78,7 +93,7 @@ func (r *autoRecovery) leaderless() bool {
 
 // follow waits for a while, or until the leader changes.
 func (r *autoRecovery) follow(ctx context.Context, changed <-chan struct{}) {
-	r.conditions, r.leaderContact = autorecover.Timer{}, r.n.clock.Wall()
+	r.conditions, r.unreplaced, r.leaderContact = autorecover.Timer{}, autorecover.Timer{}, r.n.clock.Wall()
 	r.waiting.Store("")
 	select {
 	case <-changed:
@@ -99,14 +114,16 @@ func (r *autoRecovery) round(ctx context.Context) {
 	if promise != nil {
 		r.settle(ctx, s, promise.Attempt)
 	}
+	r.useReserve(s)
+	substitute := r.substitute(s)
 	err = s.Obstacle()
 	left := s.Wait() - r.conditions.Observe(err == nil, s.Fingerprint(), time.Now())
 	switch open := s.CheckPromises(""); {
 	case s.Self.ClusterId != r.n.ident.ClusterID(), // the survey is out of date
-		s.Self.ClusterId == "" && len(s.Survivors()) == 0: // the node waits for a bootstrap
+		s.Self.ClusterId == "" && len(s.Survivors()) == 0 && !r.hasReserve(): // the node waits for a bootstrap
 		r.waiting.Store("")
 	case err != nil:
-		r.waiting.Store("automatic recovery is blocked: " + err.Error())
+		r.waiting.Store("automatic recovery is blocked: " + err.Error() + substitute)
 	case left > 0:
 		r.waiting.Store(fmt.Sprintf("automatic recovery begins in about %v if nothing changes", max(left.Round(time.Second), time.Second)))
 	case open != nil:
@@ -132,6 +149,27 @@ func (r *autoRecovery) waitReason() string {
 		return "automatic recovery checks its conditions if no leader is elected"
 	}
 	return why
+}
+
+// limitUnlistedStop fails a voter that has been stopping for almost Config.AutoRecover, unless the join
+// names still list it. A graceful stop can take much longer than the drain, and a lease that is renewed
+// after that time could outlast the wait of a new generation.
+func (r *autoRecovery) limitUnlistedStop(ctx context.Context) (end func()) {
+	n := r.n
+	if n.cfg.AutoRecover == 0 {
+		return func() {}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		for wait := n.cfg.AutoRecover - 2*discovery.Timeout; syncutil.Sleep(ctx, wait) == nil; wait = surveyInterval {
+			lookup, cancel := context.WithTimeout(ctx, discovery.Timeout)
+			listed := r.resolve(lookup, 0).listed
+			if cancel(); !listed && ctx.Err() == nil && slices.Contains(n.raft.Voters(), n.ident.ID) {
+				n.fail(fmt.Errorf("the graceful stop must end within --auto-recover (%v), because the join names no longer list this voter", n.cfg.AutoRecover))
+			}
+		}
+	}()
+	return cancel
 }
 
 // awaitCurrent delays a new leader that may have missed a recovery, because stopped voters can
@@ -171,7 +209,7 @@ func (r *autoRecovery) checkCurrent(ctx context.Context) error {
 		return err
 	}
 	if other := s.Overruling(); other != nil {
-		_ = r.n.restartEmpty(fmt.Sprintf("node %s at %s belongs to a generation that has replaced this one", other.NodeId, other.Addr))
+		r.n.leaveGeneration(fmt.Sprintf("node %s at %s belongs to a generation that has replaced this one", other.NodeId, other.Addr))
 		return r.n.stopErr()
 	}
 	var members []string

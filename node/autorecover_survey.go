@@ -43,12 +43,7 @@ func (r *autoRecovery) resolve(ctx context.Context, maxAge time.Duration) joinLo
 	}
 	n, l := r.n, joinLookup{at: time.Now()}
 	l.Answer = n.members.resolveJoin(ctx)
-	if l.listed = l.Lists(n.Addr(), n.advertised()); !l.listed {
-		ctx, cancel := context.WithTimeout(ctx, discovery.Timeout)
-		defer cancel()
-		own, _ := n.cfg.Network.Lookup(ctx, n.advertised()) // it may be a name
-		l.listed = l.Lists(own...)
-	}
+	l.listed = l.Lists(n.Addr()) || r.lists(ctx, l.Answer, n.advertised())
 	if ctx.Err() == nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -56,6 +51,17 @@ func (r *autoRecovery) resolve(ctx context.Context, maxAge time.Duration) joinLo
 		r.lookup = l
 	}
 	return l
+}
+
+// lists reports whether an answer includes an advertised address, which may be a name.
+func (r *autoRecovery) lists(ctx context.Context, a discovery.Answer, addr string) bool {
+	if a.Lists(addr) {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, discovery.Timeout)
+	defer cancel()
+	addrs, _ := r.n.cfg.Network.Lookup(ctx, addr)
+	return a.Lists(addrs...)
 }
 
 // survey queries the listed addresses and those of known peers. leads is set by a new leader.
@@ -108,20 +114,18 @@ func (r *autoRecovery) describe(ctx context.Context, l joinLookup) (_ *nodepb.Su
 		return nil, err
 	}
 	defer r.promising.Release(1)
-	n, id := r.n, r.n.identity()
+	n, id, serving := r.n, r.n.identity(), r.n.servingErr() == nil
 	d := &nodepb.SurveyReply{
-		NodeId: id.NodeID, Directory: id.Directory, Boot: id.Boot, Addr: id.Addr, ClusterId: id.ClusterID, Confirmed: id.ClusterID,
+		NodeId: id.NodeID, Directory: id.Directory, Boot: id.Boot, Addr: id.Addr, ClusterId: id.ClusterID,
+		Confirmed: n.generation.LastConfirmed(id.ClusterID, n.View().LastToken()), Reserve: r.reserve.Load(),
 		AutoRecoverMs: n.cfg.AutoRecover.Milliseconds(), Answer: l.Addrs, Listed: l.listed,
 		NoQuorum: r.leaderless(), LeaderSurveys: r.leaderSurveys.Load(),
 		Continuous:  r.continuity.Holds() && n.life.Served(),
 		Leaving:     syncutil.IsClosed(n.Closing()) || n.standing() == lifecycle.Lost,
-		Replacement: n.ident.Previous.ClusterID == "" && n.ServingErr() != nil,
+		Replacement: r.replacement && !serving, ListedVoters: r.listing.Load().Voters, OtherTraffic: serving && r.otherTraffic.Load(),
 	}
 	if l.Err != nil {
 		d.LookupError = strings.ToValidUTF8(l.Err.Error(), "?")
-	}
-	if id.Provisional {
-		d.Confirmed = n.describeGeneration().YieldsTo
 	}
 	if p := r.promise(); p != nil {
 		d.PromisedTo, d.Log = p.Attempt.ClusterId, p.Log

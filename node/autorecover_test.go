@@ -534,3 +534,36 @@ func TestAutoRecover_LostWriteIsRetried(t *testing.T) {
 		}
 	})
 }
+
+// A voter is deleted by force behind a partition, and its stop takes longer than the wait.
+func TestAutoRecover_SlowStop(t *testing.T) {
+	t.Parallel()
+	for _, listed := range []bool{false, true} {
+		recoveryTest(t, fmt.Sprint("listed=", listed), 3, func(t *testing.T, r *recovering) {
+			r.cut([]int{0, 1}, 2, 3)
+			if !listed {
+				deploy(r.Cluster, 2, 3)
+			}
+			session := submit(t, r.Cluster, 0, &fsm.OpenSession{SessionId: strings.Repeat("ab", 16), TtlMs: node.MaxSessionTTL.Milliseconds()}).SessionId
+			submit(t, r.Cluster, 0, &fsm.Acquire{Key: "k", SessionId: session})
+			for i, key := range []string{"a", "b"} {
+				run, err := r.Node(i).Begin(t.Context(), key, acquire(t, r.Cluster, i, key))
+				must(t, err)
+				time.AfterFunc(time.Minute, func() { r.Node(i).Returned(run) })
+			}
+			go r.Stop(0)
+			go r.Stop(1)
+			var renewed time.Duration
+			for began := time.Now(); r.Running(0) || r.Running(1); time.Sleep(250 * time.Millisecond) {
+				for i := range 2 {
+					if reply, _ := r.Node(i).KeepAlive(r.Context(250*time.Millisecond), session); len(reply.Leases) > 0 && reply.Leases[0].State == fsm.Held {
+						renewed = time.Since(began)
+					}
+				}
+			}
+			if renewed > recoverAfter != listed {
+				t.Errorf("the last renewal came after %v", renewed)
+			}
+		})
+	}
+}

@@ -25,7 +25,7 @@ func (m *membership) self() *nodepb.Peer {
 	id, current := m.n.identity(), m.commitments.Get()
 	return &nodepb.Peer{
 		NodeId: id.NodeID, Addr: id.Addr, ClusterId: id.ClusterID, Boot: id.Boot, Sequence: m.described,
-		Provisional: id.Provisional, HasLeader: m.n.raft.Leader() != "" && !m.n.recovery.returning(),
+		Provisional: id.Provisional, HasLeader: m.n.raft.Leader() != "" && !m.n.recovery.returning(), HasReserve: m.n.recovery.hasReserve(),
 		Expect: uint32(m.n.cfg.BootstrapExpect), PromisedTo: current.ClusterID, Abandoned: current.Abandoned, MaxVersion: m.n.version(),
 		Leaving:  syncutil.IsClosed(m.n.Closing()) || m.n.hasLeft(),
 		NonVoter: m.n.raft.Instance.Load() != nil && !protocol.IsVoter(m.n.raft.Servers(), id.NodeID),

@@ -40,7 +40,8 @@ var ErrDuplicateID = errors.New("duplicate node ID")
 // ErrRejoin is wrapped by the error of Run when the node has given up its cluster. Start a new
 // node on the same data directory: it sets the old state aside and joins as an empty one. That
 // follows Node.Rejoin, and happens by itself to an ephemeral node whose cluster has lost to a
-// rival or has no voter left.
+// rival or has no voter left. With Config.AutoRecover, a node may also restart to take part in a
+// recovery with its state.
 var ErrRejoin = errors.New("the node must restart to join a cluster")
 
 // ErrAlreadyRun is returned by a second call of Run on the same Node.

@@ -123,3 +123,33 @@ func TestTolerance_CertificateExpires(t *testing.T) {
 		})
 	}
 }
+
+// A node that is cut off hears of no faults, so it must claim no tolerance.
+func TestTolerance_CutOffLearner(t *testing.T) {
+	t.Parallel()
+	for name, peers := range map[string]int{"from the leader": 1, "from all": 3} {
+		bubble(t, name, nodetest.Config{Voters: 3}, func(t *testing.T, c *nodetest.Cluster) {
+			c.WaitReady()
+			c.WaitReady(c.Add())
+			time.Sleep(10 * time.Second)
+			wantTolerance(t, c, 1)
+			for i := range peers {
+				c.Cut(3, (c.WaitLeader()+i)%3)
+			}
+			time.Sleep(15 * time.Second)
+			if q := c.Node(3).Status().Quorum; q.FailureTolerance() != 0 {
+				t.Errorf("the learner reports %+v", q)
+			}
+		})
+	}
+}
+
+func TestTolerance_VoterDiverges(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, victim := newCorrupting(t, 1)
+		acquire(t, c, (victim+1)%3, "right")
+		time.Sleep(10 * time.Second)
+		wantTolerance(t, c, 0)
+	})
+}

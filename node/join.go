@@ -147,7 +147,7 @@ func (m *membership) bootstrapFacts() bootstrap.Facts {
 	f := bootstrap.Facts{
 		ID: m.n.ident.ID, Peers: recovery.WithoutSuperseded(m.seen.Recent()), Commitment: m.commitments.Get(),
 		Expect: cfg.BootstrapExpect, Join: cfg.Join, Ephemeral: cfg.Ephemeral, HostList: len(cfg.Join) > 1 && !testhook.Of(cfg.hooks).ImplicitJoin,
-		SawCluster: m.sawCluster.Load(), WrongSecret: m.n.wrongSecret(),
+		HasReserve: m.n.recovery.hasReserve(), SawCluster: m.sawCluster.Load(), WrongSecret: m.n.wrongSecret(),
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

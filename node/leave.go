@@ -115,6 +115,8 @@ func (n *Node) leave(ctx context.Context) {
 	n.log.Info("node leaving")
 	began, heldBack := time.Now(), n.heldBack() || n.awaitsRecovery()
 	defer n.stopLocks().Stop()
+	endLimit := n.recovery.limitUnlistedStop(ctx)
+	defer endLimit()
 	n.life.Advance(lifecycle.Leaving)
 	if n.departure.requested.Err() == nil {
 		n.forgetLeft()
@@ -157,7 +159,11 @@ func (n *Node) leave(ctx context.Context) {
 	if n.awaitPeerDrains(ctx, began, err == nil && reply.CostsQuorum) {
 		reply, err = n.handOver(ctx, time.Now(), true)
 	}
-	last := n.cfg.Ephemeral && n.isLastVoter() && n.endLeases(ctx)
+	last := n.cfg.Ephemeral && n.isLastVoter()
+	if last {
+		endLimit() // it renews no more leases, and must outlast those of its clients
+		last = n.endLeases(ctx)
+	}
 	if last && !n.isLastVoter() { // a successor has caught up meanwhile
 		last = false
 		reply, err = n.handOver(ctx, since, true)

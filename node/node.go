@@ -184,7 +184,10 @@ func (n *Node) assemble() (err error) {
 	n.raft.Checksums.Loaded(n.View())
 	n.metrics = newMetrics(n)
 	n.raft.ObserveApply, n.raft.ObserveCommit = observed(n.metrics.apply), observed(n.metrics.commit)
-	n.members, n.recovery = newMembership(n, commitments), newAutoRecovery(n)
+	n.members = newMembership(n, commitments)
+	if n.recovery, err = newAutoRecovery(n); err != nil {
+		return err
+	}
 	shared := protocol.Config{
 		Self: protocol.Self{
 			NodeID: n.ident.ID, Boot: n.ident.Boot(), Nonce: n.ident.Nonce, InstanceID: n.ident.InstanceID,

@@ -88,7 +88,7 @@ func (n *Node) watchReady(ctx context.Context) error {
 				return &datadir.Error{Dir: n.cfg.DataDir, Kind: datadir.ErrOtherCluster, Text: "belongs to cluster " + want + " but its log belongs to cluster " + got}
 			}
 			n.life.MarkServed()
-			n.recovery.continuity.Set()
+			n.recovery.caughtUp()
 			if !syncutil.IsClosed(n.life.CaughtUp()) && !n.prepare(ctx) {
 				if syncutil.Sleep(ctx, settlePoll) != nil {
 					return nil

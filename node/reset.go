@@ -38,9 +38,23 @@ func (n *Node) Rejoin() error {
 // would bootstrap a cluster of its own afterwards.
 func (n *Node) disposable() bool { return n.cfg.Ephemeral && len(n.cfg.Join) > 0 }
 
-// restartEmpty stops the node with ErrRejoin.
+// restartEmpty stops the node, which starts again without its state.
 func (n *Node) restartEmpty(why string) error {
-	if err := recovery.MarkReset(n.dataDir, n.cfg.Ephemeral); err != nil {
+	return n.restart(recovery.MarkReset(n.dataDir, n.cfg.Ephemeral), why)
+}
+
+// leaveGeneration is restartEmpty for a disposable node that is to join another generation.
+func (n *Node) leaveGeneration(why string) {
+	if n.cfg.AutoRecover == 0 || n.standing() == lifecycle.Lost {
+		_ = n.restartEmpty(why) // the node stops either way
+		return
+	}
+	_ = n.restart(recovery.MarkReserve(n.dataDir), why)
+}
+
+// restart stops the node with ErrRejoin, or with err if its next start could not be prepared.
+func (n *Node) restart(err error, why string) error {
+	if err != nil {
 		err = fmt.Errorf("%w: %w", ErrStorage, err)
 		n.fail(err)
 		return err

@@ -28,6 +28,11 @@ var errNotListed = errors.New("the join addresses do not include this node")
 // run to bootstrap. For that, the node must be empty and find itself at its join addresses, every
 // address must respond, none may belong to a cluster or refuse the node, and no Once may be pending.
 func (n *Node) ServingErr() error {
+	n.recovery.otherTraffic.Store(true)
+	return n.servingErr()
+}
+
+func (n *Node) servingErr() error {
 	f := servingFacts{rollout: *n.members.rollout.Load(), unready: n.ReadyErr(), empty: n.ident.ClusterID() == ""}
 	f.stopped = cmp.Or(n.stopErr(), n.locks.err())
 	life := n.life.Facts()
@@ -65,7 +70,7 @@ type firstRollout struct {
 
 // next returns the state after a poll, for a node that bootstraps with expect nodes.
 func (r firstRollout) next(p discovery.Poll, expect int, now time.Time) firstRollout {
-	cluster := slices.ContainsFunc(p.Peers, func(peer *nodepb.Peer) bool { return peer.ClusterId != "" })
+	cluster := slices.ContainsFunc(p.Peers, func(peer *nodepb.Peer) bool { return peer.ClusterId != "" || peer.HasReserve })
 	if r.serving {
 		// A later replica that is starting or broken must not take this one out of service. But the
 		// first answer may have omitted a cluster, which does not identify itself if it refuses.
@@ -98,7 +103,7 @@ func (r firstRollout) next(p discovery.Poll, expect int, now time.Time) firstRol
 // separate from the join loop, which must not wait for slow peers.
 func (m *membership) watchFirstRollout(ctx context.Context) {
 	expect := m.n.cfg.BootstrapExpect
-	empty := func() bool { return m.n.ident.ClusterID() == "" && !m.n.raft.HasState() }
+	empty := func() bool { return m.n.ident.ClusterID() == "" && !m.n.raft.HasState() && !m.n.recovery.hasReserve() }
 	for wait := joinWaitMax / 2; expect > 1 && syncutil.Sleep(ctx, wait) == nil && empty(); wait = joinWaitMax {
 		if p := m.pollAll(ctx); ctx.Err() == nil && empty() {
 			m.rollout.Store(new(m.rollout.Load().next(p, expect, time.Now())))

@@ -1033,8 +1033,9 @@ type Peer struct {
 	OnceKeys         []string `protobuf:"bytes,14,rep,name=once_keys,json=onceKeys,proto3" json:"once_keys,omitempty"`                            // the work that must have succeeded once before it is ready
 	// Recent delays of slow members, each with the time until it expires, in milliseconds.
 	MemberDelays  map[uint32]uint32 `protobuf:"bytes,15,rep,name=member_delays,json=memberDelays,proto3" json:"member_delays,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	Provisional   bool              `protobuf:"varint,16,opt,name=provisional,proto3" json:"provisional,omitempty"`              // see Generation
-	HasLeader     bool              `protobuf:"varint,17,opt,name=has_leader,json=hasLeader,proto3" json:"has_leader,omitempty"` // and is not returning; see ClusterState
+	Provisional   bool              `protobuf:"varint,16,opt,name=provisional,proto3" json:"provisional,omitempty"`                 // see Generation
+	HasLeader     bool              `protobuf:"varint,17,opt,name=has_leader,json=hasLeader,proto3" json:"has_leader,omitempty"`    // and is not returning; see ClusterState
+	HasReserve    bool              `protobuf:"varint,18,opt,name=has_reserve,json=hasReserve,proto3" json:"has_reserve,omitempty"` // see Reserve
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1184,6 +1185,13 @@ func (x *Peer) GetProvisional() bool {
 func (x *Peer) GetHasLeader() bool {
 	if x != nil {
 		return x.HasLeader
+	}
+	return false
+}
+
+func (x *Peer) GetHasReserve() bool {
+	if x != nil {
+		return x.HasReserve
 	}
 	return false
 }
@@ -1618,9 +1626,12 @@ type SurveyReply struct {
 	LeaderSurveys uint64                 `protobuf:"varint,12,opt,name=leader_surveys,json=leaderSurveys,proto3" json:"leader_surveys,omitempty"` // the number of requests with leads; each restarts the wait
 	Continuous    bool                   `protobuf:"varint,13,opt,name=continuous,proto3" json:"continuous,omitempty"`                            // no recovery can have happened without it
 	Leaving       bool                   `protobuf:"varint,14,opt,name=leaving,proto3" json:"leaving,omitempty"`
-	Replacement   bool                   `protobuf:"varint,15,opt,name=replacement,proto3" json:"replacement,omitempty"`                // it started empty, and fails every readiness probe
+	Replacement   bool                   `protobuf:"varint,15,opt,name=replacement,proto3" json:"replacement,omitempty"`                // it started empty or as a substitute, and fails every readiness probe
 	PromisedTo    string                 `protobuf:"bytes,16,opt,name=promised_to,json=promisedTo,proto3" json:"promised_to,omitempty"` // cluster ID of the attempt that has its promise
 	Log           *SurvivorLog           `protobuf:"bytes,17,opt,name=log,proto3" json:"log,omitempty"`                                 // only without a quorum
+	Reserve       *Reserve               `protobuf:"bytes,18,opt,name=reserve,proto3" json:"reserve,omitempty"`
+	ListedVoters  []string               `protobuf:"bytes,19,rep,name=listed_voters,json=listedVoters,proto3" json:"listed_voters,omitempty"`  // those of its voters that its join names have listed at some time
+	OtherTraffic  bool                   `protobuf:"varint,20,opt,name=other_traffic,json=otherTraffic,proto3" json:"other_traffic,omitempty"` // its serving probe is in use, and passes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1774,6 +1785,88 @@ func (x *SurveyReply) GetLog() *SurvivorLog {
 	return nil
 }
 
+func (x *SurveyReply) GetReserve() *Reserve {
+	if x != nil {
+		return x.Reserve
+	}
+	return nil
+}
+
+func (x *SurveyReply) GetListedVoters() []string {
+	if x != nil {
+		return x.ListedVoters
+	}
+	return nil
+}
+
+func (x *SurveyReply) GetOtherTraffic() bool {
+	if x != nil {
+		return x.OtherTraffic
+	}
+	return false
+}
+
+// Reserve is a state that a node has given up for another generation, and keeps until it has caught up.
+type Reserve struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Confirmed     string                 `protobuf:"bytes,2,opt,name=confirmed,proto3" json:"confirmed,omitempty"` // as in SurveyReply
+	Log           *SurvivorLog           `protobuf:"bytes,3,opt,name=log,proto3" json:"log,omitempty"`             // only its position
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Reserve) Reset() {
+	*x = Reserve{}
+	mi := &file_node_nodepb_node_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Reserve) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Reserve) ProtoMessage() {}
+
+func (x *Reserve) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Reserve.ProtoReflect.Descriptor instead.
+func (*Reserve) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Reserve) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *Reserve) GetConfirmed() string {
+	if x != nil {
+		return x.Confirmed
+	}
+	return ""
+}
+
+func (x *Reserve) GetLog() *SurvivorLog {
+	if x != nil {
+		return x.Log
+	}
+	return nil
+}
+
 type SurvivorLog struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Floor         uint64                 `protobuf:"varint,1,opt,name=floor,proto3" json:"floor,omitempty"` // token floor of the generation that wrote it
@@ -1788,7 +1881,7 @@ type SurvivorLog struct {
 
 func (x *SurvivorLog) Reset() {
 	*x = SurvivorLog{}
-	mi := &file_node_nodepb_node_proto_msgTypes[25]
+	mi := &file_node_nodepb_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1800,7 +1893,7 @@ func (x *SurvivorLog) String() string {
 func (*SurvivorLog) ProtoMessage() {}
 
 func (x *SurvivorLog) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[25]
+	mi := &file_node_nodepb_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1813,7 +1906,7 @@ func (x *SurvivorLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SurvivorLog.ProtoReflect.Descriptor instead.
 func (*SurvivorLog) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{25}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SurvivorLog) GetFloor() uint64 {
@@ -1875,7 +1968,7 @@ type RecoveryAttempt struct {
 
 func (x *RecoveryAttempt) Reset() {
 	*x = RecoveryAttempt{}
-	mi := &file_node_nodepb_node_proto_msgTypes[26]
+	mi := &file_node_nodepb_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1887,7 +1980,7 @@ func (x *RecoveryAttempt) String() string {
 func (*RecoveryAttempt) ProtoMessage() {}
 
 func (x *RecoveryAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[26]
+	mi := &file_node_nodepb_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1900,7 +1993,7 @@ func (x *RecoveryAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryAttempt.ProtoReflect.Descriptor instead.
 func (*RecoveryAttempt) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{26}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RecoveryAttempt) GetClusterId() string {
@@ -1962,7 +2055,7 @@ type SettleRequest struct {
 
 func (x *SettleRequest) Reset() {
 	*x = SettleRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[27]
+	mi := &file_node_nodepb_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1974,7 +2067,7 @@ func (x *SettleRequest) String() string {
 func (*SettleRequest) ProtoMessage() {}
 
 func (x *SettleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[27]
+	mi := &file_node_nodepb_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1987,7 +2080,7 @@ func (x *SettleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest.ProtoReflect.Descriptor instead.
 func (*SettleRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{27}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SettleRequest) GetOnceKeys() []string {
@@ -2007,7 +2100,7 @@ type SettleReply struct {
 
 func (x *SettleReply) Reset() {
 	*x = SettleReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[28]
+	mi := &file_node_nodepb_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2019,7 +2112,7 @@ func (x *SettleReply) String() string {
 func (*SettleReply) ProtoMessage() {}
 
 func (x *SettleReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[28]
+	mi := &file_node_nodepb_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2032,7 +2125,7 @@ func (x *SettleReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleReply.ProtoReflect.Descriptor instead.
 func (*SettleReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{28}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SettleReply) GetWaitingFor() string {
@@ -2062,7 +2155,7 @@ type LeaveRequest struct {
 
 func (x *LeaveRequest) Reset() {
 	*x = LeaveRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[29]
+	mi := &file_node_nodepb_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2074,7 +2167,7 @@ func (x *LeaveRequest) String() string {
 func (*LeaveRequest) ProtoMessage() {}
 
 func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[29]
+	mi := &file_node_nodepb_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2087,7 +2180,7 @@ func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
 func (*LeaveRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{29}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *LeaveRequest) GetRemove() bool {
@@ -2129,7 +2222,7 @@ type LeaveReply struct {
 
 func (x *LeaveReply) Reset() {
 	*x = LeaveReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[30]
+	mi := &file_node_nodepb_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2141,7 +2234,7 @@ func (x *LeaveReply) String() string {
 func (*LeaveReply) ProtoMessage() {}
 
 func (x *LeaveReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[30]
+	mi := &file_node_nodepb_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2154,7 +2247,7 @@ func (x *LeaveReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveReply.ProtoReflect.Descriptor instead.
 func (*LeaveReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{30}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *LeaveReply) GetWaitingFor() string {
@@ -2188,7 +2281,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[31]
+	mi := &file_node_nodepb_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2200,7 +2293,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[31]
+	mi := &file_node_nodepb_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2213,7 +2306,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{31}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RemoveMemberRequest) GetNodeId() string {
@@ -2231,7 +2324,7 @@ type RemoveMemberReply struct {
 
 func (x *RemoveMemberReply) Reset() {
 	*x = RemoveMemberReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[32]
+	mi := &file_node_nodepb_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2243,7 +2336,7 @@ func (x *RemoveMemberReply) String() string {
 func (*RemoveMemberReply) ProtoMessage() {}
 
 func (x *RemoveMemberReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[32]
+	mi := &file_node_nodepb_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2256,7 +2349,7 @@ func (x *RemoveMemberReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberReply.ProtoReflect.Descriptor instead.
 func (*RemoveMemberReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{32}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{33}
 }
 
 // Upgrade asks the leader to raise the state version without waiting for the upgrade delay.
@@ -2270,7 +2363,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[33]
+	mi := &file_node_nodepb_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2282,7 +2375,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[33]
+	mi := &file_node_nodepb_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2295,7 +2388,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{33}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *UpgradeRequest) GetVersion() uint32 {
@@ -2321,7 +2414,7 @@ type UpgradeReply struct {
 
 func (x *UpgradeReply) Reset() {
 	*x = UpgradeReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[34]
+	mi := &file_node_nodepb_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2333,7 +2426,7 @@ func (x *UpgradeReply) String() string {
 func (*UpgradeReply) ProtoMessage() {}
 
 func (x *UpgradeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[34]
+	mi := &file_node_nodepb_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2346,7 +2439,7 @@ func (x *UpgradeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeReply.ProtoReflect.Descriptor instead.
 func (*UpgradeReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{34}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *UpgradeReply) GetRevision() uint64 {
@@ -2365,7 +2458,7 @@ type StepDownRequest struct {
 
 func (x *StepDownRequest) Reset() {
 	*x = StepDownRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[35]
+	mi := &file_node_nodepb_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2377,7 +2470,7 @@ func (x *StepDownRequest) String() string {
 func (*StepDownRequest) ProtoMessage() {}
 
 func (x *StepDownRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[35]
+	mi := &file_node_nodepb_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2390,7 +2483,7 @@ func (x *StepDownRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepDownRequest.ProtoReflect.Descriptor instead.
 func (*StepDownRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{35}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *StepDownRequest) GetTo() string {
@@ -2408,7 +2501,7 @@ type StepDownReply struct {
 
 func (x *StepDownReply) Reset() {
 	*x = StepDownReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[36]
+	mi := &file_node_nodepb_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2420,7 +2513,7 @@ func (x *StepDownReply) String() string {
 func (*StepDownReply) ProtoMessage() {}
 
 func (x *StepDownReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[36]
+	mi := &file_node_nodepb_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2433,7 +2526,7 @@ func (x *StepDownReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepDownReply.ProtoReflect.Descriptor instead.
 func (*StepDownReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{36}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{37}
 }
 
 // CloseCrashed is sent by a guard: the process of that boot and its commands have exited.
@@ -2448,7 +2541,7 @@ type CloseCrashedRequest struct {
 
 func (x *CloseCrashedRequest) Reset() {
 	*x = CloseCrashedRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[37]
+	mi := &file_node_nodepb_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2460,7 +2553,7 @@ func (x *CloseCrashedRequest) String() string {
 func (*CloseCrashedRequest) ProtoMessage() {}
 
 func (x *CloseCrashedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[37]
+	mi := &file_node_nodepb_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2473,7 +2566,7 @@ func (x *CloseCrashedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseCrashedRequest.ProtoReflect.Descriptor instead.
 func (*CloseCrashedRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{37}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CloseCrashedRequest) GetSessionId() string {
@@ -2506,7 +2599,7 @@ type CloseCrashedReply struct {
 
 func (x *CloseCrashedReply) Reset() {
 	*x = CloseCrashedReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[38]
+	mi := &file_node_nodepb_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2518,7 +2611,7 @@ func (x *CloseCrashedReply) String() string {
 func (*CloseCrashedReply) ProtoMessage() {}
 
 func (x *CloseCrashedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[38]
+	mi := &file_node_nodepb_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2531,7 +2624,7 @@ func (x *CloseCrashedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseCrashedReply.ProtoReflect.Descriptor instead.
 func (*CloseCrashedReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{38}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CloseCrashedReply) GetClosed() bool {
@@ -2561,7 +2654,7 @@ type RunReport struct {
 
 func (x *RunReport) Reset() {
 	*x = RunReport{}
-	mi := &file_node_nodepb_node_proto_msgTypes[39]
+	mi := &file_node_nodepb_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2573,7 +2666,7 @@ func (x *RunReport) String() string {
 func (*RunReport) ProtoMessage() {}
 
 func (x *RunReport) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[39]
+	mi := &file_node_nodepb_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2586,7 +2679,7 @@ func (x *RunReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunReport.ProtoReflect.Descriptor instead.
 func (*RunReport) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{39}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RunReport) GetTerm() uint64 {
@@ -2668,7 +2761,7 @@ type RunInterval struct {
 
 func (x *RunInterval) Reset() {
 	*x = RunInterval{}
-	mi := &file_node_nodepb_node_proto_msgTypes[40]
+	mi := &file_node_nodepb_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2680,7 +2773,7 @@ func (x *RunInterval) String() string {
 func (*RunInterval) ProtoMessage() {}
 
 func (x *RunInterval) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[40]
+	mi := &file_node_nodepb_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2693,7 +2786,7 @@ func (x *RunInterval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunInterval.ProtoReflect.Descriptor instead.
 func (*RunInterval) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{40}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RunInterval) GetRun() uint64 {
@@ -2762,7 +2855,7 @@ type RunReply struct {
 
 func (x *RunReply) Reset() {
 	*x = RunReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[41]
+	mi := &file_node_nodepb_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2774,7 +2867,7 @@ func (x *RunReply) String() string {
 func (*RunReply) ProtoMessage() {}
 
 func (x *RunReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[41]
+	mi := &file_node_nodepb_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2787,7 +2880,7 @@ func (x *RunReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunReply.ProtoReflect.Descriptor instead.
 func (*RunReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{41}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RunReply) GetTerm() uint64 {
@@ -2816,7 +2909,7 @@ type ReadArtifactRequest struct {
 
 func (x *ReadArtifactRequest) Reset() {
 	*x = ReadArtifactRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[42]
+	mi := &file_node_nodepb_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2828,7 +2921,7 @@ func (x *ReadArtifactRequest) String() string {
 func (*ReadArtifactRequest) ProtoMessage() {}
 
 func (x *ReadArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[42]
+	mi := &file_node_nodepb_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2841,7 +2934,7 @@ func (x *ReadArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadArtifactRequest.ProtoReflect.Descriptor instead.
 func (*ReadArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{42}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReadArtifactRequest) GetSha256() []byte {
@@ -2868,7 +2961,7 @@ type ReadArtifactReply struct {
 
 func (x *ReadArtifactReply) Reset() {
 	*x = ReadArtifactReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[43]
+	mi := &file_node_nodepb_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2880,7 +2973,7 @@ func (x *ReadArtifactReply) String() string {
 func (*ReadArtifactReply) ProtoMessage() {}
 
 func (x *ReadArtifactReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[43]
+	mi := &file_node_nodepb_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2893,7 +2986,7 @@ func (x *ReadArtifactReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadArtifactReply.ProtoReflect.Descriptor instead.
 func (*ReadArtifactReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{43}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ReadArtifactReply) GetSize() int64 {
@@ -2921,7 +3014,7 @@ type KeepArtifactRequest struct {
 
 func (x *KeepArtifactRequest) Reset() {
 	*x = KeepArtifactRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[44]
+	mi := &file_node_nodepb_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2933,7 +3026,7 @@ func (x *KeepArtifactRequest) String() string {
 func (*KeepArtifactRequest) ProtoMessage() {}
 
 func (x *KeepArtifactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[44]
+	mi := &file_node_nodepb_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2946,7 +3039,7 @@ func (x *KeepArtifactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepArtifactRequest.ProtoReflect.Descriptor instead.
 func (*KeepArtifactRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{44}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *KeepArtifactRequest) GetSha256() []byte {
@@ -2964,7 +3057,7 @@ type KeepArtifactReply struct {
 
 func (x *KeepArtifactReply) Reset() {
 	*x = KeepArtifactReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[45]
+	mi := &file_node_nodepb_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2976,7 +3069,7 @@ func (x *KeepArtifactReply) String() string {
 func (*KeepArtifactReply) ProtoMessage() {}
 
 func (x *KeepArtifactReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[45]
+	mi := &file_node_nodepb_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2989,7 +3082,7 @@ func (x *KeepArtifactReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepArtifactReply.ProtoReflect.Descriptor instead.
 func (*KeepArtifactReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{45}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{46}
 }
 
 // Checksum asks for the checksums of a replica over a range of revisions.
@@ -3003,7 +3096,7 @@ type ChecksumRequest struct {
 
 func (x *ChecksumRequest) Reset() {
 	*x = ChecksumRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[46]
+	mi := &file_node_nodepb_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3015,7 +3108,7 @@ func (x *ChecksumRequest) String() string {
 func (*ChecksumRequest) ProtoMessage() {}
 
 func (x *ChecksumRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[46]
+	mi := &file_node_nodepb_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3028,7 +3121,7 @@ func (x *ChecksumRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumRequest.ProtoReflect.Descriptor instead.
 func (*ChecksumRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{46}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ChecksumRequest) GetFrom() uint64 {
@@ -3058,7 +3151,7 @@ type ChecksumReply struct {
 
 func (x *ChecksumReply) Reset() {
 	*x = ChecksumReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[47]
+	mi := &file_node_nodepb_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3070,7 +3163,7 @@ func (x *ChecksumReply) String() string {
 func (*ChecksumReply) ProtoMessage() {}
 
 func (x *ChecksumReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[47]
+	mi := &file_node_nodepb_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3083,7 +3176,7 @@ func (x *ChecksumReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumReply.ProtoReflect.Descriptor instead.
 func (*ChecksumReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{47}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ChecksumReply) GetFrom() uint64 {
@@ -3133,7 +3226,7 @@ type LeaderExitedRequest struct {
 
 func (x *LeaderExitedRequest) Reset() {
 	*x = LeaderExitedRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[48]
+	mi := &file_node_nodepb_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3145,7 +3238,7 @@ func (x *LeaderExitedRequest) String() string {
 func (*LeaderExitedRequest) ProtoMessage() {}
 
 func (x *LeaderExitedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[48]
+	mi := &file_node_nodepb_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3158,7 +3251,7 @@ func (x *LeaderExitedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderExitedRequest.ProtoReflect.Descriptor instead.
 func (*LeaderExitedRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{48}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *LeaderExitedRequest) GetTerm() uint64 {
@@ -3194,7 +3287,7 @@ type LeaderExitedReply struct {
 
 func (x *LeaderExitedReply) Reset() {
 	*x = LeaderExitedReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[49]
+	mi := &file_node_nodepb_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3206,7 +3299,7 @@ func (x *LeaderExitedReply) String() string {
 func (*LeaderExitedReply) ProtoMessage() {}
 
 func (x *LeaderExitedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[49]
+	mi := &file_node_nodepb_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3219,7 +3312,7 @@ func (x *LeaderExitedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderExitedReply.ProtoReflect.Descriptor instead.
 func (*LeaderExitedReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{49}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *LeaderExitedReply) GetTerm() uint64 {
@@ -3262,7 +3355,7 @@ type SubscribeRequest struct {
 
 func (x *SubscribeRequest) Reset() {
 	*x = SubscribeRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[50]
+	mi := &file_node_nodepb_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3274,7 +3367,7 @@ func (x *SubscribeRequest) String() string {
 func (*SubscribeRequest) ProtoMessage() {}
 
 func (x *SubscribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[50]
+	mi := &file_node_nodepb_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3287,7 +3380,7 @@ func (x *SubscribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeRequest.ProtoReflect.Descriptor instead.
 func (*SubscribeRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{50}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *SubscribeRequest) GetTopics() [][]byte {
@@ -3305,7 +3398,7 @@ type SubscribeReply struct {
 
 func (x *SubscribeReply) Reset() {
 	*x = SubscribeReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[51]
+	mi := &file_node_nodepb_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3317,7 +3410,7 @@ func (x *SubscribeReply) String() string {
 func (*SubscribeReply) ProtoMessage() {}
 
 func (x *SubscribeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[51]
+	mi := &file_node_nodepb_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3330,7 +3423,7 @@ func (x *SubscribeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeReply.ProtoReflect.Descriptor instead.
 func (*SubscribeReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{51}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{52}
 }
 
 // Compare exchanges descriptions with a node of another cluster. The caller connects as a node
@@ -3344,7 +3437,7 @@ type CompareRequest struct {
 
 func (x *CompareRequest) Reset() {
 	*x = CompareRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[52]
+	mi := &file_node_nodepb_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3356,7 +3449,7 @@ func (x *CompareRequest) String() string {
 func (*CompareRequest) ProtoMessage() {}
 
 func (x *CompareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[52]
+	mi := &file_node_nodepb_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3369,7 +3462,7 @@ func (x *CompareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareRequest.ProtoReflect.Descriptor instead.
 func (*CompareRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{52}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *CompareRequest) GetCluster() *ClusterState {
@@ -3388,7 +3481,7 @@ type CompareReply struct {
 
 func (x *CompareReply) Reset() {
 	*x = CompareReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[53]
+	mi := &file_node_nodepb_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3400,7 +3493,7 @@ func (x *CompareReply) String() string {
 func (*CompareReply) ProtoMessage() {}
 
 func (x *CompareReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[53]
+	mi := &file_node_nodepb_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3413,7 +3506,7 @@ func (x *CompareReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareReply.ProtoReflect.Descriptor instead.
 func (*CompareReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{53}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *CompareReply) GetCluster() *ClusterState {
@@ -3450,7 +3543,7 @@ type ClusterState struct {
 
 func (x *ClusterState) Reset() {
 	*x = ClusterState{}
-	mi := &file_node_nodepb_node_proto_msgTypes[54]
+	mi := &file_node_nodepb_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3462,7 +3555,7 @@ func (x *ClusterState) String() string {
 func (*ClusterState) ProtoMessage() {}
 
 func (x *ClusterState) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[54]
+	mi := &file_node_nodepb_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3475,7 +3568,7 @@ func (x *ClusterState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterState.ProtoReflect.Descriptor instead.
 func (*ClusterState) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{54}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ClusterState) GetClusterId() string {
@@ -3615,7 +3708,7 @@ type ReportAttentionRequest struct {
 
 func (x *ReportAttentionRequest) Reset() {
 	*x = ReportAttentionRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[55]
+	mi := &file_node_nodepb_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3627,7 +3720,7 @@ func (x *ReportAttentionRequest) String() string {
 func (*ReportAttentionRequest) ProtoMessage() {}
 
 func (x *ReportAttentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[55]
+	mi := &file_node_nodepb_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3640,7 +3733,7 @@ func (x *ReportAttentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAttentionRequest.ProtoReflect.Descriptor instead.
 func (*ReportAttentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{55}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ReportAttentionRequest) GetFindings() []*AttentionFinding {
@@ -3658,7 +3751,7 @@ type ReportAttentionReply struct {
 
 func (x *ReportAttentionReply) Reset() {
 	*x = ReportAttentionReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[56]
+	mi := &file_node_nodepb_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3670,7 +3763,7 @@ func (x *ReportAttentionReply) String() string {
 func (*ReportAttentionReply) ProtoMessage() {}
 
 func (x *ReportAttentionReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[56]
+	mi := &file_node_nodepb_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3683,7 +3776,7 @@ func (x *ReportAttentionReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAttentionReply.ProtoReflect.Descriptor instead.
 func (*ReportAttentionReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{56}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{57}
 }
 
 type AttentionFinding struct {
@@ -3698,7 +3791,7 @@ type AttentionFinding struct {
 
 func (x *AttentionFinding) Reset() {
 	*x = AttentionFinding{}
-	mi := &file_node_nodepb_node_proto_msgTypes[57]
+	mi := &file_node_nodepb_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3710,7 +3803,7 @@ func (x *AttentionFinding) String() string {
 func (*AttentionFinding) ProtoMessage() {}
 
 func (x *AttentionFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[57]
+	mi := &file_node_nodepb_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3723,7 +3816,7 @@ func (x *AttentionFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttentionFinding.ProtoReflect.Descriptor instead.
 func (*AttentionFinding) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{57}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *AttentionFinding) GetKind() uint32 {
@@ -3763,7 +3856,7 @@ type ClockRequest struct {
 
 func (x *ClockRequest) Reset() {
 	*x = ClockRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[58]
+	mi := &file_node_nodepb_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3775,7 +3868,7 @@ func (x *ClockRequest) String() string {
 func (*ClockRequest) ProtoMessage() {}
 
 func (x *ClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[58]
+	mi := &file_node_nodepb_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3788,7 +3881,7 @@ func (x *ClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockRequest.ProtoReflect.Descriptor instead.
 func (*ClockRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{58}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{59}
 }
 
 type ClockReply struct {
@@ -3801,7 +3894,7 @@ type ClockReply struct {
 
 func (x *ClockReply) Reset() {
 	*x = ClockReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[59]
+	mi := &file_node_nodepb_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3813,7 +3906,7 @@ func (x *ClockReply) String() string {
 func (*ClockReply) ProtoMessage() {}
 
 func (x *ClockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[59]
+	mi := &file_node_nodepb_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3826,7 +3919,7 @@ func (x *ClockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockReply.ProtoReflect.Descriptor instead.
 func (*ClockReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{59}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ClockReply) GetWall() int64 {
@@ -3855,7 +3948,7 @@ type ReportDelayRequest struct {
 
 func (x *ReportDelayRequest) Reset() {
 	*x = ReportDelayRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[60]
+	mi := &file_node_nodepb_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3867,7 +3960,7 @@ func (x *ReportDelayRequest) String() string {
 func (*ReportDelayRequest) ProtoMessage() {}
 
 func (x *ReportDelayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[60]
+	mi := &file_node_nodepb_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3880,7 +3973,7 @@ func (x *ReportDelayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportDelayRequest.ProtoReflect.Descriptor instead.
 func (*ReportDelayRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{60}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ReportDelayRequest) GetDelayMs() uint32 {
@@ -3912,7 +4005,7 @@ type ReportDelayReply struct {
 
 func (x *ReportDelayReply) Reset() {
 	*x = ReportDelayReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[61]
+	mi := &file_node_nodepb_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3924,7 +4017,7 @@ func (x *ReportDelayReply) String() string {
 func (*ReportDelayReply) ProtoMessage() {}
 
 func (x *ReportDelayReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[61]
+	mi := &file_node_nodepb_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3937,7 +4030,7 @@ func (x *ReportDelayReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportDelayReply.ProtoReflect.Descriptor instead.
 func (*ReportDelayReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{61}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{62}
 }
 
 var File_node_nodepb_node_proto protoreflect.FileDescriptor
@@ -4014,7 +4107,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\rreplica_addrs\x18\x04 \x03(\tR\freplicaAddrs\x1a;\n" +
 	"\rAbsentMsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xe9\x04\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x8a\x05\n" +
 	"\x04Peer\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1d\n" +
@@ -4037,7 +4130,9 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\rmember_delays\x18\x0f \x03(\v2'.miwnode.node.v1.Peer.MemberDelaysEntryR\fmemberDelays\x12 \n" +
 	"\vprovisional\x18\x10 \x01(\bR\vprovisional\x12\x1d\n" +
 	"\n" +
-	"has_leader\x18\x11 \x01(\bR\thasLeader\x1a?\n" +
+	"has_leader\x18\x11 \x01(\bR\thasLeader\x12\x1f\n" +
+	"\vhas_reserve\x18\x12 \x01(\bR\n" +
+	"hasReserve\x1a?\n" +
 	"\x11MemberDelaysEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"`\n" +
@@ -4080,7 +4175,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x0frecovered_at_ms\x18\x04 \x01(\x03R\rrecoveredAtMs\x12*\n" +
 	"\x11leader_contact_ms\x18\x05 \x01(\x03R\x0fleaderContactMs\"%\n" +
 	"\rSurveyRequest\x12\x14\n" +
-	"\x05leads\x18\x01 \x01(\bR\x05leads\"\x95\x04\n" +
+	"\x05leads\x18\x01 \x01(\bR\x05leads\"\x93\x05\n" +
 	"\vSurveyReply\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1c\n" +
 	"\tdirectory\x18\x02 \x01(\tR\tdirectory\x12\x12\n" +
@@ -4103,7 +4198,15 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\vreplacement\x18\x0f \x01(\bR\vreplacement\x12\x1f\n" +
 	"\vpromised_to\x18\x10 \x01(\tR\n" +
 	"promisedTo\x12.\n" +
-	"\x03log\x18\x11 \x01(\v2\x1c.miwnode.node.v1.SurvivorLogR\x03log\"\x8b\x02\n" +
+	"\x03log\x18\x11 \x01(\v2\x1c.miwnode.node.v1.SurvivorLogR\x03log\x122\n" +
+	"\areserve\x18\x12 \x01(\v2\x18.miwnode.node.v1.ReserveR\areserve\x12#\n" +
+	"\rlisted_voters\x18\x13 \x03(\tR\flistedVoters\x12#\n" +
+	"\rother_traffic\x18\x14 \x01(\bR\fotherTraffic\"v\n" +
+	"\aReserve\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1c\n" +
+	"\tconfirmed\x18\x02 \x01(\tR\tconfirmed\x12.\n" +
+	"\x03log\x18\x03 \x01(\v2\x1c.miwnode.node.v1.SurvivorLogR\x03log\"\x8b\x02\n" +
 	"\vSurvivorLog\x12\x14\n" +
 	"\x05floor\x18\x01 \x01(\x04R\x05floor\x12\x1b\n" +
 	"\tlast_term\x18\x02 \x01(\x04R\blastTerm\x12\x1d\n" +
@@ -4279,7 +4382,7 @@ func file_node_nodepb_node_proto_rawDescGZIP() []byte {
 	return file_node_nodepb_node_proto_rawDescData
 }
 
-var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 67)
+var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 68)
 var file_node_nodepb_node_proto_goTypes = []any{
 	(*ProposeRequest)(nil),         // 0: miwnode.node.v1.ProposeRequest
 	(*ProposeReply)(nil),           // 1: miwnode.node.v1.ProposeReply
@@ -4306,88 +4409,91 @@ var file_node_nodepb_node_proto_goTypes = []any{
 	(*Generation)(nil),             // 22: miwnode.node.v1.Generation
 	(*SurveyRequest)(nil),          // 23: miwnode.node.v1.SurveyRequest
 	(*SurveyReply)(nil),            // 24: miwnode.node.v1.SurveyReply
-	(*SurvivorLog)(nil),            // 25: miwnode.node.v1.SurvivorLog
-	(*RecoveryAttempt)(nil),        // 26: miwnode.node.v1.RecoveryAttempt
-	(*SettleRequest)(nil),          // 27: miwnode.node.v1.SettleRequest
-	(*SettleReply)(nil),            // 28: miwnode.node.v1.SettleReply
-	(*LeaveRequest)(nil),           // 29: miwnode.node.v1.LeaveRequest
-	(*LeaveReply)(nil),             // 30: miwnode.node.v1.LeaveReply
-	(*RemoveMemberRequest)(nil),    // 31: miwnode.node.v1.RemoveMemberRequest
-	(*RemoveMemberReply)(nil),      // 32: miwnode.node.v1.RemoveMemberReply
-	(*UpgradeRequest)(nil),         // 33: miwnode.node.v1.UpgradeRequest
-	(*UpgradeReply)(nil),           // 34: miwnode.node.v1.UpgradeReply
-	(*StepDownRequest)(nil),        // 35: miwnode.node.v1.StepDownRequest
-	(*StepDownReply)(nil),          // 36: miwnode.node.v1.StepDownReply
-	(*CloseCrashedRequest)(nil),    // 37: miwnode.node.v1.CloseCrashedRequest
-	(*CloseCrashedReply)(nil),      // 38: miwnode.node.v1.CloseCrashedReply
-	(*RunReport)(nil),              // 39: miwnode.node.v1.RunReport
-	(*RunInterval)(nil),            // 40: miwnode.node.v1.RunInterval
-	(*RunReply)(nil),               // 41: miwnode.node.v1.RunReply
-	(*ReadArtifactRequest)(nil),    // 42: miwnode.node.v1.ReadArtifactRequest
-	(*ReadArtifactReply)(nil),      // 43: miwnode.node.v1.ReadArtifactReply
-	(*KeepArtifactRequest)(nil),    // 44: miwnode.node.v1.KeepArtifactRequest
-	(*KeepArtifactReply)(nil),      // 45: miwnode.node.v1.KeepArtifactReply
-	(*ChecksumRequest)(nil),        // 46: miwnode.node.v1.ChecksumRequest
-	(*ChecksumReply)(nil),          // 47: miwnode.node.v1.ChecksumReply
-	(*LeaderExitedRequest)(nil),    // 48: miwnode.node.v1.LeaderExitedRequest
-	(*LeaderExitedReply)(nil),      // 49: miwnode.node.v1.LeaderExitedReply
-	(*SubscribeRequest)(nil),       // 50: miwnode.node.v1.SubscribeRequest
-	(*SubscribeReply)(nil),         // 51: miwnode.node.v1.SubscribeReply
-	(*CompareRequest)(nil),         // 52: miwnode.node.v1.CompareRequest
-	(*CompareReply)(nil),           // 53: miwnode.node.v1.CompareReply
-	(*ClusterState)(nil),           // 54: miwnode.node.v1.ClusterState
-	(*ReportAttentionRequest)(nil), // 55: miwnode.node.v1.ReportAttentionRequest
-	(*ReportAttentionReply)(nil),   // 56: miwnode.node.v1.ReportAttentionReply
-	(*AttentionFinding)(nil),       // 57: miwnode.node.v1.AttentionFinding
-	(*ClockRequest)(nil),           // 58: miwnode.node.v1.ClockRequest
-	(*ClockReply)(nil),             // 59: miwnode.node.v1.ClockReply
-	(*ReportDelayRequest)(nil),     // 60: miwnode.node.v1.ReportDelayRequest
-	(*ReportDelayReply)(nil),       // 61: miwnode.node.v1.ReportDelayReply
-	nil,                            // 62: miwnode.node.v1.DiscoverReply.AbsentMsEntry
-	nil,                            // 63: miwnode.node.v1.Peer.MemberDelaysEntry
-	nil,                            // 64: miwnode.node.v1.JoinReply.AddrsEntry
-	nil,                            // 65: miwnode.node.v1.SurvivorLog.VotersEntry
-	nil,                            // 66: miwnode.node.v1.ReportDelayRequest.MemberDelaysEntry
-	(*fsmpb.Result)(nil),           // 67: miwnode.fsm.v1.Result
-	(*fsmpb.Instant)(nil),          // 68: miwnode.fsm.v1.Instant
+	(*Reserve)(nil),                // 25: miwnode.node.v1.Reserve
+	(*SurvivorLog)(nil),            // 26: miwnode.node.v1.SurvivorLog
+	(*RecoveryAttempt)(nil),        // 27: miwnode.node.v1.RecoveryAttempt
+	(*SettleRequest)(nil),          // 28: miwnode.node.v1.SettleRequest
+	(*SettleReply)(nil),            // 29: miwnode.node.v1.SettleReply
+	(*LeaveRequest)(nil),           // 30: miwnode.node.v1.LeaveRequest
+	(*LeaveReply)(nil),             // 31: miwnode.node.v1.LeaveReply
+	(*RemoveMemberRequest)(nil),    // 32: miwnode.node.v1.RemoveMemberRequest
+	(*RemoveMemberReply)(nil),      // 33: miwnode.node.v1.RemoveMemberReply
+	(*UpgradeRequest)(nil),         // 34: miwnode.node.v1.UpgradeRequest
+	(*UpgradeReply)(nil),           // 35: miwnode.node.v1.UpgradeReply
+	(*StepDownRequest)(nil),        // 36: miwnode.node.v1.StepDownRequest
+	(*StepDownReply)(nil),          // 37: miwnode.node.v1.StepDownReply
+	(*CloseCrashedRequest)(nil),    // 38: miwnode.node.v1.CloseCrashedRequest
+	(*CloseCrashedReply)(nil),      // 39: miwnode.node.v1.CloseCrashedReply
+	(*RunReport)(nil),              // 40: miwnode.node.v1.RunReport
+	(*RunInterval)(nil),            // 41: miwnode.node.v1.RunInterval
+	(*RunReply)(nil),               // 42: miwnode.node.v1.RunReply
+	(*ReadArtifactRequest)(nil),    // 43: miwnode.node.v1.ReadArtifactRequest
+	(*ReadArtifactReply)(nil),      // 44: miwnode.node.v1.ReadArtifactReply
+	(*KeepArtifactRequest)(nil),    // 45: miwnode.node.v1.KeepArtifactRequest
+	(*KeepArtifactReply)(nil),      // 46: miwnode.node.v1.KeepArtifactReply
+	(*ChecksumRequest)(nil),        // 47: miwnode.node.v1.ChecksumRequest
+	(*ChecksumReply)(nil),          // 48: miwnode.node.v1.ChecksumReply
+	(*LeaderExitedRequest)(nil),    // 49: miwnode.node.v1.LeaderExitedRequest
+	(*LeaderExitedReply)(nil),      // 50: miwnode.node.v1.LeaderExitedReply
+	(*SubscribeRequest)(nil),       // 51: miwnode.node.v1.SubscribeRequest
+	(*SubscribeReply)(nil),         // 52: miwnode.node.v1.SubscribeReply
+	(*CompareRequest)(nil),         // 53: miwnode.node.v1.CompareRequest
+	(*CompareReply)(nil),           // 54: miwnode.node.v1.CompareReply
+	(*ClusterState)(nil),           // 55: miwnode.node.v1.ClusterState
+	(*ReportAttentionRequest)(nil), // 56: miwnode.node.v1.ReportAttentionRequest
+	(*ReportAttentionReply)(nil),   // 57: miwnode.node.v1.ReportAttentionReply
+	(*AttentionFinding)(nil),       // 58: miwnode.node.v1.AttentionFinding
+	(*ClockRequest)(nil),           // 59: miwnode.node.v1.ClockRequest
+	(*ClockReply)(nil),             // 60: miwnode.node.v1.ClockReply
+	(*ReportDelayRequest)(nil),     // 61: miwnode.node.v1.ReportDelayRequest
+	(*ReportDelayReply)(nil),       // 62: miwnode.node.v1.ReportDelayReply
+	nil,                            // 63: miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	nil,                            // 64: miwnode.node.v1.Peer.MemberDelaysEntry
+	nil,                            // 65: miwnode.node.v1.JoinReply.AddrsEntry
+	nil,                            // 66: miwnode.node.v1.SurvivorLog.VotersEntry
+	nil,                            // 67: miwnode.node.v1.ReportDelayRequest.MemberDelaysEntry
+	(*fsmpb.Result)(nil),           // 68: miwnode.fsm.v1.Result
+	(*fsmpb.Instant)(nil),          // 69: miwnode.fsm.v1.Instant
 }
 var file_node_nodepb_node_proto_depIdxs = []int32{
-	67, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
-	39, // 1: miwnode.node.v1.KeepAliveRequest.report:type_name -> miwnode.node.v1.RunReport
+	68, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
+	40, // 1: miwnode.node.v1.KeepAliveRequest.report:type_name -> miwnode.node.v1.RunReport
 	8,  // 2: miwnode.node.v1.KeepAliveRequest.activity:type_name -> miwnode.node.v1.Activity
 	4,  // 3: miwnode.node.v1.KeepAliveRequest.faults:type_name -> miwnode.node.v1.VoterFault
 	10, // 4: miwnode.node.v1.KeepAliveReply.answers:type_name -> miwnode.node.v1.SessionAnswer
-	41, // 5: miwnode.node.v1.KeepAliveReply.report:type_name -> miwnode.node.v1.RunReply
+	42, // 5: miwnode.node.v1.KeepAliveReply.report:type_name -> miwnode.node.v1.RunReply
 	7,  // 6: miwnode.node.v1.KeepAliveReply.clock:type_name -> miwnode.node.v1.ClockReading
 	8,  // 7: miwnode.node.v1.KeepAliveReply.activities:type_name -> miwnode.node.v1.Activity
 	4,  // 8: miwnode.node.v1.KeepAliveReply.faults:type_name -> miwnode.node.v1.VoterFault
 	4,  // 9: miwnode.node.v1.DialBackRequest.faults:type_name -> miwnode.node.v1.VoterFault
 	4,  // 10: miwnode.node.v1.DialBackReply.faults:type_name -> miwnode.node.v1.VoterFault
-	68, // 11: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
+	69, // 11: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
 	9,  // 12: miwnode.node.v1.Activity.idle:type_name -> miwnode.node.v1.IdleGrant
 	17, // 13: miwnode.node.v1.DiscoverRequest.self:type_name -> miwnode.node.v1.Peer
 	17, // 14: miwnode.node.v1.DiscoverRequest.known:type_name -> miwnode.node.v1.Peer
 	17, // 15: miwnode.node.v1.DiscoverReply.self:type_name -> miwnode.node.v1.Peer
 	17, // 16: miwnode.node.v1.DiscoverReply.known:type_name -> miwnode.node.v1.Peer
-	62, // 17: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
-	63, // 18: miwnode.node.v1.Peer.member_delays:type_name -> miwnode.node.v1.Peer.MemberDelaysEntry
+	63, // 17: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	64, // 18: miwnode.node.v1.Peer.member_delays:type_name -> miwnode.node.v1.Peer.MemberDelaysEntry
 	17, // 19: miwnode.node.v1.PromiseRequest.members:type_name -> miwnode.node.v1.Peer
-	64, // 20: miwnode.node.v1.JoinReply.addrs:type_name -> miwnode.node.v1.JoinReply.AddrsEntry
+	65, // 20: miwnode.node.v1.JoinReply.addrs:type_name -> miwnode.node.v1.JoinReply.AddrsEntry
 	22, // 21: miwnode.node.v1.JoinReply.generation:type_name -> miwnode.node.v1.Generation
-	25, // 22: miwnode.node.v1.SurveyReply.log:type_name -> miwnode.node.v1.SurvivorLog
-	65, // 23: miwnode.node.v1.SurvivorLog.voters:type_name -> miwnode.node.v1.SurvivorLog.VotersEntry
-	22, // 24: miwnode.node.v1.RecoveryAttempt.generation:type_name -> miwnode.node.v1.Generation
-	25, // 25: miwnode.node.v1.RecoveryAttempt.log:type_name -> miwnode.node.v1.SurvivorLog
-	40, // 26: miwnode.node.v1.RunReport.runs:type_name -> miwnode.node.v1.RunInterval
-	54, // 27: miwnode.node.v1.CompareRequest.cluster:type_name -> miwnode.node.v1.ClusterState
-	54, // 28: miwnode.node.v1.CompareReply.cluster:type_name -> miwnode.node.v1.ClusterState
-	57, // 29: miwnode.node.v1.ReportAttentionRequest.findings:type_name -> miwnode.node.v1.AttentionFinding
-	66, // 30: miwnode.node.v1.ReportDelayRequest.member_delays:type_name -> miwnode.node.v1.ReportDelayRequest.MemberDelaysEntry
-	31, // [31:31] is the sub-list for method output_type
-	31, // [31:31] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	26, // 22: miwnode.node.v1.SurveyReply.log:type_name -> miwnode.node.v1.SurvivorLog
+	25, // 23: miwnode.node.v1.SurveyReply.reserve:type_name -> miwnode.node.v1.Reserve
+	26, // 24: miwnode.node.v1.Reserve.log:type_name -> miwnode.node.v1.SurvivorLog
+	66, // 25: miwnode.node.v1.SurvivorLog.voters:type_name -> miwnode.node.v1.SurvivorLog.VotersEntry
+	22, // 26: miwnode.node.v1.RecoveryAttempt.generation:type_name -> miwnode.node.v1.Generation
+	26, // 27: miwnode.node.v1.RecoveryAttempt.log:type_name -> miwnode.node.v1.SurvivorLog
+	41, // 28: miwnode.node.v1.RunReport.runs:type_name -> miwnode.node.v1.RunInterval
+	55, // 29: miwnode.node.v1.CompareRequest.cluster:type_name -> miwnode.node.v1.ClusterState
+	55, // 30: miwnode.node.v1.CompareReply.cluster:type_name -> miwnode.node.v1.ClusterState
+	58, // 31: miwnode.node.v1.ReportAttentionRequest.findings:type_name -> miwnode.node.v1.AttentionFinding
+	67, // 32: miwnode.node.v1.ReportDelayRequest.member_delays:type_name -> miwnode.node.v1.ReportDelayRequest.MemberDelaysEntry
+	33, // [33:33] is the sub-list for method output_type
+	33, // [33:33] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_node_nodepb_node_proto_init() }
@@ -4395,14 +4501,14 @@ func file_node_nodepb_node_proto_init() {
 	if File_node_nodepb_node_proto != nil {
 		return
 	}
-	file_node_nodepb_node_proto_msgTypes[60].OneofWrappers = []any{}
+	file_node_nodepb_node_proto_msgTypes[61].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_nodepb_node_proto_rawDesc), len(file_node_nodepb_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   67,
+			NumMessages:   68,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

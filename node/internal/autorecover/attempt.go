@@ -42,7 +42,7 @@ const termGap = 100
 
 // CheckLog returns why a survivor with the given log must not promise, or nil.
 func CheckLog(a *nodepb.RecoveryAttempt, log *nodepb.SurvivorLog) error {
-	if CompareLogs(log, a.Log) > 0 || log.LastIndex >= a.Index || log.Term >= a.Term {
+	if recovery.CompareLogs(log, a.Log) > 0 || log.LastIndex >= a.Index || log.Term >= a.Term {
 		return errors.New("its log is ahead of the initiator's")
 	}
 	return nil

@@ -82,12 +82,17 @@ const (
 // That node may have no quorum, and cannot recover beside a leader.
 func (s Survey) Overruling() *nodepb.SurveyReply {
 	for _, n := range s.nodes(true) {
-		resumed := n.Continuous && recovery.Supersedes(s.Self.ClusterId, n.ClusterId) && !recovery.Supersedes(s.Self.Confirmed, n.ClusterId)
+		resumed := n.Continuous && givesWay(s.Self.ClusterId, s.Self.Confirmed, n.ClusterId)
 		if resumed || recovery.Supersedes(n.Confirmed, s.Self.ClusterId) {
 			return n
 		}
 	}
 	return nil
+}
+
+// givesWay reports whether a generation gives way to other. confirmed is as in nodepb.SurveyReply.
+func givesWay(clusterID, confirmed, other string) bool {
+	return recovery.Supersedes(clusterID, other) && !recovery.Supersedes(confirmed, other)
 }
 
 // CheckCurrent returns an error if a recovery may have replaced this node's generation, or may be

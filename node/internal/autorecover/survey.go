@@ -48,13 +48,8 @@ func contains(nodes []*nodepb.SurveyReply, n *nodepb.SurveyReply) bool {
 // Survivors returns the listed nodes that belong to a cluster, the one with the best log first.
 func (s Survey) Survivors() []*nodepb.SurveyReply {
 	survivors := slices.DeleteFunc(s.nodes(true), func(n *nodepb.SurveyReply) bool { return n.ClusterId == "" })
-	slices.SortStableFunc(survivors, func(a, b *nodepb.SurveyReply) int { return CompareLogs(b.Log, a.Log) })
+	slices.SortStableFunc(survivors, func(a, b *nodepb.SurveyReply) int { return recovery.CompareLogs(b.Log, a.Log) })
 	return survivors
-}
-
-// CompareLogs returns a positive number if a is the better log.
-func CompareLogs(a, b *nodepb.SurvivorLog) int {
-	return cmp.Or(cmp.Compare(a.GetFloor(), b.GetFloor()), cmp.Compare(a.GetLastTerm(), b.GetLastTerm()), cmp.Compare(a.GetLastIndex(), b.GetLastIndex()))
 }
 
 // Wait returns the longest setting of any listed node.
@@ -77,14 +72,17 @@ func (s Survey) Fingerprint() string {
 
 // Obstacle returns the first condition for a recovery that does not hold, or nil.
 func (s Survey) Obstacle() error {
-	if err := cmp.Or(s.CheckComplete(), s.checkAgreement()); err != nil {
-		return err
-	}
 	survivors := s.Survivors()
 	if len(survivors) == 0 {
-		return errors.New("no listed node belongs to a cluster")
+		return cmp.Or(s.CheckComplete(), s.checkAgreement(), s.checkReserves(), errors.New("no listed node belongs to a cluster"))
 	}
-	return cmp.Or(checkLeaderless(survivors), s.checkUnlisted(survivors), checkNoElection(survivors), s.checkReplacement())
+	return cmp.Or(s.checkOutage(survivors[0].ClusterId), s.checkReserves(), s.checkReplacement())
+}
+
+// checkOutage checks that no generation of a cluster has a leader or can elect one.
+func (s Survey) checkOutage(clusterID string) error {
+	survivors := s.Survivors()
+	return cmp.Or(s.CheckComplete(), s.checkAgreement(), checkLeaderless(survivors), s.checkUnlisted(clusterID, survivors), checkNoElection(survivors))
 }
 
 // CheckComplete checks that the survey has reached every listed node, and that this is one of them.
@@ -146,12 +144,12 @@ func checkLeaderless(survivors []*nodepb.SurveyReply) error {
 
 // checkUnlisted checks that no member runs at a remembered address. Any other node there shows that
 // the member has gone.
-func (s Survey) checkUnlisted(survivors []*nodepb.SurveyReply) error {
+func (s Survey) checkUnlisted(clusterID string, survivors []*nodepb.SurveyReply) error {
 	for _, r := range s.Responses {
 		switch {
 		case r.Stalled:
 			return fmt.Errorf("a process at %s, the address of a former member, accepts connections but does not respond; stop it", r.Addr)
-		case recovery.Related(r.Node.GetClusterId(), survivors[0].ClusterId) && !contains(survivors, r.Node):
+		case recovery.Related(r.Node.GetClusterId(), clusterID) && !contains(survivors, r.Node):
 			return fmt.Errorf("node %s at %s still runs, although the join names do not list it", r.Node.NodeId, r.Addr)
 		}
 	}
@@ -178,12 +176,5 @@ func checkNoElection(survivors []*nodepb.SurveyReply) error {
 func wouldVote(n, candidate *nodepb.SurveyReply) bool {
 	directory, voter := candidate.Log.GetVoters()[n.NodeId]
 	return voter && (directory == "" || directory == n.Directory) &&
-		n.ClusterId == candidate.ClusterId && n.Log.GetMayVote() && CompareLogs(candidate.Log, n.Log) >= 0
-}
-
-func (s Survey) checkReplacement() error {
-	if !slices.ContainsFunc(s.nodes(true), (*nodepb.SurveyReply).GetReplacement) {
-		return errors.New("the join names list no new replica that is not ready, so they may be filtered by health; start another replica")
-	}
-	return nil
+		n.ClusterId == candidate.ClusterId && n.Log.GetMayVote() && recovery.CompareLogs(candidate.Log, n.Log) >= 0
 }

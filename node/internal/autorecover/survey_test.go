@@ -199,3 +199,45 @@ func TestWaitRestarts(t *testing.T) {
 		}
 	}
 }
+
+func TestReserveStep(t *testing.T) {
+	provisional := func(f fixture) { f.e.Reserve.ClusterId, f.e.Reserve.Log.Floor = later, 500 }
+	for name, tc := range map[string]testCase[[2]ReserveStep]{ // for a and e
+		"better than the survivors":   {func(fixture) {}, [2]ReserveStep{NoStep, Reinstate}},
+		"no better":                   {edit: func(f fixture) { f.b.Log.LastIndex = 10 }},
+		"a is catching up":            {func(f fixture) { f.a.Log.MayVote = false }, [2]ReserveStep{Vacate, NoStep}},
+		"it has given way to them":    {edit: provisional},
+		"it is two generations ahead": {func(f fixture) { provisional(f); f.e.Reserve.Confirmed = "c.2.400.r" }, [2]ReserveStep{NoStep, Reinstate}},
+		"another cluster":             {edit: func(f fixture) { f.e.Reserve.ClusterId = "d" }},
+		"silent":                      {edit: silence},
+		"leader":                      {edit: func(f fixture) { f.b.NoQuorum = false }},
+		"promise":                     {edit: func(f fixture) { f.b.PromisedTo = later }},
+		"unlisted winner":             {edit: func(f fixture) { f.x.Node = &nodepb.SurveyReply{NodeId: "x", ClusterId: later} }},
+		"equal reserves":              {func(f fixture) { f.a.ClusterId, f.a.Reserve = "", f.e.Reserve }, [2]ReserveStep{Reinstate, NoStep}},
+	} {
+		f := newFixture()
+		f.e.Reserve = &nodepb.Reserve{ClusterId: "c", Confirmed: "c", Log: &nodepb.SurvivorLog{LastTerm: 2, LastIndex: 10}}
+		tc.edit(f)
+		got := [2]ReserveStep{f.ReserveStep(), Survey{f.e, f.Responses}.ReserveStep()}
+		if got != tc.want || got != [2]ReserveStep{} && f.Obstacle() == nil {
+			t.Errorf("%s: steps %v, want %v; obstacle %v", name, got, tc.want, f.Obstacle())
+		}
+	}
+}
+
+func TestSubstitute(t *testing.T) {
+	for name, tc := range map[string]testCase[string]{
+		"the worst log":    {func(f fixture) { f.b.Log.LastIndex++ }, "a"},
+		"both serve":       {func(f fixture) { f.a.OtherTraffic, f.b.OtherTraffic = true, true }, "b"},
+		"only b serves":    {func(f fixture) { f.b.OtherTraffic = true }, "a"},
+		"a replacement":    {func(f fixture) { f.e.Replacement = true }, ""},
+		"another obstacle": {silence, ""},
+		"never listed":     {func(f fixture) { f.a.ListedVoters = []string{"b"} }, ""},
+	} {
+		f := newFixture()
+		f.e.Replacement, f.a.ListedVoters = false, []string{"b", "x"}
+		if tc.edit(f); f.Substitute().GetNodeId() != tc.want {
+			t.Errorf("%s: %v, want %q", name, f.Substitute(), tc.want)
+		}
+	}
+}

@@ -22,13 +22,15 @@ const MissingHostWait = 5 * time.Second
 // hosts may be a whole cluster that is restarting.
 const missingHalfWait = 2 * time.Minute
 
+var errReserve = errors.New("a replica has the state of a former cluster in reserve, which must be recovered")
+
 // bootstrapSet selects the initial members of a cluster: the n smallest IDs among the nodes
 // that see each other and expect n. It returns nil if there are too few, or if a peer belongs
-// to a cluster or is committed to an attempt.
+// to a cluster, is committed to an attempt or has a state in reserve.
 func bootstrapSet(self *nodepb.Peer, peers []*nodepb.Peer, n int) []*nodepb.Peer {
 	set := []*nodepb.Peer{self}
 	for _, p := range peers {
-		if p.ClusterId != "" || p.PromisedTo != "" {
+		if p.ClusterId != "" || p.PromisedTo != "" || p.HasReserve {
 			return nil
 		}
 		if int(p.Expect) == n && p.NodeId != self.NodeId && !p.Leaving {
@@ -63,6 +65,7 @@ type Facts struct {
 	Ephemeral bool
 	HostList  bool // Join names each host
 
+	HasReserve  bool // see nodepb.Reserve
 	SawCluster  bool // a peer has reported that it belongs to a cluster
 	WrongSecret error
 	LastErr     string // why the last round found nothing
@@ -97,7 +100,7 @@ func Next(f Facts) Step {
 		step.Action = CheckInitiator
 	case committed:
 		step.Action = AwaitInitiator
-	case set != nil && set[0].NodeId == f.ID:
+	case set != nil && set[0].NodeId == f.ID && !f.HasReserve:
 		step.Action, step.Others = Initiate, set[1:]
 	}
 	return step
@@ -120,6 +123,8 @@ func (f Facts) reason() string {
 		}
 	}
 	switch enough := f.Expect > 0 && free >= f.Expect; {
+	case f.HasReserve || slices.ContainsFunc(f.Peers, (*nodepb.Peer).GetHasReserve):
+		return errReserve.Error()
 	case enough && f.Blocked != nil:
 		return f.Blocked.Error()
 	case f.Commitment.ClusterID != "" && f.Commitment.Initiator != f.ID:
@@ -141,6 +146,8 @@ func CheckPoll(f Facts, p discovery.Poll, waited time.Duration) error {
 		switch {
 		case peer.ClusterId != "":
 			return fmt.Errorf("node %s belongs to cluster %s", peer.NodeId, peer.ClusterId)
+		case peer.HasReserve:
+			return errReserve
 		case peer.PromisedTo != "" && peer.PromisedTo != own.ClusterID && !slices.Contains(own.Abandoned, peer.PromisedTo):
 			return fmt.Errorf("node %s is committed to another bootstrap", peer.NodeId)
 		}

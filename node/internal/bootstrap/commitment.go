@@ -130,7 +130,7 @@ func (p *Store) set(c Commitment) error { return p.write(c, p.current.Recovery) 
 func (p *Store) write(c Commitment, r *RecoveryPromise) error {
 	c.Format, c.Recovery = datadir.Format, r
 	if r != nil {
-		c.Format = datadir.RecoveryPromiseFormat
+		c.Format = datadir.RecoveryFormat
 	}
 	if err := p.dir.Write(datadir.PromiseFile, c); err != nil {
 		return err

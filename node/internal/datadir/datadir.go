@@ -22,6 +22,7 @@ const (
 	LockFile     = "lock"
 	IdentityFile = "node.json"
 	PromiseFile  = "promise.json"
+	ResetFile    = "reset.json"
 	PeersFile    = "peers.json"
 	RaftFile     = "raft.db"
 	ActivityFile = "activity"
@@ -31,9 +32,9 @@ const (
 // release wrote the file.
 const Format = 1
 
-// RecoveryPromiseFormat is the format of PromiseFile while it holds a promise to a recovery. Release
-// 0.3.0, which would ignore the promise, then refuses the directory.
-const RecoveryPromiseFormat = 2
+// RecoveryFormat is the format of PromiseFile while it holds a promise to a recovery, and of ResetFile
+// while a former state is moved back. Release 0.3.0, which would ignore both, then refuses the directory.
+const RecoveryFormat = 2
 
 // errLocked means that another open file holds the lock.
 var errLocked = errors.New("locked")
@@ -226,8 +227,8 @@ func (d *Dir) Read(name string, v any) (found bool, err error) {
 		}
 	}
 	newest := Format
-	if name == PromiseFile {
-		newest = RecoveryPromiseFormat
+	if name == PromiseFile || name == ResetFile {
+		newest = RecoveryFormat
 	}
 	if head.Format > newest {
 		return false, &Error{

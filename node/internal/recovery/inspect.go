@@ -65,6 +65,7 @@ type replica struct {
 	state       *fsm.State
 	servers     []raft.Server
 	term, index uint64 // of the last entry
+	emptyLog    bool   // there is only a snapshot
 	warnings    []string
 	refused     error // why the system would not read a snapshot
 }
@@ -100,7 +101,7 @@ func readReplica(d *datadir.Dir) (*replica, error) {
 		return nil, cmp.Or(raftstore.Unavailable(d, err), damagedError(d, "%v", err))
 	}
 	defer log.Close()
-	r.warnings = append(r.warnings, log.Warnings...)
+	r.warnings, r.emptyLog = append(r.warnings, log.Warnings...), log.Last == 0
 	if err := r.load(d, log.Last, log.Get); err != nil {
 		return nil, err
 	}

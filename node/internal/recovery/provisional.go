@@ -87,6 +87,14 @@ func (c *Current) Describe(clusterID string, lastToken uint64) *nodepb.Generatio
 	return g
 }
 
+// LastConfirmed returns the latest generation that is known not to be provisional, or "".
+func (c *Current) LastConfirmed(clusterID string, lastToken uint64) string {
+	if g := c.Describe(clusterID, lastToken); g.Provisional {
+		return g.YieldsTo
+	}
+	return clusterID
+}
+
 // Inherit durably records the generation that the node enters. Older releases send no g.
 func (c *Current) Inherit(clusterID string, g *nodepb.Generation) error {
 	if Floor(clusterID) == 0 {

@@ -165,7 +165,7 @@ func StartGeneration(d *datadir.Dir, plan Plan, now time.Time, opts Options) (st
 		func() error { return raftstore.WriteFirstSnapshot(d, ident.NodeID, plan.Term, index, state.View()) },
 		func() error { return raftstore.WriteEmptyLog(d, plan.Term) },
 		func() error { return d.Write(provisionalFile, provisionalRecord{datadir.Format, plan.Addrs}) },
-		func() error { return removeAll(d, resetFile, recoveryFile) },
+		func() error { return removeAll(d, datadir.ResetFile, recoveryFile) },
 		func() error { return removeAll(d, recoveryStateFile) },
 	)...)
 }
@@ -186,16 +186,26 @@ func keepSteps(d *datadir.Dir, keep string, more ...string) []func() error {
 		}
 		return datadir.WriteSynced(filepath.Join(d.Path(keep), datadir.IdentityFile), identity)
 	}}
-	for _, name := range append(more, datadir.RaftFile, raftstore.WALFile, raftstore.SnapshotsDir,
-		datadir.PromiseFile, datadir.AdmissionFile, datadir.DivergedFile, SupersededFile, LostFile, provisionalFile) {
+	return append(steps, moveSteps(d.Root, d.Path(keep), clusterFiles(more...))...)
+}
+
+// clusterFiles returns more, and the names of the files that belong to the node's cluster.
+func clusterFiles(more ...string) []string {
+	return append(more, datadir.RaftFile, raftstore.WALFile, raftstore.SnapshotsDir,
+		datadir.PromiseFile, datadir.AdmissionFile, datadir.DivergedFile, SupersededFile, LostFile, provisionalFile, originFile)
+}
+
+// moveSteps returns the steps that move the named files, if they exist, to another directory.
+func moveSteps(from, to string, names []string) (steps []func() error) {
+	for _, name := range names {
 		steps = append(steps, func() error {
-			if err := os.Rename(d.Path(name), filepath.Join(d.Path(keep), name)); !errors.Is(err, fs.ErrNotExist) {
+			if err := os.Rename(filepath.Join(from, name), filepath.Join(to, name)); !errors.Is(err, fs.ErrNotExist) {
 				return err
 			}
 			return nil
 		})
 	}
-	return append(steps, func() error { return errors.Join(datadir.SyncDir(d.Path(keep)), datadir.SyncDir(d.Root)) })
+	return append(steps, func() error { return errors.Join(datadir.SyncDir(to), datadir.SyncDir(from)) })
 }
 
 func removeAll(d *datadir.Dir, names ...string) error {

@@ -13,8 +13,6 @@ import (
 const (
 	// LostFile marks the data directory of a node whose cluster has lost to a rival.
 	LostFile = "lost.json"
-	// resetFile makes the next start set the node's state aside.
-	resetFile = "reset.json"
 	// discardedDir holds the latest state that an ephemeral node has set aside.
 	discardedDir = "discarded"
 	// formerDir begins the names of the subdirectories that only an operator deletes.
@@ -51,10 +49,13 @@ func SetAside(d *datadir.Dir, current string) (subdirs []string) {
 	return subdirs
 }
 
-// resetRecord is the content of resetFile.
+// resetRecord is the content of datadir.ResetFile, which makes the next start set the node's state aside.
 type resetRecord struct {
 	Format int    `json:"format"`
 	Keep   string `json:"keep"` // subdirectory for the former files
+
+	Reserve   bool `json:"reserve,omitempty"`   // see MarkReserve
+	Reinstate bool `json:"reinstate,omitempty"` // see MarkReinstate
 }
 
 // MarkReset makes the next start on d begin without a cluster. The former state moves to a
@@ -68,15 +69,15 @@ func MarkReset(d *datadir.Dir, ephemeral bool) error {
 			return err
 		}
 	}
-	return d.Write(resetFile, resetRecord{Format: datadir.Format, Keep: keep})
+	return d.Write(datadir.ResetFile, resetRecord{Format: datadir.Format, Keep: keep})
 }
 
-// FinishReset carries out the reset that MarkReset has requested, if any, and returns the
-// subdirectory with the former state. The node keeps its ID and its peers' addresses. Every step
+// FinishReset carries out the reset that was requested, if any. It returns the subdirectory to which
+// it has moved the former state, or "". The node keeps its ID and its peers' addresses. Every step
 // can be repeated after a crash.
 func FinishReset(d *datadir.Dir, now time.Time, opts Options) (kept string, err error) {
 	var reset resetRecord
-	if found, err := d.Read(resetFile, &reset); !found {
+	if found, err := d.Read(datadir.ResetFile, &reset); !found {
 		return "", err
 	}
 	var ident datadir.IdentityRecord
@@ -84,7 +85,11 @@ func FinishReset(d *datadir.Dir, now time.Time, opts Options) (kept string, err 
 		return "", err
 	}
 	var steps []func() error
-	if ident.ClusterID != "" {
+	if reset.Reinstate {
+		if steps, err = reinstateSteps(d, reset, ident); err != nil {
+			return "", err
+		}
+	} else if kept = d.Path(reset.Keep); ident.ClusterID != "" {
 		more := []string{datadir.ActivityFile}
 		if reset.Keep != discardedDir { // the node would delete the code that its new cluster does not use
 			more = append(more, artifactsDir)
@@ -94,8 +99,12 @@ func FinishReset(d *datadir.Dir, now time.Time, opts Options) (kept string, err 
 		ident.ClusterID, ident.Promised, ident.Directory = "", false, ""
 		steps = append(keepSteps(d, reset.Keep, more...), func() error { return d.Write(datadir.IdentityFile, ident) })
 	}
-	if err := opts.run(append(steps, func() error { return removeAll(d, resetFile) })...); err != nil {
-		return "", fmt.Errorf("set aside the state in %s: %w", d.Root, err)
+	if reset.Reserve {
+		kept = d.Path(reserveDir)
+		steps = append(steps, func() error { return reserveIfBetter(d) })
 	}
-	return d.Path(reset.Keep), nil
+	if err := opts.run(append(steps, func() error { return removeAll(d, datadir.ResetFile) })...); err != nil {
+		return "", fmt.Errorf("move the state in %s: %w", d.Root, err)
+	}
+	return kept, nil
 }

@@ -1,0 +1,73 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node/internal/autorecover"
+	"github.com/miwnode/miwnode/node/internal/recovery"
+)
+
+// useReserve restarts the node if a recovery needs a state that is kept in reserve.
+func (r *autoRecovery) useReserve(s autorecover.Survey) {
+	switch n := r.n; s.ReserveStep() {
+	case autorecover.NoStep:
+	case autorecover.Vacate:
+		n.leaveGeneration("its generation was lost before the node caught up, and a newer state is in reserve")
+	case autorecover.Reinstate:
+		err := r.continuity.Clear()
+		if err == nil {
+			err = r.markSubstitute()
+		}
+		if err == nil {
+			err = recovery.MarkReinstate(n.dataDir)
+		}
+		_ = n.restart(err, "the generation that replaced its own is lost, so it continues with its former state")
+	}
+}
+
+// caughtUp is called each time that the replica has caught up with a serving leader.
+func (r *autoRecovery) caughtUp() {
+	r.continuity.Set()
+	syncutil.Notify(r.wake) // for updateListing, before a deploy removes the old replicas
+	if r.reserve.Swap(nil) != nil {
+		if err := recovery.DiscardReserve(r.n.dataDir); err != nil {
+			r.n.log.Warn("cannot discard the former state; the next start tries again", "err", err)
+		}
+	}
+}
+
+// substitute restarts the node if it is due to take the place of a replacement. It returns an addition
+// to Status.RecoveryWait.
+func (r *autoRecovery) substitute(s autorecover.Survey) string {
+	node := s.Substitute()
+	left := autorecover.ReplacementWait - r.unreplaced.Observe(node != nil, s.Fingerprint(), time.Now())
+	if node == nil {
+		return ""
+	}
+	if left <= 0 && node.NodeId == r.n.ident.ID {
+		_ = r.n.restart(r.markSubstitute(), "the lost voters were not replaced, and automatic recovery needs a replica that has just started; the node keeps its state")
+	}
+	return fmt.Sprintf(", or node %s restarts in its place in about %v", node.NodeId, max(left.Round(time.Second), time.Second))
+}
+
+func (r *autoRecovery) markSubstitute() error {
+	return autorecover.Listing{Voters: r.listing.Load().Voters, Substitute: true}.Save(r.n.dataDir)
+}
+
+// updateListing records which voters the join names list. It looks up nothing once it has seen them all.
+func (r *autoRecovery) updateListing(ctx context.Context, leader string) {
+	n, old, next := r.n, r.listing.Load(), &autorecover.Listing{}
+	for _, id := range distinct(append(n.raft.Voters(), leader)) { // a new member has no configuration yet
+		addr, err := n.book.Resolve(id)
+		if id != n.ident.ID && (slices.Contains(old.Voters, id) || err == nil && r.lists(ctx, r.resolve(ctx, surveyInterval).Answer, addr)) {
+			next.Voters = append(next.Voters, id)
+		}
+	}
+	if (old.Substitute || !slices.Equal(old.Voters, next.Voters)) && n.stopErr() == nil && next.Save(n.dataDir) == nil { // the next call retries
+		r.listing.Store(next)
+	}
+}

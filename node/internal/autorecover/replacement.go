@@ -1,0 +1,72 @@
+package autorecover
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/nodepb"
+)
+
+// ReplacementWait is how long the survivors wait for a new replica before one of them restarts. An
+// orchestrator starts none if it has killed the old replicas of a deploy after the new ones were ready.
+const ReplacementWait = 3 * time.Minute
+
+var errNoReplacement = errors.New("the join names list no new replica that is not ready, so they may be filtered by health; start another replica")
+
+func (s Survey) checkReplacement() error {
+	if !slices.ContainsFunc(s.nodes(true), (*nodepb.SurveyReply).GetReplacement) {
+		return errNoReplacement
+	}
+	return nil
+}
+
+// Substitute returns the survivor that restarts if a recovery lacks only a replacement, or nil. The
+// new process fails every readiness probe, as a new replica does, so it is never the last one that
+// serves the application's other traffic.
+//
+// A new replica also shows that the names follow the replicas. Without one, they must have listed a
+// voter that is now gone.
+func (s Survey) Substitute() *nodepb.SurveyReply {
+	survivors := s.Survivors()
+	if !errors.Is(s.Obstacle(), errNoReplacement) || s.CheckPromises("") != nil {
+		return nil
+	}
+	gone := func(id string) bool {
+		return !slices.ContainsFunc(survivors, func(n *nodepb.SurveyReply) bool { return n.NodeId == id })
+	}
+	if !slices.ContainsFunc(survivors, func(n *nodepb.SurveyReply) bool { return slices.ContainsFunc(n.ListedVoters, gone) }) {
+		return nil
+	}
+	for _, n := range slices.Backward(survivors) {
+		if !n.OtherTraffic || slices.ContainsFunc(survivors, func(other *nodepb.SurveyReply) bool { return other != n && other.OtherTraffic }) {
+			return n
+		}
+	}
+	return nil
+}
+
+const listingFile = "listing.json"
+
+// Listing is what a node remembers for a recovery without a new replica.
+type Listing struct {
+	Format     int      `json:"format"`
+	Voters     []string `json:"voters,omitempty"`     // those that the join names have listed at some time
+	Substitute bool     `json:"substitute,omitempty"` // the next start counts as a replacement
+}
+
+// LoadListing returns the saved Listing, or an empty one, which permits nothing.
+func LoadListing(d *datadir.Dir) *Listing {
+	var l Listing
+	if found, _ := d.Read(listingFile, &l); !found {
+		return &Listing{}
+	}
+	return &l
+}
+
+// Save stores l for the next start.
+func (l Listing) Save(d *datadir.Dir) error {
+	l.Format = datadir.Format
+	return d.Write(listingFile, l)
+}
