@@ -73,7 +73,7 @@ func (n *Node) watchAttention(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-ready: // a process that keeps crashing may not last until the next update
-			ready = nil
+			ready, setAside = nil, recovery.SetAside(n.dataDir, n.ident.ClusterID())
 		case <-timer.C:
 			timer.Reset(attention.Interval)
 			next += attention.Interval

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -11,7 +12,6 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/autorecover"
 	"github.com/miwnode/miwnode/node/internal/discovery"
@@ -27,13 +27,14 @@ const surveyInterval = 2 * time.Second
 // autorecover decides.
 type autoRecovery struct {
 	n          *Node
-	wake       chan struct{} // one slot
+	wake       chan struct{}           // one slot
+	returned   chan autorecover.Survey // a leader passes its attempt to run, because the attempt ends its term
 	continuity autorecover.Continuity
 	waited     atomic.Bool  // this leader has done the wait of awaitCurrent
 	waiting    atomic.Value // a string; see Status.RecoveryWait
 
 	reserve      atomic.Pointer[nodepb.Reserve] // nil once the node has caught up
-	listing      atomic.Pointer[autorecover.Listing]
+	observed     *autorecover.Observations
 	replacement  bool        // the node has started empty, or as a substitute
 	otherTraffic atomic.Bool // ServingErr has been called
 
@@ -41,19 +42,24 @@ type autoRecovery struct {
 	promising     *semaphore.Weighted
 	leaderSurveys atomic.Uint64 // see nodepb.SurveyReply
 
-	mu         sync.Mutex
-	lookup     joinLookup // the latest
-	sameAnswer autorecover.Timer
+	mu       sync.Mutex
+	lookup   joinLookup // the latest
+	complete autorecover.Timer
 
 	// Owned by run.
 	conditions, initiatorGone, unreplaced autorecover.Timer
 	leaderContact                         time.Time
 }
 
-func newAutoRecovery(n *Node) (*autoRecovery, error) {
-	r := &autoRecovery{n: n, wake: make(chan struct{}, 1), promising: semaphore.NewWeighted(1), continuity: autorecover.Continuity{Dir: n.dataDir}}
-	r.listing.Store(autorecover.LoadListing(n.dataDir))
-	r.replacement = n.ident.Previous.ClusterID == "" || r.listing.Load().Substitute
+func newAutoRecovery(n *Node) (r *autoRecovery, err error) {
+	r = &autoRecovery{
+		n: n, wake: make(chan struct{}, 1), returned: make(chan autorecover.Survey),
+		promising: semaphore.NewWeighted(1), continuity: autorecover.Continuity{Dir: n.dataDir},
+	}
+	if r.observed, err = autorecover.OpenObservations(n.dataDir); err != nil {
+		return nil, err
+	}
+	r.replacement = n.ident.Previous.ClusterID == "" || r.observed.Get().Substitute
 	reserve, err := recovery.ReadReserve(n.dataDir)
 	r.reserve.Store(reserve)
 	return r, err
@@ -66,9 +72,11 @@ func (r *autoRecovery) hasReserve() bool { return r.n.cfg.AutoRecover > 0 && r.r
 // setting still settles its promise.
 func (r *autoRecovery) run(ctx context.Context) error {
 	for n := r.n; ctx.Err() == nil && (n.cfg.AutoRecover > 0 || r.promise() != nil); {
-		r.continuity.Refresh(n.clock.Wall())
+		if !syncutil.IsClosed(n.Closing()) { // a stopping node may be unlisted, and the wait for a recovery may have begun
+			r.continuity.Refresh(n.clock.Wall())
+		}
 		if changed, leader := n.raft.Changed(), n.raft.Leader(); leader != "" {
-			r.updateListing(ctx, leader)
+			r.observe(ctx, leader)
 			r.follow(ctx, changed)
 			continue
 		}
@@ -93,14 +101,24 @@ func (r *autoRecovery) leaderless() bool {
 
 // follow waits for a while, or until the leader changes.
 func (r *autoRecovery) follow(ctx context.Context, changed <-chan struct{}) {
-	r.conditions, r.unreplaced, r.leaderContact = autorecover.Timer{}, autorecover.Timer{}, r.n.clock.Wall()
+	r.conditions, r.unreplaced = autorecover.Timer{}, autorecover.Timer{}
+	began := r.n.clock.Wall()
 	r.waiting.Store("")
 	select {
+	case s := <-r.returned:
+		if err := r.initiate(ctx, s); err != nil && ctx.Err() == nil {
+			r.n.log.Warn("automatic recovery was abandoned; the next leader tries again", "err", err)
+		}
 	case <-changed:
 	case <-time.After(autorecover.RefreshInterval):
+		if !r.continuity.Holds() {
+			_, _ = r.survey(ctx, false) // so that a change of leader does not restart the wait of awaitCurrent
+		}
 	case <-ctx.Done():
 	}
-	r.leaderContact = latest(r.leaderContact, r.n.clock.Wall().Add(-r.n.leaderlessFor()))
+	if r.continuous() { // otherwise the leader has accepted no writes
+		r.leaderContact = latest(began, r.n.clock.Wall().Add(-r.n.leaderlessFor()))
+	}
 }
 
 // round makes one survey, and acts on it.
@@ -113,6 +131,9 @@ func (r *autoRecovery) round(ctx context.Context) {
 	}
 	if promise != nil {
 		r.settle(ctx, s, promise.Attempt)
+	}
+	if promise == nil && !r.continuity.Holds() && r.leaveIfOverruled(s) {
+		return
 	}
 	r.useReserve(s)
 	substitute := r.substitute(s)
@@ -163,84 +184,11 @@ func (r *autoRecovery) limitUnlistedStop(ctx context.Context) (end func()) {
 	go func() {
 		for wait := n.cfg.AutoRecover - 2*discovery.Timeout; syncutil.Sleep(ctx, wait) == nil; wait = surveyInterval {
 			lookup, cancel := context.WithTimeout(ctx, discovery.Timeout)
-			listed := r.resolve(lookup, 0).listed
-			if cancel(); !listed && ctx.Err() == nil && slices.Contains(n.raft.Voters(), n.ident.ID) {
-				n.fail(fmt.Errorf("the graceful stop must end within --auto-recover (%v), because the join names no longer list this voter", n.cfg.AutoRecover))
+			l := r.resolve(lookup, 0)
+			if cancel(); !l.listed && ctx.Err() == nil && slices.Contains(n.raft.Voters(), n.ident.ID) {
+				n.fail(fmt.Errorf("the graceful stop must end within --auto-recover (%v), because this voter may have been replaced: %w", n.cfg.AutoRecover, cmp.Or(l.Err, errNotListed)))
 			}
 		}
 	}()
 	return cancel
-}
-
-// awaitCurrent delays a new leader that may have missed a recovery, because stopped voters can
-// return with their data and form a quorum beside the new generation.
-func (r *autoRecovery) awaitCurrent(ctx context.Context) error {
-	n := r.n
-	defer n.holdForGeneration("")
-	defer r.waited.Store(false)
-	for began, pause := time.Now(), rivalRetry; n.cfg.AutoRecover > 0 && !r.continuity.Holds(); {
-		err := r.checkCurrent(ctx)
-		if err == nil {
-			n.rivals.requireCheck() // the last one may not have reached every listed node
-			r.continuity.Set()
-			break
-		}
-		if time.Since(began) > noQuorumTimeouts*n.raftTimeout() { // replicas do not all start at once
-			n.holdForGeneration("the cluster may have been recovered without it: " + err.Error())
-			pause = surveyInterval
-		}
-		if err := syncutil.Sleep(ctx, pause); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// returning reports whether awaitCurrent may keep the node's generation from serving for some time. A
-// provisional generation does not give way yet, because its nodes would be without any state meanwhile.
-func (r *autoRecovery) returning() bool {
-	return r.n.cfg.AutoRecover > 0 && !r.continuity.Holds() && !r.waited.Load()
-}
-
-// checkCurrent makes one survey for awaitCurrent, and returns nil if the leader may serve.
-func (r *autoRecovery) checkCurrent(ctx context.Context) error {
-	s, err := r.survey(ctx, true)
-	if err != nil {
-		return err
-	}
-	if other := s.Overruling(); other != nil {
-		r.n.leaveGeneration(fmt.Sprintf("node %s at %s belongs to a generation that has replaced this one", other.NodeId, other.Addr))
-		return r.n.stopErr()
-	}
-	var members []string
-	for _, server := range r.n.raft.Servers() {
-		members = append(members, string(server.ID))
-	}
-	evidence, err := s.CheckCurrent(members)
-	left, recent := s.Wait()-r.lastLookup().stableFor, r.continuity.Recent(r.n.clock.Wall())
-	r.waited.Store(s.CheckComplete() == nil && (left <= 0 || recent))
-	switch {
-	case err != nil, evidence == autorecover.Vouched, recent:
-		return err
-	case evidence == autorecover.AllMembers: // other replicas may have bootstrapped meanwhile
-		return r.fence(ctx, r.n.cfg.BootstrapGrantDelay)
-	case left > 0:
-		return fmt.Errorf("it waits another %v, in case replicas that the join names no longer list are still draining", left.Round(time.Second))
-	}
-	return r.fence(ctx, MaxSessionTTL)
-}
-
-// fence revokes all leases, raises the tokens and bars grants, because another cluster or generation
-// may have run and left holders behind.
-func (r *autoRecovery) fence(ctx context.Context, bar time.Duration) error {
-	n, view := r.n, r.n.View()
-	var ops []fsm.Op
-	if bar > view.Cluster().GrantBar {
-		ops = append(ops, &fsm.BarGrants{BarMs: max(2, bar.Milliseconds()), Reason: "the cluster was down"})
-	}
-	ops = append(ops, &fsm.RaiseTokens{TokenFloor: max(view.LastToken(), recovery.TokenFloor(n.clock.Wall()))})
-	if slices.ContainsFunc(ops, func(op fsm.Op) bool { return fsm.Needs(op) > view.Cluster().Version }) {
-		return syncutil.Sleep(ctx, bar) // an older member could not apply them
-	}
-	return n.record(ctx, ops...)
 }

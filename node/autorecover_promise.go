@@ -46,14 +46,19 @@ func (r *autoRecovery) change(ctx context.Context, f func() error) error {
 }
 
 // makePromise stops raft, and durably promises to the attempt that choose returns for the final log.
-func (r *autoRecovery) makePromise(ctx context.Context, choose func(*nodepb.SurvivorLog) (*nodepb.RecoveryAttempt, error)) error {
+// returning is as in nodepb.RecoveryAttempt.
+func (r *autoRecovery) makePromise(ctx context.Context, returning bool, choose func(*nodepb.SurvivorLog) (*nodepb.RecoveryAttempt, error)) error {
 	n, refusal := r.n, errors.New("it has a leader, has promised already, or is stopping")
 	err := r.change(ctx, func() error {
-		if n.standing() != lifecycle.Member || !r.leaderless() || syncutil.IsClosed(n.Closing()) {
+		allowed := r.leaderless
+		if returning {
+			allowed = func() bool { return !r.continuous() }
+		}
+		if n.standing() != lifecycle.Member || !allowed() || syncutil.IsClosed(n.Closing()) {
 			return nil
 		}
 		log, err := n.raft.Suspend()
-		if log == nil {
+		if log == nil || returning && !allowed() { // a leader may have served meanwhile
 			return err
 		}
 		var a *nodepb.RecoveryAttempt
@@ -73,7 +78,7 @@ func (r *autoRecovery) handleRecover(ctx context.Context, peer transport.Identit
 	if r.n.cfg.AutoRecover == 0 || a.Generation.GetRecoveredBy() != peer.NodeID || peer.NodeID == r.n.ident.ID {
 		return nil, fsm.Errorf(fsm.CodePermissionDenied, "node %s may not recover this node", peer.NodeID)
 	}
-	return &nodepb.PromiseReply{Given: true}, r.makePromise(ctx, func(log *nodepb.SurvivorLog) (*nodepb.RecoveryAttempt, error) {
+	return &nodepb.PromiseReply{Given: true}, r.makePromise(ctx, a.Returning, func(log *nodepb.SurvivorLog) (*nodepb.RecoveryAttempt, error) {
 		if !recovery.Supersedes(a.ClusterId, r.n.ident.ClusterID()) {
 			return nil, errors.New("it belongs to another cluster or a later generation")
 		}
@@ -87,7 +92,7 @@ func (r *autoRecovery) initiate(ctx context.Context, s autorecover.Survey) error
 	n := r.n
 	var a *nodepb.RecoveryAttempt
 	var state *fsm.State
-	err := r.makePromise(ctx, func(log *nodepb.SurvivorLog) (_ *nodepb.RecoveryAttempt, err error) {
+	err := r.makePromise(ctx, s.Returning, func(log *nodepb.SurvivorLog) (_ *nodepb.RecoveryAttempt, err error) {
 		first := &fsm.InitCluster{ClusterId: s.Self.ClusterId, Version: n.cfg.immediateVersion, MaxSessionTtlMs: MaxSessionTTL.Milliseconds()}
 		if state, err = recovery.ReadStopped(n.dataDir, n.raft.Store, first); err != nil {
 			n.fail(err) // so that it gets replaced, and another survivor becomes the best
@@ -121,7 +126,10 @@ func (r *autoRecovery) initiate(ctx context.Context, s autorecover.Survey) error
 
 // collectPromises gets the promises of the other survivors, and then checks all conditions again.
 func (r *autoRecovery) collectPromises(ctx context.Context, s autorecover.Survey, a *nodepb.RecoveryAttempt) error {
-	if err := cmp.Or(syncutil.Each(s.Survivors()[1:], func(peer *nodepb.SurveyReply) error {
+	if err := cmp.Or(syncutil.Each(s.Survivors(), func(peer *nodepb.SurveyReply) error {
+		if peer.NodeId == r.n.ident.ID {
+			return nil
+		}
 		if err := r.call(ctx, joinTimeout, peer.Addr, protocol.MethodRecover, a, &nodepb.PromiseReply{}); err != nil {
 			return fmt.Errorf("node %s did not promise: %w", peer.NodeId, err)
 		}
@@ -130,13 +138,10 @@ func (r *autoRecovery) collectPromises(ctx context.Context, s autorecover.Survey
 		return err
 	}
 	again, err := r.survey(ctx, false)
-	if err == nil {
-		err = cmp.Or(again.Obstacle(), again.CheckPromises(a.ClusterId))
+	if err != nil {
+		return err
 	}
-	if err == nil && again.Fingerprint() != s.Fingerprint() {
-		err = errors.New("the replicas have changed")
-	}
-	return err
+	return s.CheckCommit(a, again)
 }
 
 // settle ends the node's promise if the survey shows the outcome of the attempt.

@@ -16,7 +16,7 @@ func (r *autoRecovery) useReserve(s autorecover.Survey) {
 	switch n := r.n; s.ReserveStep() {
 	case autorecover.NoStep:
 	case autorecover.Vacate:
-		n.leaveGeneration("its generation was lost before the node caught up, and a newer state is in reserve")
+		n.leaveGeneration("", "its generation was lost before the node caught up, and a newer state is in reserve")
 	case autorecover.Reinstate:
 		err := r.continuity.Clear()
 		if err == nil {
@@ -32,10 +32,10 @@ func (r *autoRecovery) useReserve(s autorecover.Survey) {
 // caughtUp is called each time that the replica has caught up with a serving leader.
 func (r *autoRecovery) caughtUp() {
 	r.continuity.Set()
-	syncutil.Notify(r.wake) // for updateListing, before a deploy removes the old replicas
-	if r.reserve.Swap(nil) != nil {
-		if err := recovery.DiscardReserve(r.n.dataDir); err != nil {
-			r.n.log.Warn("cannot discard the former state; the next start tries again", "err", err)
+	syncutil.Notify(r.wake) // for observe, before a deploy removes the old replicas
+	if reserve := r.reserve.Swap(nil); reserve != nil {
+		if err := recovery.EndReserve(r.n.dataDir, reserve, r.n.ident.ClusterID()); err != nil {
+			r.n.log.Warn("cannot set aside the former state; the next start tries again", "err", err)
 		}
 	}
 }
@@ -55,19 +55,21 @@ func (r *autoRecovery) substitute(s autorecover.Survey) string {
 }
 
 func (r *autoRecovery) markSubstitute() error {
-	return autorecover.Listing{Voters: r.listing.Load().Voters, Substitute: true}.Save(r.n.dataDir)
+	return r.observed.Update(func(o *autorecover.Observed) { o.Substitute = true })
 }
 
-// updateListing records which voters the join names list. It looks up nothing once it has seen them all.
-func (r *autoRecovery) updateListing(ctx context.Context, leader string) {
-	n, old, next := r.n, r.listing.Load(), &autorecover.Listing{}
+// observe records which voters the join names list. It looks up nothing once it has seen them all.
+func (r *autoRecovery) observe(ctx context.Context, leader string) {
+	n, old := r.n, r.observed.Get().ListedVoters
+	var listed []string
 	for _, id := range distinct(append(n.raft.Voters(), leader)) { // a new member has no configuration yet
 		addr, err := n.book.Resolve(id)
-		if id != n.ident.ID && (slices.Contains(old.Voters, id) || err == nil && r.lists(ctx, r.resolve(ctx, surveyInterval).Answer, addr)) {
-			next.Voters = append(next.Voters, id)
+		if id != n.ident.ID && (slices.Contains(old, id) || err == nil && r.lists(ctx, r.resolve(ctx, surveyInterval).Answer, addr)) {
+			listed = append(listed, id)
 		}
 	}
-	if (old.Substitute || !slices.Equal(old.Voters, next.Voters)) && n.stopErr() == nil && next.Save(n.dataDir) == nil { // the next call retries
-		r.listing.Store(next)
-	}
+	served := n.life.Served() && n.stopErr() == nil
+	_ = r.observed.Update(func(o *autorecover.Observed) { // the next call tries again
+		o.ListedVoters, o.Substitute = listed, o.Substitute && !served
+	})
 }

@@ -99,6 +99,22 @@ func TestAutoRecover_WinnerDies(t *testing.T) {
 	}
 }
 
+func TestAutoRecover_ReserveBesideNewCluster(t *testing.T) {
+	t.Parallel()
+	recoveryTest(t, "is reported", 3, func(t *testing.T, r *recovering) {
+		r.supersede()
+		r.crash(2, 3)
+		deploy(r.Cluster, 5, 6, 7)
+		r.WaitReady()
+		deploy(r.Cluster, 0, 5, 6, 7)
+		r.WaitReady()
+		time.Sleep(time.Minute)
+		wantText(t, r.Node(0).Attention(), "former-cluster")
+		_, err := node.Inspect(filepath.Join(r.Dir(0), "former-cluster"))
+		must(t, err)
+	})
+}
+
 // The files move to the reserve and back, with a crash before every step of both moves.
 func TestAutoRecover_ReserveSurvivesCrashes(t *testing.T) {
 	t.Parallel()

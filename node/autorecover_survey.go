@@ -26,8 +26,6 @@ type joinLookup struct {
 	discovery.Answer
 	listed bool // the answer includes this node
 	at     time.Time
-	// stableFor is how long the answer has listed this node without a change, whatever its role was.
-	stableFor time.Duration
 }
 
 func (r *autoRecovery) lastLookup() joinLookup {
@@ -47,7 +45,6 @@ func (r *autoRecovery) resolve(ctx context.Context, maxAge time.Duration) joinLo
 	if ctx.Err() == nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		l.stableFor = r.sameAnswer.Observe(l.listed && l.Err == nil, fmt.Sprint(l.Addrs), time.Now())
 		r.lookup = l
 	}
 	return l
@@ -87,7 +84,13 @@ func (r *autoRecovery) survey(ctx context.Context, leads bool) (s autorecover.Su
 		}
 		return autorecover.Response{Addr: addr, Node: reply}
 	})
-	return s, ctx.Err()
+	if ctx.Err() != nil {
+		return s, ctx.Err()
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	s.CompleteFor = r.complete.Observe(s.CheckComplete() == nil, fmt.Sprint(s.Self.Answer), time.Now())
+	return s, nil
 }
 
 // call calls a node that may belong to another generation.
@@ -114,15 +117,16 @@ func (r *autoRecovery) describe(ctx context.Context, l joinLookup) (_ *nodepb.Su
 		return nil, err
 	}
 	defer r.promising.Release(1)
-	n, id, serving := r.n, r.n.identity(), r.n.servingErr() == nil
+	n, id, observed, serving := r.n, r.n.identity(), r.observed.Get(), r.n.servingErr() == nil
 	d := &nodepb.SurveyReply{
 		NodeId: id.NodeID, Directory: id.Directory, Boot: id.Boot, Addr: id.Addr, ClusterId: id.ClusterID,
 		Confirmed: n.generation.LastConfirmed(id.ClusterID, n.View().LastToken()), Reserve: r.reserve.Load(),
 		AutoRecoverMs: n.cfg.AutoRecover.Milliseconds(), Answer: l.Addrs, Listed: l.listed,
 		NoQuorum: r.leaderless(), LeaderSurveys: r.leaderSurveys.Load(),
-		Continuous:  r.continuity.Holds() && n.life.Served(),
+		Continuous:  r.continuous(),
 		Leaving:     syncutil.IsClosed(n.Closing()) || n.standing() == lifecycle.Lost,
-		Replacement: r.replacement && !serving, ListedVoters: r.listing.Load().Voters, OtherTraffic: serving && r.otherTraffic.Load(),
+		Replacement: r.replacement && !serving, OtherTraffic: serving && r.otherTraffic.Load(),
+		ListedVoters: observed.ListedVoters, SeenFloor: observed.SeenFloor,
 	}
 	if l.Err != nil {
 		d.LookupError = strings.ToValidUTF8(l.Err.Error(), "?")

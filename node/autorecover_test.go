@@ -187,6 +187,16 @@ func TestAutoRecover_Replaced(t *testing.T) {
 			}
 		}
 	})
+	recoveryTest(t, "a learner stops just after the voter has died", 1, func(t *testing.T, r *recovering) {
+		deploy(r.Cluster, 0, 1, 2)
+		r.WaitVoters(3)
+		deploy(r.Cluster, 0, 1, 2, 3)
+		r.WaitReady()
+		r.crash(0, 1, 2)
+		must(t, r.Stop(3))
+		deploy(r.Cluster, 3, 4)
+		r.wantRecovered(3, 4)
+	})
 	recoveryTest(t, "a learner keeps its state across a restart", 2, func(t *testing.T, r *recovering) {
 		r.crash(0)
 		publish(r.Cluster, "app", 1)
@@ -330,7 +340,43 @@ func TestAutoRecover_VotersReturn(t *testing.T) {
 		deploy(r.Cluster, 0, 1)
 		r.wantState(recoverAfter+15*time.Second, 0, 1)
 		r.wantGrant(0)
+		submit(r.t, r.Cluster, 0, &fsm.PutGroup{Group: "late"})
+		r.supervise(time.Minute, 0, 1, 2, 3, 4)
+		if _, ok := r.Node(2).View().Group("late"); !ok {
+			r.t.Error("the stale generation has won")
+		}
 	})
+	recoveryTest(t, "after a removed learner has recovered", 1, func(t *testing.T, r *recovering) {
+		deploy(r.Cluster, 0, 1)
+		r.WaitReady()
+		r.Cut(0, 1)
+		r.await(10*time.Minute, "the removal", func() bool { return len(r.Node(0).Members()) == 1 })
+		r.crash(0)
+		deploy(r.Cluster, 1, 2)
+		r.wantRecovered(1, 2)
+		r.wantGrant(1)
+		r.crash(1, 2)
+		deploy(r.Cluster, 0)
+		r.wantState(recoverAfter+15*time.Second, 0)
+		if r.wantGrant(0); r.Node(0).ClusterID() == r.first {
+			t.Error("the first generation has resumed")
+		}
+	})
+	for _, back := range [][]int{{0, 1, 2, 3}, {0, 1, 2, 3, 4}} {
+		recoveryTest(t, fmt.Sprint(len(back), " of five, after an outage"), 5, func(t *testing.T, r *recovering) {
+			r.crash(0, 1, 2, 3, 4)
+			time.Sleep(time.Minute)
+			deploy(r.Cluster, back...)
+			if len(back) == 5 {
+				r.wantState(5*time.Second, back...)
+				time.Sleep(recoverAfter)
+			}
+			r.wantState(recoverAfter+15*time.Second, back...)
+			if r.wantGrant(0); r.Node(0).ClusterID() == r.first != (len(back) == 5) {
+				t.Errorf("cluster %s after %s", r.Node(0).ClusterID(), r.first)
+			}
+		})
+	}
 	recoveryTest(t, "one keeps its state until the first grant", 3, func(t *testing.T, r *recovering) {
 		recovered(r)
 		deploy(r.Cluster, 0, 2, 3, 4)
@@ -353,7 +399,7 @@ func TestAutoRecover_VotersReturn(t *testing.T) {
 			deploy(r.Cluster, 0, 1, 2, 3, 4) // restarts the nodes that give way
 			return r.Node(0).ReadyErr() == nil
 		})
-		if r.wantState(10*time.Second, 0, 1, 2, 3, 4); r.Node(2).ClusterID() != r.first {
+		if r.wantState(10*time.Second, 0, 1, 2, 3, 4); r.Node(2).Status().LastRecovery.NodeID > "n1" {
 			t.Error("the majority has lost")
 		}
 	})

@@ -152,7 +152,7 @@ func (m *membership) handlePromise(_ context.Context, peer transport.Identity, q
 		}
 		return refuse("belongs to cluster %s", mine)
 	}
-	if m.n.raft.HasState() {
+	if m.n.raft.HasState() || m.n.recovery.hasReserve() {
 		return refuse("already has raft state")
 	}
 	want := bootstrap.Commitment{ClusterID: q.ClusterId, Initiator: peer.NodeID, Version: bootstrap.CommonVersion(q.Members)}

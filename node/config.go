@@ -318,7 +318,7 @@ func (c Config) Validate() error {
 	if c.BootstrapExpect < 0 || c.BootstrapExpect > 100 {
 		bad("BootstrapExpect is %d: it must be between 0 (never bootstrap) and 100", c.BootstrapExpect)
 	}
-	if c.BootstrapGrantDelay < 0 || c.BootstrapGrantDelay > time.Hour {
+	if c.BootstrapGrantDelay < 0 || c.BootstrapGrantDelay > maxGrantDelay {
 		bad("BootstrapGrantDelay is %v: it must be between 0 and 1h", c.BootstrapGrantDelay)
 	}
 	if c.ReapAfter < 0 {
@@ -367,6 +367,9 @@ func (c Config) Validate() error {
 	}
 	return errors.Join(errs...)
 }
+
+// maxGrantDelay is the longest bar that fsm.BarGrants accepts.
+const maxGrantDelay = time.Hour
 
 // checkAutoRecover checks AutoRecover and the settings that it depends on.
 func (c Config) checkAutoRecover() error {

@@ -62,7 +62,7 @@ func (n *Node) checkGeneration(peer transport.Identity) {
 
 func (n *Node) stopSuperseded(by transport.Identity) {
 	if n.disposable() {
-		n.leaveGeneration(fmt.Sprintf("the cluster was recovered without it, and node %s at %s runs the new generation", by.NodeID, by.Addr))
+		n.leaveGeneration(by.ClusterID, fmt.Sprintf("the cluster was recovered without it, and node %s at %s runs the new generation", by.NodeID, by.Addr))
 		return
 	}
 	record := recovery.SupersededRecord{Format: datadir.Format, ClusterID: by.ClusterID, NodeID: by.NodeID, Addr: by.Addr}
@@ -201,7 +201,7 @@ func (n *Node) giveWay(peer transport.Identity, restored bool) error {
 		n.generation.Confirm(n.ident.ClusterID())
 		return nil
 	case provisional && n.disposable() && !restored:
-		n.leaveGeneration(fmt.Sprintf("its cluster was recovered, but the former one still runs on node %s at %s", peer.NodeID, peer.Addr))
+		n.leaveGeneration(peer.ClusterID, fmt.Sprintf("its cluster was recovered, but the former one still runs on node %s at %s", peer.NodeID, peer.Addr))
 		return n.stopErr()
 	}
 	return &datadir.Error{Dir: n.dataDir.Root, Kind: datadir.ErrOtherCluster, Text: fmt.Sprintf(

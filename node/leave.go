@@ -113,7 +113,7 @@ func (n *Node) callLeader(ctx context.Context, m transport.Method, q, reply prot
 // gives up when ctx is done.
 func (n *Node) leave(ctx context.Context) {
 	n.log.Info("node leaving")
-	began, heldBack := time.Now(), n.heldBack() || n.awaitsRecovery()
+	began, heldBack := time.Now(), n.heldBack() || n.cfg.AutoRecover > 0 || n.awaitsRecovery()
 	defer n.stopLocks().Stop()
 	endLimit := n.recovery.limitUnlistedStop(ctx)
 	defer endLimit()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/autorecover"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/protocol"
@@ -44,12 +45,19 @@ func (n *Node) restartEmpty(why string) error {
 }
 
 // leaveGeneration is restartEmpty for a disposable node that is to join another generation.
-func (n *Node) leaveGeneration(why string) {
+// winner is the cluster ID of that generation, if it is known.
+func (n *Node) leaveGeneration(winner, why string) {
 	if n.cfg.AutoRecover == 0 || n.standing() == lifecycle.Lost {
 		_ = n.restartEmpty(why) // the node stops either way
 		return
 	}
-	_ = n.restart(recovery.MarkReserve(n.dataDir), why)
+	err := n.recovery.observed.Update(func(o *autorecover.Observed) {
+		o.SeenFloor = max(o.SeenFloor, recovery.Floor(winner), recovery.Floor(n.ident.ClusterID()))
+	})
+	if err == nil {
+		err = recovery.MarkReserve(n.dataDir)
+	}
+	_ = n.restart(err, why)
 }
 
 // restart stops the node with ErrRejoin, or with err if its next start could not be prepared.

@@ -38,6 +38,9 @@
 #ifndef HIDDEN
 #define HIDDEN 0                         /* nodes that may be unlisted and keep running: the declaration is false */
 #endif
+#ifndef RENEWS
+#define RENEWS 0                         /* whether rule 16 applies */
+#endif
 #ifndef NET
 #define NET LOSSY                        /* the network at the start */
 #endif
@@ -56,14 +59,14 @@ mtype = {
   WHOLE,                                 /* every running node responds */
   FILTERED,                              /* LOSSY, and the name lists no node that fails its probes */
 
-  TWO_OWNERS, LOWER_TOKEN, TWO_RECOVERIES, LOG_LOST, NEEDLESS, STATE_LOST,
-  RECOVERY, SECOND_RECOVERY, RESUMPTION, GIVING_WAY,
+  TWO_OWNERS, LOWER_TOKEN, TWO_RECOVERIES, LOG_LOST, NEEDLESS, STATE_LOST, OLD_GRANTS,
+  RECOVERY, SECOND_RECOVERY, RESUMPTION, GIVING_WAY, RENEWAL,
 
   NO_LOOKUP, NO_SELF, NO_RESPONSE, NO_SAME_ANSWER, NO_LEADER_CHECK, NO_SILENCE, NO_MINORITY, NO_REPLACEMENT,
   NO_WAIT, NO_RESTART, NO_PROMISES, VOLATILE, REPORT_FIRST, NO_ABORT, NO_SECOND_POLL, ATTEMPT_WAITS, ANY_RELEASE, EARLY_TIMEOUT,
   ADOPT_DISCARDS, ORPHAN_DISCARDS, EARLY_BAR, NO_FLOOR, JOIN_ENDS, PROVISIONAL_WINS, NO_GIVING_WAY, ANY_EARLIER,
   START_CONFIRMED, PROMISER_CONFIRMED, RELEASE_CONFIRMS, PEER_UNLISTED, SKIP_SILENT, ANY_ANSWER,
-  IGNORE_PROMISES, LATER_ONLY, IGNORE_LATER, NO_RETURN_BAR, NO_RETURN_WAIT, NO_RETURN_FLOOR, ANY_GENERATION
+  IGNORE_PROMISES, LATER_ONLY, IGNORE_LATER, NO_RETURN_BAR, NO_RETURN_WAIT, NO_RETURN_FLOOR, ANY_GENERATION, SAME_GENERATION
 };
 
 mtype net = NET;
@@ -85,6 +88,7 @@ byte cleared;                            /* volatile: nodes whose answer has not
 byte promised, initiator[N];             /* durable */
 byte outcome[N];                         /* of the promised attempt: OPEN, ABANDONED or its generation */
 byte survivors[N], todo[N], polled;      /* volatile: an initiator's attempt */
+byte returning;                          /* volatile: initiators under rule 16 */
 
 byte gens = 1, number[G + 1];            /* two generations can have the same number */
 bool bar[G];                             /* a generation must serve for a tick before it grants */
@@ -94,6 +98,7 @@ bool intact = true;                      /* no member has left generation 0 */
 /* Ghost variables. */
 byte holders;                            /* generations with a valid lease, which may outlive all their nodes */
 byte below[G], overtaken;                /* generations whose token counter is below that of g, or below a granted token */
+byte newest;                             /* the latest generation that has granted, with RENEWS */
 byte had[N];                             /* the log that a node must still have */
 bool quorumLost;                         /* generation 0 has at some time had no running majority */
 
@@ -137,7 +142,8 @@ inline survey() {
     :: IN(j, seen & view[i]) ->
       same = same && view[j] == view[i];
       best = best & ~((last[j] > last[i] || last[j] == last[i] && j < i) << i);
-      ok = IN(j, promised) && (outcome[j] == OPEN || outcome[j] != gen[i]) && RULE(IGNORE_PROMISES) ||    /* 14 */
+      ok = IN(j, promised) && (outcome[j] == OPEN || outcome[j] != gen[i]) && RULE(IGNORE_PROMISES) &&    /* 14 */
+        !(IN(i, returning) && initiator[j] == i && outcome[j] == OPEN) ||
         LATER(j, i) && RULE(IGNORE_LATER) ||
         gen[j] != gen[i] && IN(j, confirmed) && RULE(LATER_ONLY);
       unopposed = unopposed & ~((ok && RULE(SKIP_SILENT)) << i)
@@ -190,7 +196,7 @@ inline derive() {
     fi
   }
   waited = waited & (RULE(NO_RESTART) -> met : up);                                                       /* 1 */
-  unopposed = unopposed & leaders & ~confirmed; vouched = vouched & leaders & ~confirmed;
+  unopposed = unopposed & (leaders | returning) & ~confirmed; vouched = vouched & leaders & ~confirmed;
   timedOut = timedOut & deserted; cleared = cleared & up
 }
 
@@ -208,7 +214,7 @@ inline finish(n, result) {
   :: INITIATES(n) -> release(n)
   :: else
   fi;
-  survivors[n] = 0; todo[n] = 0; DEL(n, polled)
+  survivors[n] = 0; todo[n] = 0; DEL(n, polled); DEL(n, returning)
 }
 
 inline stop(n) {
@@ -233,7 +239,7 @@ inline raiseFloor(g) {
 
 /* One tick is D, the drain time, the longest TTL, the bar and the longest lag of a DNS answer. */
 inline tick() {
-  timedOut = deserted; cleared = up;
+  timedOut = deserted; cleared = up & (cleared | ~returning);
   EACH(i, G) {
     holders = holders & ~(!SERVES(i) << i); /* a leader renews until its last instant */
     bar[i] = bar[i] && !SERVES(i)
@@ -251,7 +257,8 @@ inline tick() {
 
 inline commit(n) {
   REACH(SECOND_RECOVERY, gen[n] == 1 && last[n] < 2 * number[1]);
-  NEVER(NEEDLESS, !quorumLost && NET != HEALS);
+  REACH(RENEWAL, IN(n, returning) && gens > 1);
+  NEVER(NEEDLESS, !quorumLost && NET != HEALS && !IN(n, returning));
   NEVER(TWO_RECOVERIES, (SERVES(1) & ~draining) && !IN(n, draining));
   EACH(i, N) {
     if
@@ -261,6 +268,7 @@ inline commit(n) {
     :: else
     fi
   }
+  number[gens] = (RENEWS -> gens + 1 : number[gens]); /* rule 16 relies on the order of the wall clock */
   finish(n, gens); move(n, gens); gens++;
   ADD(n, voters); ADD(n, confirmed);
   last[n] = 2 * NUMBER(n); had[n] = last[n]; grantedIn[gen[n]] = granted[n];
@@ -275,7 +283,7 @@ inline commit(n) {
 #define MY(set) IN(me, set)
 #define MEMBERS_RESPOND (gen[me] == 0 -> intact && WITHIN(MEMBERS, up & view[me]) : !RULE(ANY_GENERATION))
 #define MEMBERS (7 | (gen[3] == 0) << 3)
-#define ASKS(n) (IN(me, todo[n] & up & ~promised))
+#define ASKS(n) (IN(me, todo[n] & up & ~promised) && !(IN(n, returning) && MY(confirmed)))
 #define ADMITS(g) (MY(nodes[EMPTY] & JOINS) && SERVES(g))
 
 active [N] proctype node() {
@@ -326,6 +334,8 @@ active [N] proctype node() {
         k = gen[me];
         NEVER(TWO_OWNERS, !WITHIN(holders, BIT(k)));
         NEVER(LOWER_TOKEN, IN(k, overtaken));
+        NEVER(OLD_GRANTS, k < newest);
+        newest = RENEWS * k;
         ADD(k, holders); overtaken = overtaken | below[k];
         grantedIn[k] = number[k]; granted[me] = number[k];
         REACH(RECOVERY, k == 1);
@@ -339,7 +349,8 @@ active [N] proctype node() {
         survivors[me] = view[me] & up & ~nodes[EMPTY] | BIT(me);
         todo[me] = (RULE(NO_PROMISES) -> survivors[me] & ~BIT(me) : 0)                                    /* 2 */
       }
-    :: INITIATES(me) && !todo[me] && !MY(polled) && (MY(met & waited) || !RULE(NO_SECOND_POLL)) ->        /* 5 */
+    :: MY(returning & unopposed & cleared & ~polled) && !todo[me] -> ADD(me, polled)                      /* 16 */
+    :: INITIATES(me) && !todo[me] && !MY(polled | returning) && (MY(met & waited) || !RULE(NO_SECOND_POLL)) ->        /* 5 */
       ADD(me, polled)
     :: d_step { MY(polled) && gens < G -> commit(me) }
     :: d_step { INITIATES(me) -> finish(me, ABANDONED) }
@@ -354,7 +365,7 @@ active [N] proctype node() {
       d_step {
         promise(me, k); DEL(me, todo[k]);
         if
-        :: last[me] > last[k] && RULE(NO_ABORT) -> finish(k, ABANDONED)                                   /* 4 */
+        :: last[me] > last[k] && RULE(NO_ABORT) && !IN(k, returning) -> finish(k, ABANDONED)               /* 4 */
         :: else
         fi
       }
@@ -378,15 +389,20 @@ active [N] proctype node() {
       }
 
     /* A leader that is not confirmed. */
-    :: MY(vouched) || MY(unopposed) && MEMBERS_RESPOND ->                                                 /* 13, 15 */
+    :: MY(vouched) || MY(unopposed & leaders) && MEMBERS_RESPOND ->                                       /* 13, 15 */
       ADD(me, confirmed)
-    :: d_step { MY((RULE(NO_RETURN_WAIT) -> cleared & unopposed : unopposed)) && !MEMBERS_RESPOND ->                  /* 14, 15 */
+    :: d_step { MY((RULE(NO_RETURN_WAIT) -> cleared & unopposed : unopposed)) && !MEMBERS_RESPOND &&     /* 14, 15 */
+          MY(leaders) && (!RENEWS || !RULE(SAME_GENERATION)) ->
         ADD(me, confirmed);
         bar[gen[me]] = bar[gen[me]] || RULE(NO_RETURN_BAR);
         if
         :: RULE(NO_RETURN_FLOOR) -> raiseFloor(gen[me])
         :: else
         fi
+      }
+    :: d_step { RENEWS && MY(cleared & unopposed & leaders) && gens < G ->                                /* 16 */
+        promise(me, me); ADD(me, returning);
+        survivors[me] = view[me] & nodes[gen[me]]; todo[me] = survivors[me] & ~BIT(me)
       }
     fi;
 stepped:

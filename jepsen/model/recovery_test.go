@@ -12,6 +12,7 @@ const (
 	lateEntries = "STOPS=7 RETURNS=6 LATE=6 STARTS=1"
 	threeVoters = "VOTERS=7 STOPS=7 RETURNS=3"
 	replacement = "STOPS=3 RETURNS=1 REPLACED=2 JOINS=8"
+	renews      = " RENEWS=1"
 
 	// In these the declaration is false.
 	healsInTime   = "VOTERS=7 HIDDEN=3 NET=HEALS JOINS=15"
@@ -24,6 +25,7 @@ const (
 func TestRecovery_AllRules(t *testing.T) {
 	for _, scenario := range []string{
 		staleDNS, anyCrash, lateEntries, threeVoters, replacement,
+		staleDNS + renews, anyCrash + renews, threeVoters + renews, replacement + renews,
 		healsInTime, leaderHeard, votersRespond, filteredName,
 	} {
 		t.Run(scenario, func(t *testing.T) {
@@ -38,6 +40,7 @@ func TestRecovery_Reachable(t *testing.T) {
 		{"RECOVERY", threeVoters},
 		{"SECOND_RECOVERY", lateEntries},
 		{"RESUMPTION", threeVoters},
+		{"RENEWAL", anyCrash + renews},
 		{"GIVING_WAY", healsInTime},
 	} {
 		t.Run(r.event, func(t *testing.T) { finds(t, r.event, r.scenario) })
@@ -83,6 +86,7 @@ func TestRecovery_RuleDropped(t *testing.T) {
 		{"15", "NO_RETURN_BAR", anyCrash, "TWO_OWNERS"},
 		{"15", "NO_RETURN_FLOOR", anyCrash, "LOWER_TOKEN"},
 		{"15", "ANY_GENERATION", threeVoters, "TWO_OWNERS"},
+		{"16", "SAME_GENERATION", anyCrash + renews, "OLD_GRANTS"},
 	} {
 		t.Run("rule "+d.rule+" "+d.drop, func(t *testing.T) { finds(t, d.failure, d.scenario+" DROP="+d.drop) })
 	}

@@ -1632,6 +1632,7 @@ type SurveyReply struct {
 	Reserve       *Reserve               `protobuf:"bytes,18,opt,name=reserve,proto3" json:"reserve,omitempty"`
 	ListedVoters  []string               `protobuf:"bytes,19,rep,name=listed_voters,json=listedVoters,proto3" json:"listed_voters,omitempty"`  // those of its voters that its join names have listed at some time
 	OtherTraffic  bool                   `protobuf:"varint,20,opt,name=other_traffic,json=otherTraffic,proto3" json:"other_traffic,omitempty"` // its serving probe is in use, and passes
+	SeenFloor     uint64                 `protobuf:"varint,21,opt,name=seen_floor,json=seenFloor,proto3" json:"seen_floor,omitempty"`          // of the latest generation that it has left or given way to
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1806,6 +1807,13 @@ func (x *SurveyReply) GetOtherTraffic() bool {
 	return false
 }
 
+func (x *SurveyReply) GetSeenFloor() uint64 {
+	if x != nil {
+		return x.SeenFloor
+	}
+	return 0
+}
+
 // Reserve is a state that a node has given up for another generation, and keeps until it has caught up.
 type Reserve struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1962,6 +1970,7 @@ type RecoveryAttempt struct {
 	Index         uint64                 `protobuf:"varint,5,opt,name=index,proto3" json:"index,omitempty"`        // of the first snapshot
 	Term          uint64                 `protobuf:"varint,6,opt,name=term,proto3" json:"term,omitempty"`
 	WaitMs        int64                  `protobuf:"varint,7,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
+	Returning     bool                   `protobuf:"varint,8,opt,name=returning,proto3" json:"returning,omitempty"` // the initiator is a leader that may have missed a recovery
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2043,6 +2052,13 @@ func (x *RecoveryAttempt) GetWaitMs() int64 {
 		return x.WaitMs
 	}
 	return 0
+}
+
+func (x *RecoveryAttempt) GetReturning() bool {
+	if x != nil {
+		return x.Returning
+	}
+	return false
 }
 
 // Settle returns once the voter changes that a starting member makes possible have committed.
@@ -4175,7 +4191,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x0frecovered_at_ms\x18\x04 \x01(\x03R\rrecoveredAtMs\x12*\n" +
 	"\x11leader_contact_ms\x18\x05 \x01(\x03R\x0fleaderContactMs\"%\n" +
 	"\rSurveyRequest\x12\x14\n" +
-	"\x05leads\x18\x01 \x01(\bR\x05leads\"\x93\x05\n" +
+	"\x05leads\x18\x01 \x01(\bR\x05leads\"\xb2\x05\n" +
 	"\vSurveyReply\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1c\n" +
 	"\tdirectory\x18\x02 \x01(\tR\tdirectory\x12\x12\n" +
@@ -4201,7 +4217,9 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x03log\x18\x11 \x01(\v2\x1c.miwnode.node.v1.SurvivorLogR\x03log\x122\n" +
 	"\areserve\x18\x12 \x01(\v2\x18.miwnode.node.v1.ReserveR\areserve\x12#\n" +
 	"\rlisted_voters\x18\x13 \x03(\tR\flistedVoters\x12#\n" +
-	"\rother_traffic\x18\x14 \x01(\bR\fotherTraffic\"v\n" +
+	"\rother_traffic\x18\x14 \x01(\bR\fotherTraffic\x12\x1d\n" +
+	"\n" +
+	"seen_floor\x18\x15 \x01(\x04R\tseenFloor\"v\n" +
 	"\aReserve\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1c\n" +
@@ -4217,7 +4235,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\bmay_vote\x18\x06 \x01(\bR\amayVote\x1a9\n" +
 	"\vVotersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfe\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9c\x02\n" +
 	"\x0fRecoveryAttempt\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12;\n" +
@@ -4228,7 +4246,8 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x03log\x18\x04 \x01(\v2\x1c.miwnode.node.v1.SurvivorLogR\x03log\x12\x14\n" +
 	"\x05index\x18\x05 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x06 \x01(\x04R\x04term\x12\x17\n" +
-	"\await_ms\x18\a \x01(\x03R\x06waitMs\",\n" +
+	"\await_ms\x18\a \x01(\x03R\x06waitMs\x12\x1c\n" +
+	"\treturning\x18\b \x01(\bR\treturning\",\n" +
 	"\rSettleRequest\x12\x1b\n" +
 	"\tonce_keys\x18\x01 \x03(\tR\bonceKeys\"K\n" +
 	"\vSettleReply\x12\x1f\n" +

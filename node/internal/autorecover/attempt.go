@@ -1,6 +1,7 @@
 package autorecover
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -25,10 +26,10 @@ func (s Survey) NewAttempt(state *fsm.View, log *nodepb.SurvivorLog, now, leader
 		g.LeaderContactMs = leaderContact.UnixMilli()
 	}
 	a := &nodepb.RecoveryAttempt{Generation: g, Directory: s.Self.Directory, Log: log, WaitMs: s.Wait().Milliseconds()}
-	lastToken := state.LastToken()
+	a.Index, a.Term, a.Returning = log.LastIndex+indexGap, log.Term+termGap, s.Returning
+	lastToken := max(state.LastToken(), s.SeenFloor())
 	for _, n := range s.Survivors() {
 		a.Index, a.Term = max(a.Index, n.Log.GetLastIndex()+indexGap), max(a.Term, n.Log.GetTerm()+termGap)
-		lastToken = max(lastToken, recovery.Floor(n.ClusterId))
 		if g.YieldsTo == "" || recovery.Supersedes(n.Confirmed, g.YieldsTo) {
 			g.YieldsTo = n.Confirmed
 		}
@@ -37,12 +38,21 @@ func (s Survey) NewAttempt(state *fsm.View, log *nodepb.SurvivorLog, now, leader
 	return a
 }
 
+// SeenFloor returns the highest token floor of any generation that a listed node knows of.
+func (s Survey) SeenFloor() (floor uint64) {
+	for _, n := range s.nodes(true) {
+		floor = max(floor, n.SeenFloor, recovery.Floor(n.ClusterId))
+	}
+	return floor
+}
+
 // termGap allows for elections that survivors begin between the survey and their promise.
 const termGap = 100
 
-// CheckLog returns why a survivor with the given log must not promise, or nil.
+// CheckLog returns why a survivor with the given log must not promise, or nil. A returning leader
+// has all committed writes, and the leaders that are elected during its attempt accept none.
 func CheckLog(a *nodepb.RecoveryAttempt, log *nodepb.SurvivorLog) error {
-	if recovery.CompareLogs(log, a.Log) > 0 || log.LastIndex >= a.Index || log.Term >= a.Term {
+	if recovery.CompareLogs(log, a.Log) > 0 && !a.Returning || log.LastIndex >= a.Index || log.Term >= a.Term {
 		return errors.New("its log is ahead of the initiator's")
 	}
 	return nil
@@ -61,6 +71,17 @@ func (s Survey) CheckPromises(clusterID string) error {
 		}
 	}
 	return nil
+}
+
+// CheckCommit returns nil if an attempt that was based on s may commit. again is a survey that began
+// after the last promise.
+func (s Survey) CheckCommit(a *nodepb.RecoveryAttempt, again Survey) error {
+	again.Returning = s.Returning
+	err := cmp.Or(again.Obstacle(), again.CheckPromises(a.ClusterId))
+	if err == nil && again.Fingerprint() != s.Fingerprint() {
+		err = errors.New("the replicas have changed")
+	}
+	return err
 }
 
 // Outcome is what has become of an attempt.

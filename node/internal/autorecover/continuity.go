@@ -77,7 +77,7 @@ const (
 	Vouched
 )
 
-// Overruling returns a node whose generation prevails over that of a leader that is not continuous, or
+// Overruling returns a node whose generation prevails over that of a member that is not continuous, or
 // nil. Either a later generation has granted, or this one has not and an earlier one has resumed.
 // That node may have no quorum, and cannot recover beside a leader.
 func (s Survey) Overruling() *nodepb.SurveyReply {
@@ -98,16 +98,13 @@ func givesWay(clusterID, confirmed, other string) bool {
 // CheckCurrent returns an error if a recovery may have replaced this node's generation, or may be
 // about to. members holds the IDs in the node's configuration.
 func (s Survey) CheckCurrent(members []string) (Evidence, error) {
-	mine, vouched := s.Self.ClusterId, false
-	for _, n := range s.nodes(false) {
-		switch {
-		case recovery.Supersedes(n.ClusterId, mine), n.Continuous && recovery.Supersedes(mine, n.ClusterId):
-			return NoneListed, fmt.Errorf("node %s at %s runs another generation", n.NodeId, n.Addr)
-		case recovery.Related(n.PromisedTo, mine) && n.PromisedTo != mine:
-			return NoneListed, fmt.Errorf("node %s at %s awaits the outcome of a recovery", n.NodeId, n.Addr)
-		}
-		vouched = vouched || n.ClusterId == mine && n.Continuous && slices.Equal(n.Answer, s.Self.Answer)
+	if err := s.checkOtherGenerations(); err != nil {
+		return NoneListed, err
 	}
+	mine := s.Self.ClusterId
+	vouched := slices.ContainsFunc(s.nodes(false), func(n *nodepb.SurveyReply) bool {
+		return n.ClusterId == mine && n.Continuous && slices.Equal(n.Answer, s.Self.Answer)
+	})
 	if vouched && s.Self.Listed {
 		return Vouched, nil
 	}
@@ -120,8 +117,22 @@ func (s Survey) CheckCurrent(members []string) (Evidence, error) {
 			present++
 		}
 	}
-	if err == nil && present == len(members) && recovery.Floor(mine) == 0 {
+	if err == nil && present == len(members) && s.SeenFloor() == 0 {
 		return AllMembers, nil
 	}
 	return NoneListed, err
+}
+
+// checkOtherGenerations returns an error if a node shows that another generation may serve.
+func (s Survey) checkOtherGenerations() error {
+	mine := s.Self.ClusterId
+	for _, n := range s.nodes(false) {
+		switch {
+		case recovery.Supersedes(n.ClusterId, mine), n.Continuous && recovery.Supersedes(mine, n.ClusterId):
+			return fmt.Errorf("node %s at %s runs another generation", n.NodeId, n.Addr)
+		case recovery.Related(n.PromisedTo, mine) && n.PromisedTo != mine && (!s.Returning || n.PromisedTo != s.Self.PromisedTo):
+			return fmt.Errorf("node %s at %s awaits the outcome of a recovery", n.NodeId, n.Addr)
+		}
+	}
+	return nil
 }

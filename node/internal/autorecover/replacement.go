@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -45,28 +44,4 @@ func (s Survey) Substitute() *nodepb.SurveyReply {
 		}
 	}
 	return nil
-}
-
-const listingFile = "listing.json"
-
-// Listing is what a node remembers for a recovery without a new replica.
-type Listing struct {
-	Format     int      `json:"format"`
-	Voters     []string `json:"voters,omitempty"`     // those that the join names have listed at some time
-	Substitute bool     `json:"substitute,omitempty"` // the next start counts as a replacement
-}
-
-// LoadListing returns the saved Listing, or an empty one, which permits nothing.
-func LoadListing(d *datadir.Dir) *Listing {
-	var l Listing
-	if found, _ := d.Read(listingFile, &l); !found {
-		return &Listing{}
-	}
-	return &l
-}
-
-// Save stores l for the next start.
-func (l Listing) Save(d *datadir.Dir) error {
-	l.Format = datadir.Format
-	return d.Write(listingFile, l)
 }

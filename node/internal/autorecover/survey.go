@@ -26,6 +26,11 @@ type Response struct {
 type Survey struct {
 	Self      *nodepb.SurveyReply
 	Responses []Response // including this node's, at each of its listed addresses
+	// CompleteFor is how long all surveys have had this answer and passed CheckComplete.
+	CompleteFor time.Duration
+	// Returning makes the survey the basis for the attempt of a leader that has passed CheckCurrent. Only
+	// the members of its generation take part, and they may have a quorum.
+	Returning bool
 }
 
 func (s Survey) lists(addr string) bool { return slices.Contains(s.Self.Answer, addr) }
@@ -47,7 +52,9 @@ func contains(nodes []*nodepb.SurveyReply, n *nodepb.SurveyReply) bool {
 
 // Survivors returns the listed nodes that belong to a cluster, the one with the best log first.
 func (s Survey) Survivors() []*nodepb.SurveyReply {
-	survivors := slices.DeleteFunc(s.nodes(true), func(n *nodepb.SurveyReply) bool { return n.ClusterId == "" })
+	survivors := slices.DeleteFunc(s.nodes(true), func(n *nodepb.SurveyReply) bool {
+		return n.ClusterId == "" || s.Returning && n.ClusterId != s.Self.ClusterId
+	})
 	slices.SortStableFunc(survivors, func(a, b *nodepb.SurveyReply) int { return recovery.CompareLogs(b.Log, a.Log) })
 	return survivors
 }
@@ -65,13 +72,19 @@ func (s Survey) Wait() (d time.Duration) {
 func (s Survey) Fingerprint() string {
 	b := fmt.Appendln(nil, s.Self.Answer)
 	for _, n := range s.nodes(true) {
-		b = fmt.Appendln(b, n.NodeId, n.Directory, n.Boot, n.ClusterId, n.Log.GetLastTerm(), n.Log.GetLastIndex(), n.LeaderSurveys)
+		b = fmt.Appendln(b, n.NodeId, n.Directory, n.Boot, n.ClusterId)
+		if !s.Returning {
+			b = fmt.Appendln(b, n.Log.GetLastTerm(), n.Log.GetLastIndex(), n.LeaderSurveys)
+		}
 	}
 	return string(b)
 }
 
 // Obstacle returns the first condition for a recovery that does not hold, or nil.
 func (s Survey) Obstacle() error {
+	if s.Returning {
+		return cmp.Or(s.CheckComplete(), s.checkAgreement(), s.checkOtherGenerations())
+	}
 	survivors := s.Survivors()
 	if len(survivors) == 0 {
 		return cmp.Or(s.CheckComplete(), s.checkAgreement(), s.checkReserves(), errors.New("no listed node belongs to a cluster"))
@@ -115,11 +128,14 @@ func (s Survey) checkAnswer(n *nodepb.SurveyReply) error {
 	return fmt.Errorf("the join names resolve to %v on node %s, but to %v on node %s", n.Answer, n.NodeId, s.Self.Answer, s.Self.NodeId)
 }
 
+// ErrNoSetting is the obstacle of a listed node that cannot take part in a recovery.
+var ErrNoSetting = errors.New("runs without --auto-recover")
+
 func (s Survey) checkAgreement() error {
 	for _, n := range s.nodes(true) {
 		switch err := s.checkAnswer(n); {
 		case n.AutoRecoverMs == 0:
-			return fmt.Errorf("node %s at %s runs without --auto-recover", n.NodeId, n.Addr)
+			return fmt.Errorf("node %s at %s %w", n.NodeId, n.Addr, ErrNoSetting)
 		case err != nil:
 			return err
 		case n.Leaving:

@@ -206,8 +206,9 @@ func TestReserveStep(t *testing.T) {
 		"better than the survivors":   {func(fixture) {}, [2]ReserveStep{NoStep, Reinstate}},
 		"no better":                   {edit: func(f fixture) { f.b.Log.LastIndex = 10 }},
 		"a is catching up":            {func(f fixture) { f.a.Log.MayVote = false }, [2]ReserveStep{Vacate, NoStep}},
-		"it has given way to them":    {edit: provisional},
-		"it is two generations ahead": {func(f fixture) { provisional(f); f.e.Reserve.Confirmed = "c.2.400.r" }, [2]ReserveStep{NoStep, Reinstate}},
+		"it has given way to them":    {edit: func(f fixture) { provisional(f); f.b.Continuous = true }},
+		"they have only returned":     {provisional, [2]ReserveStep{NoStep, Reinstate}},
+		"it is two generations ahead": {func(f fixture) { provisional(f); f.b.Continuous, f.e.Reserve.Confirmed = true, "c.2.400.r" }, [2]ReserveStep{NoStep, Reinstate}},
 		"another cluster":             {edit: func(f fixture) { f.e.Reserve.ClusterId = "d" }},
 		"silent":                      {edit: silence},
 		"leader":                      {edit: func(f fixture) { f.b.NoQuorum = false }},
@@ -218,7 +219,7 @@ func TestReserveStep(t *testing.T) {
 		f := newFixture()
 		f.e.Reserve = &nodepb.Reserve{ClusterId: "c", Confirmed: "c", Log: &nodepb.SurvivorLog{LastTerm: 2, LastIndex: 10}}
 		tc.edit(f)
-		got := [2]ReserveStep{f.ReserveStep(), Survey{f.e, f.Responses}.ReserveStep()}
+		got := [2]ReserveStep{f.ReserveStep(), Survey{Self: f.e, Responses: f.Responses}.ReserveStep()}
 		if got != tc.want || got != [2]ReserveStep{} && f.Obstacle() == nil {
 			t.Errorf("%s: steps %v, want %v; obstacle %v", name, got, tc.want, f.Obstacle())
 		}

@@ -35,8 +35,18 @@ func MarkReinstate(d *datadir.Dir) error {
 // ReadReserve describes the reserve in d, or returns nil.
 func ReadReserve(d *datadir.Dir) (*nodepb.Reserve, error) { return describeSetAside(d, reserveDir) }
 
-// DiscardReserve ends the reserve of a node that has caught up.
-func DiscardReserve(d *datadir.Dir) error { return replaceDir(d, reserveDir, discardedDir) }
+// EndReserve sets aside the reserve of a node that has caught up with the cluster current. If that is
+// not a generation of the reserve's cluster, SetAside lists the state from then on.
+func EndReserve(d *datadir.Dir, r *nodepb.Reserve, current string) error {
+	if Related(r.ClusterId, current) {
+		return replaceDir(d, reserveDir, "former-generation") // a reset may be about to use discardedDir
+	}
+	reserve := &datadir.Dir{Root: d.Path(reserveDir)}
+	if err := reserve.Write(LostFile, LostRecord{Format: datadir.Format, ClusterID: r.ClusterId, HadState: true}); err != nil {
+		return err
+	}
+	return replaceDir(d, reserveDir, unusedName(d, formerDir))
+}
 
 // describeSetAside returns nil if the subdirectory has no state that a recovery can use.
 func describeSetAside(d *datadir.Dir, subdir string) (*nodepb.Reserve, error) {

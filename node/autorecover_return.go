@@ -1,0 +1,113 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node/internal/autorecover"
+	"github.com/miwnode/miwnode/node/internal/recovery"
+	"github.com/miwnode/miwnode/node/internal/voters"
+)
+
+// continuous reports whether a leader has served the node since its start and its last promise.
+func (r *autoRecovery) continuous() bool { return r.continuity.Holds() && r.n.life.Served() }
+
+// leaveIfOverruled stops a node that is not continuous if the survey shows that its generation has been replaced.
+func (r *autoRecovery) leaveIfOverruled(s autorecover.Survey) bool {
+	other := s.Overruling()
+	if other != nil {
+		r.n.leaveGeneration(other.ClusterId, fmt.Sprintf("node %s at %s belongs to a generation that has replaced this one", other.NodeId, other.Addr))
+	}
+	return other != nil
+}
+
+// awaitCurrent delays a new leader that may have missed a recovery, because stopped voters can
+// return with their data and form a quorum beside the new generation.
+func (r *autoRecovery) awaitCurrent(ctx context.Context) error {
+	n := r.n
+	defer n.holdForGeneration("")
+	defer r.waited.Store(false)
+	for began, pause := time.Now(), rivalRetry; n.cfg.AutoRecover > 0 && !r.continuity.Holds(); {
+		err := r.checkCurrent(ctx)
+		if err == nil {
+			n.rivals.requireCheck() // the last one may not have reached every listed node
+			r.continuity.Set()
+			break
+		}
+		if time.Since(began) > noQuorumTimeouts*n.raftTimeout() { // replicas do not all start at once
+			n.holdForGeneration("the cluster may have been recovered without it: " + err.Error())
+			pause = surveyInterval
+		}
+		if err := syncutil.Sleep(ctx, pause); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// returning reports whether awaitCurrent may keep the node's generation from serving for some time. A
+// provisional generation does not give way yet, because its nodes would be without any state meanwhile.
+func (r *autoRecovery) returning() bool {
+	return r.n.cfg.AutoRecover > 0 && !r.continuity.Holds() && !r.waited.Load()
+}
+
+// checkCurrent makes one survey for awaitCurrent, and returns nil if the leader may serve.
+func (r *autoRecovery) checkCurrent(ctx context.Context) error {
+	s, err := r.survey(ctx, true)
+	if err != nil {
+		return err
+	}
+	if r.leaveIfOverruled(s) {
+		return r.n.stopErr()
+	}
+	var members []string
+	for _, server := range r.n.raft.Servers() {
+		members = append(members, string(server.ID))
+	}
+	evidence, err := s.CheckCurrent(members)
+	left, recent := s.Wait()-s.CompleteFor, r.continuity.Recent(r.n.clock.Wall())
+	r.waited.Store(s.CheckComplete() == nil && (left <= 0 || recent))
+	switch {
+	case err != nil, evidence == autorecover.Vouched, recent:
+		return err
+	case evidence == autorecover.AllMembers && !voters.RemovedAbsent(r.n.View()) && s.Wait()+MaxSessionTTL <= maxGrantDelay:
+		// Other replicas may have bootstrapped meanwhile, and the event of a removal may have been evicted.
+		return r.fence(ctx, s, max(r.n.cfg.BootstrapGrantDelay, s.Wait()+MaxSessionTTL))
+	case left > 0:
+		return fmt.Errorf("it waits another %v, in case replicas that the join names no longer list are still draining", left.Round(time.Second))
+	}
+	// If the cluster kept its ID, any returning node of a generation that it has missed would replace it.
+	s.Returning = true
+	if err := s.Obstacle(); errors.Is(err, autorecover.ErrNoSetting) {
+		return r.fence(ctx, s, MaxSessionTTL)
+	} else if err != nil {
+		return err
+	}
+	r.n.rivals.requireCheck()
+	select {
+	case r.returned <- s:
+	case <-time.After(surveyInterval):
+	case <-ctx.Done():
+	}
+	return errors.New("it begins a new generation")
+}
+
+// fence revokes all leases, raises the tokens and bars grants, because another cluster or generation
+// may have run and left holders behind.
+func (r *autoRecovery) fence(ctx context.Context, s autorecover.Survey, bar time.Duration) error {
+	n, view := r.n, r.n.View()
+	var ops []fsm.Op
+	if bar > view.Cluster().GrantBar {
+		ops = append(ops, &fsm.BarGrants{BarMs: max(2, bar.Milliseconds()), Reason: "the cluster was down"})
+	}
+	ops = append(ops, &fsm.RaiseTokens{TokenFloor: max(view.LastToken(), s.SeenFloor(), recovery.TokenFloor(n.clock.Wall()))})
+	if slices.ContainsFunc(ops, func(op fsm.Op) bool { return fsm.Needs(op) > view.Cluster().Version }) {
+		return syncutil.Sleep(ctx, bar) // an older member could not apply them
+	}
+	return n.record(ctx, ops...)
+}
