@@ -38,6 +38,7 @@ type recoverySim struct {
 // recoveryPod is a replica as its orchestrator sees it.
 type recoveryPod struct {
 	*lifecycleReplica
+	latest   atomic.Pointer[processRecord] // a trap may outlive the process that it is to kill
 	listing  *dnsRecord
 	sides    uint64          // one bit for each partition; replicas reach each other if all are equal
 	kill     func()          // kills the latest process without waiting for anything
@@ -77,8 +78,9 @@ type recoveryTrap struct {
 
 func (s *recoverySim) hookPod(r *lifecycleReplica, h *node.TestHooks) {
 	p, process := s.pods[r.index-1], r.process
+	p.latest.Store(process)
 	kill := func() {
-		if !process.killed.Swap(true) {
+		if p.latest.Load() == process && !process.killed.Swap(true) {
 			s.nodes.Kill(r.index)
 			s.wg.Go(func() { s.locked(func() { s.recordKill(r, process) }) })
 		}

@@ -239,6 +239,7 @@ func (w *recoveryWorkload) interrupt(ingredient string) {
 // strike gives the victims one of the fates, mostly all the same.
 func (w *recoveryWorkload) strike(victims []*recoveryPod, fates ...replicaFate) {
 	w.up = slices.DeleteFunc(w.up, func(p *recoveryPod) bool { return slices.Contains(victims, p) })
+	w.outage.lost = w.outage.lost || len(w.up) == 0
 	for len(victims) > 0 {
 		n := len(victims)
 		if w.chance(25) {

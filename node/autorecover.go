@@ -132,7 +132,7 @@ func (r *autoRecovery) round(ctx context.Context) {
 	if promise != nil {
 		r.settle(ctx, s, promise.Attempt)
 	}
-	if promise == nil && !r.continuity.Holds() && r.leaveIfOverruled(s) {
+	if !r.continuity.Holds() && r.leaveIfOverruled(s) {
 		return
 	}
 	r.useReserve(s)

@@ -98,7 +98,7 @@ func (r *autoRecovery) initiate(ctx context.Context, s autorecover.Survey) error
 			n.fail(err) // so that it gets replaced, and another survivor becomes the best
 			return nil, err
 		}
-		a = s.NewAttempt(state.View(), log, n.clock.Wall(), cmp.Or(r.leaderContact, recovery.LastEvent(state.View())))
+		a = s.NewAttempt(state.View(), log, n.clock.Wall(), r.leaderContact)
 		return a, autorecover.CheckLog(a, log)
 	})
 	if err != nil {
@@ -181,7 +181,7 @@ func (r *autoRecovery) enter(a *nodepb.RecoveryAttempt) error {
 		}
 	}
 	last := n.lastRecovery()
-	n.log.Warn("the cluster was recovered automatically; writes after the survivor's last contact with a leader are lost",
+	n.log.Warn("the cluster was recovered automatically; any writes after the survivor's last contact with a leader are lost",
 		"cluster", a.ClusterId, "survivor", last.NodeID, "last_leader_contact", last.LastLeaderContact)
 	n.address.changes.Send() // gossip restarts with the new cluster ID
 	n.members.changes.Send()

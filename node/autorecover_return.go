@@ -11,7 +11,6 @@ import (
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/autorecover"
 	"github.com/miwnode/miwnode/node/internal/recovery"
-	"github.com/miwnode/miwnode/node/internal/voters"
 )
 
 // continuous reports whether a leader has served the node since its start and its last promise.
@@ -20,10 +19,11 @@ func (r *autoRecovery) continuous() bool { return r.continuity.Holds() && r.n.li
 // leaveIfOverruled stops a node that is not continuous if the survey shows that its generation has been replaced.
 func (r *autoRecovery) leaveIfOverruled(s autorecover.Survey) bool {
 	other := s.Overruling()
-	if other != nil {
-		r.n.leaveGeneration(other.ClusterId, fmt.Sprintf("node %s at %s belongs to a generation that has replaced this one", other.NodeId, other.Addr))
+	if other == nil || r.promise() != nil || r.n.ident.ClusterID() != s.Self.ClusterId { // it may be entering that generation
+		return false
 	}
-	return other != nil
+	r.n.leaveGeneration(other.ClusterId, fmt.Sprintf("node %s at %s belongs to a generation that has replaced this one", other.NodeId, other.Addr))
+	return true
 }
 
 // awaitCurrent delays a new leader that may have missed a recovery, because stopped voters can
@@ -75,9 +75,8 @@ func (r *autoRecovery) checkCurrent(ctx context.Context) error {
 	switch {
 	case err != nil, evidence == autorecover.Vouched, recent:
 		return err
-	case evidence == autorecover.AllMembers && !voters.RemovedAbsent(r.n.View()) && s.Wait()+MaxSessionTTL <= maxGrantDelay:
-		// Other replicas may have bootstrapped meanwhile, and the event of a removal may have been evicted.
-		return r.fence(ctx, s, max(r.n.cfg.BootstrapGrantDelay, s.Wait()+MaxSessionTTL))
+	case evidence == autorecover.AllMembers && autorecover.HasAllMembers(r.n.View(), members):
+		return r.fence(ctx, s, r.n.cfg.BootstrapGrantDelay) // other replicas may have bootstrapped meanwhile
 	case left > 0:
 		return fmt.Errorf("it waits another %v, in case replicas that the join names no longer list are still draining", left.Round(time.Second))
 	}

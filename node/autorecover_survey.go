@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -89,7 +88,7 @@ func (r *autoRecovery) survey(ctx context.Context, leads bool) (s autorecover.Su
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s.CompleteFor = r.complete.Observe(s.CheckComplete() == nil, fmt.Sprint(s.Self.Answer), time.Now())
+	s.CompleteFor = r.complete.ObserveComplete(s, time.Now())
 	return s, nil
 }
 

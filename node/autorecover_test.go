@@ -346,6 +346,32 @@ func TestAutoRecover_VotersReturn(t *testing.T) {
 			r.t.Error("the stale generation has won")
 		}
 	})
+	recoveryTest(t, "and a provisional generation returns after them", 3, func(t *testing.T, r *recovering) {
+		recovered(r)
+		r.crash(2, 3, 4)
+		r.supervise(recoverAfter+15*time.Second, 0, 1)
+		want := r.Node(0).ClusterID()
+		if r.supervise(3*time.Minute, 0, 1, 2, 3, 4); r.Node(0).ClusterID() != want {
+			t.Error("the provisional generation has won")
+		}
+	})
+	recoveryTest(t, "beside a newer reserve", 3, func(t *testing.T, r *recovering) {
+		recovered(r)
+		r.wantGrant(2)
+		submit(t, r.Cluster, 3, &fsm.PutGroup{Group: "late"})
+		r.first = r.Node(2).ClusterID()
+		r.crash(3, 4)
+		deploy(r.Cluster, 2, 5)
+		r.wantRecovered(2, 5)
+		r.wantGrant(2)
+		deploy(r.Cluster, 2, 3, 5)
+		r.awaitExit(3)
+		r.crash(2, 5)
+		r.supervise(2*recoverAfter, 0, 1, 3)
+		if _, ok := r.Node(0).View().Group("late"); !ok {
+			t.Error("the oldest state has won")
+		}
+	})
 	recoveryTest(t, "after a removed learner has recovered", 1, func(t *testing.T, r *recovering) {
 		deploy(r.Cluster, 0, 1)
 		r.WaitReady()
@@ -365,14 +391,20 @@ func TestAutoRecover_VotersReturn(t *testing.T) {
 	for _, back := range [][]int{{0, 1, 2, 3}, {0, 1, 2, 3, 4}} {
 		recoveryTest(t, fmt.Sprint(len(back), " of five, after an outage"), 5, func(t *testing.T, r *recovering) {
 			r.crash(0, 1, 2, 3, 4)
+			lost := time.Now()
 			time.Sleep(time.Minute)
 			deploy(r.Cluster, back...)
 			if len(back) == 5 {
 				r.wantState(5*time.Second, back...)
-				time.Sleep(recoverAfter)
+				acquire(t, r.Cluster, 0, "k")
+			} else {
+				r.wantState(recoverAfter+15*time.Second, back...)
+				r.wantGrant(0)
 			}
-			r.wantState(recoverAfter+15*time.Second, back...)
-			if r.wantGrant(0); r.Node(0).ClusterID() == r.first != (len(back) == 5) {
+			if last := r.Node(0).Status().LastRecovery; last.LastLeaderContact.After(lost) {
+				t.Errorf("%+v, after a crash at %v", last, lost)
+			}
+			if r.Node(0).ClusterID() == r.first != (len(back) == 5) {
 				t.Errorf("cluster %s after %s", r.Node(0).ClusterID(), r.first)
 			}
 		})

@@ -75,7 +75,7 @@ type Config struct {
 	// Ephemeral declares that DataDir does not outlive the process. The node is removed from
 	// the cluster when it stops, regardless of MinVoters, and bootstraps only after every Join
 	// address has responded that it has no cluster. With Join, a later start on the directory of
-	// a node that has stopped gracefully begins empty. See also ErrRejoin.
+	// a node that has left its cluster begins empty. See also ErrRejoin.
 	Ephemeral bool
 	// AutoRecover lets ephemeral replicas recover from the loss of their quorum without an operator,
 	// once the lost voters have been replaced for this long. Setting it declares that a replica that
@@ -318,7 +318,7 @@ func (c Config) Validate() error {
 	if c.BootstrapExpect < 0 || c.BootstrapExpect > 100 {
 		bad("BootstrapExpect is %d: it must be between 0 (never bootstrap) and 100", c.BootstrapExpect)
 	}
-	if c.BootstrapGrantDelay < 0 || c.BootstrapGrantDelay > maxGrantDelay {
+	if c.BootstrapGrantDelay < 0 || c.BootstrapGrantDelay > time.Hour {
 		bad("BootstrapGrantDelay is %v: it must be between 0 and 1h", c.BootstrapGrantDelay)
 	}
 	if c.ReapAfter < 0 {
@@ -367,9 +367,6 @@ func (c Config) Validate() error {
 	}
 	return errors.Join(errs...)
 }
-
-// maxGrantDelay is the longest bar that fsm.BarGrants accepts.
-const maxGrantDelay = time.Hour
 
 // checkAutoRecover checks AutoRecover and the settings that it depends on.
 func (c Config) checkAutoRecover() error {

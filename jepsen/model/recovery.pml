@@ -157,6 +157,7 @@ inline survey() {
         (NUMBER(j) >= granted[i] || !RULE(ANY_EARLIER)) && RULE(NO_GIVING_WAY);
       yielding = yielding | ok << i;
       ok = NUMBER(j) > NUMBER(i) && (granted[j] == NUMBER(j) || !RULE(PROVISIONAL_WINS));                 /* 10 */
+      ok = ok || NUMBER(j) > NUMBER(i) && !IN(i, confirmed) && granted[i] < NUMBER(i) && granted[i] == granted[j];
       superseded = superseded | (ok && !IN(i, promised)) << i
     :: else
     fi

@@ -22,7 +22,7 @@ const (
 // NewAttempt returns the attempt of this node, whose whole log results in state.
 func (s Survey) NewAttempt(state *fsm.View, log *nodepb.SurvivorLog, now, leaderContact time.Time) *nodepb.RecoveryAttempt {
 	g := &nodepb.Generation{Provisional: true, RecoveredBy: s.Self.NodeId, RecoveredAtMs: now.UnixMilli()}
-	if !leaderContact.IsZero() {
+	if leaderContact = cmp.Or(leaderContact, lastWrite(state)); !leaderContact.IsZero() {
 		g.LeaderContactMs = leaderContact.UnixMilli()
 	}
 	a := &nodepb.RecoveryAttempt{Generation: g, Directory: s.Self.Directory, Log: log, WaitMs: s.Wait().Milliseconds()}
@@ -36,6 +36,17 @@ func (s Survey) NewAttempt(state *fsm.View, log *nodepb.SurvivorLog, now, leader
 	}
 	a.ClusterId = recovery.NextGeneration(state, lastToken+tokenGap, now)
 	return a
+}
+
+// lastWrite estimates the last contact with a leader for a node that has restarted. It ignores elections,
+// because a returning leader records its own without serving.
+func lastWrite(state *fsm.View) time.Time {
+	for e := range state.EventsBefore(fsm.EventID{Revision: state.Revision() + 1}) {
+		if e.Type != fsm.EventLeaderChanged && e.At != 0 {
+			return time.Unix(0, e.At)
+		}
+	}
+	return time.Time{}
 }
 
 // SeenFloor returns the highest token floor of any generation that a listed node knows of.

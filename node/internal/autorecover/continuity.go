@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -78,14 +79,19 @@ const (
 )
 
 // Overruling returns a node whose generation prevails over that of a member that is not continuous, or
-// nil. Either a later generation has granted, or this one has not and an earlier one has resumed.
-// That node may have no quorum, and cannot recover beside a leader.
+// nil. That node may have no quorum, and cannot recover beside a leader.
 func (s Survey) Overruling() *nodepb.SurveyReply {
+	mine, confirmed := s.Self.ClusterId, s.Self.Confirmed
 	for _, n := range s.nodes(true) {
-		resumed := n.Continuous && givesWay(s.Self.ClusterId, s.Self.Confirmed, n.ClusterId)
-		if resumed || recovery.Supersedes(n.Confirmed, s.Self.ClusterId) {
-			return n
+		switch {
+		case recovery.Supersedes(n.Confirmed, mine): // a later generation has granted
+		case recovery.Supersedes(n.Reserve.GetConfirmed(), mine) && n.Reserve.Log.GetFloor() > recovery.Floor(mine): // the same, in reserve
+		case n.Continuous && givesWay(mine, confirmed, n.ClusterId): // this one is provisional, and an earlier one has resumed
+		case confirmed != mine && confirmed == n.Confirmed && recovery.Supersedes(n.ClusterId, mine): // the later of two provisional ones
+		default:
+			continue
 		}
+		return n
 	}
 	return nil
 }
@@ -117,7 +123,7 @@ func (s Survey) CheckCurrent(members []string) (Evidence, error) {
 			present++
 		}
 	}
-	if err == nil && present == len(members) && s.SeenFloor() == 0 {
+	if err == nil && present == len(members) && recovery.Floor(mine) == 0 {
 		return AllMembers, nil
 	}
 	return NoneListed, err
@@ -135,4 +141,19 @@ func (s Survey) checkOtherGenerations() error {
 		}
 	}
 	return nil
+}
+
+// HasAllMembers reports whether the events prove that a cluster has had no other members. A former
+// member may have kept the state, and recovered from it.
+func HasAllMembers(view *fsm.View, members []string) bool {
+	events, complete := view.Events(fsm.EventID{})
+	if !complete {
+		return false
+	}
+	for e := range events {
+		if e.Type == fsm.EventMemberRemoved || e.Type == fsm.EventMemberAdded && !slices.Contains(members, e.Who.NodeID) {
+			return false
+		}
+	}
+	return true
 }

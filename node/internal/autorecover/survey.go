@@ -26,7 +26,7 @@ type Response struct {
 type Survey struct {
 	Self      *nodepb.SurveyReply
 	Responses []Response // including this node's, at each of its listed addresses
-	// CompleteFor is how long all surveys have had this answer and passed CheckComplete.
+	// CompleteFor is the result of Timer.ObserveComplete.
 	CompleteFor time.Duration
 	// Returning makes the survey the basis for the attempt of a leader that has passed CheckCurrent. Only
 	// the members of its generation take part, and they may have a quorum.
@@ -50,7 +50,7 @@ func contains(nodes []*nodepb.SurveyReply, n *nodepb.SurveyReply) bool {
 	return slices.ContainsFunc(nodes, func(o *nodepb.SurveyReply) bool { return o.NodeId == n.NodeId && o.Directory == n.Directory })
 }
 
-// Survivors returns the listed nodes that belong to a cluster, the one with the best log first.
+// Survivors returns the listed nodes that take part in a recovery, the one with the best reported log first.
 func (s Survey) Survivors() []*nodepb.SurveyReply {
 	survivors := slices.DeleteFunc(s.nodes(true), func(n *nodepb.SurveyReply) bool {
 		return n.ClusterId == "" || s.Returning && n.ClusterId != s.Self.ClusterId

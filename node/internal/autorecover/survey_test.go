@@ -242,3 +242,25 @@ func TestSubstitute(t *testing.T) {
 		}
 	}
 }
+
+func TestObserveComplete(t *testing.T) {
+	const s = time.Second
+	for _, tc := range []struct {
+		edit     func(fixture)
+		at, want time.Duration
+	}{
+		{silence, 2 * s, 10 * s},
+		{silence, 8 * s, 0},
+		{func(f fixture) { f.a.Listed = false }, 2 * s, 0},
+		{func(f fixture) { silence(f); f.a.Answer = []string{"a", "b"} }, 2 * s, 0},
+	} {
+		var timer Timer
+		f, start := newFixture(), time.Now()
+		timer.ObserveComplete(f.Survey, start)
+		tc.edit(f)
+		timer.ObserveComplete(f.Survey, start.Add(tc.at))
+		if got := timer.ObserveComplete(newFixture().Survey, start.Add(10*s)); got != tc.want {
+			t.Errorf("%v after %v at %v, want %v", got, f.CheckComplete(), tc.at, tc.want)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package autorecover
 
 import (
+	"fmt"
 	"time"
 )
 
@@ -10,6 +11,8 @@ const (
 	// maxGap is the longest time between two observations of one period. Time during which the
 	// process was paused does not count as observed.
 	maxGap = 20 * time.Second
+	// maxSilence allows for the restart of a node that gives way.
+	maxSilence = 7 * time.Second
 )
 
 // Timer measures for how long a condition has held without a change. The zero value is ready.
@@ -29,4 +32,14 @@ func (t *Timer) Observe(holds bool, fingerprint string, now time.Time) time.Dura
 		t.last = now
 	}
 	return t.last.Sub(t.since)
+}
+
+// ObserveComplete returns how long surveys have had the same answer and passed CheckComplete, or 0 if s
+// does not pass. A listed address may have been silent for a moment.
+func (t *Timer) ObserveComplete(s Survey, now time.Time) time.Duration {
+	complete, answer := s.CheckComplete() == nil, fmt.Sprint(s.Self.Answer)
+	if !complete && checkLookup(s.Self) == nil && answer == t.fingerprint && now.Sub(t.last) < maxSilence {
+		return 0
+	}
+	return t.Observe(complete, answer, now)
 }

@@ -145,7 +145,7 @@ func (b *backupReader) readArtifacts(use func(artifact.Digest, io.Reader) error)
 }
 
 func (b *backupReader) report() *Report {
-	return &Report{LastTerm: b.state.Cluster().LeaderTerm, LastIndex: b.state.Revision(), LastEvent: LastEvent(b.state), State: b.state}
+	return &Report{LastTerm: b.state.Cluster().LeaderTerm, LastIndex: b.state.Revision(), LastEvent: lastEvent(b.state), State: b.state}
 }
 
 // readBackupFile verifies the checksum of a backup file, and only then calls use.

@@ -251,7 +251,7 @@ func (r *replica) replay(last uint64, get func(index uint64) (*raft.Log, error))
 
 func (r *replica) report(d *datadir.Dir) *Report {
 	view := r.state.View()
-	report := &Report{NodeID: r.nodeID, LastTerm: r.term, LastIndex: r.index, LastEvent: LastEvent(view), State: view, Warnings: r.warnings}
+	report := &Report{NodeID: r.nodeID, LastTerm: r.term, LastIndex: r.index, LastEvent: lastEvent(view), State: view, Warnings: r.warnings}
 	var book datadir.PeersRecord
 	_, _ = d.Read(datadir.PeersFile, &book) // addresses are optional
 	for _, s := range r.servers {
@@ -275,8 +275,8 @@ func (r *replica) report(d *datadir.Dir) *Report {
 	return report
 }
 
-// LastEvent returns the time of the newest event.
-func LastEvent(view *fsm.View) (at time.Time) {
+// lastEvent returns the time of the newest event.
+func lastEvent(view *fsm.View) (at time.Time) {
 	events, _ := view.Events(fsm.EventID{})
 	for e := range events {
 		if e.At != 0 {

@@ -9,7 +9,6 @@ import (
 
 // The reasons in member events that this package reads.
 const (
-	reasonLeft        = "left"
 	ReasonFounder     = "founded the cluster"
 	recoveredPrefix   = "started generation " // of the only voter after a recovery
 	reasonUnreachable = "unreachable"         // a demotion without a successor

@@ -165,17 +165,6 @@ func (s Cluster) ReapedWait(id string, view *fsm.View, now time.Time) string {
 	return ""
 }
 
-// RemovedAbsent reports whether the retained events show the removal of a member that had not asked for
-// it. That node may still have the cluster's state.
-func RemovedAbsent(view *fsm.View) bool {
-	for e := range view.EventsBefore(fsm.EventID{Revision: view.Revision() + 1}) {
-		if e.Type == fsm.EventMemberRemoved && e.Note.Reason != reasonLeft {
-			return true
-		}
-	}
-	return false
-}
-
 // CostsQuorum reports whether stopping id would leave a cluster of several voters without a
 // quorum.
 func (s Cluster) CostsQuorum(id string) bool {
