@@ -111,7 +111,7 @@ func (r *autoRecovery) follow(ctx context.Context, changed <-chan struct{}) {
 		}
 	case <-changed:
 	case <-time.After(autorecover.RefreshInterval):
-		if !r.continuity.Holds() {
+		if !r.continuity.Holds() && r.n.raft.Leader() != r.n.ident.ID {
 			_, _ = r.survey(ctx, false) // so that a change of leader does not restart the wait of awaitCurrent
 		}
 	case <-ctx.Done():

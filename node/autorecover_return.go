@@ -33,6 +33,7 @@ func (r *autoRecovery) awaitCurrent(ctx context.Context) error {
 	defer n.holdForGeneration("")
 	defer r.waited.Store(false)
 	for began, pause := time.Now(), rivalRetry; n.cfg.AutoRecover > 0 && !r.continuity.Holds(); {
+		start := time.Now()
 		err := r.checkCurrent(ctx)
 		if err == nil {
 			n.rivals.requireCheck() // the last one may not have reached every listed node
@@ -43,7 +44,7 @@ func (r *autoRecovery) awaitCurrent(ctx context.Context) error {
 			n.holdForGeneration("the cluster may have been recovered without it: " + err.Error())
 			pause = surveyInterval
 		}
-		if err := syncutil.Sleep(ctx, pause); err != nil {
+		if err := syncutil.Sleep(ctx, max(rivalRetry, pause-time.Since(start))); err != nil { // silent addresses make a survey slow
 			return err
 		}
 	}

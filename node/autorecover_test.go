@@ -435,6 +435,17 @@ func TestAutoRecover_VotersReturn(t *testing.T) {
 			t.Error("the majority has lost")
 		}
 	})
+	for i := range 4 {
+		recoveryTest(t, fmt.Sprint("and the provisional leader gives way first ", i), 3, func(t *testing.T, r *recovering) {
+			recovered(r)
+			leader := r.WaitLeader()
+			deploy(r.Cluster, 0, 1, 2, 3, 4)
+			r.await(2*recoverAfter, "a node stops", func() bool { return !r.Running(2) || !r.Running(3) || !r.Running(4) })
+			if r.Running(leader) {
+				t.Error("the leader can still log a grant")
+			}
+		})
+	}
 	for delay := range 4 {
 		recoveryTest(t, "beside a new cluster", 1, func(t *testing.T, r *recovering) {
 			r.crash(0)

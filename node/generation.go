@@ -15,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/discovery"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/internal/rivals"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -167,6 +168,7 @@ func (n *Node) checkProvisional(ctx context.Context) error {
 		case err != nil:
 			return err
 		case peer.NodeID != "":
+			n.awaitLeaderExit(ctx)
 			return n.giveWay(peer, len(addrs) > 0 && n.trans.Load() == nil)
 		case decided:
 			return nil
@@ -176,6 +178,16 @@ func (n *Node) checkProvisional(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// awaitLeaderExit gives a leader the time to give way before this node does. If the followers went first,
+// it could log a first grant that never commits, and both generations would lose their quorum.
+func (n *Node) awaitLeaderExit(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, 2*rivalInterval+discovery.Timeout)
+	defer cancel()
+	for leader := n.raft.Leader(); leader != "" && leader != n.ident.ID && leader == n.raft.Leader() && ctx.Err() == nil; {
+		_ = syncutil.Sleep(ctx, reconcileInterval)
+	}
 }
 
 // giveWay returns the error that stops a provisional node in favor of peer's generation, or nil if a
