@@ -187,15 +187,13 @@ func TestAutoRecover_Replaced(t *testing.T) {
 			}
 		}
 	})
-	recoveryTest(t, "a learner stops just after the voter has died", 1, func(t *testing.T, r *recovering) {
-		deploy(r.Cluster, 0, 1, 2)
-		r.WaitVoters(3)
-		deploy(r.Cluster, 0, 1, 2, 3)
+	recoveryTest(t, "a learner stops just after the voters have died", 5, func(t *testing.T, r *recovering) {
+		deploy(r.Cluster, 0, 1, 2, 3, 4, 5)
 		r.WaitReady()
-		r.crash(0, 1, 2)
-		must(t, r.Stop(3))
-		deploy(r.Cluster, 3, 4)
-		r.wantRecovered(3, 4)
+		r.crash(0, 1, 2, 3, 4)
+		must(t, r.Stop(5))
+		deploy(r.Cluster, 5, 6)
+		r.wantRecovered(5, 6)
 	})
 	recoveryTest(t, "a learner keeps its state across a restart", 2, func(t *testing.T, r *recovering) {
 		r.crash(0)
