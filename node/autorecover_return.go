@@ -52,7 +52,7 @@ func (r *autoRecovery) awaitCurrent(ctx context.Context) error {
 }
 
 // returning reports whether awaitCurrent may keep the node's generation from serving for some time. A
-// provisional generation does not give way yet, because its nodes would be without any state meanwhile.
+// provisional generation does not give way yet, because no generation would serve meanwhile.
 func (r *autoRecovery) returning() bool {
 	return r.n.cfg.AutoRecover > 0 && !r.continuity.Holds() && !r.waited.Load()
 }
