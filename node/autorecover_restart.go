@@ -51,7 +51,7 @@ func (r *autoRecovery) substitute(s autorecover.Survey) string {
 	if left <= 0 && node.NodeId == r.n.ident.ID {
 		_ = r.n.restart(r.markSubstitute(), "the lost voters were not replaced, and automatic recovery needs a replica that has just started; the node keeps its state")
 	}
-	return fmt.Sprintf(", or node %s restarts in its place in about %v", node.NodeId, max(left.Round(time.Second), time.Second))
+	return fmt.Sprintf(", or node %s restarts as a substitute in about %v", node.NodeId, max(left.Round(time.Second), time.Second))
 }
 
 func (r *autoRecovery) markSubstitute() error {

@@ -170,8 +170,8 @@ func TestAutoRecover_NoReplacement(t *testing.T) {
 					must(t, r.Node(i).ServingErr())
 				}
 			}
-			r.wantBlocked(n, "restarts in its place")
-			r.wantBlocked(n, "restarts in its place")
+			r.wantBlocked(n, "restarts as a substitute")
+			r.wantBlocked(n, "restarts as a substitute")
 			if restarts := r.supervise(recoverAfter+40*time.Second, survivors...); restarts != 1 {
 				t.Errorf("%d restarts", restarts)
 			}

@@ -235,7 +235,7 @@ func (n *Node) findFormerQuorum(ctx context.Context, addrs []string) (peer trans
 	addrs = distinct(slices.Concat(addrs, n.members.resolveJoin(ctx).Addrs, n.book.Addrs(n.ident.ID)))
 	decided = true
 	for i, p := range syncutil.Each(addrs, func(addr string) transport.Identity { p, _ := n.identify(ctx, t, addr); return p }) {
-		if !recovery.Supersedes(n.ident.ClusterID(), p.ClusterID) || recovery.Supersedes(n.describeGeneration().YieldsTo, p.ClusterID) {
+		if !recovery.GivesWay(n.ident.ClusterID(), n.describeGeneration().YieldsTo, p.ClusterID) {
 			continue
 		}
 		s, err := n.compareWith(ctx, addrs[i], &rivals.State{})

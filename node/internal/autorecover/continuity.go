@@ -78,15 +78,16 @@ const (
 	Vouched
 )
 
-// Overruling returns a node whose generation prevails over that of a member that is not continuous, or
-// nil. That node may have no quorum, and cannot recover beside a leader.
+// Overruling is for a member that is not continuous. It returns a node whose generation prevails over
+// the member's, or nil. The member must then leave even if that generation has no quorum, because a
+// leader in the member's generation would block the other's recovery.
 func (s Survey) Overruling() *nodepb.SurveyReply {
 	mine, confirmed := s.Self.ClusterId, s.Self.Confirmed
 	for _, n := range s.nodes(true) {
 		switch {
 		case recovery.Supersedes(n.Confirmed, mine): // a later generation has granted
 		case recovery.Supersedes(n.Reserve.GetConfirmed(), mine) && n.Reserve.Log.GetFloor() > recovery.Floor(mine): // the same, in reserve
-		case n.Continuous && givesWay(mine, confirmed, n.ClusterId): // this one is provisional, and an earlier one has resumed
+		case n.Continuous && recovery.GivesWay(mine, confirmed, n.ClusterId): // this one is provisional, and an earlier one has resumed
 		case confirmed != mine && confirmed == n.Confirmed && recovery.Supersedes(n.ClusterId, mine): // the later of two provisional ones
 		default:
 			continue
@@ -94,11 +95,6 @@ func (s Survey) Overruling() *nodepb.SurveyReply {
 		return n
 	}
 	return nil
-}
-
-// givesWay reports whether a generation gives way to other. confirmed is as in nodepb.SurveyReply.
-func givesWay(clusterID, confirmed, other string) bool {
-	return recovery.Supersedes(clusterID, other) && !recovery.Supersedes(confirmed, other)
 }
 
 // CheckCurrent returns an error if a recovery may have replaced this node's generation, or may be

@@ -25,8 +25,8 @@ func (s Survey) checkReplacement() error {
 // new process fails every readiness probe, as a new replica does, so it is never the last one that
 // serves the application's other traffic.
 //
-// A new replica also shows that the names follow the replicas. Without one, they must have listed a
-// voter that is now gone.
+// The join names may list only some replicas, such as a seed. So a survivor must have seen them list
+// one of the lost voters.
 func (s Survey) Substitute() *nodepb.SurveyReply {
 	survivors := s.Survivors()
 	if !errors.Is(s.Obstacle(), errNoReplacement) || s.CheckPromises("") != nil {

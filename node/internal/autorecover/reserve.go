@@ -45,7 +45,7 @@ func (s Survey) reserveHolder() (best *nodepb.SurveyReply) {
 		r := n.Reserve
 		prevails := func(other *nodepb.SurveyReply) bool {
 			return !recovery.Related(other.ClusterId, r.ClusterId) || recovery.CompareLogs(other.Log, r.Log) >= 0 ||
-				other.Continuous && givesWay(r.ClusterId, r.Confirmed, other.ClusterId)
+				other.Continuous && recovery.GivesWay(r.ClusterId, r.Confirmed, other.ClusterId)
 		}
 		if r != nil && !slices.ContainsFunc(survivors, prevails) && recovery.CompareLogs(r.Log, best.GetReserve().GetLog()) > 0 {
 			best = n

@@ -48,6 +48,12 @@ func Supersedes(a, b string) bool {
 	return x.origin == y.origin && cmp.Or(cmp.Compare(x.floor, y.floor), cmp.Compare(x.number, y.number), cmp.Compare(x.random, y.random)) > 0
 }
 
+// GivesWay reports whether a generation gives way to other, if that has a quorum. confirmed is the
+// latest generation that is known not to be provisional.
+func GivesWay(clusterID, confirmed, other string) bool {
+	return Supersedes(clusterID, other) && !Supersedes(confirmed, other)
+}
+
 // Related reports whether two clusters are generations of one.
 func Related(a, b string) bool { return parseGeneration(a).origin == parseGeneration(b).origin }
 

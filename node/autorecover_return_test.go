@@ -1,0 +1,237 @@
+package node_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node"
+)
+
+// Every test in this file runs in a bubble.
+
+func TestAutoRecover_VotersReturn(t *testing.T) {
+	t.Parallel()
+	recovered := func(r *recovering) {
+		r.crash(0, 1)
+		deploy(r.Cluster, 2, 3, 4)
+		r.wantRecovered(2, 3, 4)
+	}
+	recoveryTest(t, "behind a partition", 3, func(t *testing.T, r *recovering) {
+		recovered(r)
+		r.wantGrant(2)
+		r.cut([]int{0, 1}, 2, 3, 4)
+		deploy(r.Cluster, 0, 1, 2, 3, 4)
+		time.Sleep(2 * time.Minute)
+		if a, b := r.Node(0).ReadyErr(), r.Node(1).ReadyErr(); a == nil || b == nil || !strings.Contains(fmt.Sprint(a, b), "may have been recovered") {
+			t.Fatalf("the old generation reports %v and %v", a, b)
+		}
+		r.Net.HealAll()
+		restartToRejoin(t, r.Cluster, 0, 15*time.Second)
+		restartToRejoin(t, r.Cluster, 1, 15*time.Second)
+		r.wantState(time.Minute, 0, 1, 2, 3, 4)
+	})
+	recoveryTest(t, "after the new generation has died", 3, func(_ *testing.T, r *recovering) {
+		recovered(r)
+		r.wantGrant(2)
+		r.crash(2, 3, 4)
+		deploy(r.Cluster, 0, 1)
+		r.wantState(recoverAfter+15*time.Second, 0, 1)
+		r.wantGrant(0)
+		submit(r.t, r.Cluster, 0, &fsm.PutGroup{Group: "late"})
+		r.supervise(time.Minute, 0, 1, 2, 3, 4)
+		if _, ok := r.Node(2).View().Group("late"); !ok {
+			r.t.Error("the stale generation has won")
+		}
+	})
+	recoveryTest(t, "and a provisional generation returns after them", 3, func(t *testing.T, r *recovering) {
+		recovered(r)
+		r.crash(2, 3, 4)
+		r.supervise(recoverAfter+15*time.Second, 0, 1)
+		want := r.Node(0).ClusterID()
+		if r.supervise(3*time.Minute, 0, 1, 2, 3, 4); r.Node(0).ClusterID() != want {
+			t.Error("the provisional generation has won")
+		}
+	})
+	recoveryTest(t, "beside a newer reserve", 3, func(t *testing.T, r *recovering) {
+		recovered(r)
+		r.wantGrant(2)
+		submit(t, r.Cluster, 3, &fsm.PutGroup{Group: "late"})
+		r.first = r.Node(2).ClusterID()
+		r.crash(3, 4)
+		deploy(r.Cluster, 2, 5)
+		r.wantRecovered(2, 5)
+		r.wantGrant(2)
+		deploy(r.Cluster, 2, 3, 5)
+		r.awaitExit(3)
+		r.crash(2, 5)
+		r.supervise(2*recoverAfter, 0, 1, 3)
+		if _, ok := r.Node(0).View().Group("late"); !ok {
+			t.Error("the oldest state has won")
+		}
+	})
+	recoveryTest(t, "after a removed learner has recovered", 1, func(t *testing.T, r *recovering) {
+		deploy(r.Cluster, 0, 1)
+		r.WaitReady()
+		r.Cut(0, 1)
+		r.await(10*time.Minute, "the removal", func() bool { return len(r.Node(0).Members()) == 1 })
+		r.crash(0)
+		deploy(r.Cluster, 1, 2)
+		r.wantRecovered(1, 2)
+		r.wantGrant(1)
+		r.crash(1, 2)
+		deploy(r.Cluster, 0)
+		r.wantState(recoverAfter+15*time.Second, 0)
+		if r.wantGrant(0); r.Node(0).ClusterID() == r.first {
+			t.Error("the first generation has resumed")
+		}
+	})
+	for _, back := range [][]int{{0, 1, 2, 3}, {0, 1, 2, 3, 4}} {
+		recoveryTest(t, fmt.Sprint(len(back), " of five, after an outage"), 5, func(t *testing.T, r *recovering) {
+			r.crash(0, 1, 2, 3, 4)
+			lost := time.Now()
+			time.Sleep(time.Minute)
+			deploy(r.Cluster, back...)
+			if len(back) == 5 {
+				r.wantState(5*time.Second, back...)
+				acquire(t, r.Cluster, 0, "k")
+			} else {
+				r.wantState(recoverAfter+15*time.Second, back...)
+				r.wantGrant(0)
+			}
+			if last := r.Node(0).Status().LastRecovery; last.LastLeaderContact.After(lost) {
+				t.Errorf("%+v, after a crash at %v", last, lost)
+			}
+			if r.Node(0).ClusterID() == r.first != (len(back) == 5) {
+				t.Errorf("cluster %s after %s", r.Node(0).ClusterID(), r.first)
+			}
+		})
+	}
+	recoveryTest(t, "one keeps its state until the first grant", 3, func(t *testing.T, r *recovering) {
+		recovered(r)
+		deploy(r.Cluster, 0, 2, 3, 4)
+		time.Sleep(2 * time.Minute)
+		wantFailure(t, r.Node(0).ReadyErr(), fsm.ErrNotReady, "keeps its state")
+		acquire(t, r.Cluster, 2, "k")
+		restartToRejoin(t, r.Cluster, 0, 15*time.Second)
+	})
+	recoveryTest(t, "beside a promise whose initiator has died", 5, func(_ *testing.T, r *recovering) {
+		r.killInitiator()
+		deploy(r.Cluster, 0, 1, 4, 5) // the election needs node 4
+		r.wantRecovered(0, 1, 4, 5)   // after one wait, not two
+	})
+	recoveryTest(t, "and win only once they can serve", 3, func(t *testing.T, r *recovering) {
+		recovered(r)
+		deploy(r.Cluster, 0, 1, 2, 3, 4)
+		time.Sleep(recoverAfter)
+		r.wantState(0, 2, 3, 4)
+		r.await(30*time.Second, "the voters serve", func() bool {
+			deploy(r.Cluster, 0, 1, 2, 3, 4) // restarts the nodes that give way
+			return r.Node(0).ReadyErr() == nil
+		})
+		if r.wantState(10*time.Second, 0, 1, 2, 3, 4); r.Node(2).Status().LastRecovery.NodeID > "n1" {
+			t.Error("the majority has lost")
+		}
+	})
+	for i := range 4 {
+		recoveryTest(t, fmt.Sprint("and the provisional leader gives way first ", i), 3, func(t *testing.T, r *recovering) {
+			recovered(r)
+			leader := r.WaitLeader()
+			deploy(r.Cluster, 0, 1, 2, 3, 4)
+			r.await(2*recoverAfter, "a node stops", func() bool { return !r.Running(2) || !r.Running(3) || !r.Running(4) })
+			if r.Running(leader) {
+				t.Error("the leader can still log a grant")
+			}
+		})
+	}
+	for delay := range 4 {
+		recoveryTest(t, "beside a new cluster", 1, func(t *testing.T, r *recovering) {
+			r.crash(0)
+			deploy(r.Cluster, 1)
+			r.WaitReady(1)
+			acquire(t, r.Cluster, 1, "k")
+			r.Cut(0, 1)
+			deploy(r.Cluster, 0, 1)
+			time.Sleep(time.Duration(10+delay) * time.Second)
+			r.Heal(0, 1)
+			r.await(time.Minute, "node 0 serves", func() bool {
+				deploy(r.Cluster, 0, 1) // restarts the loser
+				return r.Node(0).ReadyErr() == nil
+			})
+			if r.Node(1).ReadyErr() == nil && r.Node(1).ClusterID() != r.first {
+				t.Error("both clusters serve")
+			}
+		})
+	}
+	recoveryTest(t, "at once", 3, func(t *testing.T, r *recovering) {
+		r.crash(0, 1, 2)
+		time.Sleep(10 * time.Second)
+		deploy(r.Cluster, 0, 1)
+		r.wantState(10*time.Second, 0, 1)
+		acquire(t, r.Cluster, 0, "k")
+	})
+	recoveryTest(t, "at once, after a long drain", 3, func(t *testing.T, r *recovering) {
+		r.cut([]int{0, 1}, 2, 3, 4)
+		deploy(r.Cluster, 2, 3, 4)
+		r.wantRecovered(2, 3, 4)
+		r.crash(0, 1)
+		deploy(r.Cluster, 0, 1, 2, 3, 4)
+		if r.wantGrant(2); r.Node(0).ReadyErr() == nil {
+			t.Error("both generations serve")
+		}
+	})
+	recoveryTest(t, "beside a third generation without a quorum", 3, func(t *testing.T, r *recovering) {
+		recovered(r)
+		r.wantGrant(2)
+		r.first = r.Node(2).ClusterID()
+		r.crash(3, 4)
+		deploy(r.Cluster, 2, 5, 6)
+		r.wantRecovered(2, 5, 6)
+		r.crash(5, 6)
+		deploy(r.Cluster, 0, 1, 2)
+		time.Sleep(15 * time.Second)
+		deploy(r.Cluster, 0, 1, 2) // their leader has stopped, to rejoin
+		if r.wantState(2*recoverAfter, 0, 1, 2); r.Node(0).Status().LastRecovery.NodeID != "n2" {
+			t.Error("the oldest state has won")
+		}
+	})
+	recoveryTest(t, "while the new generation restarts after its first grant", 3, func(t *testing.T, r *recovering) {
+		recovered(r)
+		r.wantGrant(2)
+		r.crash(2, 3, 4)
+		deploy(r.Cluster, 0, 1, 2)
+		if restartToRejoin(t, r.Cluster, 0, recoverAfter+15*time.Second); !r.Running(2) {
+			t.Error(r.Err(2))
+		}
+	})
+}
+
+// Node 1 crashes while it bootstraps, with raft's configuration but without its cluster ID.
+func TestAutoRecover_InterruptedBootstrapReturns(t *testing.T) {
+	t.Parallel()
+	recoveryTest(t, "behind a partition", 1, func(t *testing.T, r *recovering) {
+		var logged atomic.Bool
+		r.crash(0)
+		deploy(r.Cluster, 1)
+		time.Sleep(time.Second)
+		r.step.Store(new(func(i int, name node.Failpoint) error {
+			if logged.CompareAndSwap(false, name == node.StepLogSynced); logged.Load() && name == node.StepIdentityWrite {
+				r.Kill(i)
+				return errors.New("crashed")
+			}
+			return nil
+		}))
+		r.await(time.Minute, "the crash", func() bool { return !r.Running(1) })
+		r.step.Store(nil)
+		deploy(r.Cluster, 2)
+		r.WaitReady(2)
+		r.Cut(1, 2)
+		deploy(r.Cluster, 1, 2)
+		time.Sleep(time.Minute)
+		wantFailure(t, r.Node(1).ReadyErr(), fsm.ErrNotReady, "does not serve yet")
+	})
+}
