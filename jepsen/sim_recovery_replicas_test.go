@@ -12,6 +12,7 @@ import (
 	"unicode"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -79,6 +80,9 @@ type recoveryTrap struct {
 func (s *recoverySim) hookPod(r *lifecycleReplica, h *node.TestHooks) {
 	p, process := s.pods[r.index-1], r.process
 	p.latest.Store(process)
+	hooks := testhook.Of(h)
+	hooks.RestartsInPlace = true
+	testhook.Attach(h, hooks)
 	kill := func() {
 		if p.latest.Load() == process && !process.killed.Swap(true) {
 			s.nodes.Kill(r.index)

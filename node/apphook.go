@@ -32,6 +32,8 @@ func (a appMethods) WarnBeforeRun(key string) (stop func()) {
 	return apphook.WarnBeforeRun(a.n.log, a.n.life.Reached(lifecycle.Starting), key)
 }
 
+func (a appMethods) SetRestartsInPlace() { a.n.recovery.inPlace.Store(true) }
+
 func (a appMethods) ReadyErr() error { return a.n.ReadyErr() }
 
 func (a appMethods) MemberErr() error { return a.n.memberErr() }

@@ -37,6 +37,7 @@ type autoRecovery struct {
 	observed     *autorecover.Observations
 	replacement  bool        // the node has started empty, or as a substitute
 	otherTraffic atomic.Bool // ServingErr has been called
+	inPlace      atomic.Bool // see apphook.Node.SetRestartsInPlace
 
 	// promising is held while the node's promise changes, or is reported.
 	promising     *semaphore.Weighted
@@ -72,9 +73,7 @@ func (r *autoRecovery) hasReserve() bool { return r.n.cfg.AutoRecover > 0 && r.r
 // setting still settles its promise.
 func (r *autoRecovery) run(ctx context.Context) error {
 	for n := r.n; ctx.Err() == nil && (n.cfg.AutoRecover > 0 || r.promise() != nil); {
-		if !syncutil.IsClosed(n.Closing()) { // a stopping node may be unlisted, and the wait for a recovery may have begun
-			r.continuity.Refresh(n.clock.Wall())
-		}
+		r.saveContinuity(ctx)
 		if changed, leader := n.raft.Changed(), n.raft.Leader(); leader != "" {
 			r.observe(ctx, leader)
 			r.follow(ctx, changed)

@@ -186,6 +186,13 @@ func TestAutoRecover_NoReplacement(t *testing.T) {
 		}
 		r.wantBlocked(1, "start another replica")
 	})
+	recoveryTest(t, "the only copy stays in a program that would exit", 1, func(_ *testing.T, r *recovering) {
+		r.exits = true
+		rollOut(r, 1)
+		time.Sleep(autorecover.ReplacementWait)
+		r.wantBlocked(1, "start another replica")
+		must(r.t, r.Stop(1))
+	})
 	recoveryTest(t, "the name is filtered by health", 5, func(t *testing.T, r *recovering) {
 		r.cut([]int{0, 1, 2}, 3, 4)
 		publish(r.Cluster, "app", 3, 4)

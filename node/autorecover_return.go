@@ -10,11 +10,27 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/autorecover"
+	"github.com/miwnode/miwnode/node/internal/discovery"
+	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 )
 
 // continuous reports whether a leader has served the node since its start and its last promise.
 func (r *autoRecovery) continuous() bool { return r.continuity.Holds() && r.n.life.Served() }
+
+// saveContinuity lets a voter skip the wait of awaitCurrent if it restarts soon. Once it is unlisted, the
+// wait for a recovery may have begun.
+func (r *autoRecovery) saveContinuity(ctx context.Context) {
+	n := r.n
+	if !r.continuity.Holds() || syncutil.IsClosed(n.Closing()) || protocol.IsLearner(n.raft.Servers(), n.ident.ID) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, discovery.Timeout)
+	defer cancel()
+	if l := r.resolve(ctx, surveyInterval); l.listed {
+		r.continuity.Refresh(n.clock.Wall().Add(-time.Since(l.at)))
+	}
+}
 
 // leaveIfOverruled stops a node that is not continuous if the survey shows that its generation has been replaced.
 func (r *autoRecovery) leaveIfOverruled(s autorecover.Survey) bool {
@@ -70,22 +86,22 @@ func (r *autoRecovery) checkCurrent(ctx context.Context) error {
 	for _, server := range r.n.raft.Servers() {
 		members = append(members, string(server.ID))
 	}
-	evidence, err := s.CheckCurrent(members)
-	left, recent := s.Wait()-s.CompleteFor, r.continuity.Recent(r.n.clock.Wall())
-	r.waited.Store(s.CheckComplete() == nil && (left <= 0 || recent))
+	evidence, err := s.CheckCurrent(members, r.n.View())
+	s.Returning = true
+	left, lacking := s.Wait()-s.CompleteFor, s.CheckSetting()
+	r.waited.Store(s.CheckComplete() == nil && left <= 0 && lacking == nil)
 	switch {
-	case err != nil, evidence == autorecover.Vouched, recent:
+	case err != nil, evidence == autorecover.Vouched, r.continuity.Recent(s, r.n.clock.Wall()):
 		return err
 	case evidence == autorecover.AllMembers && autorecover.HasAllMembers(r.n.View(), members):
-		return r.fence(ctx, s, r.n.cfg.BootstrapGrantDelay) // other replicas may have bootstrapped meanwhile
+		return r.fence(ctx, s)
+	case lacking != nil:
+		return lacking
 	case left > 0:
 		return fmt.Errorf("it waits another %v, in case replicas that the join names no longer list are still draining", left.Round(time.Second))
 	}
 	// If the cluster kept its ID, any returning node of a generation that it has missed would replace it.
-	s.Returning = true
-	if err := s.Obstacle(); errors.Is(err, autorecover.ErrNoSetting) {
-		return r.fence(ctx, s, MaxSessionTTL)
-	} else if err != nil {
+	if err := s.Obstacle(); err != nil {
 		return err
 	}
 	r.n.rivals.requireCheck()
@@ -97,10 +113,10 @@ func (r *autoRecovery) checkCurrent(ctx context.Context) error {
 	return errors.New("it begins a new generation")
 }
 
-// fence revokes all leases, raises the tokens and bars grants, because another cluster or generation
-// may have run and left holders behind.
-func (r *autoRecovery) fence(ctx context.Context, s autorecover.Survey, bar time.Duration) error {
-	n, view := r.n, r.n.View()
+// fence revokes all leases, raises the tokens and bars grants, because other replicas may have
+// bootstrapped a cluster and left holders behind.
+func (r *autoRecovery) fence(ctx context.Context, s autorecover.Survey) error {
+	n, view, bar := r.n, r.n.View(), r.n.cfg.BootstrapGrantDelay
 	var ops []fsm.Op
 	if bar > view.Cluster().GrantBar {
 		ops = append(ops, &fsm.BarGrants{BarMs: max(2, bar.Milliseconds()), Reason: "the cluster was down"})

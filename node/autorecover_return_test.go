@@ -235,3 +235,69 @@ func TestAutoRecover_InterruptedBootstrapReturns(t *testing.T) {
 		wantFailure(t, r.Node(1).ReadyErr(), fsm.ErrNotReady, "does not serve yet")
 	})
 }
+
+// Whenever voters resume after a later generation has begun, a stale node of that generation must not
+// replace their writes, even after they have lost their quorum and restarted.
+func TestAutoRecover_ResumedWritesPrevail(t *testing.T) {
+	t.Parallel()
+	// The voters run unlisted until the recovery, without a signal.
+	unlisted := func(r *recovering) {
+		r.cut([]int{0, 1}, 2, 3)
+		deploy(r.Cluster, 2, 3)
+		time.Sleep(recoverAfter)
+		r.crash(0, 1)
+		r.wantState(25*time.Second, 2, 3)
+		r.Net.HealAll()
+	}
+	for name, prepare := range map[string]func(*recovering) (listed []int){
+		"at once, with the later generation gone": func(r *recovering) []int { unlisted(r); r.crash(2, 3); return []int{0, 1} },
+		"at once, beside the later generation":    func(r *recovering) []int { unlisted(r); r.crash(2); return []int{0, 1, 3} },
+		"beside a new replica of 0.3.0": func(r *recovering) []int {
+			unlisted(r)
+			r.wantGrant(2)
+			r.crash(2, 3)
+			r.older = []int{4}
+			return []int{0, 1, 4}
+		},
+	} {
+		recoveryTest(t, name, 3, func(t *testing.T, r *recovering) {
+			listed := prepare(r)
+			r.supervise(2*recoverAfter, listed...)
+			submit(t, r.Cluster, 0, &fsm.PutGroup{Group: "late"})
+			time.Sleep(time.Second)
+			r.crash(listed...)
+			r.supervise(4*recoverAfter, 0, 2, 5)
+			if _, ok := r.Node(0).View().Group("late"); !ok {
+				t.Error("the stale generation has won")
+			}
+		})
+	}
+}
+
+// A rollback has begun when the only voter goes down for a minute.
+func TestAutoRecover_VoterReturnsBesideOlderMember(t *testing.T) {
+	t.Parallel()
+	for _, down := range [][]int{{0}, {0, 2}} {
+		recoveryTest(t, fmt.Sprint("down=", down), 1, func(t *testing.T, r *recovering) {
+			deploy(r.Cluster, 0, 1)
+			r.WaitReady()
+			must(t, r.Stop(1)) // a former member, which may have recovered
+			r.older = []int{2}
+			deploy(r.Cluster, 0, 2)
+			r.WaitReady()
+			r.crash(down...)
+			time.Sleep(time.Minute)
+			if deploy(r.Cluster, 0, 2); len(down) == 1 { // node 2 would have blocked any recovery
+				r.wantState(10*time.Second, 0, 2)
+				acquire(t, r.Cluster, 0, "k")
+				return
+			}
+			time.Sleep(3 * recoverAfter)
+			wantFailure(t, r.Node(0).ReadyErr(), fsm.ErrNotReady, "restart it with that setting, or delete it")
+			r.crash(2)
+			r.Wipe(2)
+			r.supervise(2*recoverAfter, 0, 2)
+			r.wantGrant(2)
+		})
+	}
+}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/node/internal/autorecover"
 	"github.com/miwnode/miwnode/node/internal/discovery"
 	"github.com/miwnode/miwnode/node/internal/lifecycle"
@@ -75,7 +76,7 @@ func (r *autoRecovery) survey(ctx context.Context, leads bool) (s autorecover.Su
 		if errors.Is(err, fsm.ErrInvalidArgument) { // an older release
 			var peer transport.Identity
 			peer, err = n.identify(ctx, n.trans.Load(), addr)
-			reply = &nodepb.SurveyReply{NodeId: peer.NodeID, Addr: addr, ClusterId: peer.ClusterID}
+			reply = &nodepb.SurveyReply{NodeId: peer.NodeID, Boot: peer.Boot, Addr: addr, ClusterId: peer.ClusterID}
 		}
 		if err != nil {
 			_, rejected := errors.AsType[*fsm.Error](err)
@@ -104,6 +105,9 @@ func (r *autoRecovery) call(ctx context.Context, timeout time.Duration, addr str
 }
 
 func (r *autoRecovery) handleSurvey(ctx context.Context, q *nodepb.SurveyRequest) (*nodepb.SurveyReply, error) {
+	if testhook.Of(r.n.cfg.hooks).NoSurveys {
+		return nil, fsm.ErrInvalidArgument
+	}
 	if q.Leads {
 		r.leaderSurveys.Add(1)
 	}
@@ -126,6 +130,7 @@ func (r *autoRecovery) describe(ctx context.Context, l joinLookup) (_ *nodepb.Su
 		Leaving:     syncutil.IsClosed(n.Closing()) || n.standing() == lifecycle.Lost,
 		Replacement: r.replacement && !serving, OtherTraffic: serving && r.otherTraffic.Load(),
 		ListedVoters: observed.ListedVoters, SeenFloor: observed.SeenFloor,
+		RestartsInPlace: r.inPlace.Load() || testhook.Of(n.cfg.hooks).RestartsInPlace,
 	}
 	if l.Err != nil {
 		d.LookupError = strings.ToValidUTF8(l.Err.Error(), "?")

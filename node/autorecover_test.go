@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
@@ -28,6 +29,8 @@ type recovering struct {
 	first string // the cluster ID
 	token uint64
 	step  atomic.Pointer[func(int, node.Failpoint) error]
+	older []int // nodes that start like release 0.3.0: without the setting, and without surveys
+	exits bool  // nodes start in a program that exits after ErrRejoin
 }
 
 func recoveryTest(t *testing.T, name string, replicas int, f func(*testing.T, *recovering)) {
@@ -36,8 +39,14 @@ func recoveryTest(t *testing.T, name string, replicas int, f func(*testing.T, *r
 		Nodes: 10, Expect: replicas, Idle: true, Unchecked: true,
 		Edit: func(i int, cfg *node.Config) {
 			cfg.ID, cfg.Join, cfg.Ephemeral, cfg.AutoRecover = fmt.Sprint("n", i), []string{"app"}, true, recoverAfter
+			if slices.Contains(r.older, i) {
+				cfg.AutoRecover = 0
+			}
 		},
 		Seams: func(i int, h *node.TestHooks) {
+			hooks := testhook.Of(h)
+			hooks.NoSurveys, hooks.RestartsInPlace = slices.Contains(r.older, i), !r.exits
+			testhook.Attach(h, hooks)
 			h.Step = func(name node.Failpoint) error {
 				if step := r.step.Load(); step != nil {
 					return (*step)(i, name)
@@ -334,6 +343,28 @@ func TestAutoRecover_MajorityWinsWithinTheBar(t *testing.T) {
 		}
 		if r.wantState(time.Minute, 0, 1, 2, 3, 4); r.Node(2).ClusterID() != r.first {
 			t.Error("the majority has lost")
+		}
+	})
+}
+
+// The partition heals late in the bar, and only for the followers of the provisional leader.
+func TestAutoRecover_FollowersGiveWayToServingMajority(t *testing.T) {
+	t.Parallel()
+	recoveryTest(t, "before the first grant", 3, func(t *testing.T, r *recovering) {
+		r.cut([]int{0, 1}, 2, 3, 4)
+		deploy(r.Cluster, 2, 3, 4)
+		r.wantRecovered(2, 3, 4)
+		leader := slices.IndexFunc([]int{2, 3, 4}, func(i int) bool { return r.Node(i).Status().Role == node.RoleLeader }) + 2
+		barEnds := r.Node(leader).Status().LastRecovery.At.Add(node.MaxSessionTTL)
+		time.Sleep(time.Until(barEnds) - 7*time.Second)
+		r.Net.HealAll()
+		r.cut([]int{0, 1}, leader)
+		publish(r.Cluster, "app", 0, 1, 2, 3, 4)
+		time.Sleep(time.Until(barEnds))
+		for i := 2; i <= 4; i++ {
+			if i != leader && r.Running(i) {
+				t.Errorf("node %d can still commit a grant", i)
+			}
 		}
 	})
 }

@@ -163,14 +163,16 @@ func (n *Node) checkProvisional(ctx context.Context) error {
 	n.generation.formerAddrs = nil
 	n.generation.mu.Unlock()
 	for n.provisional() {
-		peer, decided, err := n.findFormerQuorum(ctx, addrs)
+		former, err := n.findFormerQuorum(ctx, addrs)
 		switch {
 		case err != nil:
 			return err
-		case peer.NodeID != "":
-			n.awaitLeaderExit(ctx)
-			return n.giveWay(peer, len(addrs) > 0 && n.trans.Load() == nil)
-		case decided:
+		case former.peer.NodeID != "":
+			if !former.active { // otherwise the first grant must not commit, and the leader may not know that
+				n.awaitLeaderExit(ctx)
+			}
+			return n.giveWay(former.peer, len(addrs) > 0 && n.trans.Load() == nil)
+		case !former.electing:
 			return nil
 		}
 		if err := syncutil.Sleep(ctx, rivalRetry); err != nil {
@@ -223,17 +225,21 @@ func (n *Node) giveWay(peer transport.Identity, restored bool) error {
 		peer.NodeID, peer.Addr)}
 }
 
-// findFormerQuorum returns a node of an earlier generation that has a leader, or that cannot tell
-// because it runs an older release. It looks at addrs, the join addresses and those of known peers.
-// decided is false while an election may be under way.
-func (n *Node) findFormerQuorum(ctx context.Context, addrs []string) (peer transport.Identity, decided bool, err error) {
+// formerQuorum describes the earlier generations to which a provisional one gives way.
+type formerQuorum struct {
+	peer     transport.Identity // has a leader, or cannot tell because it runs an older release; may be zero
+	active   bool               // work may be running under that leader's leases
+	electing bool               // an election may be under way
+}
+
+// findFormerQuorum looks at addrs, the join addresses and those of known peers.
+func (n *Node) findFormerQuorum(ctx context.Context, addrs []string) (former formerQuorum, err error) {
 	t, err := transport.NewClient(n.clientConfig())
 	if err != nil {
-		return peer, false, err
+		return former, err
 	}
 	defer t.Close()
 	addrs = distinct(slices.Concat(addrs, n.members.resolveJoin(ctx).Addrs, n.book.Addrs(n.ident.ID)))
-	decided = true
 	for i, p := range syncutil.Each(addrs, func(addr string) transport.Identity { p, _ := n.identify(ctx, t, addr); return p }) {
 		if !recovery.GivesWay(n.ident.ClusterID(), n.describeGeneration().YieldsTo, p.ClusterID) {
 			continue
@@ -242,9 +248,11 @@ func (n *Node) findFormerQuorum(ctx context.Context, addrs []string) (peer trans
 		// A node that would discard its state does not act on a call that has merely failed.
 		unknown := err != nil && n.trans.Load() == nil && (!n.disposable() || errors.Is(err, fsm.ErrInvalidArgument))
 		if unknown || s.GetHasLeader() && !s.Returning && s.ClusterId == p.ClusterID {
-			return p, true, ctx.Err()
+			if former.peer, former.active = p, unknown || s.Active; former.active {
+				break
+			}
 		}
-		decided = decided && (err != nil || s.GetNoQuorum() || s.GetLost() || s.GetReturning())
+		former.electing = former.electing || err == nil && !s.GetNoQuorum() && !s.GetLost() && !s.GetReturning()
 	}
-	return peer, decided, ctx.Err()
+	return former, ctx.Err()
 }

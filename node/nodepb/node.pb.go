@@ -1611,30 +1611,31 @@ func (x *SurveyRequest) GetLeads() bool {
 }
 
 type SurveyReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	Directory     string                 `protobuf:"bytes,2,opt,name=directory,proto3" json:"directory,omitempty"`
-	Boot          uint64                 `protobuf:"varint,3,opt,name=boot,proto3" json:"boot,omitempty"`
-	Addr          string                 `protobuf:"bytes,4,opt,name=addr,proto3" json:"addr,omitempty"`
-	ClusterId     string                 `protobuf:"bytes,5,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Confirmed     string                 `protobuf:"bytes,6,opt,name=confirmed,proto3" json:"confirmed,omitempty"` // the latest generation that it knows not to be provisional
-	AutoRecoverMs int64                  `protobuf:"varint,7,opt,name=auto_recover_ms,json=autoRecoverMs,proto3" json:"auto_recover_ms,omitempty"`
-	Answer        []string               `protobuf:"bytes,8,rep,name=answer,proto3" json:"answer,omitempty"` // what its join names resolve to, sorted
-	LookupError   string                 `protobuf:"bytes,9,opt,name=lookup_error,json=lookupError,proto3" json:"lookup_error,omitempty"`
-	Listed        bool                   `protobuf:"varint,10,opt,name=listed,proto3" json:"listed,omitempty"` // the answer includes it
-	NoQuorum      bool                   `protobuf:"varint,11,opt,name=no_quorum,json=noQuorum,proto3" json:"no_quorum,omitempty"`
-	LeaderSurveys uint64                 `protobuf:"varint,12,opt,name=leader_surveys,json=leaderSurveys,proto3" json:"leader_surveys,omitempty"` // the number of requests with leads; each restarts the wait
-	Continuous    bool                   `protobuf:"varint,13,opt,name=continuous,proto3" json:"continuous,omitempty"`                            // no recovery can have happened without it
-	Leaving       bool                   `protobuf:"varint,14,opt,name=leaving,proto3" json:"leaving,omitempty"`
-	Replacement   bool                   `protobuf:"varint,15,opt,name=replacement,proto3" json:"replacement,omitempty"`                // it started empty or as a substitute, and fails every readiness probe
-	PromisedTo    string                 `protobuf:"bytes,16,opt,name=promised_to,json=promisedTo,proto3" json:"promised_to,omitempty"` // cluster ID of the attempt that has its promise
-	Log           *SurvivorLog           `protobuf:"bytes,17,opt,name=log,proto3" json:"log,omitempty"`                                 // only without a quorum
-	Reserve       *Reserve               `protobuf:"bytes,18,opt,name=reserve,proto3" json:"reserve,omitempty"`
-	ListedVoters  []string               `protobuf:"bytes,19,rep,name=listed_voters,json=listedVoters,proto3" json:"listed_voters,omitempty"`  // those of its voters that its join names have listed at some time
-	OtherTraffic  bool                   `protobuf:"varint,20,opt,name=other_traffic,json=otherTraffic,proto3" json:"other_traffic,omitempty"` // its serving probe is in use, and passes
-	SeenFloor     uint64                 `protobuf:"varint,21,opt,name=seen_floor,json=seenFloor,proto3" json:"seen_floor,omitempty"`          // of the latest generation that it has left or given way to
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	NodeId          string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	Directory       string                 `protobuf:"bytes,2,opt,name=directory,proto3" json:"directory,omitempty"`
+	Boot            uint64                 `protobuf:"varint,3,opt,name=boot,proto3" json:"boot,omitempty"`
+	Addr            string                 `protobuf:"bytes,4,opt,name=addr,proto3" json:"addr,omitempty"`
+	ClusterId       string                 `protobuf:"bytes,5,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Confirmed       string                 `protobuf:"bytes,6,opt,name=confirmed,proto3" json:"confirmed,omitempty"` // the latest generation that it knows not to be provisional
+	AutoRecoverMs   int64                  `protobuf:"varint,7,opt,name=auto_recover_ms,json=autoRecoverMs,proto3" json:"auto_recover_ms,omitempty"`
+	Answer          []string               `protobuf:"bytes,8,rep,name=answer,proto3" json:"answer,omitempty"` // what its join names resolve to, sorted
+	LookupError     string                 `protobuf:"bytes,9,opt,name=lookup_error,json=lookupError,proto3" json:"lookup_error,omitempty"`
+	Listed          bool                   `protobuf:"varint,10,opt,name=listed,proto3" json:"listed,omitempty"` // the answer includes it
+	NoQuorum        bool                   `protobuf:"varint,11,opt,name=no_quorum,json=noQuorum,proto3" json:"no_quorum,omitempty"`
+	LeaderSurveys   uint64                 `protobuf:"varint,12,opt,name=leader_surveys,json=leaderSurveys,proto3" json:"leader_surveys,omitempty"` // the number of requests with leads; each restarts the wait
+	Continuous      bool                   `protobuf:"varint,13,opt,name=continuous,proto3" json:"continuous,omitempty"`                            // no recovery can have happened without it
+	Leaving         bool                   `protobuf:"varint,14,opt,name=leaving,proto3" json:"leaving,omitempty"`
+	Replacement     bool                   `protobuf:"varint,15,opt,name=replacement,proto3" json:"replacement,omitempty"`                // it started empty or as a substitute, and fails every readiness probe
+	PromisedTo      string                 `protobuf:"bytes,16,opt,name=promised_to,json=promisedTo,proto3" json:"promised_to,omitempty"` // cluster ID of the attempt that has its promise
+	Log             *SurvivorLog           `protobuf:"bytes,17,opt,name=log,proto3" json:"log,omitempty"`                                 // only without a quorum
+	Reserve         *Reserve               `protobuf:"bytes,18,opt,name=reserve,proto3" json:"reserve,omitempty"`
+	ListedVoters    []string               `protobuf:"bytes,19,rep,name=listed_voters,json=listedVoters,proto3" json:"listed_voters,omitempty"`             // those of its voters that its join names have listed at some time
+	OtherTraffic    bool                   `protobuf:"varint,20,opt,name=other_traffic,json=otherTraffic,proto3" json:"other_traffic,omitempty"`            // its serving probe is in use, and passes
+	SeenFloor       uint64                 `protobuf:"varint,21,opt,name=seen_floor,json=seenFloor,proto3" json:"seen_floor,omitempty"`                     // of the latest generation that it has left or given way to
+	RestartsInPlace bool                   `protobuf:"varint,22,opt,name=restarts_in_place,json=restartsInPlace,proto3" json:"restarts_in_place,omitempty"` // its process does not exit for a restart
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *SurveyReply) Reset() {
@@ -1812,6 +1813,13 @@ func (x *SurveyReply) GetSeenFloor() uint64 {
 		return x.SeenFloor
 	}
 	return 0
+}
+
+func (x *SurveyReply) GetRestartsInPlace() bool {
+	if x != nil {
+		return x.RestartsInPlace
+	}
+	return false
 }
 
 // Reserve is a state that a node has given up for another generation, and keeps until it has caught up.
@@ -4191,7 +4199,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x0frecovered_at_ms\x18\x04 \x01(\x03R\rrecoveredAtMs\x12*\n" +
 	"\x11leader_contact_ms\x18\x05 \x01(\x03R\x0fleaderContactMs\"%\n" +
 	"\rSurveyRequest\x12\x14\n" +
-	"\x05leads\x18\x01 \x01(\bR\x05leads\"\xb2\x05\n" +
+	"\x05leads\x18\x01 \x01(\bR\x05leads\"\xde\x05\n" +
 	"\vSurveyReply\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1c\n" +
 	"\tdirectory\x18\x02 \x01(\tR\tdirectory\x12\x12\n" +
@@ -4219,7 +4227,8 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\rlisted_voters\x18\x13 \x03(\tR\flistedVoters\x12#\n" +
 	"\rother_traffic\x18\x14 \x01(\bR\fotherTraffic\x12\x1d\n" +
 	"\n" +
-	"seen_floor\x18\x15 \x01(\x04R\tseenFloor\"v\n" +
+	"seen_floor\x18\x15 \x01(\x04R\tseenFloor\x12*\n" +
+	"\x11restarts_in_place\x18\x16 \x01(\bR\x0frestartsInPlace\"v\n" +
 	"\aReserve\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1c\n" +

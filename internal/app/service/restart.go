@@ -37,13 +37,19 @@ func Restart(cause error, log *slog.Logger, signals chan os.Signal) error {
 	return fmt.Errorf("%w; cannot restart in place (%v): start the program again", cause, execSelf())
 }
 
-func execSelf() error {
+// restartPath returns the program that a restart executes, or why there can be no restart.
+func restartPath() (string, error) {
 	if path := userfile.Consumed(); path != "" {
 		// Without its config file, for example, the node would bootstrap a cluster of one.
-		return fmt.Errorf("%s can be read only once", path)
+		return "", fmt.Errorf("%s can be read only once", path)
 	}
 	path, err := os.Executable()
-	if err := cmp.Or(err, startDirErr); err != nil {
+	return path, cmp.Or(err, startDirErr)
+}
+
+func execSelf() error {
+	path, err := restartPath()
+	if err != nil {
 		return err
 	}
 	if err := os.Chdir(startDir); err != nil {

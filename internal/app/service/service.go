@@ -21,6 +21,7 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/schedule"
+	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -181,6 +182,9 @@ func (s *Service) Run(ctx context.Context, signals <-chan os.Signal) error {
 	background.Go(func() { signaled = s.awaitSignals(signals, cancel, apiCtx.Done()) })
 	if signals != nil { // the service is in charge of the process
 		background.Go(func() { followMemoryLimits(apiCtx.Done()) })
+		if _, err := restartPath(); err == nil {
+			apphook.Of(s.Node).SetRestartsInPlace()
+		}
 	}
 	background.Go(func() {
 		select {

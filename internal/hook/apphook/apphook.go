@@ -23,6 +23,8 @@ type Node interface {
 	// AwaitVoters waits for the voter changes that preserve the quorum if a pending Once crashes
 	// the node. It fails only if ctx is done.
 	AwaitVoters(ctx context.Context) error
+	// SetRestartsInPlace declares that the process does not exit after ErrRejoin.
+	SetRestartsInPlace()
 	ReadyErr() error
 	// MemberErr is nil if the node works as a member, even if it tells a deploy that it is not ready.
 	MemberErr() error

@@ -37,6 +37,10 @@ type Hooks struct {
 	ImplicitJoin bool
 	// Discover is called for each discovery request, which fails if it returns an error.
 	Discover func() error
+	// NoSurveys removes the RPC for surveys, which release 0.3.0 does not have.
+	NoSurveys bool
+	// RestartsInPlace has the effect of apphook.Node.SetRestartsInPlace.
+	RestartsInPlace bool
 	// PublicRaftConfig limits the node to raft's API, as an unknown version of raft would.
 	PublicRaftConfig bool
 

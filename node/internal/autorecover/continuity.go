@@ -17,13 +17,15 @@ import (
 )
 
 const (
-	// continuityFile is empty. Its modification time is when the node was last continuous. It is not
-	// synced, because an older time is safe.
+	// continuityFile is empty. Its modification time is when the node was last continuous and listed.
+	// It is not synced, because an older time is safe.
 	continuityFile = "running"
 	// RefreshInterval is how often Refresh must be called.
 	RefreshInterval = 5 * time.Second
 	// maxRestart is well below the time for which a new generation grants nothing.
 	maxRestart = 25 * time.Second
+	// maxCacheAge is how long a lookup may still include a node that is no longer listed.
+	maxCacheAge = 30 * time.Second
 )
 
 // Continuity records whether a node is continuous: no recovery can have happened without it. A
@@ -41,11 +43,12 @@ func (c *Continuity) Holds() bool { return c.holds.Load() }
 // Set records that the node's generation is known to be the current one.
 func (c *Continuity) Set() { c.holds.Store(true) }
 
-// Recent reports whether the node was continuous until a restart moments ago. A recovery may have
-// happened since, but cannot have granted a lease.
-func (c *Continuity) Recent(now time.Time) bool {
+// Recent reports whether the node was continuous and listed so recently that no wait for a recovery can
+// have ended. The survey shows a recovery that a longer cache time has allowed.
+func (c *Continuity) Recent(s Survey, now time.Time) bool {
+	limit := min(maxRestart, time.Duration(s.Self.AutoRecoverMs)*time.Millisecond-maxCacheAge)
 	info, err := os.Stat(c.Dir.Path(continuityFile))
-	return err == nil && !now.Before(info.ModTime()) && now.Sub(info.ModTime()) < maxRestart
+	return err == nil && !now.Before(info.ModTime()) && now.Sub(info.ModTime()) < limit && s.SeenFloor() <= recovery.Floor(s.Self.ClusterId)
 }
 
 // Refresh saves the continuity for the next start. After a failure, that start only checks more.
@@ -74,7 +77,8 @@ const (
 	NoneListed Evidence = iota
 	// AllMembers means that all members of a first generation are back, so none of them has recovered it.
 	AllMembers
-	// Vouched means that a continuous member lists the leader.
+	// Vouched means that a continuous member lists the leader, or that a listed member without the setting
+	// has been running since a leader served it. That member would have blocked any recovery.
 	Vouched
 )
 
@@ -98,8 +102,8 @@ func (s Survey) Overruling() *nodepb.SurveyReply {
 }
 
 // CheckCurrent returns an error if a recovery may have replaced this node's generation, or may be
-// about to. members holds the IDs in the node's configuration.
-func (s Survey) CheckCurrent(members []string) (Evidence, error) {
+// about to. members holds the IDs in the node's configuration, and view is its state.
+func (s Survey) CheckCurrent(members []string, view *fsm.View) (Evidence, error) {
 	if err := s.checkOtherGenerations(); err != nil {
 		return NoneListed, err
 	}
@@ -112,12 +116,17 @@ func (s Survey) CheckCurrent(members []string) (Evidence, error) {
 	}
 	err, present := s.CheckComplete(), 0
 	for _, n := range s.nodes(true) {
-		if n.AutoRecoverMs > 0 { // an older release reports no answer
-			err = cmp.Or(err, s.checkAnswer(n))
-		}
+		err = cmp.Or(err, s.checkAnswer(n))
 		if n.ClusterId == mine && slices.Contains(members, n.NodeId) {
 			present++
 		}
+	}
+	blocksRecovery := func(n *nodepb.SurveyReply) bool {
+		session, ok := view.NodeSession(n.NodeId)
+		return n.AutoRecoverMs == 0 && n.ClusterId == mine && ok && session.Boot == n.Boot
+	}
+	if err == nil && slices.ContainsFunc(s.nodes(true), blocksRecovery) {
+		return Vouched, nil
 	}
 	if err == nil && present == len(members) && recovery.Floor(mine) == 0 {
 		return AllMembers, nil

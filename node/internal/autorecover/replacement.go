@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -23,7 +24,8 @@ func (s Survey) checkReplacement() error {
 
 // Substitute returns the survivor that restarts if a recovery lacks only a replacement, or nil. The
 // new process fails every readiness probe, as a new replica does, so it is never the last one that
-// serves the application's other traffic.
+// serves the application's other traffic. A data directory may not outlive its container, so the
+// only copy of the best log is never in a process that exits.
 //
 // The join names may list only some replicas, such as a seed. So a survivor must have seen them list
 // one of the lost voters.
@@ -39,7 +41,12 @@ func (s Survey) Substitute() *nodepb.SurveyReply {
 		return nil
 	}
 	for _, n := range slices.Backward(survivors) {
-		if !n.OtherTraffic || slices.ContainsFunc(survivors, func(other *nodepb.SurveyReply) bool { return other != n && other.OtherTraffic }) {
+		keepsTraffic, keepsState := !n.OtherTraffic, n.RestartsInPlace
+		for _, other := range survivors {
+			keepsTraffic = keepsTraffic || other != n && other.OtherTraffic
+			keepsState = keepsState || other != n && recovery.CompareLogs(other.Log, n.Log) >= 0
+		}
+		if keepsTraffic && keepsState {
 			return n
 		}
 	}

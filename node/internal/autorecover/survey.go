@@ -122,27 +122,34 @@ func checkLookup(n *nodepb.SurveyReply) error {
 }
 
 func (s Survey) checkAnswer(n *nodepb.SurveyReply) error {
+	if n.AutoRecoverMs == 0 { // an older release reports no answer
+		return nil
+	}
 	if err := checkLookup(n); err != nil || slices.Equal(n.Answer, s.Self.Answer) {
 		return err
 	}
 	return fmt.Errorf("the join names resolve to %v on node %s, but to %v on node %s", n.Answer, n.NodeId, s.Self.Answer, s.Self.NodeId)
 }
 
-// ErrNoSetting is the obstacle of a listed node that cannot take part in a recovery.
-var ErrNoSetting = errors.New("runs without --auto-recover")
-
-func (s Survey) checkAgreement() error {
+// CheckSetting checks that the listed nodes have the setting. A returning leader needs it only on the
+// members of its generation, who must promise.
+func (s Survey) CheckSetting() error {
 	for _, n := range s.nodes(true) {
-		switch err := s.checkAnswer(n); {
-		case n.AutoRecoverMs == 0:
-			return fmt.Errorf("node %s at %s %w", n.NodeId, n.Addr, ErrNoSetting)
-		case err != nil:
-			return err
-		case n.Leaving:
-			return fmt.Errorf("node %s is stopping", n.NodeId)
+		if n.AutoRecoverMs == 0 && (!s.Returning || n.ClusterId == s.Self.ClusterId) {
+			return fmt.Errorf("node %s at %s runs without --auto-recover; restart it with that setting, or delete it", n.NodeId, n.Addr)
 		}
 	}
 	return nil
+}
+
+func (s Survey) checkAgreement() error {
+	err := s.CheckSetting()
+	for _, n := range s.nodes(true) {
+		if err = cmp.Or(err, s.checkAnswer(n)); err == nil && n.Leaving {
+			err = fmt.Errorf("node %s is stopping", n.NodeId)
+		}
+	}
+	return err
 }
 
 // checkLeaderless accepts several generations of one cluster, which remain if an initiator dies.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -144,12 +145,32 @@ func TestCheckCurrent(t *testing.T) {
 	} {
 		f := newFixture()
 		tc.edit(f)
-		got, err := f.CheckCurrent([]string{"a", "b"})
+		got, err := f.CheckCurrent([]string{"a", "b"}, fsm.NewState().View())
 		if err != nil {
 			got = blocked
 		}
 		if got != tc.want {
 			t.Errorf("%s: got %d (%v), want %d", name, got, err, tc.want)
+		}
+	}
+}
+
+func TestRecent(t *testing.T) {
+	c, saved := Continuity{Dir: &datadir.Dir{Root: t.TempDir()}}, time.Unix(1e9, 0)
+	c.Set()
+	c.Refresh(saved)
+	for name, tc := range map[string]testCase[time.Duration]{
+		"the shortest wait":      {func(fixture) {}, 15 * time.Second},
+		"a long wait":            {func(f fixture) { f.a.AutoRecoverMs = 600_000 }, 25 * time.Second},
+		"a later generation":     {func(f fixture) { f.e.ClusterId = later }, 0},
+		"one that has given way": {func(f fixture) { f.e.SeenFloor = 1 }, 0},
+	} {
+		f := newFixture()
+		tc.edit(f)
+		for age := -time.Second; age < time.Minute; age += time.Second {
+			if got := c.Recent(f.Survey, saved.Add(age)); got != (age >= 0 && age < tc.want) {
+				t.Errorf("%s: %v after %v", name, got, age)
+			}
 		}
 	}
 }
@@ -228,12 +249,14 @@ func TestReserveStep(t *testing.T) {
 
 func TestSubstitute(t *testing.T) {
 	for name, tc := range map[string]testCase[string]{
-		"the worst log":    {func(f fixture) { f.b.Log.LastIndex++ }, "a"},
-		"both serve":       {func(f fixture) { f.a.OtherTraffic, f.b.OtherTraffic = true, true }, "b"},
-		"only b serves":    {func(f fixture) { f.b.OtherTraffic = true }, "a"},
-		"a replacement":    {func(f fixture) { f.e.Replacement = true }, ""},
-		"another obstacle": {silence, ""},
-		"never listed":     {func(f fixture) { f.a.ListedVoters = []string{"b"} }, ""},
+		"the worst log":        {func(f fixture) { f.b.Log.LastIndex++ }, "a"},
+		"both serve":           {func(f fixture) { f.a.OtherTraffic, f.b.OtherTraffic = true, true }, "b"},
+		"only b serves":        {func(f fixture) { f.b.OtherTraffic = true }, "a"},
+		"only a has the state": {func(f fixture) { f.b.OtherTraffic, f.a.Log.LastIndex = true, 10 }, ""},
+		"a restarts in place":  {func(f fixture) { f.b.OtherTraffic, f.a.Log.LastIndex, f.a.RestartsInPlace = true, 10, true }, "a"},
+		"a replacement":        {func(f fixture) { f.e.Replacement = true }, ""},
+		"another obstacle":     {silence, ""},
+		"never listed":         {func(f fixture) { f.a.ListedVoters = []string{"b"} }, ""},
 	} {
 		f := newFixture()
 		f.e.Replacement, f.a.ListedVoters = false, []string{"b", "x"}
