@@ -285,7 +285,10 @@ func TestAutoRecover_VoterReturnsBesideOlderMember(t *testing.T) {
 			r.older = []int{2}
 			deploy(r.Cluster, 0, 2)
 			r.WaitReady()
+			r.Cut(0, 2)
+			r.await(time.Minute, "the session expires", func() bool { _, ok := r.Node(0).View().NodeSession("n2"); return !ok })
 			r.crash(down...)
+			r.Heal(0, 2)
 			time.Sleep(time.Minute)
 			if deploy(r.Cluster, 0, 2); len(down) == 1 { // node 2 would have blocked any recovery
 				r.wantState(10*time.Second, 0, 2)
@@ -300,4 +303,24 @@ func TestAutoRecover_VoterReturnsBesideOlderMember(t *testing.T) {
 			r.wantGrant(2)
 		})
 	}
+}
+
+// The returning leader cannot serve beside node 1, which reports only that it has a leader.
+func TestAutoRecover_BlockedLeaderDoesNotWin(t *testing.T) {
+	t.Parallel()
+	recoveryTest(t, "beside a provisional generation", 1, func(_ *testing.T, r *recovering) {
+		r.older = []int{1}
+		deploy(r.Cluster, 0, 2)
+		r.WaitReady()
+		r.Cut(0, 2) // so that node 0 remains the only voter
+		time.Sleep(10 * time.Second)
+		deploy(r.Cluster, 0, 1, 2)
+		time.Sleep(10 * time.Second)
+		r.crash(0, 1)
+		r.Heal(0, 2)
+		deploy(r.Cluster, 2, 3)
+		r.wantRecovered(2, 3)
+		deploy(r.Cluster, 0, 1, 2, 3)
+		r.wantGrant(2)
+	})
 }

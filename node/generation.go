@@ -240,6 +240,7 @@ func (n *Node) findFormerQuorum(ctx context.Context, addrs []string) (former for
 	}
 	defer t.Close()
 	addrs = distinct(slices.Concat(addrs, n.members.resolveJoin(ctx).Addrs, n.book.Addrs(n.ident.ID)))
+	idle, returning := map[string]transport.Identity{}, map[string]bool{} // by cluster ID
 	for i, p := range syncutil.Each(addrs, func(addr string) transport.Identity { p, _ := n.identify(ctx, t, addr); return p }) {
 		if !recovery.GivesWay(n.ident.ClusterID(), n.describeGeneration().YieldsTo, p.ClusterID) {
 			continue
@@ -247,12 +248,22 @@ func (n *Node) findFormerQuorum(ctx context.Context, addrs []string) (former for
 		s, err := n.compareWith(ctx, addrs[i], &rivals.State{})
 		// A node that would discard its state does not act on a call that has merely failed.
 		unknown := err != nil && n.trans.Load() == nil && (!n.disposable() || errors.Is(err, fsm.ErrInvalidArgument))
-		if unknown || s.GetHasLeader() && !s.Returning && s.ClusterId == p.ClusterID {
-			if former.peer, former.active = p, unknown || s.Active; former.active {
-				break
-			}
+		hasLeader := s.GetHasLeader() && s.ClusterId == p.ClusterID
+		switch {
+		case unknown, hasLeader && !s.Returning && s.Active:
+			return formerQuorum{peer: p, active: true}, ctx.Err()
+		case hasLeader && !s.Returning:
+			idle[p.ClusterID] = p
+		case s.GetLeads() && s.Returning:
+			returning[p.ClusterID] = true
+		case err == nil && !s.GetNoQuorum() && !s.GetLost() && !s.GetReturning():
+			former.electing = true
 		}
-		former.electing = former.electing || err == nil && !s.GetNoQuorum() && !s.GetLost() && !s.GetReturning()
+	}
+	for id, p := range idle {
+		if !returning[id] { // a follower without Config.AutoRecover does not know that its leader waits
+			former.peer = p
+		}
 	}
 	return former, ctx.Err()
 }

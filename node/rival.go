@@ -262,6 +262,7 @@ func (r *rivalMonitor) describe(ctx context.Context, joinAddrs []string) *rivals
 		HasLeader: n.raft.Leader() != "" && view.Cluster().LeaderTerm == n.raft.Term(), NoQuorum: n.noQuorum(),
 		Active: n.mayHaveHolders(), LastToken: view.LastToken(), Lost: r.lost.Load() != nil,
 		RanksByState: r.ranksByState(), HasState: rivals.HasState(view), Returning: n.recovery.returning(),
+		Leads: n.raft.Leader() == n.ident.ID,
 	}
 	if s.Lost {
 		return s

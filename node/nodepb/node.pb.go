@@ -3561,6 +3561,7 @@ type ClusterState struct {
 	HasGranted    bool                   `protobuf:"varint,16,opt,name=has_granted,json=hasGranted,proto3" json:"has_granted,omitempty"`         // it has granted a lease at some time
 	ServedMs      int64                  `protobuf:"varint,17,opt,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty"`               // how long it has been able to grant leases
 	Returning     bool                   `protobuf:"varint,18,opt,name=returning,proto3" json:"returning,omitempty"`                             // it has been down, and its generation cannot serve yet
+	Leads         bool                   `protobuf:"varint,19,opt,name=leads,proto3" json:"leads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3717,6 +3718,13 @@ func (x *ClusterState) GetServedMs() int64 {
 func (x *ClusterState) GetReturning() bool {
 	if x != nil {
 		return x.Returning
+	}
+	return false
+}
+
+func (x *ClusterState) GetLeads() bool {
+	if x != nil {
+		return x.Leads
 	}
 	return false
 }
@@ -4349,7 +4357,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x0eCompareRequest\x127\n" +
 	"\acluster\x18\x01 \x01(\v2\x1d.miwnode.node.v1.ClusterStateR\acluster\"G\n" +
 	"\fCompareReply\x127\n" +
-	"\acluster\x18\x01 \x01(\v2\x1d.miwnode.node.v1.ClusterStateR\acluster\"\x8f\x04\n" +
+	"\acluster\x18\x01 \x01(\v2\x1d.miwnode.node.v1.ClusterStateR\acluster\"\xa5\x04\n" +
 	"\fClusterState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -4374,7 +4382,8 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\vhas_granted\x18\x10 \x01(\bR\n" +
 	"hasGranted\x12\x1b\n" +
 	"\tserved_ms\x18\x11 \x01(\x03R\bservedMs\x12\x1c\n" +
-	"\treturning\x18\x12 \x01(\bR\treturning\"W\n" +
+	"\treturning\x18\x12 \x01(\bR\treturning\x12\x14\n" +
+	"\x05leads\x18\x13 \x01(\bR\x05leads\"W\n" +
 	"\x16ReportAttentionRequest\x12=\n" +
 	"\bfindings\x18\x01 \x03(\v2!.miwnode.node.v1.AttentionFindingR\bfindings\"\x16\n" +
 	"\x14ReportAttentionReply\"f\n" +

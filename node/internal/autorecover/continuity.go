@@ -122,8 +122,7 @@ func (s Survey) CheckCurrent(members []string, view *fsm.View) (Evidence, error)
 		}
 	}
 	blocksRecovery := func(n *nodepb.SurveyReply) bool {
-		session, ok := view.NodeSession(n.NodeId)
-		return n.AutoRecoverMs == 0 && n.ClusterId == mine && ok && session.Boot == n.Boot
+		return n.AutoRecoverMs == 0 && n.ClusterId == mine && view.ClientBoot(n.NodeId) == n.Boot
 	}
 	if err == nil && slices.ContainsFunc(s.nodes(true), blocksRecovery) {
 		return Vouched, nil
