@@ -145,7 +145,8 @@ func (s Survey) CheckSetting() error {
 func (s Survey) checkAgreement() error {
 	err := s.CheckSetting()
 	for _, n := range s.nodes(true) {
-		if err = cmp.Or(err, s.checkAnswer(n)); err == nil && n.Leaving {
+		rival := s.Returning && !recovery.Related(n.ClusterId, s.Self.ClusterId) // the next leader waits for its holders
+		if err = cmp.Or(err, s.checkAnswer(n)); err == nil && n.Leaving && !rival {
 			err = fmt.Errorf("node %s is stopping", n.NodeId)
 		}
 	}

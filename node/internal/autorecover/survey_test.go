@@ -86,6 +86,21 @@ func TestObstacle(t *testing.T) {
 	}
 }
 
+func TestObstacle_Returning(t *testing.T) {
+	for name, tc := range map[string]testCase[bool]{
+		"a member stops":                  {func(f fixture) { f.b.Leaving = true }, true},
+		"a rival has lost":                {func(f fixture) { f.e.ClusterId, f.e.Leaving = "rival", true }, false},
+		"a member lacks the setting":      {func(f fixture) { f.b.AutoRecoverMs = 0 }, true},
+		"an empty node lacks the setting": {func(f fixture) { f.e.AutoRecoverMs, f.e.Answer = 0, nil }, false},
+	} {
+		f := newFixture()
+		f.Returning = true
+		if tc.edit(f); f.Obstacle() != nil != tc.want {
+			t.Errorf("%s: %v", name, f.Obstacle())
+		}
+	}
+}
+
 func TestBestSurvivor(t *testing.T) {
 	for name, tc := range map[string]testCase[string]{
 		"tie":                  {func(fixture) {}, "a"},
