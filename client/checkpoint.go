@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+
+	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
 // maxCheckpoint is fsm.MaxCheckpointBytes. The client checks it too, because a node may close the
@@ -51,7 +53,7 @@ func (l *Lease) LastCheckpoint(ctx context.Context) ([]byte, error) {
 func (l *Lease) Checkpoint(ctx context.Context, value []byte) error {
 	err := l.whileHeld(ctx, func(ctx context.Context, p *checkpointer) error { return l.writeCheckpoint(ctx, p, value) })
 	if err != nil {
-		return fmt.Errorf("checkpoint %q: %w", l.key, err)
+		return fmt.Errorf("checkpoint %q: %w", l.key, usercode.UnsavedError{Err: err})
 	}
 	l.Heartbeat()
 	return nil

@@ -163,10 +163,12 @@ func (m *membership) hold(l *Lease, workload string) {
 			m.c.cfg.Logger.Error("workload panicked", "key", l.key, "stack", string(p.Stack))
 		}
 		failure := ""
-		// A run that was asked to stop may return any error.
+		// The error of a run that was asked to stop is only logged: a backoff would delay the next owner.
 		if panicked || errors.Is(err, usercode.ErrGoexit) || err != nil && !syncutil.IsClosed(l.draining) {
 			failure = cmp.Or(fmt.Sprintf("%.512s", fmt.Sprint(err)), "failed")
 			m.c.cfg.Logger.Warn("workload failed", "key", l.key, "token", l.token, "error", err)
+		} else if !usercode.StoppedCleanly(l.ctx, err, ErrMoved, ErrClosed) {
+			m.c.cfg.Logger.Warn("workload failed while stopping", "key", l.key, "token", l.token, "error", err)
 		}
 		_ = l.release(context.Background(), failure) // retried in the background
 	})

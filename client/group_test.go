@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/miwnode/miwnode/api"
@@ -271,5 +273,26 @@ func TestJoin_Refused(t *testing.T) {
 		equal(t, "code", codeOf(p.Join(c.Context(time.Minute), none, nil)), "invalid_argument")
 		time.AfterFunc(time.Second, func() { _ = p.Close() })
 		wantErr(t, p.Join(t.Context(), Member{Group: "empty"}, nil), ErrClosed)
+	})
+}
+
+func TestJoin_LogsTheErrorOfAStoppingRun(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		newShards(c, 2)
+		var log strings.Builder
+		var runs atomic.Int32
+		p := c.client(Config{})
+		p.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		leave := join(p, Member{Group: "g"}, func(ctx context.Context, _ string, l *Lease) error {
+			state := make([]byte, 40000*runs.Add(1)) // too large for the second workload
+			<-ctx.Done()
+			return errors.Join(context.Cause(ctx), l.Checkpoint(context.WithoutCancel(ctx), state))
+		})
+		c.Until(time.Minute, "the runs", func() bool { return runs.Load() == 2 })
+		leave()
+		synctest.Wait()
+		if got := log.String(); strings.Count(got, "failed while stopping") != 1 || !strings.Contains(got, "80000 bytes") {
+			t.Errorf("log: %s", got)
+		}
 	})
 }

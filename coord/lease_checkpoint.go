@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
 // LastCheckpoint returns the value that a holder of the key last stored with [Lease.Checkpoint],
@@ -44,7 +45,7 @@ func (l *Lease) LastCheckpoint(ctx context.Context) ([]byte, error) {
 // later call.
 func (l *Lease) Checkpoint(ctx context.Context, value []byte) error {
 	if err := l.checkpoint(ctx, value); err != nil {
-		return fmt.Errorf("checkpoint %q: %w", l.Key(), err)
+		return fmt.Errorf("checkpoint %q: %w", l.Key(), usercode.UnsavedError{Err: err})
 	}
 	l.Heartbeat()
 	return nil

@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
 // leaseHold manages the runs under one grant, from the grant to its release. Only the
@@ -104,6 +105,7 @@ func (h *leaseHold) watch(stop <-chan struct{}) (end holdResult) {
 				end.failure = stalled
 				return end
 			case h.stopper.state.cause != nil: // it was asked to stop, and has
+				h.reportStopError(e)
 				return end
 			case errors.Is(e.err, errAborted): // the local replica shows that the lease has ended
 				if h.stopper.check(); h.stopper.state.cause == nil {
@@ -144,6 +146,18 @@ func (h *leaseHold) stopping(cause error) {
 		h.run.cancel(cause)
 	default:
 		requestDrain(h.run.drainable, &h.r.events)
+	}
+}
+
+// reportStopError logs the error of a run that was asked to stop, unless it only reports that stop.
+// The error is not recorded as a failure, because the backoff would delay the next owner.
+func (h *leaseHold) reportStopError(e *run) {
+	if !e.wasEntered() || stackOf(e.err) != "" { // Runner.returned has logged a panic
+		return
+	}
+	if !usercode.StoppedCleanly(e.ctx, e.err, h.stopper.state.cause, ErrDrained, ErrShutDown, fsm.ErrDraining, fsm.ErrClosing, errNotCandidate) {
+		h.r.events.emit(slog.LevelWarn, "run failed while stopping", nil,
+			slog.Uint64("token", h.lease.Token()), slog.Any("cause", h.stopper.state.cause), slog.Any("error", e.err))
 	}
 }
 

@@ -64,7 +64,8 @@ type Artifacts interface {
 type Unit interface {
 	// Run runs the worker once. Calls do not overlap. Run must return soon after ctx is done,
 	// and only when all of the run's activity has stopped. A nil result means that the worker
-	// completed its work. The result is ignored if the run was asked to finish or stop.
+	// completed its work. If the run was asked to finish or stop, the result has no effect, but an
+	// error other than the cancellation is logged.
 	Run(ctx context.Context, run Run) error
 	// Unload frees the resources acquired by Load. It is called once, and never during a run.
 	Unload() error

@@ -217,7 +217,7 @@ func (s *supervisor) run(rec *fsm.Worker) (next *loadedUnit, took time.Duration,
 	return next, took, err
 }
 
-// reportRunEnd passes the outcome of a run to the Returned hook.
+// reportRunEnd passes the outcome of a run to the Returned hook, and logs the error of a stopped run.
 func (s *supervisor) reportRunEnd(rec *fsm.Worker, err error, took time.Duration, stopped bool) {
 	outcome := OutcomeDone
 	switch {
@@ -228,8 +228,8 @@ func (s *supervisor) reportRunEnd(rec *fsm.Worker, err error, took time.Duration
 	case err != nil:
 		outcome = OutcomeFailed
 	}
-	if stopped && err != nil {
-		s.log.Debug("ignoring error from a run that was asked to stop", slog.Any("error", err))
+	if stopped && !usercode.StoppedCleanly(s.ctx, err, runwatch.ErrInterrupted, coord.ErrDrained, coord.ErrShutDown, fsm.ErrDraining, fsm.ErrClosing) {
+		s.log.Warn("run failed while stopping", slog.Any("error", err))
 	}
 	if hook := s.cfg.Hooks.Returned; hook != nil {
 		usercode.Logged(s.log, "hook", func() { hook(s.id, rec.Runtime, outcome, took) })

@@ -256,6 +256,17 @@ func TestRun_Signal(t *testing.T) {
 	}
 }
 
+func TestRun_OnlyTheStopSignalIsACancellation(t *testing.T) {
+	for does, want := range map[string]bool{"sleep": true, "unsaved": false} {
+		b := start(t, newRuntime(t), does)
+		b.log.Await("it", "ready")
+		close(b.drain)
+		if err := b.ended(); err == nil || errors.Is(err, context.Canceled) != want {
+			t.Errorf("%s: error %v", does, err)
+		}
+	}
+}
+
 // The error contains the exit code, and stderr is logged as a separate stream.
 func TestRun_ExitCode(t *testing.T) {
 	b := start(t, newRuntime(t), "fail")

@@ -16,6 +16,7 @@ import (
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/base/stall"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/base/usercode"
 	"github.com/miwnode/miwnode/internal/hook/runwatch"
 )
 
@@ -90,7 +91,12 @@ func (u *unit) Run(ctx context.Context, run worker.Run) error {
 		return worker.Errorf(worker.TypeRunFailed, "wait for command: %w", err)
 	}
 	run.Log.Debug("command exited", "pid", p.PID(), "how", status.String())
-	return outcome(status)
+	err = outcome(status)
+	if fault, ok := errors.AsType[*worker.Error](err); ok && fault.Err == nil &&
+		(ctx.Err() != nil || syncutil.IsClosed(run.Draining())) && usercode.ExitedCleanly(ctx, status.ExitCode()) {
+		fault.Err = context.Canceled
+	}
+	return err
 }
 
 // outcome converts the exit status of a command to the result of the run.

@@ -40,7 +40,7 @@ func (h *holder) execute(ctx context.Context, open *fsm.JobRun, total uint64) er
 	log.Log(ctx, infoIf(!h.ran || run.Manual), "scheduled run started")
 	h.ran, h.lastManual = true, run.Manual
 
-	begun, outcome := time.Now(), h.def.start(ctx, run)
+	begun, outcome := time.Now(), h.def.start(ctx, run, log)
 	var late <-chan time.Time
 	if h.def.Timeout > 0 {
 		late = time.After(h.def.afterTimeout(recordDelay))
@@ -83,6 +83,9 @@ func (h *holder) record(ctx context.Context, log *slog.Logger, err error) (inter
 	switch {
 	// The guard and the function can each notice a late renewal before ctx is canceled.
 	case ctx.Err() != nil, errors.Is(err, runwatch.ErrInterrupted), !h.lease.Valid():
+		if !usercode.StoppedCleanly(ctx, err, runwatch.ErrInterrupted) {
+			log = log.With("error", err)
+		}
 		log.Warn("scheduled run interrupted", "cause", cmp.Or(context.Cause(ctx), runwatch.ErrInterrupted))
 		return true
 	case err != nil:
@@ -105,7 +108,7 @@ func (h *holder) record(ctx context.Context, log *slog.Logger, err error) (inter
 
 // start calls the function on a new goroutine, and returns the channel that receives its outcome.
 // If the function ignores its context, package coord reports it as stuck and cancels ctx.
-func (d *Definition) start(ctx context.Context, r Run) <-chan error {
+func (d *Definition) start(ctx context.Context, r Run, log *slog.Logger) <-chan error {
 	outcome := make(chan error, 1)
 	go func() {
 		watched, unwatch := d.withTimeout(ctx, stuckDelay)
@@ -113,8 +116,12 @@ func (d *Definition) start(ctx context.Context, r Run) <-chan error {
 		usercode.Run(func() error {
 			ctx, cancel := d.withTimeout(ctx, 0)
 			defer cancel()
-			err := d.Func(ctx, r)
-			return cmp.Or(context.Cause(ctx), err)
+			err := usercode.Check(d.Func(ctx, r))
+			cause := context.Cause(ctx)
+			if cause != nil && !usercode.StoppedCleanly(ctx, err, runwatch.ErrInterrupted) {
+				log.Warn("scheduled run failed while stopping", "cause", cause, "error", err)
+			}
+			return cmp.Or(cause, err)
 		}, func(err error) {
 			returned()
 			unwatch()

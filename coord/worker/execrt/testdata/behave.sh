@@ -23,6 +23,15 @@ finish)
 	echo ready
 	while :; do sleep 0.05; done
 	;;
+unsaved)
+	trap 'exit 3' TERM
+	echo ready
+	while :; do sleep 0.05; done
+	;;
+sleep)
+	echo ready
+	exec sleep 1000
+	;;
 stay)
 	trap '' TERM INT HUP
 	echo ready
