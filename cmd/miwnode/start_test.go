@@ -304,3 +304,10 @@ func firstCell(table string) string {
 	lines := strings.Split(table, "\n")
 	return strings.Fields(lines[1])[0]
 }
+
+func TestStart_CommandFailsWhileStopping(t *testing.T) {
+	n := newCLI(t).startNode("a", "--api", "off", "--bind", "127.0.0.1:0", "--singleton", `job=sh -c 'trap "exit 3" TERM; echo be"gan"; while :; do sleep 0.1; done'`)
+	n.says("began")
+	n.signal(syscall.SIGTERM)
+	n.says("command failed while stopping")
+}

@@ -22,6 +22,7 @@ import (
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/stall"
+	"github.com/miwnode/miwnode/internal/base/usercode"
 	"github.com/miwnode/miwnode/internal/hook/runwatch"
 	"github.com/miwnode/miwnode/node"
 )
@@ -71,6 +72,9 @@ func (c *command) run(ctx context.Context, l lease) error {
 	}
 	if err != nil {
 		return fmt.Errorf("start %s: %w", strings.Join(c.argv, " "), err)
+	}
+	if stopRequested && !usercode.ExitedCleanly(ctx, status.ExitCode()) {
+		c.log.Warn("command failed while stopping", "token", l.Token(), "how", status.String())
 	}
 	if stopRequested || status.ExitCode() == 0 {
 		return nil
