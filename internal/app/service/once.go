@@ -18,6 +18,11 @@ import (
 // onceRetry is the time between two checks of a cluster that cannot run a once yet.
 const onceRetry = time.Second
 
+// once is work that runs once.
+type once struct {
+	*coord.Runner
+}
+
 // Once adds work that must have succeeded once in the cluster before any other work starts and
 // before the node is ready. Call it before Run.
 func (s *Service) Once(key string, work coord.Func, cfg coord.RunnerConfig) error {
@@ -36,7 +41,7 @@ func (s *Service) Once(key string, work coord.Func, cfg coord.RunnerConfig) erro
 	if r.Err() != nil {
 		return r.Err()
 	}
-	s.onces = append(s.onces, r)
+	s.onces = append(s.onces, once{r})
 	s.holdReadiness(s.onces[0].Key(), "")
 	return nil
 }
@@ -75,7 +80,7 @@ func (s *Service) awaitOnces(ctx context.Context, name string) bool {
 	if len(s.onces) > 0 && name != "" {
 		defer attention.Register(s.Cluster.InstanceID(), func(f attention.Facts) []attention.Finding {
 			_, held := f.View.Lease(name)
-			pending := slices.IndexFunc(s.onces, func(r *coord.Runner) bool { return !s.onceDone(r.Key()) })
+			pending := slices.IndexFunc(s.onces, func(r once) bool { return !s.onceDone(r.Key()) })
 			if g, ok := f.View.Group(name); held || pending < 0 || ok && g.MemberCount() > 0 {
 				return nil
 			}
@@ -119,7 +124,7 @@ func (s *Service) runOnces(ctx context.Context) {
 }
 
 // runOnce runs r until it stops or another replica has succeeded.
-func (s *Service) runOnce(ctx context.Context, r *coord.Runner) error {
+func (s *Service) runOnce(ctx context.Context, r once) error {
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	ctx, stop := context.WithCancel(ctx)

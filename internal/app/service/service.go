@@ -48,7 +48,7 @@ type Service struct {
 	metrics   *workerMetrics
 	scheduler *schedule.Scheduler
 	failed    chan error // holds the first error that stops the service
-	onces     []*coord.Runner
+	onces     []once
 	unblocked chan struct{} // closed when all onces are done
 
 	hasSchedules atomic.Bool
