@@ -4,6 +4,7 @@ package miwnode_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -16,6 +17,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode"
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
@@ -222,13 +225,156 @@ func TestOnce_InterruptedRunIsRepeatedAndResumes(t *testing.T) {
 	}
 }
 
+type drainFunc func()
+
+func (f drainFunc) RequestDrain() { f() }
+
+func TestOnce_ReturnDuringADrain(t *testing.T) {
+	t.Parallel()
+	for watches, wantRuns := range map[string]int32{"nothing": 1, "Draining": 2, "Drainable": 2, "hook": 2} {
+		var log lines
+		miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+			var runs, batches atomic.Int32
+			deploy(c, func(_ int, app *miwnode.App) {
+				var told atomic.Bool
+				app.Once("migrate", func(_ context.Context, l *miwnode.Lease) error {
+					for runs.Add(1); batches.Load() < 10; batches.Add(1) {
+						if told.Load() || watches == "Draining" && syncutil.IsClosed(l.Draining()) {
+							break
+						}
+						time.Sleep(time.Second)
+					}
+					return nil
+				}, func(cfg *miwnode.SingletonConfig) {
+					switch watches {
+					case "Drainable":
+						cfg.Drain.Drainable = func() coord.Drainable { return drainFunc(func() { told.Store(true) }) }
+					case "hook":
+						cfg.Hooks.Stopping = func(*miwnode.Lease, error) { told.Store(true) }
+					}
+				})
+			})
+			c.Until(time.Minute, "the third batch", func() bool { return batches.Load() >= 3 })
+			c.Restart(0)
+			c.Until(time.Minute, "the success", func() bool { return isDone(c, "migrate") })
+			if runs.Load() != wantRuns || batches.Load() != 10 || len(log.with("run failed")) > 0 {
+				t.Errorf("watching %s: %d runs, %d batches; %q", watches, runs.Load(), batches.Load(), log.with("run failed"))
+			}
+		}, log.asLog, func(c *miwtest.Config) { c.Nodes = 1 })
+	}
+}
+
+func isDone(c *miwtest.Cluster, key string) bool {
+	stored, ok := c.Node(0).View().Checkpoint(key)
+	return ok && stored.Done
+}
+
+func TestOnce_ClientCannotCompleteIt(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		const secret = "0123456789abcdef"
+		h := api.Handler(c.Node(0).Node, api.WithClientToken(secret))
+		var last struct {
+			Session string `json:"session_id"`
+			Token   uint64
+		}
+		call := func(want int, method, path, format string, args ...any) {
+			t.Helper()
+			w := serve(h, method, path, secret, fmt.Sprintf(format, args...))
+			if err := json.Unmarshal(w.Body.Bytes(), &last); err != nil || w.Code != want {
+				t.Fatalf("%s: %d %s, want %d", path, w.Code, w.Body, want)
+			}
+		}
+		write := func(want int, key string, token uint64) {
+			t.Helper()
+			call(want, "PUT", "/v1/checkpoints", `{"key":%q,"token":%d,"sequence":9,"value":"eA=="}`, key, token)
+			call(want, "PUT", "/v1/checkpoints", `{"key":%q,"token":%d,"done":true}`, key, token)
+		}
+		acquireAndWrite := func(want int) {
+			t.Helper()
+			call(201, "POST", "/v1/sessions", `{"ttl":"5s"}`)
+			call(200, "POST", "/v1/leases/acquire", `{"key":"migrate","session_id":%q,"wait":"2s"}`, last.Session)
+			write(want, "migrate", last.Token)
+		}
+		acquireAndWrite(200)
+
+		var token atomic.Uint64
+		app := c.Node(0).App()
+		app.Once("migrate", func(ctx context.Context, l *miwnode.Lease) error {
+			if saved, err := l.LastCheckpoint(ctx); saved != nil || isDone(c, "migrate") {
+				t.Errorf("the work continues from the client's checkpoint: %q, %v", saved, err)
+			}
+			token.Store(l.Token())
+			time.Sleep(5 * time.Second)
+			return nil
+		})
+		go func() { _ = app.Run(t.Context()) }()
+		c.Until(time.Minute, "the work", func() bool { return token.Load() != 0 })
+		write(403, "migrate", token.Load())
+		write(409, "migrate", token.Load()+1000)
+		c.WaitReady()
+		acquireAndWrite(403)
+
+		c.Drain(0) // its locks now have a session like that of a client
+		lock, err := app.Acquire(t.Context(), "lock")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer lock.Release(t.Context())
+		write(403, "lock", lock.Token())
+	}, func(c *miwtest.Config) { c.Nodes = 1 })
+}
+
+// fullState refuses checkpoints while full is set, as a state at its budget does.
+type fullState struct {
+	*node.Node
+	full *atomic.Bool
+}
+
+func (c fullState) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
+	if _, ok := op.(*fsm.PutCheckpoint); ok && c.full.Load() {
+		return &fsm.Result{Code: uint32(fsm.CodeOverloaded), Message: "full"}, nil
+	}
+	return c.Node.Submit(ctx, op)
+}
+
+func TestOnce_FullStateDoesNotRepeatIt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, nodetest.Config{Nodes: 3})
+		var full atomic.Bool
+		full.Store(true)
+		var steps lines
+		var running sync.WaitGroup
+		defer running.Wait()
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		for i := range 3 {
+			app := service.NewApp(service.NewSimulated(fullState{c.Node(i), &full}, c.Node(i), slog.New(slog.DiscardHandler))).(*miwnode.App)
+			app.Once("migrate", func(context.Context, *miwnode.Lease) error { steps.add("migrate"); return nil },
+				func(cfg *miwnode.SingletonConfig) { cfg.StallTimeout = time.Second })
+			app.Singleton("mailer", func(ctx context.Context, l *miwnode.Lease) error { steps.add("mailer"); return hold(ctx, l) })
+			running.Go(func() { _ = app.Run(ctx) })
+		}
+		time.Sleep(time.Minute)
+		if items := c.Node(0).Attention().Items; len(items) != 1 || items[0].Kind+" "+items[0].Key != "refused migrate" || len(steps.with("mailer")) != 1 {
+			t.Errorf("needs attention: %+v; steps: %q", items, steps.get())
+		}
+		full.Store(false)
+		c.WaitReady()
+		if !slices.Equal(steps.get(), []string{"migrate", "mailer"}) {
+			t.Errorf("steps: %q", steps.get())
+		}
+	})
+}
+
 // A deploy would otherwise stop the next replica while this one gives up its vote.
 func TestOnce_SuccessDuringAStopDoesNotMakeTheReplicaReady(t *testing.T) {
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		n := c.Node(0)
 		app := n.App()
-		app.Once("migrate", hold) // succeeds when the node begins to stop
+		app.Once("migrate", func(context.Context, *miwnode.Lease) error { <-n.Closing(); return nil })
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		go func() { _ = app.Run(ctx) }()

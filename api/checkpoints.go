@@ -2,17 +2,47 @@ package api
 
 import (
 	"cmp"
+	"fmt"
 	"net/http"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/hook/apphook"
 )
 
 // putCheckpoint stores a value, or the mark done, under the token of the key's current grant.
 func (c *call) putCheckpoint(req CheckpointRequest) (any, int, error) {
-	if err := c.checkKeys(req.Key); err != nil {
+	if err := c.checkCheckpointWriter(req.Key, req.Token); err != nil {
 		return nil, 0, err
 	}
 	return c.proposeAndAccept(http.StatusOK, &fsm.PutCheckpoint{Key: req.Key, Token: req.Token, Sequence: req.Sequence, Value: req.Value, Done: req.Done})
+}
+
+// checkCheckpointWriter keeps all roles but admin from changing the checkpoints of the nodes' work.
+// The token does not prove who writes, because the list of leases shows it.
+func (c *call) checkCheckpointWriter(key string, token uint64) error {
+	if err := c.checkKeys(key); err != nil || c.role == roleAdmin {
+		return err
+	}
+	// A grant never changes its session, so any view that has issued the token can decide.
+	issued := func(v *fsm.View) bool { return token <= v.LastToken() }
+	view, err := c.readForWrite(issued)
+	if err != nil {
+		return err
+	}
+	if !issued(view) { // a node could get it before the write is applied
+		return fsm.Errorf(fsm.CodeStaleToken, "no lease has the token %d, so it cannot write the checkpoint", token)
+	}
+	l, held := view.Lease(key)
+	if !held || l.Token != token {
+		return nil // the state machine refuses it, unless it repeats an idempotent request
+	}
+	if s, ok := view.Session(l.SessionID); ok && !apphook.ReplicaSession(view, s).Client {
+		return c.deny(fmt.Sprintf("write the checkpoint of %q, which node %s holds", key, s.NodeID), "acquire the key first")
+	}
+	if stored, ok := view.Checkpoint(key); ok && stored.Done && !stored.ByClient() {
+		return c.deny(fmt.Sprintf("write the checkpoint of %q, which a node or an admin has marked as done", key), "choose another key")
+	}
+	return nil
 }
 
 func (c *call) deleteCheckpoint() (any, int, error) {

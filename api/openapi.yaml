@@ -451,7 +451,8 @@ paths:
       description: |
         The token must be that of the key's current grant, and the grant must not be revoked.
         Otherwise the write fails with stale_token. The checkpoint outlives the lease, and a
-        write produces no event.
+        write produces no event. The role client gets permission_denied if a node holds the key,
+        or if a node or an admin has marked it as done.
 
         Give each new value of a grant a higher sequence, and retry a write under the same one.
         A write whose sequence is not above that of the grant's stored write fails with

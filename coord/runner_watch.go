@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/stall"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
@@ -99,6 +100,12 @@ func (e *run) Cancellation(ctx context.Context, exit bool) (returned func()) {
 
 // External implements runwatch.Run.
 func (e *run) External() { e.external.Store(true) }
+
+// SawDrain implements runwatch.Run.
+func (e *run) SawDrain() bool {
+	watches := e.lease.watched.Load() || e.drainable != nil || e.r.cfg.Hooks.Stopping != nil
+	return watches && syncutil.IsClosed(e.lease.draining)
+}
 
 // killMargin returns how long after the kill timeout the run counts as stuck. External work is
 // killed only at that timeout, and needs time to end.

@@ -24,6 +24,9 @@ type Checkpoint struct {
 	share share
 }
 
+// ByClient reports whether the API role client made the last write, or had acquired its lease.
+func (c *Checkpoint) ByClient() bool { return c.share == clientShare }
+
 // Checkpoint returns the checkpoint of key.
 func (v *View) Checkpoint(key string) (*Checkpoint, bool) { return v.checkpoints.Get(key) }
 
@@ -54,8 +57,13 @@ func (s *State) putCheckpoint(op *PutCheckpoint) error {
 		return Errorf(CodeETagMismatch, "the write has sequence %d, but this grant has already written sequence %d: use a higher one for a new value", op.Sequence, next.Sequence)
 	}
 	next.Key, next.At, next.Revision, next.share = l.Key, s.stamp, s.cluster.revision, max(s.author, l.share)
-	// A checkpoint outlives its lease, so it may not use the reserve of the nodes.
-	if err := s.checkBudget(former.cost(), next.cost(), nil); err != nil {
+	// A checkpoint outlives its lease, so it may not use the reserve of the nodes. The mark of a Once
+	// may, because it is small and the replicas cannot start without it.
+	var reserveOf *Session
+	if op.Done && s.cluster.version >= doneReserveVersion {
+		reserveOf, _ = s.sessions.Get(l.SessionID)
+	}
+	if err := s.checkBudget(former.cost(), next.cost(), reserveOf); err != nil {
 		return Errorf(CodeOverloaded, "the checkpoint does not fit into the budget of the replicated state: delete checkpoints that are no longer needed, or release leases")
 	}
 	s.checkpoints.Set(next.Key, next)

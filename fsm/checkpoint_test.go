@@ -93,6 +93,25 @@ func TestBudget_Checkpoints(t *testing.T) {
 	}
 }
 
+func TestBudget_DoneOfANodeUsesTheReserve(t *testing.T) {
+	l := newLogAt(t, 12)
+	l.fill(func(i int) *fsm.Command { return fsm.NewCommand(openLarge(i)) })
+	l.fill(func(i int) *fsm.Command { return fsm.NewCommand(openClient(fmt.Sprint("small", i))) })
+	key := padded(0, 500) // its lease takes the remaining room
+	done := &fsm.PutCheckpoint{Key: key, Token: l.done(&fsm.Acquire{Key: key, SessionId: "node"}).Token, Done: true}
+	refused := func(c *fsm.Command) {
+		t.Helper()
+		if err := l.try(c); !isErr(err, fsm.ErrOverloaded) {
+			t.Errorf("got %v, want overloaded", err)
+		}
+	}
+	refused(fsm.NewCommand(done))
+	l.done(&fsm.SetVersion{Version: 13})
+	refused(fsm.NewCommand(putCheckpoint(key, done.Token, 1, "")))
+	refused(byClient(done))
+	l.done(done)
+}
+
 // A client's lease makes its checkpoint the client's, whoever writes it.
 func TestBudget_CheckpointsShare(t *testing.T) {
 	l := newLogAt(t, 11)

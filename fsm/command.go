@@ -42,6 +42,9 @@ const checkpointsVersion = 11
 // slotsVersion is the state version that added Acquire.Limit.
 const slotsVersion = 11
 
+// doneReserveVersion is the state version from which a node can mark work as done in a full state.
+const doneReserveVersion = 13
+
 // The messages of the log. A Batch is one entry, a Proposal holds the commands that one boot
 // of one node sent together, and a Command is one request. Field numbers are append-only.
 type (

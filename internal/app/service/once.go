@@ -12,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
+	"github.com/miwnode/miwnode/internal/hook/runwatch"
 	"github.com/miwnode/miwnode/internal/shared/attention"
 )
 
@@ -21,6 +22,8 @@ const onceRetry = time.Second
 // once is work that runs once.
 type once struct {
 	*coord.Runner
+	unrecorded chan struct{} // closed when it has succeeded here and the cluster has refused the record
+	retry      time.Duration // between two attempts to record it
 }
 
 // Once adds work that must have succeeded once in the cluster before any other work starts and
@@ -29,41 +32,90 @@ func (s *Service) Once(key string, work coord.Func, cfg coord.RunnerConfig) erro
 	if cfg.Restart == coord.RestartAlways {
 		cfg.Restart = coord.RestartOnFailure
 	}
-	r := coord.NewRunner(s.Cluster, key, func(ctx context.Context, l *coord.Lease) error {
+	r := once{unrecorded: make(chan struct{}), retry: onceRetry}
+	if cfg.StallTimeout > 0 {
+		r.retry = min(r.retry, cfg.StallTimeout/4)
+	}
+	r.Runner = coord.NewRunner(s.Cluster, key, func(ctx context.Context, l *coord.Lease) error {
 		if s.onceDone(key) { // the replica has the grant, and so all that earlier holders wrote
 			return nil
 		}
-		if err := work(ctx, l); err != nil {
-			return err
+		if !syncutil.IsClosed(r.unrecorded) {
+			if err := s.attemptOnce(ctx, l, work); err != nil {
+				return err
+			}
 		}
-		return s.markDone(ctx, l)
+		return s.markDone(ctx, l, r)
 	}, func(c *coord.RunnerConfig) { *c = cfg })
 	if r.Err() != nil {
 		return r.Err()
 	}
-	s.onces = append(s.onces, once{r})
+	s.onces = append(s.onces, r)
 	s.holdReadiness(s.onces[0].Key(), "")
 	return nil
 }
 
 func (s *Service) onceDone(key string) bool {
 	c, ok := s.Cluster.View().Checkpoint(key)
-	return ok && c.Done
+	return ok && c.Done && !c.ByClient()
 }
 
-// markDone records the success of a run, unless it may have returned because it was interrupted.
-func (s *Service) markDone(ctx context.Context, l *coord.Lease) error {
-	if ctx.Err() != nil || !l.Valid() {
-		return errors.New("the run was interrupted, so it does not count as a success")
+// oncePending reports whether other work on this replica has to wait for o.
+func (s *Service) oncePending(o once) bool {
+	return !s.onceDone(o.Key()) && !syncutil.IsClosed(o.unrecorded)
+}
+
+// attemptOnce calls work, and returns nil only if it has certainly finished.
+func (s *Service) attemptOnce(ctx context.Context, l *coord.Lease, work coord.Func) error {
+	// A client can hold the key while it is free. Its mark or its progress would skip the work.
+	if c, ok := s.Cluster.View().Checkpoint(l.Key()); ok && c.ByClient() {
+		s.Log.Warn("discarding the checkpoint that a client wrote for work that runs once: give the client another key", "key", l.Key())
+		if _, err := s.Cluster.Submit(ctx, &fsm.DeleteCheckpoint{Key: l.Key()}); err != nil { // a refusal means that it is gone
+			return fmt.Errorf("discard the checkpoint of a client: %w", err)
+		}
 	}
-	res, err := s.Cluster.Submit(ctx, &fsm.PutCheckpoint{Key: l.Key(), Token: l.Token(), Done: true})
-	if err == nil {
-		err = fsm.ResultErr(res)
+	if err := work(ctx, l); err != nil {
+		return err
 	}
-	if err != nil {
-		return fmt.Errorf("record the success: %w", err)
+	if ctx.Err() != nil || !l.Valid() || runwatch.SawDrain(ctx) {
+		s.Log.Info("work that runs once was asked to stop and may be unfinished, so it will run again", "key", l.Key())
+		return fmt.Errorf("the run was interrupted, so it does not count as a success: %w", context.Canceled)
 	}
 	return nil
+}
+
+// markDone records the success of o. Below state version 13 a full state refuses the record.
+// markDone then keeps the lease, so that no replica repeats the work, and retries until it must stop.
+func (s *Service) markDone(ctx context.Context, l *coord.Lease, o once) error {
+	const advice = "delete checkpoints that are no longer needed, or run miwnode upgrade finalize"
+	var refusal attention.Refusal
+	defer attention.Register(s.Cluster.InstanceID(), func(attention.Facts) []attention.Finding {
+		return refusal.Findings(l.Key(), "the record of its success")
+	})()
+	for {
+		l.Heartbeat()
+		res, err := s.Cluster.Submit(ctx, &fsm.PutCheckpoint{Key: l.Key(), Token: l.Token(), Done: true})
+		applied := err == nil // otherwise fsm.ErrOverloaded means that the node is busy
+		if applied {
+			if err = fsm.ResultErr(res); err == nil {
+				return nil
+			}
+		}
+		if !errors.Is(err, fsm.ErrOverloaded) || syncutil.IsClosed(l.Draining()) {
+			return fmt.Errorf("record the success: %w", err)
+		}
+		if applied {
+			_ = refusal.Note(fsm.Errorf(fsm.CodeOverloaded, "the state is full: %s", advice))
+			if !syncutil.IsClosed(o.unrecorded) {
+				s.Log.Warn("work that runs once has succeeded, but the state is too full to record that, so other replicas wait: "+advice, "key", l.Key())
+				close(o.unrecorded)
+			}
+		}
+		select {
+		case <-time.After(o.retry):
+		case <-l.Draining():
+		}
+	}
 }
 
 func (s *Service) holdReadiness(key, why string) {
@@ -80,7 +132,7 @@ func (s *Service) awaitOnces(ctx context.Context, name string) bool {
 	if len(s.onces) > 0 && name != "" {
 		defer attention.Register(s.Cluster.InstanceID(), func(f attention.Facts) []attention.Finding {
 			_, held := f.View.Lease(name)
-			pending := slices.IndexFunc(s.onces, func(r once) bool { return !s.onceDone(r.Key()) })
+			pending := slices.IndexFunc(s.onces, s.oncePending)
 			if g, ok := f.View.Group(name); held || pending < 0 || ok && g.MemberCount() > 0 {
 				return nil
 			}
@@ -96,12 +148,14 @@ func (s *Service) awaitOnces(ctx context.Context, name string) bool {
 
 // runOnces runs the onces in order, and then lets the other work start.
 func (s *Service) runOnces(ctx context.Context) {
+	var running sync.WaitGroup
+	defer running.Wait()
 	for _, r := range s.onces {
 		if !s.awaitOnceSupport(ctx, r.Key()) {
 			return
 		}
 		s.holdReadiness(r.Key(), "")
-		for !s.onceDone(r.Key()) { // an operator may delete the record at once
+		for s.oncePending(r) { // an operator may delete the record at once
 			if ctx.Err() != nil || syncutil.IsClosed(s.Cluster.Closing()) {
 				return
 			}
@@ -109,7 +163,14 @@ func (s *Service) runOnces(ctx context.Context) {
 			if apphook.Of(s.Node).AwaitVoters(ctx) != nil {
 				return
 			}
-			if err := s.runOnce(ctx, r); err != nil {
+			stopped := make(chan error, 1)
+			running.Go(func() { stopped <- s.runOnce(ctx, r) })
+			var err error
+			select {
+			case err = <-stopped:
+			case <-r.unrecorded:
+			}
+			if err != nil {
 				s.Log.Error("once stopped", "key", r.Key(), "error", err)
 				s.Fail(err)
 				return

@@ -19,6 +19,7 @@ type Run interface {
 	Stalls(timeout time.Duration) (returned func())
 	Cancellation(ctx context.Context, exit bool) (returned func())
 	External()
+	SawDrain() bool
 }
 
 type key struct{}
@@ -51,4 +52,10 @@ func External(ctx context.Context) {
 	if r, ok := ctx.Value(key{}).(Run); ok {
 		r.External()
 	}
+}
+
+// SawDrain reports whether the run was asked to finish and its work may know that.
+func SawDrain(ctx context.Context) bool {
+	r, ok := ctx.Value(key{}).(Run)
+	return ok && r.SawDrain()
 }
