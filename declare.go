@@ -30,10 +30,12 @@ import (
 //     key. It works until the lease ends, also during a drain. After [ErrUncertain] the value
 //     may have been stored, but it never replaces that of a later call.
 //   - LastCheckpoint(ctx) ([]byte, error) returns the last stored value, or nil if there is none.
+//   - DeleteCheckpoint(ctx) error deletes that value, as a job should when it has finished. After
+//     its first use, the cluster cannot be rolled back to 0.3.0.
 //   - Release(ctx) error gives up a lease from [App.Acquire]. The App releases the leases of
 //     declared work.
 //
-// Once the lease has expired or was revoked, Confirm, Checkpoint and LastCheckpoint return an
+// Once the lease has expired or was revoked, Confirm and the checkpoint methods return an
 // error that matches [ErrLost] or [ErrRevoked].
 type Lease = coord.Lease
 

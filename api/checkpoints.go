@@ -9,12 +9,12 @@ import (
 	"github.com/miwnode/miwnode/internal/hook/apphook"
 )
 
-// putCheckpoint stores a value, or the mark done, under the token of the key's current grant.
+// putCheckpoint stores or deletes a value, or sets the mark done, under the token of the key's current grant.
 func (c *call) putCheckpoint(req CheckpointRequest) (any, int, error) {
 	if err := c.checkCheckpointWriter(req.Key, req.Token); err != nil {
 		return nil, 0, err
 	}
-	return c.proposeAndAccept(http.StatusOK, &fsm.PutCheckpoint{Key: req.Key, Token: req.Token, Sequence: req.Sequence, Value: req.Value, Done: req.Done})
+	return c.proposeAndAccept(http.StatusOK, &fsm.PutCheckpoint{Key: req.Key, Token: req.Token, Sequence: req.Sequence, Value: req.Value, Done: req.Done, Delete: req.Delete})
 }
 
 // checkCheckpointWriter keeps all roles but admin from changing the checkpoints of the nodes' work.
@@ -75,6 +75,9 @@ func (c *call) checkpoints() (any, int, error) {
 	}
 	resp := Checkpoints{Revision: view.Revision(), Age: age, Checkpoints: []Checkpoint{}}
 	if one {
+		if l, ok := view.Lease(key); ok {
+			resp.DeletedSequence = l.DeletedSequence
+		}
 		if stored, ok := view.Checkpoint(key); ok {
 			resp.Checkpoints = append(resp.Checkpoints, checkpointOf(stored))
 			resp.Checkpoints[0].Value = stored.Value

@@ -447,7 +447,7 @@ paths:
           content: {application/json: {schema: {$ref: '#/components/schemas/Checkpoints'}}}
         default: {$ref: '#/components/responses/Error'}
     put:
-      summary: Store the checkpoint of a key, or mark it as done.
+      summary: Store or delete the checkpoint of a held key, or mark it as done.
       description: |
         The token must be that of the key's current grant, and the grant must not be revoked.
         Otherwise the write fails with stale_token. The checkpoint outlives the lease, and a
@@ -457,7 +457,8 @@ paths:
         Give each new value of a grant a higher sequence, and retry a write under the same one.
         A write whose sequence is not above that of the grant's stored write fails with
         etag_mismatch, unless it repeats that write. A delayed request therefore never replaces
-        a newer value. After etag_mismatch, read the checkpoint and continue above its sequence.
+        a newer value. After etag_mismatch, read the checkpoint and continue above its sequence
+        and deleted_sequence.
       operationId: putCheckpoint
       x-roles: [admin, client]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
@@ -1319,12 +1320,14 @@ components:
         sequence: {type: integer, format: int64, minimum: 1, description: Orders the writes of one grant. It is required unless done is set.}
         value: {type: string, contentEncoding: base64, description: At most 64 KiB before encoding. The default is an empty value.}
         done: {type: boolean, description: 'Records that work which runs once has succeeded, and keeps the stored value. It excludes sequence and value.'}
+        delete: {type: boolean, description: 'Deletes the stored value, if there is one, and the checkpoint unless it is done. It excludes value and done, and needs state version 13.'}
     Checkpoints:
       type: object
       properties:
         revision: {$ref: '#/components/schemas/Revision'}
         age: {$ref: '#/components/schemas/Duration'}
         checkpoints: {type: array, items: {$ref: '#/components/schemas/Checkpoint'}}
+        deleted_sequence: {type: integer, format: int64, description: The sequence of the last delete by the current grant of the requested key.}
         next: {type: string}
     Checkpoint:
       type: object

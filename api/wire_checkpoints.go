@@ -2,7 +2,8 @@ package api
 
 import "time"
 
-// CheckpointRequest is the body of PUT /v1/checkpoints. It has either Sequence and Value, or Done.
+// CheckpointRequest is the body of PUT /v1/checkpoints. It has Sequence with Value or Delete, or
+// only Done.
 type CheckpointRequest struct {
 	Key   string `json:"key"`
 	Token uint64 `json:"token"` // of the key's current grant
@@ -12,6 +13,8 @@ type CheckpointRequest struct {
 	Value    []byte `json:"value,omitzero"` // at most 64 KiB
 	// Done records that work which runs once has succeeded, and keeps the stored value.
 	Done bool `json:"done,omitempty"`
+	// Delete deletes the stored value, and the checkpoint unless it is done.
+	Delete bool `json:"delete,omitempty"`
 }
 
 // Checkpoints is the response to GET /v1/checkpoints, ordered by key.
@@ -20,6 +23,8 @@ type Checkpoints struct {
 	Age         *Duration    `json:"age,omitempty"`
 	Checkpoints []Checkpoint `json:"checkpoints"`
 	Next        string       `json:"next,omitempty"`
+	// DeletedSequence is that of the last Delete by the current grant of the requested key.
+	DeletedSequence uint64 `json:"deleted_sequence,omitempty"`
 }
 
 // Checkpoint is what the holders of a key have stored for their successors.

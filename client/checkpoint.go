@@ -51,7 +51,7 @@ func (l *Lease) LastCheckpoint(ctx context.Context) ([]byte, error) {
 // of the cluster is too old for checkpoints, it matches [errors.ErrUnsupported]. After an error the
 // value may have been stored or may still be, but it never replaces that of a later call.
 func (l *Lease) Checkpoint(ctx context.Context, value []byte) error {
-	err := l.whileHeld(ctx, func(ctx context.Context, p *checkpointer) error { return l.writeCheckpoint(ctx, p, value) })
+	err := l.whileHeld(ctx, func(ctx context.Context, p *checkpointer) error { return l.writeCheckpoint(ctx, p, value, false) })
 	if err != nil {
 		return fmt.Errorf("checkpoint %q: %w", l.key, usercode.UnsavedError{Err: err})
 	}
@@ -59,7 +59,24 @@ func (l *Lease) Checkpoint(ctx context.Context, value []byte) error {
 	return nil
 }
 
-func (l *Lease) writeCheckpoint(ctx context.Context, p *checkpointer, value []byte) error {
+// DeleteCheckpoint deletes the value of the key's checkpoint, if it has one, so that a finished job
+// leaves nothing in the cluster. Its order, retries and errors are those of [Lease.Checkpoint].
+//
+// It needs state version 13, so its first use ends the time in which the cluster can be rolled
+// back to 0.3.0. If a member prevents that version, the error matches [errors.ErrUnsupported].
+func (l *Lease) DeleteCheckpoint(ctx context.Context) error {
+	err := l.whileHeld(ctx, func(ctx context.Context, p *checkpointer) error { return l.writeCheckpoint(ctx, p, nil, true) })
+	if errors.Is(err, errNoCheckpoints) || codeOf(err) == "invalid_argument" { // an older node does not know the field
+		err = fmt.Errorf("%w: it needs state version 13: upgrade and start every node of the cluster", errors.ErrUnsupported)
+	}
+	if err != nil {
+		return fmt.Errorf("delete the checkpoint of %q: %w", l.key, usercode.UnsavedError{Err: err})
+	}
+	l.Heartbeat()
+	return nil
+}
+
+func (l *Lease) writeCheckpoint(ctx context.Context, p *checkpointer, value []byte, remove bool) error {
 	if len(value) > maxCheckpoint {
 		return &Error{Code: "invalid_argument", Message: fmt.Sprintf("the value has %d bytes, at most %d are allowed: store the data elsewhere and checkpoint a reference to it", len(value), maxCheckpoint)}
 	}
@@ -69,7 +86,7 @@ func (l *Lease) writeCheckpoint(ctx context.Context, p *checkpointer, value []by
 	case <-ctx.Done():
 		return unavailable(ctx, nil)
 	}
-	body := checkpointRequest{Key: l.key, Token: l.token, Value: bytes.Clone(value)} // an attempt can outlive the call
+	body := checkpointRequest{Key: l.key, Token: l.token, Value: bytes.Clone(value), Delete: remove} // an attempt can outlive the call
 	for {
 		p.sequence++
 		body.Sequence = p.sequence
@@ -85,7 +102,7 @@ func (l *Lease) writeCheckpoint(ctx context.Context, p *checkpointer, value []by
 	}
 }
 
-// readCheckpoint returns the zero value if the key has no checkpoint.
+// readCheckpoint returns only the sequence of the last deletion if the key has no value.
 func (l *Lease) readCheckpoint(ctx context.Context) (storedCheckpoint, error) {
 	var resp checkpointsResponse
 	_, err := l.s.c.do(ctx, request{method: "GET", path: "/v1/checkpoints", query: url.Values{"key": {l.key}}}, &resp)
@@ -94,8 +111,8 @@ func (l *Lease) readCheckpoint(ctx context.Context) (storedCheckpoint, error) {
 		return storedCheckpoint{}, err
 	case resp.Checkpoints == nil: // taking this for no checkpoint would repeat all of the work
 		return storedCheckpoint{}, errors.New("the server is not a miwnode: its response has no list of checkpoints")
-	case len(resp.Checkpoints) == 0:
-		return storedCheckpoint{}, nil
+	case len(resp.Checkpoints) == 0 || resp.Checkpoints[0].Sequence == 0:
+		return storedCheckpoint{Sequence: resp.DeletedSequence}, nil
 	}
 	return resp.Checkpoints[0], nil
 }

@@ -173,10 +173,28 @@ func TestCheckpointAndLimit_OlderCluster(t *testing.T) {
 			}
 			l := p.take("k", Limit(1))
 			wantErr(t, l.Checkpoint(t.Context(), nil), errors.ErrUnsupported)
+			wantErr(t, l.DeleteCheckpoint(t.Context()), errors.ErrUnsupported)
 			_, err := l.LastCheckpoint(t.Context())
 			wantErr(t, err, errors.ErrUnsupported)
 			equal(t, "valid", l.Valid(), true)
 			must(t, l.Release(t.Context()))
 		}
+	})
+}
+
+func TestDeleteCheckpoint(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		ctx, l := t.Context(), c.client(Config{}).take("k")
+		must(t, l.Checkpoint(ctx, []byte("half")))
+		must(t, l.DeleteCheckpoint(ctx))
+		if got, err := l.LastCheckpoint(ctx); got != nil || err != nil {
+			t.Fatalf("after the deletion: %q, %v", got, err)
+		}
+		// A child process deletes with the same token.
+		c.call("PUT", "/v1/checkpoints", fmt.Sprintf(`{"key":"k","token":%d,"sequence":5000000000,"delete":true}`, l.Token()), nil)
+		must(t, l.Checkpoint(ctx, []byte("again")))
+		must(t, l.Release(ctx))
+		wantErr(t, l.DeleteCheckpoint(ctx), ErrReleased)
+		equal(t, "sequence", c.sequence("k"), 5000000001)
 	})
 }

@@ -92,10 +92,12 @@ type checkpointRequest struct {
 	Token    uint64 `json:"token"`
 	Sequence uint64 `json:"sequence"`
 	Value    []byte `json:"value,omitempty"`
+	Delete   bool   `json:"delete,omitempty"`
 }
 
 type checkpointsResponse struct {
-	Checkpoints []storedCheckpoint `json:"checkpoints"`
+	Checkpoints     []storedCheckpoint `json:"checkpoints"`
+	DeletedSequence uint64             `json:"deleted_sequence"`
 }
 
 type storedCheckpoint struct {

@@ -44,14 +44,32 @@ func (l *Lease) LastCheckpoint(ctx context.Context) ([]byte, error) {
 // fsm.ErrUncertain the value may have been stored or may still be, but it never replaces that of a
 // later call.
 func (l *Lease) Checkpoint(ctx context.Context, value []byte) error {
-	if err := l.checkpoint(ctx, value); err != nil {
+	if err := l.checkpoint(ctx, value, false); err != nil {
 		return fmt.Errorf("checkpoint %q: %w", l.Key(), usercode.UnsavedError{Err: err})
 	}
 	l.Heartbeat()
 	return nil
 }
 
-func (l *Lease) checkpoint(ctx context.Context, value []byte) error {
+// DeleteCheckpoint deletes the value of the key's checkpoint, if it has one, so that a finished job
+// leaves nothing in the cluster. The record that a Once has succeeded remains. It is fenced and
+// ordered like [Lease.Checkpoint], and has the same errors.
+//
+// It needs state version 13, so its first use ends the time in which the cluster can be rolled
+// back to 0.3.0. If a member prevents that version, the error matches errors.ErrUnsupported.
+func (l *Lease) DeleteCheckpoint(ctx context.Context) error {
+	err := l.checkpoint(ctx, nil, true)
+	if errors.Is(err, fsm.ErrWrongState) && !errors.Is(err, errors.ErrUnsupported) {
+		err = fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
+	}
+	if err != nil {
+		return fmt.Errorf("delete the checkpoint of %q: %w", l.Key(), usercode.UnsavedError{Err: err})
+	}
+	l.Heartbeat()
+	return nil
+}
+
+func (l *Lease) checkpoint(ctx context.Context, value []byte, remove bool) error {
 	scoped := within(ctx, l.grant.session.ending)
 	defer scoped.end()
 	select {
@@ -66,11 +84,15 @@ func (l *Lease) checkpoint(ctx context.Context, value []byte) error {
 		if c, ok := v.Checkpoint(l.Key()); ok && c.Token == l.Token() { // a child process may have written it
 			l.sequence = max(l.sequence, c.Sequence)
 		}
+		if record, ok := v.Lease(l.Key()); ok && record.Token == l.Token() {
+			l.sequence = max(l.sequence, record.DeletedSequence)
+		}
 		l.sequence++
 		op := &fsm.PutCheckpoint{Key: l.Key(), Token: l.Token(), Sequence: l.sequence, Value: value}
 		if err := errors.Join(checkVersion(v, op), l.endedIn(v)); err != nil {
 			return err
 		}
+		op.Delete = remove // after the check, because Submit raises the version for it
 		res, err := l.c.Submit(scoped, op)
 		if err == nil {
 			err = fsm.ResultErr(res)

@@ -224,3 +224,36 @@ func TestNode_CheckpointsAndLimitsInAMixedCluster(t *testing.T) {
 		equal(t, mustAcquire(t, a, "pool", coord.Limit(2)).Key(), "pool#0", "key")
 	})
 }
+
+func TestDeleteCheckpoint(t *testing.T) {
+	onBoth(t, func(t *testing.T, a, b, _ coord.Cluster) {
+		ctx, first := t.Context(), mustAcquire(t, a, "job")
+		// A child process deletes with the same token.
+		mustSubmit(t, a, &fsm.PutCheckpoint{Key: "job", Token: first.Token(), Sequence: 1 << 40, Delete: true})
+		if err := errors.Join(first.DeleteCheckpoint(ctx), first.Checkpoint(ctx, []byte("half")), first.Release(ctx)); err != nil {
+			t.Fatal(err)
+		}
+		second := mustAcquire(t, b, "job")
+		if err := first.DeleteCheckpoint(ctx); !errors.Is(err, fsm.ErrStaleToken) {
+			t.Errorf("a former holder got %v", err)
+		}
+		wantCheckpoint(t, second, "half")
+		if err := second.DeleteCheckpoint(ctx); err != nil || b.View().CheckpointCount() != 0 {
+			t.Errorf("got %v, and %d checkpoints", err, b.View().CheckpointCount())
+		}
+	})
+}
+
+func TestDeleteCheckpoint_OlderMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seams: func(i int, h *node.TestHooks) {
+			if i == 2 {
+				h.Version = 12
+			}
+		}})
+		l := mustAcquire(t, c.Node(0), "job")
+		if err := l.DeleteCheckpoint(t.Context()); !errors.Is(err, errors.ErrUnsupported) || !strings.Contains(err.Error(), "version 13") {
+			t.Errorf("got %v", err)
+		}
+	})
+}

@@ -30,6 +30,9 @@ func (c *Checkpoint) ByClient() bool { return c.share == clientShare }
 // Checkpoint returns the checkpoint of key.
 func (v *View) Checkpoint(key string) (*Checkpoint, bool) { return v.checkpoints.Get(key) }
 
+// CheckpointCount returns the number of checkpoints, including those that are only marked as done.
+func (v *View) CheckpointCount() int { return v.checkpoints.Len() }
+
 // Checkpoints yields, in key order, the checkpoints whose key has the prefix and is greater than
 // after.
 func (v *View) Checkpoints(prefix, after string) iter.Seq[*Checkpoint] {
@@ -46,15 +49,22 @@ func (s *State) putCheckpoint(op *PutCheckpoint) error {
 	if former != nil {
 		*next = *former
 	}
+	last := l.DeletedSequence
+	if next.Token == op.Token {
+		last = max(last, next.Sequence)
+	}
 	switch {
 	case op.Done:
 		next.Done = true
-	case next.Token != op.Token || next.Sequence < op.Sequence || s.defects.UnorderedCheckpoint:
+	case op.Delete && last < op.Sequence:
+		s.deleteValue(l, op.Sequence)
+		return nil
+	case last < op.Sequence || s.defects.UnorderedCheckpoint:
 		next.Value, next.Token, next.Sequence = append([]byte{}, op.Value...), op.Token, op.Sequence
-	case next.Sequence == op.Sequence && bytes.Equal(next.Value, op.Value):
+	case last == op.Sequence && op.Delete == (last == l.DeletedSequence) && bytes.Equal(next.Value, op.Value):
 		return nil // a retry
 	default:
-		return Errorf(CodeETagMismatch, "the write has sequence %d, but this grant has already written sequence %d: use a higher one for a new value", op.Sequence, next.Sequence)
+		return Errorf(CodeETagMismatch, "the write has sequence %d, but this grant has already written sequence %d: use a higher one for a new value", op.Sequence, last)
 	}
 	next.Key, next.At, next.Revision, next.share = l.Key, s.stamp, s.cluster.revision, max(s.author, l.share)
 	// A checkpoint outlives its lease, so it may not use the reserve of the nodes. The mark of a Once
@@ -74,6 +84,20 @@ func (s *State) putCheckpoint(op *PutCheckpoint) error {
 	return nil
 }
 
+// deleteValue deletes the checkpoint of l's key, except for the mark done.
+func (s *State) deleteValue(l *Lease, sequence uint64) {
+	next := *l
+	next.DeletedSequence = sequence
+	s.putLease(&next)
+	former, ok := s.checkpoints.Delete(l.Key)
+	s.usage.remove(former.cost())
+	if ok && former.Done {
+		mark := &Checkpoint{Key: l.Key, Done: true, At: s.stamp, Revision: s.cluster.revision, share: former.share}
+		s.checkpoints.Set(mark.Key, mark)
+		s.usage.add(mark.cost())
+	}
+}
+
 func (s *State) deleteCheckpoint(op *DeleteCheckpoint) error {
 	former, ok := s.checkpoints.Delete(op.Key)
 	if !ok {
@@ -87,6 +111,8 @@ func checkPutCheckpoint(op *PutCheckpoint) error {
 	switch {
 	case len(op.Value) > MaxCheckpointBytes:
 		return invalid("value", "has %d bytes, at most %d are allowed: store the data elsewhere and checkpoint a reference to it", len(op.Value), MaxCheckpointBytes)
+	case op.Delete && (op.Done || len(op.Value) != 0):
+		return invalid("delete", "cannot be combined with a value or done")
 	case op.Done && (op.Sequence != 0 || len(op.Value) != 0):
 		return invalid("done", "cannot be combined with a value or a sequence")
 	case !op.Done && (op.Sequence == 0 || op.Sequence >= 1<<53):

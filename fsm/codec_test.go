@@ -87,6 +87,7 @@ func wireOps() map[string]fsm.Op {
 // laterFields returns commands with fields that later state versions added.
 func laterFields() map[string]fsm.Op {
 	return map[string]fsm.Op{
+		"checkpoint_delete":   &fsm.PutCheckpoint{Key: "k1", Token: 1<<40 + 1, Sequence: 3, Delete: true},
 		"acquire_limit":       &fsm.Acquire{Key: "k1", SessionId: "s1", Limit: 300},
 		"acquire_min_hold":    &fsm.Acquire{Key: "k1", SessionId: "s1", MinHoldMs: 30_000},
 		"create_worker_stall": &fsm.CreateWorker{WorkerId: workerID("a"), Name: "a", Runtime: "exec", Source: "/bin/a", StallTimeoutMs: 2000},

@@ -42,6 +42,9 @@ const checkpointsVersion = 11
 // slotsVersion is the state version that added Acquire.Limit.
 const slotsVersion = 11
 
+// fencedDeleteVersion is the state version that added PutCheckpoint.Delete.
+const fencedDeleteVersion = 13
+
 // doneReserveVersion is the state version from which a node can mark work as done in a full state.
 const doneReserveVersion = 13
 
@@ -210,7 +213,12 @@ func Needs(op Op) uint32 {
 			return minHoldVersion
 		}
 		return 1
-	case *PutCheckpoint, *DeleteCheckpoint:
+	case *PutCheckpoint:
+		if op.GetDelete() {
+			return fencedDeleteVersion
+		}
+		return checkpointsVersion
+	case *DeleteCheckpoint:
 		return checkpointsVersion
 	case *RecordHold:
 		return minHoldVersion

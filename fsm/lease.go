@@ -96,6 +96,10 @@ type Lease struct {
 	Group            string        // group that granted it; "" if the holder acquired it directly
 	Stuck            *Stuck        // nil unless the run was reported as stuck
 
+	// DeletedSequence is that of the write with which this grant last deleted its checkpoint, or 0.
+	// It keeps a delayed write from restoring the checkpoint.
+	DeletedSequence uint64
+
 	refs acquireRefs
 	runs *runTimes // nil until a start is recorded
 }

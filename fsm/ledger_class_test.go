@@ -18,6 +18,7 @@ func classesLog(t *testing.T) *testLog {
 	l.holdFor("order", "handle-1", 0, "")
 	l.holdFor("import", "handle-2", 60, "")
 	l.holdFor("mailer", "runner-3", 0, "")
+	l.done(&fsm.PutCheckpoint{Key: "k1", Token: l.token("k1"), Sequence: 2, Delete: true})
 	return l
 }
 

@@ -74,6 +74,9 @@ func Check(op Op, version uint32) error {
 func featureOf(op Op) string {
 	switch op := op.(type) {
 	case *PutCheckpoint, *DeleteCheckpoint:
+		if Needs(op) == fencedDeleteVersion {
+			return "deleting a checkpoint under its lease"
+		}
 		return "a checkpoint"
 	case *Acquire:
 		if op.Limit != 0 {

@@ -103,6 +103,8 @@ func TestLimits(t *testing.T) {
 		{"sequence of 0", putCheckpoint("k", 1, 0, ""), "sequence is 0"},
 		{"sequence below 2^53", putCheckpoint("k", 1, 1<<53-1, ""), "has ended"},
 		{"sequence of 2^53", putCheckpoint("k", 1, 1<<53, ""), "below 2^53"},
+		{"delete with a value", &fsm.PutCheckpoint{Key: "k", Token: 1, Sequence: 1, Delete: true, Value: []byte("v")}, "delete cannot be combined"},
+		{"delete with done", &fsm.PutCheckpoint{Key: "k", Token: 1, Delete: true, Done: true}, "delete cannot be combined"},
 		{"done with a value", &fsm.PutCheckpoint{Key: "k", Token: 1, Done: true, Value: []byte("v")}, "done cannot be combined"},
 		{"done with a sequence", &fsm.PutCheckpoint{Key: "k", Token: 1, Done: true, Sequence: 1}, "done cannot be combined"},
 		{"delete the checkpoint of no key", &fsm.DeleteCheckpoint{}, "key must not be empty"},

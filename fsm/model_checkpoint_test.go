@@ -18,10 +18,19 @@ func (t *model) putCheckpoint(op *fsm.PutCheckpoint) *modelResult {
 		return refusal(fsm.CodeStaleToken)
 	case op.Done:
 		c.done = true
-	case c.token == op.Token && c.sequence == op.Sequence && c.value == string(op.Value):
+	case op.Delete && l.deleted == op.Sequence && c.token != op.Token:
 		return modelDone
-	case c.token == op.Token && c.sequence >= op.Sequence:
+	case !op.Delete && c.token == op.Token && c.sequence == op.Sequence && c.value == string(op.Value):
+		return modelDone
+	case c.token == op.Token && c.sequence >= op.Sequence, l.deleted >= op.Sequence:
 		return refusal(fsm.CodeETagMismatch)
+	case op.Delete:
+		l.deleted = op.Sequence
+		if !c.done {
+			delete(t.checkpoints, op.Key)
+			return modelDone
+		}
+		c = modelCheckpoint{done: true}
 	default:
 		c.value, c.set, c.token, c.sequence = string(op.Value), true, op.Token, op.Sequence
 	}
@@ -44,6 +53,10 @@ func (g *generator) checkpointOp(key string) fsm.Op {
 		return &fsm.DeleteCheckpoint{Key: key}
 	case 1:
 		return &fsm.PutCheckpoint{Key: key, Token: g.token(key), Done: true}
+	case 2, 3:
+		if g.model.version >= 13 {
+			return &fsm.PutCheckpoint{Key: key, Token: g.token(key), Sequence: 1 + g.r.Uint64N(4), Delete: true}
+		}
 	}
 	return putCheckpoint(key, g.token(key), 1+g.r.Uint64N(4), pick(g, []string{"", "a", padded(0, 100)}))
 }

@@ -49,6 +49,8 @@ func newGenerator(seed uint64) *generator {
 		g.model.version = 11
 	case seed%8 == 6:
 		g.model.version = 12
+	case seed%16 == 8:
+		g.model.version = 13
 	}
 	return g
 }

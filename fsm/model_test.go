@@ -41,6 +41,8 @@ type modelSession struct {
 }
 
 type modelLease struct {
+	deleted uint64 // the sequence of the last deletion of its checkpoint
+
 	key, session, holder, instance, state, to string
 	token, granted, changed                   uint64
 	delay                                     bool

@@ -199,6 +199,7 @@ func (l *Lease) fill(r *LeaseRecord) {
 	r.Runs = l.runs.record()
 	r.ClientRole = l.share == clientShare
 	r.Limit = uint32(l.limit)
+	r.DeletedSequence = l.DeletedSequence
 }
 
 // LeaseOf is the inverse of [Lease.Record].
@@ -219,6 +220,7 @@ func LeaseOf(r *LeaseRecord) *Lease {
 		Note:             noteOf(r.GetBy(), r.GetReason(), r.GetSuccessor()),
 		Group:            r.GetGroup(),
 		Stuck:            stuckOf(r.GetStuck()),
+		DeletedSequence:  r.GetDeletedSequence(),
 		refs:             r.GetAsks(),
 		runs:             runTimesOf(r.GetRuns()),
 		share:            shareOf(r.GetClientRole()),

@@ -231,7 +231,7 @@ func parseOp(w words, verb string) fsm.Op {
 	case "acquire":
 		return &fsm.Acquire{Key: p["key"], SessionId: p["s"], Holder: p["h"], Wait: w.flags["wait"], LockDelayMs: w.ms("delay"), MinHoldMs: w.ms("hold"), Limit: uint32(w.number("limit", 0))}
 	case "checkpoint":
-		return &fsm.PutCheckpoint{Key: p["key"], Token: w.token(), Sequence: w.number("n", 0), Value: []byte(p["value"]), Done: w.flags["done"]}
+		return &fsm.PutCheckpoint{Key: p["key"], Token: w.token(), Sequence: w.number("n", 0), Value: []byte(p["value"]), Done: w.flags["done"], Delete: w.flags["delete"]}
 	case "delete-checkpoint":
 		return &fsm.DeleteCheckpoint{Key: p["key"]}
 	case "hold":

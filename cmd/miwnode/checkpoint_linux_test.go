@@ -73,6 +73,8 @@ func TestProcess_Checkpoint(t *testing.T) {
 		if got := c.run(under("k", "miwnode checkpoint get")...).ends(0).out; got != value {
 			t.Errorf("got %d bytes that differ from the value", len(got))
 		}
+		c.run("backup", "miw.backup").ends(0).shows("1 checkpoint")
+		c.run("inspect", "miw.backup").ends(0).shows("checkpoints  1")
 	})
 	t.Run("a former holder is refused", func(t *testing.T) {
 		c := c.in(t)

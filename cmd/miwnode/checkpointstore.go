@@ -30,14 +30,14 @@ type checkpointStore struct {
 }
 
 // read returns the current checkpoint, which is zero if there is none, and the revision of the
-// cluster.
-func (s checkpointStore) read(ctx context.Context) (_ api.Checkpoint, revision uint64, _ error) {
+// cluster or, if that is higher, the sequence of the holder's last deletion.
+func (s checkpointStore) read(ctx context.Context) (_ api.Checkpoint, floor uint64, _ error) {
 	var page api.Checkpoints
 	query := url.Values{"key": {s.key}, "consistency": {"linearizable"}}
 	if err := s.send(ctx, api.Request{Method: "GET", Path: checkpointsPath, Query: query}, &page); err != nil || len(page.Checkpoints) == 0 {
-		return api.Checkpoint{}, page.Revision, err
+		return api.Checkpoint{}, max(page.Revision, page.DeletedSequence), err
 	}
-	return page.Checkpoints[0], page.Revision, nil
+	return page.Checkpoints[0], max(page.Revision, page.DeletedSequence), nil
 }
 
 // write stores value under the grant with the given token, within --timeout.

@@ -187,7 +187,8 @@ func offline(cmd *cobra.Command, hidden ...string) *cobra.Command {
 }
 
 func keptState(v *fsm.View) string {
-	return cmdutil.Count(uint64(v.GroupCount()), "group") + ", " + cmdutil.Count(uint64(v.WorkerCount()), "worker")
+	return cmdutil.Count(uint64(v.GroupCount()), "group") + ", " + cmdutil.Count(uint64(v.WorkerCount()), "worker") +
+		", " + cmdutil.Count(uint64(v.CheckpointCount()), "checkpoint")
 }
 
 func grantsResume(v *fsm.View, opts node.RecoverOptions) string {
@@ -242,6 +243,7 @@ func (a *app) showInspection(in *node.Inspection) error {
 	t.row("leases", in.State.LeaseCount())
 	t.row("groups", in.State.GroupCount())
 	t.row("workers", in.State.WorkerCount())
+	t.row("checkpoints", in.State.CheckpointCount())
 	for _, m := range in.Members {
 		t.row(map[bool]string{true: "voter", false: "learner"}[m.Voter], m.NodeID+" "+cell(m.Addr))
 	}
@@ -266,6 +268,6 @@ func inspectionJSON(in *node.Inspection) any {
 		"node_id": in.NodeID, "cluster_id": cluster.ID, "generation": cluster.Generation, "version": cluster.Version,
 		"last_term": in.LastTerm, "last_index": in.LastIndex, "last_event": in.LastEvent.UTC().Format(time.RFC3339Nano), "last_token": in.State.LastToken(),
 		"sessions": in.State.SessionCount(), "leases": in.State.LeaseCount(), "groups": in.State.GroupCount(), "workers": in.State.WorkerCount(),
-		"members": members, "warnings": append([]string{}, in.Warnings...),
+		"checkpoints": in.State.CheckpointCount(), "members": members, "warnings": append([]string{}, in.Warnings...),
 	}
 }

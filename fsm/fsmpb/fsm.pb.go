@@ -5815,7 +5815,10 @@ type PutCheckpoint struct {
 	Value    []byte `protobuf:"bytes,4,opt,name=value,proto3" json:"value,omitempty"`
 	// Records that work which runs once has succeeded, and keeps the value. sequence and value must be
 	// unset. Only DeleteCheckpoint clears it.
-	Done          bool `protobuf:"varint,5,opt,name=done,proto3" json:"done,omitempty"`
+	Done bool `protobuf:"varint,5,opt,name=done,proto3" json:"done,omitempty"`
+	// Deletes the value, and the checkpoint unless it is done. It is ordered by sequence like any write.
+	// value and done must be unset. Since state version 13.
+	Delete        bool `protobuf:"varint,6,opt,name=delete,proto3" json:"delete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5881,6 +5884,13 @@ func (x *PutCheckpoint) GetValue() []byte {
 func (x *PutCheckpoint) GetDone() bool {
 	if x != nil {
 		return x.Done
+	}
+	return false
+}
+
+func (x *PutCheckpoint) GetDelete() bool {
+	if x != nil {
+		return x.Delete
 	}
 	return false
 }
@@ -6781,11 +6791,12 @@ type LeaseRecord struct {
 	Asks             []uint64               `protobuf:"varint,17,rep,packed,name=asks,proto3" json:"asks,omitempty"` // calls that CancelWait can cancel by number; empty = none
 	Group            string                 `protobuf:"bytes,18,opt,name=group,proto3" json:"group,omitempty"`       // the group that granted it
 	Stuck            *StuckRecord           `protobuf:"bytes,19,opt,name=stuck,proto3" json:"stuck,omitempty"`
-	Runs             *RunTimes              `protobuf:"bytes,20,opt,name=runs,proto3" json:"runs,omitempty"`                                  // since state version 7
-	MinHoldMs        uint32                 `protobuf:"varint,21,opt,name=min_hold_ms,json=minHoldMs,proto3" json:"min_hold_ms,omitempty"`    // since state version 8
-	HoldLeftMs       uint32                 `protobuf:"varint,22,opt,name=hold_left_ms,json=holdLeftMs,proto3" json:"hold_left_ms,omitempty"` // since state version 8
-	ClientRole       bool                   `protobuf:"varint,23,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"`   // since state version 10
-	Limit            uint32                 `protobuf:"varint,24,opt,name=limit,proto3" json:"limit,omitempty"`                               // since state version 11
+	Runs             *RunTimes              `protobuf:"bytes,20,opt,name=runs,proto3" json:"runs,omitempty"`                                               // since state version 7
+	MinHoldMs        uint32                 `protobuf:"varint,21,opt,name=min_hold_ms,json=minHoldMs,proto3" json:"min_hold_ms,omitempty"`                 // since state version 8
+	HoldLeftMs       uint32                 `protobuf:"varint,22,opt,name=hold_left_ms,json=holdLeftMs,proto3" json:"hold_left_ms,omitempty"`              // since state version 8
+	ClientRole       bool                   `protobuf:"varint,23,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"`                // since state version 10
+	Limit            uint32                 `protobuf:"varint,24,opt,name=limit,proto3" json:"limit,omitempty"`                                            // since state version 11
+	DeletedSequence  uint64                 `protobuf:"varint,25,opt,name=deleted_sequence,json=deletedSequence,proto3" json:"deleted_sequence,omitempty"` // of the grant's last PutCheckpoint.delete; since state version 13
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -6977,6 +6988,13 @@ func (x *LeaseRecord) GetClientRole() bool {
 func (x *LeaseRecord) GetLimit() uint32 {
 	if x != nil {
 		return x.Limit
+	}
+	return 0
+}
+
+func (x *LeaseRecord) GetDeletedSequence() uint64 {
+	if x != nil {
+		return x.DeletedSequence
 	}
 	return 0
 }
@@ -9588,13 +9606,14 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\n" +
 	"error_type\x18\x04 \x01(\tR\terrorType\x12\x18\n" +
 	"\amessage\x18\x05 \x01(\tR\amessage\x12\x18\n" +
-	"\aattempt\x18\x06 \x01(\x04R\aattempt\"}\n" +
+	"\aattempt\x18\x06 \x01(\x04R\aattempt\"\x95\x01\n" +
 	"\rPutCheckpoint\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x1a\n" +
 	"\bsequence\x18\x03 \x01(\x04R\bsequence\x12\x14\n" +
 	"\x05value\x18\x04 \x01(\fR\x05value\x12\x12\n" +
-	"\x04done\x18\x05 \x01(\bR\x04done\"$\n" +
+	"\x04done\x18\x05 \x01(\bR\x04done\x12\x16\n" +
+	"\x06delete\x18\x06 \x01(\bR\x06delete\"$\n" +
 	"\x10DeleteCheckpoint\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\"\xa3\x02\n" +
 	"\x06Result\x12\x12\n" +
@@ -9676,7 +9695,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x05drain\x18\x06 \x01(\v2\x1a.miwnode.fsm.v1.MarkRecordR\x05drain\x122\n" +
 	"\x06cordon\x18\a \x01(\v2\x1a.miwnode.fsm.v1.MarkRecordR\x06cordon\x12\x1f\n" +
 	"\vclient_role\x18\b \x01(\bR\n" +
-	"clientRole\"\xd3\x05\n" +
+	"clientRole\"\xfe\x05\n" +
 	"\vLeaseRecord\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x1d\n" +
@@ -9706,7 +9725,8 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"holdLeftMs\x12\x1f\n" +
 	"\vclient_role\x18\x17 \x01(\bR\n" +
 	"clientRole\x12\x14\n" +
-	"\x05limit\x18\x18 \x01(\rR\x05limit\"Q\n" +
+	"\x05limit\x18\x18 \x01(\rR\x05limit\x12)\n" +
+	"\x10deleted_sequence\x18\x19 \x01(\x04R\x0fdeletedSequence\"Q\n" +
 	"\vStuckRecord\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\x03R\x02at\x12\x16\n" +

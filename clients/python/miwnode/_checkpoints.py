@@ -38,14 +38,27 @@ class Checkpoints:
     def read(self, lease: Lease, check: Callable[[], None]) -> bytes | None:
         record = self._record(lease, check)
         lease._check_valid()  # or else a successor may have written it
-        if not record.get("sequence"):
+        if "value" not in record:
             return None
         return base64.b64decode(record["value"])
 
     def write(
         self, lease: Lease, value: bytes, check: Callable[[], None],
     ) -> None:
-        body = {"key": lease.key, "token": lease.token, "value": _text(value)}
+        self._change(lease, {"value": _text(value)}, check)
+
+    def delete(self, lease: Lease, check: Callable[[], None]) -> None:
+        try:
+            self._change(lease, {"delete": True}, check)
+        except APIError as e:
+            if e.code == "invalid_argument":  # it does not know the field
+                raise old_node_error("deleting checkpoints") from e
+            raise
+
+    def _change(
+        self, lease: Lease, change: JSON, check: Callable[[], None],
+    ) -> None:
+        body = {"key": lease.key, "token": lease.token, **change}
         lease._check_valid()  # a forked child must not touch the locks
         ticket, deadline = object(), self._deadline()
         try:
@@ -54,7 +67,7 @@ class Checkpoints:
                     f"an earlier checkpoint of {lease.key!r} has not finished")
             while not self._put(lease, body, check):
                 # Another process has written with this token.
-                stored = self._record(lease, check).get("sequence", 0)
+                stored = self._record(lease, check)["sequence"]
                 lease._sequence = max(lease._sequence, stored)
         finally:
             self._writers.leave(lease.key, ticket)
@@ -80,8 +93,11 @@ class Checkpoints:
 
     def _record(self, lease: Lease, check: Callable[[], None]) -> JSON:
         request = Request("GET", f"{_PATH}?key={quote(lease.key, safe='')}")
-        records: list[JSON] = self._call(lease, request, check)["checkpoints"]
-        return records[0] if records else {}
+        response = self._call(lease, request, check)
+        records: list[JSON] = response["checkpoints"]
+        if records and records[0].get("sequence"):
+            return {key: records[0][key] for key in ("sequence", "value")}
+        return {"sequence": response.get("deleted_sequence", 0)}
 
     def _call(
         self, lease: Lease, request: Request, check: Callable[[], None],

@@ -104,6 +104,14 @@ class Lease:
         """
         self._checkpoints.write(self, value, lambda: None)
 
+    def delete_checkpoint(self) -> None:
+        """Delete the stored value, if any. It is ordered like checkpoint.
+
+        It needs state version 13, so its first use ends the time in which the
+        cluster can be rolled back to 0.3.0.
+        """
+        self._checkpoints.delete(self, lambda: None)
+
     def last_checkpoint(self) -> bytes | None:
         """Return the value that a holder of the key stored last, or None."""
         return self._checkpoints.read(self, lambda: None)

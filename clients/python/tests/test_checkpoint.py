@@ -47,6 +47,25 @@ class CheckpointTest(TestCase):
             with self.assertRaisesRegex(miwnode.LeaseLostError, "released"):
                 call()
 
+    def test_delete(self):
+        async def delete():
+            async with miwnode.aio.Client(self.node.socket) as client:
+                async with client.lease(self.key) as lease:
+                    self.assertEqual(await lease.last_checkpoint(), b"again")
+                    await lease.delete_checkpoint()
+
+        with self.client().lease(self.key) as lease:
+            lease.checkpoint(b"half")
+            lease.delete_checkpoint()
+            self.assertIsNone(lease.last_checkpoint())
+            self.node.call(  # as a child process would
+                "PUT", "/v1/checkpoints", key=self.key, token=lease.token,
+                sequence=1 << 40, delete=True)
+            lease.checkpoint(b"again")
+        self.assertRaises(miwnode.LeaseLostError, lease.delete_checkpoint)
+        asyncio.run(delete())
+        self.assertEqual(self.sequence(), 0)
+
     def test_invalid_value(self):
         with self.client().lease(self.key) as lease:
             for value, message in (

@@ -69,6 +69,13 @@ class Lease:
             await self._bridge.call_apart(
                 lambda check: lease._checkpoints.write(lease, value, check))
 
+    async def delete_checkpoint(self) -> None:
+        """Delete the stored value, if any. It is ordered like checkpoint."""
+        lease = self._lease
+        async with self._writing:
+            await self._bridge.call_apart(
+                lambda check: lease._checkpoints.delete(lease, check))
+
     async def last_checkpoint(self) -> bytes | None:
         """Return the value that a holder of the key stored last, or None."""
         return await self._bridge.call_apart(
