@@ -4,6 +4,7 @@ import asyncio
 import functools
 import threading
 import time
+from contextlib import suppress
 from unittest import mock
 
 import miwnode.aio
@@ -35,6 +36,15 @@ async def until(condition):
 
 async def forever(*_):
     await asyncio.Event().wait()
+
+
+async def consume(*_):
+    """Await results that are always ready, like a consumer with a backlog."""
+    queue = asyncio.Queue()
+    while True:
+        queue.put_nowait("message")
+        # Without the task, Python 3.12 would never return to the loop.
+        await asyncio.wait_for(asyncio.create_task(queue.get()), PATIENCE)
 
 
 def lose(lease):
@@ -124,6 +134,68 @@ class AsyncTest(TestCase):
                     lose(lease)
                     task.cancel()
                     await self.assert_ends(task, asyncio.CancelledError)
+
+    @in_loop
+    async def test_cancellation_that_wait_for_drops(self):
+        async def messages():
+            yield await consume()
+
+        async def in_group():
+            async with asyncio.TaskGroup() as group:
+                group.create_task(consume())
+                await forever()
+
+        bodies = {
+            "direct": consume, "task": lambda: asyncio.create_task(consume()),
+            "gather": lambda: asyncio.gather(consume(), forever(), consume()),
+            "nested": lambda: asyncio.wait_for(consume(), PATIENCE),
+            "generator": lambda: messages().__anext__(),
+        }
+        if hasattr(asyncio, "TaskGroup"):
+            bodies["group"] = in_group
+        before = asyncio.all_tasks()
+        for name, body in bodies.items():
+            for turns in range(3):
+                with self.subTest(name, turns=turns):
+                    task, lease = await self.hold(body)
+                    for _ in range(turns):
+                        await asyncio.sleep(0)
+                    lease._lease._ask_to_stop()  # it stays valid
+                    await self.assert_ends(task, miwnode.LeaseLostError)
+                    await until(lambda: asyncio.all_tasks() == before)
+
+    @in_loop
+    async def test_consumer_with_a_backlog_stops_and_saves_its_state(self):
+        async def work(lease):
+            started.set()
+            with suppress(asyncio.CancelledError):
+                await consume()
+            await asyncio.wait_for(asyncio.sleep(0.3), PATIENCE)
+            await lease.checkpoint(b"saved")
+            saved.set()
+
+        started, saved = asyncio.Event(), asyncio.Event()
+        await self.client.put_group(self.key, ["a"])
+        async with self.client.join(self.key, work):
+            await started.wait()
+        self.assertTrue(saved.is_set())
+
+    @in_loop
+    async def test_loss_cancels_again_but_not_the_cleanup(self):
+        async def body():
+            with suppress(asyncio.CancelledError):
+                await forever()
+            try:
+                await forever()
+            finally:
+                await asyncio.wait_for(asyncio.sleep(0.4), PATIENCE)
+                cleaned.set()
+
+        cleaned = asyncio.Event()
+        task, lease = await self.hold(body)
+        lose(lease)
+        await self.assert_ends(task, miwnode.LeaseLostError)
+        self.assertTrue(cleaned.is_set())
 
     @in_loop
     async def test_other_cancellation_takes_precedence(self):

@@ -92,6 +92,9 @@ class Lease:
             self._cancel_work = lambda: None
         await self._bridge.clean_up(self._lease.release)
 
+    def _is_lost(self) -> bool:
+        return not self.valid and not self._lease._released
+
     def _watch(self) -> None:
         """Cancel the work in time, whatever the session's thread is doing."""
         self._timer.cancel()
@@ -115,7 +118,7 @@ class LeaseBlock:
             raise RuntimeError("call client.lease again for each block")
         self._entered = True
         self._lease = await self._acquire()
-        self._scope = CancelScope()
+        self._scope = CancelScope(self._lease._is_lost)
         self._lease._cancel_work = self._scope.cancel
         return self._lease
 

@@ -12,6 +12,7 @@ from .. import _member
 from .._errors import ConfigError
 from .._run import RESTART_AFTER, Run
 from ._bridge import Bridge, wait_to_end
+from ._cancellation import Cancellation
 from ._lease import Lease, task_stack
 
 Work = Callable[[Lease], Awaitable[object]]
@@ -109,7 +110,8 @@ class Member:
         lease = Lease(run.lease, self._bridge)
         task = self._bridge.loop.create_task(
             self._run(run, lease), name=f"miwnode-{lease.key}")
-        lease._task, lease._cancel_work = task, task.cancel
+        lease._task = task
+        lease._cancel_work = Cancellation(task, lease._is_lost).start
         self._tasks.add(task)
         task.add_done_callback(finish)
 

@@ -9,10 +9,11 @@ from __future__ import annotations
 import asyncio
 import sys
 import traceback
+from collections.abc import Callable
 from typing import Any
 from weakref import WeakKeyDictionary
 
-_MESSAGE = "miwnode: the work on a lease must stop"
+from ._cancellation import MESSAGE, Cancellation
 
 # The open scopes that have cancelled each task, as in Task.cancelling.
 _cancelling: WeakKeyDictionary[asyncio.Task[Any], int] = WeakKeyDictionary()
@@ -28,9 +29,10 @@ def current_task() -> asyncio.Task[Any]:
 class CancelScope:
     """The code that the current task runs from now until close."""
 
-    def __init__(self) -> None:
+    def __init__(self, lost: Callable[[], bool]) -> None:
         self.cancelled = False
         self._task = current_task()
+        self._cancellation = Cancellation(self._task, lost)
         self._closed = False
         self._before = self._requests()
         self._handling = sys.exc_info()[1]
@@ -38,7 +40,7 @@ class CancelScope:
         self._gathering = False  # gather may drop the message
 
     def cancel(self) -> None:
-        """Cancel the block once. Only a callback of the loop may call it."""
+        """Cancel the block. Only a callback of the loop may call it."""
         if self._closed or self.cancelled:
             return
         self.cancelled = True
@@ -48,11 +50,12 @@ class CancelScope:
                 self._awaited()[-1], "_cancel_requested", True)
             self._note_pending()
             self._task.get_loop().call_soon(self._note_pending)
-        self._task.cancel(_MESSAGE)
+        self._cancellation.start()
 
     def close(self, error: BaseException | None) -> bool:
         """Report whether error is a cancellation by this scope alone."""
         self._closed = True
+        self._cancellation.close()
         if not self.cancelled:
             return False
         if sys.version_info >= (3, 11):
@@ -82,7 +85,7 @@ class CancelScope:
         futures = self._awaited()
         self._merged |= any(
             getattr(task, "_must_cancel", False)
-            and getattr(task, "_cancel_message", None) != _MESSAGE
+            and getattr(task, "_cancel_message", None) != MESSAGE
             for task in (*futures, *getattr(futures[-1], "_children", ())))
 
     def _has_other_cancellation(self, error: BaseException | None) -> bool:
@@ -91,7 +94,7 @@ class CancelScope:
         while (isinstance(error, asyncio.CancelledError)
                and error is not self._handling):
             if error.args or not _is_from_child(error):
-                marked.append(error.args == (_MESSAGE,))
+                marked.append(error.args == (MESSAGE,))
             error = error.__context__
         return not all(marked) and not (self._gathering and len(marked) == 1)
 
