@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
@@ -61,10 +62,11 @@ func (r *autoRecovery) markSubstitute() error {
 // observe records which voters the join names list. It looks up nothing once it has seen them all.
 func (r *autoRecovery) observe(ctx context.Context, leader string) {
 	n, old := r.n, r.observed.Get().ListedVoters
+	lookup := sync.OnceValue(func() joinLookup { return r.resolve(ctx, 0) }) // an earlier one may predate a voter
 	var listed []string
 	for _, id := range distinct(append(n.raft.Voters(), leader)) { // a new member has no configuration yet
 		addr, err := n.book.Resolve(id)
-		if id != n.ident.ID && (slices.Contains(old, id) || err == nil && r.lists(ctx, r.resolve(ctx, surveyInterval).Answer, addr)) {
+		if id != n.ident.ID && (slices.Contains(old, id) || err == nil && r.lists(ctx, lookup().Answer, addr)) {
 			listed = append(listed, id)
 		}
 	}
