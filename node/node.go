@@ -70,6 +70,7 @@ type Node struct {
 	mismatches checksum.Mismatches
 	snapshots  raftstore.SnapshotHealth
 	attention  attentionState
+	replicas   replicaCalls
 	faults     faultState
 	inbound    inboundState
 	address    addressState

@@ -63,6 +63,7 @@ func (n *Node) methods() map[transport.Method]handler {
 		protocol.MethodRecover:      handle(n.recovery.handleRecover),
 		protocol.MethodDelay:        handle(n.handleDelay),
 		protocol.MethodAttention:    handle(n.handleAttention),
+		protocol.MethodReplica:      n.replicas.handle,
 		protocol.MethodUpgrade:      n.withReplication(handle(withoutPeer(n.handleUpgrade))),
 	}
 }

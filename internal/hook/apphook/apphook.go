@@ -33,6 +33,11 @@ type Node interface {
 	ServiceURL(*fsm.Session) string
 	// Dial connects to host:port on the node's network.
 	Dial(ctx context.Context, addr string) (net.Conn, error)
+	// Call sends body to the process of a node's session, even after this node has stopped. The reply
+	// is empty if that process has no handler or runs an older release. The handler may run twice.
+	Call(ctx context.Context, s *fsm.Session, body []byte) (reply []byte, err error)
+	// HandleCalls sets the handler of the calls from other nodes.
+	HandleCalls(func(body []byte) (reply []byte))
 }
 
 // Of returns the Node of a *node.Node, and nil for any other value. Package node sets it.

@@ -67,6 +67,7 @@ const (
 	MethodSurvey       transport.Method = 24
 	MethodRecover      transport.Method = 25
 	MethodDialBack     transport.Method = 26
+	MethodReplica      transport.Method = 27
 )
 
 // LeaderCommitFunc commits a leader's own commands in one entry, and only in the given term.

@@ -1,0 +1,58 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/protocol"
+	"github.com/miwnode/miwnode/transport"
+)
+
+// This file carries calls between the Apps of two nodes.
+
+// replicaCalls holds the App's handler.
+type replicaCalls struct {
+	handler atomic.Pointer[func([]byte) []byte]
+}
+
+func (c *replicaCalls) handle(_ context.Context, _ transport.Identity, body []byte) (proto.Message, error) {
+	if h := c.handler.Load(); h != nil {
+		return wrapperspb.Bytes((*h)(body)), nil
+	}
+	return wrapperspb.Bytes(nil), nil
+}
+
+func (a appMethods) HandleCalls(handler func([]byte) []byte) { a.n.replicas.handler.Store(&handler) }
+
+func (a appMethods) Call(ctx context.Context, s *fsm.Session, body []byte) ([]byte, error) {
+	addr, err := a.n.book.Resolve(s.NodeID)
+	if err != nil {
+		return nil, err
+	}
+	t := a.n.trans.Load()
+	if t == nil {
+		return nil, transport.ErrClosed
+	}
+	out, peer, err := t.Call(ctx, addr, s.NodeID, protocol.MethodReplica, body)
+	if errors.Is(err, transport.ErrClosed) { // this node has stopped
+		if t, err = transport.NewClient(a.n.clientConfig()); err != nil {
+			return nil, err
+		}
+		defer t.Close()
+		out, peer, err = t.Call(ctx, addr, s.NodeID, protocol.MethodReplica, body)
+	}
+	if err = fromWire(err); err != nil && !errors.Is(err, fsm.ErrInvalidArgument) { // older releases refuse the method
+		return nil, err
+	}
+	if peer.Nonce != s.Nonce {
+		return nil, errors.New("it has restarted")
+	}
+	var reply wrapperspb.BytesValue
+	err = proto.Unmarshal(out, &reply)
+	return reply.Value, err
+}
