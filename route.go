@@ -45,6 +45,10 @@ type RouteConfig struct {
 // no owner in time, no handler has seen it, and the response is 503 with Retry-After. If the owner
 // fails after the request may have reached it, the response is 502. A request is never repeated.
 //
+// A forwarded request passes through the middleware of both replicas, and the handler gets it as the
+// first one had it. If a middleware makes that impossible, for example by consuming the body, the
+// response is 500 and names the cause. Middleware that must run once belongs in the handler of Serve.
+//
 // Keep the HTTP server running until Run has returned, and then shut it down gracefully. Streams of
 // server-sent events that this replica forwards end when Run returns.
 func (a *App) Route(keyOf func(*http.Request) string, options ...func(*RouteConfig)) http.Handler {

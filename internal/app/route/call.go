@@ -21,6 +21,7 @@ type call struct {
 	http.ResponseWriter
 	server *server
 	method string
+	ctx    context.Context
 	cancel context.CancelCauseFunc
 
 	// Only the handler changes these.
@@ -60,7 +61,7 @@ func (c *call) interrupt() {
 	case c.conn != nil:
 		_ = c.conn.Close()
 	default:
-		control := http.NewResponseController(c.ResponseWriter)
+		control := controllerOf(c.ResponseWriter)
 		_, _ = control.SetReadDeadline(time.Now()), control.SetWriteDeadline(time.Now()) // a middleware may hide them
 	}
 }
@@ -103,6 +104,22 @@ func (c *call) FlushError() error {
 	return http.NewResponseController(c.ResponseWriter).Flush()
 }
 
+// CloseNotify is deprecated, but Gin's streams panic without it.
+func (c *call) CloseNotify() <-chan bool {
+	closed := make(chan bool, 1)
+	context.AfterFunc(c.ctx, func() { closed <- true })
+	return closed
+}
+
+// WriteHeaderNow is a method of Gin's ResponseWriter, which WebSocket libraries call before Hijack.
+func (c *call) WriteHeaderNow() {
+	for w := c.ResponseWriter; w != nil; w = unwrap(w) {
+		if deferred, ok := w.(interface{ WriteHeaderNow() }); ok {
+			deferred.WriteHeaderNow()
+		}
+	}
+}
+
 func (c *call) Unwrap() http.ResponseWriter { return c.ResponseWriter }
 
 func (c *call) Hijack() (net.Conn, *bufio.ReadWriter, error) {
@@ -123,6 +140,8 @@ type hijackedConn struct {
 	net.Conn
 	server *server
 }
+
+func (c *hijackedConn) CloseWrite() error { return closeWrite(c.Conn) }
 
 func (c *hijackedConn) Close() error {
 	c.server.hijacked.Delete(c)

@@ -3,6 +3,7 @@ package route
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"time"
 
@@ -29,13 +30,31 @@ func badGateway(w http.ResponseWriter) {
 	http.Error(w, "the replica that serves this request has not responded; it may have been processed", http.StatusBadGateway)
 }
 
-// warn logs a failed request, unless it has logged msg recently.
+// cannotForward refuses a request that the owner's handler would not get as it is.
+func (r *Router) cannotForward(w http.ResponseWriter, req *http.Request, cause error) {
+	r.logRarely(slog.LevelWarn, "a request cannot be forwarded; responding with 500", "path", req.URL.Path, "error", cause)
+	http.Error(w, "this request cannot be forwarded, and was not processed: "+cause.Error(), http.StatusInternalServerError)
+}
+
+// refuseUnknown logs no warning, because a client can usually choose the key.
+func (r *Router) refuseUnknown(w http.ResponseWriter, key string) {
+	r.logRarely(slog.LevelInfo, "no replica declares the key of a request; responding with 503", "key", key)
+	w.Header().Set("Retry-After", "1")
+	http.Error(w, "no replica declares the key of this request; it was not processed", http.StatusServiceUnavailable)
+}
+
+// warn logs a failed request.
 func (r *Router) warn(msg, key string, err error) {
+	r.logRarely(slog.LevelWarn, msg, "key", key, "error", err)
+}
+
+// logRarely logs msg, unless it has done so recently.
+func (r *Router) logRarely(level slog.Level, msg string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if now := time.Now(); now.Sub(r.warnedAt[msg]) >= warnInterval {
 		r.warnedAt[msg] = now
-		r.log.Warn(msg, "key", key, "error", err)
+		r.log.Log(context.Background(), level, msg, args...)
 	}
 }
 
@@ -46,11 +65,15 @@ func (r *Router) reportRefusal(v *fsm.View, key string, err error) {
 		err = fmt.Errorf("%w; this replica is %w", err, unready)
 	}
 	r.warn("no owner has taken a request; responding with 503", key, err)
-	if _, owner := Holder(v, key); owner == nil || r.node.MemberErr() != nil {
-		return
+	if _, owner := Holder(v, key); owner != nil && r.node.MemberErr() == nil {
+		r.list(key, "a request for it got status 503", err)
 	}
+}
+
+// list adds key to the work that needs attention.
+func (r *Router) list(key, summary string, err error) {
 	r.mu.Lock()
-	r.refused = attention.Failed(key, "a request for it got status 503", err.Error(), time.Now().UnixNano())
+	r.refused = attention.Failed(key, summary, err.Error(), time.Now().UnixNano())
 	r.mu.Unlock()
 	r.reportOnce.Do(func() { context.AfterFunc(r.stopped, attention.Register(r.c.InstanceID(), r.findings)) })
 }

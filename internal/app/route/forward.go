@@ -6,17 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptrace"
-	"net/http/httputil"
-	"net/url"
-	"strings"
-	"sync/atomic"
+	"net/textproto"
+	"sync"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 const (
@@ -25,9 +23,18 @@ const (
 	// idleTimeout is shorter than that of the usual server. A request fails if the server closes its
 	// connection while it is being sent.
 	idleTimeout = 2 * time.Second
+	// continueTimeout is how long a body waits for "100 Continue", which a proxy may not pass on.
+	continueTimeout = 5 * time.Second
+	// deadlineGrace is how long the owner may still respond after the deadline of a request. The
+	// middleware that has set it runs there too, and decides what the response is.
+	deadlineGrace = time.Second
 )
 
-var errOwnerDied = errors.New("the owner's session has expired")
+var (
+	errMisdirected = errors.New("another replica has responded: check that each replica has an MIW_SERVICE_URL of its own")
+	errStranger    = errors.New("the response does not come from Route: check MIW_SERVICE_URL, and that all replicas mount Route alike")
+	errStopped     = errors.New("this replica has stopped")
+)
 
 // forwarder sends requests to other replicas.
 type forwarder struct {
@@ -35,181 +42,205 @@ type forwarder struct {
 	transport *http.Transport
 }
 
+// sessionKey is the context key of the session to which a request is sent.
+type sessionKey struct{}
+
 func newForwarder(r *Router, tlsConfig *tls.Config) *forwarder {
 	t := &http.Transport{
-		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
-			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-			defer cancel()
-			return r.node.Dial(ctx, addr)
-		},
-		TLSClientConfig: tlsConfig.Clone(), TLSHandshakeTimeout: dialTimeout,
-		IdleConnTimeout: idleTimeout, MaxIdleConnsPerHost: 256, DisableCompression: true,
+		DialContext: r.dial, TLSClientConfig: tlsConfig.Clone(), TLSHandshakeTimeout: dialTimeout,
+		IdleConnTimeout: idleTimeout, MaxIdleConnsPerHost: 256, DisableCompression: true, ExpectContinueTimeout: continueTimeout,
 	}
 	if t.TLSClientConfig != nil {
 		t.TLSClientConfig.NextProtos = nil // an upgrade needs HTTP/1.1
 	}
 	context.AfterFunc(r.stopped, t.CloseIdleConnections)
+	r.node.HandleCalls(r.answer)
 	return &forwarder{r, t}
 }
 
+// dial connects to a replica. A replica keeps its address for as long as its node runs. So if the node
+// responds after the connection was made, the connection does not lead to a later user of that address.
+func (r *Router) dial(ctx context.Context, _, addr string) (net.Conn, error) {
+	limit, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	conn, err := r.node.Dial(limit, addr)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := r.ask(ctx, ctx.Value(sessionKey{}).(*fsm.Session), query{}); err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	return conn, nil
+}
+
+// exchange is one attempt to forward a request.
+type exchange struct {
+	*forwarder
+	to     target
+	w      http.ResponseWriter
+	req    *http.Request
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	status *status // of the receiver
+	upload *upload // nil without a body
+
+	valid, connected bool          // how far the transport has got with the request
+	writeTimeout     time.Duration // of this replica's server
+}
+
 // forward sends req to another replica and copies its response. It returns an error only if it got
-// no connection, in which case it has touched neither req's body nor w.
+// no connection, in which case req can still be served. It may replace req.Body; see finishUpload.
 func (f *forwarder) forward(to target, deadline time.Time, w http.ResponseWriter, req *http.Request) (err error) {
-	ctx, cancel := context.WithCancelCause(req.Context())
-	defer cancel(nil)
-	defer context.AfterFunc(f.r.untilDead(to), func() { cancel(errOwnerDied) })()
-	var connected atomic.Bool
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
-	to.hop.wait = time.Until(deadline)
-	body := &requestBody{}
-	proxy := httputil.ReverseProxy{
-		Transport: f.transport,
-		ErrorLog:  slog.NewLogLogger(f.r.log.Handler(), slog.LevelDebug),
-		Rewrite:   func(p *httputil.ProxyRequest) { rewrite(p, to, body) },
-		ModifyResponse: func(resp *http.Response) error {
-			for name := range resp.Header { // middleware has run on both replicas
-				w.Header().Del(name)
-			}
-			if req.ProtoMajor == 1 && req.ContentLength != 0 && !body.read.Load() {
-				// Otherwise the server discards the rest of the body before it sends the response.
-				w.Header().Set("Connection", "close")
-			}
-			if isEventStream(req.Method, resp.Header) {
-				resp.Body = &eventStream{resp.Body, context.AfterFunc(f.r.stopped, func() { cancel(nil) })}
+	if err := req.Context().Err(); err != nil {
+		return err
+	}
+	x, p := &exchange{forwarder: f, to: to, w: w, req: req}, f.r.peerOf(to)
+	x.ctx, x.cancel = context.WithCancelCause(context.WithValue(context.WithoutCancel(req.Context()), sessionKey{}, to.session))
+	defer x.cancel(nil)
+	defer context.AfterFunc(p.alive, func() { x.cancel(errOwnerDied) })()
+	detach := context.AfterFunc(req.Context(), func() {
+		if req.Context().Err() == context.DeadlineExceeded {
+			_ = syncutil.Sleep(x.ctx, deadlineGrace)
+		}
+		x.cancel(context.Cause(req.Context()))
+	})
+	defer detach()
+
+	if x.status = p.status.Load(); x.status == nil || time.Since(x.status.at) > statusLifetime {
+		if x.status, err = f.r.ask(x.ctx, to.session, query{}); err != nil {
+			return x.describe(err)
+		}
+		p.status.Store(x.status)
+	}
+	x.to.hop.wait = time.Until(deadline)
+	resp, err := x.roundTrip()
+	if x.upload != nil && x.upload.client.err() != io.EOF && req.ProtoMajor == 1 {
+		keepBody(w)
+	}
+	defer x.limitWrite() // for what the server writes afterwards
+	switch {
+	case !x.valid && x.ctx.Err() == nil:
+		f.r.cannotForward(w, req, err)
+		return nil
+	case !x.connected:
+		return x.describe(err)
+	case err != nil:
+		x.fail(err)
+		return nil
+	}
+	defer resp.Body.Close()
+	switch {
+	case resp.Header.Get(replyHeader) == replyMisdirected:
+		f.r.reportRefusal(f.r.c.View(), to.key, x.describe(errMisdirected))
+		unavailable(w)
+	case x.fromStranger(resp):
+		f.r.list(to.key, "a request for it got status 502", x.describe(errStranger))
+		x.fail(errStranger)
+	case resp.StatusCode == http.StatusSwitchingProtocols:
+		detach() // a hijacked connection outlasts the context of its request
+		x.tunnel(resp)
+	default:
+		x.copyResponse(resp)
+	}
+	return nil
+}
+
+func (x *exchange) describe(err error) error {
+	return fmt.Errorf("forward to node %s at %s: %w", x.to.session.NodeID, x.to.url, err)
+}
+
+func (x *exchange) roundTrip() (*http.Response, error) {
+	var mu sync.Mutex
+	returned := false
+	defer func() {
+		mu.Lock()
+		defer mu.Unlock()
+		returned = true
+	}()
+	out, err := x.newRequest(httptrace.WithClientTrace(x.ctx, &httptrace.ClientTrace{
+		GetConn: func(string) { x.valid = true },
+		GotConn: func(httptrace.GotConnInfo) {
+			x.connected = true
+			x.liftDeadlines()
+		},
+		Got1xxResponse: func(status int, header textproto.MIMEHeader) error { // on another goroutine
+			mu.Lock()
+			defer mu.Unlock()
+			if !returned && status != http.StatusContinue { // reading the body sends that one
+				x.copyInformational(status, http.Header(header))
 			}
 			return nil
 		},
-		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, cause error) {
-			cause = fmt.Errorf("forward to node %s at %s: %w", to.session.NodeID, to.url, cause)
-			if !connected.Load() {
-				err = cause
-				return
-			}
-			if req.Context().Err() == nil {
-				f.r.warn("the owner has not responded to a request; responding with 502", to.key, cause)
-			}
-			badGateway(w)
-		},
+	}))
+	if err != nil {
+		return nil, err
 	}
-	proxy.ServeHTTP(w, req.WithContext(ctx))
-	return err
+	return x.transport.RoundTrip(out)
 }
 
-// rewrite addresses a request to another replica, whose server should see it as this one's did.
-func rewrite(p *httputil.ProxyRequest, to target, body *requestBody) {
-	if original, err := url.ParseRequestURI(p.In.RequestURI); err == nil { // before any http.StripPrefix
-		p.Out.URL = original
-	}
-	p.Out.URL.Scheme, p.Out.URL.Host, _ = strings.Cut(to.url, "://")
-	p.Out.Header["X-Forwarded-For"] = p.In.Header["X-Forwarded-For"]
-	p.SetXForwarded()
-	for _, name := range []string{"Forwarded", "X-Forwarded-Host", "X-Forwarded-Proto"} {
-		if values, ok := p.In.Header[name]; ok {
-			p.Out.Header[name] = values
+// liftDeadlines leaves the timeouts to the owner's server, where the handler can change them.
+func (x *exchange) liftDeadlines() {
+	if s, ok := x.req.Context().Value(http.ServerContextKey).(*http.Server); ok {
+		if s.ReadTimeout > 0 {
+			_ = controllerOf(x.w).SetReadDeadline(time.Time{})
+		}
+		if s.WriteTimeout > 0 && controllerOf(x.w).SetWriteDeadline(time.Time{}) == nil {
+			x.writeTimeout = s.WriteTimeout
 		}
 	}
-	p.Out.Header.Set(hopHeader, to.hop.String())
+}
 
-	// http.Transport repeats a request that it considers idempotent if a reused connection fails,
-	// unless the request has a body that it cannot get again.
-	body.r, p.Out.GetBody = p.Out.Body, nil
-	if body.r == nil {
-		body.r = http.NoBody
-		if !repeatable(p.Out) {
-			return
-		}
+// limitWrite applies the server's WriteTimeout to the next write, because the owner cannot end a
+// write to a client that has stopped reading.
+func (x *exchange) limitWrite() {
+	if x.writeTimeout > 0 {
+		_ = controllerOf(x.w).SetWriteDeadline(time.Now().Add(x.writeTimeout))
 	}
-	p.Out.Body = body
 }
 
-// repeatable reports whether http.Transport considers req idempotent.
-func repeatable(req *http.Request) bool {
-	switch req.Method {
-	case "", http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
-		return true
+// reportFailure tells the receiver that the body has failed, and returns whether it knows.
+func (x *exchange) reportFailure(info *bodyInfo, f *bodyFailure) bool {
+	if x.status.Key == "" || info.ID == "" {
+		return x.status.Key != "" && info.Failure != nil
 	}
-	return req.Header["Idempotency-Key"] != nil || req.Header["X-Idempotency-Key"] != nil
-}
-
-// requestBody stays open after a failed attempt to connect, and records whether it has been read to
-// its end.
-type requestBody struct {
-	r    io.Reader
-	read atomic.Bool
-}
-
-func (b *requestBody) Read(p []byte) (int, error) {
-	n, err := b.r.Read(p)
-	b.read.Store(err != nil)
-	return n, err
-}
-
-func (*requestBody) Close() error { return nil }
-
-// eventStream is a response that ends when the Router stops, because http.Server.Shutdown would
-// wait for it forever. Its client reconnects to another replica.
-type eventStream struct {
-	io.ReadCloser
-	unwatch func() bool // false if the Router has stopped
-}
-
-func (s *eventStream) Read(p []byte) (int, error) {
-	n, err := s.ReadCloser.Read(p)
-	if err != nil && !s.unwatch() {
-		err = io.EOF
-	}
-	return n, err
-}
-
-func (s *eventStream) Close() error {
-	s.unwatch()
-	return s.ReadCloser.Close()
-}
-
-// untilDead returns a context that is cancelled if the target's session ends other than by a graceful
-// stop, so that no request waits for a frozen host. A replica that stops gracefully still completes
-// its requests.
-func (r *Router) untilDead(to target) context.Context {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	id := to.session.ID
-	if ctx, ok := r.peers[id]; ok {
-		return ctx
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	r.peers[id] = ctx
-	go func() {
-		if r.awaitEnd(to.session, to.revision).Died() {
-			cancel()
-		}
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		delete(r.peers, id)
-	}()
-	return ctx
-}
-
-// awaitEnd returns why a session that was live at a revision has ended. It returns 0 if the Router
-// stops first. Its watch also makes a learner get the changes of the session's leases at once.
-func (r *Router) awaitEnd(s *fsm.Session, revision uint64) fsm.EndReason {
-	changed, unwatch := r.c.Watch(fsm.SessionTopic(s.ID))
-	defer unwatch()
+	ctx, cancel := context.WithTimeout(x.ctx, dialTimeout)
+	defer cancel()
 	for {
-		v := r.c.View()
-		if _, live := v.Session(s.ID); !live {
-			events, _ := v.Events(fsm.AfterRevision(revision))
-			for e := range events {
-				if e.Type == fsm.EventInstanceLeft && e.Who.InstanceID == s.InstanceID {
-					return e.EndReason
-				}
-			}
-			return fsm.EndExpired // the event is no longer kept
+		if st, err := x.r.ask(ctx, x.to.session, query{info.ID, f}); err == nil && st.Recorded {
+			return true
 		}
-		revision = v.Revision()
-		select {
-		case <-changed:
-		case <-r.stopped.Done():
-			return 0
+		if syncutil.Sleep(ctx, redialInterval) != nil { // the request may still be in its middleware
+			return false
 		}
+	}
+}
+
+// fromStranger reports whether resp claims success, although no request has ever arrived through the
+// receiver's URL. Other responses without replyHeader are taken for those of its middleware.
+func (x *exchange) fromStranger(resp *http.Response) bool {
+	if x.status.Key == "" || x.status.Reached || resp.Header[replyHeader] != nil || resp.StatusCode >= http.StatusMultipleChoices {
+		return false
+	}
+	st, err := x.r.ask(x.ctx, x.to.session, query{})
+	return err == nil && !st.Reached
+}
+
+// fail responds to a request that may have reached a handler.
+func (x *exchange) fail(cause error) {
+	var bodyErr error
+	if x.upload != nil {
+		bodyErr = x.upload.client.err()
+	}
+	switch {
+	case errors.As(bodyErr, new(*http.MaxBytesError)):
+		http.Error(x.w, bodyErr.Error(), http.StatusRequestEntityTooLarge)
+	case bodyErr != nil && bodyErr != io.EOF && bodyErr != http.ErrBodyReadAfterClose:
+		http.Error(x.w, "the body of the request is incomplete or invalid", http.StatusBadRequest)
+	default:
+		if x.req.Context().Err() == nil {
+			x.r.warn("the owner has not responded to a request; responding with 502", x.to.key, x.describe(cause))
+		}
+		badGateway(x.w)
 	}
 }

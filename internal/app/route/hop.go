@@ -7,8 +7,7 @@ import (
 )
 
 // hopHeader marks a forwarded request. Its value is "TOKEN COUNT MILLISECONDS", and is part of the
-// protocol between releases. A client that sets it can make only its own request fail, but that
-// failure is logged and listed like any other.
+// protocol between releases. A client that sets it can make only its own request fail.
 const hopHeader = "Miw-Route"
 
 // maxHops limits how often a request is forwarded.
@@ -21,14 +20,17 @@ type hop struct {
 	token uint64        // the request may be forwarded only to a grant with a higher token
 	count uint          // how often it has been forwarded
 	wait  time.Duration // how long it may still wait for an owner
+
+	// unverified means that these may come from a client, so a refusal says nothing about the cluster.
+	unverified bool
 }
 
 func (h hop) String() string {
 	return fmt.Sprintf("%d %d %d", h.token, h.count, max(0, h.wait.Milliseconds()))
 }
 
-// takeHop returns req without the header, which a handler might copy into a request of its own, and
-// the header's value. The wait is at most timeout.
+// takeHop returns req without the headers of forwarding, which a handler might copy into a request of
+// its own, and the value of hopHeader. The wait is at most timeout.
 func takeHop(req *http.Request, timeout time.Duration) (*http.Request, hop) {
 	values := req.Header[hopHeader]
 	if len(values) == 0 {
@@ -37,7 +39,8 @@ func takeHop(req *http.Request, timeout time.Duration) (*http.Request, hop) {
 	req = req.WithContext(req.Context())
 	req.Header = req.Header.Clone()
 	delete(req.Header, hopHeader)
-	var h hop
+	delete(req.Header, envelopeHeader)
+	h := hop{unverified: true}
 	var ms uint32
 	if _, err := fmt.Sscan(values[0], &h.token, &h.count, &ms); err != nil {
 		return req, hop{wait: timeout}

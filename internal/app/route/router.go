@@ -1,7 +1,10 @@
 // Package route passes HTTP requests to the replica that holds a lease.
 //
 // A replica sends a request at most once. If the receiver no longer holds the lease, it waits and
-// forwards the request itself, so no body is buffered or replayed.
+// forwards the request itself, so no body is replayed.
+//
+// A forwarded request passes through the middleware of both replicas. The receiver restores what
+// forwarding has changed from a signed envelope, so that a handler cannot tell the paths apart.
 //
 // Each hop carries the token of the grant that its sender saw, and the receiver forwards only to a
 // later grant. That rules out loops, even if one replica's state is behind another's.
@@ -10,6 +13,7 @@ package route
 import (
 	"cmp"
 	"context"
+	cryptorand "crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -17,6 +21,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
@@ -35,22 +40,26 @@ type Router struct {
 	node apphook.Node
 	log  *slog.Logger
 
+	key     string      // see status
+	reached atomic.Bool // see status
+	uploads sync.Map    // ID → *receivedBody
+
 	stopped context.Context // cancelled when the replica no longer follows the cluster
 	stop    context.CancelFunc
 	servers sync.Map           // lease key → *server
 	serving syncutil.Broadcast // a server was added
 
 	mu       sync.Mutex
-	peers    map[string]context.Context // by session ID; see untilDead
-	warnedAt map[string]time.Time       // by message
-	refused  attention.Finding          // the last request that got a 503 although its key had an owner
+	peers    map[string]*peer     // by session ID
+	warnedAt map[string]time.Time // by message
+	refused  attention.Finding    // the last request that got a 503 although its key had an owner
 
 	reportOnce, urlOnce sync.Once
 }
 
 // New returns a Router on a node. c is that node, or a wrapper of it.
 func New(c coord.Cluster, node apphook.Node, log *slog.Logger) *Router {
-	r := &Router{c: c, node: node, log: log, peers: map[string]context.Context{}, warnedAt: map[string]time.Time{}}
+	r := &Router{c: c, node: node, log: log, key: cryptorand.Text(), peers: map[string]*peer{}, warnedAt: map[string]time.Time{}}
 	r.stopped, r.stop = context.WithCancel(context.Background())
 	return r
 }
@@ -79,8 +88,7 @@ func Holder(v *fsm.View, key string) (*fsm.Lease, *fsm.Session) {
 // at most timeout. tlsConfig may be nil.
 func (r *Router) Handler(keyOf func(*http.Request) string, timeout time.Duration, tlsConfig *tls.Config) http.Handler {
 	f := newForwarder(r, tlsConfig)
-	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		req, from := takeHop(req, timeout)
+	return r.receiver(timeout, func(from hop, w http.ResponseWriter, req *http.Request) {
 		if key := keyOf(req); key == "" {
 			http.NotFound(w, req)
 		} else if !r.serveLocally(key, w, req) {
@@ -98,6 +106,9 @@ func (r *Router) serveLocally(key string, w http.ResponseWriter, req *http.Reque
 func (r *Router) route(f *forwarder, key string, from hop, w http.ResponseWriter, req *http.Request) {
 	deadline := time.Now().Add(from.wait)
 	var changed <-chan struct{}
+	var unknown unknownKey
+	req = req.WithContext(req.Context()) // forward changes it
+	defer finishUpload(w, req)
 	for unreachable := false; ; {
 		serving, stopped := r.serving.Wait(), r.stopped.Err() != nil
 		if changed != nil && r.serveLocally(key, w, req) {
@@ -120,8 +131,13 @@ func (r *Router) route(f *forwarder, key string, from hop, w http.ResponseWriter
 			unavailable(w) // a middleware's timeout may have ended it, with the client still there
 			return
 		case errors.As(err, new(unroutable)), !time.Now().Before(deadline):
-			r.reportRefusal(v, key, err)
+			if !from.unverified {
+				r.reportRefusal(v, key, err)
+			}
 			unavailable(w)
+			return
+		case from.count == 0 && unknown.confirmed(req.Context(), r, key):
+			r.refuseUnknown(w, key)
 			return
 		case changed == nil: // most requests never wait, and need no watch
 			var unwatch func()
@@ -139,7 +155,7 @@ func (r *Router) route(f *forwarder, key string, from hop, w http.ResponseWriter
 		case <-redial:
 		case <-stopping:
 		case <-req.Context().Done():
-		case <-time.After(time.Until(deadline)):
+		case <-time.After(min(time.Until(deadline), unknownGrace)):
 		}
 	}
 }
@@ -183,13 +199,13 @@ func (r *Router) owner(v *fsm.View, key string, from hop) (target, error) {
 	case url == "":
 		return target{}, unroutable("the owner, node " + s.NodeID + ", has no service URL: set MIW_SERVICE_URL on every replica")
 	}
-	return target{key, s, url, v.Revision(), hop{token: l.Token, count: from.count + 1}}, nil
+	return target{key, s, url, v.Revision(), hop{token: l.Token, count: from.count + 1, unverified: from.unverified}}, nil
 }
 
 // relay returns any other replica. v is the last state of a stopped node, so only another replica
 // can learn of the next owner.
 func (r *Router) relay(v *fsm.View, key string, from hop) (target, error) {
-	next := hop{token: max(from.token, v.LastToken()), count: from.count + 1}
+	next := hop{token: max(from.token, v.LastToken()), count: from.count + 1, unverified: from.unverified}
 	if l, s := Holder(v, key); s != nil && s.InstanceID != r.c.InstanceID() {
 		next.token = max(from.token, l.Token-1) // that owner may only be out of this replica's reach
 	}

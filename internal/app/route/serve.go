@@ -95,10 +95,12 @@ func (s *server) serve(w http.ResponseWriter, req *http.Request) bool {
 	}
 	defer s.inFlight.Done()
 	ctx, cancel := context.WithCancelCause(req.Context())
-	c := &call{ResponseWriter: w, server: s, method: req.Method, cancel: cancel}
+	c := &call{ResponseWriter: w, server: s, method: req.Method, ctx: ctx, cancel: cancel}
 	c.abortWith(s.requests)
 	defer c.finish()
-	s.handler.ServeHTTP(c, req.WithContext(ctx))
+	req = req.WithContext(ctx)
+	defer removeFormFiles(req, req.MultipartForm)
+	s.handler.ServeHTTP(c, req)
 
 	// A handler whose context ends assumes that its client has gone, and just returns. The client
 	// must not take that for a success.
@@ -107,9 +109,9 @@ func (s *server) serve(w http.ResponseWriter, req *http.Request) bool {
 	case !c.started:
 		s.router.warn("a request was cancelled because its lease has ended or the drain has timed out", s.lease.Key(), context.Cause(s.requests))
 		badGateway(w)
-	case c.startedInTime && ctx.Value(http.ServerContextKey) != nil:
+	case c.startedInTime:
 		s.router.warn("a response was cut off because its lease has ended or the drain has timed out", s.lease.Key(), context.Cause(s.requests))
-		panic(http.ErrAbortHandler)
+		abort(w, req)
 	}
 	return true
 }

@@ -1,0 +1,184 @@
+package route
+
+import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"hash/crc32"
+	"io"
+	"maps"
+	"net/http"
+	"reflect"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+// This file forwards request bodies. A middleware may have read, limited or decoded one, and few
+// correct Content-Length when they do.
+
+var errBodyConsumed = errors.New("a middleware has read the body: make it restore Request.Body, or move it into the handler of Serve")
+
+// bodyInfo describes a forwarded body.
+type bodyInfo struct {
+	Form     bool         `json:",omitzero"` // it encodes the form that a middleware has parsed
+	Intact   bool         `json:",omitzero"` // it is as the client sent it
+	Prefix   int          `json:",omitzero"`
+	Checksum uint32       `json:",omitzero"` // of the form, or else of the first Prefix bytes
+	Failure  *bodyFailure `json:",omitzero"`
+	ID       string       `json:",omitzero"` // set if more follows the prefix; see query
+}
+
+// bodyFailure is an error in reading a body, which the owner's handler should get.
+type bodyFailure struct {
+	Offset   int64
+	Message  string
+	TooLarge *http.MaxBytesError
+}
+
+func newBodyFailure(offset int64, err error) *bodyFailure {
+	tooLarge, _ := errors.AsType[*http.MaxBytesError](err)
+	return &bodyFailure{offset, err.Error(), tooLarge}
+}
+
+// upload replaces the body of a request that is about to be forwarded. It still returns all bytes, in
+// case this replica becomes the owner.
+type upload struct {
+	aheadReader
+	client   clientBody
+	trailer  http.Header // the announced names
+	original bool        // no middleware has replaced the body
+	awaited  bool        // the client sends it after "100 Continue"
+	consumed bool        // a middleware has taken bytes from it
+	length   int64       // or -1
+}
+
+// uploadOf returns the upload of req, or nil if it has no body. The first call changes req.
+func uploadOf(req *http.Request) *upload {
+	if u, ok := req.Body.(*upload); ok || req.Body == nil || req.Body == http.NoBody {
+		return u
+	}
+	original, ended, length := inspectBody(req.Body)
+	if original && req.ContentLength == 0 && req.Trailer == nil {
+		return nil
+	}
+	u := &upload{client: clientBody{body: req.Body, reading: make(chan struct{}, 1)}, trailer: req.Trailer.Clone(), original: original, length: length}
+	u.src, req.Body = &u.client, u
+	if u.awaited = original && !ended && req.PostForm == nil && req.Header.Get("Expect") != ""; !u.awaited {
+		u.fill(aheadTime)
+	}
+	switch {
+	case u.err == io.EOF || errors.Is(u.err, http.ErrBodyReadAfterClose):
+		u.length = int64(len(u.buf))
+		short := u.length < req.ContentLength && req.Header["Content-Length"] != nil
+		u.consumed = ended || u.err != io.EOF || short && (original || u.length == 0)
+	case u.err == nil && original:
+		u.length = req.ContentLength
+	}
+	return u
+}
+
+// inspectBody reports whether body is that of http.Server and has been read to its end, and its length
+// if it is in memory, or -1. Package http has no API for these.
+func inspectBody(body io.Reader) (original, ended bool, length int64) {
+	v := reflect.Indirect(reflect.ValueOf(body))
+	if v.Kind() != reflect.Struct {
+		return false, false, -1
+	}
+	if strings.Contains(v.Type().PkgPath(), "net/http") {
+		f := v.FieldByName("sawEOF")
+		return f.IsValid(), f.IsValid() && !f.IsZero(), -1
+	}
+	if v.Type() == reflect.TypeOf(io.NopCloser(new(bytes.Reader))) {
+		if r, ok := v.Field(0).Interface().(interface{ Len() int }); ok {
+			return false, false, int64(r.Len())
+		}
+	}
+	return false, false, -1
+}
+
+func (*upload) Close() error { return nil }
+
+// attach sets the body of out, which forwards req. report passes a read error to the receiver, and
+// returns whether that has worked.
+func (u *upload) attach(out, req *http.Request, report func(*bodyInfo, *bodyFailure) bool) (*bodyInfo, error) {
+	info, body := &bodyInfo{Prefix: len(u.buf), Checksum: crc32.ChecksumIEEE(u.buf)}, io.Reader(u)
+	info.Intact = u.original && req.ContentLength > 0
+	out.ContentLength, out.Trailer = u.length, u.trailer.Clone()
+	switch {
+	case u.err == nil:
+		info.ID = rand.Text()
+	case u.length < 0:
+		info.Failure = newBodyFailure(int64(len(u.buf)), u.err)
+	case hasParsedForm(req) && len(bytes.TrimSpace(u.buf)) == 0:
+		info = &bodyInfo{Form: true, Checksum: formChecksum(req)}
+		body, out.ContentLength = encodeForm(out.Context(), req)
+	case u.consumed:
+		return nil, errBodyConsumed
+	}
+	if out.ContentLength <= 0 || out.Trailer != nil {
+		out.ContentLength, out.TransferEncoding = -1, []string{"chunked"}
+	}
+	var sent int64
+	out.Body = readFunc(func(p []byte) (int, error) {
+		n, err := body.Read(p)
+		switch sent += int64(n); {
+		case err == io.EOF && out.Trailer != nil && u.client.err() == io.EOF:
+			maps.Copy(out.Trailer, req.Trailer)
+		case err != nil && err != io.EOF && out.ContentLength < 0 && report(info, newBodyFailure(sent, err)):
+			// With one more byte, the receiver's middleware can return its own error for a body over
+			// its limit. The handler never gets that byte.
+			body, err = bytes.NewReader(make([]byte, min(sent, 1))), nil
+		}
+		return n, err
+	})
+	return info, nil
+}
+
+// readFunc is a body that stays open after a failed attempt to connect.
+type readFunc func([]byte) (int, error)
+
+func (f readFunc) Read(p []byte) (int, error) { return f(p) }
+func (readFunc) Close() error                 { return nil }
+
+// clientBody lets other goroutines read a body until the handler returns.
+type clientBody struct {
+	body     io.Reader
+	reading  chan struct{} // a lock; waiting for a sync.Mutex would stop the clock under miwtest
+	finished atomic.Bool
+	result   atomic.Pointer[error]
+}
+
+func (b *clientBody) Read(p []byte) (int, error) {
+	b.reading <- struct{}{}
+	defer func() { <-b.reading }()
+	if b.finished.Load() {
+		return 0, http.ErrBodyReadAfterClose
+	}
+	n, err := b.body.Read(p)
+	if err != nil {
+		b.result.Store(&err)
+	}
+	return n, err
+}
+
+// err returns the error that has ended the body, or nil.
+func (b *clientBody) err() error {
+	if err := b.result.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// finishUpload ends all reads of req's body, whose buffers a middleware may reuse for another request.
+func finishUpload(w http.ResponseWriter, req *http.Request) {
+	u, ok := req.Body.(*upload)
+	if !ok || u.client.err() == io.EOF {
+		return
+	}
+	u.client.finished.Store(true)
+	if controllerOf(w).SetReadDeadline(time.Now().Add(aheadTime)) == nil {
+		u.client.reading <- struct{}{}
+		<-u.client.reading
+	}
+}
