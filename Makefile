@@ -20,7 +20,7 @@ SEEDED  = TestSim(App|Catalog|Client|Deploy|Group|Hang|Lifecycle|Members|Recover
 SHORTENED = $(shell git grep -lF 'testing.Short()' -- '*_test.go' $(EXACT:./%=':!%') $(MODULES:%=':!%') ':!deploy' ':!bench'; git grep -lw scale -- 'coord/*_test.go')
 LONG    = $(shell grep -ho '^func Test[[:alnum:]_]*' $(SHORTENED) | cut -c6- | sort -u | paste -sd '|' -)
 # What `make modules` tests: Go modules that keep their dependencies out of ours, and the Python client.
-MODULES = $(dir $(wildcard contrib/*/go.mod examples/*/go.mod))
+MODULES = $(dir $(wildcard contrib/*/go.mod examples/*/go.mod)) internal/app/route/difftest/
 PYTESTS = $(notdir $(wildcard clients/python/tests/test_*.py))
 # The system's Python, which sees the distribution's packages.
 PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
@@ -98,7 +98,7 @@ process: ## real processes: kill -9, SIGSTOP, a rolling upgrade, partitions in n
 	$(RACE) -count=1 -run '^TestProcess' ./guard ./node
 
 # The suites mostly wait, so they run together, once everything is compiled.
-modules: ## lint and test contrib/, the PostgreSQL example and the Python client
+modules: ## lint and test contrib/, the PostgreSQL example, routing behind web frameworks, and the Python client
 	staticcheck=$$($(TOOL) -n honnef.co/go/tools/cmd/staticcheck); for m in $(MODULES); do \
 		(cd $$m && $(GO) vet ./... && $$staticcheck ./... && $(GO) test -run '^$$' ./...) || exit 1; done
 	$(MAKE) --no-print-directory $(MODULES:%/=%.tidy)
@@ -111,7 +111,7 @@ modules: ## lint and test contrib/, the PostgreSQL example and the Python client
 # It therefore checks a copy of go.mod in which the checkout replaces that version.
 %.tidy:
 	tmp=$$(mktemp -d) && trap 'rm -r "$$tmp"' EXIT && cd $* && cp go.mod go.sum "$$tmp" && export GOWORK=off && \
-		$(GO) mod edit -replace github.com/miwnode/miwnode=../.. "$$tmp/go.mod" && $(GO) mod tidy -diff -modfile="$$tmp/go.mod"
+		$(GO) mod edit -replace github.com/miwnode/miwnode="$(CURDIR)" "$$tmp/go.mod" && $(GO) mod tidy -diff -modfile="$$tmp/go.mod"
 
 %.gotest:
 	cd $* && $(GO) test -count=1 ./...
