@@ -1,6 +1,7 @@
 package miwnode_test
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -28,7 +29,7 @@ import (
 const fleetShards = 8
 
 func TestProcess_RouteSurvivesDeploys(t *testing.T) {
-	runFleets(t, 20*time.Second, false, func(f *fleet) {
+	runFleets(t, "", 20*time.Second, false, func(f *fleet) {
 		for _, old := range f.ready() {
 			if f.ephemeral { // a surge deploy
 				f.start(f.newHost())
@@ -46,8 +47,36 @@ func TestProcess_RouteSurvivesDeploys(t *testing.T) {
 	})
 }
 
+func TestProcess_RouteSurvivesUpgradeAndRollback(t *testing.T) {
+	released := buildReleasedTests(t, "0.3.0")
+	runFleets(t, released, 20*time.Second, false, func(f *fleet) {
+		for _, f.program = range []string{"", released} {
+			for _, old := range f.ready() {
+				f.stop(old)
+				f.replace(old)
+				f.settle() // so that each release forwards to the other
+			}
+		}
+	})
+}
+
+// buildReleasedTests returns this package's test binary of a release, which has TestFleetReplica too.
+func buildReleasedTests(t *testing.T, name string) string {
+	releases, dir := strings.Fields(readText(t, ".ci/release")), t.TempDir()
+	commit, archive, binary := releases[slices.Index(releases, name)+1], filepath.Join(dir, "source.tar"), filepath.Join(dir, "tests")
+	if out, err := exec.Command("git", "archive", "-o", archive, commit).CombinedOutput(); err != nil {
+		t.Skipf("needs a git clone with commit %s: %s", commit, out) // in CI, "make api" has failed by now
+	}
+	for _, args := range [][]string{{"tar", "-xf", archive, "-C", dir}, {"go", "test", "-C", dir, "-c", "-trimpath", "-vet=off", "-o", binary}} {
+		if out, err := exec.CommandContext(t.Context(), args[0], args[1:]...).CombinedOutput(); err != nil {
+			t.Fatalf("%v: %v\n%s", args, err, out)
+		}
+	}
+	return binary
+}
+
 func TestProcess_RouteSurvivesKillsAndPauses(t *testing.T) {
-	runFleets(t, 4*time.Second, true, func(f *fleet) {
+	runFleets(t, "", 4*time.Second, true, func(f *fleet) {
 		f.kill(f.pick(true))
 		f.pause(f.pick(true))
 		f.pause(f.pick(false))
@@ -59,7 +88,7 @@ func TestProcess_RouteSurvivesKillsAndPauses(t *testing.T) {
 
 // runFleets runs rounds of a scenario on three replicas under constant requests, and checks what
 // the clients and the replicas have recorded.
-func runFleets(t *testing.T, ttl time.Duration, faults bool, round func(*fleet)) {
+func runFleets(t *testing.T, program string, ttl time.Duration, faults bool, round func(*fleet)) {
 	t.Parallel()
 	kinds, rounds := []string{"persistent"}, 1
 	if soak.Enabled() {
@@ -69,7 +98,7 @@ func runFleets(t *testing.T, ttl time.Duration, faults bool, round func(*fleet))
 		t.Run(kind, func(t *testing.T) {
 			f := &fleet{
 				t: t, dir: t.TempDir(), subnet: fmt.Sprintf("127.%d.%d.", 1+rand.N(254), rand.N(256)),
-				ttl: ttl, faults: faults, ephemeral: kind == "ephemeral",
+				program: program, ttl: ttl, faults: faults, ephemeral: kind == "ephemeral",
 			}
 			t.Cleanup(f.close)
 			f.start(f.newHost(), f.newHost(), f.newHost())
@@ -106,6 +135,7 @@ type fleetReplica struct {
 type fleet struct {
 	t                 *testing.T
 	dir, subnet       string
+	program           string // of new replicas; "" for this binary
 	ttl               time.Duration
 	faults, ephemeral bool
 	hosts             int
@@ -175,7 +205,7 @@ func (f *fleet) start(hosts ...fleetHost) {
 	}
 	for _, h := range hosts {
 		r := &fleetReplica{
-			fleetHost: h, cmd: exec.Command(self, "-test.run=^TestFleetReplica$"), exited: make(chan struct{}),
+			fleetHost: h, cmd: exec.Command(cmp.Or(f.program, self), "-test.run=^TestFleetReplica$"), exited: make(chan struct{}),
 			path: filepath.Join(f.dir, fmt.Sprintf("%d-%s", len(f.all), h.id)), transport: &http.Transport{MaxIdleConnsPerHost: 100},
 		}
 		f.check(os.WriteFile(r.path+".json", nil, 0o600))
