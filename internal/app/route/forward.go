@@ -115,7 +115,12 @@ func (f *forwarder) forward(to target, deadline time.Time, w http.ResponseWriter
 	}
 	x.to.hop.wait = time.Until(deadline)
 	resp, err := x.roundTrip()
+	resume := func() {}
 	if x.upload != nil && x.upload.client.err() != io.EOF && req.ProtoMajor == 1 {
+		if !x.upload.original { // a read of http.MaxBytesReader can write to w.Header
+			resume = x.upload.client.pause()
+			defer resume()
+		}
 		keepBody(w)
 	}
 	defer x.limitWrite() // for what the server writes afterwards
@@ -141,7 +146,7 @@ func (f *forwarder) forward(to target, deadline time.Time, w http.ResponseWriter
 		detach() // a hijacked connection outlasts the context of its request
 		x.tunnel(resp)
 	default:
-		x.copyResponse(resp)
+		x.copyResponse(resp, resume)
 	}
 	return nil
 }

@@ -33,7 +33,7 @@ func (x *exchange) copyInformational(status int, header http.Header) {
 	maps.Copy(h, saved)
 }
 
-func (x *exchange) copyResponse(resp *http.Response) {
+func (x *exchange) copyResponse(resp *http.Response, wroteHeader func()) {
 	h, announced := x.w.Header(), slices.Sorted(maps.Keys(resp.Trailer))
 	body := &aheadReader{src: resp.Body}
 	switch {
@@ -50,6 +50,7 @@ func (x *exchange) copyResponse(resp *http.Response) {
 		h.Set("Trailer", strings.Join(announced, ", "))
 	}
 	x.w.WriteHeader(resp.StatusCode)
+	wroteHeader()
 
 	flush := (body.err != io.EOF || len(resp.Trailer) > 0) && canFlush(x.w)
 	buf, err := body.buf, body.err

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"reflect"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -160,6 +161,16 @@ func (b *clientBody) Read(p []byte) (int, error) {
 		b.result.Store(&err)
 	}
 	return n, err
+}
+
+// pause holds back reads, unless the current one is slow. resume may be called more than once.
+func (b *clientBody) pause() (resume func()) {
+	select {
+	case b.reading <- struct{}{}:
+		return sync.OnceFunc(func() { <-b.reading })
+	case <-time.After(aheadTime):
+		return func() {}
+	}
 }
 
 // err returns the error that has ended the body, or nil.

@@ -264,6 +264,9 @@ func controllerScenarios() []scenario {
 		{name: "stream with a length", handler: stream("Content-Length", "18"), want: "first byte after 0s"},
 		{name: "slow upload", request: slowPost, handler: lift(http.HandlerFunc(inspect)).ServeHTTP, want: `2\n", error <nil>`},
 		{name: "full duplex", request: slowPost, handler: lift(http.HandlerFunc(echo)).ServeHTTP, want: `2\n", complete true`},
+		{name: "full duplex with a limit", middleware: func(h http.Handler) http.Handler {
+			return http.MaxBytesHandler(h, 99)
+		}, request: slowPost, handler: lift(http.HandlerFunc(echo)).ServeHTTP, want: `2\n", complete true`},
 		{name: "read timeout", request: slowPost, handler: func(w http.ResponseWriter, r *http.Request) {
 			http.NewResponseController(w).SetWriteDeadline(time.Time{})
 			inspect(w, r)
