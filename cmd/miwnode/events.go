@@ -111,7 +111,7 @@ func checkEventType(kind string) error {
 
 func (a *app) follow(ctx context.Context, c *api.Client, query url.Values, count int) error {
 	shown, noted := 0, false
-	err := c.Events(ctx, query, a.timeout, func(e api.StreamEvent) bool {
+	show := func(e api.StreamEvent) bool {
 		var resync api.Resync
 		if e.Type == "resync" && json.Unmarshal(e.Data, &resync) == nil && resync.Initial {
 			if !noted {
@@ -127,7 +127,15 @@ func (a *app) follow(ctx context.Context, c *api.Client, query url.Values, count
 		}
 		shown++
 		return shown != count
-	})
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- c.Events(ctx, query, a.timeout, show) }()
+	var err error
+	select {
+	case err = <-ended:
+	case <-ctx.Done(): // show may be blocked on a pipe that nobody reads
+		err = context.Cause(ctx)
+	}
 	if errors.Is(context.Cause(ctx), cmdutil.ErrInterrupted) {
 		return nil
 	}

@@ -1,0 +1,43 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+)
+
+func TestEvents_SignalEndsABlockedWrite(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/event-stream")
+		fmt.Fprint(w, "event: lease.granted\ndata: {}\n\n")
+	}))
+	defer node.Close()
+	c, err := api.NewClient(api.ClientConfig{Addr: node.URL})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	ctx, cancel := context.WithCancelCause(t.Context())
+	reader, stdout := io.Pipe()
+	defer reader.Close()
+	go func() {
+		_, _ = reader.Read(make([]byte, 1)) // the rest of the line is never read
+		cancel(&cmdutil.SignalError{Signal: syscall.SIGTERM})
+	}()
+	unblock := time.AfterFunc(30*time.Second, func() { reader.Close() })
+	var a app
+	a.stdout, a.timeout = stdout, time.Minute
+	err = a.follow(ctx, c, url.Values{}, 0)
+	if !unblock.Stop() || err != nil {
+		t.Errorf("the signal did not end the command; it later returned %v", err)
+	}
+}
