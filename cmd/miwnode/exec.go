@@ -190,9 +190,15 @@ func (e *execution) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	acquireCtx, cancel := signals.Interruptible(ctx)
-	s, lease, err := w.acquire(acquireCtx)
-	cancel()
+	var s *client.Session
+	var lease *client.Lease
+	err = e.untilSignal(ctx, signals, func(ctx context.Context) (err error) {
+		s, lease, err = w.acquire(ctx)
+		return err
+	})
+	if s != nil {
+		defer closeSession(s, lease, e.a.timeout)
+	}
 	if errors.Is(err, errAlreadyDone) {
 		e.report("%q is already done; to run it again, use miwnode checkpoint delete", e.key)
 		return nil
@@ -200,7 +206,6 @@ func (e *execution) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer closeSession(s, lease, e.a.timeout)
 	signals.NotifyIgnored() // the command may handle them
 	return e.supervise(ctx, g, s, lease, signals)
 }
@@ -221,7 +226,12 @@ func (e *execution) lookupError(err error) error {
 	return cmdutil.WithExitCode(code, fmt.Errorf("%s cannot be run: %w", e.argv[0], err))
 }
 
-func (e *execution) interrupted(ctx context.Context, err error) error {
+// untilSignal calls wait with a context that a signal cancels. It then returns the error for that
+// signal, even if wait has succeeded.
+func (e *execution) untilSignal(ctx context.Context, signals *cmdutil.SignalQueue, wait func(context.Context) error) error {
+	ctx, release := signals.Interruptible(ctx)
+	err := wait(ctx)
+	release()
 	if sig, ok := errors.AsType[*cmdutil.SignalError](context.Cause(ctx)); ok {
 		e.sawInterrupt = sig.Signal == syscall.SIGINT
 		return cmdutil.WithExitCode(cmdutil.ExitSignal+int(sig.Signal), fmt.Errorf("%v while waiting for %q", sig, e.key))

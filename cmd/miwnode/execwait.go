@@ -106,7 +106,7 @@ func (w *leaseWaiter) acquire(ctx context.Context) (*client.Session, *client.Lea
 		case err == nil:
 			return s, lease, nil
 		case errors.Is(context.Cause(ctx), cmdutil.ErrInterrupted):
-			return nil, nil, e.interrupted(ctx, err)
+			return nil, nil, err
 		case isSocketDenied(err) && w.mayBeStarting():
 		case !isTransient(err) && !errors.Is(err, client.ErrLost) && !errors.Is(err, client.ErrHeld):
 			return nil, nil, err

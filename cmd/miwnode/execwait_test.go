@@ -1,13 +1,16 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"syscall"
 	"testing"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
 // After a recovery the key is free but cannot be granted yet.
@@ -38,6 +41,22 @@ func TestExec_GrantBarField(t *testing.T) {
 		w := &leaseWaiter{e: &execution{client: c}}
 		if got := w.describeGrantBar(t.Context()); got != want {
 			t.Errorf("status %s: got %q, want %q", status, got, want)
+		}
+	}
+}
+
+func TestExec_SignalWithTheGrantIsNotLost(t *testing.T) {
+	for i := range 1000 {
+		e, signals := &execution{key: "k"}, &cmdutil.SignalQueue{C: make(chan os.Signal, 1)}
+		err := e.untilSignal(t.Context(), signals, func(ctx context.Context) error {
+			signals.C <- syscall.SIGTERM
+			if i%2 == 0 {
+				<-ctx.Done()
+			}
+			return nil
+		})
+		if forwarded := len(signals.C) == 1; !forwarded && exitCodeOf(err) != 143 {
+			t.Fatalf("attempt %d: the signal was consumed, and the wait returned %v", i, err)
 		}
 	}
 }

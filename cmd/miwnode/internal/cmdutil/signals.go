@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"sync"
 	"syscall"
 )
 
@@ -55,21 +56,24 @@ func (q *SignalQueue) NotifyIgnored() { signal.Notify(q.C, forwardable...) }
 func (q *SignalQueue) Stop() { signal.Stop(q.C) }
 
 // Interruptible returns a context that the next signal cancels with a *SignalError, and a
-// function that releases it.
+// function that releases it. After that, the signal is either the context's cause or still in
+// the queue. A caller that continues must check the cause, even if its work has succeeded.
 func (q *SignalQueue) Interruptible(ctx context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	done := make(chan struct{})
+	released, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
 		select {
 		case s := <-q.C:
 			sig, _ := s.(syscall.Signal)
 			cancel(&SignalError{sig})
+		case <-released:
 		case <-ctx.Done():
 		}
 	}()
-	return ctx, func() {
-		cancel(nil)
+	return ctx, sync.OnceFunc(func() {
+		close(released)
 		<-done
-	}
+		cancel(nil)
+	})
 }
