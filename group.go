@@ -1,13 +1,13 @@
 package miwnode
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord"
@@ -16,6 +16,7 @@ import (
 	"github.com/miwnode/miwnode/internal/app/route"
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/base/usercode"
+	"github.com/miwnode/miwnode/internal/hook/apphook"
 )
 
 // Workload is a key of a group, for [Group.SetWorkloads]. It has these fields:
@@ -56,10 +57,8 @@ type Group struct {
 	work coord.WorkloadFunc
 	err  error // of the declaration
 
-	keys atomic.Pointer[route.Keys] // for KeyFor
-
-	mu          sync.Mutex
-	coordinator *coord.Coordinator // nil while there are no keys
+	keys        *route.Group
+	coordinator *coord.Coordinator // nil while there are no keys; only declare uses it
 }
 
 // Group spreads the keys over the replicas that declare the group, and calls work for each key
@@ -74,6 +73,7 @@ func (a *App) Group(name string, keys []string, work func(ctx context.Context, k
 		work: func(ctx context.Context, w Workload, l *Lease) error { return work(ctx, w.Key, l) },
 	}
 	optionErr := usercode.Apply(&g.cfg, options)
+	g.keys = a.router.NewGroup(name, cmp.Or(g.cfg.DrainTimeout, a.svc.Cluster.DrainTimeout()))
 	g.err = a.declare(declaration{"group", name}, func() error {
 		if optionErr != nil {
 			return optionErr
@@ -91,6 +91,7 @@ func (a *App) Group(name string, keys []string, work func(ctx context.Context, k
 		if g.cfg.Assigner != nil {
 			a.apiOptions = append(a.apiOptions, api.WithAssigner(name, g.cfg.Assigner))
 		}
+		a.svc.Go(g.keys.Run)
 		return g.SetKeys(keys)
 	})
 	return g
@@ -101,6 +102,9 @@ func (a *App) Group(name string, keys []string, work func(ctx context.Context, k
 // some again. A key stops for good only when no replica declares it.
 //
 // SetKeys does not wait for the cluster. If a key is invalid, it changes nothing.
+//
+// If the keys are those of [Shards], or [Group.KeyFor] is in use, a change ends the streams in
+// [Serve], and takes effect once the requests in flight have finished or the drain timeout has passed.
 func (g *Group) SetKeys(keys []string) error {
 	workloads := make([]Workload, len(keys))
 	for i, key := range keys {
@@ -114,16 +118,22 @@ func (g *Group) SetKeys(keys []string) error {
 
 // SetWorkloads is like [Group.SetKeys], for keys with weights or labels.
 func (g *Group) SetWorkloads(workloads []Workload) error {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if err := g.update(workloads); err != nil {
-		return err
+	if g.err != nil {
+		return g.err
+	}
+	workloads = slices.Clone(workloads)
+	var c *coord.Coordinator
+	if len(workloads) > 0 {
+		var err error
+		if c, err = g.newCoordinator(workloads); err != nil {
+			return err
+		}
 	}
 	keys := make([]string, len(workloads))
 	for i, w := range workloads {
 		keys[i] = w.Key
 	}
-	g.keys.Store(route.NewKeys(g.name, keys))
+	g.keys.SetKeys(keys, func() func() bool { return g.declare(workloads, c) })
 	return nil
 }
 
@@ -132,8 +142,11 @@ func (g *Group) SetWorkloads(workloads []Workload) error {
 //
 // The result depends only on id, the group's name and the set of keys, so it is the same on every
 // replica that declares those, in every release. Adding or removing a key moves only the IDs of
-// that key. While a deploy changes the keys, replicas disagree about those IDs.
-func (g *Group) KeyFor(id string) string { return g.keys.Load().For(id) }
+// that key. Their state does not move with them.
+//
+// While replicas declare different keys, [App.Route] and [App.Owner] refuse the IDs that would move.
+// Call KeyFor for each request and pass its result on as it is, or they may refuse other IDs too.
+func (g *Group) KeyFor(id string) string { return g.keys.KeyFor(id) }
 
 // badShards begins the invalid key with which Shards reports a bad number.
 const badShards = "\x00shards "
@@ -151,25 +164,19 @@ func Shards(n int) []string {
 	return keys
 }
 
-// update applies valid workloads. g.mu must be held.
-func (g *Group) update(workloads []Workload) error {
+// declare is the route.Declare for workloads. c is a new coordinator of them, or nil if there are none.
+func (g *Group) declare(workloads []Workload, c *coord.Coordinator) (accepted func() bool) {
 	switch {
-	case g.err != nil:
-		return g.err
-	case len(workloads) > 0 && g.coordinator != nil:
-		return g.coordinator.Update(g.with(workloads))
-	case len(workloads) > 0:
-		c, err := g.newCoordinator(workloads)
-		if err != nil {
-			return err
-		}
-		g.coordinator = c
+	case c != nil && g.coordinator != nil:
+		c = g.coordinator
+		_ = c.Update(g.with(workloads)) // newCoordinator has validated them
+	case c != nil:
 		g.svc.Join(g.name, c)
 	case g.coordinator != nil:
-		g.coordinator = nil
 		g.svc.Leave(g.name)
 	}
-	return nil
+	g.coordinator = c
+	return func() bool { return c == nil || apphook.Accepted(c) }
 }
 
 func (g *Group) with(workloads []Workload) coord.Group {

@@ -38,7 +38,8 @@ type RouteConfig struct {
 }
 
 // Route returns a handler that passes each request to the owner of the lease that keyOf names,
-// which serves it with [Serve]. keyOf must not read the body. If it returns "", the response is 404.
+// which serves it with [Serve]. keyOf must not read the body, and may be called more than once. If it
+// returns "", the response is 404.
 //
 // A request for another replica is forwarded to that replica's MIW_SERVICE_URL with its original
 // path, so every replica must mount Route alike. During a handover the request waits. If it finds
@@ -81,8 +82,8 @@ type Owner struct {
 
 // Owner returns the current owner of a key, for protocols that [App.Route] cannot forward. It asks
 // the leader, and so waits for Run and a quorum until ctx is done. It returns [ErrNoOwner] if the
-// key is free or its lease is revoked. The lease can move at any time, so the receiver of a message
-// must check that its lease is still valid.
+// key is free, its lease is revoked, or the replicas disagree about the shard; see [Group.KeyFor]. The
+// lease can move at any time, so the receiver of a message must check that its lease is still valid.
 func (a *App) Owner(ctx context.Context, key string) (Owner, error) {
 	err := a.awaitRun(ctx, key)
 	if err == nil {
@@ -90,6 +91,9 @@ func (a *App) Owner(ctx context.Context, key string) (Owner, error) {
 	}
 	if err != nil {
 		return Owner{}, fmt.Errorf("find the owner of %q: %w", key, err)
+	}
+	if err := a.router.CheckKey(key); err != nil {
+		return Owner{}, fmt.Errorf("find the owner of %q: %w: %w", key, ErrNoOwner, err)
 	}
 	l, s := route.Holder(a.svc.Cluster.View(), key)
 	switch {

@@ -102,7 +102,8 @@ type Coordinator struct {
 	cfg      CoordinatorConfig
 	log      *slog.Logger
 	declared atomic.Pointer[declaration]
-	updated  syncutil.Broadcast // declared has been replaced
+	accepted atomic.Pointer[declaration] // by the cluster
+	updated  syncutil.Broadcast          // declared has been replaced
 	planner  *planner
 	refusal  attention.Refusal
 	running  atomic.Bool

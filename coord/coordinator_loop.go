@@ -234,6 +234,9 @@ func (cl *coordinatorLoop) join(ctx context.Context, session string) error {
 			Group: cl.name, SessionId: session, CatalogHash: d.catalog, Runtimes: d.Runtimes, Capacity: d.Capacity,
 			Embedded: true, Prepares: cl.cfg.Prepare != nil, Settings: d.settings(),
 		})
+		if err == nil {
+			cl.accepted.Store(d)
+		}
 		// fsm soon discards an unreferenced catalog, so it may have to be uploaded again.
 		if !errors.Is(err, fsm.ErrNotFound) || tries == 3 {
 			return err

@@ -1,33 +1,58 @@
 package route
 
-import "github.com/miwnode/miwnode/fsm"
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/miwnode/miwnode/fsm"
+)
 
 // Keys maps IDs to the keys of a group by rendezvous hashing. It is immutable.
 //
 // Applications store data by the result, so the mapping must never change: an ID belongs to the key
 // with the highest mix(hash(id) ^ hash(key)), and to the lowest such key if several have it.
 type Keys struct {
-	leaseKeys []string
+	leaseKeys []string // sorted
 	hashes    []uint64
+	numbered  bool   // they are those of miwnode.Shards
+	name      string // identifies the set; it is stored, so its format must not change
 }
 
-// NewKeys returns the mapping to the given keys of a group.
+// NewKeys returns the mapping to the given keys of a group, which must be distinct.
 func NewKeys(group string, keys []string) *Keys {
-	k := &Keys{leaseKeys: make([]string, len(keys)), hashes: make([]uint64, len(keys))}
+	keys = slices.Sorted(slices.Values(keys))
+	k := &Keys{leaseKeys: make([]string, len(keys)), hashes: make([]uint64, len(keys)), numbered: len(keys) > 0}
 	for i, key := range keys {
 		k.leaseKeys[i], k.hashes[i] = fsm.WorkloadKey(group, key), hash(key)
+		if k.numbered {
+			_, k.numbered = slices.BinarySearch(keys, strconv.Itoa(i))
+		}
+	}
+	if k.numbered {
+		k.name = fmt.Sprintf("Shards(%d)", len(keys))
+	} else {
+		k.name = fmt.Sprintf("%d keys (hash %016x)", len(keys), hash(strings.Join(keys, "\x00")))
 	}
 	return k
 }
 
-// For returns the lease key of id, or "" if k is nil or has no keys.
+func sameKeys(a, b *Keys) bool { return a.name == b.name }
+
+func (k *Keys) has(leaseKey string) bool {
+	_, ok := slices.BinarySearch(k.leaseKeys, leaseKey)
+	return ok
+}
+
+// For returns the lease key of id, or "" if k has no keys.
 func (k *Keys) For(id string) string {
-	if k == nil || len(k.hashes) == 0 {
+	if len(k.hashes) == 0 {
 		return ""
 	}
 	h, best, highest := hash(id), 0, uint64(0)
 	for i, keyHash := range k.hashes {
-		if score := mix(h ^ keyHash); score > highest || score == highest && k.leaseKeys[i] < k.leaseKeys[best] {
+		if score := mix(h ^ keyHash); score > highest {
 			best, highest = i, score
 		}
 	}

@@ -48,6 +48,7 @@ type Router struct {
 	stop    context.CancelFunc
 	servers sync.Map           // lease key → *server
 	serving syncutil.Broadcast // a server was added
+	groups  groups
 
 	mu       sync.Mutex
 	peers    map[string]*peer     // by session ID
@@ -89,29 +90,36 @@ func Holder(v *fsm.View, key string) (*fsm.Lease, *fsm.Session) {
 func (r *Router) Handler(keyOf func(*http.Request) string, timeout time.Duration, tlsConfig *tls.Config) http.Handler {
 	f := newForwarder(r, tlsConfig)
 	return r.receiver(timeout, func(from hop, w http.ResponseWriter, req *http.Request) {
-		if key := keyOf(req); key == "" {
-			http.NotFound(w, req)
-		} else if !r.serveLocally(key, w, req) {
-			r.route(f, key, from, w, req)
-		}
+		r.dispatch(f, &choice{keyOf: keyOf}, from, w, req)
 	})
 }
 
-func (r *Router) serveLocally(key string, w http.ResponseWriter, req *http.Request) bool {
-	s, ok := r.servers.Load(key)
-	return ok && s.(*server).serve(w, req)
+func (r *Router) dispatch(f *forwarder, c *choice, from hop, w http.ResponseWriter, req *http.Request) {
+	if r.choose(c, &from, w, req) && !r.serveLocally(c, w, req) {
+		r.route(f, c, from, w, req)
+	}
+}
+
+func (r *Router) serveLocally(c *choice, w http.ResponseWriter, req *http.Request) bool {
+	s, ok := r.servers.Load(c.key)
+	return ok && c.current() && s.(*server).serve(w, req)
 }
 
 // route waits until the request can be served here or sent to another replica.
-func (r *Router) route(f *forwarder, key string, from hop, w http.ResponseWriter, req *http.Request) {
-	deadline := time.Now().Add(from.wait)
+func (r *Router) route(f *forwarder, c *choice, from hop, w http.ResponseWriter, req *http.Request) {
+	key, deadline := c.key, time.Now().Add(from.wait)
 	var changed <-chan struct{}
 	var unknown unknownKey
 	req = req.WithContext(req.Context()) // forward changes it
 	defer finishUpload(w, req)
 	for unreachable := false; ; {
 		serving, stopped := r.serving.Wait(), r.stopped.Err() != nil
-		if changed != nil && r.serveLocally(key, w, req) {
+		if changed != nil && r.serveLocally(c, w, req) {
+			return
+		}
+		if !c.current() {
+			from.wait, from.token = time.Until(deadline), 0
+			r.dispatch(f, c, from, w, req)
 			return
 		}
 		v := r.c.View()
@@ -152,6 +160,7 @@ func (r *Router) route(f *forwarder, key string, from hop, w http.ResponseWriter
 		select {
 		case <-changed:
 		case <-serving:
+		case <-c.outdated:
 		case <-redial:
 		case <-stopping:
 		case <-req.Context().Done():

@@ -40,6 +40,11 @@ func Serve(ctx context.Context, l *coord.Lease, handler http.Handler) error {
 	if !ok {
 		return fmt.Errorf("serve %q: the lease does not belong to an App: use one from its declared work or from App.Acquire", l.Key())
 	}
+	return r.serveShard(ctx, l, handler)
+}
+
+// serve runs one server.
+func (r *Router) serve(ctx context.Context, l *coord.Lease, handler http.Handler, retire retirement) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(l.Context(), func() { cancel(context.Cause(l.Context())) })()
@@ -50,18 +55,24 @@ func Serve(ctx context.Context, l *coord.Lease, handler http.Handler) error {
 	if _, taken := r.servers.LoadOrStore(l.Key(), s); taken {
 		return fmt.Errorf("serve %q: the key is being served already: combine the handlers in an http.ServeMux", l.Key())
 	}
-	defer r.servers.Delete(l.Key())
+	defer r.servers.CompareAndDelete(l.Key(), s)
 	r.serving.Send()
 	r.checkOwnURL()
 	select {
 	case <-l.Draining():
 		endStreams(errDraining)
+	case <-retire.due:
+		retire.replace()
+		endStreams(errShardsChanged)
 	case <-ctx.Done():
 	}
 	s.mu.Lock()
 	s.closed = true
 	s.mu.Unlock()
 	slow := time.AfterFunc(slowDrain, func() {
+		if current, _ := r.servers.Load(l.Key()); current != s {
+			return // its successor takes the new requests
+		}
 		r.warn("requests in flight delay the handover, and new requests wait", l.Key(), errors.New("make slow handlers return when the lease is draining"))
 	})
 	s.inFlight.Wait()

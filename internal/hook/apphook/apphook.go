@@ -43,6 +43,10 @@ type Node interface {
 // Of returns the Node of a *node.Node, and nil for any other value. Package node sets it.
 var Of = func(node any) Node { return nil }
 
+// Accepted reports whether the cluster has accepted the latest declaration of a *coord.Coordinator.
+// Package coord sets it.
+var Accepted func(coordinator any) bool
+
 // runGrace is how long a call waits silently for Run, which another goroutine may be about to call.
 const runGrace = 3 * time.Second
 

@@ -1,0 +1,127 @@
+package route
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unsafe"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// This file decides which IDs a replica may serve, so that no ID is served from two shards at once.
+//
+// A replica serves an ID only if the keys of every member map it to the same shard. It judges by a
+// state that includes its own declaration, and its keys count until its last request under them has
+// ended. Of two replicas that disagree, the one that declared later therefore knows of the other,
+// and refuses. The earlier one may lag, or run a release that checks nothing.
+
+// agreement compares the keys of this replica with the others that are in use. It is immutable.
+type agreement struct {
+	own    *Keys
+	others []*Keys   // sorted by name; empty if the replicas agree
+	since  time.Time // when they began to disagree
+	// established is set if all replicas have agreed on own at some time since this one declared it.
+	// That is never true of two replicas with different keys.
+	established bool
+
+	// Route and Owner are given a key and not the ID, and KeyFor may not change its result. So while
+	// the replicas disagree, KeyFor returns one of these copies of the key, and check tells them
+	// apart by their addresses. Any other string stands for an unknown ID.
+	agreed, disputed map[string]string
+}
+
+func newAgreement(own *Keys, others []*Keys, established bool, since time.Time) *agreement {
+	a := &agreement{own: own, others: others, established: established, since: since}
+	if len(others) > 0 {
+		a.agreed, a.disputed = map[string]string{}, map[string]string{}
+		for _, key := range own.leaseKeys {
+			a.agreed[key], a.disputed[key] = strings.Clone(key), strings.Clone(key)
+		}
+	}
+	return a
+}
+
+func sameCopy(a, b string) bool { return a == b && unsafe.StringData(a) == unsafe.StringData(b) }
+
+// keyFor returns the lease key of id.
+func (a *agreement) keyFor(id string) string {
+	switch key := a.own.For(id); {
+	case len(a.others) == 0:
+		return key
+	case slices.ContainsFunc(a.others, func(k *Keys) bool { return k.For(id) != key }):
+		return a.disputed[key]
+	default:
+		return a.agreed[key]
+	}
+}
+
+// check returns an error if another shard may be serving the ID that was mapped to key.
+func (a *agreement) check(key string) error {
+	agreed, affected := a.agreed[key]
+	if !affected || sameCopy(key, agreed) || a.established && !sameCopy(key, a.disputed[key]) {
+		return nil
+	}
+	return fmt.Errorf("the ID may belong to another shard, because %s", a.describe())
+}
+
+// describe words a disagreement the same on every replica.
+func (a *agreement) describe() string {
+	names := []string{a.own.name}
+	for _, k := range a.others {
+		names = append(names, k.name)
+	}
+	slices.Sort(names)
+	return "replicas declare " + strings.Join(names, " and ") + "; finish the deploy or roll it back"
+}
+
+// unknownKeys agrees with no other keys about any ID.
+var unknownKeys = &Keys{name: "the keys of a replica that is stopping", numbered: true}
+
+// declarations holds the keys of the replicas in a group.
+type declarations struct {
+	bySession map[string]*Keys
+	byCatalog map[string]*Keys // a cache
+}
+
+// readDeclarations returns the keys of the members of g.
+func readDeclarations(g *fsm.Group, previous declarations) declarations {
+	d := declarations{map[string]*Keys{}, map[string]*Keys{}}
+	for m, s := range g.Members() {
+		if s.Client {
+			continue // it gets no requests
+		}
+		k := cmp.Or(d.byCatalog[m.CatalogHash], previous.byCatalog[m.CatalogHash])
+		if k == nil {
+			var keys []string
+			for w := range g.Workloads("") {
+				if m.Declares(w.Spec) {
+					keys = append(keys, w.Key)
+				}
+			}
+			k = NewKeys(g.Name, keys)
+		}
+		d.bySession[s.ID], d.byCatalog[m.CatalogHash] = k, k
+	}
+	return d
+}
+
+// addStopping adds the replicas that have left the group and still hold some of its leases. The state
+// no longer has their keys. If this replica has never seen those, it goes by the recorded ones.
+func (d declarations) addStopping(v *fsm.View, group string, own *Keys, previous declarations) {
+	record := lastRecord(v, group)
+	for l := range v.Leases(fsm.WorkloadKey(group, ""), "") {
+		if l.Group != group || d.bySession[l.SessionID] != nil {
+			continue
+		}
+		switch s, live := v.Session(l.SessionID); {
+		case !live || s.Client:
+		case previous.bySession[s.ID] != nil:
+			d.bySession[s.ID] = previous.bySession[s.ID]
+		case record != nil && record.Detail != own.name, !own.has(l.Key):
+			d.bySession[s.ID] = unknownKeys
+		}
+	}
+}

@@ -1,0 +1,180 @@
+package route
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/shared/attention"
+)
+
+// acceptInterval is the time between two checks whether the cluster has accepted new keys.
+const acceptInterval = 50 * time.Millisecond
+
+// Group keeps the agreement about the keys of one group up to date. It is safe for concurrent use.
+//
+// The keys are taken for shards if they are those of miwnode.Shards, or once KeyFor has been called.
+// Other keys are names, such as those of tenants, and replicas are free to declare different ones.
+type Group struct {
+	r            *Router
+	name         string
+	drainTimeout time.Duration
+	agreement    atomic.Pointer[agreement]
+	changed      syncutil.Broadcast // agreement was replaced, or the keys became shards
+	firstKeyFor  sync.Once
+
+	mu       sync.Mutex
+	own      *Keys
+	hashed   bool             // KeyFor has been called
+	running  bool             // the App has started
+	former   map[string]*Keys // replaced keys that may still be served or declared, by name
+	pending  Declare          // waits until retiring is 0
+	accepted func() bool      // of the last Declare
+	seen     declarations
+	joined   uint64 // revision at which this replica became a member, or 0
+
+	retire            chan struct{} // closed to replace the current servers
+	serving, retiring int           // numbers of current and of replaced servers
+}
+
+// Declare sends keys to the cluster without waiting. accepted reports whether the local state has them.
+type Declare func() (accepted func() bool)
+
+// NewGroup returns a Group without keys.
+func (r *Router) NewGroup(name string, drainTimeout time.Duration) *Group {
+	g := &Group{r: r, name: name, drainTimeout: drainTimeout, own: NewKeys(name, nil), former: map[string]*Keys{}, retire: make(chan struct{})}
+	g.agreement.Store(&agreement{own: g.own})
+	r.groups.byName.LoadOrStore(name, g) // the App refuses a second declaration
+	return g
+}
+
+// KeyFor implements miwnode.Group.KeyFor.
+func (g *Group) KeyFor(id string) string {
+	g.firstKeyFor.Do(func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.hashed = true
+		g.update()
+		g.changed.Send()
+	})
+	return g.agreement.Load().keyFor(id)
+}
+
+// SetKeys replaces the keys. It calls declare once no request is being served under the previous
+// shards, unless it is called again before. Calls of declare do not overlap.
+func (g *Group) SetKeys(keys []string, declare Declare) {
+	next := NewKeys(g.name, keys)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if previous := g.own; next.name != previous.name {
+		g.own = next
+		if g.running && g.areShards(previous) {
+			g.former[previous.name] = previous
+			if g.areShards(next) {
+				g.retireServers()
+			}
+		}
+	}
+	g.pending = declare
+	g.update()
+	g.changed.Send()
+}
+
+// areShards reports whether IDs are mapped to k. g.mu must be held.
+func (g *Group) areShards(k *Keys) bool { return k.numbered || g.hashed && len(k.leaseKeys) > 0 }
+
+// Run follows the group until ctx is done.
+func (g *Group) Run(ctx context.Context) {
+	defer attention.Register(g.r.c.InstanceID(), g.findings)()
+	wake, unwatch := g.r.c.Watch(fsm.GroupTopic(g.name))
+	defer unwatch()
+	var warned time.Time // the start of the last disagreement that was logged
+	for ctx.Err() == nil {
+		changed := g.changed.Wait()
+		g.mu.Lock()
+		g.running = true
+		g.update()
+		a, declaring := g.agreement.Load(), len(g.former) > 0
+		g.mu.Unlock()
+
+		next := recordInterval
+		switch {
+		case len(a.others) == 0:
+			if a.established {
+				g.record(ctx, a.own)
+			}
+		case time.Since(a.since) < disagreementGrace:
+			next = disagreementGrace - time.Since(a.since)
+		case !warned.Equal(a.since):
+			warned = a.since
+			g.r.log.Warn(disagreementSummary, "group", g.name, "reason", a.describe())
+		}
+		if declaring {
+			next = acceptInterval
+		}
+		select {
+		case <-wake:
+		case <-changed:
+		case <-time.After(next):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// update makes a pending declaration if it can, and recomputes the agreement. g.mu must be held.
+func (g *Group) update() {
+	if g.pending != nil && g.retiring == 0 {
+		g.accepted, g.pending = g.pending(), nil
+	}
+	if len(g.former) > 0 && g.pending == nil && g.accepted() {
+		clear(g.former)
+	}
+	before := g.agreement.Load()
+	others, established := g.compare(g.r.c.View(), before)
+	if g.own == before.own && established == before.established && slices.EqualFunc(others, before.others, sameKeys) {
+		return
+	}
+	since := before.since
+	if len(before.others) == 0 && len(others) > 0 {
+		since = time.Now()
+		g.retireServers() // a new member on release 0.3.0 does not wait for their streams
+	}
+	g.agreement.Store(newAgreement(g.own, others, established, since))
+	g.r.groups.invalidate()
+	g.changed.Send()
+}
+
+// compare returns the fields of the agreement that follows before. g.mu must be held.
+func (g *Group) compare(v *fsm.View, before *agreement) (others []*Keys, established bool) {
+	joined, previous := g.joinedIn(v), g.seen
+	established = before.established && before.own == g.own && joined == g.joined
+	g.joined, g.seen = joined, declarations{}
+	group, ok := v.Group(g.name)
+	if !ok || !g.running || !g.areShards(g.own) {
+		return nil, false
+	}
+	g.seen = readDeclarations(group, previous)
+	if !established || len(before.others) > 0 {
+		g.seen.addStopping(v, g.name, g.own, previous)
+	}
+	others = slices.AppendSeq(slices.Collect(maps.Values(g.former)), maps.Values(g.seen.bySession))
+	others = slices.DeleteFunc(others, func(k *Keys) bool { return sameKeys(k, g.own) || !g.areShards(k) })
+	slices.SortFunc(others, func(a, b *Keys) int { return strings.Compare(a.name, b.name) })
+	return slices.CompactFunc(others, sameKeys), established || joined != 0 && len(others) == 0
+}
+
+// joinedIn returns the revision at which this replica joined the group, or 0 if it is not a member.
+func (g *Group) joinedIn(v *fsm.View) uint64 {
+	if group, ok := v.Group(g.name); ok {
+		if m, ok := group.Member(g.r.c.InstanceID()); ok {
+			return m.JoinedRevision
+		}
+	}
+	return 0
+}

@@ -1,0 +1,178 @@
+package route
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+)
+
+// This file applies the agreements of the groups to requests.
+
+var errShardsChanged = errors.New("the shards of the group are changing")
+
+// groups holds the Groups of a Router.
+type groups struct {
+	byName   sync.Map                      // of *Group
+	outdated atomic.Pointer[chan struct{}] // closed and replaced when an agreement changes
+}
+
+// of returns the Group that a lease key belongs to, or nil.
+func (gs *groups) of(key string) *Group {
+	if name, _, ok := strings.Cut(key, "/"); ok {
+		if g, ok := gs.byName.Load(name); ok {
+			return g.(*Group)
+		}
+	}
+	return nil
+}
+
+// next returns a channel that the next call of invalidate closes. It takes no lock.
+func (gs *groups) next() <-chan struct{} {
+	if gs.outdated.Load() == nil {
+		gs.outdated.CompareAndSwap(nil, new(make(chan struct{})))
+	}
+	return *gs.outdated.Load()
+}
+
+func (gs *groups) invalidate() {
+	if c := gs.outdated.Swap(new(make(chan struct{}))); c != nil {
+		close(*c)
+	}
+}
+
+// CheckKey returns an error if another shard may be serving the ID that was mapped to key.
+func (r *Router) CheckKey(key string) error {
+	g := r.groups.of(key)
+	if g == nil {
+		return nil
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.update()
+	return g.agreement.Load().check(key)
+}
+
+// choice is the key of a request.
+type choice struct {
+	keyOf    func(*http.Request) string
+	key      string
+	outdated <-chan struct{} // closed when the key must be chosen again
+}
+
+// current reports whether the request may be passed to a server that was looked up before the call.
+func (c *choice) current() bool { return !syncutil.IsClosed(c.outdated) }
+
+// choose sets the key of a request, and returns true unless it has responded.
+//
+// A request for a disputed ID waits, which choose deducts from from.wait. A disagreement that is older
+// than that limit is unlikely to end soon, so later requests are refused at once.
+func (r *Router) choose(c *choice, from *hop, w http.ResponseWriter, req *http.Request) bool {
+	var disputed string // the last key that was refused
+	for {
+		c.outdated = r.groups.next()
+		if c.key = c.keyOf(req); c.key == "" {
+			http.NotFound(w, req)
+			return false
+		}
+		g := r.groups.of(c.key)
+		if g == nil {
+			return true
+		}
+		a := g.agreement.Load()
+		err := a.check(c.key)
+		switch {
+		case err != nil:
+			disputed = c.key
+		case sameCopy(c.key, disputed): // a middleware has called KeyFor, so the key cannot be chosen again
+			err, from.wait = errShardsChanged, 0
+		default:
+			return true
+		}
+		began := time.Now()
+		select {
+		case <-c.outdated:
+		case <-req.Context().Done():
+		case <-r.stopped.Done():
+		case <-time.After(from.wait - began.Sub(a.since)):
+		}
+		if c.current() {
+			r.warn("the shard of a request is in dispute; responding with 503", c.key, err)
+			unavailable(w)
+			return false
+		}
+		from.wait, from.token = from.wait-time.Since(began), 0 // the token may be that of another key
+	}
+}
+
+// retirement tells a server to make way for another under the same lease.
+type retirement struct {
+	due     <-chan struct{}
+	replace func() // starts the other
+}
+
+// serveShard runs the servers of a lease. When the shards change, a new server takes the new requests,
+// while the previous one ends its streams and has the drain timeout to finish its requests.
+func (r *Router) serveShard(ctx context.Context, l *coord.Lease, handler http.Handler) (err error) {
+	g := r.groups.of(l.Key())
+	if g == nil {
+		return r.serve(ctx, l, handler, retirement{})
+	}
+	var successors sync.WaitGroup
+	var run func()
+	run = func() {
+		ctx, cancel := context.WithCancelCause(ctx)
+		defer cancel(nil)
+		due := g.addServer()
+		defer g.removeServer(due)
+		var timeout *time.Timer
+		result := r.serve(ctx, l, handler, retirement{due, func() {
+			timeout = time.AfterFunc(g.drainTimeout, func() { cancel(errShardsChanged) })
+			r.servers.Delete(l.Key())
+			successors.Go(run)
+		}})
+		if timeout == nil {
+			err = result
+		} else {
+			timeout.Stop()
+		}
+	}
+	run()
+	successors.Wait()
+	return cmp.Or(err, context.Cause(l.Context()), context.Cause(ctx)) // an earlier server may have ended last
+}
+
+// addServer counts a server, and returns a channel that is closed when it must retire.
+func (g *Group) addServer() <-chan struct{} {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.running || g.joinedIn(g.r.c.View()) != g.joined { // Run has yet to see the earlier members
+		g.running = true
+		g.update()
+	}
+	g.serving++
+	return g.retire
+}
+
+func (g *Group) removeServer(retire <-chan struct{}) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if retire == g.retire {
+		g.serving--
+	} else if g.retiring--; g.retiring == 0 {
+		g.update()
+	}
+}
+
+// retireServers replaces the current servers. g.mu must be held.
+func (g *Group) retireServers() {
+	close(g.retire)
+	g.retire, g.serving, g.retiring = make(chan struct{}), 0, g.retiring+g.serving
+}

@@ -1,0 +1,412 @@
+// The tests of this file run in a bubble.
+
+package miwnode_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/miwnode/miwnode"
+	"github.com/miwnode/miwnode/internal/app/route"
+	"github.com/miwnode/miwnode/miwtest"
+)
+
+const countedIDs = 24
+
+// counter is a service that counts the requests for each ID in the checkpoint of its shard. It fails
+// the test if two shards serve an ID at once.
+type counter struct {
+	t        *testing.T
+	c        *miwtest.Cluster
+	version  atomic.Pointer[counterVersion] // of the replicas that start
+	replicas [3]atomic.Pointer[counterReplica]
+	inFlight sync.Map // *http.Request → [2]string of ID and lease key
+}
+
+type counterVersion struct {
+	keys      []string
+	modulo    bool // it does not use KeyFor
+	early     bool // a middleware calls KeyFor
+	resharded bool
+}
+
+type counterReplica struct {
+	app   *miwnode.App
+	group *miwnode.Group
+}
+
+func withShards(n int) counterVersion { return counterVersion{keys: miwnode.Shards(n)} }
+
+func deployCounter(t *testing.T, c *miwtest.Cluster, first counterVersion) *counter {
+	s := &counter{t: t, c: c}
+	s.version.Store(&first)
+	c.Deploy(func(ctx context.Context, n *miwtest.Node) error {
+		app, v := n.App(), s.version.Load()
+		g := app.Group("counts", v.keys, s.serveShard)
+		if v.resharded {
+			g = declareResharded(app, s.serveShard)
+		}
+		s.replicas[n.Index()].Store(&counterReplica{app, g})
+		routed := app.Route(func(r *http.Request) string {
+			switch id, _ := strconv.Atoi(r.FormValue("id")); {
+			case v.modulo:
+				return "counts/" + v.keys[id%len(v.keys)]
+			case v.early:
+				return r.PathValue("key")
+			}
+			return g.KeyFor(r.FormValue("id"))
+		})
+		n.Serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if v.early {
+				r.SetPathValue("key", g.KeyFor(r.FormValue("id")))
+			}
+			routed.ServeHTTP(w, r)
+		}))
+		return app.Run(ctx)
+	})
+	c.WaitOwner("counts/" + first.keys[0])
+	time.Sleep(5 * time.Second)
+	return s
+}
+
+func (s *counter) serveShard(ctx context.Context, _ string, l *miwnode.Lease) error {
+	saved, err := l.LastCheckpoint(ctx)
+	counts := map[string]int{}
+	if saved != nil {
+		err = json.Unmarshal(saved, &counts)
+	}
+	if err != nil {
+		return err
+	}
+	turn := make(chan struct{}, 1)
+	return miwnode.Serve(ctx, l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		id := r.FormValue("id")
+		s.inFlight.Store(r, [2]string{id, l.Key()})
+		defer s.inFlight.Delete(r)
+		for _, other := range s.inFlight.Range {
+			if o := other.([2]string); o[0] == id && o[1] != l.Key() {
+				s.t.Errorf("%s and %s serve ID %s at once", o[1], l.Key(), id)
+			}
+		}
+		if r.Form.Has("stream") {
+			w.Header().Set("Content-Type", "text/event-stream")
+			w.WriteHeader(http.StatusOK)
+		}
+		if d, err := time.ParseDuration(r.FormValue("for")); err == nil {
+			select {
+			case <-time.After(d):
+			case <-r.Context().Done():
+			}
+			return
+		}
+		turn <- struct{}{}
+		defer func() { <-turn }()
+		counts[id]++
+		state, _ := json.Marshal(counts)
+		if err := l.Checkpoint(r.Context(), state); err != nil {
+			w.WriteHeader(http.StatusInternalServerError)
+		}
+		fmt.Fprint(w, l.Key(), " ", counts[id])
+	}))
+}
+
+// roll restarts nodes with another version.
+func (s *counter) roll(v counterVersion, nodes ...int) {
+	s.version.Store(&v)
+	for _, i := range nodes {
+		s.c.Restart(i)
+		time.Sleep(5 * time.Second)
+	}
+}
+
+// get returns "KEY COUNT", or else the status.
+func (s *counter) get(node, id int, query string) string {
+	status, body, _ := send(s.c, node, "GET", fmt.Sprintf("/?id=%d&%s", id, query), "")
+	if status != http.StatusOK || body == "" {
+		return strconv.Itoa(status)
+	}
+	return body
+}
+
+// begin starts a request that lasts.
+func (s *counter) begin(node, id int, query string) <-chan string {
+	result := make(chan string, 1)
+	go func() { result <- s.get(node, id, query) }()
+	time.Sleep(100 * time.Millisecond)
+	return result
+}
+
+// want counts every ID through a node.
+func (s *counter) want(node int, want func(id int) string) {
+	s.t.Helper()
+	for id := range countedIDs {
+		if got, want := s.get(node, id, ""), want(id); got != want {
+			s.t.Fatalf("ID %d through node %d: got %q, want %q", id, node, got, want)
+		}
+	}
+}
+
+func (v counterVersion) shard(id int) string {
+	return route.NewKeys("counts", v.keys).For(strconv.Itoa(id))
+}
+
+// findID returns an ID with the given shards in two versions.
+func findID(a counterVersion, inA string, b counterVersion, inB string) (id int) {
+	for a.shard(id) != inA || b.shard(id) != inB {
+		id++
+	}
+	return id
+}
+
+func TestShards_DisputedIDsAreRefusedUntilTheRollback(t *testing.T) {
+	t.Parallel()
+	for name, versions := range map[string][2]counterVersion{
+		"grow":       {withShards(4), withShards(8)},
+		"shrink":     {withShards(8), withShards(4)},
+		"names":      {{keys: []string{"a", "b", "c"}}, {keys: []string{"b", "c", "d"}}},
+		"middleware": {{keys: miwnode.Shards(3), early: true}, {keys: miwnode.Shards(2), early: true}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var log lines
+			miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+				old, next := versions[0], versions[1]
+				s := deployCounter(t, c, old)
+				var counts [countedIDs]int
+				counted := func(id int) string {
+					counts[id]++
+					return fmt.Sprint(old.shard(id), " ", counts[id])
+				}
+				s.want(0, counted)
+				s.roll(next, 2)
+				for i := range c.Len() {
+					s.want(i, func(id int) string {
+						r, disputed := s.replicas[i].Load(), old.shard(id) != next.shard(id)
+						if _, err := r.app.Owner(t.Context(), r.group.KeyFor(strconv.Itoa(id))); errors.Is(err, miwnode.ErrNoOwner) != disputed {
+							t.Errorf("Owner of ID %d on node %d: %v", id, i, err)
+						}
+						if disputed {
+							return "503"
+						}
+						return counted(id)
+					})
+				}
+				wantAttention(t, c, "failing counts")
+				s.roll(old, 2)
+				s.want(2, counted)
+				time.Sleep(10 * time.Second)
+				wantAttention(t, c)
+				if got := log.with("replicas disagree"); len(got) != 3 {
+					t.Errorf("want a warning from each replica, got %q", got)
+				}
+			}, log.asLog)
+		})
+	}
+}
+
+func TestShards_OwnMappingIsServedByTheEarlierReplicas(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		s := deployCounter(t, c, counterVersion{keys: miwnode.Shards(2), modulo: true})
+		next := counterVersion{keys: miwnode.Shards(3), modulo: true}
+		s.roll(next, 2)
+		s.want(2, func(int) string { return "503" })
+		s.want(0, func(id int) string { return fmt.Sprintf("counts/%d 1", id%2) })
+		s.roll(next, 0, 1)
+		if got := s.get(0, 3, ""); got != "counts/0 1" {
+			t.Errorf("after the deploy: %q", got)
+		}
+	})
+}
+
+func TestShards_NamedKeysMayDiffer(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		s := deployCounter(t, c, counterVersion{keys: []string{"acme"}, modulo: true})
+		s.roll(counterVersion{keys: []string{"globex"}, modulo: true}, 2)
+		s.want(0, func(int) string { return "counts/acme 1" })
+		s.want(2, func(int) string { return "counts/globex 1" })
+		wantAttention(t, c)
+	})
+}
+
+// A stopping replica leaves the group before its requests have finished.
+func TestShards_NewReplicasWaitForAStoppingOne(t *testing.T) {
+	t.Parallel()
+	for _, joinsFirst := range []bool{true, false} {
+		miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+			old, next := withShards(1), withShards(2)
+			s, id := deployCounter(t, c, old), findID(old, "counts/0", next, "counts/1")
+			s.roll(counterVersion{}, 1, 2)
+			slow := s.begin(0, id, "for=12s")
+			if joinsFirst {
+				s.roll(next, 1)
+			}
+			var stop sync.WaitGroup
+			defer stop.Wait()
+			stop.Go(func() { c.Stop(0) })
+			time.Sleep(time.Second)
+			if err := s.replicas[1].Load().group.SetKeys(next.keys); err != nil {
+				t.Fatal(err)
+			}
+			if got := s.get(1, id, "") + ", " + <-slow; got != "counts/1 1, 200" {
+				t.Errorf("joinsFirst %v: %s", joinsFirst, got)
+			}
+		})
+	}
+}
+
+func TestShards_SetKeysWaitsForRequestsInFlight(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		old, next := withShards(1), withShards(2)
+		s := deployCounter(t, c, old)
+		moves, stays := findID(old, "counts/0", next, "counts/1"), findID(old, "counts/0", next, "counts/0")
+		stream, slow, endless := s.begin(0, moves, "stream&for=1h"), s.begin(1, moves, "for=3s"), s.begin(2, moves, "for=1h")
+		runs := len(c.Runs("counts/0"))
+		for i := range c.Len() {
+			if err := s.replicas[i].Load().group.SetKeys(next.keys); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := <-stream + ", " + s.get(0, stays, ""); got != "200, counts/0 1" || len(slow) > 0 {
+			t.Errorf("the stream and an ID that stays: %s; %d slow requests ended first", got, len(slow))
+		}
+		if got := s.get(0, moves, "") + ", " + <-slow + ", " + <-endless; got != "503, 200, 502" {
+			t.Errorf("requests for an ID that moves: %s", got)
+		}
+		time.Sleep(time.Second)
+		if got := s.get(0, moves, ""); got != "counts/1 1" || len(c.Runs("counts/0")) != runs {
+			t.Errorf("afterwards: %s, with the runs %v", got, c.Runs("counts/0"))
+		}
+	})
+}
+
+// The other replica may run release 0.3.0, which does not wait.
+func TestShards_StreamsEndWhenAnotherReplicaDisagrees(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		s := deployCounter(t, c, withShards(1))
+		owner := c.Owner("counts/0")
+		stream := s.begin(owner, 0, "stream&for=1m")
+		s.roll(withShards(1), (owner+1)%3)
+		if len(stream) > 0 {
+			t.Error("a replica with the same shards has ended the stream")
+		}
+		s.roll(withShards(2), (owner+1)%3)
+		if len(stream) == 0 {
+			t.Error("the stream is still open")
+		}
+		<-stream
+	})
+}
+
+func TestShards_WaitingRequestGetsItsNewKey(t *testing.T) {
+	t.Parallel()
+	for early, want := range map[bool]string{false: "counts/1 1", true: "503"} {
+		miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+			old, next := counterVersion{keys: miwnode.Shards(1), early: early}, withShards(2)
+			s := deployCounter(t, c, old)
+			var waiting <-chan string
+			for i := range c.Len() {
+				if i == 2 {
+					waiting = s.begin(i, findID(old, "counts/0", next, "counts/1"), "")
+				}
+				if err := s.replicas[i].Load().group.SetKeys(next.keys); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(time.Second)
+			}
+			if got := <-waiting; got != want {
+				t.Errorf("early %v: got %q, want %q", early, got, want)
+			}
+		})
+	}
+}
+
+// A replica that is cut off keeps its leases for a while, and does not see the others change.
+func TestShards_ChangesUnderLoadAndPartitions(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		s := deployCounter(t, c, withShards(4))
+		ctx, stop := context.WithCancel(t.Context())
+		var clients sync.WaitGroup
+		for n := range countedIDs {
+			clients.Go(func() {
+				for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+					s.get(n%3, n/3, fmt.Sprintf("for=%dms", 700+50*n))
+				}
+			})
+		}
+		for round, n := range []int{8, 2, 5, 4} {
+			c.Isolate(round % 3)
+			for i := range c.Len() {
+				g := s.replicas[(round+1+i)%3].Load().group
+				if err := errors.Join(g.SetKeys(miwnode.Shards(n+1)), g.SetKeys(miwnode.Shards(n))); err != nil {
+					t.Error(err)
+				}
+				time.Sleep(time.Duration(round) * 1500 * time.Millisecond)
+			}
+			c.Rejoin(round % 3)
+			time.Sleep(8 * time.Second)
+		}
+		stop()
+		clients.Wait()
+		s.want(0, func(id int) string { return withShards(4).shard(id) + " 1" })
+	})
+}
+
+func TestShards_ChangeWithAFullStopIsReported(t *testing.T) {
+	t.Parallel()
+	var log lines
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		s := deployCounter(t, c, withShards(2))
+		s.roll(withShards(4), 0)
+		wantAttention(t, c) // there are no checkpoints
+		s.get(0, 0, "")
+		s.roll(withShards(4), 0)
+		wantAttention(t, c)
+		s.roll(withShards(8), 0, 0)
+		wantAttention(t, c, "failing counts")
+		if got := log.with("WARN"); len(got) != 1 || !strings.Contains(got[0], "group=counts from=Shards(4) to=Shards(8)") {
+			t.Errorf("warnings: %q", got)
+		}
+		time.Sleep(time.Hour)
+		wantAttention(t, c)
+	}, log.asLog, func(c *miwtest.Config) { c.Nodes = 1 })
+}
+
+// Release 0.3.0 leaves checkpoints, but no record of the shards.
+func TestShards_RemovedShardIsReportedWithoutARecord(t *testing.T) {
+	t.Parallel()
+	for n, want := range map[int][]string{4: {"failing counts"}, 8: nil} {
+		miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+			s := deployCounter(t, c, counterVersion{keys: []string{"7"}, modulo: true})
+			s.get(0, 0, "")
+			s.roll(withShards(n), 0)
+			wantAttention(t, c, want...)
+		}, func(c *miwtest.Config) { c.Nodes = 1 })
+	}
+}
+
+func TestShards_ReshardingKeepsTheState(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		old := withShards(4)
+		s := deployCounter(t, c, old)
+		s.roll(counterVersion{resharded: true}, 2) // too early
+		s.want(0, func(id int) string { return old.shard(id) + " 1" })
+		s.roll(counterVersion{}, 2, 1, 0)
+		s.roll(counterVersion{resharded: true}, 0, 1, 2)
+		s.want(1, func(id int) string { return strings.Replace(withShards(8).shard(id), "/", "-v2/", 1) + " 2" })
+		wantAttention(t, c)
+	})
+}
