@@ -103,8 +103,8 @@ func (a *App) Group(name string, keys []string, work func(ctx context.Context, k
 //
 // SetKeys does not wait for the cluster. If a key is invalid, it changes nothing.
 //
-// If the keys are those of [Shards], or [Group.KeyFor] is in use, a change ends the streams in
-// [Serve], and takes effect once the requests in flight have finished or the drain timeout has passed.
+// If [Group.KeyFor] is in use, a change ends the streams in [Serve], and takes effect once
+// the requests in flight have finished or the drain timeout has passed.
 func (g *Group) SetKeys(keys []string) error {
 	workloads := make([]Workload, len(keys))
 	for i, key := range keys {

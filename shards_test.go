@@ -212,18 +212,18 @@ func TestShards_DisputedIDsAreRefusedUntilTheRollback(t *testing.T) {
 	}
 }
 
-func TestShards_OwnMappingIsServedByTheEarlierReplicas(t *testing.T) {
+// The keys may be numbers of partitions, which keep their meaning when more are added.
+func TestShards_OwnMappingIsReportedButServed(t *testing.T) {
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		s := deployCounter(t, c, counterVersion{keys: miwnode.Shards(2), modulo: true})
-		next := counterVersion{keys: miwnode.Shards(3), modulo: true}
-		s.roll(next, 2)
-		s.want(2, func(int) string { return "503" })
-		s.want(0, func(id int) string { return fmt.Sprintf("counts/%d 1", id%2) })
-		s.roll(next, 0, 1)
-		if got := s.get(0, 3, ""); got != "counts/0 1" {
-			t.Errorf("after the deploy: %q", got)
+		s.roll(counterVersion{keys: miwnode.Shards(3), modulo: true}, 2)
+		for id := range 3 {
+			if got := s.get(2, id, ""); got != fmt.Sprintf("counts/%d 1", id) {
+				t.Errorf("partition %d: %q", id, got)
+			}
 		}
+		wantAttention(t, c, "failing counts")
 	})
 }
 

@@ -26,6 +26,9 @@ type agreement struct {
 	// established is set if all replicas have agreed on own at some time since this one declared it.
 	// That is never true of two replicas with different keys.
 	established bool
+	// refuses is set if the replicas disagree and the program uses KeyFor. Other programs may route by
+	// keys that keep their meaning, such as the numbers of partitions.
+	refuses bool
 
 	// Route and Owner are given a key and not the ID, and KeyFor may not change its result. So while
 	// the replicas disagree, KeyFor returns one of these copies of the key, and check tells them
@@ -33,9 +36,9 @@ type agreement struct {
 	agreed, disputed map[string]string
 }
 
-func newAgreement(own *Keys, others []*Keys, established bool, since time.Time) *agreement {
-	a := &agreement{own: own, others: others, established: established, since: since}
-	if len(others) > 0 {
+func newAgreement(own *Keys, others []*Keys, established, refuses bool, since time.Time) *agreement {
+	a := &agreement{own: own, others: others, established: established, refuses: refuses, since: since}
+	if refuses {
 		a.agreed, a.disputed = map[string]string{}, map[string]string{}
 		for _, key := range own.leaseKeys {
 			a.agreed[key], a.disputed[key] = strings.Clone(key), strings.Clone(key)
@@ -49,7 +52,7 @@ func sameCopy(a, b string) bool { return a == b && unsafe.StringData(a) == unsaf
 // keyFor returns the lease key of id.
 func (a *agreement) keyFor(id string) string {
 	switch key := a.own.For(id); {
-	case len(a.others) == 0:
+	case !a.refuses:
 		return key
 	case slices.ContainsFunc(a.others, func(k *Keys) bool { return k.For(id) != key }):
 		return a.disputed[key]

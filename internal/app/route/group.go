@@ -76,7 +76,7 @@ func (g *Group) SetKeys(keys []string, declare Declare) {
 		g.own = next
 		if g.running && g.areShards(previous) {
 			g.former[previous.name] = previous
-			if g.areShards(next) {
+			if g.hashed && g.areShards(next) {
 				g.retireServers()
 			}
 		}
@@ -137,15 +137,18 @@ func (g *Group) update() {
 	}
 	before := g.agreement.Load()
 	others, established := g.compare(g.r.c.View(), before)
-	if g.own == before.own && established == before.established && slices.EqualFunc(others, before.others, sameKeys) {
+	refuses := g.hashed && len(others) > 0
+	if g.own == before.own && established == before.established && refuses == before.refuses && slices.EqualFunc(others, before.others, sameKeys) {
 		return
 	}
 	since := before.since
 	if len(before.others) == 0 && len(others) > 0 {
 		since = time.Now()
-		g.retireServers() // a new member on release 0.3.0 does not wait for their streams
+		if refuses {
+			g.retireServers() // a new member on release 0.3.0 does not wait for their streams
+		}
 	}
-	g.agreement.Store(newAgreement(g.own, others, established, since))
+	g.agreement.Store(newAgreement(g.own, others, established, refuses, since))
 	g.r.groups.invalidate()
 	g.changed.Send()
 }

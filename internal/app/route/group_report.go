@@ -28,7 +28,7 @@ const (
 	// outcomeResharded marks the record of a change that affected checkpoints. It is stored.
 	outcomeResharded = "resharded"
 
-	disagreementSummary = "replicas disagree about the shards of the group, and refuse requests for the IDs that would move"
+	disagreementSummary = "replicas disagree about the shards of the group, and refuse requests for the IDs that KeyFor would move"
 	changeSummary       = "the shards of the group have changed, but its checkpoints were written for the previous ones"
 	changeAdvice        = "IDs that have moved do not find their state; restore the previous keys, or reshard as in docs/groups.md"
 )
