@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -131,7 +132,7 @@ func (g *Group) SetWorkloads(workloads []Workload) error {
 	}
 	keys := make([]string, len(workloads))
 	for i, w := range workloads {
-		keys[i] = w.Key
+		keys[i], workloads[i].Labels = w.Key, maps.Clone(w.Labels) // declare may run later
 	}
 	g.keys.SetKeys(keys, func() func() bool { return g.declare(workloads, c) })
 	return nil

@@ -290,6 +290,26 @@ func TestShards_SetKeysWaitsForRequestsInFlight(t *testing.T) {
 	})
 }
 
+// Some request is always in flight, and the keys change before it ends.
+func TestShards_FrequentChangesAreDeclared(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		s := deployCounter(t, c, withShards(1))
+		id := findID(withShards(1), "counts/0", withShards(12), "counts/0")
+		for n := 2; n <= 12; n++ {
+			poll := s.begin(0, id, "for=10s")
+			defer func() { <-poll }()
+			if err := s.replicas[0].Load().group.SetKeys(miwnode.Shards(n)); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(4 * time.Second)
+		}
+		if got := s.get(0, findID(withShards(4), "counts/3", withShards(12), "counts/3"), ""); got != "counts/3 1" {
+			t.Errorf("an ID of a shard that was added long ago: %s", got)
+		}
+	}, func(c *miwtest.Config) { c.Nodes = 1 })
+}
+
 // The other replica may run release 0.3.0, which does not wait.
 func TestShards_StreamsEndWhenAnotherReplicaDisagrees(t *testing.T) {
 	t.Parallel()

@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -33,8 +34,10 @@ type Group struct {
 	own      *Keys
 	hashed   bool             // KeyFor has been called
 	running  bool             // the App has started
-	former   map[string]*Keys // replaced keys that may still be served or declared, by name
-	pending  Declare          // waits until retiring is 0
+	queued   *change          // the latest, while another is pending
+	pending  *change          // waits until retiring is 0
+	declared *Keys            // by the last Declare
+	former   map[string]*Keys // of earlier ones, by name, until the last is accepted
 	accepted func() bool      // of the last Declare
 	seen     declarations
 	joined   uint64 // revision at which this replica became a member, or 0
@@ -46,9 +49,16 @@ type Group struct {
 // Declare sends keys to the cluster without waiting. accepted reports whether the local state has them.
 type Declare func() (accepted func() bool)
 
+// change is a call of SetKeys.
+type change struct {
+	keys    *Keys
+	declare Declare
+}
+
 // NewGroup returns a Group without keys.
 func (r *Router) NewGroup(name string, drainTimeout time.Duration) *Group {
 	g := &Group{r: r, name: name, drainTimeout: drainTimeout, own: NewKeys(name, nil), former: map[string]*Keys{}, retire: make(chan struct{})}
+	g.declared = g.own
 	g.agreement.Store(&agreement{own: g.own})
 	r.groups.byName.LoadOrStore(name, g) // the App refuses a second declaration
 	return g
@@ -67,21 +77,15 @@ func (g *Group) KeyFor(id string) string {
 }
 
 // SetKeys replaces the keys. It calls declare once no request is being served under the previous
-// shards, unless it is called again before. Calls of declare do not overlap.
+// shards, unless a later call replaces it. Calls of declare do not overlap.
 func (g *Group) SetKeys(keys []string, declare Declare) {
 	next := NewKeys(g.name, keys)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if previous := g.own; next.name != previous.name {
+	if !sameKeys(next, g.own) {
 		g.own = next
-		if g.running && g.areShards(previous) {
-			g.former[previous.name] = previous
-			if g.hashed && g.areShards(next) {
-				g.retireServers()
-			}
-		}
 	}
-	g.pending = declare
+	g.queued = &change{g.own, declare}
 	g.update()
 	g.changed.Send()
 }
@@ -100,7 +104,7 @@ func (g *Group) Run(ctx context.Context) {
 		g.mu.Lock()
 		g.running = true
 		g.update()
-		a, declaring := g.agreement.Load(), len(g.former) > 0
+		a, declaring := g.agreement.Load(), len(g.former) > 0 || g.pending != nil
 		g.mu.Unlock()
 
 		next := recordInterval
@@ -127,12 +131,30 @@ func (g *Group) Run(ctx context.Context) {
 	}
 }
 
-// update makes a pending declaration if it can, and recomputes the agreement. g.mu must be held.
-func (g *Group) update() {
-	if g.pending != nil && g.retiring == 0 {
-		g.accepted, g.pending = g.pending(), nil
+// advance declares the changes that it can. A pending change is never replaced, so that frequent
+// changes cannot delay all of them. g.mu must be held.
+func (g *Group) advance() {
+	for g.pending != nil || g.queued != nil {
+		next := cmp.Or(g.pending, g.queued)
+		moves := g.running && g.areShards(g.declared) && !sameKeys(g.declared, next.keys)
+		if g.pending == nil {
+			if g.pending, g.queued = next, nil; moves && g.hashed && g.areShards(next.keys) {
+				g.retireServers()
+			}
+		}
+		if g.retiring > 0 {
+			return
+		}
+		if moves {
+			g.former[g.declared.name] = g.declared
+		}
+		g.declared, g.accepted, g.pending = next.keys, next.declare(), nil
 	}
-	if len(g.former) > 0 && g.pending == nil && g.accepted() {
+}
+
+// update advances the declarations, and recomputes the agreement. g.mu must be held.
+func (g *Group) update() {
+	if g.advance(); len(g.former) > 0 && g.accepted() {
 		clear(g.former)
 	}
 	before := g.agreement.Load()
@@ -167,6 +189,9 @@ func (g *Group) compare(v *fsm.View, before *agreement) (others []*Keys, establi
 		g.seen.addStopping(v, g.name, g.own, previous)
 	}
 	others = slices.AppendSeq(slices.Collect(maps.Values(g.former)), maps.Values(g.seen.bySession))
+	if g.pending != nil {
+		others = append(others, g.declared, g.pending.keys)
+	}
 	others = slices.DeleteFunc(others, func(k *Keys) bool { return sameKeys(k, g.own) || !g.areShards(k) })
 	slices.SortFunc(others, func(a, b *Keys) int { return strings.Compare(a.name, b.name) })
 	return slices.CompactFunc(others, sameKeys), established || joined != 0 && len(others) == 0

@@ -56,7 +56,9 @@ func (r *Router) CheckKey(key string) error {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.update()
+	if g.hashed {
+		g.update()
+	}
 	return g.agreement.Load().check(key)
 }
 
