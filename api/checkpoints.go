@@ -37,7 +37,7 @@ func (c *call) checkCheckpointWriter(key string, token uint64) error {
 		return nil // the state machine refuses it, unless it repeats an idempotent request
 	}
 	if s, ok := view.Session(l.SessionID); ok && !apphook.ReplicaSession(view, s).Client {
-		return c.deny(fmt.Sprintf("write the checkpoint of %q, which node %s holds", key, s.NodeID), "acquire the key first")
+		return c.deny(fmt.Sprintf("write the checkpoint of %q, which node %s holds", key, s.NodeID), "write through the local socket")
 	}
 	if stored, ok := view.Checkpoint(key); ok && stored.Done && !stored.ByClient() {
 		return c.deny(fmt.Sprintf("write the checkpoint of %q, which a node or an admin has marked as done", key), "choose another key")

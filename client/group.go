@@ -167,7 +167,7 @@ func (m *membership) hold(l *Lease, workload string) {
 		if panicked || errors.Is(err, usercode.ErrGoexit) || err != nil && !syncutil.IsClosed(l.draining) {
 			failure = cmp.Or(fmt.Sprintf("%.512s", fmt.Sprint(err)), "failed")
 			m.c.cfg.Logger.Warn("workload failed", "key", l.key, "token", l.token, "error", err)
-		} else if !usercode.StoppedCleanly(l.ctx, err, ErrMoved, ErrClosed) {
+		} else if !usercode.StoppedCleanly(l.ctx, err, ErrMoved, ErrClosed, ErrUnavailable) {
 			m.c.cfg.Logger.Warn("workload failed while stopping", "key", l.key, "token", l.token, "error", err)
 		}
 		_ = l.release(context.Background(), failure) // retried in the background
