@@ -365,7 +365,7 @@ func (s *lifecycleSim) work(ctx context.Context, n *node.Node, p *processRecord)
 	}, func(c *coord.RunnerConfig) {
 		c.Stuck.Exit = func(int) {
 			s.locked(func() {
-				if p.end == notYet && !s.finished { // a killed process has nothing left to exit
+				if p.end == notYet && !p.killed.Load() && !s.finished { // a killed process has nothing left to exit
 					p.failure = fmt.Sprintf("the runner exits the process at %v", s.now())
 				}
 			})
