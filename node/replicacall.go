@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 
 	"google.golang.org/protobuf/proto"
@@ -15,9 +16,15 @@ import (
 
 // This file carries calls between the Apps of two nodes.
 
-// replicaCalls holds the App's handler.
+// replicaCalls is the state of both ends of these calls.
 type replicaCalls struct {
 	handler atomic.Pointer[func([]byte) []byte]
+
+	// client makes the calls after the node has stopped. It needs no Close, because it holds only
+	// connections, which close when they are idle.
+	client     *transport.Transport
+	clientErr  error
+	clientOnce sync.Once
 }
 
 func (c *replicaCalls) handle(_ context.Context, _ transport.Identity, body []byte) (proto.Message, error) {
@@ -40,11 +47,12 @@ func (a appMethods) Call(ctx context.Context, s *fsm.Session, body []byte) ([]by
 	}
 	out, peer, err := t.Call(ctx, addr, s.NodeID, protocol.MethodReplica, body)
 	if errors.Is(err, transport.ErrClosed) { // this node has stopped
-		if t, err = transport.NewClient(a.n.clientConfig()); err != nil {
-			return nil, err
+		c := &a.n.replicas
+		c.clientOnce.Do(func() { c.client, c.clientErr = transport.NewClient(a.n.clientConfig()) })
+		if c.clientErr != nil {
+			return nil, c.clientErr
 		}
-		defer t.Close()
-		out, peer, err = t.Call(ctx, addr, s.NodeID, protocol.MethodReplica, body)
+		out, peer, err = c.client.Call(ctx, addr, s.NodeID, protocol.MethodReplica, body)
 	}
 	if err = fromWire(err); err != nil && !errors.Is(err, fsm.ErrInvalidArgument) { // older releases refuse the method
 		return nil, err
