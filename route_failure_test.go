@@ -3,9 +3,12 @@
 package miwnode_test
 
 import (
+	"bufio"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -18,6 +21,7 @@ import (
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/miwtest"
 	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/transport"
 )
 
 // deployBehind serves the singleton "key", with a middleware in front of Route, and returns its owner.
@@ -134,15 +138,19 @@ func TestRoute_ResponsesThatDoNotComeFromRoute(t *testing.T) {
 				route.ServeHTTP(w, r)
 			}
 		})
-		// A success counts as that of a middleware once a request has reached the owner's Route.
-		for _, step := range [][2]int{{429, 429}, {202, 502}, {0, 200}, {202, 202}} {
-			intercept.Store(int32(step[0]))
-			if status, body, _ := send(c, (owner+1)%3, "POST", "/", "x"); status != step[1] {
+		// Only a POST that succeeds before any request has reached the owner's Route is suspicious.
+		for _, step := range []struct {
+			method    string
+			status    int
+			attention []string
+		}{{"POST", 429, nil}, {"GET", 200, nil}, {"OPTIONS", 204, nil}, {"POST", 202, []string{"failing key"}}, {"POST", 0, nil}, {"POST", 202, nil}} {
+			intercept.Store(int32(step.status))
+			if status, body, _ := send(c, (owner+1)%3, step.method, "/", "x"); status != cmp.Or(step.status, 200) {
 				t.Errorf("step %v: %d %s", step, status, body)
 			}
+			time.Sleep(40 * time.Second)
+			wantAttention(t, c, step.attention...)
 		}
-		time.Sleep(5 * time.Second)
-		wantAttention(t, c, "failing key")
 	})
 }
 
@@ -233,5 +241,157 @@ func TestRoute_RequestIsForwardedTwice(t *testing.T) {
 		time.Sleep(1500 * time.Millisecond)
 		c.Move("key", (owner+2)%3)
 		clients.Wait()
+	})
+}
+
+// sendHalf sends a request with 4 of the 8 bytes of its body.
+func sendHalf(t *testing.T, c *miwtest.Cluster, via int, path string) net.Conn {
+	conn, err := c.Net().Host("user").DialContext(t.Context(), c.Host(via)+":8080")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = conn.SetDeadline(time.Now().Add(time.Minute))
+	fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: a\r\nContent-Length: 8\r\n\r\nhalf", path)
+	return conn
+}
+
+func TestRoute_OwnerFailsDuringAStalledUpload(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		owner := deployBehind(c, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/crash" {
+				_, _ = io.Copy(io.Discard, r.Body)
+			}
+			_ = http.NewResponseController(w).SetReadDeadline(time.Now()) // or the server waits for the rest
+			panic(http.ErrAbortHandler)
+		}, noMiddleware)
+		for _, path := range []string{"/abort", "/crash"} {
+			conn := sendHalf(t, c, (owner+1)%3, path)
+			defer conn.Close()
+			if time.Sleep(time.Second); path == "/crash" {
+				c.Crash(owner)
+			}
+			if got, err := io.ReadAll(conn); err != nil || !strings.HasPrefix(string(got), "HTTP/1.1 502") {
+				t.Errorf("%s: %q, %v", path, got, err)
+			}
+		}
+	})
+}
+
+// slowHeaderWriter reports a change of its header during WriteHeader.
+type slowHeaderWriter struct {
+	http.ResponseWriter
+	t *testing.T
+}
+
+func (w slowHeaderWriter) WriteHeader(status int) {
+	w.Header().Set("Connection", "unchanged")
+	if time.Sleep(2 * time.Second); w.Header().Get("Connection") != "unchanged" {
+		w.t.Error("another goroutine has written to the header")
+	}
+	w.ResponseWriter.WriteHeader(status)
+}
+
+func TestRoute_BodyExceedsItsLimitDuringAnEarlyResponse(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		owner := deployBehind(c, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Connection", "close")
+			w.WriteHeader(http.StatusForbidden)
+		}, func(route http.Handler, w http.ResponseWriter, r *http.Request) {
+			if r.Header["X-Forwarded-For"] == nil {
+				r.Body = io.NopCloser(io.MultiReader(bufio.NewReader(http.MaxBytesReader(w, r.Body, 5))))
+				w = slowHeaderWriter{w, t}
+			}
+			route.ServeHTTP(w, r)
+		})
+		conn := sendHalf(t, c, (owner+1)%3, "/")
+		defer conn.Close()
+		time.Sleep(time.Second)
+		fmt.Fprint(conn, "rest")
+		if got, err := bufio.NewReader(conn).ReadString('\n'); !strings.Contains(got, "403") {
+			t.Errorf("got %q, %v", got, err)
+		}
+	})
+}
+
+func TestRoute_EnvelopeIsValidOnlyForItsRequest(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		var logged atomic.Pointer[[]string]
+		owner := deployBehind(c, func(w http.ResponseWriter, r *http.Request) {
+			fmt.Fprint(w, r.RemoteAddr == "client")
+		}, func(route http.Handler, w http.ResponseWriter, r *http.Request) {
+			if hop := r.Header.Get("Miw-Route"); hop == "" {
+				r.RemoteAddr = "client"
+			} else {
+				logged.Store(&[]string{"Miw-Route", hop, "Miw-Route-Request", r.Header.Get("Miw-Route-Request")})
+				delay, _ := time.ParseDuration(r.Header.Get("Delay"))
+				time.Sleep(delay)
+			}
+			route.ServeHTTP(w, r)
+		})
+		expect := func(want string, via int, method, path string, header ...string) {
+			t.Helper()
+			if status, body, _ := send(c, via, method, path, "", header...); !strings.HasPrefix(fmt.Sprint(status, " ", body), want) {
+				t.Errorf("%s %s: %d %q, want %s", method, path, status, body, want)
+			}
+		}
+		expect("200 true", (owner+1)%3, "GET", "//%61?y=1&x=1")
+		expect("200 true", owner, "GET", "/a?x=1&y=1", *logged.Load()...) // a sidecar normalizes and retries
+		expect("200 false", owner, "DELETE", "/a?x=1&y=1", *logged.Load()...)
+		expect("200 false", owner, "GET", "/b?x=1&y=1", *logged.Load()...)
+		expect("200 false", owner, "GET", "/a?x=2&y=1", *logged.Load()...)
+		time.Sleep(31 * time.Second)
+		expect("503", owner, "GET", "/a?x=1&y=1", *logged.Load()...)
+		for _, size := range []int{1, 900_000} {
+			expect("200 true", (owner+1)%3, "GET", "/slow", "Delay", "75s", "Padding", strings.Repeat("x", size))
+			time.Sleep(time.Second)
+			expect("503", owner, "GET", "/slow", *logged.Load()...)
+		}
+	})
+}
+
+// dialCounter counts the connections to cluster addresses.
+type dialCounter struct {
+	transport.Network
+	count *atomic.Int32
+}
+
+func (d dialCounter) DialContext(ctx context.Context, addr string) (net.Conn, error) {
+	if !strings.HasSuffix(addr, ":8080") {
+		d.count.Add(1)
+	}
+	return d.Network.DialContext(ctx, addr)
+}
+
+func TestRoute_StoppedReplicaReusesItsConnection(t *testing.T) {
+	t.Parallel()
+	var dials [3]atomic.Int32
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		owner := deployBehind(c, echoBody, func(route http.Handler, w http.ResponseWriter, r *http.Request) {
+			if delay, err := time.ParseDuration(r.URL.RawQuery); err == nil && r.Header["X-Forwarded-For"] == nil {
+				time.Sleep(delay)
+			}
+			route.ServeHTTP(w, r)
+		})
+		via := (owner + 1) % 3
+		var clients sync.WaitGroup
+		for i := range 4 {
+			clients.Go(func() {
+				if status, body, _ := send(c, via, "POST", fmt.Sprintf("/?%ds", 6+i), "x"); body != "x" {
+					t.Errorf("got %d %q", status, body)
+				}
+			})
+		}
+		time.Sleep(time.Second)
+		clients.Go(func() { c.Stop(via) })
+		time.Sleep(4 * time.Second)
+		dials[via].Store(0)
+		if clients.Wait(); dials[via].Load() != 1 {
+			t.Errorf("%d connections, want 1", dials[via].Load())
+		}
+	}, func(c *miwtest.Config) {
+		c.Edit = func(i int, cfg *node.Config) { cfg.Network = dialCounter{cfg.Network, &dials[i]} }
 	})
 }

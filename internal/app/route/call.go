@@ -19,10 +19,11 @@ const abortGrace = 50 * time.Millisecond
 // whether it is a stream without an end.
 type call struct {
 	http.ResponseWriter
-	server *server
-	method string
-	ctx    context.Context
-	cancel context.CancelCauseFunc
+	server    *server
+	method    string
+	deadlines deadlines
+	ctx       context.Context
+	cancel    context.CancelCauseFunc
 
 	// Only the handler changes these.
 	started       bool // the response has begun
@@ -61,8 +62,8 @@ func (c *call) interrupt() {
 	case c.conn != nil:
 		_ = c.conn.Close()
 	default:
-		control := controllerOf(c.ResponseWriter)
-		_, _ = control.SetReadDeadline(time.Now()), control.SetWriteDeadline(time.Now()) // a middleware may hide them
+		c.deadlines.setRead(time.Now())
+		c.deadlines.setWrite(time.Now())
 	}
 }
 

@@ -1,33 +1,45 @@
 package route
 
 import (
-	"crypto/hmac"
+	"bufio"
+	"bytes"
+	"crypto/aes"
+	"crypto/cipher"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
-	"strings"
+	"net/textproto"
+	"path"
+	"time"
 )
 
-// envelopeHeader carries an envelope as "JSON.SIGNATURE", both in base64. It is part of the protocol
-// between releases. Release 0.3.0 neither sends nor gets it.
+// envelopeHeader carries a sealed envelope, or the ID of one that the receiver holds. It is part of the
+// protocol between releases. Release 0.3.0 neither sends nor gets it.
 const envelopeHeader = "Miw-Route-Request"
+
+// uncopiedFields stay as the receiver's middleware leaves them. They are credentials, or describe a body
+// that it may have decoded.
+var uncopiedFields = []string{"Authorization", "Proxy-Authorization", "Cookie", "Content-Encoding", "Content-Type"}
 
 // envelope holds the parts of a request that forwarding changes, so that the receiver can restore
 // them, and what the receiver needs to check that its middleware has not changed the body again.
 type envelope struct {
-	Unverified bool `json:",omitzero"` // see hop
+	Unverified bool          `json:",omitzero"` // see hop
+	Uptime     time.Duration // of the receiver, just before the request was sent
+	Digest     []byte        // see digestOf
+	header     http.Header   // follows the JSON, which would change bytes that are not UTF-8
 
 	Proto, Host, RemoteAddr string
-	ContentLength           int64       `json:",omitzero"`
-	TransferEncoding        []string    `json:",omitzero"`
-	Close                   bool        `json:",omitzero"`
-	Header                  http.Header // the original values of the changed fields; nil if absent
-	TLS                     *tlsState   `json:",omitzero"`
-	Body                    *bodyInfo   `json:",omitzero"`
+	ContentLength           int64     `json:",omitzero"`
+	TransferEncoding        []string  `json:",omitzero"`
+	Close                   bool      `json:",omitzero"`
+	TLS                     *tlsState `json:",omitzero"`
+	Body                    *bodyInfo `json:",omitzero"`
 }
 
 // tlsState is a tls.ConnectionState.
@@ -41,8 +53,12 @@ type tlsState struct {
 
 func newEnvelope(req *http.Request) *envelope {
 	e := &envelope{
-		Proto: req.Proto, Host: req.Host, RemoteAddr: req.RemoteAddr, Header: http.Header{},
+		Proto: req.Proto, Host: req.Host, RemoteAddr: req.RemoteAddr, Digest: digestOf(req), header: http.Header{},
 		ContentLength: req.ContentLength, TransferEncoding: req.TransferEncoding, Close: req.Close,
+	}
+	maps.Copy(e.header, req.Header)
+	for _, name := range uncopiedFields {
+		delete(e.header, name)
 	}
 	if s := req.TLS; s != nil {
 		e.TLS = &tlsState{s.Version, s.CipherSuite, s.CurveID, s.DidResume, s.ServerName, s.NegotiatedProtocol, nil}
@@ -57,16 +73,24 @@ func newEnvelope(req *http.Request) *envelope {
 	return e
 }
 
+// digestOf covers the method and the URL of req, in a form that survives their normalization by a proxy.
+func digestOf(req *http.Request) []byte {
+	u := forwardedURL(req, "")
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %q %s", req.Method, path.Clean("/"+u.Path), u.Query().Encode()))
+	return sum[:]
+}
+
 // restore changes req back to what the first replica had, except for its body.
 func (e *envelope) restore(req *http.Request) error {
 	req.Proto, req.Host, req.RemoteAddr = e.Proto, e.Host, e.RemoteAddr
 	req.ProtoMajor, req.ProtoMinor, _ = http.ParseHTTPVersion(e.Proto)
 	req.ContentLength, req.TransferEncoding, req.Close, req.TLS = e.ContentLength, e.TransferEncoding, e.Close, nil
-	for name, values := range e.Header {
-		if req.Header[name] = values; values == nil {
-			delete(req.Header, name)
+	for _, name := range uncopiedFields {
+		if values, ok := req.Header[name]; ok {
+			e.header[name] = values
 		}
 	}
+	req.Header = e.header
 	s := e.TLS
 	if s == nil {
 		return nil
@@ -89,27 +113,36 @@ func (e *envelope) restore(req *http.Request) error {
 	return nil
 }
 
-// encode returns the value of envelopeHeader. The signature also covers that of hopHeader.
-func (e *envelope) encode(key, hop string) string {
-	raw, _ := json.Marshal(e) // it cannot fail
-	text := base64.RawURLEncoding.EncodeToString(raw)
-	return text + "." + sign(key, hop, text)
+// seal encrypts e, because any field may be a secret that logs must not show. The result is valid only
+// with the given value of hopHeader.
+func (e *envelope) seal(key, hop string) string {
+	var b bytes.Buffer
+	_, _ = json.NewEncoder(&b).Encode(e), e.header.Write(&b) // they cannot fail
+	b.WriteString("\r\n")
+	return base64.RawURLEncoding.EncodeToString(newCipher(key).Seal(nil, nil, b.Bytes(), []byte(hop)))
 }
 
-// decodeEnvelope returns nil unless value was encoded with the same key and hop.
-func decodeEnvelope(value, key, hop string) (e *envelope) {
-	text, signature, _ := strings.Cut(value, ".")
-	if !hmac.Equal([]byte(signature), []byte(sign(key, hop, text))) {
+// unseal returns nil unless value was sealed with the same key and hop.
+func unseal(value, key, hop string) *envelope {
+	raw, err := base64.RawURLEncoding.DecodeString(value)
+	if err == nil {
+		raw, err = newCipher(key).Open(nil, nil, raw, []byte(hop))
+	}
+	if err != nil {
 		return nil
 	}
-	if raw, err := base64.RawURLEncoding.DecodeString(text); err != nil || json.Unmarshal(raw, &e) != nil {
+	text, fields, _ := bytes.Cut(raw, []byte("\n"))
+	header, err := textproto.NewReader(bufio.NewReaderSize(bytes.NewReader(fields), len(fields))).ReadMIMEHeader()
+	e := &envelope{header: http.Header(header)}
+	if err != nil || json.Unmarshal(text, e) != nil {
 		return nil
 	}
 	return e
 }
 
-func sign(key, hop, text string) string {
-	mac := hmac.New(sha256.New, []byte(key))
-	mac.Write([]byte(hop + "\n" + text))
-	return base64.RawURLEncoding.EncodeToString(mac.Sum(nil))
+func newCipher(key string) cipher.AEAD {
+	sum := sha256.Sum256([]byte(key))
+	block, _ := aes.NewCipher(sum[:])              // the size is valid
+	aead, _ := cipher.NewGCMWithRandomNonce(block) // the cipher is AES
+	return aead
 }

@@ -13,7 +13,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
@@ -33,6 +32,7 @@ const (
 var (
 	errMisdirected = errors.New("another replica has responded: check that each replica has an MIW_SERVICE_URL of its own")
 	errStranger    = errors.New("the response does not come from Route: check MIW_SERVICE_URL, and that all replicas mount Route alike")
+	errClosed      = errors.New("the connection was closed during the upload")
 	errStopped     = errors.New("this replica has stopped")
 )
 
@@ -42,8 +42,8 @@ type forwarder struct {
 	transport *http.Transport
 }
 
-// sessionKey is the context key of the session to which a request is sent.
-type sessionKey struct{}
+// peerKey is the context key of the peer to which a request is sent.
+type peerKey struct{}
 
 func newForwarder(r *Router, tlsConfig *tls.Config) *forwarder {
 	t := &http.Transport{
@@ -67,11 +67,26 @@ func (r *Router) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := r.ask(ctx, ctx.Value(sessionKey{}).(*fsm.Session), query{}); err != nil {
+	if _, err := r.refresh(ctx, ctx.Value(peerKey{}).(*peer), time.Now()); err != nil {
 		_ = conn.Close()
 		return nil, err
 	}
-	return conn, nil
+	closed, onClose := context.WithCancel(context.Background())
+	return &peerConn{conn, closed, onClose}, nil
+}
+
+// peerConn is a connection that tells when the transport has closed it.
+type peerConn struct {
+	net.Conn
+	closed  context.Context
+	onClose context.CancelFunc
+}
+
+func (c *peerConn) CloseWrite() error { return closeWrite(c.Conn) }
+
+func (c *peerConn) Close() error {
+	defer c.onClose()
+	return c.Conn.Close()
 }
 
 // exchange is one attempt to forward a request.
@@ -85,7 +100,8 @@ type exchange struct {
 	status *status // of the receiver
 	upload *upload // nil without a body
 
-	valid, connected bool          // how far the transport has got with the request
+	valid, connected bool // how far the transport has got with the request
+	deadlines        deadlines
 	writeTimeout     time.Duration // of this replica's server
 }
 
@@ -95,8 +111,8 @@ func (f *forwarder) forward(to target, deadline time.Time, w http.ResponseWriter
 	if err := req.Context().Err(); err != nil {
 		return err
 	}
-	x, p := &exchange{forwarder: f, to: to, w: w, req: req}, f.r.peerOf(to)
-	x.ctx, x.cancel = context.WithCancelCause(context.WithValue(context.WithoutCancel(req.Context()), sessionKey{}, to.session))
+	x, p := &exchange{forwarder: f, to: to, w: w, req: req, deadlines: deadlinesOf(w, req)}, f.r.peerOf(to)
+	x.ctx, x.cancel = context.WithCancelCause(context.WithValue(context.WithoutCancel(req.Context()), peerKey{}, p))
 	defer x.cancel(nil)
 	defer context.AfterFunc(p.alive, func() { x.cancel(errOwnerDied) })()
 	detach := context.AfterFunc(req.Context(), func() {
@@ -108,19 +124,13 @@ func (f *forwarder) forward(to target, deadline time.Time, w http.ResponseWriter
 	defer detach()
 
 	if x.status = p.status.Load(); x.status == nil || time.Since(x.status.at) > statusLifetime {
-		if x.status, err = f.r.ask(x.ctx, to.session, query{}); err != nil {
+		if x.status, err = f.r.refresh(x.ctx, p, time.Now().Add(-statusLifetime)); err != nil {
 			return x.describe(err)
 		}
-		p.status.Store(x.status)
 	}
 	x.to.hop.wait = time.Until(deadline)
 	resp, err := x.roundTrip()
-	resume := func() {}
 	if x.upload != nil && x.upload.client.err() != io.EOF && req.ProtoMajor == 1 {
-		if !x.upload.original { // a read of http.MaxBytesReader can write to w.Header
-			resume = x.upload.client.pause()
-			defer resume()
-		}
 		keepBody(w)
 	}
 	defer x.limitWrite() // for what the server writes afterwards
@@ -135,18 +145,18 @@ func (f *forwarder) forward(to target, deadline time.Time, w http.ResponseWriter
 		return nil
 	}
 	defer resp.Body.Close()
+	if x.mayBeStranger(p, resp) {
+		f.r.list(to.key, "a request for it has succeeded without reaching its owner", x.describe(errStranger))
+	}
 	switch {
 	case resp.Header.Get(replyHeader) == replyMisdirected:
 		f.r.reportRefusal(f.r.c.View(), to.key, x.describe(errMisdirected))
 		unavailable(w)
-	case x.fromStranger(resp):
-		f.r.list(to.key, "a request for it got status 502", x.describe(errStranger))
-		x.fail(errStranger)
 	case resp.StatusCode == http.StatusSwitchingProtocols:
 		detach() // a hijacked connection outlasts the context of its request
 		x.tunnel(resp)
 	default:
-		x.copyResponse(resp, resume)
+		x.copyResponse(resp)
 	}
 	return nil
 }
@@ -163,11 +173,17 @@ func (x *exchange) roundTrip() (*http.Response, error) {
 		defer mu.Unlock()
 		returned = true
 	}()
-	out, err := x.newRequest(httptrace.WithClientTrace(x.ctx, &httptrace.ClientTrace{
+	sending, stopSending := context.WithCancelCause(x.ctx)
+	out, e, err := x.newRequest(httptrace.WithClientTrace(x.ctx, &httptrace.ClientTrace{
 		GetConn: func(string) { x.valid = true },
-		GotConn: func(httptrace.GotConnInfo) {
+		GotConn: func(info httptrace.GotConnInfo) {
 			x.connected = true
 			x.liftDeadlines()
+			if secure, ok := info.Conn.(*tls.Conn); ok {
+				info.Conn = secure.NetConn()
+			}
+			unwatch := context.AfterFunc(info.Conn.(*peerConn).closed, func() { stopSending(errClosed) })
+			context.AfterFunc(x.ctx, func() { unwatch() })
 		},
 		Got1xxResponse: func(status int, header textproto.MIMEHeader) error { // on another goroutine
 			mu.Lock()
@@ -181,16 +197,32 @@ func (x *exchange) roundTrip() (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	return x.transport.RoundTrip(out)
+	if x.upload != nil && x.upload.err == nil {
+		out.Body = interruptible(sending, out.Body) // the transport reports no failure during a read
+	}
+	if x.status.Key == "" {
+		return x.transport.RoundTrip(out)
+	}
+	release, err := x.sendEnvelope(e, out.Header)
+	if err != nil {
+		x.valid = true // another attempt may succeed
+		return nil, err
+	}
+	resp, err := x.transport.RoundTrip(out)
+	if err == nil && resp.Header[replyHeader] != nil {
+		release()
+	}
+	return resp, err
 }
 
-// liftDeadlines leaves the timeouts to the owner's server, where the handler can change them.
+// liftDeadlines leaves the timeouts to the owner's server, where the handler can change them. It
+// keeps them if a middleware could finish the request before they are set again.
 func (x *exchange) liftDeadlines() {
-	if s, ok := x.req.Context().Value(http.ServerContextKey).(*http.Server); ok {
+	if s, ok := x.req.Context().Value(http.ServerContextKey).(*http.Server); ok && x.deadlines.synchronous {
 		if s.ReadTimeout > 0 {
-			_ = controllerOf(x.w).SetReadDeadline(time.Time{})
+			x.deadlines.setRead(time.Time{})
 		}
-		if s.WriteTimeout > 0 && controllerOf(x.w).SetWriteDeadline(time.Time{}) == nil {
+		if s.WriteTimeout > 0 && x.deadlines.setWrite(time.Time{}) {
 			x.writeTimeout = s.WriteTimeout
 		}
 	}
@@ -200,7 +232,7 @@ func (x *exchange) liftDeadlines() {
 // write to a client that has stopped reading.
 func (x *exchange) limitWrite() {
 	if x.writeTimeout > 0 {
-		_ = controllerOf(x.w).SetWriteDeadline(time.Now().Add(x.writeTimeout))
+		x.deadlines.setWrite(time.Now().Add(x.writeTimeout))
 	}
 }
 
@@ -212,7 +244,7 @@ func (x *exchange) reportFailure(info *bodyInfo, f *bodyFailure) bool {
 	ctx, cancel := context.WithTimeout(x.ctx, dialTimeout)
 	defer cancel()
 	for {
-		if st, err := x.r.ask(ctx, x.to.session, query{info.ID, f}); err == nil && st.Recorded {
+		if st, err := x.r.ask(ctx, x.to.session, query{Upload: info.ID, Failure: f}); err == nil && st.Recorded {
 			return true
 		}
 		if syncutil.Sleep(ctx, redialInterval) != nil { // the request may still be in its middleware
@@ -221,13 +253,13 @@ func (x *exchange) reportFailure(info *bodyInfo, f *bodyFailure) bool {
 	}
 }
 
-// fromStranger reports whether resp claims success, although no request has ever arrived through the
-// receiver's URL. Other responses without replyHeader are taken for those of its middleware.
-func (x *exchange) fromStranger(resp *http.Response) bool {
-	if x.status.Key == "" || x.status.Reached || resp.Header[replyHeader] != nil || resp.StatusCode >= http.StatusMultipleChoices {
+// mayBeStranger reports whether resp claims to have changed something, although no request has ever
+// arrived through the receiver's URL. That is no proof, because its middleware may have responded.
+func (x *exchange) mayBeStranger(p *peer, resp *http.Response) bool {
+	if x.status.Key == "" || x.status.Reached || resp.Header[replyHeader] != nil || resp.StatusCode >= http.StatusMultipleChoices || repeatable(x.req) {
 		return false
 	}
-	st, err := x.r.ask(x.ctx, x.to.session, query{})
+	st, err := x.r.refresh(x.ctx, p, time.Now())
 	return err == nil && !st.Reached
 }
 

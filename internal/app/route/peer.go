@@ -5,10 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // This file talks to other replicas over the cluster's own connections, which identify both ends.
@@ -23,13 +25,16 @@ var errOwnerDied = errors.New("the owner's session has expired")
 type query struct {
 	Upload  string       `json:",omitzero"` // the ID of a request body that has failed
 	Failure *bodyFailure `json:",omitzero"`
+	Hold    string       `json:",omitzero"` // a sealed envelope whose request is in flight
+	Release string       `json:",omitzero"` // the ID of one that no longer is
 }
 
 // status is zero for a replica of release 0.3.0.
 type status struct {
-	Key      string // signs the envelopes for it
-	Reached  bool   // a forwarded request has arrived, so its service URL is right
-	Recorded bool   // it has taken query.Failure
+	Key      string        // seals the envelopes for it
+	Uptime   time.Duration // dates them
+	Reached  bool          // a forwarded request has arrived, so its service URL is right
+	Recorded bool          // it has taken query.Failure
 
 	at time.Time
 }
@@ -38,8 +43,46 @@ type status struct {
 type peer struct {
 	// alive is cancelled if the session ends other than by a graceful stop, so that no request waits
 	// for a frozen host. A replica that stops gracefully still completes its requests.
-	alive  context.Context
-	status atomic.Pointer[status]
+	alive   context.Context
+	session *fsm.Session
+	status  atomic.Pointer[status]
+
+	mu   sync.Mutex
+	last *statusCall
+}
+
+type statusCall struct {
+	began time.Time
+	done  chan struct{}
+	err   error
+}
+
+// refresh returns a status that p has had at or after a time. All callers share one call in flight.
+func (r *Router) refresh(ctx context.Context, p *peer, since time.Time) (*status, error) {
+	for {
+		p.mu.Lock()
+		c := p.last
+		if c == nil || syncutil.IsClosed(c.done) && (c.err != nil || !c.began.After(since)) {
+			c = &statusCall{began: time.Now(), done: make(chan struct{})}
+			p.last = c
+			go func() {
+				defer close(c.done)
+				var st *status
+				if st, c.err = r.ask(p.alive, p.session, query{}); c.err == nil {
+					p.status.Store(st)
+				}
+			}()
+		}
+		p.mu.Unlock()
+		select {
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		case <-c.done:
+			if c.err != nil || !c.began.Before(since) {
+				return p.status.Load(), c.err
+			}
+		}
+	}
 }
 
 // ask returns the current status of a replica. It fails unless the process of the session responds.
@@ -60,9 +103,13 @@ func (r *Router) ask(ctx context.Context, s *fsm.Session, q query) (*status, err
 
 // answer is the other end of ask.
 func (r *Router) answer(body []byte) []byte {
-	st := status{Key: r.key, Reached: r.reached.Load()}
+	st := status{Key: r.key, Uptime: time.Since(r.began), Reached: r.reached.Load()}
 	var q query
 	if json.Unmarshal(body, &q) == nil {
+		if q.Hold != "" {
+			r.held.add(q.Hold)
+		}
+		r.held.remove(q.Release)
 		if b, ok := r.uploads.Load(q.Upload); ok {
 			b.(*receivedBody).failure.Store(q.Failure)
 			st.Recorded = true
@@ -80,7 +127,7 @@ func (r *Router) peerOf(to target) *peer {
 		return p
 	}
 	alive, cancel := context.WithCancel(context.Background())
-	r.peers[id] = &peer{alive: alive}
+	r.peers[id] = &peer{alive: alive, session: to.session}
 	go func() {
 		if r.awaitEnd(to.session, to.revision).Died() {
 			cancel()

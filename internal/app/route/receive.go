@@ -2,9 +2,11 @@ package route
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"hash/crc32"
 	"io"
+	"log/slog"
 	"maps"
 	"net"
 	"net/http"
@@ -24,7 +26,7 @@ const replyHeader = "Miw-Route-Response"
 const (
 	replyOK          = "ok"
 	replyClose       = "close"       // the handler wants the client's connection closed
-	replyMisdirected = "misdirected" // the envelope is not for this replica
+	replyMisdirected = "misdirected" // the envelope is not for this replica, or has expired
 )
 
 var errBodyChanged = errors.New("a middleware has changed the body on both replicas: move it into the handler of Serve")
@@ -38,7 +40,7 @@ func (r *Router) receiver(timeout time.Duration, next routeFunc) http.Handler {
 		req, from := takeHop(req, timeout)
 		if !from.unverified || header[envelopeHeader] == nil {
 			next(from, w, req)
-		} else if e := decodeEnvelope(header.Get(envelopeHeader), r.key, header.Get(hopHeader)); e != nil {
+		} else if e := r.envelopeOf(header); e != nil {
 			r.receive(e, from, w, req, next)
 		} else { // the sender reports this, if it is a replica
 			w.Header().Set(replyHeader, replyMisdirected)
@@ -52,7 +54,16 @@ func (r *Router) receive(e *envelope, from hop, w http.ResponseWriter, req *http
 	w.Header().Set(replyHeader, replyOK) // for the response of a middleware after a panic
 	reply := &replyWriter{ResponseWriter: w, preset: slices.Collect(maps.Keys(w.Header()))}
 	defer removeFormFiles(req, req.MultipartForm)
-	err := e.restore(req)
+	var err error
+	if bytes.Equal(e.Digest, digestOf(req)) {
+		err = e.restore(req)
+	} else { // the envelope may have been copied from another request
+		r.logRarely(slog.LevelWarn, "the method or URL of a request has changed between replicas, so its handler sees the sender in place of the client", "path", req.URL.Path)
+		e.Unverified = true
+		for _, encoding := range e.header["Content-Encoding"] {
+			req.Header.Add("Content-Encoding", encoding)
+		}
+	}
 	switch info := e.Body; {
 	case err != nil:
 	case info == nil:

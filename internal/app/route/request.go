@@ -9,16 +9,15 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
-	"slices"
 	"strings"
 )
 
 // newRequest returns the request for the other replica. It passes through the middleware there too,
 // which provides the values of its context.
-func (x *exchange) newRequest(ctx context.Context) (_ *http.Request, err error) {
+func (x *exchange) newRequest(ctx context.Context) (_ *http.Request, _ *envelope, err error) {
 	req := x.req
 	if req.Method == http.MethodConnect {
-		return nil, errors.New("the method is CONNECT: use App.Owner to reach the owner")
+		return nil, nil, errors.New("the method is CONNECT: use App.Owner to reach the owner")
 	}
 	out := (&http.Request{
 		Method: req.Method, URL: forwardedURL(req, x.to.url), ProtoMajor: 1, ProtoMinor: 1, Host: req.Host, Header: forwardedHeader(req),
@@ -26,13 +25,14 @@ func (x *exchange) newRequest(ctx context.Context) (_ *http.Request, err error) 
 	e := newEnvelope(req)
 	if x.upload = uploadOf(req); x.upload != nil {
 		if e.Body, err = x.upload.attach(out, req, x.reportFailure); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		if x.upload.awaited {
 			out.Header.Set("Expect", "100-continue")
 		}
 		mayBeDecoded := !x.upload.original && (x.upload.length < 0 || x.upload.length != req.ContentLength)
 		if mayBeDecoded && x.status.Key != "" { // some middleware leaves the field, and would decode again
+			e.header["Content-Encoding"] = req.Header["Content-Encoding"]
 			out.Header.Del("Content-Encoding")
 		}
 	} else if repeatable(out) {
@@ -40,20 +40,9 @@ func (x *exchange) newRequest(ctx context.Context) (_ *http.Request, err error) 
 		// body that it cannot get again.
 		out.Body, out.TransferEncoding = readFunc(http.NoBody.Read), []string{"identity"}
 	}
-
-	e.Unverified, e.Header["Content-Length"] = x.to.hop.unverified, nil // the transport may add one
-	for _, header := range []http.Header{req.Header, out.Header} {
-		for name := range header {
-			if !slices.Equal(req.Header[name], out.Header[name]) {
-				e.Header[name] = req.Header[name]
-			}
-		}
-	}
-	hop := x.to.hop.String()
-	if out.Header.Set(hopHeader, hop); x.status.Key != "" {
-		out.Header.Set(envelopeHeader, e.encode(x.status.Key, hop))
-	}
-	return out, nil
+	e.Unverified, e.Uptime = x.to.hop.unverified, x.status.Uptime
+	out.Header.Set(hopHeader, x.to.hop.String())
+	return out, e, nil
 }
 
 // forwardedURL returns the URL that req had before any http.StripPrefix, under a service URL.

@@ -33,7 +33,7 @@ func (x *exchange) copyInformational(status int, header http.Header) {
 	maps.Copy(h, saved)
 }
 
-func (x *exchange) copyResponse(resp *http.Response, wroteHeader func()) {
+func (x *exchange) copyResponse(resp *http.Response) {
 	h, announced := x.w.Header(), slices.Sorted(maps.Keys(resp.Trailer))
 	body := &aheadReader{src: resp.Body}
 	switch {
@@ -50,7 +50,6 @@ func (x *exchange) copyResponse(resp *http.Response, wroteHeader func()) {
 		h.Set("Trailer", strings.Join(announced, ", "))
 	}
 	x.w.WriteHeader(resp.StatusCode)
-	wroteHeader()
 
 	flush := (body.err != io.EOF || len(resp.Trailer) > 0) && canFlush(x.w)
 	buf, err := body.buf, body.err
@@ -88,14 +87,14 @@ func (x *exchange) write(p []byte, flush bool) (ok bool) {
 		_ = http.NewResponseController(x.w).Flush() // a failure ends the request's context
 	}
 	if x.writeTimeout > 0 {
-		_ = controllerOf(x.w).SetWriteDeadline(time.Time{}) // HTTP/2 enforces it between writes too
+		x.deadlines.setWrite(time.Time{}) // HTTP/2 enforces it between writes too
 	}
 	return true
 }
 
 func (x *exchange) abort() {
 	x.writeTimeout = 0 // the deadline must stay in the past
-	if x.req.Context().Err() == context.Canceled && controllerOf(x.w).SetWriteDeadline(time.Unix(1, 0)) == nil {
+	if x.req.Context().Err() == context.Canceled && x.deadlines.setWrite(time.Unix(1, 0)) {
 		return // the client has left, which is no reason for a middleware to log a panic
 	}
 	abort(x.w, x.req)

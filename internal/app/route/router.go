@@ -4,7 +4,7 @@
 // forwards the request itself, so no body is replayed.
 //
 // A forwarded request passes through the middleware of both replicas. The receiver restores what
-// forwarding has changed from a signed envelope, so that a handler cannot tell the paths apart.
+// forwarding has changed from a sealed envelope, so that a handler cannot tell the paths apart.
 //
 // Each hop carries the token of the grant that its sender saw, and the receiver forwards only to a
 // later grant. That rules out loops, even if one replica's state is behind another's.
@@ -41,8 +41,10 @@ type Router struct {
 	log  *slog.Logger
 
 	key     string      // see status
+	began   time.Time   // see status
 	reached atomic.Bool // see status
 	uploads sync.Map    // ID → *receivedBody
+	held    heldEnvelopes
 
 	stopped context.Context // cancelled when the replica no longer follows the cluster
 	stop    context.CancelFunc
@@ -60,7 +62,7 @@ type Router struct {
 
 // New returns a Router on a node. c is that node, or a wrapper of it.
 func New(c coord.Cluster, node apphook.Node, log *slog.Logger) *Router {
-	r := &Router{c: c, node: node, log: log, key: cryptorand.Text(), peers: map[string]*peer{}, warnedAt: map[string]time.Time{}}
+	r := &Router{c: c, node: node, log: log, key: cryptorand.Text(), began: time.Now(), peers: map[string]*peer{}, warnedAt: map[string]time.Time{}}
 	r.stopped, r.stop = context.WithCancel(context.Background())
 	return r
 }

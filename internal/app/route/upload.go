@@ -2,14 +2,13 @@ package route
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
 	"errors"
 	"hash/crc32"
 	"io"
 	"maps"
 	"net/http"
-	"reflect"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -64,38 +63,24 @@ func uploadOf(req *http.Request) *upload {
 		return nil
 	}
 	u := &upload{client: clientBody{body: req.Body, reading: make(chan struct{}, 1)}, trailer: req.Trailer.Clone(), original: original, length: length}
-	u.src, req.Body = &u.client, u
+	u.src = &u.client
+	layers := layersOf(req.Body)
+	detachLimits(layers)
 	if u.awaited = original && !ended && req.PostForm == nil && req.Header.Get("Expect") != ""; !u.awaited {
 		u.fill(aheadTime)
 	}
 	switch {
+	case u.err == io.EOF && len(u.buf) == 0 && req.ContentLength == 0 && req.Trailer == nil:
+		return nil
 	case u.err == io.EOF || errors.Is(u.err, http.ErrBodyReadAfterClose):
 		u.length = int64(len(u.buf))
 		short := u.length < req.ContentLength && req.Header["Content-Length"] != nil
-		u.consumed = ended || u.err != io.EOF || short && (original || u.length == 0)
+		u.consumed = u.err != io.EOF || short && (original || u.length == 0) || u.length == 0 && hadBytes(layers)
 	case u.err == nil && original:
 		u.length = req.ContentLength
 	}
+	req.Body = u
 	return u
-}
-
-// inspectBody reports whether body is that of http.Server and has been read to its end, and its length
-// if it is in memory, or -1. Package http has no API for these.
-func inspectBody(body io.Reader) (original, ended bool, length int64) {
-	v := reflect.Indirect(reflect.ValueOf(body))
-	if v.Kind() != reflect.Struct {
-		return false, false, -1
-	}
-	if strings.Contains(v.Type().PkgPath(), "net/http") {
-		f := v.FieldByName("sawEOF")
-		return f.IsValid(), f.IsValid() && !f.IsZero(), -1
-	}
-	if v.Type() == reflect.TypeOf(io.NopCloser(new(bytes.Reader))) {
-		if r, ok := v.Field(0).Interface().(interface{ Len() int }); ok {
-			return false, false, int64(r.Len())
-		}
-	}
-	return false, false, -1
 }
 
 func (*upload) Close() error { return nil }
@@ -136,6 +121,23 @@ func (u *upload) attach(out, req *http.Request, report func(*bodyInfo, *bodyFail
 	return info, nil
 }
 
+// interruptible returns a body whose reads fail when ctx is done, even if a read of src is blocked. It
+// leaves src alone until its own first read.
+func interruptible(ctx context.Context, src io.Reader) readFunc {
+	r, w := io.Pipe()
+	context.AfterFunc(ctx, func() { w.CloseWithError(context.Cause(ctx)) })
+	start := sync.OnceFunc(func() {
+		go func() {
+			_, err := io.Copy(w, src)
+			w.CloseWithError(err)
+		}()
+	})
+	return func(p []byte) (int, error) {
+		start()
+		return r.Read(p)
+	}
+}
+
 // readFunc is a body that stays open after a failed attempt to connect.
 type readFunc func([]byte) (int, error)
 
@@ -163,16 +165,6 @@ func (b *clientBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// pause holds back reads, unless the current one is slow. resume may be called more than once.
-func (b *clientBody) pause() (resume func()) {
-	select {
-	case b.reading <- struct{}{}:
-		return sync.OnceFunc(func() { <-b.reading })
-	case <-time.After(aheadTime):
-		return func() {}
-	}
-}
-
 // err returns the error that has ended the body, or nil.
 func (b *clientBody) err() error {
 	if err := b.result.Load(); err != nil {
@@ -188,7 +180,7 @@ func finishUpload(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	u.client.finished.Store(true)
-	if controllerOf(w).SetReadDeadline(time.Now().Add(aheadTime)) == nil {
+	if deadlinesOf(w, req).setRead(time.Now().Add(aheadTime)) {
 		u.client.reading <- struct{}{}
 		<-u.client.reading
 	}

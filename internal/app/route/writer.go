@@ -1,9 +1,11 @@
 package route
 
 import (
+	"context"
 	"net/http"
 	"reflect"
 	"runtime"
+	"strings"
 	"time"
 )
 
@@ -30,9 +32,40 @@ func innermost(w http.ResponseWriter) http.ResponseWriter {
 	return w
 }
 
-// controllerOf returns a controller for the deadlines of w.
-func controllerOf(w http.ResponseWriter) *http.ResponseController {
-	return http.NewResponseController(innermost(w))
+// deadlines sets the deadlines of a request, unless the server may have finished it. A timeout
+// middleware returns while its handler still runs, and the server then reuses the connection.
+type deadlines struct {
+	w           http.ResponseWriter
+	ctx         context.Context // the server cancels it before it finishes the request
+	synchronous bool            // the server waits for the handler
+}
+
+// deadlinesOf must be called on the handler's goroutine.
+func deadlinesOf(w http.ResponseWriter, req *http.Request) deadlines {
+	return deadlines{w, req.Context(), req.Context().Value(http.ServerContextKey) != nil && onServerGoroutine()}
+}
+
+// onServerGoroutine reports whether an HTTP/1 or HTTP/2 server has started the calling goroutine.
+func onServerGoroutine() bool {
+	for stack := make([]uintptr, 64); ; stack = make([]uintptr, 4*len(stack)) {
+		if n := runtime.Callers(0, stack); n < len(stack) {
+			name := runtime.FuncForPC(stack[n-2] - 1).Name() // the last is runtime.goexit
+			return name == "net/http.(*conn).serve" || strings.HasSuffix(name, "serverConn).runHandler")
+		}
+	}
+}
+
+func (d deadlines) setRead(t time.Time) bool {
+	return d.set((*http.ResponseController).SetReadDeadline, t)
+}
+
+func (d deadlines) setWrite(t time.Time) bool {
+	return d.set((*http.ResponseController).SetWriteDeadline, t)
+}
+
+func (d deadlines) set(method func(*http.ResponseController, time.Time) error, t time.Time) bool {
+	defer func() { _ = recover() }() // HTTP/2 panics if the request finishes after the check
+	return (d.synchronous || d.ctx.Err() == nil) && method(http.NewResponseController(innermost(d.w)), t) == nil
 }
 
 // canFlush reports whether a flush reaches the client. Some wrappers panic if it does not.
@@ -51,12 +84,15 @@ func canFlush(w http.ResponseWriter) bool {
 func keepBody(w http.ResponseWriter) { w.Header().Set("Connection", "close") }
 
 // abort ends a response so that the client cannot take it for complete, even if a middleware recovers
-// from panics. It returns only if req does not come from an http.Server.
+// from panics. It may return if no http.Server would recover from one.
 func abort(w http.ResponseWriter, req *http.Request) {
 	if req.Context().Value(http.ServerContextKey) == nil {
 		return
 	}
-	if controllerOf(w).SetWriteDeadline(time.Unix(1, 0)) == nil {
+	if d := deadlinesOf(w, req); d.setWrite(time.Unix(1, 0)) {
+		if !d.synchronous {
+			return
+		}
 		panic(http.ErrAbortHandler)
 	}
 	if reflect.TypeOf(innermost(w)).String() == "*http.timeoutWriter" {

@@ -109,13 +109,14 @@ func TestDifferential(t *testing.T) {
 					p.server.StartTLS()
 					defer p.server.Close()
 				}
-				scenarios := slices.Concat(requestScenarios(), responseScenarios(), controllerScenarios(), middlewareScenarios(), frameworkScenarios())
+				scenarios := slices.Concat(requestScenarios(), responseScenarios(), controllerScenarios(), middlewareScenarios(), frameworkScenarios(), pairScenarios())
 				for _, s := range scenarios {
 					if s.only == "" || s.only == proto {
 						compare(t, c, s, &handler, paths)
 					}
 				}
 				checkCutOff(t, c, &handler, paths[1:])
+				checkAbandoned(t, c, &handler, paths[1])
 				if left, err := os.ReadDir(tmp); len(left) > 0 || err != nil {
 					t.Errorf("temporary files remain: %v, %v", left, err)
 				}
@@ -131,7 +132,7 @@ func newServer(t *testing.T, host *memnet.Host, port string, h http.Handler) *ht
 	}
 	packets.Close()
 	return &httptest.Server{Listener: listener, Config: &http.Server{
-		Handler: h, ReadTimeout: serverTimeout, WriteTimeout: serverTimeout, ErrorLog: log.New(io.Discard, "", 0),
+		Handler: h, MaxHeaderBytes: 32 << 10, ReadTimeout: serverTimeout, WriteTimeout: serverTimeout, ErrorLog: log.New(io.Discard, "", 0),
 		// With a larger window, the client blocks on the network while it holds a mutex, which stops the clock.
 		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: 64 << 10},
 	}}
@@ -198,20 +199,54 @@ func checkCutOff(t *testing.T, c *miwtest.Cluster, handler *swappable, paths []*
 	}
 }
 
+// checkAbandoned revokes the lease under a handler that a timeout middleware has left running, while its
+// connection serves another request.
+func checkAbandoned(t *testing.T, c *miwtest.Cluster, handler *swappable, p *path) {
+	handler.Store(new(http.Handler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { time.Sleep(2 * time.Second) }))))
+	p.outer.Store(new(http.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == "GET" {
+			go p.inner.ServeHTTP(discardingWriter{w}, r)
+		} else {
+			c.Revoke("key")
+		}
+		time.Sleep(1500 * time.Millisecond)
+	}))))
+	client := newClient(c, p.server)
+	defer client.CloseIdleConnections()
+	for _, method := range []string{"GET", "POST"} {
+		resp, err := client.RoundTrip(request(method, "/", "")())
+		if err != nil {
+			t.Fatalf("%s beside an abandoned handler: %v", method, err)
+		}
+		resp.Body.Close()
+	}
+}
+
+type discardingWriter struct{ http.ResponseWriter }
+
+func (discardingWriter) Header() http.Header         { return http.Header{} }
+func (discardingWriter) WriteHeader(int)             {}
+func (discardingWriter) Write(p []byte) (int, error) { return len(p), nil }
+
 // without returns the lines of a that b lacks.
 func without(a, b string) string {
 	others := strings.Split(b, "\n")
 	return strings.Join(slices.DeleteFunc(strings.Split(a, "\n"), func(line string) bool { return slices.Contains(others, line) }), "\n")
 }
 
-// send adds the response to the transcript.
-func send(c *miwtest.Cluster, to *httptest.Server, req *http.Request) {
+func newClient(c *miwtest.Cluster, to *httptest.Server) *http.Transport {
 	client := to.Client().Transport.(*http.Transport).Clone()
-	defer client.CloseIdleConnections()
 	client.TLSClientConfig.Certificates, client.DisableCompression, client.ExpectContinueTimeout = to.TLS.Certificates, true, time.Minute
 	client.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return c.Net().Host("user").DialContext(ctx, to.Listener.Addr().String())
 	}
+	return client
+}
+
+// send adds the response to the transcript.
+func send(c *miwtest.Cluster, to *httptest.Server, req *http.Request) {
+	client := newClient(c, to)
+	defer client.CloseIdleConnections()
 	ctx, cancel := context.WithTimeout(req.Context(), 30*time.Second)
 	defer cancel()
 	began := time.Now()

@@ -119,6 +119,26 @@ func frameworkScenarios() []scenario {
 	return all
 }
 
+// pairScenarios puts every two of some middleware in front of Route, in both orders.
+func pairScenarios() (all []scenario) {
+	parts := map[string]middleware{
+		"RequestSize": chimw.RequestSize(999), "AllowContentType": chimw.AllowContentType(formType), "Compress": chimw.Compress(1),
+		"BodyLimit": withEcho(echomw.BodyLimit("1K")), "BodyDump": withEcho(echomw.BodyDump(func(echo.Context, []byte, []byte) {})),
+		"ParseForm": before(func(_ http.ResponseWriter, r *http.Request) { r.ParseForm() }),
+	}
+	form := post("a=1", "Content-Type", formType)
+	for a, outer := range parts {
+		for b, inner := range parts {
+			for name, r := range map[string]func() *http.Request{"GET": nil, "empty POST": post(""), "chunked form": chunked(form)} {
+				if a != b {
+					all = append(all, scenario{name: a + ", " + b + ", " + name, middleware: withChi(outer, inner), request: r, handler: inspectForm, want: "status 200"})
+				}
+			}
+		}
+	}
+	return all
+}
+
 // silentLog makes chi's logger wrap the ResponseWriter, and print nothing.
 type silentLog struct{}
 
