@@ -395,3 +395,23 @@ func TestRoute_StoppedReplicaReusesItsConnection(t *testing.T) {
 		c.Edit = func(i int, cfg *node.Config) { cfg.Network = dialCounter{cfg.Network, &dials[i]} }
 	})
 }
+
+// During a deploy, only the owner may have the middleware whose headers its handler trusts.
+func TestRoute_OwnersMiddlewareDecidesTheHeaders(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		owner := deployBehind(c, func(w http.ResponseWriter, r *http.Request) {
+			fmt.Fprint(w, r.Header["X-User"], r.Header["X-Role"], r.Header["X-Forwarded-For"])
+		}, func(route http.Handler, w http.ResponseWriter, r *http.Request) {
+			if r.Header["Miw-Route"] != nil {
+				r.Header.Set("X-User", "guest")
+				r.Header.Del("X-Role")
+				r.Header.Del("X-Forwarded-For")
+			}
+			route.ServeHTTP(w, r)
+		})
+		if _, body, _ := send(c, (owner+1)%3, "GET", "/", "", "X-User", "root", "X-Role", "admin", "X-Forwarded-For", "192.0.2.1"); body != "[guest] [] []" {
+			t.Errorf("the handler sees %s", body)
+		}
+	})
+}

@@ -11,10 +11,11 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
-	"maps"
+	"net"
 	"net/http"
 	"net/textproto"
 	"path"
+	"slices"
 	"time"
 )
 
@@ -22,17 +23,18 @@ import (
 // protocol between releases. Release 0.3.0 neither sends nor gets it.
 const envelopeHeader = "Miw-Route-Request"
 
-// uncopiedFields stay as the receiver's middleware leaves them. They are credentials, or describe a body
-// that it may have decoded.
-var uncopiedFields = []string{"Authorization", "Proxy-Authorization", "Cookie", "Content-Encoding", "Content-Type"}
-
 // envelope holds the parts of a request that forwarding changes, so that the receiver can restore
 // them, and what the receiver needs to check that its middleware has not changed the body again.
 type envelope struct {
 	Unverified bool          `json:",omitzero"` // see hop
 	Uptime     time.Duration // of the receiver, just before the request was sent
 	Digest     []byte        // see digestOf
-	header     http.Header   // follows the JSON, which would change bytes that are not UTF-8
+
+	// Only these fields of the header are restored. The others stay as the receiver's middleware leaves
+	// them, because its handler may trust them.
+	Changed   []string    // by forwarding
+	Addresses []string    `json:",omitzero"` // they hold the client's address, as X-Real-IP does
+	header    http.Header // their values follow the JSON, which would change bytes that are not UTF-8
 
 	Proto, Host, RemoteAddr string
 	ContentLength           int64     `json:",omitzero"`
@@ -56,10 +58,6 @@ func newEnvelope(req *http.Request) *envelope {
 		Proto: req.Proto, Host: req.Host, RemoteAddr: req.RemoteAddr, Digest: digestOf(req), header: http.Header{},
 		ContentLength: req.ContentLength, TransferEncoding: req.TransferEncoding, Close: req.Close,
 	}
-	maps.Copy(e.header, req.Header)
-	for _, name := range uncopiedFields {
-		delete(e.header, name)
-	}
 	if s := req.TLS; s != nil {
 		e.TLS = &tlsState{s.Version, s.CipherSuite, s.CurveID, s.DidResume, s.ServerName, s.NegotiatedProtocol, nil}
 		for _, chain := range append([][]*x509.Certificate{s.PeerCertificates}, s.VerifiedChains...) {
@@ -73,6 +71,29 @@ func newEnvelope(req *http.Request) *envelope {
 	return e
 }
 
+// saveHeader records what the receiver restores, if req is sent with the header out.
+func (e *envelope) saveHeader(req *http.Request, out http.Header) {
+	e.Changed = []string{"Content-Length"} // the transport may add it
+	for name, values := range req.Header {
+		if !slices.Equal(values, out[name]) {
+			e.Changed, e.header[name] = append(e.Changed, name), values
+		} else if holdsRemoteAddr(req, name) {
+			e.Addresses, e.header[name] = append(e.Addresses, name), values
+		}
+	}
+	for name := range out {
+		if req.Header[name] == nil {
+			e.Changed = append(e.Changed, name)
+		}
+	}
+}
+
+func holdsRemoteAddr(req *http.Request, name string) bool {
+	host, _, _ := net.SplitHostPort(req.RemoteAddr)
+	values := req.Header[name]
+	return len(values) == 1 && (values[0] == req.RemoteAddr || values[0] == host)
+}
+
 // digestOf covers the method and the URL of req, in a form that survives their normalization by a proxy.
 func digestOf(req *http.Request) []byte {
 	u := forwardedURL(req, "")
@@ -82,15 +103,20 @@ func digestOf(req *http.Request) []byte {
 
 // restore changes req back to what the first replica had, except for its body.
 func (e *envelope) restore(req *http.Request) error {
+	for _, name := range e.Addresses {
+		if holdsRemoteAddr(req, name) { // a middleware has put the sender's address there
+			req.Header[name] = e.header[name]
+		}
+	}
+	for _, name := range e.Changed {
+		removed := name == "X-Forwarded-For" && req.Header[name] == nil // by a middleware that distrusts it
+		if delete(req.Header, name); e.header[name] != nil && !removed {
+			req.Header[name] = e.header[name]
+		}
+	}
 	req.Proto, req.Host, req.RemoteAddr = e.Proto, e.Host, e.RemoteAddr
 	req.ProtoMajor, req.ProtoMinor, _ = http.ParseHTTPVersion(e.Proto)
 	req.ContentLength, req.TransferEncoding, req.Close, req.TLS = e.ContentLength, e.TransferEncoding, e.Close, nil
-	for _, name := range uncopiedFields {
-		if values, ok := req.Header[name]; ok {
-			e.header[name] = values
-		}
-	}
-	req.Header = e.header
 	s := e.TLS
 	if s == nil {
 		return nil

@@ -32,7 +32,6 @@ func (x *exchange) newRequest(ctx context.Context) (_ *http.Request, _ *envelope
 		}
 		mayBeDecoded := !x.upload.original && (x.upload.length < 0 || x.upload.length != req.ContentLength)
 		if mayBeDecoded && x.status.Key != "" { // some middleware leaves the field, and would decode again
-			e.header["Content-Encoding"] = req.Header["Content-Encoding"]
 			out.Header.Del("Content-Encoding")
 		}
 	} else if repeatable(out) {
@@ -40,6 +39,7 @@ func (x *exchange) newRequest(ctx context.Context) (_ *http.Request, _ *envelope
 		// body that it cannot get again.
 		out.Body, out.TransferEncoding = readFunc(http.NoBody.Read), []string{"identity"}
 	}
+	e.saveHeader(req, out.Header)
 	e.Unverified, e.Uptime = x.to.hop.unverified, x.status.Uptime
 	out.Header.Set(hopHeader, x.to.hop.String())
 	return out, e, nil

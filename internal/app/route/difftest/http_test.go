@@ -309,16 +309,11 @@ func middlewareScenarios() []scenario {
 	capped := func(h http.Handler) http.Handler { return http.MaxBytesHandler(h, 3) }
 	identify := before(func(_ http.ResponseWriter, r *http.Request) {
 		r.Header.Set("X-Real-Ip", strings.Split(r.RemoteAddr, ":")[0])
-		if r.Header.Del("X-Client"); r.TLS != nil {
-			r.Header.Set("X-Client", r.TLS.PeerCertificates[0].Subject.String())
-		} else {
-			r.Header.Set("X-Internal", "true")
-		}
 	})
 	empty := edit(chunked(post("x")), func(r *http.Request) { io.ReadAll(r.Body) })
 	all := []scenario{
-		{name: "identity", middleware: identify, request: post("", "X-Name", "J\xf6rg"), want: "X-Client:[O=Acme Co]"},
-		{name: "identity in a large header", middleware: identify, request: post("", "X-Large", text(30_000)), want: "X-Client:[O=Acme Co]"},
+		{name: "identity", middleware: identify, request: post("", "X-Name", "J\xf6rg"), want: "X-Real-Ip:["},
+		{name: "identity in a large header", middleware: identify, request: post("", "X-Large", text(30_000)), want: "X-Real-Ip:["},
 		{name: "limited and consumed", middleware: withChi(capped, consume), request: chunked(post("x")), want: "200", forwarded: "has read the body"},
 		{name: "decoded and consumed", middleware: withChi(gunzip, consume), request: chunked(post(gzipped("x"), "Content-Encoding", "gzip")), want: "200", forwarded: "has read the body"},
 		{name: "empty and consumed", middleware: withChi(capped, consume), request: empty, want: "status 200"},
