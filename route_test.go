@@ -580,7 +580,8 @@ func BenchmarkRoute(b *testing.B) {
 	b.Cleanup(func() { <-done })
 	for name, h := range map[string]http.Handler{"direct": shard, "routed": routed} {
 		b.Run(name, func(b *testing.B) {
-			mux, w, r := http.NewServeMux(), httptest.NewRecorder(), httptest.NewRequestWithContext(b.Context(), "GET", "/room/lobby", nil)
+			ctx := context.WithValue(b.Context(), http.ServerContextKey, &http.Server{})
+			mux, w, r := http.NewServeMux(), httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", "/room/lobby", nil)
 			mux.Handle("/room/{id}", h)
 			mux.ServeHTTP(w, r) // waits for the lease
 			for b.Loop() {

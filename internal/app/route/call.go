@@ -19,11 +19,11 @@ const abortGrace = 50 * time.Millisecond
 // whether it is a stream without an end.
 type call struct {
 	http.ResponseWriter
-	server    *server
-	method    string
-	deadlines deadlines
-	ctx       context.Context
-	cancel    context.CancelCauseFunc
+	server *server
+	method string
+	outer  context.Context // of the request that Route got
+	ctx    context.Context
+	cancel context.CancelCauseFunc
 
 	// Only the handler changes these.
 	started       bool // the response has begun
@@ -62,8 +62,13 @@ func (c *call) interrupt() {
 	case c.conn != nil:
 		_ = c.conn.Close()
 	default:
-		c.deadlines.setRead(time.Now())
-		c.deadlines.setWrite(time.Now())
+		defer func() { _ = recover() }() // HTTP/2 panics if the request has finished
+		w := c.ResponseWriter
+		if c.outer.Err() == nil { // otherwise a wrapper may hide a writer whose request has finished
+			w = innermost(w)
+		}
+		control := http.NewResponseController(w)
+		_, _ = control.SetReadDeadline(time.Now()), control.SetWriteDeadline(time.Now())
 	}
 }
 

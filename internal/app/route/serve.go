@@ -106,7 +106,7 @@ func (s *server) serve(w http.ResponseWriter, req *http.Request) bool {
 	}
 	defer s.inFlight.Done()
 	ctx, cancel := context.WithCancelCause(req.Context())
-	c := &call{ResponseWriter: w, server: s, method: req.Method, deadlines: deadlinesOf(w, req), ctx: ctx, cancel: cancel}
+	c := &call{ResponseWriter: w, server: s, method: req.Method, outer: req.Context(), ctx: ctx, cancel: cancel}
 	c.abortWith(s.requests)
 	defer c.finish()
 	req = req.WithContext(ctx)
