@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/hook/runwatch"
 	"github.com/miwnode/miwnode/internal/shared/attention"
+	"github.com/miwnode/miwnode/node"
 )
 
 // onceRetry is the time between two checks of a cluster that cannot run a once yet.
@@ -70,7 +72,7 @@ func (s *Service) attemptOnce(ctx context.Context, l *coord.Lease, work coord.Fu
 	// A client can hold the key while it is free. Its mark or its progress would skip the work.
 	if c, ok := s.Cluster.View().Checkpoint(l.Key()); ok && c.ByClient() {
 		s.Log.Warn("discarding the checkpoint that a client wrote for work that runs once: give the client another key", "key", l.Key())
-		if _, err := s.Cluster.Submit(ctx, &fsm.DeleteCheckpoint{Key: l.Key()}); err != nil { // a refusal means that it is gone
+		if err := discardCheckpoint(ctx, s.Node, c); err != nil {
 			return fmt.Errorf("discard the checkpoint of a client: %w", err)
 		}
 	}
@@ -82,6 +84,17 @@ func (s *Service) attemptOnce(ctx context.Context, l *coord.Lease, work coord.Fu
 		return fmt.Errorf("the run was interrupted, so it does not count as a success: %w", context.Canceled)
 	}
 	return nil
+}
+
+// discardCheckpoint deletes c. The command has no fencing token, so all holders use the same idempotency
+// key. A delayed one would otherwise delete what the next holder has written.
+func discardCheckpoint(ctx context.Context, n *node.Node, c *fsm.Checkpoint) error {
+	sum := sha256.Sum256(fmt.Append(nil, c.Key, " ", c.Revision))
+	res, err := n.Propose(ctx, &fsm.DeleteCheckpoint{Key: c.Key}, node.WithIdempotency(fmt.Sprintf("miw/discard/%x", sum), sum[:]))
+	if err == nil && !errors.Is(fsm.ResultErr(res), fsm.ErrNotFound) {
+		err = fsm.ResultErr(res)
+	}
+	return err
 }
 
 // markDone records the success of o. Below state version 13 a full state refuses the record.
