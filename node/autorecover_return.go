@@ -96,7 +96,7 @@ func (r *autoRecovery) checkCurrent(ctx context.Context) error {
 	case evidence == autorecover.AllMembers && autorecover.HasAllMembers(r.n.View(), members):
 		return r.fence(ctx, s)
 	case lacking != nil:
-		return lacking
+		return fmt.Errorf("%w, or delete it", lacking) // this leader has all committed writes
 	case left > 0:
 		return fmt.Errorf("it waits another %v, in case replicas that the join names no longer list are still draining", left.Round(time.Second))
 	}

@@ -136,7 +136,7 @@ func (s Survey) checkAnswer(n *nodepb.SurveyReply) error {
 func (s Survey) CheckSetting() error {
 	for _, n := range s.nodes(true) {
 		if n.AutoRecoverMs == 0 && (!s.Returning || n.ClusterId == s.Self.ClusterId) {
-			return fmt.Errorf("node %s at %s runs without --auto-recover; restart it with that setting, or delete it", n.NodeId, n.Addr)
+			return fmt.Errorf("node %s at %s runs without --auto-recover; restart it with that setting", n.NodeId, n.Addr)
 		}
 	}
 	return nil
