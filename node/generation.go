@@ -168,7 +168,8 @@ func (n *Node) checkProvisional(ctx context.Context) error {
 		case err != nil:
 			return err
 		case former.peer.NodeID != "":
-			if !former.active { // otherwise the first grant must not commit, and the leader may not know that
+			// Beside an active generation, followers stop at once, so that their leader cannot commit a grant.
+			if !former.active {
 				n.awaitLeaderExit(ctx)
 			}
 			return n.giveWay(former.peer, len(addrs) > 0 && n.trans.Load() == nil)

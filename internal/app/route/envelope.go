@@ -34,7 +34,7 @@ type envelope struct {
 	// them, because its handler may trust them.
 	Changed   []string    // by forwarding
 	Addresses []string    `json:",omitzero"` // they hold the client's address, as X-Real-IP does
-	header    http.Header // their values follow the JSON, which would change bytes that are not UTF-8
+	header    http.Header // their values; sent outside the JSON, because they need not be UTF-8
 
 	Proto, Host, RemoteAddr string
 	ContentLength           int64     `json:",omitzero"`

@@ -44,7 +44,7 @@ func (c *Continuity) Holds() bool { return c.holds.Load() }
 func (c *Continuity) Set() { c.holds.Store(true) }
 
 // Recent reports whether the node was continuous and listed so recently that no wait for a recovery can
-// have ended. The survey shows a recovery that a longer cache time has allowed.
+// have ended. It returns false if s shows a later generation, which a longer DNS cache time can cause.
 func (c *Continuity) Recent(s Survey, now time.Time) bool {
 	limit := min(maxRestart, time.Duration(s.Self.AutoRecoverMs)*time.Millisecond-maxCacheAge)
 	info, err := os.Stat(c.Dir.Path(continuityFile))
