@@ -113,7 +113,7 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 	}
 	return &nodepb.JoinReply{
 		ClusterId: m.n.ident.ClusterID(), LeaderId: m.n.ident.ID, Index: m.n.raft.Confirmed.Load(), Term: term, Addrs: addrs,
-		Generation: m.n.describeGeneration(),
+		Generation: m.n.describeGeneration(), SomeAutoRecover: m.n.recovery.recoverable(), AllAutoRecover: m.n.recovery.coverage().Full(),
 	}, nil
 }
 

@@ -60,6 +60,9 @@ func newAutoRecovery(n *Node) (r *autoRecovery, err error) {
 	if r.observed, err = autorecover.OpenObservations(n.dataDir); err != nil {
 		return nil, err
 	}
+	if err := r.saveSetting(); err != nil {
+		return nil, err
+	}
 	r.replacement = n.ident.Previous.ClusterID == "" || r.observed.Get().Substitute
 	reserve, err := recovery.ReadReserve(n.dataDir)
 	r.reserve.Store(reserve)
@@ -72,8 +75,16 @@ func (r *autoRecovery) hasReserve() bool { return r.n.cfg.AutoRecover > 0 && r.r
 // run surveys the replicas while the node has no leader. A node that was restarted without the
 // setting still settles its promise.
 func (r *autoRecovery) run(ctx context.Context) error {
-	for n := r.n; ctx.Err() == nil && (n.cfg.AutoRecover > 0 || r.promise() != nil); {
+	for n := r.n; ctx.Err() == nil; {
+		if !r.recoverable() && r.promise() == nil {
+			select {
+			case <-r.wake:
+			case <-ctx.Done():
+			}
+			continue
+		}
 		r.saveContinuity(ctx)
+		r.observeSettings(ctx)
 		if changed, leader := n.raft.Changed(), n.raft.Leader(); leader != "" {
 			r.observe(ctx, leader)
 			r.follow(ctx, changed)
@@ -85,11 +96,10 @@ func (r *autoRecovery) run(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 		standing := n.standing()
-		if standing == lifecycle.Promised || r.leaderless() && (standing == lifecycle.Member || n.members.sawCluster.Load() || r.hasReserve()) {
+		if standing == lifecycle.Promised || n.cfg.AutoRecover > 0 && r.leaderless() && (standing == lifecycle.Member || n.members.sawCluster.Load() || r.hasReserve()) {
 			r.round(ctx)
 		}
 	}
-	<-ctx.Done()
 	return nil
 }
 

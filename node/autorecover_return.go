@@ -35,7 +35,7 @@ func (r *autoRecovery) saveContinuity(ctx context.Context) {
 // leaveIfOverruled stops a node that is not continuous if the survey shows that its generation has been replaced.
 func (r *autoRecovery) leaveIfOverruled(s autorecover.Survey) bool {
 	other := s.Overruling()
-	if other == nil || r.promise() != nil || r.n.ident.ClusterID() != s.Self.ClusterId { // it may be entering that generation
+	if other == nil || !r.n.disposable() || r.promise() != nil || r.n.ident.ClusterID() != s.Self.ClusterId { // it may be entering that generation
 		return false
 	}
 	r.n.leaveGeneration(other.ClusterId, fmt.Sprintf("node %s at %s belongs to a generation that has replaced this one", other.NodeId, other.Addr))
@@ -48,13 +48,16 @@ func (r *autoRecovery) awaitCurrent(ctx context.Context) error {
 	n := r.n
 	defer n.holdForGeneration("")
 	defer r.waited.Store(false)
-	for began, pause := time.Now(), rivalRetry; n.cfg.AutoRecover > 0 && !r.continuity.Holds(); {
+	for began, pause := time.Now(), rivalRetry; r.recoverable() && !r.continuity.Holds(); {
 		start := time.Now()
 		err := r.checkCurrent(ctx)
 		if err == nil {
 			n.rivals.requireCheck() // the last one may not have reached every listed node
 			r.continuity.Set()
 			break
+		}
+		if n.cfg.AutoRecover == 0 {
+			err = fmt.Errorf("%w (the cluster has used --auto-recover; if the other replicas are gone for good, miwnode recover also ends this wait)", err)
 		}
 		if time.Since(began) > noQuorumTimeouts*n.raftTimeout() { // replicas do not all start at once
 			n.holdForGeneration("the cluster may have been recovered without it: " + err.Error())
@@ -70,7 +73,7 @@ func (r *autoRecovery) awaitCurrent(ctx context.Context) error {
 // returning reports whether awaitCurrent may keep the node's generation from serving for some time. A
 // provisional generation does not give way yet, because no generation would serve meanwhile.
 func (r *autoRecovery) returning() bool {
-	return r.n.cfg.AutoRecover > 0 && !r.continuity.Holds() && !r.waited.Load()
+	return r.recoverable() && !r.continuity.Holds() && !r.waited.Load()
 }
 
 // checkCurrent makes one survey for awaitCurrent, and returns nil if the leader may serve.
@@ -82,10 +85,7 @@ func (r *autoRecovery) checkCurrent(ctx context.Context) error {
 	if r.leaveIfOverruled(s) {
 		return r.n.stopErr()
 	}
-	var members []string
-	for _, server := range r.n.raft.Servers() {
-		members = append(members, string(server.ID))
-	}
+	members := r.members()
 	evidence, err := s.CheckCurrent(members, r.n.View())
 	s.Returning = true
 	left, lacking := s.Wait()-s.CompleteFor, s.CheckSetting()
@@ -95,6 +95,8 @@ func (r *autoRecovery) checkCurrent(ctx context.Context) error {
 		return err
 	case evidence == autorecover.AllMembers && autorecover.HasAllMembers(r.n.View(), members):
 		return r.fence(ctx, s)
+	case r.n.cfg.AutoRecover == 0:
+		return errors.New("restart the replicas with --auto-recover, and turn it off once they are ready")
 	case lacking != nil:
 		return fmt.Errorf("%w, or delete it", lacking) // this leader has all committed writes
 	case left > 0:

@@ -3,6 +3,7 @@ package node_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -264,6 +265,10 @@ func TestAutoRecover_ResumedWritesPrevail(t *testing.T) {
 			listed := prepare(r)
 			r.supervise(2*recoverAfter, listed...)
 			submit(t, r.Cluster, 0, &fsm.PutGroup{Group: "late"})
+			if len(r.older) > 0 {
+				r.restartAs("on", slices.Clone(r.older)...) // otherwise their loss blocks the next recovery
+				time.Sleep(10 * time.Second)
+			}
 			time.Sleep(time.Second)
 			r.crash(listed...)
 			r.supervise(4*recoverAfter, 0, 2, 5)
@@ -312,12 +317,12 @@ func TestAutoRecover_BlockedLeaderDoesNotWin(t *testing.T) {
 		r.older = []int{1}
 		deploy(r.Cluster, 0, 2)
 		r.WaitReady()
-		r.Cut(0, 2) // so that node 0 remains the only voter
+		r.cut([]int{0, 1}, 2) // so that node 0 remains the only voter, and node 2 does not see node 1
 		time.Sleep(10 * time.Second)
 		deploy(r.Cluster, 0, 1, 2)
 		time.Sleep(10 * time.Second)
 		r.crash(0, 1)
-		r.Heal(0, 2)
+		r.Net.HealAll()
 		deploy(r.Cluster, 2, 3)
 		r.wantRecovered(2, 3)
 		deploy(r.Cluster, 0, 1, 2, 3)

@@ -121,6 +121,7 @@ func (r *autoRecovery) describe(ctx context.Context, l joinLookup) (_ *nodepb.Su
 	}
 	defer r.promising.Release(1)
 	n, id, observed, serving := r.n, r.n.identity(), r.observed.Get(), r.n.servingErr() == nil
+	coverage := r.coverage()
 	d := &nodepb.SurveyReply{
 		NodeId: id.NodeID, Directory: id.Directory, Boot: id.Boot, Addr: id.Addr, ClusterId: id.ClusterID,
 		Confirmed: n.generation.LastConfirmed(id.ClusterID, n.View().LastToken()), Reserve: r.reserve.Load(),
@@ -129,7 +130,7 @@ func (r *autoRecovery) describe(ctx context.Context, l joinLookup) (_ *nodepb.Su
 		Continuous:  r.continuous(),
 		Leaving:     syncutil.IsClosed(n.Closing()) || n.standing() == lifecycle.Lost,
 		Replacement: r.replacement && !serving, OtherTraffic: serving && r.otherTraffic.Load(),
-		ListedVoters: observed.ListedVoters, SeenFloor: observed.SeenFloor,
+		ListedVoters: observed.ListedVoters, SeenFloor: observed.SeenFloor, LackSetting: coverage.Lacking, CoverageKnown: coverage.Known,
 		RestartsInPlace: r.inPlace.Load() || testhook.Of(n.cfg.hooks).RestartsInPlace,
 	}
 	if l.Err != nil {

@@ -30,16 +30,20 @@ type recovering struct {
 	token uint64
 	step  atomic.Pointer[func(int, node.Failpoint) error]
 	older []int // nodes that start like release 0.3.0: without the setting, and without surveys
+	off   []int // nodes that start without the setting
 	exits bool  // nodes start in a program that exits after ErrRejoin
 }
 
 func recoveryTest(t *testing.T, name string, replicas int, f func(*testing.T, *recovering)) {
-	r := &recovering{}
+	(&recovering{}).run(t, name, replicas, f)
+}
+
+func (r *recovering) run(t *testing.T, name string, replicas int, f func(*testing.T, *recovering)) {
 	bubble(t, name, nodetest.Config{
 		Nodes: 10, Expect: replicas, Idle: true, Unchecked: true,
 		Edit: func(i int, cfg *node.Config) {
 			cfg.ID, cfg.Join, cfg.Ephemeral, cfg.AutoRecover = fmt.Sprint("n", i), []string{"app"}, true, recoverAfter
-			if slices.Contains(r.older, i) {
+			if slices.Contains(r.older, i) || slices.Contains(r.off, i) {
 				cfg.AutoRecover = 0
 			}
 		},

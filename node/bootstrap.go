@@ -35,6 +35,9 @@ func (m *membership) bootstrap(ctx context.Context, set []*nodepb.Peer) (blocked
 	if err := m.commitments.Commit(want); err != nil {
 		return err, nil // another initiator was first
 	}
+	if err := m.n.recovery.inheritFromSet(set); err != nil {
+		return nil, err
+	}
 	blocked = m.collectCommitments(m.staying, want, set)
 	if blocked == nil && !m.n.cfg.hooks.Defects.NoBootstrapCheck {
 		blocked = m.checkNoCluster(m.staying)
@@ -170,5 +173,5 @@ func (m *membership) handlePromise(_ context.Context, peer transport.Identity, q
 	if err := cmp.Or(m.commitments.Release(peer.NodeID, q.Members[0].Abandoned), m.commitments.Commit(want)); err != nil {
 		return refuse("%v", err)
 	}
-	return &nodepb.PromiseReply{Given: true}, nil
+	return &nodepb.PromiseReply{Given: true}, m.n.recovery.inheritFromSet(q.Members)
 }

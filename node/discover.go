@@ -30,7 +30,7 @@ func (m *membership) self() *nodepb.Peer {
 		Leaving:  syncutil.IsClosed(m.n.Closing()) || m.n.hasLeft(),
 		NonVoter: m.n.raft.Instance.Load() != nil && !protocol.IsVoter(m.n.raft.Servers(), id.NodeID),
 
-		OnceKeys: m.n.life.AwaitedOnces(), MemberDelays: m.n.memberDelays(),
+		OnceKeys: m.n.life.AwaitedOnces(), MemberDelays: m.n.memberDelays(), AutoRecover: m.n.cfg.AutoRecover > 0,
 		UpgradeElapsedMs: m.n.upgradeTimer.Elapsed().Milliseconds(), ServedMs: m.n.served.counted().Milliseconds(),
 	}
 }
@@ -53,6 +53,7 @@ func (m *membership) observePeer(p *nodepb.Peer, boot uint64) {
 	if err := m.commitments.Release(p.NodeId, p.Abandoned); err != nil {
 		m.n.log.Warn("cannot release the bootstrap commitment: check the data directory", "founder", p.NodeId, "err", err)
 	}
+	m.n.recovery.observePeer(p)
 	m.n.mergeUpgradeTimer(p)
 	m.n.rememberDelays(p.MemberDelays)
 	m.adoptIfCommitted(p.ClusterId)

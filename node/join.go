@@ -209,6 +209,9 @@ func (m *membership) join(ctx context.Context, through *nodepb.Peer) error {
 		}
 		return err
 	}
+	if err := m.n.recovery.inherit(reply.SomeAutoRecover, reply.AllAutoRecover); err != nil {
+		return err
+	}
 	m.admitter.Store(reply.LeaderId)
 	for id, addr := range reply.Addrs {
 		if _, known := m.n.book.Lookup(id); !known {

@@ -102,6 +102,7 @@ func (m *membership) runAt(ctx context.Context, at gossipAddress) (gossipAddress
 		Responds: func(ctx context.Context, id string) bool { return n.queryMember(ctx, id, 2*n.raftTimeout()) != nil },
 	}, gossip.Meta{
 		Boot: n.ident.Boot(), Version: n.version(), Addr: at.addr, Zone: n.cfg.Zone, API: n.cfg.APIAddr, SameUser: n.cfg.sameUserOnly(),
+		AutoRecover: n.cfg.AutoRecover > 0,
 	})
 	if err != nil {
 		return at, err

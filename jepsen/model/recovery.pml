@@ -1,4 +1,4 @@
-/* Automatic recovery. C1 to C6 are the conditions and plain numbers the rules in README.md, which also describes the scope.
+/* Automatic recovery. C1 to C7 are the conditions and plain numbers the rules in README.md, which also describes the scope.
    Sets of nodes and of generations are bit masks. Nodes 0 to 2 form generation 0, and node 3 is an empty replacement. */
 #define N 4
 #define G 3
@@ -38,6 +38,9 @@
 #ifndef HIDDEN
 #define HIDDEN 0                         /* nodes that may be unlisted and keep running: the declaration is false */
 #endif
+#ifndef OLDER
+#define OLDER 0                          /* members without the setting, which serve after a start without any check */
+#endif
 #ifndef RENEWS
 #define RENEWS 0                         /* whether rule 16 applies */
 #endif
@@ -62,7 +65,7 @@ mtype = {
   TWO_OWNERS, LOWER_TOKEN, TWO_RECOVERIES, LOG_LOST, NEEDLESS, STATE_LOST, OLD_GRANTS,
   RECOVERY, SECOND_RECOVERY, RESUMPTION, GIVING_WAY, RENEWAL,
 
-  NO_LOOKUP, NO_SELF, NO_RESPONSE, NO_SAME_ANSWER, NO_LEADER_CHECK, NO_SILENCE, NO_MINORITY, NO_REPLACEMENT,
+  NO_LOOKUP, NO_SELF, NO_RESPONSE, NO_SAME_ANSWER, NO_LEADER_CHECK, NO_SILENCE, NO_MINORITY, NO_REPLACEMENT, NO_COVERAGE,
   NO_WAIT, NO_RESTART, NO_PROMISES, VOLATILE, REPORT_FIRST, NO_ABORT, NO_SECOND_POLL, ATTEMPT_WAITS, ANY_RELEASE, EARLY_TIMEOUT,
   ADOPT_DISCARDS, ORPHAN_DISCARDS, EARLY_BAR, NO_FLOOR, JOIN_ENDS, PROVISIONAL_WINS, NO_GIVING_WAY, ANY_EARLIER,
   START_CONFIRMED, PROMISER_CONFIRMED, RELEASE_CONFIRMS, PEER_UNLISTED, SKIP_SILENT, ANY_ANSWER,
@@ -172,7 +175,8 @@ inline survey() {
     (net != ONE_WAY || !leaders || !RULE(NO_LEADER_CHECK)) &&                                             /* C3 */
     (WITHIN(seen & voters, view[i] | BIT(i)) || !RULE(NO_SILENCE)) &&                                     /* C4 */
     (!ELECTABLE(set) || !RULE(NO_MINORITY)) &&                                                            /* C5 */
-    (IN(3, view[i]) || !RULE(NO_REPLACEMENT));                                                            /* C6 */
+    (IN(3, view[i]) || !RULE(NO_REPLACEMENT)) &&                                                          /* C6 */
+    !(OLDER & view[i]) && (!OLDER || !RULE(NO_COVERAGE));                                                 /* C2, C7 */
   met = met | ok << i;
   ok = IN(i, promised) && !INITIATES(i) && WITHIN(view[i], up) && !IN(initiator[i], seen);                /* 6 */
   deserted = deserted | ok << i
@@ -311,7 +315,7 @@ active [N] proctype node() {
     :: d_step { view[me] != listed -> lookUp(me) }
     :: MY((RETURNS | REPLACED) & ~up) && starts < STARTS ->
       if
-      :: MY(RETURNS) -> confirmed = confirmed | !RULE(START_CONFIRMED) << me                              /* 12 */
+      :: MY(RETURNS) -> confirmed = confirmed | (MY(OLDER) || !RULE(START_CONFIRMED)) << me               /* 12 */
       :: d_step { MY(REPLACED) -> discard(me) }
       fi;
       starts++; ADD(me, up); ADD(me, listed)

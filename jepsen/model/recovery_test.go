@@ -12,6 +12,7 @@ const (
 	lateEntries = "STOPS=7 RETURNS=6 LATE=6 STARTS=1"
 	threeVoters = "VOTERS=7 STOPS=7 RETURNS=3"
 	replacement = "STOPS=3 RETURNS=1 REPLACED=2 JOINS=8"
+	olderVoters = threeVoters + " OLDER=3"
 	renews      = " RENEWS=1"
 
 	// In these the declaration is false.
@@ -24,7 +25,7 @@ const (
 // Ensures that no failure occurs in any state of any scenario.
 func TestRecovery_AllRules(t *testing.T) {
 	for _, scenario := range []string{
-		staleDNS, anyCrash, lateEntries, threeVoters, replacement,
+		staleDNS, anyCrash, lateEntries, threeVoters, replacement, olderVoters,
 		staleDNS + renews, anyCrash + renews, threeVoters + renews, replacement + renews,
 		healsInTime, leaderHeard, votersRespond, filteredName,
 	} {
@@ -57,6 +58,7 @@ func TestRecovery_RuleDropped(t *testing.T) {
 		{"C4", "NO_SILENCE", votersRespond, "NEEDLESS"},
 		{"C5", "NO_MINORITY", threeVoters, "NEEDLESS"},
 		{"C6", "NO_REPLACEMENT", filteredName, "TWO_OWNERS"},
+		{"C7", "NO_COVERAGE", olderVoters, "TWO_OWNERS"},
 		{"1", "NO_WAIT", staleDNS, "TWO_OWNERS"},
 		{"1", "NO_RESTART", staleDNS, "TWO_OWNERS"},
 		{"2", "NO_PROMISES", lateEntries, "TWO_RECOVERIES"},

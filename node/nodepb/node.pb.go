@@ -1036,6 +1036,7 @@ type Peer struct {
 	Provisional   bool              `protobuf:"varint,16,opt,name=provisional,proto3" json:"provisional,omitempty"`                 // see Generation
 	HasLeader     bool              `protobuf:"varint,17,opt,name=has_leader,json=hasLeader,proto3" json:"has_leader,omitempty"`    // and is not returning; see ClusterState
 	HasReserve    bool              `protobuf:"varint,18,opt,name=has_reserve,json=hasReserve,proto3" json:"has_reserve,omitempty"` // see Reserve
+	AutoRecover   bool              `protobuf:"varint,19,opt,name=auto_recover,json=autoRecover,proto3" json:"auto_recover,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1192,6 +1193,13 @@ func (x *Peer) GetHasLeader() bool {
 func (x *Peer) GetHasReserve() bool {
 	if x != nil {
 		return x.HasReserve
+	}
+	return false
+}
+
+func (x *Peer) GetAutoRecover() bool {
+	if x != nil {
+		return x.AutoRecover
 	}
 	return false
 }
@@ -1403,15 +1411,17 @@ func (x *JoinRequest) GetDirectory() string {
 }
 
 type JoinReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	LeaderId      string                 `protobuf:"bytes,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
-	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`                                                                          // a committed entry at which a fresh joiner is not a voter
-	Term          uint64                 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`                                                                            // the leader's term
-	Addrs         map[string]string      `protobuf:"bytes,5,rep,name=addrs,proto3" json:"addrs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // of the members, by node ID; gossip omits those it takes for dead
-	Generation    *Generation            `protobuf:"bytes,6,opt,name=generation,proto3" json:"generation,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId       string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	LeaderId        string                 `protobuf:"bytes,2,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
+	Index           uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`                                                                          // a committed entry at which a fresh joiner is not a voter
+	Term            uint64                 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`                                                                            // the leader's term
+	Addrs           map[string]string      `protobuf:"bytes,5,rep,name=addrs,proto3" json:"addrs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // of the members, by node ID; gossip omits those it takes for dead
+	Generation      *Generation            `protobuf:"bytes,6,opt,name=generation,proto3" json:"generation,omitempty"`
+	SomeAutoRecover bool                   `protobuf:"varint,7,opt,name=some_auto_recover,json=someAutoRecover,proto3" json:"some_auto_recover,omitempty"` // a member may have that setting
+	AllAutoRecover  bool                   `protobuf:"varint,8,opt,name=all_auto_recover,json=allAutoRecover,proto3" json:"all_auto_recover,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *JoinReply) Reset() {
@@ -1484,6 +1494,20 @@ func (x *JoinReply) GetGeneration() *Generation {
 		return x.Generation
 	}
 	return nil
+}
+
+func (x *JoinReply) GetSomeAutoRecover() bool {
+	if x != nil {
+		return x.SomeAutoRecover
+	}
+	return false
+}
+
+func (x *JoinReply) GetAllAutoRecover() bool {
+	if x != nil {
+		return x.AllAutoRecover
+	}
+	return false
 }
 
 // Generation is what the members of a recovered cluster know beyond its replicated state.
@@ -1634,6 +1658,8 @@ type SurveyReply struct {
 	OtherTraffic    bool                   `protobuf:"varint,20,opt,name=other_traffic,json=otherTraffic,proto3" json:"other_traffic,omitempty"`            // its serving probe is in use, and passes
 	SeenFloor       uint64                 `protobuf:"varint,21,opt,name=seen_floor,json=seenFloor,proto3" json:"seen_floor,omitempty"`                     // of the latest generation that it has left or given way to
 	RestartsInPlace bool                   `protobuf:"varint,22,opt,name=restarts_in_place,json=restartsInPlace,proto3" json:"restarts_in_place,omitempty"` // its process does not exit for a restart
+	LackSetting     []string               `protobuf:"bytes,23,rep,name=lack_setting,json=lackSetting,proto3" json:"lack_setting,omitempty"`                // its members that may run without automatic recovery
+	CoverageKnown   bool                   `protobuf:"varint,24,opt,name=coverage_known,json=coverageKnown,proto3" json:"coverage_known,omitempty"`         // no other member does, as far as it has seen
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1818,6 +1844,20 @@ func (x *SurveyReply) GetSeenFloor() uint64 {
 func (x *SurveyReply) GetRestartsInPlace() bool {
 	if x != nil {
 		return x.RestartsInPlace
+	}
+	return false
+}
+
+func (x *SurveyReply) GetLackSetting() []string {
+	if x != nil {
+		return x.LackSetting
+	}
+	return nil
+}
+
+func (x *SurveyReply) GetCoverageKnown() bool {
+	if x != nil {
+		return x.CoverageKnown
 	}
 	return false
 }
@@ -4139,7 +4179,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\rreplica_addrs\x18\x04 \x03(\tR\freplicaAddrs\x1a;\n" +
 	"\rAbsentMsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x8a\x05\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xad\x05\n" +
 	"\x04Peer\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1d\n" +
@@ -4164,7 +4204,8 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\n" +
 	"has_leader\x18\x11 \x01(\bR\thasLeader\x12\x1f\n" +
 	"\vhas_reserve\x18\x12 \x01(\bR\n" +
-	"hasReserve\x1a?\n" +
+	"hasReserve\x12!\n" +
+	"\fauto_recover\x18\x13 \x01(\bR\vautoRecover\x1a?\n" +
 	"\x11MemberDelaysEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"`\n" +
@@ -4184,7 +4225,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x05fresh\x18\x05 \x01(\bR\x05fresh\x12\x1c\n" +
 	"\tforwarded\x18\x06 \x01(\bR\tforwarded\x12\x12\n" +
 	"\x04boot\x18\a \x01(\x04R\x04boot\x12\x1c\n" +
-	"\tdirectory\x18\b \x01(\tR\tdirectory\"\xa5\x02\n" +
+	"\tdirectory\x18\b \x01(\tR\tdirectory\"\xfb\x02\n" +
 	"\tJoinReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1b\n" +
@@ -4194,7 +4235,9 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x05addrs\x18\x05 \x03(\v2%.miwnode.node.v1.JoinReply.AddrsEntryR\x05addrs\x12;\n" +
 	"\n" +
 	"generation\x18\x06 \x01(\v2\x1b.miwnode.node.v1.GenerationR\n" +
-	"generation\x1a8\n" +
+	"generation\x12*\n" +
+	"\x11some_auto_recover\x18\a \x01(\bR\x0fsomeAutoRecover\x12(\n" +
+	"\x10all_auto_recover\x18\b \x01(\bR\x0eallAutoRecover\x1a8\n" +
 	"\n" +
 	"AddrsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -4207,7 +4250,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x0frecovered_at_ms\x18\x04 \x01(\x03R\rrecoveredAtMs\x12*\n" +
 	"\x11leader_contact_ms\x18\x05 \x01(\x03R\x0fleaderContactMs\"%\n" +
 	"\rSurveyRequest\x12\x14\n" +
-	"\x05leads\x18\x01 \x01(\bR\x05leads\"\xde\x05\n" +
+	"\x05leads\x18\x01 \x01(\bR\x05leads\"\xa8\x06\n" +
 	"\vSurveyReply\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1c\n" +
 	"\tdirectory\x18\x02 \x01(\tR\tdirectory\x12\x12\n" +
@@ -4236,7 +4279,9 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\rother_traffic\x18\x14 \x01(\bR\fotherTraffic\x12\x1d\n" +
 	"\n" +
 	"seen_floor\x18\x15 \x01(\x04R\tseenFloor\x12*\n" +
-	"\x11restarts_in_place\x18\x16 \x01(\bR\x0frestartsInPlace\"v\n" +
+	"\x11restarts_in_place\x18\x16 \x01(\bR\x0frestartsInPlace\x12!\n" +
+	"\flack_setting\x18\x17 \x03(\tR\vlackSetting\x12%\n" +
+	"\x0ecoverage_known\x18\x18 \x01(\bR\rcoverageKnown\"v\n" +
 	"\aReserve\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1c\n" +

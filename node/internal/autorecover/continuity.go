@@ -46,7 +46,7 @@ func (c *Continuity) Set() { c.holds.Store(true) }
 // Recent reports whether the node was continuous and listed so recently that no wait for a recovery can
 // have ended. It returns false if s shows a later generation, which a longer DNS cache time can cause.
 func (c *Continuity) Recent(s Survey, now time.Time) bool {
-	limit := min(maxRestart, time.Duration(s.Self.AutoRecoverMs)*time.Millisecond-maxCacheAge)
+	limit := min(maxRestart, max(MinWait, time.Duration(s.Self.AutoRecoverMs)*time.Millisecond)-maxCacheAge)
 	info, err := os.Stat(c.Dir.Path(continuityFile))
 	return err == nil && !now.Before(info.ModTime()) && now.Sub(info.ModTime()) < limit && s.SeenFloor() <= recovery.Floor(s.Self.ClusterId)
 }
@@ -122,7 +122,9 @@ func (s Survey) CheckCurrent(members []string, view *fsm.View) (Evidence, error)
 		}
 	}
 	blocksRecovery := func(n *nodepb.SurveyReply) bool {
-		return n.AutoRecoverMs == 0 && n.ClusterId == mine && view.ClientBoot(n.NodeId) == n.Boot
+		// An older release reports no directory and no continuity. It writes only under a leader that serves.
+		served := n.Continuous || n.Directory == "" && view.ClientBoot(n.NodeId) == n.Boot
+		return n.AutoRecoverMs == 0 && n.ClusterId == mine && served
 	}
 	if err == nil && slices.ContainsFunc(s.nodes(true), blocksRecovery) {
 		return Vouched, nil

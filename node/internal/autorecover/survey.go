@@ -89,7 +89,7 @@ func (s Survey) Obstacle() error {
 	if len(survivors) == 0 {
 		return cmp.Or(s.CheckComplete(), s.checkAgreement(), s.checkReserves(), errors.New("no listed node belongs to a cluster"))
 	}
-	return cmp.Or(s.checkOutage(survivors[0].ClusterId), s.checkReserves(), s.checkReplacement())
+	return cmp.Or(s.checkOutage(survivors[0].ClusterId), s.checkReserves(), s.checkCoverage(), s.checkReplacement())
 }
 
 // checkOutage checks that no generation of a cluster has a leader or can elect one.

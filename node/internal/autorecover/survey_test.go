@@ -34,7 +34,7 @@ func newFixture() (f fixture) {
 	add := func(id, cluster string) *nodepb.SurveyReply {
 		n := &nodepb.SurveyReply{
 			NodeId: id, Addr: id, ClusterId: cluster, Confirmed: cluster, AutoRecoverMs: 45_000, Answer: []string{"a", "b", "e"}, Listed: true, NoQuorum: true,
-			Replacement: cluster == "", Log: &nodepb.SurvivorLog{LastTerm: 2, LastIndex: 9, Term: 2, MayVote: true, Voters: voters("a b x y z")},
+			CoverageKnown: true, Replacement: cluster == "", Log: &nodepb.SurvivorLog{LastTerm: 2, LastIndex: 9, Term: 2, MayVote: true, Voters: voters("a b x y z")},
 		}
 		f.Responses = append(f.Responses, Response{Addr: id, Node: n})
 		return n
@@ -61,6 +61,9 @@ func TestObstacle(t *testing.T) {
 		"not listed":             {func(f fixture) { f.a.Listed = false }, "do not list node a"},
 		"silent":                 {silence, "list b, which does not respond"},
 		"no setting":             {func(f fixture) { f.e.AutoRecoverMs = 0 }, "without --auto-recover"},
+		"lost without it":        {func(f fixture) { f.b.LackSetting = []string{"x"} }, "lost node x"},
+		"restarted with it":      {func(f fixture) { f.a.LackSetting = []string{"b"} }, "<nil>"},
+		"coverage unknown":       {func(f fixture) { f.a.CoverageKnown, f.b.CoverageKnown = false, false }, "lost nodes may"},
 		"other answer":           {func(f fixture) { f.e.Answer = []string{"e"} }, "resolve to [e]"},
 		"stopping":               {func(f fixture) { f.b.Leaving = true }, "b is stopping"},
 		"leader":                 {func(f fixture) { f.b.NoQuorum = false }, "b has a leader"},

@@ -66,7 +66,8 @@ type Meta struct {
 	API     string `json:"p,omitempty"` // address of its HTTP API
 	Leaving bool   `json:"l,omitempty"` // it is shutting down deliberately
 
-	SameUser bool `json:"u,omitempty"` // refuses peers of other users
+	SameUser    bool `json:"u,omitempty"` // refuses peers of other users
+	AutoRecover bool `json:"r,omitempty"`
 }
 
 // Member is a node as gossip last saw it.
