@@ -205,7 +205,7 @@ func TestAutoRecover_VotersReturn(t *testing.T) {
 		r.wantGrant(2)
 		r.crash(2, 3, 4)
 		deploy(r.Cluster, 0, 1, 2)
-		if restartToRejoin(t, r.Cluster, 0, recoverAfter+15*time.Second); !r.Running(2) {
+		if restartToRejoin(t, r.Cluster, 0, 20*time.Second); !r.Running(2) {
 			t.Error(r.Err(2))
 		}
 	})

@@ -153,6 +153,11 @@ func (n *Node) checkProvisional(ctx context.Context) error {
 	if len(n.raft.Servers()) <= 1 && n.lastRecovery().At.IsZero() {
 		lastToken = 0 // it may be a trial, whose next start must still look for the former cluster
 	}
+	// A restarted node cannot apply its log without a leader. giveWay would find a first grant there too,
+	// but only after a returning leader of the former generation has waited in vain.
+	if n.provisional() && !n.lastRecovery().At.IsZero() && n.trans.Load() != nil && !n.life.Served() && n.noQuorum() && n.loggedGrant(clusterID) {
+		n.generation.Confirm(clusterID)
+	}
 	if err := n.generation.Save(clusterID, lastToken); err != nil {
 		return err
 	}
@@ -183,6 +188,12 @@ func (n *Node) checkProvisional(ctx context.Context) error {
 	return nil
 }
 
+// loggedGrant reports whether the generation is confirmed, or would be if the whole log were applied.
+func (n *Node) loggedGrant(clusterID string) bool {
+	stored, _ := n.rivals.preview.Of(n.View(), n.raft.Store) // as in withLog
+	return !n.generation.Provisional(clusterID, cmp.Or(stored, n.View()).LastToken())
+}
+
 // awaitLeaderExit gives a leader the time to give way before this node does. If the followers went first,
 // it could log a first grant that never commits, and both generations would lose their quorum.
 func (n *Node) awaitLeaderExit(ctx context.Context) {
@@ -204,8 +215,7 @@ func (n *Node) giveWay(peer transport.Identity, restored bool) error {
 		provisional = n.generation.Provisional(n.ident.ClusterID(), lastToken)
 	} else {
 		err = n.raft.StopIf(func() bool {
-			stored, _ := n.rivals.preview.Of(n.View(), n.raft.Store) // as in withLog
-			provisional = n.generation.Provisional(n.ident.ClusterID(), cmp.Or(stored, n.View()).LastToken())
+			provisional = !n.loggedGrant(n.ident.ClusterID())
 			return provisional
 		})
 	}
