@@ -57,7 +57,7 @@ func (r *autoRecovery) awaitCurrent(ctx context.Context) error {
 			break
 		}
 		if n.cfg.AutoRecover == 0 {
-			err = fmt.Errorf("%w (the cluster has used --auto-recover; if the other replicas are gone for good, miwnode recover also ends this wait)", err)
+			err = fmt.Errorf("%w; restore --auto-recover and its --join until the replicas are ready, or use miwnode recover", err)
 		}
 		if time.Since(began) > noQuorumTimeouts*n.raftTimeout() { // replicas do not all start at once
 			n.holdForGeneration("the cluster may have been recovered without it: " + err.Error())
@@ -90,13 +90,15 @@ func (r *autoRecovery) checkCurrent(ctx context.Context) error {
 	s.Returning = true
 	left, lacking := s.Wait()-s.CompleteFor, s.CheckSetting()
 	r.waited.Store(s.CheckComplete() == nil && left <= 0 && lacking == nil)
-	switch {
-	case err != nil, evidence == autorecover.Vouched, r.continuity.Recent(s, r.n.clock.Wall()):
+	switch recent := r.continuity.Recent(s, r.n.clock.Wall()); {
+	case recent && len(r.n.cfg.Join) == 0: // it was removed with the setting
+		return nil
+	case err != nil, evidence == autorecover.Vouched, recent:
 		return err
 	case evidence == autorecover.AllMembers && autorecover.HasAllMembers(r.n.View(), members):
 		return r.fence(ctx, s)
 	case r.n.cfg.AutoRecover == 0:
-		return errors.New("restart the replicas with --auto-recover, and turn it off once they are ready")
+		return errors.New("it was down while the cluster had automatic recovery")
 	case lacking != nil:
 		return fmt.Errorf("%w, or delete it", lacking) // this leader has all committed writes
 	case left > 0:

@@ -23,16 +23,17 @@ func (r *autoRecovery) recoverable() bool {
 // saveSetting records the setting of this start.
 func (r *autoRecovery) saveSetting() error {
 	return r.observed.Update(func(o *autorecover.Observed) {
-		if r.n.cfg.AutoRecover > 0 {
-			o.Recoverable = true
-		} else {
-			o.Coverage = autorecover.Coverage{} // it is not kept up to date
+		on, upgradeBoot := r.n.cfg.AutoRecover > 0, r.n.ident.Record.UpgradeBoot
+		if !on || o.UpgradeBoot != upgradeBoot { // only a node with the setting keeps it up to date
+			o.Coverage = autorecover.Coverage{}
+		}
+		if on {
+			o.Recoverable, o.UpgradeBoot = true, upgradeBoot
 		}
 	})
 }
 
-// inherit records whether some or all members of the cluster that the node enters have the setting. An
-// error stops the node.
+// inherit records whether some or all members of the cluster have the setting. An error stops the node.
 func (r *autoRecovery) inherit(some, all bool) error {
 	defer syncutil.Notify(r.wake)
 	err := r.observed.Update(func(o *autorecover.Observed) {
@@ -61,23 +62,25 @@ func (r *autoRecovery) observeSettings(ctx context.Context) {
 		}
 		_ = r.observed.Update(func(o *autorecover.Observed) { o.Coverage = o.Coverage.Update(r.reportedSettings(), committed) })
 	} else if served {
-		if s, err := r.survey(ctx, false); err == nil && s.TurnedOff() {
+		if s, err := r.survey(ctx, false); err == nil && s.TurnedOff(r.members()) {
 			_ = r.observed.Update(func(o *autorecover.Observed) { o.Recoverable = false })
 		}
 	}
 }
 
-// observePeer records a peer without the setting that is a member or is about to join. Gossip would report it
-// only after it could have voted.
+// observePeer records a peer whose setting differs, if it is a member or is about to join. Gossip would
+// report it only after it could have voted.
 func (r *autoRecovery) observePeer(p *nodepb.Peer) {
-	n := r.n
-	if n.cfg.AutoRecover == 0 || p.AutoRecover || slices.Contains(r.observed.Get().Coverage.Lacking, p.NodeId) {
-		return
-	}
-	if p.ClusterId == "" && n.raft.Leader() != "" || p.ClusterId != "" && p.ClusterId == n.ident.ClusterID() {
+	n, on, old := r.n, r.n.cfg.AutoRecover > 0, r.observed.Get()
+	switch {
+	case p.AutoRecover == on:
+	case p.ClusterId == "" && n.raft.Leader() == "", p.ClusterId != "" && p.ClusterId != n.ident.ClusterID():
+	case on && !slices.Contains(old.Coverage.Lacking, p.NodeId):
 		_ = r.observed.Update(func(o *autorecover.Observed) { // observeSettings tries again
 			o.Coverage = o.Coverage.Update(map[string]bool{p.NodeId: false}, nil)
 		})
+	case !on && !old.Recoverable && r.continuous():
+		_ = r.inherit(true, false) // an error stops the node
 	}
 }
 

@@ -1,7 +1,10 @@
 package node_test
 
 import (
+	"bytes"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -9,6 +12,8 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/nodetest"
 )
 
 // Every test in this file runs in a bubble.
@@ -78,7 +83,7 @@ func TestAutoRecover_LostMembersLackTheSetting(t *testing.T) {
 					if why := r.Node(2).Status().RecoveryWait; !strings.Contains(why, "without --auto-recover") {
 						t.Errorf("the survivor reports %q", why)
 					}
-					if mode != "off" || h.name == "join" || h.name == "turned on" { // otherwise they wait for node 2
+					if mode == "0.3.0" { // otherwise they wait for node 2
 						r.wantOneServing(0, 1)
 					}
 				})
@@ -99,6 +104,61 @@ func TestAutoRecover_OlderMemberDiedBeforeTheJoin(t *testing.T) {
 		r.crash(0, 1)
 		deploy(r.Cluster, 3, 8, 9)
 		r.wantBlocked(3, "lost node n2")
+	})
+}
+
+func TestAutoRecover_OutdatedCoverage(t *testing.T) {
+	t.Parallel()
+	recoveryTest(t, "after a rollback", 3, func(t *testing.T, r *recovering) {
+		observed := filepath.Join(r.Dir(2), "observed.json")
+		before, err := os.ReadFile(observed)
+		must(t, err)
+		r.restartAs("0.3.0", 2, 0, 1)
+		r.crash(0, 1, 2)
+		// The real release ignores this file, and drops the fields of the identity that it does not know.
+		must(t, os.WriteFile(observed, before, 0o600))
+		identity := filepath.Join(r.Dir(2), datadir.IdentityFile)
+		b, err := os.ReadFile(identity)
+		must(t, err)
+		must(t, os.WriteFile(identity, bytes.ReplaceAll(b, []byte("upgrade_boot"), []byte("dropped")), 0o600))
+		r.set("on", 2)
+		deploy(r.Cluster, 2, 8, 9)
+		r.wantBlocked(2, "lost nodes may have run without")
+	})
+	for _, mode := range []string{"off", "0.3.0"} {
+		r := &recovering{}
+		r.set(mode, 0, 3, 4)
+		r.run(t, "beside a survivor that was "+mode, 1, func(_ *testing.T, r *recovering) {
+			deploy(r.Cluster, 0, 2)
+			r.WaitReady()
+			time.Sleep(20 * time.Second)
+			r.cut([]int{2}, 0, 3, 4)
+			deploy(r.Cluster, 0, 2, 3, 4)
+			time.Sleep(2 * time.Minute)
+			r.crash(0, 3, 4)
+			r.Net.HealAll()
+			r.set("on", 0)
+			deploy(r.Cluster, 0, 2, 8)
+			r.wantBlocked(0, "lost nodes may have run without")
+		})
+	}
+}
+
+func TestAutoRecover_RemovedWithJoin(t *testing.T) {
+	t.Parallel()
+	plain := false
+	bubble(t, "in a quick restart", nodetest.Config{Nodes: 1, Expect: 1, Idle: true, Edit: func(_ int, cfg *node.Config) {
+		if cfg.Join = nil; !plain {
+			cfg.Join, cfg.Ephemeral, cfg.AutoRecover = []string{"app"}, true, recoverAfter
+		}
+	}}, func(t *testing.T, c *nodetest.Cluster) {
+		deploy(c, 0)
+		time.Sleep(70 * time.Second)
+		c.Crash(0)
+		plain = true
+		c.Start(0)
+		c.WaitReady()
+		acquire(t, c, 0, "k")
 	})
 }
 
@@ -142,6 +202,12 @@ func TestAutoRecover_ReturnWithoutTheSetting(t *testing.T) {
 			r.restartAs("off", 0, 1)
 			return []int{0, 1}
 		},
+		"removed while node 2 is down": func(r *recovering) []int {
+			r.crash(2)
+			publish(r.Cluster, "app", 0, 1)
+			r.restartAs("off", 0, 1)
+			return []int{0, 1}
+		},
 		"joined behind a partition": func(r *recovering) []int {
 			r.cut([]int{2}, 0, 1, 3, 4, 5)
 			r.set("off", 3, 4, 5)
@@ -155,7 +221,7 @@ func TestAutoRecover_ReturnWithoutTheSetting(t *testing.T) {
 	} {
 		recoveryTest(t, name, 3, func(_ *testing.T, r *recovering) {
 			lost := prepare(r)
-			time.Sleep(time.Minute)
+			time.Sleep(40 * time.Second)
 			r.crash(lost...)
 			deploy(r.Cluster, 2, 8, 9)
 			r.wantRecovered(2, 8, 9)

@@ -3,6 +3,7 @@ package autorecover
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -44,11 +45,12 @@ var errMayReturn = errors.New("could grant the same leases after a restart; star
 
 // checkCoverage checks that every lost member had the setting.
 func (s Survey) checkCoverage() error {
-	listed, known := s.nodes(true), false
-	for _, survivor := range s.Survivors() {
-		known = known || survivor.CoverageKnown
+	survivors, known := s.Survivors(), false
+	for _, survivor := range survivors {
+		// One with other voters than the best log may have missed new members.
+		known = known || survivor.CoverageKnown && maps.Equal(survivor.Log.GetVoters(), survivors[0].Log.GetVoters())
 		for _, id := range survivor.LackSetting {
-			if !slices.ContainsFunc(listed, func(n *nodepb.SurveyReply) bool { return n.NodeId == id }) {
+			if !slices.ContainsFunc(survivors, hasID(id)) {
 				return fmt.Errorf("the lost node %s may have run without --auto-recover, and %w", id, errMayReturn)
 			}
 		}
@@ -59,9 +61,15 @@ func (s Survey) checkCoverage() error {
 	return nil
 }
 
-// TurnedOff reports whether every listed address has responded, and no node has the setting.
-func (s Survey) TurnedOff() bool {
-	return s.Self.LookupError == "" && !slices.ContainsFunc(s.Responses, func(r Response) bool {
+// TurnedOff reports whether every listed address and member has responded, and no node has the setting.
+func (s Survey) TurnedOff(members []string) bool {
+	nodes := append(s.nodes(false), s.Self)
+	silent := func(id string) bool { return !slices.ContainsFunc(nodes, hasID(id)) }
+	return s.Self.LookupError == "" && !slices.ContainsFunc(members, silent) && !slices.ContainsFunc(s.Responses, func(r Response) bool {
 		return r.Node.GetAutoRecoverMs() > 0 || r.Node == nil && s.lists(r.Addr)
 	})
+}
+
+func hasID(id string) func(*nodepb.SurveyReply) bool {
+	return func(n *nodepb.SurveyReply) bool { return n.NodeId == id }
 }

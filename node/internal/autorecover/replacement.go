@@ -34,9 +34,7 @@ func (s Survey) Substitute() *nodepb.SurveyReply {
 	if !errors.Is(s.Obstacle(), errNoReplacement) || s.CheckPromises("") != nil {
 		return nil
 	}
-	gone := func(id string) bool {
-		return !slices.ContainsFunc(survivors, func(n *nodepb.SurveyReply) bool { return n.NodeId == id })
-	}
+	gone := func(id string) bool { return !slices.ContainsFunc(survivors, hasID(id)) }
 	if !slices.ContainsFunc(survivors, func(n *nodepb.SurveyReply) bool { return slices.ContainsFunc(n.ListedVoters, gone) }) {
 		return nil
 	}

@@ -62,6 +62,7 @@ func TestObstacle(t *testing.T) {
 		"silent":                 {silence, "list b, which does not respond"},
 		"no setting":             {func(f fixture) { f.e.AutoRecoverMs = 0 }, "without --auto-recover"},
 		"lost without it":        {func(f fixture) { f.b.LackSetting = []string{"x"} }, "lost node x"},
+		"empty with its ID":      {func(f fixture) { f.a.LackSetting = []string{"e"} }, "lost node e"},
 		"restarted with it":      {func(f fixture) { f.a.LackSetting = []string{"b"} }, "<nil>"},
 		"coverage unknown":       {func(f fixture) { f.a.CoverageKnown, f.b.CoverageKnown = false, false }, "lost nodes may"},
 		"other answer":           {func(f fixture) { f.e.Answer = []string{"e"} }, "resolve to [e]"},
