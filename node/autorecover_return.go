@@ -91,7 +91,7 @@ func (r *autoRecovery) checkCurrent(ctx context.Context) error {
 	left, lacking := s.Wait()-s.CompleteFor, s.CheckSetting()
 	r.waited.Store(s.CheckComplete() == nil && left <= 0 && lacking == nil)
 	switch recent := r.continuity.Recent(s, r.n.clock.Wall()); {
-	case recent && len(r.n.cfg.Join) == 0: // it was removed with the setting
+	case recent && len(r.n.cfg.Join) == 0: // Join was removed together with AutoRecover, so no name lists the node
 		return nil
 	case err != nil, evidence == autorecover.Vouched, recent:
 		return err

@@ -12,8 +12,8 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-// A recovery is safe only if every lost member would run awaitCurrent. This file keeps that true while
-// Config.AutoRecover is being turned on or off.
+// A recovery is safe only if every lost member would run awaitCurrent. This file tracks which members
+// have Config.AutoRecover ("the setting") while it is being turned on or off.
 
 // recoverable reports whether a node of this cluster may have the setting.
 func (r *autoRecovery) recoverable() bool {
@@ -68,8 +68,8 @@ func (r *autoRecovery) observeSettings(ctx context.Context) {
 	}
 }
 
-// observePeer records a peer whose setting differs, if it is a member or is about to join. Gossip would
-// report it only after it could have voted.
+// observePeer records a peer whose setting differs, if it is a member or is about to join. Gossip is too
+// slow for this: the peer may vote before gossip reports it.
 func (r *autoRecovery) observePeer(p *nodepb.Peer) {
 	n, on, old := r.n, r.n.cfg.AutoRecover > 0, r.observed.Get()
 	switch {

@@ -47,7 +47,7 @@ var errMayReturn = errors.New("could grant the same leases after a restart; star
 func (s Survey) checkCoverage() error {
 	survivors, known := s.Survivors(), false
 	for _, survivor := range survivors {
-		// One with other voters than the best log may have missed new members.
+		// A survivor whose voters differ from the best survivor's may have missed new members.
 		known = known || survivor.CoverageKnown && maps.Equal(survivor.Log.GetVoters(), survivors[0].Log.GetVoters())
 		for _, id := range survivor.LackSetting {
 			if !slices.ContainsFunc(survivors, hasID(id)) {
