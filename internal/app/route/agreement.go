@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unsafe"
 
 	"github.com/miwnode/miwnode/fsm"
 )
@@ -29,45 +28,35 @@ type agreement struct {
 	// refuses is set if the replicas disagree and the program uses KeyFor. Other programs may route by
 	// keys that keep their meaning, such as the numbers of partitions.
 	refuses bool
-
-	// Route and Owner are given a key and not the ID, and KeyFor may not change its result. So while
-	// the replicas disagree, KeyFor returns one of these copies of the key, and check tells them
-	// apart by their addresses. Any other string stands for an unknown ID.
-	agreed, disputed map[string]string
 }
 
-func newAgreement(own *Keys, others []*Keys, established, refuses bool, since time.Time) *agreement {
-	a := &agreement{own: own, others: others, established: established, refuses: refuses, since: since}
-	if refuses {
-		a.agreed, a.disputed = map[string]string{}, map[string]string{}
-		for _, key := range own.leaseKeys {
-			a.agreed[key], a.disputed[key] = strings.Clone(key), strings.Clone(key)
-		}
+// mapping is a lease key, and the hash of the ID that KeyFor has mapped to it. It is part of an envelope.
+type mapping struct {
+	Key   string
+	ID    uint64
+	HasID bool // false if the program has chosen the key in another way
+}
+
+// check returns an error if the replicas disagree, and another shard may be serving the ID of m.
+func (a *agreement) check(m mapping) error {
+	if !a.refuses {
+		return nil
 	}
-	return a
-}
-
-func sameCopy(a, b string) bool { return a == b && unsafe.StringData(a) == unsafe.StringData(b) }
-
-// keyFor returns the lease key of id.
-func (a *agreement) keyFor(id string) string {
-	switch key := a.own.For(id); {
-	case !a.refuses:
-		return key
-	case slices.ContainsFunc(a.others, func(k *Keys) bool { return k.For(id) != key }):
-		return a.disputed[key]
-	default:
-		return a.agreed[key]
+	disputed := !a.established && a.own.has(m.Key)
+	if m.HasID {
+		disputed = m.differsIn(a.own) || slices.ContainsFunc(a.others, m.differsIn)
 	}
-}
-
-// check returns an error if another shard may be serving the ID that was mapped to key.
-func (a *agreement) check(key string) error {
-	agreed, affected := a.agreed[key]
-	if !affected || sameCopy(key, agreed) || a.established && !sameCopy(key, a.disputed[key]) {
+	if !disputed {
 		return nil
 	}
 	return fmt.Errorf("the ID may belong to another shard, because %s", a.describe())
+}
+
+func (m mapping) differsIn(k *Keys) bool { return k.forHash(m.ID) != m.Key }
+
+// moved reports whether this replica now maps the ID of m to another key.
+func (a *agreement) moved(m mapping) bool {
+	return m.HasID && len(a.own.leaseKeys) > 0 && m.differsIn(a.own)
 }
 
 // describe words a disagreement the same on every replica.

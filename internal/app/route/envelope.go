@@ -27,6 +27,7 @@ const envelopeHeader = "Miw-Route-Request"
 // them, and what the receiver needs to check that its middleware has not changed the body again.
 type envelope struct {
 	Unverified bool          `json:",omitzero"` // see hop
+	Mapping    mapping       `json:",omitzero"` // see hop
 	Uptime     time.Duration // of the receiver, just before the request was sent
 	Digest     []byte        // see digestOf
 

@@ -32,7 +32,7 @@ type Group struct {
 
 	mu       sync.Mutex
 	own      *Keys
-	hashed   bool             // KeyFor has been called
+	hashed   bool             // KeyFor has been called, here or for a forwarded request
 	running  bool             // the App has started
 	queued   *change          // the latest, while another is pending
 	pending  *change          // waits until retiring is 0
@@ -66,6 +66,16 @@ func (r *Router) NewGroup(name string, drainTimeout time.Duration) *Group {
 
 // KeyFor implements miwnode.Group.KeyFor.
 func (g *Group) KeyFor(id string) string {
+	g.markHashed()
+	h := hash(id)
+	if key := g.agreement.Load().own.forHash(h); key != "" {
+		return withOrigin(key, h)
+	}
+	return ""
+}
+
+// markHashed records that the program uses KeyFor.
+func (g *Group) markHashed() {
 	g.firstKeyFor.Do(func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
@@ -73,7 +83,6 @@ func (g *Group) KeyFor(id string) string {
 		g.update()
 		g.changed.Send()
 	})
-	return g.agreement.Load().keyFor(id)
 }
 
 // SetKeys replaces the keys. It calls declare once no request is being served under the previous
@@ -170,7 +179,7 @@ func (g *Group) update() {
 			g.retireServers() // a new member on release 0.3.0 does not wait for their streams
 		}
 	}
-	g.agreement.Store(newAgreement(g.own, others, established, refuses, since))
+	g.agreement.Store(&agreement{own: g.own, others: others, since: since, established: established, refuses: refuses})
 	g.r.groups.invalidate()
 	g.changed.Send()
 }

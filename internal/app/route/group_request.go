@@ -16,7 +16,10 @@ import (
 
 // This file applies the agreements of the groups to requests.
 
-var errShardsChanged = errors.New("the shards of the group are changing")
+var (
+	errShardsChanged = errors.New("the shards of the group are changing")
+	errIDMoved       = errors.New("SetKeys has moved the ID since KeyFor returned this key: call KeyFor in the function that you pass to Route")
+)
 
 // groups holds the Groups of a Router.
 type groups struct {
@@ -59,7 +62,29 @@ func (r *Router) CheckKey(key string) error {
 	if g.hashed {
 		g.update()
 	}
-	return g.agreement.Load().check(key)
+	m := mapping{Key: key}
+	if o, ok := originOf(key); ok {
+		m.ID, m.HasID = o.id(), true
+	}
+	return g.agreement.Load().check(m)
+}
+
+// identify returns the mapping of a request that has the given key. earlier is the mapping that the same
+// request had before, on this replica or on the one that forwarded it.
+//
+// A result of KeyFor stands for its ID in one request. A program that uses it again has stored it, and may
+// do so to keep the ID on its shard. Such a key is treated like one that the program has chosen itself.
+func (g *Group) identify(key string, earlier mapping) mapping {
+	switch o, ok := originOf(key); {
+	case ok && o.markRouted():
+		return mapping{key, o.id(), true}
+	case earlier.HasID && earlier.Key == key:
+		g.markHashed()
+		return earlier
+	case ok && g.agreement.Load().moved(mapping{key, o.id(), true}):
+		g.r.warn("a stored key sends an ID to its former shard", key, errIDMoved)
+	}
+	return mapping{Key: key}
 }
 
 // choice is the key of a request.
@@ -88,12 +113,18 @@ func (r *Router) choose(c *choice, from *hop, w http.ResponseWriter, req *http.R
 		if g == nil {
 			return true
 		}
+		from.mapping = g.identify(c.key, from.mapping)
 		a := g.agreement.Load()
-		err := a.check(c.key)
+		err := a.check(from.mapping)
 		switch {
 		case err != nil:
 			disputed = c.key
-		case sameCopy(c.key, disputed): // a middleware has called KeyFor, so the key cannot be chosen again
+		case a.moved(from.mapping):
+			if !c.current() {
+				continue // SetKeys was called during keyOf
+			}
+			err, from.wait = errIDMoved, 0
+		case !from.mapping.HasID && sameCopy(c.key, disputed): // a middleware has chosen it, perhaps from the former keys
 			err, from.wait = errShardsChanged, 0
 		default:
 			return true

@@ -23,6 +23,8 @@ type hop struct {
 
 	// unverified means that these may come from a client, so a refusal says nothing about the cluster.
 	unverified bool
+	// mapping is sent in the envelope, because a middleware may pass the key on in a header.
+	mapping mapping
 }
 
 func (h hop) String() string {

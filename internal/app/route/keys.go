@@ -46,11 +46,13 @@ func (k *Keys) has(leaseKey string) bool {
 }
 
 // For returns the lease key of id, or "" if k has no keys.
-func (k *Keys) For(id string) string {
+func (k *Keys) For(id string) string { return k.forHash(hash(id)) }
+
+func (k *Keys) forHash(h uint64) string {
 	if len(k.hashes) == 0 {
 		return ""
 	}
-	h, best, highest := hash(id), 0, uint64(0)
+	best, highest := 0, uint64(0)
 	for i, keyHash := range k.hashes {
 		if score := mix(h ^ keyHash); score > highest {
 			best, highest = i, score

@@ -40,7 +40,7 @@ func (x *exchange) newRequest(ctx context.Context) (_ *http.Request, _ *envelope
 		out.Body, out.TransferEncoding = readFunc(http.NoBody.Read), []string{"identity"}
 	}
 	e.saveHeader(req, out.Header)
-	e.Unverified, e.Uptime = x.to.hop.unverified, x.status.Uptime
+	e.Unverified, e.Mapping, e.Uptime = x.to.hop.unverified, x.to.hop.mapping, x.status.Uptime
 	out.Header.Set(hopHeader, x.to.hop.String())
 	return out, e, nil
 }

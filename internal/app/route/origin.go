@@ -1,0 +1,87 @@
+package route
+
+import (
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"unsafe"
+	"weak"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// Route and Owner are given a key and not the ID, and the text that KeyFor returns may not change. So
+// each call of KeyFor returns a new copy of the key, and this file finds the ID by the copy's address.
+// Copies are made in blocks, because a weak pointer for each would cost as much as routing a request.
+
+const (
+	blockBytes = fsm.MaxKeyBytes
+	cellBytes  = blockBytes / 32 // keyBlock.routed has a bit for each cell
+)
+
+// keyBlock holds copies of keys, each from the start of a cell. It lives as long as any of them.
+type keyBlock struct {
+	text   [blockBytes]byte
+	ids    [blockBytes / cellBytes]uint64
+	routed atomic.Uint32
+	used   int // number of cells
+}
+
+var (
+	openBlocks sync.Pool // of *keyBlock that may have room
+	liveBlocks sync.Map  // address / blockBytes → weak.Pointer[keyBlock]
+)
+
+func addressOf(b *byte) uintptr { return uintptr(unsafe.Pointer(b)) }
+
+func sameCopy(a, b string) bool { return a == b && unsafe.StringData(a) == unsafe.StringData(b) }
+
+func newKeyBlock() *keyBlock {
+	b := new(keyBlock)
+	index, ref := addressOf(&b.text[0])/blockBytes, weak.Make(b)
+	liveBlocks.Store(index, ref)
+	runtime.AddCleanup(b, func(index uintptr) { liveBlocks.CompareAndDelete(index, ref) }, index)
+	return b
+}
+
+// withOrigin returns a copy of a valid lease key, for which originOf finds id.
+func withOrigin(key string, id uint64) string {
+	b, _ := openBlocks.Get().(*keyBlock)
+	if b == nil || b.used*cellBytes+len(key) > blockBytes {
+		b = newKeyBlock()
+	}
+	defer openBlocks.Put(b)
+	text := b.text[b.used*cellBytes:]
+	b.ids[b.used] = id
+	b.used += (len(key) + cellBytes - 1) / cellBytes
+	return unsafe.String(&text[0], copy(text, key))
+}
+
+// origin identifies a call of withOrigin.
+type origin struct {
+	block *keyBlock
+	cell  uintptr
+}
+
+// originOf returns the call that has returned key, or false if key is any other string.
+func originOf(key string) (origin, bool) {
+	addr := addressOf(unsafe.StringData(key))
+	defer runtime.KeepAlive(key)
+	for _, index := range []uintptr{addr / blockBytes, addr/blockBytes - 1} {
+		ref, ok := liveBlocks.Load(index)
+		if !ok {
+			continue
+		}
+		if b := ref.(weak.Pointer[keyBlock]).Value(); b != nil {
+			if offset := addr - addressOf(&b.text[0]); offset < blockBytes {
+				return origin{b, offset / cellBytes}, true
+			}
+		}
+	}
+	return origin{}, false
+}
+
+func (o origin) id() uint64 { return o.block.ids[o.cell] }
+
+// markRouted records that a request has used the key, and reports whether it is the first.
+func (o origin) markRouted() (first bool) { return o.block.routed.Or(1<<o.cell)&(1<<o.cell) == 0 }
