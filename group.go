@@ -146,10 +146,11 @@ func (g *Group) SetWorkloads(workloads []Workload) error {
 // that key. Their state does not move with them.
 //
 // While replicas declare different keys, [App.Route] and [App.Owner] refuse the IDs that would move.
-// Call KeyFor for each request and pass its result on as it is. They cannot tell the ID of a copied or
-// reused key, so they may refuse it during a change, and it keeps its shard afterwards.
+// Call KeyFor for each call of Route's handler, and pass its result on as it is. A copied or reused key
+// may be refused during a change, and keeps its shard afterwards.
 //
-// Results share blocks of memory of about 1 KiB. Use [strings.Clone] on a key that you store.
+// To store a key, copy it with [strings.Clone]. The result itself can retain about 1 KiB of memory, and
+// Route refuses its first use if the ID has moved.
 func (g *Group) KeyFor(id string) string { return g.keys.KeyFor(id) }
 
 // badShards begins the invalid key with which Shards reports a bad number.

@@ -84,7 +84,7 @@ type Owner struct {
 // the leader, and so waits for Run and a quorum until ctx is done. It returns [ErrNoOwner] if the
 // key is free, its lease is revoked, or the replicas disagree about the shard; see [Group.KeyFor]. The
 // lease can move at any time, so the receiver of a message must check that its lease is still valid.
-// If the keys of the group can change, it must also check that KeyFor still maps the ID to that lease.
+// If the keys of the group can change, the receiver must also check that KeyFor still maps the ID to that lease.
 func (a *App) Owner(ctx context.Context, key string) (Owner, error) {
 	err := a.awaitRun(ctx, key)
 	if err == nil {

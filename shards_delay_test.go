@@ -5,7 +5,10 @@ package miwnode_test
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
+	"net/http/httptest"
+	"os"
 	"runtime"
 	"strconv"
 	"sync"
@@ -17,7 +20,7 @@ import (
 )
 
 // deployDelayed deploys a counter whose middleware puts the key in a header. It then delays the request
-// if the parameter "delay" is the index of its node.
+// if the parameter "delay" is the index of its node. With the parameter "retry", it routes the request twice.
 func deployDelayed(t *testing.T, c *miwtest.Cluster, keys []string, keyOf func(*miwnode.Group, *http.Request) string) *counter {
 	s := &counter{t: t, c: c}
 	c.Deploy(func(ctx context.Context, n *miwtest.Node) error {
@@ -31,6 +34,9 @@ func deployDelayed(t *testing.T, c *miwtest.Cluster, keys []string, keyOf func(*
 				d, _ := time.ParseDuration(r.FormValue("by"))
 				time.Sleep(d)
 			}
+			if r.Form.Has("retry") {
+				routed.ServeHTTP(httptest.NewRecorder(), r)
+			}
 			routed.ServeHTTP(w, r)
 		}))
 		return app.Run(ctx)
@@ -40,12 +46,35 @@ func deployDelayed(t *testing.T, c *miwtest.Cluster, keys []string, keyOf func(*
 	return s
 }
 
+func newKey(g *miwnode.Group, r *http.Request) string { return g.KeyFor(r.FormValue("id")) }
+
+// forwardedKey calls KeyFor on the first replica only.
+func forwardedKey(g *miwnode.Group, r *http.Request) string {
+	if key := r.Header.Get("Shard"); key != "" {
+		return key
+	}
+	return newKey(g, r)
+}
+
+var keyMiddleware = map[string]func(*miwnode.Group, *http.Request) string{
+	"new":       newKey,
+	"forwarded": forwardedKey,
+	"changed URL": func(g *miwnode.Group, r *http.Request) string {
+		r.RequestURI += "&via=x"
+		return forwardedKey(g, r)
+	},
+}
+
+func (s *counter) setKeysOf(node int, keys []string) {
+	if err := s.replicas[node].Load().group.SetKeys(keys); err != nil {
+		s.t.Error(err)
+	}
+}
+
 // setKeys changes the keys of all replicas, one per second.
 func (s *counter) setKeys(v counterVersion) {
 	for i := range s.c.Len() {
-		if err := s.replicas[i].Load().group.SetKeys(v.keys); err != nil {
-			s.t.Error(err)
-		}
+		s.setKeysOf(i, v.keys)
 		time.Sleep(time.Second)
 	}
 	runtime.GC() // what is known about a key must last as long as the key
@@ -61,16 +90,11 @@ func TestShards_DelayedRequestNeverReachesAFormerShard(t *testing.T) {
 		"and back": {withShards(2), withShards(4), withShards(2)},
 		"names":    {{keys: []string{"a", "b"}}, {keys: []string{"b", "c"}}},
 	} {
-		for _, keepsHeader := range []bool{false, true} {
-			t.Run(fmt.Sprintf("%s/keepsHeader=%v", name, keepsHeader), func(t *testing.T) {
+		for middleware, keyOf := range keyMiddleware {
+			t.Run(name+"/"+middleware, func(t *testing.T) {
 				miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 					first, last := versions[0], versions[len(versions)-1]
-					s := deployDelayed(t, c, first.keys, func(g *miwnode.Group, r *http.Request) string {
-						if key := r.Header.Get("Shard"); key != "" && keepsHeader {
-							return key
-						}
-						return g.KeyFor(r.FormValue("id"))
-					})
+					s := deployDelayed(t, c, first.keys, keyOf)
 					var requests sync.WaitGroup
 					defer requests.Wait()
 					for n := range 8 * c.Len() {
@@ -124,4 +148,102 @@ func TestShards_StoredKeysKeepTheirShard(t *testing.T) {
 			t.Error("no warning for the IDs that have moved")
 		}
 	}, log.asLog)
+}
+
+func TestShards_RetryWithTheSameKeyIsRefusedAgain(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		old, next := withShards(1), withShards(2)
+		s, owner := deployDelayed(t, c, old.keys, newKey), c.Owner("counts/0")
+		late := s.begin(owner, findID(old, "counts/0", next, "counts/1"), fmt.Sprintf("retry&delay=%d&by=8s", owner))
+		s.setKeys(next)
+		if got := <-late; got != "503" {
+			t.Errorf("got %s, want 503", got)
+		}
+	})
+}
+
+// The first use of a stored key cannot be told from a delayed request.
+func TestShards_StoredKeyIsRefusedAtMostOnce(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		old, next := withShards(1), withShards(2)
+		id, stored := findID(old, "counts/0", next, "counts/1"), ""
+		s := deployDelayed(t, c, old.keys, func(*miwnode.Group, *http.Request) string { return stored })
+		stored = s.replicas[0].Load().group.KeyFor(strconv.Itoa(id))
+		s.setKeys(next)
+		if got := <-s.begin(0, id, "") + ", " + s.get(0, id, ""); got != "503, counts/0 1" {
+			t.Errorf("got %s", got)
+		}
+	})
+}
+
+func TestShards_LiteralKeyWaitsForAChange(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		s := deployDelayed(t, c, miwnode.Shards(1), func(*miwnode.Group, *http.Request) string { return "counts/0" })
+		s.replicas[0].Load().group.KeyFor("any")
+		s.setKeysOf(0, miwnode.Shards(2))
+		waiting := s.begin(0, 0, "")
+		s.setKeys(withShards(2))
+		if got := <-waiting; got != "counts/0 1" {
+			t.Errorf("got %s", got)
+		}
+	})
+}
+
+// Replicas change and drop their keys, restart and are cut off, while requests are delayed and slow.
+// serveShard checks for overlaps.
+func TestShards_RandomChanges(t *testing.T) {
+	t.Parallel()
+	seeds := uint64(4)
+	if os.Getenv("MIW_SOAK") != "" {
+		seeds = 500
+	}
+	for seed := range seeds {
+		for middleware, keyOf := range keyMiddleware {
+			t.Run(fmt.Sprint(middleware, "/", seed), func(t *testing.T) {
+				t.Parallel()
+				miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+					s := deployDelayed(t, c, miwnode.Shards(2), keyOf)
+					ctx, stop := context.WithCancel(t.Context())
+					var clients sync.WaitGroup
+					for n := range uint64(30) {
+						clients.Go(func() {
+							for r := rand.New(rand.NewPCG(seed, n+1)); ctx.Err() == nil; time.Sleep(300 * time.Millisecond) {
+								s.get(r.IntN(3), r.IntN(5), fmt.Sprintf("delay=%d&by=%dms&for=%dms", r.IntN(6), r.IntN(15000), r.IntN(6000)))
+							}
+						})
+					}
+					r := rand.New(rand.NewPCG(seed, 0))
+					for range 12 {
+						s.changeAtRandom(r)
+					}
+					stop()
+					clients.Wait()
+					s.setKeys(withShards(3))
+					time.Sleep(time.Minute)
+					s.want(0, func(id int) string { return withShards(3).shard(id) + " 1" })
+				})
+			})
+		}
+	}
+}
+
+func (s *counter) changeAtRandom(r *rand.Rand) {
+	switch node := r.IntN(3); r.IntN(4) {
+	case 0:
+		s.c.Isolate(node)
+		defer s.c.Rejoin(node)
+	case 1:
+		var restart sync.WaitGroup
+		restart.Go(func() { s.c.Restart(node) })
+		defer restart.Wait()
+	}
+	common := miwnode.Shards(1 + r.IntN(4))
+	for _, node := range r.Perm(3) {
+		s.setKeysOf(node, [][]string{common, common, common, nil, nil, miwnode.Shards(1 + r.IntN(4))}[r.IntN(6)])
+		time.Sleep(time.Duration(r.IntN(3)) * 500 * time.Millisecond)
+	}
+	time.Sleep(time.Duration(r.IntN(9)) * time.Second)
 }

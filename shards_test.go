@@ -264,6 +264,67 @@ func TestShards_NewReplicasWaitForAStoppingOne(t *testing.T) {
 	}
 }
 
+// The recorded keys are those of the new replica, because the others have never agreed on theirs.
+func TestShards_StoppingReplicaIsAskedForItsKeys(t *testing.T) {
+	t.Parallel()
+	for _, exits := range []bool{true, false} {
+		miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+			s, id := deployCounter(t, c, withShards(4)), findID(withShards(2), "counts/0", withShards(4), "counts/3")
+			for node, keys := range [][]string{miwnode.Shards(1), miwnode.Shards(2), nil} {
+				s.setKeysOf(node, keys)
+				time.Sleep(5 * time.Second)
+			}
+			owner := c.Owner("counts/0")
+			slow := s.begin(owner, id, "for=12s")
+			var stop sync.WaitGroup
+			defer stop.Wait()
+			if exits {
+				stop.Go(func() { c.Stop(owner) })
+			} else {
+				s.setKeysOf(owner, nil)
+			}
+			time.Sleep(time.Second)
+			s.setKeysOf(1-owner, nil)
+			time.Sleep(time.Second)
+			s.setKeysOf(2, miwnode.Shards(4))
+			if got := s.get(2, id, "") + ", " + <-slow; got != "counts/3 1, 200" {
+				t.Errorf("exits %v: %s", exits, got)
+			}
+		})
+	}
+}
+
+func TestShards_StoppingReplicasWithTheSameKeysDelayNothing(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		v := withShards(6)
+		s := deployCounter(t, c, v)
+		s.roll(counterVersion{}, 2)
+		owned := map[int][]int{} // an ID of each shard, by node
+		for _, key := range v.keys {
+			key = "counts/" + key
+			owned[c.Owner(key)] = append(owned[c.Owner(key)], findID(v, key, v, key))
+		}
+		var stop sync.WaitGroup
+		defer stop.Wait()
+		slow := s.begin(0, owned[0][0], "for=12s")
+		stop.Go(func() { s.get(1, owned[1][0], "for=12s") })
+		for node := range 2 {
+			time.Sleep(time.Second)
+			stop.Go(func() { c.Stop(node) })
+		}
+		time.Sleep(time.Second)
+		s.setKeysOf(2, v.keys)
+		for _, node := range []int{2, 1, 0} {
+			r, id := s.replicas[node].Load(), owned[0][1]
+			got := s.get(node, id, "for=1ms")
+			if _, err := r.app.Owner(t.Context(), r.group.KeyFor(strconv.Itoa(id))); err != nil || got != "200" || len(slow) > 0 {
+				t.Errorf("node %d: status %s, Owner: %v; %d slow requests ended first", node, got, err, len(slow))
+			}
+		}
+	})
+}
+
 func TestShards_SetKeysWaitsForRequestsInFlight(t *testing.T) {
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {

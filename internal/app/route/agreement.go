@@ -34,7 +34,7 @@ type agreement struct {
 type mapping struct {
 	Key   string
 	ID    uint64
-	HasID bool // false if the program has chosen the key in another way
+	HasID bool // false if the program has stored the key, or chosen it in another way
 }
 
 // check returns an error if the replicas disagree, and another shard may be serving the ID of m.
@@ -54,10 +54,8 @@ func (a *agreement) check(m mapping) error {
 
 func (m mapping) differsIn(k *Keys) bool { return k.forHash(m.ID) != m.Key }
 
-// moved reports whether this replica now maps the ID of m to another key.
-func (a *agreement) moved(m mapping) bool {
-	return m.HasID && len(a.own.leaseKeys) > 0 && m.differsIn(a.own)
-}
+// moved reports whether this replica no longer maps the ID of m to its key.
+func (a *agreement) moved(m mapping) bool { return m.HasID && m.differsIn(a.own) }
 
 // describe words a disagreement the same on every replica.
 func (a *agreement) describe() string {
@@ -68,9 +66,6 @@ func (a *agreement) describe() string {
 	slices.Sort(names)
 	return "replicas declare " + strings.Join(names, " and ") + "; finish the deploy or roll it back"
 }
-
-// unknownKeys agrees with no other keys about any ID.
-var unknownKeys = &Keys{name: "the keys of a replica that is stopping", numbered: true}
 
 // declarations holds the keys of the replicas in a group.
 type declarations struct {
@@ -98,22 +93,4 @@ func readDeclarations(g *fsm.Group, previous declarations) declarations {
 		d.bySession[s.ID], d.byCatalog[m.CatalogHash] = k, k
 	}
 	return d
-}
-
-// addStopping adds the replicas that have left the group and still hold some of its leases. The state
-// no longer has their keys. If this replica has never seen those, it goes by the recorded ones.
-func (d declarations) addStopping(v *fsm.View, group string, own *Keys, previous declarations) {
-	record := lastRecord(v, group)
-	for l := range v.Leases(fsm.WorkloadKey(group, ""), "") {
-		if l.Group != group || d.bySession[l.SessionID] != nil {
-			continue
-		}
-		switch s, live := v.Session(l.SessionID); {
-		case !live || s.Client:
-		case previous.bySession[s.ID] != nil:
-			d.bySession[s.ID] = previous.bySession[s.ID]
-		case record != nil && record.Detail != own.name, !own.has(l.Key):
-			d.bySession[s.ID] = unknownKeys
-		}
-	}
 }

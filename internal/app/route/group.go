@@ -37,7 +37,7 @@ type Group struct {
 	queued   *change          // the latest, while another is pending
 	pending  *change          // waits until retiring is 0
 	declared *Keys            // by the last Declare
-	former   map[string]*Keys // of earlier ones, by name, until the last is accepted
+	former   map[string]*Keys // of earlier ones, by name, while requests may be served under them
 	accepted func() bool      // of the last Declare
 	seen     declarations
 	joined   uint64 // revision at which this replica became a member, or 0
@@ -128,7 +128,7 @@ func (g *Group) Run(ctx context.Context) {
 			warned = a.since
 			g.r.log.Warn(disagreementSummary, "group", g.name, "reason", a.describe())
 		}
-		if declaring {
+		if asked := g.askStopping(ctx); asked || declaring {
 			next = acceptInterval
 		}
 		select {
@@ -163,7 +163,9 @@ func (g *Group) advance() {
 
 // update advances the declarations, and recomputes the agreement. g.mu must be held.
 func (g *Group) update() {
-	if g.advance(); len(g.former) > 0 && g.accepted() {
+	g.advance()
+	leaving := len(g.declared.leaseKeys) == 0 && g.serving+g.retiring > 0
+	if len(g.former) > 0 && !leaving && g.accepted() {
 		clear(g.former)
 	}
 	before := g.agreement.Load()
@@ -188,6 +190,9 @@ func (g *Group) update() {
 func (g *Group) compare(v *fsm.View, before *agreement) (others []*Keys, established bool) {
 	joined, previous := g.joinedIn(v), g.seen
 	established = before.established && before.own == g.own && joined == g.joined
+	if joined != 0 && joined != g.joined {
+		previous.bySession = nil // the others have been free to change their keys
+	}
 	g.joined, g.seen = joined, declarations{}
 	group, ok := v.Group(g.name)
 	if !ok || !g.running || !g.areShards(g.own) {
@@ -195,7 +200,7 @@ func (g *Group) compare(v *fsm.View, before *agreement) (others []*Keys, establi
 	}
 	g.seen = readDeclarations(group, previous)
 	if !established || len(before.others) > 0 {
-		g.seen.addStopping(v, g.name, g.own, previous)
+		g.addStopping(v, previous)
 	}
 	others = slices.AppendSeq(slices.Collect(maps.Values(g.former)), maps.Values(g.seen.bySession))
 	if g.pending != nil {

@@ -19,6 +19,7 @@ import (
 var (
 	errShardsChanged = errors.New("the shards of the group are changing")
 	errIDMoved       = errors.New("SetKeys has moved the ID since KeyFor returned this key: call KeyFor in the function that you pass to Route")
+	errStoredKey     = errors.New("SetKeys has moved the ID: call KeyFor for each request, or store a strings.Clone of the key if the ID must stay on its shard")
 )
 
 // groups holds the Groups of a Router.
@@ -69,20 +70,22 @@ func (r *Router) CheckKey(key string) error {
 	return g.agreement.Load().check(m)
 }
 
-// identify returns the mapping of a request that has the given key. earlier is the mapping that the same
+// identify returns the mapping of a request that has chosen a key. earlier is the mapping that the same
 // request had before, on this replica or on the one that forwarded it.
 //
-// A result of KeyFor stands for its ID in one request. A program that uses it again has stored it, and may
-// do so to keep the ID on its shard. Such a key is treated like one that the program has chosen itself.
-func (g *Group) identify(key string, earlier mapping) mapping {
+// A result of KeyFor stands for its ID in one request. After that it counts as a key that the program has
+// chosen itself, because a program may store it to keep the ID on its shard.
+func (g *Group) identify(c *choice, earlier mapping) mapping {
+	key := c.key
 	switch o, ok := originOf(key); {
 	case ok && o.markRouted():
+		c.marked = o
 		return mapping{key, o.id(), true}
 	case earlier.HasID && earlier.Key == key:
 		g.markHashed()
 		return earlier
 	case ok && g.agreement.Load().moved(mapping{key, o.id(), true}):
-		g.r.warn("a stored key sends an ID to its former shard", key, errIDMoved)
+		g.r.warn("a stored key sends an ID to its former shard", key, errStoredKey)
 	}
 	return mapping{Key: key}
 }
@@ -92,6 +95,17 @@ type choice struct {
 	keyOf    func(*http.Request) string
 	key      string
 	outdated <-chan struct{} // closed when the key must be chosen again
+	marked   origin          // of the last key that this request was the first to use, or zero
+}
+
+// allowRetry lets the key of a refused request stand for its ID until the server has finished the request,
+// because a middleware may retry with the same key.
+func (c *choice) allowRetry(w http.ResponseWriter, req *http.Request) {
+	o, ctx := c.marked, req.Context()
+	if o.block != nil && w.Header()["Retry-After"] != nil && ctx.Done() != nil && ctx.Value(http.ServerContextKey) != nil {
+		o.unmarkRouted()
+		context.AfterFunc(ctx, func() { o.markRouted() })
+	}
 }
 
 // current reports whether the request may be passed to a server that was looked up before the call.
@@ -102,7 +116,6 @@ func (c *choice) current() bool { return !syncutil.IsClosed(c.outdated) }
 // A request for a disputed ID waits, which choose deducts from from.wait. A disagreement that is older
 // than that limit is unlikely to end soon, so later requests are refused at once.
 func (r *Router) choose(c *choice, from *hop, w http.ResponseWriter, req *http.Request) bool {
-	var disputed string // the last key that was refused
 	for {
 		c.outdated = r.groups.next()
 		if c.key = c.keyOf(req); c.key == "" {
@@ -113,21 +126,15 @@ func (r *Router) choose(c *choice, from *hop, w http.ResponseWriter, req *http.R
 		if g == nil {
 			return true
 		}
-		from.mapping = g.identify(c.key, from.mapping)
+		from.mapping = g.identify(c, from.mapping)
 		a := g.agreement.Load()
 		err := a.check(from.mapping)
 		switch {
 		case err != nil:
-			disputed = c.key
-		case a.moved(from.mapping):
-			if !c.current() {
-				continue // SetKeys was called during keyOf
-			}
-			err, from.wait = errIDMoved, 0
-		case !from.mapping.HasID && sameCopy(c.key, disputed): // a middleware has chosen it, perhaps from the former keys
-			err, from.wait = errShardsChanged, 0
-		default:
+		case !a.moved(from.mapping):
 			return true
+		case c.current(): // otherwise the keys have changed during keyOf
+			err, from.wait = errIDMoved, 0
 		}
 		began := time.Now()
 		select {

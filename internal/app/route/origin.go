@@ -10,7 +10,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Route and Owner are given a key and not the ID, and the text that KeyFor returns may not change. So
+// Route and Owner are given a key and not the ID, and the text that KeyFor returns must not change. So
 // each call of KeyFor returns a new copy of the key, and this file finds the ID by the copy's address.
 // Copies are made in blocks, because a weak pointer for each would cost as much as routing a request.
 
@@ -23,6 +23,7 @@ const (
 type keyBlock struct {
 	text   [blockBytes]byte
 	ids    [blockBytes / cellBytes]uint64
+	sizes  [blockBytes / cellBytes]uint16
 	routed atomic.Uint32
 	used   int // number of cells
 }
@@ -33,8 +34,6 @@ var (
 )
 
 func addressOf(b *byte) uintptr { return uintptr(unsafe.Pointer(b)) }
-
-func sameCopy(a, b string) bool { return a == b && unsafe.StringData(a) == unsafe.StringData(b) }
 
 func newKeyBlock() *keyBlock {
 	b := new(keyBlock)
@@ -52,7 +51,7 @@ func withOrigin(key string, id uint64) string {
 	}
 	defer openBlocks.Put(b)
 	text := b.text[b.used*cellBytes:]
-	b.ids[b.used] = id
+	b.ids[b.used], b.sizes[b.used] = id, uint16(len(key))
 	b.used += (len(key) + cellBytes - 1) / cellBytes
 	return unsafe.String(&text[0], copy(text, key))
 }
@@ -74,7 +73,7 @@ func originOf(key string) (origin, bool) {
 		}
 		if b := ref.(weak.Pointer[keyBlock]).Value(); b != nil {
 			if offset := addr - addressOf(&b.text[0]); offset < blockBytes {
-				return origin{b, offset / cellBytes}, true
+				return origin{b, offset / cellBytes}, offset%cellBytes == 0 && int(b.sizes[offset/cellBytes]) == len(key)
 			}
 		}
 	}
@@ -85,3 +84,5 @@ func (o origin) id() uint64 { return o.block.ids[o.cell] }
 
 // markRouted records that a request has used the key, and reports whether it is the first.
 func (o origin) markRouted() (first bool) { return o.block.routed.Or(1<<o.cell)&(1<<o.cell) == 0 }
+
+func (o origin) unmarkRouted() { o.block.routed.And(^uint32(1 << o.cell)) }

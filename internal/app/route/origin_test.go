@@ -29,8 +29,10 @@ func TestOrigin_LastsAsLongAsItsKey(t *testing.T) {
 				if o, ok := originOf(key); key != text(id) || !ok || o.id() != id || !o.markRouted() || o.markRouted() {
 					t.Errorf("the key %q of ID %d has a wrong origin (found: %v)", key, id, ok)
 				}
-				if _, ok := originOf(strings.Clone(key)); ok {
-					t.Errorf("a copy of %q has an origin", key)
+				for _, other := range []string{strings.Clone(key), key[1:], key[:len(key)-1]} {
+					if _, ok := originOf(other); ok {
+						t.Errorf("%q, which was made from %q, has an origin", other, key)
+					}
 				}
 			}
 		})

@@ -27,6 +27,7 @@ type query struct {
 	Failure *bodyFailure `json:",omitzero"`
 	Hold    string       `json:",omitzero"` // a sealed envelope whose request is in flight
 	Release string       `json:",omitzero"` // the ID of one that no longer is
+	Group   string       `json:",omitzero"` // asks for status.Keys
 }
 
 // status is zero for a replica of release 0.3.0.
@@ -35,6 +36,7 @@ type status struct {
 	Uptime   time.Duration // dates them
 	Reached  bool          // a forwarded request has arrived, so its service URL is right
 	Recorded bool          // it has taken query.Failure
+	Keys     []string      `json:",omitzero"` // names the sets of keys under which it may be serving query.Group
 
 	at time.Time
 }
@@ -110,6 +112,9 @@ func (r *Router) answer(body []byte) []byte {
 			r.held.add(q.Hold)
 		}
 		r.held.remove(q.Release)
+		if g, ok := r.groups.byName.Load(q.Group); ok {
+			st.Keys = g.(*Group).keysInUse()
+		}
 		if b, ok := r.uploads.Load(q.Upload); ok {
 			b.(*receivedBody).failure.Store(q.Failure)
 			st.Recorded = true

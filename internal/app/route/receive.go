@@ -56,7 +56,7 @@ func (r *Router) receive(e *envelope, from hop, w http.ResponseWriter, req *http
 	defer removeFormFiles(req, req.MultipartForm)
 	var err error
 	if bytes.Equal(e.Digest, digestOf(req)) {
-		from.mapping, err = e.Mapping, e.restore(req)
+		err = e.restore(req)
 	} else { // the envelope may have been copied from another request
 		r.logRarely(slog.LevelWarn, "the method or URL of a request has changed between replicas, so its handler sees the sender in place of the client", "path", req.URL.Path)
 		e.Unverified = true
@@ -89,7 +89,7 @@ func (r *Router) receive(e *envelope, from hop, w http.ResponseWriter, req *http
 		r.cannotForward(w, req, err)
 		return
 	}
-	from.unverified, reply.multiplexed = e.Unverified, req.ProtoMajor > 1
+	from.unverified, from.mapping, reply.multiplexed = e.Unverified, e.Mapping, req.ProtoMajor > 1
 	next(from, reply, req)
 	reply.mark()
 }

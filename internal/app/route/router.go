@@ -97,9 +97,13 @@ func (r *Router) Handler(keyOf func(*http.Request) string, timeout time.Duration
 }
 
 func (r *Router) dispatch(f *forwarder, c *choice, from hop, w http.ResponseWriter, req *http.Request) {
-	if r.choose(c, &from, w, req) && !r.serveLocally(c, w, req) {
+	if r.choose(c, &from, w, req) {
+		if r.serveLocally(c, w, req) {
+			return
+		}
 		r.route(f, c, from, w, req)
 	}
+	c.allowRetry(w, req)
 }
 
 func (r *Router) serveLocally(c *choice, w http.ResponseWriter, req *http.Request) bool {
