@@ -150,6 +150,39 @@ func TestShards_StoredKeysKeepTheirShard(t *testing.T) {
 	}, log.asLog)
 }
 
+func TestShards_OwnerThatNeverCallsKeyForWaitsToo(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		old, next := withShards(1), withShards(2)
+		s, id := deployDelayed(t, c, old.keys, forwardedKey), findID(old, "counts/0", next, "counts/1")
+		entry := (c.Owner("counts/0") + 1) % 3
+		slow := s.begin(entry, id, "for=10s")
+		s.setKeys(next)
+		if got := s.get(entry, id, "") + ", " + <-slow; got != "counts/1 1, 200" {
+			t.Errorf("got %s", got)
+		}
+	})
+}
+
+// KeyFor returns "" there, but the ID exists.
+func TestShards_OwnerThatDroppedItsKeysDoesNotRespondNotFound(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		s := deployDelayed(t, c, miwnode.Shards(1), func(g *miwnode.Group, r *http.Request) string {
+			if r.Header.Get("Shard") != "" {
+				time.Sleep(time.Second)
+			}
+			return newKey(g, r)
+		})
+		owner := c.Owner("counts/0")
+		forwarded := s.begin((owner+1)%3, 0, "")
+		s.setKeysOf(owner, nil)
+		if got := <-forwarded; got != "503" {
+			t.Errorf("got %s, want 503", got)
+		}
+	})
+}
+
 func TestShards_RetryWithTheSameKeyIsRefusedAgain(t *testing.T) {
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {

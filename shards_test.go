@@ -294,6 +294,33 @@ func TestShards_StoppingReplicaIsAskedForItsKeys(t *testing.T) {
 	}
 }
 
+func TestShards_ReturningReplicaWaitsForAStoppingOne(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		old, next := withShards(2), withShards(1)
+		s, id := deployCounter(t, c, old), findID(old, "counts/1", next, "counts/0")
+		c.Isolate(2)
+		s.setKeysOf(0, next.keys)
+		s.setKeysOf(1, nil)
+		time.Sleep(30 * time.Second)
+		slow := s.begin(0, id, "for=25s")
+		s.setKeysOf(0, nil)
+		time.Sleep(time.Second)
+		s.setKeysOf(1, old.keys) // the group exists when node 2 returns
+		time.Sleep(time.Second)
+		c.Rejoin(2)
+		time.Sleep(10 * time.Second)
+		s.setKeysOf(1, nil)
+		time.Sleep(5 * time.Second)
+		s.get(2, id, "") // serveShard reports an overlap with the slow request
+		status := <-slow
+		time.Sleep(5 * time.Second)
+		if got := status + ", " + s.get(2, id, "for=1s"); got != "200, 200" {
+			t.Errorf("afterwards: %s", got)
+		}
+	})
+}
+
 func TestShards_StoppingReplicasWithTheSameKeysDelayNothing(t *testing.T) {
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {

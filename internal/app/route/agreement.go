@@ -35,6 +35,8 @@ type mapping struct {
 	Key   string
 	ID    uint64
 	HasID bool // false if the program has stored the key, or chosen it in another way
+
+	under string // the name of the Keys that KeyFor used, if known; they need no second check
 }
 
 // check returns an error if the replicas disagree, and another shard may be serving the ID of m.
@@ -52,7 +54,7 @@ func (a *agreement) check(m mapping) error {
 	return fmt.Errorf("the ID may belong to another shard, because %s", a.describe())
 }
 
-func (m mapping) differsIn(k *Keys) bool { return k.forHash(m.ID) != m.Key }
+func (m mapping) differsIn(k *Keys) bool { return k.name != m.under && k.forHash(m.ID) != m.Key }
 
 // moved reports whether this replica no longer maps the ID of m to its key.
 func (a *agreement) moved(m mapping) bool { return m.HasID && m.differsIn(a.own) }

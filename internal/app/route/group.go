@@ -67,9 +67,9 @@ func (r *Router) NewGroup(name string, drainTimeout time.Duration) *Group {
 // KeyFor implements miwnode.Group.KeyFor.
 func (g *Group) KeyFor(id string) string {
 	g.markHashed()
-	h := hash(id)
-	if key := g.agreement.Load().own.forHash(h); key != "" {
-		return withOrigin(key, h)
+	own, h := g.agreement.Load().own, hash(id)
+	if key := own.forHash(h); key != "" {
+		return own.withOrigin(key, h)
 	}
 	return ""
 }

@@ -65,7 +65,7 @@ func (r *Router) CheckKey(key string) error {
 	}
 	m := mapping{Key: key}
 	if o, ok := originOf(key); ok {
-		m.ID, m.HasID = o.id(), true
+		m = o.mapping(key)
 	}
 	return g.agreement.Load().check(m)
 }
@@ -80,11 +80,11 @@ func (g *Group) identify(c *choice, earlier mapping) mapping {
 	switch o, ok := originOf(key); {
 	case ok && o.markRouted():
 		c.marked = o
-		return mapping{key, o.id(), true}
+		return o.mapping(key)
 	case earlier.HasID && earlier.Key == key:
 		g.markHashed()
 		return earlier
-	case ok && g.agreement.Load().moved(mapping{key, o.id(), true}):
+	case ok && g.agreement.Load().moved(o.mapping(key)):
 		g.r.warn("a stored key sends an ID to its former shard", key, errStoredKey)
 	}
 	return mapping{Key: key}
@@ -119,7 +119,11 @@ func (r *Router) choose(c *choice, from *hop, w http.ResponseWriter, req *http.R
 	for {
 		c.outdated = r.groups.next()
 		if c.key = c.keyOf(req); c.key == "" {
-			http.NotFound(w, req)
+			if g := r.groups.of(from.mapping.Key); g != nil && g.agreement.Load().moved(from.mapping) {
+				unavailable(w) // the ID had a key, which this replica has since dropped
+			} else {
+				http.NotFound(w, req)
+			}
 			return false
 		}
 		g := r.groups.of(c.key)

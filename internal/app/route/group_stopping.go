@@ -15,7 +15,7 @@ import (
 // These stand for the keys of a stopping replica, and agree with no other keys about any ID.
 var (
 	differentKeys = &Keys{name: "the keys of a replica that is stopping", numbered: true}
-	unknownKeys   = &Keys{name: "the keys of a stopping replica that has not responded", numbered: true}
+	unknownKeys   = &Keys{name: "the keys of a stopping replica that does not respond", numbered: true}
 )
 
 // addStopping adds the other replicas that have left the group and still hold some of its leases to

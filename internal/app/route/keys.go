@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/miwnode/miwnode/fsm"
 )
@@ -18,6 +19,8 @@ type Keys struct {
 	hashes    []uint64
 	numbered  bool   // they are those of miwnode.Shards
 	name      string // identifies the set; it is stored, so its format must not change
+
+	openBlocks sync.Pool // of *keyBlock that may have room
 }
 
 // NewKeys returns the mapping to the given keys of a group, which must be distinct.

@@ -21,6 +21,7 @@ const (
 
 // keyBlock holds copies of keys, each from the start of a cell. It lives as long as any of them.
 type keyBlock struct {
+	under  string // the name of the Keys
 	text   [blockBytes]byte
 	ids    [blockBytes / cellBytes]uint64
 	sizes  [blockBytes / cellBytes]uint16
@@ -28,28 +29,25 @@ type keyBlock struct {
 	used   int // number of cells
 }
 
-var (
-	openBlocks sync.Pool // of *keyBlock that may have room
-	liveBlocks sync.Map  // address / blockBytes → weak.Pointer[keyBlock]
-)
+var liveBlocks sync.Map // address / blockBytes → weak.Pointer[keyBlock]
 
 func addressOf(b *byte) uintptr { return uintptr(unsafe.Pointer(b)) }
 
-func newKeyBlock() *keyBlock {
-	b := new(keyBlock)
+func newKeyBlock(under string) *keyBlock {
+	b := &keyBlock{under: under}
 	index, ref := addressOf(&b.text[0])/blockBytes, weak.Make(b)
 	liveBlocks.Store(index, ref)
 	runtime.AddCleanup(b, func(index uintptr) { liveBlocks.CompareAndDelete(index, ref) }, index)
 	return b
 }
 
-// withOrigin returns a copy of a valid lease key, for which originOf finds id.
-func withOrigin(key string, id uint64) string {
-	b, _ := openBlocks.Get().(*keyBlock)
+// withOrigin returns a copy of the lease key to which k maps id. originOf finds id again.
+func (k *Keys) withOrigin(key string, id uint64) string {
+	b, _ := k.openBlocks.Get().(*keyBlock)
 	if b == nil || b.used*cellBytes+len(key) > blockBytes {
-		b = newKeyBlock()
+		b = newKeyBlock(k.name)
 	}
-	defer openBlocks.Put(b)
+	defer k.openBlocks.Put(b)
 	text := b.text[b.used*cellBytes:]
 	b.ids[b.used], b.sizes[b.used] = id, uint16(len(key))
 	b.used += (len(key) + cellBytes - 1) / cellBytes
@@ -80,7 +78,9 @@ func originOf(key string) (origin, bool) {
 	return origin{}, false
 }
 
-func (o origin) id() uint64 { return o.block.ids[o.cell] }
+func (o origin) mapping(key string) mapping {
+	return mapping{Key: key, ID: o.block.ids[o.cell], HasID: true, under: o.block.under}
+}
 
 // markRouted records that a request has used the key, and reports whether it is the first.
 func (o origin) markRouted() (first bool) { return o.block.routed.Or(1<<o.cell)&(1<<o.cell) == 0 }

@@ -11,6 +11,7 @@ import (
 )
 
 func TestOrigin_LastsAsLongAsItsKey(t *testing.T) {
+	keys := NewKeys("group", nil)
 	var callers sync.WaitGroup
 	for caller := range uint64(4) {
 		callers.Go(func() {
@@ -18,7 +19,7 @@ func TestOrigin_LastsAsLongAsItsKey(t *testing.T) {
 			kept := map[uint64]string{}
 			for n := range uint64(20_000) {
 				id := caller<<32 + n
-				if key := withOrigin(text(id), id); n%7 == 0 {
+				if key := keys.withOrigin(text(id), id); n%7 == 0 {
 					kept[id] = key
 				}
 				if n%4000 == 0 {
@@ -26,7 +27,7 @@ func TestOrigin_LastsAsLongAsItsKey(t *testing.T) {
 				}
 			}
 			for id, key := range kept {
-				if o, ok := originOf(key); key != text(id) || !ok || o.id() != id || !o.markRouted() || o.markRouted() {
+				if o, ok := originOf(key); key != text(id) || !ok || o.mapping(key).ID != id || !o.markRouted() || o.markRouted() {
 					t.Errorf("the key %q of ID %d has a wrong origin (found: %v)", key, id, ok)
 				}
 				for _, other := range []string{strings.Clone(key), key[1:], key[:len(key)-1]} {
