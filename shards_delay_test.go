@@ -67,7 +67,7 @@ var keyMiddleware = map[string]func(*miwnode.Group, *http.Request) string{
 
 func (s *counter) setKeysOf(node int, keys []string) {
 	if err := s.replicas[node].Load().group.SetKeys(keys); err != nil {
-		s.t.Error(err)
+		s.t.Fatal(err)
 	}
 }
 

@@ -254,9 +254,7 @@ func TestShards_NewReplicasWaitForAStoppingOne(t *testing.T) {
 			defer stop.Wait()
 			stop.Go(func() { c.Stop(0) })
 			time.Sleep(time.Second)
-			if err := s.replicas[1].Load().group.SetKeys(next.keys); err != nil {
-				t.Fatal(err)
-			}
+			s.setKeysOf(1, next.keys)
 			if got := s.get(1, id, "") + ", " + <-slow; got != "counts/1 1, 200" {
 				t.Errorf("joinsFirst %v: %s", joinsFirst, got)
 			}
@@ -361,9 +359,7 @@ func TestShards_SetKeysWaitsForRequestsInFlight(t *testing.T) {
 		stream, slow, endless := s.begin(0, moves, "stream&for=1h"), s.begin(1, moves, "for=3s"), s.begin(2, moves, "for=1h")
 		runs := len(c.Runs("counts/0"))
 		for i := range c.Len() {
-			if err := s.replicas[i].Load().group.SetKeys(next.keys); err != nil {
-				t.Fatal(err)
-			}
+			s.setKeysOf(i, next.keys)
 		}
 		if got := <-stream + ", " + s.get(0, stays, ""); got != "200, counts/0 1" || len(slow) > 0 {
 			t.Errorf("the stream and an ID that stays: %s; %d slow requests ended first", got, len(slow))
@@ -387,9 +383,7 @@ func TestShards_FrequentChangesAreDeclared(t *testing.T) {
 		for n := 2; n <= 12; n++ {
 			poll := s.begin(0, id, "for=10s")
 			defer func() { <-poll }()
-			if err := s.replicas[0].Load().group.SetKeys(miwnode.Shards(n)); err != nil {
-				t.Fatal(err)
-			}
+			s.setKeysOf(0, miwnode.Shards(n))
 			time.Sleep(4 * time.Second)
 		}
 		if got := s.get(0, findID(withShards(4), "counts/3", withShards(12), "counts/3"), ""); got != "counts/3 1" {
@@ -428,9 +422,7 @@ func TestShards_WaitingRequestGetsItsNewKey(t *testing.T) {
 				if i == 2 {
 					waiting = s.begin(i, findID(old, "counts/0", next, "counts/1"), "")
 				}
-				if err := s.replicas[i].Load().group.SetKeys(next.keys); err != nil {
-					t.Fatal(err)
-				}
+				s.setKeysOf(i, next.keys)
 				time.Sleep(time.Second)
 			}
 			if got := <-waiting; got != want {

@@ -67,11 +67,7 @@ func (r *Router) NewGroup(name string, drainTimeout time.Duration) *Group {
 // KeyFor implements miwnode.Group.KeyFor.
 func (g *Group) KeyFor(id string) string {
 	g.markHashed()
-	own, h := g.agreement.Load().own, hash(id)
-	if key := own.forHash(h); key != "" {
-		return own.withOrigin(key, h)
-	}
-	return ""
+	return g.agreement.Load().own.For(id)
 }
 
 // markHashed records that the program uses KeyFor.
@@ -191,7 +187,7 @@ func (g *Group) compare(v *fsm.View, before *agreement) (others []*Keys, establi
 	joined, previous := g.joinedIn(v), g.seen
 	established = before.established && before.own == g.own && joined == g.joined
 	if joined != 0 && joined != g.joined {
-		previous.bySession = nil // the others have been free to change their keys
+		previous.bySession = nil // others may have changed their keys while this replica was not a member
 	}
 	g.joined, g.seen = joined, declarations{}
 	group, ok := v.Group(g.name)

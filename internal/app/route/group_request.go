@@ -73,8 +73,8 @@ func (r *Router) CheckKey(key string) error {
 // identify returns the mapping of a request that has chosen a key. earlier is the mapping that the same
 // request had before, on this replica or on the one that forwarded it.
 //
-// A result of KeyFor stands for its ID in one request. After that it counts as a key that the program has
-// chosen itself, because a program may store it to keep the ID on its shard.
+// The ID is checked only for the first request that uses a result of KeyFor. Later requests treat the result
+// as a literal key, because a program may store it to keep the ID on its shard.
 func (g *Group) identify(c *choice, earlier mapping) mapping {
 	key := c.key
 	switch o, ok := originOf(key); {
@@ -98,8 +98,8 @@ type choice struct {
 	marked   origin          // of the last key that this request was the first to use, or zero
 }
 
-// allowRetry lets the key of a refused request stand for its ID until the server has finished the request,
-// because a middleware may retry with the same key.
+// allowRetry keeps the key of a refused request marked as unused until the request's context ends. If a
+// middleware retries with the same key, its ID is then checked again.
 func (c *choice) allowRetry(w http.ResponseWriter, req *http.Request) {
 	o, ctx := c.marked, req.Context()
 	if o.block != nil && w.Header()["Retry-After"] != nil && ctx.Done() != nil && ctx.Value(http.ServerContextKey) != nil {

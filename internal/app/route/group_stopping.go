@@ -30,7 +30,8 @@ func (g *Group) addStopping(v *fsm.View, previous declarations) {
 		if k == unknownKeys && !g.own.has(l.Key) {
 			k = differentKeys
 		}
-		// A replica outside the group only forwards requests, and once it is stopping it can no longer ask.
+		// A non-member serves no requests, so it need not start waiting for unknown keys. It could wait
+		// forever, because askStopping no longer runs once this replica is stopping.
 		if k != unknownKeys || g.joined != 0 || previous.bySession[s.ID] != nil {
 			g.seen.bySession[s.ID] = k
 		}

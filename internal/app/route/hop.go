@@ -27,6 +27,11 @@ type hop struct {
 	mapping mapping
 }
 
+// next returns the hop with which the request is forwarded. Its wait is set when it is sent.
+func (h hop) next(token uint64) hop {
+	return hop{token: token, count: h.count + 1, unverified: h.unverified, mapping: h.mapping}
+}
+
 func (h hop) String() string {
 	return fmt.Sprintf("%d %d %d", h.token, h.count, max(0, h.wait.Milliseconds()))
 }

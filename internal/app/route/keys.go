@@ -48,8 +48,14 @@ func (k *Keys) has(leaseKey string) bool {
 	return ok
 }
 
-// For returns the lease key of id, or "" if k has no keys.
-func (k *Keys) For(id string) string { return k.forHash(hash(id)) }
+// For returns the lease key of id, or "" if k has no keys. originOf finds the ID from the result.
+func (k *Keys) For(id string) string {
+	h := hash(id)
+	if key := k.forHash(h); key != "" {
+		return k.withOrigin(key, h)
+	}
+	return ""
+}
 
 func (k *Keys) forHash(h uint64) string {
 	if len(k.hashes) == 0 {

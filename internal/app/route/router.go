@@ -214,13 +214,13 @@ func (r *Router) owner(v *fsm.View, key string, from hop) (target, error) {
 	case url == "":
 		return target{}, unroutable("the owner, node " + s.NodeID + ", has no service URL: set MIW_SERVICE_URL on every replica")
 	}
-	return target{key, s, url, v.Revision(), hop{token: l.Token, count: from.count + 1, unverified: from.unverified, mapping: from.mapping}}, nil
+	return target{key, s, url, v.Revision(), from.next(l.Token)}, nil
 }
 
 // relay returns any other replica. v is the last state of a stopped node, so only another replica
 // can learn of the next owner.
 func (r *Router) relay(v *fsm.View, key string, from hop) (target, error) {
-	next := hop{token: max(from.token, v.LastToken()), count: from.count + 1, unverified: from.unverified, mapping: from.mapping}
+	next := from.next(max(from.token, v.LastToken()))
 	if l, s := Holder(v, key); s != nil && s.InstanceID != r.c.InstanceID() {
 		next.token = max(from.token, l.Token-1) // that owner may only be out of this replica's reach
 	}
