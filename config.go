@@ -28,6 +28,9 @@ type Config struct {
 	//
 	// A node without Bind, Advertise, Join and peers to wait for listens on a free loopback port.
 	Node node.Config
+	// SecretFile, if set, names a file with the cluster's secret, as "miwnode keygen" writes it.
+	// It replaces Node.Secret. Changes to the file take effect within seconds.
+	SecretFile string
 	// API configures the listeners of the admin API. Socket defaults to miw.sock in the data
 	// directory, where the CLI looks for it. TCP is off unless Listen is set, which also
 	// requires a token file or Insecure. Changes to token files take effect within seconds.
@@ -67,10 +70,13 @@ func FromEnv() func(*Config) {
 	return func(c *Config) {
 		env, applied := settings.NewEmbeddedBuilder(lookupEnv), c.service()
 		env.Apply(&applied, os.Stderr)
+		if applied.Node.Secret != c.Node.Secret {
+			c.SecretFile = "" // the environment overrides it
+		}
 		*c = Config{
 			Node: applied.Node, API: applied.API, MaxAPIConnections: applied.MaxAPIConnections, HealthAddr: applied.HealthAddr,
 			NoWorkers: applied.NoWorkers, AllowPrivateSources: applied.AllowPrivateSources, NotifySystemd: applied.NotifySystemd,
-			Logger: applied.Logger, env: env,
+			Logger: applied.Logger, SecretFile: c.SecretFile, env: env,
 		}
 	}
 }
@@ -114,6 +120,9 @@ func configure(options []func(*Config)) (cfg service.Config, warnings []string, 
 		environ = os.Environ()
 	} else {
 		c.env = settings.NewEmbeddedBuilder(func(string) (string, bool) { return "", false })
+	}
+	if c.SecretFile != "" {
+		c.Node.Secret = c.env.LoadSecretFile(c.SecretFile)
 	}
 	cfg = c.service().WithDefaults()
 	c.env.Validate(cfg)

@@ -62,6 +62,71 @@ func TestFromEnv_OverridesOnlyWhatIsSet(t *testing.T) {
 	}
 }
 
+func TestConfig_SecretFile(t *testing.T) {
+	secret, file := strings.Repeat("0123456789abcdef", 4), filepath.Join(t.TempDir(), "secret")
+	if err := os.WriteFile(file, []byte(secret+"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	flag := func(path string) func(*Config) { return func(c *Config) { c.SecretFile = path } }
+	for name, c := range map[string]struct {
+		env     string
+		options []func(*Config)
+		ok      bool
+	}{
+		"alone":                  {"", []func(*Config){flag(file)}, true},
+		"as a default":           {"", []func(*Config){flag(file), FromEnv()}, true},
+		"overridden":             {"MIW_SECRET=" + secret, []func(*Config){flag("missing"), FromEnv()}, true},
+		"overriding":             {"MIW_SECRET_FILE=" + file, []func(*Config){FromEnv(), flag("missing")}, false},
+		"a flag that is not set": {"MIW_SECRET_FILE=" + file, []func(*Config){FromEnv(), flag("")}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			setEnv(t, c.env)
+			if cfg, _, err := configure(c.options); (err == nil) != c.ok || (cfg.Node.Secret != nil) != c.ok {
+				t.Errorf("got the secret %v and the error %v", cfg.Node.Secret, err)
+			}
+		})
+	}
+}
+
+func TestFromEnv_ValuesFromEnvFiles(t *testing.T) {
+	t.Chdir(t.TempDir())
+	volume, secret := t.TempDir(), strings.Repeat("0123456789abcdef", 4)
+	if err := os.Mkdir(volume+" # in use", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct{ others, name, value, refusal, warning, join string }{
+		{name: "MIW_DATA_DIR", value: volume},
+		{name: "MIW_DATA_DIR", value: volume + "#1"},
+		{name: "MIW_DATA_DIR", value: `"` + volume + `/node"`, refusal: "would not be in " + volume},
+		{name: "MIW_DATA_DIR", value: "'" + volume + "' # the volume", refusal: "would not be in " + volume},
+		{name: "MIW_DATA_DIR", value: volume + "\t# the volume", refusal: "would not be in " + volume},
+		{name: "MIW_DATA_DIR", value: volume + " # in use", warning: "start it once with MIW_MOVED"},
+		{name: "MIW_DATA_DIR", value: volume + " #2", warning: "includes its text after #"},
+		{name: "MIW_DATA_DIR", value: volume + "\r", warning: "white space"},
+		{name: "MIW_DATA_DIR", value: `"` + volume + `"`, others: "MIW_EPHEMERAL=true", warning: "includes its quotes"},
+		{name: "MIW_ZONE", value: `"a"`, warning: "includes its quotes"},
+		{name: "MIW_SECRET", value: `"` + secret + `"`, refusal: "has a quote"},
+		{name: "MIW_SECRET", value: secret + " # rotated", refusal: "MIW_SECRET: "},
+		{name: "MIW_JOIN", value: "127.0.0.2 # not localhost\n127.0.0.3", warning: "which is ignored", join: "127.0.0.2,127.0.0.3"},
+		{name: "MIW_JOIN", value: " # localhost", warning: "cannot be a host name", join: "#,localhost"}, // without addresses it would bootstrap
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			setEnv(t, c.others)
+			t.Setenv(c.name, c.value)
+			cfg, warnings, err := configure([]func(*Config){FromEnv()})
+			logged := strings.Join(warnings, "\n")
+			if c.refusal != "" {
+				if err == nil || !strings.Contains(err.Error(), c.refusal) {
+					t.Errorf("%q: got %v, want an error with %q", c.value, err, c.refusal)
+				}
+			} else if err != nil || !strings.Contains(logged, c.warning) || c.warning == "" && logged != "" ||
+				strings.Join(cfg.Node.Join, ",") != c.join || c.name == "MIW_DATA_DIR" && cfg.Node.DataDir != c.value {
+				t.Errorf("%q: got %v, the warnings %q, Join %q and DataDir %q", c.value, err, logged, cfg.Node.Join, cfg.Node.DataDir)
+			}
+		})
+	}
+}
+
 func TestFromEnv_Defaults(t *testing.T) {
 	for env, bind := range map[string]string{"": "127.0.0.1:0", "MIW_JOIN=127.0.0.1:7401": "", "MIW_BIND=127.0.0.1:7401": "127.0.0.1:7401"} {
 		setEnv(t, env)
@@ -94,6 +159,8 @@ func TestNew_RefusesBadSettings(t *testing.T) {
 		{env: "MIW_API=:7480", want: `MIW_API is ":7480", not loopback`},
 		{code: func(c *Config) { c.API.Listen = "127.0.0.1:0" }, want: `Listen is "127.0.0.1:0", where anyone who can connect controls the cluster: set TokenFile, or Insecure`},
 		{code: func(c *Config) { c.Node.Voters = 4 }, want: "Voters is 4"},
+		{code: func(c *Config) { c.Node.Bind = ":7400" }, want: `Bind is ":7400", not loopback: set SecretFile`},
+		{code: func(c *Config) { c.Node.Bind, c.SecretFile = ":7400", "missing" }, want: "SecretFile: "},
 	} {
 		setEnv(t, c.env)
 		options := []func(*Config){FromEnv()}

@@ -66,6 +66,16 @@ func (b *Builder) clusterSecret() (secret *transport.Secret) {
 	return secret
 }
 
+// LoadSecretFile reads the secret file that an embedding program has named. After an error it returns nil.
+func (b *Builder) LoadSecretFile(path string) *transport.Secret {
+	secret, err := transport.LoadSecret(path)
+	if err != nil {
+		b.Errs.Add(fmt.Errorf("SecretFile: %w", err))
+		b.unreadCreds = true
+	}
+	return secret
+}
+
 func fileExists(path string) bool {
 	_, err := os.Stat(path)
 	return err == nil

@@ -161,7 +161,7 @@ func Resolve(flags map[string][]Value, configFlags []string, lookupEnv func(stri
 			layers = append(layers, Value{Values: values, Origin: file + ": " + s.Name})
 		}
 		if value, ok := lookupEnv(s.Env()); ok {
-			layers = append(layers, Value{Values: splitEnv(s.Kind, value), Origin: s.Env()})
+			layers = append(layers, s.fromEnv(value))
 		}
 		layers = append(layers, flags[s.Name]...)
 		r = layers[len(layers)-1]
@@ -210,7 +210,7 @@ func (r *Value) splitAddresses() {
 		addrs = []string{""} // an error, whereas a node without addresses bootstraps a new cluster
 	}
 	r.Values = addrs
-	if i := slices.IndexFunc(addrs, func(addr string) bool { return strings.ContainsAny(addr, `"';=$/`) }); i >= 0 {
+	if i := slices.IndexFunc(addrs, func(addr string) bool { return strings.ContainsAny(addr, `"';=$/#`) }); i >= 0 {
 		r.notes = append(r.notes, fmt.Sprintf("%s has %.60q, which cannot be a host name: separate plain addresses with commas", r.Origin, addrs[i]))
 	}
 }
@@ -266,25 +266,6 @@ func (s Values) checkNotDropped(replaced, used string) error {
 		}
 	}
 	return nil
-}
-
-func splitEnv(k Kind, value string) []string {
-	sep := ""
-	switch k {
-	case KindList:
-		sep = ","
-	case KindLines:
-		sep = "\n"
-	case KindString, KindDuration, KindBool:
-		return []string{value}
-	}
-	var values []string
-	for _, v := range strings.Split(value, sep) {
-		if v = strings.TrimSpace(v); v != "" {
-			values = append(values, v)
-		}
-	}
-	return values
 }
 
 // Print writes the settings in the format of --config, with their origins as comments.

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"regexp"
 	"strconv"
+	"strings"
 
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
@@ -29,6 +30,7 @@ func (b *Builder) Validate(c service.Config) {
 			}
 		}
 	}
+	b.checkDataDirVariable(c.Node)
 	c.Node.Insecure = c.Node.Insecure || b.unreadCreds // Apply has reported them
 	b.AddFieldErrors(c.Node.Validate())
 	apiErr := c.API.Validate()
@@ -113,7 +115,8 @@ func (b *Builder) AddFieldErrors(err error) {
 			return "--" + name
 		})
 		if !fromSettings {
-			text = e.Error() // the mistake is in the embedding program's code
+			// The mistake is in the embedding program's code.
+			text = strings.Replace(e.Error(), "set Secret ", "set SecretFile ", 1)
 		}
 		if !b.invalid[subject] {
 			b.Errs.Addf(subject, "%s", text)
