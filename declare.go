@@ -19,6 +19,8 @@ import (
 //   - Key() string returns the key, and Slot() int its slot under a [Limit].
 //   - Token() uint64 returns the fencing token, which grows with each grant of the key. Send it
 //     with every write, so that storage can reject a former holder.
+//   - Sleep(ctx, d) bool waits for d, and returns false as soon as the work should return: on a
+//     drain, or when ctx or the lease has ended. The wait does not count as a stall.
 //   - Draining() returns a channel that is closed when the work should finish and return, as
 //     during a deploy.
 //   - Context() returns a context that is cancelled when the work must stop. Declared work

@@ -6,6 +6,7 @@ import (
 	"log"
 	"log/slog"
 	"os"
+	"time"
 
 	"github.com/miwnode/miwnode"
 )
@@ -29,11 +30,10 @@ func Example() {
 	app.Singleton("mailer", func(ctx context.Context, l *miwnode.Lease) error {
 		fmt.Println("holding", l.Key())
 		stop() // as SIGTERM would
-		select {
-		case <-l.Draining():
-			fmt.Println("finishing")
-		case <-ctx.Done():
+		for l.Sleep(ctx, time.Minute) {
+			fmt.Println("sending mail")
 		}
+		fmt.Println("finishing")
 		return nil
 	})
 	if err := app.Run(ctx); err != nil {

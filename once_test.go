@@ -231,15 +231,18 @@ func (f drainFunc) RequestDrain() { f() }
 
 func TestOnce_ReturnDuringADrain(t *testing.T) {
 	t.Parallel()
-	for watches, wantRuns := range map[string]int32{"nothing": 1, "Draining": 2, "Drainable": 2, "hook": 2} {
+	for watches, wantRuns := range map[string]int32{"nothing": 1, "Draining": 2, "Drainable": 2, "hook": 2, "Sleep": 2, "an earlier Sleep": 1} {
 		var log lines
 		miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 			var runs, batches atomic.Int32
 			deploy(c, func(_ int, app *miwnode.App) {
 				var told atomic.Bool
-				app.Once("migrate", func(_ context.Context, l *miwnode.Lease) error {
+				app.Once("migrate", func(ctx context.Context, l *miwnode.Lease) error {
+					if watches == "an earlier Sleep" {
+						l.Sleep(ctx, time.Second)
+					}
 					for runs.Add(1); batches.Load() < 10; batches.Add(1) {
-						if told.Load() || watches == "Draining" && syncutil.IsClosed(l.Draining()) {
+						if told.Load() || watches == "Sleep" && !l.Sleep(ctx, 0) || watches == "Draining" && syncutil.IsClosed(l.Draining()) {
 							break
 						}
 						time.Sleep(time.Second)

@@ -34,6 +34,13 @@ func WithStallTimeout(d time.Duration) AcquireOption {
 // [Member].StallTimeout. It sends no request, and is cheap enough for an inner loop.
 func (l *Lease) Heartbeat() { l.pulse.Beat() }
 
+// Sleep waits for d, and reports whether the work should continue. It returns false as soon as
+// the lease is draining or has ended, or ctx is done. The stall timeout is suspended during the
+// wait and restarts after it, so call Sleep only from the goroutine that does the work.
+func (l *Lease) Sleep(ctx context.Context, d time.Duration) bool {
+	return l.pulse.Sleep(d, l.Valid, [4]<-chan struct{}{ctx.Done(), l.ctx.Done(), l.draining})
+}
+
 func checkStallTimeout(d time.Duration) error {
 	if err := stall.Check(d); err != nil {
 		return &Error{Code: "invalid_argument", Message: fmt.Sprintf("the stall timeout is %v: %v", d, err)}

@@ -115,6 +115,17 @@ func TestAcquire_Stalls(t *testing.T) {
 	})
 }
 
+func TestLease_SleepIsNoStall(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		l := c.client(Config{}).take("k", WithStallTimeout(2*time.Second))
+		equal(t, "a long sleep", l.Sleep(t.Context(), 30*time.Second), true)
+		blockUntil(l.Context().Done())
+		wantErr(t, context.Cause(l.Context()), ErrStalled)
+		equal(t, "a sleep after the stall", l.Sleep(t.Context(), 0), false)
+		must(t, l.Release(t.Context()))
+	})
+}
+
 func TestAcquire_SlowCleanupIsNoFailure(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		l := c.client(Config{}).take("k", WithStallTimeout(2*time.Second))

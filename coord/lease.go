@@ -16,6 +16,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/base/usercode"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
+	"github.com/miwnode/miwnode/internal/hook/runwatch"
 	"github.com/miwnode/miwnode/internal/shared/slotkey"
 )
 
@@ -36,7 +37,7 @@ type Lease struct {
 	ctx      context.Context
 	cancel   context.CancelCauseFunc
 	draining chan struct{} // closed when the work is asked to finish
-	watched  atomic.Bool   // Draining was called
+	watched  atomic.Bool   // Draining was called, or Sleep has reported the drain
 	handle   *handle       // nil if a Runner manages the lease
 	pulse    stall.Pulse
 
@@ -84,6 +85,29 @@ func (l *Lease) Heartbeat() {
 	if l != nil {
 		l.pulse.Beat()
 	}
+}
+
+// Sleep waits for d, and reports whether the work should continue. It returns false as soon as
+// the lease is draining or has ended, or ctx is done. It returns true only while the lease is
+// valid. With d = 0 it checks those conditions without a delay. On a nil Lease it waits for d or ctx.
+//
+//	for l.Sleep(ctx, time.Minute) {
+//		poll()
+//	}
+//
+// The StallTimeout is suspended during the wait and restarts after it. Call Sleep only from the
+// goroutine that does the work: in another one, it would hide a stall.
+func (l *Lease) Sleep(ctx context.Context, d time.Duration) bool {
+	if l == nil {
+		return syncutil.Sleep(ctx, d) == nil && ctx.Err() == nil
+	}
+	if l.pulse.Sleep(d, l.Valid, [...]<-chan struct{}{ctx.Done(), l.ctx.Done(), l.draining, runwatch.Draining(ctx)}) {
+		return true
+	}
+	if syncutil.IsClosed(l.draining) {
+		l.watched.Store(true)
+	}
+	return false
 }
 
 // Valid reports whether this process may still act under the lease: the session is valid, and

@@ -82,7 +82,7 @@ type Run struct {
 	Env      map[string]string
 	Config   json.RawMessage
 	Log      *slog.Logger // has attributes that identify the worker; never nil
-	// Lease is the grant, for use with Heartbeat, Valid, Confirm and coord.Record. It may be nil
+	// Lease is the grant, for use with Sleep, Heartbeat, Valid, Confirm and coord.Record. It may be nil
 	// in tests.
 	Lease *coord.Lease
 	// StallTimeout is the longest time allowed between calls of Lease.Heartbeat, or 0 for no limit.

@@ -47,7 +47,10 @@ func Check(timeout time.Duration) error {
 
 // Pulse carries heartbeats from any number of goroutines to one observer. The zero value is ready
 // for use.
-type Pulse struct{ beaten atomic.Bool }
+type Pulse struct {
+	beaten   atomic.Bool
+	sleepers atomic.Int32
+}
 
 // Beat reports progress. It reads no clock, and writes memory only once between calls of Take.
 func (p *Pulse) Beat() {
@@ -56,8 +59,53 @@ func (p *Pulse) Beat() {
 	}
 }
 
-// Take reports whether Beat was called since the previous Take.
-func (p *Pulse) Take() bool { return p.beaten.Swap(false) }
+// Take reports whether Beat was called, or Sleep has waited, since the previous Take.
+func (p *Pulse) Take() bool {
+	asleep := p.sleepers.Load() > 0 // first, because Sleep beats before it wakes
+	return p.beaten.Swap(false) || asleep
+}
+
+// recheckInterval is how often Sleep checks a lease that is invalid but has not ended.
+const recheckInterval = 10 * time.Millisecond
+
+// Sleep waits for d and then until valid returns true, and counts the wait as progress. It returns
+// false as soon as one of the stop channels is closed. Any of them may be nil.
+//
+// After a pause of the process, the timer can fire before the loss of a lease has closed a channel.
+// valid keeps the work from continuing in that case.
+func (p *Pulse) Sleep(d time.Duration, valid func() bool, stop [4]<-chan struct{}) bool {
+	stopped := func() bool {
+		for _, ch := range stop {
+			select {
+			case <-ch:
+				return true
+			default:
+			}
+		}
+		return false
+	}
+	if stopped() {
+		return false
+	}
+	p.sleepers.Add(1)
+	defer p.sleepers.Add(-1)
+	defer p.Beat()
+	for ; ; d = recheckInterval {
+		select {
+		case <-time.After(d):
+		case <-stop[0]:
+		case <-stop[1]:
+		case <-stop[2]:
+		case <-stop[3]:
+		}
+		if stopped() {
+			return false
+		}
+		if valid() {
+			return true
+		}
+	}
+}
 
 // Meter adds up the time for which a run has been observed without progress.
 type Meter struct{ timeout, silence time.Duration }

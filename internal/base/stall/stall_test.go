@@ -55,3 +55,21 @@ func BenchmarkBeat(b *testing.B) {
 		p.Beat()
 	}
 }
+
+func TestPulse_SleepWaitsWhileTheLeaseIsInvalid(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var p Pulse
+		began, lost := time.Now(), make(chan struct{})
+		time.AfterFunc(5*time.Second, func() { close(lost) })
+		renewed := func() bool { return time.Since(began) >= 2*time.Second }
+		if !p.Sleep(time.Second, renewed, [4]<-chan struct{}{lost}) || time.Since(began) != 2*time.Second {
+			t.Errorf("want true at the renewal; woke after %v", time.Since(began))
+		}
+		if p.Sleep(time.Second, func() bool { return false }, [4]<-chan struct{}{lost}) || time.Since(began) != 5*time.Second {
+			t.Errorf("want false at the loss; woke after %v", time.Since(began))
+		}
+		if p.Take(); p.Sleep(0, renewed, [4]<-chan struct{}{lost}) || p.Take() {
+			t.Error("a sleep after the loss returned true or counted as progress")
+		}
+	})
+}

@@ -59,3 +59,23 @@ func SawDrain(ctx context.Context) bool {
 	r, ok := ctx.Value(key{}).(Run)
 	return ok && r.SawDrain()
 }
+
+// drainedCall is a call within a run that can be asked to finish while its lease is not draining.
+type drainedCall struct {
+	Run
+	draining <-chan struct{}
+}
+
+// WithDraining returns a context for which Draining returns the channel.
+func WithDraining(ctx context.Context, draining <-chan struct{}) context.Context {
+	if r, ok := ctx.Value(key{}).(Run); ok {
+		return With(ctx, drainedCall{r, draining})
+	}
+	return ctx
+}
+
+// Draining returns the channel of WithDraining, or nil.
+func Draining(ctx context.Context) <-chan struct{} {
+	c, _ := ctx.Value(key{}).(drainedCall)
+	return c.draining
+}
