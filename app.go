@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/miwnode/miwnode/api"
@@ -45,6 +46,7 @@ type App struct {
 	listening chan struct{} // closed when the handlers can serve
 	failed    chan struct{} // closed instead of listening if Run cannot start
 	admin     http.Handler  // requires a token; set before listening is closed
+	returned  atomic.Bool   // Run has returned
 
 	mu         sync.Mutex
 	ran        bool
@@ -136,6 +138,7 @@ func (a *App) run(ctx context.Context, signals <-chan os.Signal) error {
 	if again {
 		return node.ErrAlreadyRun
 	}
+	defer a.returned.Store(true)
 	defer asynclog.Flush(a.cfg.Logger)
 	defer a.router.Stop()
 	if err := a.listen(); err != nil {

@@ -14,6 +14,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
 	"github.com/miwnode/miwnode"
 )
 
@@ -61,16 +64,10 @@ func ExampleApp_Singleton() {
 
 	app.Singleton("mailer", func(ctx context.Context, l *miwnode.Lease) error {
 		lines <- "holding " + l.Key()
-		for {
-			l.Heartbeat() // send a batch of mail here, with l.Token()
-			select {
-			case <-time.After(time.Second):
-			case <-l.Draining(): // a deploy: finish and return
-				return nil
-			case <-ctx.Done(): // the lease is lost: stop now
-				return context.Cause(ctx)
-			}
+		for l.Sleep(ctx, time.Hour) { // false on a deploy, or when the lease is lost
+			log.Println("sending mail with fencing token", l.Token())
 		}
+		return nil
 	}, func(c *miwnode.SingletonConfig) { c.StallTimeout = time.Minute })
 
 	printNext(app, lines, 1)
@@ -240,6 +237,17 @@ func ExampleApp_Owner() {
 		}
 	})
 	// Output: nobody holds the key
+}
+
+func ExampleApp_Collector() {
+	app, err := miwnode.New(miwnode.FromEnv())
+	if err != nil {
+		log.Fatal(err)
+	}
+	registry := prometheus.NewRegistry() // also has the service's own metrics
+	registry.MustRegister(app.Collector())
+	go func() { log.Fatal(http.ListenAndServe(":9090", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))) }()
+	app.Main()
 }
 
 func ExampleApp_ProbeHandler() {

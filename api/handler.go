@@ -122,7 +122,7 @@ type handler struct {
 	artifacts   *artifact.Store               // nil: none
 	uploads     chan struct{}                 // a slot per upload
 	backups     chan struct{}                 // a slot per backup
-	gatherers   prometheus.Gatherers          // in addition to the node's
+	gatherers   prometheus.Gatherers          // the sources of /metrics
 	origin      *http.CrossOriginProtection
 	mux         *http.ServeMux
 	metrics     http.Handler
@@ -196,7 +196,8 @@ func newHandler(n Node, opts []Option) *handler {
 	h.shares, h.longErrors = newShares(), newBudget(errorBudget)
 	schedules := prometheus.NewRegistry()
 	schedules.MustRegister(scheduleMetrics{n})
-	h.metrics = metricsHandler(append(prometheus.Gatherers{n.Metrics(), schedules}, h.gatherers...), h.log)
+	h.gatherers = append(prometheus.Gatherers{n.Metrics(), schedules}, h.gatherers...)
+	h.metrics = metricsHandler(h.gatherers, h.log)
 	paths := map[string][]string{}
 	for _, rt := range routes {
 		h.register(rt)

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -35,6 +37,9 @@ func NewHealthServer(n Node, addr string, opts ...Option) (*Server, error) {
 
 // HealthHandler returns the routes of [NewHealthServer], for use in another HTTP server.
 func HealthHandler(n Node, opts ...Option) http.Handler { return newHealthHandler(n, opts) }
+
+// Metrics returns what /metrics serves. Package miwnode calls it on the result of HealthHandler.
+func (h *handler) Metrics() prometheus.Gatherer { return h.gatherers }
 
 func newHealthHandler(n Node, opts []Option) *handler {
 	h := newHandler(n, append([]Option{WithMaxConnections(maxHealthConnections)}, opts...))

@@ -8,12 +8,14 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/miwnode/miwnode"
 )
 
 // The functions in this file hold the snippets of docs/. They are compiled but not run, and
 // TestDocs_GoSnippetsAreCompiled compares the pages with them.
-var _ = []any{overview, configure, mount, acquire, groupOptions, outbox, saveShard, worker}
+var _ = []any{overview, configure, mount, acquire, groupOptions, outbox, saveShard, worker, lockOrder, replaceElection, register}
 
 func overview(ctx context.Context, keys []string, consume func(context.Context, string, *miwnode.Lease) error, report func(context.Context, miwnode.ScheduleRun) error) error {
 	app, err := miwnode.New(miwnode.FromEnv())
@@ -27,23 +29,17 @@ func overview(ctx context.Context, keys []string, consume func(context.Context, 
 }
 
 func sendMail(ctx context.Context, l *miwnode.Lease) error {
-	for {
+	for l.Sleep(ctx, time.Second) { // false on a drain, or when ctx is done
 		log.Printf("sending mail with fencing token %d", l.Token())
-		select {
-		case <-time.After(time.Second):
-		case <-l.Draining(): // a deploy, a drain or a move: finish and return
-			return nil
-		case <-ctx.Done(): // the lease is lost or the drain timed out: stop now
-			return context.Cause(ctx)
-		}
 	}
+	return nil
 }
 
-func configure(logger *slog.Logger) (*miwnode.App, error) {
+func configure(logger *slog.Logger, secretFile *string) (*miwnode.App, error) {
 	app, err := miwnode.New(func(c *miwnode.Config) {
 		c.Node.Bind, c.Node.Join, c.Node.BootstrapExpect = ":7400", []string{"app.internal"}, 3
-		c.Logger = logger
-	}, miwnode.FromEnv()) // MIW_SECRET or MIW_SECRET_FILE
+		c.Logger, c.SecretFile = logger, *secretFile // from the program's own flag
+	}, miwnode.FromEnv())
 	return app, err
 }
 
@@ -66,22 +62,17 @@ func acquire(ctx context.Context, app *miwnode.App, export func(context.Context,
 	return export(lease.Context(), lease.Slot())
 }
 
-func outbox(app *miwnode.App, messages <-chan string, send func(context.Context, string) error) {
+func outbox(app *miwnode.App, pending func() []string, send func(context.Context, string) error) {
 	app.Singleton("outbox", func(ctx context.Context, l *miwnode.Lease) error {
-		for {
-			l.Heartbeat()
-			select {
-			case m := <-messages:
+		for l.Sleep(ctx, 5*time.Minute) { // sleeping is not a stall
+			for _, m := range pending() {
 				if err := send(ctx, m); err != nil {
 					return err
 				}
-			case <-time.After(10 * time.Second): // idle work is not hung
-			case <-l.Draining():
-				return nil
-			case <-ctx.Done():
-				return context.Cause(ctx)
+				l.Heartbeat()
 			}
 		}
+		return nil
 	}, func(c *miwnode.SingletonConfig) { c.StallTimeout = time.Minute })
 }
 
@@ -105,4 +96,26 @@ func worker(app *miwnode.App, reindex func(context.Context, string, uint64) erro
 	app.Worker("reindex", func(ctx context.Context, r miwnode.WorkerRun) error {
 		return reindex(ctx, r.Args[0], r.Lease.Token()) // after nil, the worker is done
 	}, func(s *miwnode.WorkerSpec) { s.Args = []string{"orders"} })
+}
+
+func lockOrder(ctx context.Context, app *miwnode.App, id string, charge func(context.Context, string, uint64) error) error {
+	lease, err := app.Acquire(ctx, "order:"+id, miwnode.WaitAtMost(5*time.Second))
+	if err != nil {
+		return err
+	}
+	defer lease.Release(ctx)
+	return charge(lease.Context(), id, lease.Token())
+}
+
+func replaceElection(app *miwnode.App, reconcile func(context.Context, uint64)) {
+	app.Singleton("reconciler", func(ctx context.Context, l *miwnode.Lease) error {
+		for l.Sleep(ctx, time.Minute) {
+			reconcile(ctx, l.Token())
+		}
+		return nil
+	})
+}
+
+func register(app *miwnode.App, registry *prometheus.Registry) {
+	registry.MustRegister(app.Collector())
 }

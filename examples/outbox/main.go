@@ -48,10 +48,8 @@ func declare(app *miwnode.App, publish publishFunc) {
 			if err := l.Checkpoint(ctx, []byte(strconv.Itoa(offset))); err != nil {
 				return err
 			}
-			select {
-			case <-l.Draining():
+			if !l.Sleep(ctx, 0) {
 				return nil // the next owner repeats nothing
-			default:
 			}
 		}
 	})
