@@ -16,7 +16,7 @@ import (
 const snapshotIdleTimeout = 3 * time.Second
 
 // inbox passes the requests of peers to raft's main goroutine, and corrects those that raft
-// would mishandle. docs/storage.md#hashicorpraft lists the cases.
+// would mishandle. node/RAFT.md lists the cases.
 type inbox struct {
 	raft      *raft.Raft
 	admission *datadir.Admission
