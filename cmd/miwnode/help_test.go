@@ -99,13 +99,16 @@ func renderReference(t *testing.T, root *cobra.Command) string {
 	b.WriteString("## Common flags\n\nEach command names those of these flags that it accepts. Every command accepts `-h` and `--help`.\n\n")
 	writeFlags(&b, common)
 
+	described := make(map[string]string) // command paths by their help
 	for _, cmd := range commands {
 		fmt.Fprintf(&b, "## %s\n\n", cmd.CommandPath())
-		use := cmd.UseLine()
-		if !cmd.HasAvailableLocalFlags() && cmd.HasAvailableSubCommands() {
-			use = cmd.CommandPath() + " COMMAND"
+		help := cmd.Short + cmd.Long + cmd.LocalFlags().FlagUsages()
+		if first, ok := described[help]; ok {
+			fmt.Fprintf(&b, "The same as [`%s`](#%s).\n\n", first, strings.ReplaceAll(first, " ", "-"))
+			continue
 		}
-		if strings.TrimSuffix(use, " [flags]") != cmd.CommandPath() {
+		described[help] = cmd.CommandPath()
+		if use := strings.Replace(cmd.UseLine(), " [flags]", "", 1); use != cmd.CommandPath() {
 			fmt.Fprintf(&b, "`%s`\n\n", use)
 		}
 		writeDescription(&b, cmd)
@@ -142,26 +145,69 @@ func commonFlags(commands []*cobra.Command) (common []flagRow) {
 	return common
 }
 
+// inManual lists, by command, the paragraphs of its help that the manual also covers. The
+// reference links to the manual instead of repeating them.
+var inManual = map[string]struct {
+	links    string
+	openings []string
+}{
+	"exec": {
+		"[Commands](commands.md) for cron jobs, `--once`, `--limit`, stall timeouts, descendants and flock",
+		[]string{"As under flock", "Processes that", "With --"},
+	},
+	"start": {
+		"[reloading](operations.md#reload), [security](security.md), [group files](groups.md#the-group-file) and [crontabs](schedules.md#crontab)",
+		[]string{"SIGHUP", "To listen", "--group", "group:", "The sticky", "--crontab", "CRON_TZ", "Every node runs"},
+	},
+	"history":       {"[Downtime](downtime.md) for the columns", []string{"DOWNTIME", "4.2ms", "LEASE GAP", "Both are"}},
+	"recover":       {"the [procedure and its risks](recovery.md#majority-lost)", []string{"The recovered node"}},
+	"restore":       {"the [procedure and its risks](recovery.md#restore)", []string{"The node refuses", "To test"}},
+	"worker":        {"[Workers](workers.md)", []string{"A worker is loaded"}},
+	"worker create": {"[runtimes](workers.md#runtimes) and [stall timeouts](workers.md#workers-that-hang)", []string{"A command (", "With --stall"}},
+	"keygen":        {"[the secret](security.md#the-secret) and its rotation", []string{"Give every node", "A secret file"}},
+}
+
 // writeDescription writes the help text of cmd. Indented paragraphs become code blocks.
 func writeDescription(b *strings.Builder, cmd *cobra.Command) {
+	manual := inManual[strings.TrimPrefix(cmd.CommandPath(), "miwnode ")]
 	for paragraph := range strings.SplitSeq(cmp.Or(cmd.Long, cmd.Short+"."), "\n\n") {
-		if strings.HasPrefix(paragraph, " ") {
+		opens := func(opening string) bool { return strings.HasPrefix(strings.TrimSpace(paragraph), opening) }
+		switch {
+		case slices.ContainsFunc(manual.openings, opens):
+		case strings.HasPrefix(paragraph, " "):
 			fmt.Fprintf(b, "```text\n%s\n```\n\n", dedent(paragraph))
-		} else {
+		default:
 			fmt.Fprintf(b, "%s\n\n", markdownText(paragraph))
 		}
 	}
+	if manual.links != "" {
+		fmt.Fprintf(b, "See %s.\n\n", manual.links)
+	}
 }
 
+// plainExample matches an example that has only plain arguments, and perhaps -o json.
+var plainExample = regexp.MustCompile(`^miwnode( \w[\w.-]*)+( -o json)?\n$`)
+
+// writeExamples writes the examples that show more than the usage line does, unless a
+// subcommand has them too.
 func writeExamples(b *strings.Builder, cmd *cobra.Command) {
-	fmt.Fprintf(b, "```sh\n%s\n```\n\n", dedent(cmd.Example))
+	var kept strings.Builder
+	for line := range strings.Lines(dedent(cmd.Example) + "\n") {
+		repeats := func(sub *cobra.Command) bool { return strings.Contains(sub.Example+"\n", line) }
+		if !plainExample.MatchString(line) && !slices.ContainsFunc(cmd.Commands(), repeats) {
+			kept.WriteString(line)
+		}
+	}
+	if kept.Len() > 0 {
+		fmt.Fprintf(b, "```sh\n%s```\n\n", &kept)
+	}
 }
 
 // flagUsage splits the usage of a flag into its description, the default if that is given
 // in words, and the environment variable.
 var flagUsage = regexp.MustCompile(`^(.*?)(?: \(default: (.*)\))?(?: \[\$(\w+)\])?$`)
 
-// flagRow is a flag's name and the cells of its row in a table.
+// flagRow is a flag's name and the parts of its entry in a list.
 type flagRow struct{ name, flag, description, def, env string }
 
 func flagRows(flags *pflag.FlagSet) (rows []flagRow) {
@@ -194,24 +240,19 @@ func flagRows(flags *pflag.FlagSet) (rows []flagRow) {
 	return rows
 }
 
-// writeFlags writes a table of flags, without the columns at its end that no flag uses.
+// writeFlags writes a list of flags, each with its variable and default if it has them.
 func writeFlags(b *strings.Builder, rows []flagRow) {
 	if len(rows) == 0 {
 		return
 	}
-	columns := 2
 	for _, row := range rows {
 		if row.env != "" {
-			columns = 4
-		} else if row.def != "" {
-			columns = max(columns, 3)
+			row.flag += ", " + row.env
 		}
-	}
-	line := func(cells ...string) { fmt.Fprintf(b, "| %s |\n", strings.Join(cells[:columns], " | ")) }
-	line("Flag", "Description", "Default", "Environment")
-	b.WriteString(strings.Repeat("|---", columns) + "|\n")
-	for _, row := range rows {
-		line(row.flag, row.description, row.def, row.env)
+		if row.def != "" {
+			row.description += " (default: " + row.def + ")"
+		}
+		fmt.Fprintf(b, "- %s: %s\n", row.flag, row.description)
 	}
 	b.WriteString("\n")
 }
