@@ -63,7 +63,7 @@ func (m *membership) collectCommitments(ctx context.Context, want bootstrap.Comm
 	defer cancel()
 	return cmp.Or(syncutil.Each(set[1:], func(p *nodepb.Peer) error {
 		reply := &nodepb.PromiseReply{}
-		err := m.n.callAddr(ctx, p.Addr, p.NodeId, protocol.MethodPromise, &nodepb.PromiseRequest{ClusterId: want.ClusterID, Members: set}, reply)
+		err := m.n.callAddr(ctx, p.Addr, p.NodeId, protocol.MethodCommitment, &nodepb.PromiseRequest{ClusterId: want.ClusterID, Members: set}, reply)
 		if err == nil && !reply.Given {
 			err = errors.New(reply.Reason)
 		}
@@ -144,8 +144,8 @@ func (m *membership) writeFirstConfiguration(ctx context.Context, members []stri
 	return run.Wait(ctx, run.Raft.BootstrapCluster(cfg))
 }
 
-// handlePromise serves an initiator's request for a commitment.
-func (m *membership) handlePromise(_ context.Context, peer transport.Identity, q *nodepb.PromiseRequest) (*nodepb.PromiseReply, error) {
+// handleCommitment serves an initiator's request for a commitment.
+func (m *membership) handleCommitment(_ context.Context, peer transport.Identity, q *nodepb.PromiseRequest) (*nodepb.PromiseReply, error) {
 	refuse := func(format string, args ...any) (*nodepb.PromiseReply, error) {
 		return &nodepb.PromiseReply{Reason: fmt.Sprintf(format, args...)}, nil
 	}

@@ -155,12 +155,12 @@ func TestBootstrap_InitiatorDiesBeforeFirstEntry(t *testing.T) {
 func forget(t *testing.T, c *nodetest.Cluster, i int) {
 	t.Helper()
 	name := c.Dir(i) + "/promise.json"
-	promise, err := os.ReadFile(name)
+	commitment, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)
 	}
 	c.Wipe(i)
-	if err := errors.Join(os.Mkdir(c.Dir(i), 0o700), os.WriteFile(name, promise, 0o600)); err != nil {
+	if err := errors.Join(os.Mkdir(c.Dir(i), 0o700), os.WriteFile(name, commitment, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 }

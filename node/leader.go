@@ -158,7 +158,7 @@ func (n *Node) firstEntryOps(ctx context.Context, term uint64) ([]fsm.Op, error)
 		}
 		for _, s := range n.raft.Servers() {
 			// The reason is stored in the replicated state: do not reword it.
-			ops = append(ops, &fsm.RecordMember{NodeId: string(s.ID), Change: fsm.MemberAdded, Reason: voters.ReasonFounder})
+			ops = append(ops, &fsm.RecordMember{NodeId: string(s.ID), Change: fsm.MemberAdded, Reason: voters.ReasonBootstrap})
 		}
 	}
 	return append(ops, &fsm.RecordLeader{NodeId: n.ident.ID, Term: term}), nil

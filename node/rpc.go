@@ -44,7 +44,7 @@ func (n *Node) methods() map[transport.Method]handler {
 		protocol.MethodTerm:         handle(withoutPeer(n.reader.Verifier.Handle)),
 		protocol.MethodReadIndex:    n.withReplication(handle(withoutPeer(n.reader.Handle))),
 		protocol.MethodDiscover:     handle(n.members.handleDiscover),
-		protocol.MethodPromise:      handle(n.members.handlePromise),
+		protocol.MethodCommitment:   handle(n.members.handleCommitment),
 		protocol.MethodJoin:         handle(n.members.handleJoin),
 		protocol.MethodStepDown:     handle(withoutPeer(n.handleStepDown)),
 		protocol.MethodCloseCrashed: handle(n.handleCloseCrashed),
@@ -75,7 +75,7 @@ func (n *Node) dispatch(ctx context.Context, peer transport.Identity, m transpor
 		return nil, wireError(fsm.Errorf(fsm.CodeInvalidArgument, "unknown method %d: the caller runs a newer version", m))
 	}
 	switch m {
-	case protocol.MethodDiscover, protocol.MethodPromise, protocol.MethodJoin, protocol.MethodCompare, protocol.MethodSurvey, protocol.MethodRecover:
+	case protocol.MethodDiscover, protocol.MethodCommitment, protocol.MethodJoin, protocol.MethodCompare, protocol.MethodSurvey, protocol.MethodRecover:
 	default:
 		if cluster := n.ident.ClusterID(); cluster == "" || peer.ClusterID != cluster {
 			return nil, wireError(fsm.Errorf(fsm.CodeNotReady, "caller and receiver have not joined the same cluster"))
@@ -261,11 +261,11 @@ func (n *Node) CloseCrashed(ctx context.Context, sessionID, nodeID string, boot 
 type responseFailpoints struct{ before, after failpoint.Name }
 
 var methodFailpoints = map[transport.Method]responseFailpoints{
-	protocol.MethodPropose:   {failpoint.CommandsAnswer, failpoint.CommandsAnswered},
-	protocol.MethodKeepAlive: {failpoint.KeepAliveAnswer, failpoint.KeepAliveAnswered},
-	protocol.MethodTerm:      {failpoint.TermAnswer, failpoint.TermAnswered},
-	protocol.MethodReadIndex: {failpoint.ReadAnswer, failpoint.ReadAnswered},
-	protocol.MethodPromise:   {failpoint.PromiseAnswer, failpoint.PromiseAnswered},
+	protocol.MethodPropose:    {failpoint.CommandsAnswer, failpoint.CommandsAnswered},
+	protocol.MethodKeepAlive:  {failpoint.KeepAliveAnswer, failpoint.KeepAliveAnswered},
+	protocol.MethodTerm:       {failpoint.TermAnswer, failpoint.TermAnswered},
+	protocol.MethodReadIndex:  {failpoint.ReadAnswer, failpoint.ReadAnswered},
+	protocol.MethodCommitment: {failpoint.CommitmentAnswer, failpoint.CommitmentAnswered},
 }
 
 // beforeResponse triggers the failpoint before the response to m.

@@ -105,9 +105,9 @@ const (
 	StepIdentityWrite    = failpoint.IdentityWrite
 	StepIdentityRenamed  = failpoint.IdentityRenamed
 	StepIdentityWritten  = failpoint.IdentityWritten
-	StepPromiseWrite     = failpoint.PromiseWrite
-	StepPromiseRenamed   = failpoint.PromiseRenamed
-	StepPromiseWritten   = failpoint.PromiseWritten
+	StepPromiseWrite     = failpoint.CommitmentWrite
+	StepPromiseRenamed   = failpoint.CommitmentRenamed
+	StepPromiseWritten   = failpoint.CommitmentWritten
 	StepAddressesWrite   = failpoint.AddressesWrite
 	StepAddressesRenamed = failpoint.AddressesRenamed
 	StepAddressesWritten = failpoint.AddressesWritten
@@ -138,8 +138,8 @@ const (
 	StepTermAnswered      = failpoint.TermAnswered
 	StepReadAnswer        = failpoint.ReadAnswer
 	StepReadAnswered      = failpoint.ReadAnswered
-	StepPromiseAnswer     = failpoint.PromiseAnswer
-	StepPromiseAnswered   = failpoint.PromiseAnswered
+	StepPromiseAnswer     = failpoint.CommitmentAnswer
+	StepPromiseAnswered   = failpoint.CommitmentAnswered
 )
 
 // Steps lists all failpoints. It is not for applications.

@@ -12,8 +12,8 @@ import (
 )
 
 func TestBootstrapSet(t *testing.T) {
-	peer := func(id string, expect uint32, promised, cluster string) *nodepb.Peer {
-		return &nodepb.Peer{NodeId: id, Expect: expect, PromisedTo: promised, ClusterId: cluster}
+	peer := func(id string, expect uint32, committedTo, cluster string) *nodepb.Peer {
+		return &nodepb.Peer{NodeId: id, Expect: expect, PromisedTo: committedTo, ClusterId: cluster}
 	}
 	for _, c := range []struct {
 		name  string
@@ -113,7 +113,7 @@ func TestCommitment_FileLost(t *testing.T) {
 	}
 	lose := func() {
 		t.Helper()
-		if err := os.Remove(f.Path(datadir.PromiseFile)); err != nil {
+		if err := os.Remove(f.Path(datadir.CommitmentFile)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -129,7 +129,7 @@ func TestCommitment_FileLost(t *testing.T) {
 	if _, _, err = open(); !errors.Is(err, datadir.ErrDamaged) || !strings.Contains(err.Error(), "promise.json is missing, but this node has committed to a bootstrap set") {
 		t.Fatalf("without the commitment file: %v", err)
 	}
-	if err := f.Write(datadir.PromiseFile, Commitment{Format: datadir.Format, ClusterID: "X", Initiator: "a"}); err != nil {
+	if err := f.Write(datadir.CommitmentFile, Commitment{Format: datadir.Format, ClusterID: "X", Initiator: "a"}); err != nil {
 		t.Fatal(err)
 	}
 	ident, p, err := open()

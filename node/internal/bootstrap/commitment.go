@@ -52,15 +52,15 @@ type Store struct {
 // OpenStore loads the commitment.
 func OpenStore(f *datadir.Dir, ident *datadir.Identity) (*Store, error) {
 	p := &Store{dir: f, ident: ident}
-	found, err := f.Read(datadir.PromiseFile, &p.current)
+	found, err := f.Read(datadir.CommitmentFile, &p.current)
 	switch {
 	case err != nil:
 	case p.current.Recovery != nil && p.current.Recovery.Attempt.GetClusterId() == "":
-		err = &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: datadir.PromiseFile + " has an incomplete promise; start with an empty data directory"}
+		err = &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: datadir.CommitmentFile + " has an incomplete promise; start with an empty data directory"}
 	case found: // a crash may have come before the identity was updated
-		err = ident.SetPromised()
-	case ident.Promised():
-		err = &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: datadir.PromiseFile + " is missing, but this node has committed to a bootstrap set: " +
+		err = ident.SetCommitted()
+	case ident.Committed():
+		err = &datadir.Error{Dir: f.Root, Kind: datadir.ErrDamaged, Text: datadir.CommitmentFile + " is missing, but this node has committed to a bootstrap set: " +
 			"a second commitment could bootstrap two clusters; restore the file or, if no cluster was bootstrapped, start with an empty data directory"}
 	}
 	return p, err
@@ -132,10 +132,10 @@ func (p *Store) write(c Commitment, r *RecoveryPromise) error {
 	if r != nil {
 		c.Format = datadir.RecoveryFormat
 	}
-	if err := p.dir.Write(datadir.PromiseFile, c); err != nil {
+	if err := p.dir.Write(datadir.CommitmentFile, c); err != nil {
 		return err
 	}
-	if err := p.ident.SetPromised(); err != nil {
+	if err := p.ident.SetCommitted(); err != nil {
 		return err
 	}
 	p.current = c

@@ -19,20 +19,20 @@ import (
 
 // File names in the data directory.
 const (
-	LockFile     = "lock"
-	IdentityFile = "node.json"
-	PromiseFile  = "promise.json"
-	ResetFile    = "reset.json"
-	PeersFile    = "peers.json"
-	RaftFile     = "raft.db"
-	ActivityFile = "activity"
+	LockFile       = "lock"
+	IdentityFile   = "node.json"
+	CommitmentFile = "promise.json"
+	ResetFile      = "reset.json"
+	PeersFile      = "peers.json"
+	RaftFile       = "raft.db"
+	ActivityFile   = "activity"
 )
 
 // Format is the version that is written into each JSON file. A higher value means that a newer
 // release wrote the file.
 const Format = 1
 
-// RecoveryFormat is the format of PromiseFile while it holds a promise to a recovery, and of ResetFile
+// RecoveryFormat is the format of CommitmentFile while it holds a promise to a recovery, and of ResetFile
 // while a former state is moved back. Release 0.3.0, which would ignore both, then refuses the directory.
 const RecoveryFormat = 2
 
@@ -227,7 +227,7 @@ func (d *Dir) Read(name string, v any) (found bool, err error) {
 		}
 	}
 	newest := Format
-	if name == PromiseFile || name == ResetFile {
+	if name == CommitmentFile || name == ResetFile {
 		newest = RecoveryFormat
 	}
 	if head.Format > newest {
@@ -298,7 +298,7 @@ func SyncDir(dir string) error {
 type fileFailpoints struct{ write, renamed, written failpoint.Name }
 
 var failpointsByFile = map[string]fileFailpoints{
-	IdentityFile: {failpoint.IdentityWrite, failpoint.IdentityRenamed, failpoint.IdentityWritten},
-	PromiseFile:  {failpoint.PromiseWrite, failpoint.PromiseRenamed, failpoint.PromiseWritten},
-	PeersFile:    {failpoint.AddressesWrite, failpoint.AddressesRenamed, failpoint.AddressesWritten},
+	IdentityFile:   {failpoint.IdentityWrite, failpoint.IdentityRenamed, failpoint.IdentityWritten},
+	CommitmentFile: {failpoint.CommitmentWrite, failpoint.CommitmentRenamed, failpoint.CommitmentWritten},
+	PeersFile:      {failpoint.AddressesWrite, failpoint.AddressesRenamed, failpoint.AddressesWritten},
 }

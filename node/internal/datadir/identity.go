@@ -37,7 +37,7 @@ type IdentityRecord struct {
 	Boot       uint64 `json:"boot"`
 	Directory  string `json:"directory,omitempty"` // random; distinguishes the directories that a node ID has had
 	ClusterID  string `json:"cluster_id,omitempty"`
-	Promised   bool   `json:"promised,omitempty"` // PromiseFile exists or has existed
+	Committed  bool   `json:"promised,omitempty"` // CommitmentFile exists or has existed
 	KernelBoot string `json:"kernel_boot,omitempty"`
 	Reattached bool   `json:"reattached,omitempty"` // see checkLocation, and confirmLocation in package node
 	// UpgradeBoot is the first boot since release 0.3.0 or older last ran. Those releases drop the field.
@@ -158,23 +158,23 @@ func (id *Identity) setCluster(clusterID string) error {
 	return nil
 }
 
-// Promised reports whether the node is bound by a bootstrap commitment (PromiseFile). That no
+// Committed reports whether the node is bound by a bootstrap commitment (CommitmentFile). That no
 // longer matters once the node belongs to a cluster, because it then commits to no other.
-func (id *Identity) Promised() bool {
+func (id *Identity) Committed() bool {
 	id.mu.Lock()
 	defer id.mu.Unlock()
-	return id.Record.Promised && id.Record.ClusterID == ""
+	return id.Record.Committed && id.Record.ClusterID == ""
 }
 
-// SetPromised durably records that the node has made a bootstrap commitment.
-func (id *Identity) SetPromised() error {
+// SetCommitted durably records that the node has made a bootstrap commitment.
+func (id *Identity) SetCommitted() error {
 	id.mu.Lock()
 	defer id.mu.Unlock()
-	if id.Record.Promised {
+	if id.Record.Committed {
 		return nil
 	}
 	rec := id.Record
-	rec.Promised = true
+	rec.Committed = true
 	if err := id.dir.Write(IdentityFile, rec); err != nil {
 		return err
 	}

@@ -38,15 +38,15 @@ const (
 	SnapshotRestore  Name = "snapshot restore" // an error is returned as a read error
 	SnapshotRestored Name = "snapshot restored"
 
-	IdentityWrite    Name = "identity write"
-	IdentityRenamed  Name = "identity renamed"
-	IdentityWritten  Name = "identity written"
-	PromiseWrite     Name = "promise write"
-	PromiseRenamed   Name = "promise renamed"
-	PromiseWritten   Name = "promise written"
-	AddressesWrite   Name = "addresses write"
-	AddressesRenamed Name = "addresses renamed"
-	AddressesWritten Name = "addresses written"
+	IdentityWrite     Name = "identity write"
+	IdentityRenamed   Name = "identity renamed"
+	IdentityWritten   Name = "identity written"
+	CommitmentWrite   Name = "promise write"
+	CommitmentRenamed Name = "promise renamed"
+	CommitmentWritten Name = "promise written"
+	AddressesWrite    Name = "addresses write"
+	AddressesRenamed  Name = "addresses renamed"
+	AddressesWritten  Name = "addresses written"
 
 	// Raft RPCs, on the responding side. At the "answered" failpoint, the response is on its
 	// way to the peer.
@@ -63,29 +63,29 @@ const (
 	GrantAnswer       Name = "grant answer" // to the caller on this node
 	ReleaseAnswer     Name = "release answer"
 
-	CommandsAnswer    Name = "commands answer" // by the leader, to the node that sent them
-	CommandsAnswered  Name = "commands answered"
-	KeepAliveAnswer   Name = "keep-alive answer"
-	KeepAliveAnswered Name = "keep-alive answered"
-	TermAnswer        Name = "term answer" // part of the leader's quorum check
-	TermAnswered      Name = "term answered"
-	ReadAnswer        Name = "read answer"
-	ReadAnswered      Name = "read answered"
-	PromiseAnswer     Name = "promise answer"
-	PromiseAnswered   Name = "promise answered"
+	CommandsAnswer     Name = "commands answer" // by the leader, to the node that sent them
+	CommandsAnswered   Name = "commands answered"
+	KeepAliveAnswer    Name = "keep-alive answer"
+	KeepAliveAnswered  Name = "keep-alive answered"
+	TermAnswer         Name = "term answer" // part of the leader's quorum check
+	TermAnswered       Name = "term answered"
+	ReadAnswer         Name = "read answer"
+	ReadAnswered       Name = "read answered"
+	CommitmentAnswer   Name = "promise answer"
+	CommitmentAnswered Name = "promise answered"
 )
 
 var allNames = []Name{
 	LogWrite, LogSync, LogSynced, LogBegin, LogBegun, LogMove, LogMoved, LogCut, LogWasCut,
 	TermSave, TermSaved, VoteTermSave, VoteTermSaved, VoteSave, VoteSaved,
 	SnapshotCreate, SnapshotCreated, SnapshotWrote, SnapshotClose, SnapshotClosed, SnapshotRestore, SnapshotRestored,
-	IdentityWrite, IdentityRenamed, IdentityWritten, PromiseWrite, PromiseRenamed, PromiseWritten,
+	IdentityWrite, IdentityRenamed, IdentityWritten, CommitmentWrite, CommitmentRenamed, CommitmentWritten,
 	AddressesWrite, AddressesRenamed, AddressesWritten,
 	VoteAnswer, VoteAnswered, AppendAnswer, AppendAnswered,
 	RestartProof, SessionOpened,
 	CommandsPropose, CommandsCommitted, GrantAnswer, ReleaseAnswer,
 	CommandsAnswer, CommandsAnswered, KeepAliveAnswer, KeepAliveAnswered, TermAnswer, TermAnswered,
-	ReadAnswer, ReadAnswered, PromiseAnswer, PromiseAnswered,
+	ReadAnswer, ReadAnswered, CommitmentAnswer, CommitmentAnswered,
 }
 
 // All returns all failpoints.

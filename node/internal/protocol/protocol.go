@@ -46,7 +46,7 @@ const (
 	MethodTerm         transport.Method = 3
 	MethodReadIndex    transport.Method = 4
 	MethodDiscover     transport.Method = 5
-	MethodPromise      transport.Method = 6
+	MethodCommitment   transport.Method = 6
 	MethodJoin         transport.Method = 7
 	MethodStepDown     transport.Method = 8
 	MethodCloseCrashed transport.Method = 9

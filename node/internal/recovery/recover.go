@@ -192,7 +192,7 @@ func keepSteps(d *datadir.Dir, keep string, more ...string) []func() error {
 // clusterFiles returns more, and the names of the files that belong to the node's cluster.
 func clusterFiles(more ...string) []string {
 	return append(more, datadir.RaftFile, raftstore.WALFile, raftstore.SnapshotsDir,
-		datadir.PromiseFile, datadir.AdmissionFile, datadir.DivergedFile, SupersededFile, LostFile, provisionalFile, originFile)
+		datadir.CommitmentFile, datadir.AdmissionFile, datadir.DivergedFile, SupersededFile, LostFile, provisionalFile, originFile)
 }
 
 // moveSteps returns the steps that move the named files, if they exist, to another directory.

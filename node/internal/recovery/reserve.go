@@ -115,7 +115,7 @@ func reinstateSteps(d *datadir.Dir, reset resetRecord, ident datadir.IdentityRec
 		steps = append(steps, func() error { return removeAll(d, files...) }, func() error { return d.Write(datadir.ResetFile, reset) })
 	}
 	if ident.ClusterID == "" {
-		ident.ClusterID, ident.Promised, ident.Directory = former.ClusterID, former.Promised, former.Directory
+		ident.ClusterID, ident.Committed, ident.Directory = former.ClusterID, former.Committed, former.Directory
 		steps = append(steps, moveSteps(reserve.Root, d.Root, files)...)
 		steps = append(steps, func() error { return d.Write(datadir.IdentityFile, ident) })
 	}

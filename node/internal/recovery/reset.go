@@ -96,7 +96,7 @@ func FinishReset(d *datadir.Dir, now time.Time, opts Options) (kept string, err 
 		}
 		// The next cluster may have known this ID with another directory; see datadir.OpenIdentity.
 		ident.Boot = max(ident.Boot, uint64(max(0, now.UnixMilli())))
-		ident.ClusterID, ident.Promised, ident.Directory = "", false, ""
+		ident.ClusterID, ident.Committed, ident.Directory = "", false, ""
 		steps = append(keepSteps(d, reset.Keep, more...), func() error { return d.Write(datadir.IdentityFile, ident) })
 	}
 	if reset.Reserve {

@@ -9,7 +9,7 @@ import (
 
 // The reasons in member events that this package reads.
 const (
-	ReasonFounder     = "founded the cluster"
+	ReasonBootstrap   = "founded the cluster"
 	recoveredPrefix   = "started generation " // of the only voter after a recovery
 	reasonUnreachable = "unreachable"         // a demotion without a successor
 	reasonReaped      = "unreachable for too long"
@@ -99,7 +99,7 @@ func (t *DemotionTracker) read(e *fsm.Event, ephemeral bool) {
 		if strings.HasSuffix(reason, onceSuffix) {
 			t.reduced, t.former[id], t.age = true, false, 0
 		}
-	case e.Type == fsm.EventMemberPromoted, added && reason == ReasonFounder:
+	case e.Type == fsm.EventMemberPromoted, added && reason == ReasonBootstrap:
 		if t.votes[id] = true; t.voters() >= min(3, len(t.votes)) {
 			t.reduced = false
 			clear(t.former)

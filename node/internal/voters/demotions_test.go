@@ -51,7 +51,7 @@ func TestDemotionTracker(t *testing.T) {
 		}
 	}
 	apply(&fsm.InitCluster{ClusterId: "c", Version: 12})
-	added("c", ReasonFounder)
+	added("c", ReasonBootstrap)
 	want("while the cluster grows", "A C d:down", "", "")
 	plan("A b C")
 	want("with three voters", "A B:once C:down d:down", "", "")
