@@ -52,6 +52,6 @@ func (a *App) Acquire(ctx context.Context, key string, options ...AcquireOption)
 			return nil, fmt.Errorf("acquire %q: %w", key, err)
 		}
 	}
-	locks := apphook.WithLocks(apphook.Of(a.svc.Node)).(AcquireOption)
+	locks := apphook.WithLocks(a.svc.Hook).(AcquireOption)
 	return coord.Acquire(a.router.NewContext(ctx), a.svc.Cluster, key, append([]AcquireOption{coord.WithLogger(a.cfg.Logger), locks}, options...)...)
 }

@@ -81,7 +81,7 @@ func New(options ...func(*Config)) (*App, error) {
 
 func newApp(svc *service.Service, cfg service.Config) *App {
 	return &App{
-		svc: svc, cfg: cfg, router: route.New(svc.Cluster, apphook.Of(svc.Node), svc.Log),
+		svc: svc, cfg: cfg, router: route.New(svc.Cluster, svc.Hook, svc.Log),
 		listening: make(chan struct{}), failed: make(chan struct{}),
 		declared: map[declaration]bool{}, funcs: map[string]func(context.Context, WorkerRun) error{},
 	}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/miwnode/miwnode/internal/app/route"
 	"github.com/miwnode/miwnode/internal/base/usercode"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 )
 
 // Serve passes the requests that [App.Route] has for the key of l to handler, for as long as the
@@ -103,5 +102,5 @@ func (a *App) Owner(ctx context.Context, key string) (Owner, error) {
 	case s.Client:
 		return Owner{Token: l.Token}, nil
 	}
-	return Owner{NodeID: s.NodeID, URL: apphook.Of(a.svc.Node).ServiceURL(s), Token: l.Token, Local: s.InstanceID == a.svc.Cluster.InstanceID()}, nil
+	return Owner{NodeID: s.NodeID, URL: a.svc.Hook.ServiceURL(s), Token: l.Token, Local: s.InstanceID == a.svc.Cluster.InstanceID()}, nil
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/hook/runwatch"
 	"github.com/miwnode/miwnode/internal/shared/attention"
 	"github.com/miwnode/miwnode/node"
@@ -136,7 +135,7 @@ func (s *Service) holdReadiness(key, why string) {
 	for _, r := range s.onces {
 		keys = append(keys, r.Key())
 	}
-	apphook.Of(s.Node).HoldReadiness(fsm.Errorf(fsm.CodeNotReady, "declared work waits until %q has succeeded once%s", key, why), keys...)
+	s.Hook.HoldReadiness(fsm.Errorf(fsm.CodeNotReady, "declared work waits until %q has succeeded once%s", key, why), keys...)
 }
 
 // awaitOnces waits until all onces are done. It returns false if ctx is done first. Meanwhile the
@@ -173,7 +172,7 @@ func (s *Service) runOnces(ctx context.Context) {
 				return
 			}
 			s.Log.Info("declared work and readiness wait for work that runs once", "key", r.Key())
-			if apphook.Of(s.Node).AwaitVoters(ctx) != nil {
+			if s.Hook.AwaitVoters(ctx) != nil {
 				return
 			}
 			stopped := make(chan error, 1)
@@ -191,7 +190,7 @@ func (s *Service) runOnces(ctx context.Context) {
 		}
 	}
 	if len(s.onces) > 0 {
-		apphook.Of(s.Node).HoldReadiness(nil)
+		s.Hook.HoldReadiness(nil)
 		s.Log.Info("the work that runs once is done; starting the declared work")
 	}
 	close(s.unblocked)

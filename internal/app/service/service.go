@@ -35,6 +35,8 @@ const artifactDir = "artifacts"
 // Run. Groups and schedules can also change during Run, from any goroutine.
 type Service struct {
 	Node *node.Node
+	// Hook has the methods of Node that package node does not export.
+	Hook apphook.Node
 	// Cluster is what all work uses: Node, or miwtest's wrapper of it.
 	Cluster coord.Cluster
 	// Log has the node's ID as an attribute.
@@ -94,7 +96,7 @@ var NewApp func(*Service) any
 func newService(c coord.Cluster, n *node.Node, cfg Config, stuck coord.StuckConfig) *Service {
 	log := cfg.Logger.With("node", n.ID())
 	return &Service{
-		Node: n, Cluster: c, Log: log, cfg: cfg, stuck: stuck,
+		Node: n, Hook: apphook.Of(n), Cluster: c, Log: log, cfg: cfg, stuck: stuck,
 		metrics: newWorkerMetrics(), failed: make(chan error, 1), unblocked: make(chan struct{}), groups: map[string]membership{},
 		scheduler: schedule.New(c, schedule.Config{Logger: log, Stuck: stuck}),
 	}
@@ -183,7 +185,7 @@ func (s *Service) Run(ctx context.Context, signals <-chan os.Signal) error {
 	if signals != nil { // the service is in charge of the process
 		background.Go(func() { followMemoryLimits(apiCtx.Done()) })
 		if _, err := restartPath(); err == nil {
-			apphook.Of(s.Node).SetRestartsInPlace()
+			s.Hook.SetRestartsInPlace()
 		}
 	}
 	background.Go(func() {
