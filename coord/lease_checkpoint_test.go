@@ -238,8 +238,11 @@ func TestDeleteCheckpoint(t *testing.T) {
 			t.Errorf("a former holder got %v", err)
 		}
 		wantCheckpoint(t, second, "half")
-		if err := second.DeleteCheckpoint(ctx); err != nil || b.View().CheckpointCount() != 0 {
-			t.Errorf("got %v, and %d checkpoints", err, b.View().CheckpointCount())
+		if err := second.DeleteCheckpoint(ctx); err != nil {
+			t.Error(err)
+		}
+		for left := range b.View().Checkpoints("", "") {
+			t.Errorf("a checkpoint remains: %+v", left)
 		}
 	})
 }

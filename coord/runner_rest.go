@@ -1,18 +1,16 @@
 package coord
 
-import "github.com/miwnode/miwnode/internal/base/syncutil"
-
-// restReporter is implemented by a Cluster that measures downtime.
-type restReporter interface {
-	Rest(run uint64) (done func())
-}
+import (
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/hook/apphook"
+)
 
 // beginRest tells the node that the wait for the next run is not downtime, if the run has succeeded
 // and was not asked to stop.
 func (e *run) beginRest() {
-	c, ok := e.lease.c.(restReporter)
-	if ok && e.err == nil && e.r.cfg.Restart == RestartAlways && e.ctx.Err() == nil && !syncutil.IsClosed(e.lease.Draining()) {
-		e.restDone = c.Rest(e.id.Load())
+	n := apphook.Of(e.lease.c)
+	if n != nil && e.err == nil && e.r.cfg.Restart == RestartAlways && e.ctx.Err() == nil && !syncutil.IsClosed(e.lease.Draining()) {
+		e.restDone = n.Rest(e.id.Load())
 	}
 }
 

@@ -30,9 +30,6 @@ func (c *Checkpoint) ByClient() bool { return c.share == clientShare }
 // Checkpoint returns the checkpoint of key.
 func (v *View) Checkpoint(key string) (*Checkpoint, bool) { return v.checkpoints.Get(key) }
 
-// CheckpointCount returns the number of checkpoints, including those that are only marked as done.
-func (v *View) CheckpointCount() int { return v.checkpoints.Len() }
-
 // Checkpoints yields, in key order, the checkpoints whose key has the prefix and is greater than
 // after.
 func (v *View) Checkpoints(prefix, after string) iter.Seq[*Checkpoint] {

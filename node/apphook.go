@@ -18,12 +18,14 @@ const serviceURLLabel = "miw/service_url"
 
 func init() {
 	apphook.Of = func(node any) apphook.Node {
-		if n, ok := node.(*Node); ok {
-			return appMethods{n}
+		if n, ok := node.(interface{ appHook() appMethods }); ok {
+			return n.appHook()
 		}
 		return nil
 	}
 }
+
+func (n *Node) appHook() appMethods { return appMethods{n} }
 
 // appMethods implements apphook.Node.
 type appMethods struct{ n *Node }
@@ -31,6 +33,8 @@ type appMethods struct{ n *Node }
 func (a appMethods) WarnBeforeRun(key string) (stop func()) {
 	return apphook.WarnBeforeRun(a.n.log, a.n.life.Reached(lifecycle.Starting), key)
 }
+
+func (a appMethods) Rest(run uint64) (done func()) { return a.n.sessions.Runs.Rest(run) }
 
 func (a appMethods) SetRestartsInPlace() { a.n.recovery.inPlace.Store(true) }
 

@@ -144,10 +144,6 @@ func (n *Node) Started(run uint64) { n.sessions.Runs.Started(run) }
 // Finished records that the run's work is over. Call it before releasing the lease.
 func (n *Node) Finished(run uint64) { n.sessions.Runs.Finished(run) }
 
-// Rest records that the run has succeeded, and that its holder waits until the next one is due. The
-// time until done is called is not downtime. Call Rest before Finished.
-func (n *Node) Rest(run uint64) (done func()) { return n.sessions.Runs.Rest(run) }
-
 // SetRunning tells the history whether the work under a grant is running. It is for a run that
 // supervises the real work and waits between its restarts, as that of a worker does.
 func (n *Node) SetRunning(key string, token uint64, running bool) {

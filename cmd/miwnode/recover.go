@@ -188,7 +188,7 @@ func offline(cmd *cobra.Command, hidden ...string) *cobra.Command {
 
 func keptState(v *fsm.View) string {
 	return cmdutil.Count(uint64(v.GroupCount()), "group") + ", " + cmdutil.Count(uint64(v.WorkerCount()), "worker") +
-		", " + cmdutil.Count(uint64(v.CheckpointCount()), "checkpoint")
+		", " + cmdutil.Count(uint64(countCheckpoints(v)), "checkpoint")
 }
 
 func grantsResume(v *fsm.View, opts node.RecoverOptions) string {
@@ -243,7 +243,7 @@ func (a *app) showInspection(in *node.Inspection) error {
 	t.row("leases", in.State.LeaseCount())
 	t.row("groups", in.State.GroupCount())
 	t.row("workers", in.State.WorkerCount())
-	t.row("checkpoints", in.State.CheckpointCount())
+	t.row("checkpoints", countCheckpoints(in.State))
 	for _, m := range in.Members {
 		t.row(map[bool]string{true: "voter", false: "learner"}[m.Voter], m.NodeID+" "+cell(m.Addr))
 	}
@@ -268,6 +268,13 @@ func inspectionJSON(in *node.Inspection) any {
 		"node_id": in.NodeID, "cluster_id": cluster.ID, "generation": cluster.Generation, "version": cluster.Version,
 		"last_term": in.LastTerm, "last_index": in.LastIndex, "last_event": in.LastEvent.UTC().Format(time.RFC3339Nano), "last_token": in.State.LastToken(),
 		"sessions": in.State.SessionCount(), "leases": in.State.LeaseCount(), "groups": in.State.GroupCount(), "workers": in.State.WorkerCount(),
-		"checkpoints": in.State.CheckpointCount(), "members": members, "warnings": append([]string{}, in.Warnings...),
+		"checkpoints": countCheckpoints(in.State), "members": members, "warnings": append([]string{}, in.Warnings...),
 	}
+}
+
+func countCheckpoints(v *fsm.View) (n int) {
+	for range v.Checkpoints("", "") {
+		n++
+	}
+	return n
 }

@@ -1,5 +1,5 @@
-// Package apphook gives an App what it needs from its node, without adding to the API of package
-// node.
+// Package apphook gives an App and its work what they need from their node, without adding to the
+// API of package node.
 package apphook
 
 import (
@@ -23,6 +23,9 @@ type Node interface {
 	// AwaitVoters waits for the voter changes that preserve the quorum if a pending Once crashes
 	// the node. It fails only if ctx is done.
 	AwaitVoters(ctx context.Context) error
+	// Rest records that the run has succeeded, and that its holder waits until the next one is due. The
+	// time until done is called is not downtime. Call Rest before Finished.
+	Rest(run uint64) (done func())
 	// SetRestartsInPlace declares that the process does not exit after ErrRejoin.
 	SetRestartsInPlace()
 	ReadyErr() error
@@ -40,7 +43,8 @@ type Node interface {
 	HandleCalls(func(body []byte) (reply []byte))
 }
 
-// Of returns the Node of a *node.Node, and nil for any other value. Package node sets it.
+// Of returns the Node of a *node.Node or of a wrapper that embeds one, and nil for any other value.
+// Package node sets it.
 var Of = func(node any) Node { return nil }
 
 // Accepted reports whether the cluster has accepted the latest declaration of a *coord.Coordinator.
