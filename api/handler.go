@@ -26,6 +26,9 @@ import (
 
 // Node is the part of a node that a Handler uses. *node.Node implements it. Unless an
 // implementation also has the method [node.Node.ServingErr], /servingz responds as /readyz does.
+//
+// A wrapper must pass each call's context, or one derived from it, to the node. The context carries
+// the caller's role: without it, writes of the role client are not limited to that role's budget.
 type Node interface {
 	ID() string
 	Status() node.Status

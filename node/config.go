@@ -22,8 +22,8 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// Config configures a node's identity, addresses and security. A zero field selects its
-// default. A Config may be copied.
+// Config configures a node's identity, addresses and security. DataDir is required. Any other
+// zero field selects its default. A Config may be copied.
 type Config struct {
 	// DataDir holds everything that must survive a restart: the identity, the log and the
 	// snapshots. It is created with mode 0700 if it is missing, and locked while the node is
