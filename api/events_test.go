@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"slices"
@@ -298,28 +297,57 @@ func TestRecentEvents_Pages(t *testing.T) {
 	}
 }
 
-// A reader that never reads affects only its own connection.
+// blockingWriter blocks the writes of events until resume is closed.
+type blockingWriter struct {
+	http.ResponseWriter
+	blocked func()
+	resume  <-chan struct{}
+}
+
+func (w blockingWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func (w blockingWriter) Write(b []byte) (int, error) {
+	if strings.Contains(string(b), "event: ") {
+		w.blocked()
+		<-w.resume
+	}
+	return w.ResponseWriter.Write(b)
+}
+
+// A blocked stream delays neither commands nor other streams, and continues without a gap.
 func TestEvents_SlowReader(t *testing.T) {
 	n := startReady(t)
-	s := serve(t, n)
-	u, _ := url.Parse(s.url)
-	conn, err := net.Dial("tcp", u.Host)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	fmt.Fprintf(conn, "GET /v1/events?since=0 HTTP/1.1\r\nHost: %s\r\n\r\n", u.Host) // and never read
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 	defer cancel()
-	fast := s.stream(ctx, "/v1/events?type=lease.granted&key=last")
+	blocked, markBlocked := context.WithCancel(ctx)
+	defer markBlocked()
+	resumed, resume := context.WithCancel(ctx)
+	defer resume()
+	h := api.Handler(n)
+	s := serveHandler(t, n, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Slow") != "" {
+			w = blockingWriter{w, markBlocked, resumed.Done()}
+		}
+		h.ServeHTTP(w, r)
+	}))
+	slow := s.stream(ctx, "/v1/events?type=lease.granted", "Slow", "yes")
+	fast := s.stream(ctx, "/v1/events?type=lease.granted")
 	a := s.session(`{"ttl": "60s"}`)
-	for i := range 300 {
-		token := s.call("POST", "/v1/leases/acquire", acquireBody(fmt.Sprintf("slow%d%s", i, strings.Repeat("x", 480)), a)).ok(200).number("token")
-		_ = token
+	const grants = 300
+	for i := range grants {
+		s.call("POST", "/v1/leases/acquire", acquireBody(fmt.Sprint(i), a)).ok(200)
+		if <-blocked.Done(); ctx.Err() != nil {
+			t.Fatalf("timed out at grant %d", i)
+		}
+		if v := dataOf(t, fast()); v.Key != fmt.Sprint(i) {
+			t.Fatalf("the fast reader got %+v, want key %d", v, i)
+		}
 	}
-	s.call("POST", "/v1/leases/acquire", acquireBody("last", a)).ok(200)
-	if v := dataOf(t, fast()); v.Key != "last" {
-		t.Errorf("got %+v", v)
+	resume()
+	for i := range grants {
+		if v := dataOf(t, slow()); v.Key != fmt.Sprint(i) {
+			t.Fatalf("the slow reader got %+v, want key %d", v, i)
+		}
 	}
 }
 
