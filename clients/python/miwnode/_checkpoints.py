@@ -6,7 +6,7 @@ import base64
 import queue
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import Protocol
 from urllib.parse import quote
 
 from ._errors import APIError, ConfigError, UnavailableError, old_node_error
@@ -15,12 +15,23 @@ from ._time import POLL, now
 from ._transport import Request, Transport
 from ._turns import Turns
 
-if TYPE_CHECKING:
-    from ._lease import Lease
-
 MAX_CALLS = 8  # at once; more would crowd out the keep-alives
 _MAX_BYTES = 64 << 10
 _PATH = "/v1/checkpoints"
+
+
+class Lease(Protocol):
+    """The part of a lease that its checkpoints use."""
+
+    key: str
+    token: int
+    _sequence: int
+
+    def heartbeat(self) -> None: ...
+
+    def _check_valid(self) -> None: ...
+
+    def _lose(self, reason: str) -> None: ...
 
 
 class Checkpoints:
