@@ -1,4 +1,4 @@
-package miwnode_test
+package apptest
 
 import (
 	"bufio"
@@ -169,7 +169,7 @@ func testStalledRunMoves(t *testing.T, name string) {
 	hung := time.Now()
 	_ = owner.stdin.Close()
 	// The stall timeout, the stop budget and one second. Even the loose limit is below the TTL.
-	if expect("running after stalled: no heartbeat for 2s, at miwnode_test.beatUntilHung", soak.Limit(4*time.Second, 8*time.Second)) == owner {
+	if expect("running after stalled: no heartbeat for 2s, at apptest.beatUntilHung", soak.Limit(4*time.Second, 8*time.Second)) == owner {
 		t.Error("the run did not move")
 	}
 	t.Logf("moved after %v", time.Since(hung))

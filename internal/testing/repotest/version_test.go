@@ -1,4 +1,4 @@
-package miwnode_test
+package repotest
 
 import (
 	"os"
@@ -10,6 +10,7 @@ import (
 // The first version heading of the changelog names the current release. Every other file that
 // states the version must agree with it.
 func TestVersionsAgree(t *testing.T) {
+	t.Chdir(root)
 	heading := regexp.MustCompile(`(?m)^## (\d+\.\d+\.\d+) \((unreleased|\d{4}-\d\d-\d\d)\)$|^## \d.*`).FindStringSubmatch(readText(t, "CHANGELOG.md"))
 	if heading == nil || heading[1] == "" {
 		t.Fatalf(`the first version heading of CHANGELOG.md is %q, want "## X.Y.Z (unreleased)" or "## X.Y.Z (YYYY-MM-DD)"`, heading)

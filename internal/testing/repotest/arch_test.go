@@ -1,5 +1,6 @@
 // Tests of the project's structure: import directions, package comments and banned calls.
-package miwnode_test
+
+package repotest
 
 import (
 	"encoding/json"
@@ -17,6 +18,10 @@ import (
 )
 
 const module = "github.com/miwnode/miwnode"
+
+// root is the directory of the module. Each test changes to it: the test cache does not see a change
+// of directory in TestMain, and would watch the wrong files.
+const root = "../../.."
 
 type goPackage struct {
 	ImportPath  string
@@ -71,6 +76,7 @@ var forbidden = map[string]map[string]string{
 const fakecluster = "node/internal/fakecluster"
 
 func TestImportDirection(t *testing.T) {
+	t.Chdir(root)
 	for _, p := range listPackages(t, "./...") {
 		rel := strings.TrimPrefix(strings.TrimPrefix(p.ImportPath, module), "/")
 		owner, _, _ := strings.Cut(rel, "/internal/")
@@ -103,6 +109,7 @@ var internalLevels = map[string][]string{
 }
 
 func TestInternalLevels(t *testing.T) {
+	t.Chdir(root)
 	for _, p := range listPackages(t, "./internal/...") {
 		level, _, _ := strings.Cut(strings.TrimPrefix(p.ImportPath, module+"/internal/"), "/")
 		allowed, known := internalLevels[level]
@@ -123,6 +130,7 @@ func TestInternalLevels(t *testing.T) {
 
 // TestOnlyFsmMachineKnowsRaft keeps raft out of the replicated state, except for its adapter.
 func TestOnlyFsmMachineKnowsRaft(t *testing.T) {
+	t.Chdir(root)
 	machine := []string{"machine.go", "watch.go"} // the adapter and its waiters
 	eachFile(t, "fsm", func(path string, f *ast.File) {
 		if strings.HasSuffix(path, "_test.go") || slices.Contains(machine, filepath.Base(path)) {
@@ -138,6 +146,7 @@ func TestOnlyFsmMachineKnowsRaft(t *testing.T) {
 }
 
 func TestEveryPackageHasOneDoc(t *testing.T) {
+	t.Chdir(root)
 	for _, p := range listPackages(t, "./...") {
 		if p.Name == "miwnode_test" || strings.HasSuffix(p.ImportPath, "pb") || len(p.GoFiles) == 0 {
 			continue
@@ -153,6 +162,7 @@ func TestEveryPackageHasOneDoc(t *testing.T) {
 // TestNoTestKitsInBinary keeps package testing, the test kits and goleak out of users' binaries.
 // The command does link jepsen, for "miwnode torture".
 func TestNoTestKitsInBinary(t *testing.T) {
+	t.Chdir(root)
 	for _, p := range listPackages(t, ".", "./cmd/miwnode", "./node", "./coord", "./api", "./guard", "./artifact") {
 		for _, d := range p.Deps {
 			if d == "go.uber.org/goleak" || strings.HasSuffix(d, "/nodetest") || strings.HasSuffix(d, "/memnet") || d == module+"/miwtest" {
@@ -167,6 +177,7 @@ func TestNoTestKitsInBinary(t *testing.T) {
 
 // TestRootPackageLinksLittle keeps the CLI's dependencies out of programs that embed a node.
 func TestRootPackageLinksLittle(t *testing.T) {
+	t.Chdir(root)
 	deps := listPackages(t, ".")[0].Deps
 	if !slices.Contains(deps, module+"/node") {
 		t.Fatalf("the dependencies lack the node: %v", deps)
@@ -179,6 +190,7 @@ func TestRootPackageLinksLittle(t *testing.T) {
 }
 
 func TestGoModHasNoReplace(t *testing.T) {
+	t.Chdir(root)
 	b, err := os.ReadFile("go.mod")
 	if err != nil {
 		t.Fatal(err)
@@ -192,6 +204,7 @@ func TestGoModHasNoReplace(t *testing.T) {
 // tests outside synctest bubbles. A test file that sleeps without importing synctest needs
 // a comment with the words "in a bubble".
 func TestBannedCalls(t *testing.T) {
+	t.Chdir(root)
 	library := []string{"fsm", "transport", "node", "coord", "guard", "api", "artifact", "client"}
 	for _, dir := range library {
 		eachFile(t, dir, func(path string, f *ast.File) {
@@ -233,6 +246,7 @@ func TestBannedCalls(t *testing.T) {
 // TestScenariosAreTested checks that each failure in the table of jepsen/README.md names
 // at least one subtest, and that the subtests exist in their packages.
 func TestScenariosAreTested(t *testing.T) {
+	t.Chdir(root)
 	_, table, _ := strings.Cut(section(t, "jepsen/README.md", "Scenarios"), "|---|---|\n")
 	rows := strings.Split(strings.TrimSpace(table), "\n")
 	if len(rows) < 48 {

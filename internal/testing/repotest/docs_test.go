@@ -1,4 +1,4 @@
-package miwnode_test
+package repotest
 
 import (
 	"io/fs"
@@ -16,6 +16,7 @@ import (
 // TestDocs_LinksResolve checks the relative links of every Markdown file, and
 // their anchors.
 func TestDocs_LinksResolve(t *testing.T) {
+	t.Chdir(root)
 	link := regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	codeSpan := regexp.MustCompile("`[^`\n]*`")
 	pages := filesWithSuffix(t, ".", ".md")
@@ -43,6 +44,7 @@ func TestDocs_LinksResolve(t *testing.T) {
 
 // TestDocs_CitedTestsExist checks the test names that Markdown files put in code spans.
 func TestDocs_CitedTestsExist(t *testing.T) {
+	t.Chdir(root)
 	var source strings.Builder
 	for _, path := range filesWithSuffix(t, ".", ".go") {
 		source.WriteString(readText(t, path))
@@ -57,6 +59,7 @@ func TestDocs_CitedTestsExist(t *testing.T) {
 }
 
 func TestDocs_ReadmeListsEveryPage(t *testing.T) {
+	t.Chdir(root)
 	index := section(t, "README.md", "Documentation")
 	for _, page := range filesWithSuffix(t, "docs", ".md") {
 		if !strings.Contains(index, "("+filepath.ToSlash(page)+")") {
@@ -69,6 +72,7 @@ func TestDocs_ReadmeListsEveryPage(t *testing.T) {
 // is copied, apart from its indentation, from examples/ or from the example
 // tests of the packages miwnode, client and miwtest.
 func TestDocs_GoSnippetsAreCompiled(t *testing.T) {
+	t.Chdir(root)
 	indent := regexp.MustCompile(`(?m)^\t+`)
 	var sources []string
 	for _, path := range exampleFiles(t) {
@@ -92,6 +96,7 @@ func TestDocs_GoSnippetsAreCompiled(t *testing.T) {
 // TestDocs_MetricsMatchCode reads the names from the source, because a running
 // node exports some metrics only with certificates or as the leader.
 func TestDocs_MetricsMatchCode(t *testing.T) {
+	t.Chdir(root)
 	inCode := slices.Sorted(maps.Keys(findInSource(t, ".", `"(miw_[a-z_]+)"()`)))
 	var documented []string
 	for _, m := range regexp.MustCompile("(?m)^\\| `(miw_[a-z_]+)").FindAllStringSubmatch(section(t, "docs/reference.md", "Metrics"), -1) {
@@ -103,6 +108,7 @@ func TestDocs_MetricsMatchCode(t *testing.T) {
 }
 
 func TestDocs_ErrorCodesMatchCode(t *testing.T) {
+	t.Chdir(root)
 	numbers := map[string]string{
 		"BadRequest": "400", "Unauthorized": "401", "Forbidden": "403", "NotFound": "404", "RequestTimeout": "408",
 		"Conflict": "409", "Gone": "410", "PreconditionFailed": "412", "TooManyRequests": "429",
@@ -125,6 +131,7 @@ func TestDocs_ErrorCodesMatchCode(t *testing.T) {
 // TestDocs_ReadmeFiguresMatchBenchmarks checks that each headline figure is in
 // the row of its benchmark cell.
 func TestDocs_ReadmeFiguresMatchBenchmarks(t *testing.T) {
+	t.Chdir(root)
 	benchmarks := readText(t, "docs/benchmarks.md")
 	rows := regexp.MustCompile("(?m)\\| ([^|]+) \\| (`[^`]+`) \\|$").FindAllStringSubmatch(section(t, "README.md", "Performance"), -1)
 	if len(rows) == 0 {

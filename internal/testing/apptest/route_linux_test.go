@@ -1,4 +1,4 @@
-package miwnode_test
+package apptest
 
 import (
 	"cmp"
@@ -60,11 +60,12 @@ func TestProcess_RouteSurvivesUpgradeAndRollback(t *testing.T) {
 	})
 }
 
-// buildReleasedTests returns this package's test binary of a release, which has TestFleetReplica too.
+// buildReleasedTests returns the test binary of a release's root package, where 0.3.0 has TestFleetReplica.
 func buildReleasedTests(t *testing.T, name string) string {
-	releases, dir := strings.Fields(readText(t, ".ci/release")), t.TempDir()
+	const root = "../../.."
+	releases, dir := strings.Fields(readText(t, root+"/.ci/release")), t.TempDir()
 	commit, archive, binary := releases[slices.Index(releases, name)+1], filepath.Join(dir, "source.tar"), filepath.Join(dir, "tests")
-	if out, err := exec.Command("git", "archive", "-o", archive, commit).CombinedOutput(); err != nil {
+	if out, err := exec.Command("git", "-C", root, "archive", "-o", archive, commit).CombinedOutput(); err != nil {
 		t.Skipf("needs a git clone with commit %s: %s", commit, out) // in CI, "make api" has failed by now
 	}
 	for _, args := range [][]string{{"tar", "-xf", archive, "-C", dir}, {"go", "test", "-C", dir, "-c", "-trimpath", "-vet=off", "-o", binary}} {

@@ -1,4 +1,4 @@
-package miwnode_test
+package repotest
 
 import (
 	"go/parser"
@@ -14,6 +14,7 @@ import (
 )
 
 func TestEveryMethodOfAppHasAnExample(t *testing.T) {
+	t.Chdir(root)
 	accessors := []string{"Cluster", "Logger", "Node"}
 	var source strings.Builder
 	for _, path := range exampleFiles(t) {
@@ -33,6 +34,7 @@ func TestEveryMethodOfAppHasAnExample(t *testing.T) {
 // TestExamplesImportOnlyApplicationPackages checks that no common task needs a package of this
 // module other than miwnode, client and miwtest.
 func TestExamplesImportOnlyApplicationPackages(t *testing.T) {
+	t.Chdir(root)
 	exceptions := map[string]string{
 		"example_runtime_test.go":           "each runtime is a package, so that only its users link it",
 		"examples/consumer/deprecated.go":   "a released function takes a coord.Cluster",

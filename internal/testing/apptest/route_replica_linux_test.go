@@ -1,6 +1,6 @@
 // This file holds the program that the replicas of the routing process tests run.
 
-package miwnode_test
+package apptest
 
 import (
 	"cmp"

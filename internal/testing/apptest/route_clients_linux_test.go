@@ -1,6 +1,6 @@
 // This file holds the clients of the routing process tests, and the checks of their requests.
 
-package miwnode_test
+package apptest
 
 import (
 	"bufio"
