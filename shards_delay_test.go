@@ -22,15 +22,11 @@ import (
 // deployDelayed deploys a counter whose middleware puts the key in a header. It then delays the request
 // if the parameter "delay" is the index of its node. With the parameter "retry", it routes the request twice.
 func deployDelayed(t *testing.T, c *miwtest.Cluster, keys []string, keyOf func(*miwnode.Group, *http.Request) string) *counter {
-	s := &counter{t: t, c: c}
-	c.Deploy(func(ctx context.Context, n *miwtest.Node) error {
-		app := n.App()
-		g := app.Group("counts", keys, s.serveShard)
-		s.replicas[n.Index()].Store(&counterReplica{app, g})
+	return deployCounter(t, c, counterVersion{keys: keys, handler: func(node int, app *miwnode.App, g *miwnode.Group) http.HandlerFunc {
 		routed := app.Route(func(r *http.Request) string { return r.Header.Get("Shard") })
-		n.Serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		return func(w http.ResponseWriter, r *http.Request) {
 			r.Header.Set("Shard", keyOf(g, r))
-			if r.FormValue("delay") == strconv.Itoa(n.Index()) {
+			if r.FormValue("delay") == strconv.Itoa(node) {
 				d, _ := time.ParseDuration(r.FormValue("by"))
 				time.Sleep(d)
 			}
@@ -38,12 +34,8 @@ func deployDelayed(t *testing.T, c *miwtest.Cluster, keys []string, keyOf func(*
 				routed.ServeHTTP(httptest.NewRecorder(), r)
 			}
 			routed.ServeHTTP(w, r)
-		}))
-		return app.Run(ctx)
-	})
-	c.WaitOwner("counts/" + keys[0])
-	time.Sleep(5 * time.Second)
-	return s
+		}
+	}})
 }
 
 func newKey(g *miwnode.Group, r *http.Request) string { return g.KeyFor(r.FormValue("id")) }

@@ -37,6 +37,7 @@ type counterVersion struct {
 	modulo    bool // it does not use KeyFor
 	early     bool // a middleware calls KeyFor
 	resharded bool
+	handler   func(node int, app *miwnode.App, g *miwnode.Group) http.HandlerFunc // replaces the default routing
 }
 
 type counterReplica struct {
@@ -56,6 +57,10 @@ func deployCounter(t *testing.T, c *miwtest.Cluster, first counterVersion) *coun
 			g = declareResharded(app, s.serveShard)
 		}
 		s.replicas[n.Index()].Store(&counterReplica{app, g})
+		if v.handler != nil {
+			n.Serve(v.handler(n.Index(), app, g))
+			return app.Run(ctx)
+		}
 		routed := app.Route(func(r *http.Request) string {
 			switch id, _ := strconv.Atoi(r.FormValue("id")); {
 			case v.modulo:
