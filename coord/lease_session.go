@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
@@ -274,10 +275,8 @@ func (mon *sessionMonitor) unregisterGroup(group string) {
 // supportsGroups reports whether the cluster's state version supports groups, and with them
 // records of failures and stuck runs.
 func (mon *sessionMonitor) supportsGroups() bool {
-	return mon.c.View().Cluster().Version >= groupsVersion
+	return mon.c.View().Cluster().Version >= stateversion.Groups
 }
-
-const groupsVersion = 2
 
 // ensureValid returns nil once the session has enough validity left to start work. If too
 // little is left, it confirms a new keep-alive first, retrying until ctx is done.

@@ -1,7 +1,6 @@
 package fsm
 
-// budgetVersion is the state version that added the limits in this file, and Command.ClientRole.
-const budgetVersion = 10
+import "github.com/miwnode/miwnode/internal/base/stateversion"
 
 // Limits on the bytes that size.go estimates.
 const (
@@ -27,7 +26,7 @@ var (
 	maxIdleCatalogBytes = [numShares]int{clusterShare: 64 << 20, clientShare: 32 << 20}
 )
 
-func (t *tables) hasBudget() bool { return t.cluster.version >= budgetVersion }
+func (t *tables) hasBudget() bool { return t.cluster.version >= stateversion.Budget }
 
 // shareFor returns the share of a record that the current command creates for a session.
 func (s *State) shareFor(sess *Session) share { return max(s.author, sess.share) }

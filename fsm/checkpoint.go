@@ -5,6 +5,7 @@ import (
 	"iter"
 
 	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 )
 
 // MaxCheckpointBytes limits the value of a checkpoint.
@@ -67,7 +68,7 @@ func (s *State) putCheckpoint(op *PutCheckpoint) error {
 	// A checkpoint outlives its lease, so it may not use the reserve of the nodes. The mark of a Once
 	// may, because it is small and the replicas cannot start without it.
 	var reserveOf *Session
-	if op.Done && s.cluster.version >= doneReserveVersion {
+	if op.Done && s.cluster.version >= stateversion.DoneReserve {
 		reserveOf, _ = s.sessions.Get(l.SessionID)
 	}
 	if err := s.checkBudget(former.cost(), next.cost(), reserveOf); err != nil {

@@ -4,49 +4,12 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 )
 
 // Version is the newest state version that this binary can apply. The replicated
 // [Cluster.Version] determines which commands may be proposed.
 const Version uint32 = 13
-
-// membershipVersion is the state version that added recovery, the token floor and the limit on
-// client records of non-members.
-const membershipVersion = 5
-
-// jobFailureVersion is the state version that added RecordJob.Failure.
-const jobFailureVersion = 6
-
-// runTimesVersion is the state version that added RecordRuns.
-const runTimesVersion = 7
-
-// schedulesVersion is the state version that added schedules.
-const schedulesVersion = 8
-
-// minHoldVersion is the state version that added minimum holds.
-const minHoldVersion = 8
-
-// rivalsVersion is the state version that added BarGrants and RaiseTokens.
-const rivalsVersion = 9
-
-// versionNoteVersion is the state version that added the application's version to instance.joined.
-const versionNoteVersion = 10
-
-// stallVersion is the state version that added CreateWorker.StallTimeoutMs, and the failure of a run
-// that was reported as stalled.
-const stallVersion = 10
-
-// checkpointsVersion is the state version that added checkpoints.
-const checkpointsVersion = 11
-
-// slotsVersion is the state version that added Acquire.Limit.
-const slotsVersion = 11
-
-// fencedDeleteVersion is the state version that added PutCheckpoint.Delete.
-const fencedDeleteVersion = 13
-
-// doneReserveVersion is the state version from which a node can mark work as done in a full state.
-const doneReserveVersion = 13
 
 // The messages of the log. A Batch is one entry, a Proposal holds the commands that one boot
 // of one node sent together, and a Command is one request. Field numbers are append-only.
@@ -196,7 +159,7 @@ func OpOf(c *Command) Op {
 // CommandNeeds is like [Needs] but also covers the fields of c itself.
 func CommandNeeds(c *Command) uint32 {
 	if c.GetClientRole() {
-		return max(budgetVersion, Needs(OpOf(c)))
+		return max(stateversion.Budget, Needs(OpOf(c)))
 	}
 	return Needs(OpOf(c))
 }
@@ -207,69 +170,69 @@ func Needs(op Op) uint32 {
 	switch op := op.(type) {
 	case *Acquire:
 		if op.Limit != 0 {
-			return slotsVersion
+			return stateversion.Slots
 		}
 		if op.MinHoldMs != 0 {
-			return minHoldVersion
+			return stateversion.MinHold
 		}
 		return 1
 	case *PutCheckpoint:
 		if op.GetDelete() {
-			return fencedDeleteVersion
+			return stateversion.FencedDelete
 		}
-		return checkpointsVersion
+		return stateversion.Checkpoints
 	case *DeleteCheckpoint:
-		return checkpointsVersion
+		return stateversion.Checkpoints
 	case *RecordHold:
-		return minHoldVersion
+		return stateversion.MinHold
 	case *Release:
 		if op.Failure != "" {
-			return 2
+			return stateversion.Groups
 		}
 		return 1
 	case *JoinGroup:
 		if len(op.Runtimes) > 0 {
-			return 3
+			return stateversion.Workers
 		}
-		return 2
+		return stateversion.Groups
 	case *OpenSession:
 		if len(op.Marks) > 0 {
-			return 4
+			return stateversion.SessionMarks
 		}
 		return 1
 	case *InitCluster:
 		if op.TokenFloor != 0 {
-			return membershipVersion
+			return stateversion.Membership
 		}
 		return 1
 	case *RecordJob:
 		if op.Failure != nil {
-			return jobFailureVersion
+			return stateversion.JobFailure
 		}
-		return 2
+		return stateversion.Groups
 	case *CreateWorker:
 		if op.StallTimeoutMs != 0 {
-			return stallVersion
+			return stateversion.Stall
 		}
-		return workersVersion
+		return stateversion.Workers
 	case *RecordRuns:
-		return runTimesVersion
+		return stateversion.RunTimes
 	case *DefineSchedule, *ClaimSchedule, *TriggerSchedule, *DeleteSchedule:
-		return schedulesVersion
+		return stateversion.Schedules
 	case *ResumeGrants:
-		return membershipVersion
+		return stateversion.Membership
 	case *BarGrants, *RaiseTokens:
-		return rivalsVersion
+		return stateversion.Rivals
 	case *SetVersion, *RecordLeader, *RecordMember,
 		*CloseSession, *ExpireSession,
 		*CancelWait, *Transfer, *Revoke, *FreeRevoked, *LiftBar,
 		*MarkInstance:
 		return 1
 	case *PutCatalog, *PutGroup, *LeaveGroup, *PlanGroup, *MoveWorkload, *SetPin, *SetPause, *Prepared, *ForgetFailure, *RecordOverlap, *RecordStuck:
-		return 2
+		return stateversion.Groups
 	case *DeleteGroup, *RecordSleep,
 		*StartWorker, *StopWorker, *ReloadWorker, *DeleteWorker, *SetWorkerTags, *BeginLoad, *FinishLoad, *FinishRun:
-		return 3
+		return stateversion.Workers
 	}
 	return Version + 1
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sort"
 	"strings"
+
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 )
 
 // client is the deduplication record of a proposing node: its boot and the results that its
@@ -36,7 +38,7 @@ func (s *State) client(nodeID string, boot uint64) *client {
 	case !ok:
 		nodeID = strings.Clone(nodeID)
 		c = &client{nodeID: nodeID, boot: boot, epoch: s.epoch}
-		if s.cluster.version >= membershipVersion {
+		if s.cluster.version >= stateversion.Membership {
 			// A member already has a record, created when it was added.
 			s.trimNonMembers()
 			c.retired = s.cluster.revision
@@ -51,7 +53,7 @@ func (s *State) client(nodeID string, boot uint64) *client {
 	}
 	if boot > c.boot {
 		next := client{nodeID: c.nodeID, boot: boot, epoch: s.epoch}
-		if s.cluster.version >= membershipVersion {
+		if s.cluster.version >= stateversion.Membership {
 			next.retired = c.retired
 		}
 		*c = next

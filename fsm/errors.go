@@ -121,7 +121,7 @@ type Error struct {
 	// Detail holds machine-readable details. It is nil for most codes.
 	Detail any
 
-	formerMessage string // Message as worded below wordingVersion, or "" if that is the same
+	formerMessage string // Message as worded below stateversion.Wording, or "" if that is the same
 }
 
 func sentinel(c Code) *Error { return &Error{Code: c} }

@@ -1,5 +1,7 @@
 package fsm
 
+import "github.com/miwnode/miwnode/internal/base/stateversion"
+
 // EventID orders events by the revision of their entry, then by their position in it, counted
 // from 1.
 type EventID struct {
@@ -148,7 +150,7 @@ type Event struct {
 	// EndReason is set in lease.ended, session.closed, session.expired and instance.left.
 	EndReason EndReason
 
-	declared bool // a grant of declared work began or ended; set from classVersion
+	declared bool // a grant of declared work began or ended; set from stateversion.Classes
 }
 
 // WorkerNote describes a worker after a transition or, in worker.deleted, before it. It is
@@ -177,7 +179,7 @@ func (s *State) emit(e Event) {
 		oldest := s.events.pop()
 		s.usage.remove(oldest.cost())
 		s.cluster.dropped = oldest.ID
-		if s.cluster.version >= classVersion && oldest.archived() {
+		if s.cluster.version >= stateversion.Classes && oldest.archived() {
 			s.archive.add(oldest)
 		}
 	}

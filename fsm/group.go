@@ -5,6 +5,8 @@ import (
 	"iter"
 	"slices"
 	"sort"
+
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 )
 
 // Assigners and rebalancing modes of a group.
@@ -343,7 +345,7 @@ func (s *State) addGroup(name string, owner share) *group {
 		epoch:     s.epoch,
 		share:     owner,
 	}
-	if name == WorkersGroup && s.cluster.version >= workersVersion {
+	if name == WorkersGroup && s.cluster.version >= stateversion.Workers {
 		g.derived = newTree[*Spec]()
 	}
 	s.groups.Set(name, g)

@@ -1,6 +1,10 @@
 package fsm
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/miwnode/miwnode/internal/base/stateversion"
+)
 
 // Failure records that a workload's runs, or a successor's preparation, have failed with no
 // healthy run since. It is immutable.
@@ -33,7 +37,7 @@ type Stuck struct {
 // isStall reports whether the detail of a stuck run says that its heartbeats have stopped. The
 // rule is replicated, so it does not depend on package stall, which writes the text.
 func (s *State) isStall(detail string) bool {
-	return s.cluster.version >= stallVersion && strings.HasPrefix(detail, "stalled: ")
+	return s.cluster.version >= stateversion.Stall && strings.HasPrefix(detail, "stalled: ")
 }
 
 func firstLine(text string) string {

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 	"github.com/miwnode/miwnode/internal/shared/slotkey"
 )
 
@@ -225,7 +226,7 @@ func (s *State) passOn(l *Lease) {
 	s.serveQueue(l.RequestedKey(), l.Note.To)
 	if l.limit != 0 {
 		s.serveQueue(l.Key, "")
-	} else if key, _, ok := slotkey.Split(l.Key); ok && s.cluster.version >= slotsVersion {
+	} else if key, _, ok := slotkey.Split(l.Key); ok && s.cluster.version >= stateversion.Slots {
 		s.serveQueue(key, "")
 	}
 }
@@ -244,7 +245,7 @@ func (s *State) endLease(l *Lease, reason EndReason, lost bool, failure string) 
 	note, ledgerNote := noNote, noNote
 	if reason == EndRevoked || reason == EndMoved {
 		note, ledgerNote = l.Note, l.Note
-	} else if failure != "" && s.cluster.version >= stallVersion {
+	} else if failure != "" && s.cluster.version >= stateversion.Stall {
 		ledgerNote = noteOf("", failure, "")
 	}
 	class := s.storedClass(l)

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 )
 
 // LedgerEntry is one grant in the ownership history, or an annotation of a grant: the leader's
@@ -159,7 +161,7 @@ func (v *View) withGaps(entries []*LedgerEntry) []*LedgerEntry {
 		c.Former = former.Token
 		c.Gap = max(0, time.Duration(c.GrantedAt-former.EndedAt))
 		switch {
-		case v.cluster.version < runTimesVersion:
+		case v.cluster.version < stateversion.RunTimes:
 		case idleBetween(former, &c):
 			c.DowntimeKind = DowntimeIdle
 		default:

@@ -5,11 +5,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 	"github.com/miwnode/miwnode/internal/shared/holderkind"
 )
-
-// classVersion is the state version from which locks do not evict the history and events of other work.
-const classVersion = 13
 
 // lockTime is how long a lease must be held to be more than a short lock.
 const lockTime = time.Minute
@@ -21,7 +19,7 @@ const listedAfter = 5 * time.Second
 type grantClass uint8
 
 const (
-	unclassified  grantClass = iota // annotations, and grants that ended below classVersion
+	unclassified  grantClass = iota // annotations, and grants that ended below stateversion.Classes
 	declaredGrant                   // work that should always have an owner
 	otherGrant                      // a job, or a lease that was held for lockTime or had a minimum hold
 	lockGrant
@@ -47,7 +45,7 @@ func (l *Lease) class(end int64) grantClass {
 
 // storedClass returns the class to record for l in the current entry.
 func (s *State) storedClass(l *Lease) grantClass {
-	if s.cluster.version < classVersion {
+	if s.cluster.version < stateversion.Classes {
 		return unclassified
 	}
 	return l.class(s.stamp)

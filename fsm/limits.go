@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 )
 
 // Limits are checked before a command is proposed and again when it is applied. The field
@@ -62,7 +63,7 @@ func Check(op Op, version uint32) error {
 		}
 		return Errorf(CodeWrongState, "the cluster is at state version %d, but the command needs %d: upgrade every node first", version, need)
 	}
-	if version >= workersVersion {
+	if version >= stateversion.Workers {
 		if err := checkReserved(op); err != nil {
 			return err
 		}
@@ -74,7 +75,7 @@ func Check(op Op, version uint32) error {
 func featureOf(op Op) string {
 	switch op := op.(type) {
 	case *PutCheckpoint, *DeleteCheckpoint:
-		if Needs(op) == fencedDeleteVersion {
+		if Needs(op) == stateversion.FencedDelete {
 			return "deleting a checkpoint under its lease"
 		}
 		return "a checkpoint"
@@ -96,8 +97,8 @@ func checkCommand(c *Command, op Op, version uint32) error {
 	if op == nil {
 		return invalid("op", "is missing")
 	}
-	if c.ClientRole && version < budgetVersion {
-		return invalid("client_role", "needs state version %d", budgetVersion)
+	if c.ClientRole && version < stateversion.Budget {
+		return invalid("client_role", "needs state version %d", stateversion.Budget)
 	}
 	if c.GetIdempotencyKey() != "" || len(c.GetIdempotencyHash()) != 0 {
 		if err := checkText("idempotency_key", c.IdempotencyKey, 1, MaxIdempotencyKeyBytes); err != nil {

@@ -3,6 +3,8 @@ package fsm
 import (
 	"cmp"
 	"fmt"
+
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 )
 
 // Recovery describes the start of a new generation.
@@ -34,8 +36,8 @@ func (s *State) Recover(index uint64, r Recovery) error {
 	}
 	s.begin(index, s.cluster.leaderTerm, r.Stamp)
 	defer func() { s.outcome = nil }()
-	if s.cluster.version < membershipVersion {
-		_ = s.setVersion(&SetVersion{Version: membershipVersion}) // refuses only a version that is not higher
+	if s.cluster.version < stateversion.Membership {
+		_ = s.setVersion(&SetVersion{Version: stateversion.Membership}) // refuses only a version that is not higher
 	}
 
 	// Set the bar first, so that an ended lease does not pass to a waiter.

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 )
 
 // SchedulesGroup is the group whose workloads are the schedules. The lease and the job record
@@ -25,10 +26,6 @@ type (
 	ScheduleState = fsmpb.ScheduleState
 	ScheduledRun  = fsmpb.ScheduledRun
 )
-
-// scheduleAccountingVersion is the state version that keeps the pauses of a schedule apart, and
-// gives each triggered run a due time of its own.
-const scheduleAccountingVersion = 10
 
 // Limits on the definition of a schedule.
 const (
@@ -151,7 +148,7 @@ func (s *State) defineSchedule(op *DefineSchedule) error {
 	dropPassedSkips(st)
 	s.stampJob(next, l.Who)
 	s.setJob(next)
-	if same && s.cluster.version >= scheduleAccountingVersion { // the holder only moved the cursor
+	if same && s.cluster.version >= stateversion.ScheduleAccounting { // the holder only moved the cursor
 		return nil
 	}
 	s.emit(Event{Type: EventScheduleDefined, Key: l.Key, Token: l.Token, Who: l.Who, Note: &Note{Reason: op.Expression + " " + op.Zone, Number: uint64(st.Cursor)}})
@@ -201,7 +198,7 @@ func (s *State) claimSchedule(op *ClaimSchedule, r *Result) error {
 			return Errorf(CodeWrongState, "no manual run that was triggered at %d is pending", op.Due)
 		}
 		run.Scheduled.Manual = true
-		if s.cluster.version >= scheduleAccountingVersion {
+		if s.cluster.version >= stateversion.ScheduleAccounting {
 			st.LastTriggeredAt = triggerTime(st.TriggeredAt, 0) // it may be from before that version
 			run.Scheduled.DueMs = uint32(time.Duration(st.LastTriggeredAt) % time.Second / time.Millisecond)
 		}
@@ -265,7 +262,7 @@ func (s *State) triggerSchedule(op *TriggerSchedule) error {
 	next := job.withSchedule()
 	st := next.Schedule
 	st.TriggeredAt, st.TriggeredBy = s.stamp, op.By
-	if s.cluster.version >= scheduleAccountingVersion {
+	if s.cluster.version >= stateversion.ScheduleAccounting {
 		st.TriggeredAt = triggerTime(s.stamp, st.LastTriggeredAt)
 	}
 	s.setJob(next)

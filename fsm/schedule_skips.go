@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 )
 
 // These reasons are stored in the replicated state: do not reword them.
@@ -61,7 +62,7 @@ func (s *State) updateSchedule(key string, change func(*State, *ScheduleState)) 
 // pauseSchedule begins a period whose due times are skipped.
 func pauseSchedule(s *State, st *ScheduleState) {
 	now := unixSeconds(s.stamp)
-	if s.cluster.version < scheduleAccountingVersion {
+	if s.cluster.version < stateversion.ScheduleAccounting {
 		// There is only one period. It is extended if the cursor has not left it.
 		if st.Cursor >= st.SkipThrough || now < st.SkipAfter {
 			st.SkipAfter = now

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 )
 
 // Identity is the public description of a lease holder or author. It never contains a session
@@ -220,7 +221,7 @@ func (s *State) openSession(op *OpenSession, r *Result) error {
 // versionNote describes the label "version" of a session, so that the events show a deploy.
 func (s *State) versionNote(o *Opening) *Note {
 	for _, l := range o.Labels {
-		if l.Key == "version" && l.Value != "" && s.cluster.version >= versionNoteVersion {
+		if l.Key == "version" && l.Value != "" && s.cluster.version >= stateversion.VersionNote {
 			return &Note{Reason: "version " + Clip(l.Value, 64)}
 		}
 	}

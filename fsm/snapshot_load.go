@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 )
 
 // loader builds a State from snapshot records. It validates them: a snapshot that breaks an
@@ -247,7 +248,7 @@ func (l *loader) event(r *fsmpb.EventRecord) error {
 	}
 	e := eventOf(r, l.identity(Identity{InstanceID: r.InstanceId, NodeID: r.NodeId, Name: r.Name}))
 	ring := &l.s.events
-	if l.s.cluster.version >= classVersion && ring.len() == 0 && !l.s.cluster.dropped.Less(e.ID) {
+	if l.s.cluster.version >= stateversion.Classes && ring.len() == 0 && !l.s.cluster.dropped.Less(e.ID) {
 		ring = &l.s.archive.ring
 		l.s.archive.bytes += e.cost().bytes
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 )
 
 // tables holds all replicated data. State changes it; a View is a copy of it.
@@ -353,7 +354,7 @@ func (s *State) setVersion(op *SetVersion) error {
 	if op.Version <= s.cluster.version {
 		return Errorf(CodeWrongState, "the cluster is already at state version %d", s.cluster.version)
 	}
-	if s.cluster.version < workersVersion && op.Version >= workersVersion {
+	if s.cluster.version < stateversion.Workers && op.Version >= stateversion.Workers {
 		s.reserveWorkers()
 	}
 	s.cluster.version = op.Version
@@ -382,7 +383,7 @@ var memberEvents = map[fsmpb.MemberChange]EventType{
 
 func (s *State) recordMember(op *RecordMember) error {
 	s.emit(Event{Type: memberEvents[op.Change], Who: &Identity{NodeID: op.NodeId}, Note: noteOf("", op.Reason, "")})
-	if s.cluster.version >= membershipVersion {
+	if s.cluster.version >= stateversion.Membership {
 		s.noteMembership(op)
 		return nil
 	}

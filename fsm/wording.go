@@ -1,14 +1,15 @@
 package fsm
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/miwnode/miwnode/internal/base/stateversion"
+)
 
 // The message of a refusal is replicated state: results are cached for deduplication, written to
 // snapshots and hashed. Every replica must therefore produce the same bytes, whichever binary it
 // runs. The code states each message in its current wording, and this file keeps the wording that
-// a cluster below wordingVersion stores instead.
-
-// wordingVersion is the state version that reworded the refusals in rewordings.
-const wordingVersion = 12
+// a cluster below stateversion.Wording stores instead.
 
 // newRefusal returns an Error whose message is prefix followed by the formatted text, in both
 // wordings.
@@ -25,7 +26,7 @@ func newRefusal(code Code, prefix, format string, args ...any) *Error {
 
 // messageAt returns the message that a cluster at the given state version stores for e.
 func (e *Error) messageAt(version uint32) string {
-	if version < wordingVersion && e.formerMessage != "" {
+	if version < stateversion.Wording && e.formerMessage != "" {
 		return e.formerMessage
 	}
 	return e.Message
@@ -40,7 +41,7 @@ var formerFormats = func() map[string]string {
 	return formats
 }()
 
-// rewordings lists the formats that changed in wordingVersion. Both formats of a row receive the
+// rewordings lists the formats that changed in stateversion.Wording. Both formats of a row receive the
 // same arguments. The rows are frozen.
 var rewordings = []struct{ former, current string }{
 	// Sessions and instances.

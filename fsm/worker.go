@@ -10,9 +10,6 @@ import (
 // its workloads from the worker records.
 const WorkersGroup = "workers"
 
-// workersVersion is the state version from which the name WorkersGroup is reserved.
-const workersVersion = 3
-
 // Restart policies of a worker.
 const (
 	RestartOnFailure = "on_failure" // the default

@@ -6,20 +6,13 @@ import (
 	"net"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 	"github.com/miwnode/miwnode/internal/platform/loopback"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/internal/voters"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
-
-// directoryVersion is the state version from which members are bound to their data directories.
-// Older releases cannot dial such a member.
-const directoryVersion = 9
-
-// provisionalVersion is the state version of the first release whose joiners inherit that a
-// generation is provisional. An older member stops the nodes of earlier generations.
-const provisionalVersion = 13
 
 // handleJoin adds a node as a learner, or forwards the request to the leader.
 func (m *membership) handleJoin(ctx context.Context, peer transport.Identity, q *nodepb.JoinRequest) (*nodepb.JoinReply, error) {
@@ -81,7 +74,7 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "node %s is no longer the leader", m.n.ident.ID)
 	}
 	need := m.n.View().Cluster().Version
-	if need < directoryVersion {
+	if need < stateversion.Directory {
 		q.Directory = ""
 	}
 	if q.MaxVersion < need {
@@ -101,7 +94,7 @@ func (m *membership) admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.
 	if err := m.n.raft.AddLearner(ctx, q.NodeId, q.Directory, q.Fresh, record); err != nil {
 		return nil, err
 	}
-	if q.MaxVersion < provisionalVersion {
+	if q.MaxVersion < stateversion.Provisional {
 		m.n.generation.Confirm(m.n.ident.ClusterID())
 	}
 	m.changes.Send()

@@ -15,10 +15,10 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/release"
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 	"github.com/miwnode/miwnode/internal/platform/loopback"
 	"github.com/miwnode/miwnode/node/internal/autorecover"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
-	"github.com/miwnode/miwnode/node/internal/upgrade"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -129,7 +129,7 @@ type Config struct {
 	Network transport.Network
 
 	hooks            *failpoint.Hooks
-	immediateVersion uint32 // upgrade.ImmediateVersion, or less in tests
+	immediateVersion uint32 // stateversion.Immediate, or less in tests
 }
 
 // Timing holds a node's timeouts and intervals. Zero selects the default, shown in brackets.
@@ -262,7 +262,7 @@ func (c Config) withDefaults() Config {
 	}
 	c.ReapAfter = cmp.Or(c.ReapAfter, time.Hour)
 	c.UpgradeDelay = cmp.Or(c.UpgradeDelay, 24*time.Hour)
-	c.immediateVersion = cmp.Or(c.immediateVersion, upgrade.ImmediateVersion)
+	c.immediateVersion = cmp.Or(c.immediateVersion, stateversion.Immediate)
 	if c.ServiceURL != "" {
 		labels := map[string]string{}
 		maps.Copy(labels, c.Labels)

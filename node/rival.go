@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/discovery"
 	"github.com/miwnode/miwnode/node/internal/protocol"
@@ -281,11 +282,11 @@ func (r *rivalMonitor) describe(ctx context.Context, joinAddrs []string) *rivals
 // down takes no part in the decision, and the others may not all know its release.
 func (r *rivalMonitor) ranksByState() bool {
 	for _, peer := range r.n.members.peers() {
-		if peer.State == "alive" && peer.Meta.Version < rivals.OrderVersion {
+		if peer.State == "alive" && peer.Meta.Version < stateversion.RivalOrder {
 			return false
 		}
 	}
-	return r.n.version() >= rivals.OrderVersion
+	return r.n.version() >= stateversion.RivalOrder
 }
 
 // noQuorum reports whether the node has known no leader for longer than an election takes.

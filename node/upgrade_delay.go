@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 	"github.com/miwnode/miwnode/node/internal/upgrade"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -104,7 +105,7 @@ func (n *Node) RollbackStatus() (status, reason string) {
 		return "unknown", "the node cannot confirm the cluster's state version until it is ready"
 	}
 	reason = fmt.Sprintf("releases with state version %d can still run", version)
-	if version == upgrade.ImmediateVersion {
+	if version == stateversion.Immediate {
 		reason = "release 0.3.0 can still run"
 	}
 	if err := n.upgradeBlocker(); err != nil {

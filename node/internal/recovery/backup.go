@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 )
 
 // A backup file consists of, with big-endian integers:
@@ -22,9 +23,6 @@ import (
 const (
 	backupMagic  = "MIWBACKUP"
 	backupFormat = 2
-	// addrsVersion is the state version from which backups have format 2. Until then, a release
-	// that reads only format 1 may have to restore them.
-	addrsVersion = 9
 )
 
 // CurrentCode maps the digest of each worker's loaded code to a worker that uses it.
@@ -47,7 +45,7 @@ func WriteBackup(ctx context.Context, w io.Writer, view *fsm.View, addrs []strin
 		return err
 	}
 	format := byte(1)
-	if view.Cluster().Version >= addrsVersion {
+	if view.Cluster().Version >= stateversion.BackupAddrs {
 		format = backupFormat
 	}
 	sum := sha256.New()

@@ -5,10 +5,6 @@ import (
 	"slices"
 )
 
-// OrderVersion is the state version of the first release that ranks clusters by their state. The
-// members must support it, but their cluster need not be at it.
-const OrderVersion = 13
-
 // byState reports whether two clusters are ranked by their state, and not as in release 0.3.0.
 func byState(a, b *State) bool { return a.RanksByState && b.RanksByState }
 

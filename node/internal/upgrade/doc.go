@@ -7,7 +7,3 @@
 // before it raises the version, so it is enough that one member has seen an older release. The
 // timers do not use the wall clock.
 package upgrade
-
-// ImmediateVersion is the newest state version that a cluster adopts as soon as all members support
-// it. Programs written for release 0.3.0 rely on that.
-const ImmediateVersion = 12

@@ -5,9 +5,6 @@ import (
 	"time"
 )
 
-// ShrinkVersion is the state version from which members are demoted and removed automatically.
-const ShrinkVersion = 5
-
 // Cluster is the input of the voter rules.
 type Cluster struct {
 	Leader  string

@@ -1,0 +1,45 @@
+// Package stateversion names the state version that each feature needs. A released number never
+// changes. fsm.Version is the newest one.
+package stateversion
+
+// A cluster has these features once it is at their version.
+const (
+	Groups             = 2  // groups and jobs
+	Workers            = 3  // workers, and the reserved name of their group
+	SessionMarks       = 4  // OpenSession.Marks
+	Membership         = 5  // recovery, the token floor, and the limit on client records of non-members
+	Shrink             = 5  // automatic demotion and removal of members
+	JobFailure         = 6  // RecordJob.Failure
+	RunTimes           = 7  // RecordRuns
+	Schedules          = 8  // schedules
+	MinHold            = 8  // minimum holds
+	Rivals             = 9  // BarGrants and RaiseTokens
+	Directory          = 9  // members that are bound to their data directories, which older releases cannot dial
+	BackupAddrs        = 9  // backups of format 2, which older releases cannot restore
+	Budget             = 10 // byte budgets, and Command.ClientRole
+	VersionNote        = 10 // the application's version in instance.joined
+	Stall              = 10 // CreateWorker.StallTimeoutMs, and the failure of a stalled run
+	ScheduleAccounting = 10 // separate pauses of a schedule, and a unique due time for each triggered run
+	Checkpoints        = 11 // checkpoints
+	Slots              = 11 // Acquire.Limit
+	Wording            = 12 // reworded refusals
+	FencedDelete       = 13 // PutCheckpoint.Delete
+	DoneReserve        = 13 // a node can mark work as done in a full state
+	Classes            = 13 // locks do not evict the history and events of other work
+)
+
+// A node behaves as follows if it supports the version, even if its cluster is still below it.
+const (
+	// RivalOrder means that the node ranks rival clusters by their state.
+	RivalOrder = 13
+	// Provisional means that a joiner inherits that a generation is provisional. An older member
+	// stops the nodes of earlier generations.
+	Provisional = 13
+	// HeldBack means that the node implements Node.heldBack. An older learner discards the state
+	// when the lone voter is lost, so it is promoted at once.
+	HeldBack = 13
+)
+
+// Immediate is the newest version that a cluster adopts as soon as all members support it. Programs
+// written for release 0.3.0 rely on that.
+const Immediate = 12
