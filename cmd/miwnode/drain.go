@@ -44,13 +44,13 @@ running (DOWNTIME) and how long the key had no holder (LEASE GAP); see miwnode h
 			a.outputFlag(cmd, "output format of the report of --wait: json")
 		},
 	}
-	m.after = func(ctx context.Context, c *api.Client, i api.Instance, before *holdings) error {
+	m.after = func(ctx context.Context, c *api.Client, i api.Instance, name string, before *holdings) error {
 		if before == nil {
 			h, err := a.holdings(ctx, c, i)
 			if err != nil {
 				return err
 			}
-			return a.printLine("%s: draining, %s to hand over (see miwnode instances for progress)%s", shortID(i.InstanceID), cmdutil.Count(uint64(i.Leases), "lease"), h.clientLeaseNote())
+			return a.printLine("%s: draining, %s to hand over (see miwnode instances for progress)%s", name, cmdutil.Count(uint64(i.Leases), "lease"), h.clientLeaseNote())
 		}
 		watch, cancel := wait.limit(ctx)
 		defer cancel()
@@ -58,7 +58,7 @@ running (DOWNTIME) and how long the key had no holder (LEASE GAP); see miwnode h
 		if err != nil {
 			return err
 		}
-		return a.reportDrain(ctx, c, i, d, took, before)
+		return a.reportDrain(ctx, c, i, name, d, took, before)
 	}
 	cmd := a.newMarkCommand(m)
 	one := cmd.Args

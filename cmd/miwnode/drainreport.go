@@ -43,7 +43,7 @@ type drainedLease struct {
 }
 
 // reportDrain prints the new owner of each key and its downtime, taken from the history.
-func (a *app) reportDrain(ctx context.Context, c *api.Client, i api.Instance, d *drainProgress, took time.Duration, h *holdings) error {
+func (a *app) reportDrain(ctx context.Context, c *api.Client, i api.Instance, name string, d *drainProgress, took time.Duration, h *holdings) error {
 	r := drainReport{InstanceID: i.InstanceID, Took: api.Duration(took.Round(time.Microsecond)), Left: d.gone, Died: d.died, ClientLeases: h.clientLeases, Leases: []drainedLease{}}
 	grace, cancel := context.WithTimeout(ctx, runGrace)
 	defer cancel()
@@ -62,12 +62,12 @@ func (a *app) reportDrain(ctx context.Context, c *api.Client, i api.Instance, d 
 	if a.output == "json" {
 		return json.NewEncoder(a.stdout).Encode(r)
 	}
-	return a.showDrain(r, h.clientLeaseNote())
+	return a.showDrain(name, r, h.clientLeaseNote())
 }
 
-func (a *app) showDrain(r drainReport, stays string) error {
+func (a *app) showDrain(name string, r drainReport, stays string) error {
 	if len(r.Leases) == 0 {
-		return a.printLine("%s: drained, it held no leases%s.", shortID(r.InstanceID), stays)
+		return a.printLine("%s: drained, it held no leases%s.", name, stays)
 	}
 	t := newTable(a.stdout, "KEY", "TO", "TOKEN", "LEASE GAP", "DOWNTIME")
 	var moved []api.HistoryEntry
@@ -104,7 +104,7 @@ func (a *app) showDrain(r drainReport, stays string) error {
 		gap := slices.MaxFunc(moved, func(a, b api.HistoryEntry) int { return cmp.Compare(a.Gap, b.Gap) }).Gap
 		stays = fmt.Sprintf(", longest gap between leases %s, longest downtime %s%s", cmdutil.ShortDuration(time.Duration(gap)), longestDowntime(moved), stays)
 	}
-	return a.printLine("%s: %s in %s; %d of %d leases moved%s.", shortID(r.InstanceID), end, cmdutil.ShortDuration(time.Duration(r.Took)), len(moved), len(r.Leases)-locks, stays)
+	return a.printLine("%s: %s in %s; %d of %d leases moved%s.", name, end, cmdutil.ShortDuration(time.Duration(r.Took)), len(moved), len(r.Leases)-locks, stays)
 }
 
 // longestDowntime describes the longest downtime before any of the grants.

@@ -14,7 +14,7 @@ func TestDrain_ReportsDeath(t *testing.T) {
 		d.apply(api.Event{Type: "lease.ended", Key: "k", Token: 1, Reason: reason})
 		var out strings.Builder
 		a := &app{process: process{stdout: &out}}
-		if err := a.showDrain(drainReport{Left: true, Died: d.died, Leases: []drainedLease{{Key: "k"}}}, ""); err != nil || !strings.Contains(out.String(), want) {
+		if err := a.showDrain("n0", drainReport{Left: true, Died: d.died, Leases: []drainedLease{{Key: "k"}}}, ""); err != nil || !strings.Contains(out.String(), want) {
 			t.Errorf("%s: got %q, %v; want %q", reason, out.String(), err, want)
 		}
 	}

@@ -46,7 +46,7 @@ func TestDrainReport_FreeLockIsNoWarning(t *testing.T) {
 	var out strings.Builder
 	a := &app{}
 	a.stdout = &out
-	err := a.showDrain(drainReport{Leases: []drainedLease{{Key: "order", lock: true}, {Key: "mailer"}}}, "")
+	err := a.showDrain("n0", drainReport{Leases: []drainedLease{{Key: "order", lock: true}, {Key: "mailer"}}}, "")
 	if err != nil || !strings.Contains(out.String(), "0 of 1 leases moved; WARNING: 1 lease has no owner") || !strings.Contains(out.String(), "1 lock ended") {
 		t.Errorf("got %q, %v; want a warning about one lease", out.String(), err)
 	}

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"net/url"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/shared/holderkind"
 )
 
 func (a *app) leasesCommand() *cobra.Command {
@@ -68,11 +70,15 @@ func (a *app) leasesCommand() *cobra.Command {
 	})
 }
 
-// whoOf returns the owner of the lease within the holder's session: a runner, a handle or
-// another requester, or the group that granted it.
+// whoOf returns the owner of the lease within the holder's session: the group that granted it, a
+// singleton, whose name is the key, or the name in the request.
 func whoOf(l api.Lease) string {
 	if l.Group != "" {
 		return "group " + l.Group
+	}
+	embedded := l.Holder.InstanceID != "" && !strings.HasPrefix(l.Holder.InstanceID, "http:")
+	if embedded && strings.HasPrefix(l.Holder.Who, holderkind.Runner+"-") {
+		return "singleton"
 	}
 	return l.Holder.Who
 }

@@ -1,14 +1,13 @@
 package main
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/miwnode/miwnode/api"
 )
 
-// The WHO column tells apart two runners of one node, which share an instance.
+// The WHO column shows the name that a client gave, but not the generated name of a singleton.
 func TestLeases_Who(t *testing.T) {
 	c := newCLI(t)
 	n := c.startNode("a", "--bind", "127.0.0.1:0", "--singleton", "one=sleep 100", "--singleton", "two=sleep 100")
@@ -17,16 +16,15 @@ func TestLeases_Who(t *testing.T) {
 	}
 	var s api.Session
 	n.do("POST", "/v1/sessions", api.OpenSessionRequest{TTL: api.Duration(30e9), Name: "script"}, &s)
-	n.do("POST", "/v1/leases/acquire", api.AcquireRequest{Key: "three", SessionID: s.SessionID, Holder: "its-second-half"}, nil)
+	n.do("POST", "/v1/leases/acquire", api.AcquireRequest{Key: "three", SessionID: s.SessionID, Holder: "runner-of-a-script"}, nil)
 
 	who := map[string]string{}
 	for line := range strings.Lines(n.cli.run("leases").ends(0).shows("WHO").out) {
 		cells := strings.Fields(line)
 		who[cells[0]] = cells[4]
 	}
-	runners := []string{who["one"], who["two"]}
-	slices.Sort(runners)
-	if !slices.Equal(runners, []string{"runner-1", "runner-2"}) || who["three"] != "its-second-half" {
+	if who["one"] != "singleton" || who["two"] != "singleton" || who["three"] != "runner-of-a-script" {
 		t.Errorf("got %v", who)
 	}
+	n.cli.run("leases", "-o", "json").ends(0).shows(`"runner-1"`, `"runner-2"`)
 }

@@ -18,7 +18,7 @@ type markCommand struct {
 	verb, short, long, example string
 	expires                    bool // accepts --expires-in
 	// after runs once the mark is set. If it is nil, a confirmation is printed.
-	after func(ctx context.Context, c *api.Client, i api.Instance, before *holdings) error
+	after func(ctx context.Context, c *api.Client, i api.Instance, name string, before *holdings) error
 	flags func(cmd *cobra.Command)
 	// marked reports whether the mark to be removed is set. It is nil for commands that
 	// set a mark.
@@ -84,13 +84,17 @@ func (a *app) newMarkCommand(m markCommand) *cobra.Command {
 			if _, err := a.call(ctx, c, api.Request{Method: "POST", Path: path, Body: req}, nil); err != nil {
 				return err
 			}
+			name := shortID(i.InstanceID)
+			if args[0] == i.NodeID {
+				name = i.NodeID
+			}
 			if m.after != nil {
-				return m.after(ctx, c, i, before)
+				return m.after(ctx, c, i, name, before)
 			}
 			if m.marked != nil && !m.marked(i) {
-				return a.printLine("%s: was not %s; nothing to undo.", shortID(i.InstanceID), m.mark)
+				return a.printLine("%s: was not %s; nothing to undo.", name, m.mark)
 			}
-			return a.printLine("%s: %sed", shortID(i.InstanceID), m.verb)
+			return a.printLine("%s: %sed", name, m.verb)
 		},
 		ValidArgsFunction: a.completeInstances,
 	}
