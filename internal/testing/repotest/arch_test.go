@@ -7,7 +7,8 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"io/fs"
+	"go/types"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -126,6 +127,84 @@ func TestInternalLevels(t *testing.T) {
 			}
 		}
 	}
+}
+
+// hiddenDependencies lists what connects code without appearing in a signature. Do not add to it
+// if an argument, a field or a method of apphook.Node can do the job.
+var hiddenDependencies = map[string][]string{
+	"function variable": {
+		"apihook.BatchMethods", "apphook.Accepted", "apphook.Of", "apphook.WithLocks",
+		"clienthook.Attach", "clienthook.HolderKind", "clienthook.Renew", "service.NewApp",
+	},
+	"context key": {
+		"apihook.clientRoleKey", "apihook.omitLeasesKey", "runwatch.key",
+		"api.connKey", "route.peerKey", "route.routerKey", "wasmrt.leaseKey", "wasmrt.runKey",
+	},
+	"global registry": {
+		"attention.sources", "coord.monitors", "route.liveBlocks",
+		"guard.closers", "guard.initLocks", "guard.orphansAtStart", "stall.swept", // resources of the process
+		"api.fieldsByType", "schedule.zones", "usercode.dumps", // caches
+	},
+}
+
+func TestNoNewHiddenDependencies(t *testing.T) {
+	t.Chdir(root)
+	found := map[string]string{}
+	eachFile(t, ".", func(path string, f *ast.File) {
+		if f.Name.Name != "main" && !strings.HasSuffix(path, "_test.go") {
+			maps.Copy(found, hiddenDependenciesOf(f))
+		}
+	})
+	for kind, names := range hiddenDependencies {
+		for _, name := range names {
+			if found[name] != kind {
+				t.Errorf("%s is no longer a %s; remove it from hiddenDependencies", name, kind)
+			}
+			delete(found, name)
+		}
+	}
+	for name, kind := range found {
+		t.Errorf("%s is a new %s; pass the value as an argument or in a field", name, kind)
+	}
+}
+
+// hiddenDependenciesOf maps the names in f to their kinds. It recognizes a registry by a mutex or a
+// sync.Map in the variable's declaration.
+func hiddenDependenciesOf(f *ast.File) map[string]string {
+	found := map[string]string{}
+	add := func(name ast.Expr, kind string) {
+		found[f.Name.Name+"."+strings.TrimSuffix(types.ExprString(name), "{}")] = kind
+	}
+	for n := range ast.Preorder(f) {
+		if call, ok := n.(*ast.CallExpr); ok && selector(call.Fun) == "context.WithValue" {
+			add(call.Args[1], "context key")
+		}
+	}
+	locked := regexp.MustCompile(`\bsync\.(Map|Mutex|RWMutex)\b`)
+	for _, decl := range f.Decls {
+		vars, ok := decl.(*ast.GenDecl)
+		if !ok || vars.Tok != token.VAR {
+			continue
+		}
+		for _, spec := range vars.Specs {
+			v := spec.(*ast.ValueSpec)
+			for i, name := range v.Names {
+				expr := v.Type
+				if expr == nil {
+					expr = v.Values[min(i, len(v.Values)-1)]
+				}
+				switch expr.(type) {
+				case *ast.FuncType, *ast.FuncLit:
+					add(name, "function variable")
+				default:
+					if locked.MatchString(types.ExprString(expr)) {
+						add(name, "global registry")
+					}
+				}
+			}
+		}
+	}
+	return found
 }
 
 // TestOnlyFsmMachineKnowsRaft keeps raft out of the replicated state, except for its adapter.
@@ -291,18 +370,14 @@ func importsPath(f *ast.File, path string) bool {
 
 func eachFile(t *testing.T, dir string, visit func(path string, f *ast.File)) {
 	t.Helper()
-	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, ".pb.go") {
-			return err
+	for _, path := range filesWithSuffix(t, dir, ".go") {
+		if strings.HasSuffix(path, ".pb.go") {
+			continue
 		}
 		f, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution|parser.ParseComments)
 		if err != nil {
-			return err
+			t.Fatal(err)
 		}
 		visit(path, f)
-		return nil
-	})
-	if err != nil && !os.IsNotExist(err) {
-		t.Fatal(err)
 	}
 }
