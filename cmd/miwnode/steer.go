@@ -29,7 +29,7 @@ miwnode pin to keep it in place.`,
 		example: `  miwnode move shards/a --to node-2
   miwnode move a --to node-2 --reason "disk is slow"    # if only one group has a workload a`,
 		done: func(r workloadRef, to api.Instance) string {
-			return fmt.Sprintf("%s: moving to %s (see miwnode why %s for progress)", r, nameOf(to), r)
+			return fmt.Sprintf("%s: moving to %s (see miwnode why %s/%s for progress)", r, nameOf(to), r.group, r.key)
 		},
 	})
 }

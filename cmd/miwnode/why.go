@@ -12,6 +12,7 @@ import (
 )
 
 func (a *app) whyCommand() *cobra.Command {
+	var r workloadRef
 	var memberNames names
 	cmd := a.newReadCommand(readCommand{
 		use: "why WORKLOAD", short: "Explain the placement of a workload",
@@ -19,20 +20,20 @@ func (a *app) whyCommand() *cobra.Command {
   miwnode why a -o json`,
 		args: cmdutil.ExactArgs(1, workloadArg),
 		find: func(ctx context.Context, c *api.Client, args []string) (string, url.Values, error) {
-			r, err := a.workload(ctx, c, args[0])
-			if err != nil {
+			var err error
+			if r, err = a.workload(ctx, c, args[0]); err != nil {
 				return "", nil, err
 			}
 			memberNames, err = a.namesIn(ctx, c, r.group)
 			return r.path("why"), url.Values{"workload": {r.key}}, err
 		},
-		show: decoded(func(why api.Why) error { return a.showWhy(why, memberNames) }),
+		show: decoded(func(why api.Why) error { return a.showWhy(r, why, memberNames) }),
 	})
 	cmd.ValidArgsFunction = a.completeWorkloads
 	return cmd
 }
 
-func (a *app) showWhy(why api.Why, memberNames names) error {
+func (a *app) showWhy(r workloadRef, why api.Why, memberNames names) error {
 	where := "no owner"
 	switch {
 	case why.Owner != "" && why.Successor != "":
@@ -40,7 +41,7 @@ func (a *app) showWhy(why api.Why, memberNames names) error {
 	case why.Owner != "":
 		where = "on " + memberNames.name(why.Owner)
 	}
-	_ = a.printLine("%s/%s is %s: %s.", why.Group, why.Workload, why.Status, where)
+	_ = a.printLine("%s is %s: %s.", r, why.Status, where)
 	for _, because := range why.Because {
 		_ = a.printLine("  %s", memberNames.replaceIn(because))
 	}

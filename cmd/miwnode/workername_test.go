@@ -32,10 +32,14 @@ func TestWorker_ByName(t *testing.T) {
 
 	// Each of its names works as a workload and as a key.
 	for _, word := range []string{"ed", "workers/ed", id} {
-		miw("why", word).ends(0).shows("workers/" + id + " is active")
+		shown := id
+		if word == "ed" || word == "workers/ed" {
+			shown = "ed"
+		}
+		miw("why", word).ends(0).shows("workers/" + shown + " is active")
 		miw("history", "--key", word).ends(0).shows("workers/"+id, "still held")
 	}
-	miw("pin", "ed", "--to", "a").ends(0).shows("pinned to a")
+	miw("pin", "ed", "--to", "a").ends(0).shows("workers/ed: pinned to a")
 	miw("pause", "ed", "--by", "ann").ends(0)
 	paused := "but paused by ann; run miwnode resume " + id
 	miw("workers").ends(0).shows(paused)

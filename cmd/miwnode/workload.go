@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"net/url"
 	"strings"
@@ -13,12 +14,14 @@ import (
 type workloadRef struct {
 	group string
 	key   string
+	// name replaces the key in messages, if the user has called a worker by its name.
+	name string
 	// idle is the state of a worker that is not started, and so not listed by its group.
 	// It is "" otherwise.
 	idle string
 }
 
-func (r workloadRef) String() string { return r.group + "/" + r.key }
+func (r workloadRef) String() string { return r.group + "/" + cmp.Or(r.name, r.key) }
 
 // path returns the API path of an operation on the workload's group.
 func (r workloadRef) path(call string) string {
@@ -58,11 +61,15 @@ func (a *app) workload(ctx context.Context, c *api.Client, name string) (workloa
 
 func (a *app) workerAsWorkload(ctx context.Context, c *api.Client, name string) (workloadRef, error) {
 	none := fsm.Errorf(fsm.CodeNotFound, "no workload or worker is named %q; see miwnode groups GROUP, miwnode schedules and miwnode workers, or miwnode leases for a singleton", name)
-	w, err := a.workerOr(ctx, c, strings.TrimPrefix(name, fsm.WorkersGroup+"/"), none)
+	name = strings.TrimPrefix(name, fsm.WorkersGroup+"/")
+	w, err := a.workerOr(ctx, c, name, none)
 	if err != nil {
 		return workloadRef{}, err
 	}
 	r := workloadRef{group: fsm.WorkersGroup, key: w.WorkerID}
+	if name == w.Name {
+		r.name = name
+	}
 	if w.State != "running" && !w.KeepsRunning {
 		r.idle = w.State
 	}
