@@ -143,13 +143,16 @@ func declarationError(d declaration, err error) error {
 	return fmt.Errorf("%v: %s", d, text)
 }
 
-// checkKeys refuses singletons and onces whose keys belong to other work, which would compete
-// with them.
+// checkKeys refuses singletons, onces and schedules whose keys belong to other work, which would
+// compete with them.
 func (a *App) checkKeys() (errs []error) {
 	for d := range a.declared {
 		group, _, ok := strings.Cut(d.name, "/")
 		if d.kind == "once" && a.declared[declaration{"singleton", d.name}] {
 			errs = append(errs, fmt.Errorf("%v: a singleton has the same key: give each its own name", d))
+		}
+		if d.kind == "schedule" && ok && a.declared[declaration{"schedules", group}] {
+			errs = append(errs, fmt.Errorf("%v: the names under %s/ belong to the schedules %q: choose another name", d, group, group))
 		}
 		if (d.kind == "singleton" || d.kind == "once") && ok && (isReservedGroup(group) || a.declared[declaration{"group", group}]) {
 			errs = append(errs, fmt.Errorf("%v: the keys under %s/ belong to the group %q: choose another key", d, group, group))

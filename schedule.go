@@ -2,6 +2,7 @@ package miwnode
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/miwnode/miwnode/internal/app/schedule"
@@ -45,7 +46,7 @@ type ScheduleConfig struct {
 
 // ScheduleRun describes one run of a schedule.
 type ScheduleRun struct {
-	// Name is the name of the schedule.
+	// Name is the name of the schedule. For an entry of [App.Schedules] it is NAME/KEY.
 	Name string
 	// Due is the scheduled time of the run, in the schedule's zone. For a manual run it is the
 	// time of the trigger, which unlike a scheduled time is never a whole second. Two runs have
@@ -70,15 +71,7 @@ type ScheduleRun struct {
 //		c.Zone, c.Timeout = "Europe/Berlin", time.Hour
 //	})
 func (a *App) Schedule(name, expression string, work func(ctx context.Context, r ScheduleRun) error, options ...func(*ScheduleConfig)) {
-	var c ScheduleConfig
-	optionErr := usercode.Apply(&c, options)
-	def := schedule.Definition{
-		Name: name, Expression: expression, Zone: c.Zone, Missed: schedule.Missed(c.Missed), Window: c.Window,
-		Timeout: c.Timeout, Jitter: c.Jitter, Retries: c.RetryLost, ExitWhenStuck: c.ExitWhenStuck,
-		Func: func(ctx context.Context, r schedule.Run) error {
-			return work(ctx, ScheduleRun{Name: r.Name, Due: r.Due, Attempt: r.Attempt, Manual: r.Manual, Lease: r.Lease})
-		},
-	}
+	def, optionErr := scheduleDefinition(name, expression, work, options)
 	a.declare(declaration{"schedule", name}, func() error {
 		if work == nil {
 			return errNilFunc
@@ -89,4 +82,62 @@ func (a *App) Schedule(name, expression string, work func(ctx context.Context, r
 		a.schedules = append(a.schedules, def)
 		return def.Validate()
 	})
+}
+
+// Schedules is a set of schedules that can change at run time. It is safe for concurrent use.
+type Schedules struct {
+	table *schedule.Table
+	err   error // of the declaration
+}
+
+// Schedules declares a set of schedules that share work and options, such as one per tenant.
+// [Schedules.Set] supplies the entries. Each is a schedule called NAME/KEY, and behaves like one
+// of [App.Schedule]. The name must not contain a slash.
+//
+// Entries that are due together run concurrently. Set Jitter to spread them out.
+func (a *App) Schedules(name string, work func(ctx context.Context, key string, r ScheduleRun) error, options ...func(*ScheduleConfig)) *Schedules {
+	template, optionErr := scheduleDefinition(name, "", func(ctx context.Context, r ScheduleRun) error {
+		return work(ctx, strings.TrimPrefix(r.Name, name+"/"), r)
+	}, options)
+	s := new(Schedules)
+	s.err = a.declare(declaration{"schedules", name}, func() (err error) {
+		if work == nil {
+			return errNilFunc
+		}
+		if optionErr != nil {
+			return optionErr
+		}
+		s.table, err = a.svc.ScheduleTable(template)
+		return err
+	})
+	return s
+}
+
+// Set replaces the entries that this replica declares, before or during Run. It maps each key to a
+// cron expression, which may begin with a time zone: "CRON_TZ=Europe/Berlin 0 6 * * *".
+//
+// Every replica must call Set after it starts, and when the entries change. An entry runs on a
+// replica that declares it, and stops when none does. A run of a removed entry has the drain
+// timeout to finish. Set does not wait for the cluster, and sends nothing if nothing has changed.
+//
+// Set applies the valid entries even if it returns an error, which joins one error per refused
+// entry. Such an entry keeps the expression that it had in this process, if any, and is listed in
+// the cluster's status until it is corrected or removed.
+func (s *Schedules) Set(entries map[string]string) error {
+	if s.err != nil {
+		return s.err
+	}
+	return s.table.Set(entries)
+}
+
+func scheduleDefinition(name, expression string, work func(context.Context, ScheduleRun) error, options []func(*ScheduleConfig)) (schedule.Definition, error) {
+	var c ScheduleConfig
+	err := usercode.Apply(&c, options)
+	return schedule.Definition{
+		Name: name, Expression: expression, Zone: c.Zone, Missed: schedule.Missed(c.Missed), Window: c.Window,
+		Timeout: c.Timeout, Jitter: c.Jitter, Retries: c.RetryLost, ExitWhenStuck: c.ExitWhenStuck,
+		Func: func(ctx context.Context, r schedule.Run) error {
+			return work(ctx, ScheduleRun{Name: r.Name, Due: r.Due, Attempt: r.Attempt, Manual: r.Manual, Lease: r.Lease})
+		},
+	}, err
 }

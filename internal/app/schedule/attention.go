@@ -25,8 +25,12 @@ func (s *Scheduler) overdueSource() attention.Source {
 			return []attention.Finding{{Kind: attention.Refused, Key: fsm.SchedulesGroup, Detail: "schedules do not run until every node is upgraded", After: attention.Grace}}
 		}
 		described := make(map[*fsm.Job]Status, len(known))
+		full := declaredCount(f.View) >= fsm.MaxWorkloads
 		for name, def := range defs {
 			key := fsm.WorkloadKey(fsm.SchedulesGroup, name)
+			if full && !isDeclared(f.View, name) {
+				all = append(all, f.Unowned(key, "the replicas together have reached the limit on schedules; remove others"))
+			}
 			job, stored := f.View.Job(key)
 			if _, owned := f.View.Lease(key); !owned || !stored || job.Schedule == nil {
 				continue // it is paused, or its group reports it

@@ -64,6 +64,7 @@ func (d Definition) Validate() error {
 type compiled struct {
 	Definition
 	expr  *Expression
+	entry string    // the text that Table.Set was given; "" outside tables
 	since time.Time // when this instance was given the expression, on the monotonic clock
 }
 

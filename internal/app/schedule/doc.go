@@ -29,6 +29,12 @@
 // it first runs or skips the times that the stored one made due before it took over, and then
 // stores its own. So exactly one expression is in force at every instant.
 //
+// # Tables
+//
+// The entries of a [Table] are ordinary schedules, and the replicated state does not know the
+// table. A removed entry keeps its record, and so its cursor, until it has been due for a week or the
+// state machine needs the room. An entry without a record is first due after the present.
+//
 // # Clocks
 //
 // The cluster's time, as the holder's node knows it, decides when a time is due, so a minority of

@@ -37,7 +37,8 @@ func (h *holder) execute(ctx context.Context, open *fsm.JobRun, total uint64) er
 	claimed := open.Scheduled
 	run := Run{Name: h.def.Name, Due: Due(claimed).In(h.def.expr.zone), Attempt: int(claimed.Attempt), Manual: claimed.Manual, Lease: h.lease}
 	log := h.log.With("due", run.Due, "attempt", run.Attempt, "token", h.token)
-	log.Log(ctx, infoIf(!h.ran || run.Manual), "scheduled run started")
+	// A deploy moves thousands of table entries, so their first runs are routine.
+	log.Log(ctx, infoIf(!h.ran && h.def.entry == "" || run.Manual), "scheduled run started")
 	h.ran, h.lastManual = true, run.Manual
 
 	begun, outcome := time.Now(), h.def.start(ctx, run, log)

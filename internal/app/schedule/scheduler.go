@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,6 +16,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/shared/attention"
 )
 
@@ -32,6 +35,10 @@ type Scheduler struct {
 	log    *slog.Logger
 	defs   atomic.Pointer[map[string]*compiled] // by name
 	replan syncutil.Broadcast                   // the definitions have changed or the clock has stepped
+	tables []*Table                             // unchanged during Run
+
+	mu     sync.Mutex           // serializes changes of defs
+	single map[string]*compiled // the schedules outside tables
 }
 
 // New returns a Scheduler without schedules.
@@ -76,8 +83,9 @@ func (s *Scheduler) awaitClock(ctx context.Context) bool {
 	}
 }
 
-// Set replaces the schedules, before or during Run. A run in progress continues; that of a
-// removed schedule has the drain timeout to finish. If a definition is invalid, nothing changes.
+// Set replaces the schedules outside tables, before or during Run. A run in progress continues;
+// that of a removed schedule has the drain timeout to finish. If a definition is invalid, nothing
+// changes.
 func (s *Scheduler) Set(defs []Definition) error {
 	if len(defs) > fsm.MaxWorkloads {
 		return fmt.Errorf("there are %d schedules: at most %d are allowed", len(defs), fsm.MaxWorkloads)
@@ -94,23 +102,53 @@ func (s *Scheduler) Set(defs []Definition) error {
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
-	now, current := time.Now(), s.definitions()
-	for name, c := range next {
-		c.since = now
-		if old := current[name]; old != nil && old.expr.is(c.expr.text, c.expr.zone.String()) {
-			c.since = old.since
-		}
-	}
-	s.defs.Store(&next)
-	s.replan.Send()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.replace(s.single, next)
+	s.single = next
 	return nil
 }
+
+// replace puts the definitions next in the place of former. The caller holds s.mu.
+func (s *Scheduler) replace(former, next map[string]*compiled) {
+	if maps.Equal(former, next) {
+		return
+	}
+	now, all := time.Now(), maps.Clone(next)
+	for name, c := range next {
+		switch old := former[name]; {
+		case old == c: // holders are reading it
+		case old != nil && old.expr.is(c.expr.text, c.expr.zone.String()):
+			c.since = old.since
+		default:
+			c.since = now
+		}
+	}
+	for name, c := range s.definitions() {
+		if former[name] == nil {
+			all[name] = c
+		}
+	}
+	s.defs.Store(&all)
+	s.replan.Send()
+}
+
+// InUse reports whether there are schedules or tables.
+func (s *Scheduler) InUse() bool { return len(s.definitions()) > 0 || len(s.tables) > 0 }
 
 // Run takes part in the group of schedules until ctx is done or the node closes, and then
 // drains as a coord.Coordinator does. It stays out of the group while there are no schedules.
 func (s *Scheduler) Run(ctx context.Context) error {
 	defer asynclog.Flush(s.log)
 	defer attention.Register(s.c.InstanceID(), s.overdueSource())()
+	var sweeps sync.WaitGroup
+	defer sweeps.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	for _, t := range s.tables {
+		defer attention.Register(s.c.InstanceID(), t.findings)()
+		sweeps.Go(func() { t.sweep(ctx) })
+	}
 	for s.awaitSchedules(ctx) {
 		if err := s.coordinate(ctx); err != nil {
 			return err
@@ -148,11 +186,25 @@ func (s *Scheduler) awaitSchedules(ctx context.Context) bool {
 	return false
 }
 
-// group returns the declaration of the current schedules.
-func (s *Scheduler) group() coord.Group {
+// declarable returns the sorted names of the schedules that fit into the group. The limit applies to
+// all replicas together, and the cluster refuses a declaration as a whole. So if the others were
+// not left out, the replicas could not withdraw the schedules that occupy the room.
+func declarable(v *fsm.View, defs map[string]*compiled) []string {
+	room := fsm.MaxWorkloads - declaredCount(v)
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(defs)), func(name string) bool {
+		if isDeclared(v, name) {
+			return false
+		}
+		room--
+		return room < 0
+	})
+}
+
+// group returns the declaration of the named schedules.
+func group(names []string) coord.Group {
 	// A move that waits for a long run must not hold up the others.
 	g := coord.Group{Name: fsm.SchedulesGroup, Rebalance: coord.RebalanceGraceful, MaxMoves: fsm.MaxWorkloads}
-	for name := range s.definitions() {
+	for _, name := range names {
 		g.Workloads = append(g.Workloads, coord.Workload{Key: name})
 	}
 	return g
@@ -160,11 +212,12 @@ func (s *Scheduler) group() coord.Group {
 
 // coordinate runs a Coordinator until it stops or the last schedule is removed.
 func (s *Scheduler) coordinate(ctx context.Context) error {
-	replan, declared, g := s.replan.Wait(), s.defs.Load(), s.group()
-	if len(g.Workloads) == 0 {
+	replan, names := s.replan.Wait(), declarable(s.c.View(), s.definitions())
+	if len(names) == 0 {
+		_ = syncutil.Sleep(ctx, retryDelay) // the caller checks ctx
 		return nil
 	}
-	co, err := coord.NewCoordinator(s.c, g, s.hold, func(c *coord.CoordinatorConfig) {
+	co, err := coord.NewCoordinator(s.c, group(names), s.hold, func(c *coord.CoordinatorConfig) {
 		c.Prepare, c.PrepareTimeout = s.awaitIdle, math.MaxInt64
 		c.Stuck, c.Logger = s.cfg.Stuck, asynclog.WarningsOnly(s.log) // its "runs" are not scheduled runs
 	})
@@ -187,13 +240,16 @@ func (s *Scheduler) coordinate(ctx context.Context) error {
 				wall, monotonic = s.clock(), time.Now()
 				s.replan.Send()
 			}
+			if len(names) == len(s.definitions()) && apphook.Accepted(co) {
+				continue
+			}
 		case <-replan:
 			replan = s.replan.Wait()
-			if current := s.defs.Load(); current != declared {
-				declared = current
-				if err := co.Update(s.group()); err != nil { // the group is empty
-					cancel()
-				}
+		}
+		if next := declarable(s.c.View(), s.definitions()); !slices.Equal(next, names) {
+			names = next
+			if err := co.Update(group(names)); err != nil { // the group is empty
+				cancel()
 			}
 		}
 	}

@@ -30,6 +30,23 @@ type Status struct {
 // Due returns the due time of a run, in UTC.
 func Due(r *fsm.ScheduledRun) time.Time { return time.UnixMilli(r.Due*1000 + int64(r.DueMs)).UTC() }
 
+// isDeclared reports whether any instance declares the schedule.
+func isDeclared(v *fsm.View, name string) bool {
+	g, ok := v.Group(fsm.SchedulesGroup)
+	if ok {
+		_, ok = g.Wanted(name)
+	}
+	return ok
+}
+
+// declaredCount returns the number of schedules that any instance declares.
+func declaredCount(v *fsm.View) int {
+	if g, ok := v.Group(fsm.SchedulesGroup); ok {
+		return g.WantedCount()
+	}
+	return 0
+}
+
 // List yields, in name order, the schedules whose name is greater than after.
 func List(v *fsm.View, after string) iter.Seq[Status] {
 	prefix := fsm.WorkloadKey(fsm.SchedulesGroup, "")

@@ -13,7 +13,6 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/artifact"
@@ -52,8 +51,6 @@ type Service struct {
 	failed    chan error // holds the first error that stops the service
 	onces     []once
 	unblocked chan struct{} // closed when all onces are done
-
-	hasSchedules atomic.Bool
 
 	// Set by Listen.
 	apiOptions []api.Option
@@ -164,7 +161,7 @@ func (s *Service) Run(ctx context.Context, signals <-chan os.Signal) error {
 	s.Go(s.runOnces)
 	s.goLogged("scheduler stopped", func(ctx context.Context) error {
 		name := ""
-		if s.hasSchedules.Load() {
+		if s.scheduler.InUse() {
 			name = fsm.SchedulesGroup
 		}
 		if !s.awaitOnces(ctx, name) {

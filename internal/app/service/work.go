@@ -32,8 +32,12 @@ func (s *Service) SetSchedules(defs []schedule.Definition) error {
 	if s.ShuttingDown() {
 		return ErrShuttingDown
 	}
-	s.hasSchedules.Store(len(defs) > 0)
 	return s.scheduler.Set(defs)
+}
+
+// ScheduleTable adds a table of schedules, before Run.
+func (s *Service) ScheduleTable(template schedule.Definition) (*schedule.Table, error) {
+	return s.scheduler.NewTable(template)
 }
 
 // RunnerConfig returns the default configuration of the Service's singletons.
