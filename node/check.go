@@ -32,9 +32,6 @@ func (c Config) Check() error {
 
 // checkDataDir returns the ID that the node would have, or "" if it would get a random one.
 func (c Config) checkDataDir() (id string, err error) {
-	if err := datadir.CheckSystem(c.DataDir); err != nil {
-		return "", err
-	}
 	f := &datadir.Dir{Root: c.DataDir}
 	if err := datadir.CheckWritableDir(c.DataDir); err != nil {
 		return "", &datadir.Error{Dir: f.Root, Kind: err, Text: "cannot be used: " + err.Error()}

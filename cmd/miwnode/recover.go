@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,6 +14,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/platform/fsync"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -81,15 +81,7 @@ func downloadBackup(ctx context.Context, c *api.Client, path string) (*node.Insp
 	if err := os.Rename(tmp.Name(), path); err != nil {
 		return nil, err
 	}
-	if runtime.GOOS == "windows" { // it cannot sync a directory
-		return in, nil
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return nil, err
-	}
-	defer dir.Close()
-	return in, dir.Sync()
+	return in, fsync.Dir(filepath.Dir(path))
 }
 
 func (a *app) restoreCommand() *cobra.Command {

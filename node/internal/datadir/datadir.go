@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/platform/fsync"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
 
@@ -49,14 +50,11 @@ type Dir struct {
 	lock *os.File // nil once released
 }
 
-// Open creates dir if needed and locks it. The lock is a flock, so the kernel releases it
+// Open creates dir if needed and locks it. The kernel releases the lock
 // however the process exits.
 func Open(dir string) (*Dir, error) {
 	fail := func(kind error, format string, args ...any) (*Dir, error) {
 		return nil, &Error{Dir: dir, Kind: kind, Text: fmt.Sprintf(format, args...)}
-	}
-	if err := CheckSystem(dir); err != nil {
-		return nil, err
 	}
 	if err := Make(dir); err != nil {
 		return fail(err, "cannot be created: %v", err)
@@ -79,9 +77,6 @@ func Open(dir string) (*Dir, error) {
 // Lock locks an existing directory without writing to it. One without a lock
 // file is not in use, and stays unlocked.
 func Lock(dir string) (*Dir, error) {
-	if err := CheckSystem(dir); err != nil {
-		return nil, err
-	}
 	if info, err := os.Stat(dir); err != nil {
 		return nil, &Error{Dir: dir, Kind: err, Text: errors.Unwrap(err).Error()}
 	} else if !info.IsDir() {
@@ -286,13 +281,7 @@ func WriteSynced(path string, b []byte) error {
 }
 
 // SyncDir makes the entries of dir durable.
-func SyncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}
+func SyncDir(dir string) error { return fsync.Dir(dir) }
 
 // fileFailpoints are the failpoints around the write of one file.
 type fileFailpoints struct{ write, renamed, written failpoint.Name }

@@ -10,9 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// CheckSystem returns nil: this system can lock and sync a directory.
-func CheckSystem(string) error { return nil }
-
 // lockExclusive takes an exclusive flock on f, or fails immediately with errLocked.
 func lockExclusive(f *os.File) error {
 	for {
