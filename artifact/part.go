@@ -25,7 +25,7 @@ func (s *Store) Fill(ctx context.Context, d Digest, limit int64, fill func(*Part
 			err = p.finish()
 		}
 		if errors.Is(err, ErrTooLarge) || errors.Is(err, ErrMismatch) || s.Has(d) {
-			_ = os.Remove(p.f.Name()) // the part cannot be resumed, or is no longer needed
+			p.remove() // the part cannot be resumed, or is no longer needed
 		}
 		return err
 	})
@@ -45,7 +45,7 @@ func (s *Store) download(ctx context.Context, d Digest, url string, limit int64,
 			err = p.finish()
 		}
 		if err != nil {
-			_ = os.Remove(f.Name())
+			p.remove()
 		}
 		return err
 	})
@@ -98,6 +98,12 @@ func (p *Part) Reset() error {
 	p.offset = 0
 	_, err := p.f.Seek(0, io.SeekStart)
 	return err
+}
+
+// remove deletes the part. It closes the file first, as Windows requires.
+func (p *Part) remove() {
+	_ = p.f.Close()
+	_ = os.Remove(p.f.Name())
 }
 
 // finish verifies the digest and commits the part as the artifact.

@@ -8,9 +8,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"syscall"
+
+	"github.com/miwnode/miwnode/internal/platform/fsync"
 )
 
 // Size limits.
@@ -153,19 +156,20 @@ func tooLarge(what string, limit int64) error {
 	return fmt.Errorf("%w: %s has more than %d bytes", ErrTooLarge, what, limit)
 }
 
-// commit durably renames f, which must be in the store's directory, to the artifact d.
+// commit closes f, which must be in the store's directory, and durably renames it to the
+// artifact d. Windows cannot rename, replace or remove an open file.
 func (s *Store) commit(f *os.File, d Digest) error {
-	if err := f.Sync(); err != nil {
+	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	if err := os.Rename(f.Name(), s.Path(d)); err != nil {
-		return err
+	err := os.Rename(f.Name(), s.Path(d))
+	if err != nil && runtime.GOOS == "windows" && s.Renew(d) == nil {
+		err = os.Remove(f.Name()) // an intact copy is stored, and is being read
 	}
-	dir, err := os.Open(s.dir)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(dir.Sync(), dir.Close()); err != nil {
+	if err := fsync.Dir(s.dir); err != nil {
 		return err
 	}
 	s.cancelTransfers(d)
@@ -210,6 +214,7 @@ func (s *Store) Open(d Digest) (*os.File, error) {
 	switch {
 	case err != nil:
 	case got != d:
+		_ = f.Close() // Windows cannot remove an open file
 		if err = os.Remove(s.Path(d)); err == nil {
 			err = fmt.Errorf("%w: %s was damaged on disk and has been removed; it can be fetched again", ErrNotFound, d)
 		}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -106,7 +107,7 @@ func TestStore_Put(t *testing.T) {
 		t.Errorf("directory has %q, want %q", got, helloDigest)
 	}
 	for path, want := range map[string]fs.FileMode{dir: 0o700 | fs.ModeDir, s.Path(d): 0o600} {
-		if st, err := os.Stat(path); err != nil || st.Mode() != want {
+		if st, err := os.Stat(path); err != nil || st.Mode() != want && runtime.GOOS != "windows" {
 			t.Errorf("%s: mode %v, error %v, want %v", path, st.Mode(), err, want)
 		}
 	}
@@ -345,5 +346,20 @@ func TestStore_FillShared(t *testing.T) {
 	}
 	if calls != 2 || failed != 1 || !s.Has(d) {
 		t.Errorf("%d calls and %d failures, want 2 and 1", calls, failed)
+	}
+}
+
+// Windows cannot replace a file that is open.
+func TestStore_PutWhileOpen(t *testing.T) {
+	s, dir := open(t)
+	d := put(t, s, hello)
+	f, err := s.Open(d)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	put(t, s, hello)
+	if got := names(t, dir); got != d.String() {
+		t.Errorf("the store holds %s, want only %s", got, d)
 	}
 }
