@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/platform/sockerr"
 )
 
 // maxHealthConnections is the default connection limit of a health server.
@@ -29,7 +30,7 @@ func NewHealthServer(n Node, addr string, opts ...Option) (*Server, error) {
 	s := &Server{cfg: ServerConfig{Listen: addr}, node: n, name: "health endpoint", log: h.log.With("listener", "health")}
 	s.base, s.cancelRequests = context.WithCancel(context.Background())
 	s.tcp = &endpoint{server: s.server(h)}
-	if err := s.listenTCP(); err != nil && !errors.Is(err, syscall.EADDRINUSE) {
+	if err := s.listenTCP(); err != nil && !sockerr.Is(err, syscall.EADDRINUSE) {
 		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil

@@ -21,6 +21,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/config/credential"
 	"github.com/miwnode/miwnode/internal/platform/loopback"
+	"github.com/miwnode/miwnode/internal/platform/sockerr"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -164,7 +165,7 @@ func (s *Server) bind(n Node, opts []Option) (err error) {
 			local.warnings = h.warnings
 		}
 		s.tcp = &endpoint{server: s.server(h)}
-		if err := s.listenTCP(); err != nil && !errors.Is(err, syscall.EADDRINUSE) {
+		if err := s.listenTCP(); err != nil && !sockerr.Is(err, syscall.EADDRINUSE) {
 			return err
 		}
 	}
@@ -299,7 +300,7 @@ func (s *Server) serveTCP(ctx context.Context) error {
 		switch {
 		case err == nil:
 			continue
-		case !errors.Is(err, syscall.EADDRINUSE):
+		case !sockerr.Is(err, syscall.EADDRINUSE):
 			return err
 		case !logged:
 			s.log.Warn(s.name+" port is in use; retrying every second", "addr", s.cfg.Listen, "error", err)

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/platform/sockerr"
 )
 
 // DefaultPort is the port used for an address that has none.
@@ -87,7 +89,7 @@ func (osNetwork) Listen(addr string) (net.Listener, net.PacketConn, error) {
 			return l, p, nil
 		}
 		_ = l.Close()
-		if port != "0" || try == portTries || !errors.Is(err, syscall.EADDRINUSE) {
+		if port != "0" || try == portTries || !sockerr.Is(err, syscall.EADDRINUSE) {
 			return nil, nil, bindError(udp, "udp", err)
 		}
 	}
@@ -96,10 +98,10 @@ func (osNetwork) Listen(addr string) (net.Listener, net.PacketConn, error) {
 // bindError adds advice to the error of a failed bind.
 func bindError(addr, proto string, err error) error {
 	switch {
-	case errors.Is(err, syscall.EADDRINUSE):
+	case sockerr.Is(err, syscall.EADDRINUSE):
 		return fmt.Errorf("bind %s (%s): the port is in use by another process, perhaps another miwnode: stop it or choose another bind address: %w",
 			addr, proto, syscall.EADDRINUSE)
-	case errors.Is(err, syscall.EADDRNOTAVAIL):
+	case sockerr.Is(err, syscall.EADDRNOTAVAIL):
 		return fmt.Errorf("bind %s (%s): no interface of this machine has this address: bind a local address, or bind 0.0.0.0 and advertise the external address: %w",
 			addr, proto, syscall.EADDRNOTAVAIL)
 	case errors.Is(err, syscall.EACCES):

@@ -2,7 +2,6 @@ package failover
 
 import (
 	"context"
-	"errors"
 	"io"
 	"log/slog"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/platform/sockerr"
 	"github.com/miwnode/miwnode/node/internal/latency"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -141,5 +141,5 @@ func (d *Detector) probe(ctx context.Context, q *nodepb.LeaderExitedRequest) boo
 // nothingListens reports whether a host refused a connection, or ended it without a response.
 // The latter happens while the kernel closes the sockets of a process, and behind a proxy.
 func nothingListens(err error) bool {
-	return slices.ContainsFunc([]error{syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.EPIPE, io.EOF}, func(target error) bool { return errors.Is(err, target) })
+	return sockerr.Is(err, syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.EPIPE, io.EOF)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/internal/base/loglimit"
+	"github.com/miwnode/miwnode/internal/platform/sockerr"
 )
 
 // RaftLogger is an hclog.Logger that writes to slog. Raft logs routine events at info and warn
@@ -70,7 +71,7 @@ func errorLevel(msg string, args []any) slog.Level {
 // connectionEnded reports whether an error says that either end of a connection has gone. It
 // compares text, because raft's decoder does not wrap the errors of its reader.
 func connectionEnded(text string) bool {
-	causes := []error{net.ErrClosed, raft.ErrTransportShutdown, io.EOF, syscall.ECONNRESET, syscall.EPIPE, syscall.ETIMEDOUT, syscall.EHOSTUNREACH, syscall.EHOSTDOWN}
+	causes := sockerr.WithNative(net.ErrClosed, raft.ErrTransportShutdown, io.EOF, syscall.ECONNRESET, syscall.EPIPE, syscall.ETIMEDOUT, syscall.EHOSTUNREACH, syscall.EHOSTDOWN)
 	return slices.ContainsFunc(causes, func(cause error) bool { return strings.Contains(text, cause.Error()) })
 }
 

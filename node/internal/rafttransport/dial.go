@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/miwnode/miwnode/internal/platform/sockerr"
 	"github.com/miwnode/miwnode/node/internal/protocol"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -74,7 +75,7 @@ func (t *Transport) sendEmpty(id raft.ServerID, to raft.ServerAddress) {
 }
 
 // closedErrors are the errors of a request on a connection that either side has closed.
-var closedErrors = []error{net.ErrClosed, io.EOF, syscall.ECONNRESET, syscall.EPIPE}
+var closedErrors = sockerr.WithNative(net.ErrClosed, io.EOF, syscall.ECONNRESET, syscall.EPIPE)
 
 // retryPooled returns a call that is repeated, once for each pooled connection, while it fails with
 // one of the causes. After a reset or a restart of the peer, dead connections stay in raft's pool

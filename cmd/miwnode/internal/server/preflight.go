@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/internal/app/settings"
 	"github.com/miwnode/miwnode/internal/config/credential"
+	"github.com/miwnode/miwnode/internal/platform/sockerr"
 )
 
 // preflight reports what start would reject on this host although the settings are valid.
@@ -49,7 +50,7 @@ func tryListen(addr string) error {
 		port = "0" // needs no privilege; leave the port free for a node that may be starting
 	}
 	l, err := net.Listen("tcp", net.JoinHostPort(host, port))
-	if errors.Is(err, syscall.EADDRINUSE) {
+	if sockerr.Is(err, syscall.EADDRINUSE) {
 		return nil
 	} else if op, ok := errors.AsType[*net.OpError](err); ok {
 		return op.Err
