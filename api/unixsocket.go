@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 
 	"github.com/miwnode/miwnode/transport"
 )
@@ -20,6 +21,15 @@ func listenUnix(path string, access socketAccess) (net.Listener, error) {
 	}
 	if st, err := os.Lstat(path); err == nil && st.Mode()&os.ModeSocket == 0 {
 		return fail(errors.New("the path exists and is not a socket: move it away"))
+	}
+	if runtime.GOOS == "windows" { // the socket has no mode, and inherits the directory's access
+		_ = os.Remove(path)
+		l, err := transport.ListenUnix(path)
+		if err != nil {
+			return fail(err)
+		}
+		l.SetUnlinkOnClose(false)
+		return l, nil
 	}
 	private := path + ".d"
 	fresh := filepath.Join(private, "s") // short, because the kernel limits the path

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"net/http"
 	"regexp"
-	"runtime"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -112,9 +111,6 @@ func hintFor(err error) string {
 		}
 		if strings.Contains(un.Addr, "://") {
 			return "check --addr and that the node is running"
-		}
-		if runtime.GOOS == "windows" {
-			return "a node does not run on Windows: select one with --addr https://HOST:PORT"
 		}
 		if isSocketDenied(err) {
 			return "run this as the node's user, or as a member of the group that the node was given with --socket-group; the directories above the socket must let you through"

@@ -14,8 +14,7 @@ import (
 // linuxCells are the cells of bench that need a guard or /proc.
 var linuxCells = []string{"worker-load", "crash", "idle", "hold"}
 
-// checkPlatform refuses a command that cannot work on the operating system goos. Commands that
-// open a data directory are refused by package node instead.
+// checkPlatform refuses a command that cannot work on the operating system goos.
 func checkPlatform(cmd *cobra.Command, goos string) error {
 	if goos == "linux" {
 		return nil
@@ -26,8 +25,8 @@ func checkPlatform(cmd *cobra.Command, goos string) error {
 		return errors.New("needs Linux, where a guard process stops the command before its lease ends; " + useLinux + ", or hold the lease through the HTTP API")
 	case name == "torture" && cmd.Flag("check").Value.String() == "":
 		return cmdutil.WithExitCode(cmdutil.ExitUsage, errors.New("needs Linux for guard processes and a clock that all processes share; "+useLinux))
-	case (name == "demo" || name == "bench") && goos == "windows":
-		return errors.New("starts nodes, which do not run on Windows; " + useLinux)
+	case name == "bench" && goos == "windows":
+		return errors.New("needs Unix signals to stop its nodes; " + useLinux)
 	case name == "bench":
 		cells, err := cmd.Flags().GetStringSlice("cells")
 		if err != nil {

@@ -26,8 +26,8 @@ func TestCheckPlatform(t *testing.T) {
 		{"darwin", "bench --cells pairs/spread,handover", 0, ""},
 		{"windows", "exec --key k true", 1, "guard process"},
 		{"windows", "torture", 2, "needs Linux"},
-		{"windows", "demo", 1, "do not run on Windows"},
-		{"windows", "bench --cells pairs", 1, "do not run on Windows"},
+		{"windows", "demo", 0, ""},
+		{"windows", "bench --cells pairs", 1, "Unix signals"},
 		{"windows", "status", 0, ""},
 		{"windows", "worker create w --runtime exec --source w.sh", 0, ""},
 	} {

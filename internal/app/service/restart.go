@@ -2,10 +2,12 @@ package service
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"os/signal"
+	"runtime"
 	"slices"
 	"syscall"
 
@@ -39,6 +41,9 @@ func Restart(cause error, log *slog.Logger, signals chan os.Signal) error {
 
 // restartPath returns the program that a restart executes, or why there can be no restart.
 func restartPath() (string, error) {
+	if runtime.GOOS == "windows" {
+		return "", errors.New("a process cannot replace itself on Windows")
+	}
 	if path := userfile.Consumed(); path != "" {
 		// Without its config file, for example, the node would bootstrap a cluster of one.
 		return "", fmt.Errorf("%s can be read only once", path)
