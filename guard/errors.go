@@ -5,7 +5,8 @@ import (
 	"fmt"
 )
 
-// ErrUnsupported is returned by Start and KillOrphans on systems other than Linux.
+// ErrUnsupported is returned by Start and KillOrphans on systems other than Linux. It also
+// matches the error of Start if the kernel or an emulator cannot run a guard.
 var ErrUnsupported = errors.New("guard processes need Linux 5.3 or newer, with /proc")
 
 // ErrNoMain is returned by Start if the program did not call Main.

@@ -91,6 +91,9 @@ func (g *Guard) launch() (*link, error) {
 	}
 	if err := cmd.Start(); err != nil {
 		conn.Close()
+		if errors.Is(err, unix.ENOEXEC) {
+			return nil, fmt.Errorf("%w: the kernel cannot execute this program, as under an emulator: %w", ErrUnsupported, err)
+		}
 		return nil, fmt.Errorf("start guard process: %w", err)
 	}
 	theirs.Close()

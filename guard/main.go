@@ -9,6 +9,7 @@ import (
 	"runtime/debug"
 	"strconv"
 	"sync/atomic"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -40,6 +41,7 @@ var mainCalled atomic.Bool
 
 // Available returns nil if this process can start a guard. Otherwise the error matches
 // ErrNoMain (Main was not called) or ErrUnsupported (the system does not support guards).
+// It starts no process, so only Start detects that the kernel cannot execute the program.
 func Available() error {
 	if !mainCalled.Load() {
 		return ErrNoMain
@@ -50,6 +52,10 @@ func Available() error {
 		unix.Close(fd)
 	case unix.ENOSYS, unix.EPERM: // an old kernel, or a system call filter
 		return fmt.Errorf("%w: pidfd_open: %w", ErrUnsupported, err)
+	}
+	var subreaper int32
+	if _, _, errno := unix.Syscall(unix.SYS_PRCTL, unix.PR_GET_CHILD_SUBREAPER, uintptr(unsafe.Pointer(&subreaper)), 0); errno == unix.EINVAL {
+		return fmt.Errorf("%w: there are no subreapers, as under an emulator: prctl: %w", ErrUnsupported, errno)
 	}
 	if _, err := readProc(os.Getpid()); err != nil {
 		return fmt.Errorf("%w: %w", ErrUnsupported, err)

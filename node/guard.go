@@ -65,12 +65,13 @@ func (c Config) guardUnavailable() error {
 func (g *guardClient) start(context.Context) (err error) {
 	defer close(g.started)
 	cfg, log := g.n.cfg, g.n.log
-	switch g.unavailable = cfg.guardUnavailable(); {
-	case g.unavailable == nil:
+	if g.unavailable = cfg.guardUnavailable(); g.unavailable == nil {
 		g.guard, g.unavailable = guard.Start(guard.Config{Dir: cfg.DataDir, StopBudget: cfg.Timing.StopBudget, Logger: log})
-		return g.unavailable
-	case errors.Is(g.unavailable, errTestHooks):
-	case errors.Is(g.unavailable, guard.ErrNoMain), errors.Is(g.unavailable, guard.ErrUnsupported), errors.Is(g.unavailable, errNetwork):
+		if !errors.Is(g.unavailable, guard.ErrUnsupported) {
+			return g.unavailable
+		}
+	}
+	if !errors.Is(g.unavailable, errTestHooks) {
 		log.Warn("no guard process: if this process crashes, its leases are freed only after the session TTL or a restart; commands are refused",
 			"why", g.unavailable, "ttl", cfg.Timing.SessionTTL)
 	}

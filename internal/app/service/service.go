@@ -9,10 +9,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"sync"
+	"syscall"
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/artifact"
@@ -21,6 +23,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/schedule"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
+	"github.com/miwnode/miwnode/internal/platform/sockerr"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -40,6 +43,8 @@ type Service struct {
 	Cluster coord.Cluster
 	// Log has the node's ID as an attribute.
 	Log *slog.Logger
+	// NeedsSocket makes Listen fail, instead of warn, where Unix sockets are not supported.
+	NeedsSocket bool
 
 	cfg       Config
 	stuck     coord.StuckConfig
@@ -124,7 +129,7 @@ func (s *Service) Listen(opts ...api.Option) error {
 	if s.simulated {
 		return nil
 	}
-	server, err := api.NewServer(s.Node, s.cfg.API, append(s.APIOptions(), api.WithMaxConnections(s.cfg.MaxAPIConnections))...)
+	server, err := s.newAPIServer()
 	if err != nil {
 		return err
 	}
@@ -138,6 +143,23 @@ func (s *Service) Listen(opts ...api.Option) error {
 		s.servers = append(s.servers, health)
 	}
 	return nil
+}
+
+// newAPIServer binds the API. It omits the Unix socket if the kernel or the file system has no such
+// sockets, unless commands or other users are meant to connect to it.
+func (s *Service) newAPIServer() (*api.Server, error) {
+	cfg, opts := s.cfg.API, append(s.APIOptions(), api.WithMaxConnections(s.cfg.MaxAPIConnections))
+	server, err := api.NewServer(s.Node, cfg, opts...)
+	op, ok := errors.AsType[*net.OpError](err)
+	if !ok || op.Net != "unix" || !sockerr.Is(op, syscall.EAFNOSUPPORT, syscall.EOPNOTSUPP) {
+		return server, err
+	}
+	if s.NeedsSocket || cfg.SocketGroup != "" || cfg.SocketMode != 0 {
+		return nil, fmt.Errorf("%w; commands and local clients need this socket: allow AF_UNIX, or move the data directory to a file system that supports sockets", err)
+	}
+	s.Log.Warn("no local socket, because the system or the data directory does not support one: the CLI can reach this node only over TCP (--api, MIW_API)", "error", err)
+	cfg.Socket = ""
+	return api.NewServer(s.Node, cfg, opts...)
 }
 
 // APIOptions returns the options for another handler of the API. It is valid after Listen.

@@ -17,7 +17,6 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/worker/execrt"
 	"github.com/miwnode/miwnode/coord/worker/wasmrt"
-	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/app/settings"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
@@ -197,6 +196,7 @@ func runNode(ctx context.Context, cfg startConfig, r *reloader, signals <-chan o
 			return err
 		}
 	}
+	svc.NeedsSocket = guardAvailable() == nil // commands reach their node through it
 	if err := svc.Listen(api.WithMetrics(r.metrics())); err != nil {
 		return err
 	}
@@ -212,7 +212,7 @@ const runDir = "run"
 
 // addExecRuntime lets the node run exec workers, if it has a guard and may execute their code.
 func addExecRuntime(svc *service.Service, cfg startConfig) error {
-	if err := guard.Available(); err != nil {
+	if err := guardAvailable(); err != nil {
 		svc.Log.Warn("this node cannot run exec workers", "error", fmt.Errorf("%w: %w", node.ErrNoGuard, err))
 		return nil
 	}
