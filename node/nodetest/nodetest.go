@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -127,7 +128,7 @@ func New(t testing.TB, cfg Config) *Cluster {
 // the order of writes, not on their cost.
 func tempDir(t testing.TB) string {
 	const shm = "/dev/shm"
-	if st, err := os.Stat(shm); err != nil || !st.IsDir() {
+	if st, err := os.Stat(shm); err != nil || !st.IsDir() || runtime.GOOS == "windows" { // wine has it too
 		return t.TempDir()
 	}
 	dir, err := os.MkdirTemp(shm, "miw-nodetest-")
