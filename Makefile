@@ -28,7 +28,7 @@ PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 PLATFORMS = linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 VERSION   =
 
-.PHONY: help check quick replay search test unit lint weblint fmt api race sim process modules deploy kubernetes compose systemd browser soak fuzz golden proto bench benchlint build dist distlint distcheck
+.PHONY: help check quick replay search test unit lint weblint fmt api race sim process modules deploy kubernetes compose systemd cross browser soak fuzz golden proto bench benchlint build dist distlint distcheck
 
 help: ## this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | sort | expand -t12
@@ -132,6 +132,9 @@ compose: ## automatic recovery with the Compose file on the local Docker engine;
 systemd: ## the unit under a real systemd in three containers; RUN=regexp selects scenarios
 	cd deploy && $(GO) test -tags e2e -count=1 -timeout 1h -v -run '^TestE2ESystemd$$/$(RUN)'
 
+cross: ## Windows under wine, and linux/arm64 under qemu-user; RUN=windows or RUN=arm64 selects one
+	bash .ci/cross $(RUN)
+
 browser: ## the dashboard in headless Chromium; SCREENSHOTS=/absolute/dir saves every view
 	cd internal/dashboard/browsertest && $(GO) test -count=1 -parallel 4 . -screenshots '$(SCREENSHOTS)'
 
@@ -168,8 +171,8 @@ dist: ## the release files of HEAD, in dist/: archives, Debian packages, the Pyt
 	VERSION='$(VERSION)' PLATFORMS='$(PLATFORMS)' PYTHON='$(PYTHON)' bash packaging/build
 
 # manpages.go compiles only as a part of cmd/miwnode, with modules that go.mod lacks.
-distlint: ## shellcheck and go vet on packaging/
-	shellcheck packaging/build packaging/debian/p*
+distlint: ## shellcheck and go vet on packaging/; shellcheck on .ci/cross
+	shellcheck .ci/cross packaging/build packaging/debian/p*
 	tmp=$$(mktemp -d) && trap 'rm -r "$$tmp"' EXIT && cp go.mod go.sum "$$tmp" && sed '/^\/\/go:build/d' packaging/manpages.go >"$$tmp/m.go" && \
 		echo "{\"Replace\": {\"cmd/miwnode/manpages.go\": \"$$tmp/m.go\"}}" >"$$tmp/overlay" && \
 		$(GO) vet -mod=mod -modfile="$$tmp/go.mod" -overlay="$$tmp/overlay" ./cmd/miwnode
