@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/platform/fsync"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -65,7 +66,7 @@ func (c *Continuity) Clear() error {
 	c.file.Lock()
 	defer c.file.Unlock()
 	c.holds.Store(false)
-	return errors.Join(os.RemoveAll(c.Dir.Path(continuityFile)), datadir.SyncDir(c.Dir.Root))
+	return errors.Join(os.RemoveAll(c.Dir.Path(continuityFile)), fsync.Dir(c.Dir.Root))
 }
 
 // Evidence is what a survey tells a leader that is not continuous.

@@ -131,7 +131,7 @@ func Make(dir string) error {
 		return err
 	}
 	for _, d := range missing {
-		if err := SyncDir(filepath.Dir(d)); err != nil {
+		if err := fsync.Dir(filepath.Dir(d)); err != nil {
 			return err
 		}
 	}
@@ -256,7 +256,7 @@ func (d *Dir) Write(name string, v any) error {
 		return os.Rename(tmp, d.Path(name))
 	})
 	if err == nil {
-		err = SyncDir(d.Root)
+		err = fsync.Dir(d.Root)
 	}
 	if err == nil {
 		err = failpoint.Hit(d.Hooks, points.written)
@@ -279,9 +279,6 @@ func WriteSynced(path string, b []byte) error {
 	}
 	return errors.Join(err, w.Close())
 }
-
-// SyncDir makes the entries of dir durable.
-func SyncDir(dir string) error { return fsync.Dir(dir) }
 
 // fileFailpoints are the failpoints around the write of one file.
 type fileFailpoints struct{ write, renamed, written failpoint.Name }

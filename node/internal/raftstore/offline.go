@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/platform/fsync"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 )
 
@@ -119,7 +120,7 @@ func WriteEmptyLog(d *datadir.Dir, term uint64) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(bolt.SetUint64([]byte(TermKey), term), bolt.Close(), datadir.SyncDir(d.Root))
+	return errors.Join(bolt.SetUint64([]byte(TermKey), term), bolt.Close(), fsync.Dir(d.Root))
 }
 
 // Close closes raft.db.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/miwnode/miwnode/internal/platform/fsync"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/logging"
@@ -122,7 +123,7 @@ func (s *Snapshots) makeDir() error {
 	case err != nil:
 		return err
 	}
-	return datadir.SyncDir(filepath.Dir(s.Dir))
+	return fsync.Dir(filepath.Dir(s.Dir))
 }
 
 // Check returns an error if the newest snapshot is no longer on disk.

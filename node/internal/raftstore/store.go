@@ -16,6 +16,7 @@ import (
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 
+	"github.com/miwnode/miwnode/internal/platform/fsync"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/failpoint"
 )
@@ -155,7 +156,7 @@ func openOrCreateWAL(d *datadir.Dir, bolt *raftboltdb.BoltStore, hooks *failpoin
 	if none {
 		err = createWAL(file, id, size)
 		if err == nil {
-			err = datadir.SyncDir(d.Root)
+			err = fsync.Dir(d.Root)
 		}
 		if err == nil {
 			err = bolt.Set(key, id[:])

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/platform/fsync"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/internal/raftstore"
 )
@@ -122,7 +123,7 @@ func writeState(d *datadir.Dir, view *fsm.View) error {
 	if err := datadir.WriteSynced(d.Path(recoveryStateFile), b.Bytes()); err != nil {
 		return err
 	}
-	return datadir.SyncDir(d.Root)
+	return fsync.Dir(d.Root)
 }
 
 // StartGeneration carries out a plan and returns the new cluster ID. Every step can be
@@ -205,7 +206,7 @@ func moveSteps(from, to string, names []string) (steps []func() error) {
 			return nil
 		})
 	}
-	return append(steps, func() error { return errors.Join(datadir.SyncDir(to), datadir.SyncDir(from)) })
+	return append(steps, func() error { return errors.Join(fsync.Dir(to), fsync.Dir(from)) })
 }
 
 func removeAll(d *datadir.Dir, names ...string) error {
@@ -214,5 +215,5 @@ func removeAll(d *datadir.Dir, names ...string) error {
 			return err
 		}
 	}
-	return datadir.SyncDir(d.Root)
+	return fsync.Dir(d.Root)
 }

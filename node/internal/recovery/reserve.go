@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 
+	"github.com/miwnode/miwnode/internal/platform/fsync"
 	"github.com/miwnode/miwnode/node/internal/datadir"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
@@ -94,7 +95,7 @@ func replaceDir(d *datadir.Dir, from, to string) error {
 	return Options{}.run(
 		func() error { return os.RemoveAll(d.Path(to)) },
 		func() error { return os.Rename(d.Path(from), d.Path(to)) },
-		func() error { return datadir.SyncDir(d.Root) },
+		func() error { return fsync.Dir(d.Root) },
 	)
 }
 
