@@ -192,6 +192,9 @@ func (cl *coordinatorLoop) keepDeclared(ctx context.Context, session string, upd
 			return
 		}
 		updated, retry = cl.updated.Wait(), nil
+		// A workload may have returned before the cluster heard of its removal. No event repeats a
+		// grant or a move that was ignored in between.
+		cl.post(cl.reconcileAll)
 		if err := cl.refusal.Note(cl.join(ctx, session)); err == nil {
 			failures = 0
 		} else if ctx.Err() == nil {
@@ -318,7 +321,7 @@ func (cl *coordinatorLoop) startPlanner() {
 }
 
 // reconcileAll reconciles every workload that the session owns or is the successor for. It is
-// used for a new session and when events were missed, as after a snapshot.
+// used for a new session or declaration, and when events were missed, as after a snapshot.
 func (cl *coordinatorLoop) reconcileAll() {
 	v := cl.c.View()
 	cl.since = fsm.AfterRevision(v.Revision())

@@ -74,16 +74,13 @@ func (cl *coordinatorLoop) reconcile(v *fsm.View, workload string) {
 }
 
 // open returns the localWorkload for a key, creating it if necessary. It returns nil if this
-// instance does not know the workload.
+// instance does not know the workload, as when a removal has not yet reached the cluster.
 func (cl *coordinatorLoop) open(workload string) *localWorkload {
 	if lw := cl.local[workload]; lw != nil {
 		return lw
 	}
 	w := cl.find(workload)
 	if w == nil {
-		if !cl.declared.Load().isWorkers() {
-			cl.log.Warn("granted a workload that this instance did not declare; the node will release it", slog.String("workload", workload))
-		}
 		return nil
 	}
 	lw := &localWorkload{workload: w, cancelReport: func() {}}
