@@ -374,3 +374,53 @@ func TestSchedules_ReplacedAtTheLimit(t *testing.T) {
 		}
 	})
 }
+
+// Removals race grants and moves, and some are undone before the cluster has heard of them.
+func TestSchedules_FrequentSetsLogNoWarnings(t *testing.T) {
+	withReports(t, 1, func(t *testing.T, s *reportService) {
+		const keys, expression = 12, "* * * * *"
+		random := rand.New(rand.NewPCG(1, 1))
+		for range 400 {
+			s.set(tenantRange(random.IntN(keys/2), random.IntN(keys+1), expression), random.IntN(3))
+			time.Sleep(100 * time.Microsecond << random.IntN(12))
+		}
+		all := tenantRange(0, keys, expression)
+		s.set(all, 0, 1, 2)
+		s.sleepUntil(65)
+		for key := range all {
+			s.wantDues(key, 60)
+		}
+		s.wantLogged("level=WARN", 0)
+	})
+}
+
+func TestSchedules_EntryThatWaitsForARemovedOneIsReported(t *testing.T) {
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		app, started, finish := c.Node(0).App(), make(chan string, 100), make(chan struct{})
+		release := sync.OnceFunc(func() { close(finish) })
+		defer release()
+		reports := app.Schedules("reports", func(_ context.Context, key string, _ miwnode.ScheduleRun) error {
+			started <- key
+			<-finish
+			return nil
+		})
+		c.Node(0).Go(app.Run)
+		for _, entries := range []map[string]string{{"old": "@every 2s"}, nil, {"new": "@every 2s"}} {
+			if err := reports.Set(entries); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(5 * time.Second)
+		}
+		time.Sleep(15 * time.Second)
+		if len(started) != 1 || <-started != "old" {
+			t.Fatal("want only a run of the removed entry")
+		}
+		wantAttention(t, c, "unowned schedules/reports/new")
+		release()
+		time.Sleep(15 * time.Second)
+		if len(started) == 0 || <-started != "new" {
+			t.Error("the new entry has not run")
+		}
+		wantAttention(t, c)
+	})
+}

@@ -30,6 +30,8 @@ func (s *Scheduler) overdueSource() attention.Source {
 			key := fsm.WorkloadKey(fsm.SchedulesGroup, name)
 			if full && !isDeclared(f.View, name) {
 				all = append(all, f.Unowned(key, "the replicas together have reached the limit on schedules; remove others"))
+			} else if s.leaving.Load() && !isDeclared(f.View, name) {
+				all = append(all, f.Unowned(key, "it waits until the runs of removed schedules have ended"))
 			}
 			job, stored := f.View.Job(key)
 			if _, owned := f.View.Lease(key); !owned || !stored || job.Schedule == nil {

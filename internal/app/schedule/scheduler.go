@@ -37,6 +37,8 @@ type Scheduler struct {
 	replan syncutil.Broadcast                   // the definitions have changed or the clock has stepped
 	tables []*Table                             // unchanged during Run
 
+	leaving atomic.Bool // all schedules were removed, and the Coordinator waits for their runs
+
 	mu     sync.Mutex           // serializes changes of defs
 	single map[string]*compiled // the schedules outside tables
 }
@@ -226,6 +228,7 @@ func (s *Scheduler) coordinate(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	defer s.leaving.Store(false)
 	done := make(chan error, 1)
 	go func() { done <- co.Run(ctx) }()
 	tick := time.NewTicker(time.Second)
@@ -250,6 +253,7 @@ func (s *Scheduler) coordinate(ctx context.Context) error {
 			names = next
 			if err := co.Update(group(names)); err != nil { // the group is empty
 				cancel()
+				s.leaving.Store(true)
 			}
 		}
 	}
