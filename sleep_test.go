@@ -93,3 +93,37 @@ func TestLease_SleepEndsWithEitherContext(t *testing.T) {
 		}
 	})
 }
+
+func TestLease_SleepThatADrainEndsLosesAScheduledRun(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		var began, finished atomic.Int32
+		app, retry := c.Node(0).App(), func(c *miwnode.ScheduleConfig) { c.RetryLost = 1 }
+		app.Schedule("sleeps", "* * * * *", func(ctx context.Context, r miwnode.ScheduleRun) error {
+			if began.Add(1); r.Lease.Sleep(ctx, 10*time.Second) {
+				finished.Add(1)
+			}
+			return nil
+		}, retry)
+		app.Schedule("watches", "* * * * *", func(_ context.Context, r miwnode.ScheduleRun) error {
+			began.Add(1)
+			<-r.Lease.Draining()
+			return nil // a success, as in 0.3.0
+		}, retry)
+		c.Node(0).Go(app.Run)
+		c.Until(2*time.Minute, "both runs to begin", func() bool { return began.Load() == 2 })
+		c.Drain(0)
+		time.Sleep(3 * time.Second)
+		c.Undrain(0)
+		time.Sleep(20 * time.Second)
+		for name, lost := range map[string]uint64{"sleeps": 1, "watches": 0} {
+			if job, _ := c.Node(0).View().Job("schedules/" + name); job.Schedule.Lost != lost || job.Schedule.Succeeded != 1 {
+				t.Errorf("%s has the record %v, want %d lost and 1 succeeded", name, job.Schedule, lost)
+			}
+		}
+		if finished.Load() != 1 {
+			t.Errorf("the work has finished %d times, want 1", finished.Load())
+		}
+		wantAttention(t, c)
+	})
+}

@@ -38,6 +38,7 @@ type Lease struct {
 	cancel   context.CancelCauseFunc
 	draining chan struct{} // closed when the work is asked to finish
 	watched  atomic.Bool   // Draining was called, or Sleep has reported the drain
+	woken    atomic.Bool   // Sleep has reported the drain
 	handle   *handle       // nil if a Runner manages the lease
 	pulse    stall.Pulse
 
@@ -97,6 +98,8 @@ func (l *Lease) Heartbeat() {
 //
 // The StallTimeout is suspended during the wait and restarts after it. Call Sleep only from the
 // goroutine that does the work: in another one, it would hide a stall.
+//
+// A scheduled run that returns nil after Sleep has reported a drain counts as lost.
 func (l *Lease) Sleep(ctx context.Context, d time.Duration) bool {
 	if l == nil {
 		return syncutil.Sleep(ctx, d) == nil && ctx.Err() == nil
@@ -106,6 +109,7 @@ func (l *Lease) Sleep(ctx context.Context, d time.Duration) bool {
 	}
 	if syncutil.IsClosed(l.draining) {
 		l.watched.Store(true)
+		l.woken.Store(true)
 	}
 	return false
 }

@@ -107,6 +107,9 @@ func (e *run) SawDrain() bool {
 	return watches && syncutil.IsClosed(e.lease.draining)
 }
 
+// WokenByDrain implements runwatch.Run.
+func (e *run) WokenByDrain() bool { return e.lease.woken.Load() }
+
 // killMargin returns how long after the kill timeout the run counts as stuck. External work is
 // killed only at that timeout, and needs time to end.
 func (e *run) killMargin() time.Duration {

@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"time"
 
@@ -47,7 +48,9 @@ func (s *Scheduler) hold(ctx context.Context, w coord.Workload, l *coord.Lease) 
 		replan, view := s.replan.Wait(), s.c.View()
 		// This comes before the drain, because a claimed run that is not started is lost.
 		if run, total := openRun(view, l.Key()); run != nil {
-			if err := h.execute(ctx, run, total); err != nil {
+			if err := h.execute(ctx, run, total); errors.Is(err, errDrained) {
+				break
+			} else if err != nil {
 				return err
 			}
 			continue

@@ -23,6 +23,9 @@ const (
 	stuckDelay = time.Second
 )
 
+// errDrained ends a holder, without a failure, whose run has stopped early for a drain.
+var errDrained = errors.New("a drain ended Lease.Sleep")
+
 // execute starts the run that this holder has claimed, records its outcome and waits until it has
 // returned. It records nothing for an interrupted run: the end of the lease, which follows, closes
 // it as lost.
@@ -65,6 +68,9 @@ func (h *holder) execute(ctx context.Context, open *fsm.JobRun, total uint64) er
 // abandon makes the lease of an interrupted run end. Usually it is about to be lost. If a late
 // renewal has saved it, abandon returns an error, which releases it.
 func abandon(ctx context.Context) error {
+	if runwatch.WokenByDrain(ctx) {
+		return errDrained
+	}
 	if syncutil.Sleep(ctx, retryDelay) != nil {
 		return nil
 	}
@@ -88,6 +94,9 @@ func (h *holder) record(ctx context.Context, log *slog.Logger, err error) (inter
 			log = log.With("error", err)
 		}
 		log.Warn("scheduled run interrupted", "cause", cmp.Or(context.Cause(ctx), runwatch.ErrInterrupted))
+		return true
+	case err == nil && runwatch.WokenByDrain(ctx):
+		log.Warn("scheduled run interrupted", "cause", errDrained)
 		return true
 	case err != nil:
 		if p, ok := errors.AsType[*usercode.PanicError](err); ok {

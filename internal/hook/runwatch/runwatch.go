@@ -20,6 +20,7 @@ type Run interface {
 	Cancellation(ctx context.Context, exit bool) (returned func())
 	External()
 	SawDrain() bool
+	WokenByDrain() bool
 }
 
 type key struct{}
@@ -58,6 +59,12 @@ func External(ctx context.Context) {
 func SawDrain(ctx context.Context) bool {
 	r, ok := ctx.Value(key{}).(Run)
 	return ok && r.SawDrain()
+}
+
+// WokenByDrain reports whether Lease.Sleep has told the work to stop because of a drain.
+func WokenByDrain(ctx context.Context) bool {
+	r, ok := ctx.Value(key{}).(Run)
+	return ok && r.WokenByDrain()
 }
 
 // drainedCall is a call within a run that can be asked to finish while its lease is not draining.
