@@ -91,27 +91,21 @@ func TestConfig_SecretFile(t *testing.T) {
 func TestFromEnv_ValuesFromEnvFiles(t *testing.T) {
 	t.Chdir(t.TempDir())
 	volume, secret := t.TempDir(), strings.Repeat("0123456789abcdef", 4)
-	if err := os.Mkdir(volume+" # in use", 0o700); err != nil {
-		t.Fatal(err)
-	}
-	for _, c := range []struct{ others, name, value, refusal, warning, join string }{
+	for _, c := range []struct{ name, value, refusal, warning, join string }{
 		{name: "MIW_DATA_DIR", value: volume},
 		{name: "MIW_DATA_DIR", value: volume + "#1"},
-		{name: "MIW_DATA_DIR", value: `"` + volume + `/node"`, refusal: "would not be in " + volume},
-		{name: "MIW_DATA_DIR", value: "'" + volume + "' # the volume", refusal: "would not be in " + volume},
-		{name: "MIW_DATA_DIR", value: volume + "\t# the volume", refusal: "would not be in " + volume},
-		{name: "MIW_DATA_DIR", value: volume + " # in use", warning: "start it once with MIW_MOVED"},
-		{name: "MIW_DATA_DIR", value: volume + " #2", warning: "includes its text after #"},
-		{name: "MIW_DATA_DIR", value: volume + "\r", warning: "white space"},
-		{name: "MIW_DATA_DIR", value: `"` + volume + `"`, others: "MIW_EPHEMERAL=true", warning: "includes its quotes"},
-		{name: "MIW_ZONE", value: `"a"`, warning: "includes its quotes"},
+		{name: "MIW_DATA_DIR", value: `"` + volume + `"`, warning: "outside the intended volume"},
+		{name: "MIW_DATA_DIR", value: "'" + volume + "' # the volume", warning: "including the quotes"},
+		{name: "MIW_DATA_DIR", value: volume + "\t# the volume", warning: "including the text after #"},
+		{name: "MIW_DATA_DIR", value: volume + "\r", warning: "including the white space"},
+		{name: "MIW_ZONE", value: `"a"`, warning: "including the quotes"},
 		{name: "MIW_SECRET", value: `"` + secret + `"`, refusal: "has a quote"},
 		{name: "MIW_SECRET", value: secret + " # rotated", refusal: "MIW_SECRET: "},
 		{name: "MIW_JOIN", value: "127.0.0.2 # not localhost\n127.0.0.3", warning: "which is ignored", join: "127.0.0.2,127.0.0.3"},
 		{name: "MIW_JOIN", value: " # localhost", warning: "cannot be a host name", join: "#,localhost"}, // without addresses it would bootstrap
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			setEnv(t, c.others)
+			setEnv(t, "")
 			t.Setenv(c.name, c.value)
 			cfg, warnings, err := configure([]func(*Config){FromEnv()})
 			logged := strings.Join(warnings, "\n")

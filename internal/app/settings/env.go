@@ -1,19 +1,18 @@
 package settings
 
 import (
+	"fmt"
 	"path/filepath"
 	"regexp"
 	"strings"
-
-	"github.com/miwnode/miwnode/node"
 )
 
 // Unlike a shell, docker run --env-file and kubectl --from-env-file keep the quotes and the
 // trailing comment of a value. systemd's EnvironmentFile keeps the comment.
 var (
-	quoted          = regexp.MustCompile(`^\s*(?:"(.*)"|'(.*)')\s*(?:#.*)?$`)
+	quoted          = regexp.MustCompile(`^\s*(".*"|'.*')\s*(#.*)?$`)
 	possibleComment = regexp.MustCompile(`\s#`)
-	comment         = regexp.MustCompile(`[ \t]+#[ \t].*`) // does not match "project #2"
+	comment         = regexp.MustCompile(`[ \t]+#[ \t].*`) // in "a, #b, c", the last host still counts
 )
 
 const envFileAdvice = "in an env file, write values without quotes, and comments on lines of their own"
@@ -32,41 +31,27 @@ func (s Setting) fromEnv(value string) Value {
 	return r
 }
 
-// envFileNotes reports what an env file has probably left in a value.
+// envFileNotes reports what an env file has probably left in a value. The value stays as it is:
+// a node may have its state under that name, and clients look for its socket there.
 func envFileNotes(variable, value string) []string {
 	var what string
+	isDataDir := variable == "MIW_DATA_DIR"
 	switch {
 	case quoted.MatchString(value):
-		what = "quotes"
+		what = "the quotes"
 	case possibleComment.MatchString(value):
-		what = "text after #"
-	case value != strings.TrimSpace(value) && variable == "MIW_DATA_DIR":
-		return []string{variable + " begins or ends with white space, which is part of the path: remove it"}
+		what = "the text after #"
+	case isDataDir && value != strings.TrimSpace(value):
+		what = "the white space"
 	default:
 		return nil
 	}
-	return []string{"the value of " + variable + " includes its " + what + ": " + envFileAdvice}
-}
-
-// checkDataDirVariable refuses to create a persistent data directory beside the one that MIW_DATA_DIR
-// clearly means. A directory that exists stays in use, because it may hold the node's state.
-func (b *Builder) checkDataDirVariable(c node.Config) {
-	if v := b.Values["data-dir"]; v.Origin != "MIW_DATA_DIR" || v.Text() != c.DataDir || c.Ephemeral {
-		return
+	note := fmt.Sprintf("%s is %.100q, including %s: %s", variable, value, what, envFileAdvice)
+	if isDataDir {
+		abs, _ := filepath.Abs(value)
+		note += fmt.Sprintf("; the data directory is %q, which may be outside the intended volume, so move any state in it before you correct the variable", abs)
 	}
-	meant := comment.ReplaceAllString(c.DataDir, "")
-	mistaken := meant != c.DataDir && fileExists(meant)
-	if m := quoted.FindStringSubmatch(c.DataDir); m != nil {
-		meant = m[1] + m[2]
-		mistaken = filepath.IsAbs(meant) || fileExists(meant)
-	}
-	switch {
-	case !mistaken:
-	case fileExists(c.DataDir):
-		b.Notef("data-dir", "has put the state in %q: before you correct the variable, stop the node and move the state to %s, then start it once with --moved", c.DataDir, meant)
-	default:
-		b.Errorf("data-dir", "is %q, so the state would not be in %s: %s", c.DataDir, meant, envFileAdvice)
-	}
+	return []string{note}
 }
 
 func splitEnv(k Kind, value string) []string {

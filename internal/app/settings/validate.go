@@ -30,7 +30,6 @@ func (b *Builder) Validate(c service.Config) {
 			}
 		}
 	}
-	b.checkDataDirVariable(c.Node)
 	c.Node.Insecure = c.Node.Insecure || b.unreadCreds // Apply has reported them
 	b.AddFieldErrors(c.Node.Validate())
 	apiErr := c.API.Validate()
