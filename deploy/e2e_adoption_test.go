@@ -43,7 +43,7 @@ func testAdoption(n *namespace) {
 	n.deployRelease(0, serviceWithoutMiwnode)
 	stopWatching := n.watchReadyPods(3)
 	defer stopWatching()
-	n.deployRelease(1, guide("Release 1: take both locks"))
+	n.deployRelease(1, guide("Kubernetes"))
 	cluster := n.clusterID()
 	n.sh(`kubectl patch $W -p '{"spec": {"minReadySeconds": 0}}'`) // from here on, only the probe paces a rollout
 	n.deployRelease(2, guide("Release 2: drop the old lock"))

@@ -13,7 +13,7 @@ import (
 // orchestrator starts none if it has killed the old replicas of a deploy after the new ones were ready.
 const ReplacementWait = 3 * time.Minute
 
-var errNoReplacement = errors.New("the join names list no new replica that is not ready, so they may be filtered by health; start another replica")
+var errNoReplacement = errors.New("no replacement is listed; start another replica, which shows that the join names are not filtered by health")
 
 func (s Survey) checkReplacement() error {
 	if !slices.ContainsFunc(s.nodes(true), (*nodepb.SurveyReply).GetReplacement) {
