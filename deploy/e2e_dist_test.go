@@ -5,6 +5,7 @@ package deploy
 import (
 	"bytes"
 	"cmp"
+	"debug/buildinfo"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -34,6 +35,7 @@ func TestE2EDist(t *testing.T) {
 	binary := filepath.Join(unpacked, "miwnode")
 
 	t.Run("archive", func(t *testing.T) { checkBinary(t, binary, version) })
+	t.Run("licenses", func(t *testing.T) { testLicenses(t, unpacked) })
 	t.Run("wheel", func(t *testing.T) { testWheel(t, binary, version) })
 	t.Run("deb", func(t *testing.T) { testDebianPackage(t, version) })
 	t.Run("modules", func(t *testing.T) { testGoModules(t, release) })
@@ -109,6 +111,24 @@ func startInstalled(t *testing.T, binary string) (env []string) {
 	return env
 }
 
+// testLicenses compares the notices of an unpacked archive with the modules in its binary.
+func testLicenses(t *testing.T, dir string) {
+	info, err := buildinfo.ReadFile(filepath.Join(dir, "miwnode"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := []string{"Mozilla Public License, version 2.0", "--- COPYRIGHT ---", "--- internal/github.com/golang/gddo/LICENSE ---"}
+	for _, module := range info.Deps {
+		want = append(want, "Source: https://pkg.go.dev/"+module.Path+"@"+module.Version)
+	}
+	notices := read(t, filepath.Join(dir, "THIRD_PARTY_LICENSES"))
+	for _, text := range want {
+		if !strings.Contains(notices, text) {
+			t.Errorf("THIRD_PARTY_LICENSES lacks %q", text)
+		}
+	}
+}
+
 func testWheel(t *testing.T, binary, version string) {
 	system, venv := cmp.Or(os.Getenv("PYTHON"), "python3"), t.TempDir()
 	python := filepath.Join(venv, "bin", "python")
@@ -149,12 +169,16 @@ func testDebianPackage(t *testing.T, version string) {
 	work := "miwnode exec" + unitDataDir + " --key job -- sh -c '" + printLease + "'"
 	checkLease(t, h.sh(t, work), "job")
 
-	// dpkg treats a second installation as an upgrade.
+	// dpkg treats a second installation as an upgrade. Ubuntu then runs needrestart in automatic mode.
+	const needrestart = "needrestart -l -r a"
 	const state = "cat /etc/miwnode/env; systemctl show miwnode -p MainPID,UnitFileState"
 	before := h.sh(t, state)
-	h.sh(t, "dpkg -i miwnode.deb")
+	h.sh(t, "dpkg -i miwnode.deb; "+needrestart)
 	if after := h.sh(t, state); after != before {
 		t.Errorf("an upgrade changed the configuration or the process from\n%s\nto\n%s", before, after)
+	}
+	if h.sh(t, "rm /etc/needrestart/conf.d/miwnode.conf; "+needrestart); h.sh(t, state) == before {
+		t.Error("needrestart does not restart the node even without the package's exception")
 	}
 	h.sh(t, "systemctl restart miwnode")
 	checkLease(t, h.sh(t, work), "job")

@@ -19,7 +19,7 @@ import (
 // from packages if Docker does not have it yet.
 func hostImage(t *testing.T) string {
 	const system = "--variant=minbase --include=containerd,runc,containernetworking-plugins," +
-		"iptables,iproute2,procps,openssl,mount,systemd,systemd-sysv,dbus bookworm"
+		"iptables,iproute2,procps,openssl,mount,systemd,systemd-sysv,dbus,perl,needrestart bookworm"
 	run(t, nil, "docker", "version")
 	image := fmt.Sprintf("miwnode-e2e-host:%.6x", sha256.Sum256([]byte(system)))
 	if _, err := try(nil, "docker", "image", "inspect", image); err != nil {

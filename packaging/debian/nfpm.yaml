@@ -20,6 +20,7 @@ contents:
   - {src: miwnode, dst: /usr/bin/miwnode}
   - {src: deploy/miwnode.service, dst: /usr/lib/systemd/system/miwnode.service}
   - {src: debian/env, dst: /etc/miwnode/env, type: config}
+  - {src: debian/needrestart.conf, dst: /etc/needrestart/conf.d/miwnode.conf, type: config}
   - {src: completions/miwnode.bash, dst: /usr/share/bash-completion/completions/miwnode}
   - {src: completions/_miwnode, dst: /usr/share/zsh/vendor-completions/_miwnode}
   - {src: completions/miwnode.fish, dst: /usr/share/fish/vendor_completions.d/miwnode.fish}
