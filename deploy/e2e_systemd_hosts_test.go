@@ -31,6 +31,7 @@ func bootHosts(t *testing.T, image, dir string, n int) (hosts systemdHosts) {
 		t.Cleanup(func() { run(t, nil, "docker", "rm", "--force", "--volumes", name) })
 		run(t, nil, "docker", "create", "--name", name, "--network", network, "--network-alias=miwnode.internal",
 			"--cgroupns=private", "--cap-add=SYS_ADMIN", "--security-opt=seccomp=unconfined", "--env=container=docker",
+			"--security-opt=apparmor=unconfined", // Docker's profile denies the mounts of boot.sh and systemd
 			"--stop-signal=SIGRTMIN+3", "--tmpfs=/run", "--tmpfs=/tmp", "--volume=/var", "--volume="+dir+":/srv", "--workdir=/srv",
 			image, "sh", "boot.sh")
 		hosts = append(hosts, systemdHost(name))
