@@ -161,15 +161,17 @@ func (p *project) addSingleton() {
 
 // configure adds lines to the service of compose.yaml, and takes the project down after the test.
 func (p *project) configure(lines ...string) {
+	p.configureFile("compose.yaml", []string{"node"}, lines...)
+}
+
+// configureFile is configure for the services of any Compose file.
+func (p *project) configureFile(file string, services []string, lines ...string) {
 	t := p.t
-	override := write(t, filepath.Join(t.TempDir(), "override.yaml"), fmt.Sprintf(`
-services:
-  node:
-    %s
-networks:
-  default: {internal: true}
-`, strings.Join(lines, "\n    ")))
-	p.command = append(p.command, "-p", p.name, "-f", "compose.yaml", "-f", override)
+	override := "networks:\n  default: {internal: true}\nservices:\n"
+	for _, service := range services {
+		override += fmt.Sprintf("  %s:\n    %s\n", service, strings.Join(lines, "\n    "))
+	}
+	p.command = append(p.command, "-p", p.name, "-f", file, "-f", write(t, filepath.Join(t.TempDir(), "override.yaml"), override))
 	t.Cleanup(func() {
 		if p.remember(); t.Failed() {
 			for id, log := range p.logs {
