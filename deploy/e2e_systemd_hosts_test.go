@@ -32,6 +32,7 @@ func bootHosts(t *testing.T, image, dir string, n int) (hosts systemdHosts) {
 		run(t, nil, "docker", "create", "--name", name, "--network", network, "--network-alias=miwnode.internal",
 			"--cgroupns=private", "--cap-add=SYS_ADMIN", "--security-opt=seccomp=unconfined", "--env=container=docker",
 			"--security-opt=apparmor=unconfined", // Docker's profile denies the mounts of boot.sh and systemd
+			"--cap-add=SYS_PTRACE",               // needrestart reads /proc/PID/exe of other users
 			"--stop-signal=SIGRTMIN+3", "--tmpfs=/run", "--tmpfs=/tmp", "--volume=/var", "--volume="+dir+":/srv", "--workdir=/srv",
 			image, "sh", "boot.sh")
 		hosts = append(hosts, systemdHost(name))
