@@ -25,6 +25,7 @@ func TestE2EKubernetes(t *testing.T) {
 			t.Run(kind+"/twelve", func(t *testing.T) { testTwelve(newNamespace(t, host, kind, "")) })
 		}
 	})
+	t.Run("spread", func(t *testing.T) { testSpread(t, startKubeHost(t, files, false)) })
 	for name, dnsCache := range map[string]bool{"cached": true, "direct": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -53,7 +54,10 @@ func TestE2EKubernetes(t *testing.T) {
 						add("slow-drain", testSlowDrain)
 						if kind == "statefulset" {
 							add("recovery", testRecovery)
+							add("pod-down", testPodDown)
 						}
+						add("upgrade", testManifestUpgrade)
+						add("assigned-user", testAssignedUser)
 						add("bad-release", testBadRelease)
 						add("dead-host", testDeadHost)
 						add("crash", testCrash)
@@ -197,7 +201,10 @@ func testDeadHost(n *namespace) {
 func testBadRelease(n *namespace) {
 	n.install(3)
 	cluster := n.clusterID()
-	n.sh("kubectl rollout status $W; kubectl set image $W miwnode=" + n.host.image + ":crash")
+	n.sh(rollOut() + "kubectl set image $W miwnode=" + n.host.image + ":crash")
+	if n.persistent() {
+		n.sh(stuckRollout(70))
+	}
 	n.await("the release to crash twice", func() error {
 		bad := slices.DeleteFunc(n.pods(), func(p corev1.Pod) bool { return !strings.HasSuffix(p.Spec.Containers[0].Image, ":crash") })
 		if len(bad) > 1 {

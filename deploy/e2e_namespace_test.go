@@ -27,14 +27,9 @@ func newNamespace(t *testing.T, host *kubeHost, kind, suffix string) *namespace 
 	n := &namespace{t: t, host: host, kind: kind, name: kind + "-" + path.Base(t.Name()) + suffix}
 	n.dir = host.state + "/" + n.name
 	run(t, nil, "mkdir", "-p", n.dir+"/deploy/kubernetes")
-	for _, file := range []string{kind, "recovery"} {
-		file = "kubernetes/" + file + ".yaml"
-		write(t, n.dir+"/deploy/"+file, replace(t, read(t, file), "image: miwnode", "image: "+host.image+":readme"))
-	}
-	n.edit("cpu: 100m", "cpu: 10m") // so that all scenarios fit on two cores
-	n.edit("env:\n", `env:
-            - {name: MIW_LOG_FORMAT, value: json}
-            - {name: MIW_LOG_LEVEL, value: debug}`+"\n")
+	write(t, n.dir+"/deploy/kubernetes/recovery.yaml", replace(t, read(t, "kubernetes/recovery.yaml"), "image: miwnode", "image: "+host.image+":readme"))
+	run(t, nil, "cp", "kubernetes/rollout.sh", n.dir+"/deploy/kubernetes")
+	n.useManifest(read(t, n.manifest()))
 	n.sh("kubectl create namespace " + n.name)
 	if n.persistent() {
 		n.sh(`for i in $(seq 12); do mkdir volume$i; echo "---
@@ -58,15 +53,28 @@ func (n *namespace) persistent() bool { return n.kind == "statefulset" }
 
 func (n *namespace) history() history { return n.host.history(n.t, n.name) }
 
+// manifest returns the path of the manifest below deploy/.
+func (n *namespace) manifest() string { return "kubernetes/" + n.kind + ".yaml" }
+
+// useManifest replaces the namespace's copy of the manifest, and adapts it to the test.
+func (n *namespace) useManifest(text string) {
+	write(n.t, n.dir+"/deploy/"+n.manifest(), text)
+	n.edit("image: miwnode", "image: "+n.host.image+":readme")
+	n.edit("cpu: 100m", "cpu: 10m") // so that all scenarios fit on two cores
+	n.edit("env:\n", `env:
+            - {name: MIW_LOG_FORMAT, value: json}
+            - {name: MIW_LOG_LEVEL, value: debug}`+"\n")
+}
+
 // edit changes the namespace's copy of the manifest.
 func (n *namespace) edit(old, replacement string) {
-	file := n.dir + "/deploy/kubernetes/" + n.kind + ".yaml"
+	file := n.dir + "/deploy/" + n.manifest()
 	write(n.t, file, replace(n.t, read(n.t, file), old, replacement))
 }
 
 // try runs a script on the host, with the variables that the runbook defines.
 func (n *namespace) try(script string) (string, error) {
-	prelude := fmt.Sprintf("kubectl() { command kubectl -n %s \"$@\"; }\n%s", n.name, n.documented("Runbook"))
+	prelude := fmt.Sprintf("kubectl() { command kubectl -n %s \"$@\"; }; export -f kubectl\n%s", n.name, n.documented("Runbook"))
 	return try(nil, "docker", "exec", "-w", "/state/"+n.name, n.host.container, "nice", "bash", "-euo", "pipefail", "-c", prelude+script)
 }
 
@@ -238,6 +246,14 @@ func (n *namespace) victims(count int) []corev1.Pod {
 }
 
 // The following functions return scripts.
+
+// rollOut fails if the rollout does not finish.
+func rollOut() string { return "deploy/kubernetes/rollout.sh $W\n" }
+
+// stuckRollout fails unless the rollout of a StatefulSet gives up after that many seconds.
+func stuckRollout(seconds int) string {
+	return fmt.Sprintf("if WAIT=%d deploy/kubernetes/rollout.sh $W 2>stderr; then exit 1; fi; cat stderr; grep 'no progress' stderr\n", seconds)
+}
 
 func scaleTo(replicas int) string { return fmt.Sprintln("kubectl scale $W --replicas", replicas) }
 

@@ -57,6 +57,9 @@ func TestStatefulSet(t *testing.T) {
 	if s.Spec.PodManagementPolicy != appsv1.ParallelPodManagement || s.Spec.ServiceName != service.Name {
 		t.Errorf("policy %q and service %q, want Parallel and %q", s.Spec.PodManagementPolicy, s.Spec.ServiceName, service.Name)
 	}
+	if s.Spec.UpdateStrategy.Type != appsv1.OnDeleteStatefulSetStrategyType {
+		t.Error("a rolling update would stop a pod while another is down")
+	}
 }
 
 func TestRecoveryJob(t *testing.T) {

@@ -50,11 +50,12 @@ spec:
       labels:
         app.kubernetes.io/name: miwnode
     spec:
-      # --drain-timeout, --kill-timeout and the handover of worker code and the vote
-      terminationGracePeriodSeconds: 90
+      # preStop, --drain-timeout, --kill-timeout and the handover of worker code and the vote
+      terminationGracePeriodSeconds: 95
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
+        # On OpenShift, which assigns these three IDs itself, delete them.
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
@@ -67,6 +68,20 @@ spec:
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: miwnode
+          # Without this, the pods that a rollout is about to stop would count too.
+          matchLabelKeys: [pod-template-hash]
+      # Spreads the pods over zones. With a second constraint above instead, the scheduler would
+      # ignore both on hosts that have no zone label.
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: miwnode
+                matchLabelKeys: [pod-template-hash]
       containers:
         - name: miwnode
           image: miwnode
@@ -85,8 +100,8 @@ spec:
             - {name: MIW_BOOTSTRAP_EXPECT, value: "3"}
             - {name: MIW_EPHEMERAL, value: "true"}
             # Pods that are deleted with --force leave DNS at once, but can go on draining. A new
-            # cluster waits for them: keep this above --drain-timeout + --kill-timeout.
-            - {name: MIW_BOOTSTRAP_GRANT_DELAY, value: 40s}
+            # cluster waits for them: keep this above preStop + --drain-timeout + --kill-timeout.
+            - {name: MIW_BOOTSTRAP_GRANT_DELAY, value: 45s}
             # Recovers once a lost majority has been replaced. It takes a pod that has left DNS to
             # be stopping, so never force-delete the pods of a host that may still be running.
             - {name: MIW_AUTO_RECOVER, value: 60s}
@@ -106,6 +121,9 @@ spec:
             httpGet: {path: /healthz, port: health}
             timeoutSeconds: 5
             failureThreshold: 6
+          # Delays SIGTERM until proxies have stopped sending requests to the pod.
+          lifecycle:
+            preStop: {sleep: {seconds: 5}}
           resources:
             requests: {cpu: 100m, memory: 128Mi}
           securityContext:

@@ -16,6 +16,7 @@ spec:
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
+        # On OpenShift, which assigns these three IDs itself, delete them.
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532

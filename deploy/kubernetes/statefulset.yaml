@@ -41,6 +41,9 @@ spec:
   serviceName: miwnode
   # With OrderedReady, the first pod would wait forever for a quorum.
   podManagementPolicy: Parallel
+  # Run rollout.sh after each change. With Parallel, a RollingUpdate would stop a pod while another
+  # is down, and before Kubernetes 1.34 ignore minReadySeconds. The null clears an earlier default.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   selector:
     matchLabels:
       app.kubernetes.io/name: miwnode
@@ -49,11 +52,12 @@ spec:
       labels:
         app.kubernetes.io/name: miwnode
     spec:
-      # --drain-timeout, --kill-timeout and the handover of worker code and the vote
-      terminationGracePeriodSeconds: 90
+      # preStop, --drain-timeout, --kill-timeout and the handover of worker code and the vote
+      terminationGracePeriodSeconds: 95
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
+        # On OpenShift, which assigns these three IDs itself, delete them.
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
@@ -66,6 +70,17 @@ spec:
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: miwnode
+      # Spreads the pods over zones. With a second constraint above instead, the scheduler would
+      # ignore both on hosts that have no zone label.
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: miwnode
       containers:
         - name: miwnode
           image: miwnode
@@ -98,6 +113,9 @@ spec:
             httpGet: {path: /healthz, port: health}
             timeoutSeconds: 5
             failureThreshold: 6
+          # Delays SIGTERM until proxies have stopped sending requests to the pod.
+          lifecycle:
+            preStop: {sleep: {seconds: 5}}
           resources:
             requests: {cpu: 100m, memory: 128Mi}
           securityContext:

@@ -1,0 +1,55 @@
+#!/usr/bin/env bash
+# Replaces the outdated pods of a StatefulSet, each only while all others have been ready for
+# minReadySeconds. For a Deployment, it waits for Kubernetes to replace them. See docs/kubernetes.md.
+#
+# WAIT is the number of seconds that each pod of a StatefulSet may take.
+set -euo pipefail
+: "${WAIT:=600}"
+
+fail() {
+	echo "rollout stopped: $*" >&2
+	exit 1
+}
+
+[[ ${1-} = */* ]] || fail "usage: $0 statefulset/NAME [flags of kubectl]"
+[[ $WAIT =~ ^[1-9][0-9]*$ ]] || fail "WAIT is $WAIT, but must be a number of seconds"
+workload=$1
+shift
+
+# shellcheck disable=SC2016 # the variables are those of the template
+spec=$(kubectl "$@" get "$workload" -o go-template='{{.metadata.namespace}} {{range $k, $v := .spec.selector.matchLabels}}{{$k}}={{$v}},{{end}} {{.spec.updateStrategy.type}}')
+read -r namespace selector strategy <<<"$spec"
+if [ "$strategy" != OnDelete ]; then
+	kubectl "$@" rollout status "$workload"
+	exit
+fi
+
+evicted=
+deadline=$((SECONDS + WAIT))
+while ((SECONDS < deadline)) && sleep 5; do
+	status=$(kubectl "$@" get "$workload" -o jsonpath='{.metadata.generation},{.status.observedGeneration},{.spec.replicas},{.status.availableReplicas},{.status.updatedReplicas},{.status.updateRevision}')
+	IFS=, read -r generation observed replicas available updated revision <<<"$status"
+	((generation == observed)) || continue
+	if ((updated == replicas && available == replicas)); then
+		echo "$workload is up to date"
+		exit
+	fi
+
+	# An outdated pod that is not ready comes first, as after a failed release. Then the highest ordinal.
+	outdated=$(kubectl "$@" get pods -l "${selector}controller-revision-hash,controller-revision-hash!=$revision" \
+		-o jsonpath='{range .items[*]}{.status.conditions[?(@.type=="Ready")].status},{.metadata.name},{.metadata.uid}{"\n"}{end}' | sort -t , -k 1,1 -k 2,2Vr)
+	IFS=, read -r ready pod uid <<<"$outdated"
+	[[ -n $pod && $uid != "$evicted" ]] || continue
+	needed=$replicas
+	[ "$ready" = True ] || needed=$((replicas - 1))
+	((available >= needed)) || continue
+
+	# Unlike a deletion, an eviction obeys the PodDisruptionBudget, so a host may be drained meanwhile.
+	if printf '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%s"}}' "$pod" |
+		kubectl "$@" create --raw "/api/v1/namespaces/$namespace/pods/$pod/eviction" -f - >/dev/null; then
+		echo "replacing $pod"
+		evicted=$uid deadline=$((SECONDS + WAIT))
+	fi
+done
+kubectl "$@" get pods -l "${selector%,}" >&2
+fail "no progress in $WAIT s; repair the pods that do not stay ready, or roll back, and try again"
