@@ -47,7 +47,7 @@ func miwnode() string { return filepath.Join(buildDir, "miwnode") }
 
 // try runs a command with env in place of the caller's MIW_ variables and returns its standard output.
 func try(env []string, args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute) // a rollout takes over a minute for each pod
 	defer cancel()
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Env = append(slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "MIW_") }), env...)

@@ -40,6 +40,7 @@ while ((SECONDS < deadline)) && sleep 5; do
 		-o jsonpath='{range .items[*]}{.status.conditions[?(@.type=="Ready")].status},{.metadata.name},{.metadata.uid}{"\n"}{end}' | sort -t , -k 1,1 -k 2,2Vr)
 	IFS=, read -r ready pod uid <<<"$outdated"
 	[[ -n $pod && $uid != "$evicted" ]] || continue
+	((updated + $(wc -l <<<"$outdated") == replicas)) || continue # the status lags behind the pods
 	needed=$replicas
 	[ "$ready" = True ] || needed=$((replicas - 1))
 	((available >= needed)) || continue
