@@ -126,7 +126,7 @@ deploy: ## deploy/: Compose on the local Docker engine, the manifests, the syste
 kubernetes: ## the manifests and their runbook on a real Kubernetes in a container; RUN=regexp selects scenarios
 	cd deploy && $(GO) test -tags e2e -count=1 -timeout 2h -parallel 6 -v -run '^TestE2EKubernetes$$/$(RUN)'
 
-compose: ## automatic recovery with the Compose file on the local Docker engine; RUN=regexp selects scenarios
+compose: ## automatic recovery and rollouts with the Compose files on the local Docker engine; RUN=regexp selects scenarios
 	cd deploy && $(GO) test -tags e2e -count=1 -timeout 30m -parallel 6 -v -run '^TestE2ECompose$$/$(RUN)'
 
 systemd: ## the unit under a real systemd in three containers; RUN=regexp selects scenarios
@@ -171,8 +171,8 @@ dist: ## the release files of HEAD, in dist/: archives, Debian packages, the Pyt
 	VERSION='$(VERSION)' PLATFORMS='$(PLATFORMS)' PYTHON='$(PYTHON)' bash packaging/build
 
 # manpages.go compiles only as a part of cmd/miwnode, with modules that go.mod lacks.
-distlint: ## shellcheck and go vet on packaging/; shellcheck on .ci/cross
-	shellcheck .ci/cross packaging/build packaging/debian/p*
+distlint: ## shellcheck on the scripts, and go vet on packaging/
+	shellcheck .ci/cross deploy/*.sh deploy/kubernetes/*.sh packaging/build packaging/debian/p*
 	tmp=$$(mktemp -d) && trap 'rm -r "$$tmp"' EXIT && cp go.mod go.sum "$$tmp" && sed '/^\/\/go:build/d' packaging/manpages.go >"$$tmp/m.go" && \
 		echo "{\"Replace\": {\"cmd/miwnode/manpages.go\": \"$$tmp/m.go\"}}" >"$$tmp/overlay" && \
 		$(GO) vet -mod=mod -modfile="$$tmp/go.mod" -overlay="$$tmp/overlay" ./cmd/miwnode
