@@ -181,6 +181,10 @@ func (r *autoRecovery) waitReason() string {
 	return why
 }
 
+// signalDelay is how long before its graceful stop a replica may have left the join names. It covers
+// the preStop hook of the shipped manifests.
+const signalDelay = 5 * time.Second
+
 // limitUnlistedStop fails a voter that has been stopping for almost Config.AutoRecover, unless the join
 // names still list it. A graceful stop can take much longer than the drain, and a lease that is renewed
 // after that time could outlast the wait of a new generation.
@@ -191,7 +195,7 @@ func (r *autoRecovery) limitUnlistedStop(ctx context.Context) (end func()) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
-		for wait := n.cfg.AutoRecover - 2*discovery.Timeout; syncutil.Sleep(ctx, wait) == nil; wait = surveyInterval {
+		for wait := n.cfg.AutoRecover - signalDelay - 2*discovery.Timeout; syncutil.Sleep(ctx, wait) == nil; wait = surveyInterval {
 			lookup, cancel := context.WithTimeout(ctx, discovery.Timeout)
 			l := r.resolve(lookup, 0)
 			if cancel(); !l.listed && ctx.Err() == nil && slices.Contains(n.raft.Voters(), n.ident.ID) {

@@ -461,7 +461,8 @@ func TestAutoRecover_SlowStop(t *testing.T) {
 					}
 				}
 			}
-			if renewed > recoverAfter != listed {
+			const preStop = 5 * time.Second // a pod can leave DNS this long before its signal
+			if listed && renewed <= recoverAfter || !listed && preStop+renewed > recoverAfter {
 				t.Errorf("the last renewal came after %v", renewed)
 			}
 		})
