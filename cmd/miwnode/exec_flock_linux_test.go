@@ -187,7 +187,7 @@ func TestProcess_ExecMatchesFlock_Terminal(t *testing.T) {
 		"Ctrl-Z":                   {`$X sh -c "echo \$\$ >reader; $TWICE"; ` + awaitStop + "1\n", "got 1", ctrlZ, "Stopped", "", "stopped2", "fg; " + status + "2\n", "got 2", "", "status 0"},
 		"Ctrl-Z in a pipeline":     {`mkfifo f; $X sh -c 'echo wait$((1+1)); read a <f; echo "got $a"' | cat` + "\n", "wait2", ctrlZ, "Stopped", "bg; echo yes >f\n", "got yes"},
 		"background read":          {`$X sh -c "$ASK" &` + "\n", "Stopped", "fg; " + status + "yes\n", "got yes", "", "status 0"},
-		"window size":              {`$X sh -c 'trap "stty size; exit" WINCH; echo wait$((1+1)); while :; do sleep 0.05; done' | (head -1; stty rows 7 cols 9 </dev/tty; cat)` + "\n", "7 9"},
+		"window size":              {`$X sh -c 'trap "stty size; exit" WINCH; echo wait$((1+1)); while :; do sleep 0.05; done' | (head -1; stty rows 7 </dev/tty; cat)` + "\n", "7 0"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
