@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"sync"
 	"syscall"
@@ -21,9 +22,9 @@ func TestProcess_ReattachedVolume(t *testing.T) {
 		}
 		return strings.TrimSpace(string(out))
 	}
-	mount := func(image, dir string) (unmount func()) {
+	mount := func(image, dir string) (device string, unmount func()) {
 		t.Helper()
-		device := system("losetup", "--find", "--show", c.path(image))
+		device = system("losetup", "--find", "--show", c.path(image))
 		t.Cleanup(func() { _ = exec.Command("losetup", "--detach", device).Run() })
 		system("mkdir", "-p", c.path(dir))
 		system("mount", device, c.path(dir))
@@ -33,13 +34,13 @@ func TestProcess_ReattachedVolume(t *testing.T) {
 			}
 		})
 		t.Cleanup(unmount)
-		return unmount
+		return device, unmount
 	}
 	if _, err := os.Stat("/sys/block/loop0/diskseq"); err != nil {
 		t.Skip("needs loop devices and Linux 5.15")
 	}
 	system("mkfs.ext4", "-q", "-I", "256", c.path("volume.img"), "512M")
-	unmount := mount("volume.img", "a")
+	device, unmount := mount("volume.img", "a")
 	original := c.startNode("a/data", "--id", "n1", "--bind", "127.0.0.1:0")
 	original.signal(syscall.SIGSTOP)
 	system("sync", "-f", c.path("a"))
@@ -51,6 +52,11 @@ func TestProcess_ReattachedVolume(t *testing.T) {
 	original.signal(syscall.SIGTERM)
 	original.ends(0)
 	unmount()
+	// The unmount is lazy, and a mount namespace that another test creates has a copy of the mount.
+	eventually(t, "the kernel releases the file system", func() bool {
+		_, err := os.Stat("/sys/fs/ext4/" + filepath.Base(device))
+		return os.IsNotExist(err)
+	})
 	mount("volume.img", "a") // the first device is still attached, so this is another
 	c.startNode("a/data", "--id", "n1", "--bind", "127.0.0.1:0").says("reattached volume")
 }
