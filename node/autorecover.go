@@ -119,6 +119,7 @@ func (r *autoRecovery) follow(ctx context.Context, changed <-chan struct{}) {
 			r.n.log.Warn("automatic recovery was abandoned; the next leader tries again", "err", err)
 		}
 	case <-changed:
+	case <-r.wake:
 	case <-time.After(autorecover.RefreshInterval):
 		if !r.continuity.Holds() && r.n.raft.Leader() != r.n.ident.ID {
 			_, _ = r.survey(ctx, false) // so that a change of leader does not restart the wait of awaitCurrent

@@ -178,6 +178,16 @@ func TestAutoRecover_NoReplacement(t *testing.T) {
 			r.wantGrant(n)
 		})
 	}
+	for delay := range 5 {
+		recoveryTest(t, fmt.Sprint("the lost voters had just joined ", delay), 1, func(_ *testing.T, r *recovering) {
+			time.Sleep(time.Duration(delay) * time.Second)
+			deploy(r.Cluster, 0, 1, 2)
+			r.WaitReady()
+			r.crash(1, 2)
+			deploy(r.Cluster, 0)
+			r.wantBlocked(0, "restarts as a substitute")
+		})
+	}
 	recoveryTest(t, "the last replica that serves traffic stays", 1, func(t *testing.T, r *recovering) {
 		rollOut(r, 1)
 		for range 2 {
