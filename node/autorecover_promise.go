@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/autorecover"
@@ -79,7 +81,9 @@ func (r *autoRecovery) handleRecover(ctx context.Context, peer transport.Identit
 		return nil, fsm.Errorf(fsm.CodePermissionDenied, "node %s may not recover this node", peer.NodeID)
 	}
 	return &nodepb.PromiseReply{Given: true}, r.makePromise(ctx, a.Returning, func(log *nodepb.SurvivorLog) (*nodepb.RecoveryAttempt, error) {
-		if !recovery.Supersedes(a.ClusterId, r.n.ident.ClusterID()) {
+		mine := r.n.ident.ClusterID()
+		startsEmpty := r.n.View().Cluster().ID == "" && !recovery.Related(a.ClusterId, mine) // see initiate
+		if !startsEmpty && !recovery.Supersedes(a.ClusterId, mine) {
 			return nil, errors.New("it belongs to another cluster or a later generation")
 		}
 		return a, autorecover.CheckLog(a, log)
@@ -94,6 +98,11 @@ func (r *autoRecovery) initiate(ctx context.Context, s autorecover.Survey) error
 	var state *fsm.State
 	err := r.makePromise(ctx, s.Returning, func(log *nodepb.SurvivorLog) (_ *nodepb.RecoveryAttempt, err error) {
 		first := &fsm.InitCluster{ClusterId: s.Self.ClusterId, Version: n.cfg.immediateVersion, MaxSessionTtlMs: MaxSessionTTL.Milliseconds()}
+		if !s.Returning {
+			// Survivors that never received the state start an unrelated cluster. A later generation would
+			// make a replica that returns with the state discard it.
+			first.ClusterId = uuid.NewString()
+		}
 		if state, err = recovery.ReadStopped(n.dataDir, n.raft.Store, first); err != nil {
 			n.fail(err) // so that it gets replaced, and another survivor becomes the best
 			return nil, err

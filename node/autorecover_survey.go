@@ -16,6 +16,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/discovery"
 	"github.com/miwnode/miwnode/node/internal/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/protocol"
+	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/nodepb"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -72,7 +73,7 @@ func (r *autoRecovery) survey(ctx context.Context, leads bool) (s autorecover.Su
 			return autorecover.Response{Addr: addr, Node: s.Self}
 		}
 		reply := &nodepb.SurveyReply{}
-		err := r.call(ctx, discovery.Timeout, addr, protocol.MethodSurvey, &nodepb.SurveyRequest{Leads: leads}, reply)
+		err := r.call(ctx, discovery.Timeout, addr, protocol.MethodSurvey, &nodepb.SurveyRequest{Leads: leads, ClusterId: s.Self.ClusterId}, reply)
 		if errors.Is(err, fsm.ErrInvalidArgument) { // an older release
 			var peer transport.Identity
 			peer, err = n.identify(ctx, n.trans.Load(), addr)
@@ -111,7 +112,13 @@ func (r *autoRecovery) handleSurvey(ctx context.Context, q *nodepb.SurveyRequest
 	if q.Leads {
 		r.leaderSurveys.Add(1)
 	}
-	return r.describe(ctx, r.resolve(ctx, surveyInterval))
+	d, err := r.describe(ctx, r.resolve(ctx, surveyInterval))
+	// This response lets the leader of another cluster serve, so this node must check before it serves.
+	if err == nil && q.Leads && (d.NoQuorum || d.ClusterId == "") && !recovery.Related(q.ClusterId, d.ClusterId) {
+		err = r.continuity.Clear()
+		d.NoQuorum = d.NoQuorum && r.leaderless()
+	}
+	return d, err
 }
 
 // describe returns this node's part of a survey.

@@ -1593,6 +1593,7 @@ func (x *Generation) GetLeaderContactMs() int64 {
 type SurveyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Leads         bool                   `protobuf:"varint,1,opt,name=leads,proto3" json:"leads,omitempty"` // the caller is a leader that is about to serve
+	ClusterId     string                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1632,6 +1633,13 @@ func (x *SurveyRequest) GetLeads() bool {
 		return x.Leads
 	}
 	return false
+}
+
+func (x *SurveyRequest) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
 }
 
 type SurveyReply struct {
@@ -4248,9 +4256,11 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\tyields_to\x18\x02 \x01(\tR\byieldsTo\x12!\n" +
 	"\frecovered_by\x18\x03 \x01(\tR\vrecoveredBy\x12&\n" +
 	"\x0frecovered_at_ms\x18\x04 \x01(\x03R\rrecoveredAtMs\x12*\n" +
-	"\x11leader_contact_ms\x18\x05 \x01(\x03R\x0fleaderContactMs\"%\n" +
+	"\x11leader_contact_ms\x18\x05 \x01(\x03R\x0fleaderContactMs\"D\n" +
 	"\rSurveyRequest\x12\x14\n" +
-	"\x05leads\x18\x01 \x01(\bR\x05leads\"\xa8\x06\n" +
+	"\x05leads\x18\x01 \x01(\bR\x05leads\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x02 \x01(\tR\tclusterId\"\xa8\x06\n" +
 	"\vSurveyReply\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1c\n" +
 	"\tdirectory\x18\x02 \x01(\tR\tdirectory\x12\x12\n" +

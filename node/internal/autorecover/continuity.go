@@ -31,7 +31,7 @@ const (
 
 // Continuity records whether a node is continuous: no recovery can have happened without it. A
 // recovery needs the promise of every running survivor, so that holds unless the node has restarted
-// or promised since a leader last served it.
+// or promised since a leader last served it. It also ends when another cluster may have begun to serve.
 type Continuity struct {
 	Dir   *datadir.Dir
 	holds atomic.Bool
@@ -115,7 +115,7 @@ func (s Survey) CheckCurrent(members []string, view *fsm.View) (Evidence, error)
 	if vouched && s.Self.Listed {
 		return Vouched, nil
 	}
-	err, present := s.CheckComplete(), 0
+	err, present := cmp.Or(s.CheckComplete(), s.checkRivals()), 0
 	for _, n := range s.nodes(true) {
 		err = cmp.Or(err, s.checkAnswer(n))
 		if n.ClusterId == mine && slices.Contains(members, n.NodeId) {
@@ -143,8 +143,20 @@ func (s Survey) checkOtherGenerations() error {
 		switch {
 		case recovery.Supersedes(n.ClusterId, mine), n.Continuous && recovery.Supersedes(mine, n.ClusterId):
 			return fmt.Errorf("node %s at %s runs another generation", n.NodeId, n.Addr)
-		case recovery.Related(n.PromisedTo, mine) && n.PromisedTo != mine && (!s.Returning || n.PromisedTo != s.Self.PromisedTo):
+		case recovery.Related(n.ClusterId, mine) && n.PromisedTo != "" && n.PromisedTo != mine && (!s.Returning || n.PromisedTo != s.Self.PromisedTo):
 			return fmt.Errorf("node %s at %s awaits the outcome of a recovery", n.NodeId, n.Addr)
+		}
+	}
+	return nil
+}
+
+// checkRivals returns an error if another cluster may serve, or is being recovered. Rivals resolve a split
+// only while they reach each other, so both would serve if a partition began first.
+func (s Survey) checkRivals() error {
+	for _, n := range s.nodes(true) {
+		rival := n.AutoRecoverMs > 0 && n.ClusterId != "" && !recovery.Related(n.ClusterId, s.Self.ClusterId)
+		if rival && (!n.NoQuorum || n.PromisedTo != "") {
+			return fmt.Errorf("node %s at %s runs another cluster", n.NodeId, n.Addr)
 		}
 	}
 	return nil

@@ -83,7 +83,7 @@ func (s Survey) Fingerprint() string {
 // Obstacle returns the first condition for a recovery that does not hold, or nil.
 func (s Survey) Obstacle() error {
 	if s.Returning {
-		return cmp.Or(s.CheckComplete(), s.checkAgreement(), s.checkOtherGenerations())
+		return cmp.Or(s.CheckComplete(), s.checkAgreement(), s.checkOtherGenerations(), s.checkRivals())
 	}
 	survivors := s.Survivors()
 	if len(survivors) == 0 {

@@ -1,0 +1,141 @@
+package node_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/node"
+)
+
+// Every test in this file runs in a bubble.
+
+// loseDuringAdmission crashes nodes 0 to 2 when they have admitted the joiners, but sent them nothing.
+func (r *recovering) loseDuringAdmission(joiners ...int) {
+	r.t.Helper()
+	r.step.Store(new(func(i int, step node.Failpoint) error {
+		if slices.Contains(joiners, i) && step == node.StepIdentityWritten && r.Running(i) && r.Node(i).Addr() != "" {
+			r.cut([]int{0, 1, 2}, i)
+		}
+		return nil
+	}))
+	deploy(r.Cluster, append([]int{0, 1, 2}, joiners...)...)
+	time.Sleep(5 * time.Second)
+	r.step.Store(nil)
+	r.crash(0, 1, 2)
+	r.Net.HealAll()
+	for _, i := range joiners {
+		if r.Node(i).ClusterID() != r.first || r.Node(i).View().Revision() > 0 {
+			r.t.Fatalf("node %d is not an empty member", i)
+		}
+	}
+}
+
+// replace deploys nodes 3 to 5 alone, and waits until they are ready.
+func (r *recovering) replace() {
+	r.t.Helper()
+	deploy(r.Cluster, 3, 4, 5)
+	r.await(2*recoverAfter, "the replacements are ready", func() bool {
+		return !slices.ContainsFunc([]int{3, 4, 5}, func(i int) bool { return r.Node(i).ReadyErr() != nil })
+	})
+}
+
+// wantOneSideGrants keeps nodes 0 to 5 running for d, and checks that at most one cluster can grant.
+func (r *recovering) wantOneSideGrants(d time.Duration) {
+	r.t.Helper()
+	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(min(time.Second, time.Until(end))) {
+		deploy(r.Cluster, 0, 1, 2, 3, 4, 5)
+		granting := map[string]bool{}
+		for i := range 6 {
+			if n := r.Node(i); n.ReadyErr() == nil && n.View().Cluster().GrantBar == 0 {
+				granting[n.ClusterID()] = true
+			}
+		}
+		if len(granting) > 1 {
+			r.t.Fatalf("two clusters grant\n%s", r.Describe())
+		}
+	}
+}
+
+// The only survivors had not received the state. Their cluster must not supersede the replicas that have it.
+func TestAutoRecover_EmptySurvivors(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		joiners, back []int
+		granted       bool
+	}{
+		{[]int{3}, []int{0}, false},
+		{[]int{3, 4}, []int{0}, false},
+		{[]int{3, 4}, []int{0, 1}, false},
+		{[]int{3}, []int{0, 1, 2}, true},
+		{[]int{3, 4}, []int{0, 1}, true},
+	} {
+		recoveryTest(t, fmt.Sprintf("%+v", tc), 3, func(t *testing.T, r *recovering) {
+			r.loseDuringAdmission(tc.joiners...)
+			if r.replace(); r.Node(5).Status().LastRecovery.NodeID != "n3" {
+				t.Error("the recovery is not reported")
+			}
+			if tc.granted {
+				r.wantGrant(3)
+			}
+			r.supervise(3*recoverAfter, append(tc.back, 3, 4, 5)...)
+			r.wantGrant(0)
+		})
+	}
+}
+
+// The lost replicas return beside their successors, and a partition separates them at any time afterwards.
+func TestAutoRecover_PartitionAfterReturn(t *testing.T) {
+	t.Parallel()
+	var delays []time.Duration
+	for d := 500 * time.Millisecond; d < 70*time.Second; d += min(d/8, 2*time.Second) {
+		delays = append(delays, d)
+	}
+	for name, lose := range map[string]func(*recovering){
+		"short outage": func(r *recovering) { r.crash(0, 1, 2); r.replace(); acquire(r.t, r.Cluster, 3, "k") },
+		"long outage": func(r *recovering) {
+			r.crash(0, 1, 2)
+			r.replace()
+			saveState(r.t, r.Cluster, 3)
+			time.Sleep(time.Minute)
+		},
+		"empty survivor": func(r *recovering) { r.loseDuringAdmission(3); r.replace(); r.wantGrant(3) },
+		"recovery": func(r *recovering) {
+			deploy(r.Cluster, 0, 1, 2, 3)
+			r.WaitReady()
+			r.crash(0, 1, 2)
+			r.replace()
+		},
+	} {
+		for i, delay := range delays {
+			if !slices.Contains([]int{3, 4, 7}, i) && !soak.Enabled() {
+				continue
+			}
+			recoveryTest(t, fmt.Sprint(name, "/", delay.Round(time.Millisecond)), 3, func(_ *testing.T, r *recovering) {
+				lose(r)
+				time.Sleep(time.Duration(i%5) * time.Second) // varies the age of the cached DNS answers
+				r.wantOneSideGrants(delay)
+				r.cut([]int{0, 1, 2}, 3, 4, 5)
+				r.wantOneSideGrants(75 * time.Second)
+			})
+		}
+	}
+}
+
+// The lost replicas resume beside a rival that they cannot defeat, because it has more state but no quorum.
+func TestAutoRecover_RivalRegainsQuorum(t *testing.T) {
+	t.Parallel()
+	recoveryTest(t, "behind a partition", 3, func(t *testing.T, r *recovering) {
+		r.crash(0, 1, 2)
+		r.replace()
+		saveState(t, r.Cluster, 3)
+		time.Sleep(time.Minute)
+		r.crash(4, 5)
+		deploy(r.Cluster, 0, 1, 2, 3)
+		r.wantState(2*recoverAfter, 0, 1, 2)
+		r.cut([]int{0, 1, 2}, 3, 4, 5)
+		r.wantOneSideGrants(2 * time.Minute)
+	})
+}
