@@ -27,6 +27,8 @@ type recoverySim struct {
 	trap     atomic.Pointer[recoveryTrap]
 	// resetTrap is the step at which a replica that has given up its generation loses the one that won.
 	resetTrap atomic.Pointer[node.Failpoint]
+	// admissionTrap runs when a running node has stored its cluster ID.
+	admissionTrap atomic.Pointer[func()]
 
 	// Guarded by mu:
 	pods     []*recoveryPod // in the order of all, without replica 0
@@ -99,6 +101,9 @@ func (s *recoverySim) hookPod(r *lifecycleReplica, h *node.TestHooks) {
 	h.Step = func(step node.Failpoint) error { // it may run under the node's locks, so it must not take s.mu
 		if t := s.resetTrap.Load(); reset && t != nil && *t == step && s.resetTrap.CompareAndSwap(t, nil) {
 			s.wg.Go(func() { s.locked(func() { s.killWinners(p, former) }) })
+		}
+		if t := s.admissionTrap.Load(); t != nil && step == node.StepIdentityWritten && s.nodes.Running(r.index) {
+			(*t)()
 		}
 		if t := s.trap.Load(); t != nil && !process.killed.Load() && s.nodes.Running(r.index) {
 			if step == node.StepPromiseWrite && p.member.Load() {

@@ -19,6 +19,8 @@ var recoveryFloors = []ingredientFloor{
 	{"loss of the winning generation", 1},
 	{"recovery without a replacement", 1},
 	{"new bootstrap", 7},
+	{"return beside a new cluster", 3},
+	{"loss during an admission", 1},
 	{"one replica", 3},
 	{"six or more replicas", 3},
 	{"address reuse", 10},

@@ -156,6 +156,10 @@ func (w *recoveryWorkload) round() {
 		w.killAfterRollout()
 		return
 	}
+	if w.size <= 4 && w.chance(10) {
+		w.replaceAllAndReturn()
+		return
+	}
 	victims, spared := w.pickVictims()
 	var delay time.Duration
 	if len(spared) > 0 && w.chance(min(25*len(spared), 60)) {
@@ -202,6 +206,40 @@ func (w *recoveryWorkload) killAfterRollout() {
 			w.unlist(p)
 		}
 	})
+}
+
+// replaceAllAndReturn kills and replaces all replicas, possibly while they admit a new one. They return
+// with their data, and a partition may separate them from their successors.
+func (w *recoveryWorkload) replaceAllAndReturn() {
+	w.use("return beside a new cluster")
+	old := slices.Clone(w.up)
+	w.outage.survivors, w.up = nil, nil
+	if w.chance(40) {
+		w.use("loss during an admission")
+		w.admissionTrap.Store(new(func() {
+			for _, p := range old {
+				p.kill()
+			}
+		}))
+		w.startPod(w.newPod(w.nextID()))
+		time.Sleep(time.Second)
+		w.admissionTrap.Store(nil)
+	}
+	for _, p := range old {
+		w.killPod(p)
+		w.unlist(p)
+		w.grow(w.upTo(3 * time.Second))
+	}
+	absent := time.Second + w.upTo(15*time.Second, time.Minute, 150*time.Second)
+	for _, p := range old {
+		w.after(absent, func() { w.startPod(p) })
+	}
+	if w.chance(70) {
+		w.after(absent+w.upTo(0, 3*w.settings.timing.RaftTimeout, 10*time.Second, time.Minute), func() {
+			bit := w.separate(old)
+			w.after(w.faultLength(80)+w.upTo(time.Minute), func() { w.reunite(bit) })
+		})
+	}
 }
 
 // pickVictims returns any subset of the replicas, but mostly one that costs the quorum and leaves a
@@ -321,12 +359,17 @@ func (w *recoveryWorkload) inflict(fate replicaFate, group []*recoveryPod) {
 
 // grow schedules the start of an additional replica.
 func (w *recoveryWorkload) grow(delay time.Duration) {
-	var id string
+	id := w.nextID()
+	w.after(delay, func() { w.startPod(w.newPod(id)) })
+}
+
+// nextID counts an additional replica, and returns its ID, or "" if IDs are generated.
+func (w *recoveryWorkload) nextID() (id string) {
 	if w.cfg.ids == ordinalIDs {
 		id = fmt.Sprintf("app-%d", w.size)
 	}
 	w.size++
-	w.after(delay, func() { w.startPod(w.newPod(id)) })
+	return id
 }
 
 // newPod returns an empty replica on any side of the current partitions.
