@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"fmt"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -79,7 +78,7 @@ func (n *Node) watchAttention(ctx context.Context) error {
 			next += attention.Interval
 		}
 		view := n.View()
-		if n.ident.ClusterID() == "" || strings.HasPrefix(view.Cluster().GrantBarReason, "the cluster is new") {
+		if n.ident.ClusterID() == "" || inGrantDelay(view) && n.generationWarnings() == nil {
 			continue // a first start; the status says what it waits for
 		}
 		age := n.reader.Age(view)

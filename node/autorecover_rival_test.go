@@ -139,3 +139,42 @@ func TestAutoRecover_RivalRegainsQuorum(t *testing.T) {
 		r.wantOneSideGrants(2 * time.Minute)
 	})
 }
+
+func TestAutoRecover_GrantDelay(t *testing.T) {
+	t.Parallel()
+	const delay = 40 * time.Second
+	replace := func(r *recovering) {
+		r.crash(0, 1, 2)
+		r.edit = func(cfg *node.Config) { cfg.BootstrapGrantDelay = delay }
+		r.replace()
+	}
+	barred := func(r *recovering, i int) bool { return r.Node(i).View().Cluster().GrantBar > 0 }
+	for _, absent := range []time.Duration{time.Second, 25 * time.Second} {
+		recoveryTest(t, fmt.Sprint("the lost replicas return with a cached answer after ", absent), 3, func(t *testing.T, r *recovering) {
+			replace(r)
+			leader := r.WaitLeader()
+			time.Sleep(absent)
+			r.edit = func(cfg *node.Config) { cfg.BootstrapGrantDelay, cfg.Join = delay, []string{"cached"} }
+			publish(r.Cluster, "cached", 0, 1, 2)
+			r.cut([]int{0, 1, 2}, 3, 4, 5)
+			r.wantOneSideGrants(3 * time.Second)
+			publish(r.Cluster, "cached", 0, 1, 2, 3, 4, 5)
+			r.wantOneSideGrants(2 * delay)
+			wantText(t, r.Node(leader).Warnings(), "which does not respond")
+
+			acquire(t, r.Cluster, 0, "k")
+			r.crash(0, 1, 2)
+			deploy(r.Cluster, 3, 4, 5)
+			if time.Sleep(delay - 3*time.Second); !barred(r, leader) {
+				t.Error("the new cluster does not wait for the holders of the former one")
+			}
+			r.await(10*time.Second, "the end of the delay", func() bool { return !barred(r, leader) })
+		})
+	}
+	recoveryTest(t, "a dead member does not extend it", 3, func(_ *testing.T, r *recovering) {
+		replace(r)
+		r.crash(r.WaitLeader())
+		leader := r.WaitLeader()
+		r.await(delay+time.Second, "the end of the delay", func() bool { return !barred(r, leader) })
+	})
+}

@@ -29,9 +29,10 @@ type recovering struct {
 	first string // the cluster ID
 	token uint64
 	step  atomic.Pointer[func(int, node.Failpoint) error]
-	older []int // nodes that start like release 0.3.0: without the setting, and without surveys
-	off   []int // nodes that start without the setting
-	exits bool  // nodes start in a program that exits after ErrRejoin
+	older []int              // nodes that start like release 0.3.0: without the setting, and without surveys
+	off   []int              // nodes that start without the setting
+	exits bool               // nodes start in a program that exits after ErrRejoin
+	edit  func(*node.Config) // applies to later starts
 }
 
 func recoveryTest(t *testing.T, name string, replicas int, f func(*testing.T, *recovering)) {
@@ -45,6 +46,9 @@ func (r *recovering) run(t *testing.T, name string, replicas int, f func(*testin
 			cfg.ID, cfg.Join, cfg.Ephemeral, cfg.AutoRecover = fmt.Sprint("n", i), []string{"app"}, true, recoverAfter
 			if slices.Contains(r.older, i) || slices.Contains(r.off, i) {
 				cfg.AutoRecover = 0
+			}
+			if r.edit != nil {
+				r.edit(cfg)
 			}
 		},
 		Seams: func(i int, h *node.TestHooks) {

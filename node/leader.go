@@ -25,6 +25,7 @@ func (n *Node) leaderTasks() []leaderTask {
 		{"members", n.reconcile},
 		{"version", n.raiseVersion},
 		{"served", n.served.count},
+		{"grant_delay", n.recovery.extendGrantDelay},
 	}
 }
 
@@ -149,7 +150,7 @@ func (n *Node) firstEntryOps(ctx context.Context, term uint64) ([]fsm.Op, error)
 		}
 		ops = append(ops, first)
 		if delay := n.cfg.BootstrapGrantDelay; delay > 0 {
-			bar := &fsm.BarGrants{BarMs: max(2, delay.Milliseconds()), Reason: "the cluster is new"}
+			bar := &fsm.BarGrants{BarMs: max(2, delay.Milliseconds()), Reason: newClusterReason}
 			if fsm.Needs(bar) <= first.Version {
 				ops = append(ops, bar)
 			} else if err := syncutil.Sleep(ctx, delay); err != nil { // an older member could not apply it

@@ -21,6 +21,10 @@ type Response struct {
 	Stalled bool // a process accepts connections, but does not respond
 }
 
+func (r Response) silenceError() error {
+	return fmt.Errorf("the join names list %s, which does not respond (%w); if that replica is gone for good, delete its container or pod, or the Kubernetes Node of a dead host", r.Addr, r.Err)
+}
+
 // Survey is the result of querying every listed and remembered address. An address is listed if
 // the join names resolve to it.
 type Survey struct {
@@ -105,7 +109,7 @@ func (s Survey) CheckComplete() error {
 	}
 	for _, r := range s.Responses {
 		if r.Node == nil && s.lists(r.Addr) {
-			return fmt.Errorf("the join names list %s, which does not respond (%w); if that replica is gone for good, delete its container or pod, or the Kubernetes Node of a dead host", r.Addr, r.Err)
+			return r.silenceError()
 		}
 	}
 	return nil

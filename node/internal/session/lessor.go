@@ -307,6 +307,15 @@ func (l *lessor) begin(term uint64) {
 	}
 }
 
+func (l *lessor) restartGrantBar() {
+	bar := l.machine.View().Cluster().GrantBar
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if d := l.timers[timerName{kind: grantBarTimer}]; d != nil {
+		d.at = max(d.at, l.clock.Boot()-l.paused+bar)
+	}
+}
+
 func (l *lessor) end() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

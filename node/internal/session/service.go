@@ -79,6 +79,9 @@ func (s Service) Serve(ctx context.Context, term uint64) error {
 	return g.Wait()
 }
 
+// RestartGrantBar makes the leader count the time of a bar on all grants from now.
+func (s Service) RestartGrantBar() { s.lessor.restartGrantBar() }
+
 // flushTimeout limits how long a node that shuts down tries to record its last runs.
 const flushTimeout = 500 * time.Millisecond
 
