@@ -145,6 +145,10 @@ func (r *autoRecovery) round(ctx context.Context) {
 	if !r.continuity.Holds() && r.leaveIfOverruled(s) {
 		return
 	}
+	if s.BlocksRival() {
+		r.n.leaveGeneration("", "its cluster was lost before the node received any state, and the other replicas have formed a new one")
+		return
+	}
 	r.useReserve(s)
 	substitute := r.substitute(s)
 	err = s.Obstacle()

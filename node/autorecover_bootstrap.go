@@ -21,13 +21,12 @@ func inGrantDelay(v *fsm.View) bool {
 
 // extendGrantDelay is a leader task. It restarts the grant delay of a new cluster while a listed address
 // may belong to the former one. Replicas that return soon can get a cached answer without their
-// replacements, and then serve. A node that may bootstrap alone has already waited for longer than that.
+// replacements, and then serve.
 func (r *autoRecovery) extendGrantDelay(ctx context.Context, _ uint64) error {
 	n, began := r.n, time.Now()
 	defer n.holdForGeneration("")
 	own := autorecover.OwnAddrs{}
-	applies := n.cfg.AutoRecover > 0 && n.cfg.BootstrapExpect > 1
-	for last := began; applies && inGrantDelay(n.View()) && time.Since(last) < autorecover.MinWait; {
+	for last := began; n.cfg.AutoRecover > 0 && inGrantDelay(n.View()) && time.Since(last) < autorecover.ReturnWindow; {
 		s, err := r.survey(ctx, false)
 		if err != nil {
 			return err
@@ -37,10 +36,10 @@ func (r *autoRecovery) extendGrantDelay(ctx context.Context, _ uint64) error {
 			last = time.Now()
 			n.sessions.RestartGrantBar()
 			if last.Sub(began) > n.View().Cluster().GrantBar {
-				why = "the replicas of a former cluster may have returned: " + err.Error()
+				why = err.Error()
 			}
 		}
-		n.holdForGeneration(why)
+		n.reportHold("the grant delay of the new cluster keeps restarting", why)
 		if syncutil.Sleep(ctx, surveyInterval) != nil {
 			return nil
 		}

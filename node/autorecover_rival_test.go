@@ -84,6 +84,15 @@ func TestAutoRecover_EmptySurvivors(t *testing.T) {
 			r.wantGrant(0)
 		})
 	}
+	recoveryTest(t, "one that missed the recovery does not block the next", 3, func(t *testing.T, r *recovering) {
+		r.loseDuringAdmission(3, 6)
+		r.crash(6)
+		r.replace()
+		r.crash(3, 4)
+		deploy(r.Cluster, 5, 6, 7)
+		restartToRejoin(t, r.Cluster, 6, 20*time.Second)
+		r.await(2*recoverAfter, "the recovery", func() bool { return r.Node(6).Status().LastRecovery.NodeID == "n5" })
+	})
 }
 
 // The lost replicas return beside their successors, and a partition separates them at any time afterwards.
@@ -142,7 +151,7 @@ func TestAutoRecover_RivalRegainsQuorum(t *testing.T) {
 
 func TestAutoRecover_GrantDelay(t *testing.T) {
 	t.Parallel()
-	const delay = 40 * time.Second
+	const delay = 70 * time.Second
 	replace := func(r *recovering) {
 		r.crash(0, 1, 2)
 		r.edit = func(cfg *node.Config) { cfg.BootstrapGrantDelay = delay }
@@ -157,10 +166,13 @@ func TestAutoRecover_GrantDelay(t *testing.T) {
 			r.edit = func(cfg *node.Config) { cfg.BootstrapGrantDelay, cfg.Join = delay, []string{"cached"} }
 			publish(r.Cluster, "cached", 0, 1, 2)
 			r.cut([]int{0, 1, 2}, 3, 4, 5)
-			r.wantOneSideGrants(3 * time.Second)
+			startAll(r.Cluster, 0, 1, 2)
+			time.Sleep(3 * time.Second)
 			publish(r.Cluster, "cached", 0, 1, 2, 3, 4, 5)
+			time.Sleep(27 * time.Second) // the answers of the new cluster are cached too
 			r.wantOneSideGrants(2 * delay)
 			wantText(t, r.Node(leader).Warnings(), "which does not respond")
+			wantText(t, r.Node(leader).Warnings(), "keeps restarting")
 
 			acquire(t, r.Cluster, 0, "k")
 			r.crash(0, 1, 2)

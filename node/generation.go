@@ -101,15 +101,21 @@ func (n *Node) awaitNoOtherCluster(ctx context.Context) error {
 }
 
 // holdForGeneration reports why this leader does not serve, or with "" that the wait is over.
-func (n *Node) holdForGeneration(why string) {
-	if n.generation.holding.Store(why); why != "" && n.members.logLimiter.Allow("generation") {
-		n.log.Warn("this leader does not serve yet", "why", why)
+func (n *Node) holdForGeneration(why string) { n.reportHold("this leader does not serve yet", why) }
+
+func (n *Node) reportHold(what, why string) {
+	if why == "" {
+		n.generation.holding.Store("")
+		return
+	}
+	if n.generation.holding.Store(what + ", because " + why); n.members.logLimiter.Allow("generation") {
+		n.log.Warn(what, "why", why)
 	}
 }
 
 func (n *Node) generationWarnings() []string {
 	if why, _ := n.generation.holding.Load().(string); why != "" {
-		return []string{"this leader does not serve yet, because " + why}
+		return []string{why}
 	}
 	return nil
 }

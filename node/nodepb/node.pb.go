@@ -1592,8 +1592,8 @@ func (x *Generation) GetLeaderContactMs() int64 {
 // Survey asks any node for what an automatic recovery depends on.
 type SurveyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Leads         bool                   `protobuf:"varint,1,opt,name=leads,proto3" json:"leads,omitempty"` // the caller is a leader that is about to serve
-	ClusterId     string                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Leads         bool                   `protobuf:"varint,1,opt,name=leads,proto3" json:"leads,omitempty"`                         // the caller is a leader that is about to serve
+	ClusterId     string                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // the caller's
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

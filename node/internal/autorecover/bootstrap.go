@@ -5,6 +5,10 @@ import (
 	"fmt"
 )
 
+// ReturnWindow is how long a new cluster watches for replicas of the former one. They can miss it for
+// one cache time, and it can miss them for another.
+const ReturnWindow = 2*maxCacheAge + maxSilence
+
 // OwnAddrs records the addresses at which the latest response came from a member or an empty node.
 type OwnAddrs map[string]bool
 

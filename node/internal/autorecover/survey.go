@@ -170,6 +170,20 @@ func checkLeaderless(survivors []*nodepb.SurveyReply) error {
 	return nil
 }
 
+// BlocksRival reports whether only empty members remain of this node's cluster, and they keep another
+// cluster from recovering.
+func (s Survey) BlocksRival() bool {
+	survivors := s.Survivors()
+	rival := func(n *nodepb.SurveyReply) bool {
+		return n.NoQuorum && !recovery.Related(n.ClusterId, s.Self.ClusterId)
+	}
+	ahead := func(n *nodepb.SurveyReply) bool { // entry 1 is the configuration of a bootstrap
+		return recovery.Related(n.ClusterId, s.Self.ClusterId) && (!n.NoQuorum || n.Log.GetLastIndex() > 1)
+	}
+	return s.Self.ClusterId != "" && slices.ContainsFunc(survivors, rival) && !slices.ContainsFunc(survivors, ahead) &&
+		cmp.Or(s.CheckComplete(), s.checkAgreement(), s.CheckPromises(""), checkNoElection(survivors)) == nil
+}
+
 // checkUnlisted checks that no member runs at a remembered address. Any other node there shows that
 // the member has gone.
 func (s Survey) checkUnlisted(clusterID string, survivors []*nodepb.SurveyReply) error {
