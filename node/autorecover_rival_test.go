@@ -1,13 +1,17 @@
 package node_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/testing/soak"
 	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/transport"
 )
 
 // Every test in this file runs in a bubble.
@@ -183,10 +187,26 @@ func TestAutoRecover_GrantDelay(t *testing.T) {
 			r.await(10*time.Second, "the end of the delay", func() bool { return !barred(r, leader) })
 		})
 	}
+	recoveryTest(t, "slow lookups do not extend it", 3, func(_ *testing.T, r *recovering) {
+		r.crash(0, 1, 2)
+		r.edit = func(cfg *node.Config) { cfg.BootstrapGrantDelay, cfg.Network = delay, slowLookups{cfg.Network} }
+		r.replace()
+		r.await(delay+time.Second, "the end of the delay", func() bool { return !barred(r, 3) })
+	})
 	recoveryTest(t, "a dead member does not extend it", 3, func(_ *testing.T, r *recovering) {
 		replace(r)
 		r.crash(r.WaitLeader())
 		leader := r.WaitLeader()
 		r.await(delay+time.Second, "the end of the delay", func() bool { return !barred(r, leader) })
 	})
+}
+
+// slowLookups resolves the join name as if the first name server were down.
+type slowLookups struct{ transport.Network }
+
+func (n slowLookups) Lookup(ctx context.Context, name string) ([]string, error) {
+	if strings.HasPrefix(name, "app") && syncutil.Sleep(ctx, 5*time.Second) != nil {
+		return nil, ctx.Err()
+	}
+	return n.Network.Lookup(ctx, name)
 }

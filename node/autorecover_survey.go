@@ -41,7 +41,8 @@ func (r *autoRecovery) resolve(ctx context.Context, maxAge time.Duration) joinLo
 		return l
 	}
 	n, l := r.n, joinLookup{at: time.Now()}
-	l.Answer = n.members.resolveJoin(ctx)
+	// Lookups that were fast enough for the bootstrap must not extend the grant delay.
+	l.Answer = n.members.resolver.Resolve(ctx, n.ident.ClusterID() == "" || inGrantDelay(n.View()))
 	l.listed = l.Lists(n.Addr()) || r.lists(ctx, l.Answer, n.advertised())
 	if ctx.Err() == nil {
 		r.mu.Lock()
