@@ -439,7 +439,9 @@ func TestDowntime_ClusterRestarts(t *testing.T) {
 		}
 	})
 	testOutage(t, "a single node shuts down", nodetest.Config{Nodes: 1}, func(o *outage) {
-		token := o.hold(0, 0)
+		o.run(0) // a second runner could get the lease during the stop, which would leave only a bound
+		time.Sleep(9 * time.Second)
+		token := o.token()
 		o.restartAll(func(i int) { _ = o.Stop(i) })
 		o.run(0)
 		o.measured(0, token, 20*time.Second)
