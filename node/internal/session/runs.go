@@ -64,6 +64,7 @@ type RunRegistry struct {
 	stuck     map[string]bool           // keys of the runs that are stuck
 	last      uint64                    // the last run ID issued
 	unclaimed map[string]unclaimedGrant // by key
+	releasing *releaseAttempt           // the latest release of an unclaimed grant, or nil
 	empty     chan struct{}             // closed while no run is outstanding
 }
 
@@ -88,6 +89,12 @@ type slot struct {
 type unclaimedGrant struct {
 	token uint64
 	due   time.Duration
+}
+
+// releaseAttempt is the release of an unclaimed grant.
+type releaseAttempt struct {
+	lease *fsm.Lease
+	done  chan struct{} // closed when the grant has ended or the node has stopped
 }
 
 func newRunRegistry(cfg protocol.Config, propose propose.Func) *RunRegistry {
@@ -258,32 +265,63 @@ func (r *RunRegistry) due(now time.Duration) (due []*fsm.Lease, next time.Durati
 	return due, next
 }
 
-// release releases the grant by token, never by key alone, so it cannot affect a later grant.
-// If the proposal fails, the grant is tracked as unclaimed again.
+// release releases the grant unless it has been claimed since it became due. It releases by
+// token, never by key alone, so it cannot affect a later grant.
+//
+// A proposal that fails may still be applied, so the decision is final: release retries, and Begin
+// admits no run under the grant, until the local replica shows that the grant has ended.
 func (r *RunRegistry) release(ctx context.Context, lease *fsm.Lease) {
-	ctx, cancel := context.WithTimeout(ctx, unclaimedAfter)
-	defer cancel()
-	res, err := r.propose(ctx, &fsm.Release{Key: lease.Key, Token: lease.Token, SessionId: lease.SessionID})
-	if err == nil {
-		r.log.Info("released an unclaimed grant", "key", lease.Key, "token", lease.Token, "code", fsm.Code(res.GetCode()))
+	r.mu.Lock()
+	if ctx.Err() != nil || !r.isUnclaimed(lease) {
+		r.mu.Unlock()
 		return
 	}
-	r.mu.Lock()
-	r.trackIfUnclaimed(lease)
+	done := make(chan struct{})
+	defer close(done)
+	r.releasing = &releaseAttempt{lease: lease, done: done}
 	r.mu.Unlock()
+
+	for ctx.Err() == nil && r.isCurrent(lease) {
+		attempt, cancel := context.WithTimeout(ctx, unclaimedAfter)
+		res, err := r.propose(attempt, &fsm.Release{Key: lease.Key, Token: lease.Token, SessionId: lease.SessionID})
+		if err == nil {
+			r.log.Info("released an unclaimed grant", "key", lease.Key, "token", lease.Token, "code", fsm.Code(res.GetCode()))
+		}
+		if r.isCurrent(lease) {
+			<-attempt.Done()
+		}
+		cancel()
+	}
 }
 
-// Begin waits until the key's slot is free, takes it, and returns the run's ID.
+// isCurrent reports whether the local replica still shows the grant.
+func (r *RunRegistry) isCurrent(lease *fsm.Lease) bool {
+	l, ok := r.machine.View().Lease(lease.Key)
+	return ok && l.Token == lease.Token && l.State != fsm.Barred
+}
+
+// Begin waits until the key's slot is free and the grant is not being released, takes the slot,
+// and returns the run's ID. The caller must then check that the local replica still shows the grant.
 func (r *RunRegistry) Begin(ctx context.Context, key string, token uint64) (run uint64, err error) {
 	for {
 		r.mu.Lock()
-		old := r.taken[key]
-		if old == nil {
+		var wait <-chan struct{}
+		if old := r.taken[key]; old != nil {
+			wait = old.free
+		} else if p := r.releasing; p != nil && p.lease.Token == token && p.lease.Key == key {
+			if !syncutil.IsClosed(p.done) {
+				wait = p.done
+			} else if r.isCurrent(p.lease) {
+				r.mu.Unlock()
+				return 0, fsm.Errorf(fsm.CodeClosing, "the node stopped while it was releasing the lease")
+			}
+		}
+		if wait == nil {
 			break
 		}
 		r.mu.Unlock()
 		select {
-		case <-old.free:
+		case <-wait:
 		case <-ctx.Done():
 			return 0, context.Cause(ctx)
 		}

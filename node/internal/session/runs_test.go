@@ -3,6 +3,9 @@ package session_test
 import (
 	"context"
 	"errors"
+	"strconv"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -168,5 +171,98 @@ func TestRunRegistry_NoLeaks(t *testing.T) {
 		if claims, taken, runs, unclaimed := s.Sizes(); claims+taken+runs+unclaimed != 0 {
 			t.Errorf("left: %d claims, %d slots, %d runs, %d unclaimed grants", claims, taken, runs, unclaimed)
 		}
+	})
+}
+
+// Unclaimed grants are released one at a time. Those that are claimed meanwhile are kept, and
+// work that finds its grant in the replica after Begin does not lose it.
+func TestRunRegistry_LateClaims(t *testing.T) {
+	for late := 990 * time.Millisecond; late < 1200*time.Millisecond; late += 7 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			c := fakecluster.New(t, 3)
+			n := c.Nodes[1]
+			id := n.OpenSession()
+			tokens := map[string]uint64{}
+			for i := range 20 {
+				key := strconv.Itoa(i)
+				tokens[key] = n.Must(&fsm.Acquire{Key: key, SessionId: id, Holder: "h"}).Token
+			}
+			c.Mu.Lock()
+			c.Delay = 10 * time.Millisecond
+			c.Mu.Unlock()
+			time.Sleep(late)
+
+			var started atomic.Int32
+			var wg sync.WaitGroup
+			for key, token := range tokens {
+				wg.Go(func() {
+					defer n.Service.Runs.Claim(key, "h")()
+					if _, err := n.Service.Runs.Begin(t.Context(), key, token); err != nil {
+						t.Error(err)
+					}
+					if _, held := n.Machine.View().Lease(key); !held {
+						return
+					}
+					started.Add(1)
+					time.Sleep(3 * time.Second)
+					if _, held := n.Machine.View().Lease(key); !held {
+						t.Errorf("claimed after %v: key %s was released under its run", late, key)
+					}
+				})
+			}
+			wg.Wait()
+			if started.Load() < 10 { // a release takes 20ms
+				t.Errorf("claimed after %v: %d of 20 runs started, want at least 10", late, started.Load())
+			}
+		})
+	}
+}
+
+// A release that has timed out may still be applied, so no run begins under its grant.
+func TestRunRegistry_UncertainRelease(t *testing.T) {
+	// setup returns a node that has not learned that its release was committed, and the result of
+	// a Begin under that grant.
+	setup := func(t *testing.T) (*fakecluster.Node, <-chan error) {
+		c := fakecluster.New(t, 3)
+		n := c.Nodes[1]
+		token := n.Must(&fsm.Acquire{Key: "k", SessionId: n.OpenSession(), Holder: "h"}).Token
+		n.SetLag(true)
+		time.Sleep(2500 * time.Millisecond)
+		if _, held := c.Nodes[0].Machine.View().Lease("k"); held {
+			t.Fatal("the leader has not applied the release")
+		}
+		t.Cleanup(n.Service.Runs.Claim("k", "h"))
+		began := make(chan error, 1)
+		go func() {
+			_, err := n.Service.Runs.Begin(t.Context(), "k", token)
+			began <- err
+		}()
+		time.Sleep(time.Second)
+		if len(began) > 0 {
+			t.Fatalf("Begin returned %v while the replica still shows the released grant", <-began)
+		}
+		if _, err := n.Service.Runs.Begin(fakecluster.TimeoutIn(t, time.Millisecond), "other", token+1); err != nil {
+			t.Errorf("Begin under another grant: %v", err)
+		}
+		return n, began
+	}
+	t.Run("the replica catches up", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			n, began := setup(t)
+			n.SetLag(false)
+			err := <-began
+			if _, held := n.Machine.View().Lease("k"); held || err != nil {
+				t.Errorf("after Begin: held %v, error %v; want neither", held, err)
+			}
+		})
+	})
+	t.Run("the node stops", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			n, began := setup(t)
+			n.Halt()
+			if err := <-began; fsm.CodeOf(err) != fsm.CodeClosing {
+				t.Errorf("Begin: %v, want closing", err)
+			}
+		})
 	})
 }
