@@ -141,8 +141,8 @@ browser: ## the dashboard in headless Chromium; SCREENSHOTS=/absolute/dir saves 
 soak: export MIW_SOAK = 1
 soak: ## every test with activity floors and real-time limits, then many seeds: make soak SEEDS=100000
 	$(GO) test -timeout 2h -count=1 -p 1 ./...
-	$(GO) test -count=1 -timeout 30m ./node/internal/voters -run 'TestSearch$$' -skip 'TestSearch/(zones|statefulset_expect_5)_once' -members 7
-	$(GO) test -count=1 -timeout 30m ./node/internal/voters -run 'TestSearch$$/(zones|statefulset_expect_5)_once' -members 5
+	$(GO) test -count=1 -timeout 30m ./node/internal/cluster/voters -run 'TestSearch$$' -skip 'TestSearch/(zones|statefulset_expect_5)_once' -members 7
+	$(GO) test -count=1 -timeout 30m ./node/internal/cluster/voters -run 'TestSearch$$/(zones|statefulset_expect_5)_once' -members 5
 	cd deploy && $(GO) test -count=1 -timeout 30m .
 	$(MAKE) --no-print-directory search SEEDS=$$((($(SEEDS) + 4) / 5))
 

@@ -236,7 +236,7 @@ func (d *churn) footprint() (f footprint) {
 // cappedSites allocate tables that have a limit of their own, which 1,000 replacements
 // don't reach: recent checksums, known peers, and rate limits of log lines.
 var cappedSites = []string{
-	"miwnode/miwnode/node/internal/checksum.(*Recorder).Applied",
+	"miwnode/miwnode/node/internal/health/checksum.(*Recorder).Applied",
 	"miwnode/miwnode/transport.(*peerIncarnations).observe",
 	"miwnode/miwnode/internal/base/loglimit.(*Limiter).Check",
 	"miwnode/miwnode/transport.(*Transport).reportRefusal",

@@ -12,9 +12,9 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node"
-	"github.com/miwnode/miwnode/node/internal/autorecover"
-	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/base/datadir"
 	"github.com/miwnode/miwnode/node/internal/recovery"
+	"github.com/miwnode/miwnode/node/internal/recovery/autorecover"
 )
 
 // Every test in this file runs in a bubble.

@@ -74,7 +74,7 @@ var forbidden = map[string]map[string]string{
 }
 
 // fakecluster is test support, so it may import package testing.
-const fakecluster = "node/internal/fakecluster"
+const fakecluster = "node/internal/base/fakecluster"
 
 func TestImportDirection(t *testing.T) {
 	t.Chdir(root)

@@ -19,8 +19,8 @@ import (
 
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/datadir"
-	"github.com/miwnode/miwnode/node/internal/raftstore"
+	"github.com/miwnode/miwnode/node/internal/base/datadir"
+	"github.com/miwnode/miwnode/node/internal/raft/raftstore"
 )
 
 // Inspect implements node.Inspect.

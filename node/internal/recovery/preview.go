@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/raftstore"
+	"github.com/miwnode/miwnode/node/internal/raft/raftstore"
 )
 
 // Preview computes the state that a running node will have if its whole log commits. After a

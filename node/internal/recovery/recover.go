@@ -12,8 +12,8 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/platform/fsync"
-	"github.com/miwnode/miwnode/node/internal/datadir"
-	"github.com/miwnode/miwnode/node/internal/raftstore"
+	"github.com/miwnode/miwnode/node/internal/base/datadir"
+	"github.com/miwnode/miwnode/node/internal/raft/raftstore"
 )
 
 // Recover and Restore write the initial state to recoveryStateFile, and then a plan to

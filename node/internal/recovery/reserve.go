@@ -7,7 +7,7 @@ import (
 	"os"
 
 	"github.com/miwnode/miwnode/internal/platform/fsync"
-	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/base/datadir"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 

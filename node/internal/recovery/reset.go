@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/base/datadir"
 )
 
 const (

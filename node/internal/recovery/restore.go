@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/miwnode/miwnode/artifact"
-	"github.com/miwnode/miwnode/node/internal/datadir"
+	"github.com/miwnode/miwnode/node/internal/base/datadir"
 )
 
 // Restore implements node.Restore.

@@ -1,0 +1,57 @@
+package join
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/miwnode/miwnode/node/internal/cluster/discovery"
+	"github.com/miwnode/miwnode/node/internal/core"
+	"github.com/miwnode/miwnode/node/internal/recovery/rivals"
+	"github.com/miwnode/miwnode/node/nodepb"
+)
+
+// replicaAddrs returns where a member expects the replicas of its service, or nil if it has no
+// join names to tell.
+func (m *Joiner) replicaAddrs() []string {
+	addrs := slices.Clone(m.Discovery.Resolver.Last().Addrs)
+	if len(addrs) == 0 || m.Ident.ClusterID() == "" {
+		return nil
+	}
+	for _, s := range m.Raft.Servers() {
+		if addr, err := m.Book.Resolve(string(s.ID)); err == nil && core.IsIP(core.HostOf(addr)) {
+			addrs = append(addrs, addr)
+		}
+	}
+	return core.Distinct(addrs)
+}
+
+// errStranger is the reason why a node without a cluster ignores a member of one.
+var errStranger = errors.New("the node there seems to belong to another service, so the DNS answer may be stale")
+
+// sighting is the period in which another service has been found at a join address.
+type sighting struct{ first, last time.Time }
+
+// isStranger reports whether a node without a cluster must ignore peer, which it has met at addr
+// and which expects its replicas at theirs.
+func (m *Joiner) isStranger(peer *nodepb.Peer, theirs []string, addr string) bool {
+	if m.Ident.ClusterID() != "" || len(m.Cfg.Join) == 0 || len(theirs) == 0 || peer.GetClusterId() == m.Generation.Commitments.Get().ClusterID {
+		return false
+	}
+	mine := m.Discovery.Resolver.Last()
+	limit := rivals.Contact{
+		Addr: addr, ReplicaAddrs: theirs, Known: slices.Contains(m.Book.Addrs(m.Ident.ID), addr),
+		JoinAddrs: mine.Addrs, Widest: mine.Widest,
+		Alone: len(m.withoutSelf(slices.Clone(mine.Addrs))) == 0 && m.Cfg.BootstrapExpect != 1,
+	}.IgnoreFor()
+	if limit == 0 || limit == rivals.Forever {
+		return limit != 0
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.stranger.last.IsZero() || time.Since(m.stranger.last) > discovery.Memory {
+		m.stranger.first = time.Now()
+	}
+	m.stranger.last = time.Now()
+	return time.Since(m.stranger.first) < limit
+}

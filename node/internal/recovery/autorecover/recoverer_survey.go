@@ -1,0 +1,152 @@
+package autorecover
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/hook/testhook"
+	"github.com/miwnode/miwnode/node/internal/base/lifecycle"
+	"github.com/miwnode/miwnode/node/internal/base/protocol"
+	"github.com/miwnode/miwnode/node/internal/cluster/discovery"
+	"github.com/miwnode/miwnode/node/internal/core"
+	"github.com/miwnode/miwnode/node/internal/recovery"
+	"github.com/miwnode/miwnode/node/nodepb"
+	"github.com/miwnode/miwnode/transport"
+)
+
+// joinLookup is a recent answer for the join names. Every node surveys every other, so their
+// requests share one.
+type joinLookup struct {
+	discovery.Answer
+	Listed bool // the answer includes this node
+	at     time.Time
+}
+
+func (r *Recoverer) lastLookup() joinLookup {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.lookup
+}
+
+// Resolve returns an answer that is younger than maxAge, or a new one.
+func (r *Recoverer) Resolve(ctx context.Context, maxAge time.Duration) joinLookup {
+	if l := r.lastLookup(); time.Since(l.at) < maxAge {
+		return l
+	}
+	l := joinLookup{at: time.Now()}
+	// Lookups that were fast enough for the bootstrap must not extend the grant delay.
+	l.Answer = r.Discovery.Resolver.Resolve(ctx, r.Ident.ClusterID() == "" || InGrantDelay(r.View()))
+	l.Listed = l.Lists(r.Addr()) || r.lists(ctx, l.Answer, r.Advertised())
+	if ctx.Err() == nil {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.lookup = l
+	}
+	return l
+}
+
+// lists reports whether an answer includes an advertised address, which may be a name.
+func (r *Recoverer) lists(ctx context.Context, a discovery.Answer, addr string) bool {
+	if a.Lists(addr) {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, discovery.Timeout)
+	defer cancel()
+	addrs, _ := r.Cfg.Network.Lookup(ctx, addr)
+	return a.Lists(addrs...)
+}
+
+// survey queries the listed addresses and those of known peers. leads is set by a new leader.
+func (r *Recoverer) survey(ctx context.Context, leads bool) (s Survey, err error) {
+	if s.Self, err = r.describe(ctx, r.Resolve(ctx, 0)); err != nil {
+		return s, err
+	}
+	s.Responses = syncutil.Each(core.Distinct(slices.Concat(s.Self.Answer, r.Book.Addrs(r.Ident.ID))), func(addr string) Response {
+		if addr == r.Addr() || addr == r.Advertised() {
+			return Response{Addr: addr, Node: s.Self}
+		}
+		reply := &nodepb.SurveyReply{}
+		err := r.callAny(ctx, discovery.Timeout, addr, protocol.MethodSurvey, &nodepb.SurveyRequest{Leads: leads, ClusterId: s.Self.ClusterId}, reply)
+		if errors.Is(err, fsm.ErrInvalidArgument) { // an older release
+			var peer transport.Identity
+			peer, err = r.Identify(ctx, r.Trans.Load(), addr)
+			reply = &nodepb.SurveyReply{NodeId: peer.NodeID, Boot: peer.Boot, Addr: addr, ClusterId: peer.ClusterID}
+		}
+		if err != nil {
+			_, rejected := errors.AsType[*fsm.Error](err)
+			return Response{Addr: addr, Err: err, Stalled: rejected || r.Discovery.Stalled(ctx, addr, err)}
+		}
+		return Response{Addr: addr, Node: reply}
+	})
+	if ctx.Err() != nil {
+		return s, ctx.Err()
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	s.CompleteFor = r.complete.ObserveComplete(s, time.Now())
+	return s, nil
+}
+
+// callAny calls a node that may belong to another generation.
+func (r *Recoverer) callAny(ctx context.Context, timeout time.Duration, addr string, m transport.Method, q, reply proto.Message) error {
+	ctx, cancel := context.WithTimeout(ctx, r.Latency.Stretch(timeout))
+	defer cancel()
+	err := r.CallAddr(ctx, addr, "", m, q, reply)
+	if e, ok := errors.AsType[*transport.RefusedError](err); ok && e.Refusal == transport.RefusedOtherCluster {
+		return r.CallOtherCluster(ctx, addr, m, q, reply)
+	}
+	return err
+}
+
+func (r *Recoverer) HandleSurvey(ctx context.Context, q *nodepb.SurveyRequest) (*nodepb.SurveyReply, error) {
+	if testhook.Of(r.Cfg.Hooks).NoSurveys {
+		return nil, fsm.ErrInvalidArgument
+	}
+	if q.Leads {
+		r.leaderSurveys.Add(1)
+	}
+	d, err := r.describe(ctx, r.Resolve(ctx, surveyInterval))
+	// This response lets the leader of another cluster serve, so this node must check before it serves.
+	if err == nil && q.Leads && (d.NoQuorum || d.ClusterId == "") && !recovery.Related(q.ClusterId, d.ClusterId) {
+		err = r.continuity.Clear()
+		d.NoQuorum = d.NoQuorum && r.leaderless()
+	}
+	return d, err
+}
+
+// describe returns this node's part of a survey.
+func (r *Recoverer) describe(ctx context.Context, l joinLookup) (_ *nodepb.SurveyReply, err error) {
+	if err := r.promising.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer r.promising.Release(1)
+	id, observed, serving := r.Identity(), r.observed.Get(), r.Up.ServingErr() == nil
+	coverage := r.Coverage()
+	d := &nodepb.SurveyReply{
+		NodeId: id.NodeID, Directory: id.Directory, Boot: id.Boot, Addr: id.Addr, ClusterId: id.ClusterID,
+		Confirmed: r.Current.LastConfirmed(id.ClusterID, r.View().LastToken()), Reserve: r.reserve.Load(),
+		AutoRecoverMs: r.Cfg.AutoRecover.Milliseconds(), Answer: l.Addrs, Listed: l.Listed,
+		NoQuorum: r.leaderless(), LeaderSurveys: r.leaderSurveys.Load(),
+		Continuous:  r.continuous(),
+		Leaving:     syncutil.IsClosed(r.Closing()) || r.Generation.Standing() == lifecycle.Lost,
+		Replacement: r.replacement && !serving, OtherTraffic: serving && r.OtherTraffic.Load(),
+		ListedVoters: observed.ListedVoters, SeenFloor: observed.SeenFloor, LackSetting: coverage.Lacking, CoverageKnown: coverage.Known,
+		RestartsInPlace: r.InPlace.Load() || testhook.Of(r.Cfg.Hooks).RestartsInPlace,
+	}
+	if l.Err != nil {
+		d.LookupError = strings.ToValidUTF8(l.Err.Error(), "?")
+	}
+	if p := r.Generation.Promise(); p != nil {
+		d.PromisedTo, d.Log = p.Attempt.ClusterId, p.Log
+	} else if d.NoQuorum {
+		d.Log, err = r.Raft.DescribeLog()
+	}
+	return d, err
+}

@@ -1,0 +1,220 @@
+package rivals
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node/internal/base/datadir"
+	"github.com/miwnode/miwnode/node/internal/base/lifecycle"
+	"github.com/miwnode/miwnode/node/internal/core"
+	"github.com/miwnode/miwnode/node/internal/recovery"
+	"github.com/miwnode/miwnode/node/internal/recovery/generation"
+)
+
+// resolve acts on what a check has learned about another cluster.
+func (r *Monitor) resolve(ctx context.Context, self *State, o *Other) {
+	_, serving := r.Raft.Serving()
+	switch {
+	case r.Generation.Lost.Load() != nil:
+	case o.Precedes(self) && serving:
+		// The next leader waits in awaitNoRival.
+		ctx, cancel := context.WithTimeout(ctx, generation.RivalRetry)
+		defer cancel()
+		r.tell(ctx, r.Raft.Servers(), o.State)
+		r.Raft.RequestRestart("this cluster must not grant, because another one has state")
+	case !o.Rival(time.Now()):
+	case o.Precedes(self):
+		// Only a leader that does not serve knows that nothing was granted, and decides for all.
+		if winner := proto.CloneOf(o.State); r.Generation.Disposable() && self.HasLeader && r.Holding.Load() {
+			winner.Defeated, winner.Lost = []string{self.ClusterId}, false
+			r.giveUp(self, winner, o.Precedes)
+		} else if r.Generation.Disposable() && self.NoQuorum {
+			r.giveUp(self, winner, o.Precedes)
+		}
+	case o.Beaten:
+		r.recordWin(ctx, o)
+	case serving && o.NoQuorum && o.Outranks(self) && o.LastToken > self.LastToken:
+		// Neither can win, but fenced storage must accept the holders of this cluster.
+		_ = r.raiseTokens(ctx, &fsm.RaiseTokens{TokenFloor: o.LastToken + tokenSlack}) // the next check repeats it
+	}
+}
+
+// recordWin raises the tokens above those of the beaten rival, and records the win, which the
+// next check reports to the rival.
+func (r *Monitor) recordWin(ctx context.Context, o *Other) {
+	recorded, again := r.View().Rivals()[o.ClusterId]
+	if again && recorded >= o.LastToken {
+		return
+	}
+	op := &fsm.RaiseTokens{RivalId: o.ClusterId, TokenFloor: o.LastToken + tokenSlack}
+	if !o.HasLeader && !again { // its replicas may be out of date
+		op.TokenFloor = max(op.TokenFloor, recovery.TokenFloor(r.Clock.Wall()))
+	}
+	if r.raiseTokens(ctx, op) {
+		r.Log.Warn("won against a rival cluster; leases whose tokens are below the rival's are revoked and granted again", "rival", o.ClusterId, "token_floor", op.TokenFloor)
+		_, _ = r.Generation.CompareWith(ctx, o.Addr, r.Describe(ctx, nil)) // the next check repeats it
+	}
+}
+
+// raiseTokens reports whether it has committed op.
+func (r *Monitor) raiseTokens(ctx context.Context, op *fsm.RaiseTokens) bool {
+	if fsm.Needs(op) > r.View().Cluster().Version {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, core.JoinTimeout)
+	defer cancel()
+	if _, leads := r.Raft.Leading(); leads { // it may not be serving yet
+		return r.Record(ctx, op) == nil
+	}
+	_, err := r.Up.Submit(ctx, op)
+	return err == nil
+}
+
+// LoseTo gives up this node's cluster if winner has recorded a win against it.
+func (r *Monitor) LoseTo(self, winner *State) {
+	loses := func(self *State) bool { return LosesTo(self, winner) }
+	if self.ClusterId != "" && r.Generation.Lost.Load() == nil && loses(self) && loses(r.WithLog(self)) {
+		r.giveUp(self, winner, loses)
+	}
+}
+
+// WithLog adds to self the state and the wins in the node's log, whether or not they are applied.
+func (r *Monitor) WithLog(self *State) *State {
+	self, view := proto.CloneOf(self), r.View()
+	stored, _ := r.Generation.Preview.Of(view, r.Raft.Store) // a read fails if it overlaps a compaction
+	stored = cmp.Or(stored, view)
+	if !self.NoQuorum { // otherwise a win would stay uncommitted, and the node undecided
+		view = stored
+	}
+	self.HasState, self.Defeated = self.HasState || HasState(stored), slices.Collect(maps.Keys(view.Rivals()))
+	return self
+}
+
+// giveUp stops raft for good, so the node grants and renews nothing, and stops its work.
+//
+// The cluster may be committing its first state or a win of its own. giveUp therefore checks that
+// it still loses once raft has stopped: if such an entry commits, a majority finds it in its log.
+func (r *Monitor) giveUp(self, winner *State, loses func(self *State) bool) {
+	record := &recovery.LostRecord{Format: datadir.Format, ClusterID: winner.ClusterId, NodeID: winner.NodeId, Addr: winner.Addr}
+	servers := r.Raft.Servers()
+	err := r.Raft.StopIf(func() bool {
+		self = r.WithLog(self)
+		record.HadState = self.HasState
+		return loses(self) && r.Generation.Lost.CompareAndSwap(nil, record)
+	})
+	lost := r.Generation.Lost.Load() == record
+	if lost {
+		r.Sessions.Manager.StopAll()
+		err = errors.Join(err, r.DataDir.Write(recovery.LostFile, record))
+		r.Sessions.Manager.StopAll() // a session may have opened meanwhile
+		r.Log.Error("this node has stopped its work", "why", r.LossReason())
+	}
+	if err != nil {
+		r.Fail(fmt.Errorf("%w: give up the cluster: %w", datadir.ErrStorage, err))
+	}
+	if !lost {
+		return
+	}
+	r.mu.Lock()
+	r.notify = func(ctx context.Context) { r.tell(ctx, servers, winner) }
+	r.mu.Unlock()
+	syncutil.Notify(r.wake)
+}
+
+// tell passes the description of another cluster on to the other members.
+func (r *Monitor) tell(ctx context.Context, members []raft.Server, other *State) {
+	syncutil.Each(members, func(s raft.Server) error {
+		addr, err := r.Book.Resolve(string(s.ID))
+		if err == nil && string(s.ID) != r.Ident.ID {
+			_, err = r.Generation.CompareWith(ctx, addr, other)
+		}
+		return err // that member learns it in its own check
+	})
+}
+
+// afterLoss tells the other members once, and restarts a node that is to rejoin as soon as the
+// winner no longer needs to wait for this node's work or its clients.
+func (r *Monitor) afterLoss(ctx context.Context) {
+	r.mu.Lock()
+	notify := r.notify
+	r.notify = nil
+	r.mu.Unlock()
+	if notify != nil {
+		notify(ctx)
+	}
+	if (r.Generation.Disposable() || r.rejoinAsked.Load()) && !r.Generation.MayHaveHolders() {
+		_ = r.Generation.RestartEmpty(r.LossReason()) // the node stops either way
+	}
+}
+
+// LossReason explains why the node has given up its cluster, or returns "".
+func (r *Monitor) LossReason() string {
+	lost := r.Generation.Lost.Load()
+	if lost == nil {
+		return ""
+	}
+	why := fmt.Sprintf("the replicas had formed two clusters, and this one has lost to cluster %s of node %s at %s", lost.ClusterID, lost.NodeID, lost.Addr)
+	if r.Generation.Disposable() {
+		return why
+	}
+	return why + "; run miwnode rejoin on this node, which sets its data aside and joins that cluster"
+}
+
+// Warnings reports the other clusters that concern this one. A cluster that has its expected
+// size does not report a stranger at a reused address.
+func (r *Monitor) Warnings() (all []string) {
+	if why := r.LossReason(); why != "" {
+		return []string{why}
+	}
+	members, expect := len(r.Raft.Servers()), r.Cfg.BootstrapExpect
+	others := r.found()
+	r.mu.Lock()
+	self := r.self
+	r.mu.Unlock()
+	const joinRemedy = "if both run the same work, give all replicas the same join addresses, and otherwise remove that address from --join"
+	const remedy = "start its other voters or run miwnode recover on it; to do without its state, restart its nodes with empty data directories"
+	for _, o := range others {
+		switch rival := o.Rival(time.Now()); {
+		case o.Precedes(self) && o.NoQuorum:
+			all = append(all, fmt.Sprintf("this cluster grants nothing, because node %s at %s belongs to another one that has state but no quorum; %s", o.NodeId, o.Addr, remedy))
+		case o.Precedes(self) && !rival:
+			all = append(all, fmt.Sprintf("this cluster grants nothing, because node %s at %s belongs to another one that has state; %s", o.NodeId, o.Addr, joinRemedy))
+		case rival && o.NoQuorum && o.HasState && o.Outranks(self):
+			all = append(all, fmt.Sprintf("node %s at %s belongs to the rival cluster %s, which has state and replaces this one once it has a quorum; %s", o.NodeId, o.Addr, o.ClusterId, remedy))
+		case rival && self.NoQuorum && self.HasState && !o.Outranks(self):
+			all = append(all, fmt.Sprintf("this cluster has state, and replaces the rival of node %s at %s once it has a quorum; %s", o.NodeId, o.Addr, remedy))
+		case o.Lost:
+			all = append(all, fmt.Sprintf("node %s at %s belongs to a cluster that has lost to a rival; unless it is ephemeral, run miwnode rejoin on it", o.NodeId, o.Addr))
+		case rival:
+			all = append(all, fmt.Sprintf("node %s at %s belongs to the rival cluster %s; the losing cluster stops once the winning one has a leader and all its members are upgraded", o.NodeId, o.Addr, o.ClusterId))
+		case members < expect || r.Holding.Load():
+			all = append(all, fmt.Sprintf("this cluster has %d of %d expected members, and node %s at %s belongs to another one; %s", members, expect, o.NodeId, o.Addr, joinRemedy))
+		}
+	}
+	return all
+}
+
+// Rejoin is documented in package node.
+func (n *Monitor) Rejoin() error {
+	switch {
+	case n.Generation.Standing() != lifecycle.Lost:
+		return fsm.Errorf(fsm.CodeWrongState, "the cluster of node %s has not lost to a rival, so the node keeps its data: miwnode status shows its state", n.Ident.ID)
+	case len(n.Cfg.Join) == 0:
+		return fsm.Errorf(fsm.CodeWrongState, "node %s has no join addresses, and would bootstrap another cluster: restart it with --join first", n.Ident.ID)
+	}
+	if !n.Generation.MayHaveHolders() {
+		return n.Generation.RestartEmpty("an operator has asked for it")
+	}
+	n.rejoinAsked.Store(true) // a starting winner waits for those holders only while this node reports them
+	return nil
+}
