@@ -39,7 +39,7 @@ type IdentityRecord struct {
 	ClusterID  string `json:"cluster_id,omitempty"`
 	Committed  bool   `json:"promised,omitempty"` // CommitmentFile exists or has existed
 	KernelBoot string `json:"kernel_boot,omitempty"`
-	Reattached bool   `json:"reattached,omitempty"` // see checkLocation, and confirmLocation in package node
+	Reattached bool   `json:"reattached,omitempty"` // see checkLocation, and health.Monitor.ConfirmLocation
 	// UpgradeBoot is the first boot since release 0.3.0 or older last ran. Those releases drop the field.
 	UpgradeBoot uint64 `json:"upgrade_boot,omitempty"`
 	LockFileID

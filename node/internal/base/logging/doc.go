@@ -1,3 +1,3 @@
 // Package logging adapts the logs of raft and memberlist to slog and limits the rate
-// of repeated messages.
+// of repeated messages. It also has helpers for the node's own messages.
 package logging

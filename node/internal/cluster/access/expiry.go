@@ -21,8 +21,8 @@ const expiryCheckInterval = 5 * time.Second
 
 // chain returns the certificates that a handshake on the cluster port needs. A trusted CA that has
 // not signed this node's certificate is left to the nodes that depend on it.
-func (n *Keys) chain() []namedCertificate {
-	c := n.Cfg.Certificate().Last()
+func (m *Manager) chain() []namedCertificate {
+	c := m.Cfg.Certificate().Last()
 	if c == nil {
 		return nil
 	}
@@ -43,8 +43,8 @@ func (c namedCertificate) expiryWarning() string {
 }
 
 // ExpiredErr returns an error if a certificate of the chain has expired.
-func (n *Keys) ExpiredErr() error {
-	for _, c := range n.chain() {
+func (m *Manager) ExpiredErr() error {
+	for _, c := range m.chain() {
 		if c.expired() {
 			return errors.New(c.expiryWarning())
 		}
@@ -53,8 +53,8 @@ func (n *Keys) ExpiredErr() error {
 }
 
 // ExpiryWarnings names the certificates that are expiring or have expired.
-func (n *Keys) ExpiryWarnings() (all []string) {
-	for _, c := range n.Certificates() {
+func (m *Manager) ExpiryWarnings() (all []string) {
+	for _, c := range m.certificates() {
 		if Expiring(c.NotBefore, c.NotAfter) {
 			all = append(all, c.expiryWarning())
 		}
@@ -62,26 +62,26 @@ func (n *Keys) ExpiryWarnings() (all []string) {
 	return all
 }
 
-// WatchExpiry logs each of the expiryWarnings once a day.
-func (n *Keys) WatchExpiry(ctx context.Context) error {
+// WatchExpiry logs each of the ExpiryWarnings once a day.
+func (m *Manager) WatchExpiry(ctx context.Context) error {
 	limiter := &loglimit.Limiter{Interval: 24 * time.Hour}
 	for err := error(nil); err == nil; err = syncutil.Sleep(ctx, syncutil.UntilTick(expiryCheckInterval)) {
-		for _, w := range n.ExpiryWarnings() {
+		for _, w := range m.ExpiryWarnings() {
 			if limiter.Allow(w) {
-				n.Log.Warn(w)
+				m.Log.Warn(w)
 			}
 		}
 	}
 	return nil
 }
 
-// SetAPICertificate is documented in package node.
-func (n *Keys) SetAPICertificate(current func() *x509.Certificate) { n.Creds.apiCert.Store(&current) }
+// SetAPICertificate adds the certificate of the HTTP API to those whose expiry is watched.
+func (m *Manager) SetAPICertificate(current func() *x509.Certificate) { m.apiCert.Store(&current) }
 
-// Certificates returns the chain of the cluster port, and the API's own certificate.
-func (n *Keys) Certificates() []namedCertificate {
-	all := n.chain()
-	if current := n.Creds.apiCert.Load(); current != nil && *current != nil {
+// certificates returns the chain of the cluster port, and the API's own certificate.
+func (m *Manager) certificates() []namedCertificate {
+	all := m.chain()
+	if current := m.apiCert.Load(); current != nil && *current != nil {
 		if c := (*current)(); c != nil {
 			all = append(all, namedCertificate{"API certificate", c})
 		}
@@ -94,11 +94,11 @@ func Expiring(notBefore, notAfter time.Time) bool {
 	return time.Until(notAfter) < notAfter.Sub(notBefore)/10
 }
 
-// MostUrgent returns the certificate that expires first among those that are expiring or, if
+// MostUrgentCertificate returns the certificate that expires first among those that are expiring or, if
 // none is, among all. It returns nil if there are none.
-func MostUrgent(all []namedCertificate) (first *x509.Certificate) {
+func (m *Manager) MostUrgentCertificate() (first *x509.Certificate) {
 	firstExpiring := false
-	for _, c := range all {
+	for _, c := range m.certificates() {
 		e := Expiring(c.NotBefore, c.NotAfter)
 		if first == nil || e && !firstExpiring || e == firstExpiring && c.NotAfter.Before(first.NotAfter) {
 			first, firstExpiring = c.Certificate, e

@@ -1,4 +1,3 @@
-// Package advertise chooses which of a machine's addresses a node gives to its peers.
 package advertise
 
 import (

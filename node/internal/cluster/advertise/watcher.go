@@ -15,25 +15,14 @@ import (
 	"github.com/miwnode/miwnode/node/internal/core"
 )
 
-// Watcher is the part of a node that this package owns.
+// Watcher keeps the node's advertised address up to date. It is safe for concurrent use.
 type Watcher struct {
 	*core.Core
-	Discovery *discovery.Members
+	discovery *discovery.Members
 
-	Address addressState
-}
+	changes syncutil.Broadcast // wakes NextGossipAddress
 
-const (
-	addressInterval = time.Second      // between checks of the machine's addresses
-	nameInterval    = 10 * time.Second // between lookups of the advertised name
-	replacementWait = 10 * time.Second // for a leader at an address that replaces a lost one
-)
-
-// addressState is what the node knows about its own address.
-type addressState struct {
-	Changes syncutil.Broadcast
-
-	checking   sync.Mutex // held by checkAddress
+	checking   sync.Mutex // held by Check
 	wasLocal   bool       // the machine has had the advertised address, so there is no NAT
 	replaced   netip.Addr // the former address, until a leader is heard at the new one
 	replacedAt time.Time
@@ -41,6 +30,17 @@ type addressState struct {
 	mu   sync.Mutex
 	lost error // nil unless the machine has lost the address
 }
+
+// New returns a Watcher. The caller runs it once the node listens.
+func New(c *core.Core, members *discovery.Members) *Watcher {
+	return &Watcher{Core: c, discovery: members}
+}
+
+const (
+	addressInterval = time.Second      // between checks of the machine's addresses
+	nameInterval    = 10 * time.Second // between lookups of the advertised name
+	replacementWait = 10 * time.Second // for a leader at an address that replaces a lost one
+)
 
 // ChooseAddress returns the best address that the certificate of node id allows, or the zero address.
 func ChooseAddress(c core.Settings, r Routes, id string, current netip.Addr) netip.Addr {
@@ -50,82 +50,81 @@ func ChooseAddress(c core.Settings, r Routes, id string, current netip.Addr) net
 }
 
 // routes inspects the routes to the peers that are known so far.
-func (n *Watcher) routes() Routes {
-	peers := n.Book.Addrs(n.Ident.ID)
-	for _, p := range n.Discovery.Seen.Recent() {
+func (w *Watcher) routes() Routes {
+	peers := w.Book.Addrs(w.Ident.ID)
+	for _, p := range w.discovery.Seen().Recent() {
 		peers = append(peers, p.Addr)
 	}
-	return Inspect(n.Cfg.Network, slices.Concat(n.Cfg.Join, n.Discovery.Resolver.Last().Addrs), peers)
+	return Inspect(w.Cfg.Network, slices.Concat(w.Cfg.Join, w.discovery.Resolver().Last().Addrs), peers)
 }
 
 // FirstAddress returns the address to advertise at the start, or "" for the transport's default.
-// It waits for DNS only as a last resort, because checkAddress corrects the choice.
+// It waits for DNS only as a last resort, because Check corrects the choice.
 // awaitRoute reports that the machine has no known address, but a route to a join address may appear.
-func (n *Watcher) FirstAddress(ctx context.Context) (addr string, awaitRoute bool) {
-	if !n.Cfg.ChoosesAddress() {
-		return n.Cfg.Advertise, false
+func (w *Watcher) FirstAddress(ctx context.Context) (addr string, awaitRoute bool) {
+	if !w.Cfg.ChoosesAddress() {
+		return w.Cfg.Advertise, false
 	}
-	r := n.routes()
+	r := w.routes()
 	if len(r.Local) == 0 {
-		n.Discovery.ResolveJoin(ctx)
-		r = n.routes()
+		w.discovery.ResolveJoin(ctx)
+		r = w.routes()
 	}
-	if ip := ChooseAddress(n.Cfg, r, n.Ident.ID, netip.Addr{}); ip.IsValid() {
+	if ip := ChooseAddress(w.Cfg, r, w.Ident.ID, netip.Addr{}); ip.IsValid() {
 		return ip.String(), false
 	}
-	return "", len(r.Local) == 0 && len(n.Cfg.Join) > 0
+	return "", len(r.Local) == 0 && len(w.Cfg.Join) > 0
 }
 
-// WatchAddress follows the changes of the machine's addresses.
-func (n *Watcher) WatchAddress(ctx context.Context) error {
-	for ; ctx.Err() == nil && !loopback.IsHost(core.HostOf(n.Cfg.Bind)); _ = syncutil.Sleep(ctx, addressInterval) {
-		n.CheckAddress()
+// Run follows the changes of the machine's addresses.
+func (w *Watcher) Run(ctx context.Context) error {
+	for ; ctx.Err() == nil && !loopback.IsHost(core.HostOf(w.Cfg.Bind)); _ = syncutil.Sleep(ctx, addressInterval) {
+		w.Check()
 	}
 	<-ctx.Done()
 	return nil
 }
 
-// CheckAddress changes the advertised address if the node may choose it and a better one exists.
+// Check changes the advertised address if the node may choose it and a better one exists.
 // It also records whether the address is lost.
-func (n *Watcher) CheckAddress() {
-	s := &n.Address
-	s.checking.Lock()
-	defer s.checking.Unlock()
+func (w *Watcher) Check() {
+	w.checking.Lock()
+	defer w.checking.Unlock()
 	var lost error
-	if n.Cfg.ChoosesAddress() {
-		lost = n.followRoutes()
+	if w.Cfg.ChoosesAddress() {
+		lost = w.followRoutes()
 	} else {
-		lost = n.checkFixedAddress()
+		lost = w.checkFixedAddress()
 	}
-	s.mu.Lock()
-	before := s.lost
-	s.lost = lost
-	s.mu.Unlock()
+	w.mu.Lock()
+	before := w.lost
+	w.lost = lost
+	w.mu.Unlock()
 	if lost != nil && before == nil {
-		n.Log.Warn("peers cannot reach this node", "err", lost)
+		w.Log.Warn("peers cannot reach this node", "err", lost)
 	} else if lost == nil && before != nil {
-		n.Log.Info("the node has an address again", "addr", n.Advertised())
+		w.Log.Info("the node has an address again", "addr", w.Advertised())
 	}
 }
 
 // followRoutes advertises the address that leads to the peers. It fails if there is none to
 // replace a lost one.
-func (n *Watcher) followRoutes() error {
-	former, r := n.Advertised(), n.routes()
+func (w *Watcher) followRoutes() error {
+	former, r := w.Advertised(), w.routes()
 	current := IP(former)
-	next := ChooseAddress(n.Cfg, r, n.Ident.ID, current)
+	next := ChooseAddress(w.Cfg, r, w.Ident.ID, current)
 	// While an interface is down, the address of another one is of no use unless it leads to a peer.
-	stranded := r.Peers[next] == 0 && !slices.Contains(r.Listed, next) && len(n.Raft.Servers()) > 1
-	if next.IsValid() && next != current && !stranded && n.Trans.Load().SetAdvertiseHost(next.String()) == nil {
-		n.Book.Learn(n.Ident.ID, n.Advertised(), n.Ident.Boot())
-		n.Log.Info("advertised address changed", "addr", n.Advertised(), "former", former)
-		n.Address.Changes.Send()
-		n.Address.replaced, n.Address.replacedAt = current, time.Now()
+	stranded := r.Peers[next] == 0 && !slices.Contains(r.Listed, next) && len(w.Raft.Servers()) > 1
+	if next.IsValid() && next != current && !stranded && w.Transport.Load().SetAdvertiseHost(next.String()) == nil {
+		w.Book.Learn(w.Ident.ID, w.Advertised(), w.Ident.Boot())
+		w.Log.Info("advertised address changed", "addr", w.Advertised(), "former", former)
+		w.changes.Send()
+		w.replaced, w.replacedAt = current, time.Now()
 		return nil
 	}
 	switch {
 	case !r.Lacks(current):
-		return n.checkReplacement(r)
+		return w.checkReplacement(r)
 	case !next.IsValid() && len(r.Local) > 0:
 		return lostAddress("advertised", current, "restart the node with a certificate for its new address")
 	}
@@ -134,34 +133,33 @@ func (n *Watcher) followRoutes() error {
 
 // checkReplacement fails if the node has heard no leader since it replaced a lost address. A
 // default route seems to lead to every peer, even from another network.
-func (n *Watcher) checkReplacement(r Routes) error {
-	s := &n.Address
-	if !r.Lacks(s.replaced) || time.Since(s.replacedAt) < replacementWait {
+func (w *Watcher) checkReplacement(r Routes) error {
+	if !r.Lacks(w.replaced) || time.Since(w.replacedAt) < replacementWait {
 		return nil
 	}
-	if len(n.Raft.Servers()) <= 1 || n.Raft.LeaderlessFor() < replacementWait/2 {
-		s.replaced = netip.Addr{}
+	if len(w.Raft.Servers()) <= 1 || w.Raft.LeaderlessFor() < replacementWait/2 {
+		w.replaced = netip.Addr{}
 		return nil
 	}
-	return lostAddress("advertised", s.replaced, "let the peers reach the node at "+n.Advertised())
+	return lostAddress("advertised", w.replaced, "let the peers reach the node at "+w.Advertised())
 }
 
 // checkFixedAddress returns an error if the machine has lost an address that the settings name.
-func (n *Watcher) checkFixedAddress() error {
-	bound, advertised := IP(n.Addr()), IP(n.Advertised())
+func (w *Watcher) checkFixedAddress() error {
+	bound, advertised := IP(w.Addr()), IP(w.Advertised())
 	if bound.IsLoopback() {
-		if n.Cfg.Advertise == "" && !loopback.IsHost(core.HostOf(n.Cfg.Bind)) && n.Ident.ClusterID() == "" && len(n.routes().Peers) > 0 {
-			n.Fail(fmt.Errorf("the bind address %s resolves to %s on this machine, which peers on other machines cannot reach: "+
-				"remove the name from --bind (node.Config.Bind), and give it to --advertise (node.Config.Advertise)", n.Cfg.Bind, bound))
+		if w.Cfg.Advertise == "" && !loopback.IsHost(core.HostOf(w.Cfg.Bind)) && w.Ident.ClusterID() == "" && len(w.routes().Peers) > 0 {
+			w.Fail(fmt.Errorf("the bind address %s resolves to %s on this machine, which peers on other machines cannot reach: "+
+				"remove the name from --bind (node.Config.Bind), and give it to --advertise (node.Config.Advertise)", w.Cfg.Bind, bound))
 		}
 		return nil
 	}
 	kind, ip, setting := "bound", bound, "--bind (node.Config.Bind)"
-	if n.Cfg.BindsAll() {
+	if w.Cfg.BindsAll() {
 		kind, ip, setting = "advertised", advertised, "--advertise (node.Config.Advertise)"
 	}
-	r := Inspect(n.Cfg.Network, nil, nil)
-	if n.Address.wasLocal = n.Address.wasLocal || slices.Contains(r.Local, ip); n.Address.wasLocal && r.Lacks(ip) {
+	r := Inspect(w.Cfg.Network, nil, nil)
+	if w.wasLocal = w.wasLocal || slices.Contains(r.Local, ip); w.wasLocal && r.Lacks(ip) {
 		return lostAddress(kind, ip, "restart the node with another "+setting)
 	}
 	return nil
@@ -171,19 +169,19 @@ func lostAddress(kind string, ip netip.Addr, remedy string) error {
 	return fmt.Errorf("this machine no longer has the %s address %s: restore it, or %s", kind, ip, remedy)
 }
 
-// AddressErr returns nil unless the machine has lost the node's address.
-func (n *Watcher) AddressErr() error {
-	n.Address.mu.Lock()
-	defer n.Address.mu.Unlock()
-	return n.Address.lost
+// LostErr returns nil unless the machine has lost the node's address.
+func (w *Watcher) LostErr() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.lost
 }
 
-// NetworkWarnings describes what keeps peers from reaching this node.
-func (n *Watcher) NetworkWarnings() (all []string) {
-	if err := n.AddressErr(); err != nil {
+// Warnings describes what keeps peers from reaching this node.
+func (w *Watcher) Warnings() (all []string) {
+	if err := w.LostErr(); err != nil {
 		all = append(all, err.Error())
 	}
-	if g := n.Discovery.StartedGossip(); g != nil {
+	if g := w.discovery.Gossip(); g != nil {
 		all = append(all, g.Warnings()...)
 	}
 	return all
@@ -193,20 +191,20 @@ func (n *Watcher) NetworkWarnings() (all []string) {
 // Gossip is also bound to one cluster ID.
 type GossipAddress struct {
 	Addr    string
-	Ip      netip.Addr
+	IP      netip.Addr
 	Cluster string
 }
 
 // NextGossipAddress waits until the address for gossip differs from current, or ctx is done.
-func (n *Watcher) NextGossipAddress(ctx context.Context, current GossipAddress) GossipAddress {
+func (w *Watcher) NextGossipAddress(ctx context.Context, current GossipAddress) GossipAddress {
 	for {
-		changed, addr := n.Address.Changes.Wait(), n.Advertised()
-		next := GossipAddress{addr, IP(addr), n.Ident.ClusterID()}
+		changed, addr := w.changes.Wait(), w.Advertised()
+		next := GossipAddress{addr, IP(addr), w.Ident.ClusterID()}
 		var again <-chan time.Time
-		if !next.Ip.IsValid() {
-			next.Ip, again = n.resolveForGossip(ctx, current.Ip), time.After(nameInterval)
+		if !next.IP.IsValid() {
+			next.IP, again = w.resolveForGossip(ctx, current.IP), time.After(nameInterval)
 		}
-		if next != current && next.Ip.IsValid() {
+		if next != current && next.IP.IsValid() {
 			return next
 		}
 		select {
@@ -218,14 +216,17 @@ func (n *Watcher) NextGossipAddress(ctx context.Context, current GossipAddress) 
 	}
 }
 
+// ClusterChanged tells NextGossipAddress that the node has a new cluster ID, so that gossip restarts.
+func (w *Watcher) ClusterChanged() { w.changes.Send() }
+
 // resolveForGossip returns the IP address that stands for the advertised name in gossip.
-func (n *Watcher) resolveForGossip(ctx context.Context, current netip.Addr) netip.Addr {
+func (w *Watcher) resolveForGossip(ctx context.Context, current netip.Addr) netip.Addr {
 	ctx, cancel := context.WithTimeout(ctx, nameInterval)
 	defer cancel()
-	found, _ := n.Cfg.Network.Lookup(ctx, n.Advertised()) // a partial answer is enough
-	own := IP(n.Addr())
-	if n.Cfg.BindsAll() {
-		own = cmp.Or(ChooseAddress(n.Cfg, n.routes(), n.Ident.ID, current), current)
+	found, _ := w.Cfg.Network.Lookup(ctx, w.Advertised()) // a partial answer is enough
+	own := IP(w.Addr())
+	if w.Cfg.BindsAll() {
+		own = cmp.Or(ChooseAddress(w.Cfg, w.routes(), w.Ident.ID, current), current)
 	}
 	return ForGossip(IPs(found), own, current)
 }

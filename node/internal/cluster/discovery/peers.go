@@ -1,5 +1,3 @@
-// Package discovery keeps what a node has learned about the replicas at its join addresses. The
-// node makes the calls.
 package discovery
 
 import (
@@ -15,6 +13,8 @@ import (
 const (
 	// Timeout limits one request to one peer.
 	Timeout = 2 * time.Second
+	// RoundWait is how long a round of discovery waits for a slow peer or lookup.
+	RoundWait = 200 * time.Millisecond
 	// Memory is how long a peer counts as seen after contact.
 	Memory = 5 * time.Second
 )

@@ -28,6 +28,9 @@ func (a Answer) Lists(addrs ...string) bool {
 	return slices.ContainsFunc(addrs, func(addr string) bool { return slices.Contains(a.Addrs, addr) })
 }
 
+// ErrNotListed means that an Answer lacks the address of this node.
+var ErrNotListed = errors.New("the join addresses do not include this node")
+
 // slowLookupTimeout replaces Timeout for a new node whose lookups have timed out.
 const slowLookupTimeout = 20 * time.Second
 

@@ -16,8 +16,8 @@ import (
 )
 
 // HandleJoin adds a node as a learner, or forwards the request to the leader.
-func (m *Joiner) HandleJoin(ctx context.Context, peer transport.Identity, q *nodepb.JoinRequest) (*nodepb.JoinReply, error) {
-	mine := m.Ident.ClusterID()
+func (j *Joiner) HandleJoin(ctx context.Context, peer transport.Identity, q *nodepb.JoinRequest) (*nodepb.JoinReply, error) {
+	mine := j.Ident.ClusterID()
 	switch {
 	case mine == "":
 		return nil, fsm.Errorf(fsm.CodeNotReady, "the node that was asked does not belong to a cluster yet")
@@ -30,51 +30,51 @@ func (m *Joiner) HandleJoin(ctx context.Context, peer transport.Identity, q *nod
 		q.Boot = peer.Boot
 	}
 	// A follower checks too: the leader may be an older release, or unable to reach the original.
-	if err := m.checkPeerID(ctx, transport.Identity{ClusterID: mine, NodeID: q.NodeId, Boot: q.Boot, Addr: q.Addr}); err != nil {
+	if err := j.checkPeerID(ctx, transport.Identity{ClusterID: mine, NodeID: q.NodeId, Boot: q.Boot, Addr: q.Addr}); err != nil {
 		if e, ok := errors.AsType[*transport.RefusedError](err); ok && e.Refusal == transport.RefusedDuplicateID {
-			if m.LogLimiter.Allow("duplicate/" + q.NodeId) {
-				m.Log.Warn("join refused: duplicate node ID", "member", q.NodeId, "member_addr", e.Known.Addr, "refused_addr", q.Addr)
+			if j.LogLimiter.Allow("duplicate/" + q.NodeId) {
+				j.Log.Warn("join refused: duplicate node ID", "member", q.NodeId, "member_addr", e.Known.Addr, "refused_addr", q.Addr)
 			}
 			err = fsm.Errorf(fsm.CodeAlreadyExists, "%s", e.Reason)
 		}
 		return nil, err
 	}
-	if _, ok := m.Raft.Serving(); ok {
-		return m.Admit(ctx, q)
+	if _, ok := j.Raft.Serving(); ok {
+		return j.Admit(ctx, q)
 	}
-	leader := m.Raft.Leader()
-	if leader == "" || leader == m.Ident.ID || q.Forwarded {
+	leader := j.Raft.Leader()
+	if leader == "" || leader == j.Ident.ID || q.Forwarded {
 		return nil, fsm.Errorf(fsm.CodeNoQuorum, "no leader is known")
 	}
 	q.Forwarded = true
 	var reply nodepb.JoinReply
-	if err := m.Call(ctx, leader, protocol.MethodJoin, q, &reply); err != nil {
+	if err := j.Call(ctx, leader, protocol.MethodJoin, q, &reply); err != nil {
 		return nil, err
 	}
 	return &reply, nil
 }
 
 // Admit handles a join request on the leader.
-func (m *Joiner) Admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.JoinReply, error) {
-	if host, _, err := net.SplitHostPort(q.Addr); err != nil || loopback.IsHost(host) && !loopback.IsHost(core.HostOf(m.Advertised())) {
+func (j *Joiner) Admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.JoinReply, error) {
+	if host, _, err := net.SplitHostPort(q.Addr); err != nil || loopback.IsHost(host) && !loopback.IsHost(core.HostOf(j.Advertised())) {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s advertises %q, which other machines cannot reach: set its advertised address", q.NodeId, q.Addr)
 	}
-	if q.Fresh && protocol.IsMember(m.Raft.Servers(), q.NodeId) {
-		if err := m.confirmNotMember(ctx, q); err != nil {
+	if q.Fresh && protocol.IsMember(j.Raft.Servers(), q.NodeId) {
+		if err := j.confirmNotMember(ctx, q); err != nil {
 			return nil, err
 		}
 	}
-	if err := m.Reconcile.ChangeLock.Acquire(ctx, 1); err != nil {
-		return nil, fsm.Errorf(fsm.CodeNotReady, "another membership change is in progress: %v", err)
-	}
-	defer m.Reconcile.ChangeLock.Release(1)
-	term, leads := m.Raft.Serving()
-	if !leads || m.Reconcile.Exiting() {
-		// A leader that is about to exit admits no node: if it is the last voter, the new node
-		// would belong to a cluster that can never elect another leader.
-		return nil, fsm.Errorf(fsm.CodeNoQuorum, "node %s is no longer the leader", m.Ident.ID)
-	}
-	need := m.View().Cluster().Version
+	var reply *nodepb.JoinReply
+	err := j.reconcile.Admit(ctx, func(term uint64) (err error) {
+		reply, err = j.addLearner(ctx, term, q)
+		return err
+	})
+	return reply, err
+}
+
+// addLearner adds the node to the configuration, in place of any silent member at its address.
+func (j *Joiner) addLearner(ctx context.Context, term uint64, q *nodepb.JoinRequest) (*nodepb.JoinReply, error) {
+	need := j.View().Cluster().Version
 	if need < stateversion.Directory {
 		q.Directory = ""
 	}
@@ -83,39 +83,39 @@ func (m *Joiner) Admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.Join
 	}
 	var replaced []string
 	if q.Fresh {
-		replaced = m.Book.OthersAt(q.Addr, q.NodeId)
+		replaced = j.Book.OthersAt(q.Addr, q.NodeId)
 	}
-	m.Book.Learn(q.NodeId, q.Addr, q.Boot)
-	record := func(c voters.Change) error { return m.Reconcile.RecordChange(ctx, c) }
+	j.Book.Learn(q.NodeId, q.Addr, q.Boot)
+	record := func(c voters.Change) error { return j.reconcile.RecordChange(ctx, c) }
 	for _, id := range replaced {
-		if err := m.Raft.Replace(ctx, id, q.NodeId, record); err != nil {
+		if err := j.Raft.Replace(ctx, id, q.NodeId, record); err != nil {
 			return nil, err
 		}
 	}
-	if err := m.Raft.AddLearner(ctx, q.NodeId, q.Directory, q.Fresh, record); err != nil {
+	if err := j.Raft.AddLearner(ctx, q.NodeId, q.Directory, q.Fresh, record); err != nil {
 		return nil, err
 	}
 	if q.MaxVersion < stateversion.Provisional {
-		m.Current.Confirm(m.Ident.ClusterID())
+		j.Current.Confirm(j.Ident.ClusterID())
 	}
-	m.Discovery.Changes.Send()
+	j.discovery.NotifyChanged()
 	addrs := make(map[string]string)
-	for _, s := range m.Raft.Servers() {
-		if entry, ok := m.Book.Lookup(string(s.ID)); ok {
+	for _, s := range j.Raft.Servers() {
+		if entry, ok := j.Book.Lookup(string(s.ID)); ok {
 			addrs[string(s.ID)] = entry.Addr
 		}
 	}
 	return &nodepb.JoinReply{
-		ClusterId: m.Ident.ClusterID(), LeaderId: m.Ident.ID, Index: m.Raft.Confirmed.Load(), Term: term, Addrs: addrs,
-		Generation: m.Generation.DescribeGeneration(), SomeAutoRecover: m.Autorecover.Recoverable(), AllAutoRecover: m.Autorecover.Coverage().Full(),
+		ClusterId: j.Ident.ClusterID(), LeaderId: j.Ident.ID, Index: j.Raft.Confirmed.Load(), Term: term, Addrs: addrs,
+		Generation: j.generation.Describe(), SomeAutoRecover: j.autorecover.Recoverable(), AllAutoRecover: j.autorecover.Coverage().Full(),
 	}, nil
 }
 
 // confirmNotMember checks that a node that is about to replace a member with its ID still
 // belongs to no cluster. A request delayed by a partition may arrive after a later one has been served.
-func (m *Joiner) confirmNotMember(ctx context.Context, q *nodepb.JoinRequest) error {
+func (j *Joiner) confirmNotMember(ctx context.Context, q *nodepb.JoinRequest) error {
 	var reply nodepb.DiscoverReply
-	if err := m.CallAddr(ctx, q.Addr, q.NodeId, protocol.MethodDiscover, &nodepb.DiscoverRequest{Self: m.DescribeSelf()}, &reply); err != nil {
+	if err := j.CallAddr(ctx, q.Addr, q.NodeId, protocol.MethodDiscover, &nodepb.DiscoverRequest{Self: j.DescribeSelf()}, &reply); err != nil {
 		return fsm.Errorf(fsm.CodeNotReady, "the leader cannot reach node %s at %s: %v", q.NodeId, q.Addr, err)
 	}
 	if reply.Self.GetClusterId() != "" {

@@ -19,117 +19,117 @@ import (
 )
 
 // DescribeSelf returns this node's description for discovery.
-func (m *Joiner) DescribeSelf() *nodepb.Peer {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.described++
-	id, current := m.Identity(), m.Generation.Commitments.Get()
+func (j *Joiner) DescribeSelf() *nodepb.Peer {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.described++
+	id, current := j.Identity(), j.generation.Commitments().Get()
 	return &nodepb.Peer{
-		NodeId: id.NodeID, Addr: id.Addr, ClusterId: id.ClusterID, Boot: id.Boot, Sequence: m.described,
-		Provisional: id.Provisional, HasLeader: m.Raft.Leader() != "" && !m.Autorecover.Returning(), HasReserve: m.Autorecover.HasReserve(),
-		Expect: uint32(m.Cfg.BootstrapExpect), PromisedTo: current.ClusterID, Abandoned: current.Abandoned, MaxVersion: m.Version(),
-		Leaving:  syncutil.IsClosed(m.Closing()) || m.Generation.HasLeft(),
-		NonVoter: m.Raft.Instance.Load() != nil && !protocol.IsVoter(m.Raft.Servers(), id.NodeID),
+		NodeId: id.NodeID, Addr: id.Addr, ClusterId: id.ClusterID, Boot: id.Boot, Sequence: j.described,
+		Provisional: id.Provisional, HasLeader: j.Raft.Leader() != "" && !j.autorecover.Returning(), HasReserve: j.autorecover.HasReserve(),
+		Expect: uint32(j.Cfg.BootstrapExpect), PromisedTo: current.ClusterID, Abandoned: current.Abandoned, MaxVersion: j.Version(),
+		Leaving:  syncutil.IsClosed(j.Closing()) || j.generation.HasLeft(),
+		NonVoter: j.Raft.Instance.Load() != nil && !protocol.IsVoter(j.Raft.Servers(), id.NodeID),
 
-		OnceKeys: m.Life.AwaitedOnces(), MemberDelays: m.Health.MemberDelays(), AutoRecover: m.Cfg.AutoRecover > 0,
-		UpgradeElapsedMs: m.Upgrade.UpgradeTimer.Elapsed().Milliseconds(), ServedMs: m.Rivals.Served.Counted().Milliseconds(),
+		OnceKeys: j.Life.AwaitedOnces(), MemberDelays: j.health.MemberDelays(), AutoRecover: j.Cfg.AutoRecover > 0,
+		UpgradeElapsedMs: j.upgrade.Elapsed().Milliseconds(), ServedMs: j.rivals.Served().Milliseconds(),
 	}
 }
 
 // observePeer records a peer's description of itself.
-func (m *Joiner) observePeer(p *nodepb.Peer, boot uint64) {
-	if p == nil || p.NodeId == "" || p.NodeId == m.Ident.ID {
+func (j *Joiner) observePeer(p *nodepb.Peer, boot uint64) {
+	if p == nil || p.NodeId == "" || p.NodeId == j.Ident.ID {
 		return
 	}
 	// A member accepts the address of a non-member only once that node has joined.
-	if mine := m.Ident.ClusterID(); mine == "" || p.ClusterId == mine {
-		m.Book.Learn(p.NodeId, p.Addr, boot)
+	if mine := j.Ident.ClusterID(); mine == "" || p.ClusterId == mine {
+		j.Book.Learn(p.NodeId, p.Addr, boot)
 	}
 	if p.ClusterId != "" {
-		m.Discovery.SawCluster.Store(true)
+		j.discovery.NoteCluster()
 	}
-	if m.Discovery.Seen.Observe(p) {
-		syncutil.Notify(m.wake)
+	if j.discovery.Seen().Observe(p) {
+		syncutil.Notify(j.wake)
 	}
-	if err := m.Generation.Commitments.Release(p.NodeId, p.Abandoned); err != nil {
-		m.Log.Warn("cannot release the bootstrap commitment: check the data directory", "founder", p.NodeId, "err", err)
+	if err := j.generation.Commitments().Release(p.NodeId, p.Abandoned); err != nil {
+		j.Log.Warn("cannot release the bootstrap commitment: check the data directory", "founder", p.NodeId, "err", err)
 	}
-	m.Autorecover.ObservePeer(p)
-	m.Upgrade.MergeUpgradeTimer(p)
-	m.Health.RememberDelays(p.MemberDelays)
-	m.adoptIfCommitted(p.ClusterId)
-	m.Rivals.Served.Merge(p)
+	j.autorecover.ObservePeer(p)
+	j.upgrade.MergeTimer(p)
+	j.health.RememberDelays(p.MemberDelays)
+	j.adoptIfCommitted(p.ClusterId)
+	j.rivals.MergeServed(p)
 }
 
 // observeHandshake is observePeer for a peer of which only the handshake is known.
-func (m *Joiner) observeHandshake(peer transport.Identity) {
-	if current := m.Generation.Commitments.Get(); current.ClusterID != "" && current.ClusterID == peer.ClusterID {
-		syncutil.Notify(m.wake) // the cluster that this node committed to exists: discover again
+func (j *Joiner) observeHandshake(peer transport.Identity) {
+	if current := j.generation.Commitments().Get(); current.ClusterID != "" && current.ClusterID == peer.ClusterID {
+		syncutil.Notify(j.wake) // the cluster that this node committed to exists: discover again
 	}
 }
 
 // discover queries all candidate addresses concurrently.
-func (m *Joiner) discover(ctx context.Context) {
-	addrs := m.candidates(ctx)
+func (j *Joiner) discover(ctx context.Context) {
+	addrs := j.candidates(ctx)
 	type result struct {
 		addr string
 		err  error
 	}
 	results := make(chan result, len(addrs))
 	for _, addr := range addrs {
-		m.discovering.Go(func() {
-			_, err := m.DiscoverAddr(ctx, addr)
+		j.discovering.Go(func() {
+			_, err := j.DiscoverAddr(ctx, addr)
 			results <- result{addr, err}
 		})
 	}
 	// A slow peer must not delay the round.
-	timer := time.NewTimer(discovery.DiscoverWait)
+	timer := time.NewTimer(discovery.RoundWait)
 	defer timer.Stop()
 	for len(addrs) > 0 {
 		select {
 		case r := <-results:
-			m.noteErr(r.err)
+			j.noteErr(r.err)
 			addrs = slices.DeleteFunc(addrs, func(addr string) bool { return addr == r.addr })
 		case <-timer.C:
-			m.noteErr(fmt.Errorf("%s: no response within %v", addrs[0], discovery.DiscoverWait))
+			j.noteErr(fmt.Errorf("%s: no response within %v", addrs[0], discovery.RoundWait))
 			return
 		}
 	}
 }
 
-func (m *Joiner) noteErr(err error) {
+func (j *Joiner) noteErr(err error) {
 	if err != nil {
-		m.mu.Lock()
-		m.lastErr = err
-		m.mu.Unlock()
+		j.mu.Lock()
+		j.lastErr = err
+		j.mu.Unlock()
 	}
 }
 
 // DiscoverAddr exchanges peer descriptions with the node at addr.
-func (m *Joiner) DiscoverAddr(ctx context.Context, addr string) (*nodepb.DiscoverReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, m.Latency.Stretch(discovery.Timeout))
+func (j *Joiner) DiscoverAddr(ctx context.Context, addr string) (*nodepb.DiscoverReply, error) {
+	ctx, cancel := context.WithTimeout(ctx, j.Latency.Stretch(discovery.Timeout))
 	defer cancel()
-	q, reply := &nodepb.DiscoverRequest{Self: m.DescribeSelf(), Known: m.Discovery.Seen.Recent(), ReplicaAddrs: m.replicaAddrs()}, &nodepb.DiscoverReply{}
-	if err := m.CallAddr(ctx, addr, "", protocol.MethodDiscover, q, reply); err != nil {
+	q, reply := &nodepb.DiscoverRequest{Self: j.DescribeSelf(), Known: j.discovery.Seen().Recent(), ReplicaAddrs: j.replicaAddrs()}, &nodepb.DiscoverReply{}
+	if err := j.CallAddr(ctx, addr, "", protocol.MethodDiscover, q, reply); err != nil {
 		refused, ok := errors.AsType[*transport.RefusedError](err)
 		foreign := ok && refused.Refusal == transport.RefusedOtherCluster
-		if !foreign && reachedNode(err) && m.Ident.ClusterID() == "" && slices.Contains(m.Discovery.Resolver.Last().Addrs, addr) {
+		if !foreign && reachedNode(err) && j.Ident.ClusterID() == "" && slices.Contains(j.discovery.Resolver().Last().Addrs, addr) {
 			// A member that serves no calls yet still names its cluster in a handshake.
-			if peer, _ := m.Identify(ctx, m.Trans.Load(), addr); peer.ClusterID != "" {
-				m.Discovery.SawCluster.Store(true)
+			if peer, _ := j.Identify(ctx, j.Transport.Load(), addr); peer.ClusterID != "" {
+				j.discovery.NoteCluster()
 			}
 		}
 		return nil, fmt.Errorf("%s: %w", addr, err)
 	}
-	if m.isStranger(reply.Self, reply.ReplicaAddrs, addr) {
+	if j.isStranger(reply.Self, reply.ReplicaAddrs, addr) {
 		return nil, fmt.Errorf("%s: %w", addr, errStranger)
 	}
-	m.observePeer(reply.Self, 0)
-	if !syncutil.IsClosed(m.Life.CaughtUp()) {
-		m.Discovery.Absences.Merge(reply.AbsentMs, time.Now())
+	j.observePeer(reply.Self, 0)
+	if !syncutil.IsClosed(j.Life.CaughtUp()) {
+		j.discovery.Absences().Merge(reply.AbsentMs, time.Now())
 	}
 	for _, p := range reply.Known {
-		m.Book.Learn(p.NodeId, p.Addr, 0)
+		j.Book.Learn(p.NodeId, p.Addr, 0)
 	}
 	return reply, nil
 }
@@ -145,34 +145,34 @@ func reachedNode(err error) bool {
 }
 
 // pollAll queries the join addresses and all other known peers, and waits for every response.
-func (m *Joiner) pollAll(ctx context.Context) discovery.Poll {
-	answer := m.Discovery.ResolveJoin(ctx)
-	m.Advertise.CheckAddress() // as in candidates
-	responses := syncutil.Each(m.withoutSelf(slices.Concat(answer.Addrs, m.Book.Addrs(m.Ident.ID))), func(addr string) discovery.Response {
-		reply, err := m.DiscoverAddr(ctx, addr)
-		return discovery.Response{Addr: addr, Reply: reply, Err: err, Stalled: m.Discovery.Stalled(ctx, addr, err), Refused: errors.Is(err, errStranger) || reachedNode(err)}
+func (j *Joiner) pollAll(ctx context.Context) discovery.Poll {
+	answer := j.discovery.ResolveJoin(ctx)
+	j.advertise.Check() // as in candidates
+	responses := syncutil.Each(j.withoutSelf(slices.Concat(answer.Addrs, j.Book.Addrs(j.Ident.ID))), func(addr string) discovery.Response {
+		reply, err := j.DiscoverAddr(ctx, addr)
+		return discovery.Response{Addr: addr, Reply: reply, Err: err, Stalled: j.discovery.Stalled(ctx, addr, err), Refused: errors.Is(err, errStranger) || reachedNode(err)}
 	})
-	return m.Discovery.Seen.Poll(answer, responses, m.Ident.ID, m.Addr(), m.Advertised())
+	return j.discovery.Seen().Poll(answer, responses, j.Ident.ID, j.Addr(), j.Advertised())
 }
 
 // candidates returns the join addresses and the last known addresses of peers. In a large
 // cluster those are the voters and a random few: without a leader, every node repeats this.
-func (m *Joiner) candidates(ctx context.Context) []string {
-	answer := m.Discovery.ResolveJoin(ctx)
-	if m.noteErr(answer.Err); answer.Err != nil && ctx.Err() == nil {
-		m.LogLimited("lookup", "join name does not resolve", "err", answer.Err)
+func (j *Joiner) candidates(ctx context.Context) []string {
+	answer := j.discovery.ResolveJoin(ctx)
+	if j.noteErr(answer.Err); answer.Err != nil && ctx.Err() == nil {
+		j.LogLimited("lookup", "join name does not resolve", "err", answer.Err)
 	}
-	m.Advertise.CheckAddress() // before the peers in the answer learn this node's address
-	known := m.Book.Addrs(m.Ident.ID)
-	if m.Ident.ClusterID() != "" || m.Discovery.SawCluster.Load() { // a bootstrap needs to see all peers
+	j.advertise.Check() // before the peers in the answer learn this node's address
+	known := j.Book.Addrs(j.Ident.ID)
+	if j.Ident.ClusterID() != "" || j.discovery.SawCluster() { // a bootstrap needs to see all peers
 		known = sample(known, maxDiscoverPeers)
-		for _, id := range m.Raft.Voters() {
-			if addr, err := m.Book.Resolve(id); err == nil {
+		for _, id := range j.Raft.Voters() {
+			if addr, err := j.Book.Resolve(id); err == nil {
 				known = append(known, addr)
 			}
 		}
 	}
-	return m.withoutSelf(append(known, answer.Addrs...))
+	return j.withoutSelf(append(known, answer.Addrs...))
 }
 
 // sample returns up to n random elements of addrs, which it reorders.
@@ -185,37 +185,37 @@ func sample(addrs []string, n int) []string {
 }
 
 // withoutSelf sorts addresses and removes duplicates and the node's own.
-func (m *Joiner) withoutSelf(addrs []string) []string {
-	return slices.DeleteFunc(core.Distinct(addrs), func(a string) bool { return a == m.Addr() || a == m.Advertised() })
+func (j *Joiner) withoutSelf(addrs []string) []string {
+	return slices.DeleteFunc(core.Distinct(addrs), func(a string) bool { return a == j.Addr() || a == j.Advertised() })
 }
 
 // HandleDiscover serves any caller, whether or not it belongs to a cluster.
-func (m *Joiner) HandleDiscover(ctx context.Context, peer transport.Identity, q *nodepb.DiscoverRequest) (*nodepb.DiscoverReply, error) {
+func (j *Joiner) HandleDiscover(ctx context.Context, peer transport.Identity, q *nodepb.DiscoverRequest) (*nodepb.DiscoverReply, error) {
 	if q.Self.GetNodeId() != peer.NodeID {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s sent a discovery request as node %s", peer.NodeID, q.Self.GetNodeId())
 	}
-	if hook := testhook.Of(m.Cfg.Hooks).Discover; hook != nil {
+	if hook := testhook.Of(j.Cfg.Hooks).Discover; hook != nil {
 		if err := hook(); err != nil {
 			return nil, err
 		}
 	}
-	if !m.isStranger(q.Self, q.ReplicaAddrs, q.Self.Addr) {
-		m.observePeer(q.Self, peer.Boot)
+	if !j.isStranger(q.Self, q.ReplicaAddrs, q.Self.Addr) {
+		j.observePeer(q.Self, peer.Boot)
 		for _, p := range q.Known {
-			m.Book.Learn(p.NodeId, p.Addr, 0)
+			j.Book.Learn(p.NodeId, p.Addr, 0)
 		}
 	}
-	if len(m.Raft.Servers()) <= 1 {
-		m.Advertise.CheckAddress() // the caller may be the first peer that this node learns of
+	if len(j.Raft.Servers()) <= 1 {
+		j.advertise.Check() // the caller may be the first peer that this node learns of
 	}
-	reply := &nodepb.DiscoverReply{Self: m.DescribeSelf(), Known: m.Discovery.Seen.Recent(), AbsentMs: m.Discovery.Absences.Report(time.Now())}
+	reply := &nodepb.DiscoverReply{Self: j.DescribeSelf(), Known: j.discovery.Seen().Recent(), AbsentMs: j.discovery.Absences().Report(time.Now())}
 	if q.Self.ClusterId == "" && reply.Self.ClusterId != "" {
-		if !slices.Contains(m.Discovery.Resolver.Last().Addrs, q.Self.Addr) { // the last answer may predate the caller
-			ctx, cancel := context.WithTimeout(ctx, discovery.DiscoverWait)
+		if !slices.Contains(j.discovery.Resolver().Last().Addrs, q.Self.Addr) { // the last answer may predate the caller
+			ctx, cancel := context.WithTimeout(ctx, discovery.RoundWait)
 			defer cancel()
-			m.Discovery.ResolveJoin(ctx)
+			j.discovery.ResolveJoin(ctx)
 		}
-		reply.ReplicaAddrs = m.replicaAddrs()
+		reply.ReplicaAddrs = j.replicaAddrs()
 	}
 	return reply, nil
 }

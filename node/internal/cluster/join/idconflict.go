@@ -13,7 +13,7 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// ErrDuplicateID is documented in package node.
+// ErrDuplicateID is wrapped by the error that stops a node whose ID a running member has.
 var ErrDuplicateID = errors.New("duplicate node ID")
 
 // duplicates reports whether newcomer is a second process with the ID of member.
@@ -42,18 +42,18 @@ func duplicateError(message string) error { return fmt.Errorf("%w: %s", ErrDupli
 // checkPeerID refuses peer while another process with its ID responds at the last
 // known address. It must run before the peer's boot number is recorded, because a
 // higher boot number locks the other process out.
-func (n *Joiner) checkPeerID(ctx context.Context, peer transport.Identity) error {
-	known, ok := n.Book.Lookup(peer.NodeID)
+func (j *Joiner) checkPeerID(ctx context.Context, peer transport.Identity) error {
+	known, ok := j.Book.Lookup(peer.NodeID)
 	if !ok || peer.Addr == known.Addr && peer.Boot <= known.Boot {
 		return nil
 	}
-	t, began := n.Trans.Load(), time.Now()
+	t, began := j.Transport.Load(), time.Now()
 	if t == nil {
 		return &transport.RefusedError{Refusal: transport.RefusedNotServing, Reason: "the node is starting"}
 	}
-	member, err := n.Identity(), error(nil)
+	member, err := j.Identity(), error(nil)
 	if peer.NodeID != member.NodeID {
-		member, err = n.Identify(ctx, t, known.Addr)
+		member, err = j.Identify(ctx, t, known.Addr)
 	}
 	if err == nil {
 		if duplicates(peer, member) {
@@ -62,14 +62,14 @@ func (n *Joiner) checkPeerID(ctx context.Context, peer transport.Identity) error
 		return nil
 	}
 	// A node that accepts no new connections may still respond to raft on an old one.
-	if now, _ := n.Book.Lookup(peer.NodeID); now == known && n.respondedSince(peer.NodeID, began) {
+	if now, _ := j.Book.Lookup(peer.NodeID); now == known && j.respondedSince(peer.NodeID, began) {
 		return fsm.Errorf(fsm.CodeNotReady, "node %s at %s still responds to the leader", peer.NodeID, known.Addr)
 	}
 	return ctx.Err()
 }
 
-func (n *Joiner) respondedSince(id string, since time.Time) bool {
-	run := n.Raft.Instance.Load()
+func (j *Joiner) respondedSince(id string, since time.Time) bool {
+	run := j.Raft.Instance.Load()
 	if run == nil {
 		return false
 	}
@@ -77,42 +77,42 @@ func (n *Joiner) respondedSince(id string, since time.Time) bool {
 	return at.After(since)
 }
 
-// admitUnique is admit with a check for duplicate IDs. If this node is in a cluster
-// and the peer is not, handleJoin makes the check instead.
-func (n *Joiner) admitUnique(k transport.Kind, peer transport.Identity) error {
-	if peer.ClusterID == n.Ident.ClusterID() {
-		if err := n.checkPeerID(context.Background(), peer); err != nil {
+// admitUnique is admitConn with a check for duplicate IDs. If this node is in a cluster
+// and the peer is not, HandleJoin makes the check instead.
+func (j *Joiner) admitUnique(k transport.Kind, peer transport.Identity) error {
+	if peer.ClusterID == j.Ident.ClusterID() {
+		if err := j.checkPeerID(context.Background(), peer); err != nil {
 			return err
 		}
-		if known, _ := n.Book.Lookup(peer.NodeID); peer.ClusterID == "" && peer.Boot < known.Boot {
+		if known, _ := j.Book.Lookup(peer.NodeID); peer.ClusterID == "" && peer.Boot < known.Boot {
 			// The higher boot number came from a duplicate that no longer responds.
-			n.Book.ForgetBoots(n.Ident.ID)
+			j.Book.ForgetBoots(j.Ident.ID)
 		}
 	}
-	return n.admitConn(k, peer)
+	return j.admitConn(k, peer)
 }
 
 // CheckOriginal keeps a possible copy of a data directory from starting while
 // the original runs. This also protects clusters whose members make no check.
-func (n *Joiner) CheckOriginal(ctx context.Context) error {
-	former, ok := n.Book.Lookup(n.Ident.ID)
-	if same, _ := n.Ident.SameHost(); same || !ok {
+func (j *Joiner) CheckOriginal(ctx context.Context) error {
+	former, ok := j.Book.Lookup(j.Ident.ID)
+	if same, _ := j.Ident.SameHost(); same || !ok {
 		return nil
 	}
-	return n.checkOwnID(ctx, former.Addr)
+	return j.checkOwnID(ctx, former.Addr)
 }
 
 // checkOwnID returns ErrDuplicateID if a member with this node's ID responds at
 // addr. It works before the node listens.
-func (n *Joiner) checkOwnID(ctx context.Context, addr string) error {
-	t, err := transport.NewClient(n.ClientConfig())
+func (j *Joiner) checkOwnID(ctx context.Context, addr string) error {
+	t, err := transport.NewClient(j.ClientConfig())
 	if err != nil {
 		return err
 	}
 	defer t.Close()
-	self := n.Identity()
-	self.Addr = n.Cfg.Bind
-	if member, err := n.Identify(ctx, t, addr); err == nil && duplicates(self, member) {
+	self := j.Identity()
+	self.Addr = j.Cfg.Bind
+	if member, err := j.Identify(ctx, t, addr); err == nil && duplicates(self, member) {
 		return duplicateError(duplicateMessage(self, member))
 	}
 	return nil
@@ -120,30 +120,30 @@ func (n *Joiner) checkOwnID(ctx context.Context, addr string) error {
 
 // mustExit reports whether a refused handshake shows that this process duplicates
 // other and must exit. A process that the cluster has accepted never exits.
-func (n *Joiner) mustExit(e *transport.RefusedError, self, other transport.Identity) bool {
+func (j *Joiner) mustExit(e *transport.RefusedError, self, other transport.Identity) bool {
 	switch {
-	case syncutil.IsClosed(n.Life.CaughtUp()), !duplicates(self, other):
+	case syncutil.IsClosed(j.Life.CaughtUp()), !duplicates(self, other):
 		return false
 	case other.ClusterID == "":
 		// Before bootstrap, peers may disagree about which process came first. Only
 		// the one with the newer data directory exits, so that one of them survives.
 		return cmp.Or(cmp.Compare(self.Boot, other.Boot), cmp.Compare(self.Nonce, other.Nonce)) > 0
-	case n.Ident.Previous.ClusterID == "" && self.ClusterID != "" && self.Boot > other.Boot:
+	case j.Ident.Previous.ClusterID == "" && self.ClusterID != "" && self.Boot > other.Boot:
 		return false // the leader has just admitted it in place of the other
 	case e.Peer.NodeID == self.NodeID:
-		return self.ClusterID == "" || n.Ident.Moved != ""
+		return self.ClusterID == "" || j.Ident.Moved != ""
 	}
 	return e.Refusal == transport.RefusedDuplicateID
 }
 
 // UndoMove makes a refused copy need Config.Moved again. Otherwise its next start
 // would count as a restart, which proves that the original has stopped.
-func (n *Joiner) UndoMove(cause error) {
-	if !errors.Is(cause, ErrDuplicateID) || n.Ident.Fresh {
+func (j *Joiner) UndoMove(cause error) {
+	if !errors.Is(cause, ErrDuplicateID) || j.Ident.Fresh {
 		return
 	}
-	if err := n.Ident.RestoreLocation(); err != nil {
-		n.Log.Error("cannot mark the data directory as a copy: do not start a node on it again", "err", err)
+	if err := j.Ident.RestoreLocation(); err != nil {
+		j.Log.Error("cannot mark the data directory as a copy: do not start a node on it again", "err", err)
 	}
 }
 
@@ -160,12 +160,12 @@ type idConflict struct {
 }
 
 // handleRefusal is called for every refused handshake.
-func (n *Joiner) handleRefusal(e *transport.RefusedError) {
+func (j *Joiner) handleRefusal(e *transport.RefusedError) {
 	if e.Refusal == transport.RefusedOtherCluster {
-		n.Generation.CheckGeneration(e.Peer)
+		j.generation.CheckPeer(e.Peer)
 		return // another cluster may use the same node IDs
 	}
-	self := n.Identity()
+	self := j.Identity()
 	other := e.Known
 	if e.Peer.NodeID == self.NodeID {
 		other = e.Peer // the peer itself is the other process
@@ -173,36 +173,36 @@ func (n *Joiner) handleRefusal(e *transport.RefusedError) {
 	if other.NodeID != self.NodeID || other.Nonce == self.Nonce {
 		return
 	}
-	if n.mustExit(e, self, other) {
-		n.Fail(duplicateError(duplicateMessage(self, other)))
+	if j.mustExit(e, self, other) {
+		j.Fail(duplicateError(duplicateMessage(self, other)))
 		return
 	}
-	if e.Peer.NodeID == self.NodeID && n.Raft.Leader() != "" {
+	if e.Peer.NodeID == self.NodeID && j.Raft.Leader() != "" {
 		return // the cluster accepts this process and refuses the other
 	}
 	if self.ClusterID != "" && (other.ClusterID != self.ClusterID || other.Boot < self.Boot) {
 		return // it is in another cluster or an older start; the nodes that refuse it log that
 	}
-	r := &n.conflict
+	r := &j.conflict
 	r.mu.Lock()
 	isNew := r.last.Nonce != other.Nonce || r.at.IsZero()
 	r.last, r.at = other, time.Now()
 	r.mu.Unlock()
 	if isNew {
-		n.Log.Error("another process has this node's ID", "what", idConflictMessage(self, other), "told_by", e.PeerAddr)
+		j.Log.Error("another process has this node's ID", "what", idConflictMessage(self, other), "told_by", e.PeerAddr)
 	}
 }
 
 // IDConflictReason explains why peers refuse this node, or returns "" if none has recently
 // reported another process with its ID.
-func (n *Joiner) IDConflictReason() string {
-	r := &n.conflict
+func (j *Joiner) IDConflictReason() string {
+	r := &j.conflict
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.at.IsZero() || time.Since(r.at) > idConflictMemory {
 		return ""
 	}
-	return idConflictMessage(n.Identity(), r.last)
+	return idConflictMessage(j.Identity(), r.last)
 }
 
 // idConflictMessage describes the conflict and its remedy. Older clients match the substring

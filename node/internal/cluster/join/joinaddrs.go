@@ -13,13 +13,13 @@ import (
 
 // replicaAddrs returns where a member expects the replicas of its service, or nil if it has no
 // join names to tell.
-func (m *Joiner) replicaAddrs() []string {
-	addrs := slices.Clone(m.Discovery.Resolver.Last().Addrs)
-	if len(addrs) == 0 || m.Ident.ClusterID() == "" {
+func (j *Joiner) replicaAddrs() []string {
+	addrs := slices.Clone(j.discovery.Resolver().Last().Addrs)
+	if len(addrs) == 0 || j.Ident.ClusterID() == "" {
 		return nil
 	}
-	for _, s := range m.Raft.Servers() {
-		if addr, err := m.Book.Resolve(string(s.ID)); err == nil && core.IsIP(core.HostOf(addr)) {
+	for _, s := range j.Raft.Servers() {
+		if addr, err := j.Book.Resolve(string(s.ID)); err == nil && core.IsIP(core.HostOf(addr)) {
 			addrs = append(addrs, addr)
 		}
 	}
@@ -34,24 +34,24 @@ type sighting struct{ first, last time.Time }
 
 // isStranger reports whether a node without a cluster must ignore peer, which it has met at addr
 // and which expects its replicas at theirs.
-func (m *Joiner) isStranger(peer *nodepb.Peer, theirs []string, addr string) bool {
-	if m.Ident.ClusterID() != "" || len(m.Cfg.Join) == 0 || len(theirs) == 0 || peer.GetClusterId() == m.Generation.Commitments.Get().ClusterID {
+func (j *Joiner) isStranger(peer *nodepb.Peer, theirs []string, addr string) bool {
+	if j.Ident.ClusterID() != "" || len(j.Cfg.Join) == 0 || len(theirs) == 0 || peer.GetClusterId() == j.generation.Commitments().Get().ClusterID {
 		return false
 	}
-	mine := m.Discovery.Resolver.Last()
+	mine := j.discovery.Resolver().Last()
 	limit := rivals.Contact{
-		Addr: addr, ReplicaAddrs: theirs, Known: slices.Contains(m.Book.Addrs(m.Ident.ID), addr),
+		Addr: addr, ReplicaAddrs: theirs, Known: slices.Contains(j.Book.Addrs(j.Ident.ID), addr),
 		JoinAddrs: mine.Addrs, Widest: mine.Widest,
-		Alone: len(m.withoutSelf(slices.Clone(mine.Addrs))) == 0 && m.Cfg.BootstrapExpect != 1,
+		Alone: len(j.withoutSelf(slices.Clone(mine.Addrs))) == 0 && j.Cfg.BootstrapExpect != 1,
 	}.IgnoreFor()
 	if limit == 0 || limit == rivals.Forever {
 		return limit != 0
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.stranger.last.IsZero() || time.Since(m.stranger.last) > discovery.Memory {
-		m.stranger.first = time.Now()
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.stranger.last.IsZero() || time.Since(j.stranger.last) > discovery.Memory {
+		j.stranger.first = time.Now()
 	}
-	m.stranger.last = time.Now()
-	return time.Since(m.stranger.first) < limit
+	j.stranger.last = time.Now()
+	return time.Since(j.stranger.first) < limit
 }

@@ -10,35 +10,38 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-// upgradeInterval is how often a node checks a pending upgrade if the members do not change.
-const upgradeInterval = 5 * time.Second
+// checkInterval is how often a node checks a pending upgrade if the members do not change.
+const checkInterval = 5 * time.Second
 
-// UpgradeDelay returns Config.UpgradeDelay, at the precision with which members exchange times.
-func (n *Upgrader) UpgradeDelay() time.Duration { return n.Cfg.UpgradeDelay.Truncate(time.Millisecond) }
+// Delay returns Config.UpgradeDelay, at the precision with which members exchange times.
+func (u *Upgrader) Delay() time.Duration { return u.Cfg.UpgradeDelay.Truncate(time.Millisecond) }
 
-func (n *Upgrader) UpgradeStart() Start {
-	return Start{ClusterID: n.Ident.ClusterID(), Boot: n.Ident.Boot(), Version: n.Version()}
+// Elapsed returns how much of the delay has passed on this node.
+func (u *Upgrader) Elapsed() time.Duration { return u.timer.Elapsed() }
+
+func (u *Upgrader) start() Start {
+	return Start{ClusterID: u.Ident.ClusterID(), Boot: u.Ident.Boot(), Version: u.Version()}
 }
 
-// RunUpgradeTimer keeps the upgrade timer running while no member is older than this node, and saves
+// RunTimer keeps the upgrade timer running while no member is older than this node, and saves
 // it once a minute, until the cluster is at the node's version.
-func (n *Upgrader) RunUpgradeTimer(ctx context.Context) error {
-	for saved := time.Duration(0); n.View().Cluster().Version < n.Version(); {
-		changed := n.Discovery.Changed()
-		if n.olderMember() != "" {
-			n.UpgradeTimer.Stop()
-		} else if n.Ident.ClusterID() != "" {
-			n.UpgradeTimer.Start(0)
+func (u *Upgrader) RunTimer(ctx context.Context) error {
+	for saved := time.Duration(0); u.View().Cluster().Version < u.Version(); {
+		changed := u.discovery.Changed()
+		if u.olderMember() != "" {
+			u.timer.Stop()
+		} else if u.Ident.ClusterID() != "" {
+			u.timer.Start(0)
 		}
-		if elapsed := n.UpgradeTimer.Elapsed().Truncate(time.Minute); elapsed != saved {
-			if err := Save(n.DataDir, n.UpgradeStart(), elapsed); err != nil {
-				n.LogLimited("upgrade timer", "cannot save the progress of the upgrade delay; retrying", "err", err)
+		if elapsed := u.timer.Elapsed().Truncate(time.Minute); elapsed != saved {
+			if err := Save(u.DataDir, u.start(), elapsed); err != nil {
+				u.LogLimited("upgrade timer", "cannot save the progress of the upgrade delay; retrying", "err", err)
 			} else {
 				saved = elapsed
 			}
 		}
 		select {
-		case <-time.After(upgradeInterval):
+		case <-time.After(checkInterval):
 		case <-changed:
 		case <-ctx.Done():
 			return nil
@@ -48,41 +51,44 @@ func (n *Upgrader) RunUpgradeTimer(ctx context.Context) error {
 	return nil
 }
 
-// MergeUpgradeTimer limits the upgrade timer to that of another member. An older node restarts it
+// InheritTimer starts the timer of a new member at the time of the peer through which it joined.
+func (u *Upgrader) InheritTimer(p *nodepb.Peer) { u.timer.Start(u.elapsedOf(p)) }
+
+// MergeTimer limits the upgrade timer to that of another member. An older node restarts it
 // even if it has not joined yet.
-func (n *Upgrader) MergeUpgradeTimer(p *nodepb.Peer) {
-	if p.ClusterId != "" && p.ClusterId == n.Ident.ClusterID() || p.ClusterId == "" && p.MaxVersion < n.Version() {
-		n.UpgradeTimer.Limit(n.UpgradeElapsedOf(p))
+func (u *Upgrader) MergeTimer(p *nodepb.Peer) {
+	if p.ClusterId != "" && p.ClusterId == u.Ident.ClusterID() || p.ClusterId == "" && p.MaxVersion < u.Version() {
+		u.timer.Limit(u.elapsedOf(p))
 	}
 }
 
-// UpgradeElapsedOf returns the time of a peer's upgrade timer, or 0 if the peer is older.
-func (n *Upgrader) UpgradeElapsedOf(p *nodepb.Peer) time.Duration {
-	if p.MaxVersion < n.Version() {
+// elapsedOf returns the time of a peer's upgrade timer, or 0 if the peer is older.
+func (u *Upgrader) elapsedOf(p *nodepb.Peer) time.Duration {
+	if p.MaxVersion < u.Version() {
 		return 0
 	}
 	return time.Duration(p.UpgradeElapsedMs) * time.Millisecond
 }
 
 // olderMember returns the lowest ID among the members that last ran an older release, or "".
-func (n *Upgrader) olderMember() (first string) {
-	for id, peer := range n.Discovery.Peers() {
-		if v := peer.Meta.Version; v != 0 && v < n.Version() && (first == "" || id < first) {
+func (u *Upgrader) olderMember() (first string) {
+	for id, peer := range u.discovery.Peers() {
+		if v := peer.Meta.Version; v != 0 && v < u.Version() && (first == "" || id < first) {
 			first = id
 		}
 	}
 	return first
 }
 
-// UpgradeBlocker names a member that appears to prevent the upgrade, or returns nil.
-func (n *Upgrader) UpgradeBlocker() error {
-	peers := n.Discovery.Peers()
+// Blocker names a member that appears to prevent the upgrade, or returns nil.
+func (u *Upgrader) Blocker() error {
+	peers := u.discovery.Peers()
 	for _, id := range slices.Sorted(maps.Keys(peers)) {
-		if peers[id].State != "alive" && !n.Responsive(id) {
+		if peers[id].State != "alive" && !u.Responsive(id) {
 			return silentMemberError(id)
 		}
 	}
-	if id := n.olderMember(); id != "" {
+	if id := u.olderMember(); id != "" {
 		return fmt.Errorf("node %s runs an older release", id)
 	}
 	return nil

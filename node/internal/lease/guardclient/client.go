@@ -1,4 +1,3 @@
-// Package guardclient starts the guard process and feeds it deadlines.
 package guardclient
 
 import (
@@ -23,22 +22,23 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// Client is the part of a node that this package owns.
+// Client is the node's side of the guard. It is safe for concurrent use.
 type Client struct {
 	*core.Core
-	Discovery *discovery.Members
-	Access    *access.Keys
+	discovery *discovery.Members
+	access    *access.Manager
 
 	orphans     orphanCheck
 	started     chan struct{}      // closed once guard and unavailable are set
 	guard       *guard.Guard       // nil if there is no guard
 	unavailable error              // why there is no guard
 	fed         syncutil.Broadcast // sent after each update of the guard
-	mu          sync.Mutex         // held during an update
-	last        guardUpdate
+
+	mu   sync.Mutex // held during an update
+	last update
 }
 
-// ErrNoGuard is documented in package node.
+// ErrNoGuard is wrapped by the error of Spawn on a node without a guard.
 var ErrNoGuard = errors.New("commands are refused without a guard")
 
 var (
@@ -46,15 +46,17 @@ var (
 	errNetwork   = errors.New("a guard cannot reach peers through Config.Network")
 )
 
-// guardCloseLimit is how long the guard may take to exit, in addition to the StopBudget of its
+// closeLimit is how long the guard may take to exit, in addition to the StopBudget of its
 // commands. Normally no command is left by then.
-const guardCloseLimit = 2 * time.Second
+const closeLimit = 2 * time.Second
 
-// Open must precede all other calls.
-func (g *Client) Open() { g.started = make(chan struct{}) }
+// New returns a Client. The caller calls Start, and then runs it.
+func New(c *core.Core, members *discovery.Members, credentials *access.Manager) *Client {
+	return &Client{Core: c, discovery: members, access: credentials, started: make(chan struct{})}
+}
 
-// guardUnavailable returns the reason why a node with this configuration has no guard, or nil.
-func guardUnavailable(c core.Settings) error {
+// checkAvailable returns the reason why a node with this configuration has no guard, or nil.
+func checkAvailable(c core.Settings) error {
 	switch {
 	case c.Hooks != &core.NoHooks:
 		return errTestHooks
@@ -66,42 +68,42 @@ func guardUnavailable(c core.Settings) error {
 
 // Start starts the guard. It runs before the node's storage and transport start, because the
 // session may be opened only once the orphans of an earlier start are known.
-func (g *Client) Start(context.Context) (err error) {
-	defer close(g.started)
-	cfg, log := g.Cfg, g.Log
-	if g.unavailable = guardUnavailable(cfg); g.unavailable == nil {
-		g.guard, g.unavailable = guard.Start(guard.Config{Dir: cfg.DataDir, StopBudget: cfg.Timing.StopBudget, Logger: log})
-		if !errors.Is(g.unavailable, guard.ErrUnsupported) {
-			return g.unavailable
+func (c *Client) Start(context.Context) (err error) {
+	defer close(c.started)
+	cfg, log := c.Cfg, c.Log
+	if c.unavailable = checkAvailable(cfg); c.unavailable == nil {
+		c.guard, c.unavailable = guard.Start(guard.Config{Dir: cfg.DataDir, StopBudget: cfg.Timing.StopBudget, Logger: log})
+		if !errors.Is(c.unavailable, guard.ErrUnsupported) {
+			return c.unavailable
 		}
 	}
-	if !errors.Is(g.unavailable, errTestHooks) {
+	if !errors.Is(c.unavailable, errTestHooks) {
 		log.Warn("no guard process: if this process crashes, its leases are freed only after the session TTL or a restart; commands are refused",
-			"why", g.unavailable, "ttl", cfg.Timing.SessionTTL)
+			"why", c.unavailable, "ttl", cfg.Timing.SessionTTL)
 	}
 	return nil
 }
 
 // Stop stops the guard. The node has already closed or abandoned its session.
-func (g *Client) Stop() error {
-	if g.guard == nil {
+func (c *Client) Stop() error {
+	if c.guard == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), guardCloseLimit+g.Cfg.Timing.StopBudget)
+	ctx, cancel := context.WithTimeout(context.Background(), closeLimit+c.Cfg.Timing.StopBudget)
 	defer cancel()
-	return g.guard.Close(ctx)
+	return c.guard.Close(ctx)
 }
 
 // Run sends updates to the guard until ctx is done. The last update stays in effect: the guard
 // stops the commands at its deadlines, whatever happens to the node.
-func (g *Client) Run(ctx context.Context) error {
-	if g.guard == nil {
+func (c *Client) Run(ctx context.Context) error {
+	if c.guard == nil {
 		<-ctx.Done()
 		return nil
 	}
 	for {
-		joined, reloaded := g.Discovery.Changed(), g.Access.Creds.Changes.Wait()
-		moved, locksMoved := g.Update()
+		joined, reloaded := c.discovery.Changed(), c.access.Reloaded()
+		moved, locksMoved := c.Update()
 		select {
 		case <-moved:
 		case <-locksMoved:
@@ -115,121 +117,121 @@ func (g *Client) Run(ctx context.Context) error {
 
 // Update feeds the guard if its state is out of date, and returns the channels that signal a change
 // of the deadline. The guard has one deadline for all commands, so it gets the earliest.
-func (g *Client) Update() (moved, locksMoved <-chan struct{}) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	id, stopAt, moved := g.Sessions.Manager.Deadline()
-	limit, locksMoved := g.Sessions.Manager.LockDeadline()
+func (c *Client) Update() (moved, locksMoved <-chan struct{}) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	id, stopAt, moved := c.Sessions.Manager.Deadline()
+	limit, locksMoved := c.Sessions.Manager.LockDeadline()
 	// The commands of a session that was closed early must stop, and not inherit the next deadline. But
 	// a node that shuts down closes its own session while a lock session may still have commands.
-	lost := syncutil.IsClosed(g.Sessions.Manager.Ended(g.last.session)) && (id != "" || !syncutil.IsClosed(g.Closing()))
-	if now := g.Clock.Boot(); lost && g.last.stopAt > now {
-		g.last.stopAt = now
-		g.feed(g.last)
+	lost := syncutil.IsClosed(c.Sessions.Manager.Ended(c.last.session)) && (id != "" || !syncutil.IsClosed(c.Closing()))
+	if now := c.Clock.Boot(); lost && c.last.stopAt > now {
+		c.last.stopAt = now
+		c.feed(c.last)
 	}
-	next := g.last
+	next := c.last
 	if id != "" {
-		next = guardUpdate{id, stopAt, g.RPC()}
+		next = update{id, stopAt, c.RPC()}
 	}
-	if next.stopAt = min(next.stopAt, limit); next.session != "" && !next.same(g.last) {
-		g.feed(next)
-		g.last = next
+	if next.stopAt = min(next.stopAt, limit); next.session != "" && !next.same(c.last) {
+		c.feed(next)
+		c.last = next
 	}
 	return moved, locksMoved
 }
 
-// guardUpdate is the state that the node sends to the guard.
-type guardUpdate struct {
+// update is the state that the node sends to the guard.
+type update struct {
 	session string
 	stopAt  time.Duration // on the node's clock
 	rpc     *guard.RPC
 }
 
-func (a guardUpdate) same(b guardUpdate) bool {
+func (a update) same(b update) bool {
 	return a.session == b.session && a.stopAt == b.stopAt && reflect.DeepEqual(a.rpc, b.rpc)
 }
 
 // feed sends an update to the guard, converting its deadline to the kernel's boot clock.
-func (g *Client) feed(next guardUpdate) {
-	cfg := g.Cfg.Timing
+func (c *Client) feed(next update) {
+	cfg := c.Cfg.Timing
 	// Read the guard's clock first, so that a pause between the two reads makes the deadline
 	// too early, never too late.
 	now := guard.BootTime()
 	// A deadline that has passed is sent too, because the guard may have a later one.
-	stopAt := max(1, now+next.stopAt-g.Clock.Boot())
+	stopAt := max(1, now+next.stopAt-c.Clock.Boot())
 	f := guard.Feed{StopAt: stopAt, KillAt: stopAt + cfg.StopBudget}
 	// Without peers, there is no node through which to close the session.
 	if len(next.rpc.Peers) > 0 {
 		f.Session = &guard.Session{ID: next.session, TTL: cfg.SessionTTL, RPC: next.rpc}
 	}
-	if err := g.guard.Feed(f); err != nil {
-		g.Log.Warn("cannot send the session to the guard", "err", err)
+	if err := c.guard.Feed(f); err != nil {
+		c.Log.Warn("cannot send the session to the guard", "err", err)
 		return
 	}
-	g.fed.Send()
+	c.fed.Send()
 }
 
-// maxGuardPeers is the size of a cluster above which the guard is told only of the voters. It is
+// maxPeers is the size of a cluster above which the guard is told only of the voters. It is
 // told after every keep-alive.
-const maxGuardPeers = 8
+const maxPeers = 8
 
 // RPC returns what the guard needs to close the session through any peer, on behalf of this
 // node.
-func (g *Client) RPC() *guard.RPC {
+func (c *Client) RPC() *guard.RPC {
 	r := &guard.RPC{
-		ClusterID: g.Ident.ClusterID(), NodeID: g.Ident.ID, Boot: g.Ident.Boot(), Nonce: g.Ident.Nonce, Addr: g.Advertised(), GossipKey: g.Cfg.GossipKey,
-		SameUser: g.Cfg.SameUserOnly(),
+		ClusterID: c.Ident.ClusterID(), NodeID: c.Ident.ID, Boot: c.Ident.Boot(), Nonce: c.Ident.Nonce, Addr: c.Advertised(), GossipKey: c.Cfg.GossipKey,
+		SameUser: c.Cfg.SameUserOnly(),
 	}
-	servers := g.Raft.Servers()
+	servers := c.Raft.Servers()
 	for _, s := range servers {
 		id := string(s.ID)
-		if id == g.Ident.ID || s.Suffrage != raft.Voter && len(servers) > maxGuardPeers {
+		if id == c.Ident.ID || s.Suffrage != raft.Voter && len(servers) > maxPeers {
 			continue
 		}
-		if addr, err := g.Book.Resolve(id); err == nil {
+		if addr, err := c.Book.Resolve(id); err == nil {
 			r.Peers = append(r.Peers, guard.Peer{NodeID: id, Addr: addr})
 		}
 	}
 	slices.SortFunc(r.Peers, func(a, b guard.Peer) int { return strings.Compare(a.NodeID, b.NodeID) })
-	switch keys := g.Cfg.Keys().Last(); {
-	case g.Cfg.Secret != nil:
+	switch keys := c.Cfg.Keys().Last(); {
+	case c.Cfg.Secret != nil:
 		r.Secret = keys.Text
 	case keys != nil:
 		r.GossipKey = keys.Gossip[0]
 	}
 	// Pass the loaded PEM data too: the files may be invalid by the time the guard needs them.
-	if cert := g.Cfg.Certificate().Last(); cert != nil {
-		r.CAFile, r.CertFile, r.KeyFile = g.Cfg.TLS.Files()
+	if cert := c.Cfg.Certificate().Last(); cert != nil {
+		r.CAFile, r.CertFile, r.KeyFile = c.Cfg.TLS.Files()
 		r.PEM, r.SharedName = cert.PEM, cert.SharedName
 	}
 	return r
 }
 
-// Spawn is documented in package node.
-func (n *Client) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) {
-	defer n.Sessions.Downtime.Spawning(s.Token)()
-	if !syncutil.IsClosed(n.started) {
+// Spawn runs a command under the guard. It waits for Start, and for a valid session.
+func (c *Client) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error) {
+	defer c.Sessions.Downtime.Spawning(s.Token)()
+	if !syncutil.IsClosed(c.started) {
 		select {
-		case <-n.started:
-		case <-n.Closing():
+		case <-c.started:
+		case <-c.Closing():
 			return nil, lifecycle.ErrStopped
 		case <-ctx.Done():
 			return nil, protocol.Canceled(ctx, "the node has not been started")
 		}
 	}
-	if n.guard == nil {
-		return nil, fmt.Errorf("%w: %w", ErrNoGuard, n.unavailable)
+	if c.guard == nil {
+		return nil, fmt.Errorf("%w: %w", ErrNoGuard, c.unavailable)
 	}
-	n.Update() // the lease may be the first of a lock session
+	c.Update() // the lease may be the first of a lock session
 	for {
-		fed := n.fed.Wait()
-		p, err := n.guard.Spawn(ctx, s)
+		fed := c.fed.Wait()
+		p, err := c.guard.Spawn(ctx, s)
 		if !errors.Is(err, guard.ErrNotFed) {
 			return p, err
 		}
 		select {
 		case <-fed:
-		case <-n.Closing():
+		case <-c.Closing():
 			return nil, err
 		case <-ctx.Done():
 			return nil, protocol.Canceled(ctx, "no session allows a command to run")
@@ -238,8 +240,8 @@ func (n *Client) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error
 }
 
 // TimeLeft returns the time until the deadline that the guard was last fed.
-func (g *Client) TimeLeft() time.Duration {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.last.stopAt - g.Clock.Boot()
+func (c *Client) TimeLeft() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.last.stopAt - c.Clock.Boot()
 }

@@ -9,9 +9,8 @@ import (
 	"github.com/miwnode/miwnode/guard"
 )
 
-const (
-	orphanTimeout = 5 * time.Second // to kill and await the orphans of an earlier start
-)
+// orphanTimeout limits the time to kill and await the orphans of an earlier start.
+const orphanTimeout = 5 * time.Second
 
 // orphanCheck caches whether processes of earlier starts may still be running.
 type orphanCheck struct {
@@ -22,25 +21,25 @@ type orphanCheck struct {
 
 // RestartProved reports whether every process of the node's earlier starts has exited: the
 // kernel and the data directory are the same, and no spawned command remains.
-func (n *Client) RestartProved(context.Context) bool {
-	ok, why := n.Ident.SameHost()
-	ok = ok || n.Cfg.Hooks.Defects.CopyProof
-	l := &n.orphans
+func (c *Client) RestartProved(context.Context) bool {
+	ok, why := c.Ident.SameHost()
+	ok = ok || c.Cfg.Hooks.Defects.CopyProof
+	l := &c.orphans
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !ok {
-		if s, live := n.View().NodeSession(n.Ident.ID); live && s.Boot < n.Ident.Boot() && !l.done {
+		if s, live := c.View().NodeSession(c.Ident.ID); live && s.Boot < c.Ident.Boot() && !l.done {
 			l.done = true
-			n.Log.Info("cannot prove that the previous process has exited: waiting for its session to expire", "why", why)
+			c.Log.Info("cannot prove that the previous process has exited: waiting for its session to expire", "why", why)
 		}
 		return false
 	}
 	if !l.done {
 		l.done = true
-		left, err := killOrphans(n.Cfg.DataDir, orphanTimeout)
+		left, err := killOrphans(c.Cfg.DataDir, orphanTimeout)
 		l.none = err == nil && len(left) == 0
 		if !l.none {
-			n.Log.Warn("commands of an earlier start may still be running: waiting for its session to expire", "left", len(left), "err", err)
+			c.Log.Warn("commands of an earlier start may still be running: waiting for its session to expire", "left", len(left), "err", err)
 		}
 	}
 	return l.none

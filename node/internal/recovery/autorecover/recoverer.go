@@ -23,62 +23,81 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-// Recoverer is the part of a node that this package owns.
+// Recoverer takes part in automatic recoveries, and delays a leader that may have missed one. It is
+// safe for concurrent use.
 type Recoverer struct {
 	*core.Core
-	Discovery  *discovery.Members
-	Advertise  *advertise.Watcher
-	Generation *generation.State
-	Rivals     *rivals.Monitor
-	Up         Callbacks
+	discovery  *discovery.Members
+	advertise  *advertise.Watcher
+	generation *generation.Tracker
+	rivals     *rivals.Monitor
+	callbacks  Callbacks
 
-	wake         chan struct{} // one slot
-	returned     chan Survey   // a leader passes its attempt to run, because the attempt ends its term
-	continuity   Continuity
-	waited       atomic.Bool                    // this leader has done the wait of awaitCurrent
-	waiting      atomic.Value                   // a string; see Status.RecoveryWait
-	reserve      atomic.Pointer[nodepb.Reserve] // nil once the node has caught up
-	observed     *Observations
-	replacement  bool        // the node has started empty, or as a substitute
-	OtherTraffic atomic.Bool // ServingErr has been called
-	InPlace      atomic.Bool // see apphook.Node.SetRestartsInPlace
-	// promising is held while the node's promise changes, or is reported.
-	promising     *semaphore.Weighted
+	wake          chan struct{} // one slot
+	returned      chan Survey   // a leader passes its attempt to Run, because the attempt ends its term
+	continuity    Continuity
+	waited        atomic.Bool                    // this leader has done the wait of AwaitCurrent
+	waiting       atomic.Value                   // a string; see WaitReason
+	reserve       atomic.Pointer[nodepb.Reserve] // nil once the node has caught up
+	observed      *Observations
+	replacement   bool // the node has started empty, or as a substitute
+	otherTraffic  atomic.Bool
+	inPlace       atomic.Bool
 	leaderSurveys atomic.Uint64 // see nodepb.SurveyReply
-	mu            sync.Mutex
-	lookup        joinLookup // the latest
-	complete      Timer
-	// Owned by run.
+
+	// promising is held while the node's promise changes, or is reported.
+	promising *semaphore.Weighted
+
+	mu       sync.Mutex
+	lookup   joinLookup // the latest
+	complete Timer
+
+	loneWait Timer // owned by the caller of CheckLoneWait
+
+	// Owned by Run.
 	conditions, initiatorGone, unreplaced Timer
 	leaderContact                         time.Time
 }
 
-// Callbacks are the calls into components above this one.
+// Callbacks are the calls from a Recoverer to the node.
 type Callbacks struct {
+	// ServingErr returns nil if the replica may receive traffic that needs no lease.
 	ServingErr func() error
 }
 
 // surveyInterval is the mean pause between two surveys.
 const surveyInterval = 2 * time.Second
 
-// Open reads what earlier starts have observed.
-func (r *Recoverer) Open() (err error) {
-	r.wake, r.returned = make(chan struct{}, 1), make(chan Survey)
-	r.promising, r.continuity = semaphore.NewWeighted(1), Continuity{Dir: r.DataDir}
+// Open reads what earlier starts have observed. The caller calls Resume, and then runs Run, and
+// ExtendGrantDelay during each term of leadership.
+func Open(c *core.Core, members *discovery.Members, address *advertise.Watcher, tracker *generation.Tracker, others *rivals.Monitor, callbacks Callbacks) (_ *Recoverer, err error) {
+	r := &Recoverer{
+		Core: c, discovery: members, advertise: address, generation: tracker, rivals: others, callbacks: callbacks,
+		wake: make(chan struct{}, 1), returned: make(chan Survey), promising: semaphore.NewWeighted(1), continuity: Continuity{Dir: c.DataDir},
+	}
 	if r.observed, err = OpenObservations(r.DataDir); err != nil {
-		return err
+		return nil, err
 	}
 	if err := r.saveSetting(); err != nil {
-		return err
+		return nil, err
 	}
 	r.replacement = r.Ident.Previous.ClusterID == "" || r.observed.Get().Substitute
 	reserve, err := recovery.ReadReserve(r.DataDir)
+	if err != nil {
+		return nil, err
+	}
 	r.reserve.Store(reserve)
-	return err
+	return r, nil
 }
 
-// WakeRecovery starts the next survey early.
-func (r *Recoverer) WakeRecovery() { syncutil.Notify(r.wake) }
+// NoteOtherTraffic records that the replica also serves traffic that needs no lease.
+func (r *Recoverer) NoteOtherTraffic() { r.otherTraffic.Store(true) }
+
+// SetRestartsInPlace records that the process starts a new node after generation.ErrRejoin.
+func (r *Recoverer) SetRestartsInPlace() { r.inPlace.Store(true) }
+
+// Wake starts the next survey early.
+func (r *Recoverer) Wake() { syncutil.Notify(r.wake) }
 
 // RecordFloor stores the token floors of this generation and of winner.
 func (r *Recoverer) RecordFloor(winner string) error {
@@ -94,7 +113,7 @@ func (r *Recoverer) HasReserve() bool { return r.Cfg.AutoRecover > 0 && r.reserv
 // setting still settles its promise.
 func (r *Recoverer) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
-		if !r.Recoverable() && r.Generation.Promise() == nil {
+		if !r.Recoverable() && r.generation.Promise() == nil {
 			select {
 			case <-r.wake:
 			case <-ctx.Done():
@@ -113,8 +132,8 @@ func (r *Recoverer) Run(ctx context.Context) error {
 		case <-r.wake:
 		case <-ctx.Done():
 		}
-		standing := r.Generation.Standing()
-		if standing == lifecycle.Promised || r.Cfg.AutoRecover > 0 && r.leaderless() && (standing == lifecycle.Member || r.Discovery.SawCluster.Load() || r.HasReserve()) {
+		standing := r.generation.Standing()
+		if standing == lifecycle.Promised || r.Cfg.AutoRecover > 0 && r.leaderless() && (standing == lifecycle.Member || r.discovery.SawCluster() || r.HasReserve()) {
 			r.round(ctx)
 		}
 	}
@@ -123,7 +142,7 @@ func (r *Recoverer) Run(ctx context.Context) error {
 
 // leaderless reports whether the node has known no leader since before the last survey.
 func (r *Recoverer) leaderless() bool {
-	return r.Raft.Leader() == "" && r.Generation.LeaderlessFor() > 2*surveyInterval+discovery.Timeout
+	return r.Raft.Leader() == "" && r.generation.LeaderlessFor() > 2*surveyInterval+discovery.Timeout
 }
 
 // follow waits for a while, or until the leader changes.
@@ -140,18 +159,18 @@ func (r *Recoverer) follow(ctx context.Context, changed <-chan struct{}) {
 	case <-r.wake:
 	case <-time.After(RefreshInterval):
 		if !r.continuity.Holds() && r.Raft.Leader() != r.Ident.ID {
-			_, _ = r.survey(ctx, false) // so that a change of leader does not restart the wait of awaitCurrent
+			_, _ = r.survey(ctx, false) // so that a change of leader does not restart the wait of AwaitCurrent
 		}
 	case <-ctx.Done():
 	}
 	if r.continuous() { // otherwise the leader has accepted no writes
-		r.leaderContact = core.Latest(began, r.Clock.Wall().Add(-r.Generation.LeaderlessFor()))
+		r.leaderContact = core.Latest(began, r.Clock.Wall().Add(-r.generation.LeaderlessFor()))
 	}
 }
 
 // round makes one survey, and acts on it.
 func (r *Recoverer) round(ctx context.Context) {
-	promise := r.Generation.Promise()
+	promise := r.generation.Promise()
 	s, err := r.survey(ctx, false)
 	if err != nil {
 		r.conditions = Timer{}
@@ -164,7 +183,7 @@ func (r *Recoverer) round(ctx context.Context) {
 		return
 	}
 	if s.BlocksRival() {
-		r.Generation.LeaveGeneration("", "its cluster was lost before the node received any state, and the other replicas have formed a new one")
+		r.generation.LeaveGeneration("", "its cluster was lost before the node received any state, and the other replicas have formed a new one")
 		return
 	}
 	r.useReserve(s)
@@ -192,7 +211,7 @@ func (r *Recoverer) round(ctx context.Context) {
 	}
 }
 
-// WaitReason returns Status.RecoveryWait.
+// WaitReason says what a recovery is waiting for, or returns "" if none is expected.
 func (r *Recoverer) WaitReason() string {
 	why, _ := r.waiting.Load().(string)
 	switch {
@@ -219,8 +238,8 @@ func (r *Recoverer) LimitUnlistedStop(ctx context.Context) (end func()) {
 	go func() {
 		for wait := r.Cfg.AutoRecover - signalDelay - 2*discovery.Timeout; syncutil.Sleep(ctx, wait) == nil; wait = surveyInterval {
 			lookup, cancel := context.WithTimeout(ctx, discovery.Timeout)
-			l := r.Resolve(lookup, 0)
-			if cancel(); !l.Listed && ctx.Err() == nil && slices.Contains(r.Raft.Voters(), r.Ident.ID) {
+			l := r.resolve(lookup, 0)
+			if cancel(); !l.listed && ctx.Err() == nil && slices.Contains(r.Raft.Voters(), r.Ident.ID) {
 				r.Fail(fmt.Errorf("the graceful stop must end within --auto-recover (%v), because this voter may have been replaced: %w", r.Cfg.AutoRecover, cmp.Or(l.Err, discovery.ErrNotListed)))
 			}
 		}

@@ -1,7 +1,9 @@
 package autorecover
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +16,7 @@ import (
 // NewClusterReason is the reason of the bar that Config.BootstrapGrantDelay sets.
 const NewClusterReason = "the cluster is new"
 
+// InGrantDelay reports whether the cluster is new and does not grant yet.
 func InGrantDelay(v *fsm.View) bool {
 	return strings.HasPrefix(v.Cluster().GrantBarReason, NewClusterReason)
 }
@@ -23,7 +26,7 @@ func InGrantDelay(v *fsm.View) bool {
 // replacements, and then serve.
 func (r *Recoverer) ExtendGrantDelay(ctx context.Context, _ uint64) error {
 	began := time.Now()
-	defer r.Generation.HoldForGeneration("")
+	defer r.generation.ReportNotServing("")
 	own := OwnAddrs{}
 	for last := began; r.Cfg.AutoRecover > 0 && InGrantDelay(r.View()) && time.Since(last) < ReturnWindow; {
 		s, err := r.survey(ctx, false)
@@ -38,12 +41,12 @@ func (r *Recoverer) ExtendGrantDelay(ctx context.Context, _ uint64) error {
 				why = err.Error()
 			}
 		}
-		r.Generation.ReportHold("the grant delay of the new cluster keeps restarting", why)
+		r.generation.ReportHold("the grant delay of the new cluster keeps restarting", why)
 		if syncutil.Sleep(ctx, surveyInterval) != nil {
 			return nil
 		}
 	}
-	r.Generation.HoldForGeneration("")
+	r.generation.ReportNotServing("")
 	<-ctx.Done()
 	return nil
 }
@@ -54,4 +57,23 @@ func (r *Recoverer) isMemberAddr(ctx context.Context, listed string) bool {
 		addr, err := r.Book.Resolve(id)
 		return err == nil && r.lists(ctx, discovery.Answer{Addrs: []string{listed}}, addr)
 	})
+}
+
+// CheckLoneWait delays a node with Config.AutoRecover that would bootstrap alone. Its first answers
+// may omit a survivor, or a predecessor that is still draining. Only one goroutine may call it.
+func (r *Recoverer) CheckLoneWait(ctx context.Context) error {
+	if r.Cfg.AutoRecover == 0 || r.Cfg.BootstrapExpect != 1 {
+		return nil
+	}
+	l := r.resolve(ctx, 0)
+	why := l.Err
+	if why == nil && !l.listed {
+		why = discovery.ErrNotListed
+	}
+	left := MinWait - r.loneWait.Observe(why == nil, fmt.Sprint(l.Addrs), time.Now())
+	if left <= 0 {
+		return nil
+	}
+	return fmt.Errorf("with --auto-recover, it bootstraps alone once the join names have listed it, without a change, for %v: %w",
+		MinWait, cmp.Or(why, fmt.Errorf("%v are left", left.Round(time.Second))))
 }

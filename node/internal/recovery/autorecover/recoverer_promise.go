@@ -33,7 +33,7 @@ func (r *Recoverer) change(ctx context.Context, f func() error) error {
 		return err // the next start finds out whether a failed step has taken effect
 	}
 	err := f()
-	if err == nil && r.Generation.Promise() == nil {
+	if err == nil && r.generation.Promise() == nil {
 		err = r.Raft.Resume()
 	}
 	if err != nil {
@@ -51,7 +51,7 @@ func (r *Recoverer) makePromise(ctx context.Context, returning bool, choose func
 		if returning {
 			allowed = func() bool { return !r.continuous() }
 		}
-		if r.Generation.Standing() != lifecycle.Member || !allowed() || syncutil.IsClosed(r.Closing()) {
+		if r.generation.Standing() != lifecycle.Member || !allowed() || syncutil.IsClosed(r.Closing()) {
 			return nil
 		}
 		log, err := r.Raft.Suspend()
@@ -65,7 +65,7 @@ func (r *Recoverer) makePromise(ctx context.Context, returning bool, choose func
 		if err := r.continuity.Clear(); err != nil {
 			return err
 		}
-		return r.Generation.Commitments.SetRecovery(&bootstrap.RecoveryPromise{Attempt: a, Log: log})
+		return r.generation.Commitments().SetRecovery(&bootstrap.RecoveryPromise{Attempt: a, Log: log})
 	})
 	return cmp.Or(err, refusal)
 }
@@ -162,7 +162,7 @@ func (r *Recoverer) settle(ctx context.Context, s Survey, a *nodepb.RecoveryAtte
 	})
 }
 
-func (r *Recoverer) release() error { return r.Generation.Commitments.SetRecovery(nil) }
+func (r *Recoverer) release() error { return r.generation.Commitments().SetRecovery(nil) }
 
 // enter moves the node to the generation of a committed attempt. It can be repeated after a crash.
 //
@@ -182,25 +182,25 @@ func (r *Recoverer) enter(a *nodepb.RecoveryAttempt) error {
 			return err
 		}
 	}
-	last := r.Generation.LastRecovery()
+	last := r.generation.LastRecovery()
 	r.Log.Warn("the cluster was recovered automatically; any writes after the survivor's last contact with a leader are lost",
 		"cluster", a.ClusterId, "survivor", last.NodeID, "last_leader_contact", last.LastLeaderContact)
-	r.Advertise.Address.Changes.Send() // gossip restarts with the new cluster ID
-	r.Discovery.Changes.Send()
+	r.advertise.ClusterChanged()
+	r.discovery.NotifyChanged()
 	return nil
 }
 
 // Resume settles an attempt that a crash has interrupted, as far as the node can by itself. It runs
 // before the node listens.
 func (r *Recoverer) Resume(context.Context) error {
-	p := r.Generation.Promise()
+	p := r.generation.Promise()
 	_, last, err := r.Raft.Store.DurableRange()
 	if err != nil {
 		return err
 	}
 	// At the first start after Recover or Restore, an operator has made this generation the current one.
 	manual := last == 0 && p == nil && r.Raft.Admission.Get().Index == 0 && recovery.Floor(r.Ident.ClusterID()) > 0
-	if manual || r.Generation.Standing() == lifecycle.Searching {
+	if manual || r.generation.Standing() == lifecycle.Searching {
 		r.continuity.Set()
 	}
 	switch snapshot := r.Raft.Snapshots.Newest(); {

@@ -17,7 +17,7 @@ func (r *Recoverer) useReserve(s Survey) {
 	switch s.ReserveStep() {
 	case NoStep:
 	case Vacate:
-		r.Generation.LeaveGeneration("", "its generation was lost before the node caught up, and a newer state is in reserve")
+		r.generation.LeaveGeneration("", "its generation was lost before the node caught up, and a newer state is in reserve")
 	case Reinstate:
 		err := r.continuity.Clear()
 		if err == nil {
@@ -26,7 +26,7 @@ func (r *Recoverer) useReserve(s Survey) {
 		if err == nil {
 			err = recovery.MarkReinstate(r.DataDir)
 		}
-		_ = r.Generation.Restart(err, "the generation that replaced its own is lost, so it continues with its former state")
+		_ = r.generation.Restart(err, "the generation that replaced its own is lost, so it continues with its former state")
 	}
 }
 
@@ -42,7 +42,7 @@ func (r *Recoverer) CaughtUp() {
 }
 
 // substitute restarts the node if it is due to take the place of a replacement. It returns an addition
-// to Status.RecoveryWait.
+// to WaitReason.
 func (r *Recoverer) substitute(s Survey) string {
 	node := s.Substitute()
 	left := ReplacementWait - r.unreplaced.Observe(node != nil, s.Fingerprint(), time.Now())
@@ -50,7 +50,7 @@ func (r *Recoverer) substitute(s Survey) string {
 		return ""
 	}
 	if left <= 0 && node.NodeId == r.Ident.ID {
-		_ = r.Generation.Restart(r.markSubstitute(), "the lost voters were not replaced, and automatic recovery needs a replica that has just started; the node keeps its state")
+		_ = r.generation.Restart(r.markSubstitute(), "the lost voters were not replaced, and automatic recovery needs a replica that has just started; the node keeps its state")
 	}
 	return fmt.Sprintf(", or node %s restarts as a substitute in about %v", node.NodeId, max(left.Round(time.Second), time.Second))
 }
@@ -62,7 +62,7 @@ func (r *Recoverer) markSubstitute() error {
 // observe records which voters the join names list. It looks up nothing once it has seen them all.
 func (r *Recoverer) observe(ctx context.Context, leader string) {
 	old := r.observed.Get().ListedVoters
-	lookup := sync.OnceValue(func() joinLookup { return r.Resolve(ctx, 0) }) // an earlier one may predate a voter
+	lookup := sync.OnceValue(func() joinLookup { return r.resolve(ctx, 0) }) // an earlier one may predate a voter
 	var listed []string
 	for _, id := range core.Distinct(append(r.Raft.Voters(), leader)) { // a new member has no configuration yet
 		addr, err := r.Book.Resolve(id)

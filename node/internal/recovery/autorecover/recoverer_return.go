@@ -18,7 +18,7 @@ import (
 // continuous reports whether a leader has served the node since its start and its last promise.
 func (r *Recoverer) continuous() bool { return r.continuity.Holds() && r.Life.Served() }
 
-// saveContinuity lets a voter skip the wait of awaitCurrent if it restarts soon. Once it is unlisted, the
+// saveContinuity lets a voter skip the wait of AwaitCurrent if it restarts soon. Once it is unlisted, the
 // wait for a recovery may have begun.
 func (r *Recoverer) saveContinuity(ctx context.Context) {
 	if !r.continuity.Holds() || syncutil.IsClosed(r.Closing()) || protocol.IsLearner(r.Raft.Servers(), r.Ident.ID) {
@@ -26,7 +26,7 @@ func (r *Recoverer) saveContinuity(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, discovery.Timeout)
 	defer cancel()
-	if l := r.Resolve(ctx, surveyInterval); l.Listed {
+	if l := r.resolve(ctx, surveyInterval); l.listed {
 		r.continuity.Refresh(r.Clock.Wall().Add(-time.Since(l.at)))
 	}
 }
@@ -34,23 +34,23 @@ func (r *Recoverer) saveContinuity(ctx context.Context) {
 // leaveIfOverruled stops a node that is not continuous if the survey shows that its generation has been replaced.
 func (r *Recoverer) leaveIfOverruled(s Survey) bool {
 	other := s.Overruling()
-	if other == nil || !r.Generation.Disposable() || r.Generation.Promise() != nil || r.Ident.ClusterID() != s.Self.ClusterId { // it may be entering that generation
+	if other == nil || !r.generation.Disposable() || r.generation.Promise() != nil || r.Ident.ClusterID() != s.Self.ClusterId { // it may be entering that generation
 		return false
 	}
-	r.Generation.LeaveGeneration(other.ClusterId, fmt.Sprintf("node %s at %s belongs to a generation that has replaced this one", other.NodeId, other.Addr))
+	r.generation.LeaveGeneration(other.ClusterId, fmt.Sprintf("node %s at %s belongs to a generation that has replaced this one", other.NodeId, other.Addr))
 	return true
 }
 
 // AwaitCurrent delays a new leader that may have missed a recovery, because stopped voters can
 // return with their data and form a quorum beside the new generation.
 func (r *Recoverer) AwaitCurrent(ctx context.Context) error {
-	defer r.Generation.HoldForGeneration("")
+	defer r.generation.ReportNotServing("")
 	defer r.waited.Store(false)
-	for began, pause := time.Now(), generation.RivalRetry; r.Recoverable() && !r.continuity.Holds(); {
+	for began, pause := time.Now(), generation.RetryInterval; r.Recoverable() && !r.continuity.Holds(); {
 		start := time.Now()
 		err := r.checkCurrent(ctx)
 		if err == nil {
-			r.Rivals.RequireCheck() // the last one may not have reached every listed node
+			r.rivals.RequireCheck() // the last one may not have reached every listed node
 			r.continuity.Set()
 			break
 		}
@@ -58,23 +58,23 @@ func (r *Recoverer) AwaitCurrent(ctx context.Context) error {
 			err = fmt.Errorf("%w; restore --auto-recover and its --join until the replicas are ready, or use miwnode recover", err)
 		}
 		if time.Since(began) > generation.NoQuorumTimeouts*r.RaftTimeout() { // replicas do not all start at once
-			r.Generation.HoldForGeneration("the cluster may have been recovered without it: " + err.Error())
+			r.generation.ReportNotServing("the cluster may have been recovered without it: " + err.Error())
 			pause = surveyInterval
 		}
-		if err := syncutil.Sleep(ctx, max(generation.RivalRetry, pause-time.Since(start))); err != nil { // silent addresses make a survey slow
+		if err := syncutil.Sleep(ctx, max(generation.RetryInterval, pause-time.Since(start))); err != nil { // silent addresses make a survey slow
 			return err
 		}
 	}
 	return nil
 }
 
-// Returning reports whether awaitCurrent may keep the node's generation from serving for some time. A
+// Returning reports whether AwaitCurrent may keep the node's generation from serving for some time. A
 // provisional generation does not give way yet, because no generation would serve meanwhile.
 func (r *Recoverer) Returning() bool {
 	return r.Recoverable() && !r.continuity.Holds() && !r.waited.Load()
 }
 
-// checkCurrent makes one survey for awaitCurrent, and returns nil if the leader may serve.
+// checkCurrent makes one survey for AwaitCurrent, and returns nil if the leader may serve.
 func (r *Recoverer) checkCurrent(ctx context.Context) error {
 	s, err := r.survey(ctx, true)
 	if err != nil {
@@ -106,7 +106,7 @@ func (r *Recoverer) checkCurrent(ctx context.Context) error {
 	if err := s.Obstacle(); err != nil {
 		return err
 	}
-	r.Rivals.RequireCheck()
+	r.rivals.RequireCheck()
 	select {
 	case r.returned <- s:
 	case <-time.After(surveyInterval):

@@ -43,7 +43,7 @@ func (r *Recoverer) Inherit(some, all bool) error {
 	return err
 }
 
-// InheritFromSet is inherit for a member of a bootstrap set.
+// InheritFromSet is Inherit for a member of a bootstrap set.
 func (r *Recoverer) InheritFromSet(set []*nodepb.Peer) error {
 	lacks := func(p *nodepb.Peer) bool { return !p.AutoRecover }
 	return r.Inherit(slices.ContainsFunc(set, (*nodepb.Peer).GetAutoRecover), !slices.ContainsFunc(set, lacks))
@@ -91,7 +91,7 @@ func (r *Recoverer) Coverage() Coverage {
 // in this node's configuration.
 func (r *Recoverer) reportedSettings() map[string]bool {
 	servers, has := r.Raft.Servers(), map[string]bool{}
-	for id, m := range r.Discovery.Gossiped() {
+	for id, m := range r.discovery.Gossiped() {
 		if latest, _ := r.Book.Lookup(id); m.Meta.Boot >= latest.Boot && (m.State == "alive" || protocol.IsMember(servers, id)) {
 			has[id] = m.Meta.AutoRecover
 		}
@@ -111,7 +111,7 @@ func (r *Recoverer) committedMembers(ctx context.Context) []string {
 	}
 	members, last := r.members(), run.Raft.LastIndex()
 	for run.Raft.CommitIndex() < last {
-		if syncutil.Sleep(ctx, core.ReconcileInterval) != nil {
+		if syncutil.Sleep(ctx, core.PollInterval) != nil {
 			return nil
 		}
 	}

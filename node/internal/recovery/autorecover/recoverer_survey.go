@@ -25,7 +25,7 @@ import (
 // requests share one.
 type joinLookup struct {
 	discovery.Answer
-	Listed bool // the answer includes this node
+	listed bool // the answer includes this node
 	at     time.Time
 }
 
@@ -35,15 +35,15 @@ func (r *Recoverer) lastLookup() joinLookup {
 	return r.lookup
 }
 
-// Resolve returns an answer that is younger than maxAge, or a new one.
-func (r *Recoverer) Resolve(ctx context.Context, maxAge time.Duration) joinLookup {
+// resolve returns an answer that is younger than maxAge, or a new one.
+func (r *Recoverer) resolve(ctx context.Context, maxAge time.Duration) joinLookup {
 	if l := r.lastLookup(); time.Since(l.at) < maxAge {
 		return l
 	}
 	l := joinLookup{at: time.Now()}
 	// Lookups that were fast enough for the bootstrap must not extend the grant delay.
-	l.Answer = r.Discovery.Resolver.Resolve(ctx, r.Ident.ClusterID() == "" || InGrantDelay(r.View()))
-	l.Listed = l.Lists(r.Addr()) || r.lists(ctx, l.Answer, r.Advertised())
+	l.Answer = r.discovery.Resolver().Resolve(ctx, r.Ident.ClusterID() == "" || InGrantDelay(r.View()))
+	l.listed = l.Lists(r.Addr()) || r.lists(ctx, l.Answer, r.Advertised())
 	if ctx.Err() == nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -65,7 +65,7 @@ func (r *Recoverer) lists(ctx context.Context, a discovery.Answer, addr string) 
 
 // survey queries the listed addresses and those of known peers. leads is set by a new leader.
 func (r *Recoverer) survey(ctx context.Context, leads bool) (s Survey, err error) {
-	if s.Self, err = r.describe(ctx, r.Resolve(ctx, 0)); err != nil {
+	if s.Self, err = r.describe(ctx, r.resolve(ctx, 0)); err != nil {
 		return s, err
 	}
 	s.Responses = syncutil.Each(core.Distinct(slices.Concat(s.Self.Answer, r.Book.Addrs(r.Ident.ID))), func(addr string) Response {
@@ -76,12 +76,12 @@ func (r *Recoverer) survey(ctx context.Context, leads bool) (s Survey, err error
 		err := r.callAny(ctx, discovery.Timeout, addr, protocol.MethodSurvey, &nodepb.SurveyRequest{Leads: leads, ClusterId: s.Self.ClusterId}, reply)
 		if errors.Is(err, fsm.ErrInvalidArgument) { // an older release
 			var peer transport.Identity
-			peer, err = r.Identify(ctx, r.Trans.Load(), addr)
+			peer, err = r.Identify(ctx, r.Transport.Load(), addr)
 			reply = &nodepb.SurveyReply{NodeId: peer.NodeID, Boot: peer.Boot, Addr: addr, ClusterId: peer.ClusterID}
 		}
 		if err != nil {
 			_, rejected := errors.AsType[*fsm.Error](err)
-			return Response{Addr: addr, Err: err, Stalled: rejected || r.Discovery.Stalled(ctx, addr, err)}
+			return Response{Addr: addr, Err: err, Stalled: rejected || r.discovery.Stalled(ctx, addr, err)}
 		}
 		return Response{Addr: addr, Node: reply}
 	})
@@ -105,6 +105,7 @@ func (r *Recoverer) callAny(ctx context.Context, timeout time.Duration, addr str
 	return err
 }
 
+// HandleSurvey describes this node for a peer's survey.
 func (r *Recoverer) HandleSurvey(ctx context.Context, q *nodepb.SurveyRequest) (*nodepb.SurveyReply, error) {
 	if testhook.Of(r.Cfg.Hooks).NoSurveys {
 		return nil, fsm.ErrInvalidArgument
@@ -112,7 +113,7 @@ func (r *Recoverer) HandleSurvey(ctx context.Context, q *nodepb.SurveyRequest) (
 	if q.Leads {
 		r.leaderSurveys.Add(1)
 	}
-	d, err := r.describe(ctx, r.Resolve(ctx, surveyInterval))
+	d, err := r.describe(ctx, r.resolve(ctx, surveyInterval))
 	// This response lets the leader of another cluster serve, so this node must check before it serves.
 	if err == nil && q.Leads && (d.NoQuorum || d.ClusterId == "") && !recovery.Related(q.ClusterId, d.ClusterId) {
 		err = r.continuity.Clear()
@@ -127,23 +128,23 @@ func (r *Recoverer) describe(ctx context.Context, l joinLookup) (_ *nodepb.Surve
 		return nil, err
 	}
 	defer r.promising.Release(1)
-	id, observed, serving := r.Identity(), r.observed.Get(), r.Up.ServingErr() == nil
+	id, observed, serving := r.Identity(), r.observed.Get(), r.callbacks.ServingErr() == nil
 	coverage := r.Coverage()
 	d := &nodepb.SurveyReply{
 		NodeId: id.NodeID, Directory: id.Directory, Boot: id.Boot, Addr: id.Addr, ClusterId: id.ClusterID,
 		Confirmed: r.Current.LastConfirmed(id.ClusterID, r.View().LastToken()), Reserve: r.reserve.Load(),
-		AutoRecoverMs: r.Cfg.AutoRecover.Milliseconds(), Answer: l.Addrs, Listed: l.Listed,
+		AutoRecoverMs: r.Cfg.AutoRecover.Milliseconds(), Answer: l.Addrs, Listed: l.listed,
 		NoQuorum: r.leaderless(), LeaderSurveys: r.leaderSurveys.Load(),
 		Continuous:  r.continuous(),
-		Leaving:     syncutil.IsClosed(r.Closing()) || r.Generation.Standing() == lifecycle.Lost,
-		Replacement: r.replacement && !serving, OtherTraffic: serving && r.OtherTraffic.Load(),
+		Leaving:     syncutil.IsClosed(r.Closing()) || r.generation.Standing() == lifecycle.Lost,
+		Replacement: r.replacement && !serving, OtherTraffic: serving && r.otherTraffic.Load(),
 		ListedVoters: observed.ListedVoters, SeenFloor: observed.SeenFloor, LackSetting: coverage.Lacking, CoverageKnown: coverage.Known,
-		RestartsInPlace: r.InPlace.Load() || testhook.Of(r.Cfg.Hooks).RestartsInPlace,
+		RestartsInPlace: r.inPlace.Load() || testhook.Of(r.Cfg.Hooks).RestartsInPlace,
 	}
 	if l.Err != nil {
 		d.LookupError = strings.ToValidUTF8(l.Err.Error(), "?")
 	}
-	if p := r.Generation.Promise(); p != nil {
+	if p := r.generation.Promise(); p != nil {
 		d.PromisedTo, d.Log = p.Attempt.ClusterId, p.Log
 	} else if d.NoQuorum {
 		d.Log, err = r.Raft.DescribeLog()

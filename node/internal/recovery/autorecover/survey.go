@@ -1,5 +1,3 @@
-// Package autorecover decides when the survivors of a lost quorum may begin a new generation.
-// docs/membership.md lists the conditions, and jepsen/model/recovery.pml is a model of them.
 package autorecover
 
 import (

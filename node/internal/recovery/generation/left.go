@@ -1,54 +1,51 @@
 package generation
 
 import (
-	"context"
 	"errors"
 	"os"
-	"sync/atomic"
 	"time"
+
+	"github.com/miwnode/miwnode/node/internal/base/datadir"
 )
 
 const (
-	// LeftFile records that Leave has stopped the node.
-	LeftFile = "left.json"
+	// leftFile records that Node.Leave has stopped the node.
+	leftFile = "left.json"
 	// leftMemory is longer than a supervisor takes to restart a node.
 	leftMemory = 10 * time.Minute
 )
 
-// departure is the state of Leave.
-type departure struct {
-	Requested context.Context // cancelled by request
-	Request   context.CancelFunc
-	Removed   atomic.Bool // the leader has confirmed the removal
-	cluster   string      // see hasLeft; set by New
-}
-
-// LeftRecord is the content of leftFile.
-type LeftRecord struct {
+// leftRecord is the content of leftFile.
+type leftRecord struct {
 	Format    int       `json:"format"`
 	ClusterID string    `json:"cluster_id"`
 	At        time.Time `json:"at"`
 }
 
-// ReadLeft notes whether the node has been restarted after Leave.
-func (n *State) ReadLeft() error {
-	var left LeftRecord
-	found, err := n.DataDir.Read(LeftFile, &left)
-	if found && n.Clock.Wall().Sub(left.At) < leftMemory {
-		n.Departure.cluster = left.ClusterID
+// RecordLeft keeps the node from voting if it is started again soon.
+func (t *Tracker) RecordLeft() error {
+	return t.DataDir.Write(leftFile, leftRecord{Format: datadir.Format, ClusterID: t.Ident.ClusterID(), At: t.Clock.Wall()})
+}
+
+// readLeft notes whether the node has been restarted after Node.Leave.
+func (t *Tracker) readLeft() error {
+	var left leftRecord
+	found, err := t.DataDir.Read(leftFile, &left)
+	if found && t.Clock.Wall().Sub(left.At) < leftMemory {
+		t.leftCluster = left.ClusterID
 	}
 	return err
 }
 
 // HasLeft reports whether the node has been restarted after it left this cluster. It then does
 // not vote, and is removed again when it stops.
-func (n *State) HasLeft() bool {
-	return n.Departure.cluster != "" && n.Departure.cluster == n.Ident.ClusterID()
+func (t *Tracker) HasLeft() bool {
+	return t.leftCluster != "" && t.leftCluster == t.Ident.ClusterID()
 }
 
 // ForgetLeft lets the next start vote again.
-func (n *State) ForgetLeft() {
-	if err := os.Remove(n.DataDir.Path(LeftFile)); err != nil && !errors.Is(err, os.ErrNotExist) {
-		n.Log.Warn("cannot remove "+LeftFile, "err", err)
+func (t *Tracker) ForgetLeft() {
+	if err := os.Remove(t.DataDir.Path(leftFile)); err != nil && !errors.Is(err, os.ErrNotExist) {
+		t.Log.Warn("cannot remove "+leftFile, "err", err)
 	}
 }

@@ -1,5 +1,3 @@
-// Package rivals decides whether two clusters are parts of one service, and which of them
-// continues. It does no I/O. docs/membership.md describes the rules for operators.
 package rivals
 
 import (

@@ -3,58 +3,19 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
-	"sync"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/base/lifecycle"
-	"github.com/miwnode/miwnode/node/internal/core"
+	"github.com/miwnode/miwnode/node/internal/base/logging"
 )
-
-// errNoLeader records that no leader is known. ReadyErr reports the current reason instead.
-var errNoLeader = errors.New("no leader")
 
 const (
 	drainMarkWait     = 500 * time.Millisecond // for the drain mark to commit, before waiting for runs
 	closeSessionLimit = 2 * time.Second
 	runsLogInterval   = 10 * time.Second
 )
-
-// background runs the node's long-lived goroutines.
-type background struct {
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	fail   func(error)
-	wg     sync.WaitGroup
-}
-
-func newBackground(ctx context.Context, fail func(error)) *background {
-	b := &background{fail: fail}
-	b.ctx, b.cancel = context.WithCancelCause(ctx)
-	return b
-}
-
-// run starts f. If f returns before the context is cancelled, the node fails.
-func (b *background) run(name string, f func(context.Context) error) {
-	b.wg.Go(func() {
-		err := f(b.ctx)
-		if b.ctx.Err() != nil {
-			return
-		}
-		if err == nil {
-			err = errors.New("exited unexpectedly")
-		}
-		b.fail(fmt.Errorf("%s: %w", name, err))
-	})
-}
-
-func (b *background) stop() error {
-	b.cancel(lifecycle.ErrStopped)
-	b.wg.Wait()
-	return nil
-}
 
 // waitForExit starts a graceful shutdown when ctx is done or Leave is called, and returns once
 // it is complete. It returns earlier if the node fails or is killed, even during the shutdown.
@@ -63,7 +24,7 @@ func (n *Node) waitForExit(ctx context.Context) (killed bool, err error) {
 	defer abort(nil)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(n.generation.Departure.Requested, cancel)()
+	defer context.AfterFunc(n.departure.requested, cancel)()
 	left := make(chan struct{})
 	cancelLeave := context.AfterFunc(ctx, func() {
 		defer close(left)
@@ -134,7 +95,7 @@ func (n *Node) awaitRuns(giveUp <-chan struct{}) bool {
 			for _, r := range n.Runs() {
 				// A run may use its whole drain timeout.
 				overdue := r.StuckFor > 0 || time.Since(began) > n.core.Cfg.Timing.DrainTimeout+n.core.Cfg.Timing.KillTimeout
-				n.core.Log.Log(context.Background(), core.WarnIf(overdue), "waiting for a run to return", "key", r.Key, "token", r.Token, "stuck_for", r.StuckFor)
+				n.core.Log.Log(context.Background(), logging.WarnIf(overdue), "waiting for a run to return", "key", r.Key, "token", r.Token, "stuck_for", r.StuckFor)
 			}
 		case <-giveUp:
 			return false

@@ -23,25 +23,25 @@ import (
 // replicateRetry is the delay before a failed replication request is retried.
 const replicateRetry = 200 * time.Millisecond
 
-// errNoArtifactStore means that a voter serves no store, or is too old to know the method.
-var errNoArtifactStore = errors.New("the node does not store artifacts")
+// errNoStore means that a voter serves no store, or is too old to know the method.
+var errNoStore = errors.New("the node does not store artifacts")
 
-// SpreadArtifact is documented in package node.
-func (n *Transfers) SpreadArtifact(ctx context.Context, d artifact.Digest) error {
+// Spread returns once a majority of the voters that store artifacts have the one with digest d.
+func (t *Transfers) Spread(ctx context.Context, d artifact.Digest) error {
 	select {
-	case <-n.Life.CaughtUp(): // the voters are known
+	case <-t.Life.CaughtUp(): // the voters are known
 	case <-ctx.Done():
-		err := n.Up.MemberErr()
+		err := t.callbacks.MemberErr()
 		return errdetail.New(fsm.CodeNoQuorum, errdetail.ReasonOf(err), fmt.Sprintf("the code is on this node only: %v", err))
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	voters := n.Raft.Voters()
+	voters := t.Raft.Voters()
 	results := make(chan error, len(voters))
 	for _, id := range voters {
-		wg.Go(func() { results <- n.replicateTo(ctx, d, id) })
+		wg.Go(func() { results <- t.replicateTo(ctx, d, id) })
 	}
 	keepers, have := len(voters), 0
 	var why []string
@@ -49,14 +49,14 @@ func (n *Transfers) SpreadArtifact(ctx context.Context, d artifact.Digest) error
 		switch err := <-results; {
 		case err == nil:
 			have++
-		case errors.Is(err, errNoArtifactStore):
+		case errors.Is(err, errNoStore):
 			keepers--
 		default:
 			why = append(why, err.Error())
 		}
 		if have > keepers/2 || keepers == 0 {
 			if have <= len(voters)/2 {
-				n.Log.Warn("code is not on a majority: some voters do not store artifacts or run an older version",
+				t.Log.Warn("code is not on a majority: some voters do not store artifacts or run an older version",
 					"sha256", d.String(), "copies", have, "voters", len(voters))
 			}
 			return nil
@@ -68,14 +68,14 @@ func (n *Transfers) SpreadArtifact(ctx context.Context, d artifact.Digest) error
 }
 
 // replicateTo asks a node to store an artifact, and retries until it has or ctx is done.
-func (a *Transfers) replicateTo(ctx context.Context, d artifact.Digest, id string) error {
+func (t *Transfers) replicateTo(ctx context.Context, d artifact.Digest, id string) error {
 	for {
-		err := a.Call(ctx, id, protocol.MethodKeepArtifact, &nodepb.KeepArtifactRequest{Sha256: d[:]}, &nodepb.KeepArtifactReply{})
+		err := t.Call(ctx, id, protocol.MethodKeepArtifact, &nodepb.KeepArtifactRequest{Sha256: d[:]}, &nodepb.KeepArtifactReply{})
 		switch {
 		case err == nil:
 			return nil
 		case errors.Is(err, fsm.ErrWrongState), errors.Is(err, fsm.ErrInvalidArgument):
-			return errNoArtifactStore
+			return errNoStore
 		case syncutil.Sleep(ctx, replicateRetry) != nil:
 			return fmt.Errorf("%s: %w", id, err)
 		}
@@ -83,29 +83,29 @@ func (a *Transfers) replicateTo(ctx context.Context, d artifact.Digest, id strin
 }
 
 // HandleKeep fetches an artifact from the calling member.
-func (a *Transfers) HandleKeep(ctx context.Context, peer transport.Identity, q *nodepb.KeepArtifactRequest) (*nodepb.KeepArtifactReply, error) {
-	d, err := a.requestedDigest(peer, q.Sha256)
+func (t *Transfers) HandleKeep(ctx context.Context, peer transport.Identity, q *nodepb.KeepArtifactRequest) (*nodepb.KeepArtifactReply, error) {
+	d, err := t.requestedDigest(peer, q.Sha256)
 	if err != nil {
 		return nil, err
 	}
-	s := a.Store.Load()
+	s := t.store.Load()
 	if s == nil {
-		return nil, fsm.Errorf(fsm.CodeWrongState, "node %s does not store artifacts", a.Ident.ID)
+		return nil, fsm.Errorf(fsm.CodeWrongState, "node %s does not store artifacts", t.Ident.ID)
 	}
 	// An existing copy may be damaged or about to be swept, so renew it. The caller has just
 	// stored its own.
-	if peer.NodeID != a.Ident.ID {
+	if peer.NodeID != t.Ident.ID {
 		if err := s.Renew(d); !errors.Is(err, artifact.ErrNotFound) {
 			return &nodepb.KeepArtifactReply{}, err
 		}
 	}
-	return &nodepb.KeepArtifactReply{}, a.fetch(ctx, d, s, []string{peer.NodeID}, nil)
+	return &nodepb.KeepArtifactReply{}, t.fetch(ctx, d, s, []string{peer.NodeID}, nil)
 }
 
 // workerCode returns the digests of the code that workers run or load.
-func (a *Transfers) workerCode() map[artifact.Digest]bool {
+func (t *Transfers) workerCode() map[artifact.Digest]bool {
 	digests := make(map[artifact.Digest]bool)
-	for w := range a.View().Workers("") {
+	for w := range t.View().Workers("") {
 		for _, src := range []*fsm.Source{w.Current, w.Next} {
 			if src == nil {
 				continue
@@ -119,36 +119,36 @@ func (a *Transfers) workerCode() map[artifact.Digest]bool {
 }
 
 // FetchMissing tries once to get the code of every worker.
-func (a *Transfers) FetchMissing(ctx context.Context) {
-	s := a.Store.Load()
+func (t *Transfers) FetchMissing(ctx context.Context) {
+	s := t.store.Load()
 	if s == nil {
 		return
 	}
-	for d := range a.workerCode() {
-		if err := a.FetchArtifact(ctx, d, s); err != nil {
-			a.Log.Debug("cannot fetch worker code", "sha256", d.String(), "err", err)
+	for d := range t.workerCode() {
+		if err := t.Fetch(ctx, d, s); err != nil {
+			t.Log.Debug("cannot fetch worker code", "sha256", d.String(), "err", err)
 		}
 	}
 }
 
 // HandOver copies the code of workers to the running members that lack it.
-func (a *Transfers) HandOver(ctx context.Context) {
-	s := a.Store.Load()
+func (t *Transfers) HandOver(ctx context.Context) {
+	s := t.store.Load()
 	if s == nil {
 		return
 	}
-	digests := slices.DeleteFunc(slices.Collect(maps.Keys(a.workerCode())), func(d artifact.Digest) bool { return !s.Has(d) })
-	ctx, cancel := context.WithTimeout(ctx, core.SettleTimeouts*a.Cfg.Timing.RaftTimeout)
+	digests := slices.DeleteFunc(slices.Collect(maps.Keys(t.workerCode())), func(d artifact.Digest) bool { return !s.Has(d) })
+	ctx, cancel := context.WithTimeout(ctx, core.SettleTimeouts*t.Cfg.Timing.RaftTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
-	for _, m := range a.Up.ArtifactSources() {
-		if m.NodeID == a.Ident.ID || m.Gossip != "alive" && !a.Responsive(m.NodeID) && !m.Leader {
+	for _, m := range t.callbacks.Sources() {
+		if m.NodeID == t.Ident.ID || m.Gossip != "alive" && !t.Responsive(m.NodeID) && !m.Leader {
 			continue
 		}
 		wg.Go(func() {
 			for _, d := range digests {
-				if err := a.copyTo(ctx, d, m.NodeID); err != nil {
-					a.Log.Debug("cannot hand over worker code", "member", m.NodeID, "sha256", d.String(), "err", err)
+				if err := t.copyTo(ctx, d, m.NodeID); err != nil {
+					t.Log.Debug("cannot hand over worker code", "member", m.NodeID, "sha256", d.String(), "err", err)
 					return
 				}
 			}
@@ -158,11 +158,11 @@ func (a *Transfers) HandOver(ctx context.Context) {
 }
 
 // copyTo makes a member fetch an artifact if it promptly reports that it lacks it.
-func (a *Transfers) copyTo(ctx context.Context, d artifact.Digest, id string) error {
-	probe, cancel := context.WithTimeout(ctx, 2*a.RaftTimeout())
+func (t *Transfers) copyTo(ctx context.Context, d artifact.Digest, id string) error {
+	probe, cancel := context.WithTimeout(ctx, 2*t.RaftTimeout())
 	defer cancel()
-	if _, err := a.read(probe, d, artifact.MaxSize, id); !errors.Is(err, fsm.ErrNotFound) {
+	if _, err := t.read(probe, d, artifact.MaxSize, id); !errors.Is(err, fsm.ErrNotFound) {
 		return err
 	}
-	return a.Call(ctx, id, protocol.MethodKeepArtifact, &nodepb.KeepArtifactRequest{Sha256: d[:]}, &nodepb.KeepArtifactReply{})
+	return t.Call(ctx, id, protocol.MethodKeepArtifact, &nodepb.KeepArtifactRequest{Sha256: d[:]}, &nodepb.KeepArtifactReply{})
 }

@@ -52,14 +52,17 @@ func (r FirstRollout) next(p discovery.Poll, expect int, now time.Time) FirstRol
 	return FirstRollout{Serving: running < expect}
 }
 
-// watchFirstRollout updates m.rollout until the node belongs to a cluster or ctx is done. It is
+// FirstRollout returns what the node has concluded so far.
+func (j *Joiner) FirstRollout() FirstRollout { return *j.rollout.Load() }
+
+// watchFirstRollout updates j.rollout until the node belongs to a cluster or ctx is done. It is
 // separate from the join loop, which must not wait for slow peers.
-func (m *Joiner) watchFirstRollout(ctx context.Context) {
-	expect := m.Cfg.BootstrapExpect
-	empty := func() bool { return m.Ident.ClusterID() == "" && !m.Raft.HasState() && !m.Autorecover.HasReserve() }
+func (j *Joiner) watchFirstRollout(ctx context.Context) {
+	expect := j.Cfg.BootstrapExpect
+	empty := func() bool { return j.Ident.ClusterID() == "" && !j.Raft.HasState() && !j.autorecover.HasReserve() }
 	for wait := joinWaitMax / 2; expect > 1 && syncutil.Sleep(ctx, wait) == nil && empty(); wait = joinWaitMax {
-		if p := m.pollAll(ctx); ctx.Err() == nil && empty() {
-			m.Rollout.Store(new(m.Rollout.Load().next(p, expect, time.Now())))
+		if p := j.pollAll(ctx); ctx.Err() == nil && empty() {
+			j.rollout.Store(new(j.rollout.Load().next(p, expect, time.Now())))
 		}
 	}
 }

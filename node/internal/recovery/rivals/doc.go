@@ -1,0 +1,6 @@
+// Package rivals finds other clusters of the same service, and decides which one continues.
+// docs/membership.md describes the rules for operators.
+//
+// [Monitor], in the files monitor*.go, makes the calls and acts on the outcome. The other files
+// only decide, and do no I/O.
+package rivals
