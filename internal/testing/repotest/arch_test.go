@@ -129,6 +129,143 @@ func TestInternalLevels(t *testing.T) {
 	}
 }
 
+// nodeComponent is a package under node/internal, and the type that holds its state.
+type nodeComponent struct {
+	dir, typeName string
+	// If files is set, only the files with that prefix may use the running node. The others decide.
+	files string
+}
+
+// nodeComponents is in dependency order; see docs/architecture.md.
+var nodeComponents = []nodeComponent{
+	{"core", "Core", ""},
+	{"cluster/discovery", "Members", "members"},
+	{"cluster/access", "Manager", ""},
+	{"cluster/advertise", "Watcher", "watcher"},
+	{"health", "Monitor", ""},
+	{"cluster/reconcile", "Reconciler", ""},
+	{"cluster/upgrade", "Upgrader", "upgrader"},
+	{"recovery/generation", "Tracker", ""},
+	{"recovery/rivals", "Monitor", "monitor"},
+	{"recovery/autorecover", "Recoverer", "recoverer"},
+	{"cluster/join", "Joiner", ""},
+	{"artifacts", "Transfers", ""},
+	{"lease/guardclient", "Client", ""},
+}
+
+const nodeInternal = module + "/node/internal/"
+
+// eachSourceFile visits the component's files, without its tests and subdirectories.
+func (c nodeComponent) eachSourceFile(t *testing.T, visit func(path string, f *ast.File)) {
+	t.Helper()
+	dir := filepath.Join("node", "internal", c.dir)
+	eachFile(t, dir, func(path string, f *ast.File) {
+		if filepath.Dir(path) == dir && !strings.HasSuffix(path, "_test.go") {
+			visit(path, f)
+		}
+	})
+}
+
+// fields returns the names of a struct's fields, and the types of its embedded ones.
+func (c nodeComponent) fields(t *testing.T, typeName string) (names []string) {
+	t.Helper()
+	c.eachSourceFile(t, func(_ string, f *ast.File) {
+		for n := range ast.Preorder(f) {
+			spec, ok := n.(*ast.TypeSpec)
+			if !ok || spec.Name.Name != typeName {
+				continue
+			}
+			for _, field := range spec.Type.(*ast.StructType).Fields.List {
+				if field.Names == nil {
+					names = append(names, types.ExprString(field.Type))
+				}
+				for _, name := range field.Names {
+					names = append(names, name.Name)
+				}
+			}
+		}
+	})
+	return names
+}
+
+func TestNodeComponentOrder(t *testing.T) {
+	t.Chdir(root)
+	rank := func(path string) int { // -1 for a package that is not a component
+		return slices.IndexFunc(nodeComponents, func(c nodeComponent) bool { return nodeInternal+c.dir == path })
+	}
+	for _, p := range listPackages(t, "./node/internal/...") {
+		for _, imp := range p.Imports {
+			usesPolls := p.ImportPath == nodeInternal+"cluster/bootstrap" && imp == nodeInternal+"cluster/discovery"
+			if rank(imp) > rank(p.ImportPath) && !usesPolls {
+				t.Errorf("%s imports %s, which only later entries of nodeComponents may", p.ImportPath, imp)
+			}
+		}
+	}
+}
+
+func TestNodeComponentsHideTheirState(t *testing.T) {
+	t.Chdir(root)
+	for _, c := range nodeComponents[1:] {
+		exposed := slices.DeleteFunc(c.fields(t, c.typeName), func(name string) bool { return token.IsIdentifier(name) && !token.IsExported(name) })
+		if !slices.Equal(exposed, []string{"*core.Core"}) {
+			t.Errorf("%s.%s exposes %v, want only *core.Core; use methods", c.dir, c.typeName, exposed)
+		}
+	}
+}
+
+func TestNodeComponentsHaveFewCallbacks(t *testing.T) {
+	t.Chdir(root)
+	var all []string
+	for _, c := range nodeComponents {
+		all = append(all, c.fields(t, "Callbacks")...)
+	}
+	if len(all) == 0 || len(all) > 14 {
+		t.Errorf("the callbacks are %v, want 1 to 14; move the code to a later component", all)
+	}
+}
+
+func TestNodeDecisionsDoNotUseTheNode(t *testing.T) {
+	t.Chdir(root)
+	for _, c := range nodeComponents {
+		c.eachSourceFile(t, func(path string, f *ast.File) {
+			if strings.HasPrefix(filepath.Base(path), c.files) {
+				return
+			}
+			for n := range ast.Preorder(f) {
+				if p, ok := n.(*ast.StarExpr); ok && slices.ContainsFunc(nodeComponents, func(used nodeComponent) bool {
+					return selector(p.X) == filepath.Base(used.dir)+"."+used.typeName || types.ExprString(p.X) == c.typeName
+				}) {
+					t.Errorf("%s uses %s, which only %s*.go may; pass in the facts", path, types.ExprString(p), c.files)
+				}
+			}
+		})
+	}
+}
+
+// TestCoreStaysSmall keeps features, with their state and their loops, out of core.Core.
+func TestCoreStaysSmall(t *testing.T) {
+	t.Chdir(root)
+	core := nodeComponents[0]
+	const want = "Cfg Log LogLimiter Life Clock ClusterClock Latency DataDir Ident Book Current Transport Raft Machine Reader Sessions callbacks"
+	if got := strings.Join(core.fields(t, "Core"), " "); got != want {
+		t.Errorf("Core has the fields\n%s, want\n%s; new state belongs to a component", got, want)
+	}
+	core.eachSourceFile(t, func(path string, f *ast.File) {
+		for _, decl := range f.Decls {
+			fn, ok := decl.(*ast.FuncDecl)
+			if !ok || fn.Name.Name == "CallLeader" || fn.Name.Name == "CallLeaderWithRetry" { // their loops end with the call
+				continue
+			}
+			for n := range ast.Preorder(fn) {
+				switch n.(type) {
+				case *ast.GoStmt, *ast.ForStmt, *ast.SelectStmt:
+					t.Errorf("%s: %s starts a goroutine, loops or waits; move it to a component", path, fn.Name)
+				}
+			}
+		}
+	})
+}
+
 // hiddenDependencies lists what connects code without appearing in a signature. Do not add to it
 // if an argument, a field or a method of apphook.Node can do the job.
 var hiddenDependencies = map[string][]string{
