@@ -33,6 +33,42 @@
 //
 // # Data directory
 //
+// The second column names the internal package that owns the file.
+//
+//	lock              datadir      locked while the node is in use
+//	journal, raft.db  raftstore    the raft log, term and vote
+//	snapshots/        raftstore    raft snapshots
+//	node.json         datadir      the node's identity
+//	joined.json       datadir      the point in the log at which it joined
+//	peers.json        datadir      the last known addresses of its peers
+//	promise.json      bootstrap    its commitment to a bootstrap set, or its promise to a recovery
+//	upgrade.json      upgrade      how much of the upgrade delay has passed
+//	diverged.json     health       its replica has differed from the majority
+//	left.json         generation   Leave has stopped it
+//	superseded.json   generation   it has met a later generation
+//	lost.json         rivals       its cluster has lost to a rival, or has lost all its voters
+//	served.json       rivals       how long its cluster has been able to grant leases
+//	observed.json     autorecover  what it has seen that an automatic recovery depends on
+//	recovery.json     recovery     the plan of an unfinished Recover or Restore
+//	provisional.json  recovery     its generation has granted nothing yet
+//	recovered.json    recovery     the automatic recovery that began its generation
+//	reset.json        recovery     the next start must set the state aside, or move it back
+//
+// Package guard owns guard.lock, init.lock and runs.
+//
+// # Guard process
+//
+// If a program calls guard.Main at the start of main, each of its nodes gets a guard: a small
+// process of the same binary that outlives the program. If the program crashes, the guard
+// stops the commands started by [Node.Spawn] and closes the node's session through any peer,
+// so that its leases are granted elsewhere within milliseconds.
+//
+// Without that call, or on a system without guard support, Run logs a warning and continues. A
+// crash is then detected only when the node restarts on the same data directory or its session
+// expires, and Spawn fails. A node with a custom Config.Network has no guard.
+//
+// # Data directory
+//
 //	lock                         locked while the node is in use
 //	node.json                    the node's identity
 //	promise.json                 its commitment to a bootstrap set
@@ -90,18 +126,7 @@
 //
 // # Implementation
 //
-// This package holds the lifecycle, bootstrap, membership changes and RPC dispatch. The rest
-// is in packages under node/internal:
-//   - Leases: session (keep-alives and expiry), propose (writes), readindex (reads), overlap
-//     (detection of concurrent runs) and downtime (when work started and stopped). They reach
-//     raft through the interfaces in protocol.
-//   - Raft: raftsupervisor (start, restart and configuration changes), rafttransport (requests
-//     between nodes), raftstore (the durable log and snapshots), failover (early elections)
-//     and subscription (the changes that a learner waits for).
-//   - Membership: voters (which members vote), rivals (which of two clusters continues),
-//     advertise (the address that peers dial) and gossip.
-//   - Disk: datadir (the lock and the small files), recovery (backup, restore and recovery)
-//     and checksum (comparison of replicas).
-//   - Time: clock (lease deadlines) and clustertime (the time of day that members agree on).
-//   - Support: logging, and failpoint and fakecluster for tests.
+// This package holds the API, starts and stops the node, and reports its readiness, status and
+// metrics. Each feature is a package under node/internal, and wiring.go connects them.
+// docs/architecture.md has a map.
 package node

@@ -1,5 +1,5 @@
 // Package lifecycle owns a node's progress from start to shutdown, and decides its readiness.
-// node/DESIGN.md lists the transitions.
+// DESIGN.md lists the transitions.
 package lifecycle
 
 import (
