@@ -120,7 +120,7 @@ func busyError(cause error) error {
 // then decide until that returns true or FailAfter has passed.
 func (r *Reconciler) awaitMembers(ctx context.Context, begin func(*termState) error, decide func(*termState, voters.Cluster) bool) error {
 	err := r.withTerm(ctx, begin)
-	for end := time.Now().Add(r.FailAfter()); err == nil; {
+	for began, limit := time.Now(), r.FailAfter(); err == nil; {
 		done := false
 		err = r.withTerm(ctx, func(t *termState) error {
 			s, err := t.observe(ctx)
@@ -128,10 +128,11 @@ func (r *Reconciler) awaitMembers(ctx context.Context, begin func(*termState) er
 			syncutil.Notify(t.wake)
 			return err
 		})
-		if err != nil || done || time.Now().After(end) {
+		if err != nil || done || time.Since(began) > limit {
 			break
 		}
-		err = syncutil.Sleep(ctx, core.ShortPollInterval)
+		// Most waits are short. A long one is for a timeout or a slow member, and needs fewer checks.
+		err = syncutil.Sleep(ctx, min(max(core.ShortPollInterval, time.Since(began)/8), core.PollInterval))
 	}
 	return err
 }
