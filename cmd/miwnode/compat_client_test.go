@@ -35,13 +35,14 @@ func (r pastRelease) hasAsyncClient() bool { return r.version >= 12 }
 // against a mixed cluster with either leader.
 func TestProcess_ClientCompatibility(t *testing.T) {
 	t.Parallel()
+	newClients := clientTests(t, "new", "../..", "")
+	newClients["new-aio"] = pythonTest(t, "../..", "holder_aio.py")
 	eachRelease(t, func(t *testing.T, r pastRelease) {
 		if !r.hasClients() {
 			t.Skip("the release has no client libraries")
 		}
 		old := buildRelease(t, r.name)
-		oldClients, newClients := clientTests(t, "old", filepath.Dir(old), old), clientTests(t, "new", "../..", "")
-		newClients["new-aio"] = pythonTest(t, "../..", "holder_aio.py")
+		oldClients := clientTests(t, "old", filepath.Dir(old), old)
 		if r.hasAsyncClient() {
 			oldClients["old-aio"] = pythonTest(t, filepath.Dir(old), "holder_aio.py")
 		}

@@ -28,6 +28,9 @@ var fixtureParts = []string{"snapshot", "log", "journal"}
 // hasCheckpoints reports whether the release has checkpoints, work that runs once, and slots.
 func (r pastRelease) hasCheckpoints() bool { return r.version >= 11 }
 
+// hasClasses reports whether the release has classes of grants, and lets a holder delete its checkpoint.
+func (r pastRelease) hasClasses() bool { return r.version >= 13 }
+
 // A node started on a data directory of a release has all the state that the
 // release recorded, keeps it over a second start, and continues from it.
 func TestReleasedDataDirectory(t *testing.T) { eachRelease(t, testReleasedDataDirectory) }
@@ -46,6 +49,11 @@ func testReleasedDataDirectory(t *testing.T, r pastRelease) {
 		if r.hasCheckpoints() {
 			checkReleasedCheckpoints(t, n.View())
 			checkReleasedSlots(t, n)
+		}
+		if r.hasClasses() {
+			checkReleasedClasses(t, n.View())
+			checkReleasedDeletions(t, n.View())
+			checkDeletionsRefuseLateWrites(t, n)
 		}
 
 		// Each lease passes to its first waiter, under a token that was never used.
@@ -98,6 +106,10 @@ func testRecoverRelease(t *testing.T, r pastRelease) {
 		if r.hasCheckpoints() {
 			checkReleasedCheckpoints(t, v)
 		}
+		if r.hasClasses() {
+			checkReleasedClasses(t, v)
+			checkReleasedDeletions(t, v)
+		}
 		if _, ok := v.Group("journal"); !ok || v.Cluster().Generation != 2 || v.LeaseCount() != barred || v.LastToken() <= in.State.LastToken() {
 			t.Errorf("%+v with %d groups, %d leases and last token %d", v.Cluster(), v.GroupCount(), v.LeaseCount(), v.LastToken())
 		}
@@ -120,7 +132,11 @@ func unpackRelease(t *testing.T, r pastRelease) (dir string, records []*fsmpb.Re
 	if err != nil {
 		t.Fatal(err)
 	}
-	return filepath.Join(root, "data"), snapshotRecords(t, state)
+	records = snapshotRecords(t, state)
+	if v := records[0].GetCluster().Version; v != r.version {
+		t.Fatalf("the data directory is at state version %d, want %d", v, r.version)
+	}
+	return filepath.Join(root, "data"), records
 }
 
 // startOnFixture runs a node until the test ends and waits for it to be ready.
@@ -266,6 +282,53 @@ func checkReleasedCheckpoints(t *testing.T, v *fsm.View) {
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("the checkpoints are %q, want %q", got, want)
+		}
+	}
+}
+
+// checkReleasedDeletions checks what is left of the checkpoints that their holders have deleted.
+func checkReleasedDeletions(t *testing.T, v *fsm.View) {
+	t.Helper()
+	for _, name := range fixtureParts {
+		prefix := "deletion-" + name
+		var got []string
+		for c := range v.Checkpoints(prefix, "") {
+			got = append(got, fmt.Sprintf("%s %q done=%t", c.Key, c.Value, c.Done))
+		}
+		if want := []string{prefix + `-done "" done=true`, prefix + `-rewritten "third" done=false`}; !slices.Equal(got, want) {
+			t.Errorf("the checkpoints are %q, want %q", got, want)
+		}
+	}
+}
+
+// checkDeletionsRefuseLateWrites repeats the write that preceded a deletion.
+func checkDeletionsRefuseLateWrites(t *testing.T, n *node.Node) {
+	t.Helper()
+	for _, name := range fixtureParts {
+		key := "deletion-" + name + "-gone"
+		l, ok := n.View().Lease(key)
+		if !ok {
+			t.Fatalf("no lease %s", key)
+		}
+		result, err := n.Propose(t.Context(), &fsm.PutCheckpoint{Key: key, Token: l.Token, Sequence: 1, Value: []byte("first")})
+		if err == nil {
+			err = fsm.ResultErr(result)
+		}
+		if fsm.CodeOf(err) != fsm.CodeETagMismatch {
+			t.Errorf("write %s: %v, want it refused for its sequence", key, err)
+		}
+	}
+}
+
+// checkReleasedClasses checks that the history tells the fixture's short locks from its other short grants.
+func checkReleasedClasses(t *testing.T, v *fsm.View) {
+	t.Helper()
+	for _, name := range fixtureParts {
+		for key, want := range map[string]int{name + "-runner-1": 1, name + "-miw-job-1": 1, name + "-lock": 0} {
+			all, work := v.History(fsm.HistoryQuery{Key: key}), v.History(fsm.HistoryQuery{Key: key, OmitLocks: true})
+			if len(all) != 1 || len(work) != want {
+				t.Errorf("%s has %d grants, and %d without locks, want 1 and %d", key, len(all), len(work), want)
+			}
 		}
 	}
 }

@@ -13,33 +13,60 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// A cluster of 0.3.0 is upgraded, rolled back and upgraded again under load. Persistent replicas
-// restart on their data directories, and ephemeral ones are replaced by empty ones.
+// eachRollbackTarget runs a parallel subtest for each release to which a cluster can return.
+func eachRollbackTarget(t *testing.T, test func(*testing.T, pastRelease)) {
+	eachRelease(t, func(t *testing.T, r pastRelease) {
+		if r.version < 12 {
+			t.Skip("an upgraded cluster leaves the release's state version at once")
+		}
+		t.Parallel()
+		test(t, r)
+	})
+}
+
+// A cluster at a release's newest state version is upgraded, rolled back and upgraded again under load.
+// Persistent replicas restart on their data directories, and ephemeral ones are replaced by empty ones.
 func TestProcess_Rollback(t *testing.T) {
 	t.Parallel()
-	t.Run("persistent", func(t *testing.T) {
-		testRollback(t, newDeployment(t), func(d *deployment) {
-			p := d.replicas[0]
-			d.stop(syscall.SIGTERM, p)()
-			p.cli.binary = d.binary
-			d.restart(p)
+	eachRollbackTarget(t, func(t *testing.T, r pastRelease) {
+		t.Run("persistent", func(t *testing.T) {
+			testRollback(t, r, newDeployment(t), func(d *deployment) {
+				p := d.replicas[0]
+				d.stop(syscall.SIGTERM, p)()
+				p.cli.binary = d.binary
+				d.restart(p)
+			})
 		})
-	})
-	t.Run("ephemeral", func(t *testing.T) {
-		testRollback(t, newDeployment(t, "--ephemeral"), func(d *deployment) { d.roll(1, 1, syscall.SIGTERM) })
+		t.Run("ephemeral", func(t *testing.T) {
+			testRollback(t, r, newDeployment(t, "--ephemeral"), func(d *deployment) { d.roll(1, 1, syscall.SIGTERM) })
+		})
 	})
 }
 
 // testRollback calls update to move the oldest replica to d.binary.
-func testRollback(t *testing.T, d *deployment, update func(*deployment)) {
-	previous, current := buildRelease(t, "0.3.0"), newCLI(t)
+func testRollback(t *testing.T, r pastRelease, d *deployment, update func(*deployment)) {
+	previous, current := buildRelease(t, r.name), newCLI(t)
 	run := func(args ...string) result { // the current CLI, against the oldest replica
 		return current.with("MIW_DATA_DIR=" + d.replicas[0].dir).run(args...)
 	}
 	d.flags = append(d.flags, "--crontab", d.write("crontab", fmt.Sprintf("# name: tick\n@every 1s echo $MIW_DUE >>%q\n", d.path("due"))))
-	d.binary = previous
-	d.begin()
-	run("upgrade", "finalize").ends(1).complains("upgrade every node first")
+	d.beginRelease(t, r)
+	if !r.delaysUpgrades() {
+		run("upgrade", "finalize").ends(1).complains("upgrade every node first")
+	}
+	// finalizeMixed checks that the version does not rise beside a member of the release.
+	finalizeMixed := func() {
+		t.Helper()
+		supported := fsm.Version // by the addressed node
+		if d.replicas[0].cli.binary == previous {
+			supported = r.version
+		}
+		if ran := run("upgrade", "finalize"); r.delaysUpgrades() && supported == r.version {
+			ran.ends(0).shows(finalAt(r.version))
+		} else {
+			ran.ends(1).complains("upgrade")
+		}
+	}
 
 	checkpoint := api.CheckpointRequest{Key: "held", Token: d.writer.lease.Token}
 	store := func(count int) {
@@ -61,7 +88,7 @@ func testRollback(t *testing.T, d *deployment, update func(*deployment)) {
 		d.binary = binary
 		for i := range 3 {
 			if update(d); i < 2 {
-				run("upgrade", "finalize").ends(1).complains("upgrade")
+				finalizeMixed()
 			}
 			d.awaitWork()
 		}
@@ -73,8 +100,8 @@ func testRollback(t *testing.T, d *deployment, update func(*deployment)) {
 			if c := page.Checkpoints; len(c) != 1 || !bytes.Equal(c[0].Value, checkpoint.Value) {
 				t.Fatalf("%s lacks checkpoint %d", id(p), checkpoint.Sequence)
 			}
-			if v := p.status().Version; v != 12 {
-				t.Fatalf("%s is at state version %d, want 12", id(p), v)
+			if v := p.status().Version; v != r.version {
+				t.Fatalf("%s is at state version %d, want %d", id(p), v, r.version)
 			}
 			for _, key := range done {
 				p.cli.run("exec", "--once", "--key", key, "--", "false").ends(0)
@@ -83,16 +110,21 @@ func testRollback(t *testing.T, d *deployment, update func(*deployment)) {
 	}
 
 	deploy("")
-	eventually(t, "status offers a rollback", func() bool {
-		return strings.Contains(run("status").ends(0).out, "possible: release 0.3.0 can still run until")
-	})
+	offer := fmt.Sprintf("possible: releases with state version %d can still run until", r.version)
+	switch r.version {
+	case 12:
+		offer = "possible: release 0.3.0 can still run until"
+	case fsm.Version: // status speaks only of releases with an older version
+		offer = fmt.Sprintf("impossible: releases without state version %d ", r.version)
+	}
+	eventually(t, "status says "+offer, func() bool { return strings.Contains(run("status").ends(0).out, offer) })
 	store(1050) // 64 MiB of log cause a snapshot, and the start of the log is deleted
 	d.awaitSnapshots()
 	deploy(previous)
 	d.awaitSnapshots() // an empty replica has received one
 	deploy("")
 
-	run("upgrade", "finalize").ends(0).shows(fmt.Sprintf("the upgrade is final: the cluster is at state version %d\n", fsm.Version))
+	run("upgrade", "finalize").ends(0).shows(finalAt(fsm.Version))
 	if out := run("status").ends(0).out; !strings.Contains(out, "impossible: ") {
 		t.Errorf("status does not rule out a rollback:\n%s", out)
 	}
@@ -113,7 +145,11 @@ func (d *deployment) awaitSnapshots() {
 // A cluster that this release has bootstrapped is rolled back too, here after a crash of its only node.
 func TestProcess_RollbackOfNewCluster(t *testing.T) {
 	t.Parallel()
-	previous := buildRelease(t, "0.3.0")
+	eachRollbackTarget(t, testRollbackOfNewCluster)
+}
+
+func testRollbackOfNewCluster(t *testing.T, r pastRelease) {
+	previous := buildRelease(t, r.name)
 	n := newCLI(t).with("MIW_UPGRADE_DELAY=7d").startNode("data", "--bind", clusterAddrs(t, 1)[0])
 	n.cli.run("exec", "--once", "--key", "migration", "--", "true").ends(0)
 	n.signal(syscall.SIGKILL)

@@ -32,15 +32,33 @@ func (r pastRelease) managesMembers() bool { return r.version >= 5 }
 // hasSchedules reports whether the release has schedules and minimum holds.
 func (r pastRelease) hasSchedules() bool { return r.version >= 8 }
 
+// delaysUpgrades reports whether the release has the upgrade delay and upgrade finalize.
+func (r pastRelease) delaysUpgrades() bool { return r.version >= 13 }
+
 // eachRelease runs a subtest for each release.
 func eachRelease(t *testing.T, test func(*testing.T, pastRelease)) {
-	versions := map[string]uint32{"0.1.0": 4, "0.2.0": 8, "0.3.0": 12}
+	versions := map[string]uint32{"0.1.0": 4, "0.2.0": 8, "0.3.0": 12, "0.4.0": 13}
 	for _, name := range slices.Sorted(maps.Keys(releaseCommits(t))) {
 		if versions[name] == 0 {
 			t.Fatalf("add the state version of release %s to eachRelease", name)
 		}
 		t.Run(name, func(t *testing.T) { test(t, pastRelease{name, versions[name]}) })
 	}
+}
+
+// beginRelease is like begin, for a cluster of a release at its newest state version.
+func (d *deployment) beginRelease(t *testing.T, r pastRelease) {
+	t.Helper()
+	d.binary = buildRelease(t, r.name)
+	d.begin()
+	if r.delaysUpgrades() {
+		d.replicas[0].cli.run("upgrade", "finalize").ends(0).shows(finalAt(r.version))
+	}
+}
+
+// finalAt returns the output of upgrade finalize.
+func finalAt(version uint32) string {
+	return fmt.Sprintf("the upgrade is final: the cluster is at state version %d\n", version)
 }
 
 // Three nodes of a release are upgraded one at a time under load. Every node
@@ -57,8 +75,7 @@ func testRollingUpgrade(t *testing.T, r pastRelease) {
 	if r.hasSchedules() {
 		d.flags = append(d.flags, "--crontab", d.write("crontab", fmt.Sprintf("# name: tick\n@every 1s echo $MIW_DUE >>%q\n", d.path("due"))))
 	}
-	d.binary = buildRelease(t, r.name)
-	d.begin()
+	d.beginRelease(t, r)
 	d.binary = ""
 	old := d.replicas
 	extra := d.add(1)[0]
@@ -152,8 +169,9 @@ func testRollingUpgrade(t *testing.T, r pastRelease) {
 	}
 
 	awaitReports(t, old[0], all...)
+	version := max(12, r.version) // later versions wait for the upgrade delay
 	for _, n := range all {
-		eventually(t, id(n)+" is at state version 12", func() bool { return n.status().Version == 12 })
+		eventually(t, fmt.Sprint(id(n), " is at state version ", version), func() bool { return n.status().Version == version })
 	}
 	extra.cli.run("leave").ends(0)
 	extra.ends(0)
