@@ -47,28 +47,38 @@ func TestProcess_RouteSurvivesDeploys(t *testing.T) {
 	})
 }
 
+// The cluster stays at state version 12, which every one of these releases supports.
 func TestProcess_RouteSurvivesUpgradeAndRollback(t *testing.T) {
-	released := buildReleasedTests(t, "0.3.0")
-	runFleets(t, released, 20*time.Second, false, func(f *fleet) {
-		for _, f.program = range []string{"", released} {
-			for _, old := range f.ready() {
-				f.stop(old)
-				f.replace(old)
-				f.settle() // so that each release forwards to the other
-			}
-		}
-	})
+	// The builds come before t.Parallel, so that they do not starve the fleets of other tests.
+	programs := map[string]string{
+		"0.3.0": buildReleasedTests(t, "0.3.0", "."),
+		"0.4.0": buildReleasedTests(t, "0.4.0", "./internal/testing/apptest"),
+	}
+	t.Parallel()
+	for name, released := range programs {
+		t.Run(name, func(t *testing.T) {
+			runFleets(t, released, 20*time.Second, false, func(f *fleet) {
+				for _, f.program = range []string{"", released} {
+					for _, old := range f.ready() {
+						f.stop(old)
+						f.replace(old)
+						f.settle() // so that each release forwards to the other
+					}
+				}
+			})
+		})
+	}
 }
 
-// buildReleasedTests returns the test binary of a release's root package, where 0.3.0 has TestFleetReplica.
-func buildReleasedTests(t *testing.T, name string) string {
+// buildReleasedTests returns the test binary of pkg, the package in which a release has TestFleetReplica.
+func buildReleasedTests(t *testing.T, name, pkg string) string {
 	const root = "../../.."
 	releases, dir := strings.Fields(readText(t, root+"/.ci/release")), t.TempDir()
 	commit, archive, binary := releases[slices.Index(releases, name)+1], filepath.Join(dir, "source.tar"), filepath.Join(dir, "tests")
 	if out, err := exec.Command("git", "-C", root, "archive", "-o", archive, commit).CombinedOutput(); err != nil {
 		t.Skipf("needs a git clone with commit %s: %s", commit, out) // in CI, "make api" has failed by now
 	}
-	for _, args := range [][]string{{"tar", "-xf", archive, "-C", dir}, {"go", "test", "-C", dir, "-c", "-trimpath", "-vet=off", "-o", binary}} {
+	for _, args := range [][]string{{"tar", "-xf", archive, "-C", dir}, {"go", "test", "-C", dir, "-c", "-trimpath", "-vet=off", "-o", binary, pkg}} {
 		if out, err := exec.CommandContext(t.Context(), args[0], args[1:]...).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %v\n%s", args, err, out)
 		}
