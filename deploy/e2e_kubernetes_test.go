@@ -56,7 +56,8 @@ func TestE2EKubernetes(t *testing.T) {
 							add("recovery", testRecovery)
 							add("pod-down", testPodDown)
 						}
-						add("upgrade", testManifestUpgrade)
+						add("upgrade-0-3", func(n *namespace) { testManifestUpgrade(n, "bbf7289") })
+						add("upgrade-0-4", func(n *namespace) { testManifestUpgrade(n, "b5041b12") })
 						add("assigned-user", testAssignedUser)
 						add("bad-release", testBadRelease)
 						add("dead-host", testDeadHost)

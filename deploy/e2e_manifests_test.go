@@ -12,9 +12,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// testManifestUpgrade applies the manifest over that of 0.3.0.
-func testManifestUpgrade(n *namespace) {
-	n.useManifest(run(n.t, nil, "git", "show", "bbf7289:deploy/"+n.manifest()))
+// testManifestUpgrade applies the manifest over that of a release's commit.
+func testManifestUpgrade(n *namespace, commit string) {
+	n.useManifest(run(n.t, nil, "git", "show", commit+":deploy/"+n.manifest()))
 	n.install(3)
 	n.useManifest(read(n.t, n.manifest()))
 	n.handover("apply", 3, "kubectl apply -f deploy/"+n.manifest()+"\n"+rollOut())
