@@ -30,7 +30,7 @@ func TestRecovery_AllRules(t *testing.T) {
 		healsInTime, leaderHeard, votersRespond, filteredName,
 	} {
 		t.Run(scenario, func(t *testing.T) {
-			recovery.holds(t, recovery.check(t, "-O0", define(scenario)...))
+			holds(t, recovery.check(t, "-O0", define(scenario)...))
 		})
 	}
 }
@@ -102,7 +102,7 @@ func TestRecovery_RuleNotNeeded(t *testing.T) {
 		{"IGNORE_LATER", threeVoters},
 	} {
 		t.Run(d.drop, func(t *testing.T) {
-			recovery.holds(t, recovery.check(t, "-O0", define(d.scenario+" DROP="+d.drop)...))
+			holds(t, recovery.check(t, "-O0", define(d.scenario+" DROP="+d.drop)...))
 		})
 	}
 }

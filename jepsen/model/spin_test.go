@@ -57,14 +57,14 @@ const (
 // that every line of the model is reachable.
 func TestLease_AllRules(t *testing.T) {
 	out := lease.check(t, "-O2")
-	lease.holds(t, out)
+	holds(t, out)
 	allReached(t, out)
 }
 
 // Ensures the same for a client, whose grants inherit the validity of its session.
 func TestLease_Client(t *testing.T) {
 	out := lease.check(t, "-O2", "-DCLIENT")
-	lease.holds(t, out)
+	holds(t, out)
 	allReached(t, out)
 }
 
@@ -82,16 +82,17 @@ func TestLease_RuleDropped(t *testing.T) {
 // Ensures that two linked initiators never both bootstrap, and that every line of the model is
 // reachable, which includes a bootstrap under each link.
 func TestBootstrap_AllRules(t *testing.T) {
+	t.Parallel()
 	t.Run("two sets of two", func(t *testing.T) {
 		out := bootstrap.check(t, "-O1", "-DN=4")
-		bootstrap.holds(t, out)
+		holds(t, out)
 		allReached(t, out)
 	})
 	t.Run("a witness outside both sets", func(t *testing.T) {
-		bootstrap.holds(t, bootstrap.check(t, "-O1", "-DN=5", "-DLINKS=WITNESS"))
+		holds(t, bootstrap.check(t, "-O1", "-DN=5", "-DLINKS=WITNESS"))
 	})
 	t.Run("sets of one", func(t *testing.T) {
-		bootstrap.holds(t, bootstrap.check(t, "-O0", "-DN=3", "-DEXPECT=1"))
+		holds(t, bootstrap.check(t, "-O0", "-DN=3", "-DEXPECT=1"))
 	})
 }
 
@@ -143,10 +144,9 @@ func define(macros string) (options []string) {
 }
 
 // holds requires that the search was complete and found no violation.
-func (m model) holds(t *testing.T, out string) {
+func holds(t *testing.T, out string) {
 	t.Helper()
 	if !strings.Contains(out, "errors: 0") || strings.Contains(out, "not completed") || strings.Contains(out, "max search depth too small") {
-		m.keepTrail(t)
 		t.Fatalf("the model violates a guarantee, or the search was incomplete:\n%s", out)
 	}
 	t.Log(regexp.MustCompile(`\d+ states, stored`).FindString(out))
@@ -163,6 +163,7 @@ func allReached(t *testing.T, out string) {
 }
 
 // check runs spin on the model with the macros and returns what the search printed.
+// It makes t parallel.
 func (m model) check(t *testing.T, optimize string, macros ...string) string {
 	t.Helper()
 	if testing.Short() {
@@ -177,28 +178,32 @@ func (m model) check(t *testing.T, optimize string, macros ...string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Chdir(t.TempDir())
-	if err := os.WriteFile(m.file, text, 0o644); err != nil {
+	t.Parallel()
+	dir := t.TempDir()
+	t.Cleanup(func() { m.keepTrail(t, dir) })
+	if err := os.WriteFile(filepath.Join(dir, m.file), text, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	run(t, "spin", append(append([]string{"-a"}, macros...), m.file)...)
+	run(t, dir, "spin", append(append([]string{"-a"}, macros...), m.file)...)
 	// Check only assertions: the deadlock at the end of time is meaningless.
-	run(t, "gcc", optimize, "-w", "-DSAFETY", "-DMEMLIM=2048", "-o", "pan", "pan.c")
-	return run(t, "./pan", append([]string{"-E"}, m.search...)...)
+	run(t, dir, "gcc", optimize, "-w", "-DSAFETY", "-DMEMLIM=2048", "-o", "pan", "pan.c")
+	return run(t, dir, "./pan", append([]string{"-E"}, m.search...)...)
 }
 
-func run(t *testing.T, name string, args ...string) string {
+func run(t *testing.T, dir, name string, args ...string) string {
 	t.Helper()
-	out, err := exec.CommandContext(t.Context(), name, args...).CombinedOutput()
+	cmd := exec.CommandContext(t.Context(), name, args...)
+	cmd.Dir = dir
+	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, out)
 	}
 	return string(out)
 }
 
-// keepTrail saves the counterexample. README.md explains how to read it.
-func (m model) keepTrail(t *testing.T) {
-	if trail, err := os.ReadFile(m.file + ".trail"); err == nil {
+// keepTrail saves the counterexample of a failed test. README.md explains how to read it.
+func (m model) keepTrail(t *testing.T, dir string) {
+	if trail, err := os.ReadFile(filepath.Join(dir, m.file+".trail")); err == nil && t.Failed() {
 		path := filepath.Join(t.ArtifactDir(), m.file+".trail")
 		if err := os.WriteFile(path, trail, 0o644); err == nil {
 			t.Logf("trail in %s (kept with -artifacts)", path)
