@@ -17,7 +17,7 @@ import (
 // moves, pins and pauses, that no workload runs twice at once, and that afterwards each has
 // one owner and loads are even. Runs in a bubble.
 func TestCoordinator_RandomFaults(t *testing.T) {
-	for seed := range 60 / scale {
+	for seed := range 60 / scale() {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			bubble(t, coordtest.Timing{Latency: time.Millisecond}, func(t *testing.T, w *coordtest.World) {
 				injectGroupFaults(t, w, rand.New(rand.NewPCG(uint64(seed), 3)))

@@ -173,7 +173,7 @@ func TestLease_IdleLeasesCostNothing(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		c := &counted{Instance: w.Join("a")}
 		b := w.Join("b")
-		leases := make([]*coord.Lease, 10_000/scale)
+		leases := make([]*coord.Lease, 10_000/scale())
 		for n := range leases {
 			var err error
 			if leases[n], err = coord.Acquire(t.Context(), c, fmt.Sprint("k", n)); err != nil {

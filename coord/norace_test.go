@@ -2,4 +2,12 @@
 
 package coord_test
 
-var scale = 1
+import "testing"
+
+// scale divides the size of long tests.
+func scale() int {
+	if testing.Short() {
+		return 10
+	}
+	return 1
+}

@@ -3,4 +3,4 @@
 package coord_test
 
 // scale divides the size of long tests, which run ten times slower under the race detector.
-var scale = 10
+func scale() int { return 10 }

@@ -21,7 +21,7 @@ var seeds = flag.Int("seeds", 60, "seeds of TestRunner_RandomFaults")
 // Ensures that under random faults no two runs of a key overlap, tokens increase, and the work
 // runs again once the faults stop.
 func TestRunner_RandomFaults(t *testing.T) {
-	for seed := range uint64(*seeds / scale) {
+	for seed := range uint64(*seeds / scale()) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			bubble(t, coordtest.Timing{Latency: time.Millisecond}, func(t *testing.T, w *coordtest.World) {
 				(&faultRun{t: t, w: w, rng: rand.New(rand.NewPCG(seed, 1))}).run()

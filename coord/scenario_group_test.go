@@ -129,7 +129,7 @@ func burstsOfChanges(t *testing.T, w *coordtest.World) {
 	}
 	hash := putCatalog(t, w, keys...)
 	before := a.co.Status().Planner.Plans + b.co.Status().Planner.Plans
-	for n := range 500 / scale {
+	for n := range 500 / scale() {
 		session := fmt.Sprintf("%032x", n+1000)
 		do(t, w, &fsm.OpenSession{SessionId: session, TtlMs: 60_000, Name: "passer-by", InstanceId: fmt.Sprint("passer-by-", n)})
 		do(t, w, &fsm.JoinGroup{Group: "g", SessionId: session, CatalogHash: hash})
@@ -262,9 +262,9 @@ func loadReports(t *testing.T, w *coordtest.World) {
 	m.join("b")
 	settle()
 	start, since := time.Now(), w.View().Revision()
-	for n := range 10_000 / scale { // for ten seconds
+	for n := range 10_000 / scale() { // for ten seconds
 		put(n)
-		time.Sleep(time.Duration(scale) * time.Millisecond)
+		time.Sleep(time.Duration(scale()) * time.Millisecond)
 	}
 	equal(t, begun(&m.watch, start), 0, "runs begun: nothing moves inside the dead band")
 	if n := plans(t, w, since); n > 11 {

@@ -210,7 +210,7 @@ func failingRenewals(t *testing.T, w *coordtest.World) {
 	}
 	synctest.Wait()
 	rng := rand.New(rand.NewPCG(7, 7))
-	for round := range 1000 / scale {
+	for round := range 1000 / scale() {
 		var fates []coordtest.Fault
 		switch round % 4 {
 		case 0: // leadership lost before the commit
@@ -246,7 +246,7 @@ func failingRenewals(t *testing.T, w *coordtest.World) {
 		}
 	}
 	equal(t, running, 1, "owners at the end")
-	if soak.Enabled() && len(runs) < 100/scale {
+	if soak.Enabled() && len(runs) < 100/scale() {
 		t.Errorf("the key changed hands %d times only: the faults did not bite", len(runs))
 	}
 	for _, b := range all {
@@ -377,7 +377,7 @@ func nothingLeft(t *testing.T, w *coordtest.World) {
 	held, _ := coord.Acquire(t.Context(), b, "held", coord.Try())
 	synctest.Wait()
 	base := runtime.NumGoroutine()
-	for n := range 10_000 / scale {
+	for n := range 10_000 / scale() {
 		l, err := coord.Acquire(t.Context(), a, fmt.Sprint("k", n%100))
 		if err != nil {
 			t.Fatal(err)
@@ -386,7 +386,7 @@ func nothingLeft(t *testing.T, w *coordtest.World) {
 			t.Fatal(err)
 		}
 	}
-	for range 10_000 / scale {
+	for range 10_000 / scale() {
 		_, err := coord.Acquire(t.Context(), a, "held", coord.Try())
 		if !errors.Is(err, fsm.ErrLeaseHeld) {
 			t.Fatal(err)

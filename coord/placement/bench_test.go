@@ -50,7 +50,7 @@ func TestSticky_Large(t *testing.T) {
 				t.Fatalf("%s: %d moved, %d of them now, %d later", kind, n, len(now), len(later))
 			}
 		}
-		if soak.Enabled() && best > 50*time.Millisecond*time.Duration(scale) {
+		if soak.Enabled() && best > 50*time.Millisecond*time.Duration(scale()) {
 			t.Errorf("%s: %v for a join", kind, best)
 		}
 	}

@@ -112,7 +112,7 @@ func TestMoves_Limits(t *testing.T) {
 // Ensures that moves made in small batches, with replanning in between, converge, respect the
 // limit, ignore the input order, and total no more than a single batch would.
 func TestMoves_StepByStep(t *testing.T) {
-	for seed := range uint64(3000 / scale) {
+	for seed := range uint64(3000 / scale()) {
 		rng := rand.New(rand.NewPCG(seed, 9))
 		p := randomProblem(rng)
 		if p.Current == nil {

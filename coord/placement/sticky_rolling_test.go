@@ -93,7 +93,7 @@ func TestSticky_RollingRestart(t *testing.T) {
 	} {
 		for _, c.r.instances = range []int{3, 6, 12} {
 			for _, c.r.surge = range []bool{false, true} {
-				for c.r.workloads = 1; c.r.workloads <= 100; c.r.workloads += 1 + c.r.workloads/12*scale {
+				for c.r.workloads = 1; c.r.workloads <= 100; c.r.workloads += 1 + c.r.workloads/12*scale() {
 					if most, total := c.r.run(t); most > c.most || total > 3*2*c.r.workloads {
 						t.Errorf("%s, %+v: a workload moved %d times, want at most %d; %d moves in three rollouts, want at most two per workload in each",
 							c.name, c.r, most, c.most, total)

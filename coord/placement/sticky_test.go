@@ -168,7 +168,7 @@ func checkGuarantees(p placement.Problem, a placement.Assignment) error {
 // Ensures every guarantee on random problems, and that the result is stable and independent of
 // the input order.
 func TestSticky_Guarantees(t *testing.T) {
-	for seed := range uint64(20_000 / scale) {
+	for seed := range uint64(20_000 / scale()) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		p := randomProblem(rng)
 		a := must(t, placement.Sticky{}, p)
@@ -189,7 +189,7 @@ func TestSticky_Guarantees(t *testing.T) {
 // Ensures that Sticky picks an even assignment with the fewest moves.
 func TestSticky_MovesOnlyTheSurplus(t *testing.T) {
 	rng := rand.New(rand.NewPCG(4, 4))
-	for range 10_000 / scale {
+	for range 10_000 / scale() {
 		w, n := rng.IntN(200), 1+rng.IntN(20)
 		p := placement.Problem{Workloads: numbered(w), Instances: fleet(n), Current: make([]int, w)}
 		lopsided := 1 + rng.IntN(n)
@@ -219,7 +219,7 @@ func TestSticky_MovesOnlyTheSurplus(t *testing.T) {
 // different weights too, through long histories.
 func TestSticky_Histories(t *testing.T) {
 	joins, beyond := 0, 0
-	for seed := range uint64(1000 / scale) {
+	for seed := range uint64(1000 / scale()) {
 		rng := rand.New(rand.NewPCG(seed, 5))
 		weighted := seed%2 == 1
 		p := placement.Problem{Workloads: numbered(1 + rng.IntN(150)), Instances: fleet(1 + rng.IntN(5))}
@@ -299,7 +299,7 @@ func TestSticky_Histories(t *testing.T) {
 // whenever they can and loads are as even as the declarations allow.
 func TestSticky_EqualWeightsAreExact(t *testing.T) {
 	full, tight := 0, 0
-	for seed := range uint64(4000 / scale) {
+	for seed := range uint64(4000 / scale()) {
 		rng := rand.New(rand.NewPCG(seed, 6))
 		w, n := 1+rng.IntN(24), 1+rng.IntN(5)
 		p := placement.Problem{Workloads: numbered(w), Instances: fleet(n)}
@@ -340,7 +340,7 @@ func TestSticky_EqualWeightsAreExact(t *testing.T) {
 			t.Fatalf("seed %d: counts %v, and the most loaded could have less", seed, got)
 		}
 	}
-	if full < 100/scale || tight < 100/scale {
+	if full < 100/scale() || tight < 100/scale() {
 		t.Errorf("%d problems were too full and %d were not: too few of one kind", full, tight)
 	}
 }
@@ -506,7 +506,7 @@ func TestSticky_Table(t *testing.T) {
 // Ensures that the remainder is spread over zones, whatever their sizes.
 func TestSticky_ZonesSpread(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 7))
-	for range 2000 / scale {
+	for range 2000 / scale() {
 		n, zones := 2+rng.IntN(12), 2+rng.IntN(3)
 		p := placement.Problem{Workloads: numbered(rng.IntN(60)), Instances: fleet(n)}
 		for i := range p.Instances {
@@ -531,7 +531,7 @@ func TestSticky_ZonesSpread(t *testing.T) {
 // Ensures that weights which change a little move nothing, over and over.
 func TestSticky_DeadBand(t *testing.T) {
 	rng := rand.New(rand.NewPCG(8, 8))
-	for range 300 / scale {
+	for range 300 / scale() {
 		p := placement.Problem{Workloads: numbered(30 + rng.IntN(60)), Instances: fleet(3 + rng.IntN(3))}
 		weights := make([]float64, len(p.Workloads))
 		for w := range weights {

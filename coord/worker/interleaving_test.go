@@ -50,7 +50,7 @@ func TestCatalog_Interleavings(t *testing.T) {
 			}
 		}))
 		members := []*member{a, b, c}
-		for n := range waves / scale {
+		for n := range waves / scale() {
 			for _, m := range members {
 				m.Lag(time.Duration(rng.IntN(4)) * time.Millisecond)
 			}
