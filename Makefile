@@ -16,9 +16,6 @@ PROCESS = $(call having,TestProcess)
 # The packages that have the flag -exact, and the simulations that take seeds.
 EXACT   = ./jepsen ./internal/app/schedule ./internal/testing/replay
 SEEDED  = TestSim(App|Catalog|Client|Deploy|Group|Hang|Lifecycle|Members|Recovery|Schedule)?
-# The other test files that -short affects, directly or through coord's variable scale, and their tests.
-SHORTENED = $(shell git grep -lF 'testing.Short()' -- '*_test.go' $(EXACT:./%=':!%') $(MODULES:%=':!%') ':!deploy' ':!bench'; git grep -lw scale -- 'coord/*_test.go')
-LONG    = $(shell grep -ho '^func Test[[:alnum:]_]*' $(SHORTENED) | cut -c6- | sort -u | paste -sd '|' -)
 # What `make modules` tests: Go modules that keep their dependencies out of ours, and the Python client.
 MODULES = $(dir $(wildcard contrib/*/go.mod examples/*/go.mod)) internal/app/route/difftest/
 PYTESTS = $(notdir $(wildcard clients/python/tests/test_*.py))
@@ -41,8 +38,10 @@ quick: lint test ## for the edit loop: lint, the short tests unless they are cac
 test: ## the short tests; they need only Go
 	$(GO) test -short ./...
 
+# make sim runs jepsen and the packages of EXACT at full size.
 unit: ## at full size, the tests that make test and make race shorten
-	$(GO) test -timeout 30m -run '^($(LONG))$$' -skip '^TestProcess' ./node $(addprefix ./,$(sort $(dir $(SHORTENED))))
+	tests=$$($(GO) run ./internal/testing/shortened $(filter-out $(EXACT),$(UNIT:github.com/miwnode/miwnode%=.%))) && \
+		$(GO) test -timeout 30m ./node $$tests
 
 lint: ## format, go vet for Linux, macOS and Windows, staticcheck, tidy go.mod
 	@out=$$($(TOOL) mvdan.cc/gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')); test -z "$$out" || { echo "gofumpt would change (make fmt):"; echo "$$out"; exit 1; }
@@ -75,7 +74,7 @@ race: ## the short tests under the race detector
 # One seed in five runs on the ordinary runtime, which preempts. make test has run jepsen's checkers at full size.
 sim: ## simulated clusters: 584 seeds, most of them in exact mode, and 64 under the race detector; planted bugs; the model
 	$(GO) test -timeout 30m -skip '^Test(Process|Check|Register|History|Recorder|Report|Loopback|.*Checker$$)' ./jepsen ./internal/testing/replay -exact 80
-	$(GO) test -run '^Test(Sim|Exact)' ./internal/app/schedule -exact 80
+	$(GO) test ./internal/app/schedule -exact 80
 	$(GO) test -timeout 30m ./jepsen/model
 	$(RACE) -skip '^TestProcess' ./jepsen
 

@@ -52,7 +52,7 @@ func TestSlowCluster_ScaleDownKeepsQuorum(t *testing.T) {
 					s.slow, s.gap = 1<<(s.nodes-1), 200*time.Millisecond
 				}
 				if soak.Enabled() || delay == 1200*time.Millisecond || when == "before" && s.voters == 3 {
-					s.run(t, fmt.Sprintf("%s/%d,%d/%v", when, s.nodes, s.voters, delay))
+					s.scaleDown(t, fmt.Sprintf("%s/%d,%d/%v", when, s.nodes, s.voters, delay))
 				}
 			}
 		}
@@ -62,7 +62,7 @@ func TestSlowCluster_ScaleDownKeepsQuorum(t *testing.T) {
 // The leader stays, so the timeouts of the fast voters are not stretched while they wait.
 func TestSlowCluster_FastVotersWaitForSlowOnes(t *testing.T) {
 	t.Parallel()
-	slowScaleDown{nodes: 8, voters: 7, slow: 0b10001100, delay: 2200 * time.Millisecond, stop: []int{3, 2, 4, 5, 6, 7, 1}, gap: 200 * time.Millisecond}.run(t, "8")
+	slowScaleDown{nodes: 8, voters: 7, slow: 0b10001100, delay: 2200 * time.Millisecond, stop: []int{3, 2, 4, 5, 6, 7, 1}, gap: 200 * time.Millisecond}.scaleDown(t, "8")
 }
 
 // Only the leader has measured the delay of the survivor, and it crashes without a transfer.
@@ -73,7 +73,7 @@ func TestSlowCluster_ScaleDownAfterLeaderCrash(t *testing.T) {
 			for _, wait := range scaleDownWaits {
 				if soak.Enabled() || delay == 1200*time.Millisecond {
 					slowScaleDown{nodes: nodes, voters: 3, slow: 1 << (nodes - 1), delay: delay, crash: true, wait: wait, stop: []int{1, 2}[:nodes-2]}.
-						run(t, fmt.Sprintf("%d/%v/%v", nodes, delay, wait))
+						scaleDown(t, fmt.Sprintf("%d/%v/%v", nodes, delay, wait))
 				}
 			}
 		}
@@ -89,7 +89,7 @@ func TestSlowCluster_SuccessorsReachSlowMembers(t *testing.T) {
 		"slow voter":       {nodes: 4, voters: 3, slow: 0b1010, delay: 2200 * ms, deploy: true, crash: true, stop: []int{0, 3, 2}, gap: 200 * ms},
 		"only voter":       {nodes: 6, voters: 1, slow: 1, delay: 1200 * ms, stop: []int{0}},
 	} {
-		s.run(t, name)
+		s.scaleDown(t, name)
 	}
 }
 
@@ -111,11 +111,11 @@ func TestSlowCluster_RandomScaleDown(t *testing.T) {
 			s.deploy, s.crash, s.wait = r.IntN(3) == 0, nodes > 2 && r.IntN(2) == 0, scaleDownWaits[r.IntN(len(scaleDownWaits))]
 		}
 		s.secret = r.IntN(2) == 0
-		s.run(t, fmt.Sprint(seed))
+		s.scaleDown(t, fmt.Sprint(seed))
 	}
 }
 
-func (s slowScaleDown) run(t *testing.T, name string) {
+func (s slowScaleDown) scaleDown(t *testing.T, name string) {
 	if testing.Short() && s.nodes > 3 {
 		t.Run(name, func(t *testing.T) { t.Skip("simulates a large cluster for many minutes") })
 		return
