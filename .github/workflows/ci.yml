@@ -14,6 +14,10 @@ concurrency:
 
 jobs:
   check:
+    strategy:
+      fail-fast: false
+      matrix:
+        lane: [test, sim, process]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
@@ -26,4 +30,4 @@ jobs:
           go-version: 1.26.x
           cache: false # root has caches of its own
       # Root installs the missing packages, and creates network namespaces and mounts for the tests.
-      - run: sudo env "PATH=$PATH" .ci/run
+      - run: sudo env "PATH=$PATH" .ci/run ${{ matrix.lane }}
