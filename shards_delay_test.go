@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode"
+	"github.com/miwnode/miwnode/internal/testing/sweep"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -75,6 +76,8 @@ func (s *counter) setKeys(v counterVersion) {
 // Every ID enters through every node, and is delayed on every node until each stage of the change.
 func TestShards_DelayedRequestNeverReachesAFormerShard(t *testing.T) {
 	t.Parallel()
+	var cases sweep.Cases
+	defer cases.Finish()
 	for name, versions := range map[string][]counterVersion{
 		"grow":     {withShards(2), withShards(4)},
 		"shrink":   {withShards(4), withShards(2)},
@@ -83,35 +86,37 @@ func TestShards_DelayedRequestNeverReachesAFormerShard(t *testing.T) {
 		"names":    {{keys: []string{"a", "b"}}, {keys: []string{"b", "c"}}},
 	} {
 		for middleware, keyOf := range keyMiddleware {
-			t.Run(name+"/"+middleware, func(t *testing.T) {
-				miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
-					first, last := versions[0], versions[len(versions)-1]
-					s := deployDelayed(t, c, first.keys, keyOf)
-					var requests sync.WaitGroup
-					defer requests.Wait()
-					for n := range 8 * c.Len() {
-						id, entry := n/c.Len(), n%c.Len()
-						time.Sleep(10 * time.Millisecond) // a connection beyond the listen backlog would start late
-						for _, node := range []int{entry, c.Owner(first.shard(id))} {
-							for by := 500 * time.Millisecond; by < 8*time.Second; by += time.Second {
-								requests.Go(func() { s.get(entry, id, fmt.Sprintf("delay=%d&by=%v&for=900ms", node, by)) })
-								requests.Go(func() { // serveShard reports an overlap with this one
-									time.Sleep(by)
-									s.get(entry, id, "for=900ms")
+			cases.Add([]any{name, middleware}, func() {
+				t.Run(name+"/"+middleware, func(t *testing.T) {
+					miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+						first, last := versions[0], versions[len(versions)-1]
+						s := deployDelayed(t, c, first.keys, keyOf)
+						var requests sync.WaitGroup
+						defer requests.Wait()
+						for n := range 8 * c.Len() {
+							id, entry := n/c.Len(), n%c.Len()
+							time.Sleep(10 * time.Millisecond) // a connection beyond the listen backlog would start late
+							for _, node := range []int{entry, c.Owner(first.shard(id))} {
+								for by := 500 * time.Millisecond; by < 8*time.Second; by += time.Second {
+									requests.Go(func() { s.get(entry, id, fmt.Sprintf("delay=%d&by=%v&for=900ms", node, by)) })
+									requests.Go(func() { // serveShard reports an overlap with this one
+										time.Sleep(by)
+										s.get(entry, id, "for=900ms")
+									})
+								}
+								requests.Go(func() {
+									want := map[bool]string{true: "200", false: "503"}[first.shard(id) == last.shard(id)]
+									if got := s.get(entry, id, fmt.Sprintf("delay=%d&by=45s&for=1s", node)); got != want {
+										t.Errorf("ID %d through node %d, delayed on node %d: got %s, want %s", id, entry, node, got, want)
+									}
 								})
 							}
-							requests.Go(func() {
-								want := map[bool]string{true: "200", false: "503"}[first.shard(id) == last.shard(id)]
-								if got := s.get(entry, id, fmt.Sprintf("delay=%d&by=45s&for=1s", node)); got != want {
-									t.Errorf("ID %d through node %d, delayed on node %d: got %s, want %s", id, entry, node, got, want)
-								}
-							})
 						}
-					}
-					time.Sleep(time.Second)
-					for _, v := range versions[1:] {
-						s.setKeys(v)
-					}
+						time.Sleep(time.Second)
+						for _, v := range versions[1:] {
+							s.setKeys(v)
+						}
+					})
 				})
 			})
 		}
@@ -221,34 +226,38 @@ func TestShards_LiteralKeyWaitsForAChange(t *testing.T) {
 // serveShard checks for overlaps.
 func TestShards_RandomChanges(t *testing.T) {
 	t.Parallel()
+	var cases sweep.Cases
+	defer cases.Finish()
 	seeds := uint64(4)
 	if os.Getenv("MIW_SOAK") != "" {
 		seeds = 500
 	}
 	for seed := range seeds {
 		for middleware, keyOf := range keyMiddleware {
-			t.Run(fmt.Sprint(middleware, "/", seed), func(t *testing.T) {
-				t.Parallel()
-				miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
-					s := deployDelayed(t, c, miwnode.Shards(2), keyOf)
-					ctx, stop := context.WithCancel(t.Context())
-					var clients sync.WaitGroup
-					for n := range uint64(30) {
-						clients.Go(func() {
-							for r := rand.New(rand.NewPCG(seed, n+1)); ctx.Err() == nil; time.Sleep(300 * time.Millisecond) {
-								s.get(r.IntN(3), r.IntN(5), fmt.Sprintf("delay=%d&by=%dms&for=%dms", r.IntN(6), r.IntN(15000), r.IntN(6000)))
-							}
-						})
-					}
-					r := rand.New(rand.NewPCG(seed, 0))
-					for range 12 {
-						s.changeAtRandom(r)
-					}
-					stop()
-					clients.Wait()
-					s.setKeys(withShards(3))
-					time.Sleep(time.Minute)
-					s.want(0, func(id int) string { return withShards(3).shard(id) + " 1" })
+			cases.Add([]any{middleware}, func() {
+				t.Run(fmt.Sprint(middleware, "/", seed), func(t *testing.T) {
+					t.Parallel()
+					miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+						s := deployDelayed(t, c, miwnode.Shards(2), keyOf)
+						ctx, stop := context.WithCancel(t.Context())
+						var clients sync.WaitGroup
+						for n := range uint64(30) {
+							clients.Go(func() {
+								for r := rand.New(rand.NewPCG(seed, n+1)); ctx.Err() == nil; time.Sleep(300 * time.Millisecond) {
+									s.get(r.IntN(3), r.IntN(5), fmt.Sprintf("delay=%d&by=%dms&for=%dms", r.IntN(6), r.IntN(15000), r.IntN(6000)))
+								}
+							})
+						}
+						r := rand.New(rand.NewPCG(seed, 0))
+						for range 12 {
+							s.changeAtRandom(r)
+						}
+						stop()
+						clients.Wait()
+						s.setKeys(withShards(3))
+						time.Sleep(time.Minute)
+						s.want(0, func(id int) string { return withShards(3).shard(id) + " 1" })
+					})
 				})
 			})
 		}

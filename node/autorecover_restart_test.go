@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/sweep"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
 	"github.com/miwnode/miwnode/node/internal/recovery"
@@ -55,6 +56,8 @@ func (r *recovering) supersede() {
 // Each loser has stopped to restart empty. The winners die before it has caught up.
 func TestAutoRecover_WinnerDies(t *testing.T) {
 	t.Parallel()
+	var cases sweep.Cases
+	defer cases.Finish()
 	for name, lose := range map[string]func(*recovering) (losers, winners []int){
 		"superseded": func(r *recovering) (_, _ []int) { r.supersede(); return []int{0}, []int{2, 3} },
 		"provisional": func(r *recovering) (_, _ []int) {
@@ -68,32 +71,34 @@ func TestAutoRecover_WinnerDies(t *testing.T) {
 		},
 	} {
 		for _, when := range []string{"before the restart", "after the admission", "after the admission of another", "without replacements"} {
-			recoveryTest(t, name+"/"+when, 3, func(t *testing.T, r *recovering) {
-				losers, winners := lose(r)
-				if joiner, ok := map[string]int{"after the admission": losers[0], "after the admission of another": 5}[when]; ok {
-					r.Start(joiner)
-					kill := sync.OnceFunc(func() { r.Kill(winners[0]); r.Kill(winners[1]) })
-					r.step.Store(new(func(i int, step node.Failpoint) error {
-						if i == joiner && step == node.StepIdentityWritten {
-							kill()
+			cases.Add([]any{name, when}, func() {
+				recoveryTest(t, name+"/"+when, 3, func(t *testing.T, r *recovering) {
+					losers, winners := lose(r)
+					if joiner, ok := map[string]int{"after the admission": losers[0], "after the admission of another": 5}[when]; ok {
+						r.Start(joiner)
+						kill := sync.OnceFunc(func() { r.Kill(winners[0]); r.Kill(winners[1]) })
+						r.step.Store(new(func(i int, step node.Failpoint) error {
+							if i == joiner && step == node.StepIdentityWritten {
+								kill()
+							}
+							return nil
+						}))
+						if r.awaitExit(winners...); r.Node(joiner).ClusterID() == "" || r.Node(joiner).View().Revision() > 0 {
+							t.Fatal("the node is not an empty member")
 						}
-						return nil
-					}))
-					if r.awaitExit(winners...); r.Node(joiner).ClusterID() == "" || r.Node(joiner).View().Revision() > 0 {
-						t.Fatal("the node is not an empty member")
 					}
-				}
-				r.crash(winners...)
-				if when != "without replacements" {
-					losers = append(losers, 5, 6, 7) // enough to bootstrap
-				}
-				r.supervise(recoverAfter+45*time.Second, losers...)
-				r.wantGrant(losers[0])
-				for _, i := range losers {
-					if _, err := os.Stat(filepath.Join(r.Dir(i), "reserve")); err == nil {
-						t.Errorf("node %d has caught up, and still has a reserve", i)
+					r.crash(winners...)
+					if when != "without replacements" {
+						losers = append(losers, 5, 6, 7) // enough to bootstrap
 					}
-				}
+					r.supervise(recoverAfter+45*time.Second, losers...)
+					r.wantGrant(losers[0])
+					for _, i := range losers {
+						if _, err := os.Stat(filepath.Join(r.Dir(i), "reserve")); err == nil {
+							t.Errorf("node %d has caught up, and still has a reserve", i)
+						}
+					}
+				})
 			})
 		}
 	}

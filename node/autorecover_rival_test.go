@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/internal/testing/sweep"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -66,6 +67,8 @@ func (r *recovering) wantOneSideGrants(d time.Duration) {
 // The only survivors had not received the state. Their cluster must not supersede the replicas that have it.
 func TestAutoRecover_EmptySurvivors(t *testing.T) {
 	t.Parallel()
+	var cases sweep.Cases
+	defer cases.Finish()
 	for _, tc := range []struct {
 		joiners, back []int
 		granted       bool
@@ -76,16 +79,18 @@ func TestAutoRecover_EmptySurvivors(t *testing.T) {
 		{[]int{3}, []int{0, 1, 2}, true},
 		{[]int{3, 4}, []int{0, 1}, true},
 	} {
-		recoveryTest(t, fmt.Sprintf("%+v", tc), 3, func(t *testing.T, r *recovering) {
-			r.loseDuringAdmission(tc.joiners...)
-			if r.replace(); r.Node(5).Status().LastRecovery.NodeID != "n3" {
-				t.Error("the recovery is not reported")
-			}
-			if tc.granted {
-				r.wantGrant(3)
-			}
-			r.supervise(3*recoverAfter, append(tc.back, 3, 4, 5)...)
-			r.wantGrant(0)
+		cases.Add([]any{tc.joiners, tc.back, tc.granted}, func() {
+			recoveryTest(t, fmt.Sprintf("%+v", tc), 3, func(t *testing.T, r *recovering) {
+				r.loseDuringAdmission(tc.joiners...)
+				if r.replace(); r.Node(5).Status().LastRecovery.NodeID != "n3" {
+					t.Error("the recovery is not reported")
+				}
+				if tc.granted {
+					r.wantGrant(3)
+				}
+				r.supervise(3*recoverAfter, append(tc.back, 3, 4, 5)...)
+				r.wantGrant(0)
+			})
 		})
 	}
 	recoveryTest(t, "one that missed the recovery does not block the next", 3, func(t *testing.T, r *recovering) {
@@ -102,6 +107,8 @@ func TestAutoRecover_EmptySurvivors(t *testing.T) {
 // The lost replicas return beside their successors, and a partition separates them at any time afterwards.
 func TestAutoRecover_PartitionAfterReturn(t *testing.T) {
 	t.Parallel()
+	var cases sweep.Cases
+	defer cases.Finish()
 	var delays []time.Duration
 	for d := 500 * time.Millisecond; d < 70*time.Second; d += min(d/8, 2*time.Second) {
 		delays = append(delays, d)
@@ -126,12 +133,14 @@ func TestAutoRecover_PartitionAfterReturn(t *testing.T) {
 			if !slices.Contains([]int{3, 4, 7}, i) && !soak.Enabled() {
 				continue
 			}
-			recoveryTest(t, fmt.Sprint(name, "/", delay.Round(time.Millisecond)), 3, func(_ *testing.T, r *recovering) {
-				lose(r)
-				time.Sleep(time.Duration(i%5) * time.Second) // varies the age of the cached DNS answers
-				r.wantOneSideGrants(delay)
-				r.cut([]int{0, 1, 2}, 3, 4, 5)
-				r.wantOneSideGrants(75 * time.Second)
+			cases.Add([]any{name, delay}, func() {
+				recoveryTest(t, fmt.Sprint(name, "/", delay.Round(time.Millisecond)), 3, func(_ *testing.T, r *recovering) {
+					lose(r)
+					time.Sleep(time.Duration(i%5) * time.Second) // varies the age of the cached DNS answers
+					r.wantOneSideGrants(delay)
+					r.cut([]int{0, 1, 2}, 3, 4, 5)
+					r.wantOneSideGrants(75 * time.Second)
+				})
 			})
 		}
 	}

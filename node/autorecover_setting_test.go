@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/sweep"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
 	"github.com/miwnode/miwnode/node/nodetest"
@@ -54,6 +55,8 @@ func (r *recovering) wantOneServing(lost ...int) {
 // Each history ends with node 2 as the only node with the setting. All others are then lost.
 func TestAutoRecover_LostMembersLackTheSetting(t *testing.T) {
 	t.Parallel()
+	var cases sweep.Cases
+	defer cases.Finish()
 	for _, h := range []struct {
 		name     string
 		replicas int
@@ -72,20 +75,22 @@ func TestAutoRecover_LostMembersLackTheSetting(t *testing.T) {
 			for _, delay := range []time.Duration{0, 20 * time.Second} {
 				r := &recovering{}
 				r.set(mode, h.without...)
-				r.run(t, fmt.Sprint(h.name, ",", mode, ",", delay), h.replicas, func(t *testing.T, r *recovering) {
-					h.prepare(r, mode)
-					time.Sleep(delay)
-					r.crash(0, 1)
-					time.Sleep(5 * time.Second)
-					r.crash(2) // it must remember
-					deploy(r.Cluster, 2, 8, 9)
-					time.Sleep(2 * recoverAfter)
-					if why := r.Node(2).Status().RecoveryWait; !strings.Contains(why, "without --auto-recover") {
-						t.Errorf("the survivor reports %q", why)
-					}
-					if mode == "0.3.0" { // otherwise they wait for node 2
-						r.wantOneServing(0, 1)
-					}
+				cases.Add([]any{h.name, mode, delay}, func() {
+					r.run(t, fmt.Sprint(h.name, ",", mode, ",", delay), h.replicas, func(t *testing.T, r *recovering) {
+						h.prepare(r, mode)
+						time.Sleep(delay)
+						r.crash(0, 1)
+						time.Sleep(5 * time.Second)
+						r.crash(2) // it must remember
+						deploy(r.Cluster, 2, 8, 9)
+						time.Sleep(2 * recoverAfter)
+						if why := r.Node(2).Status().RecoveryWait; !strings.Contains(why, "without --auto-recover") {
+							t.Errorf("the survivor reports %q", why)
+						}
+						if mode == "0.3.0" { // otherwise they wait for node 2
+							r.wantOneServing(0, 1)
+						}
+					})
 				})
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/testing/sweep"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
@@ -29,6 +30,8 @@ func wantDuplicate(t *testing.T, c *nodetest.Cluster, newcomer, original int) {
 
 func TestDuplicateID(t *testing.T) {
 	t.Parallel()
+	var cases sweep.Cases
+	defer cases.Finish()
 	for _, role := range []string{"leader", "follower", "learner"} {
 		for _, tt := range []struct {
 			dir, via string
@@ -41,57 +44,59 @@ func TestDuplicateID(t *testing.T) {
 			{"copy", "other", false},
 			{"copy", "other", true},
 		} {
-			t.Run(fmt.Sprintf("%s/%s via %s cut %t", role, tt.dir, tt.via, tt.cut), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
-					var edit func(*node.Config)
-					c := nodetest.New(t, nodetest.Config{Nodes: 4, Voters: 3, Edit: func(i int, cfg *node.Config) {
-						if named(i, cfg); i == 4 {
-							edit(cfg)
+			cases.Add([]any{role, tt}, func() {
+				t.Run(fmt.Sprintf("%s/%s via %s cut %t", role, tt.dir, tt.via, tt.cut), func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
+						var edit func(*node.Config)
+						c := nodetest.New(t, nodetest.Config{Nodes: 4, Voters: 3, Edit: func(i int, cfg *node.Config) {
+							if named(i, cfg); i == 4 {
+								edit(cfg)
+							}
+						}})
+						c.WaitReady()
+						leader := c.WaitLeader()
+						nodes := map[string]int{"leader": leader, "follower": (leader + 1) % 3, "other": (leader + 2) % 3, "learner": 3}
+						original, newcomer, moved := nodes[role], c.AddIdle(), tt.dir == "copy"
+						nodes["original"] = original
+						id := c.Node(original).ID()
+						edit = func(cfg *node.Config) {
+							cfg.ID, cfg.Moved, cfg.Join = id, moved, []string{addrOf(c, nodes[tt.via])}
+							if tt.via == "same port" {
+								cfg.Network, cfg.Bind = c.Net.Host(c.Host(original)), addrOf(c, original)
+							}
 						}
-					}})
-					c.WaitReady()
-					leader := c.WaitLeader()
-					nodes := map[string]int{"leader": leader, "follower": (leader + 1) % 3, "other": (leader + 2) % 3, "learner": 3}
-					original, newcomer, moved := nodes[role], c.AddIdle(), tt.dir == "copy"
-					nodes["original"] = original
-					id := c.Node(original).ID()
-					edit = func(cfg *node.Config) {
-						cfg.ID, cfg.Moved, cfg.Join = id, moved, []string{addrOf(c, nodes[tt.via])}
-						if tt.via == "same port" {
-							cfg.Network, cfg.Bind = c.Net.Host(c.Host(original)), addrOf(c, original)
+						acquire(t, c, original, "k")
+						time.Sleep(2 * time.Second)
+						synctest.Wait()
+						if moved {
+							must(t, os.CopyFS(c.Dir(newcomer), os.DirFS(c.Dir(original))))
 						}
-					}
-					acquire(t, c, original, "k")
-					time.Sleep(2 * time.Second)
-					synctest.Wait()
-					if moved {
-						must(t, os.CopyFS(c.Dir(newcomer), os.DirFS(c.Dir(original))))
-					}
-					if tt.cut {
-						c.Cut(newcomer, original)
-					}
-					events := fmt.Sprint(memberEvents(c, leader, id))
-					for range 3 { // each start has a higher boot number
-						c.Start(newcomer)
-						wantDuplicate(t, c, newcomer, original)
-					}
-					if moved {
-						moved = false
-						if err := c.TryStart(newcomer); !errors.Is(err, node.ErrDataDirCopied) {
-							t.Errorf("start of the refused copy without Moved: %v", err)
+						if tt.cut {
+							c.Cut(newcomer, original)
 						}
-					}
+						events := fmt.Sprint(memberEvents(c, leader, id))
+						for range 3 { // each start has a higher boot number
+							c.Start(newcomer)
+							wantDuplicate(t, c, newcomer, original)
+						}
+						if moved {
+							moved = false
+							if err := c.TryStart(newcomer); !errors.Is(err, node.ErrDataDirCopied) {
+								t.Errorf("start of the refused copy without Moved: %v", err)
+							}
+						}
 
-					time.Sleep(12 * time.Second) // more than the session TTL
-					must(t, c.Node(original).ReadyErr())
-					if got := fmt.Sprint(memberEvents(c, leader, id)); got != events || c.Leader() != leader || holderOf(c, leader, "k") != original {
-						t.Errorf("the original was affected: events %s, holder %d\n%s", got, holderOf(c, leader, "k"), c.Describe())
-					}
-					c.Restart(original)
-					c.WaitReady()
-					c.Crash(nodes["other"]) // an original that votes is now needed for a quorum
-					c.WaitLeader()
-					acquire(t, c, original, "after")
+						time.Sleep(12 * time.Second) // more than the session TTL
+						must(t, c.Node(original).ReadyErr())
+						if got := fmt.Sprint(memberEvents(c, leader, id)); got != events || c.Leader() != leader || holderOf(c, leader, "k") != original {
+							t.Errorf("the original was affected: events %s, holder %d\n%s", got, holderOf(c, leader, "k"), c.Describe())
+						}
+						c.Restart(original)
+						c.WaitReady()
+						c.Crash(nodes["other"]) // an original that votes is now needed for a quorum
+						c.WaitLeader()
+						acquire(t, c, original, "after")
+					})
 				})
 			})
 		}

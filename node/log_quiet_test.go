@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/internal/testing/sweep"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
@@ -23,6 +24,8 @@ func warningLog() (*logBuffer, *slog.Logger) {
 
 func TestLog_HealthyLifecycleIsQuiet(t *testing.T) {
 	t.Parallel()
+	var cases sweep.Cases
+	defer cases.Finish()
 	sizes, seeds := []int{1, 3, 5}, uint64(2)
 	if soak.Enabled() {
 		sizes, seeds = []int{1, 3, 5, 7, 9}, 12
@@ -30,8 +33,10 @@ func TestLog_HealthyLifecycleIsQuiet(t *testing.T) {
 	for _, size := range sizes {
 		for _, ephemeral := range []bool{false, true} {
 			for seed := range seeds {
-				t.Run(fmt.Sprintf("nodes=%d/ephemeral=%t/seed=%d", size, ephemeral, seed), func(t *testing.T) {
-					synctest.Test(t, func(t *testing.T) { runQuietLifecycle(t, size, ephemeral, seed) })
+				cases.Add([]any{size, ephemeral}, func() {
+					t.Run(fmt.Sprintf("nodes=%d/ephemeral=%t/seed=%d", size, ephemeral, seed), func(t *testing.T) {
+						synctest.Test(t, func(t *testing.T) { runQuietLifecycle(t, size, ephemeral, seed) })
+					})
 				})
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/testing/sweep"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 	"github.com/miwnode/miwnode/transport"
@@ -86,11 +87,15 @@ func countBootstraps(t *testing.T, nodes int, seed uint64, defects node.Defects)
 
 // From six replicas on, two sets of three can be disjoint.
 func TestBootstrap_OnceAmongManyReplicas(t *testing.T) {
+	var cases sweep.Cases
+	defer cases.Finish()
 	for _, nodes := range []int{6, 7, 12, 20} {
 		for seed := range uint64(2) {
-			if got := countBootstraps(t, nodes, seed, node.Defects{}); got != 1 {
-				t.Errorf("%d nodes, seed %d: %d bootstraps", nodes, seed, got)
-			}
+			cases.Add([]any{nodes}, func() {
+				if got := countBootstraps(t, nodes, seed, node.Defects{}); got != 1 {
+					t.Errorf("%d nodes, seed %d: %d bootstraps", nodes, seed, got)
+				}
+			})
 		}
 	}
 	if got := countBootstraps(t, 6, 0, node.Defects{NoBootstrapCheck: true}); got != 2 {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/sweep"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
@@ -16,6 +17,8 @@ import (
 // When all nodes stop, those that are idle must keep the cluster up for one that is draining.
 func TestStopAll_WaitsForDrains(t *testing.T) {
 	t.Parallel()
+	var cases sweep.Cases
+	defer cases.Finish()
 	for _, ephemeral := range []bool{false, true} {
 		for _, tt := range []struct {
 			nodes, leader int
@@ -23,28 +26,30 @@ func TestStopAll_WaitsForDrains(t *testing.T) {
 			hangs         bool
 		}{{3, 0, 0, false}, {3, 1, 0, false}, {3, 1, time.Second, false}, {3, 1, -time.Second, false}, {7, 1, 0, false}, {3, 1, 0, true}} {
 			cfg := nodetest.Config{Nodes: tt.nodes, Expect: 3, Edit: func(_ int, cfg *node.Config) { cfg.Ephemeral = ephemeral }}
-			bubble(t, fmt.Sprintf("ephemeral %v, %+v", ephemeral, tt), cfg, func(t *testing.T, c *nodetest.Cluster) {
-				c.WaitReady()
-				if tt.nodes == 3 { // otherwise it may be a learner
-					makeLeader(t, c, tt.leader)
-				}
-				n, token := c.Node(0), acquire(t, c, 0, "k")
-				run, err := n.Begin(t.Context(), "k", token)
-				must(t, err)
-				others := []int{1, 2, 3, 4, 5, 6}[:tt.nodes-1]
-				othersStopped := func() bool { return !slices.ContainsFunc(others, c.Running) }
-				time.AfterFunc(tt.late, func() { stopAll(t, c, 0) })
-				time.AfterFunc(-tt.late, func() { stopAll(t, c, others...) })
+			cases.Add([]any{ephemeral, tt.nodes, tt.leader, tt.late, tt.hangs}, func() {
+				bubble(t, fmt.Sprintf("ephemeral %v, %+v", ephemeral, tt), cfg, func(t *testing.T, c *nodetest.Cluster) {
+					c.WaitReady()
+					if tt.nodes == 3 { // otherwise it may be a learner
+						makeLeader(t, c, tt.leader)
+					}
+					n, token := c.Node(0), acquire(t, c, 0, "k")
+					run, err := n.Begin(t.Context(), "k", token)
+					must(t, err)
+					others := []int{1, 2, 3, 4, 5, 6}[:tt.nodes-1]
+					othersStopped := func() bool { return !slices.ContainsFunc(others, c.Running) }
+					time.AfterFunc(tt.late, func() { stopAll(t, c, 0) })
+					time.AfterFunc(-tt.late, func() { stopAll(t, c, others...) })
 
-				time.Sleep(25 * time.Second)
-				if l, ok := n.View().Lease("k"); !ok || l.State != fsm.Held || n.Trusted(l.SessionID) <= 0 {
-					t.Errorf("the lease has not lasted through the drain: %+v", l)
-				}
-				if tt.hangs {
-					c.Until(80*time.Second, "the others to give up", othersStopped)
-				}
-				n.Returned(run)
-				c.Until(6*time.Second, "all nodes to stop", func() bool { return othersStopped() && !c.Running(0) })
+					time.Sleep(25 * time.Second)
+					if l, ok := n.View().Lease("k"); !ok || l.State != fsm.Held || n.Trusted(l.SessionID) <= 0 {
+						t.Errorf("the lease has not lasted through the drain: %+v", l)
+					}
+					if tt.hangs {
+						c.Until(80*time.Second, "the others to give up", othersStopped)
+					}
+					n.Returned(run)
+					c.Until(6*time.Second, "all nodes to stop", func() bool { return othersStopped() && !c.Running(0) })
+				})
 			})
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/internal/testing/sweep"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
@@ -154,19 +155,23 @@ func TestSlowCluster_LeaderFreezes(t *testing.T) {
 // The survivors campaign together, and each needs the pre-votes of all others.
 func TestSlowCluster_BareMajorityElects(t *testing.T) {
 	t.Parallel()
+	var cases sweep.Cases
+	defer cases.Finish()
 	for seed := range uint64(6) {
 		nodes := 5 + 2*int(seed%2)
-		bubble(t, fmt.Sprint(seed), nodetest.Config{Seed: seed, Nodes: nodes, Voters: nodes}, func(t *testing.T, c *nodetest.Cluster) {
-			c.WaitReady()
-			slowDown(c, 250*time.Millisecond)
-			leader := c.WaitLeader()
-			for i := range nodes / 2 {
-				c.Isolate((leader + i) % nodes)
-			}
-			time.Sleep(30 * time.Second)
-			if s := c.Node((leader + nodes - 1) % nodes).Status(); s.LeaderID == "" || s.LeaderID == c.Node(leader).ID() {
-				t.Errorf("no new leader: %+v", s)
-			}
+		cases.Add([]any{nodes}, func() {
+			bubble(t, fmt.Sprint(seed), nodetest.Config{Seed: seed, Nodes: nodes, Voters: nodes}, func(t *testing.T, c *nodetest.Cluster) {
+				c.WaitReady()
+				slowDown(c, 250*time.Millisecond)
+				leader := c.WaitLeader()
+				for i := range nodes / 2 {
+					c.Isolate((leader + i) % nodes)
+				}
+				time.Sleep(30 * time.Second)
+				if s := c.Node((leader + nodes - 1) % nodes).Status(); s.LeaderID == "" || s.LeaderID == c.Node(leader).ID() {
+					t.Errorf("no new leader: %+v", s)
+				}
+			})
 		})
 	}
 }

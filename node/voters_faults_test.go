@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/internal/testing/sweep"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
@@ -71,19 +72,23 @@ func startInOrder(c *nodetest.Cluster) {
 // A second voter is lost for good during a swap, and the voter that was being replaced returns.
 func TestVoters_InterruptedSwap(t *testing.T) {
 	t.Parallel()
+	var cases sweep.Cases
+	defer cases.Finish()
 	for _, nodes := range []int{4, 6} {
 		for delay := time.Duration(0); delay < 100*time.Millisecond; delay += 20 * time.Millisecond {
-			bubble(t, fmt.Sprint(nodes, " nodes, after ", delay), nodetest.Config{Nodes: nodes, Expect: 3, Voters: 3, Idle: true}, func(t *testing.T, c *nodetest.Cluster) {
-				c.Net.SetDefault(10*time.Millisecond, 10*time.Millisecond, 0)
-				startInOrder(c)
-				leader, followers := c.WaitLeader(), withRole(c, node.RoleFollower)
-				c.Crash(followers[0])
-				c.Until(5*time.Second, "the first change", func() bool { return c.Node(leader).Status().Quorum.Voters != 3 })
-				time.Sleep(delay)
-				c.Crash(followers[1])
-				time.Sleep(2 * time.Second)
-				c.Start(followers[0])
-				c.WaitReady()
+			cases.Add([]any{nodes, delay}, func() {
+				bubble(t, fmt.Sprint(nodes, " nodes, after ", delay), nodetest.Config{Nodes: nodes, Expect: 3, Voters: 3, Idle: true}, func(t *testing.T, c *nodetest.Cluster) {
+					c.Net.SetDefault(10*time.Millisecond, 10*time.Millisecond, 0)
+					startInOrder(c)
+					leader, followers := c.WaitLeader(), withRole(c, node.RoleFollower)
+					c.Crash(followers[0])
+					c.Until(5*time.Second, "the first change", func() bool { return c.Node(leader).Status().Quorum.Voters != 3 })
+					time.Sleep(delay)
+					c.Crash(followers[1])
+					time.Sleep(2 * time.Second)
+					c.Start(followers[0])
+					c.WaitReady()
+				})
 			})
 		}
 	}

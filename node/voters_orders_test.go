@@ -8,6 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
+	"github.com/miwnode/miwnode/internal/testing/sweep"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
@@ -17,7 +18,9 @@ import (
 // replica. The return of the crashed one must restore the quorum. Each case runs in a bubble.
 func TestRollout_OnceInEveryOrder(t *testing.T) {
 	t.Parallel()
-	cases := 0
+	var cases sweep.Cases
+	defer cases.Finish()
+	n := 0
 	upgrades := [][]string{{"kill", "restart"}, {"kill", "add"}, {"leave", "add"}, {"add", "kill"}, {"add", "leave"}}
 	for _, a := range upgrades {
 		for _, b := range upgrades {
@@ -28,21 +31,23 @@ func TestRollout_OnceInEveryOrder(t *testing.T) {
 				for bits := range 16 {
 					r := rollout{replace: bits&1 != 0, pause: bits&2 != 0, election: bits&4 != 0}
 					ephemeral := bits&8 != 0
-					if cases++; cases%37 != 0 && os.Getenv("MIW_SOAK") != "1" {
+					if n++; n%37 != 0 && os.Getenv("MIW_SOAK") != "1" {
 						continue
 					}
 					cfg := nodetest.Config{Edit: func(_ int, cfg *node.Config) {
 						cfg.Ephemeral, cfg.BootstrapExpect, cfg.ReapAfter = ephemeral, 3, rolloutReapAfter
 					}}
-					bubble(t, fmt.Sprintf("a %v, b %v, %s, ephemeral %t, %+v", a, b, order, ephemeral, r), cfg, func(t *testing.T, c *nodetest.Cluster) {
-						c.WaitReady()
-						makeLeader(t, c, 0)
-						submit(t, c, 0, &fsm.PutGroup{Group: "g"})
-						replicas := map[rune]*replicaUpgrade{'a': {old: 1, steps: a}, 'b': {old: 2, steps: b}}
-						for _, name := range order {
-							replicas[name].step(t, c)
-						}
-						r.finish(t, c, replicas['a'].next, replicas['b'].next)
+					cases.Add([]any{a, b, order, ephemeral, r.replace, r.pause, r.election}, func() {
+						bubble(t, fmt.Sprintf("a %v, b %v, %s, ephemeral %t, %+v", a, b, order, ephemeral, r), cfg, func(t *testing.T, c *nodetest.Cluster) {
+							c.WaitReady()
+							makeLeader(t, c, 0)
+							submit(t, c, 0, &fsm.PutGroup{Group: "g"})
+							replicas := map[rune]*replicaUpgrade{'a': {old: 1, steps: a}, 'b': {old: 2, steps: b}}
+							for _, name := range order {
+								replicas[name].step(t, c)
+							}
+							r.finish(t, c, replicas['a'].next, replicas['b'].next)
+						})
 					})
 				}
 			}

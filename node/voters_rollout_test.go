@@ -14,6 +14,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
+	"github.com/miwnode/miwnode/internal/testing/sweep"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
@@ -123,49 +124,53 @@ func TestRollout_UnreportedOnce(t *testing.T) {
 // running. The Once crashes each replica as soon as it may run, or all of them at the end.
 func TestRollout_InPlace(t *testing.T) {
 	t.Parallel()
+	var cases sweep.Cases
+	defer cases.Finish()
 	run := func(size, old, leader int, ephemeral, kill, crashEarly bool, interval time.Duration) {
 		name := fmt.Sprintf("%d of %d stay, leader %d, ephemeral %t, kill %t, crash early %t, every %v", old, size, leader, ephemeral, kill, crashEarly, interval)
 		cfg := nodetest.Config{Nodes: size, Voters: size | 1, Edit: func(_ int, cfg *node.Config) { cfg.Ephemeral = ephemeral }}
-		bubble(t, name, cfg, func(t *testing.T, c *nodetest.Cluster) {
-			c.WaitReady()
-			makeLeader(t, c, leader)
-			submit(t, c, 0, &fsm.PutGroup{Group: "g"})
-			crash := func(i int) {
-				if c.Running(i) {
-					must(t, apphook.Of(c.Node(i)).AwaitVoters(c.Context(20*time.Second)))
-					c.Crash(i)
+		cases.Add([]any{size, old, leader, ephemeral, kill, crashEarly, interval}, func() {
+			bubble(t, name, cfg, func(t *testing.T, c *nodetest.Cluster) {
+				c.WaitReady()
+				makeLeader(t, c, leader)
+				submit(t, c, 0, &fsm.PutGroup{Group: "g"})
+				crash := func(i int) {
+					if c.Running(i) {
+						must(t, apphook.Of(c.Node(i)).AwaitVoters(c.Context(20*time.Second)))
+						c.Crash(i)
+					}
 				}
-			}
-			for i := old; i < size; i++ {
-				stopOrKill(t, c, i, kill)
-				launchWithOnce(c, i)
-				if crashEarly {
+				for i := old; i < size; i++ {
+					stopOrKill(t, c, i, kill)
+					launchWithOnce(c, i)
+					if crashEarly {
+						crash(i)
+					}
+					time.Sleep(interval)
+				}
+				for i := old; i < size; i++ {
 					crash(i)
 				}
-				time.Sleep(interval)
-			}
-			for i := old; i < size; i++ {
-				crash(i)
-			}
-			time.Sleep(10 * time.Second)
-			acquire(t, c, 0, "k")
+				time.Sleep(10 * time.Second)
+				acquire(t, c, 0, "k")
 
-			for i := old; i < size; i++ { // the rollback
-				c.Start(i)
-			}
-			c.WaitReady()
-			c.WaitVoters(size)
-			if _, ok := c.Node(size - 1).View().Group("g"); !ok {
-				t.Error("the state is lost")
-			}
+				for i := old; i < size; i++ { // the rollback
+					c.Start(i)
+				}
+				c.WaitReady()
+				c.WaitVoters(size)
+				if _, ok := c.Node(size - 1).View().Group("g"); !ok {
+					t.Error("the state is lost")
+				}
+			})
 		})
 	}
-	cases := 0
+	n := 0
 	for size := 2; size <= 7; size++ {
 		for old := 1; old < size; old++ {
 			for _, interval := range []time.Duration{0, 300 * time.Millisecond, time.Second, 5 * time.Second} {
 				for bits := range 16 {
-					if cases++; cases%29 == 0 || os.Getenv("MIW_SOAK") == "1" {
+					if n++; n%29 == 0 || os.Getenv("MIW_SOAK") == "1" {
 						run(size, old, bits/8*(size-1), bits&1 != 0, bits&2 != 0, bits&4 != 0, interval)
 					}
 				}
@@ -177,25 +182,29 @@ func TestRollout_InPlace(t *testing.T) {
 // The last old replica is the only voter when its turn comes.
 func TestRollout_InPlaceWithASlowOnce(t *testing.T) {
 	t.Parallel()
+	var cases sweep.Cases
+	defer cases.Finish()
 	for _, size := range []int{2, 3, 5} {
 		for bits := range 4 {
 			ephemeral, kill := bits&1 != 0, bits&2 != 0
 			cfg := nodetest.Config{Nodes: size, Edit: func(_ int, cfg *node.Config) { cfg.Ephemeral = ephemeral }}
-			bubble(t, fmt.Sprintf("%d replicas, ephemeral %t, kill %t", size, ephemeral, kill), cfg, func(t *testing.T, c *nodetest.Cluster) {
-				c.WaitReady()
-				submit(t, c, 0, &fsm.PutGroup{Group: "g"})
-				for i := range size {
-					stopOrKill(t, c, i, kill)
-					startWithOnce(c, i)
-				}
-				for i := range size {
-					must(t, apphook.Of(c.Node(i)).AwaitVoters(c.Context(time.Second)))
-				}
-				submit(t, c, 0, &fsm.PutCheckpoint{Key: "migrate", Token: acquire(t, c, 0, "migrate"), Done: true})
-				c.WaitVoters(size)
-				if _, ok := c.Node(0).View().Group("g"); !ok {
-					t.Error("the state is lost")
-				}
+			cases.Add([]any{size, ephemeral, kill}, func() {
+				bubble(t, fmt.Sprintf("%d replicas, ephemeral %t, kill %t", size, ephemeral, kill), cfg, func(t *testing.T, c *nodetest.Cluster) {
+					c.WaitReady()
+					submit(t, c, 0, &fsm.PutGroup{Group: "g"})
+					for i := range size {
+						stopOrKill(t, c, i, kill)
+						startWithOnce(c, i)
+					}
+					for i := range size {
+						must(t, apphook.Of(c.Node(i)).AwaitVoters(c.Context(time.Second)))
+					}
+					submit(t, c, 0, &fsm.PutCheckpoint{Key: "migrate", Token: acquire(t, c, 0, "migrate"), Done: true})
+					c.WaitVoters(size)
+					if _, ok := c.Node(0).View().Group("g"); !ok {
+						t.Error("the state is lost")
+					}
+				})
 			})
 		}
 	}

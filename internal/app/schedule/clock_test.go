@@ -11,11 +11,14 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	. "github.com/miwnode/miwnode/internal/app/schedule"
+	"github.com/miwnode/miwnode/internal/testing/sweep"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
 // A minority of wrong clocks changes nothing: neither the runs, nor pauses, triggers or the owner.
 func TestWrongClock(t *testing.T) {
+	var cases sweep.Cases
+	defer cases.Finish()
 	for _, tc := range []wrongClock{
 		{nodes: 3, wrong: 1, leader: 0, owner: 1},
 		{nodes: 3, wrong: 1, leader: 1, owner: 0},
@@ -25,7 +28,8 @@ func TestWrongClock(t *testing.T) {
 	} {
 		for _, tc.by = range []time.Duration{-2 * time.Hour, 2 * time.Hour} {
 			for _, tc.steps = range []bool{false, true} {
-				t.Run(fmt.Sprintf("%+v", tc), tc.run)
+				tc := tc // the inner loops assign to it
+				cases.Add([]any{tc.nodes, tc.wrong, tc.leader, tc.owner, tc.by, tc.steps}, func() { t.Run(fmt.Sprintf("%+v", tc), tc.run) })
 			}
 		}
 	}

@@ -36,6 +36,9 @@ func main() {
 	fmt.Printf("%s -run ^(%s)$\n", strings.Join(dirs, " "), strings.Join(tests, "|"))
 }
 
+// known lists the libraries that may call testing.Short. testenv only skips the process tests.
+var known = []string{"sweep/sweep.go", "testenv/testenv.go"}
+
 var testName = regexp.MustCompile(`^(Test|Fuzz|Example)`)
 
 // shortened returns the affected tests of a directory, except those that make process runs.
@@ -47,8 +50,7 @@ func shortened(dir string) (tests []string, err error) {
 	users, library := map[string][]string{}, map[string][]string{}
 	for _, e := range entries {
 		file := filepath.Join(dir, e.Name())
-		// testenv only skips the process tests.
-		if filepath.Ext(file) != ".go" || slices.Contains([]string{"sweep", "testenv"}, filepath.Base(dir)) {
+		if filepath.Ext(file) != ".go" || slices.Contains(known, filepath.Base(dir)+"/"+e.Name()) {
 			continue
 		}
 		f, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.SkipObjectResolution)
