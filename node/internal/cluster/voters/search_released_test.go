@@ -44,7 +44,7 @@ func TestSearch_FindsReleasedFaults(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"plan.go", "placement.go", "preferred.go"} {
-		replace[name] = write(name, must(exec.Command("git", "show", release030+":./"+name).Output()))
+		replace[name] = write(name, must(exec.Command("git", "show", release030+":node/internal/voters/"+name).Output()))
 	}
 	replace["search_inputs_test.go"] = write("inputs.go", []byte(inputs030))
 	overlay, binary := write("overlay.json", must(json.Marshal(map[string]any{"Replace": replace}))), filepath.Join(dir, "search")
