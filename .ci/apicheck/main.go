@@ -4,7 +4,7 @@
 //	apicheck OLD_DIR NEW_DIR
 //
 // It is apidiff with one correction: apidiff reports a type that was moved or renamed
-// as a different type even if an alias keeps its old name.
+// as a different type even if an alias keeps its old name, or no caller can name it.
 package main
 
 import (
@@ -46,6 +46,7 @@ func incompatible(oldDir, newDir string) ([]string, error) {
 	}
 	for _, old := range before.Packages {
 		if i := slices.IndexFunc(after.Packages, func(p *types.Package) bool { return p.Path() == old.Path() }); i >= 0 {
+			restoreInternalPaths(old, after.Packages[i])
 			restoreNames(old, after.Packages[i])
 		}
 	}
@@ -79,6 +80,23 @@ func load(dir string) (*apidiff.Module, error) {
 
 func isInternal(p *types.Package) bool {
 	return p != nil && slices.Contains(strings.Split(p.Path(), "/"), "internal")
+}
+
+// restoreInternalPaths gives the unexported types of an internal package that has moved to another
+// directory their old path, which callers cannot observe.
+func restoreInternalPaths(old, now *types.Package) {
+	for _, was := range old.Imports() {
+		for _, is := range now.Imports() {
+			if !isInternal(was) || !isInternal(is) || was.Name() != is.Name() || was.Path() == is.Path() {
+				continue
+			}
+			for _, name := range is.Scope().Names() {
+				if t, ok := is.Scope().Lookup(name).(*types.TypeName); ok && !t.Exported() && was.Scope().Lookup(name) != nil {
+					*t = *types.NewTypeName(t.Pos(), was, name, t.Type())
+				}
+			}
+		}
+	}
 }
 
 // restoreNames gives each type that has moved out of a package, or was renamed, its old

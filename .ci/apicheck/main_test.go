@@ -11,10 +11,11 @@ import (
 func module(t *testing.T, a, moved string) string {
 	dir := t.TempDir()
 	err := os.CopyFS(dir, fstest.MapFS{
-		"go.mod":          {Data: []byte("module m\ngo 1.26\n")},
-		"a/a.go":          {Data: []byte("package a\n" + a)},
-		"b/b.go":          {Data: []byte("package b\nimport \"m/a\"\nfunc F(a.T) {}")},
-		"internal/x/x.go": {Data: []byte("package x\n" + moved)},
+		"go.mod":                {Data: []byte("module m\ngo 1.26\n")},
+		"a/a.go":                {Data: []byte("package a\n" + a)},
+		"b/b.go":                {Data: []byte("package b\nimport \"m/a\"\nfunc F(a.T) {}")},
+		"internal/group/x/x.go": {Data: []byte("package x\n" + moved)},
+		"internal/x/x.go":       {Data: []byte("package x\n" + moved)},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -53,6 +54,17 @@ func TestAliasOfInternalType(t *testing.T) {
 		got, err := incompatible(old, module(t, tt.a, tt.moved))
 		if err != nil || !slices.Equal(got, tt.want) {
 			t.Errorf("%s, %s: got %q, %v; want %q", tt.a, tt.moved, got, err, tt.want)
+		}
+	}
+}
+
+func TestMovedInternalPackage(t *testing.T) {
+	const options = "type options struct{}\ntype U "
+	old := module(t, "import \"m/internal/x\"\ntype T = x.U", options+"func(*options)")
+	for signature, want := range map[string]int{"func(*options)": 0, "func(options)": 1, "func(*options) error": 1} {
+		got, err := incompatible(old, module(t, "import \"m/internal/group/x\"\ntype T = x.U", options+signature))
+		if err != nil || len(got) != want {
+			t.Errorf("%s: got %q, %v; want %d changes", signature, got, err, want)
 		}
 	}
 }
