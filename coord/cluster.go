@@ -53,6 +53,8 @@ type Cluster interface {
 	Claim(key, holder string) (drop func())
 	// Begin waits until no other run in this process uses key, then registers a run. Until
 	// Returned is called, the node keeps the session alive and the data directory locked.
+	// If the node is releasing the grant, Begin waits until View shows that it has ended. Once a
+	// closing node has stopped waiting for runs, Begin returns fsm.ErrClosing.
 	Begin(ctx context.Context, key string, token uint64) (run uint64, err error)
 	// Started reports that the run's work is starting, and Finished that it has stopped.
 	// Finished is called before the lease is released, so no other run can have started yet.

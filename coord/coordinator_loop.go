@@ -254,7 +254,7 @@ func (cl *coordinatorLoop) join(ctx context.Context, session string) error {
 func (cl *coordinatorLoop) leave(ctx context.Context, session string, ending context.Context) {
 	scoped := within(context.WithoutCancel(ctx), ending)
 	defer scoped.end()
-	for first := true; scoped.Err() == nil && (first || cl.c.Trusted(session) > 0); first = false {
+	for first := true; scoped.Err() == nil && (first || cl.isLive(scoped, session)); first = false {
 		limit, cancel := context.WithTimeout(scoped, releaseTimeout)
 		res, err := cl.c.Submit(limit, &fsm.LeaveGroup{Group: cl.name, SessionId: session})
 		cancel()
@@ -271,6 +271,13 @@ func (cl *coordinatorLoop) leave(ctx context.Context, session string, ending con
 		cl.log.Warn("leaving the group is not confirmed yet", slog.Any("error", err))
 		_ = syncutil.Sleep(scoped, cl.c.RenewInterval()/4)
 	}
+}
+
+// isLive reports whether the session is valid, or becomes valid again as it does after a suspend.
+func (cl *coordinatorLoop) isLive(ctx context.Context, session string) bool {
+	ctx, cancel := context.WithTimeout(ctx, MaxSessionTTL)
+	defer cancel()
+	return cl.c.Trusted(session) > 0 || cl.c.Confirm(ctx, session) == nil
 }
 
 // leaveLostSession removes a lost session from the group. Such a session stays open until its

@@ -59,7 +59,7 @@ func (cl *coordinatorLoop) reconcile(v *fsm.View, workload string) {
 		default:
 			if lw = cl.open(workload); lw != nil {
 				cl.begin(lw, l)
-			} else if cl.declared.Load().isWorkers() || l.State == fsm.Transferring {
+			} else if l.State != fsm.Held {
 				cl.decline(l) // the workload was removed right after the grant
 			}
 		}
@@ -177,7 +177,8 @@ func (cl *coordinatorLoop) ended(lw *localWorkload) {
 }
 
 // decline releases a grant without running it, because the instance is leaving or the workload
-// was removed.
+// was removed. The release can be applied at any later time, so the grant must be one that
+// grant.admit refuses, or become one when this loop leaves the group.
 func (cl *coordinatorLoop) decline(l *fsm.Lease) {
 	cl.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(cl.runs), releaseTimeout)

@@ -111,7 +111,7 @@ func (n *Node) stopAfterFailure() {
 	n.core.Life.SetMemberErr(n.core.StopErr())
 	_ = n.core.Raft.Stop()
 	_ = n.join.Unbind()
-	n.awaitRuns(n.core.Cfg.Hooks.Kill)
+	n.awaitIdle(n.core.Cfg.Hooks.Kill)
 }
 
 // Closing returns a channel that is closed when the node begins to shut down.

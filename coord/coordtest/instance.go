@@ -149,7 +149,7 @@ func (i *Instance) Leave() {
 		})
 	}
 	i.work.Go(func() {
-		i.runs.whenIdle(i.life)
+		i.runs.closeWhenIdle(i.life)
 		close(i.drained)
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // unclaimedFor is how long a grant may stay unclaimed before it is released.
@@ -16,18 +17,20 @@ type claimKey struct{ key, holder string }
 
 // runRegistry holds the claims and runs of one process.
 type runRegistry struct {
-	mu      sync.Mutex
-	claims  map[claimKey]int
-	runs    map[uint64]*Run
-	busy    map[string]uint64 // the outstanding run of each key
-	session map[uint64]string // of each run's grant; "" if the replica does not have the grant
-	last    uint64
-	changed chan struct{} // closed and replaced at each change
+	mu        sync.Mutex
+	claims    map[claimKey]int
+	runs      map[uint64]*Run
+	busy      map[string]uint64 // the outstanding run of each key
+	session   map[uint64]string // of each run's grant; "" if the replica does not have the grant
+	releasing map[uint64]bool   // tokens of the unclaimed grants that are being released
+	closed    bool              // no run may begin
+	last      uint64
+	changed   chan struct{} // closed and replaced at each change
 }
 
 func (s *runRegistry) init() {
 	s.claims, s.runs, s.busy = make(map[claimKey]int), make(map[uint64]*Run), make(map[string]uint64)
-	s.session = make(map[uint64]string)
+	s.session, s.releasing = make(map[uint64]string), make(map[uint64]bool)
 	s.changed = make(chan struct{})
 }
 
@@ -88,34 +91,65 @@ func (i *Instance) releaseLater(k claimKey, granted *fsm.Lease) {
 		i.w.mu.Lock()
 		delete(i.w.timers, t)
 		i.w.mu.Unlock()
-		l, there := i.View().Lease(granted.Key)
-		if i.runs.claimed(granted) || !there || l.Token != granted.Token || l.State == fsm.Barred {
-			return
-		}
-		ctx, cancel := context.WithTimeout(i.life, i.w.timing.Renew)
-		defer cancel()
-		if _, err := i.Submit(ctx, &fsm.Release{Key: l.Key, Token: l.Token, SessionId: l.SessionID}); err != nil {
-			i.releaseUnclaimed(k)
-		}
+		i.release(granted)
 	})
 	i.w.timers[t] = struct{}{}
+}
+
+// release releases the grant unless it is claimed. A command that fails may still be applied, so
+// release retries, and Begin waits, until the replica shows that the grant has ended.
+func (i *Instance) release(granted *fsm.Lease) {
+	s := &i.runs
+	s.mu.Lock()
+	if s.claimedLocked(granted) || s.releasing[granted.Token] {
+		s.mu.Unlock()
+		return
+	}
+	s.releasing[granted.Token] = true
+	s.mu.Unlock()
+
+	current := func() bool {
+		l, ok := i.View().Lease(granted.Key)
+		return ok && l.Token == granted.Token && l.State != fsm.Barred
+	}
+	for current() {
+		ctx, cancel := context.WithTimeout(i.life, i.w.timing.Renew)
+		_, _ = i.Submit(ctx, &fsm.Release{Key: granted.Key, Token: granted.Token, SessionId: granted.SessionID})
+		cancel()
+		if current() && syncutil.Sleep(i.life, unclaimedFor) != nil {
+			return
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.releasing, granted.Token)
+	s.notify()
 }
 
 // claimed reports whether a grant has a claim or an outstanding run.
 func (s *runRegistry) claimed(l *fsm.Lease) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return s.claimedLocked(l)
+}
+
+func (s *runRegistry) claimedLocked(l *fsm.Lease) bool {
 	r := s.runs[s.busy[l.Key]]
 	return s.claims[claimKey{l.RequestedKey(), l.Holder}] > 0 || r != nil && r.Token == l.Token
 }
 
-// Begin waits until the key has no outstanding run in this process, then registers one.
+// Begin waits until the key has no outstanding run in this process and the grant is not being
+// released, then registers a run. It returns fsm.ErrClosing once a leaving instance has become idle.
 func (i *Instance) Begin(ctx context.Context, key string, token uint64) (uint64, error) {
 	s := &i.runs
 	for {
 		s.mu.Lock()
 		changed := s.changed
-		if ctx.Err() == nil && s.busy[key] == 0 {
+		if ctx.Err() == nil && s.busy[key] == 0 && !s.releasing[token] {
+			if s.closed {
+				s.mu.Unlock()
+				return 0, fsm.Errorf(fsm.CodeClosing, "the node is closing its session and starts no more work")
+			}
 			s.last++
 			s.busy[key] = s.last
 			s.runs[s.last] = &Run{ID: s.last, Key: key, Token: token}
@@ -211,10 +245,12 @@ func (s *runRegistry) inUse(session string) (used bool, changed <-chan struct{})
 	return false, s.changed
 }
 
-func (s *runRegistry) whenIdle(ctx context.Context) {
+// closeWhenIdle waits until no run is outstanding, and makes Begin refuse further runs.
+func (s *runRegistry) closeWhenIdle(ctx context.Context) {
 	for {
 		s.mu.Lock()
 		changed, idle := s.changed, len(s.runs) == 0
+		s.closed = idle
 		s.mu.Unlock()
 		if idle {
 			return

@@ -184,6 +184,8 @@ func (i *Instance) Confirm(ctx context.Context, id string) error {
 			select {
 			case <-ending:
 				cancel()
+			case <-i.life.Done():
+				cancel()
 			case <-ctx.Done():
 			}
 		}()

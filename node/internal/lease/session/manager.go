@@ -46,10 +46,8 @@ type Manager struct {
 	changed  chan struct{}           // closed and replaced by broadcast
 
 	leaving context.Context // done once no further session may be opened
-	// Leave stops the manager from opening sessions. The current one is closed once no run is
-	// outstanding.
-	Leave  context.CancelCauseFunc
-	closed chan struct{} // closed when the last session is closed
+	leave   context.CancelCauseFunc
+	closed  chan struct{} // closed when the last session is closed
 }
 
 // heldSession is one session of this node. Manager.mu guards its fields.
@@ -90,7 +88,7 @@ func newManager(cfg protocol.Config, propose propose.Func, keepAlives *KeepAlive
 		changed:       make(chan struct{}),
 		closed:        make(chan struct{}),
 	}
-	m.leaving, m.Leave = context.WithCancelCause(context.Background())
+	m.leaving, m.leave = context.WithCancelCause(context.Background())
 	if m.defects.NoMargin {
 		m.policy = validityPolicy{ttl: cfg.Timing.SessionTTL}
 	}
@@ -373,6 +371,13 @@ func (m *Manager) RenewAge() (time.Duration, bool) {
 		return 0, false
 	}
 	return m.clock.Boot() - m.current.validity.sent, true
+}
+
+// Leave stops the manager from opening sessions, and runs from beginning. The current session is
+// closed once no run is outstanding.
+func (m *Manager) Leave(cause error) {
+	m.runs.close()
+	m.leave(cause)
 }
 
 // close closes the session once no run is outstanding and opens no other. If ctx is done

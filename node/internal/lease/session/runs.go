@@ -41,6 +41,9 @@ type Run struct {
 // lease, and the run that has not yet returned. A key has one slot in the process, across
 // sessions: if a lease is lost and acquired again, the new run waits for the old one to
 // return.
+//
+// The registry also decides when the node gives up a valid grant or session. It does so under the
+// lock that Begin takes, so that no run is outstanding then and none begins afterwards.
 type RunRegistry struct {
 	self      protocol.Self
 	propose   propose.Func
@@ -66,6 +69,7 @@ type RunRegistry struct {
 	unclaimed map[string]unclaimedGrant // by key
 	releasing *releaseAttempt           // the latest release of an unclaimed grant, or nil
 	empty     chan struct{}             // closed while no run is outstanding
+	closed    bool                      // no run may begin
 }
 
 // claim names a local holder of a key.
@@ -330,6 +334,9 @@ func (r *RunRegistry) Begin(ctx context.Context, key string, token uint64) (run 
 	if ctx.Err() != nil {
 		return 0, context.Cause(ctx)
 	}
+	if r.closed {
+		return 0, fsm.Errorf(fsm.CodeClosing, "the node is closing its session and starts no more work")
+	}
 	r.last++
 	x := &slot{run: r.last, key: key, token: token, began: r.clock.Boot(), free: make(chan struct{})}
 	if lease, ok := r.machine.View().Lease(key); ok && lease.Token == token {
@@ -441,6 +448,23 @@ func (r *RunRegistry) Idle() <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.empty
+}
+
+// CloseIfIdle makes Begin refuse all further runs, unless one is outstanding. It reports whether
+// it did.
+func (r *RunRegistry) CloseIfIdle() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	idle := len(r.runsOf) == 0
+	r.closed = r.closed || idle
+	return idle
+}
+
+// close makes Begin refuse all further runs.
+func (r *RunRegistry) close() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.closed = true
 }
 
 // outstanding counts the runs of the session, and those whose session is unknown.
