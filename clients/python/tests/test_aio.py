@@ -198,6 +198,34 @@ class AsyncTest(TestCase):
         self.assertTrue(cleaned.is_set())
 
     @in_loop
+    async def test_poller_that_ignores_cancellation_does_not_spin(self):
+        async def poll():
+            polls.append(None)
+            with suppress(asyncio.CancelledError):
+                await forever()
+
+        async def body():
+            while not logs.records and len(polls) < 100:
+                with suppress(asyncio.CancelledError):
+                    await step()
+            await forever()  # it is still cancelled again
+
+        for name, step in {
+            "direct": poll, "task": lambda: asyncio.create_task(poll()),
+            "wait_for": lambda: asyncio.wait_for(poll(), PATIENCE),
+        }.items():
+            with self.subTest(name), self.assertLogs("miwnode") as logs:
+                polls = []
+                task, lease = await self.hold(body)
+                began = time.monotonic()
+                lose(lease)
+                await self.assert_ends(task, miwnode.LeaseLostError)
+                self.assertLess(len(polls), 30)
+                self.assertGreaterEqual(time.monotonic() - began, 2)
+                [message] = logs.output
+                self.assertIn("ignores its cancellation", message)
+
+    @in_loop
     async def test_other_cancellation_takes_precedence(self):
         async def slow_cleanup():
             try:

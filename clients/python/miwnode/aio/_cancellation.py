@@ -13,12 +13,22 @@ import gc
 import inspect
 import sys
 from collections.abc import Callable, Iterator
+from logging import ERROR
 from typing import Any
+from weakref import WeakKeyDictionary
+
+from .._failure import log
+from .._time import now
 
 MESSAGE = "miwnode: the work on a lease must stop"
 
 _TURNS = 8  # of the loop, for a cancellation to reach nested tasks
 _INTERVAL = 0.25  # between the checks that follow
+
+# Each cancellation cuts a sleep short, so a loop that ignores them all runs
+# as often as it is cancelled.
+_FAST_REPEATS = 10  # for each task, without a pause
+_PAUSE = 1.0  # before each further one
 
 
 class Cancellation:
@@ -36,6 +46,9 @@ class Cancellation:
         self._closed = False
         # The cancelled tasks, each with the future of its wait_for then.
         self._waits: dict[asyncio.Task[Any], asyncio.Future[Any] | None] = {}
+        # How often each task was cancelled again, and when last.
+        self._repeats: WeakKeyDictionary[
+            asyncio.Task[Any], tuple[int, float]] = WeakKeyDictionary()
 
     def start(self) -> None:
         self._task.cancel(MESSAGE)
@@ -62,8 +75,8 @@ class Cancellation:
         # The children of a gather can outlive the task that awaited it.
         self._waits = {t: f for t, f in self._waits.items() if not t.done()}
         for task in self._waits:
-            if (overdue or self._dropped(task)) and not any(
-                    map(_handles_cancellation, _tree(task))):
+            if ((overdue or self._dropped(task)) and self._due(task)
+                    and not any(map(_handles_cancellation, _tree(task)))):
                 self._repeat(task)
                 turns = _TURNS
         if turns and self._waits:
@@ -76,7 +89,17 @@ class Cancellation:
         return (future is not None and future.done() and not future.cancelled()
                 and _wait_for(task) is not future)
 
+    def _due(self, task: asyncio.Task[Any]) -> bool:
+        count, last = self._repeats.get(task, (0, 0))
+        return count < _FAST_REPEATS or now() >= last + _PAUSE
+
     def _repeat(self, task: asyncio.Task[Any]) -> None:
+        count, _ = self._repeats.get(task, (0, 0))
+        self._repeats[task] = count + 1, now()
+        if count == _FAST_REPEATS:
+            log(ERROR, "the work on a lease must stop, but ignores its "
+                "cancellation; let CancelledError propagate, which a bare "
+                "except does not: %s", repr(task))
         if sys.version_info >= (3, 11):
             task.uncancel()  # it is still the same request
         task.cancel(MESSAGE)
