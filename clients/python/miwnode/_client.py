@@ -85,7 +85,7 @@ class Client:
             stall_timeout=stall_timeout, limit=limit)
         try:
             yield lease
-            if not lease._released and lease._pid == os.getpid():
+            if not lease._released and not lease._origin.forked:
                 lease.check()
         finally:
             try:
@@ -141,7 +141,7 @@ class Client:
         deadline = wait_until + (
             self._config.timeout if timeout == 0 else _WAIT_GRACE)
         transport, turns = self._local()
-        ticket, session = object(), self._session(check)
+        ticket, session = object(), self._session(transport, check)
         slot = (key, 0)
 
         def finish(wait: float, lease: Lease | None = None) -> None:
@@ -160,7 +160,8 @@ class Client:
                     f"this client has lost {lease.key!r} but not released it")
 
         try:
-            if not turns.wait(key, ticket, wait_until, check, limit):
+            if not turns.wait(
+                    key, ticket, wait_until, session.check_client, limit):
                 raise LeaseHeldError(
                     f"cannot acquire {key!r}: this client holds it, or is "
                     "acquiring it")
@@ -170,7 +171,7 @@ class Client:
                 turns.leave(slot, ticket)
                 session.close(0)
                 time.sleep(RETRY_AFTER)
-                session = self._session(check)
+                session = self._session(transport, check)
             lease._on_release = lambda: finish(self._config.timeout, lease)
             StallWatcher(session, stall_timeout).watch(lease, stack)
             return guard(lease)
@@ -251,8 +252,9 @@ class Client:
         declaration: JSON = {"capacity": capacity}
         if workloads is not None:
             declaration["workloads"] = workload_names(workloads)
+        transport = self._local()[0]
         return Member(
-            self._local()[0], lambda: self._session(check, instance=True),
+            transport, lambda: self._session(transport, check, instance=True),
             group, declaration, execute, rejoin,
             check_stall_timeout(stall_timeout))
 
@@ -283,12 +285,13 @@ class Client:
             os.getpid(), (Transport(self._config), Turns()))
 
     def _session(
-        self, check: Callable[[], None], *, instance: bool = False,
+        self, transport: Transport, check: Callable[[], None], *,
+        instance: bool = False,
     ) -> Session:
         check()
         return Session(
-            self._local()[0], self._name or _default_name(), self._ttl,
-            check, instance=instance)
+            transport, self._name or _default_name(), self._ttl, check,
+            instance=instance)
 
 
 def _acquire_in(

@@ -22,6 +22,7 @@ from ._errors import (
     SessionLostError,
     UnavailableError,
 )
+from ._fork import Origin, disconnect_in_children
 
 JSON = dict[str, Any]
 
@@ -67,6 +68,7 @@ class Exchange:
     def __init__(self, node: Node, *, new_connection: bool = False) -> None:
         self.node = node
         self._new_connection = new_connection
+        self._origin = Origin()
         self._lock = threading.Lock()  # guards the fields below
         self._sock: socket.socket | None = None
         self._aborted = False
@@ -74,7 +76,7 @@ class Exchange:
     def abort(self) -> None:
         with self._lock:
             self._aborted = True
-            if self._sock:
+            if self._sock and not self._origin.forked:
                 # Unlike close, shutdown wakes the reader, and reaches the node
                 # although a forked child has the socket too. SSLSocket's own
                 # method would let a concurrent write continue without TLS.
@@ -115,6 +117,8 @@ class Exchange:
                 self._use(conn, conn.sock, timeout)
             else:
                 self._connect(conn, timeout)
+            if self._origin.forked:  # since the attempt was started
+                raise ConnectionAbortedError
             conn.request(method, target, body, headers)
             with conn.getresponse() as response:
                 raw = response.read()
@@ -137,6 +141,7 @@ class Exchange:
         with self._lock:
             if conn.sock is not sock:
                 conn.close()
+                disconnect_in_children(sock)
             conn.sock = self._sock = sock
             if self._aborted:
                 raise ConnectionAbortedError

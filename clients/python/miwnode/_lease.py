@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import os
 import threading
 from collections.abc import Callable
 from contextlib import suppress
 
 from ._checkpoints import Checkpoints
 from ._errors import LeaseLostError, StalledError
+from ._fork import Origin
 from ._time import deadline_after, now
 
 
@@ -37,7 +37,7 @@ class Lease:
         self._sequence = 0  # of the last checkpoint that was sent
         self._deadline = deadline
         self._stop_budget = stop_budget
-        self._pid = os.getpid()
+        self._origin = Origin()
         self._lost = ""  # why it is invalid; never cleared
         self._stop = False  # never cleared
         # Locked until _stop is set. Unlike an Event, a signal handler can
@@ -59,8 +59,9 @@ class Lease:
     @property
     def valid(self) -> bool:
         """Whether this holder is certainly the only one."""
-        if os.getpid() != self._pid:
+        if self._origin.forked and not self._lost:
             self._lose("it belongs to the parent process")
+            self._origin.warn_if_forked()
         elif now() >= self._deadline:
             self._lose("it could not be renewed in time")
         return not self._lost
@@ -145,7 +146,7 @@ class Lease:
 
     def _release(self) -> None:
         self._lose("it was released")
-        if os.getpid() == self._pid:
+        if not self._origin.forked:
             self._released = True
             self._on_release()
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import os
 import queue
 import threading
 import time
@@ -45,7 +44,7 @@ class Member:
         self._execute = execute
         self._rejoin = rejoin
         self._stall_timeout = stall_timeout
-        self._pid = os.getpid()
+        self._origin = transport.origin
         self._session = new_session()
         self._leaving = False
         self._done = False
@@ -65,6 +64,8 @@ class Member:
         deadline = deadline_after(timeout)
         while not self._ended() and now() < deadline:
             time.sleep(next_poll(deadline))
+        if not self._done:
+            self._origin.warn_if_forked()
         if self._error:
             raise self._error
         return self._ended()
@@ -87,13 +88,14 @@ class Member:
         self.leave()
 
     def _ended(self) -> bool:
-        return self._done or os.getpid() != self._pid
+        return self._done or self._origin.forked
 
     def _start(self) -> None:
         joined: queue.SimpleQueue[bool] = queue.SimpleQueue()
         try:
             self._transport.threads.start(lambda: self._supervise(joined))
             if not joined.get():
+                self._origin.check()
                 raise self._error or ClosedError("the client is closed")
         except Error:  # its thread has ended, or did not start
             self._on_end()

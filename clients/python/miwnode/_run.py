@@ -9,6 +9,7 @@ from logging import ERROR
 
 from ._errors import ConfigError, LeaseLostError
 from ._failure import describe, log
+from ._fork import before_thread_exit
 from ._lease import Lease
 from ._stall import StallWatcher, thread_stack
 
@@ -68,6 +69,7 @@ class RunThread(threading.Thread):
             self._run.fail(e)
         finally:
             self._run.finish()
+            before_thread_exit()
 
     def _call_work(self, lease: Lease) -> None:
         with self._run.stalls.watch(lease, thread_stack()):

@@ -52,7 +52,8 @@ class Session:
         self._checkpoints = Checkpoints(transport, ttl)
         self._name = name
         self._ttl = ttl
-        self.check_client = check_client
+        self._check_client = check_client
+        self._origin = transport.origin
         self._instance = instance
         # A member learns of its grants from keep-alives.
         self._interval = min(0.5 if instance else 2, ttl / 5)
@@ -84,6 +85,13 @@ class Session:
                 f"of {margin:g}s: raise the TTL to {min(2 * margin, 60):g}s, "
                 "or lower the node's --margin")
         self.threads.start(lambda: self._keep_alive(response.sent))
+
+    def check_client(self) -> None:
+        """Raise ClosedError if the client is closed, or in a forked child."""
+        self._check_client()
+        if not self._closed:
+            self._origin.warn_if_forked()
+        self._origin.check()
 
     def check(self) -> None:
         """Raise an exception if the session is no longer renewed."""
@@ -117,6 +125,7 @@ class Session:
         lease = Lease(
             grant["key"], grant["token"], grant.get("workload", ""), deadline,
             self._stop_budget)
+        lease._origin = self._origin
         lease._checkpoints = self._checkpoints
         return lease
 
@@ -180,7 +189,8 @@ class Session:
         they fail, the session expires.
         """
         self._closed = True
-        if self._close_sent or not self.id or sys.is_finalizing():
+        if (self._close_sent or not self.id or self._origin.forked
+                or sys.is_finalizing()):
             return
         if now() >= self.valid_until:
             wait = min(wait, 1)
@@ -227,7 +237,7 @@ class Session:
             for lease in self.leases.values():
                 if lease.valid:  # reading it marks an expired lease as lost
                     lease._lose("its session has ended")
-        except Error:  # the client is closed: the leases run out
+        except Error:  # the client is closed, or this is a forked child
             for lease in self.leases.values():
                 lease._ask_to_stop()
 

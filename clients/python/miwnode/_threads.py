@@ -7,6 +7,7 @@ import threading
 from collections.abc import Callable
 
 from ._errors import UnavailableError
+from ._fork import before_thread_exit
 
 _IDLE_TIMEOUT = 5.0  # longer than the time between keep-alives
 
@@ -45,6 +46,7 @@ class Threads:
         while job := self._next_job(inbox):
             job()
             self._idle.append(inbox)
+        before_thread_exit()
 
     def _next_job(self, inbox: queue.SimpleQueue[_Job]) -> _Job | None:
         try:

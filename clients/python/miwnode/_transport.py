@@ -18,6 +18,7 @@ from ._errors import (
     LeaseHeldError,
     UnavailableError,
 )
+from ._fork import Origin
 from ._http import JSON, Exchange, Node
 from ._threads import Threads
 from ._time import format_duration, next_poll, now
@@ -61,6 +62,7 @@ class Transport:
 
     def __init__(self, config: Config) -> None:
         self.config = config
+        self.origin = Origin()
         self.nodes = [Node(addr, config.tls) for addr in config.addrs]
         self.preferred = self.nodes[0]  # the node that responded last
         # A single URL may be a load balancer.
@@ -121,6 +123,7 @@ class _Call:
         try:
             while now() < self._deadline:
                 check()
+                self._transport.origin.check()
                 if node := self._next_node():
                     self._start(node)
                 try:

@@ -199,9 +199,9 @@ class TestCase(unittest.TestCase):
             node.wait_ready()
         return nodes
 
-    def python(self, addr, source):
+    def python(self, addr, source, prelude=""):
         """Start a program in which client is a Client."""
-        source = (
+        source = prelude + (
             "import miwnode, os, signal, sys, time\n"
             "signal.signal(signal.SIGINT, signal.default_int_handler)\n"
             "client = miwnode.Client(ttl=5)\n" + textwrap.dedent(source))

@@ -4,6 +4,7 @@ import unittest
 from unittest import mock
 
 from miwnode import UnavailableError
+from miwnode._fork import Origin
 from miwnode._session import Session
 from miwnode._time import now
 from miwnode._transport import Response
@@ -13,7 +14,8 @@ from .cluster import PATIENCE, background, eventually
 
 class ResponseTest(unittest.TestCase):
     def setUp(self):
-        self.session = Session(mock.Mock(), "name", 60, lambda: None)
+        transport = mock.Mock(origin=Origin())
+        self.session = Session(transport, "name", 60, lambda: None)
 
     def respond(self, revision, states, trusted_for="100s", **fields):
         leases = [

@@ -25,6 +25,7 @@ class Lease:
         self.slot = lease.slot
         self._writing = asyncio.Lock()  # keeps checkpoints in call order
         self._lease = lease
+        self._origin = lease._origin
         self._bridge = bridge
         self._stopped = bridge.loop.create_future()
         self._task = asyncio.current_task()  # the one that does the work
@@ -83,11 +84,14 @@ class Lease:
 
     async def wait(self, timeout: float | None = None) -> bool:
         """Sleep until should_stop or the timeout, and return should_stop."""
-        await asyncio.wait([self._stopped], timeout=timeout)
+        if not self._origin.forked:
+            await asyncio.wait([self._stopped], timeout=timeout)
         return self.should_stop
 
     async def release(self) -> None:
         """Give up the lease, even if cancelled. The work must have stopped."""
+        if self._origin.forked:  # the loop and the threads are the parent's
+            return
         if asyncio.current_task() is self._task:  # it knows that it must stop
             self._cancel_work = lambda: None
         await self._bridge.clean_up(self._lease.release)
@@ -133,7 +137,8 @@ class LeaseBlock:
                 raise LeaseLostError(
                     f"gave up the lease on {lease.key!r}: it could not be "
                     "renewed in time, or a transfer asked for it") from error
-            if error is None and not lease._lease._released:
+            if error is None and not (
+                    lease._lease._released or lease._origin.forked):
                 lease.check()
         finally:
             await lease.release()

@@ -68,6 +68,8 @@ class Member:
 
         If an error ended it, wait raises that error.
         """
+        if self._member._origin.forked:
+            return self._member.wait(0)
         ended = asyncio.ensure_future(self._ended.wait())
         try:
             await asyncio.wait([ended], timeout=timeout)
@@ -81,7 +83,7 @@ class Member:
         It waits even if it is cancelled, but not if the work calls it.
         """
         self._member._leaving = True
-        if _working_for.get(None) is not self:
+        if not (_working_for.get(None) is self or self._member._origin.forked):
             await wait_to_end(self._ended)
 
     async def __aenter__(self) -> Member:
