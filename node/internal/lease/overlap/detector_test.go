@@ -401,3 +401,20 @@ func TestDetector_CostsNothingWhenIdle(t *testing.T) {
 		}
 	})
 }
+
+// A pause withdraws the report of a run, but the next pause during that run is still detected.
+func TestReporter_DetectsSecondPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := fakecluster.New(t, 3).Nodes[1]
+		take(n, "k")
+		for _, pause := range []time.Duration{time.Second, 20 * time.Second} {
+			time.Sleep(time.Minute)
+			n.Clock.Freeze()
+			time.Sleep(pause)
+			n.Clock.Thaw()
+			if got := n.Service.Reporter.PausedFor(); got < pause {
+				t.Errorf("paused for %v, want at least %v", got, pause)
+			}
+		}
+	})
+}

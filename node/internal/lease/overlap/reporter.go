@@ -58,7 +58,8 @@ type Reporter struct {
 	epoch        uint64
 	seq          uint64
 	reported     time.Duration        // when the last report was made
-	open         map[uint64]*localRun // unfinished runs, by ID
+	open         map[uint64]*localRun // unfinished runs of this epoch, by ID
+	unfinished   map[uint64]bool      // of all epochs; PausedFor must work for them too
 	pending      []*localRun          // changes that the leader has not accepted yet
 	sendAt       time.Duration        // when pending is sent without a keep-alive
 	resting      int                  // calls of Rest that are not done
@@ -118,6 +119,7 @@ func NewReporter(cfg protocol.Config, detector *Detector) *Reporter {
 		maxCheckGap: margin / 2,
 		wake:        make(chan struct{}, 1),
 		open:        map[uint64]*localRun{},
+		unfinished:  map[uint64]bool{},
 	}
 }
 
@@ -177,6 +179,7 @@ func (r *Reporter) Started(id uint64, key string, token uint64) time.Duration {
 		r.notify()
 	}
 	now, paused := r.readClock()
+	r.unfinished[id] = true
 	if r.lastActivity = now; paused {
 		return now // ignore the run: it is unknown whether it still had the lease
 	}
@@ -217,20 +220,23 @@ func (r *Reporter) Finished(id uint64) (now, pausedFor time.Duration) {
 func (r *Reporter) Dropped(id uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.open[id] != nil {
+	if r.unfinished[id] {
 		now, _ := r.readClock()
 		r.close(id, now, true)
 	}
 }
 
-// close ends a run, unless it has ended or belongs to an earlier epoch. r.mu must be held.
+// close ends a run, and reports that unless it belongs to an earlier epoch. r.mu must be held.
 func (r *Reporter) close(id uint64, now time.Duration, unknown bool) {
+	if r.unfinished[id] {
+		delete(r.unfinished, id)
+		r.lastActivity = now
+	}
 	run := r.open[id]
 	if run == nil {
 		return
 	}
 	delete(r.open, id)
-	r.lastActivity = now
 	run.end, run.over, run.unknown = now, true, unknown
 	r.changed(run, now)
 }
@@ -399,7 +405,7 @@ func (r *Reporter) checkClock() {
 		}
 	}
 	r.lastCheck, r.paused = now, false
-	if len(r.open) == 0 && r.resting == 0 && len(r.pending) == 0 && r.unechoed == 0 && now-r.lastActivity > watchLinger {
+	if len(r.unfinished) == 0 && r.resting == 0 && len(r.pending) == 0 && r.unechoed == 0 && now-r.lastActivity > watchLinger {
 		r.watching = false
 	}
 }
