@@ -14,6 +14,9 @@ import (
 // All methods must be safe for concurrent use. The value must be comparable, such as a
 // pointer, because users of the same Cluster share its watches. T, M and S are defined in the
 // package documentation.
+//
+// A type that wraps a node should also forward its HeldUp method. Without it, a process that was
+// paused beyond its lease exits as soon as it resumes; see StuckConfig.WhenLost.
 type Cluster interface {
 	// InstanceID identifies the instance that work is assigned to: host:pid:uuid.
 	InstanceID() string

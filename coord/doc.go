@@ -83,8 +83,8 @@
 //
 //   - No two runs of one key overlap, within a process or across processes,
 //     unless [PolicyReport] is chosen and the work ignores its context, or
-//     the process is paused or starved beyond its lease. Such a run gets S of
-//     running time to return, during which only the token protects its writes.
+//     the process is paused or starved beyond its lease. After a pause of over
+//     2S a run gets S to return, during which only the token protects its writes.
 //   - The function is called only under a valid session. If less than half of
 //     the validity is left, a new keep-alive is confirmed first.
 //   - Each grant of a key has a larger [Lease.Token] than all earlier ones. A run

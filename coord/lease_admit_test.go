@@ -1,3 +1,5 @@
+// The tests of this file run in a bubble.
+
 package coord_test
 
 import (

@@ -27,6 +27,8 @@ type runningClock struct {
 	mu         sync.Mutex
 	total      time.Duration
 	measuredAt time.Time     // of total; zero while the clock is stopped
+	yieldedAt  time.Time     // zero unless yield is in progress
+	cpuWait    time.Duration // the time in yield that total leaves out
 	until      time.Duration // the latest end of a budget
 	budgets    int           // those that have not been stopped
 }
@@ -39,6 +41,14 @@ func (c *runningClock) now() time.Duration {
 	return c.total + min(time.Since(c.measuredAt), maxSleep)
 }
 
+// starved returns the time so far that now has left out for a lack of CPU. c.mu must be held.
+func (c *runningClock) starved() time.Duration {
+	if c.yieldedAt.IsZero() {
+		return c.cpuWait
+	}
+	return c.cpuWait + max(time.Since(c.yieldedAt)-maxSleep, 0)
+}
+
 // run advances the clock until no budget needs it or quit is closed.
 func (c *runningClock) run(quit <-chan struct{}) {
 	for needed := true; needed; {
@@ -47,12 +57,16 @@ func (c *runningClock) run(quit <-chan struct{}) {
 			return
 		case <-time.After(runningTick):
 		}
+		c.mu.Lock()
 		woke := time.Now()
+		c.yieldedAt = woke
+		c.mu.Unlock()
 		c.yield()
 		c.mu.Lock()
 		now := time.Now()
 		c.total += min(woke.Sub(c.measuredAt), maxSleep) + min(now.Sub(woke), c.tolerance)
-		c.measuredAt = now
+		c.cpuWait += max(now.Sub(woke)-c.tolerance, 0)
+		c.measuredAt, c.yieldedAt = now, time.Time{}
 		if needed = c.budgets > 0 && c.total < c.until; !needed {
 			c.measuredAt, c.until = time.Time{}, 0
 		}
@@ -62,9 +76,10 @@ func (c *runningClock) run(quit <-chan struct{}) {
 
 // budget is the running time that cancelled work has to return.
 type budget struct {
-	clock *runningClock
-	end   time.Duration // on clock
-	due   time.Time     // when it ends if the process is not delayed
+	clock         *runningClock
+	end           time.Duration // on clock
+	due           time.Time     // when it ends if the process is not delayed
+	starvedBefore time.Duration // on clock, when it started
 }
 
 // startBudget starts a budget of d. The caller must call stop once.
@@ -72,7 +87,7 @@ func (mon *sessionMonitor) startBudget(d time.Duration) *budget {
 	c := &mon.running
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	b := &budget{clock: c, end: c.now() + d, due: time.Now().Add(d)}
+	b := &budget{clock: c, end: c.now() + d, due: time.Now().Add(d), starvedBefore: c.starved()}
 	c.budgets++
 	c.until = max(c.until, b.end)
 	if c.measuredAt.IsZero() {
@@ -96,6 +111,13 @@ func (b *budget) left() time.Duration {
 	b.clock.mu.Lock()
 	defer b.clock.mu.Unlock()
 	return b.end - b.clock.now()
+}
+
+// starved returns the part of left that is due to a lack of CPU rather than to a pause.
+func (b *budget) starved() time.Duration {
+	b.clock.mu.Lock()
+	defer b.clock.mu.Unlock()
+	return b.clock.starved() - b.starvedBefore
 }
 
 // owed returns how long to wait before asking again if a pause or starvation has kept the work

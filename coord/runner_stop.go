@@ -61,7 +61,7 @@ type stopState struct {
 	isLost      bool // another process may get the key without a release by this one
 	forced      bool
 	toldLate    bool          // a pause or starvation delayed the cancellation
-	heldUp      time.Duration // the longest pause that the node reported to forceStop
+	heldUp      time.Duration // the longest pause that the node reported to cancelRun or forceStop
 	stalled     *stalledRun   // nil unless the run has stalled
 	// lateStall is a stall during the kill timeout. It counts only if the run outlasts that.
 	lateStall *stalledRun
@@ -329,7 +329,7 @@ func (sc *stopController) cancelRun(cause error) {
 	sc.drain, sc.halt, sc.handoverWait = nil, nil, handoverWait{}
 	sc.lease.cancel(cause)
 	sc.stopBudget = sc.monitor.startBudget(stopBudgetOf(sc.monitor.c))
-	sc.state.toldLate = sc.lease.grant.session.overdue() || heldUp(sc.monitor.c) > 0
+	sc.state.toldLate, sc.state.heldUp = sc.lease.grant.session.overdue(), heldUp(sc.monitor.c)
 	sc.stuckAfter(sc.killTimeout + sc.on.killMargin())
 	sc.on.cancelled(cause)
 }
@@ -395,15 +395,25 @@ func (sc *stopController) forceStop() {
 }
 
 // unusedStopBudget returns the part of the stop budget that the work could not use because the
-// process was paused or starved, before or after the cancellation. Otherwise it returns 0, even if
-// the lease ended without notice.
+// process was delayed, before or after the cancellation. Otherwise it returns 0, even if the lease
+// ended without notice.
+//
+// Any delay postpones a report. Only a long pause of the whole process postpones an exit, because
+// work that ignores its context can starve the process itself.
 func (sc *stopController) unusedStopBudget() time.Duration {
 	// Only the node notices a suspend, which stops the monotonic clock.
 	sc.state.heldUp = max(sc.state.heldUp, heldUp(sc.monitor.c))
-	if left := sc.stopBudget.left(); left > 0 && (sc.state.toldLate || sc.state.heldUp > 0) {
+	b := sc.stopBudget
+	if sc.stuck.WhenLost == PolicyExit {
+		if left := b.left() - b.starved(); left > 0 && sc.state.heldUp > 2*stopBudgetOf(sc.monitor.c) {
+			return max(left, runningTick)
+		}
+		return 0
+	}
+	if left := b.left(); left > 0 && (sc.state.toldLate || sc.state.heldUp > 0) {
 		return max(left, runningTick)
 	}
-	return sc.stopBudget.owed()
+	return b.owed()
 }
 
 // reportStuck applies the WhileHeld policy to work that has not returned within the kill
@@ -476,18 +486,27 @@ func (sc *stopController) finishExit() {
 	}
 }
 
+// exitTimers is the number of timers that back up an exit. In a busy process a goroutine that wakes
+// can wait behind all others, but Go usually runs the function of a timer first.
+const exitTimers = 8
+
 // exit exits the process, after at most reportTimeout for report and the log.
 func (sc *stopController) exit(report func()) {
 	line := sc.stuckRun().exitMessage()
-	asynclog.Within(reportTimeout, func() {
-		var stderr sync.WaitGroup
-		if sc.stuck.stderr != nil { // without a logger the process would otherwise exit silently
-			stderr.Go(func() { fmt.Fprintln(sc.stuck.stderr, line) })
-		}
-		report()
-		asynclog.Wait(sc.log, reportTimeout)
-		stderr.Wait()
+	var reported sync.WaitGroup
+	reported.Go(func() {
+		asynclog.Within(reportTimeout, func() {
+			report()
+			asynclog.Wait(sc.log, reportTimeout)
+		})
 	})
+	if sc.stuck.stderr != nil { // Exit is os.Exit, which may be called twice
+		for i := range time.Duration(exitTimers) {
+			defer time.AfterFunc(reportTimeout+i*reportTimeout/2, func() { sc.stuck.Exit(ExitCode) }).Stop()
+		}
+		fmt.Fprintln(sc.stuck.stderr, line) // without a logger the process would otherwise exit silently
+	}
+	reported.Wait()
 	sc.stuck.Exit(ExitCode)
 }
 

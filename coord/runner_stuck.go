@@ -62,8 +62,8 @@ type StuckConfig struct {
 	WhileHeld Policy
 	// WhenLost applies to work that has not returned by the time another process may get its
 	// lease: T - M after the last confirmed keep-alive was sent. It is PolicyExit (the
-	// default) or PolicyReport. If the process was paused or starved of CPU, the work first gets
-	// one stop budget of running time from its cancellation.
+	// default) or PolicyReport. If the whole process was paused for over two stop budgets, as at a
+	// breakpoint, the work first gets one stop budget. A lack of CPU does not postpone the exit.
 	WhenLost Policy
 	// Exit exits the process. The default prints the reason to standard error and calls
 	// os.Exit. If the Cluster has a method Exit(code int), as a fake with a simulated process
