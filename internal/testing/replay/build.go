@@ -15,19 +15,23 @@ var buildDir string
 
 // build compiles the tests of the current directory with the overlay.
 var build = sync.OnceValues(func() (string, error) {
-	root, err := exec.Command("go", "env", "GOROOT").Output()
+	root, err := goEnv("GOROOT")
+	if err != nil {
+		return "", err
+	}
+	files, tag, err := delayedSources()
 	if err != nil {
 		return "", err
 	}
 	if buildDir, err = os.MkdirTemp("", "miw-replay-"); err != nil {
 		return "", err
 	}
-	overlay, err := writeOverlay(buildDir, filepath.Join(strings.TrimSpace(string(root)), "src"), edits)
+	overlay, err := writeOverlay(buildDir, filepath.Join(root, "src"), edits, files)
 	if err != nil {
 		return "", err
 	}
 	path := filepath.Join(buildDir, "exact.test")
-	cmd := exec.Command("go", "test", "-c", "-overlay", overlay, "-o", path)
+	cmd := exec.Command("go", "test", "-c", "-tags="+tag, "-overlay", overlay, "-o", path)
 	// The binary must not depend on the caller's flags or on the path of the checkout.
 	cmd.Env = append(os.Environ(), "GOFLAGS=-trimpath -gcflags=all=-dwarf=false -ldflags=-w -vet=off", "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -35,6 +39,11 @@ var build = sync.OnceValues(func() (string, error) {
 	}
 	return path, nil
 })
+
+func goEnv(name string) (string, error) {
+	out, err := exec.Command("go", "env", name).Output()
+	return strings.TrimSpace(string(out)), err
+}
 
 // binary returns the path of the test binary for exact mode.
 func binary(t *testing.T) string {

@@ -70,7 +70,27 @@ var edits = []edit{
 	// added with a fixed width.
 	{"os/tempfile.go", 1, `"errors"`, `$0; "syscall"`},
 	{"os/tempfile.go", 1, "return strconv.FormatUint(", `return "pid" + strconv.Itoa(1e8+syscall.Getpid()) + strconv.FormatUint(`},
+
+	// Only package delay uses these edits. They always apply, so that the standard library is compiled once.
+	{"runtime/runtime2.go", 1, "valgrindStackID uintptr\n}", "mutexes int; $0" + delaySupport},
+	{"sync/mutex.go", 1, `isync "internal/sync"`, `$0; "runtime"`},
+	{"sync/mutex.go", 1, "m.mu.Lock()", "$0; runtime.CountMutexes(1)"},
+	{"sync/mutex.go", 1, "return m.mu.TryLock()", "ok := m.mu.TryLock(); if ok { runtime.CountMutexes(1) }; return ok"},
+	{"sync/mutex.go", 1, "m.mu.Unlock()", "$0; runtime.CountMutexes(-1)"},
 }
+
+const delaySupport = `
+
+func CountMutexes(n int)  { getg().mutexes += n }
+func HoldsMutex() bool    { return getg().mutexes > 0 }
+func InFirstBubble() bool { return getg().bubble != nil && !replayDone.Load() }
+
+func MakeMutexWaitsDurable() {
+	isIdleInSynctest[waitReasonSyncMutexLock] = true
+	isIdleInSynctest[waitReasonSyncRWMutexLock] = true
+	isIdleInSynctest[waitReasonSyncRWMutexRLock] = true
+}
+`
 
 // seededRand replaces runtime.rand with the generator wyrand.
 const seededRand = `func rand() uint64 {
@@ -122,9 +142,15 @@ func hasAddress(t *abi.Type) bool {
 `
 
 // writeOverlay writes edited copies of the files under src to dir, and returns the argument for
-// the go command's -overlay flag.
-func writeOverlay(dir, src string, edits []edit) (string, error) {
+// the go command's -overlay flag. The overlay also replaces each path in files with its text.
+func writeOverlay(dir, src string, edits []edit, files map[string]string) (string, error) {
 	copies := map[string]string{}
+	for path, text := range files {
+		copies[path] = filepath.Join(dir, fmt.Sprint(len(copies), "_", filepath.Base(path)))
+		if err := os.WriteFile(copies[path], []byte(text), 0o644); err != nil {
+			return "", err
+		}
+	}
 	for _, e := range edits {
 		original := filepath.Join(src, e.file)
 		latest, ok := copies[original]

@@ -3,6 +3,7 @@
 // With the flag -exact, a test builds its package again with an edited copy of the Go runtime,
 // in which the seed determines all random numbers and the order of goroutines. It then starts
 // that binary once for each seed. Without the flag, seeds are ordinary parallel subtests.
+// The flag -delays adds the delays of package delay to that binary.
 package replay
 
 import (
@@ -56,6 +57,9 @@ func Run(t *testing.T, from int64, n int, simulate func(t *testing.T, seed int64
 	if Exact() {
 		t.Run(fmt.Sprint("seed=", *seedFlag), func(t *testing.T) { runExactly(t, simulate, totals) })
 		return
+	}
+	if Delays() && *exactFlag < 100 {
+		t.Fatal("-delays works only in exact mode; add -exact 100")
 	}
 	// Every node start opens a raft log, so less frequent garbage collection pays off.
 	percent := debug.SetGCPercent(400)
@@ -128,6 +132,9 @@ func runExactly(t *testing.T, simulate func(*testing.T, int64) any, totals []*To
 		padding = append(padding, make(chan int), make([]*int, i))
 	}
 	runtime.KeepAlive(padding)
+	if Delays() {
+		injectDelays(t)
+	}
 	cryptotest.SetGlobalRandom(t, uint64(*seedFlag))
 	history = simulate(t, *seedFlag)
 }

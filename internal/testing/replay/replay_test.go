@@ -27,7 +27,7 @@ func TestWriteOverlay(t *testing.T) {
 	if err := os.WriteFile(original, []byte("x y x"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	path, err := writeOverlay(t.TempDir(), src, []edit{{"a.go", 2, "x", "($0)"}, {"a.go", 1, "y", "z"}})
+	path, err := writeOverlay(t.TempDir(), src, []edit{{"a.go", 2, "x", "($0)"}, {"a.go", 1, "y", "z"}}, map[string]string{"b.go": "b"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,13 +36,13 @@ func TestWriteOverlay(t *testing.T) {
 	if err := json.Unmarshal(text, &overlay); err != nil {
 		t.Fatal(err)
 	}
-	for path, want := range map[string]string{original: "x y x", overlay.Replace[original]: "(x) z (x)"} {
+	for path, want := range map[string]string{original: "x y x", overlay.Replace[original]: "(x) z (x)", overlay.Replace["b.go"]: "b"} {
 		if got, err := os.ReadFile(path); string(got) != want {
 			t.Errorf("%s: got %q, %v, want %q", path, got, err, want)
 		}
 	}
 	for _, e := range []edit{{"a.go", 1, "x", ""}, {"a.go", 1, "missing", ""}, {"missing.go", 1, "x", ""}} {
-		_, err := writeOverlay(t.TempDir(), src, []edit{e})
+		_, err := writeOverlay(t.TempDir(), src, []edit{e}, nil)
 		if text := fmt.Sprint(err); !strings.Contains(text, e.file) || !strings.Contains(text, "this release of Go") {
 			t.Errorf("%v: got %v, want the file and the remedy", e, err)
 		}

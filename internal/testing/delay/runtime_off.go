@@ -1,0 +1,5 @@
+//go:build !miwdelays
+
+package delay
+
+func canSleep() bool { return false }
