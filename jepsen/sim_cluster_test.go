@@ -17,6 +17,7 @@ import (
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
+	"github.com/miwnode/miwnode/internal/testing/delay"
 	"github.com/miwnode/miwnode/jepsen"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
@@ -476,8 +477,9 @@ func (s *simCluster) ready(d time.Duration) bool {
 	return true
 }
 
-// mend heals all faults of the network and the nodes.
+// mend heals all faults of the network and the nodes, and ends the delays of -delays.
 func (s *simCluster) mend() {
+	delay.Stop()
 	s.net.HealAll()
 	for _, name := range s.names {
 		s.Resume(name)

@@ -172,6 +172,11 @@ func runSeeds(t *testing.T, plain, raced int, of func(seed int64) seedRun, enoug
 		if *defectFlag != "" {
 			plantBug(t, &o.cfg, *defectFlag)
 		}
+		if replay.Delays() {
+			r := o.once(t, nil)
+			verifySafety(t, r)
+			return r.History
+		}
 		h, steps, extra := o.run(t, o.cfg, o.faults)
 		r := verify(t, h, steps, extra...)
 		t.Log(r.Summary())
