@@ -14,7 +14,7 @@ UNIT    = $(shell $(GO) list ./... | grep -v /jepsen)
 having  = $(addprefix ./,$(sort $(dir $(shell git grep -lE '^func ($(1))' -- '*_test.go' ':!deploy' ':!bench' $(MODULES:%=':!%')))))
 PROCESS = $(call having,TestProcess)
 # The packages that have the flag -exact, and the simulations that take seeds.
-EXACT   = ./jepsen ./internal/app/schedule ./internal/testing/replay
+EXACT   = ./jepsen ./internal/app/schedule ./internal/testing/replay ./internal/testing/ownertest
 SEEDED  = TestSim(App|Catalog|Client|Deploy|Group|Hang|Lifecycle|Members|Recovery|Schedule)?
 # What `make modules` tests: Go modules that keep their dependencies out of ours, and the Python client.
 MODULES = $(dir $(wildcard contrib/*/go.mod examples/*/go.mod)) internal/app/route/difftest/
@@ -25,7 +25,7 @@ PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 PLATFORMS = linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 VERSION   =
 
-.PHONY: help check quick replay search test unit lint weblint fmt api race sim process modules deploy kubernetes compose systemd cross browser soak fuzz golden proto bench benchlint build dist distlint distcheck
+.PHONY: help check quick replay search delays test unit lint weblint fmt api race sim process modules deploy kubernetes compose systemd cross browser soak fuzz golden proto bench benchlint build dist distlint distcheck
 
 help: ## this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | sort | expand -t12
@@ -72,9 +72,11 @@ race: ## the short tests under the race detector
 	$(RACE) -short -run Machine ./fsm
 
 # One seed in five runs on the ordinary runtime, which preempts. make test has run jepsen's checkers at full size.
+# The single seed with -delays checks that delay injection still builds and injects.
 sim: ## simulated clusters: 584 seeds, most of them in exact mode, and 64 under the race detector; planted bugs; the model
 	$(GO) test -timeout 30m -skip '^Test(Process|Check|Register|History|Recorder|Report|Loopback|.*Checker$$)' ./jepsen ./internal/testing/replay -exact 80
 	$(GO) test ./internal/app/schedule -exact 80
+	$(GO) test ./internal/testing/ownertest -exact 100 -delays -seeds 1
 	$(GO) test -timeout 30m ./jepsen/model
 	$(RACE) -skip '^TestProcess' ./jepsen
 
@@ -84,6 +86,9 @@ replay: ## one seed in exact mode: make replay TEST=TestSim SEED=17
 
 search: ## many seeds in exact mode: make search TEST=TestSim SEEDS=1000 FROM=1; without TEST, of each simulation
 	$(call exact,$(or $(TEST),$(SEEDED))) -from $(FROM) -seeds $(SEEDS) $(FLAGS)
+
+delays: ## a search with late goroutines, judged on safety: make delays SEEDS=1000 FROM=1; TEST=TestSimGroup selects another simulation
+	$(call exact,$(or $(TEST),TestSimOwners)) -delays -from $(FROM) -seeds $(SEEDS) $(FLAGS)
 
 exact = $(GO) test -p 1 -timeout 0 -run '^($(1))$$' \
 	$(or $(filter $(EXACT:=/),$(call having,($(1))[^[:alnum:]_])),$(error no simulation is named $(1))) -exact 100
@@ -144,6 +149,7 @@ soak: ## every test with activity floors and real-time limits, then many seeds: 
 	$(GO) test -count=1 -timeout 30m ./node/internal/cluster/voters -run 'TestSearch$$/(zones|statefulset_expect_5)_once' -members 5
 	cd deploy && $(GO) test -count=1 -timeout 30m .
 	$(MAKE) --no-print-directory search SEEDS=$$((($(SEEDS) + 4) / 5))
+	$(MAKE) --no-print-directory delays SEEDS=$$((($(SEEDS) + 9) / 10))
 
 fuzz: ## every fuzz target for 30 seconds
 	@for p in $$($(GO) list ./...); do for f in $$($(GO) test $$p -list '^Fuzz' | grep ^Fuzz); do \
