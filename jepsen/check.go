@@ -94,6 +94,7 @@ func verdict(check string, checked int, faults []string) Verdict {
 
 // Check runs the checks that apply to both tiers.
 func Check(h *History) []Verdict {
+	h = h.indexed()
 	return []Verdict{
 		checkHistory(h), checkRegister(h), checkOverlap(h), checkTokens(h), checkAcks(h),
 		checkLiveness(h), checkTakeOver(h), checkBounds(h), checkHandOver(h), checkPlan(h), checkRecords(h), checkDiskTrouble(h), checkHash(h), checkEvents(h),
@@ -219,25 +220,16 @@ func (h *History) keys() []string {
 	return slices.Sorted(maps.Keys(keys))
 }
 
-func (h *History) runsOf(key string) []Run {
-	var runs []Run
-	for _, r := range h.Runs {
-		if r.Key == key {
-			runs = append(runs, r)
-		}
-	}
-	slices.SortStableFunc(runs, func(a, b Run) int { return cmp.Compare(a.Start, b.Start) })
-	return runs
-}
-
 // checkOverlap checks the central guarantee: two runs of one key never overlap.
 func checkOverlap(h *History) Verdict {
 	var faults []string
 	for _, key := range h.keys() {
 		runs := h.runsOf(key)
+		var latest *Run // the earlier run that stops last
 		for i := 1; i < len(runs); i++ {
-			// Compare with the earlier run that stops last.
-			latest := slices.MaxFunc(runs[:i], func(a, b Run) int { return cmp.Compare(a.Stop, b.Stop) })
+			if latest == nil || runs[i-1].Stop > latest.Stop {
+				latest = &runs[i-1]
+			}
 			if runs[i].Start < latest.Stop {
 				faults = append(faults, fmt.Sprintf("%s: token %d in %s started at %v, token %d in %s ran until %v (%s): %v with two owners",
 					key, runs[i].Token, runs[i].Proc, runs[i].Start, latest.Token, latest.Proc, latest.Stop, latest.End, min(latest.Stop, runs[i].Stop)-runs[i].Start))
@@ -275,14 +267,6 @@ func checkTokens(h *History) Verdict {
 		last = e
 	}
 	return verdict(CheckTokens, len(h.Runs)+grants, faults)
-}
-
-// log merges the events of all readers into one stream without duplicates. checkEvents
-// verifies that the readers agree.
-func (h *History) log() []Event {
-	events := slices.Clone(h.Events)
-	slices.SortStableFunc(events, func(a, b Event) int { return cmp.Or(a.before(&b), cmp.Compare(a.At, b.At)) })
-	return slices.CompactFunc(events, func(a, b Event) bool { return a.before(&b) == 0 })
 }
 
 // checkAcks checks that every acknowledged grant and release is in the log exactly once, and

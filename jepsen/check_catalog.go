@@ -95,7 +95,6 @@ func (h *History) catalog() []*workerLifecycle {
 		return workers[key]
 	}
 	names := map[string]string{} // keys of created workers, by name
-	seen := h.firstSeen()
 	for _, e := range h.log() {
 		what, isWorker := strings.CutPrefix(e.Type, "worker.")
 		if !isWorker || e.Worker == nil {
@@ -106,7 +105,7 @@ func (h *History) catalog() []*workerLifecycle {
 		if what == workerCreated {
 			names[e.Worker.Name] = e.Key
 		}
-		l.add(&e, what, seen[[2]uint64{e.Revision, uint64(e.Position)}])
+		l.add(&e, what, e.At)
 	}
 	for i := range h.Ops {
 		o := h.Ops[i]
@@ -127,19 +126,6 @@ func (h *History) catalog() []*workerLifecycle {
 		l.walk()
 	}
 	return all
-}
-
-// firstSeen returns when each event was first received, by revision and position.
-func (h *History) firstSeen() map[[2]uint64]time.Duration {
-	seen := map[[2]uint64]time.Duration{}
-	for i := range h.Events {
-		e := &h.Events[i]
-		at := [2]uint64{e.Revision, uint64(e.Position)}
-		if old, ok := seen[at]; !ok || e.At < old {
-			seen[at] = e.At
-		}
-	}
-	return seen
 }
 
 func (o *Op) ofCatalog() bool {

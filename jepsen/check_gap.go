@@ -49,19 +49,21 @@ func (g *Gap) Length() time.Duration { return g.New.Start - g.Old.Stop }
 
 // gaps returns the gaps of all wanted keys.
 func (h *History) gaps() []Gap {
+	h = h.indexed()
 	type grant struct {
 		key   string
 		token uint64
 	}
 	reasons, next := map[grant]string{}, map[grant]Event{} // next: the following grant of the key
 	last := map[string]uint64{}                            // latest token, by key
-	var leaders, expiries []Event
+	expiries := map[string][]Event{}                       // by key
+	var leaders []Event
 	for _, e := range h.log() {
 		switch e.Type {
 		case eventEnded:
 			reasons[grant{e.Key, e.Token}] = e.Reason
 			if e.Reason == "expired" {
-				expiries = append(expiries, e)
+				expiries[e.Key] = append(expiries[e.Key], e)
 			}
 		case eventGranted:
 			next[grant{e.Key, last[e.Key]}], last[e.Key] = e, e.Token
@@ -90,8 +92,8 @@ func (h *History) gaps() []Gap {
 				}
 			}
 			group, _, _ := strings.Cut(key, "/")
-			for _, e := range expiries {
-				if e.At >= since && e.Revision < after.Revision && e.Key == fsm.PlannerKey(group) {
+			for _, e := range expiries[fsm.PlannerKey(group)] {
+				if e.At >= since && e.Revision < after.Revision {
 					g.Unplanned = e.At
 				}
 			}
@@ -148,12 +150,15 @@ func (h *History) findCause(g *Gap) {
 // group.
 func (h *History) allHit(from, until time.Duration) bool {
 	begins := []time.Duration{from}
+	var active []*Window
 	for i := range h.Windows {
-		begins = append(begins, h.Windows[i].From)
+		if w := &h.Windows[i]; w.From <= until && w.To >= from {
+			begins, active = append(begins, w.From), append(active, w)
+		}
 	}
 	return slices.ContainsFunc(begins, func(at time.Duration) bool {
 		return at >= from && at <= until && !slices.ContainsFunc(h.Meta.Nodes, func(node string) bool {
-			return !slices.ContainsFunc(h.Windows, func(w Window) bool { return w.From <= at && w.To > at && slices.Contains(w.Nodes, node) })
+			return !slices.ContainsFunc(active, func(w *Window) bool { return w.From <= at && w.To > at && slices.Contains(w.Nodes, node) })
 		})
 	})
 }

@@ -27,6 +27,9 @@ func checkLiveness(h *History) Verdict {
 				return
 			}
 			checked++
+			if until-from <= bound {
+				return
+			}
 			if at, d := h.excuses(key, node).stablePeriod()(key, from, until); d > bound {
 				faults = append(faults, fmt.Sprintf("%s: %s from %v until %v, and no node listed it for %v from %v; the bound is %v", key, what, from, until, d, at, bound))
 			}

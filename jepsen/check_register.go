@@ -170,11 +170,7 @@ func registerSteps(h *History, key string) []porcupine.Operation {
 		}
 	}
 	ended := map[uint64]time.Duration{} // first observed end
-	for i := range h.Events {
-		e := &h.Events[i]
-		if e.Key != key {
-			continue
-		}
+	for _, e := range h.indexed().index.events[key] {
 		switch e.Type {
 		case eventGranted:
 			note(e.Token, e.At)
@@ -185,8 +181,8 @@ func registerSteps(h *History, key string) []porcupine.Operation {
 			}
 		}
 	}
-	for i := range h.Runs {
-		if r := &h.Runs[i]; r.Key == key && !h.unread(r) {
+	for _, r := range h.runsOf(key) {
+		if !h.unread(&r) {
 			note(r.Token, r.Start)
 		}
 	}

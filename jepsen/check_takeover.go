@@ -19,6 +19,9 @@ func checkTakeOver(h *History) Verdict {
 		free := time.Duration(0) // when the last run stopped
 		check := func(until time.Duration, what string) {
 			checked++
+			if until-free <= bound {
+				return
+			}
 			if from, d := stable(key, free, until); d > bound {
 				faults = append(faults, fmt.Sprintf("%s: %s at %v, free since %v, undisturbed for %v from %v; the bound is %v", key, what, until, free, d, from, bound))
 			}

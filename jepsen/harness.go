@@ -329,7 +329,7 @@ func (h *harness) monitor() {
 		if i%6 != 0 {
 			continue
 		}
-		history := &History{Runs: h.r.runsSoFar()}
+		history := (&History{Runs: h.r.runsSoFar()}).indexed()
 		violations := append(checkOverlap(history).Faults, checkTokens(history).Faults...)
 		h.t.mu.Lock()
 		h.t.violations = violations

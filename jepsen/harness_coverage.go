@@ -16,7 +16,7 @@ func (h *harness) coverUnseen(ctx context.Context, n *Nemesis) (steps []Step) {
 		fault string
 	}{{checkHandOver, faultDrain}, {checkBounds, faultDrain}, {checkDiskTrouble, FaultDisk}} {
 		for try := range tries {
-			if ctx.Err() != nil || n.fault(need.fault) == nil || need.check(h.r.snapshot()).Checked > 0 {
+			if ctx.Err() != nil || n.fault(need.fault) == nil || need.check(h.r.snapshot().indexed()).Checked > 0 {
 				break
 			}
 			h.t.setStage("adding faults for checks without evidence")
@@ -51,7 +51,7 @@ func (r *Recorder) snapshot() *History {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return &History{
-		Meta: r.h.Meta, Runs: slices.Clone(r.h.Runs), Events: slices.Clone(r.h.Events),
+		Meta: r.h.Meta, Runs: slices.Clone(r.h.Runs), Events: slices.Clip(r.h.Events), // events are only appended
 		Windows: slices.Clone(r.h.Windows), Troubles: slices.Clone(r.h.Troubles),
 	}
 }

@@ -166,6 +166,8 @@ type History struct {
 	Exits  []Exit
 	Leaves []Leave
 	Found  []Finding
+
+	index *index // see indexed
 }
 
 // Meta describes a run.
@@ -214,56 +216,60 @@ type line struct {
 func (h *History) WriteJSONL(w io.Writer) error {
 	out := bufio.NewWriter(w)
 	enc := json.NewEncoder(out)
-	lines := []line{{Type: "meta", Meta: &h.Meta}}
+	var err error
+	write := func(l line) {
+		if err == nil {
+			err = enc.Encode(&l)
+		}
+	}
+	write(line{Type: "meta", Meta: &h.Meta})
 	for i := range h.Ops {
-		lines = append(lines, line{Type: "op", Op: &h.Ops[i]})
+		write(line{Type: "op", Op: &h.Ops[i]})
 	}
 	for i := range h.Runs {
-		lines = append(lines, line{Type: "run", Run: &h.Runs[i]})
+		write(line{Type: "run", Run: &h.Runs[i]})
 	}
 	for i := range h.Loads {
-		lines = append(lines, line{Type: "load", Load: &h.Loads[i]})
+		write(line{Type: "load", Load: &h.Loads[i]})
 	}
 	for i := range h.Events {
-		lines = append(lines, line{Type: "event", Event: &h.Events[i]})
+		write(line{Type: "event", Event: &h.Events[i]})
 	}
 	for i := range h.Samples {
-		lines = append(lines, line{Type: "sample", Sample: &h.Samples[i]})
+		write(line{Type: "sample", Sample: &h.Samples[i]})
 	}
 	for i := range h.Rests {
-		lines = append(lines, line{Type: "rest", Rest: &h.Rests[i]})
+		write(line{Type: "rest", Rest: &h.Rests[i]})
 	}
 	for i := range h.Windows {
-		lines = append(lines, line{Type: "window", Window: &h.Windows[i]})
+		write(line{Type: "window", Window: &h.Windows[i]})
 	}
 	for i := range h.Notes {
-		lines = append(lines, line{Type: "note", Note: &h.Notes[i]})
+		write(line{Type: "note", Note: &h.Notes[i]})
 	}
 	for i := range h.Gauges {
-		lines = append(lines, line{Type: "gauge", Gauge: &h.Gauges[i]})
+		write(line{Type: "gauge", Gauge: &h.Gauges[i]})
 	}
 	for i := range h.Exits {
-		lines = append(lines, line{Type: "exit", Exit: &h.Exits[i]})
+		write(line{Type: "exit", Exit: &h.Exits[i]})
 	}
 	for i := range h.Leaves {
-		lines = append(lines, line{Type: "leave", Leave: &h.Leaves[i]})
+		write(line{Type: "leave", Leave: &h.Leaves[i]})
 	}
 	for i := range h.Found {
-		lines = append(lines, line{Type: "finding", Finding: &h.Found[i]})
+		write(line{Type: "finding", Finding: &h.Found[i]})
 	}
 	for i := range h.Troubles {
-		lines = append(lines, line{Type: "trouble", Trouble: &h.Troubles[i]})
+		write(line{Type: "trouble", Trouble: &h.Troubles[i]})
 	}
 	for i := range h.Listings {
-		lines = append(lines, line{Type: "listing", Listing: &h.Listings[i]})
+		write(line{Type: "listing", Listing: &h.Listings[i]})
 	}
 	if len(h.activity) > 0 {
-		lines = append(lines, line{Type: "activity", Activity: h.activity})
+		write(line{Type: "activity", Activity: h.activity})
 	}
-	for i := range lines {
-		if err := enc.Encode(&lines[i]); err != nil {
-			return fmt.Errorf("write history: %w", err)
-		}
+	if err != nil {
+		return fmt.Errorf("write history: %w", err)
 	}
 	return out.Flush()
 }

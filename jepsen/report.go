@@ -93,6 +93,9 @@ func (r *Report) Write(dir string) error {
 
 // writeVerdicts writes all files except the history.
 func (r *Report) writeVerdicts(dir string) error {
+	indexed := *r
+	indexed.History = r.History.indexed()
+	r = &indexed
 	if err := writeFile(dir, verdictFile, func(w io.Writer) error {
 		enc := json.NewEncoder(w)
 		enc.SetIndent("", "  ")

@@ -144,7 +144,7 @@ func ms(d time.Duration) float64 {
 }
 
 func (r *Report) page() page {
-	h := r.History
+	h := r.History.indexed()
 	p := page{
 		Title: fmt.Sprintf("%s, seed %d", h.Meta.Name, h.Meta.Seed), Summary: r.Summary(), OK: r.OK(), Meta: h.Meta,
 		Counts: Count(h), Schedule: r.Schedule, Replay: r.Replay, Facts: h.facts(),
