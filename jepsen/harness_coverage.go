@@ -46,12 +46,16 @@ func (h *harness) awaitOwner(ctx context.Context, key string) (node string, err 
 	return run.Node, err
 }
 
-// snapshot copies the part of the history so far that coverUnseen checks.
+// snapshot copies the part of the history so far that coverUnseen checks. Its events are unordered.
 func (r *Recorder) snapshot() *History {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	events := make([]Event, 0, len(r.events))
+	for _, e := range r.events {
+		events = append(events, *e)
+	}
 	return &History{
-		Meta: r.h.Meta, Runs: slices.Clone(r.h.Runs), Events: slices.Clip(r.h.Events), // events are only appended
+		Meta: r.h.Meta, Runs: slices.Clone(r.h.Runs), Events: events,
 		Windows: slices.Clone(r.h.Windows), Troubles: slices.Clone(r.h.Troubles),
 	}
 }

@@ -2,6 +2,7 @@ package jepsen
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 )
@@ -22,11 +23,22 @@ type Recorder struct {
 	uncertain int   // guarded by mu; operations with an unknown outcome
 	grants    int   // guarded by mu; grants seen by any reader
 	newest    Event // guarded by mu; the newest event seen by any reader
+
+	// Every reader receives every event, so equal ones are stored once until Finish.
+	events   map[Event]*Event // guarded by mu; the first copy, by its content without Reader and At
+	receipts []receipt        // guarded by mu
+}
+
+// receipt is the arrival of an event at a reader.
+type receipt struct {
+	event  *Event
+	reader string
+	at     time.Duration
 }
 
 // NewRecorder returns a recorder whose time starts now.
 func NewRecorder(meta Meta) *Recorder {
-	return &Recorder{base: time.Now(), h: History{Meta: meta}, open: map[*RunHandle]bool{}, dead: map[string]bool{}, paused: map[string]bool{}}
+	return &Recorder{base: time.Now(), h: History{Meta: meta}, open: map[*RunHandle]bool{}, dead: map[string]bool{}, paused: map[string]bool{}, events: map[Event]*Event{}}
 }
 
 // Now returns the time on the observer's clock.
@@ -229,7 +241,14 @@ func (r *Recorder) update(change func()) {
 func (r *Recorder) Event(e Event) {
 	r.update(func() {
 		e.At = r.Now()
-		r.h.Events = append(r.h.Events, e)
+		content := e
+		content.Reader, content.At = "", 0
+		first := r.events[content]
+		if first == nil {
+			first = new(e)
+			r.events[content] = first
+		}
+		r.receipts = append(r.receipts, receipt{first, e.Reader, e.At})
 		if r.newest.before(&e) < 0 {
 			r.newest = e
 			if e.Type == eventGranted {
@@ -317,6 +336,13 @@ func (r *Recorder) Finish() *History {
 	}
 	clear(r.open)
 	r.closed = true
+	r.h.Events = slices.Grow(r.h.Events, len(r.receipts))
+	for _, got := range r.receipts {
+		e := *got.event
+		e.Reader, e.At = got.reader, got.at
+		r.h.Events = append(r.h.Events, e)
+	}
+	r.events, r.receipts = nil, nil
 	r.h.Meta.Length = r.Now()
 	r.h.sortByTime()
 	h := r.h
