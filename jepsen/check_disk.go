@@ -87,7 +87,7 @@ func (h *History) granted(key string, token uint64, by time.Duration) bool {
 // paused returns how long a node was not scheduled between from and until.
 func (h *History) paused(node string, from, until time.Duration) (d time.Duration) {
 	for _, w := range h.Windows {
-		if (w.Fault == "pause" || w.Fault == FaultStall) && slices.Contains(w.Nodes, node) {
+		if w.pauses() && slices.Contains(w.Nodes, node) {
 			d += max(0, min(w.To, until, h.Meta.Length)-max(w.From, from))
 		}
 	}

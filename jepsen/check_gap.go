@@ -172,6 +172,11 @@ const (
 // isStartOrEnd reports whether w is FaultStart or FaultEnd.
 func (w *Window) isStartOrEnd() bool { return w.Fault == FaultStart || w.Fault == FaultEnd }
 
+// pauses reports whether the processes of w's nodes stand still.
+func (w *Window) pauses() bool {
+	return w.Fault == "pause" || w.Fault == faultShortPause || w.Fault == FaultStall
+}
+
 // disturbs reports whether w is a fault of the cluster, as opposed to an HTTP fault or an
 // operator action that the cluster should carry out without delay.
 func (w *Window) disturbs() bool {

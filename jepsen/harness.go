@@ -71,6 +71,11 @@ func (h *harness) open() error {
 	h.leaving, h.fullDisks = map[string]chan struct{}{}, map[string]func(){}
 	h.work, h.stop = context.WithCancel(context.Background())
 	h.watch, h.stopWatching = context.WithCancel(context.Background())
+	if t.Keys > 0 {
+		if err := supports(t.Binary, "torture", "--keys", "support for --keys"); err != nil {
+			return err
+		}
+	}
 	var nodes []string
 	hosts := t.Nodes
 	if deploys(t.Plagues) {
@@ -103,6 +108,9 @@ func (h *harness) open() error {
 	for _, w := range tortureGroup {
 		wanted = append(wanted, "g/"+w)
 	}
+	for i := range t.Keys {
+		wanted = append(wanted, bulkKey(i))
+	}
 	sock := filepath.Join(h.dir, "obs.sock")
 	s.Worker = append(append([]string(nil), t.Worker...), sock)
 	if h.sources, err = writeWorkerSources(h.dir, s.Worker); err != nil {
@@ -122,6 +130,7 @@ func (h *harness) open() error {
 	if h.Processes, err = newProcesses(s, hosts, h.r, h.obs); err != nil {
 		return err
 	}
+	h.bulkKeys = t.Keys
 	if needs(t.Plagues, verbThrottle) {
 		h.starved = map[string]int{}
 		h.limits, h.noLimits = localcluster.NewCPULimits(h.dir)
@@ -277,8 +286,13 @@ func (h *harness) injectFaults(ctx context.Context) []Step {
 	if h.orchestrator != nil {
 		h.orchestrator.Start(h.work)
 	}
+	var pauses sync.WaitGroup
+	if needs(h.faultSets, VerbPause) {
+		pauses.Go(func() { h.pauseReceivers(tctx, rng(300)) })
+	}
 	(&Nemesis{C: h, R: h.r, Faults: faults, orchestrator: h.orchestrator}).Run(tctx, steps)
 	<-tctx.Done()
+	pauses.Wait()
 	if h.finishDeploy() {
 		steps = append(steps, h.coverUnseen(ctx, &Nemesis{C: h, R: h.r, Faults: faults})...)
 	}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/stall"
+	"github.com/miwnode/miwnode/internal/platform/runreport"
 )
 
 // In the process tier, work runs in separate commands. Each reports its start and stop over a
@@ -52,11 +53,14 @@ type Observer struct {
 	l    net.Listener
 	wg   sync.WaitGroup
 
+	receiving chan string // offers a node that starts a bulk run after a second without any start
+
 	mu    sync.Mutex
 	open  map[string]int           // guarded by mu; live runs by key
 	conns map[net.Conn]string      // guarded by mu; the key that each runs
 	start map[string]chan struct{} // guarded by mu; closed at the next start of a key
 	last  map[string]Run           // guarded by mu; the latest run of a key
+	bulk  map[string]int           // guarded by mu; live runs of the bulk group, by node
 }
 
 // Observe listens on a Unix socket at path.
@@ -66,8 +70,8 @@ func Observe(r *Recorder, path string) (*Observer, error) {
 		return nil, fmt.Errorf("observe: %w", err)
 	}
 	o := &Observer{
-		r: r, l: l, mono: monotonic() - r.Now(), open: map[string]int{}, conns: map[net.Conn]string{},
-		start: map[string]chan struct{}{}, last: map[string]Run{},
+		r: r, l: l, mono: runreport.Now() - r.Now(), open: map[string]int{}, conns: map[net.Conn]string{},
+		start: map[string]chan struct{}{}, last: map[string]Run{}, bulk: map[string]int{}, receiving: make(chan string),
 	}
 	o.wg.Go(func() {
 		for {
@@ -160,6 +164,8 @@ func (o *Observer) listen(c net.Conn) {
 				delete(o.start, run.Key)
 			}
 			o.mu.Unlock()
+		case "process": // process NODE/LIFE
+			o.listenToProcess(f[1], lines)
 		case "hung":
 			run.Hung = at
 		case "stop":
@@ -213,7 +219,7 @@ func Worker(args []string) int {
 	stamp := func() { writeStamp(stamps) }
 	stamp()
 	send := func(what, rest string) {
-		fmt.Fprintf(c, "%s %d%s\n", what, monotonic(), rest)
+		fmt.Fprintf(c, "%s %d%s\n", what, runreport.Now(), rest)
 	}
 	send("start", fmt.Sprintf(" %s %s %s %s %s", os.Getenv("MIW_KEY"), os.Getenv("MIW_TOKEN"), args[1], ownBoot(), filepath.Base(stamps.Name())))
 	alive := time.NewTicker(aliveEvery)
@@ -255,7 +261,7 @@ func Worker(args []string) int {
 // writeStamp writes the current time to f. The file belongs to the observer, so writeStamp
 // lifts the limit that the full-disk fault puts on the node's processes.
 func writeStamp(f *os.File) {
-	now := binary.LittleEndian.AppendUint64(nil, uint64(monotonic()))
+	now := binary.LittleEndian.AppendUint64(nil, uint64(runreport.Now()))
 	if _, err := f.WriteAt(now, 0); err != nil {
 		liftFileSizeLimit() // on failure the next call tries again
 		_, _ = f.WriteAt(now, 0)

@@ -47,7 +47,8 @@ type Processes struct {
 	r   *Recorder
 	obs *Observer
 
-	wrapper []string // the arguments before "start"
+	wrapper  []string // the arguments before "start"
+	bulkKeys int      // size of the bulk group
 
 	mu    sync.Mutex
 	procs map[string]*process // guarded by mu
@@ -212,6 +213,9 @@ func (p *Processes) Start(node string, _ bool) error {
 			return fmt.Errorf("start %s: %w", node, err)
 		}
 		args = append(args, "--group", path)
+	}
+	if p.bulkKeys > 0 {
+		args = append([]string{"torture", "keys", p.obs.l.Addr().String(), pr.proc(), bulkGroup, fmt.Sprint(p.bulkKeys)}, args...)
 	}
 	cmd := p.Command(node, slices.Concat([]string{p.s.Binary}, p.wrapper, args)...)
 	cmd.Env = append(cmd.Env, fmt.Sprintf("%s=%d", bootVariable, pr.boots))

@@ -88,6 +88,7 @@ func (h *harness) recordFinalState(ctx context.Context) {
 // measure records the resource use of the idle nodes. After the faults, it retries for a while
 // to let them release resources.
 func (h *harness) measure(ctx context.Context, when GaugeTime) {
+	h.awaitBalance(ctx)
 	var gauges []Gauge
 	for try := 0; ; try++ {
 		for _, n := range h.Nodes() {
@@ -110,6 +111,9 @@ func (h *harness) gauges(ctx context.Context, when GaugeTime) (all []Gauge) {
 	for _, n := range h.Nodes() {
 		if g, ok := h.gauge(ctx, n); ok {
 			g.When = when
+			if g.Goroutines > 0 {
+				g.Goroutines = max(0, g.Goroutines-goroutinesPerRun*h.obs.bulkRuns(n))
+			}
 			all = append(all, g)
 		}
 	}

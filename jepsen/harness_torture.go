@@ -23,6 +23,8 @@ type Torture struct {
 	// Plagues are the fault sets to inject. Faults that this machine or Binary does not
 	// support are skipped.
 	Plagues []FaultSet
+	// Keys is the size of an additional group whose work runs inside the nodes, or 0 for none.
+	Keys int
 	// Ephemeral starts the nodes with --ephemeral.
 	Ephemeral bool
 	// Network is NetworkNamespaces, NetworkLoopback, or "" to choose automatically.

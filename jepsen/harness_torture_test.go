@@ -297,16 +297,16 @@ func (x *tortureRunner) wrap(command string) string {
 }
 
 // TestProcessTorture_Hang ensures that the liveness check holds when a command hangs, and catches
-// a build that ignores the stall timeout.
+// a build that ignores the stall timeout. The run also covers --keys, whose work cannot hang.
 func TestProcessTorture_Hang(t *testing.T) {
 	t.Parallel()
 	x := newTortureRunner(t)
-	args := []string{"--nodes", "3", "--for", "5s", "--network", "loopback", "--ephemeral", "--nemesis", "hang", "--seed", "1", "--report"}
+	args := []string{"--nodes", "3", "--for", "5s", "--network", "loopback", "--ephemeral", "--keys", "30", "--nemesis", "hang", "--seed", "1", "--report"}
 	code, out, errOut := x.run(append(args, filepath.Join(t.TempDir(), "report"))...)
 	if code != 0 || !strings.Contains(out, "held    never silently idle") || !strings.Contains(out, " - hang ") {
 		t.Errorf("exit code %d, want 0 after a hang\n%s\n%s", code, out, errOut)
 	}
-	buggy := x.wrap(`[ "$1" = start ] && set -- "$@" --stall-timeout 1h`)
+	buggy := x.wrap(`[ "$2" = keys ] && set -- "$@" --stall-timeout 1h`)
 	code, out, errOut = x.run(append(args, filepath.Join(t.TempDir(), "report"), "--binary", buggy)...)
 	if code != 1 || !strings.Contains(errOut, "never silently idle (liveness)") {
 		t.Errorf("planted bug: exit code %d, want 1 and the name of the guarantee\n%s\n%s", code, out, errOut)

@@ -49,7 +49,7 @@ func FaultSets() []FaultSet {
 	return []FaultSet{
 		{"partition", "cut the network between nodes, in one or both directions", some("cut", "cut-link", "cut-outgoing", "cut-incoming", "cut-one-way", "cut-all", "isolate-leader")},
 		{"kill", "SIGKILL one node, two nodes, or every process of a node's host", append(some("crash", "crash-two"), crashHost)},
-		{"pause", "SIGSTOP a node for more or less than the session TTL", some("pause")},
+		{"pause", "SIGSTOP a node for up to 9s, often for only 0.5s to 3s", append(some("pause"), shortPause)},
 		{"restart", "stop a node gracefully and start it again", some(faultRestart)},
 		{"slow-network", "delay and drop packets", append(some("lossy"), slowNode)},
 		{"full-disk", "fill a node's disk, or make its writes fail", []Fault{fullDisk}},
@@ -151,6 +151,21 @@ func onMachine(do func(ctx context.Context, m Machines, s Step) error) func(cont
 		}
 		return do(ctx, m, s)
 	}
+}
+
+// A short pause makes a node's timers overdue, but usually leaves its session alive.
+const (
+	faultShortPause = "short-pause"
+	shortPauseMin   = 500 * time.Millisecond
+	shortPauseMax   = 3 * time.Second
+)
+
+var shortPause = Fault{
+	Name: faultShortPause, Needs: []Verb{VerbPause}, Weight: 10, Hits: hitsNode,
+	// Drawing another number would change the later steps of every seed.
+	Draw:   func(_ *rand.Rand, s *Step) { s.For = shortPauseMin + s.For%(shortPauseMax-shortPauseMin) },
+	Inject: func(_ context.Context, n *Nemesis, s Step) error { n.C.Pause(s.Node); return nil },
+	Heal:   func(_ context.Context, n *Nemesis, s Step) error { n.C.Resume(s.Node); return nil },
 }
 
 var crashHost = Fault{

@@ -52,9 +52,15 @@ func TestBalancedSchedule(t *testing.T) {
 			of[f.Name] = p.Name
 		}
 	}
+	if !slices.ContainsFunc(steps, func(s jepsen.Step) bool { return s.Fault == "short-pause" }) {
+		t.Error("no short pause")
+	}
 	seen := map[string]int{}
 	for _, s := range steps {
 		seen[of[s.Fault]]++
+		if s.Fault == "short-pause" && (s.For < 500*time.Millisecond || s.For > 3*time.Second) {
+			t.Errorf("%v: want 0.5s to 3s", s)
+		}
 		if s.At >= length || s.At+s.For > length+time.Second {
 			t.Errorf("%v lasts beyond %v", s, length)
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"time"
 )
 
@@ -31,7 +32,7 @@ func hangFaults() []Fault {
 				if !ok {
 					return errNoHangs
 				}
-				keys := n.R.h.Meta.Bounds.Wanted
+				keys := slices.DeleteFunc(slices.Clone(n.R.h.Meta.Bounds.Wanted), isBulkKey) // those have no stall timeout
 				c.Hang(keys[int(s.Amount*float64(len(keys)))], ignoresStop)
 				return nil
 			},

@@ -195,11 +195,36 @@ func (r *Report) text(w io.Writer) error {
 			fmt.Fprintf(w, "      %s\n", f)
 		}
 	}
+	if n := len(r.omittedKeys()); n > 0 {
+		fmt.Fprintf(w, "\n"+omittedNotice+"\n", n)
+	}
 	fmt.Fprint(w, "\nTimeline (seconds since the start; own = a client with its own session)\n")
 	for _, l := range r.timeline() {
 		fmt.Fprintf(w, "  %9.3f  %s\n", l.at.Seconds(), l.text)
 	}
 	return nil
+}
+
+const omittedNotice = "The timeline omits %d keys of group " + bulkGroup + ". All were checked, and are in " + historyFile + "."
+
+// omittedKeys returns the keys that the timelines leave out: those of the bulk group, except for
+// the first five and any that a violation names.
+func (r *Report) omittedKeys() map[string]bool {
+	omitted := map[string]bool{}
+	for _, key := range r.History.Meta.Bounds.Wanted {
+		if isBulkKey(key) {
+			omitted[key] = true
+		}
+	}
+	for i := range 5 {
+		delete(omitted, bulkKey(i))
+	}
+	for _, fault := range r.Faults() {
+		for word := range strings.FieldsSeq(fault) {
+			delete(omitted, strings.TrimSuffix(word, ":"))
+		}
+	}
+	return omitted
 }
 
 type timed struct {
@@ -209,7 +234,7 @@ type timed struct {
 
 // timeline returns the faults, notes, runs and events in time order.
 func (r *Report) timeline() []timed {
-	h := r.History
+	h, omitted := r.History, r.omittedKeys()
 	var all []timed
 	add := func(at time.Duration, format string, args ...any) {
 		all = append(all, timed{at, fmt.Sprintf(format, args...)})
@@ -224,6 +249,9 @@ func (r *Report) timeline() []timed {
 		add(n.At, "note   %s %s", n.Node, n.Text)
 	}
 	for _, run := range h.Runs {
+		if omitted[run.Key] {
+			continue
+		}
 		own := ""
 		if run.Own {
 			own = " own"
@@ -232,6 +260,9 @@ func (r *Report) timeline() []timed {
 		add(run.Stop, "stop   %s token %d in %s%s (%s)", run.Key, run.Token, run.Proc, own, run.End)
 	}
 	for _, e := range h.log() {
+		if omitted[e.Key] {
+			continue
+		}
 		add(e.At, "event  %d.%d %s %s token %d %s %s (seen by %s)", e.Revision, e.Position, e.Type, e.Key, e.Token, e.Reason, e.Instance, e.Reader)
 	}
 	slices.SortStableFunc(all, func(a, b timed) int { return int(min(max(a.at-b.at, -1), 1)) })

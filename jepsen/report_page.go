@@ -174,6 +174,10 @@ func (r *Report) page() page {
 		p.Gaps = append(p.Gaps, pageMeasureOf(m))
 	}
 	h.fill(&p.Data)
+	if omitted := r.omittedKeys(); len(omitted) > 0 {
+		p.Data.Keys = slices.DeleteFunc(p.Data.Keys, func(k pageKey) bool { return omitted[k.Name] })
+		p.Notices = append(p.Notices, fmt.Sprintf(omittedNotice, len(omitted)))
+	}
 	return p
 }
 

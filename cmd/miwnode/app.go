@@ -98,7 +98,7 @@ miwnode exec also returns the exit code of its command.`,
 	group("prove", bench.Command(), a.tortureCommand())
 	group("prepare", a.keygenCommand(), a.certCommand(), a.versionCommand(), a.completionCommand())
 	acceptDays(root)
-	group("run", server.Command(a.lookupEnv, a.environ)) // it parses its own durations, along with those of its file
+	group("run", server.Command(a.lookupEnv, a.environ, a.addWork)) // it parses its own durations, along with those of its file
 	root.SetHelpCommand(helpCommand())
 	root.SetHelpCommandGroupID("prepare")
 	root.SetVersionTemplate("{{.Version}}\n")

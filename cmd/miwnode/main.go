@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 )
 
@@ -25,6 +26,8 @@ type process struct {
 	stdout, stderr io.Writer
 	lookupEnv      func(string) (string, bool)
 	environ        []string
+
+	addWork func(*service.Service) error // see server.Command; set only by torture
 }
 
 // run runs one command line and returns its exit code.

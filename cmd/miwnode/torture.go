@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/jepsen"
 )
@@ -38,6 +39,9 @@ streams without gaps, and nothing left behind.
 --nemesis selects from these faults (default: all):
 
 ` + faultTable() + `
+--keys adds a group of that many keys, whose work runs inside the nodes. The pause
+fault then also stops nodes at the moment when they receive its grants.
+
 When run as root, each node gets its own network namespace and disk. Otherwise the
 nodes communicate over loopback through a proxy that cuts, delays and drops traffic.
 Faults that this machine or --binary does not support are reported and skipped. Only
@@ -49,11 +53,12 @@ and checks what was recorded; a second Ctrl-C exits immediately.`,
 		Example: `  miwnode torture
   miwnode torture --nodes 5 --for 2m --nemesis partition,kill,pause
   miwnode torture --nemesis replace,scale --ephemeral
+  miwnode torture --keys 2000 --for 10m
   miwnode torture --binary ./my-build/miwnode --seed 7
   miwnode torture --check miw-report-20260102-150405`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if check != "" {
-				for _, name := range []string{"nodes", "for", "nemesis", "seed", "report", "binary", "network", "ttl", "ephemeral"} {
+				for _, name := range []string{"nodes", "keys", "for", "nemesis", "seed", "report", "binary", "network", "ttl", "ephemeral"} {
 					if cmd.Flags().Changed(name) {
 						return cmdutil.UsageError(cmd, "--check cannot be combined with --%s: it checks an existing recording", name)
 					}
@@ -72,6 +77,7 @@ and checks what was recorded; a second Ctrl-C exits immediately.`,
 	}
 	f := cmd.Flags()
 	f.IntVar(&t.Nodes, "nodes", 3, "initial number of nodes")
+	f.IntVar(&t.Keys, "keys", 0, "size of an additional group whose work runs inside the nodes (default: none)")
 	f.DurationVar(&t.Length, "for", 2*time.Minute, "duration of fault injection, not counting startup, healing and checking")
 	f.StringSliceVar(&nemesis, "nemesis", nil, "comma-separated faults to inject (default: all)")
 	f.BoolVar(&t.Ephemeral, "ephemeral", false, "start the nodes with --ephemeral")
@@ -84,7 +90,7 @@ and checks what was recorded; a second Ctrl-C exits immediately.`,
 	_ = cmd.RegisterFlagCompletionFunc("nemesis", func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 		return jepsen.FaultSetNames(jepsen.FaultSets()), cobra.ShellCompDirectiveNoFileComp
 	})
-	cmd.AddCommand(tortureWorkerCommand(), a.tortureBusyCommand())
+	cmd.AddCommand(tortureWorkerCommand(), a.tortureBusyCommand(), a.tortureKeysCommand())
 	return cmd
 }
 
@@ -101,6 +107,8 @@ func checkTorture(cmd *cobra.Command, t *jepsen.Torture) error {
 	switch {
 	case t.Nodes < 2 || t.Nodes > maxTortureNodes:
 		return cmdutil.UsageError(cmd, "--nodes is %d: it must be from 2 to %d", t.Nodes, maxTortureNodes)
+	case t.Keys < 0 || t.Keys > fsm.MaxWorkloads:
+		return cmdutil.UsageError(cmd, "--keys is %d: it must be from 0 to %d", t.Keys, fsm.MaxWorkloads)
 	case t.Length < 5*time.Second || t.Length > 24*time.Hour:
 		return cmdutil.UsageError(cmd, "--for is %v: it must be from 5s to 24h", t.Length)
 	case t.TTL < 3*time.Second || t.TTL > time.Minute:

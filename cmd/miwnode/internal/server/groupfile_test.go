@@ -46,7 +46,7 @@ workloads:
 	}
 
 	var out strings.Builder
-	cmd := Command(func(string) (string, bool) { return "", false }, nil)
+	cmd := Command(func(string) (string, bool) { return "", false }, nil, nil)
 	cmd.SetArgs([]string{"--group", path, "--check-config", "--data-dir", filepath.Join(t.TempDir(), "data")})
 	cmd.SetOut(&out)
 	if err := cmd.Execute(); err != nil || !strings.Contains(out.String(), "valid") {

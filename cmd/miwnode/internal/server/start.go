@@ -24,8 +24,8 @@ import (
 )
 
 // Command returns the start command, which reads its environment with lookupEnv and looks for
-// misspelt variables in environ.
-func Command(lookupEnv func(string) (string, bool), environ []string) *cobra.Command {
+// misspelt variables in environ. If addWork is not nil, it is called before the node runs.
+func Command(lookupEnv func(string) (string, bool), environ []string, addWork func(*service.Service) error) *cobra.Command {
 	var file stringFlag
 	var printConfig, checkConfig bool
 	cmd := &cobra.Command{
@@ -140,7 +140,7 @@ access that is left open.`,
 			}
 			q := cmdutil.NotifySignals(os.Interrupt, syscall.SIGTERM) // from here on, these signals do not kill the process
 			defer q.Stop()
-			err = runNode(cmd.Context(), cfg, r, q.C)
+			err = runNode(cmd.Context(), cfg, r, q.C, addWork)
 			if errors.Is(err, node.ErrRejoin) {
 				return service.Restart(err, r.log, q.C)
 			}
@@ -156,7 +156,7 @@ access that is left open.`,
 
 // runNode runs a node with its API, singletons, groups, schedules and workers until a signal
 // arrives or the node fails. The process is expected to exit or restart when it returns.
-func runNode(ctx context.Context, cfg startConfig, r *reloader, signals <-chan os.Signal) error {
+func runNode(ctx context.Context, cfg startConfig, r *reloader, signals <-chan os.Signal, addWork func(*service.Service) error) error {
 	asynclog.CatchSIGPIPE()
 	defer asynclog.Flush(cfg.Logger)
 	if err := cfg.checkGuard(); err != nil {
@@ -184,6 +184,11 @@ func runNode(ctx context.Context, cfg startConfig, r *reloader, signals <-chan o
 	}
 	if err := setCrontabs(svc, cfg.crontabs, cfg); err != nil {
 		return err
+	}
+	if addWork != nil {
+		if err := addWork(svc); err != nil {
+			return err
+		}
 	}
 	if !cfg.NoWorkers {
 		wasm, err := wasmrt.New(wasmrt.Config{})

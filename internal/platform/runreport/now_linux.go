@@ -1,4 +1,4 @@
-package jepsen
+package runreport
 
 import (
 	"time"
@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// monotonic reads the clock that all processes of a machine share.
-func monotonic() time.Duration {
+// Now reads the clock that all processes of a machine share.
+func Now() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &ts); err != nil {
 		panic("clock_gettime(CLOCK_MONOTONIC): " + err.Error()) // cannot fail on Linux
