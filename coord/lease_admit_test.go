@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime/debug"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -190,6 +191,22 @@ func TestAdmit_StoppedCoordinatorLeavesNoGrant(t *testing.T) {
 		stop()
 		if l, ok := a.View().Lease("g/x"); ok && l.State == fsm.Held {
 			t.Error("the grant can still start work")
+		}
+	})
+}
+
+// Ensures that work does not count as failed if admit is the first to notice a lost session.
+func TestAdmit_LostSessionIsNoFailure(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		a := &lateInstance{Instance: w.Join("a")} // never signals the end of its session
+		gc := &grantChecker{t: t, w: w}
+		_, stop := gc.join(a, 0, "x")
+		settle()
+		a.Cut()
+		time.Sleep(20 * time.Second)
+		stop()
+		if log := gc.log.String(); strings.Contains(log, "run failed") || !strings.Contains(log, "lease lost") {
+			t.Errorf("want a lost lease and no failure, got:\n%s", log)
 		}
 	})
 }
