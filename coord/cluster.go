@@ -15,8 +15,8 @@ import (
 // pointer, because users of the same Cluster share its watches. T, M and S are defined in the
 // package documentation.
 //
-// A type that wraps a node should also forward its HeldUp method. Without it, a process that was
-// paused beyond its lease exits as soon as it resumes; see StuckConfig.WhenLost.
+// A type that wraps a node should also forward its HeldUp method. Without it, only the part of a
+// pause that delays the cancellation counts for StuckConfig.WhenLost.
 type Cluster interface {
 	// InstanceID identifies the instance that work is assigned to: host:pid:uuid.
 	InstanceID() string

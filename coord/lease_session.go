@@ -247,11 +247,15 @@ func (s *session) revokedUntil(revision uint64) time.Time {
 	return revokedUntil(s.samples, revision)
 }
 
-// overdue reports whether the session's work should have been cancelled some time ago.
-func (s *session) overdue() bool {
+// overdue returns how long ago the session's work should have been cancelled, or 0 if that is
+// within ordinary scheduling.
+func (s *session) overdue() time.Duration {
 	s.monitor.mu.Lock()
 	defer s.monitor.mu.Unlock()
-	return !s.endsAt.IsZero() && time.Since(s.endsAt) > s.monitor.running.tolerance
+	if late := time.Since(s.endsAt); !s.endsAt.IsZero() && late > s.monitor.running.tolerance {
+		return late
+	}
+	return 0
 }
 
 // registerGroup registers a Coordinator of the group. It returns false if one is already

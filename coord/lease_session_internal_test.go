@@ -23,10 +23,10 @@ func TestSession_RenewedBetweenSamplesIsNotOverdue(t *testing.T) {
 		s.readValidity()
 		c.until = c.until.Add(5 * time.Second)
 		s.monitor.mu.Unlock()
-		if time.Sleep(2 * time.Second); s.overdue() {
+		if time.Sleep(2 * time.Second); s.overdue() > 0 {
 			t.Error("overdue while it is valid")
 		}
-		if time.Sleep(5 * time.Second); !s.overdue() {
+		if time.Sleep(5 * time.Second); s.overdue() == 0 {
 			t.Error("not overdue a second after its end")
 		}
 	})

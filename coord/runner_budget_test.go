@@ -108,3 +108,22 @@ func TestRunner_StopBudget(t *testing.T) {
 		}
 	}
 }
+
+// Ensures that work survives a long pause behind a wrapper that hides the node's HeldUp method.
+func TestRunner_PauseBehindWrapper(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		a := &lateInstance{Instance: w.Join("a"), ending: make(chan struct{}), ended: make(chan struct{})}
+		ra := run(t, coord.NewRunner(struct{ coord.Cluster }{a}, "k", func(ctx context.Context, _ *coord.Lease) error {
+			<-ctx.Done()
+			time.Sleep(900 * time.Millisecond)
+			return nil
+		}, func(cfg *coord.RunnerConfig) { cfg.Stuck.Exit = func(int) { t.Error("the process exited") } }))
+		synctest.Wait()
+		a.Cut()
+		time.Sleep(13 * time.Second)
+		close(a.ending)
+		close(a.ended)
+		equal(t, ra.stop(), nil, "Run")
+		equal(t, ra.r.Status().Runs, 1, "runs")
+	})
+}

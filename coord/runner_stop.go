@@ -61,7 +61,7 @@ type stopState struct {
 	isLost      bool // another process may get the key without a release by this one
 	forced      bool
 	toldLate    bool          // a pause or starvation delayed the cancellation
-	heldUp      time.Duration // the longest pause that the node reported to cancelRun or forceStop
+	heldUp      time.Duration // the longest pause that cancelRun or forceStop has seen
 	stalled     *stalledRun   // nil unless the run has stalled
 	// lateStall is a stall during the kill timeout. It counts only if the run outlasts that.
 	lateStall *stalledRun
@@ -329,7 +329,11 @@ func (sc *stopController) cancelRun(cause error) {
 	sc.drain, sc.halt, sc.handoverWait = nil, nil, handoverWait{}
 	sc.lease.cancel(cause)
 	sc.stopBudget = sc.monitor.startBudget(stopBudgetOf(sc.monitor.c))
-	sc.state.toldLate, sc.state.heldUp = sc.lease.grant.session.overdue(), heldUp(sc.monitor.c)
+	late := sc.lease.grant.session.overdue()
+	sc.state.toldLate, sc.state.heldUp = late > 0, late
+	if c, ok := sc.monitor.c.(pauseReporter); ok {
+		sc.state.heldUp = c.HeldUp()
+	}
 	sc.stuckAfter(sc.killTimeout + sc.on.killMargin())
 	sc.on.cancelled(cause)
 }
@@ -492,21 +496,25 @@ const exitTimers = 8
 
 // exit exits the process, after at most reportTimeout for report and the log.
 func (sc *stopController) exit(report func()) {
-	line := sc.stuckRun().exitMessage()
-	var reported sync.WaitGroup
-	reported.Go(func() {
+	log := func() {
 		asynclog.Within(reportTimeout, func() {
 			report()
 			asynclog.Wait(sc.log, reportTimeout)
 		})
-	})
-	if sc.stuck.stderr != nil { // Exit is os.Exit, which may be called twice
-		for i := range time.Duration(exitTimers) {
-			defer time.AfterFunc(reportTimeout+i*reportTimeout/2, func() { sc.stuck.Exit(ExitCode) }).Stop()
-		}
-		fmt.Fprintln(sc.stuck.stderr, line) // without a logger the process would otherwise exit silently
 	}
-	reported.Wait()
+	if sc.stuck.stderr == nil { // Exit is the application's, and must be called only once
+		log()
+		sc.stuck.Exit(ExitCode)
+		return
+	}
+	line := sc.stuckRun().exitMessage()
+	var logged sync.WaitGroup
+	logged.Go(log)
+	for i := range time.Duration(exitTimers) {
+		defer time.AfterFunc(reportTimeout+i*reportTimeout/2, func() { sc.stuck.Exit(ExitCode) }).Stop()
+	}
+	fmt.Fprintln(sc.stuck.stderr, line) // without a logger the process would otherwise exit silently
+	logged.Wait()
 	sc.stuck.Exit(ExitCode)
 }
 
