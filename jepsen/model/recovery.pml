@@ -39,10 +39,10 @@
 #define HIDDEN 0                         /* nodes that may be unlisted and keep running: the declaration is false */
 #endif
 #ifndef OLDER
-#define OLDER 0                          /* members without the setting, which serve after a start without any check */
+#define OLDER 0                          /* members without the setting, which raise no tokens after a start */
 #endif
-#ifndef RENEWS
-#define RENEWS 0                         /* whether rule 16 applies */
+#ifndef MISSES
+#define MISSES 0                         /* the successors that a replaced node may fail to reach: the assumption is false */
 #endif
 #ifndef NET
 #define NET LOSSY                        /* the network at the start */
@@ -62,14 +62,16 @@ mtype = {
   WHOLE,                                 /* every running node responds */
   FILTERED,                              /* LOSSY, and the name lists no node that fails its probes */
 
+  STOPPED, RUNNING,                      /* values of MISSES */
+
   TWO_OWNERS, LOWER_TOKEN, TWO_RECOVERIES, LOG_LOST, NEEDLESS, STATE_LOST, OLD_GRANTS,
   RECOVERY, SECOND_RECOVERY, RESUMPTION, GIVING_WAY, RENEWAL,
 
   NO_LOOKUP, NO_SELF, NO_RESPONSE, NO_SAME_ANSWER, NO_LEADER_CHECK, NO_SILENCE, NO_MINORITY, NO_REPLACEMENT, NO_COVERAGE,
   NO_WAIT, NO_RESTART, NO_PROMISES, VOLATILE, REPORT_FIRST, NO_ABORT, NO_SECOND_POLL, ATTEMPT_WAITS, ANY_RELEASE, EARLY_TIMEOUT,
   ADOPT_DISCARDS, ORPHAN_DISCARDS, EARLY_BAR, NO_FLOOR, JOIN_ENDS, PROVISIONAL_WINS, NO_GIVING_WAY, ANY_EARLIER,
-  START_CONFIRMED, PROMISER_CONFIRMED, RELEASE_CONFIRMS, PEER_UNLISTED, SKIP_SILENT, ANY_ANSWER,
-  IGNORE_PROMISES, LATER_ONLY, IGNORE_LATER, NO_RETURN_BAR, NO_RETURN_WAIT, NO_RETURN_FLOOR, ANY_GENERATION, SAME_GENERATION
+  START_CONFIRMED, PROMISER_CONFIRMED, RELEASE_CONFIRMS, NO_POLL, WAITS_CONTINUE, IGNORE_PROMISES, NO_RETURN_FLOOR,
+  FORGETS, SKIP_SILENT, ANY_ANSWER, NO_RETURN_WAIT, SAME_GENERATION
 };
 
 mtype net = NET;
@@ -85,6 +87,7 @@ byte voters = VOTERS;                    /* a recovered generation has one voter
 byte confirmed = 7;                      /* volatile: nodes that have served or been served since their start and their last promise */
 byte waited, timedOut;                   /* volatile: nodes for which the conditions have held, or the initiator is gone, for D */
 byte cleared;                            /* volatile: nodes whose answer has not changed for D */
+byte outdated;                           /* durable: nodes that have seen a generation later than their own */
 
 #define OPEN 0
 #define ABANDONED G
@@ -93,15 +96,15 @@ byte outcome[N];                         /* of the promised attempt: OPEN, ABAND
 byte survivors[N], todo[N], polled;      /* volatile: an initiator's attempt */
 byte returning;                          /* volatile: initiators under rule 16 */
 
-byte gens = 1, number[G + 1];            /* two generations can have the same number */
+byte gens = 1, number[G + 1];            /* generations are ordered by the wall clock */
 bool bar[G];                             /* a generation must serve for a tick before it grants */
 byte grantedIn[G];                       /* as granted, in its leader's state */
-bool intact = true;                      /* no member has left generation 0 */
 
 /* Ghost variables. */
 byte holders;                            /* generations with a valid lease, which may outlive all their nodes */
 byte below[G], overtaken;                /* generations whose token counter is below that of g, or below a granted token */
-byte newest;                             /* the latest generation that has granted, with RENEWS */
+byte newest;                             /* the latest generation that has granted */
+byte replaced;                           /* unconfirmed nodes that have started after being unlisted */
 byte had[N];                             /* the log that a node must still have */
 bool quorumLost;                         /* generation 0 has at some time had no running majority */
 
@@ -110,7 +113,8 @@ byte nodes[G + 1];                       /* the running nodes of a generation */
 byte leaders;                            /* nodes that can win an election */
 byte met, deserted;                      /* nodes for which the conditions hold, or the initiator is gone */
 byte best;                               /* nodes that see no better log */
-byte vouched, unopposed;                 /* unconfirmed leaders that satisfy rule 13, or rule 14 */
+byte behind, opposed;                    /* nodes beside a running one of a later generation, or beside any objection of rule 13 */
+byte unopposed;                          /* unconfirmed leaders whose poll satisfies rule 15 */
 byte yielding, superseded;               /* nodes that may restart empty for an earlier, or a later generation */
 
 hidden byte i, j, seen, set, ok, same;
@@ -123,7 +127,7 @@ mtype found;
 #define ELECTABLE(set) ((set) & voters & (MAJORITY(set) -> up : up & ~nodes[0]))
 #define SERVES(g) (leaders & confirmed & nodes[g])
 #define NUMBER(n) number[gen[n]]
-#define LATER(a, b) (NUMBER(a) * G + gen[a] > NUMBER(b) * G + gen[b])
+#define VOUCHED(n) (confirmed & nodes[gen[n]])
 #define INITIATES(n) (survivors[n] != 0)
 
 inline lookUp(n) {
@@ -141,21 +145,20 @@ inline survey() {
   ADD(i, best);
   ADD(i, unopposed);
   EACH(j, N) {
+    ok = IN(j, promised) && (outcome[j] == OPEN || outcome[j] != gen[i]) && RULE(IGNORE_PROMISES) &&      /* 13 */
+      !(IN(i, returning) && initiator[j] == i && outcome[j] == OPEN) ||
+      NUMBER(j) > NUMBER(i) || gen[j] != gen[i] && IN(j, confirmed);
     if
     :: IN(j, seen & view[i]) ->
       same = same && view[j] == view[i];
       best = best & ~((last[j] > last[i] || last[j] == last[i] && j < i) << i);
-      ok = IN(j, promised) && (outcome[j] == OPEN || outcome[j] != gen[i]) && RULE(IGNORE_PROMISES) &&    /* 14 */
-        !(IN(i, returning) && initiator[j] == i && outcome[j] == OPEN) ||
-        LATER(j, i) && RULE(IGNORE_LATER) ||
-        gen[j] != gen[i] && IN(j, confirmed) && RULE(LATER_ONLY);
       unopposed = unopposed & ~((ok && RULE(SKIP_SILENT)) << i)
     :: else
     fi;
     if
     :: IN(j, up) ->
-      ok = IN(j, confirmed) && gen[j] == gen[i] && (IN(i, view[j]) || !RULE(PEER_UNLISTED));              /* 13 */
-      vouched = vouched | ok << i;
+      opposed = opposed | ok << i;
+      behind = behind | (NUMBER(j) > NUMBER(i)) << i;
       ok = IN(j, leaders) && NUMBER(j) < NUMBER(i) && granted[i] < NUMBER(i) &&                           /* 11 */
         (NUMBER(j) >= granted[i] || !RULE(ANY_EARLIER)) && RULE(NO_GIVING_WAY);
       yielding = yielding | ok << i;
@@ -165,7 +168,7 @@ inline survey() {
     :: else
     fi
   }
-  ok = WITHIN(view[i], up) && (IN(i, view[i]) && same || !RULE(ANY_ANSWER));                              /* 14 */
+  ok = WITHIN(view[i], up) && (IN(i, view[i]) && same || !RULE(ANY_ANSWER));                              /* 15 */
   unopposed = unopposed & ~(!ok << i);
 
   /* Without C2, the voters may be listed and cut off. */
@@ -193,7 +196,7 @@ inline derive() {
   }
   leaders = ELECTABLE(~promised);
   quorumLost = quorumLost || !MAJORITY(up);
-  met = 0; deserted = 0; best = 0; vouched = 0; unopposed = 0; yielding = 0; superseded = 0;
+  met = 0; deserted = 0; best = 0; behind = 0; opposed = 0; unopposed = 0; yielding = 0; superseded = 0;
   EACH(i, N) {
     if
     :: IN(i, up & ~nodes[EMPTY]) -> survey()
@@ -201,7 +204,8 @@ inline derive() {
     fi
   }
   waited = waited & (RULE(NO_RESTART) -> met : up);                                                       /* 1 */
-  unopposed = unopposed & (leaders | returning) & ~confirmed; vouched = vouched & leaders & ~confirmed;
+  unopposed = unopposed & (leaders | returning) & ~confirmed;
+  replaced = replaced & ~confirmed & ~nodes[EMPTY];
   timedOut = timedOut & deserted; cleared = cleared & up
 }
 
@@ -231,7 +235,7 @@ inline stop(n) {
   DEL(n, up); DEL(n, draining); DEL(n, confirmed)
 }
 
-inline move(n, g) { intact = intact && gen[n] != 0; gen[n] = g; DEL(n, voters); DEL(n, confirmed); release(n) }
+inline move(n, g) { gen[n] = g; DEL(n, outdated); DEL(n, voters); DEL(n, confirmed); release(n) }
 
 inline discard(n) { finish(n, ABANDONED); move(n, EMPTY); last[n] = 0; had[n] = 0; granted[n] = 0 }
 
@@ -240,6 +244,15 @@ inline raiseFloor(g) {
   below[g] = BIT(gens) - 1;
   EACH(j, G) { DEL(g, below[j]) }
   DEL(g, overtaken)
+}
+
+/* resume lets a leader serve in its generation. A confirmed member vouches for its tokens. */
+inline resume(n) {
+  if
+  :: !VOUCHED(n) && !IN(n, OLDER) && RULE(NO_RETURN_FLOOR) -> raiseFloor(gen[n])                          /* 14 */
+  :: else
+  fi;
+  ADD(n, confirmed)
 }
 
 /* One tick is D, the drain time, the longest TTL, the bar and the longest lag of a DNS answer. */
@@ -265,15 +278,8 @@ inline commit(n) {
   REACH(RENEWAL, IN(n, returning) && gens > 1);
   NEVER(NEEDLESS, !quorumLost && NET != HEALS && !IN(n, returning));
   NEVER(TWO_RECOVERIES, (SERVES(1) & ~draining) && !IN(n, draining));
-  EACH(i, N) {
-    if
-    :: IN(i, survivors[n]) ->
-      NEVER(LOG_LOST, had[i] > last[n] && !IN(n, draining));
-      number[gens] = (NUMBER(i) >= number[gens] -> NUMBER(i) + 1 : number[gens])
-    :: else
-    fi
-  }
-  number[gens] = (RENEWS -> gens + 1 : number[gens]); /* rule 16 relies on the order of the wall clock */
+  EACH(i, N) { NEVER(LOG_LOST, IN(i, survivors[n]) && had[i] > last[n] && !IN(n, draining)) }
+  number[gens] = gens + 1;
   finish(n, gens); move(n, gens); gens++;
   ADD(n, voters); ADD(n, confirmed);
   last[n] = 2 * NUMBER(n); had[n] = last[n]; grantedIn[gen[n]] = granted[n];
@@ -286,8 +292,10 @@ inline commit(n) {
 
 #define me _pid
 #define MY(set) IN(me, set)
-#define MEMBERS_RESPOND (gen[me] == 0 -> intact && WITHIN(MEMBERS, up & view[me]) : !RULE(ANY_GENERATION))
-#define MEMBERS (7 | (gen[3] == 0) << 3)
+#define WAS_REPLACED (replaced & nodes[gen[me]] || MISSES)
+#define RESUMES (MY(leaders & ~confirmed) && (!MY(outdated) || VOUCHED(me) || !RULE(FORGETS)))            /* 15 */
+/* The assumption: if a later generation exists, a replaced leader sees it or has seen it. */
+#define REACHES (gen[me] == gens - 1 || MY(behind | outdated) || MISSES)
 #define ASKS(n) (IN(me, todo[n] & up & ~promised) && !(IN(n, returning) && MY(confirmed)))
 #define ADMITS(g) (MY(nodes[EMPTY] & JOINS) && SERVES(g))
 
@@ -315,9 +323,10 @@ active [N] proctype node() {
     :: d_step { view[me] != listed -> lookUp(me) }
     :: MY((RETURNS | REPLACED) & ~up) && starts < STARTS ->
       if
-      :: MY(RETURNS) -> confirmed = confirmed | (MY(OLDER) || !RULE(START_CONFIRMED)) << me               /* 12 */
+      :: MY(RETURNS) -> confirmed = confirmed | !RULE(START_CONFIRMED) << me                              /* 12 */
       :: d_step { MY(REPLACED) -> discard(me) }
       fi;
+      replaced = replaced | ~listed & BIT(me);
       starts++; ADD(me, up); ADD(me, listed)
 
     /* Raft and leases. */
@@ -340,11 +349,11 @@ active [N] proctype node() {
         NEVER(TWO_OWNERS, !WITHIN(holders, BIT(k)));
         NEVER(LOWER_TOKEN, IN(k, overtaken));
         NEVER(OLD_GRANTS, k < newest);
-        newest = RENEWS * k;
+        newest = k;
         ADD(k, holders); overtaken = overtaken | below[k];
         grantedIn[k] = number[k]; granted[me] = number[k];
         REACH(RECOVERY, k == 1);
-        REACH(RESUMPTION, k == 0 && below[0] && gens > 1)
+        REACH(RESUMPTION, k == 0 && quorumLost && !WITHIN(listed, up))
       }
 
     /* The initiator. */
@@ -394,18 +403,15 @@ active [N] proctype node() {
       }
 
     /* A leader that is not confirmed. */
-    :: MY(vouched) || MY(unopposed & leaders) && MEMBERS_RESPOND ->                                       /* 13, 15 */
-      ADD(me, confirmed)
-    :: d_step { MY((RULE(NO_RETURN_WAIT) -> cleared & unopposed : unopposed)) && !MEMBERS_RESPOND &&     /* 14, 15 */
-          MY(leaders) && (!RENEWS || !RULE(SAME_GENERATION)) ->
-        ADD(me, confirmed);
-        bar[gen[me]] = bar[gen[me]] || RULE(NO_RETURN_BAR);
-        if
-        :: RULE(NO_RETURN_FLOOR) -> raiseFloor(gen[me])
-        :: else
-        fi
+    :: MY(leaders & behind & ~confirmed & ~outdated) -> ADD(me, outdated)                                 /* 15 */
+    :: d_step { RESUMES && (!WAS_REPLACED || MISSES == RUNNING || !RULE(NO_POLL)) -> resume(me) } /* every address is silent */
+    :: d_step { RESUMES && WAS_REPLACED && REACHES && !MY(opposed) ->                                     /* 13 */
+        waited = (RULE(WAITS_CONTINUE) -> 0 : waited);
+        resume(me)
       }
-    :: d_step { RENEWS && MY(cleared & unopposed & leaders) && gens < G ->                                /* 16 */
+    :: d_step { MY(outdated & cleared & unopposed & leaders) && !RULE(SAME_GENERATION) -> resume(me); bar[gen[me]] = true }
+    :: d_step { MY(outdated & unopposed & leaders) && gens < G && (MY(cleared) || !RULE(NO_RETURN_WAIT)) -> /* 15, 16 */
+        ADD(me, cleared);
         promise(me, me); ADD(me, returning);
         survivors[me] = view[me] & nodes[gen[me]]; todo[me] = survivors[me] & ~BIT(me)
       }

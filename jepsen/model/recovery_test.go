@@ -13,24 +13,39 @@ const (
 	threeVoters = "VOTERS=7 STOPS=7 RETURNS=3"
 	replacement = "STOPS=3 RETURNS=1 REPLACED=2 JOINS=8"
 	olderVoters = threeVoters + " OLDER=3"
-	renews      = " RENEWS=1"
 
 	// In these the declaration is false.
 	healsInTime   = "VOTERS=7 HIDDEN=3 NET=HEALS JOINS=15"
 	leaderHeard   = "VOTERS=7 HIDDEN=3 NET=ONE_WAY"
 	votersRespond = "VOTERS=7 HIDDEN=3 NET=WHOLE"
 	filteredName  = "VOTERS=7 HIDDEN=7 NET=FILTERED"
+
+	// These let replaced nodes return without reaching their successors.
+	missesStopped = " MISSES=STOPPED"
+	missesRunning = " MISSES=RUNNING"
 )
 
 // Ensures that no failure occurs in any state of any scenario.
 func TestRecovery_AllRules(t *testing.T) {
 	for _, scenario := range []string{
 		staleDNS, anyCrash, lateEntries, threeVoters, replacement, olderVoters,
-		staleDNS + renews, anyCrash + renews, threeVoters + renews, replacement + renews,
 		healsInTime, leaderHeard, votersRespond, filteredName,
 	} {
 		t.Run(scenario, func(t *testing.T) {
 			holds(t, recovery.check(t, "-O0", define(scenario)...))
+		})
+	}
+}
+
+// Ensures that the assumption on replaced nodes is needed, and that tokens grow without it if the
+// successors have stopped.
+func TestRecovery_UnreachedSuccessors(t *testing.T) {
+	for _, scenario := range []string{threeVoters + missesStopped, threeVoters + missesRunning} {
+		t.Run(scenario, func(t *testing.T) { finds(t, "TWO_OWNERS", scenario) })
+	}
+	for _, scenario := range []string{anyCrash, threeVoters, olderVoters} {
+		t.Run("tokens "+scenario, func(t *testing.T) {
+			holds(t, recovery.check(t, "-O0", define(scenario+missesStopped+" FIND=LOWER_TOKEN")...))
 		})
 	}
 }
@@ -41,7 +56,7 @@ func TestRecovery_Reachable(t *testing.T) {
 		{"RECOVERY", threeVoters},
 		{"SECOND_RECOVERY", lateEntries},
 		{"RESUMPTION", threeVoters},
-		{"RENEWAL", anyCrash + renews},
+		{"RENEWAL", anyCrash},
 		{"GIVING_WAY", healsInTime},
 	} {
 		t.Run(r.event, func(t *testing.T) { finds(t, r.event, r.scenario) })
@@ -53,20 +68,17 @@ func TestRecovery_RuleDropped(t *testing.T) {
 	for _, d := range []struct{ rule, drop, scenario, failure string }{
 		{"C1", "NO_LOOKUP", staleDNS, "TWO_OWNERS"},
 		{"C2", "NO_RESPONSE", staleDNS, "NEEDLESS"},
-		{"C2", "NO_SAME_ANSWER", staleDNS, "TWO_OWNERS"},
 		{"C3", "NO_LEADER_CHECK", leaderHeard, "NEEDLESS"},
 		{"C4", "NO_SILENCE", votersRespond, "NEEDLESS"},
 		{"C5", "NO_MINORITY", threeVoters, "NEEDLESS"},
 		{"C6", "NO_REPLACEMENT", filteredName, "TWO_OWNERS"},
-		{"C7", "NO_COVERAGE", olderVoters, "TWO_OWNERS"},
+		{"C7", "NO_COVERAGE", olderVoters + missesStopped, "LOWER_TOKEN"},
 		{"1", "NO_WAIT", staleDNS, "TWO_OWNERS"},
 		{"1", "NO_RESTART", staleDNS, "TWO_OWNERS"},
 		{"2", "NO_PROMISES", lateEntries, "TWO_RECOVERIES"},
 		{"3", "VOLATILE", lateEntries, "LOG_LOST"},
 		{"4", "REPORT_FIRST", lateEntries, "LOG_LOST"},
 		{"4", "NO_ABORT", lateEntries, "LOG_LOST"},
-		{"5", "NO_SECOND_POLL", staleDNS, "TWO_OWNERS"},
-		{"5", "ATTEMPT_WAITS", replacement, "TWO_OWNERS"},
 		{"6", "ANY_RELEASE", lateEntries, "LOG_LOST"},
 		{"7", "ADOPT_DISCARDS", lateEntries, "LOG_LOST"},
 		{"7", "ORPHAN_DISCARDS", lateEntries, "LOG_LOST"},
@@ -77,18 +89,16 @@ func TestRecovery_RuleDropped(t *testing.T) {
 		{"11", "NO_GIVING_WAY", healsInTime, "TWO_OWNERS"},
 		{"11", "ANY_EARLIER", anyCrash, "STATE_LOST"},
 		{"12", "START_CONFIRMED", threeVoters, "TWO_OWNERS"},
-		{"12", "PROMISER_CONFIRMED", staleDNS, "TWO_OWNERS"},
-		{"12", "RELEASE_CONFIRMS", replacement, "TWO_OWNERS"},
-		{"13", "PEER_UNLISTED", staleDNS, "TWO_OWNERS"},
-		{"14", "SKIP_SILENT", threeVoters, "TWO_OWNERS"},
-		{"14", "ANY_ANSWER", staleDNS, "TWO_OWNERS"},
-		{"14", "IGNORE_PROMISES", staleDNS, "TWO_OWNERS"},
-		{"14", "LATER_ONLY", anyCrash, "TWO_OWNERS"},
+		{"12", "PROMISER_CONFIRMED", replacement, "OLD_GRANTS"},
+		{"12", "RELEASE_CONFIRMS", replacement, "OLD_GRANTS"},
+		{"13", "NO_POLL", threeVoters, "TWO_OWNERS"},
+		{"13", "WAITS_CONTINUE", staleDNS, "TWO_OWNERS"},
+		{"13", "IGNORE_PROMISES", staleDNS, "TWO_OWNERS"},
+		{"14", "NO_RETURN_FLOOR", threeVoters + missesStopped, "LOWER_TOKEN"},
+		{"15", "FORGETS", threeVoters, "TWO_OWNERS"},
+		{"15", "SKIP_SILENT", threeVoters, "TWO_OWNERS"},
 		{"15", "NO_RETURN_WAIT", anyCrash, "TWO_OWNERS"},
-		{"15", "NO_RETURN_BAR", anyCrash, "TWO_OWNERS"},
-		{"15", "NO_RETURN_FLOOR", anyCrash, "LOWER_TOKEN"},
-		{"15", "ANY_GENERATION", threeVoters, "TWO_OWNERS"},
-		{"16", "SAME_GENERATION", anyCrash + renews, "OLD_GRANTS"},
+		{"16", "SAME_GENERATION", anyCrash, "OLD_GRANTS"},
 	} {
 		t.Run("rule "+d.rule+" "+d.drop, func(t *testing.T) { finds(t, d.failure, d.scenario+" DROP="+d.drop) })
 	}
@@ -98,8 +108,11 @@ func TestRecovery_RuleDropped(t *testing.T) {
 func TestRecovery_RuleNotNeeded(t *testing.T) {
 	for _, d := range []struct{ drop, scenario string }{
 		{"NO_SELF", staleDNS},
+		{"NO_SAME_ANSWER", staleDNS},
+		{"ANY_ANSWER", staleDNS},
+		{"NO_SECOND_POLL", staleDNS},
+		{"ATTEMPT_WAITS", replacement},
 		{"EARLY_TIMEOUT", lateEntries},
-		{"IGNORE_LATER", threeVoters},
 	} {
 		t.Run(d.drop, func(t *testing.T) {
 			holds(t, recovery.check(t, "-O0", define(d.scenario+" DROP="+d.drop)...))
