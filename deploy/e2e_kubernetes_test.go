@@ -135,8 +135,7 @@ func testCrash(n *namespace) {
 	n.step("kill 1", 3, signalPods(n.victims(1), "SIGKILL"))
 	n.step("lose 1", 3, losePods(n.victims(1)))
 	n.step("kill 3", 3, signalPods(n.victims(3), "SIGKILL"))
-	// If the kubelet is slow to restart them, the pods of the Deployment begin a new generation with their state.
-	if now := n.clusterID(); now != cluster && (n.persistent() || !strings.HasPrefix(now, cluster+".2.")) {
+	if now := n.clusterID(); now != cluster {
 		n.t.Errorf("cluster %s has replaced %s", now, cluster)
 	}
 	n.step("lose 3", 3, losePods(n.victims(3)))

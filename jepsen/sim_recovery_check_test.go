@@ -65,7 +65,7 @@ type blockRecord struct {
 type outageRecord struct {
 	healed, resumed, end time.Duration
 	unsettled            string           // why the replicas were not one working cluster at end
-	lost                 bool             // a replica was unlisted, or all were down and cannot rule that out
+	lost                 bool             // a replica was unlisted
 	unreplaced           bool             // the quorum was lost, and every new replica had already been ready
 	newClusters          int              // new generations count too
 	survivors            []*processRecord // those that must still run at end

@@ -35,6 +35,7 @@ type recoverySim struct {
 	listings dnsModel
 	cut      map[[2]*recoveryPod]bool
 	progress map[string]*clusterProgress // by cluster ID
+	latest   string                      // the ID of the cluster or generation that began last
 	records  recoveryHistory
 }
 
@@ -50,6 +51,9 @@ type recoveryPod struct {
 	applied  timedCheckpoint // the newest that it had while ready; zero once it is unlisted
 	hadState bool            // applied has been set
 	block    *blockRecord    // of its last lookup
+
+	lastCluster string // the last cluster ID that it had
+	replacedIn  string // its cluster when it was unlisted; see deleteUnreachingReturners
 }
 
 func newRecoverySim(t *testing.T, cfg recoveryConfig) *recoverySim {
@@ -209,6 +213,7 @@ func (s *recoverySim) poll() {
 			s.notef("%s waits: %s", p.process.name, is.RecoveryWait)
 		}
 		if is.ClusterID != "" {
+			p.lastCluster = is.ClusterID
 			s.progressOf(is.ClusterID)
 		}
 		if r := is.LastRecovery; r.NodeID != "" {

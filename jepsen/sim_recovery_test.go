@@ -25,6 +25,8 @@ var recoveryFloors = []ingredientFloor{
 	{"six or more replicas", 3},
 	{"address reuse", 10},
 	{ordinalIDs, 15},
+	{"return beside successors", 5},
+	{"full restart", 3},
 	{"partition alone", 4},
 	{"partition longer than the wait", 5},
 	{"dead replica listed for longer than the wait", 3},

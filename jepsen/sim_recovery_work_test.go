@@ -35,7 +35,7 @@ func checkpointTime(value []byte) time.Duration {
 // holds s.mu.
 func (s *recoverySim) progressOf(cluster string) *clusterProgress {
 	if s.progress[cluster] == nil {
-		s.progress[cluster] = &clusterProgress{}
+		s.progress[cluster], s.latest = &clusterProgress{}, cluster
 		c := &generationClient{sim: s, process: &processRecord{name: "the client of " + shortCluster(cluster), cluster: cluster}}
 		s.wg.Go(c.run)
 	}

@@ -160,6 +160,14 @@ func (w *recoveryWorkload) round() {
 		w.replaceAllAndReturn()
 		return
 	}
+	if w.chance(8) {
+		w.use("full restart")
+		if w.chance(60) {
+			w.partition(w.faultLength(60))
+		}
+		w.strike(slices.Clone(w.up), fateRestarted)
+		return
+	}
 	victims, spared := w.pickVictims()
 	var delay time.Duration
 	if len(spared) > 0 && w.chance(min(25*len(spared), 60)) {
@@ -209,7 +217,7 @@ func (w *recoveryWorkload) killAfterRollout() {
 }
 
 // replaceAllAndReturn kills and replaces all replicas, possibly while they admit a new one. They return
-// with their data, and a partition may separate them from their successors.
+// with their data, and a partition may then separate them from their successors.
 func (w *recoveryWorkload) replaceAllAndReturn() {
 	w.use("return beside a new cluster")
 	old := slices.Clone(w.up)
@@ -235,7 +243,7 @@ func (w *recoveryWorkload) replaceAllAndReturn() {
 		w.after(absent, func() { w.startPod(p) })
 	}
 	if w.chance(70) {
-		w.after(absent+w.upTo(0, 3*w.settings.timing.RaftTimeout, 10*time.Second, time.Minute), func() {
+		w.after(absent+w.upTo(10*time.Second, time.Minute, 2*time.Minute), func() {
 			bit := w.separate(old)
 			w.after(w.faultLength(80)+w.upTo(time.Minute), func() { w.reunite(bit) })
 		})
@@ -277,7 +285,6 @@ func (w *recoveryWorkload) interrupt(ingredient string) {
 // strike gives the victims one of the fates, mostly all the same.
 func (w *recoveryWorkload) strike(victims []*recoveryPod, fates ...replicaFate) {
 	w.up = slices.DeleteFunc(w.up, func(p *recoveryPod) bool { return slices.Contains(victims, p) })
-	w.outage.lost = w.outage.lost || len(w.up) == 0
 	for len(victims) > 0 {
 		n := len(victims)
 		if w.chance(25) {
@@ -348,13 +355,6 @@ func (w *recoveryWorkload) inflict(fate replicaFate, group []*recoveryPod) {
 			w.after(runs+w.upTo(3*time.Second), replace)
 		}
 	}
-	if fate == fateReturns && w.chance(30) {
-		w.after(absent-time.Second, func() {
-			w.use("return behind a partition")
-			bit := w.separate(group)
-			w.after(time.Second+w.faultLength(30), func() { w.reunite(bit) })
-		})
-	}
 }
 
 // grow schedules the start of an additional replica.
@@ -420,7 +420,7 @@ func (w *recoveryWorkload) killPod(p *recoveryPod) {
 func (w *recoveryWorkload) unlist(p *recoveryPod) {
 	w.outage.lost = true
 	w.locked(func() {
-		p.listing.until, p.applied = w.now(), timedCheckpoint{}
+		p.listing.until, p.applied, p.replacedIn = w.now(), timedCheckpoint{}, p.node.ClusterID()
 		w.notef("%s is unlisted", p.name())
 	})
 }
@@ -505,6 +505,7 @@ func (w *recoveryWorkload) advance() {
 		w.onRecovery = nil
 	}
 	for {
+		w.deleteUnreachingReturners()
 		i := slices.IndexFunc(w.scheduled, func(s scheduledStep) bool { return s.at <= w.now() })
 		if i < 0 {
 			return

@@ -10,10 +10,57 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/sweep"
 	"github.com/miwnode/miwnode/node"
 )
 
 // Every test in this file runs in a bubble.
+
+// Three of five voters restart. Their leader continues the cluster, whatever does not respond.
+func TestAutoRecover_QuorumRestarts(t *testing.T) {
+	t.Parallel()
+	var cases sweep.Cases
+	defer cases.Finish()
+	noDNS := func(r *recovering) { r.edit = func(cfg *node.Config) { cfg.Network = slowLookups{cfg.Network} } }
+	for name, fault := range map[string]func(*recovering){
+		"unlisted members":    func(r *recovering) { publish(r.Cluster, "app", 0, 1, 2) },
+		"closed ports":        func(*recovering) {},
+		"a dead host":         func(r *recovering) { r.Isolate(4) },
+		"an outdated answer":  func(r *recovering) { publish(r.Cluster, "app", 8, 9) },
+		"no DNS":              noDNS,
+		"no DNS, a dead host": func(r *recovering) { noDNS(r); r.Isolate(4) },
+	} {
+		for _, downtime := range []time.Duration{time.Second, time.Hour} {
+			cases.Add([]any{name, downtime}, func() {
+				recoveryTest(t, fmt.Sprint(name, "/", downtime), 5, func(t *testing.T, r *recovering) {
+					r.crash(0, 1, 2, 3, 4)
+					time.Sleep(downtime)
+					fault(r)
+					floor := uint64(time.Now().UnixMicro())
+					startAll(r.Cluster, 0, 1, 2)
+					r.await(10*time.Second, "an election", func() bool { return r.Node(0).Status().LeaderID != "" })
+					must(t, r.Node(0).Barrier(r.Context(10*time.Second)))
+					r.wantState(10*time.Second, 0, 1, 2)
+					if r.wantHigherToken(0, "k"); r.token > floor != (downtime == time.Hour) || r.Node(0).ClusterID() != r.first {
+						t.Errorf("token %d at the floor %d, in cluster %s after %s", r.token, floor, r.Node(0).ClusterID(), r.first)
+					}
+				})
+			})
+		}
+	}
+	recoveryTest(t, "a learner vouches without DNS", 1, func(t *testing.T, r *recovering) {
+		noDNS(r)
+		deploy(r.Cluster, 0, 1)
+		r.WaitReady()
+		r.crash(0)
+		time.Sleep(time.Minute)
+		r.Start(0)
+		r.wantState(10*time.Second, 0, 1)
+		if token := acquire(t, r.Cluster, 0, "k"); token != r.token+1 {
+			t.Errorf("token %d after %d", token, r.token)
+		}
+	})
+}
 
 func TestAutoRecover_VotersReturn(t *testing.T) {
 	t.Parallel()
@@ -22,32 +69,45 @@ func TestAutoRecover_VotersReturn(t *testing.T) {
 		deploy(r.Cluster, 2, 3, 4)
 		r.wantRecovered(2, 3, 4)
 	}
-	recoveryTest(t, "behind a partition", 3, func(t *testing.T, r *recovering) {
+	recoveryTest(t, "and remember a later generation behind a partition", 3, func(t *testing.T, r *recovering) {
 		recovered(r)
-		r.wantGrant(2)
+		deploy(r.Cluster, 0, 1, 2, 3, 4)
+		time.Sleep(5 * time.Second)
 		r.cut([]int{0, 1}, 2, 3, 4)
+		r.crash(0, 1)
 		deploy(r.Cluster, 0, 1, 2, 3, 4)
 		time.Sleep(2 * time.Minute)
 		if a, b := r.Node(0).ReadyErr(), r.Node(1).ReadyErr(); a == nil || b == nil || !strings.Contains(fmt.Sprint(a, b), "may have been recovered") {
 			t.Fatalf("the old generation reports %v and %v", a, b)
 		}
+		r.wantHigherToken(2, "k")
 		r.Net.HealAll()
 		restartToRejoin(t, r.Cluster, 0, 15*time.Second)
 		restartToRejoin(t, r.Cluster, 1, 15*time.Second)
 		r.wantState(time.Minute, 0, 1, 2, 3, 4)
 	})
-	recoveryTest(t, "after the new generation has died", 3, func(_ *testing.T, r *recovering) {
+	recoveryTest(t, "while the new generation is down", 3, func(_ *testing.T, r *recovering) {
 		recovered(r)
 		r.wantGrant(2)
 		r.crash(2, 3, 4)
 		deploy(r.Cluster, 0, 1)
-		r.wantState(recoverAfter+15*time.Second, 0, 1)
-		r.wantGrant(0)
-		submit(r.t, r.Cluster, 0, &fsm.PutGroup{Group: "late"})
-		r.supervise(time.Minute, 0, 1, 2, 3, 4)
-		if _, ok := r.Node(2).View().Group("late"); !ok {
-			r.t.Error("the stale generation has won")
+		r.wantState(5*time.Second, 0, 1)
+		r.wantHigherToken(0, "k")
+		r.supervise(2*recoverAfter, 0, 1, 2, 3, 4)
+		time.Sleep(time.Minute)
+		r.wantHigherToken(2, "other")
+	})
+	recoveryTest(t, "beside a provisional generation and a silent address", 3, func(_ *testing.T, r *recovering) {
+		recovered(r)
+		publish(r.Cluster, "app", 0, 1, 2, 3, 4, 9)
+		startAll(r.Cluster, 0, 1)
+		time.Sleep(time.Minute)
+		if r.Node(0).ReadyErr() == nil {
+			r.t.Error("both generations serve")
 		}
+		r.await(5*time.Second, "the end of the bar", func() bool { return r.Node(2).View().Cluster().GrantBar == 0 })
+		r.wantHigherToken(2, "k")
+		r.awaitExit(0)
 	})
 	recoveryTest(t, "and a provisional generation returns after them", 3, func(t *testing.T, r *recovering) {
 		recovered(r)
@@ -75,7 +135,7 @@ func TestAutoRecover_VotersReturn(t *testing.T) {
 			t.Error("the oldest state has won")
 		}
 	})
-	recoveryTest(t, "after a removed learner has recovered", 1, func(t *testing.T, r *recovering) {
+	recoveryTest(t, "after a removed learner has recovered", 1, func(_ *testing.T, r *recovering) {
 		deploy(r.Cluster, 0, 1)
 		r.WaitReady()
 		r.Cut(0, 1)
@@ -86,32 +146,9 @@ func TestAutoRecover_VotersReturn(t *testing.T) {
 		r.wantGrant(1)
 		r.crash(1, 2)
 		deploy(r.Cluster, 0)
-		r.wantState(recoverAfter+15*time.Second, 0)
-		if r.wantGrant(0); r.Node(0).ClusterID() == r.first {
-			t.Error("the first generation has resumed")
-		}
+		r.wantState(5*time.Second, 0)
+		r.wantHigherToken(0, "k")
 	})
-	for _, back := range [][]int{{0, 1, 2, 3}, {0, 1, 2, 3, 4}} {
-		recoveryTest(t, fmt.Sprint(len(back), " of five, after an outage"), 5, func(t *testing.T, r *recovering) {
-			r.crash(0, 1, 2, 3, 4)
-			lost := time.Now()
-			time.Sleep(time.Minute)
-			deploy(r.Cluster, back...)
-			if len(back) == 5 {
-				r.wantState(5*time.Second, back...)
-				acquire(t, r.Cluster, 0, "k")
-			} else {
-				r.wantState(recoverAfter+15*time.Second, back...)
-				r.wantGrant(0)
-			}
-			if last := r.Node(0).Status().LastRecovery; last.LastLeaderContact.After(lost) {
-				t.Errorf("%+v, after a crash at %v", last, lost)
-			}
-			if r.Node(0).ClusterID() == r.first != (len(back) == 5) {
-				t.Errorf("cluster %s after %s", r.Node(0).ClusterID(), r.first)
-			}
-		})
-	}
 	recoveryTest(t, "one keeps its state until the first grant", 3, func(t *testing.T, r *recovering) {
 		recovered(r)
 		deploy(r.Cluster, 0, 2, 3, 4)
@@ -157,7 +194,7 @@ func TestAutoRecover_VotersReturn(t *testing.T) {
 			acquire(t, r.Cluster, 1, "k")
 			r.Cut(0, 1)
 			deploy(r.Cluster, 0, 1)
-			time.Sleep(time.Duration(10+delay) * time.Second)
+			time.Sleep(time.Duration(delay) * time.Second / 2) // the leader asks a silent address again
 			r.Heal(0, 1)
 			r.await(time.Minute, "node 0 serves", func() bool {
 				deploy(r.Cluster, 0, 1) // restarts the loser
@@ -174,16 +211,6 @@ func TestAutoRecover_VotersReturn(t *testing.T) {
 		deploy(r.Cluster, 0, 1)
 		r.wantState(10*time.Second, 0, 1)
 		acquire(t, r.Cluster, 0, "k")
-	})
-	recoveryTest(t, "at once, after a long drain", 3, func(t *testing.T, r *recovering) {
-		r.cut([]int{0, 1}, 2, 3, 4)
-		deploy(r.Cluster, 2, 3, 4)
-		r.wantRecovered(2, 3, 4)
-		r.crash(0, 1)
-		deploy(r.Cluster, 0, 1, 2, 3, 4)
-		if r.wantGrant(2); r.Node(0).ReadyErr() == nil {
-			t.Error("both generations serve")
-		}
 	})
 	recoveryTest(t, "beside a third generation without a quorum", 3, func(t *testing.T, r *recovering) {
 		recovered(r)
@@ -214,7 +241,7 @@ func TestAutoRecover_VotersReturn(t *testing.T) {
 // Node 1 crashes while it bootstraps, with raft's configuration but without its cluster ID.
 func TestAutoRecover_InterruptedBootstrapReturns(t *testing.T) {
 	t.Parallel()
-	recoveryTest(t, "behind a partition", 1, func(t *testing.T, r *recovering) {
+	recoveryTest(t, "beside a new cluster", 1, func(t *testing.T, r *recovering) {
 		var logged atomic.Bool
 		r.crash(0)
 		deploy(r.Cluster, 1)
@@ -232,12 +259,14 @@ func TestAutoRecover_InterruptedBootstrapReturns(t *testing.T) {
 		r.WaitReady(2)
 		r.Cut(1, 2)
 		deploy(r.Cluster, 1, 2)
-		time.Sleep(time.Minute)
-		wantFailure(t, r.Node(1).ReadyErr(), fsm.ErrNotReady, "does not serve yet")
+		time.Sleep(2500 * time.Millisecond)
+		if n := r.Node(1); n.Status().Role != node.RoleLeader || n.ReadyErr() == nil {
+			t.Fatalf("node 1 does not wait for the silent address\n%s", r.Describe())
+		}
 	})
 }
 
-// Whenever voters resume after a later generation has begun, a stale node of that generation must not
+// Whenever voters resume after they have met a later generation, a stale node of that generation must not
 // replace their writes, even after they have lost their quorum and restarted.
 func TestAutoRecover_ResumedWritesPrevail(t *testing.T) {
 	t.Parallel()
@@ -250,16 +279,16 @@ func TestAutoRecover_ResumedWritesPrevail(t *testing.T) {
 		r.wantState(25*time.Second, 2, 3)
 		r.Net.HealAll()
 	}
+	meet := func(r *recovering) {
+		unlisted(r)
+		deploy(r.Cluster, 0, 1, 2, 3)
+		time.Sleep(5 * time.Second)
+		r.crash(0, 1, 2, 3)
+	}
 	for name, prepare := range map[string]func(*recovering) (listed []int){
-		"at once, with the later generation gone": func(r *recovering) []int { unlisted(r); r.crash(2, 3); return []int{0, 1} },
-		"at once, beside the later generation":    func(r *recovering) []int { unlisted(r); r.crash(2); return []int{0, 1, 3} },
-		"beside a new replica of 0.3.0": func(r *recovering) []int {
-			unlisted(r)
-			r.wantGrant(2)
-			r.crash(2, 3)
-			r.older = []int{4}
-			return []int{0, 1, 4}
-		},
+		"after the later generation has died": func(r *recovering) []int { meet(r); return []int{0, 1} },
+		"beside the later generation":         func(r *recovering) []int { unlisted(r); r.crash(2); return []int{0, 1, 3} },
+		"beside a new replica of 0.3.0":       func(r *recovering) []int { meet(r); r.older = []int{4}; return []int{0, 1, 4} },
 	} {
 		recoveryTest(t, name, 3, func(t *testing.T, r *recovering) {
 			listed := prepare(r)
@@ -295,17 +324,12 @@ func TestAutoRecover_VoterReturnsBesideOlderMember(t *testing.T) {
 			r.crash(down...)
 			r.Heal(0, 2)
 			time.Sleep(time.Minute)
-			if deploy(r.Cluster, 0, 2); len(down) == 1 { // node 2 would have blocked any recovery
-				r.wantState(10*time.Second, 0, 2)
-				acquire(t, r.Cluster, 0, "k")
-				return
+			floor := uint64(time.Now().UnixMicro())
+			deploy(r.Cluster, 0, 2)
+			r.wantState(10*time.Second, 0, 2)
+			if token := acquire(t, r.Cluster, 0, "k"); token > floor != (len(down) == 2) { // otherwise node 2 vouches
+				t.Errorf("token %d at the floor %d", token, floor)
 			}
-			time.Sleep(3 * recoverAfter)
-			wantFailure(t, r.Node(0).ReadyErr(), fsm.ErrNotReady, "restart it with that setting, or delete it")
-			r.crash(2)
-			r.Wipe(2)
-			r.supervise(2*recoverAfter, 0, 2)
-			r.wantGrant(2)
 		})
 	}
 }

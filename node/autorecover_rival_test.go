@@ -89,7 +89,8 @@ func TestAutoRecover_EmptySurvivors(t *testing.T) {
 					r.wantGrant(3)
 				}
 				r.supervise(3*recoverAfter, append(tc.back, 3, 4, 5)...)
-				r.wantGrant(0)
+				r.await(65*time.Second, "the end of any bar", func() bool { return r.Node(0).View().Cluster().GrantBar == 0 })
+				r.wantHigherToken(0, "k")
 			})
 		})
 	}
@@ -104,13 +105,14 @@ func TestAutoRecover_EmptySurvivors(t *testing.T) {
 	})
 }
 
-// The lost replicas return beside their successors, and a partition separates them at any time afterwards.
+// The lost replicas return beside their successors, and a partition separates them at any time after
+// their election.
 func TestAutoRecover_PartitionAfterReturn(t *testing.T) {
 	t.Parallel()
 	var cases sweep.Cases
 	defer cases.Finish()
 	var delays []time.Duration
-	for d := 500 * time.Millisecond; d < 70*time.Second; d += min(d/8, 2*time.Second) {
+	for d := 100 * time.Millisecond; d < 70*time.Second; d += min(d/4, 2*time.Second) {
 		delays = append(delays, d)
 	}
 	for name, lose := range map[string]func(*recovering){
@@ -137,6 +139,8 @@ func TestAutoRecover_PartitionAfterReturn(t *testing.T) {
 				recoveryTest(t, fmt.Sprint(name, "/", delay.Round(time.Millisecond)), 3, func(_ *testing.T, r *recovering) {
 					lose(r)
 					time.Sleep(time.Duration(i%5) * time.Second) // varies the age of the cached DNS answers
+					deploy(r.Cluster, 0, 1, 2, 3, 4, 5)
+					r.Until(10*time.Second, "an election", func() bool { return r.Node(0).Status().LeaderID != "" || !r.Running(0) })
 					r.wantOneSideGrants(delay)
 					r.cut([]int{0, 1, 2}, 3, 4, 5)
 					r.wantOneSideGrants(75 * time.Second)
@@ -149,7 +153,7 @@ func TestAutoRecover_PartitionAfterReturn(t *testing.T) {
 // The lost replicas resume beside a rival that they cannot defeat, because it has more state but no quorum.
 func TestAutoRecover_RivalRegainsQuorum(t *testing.T) {
 	t.Parallel()
-	recoveryTest(t, "behind a partition", 3, func(t *testing.T, r *recovering) {
+	recoveryTest(t, "just before a partition", 3, func(t *testing.T, r *recovering) {
 		r.crash(0, 1, 2)
 		r.replace()
 		saveState(t, r.Cluster, 3)
@@ -157,6 +161,9 @@ func TestAutoRecover_RivalRegainsQuorum(t *testing.T) {
 		r.crash(4, 5)
 		deploy(r.Cluster, 0, 1, 2, 3)
 		r.wantState(2*recoverAfter, 0, 1, 2)
+		deploy(r.Cluster, 0, 1, 2, 3, 4, 5)
+		r.Until(10*time.Second, "an election", func() bool { return r.Node(3).Status().LeaderID != "" })
+		r.wantOneSideGrants(100 * time.Millisecond)
 		r.cut([]int{0, 1, 2}, 3, 4, 5)
 		r.wantOneSideGrants(2 * time.Minute)
 	})
@@ -171,31 +178,27 @@ func TestAutoRecover_GrantDelay(t *testing.T) {
 		r.replace()
 	}
 	barred := func(r *recovering, i int) bool { return r.Node(i).View().Cluster().GrantBar > 0 }
-	for _, absent := range []time.Duration{time.Second, 25 * time.Second} {
-		recoveryTest(t, fmt.Sprint("the lost replicas return with a cached answer after ", absent), 3, func(t *testing.T, r *recovering) {
-			replace(r)
-			leader := r.WaitLeader()
-			time.Sleep(absent)
-			r.edit = func(cfg *node.Config) { cfg.BootstrapGrantDelay, cfg.Join = delay, []string{"cached"} }
-			publish(r.Cluster, "cached", 0, 1, 2)
-			r.cut([]int{0, 1, 2}, 3, 4, 5)
-			startAll(r.Cluster, 0, 1, 2)
-			time.Sleep(3 * time.Second)
-			publish(r.Cluster, "cached", 0, 1, 2, 3, 4, 5)
-			time.Sleep(27 * time.Second) // the answers of the new cluster are cached too
-			r.wantOneSideGrants(2 * delay)
-			wantText(t, r.Node(leader).Warnings(), "which does not respond")
-			wantText(t, r.Node(leader).Warnings(), "keeps restarting")
-
-			acquire(t, r.Cluster, 0, "k")
-			r.crash(0, 1, 2)
-			deploy(r.Cluster, 3, 4, 5)
-			if time.Sleep(delay - 3*time.Second); !barred(r, leader) {
-				t.Error("the new cluster does not wait for the holders of the former one")
-			}
-			r.await(10*time.Second, "the end of the delay", func() bool { return !barred(r, leader) })
-		})
-	}
+	recoveryTest(t, "a node of another cluster extends it", 3, func(t *testing.T, r *recovering) {
+		replace(r)
+		leader := r.WaitLeader()
+		r.edit = func(cfg *node.Config) { cfg.Join, cfg.AutoRecover, cfg.BootstrapExpect = nil, 0, 1 }
+		deploy(r.Cluster, 3, 4, 5, 6)
+		time.Sleep(2 * delay)
+		wantText(t, r.Node(leader).Warnings(), "keeps restarting")
+		r.crash(6) // it stays listed
+		if time.Sleep(delay - 3*time.Second); !barred(r, leader) {
+			t.Error("the new cluster does not wait for the holders of the other one")
+		}
+		r.await(5*time.Second, "the end of the delay", func() bool { return !barred(r, leader) })
+	})
+	recoveryTest(t, "the lost replicas apply it after they have defeated their successors", 3, func(t *testing.T, r *recovering) {
+		replace(r)
+		time.Sleep(delay + time.Second)
+		acquire(t, r.Cluster, 3, "k")
+		if r.supervise(time.Minute, 0, 1, 2, 3, 4, 5); !barred(r, 0) {
+			t.Error("they do not wait for the clients of their successors")
+		}
+	})
 	recoveryTest(t, "slow lookups do not extend it", 3, func(_ *testing.T, r *recovering) {
 		r.crash(0, 1, 2)
 		r.edit = func(cfg *node.Config) { cfg.BootstrapGrantDelay, cfg.Network = delay, slowLookups{cfg.Network} }

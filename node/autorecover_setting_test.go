@@ -87,9 +87,7 @@ func TestAutoRecover_LostMembersLackTheSetting(t *testing.T) {
 						if why := r.Node(2).Status().RecoveryWait; !strings.Contains(why, "without --auto-recover") {
 							t.Errorf("the survivor reports %q", why)
 						}
-						if mode == "0.3.0" { // otherwise they wait for node 2
-							r.wantOneServing(0, 1)
-						}
+						r.wantOneServing(0, 1)
 					})
 				})
 			}
@@ -231,9 +229,9 @@ func TestAutoRecover_ReturnWithoutTheSetting(t *testing.T) {
 			deploy(r.Cluster, 2, 8, 9)
 			r.wantRecovered(2, 8, 9)
 			r.wantGrant(2)
-			r.wantOneServing(lost...)
-			r.Net.HealAll()
-			r.supervise(time.Minute, append(lost, 2, 8, 9)...)
+			r.crash(2, 8, 9)
+			r.supervise(10*time.Second, lost...)
+			r.wantHigherToken(lost[0], "k")
 		})
 	}
 }
@@ -250,18 +248,25 @@ func TestAutoRecover_TurnedOff(t *testing.T) {
 		r.wantState(10*time.Second, 0, 1)
 		acquire(t, r.Cluster, 0, "k")
 	})
-	recoveryTest(t, "in a quick restart", 3, func(_ *testing.T, r *recovering) {
+	recoveryTest(t, "in an outage", 3, func(_ *testing.T, r *recovering) {
 		r.crash(0, 1, 2)
+		time.Sleep(time.Minute)
 		r.set("off", 0, 1)
 		deploy(r.Cluster, 0, 1)
 		r.wantState(10*time.Second, 0, 1)
 	})
 	for _, manual := range []bool{false, true} {
-		recoveryTest(t, fmt.Sprint("in a long outage, manual=", manual), 2, func(t *testing.T, r *recovering) {
-			must(t, r.Stop(1))
+		recoveryTest(t, fmt.Sprint("after it has met a later generation, manual=", manual), 1, func(t *testing.T, r *recovering) {
+			deploy(r.Cluster, 0, 1)
+			r.WaitReady()
+			time.Sleep(10 * time.Second)
 			r.crash(0)
-			time.Sleep(time.Minute)
+			deploy(r.Cluster, 1, 2)
+			r.wantRecovered(1, 2)
 			r.set("off", 0)
+			deploy(r.Cluster, 0, 1, 2)
+			time.Sleep(5 * time.Second)
+			r.crash(1, 2)
 			deploy(r.Cluster, 0)
 			time.Sleep(2 * recoverAfter)
 			wantFailure(t, r.Node(0).ReadyErr(), fsm.ErrNotReady, "miwnode recover")

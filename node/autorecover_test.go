@@ -130,7 +130,13 @@ func (r *recovering) wantGrant(i int) {
 		r.t.Error("grants are not barred")
 	}
 	r.await(15*time.Second, "the end of the bar", func() bool { return !barred() })
-	token := acquire(r.t, r.Cluster, i, "k")
+	r.wantHigherToken(i, "k")
+}
+
+// wantHigherToken checks that a key is granted at once, with a higher token.
+func (r *recovering) wantHigherToken(i int, key string) {
+	r.t.Helper()
+	token := acquire(r.t, r.Cluster, i, key)
 	if token <= r.token {
 		r.t.Errorf("token %d after %d", token, r.token)
 	}

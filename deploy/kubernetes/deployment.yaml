@@ -121,7 +121,8 @@ spec:
             httpGet: {path: /healthz, port: health}
             timeoutSeconds: 5
             failureThreshold: 6
-          # Delays SIGTERM until proxies have stopped sending requests to the pod.
+          # Delays SIGTERM until proxies have stopped sending requests to the pod. This hook plus your
+          # longest session TTL must not exceed 65 s, or a force-deleted pod can overlap its successor.
           lifecycle:
             preStop: {sleep: {seconds: 5}}
           resources:

@@ -49,10 +49,13 @@ func lastWrite(state *fsm.View) time.Time {
 	return time.Time{}
 }
 
-// SeenFloor returns the highest token floor of any generation that a listed node knows of.
+// SeenFloor returns the highest token floor of any generation that a member or a listed node knows of.
 func (s Survey) SeenFloor() (floor uint64) {
-	for _, n := range s.nodes(true) {
-		floor = max(floor, n.SeenFloor, recovery.Floor(n.ClusterId))
+	listed := s.nodes(true)
+	for _, n := range append(s.nodes(false), s.Self) {
+		if n.ClusterId == s.Self.ClusterId || contains(listed, n) {
+			floor = max(floor, n.SeenFloor, recovery.Floor(n.ClusterId))
+		}
 	}
 	return floor
 }

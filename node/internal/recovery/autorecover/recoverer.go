@@ -36,7 +36,7 @@ type Recoverer struct {
 	wake          chan struct{} // one slot
 	returned      chan Survey   // a leader passes its attempt to Run, because the attempt ends its term
 	continuity    Continuity
-	waited        atomic.Bool                    // this leader has done the wait of AwaitCurrent
+	waited        atomic.Bool                    // this leader has done the wait of beginGeneration
 	waiting       atomic.Value                   // a string; see WaitReason
 	reserve       atomic.Pointer[nodepb.Reserve] // nil once the node has caught up
 	observed      *Observations
@@ -99,10 +99,10 @@ func (r *Recoverer) SetRestartsInPlace() { r.inPlace.Store(true) }
 // Wake starts the next survey early.
 func (r *Recoverer) Wake() { syncutil.Notify(r.wake) }
 
-// RecordFloor stores the token floors of this generation and of winner.
+// RecordFloor stores the token floors of this generation and of winner. A restart may have raised the former.
 func (r *Recoverer) RecordFloor(winner string) error {
 	return r.observed.Update(func(o *Observed) {
-		o.SeenFloor = max(o.SeenFloor, recovery.Floor(winner), recovery.Floor(r.Ident.ClusterID()))
+		o.SeenFloor = max(o.SeenFloor, recovery.Floor(winner), recovery.Floor(r.Ident.ClusterID()), r.View().LastToken())
 	})
 }
 
@@ -159,7 +159,7 @@ func (r *Recoverer) follow(ctx context.Context, changed <-chan struct{}) {
 	case <-r.wake:
 	case <-time.After(RefreshInterval):
 		if !r.continuity.Holds() && r.Raft.Leader() != r.Ident.ID {
-			_, _ = r.survey(ctx, false) // so that a change of leader does not restart the wait of AwaitCurrent
+			_, _ = r.survey(ctx, false) // so that a change of leader does not restart the wait of beginGeneration
 		}
 	case <-ctx.Done():
 	}

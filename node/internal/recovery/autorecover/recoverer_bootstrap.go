@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -21,20 +20,23 @@ func InGrantDelay(v *fsm.View) bool {
 	return strings.HasPrefix(v.Cluster().GrantBarReason, NewClusterReason)
 }
 
-// ExtendGrantDelay is a leader task. It restarts the grant delay of a new cluster while a listed address
-// may belong to the former one. Replicas that return soon can get a cached answer without their
+// returnWindow is how long a new cluster watches for replicas of the former one. They can miss it for
+// one cache time, and it can miss them for another.
+const returnWindow = 2*maxCacheAge + maxSilence
+
+// ExtendGrantDelay is a leader task. It restarts the grant delay of a new cluster while a listed node
+// belongs to the former one. Replicas that return soon can get a cached answer without their
 // replacements, and then serve.
 func (r *Recoverer) ExtendGrantDelay(ctx context.Context, _ uint64) error {
 	began := time.Now()
 	defer r.generation.ReportNotServing("")
-	own := OwnAddrs{}
-	for last := began; r.Cfg.AutoRecover > 0 && InGrantDelay(r.View()) && time.Since(last) < ReturnWindow; {
+	for last := began; r.Cfg.AutoRecover > 0 && InGrantDelay(r.View()) && time.Since(last) < returnWindow; {
 		s, err := r.survey(ctx, false)
 		if err != nil {
 			return err
 		}
 		var why string
-		if err := own.Check(s, func(addr string) bool { return r.isMemberAddr(ctx, addr) }); err != nil {
+		if err := s.checkOneCluster(); err != nil {
 			last = time.Now()
 			r.Sessions.RestartGrantBar()
 			if last.Sub(began) > r.View().Cluster().GrantBar {
@@ -49,14 +51,6 @@ func (r *Recoverer) ExtendGrantDelay(ctx context.Context, _ uint64) error {
 	r.generation.ReportNotServing("")
 	<-ctx.Done()
 	return nil
-}
-
-// isMemberAddr reports whether a member advertises a listed address, or a name for it.
-func (r *Recoverer) isMemberAddr(ctx context.Context, listed string) bool {
-	return slices.ContainsFunc(r.members(), func(id string) bool {
-		addr, err := r.Book.Resolve(id)
-		return err == nil && r.lists(ctx, discovery.Answer{Addrs: []string{listed}}, addr)
-	})
 }
 
 // CheckLoneWait delays a node with Config.AutoRecover that would bootstrap alone. Its first answers

@@ -1,6 +1,7 @@
 package autorecover
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,7 +19,7 @@ import (
 // continuous reports whether a leader has served the node since its start and its last promise.
 func (r *Recoverer) continuous() bool { return r.continuity.Holds() && r.Life.Served() }
 
-// saveContinuity lets a voter skip the wait of AwaitCurrent if it restarts soon. Once it is unlisted, the
+// saveContinuity lets a voter keep its tokens and leases if it restarts soon. Once it is unlisted, the
 // wait for a recovery may have begun.
 func (r *Recoverer) saveContinuity(ctx context.Context) {
 	if !r.continuity.Holds() || syncutil.IsClosed(r.Closing()) || protocol.IsLearner(r.Raft.Servers(), r.Ident.ID) {
@@ -41,23 +42,36 @@ func (r *Recoverer) leaveIfOverruled(s Survey) bool {
 	return true
 }
 
+// silenceLimit is how long a leader repeats surveys for silent addresses and failed lookups. With the
+// check for rivals that follows, they delay it by less than 10 s.
+const silenceLimit = 5 * time.Second
+
+// leaderCheck is the state of one call of AwaitCurrent.
+type leaderCheck struct {
+	began      time.Time
+	recent     bool // see Continuity.Recent
+	objections Objections
+	opposed    bool // there has been an objection
+}
+
 // AwaitCurrent delays a new leader that may have missed a recovery, because stopped voters can
 // return with their data and form a quorum beside the new generation.
 func (r *Recoverer) AwaitCurrent(ctx context.Context) error {
+	if !r.Recoverable() || r.continuity.Holds() {
+		return nil
+	}
 	defer r.generation.ReportNotServing("")
 	defer r.waited.Store(false)
-	for began, pause := time.Now(), generation.RetryInterval; r.Recoverable() && !r.continuity.Holds(); {
+	check := &leaderCheck{began: time.Now(), recent: r.continuity.Recent(r.Cfg.AutoRecover, r.Clock.Wall()), objections: Objections{}}
+	for pause := generation.RetryInterval; !r.continuity.Holds(); {
 		start := time.Now()
-		err := r.checkCurrent(ctx)
+		err := r.checkCurrent(ctx, check)
 		if err == nil {
 			r.rivals.RequireCheck() // the last one may not have reached every listed node
 			r.continuity.Set()
 			break
 		}
-		if r.Cfg.AutoRecover == 0 {
-			err = fmt.Errorf("%w; restore --auto-recover and its --join until the replicas are ready, or use miwnode recover", err)
-		}
-		if time.Since(began) > generation.NoQuorumTimeouts*r.RaftTimeout() { // replicas do not all start at once
+		if time.Since(check.began) > max(silenceLimit, generation.NoQuorumTimeouts*r.RaftTimeout()) {
 			r.generation.ReportNotServing("the cluster may have been recovered without it: " + err.Error())
 			pause = surveyInterval
 		}
@@ -75,7 +89,8 @@ func (r *Recoverer) Returning() bool {
 }
 
 // checkCurrent makes one survey for AwaitCurrent, and returns nil if the leader may serve.
-func (r *Recoverer) checkCurrent(ctx context.Context) error {
+func (r *Recoverer) checkCurrent(ctx context.Context, check *leaderCheck) error {
+	start := time.Now()
 	s, err := r.survey(ctx, true)
 	if err != nil {
 		return err
@@ -83,24 +98,41 @@ func (r *Recoverer) checkCurrent(ctx context.Context) error {
 	if r.leaveIfOverruled(s) {
 		return r.StopErr()
 	}
-	members := r.members()
-	evidence, err := s.CheckCurrent(members, r.View())
+	if latest := s.LatestGeneration(); latest != s.Self.ClusterId {
+		if err := r.RecordFloor(latest); err != nil {
+			return err
+		}
+	}
+	vouched := s.Vouched(r.View())
+	objection, silence := check.objections.Update(s, vouched), s.CheckComplete()
 	s.Returning = true
-	left, lacking := s.Wait()-s.CompleteFor, s.CheckSetting()
-	r.waited.Store(s.CheckComplete() == nil && left <= 0 && lacking == nil)
-	switch recent := r.continuity.Recent(s, r.Clock.Wall()); {
-	case recent && len(r.Cfg.Join) == 0: // Join was removed together with AutoRecover, so no name lists the node
+	r.waited.Store(silence == nil && s.CompleteFor >= s.Wait() && s.CheckSetting() == nil)
+	switch nextEnd := time.Since(check.began) + time.Since(start); {
+	case objection != nil:
+		check.opposed = true
+		return objection
+	case vouched:
 		return nil
-	case err != nil, evidence == Vouched, recent:
-		return err
-	case evidence == AllMembers && HasAllMembers(r.View(), members):
-		return r.fence(ctx, s)
+	case s.SeenFloor() > r.View().LastToken():
+		return r.beginGeneration(ctx, s)
+	case silence != nil && len(r.Cfg.Join) > 0 && nextEnd < silenceLimit:
+		return silence
+	case check.recent && !check.opposed:
+		return nil
+	}
+	return r.raiseTokens(ctx, check.opposed && !check.recent)
+}
+
+// beginGeneration is for a leader that knows of a later generation, which may be draining or have left
+// clients behind. It returns what the leader waits for.
+func (r *Recoverer) beginGeneration(ctx context.Context, s Survey) error {
+	switch left, lacking := s.Wait()-s.CompleteFor, s.CheckSetting(); {
 	case r.Cfg.AutoRecover == 0:
-		return errors.New("it was down while the cluster had automatic recovery")
+		return errors.New("a later generation has existed; restore --auto-recover and its --join until the replicas are ready, or use miwnode recover")
 	case lacking != nil:
 		return fmt.Errorf("%w, or delete it", lacking) // this leader has all committed writes
 	case left > 0:
-		return fmt.Errorf("it waits another %v, in case replicas that the join names no longer list are still draining", left.Round(time.Second))
+		return cmp.Or(s.CheckComplete(), fmt.Errorf("it waits another %v, in case replicas of a later generation are still draining", left.Round(time.Second)))
 	}
 	// If the cluster kept its ID, any returning node of a generation that it has missed would replace it.
 	if err := s.Obstacle(); err != nil {
@@ -115,15 +147,15 @@ func (r *Recoverer) checkCurrent(ctx context.Context) error {
 	return errors.New("it begins a new generation")
 }
 
-// fence revokes all leases, raises the tokens and bars grants, because other replicas may have
-// bootstrapped a cluster and left holders behind.
-func (r *Recoverer) fence(ctx context.Context, s Survey) error {
-	view, bar := r.View(), r.Cfg.BootstrapGrantDelay
-	var ops []fsm.Op
-	if bar > view.Cluster().GrantBar {
-		ops = append(ops, &fsm.BarGrants{BarMs: max(2, bar.Milliseconds()), Reason: "the cluster was down"})
+// raiseTokens revokes all leases and continues above the tokens of any successors, which may have stopped.
+// If the leader has met some, it also waits for their clients, as a new cluster would.
+func (r *Recoverer) raiseTokens(ctx context.Context, metSuccessors bool) error {
+	view, bar := r.View(), time.Duration(0)
+	ops := []fsm.Op{&fsm.RaiseTokens{TokenFloor: max(view.LastToken(), recovery.TokenFloor(r.Clock.Wall()))}}
+	if metSuccessors && r.Cfg.BootstrapGrantDelay > view.Cluster().GrantBar {
+		bar = r.Cfg.BootstrapGrantDelay
+		ops = slices.Insert(ops, 0, fsm.Op(&fsm.BarGrants{BarMs: max(2, bar.Milliseconds()), Reason: "the cluster was down"}))
 	}
-	ops = append(ops, &fsm.RaiseTokens{TokenFloor: max(view.LastToken(), s.SeenFloor(), recovery.TokenFloor(r.Clock.Wall()))})
 	if slices.ContainsFunc(ops, func(op fsm.Op) bool { return fsm.Needs(op) > view.Cluster().Version }) {
 		return syncutil.Sleep(ctx, bar) // an older member could not apply them
 	}

@@ -41,8 +41,7 @@ func (r *Recoverer) resolve(ctx context.Context, maxAge time.Duration) joinLooku
 		return l
 	}
 	l := joinLookup{at: time.Now()}
-	// Lookups that were fast enough for the bootstrap must not extend the grant delay.
-	l.Answer = r.discovery.Resolver().Resolve(ctx, r.Ident.ClusterID() == "" || InGrantDelay(r.View()))
+	l.Answer = r.discovery.ResolveJoin(ctx)
 	l.listed = l.Lists(r.Addr()) || r.lists(ctx, l.Answer, r.Advertised())
 	if ctx.Err() == nil {
 		r.mu.Lock()
@@ -110,10 +109,15 @@ func (r *Recoverer) HandleSurvey(ctx context.Context, q *nodepb.SurveyRequest) (
 	if testhook.Of(r.Cfg.Hooks).NoSurveys {
 		return nil, fsm.ErrInvalidArgument
 	}
+	lookup := ctx
 	if q.Leads {
 		r.leaderSurveys.Add(1)
+		// The leader needs this response before its call times out, even if DNS is down.
+		var cancel context.CancelFunc
+		lookup, cancel = context.WithTimeout(ctx, discovery.Timeout*3/4)
+		defer cancel()
 	}
-	d, err := r.describe(ctx, r.resolve(ctx, surveyInterval))
+	d, err := r.describe(ctx, r.resolve(lookup, surveyInterval))
 	// This response lets the leader of another cluster serve, so this node must check before it serves.
 	if err == nil && q.Leads && (d.NoQuorum || d.ClusterId == "") && !recovery.Related(q.ClusterId, d.ClusterId) {
 		err = r.continuity.Clear()

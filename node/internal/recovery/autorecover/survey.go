@@ -19,10 +19,6 @@ type Response struct {
 	Stalled bool // a process accepts connections, but does not respond
 }
 
-func (r Response) silenceError() error {
-	return fmt.Errorf("the join names list %s, which does not respond (%w); if that replica is gone for good, delete its container or pod, or the Kubernetes Node of a dead host", r.Addr, r.Err)
-}
-
 // Survey is the result of querying every listed and remembered address. An address is listed if
 // the join names resolve to it.
 type Survey struct {
@@ -30,8 +26,8 @@ type Survey struct {
 	Responses []Response // including this node's, at each of its listed addresses
 	// CompleteFor is the result of Timer.ObserveComplete.
 	CompleteFor time.Duration
-	// Returning makes the survey the basis for the attempt of a leader that has passed CheckCurrent. Only
-	// the members of its generation take part, and they may have a quorum.
+	// Returning makes the survey the basis for the attempt of a leader that knows of a later generation.
+	// Only the members of its generation take part, and they may have a quorum.
 	Returning bool
 }
 
@@ -85,7 +81,7 @@ func (s Survey) Fingerprint() string {
 // Obstacle returns the first condition for a recovery that does not hold, or nil.
 func (s Survey) Obstacle() error {
 	if s.Returning {
-		return cmp.Or(s.CheckComplete(), s.checkAgreement(), s.checkOtherGenerations(), s.checkRivals())
+		return cmp.Or(s.CheckComplete(), s.checkAgreement(), Objections{}.Update(s, false))
 	}
 	survivors := s.Survivors()
 	if len(survivors) == 0 {
@@ -107,7 +103,7 @@ func (s Survey) CheckComplete() error {
 	}
 	for _, r := range s.Responses {
 		if r.Node == nil && s.lists(r.Addr) {
-			return r.silenceError()
+			return fmt.Errorf("the join names list %s, which does not respond (%w); if that replica is gone for good, delete its container or pod, or the Kubernetes Node of a dead host", r.Addr, r.Err)
 		}
 	}
 	return nil

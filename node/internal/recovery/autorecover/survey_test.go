@@ -149,27 +149,32 @@ func TestOutcome(t *testing.T) {
 	}
 }
 
-func TestCheckCurrent(t *testing.T) {
-	const blocked Evidence = -1
-	for name, tc := range map[string]testCase[Evidence]{
-		"all members":            {func(fixture) {}, AllMembers},
-		"one is replaced":        {func(f fixture) { f.b.ClusterId = "" }, NoneListed},
-		"recovered before":       {func(f fixture) { f.a.ClusterId, f.b.ClusterId = later, later }, NoneListed},
-		"continuous peer":        {func(f fixture) { f.b.Continuous, f.Responses[2].Node = true, nil }, Vouched},
-		"its answer is stale":    {func(f fixture) { f.b.Continuous, f.b.Answer = true, []string{"b"} }, blocked},
-		"silent":                 {silence, blocked},
-		"open promise":           {func(f fixture) { f.b.PromisedTo = later }, blocked},
-		"later generation":       {func(f fixture) { f.e.ClusterId = later }, blocked},
-		"earlier one has served": {func(f fixture) { f.a.ClusterId, f.b.Continuous = later, true }, blocked},
+func TestObjections(t *testing.T) {
+	for name, tc := range map[string]testCase[bool]{
+		"none":                   {func(fixture) {}, false},
+		"silent":                 {silence, false},
+		"another answer":         {func(f fixture) { f.b.Answer = []string{"b"} }, false},
+		"open promise":           {func(f fixture) { f.b.PromisedTo = later }, true},
+		"later generation":       {func(f fixture) { f.b.ClusterId = later }, true},
+		"earlier one has served": {func(f fixture) { f.a.ClusterId, f.b.Continuous = later, true }, true},
+		"rival without a quorum": {func(f fixture) { f.b.ClusterId = "d" }, false},
+		"rival with a leader":    {func(f fixture) { f.b.ClusterId, f.b.NoQuorum = "d", false }, true},
 	} {
-		f := newFixture()
-		tc.edit(f)
-		got, err := f.CheckCurrent([]string{"a", "b"}, fsm.NewState().View())
-		if err != nil {
-			got = blocked
-		}
-		if got != tc.want {
-			t.Errorf("%s: got %d (%v), want %d", name, got, err, tc.want)
+		for then, next := range map[string]testCase[bool]{
+			"responds":        {func(fixture) {}, false},
+			"is silent":       {silence, tc.want},
+			"is unlisted":     {func(f fixture) { silence(f); f.a.Answer = []string{"a"} }, false},
+			"is not resolved": {func(f fixture) { silence(f); f.a.Answer, f.a.LookupError = nil, "SERVFAIL" }, tc.want},
+		} {
+			objections := Objections{}
+			for i, step := range []testCase[bool]{tc, next} {
+				f := newFixture()
+				f.a.Answer = append(f.a.Answer, "x") // a silent address hides no objection
+				step.edit(f)
+				if err := objections.Update(f.Survey, false); (err != nil) != step.want {
+					t.Errorf("%s, then b %s: survey %d gives %v", name, then, i, err)
+				}
+			}
 		}
 	}
 }
@@ -178,17 +183,10 @@ func TestRecent(t *testing.T) {
 	c, saved := Continuity{Dir: &datadir.Dir{Root: t.TempDir()}}, time.Unix(1e9, 0)
 	c.Set()
 	c.Refresh(saved)
-	for name, tc := range map[string]testCase[time.Duration]{
-		"the shortest wait":      {func(fixture) {}, 15 * time.Second},
-		"a long wait":            {func(f fixture) { f.a.AutoRecoverMs = 600_000 }, 25 * time.Second},
-		"a later generation":     {func(f fixture) { f.e.ClusterId = later }, 0},
-		"one that has given way": {func(f fixture) { f.e.SeenFloor = 1 }, 0},
-	} {
-		f := newFixture()
-		tc.edit(f)
+	for wait, limit := range map[time.Duration]time.Duration{0: 15 * time.Second, MinWait: 15 * time.Second, time.Hour: 25 * time.Second} {
 		for age := -time.Second; age < time.Minute; age += time.Second {
-			if got := c.Recent(f.Survey, saved.Add(age)); got != (age >= 0 && age < tc.want) {
-				t.Errorf("%s: %v after %v", name, got, age)
+			if got := c.Recent(wait, saved.Add(age)); got != (age >= 0 && age < limit) {
+				t.Errorf("with a wait of %v: %v after %v", wait, got, age)
 			}
 		}
 	}
