@@ -27,19 +27,29 @@ func Try() AcquireOption { return coord.Try() }
 // [ErrUncertain], so test for those first.
 func WaitAtMost(d time.Duration) AcquireOption { return coord.WaitAtMost(d) }
 
+// RequestLock sets whether a call of [App.Acquire] is a request lock or a background job, whatever its
+// context and its other options are.
+func RequestLock(on bool) AcquireOption { return coord.RequestLock(on) }
+
 // Acquire waits for a lease on key until ctx is done. The callers of all replicas are served first
 // come, first served. Use the lease's Context for the work, and call its Release afterwards.
 //
-// Acquire also works on a replica that is cordoned, drained or stopping. In the last two cases the
+// A call is a request lock if ctx has a deadline or derives from a request of a [net/http.Server], or if
+// it passes [WaitAtMost]. Any other call is a background job. [RequestLock] overrides this.
+//
+// A background job fails with [ErrDraining] or [ErrClosing] as soon as its replica is drained or begins
+// to stop, and fails if the replica loses its session during the wait. It gets no grant during a cordon.
+//
+// A request lock also works on a replica that is cordoned, drained or stopping. In the last two cases the
 // lease's Draining channel is closed, and its context ends with the drain timeout. A caller that is
 // waiting when its replica enters such a state, or loses its session, moves to the end of the queue.
 //
-// A drain still moves work that holds a key until it is told to stop. Once a holder has called
+// A drain still moves a request lock that is held until it is told to stop. Once its holder has called
 // Draining and released its lease during a drain or shutdown, or the drain timeout has cancelled the
 // lease, this replica refuses that key with [ErrDraining] or [ErrClosing] until the drain ends.
 // A request handler should therefore use only the lease's Context.
 //
-// After an error the caller holds nothing. Besides the errors that the options describe, Acquire
+// After an error the caller holds nothing. Besides the errors that the options describe, a request lock
 // fails with [ErrClosing] once a stopping replica has no work, locks or waiting callers left, or half
 // its drain timeout has passed. If ctx is done before the cluster has responded, the error matches
 // [ErrNoQuorum] or [ErrUncertain].

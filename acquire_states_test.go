@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/miwnode/miwnode"
+	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/miwtest"
 )
@@ -231,7 +233,7 @@ func TestAcquire_RefusesAKeyThatWasGivenUpForTheDrain(t *testing.T) {
 		loop := func(key string, limit int, told func(*miwnode.Lease) <-chan struct{}, want error) {
 			loops.Go(func() {
 				for range 2 {
-					l, err := app.Acquire(t.Context(), key, miwnode.Limit(limit))
+					l, err := app.Acquire(t.Context(), key, miwnode.Limit(limit), miwnode.RequestLock(true))
 					if err != nil {
 						if !errors.Is(err, want) {
 							t.Errorf("%s: %v, want %v", key, err, want)
@@ -283,6 +285,96 @@ func TestAcquire_IdleLockSessionIsClosedAfterAnUndrain(t *testing.T) {
 			if _, open := c.Node(0).View().Session(record.SessionID); open {
 				t.Error("the session is still open")
 			}
+		}
+	})
+}
+
+func TestAcquire_DrainedReplicaGrantsOnlyRequestLocks(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		app := startApps(c)[0]
+		c.Drain(0)
+		check := func(ctx context.Context, name string, want error, options ...miwnode.AcquireOption) {
+			for _, override := range []struct {
+				name    string
+				options []miwnode.AcquireOption
+				want    error
+			}{
+				{"no override", nil, want},
+				{"RequestLock(true)", []miwnode.AcquireOption{miwnode.RequestLock(true)}, nil},
+				{"RequestLock(false)", []miwnode.AcquireOption{miwnode.RequestLock(false)}, miwnode.ErrDraining},
+			} {
+				l, err := app.Acquire(ctx, "k", append(override.options, options...)...)
+				if err == nil {
+					err = l.Release(ctx)
+				}
+				if !errors.Is(err, override.want) {
+					t.Errorf("%s, %s: %v, want %v", name, override.name, err, override.want)
+				}
+			}
+		}
+		check(t.Context(), "plain", miwnode.ErrDraining)
+		check(t.Context(), "Try", miwnode.ErrDraining, miwnode.Try())
+		check(t.Context(), "Limit", miwnode.ErrDraining, miwnode.Limit(2))
+		check(t.Context(), "WaitAtMost", nil, miwnode.WaitAtMost(time.Hour))
+		check(t.Context(), "coord.WaitAtMost", nil, coord.WaitAtMost(time.Hour))
+		limited, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		check(limited, "deadline", nil)
+		c.Node(0).Serve(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			check(r.Context(), "request", nil)
+			check(context.WithoutCancel(r.Context()), "request without cancellation", nil, miwnode.Try())
+		}))
+		if status, _, err := send(c, 0, "GET", "/", ""); status != http.StatusOK {
+			t.Error(status, err)
+		}
+		if _, err := coord.Acquire(limited, app.Node(), "k", miwnode.RequestLock(true)); !errors.Is(err, fsm.ErrInvalidArgument) {
+			t.Errorf("coord.Acquire with RequestLock: %v", err)
+		}
+	})
+}
+
+func TestAcquire_BackgroundJobStopsWaiting(t *testing.T) {
+	t.Parallel()
+	for want, enter := range map[error]func(*miwtest.Cluster){
+		miwnode.ErrDraining:  func(c *miwtest.Cluster) { c.Drain(0) },
+		miwnode.ErrClosing:   func(c *miwtest.Cluster) { c.Stop(0) },
+		coord.ErrSessionLost: func(c *miwtest.Cluster) { c.Expire(0) },
+	} {
+		miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+			apps := startApps(c)
+			defer mustAcquire(t, apps[1], "leader").Release(t.Context())
+			ctx, cancel := context.WithCancel(t.Context())
+			defer time.AfterFunc(time.Minute, cancel).Stop()
+			standby := make(chan error, 1)
+			go func() { _, err := apps[0].Acquire(ctx, "leader"); standby <- err }()
+			time.Sleep(time.Second)
+			began := time.Now()
+			enter(c)
+			if errors.Is(want, coord.ErrSessionLost) {
+				began = time.Now() // Expire has waited for the TTL, and perhaps for an election
+			}
+			if err := <-standby; !errors.Is(err, want) || time.Since(began) > 5*time.Second {
+				t.Errorf("after %v: %v, want %v", time.Since(began), err, want)
+			}
+		})
+	}
+}
+
+func TestAcquire_BackgroundJobWaitsForTheEndOfACordon(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		app := startApps(c)[0]
+		cordon(c)
+		if err := lockOnce(app, "k", 0, miwnode.RequestLock(false), miwnode.Try()); !errors.Is(err, fsm.ErrWrongState) {
+			t.Errorf("with Try: %v", err)
+		}
+		began := time.Now()
+		time.AfterFunc(20*time.Second, func() {
+			_, _ = c.Node(0).Submit(t.Context(), &fsm.MarkInstance{InstanceId: c.Node(0).InstanceID(), Mark: fsm.MarkUncordon})
+		})
+		if err := lockOnce(app, "k", 0, miwnode.RequestLock(false)); err != nil || time.Since(began) < 20*time.Second {
+			t.Errorf("after %v: %v", time.Since(began), err)
 		}
 	})
 }

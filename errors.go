@@ -28,8 +28,8 @@ var (
 	// ErrWaitTimeout means that [App.Acquire] did not get the key within the time of [WaitAtMost].
 	// If an outage was the cause, the error also matches ErrNoQuorum or ErrUncertain.
 	ErrWaitTimeout = fsm.ErrWaitTimeout
-	// ErrDraining means that this replica is drained. Use another replica. [App.Acquire] returns it
-	// only for a key that a holder has given up for the drain.
+	// ErrDraining means that this replica is drained. Use another replica. A request lock gets it
+	// only for a key that a holder has given up for the drain; see [App.Acquire].
 	ErrDraining = fsm.ErrDraining
 	// ErrClosing means that this replica is shutting down, as in a deploy. Use another replica.
 	ErrClosing = fsm.ErrClosing

@@ -319,7 +319,7 @@ func TestOnce_ClientCannotCompleteIt(t *testing.T) {
 		acquireAndWrite(403)
 
 		c.Drain(0) // its locks now have a session like that of a client
-		lock, err := app.Acquire(t.Context(), "lock")
+		lock, err := app.Acquire(t.Context(), "lock", miwnode.RequestLock(true))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net/http"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
@@ -14,10 +15,23 @@ func init() {
 	apphook.WithLocks = func(l apphook.Locks) any { return AcquireOption(func(o *acquireOptions) { o.locks = l }) }
 }
 
+// RequestLock sets whether a call of miwnode.App.Acquire is a request lock, which a drained or
+// stopping replica still grants. [Acquire] itself takes none, and refuses RequestLock(true).
+func RequestLock(on bool) AcquireOption { return func(o *acquireOptions) { o.requestLock = &on } }
+
+// isRequestLock reports whether a call with these options is a request lock or a background job.
+func (o *acquireOptions) isRequestLock(ctx context.Context) bool {
+	if o.requestLock != nil {
+		return *o.requestLock
+	}
+	_, hasDeadline := ctx.Deadline()
+	return o.locks != nil && (hasDeadline || o.waitAtMost > 0 || ctx.Value(http.ServerContextKey) != nil)
+}
+
 // errMarked means that the session of a lock was drained or cordoned before the grant.
 var errMarked = errors.New("the session is drained or cordoned")
 
-// acquireLock is acquire for App.Acquire, whose callers serve requests and cannot move to another
+// acquireLock is acquire for a request lock, whose caller cannot move to another
 // replica. It continues under another session when its own is lost or can get no grant.
 func acquireLock(ctx context.Context, mon *sessionMonitor, key string, o acquireOptions) (*Lease, error) {
 	closed, end := o.locks.BeginLock()

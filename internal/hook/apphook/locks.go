@@ -7,7 +7,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Locks is what App.Acquire needs to work on a node that is drained, cordoned or stopping.
+// Locks is what a request lock needs to work on a node that is drained, cordoned or stopping.
 type Locks interface {
 	// BeginLock makes a stopping node wait until end is called. The call must fail once closed
 	// is done.
@@ -22,7 +22,7 @@ type Locks interface {
 	Yielded(key string) bool
 }
 
-// WithLocks returns the coord.AcquireOption that makes an acquire use l. Package coord sets it.
+// WithLocks returns the coord.AcquireOption that makes a request lock use l. Package coord sets it.
 var WithLocks func(l Locks) any
 
 // ReplicaSession returns the own session of the node whose lock session is s. For any other
