@@ -1,7 +1,6 @@
 package miwnode
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -31,6 +30,7 @@ func Serve(ctx context.Context, l *Lease, handler http.Handler) error {
 type RouteConfig struct {
 	// Timeout is how long a request may wait for an owner. It does not limit the handler. The
 	// default is 15 s, which covers the takeover after a crash with the default TTL.
+	// Unless Timeout is set, a request waits only one second for a key that no replica declares.
 	Timeout time.Duration
 	// TLS configures the connections to service URLs with the scheme https.
 	TLS *tls.Config
@@ -63,7 +63,7 @@ func (a *App) Route(keyOf func(*http.Request) string, options ...func(*RouteConf
 		a.declare(declaration{"route", "handler"}, func() error { return err })
 		return http.NotFoundHandler()
 	}
-	return a.router.Handler(keyOf, cmp.Or(c.Timeout, 15*time.Second), c.TLS)
+	return a.router.Handler(keyOf, c.Timeout, c.TLS)
 }
 
 // Owner describes the holder of a lease.

@@ -213,6 +213,37 @@ func TestRoute_WaitsOnlyForAKeyThatMayGetAnOwner(t *testing.T) {
 	})
 }
 
+func TestRoute_ExplicitTimeoutAppliesToAnUndeclaredKey(t *testing.T) {
+	t.Parallel()
+	for _, timeout := range []time.Duration{500 * time.Millisecond, 15 * time.Second, 2 * time.Minute} {
+		var log lines
+		miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+			var tenants *miwnode.Group // of the last node
+			for i := range c.Len() {
+				app := c.Node(i).App()
+				tenants = app.Group("tenants", []string{"a"}, func(ctx context.Context, _ string, l *miwnode.Lease) error {
+					return miwnode.Serve(ctx, l, http.HandlerFunc(echoBody))
+				})
+				c.Node(i).Serve(app.Route(func(r *http.Request) string { return r.URL.RawQuery }, func(c *miwnode.RouteConfig) { c.Timeout = timeout }))
+				c.Node(i).Go(app.Run)
+			}
+			c.WaitOwner("tenants/a")
+			began := time.Now()
+			status, body, _ := send(c, 0, "GET", "/?tenants/b", "")
+			if took := time.Since(began); status != 503 || !strings.Contains(body, "no replica declares") || took.Truncate(500*time.Millisecond) != timeout {
+				t.Errorf("Timeout %v: %d %q after %v", timeout, status, body, took)
+			}
+			time.AfterFunc(timeout/4, func() { _ = tenants.SetKeys([]string{"a", "b"}) })
+			if status, body, _ := send(c, 0, "POST", "/?tenants/b", "x"); body != "x" {
+				t.Errorf("Timeout %v, for a key that is declared in time: %d %q", timeout, status, body)
+			}
+			if got := log.with("WARN"); len(got) > 0 {
+				t.Errorf("a client has caused warnings: %q", got)
+			}
+		}, log.asLog)
+	}
+}
+
 // The owner's middleware delays the requests until the key has moved.
 func TestRoute_RequestIsForwardedTwice(t *testing.T) {
 	t.Parallel()

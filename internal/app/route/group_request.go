@@ -96,6 +96,8 @@ type choice struct {
 	key      string
 	outdated <-chan struct{} // closed when the key must be chosen again
 	marked   origin          // of the last key that this request was the first to use, or zero
+
+	awaitUnknown bool // the request waits its whole timeout for the key to be declared
 }
 
 // allowRetry keeps the key of a refused request marked as unused until the request's context ends. If a

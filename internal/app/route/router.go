@@ -31,8 +31,12 @@ import (
 	"github.com/miwnode/miwnode/internal/shared/attention"
 )
 
-// redialInterval is the time between two attempts to connect to an owner.
-const redialInterval = 100 * time.Millisecond
+const (
+	// redialInterval is the time between two attempts to connect to an owner.
+	redialInterval = 100 * time.Millisecond
+	// defaultTimeout covers the takeover after a crash with the default TTL.
+	defaultTimeout = 15 * time.Second
+)
 
 // Router routes the requests of one replica. It is safe for concurrent use.
 type Router struct {
@@ -88,11 +92,11 @@ func Holder(v *fsm.View, key string) (*fsm.Lease, *fsm.Session) {
 }
 
 // Handler returns a handler that routes each request by its key, and lets it wait for an owner for
-// at most timeout. tlsConfig may be nil.
+// at most timeout. 0 means defaultTimeout, or unknownGrace for an undeclared key. tlsConfig may be nil.
 func (r *Router) Handler(keyOf func(*http.Request) string, timeout time.Duration, tlsConfig *tls.Config) http.Handler {
 	f := newForwarder(r, tlsConfig)
-	return r.receiver(timeout, func(from hop, w http.ResponseWriter, req *http.Request) {
-		r.dispatch(f, &choice{keyOf: keyOf}, from, w, req)
+	return r.receiver(cmp.Or(timeout, defaultTimeout), func(from hop, w http.ResponseWriter, req *http.Request) {
+		r.dispatch(f, &choice{keyOf: keyOf, awaitUnknown: timeout > 0}, from, w, req)
 	})
 }
 
@@ -140,17 +144,20 @@ func (r *Router) route(f *forwarder, c *choice, from hop, w http.ResponseWriter,
 			}
 			unreachable, redial = true, time.After(redialInterval)
 		}
-		switch {
+		switch expired := !time.Now().Before(deadline); {
 		case req.Context().Err() != nil:
 			unavailable(w) // a middleware's timeout may have ended it, with the client still there
 			return
-		case errors.As(err, new(unroutable)), !time.Now().Before(deadline):
+		case expired && from.count == 0 && r.isUnknown(key):
+			r.refuseUnknown(w, key)
+			return
+		case expired, errors.As(err, new(unroutable)):
 			if !from.unverified {
 				r.reportRefusal(v, key, err)
 			}
 			unavailable(w)
 			return
-		case from.count == 0 && unknown.confirmed(req.Context(), r, key):
+		case from.count == 0 && !c.awaitUnknown && unknown.confirmed(req.Context(), r, key):
 			r.refuseUnknown(w, key)
 			return
 		case changed == nil: // most requests never wait, and need no watch

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// unknownGrace is how long a request waits for its key to be declared.
+	// unknownGrace is how long a request waits for its key to be declared, by default.
 	unknownGrace = time.Second
 	// recentlyHeld is how long a key stays known after its lease, while its only replica restarts.
 	recentlyHeld = time.Minute
@@ -30,13 +30,18 @@ func isKnown(v *fsm.View, key string, now time.Time) bool {
 	return len(last) > 0 && now.Sub(time.Unix(0, last[0].EndedAt)) < recentlyHeld
 }
 
+// isUnknown reports whether this replica is ready, and expects no owner of key.
+func (r *Router) isUnknown(key string) bool {
+	return r.node.ReadyErr() == nil && !isKnown(r.c.View(), key, time.Now())
+}
+
 // unknownKey notices that a request waits for a key that no replica declares.
 type unknownKey struct{ since time.Time }
 
 // confirmed reports whether key has been unknown for unknownGrace, on a replica that is up to date.
 func (u *unknownKey) confirmed(ctx context.Context, r *Router, key string) bool {
 	switch now := time.Now(); {
-	case r.node.ReadyErr() != nil || isKnown(r.c.View(), key, now):
+	case !r.isUnknown(key):
 		u.since = time.Time{}
 	case u.since.IsZero():
 		u.since = now
