@@ -218,18 +218,27 @@ func TestShards_DisputedIDsAreRefusedUntilTheRollback(t *testing.T) {
 }
 
 // The keys may be numbers of partitions, which keep their meaning when more are added.
-func TestShards_OwnMappingIsReportedButServed(t *testing.T) {
+func TestShards_ChangeWithoutKeyForIsOnlyLogged(t *testing.T) {
 	t.Parallel()
+	var log lines
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		s := deployCounter(t, c, counterVersion{keys: miwnode.Shards(2), modulo: true})
-		s.roll(counterVersion{keys: miwnode.Shards(3), modulo: true}, 2)
+		next := counterVersion{keys: miwnode.Shards(3), modulo: true}
+		s.roll(next, 2)
 		for id := range 3 {
 			if got := s.get(2, id, ""); got != fmt.Sprintf("counts/%d 1", id) {
 				t.Errorf("partition %d: %q", id, got)
 			}
 		}
-		wantAttention(t, c, "failing counts")
-	})
+		wantAttention(t, c)
+		s.roll(next, 1, 0)
+		wantAttention(t, c)
+		for _, want := range []string{"replicas disagree", "from=Shards(2) to=Shards(3)"} {
+			if len(log.with(want)) == 0 {
+				t.Errorf("the log lacks %q", want)
+			}
+		}
+	}, log.asLog)
 }
 
 func TestShards_NamedKeysMayDiffer(t *testing.T) {
@@ -497,6 +506,9 @@ func TestShards_RemovedShardIsReportedWithoutARecord(t *testing.T) {
 			s := deployCounter(t, c, counterVersion{keys: []string{"7"}, modulo: true})
 			s.get(0, 0, "")
 			s.roll(withShards(n), 0)
+			wantAttention(t, c)
+			s.get(0, 0, "") // the first call of KeyFor
+			time.Sleep(5 * time.Second)
 			wantAttention(t, c, want...)
 		}, func(c *miwtest.Config) { c.Nodes = 1 })
 	}

@@ -13,7 +13,8 @@ import (
 // This file tells operators about shards that differ between replicas, or have changed.
 //
 // A group forgets its keys with its last member, so the replicas record those that they agree on as a
-// job, which every state version can store.
+// job, which every state version can store. A second job records that the group uses KeyFor, which a
+// replica that has just started cannot know.
 
 const (
 	// disagreementGrace is how long replicas may disagree before that is reported.
@@ -35,6 +36,8 @@ const (
 
 func recordKey(group string) string { return "miw/group/" + group + "/keys" }
 
+func keyForRecordKey(group string) string { return "miw/group/" + group + "/keyfor" }
+
 // lastRecord returns the record whose Detail names the keys last agreed on, or nil.
 func lastRecord(v *fsm.View, group string) (last *fsm.JobRun) {
 	if job, ok := v.Job(recordKey(group)); ok {
@@ -48,6 +51,9 @@ func lastRecord(v *fsm.View, group string) (last *fsm.JobRun) {
 // record stores the keys on which the replicas agree, and warns if checkpoints were written for others.
 func (g *Group) record(ctx context.Context, keys *Keys) {
 	v := g.r.c.View()
+	if here, recorded := g.usesKeyFor(v); here && !recorded {
+		g.submit(ctx, &fsm.RecordJob{Key: keyForRecordKey(g.name), InstanceId: g.r.c.InstanceID()})
+	}
 	last := lastRecord(v, g.name)
 	if last != nil && last.Detail == keys.name {
 		return
@@ -67,13 +73,28 @@ func (g *Group) record(ctx context.Context, keys *Keys) {
 			break
 		}
 	}
+	g.submit(ctx, op)
+}
+
+func (g *Group) submit(ctx context.Context, op *fsm.RecordJob) {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
 	_, _ = g.r.c.Submit(ctx, op) // Run tries again while the state lacks the record
 }
 
+// usesKeyFor reports whether this replica has used KeyFor, and whether v records that any has.
+func (g *Group) usesKeyFor(v *fsm.View) (here, recorded bool) {
+	_, recorded = v.Job(keyForRecordKey(g.name))
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.hashed, recorded
+}
+
 // findings is the Group's attention.Source.
 func (g *Group) findings(f attention.Facts) []attention.Finding {
+	if here, recorded := g.usesKeyFor(f.View); !here && !recorded {
+		return nil // the keys may keep their meaning, as the numbers of partitions do
+	}
 	if a := g.agreement.Load(); len(a.others) > 0 && time.Since(a.since) >= disagreementGrace {
 		return []attention.Finding{attention.Failed(g.name, disagreementSummary, a.describe(), 0)}
 	}
