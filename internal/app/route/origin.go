@@ -35,10 +35,45 @@ func addressOf(b *byte) uintptr { return uintptr(unsafe.Pointer(b)) }
 
 func newKeyBlock(under string) *keyBlock {
 	b := &keyBlock{under: under}
-	index, ref := addressOf(&b.text[0])/blockBytes, weak.Make(b)
-	liveBlocks.Store(index, ref)
-	runtime.AddCleanup(b, func(index uintptr) { liveBlocks.CompareAndDelete(index, ref) }, index)
+	e := blockEntry{addressOf(&b.text[0]) / blockBytes, weak.Make(b)}
+	liveBlocks.Store(e.index, e.ref)
+	blockSweeper.add(e)
 	return b
+}
+
+// blockEntry is an entry of liveBlocks.
+type blockEntry struct {
+	index uintptr
+	ref   weak.Pointer[keyBlock]
+}
+
+// sweeper removes the entries of collected blocks from liveBlocks. Each caller that adds an entry checks
+// up to two others, because a runtime cleanup or any other single goroutine falls behind on a busy CPU.
+type sweeper struct {
+	mu     sync.Mutex
+	queue  []blockEntry
+	checks int // that are due
+}
+
+// liveCheckCost is how many checks a live block counts for. It keeps those checks rare, because
+// reading a weak pointer during a collection makes its block survive that collection.
+const liveCheckCost = 8
+
+var blockSweeper sweeper
+
+func (s *sweeper) add(e blockEntry) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.queue = append(s.queue, e)
+	for s.checks += 2; s.checks > 0 && len(s.queue) > 0; s.queue = s.queue[1:] {
+		if oldest := s.queue[0]; oldest.ref.Value() == nil {
+			liveBlocks.CompareAndDelete(oldest.index, oldest.ref)
+			s.checks--
+		} else {
+			s.queue = append(s.queue, oldest)
+			s.checks -= liveCheckCost
+		}
+	}
 }
 
 // withOrigin returns a copy of the lease key to which k maps id. originOf finds id again.

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/miwnode/miwnode/fsm"
 )
@@ -39,14 +38,39 @@ func TestOrigin_LastsAsLongAsItsKey(t *testing.T) {
 		})
 	}
 	callers.Wait()
-	for deadline, live := time.Now().Add(time.Minute), 1; live > 0; {
-		if time.Now().After(deadline) {
-			t.Fatalf("%d blocks are still registered", live)
-		}
+}
+
+// Ensures that the memory of dropped keys is freed, also after a burst, if only callers get any CPU time.
+func TestOrigin_CallersRemoveCollectedBlocks(t *testing.T) {
+	resume := make(chan struct{})
+	defer close(resume)
+	for range runtime.GOMAXPROCS(0) { // blocks every goroutine that runs cleanups
+		runtime.AddCleanup(new(keyBlock), func(c chan struct{}) { <-c }, resume)
 		runtime.GC()
-		live = 0
-		for range liveBlocks.Range {
-			live++
+	}
+	keys, wholeBlock := NewKeys("group", nil), strings.Repeat("k", blockBytes)
+	newKeys := func(n uint64) (made []string) {
+		for id := range n {
+			made = append(made, keys.withOrigin(wholeBlock, id))
+		}
+		return made
+	}
+	kept := newKeys(100)
+	newKeys(20_000)
+	for range 200 {
+		runtime.GC()
+		newKeys(1000)
+	}
+	entries := 0
+	for range liveBlocks.Range {
+		entries++
+	}
+	if queued := len(blockSweeper.queue); max(entries, queued) > 5000 {
+		t.Errorf("%d blocks are registered and %d queued, although at most 1100 are live", entries, queued)
+	}
+	for id, key := range kept {
+		if o, ok := originOf(key); !ok || o.mapping(key).ID != uint64(id) {
+			t.Fatalf("the key of ID %d has lost its origin", id)
 		}
 	}
 }
