@@ -132,6 +132,9 @@ func (r *Router) choose(c *choice, from *hop, w http.ResponseWriter, req *http.R
 		if g == nil {
 			return true
 		}
+		if from.mapping.Key != "" && r.groups.of(from.mapping.Key) == nil {
+			from.token = 0 // the sender has another name for the group, so the token is that of another key
+		}
 		from.mapping = g.identify(c, from.mapping)
 		a := g.agreement.Load()
 		err := a.check(from.mapping)
