@@ -45,6 +45,16 @@ var descriptors = map[string]string{
 // Parse parses five fields, six with leading seconds, a descriptor such as @daily, or
 // "@every D". The zone is an IANA name; "" means UTC.
 func Parse(expression, zone string) (*Expression, error) {
+	// AWS requires ? in one of its day fields, which are the hour and the month here.
+	if words := strings.Fields(expression); len(words) == 6 && !strings.Contains(expression, "TZ=") && strings.Contains(words[2]+words[4], "?") {
+		return nil, fmt.Errorf("invalid cron expression %q: it looks like an AWS expression, which ends with a year, but six fields begin with seconds: "+
+			"remove the year and write days of the week as names, or replace ? with * if the first field is seconds", expression)
+	}
+	return parseStored(expression, zone)
+}
+
+// parseStored is Parse for the expression of a record. It accepts all that any release has stored.
+func parseStored(expression, zone string) (*Expression, error) {
 	words := strings.Fields(expression)
 	e := &Expression{text: strings.Join(words, " ")}
 	var err error

@@ -80,7 +80,7 @@ func TestParse_Errors(t *testing.T) {
 		"60 * * * *": `minute is "60"`, "0 24 * * *": "hour is", "0 0 0 * *": "day of month is", "0 0 L * *": "day of month is",
 		"0 0 * 13 *": "month is", "0 0 * * 8": "day of week is", "0 0 * * 8-7": "day of week is", "0 0 * * FRI-MON": "ascending",
 		"*/0 * * * *": "minute is", "0 0 * * 1-7/0": "day of week is", ", * * * *": "minute is", "*-5 * * * *": "minute is",
-		"0 0 30 2 *": "no date", "@reboot": "use @hourly", "TZ=UTC": "separately", "CRON_TZ=UTC 0 0 * * *": "separately",
+		"0 0 30 2 *": "no date", "@reboot": "use @hourly", "TZ=UTC": "separately", "TZ=UTC 0 ? * * *": "separately", "CRON_TZ=UTC 0 0 * * *": "separately",
 		"@every": "one duration", "@every 1500ms": "whole seconds", "@every 0s": "from 1s", "@every 400d": "366d",
 		strings.Repeat("1,", 200) + "1 * * * *": "at most 400",
 	} {
@@ -91,6 +91,24 @@ func TestParse_Errors(t *testing.T) {
 	for _, zone := range []string{"Mars/Olympus", "Local", "../etc/passwd"} {
 		if _, err := Parse("@daily", zone); err == nil || !strings.Contains(err.Error(), "IANA") {
 			t.Errorf("zone %q: got %v", zone, err)
+		}
+	}
+}
+
+func TestParse_RefusesAWSExpressions(t *testing.T) {
+	for _, expression := range []string{
+		"30 5 * * ? *", "0/10 * * * ? *", "15 7 ? * 2-6 *", " 30\t5  * * ?\u00a0*\r\n", "0 18 ? * MON-FRI *", "0 8 1 * ? 2027", "cron(30 5 * * ? *)",
+	} {
+		if _, err := Parse(expression, ""); err == nil || !strings.Contains(err.Error(), "AWS expression, which ends with a year") {
+			t.Errorf("%q: got %v", expression, err)
+		}
+	}
+	for expression, want := range map[string]string{
+		"30 5 * * ?": "Fri 05:30:00", "15 7 ? * MON": "Mon 07:15:00", "30 ? * ? *": "Fri 00:30:00",
+		"0 30 5 * * ?": "Fri 05:30:00", "0 15 7 ? * MON": "Mon 07:15:00", "30 5 * * * *": "Fri 00:05:30",
+	} {
+		if got := mustParse(t, expression, "").Next(time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)).Format("Mon 15:04:05"); got != want {
+			t.Errorf("%q is first due on %s, want %s", expression, got, want)
 		}
 	}
 }

@@ -137,7 +137,7 @@ func (h *holder) load(v *fsm.View, name string) bool {
 		h.stored = def.expr
 	case h.stored == nil || !h.stored.is(st.Expression, st.Zone):
 		var err error
-		if h.stored, err = Parse(st.Expression, st.Zone); err != nil {
+		if h.stored, err = parseStored(st.Expression, st.Zone); err != nil {
 			h.log.Warn("cannot read the previous expression; its missed times are not recorded", "error", err)
 		}
 	}

@@ -55,7 +55,7 @@ func (t *Table) sweep(ctx context.Context) {
 // expiry returns when to delete a record that was found undeclared at now.
 func expiry(st *fsm.ScheduleState, window time.Duration, now time.Time) time.Time {
 	missed := st.Cursor
-	if e, err := Parse(st.Expression, st.Zone); err == nil && e.next(missed) != never {
+	if e, err := parseStored(st.Expression, st.Zone); err == nil && e.next(missed) != never {
 		missed = e.next(missed)
 	}
 	return time.Unix(max(missed+int64(max(retention, window)/time.Second), now.Add(minUndeclared).Unix()), 0)

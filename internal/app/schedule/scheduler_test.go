@@ -224,6 +224,21 @@ func TestSet_NewExpression(t *testing.T) {
 	})
 }
 
+// An older release has stored an expression that Parse refuses. The record keeps its meaning.
+func TestStoredAWSExpression(t *testing.T) {
+	withService(t, []Definition{{Name: "r", Expression: "10 0 * * * *", Func: taking(5 * time.Second)}}, func(t *testing.T, s *service) {
+		sleepUntil(11 * time.Second)
+		l, _ := s.Node(s.Leader()).View().Lease("schedules/r")
+		s.submit(&fsm.DefineSchedule{Name: "r", Token: l.Token, Expression: "12 0 * * ? *", Zone: "UTC", Since: midnight.Unix()})
+		if next := s.status("r").Next; !next.Equal(midnight.Add(12 * time.Second)) {
+			t.Errorf("the record is next due at %v", next)
+		}
+		sleepUntil(13 * time.Second)
+		s.set(Definition{Name: "r", Expression: "@daily", Func: taking(0)})
+		s.expect(20*time.Second, "r", "10 succeeded", "12 succeeded")
+	})
+}
+
 func TestSet_DuringARun(t *testing.T) {
 	withService(t, []Definition{{Name: "r", Expression: "10 * * * * *", Func: taking(30 * time.Second)}}, func(t *testing.T, s *service) {
 		sleepUntil(15 * time.Second)

@@ -82,7 +82,7 @@ func Describe(v *fsm.View, name string) (Status, bool) {
 		s.Declared, s.Pause = wanted, w.Pause
 	}
 	if st := job.Schedule; s.Declared && s.Pause == nil {
-		if e, err := Parse(st.Expression, st.Zone); err == nil {
+		if e, err := parseStored(st.Expression, st.Zone); err == nil {
 			if due := firstUnskipped(st, e, e.next(st.Cursor)); due != never {
 				s.Next = e.time(due)
 			}
