@@ -113,6 +113,33 @@ func (s *reportService) wantDues(key string, want ...int) {
 	}
 }
 
+// watchReturns collects the skips of entries that return with another expression. Its result stops
+// it, and returns by lease key the first and last second of each skip.
+func (s *reportService) watchReturns() func() map[string]map[int]int {
+	skips, began := map[string]map[int]int{}, time.Now().Add(-s.Elapsed()).Unix()
+	ctx, stop := context.WithCancel(s.t.Context())
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		for i := 0; syncutil.Sleep(ctx, 300*time.Millisecond) == nil; i++ {
+			for job := range s.Node(i%s.Len()).View().Jobs("schedules/", "") {
+				if skips[job.Key] == nil {
+					skips[job.Key] = map[int]int{}
+				}
+				for r := range job.Recent() {
+					if strings.Contains(r.Detail, "returned with another expression") {
+						skips[job.Key][int(r.Scheduled.FirstSkipped-began)] = int(r.Scheduled.Due - began)
+					}
+				}
+			}
+		}
+	})
+	return func() map[string]map[int]int {
+		stop()
+		watcher.Wait()
+		return skips
+	}
+}
+
 // tenantRange returns entries with the keys from first to before end.
 func tenantRange(first, end int, expression string) map[string]string {
 	entries := map[string]string{}
@@ -175,7 +202,8 @@ func TestSchedules_ChangedDuringRollingDeploy(t *testing.T) {
 }
 
 // Every valid expression here is due at the multiples of 20 s. So whatever the replicas declare,
-// each such time after an entry's first run must start once, or be recorded as lost.
+// each such time after an entry's first run must start once, or be recorded as lost, or as skipped
+// because the entry returned with another expression.
 func TestSchedules_DisagreeingReplicasUnderFaults(t *testing.T) {
 	const keys = 12
 	seeds := uint64(4)
@@ -191,6 +219,7 @@ func TestSchedules_DisagreeingReplicasUnderFaults(t *testing.T) {
 				all := tenantRange(0, keys, expressions[0])
 				s.set(all, 0, 1, 2)
 				s.sleepUntil(25)
+				skips := s.watchReturns()
 				ctx, stop := context.WithCancel(t.Context())
 				var setters sync.WaitGroup
 				for i := range 6 { // two for each replica
@@ -222,10 +251,19 @@ func TestSchedules_DisagreeingReplicasUnderFaults(t *testing.T) {
 				}
 				last := int(s.Elapsed().Seconds())/20*20 + 100
 				s.sleepUntil(last + 5)
+				skipped := skips()
 				for key := range all {
 					st, _ := schedule.Describe(s.Node(0).View(), "reports/"+key)
 					dues := s.dues(key)
 					neverStarted := int(st.Job.Total) - len(dues)
+					for first, through := range skipped[st.Job.Key] {
+						for due := first; due <= through; due++ {
+							if slices.Contains(dues, due) || due == last {
+								t.Errorf("%s skipped second %d, and started for %v", key, due, s.dues(key))
+							}
+							dues = append(dues, due)
+						}
+					}
 					dues = slices.DeleteFunc(dues, func(due int) bool { return due%20 != 0 })
 					if !slices.Contains(dues, last) || last/20-len(dues) > min(neverStarted, int(st.Job.Schedule.Lost)) {
 						t.Errorf("by second %d, %s started for %v, and its record is %v", last, key, dues, st.Job.Schedule)

@@ -27,7 +27,9 @@
 //
 // The holder's own Definition applies. If its expression or zone differs from the stored one,
 // it first runs or skips the times that the stored one made due before it took over, and then
-// stores its own. So exactly one expression is in force at every instant.
+// stores its own. So exactly one expression is in force at every instant. If the schedule was
+// undeclared meanwhile, the holder skips all those times. Each Scheduler watches the group to know
+// that. For the time before it started, it goes by when the declaring members joined.
 //
 // # Tables
 //

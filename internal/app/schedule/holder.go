@@ -37,9 +37,13 @@ type holder struct {
 func (s *Scheduler) hold(ctx context.Context, w coord.Workload, l *coord.Lease) error {
 	h := &holder{Scheduler: s, lease: l, log: s.log.With("schedule", w.Key)}
 	h.token, h.adopted, h.since = l.Token(), s.clock(), time.Now()
+	st, _ := Describe(s.c.View(), w.Key)
 	// The end of a lost run is that of its lease, and the run may have stopped long before.
-	if st, _ := Describe(s.c.View(), w.Key); st.Last != nil && st.Last.Outcome != fsm.OutcomeLost {
+	if st.Last != nil && st.Last.Outcome != fsm.OutcomeLost {
 		h.lastEnd = time.Unix(0, min(st.Last.EndedAt, h.adopted.UnixNano()))
+	}
+	if def := s.definitions()[w.Key]; def != nil {
+		h.returned = missedWhileUndeclared(st, def.offset(s.c.View().Cluster().ID), s.declared.current()[w.Key])
 	}
 	_, h.started = openRun(s.c.View(), l.Key())
 	changed, stop := s.c.Watch(fsm.JobTopic(l.Key()), fsm.LeaseTopic(l.Key()), fsm.InstanceTopic(s.c.InstanceID()))
@@ -134,7 +138,7 @@ func (h *holder) load(v *fsm.View, name string) bool {
 	case st == nil: // it is new, or its record was deleted
 		h.stored, h.adopted, h.started = nil, h.now, 0
 	case def.expr.is(st.Expression, st.Zone):
-		h.stored = def.expr
+		h.stored, h.returned = def.expr, false
 	case h.stored == nil || !h.stored.is(st.Expression, st.Zone):
 		var err error
 		if h.stored, err = parseStored(st.Expression, st.Zone); err != nil {
@@ -168,7 +172,7 @@ func (h *holder) logSkip(op fsm.Op) bool {
 		return false
 	}
 	level := slog.LevelWarn
-	if cause, _ := fsm.SkipAt(h.state, skip.Due); cause != "" { // an operator asked for it
+	if cause, _ := fsm.SkipAt(h.state, skip.Due); cause != "" || h.returned { // an operator asked for it
 		level = slog.LevelInfo
 	}
 	h.log.Log(context.Background(), level, "due times skipped", "count", skip.Skipped, "first", h.stored.time(skip.FirstSkipped), "last", h.stored.time(skip.Due), "reason", skip.Reason)

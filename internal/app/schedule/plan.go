@@ -16,8 +16,9 @@ const (
 	// cursor past them, so that the state forgets them.
 	maxIdlePauses = 16
 
-	reasonMissed  = "it was not started in time"
-	reasonOverlap = "the previous run was still in progress"
+	reasonMissed   = "it was not started in time"
+	reasonOverlap  = "the previous run was still in progress"
+	reasonReturned = "the schedule was undeclared, and returned with another expression"
 )
 
 // planInput is what a holder knows when it decides what to do next.
@@ -31,6 +32,7 @@ type planInput struct {
 	adopted    time.Time     // when this holder began to apply def's expression
 	lastEnd    time.Time     // when the last run ended; zero if that is unknown
 	lastManual bool          // this holder's last run was triggered
+	returned   bool          // the schedule was undeclared, and def has another expression than state
 }
 
 // plan returns the next command or, if there is none, when to plan again (zero for never).
@@ -45,6 +47,9 @@ func (in planInput) plan() (op fsm.Op, wake time.Time) {
 	if !own.is(st.Expression, st.Zone) {
 		if limit = switchAt; first > limit {
 			return define, time.Time{}
+		}
+		if in.returned {
+			return in.claimFrom(first, limit), time.Time{}
 		}
 	}
 	if lost := st.LostRun; lost != nil && int(lost.Attempt) <= in.def.Retries {
@@ -73,7 +78,9 @@ func (in planInput) claimFrom(first, horizon int64) *fsm.ClaimSchedule {
 	for due := first; due <= horizon && skip.Skipped < maxSkipped; {
 		following := in.stored.next(due)
 		reason, _ := fsm.SkipAt(in.state, due)
-		if reason == "" {
+		if reason == "" && in.returned {
+			reason = reasonReturned
+		} else if reason == "" {
 			reason = in.missedReason(due, firstUnskipped(in.state, in.stored, following) <= horizon)
 		}
 		if reason == "" || skip.Skipped > 0 && reason != skip.Reason {

@@ -37,7 +37,8 @@ type Scheduler struct {
 	replan syncutil.Broadcast                   // the definitions have changed or the clock has stepped
 	tables []*Table                             // unchanged during Run
 
-	leaving atomic.Bool // all schedules were removed, and the Coordinator waits for their runs
+	declared declarations
+	leaving  atomic.Bool // all schedules were removed, and the Coordinator waits for their runs
 
 	mu     sync.Mutex           // serializes changes of defs
 	single map[string]*compiled // the schedules outside tables
@@ -45,7 +46,7 @@ type Scheduler struct {
 
 // New returns a Scheduler without schedules.
 func New(c coord.Cluster, cfg Config) *Scheduler {
-	s := &Scheduler{c: c, cfg: cfg, log: asynclog.Wrap(cfg.Logger)}
+	s := &Scheduler{c: c, cfg: cfg, log: asynclog.Wrap(cfg.Logger), declared: declarations{c: c}}
 	s.defs.Store(new(map[string]*compiled))
 	return s
 }
@@ -143,13 +144,14 @@ func (s *Scheduler) InUse() bool { return len(s.definitions()) > 0 || len(s.tabl
 func (s *Scheduler) Run(ctx context.Context) error {
 	defer asynclog.Flush(s.log)
 	defer attention.Register(s.c.InstanceID(), s.overdueSource())()
-	var sweeps sync.WaitGroup
-	defer sweeps.Wait()
+	var loops sync.WaitGroup
+	defer loops.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	loops.Go(func() { s.declared.watch(ctx) })
 	for _, t := range s.tables {
 		defer attention.Register(s.c.InstanceID(), t.findings)()
-		sweeps.Go(func() { t.sweep(ctx) })
+		loops.Go(func() { t.sweep(ctx) })
 	}
 	for s.awaitSchedules(ctx) {
 		if err := s.coordinate(ctx); err != nil {

@@ -209,12 +209,12 @@ func TestPauseAndTrigger(t *testing.T) {
 // still runs, and the new one's earlier times do not.
 func TestSet_NewExpression(t *testing.T) {
 	withService(t, []Definition{{Name: "r", Expression: "@every 10s", Func: taking(0)}}, func(t *testing.T, s *service) {
-		s.set()
-		sleepUntil(16 * time.Second)
-		if st := s.status("r"); st.Declared || st.Owner != nil {
-			t.Errorf("the status of a removed schedule is %+v", st)
+		for i := range s.Len() {
+			s.Drain(i)
 		}
+		sleepUntil(16 * time.Second)
 		s.set(Definition{Name: "r", Expression: "@every 3s", Func: taking(0)})
+		s.Undrain(0)
 		s.expect(19*time.Second, "r", "10 succeeded", "18 succeeded")
 		s.set(Definition{Name: "r", Expression: "@every 5s", Func: taking(0)})
 		if s.schedulers[s.Owner("schedules/r")].Set([]Definition{{Name: "r"}}) == nil {

@@ -1,0 +1,89 @@
+package schedule
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+)
+
+// declarations tracks since when each stored schedule has been declared without a break, which the
+// replicated state does not record. It is safe for concurrent use.
+type declarations struct {
+	c coord.Cluster
+
+	mu       sync.Mutex
+	revision uint64           // of the group's last change
+	since    map[string]int64 // see declaredSince
+}
+
+// watch follows the group until ctx is done. It must run even while this instance has no schedules,
+// because another instance may be the first to declare one again.
+func (d *declarations) watch(ctx context.Context) {
+	changed, stop := d.c.Watch(fsm.GroupTopic(fsm.SchedulesGroup))
+	defer stop()
+	for { // a replica that catches up would miss breaks, and misdate others
+		if _, err := d.c.Session(ctx); err == nil || syncutil.Sleep(ctx, retryDelay) != nil {
+			break
+		}
+	}
+	for {
+		d.current()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// current returns the result of declaredSince for the current state.
+func (d *declarations) current() map[string]int64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	view := d.c.View()
+	if g, ok := view.Group(fsm.SchedulesGroup); ok && g.UpdatedRevision != d.revision {
+		d.revision, d.since = g.UpdatedRevision, declaredSince(view, g, d.since)
+	}
+	return d.since
+}
+
+// declaredSince returns, by name, since when the stored schedules have been declared, in Unix
+// nanoseconds, or never for those that are not. before is its previous result, if any.
+func declaredSince(v *fsm.View, g *fsm.Group, before map[string]int64) map[string]int64 {
+	all := make(map[string]int64, len(before))
+	for job := range v.Jobs(fsm.WorkloadKey(g.Name, ""), "") {
+		name := nameOf(job)
+		since, known := before[name]
+		switch spec, declared := g.Wanted(name); {
+		case !declared:
+			since = never
+		case since == never:
+			since = g.UpdatedAt
+		case !known:
+			since = firstJoin(g, spec)
+		}
+		all[name] = since
+	}
+	return all
+}
+
+// firstJoin returns when the oldest member that declares a workload joined the group.
+func firstJoin(g *fsm.Group, spec *fsm.Spec) int64 {
+	first := int64(never)
+	for m := range g.Members() {
+		if m.JoinedAt < first && m.Declares(spec) {
+			first = m.JoinedAt
+		}
+	}
+	return first
+}
+
+// missedWhileUndeclared reports whether a schedule was behind when it was declared at since, and
+// has not run after that. offset is that of its jitter.
+func missedWhileUndeclared(s Status, offset time.Duration, since int64) bool {
+	return !s.Next.IsZero() && s.Next.Add(offset).UnixNano() <= since && (s.Last == nil || s.Last.At < since)
+}
