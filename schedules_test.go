@@ -462,3 +462,29 @@ func TestSchedules_EntryThatWaitsForARemovedOneIsReported(t *testing.T) {
 		wantAttention(t, c)
 	})
 }
+
+func TestSchedules_EditThatTheOwnerMissesIsReported(t *testing.T) {
+	withReports(t, 1, func(t *testing.T, s *reportService) {
+		s.set(map[string]string{"busy": "* * * * *", "idle": "@monthly", "same": "@daily", "zone": "@daily"}, 0)
+		s.sleepUntil(20)
+		s.Drain(1) // so that the owner stays
+		edited := map[string]string{"busy": "@monthly", "idle": "* * * * *", "same": "TZ=UTC  @daily", "zone": "TZ=Asia/Tokyo @daily"}
+		s.set(edited, 1)
+		s.sleepUntil(615)
+		wantAttention(t, s.Cluster)
+		s.wantLogged("level=WARN", 0)
+		for second := 635; second < 670; second++ { // also during a run
+			s.sleepUntil(second)
+			wantAttention(t, s.Cluster, "overdue schedules/reports/busy", "overdue schedules/reports/idle", "overdue schedules/reports/zone")
+		}
+		want := "its owner on " + s.Node(0).ID() + ` uses "@monthly" in UTC, but another replica declares "* * * * *" in UTC; give all replicas the same expression`
+		if got := s.Node(2).Attention().Items[1].Detail; got != want {
+			t.Errorf("the detail is %s, want %s", got, want)
+		}
+		s.wantLogged("give all replicas the same expression", 1)
+		s.set(edited, 0)
+		s.sleepUntil(725)
+		wantAttention(t, s.Cluster)
+		s.wantDues("idle", 720)
+	})
+}

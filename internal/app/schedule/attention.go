@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -8,23 +9,32 @@ import (
 	"github.com/miwnode/miwnode/internal/shared/attention"
 )
 
-// overrun is how long a due time may wait for the previous run before it is overdue.
-const overrun = time.Minute
+const (
+	// overrun is how long a due time may wait for the previous run before it is overdue.
+	overrun = time.Minute
+	// editTimeout is how long an edit may take to reach all replicas.
+	editTimeout = 10 * time.Minute
+)
+
+// mismatch is a stored expression that differs from the one that this instance declares.
+type mismatch struct{ name, expression, zone string }
 
 // overdueSource returns the attention.Source of the Scheduler. Only an instance that declares a
-// schedule knows its jitter.
+// schedule knows its jitter, and can compare its expression with the owner's.
 func (s *Scheduler) overdueSource() attention.Source {
 	// Describe parses the expression, so its result is kept while the record is unchanged.
 	var known map[*fsm.Job]Status
+	var deadlines map[mismatch]time.Time // on the monotonic clock
 	return func(f attention.Facts) (all []attention.Finding) {
 		defs, cluster := s.definitions(), f.View.Cluster()
 		if len(defs) == 0 || f.Stale {
+			deadlines = nil
 			return nil
 		}
 		if cluster.Version < fsm.Needs(&fsm.DefineSchedule{}) {
 			return []attention.Finding{{Kind: attention.Refused, Key: fsm.SchedulesGroup, Detail: "schedules do not run until every node is upgraded", After: attention.Grace}}
 		}
-		described := make(map[*fsm.Job]Status, len(known))
+		described, differing := make(map[*fsm.Job]Status, len(known)), map[mismatch]time.Time{}
 		full := declaredCount(f.View) >= fsm.MaxWorkloads
 		for name, def := range defs {
 			key := fsm.WorkloadKey(fsm.SchedulesGroup, name)
@@ -34,7 +44,8 @@ func (s *Scheduler) overdueSource() attention.Source {
 				all = append(all, f.Unowned(key, "it waits until the runs of removed schedules have ended"))
 			}
 			job, stored := f.View.Job(key)
-			if _, owned := f.View.Lease(key); !owned || !stored || job.Schedule == nil {
+			lease, owned := f.View.Lease(key)
+			if !owned || !stored || job.Schedule == nil {
 				continue // it is paused, or its group reports it
 			}
 			status := known[job]
@@ -42,11 +53,19 @@ func (s *Scheduler) overdueSource() attention.Source {
 				status, _ = Describe(f.View, name)
 			}
 			described[job] = status
-			if why := overdue(status, def.offset(cluster.ID), f.Now); why != "" {
+			why := overdue(status, def.offset(cluster.ID), f.Now)
+			if m := (mismatch{name, job.Schedule.Expression, job.Schedule.Zone}); !def.expr.is(m.expression, m.zone) {
+				differing[m] = cmp.Or(deadlines[m], time.Now().Add(editTimeout))
+				if late := time.Since(differing[m]); why == "" && late >= 0 && keptExpression(status, f.Now.Add(-late)) {
+					why = fmt.Sprintf("its owner on %s uses %q in %s, but another replica declares %q in %s; give all replicas the same expression",
+						lease.Who.NodeID, m.expression, m.zone, def.expr.text, def.expr.zone)
+				}
+			}
+			if why != "" {
 				all = append(all, attention.Finding{Kind: attention.Overdue, Key: key, Detail: why, After: attention.Grace - grace})
 			}
 		}
-		known = described
+		known, deadlines = described, differing
 		return all
 	}
 }
@@ -64,4 +83,11 @@ func overdue(s Status, offset time.Duration, now time.Time) string {
 		return fmt.Sprintf("the run due at %s has not started", s.Next.Format(time.RFC3339))
 	}
 	return ""
+}
+
+// keptExpression reports whether the owner still had the stored expression at the given time. One
+// that has another stores it only after the runs that were due earlier.
+func keptExpression(s Status, at time.Time) bool {
+	running := s.Last != nil && s.Last.Outcome == fsm.OutcomeStarted
+	return s.Next.After(at) && (!running || Due(s.Last.Scheduled).After(at))
 }

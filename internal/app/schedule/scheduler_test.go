@@ -247,6 +247,22 @@ func TestSet_DuringARun(t *testing.T) {
 	})
 }
 
+// The owner has the edit, but cannot store it before a long or delayed run has ended.
+func TestSet_SharedEditNeedsNoAttention(t *testing.T) {
+	defs := manySchedules(2, "10 0 0 * * *", taking(11*time.Minute))
+	defs[1].Jitter = 100_000 * time.Hour
+	withService(t, defs, func(t *testing.T, s *service) {
+		sleepUntil(15 * time.Second)
+		defs[0].Expression, defs[1].Expression = "@daily", "@daily"
+		s.set(defs...)
+		for s.Elapsed() < 12*time.Minute {
+			if time.Sleep(time.Second); s.Node(0).Attention().Total != 0 {
+				t.Fatalf("at %v: %+v", s.Elapsed(), s.Node(0).Attention())
+			}
+		}
+	})
+}
+
 func TestPause_KeepsEarlierWork(t *testing.T) {
 	work := func(ctx context.Context, r Run) error {
 		if r.Attempt == 1 && r.Due.Second() == 10 {
