@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -26,7 +27,8 @@ cluster must have a quorum.
 
 An earlier backup in FILE is replaced only after the download has been verified. The
 file has mode 0600 because it contains the environment variables of workers. There
-is no timeout unless --timeout is set.
+is no timeout unless --timeout is set. If FILE is a symbolic link, its target must
+exist, and is replaced.
 
 If FILE is -, the backup goes to standard output, which must not be a terminal. The
 exit code is 0 only if all of it was written and its checksum matches.`,
@@ -44,13 +46,35 @@ exit code is 0 only if all of it was written and its checksum matches.`,
 			}
 			ctx, stop := cmdutil.Interruptible(ctx) // so that the partial file is removed
 			defer stop()
-			in, err := downloadBackup(ctx, c, args[0])
+			in, err := saveBackup(ctx, c, args[0])
 			if err != nil {
 				return err
 			}
 			return a.printLine("wrote %s: revision %d, %s", args[0], in.LastIndex, keptState(in.State))
 		}),
 	}
+}
+
+// saveBackup downloads a backup to path or, if that is a symbolic link, to its target.
+func saveBackup(ctx context.Context, c *api.Client, path string) (*node.Inspection, error) {
+	if info, err := os.Lstat(path); err != nil || info.Mode()&os.ModeSymlink == 0 {
+		return downloadBackup(ctx, c, path)
+	}
+	const advice = "specify the file itself, or - for standard output"
+	before, statErr := os.Stat(path) // unlike EvalSymlinks, it obeys the system's limits on following links
+	target, err := filepath.EvalSymlinks(path)
+	if err := cmp.Or(statErr, err); err != nil {
+		return nil, fmt.Errorf("%s is a link that does not lead to a file (%w): %s", path, err, advice)
+	}
+	in, err := downloadBackup(ctx, c, target)
+	if err != nil {
+		return nil, err
+	}
+	// A link such as /dev/stdout stays with the file that was replaced.
+	if after, err := os.Stat(path); err != nil || os.SameFile(before, after) {
+		return nil, fmt.Errorf("the backup is in %s, but the link %s does not lead to it: %s", target, path, advice)
+	}
+	return in, nil
 }
 
 // downloadBackup replaces path with a verified backup, or leaves it as it was.
