@@ -249,7 +249,8 @@ inline raiseFloor(g) {
 /* resume lets a leader serve in its generation. A confirmed member vouches for its tokens. */
 inline resume(n) {
   if
-  :: !VOUCHED(n) && !IN(n, OLDER) && RULE(NO_RETURN_FLOOR) -> raiseFloor(gen[n])                          /* 14 */
+  :: !VOUCHED(n) && !IN(n, OLDER) && RULE(NO_RETURN_FLOOR) -> raiseFloor(gen[n]);                         /* 14 */
+    grantedIn[gen[n]] = NUMBER(n); granted[n] = NUMBER(n) /* higher tokens count as a first grant */
   :: else
   fi;
   ADD(n, confirmed)
