@@ -65,7 +65,7 @@ type Callbacks struct {
 	ServingErr func() error
 }
 
-// surveyInterval is the mean pause between two surveys.
+// surveyInterval is the mean time between the starts of two surveys.
 const surveyInterval = 2 * time.Second
 
 // Open reads what earlier starts have observed. The caller calls Resume, and then runs Run, and
@@ -112,6 +112,7 @@ func (r *Recoverer) HasReserve() bool { return r.Cfg.AutoRecover > 0 && r.reserv
 // Run surveys the replicas while the node has no leader. A node that was restarted without the
 // setting still settles its promise.
 func (r *Recoverer) Run(ctx context.Context) error {
+	var took time.Duration // the last round, which dead addresses make slow
 	for ctx.Err() == nil {
 		if !r.Recoverable() && r.generation.Promise() == nil {
 			select {
@@ -128,14 +129,15 @@ func (r *Recoverer) Run(ctx context.Context) error {
 			continue
 		}
 		select {
-		case <-time.After(surveyInterval*3/4 + rand.N(surveyInterval/2)):
+		case <-time.After(max(generation.RetryInterval, surveyInterval*3/4+rand.N(surveyInterval/2)-took)):
 		case <-r.wake:
 		case <-ctx.Done():
 		}
-		standing := r.generation.Standing()
+		standing, began := r.generation.Standing(), time.Now()
 		if standing == lifecycle.Promised || r.Cfg.AutoRecover > 0 && r.leaderless() && (standing == lifecycle.Member || r.discovery.SawCluster() || r.HasReserve()) {
 			r.round(ctx)
 		}
+		took = time.Since(began)
 	}
 	return nil
 }
