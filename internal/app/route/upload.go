@@ -58,7 +58,7 @@ func uploadOf(req *http.Request) *upload {
 	if u, ok := req.Body.(*upload); ok || req.Body == nil || req.Body == http.NoBody {
 		return u
 	}
-	original, ended, length := inspectBody(req.Body)
+	original, length := isOriginal(req.Body), lengthInMemory(req.Body)
 	if original && req.ContentLength == 0 && req.Trailer == nil {
 		return nil
 	}
@@ -66,7 +66,7 @@ func uploadOf(req *http.Request) *upload {
 	u.src = &u.client
 	layers := layersOf(req.Body)
 	detachLimits(layers)
-	if u.awaited = original && !ended && req.PostForm == nil && req.Header.Get("Expect") != ""; !u.awaited {
+	if u.awaited = original && req.PostForm == nil && req.Header.Get("Expect") != "" && hasMore(layers); !u.awaited {
 		u.fill(aheadTime)
 	}
 	switch {

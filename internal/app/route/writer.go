@@ -46,6 +46,8 @@ func deadlinesOf(w http.ResponseWriter, req *http.Request) deadlines {
 }
 
 // onServerGoroutine reports whether an HTTP/1 or HTTP/2 server has started the calling goroutine.
+// Only private names tell. If a later Go changes them, a request is treated as if it were behind a
+// timeout middleware: the timeouts of this replica's server apply too. inspect_test.go then fails.
 func onServerGoroutine() bool {
 	for stack := make([]uintptr, 64); ; stack = make([]uintptr, 4*len(stack)) {
 		if n := runtime.Callers(0, stack); n < len(stack) {
@@ -83,6 +85,14 @@ func canFlush(w http.ResponseWriter) bool {
 // keepBody stops an HTTP/1 server from discarding the rest of the request's body before it responds.
 func keepBody(w http.ResponseWriter) { w.Header().Set("Connection", "close") }
 
+// behindTimeoutHandler reports whether w leads to http.TimeoutHandler. The other writers that package
+// http passes to a handler have deadlines.
+func behindTimeoutHandler(w http.ResponseWriter) bool {
+	w = innermost(w)
+	_, hasDeadline := w.(interface{ SetWriteDeadline(time.Time) error })
+	return !hasDeadline && structOf(w).PkgPath() == "net/http"
+}
+
 // abort ends a response so that the client cannot take it for complete, even if a middleware recovers
 // from panics. It may return if no http.Server would recover from one.
 func abort(w http.ResponseWriter, req *http.Request) {
@@ -95,7 +105,7 @@ func abort(w http.ResponseWriter, req *http.Request) {
 		}
 		panic(http.ErrAbortHandler)
 	}
-	if reflect.TypeOf(innermost(w)).String() == "*http.timeoutWriter" {
+	if behindTimeoutHandler(w) {
 		// http.TimeoutHandler would not notice Goexit. It has sent nothing yet.
 		w.Header().Set("Content-Length", "1000000000000")
 		panic(http.ErrAbortHandler)
