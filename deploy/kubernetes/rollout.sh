@@ -24,6 +24,9 @@ if [ "$strategy" != OnDelete ]; then
 	exit
 fi
 
+# The API server's URL may have a path, as behind Rancher. Inside a pod there is no configuration.
+prefix=$(kubectl "$@" config view --minify -o jsonpath='{.clusters[0].cluster.server}' 2>/dev/null | sed -E 's,^([a-z]+://)?[^/]*,,; s,/+$,,') || true
+
 evicted=
 deadline=$((SECONDS + WAIT))
 while ((SECONDS < deadline)) && sleep 5; do
@@ -37,17 +40,25 @@ while ((SECONDS < deadline)) && sleep 5; do
 
 	# An outdated pod that is not ready comes first, as after a failed release. Then the highest ordinal.
 	outdated=$(kubectl "$@" get pods -l "${selector}controller-revision-hash,controller-revision-hash!=$revision" \
-		-o jsonpath='{range .items[*]}{.status.conditions[?(@.type=="Ready")].status},{.metadata.name},{.metadata.uid}{"\n"}{end}' | sort -t , -k 1,1 -k 2,2Vr)
-	IFS=, read -r ready pod uid <<<"$outdated"
+		-o jsonpath='{range .items[*]}{.status.conditions[?(@.type=="Ready")].status},{.metadata.name},{.metadata.uid}{"\n"}{end}' |
+		sed -E 's/.*-([0-9]+),.*/\1,&/' | sort -t , -k 2,2 -k 1,1nr)
+	IFS=, read -r _ ready pod uid <<<"$outdated"
 	[[ -n $pod && $uid != "$evicted" ]] || continue
 	((updated + $(wc -l <<<"$outdated") == replicas)) || continue # the status lags behind the pods
 	needed=$replicas
 	[ "$ready" = True ] || needed=$((replicas - 1))
 	((available >= needed)) || continue
 
+	# With --raw, only some versions of kubectl add the path themselves.
+	url=/api/v1/namespaces/$namespace/pods/$pod
+	if [[ -n $prefix && $(kubectl "$@" get --raw "$prefix$url" 2>/dev/null) = *"$uid"* ]]; then
+		url=$prefix$url
+	fi
+
 	# Unlike a deletion, an eviction obeys the PodDisruptionBudget, so a host may be drained meanwhile.
-	if printf '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%s"}}' "$pod" |
-		kubectl "$@" create --raw "/api/v1/namespaces/$namespace/pods/$pod/eviction" -f - >/dev/null; then
+	# The UID protects any other pod of that name.
+	if printf '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%s"}, "deleteOptions": {"preconditions": {"uid": "%s"}}}' "$pod" "$uid" |
+		kubectl "$@" create --raw "$url/eviction" -f - >/dev/null; then
 		echo "replacing $pod"
 		evicted=$uid deadline=$((SECONDS + WAIT))
 	fi
