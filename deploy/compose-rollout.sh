@@ -10,10 +10,15 @@ fail() {
 	exit 1
 }
 
+# replicas SERVICE lists the containers of the service, except those of `compose run`.
+replicas() {
+	$COMPOSE ps -a -q "$1" | xargs -r docker inspect -f '{{.Id}} {{index .Config.Labels "com.docker.compose.oneoff"}}' | sed -n 's/ False$//p'
+}
+
 # ready SERVICE waits until every container of the service is ready.
 ready() {
 	local deadline=$((SECONDS + WAIT)) containers reason
-	containers=$($COMPOSE ps -a -q "$1")
+	containers=$(replicas "$1")
 	[ -n "$containers" ] || fail "$1 has no container; start it with: $COMPOSE up -d --no-recreate"
 	until reason=$(xargs -I {} docker exec {} miwnode health --ready <<<"$containers" 2>&1); do
 		if ((SECONDS >= deadline)); then
@@ -32,10 +37,10 @@ remove() {
 # ephemeral SERVICE starts each new container before it stops an old one.
 ephemeral() {
 	ready "$1" || fail "a container of $1 is not ready; repair or remove it first"
-	for old in $($COMPOSE ps -a -q "$1"); do
-		before=$($COMPOSE ps -a -q "$1")
+	for old in $(replicas "$1"); do
+		before=$(replicas "$1")
 		if ! $COMPOSE up -d --no-deps --no-recreate --scale "$1=$(($(wc -l <<<"$before") + 1))" "$1" || ! ready "$1"; then
-			for new in $($COMPOSE ps -a -q "$1" | grep -vF "$before"); do
+			for new in $(replicas "$1" | grep -vF "$before"); do
 				docker logs --tail 20 "$new" >&2 || true
 				remove "$new"
 			done

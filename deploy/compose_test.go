@@ -209,7 +209,7 @@ func (p *project) remove(container string) {
 
 // containers returns the short IDs, which are also the host names.
 func (p *project) containers() []string {
-	return strings.Fields(p.docker("ps", "-aq", "--filter", "label=com.docker.compose.project="+p.name))
+	return strings.Fields(p.docker("ps", "-aq", "--filter", "label=com.docker.compose.project="+p.name, "--filter", "label=com.docker.compose.oneoff=False"))
 }
 
 // remember notes the logs and volumes of containers that may be removed next.

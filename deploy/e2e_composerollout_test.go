@@ -68,6 +68,11 @@ func testComposeRollout(t *testing.T, dir, mode, file string) {
 	p.docker("start", down)
 	p.awaitHealthy()
 
+	// This container is not a replica. The rollouts must neither wait for it nor remove it.
+	leftover := p.name + "-leftover"
+	t.Cleanup(func() { _, _ = try(nil, "docker", "rm", "--force", "--volumes", leftover) })
+	p.compose("run", "-T", "--name", leftover, "--entrypoint", "miwnode", services[0], "version")
+
 	if mode == "ephemeral" {
 		for _, tag := range []string{"exits", "unready", "no-program"} {
 			stops(tag, "did not become ready", 3)
@@ -80,6 +85,7 @@ func testComposeRollout(t *testing.T, dir, mode, file string) {
 		t.Fatal(err)
 	}
 	checkState()
+	p.docker("rm", "--volumes", leftover)
 
 	if mode == "persistent" {
 		for _, stop := range []string{"stop", "kill"} {
