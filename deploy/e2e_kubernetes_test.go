@@ -55,6 +55,7 @@ func TestE2EKubernetes(t *testing.T) {
 						if kind == "statefulset" {
 							add("recovery", testRecovery)
 							add("pod-down", testPodDown)
+							add("server-side", testServerSideApply)
 						}
 						add("upgrade-0-3", func(n *namespace) { testManifestUpgrade(n, "bbf7289") })
 						add("upgrade-0-4", func(n *namespace) { testManifestUpgrade(n, "b5041b12") })

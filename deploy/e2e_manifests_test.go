@@ -29,6 +29,16 @@ func testManifestUpgrade(n *namespace, commit string) {
 	}
 }
 
+// testServerSideApply checks that the StatefulSet of 0.3.0 needs the documented patch, and no more.
+func testServerSideApply(n *namespace) {
+	apply := "kubectl apply --server-side -f deploy/" + n.manifest()
+	n.useManifest(run(n.t, nil, "git", "show", "bbf7289:deploy/"+n.manifest()))
+	n.step("first start", 3, replace(n.t, n.documented("Install"), "kubectl apply", "kubectl apply --server-side"))
+	n.useManifest(read(n.t, n.manifest()))
+	n.sh("if " + apply + " 2>stderr; then exit 1; fi; cat stderr; grep rollingUpdate stderr")
+	n.handover("patch and apply", 3, n.documented("Helm, Flux and Argo CD")+apply)
+}
+
 // testAssignedUser runs the pods with IDs like those that OpenShift assigns.
 func testAssignedUser(n *namespace) {
 	n.edit("runAsGroup: 65532", "runAsGroup: 0")

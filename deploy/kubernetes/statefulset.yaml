@@ -41,8 +41,10 @@ spec:
   serviceName: miwnode
   # With OrderedReady, the first pod would wait forever for a quorum.
   podManagementPolicy: Parallel
-  # Run rollout.sh after each change. With Parallel, a RollingUpdate would stop a pod while another
-  # is down, and before Kubernetes 1.34 ignore minReadySeconds. The null clears an earlier default.
+  # Run rollout.sh after each change. Helm, Flux and Argo CD need it as a hook: without it they report
+  # success and replace no pod. With Parallel, a RollingUpdate would stop a pod while another is down,
+  # and before Kubernetes 1.34 ignore minReadySeconds. The null clears the default that 0.3.0's manifest
+  # got, but not under server-side apply: see docs/kubernetes.md.
   updateStrategy: {type: OnDelete, rollingUpdate: null}
   selector:
     matchLabels:
