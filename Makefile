@@ -24,13 +24,15 @@ PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 # What `make dist` builds. Without a VERSION on the command line, the commit's tag gives it.
 PLATFORMS = linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 VERSION   =
+# The toolchain of `make newest`.
+NEWEST   ?= $(shell $(GO) list -m -f '{{.Version}}' toolchain@latest)
 
-.PHONY: help check quick replay search delays test unit lint weblint fmt api race sim process modules deploy kubernetes compose systemd cross browser soak fuzz golden proto bench benchlint build dist distlint distcheck
+.PHONY: help check quick replay search delays test unit newest lint weblint fmt api race sim process modules deploy kubernetes compose systemd cross browser soak fuzz golden proto bench benchlint build dist distlint distcheck
 
 help: ## this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | sort | expand -t12
 
-check: test unit lint weblint distlint benchlint api race sim process modules deploy browser ## everything that CI runs
+check: test unit newest lint weblint distlint benchlint api race sim process modules deploy browser ## everything that CI runs
 
 quick: lint test ## for the edit loop: lint, the short tests unless they are cached, and three more seeds of each simulation
 	$(GO) test ./jepsen -run '^$(SEEDED)$$' -from 2 -seeds 3
@@ -42,6 +44,9 @@ test: ## the short tests; they need only Go
 unit: ## at full size, the tests that make test and make race shorten
 	tests=$$($(GO) run ./internal/testing/shortened $(filter-out $(EXACT),$(UNIT:github.com/miwnode/miwnode%=.%))) && \
 		$(GO) test -timeout 30m ./node $$tests
+
+newest: ## on the newest Go, the packages that depend on details of net/http; NEWEST=go1.27.3 selects a release
+	GOTOOLCHAIN=$(or $(NEWEST),$(error cannot look up the newest Go: set NEWEST)) $(GO) test -short ./api ./internal/app/route
 
 lint: ## format, go vet for Linux, macOS and Windows, staticcheck, tidy go.mod
 	@out=$$($(TOOL) mvdan.cc/gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')); test -z "$$out" || { echo "gofumpt would change (make fmt):"; echo "$$out"; exit 1; }
