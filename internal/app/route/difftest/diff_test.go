@@ -131,8 +131,15 @@ func newServer(t *testing.T, host *memnet.Host, port string, h http.Handler) *ht
 		t.Fatal(err)
 	}
 	packets.Close()
+	// The HTTP/2 server of Go 1.27 leaves the files of its own request's form, with or without Route.
+	// Those of a copy of the request are still Route's to remove.
+	cleaning := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if h.ServeHTTP(w, r); r.ProtoMajor == 2 && r.MultipartForm != nil {
+			r.MultipartForm.RemoveAll()
+		}
+	})
 	return &httptest.Server{Listener: listener, Config: &http.Server{
-		Handler: h, MaxHeaderBytes: 32 << 10, ReadTimeout: serverTimeout, WriteTimeout: serverTimeout, ErrorLog: log.New(io.Discard, "", 0),
+		Handler: cleaning, MaxHeaderBytes: 32 << 10, ReadTimeout: serverTimeout, WriteTimeout: serverTimeout, ErrorLog: log.New(io.Discard, "", 0),
 		// With a larger window, the client blocks on the network while it holds a mutex, which stops the clock.
 		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: 64 << 10},
 	}}
