@@ -97,6 +97,7 @@ func (n *Node) stages(bg *background) []stage {
 			n.logListening()
 			bg.run("scheduling delay", n.health.WatchCPU)
 			bg.run("member delay", n.health.ReportMemberDelay)
+			bg.run("leader delay", n.health.WatchLeaderDelay)
 			bg.run("data directory", n.core.DataDir.Watch)
 			bg.run("data location", n.health.ConfirmLocation)
 			bg.run("credentials", n.access.WatchFiles)

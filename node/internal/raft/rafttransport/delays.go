@@ -21,6 +21,7 @@ func (t *Transport) timed(id raft.ServerID, call func() error) func() error {
 			return err
 		}
 		t.mu.Lock()
+		t.contact[id].roundTrip = time.Since(start)
 		r, delay := t.raft, t.contact[id].delays.Next(time.Since(start), time.Now())
 		t.mu.Unlock()
 		needed := r == nil || mayNeed(r.GetConfiguration().Configuration().Servers, id)
@@ -29,6 +30,16 @@ func (t *Transport) timed(id raft.ServerID, call func() error) func() error {
 		}
 		return nil
 	}
+}
+
+// RoundTrip returns how long the peer's last response to a heartbeat or a vote request took, or 0.
+func (t *Transport) RoundTrip(id string) time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if c := t.contact[raft.ServerID(id)]; c != nil {
+		return c.roundTrip
+	}
+	return 0
 }
 
 // limitDelay records the duration of an append. That includes the peer's disk, so it cannot show that a

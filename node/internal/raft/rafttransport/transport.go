@@ -75,6 +75,7 @@ type contact struct {
 	lost         bool          // the last heartbeat failed, and no response has arrived since
 	slow         bool          // its last heartbeat response reported a slow disk
 	wakeup       chan struct{} // closed by wakeAll; nil if there are no waiters
+	roundTrip    time.Duration // of the last heartbeat or vote request
 	delays       latency.Series
 }
 
