@@ -210,6 +210,24 @@ func TestStatus_FailureTolerance(t *testing.T) {
 	})
 }
 
+func TestStatus_NamesDeadVoters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, nodetest.Config{})
+		c.WaitReady()
+		leader := c.WaitLeader()
+		follower, dead := (leader+1)%3, (leader+2)%3
+		ids := []string{c.Node(dead).ID(), c.Node(leader).ID()}
+		c.Crash(dead)
+		for _, i := range []int{leader, follower} {
+			c.Until(time.Minute, "a lower count", func() bool { return c.Node(i).Status().Quorum.Alive == 2 })
+			expect(t, api.Handler(c.Node(i)), "GET /v1/status", 200, `"unavailable_voters":["`+ids[0]+`"]`)
+		}
+		c.Crash(leader)
+		time.Sleep(10 * time.Second)
+		expect(t, api.Handler(c.Node(follower)), "GET /v1/status", 200, `"unavailable_voters":["`+min(ids[0], ids[1])+`","`+max(ids[0], ids[1])+`"]`)
+	})
+}
+
 // beforeGossip is a node that knows a member only from the raft configuration.
 type beforeGossip struct{ api.Node }
 

@@ -1046,6 +1046,7 @@ components:
         ready_reason: {type: string}
         draining: {type: boolean}
         quorum: {$ref: '#/components/schemas/Quorum'}
+        unavailable_voters: {type: array, items: {type: string}, description: The node IDs of the voters that do not respond or cannot vote. Absent if there are none.}
         warnings: {type: array, items: {type: string}, description: 'Conditions that need attention although the node works, such as an open port or a slow disk. The text is for humans and may change.'}
         grant_bar: {$ref: '#/components/schemas/Duration', description: 'Present while the cluster grants no lease, for example after a recovery. It is the total time that a leader must serve before grants resume, not the time remaining.'}
         grant_bar_reason: {type: string, description: 'Present with grant_bar: a sentence that explains it. The text is for humans and may change.'}

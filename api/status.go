@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -14,6 +15,7 @@ type statusResponse struct {
 	Status
 	Attention
 	Quorum         quorumResponse `json:"quorum"`
+	Unavailable    []string       `json:"unavailable_voters,omitempty"`
 	Warnings       []string       `json:"warnings"`
 	GrantBar       Duration       `json:"grant_bar,omitempty"` // see fsm.Cluster.GrantBar
 	GrantBarReason string         `json:"grant_bar_reason,omitempty"`
@@ -51,10 +53,14 @@ func (c *call) status() (any, int, error) {
 	if n, ok := c.node.(upgrader); ok {
 		rollback, rollbackReason = n.RollbackStatus()
 	}
+	var unavailable []string
+	if n := apphook.Of(c.node); n != nil && s.Quorum.Alive < s.Quorum.Voters {
+		unavailable = n.UnavailableVoters()
+	}
 	quorum := Quorum{Voters: s.Quorum.Voters, Alive: s.Quorum.Alive, OK: s.Quorum.OK}
 	cluster := view.Cluster()
 	return statusResponse{
-		Attention: c.attention(view), Quorum: quorumResponse{quorum, quorum.FailureTolerance()}, Warnings: warnings,
+		Attention: c.attention(view), Quorum: quorumResponse{quorum, quorum.FailureTolerance()}, Unavailable: unavailable, Warnings: warnings,
 		GrantBar: Duration(cluster.GrantBar), GrantBarReason: cluster.GrantBarReason, Rollback: rollback, RollbackReason: rollbackReason,
 		Status: Status{
 			Revision: view.Revision(), Age: age,

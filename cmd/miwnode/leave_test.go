@@ -22,7 +22,7 @@ func TestProcess_LeaveAndRemove(t *testing.T) {
 
 	d.stop(syscall.SIGKILL, lost)()
 	eventually(t, "the leader notices", func() bool { return leaver.status().Quorum.Alive == 2 })
-	leaver.cli.run("status").ends(0).shows("2 of 3 voters alive", "0 more voters can fail")
+	leaver.cli.run("status").ends(0).shows("2 of 3 voters alive; unavailable: "+id(lost), "0 more voters can fail")
 	leaver.cli.run("leave").ends(1).complains("wrong state", "no majority")
 	d.awaitWork()
 	eventually(t, "the lost node is removed", func() bool { return last.cli.run("members", "remove", id(lost)).code == 0 })

@@ -24,6 +24,7 @@ func (a *app) statusCommand() *cobra.Command {
 			var s struct {
 				api.Status
 				api.Attention
+				Unavailable    []string `json:"unavailable_voters"`
 				Warnings       []string `json:"warnings"`
 				Rollback       string   `json:"rollback"`
 				RollbackReason string   `json:"rollback_reason"`
@@ -38,6 +39,9 @@ func (a *app) statusCommand() *cobra.Command {
 			quorum := fmt.Sprintf("yes, %d of %d voters alive", s.Quorum.Alive, s.Quorum.Voters)
 			if !s.Quorum.OK {
 				quorum = fmt.Sprintf("NO, %d of %d voters alive", s.Quorum.Alive, s.Quorum.Voters)
+			}
+			if len(s.Unavailable) > 0 {
+				quorum += "; unavailable: " + strings.Join(s.Unavailable, ", ")
 			}
 			t := newTable(a.stdout, "node", s.NodeID)
 			t.row("role", s.Role)

@@ -17,6 +17,8 @@ type Node interface {
 	Locks
 	// WarnBeforeRun is the function of that name, for the node's logger and Run method.
 	WarnBeforeRun(key string) (stop func())
+	// UnavailableVoters returns the sorted IDs of the voters that do not respond or cannot vote.
+	UnavailableVoters() []string
 	// HoldReadiness makes Ready wait and ReadyErr return reason, until it is called with nil.
 	// The leader treats the node as one with a pending Once until all of onceKeys are done.
 	HoldReadiness(reason error, onceKeys ...string)
