@@ -89,6 +89,11 @@ func (m *Monitor) leaderDelay() (time.Duration, []string) {
 		return 0, nil
 	}
 	delay := slices.Sorted(maps.Values(trips))[len(voting)/2-1]
+	// Many round trips of a busy process are short by chance. For the same reason, a busy follower
+	// could pass a comparison.
+	if r := m.starvedVoter.Load(); r == nil || time.Since(r.at) >= delayReportMemory {
+		delay = max(delay, m.Latency.SchedulingDelay())
+	}
 	if t := m.Cfg.Timing; delay < min(max(t.RaftTimeout, core.DefaultRaftTimeout)/2, t.SessionTTL/8) {
 		return 0, nil
 	}
