@@ -195,7 +195,11 @@ func TestAutoRecover_GrantDelay(t *testing.T) {
 		replace(r)
 		time.Sleep(delay + time.Second)
 		acquire(t, r.Cluster, 3, "k")
-		if r.supervise(time.Minute, 0, 1, 2, 3, 4, 5); !barred(r, 0) {
+		deploy(r.Cluster, 0, 1, 2, 3, 4, 5)
+		r.Until(time.Minute, "the win", func() bool { return len(r.Node(0).View().Rivals()) > 0 })
+		r.crash(0, 1, 2, 3, 4, 5) // the next leader finds no rival
+		r.supervise(time.Minute, 0, 1, 2)
+		if time.Sleep(delay - 10*time.Second); !barred(r, 0) {
 			t.Error("they do not wait for the clients of their successors")
 		}
 	})

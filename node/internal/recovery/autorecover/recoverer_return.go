@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -98,7 +97,8 @@ func (r *Recoverer) checkCurrent(ctx context.Context, check *leaderCheck) error 
 	if r.leaveIfOverruled(s) {
 		return r.StopErr()
 	}
-	if latest := s.LatestGeneration(); latest != s.Self.ClusterId {
+	latest := s.LatestGeneration()
+	if latest != s.Self.ClusterId {
 		if err := r.RecordFloor(latest); err != nil {
 			return err
 		}
@@ -110,7 +110,10 @@ func (r *Recoverer) checkCurrent(ctx context.Context, check *leaderCheck) error 
 	switch nextEnd := time.Since(check.began) + time.Since(start); {
 	case objection != nil:
 		check.opposed = true
-		return objection
+		if !vouched && !check.recent && latest == s.Self.ClusterId {
+			err = r.barGrants(ctx) // now, because the next leader may find no trace of that node
+		}
+		return cmp.Or(err, objection)
 	case vouched:
 		return nil
 	case s.SeenFloor() > r.View().LastToken():
@@ -120,7 +123,8 @@ func (r *Recoverer) checkCurrent(ctx context.Context, check *leaderCheck) error 
 	case check.recent && !check.opposed:
 		return nil
 	}
-	return r.raiseTokens(ctx, check.opposed && !check.recent)
+	// Successors that have stopped had higher tokens. This also revokes all leases.
+	return r.recordIfSupported(ctx, &fsm.RaiseTokens{TokenFloor: max(r.View().LastToken(), recovery.TokenFloor(r.Clock.Wall()))})
 }
 
 // beginGeneration is for a leader that knows of a later generation, which may be draining or have left
@@ -147,17 +151,20 @@ func (r *Recoverer) beginGeneration(ctx context.Context, s Survey) error {
 	return errors.New("it begins a new generation")
 }
 
-// raiseTokens revokes all leases and continues above the tokens of any successors, which may have stopped.
-// If the leader has met some, it also waits for their clients, as a new cluster would.
-func (r *Recoverer) raiseTokens(ctx context.Context, metSuccessors bool) error {
-	view, bar := r.View(), time.Duration(0)
-	ops := []fsm.Op{&fsm.RaiseTokens{TokenFloor: max(view.LastToken(), recovery.TokenFloor(r.Clock.Wall()))}}
-	if metSuccessors && r.Cfg.BootstrapGrantDelay > view.Cluster().GrantBar {
-		bar = r.Cfg.BootstrapGrantDelay
-		ops = slices.Insert(ops, 0, fsm.Op(&fsm.BarGrants{BarMs: max(2, bar.Milliseconds()), Reason: "the cluster was down"}))
+// barGrants makes the cluster wait for the clients of a rival, as a new cluster would. The time counts
+// from when a leader serves.
+func (r *Recoverer) barGrants(ctx context.Context) error {
+	bar := r.Cfg.BootstrapGrantDelay.Truncate(time.Millisecond)
+	if bar <= r.View().Cluster().GrantBar {
+		return nil
 	}
-	if slices.ContainsFunc(ops, func(op fsm.Op) bool { return fsm.Needs(op) > view.Cluster().Version }) {
-		return syncutil.Sleep(ctx, bar) // an older member could not apply them
+	return r.recordIfSupported(ctx, &fsm.BarGrants{BarMs: max(2, bar.Milliseconds()), Reason: "another cluster ran while this one was down"})
+}
+
+// recordIfSupported commits op, unless a member is too old for it. Such a member also rules out a recovery.
+func (r *Recoverer) recordIfSupported(ctx context.Context, op fsm.Op) error {
+	if fsm.Needs(op) > r.View().Cluster().Version {
+		return nil
 	}
-	return r.Record(ctx, ops...)
+	return r.Record(ctx, op)
 }

@@ -50,27 +50,30 @@ func (s Survey) LatestGeneration() string {
 	return latest
 }
 
-// Objections holds, by address, the signs that another generation or cluster may serve.
+// Objections holds, by address, the objections of nodes that have served or promised. These outlast
+// silence while the address is listed, because a partition may have begun.
 type Objections map[string]error
 
-// Update records the responses of s, and returns an objection or nil. A node that falls silent keeps its
-// objection while it is listed, because a partition may have begun.
-func (o Objections) Update(s Survey, vouched bool) error {
+// Update records the responses of s, and returns an error if another generation or cluster may serve.
+func (o Objections) Update(s Survey, vouched bool) (first error) {
 	maps.DeleteFunc(o, func(addr string, _ error) bool { return s.Self.LookupError == "" && !s.lists(addr) })
 	for _, r := range s.Responses {
 		if r.Node == nil {
 			continue
 		}
-		if o[r.Addr] = s.checkGeneration(r.Node); !vouched && s.lists(r.Addr) {
-			o[r.Addr] = cmp.Or(o[r.Addr], s.checkRival(r.Node))
+		err := s.checkGeneration(r.Node)
+		if !vouched && s.lists(r.Addr) {
+			err = cmp.Or(err, s.checkRival(r.Node))
 		}
-	}
-	for _, addr := range slices.Sorted(maps.Keys(o)) {
-		if o[addr] != nil {
-			return o[addr]
+		if delete(o, r.Addr); err != nil && (r.Node.Continuous || r.Node.PromisedTo != "") {
+			o[r.Addr] = err
 		}
+		first = cmp.Or(first, err)
 	}
-	return nil
+	if silent := slices.Sorted(maps.Keys(o)); first == nil && len(silent) > 0 {
+		return fmt.Errorf("%w, and no longer responds; if that replica is gone for good, delete it", o[silent[0]])
+	}
+	return first
 }
 
 // checkGeneration returns an error if n shows that another generation may serve.

@@ -155,16 +155,18 @@ func TestObjections(t *testing.T) {
 		"silent":                 {silence, false},
 		"another answer":         {func(f fixture) { f.b.Answer = []string{"b"} }, false},
 		"open promise":           {func(f fixture) { f.b.PromisedTo = later }, true},
-		"later generation":       {func(f fixture) { f.b.ClusterId = later }, true},
+		"later generation":       {func(f fixture) { f.b.ClusterId, f.b.Continuous = later, true }, true},
 		"earlier one has served": {func(f fixture) { f.a.ClusterId, f.b.Continuous = later, true }, true},
 		"rival without a quorum": {func(f fixture) { f.b.ClusterId = "d" }, false},
-		"rival with a leader":    {func(f fixture) { f.b.ClusterId, f.b.NoQuorum = "d", false }, true},
+		"rival with a leader":    {func(f fixture) { f.b.ClusterId, f.b.NoQuorum, f.b.Continuous = "d", false, true }, true},
+		"starting rival":         {func(f fixture) { f.b.ClusterId, f.b.NoQuorum = "d", false }, true},
 	} {
+		lasts := tc.want && name != "starting rival"
 		for then, next := range map[string]testCase[bool]{
 			"responds":        {func(fixture) {}, false},
-			"is silent":       {silence, tc.want},
+			"is silent":       {silence, lasts},
 			"is unlisted":     {func(f fixture) { silence(f); f.a.Answer = []string{"a"} }, false},
-			"is not resolved": {func(f fixture) { silence(f); f.a.Answer, f.a.LookupError = nil, "SERVFAIL" }, tc.want},
+			"is not resolved": {func(f fixture) { silence(f); f.a.Answer, f.a.LookupError = nil, "SERVFAIL" }, lasts},
 		} {
 			objections := Objections{}
 			for i, step := range []testCase[bool]{tc, next} {
