@@ -7,6 +7,7 @@ services:
       MIW_BOOTSTRAP_EXPECT: "3"
       MIW_EPHEMERAL: "true"
       # Recovers once a lost majority has been replaced. Safe on one host, but not under Swarm.
+      # Remove a killed container once it is replaced: it must not start without its successors.
       MIW_AUTO_RECOVER: 60s
       # A new cluster waits for the holders of a lost one: keep this above the TTL of any client.
       MIW_BOOTSTRAP_GRANT_DELAY: 40s
