@@ -234,3 +234,25 @@ func TestAutoRecover_NoReplacement(t *testing.T) {
 		r.wantBlocked(0, "start another replica")
 	})
 }
+
+// The leader stops just after it has removed a follower. A follower that does not learn of its removal
+// keeps its state, so that the next start needs a recovery.
+func TestAutoRecover_RemovalIsConfirmed(t *testing.T) {
+	t.Parallel()
+	step := time.Millisecond
+	if testing.Short() {
+		step *= 8
+	}
+	for offset := time.Duration(0); offset < 32*time.Millisecond; offset += step {
+		recoveryTest(t, fmt.Sprint(offset), 3, func(t *testing.T, r *recovering) {
+			r.Net.SetDefault(100*time.Microsecond, 200*time.Microsecond, 0)
+			stopped := make(chan error)
+			go func() { stopped <- r.Stop(1) }()
+			time.Sleep(offset)
+			must(t, errors.Join(r.Stop(0), <-stopped, r.Stop(2)))
+			if deploy(r.Cluster, 1); r.Node(1).ClusterID() != "" {
+				t.Error("the follower has kept its state")
+			}
+		})
+	}
+}

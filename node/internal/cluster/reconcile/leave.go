@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -12,19 +13,27 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
+var errRemoved = errors.New("the member was removed")
+
 // HandleLeave records that the caller is shutting down, and responds with what its exit still
-// waits for.
+// waits for. It reports a removal at once: this leader may be about to stop, and a removed node does not
+// learn of the next one.
 func (r *Reconciler) HandleLeave(ctx context.Context, peer transport.Identity, q *nodepb.LeaveRequest) (*nodepb.LeaveReply, error) {
 	id, reply, arrived := peer.NodeID, &nodepb.LeaveReply{}, time.Now()
 	if q.DryRun {
 		return reply, r.checkChange(ctx, func(s voters.Cluster) error { return s.CheckLeave(id) }, nil)
 	}
-	return reply, r.awaitMembers(ctx, func(t *termState) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	err := r.awaitMembers(ctx, func(t *termState) error {
 		rec := t.record(id)
 		if peer.Boot < rec.boot {
 			return fsm.Errorf(fsm.CodeWrongState, "node %s has been started again", id)
 		}
 		rec.boot = peer.Boot
+		if q.Drained {
+			rec.onRemoved = func() { cancel(errRemoved) }
+		}
 		if !rec.Leaving || rec.Declined {
 			rec.leavingSince = time.Now().Add(-time.Duration(q.WaitedMs) * time.Millisecond)
 		}
@@ -45,6 +54,10 @@ func (r *Reconciler) HandleLeave(ctx context.Context, peer transport.Identity, q
 		}
 		return reply.WaitingFor == ""
 	})
+	if errors.Is(context.Cause(ctx), errRemoved) {
+		return &nodepb.LeaveReply{}, nil
+	}
+	return reply, err
 }
 
 // RemoveMember asks the leader to remove a member that is gone.

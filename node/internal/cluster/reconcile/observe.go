@@ -36,6 +36,7 @@ type memberRecord struct {
 	inherited                 bool      // it has been gone since before this term
 	knowsNoVote               bool      // see voters.Member
 	exited                    bool      // the leader has allowed it to exit
+	onRemoved                 func()    // responds to its request to leave, if any
 	voters.Departure
 }
 

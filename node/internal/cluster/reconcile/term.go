@@ -70,6 +70,9 @@ func (t *termState) apply(ctx context.Context, c voters.Change) error {
 	if err := t.r.RecordChange(ctx, c); err != nil {
 		t.r.Log.Debug("membership change not recorded", "member", c.ID, "err", err)
 	}
+	if rec := t.records[c.ID]; c.Kind == fsm.MemberRemoved && rec != nil && rec.onRemoved != nil {
+		rec.onRemoved()
+	}
 	return nil
 }
 
