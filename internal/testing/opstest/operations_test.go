@@ -24,7 +24,8 @@ const skip = -1
 
 // The bound of a restart is at most 15 s above the longest time that release 0.3.0 takes. Ephemeral
 // replicas that all stop gracefully do not restart their cluster: they bootstrap one, with its grant delay.
-// A recovery needs lookups that succeed, so its bounds include the time until dnsUp.
+// A recovery needs lookups that succeed, so its bounds include the time until dnsUp. Each change of
+// leader in a rollout restarts its minute without grants.
 var operations = []operation{
 	{"compose/first start", 0, 45, 15, []step{add(3)}},
 	{"compose/restart", 3, 50, 16, []step{restart}},
@@ -70,7 +71,7 @@ var operations = []operation{
 	{"kubernetes/two hosts are replaced", 3, 180, skip, []step{loseTwoHosts, add(2)}},
 	{"kubernetes/two hosts are not replaced", 3, 390, skip, []step{loseTwoHosts}},
 	{"kubernetes/two hosts are replaced, then a scale-up", 3, 300, skip, []step{loseTwoHosts, add(2), wait(60), add(1), wait(60), add(1)}},
-	{"kubernetes/two hosts are replaced, then a rollout", 3, 340, skip, []step{loseTwoHosts, add(2), wait(30), rollout}},
+	{"kubernetes/two hosts are replaced, then a rollout", 3, 400, skip, []step{loseTwoHosts, add(2), wait(30), rollout}},
 	{"kubernetes/two hosts are replaced, then an eviction", 3, 180, skip, []step{losesState, loseTwoHosts, add(2), wait(30), evict, add(1)}},
 	{"lossy DNS/first start", 0, 62, 17, []step{loseLookups(10), add(3)}},
 	{"lossy DNS/power failure at 3%", 3, 26, 26, []step{loseLookups(3), rolledOut, powerFailure}},
