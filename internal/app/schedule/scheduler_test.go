@@ -251,7 +251,7 @@ func TestSet_DuringARun(t *testing.T) {
 func TestSet_SharedEditNeedsNoAttention(t *testing.T) {
 	defs := manySchedules(2, "10 0 0 * * *", taking(11*time.Minute))
 	defs[1].Jitter = 100_000 * time.Hour
-	withService(t, defs, func(t *testing.T, s *service) {
+	withService(t, slices.Clone(defs), func(t *testing.T, s *service) {
 		sleepUntil(15 * time.Second)
 		defs[0].Expression, defs[1].Expression = "@daily", "@daily"
 		s.set(defs...)
