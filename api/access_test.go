@@ -52,6 +52,7 @@ var routeRoles = map[string]string{
 	"POST /v1/instances/{id}/uncordon": "admin",
 
 	"POST /v1/sessions":                "admin client",
+	"GET /v1/sessions/{id}/watch":      "admin client",
 	"POST /v1/sessions/{id}/keepalive": "admin client",
 	"DELETE /v1/sessions/{id}":         "admin client",
 

@@ -53,10 +53,11 @@ type batchResult struct {
 
 // batch is one POST /v1/batch being served.
 type batch struct {
-	c      *call
-	items  []itemState
-	size   int // the memory that it takes
-	listed int // the leases that its keep-alives have visited
+	c       *call
+	items   []itemState
+	size    int  // the memory that it takes
+	listed  int  // the leases that its keep-alives have visited
+	crowded bool // see KeptAlive.Crowded
 }
 
 // itemState is an item of a batch, and what the node has made of it.
@@ -182,15 +183,17 @@ func (b *batch) renew() (shortest time.Duration) {
 	if len(ids) == 0 {
 		return 0
 	}
+	began := b.c.h.load.beginKeepAlive()
 	batchNodeOf(b.c.node).KeepAliveAll(apihook.OmitLeases(b.c.context()), ids, func(i int, resp node.KeepAliveResponse, err error) {
 		resp.Leases = nil // another implementation of Node may list them anyway
 		items[i].renewal, items[i].err = resp, err
 	})
 	for _, item := range items {
 		if item.err == nil && (shortest == 0 || item.renewal.TTL < shortest) {
-			shortest = item.renewal.TTL
+			shortest, b.crowded = item.renewal.TTL, b.c.h.conns.reserve(b.c.r, item.keepAlive.SessionID)
 		}
 	}
+	b.c.h.load.endKeepAlive(began, shortest)
 	return shortest
 }
 
@@ -241,7 +244,7 @@ func (b *batch) resultOf(view *fsm.View, item *itemState) batchResult {
 
 // keptAlive returns the response to a confirmed keep-alive, if its list fits into the batch.
 func (b *batch) keptAlive(view *fsm.View, item *itemState) (KeptAlive, error) {
-	resp := KeptAlive{Revision: view.Revision(), TTL: Duration(item.renewal.TTL), TrustedFor: Duration(item.renewal.TrustedFor)}
+	resp := KeptAlive{Revision: view.Revision(), TTL: Duration(item.renewal.TTL), TrustedFor: Duration(item.renewal.TrustedFor), Crowded: b.crowded}
 	s, live := view.Session(item.keepAlive.SessionID)
 	switch {
 	case view.Revision() < item.renewal.Revision:

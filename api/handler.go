@@ -132,7 +132,10 @@ type handler struct {
 
 	maxConnections   int
 	conns            *connLimiter // nil unless a Server owns the connections
-	streams, waiters requestLimit
+	streams, waiters *requestLimit
+	watches          *requestLimit
+	shutdowns        shutdownSignals
+	load             *clientLoad
 	shares           map[role]*share
 	longErrors       *budget
 }
@@ -196,10 +199,12 @@ func newHandler(n Node, opts []Option) *handler {
 	h.maxConnections = connectionLimit(h.maxConnections, openfiles.Limit())
 	h.streams = newRequestLimit("event streams", h.maxConnections/4)
 	h.waiters = newRequestLimit("waiting acquires", h.maxConnections/2)
+	h.watches = newRequestLimit("watches", h.maxConnections/2)
 	h.shares, h.longErrors = newShares(), newBudget(errorBudget)
-	schedules := prometheus.NewRegistry()
-	schedules.MustRegister(scheduleMetrics{n})
-	h.gatherers = append(prometheus.Gatherers{n.Metrics(), schedules}, h.gatherers...)
+	own := prometheus.NewRegistry()
+	own.MustRegister(scheduleMetrics{n})
+	h.load = clientLoadOf(n, own)
+	h.gatherers = append(prometheus.Gatherers{n.Metrics(), own}, h.gatherers...)
 	h.metrics = metricsHandler(h.gatherers, h.log)
 	paths := map[string][]string{}
 	for _, rt := range routes {
@@ -278,6 +283,7 @@ var routes = []route{
 
 	{method: "POST", path: "/v1/sessions", roles: roleClient, write: true, handle: withBody((*call).openSession)},
 	{method: "POST", path: "/v1/sessions/{id}/keepalive", roles: roleClient, handle: (*call).keepAlive},
+	{method: "GET", path: "/v1/sessions/{id}/watch", roles: roleClient, query: "since", body: smallBody, handle: (*call).watch},
 	{method: "DELETE", path: "/v1/sessions/{id}", roles: roleClient, write: true, handle: (*call).closeSession},
 
 	{method: "GET", path: "/v1/leases", roles: roleRead | roleClient, query: "consistency,limit,after,key,prefix", handle: (*call).leases},

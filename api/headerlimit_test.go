@@ -84,7 +84,7 @@ func TestConnLimiter_KeepsRoomForAdmin(t *testing.T) {
 				l.markBusy(httptest.NewRequestWithContext(ConnContext(t.Context(), conn), "GET", "/", nil), role)
 			}
 			time.Sleep(evictionGrace)
-			if _, got := l.tryAdmit(new(net.TCPConn)); got != want {
+			if _, got, _ := l.tryAdmit(new(net.TCPConn)); got != want {
 				t.Errorf("with every connection in use by %s, a new one is admitted: %v, want %v", role, got, want)
 			}
 		}

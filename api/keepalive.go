@@ -31,11 +31,13 @@ func (c *call) keepAlive() (any, int, error) {
 		return nil, 0, err
 	}
 	id := c.r.PathValue("id")
+	began := c.h.load.beginKeepAlive()
 	ka, err := c.node.KeepAlive(apihook.OmitLeases(c.context()), id)
+	c.h.load.endKeepAlive(began, ka.TTL)
 	if err != nil {
 		return nil, 0, err
 	}
-	resp := KeptAlive{Revision: ka.Revision, TTL: Duration(ka.TTL), TrustedFor: Duration(ka.TrustedFor)}
+	resp := KeptAlive{Revision: ka.Revision, TTL: Duration(ka.TTL), TrustedFor: Duration(ka.TrustedFor), Crowded: c.h.conns.reserve(c.r, id)}
 	// Only a view from after the confirmation is certain to have every change that the leader knew.
 	switch { // only in another implementation of Node
 	case !known.named && ka.Leases != nil:

@@ -1,7 +1,7 @@
 package api
 
 import (
-	"golang.org/x/sync/semaphore"
+	"sync/atomic"
 
 	"github.com/miwnode/miwnode/fsm"
 )
@@ -15,8 +15,9 @@ const (
 // WithMaxConnections sets the connection limit: 4096 by default, at least 4, and
 // at most an eighth of the process's limit on open files. Event streams may take
 // a quarter of it and waiting acquires half, so that keep-alives always get
-// through; further ones are refused as overloaded. A [Server] also holds each of
-// its listeners to that many connections. Zero selects the default.
+// through; further ones are refused as overloaded. Watches of sessions may take half
+// too. A [Server] also holds each of its listeners to that many connections, and
+// ends watches when others need the room. Zero selects the default.
 func WithMaxConnections(n int) Option {
 	return func(h *handler) { h.maxConnections = n }
 }
@@ -35,19 +36,20 @@ func connectionLimit(configured int, openFiles uint64) int {
 type requestLimit struct {
 	kind  string
 	limit int
-	slots *semaphore.Weighted
+	inUse atomic.Int64
 }
 
-func newRequestLimit(kind string, limit int) requestLimit {
-	return requestLimit{kind, limit, semaphore.NewWeighted(int64(limit))}
+func newRequestLimit(kind string, limit int) *requestLimit {
+	return &requestLimit{kind: kind, limit: limit}
 }
 
-func (l requestLimit) acquire() error {
-	if !l.slots.TryAcquire(1) {
+func (l *requestLimit) acquire() error {
+	if l.inUse.Add(1) > int64(l.limit) {
+		l.release()
 		return fsm.Errorf(fsm.CodeOverloaded,
 			"the limit of %d %s is reached: retry later, use another node, or raise --api-max-connections and ulimit -n", l.limit, l.kind)
 	}
 	return nil
 }
 
-func (l requestLimit) release() { l.slots.Release(1) }
+func (l *requestLimit) release() { l.inUse.Add(-1) }

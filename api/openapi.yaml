@@ -266,7 +266,8 @@ paths:
       summary: Open a session.
       description: |
         The session belongs to the client and survives the node through which it was
-        opened.
+        opened. A node that needs its connections or its CPU for existing sessions responds
+        with overloaded and the header Retry-After.
       operationId: openSession
       x-roles: [admin, client]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
@@ -294,6 +295,29 @@ paths:
         '200':
           description: The session's validity and its leases.
           content: {application/json: {schema: {$ref: '#/components/schemas/KeptAlive'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/sessions/{id}/watch:
+    parameters: [{$ref: '#/components/parameters/session'}]
+    get:
+      summary: Wait until a keep-alive would report a grant, a move or a revocation.
+      description: |
+        The response is only a hint to send a keep-alive now. It renews and confirms nothing.
+        The end of the session counts as a change; its own acquires and releases do not. At the
+        timeout, the response has no changed_revision.
+
+        Any node serves a watch, so choose one at random. After an error, wait, try another node,
+        and rely on keep-alives meanwhile. A node that needs the connection responds with
+        overloaded and the header Retry-After, and one before 0.5.0 with not_found.
+      operationId: watchSession
+      x-roles: [admin, client]
+      parameters:
+        - {$ref: '#/components/parameters/timeout'}
+        - {$ref: '#/components/parameters/name'}
+        - {name: since, in: query, schema: {type: integer, minimum: 0}, description: 'The highest revision in the responses to the opening and the keep-alives of the session.'}
+      responses:
+        '200':
+          description: A change, or the timeout.
+          content: {application/json: {schema: {$ref: '#/components/schemas/SessionChange'}}}
         default: {$ref: '#/components/responses/Error'}
   /v1/sessions/{id}:
     parameters: [{$ref: '#/components/parameters/session'}]
@@ -1173,6 +1197,12 @@ components:
         since: {$ref: '#/components/schemas/Revision', description: 'The value of Miw-Leases-Since, if leases has only the leases that are new or have changed since that list.'}
         ended: {type: array, items: {type: integer, format: int64}, description: 'With since, the tokens that are no longer in the list.'}
         unchanged: {type: boolean, description: The list that the request named is still current.}
+        crowded: {type: boolean, description: The node serves many clients. One that knows another node should use that.}
+    SessionChange:
+      type: object
+      properties:
+        revision: {$ref: '#/components/schemas/Revision'}
+        changed_revision: {$ref: '#/components/schemas/Revision', description: A keep-alive with at least this revision reports the change.}
     KeptLease:
       type: object
       properties:

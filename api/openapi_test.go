@@ -216,6 +216,7 @@ func TestOpenAPI_Fields(t *testing.T) {
 	types["BatchItem"] = reflect.TypeFor[batchItem]()
 	types["BatchKeepAlive"] = reflect.TypeFor[batchKeepAlive]()
 	types["BatchResponse"] = reflect.TypeFor[batchResponse]()
+	types["SessionChange"] = reflect.TypeFor[watchResponse]()
 	types["BatchResult"] = reflect.TypeFor[batchResult]()
 	types["ErrorReason"] = reflect.TypeFor[errdetail.Detail]()
 	for name, schema := range doc.Components.Schemas {

@@ -176,7 +176,7 @@ func (s *Server) bind(n Node, opts []Option) (err error) {
 }
 
 func (s *Server) server(h *handler) *http.Server {
-	h.conns = newConnLimiter(h.maxConnections, s.log)
+	h.conns = newConnLimiter(h.maxConnections, s.log, h.streams, h.waiters)
 	return &http.Server{
 		Handler: afterHeader(h), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
 		BaseContext: func(net.Listener) context.Context { return s.base }, ConnContext: ConnContext,

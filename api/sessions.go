@@ -31,6 +31,9 @@ func (c *call) openSession(req OpenSessionRequest) (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
+	if err := c.admitSession(); err != nil {
+		return nil, 0, err
+	}
 	op := &fsm.OpenSession{SessionId: newSessionID(), TtlMs: ttl, Name: req.Name, ViaNodeId: c.node.ID()}
 	for _, k := range slices.Sorted(maps.Keys(req.Labels)) {
 		op.Labels = append(op.Labels, &fsmpb.Label{Key: k, Value: req.Labels[k]})
@@ -54,6 +57,7 @@ func (c *call) openSession(req OpenSessionRequest) (any, int, error) {
 		}
 		resp.SessionID, resp.InstanceID = s.ID, s.InstanceID
 	}
+	c.h.conns.reserve(c.r, resp.SessionID)
 	resp.TrustedFor = Duration(c.node.TrustedFor(time.Duration(resp.TTL)))
 	return resp, http.StatusCreated, nil
 }

@@ -46,6 +46,9 @@ func (c *call) status() (any, int, error) {
 	}
 	s := c.node.Status()
 	warnings := append([]string{}, c.h.warnings...)
+	if warning := c.h.load.warning(); warning != "" {
+		warnings = append(warnings, warning)
+	}
 	if n, ok := c.node.(warner); ok {
 		warnings = append(warnings, n.Warnings()...)
 	}

@@ -151,6 +151,8 @@ type KeptAlive struct {
 	// those that are gone.
 	Since uint64   `json:"since,omitempty"`
 	Ended []uint64 `json:"ended,omitempty"`
+	// Crowded means that the node serves many clients. One that knows another node should use that.
+	Crowded bool `json:"crowded,omitempty"`
 }
 
 // KeptLease is a lease of the session. It is confirmed only if State is "held".

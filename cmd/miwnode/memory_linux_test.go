@@ -230,6 +230,7 @@ func (n *cappedNode) largestRequests() map[string]largestRequest {
 		"POST /v1/groups/{name}/join":      {parameter: "g", body: api.JoinRequest{SessionID: n.session, Workloads: []string{long, long[:10]}}},
 		"POST /v1/groups/{name}/leave":     {parameter: "g", body: api.LeaveRequest{SessionID: long}},
 		"POST /v1/sessions":                {body: api.OpenSessionRequest{TTL: api.Duration(time.Minute), Labels: longestLabels()}},
+		"GET /v1/sessions/{id}/watch":      {parameter: n.session},
 		"POST /v1/sessions/{id}/keepalive": {parameter: n.session, extra: 100},
 		"DELETE /v1/sessions/{id}":         {parameter: strings.Repeat("s", 60_000)},
 		"POST /v1/leases/acquire":          {extra: 1000, body: api.AcquireRequest{Key: "held", Holder: long[:fsm.MaxHolderBytes], SessionID: n.session, Wait: api.Duration(time.Minute)}},

@@ -1,0 +1,58 @@
+package api_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/miwnode/miwnode/api"
+)
+
+func TestWatch(t *testing.T) {
+	g := newGroupFixture(t, threeShards)
+	other, _ := g.member("other")
+	began := g.node.View().Revision()
+	quiet := func(session string, since uint64) {
+		t.Helper()
+		if a := g.call("GET", fmt.Sprintf("/v1/sessions/%s/watch?timeout=1ms&since=%d", session, since), "").ok(200); a.at("changed_revision") != nil {
+			t.Errorf("got %s, want no change", a.raw)
+		}
+	}
+	token := g.call("POST", "/v1/leases/acquire", acquireBody("k", g.session)).ok(200).number("token")
+	quiet(g.session, began)
+	for _, change := range []func(){
+		func() { g.plan(g.instance, "a", "b") },
+		func() { g.call("POST", "/v1/groups/shards/pause", `{"workload":"a"}`) },
+		func() { g.call("POST", "/v1/leases/revoke", tokenBody("k", token)) },
+		func() { g.call("DELETE", "/v1/sessions/"+g.session, "") },
+	} {
+		before := g.node.View().Revision()
+		quiet(g.session, before)
+		watch := g.watch(g.node, g.session)
+		awaitMetric(t, g.node, "miw_api_watches 1")
+		change()
+		if a := (<-watch).ok(200); a.number("changed_revision") <= before {
+			t.Errorf("got %s, want a change after %d", a.raw, before)
+		}
+	}
+	quiet(other, began)
+	quiet("not-replicated-yet", began+1000)
+	g.call("GET", "/v1/sessions/s/watch?since=x", "").refused(400, "invalid_argument", "since")
+}
+
+// Watches take nothing from waiting acquires, and do not delay the shutdown of a program's own server.
+func TestWatch_InAnotherServer(t *testing.T) {
+	n := startReady(t)
+	s := serve(t, n, api.WithMaxConnections(4))
+	session := s.session(`{"ttl":"60s"}`)
+	first, second := s.watch(n, session), s.watch(n, session)
+	awaitMetric(t, n, "miw_api_watches 2")
+	if a := (<-s.watch(n, session)).refused(429, "overloaded", "2 watches"); a.header.Get("Retry-After") == "" {
+		t.Error("the refusal has no Retry-After")
+	}
+	s.call("POST", "/v1/leases/acquire", acquireBody("k", session, "wait", "10s")).ok(200)
+	if err := s.srv.Config.Shutdown(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	(<-first).refused(503, "closing")
+	(<-second).refused(503, "closing")
+}
