@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/internal/base/usercode"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 	"github.com/miwnode/miwnode/internal/shared/slotkey"
 )
 
@@ -106,7 +107,9 @@ func (c *Client) Acquire(ctx context.Context, key string, options ...AcquireOpti
 	}
 	ctx, cancel := a.limit(ctx, c.cfg.Timeout)
 	defer cancel()
+	var backoff apiclient.Backoff
 	for {
+		began := time.Now()
 		s, err := c.sharedSession(ctx)
 		if err != nil {
 			return nil, err
@@ -114,6 +117,7 @@ func (c *Client) Acquire(ctx context.Context, key string, options ...AcquireOpti
 		if l, err := s.acquire(ctx, a); !errors.Is(err, ErrLost) {
 			return l, err
 		}
+		pauseAfterLoss(ctx, &backoff, began)
 	}
 }
 
@@ -241,6 +245,7 @@ func (s *Session) request(ctx context.Context, a *acquisition) (*Lease, error) {
 		}
 	}
 	s.renewIfBehind(l)
+	s.startWatching(s.c.leaseWatches, leaseWatchDelay)
 	if s.grants++; s.grants == grantsPerKeepAlive {
 		s.renewSoon()
 	}

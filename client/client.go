@@ -23,14 +23,16 @@ const maxReleases = 32
 
 // Client is a connection to a cluster.
 type Client struct {
-	cfg       Config
-	nodes     []*apiclient.Client
-	preferred atomic.Int64              // index of the node that responded last
-	overtaken atomic.Pointer[time.Time] // when a request last overtook an earlier copy to the same address
-	token     atomic.Pointer[string]
-	now       func() time.Duration
-	ticks     func(time.Duration) (<-chan struct{}, func())
-	hooks     clienthook.Hooks // zero outside the fault-injection tests
+	cfg        Config
+	nodes      []*apiclient.Client
+	preferred  atomic.Int64                // index of the node that responded last
+	overtaken  atomic.Pointer[time.Time]   // when a request last overtook an earlier copy to the same address
+	latency    atomic.Int64                // of the last attempt that got a response or failed slowly
+	closedIdle []atomic.Pointer[time.Time] // by node: see closeSuspectConnections
+	token      atomic.Pointer[string]
+	now        func() time.Duration
+	ticks      func(time.Duration) (<-chan struct{}, func())
+	hooks      clienthook.Hooks // zero outside the fault-injection tests
 
 	ctx      context.Context // cancelled by Close
 	cancel   context.CancelCauseFunc
@@ -39,9 +41,13 @@ type Client struct {
 	releases chan struct{} // a semaphore
 	batches  batcher
 
+	memberWatches, leaseWatches chan struct{} // semaphores
+
 	mu       sync.Mutex // also guards all sessions and leases
 	sessions map[*Session]struct{}
 	inUse    map[string]*Lease // by key: handed to the caller and not yet released
+
+	stayUntil, movePause time.Duration // see avoidCrowding
 }
 
 // New returns a client. It does not connect until the first call.
@@ -53,7 +59,9 @@ func New(cfg Config) (*Client, error) {
 	c := &Client{
 		cfg: cfg, now: bootclock.Now, ticks: bootclock.Ticks,
 		opening: make(chan struct{}, 1), releases: make(chan struct{}, maxReleases),
-		sessions: map[*Session]struct{}{}, inUse: map[string]*Lease{},
+		memberWatches: make(chan struct{}, maxMemberWatches), leaseWatches: make(chan struct{}, maxLeaseWatches),
+		closedIdle: make([]atomic.Pointer[time.Time], len(cfg.Addrs)),
+		sessions:   map[*Session]struct{}{}, inUse: map[string]*Lease{},
 	}
 	for _, addr := range cfg.Addrs {
 		if apiclient.LacksScheme(addr) {

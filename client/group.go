@@ -12,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/base/usercode"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 // Group is a set of workloads that its members share.
@@ -89,7 +90,9 @@ func (c *Client) Join(ctx context.Context, m Member, run WorkloadFunc) error {
 		return err
 	}
 	defer asynclog.Flush(c.cfg.Logger)
+	var backoff apiclient.Backoff
 	for {
+		began := time.Now()
 		err := (&membership{c: c, member: m, run: run}).serve(ctx)
 		if ctx.Err() != nil {
 			return nil
@@ -97,6 +100,7 @@ func (c *Client) Join(ctx context.Context, m Member, run WorkloadFunc) error {
 		if !errors.Is(err, ErrLost) {
 			return err
 		}
+		pauseAfterLoss(ctx, &backoff, began)
 	}
 }
 

@@ -67,6 +67,9 @@ func (s *Session) deadlineLoop() {
 }
 
 // advance does what is due at now, and sets the timer for what is next. The caller holds c.mu.
+//
+// An early keep-alive does not postpone the regular one. Members that are granted workloads at the
+// same moment would otherwise send all later keep-alives together.
 func (s *Session) advance(now time.Duration) {
 	next := s.expire(now)
 	if now >= s.renewAt {
@@ -85,6 +88,12 @@ func (s *Session) keepAliveLoop() {
 		s.failure = err
 		return true
 	})
+	req.left = func() time.Duration {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		now := c.now()
+		return s.expire(now) - now
+	}
 	for {
 		select {
 		case <-s.ctx.Done():
@@ -95,7 +104,7 @@ func (s *Session) keepAliveLoop() {
 		c.mu.Lock()
 		now := c.now()
 		s.apply(ka, now)
-		s.renewAt = max(s.renewAt, ka.sent+s.interval)
+		s.renewing, s.late = false, false
 		s.advance(now)
 		c.mu.Unlock()
 	}
@@ -104,9 +113,10 @@ func (s *Session) keepAliveLoop() {
 func (s *Session) keepAlive(req request) (ka keepAliveResult) {
 	s.c.mu.Lock()
 	known := s.listRevision
-	s.grants = 0
+	s.grants, s.renewing = 0, true
 	req.leasesRevision = strconv.FormatUint(known, 10)
 	s.c.mu.Unlock()
+	defer time.AfterFunc(s.c.patience(), s.keepAliveIsLate).Stop()
 	ka.sent, ka.err = s.sendKeepAlive(known, req, &ka.resp)
 	if since := ka.resp.Since; ka.err == nil && (since != 0 && since != known || ka.resp.Unchanged && ka.resp.LeasesRevision != known) {
 		ka.err = errors.New("the response to a keep-alive refers to another list of leases than the request")
@@ -166,5 +176,6 @@ func (s *Session) apply(ka keepAliveResult, now time.Duration) {
 	for token := range s.unsettled {
 		s.settle(token, ka.resp.Revision, until, now)
 	}
+	s.c.avoidCrowding(ka.resp.Crowded, now)
 	s.renewed.Send()
 }

@@ -66,8 +66,8 @@ func (l *Lease) Token() uint64 { return l.token }
 
 // Context returns a context that is cancelled when the work under the lease must stop. Its
 // cause matches ErrLost, ErrRevoked, ErrMoved, ErrStalled, ErrClosed or ErrReleased. The client
-// learns of a revocation or a move with the next keep-alive: within a fifth of the TTL, and at
-// most 2s.
+// normally learns of a revocation or a move at once, and otherwise with the next keep-alive: within
+// a fifth of the TTL, and at most 2s.
 func (l *Lease) Context() context.Context { return l.ctx }
 
 // Draining returns a channel that is closed when the work should finish what it is doing and

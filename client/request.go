@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	mathrand "math/rand/v2"
 	"net/url"
 	"slices"
 	"time"
@@ -18,8 +17,6 @@ import (
 )
 
 const (
-	// retryPause is the time between two rounds of failed attempts.
-	retryPause = 200 * time.Millisecond
 	// responseGrace is how long a node may take to report that a request timed out.
 	responseGrace = time.Second
 
@@ -30,8 +27,9 @@ const (
 	maxRequestWait = 20 * time.Second
 	continueAfter  = 15 * time.Second
 
-	// The most attempts in flight to a single URL, which may be a pool with a node that hangs.
-	maxCopies, maxKeepAliveCopies, maxWaitCopies = 5, 8, 3
+	// The most attempts of a call in flight, unless there are more addresses. A single URL can have
+	// all of them, because it may be a pool with a node that hangs.
+	maxCopies, maxWaitCopies = 4, 3
 )
 
 // request is a call of the API that is safe to send more than once, to any node.
@@ -46,6 +44,8 @@ type request struct {
 	waiting func() (body any, wait time.Duration)
 	// overdue receives when the cluster has granted the key, so that a response is due.
 	overdue <-chan struct{}
+	// left returns the time until a keep-alive is too late for a lease or the session.
+	left func() time.Duration
 	// once sends an Idempotency-Key. A cluster keeps only 10,000 of those, so requests that
 	// are idempotent in themselves send none.
 	once bool
@@ -64,6 +64,8 @@ type attempt struct {
 	began   time.Time
 	partial bool // it covers only a part of the wait
 	overdue bool // it asks again for a key that has been granted
+	queues  bool // it may wait for a key
+	cancel  context.CancelFunc
 
 	// The result.
 	sent time.Duration
@@ -90,6 +92,10 @@ type call struct {
 	dropped map[int]bool  // nodes that cannot serve the request
 	next    int           // the node to try next
 	failed  bool          // the last attempt to end has failed
+
+	failures   int
+	backoff    apiclient.Backoff
+	retryAfter time.Duration // the longest pause that a response has asked for since the last one
 }
 
 // do sends req until a node gives a final response, and decodes that into out. If req is timed,
@@ -114,28 +120,14 @@ func (c *Client) do(ctx context.Context, req request, out any) (sent time.Durati
 	return a.sent, a.err
 }
 
-// patience returns how long a node may be silent before another is tried. A keep-alive must be able
-// to reach a third node well within its interval.
-func (c *Client) patience() time.Duration { return min(500*time.Millisecond, renewEvery(c.cfg.TTL)/3) }
-
-// nextAttemptIn varies for a single address. At a fixed interval, the regular requests of other
-// clients can make a round-robin pool give every copy to the same node.
-func (k *call) nextAttemptIn() time.Duration {
-	d := k.c.patience()
-	if len(k.c.nodes) == 1 {
-		d -= mathrand.N(d / 2)
-	}
-	return d
-}
-
 func (k *call) run(ctx context.Context) *attempt {
-	timer := time.NewTimer(k.nextAttemptIn())
-	defer timer.Stop()
 	if ctx.Err() == nil {
 		k.start(ctx)
 	}
+	timer := time.NewTimer(k.nextCopyIn(ctx))
+	defer timer.Stop()
 	var last error
-	for failures, again := 0, true; ; {
+	for again := true; ; {
 		done := ctx.Done()
 		if len(k.busy) > 0 {
 			done = nil // the attempts end with ctx, and say more
@@ -148,20 +140,19 @@ func (k *call) run(ctx context.Context) *attempt {
 		case <-timer.C:
 			if again && ctx.Err() == nil {
 				k.start(ctx)
-				timer.Reset(k.nextAttemptIn())
+				timer.Reset(k.nextCopyIn(ctx))
 			}
 		case <-k.req.overdue:
 			k.repeat(ctx)
 		case a := <-k.results:
-			k.busy = slices.DeleteFunc(k.busy, func(b *attempt) bool { return b == a })
+			if !k.finish(a) {
+				continue
+			}
 			switch outcome := outcomeOf(a.err); {
 			case a.partial && codeOf(a.err) == "wait_timeout":
-				k.failed = false
+				k.failed, k.backoff = false, apiclient.Backoff{}
 				continue
 			case outcome == final:
-				if k.req.waiting == nil && slices.ContainsFunc(k.busy, a.overtook) {
-					k.c.overtaken.Store(new(time.Now()))
-				}
 				k.c.prefer(a.node)
 				return a
 			case ctx.Err() != nil:
@@ -178,19 +169,33 @@ func (k *call) run(ctx context.Context) *attempt {
 				if k.dropped[a.node] = true; len(k.dropped) == len(k.c.nodes) {
 					return a
 				}
-			case k.key != "" && k.req.keyOptional && codeOf(a.err) == "overloaded":
+			case k.key != "" && k.req.keyOptional && codeOf(a.err) == "overloaded" && apiclient.RetryAfter(a.err) == 0:
 				k.key = "" // the table of keys may be full
 			case again:
 				again, a.err = k.retry(a.err)
 			}
 			last, k.failed = a.err, true
-			if failures++; failures%len(k.c.nodes) == 0 {
-				timer.Reset(retryPause)
-			} else {
-				timer.Reset(0)
-			}
+			timer.Reset(k.pauseAfterFailure(ctx, a))
 		}
 	}
+}
+
+// finish removes a from the attempts in flight, and records what it shows about the nodes. It
+// returns false if a has been replaced.
+func (k *call) finish(a *attempt) bool {
+	i := slices.Index(k.busy, a)
+	if i < 0 {
+		return false
+	}
+	k.busy = slices.Delete(k.busy, i, i+1)
+	took, responded := time.Since(a.began), outcomeOf(a.err) == final
+	if !a.queues && (responded || took > k.c.patience()) {
+		k.c.latency.Store(int64(took))
+	}
+	if responded && k.req.waiting == nil && slices.ContainsFunc(k.busy, a.overtook) {
+		k.c.overtaken.Store(new(time.Now()))
+	}
+	return true
 }
 
 // retry reports whether to try again after err. It returns err, with the reason if Config.Retry
@@ -237,6 +242,10 @@ func (k *call) start(ctx context.Context) {
 		node := k.next
 		k.next = (node + 1) % len(k.c.nodes)
 		if k.copies(node) < k.copyLimit(node, wait) && !k.dropped[node] {
+			if k.req.timed && len(k.busy) >= max(maxCopies, len(k.c.nodes)) {
+				k.busy[1].cancel() // if the cluster is only slow, the oldest is the first to get a response
+				k.busy = slices.Delete(k.busy, 1, 2)
+			}
 			k.launch(ctx, &attempt{node: node})
 			return
 		}
@@ -258,16 +267,15 @@ func (k *call) copies(node int) (n int) {
 
 // copyLimit returns how many current attempts node may have.
 func (k *call) copyLimit(node int, wait time.Duration) int {
-	overtaken := k.c.overtaken.Load()
 	switch {
 	case k.c.nodes[node].IsSocket():
 		return 1
 	case k.req.timed:
-		return max(1, maxKeepAliveCopies/len(k.c.nodes))
+		return 1 + max(1, maxCopies/len(k.c.nodes)) // start replaces one beyond the call's limit
 	case wait == 0:
 		return max(1, maxCopies/len(k.c.nodes))
-	case overtaken != nil && time.Since(*overtaken) < continueAfter:
-		return maxWaitCopies // another request has shown that some get stuck
+	case k.c.requestsGetStuck():
+		return maxWaitCopies
 	}
 	return 1
 }
@@ -285,18 +293,30 @@ func (k *call) repeat(ctx context.Context) {
 func (k *call) launch(ctx context.Context, a *attempt) {
 	body, wait := k.content()
 	req := apiclient.Request{Method: k.req.method, Path: k.req.path, Body: body, IdempotencyKey: k.key, LeasesRevision: k.req.leasesRevision}
-	if node := k.c.nodes[a.node]; !node.IsSocket() && slices.ContainsFunc(k.busy, (*attempt).current) {
-		node.HTTP.CloseIdleConnections() // if the slow attempt's connection is dead, these may be too
+	if i := slices.IndexFunc(k.busy, (*attempt).current); i >= 0 {
+		k.c.closeSuspectConnections(a.node, k.busy[i].began)
 	}
-	a.began, a.partial = time.Now(), wait > maxRequestWait
+	a.began, a.queues, a.partial = time.Now(), wait > 0, wait > maxRequestWait
+	ctx, a.cancel = context.WithCancel(ctx)
 	k.busy = append(k.busy, a)
 	go func() {
+		defer a.cancel()
 		k.send(ctx, a, req, min(wait, maxRequestWait))
 		select {
 		case k.results <- a:
 		case <-k.over:
 		}
 	}()
+}
+
+// closeSuspectConnections closes the idle connections to node, because they may be as dead as that of
+// an attempt that has been silent since the given time. It does so once for all such attempts: a
+// connection that becomes idle later has carried a response.
+func (c *Client) closeSuspectConnections(node int, since time.Time) {
+	if last := c.closedIdle[node].Load(); !c.nodes[node].IsSocket() && (last == nil || last.Before(since)) {
+		c.closedIdle[node].Store(new(time.Now()))
+		c.nodes[node].HTTP.CloseIdleConnections()
+	}
 }
 
 // send makes an attempt and fills in its result.

@@ -27,7 +27,7 @@ type Session struct {
 	// The rest is guarded by c.mu.
 	validUntil time.Duration             // on c.now
 	renewAt    time.Duration             // when the next keep-alive is due
-	revision   uint64                    // of the newest keep-alive response
+	revision   uint64                    // of the newest keep-alive response, or of the opening
 	failure    error                     // of the last keep-alive, or nil
 	leases     map[uint64]*Lease         // by token, until a keep-alive shows that the grant has ended
 	pending    map[string]pendingAcquire // by holder name
@@ -41,6 +41,10 @@ type Session struct {
 	// visits only these and the ones that have changed.
 	unsettled map[uint64]struct{}
 	grants    int // acquired since the last keep-alive was sent
+
+	renewing  bool               // a keep-alive is in flight
+	late      bool               // it has taken longer than Client.patience
+	dropWatch context.CancelFunc // nil until startWatching
 }
 
 // pendingAcquire is an acquire that has no response yet.
@@ -81,6 +85,9 @@ func (c *Client) open(ctx context.Context, interval time.Duration, granted func(
 	s.timer, s.renewAt = time.NewTimer(0), sent+interval
 	go s.deadlineLoop()
 	go s.keepAliveLoop()
+	if granted != nil {
+		s.startWatching(c.memberWatches, 0)
+	}
 	return s, nil
 }
 
@@ -100,7 +107,7 @@ func (s *Session) establish(ctx context.Context) (sent time.Duration, err error)
 	if resp.SessionID == "" {
 		return 0, fmt.Errorf("the server at %s is not a miwnode: its response has no session", c.nodes[c.preferred.Load()].Addr)
 	}
-	s.id = resp.SessionID
+	s.id, s.revision = resp.SessionID, resp.Revision
 	if err := checkTTL(c.cfg.TTL, time.Duration(resp.TrustedFor)); err != nil {
 		ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 		defer cancel()

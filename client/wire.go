@@ -22,6 +22,7 @@ type openRequest struct {
 }
 
 type openResponse struct {
+	Revision   uint64       `json:"revision"`
 	SessionID  string       `json:"session_id"`
 	TrustedFor wireDuration `json:"trusted_for"`
 }
@@ -37,6 +38,13 @@ type keepAliveResponse struct {
 	// Since, if set, is the list that Leases and Ended are the changes to.
 	Since uint64   `json:"since"`
 	Ended []uint64 `json:"ended"`
+	// Crowded means that the client should use another node if it can.
+	Crowded bool `json:"crowded"`
+}
+
+type watchResponse struct {
+	Revision uint64 `json:"revision"`
+	Changed  uint64 `json:"changed_revision"` // 0 if the watch has timed out
 }
 
 type keptLease struct {

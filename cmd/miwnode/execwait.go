@@ -57,6 +57,8 @@ type leaseWaiter struct {
 	lastErr  error     // error of the last request, or nil
 	holder   string    // description of the last known holder
 	outageAt time.Time // when a request last failed with a transient error
+
+	retryAfter atomic.Int64 // the pause that the last failure asked for
 }
 
 func (e *execution) newWaiter() (w *leaseWaiter, err error) {
@@ -84,6 +86,7 @@ func (e *execution) sessionName() string {
 // retry lets the client repeat an acquire, which keeps its place in the queue. The waiter
 // itself repeats the opening of a session, and a failed cleanup must not delay the exit.
 func (w *leaseWaiter) retry(err error) bool {
+	w.retryAfter.Store(int64(apiclient.RetryAfter(err)))
 	if err = nodeError(err); !w.queued.Load() || !isTransient(err) {
 		return false
 	}
@@ -100,7 +103,9 @@ func (w *leaseWaiter) acquire(ctx context.Context) (*client.Session, *client.Lea
 		ctx, cancel = context.WithDeadlineCause(ctx, w.began.Add(e.wait+waitGrace), errWaitExpired)
 		defer cancel()
 	}
+	var backoff apiclient.Backoff
 	for {
+		began := time.Now()
 		s, lease, err := w.try(ctx)
 		switch {
 		case err == nil:
@@ -113,7 +118,8 @@ func (w *leaseWaiter) acquire(ctx context.Context) (*client.Session, *client.Lea
 		case errors.Is(err, client.ErrHeld), w.expired(), ctx.Err() != nil:
 			return nil, nil, w.timeoutError(ctx)
 		}
-		_ = syncutil.Sleep(ctx, min(250*time.Millisecond, w.remaining())) // the next try reports the end of ctx
+		pause := max(backoff.Next(began), time.Duration(w.retryAfter.Swap(0)))
+		_ = syncutil.Sleep(ctx, min(apiclient.Jitter(pause), w.remaining())) // the next try reports the end of ctx
 	}
 }
 

@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io/fs"
 	"net/http"
+	"strconv"
 	"strings"
+	"time"
 )
 
 // Error is an error response.
@@ -17,7 +19,8 @@ type Error struct {
 	Message string
 	Detail  json.RawMessage
 
-	text string // status line and start of the body
+	text       string // status line and start of the body
+	retryAfter time.Duration
 }
 
 // ErrorOf returns the error of a response with the body raw.
@@ -28,6 +31,9 @@ func ErrorOf(resp *http.Response, raw []byte) *Error {
 	}
 	e := &body.Error
 	e.Status, e.text = resp.StatusCode, fmt.Sprintf("response %s has no known error code: %.200s", resp.Status, strings.TrimSpace(string(raw)))
+	if seconds, err := strconv.ParseUint(resp.Header.Get("Retry-After"), 10, 32); err == nil {
+		e.retryAfter = time.Duration(seconds) * time.Second
+	}
 	switch {
 	case e.Code != "":
 	case e.Status < http.StatusBadRequest && resp.Header.Get("Location") != "":

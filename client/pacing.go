@@ -1,0 +1,113 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
+)
+
+// pacing is what decides the time of a call's next attempt.
+//
+// A silent node may hang, or the whole cluster may be slow. Copies of a request help in the first
+// case and add to the load in the second. They therefore become rare once every address has been
+// tried or responses have been slow, and frequent again only shortly before the deadline.
+type pacing struct {
+	patience  time.Duration // see Client.patience
+	latency   time.Duration // see Client.latency
+	left      time.Duration // until the call's deadline
+	addresses int
+	inFlight  int
+	stuck     bool // some requests to an address get stuck while others succeed
+}
+
+// copyAfter returns how long the attempts in flight may be silent before another is sent.
+func (p pacing) copyAfter() time.Duration {
+	d := p.patience
+	if p.inFlight >= p.addresses && !p.stuck {
+		d <<= min(p.inFlight-1, 3)
+	}
+	least := p.patience
+	if p.addresses == 1 { // a pool can choose its hung node several times in a row
+		least /= 2
+	}
+	return min(max(d, 2*p.latency), apiclient.MaxPause, max(p.left/2, least))
+}
+
+// shorten limits the pause after a failure, so that an outage that ends just before the deadline
+// is still followed by an attempt.
+func (p pacing) shorten(pause time.Duration) time.Duration {
+	return min(pause, max(p.left/2, min(p.patience, apiclient.MinPause)))
+}
+
+// patience returns how long a node may be silent before another is tried. A keep-alive must be able
+// to reach a third node well within its interval.
+func (c *Client) patience() time.Duration { return min(500*time.Millisecond, renewEvery(c.cfg.TTL)/3) }
+
+// requestsGetStuck reports whether a request has recently overtaken an earlier copy to the same address.
+func (c *Client) requestsGetStuck() bool {
+	at := c.overtaken.Load()
+	return at != nil && time.Since(*at) < continueAfter
+}
+
+func (k *call) pacing(ctx context.Context) pacing {
+	p := pacing{
+		patience: k.c.patience(), latency: time.Duration(k.c.latency.Load()), left: maxWait,
+		addresses: len(k.c.nodes), inFlight: len(k.busy), stuck: k.c.requestsGetStuck(),
+	}
+	if k.req.left != nil {
+		p.left = k.req.left()
+	} else if end, ok := ctx.Deadline(); ok {
+		p.left = time.Until(end)
+	}
+	return p
+}
+
+// nextCopyIn returns the time until the call considers another attempt.
+func (k *call) nextCopyIn(ctx context.Context) time.Duration {
+	if _, wait := k.content(); wait > 0 { // no response is due, and start rarely sends anything
+		return apiclient.Jitter(k.c.patience())
+	}
+	return apiclient.Jitter(k.pacing(ctx).copyAfter())
+}
+
+// pauseAfterFailure returns the time until the attempt that follows a. Each address is tried once
+// between two pauses.
+func (k *call) pauseAfterFailure(ctx context.Context, a *attempt) time.Duration {
+	k.retryAfter = max(k.retryAfter, apiclient.RetryAfter(a.err))
+	if k.failures++; k.failures%len(k.c.nodes) != 0 {
+		return 0
+	}
+	pause := k.pacing(ctx).shorten(max(k.backoff.Next(a.began), k.retryAfter))
+	if k.req.left == nil { // only a keep-alive is sent earlier than a server asks for
+		pause = max(pause, k.retryAfter)
+	}
+	k.retryAfter = 0
+	return apiclient.Jitter(pause)
+}
+
+// pauseAfterLoss delays the next session if the one that was opened at began has been lost at once.
+func pauseAfterLoss(ctx context.Context, b *apiclient.Backoff, began time.Time) {
+	_ = syncutil.Sleep(ctx, apiclient.Jitter(b.Next(began))) // the next call reports the end of ctx
+}
+
+// maxMovePause is the longest time between two moves while every node is crowded.
+const maxMovePause = 10 * time.Minute
+
+// avoidCrowding makes the next address the preferred one if a keep-alive reports that its node
+// serves many clients. The caller holds c.mu.
+func (c *Client) avoidCrowding(crowded bool, now time.Duration) {
+	if now < c.stayUntil || len(c.nodes) == 1 {
+		return
+	}
+	if !crowded {
+		c.movePause = 0
+		return
+	}
+	c.movePause = min(max(4*c.movePause, time.Second), maxMovePause)
+	c.stayUntil = now + apiclient.Jitter(c.movePause)
+	node := int(c.preferred.Load())
+	c.prefer((node + 1) % len(c.nodes))
+	go c.nodes[node].HTTP.CloseIdleConnections() // the node counts a client until it disconnects
+}

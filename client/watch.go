@@ -1,0 +1,128 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
+)
+
+const (
+	// A watch takes a connection, so only this many of a client's sessions have one.
+	maxMemberWatches, maxLeaseWatches = 64, 4
+	// leaseWatchDelay spares a session that holds a lease only briefly the connection for a watch.
+	leaseWatchDelay = 100 * time.Millisecond
+	// watchInterval is the least time between two watches of a session. Changes within it share
+	// one keep-alive.
+	watchInterval = 20 * time.Millisecond
+	// The first and the longest pause after a watch has failed at every address.
+	minWatchPause, maxWatchPause = time.Second, time.Minute
+)
+
+var errWatchUseless = errors.New("the response to a watch does not match the keep-alives")
+
+// startWatching starts watchLoop, unless it has been started. The caller holds c.mu.
+func (s *Session) startWatching(slots chan struct{}, delay time.Duration) {
+	if s.dropWatch != nil {
+		return
+	}
+	s.dropWatch = func() {}
+	go func() {
+		select {
+		case slots <- struct{}{}:
+			defer func() { <-slots }()
+			s.watchLoop(delay)
+		case <-s.ctx.Done():
+		}
+	}()
+}
+
+// watchLoop requests a keep-alive whenever a node reports that the cluster has changed the session's
+// leases. Nothing depends on it: the regular keep-alives bring the same changes, only later.
+func (s *Session) watchLoop(pause time.Duration) {
+	nodes := s.c.nodes
+	node := rand.N(len(nodes)) // other requests prefer the first address
+	for failures, backoff := 0, minWatchPause; syncutil.Sleep(s.ctx, pause) == nil; {
+		began := time.Now()
+		err := s.watch(nodes[node])
+		pause = watchInterval - time.Since(began)
+		if err == nil || time.Since(began) > maxRequestWait/4 {
+			failures, backoff = 0, minWatchPause
+		}
+		if err == nil {
+			continue
+		}
+		node = (node + 1) % len(nodes)
+		pause = apiclient.Jitter(apiclient.MinPause)
+		if failures++; failures%len(nodes) == 0 || errors.Is(err, context.Canceled) {
+			pause = apiclient.Jitter(max(backoff, apiclient.RetryAfter(err)))
+			backoff = min(2*backoff, maxWatchPause)
+		}
+	}
+}
+
+// watch sends one watch to node. If that reports a change, it returns after the next keep-alive.
+func (s *Session) watch(node *apiclient.Client) error {
+	ctx, cancel := context.WithTimeout(s.ctx, maxRequestTime)
+	defer cancel()
+	s.c.mu.Lock()
+	after, late := s.revision, s.late
+	s.dropWatch = cancel
+	s.c.mu.Unlock()
+	if late {
+		return context.Canceled
+	}
+	began, wait := time.Now(), apiclient.Jitter(maxRequestWait).Truncate(time.Millisecond)
+	var resp watchResponse
+	_, err := node.Do(ctx, apiclient.Request{
+		Method: "GET", Path: s.path() + "/watch", Token: *s.c.token.Load(),
+		Query: url.Values{"since": {strconv.FormatUint(after, 10)}, "timeout": {wait.String()}},
+	}, &resp)
+	switch {
+	case err != nil:
+		return err
+	case resp.Changed > after:
+		return s.catchUp(resp.Changed)
+	case resp.Revision < after, time.Since(began) < wait/2: // the node is cut off, or something else responds
+		return errWatchUseless
+	}
+	return nil
+}
+
+// catchUp sends keep-alives until the session knows its leases at the given revision. It may take
+// more than one, because one may be in flight, and its node may be behind that of the watch.
+func (s *Session) catchUp(revision uint64) error {
+	for sent := 0; ; sent++ {
+		s.c.mu.Lock()
+		known, renewed := s.revision, s.renewed.Wait()
+		if known < revision && sent < 3 && !s.renewing {
+			s.renewSoon()
+		}
+		s.c.mu.Unlock()
+		if known >= revision {
+			return nil
+		} else if sent == 3 {
+			return errWatchUseless
+		}
+		select {
+		case <-renewed:
+		case <-s.ctx.Done():
+			return s.ctx.Err()
+		}
+	}
+}
+
+// keepAliveIsLate ends the watch while a keep-alive is late. A proxy or a middleware that limits
+// requests may have no room for both.
+func (s *Session) keepAliveIsLate() {
+	s.c.mu.Lock()
+	defer s.c.mu.Unlock()
+	if s.late = s.renewing; s.late && s.dropWatch != nil {
+		s.dropWatch()
+	}
+}
