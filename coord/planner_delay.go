@@ -10,11 +10,12 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// joinDebouncer delays planning while instances are joining.
+// joinDebouncer delays planning while instances are joining. A new wait starts only after the
+// planner has acted on the previous one, so constant joins cannot postpone planning indefinitely.
 type joinDebouncer struct {
 	known  bool
-	newest uint64 // revision of the latest join
-	first  time.Time
+	newest uint64    // revision of the latest join
+	first  time.Time // start of the wait; zero once a pass has completed after it
 	until  time.Time
 }
 
@@ -32,7 +33,7 @@ func (j *joinDebouncer) settled(g *fsm.Group, settle time.Duration, now time.Tim
 	}
 	if newest > j.newest {
 		j.newest = newest
-		if !now.Before(j.until) {
+		if j.first.IsZero() {
 			j.first = now
 		}
 		j.until = now.Add(settle)
@@ -41,6 +42,13 @@ func (j *joinDebouncer) settled(g *fsm.Group, settle time.Duration, now time.Tim
 		}
 	}
 	return j.until
+}
+
+// planned records that the pass that began at now had no plan rejected.
+func (j *joinDebouncer) planned(now time.Time) {
+	if !now.Before(j.until) {
+		j.first = time.Time{}
+	}
 }
 
 // assignDelay decides which unowned workloads must wait, and for how long.
@@ -103,7 +111,7 @@ func (ad *assignDelay) until(at time.Time) bool {
 
 func (ad *assignDelay) reason(w *fsm.Workload, pi *planInput) string {
 	back := pi.members.returned(w.Last) != placement.None
-	if (w.Last == nil || orphaned(w.Last.Reason) && !back) && ad.until(ad.settled) {
+	if (w.Last == nil || orphaned(w.Last.Reason) && !back && !pi.members.outlasted(w.Last)) && ad.until(ad.settled) {
 		return "instances are still joining"
 	}
 	// A workload that has had an owner since its failure has already waited.

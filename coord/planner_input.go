@@ -81,6 +81,7 @@ type memberIndex struct {
 	members    []*fsm.Member
 	byInstance map[string]int
 	byNode     map[string]int // excludes client sessions
+	firstJoin  uint64         // revision of the earliest join
 }
 
 func (idx *memberIndex) at(instanceID string) int {
@@ -92,10 +93,11 @@ func (idx *memberIndex) at(instanceID string) int {
 
 func (pi *planInput) readMembers() *memberIndex {
 	n := pi.group.MemberCount()
-	idx := &memberIndex{byInstance: make(map[string]int, n), byNode: make(map[string]int, n)}
+	idx := &memberIndex{byInstance: make(map[string]int, n), byNode: make(map[string]int), firstJoin: math.MaxUint64}
 	for m, s := range pi.group.Members() {
 		i := len(pi.problem.Instances)
 		idx.members = append(idx.members, m)
+		idx.firstJoin = min(idx.firstJoin, m.JoinedRevision)
 		idx.byInstance[s.InstanceID] = i
 		if !s.Client {
 			idx.byNode[s.NodeID] = i
@@ -233,6 +235,12 @@ func (idx *memberIndex) returned(last *fsm.LastOwner) int {
 		return i
 	}
 	return placement.None
+}
+
+// outlasted reports whether the previous owner was a client that closed its session while a
+// current member was in the group. That is a departure, not a restart of the whole group.
+func (idx *memberIndex) outlasted(last *fsm.LastOwner) bool {
+	return last.Client && last.Reason == fsm.EndClosed && idx.firstJoin <= last.Revision
 }
 
 // orphaned reports whether a grant that ended for this reason was never released.

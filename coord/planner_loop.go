@@ -266,6 +266,7 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 		// A full state skips grants, and nothing wakes the planner when there is room again.
 		next = earliest(next, now.Add(recheckInterval))
 	}
+	pl.joined.planned(now)
 	pl.needsBalance = pi.unprepared > 0 || pl.needsBalance && len(later) > 0
 	if len(later) == 0 && pl.probation.prune(now) {
 		// The loads may still be uneven if only a recovered workload could even them out.
