@@ -74,6 +74,9 @@ type group struct {
 	planners int                   // embedded members
 	epoch    uint64
 
+	// compatible is how far a plan may be behind Inputs. It is 0 below state version 14.
+	compatible uint64
+
 	share      share // of the last PutGroup that changed it and had room for it
 	stateBytes int   // size of states
 	charged    cost  // its part of State.usage; see recharge
@@ -234,23 +237,6 @@ func (s *State) touchGroup(g *group) {
 	s.touch(topic{kind: topicGroups})
 }
 
-// raiseInputs records that the inputs of the group's plan have changed.
-func (s *State) raiseInputs(g *group) *group {
-	g = s.mutableGroup(g)
-	g.Inputs++
-	g.UpdatedRevision, g.UpdatedAt = s.cluster.revision, s.stamp
-	s.touchGroup(g)
-	return g
-}
-
-// raiseInputsFor raises the inputs of every group that a session belongs to.
-func (s *State) raiseInputsFor(sess *Session) {
-	for _, name := range sess.groups {
-		g, _ := s.groups.Get(name)
-		s.raiseInputs(g)
-	}
-}
-
 func (s *State) putGroup(op *PutGroup) error {
 	catalog, err := s.completeCatalog(op.CatalogHash)
 	if err != nil {
@@ -274,12 +260,13 @@ func (s *State) putGroup(op *PutGroup) error {
 	} else if g.share != owner {
 		s.makeRoomForGroup(owner)
 	}
-	g = s.raiseInputs(g)
 	former := g.ownCatalog()
+	sources := g.sourcesWith(former, -1, true, catalog, 1)
+	g = s.changeInputs(g, known && g.Settings == settings && compatibleSources(g.sources, sources))
 	g.share = owner
 	g.Put, g.By, g.Settings, g.CatalogHash = true, op.By, settings, op.CatalogHash
 	s.emit(Event{Type: EventGroupUpdated, Key: g.Name, Note: noteOf(op.By, "put", "")})
-	s.setSources(g, g.sourcesWith(former, -1, true, catalog, 1))
+	s.setSources(g, sources)
 	s.addCatalogRefs(former, -1)
 	return nil
 }

@@ -110,7 +110,8 @@ func (s *State) joinGroup(op *JoinGroup) error {
 	if !known {
 		g = s.makeGroup(op.Group)
 	}
-	g = s.raiseInputs(g)
+	g = s.changeInputs(g, known && !resets && former.compatibleWith(next) &&
+		compatibleSources(g.sources, g.sourcesWith(former.catalog, -1, false, catalog, 1)))
 	if resets {
 		g.Settings = settingsOf(op.Settings)
 	}

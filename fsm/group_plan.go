@@ -31,10 +31,11 @@ func (s *State) planGroup(op *PlanGroup, r *Result) error {
 	if planner, _ := s.sessions.Get(l.SessionID); !g.mayPlan(planner) {
 		return Errorf(CodeWrongState, "instance %s cannot plan for the group, because it is not a member that has a planner", l.Who.InstanceID)
 	}
-	if op.Inputs != g.Inputs && !s.defects.StalePlan {
+	if !g.acceptsPlan(op.Inputs) && !s.defects.StalePlan {
 		return Errorf(CodeWrongState, "the plan is for version %d of the group's inputs, but the current version is %d; plan again", op.Inputs, g.Inputs)
 	}
 	g = s.mutableGroup(g)
+	g.compatible = min(g.compatible, g.Inputs-op.Inputs) // a delayed older plan must not undo this one
 	targets := s.planTargets(g, op.Instances)
 	for _, a := range op.Assignments {
 		t := &targets[a.Instance]

@@ -86,6 +86,7 @@ func (g *group) record() *fsmpb.GroupRecord {
 		PlannerNodeId:     g.Planner.NodeID,
 		PlannerName:       g.Planner.Name,
 		ClientRole:        g.share == clientShare,
+		CompatibleInputs:  g.compatible,
 	}
 }
 
@@ -256,7 +257,7 @@ func (l *loader) groupRecord(r *fsmpb.GroupRecord) error {
 	if g.derived != nil && (catalog != nil || r.Put) {
 		return errors.New("the workers group has a catalog")
 	}
-	g.GroupHead = l.headOf(r)
+	g.GroupHead, g.compatible = l.headOf(r), r.CompatibleInputs
 	g.sources = g.sourcesWith(nil, 0, true, catalog, 1)
 	l.countRef(catalog)
 	l.group, l.groupPart = g, ""

@@ -22,6 +22,8 @@ type modelGroup struct {
 	name, assigner, catalog string
 	put                     bool
 	inputs, planned         uint64
+	compatible              map[uint64]bool           // the values of inputs that a compatible change led to
+	applied                 uint64                    // inputs of the last plan or part
 	members                 map[string]*fsm.JoinGroup // by session
 	notes                   map[string]*modelNotes    // by workload
 }
@@ -173,7 +175,7 @@ func (t *model) change(l *modelLease, state, by, to, event string) {
 func modelAssigner(s *fsm.GroupSettings) string { return cmp.Or(s.GetAssigner(), "sticky") }
 
 func (t *model) newGroup(name string) *modelGroup {
-	t.groups[name] = &modelGroup{name: name, assigner: "sticky", members: map[string]*fsm.JoinGroup{}, notes: map[string]*modelNotes{}}
+	t.groups[name] = &modelGroup{name: name, assigner: "sticky", compatible: map[uint64]bool{}, members: map[string]*fsm.JoinGroup{}, notes: map[string]*modelNotes{}}
 	return t.groups[name]
 }
 
@@ -187,7 +189,7 @@ func (t *model) putGroup(op *fsm.PutGroup) *modelResult {
 	} else if g.put && g.assigner == modelAssigner(op.Settings) && g.catalog == op.CatalogHash {
 		return modelDone
 	}
-	g.inputs++
+	t.raise(g, g.assigner == modelAssigner(op.Settings))
 	t.emit("group.updated %s 0", g.name)
 	g.put, g.assigner = true, modelAssigner(op.Settings)
 	t.changed(g, func() { g.catalog = op.CatalogHash })
@@ -231,7 +233,8 @@ func (t *model) joinGroup(op *fsm.JoinGroup) *modelResult {
 		former.All == op.All && former.Embedded == op.Embedded && former.Prepares == op.Prepares {
 		return modelDone
 	}
-	g.inputs++
+	t.raise(g, !resets && (former == nil ||
+		former.CatalogHash != "" && op.CatalogHash != "" && former.Embedded == op.Embedded && former.Prepares == op.Prepares))
 	if resets {
 		g.assigner = modelAssigner(op.Settings)
 	}
@@ -396,9 +399,14 @@ func (t *model) planGroup(op *fsm.PlanGroup) *modelResult {
 	if embedded && (m == nil || !m.Embedded) || !embedded && (planner.open.NodeId == "" || len(g.members) == 0 || g.assigner == "custom") {
 		return refusal(fsm.CodeWrongState)
 	}
-	if g.inputs != op.Inputs {
+	valid := g.applied <= op.Inputs && op.Inputs <= g.inputs
+	for i := op.Inputs + 1; i <= g.inputs; i++ {
+		valid = valid && g.compatible[i]
+	}
+	if !valid {
 		return refusal(fsm.CodeWrongState)
 	}
+	g.applied = op.Inputs
 	a := &modelResult{}
 	for _, as := range op.Assignments {
 		if s := t.sessions[t.instance(op.Instances[as.Instance])]; s != nil {
@@ -488,6 +496,11 @@ func (t *model) passOn(l *modelLease, reason string) bool {
 	}
 	t.grantTo(g, l.key, s, event)
 	return true
+}
+
+func (t *model) raise(g *modelGroup, compatible bool) {
+	g.inputs++
+	g.compatible[g.inputs] = compatible && t.version >= 14
 }
 
 func (t *model) raiseFor(s *modelSession) {

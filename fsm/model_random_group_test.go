@@ -99,6 +99,9 @@ func (g *generator) groupOp() fsm.Op {
 		op := &fsm.PlanGroup{Group: name, Inputs: 1, PlannerToken: g.token(fsm.PlannerKey(name)), More: g.r.IntN(5) == 0}
 		if tg := t.groups[name]; tg != nil && g.r.IntN(10) != 0 {
 			op.Inputs = max(1, tg.inputs)
+			if t.version >= 14 {
+				op.Inputs -= g.r.Uint64N(min(3, op.Inputs))
+			}
 		}
 		for _, w := range workloads {
 			if s := t.sessions[g.memberOf(name)]; s != nil && s.open.InstanceId != "" && g.r.IntN(4) != 0 {

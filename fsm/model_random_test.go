@@ -39,6 +39,8 @@ func newGenerator(seed uint64) *generator {
 	g.groups, g.workers = seed%2 == 1, seed%4 == 3
 	g.model.version = 1
 	switch {
+	case g.groups && seed%3 == 0:
+		g.model.version = 14
 	case g.workers:
 		g.model.version = 2
 	case g.groups:

@@ -104,7 +104,7 @@ func (t *model) setVersion(op *fsm.SetVersion) *modelResult {
 	if op.Version <= t.version {
 		return refusal(fsm.CodeWrongState)
 	}
-	if g := t.groups["workers"]; g != nil {
+	if g := t.groups["workers"]; g != nil && t.version < 3 {
 		g.inputs++
 		t.emit("group.updated workers 0")
 		g.put, g.assigner = false, "sticky"
@@ -186,14 +186,14 @@ func (t *model) follow(former, next *modelWorker) {
 	}
 	g := t.groups["workers"]
 	if !next.wanted() {
-		g.inputs++
+		t.raise(g, true)
 		t.tell(t.leases[fsm.WorkerKey(former.op.WorkerId)], g, fsm.ByGroup)
 		return
 	}
 	if former.wanted() && former.needs() == next.needs() && former.tags == next.tags {
 		return
 	}
-	g.inputs++
+	t.raise(g, !former.wanted())
 	if l := t.leases[fsm.WorkerKey(next.op.WorkerId)]; l != nil && l.group == g.name {
 		if m := g.members[l.session]; m != nil && !t.declares(m, next.op.WorkerId) {
 			t.tell(l, g, fsm.ByGroup)

@@ -59,7 +59,7 @@ func (s *State) syncWorkerGroup(former, next *Worker) {
 	}
 	g, _ := s.groups.Get(WorkersGroup)
 	if !is {
-		g = s.raiseInputs(g)
+		g = s.changeInputs(g, true)
 		g.derived.Delete(former.ID)
 		g.wanted = g.derived.Len()
 		s.requestStopByKey(WorkerKey(former.ID), g, noteOf(ByGroup, "unwanted", ""))
@@ -72,7 +72,7 @@ func (s *State) syncWorkerGroup(former, next *Worker) {
 			return
 		}
 	}
-	g = s.raiseInputs(g)
+	g = s.changeInputs(g, !was)
 	g.derived.Set(next.ID, spec)
 	g.wanted = g.derived.Len()
 	s.stopIfUndeclared(g, spec)

@@ -72,11 +72,11 @@ func TestUpgradeDelay_NewCluster(t *testing.T) {
 	bubble(t, "the default", delayed(1, 0, new(versions)), func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
 		time.Sleep(30 * time.Second)
-		wantRollback(t, c.Node(0), "possible: release 0.3.0 can still run until the cluster moves to state version 13, in 23h59m")
+		wantRollback(t, c.Node(0), "possible: release 0.3.0 can still run until the cluster moves to state version 14, in 23h59m")
 	})
 	bubble(t, "a minute", delayed(3, time.Minute, new(versions)), func(t *testing.T, c *nodetest.Cluster) {
 		wantRaise(t, c, time.Now().Add(time.Minute), 10*time.Second)
-		wantRollback(t, c.Node(0), "impossible: releases without state version 13")
+		wantRollback(t, c.Node(0), "impossible: releases without state version 14")
 	})
 	bubble(t, "none", delayed(3, time.Nanosecond, new(versions)), func(t *testing.T, c *nodetest.Cluster) {
 		c.WaitReady()
@@ -99,7 +99,7 @@ func TestUpgradeDelay_BeginsAfterTheLastOlderMember(t *testing.T) {
 	v.set(8, 2)
 	bubble(t, "it is upgraded", delayed(3, time.Minute, &v), func(t *testing.T, c *nodetest.Cluster) {
 		time.Sleep(90 * time.Second)
-		wantRollback(t, c.Node(0), "possible: releases with state version 8 can still run; state version 13 waits because node "+c.Node(2).ID()+" runs an older release")
+		wantRollback(t, c.Node(0), "possible: releases with state version 8 can still run; state version 14 waits because node "+c.Node(2).ID()+" runs an older release")
 		restartAt(c, &v, fsm.Version, 2)
 		due := time.Now().Add(time.Minute)
 		time.Sleep(15 * time.Second)
@@ -341,5 +341,41 @@ func TestUpgradeDelay_EndsAtTheFirstUseOfAFeature(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantVersion(t, c, 11)
+	})
+}
+
+// Release 0.4.0 saves its own timer in the same file. Neither that time nor the earlier one counts.
+func TestUpgradeDelay_RestartsAfterRollbackToVersion13(t *testing.T) {
+	t.Parallel()
+	const delay = 2 * time.Minute
+	var v versions
+	bubble(t, "", delayed(3, delay, &v), func(t *testing.T, c *nodetest.Cluster) {
+		for _, version := range []uint32{13, fsm.Version} {
+			time.Sleep(80 * time.Second)
+			restartAt(c, &v, version, 0, 1, 2)
+		}
+		wantRaise(t, c, time.Now().Add(delay), 20*time.Second)
+	})
+}
+
+func TestUpgradeDelay_ContinuesAtVersion13(t *testing.T) {
+	t.Parallel()
+	const delay = 2 * time.Minute
+	var v versions
+	bubble(t, "", delayed(3, delay, &v), func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady()
+		if _, err := c.Node(1).Submit(c.Context(10*time.Second), &fsm.PutCheckpoint{Key: "k", Token: 1, Sequence: 1, Delete: true}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(80 * time.Second)
+		wantRollback(t, c.Node(1), "possible: releases with state version 13 can still run until the cluster moves to state version 14")
+		wantRollback(t, c.Node(1), "0.4.0")
+		restartAt(c, &v, 13, 0, 1, 2)
+		c.WaitReady()
+		restartAt(c, &v, fsm.Version, 0, 1, 2)
+		time.Sleep(delay - time.Second)
+		wantVersion(t, c, 13)
+		time.Sleep(20 * time.Second)
+		wantVersion(t, c, fsm.Version)
 	})
 }

@@ -3273,7 +3273,8 @@ func (x *Assignment) GetReason() uint32 {
 
 // PlanGroup grants free workloads and names successors for held ones. Each assignment succeeds
 // or is skipped on its own. The whole plan is refused if the group's inputs have changed or
-// planner_token is stale.
+// planner_token is stale. From state version 14, it is not refused because of added members or
+// added or removed workloads.
 type PlanGroup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
@@ -7956,7 +7957,8 @@ type GroupRecord struct {
 	PlannerInstanceId string                 `protobuf:"bytes,13,opt,name=planner_instance_id,json=plannerInstanceId,proto3" json:"planner_instance_id,omitempty"`
 	PlannerNodeId     string                 `protobuf:"bytes,14,opt,name=planner_node_id,json=plannerNodeId,proto3" json:"planner_node_id,omitempty"`
 	PlannerName       string                 `protobuf:"bytes,15,opt,name=planner_name,json=plannerName,proto3" json:"planner_name,omitempty"`
-	ClientRole        bool                   `protobuf:"varint,16,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"` // since state version 10
+	ClientRole        bool                   `protobuf:"varint,16,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"`                   // since state version 10
+	CompatibleInputs  uint64                 `protobuf:"varint,17,opt,name=compatible_inputs,json=compatibleInputs,proto3" json:"compatible_inputs,omitempty"` // how far a plan may be behind inputs; since state version 14
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -8101,6 +8103,13 @@ func (x *GroupRecord) GetClientRole() bool {
 		return x.ClientRole
 	}
 	return false
+}
+
+func (x *GroupRecord) GetCompatibleInputs() uint64 {
+	if x != nil {
+		return x.CompatibleInputs
+	}
+	return 0
 }
 
 type MemberRecord struct {
@@ -9822,7 +9831,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\ridle_revision\x18\x04 \x01(\x04R\fidleRevision\x12#\n" +
 	"\ridle_position\x18\x05 \x01(\rR\fidlePosition\x12\x1f\n" +
 	"\vclient_role\x18\x06 \x01(\bR\n" +
-	"clientRole\"\xb5\x04\n" +
+	"clientRole\"\xe2\x04\n" +
 	"\vGroupRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x129\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1d.miwnode.fsm.v1.GroupSettingsR\bsettings\x12!\n" +
@@ -9843,7 +9852,8 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x0fplanner_node_id\x18\x0e \x01(\tR\rplannerNodeId\x12!\n" +
 	"\fplanner_name\x18\x0f \x01(\tR\vplannerName\x12\x1f\n" +
 	"\vclient_role\x18\x10 \x01(\bR\n" +
-	"clientRole\"\xa4\x01\n" +
+	"clientRole\x12+\n" +
+	"\x11compatible_inputs\x18\x11 \x01(\x04R\x10compatibleInputs\"\xa4\x01\n" +
 	"\fMemberRecord\x12-\n" +
 	"\x04join\x18\x01 \x01(\v2\x19.miwnode.fsm.v1.JoinGroupR\x04join\x12'\n" +
 	"\x0fjoined_revision\x18\x02 \x01(\x04R\x0ejoinedRevision\x12\x1b\n" +

@@ -26,6 +26,7 @@ const (
 	FencedDelete       = 13 // PutCheckpoint.Delete
 	DoneReserve        = 13 // a node can mark work as done in a full state
 	Classes            = 13 // locks do not evict the history and events of other work
+	CompatiblePlans    = 14 // added members and added or removed workloads leave a plan valid
 )
 
 // A node behaves as follows if it supports the version, even if its cluster is still below it.
