@@ -144,14 +144,18 @@ func (g *Group) Workload(key string) (Workload, bool) {
 	if !ok {
 		return Workload{}, false
 	}
-	return g.workload(spec), true
+	l, _ := g.view.leases.Get(WorkloadKey(g.Name, key))
+	st, _ := g.group.states.Get(key)
+	return g.workload(spec, l, st), true
 }
 
 // Workloads yields, in key order, the wanted workloads whose key is greater than after.
 func (g *Group) Workloads(after string) iter.Seq[Workload] {
 	return func(yield func(Workload) bool) {
+		leases, states := newCursor(&g.view.leases, WorkloadKey(g.Name, "")), newCursor(&g.group.states.m, "")
 		for spec := range g.group.specs(after) {
-			if !yield(g.workload(spec)) {
+			st, _ := states.get(spec.Key).(*workloadState)
+			if !yield(g.workload(spec, leases.get(spec.Key), st)) {
 				return
 			}
 		}
@@ -204,10 +208,15 @@ func (v *View) Catalog(hash string) (*Catalog, bool) {
 	return e.catalog, true
 }
 
-func (g *Group) workload(spec *Spec) Workload {
-	w := Workload{Spec: spec, LeaseKey: WorkloadKey(g.Name, spec.Key)}
-	w.Lease, _ = g.view.leases.Get(w.LeaseKey)
-	if st, ok := g.group.states.Get(spec.Key); ok {
+// workload combines the records of a workload. l and st may be nil.
+func (g *Group) workload(spec *Spec, l *Lease, st *workloadState) Workload {
+	w := Workload{Spec: spec, Lease: l}
+	if l != nil {
+		w.LeaseKey = l.Key
+	} else {
+		w.LeaseKey = WorkloadKey(g.Name, spec.Key)
+	}
+	if st != nil {
 		w.Pin, w.Pause, w.Failure, w.Last = st.pin, st.pause, st.failure, st.last
 	}
 	w.Status = w.status()

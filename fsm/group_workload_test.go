@@ -322,3 +322,29 @@ func groupScenarios(t *testing.T) {
 		})
 	})
 }
+
+// Workloads reads the tables in one pass. It must skip the keys between and around those of the group.
+func TestGroup_WorkloadsAgreeWithLookups(t *testing.T) {
+	l := newGroupLog(t)
+	var all, wanted []string
+	for i := range 300 {
+		if all = append(all, fmt.Sprint(i)); i%5 != 0 {
+			wanted = append(wanted, all[i])
+		}
+	}
+	l.put(all...)
+	l.member("a")
+	for i, key := range all {
+		l.done(&fsm.Acquire{Key: []string{"g/", "g/", "g", "f/"}[i%4] + key, SessionId: "a"})
+		l.done(&fsm.SetPause{Group: "g", Workload: key, Paused: i%3 == 0})
+	}
+	l.put(wanted...)
+	g := l.group()
+	for _, after := range append(all, "") {
+		for got := range g.Workloads(after) {
+			if want, _ := g.Workload(got.Key); got != want || got.LeaseKey != "g/"+got.Key {
+				t.Fatalf("after %q: got %+v, want %+v", after, got, want)
+			}
+		}
+	}
+}

@@ -63,6 +63,37 @@ func (t *tree[V]) Values() []V {
 	return values
 }
 
+// cursor looks up ascending keys that share a prefix. It is faster than Get if the map has few
+// other keys between them.
+type cursor[V any] struct {
+	iter   btree.MapIter[string, V]
+	prefix string
+	valid  bool // iter is at an entry
+}
+
+func newCursor[V any](m *btree.Map[string, V], prefix string) cursor[V] {
+	c := cursor[V]{iter: m.Iter(), prefix: prefix}
+	c.valid = c.iter.Seek(prefix)
+	return c
+}
+
+// get returns the value of prefix+name, or the zero value. name must be greater than in the last call.
+func (c *cursor[V]) get(name string) (value V) {
+	for c.valid {
+		at, within := strings.CutPrefix(c.iter.Key(), c.prefix)
+		if within && at == name {
+			value = c.iter.Value()
+			c.valid = c.iter.Next()
+			break
+		}
+		if !within || at > name {
+			break
+		}
+		c.valid = c.iter.Seek(c.prefix + name)
+	}
+	return value
+}
+
 func typed[V any](v any, found bool) (V, bool) {
 	value, _ := v.(V)
 	return value, found
