@@ -147,18 +147,17 @@ func (p *Problem) KeyOrder() []int {
 // Validate returns the first error in p. The error matches fsm.ErrInvalidArgument.
 func (p *Problem) Validate() error {
 	bad := func(format string, args ...any) error { return fsm.Errorf(fsm.CodeInvalidArgument, format, args...) }
-	keys := make(map[string]bool, len(p.Workloads))
+	repeated := p.firstRepeatedKey()
 	for w := range p.Workloads {
 		in := &p.Workloads[w]
 		switch {
 		case strings.TrimSpace(in.Key) == "":
 			return bad("workload %d has a blank key", w)
-		case keys[in.Key]:
+		case w == repeated:
 			return bad("workload %q is listed twice", in.Key)
 		case math.IsNaN(in.Weight) || math.IsInf(in.Weight, 0) || in.Weight < 0:
 			return bad("weight of workload %q is %v: it must be positive and finite, or 0 for the default of 1", in.Key, in.Weight)
 		}
-		keys[in.Key] = true
 	}
 	for i := range p.Instances {
 		in := &p.Instances[i]
@@ -183,6 +182,18 @@ func (p *Problem) Validate() error {
 		}
 	}
 	return nil
+}
+
+// firstRepeatedKey returns the first workload that has the key of an earlier one, or the number of
+// workloads.
+func (p *Problem) firstRepeatedKey() int {
+	order, first := p.KeyOrder(), len(p.Workloads)
+	for n := 1; n < len(order); n++ {
+		if p.Workloads[order[n]].Key == p.Workloads[order[n-1]].Key {
+			first = min(first, order[n])
+		}
+	}
+	return first
 }
 
 // AssignError is returned by [Place] when an Assigner panics or returns an invalid result.
@@ -216,24 +227,10 @@ func Place(a Assigner, p Problem) (Assignment, error) {
 	if err := p.Validate(); err != nil {
 		return nil, err
 	}
-	// The result is read by index, so the Assigner gets copies of the slices. Otherwise an
-	// Assigner that sorts them would reassign all the work.
-	given := p
-	given.Workloads, given.Instances = slices.Clone(p.Workloads), slices.Clone(p.Instances)
-	given.Current, given.Pinned, given.Avoid = slices.Clone(p.Current), slices.Clone(p.Pinned), slices.Clone(p.Avoid)
-	result, err := callAssigner(a, given)
+	result, err := callIsolated(a, p)
 	if err != nil {
 		return nil, err
 	}
-	sameKey := func(x, y WorkloadInfo) bool { return x.Key == y.Key }
-	sameID := func(x, y InstanceInfo) bool { return x.ID == y.ID }
-	switch {
-	case !slices.EqualFunc(p.Workloads, given.Workloads, sameKey) || !slices.EqualFunc(p.Instances, given.Instances, sameID):
-		return nil, &AssignError{Assigner: AssignerName(a), Why: "reordered the problem, which its result is indexed by: sort a copy"}
-	case len(result) != len(p.Workloads):
-		return nil, &AssignError{Assigner: AssignerName(a), Why: fmt.Sprintf("returned owners for %d of %d workloads", len(result), len(p.Workloads))}
-	}
-	result = slices.Clone(result)
 	var first *AssignError
 	for w := range result {
 		if i := p.pin(w); i != None {
@@ -252,6 +249,32 @@ func Place(a Assigner, p Problem) (Assignment, error) {
 		return nil, first
 	}
 	return result, nil
+}
+
+// callIsolated calls a so that it can modify neither p nor, later, the returned result.
+func callIsolated(a Assigner, p Problem) (Assignment, error) {
+	switch a.(type) {
+	case Sticky, Balanced, Primary:
+		return callAssigner(a, p)
+	}
+	// The result is read by index, so the Assigner gets copies of the slices. Otherwise an
+	// Assigner that sorts them would reassign all the work.
+	given := p
+	given.Workloads, given.Instances = slices.Clone(p.Workloads), slices.Clone(p.Instances)
+	given.Current, given.Pinned, given.Avoid = slices.Clone(p.Current), slices.Clone(p.Pinned), slices.Clone(p.Avoid)
+	result, err := callAssigner(a, given)
+	if err != nil {
+		return nil, err
+	}
+	sameKey := func(x, y WorkloadInfo) bool { return x.Key == y.Key }
+	sameID := func(x, y InstanceInfo) bool { return x.ID == y.ID }
+	switch {
+	case !slices.EqualFunc(p.Workloads, given.Workloads, sameKey) || !slices.EqualFunc(p.Instances, given.Instances, sameID):
+		return nil, &AssignError{Assigner: AssignerName(a), Why: "reordered the problem, which its result is indexed by: sort a copy"}
+	case len(result) != len(p.Workloads):
+		return nil, &AssignError{Assigner: AssignerName(a), Why: fmt.Sprintf("returned owners for %d of %d workloads", len(result), len(p.Workloads))}
+	}
+	return slices.Clone(result), nil
 }
 
 func callAssigner(a Assigner, p Problem) (result Assignment, err error) {

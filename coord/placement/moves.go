@@ -61,9 +61,12 @@ func (l MoveLimits) left(workloads int) int {
 // loads the most. later holds the remaining rebalancing moves, in key order. The result does
 // not depend on the order of the input.
 func Moves(p Problem, to Assignment, limits MoveLimits) (now, later []Move) {
+	if slices.Equal(p.Current, to) {
+		return nil, nil
+	}
 	d := newDiff(p)
 	for _, w := range p.KeyOrder() {
-		if w >= len(to) {
+		if w >= len(to) || to[w] == p.at(p.Current, w) {
 			continue
 		}
 		m := Move{Workload: w, From: d.Canonical(p.at(p.Current, w)), To: d.Canonical(p.at(to, w))}
@@ -166,7 +169,7 @@ func (d *diff) rebalanceReason(m *Move) string {
 	case d.Room(m.From) < -1e-9:
 		return fmt.Sprintf("%s has %s and room for %s, %s has %s", d.id(m.From), d.Describe(m.From), loads.Format(d.Capacity(m.From)), d.id(m.To), d.Describe(m.To))
 	case d.Load[m.From] > d.Load[m.To]:
-		return fmt.Sprintf("%s has %s, %s has %s", d.id(m.From), d.Describe(m.From), d.id(m.To), d.Describe(m.To))
+		return d.id(m.From) + " has " + d.Describe(m.From) + ", " + d.id(m.To) + " has " + d.Describe(m.To)
 	}
 	return "the assigner places it on " + d.id(m.To)
 }
@@ -177,7 +180,7 @@ func (d *diff) id(i int) string { return d.p.Instances[i].ID }
 type route struct {
 	from, to int
 	size     float64
-	moves    []Move
+	moves    []int // indexes in the list of all moves, which is in key order
 }
 
 // choose picks up to most of the best moves and also returns the rest. Moves on one route are
@@ -192,7 +195,7 @@ func (d *diff) choose(all []Move, most int) (chosen, others []Move) {
 	}
 	at := make(map[of]int)
 	var routes []route
-	for _, m := range all {
+	for i, m := range all {
 		key := of{m.From, m.To, d.Size(m.Workload)}
 		n, known := at[key]
 		if !known {
@@ -200,45 +203,46 @@ func (d *diff) choose(all []Move, most int) (chosen, others []Move) {
 			at[key] = n
 			routes = append(routes, route{from: m.From, to: m.To, size: key.size})
 		}
-		routes[n].moves = append(routes[n].moves, m)
+		routes[n].moves = append(routes[n].moves, i)
 	}
+	taken := make([]bool, len(all))
 	for len(chosen) < most && len(routes) > 0 {
-		best := 0
-		for n := range routes[1:] {
-			if d.prefer(&routes[n+1], &routes[best]) {
-				best = n + 1
-			}
-		}
-		r := &routes[best]
-		d.apply(&r.moves[0])
-		chosen = append(chosen, r.moves[0])
+		r := d.bestRoute(routes)
+		i := r.moves[0]
+		d.apply(&all[i])
+		chosen, taken[i] = append(chosen, all[i]), true
 		if r.moves = r.moves[1:]; len(r.moves) == 0 {
-			routes = slices.Delete(routes, best, best+1)
+			*r, routes = routes[len(routes)-1], routes[:len(routes)-1]
 		}
 	}
-	for _, r := range routes {
-		others = append(others, r.moves...)
+	others = slices.Grow(others, len(all)-len(chosen))
+	for i, m := range all {
+		if !taken[i] {
+			others = append(others, m)
+		}
 	}
-	slices.SortFunc(others, func(x, y Move) int {
-		return cmp.Compare(d.p.Workloads[x.Workload].Key, d.p.Workloads[y.Workload].Key)
-	})
 	return chosen, d.explained(others)
 }
 
-// prefer reports whether the next move of x comes before that of y. Ties are broken by
-// workload key.
-func (d *diff) prefer(x, y *route) bool {
-	xRoom, yRoom := d.Room(x.to) >= x.size-1e-9, d.Room(y.to) >= y.size-1e-9
-	if xRoom != yRoom {
-		return xRoom
+// bestRoute returns the route whose next move comes first: by room on the target, then by the
+// difference of the loads, the size and the workload's key.
+func (d *diff) bestRoute(routes []route) (best *route) {
+	if len(routes) == 1 {
+		return &routes[0]
 	}
-	if c := cmp.Compare(d.Load[x.from]-d.Load[x.to], d.Load[y.from]-d.Load[y.to]); c != 0 {
-		return c > 0
+	bestFits, bestGap := false, math.Inf(-1)
+	for n := range routes {
+		r := &routes[n]
+		gap := d.Load[r.from] - d.Load[r.to]
+		better := best == nil || gap > bestGap || gap == bestGap && (r.size > best.size || r.size == best.size && r.moves[0] < best.moves[0])
+		if bestFits && !better {
+			continue
+		}
+		if fits := d.Room(r.to) >= r.size-1e-9; fits || better && !bestFits {
+			best, bestFits, bestGap = r, fits, gap
+		}
 	}
-	if c := cmp.Compare(x.size, y.size); c != 0 {
-		return c > 0
-	}
-	return d.p.Workloads[x.moves[0].Workload].Key < d.p.Workloads[y.moves[0].Workload].Key
+	return best
 }
 
 // explained applies the moves in order, which sets their reasons.

@@ -127,13 +127,7 @@ func (st *placementState) place(k int32) {
 			return
 		}
 	}
-	to := int32(-1)
-	for s := range st.in(row) {
-		if to < 0 || st.instances[s].room() > st.instances[to].room() {
-			to = s
-		}
-	}
-	if to >= 0 {
+	if to := st.roomiest(row); to >= 0 {
 		st.put(k, to)
 	}
 }
@@ -170,7 +164,10 @@ func (st *placementState) level() {
 			}
 			end := st.findChain(st.only(from), st.instances[from].load-2)
 			if end < 0 {
-				stuck[from] = true
+				// No chain from an instance that the search has reached can help either.
+				for s := range st.in(st.search.seen) {
+					stuck[s] = true
+				}
 				continue
 			}
 			st.applyChain(end)

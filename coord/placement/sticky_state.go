@@ -6,6 +6,8 @@ import (
 	"math"
 	"math/bits"
 	"slices"
+
+	"github.com/miwnode/miwnode/coord/internal/loads"
 )
 
 // placementState is the working state of Sticky. It holds the instances in join order and the
@@ -13,17 +15,22 @@ import (
 // form a class, and each class has a row: a bit set of those instances. Problem.Can is
 // therefore not called twice for a pair.
 type placementState struct {
-	p          Problem
-	instances  []instanceLoad
-	instanceOf []int32 // index in instances, by index in the Problem
-	workloads  []workloadState
-	rows       []uint64 // the row of class c starts at rows[c*words]
-	words      int
-	classes    map[string]int32 // class, by encoded row
-	eligible   []uint64         // the row of all eligible instances
-	scratch    []uint64
-	key        []byte
-	search     search
+	p            Problem
+	instances    []instanceLoad
+	instanceOf   []int32 // index in instances, by index in the Problem
+	workloads    []workloadState
+	rows         []uint64 // the row of class c starts at rows[c*words]
+	words        int
+	classes      map[string]int32 // class, by encoded row
+	eligible     []uint64         // the row of all eligible instances
+	unrestricted int32            // the class with that row, or -1 until it is known
+	scratch      []uint64
+	key          []byte
+	search       search
+
+	receivers ranking // by less, those with room first
+	givers    ranking // the reverse of less, those with movable workloads first
+	byRoom    ranking // most room first, then in join order
 
 	uniform     bool  // all weights are equal and count as 1
 	started     bool  // some workload has had an owner
@@ -69,16 +76,17 @@ const movedNow = math.MaxUint64
 func (s *instanceLoad) room() int64 { return s.capacity - s.load }
 
 func newPlacementState(p Problem) *placementState {
-	st := &placementState{p: p, instanceOf: make([]int32, len(p.Instances)), classes: make(map[string]int32)}
+	st := &placementState{p: p, unrestricted: -1, instanceOf: make([]int32, len(p.Instances)), classes: make(map[string]int32)}
 	order := p.JoinOrder()
 	st.instances = make([]instanceLoad, len(order))
 	st.words = (len(order) + 63) / 64
 	st.eligible, st.scratch = make([]uint64, st.words), make([]uint64, st.words)
 	st.key = make([]byte, 0, 8*st.words)
 	st.search.init(len(order), st.words)
+	st.receivers.before, st.givers.before, st.byRoom.before = st.receivesBefore, st.givesBefore, st.hasMoreRoom
 	unit := st.initWorkloads()
 
-	ids, zones := make(map[string]int32, len(order)), make(map[string]int)
+	zones := make(map[string]int)
 	for s, i := range order {
 		in := &p.Instances[i]
 		zone, known := zones[in.Zone]
@@ -86,7 +94,7 @@ func newPlacementState(p Problem) *placementState {
 			zone = len(zones)
 			zones[in.Zone] = zone
 		}
-		ids[in.ID] = int32(s)
+		st.instanceOf[i] = int32(s)
 		st.instances[s] = instanceLoad{index: i, zone: zone, eligible: in.Eligible && !in.Draining, capacity: unit.floor(in.Capacity, len(p.Workloads))}
 		if st.instances[s].eligible {
 			st.eligible[s/64] |= 1 << (s % 64)
@@ -94,8 +102,8 @@ func newPlacementState(p Problem) *placementState {
 		}
 	}
 	st.zones = make([]int64, len(zones))
-	for i := range p.Instances {
-		st.instanceOf[i] = ids[p.Instances[i].ID]
+	for i, canonical := range loads.Canonical(len(p.Instances), order, func(i int) string { return p.Instances[i].ID }) {
+		st.instanceOf[i] = st.instanceOf[canonical]
 	}
 	return st
 }
@@ -153,6 +161,16 @@ func (st *placementState) initWorkloads() (u unit) {
 // classOf returns the class of a workload. Its row holds the eligible instances that can run
 // the workload, except the one on which it last failed, unless that is the only one.
 func (st *placementState) classOf(workload int) int32 {
+	if st.p.Can != nil || st.p.at(st.p.Avoid, workload) != None {
+		return st.findClass(workload)
+	}
+	if st.unrestricted < 0 {
+		st.unrestricted = st.findClass(workload)
+	}
+	return st.unrestricted
+}
+
+func (st *placementState) findClass(workload int) int32 {
 	row := st.scratch
 	copy(row, st.eligible)
 	if can := st.p.Can; can != nil {
@@ -240,6 +258,14 @@ func (st *placementState) put(k, s int32) {
 		})
 	}
 	bucket.workloads = slices.Insert(bucket.workloads, at, k)
+	st.rerank(s)
+}
+
+func (st *placementState) rerank(s int32) {
+	zone := st.instances[s].zone
+	st.receivers.update(s, zone)
+	st.givers.update(s, zone)
+	st.byRoom.update(s, zone)
 }
 
 // move reassigns workload k to another instance.
@@ -260,6 +286,7 @@ func (st *placementState) move(k, to int32) {
 	from.load -= w.weight
 	st.zones[from.zone] -= w.weight
 	st.total -= w.weight // both instances are eligible; put adds it back
+	st.rerank(w.owner)
 	w.moved = movedNow
 	st.put(k, to)
 }
@@ -280,6 +307,25 @@ func (st *placementState) less(x, y int32) bool {
 	return x < y
 }
 
+func (st *placementState) receivesBefore(x, y int32) bool {
+	if room := st.instances[x].room() > 0; room != (st.instances[y].room() > 0) {
+		return room
+	}
+	return st.less(x, y)
+}
+
+func (st *placementState) givesBefore(x, y int32) bool {
+	if movable := len(st.instances[x].buckets) > 0; movable != (len(st.instances[y].buckets) > 0) {
+		return movable
+	}
+	return st.less(y, x)
+}
+
+func (st *placementState) hasMoreRoom(x, y int32) bool {
+	a, b := st.instances[x].room(), st.instances[y].room()
+	return a > b || a == b && x < y
+}
+
 // heavier orders workloads by weight, then key.
 func (st *placementState) heavier(x, y int32) bool {
 	return cmp.Or(cmp.Compare(st.workloads[x].weight, st.workloads[y].weight), cmp.Compare(x, y)) > 0
@@ -288,6 +334,14 @@ func (st *placementState) heavier(x, y int32) bool {
 // lightest returns the preferred receiver among the instances of the row that have the given
 // room, or -1.
 func (st *placementState) lightest(row []uint64, room int64) int32 {
+	if room > 0 {
+		switch s := st.receivers.first(st); {
+		case s < 0 || st.instances[s].room() <= 0:
+			return -1
+		case has(row, s) && st.instances[s].room() >= room:
+			return s
+		}
+	}
 	best := int32(-1)
 	for n, x := range row {
 		for ; x != 0; x &= x - 1 {
@@ -295,6 +349,20 @@ func (st *placementState) lightest(row []uint64, room int64) int32 {
 			if st.instances[s].room() >= room && (best < 0 || st.less(s, best)) {
 				best = s
 			}
+		}
+	}
+	return best
+}
+
+// roomiest returns the instance of the row that has the most room, or -1.
+func (st *placementState) roomiest(row []uint64) int32 {
+	if s := st.byRoom.first(st); s < 0 || has(row, s) {
+		return s
+	}
+	best := int32(-1)
+	for s := range st.in(row) {
+		if best < 0 || st.hasMoreRoom(s, best) {
+			best = s
 		}
 	}
 	return best
@@ -321,6 +389,9 @@ func (st *placementState) searchWeight(bucket *classBucket, weight int64) int {
 // heaviest returns the preferred giver among the instances that have movable workloads and are
 // not marked in except, or -1.
 func (st *placementState) heaviest(except []bool) int32 {
+	if s := st.givers.first(st); s >= 0 && !except[s] && len(st.instances[s].buckets) > 0 {
+		return s
+	}
 	best := int32(-1)
 	for s := range st.instances {
 		if !except[s] && len(st.instances[s].buckets) > 0 && (best < 0 || st.less(best, int32(s))) {
@@ -361,9 +432,17 @@ func (s *search) init(instances, words int) {
 func (st *placementState) findChain(row []uint64, load int64) int32 {
 	f := &st.search
 	copy(f.seen, row)
+	lightest := st.lightest(st.eligible, 1)
+	if lightest < 0 || st.instances[lightest].load > load {
+		return -1
+	}
 	f.at = f.at[:0]
 	for s := range st.in(row) {
 		f.parent[s] = -1
+		if !has(row, lightest) && slices.ContainsFunc(st.instances[s].buckets, func(b classBucket) bool { return has(st.row(b.class), lightest) }) {
+			f.parent[lightest] = s // no chain is shorter or has a lighter end
+			return lightest
+		}
 		f.at = append(f.at, s)
 	}
 	for len(f.at) > 0 {

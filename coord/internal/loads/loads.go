@@ -31,14 +31,8 @@ type Table struct {
 // or out-of-range owner means none. joinOrder holds one index per instance ID,
 // which becomes the canonical index of that ID.
 func New(weights []float64, instances []Instance, joinOrder, owners []int) *Table {
-	t := &Table{Load: make([]float64, len(instances)), weights: weights, instances: instances, canonical: make([]int, len(instances)), uniform: true}
-	byID := make(map[string]int, len(joinOrder))
-	for _, i := range joinOrder {
-		byID[instances[i].ID] = i
-	}
-	for i, in := range instances {
-		t.canonical[i] = byID[in.ID]
-	}
+	t := &Table{Load: make([]float64, len(instances)), weights: weights, instances: instances, uniform: true}
+	t.canonical = Canonical(len(instances), joinOrder, func(i int) string { return instances[i].ID })
 	for _, w := range weights {
 		t.uniform = t.uniform && Weight(w) == Weight(weights[0])
 	}
@@ -48,6 +42,25 @@ func New(weights []float64, instances []Instance, joinOrder, owners []int) *Tabl
 		}
 	}
 	return t
+}
+
+// Canonical returns, for each of n instances, the element of joinOrder that has its ID.
+func Canonical(n int, joinOrder []int, id func(int) string) []int {
+	canonical := make([]int, n)
+	if len(joinOrder) == n { // no ID occurs twice
+		for i := range canonical {
+			canonical[i] = i
+		}
+		return canonical
+	}
+	byID := make(map[string]int, len(joinOrder))
+	for _, i := range joinOrder {
+		byID[id(i)] = i
+	}
+	for i := range canonical {
+		canonical[i] = byID[id(i)]
+	}
+	return canonical
 }
 
 // Weight returns the effective value of a declared weight: w if it is positive
@@ -104,7 +117,7 @@ func (t *Table) Describe(i int) string {
 	case t.Load[i] == 1:
 		return "1 workload"
 	}
-	return Format(t.Load[i]) + " workloads"
+	return strconv.Itoa(int(t.Load[i])) + " workloads"
 }
 
 // Format formats a load with at most three decimals.
