@@ -24,7 +24,10 @@ type failureHistory struct {
 // untried instance remains.
 func (t failureTracker) apply(pi *planInput) {
 	maps.DeleteFunc(t, func(key string, _ *failureHistory) bool { return pi.failures[key] == nil })
-	barred := make(map[int][]int) // instances, by workload
+	if len(pi.failures) == 0 {
+		return
+	}
+	var barred [][]int // instances, by workload
 	for w, info := range pi.problem.Workloads {
 		f := pi.failures[info.Key]
 		if f == nil {
@@ -40,6 +43,9 @@ func (t failureTracker) apply(pi *planInput) {
 		switch {
 		case len(tried) < 2: // Problem.Avoid covers this case
 		case pi.hasUntried(tried, w):
+			if barred == nil {
+				barred = make([][]int, len(pi.specs))
+			}
 			barred[w] = tried
 		default:
 			h.instances = []string{pi.failedOn[info.Key]}

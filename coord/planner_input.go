@@ -3,6 +3,7 @@ package coord
 import (
 	"cmp"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/miwnode/miwnode/coord/placement"
@@ -53,7 +54,8 @@ func newPlanInput(v *fsm.View, g *fsm.Group, wait delayFunc) *planInput {
 	p.Current, p.Pinned, p.Avoid = make([]int, 0, n), make([]int, 0, n), make([]int, 0, n)
 
 	pi.members = pi.readMembers()
-	for w := range g.Workloads("") {
+	var w fsm.Workload // escapes, so one variable serves all iterations
+	for w = range g.Workloads("") {
 		if w.Failure != nil {
 			pi.failures[w.Key], pi.failedOn[w.Key] = w.Failure, failureSite(&w)
 			if endedInFailure(&w) {
@@ -94,6 +96,7 @@ func (idx *memberIndex) at(instanceID string) int {
 func (pi *planInput) readMembers() *memberIndex {
 	n := pi.group.MemberCount()
 	idx := &memberIndex{byInstance: make(map[string]int, n), byNode: make(map[string]int), firstJoin: math.MaxUint64}
+	idx.members, pi.problem.Instances = make([]*fsm.Member, 0, n), make([]placement.InstanceInfo, 0, n)
 	for m, s := range pi.group.Members() {
 		i := len(pi.problem.Instances)
 		idx.members = append(idx.members, m)
@@ -252,48 +255,55 @@ func orphaned(reason fsm.EndReason) bool {
 	return false
 }
 
-// readDeclarations sets problem.Can. Members with identical declarations, the usual case,
+// readDeclarations sets problem.Can. Members with the same catalog or runtimes, the usual case,
 // share one row.
 func (pi *planInput) readDeclarations() {
-	p := &pi.problem
-	byDeclaration := make(map[string][]bool)
-	declared := make([][]bool, len(pi.members.members)) // a nil row means every workload
-	listsKeys := make([]bool, len(pi.members.members))
+	byDeclaration := make(map[string][]uint64)
+	rows := make([][]uint64, len(pi.members.members))
 	some := false
 	for i, m := range pi.members.members {
 		if m.All {
 			continue
 		}
 		declaration := cmp.Or(m.CatalogHash, strings.Join(m.Runtimes, "\n"))
-		if declaration == "" { // a row for each list of keys would take too much memory
-			listsKeys[i], some = true, true
-			continue
-		}
 		row, known := byDeclaration[declaration]
-		if !known {
-			row = make([]bool, len(p.Workloads))
-			whole := true
-			for w := range p.Workloads {
-				row[w] = m.Declares(pi.specs[w])
-				whole = whole && row[w]
-			}
-			if whole {
-				row = nil
-			}
+		if !known || declaration == "" {
+			row = pi.declaredBy(m)
 			byDeclaration[declaration] = row
 		}
-		declared[i] = row
-		some = some || row != nil
+		rows[i], some = row, some || row != nil
 	}
 	if some {
-		p.Can = func(instance, workload int) bool {
-			if listsKeys[instance] {
-				return pi.members.members[instance].Declares(pi.specs[workload])
-			}
-			row := declared[instance]
-			return row == nil || row[workload]
+		pi.problem.Can = func(instance, workload int) bool {
+			row := rows[instance]
+			return row == nil || row[workload/64]>>(workload%64)&1 != 0
 		}
 	}
+}
+
+// declaredBy returns the bit set of the workloads that m declares, or nil if it declares all.
+func (pi *planInput) declaredBy(m *fsm.Member) []uint64 {
+	row, count := make([]uint64, (len(pi.specs)+63)/64), 0
+	add := func(w int) {
+		row[w/64] |= 1 << (w % 64)
+		count++
+	}
+	if len(m.Keys) == 0 {
+		for w, spec := range pi.specs {
+			if m.Declares(spec) {
+				add(w)
+			}
+		}
+	}
+	for _, key := range m.Keys {
+		if w, ok := slices.BinarySearchFunc(pi.specs, key, func(s *fsm.Spec, key string) int { return strings.Compare(s.Key, key) }); ok {
+			add(w)
+		}
+	}
+	if count == len(pi.specs) {
+		return nil
+	}
+	return row
 }
 
 // withOwners returns the problem with Current set to owners.

@@ -150,13 +150,6 @@ func (p *planner) work(ctx context.Context, l *Lease) error {
 	}
 }
 
-// Limits of the pause between two planning passes. The pause is five times the duration of the
-// last pass, so that a constantly changing group uses at most a sixth of a core.
-const (
-	minPlanInterval = 20 * time.Millisecond
-	maxPlanInterval = time.Second
-)
-
 // recheckInterval is the longest time from a plan to the next pass.
 const recheckInterval = 5 * time.Second
 
@@ -169,6 +162,7 @@ type plannerLoop struct {
 
 	planAt       time.Time // earliest time of the next pass
 	balanceAt    time.Time // earliest time of the next rebalancing
+	pace         planPace
 	joined       joinDebouncer
 	delay        assignDelay
 	failures     failureTracker
@@ -248,7 +242,7 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 		pl.reportFault(ctx, err, now, g.Inputs)
 		return earliest(next, pl.fault.until)
 	}
-	pl.planAt = time.Now().Add(min(max(minPlanInterval, 5*time.Since(now)), maxPlanInterval))
+	pl.planAt = pl.pace.next(now, time.Now())
 	pl.clearFault(ctx)
 	pl.set(func(s *PlannerStatus) { s.Waiting, s.Later = len(pi.waiting), len(later) })
 

@@ -32,6 +32,9 @@ func (p probation) apply(pi *planInput, now time.Time, length time.Duration) (en
 	for key := range pi.unstable {
 		p[key] = probationEntry{failedOn: pi.failedOn[key]}
 	}
+	if len(p) == 0 {
+		return false, time.Time{}
+	}
 	for w, info := range pi.problem.Workloads {
 		e := p[info.Key]
 		if e.until.IsZero() {

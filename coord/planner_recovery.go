@@ -23,6 +23,10 @@ type recovery struct{ token, failedRevision uint64 }
 // due returns the commands that clear the failures of the workloads that have run for the given
 // time, and when the next one will have. planner is the lease of the calling planner.
 func (r *recoveries) due(pi *planInput, planner *fsm.Lease, now time.Time, after time.Duration) (ops []*fsm.ForgetFailure, next time.Time) {
+	if len(pi.failures) == 0 {
+		clear(*r)
+		return nil, time.Time{}
+	}
 	running := make(recoveries)
 	for w, l := range pi.leases {
 		key := pi.specs[w].Key
