@@ -5,7 +5,9 @@ package main
 import (
 	"context"
 	"errors"
+	"io"
 	"math"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -15,6 +17,14 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
+
+func TestMain(m *testing.M) {
+	if _, ok := os.LookupEnv(roleVariable); ok {
+		main()
+		return
+	}
+	m.Run()
+}
 
 func TestParseFlags(t *testing.T) {
 	b, err := parseFlags(strings.Fields("-cases fleet,http -products nats,miwnode -sizes 60,20,60"))
@@ -44,6 +54,7 @@ func TestParseFlags_Errors(t *testing.T) {
 		"-sizes 3,x":                  `"x"`,
 		"-goroutines 4,0":             `-goroutines has "0"`,
 		"-rounds 0":                   "must be positive",
+		"-clients 0":                  "must be positive",
 		"-o yaml":                     "table or json",
 		"-profile p -miwnode m":       "omit -miwnode",
 		"http":                        "unexpected argument",
@@ -170,4 +181,60 @@ func TestLongestStall_IgnoresClientTimeout(t *testing.T) {
 			t.Errorf("got %v, %v; want %v", got, err, outage)
 		}
 	})
+}
+
+func TestLedger(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger()
+		l.begin(0, "a")
+		end := l.begin(0, "b")
+		if l.balanced(2, 2) {
+			t.Error("balanced although one client runs everything")
+		}
+		end()
+		time.Sleep(time.Second)
+		l.begin(1, "b")
+		if got := l.tally(); !l.balanced(2, 2) || got.stopped != 1 || got.overlap != nil || !slices.Equal(got.gaps, []time.Duration{time.Second}) {
+			t.Errorf("got %+v, want balance after one gap of 1s", got)
+		}
+		l.begin(1, "a")
+		l.reset()
+		if got := l.tally(); got.stopped != 0 || got.overlap == nil {
+			t.Errorf("got %+v, want no stops and an overlap", got)
+		}
+	})
+}
+
+// TestClients runs the clients cases on real servers. It checks only what holds on a busy machine.
+func TestClients(t *testing.T) {
+	b, err := parseFlags(strings.Fields("-clients 4 -workloads 10 -rounds 1 -idle 100ms"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	b.clientTTL, b.dir, b.cleaner = 3*time.Second, t.TempDir(), io.Discard
+	if b.miwnode, err = buildMiwnode(t.Context(), b.dir); err != nil {
+		t.Fatal(err)
+	}
+	type bounds map[cell][2]float64
+	outage := bounds{{"miwnode", leasesLost}: {10, 10}, {"miwnode", stillDown}: {0, 0}}
+	for name, want := range map[string]bounds{
+		"clients":         {{"miwnode", "server RSS, MB"}: {10, 1e4}, {"etcd", "server RSS, MB"}: {10, 1e4}, {"etcd", leasesLost}: {0, 10}},
+		"clients-restart": {{"miwnode", leasesLost}: {0, 10}},
+		"clients-freeze":  outage,
+		"clients-kill":    outage,
+		"clients-deploy":  {{"miwnode", "moves"}: {10, 100}, {"miwnode", stillDown}: {0, 0}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			tab, err := b.measure(t.Context(), allCases[slices.IndexFunc(allCases, func(c benchCase) bool { return c.name == name })])
+			if err != nil {
+				t.Fatal(err)
+			}
+			for c, limits := range want {
+				if got := tab.samples[c]; len(got) != 1 || got[0] < limits[0] || got[0] > limits[1] {
+					t.Errorf("%v is %v, want one sample within %v", c, got, limits)
+				}
+			}
+		})
+	}
 }

@@ -21,7 +21,10 @@ type benchCase struct {
 	run func(ctx context.Context, c *cluster, t *table) error
 }
 
-var notNATS = []string{"nats"}
+var (
+	notNATS     = []string{"nats"}
+	onlyMiwnode = []string{"etcd", "nats"}
+)
 
 // allCases must not use the name of a cell of "miwnode bench", so that one name means one figure.
 var allCases = []benchCase{
@@ -34,8 +37,13 @@ var allCases = []benchCase{
 	{name: "leader-kill", about: "from SIGKILL of the leader until the next write", run: leaderKill},
 	{name: "deploy", about: "a singleton and a writer while the servers restart one by one", except: notNATS, embedded: roleSingleton, run: deploy},
 	{name: "busy", about: "three replicas with 0.25 CPU each hold a lease for 25s beside busy goroutines", except: notNATS, run: busy},
-	{name: "busy-freeze", about: "like busy, but the leader gets SIGSTOP after 8s", except: []string{"etcd", "nats"}, run: busyFreeze},
-	{name: "fleet", about: "one writer, and no load, as the cluster grows", except: []string{"etcd", "nats"}, ownRounds: true, run: fleet},
+	{name: "busy-freeze", about: "like busy, but the leader gets SIGSTOP after 8s", except: onlyMiwnode, run: busyFreeze},
+	{name: "clients", about: "many idle clients share the workloads, and then all servers get SIGSTOP for 2s", except: notNATS, run: withMembers(clientsIdle)},
+	{name: "clients-restart", about: "many clients while the servers restart one by one", except: onlyMiwnode, run: withMembers(clientsRestart)},
+	{name: "clients-freeze", about: "many clients, from the end of a 15s SIGSTOP of all servers until all workloads run", except: onlyMiwnode, run: withMembers(clientsOutage((*cluster).pause))},
+	{name: "clients-kill", about: "like clients-freeze, but the servers are killed and started again", except: onlyMiwnode, run: withMembers(clientsOutage((*cluster).crash))},
+	{name: "clients-deploy", about: "the gaps of the workloads while 100 of many clients are replaced in 10s", except: onlyMiwnode, run: withMembers(clientsDeploy)},
+	{name: "fleet", about: "one writer, and no load, as the cluster grows", except: onlyMiwnode, ownRounds: true, run: fleet},
 }
 
 // placement is the number of callers on the leader and on each follower.

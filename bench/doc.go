@@ -8,6 +8,7 @@
 //	go run .                                  # everything
 //	go run . -cases http -products miwnode    # about ten seconds
 //	go run . -cases fleet -sizes 60 -rounds 1
+//	go run . -cases clients,clients-deploy -clients 1000 -rounds 1
 //	go run . -cases busy -goroutines 10,16    # a minute for each number and round
 //	go run . -cases http -rounds 1 -profile profiles
 //	go run . -help                            # lists the cases
@@ -56,6 +57,16 @@
 // below 100%, the machine was too busy for a valid result. The case needs permission to create
 // cgroups, as described in docs/testing.md. Without it, a run of several cases skips this one.
 // In busy-freeze, only the leases of the two surviving replicas count.
+//
+// In the clients cases, each client has its own connections, one session with a TTL of 10s, and
+// the addresses of all three servers, with the leader last. miwnode's clients are members of one
+// group and renew every 2s, and a majority confirms each renewal. etcd has no groups: each of its
+// clients attaches a fixed share of as many keys to its session, watches nothing, and does not
+// replace a lost session. It connects to all three servers and renews about every 3.5s, and the
+// leader alone confirms that. CPU and memory are totals of the three servers. A lease counts as
+// lost if its workload stopped for any reason. A case waits at most a minute for a recovery and
+// then reports the workloads that are down. It fails if two clients run a workload at once, or if
+// this process runs out of file descriptors: allow four for each client.
 //
 // The case fleet grows one cluster of "miwnode start" processes, which share this machine's
 // cores and disk. A write is one acquire or one release over HTTP. Five nodes vote once there

@@ -22,8 +22,11 @@ import (
 type bench struct {
 	cases      []benchCase
 	products   []product
-	sizes      []int // of the fleet, ascending
-	goroutines []int // of the case busy, ascending
+	sizes      []int         // of the fleet, ascending
+	goroutines []int         // of the case busy, ascending
+	clients    int           // of the clients cases
+	workloads  int           // that those clients share
+	clientTTL  time.Duration // of their sessions
 	rounds     int
 	duration   time.Duration // of one measurement under load
 	idle       time.Duration // of one measurement without load
@@ -96,16 +99,18 @@ func run(args []string) (err error) {
 }
 
 func parseFlags(args []string) (*bench, error) {
-	b := &bench{}
+	b := &bench{clientTTL: sessionTTL}
 	f := flag.NewFlagSet("bench", flag.ExitOnError)
 	caseList := f.String("cases", "", "comma-separated cases (default all)")
 	productList := f.String("products", "", "comma-separated products: miwnode, etcd, nats (default all)")
 	sizeList := f.String("sizes", "3,20,60,100", "comma-separated numbers of nodes for the fleet case")
 	busyList := f.String("goroutines", "4,16,64", "comma-separated numbers of busy goroutines in each replica for the busy cases")
 	output := f.String("o", "table", "output format: table or json")
+	f.IntVar(&b.clients, "clients", 3000, "number of clients for the clients cases")
+	f.IntVar(&b.workloads, "workloads", 10000, "number of workloads for the clients cases")
 	f.IntVar(&b.rounds, "rounds", 3, "rounds of each case and product")
 	f.DurationVar(&b.duration, "duration", 2*time.Second, "measured time of one round")
-	f.DurationVar(&b.idle, "idle", 5*time.Second, "measured time of an idle fleet")
+	f.DurationVar(&b.idle, "idle", 5*time.Second, "measured time of an idle fleet or of idle clients")
 	f.StringVar(&b.miwnode, "miwnode", "", "miwnode `binary` to measure instead of building ../cmd/miwnode; the nodes of deploy and busy are part of this program")
 	f.StringVar(&b.profiles, "profile", "", "`directory` for CPU profiles of the servers and the client")
 	f.Usage = func() {
@@ -121,8 +126,8 @@ func parseFlags(args []string) (*bench, error) {
 	switch {
 	case f.NArg() > 0:
 		return nil, fmt.Errorf("unexpected argument %q: select cases with -cases", f.Arg(0))
-	case b.rounds < 1 || b.duration <= 0 || b.idle <= 0:
-		return nil, errors.New("-rounds, -duration and -idle must be positive")
+	case b.clients < 1 || b.workloads < 1 || b.rounds < 1 || b.duration <= 0 || b.idle <= 0:
+		return nil, errors.New("-clients, -workloads, -rounds, -duration and -idle must be positive")
 	case !b.json && *output != "table":
 		return nil, fmt.Errorf("-o is %q: it must be table or json", *output)
 	case b.miwnode != "" && b.profiles != "":
@@ -218,6 +223,9 @@ func (b *bench) measure(ctx context.Context, c benchCase) (*table, error) {
 func (b *bench) timeLimit(c benchCase) time.Duration {
 	if strings.HasPrefix(c.name, "busy") {
 		return 2 * time.Minute * time.Duration(len(b.goroutines))
+	}
+	if strings.HasPrefix(c.name, "clients") {
+		return 5*recoveryLimit + b.idle + time.Duration(b.clients)*joinInterval
 	}
 	limit := time.Minute + 3*b.duration
 	if c.ownRounds {
