@@ -54,6 +54,7 @@ type KeepAlives struct {
 	reporter *overlap.Reporter // its reports are attached to keep-alives
 	detector *overlap.Detector // receives the reports when this node leads
 	downtime *downtime.Recorder
+	pacer    pacer
 
 	leaderCtx  *protocol.LeaderContext
 	replicaErr func() error // see protocol.Config.ReplicaErr
@@ -73,6 +74,10 @@ type renewalBatch struct {
 	sent  time.Duration // just before the request was sent
 	reply *nodepb.KeepAliveReply
 	err   error
+
+	// A batch that began with a routine keep-alive is not sent until delay is done.
+	delay    context.Context
+	endDelay context.CancelFunc
 }
 
 // confirmation is a keep-alive response from a verified leader.
@@ -98,6 +103,7 @@ func newKeepAlives(cfg protocol.Config, l *lessor, rd *readindex.Reader) *KeepAl
 		timeout:   cfg.Timing.RaftTimeout,
 		latency:   cfg.Latency,
 		leaderCtx: leaderCtx,
+		pacer:     pacer{last: map[string]arrival{}},
 
 		replicaErr: cfg.ReplicaErr,
 	}
@@ -116,8 +122,8 @@ func (k *KeepAlives) run(ctx context.Context) error {
 // renew adds the session to a request that is sent after the call, and returns the leader's
 // confirmation. fsm.ErrSessionExpired means that the leader does not know the session. Any
 // other error implies nothing about the session.
-func (k *KeepAlives) renew(ctx context.Context, id string) (confirmation, error) {
-	b, err := k.request(ctx, id)
+func (k *KeepAlives) renew(ctx context.Context, id string, routine bool) (confirmation, error) {
+	b, err := k.request(ctx, routine, id)
 	if err != nil {
 		return confirmation{}, err
 	}
@@ -126,7 +132,7 @@ func (k *KeepAlives) renew(ctx context.Context, id string) (confirmation, error)
 
 // request adds up to maxRenewals sessions to a request that is sent after the call, and returns
 // that once it has the leader's reply.
-func (k *KeepAlives) request(ctx context.Context, ids ...string) (*renewalBatch, error) {
+func (k *KeepAlives) request(ctx context.Context, routine bool, ids ...string) (*renewalBatch, error) {
 	k.mu.Lock()
 	if k.stopped {
 		k.mu.Unlock()
@@ -136,6 +142,11 @@ func (k *KeepAlives) request(ctx context.Context, ids ...string) (*renewalBatch,
 		k.waiting = append(k.waiting, &renewalBatch{index: make(map[string]int, len(ids)), done: make(chan struct{})})
 	}
 	b := k.waiting[len(k.waiting)-1]
+	if routine && len(k.waiting[0].ids) == 0 {
+		b.delay, b.endDelay = context.WithTimeout(context.Background(), routineDelay)
+	} else if first := k.waiting[0]; !routine && first.delay != nil {
+		first.endDelay()
+	}
 	for _, id := range ids {
 		if _, ok := b.index[id]; !ok {
 			b.index[id] = len(b.ids)
@@ -189,6 +200,11 @@ func (k *KeepAlives) sendLoop() {
 			return
 		}
 		b := k.waiting[0]
+		if b.delay != nil && b.delay.Err() == nil {
+			k.mu.Unlock()
+			<-b.delay.Done()
+			continue
+		}
 		k.waiting = append(k.waiting[:0], k.waiting[1:]...)
 		k.mu.Unlock()
 
@@ -291,7 +307,12 @@ func (k *KeepAlives) handle(ctx context.Context, from protocol.Sender, q *nodepb
 // Send renews a client's session. It waits until the local replica covers the response, so
 // that the leases it lists are the ones that were confirmed.
 func (k *KeepAlives) Send(ctx context.Context, id string) (KeepAliveResponse, error) {
-	c, err := withRetries(ctx, k, func() (confirmation, error) { return k.renew(ctx, id) })
+	s, known := k.machine.View().Session(id)
+	routine := known && k.pacer.routine(s, k.clock.Boot())
+	c, err := withRetries(ctx, k, func() (confirmation, error) {
+		defer func() { routine = false }() // a retry is late already
+		return k.renew(ctx, id, routine)
+	})
 	if err != nil {
 		return KeepAliveResponse{}, err
 	}
@@ -302,7 +323,7 @@ func (k *KeepAlives) Send(ctx context.Context, id string) (KeepAliveResponse, er
 // session that would hold up the others fails with fsm.ErrNotReady: one that is expiring, or whose
 // last change the local replica lacks.
 func (k *KeepAlives) SendAll(ctx context.Context, ids []string, done func(int, KeepAliveResponse, error)) {
-	b, failure := withRetries(ctx, k, func() (*renewalBatch, error) { return k.request(ctx, ids...) })
+	b, failure := withRetries(ctx, k, func() (*renewalBatch, error) { return k.request(ctx, false, ids...) })
 	ctx, cancel := context.WithTimeout(ctx, maxSharedLag)
 	defer cancel()
 	for i, id := range ids {

@@ -91,7 +91,7 @@ func (m *Manager) maintain(ctx context.Context, s *heldSession) {
 		if !refused && now >= busy.due(requested, m.renewInterval()) {
 			busy.sending, busy.last = busy.sending+1, now
 			wg.Go(func() {
-				c, err := m.keepAlives.renew(hctx, s.id)
+				c, err := m.keepAlives.renew(hctx, s.id, false)
 				sent <- keepAliveResult{c, err}
 			})
 		}
