@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord/worker"
+	"github.com/miwnode/miwnode/internal/testing/cputime"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -52,17 +53,11 @@ func realNodes(b *testing.B) (nodes []*node.Node) {
 	return nodes
 }
 
-// This measures the time until a thousand workers, created by sixteen callers, are running on
-// three nodes in this process.
-func BenchmarkCreate_Thousand(b *testing.B) {
-	const n = 1000
+// realCatalogs runs a Catalog on each of realNodes. The function "f" sends its worker's ID to running.
+func realCatalogs(b *testing.B, running chan<- string) (catalogs []*worker.Catalog) {
 	nodes := realNodes(b)
-	running := make(chan string, n)
-	var catalogs []*worker.Catalog
-	ctx, cancel := context.WithCancel(context.Background())
 	var all sync.WaitGroup
-	defer all.Wait()
-	defer cancel()
+	b.Cleanup(all.Wait)
 	for _, n := range nodes {
 		cat, err := worker.NewCatalog(n, func(c *worker.Config) {
 			c.Runtimes = []worker.Runtime{worker.Funcs(map[string]func(context.Context, worker.Run) error{
@@ -76,8 +71,17 @@ func BenchmarkCreate_Thousand(b *testing.B) {
 			b.Fatal(err)
 		}
 		catalogs = append(catalogs, cat)
-		all.Go(func() { _ = cat.Run(ctx) })
+		all.Go(func() { _ = cat.Run(b.Context()) })
 	}
+	return catalogs
+}
+
+// This measures the time until a thousand workers, created by sixteen callers, are running on
+// three nodes in this process.
+func BenchmarkCreate_Thousand(b *testing.B) {
+	const n = 1000
+	running := make(chan string, n)
+	catalogs := realCatalogs(b, running)
 	for b.Loop() {
 		began := time.Now()
 		ids, err := createMany(b.Context(), n, func(caller int, s worker.Spec) (worker.Worker, error) {
@@ -100,4 +104,31 @@ func BenchmarkCreate_Thousand(b *testing.B) {
 		}
 		b.StartTimer()
 	}
+}
+
+// This measures the CPU time that three nodes in this process need together to start 3,000 workers
+// that are created at 100 a second. Run it with -benchtime=1x, because the workers stay.
+func BenchmarkCreate_Steadily(b *testing.B) {
+	const n, interval = 3000, 10 * time.Millisecond
+	running := make(chan string, 4*n) // a worker that moves runs again
+	catalogs := realCatalogs(b, running)
+	before, started := cputime.Used(b), map[string]bool{}
+	for created := 0; b.Loop(); created += n {
+		errs := make(chan error, n)
+		for i := range n {
+			time.AfterFunc(time.Duration(i)*interval, func() {
+				_, err := catalogs[i%3].Create(b.Context(), worker.Spec{Name: strconv.Itoa(created + i), Runtime: worker.RuntimeFunc, Source: "f", Start: true})
+				errs <- err
+			})
+		}
+		for range n {
+			if err := <-errs; err != nil {
+				b.Fatal(err)
+			}
+		}
+		for len(started) < created+n {
+			started[<-running] = true
+		}
+	}
+	b.ReportMetric((cputime.Used(b)-before).Seconds()/float64(b.N), "cpu-s/op")
 }

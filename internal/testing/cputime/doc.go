@@ -1,0 +1,2 @@
+// Package cputime measures the CPU time of a benchmark that mostly waits.
+package cputime
