@@ -79,10 +79,10 @@ func BenchmarkAddEntry(b *testing.B) {
 		tables = append(tables, table)
 		return err
 	})
-	entries := map[string]string{}
+	entries, hour := map[string]string{}, (time.Now().UTC().Hour()+12)%24
 	add := func(n int) {
 		for range n {
-			entries[fmt.Sprint("tenant-", len(entries))] = "0 6 29 2 *"
+			entries[fmt.Sprint("tenant-", len(entries))] = fmt.Sprintf("%d %d * * *", len(entries)%60, hour)
 		}
 		for _, table := range tables {
 			if err := table.Set(entries); err != nil {
