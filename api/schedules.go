@@ -8,6 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/schedule"
+	"github.com/miwnode/miwnode/internal/shared/schedulemetrics"
 )
 
 // schedules lists the schedules without their recent runs.
@@ -116,7 +117,9 @@ func (scheduleMetrics) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (m scheduleMetrics) Collect(ch chan<- prometheus.Metric) {
-	for s := range schedule.List(m.node.View(), "") {
+	view := m.node.View()
+	for name := range schedulemetrics.Exported(view) {
+		s, _ := schedule.Describe(view, name)
 		ch <- prometheus.MustNewConstMetric(descScheduleStatus, prometheus.GaugeValue, 1, s.Name, scheduleStatus(s))
 		if !s.Next.IsZero() {
 			ch <- prometheus.MustNewConstMetric(descNextDue, prometheus.GaugeValue, float64(s.Next.Unix()), s.Name)

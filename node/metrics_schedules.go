@@ -1,11 +1,10 @@
 package node
 
 import (
-	"strings"
-
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/shared/schedulemetrics"
 )
 
 var (
@@ -18,12 +17,7 @@ var (
 // collectSchedules collects the outcomes of schedules from the replicated state, so they are the
 // same on every node and survive restarts.
 func (n *Node) collectSchedules(out scrape) {
-	prefix := fsm.WorkloadKey(fsm.SchedulesGroup, "")
-	for job := range n.View().Jobs(prefix, "") {
-		name, s := strings.TrimPrefix(job.Key, prefix), job.Schedule
-		if s == nil {
-			continue
-		}
+	for name, s := range schedulemetrics.Exported(n.View()) {
 		out.gauge(descLastSuccess, float64(s.LastSuccessAt)/1e9, name)
 		for outcome, count := range map[string]uint64{fsm.OutcomeSucceeded: s.Succeeded, fsm.OutcomeFailed: s.Failed, fsm.OutcomeLost: s.Lost, fsm.OutcomeSkipped: s.Skipped} {
 			out <- prometheus.MustNewConstMetric(descOutcomes, prometheus.CounterValue, float64(count), name, outcome)
