@@ -1,9 +1,11 @@
 package coord
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
@@ -29,15 +31,20 @@ type declaration struct {
 func declare(g Group, errs ...error) (*declaration, error) {
 	d := &declaration{Group: g}
 	d.Workloads, d.Runtimes = slices.Clone(g.Workloads), slices.Compact(slices.Sorted(slices.Values(g.Runtimes)))
-	err := errors.Join(g.Validate(), errors.Join(errs...))
-	if err == nil && !d.isWorkers() {
-		d.catalog, d.parts, err = fsm.NewCatalog(g.specs())
+	var catalogErr error
+	if !d.isWorkers() {
+		d.catalog, d.parts, catalogErr = fsm.NewCatalog(g.specs())
 		d.workloads = make(map[string]*Workload, len(d.Workloads))
 		for i := range d.Workloads {
 			d.workloads[d.Workloads[i].Key] = &d.Workloads[i]
 		}
+		// Validate builds a catalog for each workload to list all errors, which is slow. If the
+		// whole catalog is valid, the only error left to find in a workload is a blank key.
+		if catalogErr == nil && !slices.ContainsFunc(g.Workloads, func(w Workload) bool { return strings.TrimSpace(w.Key) == "" }) {
+			g.Workloads = g.Workloads[:min(1, len(g.Workloads))]
+		}
 	}
-	if err != nil {
+	if err := cmp.Or(errors.Join(g.Validate(), errors.Join(errs...)), catalogErr); err != nil {
 		return nil, &fsm.Error{Code: fsm.CodeInvalidArgument, Message: fmt.Sprintf("group %q: %v", g.Name, err)}
 	}
 	return d, nil

@@ -2,6 +2,8 @@ package coord_test
 
 import (
 	"context"
+	"math"
+	"strings"
 	"testing"
 	"time"
 
@@ -103,5 +105,28 @@ func TestCoordinator_UpdateReachesNextRun(t *testing.T) {
 		settle()
 		all := runs.all()
 		equal(t, all[len(all)-1], `name "new"`, "the last run")
+	})
+}
+
+// Ensures that a Coordinator, which validates the workloads as a whole, reports what Validate does.
+func TestCoordinator_UpdateAgreesWithValidate(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		a := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w")}).join("a")
+		for _, last := range []coord.Workload{
+			{Key: ""},
+			{Key: " "},
+			{Key: "a"},
+			{Key: "c\n"},
+			{Key: "c", Weight: -1},
+			{Key: "c", Weight: math.NaN()},
+			{Key: "c", Weight: math.Inf(1)},
+			{Key: "c", DisplayName: "\xff"},
+			{Key: "c", Labels: map[string]string{"": "v"}},
+		} {
+			g := coord.Group{Name: "g", Workloads: append(works("a", "b"), last)}
+			if got, want := a.co.Update(g), g.Validate(); got == nil || want == nil || !strings.HasSuffix(got.Error(), want.Error()) {
+				t.Errorf("%+v: got %v, want %v", last, got, want)
+			}
+		}
 	})
 }

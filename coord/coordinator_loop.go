@@ -28,6 +28,7 @@ type coordinatorLoop struct {
 	wake             <-chan struct{}
 	unwatch          func()
 	since            fsm.EventID // last processed event
+	ignored          bool        // a grant or a move was ignored because its workload was not declared
 	plannerStarted   bool
 	handoverDeadline <-chan time.Time // set while a stop waits for successors to prepare
 	stopped          bool             // stop has been called
@@ -192,9 +193,7 @@ func (cl *coordinatorLoop) keepDeclared(ctx context.Context, session string, upd
 			return
 		}
 		updated, retry = cl.updated.Wait(), nil
-		// A workload may have returned before the cluster heard of its removal. No event repeats a
-		// grant or a move that was ignored in between.
-		cl.post(cl.reconcileAll)
+		cl.post(cl.reconcileIgnored)
 		if err := cl.refusal.Note(cl.join(ctx, session)); err == nil {
 			failures = 0
 		} else if ctx.Err() == nil {
@@ -325,6 +324,15 @@ func (cl *coordinatorLoop) startPlanner() {
 			cl.log.Error("planner stopped", slog.Any("error", err))
 		}
 	})
+}
+
+// reconcileIgnored is called after an Update. A workload may have returned before the cluster heard
+// of its removal, and no event repeats a grant or a move that was ignored in between.
+func (cl *coordinatorLoop) reconcileIgnored() {
+	if cl.ignored {
+		cl.ignored = false
+		cl.reconcileAll()
+	}
 }
 
 // reconcileAll reconciles every workload that the session owns or is the successor for. It is

@@ -81,6 +81,7 @@ func (cl *coordinatorLoop) open(workload string) *localWorkload {
 	}
 	w := cl.find(workload)
 	if w == nil {
+		cl.ignored = true
 		return nil
 	}
 	lw := &localWorkload{workload: w, cancelReport: func() {}}
