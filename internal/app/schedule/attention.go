@@ -23,7 +23,7 @@ type mismatch struct{ name, expression, zone string }
 // schedule knows its jitter, and can compare its expression with the owner's.
 func (s *Scheduler) overdueSource() attention.Source {
 	// Describe parses the expression, so its result is kept while the record is unchanged.
-	var known map[*fsm.Job]Status
+	var known, spare []Status            // in name order
 	var deadlines map[mismatch]time.Time // on the monotonic clock
 	return func(f attention.Facts) (all []attention.Finding) {
 		defs, cluster := s.definitions(), f.View.Cluster()
@@ -34,25 +34,29 @@ func (s *Scheduler) overdueSource() attention.Source {
 		if cluster.Version < fsm.Needs(&fsm.DefineSchedule{}) {
 			return []attention.Finding{{Kind: attention.Refused, Key: fsm.SchedulesGroup, Detail: "schedules do not run until every node is upgraded", After: attention.Grace}}
 		}
-		described, differing := make(map[*fsm.Job]Status, len(known)), map[mismatch]time.Time{}
-		full := declaredCount(f.View) >= fsm.MaxWorkloads
-		for name, def := range defs {
-			key := fsm.WorkloadKey(fsm.SchedulesGroup, name)
-			if full && !isDeclared(f.View, name) {
-				all = append(all, f.Unowned(key, "the replicas together have reached the limit on schedules; remove others"))
-			} else if s.leaving.Load() && !isDeclared(f.View, name) {
-				all = append(all, f.Unowned(key, "it waits until the runs of removed schedules have ended"))
+		all = s.undeclared(f, defs)
+		rest, described, differing := known, spare[:0], map[mismatch]time.Time{}
+		for job := range f.View.Jobs(fsm.WorkloadKey(fsm.SchedulesGroup, ""), "") {
+			name, key := nameOf(job), job.Key
+			def := defs[name]
+			if def == nil || job.Schedule == nil {
+				continue
 			}
-			job, stored := f.View.Job(key)
 			lease, owned := f.View.Lease(key)
-			if !owned || !stored || job.Schedule == nil {
+			if !owned {
 				continue // it is paused, or its group reports it
 			}
-			status := known[job]
+			for len(rest) > 0 && rest[0].Job != job && rest[0].Name < name {
+				rest = rest[1:]
+			}
+			var status Status
+			if len(rest) > 0 && rest[0].Job == job {
+				status, rest = rest[0], rest[1:]
+			}
 			if !status.Next.Add(def.offset(cluster.ID)).After(f.Now) {
 				status, _ = Describe(f.View, name)
 			}
-			described[job] = status
+			described = append(described, status)
 			why := overdue(status, def.offset(cluster.ID), f.Now)
 			if m := (mismatch{name, job.Schedule.Expression, job.Schedule.Zone}); !def.expr.is(m.expression, m.zone) {
 				differing[m] = cmp.Or(deadlines[m], time.Now().Add(editTimeout))
@@ -65,9 +69,29 @@ func (s *Scheduler) overdueSource() attention.Source {
 				all = append(all, attention.Finding{Kind: attention.Overdue, Key: key, Detail: why, After: attention.Grace - grace})
 			}
 		}
-		known, deadlines = described, differing
+		clear(known)
+		known, spare, deadlines = described, known, differing
 		return all
 	}
+}
+
+// undeclared returns the findings for the schedules that this instance cannot declare at present.
+func (s *Scheduler) undeclared(f attention.Facts, defs map[string]*compiled) (all []attention.Finding) {
+	var why string
+	switch {
+	case declaredCount(f.View) >= fsm.MaxWorkloads:
+		why = "the replicas together have reached the limit on schedules; remove others"
+	case s.leaving.Load():
+		why = "it waits until the runs of removed schedules have ended"
+	default:
+		return nil
+	}
+	for name := range defs {
+		if !isDeclared(f.View, name) {
+			all = append(all, f.Unowned(fsm.WorkloadKey(fsm.SchedulesGroup, name), why))
+		}
+	}
+	return all
 }
 
 // overdue returns why a schedule is overdue, or "" if it is not. offset is that of its jitter.

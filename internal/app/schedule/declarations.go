@@ -2,6 +2,8 @@ package schedule
 
 import (
 	"context"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -16,8 +18,14 @@ type declarations struct {
 	c coord.Cluster
 
 	mu       sync.Mutex
-	revision uint64           // of the group's last change
-	since    map[string]int64 // see declaredSince
+	revision uint64        // of the group's last change
+	all      []declaration // see declaredSince
+}
+
+// declaration says since when a stored schedule has been declared.
+type declaration struct {
+	name  string
+	since int64 // in Unix nanoseconds, or never if it is not declared
 }
 
 // watch follows the group until ctx is done. It must run even while this instance has no schedules,
@@ -40,24 +48,40 @@ func (d *declarations) watch(ctx context.Context) {
 	}
 }
 
+// since returns declaration.since for a schedule, or 0 if it was stored after the group's last change.
+func (d *declarations) since(name string) int64 {
+	all := d.current()
+	if i, ok := slices.BinarySearchFunc(all, name, func(e declaration, name string) int { return strings.Compare(e.name, name) }); ok {
+		return all[i].since
+	}
+	return 0
+}
+
 // current returns the result of declaredSince for the current state.
-func (d *declarations) current() map[string]int64 {
+func (d *declarations) current() []declaration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	view := d.c.View()
 	if g, ok := view.Group(fsm.SchedulesGroup); ok && g.UpdatedRevision != d.revision {
-		d.revision, d.since = g.UpdatedRevision, declaredSince(view, g, d.since)
+		d.revision, d.all = g.UpdatedRevision, declaredSince(view, g, d.all)
 	}
-	return d.since
+	return d.all
 }
 
-// declaredSince returns, by name, since when the stored schedules have been declared, in Unix
-// nanoseconds, or never for those that are not. before is its previous result, if any.
-func declaredSince(v *fsm.View, g *fsm.Group, before map[string]int64) map[string]int64 {
-	all := make(map[string]int64, len(before))
+// declaredSince returns the declarations of the stored schedules, in name order. before is its
+// previous result, if any.
+func declaredSince(v *fsm.View, g *fsm.Group, before []declaration) []declaration {
+	all := make([]declaration, 0, len(before))
 	for job := range v.Jobs(fsm.WorkloadKey(g.Name, ""), "") {
 		name := nameOf(job)
-		since, known := before[name]
+		for len(before) > 0 && before[0].name < name {
+			before = before[1:]
+		}
+		var since int64
+		known := len(before) > 0 && before[0].name == name
+		if known {
+			since, before = before[0].since, before[1:]
+		}
 		switch spec, declared := g.Wanted(name); {
 		case !declared:
 			since = never
@@ -66,7 +90,7 @@ func declaredSince(v *fsm.View, g *fsm.Group, before map[string]int64) map[strin
 		case !known:
 			since = firstJoin(g, spec)
 		}
-		all[name] = since
+		all = append(all, declaration{name, since})
 	}
 	return all
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // Missed is the policy for due times that could not be started on time, because the schedule
@@ -56,7 +57,7 @@ type Run struct {
 
 // Validate returns all errors in d, joined.
 func (d Definition) Validate() error {
-	_, err := compile(d)
+	_, err := compile(d, nil)
 	return err
 }
 
@@ -66,10 +67,25 @@ type compiled struct {
 	expr  *Expression
 	entry string    // the text that Table.Set was given; "" outside tables
 	since time.Time // when this instance was given the expression, on the monotonic clock
+
+	replan *syncutil.Broadcast // wakes the holder; passed on to the definition that replaces this one
 }
 
-func compile(d Definition) (*compiled, error) {
-	expr, err := Parse(d.Expression, d.Zone)
+// plansLike reports whether c and o agree on all that planInput.plan reads. A holder reads the
+// other fields anew before each claim.
+func (c *compiled) plansLike(o *compiled) bool {
+	return c.expr.is(o.expr.text, o.expr.zone.String()) && c.Missed == o.Missed && c.Window == o.Window && c.Jitter == o.Jitter && c.Retries == o.Retries
+}
+
+// compile validates d. It reuses the parsed expression of former, which may be nil, if d has the same.
+func compile(d Definition, former *compiled) (*compiled, error) {
+	var expr *Expression
+	var err error
+	if former != nil && former.Expression == d.Expression && former.Zone == d.Zone {
+		expr = former.expr
+	} else {
+		expr, err = Parse(d.Expression, d.Zone)
+	}
 	errs := []error{err}
 	check := func(ok bool, format string, args ...any) {
 		if !ok {

@@ -43,13 +43,13 @@ func (s *Scheduler) hold(ctx context.Context, w coord.Workload, l *coord.Lease) 
 		h.lastEnd = time.Unix(0, min(st.Last.EndedAt, h.adopted.UnixNano()))
 	}
 	if def := s.definitions()[w.Key]; def != nil {
-		h.returned = missedWhileUndeclared(st, def.offset(s.c.View().Cluster().ID), s.declared.current()[w.Key])
+		h.returned = missedWhileUndeclared(st, def.offset(s.c.View().Cluster().ID), s.declared.since(w.Key))
 	}
 	_, h.started = openRun(s.c.View(), l.Key())
 	changed, stop := s.c.Watch(fsm.JobTopic(l.Key()), fsm.LeaseTopic(l.Key()), fsm.InstanceTopic(s.c.InstanceID()))
 	defer stop()
 	for skipped, refusals := false, 0; ctx.Err() == nil; {
-		replan, view := s.replan.Wait(), s.c.View()
+		replan, view := s.replanned(w.Key), s.c.View()
 		// This comes before the drain, because a claimed run that is not started is lost.
 		if run, total := openRun(view, l.Key()); run != nil {
 			if err := h.execute(ctx, run, total); errors.Is(err, errDrained) {

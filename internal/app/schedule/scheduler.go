@@ -33,9 +33,9 @@ type Scheduler struct {
 	c      coord.Cluster
 	cfg    Config
 	log    *slog.Logger
-	defs   atomic.Pointer[map[string]*compiled] // by name
-	replan syncutil.Broadcast                   // the definitions have changed or the clock has stepped
-	tables []*Table                             // unchanged during Run
+	defs   atomic.Pointer[definitionSet]
+	edited syncutil.Broadcast // defs has been replaced
+	tables []*Table           // unchanged during Run
 
 	declared declarations
 	leaving  atomic.Bool // all schedules were removed, and the Coordinator waits for their runs
@@ -44,14 +44,20 @@ type Scheduler struct {
 	single map[string]*compiled // the schedules outside tables
 }
 
+// definitionSet holds all schedules of a Scheduler. It is immutable.
+type definitionSet struct {
+	byName map[string]*compiled
+	names  []string // sorted
+}
+
 // New returns a Scheduler without schedules.
 func New(c coord.Cluster, cfg Config) *Scheduler {
 	s := &Scheduler{c: c, cfg: cfg, log: asynclog.Wrap(cfg.Logger), declared: declarations{c: c}}
-	s.defs.Store(new(map[string]*compiled))
+	s.defs.Store(&definitionSet{byName: map[string]*compiled{}})
 	return s
 }
 
-func (s *Scheduler) definitions() map[string]*compiled { return *s.defs.Load() }
+func (s *Scheduler) definitions() map[string]*compiled { return s.defs.Load().byName }
 
 // timeKeeper is implemented by a Cluster that compares its clock with those of other members.
 type timeKeeper interface {
@@ -96,7 +102,7 @@ func (s *Scheduler) Set(defs []Definition) error {
 	next := make(map[string]*compiled, len(defs))
 	var errs []error
 	for _, d := range defs {
-		c, err := compile(d)
+		c, err := compile(d, s.definitions()[d.Name])
 		if _, twice := next[d.Name]; twice && err == nil {
 			err = fmt.Errorf("schedule %q is declared twice: names must be unique", d.Name)
 		}
@@ -107,33 +113,62 @@ func (s *Scheduler) Set(defs []Definition) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.replace(s.single, next)
+	changes := maps.Clone(next)
+	for name := range s.single {
+		changes[name] = next[name]
+	}
+	s.apply(changes)
 	s.single = next
 	return nil
 }
 
-// replace puts the definitions next in the place of former. The caller holds s.mu.
-func (s *Scheduler) replace(former, next map[string]*compiled) {
-	if maps.Equal(former, next) {
+// apply stores new definitions by name, where nil removes a schedule. It wakes only the holders
+// whose plan may change. The caller holds s.mu.
+func (s *Scheduler) apply(changes map[string]*compiled) {
+	if len(changes) == 0 {
 		return
 	}
-	now, all := time.Now(), maps.Clone(next)
-	for name, c := range next {
+	now, former := time.Now(), s.definitions()
+	all, names := maps.Clone(former), slices.Clone(s.defs.Load().names)
+	for name, c := range changes {
 		switch old := former[name]; {
-		case old == c: // holders are reading it
-		case old != nil && old.expr.is(c.expr.text, c.expr.zone.String()):
-			c.since = old.since
+		case c == nil:
+			delete(all, name)
+			continue
+		case old == nil:
+			c.since, c.replan = now, new(syncutil.Broadcast)
+			names = append(names, name)
+		case old.expr.is(c.expr.text, c.expr.zone.String()):
+			c.since, c.replan = old.since, old.replan
 		default:
-			c.since = now
+			c.since, c.replan = now, old.replan
+		}
+		all[name] = c
+	}
+	if len(names) > len(all) {
+		names = slices.DeleteFunc(names, func(name string) bool { return all[name] == nil })
+	}
+	slices.Sort(names) // fast if few were added
+	s.defs.Store(&definitionSet{all, names})
+	s.edited.Send()
+	for name, c := range changes {
+		if old := former[name]; old != nil && (c == nil || !c.plansLike(old)) {
+			old.replan.Send()
 		}
 	}
-	for name, c := range s.definitions() {
-		if former[name] == nil {
-			all[name] = c
+}
+
+// replanned returns a channel that is closed when the holder of a schedule must plan again, because
+// the schedule was added, changed or removed, or the clock has stepped.
+func (s *Scheduler) replanned(name string) <-chan struct{} {
+	edited := s.edited.Wait()
+	if def := s.definitions()[name]; def != nil {
+		// If def was removed before the call of Wait, nothing would close its channel.
+		if replan := def.replan.Wait(); s.definitions()[name] == def {
+			return replan
 		}
 	}
-	s.defs.Store(&all)
-	s.replan.Send()
+	return edited
 }
 
 // InUse reports whether there are schedules or tables.
@@ -169,7 +204,7 @@ func (s *Scheduler) awaitSchedules(ctx context.Context) bool {
 		s.log.Warn("schedules do not run until every node is upgraded", "needed_state_version", needed)
 	})
 	for ctx.Err() == nil && !syncutil.IsClosed(s.c.Closing()) {
-		replan := s.replan.Wait()
+		edited := s.edited.Wait()
 		var poll <-chan time.Time
 		if len(s.definitions()) > 0 {
 			if _, err := s.c.Session(ctx); err == nil { // the replica is now current
@@ -181,7 +216,7 @@ func (s *Scheduler) awaitSchedules(ctx context.Context) bool {
 			poll = time.After(time.Second)
 		}
 		select {
-		case <-replan:
+		case <-edited:
 		case <-poll:
 		case <-ctx.Done():
 		case <-s.c.Closing():
@@ -190,12 +225,12 @@ func (s *Scheduler) awaitSchedules(ctx context.Context) bool {
 	return false
 }
 
-// declarable returns the sorted names of the schedules that fit into the group. The limit applies to
+// declarable returns the names of the schedules that fit into the group. The limit applies to
 // all replicas together, and the cluster refuses a declaration as a whole. So if the others were
 // not left out, the replicas could not withdraw the schedules that occupy the room.
-func declarable(v *fsm.View, defs map[string]*compiled) []string {
+func declarable(v *fsm.View, names []string) []string {
 	room := fsm.MaxWorkloads - declaredCount(v)
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(defs)), func(name string) bool {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		if isDeclared(v, name) {
 			return false
 		}
@@ -208,15 +243,16 @@ func declarable(v *fsm.View, defs map[string]*compiled) []string {
 func group(names []string) coord.Group {
 	// A move that waits for a long run must not hold up the others.
 	g := coord.Group{Name: fsm.SchedulesGroup, Rebalance: coord.RebalanceGraceful, MaxMoves: fsm.MaxWorkloads}
-	for _, name := range names {
-		g.Workloads = append(g.Workloads, coord.Workload{Key: name})
+	g.Workloads = make([]coord.Workload, len(names))
+	for i, name := range names {
+		g.Workloads[i].Key = name
 	}
 	return g
 }
 
 // coordinate runs a Coordinator until it stops or the last schedule is removed.
 func (s *Scheduler) coordinate(ctx context.Context) error {
-	replan, names := s.replan.Wait(), declarable(s.c.View(), s.definitions())
+	edited, names := s.edited.Wait(), declarable(s.c.View(), s.defs.Load().names)
 	if len(names) == 0 {
 		_ = syncutil.Sleep(ctx, retryDelay) // the caller checks ctx
 		return nil
@@ -243,15 +279,17 @@ func (s *Scheduler) coordinate(ctx context.Context) error {
 		case <-tick.C: // timers follow the monotonic clock, so they miss steps and suspends
 			if (s.clock().Sub(wall) - time.Since(monotonic)).Abs() > 100*time.Millisecond {
 				wall, monotonic = s.clock(), time.Now()
-				s.replan.Send()
+				for _, def := range s.definitions() {
+					def.replan.Send()
+				}
 			}
 			if len(names) == len(s.definitions()) && apphook.Accepted(co) {
 				continue
 			}
-		case <-replan:
-			replan = s.replan.Wait()
+		case <-edited:
+			edited = s.edited.Wait()
 		}
-		if next := declarable(s.c.View(), s.definitions()); !slices.Equal(next, names) {
+		if next := declarable(s.c.View(), s.defs.Load().names); !slices.Equal(next, names) {
 			names = next
 			if err := co.Update(group(names)); err != nil { // the group is empty
 				cancel()

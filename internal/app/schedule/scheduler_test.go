@@ -410,3 +410,14 @@ func TestSet_Errors(t *testing.T) {
 		}
 	}
 }
+
+// An edit of the function alone does not wake the holder, but applies to its next run.
+func TestSet_ReplacesOnlyTheFunction(t *testing.T) {
+	def := Definition{Name: "job", Expression: "@every 10s", Func: taking(0)}
+	withService(t, []Definition{def}, func(t *testing.T, s *service) {
+		sleepUntil(15 * time.Second)
+		def.Func = func(context.Context, Run) error { return errors.New("new") }
+		s.set(def)
+		s.expect(25*time.Second, "job", "10 succeeded", "20 failed new")
+	})
+}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -20,7 +19,7 @@ type Table struct {
 	template Definition
 	prefix   string // NAME/
 
-	entries map[string]*compiled                // by schedule name; guarded by s.mu
+	entries map[string]*compiled                // by key; guarded by s.mu
 	refused atomic.Pointer[[]attention.Finding] // nil before the first Set
 }
 
@@ -34,7 +33,7 @@ func (s *Scheduler) NewTable(template Definition) (*Table, error) {
 	if err := template.Validate(); err != nil {
 		return nil, err
 	}
-	t := &Table{s: s, template: template, prefix: template.Name + "/"}
+	t := &Table{s: s, template: template, prefix: template.Name + "/", entries: map[string]*compiled{}}
 	s.tables = append(s.tables, t)
 	return t, nil
 }
@@ -45,29 +44,33 @@ func (t *Table) Set(entries map[string]string) error {
 	t.s.mu.Lock()
 	defer t.s.mu.Unlock()
 	room := fsm.MaxWorkloads - len(t.s.definitions()) + len(t.entries)
-	next := map[string]*compiled{}
-	for key := range entries { // at the limit, a new entry must not displace one that runs
-		if old := t.entries[t.prefix+key]; old != nil {
-			next[old.Name] = old
+	changes := map[string]*compiled{}
+	for key, old := range t.entries {
+		if _, kept := entries[key]; !kept {
+			changes[old.Name] = nil
+			delete(t.entries, key)
 		}
 	}
+	var edited []string
+	for key, entry := range entries {
+		if old := t.entries[key]; old == nil || old.entry != entry {
+			edited = append(edited, key)
+		}
+	}
+	slices.Sort(edited)
 	var errs []error
 	var refused []attention.Finding
-	for _, key := range slices.Sorted(maps.Keys(entries)) {
-		name := t.prefix + key
-		old := next[name]
-		if old != nil && old.entry == entries[key] {
-			continue
-		}
+	for _, key := range edited {
+		name, old := t.prefix+key, t.entries[key]
 		c, err := t.compile(key, entries[key])
 		switch {
 		case err != nil && old != nil:
 			err = fmt.Errorf("%w; the previous expression still applies", err)
 		case err != nil:
-		case old == nil && len(next) >= room:
+		case old == nil && len(t.entries) >= room: // a new entry must not displace one that runs
 			err = fmt.Errorf("the limit of %d schedules has been reached: remove others", fsm.MaxWorkloads)
 		default:
-			next[name] = c
+			t.entries[key], changes[name] = c, c
 			continue
 		}
 		errs = append(errs, fmt.Errorf("schedule %.*q: %w", fsm.MaxKeyBytes, name, err))
@@ -76,8 +79,7 @@ func (t *Table) Set(entries map[string]string) error {
 			refused = append(refused, attention.Finding{Kind: attention.Refused, Key: leaseKey, Detail: fsm.Clip(err.Error(), fsm.MaxDetailBytes)})
 		}
 	}
-	t.s.replace(t.entries, next)
-	t.entries = next
+	t.s.apply(changes)
 	logged := t.refused.Swap(&refused)
 	if i := slices.IndexFunc(refused, func(f attention.Finding) bool { return logged == nil || !slices.Contains(*logged, f) }); i >= 0 {
 		t.s.log.Warn("schedules were refused; see miwnode status", "key", refused[i].Key, "error", refused[i].Detail, "count", len(errs))
