@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
@@ -39,8 +38,8 @@ func declare(g Group, errs ...error) (*declaration, error) {
 			d.workloads[d.Workloads[i].Key] = &d.Workloads[i]
 		}
 		// Validate builds a catalog for each workload to list all errors, which is slow. If the
-		// whole catalog is valid, the only error left to find in a workload is a blank key.
-		if catalogErr == nil && !slices.ContainsFunc(g.Workloads, func(w Workload) bool { return strings.TrimSpace(w.Key) == "" }) {
+		// whole catalog is valid, so is each workload, and Validate only needs to see that there is one.
+		if catalogErr == nil {
 			g.Workloads = g.Workloads[:min(1, len(g.Workloads))]
 		}
 	}
