@@ -245,6 +245,7 @@ func (b *batch) resultOf(view *fsm.View, item *itemState) batchResult {
 // keptAlive returns the response to a confirmed keep-alive, if its list fits into the batch.
 func (b *batch) keptAlive(view *fsm.View, item *itemState) (KeptAlive, error) {
 	resp := KeptAlive{Revision: view.Revision(), TTL: Duration(item.renewal.TTL), TrustedFor: Duration(item.renewal.TrustedFor), Crowded: b.crowded}
+	resp.RepeatAfter = repeatAfter(view.SessionCount())
 	s, live := view.Session(item.keepAlive.SessionID)
 	switch {
 	case view.Revision() < item.renewal.Revision:

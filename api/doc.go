@@ -48,7 +48,7 @@
 // the last ID received, on any node, repeats no event. A slow reader affects only its own
 // connection.
 //
-// Connections, event streams and waiting acquires are limited; see [WithMaxConnections].
+// Connections, event streams, watches and waiting acquires are limited; see [WithMaxConnections].
 // Bodies over 8 KiB share a budget of 8 MiB per handler.
 //
 // # Concurrency

@@ -58,7 +58,7 @@ func (c *call) respondWithLeases(resp KeptAlive, id string, known knownList) err
 		if !live {
 			return fsm.Errorf(fsm.CodeSessionExpired, "the session has ended; open a new one")
 		}
-		resp.Revision = view.Revision()
+		resp.Revision, resp.RepeatAfter = view.Revision(), repeatAfter(view.SessionCount())
 		needed := c.copyLeases(&resp, s, known)
 		switch {
 		case needed == 0:

@@ -1198,6 +1198,7 @@ components:
         ended: {type: array, items: {type: integer, format: int64}, description: 'With since, the tokens that are no longer in the list.'}
         unchanged: {type: boolean, description: The list that the request named is still current.}
         crowded: {type: boolean, description: The node serves many clients. One that knows another node should use that.}
+        repeat_after: {$ref: '#/components/schemas/Duration', description: 'Present if the cluster has many sessions. Wait this long for a response before repeating a request, unless that would cost a lease.'}
     SessionChange:
       type: object
       properties:

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 const (
@@ -22,6 +23,15 @@ const (
 	// overloadShownFor is how long status and metrics report an overload after a refusal.
 	overloadShownFor = time.Minute
 )
+
+// repeatAfter returns KeptAlive.RepeatAfter. If the nodes stall, it holds the copies of all clients
+// together to about a thousand a second. A few hundred clients stay below that by themselves.
+func repeatAfter(sessions int) Duration {
+	if sessions <= 500 {
+		return 0
+	}
+	return Duration(min(time.Duration(sessions)*time.Millisecond, apiclient.MaxPause))
+}
 
 // clientLoad is the load that clients put on a node, through all of its handlers.
 type clientLoad struct {

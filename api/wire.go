@@ -153,6 +153,9 @@ type KeptAlive struct {
 	Ended []uint64 `json:"ended,omitempty"`
 	// Crowded means that the node serves many clients. One that knows another node should use that.
 	Crowded bool `json:"crowded,omitempty"`
+	// RepeatAfter is set if the cluster has many sessions. A client should wait that long for a
+	// response before it repeats a request, unless that would cost it a lease.
+	RepeatAfter Duration `json:"repeat_after,omitempty"`
 }
 
 // KeptLease is a lease of the session. It is confirmed only if State is "held".

@@ -23,16 +23,17 @@ const maxReleases = 32
 
 // Client is a connection to a cluster.
 type Client struct {
-	cfg        Config
-	nodes      []*apiclient.Client
-	preferred  atomic.Int64                // index of the node that responded last
-	overtaken  atomic.Pointer[time.Time]   // when a request last overtook an earlier copy to the same address
-	latency    atomic.Int64                // of the last attempt that got a response or failed slowly
-	closedIdle []atomic.Pointer[time.Time] // by node: see closeSuspectConnections
-	token      atomic.Pointer[string]
-	now        func() time.Duration
-	ticks      func(time.Duration) (<-chan struct{}, func())
-	hooks      clienthook.Hooks // zero outside the fault-injection tests
+	cfg         Config
+	nodes       []*apiclient.Client
+	preferred   atomic.Int64                // index of the node that responded last
+	overtaken   atomic.Pointer[time.Time]   // when a request last overtook an earlier copy to the same address
+	latency     atomic.Int64                // of the last attempt that got a response or failed slowly
+	repeatAfter atomic.Int64                // of the last keep-alive response
+	closedIdle  []atomic.Pointer[time.Time] // by node: see closeSuspectConnections
+	token       atomic.Pointer[string]
+	now         func() time.Duration
+	ticks       func(time.Duration) (<-chan struct{}, func())
+	hooks       clienthook.Hooks // zero outside the fault-injection tests
 
 	ctx      context.Context // cancelled by Close
 	cancel   context.CancelCauseFunc

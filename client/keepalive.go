@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 // renewEvery returns the interval between keep-alives.
@@ -116,7 +117,8 @@ func (s *Session) keepAlive(req request) (ka keepAliveResult) {
 	s.grants, s.renewing = 0, true
 	req.leasesRevision = strconv.FormatUint(known, 10)
 	s.c.mu.Unlock()
-	defer time.AfterFunc(s.c.patience(), s.keepAliveIsLate).Stop()
+	lateAfter := max(s.c.patience(), min(time.Duration(s.c.repeatAfter.Load()), req.left()/2))
+	defer time.AfterFunc(lateAfter, s.keepAliveIsLate).Stop()
 	ka.sent, ka.err = s.sendKeepAlive(known, req, &ka.resp)
 	if since := ka.resp.Since; ka.err == nil && (since != 0 && since != known || ka.resp.Unchanged && ka.resp.LeasesRevision != known) {
 		ka.err = errors.New("the response to a keep-alive refers to another list of leases than the request")
@@ -176,6 +178,7 @@ func (s *Session) apply(ka keepAliveResult, now time.Duration) {
 	for token := range s.unsettled {
 		s.settle(token, ka.resp.Revision, until, now)
 	}
+	s.c.repeatAfter.Store(int64(min(time.Duration(ka.resp.RepeatAfter), apiclient.MaxPause)))
 	s.c.avoidCrowding(ka.resp.Crowded, now)
 	s.renewed.Send()
 }

@@ -12,33 +12,37 @@ import (
 //
 // A silent node may hang, or the whole cluster may be slow. Copies of a request help in the first
 // case and add to the load in the second. They therefore become rare once every address has been
-// tried or responses have been slow, and frequent again only shortly before the deadline.
+// tried, responses have been slow or the cluster has many clients. They become frequent again only
+// shortly before the deadline.
 type pacing struct {
-	patience  time.Duration // see Client.patience
-	latency   time.Duration // see Client.latency
-	left      time.Duration // until the call's deadline
-	addresses int
-	inFlight  int
-	stuck     bool // some requests to an address get stuck while others succeed
+	patience    time.Duration // see Client.patience
+	latency     time.Duration // see Client.latency
+	repeatAfter time.Duration // see Client.repeatAfter
+	left        time.Duration // until the call's deadline
+	addresses   int
+	inFlight    int
+	stuck       bool // some requests to an address get stuck while others succeed
 }
 
 // copyAfter returns how long the attempts in flight may be silent before another is sent.
 func (p pacing) copyAfter() time.Duration {
-	d := p.patience
-	if p.inFlight >= p.addresses && !p.stuck {
-		d <<= min(p.inFlight-1, 3)
-	}
-	least := p.patience
+	d, least, asked := p.patience, p.patience, p.repeatAfter
 	if p.addresses == 1 { // a pool can choose its hung node several times in a row
-		least /= 2
+		least, asked = least/2, asked/2
 	}
-	return min(max(d, 2*p.latency), apiclient.MaxPause, max(p.left/2, least))
+	if !p.stuck {
+		if p.inFlight >= p.addresses {
+			d <<= min(p.inFlight-1, 3)
+		}
+		d = max(d, asked)
+	}
+	return min(max(d, 2*p.latency), apiclient.MaxPause+p.repeatAfter, max(p.left/2, least))
 }
 
-// shorten limits the pause after a failure, so that an outage that ends just before the deadline
-// is still followed by an attempt.
-func (p pacing) shorten(pause time.Duration) time.Duration {
-	return min(pause, max(p.left/2, min(p.patience, apiclient.MinPause)))
+// retryIn adapts the pause after a failure. An outage that ends just before the deadline is still
+// followed by an attempt.
+func (p pacing) retryIn(pause time.Duration) time.Duration {
+	return min(max(pause, p.repeatAfter/2), max(p.left/2, min(p.patience, apiclient.MinPause)))
 }
 
 // patience returns how long a node may be silent before another is tried. A keep-alive must be able
@@ -53,8 +57,8 @@ func (c *Client) requestsGetStuck() bool {
 
 func (k *call) pacing(ctx context.Context) pacing {
 	p := pacing{
-		patience: k.c.patience(), latency: time.Duration(k.c.latency.Load()), left: maxWait,
-		addresses: len(k.c.nodes), inFlight: len(k.busy), stuck: k.c.requestsGetStuck(),
+		patience: k.c.patience(), latency: time.Duration(k.c.latency.Load()), repeatAfter: time.Duration(k.c.repeatAfter.Load()),
+		left: maxWait, addresses: len(k.c.nodes), inFlight: len(k.busy), stuck: k.c.requestsGetStuck(),
 	}
 	if k.req.left != nil {
 		p.left = k.req.left()
@@ -79,7 +83,7 @@ func (k *call) pauseAfterFailure(ctx context.Context, a *attempt) time.Duration 
 	if k.failures++; k.failures%len(k.c.nodes) != 0 {
 		return 0
 	}
-	pause := k.pacing(ctx).shorten(max(k.backoff.Next(a.began), k.retryAfter))
+	pause := k.pacing(ctx).retryIn(max(k.backoff.Next(a.began), k.retryAfter))
 	if k.req.left == nil { // only a keep-alive is sent earlier than a server asks for
 		pause = max(pause, k.retryAfter)
 	}

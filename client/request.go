@@ -175,7 +175,9 @@ func (k *call) run(ctx context.Context) *attempt {
 				again, a.err = k.retry(a.err)
 			}
 			last, k.failed = a.err, true
-			timer.Reset(k.pauseAfterFailure(ctx, a))
+			if a.queues || len(k.busy) == 0 || time.Since(a.began) < apiclient.MaxPause { // otherwise a copy has taken its place
+				timer.Reset(k.pauseAfterFailure(ctx, a))
+			}
 		}
 	}
 }
@@ -192,7 +194,7 @@ func (k *call) finish(a *attempt) bool {
 	if !a.queues && (responded || took > k.c.patience()) {
 		k.c.latency.Store(int64(took))
 	}
-	if responded && k.req.waiting == nil && slices.ContainsFunc(k.busy, a.overtook) {
+	if responded && took < k.c.patience() && k.req.waiting == nil && slices.ContainsFunc(k.busy, a.overtook) {
 		k.c.overtaken.Store(new(time.Now()))
 	}
 	return true

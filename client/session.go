@@ -43,7 +43,7 @@ type Session struct {
 	grants    int // acquired since the last keep-alive was sent
 
 	renewing  bool               // a keep-alive is in flight
-	late      bool               // it has taken longer than Client.patience
+	late      bool               // see keepAliveIsLate
 	dropWatch context.CancelFunc // nil until startWatching
 }
 

@@ -40,6 +40,8 @@ type keepAliveResponse struct {
 	Ended []uint64 `json:"ended"`
 	// Crowded means that the client should use another node if it can.
 	Crowded bool `json:"crowded"`
+	// RepeatAfter is how long a cluster with many sessions asks its clients to wait for a response.
+	RepeatAfter wireDuration `json:"repeat_after"`
 }
 
 type watchResponse struct {

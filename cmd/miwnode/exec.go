@@ -37,8 +37,8 @@ tokens. Do not change MIW_RUN, by which the guard identifies its processes.
 
 The command never outlives the lease. If the lease cannot be renewed, the command
 and all its descendants get SIGTERM, and then SIGKILL before the key can be granted
-again. A revocation reaches the command with the next keep-alive: within a fifth of
-the TTL, and at most 2s.
+again. A revocation normally reaches the command at once, and otherwise with the next
+keep-alive: within a fifth of the TTL, and at most 2s.
 
 Unless --wait sets a limit, exec waits until the key is free, even through outages,
 and reports once what it is waiting for. SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1

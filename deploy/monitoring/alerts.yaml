@@ -226,6 +226,14 @@ groups:
           summary: Goroutines on node {{ $labels.instance }} of {{ $labels.job }} wait {{ $value | humanizeDuration }} for a CPU.
           runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeshortofcpu
 
+      - alert: MiwnodeAPIOverloaded
+        expr: miw_api_overloaded == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} of {{ $labels.job }} refuses new client sessions.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeapioverloaded
+
       - alert: MiwnodeDiskSlow
         expr: max_over_time(miw_disk_write_pending_seconds[5m]) > 0.25 unless max_over_time(miw_scheduling_delay_seconds[5m]) > 0.25
         for: 10m

@@ -100,6 +100,17 @@ tests:
               summary: Cluster a has no quorum or no leader, so its work has stopped.
               runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodenoquorum
 
+  - name: one node refuses sessions briefly, and another for long
+    interval: 1m
+    input_series:
+      - {series: 'miw_api_overloaded{job="a", instance="1"}', values: 0x3 1x2}
+      - {series: 'miw_api_overloaded{job="a", instance="2"}', values: 1x6}
+    promql_expr_test:
+      - eval_time: 6m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeAPIOverloaded", severity="warning", job="a", instance="2"}', value: 1}
+
   - name: one of three nodes stays down
     interval: 1m
     input_series:
