@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/coordtest"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -83,4 +85,28 @@ func TestPlanner_JoinsDoNotDelayTheWorkOfALeavingMember(t *testing.T) {
 			equal(t, statusOf(w, "g", "w1"), "active", fmt.Sprint("status, with a release: ", releases))
 		})
 	}
+}
+
+// A pass of 40 ms requires a pause of 200 ms. A join waits for its end, but a free workload does not.
+func TestPlanner_FreeWorkloadShortensThePause(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		var passes atomic.Int32
+		slow := placement.AssignerFunc(func(p placement.Problem) placement.Assignment {
+			passes.Add(1)
+			time.Sleep(40 * time.Millisecond)
+			return placement.Sticky{}.Assign(p)
+		})
+		newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2"), Assigner: slow}).join("a")
+		settle()
+		g := clientGroup{t: t, w: w}
+		g.keepJoining(time.Millisecond)
+		settle()
+		passes.Store(0)
+		g.keepJoining(100 * time.Millisecond)
+		equal(t, passes.Load(), 1, "passes for the joins")
+		do(t, w, &fsm.CloseSession{SessionId: g.members[0].SessionID(), Reason: fsm.CloseClosed})
+		equal(t, statusOf(w, "g", "w2"), "inactive", "status after its owner left")
+		time.Sleep(41 * time.Millisecond)
+		equal(t, statusOf(w, "g", "w2"), "active", "status one pass later")
+	})
 }

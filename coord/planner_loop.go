@@ -161,6 +161,8 @@ type plannerLoop struct {
 	began time.Time
 
 	planAt       time.Time // earliest time of the next pass
+	urgentAt     time.Time // replaces planAt when a workload loses its owner
+	checked      uint64    // revision up to which such losses are known
 	balanceAt    time.Time // earliest time of the next rebalancing
 	pace         planPace
 	joined       joinDebouncer
@@ -180,6 +182,13 @@ func newPlannerLoop(p *planner, l *Lease) *plannerLoop {
 // again even if nothing changes, or zero if there is none.
 func (pl *plannerLoop) step(ctx context.Context) (next time.Time, err error) {
 	now := time.Now()
+	if now.Before(pl.planAt) && pl.urgentAt.Before(pl.planAt) {
+		v := pl.c.View()
+		if lostOwner(v, pl.group, pl.checked) {
+			pl.planAt = pl.urgentAt
+		}
+		pl.checked = v.Revision()
+	}
 	if now.Before(pl.planAt) {
 		return pl.planAt, nil
 	}
@@ -203,6 +212,7 @@ func (pl *plannerLoop) step(ctx context.Context) (next time.Time, err error) {
 	}
 	pl.began = now.Add(-candidateGrace) // the grace period ends once the instance is a candidate
 
+	pl.checked = v.Revision()
 	next = pl.plan(ctx, v, g, now)
 	if !next.IsZero() && next.Before(pl.planAt) {
 		next = pl.planAt
@@ -239,10 +249,11 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 	}
 	if err != nil {
 		pl.planAt = now.Add(minPlanInterval)
+		pl.urgentAt = pl.planAt
 		pl.reportFault(ctx, err, now, g.Inputs)
 		return earliest(next, pl.fault.until)
 	}
-	pl.planAt = pl.pace.next(now, time.Now())
+	pl.planAt, pl.urgentAt = pl.pace.next(now, time.Now())
 	pl.clearFault(ctx)
 	pl.set(func(s *PlannerStatus) { s.Waiting, s.Later = len(pi.waiting), len(later) })
 
@@ -251,6 +262,9 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 	parts := proposals(g, pi, pl.lease.Token(), moves, !whole)
 	if len(parts[0].Assignments) > 0 || marks && !now.Before(pl.balanceAt) {
 		if !pl.propose(ctx, parts, now, g.Inputs) {
+			if len(moves) > 0 && moves[0].Cause == placement.CauseOwnerless {
+				pl.planAt = pl.urgentAt
+			}
 			return earliest(next, now.Add(pl.c.RenewInterval()/2))
 		}
 		if whole || slices.ContainsFunc(moves, func(m placement.Move) bool { return m.Cause == placement.CauseRebalance }) {

@@ -13,7 +13,7 @@ func TestPlanPace(t *testing.T) {
 	} {
 		began := now.Add(ms.idle * time.Millisecond)
 		ended := began.Add(ms.pass * time.Millisecond)
-		now = pace.next(began, ended)
+		_, now = pace.next(began, ended)
 		if got, want := now.Sub(ended), ms.pause*time.Millisecond; got != want {
 			t.Errorf("pause %d is %v, want %v", i, got, want)
 		}
