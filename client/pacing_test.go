@@ -213,3 +213,33 @@ func TestCrowdedNode(t *testing.T) {
 		equal(t, "valid", l.Valid(), true)
 	})
 }
+
+func TestPacing_ManySessions(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		var wg sync.WaitGroup
+		for range 100 {
+			wg.Go(func() {
+				for range 30 {
+					c.call("POST", "/v1/sessions", `{"ttl":"60s"}`, nil)
+				}
+			})
+		}
+		wg.Wait()
+		p := c.client(Config{})
+		l := p.take("k")
+		<-l.Renewed()
+		var keepAlives atomic.Int64
+		p.inject(delayResponses("/keepalive", 1900*time.Millisecond, "/keepalive", &keepAlives))
+		<-l.Renewed()
+		equal(t, "requests for a slow keep-alive", keepAlives.Load(), 1)
+
+		for _, p := range []*process{p, c.pooled(Config{}), c.client(Config{TTL: minTTL}), c.pooled(Config{TTL: minTTL})} {
+			l := p.take("hung")
+			<-l.Renewed()
+			p.inject(when(first(2, "/keepalive"), hang))
+			time.Sleep(p.cfg.TTL)
+			must(t, context.Cause(l.Context()))
+			must(t, l.Release(t.Context()))
+		}
+	})
+}

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -58,5 +59,23 @@ func TestExec_SignalWithTheGrantIsNotLost(t *testing.T) {
 		if forwarded := len(signals.C) == 1; !forwarded && exitCodeOf(err) != 143 {
 			t.Fatalf("attempt %d: the signal was consumed, and the wait returned %v", i, err)
 		}
+	}
+}
+
+func TestExec_BacksOff(t *testing.T) {
+	for retryAfter, most := range map[string]int64{"": 9, "2": 3} {
+		t.Run("Retry-After:"+retryAfter, func(t *testing.T) {
+			var requests atomic.Int64
+			node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				requests.Add(1)
+				w.Header().Set("Retry-After", retryAfter)
+				http.Error(w, `{"error":{"code":"overloaded","message":"no new session"}}`, http.StatusTooManyRequests)
+			}))
+			defer node.Close()
+			newCLI(t).run("exec", "--addr", node.URL, "--key", "k", "--wait", "3s", "--", "true").ends(cmdutil.ExitUnreachable)
+			if n := requests.Load(); n > most {
+				t.Errorf("%d requests, want at most %d", n, most)
+			}
+		})
 	}
 }
