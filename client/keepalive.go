@@ -89,12 +89,7 @@ func (s *Session) keepAliveLoop() {
 		s.failure = err
 		return true
 	})
-	req.left = func() time.Duration {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		now := c.now()
-		return s.expire(now) - now
-	}
+	req.left = s.timeToRenew
 	for {
 		select {
 		case <-s.ctx.Done():
@@ -109,6 +104,19 @@ func (s *Session) keepAliveLoop() {
 		s.advance(now)
 		c.mu.Unlock()
 	}
+}
+
+// timeToRenew returns the time until a lease or the session ends without a keep-alive. A session
+// that has just lost all its leases is not worth another series of quick attempts.
+func (s *Session) timeToRenew() time.Duration {
+	s.c.mu.Lock()
+	defer s.c.mu.Unlock()
+	now := s.c.now()
+	next := s.expire(now)
+	if next == s.validUntil && len(s.leases) > 0 && len(s.pending) == 0 {
+		return max(next-now, 2*stopBudget(s.c.cfg.TTL))
+	}
+	return next - now
 }
 
 func (s *Session) keepAlive(req request) (ka keepAliveResult) {
