@@ -14,6 +14,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
+// Every test in this file runs in a bubble.
+
 // clientGroup is a group of four workloads whose members are clients.
 type clientGroup struct {
 	t       *testing.T
@@ -42,14 +44,16 @@ func (g *clientGroup) keepJoining(d time.Duration) {
 	}
 }
 
-// refusing refuses the plans that are proposed before a given time.
+// refusing refuses the plans that are proposed before a given time. Like a cluster below state
+// version 14, it also refuses those for earlier inputs.
 type refusing struct {
 	*coordtest.Instance
 	until time.Time
 }
 
 func (r refusing) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
-	if plan, ok := op.(*fsm.PlanGroup); ok && time.Now().Before(r.until) {
+	g, _ := r.View().Group("g")
+	if plan, ok := op.(*fsm.PlanGroup); ok && (time.Now().Before(r.until) || plan.Inputs != g.Inputs) {
 		plan.Inputs += 1000
 	}
 	return r.Instance.Submit(ctx, op)
@@ -109,4 +113,32 @@ func TestPlanner_FreeWorkloadShortensThePause(t *testing.T) {
 		time.Sleep(41 * time.Millisecond)
 		equal(t, statusOf(w, "g", "w2"), "active", "status one pass later")
 	})
+}
+
+// A join during a pass does not void the plan at any state version, but a pin beside it does.
+func TestPlanner_JoinDuringEveryPass(t *testing.T) {
+	for pins, want := range map[bool]string{false: "active", true: "inactive"} {
+		bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+			g := clientGroup{t: t, w: w}
+			disturbed := placement.AssignerFunc(func(p placement.Problem) placement.Assignment {
+				if g.keepJoining(time.Millisecond); pins {
+					do(t, w, pinOf("w1", g.members[len(g.members)-1].InstanceID()))
+				}
+				return placement.Sticky{}.Assign(p)
+			})
+			co, err := coord.NewCoordinator(refusing{Instance: w.Join("a")}, coord.Group{Name: "g", Workloads: works("w1"), Assigner: disturbed},
+				func(ctx context.Context, _ coord.Workload, _ *coord.Lease) error {
+					<-ctx.Done()
+					return nil
+				})
+			if err != nil {
+				t.Fatal(err)
+			}
+			done := make(chan error)
+			go func() { done <- co.Run(t.Context()) }()
+			t.Cleanup(func() { <-done })
+			time.Sleep(1500 * time.Millisecond)
+			equal(t, statusOf(w, "g", "w1"), want, "status")
+		})
+	}
 }
