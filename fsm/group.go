@@ -485,13 +485,17 @@ func (s *State) setSources(g *group, next []*source) {
 		return
 	}
 	g.wanted = g.count()
+	kept := &Catalog{} // its workloads need no lookup
+	if len(next) > 0 {
+		kept = next[0].Catalog
+	}
 	for _, src := range former {
 		if slices.ContainsFunc(next, func(n *source) bool { return n.Hash == src.Hash }) {
 			continue
 		}
-		for i := range src.specs {
-			if _, wanted := g.find(src.specs[i].Key); !wanted {
-				s.requestStopByKey(WorkloadKey(g.Name, src.specs[i].Key), g, noteOf(ByGroup, "unwanted", ""))
+		for key := range src.without(kept) {
+			if _, wanted := g.find(key); !wanted {
+				s.requestStopByKey(WorkloadKey(g.Name, key), g, noteOf(ByGroup, "unwanted", ""))
 			}
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
+	"iter"
 	"math"
 	"slices"
 	"sort"
@@ -45,6 +46,24 @@ func (c *Catalog) Find(key string) (*Spec, bool) {
 	return &c.specs[i], true
 }
 
+// without yields, in order, the keys of c that are not in other.
+func (c *Catalog) without(other *Catalog) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		rest := other.specs
+		for i := range c.specs {
+			key := c.specs[i].Key
+			for len(rest) > 0 && rest[0].Key < key {
+				rest = rest[1:]
+			}
+			if len(rest) > 0 && rest[0].Key == key {
+				rest = rest[1:]
+			} else if !yield(key) {
+				return
+			}
+		}
+	}
+}
+
 // NewCatalog returns the hash of a catalog and the commands that store it. It sorts specs and
 // their labels, and treats a weight of 0 as 1. It rejects anything that Check or Apply would
 // reject, with an error that names the workload.
@@ -55,7 +74,9 @@ func NewCatalog(specs []Spec) (hash string, puts []*PutCatalog, err error) {
 		if w.Weight == 0 {
 			w.Weight = 1
 		}
-		w.Labels = slices.SortedFunc(slices.Values(w.Labels), func(a, b Label) int { return strings.Compare(a.Key, b.Key) })
+		if len(w.Labels) > 1 {
+			w.Labels = slices.SortedFunc(slices.Values(w.Labels), func(a, b Label) int { return strings.Compare(a.Key, b.Key) })
+		}
 	}
 	slices.SortStableFunc(sorted, func(a, b Spec) int { return strings.Compare(a.Key, b.Key) })
 	if len(sorted) > MaxWorkloads {

@@ -189,6 +189,9 @@ func checkSpec(w *WorkloadSpec) error {
 	if err := checkWorkloadKey(w.GetKey()); err != nil {
 		return err
 	}
+	if x := w.GetWeight(); w.GetDisplayName() == "" && len(w.GetLabels()) == 0 && x > 0 && !math.IsInf(x, 0) {
+		return nil // without building the names of the fields
+	}
 	name := "workload " + w.GetKey()
 	if err := checkText(name+": display_name", w.GetDisplayName(), 0, MaxNameBytes); err != nil {
 		return err

@@ -160,7 +160,11 @@ func (s *State) putMember(g *group, sess *Session, former, next *Member) {
 		return
 	}
 	for _, l := range s.groupLeases(g, sess) {
-		if !next.Declares(g.specOf(workloadOf(l))) {
+		spec := &Spec{Key: workloadOf(l)}
+		if next.Runtimes != nil { // other declarations go by the key alone
+			spec = g.specOf(spec.Key)
+		}
+		if !next.Declares(spec) {
 			s.requestStop(l, noteOf(ByGroup, "undeclared", ""))
 		}
 	}
