@@ -66,7 +66,7 @@
 // leader alone confirms that. CPU and memory are totals of the three servers. A lease counts as
 // lost if its workload stopped for any reason. A case waits at most a minute for a recovery and
 // then reports the workloads that are down. It fails if two clients run a workload at once, or if
-// this process runs out of file descriptors: allow four for each client.
+// this process runs out of file descriptors: allow five for each client.
 //
 // The case fleet grows one cluster of "miwnode start" processes, which share this machine's
 // cores and disk. A write is one acquire or one release over HTTP. Five nodes vote once there
