@@ -130,7 +130,7 @@ func TestKeepAlive_RoutineOneIsVerifiedAfterItsWait(t *testing.T) {
 
 func TestKeepAlive_BurstDuringElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const sessions = 10_000
+		const sessions = 5000 // more than fit into one request
 		s := openClientSessions(t, sessions, 10*time.Second)
 		c := s.Cluster
 		c.Mu.Lock()
