@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import socket
 import sys
-import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from logging import INFO
@@ -25,11 +24,12 @@ from ._groups import group_path, workload_items, workload_names
 from ._http import JSON
 from ._lease import Lease
 from ._member import Member
+from ._pacing import MIN_PAUSE, Backoff
 from ._run import Run, RunThread, check_blocking
 from ._session import Session
 from ._stall import Stack, StallWatcher, check_stall_timeout, thread_stack
 from ._time import check_seconds, deadline_after, format_duration, now
-from ._transport import HEDGE_AFTER, RETRY_AFTER, Request, Transport
+from ._transport import HEDGE_AFTER, Request, Transport
 from ._turns import Turns
 from ._unclaimed import guard
 
@@ -142,7 +142,7 @@ class Client:
             self._config.timeout if timeout == 0 else _WAIT_GRACE)
         transport, turns = self._local()
         ticket, session = object(), self._session(transport, check)
-        slot = (key, 0)
+        slot, backoff = (key, 0), Backoff()
 
         def finish(wait: float, lease: Lease | None = None) -> None:
             try:
@@ -170,7 +170,7 @@ class Client:
                     take_slot)):
                 turns.leave(slot, ticket)
                 session.close(0)
-                time.sleep(RETRY_AFTER)
+                backoff.sleep(session.created, check, deadline)
                 session = self._session(transport, check)
             lease._on_release = lambda: finish(self._config.timeout, lease)
             StallWatcher(session, stall_timeout).watch(lease, stack)
@@ -333,7 +333,7 @@ def _acquire_in(
         if e.code != "stale_token":  # granted, and ended since
             raise
         reason = str(e)
-    if now() + RETRY_AFTER >= deadline:
+    if now() + MIN_PAUSE >= deadline:
         raise UnavailableError(f"cannot acquire {body['key']!r}: {reason}")
     log(INFO, "still waiting for %r: %s", body["key"], reason)
     return None

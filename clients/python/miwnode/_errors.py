@@ -4,6 +4,8 @@
 class Error(Exception):
     """The base class of the package's exceptions."""
 
+    _retry_after = 0.0  # the pause that the response asks for, before jitter
+
 
 class ConfigError(Error, ValueError):
     """An argument, variable or file is invalid, or does not suit the node."""

@@ -27,6 +27,7 @@ from ._fork import Origin, disconnect_in_children
 JSON = dict[str, Any]
 
 _MAX_IDLE_CONNECTIONS = 8
+_MAX_RETRY_AFTER = 10.0  # a proxy's error page may name hours
 _MAX_SOCKET_PATH = 107
 _TRANSIENT = ("no_quorum", "not_ready", "closing", "uncertain", "overloaded")
 
@@ -58,6 +59,9 @@ class Node:
 
     def close(self) -> None:
         self._closed = True
+        self.close_idle()
+
+    def close_idle(self) -> None:
         while conn := self.take_idle():
             conn.close()
 
@@ -105,7 +109,11 @@ class Exchange:
             node.reached = True
             if method == "DELETE" and response.status == 204:
                 return {}
-            return _decode(node.addr, response, raw)
+            try:
+                return _decode(node.addr, response, raw)
+            except Error as e:
+                e._retry_after = _retry_after(response)
+                raise
 
     def _round_trip(
         self, conn: HTTPConnection, method: str, target: str, body: bytes,
@@ -179,6 +187,16 @@ class Exchange:
             except OSError as e:
                 error = e
         raise error
+
+
+def authorization(token: str | None) -> dict[str, str]:
+    return {"Authorization": f"Bearer {token}"} if token else {}
+
+
+def _retry_after(response: HTTPResponse) -> float:
+    """Return a pause that jitter cannot take below the header Retry-After."""
+    text = response.getheader("Retry-After", "").strip()
+    return 1.5 * min(float(text), _MAX_RETRY_AFTER) if text.isdecimal() else 0
 
 
 def _connect_unix(sock: socket.socket, path: str) -> None:

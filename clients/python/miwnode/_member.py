@@ -21,12 +21,13 @@ from ._errors import (
 from ._failure import log
 from ._groups import group_path
 from ._http import JSON
-from ._run import RESTART_AFTER, Run, RunThread
+from ._pacing import Backoff
+from ._run import Run, RunThread
 from ._runs import Runs
 from ._session import Session
 from ._stall import StallWatcher
 from ._time import POLL, deadline_after, next_poll, now
-from ._transport import RETRY_AFTER, Request, Transport
+from ._transport import Request, Transport
 
 
 class Member:
@@ -46,6 +47,7 @@ class Member:
         self._stall_timeout = stall_timeout
         self._origin = transport.origin
         self._session = new_session()
+        self._backoff = Backoff()
         self._leaving = False
         self._done = False
         self._on_end: Callable[[], None] = lambda: None
@@ -127,13 +129,15 @@ class Member:
                     raise
                 log(WARNING, "cannot join group %r yet: %s", self.group, e)
                 session.close(0)
-                time.sleep(RESTART_AFTER)
             except SessionLostError as e:
                 session.close(0)
                 if now() >= deadline:
                     raise UnavailableError(str(e)) from e
-            time.sleep(RETRY_AFTER)
-            self._session = self._new_session()
+            self._replace_session(deadline)
+
+    def _replace_session(self, deadline: float) -> None:
+        self._backoff.sleep(self._session.created, self._check, deadline)
+        self._session = self._new_session()
 
     def _supervise(self, joined: queue.SimpleQueue[bool]) -> None:
         try:
@@ -147,7 +151,7 @@ class Member:
                     if not self._rejoin:
                         raise
                     log(WARNING, "joining group %r again: %s", self.group, e)
-                self._session = self._new_session()
+                self._replace_session(math.inf)
                 try:
                     runs = self._join(math.inf)
                 except (APIError, ConfigError) as e:

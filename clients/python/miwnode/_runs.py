@@ -10,12 +10,14 @@ from logging import INFO
 
 from ._errors import ClosedError, Error, SessionLostError
 from ._failure import log
+from ._pacing import jitter
 from ._run import RESTART_AFTER, Run
 from ._session import Session
 from ._stall import StallWatcher
 from ._time import POLL, now
 
 _MAX_RELEASERS = 8  # more would crowd out the keep-alives
+_PAUSE_PER_LEASE = 2e-6  # between steps, each of which reads every lease
 
 
 class Runs:
@@ -39,12 +41,13 @@ class Runs:
         for lease in self._session.leases.values():
             # The run of a revoked grant keeps the next one waiting.
             if lease.key not in self._by_key and not lease._returned:
-                self._start(Run(lease, self._stalls, self._finished.append))
+                self._start(Run(lease, self._stalls, self._on_finish))
         spare = _MAX_RELEASERS - len(self._releasers)
         for _ in range(min(spare, len(self._finished))):
             self._releasers.append(None)
             if not self._session.threads.try_start(self._release_finished):
                 self._release_finished()
+        time.sleep(len(self._session.leases) * _PAUSE_PER_LEASE)
         self._session.updated.wait(POLL / 5 if self._stopping else POLL)
         self._session.updated.clear()
 
@@ -72,6 +75,11 @@ class Runs:
             run.fail(e)
             run.finish()
 
+    def _on_finish(self, run: Run) -> None:
+        self._finished.append(run)
+        if not run.lease._origin.forked:  # a child must not touch the lock
+            self._session.updated.set()  # the next owner awaits the release
+
     def _release_finished(self) -> None:
         with suppress(IndexError):
             while True:
@@ -87,5 +95,5 @@ class Runs:
             lease._returned = True
         except Error as e:  # the next run of this grant tries again
             log(INFO, "cannot release %r: %s", lease.key, e)
-            time.sleep(RESTART_AFTER)
+            time.sleep(jitter(RESTART_AFTER))
         del self._by_key[lease.key]

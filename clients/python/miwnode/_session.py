@@ -19,8 +19,10 @@ from ._errors import (
 from ._failure import log
 from ._http import JSON
 from ._lease import Lease
+from ._pacing import Backoff, jitter, shorten
 from ._time import POLL, format_duration, next_poll, now, parse_duration
-from ._transport import HEDGE_AFTER, RETRY_AFTER, Request, Response, Transport
+from ._transport import HEDGE_AFTER, Request, Response, Transport
+from ._watch import Watch
 
 _RENEWED = ("held", "transferring")
 _LIST_HEADERS = ("Miw-Leases-Revision", "Miw-Leases-Since")
@@ -36,6 +38,7 @@ class Session:
         self, transport: Transport, name: str, ttl: float,
         check_client: Callable[[], None], *, instance: bool = False,
     ) -> None:
+        self.created = now()
         self.id = ""  # a secret
         self.instance_id = ""
         # The leases of the newest response by token, and its revision.
@@ -55,7 +58,7 @@ class Session:
         self._check_client = check_client
         self._origin = transport.origin
         self._instance = instance
-        # A member learns of its grants from keep-alives.
+        # Without a watch, a member learns of its grants from keep-alives.
         self._interval = min(0.5 if instance else 2, ttl / 5)
         self._stop_budget = min(1, ttl / 8)
         self.valid_until = 0.0
@@ -63,6 +66,8 @@ class Session:
         self._closed = False
         self._close_sent = False
         self._renew_now = threading.Event()
+        self._watch = Watch(
+            transport, instance, lambda: self._revision, self._renew_now.set)
 
     def open(self, deadline: float, check: Callable[[], None]) -> None:
         """Open the session. The caller must close it, even on an error."""
@@ -218,20 +223,32 @@ class Session:
             log(INFO, "cannot close a session, which will expire: %s", e)
 
     def _keep_alive(self, sent: float) -> None:
-        due = sent + self._interval
+        due, backoff, idle = sent + self._interval, Backoff(), False
         try:
             while True:
                 self.check()
-                if not self._renew_now.wait(next_poll(due)) and now() < due:
+                # A lease that is released at once needs no watch.
+                if self._instance or self.leases and idle:
+                    self._watch.start(self.id)
+                self._watch.abort_if_unwanted()
+                idle = not self._renew_now.wait(next_poll(due))
+                if idle and now() < due:
                     continue
                 self._renew_now.clear()
+                began = now()
                 try:
-                    due = self._renew() + self._interval
+                    sent, backoff = self._renew(), Backoff()
+                    # An early one does not postpone the regular one. Members
+                    # that are notified together would otherwise stay in step.
+                    if not sent < due < sent + self._interval:
+                        due = sent + self._interval
                 except SessionLostError:
                     raise
                 except Error as e:
                     log(DEBUG, "keep-alive failed: %s", e)
-                    due = now() + RETRY_AFTER
+                    self._drop_watches()
+                    due = now() + jitter(
+                        shorten(backoff.next(began), self._left()))
         except SessionLostError:
             self._lost = self._lost or "the cluster has ended it"
             for lease in self.leases.values():
@@ -240,6 +257,21 @@ class Session:
         except Error:  # the client is closed, or this is a forked child
             for lease in self.leases.values():
                 lease._ask_to_stop()
+        finally:
+            self._watch.stop()
+
+    def _left(self) -> float:
+        """Return the time until work must stop, or else the session ends."""
+        limit = now() + self._stop_budget
+        return min(
+            (lease._deadline - limit for lease in self.leases.values()
+             if lease._deadline > limit),
+            default=self.valid_until - now())
+
+    def _drop_watches(self) -> None:
+        """End the client's watches. Other sessions notice when they poll."""
+        self._transport.late_until = now() + 2 * POLL
+        self._watch.abort_if_unwanted()
 
     def _renew(self) -> float:
         """Apply one keep-alive, and return when it was sent."""
@@ -251,16 +283,24 @@ class Session:
         request = Request(
             "POST", f"/v1/sessions/{self.id}/keepalive",
             headers=dict.fromkeys(_LIST_HEADERS, str(self._list_revision)),
-            hedge_after=min(HEDGE_AFTER, self._ttl / 10))
-        known = self.leases
+            hedge_after=min(HEDGE_AFTER, self._ttl / 15), left=self._left)
+        known, late_at = self.leases, now() + request.hedge_after
+
+        def check() -> None:
+            self.check()
+            if now() >= late_at:
+                self._drop_watches()
+
         response = self._transport.call(
-            request, self.valid_until + POLL, self.check)
+            request, self.valid_until + POLL, check)
         self.check()
         with self._lock:
             overtaken = self.leases is not known  # by an acquire
             self._apply(response)
         if overtaken:
             self._renew_if_behind()
+        self._transport.avoid_crowding(bool(response.body.get("crowded")))
+        self._watch.renewed.set()
         return response.sent
 
     def _update_list(self, body: JSON) -> dict[int, JSON]:

@@ -1,66 +1,16 @@
 """A real node behind a proxy that misbehaves."""
 
-import contextlib
-import http.client
-import http.server
-import json
 import socket
 from unittest import mock
 
 import miwnode
 from miwnode._time import now
 
-from .cluster import HOST, PATIENCE, Proxy, TestCase, background, eventually
-
-HANG = object()
-
-
-def response(status, body="", header="Content-Type: application/json"):
-    return f"HTTP/1.0 {status} X\r\n{header}\r\n\r\n{body}".encode()
+from .cluster import HOST, PATIENCE, Proxy, background, eventually
+from .relay import HANG, RelayCase, response
 
 
-class Relay(http.server.BaseHTTPRequestHandler):
-    """Forwards a request, unless the server's fault gives a response."""
-
-    def do_POST(self):
-        body = self.rfile.read(int(self.headers["Content-Length"]))
-        self.server.requests.append((self.path, json.loads(body)))
-        with contextlib.suppress(OSError):
-            reply = self.server.fault(self.path) or self.forward(body)
-            if reply is HANG:
-                self.rfile.read()
-            else:
-                self.wfile.write(reply)
-
-    do_PUT = do_DELETE = do_POST
-
-    def forward(self, body):
-        node = http.client.HTTPConnection(HOST, self.server.node.port)
-        with contextlib.closing(node):
-            node.request(self.command, self.path, body, dict(self.headers))
-            got = node.getresponse()
-            return response(got.status, got.read().decode())
-
-
-class ProxyTest(TestCase):
-    @classmethod
-    def setUpClass(cls):
-        [cls.node] = cls.start_nodes(1)
-
-    def setUp(self):
-        self.key = self._testMethodName
-        self.relay = relay = http.server.ThreadingHTTPServer((HOST, 0), Relay)
-        relay.node, relay.requests, relay.fault = self.node, [], lambda _: None
-        background(relay.serve_forever, 0.02)
-        self.addCleanup(relay.server_close)
-        self.addCleanup(relay.shutdown)
-
-    def client(self, addrs=None, **options):
-        client = miwnode.Client(
-            addrs or f"http://{HOST}:{self.relay.server_port}", **options)
-        self.addCleanup(client.close)
-        return client
-
+class ProxyTest(RelayCase):
     @mock.patch.multiple(
         "miwnode._transport", _MAX_WAIT=2.5, _NEXT_WAIT_AFTER=1)
     def test_long_wait_is_split_and_keeps_its_place(self):
