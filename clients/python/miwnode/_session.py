@@ -19,7 +19,7 @@ from ._errors import (
 from ._failure import log
 from ._http import JSON
 from ._lease import Lease
-from ._pacing import Backoff, jitter, shorten
+from ._pacing import MAX_PAUSE, Backoff, jitter, shorten
 from ._time import POLL, format_duration, next_poll, now, parse_duration
 from ._transport import HEDGE_AFTER, Request, Response, Transport
 from ._watch import Watch
@@ -284,11 +284,13 @@ class Session:
             "POST", f"/v1/sessions/{self.id}/keepalive",
             headers=dict.fromkeys(_LIST_HEADERS, str(self._list_revision)),
             hedge_after=min(HEDGE_AFTER, self._ttl / 15), left=self._left)
-        known, late_at = self.leases, now() + request.hedge_after
+        known, began = self.leases, now()
 
         def check() -> None:
             self.check()
-            if now() >= late_at:
+            waited = now() - began
+            if waited >= request.hedge_after and waited >= min(
+                    self._transport.repeat_after, self._left()):
                 self._drop_watches()
 
         response = self._transport.call(
@@ -299,6 +301,8 @@ class Session:
             self._apply(response)
         if overtaken:
             self._renew_if_behind()
+        self._transport.repeat_after = min(MAX_PAUSE, parse_duration(
+            "repeat_after", response.body.get("repeat_after", "0s")))
         self._transport.avoid_crowding(bool(response.body.get("crowded")))
         self._watch.renewed.set()
         return response.sent

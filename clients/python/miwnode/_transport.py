@@ -78,6 +78,7 @@ class Transport:
             len(self.nodes) == 1 and self.preferred.addr.scheme != "unix")
         self.overtaken_at = -math.inf  # when a later attempt last won
         self.latency = 0.0  # of the last response or slow failure
+        self.repeat_after = 0.0  # a cluster with many sessions asks for it
         self.late_until = 0.0  # in the future while a keep-alive is late
         self.member_watches = threading.Semaphore(_MAX_MEMBER_WATCHES)
         self.lease_watches = threading.Semaphore(_MAX_LEASE_WATCHES)
@@ -130,8 +131,8 @@ class _Call:
     thread can start, the caller's thread makes short attempts in turn.
 
     Copies add to the load of a slow cluster. They become rare once every
-    address has been tried or responses have been slow, and frequent again only
-    shortly before the deadline.
+    address has been tried, responses have been slow or the cluster has many
+    sessions. They become frequent again only shortly before the deadline.
     """
 
     def __init__(
@@ -236,13 +237,17 @@ class _Call:
 
     def _after_silence(self, factor: int) -> float:
         """Return when an attempt that starts now has been silent too long."""
-        least, left = self._request.hedge_after, self._left()
+        transport, left = self._transport, self._left()
+        least, asked = self._request.hedge_after, transport.repeat_after
         pause = factor * least
-        if self._transport.is_pool and self._request.left:
-            least /= 2  # it can choose its hung node several times in a row
-            if self._pool_hangs():
-                pause = shorten(pause, left / 2, least / 2)
-        pause = min(max(pause, 2 * self._transport.latency), MAX_PAUSE)
+        if transport.is_pool and self._request.left:
+            # It can choose its hung node several times in a row.
+            least, asked = least / 2, asked / 2
+        if not self._pool_hangs():
+            pause = max(pause, asked)
+        elif self._request.left:
+            pause = shorten(pause, left / 2, least / 2)
+        pause = min(max(pause, 2 * transport.latency), MAX_PAUSE + asked)
         # Without jitter, a round-robin pool could give every attempt to the
         # same node.
         return now() + jitter(shorten(pause, left, least))
@@ -330,7 +335,8 @@ class _Call:
         self._error = error
         self._hedge_at = 0.0
         pause = shorten(
-            max(self._backoff[node].next(attempt.sent), error._retry_after),
+            max(self._backoff[node].next(attempt.sent), error._retry_after,
+                self._transport.repeat_after / 2),
             self._left(), min(MIN_PAUSE, self._request.hedge_after))
         if not self._request.left:  # only a keep-alive may come earlier
             pause = max(pause, error._retry_after)

@@ -27,13 +27,14 @@ class ScheduleTest(unittest.TestCase):
 
     def attempts(
         self, addresses, left, refused=(), latency=0, hedge_after=0.5,
-        retry_after=0, overtaken_at=-1000,
+        retry_after=0, overtaken_at=-1000, repeat_after=0,
     ):
         """Return the time of each attempt. Those not refused stay silent."""
         clock, times, results = 0, [], []
         transport = miwnode.Client(
             [f"http://n{i}.invalid" for i in range(addresses)])._local()[0]
         transport.latency, transport.overtaken_at = latency, overtaken_at
+        transport.repeat_after = repeat_after
         call = _Call(transport, Request(
             "POST", "/", hedge_after=hedge_after, left=lambda: left - clock,
         ), left)
@@ -85,6 +86,14 @@ class ScheduleTest(unittest.TestCase):
 
     def test_slow_responses_delay_the_first_copy(self):
         self.assertGreater(self.attempts(3, 50, latency=1)[1], 1.3)
+
+    def test_cluster_with_many_sessions_gets_fewer_attempts(self):
+        times = self.attempts(3, 6, repeat_after=3)
+        self.assertGreater(times[1], 1.99)
+        self.assertGreater(times[-1], 5.49)
+        times = self.attempts(3, 6, refused=range(3), repeat_after=3)
+        self.assertEqual(times[:3], [0, 0, 0])
+        self.assertGreater(times[3], 0.99)
 
     def test_shortest_ttl_has_time_for_several_copies(self):
         for addresses, latency in itertools.product((1, 3), (0, 5)):
@@ -155,7 +164,8 @@ class PacingTest(RelayCase):
         def crowded(relay):
             def fault(path):
                 if "/keepalive" in path:
-                    body = {**self.node.call("POST", path), "crowded": True}
+                    body = self.node.call("POST", path)
+                    body.update(crowded=True, repeat_after="1.5s")
                     used.append(relay)
                     return response(200, json.dumps(body))
             relay.fault = fault
@@ -168,3 +178,4 @@ class PacingTest(RelayCase):
             eventually("it has sent enough", lambda: len(used) >= 14)
         moves = sum(a is not b for a, b in zip(used, used[1:]))
         self.assertIn(moves, range(2, 8))
+        self.assertEqual(client._local()[0].repeat_after, 1.5)
