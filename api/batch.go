@@ -190,7 +190,7 @@ func (b *batch) renew() (shortest time.Duration) {
 	})
 	for _, item := range items {
 		if item.err == nil && (shortest == 0 || item.renewal.TTL < shortest) {
-			shortest, b.crowded = item.renewal.TTL, b.c.h.conns.reserve(b.c.r, item.keepAlive.SessionID)
+			shortest, b.crowded = item.renewal.TTL, b.c.reserveConnection(item.keepAlive.SessionID)
 		}
 	}
 	b.c.h.load.endKeepAlive(began, shortest)

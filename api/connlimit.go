@@ -142,9 +142,9 @@ func (l *connLimiter) markBusy(r *http.Request, role role) bool {
 }
 
 // reserve keeps the request's connection open for the next keep-alive of a session, if there is room.
-// It reports whether the listener is crowded. l may be nil.
-func (l *connLimiter) reserve(r *http.Request, session string) (crowded bool) {
-	return l != nil && l.with(r, func(c *trackedConn) bool {
+// It reports whether the listener is crowded, given the sessions of the whole cluster.
+func (l *connLimiter) reserve(r *http.Request, session string, sessions int) (crowded bool) {
+	return l.with(r, func(c *trackedConn) bool {
 		if previous := l.sessions[session]; previous != nil && previous != c {
 			l.release(previous)
 		}
@@ -153,8 +153,14 @@ func (l *connLimiter) reserve(r *http.Request, session string) (crowded bool) {
 		}
 		l.move(c, &l.reserved)
 		c.session, l.sessions[session] = session, c
-		return l.reserved.Len() > l.limit/2
+		share := sessions * 2 / 5 // a little more than that of one node in three
+		return l.reserved.Len() > min(max(share, l.limit/2), l.limit*3/4)
 	})
+}
+
+// isReserved reports whether the request's connection is reserved. l may be nil.
+func (l *connLimiter) isReserved(r *http.Request) bool {
+	return l != nil && l.with(r, func(c *trackedConn) bool { return c.list == &l.reserved })
 }
 
 // hasRoomForSession reports whether reserve would keep the request's connection. l may be nil.

@@ -65,7 +65,7 @@ func TestConnLimiter_RandomEvents(t *testing.T) {
 				case event < 8:
 					busy[conn] = true
 				default:
-					l.reserve(r, fmt.Sprint(random.IntN(3*limit)))
+					l.reserve(r, fmt.Sprint(random.IntN(3*limit)), 0)
 					l.track(t.Context(), conn, http.StateIdle)
 				}
 				if len(l.open) != len(conns) || len(conns) > limit || len(l.sessions) != l.reserved.Len() || len(watching) != l.watches.Len() {

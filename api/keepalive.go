@@ -37,7 +37,7 @@ func (c *call) keepAlive() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	resp := KeptAlive{Revision: ka.Revision, TTL: Duration(ka.TTL), TrustedFor: Duration(ka.TrustedFor), Crowded: c.h.conns.reserve(c.r, id)}
+	resp := KeptAlive{Revision: ka.Revision, TTL: Duration(ka.TTL), TrustedFor: Duration(ka.TrustedFor), Crowded: c.reserveConnection(id)}
 	// Only a view from after the confirmation is certain to have every change that the leader knew.
 	switch { // only in another implementation of Node
 	case !known.named && ka.Leases != nil:

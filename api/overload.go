@@ -99,6 +99,11 @@ func (l *clientLoad) warning() string {
 	return ""
 }
 
+// reserveConnection keeps the request's connection for a session. It returns KeptAlive.Crowded.
+func (c *call) reserveConnection(session string) bool {
+	return c.h.conns != nil && c.h.conns.reserve(c.r, session, c.node.View().SessionCount())
+}
+
 // admitSession refuses a new session if it could cost an existing one its keep-alives.
 func (c *call) admitSession() error {
 	var reason string

@@ -57,7 +57,7 @@ func (c *call) openSession(req OpenSessionRequest) (any, int, error) {
 		}
 		resp.SessionID, resp.InstanceID = s.ID, s.InstanceID
 	}
-	c.h.conns.reserve(c.r, resp.SessionID)
+	c.reserveConnection(resp.SessionID)
 	resp.TrustedFor = Duration(c.node.TrustedFor(time.Duration(resp.TTL)))
 	return resp, http.StatusCreated, nil
 }

@@ -42,7 +42,9 @@ func (c *call) watch() (any, int, error) {
 	if errors.Is(err, fsm.ErrOverloaded) {
 		c.h.load.watchesDropped.Inc()
 		c.w.Header().Set("Retry-After", watchRetryAfter)
-		c.w.Header().Set("Connection", "close")
+		if !c.h.conns.isReserved(c.r) {
+			c.w.Header().Set("Connection", "close")
+		}
 	}
 	return resp, http.StatusOK, err
 }
@@ -54,7 +56,7 @@ func (c *call) watchWithinLimits(since uint64) (watchResponse, error) {
 	defer c.h.watches.release()
 	ctx, cancel := context.WithCancelCause(c.context())
 	defer cancel(nil)
-	if !c.h.conns.markWatch(c.r, func() { cancel(errNoRoomForWatch) }) {
+	if c.h.load.slow.Load() || !c.h.conns.markWatch(c.r, func() { cancel(errNoRoomForWatch) }) {
 		return watchResponse{}, errNoRoomForWatch
 	}
 	c.h.load.watches.Inc()

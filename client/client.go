@@ -48,7 +48,9 @@ type Client struct {
 	sessions map[*Session]struct{}
 	inUse    map[string]*Lease // by key: handed to the caller and not yet released
 
-	stayUntil, movePause time.Duration // see avoidCrowding
+	watches              map[*Session]context.CancelFunc // in flight
+	lateKeepAlives       int                             // see suspendWatchesAfter
+	stayUntil, movePause time.Duration                   // see avoidCrowding
 }
 
 // New returns a client. It does not connect until the first call.
@@ -62,7 +64,7 @@ func New(cfg Config) (*Client, error) {
 		opening: make(chan struct{}, 1), releases: make(chan struct{}, maxReleases),
 		memberWatches: make(chan struct{}, maxMemberWatches), leaseWatches: make(chan struct{}, maxLeaseWatches),
 		closedIdle: make([]atomic.Pointer[time.Time], len(cfg.Addrs)),
-		sessions:   map[*Session]struct{}{}, inUse: map[string]*Lease{},
+		sessions:   map[*Session]struct{}{}, inUse: map[string]*Lease{}, watches: map[*Session]context.CancelFunc{},
 	}
 	for _, addr := range cfg.Addrs {
 		if apiclient.LacksScheme(addr) {

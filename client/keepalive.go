@@ -74,7 +74,10 @@ func (s *Session) deadlineLoop() {
 func (s *Session) advance(now time.Duration) {
 	next := s.expire(now)
 	if now >= s.renewAt {
-		s.renewAt = now + s.interval
+		// Rounding down on the wall clock makes the keep-alives of many clients arrive in groups.
+		// Waking up for each one costs a server more than serving it.
+		tick := s.interval / 20
+		s.renewAt = now + s.interval - tick + syncutil.UntilTick(tick)
 		s.renewSoon()
 	}
 	s.timer.Reset(min(next, s.renewAt) - now)
@@ -100,7 +103,7 @@ func (s *Session) keepAliveLoop() {
 		c.mu.Lock()
 		now := c.now()
 		s.apply(ka, now)
-		s.renewing, s.late = false, false
+		s.renewing = false
 		s.advance(now)
 		c.mu.Unlock()
 	}
@@ -126,7 +129,7 @@ func (s *Session) keepAlive(req request) (ka keepAliveResult) {
 	req.leasesRevision = strconv.FormatUint(known, 10)
 	s.c.mu.Unlock()
 	lateAfter := max(s.c.patience(), min(time.Duration(s.c.repeatAfter.Load()), req.left()/2))
-	defer time.AfterFunc(lateAfter, s.keepAliveIsLate).Stop()
+	defer s.c.suspendWatchesAfter(lateAfter)()
 	ka.sent, ka.err = s.sendKeepAlive(known, req, &ka.resp)
 	if since := ka.resp.Since; ka.err == nil && (since != 0 && since != known || ka.resp.Unchanged && ka.resp.LeasesRevision != known) {
 		ka.err = errors.New("the response to a keep-alive refers to another list of leases than the request")

@@ -30,13 +30,13 @@ func (p pacing) copyAfter() time.Duration {
 	if p.addresses == 1 { // a pool can choose its hung node several times in a row
 		least, asked = least/2, asked/2
 	}
-	if !p.stuck {
-		if p.inFlight >= p.addresses {
-			d <<= min(p.inFlight-1, 3)
-		}
-		d = max(d, asked)
+	limit := max(p.left/2, least)
+	if p.stuck {
+		asked, limit = 0, limit/2
+	} else if p.inFlight >= p.addresses {
+		d <<= min(p.inFlight-1, 3)
 	}
-	return min(max(d, 2*p.latency), apiclient.MaxPause+p.repeatAfter, max(p.left/2, least))
+	return min(max(d, asked, 2*p.latency), apiclient.MaxPause+p.repeatAfter, limit)
 }
 
 // retryIn adapts the pause after a failure. An outage that ends just before the deadline is still
@@ -83,8 +83,9 @@ func (k *call) pauseAfterFailure(ctx context.Context, a *attempt) time.Duration 
 	if k.failures++; k.failures%len(k.c.nodes) != 0 {
 		return 0
 	}
-	pause := k.pacing(ctx).retryIn(max(k.backoff.Next(a.began), k.retryAfter))
-	if k.req.left == nil { // only a keep-alive is sent earlier than a server asks for
+	p := k.pacing(ctx)
+	pause := p.retryIn(max(k.backoff.Next(a.began), k.retryAfter))
+	if k.req.left == nil && k.retryAfter < p.left { // a keep-alive needs time for more than one attempt
 		pause = max(pause, k.retryAfter)
 	}
 	k.retryAfter = 0

@@ -121,6 +121,7 @@ func (c *Client) do(ctx context.Context, req request, out any) (sent time.Durati
 }
 
 func (k *call) run(ctx context.Context) *attempt {
+	first := k.next
 	if ctx.Err() == nil {
 		k.start(ctx)
 	}
@@ -153,7 +154,9 @@ func (k *call) run(ctx context.Context) *attempt {
 				k.failed, k.backoff = false, apiclient.Backoff{}
 				continue
 			case outcome == final:
-				k.c.prefer(a.node)
+				if a.node != first { // otherwise it could undo a move by avoidCrowding
+					k.c.prefer(a.node)
+				}
 				return a
 			case ctx.Err() != nil:
 				if k.queued(a) {

@@ -42,9 +42,8 @@ type Session struct {
 	unsettled map[uint64]struct{}
 	grants    int // acquired since the last keep-alive was sent
 
-	renewing  bool               // a keep-alive is in flight
-	late      bool               // see keepAliveIsLate
-	dropWatch context.CancelFunc // nil until startWatching
+	renewing bool // a keep-alive is in flight
+	watching bool // startWatching has been called
 }
 
 // pendingAcquire is an acquire that has no response yet.

@@ -20,7 +20,7 @@ const (
 	// watchInterval is the least time between two watches of a session. Changes within it share
 	// one keep-alive.
 	watchInterval = 20 * time.Millisecond
-	// The first and the longest pause after a watch has failed at every address.
+	// The first and the longest pause after a watch has been dropped, or has failed at every address.
 	minWatchPause, maxWatchPause = time.Second, time.Minute
 )
 
@@ -28,10 +28,10 @@ var errWatchUseless = errors.New("the response to a watch does not match the kee
 
 // startWatching starts watchLoop, unless it has been started. The caller holds c.mu.
 func (s *Session) startWatching(slots chan struct{}, delay time.Duration) {
-	if s.dropWatch != nil {
+	if s.watching {
 		return
 	}
-	s.dropWatch = func() {}
+	s.watching = true
 	go func() {
 		select {
 		case slots <- struct{}{}:
@@ -59,8 +59,9 @@ func (s *Session) watchLoop(pause time.Duration) {
 		}
 		node = (node + 1) % len(nodes)
 		pause = apiclient.Jitter(apiclient.MinPause)
-		if failures++; failures%len(nodes) == 0 || errors.Is(err, context.Canceled) {
-			pause = apiclient.Jitter(max(backoff, apiclient.RetryAfter(err)))
+		if failures++; failures%len(nodes) == 0 || errors.Is(err, context.Canceled) || apiclient.RetryAfter(err) > 0 {
+			backoff = max(backoff, apiclient.RetryAfter(err), 2*time.Duration(s.c.repeatAfter.Load()))
+			pause = apiclient.Jitter(backoff)
 			backoff = min(2*backoff, maxWatchPause)
 		}
 	}
@@ -71,9 +72,14 @@ func (s *Session) watch(node *apiclient.Client) error {
 	ctx, cancel := context.WithTimeout(s.ctx, maxRequestTime)
 	defer cancel()
 	s.c.mu.Lock()
-	after, late := s.revision, s.late
-	s.dropWatch = cancel
+	after, late := s.revision, s.c.lateKeepAlives > 0
+	s.c.watches[s] = cancel
 	s.c.mu.Unlock()
+	defer func() {
+		s.c.mu.Lock()
+		defer s.c.mu.Unlock()
+		delete(s.c.watches, s)
+	}()
 	if late {
 		return context.Canceled
 	}
@@ -117,12 +123,22 @@ func (s *Session) catchUp(revision uint64) error {
 	}
 }
 
-// keepAliveIsLate ends the watch while a keep-alive is late. A proxy or a middleware that limits
-// requests may have no room for both.
-func (s *Session) keepAliveIsLate() {
-	s.c.mu.Lock()
-	defer s.c.mu.Unlock()
-	if s.late = s.renewing; s.late && s.dropWatch != nil {
-		s.dropWatch()
+// suspendWatchesAfter ends the client's watches after d, and starts none until resume is called. A
+// keep-alive may be late because a proxy or a middleware limits the requests in progress.
+func (c *Client) suspendWatchesAfter(d time.Duration) (resume func()) {
+	count := func(n int) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.lateKeepAlives += n; c.lateKeepAlives > 0 {
+			for _, cancel := range c.watches {
+				cancel()
+			}
+		}
+	}
+	timer := time.AfterFunc(d, func() { count(1) })
+	return func() {
+		if !timer.Stop() {
+			count(-1)
+		}
 	}
 }
