@@ -183,7 +183,7 @@ func (b *batch) renew() (shortest time.Duration) {
 	if len(ids) == 0 {
 		return 0
 	}
-	began := b.c.h.load.beginKeepAlive()
+	began := b.c.h.load.begin()
 	batchNodeOf(b.c.node).KeepAliveAll(apihook.OmitLeases(b.c.context()), ids, func(i int, resp node.KeepAliveResponse, err error) {
 		resp.Leases = nil // another implementation of Node may list them anyway
 		items[i].renewal, items[i].err = resp, err
@@ -193,7 +193,7 @@ func (b *batch) renew() (shortest time.Duration) {
 			shortest, b.crowded = item.renewal.TTL, b.c.reserveConnection(item.keepAlive.SessionID)
 		}
 	}
-	b.c.h.load.endKeepAlive(began, shortest)
+	b.c.h.load.end(began, shortest)
 	return shortest
 }
 

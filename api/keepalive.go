@@ -31,9 +31,9 @@ func (c *call) keepAlive() (any, int, error) {
 		return nil, 0, err
 	}
 	id := c.r.PathValue("id")
-	began := c.h.load.beginKeepAlive()
+	began := c.h.load.begin()
 	ka, err := c.node.KeepAlive(apihook.OmitLeases(c.context()), id)
-	c.h.load.endKeepAlive(began, ka.TTL)
+	c.h.load.end(began, ka.TTL)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -9,17 +9,20 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/platform/runqueue"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 const (
-	// A node is short of CPU for its clients while keepAliveBacklog keep-alives are in progress and
-	// the last one took a tenth of its TTL, and at least slowKeepAlive. A burst has only the first
-	// sign, and a slow link only the second.
-	keepAliveBacklog = 64
-	slowKeepAlive    = 500 * time.Millisecond
+	// Requests are queueing while minBacklog of them are in progress and the last one took longer
+	// than slowRequest. A burst has only the first sign, and a slow link only the second.
+	minBacklog  = 32
+	slowRequest = 500 * time.Millisecond
+	// cpuRecovery is how long a node that was short of CPU admits no session. Clients retry until
+	// they find a gap, and one quick response does not show that there is room for them.
+	cpuRecovery = 3 * time.Second
 	// sessionRetryAfter is the header Retry-After of a session that is refused.
-	sessionRetryAfter = "2"
+	sessionRetryAfter = "5"
 	// overloadShownFor is how long status and metrics report an overload after a refusal.
 	overloadShownFor = time.Minute
 )
@@ -40,8 +43,9 @@ type clientLoad struct {
 	watches                         prometheus.Gauge
 	watchesDropped, sessionsRefused prometheus.Counter
 
-	keepAlives atomic.Int64 // in progress
-	slow       atomic.Bool  // the last one was confirmed, but slowly
+	backlog    atomic.Int64 // requests between begin and end
+	queueing   atomic.Bool
+	shortOfCPU atomic.Pointer[time.Time] // when requests last queued for this process's CPU
 	refusal    atomic.Pointer[sessionRefusal]
 }
 
@@ -77,18 +81,29 @@ func clientLoadOf(n Node, fallback prometheus.Registerer) *clientLoad {
 	return l
 }
 
-func (l *clientLoad) beginKeepAlive() time.Time {
-	l.keepAlives.Add(1)
+// begin counts a request that opens or renews a session.
+func (l *clientLoad) begin() time.Time {
+	l.backlog.Add(1)
 	return time.Now()
 }
 
-// endKeepAlive takes the result of beginKeepAlive. ttl is 0 if the keep-alive has failed.
-func (l *clientLoad) endKeepAlive(began time.Time, ttl time.Duration) {
-	if l.keepAlives.Add(-1) < keepAliveBacklog {
-		l.slow.Store(false)
-	} else if ttl > 0 {
-		l.slow.Store(time.Since(began) > max(slowKeepAlive, ttl/10))
+// end takes the result of begin. ttl is that of a keep-alive that was confirmed, or else 0. Any other
+// request can be slow for lack of a quorum or a fast disk, so it counts only if the process is short of CPU.
+func (l *clientLoad) end(began time.Time, ttl time.Duration) {
+	switch took := time.Since(began); {
+	case l.backlog.Add(-1) < minBacklog:
+		l.queueing.Store(false)
+	case took > slowRequest && runqueue.Long():
+		l.shortOfCPU.Store(new(time.Now()))
+	case ttl > 0:
+		l.queueing.Store(took > max(slowRequest, ttl/10))
 	}
+}
+
+// overloaded reports whether requests are queueing, or have just been.
+func (l *clientLoad) overloaded() bool {
+	at := l.shortOfCPU.Load()
+	return at != nil && time.Since(*at) < cpuRecovery || l.queueing.Load() && l.backlog.Load() >= minBacklog
 }
 
 // warning returns the status warning about an overload, or "".
@@ -108,8 +123,8 @@ func (c *call) reserveConnection(session string) bool {
 func (c *call) admitSession() error {
 	var reason string
 	switch {
-	case c.h.load.slow.Load():
-		reason = "keep-alives are queueing; give the nodes more CPU"
+	case c.h.load.overloaded():
+		reason = "requests are queueing; give the nodes more CPU"
 	case !c.h.conns.hasRoomForSession(c.r):
 		reason = fmt.Sprintf("existing sessions need its %d connections; raise --api-max-connections and ulimit -n, or give clients the addresses of more nodes", c.h.maxConnections)
 		c.w.Header().Set("Connection", "close")

@@ -41,7 +41,9 @@ func (c *call) openSession(req OpenSessionRequest) (any, int, error) {
 	if req.Instance {
 		op.InstanceId = "http:" + cmp.Or(req.Name, "session") + ":" + uuid.NewString()
 	}
+	began := c.h.load.begin()
 	res, err := c.propose(op)
+	c.h.load.end(began, 0)
 	if err != nil {
 		return nil, 0, err
 	}

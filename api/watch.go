@@ -56,7 +56,7 @@ func (c *call) watchWithinLimits(since uint64) (watchResponse, error) {
 	defer c.h.watches.release()
 	ctx, cancel := context.WithCancelCause(c.context())
 	defer cancel(nil)
-	if c.h.load.slow.Load() || !c.h.conns.markWatch(c.r, func() { cancel(errNoRoomForWatch) }) {
+	if c.h.load.overloaded() || !c.h.conns.markWatch(c.r, func() { cancel(errNoRoomForWatch) }) {
 		return watchResponse{}, errNoRoomForWatch
 	}
 	c.h.load.watches.Inc()

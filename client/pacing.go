@@ -29,6 +29,8 @@ func (p pacing) copyAfter() time.Duration {
 	d, least, asked := p.patience, p.patience, p.repeatAfter
 	if p.addresses == 1 { // a pool can choose its hung node several times in a row
 		least, asked = least/2, asked/2
+	} else if p.inFlight >= p.addresses { // thousands of last attempts would delay the earlier ones
+		least = max(least, min(asked/2, 3*least))
 	}
 	limit := max(p.left/2, least)
 	if p.stuck {
@@ -77,14 +79,21 @@ func (k *call) nextCopyIn(ctx context.Context) time.Duration {
 }
 
 // pauseAfterFailure returns the time until the attempt that follows a. Each address is tried once
-// between two pauses.
+// between two pauses. If the cluster is large or overloaded, only a keep-alive repeats such rounds,
+// and other calls continue with one attempt at a time.
 func (k *call) pauseAfterFailure(ctx context.Context, a *attempt) time.Duration {
 	k.retryAfter = max(k.retryAfter, apiclient.RetryAfter(a.err))
-	if k.failures++; k.failures%len(k.c.nodes) != 0 {
+	k.failures++
+	p := k.pacing(ctx)
+	sparing := k.req.left == nil && k.failures > p.addresses && p.repeatAfter+k.retryAfter > 0
+	if k.failures%p.addresses != 0 && !sparing {
 		return 0
 	}
-	p := k.pacing(ctx)
-	pause := p.retryIn(max(k.backoff.Next(a.began), k.retryAfter))
+	pause := k.backoff.Next(a.began)
+	if sparing {
+		pause += p.repeatAfter
+	}
+	pause = p.retryIn(max(pause, k.retryAfter))
 	if k.req.left == nil && k.retryAfter < p.left { // a keep-alive needs time for more than one attempt
 		pause = max(pause, k.retryAfter)
 	}

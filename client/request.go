@@ -151,7 +151,7 @@ func (k *call) run(ctx context.Context) *attempt {
 			}
 			switch outcome := outcomeOf(a.err); {
 			case a.partial && codeOf(a.err) == "wait_timeout":
-				k.failed, k.backoff = false, apiclient.Backoff{}
+				k.failed, k.failures, k.backoff = false, 0, apiclient.Backoff{}
 				continue
 			case outcome == final:
 				if a.node != first { // otherwise it could undo a move by avoidCrowding
@@ -333,6 +333,9 @@ func (k *call) send(ctx context.Context, a *attempt, req apiclient.Request, wait
 	}
 	timeout = min(wait+min(timeout, maxRequestTime), maxRequestTime)
 	limit := timeout + responseGrace
+	if k.req.timed { // after a stall, the oldest attempt is the first to get a response
+		limit += time.Duration(k.c.repeatAfter.Load())
+	}
 	if a.overdue {
 		limit = min(limit, k.c.cfg.Timeout)
 	}
