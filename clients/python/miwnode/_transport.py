@@ -147,6 +147,7 @@ class _Call:
         self._first = order[0]
         self._left = request.left or (lambda: deadline - now())
         self._backoff: dict[Node, Backoff] = defaultdict(Backoff)
+        self._failures = 0
         self._hedge_at = 0.0
         self._open: dict[Exchange, _Attempt] = {}
         self._silent: set[Node] = set()  # no result since their last attempt
@@ -193,8 +194,9 @@ class _Call:
         if not attempt.wait and (
                 not failed or took > self._request.hedge_after):
             self._transport.latency = took
-        if any(a.sent < attempt.sent and not a.wait
-               for a in self._open.values()):
+        if not failed and took < self._request.hedge_after and any(
+                a.sent < attempt.sent and not a.wait
+                for a in self._open.values()):
             self._transport.overtaken_at = now()
 
     def _prefer(self, node: Node) -> None:
@@ -242,7 +244,10 @@ class _Call:
         pause = factor * least
         if transport.is_pool and self._request.left:
             # It can choose its hung node several times in a row.
-            least, asked = least / 2, asked / 2
+            least, asked, left = least / 2, asked / 2, left * 2 / 3
+        elif factor > 1 and not transport.is_pool:
+            # In a large cluster, one last attempt must do.
+            least = max(least, min(asked, left - least / 4))
         if not self._pool_hangs():
             pause = max(pause, asked)
         elif self._request.left:
@@ -333,11 +338,30 @@ class _Call:
             self._prefer(node)
             raise error
         self._error = error
-        self._hedge_at = 0.0
+        self._pause_after(node, attempt, error._retry_after)
+
+    def _pause_after(
+        self, node: Node, attempt: _Attempt, retry_after: float,
+    ) -> None:
+        """Delay the next attempt at a node that has failed.
+
+        If the cluster is large or overloaded, only a keep-alive repeats rounds
+        of all addresses. Other calls continue with one attempt at a time.
+        """
+        asked, keep_alive = self._transport.repeat_after, self._request.left
+        # A large cluster's pauses are long, and one node of a pool may fail.
+        self._failures += 1
+        if keep_alive and asked and self._transport.is_pool and (
+                self._failures % 2):
+            self._due[node] = self._hedge_at = 0.0
+            return
+        sparing = (
+            not keep_alive and node in self._backoff and asked + retry_after)
+        pause = self._backoff[node].next(attempt.sent)
         pause = shorten(
-            max(self._backoff[node].next(attempt.sent), error._retry_after,
-                self._transport.repeat_after / 2),
+            max(pause + asked if sparing else pause, retry_after, asked / 2),
             self._left(), min(MIN_PAUSE, self._request.hedge_after))
-        if not self._request.left:  # only a keep-alive may come earlier
-            pause = max(pause, error._retry_after)
+        if not keep_alive and retry_after < self._left():
+            pause = max(pause, retry_after)
         self._due[node] = now() + jitter(pause)
+        self._hedge_at = self._due[node] if sparing else 0.0

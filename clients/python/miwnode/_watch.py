@@ -20,7 +20,7 @@ from ._transport import Transport
 _MAX_WAIT = 20.0  # proxies cut a silent request
 _RESPONSE_GRACE = 4.0
 _INTERVAL = 0.02  # the changes within it share one keep-alive
-# The first and the longest pause after a failure at every address.
+# The first and the longest pause after a drop, or a failure at every address.
 _MIN_BACKOFF, _MAX_BACKOFF = 1.0, 60.0
 
 
@@ -77,7 +77,6 @@ class Watch:
             while not (
                     self._stopped.wait(pause)
                     or self._transport.origin.forked):
-                began = now()
                 try:
                     pause = self._watch(nodes[0], path)
                     failures, backoff = 0, _MIN_BACKOFF
@@ -85,12 +84,12 @@ class Watch:
                     log(DEBUG, "watch ended: %s", type(e).__name__)
                     nodes[0].close_idle()
                     nodes.append(nodes.pop(0))
-                    if now() - began > _MAX_WAIT / 4:
-                        failures, backoff = 0, _MIN_BACKOFF
                     pause, failures = jitter(MIN_PAUSE), failures + 1
-                    if (failures % len(nodes) == 0
+                    if (failures % len(nodes) == 0 or e._retry_after
                             or now() < self._transport.late_until):
-                        pause = jitter(max(backoff, e._retry_after))
+                        backoff = max(backoff, e._retry_after,
+                                      2 * self._transport.repeat_after)
+                        pause = jitter(backoff)
                         backoff = min(2 * backoff, _MAX_BACKOFF)
         finally:
             nodes[0].close()
