@@ -61,7 +61,7 @@ func clientLoadOf(n Node, fallback prometheus.Registerer) *clientLoad {
 	l := &clientLoad{
 		Collector:       metrics,
 		watches:         prometheus.NewGauge(prometheus.GaugeOpts{Name: "miw_api_watches", Help: "Client sessions that wait for a notification from this node."}),
-		watchesDropped:  prometheus.NewCounter(prometheus.CounterOpts{Name: "miw_api_watches_dropped_total", Help: "Watches that were refused or ended for lack of connections."}),
+		watchesDropped:  prometheus.NewCounter(prometheus.CounterOpts{Name: "miw_api_watches_dropped_total", Help: "Watches that were refused or ended for lack of connections or CPU."}),
 		sessionsRefused: prometheus.NewCounter(prometheus.CounterOpts{Name: "miw_api_sessions_refused_total", Help: "Requests for a new session that were refused to protect the existing ones."}),
 	}
 	overloaded := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "miw_api_overloaded", Help: "1 if the node has refused a new session in the last minute."}, func() float64 {

@@ -63,7 +63,10 @@
 // group and renew every 2s, and a majority confirms each renewal. etcd has no groups: each of its
 // clients attaches a fixed share of as many keys to its session, watches nothing, and does not
 // replace a lost session. It connects to all three servers and renews about every 3.5s, and the
-// leader alone confirms that. CPU and memory are totals of the three servers. A lease counts as
+// leader alone confirms that. miwnode's clients align their renewals by the wall clock, which saves
+// the servers less if their clocks differ.
+//
+// In those cases, CPU and memory are totals of the three servers. A lease counts as
 // lost if its workload stopped for any reason. A case waits at most a minute for a recovery and
 // then reports the workloads that are down. It fails if two clients run a workload at once, or if
 // this process runs out of file descriptors: allow five for each client.

@@ -53,5 +53,10 @@ func (s *Session) sendKeepAlive(known uint64, req request, resp *keepAliveRespon
 		*resp = k.result.Body.keepAliveResponse
 		return k.sent, k.result.err()
 	}
+	lateAfter := max(s.c.patience(), min(time.Duration(s.c.repeatAfter.Load()), req.left()/2))
+	if k != nil {
+		lateAfter -= time.Since(k.queued)
+	}
+	defer s.c.suspendWatchesAfter(lateAfter)()
 	return s.c.do(s.ctx, req, resp)
 }

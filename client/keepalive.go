@@ -128,8 +128,6 @@ func (s *Session) keepAlive(req request) (ka keepAliveResult) {
 	s.grants, s.renewing = 0, true
 	req.leasesRevision = strconv.FormatUint(known, 10)
 	s.c.mu.Unlock()
-	lateAfter := max(s.c.patience(), min(time.Duration(s.c.repeatAfter.Load()), req.left()/2))
-	defer s.c.suspendWatchesAfter(lateAfter)()
 	ka.sent, ka.err = s.sendKeepAlive(known, req, &ka.resp)
 	if since := ka.resp.Since; ka.err == nil && (since != 0 && since != known || ka.resp.Unchanged && ka.resp.LeasesRevision != known) {
 		ka.err = errors.New("the response to a keep-alive refers to another list of leases than the request")

@@ -26,13 +26,12 @@ type pacing struct {
 
 // copyAfter returns how long the attempts in flight may be silent before another is sent.
 func (p pacing) copyAfter() time.Duration {
-	d, least, asked := p.patience, p.patience, p.repeatAfter
+	d, asked, limit := p.patience, p.repeatAfter, max(p.left/2, p.patience)
 	if p.addresses == 1 { // a pool can choose its hung node several times in a row
-		least, asked = least/2, asked/2
-	} else if p.inFlight >= p.addresses { // thousands of last attempts would delay the earlier ones
-		least = max(least, min(asked/2, 3*least))
+		asked, limit = asked/2, max(p.left/3, p.patience/2)
+	} else if p.inFlight >= p.addresses { // in a large cluster, one last attempt must do
+		limit = max(limit, min(asked, p.left-p.patience/4))
 	}
-	limit := max(p.left/2, least)
 	if p.stuck {
 		asked, limit = 0, limit/2
 	} else if p.inFlight >= p.addresses {
@@ -86,7 +85,11 @@ func (k *call) pauseAfterFailure(ctx context.Context, a *attempt) time.Duration 
 	k.failures++
 	p := k.pacing(ctx)
 	sparing := k.req.left == nil && k.failures > p.addresses && p.repeatAfter+k.retryAfter > 0
-	if k.failures%p.addresses != 0 && !sparing {
+	round := p.addresses
+	if k.req.left != nil && p.repeatAfter > 0 { // the pauses are long, and a pool may have one node that fails
+		round = max(round, 2)
+	}
+	if k.failures%round != 0 && !sparing {
 		return 0
 	}
 	pause := k.backoff.Next(a.began)

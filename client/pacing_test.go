@@ -123,6 +123,18 @@ func TestPacing_SlowClusterGetsNoCopies(t *testing.T) {
 	})
 }
 
+// wantSurvival ends an outage shortly before the work under l has to stop.
+func (p *process) wantSurvival(l *Lease, outage fault) {
+	p.cluster.t.Helper()
+	<-l.Renewed()
+	<-l.Renewed()
+	p.inject(outage)
+	time.Sleep(l.Remaining() - stopBudget(p.cfg.TTL) - p.patience() - 30*time.Millisecond)
+	p.inject(nil)
+	time.Sleep(time.Second)
+	must(p.cluster.t, context.Cause(l.Context()))
+}
+
 // Whatever the backoff has grown to, an attempt follows an outage that ends just in time.
 func TestPacing_LeaseSurvivesUntilItsDeadline(t *testing.T) {
 	inEachOutage(t, func(t *testing.T, client func(Config) *process, outage fault) {
@@ -130,13 +142,7 @@ func TestPacing_LeaseSurvivesUntilItsDeadline(t *testing.T) {
 			p := client(Config{TTL: ttl})
 			l := p.take("k")
 			for range 4 {
-				<-l.Renewed()
-				<-l.Renewed()
-				p.inject(outage)
-				time.Sleep(l.Remaining() - stopBudget(ttl) - p.patience() - 30*time.Millisecond)
-				p.inject(nil)
-				time.Sleep(time.Second)
-				must(t, context.Cause(l.Context()))
+				p.wantSurvival(l, outage)
 			}
 			must(t, l.Release(t.Context()))
 		}
@@ -232,6 +238,10 @@ func TestPacing_ManySessions(t *testing.T) {
 		p.inject(delayResponses("/keepalive", 1900*time.Millisecond, "/keepalive", &keepAlives))
 		<-l.Renewed()
 		equal(t, "requests for a slow keep-alive", keepAlives.Load(), 1)
+		p.inject(nil)
+		for _, outage := range []fault{hang, refuse} {
+			p.wantSurvival(l, outage)
+		}
 
 		for _, p := range []*process{p, c.pooled(Config{}), c.client(Config{TTL: minTTL}), c.pooled(Config{TTL: minTTL})} {
 			l := p.take("hung")

@@ -51,10 +51,8 @@ func (s *Session) watchLoop(pause time.Duration) {
 		began := time.Now()
 		err := s.watch(nodes[node])
 		pause = watchInterval - time.Since(began)
-		if err == nil || time.Since(began) > maxRequestWait/4 {
-			failures, backoff = 0, minWatchPause
-		}
 		if err == nil {
+			failures, backoff = 0, minWatchPause
 			continue
 		}
 		node = (node + 1) % len(nodes)
