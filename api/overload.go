@@ -87,13 +87,18 @@ func (l *clientLoad) begin() time.Time {
 	return time.Now()
 }
 
-// end takes the result of begin. ttl is that of a keep-alive that was confirmed, or else 0. Any other
-// request can be slow for lack of a quorum or a fast disk, so it counts only if the process is short of CPU.
+// end takes the result of begin. ttl is that of a keep-alive that was confirmed, or else 0.
 func (l *clientLoad) end(began time.Time, ttl time.Duration) {
-	switch took := time.Since(began); {
+	l.record(time.Since(began), ttl, runqueue.Long())
+}
+
+// record ends a request. One without a ttl can be slow for lack of a quorum or a fast disk, so it counts
+// only if the process is short of CPU.
+func (l *clientLoad) record(took, ttl time.Duration, shortOfCPU bool) {
+	switch {
 	case l.backlog.Add(-1) < minBacklog:
 		l.queueing.Store(false)
-	case took > slowRequest && runqueue.Long():
+	case took > slowRequest && shortOfCPU:
 		l.shortOfCPU.Store(new(time.Now()))
 	case ttl > 0:
 		l.queueing.Store(took > max(slowRequest, ttl/10))
