@@ -106,6 +106,7 @@ tests:
       - {series: 'miw_api_overloaded{job="a", instance="1"}', values: 0x3 1x2}
       - {series: 'miw_api_overloaded{job="a", instance="2"}', values: 1x6}
     promql_expr_test:
+      - {eval_time: 4m, expr: *firing, exp_samples: []}
       - eval_time: 6m
         expr: *firing
         exp_samples:
