@@ -120,6 +120,7 @@ func TestOpenAPIMatchesLiveNode(t *testing.T) {
 	token := c.call(200, "POST", "/v1/leases/acquire", acquire, session, "first")["token"]
 	c.call(409, "POST", "/v1/leases/acquire", acquire, session, "second")
 	c.call(200, "POST", "/v1/sessions/"+text(session)+"/keepalive", "")
+	c.call(200, "GET", "/v1/sessions/"+text(session)+"/watch?since=1&timeout=1ms", "")
 	c.call(200, "POST", "/v1/jobs/record", `{"key": "k", "token": %s}`, token)
 	c.call(200, "POST", "/v1/leases/stuck", `{"key": "k", "session_id": %s, "token": %s, "detail": "stack"}`, session, token)
 	c.call(200, "POST", "/v1/leases/release", `{"key": "k", "session_id": %s, "token": %s}`, session, token)
