@@ -27,8 +27,8 @@ const (
 	overloadShownFor = time.Minute
 )
 
-// repeatAfter returns KeptAlive.RepeatAfter. If the nodes stall, it holds the copies of all clients
-// together to about a thousand a second. A few hundred clients stay below that by themselves.
+// repeatAfter returns KeptAlive.RepeatAfter. While the nodes stall, it limits the repeated requests of
+// all clients to about a thousand a second. Up to 500 clients need no such limit.
 func repeatAfter(sessions int) Duration {
 	if sessions <= 500 {
 		return 0
@@ -92,8 +92,8 @@ func (l *clientLoad) end(began time.Time, ttl time.Duration) {
 	l.record(time.Since(began), ttl, runqueue.Long())
 }
 
-// record ends a request. One without a ttl can be slow for lack of a quorum or a fast disk, so it counts
-// only if the process is short of CPU.
+// record ends a request. If ttl is 0, a lost quorum or a slow disk may have delayed it, so it indicates
+// an overload only if the process is short of CPU.
 func (l *clientLoad) record(took, ttl time.Duration, shortOfCPU bool) {
 	switch {
 	case l.backlog.Add(-1) < minBacklog:

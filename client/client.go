@@ -25,7 +25,7 @@ const maxReleases = 32
 type Client struct {
 	cfg         Config
 	nodes       []*apiclient.Client
-	preferred   atomic.Int64                // index of the node that responded last
+	preferred   atomic.Int64                // index of the node that a request tries first
 	overtaken   atomic.Pointer[time.Time]   // when a request last overtook an earlier copy to the same address
 	latency     atomic.Int64                // of the last attempt that got a response or failed slowly
 	repeatAfter atomic.Int64                // of the last keep-alive response

@@ -29,7 +29,7 @@ func (p pacing) copyAfter() time.Duration {
 	d, asked, limit := p.patience, p.repeatAfter, max(p.left/2, p.patience)
 	if p.addresses == 1 { // a pool can choose its hung node several times in a row
 		asked, limit = asked/2, max(p.left/3, p.patience/2)
-	} else if p.inFlight >= p.addresses { // in a large cluster, one last attempt must do
+	} else if p.inFlight >= p.addresses { // a large cluster gets only one more attempt, just before the deadline
 		limit = max(limit, min(asked, p.left-p.patience/4))
 	}
 	if p.stuck {

@@ -15,7 +15,7 @@ import (
 const (
 	// A watch takes a connection, so only this many of a client's sessions have one.
 	maxMemberWatches, maxLeaseWatches = 64, 4
-	// leaseWatchDelay spares a session that holds a lease only briefly the connection for a watch.
+	// leaseWatchDelay delays the first watch, so that a short-lived session opens no second connection.
 	leaseWatchDelay = 100 * time.Millisecond
 	// watchInterval is the least time between two watches of a session. Changes within it share
 	// one keep-alive.
