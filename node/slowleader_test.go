@@ -209,7 +209,8 @@ func TestSlowLeader_SkipsAStoppingVoter(t *testing.T) {
 			<-started
 			stopped := make(chan error, 1)
 			go func() { stopped <- c.Stop(stopping) }()
-			slowFirst(1, 200*time.Millisecond, 0).ramp(c, leader, 3*time.Second)
+			// With a longer delay, a heartbeat can time out first, and any voter can win that election.
+			slowFirst(1, 150*time.Millisecond, 0).ramp(c, leader, 3*time.Second)
 			must(t, <-stopped)
 			if s := other.Status(); s.Role != node.RoleLeader || s.Term != term+1 {
 				t.Errorf("the remaining follower has role %s after %d elections, want leader after 1", s.Role, s.Term-term)
