@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// maxBatches limits the batches in flight. The next one fills meanwhile.
+	// maxBatches limits the batches in flight, apart from those older than batchTimeout. The next one fills meanwhile.
 	maxBatches = 2
 	// maxYields limits how often a sender lets other goroutines run before it sends.
 	maxYields = 4
@@ -107,12 +107,45 @@ func (b *batcher) sendLoop() {
 		if len(calls) == 0 {
 			return
 		}
-		node := int(b.c.preferred.Load())
-		b.finish(node, b.c.sendBatch(node, calls))
-		for _, k := range calls {
-			close(k.done)
+		usual, timeout := b.c.batchTimeout(), patienceOf(calls)
+		if timeout <= usual {
+			b.send(calls, usual, b.freeSlot)
+			continue
+		}
+		// The queued calls may have less time, so a longer batch keeps its slot no longer than usual.
+		freeSlot := sync.OnceFunc(b.freeSlot)
+		go b.send(calls, timeout, freeSlot)
+		select {
+		case <-calls[len(calls)-1].done:
+		case <-time.After(usual):
+			freeSlot()
 		}
 	}
+}
+
+// patienceOf returns how much longer all the calls are prepared to wait for a response.
+func patienceOf(calls []*batchCall) time.Duration {
+	now, least := time.Now(), maxRequestTime
+	for _, k := range calls {
+		least = min(least, k.item.patience-now.Sub(k.queued))
+	}
+	return least
+}
+
+// send sends a batch to the preferred node, and then wakes its callers.
+func (b *batcher) send(calls []*batchCall, timeout time.Duration, freeSlot func()) {
+	node := int(b.c.preferred.Load())
+	b.finish(node, b.c.sendBatch(node, calls, timeout))
+	freeSlot()
+	for _, k := range calls {
+		close(k.done)
+	}
+}
+
+func (b *batcher) freeSlot() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.inFlight--
 }
 
 // gather lets the callers that are ready to run, such as those of the previous batch, join the
@@ -156,7 +189,6 @@ func (b *batcher) next() []*batchCall {
 func (b *batcher) finish(node int, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.inFlight--
 	if err == nil {
 		b.slowPause = 0
 		return

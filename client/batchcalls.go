@@ -29,7 +29,7 @@ func (s *Session) sendAcquire(ctx context.Context, a *acquisition, body acquireR
 
 // sendRelease releases a grant.
 func (c *Client) sendRelease(ctx context.Context, body releaseRequest, retry func(error) bool) error {
-	k := c.batches.join(ctx, &c.batches.writes, batchItem{Release: &body})
+	k := c.batches.join(ctx, &c.batches.writes, batchItem{Release: &body, patience: c.batchPatience(ctx, nil)})
 	defer c.batches.writes.leave()
 	if k.wait() {
 		return k.result.err()
@@ -47,7 +47,8 @@ func (c *Client) sendRelease(ctx context.Context, body releaseRequest, retry fun
 // sendKeepAlive renews a session. It returns when the successful attempt was sent.
 func (s *Session) sendKeepAlive(known uint64, req request, resp *keepAliveResponse) (sent time.Duration, err error) {
 	b := &s.c.batches
-	k := b.join(s.ctx, &b.keepAlives, batchItem{KeepAlive: &batchKeepAlive{SessionID: s.id, LeasesSince: known}})
+	item := batchItem{KeepAlive: &batchKeepAlive{SessionID: s.id, LeasesSince: known}, patience: s.c.batchPatience(s.ctx, req.left)}
+	k := b.join(s.ctx, &b.keepAlives, item)
 	defer b.keepAlives.leave()
 	if k.wait() {
 		*resp = k.result.Body.keepAliveResponse

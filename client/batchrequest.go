@@ -21,11 +21,13 @@ type batchRequest struct {
 	Items []batchItem `json:"items"`
 }
 
-// batchItem has exactly one of its fields.
+// batchItem has exactly one of its exported fields.
 type batchItem struct {
 	Acquire   *acquireRequest `json:"acquire,omitempty"`
 	Release   *releaseRequest `json:"release,omitempty"`
 	KeepAlive *batchKeepAlive `json:"keepalive,omitempty"`
+
+	patience time.Duration // extends batchTimeout, if all items of a batch have more
 }
 
 type batchKeepAlive struct {
@@ -84,16 +86,16 @@ func (c *Client) batchTimeout() time.Duration {
 }
 
 // sendBatch makes one request, and gives each call its result if that is final.
-func (c *Client) sendBatch(node int, calls []*batchCall) error {
+func (c *Client) sendBatch(node int, calls []*batchCall, timeout time.Duration) error {
 	items := make([]batchItem, len(calls))
 	for i, k := range calls {
 		items[i] = k.item
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, c.batchTimeout())
+	ctx, cancel := context.WithTimeout(c.ctx, timeout)
 	defer cancel()
 	req := apiclient.Request{
 		Method: "POST", Path: "/v1/batch", Body: batchRequest{items}, Token: *c.token.Load(),
-		Query: url.Values{"timeout": {(2 * c.batchTimeout()).String()}},
+		Query: url.Values{"timeout": {(2 * timeout).String()}},
 	}
 	resp := batchResponse{Results: make([]batchResult, 0, len(calls))}
 	sent := c.now()

@@ -56,13 +56,25 @@ func (c *Client) requestsGetStuck() bool {
 	return at != nil && time.Since(*at) < continueAfter
 }
 
-func (k *call) pacing(ctx context.Context) pacing {
-	p := pacing{
-		patience: k.c.patience(), latency: time.Duration(k.c.latency.Load()), repeatAfter: time.Duration(k.c.repeatAfter.Load()),
-		left: maxWait, addresses: len(k.c.nodes), inFlight: len(k.busy), stuck: k.c.requestsGetStuck(),
+func (k *call) pacing(ctx context.Context) pacing { return k.c.pacing(ctx, k.req.left, len(k.busy)) }
+
+// batchPatience returns batchItem.patience. In a large cluster, a request waits as long for its batch
+// as for an attempt of its own, because after a timeout each item needs a new connection.
+func (c *Client) batchPatience(ctx context.Context, left func() time.Duration) time.Duration {
+	if c.repeatAfter.Load() == 0 {
+		return 0
 	}
-	if k.req.left != nil {
-		p.left = k.req.left()
+	return min(c.pacing(ctx, left, 1).copyAfter(), c.cfg.Timeout/2)
+}
+
+// pacing takes the deadline from left or, if that is nil, from ctx.
+func (c *Client) pacing(ctx context.Context, left func() time.Duration, inFlight int) pacing {
+	p := pacing{
+		patience: c.patience(), latency: time.Duration(c.latency.Load()), repeatAfter: time.Duration(c.repeatAfter.Load()),
+		left: maxWait, addresses: len(c.nodes), inFlight: inFlight, stuck: c.requestsGetStuck(),
+	}
+	if left != nil {
+		p.left = left()
 	} else if end, ok := ctx.Deadline(); ok {
 		p.left = time.Until(end)
 	}

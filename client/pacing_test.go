@@ -220,17 +220,22 @@ func TestCrowdedNode(t *testing.T) {
 	})
 }
 
+// addSessions gives the cluster 3,000 more sessions for a minute.
+func (c *cluster) addSessions() {
+	var wg sync.WaitGroup
+	for range 100 {
+		wg.Go(func() {
+			for range 30 {
+				c.call("POST", "/v1/sessions", `{"ttl":"60s"}`, nil)
+			}
+		})
+	}
+	wg.Wait()
+}
+
 func TestPacing_ManySessions(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
-		var wg sync.WaitGroup
-		for range 100 {
-			wg.Go(func() {
-				for range 30 {
-					c.call("POST", "/v1/sessions", `{"ttl":"60s"}`, nil)
-				}
-			})
-		}
-		wg.Wait()
+		c.addSessions()
 		p := c.client(Config{})
 		l := p.take("k")
 		<-l.Renewed()
@@ -248,6 +253,43 @@ func TestPacing_ManySessions(t *testing.T) {
 			<-l.Renewed()
 			p.inject(when(first(2, "/keepalive"), hang))
 			time.Sleep(p.cfg.TTL)
+			must(t, context.Cause(l.Context()))
+			must(t, l.Release(t.Context()))
+		}
+	})
+}
+
+func TestPacing_BatchesAmongManySessions(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		c.addSessions()
+		p := c.client(Config{}).alwaysBatch()
+		l, released := p.take("k"), p.take("released")
+		<-l.Renewed()
+		p.inject(func(node int, r *http.Request, serve func(*http.Request) *http.Response) (*http.Response, error) {
+			if isBatch(node, r) {
+				time.Sleep(1900 * time.Millisecond)
+			} else if r.Method == "POST" {
+				t.Errorf("%s follows a slow batch", r.URL.Path)
+			}
+			return serve(r), r.Context().Err()
+		})
+		must(t, released.Release(t.Context()))
+		<-l.Renewed()
+		p.inject(nil)
+		p.wantSurvival(l, hang)
+
+		for _, p := range []*process{c.client(Config{}), c.pooled(Config{}), c.client(Config{TTL: minTTL}), c.pooled(Config{TTL: minTTL})} {
+			l := p.alwaysBatch().take("hung")
+			others := []*Lease{p.take("a"), p.take("b"), p.take("c")}
+			<-l.Renewed()
+			p.inject(when(isBatch, hang))
+			var wg sync.WaitGroup
+			for _, other := range others { // their batches can outlast the TTL
+				wg.Go(func() { equal(t, "release", other.Release(t.Context()), nil) })
+				time.Sleep(time.Millisecond)
+			}
+			time.Sleep(p.cfg.TTL)
+			wg.Wait()
 			must(t, context.Cause(l.Context()))
 			must(t, l.Release(t.Context()))
 		}
