@@ -137,6 +137,9 @@ func TestOverload_QueueingKeepAlives(t *testing.T) {
 				time.Sleep(3 * time.Second / time.Duration(load.keepAlives))
 			}
 			expect(t, h, open, load.status, "")
+			if load.status == 429 {
+				expect(t, h, "GET /v1/sessions/"+id[:32]+"/watch?since=1", 429, "more CPU")
+			}
 			wg.Wait()
 			expect(t, h, open, 201, "")
 		}

@@ -21,6 +21,7 @@ const (
 
 var (
 	errNoRoomForWatch = fsm.Errorf(fsm.CodeOverloaded, "the node has no room for this watch: use another node, rely on keep-alives, or raise --api-max-connections and ulimit -n")
+	errNoCPUForWatch  = fsm.Errorf(fsm.CodeOverloaded, "the node serves no new watch while requests are queueing: rely on keep-alives, or give the nodes more CPU")
 	errWatchClosing   = fsm.Errorf(fsm.CodeClosing, "the node is shutting down: use another node")
 )
 
@@ -56,7 +57,10 @@ func (c *call) watchWithinLimits(since uint64) (watchResponse, error) {
 	defer c.h.watches.release()
 	ctx, cancel := context.WithCancelCause(c.context())
 	defer cancel(nil)
-	if c.h.load.overloaded() || !c.h.conns.markWatch(c.r, func() { cancel(errNoRoomForWatch) }) {
+	if c.h.load.overloaded() {
+		return watchResponse{}, errNoCPUForWatch
+	}
+	if !c.h.conns.markWatch(c.r, func() { cancel(errNoRoomForWatch) }) {
 		return watchResponse{}, errNoRoomForWatch
 	}
 	c.h.load.watches.Inc()
