@@ -284,13 +284,20 @@ func TestPacing_BatchesAmongManySessions(t *testing.T) {
 			<-l.Renewed()
 			p.inject(when(isBatch, hang))
 			var wg sync.WaitGroup
-			for _, other := range others { // their batches can outlast the TTL
+			for _, other := range others { // their batches take all slots
 				wg.Go(func() { equal(t, "release", other.Release(t.Context()), nil) })
 				time.Sleep(time.Millisecond)
+			}
+			began := time.Now()
+			next := p.take("next", Try())
+			if time.Since(began) > 3*p.patience() {
+				t.Errorf("an acquire waited %v behind the releases", time.Since(began))
 			}
 			time.Sleep(p.cfg.TTL)
 			wg.Wait()
 			must(t, context.Cause(l.Context()))
+			p.inject(nil)
+			must(t, next.Release(t.Context()))
 			must(t, l.Release(t.Context()))
 		}
 	})
