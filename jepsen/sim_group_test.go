@@ -103,7 +103,7 @@ func (s *simCluster) runGroup(sn *simNode, p *simProcess, cfg *groupConfig) {
 		c.Stuck.Exit = func(int) { s.exit(sn, p, "a workload of the group") }
 		c.Logger = s.c.Config(sn.index).Logger
 		if cfg.prepares {
-			c.Prepare, c.PrepareTimeout = preparing(uint64(s.cfg.seed)), 3*time.Second
+			c.Prepare, c.PrepareTimeout = preparing(uint64(s.cfg.seed), s.calm.Load), 3*time.Second
 		}
 	})
 	if err != nil {
@@ -119,8 +119,8 @@ func (s *simCluster) runGroup(sn *simNode, p *simProcess, cfg *groupConfig) {
 	s.wg.Go(func() { s.leaveAndRejoin(ctx, sn, rng, co.Run) })
 }
 
-// preparing is a Prepare that takes up to a second, and fails one time in ten.
-func preparing(seed uint64) func(context.Context, coord.Workload) error {
+// preparing is a Prepare that takes up to a second, and fails one time in ten until the faults are healed.
+func preparing(seed uint64, calm func() bool) func(context.Context, coord.Workload) error {
 	var calls atomic.Uint64
 	return func(ctx context.Context, _ coord.Workload) error {
 		rng := rand.New(rand.NewPCG(seed, calls.Add(1)))
@@ -131,7 +131,7 @@ func preparing(seed uint64) func(context.Context, coord.Workload) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		if rng.IntN(10) == 0 {
+		if rng.IntN(10) == 0 && !calm() {
 			return fmt.Errorf("injected prepare failure")
 		}
 		return nil
