@@ -112,7 +112,7 @@ func (b *batcher) sendLoop() {
 			b.send(calls, usual, b.freeSlot)
 			continue
 		}
-		// The queued calls may have less time, so a longer batch keeps its slot no longer than usual.
+		// Free the slot after the usual timeout, so that urgent calls do not queue behind this batch.
 		freeSlot := sync.OnceFunc(b.freeSlot)
 		go b.send(calls, timeout, freeSlot)
 		select {

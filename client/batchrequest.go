@@ -27,7 +27,9 @@ type batchItem struct {
 	Release   *releaseRequest `json:"release,omitempty"`
 	KeepAlive *batchKeepAlive `json:"keepalive,omitempty"`
 
-	patience time.Duration // extends batchTimeout, if all items of a batch have more
+	// patience is how long the caller can wait. A batch times out after the shortest patience of
+	// its items, but not before batchTimeout.
+	patience time.Duration
 }
 
 type batchKeepAlive struct {
@@ -80,7 +82,7 @@ func (r *batchResult) err() error {
 	return &Error{Code: e.Code, Message: e.Message, response: &e}
 }
 
-// batchTimeout limits a batch, and a keep-alive's wait for one.
+// batchTimeout returns the usual timeout of a batch. It also limits a keep-alive's time in the queue.
 func (c *Client) batchTimeout() time.Duration {
 	return min(c.patience(), c.cfg.Timeout/2)
 }
