@@ -27,6 +27,8 @@ const (
 	DoneReserve        = 13 // a node can mark work as done in a full state
 	Classes            = 13 // locks do not evict the history and events of other work
 	CompatiblePlans    = 14 // added members and added or removed workloads leave a plan valid
+	WorkerSettings     = 14 // a reload changes the settings of a worker
+	SingletonPause     = 14 // pausing a singleton
 )
 
 // A node behaves as follows if it supports the version, even if its cluster is still below it.
