@@ -215,6 +215,11 @@ func Needs(op Op) uint32 {
 			return stateversion.Stall
 		}
 		return stateversion.Workers
+	case *ReloadWorker:
+		if op.GetSettings() != nil {
+			return stateversion.WorkerSettings
+		}
+		return stateversion.Workers
 	case *RecordRuns:
 		return stateversion.RunTimes
 	case *DefineSchedule, *ClaimSchedule, *TriggerSchedule, *DeleteSchedule:
@@ -231,7 +236,7 @@ func Needs(op Op) uint32 {
 	case *PutCatalog, *PutGroup, *LeaveGroup, *PlanGroup, *MoveWorkload, *SetPin, *SetPause, *Prepared, *ForgetFailure, *RecordOverlap, *RecordStuck:
 		return stateversion.Groups
 	case *DeleteGroup, *RecordSleep,
-		*StartWorker, *StopWorker, *ReloadWorker, *DeleteWorker, *SetWorkerTags, *BeginLoad, *FinishLoad, *FinishRun:
+		*StartWorker, *StopWorker, *DeleteWorker, *SetWorkerTags, *BeginLoad, *FinishLoad, *FinishRun:
 		return stateversion.Workers
 	}
 	return Version + 1

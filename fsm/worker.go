@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"iter"
-	"slices"
 	"time"
 )
 
@@ -75,6 +74,8 @@ type Worker struct {
 	Restart string  // RestartOnFailure, RestartAlways, RestartNever
 	// StallTimeout is how long a run may go without a heartbeat; 0 = no limit.
 	StallTimeout time.Duration
+	// NextSettings take effect when Next is loaded; nil = no change.
+	NextSettings *WorkerSettings
 
 	State          WorkerState
 	StartRequested bool         // start once loaded; set only in loading and load_failed
@@ -128,11 +129,8 @@ func (w *Worker) size() int {
 	if w == nil {
 		return 0
 	}
-	n := len(w.ID) + len(w.Name) + len(w.Config) + 256
-	for _, a := range w.Args {
-		n += len(a)
-	}
-	for _, l := range slices.Concat(w.Env, w.Tags) {
+	n := len(w.ID) + len(w.Name) + w.settings().size() + w.NextSettings.size() + 256
+	for _, l := range w.Tags {
 		n += len(l.Key) + len(l.Value)
 	}
 	for i := range w.History {

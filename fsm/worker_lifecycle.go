@@ -5,6 +5,8 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 )
 
 // This file implements the state transitions of a worker: loading → stopped, running or
@@ -136,6 +138,15 @@ func (s *State) reloadWorker(op *ReloadWorker, r *Result) error {
 		src = s.sourceOf(op.Source, op.Sha256, op.By)
 		next.History = append(slices.Clone(w.History), src)
 		next.History = next.History[max(0, len(next.History)-MaxSources):]
+		next.NextSettings = nil // they were meant for the source that failed to load
+	}
+	if op.Settings != nil {
+		if next.NextSettings, err = cmp.Or(next.NextSettings, w.settings()).changed(op.Settings); err != nil {
+			return err
+		}
+	}
+	if w.State == WorkerFailed && s.cluster.version >= stateversion.ReloadStarts {
+		next.StartRequested = true
 	}
 	if err := s.checkWorkerCapacity(w, &next); err != nil {
 		return err
@@ -241,6 +252,9 @@ func (s *State) loaded(next *Worker, op *FinishLoad, driver *Identity) {
 	next.History[len(next.History)-1] = src
 	next.Current, next.Next, next.Error = &src, nil, nil
 	next.Loaded = next.Attempt
+	if n := next.NextSettings; n != nil {
+		next.Args, next.Env, next.Config, next.Restart, next.NextSettings = n.Args, n.Env, n.Config, n.Restart, nil
+	}
 	starts := next.StartRequested && !next.KeepsRunning && !s.defects.LostStart
 	next.State = WorkerStopped
 	if starts || next.KeepsRunning {
@@ -289,6 +303,8 @@ func (s *State) finishRun(op *FinishRun, r *Result) error {
 	}
 	if w.State == WorkerRunning {
 		next.State = state
+	} else if !op.Ok && s.cluster.version >= stateversion.ReloadStarts {
+		next.StartRequested = true // as if it had failed before the reload
 	}
 	s.emitWorker(event, &next, l.Who, "", next.Error)
 	s.putWorker(w, &next, r)

@@ -46,7 +46,7 @@ func checkWorkerOp(op Op) error {
 				return err
 			}
 		}
-		return first(checkWorkerID(op.WorkerId), checkAuthor(op.By, ""))
+		return first(checkWorkerID(op.WorkerId), checkAuthor(op.By, ""), checkSettingsChange(op.Settings))
 	case *DeleteWorker:
 		return first(checkWorkerID(op.WorkerId), checkAuthor(op.By, ""))
 	case *SetWorkerTags:
@@ -67,11 +67,17 @@ func checkWorkerOp(op Op) error {
 	return invalid("op", "is unknown")
 }
 
-func checkCreateWorker(op *CreateWorker) error {
-	switch op.Restart {
+func checkRestart(policy string) error {
+	switch policy {
 	case "", RestartOnFailure, RestartAlways, RestartNever:
-	default:
-		return invalid("restart", "is unknown, must be %s, %s or %s", RestartOnFailure, RestartAlways, RestartNever)
+		return nil
+	}
+	return invalid("restart", "is unknown, must be %s, %s or %s", RestartOnFailure, RestartAlways, RestartNever)
+}
+
+func checkCreateWorker(op *CreateWorker) error {
+	if err := checkRestart(op.Restart); err != nil {
+		return err
 	}
 	if op.StallTimeoutMs != 0 {
 		if err := checkDuration("stall_timeout", op.StallTimeoutMs, minStallTimeout, maxStallTimeout); err != nil {
@@ -145,11 +151,8 @@ func checkArgs(args []string, env []*fsmpb.Label) error {
 		size += len(a)
 	}
 	for i, l := range env {
-		if err := checkText("env key", l.GetKey(), 1, MaxLabelKeyBytes); err != nil {
+		if err := checkEnvKey(l.GetKey()); err != nil {
 			return err
-		}
-		if strings.Contains(l.Key, "=") {
-			return invalid("env key", "must not contain an equals sign: %q", l.Key)
 		}
 		if err := checkLines("env "+l.Key, l.Value, MaxWorkerArgBytes); err != nil {
 			return err
@@ -163,6 +166,14 @@ func checkArgs(args []string, env []*fsmpb.Label) error {
 		return invalid("args", "and env have %d bytes together, at most %d are allowed", size, MaxWorkerArgBytes)
 	}
 	return nil
+}
+
+func checkEnvKey(key string) error {
+	err := checkText("env key", key, 1, MaxLabelKeyBytes)
+	if err == nil && strings.Contains(key, "=") {
+		return invalid("env key", "must not contain an equals sign: %q", key)
+	}
+	return err
 }
 
 func checkConfig(config []byte) error {

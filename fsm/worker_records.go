@@ -22,6 +22,7 @@ func (w *Worker) record() *fsmpb.WorkerRecord {
 		Tags:           wireLabels(w.Tags),
 		Restart:        w.Restart,
 		StallTimeoutMs: w.StallTimeout.Milliseconds(),
+		NextSettings:   w.NextSettings.record(),
 		State:          fsmpb.WorkerState(w.State),
 		StartRequested: w.StartRequested,
 		KeepsRunning:   w.KeepsRunning,
@@ -55,6 +56,7 @@ func workerFrom(r *fsmpb.WorkerRecord) *Worker {
 		Tags:           labelsFrom(r.Tags),
 		Restart:        r.Restart,
 		StallTimeout:   milliseconds(r.StallTimeoutMs),
+		NextSettings:   workerSettingsFrom(r.NextSettings),
 		State:          WorkerState(r.State),
 		StartRequested: r.StartRequested,
 		KeepsRunning:   r.KeepsRunning,
@@ -158,7 +160,7 @@ func (w *Worker) consistent() error {
 	n := len(w.History)
 	switch {
 	case n == 0, n > MaxSources, w.Attempt == 0, w.Etag == 0:
-	case w.Next == nil && (loads || w.Current == nil):
+	case w.Next == nil && (loads || w.Current == nil || w.NextSettings != nil):
 	case w.Current == nil && (w.Wanted() || !loads):
 	case (w.Current == nil) != (w.Loaded == 0), w.Loaded > w.Attempt:
 	case w.KeepsRunning && w.State != WorkerLoading:

@@ -5367,6 +5367,7 @@ type ReloadWorker struct {
 	Sha256        string                 `protobuf:"bytes,3,opt,name=sha256,proto3" json:"sha256,omitempty"`
 	Etag          uint64                 `protobuf:"varint,4,opt,name=etag,proto3" json:"etag,omitempty"`
 	By            string                 `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"`
+	Settings      *WorkerSettingsChange  `protobuf:"bytes,6,opt,name=settings,proto3" json:"settings,omitempty"` // since state version 14
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5436,6 +5437,106 @@ func (x *ReloadWorker) GetBy() string {
 	return ""
 }
 
+func (x *ReloadWorker) GetSettings() *WorkerSettingsChange {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+// WorkerSettingsChange takes effect when the load succeeds.
+type WorkerSettingsChange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SetArgs       bool                   `protobuf:"varint,1,opt,name=set_args,json=setArgs,proto3" json:"set_args,omitempty"` // replace the arguments with args
+	Args          []string               `protobuf:"bytes,2,rep,name=args,proto3" json:"args,omitempty"`
+	Env           []*Label               `protobuf:"bytes,3,rep,name=env,proto3" json:"env,omitempty"` // variables to set; sorted by key, unique
+	UnsetEnv      []string               `protobuf:"bytes,4,rep,name=unset_env,json=unsetEnv,proto3" json:"unset_env,omitempty"`
+	SetConfig     bool                   `protobuf:"varint,5,opt,name=set_config,json=setConfig,proto3" json:"set_config,omitempty"` // replace the configuration with config
+	Config        []byte                 `protobuf:"bytes,6,opt,name=config,proto3" json:"config,omitempty"`
+	Restart       string                 `protobuf:"bytes,7,opt,name=restart,proto3" json:"restart,omitempty"` // empty = unchanged
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkerSettingsChange) Reset() {
+	*x = WorkerSettingsChange{}
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[57]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkerSettingsChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkerSettingsChange) ProtoMessage() {}
+
+func (x *WorkerSettingsChange) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[57]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkerSettingsChange.ProtoReflect.Descriptor instead.
+func (*WorkerSettingsChange) Descriptor() ([]byte, []int) {
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{57}
+}
+
+func (x *WorkerSettingsChange) GetSetArgs() bool {
+	if x != nil {
+		return x.SetArgs
+	}
+	return false
+}
+
+func (x *WorkerSettingsChange) GetArgs() []string {
+	if x != nil {
+		return x.Args
+	}
+	return nil
+}
+
+func (x *WorkerSettingsChange) GetEnv() []*Label {
+	if x != nil {
+		return x.Env
+	}
+	return nil
+}
+
+func (x *WorkerSettingsChange) GetUnsetEnv() []string {
+	if x != nil {
+		return x.UnsetEnv
+	}
+	return nil
+}
+
+func (x *WorkerSettingsChange) GetSetConfig() bool {
+	if x != nil {
+		return x.SetConfig
+	}
+	return false
+}
+
+func (x *WorkerSettingsChange) GetConfig() []byte {
+	if x != nil {
+		return x.Config
+	}
+	return nil
+}
+
+func (x *WorkerSettingsChange) GetRestart() string {
+	if x != nil {
+		return x.Restart
+	}
+	return ""
+}
+
 type DeleteWorker struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	WorkerId      string                 `protobuf:"bytes,1,opt,name=worker_id,json=workerId,proto3" json:"worker_id,omitempty"`
@@ -5447,7 +5548,7 @@ type DeleteWorker struct {
 
 func (x *DeleteWorker) Reset() {
 	*x = DeleteWorker{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[57]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5459,7 +5560,7 @@ func (x *DeleteWorker) String() string {
 func (*DeleteWorker) ProtoMessage() {}
 
 func (x *DeleteWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[57]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5472,7 +5573,7 @@ func (x *DeleteWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteWorker.ProtoReflect.Descriptor instead.
 func (*DeleteWorker) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{57}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *DeleteWorker) GetWorkerId() string {
@@ -5509,7 +5610,7 @@ type SetWorkerTags struct {
 
 func (x *SetWorkerTags) Reset() {
 	*x = SetWorkerTags{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[58]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5521,7 +5622,7 @@ func (x *SetWorkerTags) String() string {
 func (*SetWorkerTags) ProtoMessage() {}
 
 func (x *SetWorkerTags) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[58]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5534,7 +5635,7 @@ func (x *SetWorkerTags) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetWorkerTags.ProtoReflect.Descriptor instead.
 func (*SetWorkerTags) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{58}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *SetWorkerTags) GetWorkerId() string {
@@ -5576,7 +5677,7 @@ type BeginLoad struct {
 
 func (x *BeginLoad) Reset() {
 	*x = BeginLoad{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[59]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5588,7 +5689,7 @@ func (x *BeginLoad) String() string {
 func (*BeginLoad) ProtoMessage() {}
 
 func (x *BeginLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[59]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5601,7 +5702,7 @@ func (x *BeginLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginLoad.ProtoReflect.Descriptor instead.
 func (*BeginLoad) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{59}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *BeginLoad) GetWorkerId() string {
@@ -5635,7 +5736,7 @@ type FinishLoad struct {
 
 func (x *FinishLoad) Reset() {
 	*x = FinishLoad{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[60]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5647,7 +5748,7 @@ func (x *FinishLoad) String() string {
 func (*FinishLoad) ProtoMessage() {}
 
 func (x *FinishLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[60]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5660,7 +5761,7 @@ func (x *FinishLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishLoad.ProtoReflect.Descriptor instead.
 func (*FinishLoad) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{60}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *FinishLoad) GetWorkerId() string {
@@ -5734,7 +5835,7 @@ type FinishRun struct {
 
 func (x *FinishRun) Reset() {
 	*x = FinishRun{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[61]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5746,7 +5847,7 @@ func (x *FinishRun) String() string {
 func (*FinishRun) ProtoMessage() {}
 
 func (x *FinishRun) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[61]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5759,7 +5860,7 @@ func (x *FinishRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRun.ProtoReflect.Descriptor instead.
 func (*FinishRun) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{61}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *FinishRun) GetWorkerId() string {
@@ -5826,7 +5927,7 @@ type PutCheckpoint struct {
 
 func (x *PutCheckpoint) Reset() {
 	*x = PutCheckpoint{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[62]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5838,7 +5939,7 @@ func (x *PutCheckpoint) String() string {
 func (*PutCheckpoint) ProtoMessage() {}
 
 func (x *PutCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[62]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5851,7 +5952,7 @@ func (x *PutCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutCheckpoint.ProtoReflect.Descriptor instead.
 func (*PutCheckpoint) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{62}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *PutCheckpoint) GetKey() string {
@@ -5906,7 +6007,7 @@ type DeleteCheckpoint struct {
 
 func (x *DeleteCheckpoint) Reset() {
 	*x = DeleteCheckpoint{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[63]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5918,7 +6019,7 @@ func (x *DeleteCheckpoint) String() string {
 func (*DeleteCheckpoint) ProtoMessage() {}
 
 func (x *DeleteCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[63]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5931,7 +6032,7 @@ func (x *DeleteCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpoint.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpoint) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{63}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *DeleteCheckpoint) GetKey() string {
@@ -5961,7 +6062,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[64]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5973,7 +6074,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[64]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5986,7 +6087,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{64}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Result) GetCode() uint32 {
@@ -6087,7 +6188,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[65]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6099,7 +6200,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[65]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6112,7 +6213,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{65}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Record) GetRecord() isRecord_Record {
@@ -6411,7 +6512,7 @@ type ClusterRecord struct {
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[66]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6423,7 +6524,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[66]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6436,7 +6537,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{66}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ClusterRecord) GetClusterId() string {
@@ -6554,7 +6655,7 @@ type RivalRecord struct {
 
 func (x *RivalRecord) Reset() {
 	*x = RivalRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[67]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6566,7 +6667,7 @@ func (x *RivalRecord) String() string {
 func (*RivalRecord) ProtoMessage() {}
 
 func (x *RivalRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[67]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6579,7 +6680,7 @@ func (x *RivalRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RivalRecord.ProtoReflect.Descriptor instead.
 func (*RivalRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{67}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RivalRecord) GetClusterId() string {
@@ -6609,7 +6710,7 @@ type MarkRecord struct {
 
 func (x *MarkRecord) Reset() {
 	*x = MarkRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[68]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6621,7 +6722,7 @@ func (x *MarkRecord) String() string {
 func (*MarkRecord) ProtoMessage() {}
 
 func (x *MarkRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[68]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6634,7 +6735,7 @@ func (x *MarkRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkRecord.ProtoReflect.Descriptor instead.
 func (*MarkRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{68}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *MarkRecord) GetRevision() uint64 {
@@ -6688,7 +6789,7 @@ type SessionRecord struct {
 
 func (x *SessionRecord) Reset() {
 	*x = SessionRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[69]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6700,7 +6801,7 @@ func (x *SessionRecord) String() string {
 func (*SessionRecord) ProtoMessage() {}
 
 func (x *SessionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[69]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6713,7 +6814,7 @@ func (x *SessionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRecord.ProtoReflect.Descriptor instead.
 func (*SessionRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{69}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *SessionRecord) GetOpen() *OpenSession {
@@ -6804,7 +6905,7 @@ type LeaseRecord struct {
 
 func (x *LeaseRecord) Reset() {
 	*x = LeaseRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[70]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6816,7 +6917,7 @@ func (x *LeaseRecord) String() string {
 func (*LeaseRecord) ProtoMessage() {}
 
 func (x *LeaseRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[70]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6829,7 +6930,7 @@ func (x *LeaseRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseRecord.ProtoReflect.Descriptor instead.
 func (*LeaseRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{70}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *LeaseRecord) GetKey() string {
@@ -7011,7 +7112,7 @@ type StuckRecord struct {
 
 func (x *StuckRecord) Reset() {
 	*x = StuckRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[71]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7023,7 +7124,7 @@ func (x *StuckRecord) String() string {
 func (*StuckRecord) ProtoMessage() {}
 
 func (x *StuckRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[71]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7036,7 +7137,7 @@ func (x *StuckRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StuckRecord.ProtoReflect.Descriptor instead.
 func (*StuckRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{71}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *StuckRecord) GetRevision() uint64 {
@@ -7078,7 +7179,7 @@ type WaiterRecord struct {
 
 func (x *WaiterRecord) Reset() {
 	*x = WaiterRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[72]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7090,7 +7191,7 @@ func (x *WaiterRecord) String() string {
 func (*WaiterRecord) ProtoMessage() {}
 
 func (x *WaiterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[72]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7103,7 +7204,7 @@ func (x *WaiterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaiterRecord.ProtoReflect.Descriptor instead.
 func (*WaiterRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{72}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *WaiterRecord) GetKey() string {
@@ -7188,7 +7289,7 @@ type ClientRecord struct {
 
 func (x *ClientRecord) Reset() {
 	*x = ClientRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[73]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7200,7 +7301,7 @@ func (x *ClientRecord) String() string {
 func (*ClientRecord) ProtoMessage() {}
 
 func (x *ClientRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[73]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7213,7 +7314,7 @@ func (x *ClientRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientRecord.ProtoReflect.Descriptor instead.
 func (*ClientRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{73}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ClientRecord) GetNodeId() string {
@@ -7259,7 +7360,7 @@ type SeqResult struct {
 
 func (x *SeqResult) Reset() {
 	*x = SeqResult{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[74]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7271,7 +7372,7 @@ func (x *SeqResult) String() string {
 func (*SeqResult) ProtoMessage() {}
 
 func (x *SeqResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[74]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7284,7 +7385,7 @@ func (x *SeqResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeqResult.ProtoReflect.Descriptor instead.
 func (*SeqResult) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{74}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *SeqResult) GetSeq() uint64 {
@@ -7337,7 +7438,7 @@ type KeyedRecord struct {
 
 func (x *KeyedRecord) Reset() {
 	*x = KeyedRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[75]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7349,7 +7450,7 @@ func (x *KeyedRecord) String() string {
 func (*KeyedRecord) ProtoMessage() {}
 
 func (x *KeyedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[75]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7362,7 +7463,7 @@ func (x *KeyedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyedRecord.ProtoReflect.Descriptor instead.
 func (*KeyedRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{75}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *KeyedRecord) GetKey() string {
@@ -7438,7 +7539,7 @@ type EventRecord struct {
 
 func (x *EventRecord) Reset() {
 	*x = EventRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[76]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7450,7 +7551,7 @@ func (x *EventRecord) String() string {
 func (*EventRecord) ProtoMessage() {}
 
 func (x *EventRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[76]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7463,7 +7564,7 @@ func (x *EventRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventRecord.ProtoReflect.Descriptor instead.
 func (*EventRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{76}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *EventRecord) GetRevision() uint64 {
@@ -7592,7 +7693,7 @@ type WorkerNoteRecord struct {
 
 func (x *WorkerNoteRecord) Reset() {
 	*x = WorkerNoteRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[77]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7604,7 +7705,7 @@ func (x *WorkerNoteRecord) String() string {
 func (*WorkerNoteRecord) ProtoMessage() {}
 
 func (x *WorkerNoteRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[77]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7617,7 +7718,7 @@ func (x *WorkerNoteRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerNoteRecord.ProtoReflect.Descriptor instead.
 func (*WorkerNoteRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{77}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *WorkerNoteRecord) GetName() string {
@@ -7678,7 +7779,7 @@ type LedgerRecord struct {
 
 func (x *LedgerRecord) Reset() {
 	*x = LedgerRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[78]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7690,7 +7791,7 @@ func (x *LedgerRecord) String() string {
 func (*LedgerRecord) ProtoMessage() {}
 
 func (x *LedgerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[78]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7703,7 +7804,7 @@ func (x *LedgerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LedgerRecord.ProtoReflect.Descriptor instead.
 func (*LedgerRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{78}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *LedgerRecord) GetKey() string {
@@ -7820,7 +7921,7 @@ type EndRecord struct {
 
 func (x *EndRecord) Reset() {
 	*x = EndRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[79]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7832,7 +7933,7 @@ func (x *EndRecord) String() string {
 func (*EndRecord) ProtoMessage() {}
 
 func (x *EndRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[79]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7845,7 +7946,7 @@ func (x *EndRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecord.ProtoReflect.Descriptor instead.
 func (*EndRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{79}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *EndRecord) GetRecords() uint64 {
@@ -7870,7 +7971,7 @@ type CatalogRecord struct {
 
 func (x *CatalogRecord) Reset() {
 	*x = CatalogRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[80]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7882,7 +7983,7 @@ func (x *CatalogRecord) String() string {
 func (*CatalogRecord) ProtoMessage() {}
 
 func (x *CatalogRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[80]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7895,7 +7996,7 @@ func (x *CatalogRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogRecord.ProtoReflect.Descriptor instead.
 func (*CatalogRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{80}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *CatalogRecord) GetPut() *PutCatalog {
@@ -7965,7 +8066,7 @@ type GroupRecord struct {
 
 func (x *GroupRecord) Reset() {
 	*x = GroupRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[81]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7977,7 +8078,7 @@ func (x *GroupRecord) String() string {
 func (*GroupRecord) ProtoMessage() {}
 
 func (x *GroupRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[81]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7990,7 +8091,7 @@ func (x *GroupRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupRecord.ProtoReflect.Descriptor instead.
 func (*GroupRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{81}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *GroupRecord) GetName() string {
@@ -8124,7 +8225,7 @@ type MemberRecord struct {
 
 func (x *MemberRecord) Reset() {
 	*x = MemberRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[82]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8136,7 +8237,7 @@ func (x *MemberRecord) String() string {
 func (*MemberRecord) ProtoMessage() {}
 
 func (x *MemberRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[82]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8149,7 +8250,7 @@ func (x *MemberRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberRecord.ProtoReflect.Descriptor instead.
 func (*MemberRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{82}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *MemberRecord) GetJoin() *JoinGroup {
@@ -8193,7 +8294,7 @@ type FailureRecord struct {
 
 func (x *FailureRecord) Reset() {
 	*x = FailureRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[83]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8205,7 +8306,7 @@ func (x *FailureRecord) String() string {
 func (*FailureRecord) ProtoMessage() {}
 
 func (x *FailureRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[83]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8218,7 +8319,7 @@ func (x *FailureRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureRecord.ProtoReflect.Descriptor instead.
 func (*FailureRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{83}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *FailureRecord) GetInstanceId() string {
@@ -8271,7 +8372,7 @@ type LastOwnerRecord struct {
 
 func (x *LastOwnerRecord) Reset() {
 	*x = LastOwnerRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[84]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8283,7 +8384,7 @@ func (x *LastOwnerRecord) String() string {
 func (*LastOwnerRecord) ProtoMessage() {}
 
 func (x *LastOwnerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[84]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8296,7 +8397,7 @@ func (x *LastOwnerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastOwnerRecord.ProtoReflect.Descriptor instead.
 func (*LastOwnerRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{84}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *LastOwnerRecord) GetInstanceId() string {
@@ -8363,7 +8464,7 @@ type WorkloadRecord struct {
 
 func (x *WorkloadRecord) Reset() {
 	*x = WorkloadRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[85]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8375,7 +8476,7 @@ func (x *WorkloadRecord) String() string {
 func (*WorkloadRecord) ProtoMessage() {}
 
 func (x *WorkloadRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[85]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8388,7 +8489,7 @@ func (x *WorkloadRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadRecord.ProtoReflect.Descriptor instead.
 func (*WorkloadRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{85}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *WorkloadRecord) GetKey() string {
@@ -8459,7 +8560,7 @@ type JobRunRecord struct {
 
 func (x *JobRunRecord) Reset() {
 	*x = JobRunRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[86]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8471,7 +8572,7 @@ func (x *JobRunRecord) String() string {
 func (*JobRunRecord) ProtoMessage() {}
 
 func (x *JobRunRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[86]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8484,7 +8585,7 @@ func (x *JobRunRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRunRecord.ProtoReflect.Descriptor instead.
 func (*JobRunRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{86}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *JobRunRecord) GetAt() int64 {
@@ -8583,7 +8684,7 @@ type JobRecord struct {
 
 func (x *JobRecord) Reset() {
 	*x = JobRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[87]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8595,7 +8696,7 @@ func (x *JobRecord) String() string {
 func (*JobRecord) ProtoMessage() {}
 
 func (x *JobRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[87]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8608,7 +8709,7 @@ func (x *JobRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRecord.ProtoReflect.Descriptor instead.
 func (*JobRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{87}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *JobRecord) GetKey() string {
@@ -8701,7 +8802,7 @@ type SourceRecord struct {
 
 func (x *SourceRecord) Reset() {
 	*x = SourceRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[88]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8713,7 +8814,7 @@ func (x *SourceRecord) String() string {
 func (*SourceRecord) ProtoMessage() {}
 
 func (x *SourceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[88]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8726,7 +8827,7 @@ func (x *SourceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceRecord.ProtoReflect.Descriptor instead.
 func (*SourceRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{88}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *SourceRecord) GetText() string {
@@ -8774,7 +8875,7 @@ type WorkerErrorRecord struct {
 
 func (x *WorkerErrorRecord) Reset() {
 	*x = WorkerErrorRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[89]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8786,7 +8887,7 @@ func (x *WorkerErrorRecord) String() string {
 func (*WorkerErrorRecord) ProtoMessage() {}
 
 func (x *WorkerErrorRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[89]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8799,7 +8900,7 @@ func (x *WorkerErrorRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerErrorRecord.ProtoReflect.Descriptor instead.
 func (*WorkerErrorRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{89}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *WorkerErrorRecord) GetType() string {
@@ -8843,13 +8944,14 @@ type WorkerRecord struct {
 	StartedAfter   uint64                 `protobuf:"varint,23,opt,name=started_after,json=startedAfter,proto3" json:"started_after,omitempty"`         // the newest token when it was last started
 	Loaded         uint64                 `protobuf:"varint,24,opt,name=loaded,proto3" json:"loaded,omitempty"`                                         // the attempt that loaded current
 	StallTimeoutMs int64                  `protobuf:"varint,25,opt,name=stall_timeout_ms,json=stallTimeoutMs,proto3" json:"stall_timeout_ms,omitempty"` // since state version 10
+	NextSettings   *WorkerSettingsRecord  `protobuf:"bytes,26,opt,name=next_settings,json=nextSettings,proto3" json:"next_settings,omitempty"`          // since state version 14
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *WorkerRecord) Reset() {
 	*x = WorkerRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[90]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8861,7 +8963,7 @@ func (x *WorkerRecord) String() string {
 func (*WorkerRecord) ProtoMessage() {}
 
 func (x *WorkerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[90]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8874,7 +8976,7 @@ func (x *WorkerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerRecord.ProtoReflect.Descriptor instead.
 func (*WorkerRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{90}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *WorkerRecord) GetWorkerId() string {
@@ -9052,6 +9154,81 @@ func (x *WorkerRecord) GetStallTimeoutMs() int64 {
 	return 0
 }
 
+func (x *WorkerRecord) GetNextSettings() *WorkerSettingsRecord {
+	if x != nil {
+		return x.NextSettings
+	}
+	return nil
+}
+
+type WorkerSettingsRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Args          []string               `protobuf:"bytes,1,rep,name=args,proto3" json:"args,omitempty"`
+	Env           []*Label               `protobuf:"bytes,2,rep,name=env,proto3" json:"env,omitempty"`
+	Config        []byte                 `protobuf:"bytes,3,opt,name=config,proto3" json:"config,omitempty"`
+	Restart       string                 `protobuf:"bytes,4,opt,name=restart,proto3" json:"restart,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkerSettingsRecord) Reset() {
+	*x = WorkerSettingsRecord{}
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[92]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkerSettingsRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkerSettingsRecord) ProtoMessage() {}
+
+func (x *WorkerSettingsRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[92]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkerSettingsRecord.ProtoReflect.Descriptor instead.
+func (*WorkerSettingsRecord) Descriptor() ([]byte, []int) {
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{92}
+}
+
+func (x *WorkerSettingsRecord) GetArgs() []string {
+	if x != nil {
+		return x.Args
+	}
+	return nil
+}
+
+func (x *WorkerSettingsRecord) GetEnv() []*Label {
+	if x != nil {
+		return x.Env
+	}
+	return nil
+}
+
+func (x *WorkerSettingsRecord) GetConfig() []byte {
+	if x != nil {
+		return x.Config
+	}
+	return nil
+}
+
+func (x *WorkerSettingsRecord) GetRestart() string {
+	if x != nil {
+		return x.Restart
+	}
+	return ""
+}
+
 type CheckpointRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -9068,7 +9245,7 @@ type CheckpointRecord struct {
 
 func (x *CheckpointRecord) Reset() {
 	*x = CheckpointRecord{}
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[91]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9080,7 +9257,7 @@ func (x *CheckpointRecord) String() string {
 func (*CheckpointRecord) ProtoMessage() {}
 
 func (x *CheckpointRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[91]
+	mi := &file_fsm_fsmpb_fsm_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9093,7 +9270,7 @@ func (x *CheckpointRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRecord.ProtoReflect.Descriptor instead.
 func (*CheckpointRecord) Descriptor() ([]byte, []int) {
-	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{91}
+	return file_fsm_fsmpb_fsm_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *CheckpointRecord) GetKey() string {
@@ -9578,13 +9755,23 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"StopWorker\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x12\n" +
 	"\x04etag\x18\x02 \x01(\x04R\x04etag\x12\x0e\n" +
-	"\x02by\x18\x03 \x01(\tR\x02by\"\x7f\n" +
+	"\x02by\x18\x03 \x01(\tR\x02by\"\xc1\x01\n" +
 	"\fReloadWorker\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x12\x16\n" +
 	"\x06sha256\x18\x03 \x01(\tR\x06sha256\x12\x12\n" +
 	"\x04etag\x18\x04 \x01(\x04R\x04etag\x12\x0e\n" +
-	"\x02by\x18\x05 \x01(\tR\x02by\"O\n" +
+	"\x02by\x18\x05 \x01(\tR\x02by\x12@\n" +
+	"\bsettings\x18\x06 \x01(\v2$.miwnode.fsm.v1.WorkerSettingsChangeR\bsettings\"\xdc\x01\n" +
+	"\x14WorkerSettingsChange\x12\x19\n" +
+	"\bset_args\x18\x01 \x01(\bR\asetArgs\x12\x12\n" +
+	"\x04args\x18\x02 \x03(\tR\x04args\x12'\n" +
+	"\x03env\x18\x03 \x03(\v2\x15.miwnode.fsm.v1.LabelR\x03env\x12\x1b\n" +
+	"\tunset_env\x18\x04 \x03(\tR\bunsetEnv\x12\x1d\n" +
+	"\n" +
+	"set_config\x18\x05 \x01(\bR\tsetConfig\x12\x16\n" +
+	"\x06config\x18\x06 \x01(\fR\x06config\x12\x18\n" +
+	"\arestart\x18\a \x01(\tR\arestart\"O\n" +
 	"\fDeleteWorker\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x12\n" +
 	"\x04etag\x18\x02 \x01(\x04R\x04etag\x12\x0e\n" +
@@ -9921,7 +10108,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x02at\x18\x05 \x01(\x03R\x02at\"A\n" +
 	"\x11WorkerErrorRecord\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage\"\xf7\x06\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\"\xc2\a\n" +
 	"\fWorkerRecord\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -9950,7 +10137,13 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\brevision\x18\x16 \x01(\x04R\brevision\x12#\n" +
 	"\rstarted_after\x18\x17 \x01(\x04R\fstartedAfter\x12\x16\n" +
 	"\x06loaded\x18\x18 \x01(\x04R\x06loaded\x12(\n" +
-	"\x10stall_timeout_ms\x18\x19 \x01(\x03R\x0estallTimeoutMs\"\xcd\x01\n" +
+	"\x10stall_timeout_ms\x18\x19 \x01(\x03R\x0estallTimeoutMs\x12I\n" +
+	"\rnext_settings\x18\x1a \x01(\v2$.miwnode.fsm.v1.WorkerSettingsRecordR\fnextSettings\"\x85\x01\n" +
+	"\x14WorkerSettingsRecord\x12\x12\n" +
+	"\x04args\x18\x01 \x03(\tR\x04args\x12'\n" +
+	"\x03env\x18\x02 \x03(\v2\x15.miwnode.fsm.v1.LabelR\x03env\x12\x16\n" +
+	"\x06config\x18\x03 \x01(\fR\x06config\x12\x18\n" +
+	"\arestart\x18\x04 \x01(\tR\arestart\"\xcd\x01\n" +
 	"\x10CheckpointRecord\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x14\n" +
@@ -10019,106 +10212,108 @@ func file_fsm_fsmpb_fsm_proto_rawDescGZIP() []byte {
 }
 
 var file_fsm_fsmpb_fsm_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_fsm_fsmpb_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 92)
+var file_fsm_fsmpb_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 94)
 var file_fsm_fsmpb_fsm_proto_goTypes = []any{
-	(MemberChange)(0),         // 0: miwnode.fsm.v1.MemberChange
-	(EndReason)(0),            // 1: miwnode.fsm.v1.EndReason
-	(Mark)(0),                 // 2: miwnode.fsm.v1.Mark
-	(ClaimKind)(0),            // 3: miwnode.fsm.v1.ClaimKind
-	(LeaseState)(0),           // 4: miwnode.fsm.v1.LeaseState
-	(WorkerState)(0),          // 5: miwnode.fsm.v1.WorkerState
-	(*Batch)(nil),             // 6: miwnode.fsm.v1.Batch
-	(*Proposal)(nil),          // 7: miwnode.fsm.v1.Proposal
-	(*Command)(nil),           // 8: miwnode.fsm.v1.Command
-	(*InitCluster)(nil),       // 9: miwnode.fsm.v1.InitCluster
-	(*ResumeGrants)(nil),      // 10: miwnode.fsm.v1.ResumeGrants
-	(*BarGrants)(nil),         // 11: miwnode.fsm.v1.BarGrants
-	(*RaiseTokens)(nil),       // 12: miwnode.fsm.v1.RaiseTokens
-	(*SetVersion)(nil),        // 13: miwnode.fsm.v1.SetVersion
-	(*RecordLeader)(nil),      // 14: miwnode.fsm.v1.RecordLeader
-	(*RecordMember)(nil),      // 15: miwnode.fsm.v1.RecordMember
-	(*Label)(nil),             // 16: miwnode.fsm.v1.Label
-	(*OpenSession)(nil),       // 17: miwnode.fsm.v1.OpenSession
-	(*CloseSession)(nil),      // 18: miwnode.fsm.v1.CloseSession
-	(*ExpireSession)(nil),     // 19: miwnode.fsm.v1.ExpireSession
-	(*Acquire)(nil),           // 20: miwnode.fsm.v1.Acquire
-	(*CancelWait)(nil),        // 21: miwnode.fsm.v1.CancelWait
-	(*Release)(nil),           // 22: miwnode.fsm.v1.Release
-	(*Transfer)(nil),          // 23: miwnode.fsm.v1.Transfer
-	(*Revoke)(nil),            // 24: miwnode.fsm.v1.Revoke
-	(*FreeRevoked)(nil),       // 25: miwnode.fsm.v1.FreeRevoked
-	(*LiftBar)(nil),           // 26: miwnode.fsm.v1.LiftBar
-	(*RecordHold)(nil),        // 27: miwnode.fsm.v1.RecordHold
-	(*MarkInstance)(nil),      // 28: miwnode.fsm.v1.MarkInstance
-	(*WorkloadSpec)(nil),      // 29: miwnode.fsm.v1.WorkloadSpec
-	(*PutCatalog)(nil),        // 30: miwnode.fsm.v1.PutCatalog
-	(*GroupSettings)(nil),     // 31: miwnode.fsm.v1.GroupSettings
-	(*PutGroup)(nil),          // 32: miwnode.fsm.v1.PutGroup
-	(*JoinGroup)(nil),         // 33: miwnode.fsm.v1.JoinGroup
-	(*LeaveGroup)(nil),        // 34: miwnode.fsm.v1.LeaveGroup
-	(*Assignment)(nil),        // 35: miwnode.fsm.v1.Assignment
-	(*PlanGroup)(nil),         // 36: miwnode.fsm.v1.PlanGroup
-	(*MoveWorkload)(nil),      // 37: miwnode.fsm.v1.MoveWorkload
-	(*SetPin)(nil),            // 38: miwnode.fsm.v1.SetPin
-	(*SetPause)(nil),          // 39: miwnode.fsm.v1.SetPause
-	(*Prepared)(nil),          // 40: miwnode.fsm.v1.Prepared
-	(*ForgetFailure)(nil),     // 41: miwnode.fsm.v1.ForgetFailure
-	(*RecordJob)(nil),         // 42: miwnode.fsm.v1.RecordJob
-	(*JobFailure)(nil),        // 43: miwnode.fsm.v1.JobFailure
-	(*DefineSchedule)(nil),    // 44: miwnode.fsm.v1.DefineSchedule
-	(*ClaimSchedule)(nil),     // 45: miwnode.fsm.v1.ClaimSchedule
-	(*TriggerSchedule)(nil),   // 46: miwnode.fsm.v1.TriggerSchedule
-	(*DeleteSchedule)(nil),    // 47: miwnode.fsm.v1.DeleteSchedule
-	(*ScheduleState)(nil),     // 48: miwnode.fsm.v1.ScheduleState
-	(*SkipPeriod)(nil),        // 49: miwnode.fsm.v1.SkipPeriod
-	(*ScheduledRun)(nil),      // 50: miwnode.fsm.v1.ScheduledRun
-	(*RecordOverlap)(nil),     // 51: miwnode.fsm.v1.RecordOverlap
-	(*RecordSleep)(nil),       // 52: miwnode.fsm.v1.RecordSleep
-	(*RecordRuns)(nil),        // 53: miwnode.fsm.v1.RecordRuns
-	(*GrantRuns)(nil),         // 54: miwnode.fsm.v1.GrantRuns
-	(*RunTimes)(nil),          // 55: miwnode.fsm.v1.RunTimes
-	(*Instant)(nil),           // 56: miwnode.fsm.v1.Instant
-	(*RecordStuck)(nil),       // 57: miwnode.fsm.v1.RecordStuck
-	(*DeleteGroup)(nil),       // 58: miwnode.fsm.v1.DeleteGroup
-	(*CreateWorker)(nil),      // 59: miwnode.fsm.v1.CreateWorker
-	(*StartWorker)(nil),       // 60: miwnode.fsm.v1.StartWorker
-	(*StopWorker)(nil),        // 61: miwnode.fsm.v1.StopWorker
-	(*ReloadWorker)(nil),      // 62: miwnode.fsm.v1.ReloadWorker
-	(*DeleteWorker)(nil),      // 63: miwnode.fsm.v1.DeleteWorker
-	(*SetWorkerTags)(nil),     // 64: miwnode.fsm.v1.SetWorkerTags
-	(*BeginLoad)(nil),         // 65: miwnode.fsm.v1.BeginLoad
-	(*FinishLoad)(nil),        // 66: miwnode.fsm.v1.FinishLoad
-	(*FinishRun)(nil),         // 67: miwnode.fsm.v1.FinishRun
-	(*PutCheckpoint)(nil),     // 68: miwnode.fsm.v1.PutCheckpoint
-	(*DeleteCheckpoint)(nil),  // 69: miwnode.fsm.v1.DeleteCheckpoint
-	(*Result)(nil),            // 70: miwnode.fsm.v1.Result
-	(*Record)(nil),            // 71: miwnode.fsm.v1.Record
-	(*ClusterRecord)(nil),     // 72: miwnode.fsm.v1.ClusterRecord
-	(*RivalRecord)(nil),       // 73: miwnode.fsm.v1.RivalRecord
-	(*MarkRecord)(nil),        // 74: miwnode.fsm.v1.MarkRecord
-	(*SessionRecord)(nil),     // 75: miwnode.fsm.v1.SessionRecord
-	(*LeaseRecord)(nil),       // 76: miwnode.fsm.v1.LeaseRecord
-	(*StuckRecord)(nil),       // 77: miwnode.fsm.v1.StuckRecord
-	(*WaiterRecord)(nil),      // 78: miwnode.fsm.v1.WaiterRecord
-	(*ClientRecord)(nil),      // 79: miwnode.fsm.v1.ClientRecord
-	(*SeqResult)(nil),         // 80: miwnode.fsm.v1.SeqResult
-	(*KeyedRecord)(nil),       // 81: miwnode.fsm.v1.KeyedRecord
-	(*EventRecord)(nil),       // 82: miwnode.fsm.v1.EventRecord
-	(*WorkerNoteRecord)(nil),  // 83: miwnode.fsm.v1.WorkerNoteRecord
-	(*LedgerRecord)(nil),      // 84: miwnode.fsm.v1.LedgerRecord
-	(*EndRecord)(nil),         // 85: miwnode.fsm.v1.EndRecord
-	(*CatalogRecord)(nil),     // 86: miwnode.fsm.v1.CatalogRecord
-	(*GroupRecord)(nil),       // 87: miwnode.fsm.v1.GroupRecord
-	(*MemberRecord)(nil),      // 88: miwnode.fsm.v1.MemberRecord
-	(*FailureRecord)(nil),     // 89: miwnode.fsm.v1.FailureRecord
-	(*LastOwnerRecord)(nil),   // 90: miwnode.fsm.v1.LastOwnerRecord
-	(*WorkloadRecord)(nil),    // 91: miwnode.fsm.v1.WorkloadRecord
-	(*JobRunRecord)(nil),      // 92: miwnode.fsm.v1.JobRunRecord
-	(*JobRecord)(nil),         // 93: miwnode.fsm.v1.JobRecord
-	(*SourceRecord)(nil),      // 94: miwnode.fsm.v1.SourceRecord
-	(*WorkerErrorRecord)(nil), // 95: miwnode.fsm.v1.WorkerErrorRecord
-	(*WorkerRecord)(nil),      // 96: miwnode.fsm.v1.WorkerRecord
-	(*CheckpointRecord)(nil),  // 97: miwnode.fsm.v1.CheckpointRecord
+	(MemberChange)(0),            // 0: miwnode.fsm.v1.MemberChange
+	(EndReason)(0),               // 1: miwnode.fsm.v1.EndReason
+	(Mark)(0),                    // 2: miwnode.fsm.v1.Mark
+	(ClaimKind)(0),               // 3: miwnode.fsm.v1.ClaimKind
+	(LeaseState)(0),              // 4: miwnode.fsm.v1.LeaseState
+	(WorkerState)(0),             // 5: miwnode.fsm.v1.WorkerState
+	(*Batch)(nil),                // 6: miwnode.fsm.v1.Batch
+	(*Proposal)(nil),             // 7: miwnode.fsm.v1.Proposal
+	(*Command)(nil),              // 8: miwnode.fsm.v1.Command
+	(*InitCluster)(nil),          // 9: miwnode.fsm.v1.InitCluster
+	(*ResumeGrants)(nil),         // 10: miwnode.fsm.v1.ResumeGrants
+	(*BarGrants)(nil),            // 11: miwnode.fsm.v1.BarGrants
+	(*RaiseTokens)(nil),          // 12: miwnode.fsm.v1.RaiseTokens
+	(*SetVersion)(nil),           // 13: miwnode.fsm.v1.SetVersion
+	(*RecordLeader)(nil),         // 14: miwnode.fsm.v1.RecordLeader
+	(*RecordMember)(nil),         // 15: miwnode.fsm.v1.RecordMember
+	(*Label)(nil),                // 16: miwnode.fsm.v1.Label
+	(*OpenSession)(nil),          // 17: miwnode.fsm.v1.OpenSession
+	(*CloseSession)(nil),         // 18: miwnode.fsm.v1.CloseSession
+	(*ExpireSession)(nil),        // 19: miwnode.fsm.v1.ExpireSession
+	(*Acquire)(nil),              // 20: miwnode.fsm.v1.Acquire
+	(*CancelWait)(nil),           // 21: miwnode.fsm.v1.CancelWait
+	(*Release)(nil),              // 22: miwnode.fsm.v1.Release
+	(*Transfer)(nil),             // 23: miwnode.fsm.v1.Transfer
+	(*Revoke)(nil),               // 24: miwnode.fsm.v1.Revoke
+	(*FreeRevoked)(nil),          // 25: miwnode.fsm.v1.FreeRevoked
+	(*LiftBar)(nil),              // 26: miwnode.fsm.v1.LiftBar
+	(*RecordHold)(nil),           // 27: miwnode.fsm.v1.RecordHold
+	(*MarkInstance)(nil),         // 28: miwnode.fsm.v1.MarkInstance
+	(*WorkloadSpec)(nil),         // 29: miwnode.fsm.v1.WorkloadSpec
+	(*PutCatalog)(nil),           // 30: miwnode.fsm.v1.PutCatalog
+	(*GroupSettings)(nil),        // 31: miwnode.fsm.v1.GroupSettings
+	(*PutGroup)(nil),             // 32: miwnode.fsm.v1.PutGroup
+	(*JoinGroup)(nil),            // 33: miwnode.fsm.v1.JoinGroup
+	(*LeaveGroup)(nil),           // 34: miwnode.fsm.v1.LeaveGroup
+	(*Assignment)(nil),           // 35: miwnode.fsm.v1.Assignment
+	(*PlanGroup)(nil),            // 36: miwnode.fsm.v1.PlanGroup
+	(*MoveWorkload)(nil),         // 37: miwnode.fsm.v1.MoveWorkload
+	(*SetPin)(nil),               // 38: miwnode.fsm.v1.SetPin
+	(*SetPause)(nil),             // 39: miwnode.fsm.v1.SetPause
+	(*Prepared)(nil),             // 40: miwnode.fsm.v1.Prepared
+	(*ForgetFailure)(nil),        // 41: miwnode.fsm.v1.ForgetFailure
+	(*RecordJob)(nil),            // 42: miwnode.fsm.v1.RecordJob
+	(*JobFailure)(nil),           // 43: miwnode.fsm.v1.JobFailure
+	(*DefineSchedule)(nil),       // 44: miwnode.fsm.v1.DefineSchedule
+	(*ClaimSchedule)(nil),        // 45: miwnode.fsm.v1.ClaimSchedule
+	(*TriggerSchedule)(nil),      // 46: miwnode.fsm.v1.TriggerSchedule
+	(*DeleteSchedule)(nil),       // 47: miwnode.fsm.v1.DeleteSchedule
+	(*ScheduleState)(nil),        // 48: miwnode.fsm.v1.ScheduleState
+	(*SkipPeriod)(nil),           // 49: miwnode.fsm.v1.SkipPeriod
+	(*ScheduledRun)(nil),         // 50: miwnode.fsm.v1.ScheduledRun
+	(*RecordOverlap)(nil),        // 51: miwnode.fsm.v1.RecordOverlap
+	(*RecordSleep)(nil),          // 52: miwnode.fsm.v1.RecordSleep
+	(*RecordRuns)(nil),           // 53: miwnode.fsm.v1.RecordRuns
+	(*GrantRuns)(nil),            // 54: miwnode.fsm.v1.GrantRuns
+	(*RunTimes)(nil),             // 55: miwnode.fsm.v1.RunTimes
+	(*Instant)(nil),              // 56: miwnode.fsm.v1.Instant
+	(*RecordStuck)(nil),          // 57: miwnode.fsm.v1.RecordStuck
+	(*DeleteGroup)(nil),          // 58: miwnode.fsm.v1.DeleteGroup
+	(*CreateWorker)(nil),         // 59: miwnode.fsm.v1.CreateWorker
+	(*StartWorker)(nil),          // 60: miwnode.fsm.v1.StartWorker
+	(*StopWorker)(nil),           // 61: miwnode.fsm.v1.StopWorker
+	(*ReloadWorker)(nil),         // 62: miwnode.fsm.v1.ReloadWorker
+	(*WorkerSettingsChange)(nil), // 63: miwnode.fsm.v1.WorkerSettingsChange
+	(*DeleteWorker)(nil),         // 64: miwnode.fsm.v1.DeleteWorker
+	(*SetWorkerTags)(nil),        // 65: miwnode.fsm.v1.SetWorkerTags
+	(*BeginLoad)(nil),            // 66: miwnode.fsm.v1.BeginLoad
+	(*FinishLoad)(nil),           // 67: miwnode.fsm.v1.FinishLoad
+	(*FinishRun)(nil),            // 68: miwnode.fsm.v1.FinishRun
+	(*PutCheckpoint)(nil),        // 69: miwnode.fsm.v1.PutCheckpoint
+	(*DeleteCheckpoint)(nil),     // 70: miwnode.fsm.v1.DeleteCheckpoint
+	(*Result)(nil),               // 71: miwnode.fsm.v1.Result
+	(*Record)(nil),               // 72: miwnode.fsm.v1.Record
+	(*ClusterRecord)(nil),        // 73: miwnode.fsm.v1.ClusterRecord
+	(*RivalRecord)(nil),          // 74: miwnode.fsm.v1.RivalRecord
+	(*MarkRecord)(nil),           // 75: miwnode.fsm.v1.MarkRecord
+	(*SessionRecord)(nil),        // 76: miwnode.fsm.v1.SessionRecord
+	(*LeaseRecord)(nil),          // 77: miwnode.fsm.v1.LeaseRecord
+	(*StuckRecord)(nil),          // 78: miwnode.fsm.v1.StuckRecord
+	(*WaiterRecord)(nil),         // 79: miwnode.fsm.v1.WaiterRecord
+	(*ClientRecord)(nil),         // 80: miwnode.fsm.v1.ClientRecord
+	(*SeqResult)(nil),            // 81: miwnode.fsm.v1.SeqResult
+	(*KeyedRecord)(nil),          // 82: miwnode.fsm.v1.KeyedRecord
+	(*EventRecord)(nil),          // 83: miwnode.fsm.v1.EventRecord
+	(*WorkerNoteRecord)(nil),     // 84: miwnode.fsm.v1.WorkerNoteRecord
+	(*LedgerRecord)(nil),         // 85: miwnode.fsm.v1.LedgerRecord
+	(*EndRecord)(nil),            // 86: miwnode.fsm.v1.EndRecord
+	(*CatalogRecord)(nil),        // 87: miwnode.fsm.v1.CatalogRecord
+	(*GroupRecord)(nil),          // 88: miwnode.fsm.v1.GroupRecord
+	(*MemberRecord)(nil),         // 89: miwnode.fsm.v1.MemberRecord
+	(*FailureRecord)(nil),        // 90: miwnode.fsm.v1.FailureRecord
+	(*LastOwnerRecord)(nil),      // 91: miwnode.fsm.v1.LastOwnerRecord
+	(*WorkloadRecord)(nil),       // 92: miwnode.fsm.v1.WorkloadRecord
+	(*JobRunRecord)(nil),         // 93: miwnode.fsm.v1.JobRunRecord
+	(*JobRecord)(nil),            // 94: miwnode.fsm.v1.JobRecord
+	(*SourceRecord)(nil),         // 95: miwnode.fsm.v1.SourceRecord
+	(*WorkerErrorRecord)(nil),    // 96: miwnode.fsm.v1.WorkerErrorRecord
+	(*WorkerRecord)(nil),         // 97: miwnode.fsm.v1.WorkerRecord
+	(*WorkerSettingsRecord)(nil), // 98: miwnode.fsm.v1.WorkerSettingsRecord
+	(*CheckpointRecord)(nil),     // 99: miwnode.fsm.v1.CheckpointRecord
 }
 var file_fsm_fsmpb_fsm_proto_depIdxs = []int32{
 	7,   // 0: miwnode.fsm.v1.Batch.proposals:type_name -> miwnode.fsm.v1.Proposal
@@ -10160,19 +10355,19 @@ var file_fsm_fsmpb_fsm_proto_depIdxs = []int32{
 	60,  // 36: miwnode.fsm.v1.Command.start_worker:type_name -> miwnode.fsm.v1.StartWorker
 	61,  // 37: miwnode.fsm.v1.Command.stop_worker:type_name -> miwnode.fsm.v1.StopWorker
 	62,  // 38: miwnode.fsm.v1.Command.reload_worker:type_name -> miwnode.fsm.v1.ReloadWorker
-	63,  // 39: miwnode.fsm.v1.Command.delete_worker:type_name -> miwnode.fsm.v1.DeleteWorker
-	64,  // 40: miwnode.fsm.v1.Command.set_worker_tags:type_name -> miwnode.fsm.v1.SetWorkerTags
-	65,  // 41: miwnode.fsm.v1.Command.begin_load:type_name -> miwnode.fsm.v1.BeginLoad
-	66,  // 42: miwnode.fsm.v1.Command.finish_load:type_name -> miwnode.fsm.v1.FinishLoad
-	67,  // 43: miwnode.fsm.v1.Command.finish_run:type_name -> miwnode.fsm.v1.FinishRun
+	64,  // 39: miwnode.fsm.v1.Command.delete_worker:type_name -> miwnode.fsm.v1.DeleteWorker
+	65,  // 40: miwnode.fsm.v1.Command.set_worker_tags:type_name -> miwnode.fsm.v1.SetWorkerTags
+	66,  // 41: miwnode.fsm.v1.Command.begin_load:type_name -> miwnode.fsm.v1.BeginLoad
+	67,  // 42: miwnode.fsm.v1.Command.finish_load:type_name -> miwnode.fsm.v1.FinishLoad
+	68,  // 43: miwnode.fsm.v1.Command.finish_run:type_name -> miwnode.fsm.v1.FinishRun
 	52,  // 44: miwnode.fsm.v1.Command.record_sleep:type_name -> miwnode.fsm.v1.RecordSleep
 	53,  // 45: miwnode.fsm.v1.Command.record_runs:type_name -> miwnode.fsm.v1.RecordRuns
 	44,  // 46: miwnode.fsm.v1.Command.define_schedule:type_name -> miwnode.fsm.v1.DefineSchedule
 	45,  // 47: miwnode.fsm.v1.Command.claim_schedule:type_name -> miwnode.fsm.v1.ClaimSchedule
 	46,  // 48: miwnode.fsm.v1.Command.trigger_schedule:type_name -> miwnode.fsm.v1.TriggerSchedule
 	47,  // 49: miwnode.fsm.v1.Command.delete_schedule:type_name -> miwnode.fsm.v1.DeleteSchedule
-	68,  // 50: miwnode.fsm.v1.Command.put_checkpoint:type_name -> miwnode.fsm.v1.PutCheckpoint
-	69,  // 51: miwnode.fsm.v1.Command.delete_checkpoint:type_name -> miwnode.fsm.v1.DeleteCheckpoint
+	69,  // 50: miwnode.fsm.v1.Command.put_checkpoint:type_name -> miwnode.fsm.v1.PutCheckpoint
+	70,  // 51: miwnode.fsm.v1.Command.delete_checkpoint:type_name -> miwnode.fsm.v1.DeleteCheckpoint
 	0,   // 52: miwnode.fsm.v1.RecordMember.change:type_name -> miwnode.fsm.v1.MemberChange
 	16,  // 53: miwnode.fsm.v1.OpenSession.labels:type_name -> miwnode.fsm.v1.Label
 	28,  // 54: miwnode.fsm.v1.OpenSession.marks:type_name -> miwnode.fsm.v1.MarkInstance
@@ -10193,64 +10388,68 @@ var file_fsm_fsmpb_fsm_proto_depIdxs = []int32{
 	56,  // 69: miwnode.fsm.v1.RunTimes.stopped:type_name -> miwnode.fsm.v1.Instant
 	16,  // 70: miwnode.fsm.v1.CreateWorker.env:type_name -> miwnode.fsm.v1.Label
 	16,  // 71: miwnode.fsm.v1.CreateWorker.tags:type_name -> miwnode.fsm.v1.Label
-	16,  // 72: miwnode.fsm.v1.SetWorkerTags.tags:type_name -> miwnode.fsm.v1.Label
-	76,  // 73: miwnode.fsm.v1.Result.held_by:type_name -> miwnode.fsm.v1.LeaseRecord
-	72,  // 74: miwnode.fsm.v1.Record.cluster:type_name -> miwnode.fsm.v1.ClusterRecord
-	75,  // 75: miwnode.fsm.v1.Record.session:type_name -> miwnode.fsm.v1.SessionRecord
-	76,  // 76: miwnode.fsm.v1.Record.lease:type_name -> miwnode.fsm.v1.LeaseRecord
-	78,  // 77: miwnode.fsm.v1.Record.waiter:type_name -> miwnode.fsm.v1.WaiterRecord
-	79,  // 78: miwnode.fsm.v1.Record.client:type_name -> miwnode.fsm.v1.ClientRecord
-	81,  // 79: miwnode.fsm.v1.Record.keyed:type_name -> miwnode.fsm.v1.KeyedRecord
-	82,  // 80: miwnode.fsm.v1.Record.event:type_name -> miwnode.fsm.v1.EventRecord
-	84,  // 81: miwnode.fsm.v1.Record.ledger:type_name -> miwnode.fsm.v1.LedgerRecord
-	80,  // 82: miwnode.fsm.v1.Record.result:type_name -> miwnode.fsm.v1.SeqResult
-	85,  // 83: miwnode.fsm.v1.Record.end:type_name -> miwnode.fsm.v1.EndRecord
-	86,  // 84: miwnode.fsm.v1.Record.catalog:type_name -> miwnode.fsm.v1.CatalogRecord
-	87,  // 85: miwnode.fsm.v1.Record.group:type_name -> miwnode.fsm.v1.GroupRecord
-	88,  // 86: miwnode.fsm.v1.Record.member:type_name -> miwnode.fsm.v1.MemberRecord
-	91,  // 87: miwnode.fsm.v1.Record.workload:type_name -> miwnode.fsm.v1.WorkloadRecord
-	93,  // 88: miwnode.fsm.v1.Record.job:type_name -> miwnode.fsm.v1.JobRecord
-	96,  // 89: miwnode.fsm.v1.Record.worker:type_name -> miwnode.fsm.v1.WorkerRecord
-	97,  // 90: miwnode.fsm.v1.Record.checkpoint:type_name -> miwnode.fsm.v1.CheckpointRecord
-	73,  // 91: miwnode.fsm.v1.ClusterRecord.rivals:type_name -> miwnode.fsm.v1.RivalRecord
-	17,  // 92: miwnode.fsm.v1.SessionRecord.open:type_name -> miwnode.fsm.v1.OpenSession
-	74,  // 93: miwnode.fsm.v1.SessionRecord.drain:type_name -> miwnode.fsm.v1.MarkRecord
-	74,  // 94: miwnode.fsm.v1.SessionRecord.cordon:type_name -> miwnode.fsm.v1.MarkRecord
-	4,   // 95: miwnode.fsm.v1.LeaseRecord.state:type_name -> miwnode.fsm.v1.LeaseState
-	77,  // 96: miwnode.fsm.v1.LeaseRecord.stuck:type_name -> miwnode.fsm.v1.StuckRecord
-	55,  // 97: miwnode.fsm.v1.LeaseRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
-	70,  // 98: miwnode.fsm.v1.SeqResult.result:type_name -> miwnode.fsm.v1.Result
-	80,  // 99: miwnode.fsm.v1.KeyedRecord.result:type_name -> miwnode.fsm.v1.SeqResult
-	1,   // 100: miwnode.fsm.v1.EventRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
-	83,  // 101: miwnode.fsm.v1.EventRecord.worker:type_name -> miwnode.fsm.v1.WorkerNoteRecord
-	5,   // 102: miwnode.fsm.v1.WorkerNoteRecord.state:type_name -> miwnode.fsm.v1.WorkerState
-	95,  // 103: miwnode.fsm.v1.WorkerNoteRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
-	1,   // 104: miwnode.fsm.v1.LedgerRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
-	55,  // 105: miwnode.fsm.v1.LedgerRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
-	30,  // 106: miwnode.fsm.v1.CatalogRecord.put:type_name -> miwnode.fsm.v1.PutCatalog
-	31,  // 107: miwnode.fsm.v1.GroupRecord.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	33,  // 108: miwnode.fsm.v1.MemberRecord.join:type_name -> miwnode.fsm.v1.JoinGroup
-	1,   // 109: miwnode.fsm.v1.LastOwnerRecord.reason:type_name -> miwnode.fsm.v1.EndReason
-	74,  // 110: miwnode.fsm.v1.WorkloadRecord.pin:type_name -> miwnode.fsm.v1.MarkRecord
-	74,  // 111: miwnode.fsm.v1.WorkloadRecord.pause:type_name -> miwnode.fsm.v1.MarkRecord
-	89,  // 112: miwnode.fsm.v1.WorkloadRecord.failure:type_name -> miwnode.fsm.v1.FailureRecord
-	90,  // 113: miwnode.fsm.v1.WorkloadRecord.last:type_name -> miwnode.fsm.v1.LastOwnerRecord
-	43,  // 114: miwnode.fsm.v1.JobRunRecord.failure:type_name -> miwnode.fsm.v1.JobFailure
-	50,  // 115: miwnode.fsm.v1.JobRunRecord.scheduled:type_name -> miwnode.fsm.v1.ScheduledRun
-	92,  // 116: miwnode.fsm.v1.JobRecord.recent:type_name -> miwnode.fsm.v1.JobRunRecord
-	48,  // 117: miwnode.fsm.v1.JobRecord.schedule:type_name -> miwnode.fsm.v1.ScheduleState
-	94,  // 118: miwnode.fsm.v1.WorkerRecord.current:type_name -> miwnode.fsm.v1.SourceRecord
-	94,  // 119: miwnode.fsm.v1.WorkerRecord.next:type_name -> miwnode.fsm.v1.SourceRecord
-	94,  // 120: miwnode.fsm.v1.WorkerRecord.history:type_name -> miwnode.fsm.v1.SourceRecord
-	16,  // 121: miwnode.fsm.v1.WorkerRecord.env:type_name -> miwnode.fsm.v1.Label
-	16,  // 122: miwnode.fsm.v1.WorkerRecord.tags:type_name -> miwnode.fsm.v1.Label
-	5,   // 123: miwnode.fsm.v1.WorkerRecord.state:type_name -> miwnode.fsm.v1.WorkerState
-	95,  // 124: miwnode.fsm.v1.WorkerRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
-	125, // [125:125] is the sub-list for method output_type
-	125, // [125:125] is the sub-list for method input_type
-	125, // [125:125] is the sub-list for extension type_name
-	125, // [125:125] is the sub-list for extension extendee
-	0,   // [0:125] is the sub-list for field type_name
+	63,  // 72: miwnode.fsm.v1.ReloadWorker.settings:type_name -> miwnode.fsm.v1.WorkerSettingsChange
+	16,  // 73: miwnode.fsm.v1.WorkerSettingsChange.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 74: miwnode.fsm.v1.SetWorkerTags.tags:type_name -> miwnode.fsm.v1.Label
+	77,  // 75: miwnode.fsm.v1.Result.held_by:type_name -> miwnode.fsm.v1.LeaseRecord
+	73,  // 76: miwnode.fsm.v1.Record.cluster:type_name -> miwnode.fsm.v1.ClusterRecord
+	76,  // 77: miwnode.fsm.v1.Record.session:type_name -> miwnode.fsm.v1.SessionRecord
+	77,  // 78: miwnode.fsm.v1.Record.lease:type_name -> miwnode.fsm.v1.LeaseRecord
+	79,  // 79: miwnode.fsm.v1.Record.waiter:type_name -> miwnode.fsm.v1.WaiterRecord
+	80,  // 80: miwnode.fsm.v1.Record.client:type_name -> miwnode.fsm.v1.ClientRecord
+	82,  // 81: miwnode.fsm.v1.Record.keyed:type_name -> miwnode.fsm.v1.KeyedRecord
+	83,  // 82: miwnode.fsm.v1.Record.event:type_name -> miwnode.fsm.v1.EventRecord
+	85,  // 83: miwnode.fsm.v1.Record.ledger:type_name -> miwnode.fsm.v1.LedgerRecord
+	81,  // 84: miwnode.fsm.v1.Record.result:type_name -> miwnode.fsm.v1.SeqResult
+	86,  // 85: miwnode.fsm.v1.Record.end:type_name -> miwnode.fsm.v1.EndRecord
+	87,  // 86: miwnode.fsm.v1.Record.catalog:type_name -> miwnode.fsm.v1.CatalogRecord
+	88,  // 87: miwnode.fsm.v1.Record.group:type_name -> miwnode.fsm.v1.GroupRecord
+	89,  // 88: miwnode.fsm.v1.Record.member:type_name -> miwnode.fsm.v1.MemberRecord
+	92,  // 89: miwnode.fsm.v1.Record.workload:type_name -> miwnode.fsm.v1.WorkloadRecord
+	94,  // 90: miwnode.fsm.v1.Record.job:type_name -> miwnode.fsm.v1.JobRecord
+	97,  // 91: miwnode.fsm.v1.Record.worker:type_name -> miwnode.fsm.v1.WorkerRecord
+	99,  // 92: miwnode.fsm.v1.Record.checkpoint:type_name -> miwnode.fsm.v1.CheckpointRecord
+	74,  // 93: miwnode.fsm.v1.ClusterRecord.rivals:type_name -> miwnode.fsm.v1.RivalRecord
+	17,  // 94: miwnode.fsm.v1.SessionRecord.open:type_name -> miwnode.fsm.v1.OpenSession
+	75,  // 95: miwnode.fsm.v1.SessionRecord.drain:type_name -> miwnode.fsm.v1.MarkRecord
+	75,  // 96: miwnode.fsm.v1.SessionRecord.cordon:type_name -> miwnode.fsm.v1.MarkRecord
+	4,   // 97: miwnode.fsm.v1.LeaseRecord.state:type_name -> miwnode.fsm.v1.LeaseState
+	78,  // 98: miwnode.fsm.v1.LeaseRecord.stuck:type_name -> miwnode.fsm.v1.StuckRecord
+	55,  // 99: miwnode.fsm.v1.LeaseRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
+	71,  // 100: miwnode.fsm.v1.SeqResult.result:type_name -> miwnode.fsm.v1.Result
+	81,  // 101: miwnode.fsm.v1.KeyedRecord.result:type_name -> miwnode.fsm.v1.SeqResult
+	1,   // 102: miwnode.fsm.v1.EventRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
+	84,  // 103: miwnode.fsm.v1.EventRecord.worker:type_name -> miwnode.fsm.v1.WorkerNoteRecord
+	5,   // 104: miwnode.fsm.v1.WorkerNoteRecord.state:type_name -> miwnode.fsm.v1.WorkerState
+	96,  // 105: miwnode.fsm.v1.WorkerNoteRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
+	1,   // 106: miwnode.fsm.v1.LedgerRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
+	55,  // 107: miwnode.fsm.v1.LedgerRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
+	30,  // 108: miwnode.fsm.v1.CatalogRecord.put:type_name -> miwnode.fsm.v1.PutCatalog
+	31,  // 109: miwnode.fsm.v1.GroupRecord.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	33,  // 110: miwnode.fsm.v1.MemberRecord.join:type_name -> miwnode.fsm.v1.JoinGroup
+	1,   // 111: miwnode.fsm.v1.LastOwnerRecord.reason:type_name -> miwnode.fsm.v1.EndReason
+	75,  // 112: miwnode.fsm.v1.WorkloadRecord.pin:type_name -> miwnode.fsm.v1.MarkRecord
+	75,  // 113: miwnode.fsm.v1.WorkloadRecord.pause:type_name -> miwnode.fsm.v1.MarkRecord
+	90,  // 114: miwnode.fsm.v1.WorkloadRecord.failure:type_name -> miwnode.fsm.v1.FailureRecord
+	91,  // 115: miwnode.fsm.v1.WorkloadRecord.last:type_name -> miwnode.fsm.v1.LastOwnerRecord
+	43,  // 116: miwnode.fsm.v1.JobRunRecord.failure:type_name -> miwnode.fsm.v1.JobFailure
+	50,  // 117: miwnode.fsm.v1.JobRunRecord.scheduled:type_name -> miwnode.fsm.v1.ScheduledRun
+	93,  // 118: miwnode.fsm.v1.JobRecord.recent:type_name -> miwnode.fsm.v1.JobRunRecord
+	48,  // 119: miwnode.fsm.v1.JobRecord.schedule:type_name -> miwnode.fsm.v1.ScheduleState
+	95,  // 120: miwnode.fsm.v1.WorkerRecord.current:type_name -> miwnode.fsm.v1.SourceRecord
+	95,  // 121: miwnode.fsm.v1.WorkerRecord.next:type_name -> miwnode.fsm.v1.SourceRecord
+	95,  // 122: miwnode.fsm.v1.WorkerRecord.history:type_name -> miwnode.fsm.v1.SourceRecord
+	16,  // 123: miwnode.fsm.v1.WorkerRecord.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 124: miwnode.fsm.v1.WorkerRecord.tags:type_name -> miwnode.fsm.v1.Label
+	5,   // 125: miwnode.fsm.v1.WorkerRecord.state:type_name -> miwnode.fsm.v1.WorkerState
+	96,  // 126: miwnode.fsm.v1.WorkerRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
+	98,  // 127: miwnode.fsm.v1.WorkerRecord.next_settings:type_name -> miwnode.fsm.v1.WorkerSettingsRecord
+	16,  // 128: miwnode.fsm.v1.WorkerSettingsRecord.env:type_name -> miwnode.fsm.v1.Label
+	129, // [129:129] is the sub-list for method output_type
+	129, // [129:129] is the sub-list for method input_type
+	129, // [129:129] is the sub-list for extension type_name
+	129, // [129:129] is the sub-list for extension extendee
+	0,   // [0:129] is the sub-list for field type_name
 }
 
 func init() { file_fsm_fsmpb_fsm_proto_init() }
@@ -10310,7 +10509,7 @@ func file_fsm_fsmpb_fsm_proto_init() {
 		(*Command_PutCheckpoint)(nil),
 		(*Command_DeleteCheckpoint)(nil),
 	}
-	file_fsm_fsmpb_fsm_proto_msgTypes[65].OneofWrappers = []any{
+	file_fsm_fsmpb_fsm_proto_msgTypes[66].OneofWrappers = []any{
 		(*Record_Cluster)(nil),
 		(*Record_Session)(nil),
 		(*Record_Lease)(nil),
@@ -10335,7 +10534,7 @@ func file_fsm_fsmpb_fsm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_fsmpb_fsm_proto_rawDesc), len(file_fsm_fsmpb_fsm_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   92,
+			NumMessages:   94,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -28,6 +28,7 @@ const (
 	Classes            = 13 // locks do not evict the history and events of other work
 	CompatiblePlans    = 14 // added members and added or removed workloads leave a plan valid
 	WorkerSettings     = 14 // a reload changes the settings of a worker
+	ReloadStarts       = 14 // a failed worker starts once its reload has succeeded
 	SingletonPause     = 14 // pausing a singleton
 )
 
