@@ -35,6 +35,9 @@ type Worker struct {
 	Token uint64
 	// Failing describes the worker's recent failures, or is nil if none are known.
 	Failing *FailureStatus
+	// Switching reports that a reload has succeeded, but that its first run has not begun, for
+	// example because the previous run is still finishing.
+	Switching bool
 	// Lacks explains, for people, why no instance can load or run a worker that is waiting for
 	// one, for example because none has its runtime. Otherwise it is empty.
 	Lacks string
@@ -47,6 +50,8 @@ type request struct {
 	etag uint64
 	by   string
 	via  State // nil means the Client's own
+
+	settings Settings
 }
 
 // IfEtag makes the request fail with fsm.ErrETagMismatch unless the record has that etag.
@@ -89,10 +94,8 @@ func NewClient(s State) *Client { return &Client{state: s} }
 // Create calls it first.
 func (c *Client) Check(s Spec) error {
 	what := fmt.Sprintf("create worker %q", s.Name)
-	for _, key := range slices.Sorted(maps.Keys(s.Env)) {
-		if strings.HasPrefix(key, reservedEnv) {
-			return invalid(what, fmt.Errorf("env %s is reserved: variables that start with %s are set by the node", key, reservedEnv))
-		}
+	if err := checkEnv(s.Env); err != nil {
+		return invalid(what, err)
 	}
 	if err := stall.Check(s.StallTimeout); err != nil {
 		return invalid(what, fmt.Errorf("the stall timeout is %v: %w", s.StallTimeout, err))
@@ -131,10 +134,10 @@ func (c *Client) Stop(ctx context.Context, id string, options ...Option) (etag u
 
 // Reload loads the worker's code again. A running worker keeps its old code until the new code
 // is ready, and also if the load fails. A worker whose load had failed keeps its start
-// request. Reload returns fsm.ErrWrongState while the worker is loading.
+// request, and a failed worker runs again. The option [With] also changes the settings. Reload
+// returns fsm.ErrWrongState while the worker is loading.
 func (c *Client) Reload(ctx context.Context, id string, s Source, options ...Option) (etag uint64, err error) {
-	r := requestOf(options)
-	return c.change(ctx, r, "reload", id, &fsm.ReloadWorker{WorkerId: id, Source: s.Text, Sha256: strings.ToLower(s.SHA256), Etag: r.etag, By: r.by})
+	return c.reload(ctx, id, s, requestOf(options))
 }
 
 // SetTags replaces all tags of the worker.
@@ -200,6 +203,9 @@ func workerFromView(v *fsm.View, w *fsm.Worker) Worker {
 		s.InstanceID, s.Token = l.Who.InstanceID, l.Token
 	}
 	s.Failing, s.Lacks = failureStatus(v, s), lacks(v, s)
+	if last := lastReport(v, s); last != nil {
+		s.Switching = w.Wanted() && last.Outcome == runReloading
+	}
 	return s
 }
 

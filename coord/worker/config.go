@@ -34,7 +34,8 @@ type Config struct {
 
 	// RunRestarts is the number of consecutive failed runs that are restarted on the same
 	// instance. One more failure marks the worker as failed. A run that lasts at least
-	// RunBackoff.Max resets the count. Defaults to 10; negative means no restarts.
+	// RunBackoff.Max resets the count. Negative means no restarts. The default is 10, and under
+	// RestartAlways it limits only stalls.
 	RunRestarts int
 	// RunBackoff is the delay between a failed run and the next. Its Initial is also the delay
 	// after a successful run under RestartAlways. Defaults to 200 ms, doubling up to 30 s.
@@ -131,7 +132,6 @@ func (c Config) withDefaults(cl coord.Cluster) Config {
 	c.LoadTimeout = cmp.Or(c.LoadTimeout, DefaultLoadTimeout)
 	c.LoadTries = cmp.Or(c.LoadTries, DefaultLoadTries)
 	c.LoadBackoff = cmp.Or(c.LoadBackoff, DefaultLoadBackoff)
-	c.RunRestarts = max(0, cmp.Or(c.RunRestarts, DefaultRunRestarts))
 	c.RunBackoff.Initial = cmp.Or(c.RunBackoff.Initial, defaultRunBackoff.Initial)
 	c.RunBackoff.Max = max(cmp.Or(c.RunBackoff.Max, defaultRunBackoff.Max), c.RunBackoff.Initial)
 	c.DrainTimeout = cmp.Or(c.DrainTimeout, cl.DrainTimeout())

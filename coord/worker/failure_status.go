@@ -31,6 +31,8 @@ type FailureStatus struct {
 const (
 	runFailed    = "failed"
 	runRecovered = "recovered" // the earlier failures no longer apply
+	runReloading = "reloading" // the holder has begun to switch to reloaded code
+	runReloaded  = "reloaded"  // it has switched
 	failedDetail = "%d in a row, the next run in %v: %s: %s"
 )
 
@@ -80,16 +82,24 @@ func grantFailureStatus(v *fsm.View, id string) *FailureStatus {
 	return &FailureStatus{Count: f.Count, Error: fsm.WorkerError{Type: typ, Message: f.Error}, Instance: who, At: f.At}
 }
 
-func runFailureStatus(v *fsm.View, w Worker) *FailureStatus {
+// lastReport returns what the current holder of w has last recorded, or nil.
+func lastReport(v *fsm.View, w Worker) (last *fsm.JobRun) {
 	job, known := v.Job(attention.WorkerRunsKey(w.ID))
 	if !known || w.Token == 0 {
 		return nil
 	}
-	var last *fsm.JobRun
 	for r := range job.Recent() {
 		last = r
 	}
-	if last == nil || last.Token != w.Token || last.Outcome != runFailed {
+	if last == nil || last.Token != w.Token {
+		return nil
+	}
+	return last
+}
+
+func runFailureStatus(v *fsm.View, w Worker) *FailureStatus {
+	last := lastReport(v, w)
+	if last == nil || last.Outcome != runFailed {
 		return nil
 	}
 	f := last.Failure
@@ -124,19 +134,18 @@ func parseFailedDetail(detail string) *fsm.JobFailure {
 }
 
 // failureRecorder is the state for recording a supervisor's failures in the background, so
-// that no run waits for a proposal. A new report replaces one that is still pending. Only the
-// supervisor's goroutine may access it.
+// that no run waits for a proposal. A new report replaces one that is still pending.
 type failureRecorder struct {
 	failures int            // consecutive failures
-	pending  chan runReport // nil until the first failure
+	pending  chan runReport // nil until the first report
 	cancel   context.CancelFunc
 	work     sync.WaitGroup
 }
 
-// runReport is a failure or a recovery to record.
+// runReport is a failure, a recovery or a step of a reload to record.
 type runReport struct {
 	outcome, detail string
-	failure         *fsm.JobFailure // the content of detail as fields; nil for a recovery
+	failure         *fsm.JobFailure // the content of detail as fields; set only for a failure
 	recoverAfter    time.Duration   // when to record a recovery if no other report follows; 0 means never
 }
 

@@ -117,7 +117,17 @@ func (c *Catalog) fetchAndLoad(ctx context.Context, w *fsm.Worker, src *fsm.Sour
 			return loadResult{err: Errorf(TypeDigestMismatch, "code has digest %s, want %s", digest, src.SHA256)}
 		}
 	}
-	l.unit, l.err = r.Load(ctx, c.program(w, src, l.code))
+	p := c.program(w, src, l.code)
+	if n := w.NextSettings; n != nil && src == w.Next {
+		p.Args, p.Env, p.Config = n.Args, labelMap(n.Env), n.Config
+		if l.err = r.Check(Spec{
+			Name: w.Name, Runtime: w.Runtime, Source: src.Text, SHA256: src.SHA256, Tags: labelMap(w.Tags), StallTimeout: w.StallTimeout,
+			Args: p.Args, Env: p.Env, Config: p.Config, Restart: n.Restart,
+		}); l.err != nil {
+			return l
+		}
+	}
+	l.unit, l.err = r.Load(ctx, p)
 	if l.err == nil && l.unit == nil {
 		l.err = Errorf(TypeLoadFailed, "runtime %q returned neither a unit nor an error", w.Runtime)
 	}

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
@@ -11,7 +12,7 @@ import (
 type restartPolicy struct {
 	policy      string // RestartOnFailure, RestartAlways, RestartNever
 	backoff     coord.Backoff
-	maxRestarts int // limit on consecutive restarts
+	maxRestarts int // Config.RunRestarts
 	failures    int // consecutive failures
 }
 
@@ -33,13 +34,13 @@ func (r *restartPolicy) afterRun(err error, took time.Duration, random float64) 
 		r.failures = 0
 	}
 	r.failures++
-	if r.givesUp(r.failures) {
+	if unlimited := r.policy == RestartAlways && r.maxRestarts == 0; !unlimited && r.givesUp(r.failures) {
 		return restartDecision{}
 	}
 	return restartDecision{again: true, after: r.backoff.Delay(r.failures, random)}
 }
 
-// givesUp reports whether a worker has failed for good after that many consecutive failures.
+// givesUp reports whether that many consecutive failures or stalls exceed the limit.
 func (r *restartPolicy) givesUp(failures int) bool {
-	return r.policy == RestartNever || failures > r.maxRestarts
+	return r.policy == RestartNever || failures > cmp.Or(r.maxRestarts, DefaultRunRestarts)
 }

@@ -3,6 +3,7 @@ package worker
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -24,7 +25,11 @@ func TestRestartPolicy(t *testing.T) {
 		{RestartOnFailure, 3, "ffff", "200ms 400ms 800ms end"},
 		{RestartOnFailure, 5, "ffffff", "200ms 400ms 800ms 1s 1s end"},
 		{RestartOnFailure, 3, "fffFfff", "200ms 400ms 800ms 200ms 400ms 800ms end"},
-		{RestartOnFailure, 0, "f", "end"},
+		{RestartOnFailure, -1, "f", "end"},
+		{RestartOnFailure, 0, strings.Repeat("f", 11), "200ms 400ms 800ms" + strings.Repeat(" 1s", 7) + " end"},
+		{RestartAlways, 10, strings.Repeat("f", 11), "200ms 400ms 800ms" + strings.Repeat(" 1s", 7) + " end"},
+		{RestartAlways, 0, strings.Repeat("f", 5000), "200ms 400ms 800ms" + strings.Repeat(" 1s", 4997)},
+		{RestartAlways, -1, "f", "end"},
 		{RestartAlways, 3, "sss", "200ms 200ms 200ms"},
 		{RestartAlways, 2, "ffsfff", "200ms 400ms 200ms 200ms 400ms end"},
 		{RestartNever, 3, "s", "end"},

@@ -20,14 +20,14 @@ func (c *Catalog) prepare(ctx context.Context, w coord.Workload) error {
 	if !known || rec.Current == nil {
 		return fsm.Errorf(fsm.CodeNotFound, "worker %s is not loaded", w.Key)
 	}
-	if c.cache.has(w.Key, rec.Current) {
+	if c.cache.has(rec) {
 		return nil
 	}
 	unit, err := c.loadCurrent(ctx, rec)
 	if err != nil {
 		return err
 	}
-	c.cache.put(w.Key, rec.Current, unit)
+	c.cache.put(loadedUnit{unit, rec})
 	return nil
 }
 
@@ -48,7 +48,7 @@ func (c *Catalog) supervise(ctx context.Context, w coord.Workload, l *coord.Leas
 }
 
 // supervisor runs, restarts and reloads one worker under one grant. Only the goroutine of loop
-// may modify it.
+// may modify it, except that signalRun owns recorder and pending during a run.
 type supervisor struct {
 	*Catalog
 	ctx   context.Context // context of the work under the lease
@@ -59,22 +59,21 @@ type supervisor struct {
 	recorder failureRecorder
 	runs     int
 
-	unit   Unit
-	src    *fsm.Source // the source of unit
-	loaded uint64      // the load attempt that validated src
+	loadedUnit // the code and settings in use
+	pending    pendingReload
 }
 
 // loop runs the worker repeatedly. It returns an error only if this instance could not load
 // the worker, so that another instance can try.
 func (s *supervisor) loop(rec *fsm.Worker) error {
-	s.src, s.loaded = rec.Current, rec.Loaded
+	s.rec = rec
 	// A stall ends the grant and possibly the process, so the next holder applies the policy.
 	if f := grantFailureStatus(s.c.View(), s.id); f != nil && f.Error.Type == TypeStalled && s.givesUp(f.Count) {
 		s.failures = f.Count
 		s.finish(&Error{Type: TypeStalled, Message: f.Error.Message})
 		return nil
 	}
-	unit, ready := s.cache.take(s.id, s.src)
+	unit, ready := s.cache.take(rec)
 	if !ready {
 		var err error
 		if unit, err = s.loadCurrent(s.ctx, rec); err != nil {
@@ -85,10 +84,11 @@ func (s *supervisor) loop(rec *fsm.Worker) error {
 		}
 	}
 	s.unit = unit
-	defer func() { s.cache.put(s.id, s.src, s.unit) }() // for the next grant here, if any
+	defer func() { s.cache.put(s.loadedUnit) }() // for the next grant here, if any
 	defer s.stopRecorder()
+	defer s.cancelReload()
 	for {
-		next, took, err := s.run(rec)
+		next, took, err := s.run(s.rec)
 		if next != nil {
 			s.swapUnit(next)
 		}
@@ -96,7 +96,7 @@ func (s *supervisor) loop(rec *fsm.Worker) error {
 			return nil
 		}
 		if next != nil {
-			s.log.Info("worker continues with the reloaded code", slog.String("source", s.src.Text))
+			s.log.Info("worker continues with the reloaded code", slog.String("source", s.rec.Current.Text))
 			continue
 		}
 		if errors.Is(err, runwatch.ErrInterrupted) {
@@ -120,9 +120,13 @@ func (s *supervisor) loop(rec *fsm.Worker) error {
 			continue
 		case err != nil:
 			s.log.Warn("run failed; restarting", slog.Any("error", err), slog.Int("failures", s.failures), slog.Duration("delay", v.after))
-			s.recordFailure(err, took, v.after)
+			if s.pending.rec == nil || s.pending.failures > 0 { // otherwise readers would blame the new code
+				s.recordFailure(err, took, v.after)
+			}
 		default:
-			s.recordRecovery()
+			if s.pending.rec == nil {
+				s.recordRecovery()
+			}
 			s.setRunning(true) // the wait after a healthy run is not downtime
 		}
 		if next = s.waitBetweenRuns(v.after); next != nil {
@@ -160,14 +164,6 @@ func (s *supervisor) awaitValidLease() bool {
 			return true
 		}
 	}
-}
-
-// swapUnit replaces the current unit with reloaded code and clears the failures.
-func (s *supervisor) swapUnit(next *loadedUnit) {
-	s.unload(s.id, s.unit)
-	s.unit, s.src, s.loaded = next.unit, &next.src, next.loaded
-	s.failures = 0
-	s.recordRecovery()
 }
 
 // runReporter is implemented by a Cluster whose history counts a worker that waits for its restart
@@ -269,70 +265,10 @@ func (s *supervisor) waitBetweenRuns(d time.Duration) *loadedUnit {
 	return s.awaitReload(over)
 }
 
-// awaitReload waits for a reload and returns the new code, loaded on this instance. It returns
-// nil if over is closed or the worker must stop.
-func (s *supervisor) awaitReload(over <-chan struct{}) *loadedUnit {
-	wake, unwatch := s.c.Watch(fsm.WorkerTopic(s.id))
-	defer unwatch()
-	for failures := 0; ; {
-		if rec, known := s.c.View().Worker(s.id); known && s.outdated(rec) {
-			next, err := s.loadNewCode(over, rec, retryBackoff.Delay(failures, 0))
-			if err == nil {
-				return next
-			}
-			failures++
-			s.log.Warn("could not load new code on this instance; keeping the old code", slog.Any("error", err))
-			continue
-		}
-		failures = 0
-		select {
-		case <-wake:
-		case <-over:
-			return nil
-		case <-s.lease.Draining():
-			return nil
-		case <-s.ctx.Done():
-			return nil
-		}
-	}
-}
-
-// loadNewCode loads the worker's current source after a delay. It returns nil, nil if over is
-// closed or the worker must stop first.
-func (s *supervisor) loadNewCode(over <-chan struct{}, rec *fsm.Worker, after time.Duration) (*loadedUnit, error) {
-	ctx, cancel := context.WithCancel(s.ctx)
-	defer cancel()
-	go func() {
-		defer cancel()
-		select {
-		case <-over:
-		case <-s.lease.Draining():
-		case <-ctx.Done():
-		}
-	}()
-	if syncutil.Sleep(ctx, after) != nil || ctx.Err() != nil { // after may be zero
-		return nil, nil
-	}
-	unit, err := s.loadCurrent(ctx, rec)
-	switch {
-	case err == nil:
-		return &loadedUnit{unit, *rec.Current, rec.Loaded}, nil
-	case ctx.Err() != nil:
-		return nil, nil
-	}
-	return nil, err
-}
-
-// outdated reports whether the worker has newer code than this instance is running. A reload
-// of the same source counts; a failed reload does not.
-func (s *supervisor) outdated(rec *fsm.Worker) bool {
-	return rec.State == fsm.WorkerRunning && rec.Loaded != s.loaded
-}
-
 // finish records that the worker has completed or failed for good. It returns false if a
 // reload has replaced the code that ran, in which case the worker continues.
 func (s *supervisor) finish(err error) bool {
-	op := &fsm.FinishRun{WorkerId: s.id, Token: s.lease.Token(), Attempt: s.loaded, Ok: err == nil}
+	op := &fsm.FinishRun{WorkerId: s.id, Token: s.lease.Token(), Attempt: s.rec.Loaded, Ok: err == nil}
 	if fault := errorOf(err, TypeRunFailed); fault != nil {
 		op.ErrorType, op.Message = fault.forState()
 		s.log.Error("worker failed", slog.String("type", fault.Type), slog.Any("error", fault), slog.Int("failures", s.failures))

@@ -15,21 +15,26 @@ type unitCache struct {
 	units map[string]loadedUnit // by worker ID
 }
 
-// loadedUnit is a unit and the source it was loaded from.
+// loadedUnit is a unit and the record whose current source and settings it was loaded with.
 type loadedUnit struct {
-	unit   Unit
-	src    fsm.Source
-	loaded uint64 // the load attempt that validated the source; unused in the cache
+	unit Unit
+	rec  *fsm.Worker
 }
 
-// take removes the worker's unit and returns it if it was loaded from src. A unit from another
-// source is unloaded.
-func (c *unitCache) take(id string, src *fsm.Source) (Unit, bool) {
+// matches reports whether u is from the same load as w. The attempt alone does not decide that,
+// because a declared worker can be created again.
+func (u loadedUnit) matches(w *fsm.Worker) bool {
+	return u.rec.Loaded == w.Loaded && *u.rec.Current == *w.Current
+}
+
+// take removes the worker's unit and returns it if it matches w. Otherwise it unloads the unit.
+func (c *unitCache) take(w *fsm.Worker) (Unit, bool) {
+	id := w.ID
 	c.mu.Lock()
 	entry, ok := c.units[id]
 	delete(c.units, id)
 	c.mu.Unlock()
-	if ok && entry.src != *src {
+	if ok && !entry.matches(w) {
 		c.unload(id, entry.unit)
 		ok = false
 	}
@@ -37,25 +42,26 @@ func (c *unitCache) take(id string, src *fsm.Source) (Unit, bool) {
 }
 
 // put stores a unit until take or drop, and unloads any unit that it replaces.
-func (c *unitCache) put(id string, src *fsm.Source, u Unit) {
+func (c *unitCache) put(u loadedUnit) {
+	id := u.rec.ID
 	c.mu.Lock()
 	former, ok := c.units[id]
 	if c.units == nil {
 		c.units = make(map[string]loadedUnit)
 	}
-	c.units[id] = loadedUnit{unit: u, src: *src}
+	c.units[id] = u
 	c.mu.Unlock()
 	if ok {
 		c.unload(id, former.unit)
 	}
 }
 
-// has reports whether the worker has a unit loaded from src.
-func (c *unitCache) has(id string, src *fsm.Source) bool {
+// has reports whether the worker has a unit that matches w.
+func (c *unitCache) has(w *fsm.Worker) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	entry, ok := c.units[id]
-	return ok && entry.src == *src
+	entry, ok := c.units[w.ID]
+	return ok && entry.matches(w)
 }
 
 func (c *unitCache) drop(id string) {

@@ -3,6 +3,7 @@
 package workercode
 
 import (
+	"slices"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -14,6 +15,20 @@ const minCopyRate = 512 << 10
 
 // CopyTime returns the time to add to a default timeout for copying size bytes to the voters.
 func CopyTime(size int64) time.Duration { return time.Duration(size/minCopyRate) * time.Second }
+
+// Previous returns the last code that w loaded and that differs from its current code, or nil. For a
+// function, the history does not show whether the load succeeded.
+func Previous(w *fsm.Worker) *fsm.Source {
+	if w.Current == nil {
+		return nil
+	}
+	for i, s := range slices.Backward(w.History) {
+		if s.Size > 0 && s.SHA256 != w.Current.SHA256 || w.Runtime == fsm.RuntimeFunc && s.Text != w.Current.Text {
+			return &w.History[i]
+		}
+	}
+	return nil
+}
 
 // Referenced returns the digests, in hex, that workers run, load or have in their history.
 func Referenced(v *fsm.View) map[string]bool {
