@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
 // compatiblePlansLog sets every field that state version 14 added to snapshots.
@@ -15,6 +16,11 @@ func compatiblePlansLog(t *testing.T) *testLog {
 	l.done(&fsm.SetVersion{Version: 14})
 	l.done(&fsm.PutGroup{Group: "growing", CatalogHash: l.catalog("x")})
 	l.done(&fsm.JoinGroup{Group: "growing", SessionId: "app", All: true})
+	l.create("changed", false)
+	l.finish("changed", true)
+	l.done(&fsm.ReloadWorker{WorkerId: workerID("changed"), Settings: &fsmpb.WorkerSettingsChange{
+		SetArgs: true, Args: []string{"-v"}, Env: fsm.LabelsOf(map[string]string{"A": "1"}), SetConfig: true, Config: []byte("{}"), Restart: fsm.RestartAlways,
+	}})
 	return l
 }
 

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/fsm/fsmpb"
 )
 
 var (
@@ -58,6 +59,14 @@ func (g *generator) workerOp() fsm.Op {
 		op := &fsm.ReloadWorker{WorkerId: id, Etag: etag, By: by}
 		if g.r.IntN(2) == 0 {
 			op.Source = source
+		}
+		if t.version >= 14 && g.r.IntN(2) == 0 {
+			op.Settings = pick(g, []*fsmpb.WorkerSettingsChange{
+				{SetArgs: true, Args: []string{source}, Restart: "always"},
+				{SetArgs: true, Env: fsm.LabelsOf(map[string]string{"A": source})},
+				{SetConfig: true, Config: []byte("1"), Env: fsm.LabelsOf(map[string]string{"B": source})},
+				{SetConfig: true, UnsetEnv: []string{"A"}, Restart: "never"},
+			})
 		}
 		if op.Source != "" && runtime == "exec" {
 			op.Sha256 = digest

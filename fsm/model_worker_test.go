@@ -26,6 +26,26 @@ type modelWorker struct {
 	tries            uint32
 	etag, revision   uint64
 	created, changed int64
+	applied, pending []*fsmpb.WorkerSettingsChange
+}
+
+// settings describes the result of the applied changes.
+func (w *modelWorker) settings() string {
+	args, env, config, restart := w.op.Args, map[string]string{}, w.op.Config, "on_failure"
+	for _, c := range w.applied {
+		if c.SetArgs {
+			args = c.Args
+		}
+		if c.SetConfig {
+			config = c.Config
+		}
+		for _, l := range c.Env {
+			env[l.Key] = l.Value
+		}
+		maps.DeleteFunc(env, func(key, _ string) bool { return slices.Contains(c.UnsetEnv, key) })
+		restart = cmp.Or(c.Restart, restart)
+	}
+	return fmt.Sprint(args, env, config, restart)
 }
 
 type modelSource struct {
@@ -260,9 +280,14 @@ func (t *model) changeWorker(op fsm.Op, id string, w *modelWorker) *modelResult 
 			next.next = modelSource{text: op.Source, sha: op.Sha256, by: op.By, at: t.stamp}
 			next.history = append(slices.Clone(w.history), next.next)
 			next.history = next.history[max(0, len(next.history)-32):]
+			next.pending = nil
 		} else if w.next == (modelSource{}) {
 			next.next = w.current
 		}
+		if op.Settings != nil {
+			next.pending = append(slices.Clone(next.pending), op.Settings)
+		}
+		next.start = w.start || w.state == "failed" && t.version >= 14
 		next.state, next.keeps = "loading", w.state == "running"
 		next.attempt, next.driver = w.attempt+1, 0
 		t.tellWorker("reloading", &next, t.runnerOf(id), "")
@@ -310,6 +335,7 @@ func (t *model) changeWorker(op fsm.Op, id string, w *modelWorker) *modelResult 
 		if next.keeps, next.err = false, op.ErrorType; w.state == "running" {
 			next.state = verb
 		}
+		next.start = w.start || w.keeps && !op.Ok && t.version >= 14
 		t.tellWorker(verb, &next, l.instance, op.ErrorType)
 	}
 	return t.putWorker(w, &next)
@@ -332,6 +358,7 @@ func (t *model) finishLoad(op *fsm.FinishLoad, next *modelWorker) {
 	next.current, next.loaded = next.next, next.attempt
 	next.current.sha, next.current.size = op.Sha256, op.Size
 	next.history = append(slices.Clone(next.history[:len(next.history)-1]), next.current)
+	next.applied, next.pending = slices.Concat(next.applied, next.pending), nil
 	starts := next.start && !next.keeps
 	next.state = map[bool]string{true: "running", false: "stopped"}[next.start || next.keeps]
 	next.next, next.err, next.start, next.keeps = modelSource{}, "", false, false
@@ -356,7 +383,7 @@ func (t *model) dumpWorkers() (out []string) {
 	for _, id := range slices.Sorted(maps.Keys(t.workers)) {
 		w := t.workers[id]
 		out = append(out, fmt.Sprintf("worker %s %s start=%v keeps=%v %v %v %v err=%s tags=%s %d %d %d %d %d %d at %d, %d %d",
-			id, w.state, w.start, w.keeps, w.current, w.next, w.history, w.err, w.tags, w.attempt, w.driver, w.loaded, w.after, w.tries, w.etag, w.revision, w.created, w.changed))
+			id, w.state, w.start, w.keeps, w.current, w.next, w.history, w.err, w.tags, w.attempt, w.driver, w.loaded, w.after, w.tries, w.etag, w.revision, w.created, w.changed), w.settings())
 	}
 	return out
 }
@@ -377,13 +404,17 @@ func dumpWorkers(v *fsm.View) (out []string) {
 		for _, l := range w.Tags {
 			tags = append(tags, l.Key+"="+l.Value)
 		}
+		env := map[string]string{}
+		for _, l := range w.Env {
+			env[l.Key] = l.Value
+		}
 		failure := ""
 		if w.Error != nil {
 			failure = w.Error.Type
 		}
 		out = append(out, fmt.Sprintf("worker %s %v start=%v keeps=%v %v %v %v err=%s tags=%s %d %d %d %d %d %d at %d, %d %d",
 			w.ID, w.State, w.StartRequested, w.KeepsRunning, source(w.Current), source(w.Next), history, failure, strings.Join(tags, ","),
-			w.Attempt, w.DriverToken, w.Loaded, w.StartedAfter, w.Tries, w.Etag, w.Revision, w.CreatedAt, w.ChangedAt))
+			w.Attempt, w.DriverToken, w.Loaded, w.StartedAfter, w.Tries, w.Etag, w.Revision, w.CreatedAt, w.ChangedAt), fmt.Sprint(w.Args, env, w.Config, w.Restart))
 	}
 	return out
 }
