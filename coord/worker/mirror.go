@@ -2,6 +2,7 @@ package worker
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -12,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/shared/workercode"
 )
 
 // mirrorInterval is the minimum time between two scans of all workers.
@@ -25,8 +27,8 @@ type MirrorNode interface {
 	Watch(topics ...string) (wake <-chan struct{}, stop func())
 }
 
-// Mirror fetches the code of every worker into one node's store, whether or not the worker
-// runs there. The code then outlives the nodes that first received it, even if all nodes are
+// Mirror fetches the current and previous code of every worker into one node's store, wherever the
+// worker runs. The code then outlives the nodes that first received it, even if all nodes are
 // replaced one at a time. Each node runs its own Mirror.
 type Mirror struct {
 	State  MirrorNode
@@ -43,6 +45,7 @@ func (m *Mirror) Run(ctx context.Context) {
 	defer asynclog.Flush(log)
 	wake, stop := m.State.Watch(fsm.WorkersTopic)
 	defer stop()
+	lost := make(map[artifact.Digest]bool)
 	for failures := 0; ; {
 		var again <-chan time.Time
 		if err := m.fetchMissing(ctx); err == nil || ctx.Err() != nil {
@@ -52,6 +55,9 @@ func (m *Mirror) Run(ctx context.Context) {
 				log.Warn("could not copy worker code to this node; retrying", slog.Any("error", err))
 			}
 			again = time.After(coord.Backoff{}.Delay(failures, rand.Float64()))
+		}
+		if !m.fetchPrevious(ctx, lost) && again == nil {
+			again = time.After(retryBackoff.Max)
 		}
 		if syncutil.Sleep(ctx, mirrorInterval) != nil {
 			return
@@ -84,6 +90,28 @@ func (m *Mirror) fetchMissing(ctx context.Context) (last error) {
 		}
 	}
 	return last
+}
+
+// fetchPrevious fetches the code for rollbacks, and returns false if it should be called again. It
+// adds code that no member has to lost. That needs no warning: older releases did not keep it.
+func (m *Mirror) fetchPrevious(ctx context.Context, lost map[artifact.Digest]bool) bool {
+	var missing []artifact.Digest
+	for w := range m.State.View().Workers("") {
+		if src := workercode.Previous(w); src != nil {
+			if d, err := artifact.ParseDigest(src.SHA256); err == nil && !lost[d] && !m.Store.Has(d) {
+				missing = append(missing, d)
+			}
+		}
+	}
+	// Stop at the first failure, so that an unresponsive member does not delay current code for long.
+	for _, i := range rand.Perm(len(missing)) {
+		if err := m.Peers.FetchArtifact(ctx, missing[i], m.Store); errors.Is(err, artifact.ErrNotFound) {
+			lost[missing[i]] = true
+		} else if err != nil {
+			return false
+		}
+	}
+	return true
 }
 
 // mirrored returns the sources of w that some node should have. It omits a URL that is not

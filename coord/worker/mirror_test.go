@@ -72,3 +72,52 @@ func TestMirror(t *testing.T) {
 		})
 	}
 }
+
+// listedPeers serves the code in has, and counts the requests.
+type listedPeers struct {
+	has   []string
+	asked atomic.Int32
+}
+
+func (p *listedPeers) FetchArtifact(_ context.Context, d artifact.Digest, into *artifact.Store) error {
+	p.asked.Add(1)
+	for _, code := range p.has {
+		if sha256.Sum256([]byte(code)) == d {
+			_, _, err := into.Put(strings.NewReader(code), artifact.MaxUpload)
+			return err
+		}
+	}
+	return artifact.ErrNotFound
+}
+
+// A new node also fetches the previous code that loaded. If that is lost, it asks only once.
+func TestMirror_PreviousCode(t *testing.T) {
+	for _, has := range [][]string{{"current", "previous"}, {"current"}} {
+		bubble(t, func(t *testing.T, w *world) {
+			id := "w" + strings.Repeat("a", 26)
+			w.do(&fsm.CreateWorker{WorkerId: id, Name: "x", Runtime: "exec", Source: "/x"})
+			for _, code := range []string{"oldest", "previous", "invalid", "current", "current"} {
+				d := artifact.Digest(sha256.Sum256([]byte(code))).String()
+				if code != "oldest" {
+					w.do(&fsm.ReloadWorker{WorkerId: id, Source: "/x", Sha256: d})
+				}
+				if attempt := w.worker(id).Attempt; code == "invalid" {
+					w.do(&fsm.FinishLoad{WorkerId: id, Attempt: attempt, ErrorType: worker.TypeNotExecutable})
+				} else {
+					w.do(&fsm.FinishLoad{WorkerId: id, Attempt: attempt, Ok: true, Sha256: d, Size: int64(len(code))})
+				}
+			}
+			store, err := artifact.Open(t.TempDir())
+			wantErr(t, err, nil)
+			peers := &listedPeers{has: has}
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+			defer cancel()
+			time.AfterFunc(time.Minute, func() { w.do(&fsm.StartWorker{WorkerId: id}) })
+			(&worker.Mirror{State: w.Join("a"), Store: store, Peers: peers}).Run(ctx)
+			equal(t, peers.asked.Load(), 2, "requests")
+			for _, code := range has {
+				equal(t, store.Has(sha256.Sum256([]byte(code))), true, code)
+			}
+		})
+	}
+}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -14,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
+	"github.com/miwnode/miwnode/internal/shared/workercode"
 	"github.com/miwnode/miwnode/node/internal/base/protocol"
 	"github.com/miwnode/miwnode/node/internal/core"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -102,29 +102,13 @@ func (t *Transfers) HandleKeep(ctx context.Context, peer transport.Identity, q *
 	return &nodepb.KeepArtifactReply{}, t.fetch(ctx, d, s, []string{peer.NodeID}, nil)
 }
 
-// workerCode returns the digests of the code that workers run or load.
-func (t *Transfers) workerCode() map[artifact.Digest]bool {
-	digests := make(map[artifact.Digest]bool)
-	for w := range t.View().Workers("") {
-		for _, src := range []*fsm.Source{w.Current, w.Next} {
-			if src == nil {
-				continue
-			}
-			if d, err := artifact.ParseDigest(src.SHA256); err == nil {
-				digests[d] = true
-			}
-		}
-	}
-	return digests
-}
-
 // FetchMissing tries once to get the code of every worker.
 func (t *Transfers) FetchMissing(ctx context.Context) {
 	s := t.store.Load()
 	if s == nil {
 		return
 	}
-	for d := range t.workerCode() {
+	for _, d := range workercode.Replicated(t.View()) {
 		if err := t.Fetch(ctx, d, s); err != nil {
 			t.Log.Debug("cannot fetch worker code", "sha256", d.String(), "err", err)
 		}
@@ -137,7 +121,7 @@ func (t *Transfers) HandOver(ctx context.Context) {
 	if s == nil {
 		return
 	}
-	digests := slices.DeleteFunc(slices.Collect(maps.Keys(t.workerCode())), func(d artifact.Digest) bool { return !s.Has(d) })
+	digests := slices.DeleteFunc(workercode.Replicated(t.View()), func(d artifact.Digest) bool { return !s.Has(d) })
 	ctx, cancel := context.WithTimeout(ctx, core.SettleTimeouts*t.Cfg.Timing.RaftTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
