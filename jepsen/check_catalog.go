@@ -252,9 +252,11 @@ func transition(was *WorkerSeen, c *change) (next WorkerSeen, legal bool) {
 	case workerFailed:
 		legal = wanted && c.by == ""
 		stop(stateFailed)
+		next.StartRequested = was.StartRequested || loading && c.after.StartRequested // since state version 14
 	case workerReloading:
 		legal = !loading
 		next.State, next.KeepsRunning = stateLoading, was.State == stateRunning
+		next.StartRequested = was.StartRequested || was.State == stateFailed && c.after.StartRequested // since state version 14
 	case workerDeleted:
 		legal = true
 		next = *was

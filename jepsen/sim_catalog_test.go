@@ -31,6 +31,7 @@ const (
 type catalogConfig struct {
 	runtime  string // worker.RuntimeFunc, or another whose code is an artifact
 	pool     *jepsen.CatalogPool
+	changes  *workerChanges // nil unless settings change
 	mu       sync.Mutex
 	catalogs map[*simProcess]*worker.Catalog // guarded by mu
 	marked   map[string]string               // guarded by mu; worker IDs, by the operator's workload name
@@ -122,6 +123,7 @@ func (u *scriptedUnit) Unload() error { return nil }
 
 // Run implements worker.Unit.
 func (u *scriptedUnit) Run(ctx context.Context, run worker.Run) error {
+	u.r.s.checkRunSettings(u.p, run)
 	g := jepsen.Grant{Proc: u.r.l.proc, Node: u.r.sn.name, Key: run.Key, Token: run.Token, Valid: run.Lease.Valid, Draining: run.Draining(), Dead: u.r.l.dead}
 	if u.p.Source != "crash" && u.p.Source != "done" {
 		return u.r.s.work.Do(ctx, g)
@@ -255,7 +257,7 @@ func (e *simCatalog) Change(ctx context.Context, key, by string, c jepsen.Worker
 		case jepsen.KindStop:
 			etag, err = e.cat.Stop(ctx, c.ID, options...)
 		case jepsen.KindReload:
-			etag, err = e.cat.Reload(ctx, c.ID, worker.Source{Text: c.Source}, options...)
+			etag, err = e.reload(ctx, by, c, options)
 		case jepsen.KindTag:
 			etag, err = e.cat.SetTags(ctx, c.ID, c.Tags, options...)
 		case jepsen.KindDelete:
@@ -423,7 +425,10 @@ func simulateCatalog(t *testing.T, cfg simConfig, _ []jepsen.Fault) (*jepsen.His
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(uint64(cfg.seed), 0x6c6f6164))
 		length := 30*time.Second + time.Duration(rng.Int64N(int64(40*time.Second)))
-		cfg.catalog = newCatalogConfig()
+		if cfg.catalog == nil {
+			cfg.catalog = newCatalogConfig()
+		}
+		cfg.catalog.changes = &workerChanges{counts: map[string]int{}, lastRun: map[string]worker.Program{}}
 		cfg.restless = -1 // only the source decides whether a run ends on its own
 		s := newSim(t, cfg)
 		faults := catalogFaults(s.driver)
@@ -444,6 +449,7 @@ func simulateCatalog(t *testing.T, cfg simConfig, _ []jepsen.Fault) (*jepsen.His
 		}
 		marks := &jepsen.GroupOperator{R: s.r, Rng: rand.New(rand.NewPCG(uint64(cfg.seed), 0x6f70)), Group: fsm.WorkersGroup, Workloads: []string{"1", "2", "3"}, S: workerSteering{simSteering{s}}}
 		operating.Go(func() { marks.Run(octx) })
+		operating.Go(func() { s.repairWorkers(octx) })
 		(&jepsen.Nemesis{C: s, R: s.r, Faults: faults}).Run(s.ctx, steps)
 		stop()
 		operating.Wait()
@@ -458,8 +464,13 @@ func simulateCatalog(t *testing.T, cfg simConfig, _ []jepsen.Fault) (*jepsen.His
 			for range v.LoadingWorkers() {
 				return false
 			}
-			return s.even(p, v, fsm.WorkersGroup)
+			return s.even(p, v, fsm.WorkersGroup) && cfg.catalog.changes.outdatedWorkers(v) == nil
 		})
+		if p := s.any(); p != nil {
+			if names := cfg.catalog.changes.outdatedWorkers(p.n.View()); names != nil {
+				t.Errorf("workers %v do not run their current code and settings", names)
+			}
+		}
 		s.workersRest()
 		h, extra = s.finish()
 		h.Meta.Bounds.Sound = []string{"good", "slow", "flaky"}
@@ -467,13 +478,15 @@ func simulateCatalog(t *testing.T, cfg simConfig, _ []jepsen.Fault) (*jepsen.His
 	return h, steps, extra
 }
 
-// TestSimCatalog has operators create, start, stop, reload, tag and delete workers on all
-// nodes of a simulated cluster, while nodes, especially those loading a worker, crash, pause,
-// restart and are partitioned.
+// TestSimCatalog has operators create, start, stop, reload, change, roll back, tag and delete
+// workers on all nodes of a simulated cluster, while nodes, especially those loading a worker,
+// crash, pause, restart and are partitioned.
 func TestSimCatalog(t *testing.T) {
 	var totals replay.Totals
 	run := func(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict) {
+		cfg.catalog = newCatalogConfig()
 		h, steps, extra := simulateCatalog(t, cfg, faults)
+		totals.AddAll(cfg.catalog.changes.counts)
 		c := jepsen.CountCatalog(h)
 		t.Logf("%+v", c)
 		if cfg.steps == nil && (c.Workers < 3 || c.Changes < 10 || c.Starts < 3 || c.Loads < 2) {
@@ -484,7 +497,8 @@ func TestSimCatalog(t *testing.T) {
 	}
 	checkTotals(t, &totals, func(n map[string]int) {
 		// A single seed may have few, if it stops and deletes its workers early.
-		if seeds := n["seeds"]; seeds >= catalogSeeds && (n["runs"] < 40*seeds || n["changes"] < 60*seeds || n["starts"] < 25*seeds || n["loads"] < 18*seeds) {
+		if seeds := n["seeds"]; seeds >= catalogSeeds && (n["runs"] < 40*seeds || n["changes"] < 60*seeds || n["starts"] < 25*seeds || n["loads"] < 18*seeds ||
+			n["settings"] < 3*seeds || n["rollbacks"] < seeds || n["repairs"] < seeds/2) {
 			t.Errorf("too little activity in %d seeds", seeds)
 		}
 	})

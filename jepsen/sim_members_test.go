@@ -145,7 +145,7 @@ func delaysUpgrade(seed int64) bool { return seed/2%2 == 0 }
 // support and the upgrade delay allows.
 func (s *simCluster) unrecovered() []string {
 	faults, want := s.notReady(), fsm.Version
-	if delaysUpgrade(s.cfg.seed) {
+	if delaysUpgrade(s.cfg.seed) && !s.settingsRaisedVersion() {
 		want = 12
 	}
 	for _, sn := range s.nodes {
