@@ -28,6 +28,7 @@ var maxElements = map[string]int{
 	"labels":    fsm.MaxLabels,
 	"args":      fsm.MaxWorkerArgs,
 	"env":       fsm.MaxWorkerEnv,
+	"unset_env": fsm.MaxWorkerEnv,
 	"tags":      fsm.MaxWorkerTags,
 }
 

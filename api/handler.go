@@ -319,6 +319,7 @@ var routes = []route{
 	{method: "POST", path: "/v1/workers/{id}/start", write: true, handle: workerAction(Catalog.Start)},
 	{method: "POST", path: "/v1/workers/{id}/stop", write: true, handle: workerAction(Catalog.Stop)},
 	{method: "POST", path: "/v1/workers/{id}/reload", write: true, handle: withBody((*call).reloadWorker)},
+	{method: "POST", path: "/v1/workers/{id}/rollback", write: true, handle: withBody((*call).rollBackWorker)},
 	{method: "PUT", path: "/v1/workers/{id}/tags", write: true, handle: withBody((*call).tagWorker)},
 	{method: "PUT", path: "/v1/artifacts", body: -1, handle: (*call).putArtifact},
 

@@ -774,14 +774,34 @@ paths:
   /v1/workers/{id}/reload:
     parameters: [{$ref: '#/components/parameters/worker'}]
     post:
-      summary: Reload a worker's code.
+      summary: Reload a worker's code, and optionally change its settings.
       description: |
-        A running worker keeps running the old code until the new code is ready, and
-        also if the load fails.
+        A running worker keeps its old code and settings until the new code is ready, and
+        also if the load fails. A failed worker runs again. Settings that are absent stay.
+        Changing one raises the cluster to state version 14, which release 0.4.0 lacks.
       operationId: reloadWorker
       x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
       requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/ReloadWorkerRequest'}}}}
+      responses:
+        '202':
+          description: The worker is loading. The change takes effect afterwards.
+          content: {application/json: {schema: {$ref: '#/components/schemas/WorkerChanged'}}}
+        '200':
+          description: The change is applied. The response has the worker's state.
+          content: {application/json: {schema: {$ref: '#/components/schemas/WorkerChanged'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/workers/{id}/rollback:
+    parameters: [{$ref: '#/components/parameters/worker'}]
+    post:
+      summary: Reload a worker's previous code.
+      description: |
+        A second rollback undoes the first. After a failed load, the worker returns to the
+        code that was last loaded. Its settings stay.
+      operationId: rollBackWorker
+      x-roles: [admin]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
+      requestBody: {required: false, content: {application/json: {schema: {$ref: '#/components/schemas/WorkerRequest'}}}}
       responses:
         '202':
           description: The worker is loading. The change takes effect afterwards.
@@ -1659,7 +1679,7 @@ components:
         sha256: {type: string, description: 'Expected digest of the code, in hex. Required for a URL.'}
         args: {type: array, items: {type: string}, maxItems: 256}
         env: {type: object, additionalProperties: {type: string}, maxProperties: 256}
-        config: {description: Any JSON value of up to 64 KiB. It is passed to each run and cannot be changed.}
+        config: {description: Any JSON value of up to 64 KiB. It is passed to each run.}
         tags: {$ref: '#/components/schemas/Tags'}
         restart: {type: string, enum: [on_failure, always, never], default: on_failure}
         stall_timeout: {$ref: '#/components/schemas/Duration'}
@@ -1671,6 +1691,12 @@ components:
       properties:
         source: {type: string, maxLength: 2048, description: The default is the current source.}
         sha256: {type: string}
+        args: {type: array, items: {type: string}, maxItems: 256, description: Replaces all arguments.}
+        env: {type: object, additionalProperties: {type: string}, maxProperties: 256, description: Variables to set. The others keep their values.}
+        unset_env: {type: array, items: {type: string}, maxItems: 256, description: Variables to remove.}
+        config: {description: Replaces the configuration.}
+        unset_config: {type: boolean, description: Removes the configuration.}
+        restart: {type: string, enum: [on_failure, always, never]}
         by: {type: string}
     WorkerRequest:
       type: object
@@ -1714,6 +1740,7 @@ components:
         next: {$ref: '#/components/schemas/WorkerSource'}
         state: {type: string, enum: [loading, stopped, running, load_failed, failed], description: running means that the worker should run. instance_id shows where it does.}
         start_requested: {type: boolean, description: The worker starts once it is loaded.}
+        switching: {type: boolean, description: 'A reload has succeeded, but its first run has not begun.'}
         keeps_running: {type: boolean, description: The worker keeps running source while next is loaded.}
         error: {$ref: '#/components/schemas/WorkerError'}
         failing: {$ref: '#/components/schemas/WorkerFailing'}

@@ -181,7 +181,6 @@ func TestOpenAPI_Fields(t *testing.T) {
 		Plan{},
 		PlannedMove{},
 		CreateWorkerRequest{},
-		ReloadWorkerRequest{},
 		WorkerRequest{},
 		WorkerTagsRequest{},
 		WorkerChanged{},
@@ -211,6 +210,7 @@ func TestOpenAPI_Fields(t *testing.T) {
 		}
 		types[name] = reflect.TypeOf(v)
 	}
+	types["ReloadWorkerRequest"] = reflect.TypeFor[ChangeWorkerRequest]()
 	types["Access"] = reflect.TypeFor[accessResponse]()
 	types["BatchRequest"] = reflect.TypeFor[batchRequest]()
 	types["BatchItem"] = reflect.TypeFor[batchItem]()

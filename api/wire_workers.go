@@ -26,15 +26,28 @@ type CreateWorkerRequest struct {
 	StallTimeout Duration `json:"stall_timeout,omitempty"`
 }
 
-// ReloadWorkerRequest is the body of POST /v1/workers/{id}/reload. Without a source, the
-// current source is reloaded.
+// ReloadWorkerRequest is a [ChangeWorkerRequest] that keeps the settings.
 type ReloadWorkerRequest struct {
 	Source string `json:"source,omitempty"`
 	SHA256 string `json:"sha256,omitempty"`
 	By     string `json:"by,omitempty"`
 }
 
-// WorkerRequest is the optional body of start, stop and DELETE.
+// ChangeWorkerRequest is the body of POST /v1/workers/{id}/reload. Without a source, the current
+// source is reloaded. Settings that are absent stay, and changing one needs state version 14.
+type ChangeWorkerRequest struct {
+	Source      string            `json:"source,omitempty"`
+	SHA256      string            `json:"sha256,omitempty"`
+	Args        []string          `json:"args,omitzero"` // replaces all arguments, unless it is nil
+	Env         map[string]string `json:"env,omitempty"` // variables to set
+	UnsetEnv    []string          `json:"unset_env,omitempty"`
+	Config      json.RawMessage   `json:"config,omitempty"`
+	UnsetConfig bool              `json:"unset_config,omitempty"`
+	Restart     string            `json:"restart,omitempty"`
+	By          string            `json:"by,omitempty"`
+}
+
+// WorkerRequest is the optional body of start, stop, rollback and DELETE.
 type WorkerRequest struct {
 	By string `json:"by,omitempty"`
 }
@@ -85,6 +98,8 @@ type Worker struct {
 	// KeepsRunning reports that the worker keeps running Source while Next is loaded.
 	KeepsRunning bool         `json:"keeps_running,omitempty"`
 	Error        *WorkerError `json:"error,omitempty"`
+	// Switching reports that a reload has succeeded, but that its first run has not begun.
+	Switching bool `json:"switching,omitempty"`
 	// Failing is set while the worker should run but its runs fail.
 	Failing *WorkerFailing `json:"failing,omitempty"`
 	// Pause keeps a started worker from running. It survives a stop, but is not shown while

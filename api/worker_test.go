@@ -475,3 +475,32 @@ func TestWorkers_ValidatedBeforeImport(t *testing.T) {
 		t.Errorf("%d artifacts, %d workers (%v)", len(files), f.node.View().WorkerCount(), err)
 	}
 }
+
+// Repairs and rollbacks need no new state version, and can be repeated under an idempotency key.
+func TestWorker_RepairAndChange(t *testing.T) {
+	f := newWorkerFixture(t)
+	id := f.create(`{"name": "w", "runtime": "func", "source": "fail", "start": true, "args": ["x"], "env": {"A": "1", "B": "1"}, "config": 1}`)
+	path := "/v1/workers/" + id
+	f.is(id, "failed")
+	f.call("POST", path+"/rollback", "").refused(409, "wrong_state", "no previous code")
+	for _, step := range [][3]string{{"/reload", `{"source": "idle"}`, "running"}, {"/rollback", "", "failed"}, {"/rollback", "{}", "running"}} {
+		for range 2 {
+			if got := f.call("POST", path+step[0], step[1], "Idempotency-Key", step[0]+step[2]); got.at("error") != nil {
+				t.Fatalf("%s: %s", step, got.raw)
+			}
+			f.is(id, step[2])
+		}
+	}
+	f.call("POST", path+"/reload", `{"restart": "often"}`).refused(400, "invalid_argument", "restart")
+	f.call("POST", path+"/reload", `{"config": 2, "unset_config": true}`).refused(400, "invalid_argument", "together")
+	f.call("POST", "/v1/workers/w"+strings.Repeat("a", 26)+"/reload", `{"args": []}`).refused(404, "not_found", "does not exist")
+	if v, n := f.node.View().Cluster().Version, f.is(id, "running").count("history"); v != 12 || n != 4 {
+		t.Errorf("state version %d and %d sources, want 12 and 4", v, n)
+	}
+
+	f.call("POST", path+"/reload", `{"args": [], "env": {"C": "2"}, "unset_env": ["A"], "unset_config": true, "restart": "always"}`)
+	got := f.is(id, "running")
+	if text := fmt.Sprintln(got.at("args"), got.at("env"), got.at("config"), got.at("restart")); text != "<nil> map[B:1 C:2] <nil> always\n" {
+		t.Errorf("settings: %s", text)
+	}
+}

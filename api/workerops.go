@@ -7,6 +7,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node"
 )
 
 // Catalog creates and changes workers. *worker.Catalog and *worker.Client implement it.
@@ -39,6 +40,9 @@ type callSubmitter struct{ c *call }
 func (p callSubmitter) View() *fsm.View { return p.c.node.View() }
 
 func (p callSubmitter) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
+	if p.c.changeRevision != 0 { // under the same key, a second command would repeat the first result
+		return p.c.node.Propose(ctx, op)
+	}
 	opts, err := p.c.idempotency()
 	if err != nil {
 		return nil, err
@@ -166,19 +170,25 @@ func (c *call) changeWorker(by string, change func(ctx context.Context, cat Cata
 	return resp, http.StatusOK, nil
 }
 
-func (c *call) reloadWorker(req ReloadWorkerRequest) (any, int, error) {
+func (c *call) reloadWorker(req ChangeWorkerRequest) (any, int, error) {
 	if req.Source == "" && req.SHA256 != "" {
 		return nil, 0, invalid("sha256 needs a source: give both, or neither to reload the current source")
 	}
+	settings := worker.Settings{Args: req.Args, Env: req.Env, UnsetEnv: req.UnsetEnv, Config: req.Config, Restart: req.Restart}
+	if req.UnsetConfig {
+		if req.Config != nil {
+			return nil, 0, invalid("config and unset_config cannot be used together")
+		}
+		settings.Config = []byte("null")
+	}
 	source, missing := worker.Source{Text: req.Source, SHA256: req.SHA256}, false
-	view, err := c.readForWrite(func(v *fsm.View) bool {
-		_, exists := v.Worker(c.r.PathValue("id"))
-		return exists
-	})
+	view, _, err := c.node.Read(c.context(), node.Linearizable) // the catalog must see whether the worker has failed
 	if err != nil {
 		return nil, 0, err
 	}
-	if w, exists := view.Worker(c.r.PathValue("id")); exists && source.Text != "" {
+	if w, exists := view.Worker(c.r.PathValue("id")); !exists {
+		settings = worker.Settings{} // a mistyped ID must not raise the state version
+	} else if source.Text != "" {
 		if source, missing, err = c.importSource(w.Runtime, source); err != nil {
 			return nil, 0, err
 		}
@@ -187,7 +197,16 @@ func (c *call) reloadWorker(req ReloadWorkerRequest) (any, int, error) {
 		if missing {
 			cat = c.recordOnlyCatalog()
 		}
-		return cat.Reload(ctx, id, source, options...)
+		return cat.Reload(ctx, id, source, append(options, worker.With(settings))...)
+	})
+}
+
+func (c *call) rollBackWorker(req WorkerRequest) (any, int, error) {
+	if _, _, err := c.node.Read(c.context(), node.Linearizable); err != nil {
+		return nil, 0, err
+	}
+	return c.changeWorker(req.By, func(ctx context.Context, _ Catalog, id string, options []worker.Option) (uint64, error) {
+		return worker.NewClient(callSubmitter{c}).Rollback(ctx, id, options...)
 	})
 }
 

@@ -150,6 +150,7 @@ func TestOpenAPIMatchesLiveNode(t *testing.T) {
 		}
 	}
 	c.call(404, "GET", "/v1/groups/none", "")
+	c.call(409, "POST", worker+"/rollback", `{"by": "ann"}`)
 	c.call(200, "DELETE", worker, "")
 	c.call(204, "DELETE", "/v1/sessions/"+text(session), "")
 	c.call(200, "GET", "/v1/events?since=0", "")

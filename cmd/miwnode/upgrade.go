@@ -1,6 +1,11 @@
 package main
 
 import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
@@ -37,4 +42,28 @@ Nothing changes if a member runs an older release or does not respond.`,
 		}),
 	})
 	return cmd
+}
+
+// callRaisingVersion is call for a request whose first use raises the state version. It says so if
+// that has happened, which is possible even if the request is then refused.
+func (a *app) callRaisingVersion(ctx context.Context, c requester, req api.Request, out any) ([]byte, error) {
+	version := func() uint32 {
+		var s api.Status
+		_, _ = a.send(ctx, c, api.Request{Method: "GET", Path: "/v1/status"}, time.Second, &s) // the request does not depend on it
+		return s.Version
+	}
+	before := version()
+	raw, err := a.call(ctx, c, req, out)
+	if before != 0 && before < fsm.Version && (err == nil || version() == fsm.Version) {
+		a.note("this raised the cluster to state version %d, which ends rollback: miwnode 0.4.0 and older can no longer run in it", fsm.Version)
+	}
+	return raw, err
+}
+
+// explainOldNode adds the cause to the error of a node that does not know a route or a field.
+func explainOldNode(c requester, err error) error {
+	if e, ok := errors.AsType[*fsm.Error](err); ok && (strings.HasPrefix(e.Message, "unknown field ") || strings.HasPrefix(e.Message, "there is nothing at ")) {
+		return fsm.Errorf(fsm.CodeWrongState, "the node at %s runs an older release that does not support this request: upgrade it first", c.Addr())
+	}
+	return err
 }

@@ -40,7 +40,7 @@ in effect after the worker is stopped.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(
-		a.workerCreateCommand(), a.workerStartCommand(), a.workerStopCommand(), a.workerReloadCommand(), a.workerTagCommand(), a.workerDeleteCommand(),
+		a.workerCreateCommand(), a.workerStartCommand(), a.workerStopCommand(), a.workerReloadCommand(), a.workerRollbackCommand(), a.workerTagCommand(), a.workerDeleteCommand(),
 		a.workersCommand("list", "  miwnode worker list"), a.workerShowCommand(),
 	)
 	return cmd
@@ -111,6 +111,8 @@ func workerRemark(w api.Worker) string {
 		parts = append(parts, "but "+pauseRemark(w))
 	case w.State == "loading" && w.KeepsRunning:
 		parts = append(parts, "the old code keeps running meanwhile")
+	case w.Switching:
+		parts = append(parts, "switching to the reloaded code")
 	case w.State == "loading" && w.StartRequested:
 		parts = append(parts, "starts once it is loaded")
 	case w.State == "load_failed" && w.StartRequested:

@@ -1,12 +1,14 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"net/url"
 	"os"
@@ -46,8 +48,8 @@ func (a *app) workerCreateCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "create NAME --source SOURCE [flags]", Short: "Create a worker and load its code",
 		Long: `Create a worker and load its code. With --start, the worker also runs. The source is
-a local file, which is copied into the cluster; an https URL, together with
---sha256; or sha256:DIGEST for code that the cluster already has.
+a local file or - for standard input, which is copied into the cluster; an https URL,
+together with --sha256; or sha256:DIGEST for code that the cluster already has.
 
 A command (runtime exec) gets MIW_WORKER_ID, MIW_KEY, MIW_TOKEN, MIW_ADDR and
 MIW_CONFIG in its environment, and its output goes to the log of its node. To stop
@@ -55,8 +57,8 @@ the command, the node sends SIGTERM. It kills the command and all its descendant
 before another node can run the worker.
 
 Exit code 0 means that the worker is done. Any other code is a failure, and the
-worker is retried up to ten times with increasing backoff. --restart changes this
-policy.
+worker is retried up to ten times with increasing backoff. With --restart always, it
+runs again after every exit, without a limit.
 
 With --stall-timeout, a run that reports no progress for that long fails, and the
 worker moves to another node. A command reports progress by touching the file in
@@ -80,7 +82,7 @@ MIW_HEARTBEAT_FILE, and a module by calling the import miwnode.heartbeat.`,
 	}
 	f := cmd.Flags()
 	sourceFlags(cmd, &k.req.Source, &k.req.SHA256)
-	f.StringVar(&k.req.Runtime, "runtime", "", "runtime: exec, wasm, or func for a function of a program that embeds a node (default: wasm if the source ends in .wasm, otherwise exec)")
+	f.StringVar(&k.req.Runtime, "runtime", "", "runtime: exec, wasm, or func for a function of a program that embeds a node (default: wasm if the source ends in .wasm or standard input is a module, otherwise exec)")
 	f.StringArrayVar(&k.req.Args, "arg", nil, "argument to pass to the worker (repeatable)")
 	f.StringArrayVar(&k.env, "env", nil, "environment variable, as KEY=VALUE (repeatable)")
 	f.StringVar(&k.config, "config", "", "worker configuration as JSON, or @FILE to read it from a file")
@@ -97,7 +99,7 @@ MIW_HEARTBEAT_FILE, and a module by calling the import miwnode.heartbeat.`,
 }
 
 func sourceFlags(cmd *cobra.Command, source, digest *string) {
-	cmd.Flags().StringVar(source, "source", "", "source of the code: a file, an https URL, sha256:DIGEST, or a function name")
+	cmd.Flags().StringVar(source, "source", "", "source of the code: a file, - for standard input, an https URL, sha256:DIGEST, or a function name")
 	cmd.Flags().StringVar(digest, "sha256", "", "expected SHA-256 digest of the code, in hex")
 }
 
@@ -114,36 +116,44 @@ func (k *workerCreate) buildRequest(cmd *cobra.Command) error {
 	}
 	if k.req.Runtime == "" {
 		k.req.Runtime = worker.RuntimeExec
-		if strings.HasSuffix(k.req.Source, ".wasm") {
+		if strings.HasSuffix(k.req.Source, ".wasm") || k.req.Source == "-" && k.a.stdinIsWasm() {
 			k.req.Runtime = worker.RuntimeWasm
 		}
 	}
 	var err error
-	if k.req.Env, err = parsePairs(cmd, "env", k.env); err != nil {
+	if k.req.Env, k.req.Config, err = k.a.parseWorkerSettings(cmd, k.env, k.config); err != nil {
 		return err
-	}
-	for _, key := range slices.Sorted(maps.Keys(k.req.Env)) {
-		if strings.HasPrefix(key, "MIW_") {
-			return cmdutil.UsageError(cmd, "--env %s is reserved: the node sets all MIW_ variables, such as MIW_CONFIG from --config", key)
-		}
 	}
 	if k.req.Tags, err = parsePairs(cmd, "tag", k.tags); err != nil {
 		return err
-	}
-	if k.req.Config, err = k.readConfig(); err != nil {
-		return cmdutil.UsageError(cmd, "--config: %v", err)
 	}
 	k.req.By = cmp.Or(k.req.By, k.a.author())
 	return k.wait.check(cmd)
 }
 
+// parseWorkerSettings parses the values of --env and --config.
+func (a *app) parseWorkerSettings(cmd *cobra.Command, pairs []string, configFlag string) (env map[string]string, config []byte, err error) {
+	if env, err = parsePairs(cmd, "env", pairs); err != nil {
+		return nil, nil, err
+	}
+	for _, key := range slices.Sorted(maps.Keys(env)) {
+		if strings.HasPrefix(key, "MIW_") {
+			return nil, nil, cmdutil.UsageError(cmd, "--env %s is reserved: the node sets all MIW_ variables, such as MIW_CONFIG from --config", key)
+		}
+	}
+	if config, err = a.readConfig(configFlag); err != nil {
+		return nil, nil, cmdutil.UsageError(cmd, "--config: %v", err)
+	}
+	return env, config, nil
+}
+
 // readConfig returns the JSON that --config gives, or nil if it is empty.
-func (k *workerCreate) readConfig() ([]byte, error) {
+func (a *app) readConfig(value string) ([]byte, error) {
 	// "$(cat FILE)" keeps a byte order mark.
-	name, text := "the value", []byte(strings.TrimPrefix(k.config, "\uFEFF"))
-	if file, ok := strings.CutPrefix(k.config, "@"); ok {
+	name, text := "the value", []byte(strings.TrimPrefix(value, "\uFEFF"))
+	if file, ok := strings.CutPrefix(value, "@"); ok {
 		var err error
-		if name, _, err = userfile.ExpandHome(file, k.a.lookupEnv); err != nil {
+		if name, _, err = userfile.ExpandHome(file, a.lookupEnv); err != nil {
 			return nil, err
 		}
 		if text, err = userfile.Read(name); err != nil {
@@ -212,7 +222,7 @@ func (k *workerCreate) run(ctx context.Context, c *api.Client) error {
 		if k.req.Start {
 			reached = workerRunning
 		}
-		if w, err = k.a.awaitWorker(ctx, c, w, k.wait, reached); err != nil {
+		if w, err = k.a.awaitWorker(ctx, c, w, k.wait, reached, false); err != nil {
 			return err
 		}
 	}
@@ -263,10 +273,22 @@ func (k *workerCreate) warnDuplicateName(ctx context.Context, c *api.Client, id 
 
 // resolveSource converts a local file to a source that the node can load: its absolute
 // path if the node is reached through its socket, or else its digest after an upload. It
-// returns other sources unchanged.
+// uploads standard input for "-", and returns other sources unchanged.
 func (a *app) resolveSource(ctx context.Context, c *api.Client, runtime, source string) (string, error) {
 	if runtime == worker.RuntimeFunc || strings.HasPrefix(source, artifact.Scheme) || artifact.IsURL(source) {
 		return source, nil
+	}
+	if source == "-" {
+		code, err := io.ReadAll(io.LimitReader(a.stdin, artifact.MaxUpload+1)) // the node would time out a slow pipe
+		switch {
+		case err != nil:
+			return "", fmt.Errorf("--source: %w", err)
+		case len(code) == 0:
+			return "", cmdutil.WithExitCode(cmdutil.ExitUsage, errors.New("--source: standard input is empty; pipe the code into this command"))
+		case len(code) > artifact.MaxUpload:
+			return "", cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--source: standard input is limited to %d bytes; use a file on a node's host, or an https URL", artifact.MaxUpload))
+		}
+		return a.upload(ctx, c, bytes.NewReader(code))
 	}
 	f, err := os.OpenFile(source, os.O_RDONLY|syscall.O_NONBLOCK, 0) // a FIFO would wait for a writer
 	if err != nil {
@@ -293,10 +315,23 @@ func (a *app) resolveSource(ctx context.Context, c *api.Client, runtime, source 
 	if st.Size() > artifact.MaxUpload {
 		return "", cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--source: %s has %d bytes, but uploads are limited to %d; run this command on a node's host through its socket, or use an https URL", source, st.Size(), artifact.MaxUpload))
 	}
+	return a.upload(ctx, c, f)
+}
+
+// stdinIsWasm reports whether standard input is a WebAssembly module, without consuming it.
+func (a *app) stdinIsWasm() bool {
+	in := bufio.NewReader(a.stdin)
+	a.stdin = in
+	magic, _ := in.Peek(4)
+	return string(magic) == "\x00asm"
+}
+
+// upload stores code in the cluster and returns it as a source.
+func (a *app) upload(ctx context.Context, c *api.Client, code io.Reader) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, max(a.timeout, uploadTimeout))
 	defer cancel()
 	var up api.Artifact
-	if _, err := c.Do(ctx, api.Request{Method: "PUT", Path: "/v1/artifacts", Body: f}, &up); err != nil {
+	if _, err := c.Do(ctx, api.Request{Method: "PUT", Path: "/v1/artifacts", Body: code}, &up); err != nil {
 		return "", err
 	}
 	return artifact.Scheme + up.SHA256, nil

@@ -17,7 +17,7 @@ func TestWorkerCreate_Config(t *testing.T) {
 		{flag: "{", err: "the value is not valid JSON"},
 	} {
 		k := &workerCreate{config: tc.flag, a: &app{process: process{lookupEnv: func(string) (string, bool) { return c.dir, true }}}}
-		got, err := k.readConfig()
+		got, err := k.a.readConfig(k.config)
 		if string(got) != tc.want || (err == nil) != (tc.err == "") || err != nil && !strings.Contains(err.Error(), tc.err) {
 			t.Errorf("%q: got %q, %v; want %q, %s", tc.flag, got, err, tc.want, tc.err)
 		}

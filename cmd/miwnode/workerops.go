@@ -21,7 +21,6 @@ type workerOp struct {
 	verb, short, long, example string
 	args                       cobra.PositionalArgs
 	use                        string
-	flags                      func(cmd *cobra.Command)
 	// request builds the method, path and body of the request.
 	request func(ctx context.Context, c *api.Client, w api.Worker, by string) (api.Request, error)
 	// waitUsage is the usage of --wait, or "" if the command has no such flag.
@@ -30,6 +29,10 @@ type workerOp struct {
 	// be.
 	reached func(w api.Worker) (bool, error)
 	done    func(w api.Worker) string
+	// watchesRun makes --wait continue with watchRun.
+	watchesRun bool
+	// raisesVersion, if set, reports whether the request needs the newest state version.
+	raisesVersion func() bool
 }
 
 func (a *app) newWorkerOpCommand(o workerOp) *cobra.Command {
@@ -58,12 +61,16 @@ func (a *app) newWorkerOpCommand(o workerOp) *cobra.Command {
 			}
 			req.IfMatch = uint64(etag)
 			var resp api.WorkerChanged
-			if _, err := a.call(ctx, c, req, &resp); err != nil {
-				return err
+			call := a.call
+			if o.raisesVersion != nil && o.raisesVersion() {
+				call = a.callRaisingVersion
+			}
+			if _, err := call(ctx, c, req, &resp); err != nil {
+				return explainOldNode(c, err)
 			}
 			w.State, w.StartRequested = resp.State, resp.StartRequested
 			if wait.text != "" {
-				if w, err = a.awaitWorker(ctx, c, w, wait, o.reached); err != nil {
+				if w, err = a.awaitWorker(ctx, c, w, wait, o.reached, o.watchesRun); err != nil {
 					return err
 				}
 			} else if o.waitUsage != "" {
@@ -79,9 +86,6 @@ func (a *app) newWorkerOpCommand(o workerOp) *cobra.Command {
 	cmd.Flags().Var(&etag, "etag", "apply the change only if the worker has this etag")
 	if o.waitUsage != "" {
 		wait.declare(cmd, o.waitUsage)
-	}
-	if o.flags != nil {
-		o.flags(cmd)
 	}
 	return cmd
 }
@@ -121,44 +125,6 @@ timeout. A worker that is still loading does not start afterwards.`,
 		request: simpleRequest("POST", "/stop"), waitUsage: "wait until the worker has stopped; --wait=1m sets a timeout",
 		reached: func(w api.Worker) (bool, error) { return w.InstanceID == "" && !w.KeepsRunning, nil }, done: workerSummary,
 	})
-}
-
-func (a *app) workerReloadCommand() *cobra.Command {
-	var source, digest string
-	return a.newWorkerOpCommand(workerOp{
-		verb: "reload", short: "Reload a worker, optionally with new code",
-		long: `Load new code for a worker from --source. Without --source, the cluster's stored
-copy is loaded again; later edits to the original file are not read.
-
-A running worker keeps its old code until the new code is ready, and also if the new
-code fails to load. A worker whose earlier load failed starts if a start was
-requested.`,
-		example: `  miwnode worker reload mailer --source ./mailer.sh --wait    # load the file's current contents
-  miwnode worker reload mailer                                # load the stored code again`,
-		flags: func(cmd *cobra.Command) { sourceFlags(cmd, &source, &digest) },
-		request: func(ctx context.Context, c *api.Client, w api.Worker, by string) (api.Request, error) {
-			req := api.ReloadWorkerRequest{SHA256: digest, By: by}
-			var err error
-			if source != "" {
-				req.Source, err = a.resolveSource(ctx, c, w.Runtime, source)
-			} else if digest == "" {
-				a.noteSameCode(w)
-			}
-			return api.Request{Method: "POST", Path: workerPath(w.WorkerID) + "/reload", Body: req}, err
-		},
-		waitUsage: "wait until the worker is loaded; --wait=1m sets a timeout", reached: workerLoaded, done: workerSummary,
-	})
-}
-
-// noteSameCode prints which code a reload without --source loads.
-func (a *app) noteSameCode(w api.Worker) {
-	source, digest := w.Source, w.SHA256
-	if w.Next != nil {
-		source, digest = w.Next.Source, w.Next.SHA256
-	}
-	if digest != "" { // a function worker has no stored code
-		a.note("reloading the same code, the cluster's copy of %s (sha256 %.12s); use --source FILE to load new or edited code", source, digest)
-	}
 }
 
 func (a *app) workerDeleteCommand() *cobra.Command {
@@ -219,7 +185,7 @@ func workerRunning(w api.Worker) (bool, error) {
 
 // awaitWorker checks the worker after each of its events, until reached returns true or an
 // error.
-func (a *app) awaitWorker(ctx context.Context, c *api.Client, w api.Worker, wait waitFlag, reached func(api.Worker) (bool, error)) (api.Worker, error) {
+func (a *app) awaitWorker(ctx context.Context, c *api.Client, w api.Worker, wait waitFlag, reached func(api.Worker) (bool, error), watchRun bool) (api.Worker, error) {
 	ctx, cancel := wait.limit(ctx)
 	defer cancel()
 	ctx, stop := cmdutil.Interruptible(ctx)
@@ -234,6 +200,9 @@ func (a *app) awaitWorker(ctx context.Context, c *api.Client, w api.Worker, wait
 	}
 	for {
 		done, err := check()
+		if done && watchRun {
+			return a.watchRun(ctx, c, w)
+		}
 		if done || err != nil {
 			return w, a.workerWaitError(ctx, w, err)
 		}

@@ -294,10 +294,11 @@ var changeCases = []testCase{
 			}
 		}
 		must(b.Reload(t.Context(), id, worker.Source{Text: "hangs"}))
+		must(b.Stop(t.Context(), id))
 		must(b.Start(t.Context(), id))
 		must(b.Stop(t.Context(), id))
 		must(0, b.Delete(t.Context(), id, worker.By("anna")))
-		w.wantEvents(id, "created", "loaded", "started", "failed", "reloading", "start_requested", "start_withdrawn", "deleted")
+		w.wantEvents(id, "created", "loaded", "started", "failed", "reloading", "start_withdrawn", "start_requested", "start_withdrawn", "deleted")
 		events, _ := w.View().Events(fsm.EventID{})
 		for e := range events {
 			switch {

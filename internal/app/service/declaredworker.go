@@ -67,7 +67,7 @@ func (s *Service) ensureWorker(ctx context.Context, spec worker.Spec) error {
 		return nil // an operator has just deleted it
 	}
 	if differs(w.Worker, spec) {
-		s.Log.Warn("the worker keeps the settings with which it was created: to apply the declared ones, delete it and restart a replica", "name", spec.Name, "worker_id", id)
+		s.Log.Warn("the worker keeps the settings that the cluster has stored, which differ from the declared ones: change them with miwnode worker reload", "name", spec.Name, "worker_id", id)
 	}
 	if w.State == fsm.WorkerLoadFailed { // no running replica had the function then
 		_, err = workers.Reload(ctx, id, worker.Source{}, worker.IfEtag(w.Etag), by)
@@ -95,7 +95,7 @@ func (f fixedID) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
 	return f.State.Submit(ctx, op)
 }
 
-// differs reports whether spec has other values for the fields that cannot change.
+// differs reports whether spec has other settings than w.
 func differs(w *fsm.Worker, spec worker.Spec) bool {
 	env := map[string]string{}
 	for _, l := range w.Env {

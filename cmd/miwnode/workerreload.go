@@ -1,0 +1,140 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+)
+
+const (
+	// runWatch is how long --wait watches the first run after a reload.
+	runWatch        = 2 * time.Second
+	reloadWaitUsage = "wait until the worker is loaded and its new run has lasted 2s; --wait=1m sets a timeout"
+)
+
+func (a *app) workerReloadCommand() *cobra.Command {
+	var req api.ChangeWorkerRequest
+	var env []string
+	var config string
+	var noArgs bool
+	changesSettings := func() bool {
+		return req.Args != nil || req.UnsetConfig || len(req.Env)+len(req.UnsetEnv)+len(req.Config)+len(req.Restart) > 0
+	}
+	cmd := a.newWorkerOpCommand(workerOp{
+		verb: "reload", short: "Reload a worker, optionally with new code or settings",
+		long: `Load new code for a worker from --source, change its settings, or both. Without
+--source, the cluster's stored copy is loaded again; later edits to the original file
+are not read. The worker keeps its checkpoint and the settings that you do not name.
+
+A running worker keeps its old code and settings until the new code is ready, and also
+if the new code fails to load. A failed worker runs again. A worker whose earlier load
+failed starts if a start was requested.
+
+The first change of settings rules out a rollback of the cluster to miwnode 0.4.0.`,
+		example: `  miwnode worker reload mailer --source ./mailer.sh --wait    # load the file's current contents
+  miwnode worker reload mailer --env QUEUE=bulk --wait        # change one variable
+  miwnode worker reload mailer                                # load the stored code again`,
+		request: func(ctx context.Context, c *api.Client, w api.Worker, by string) (_ api.Request, err error) {
+			if req.Source != "" {
+				req.Source, err = a.resolveSource(ctx, c, w.Runtime, req.Source)
+			} else if req.SHA256 == "" && (w.Next != nil || !changesSettings()) {
+				a.noteSameCode(w)
+			}
+			req.By = by
+			return api.Request{Method: "POST", Path: workerPath(w.WorkerID) + "/reload", Body: req}, err
+		},
+		waitUsage: reloadWaitUsage, reached: workerLoaded, watchesRun: true, done: workerSummary, raisesVersion: changesSettings,
+	})
+	cmd.PreRunE = func(cmd *cobra.Command, _ []string) (err error) {
+		if noArgs && req.Args != nil {
+			return cmdutil.UsageError(cmd, "--arg and --no-args cannot be used together")
+		} else if noArgs {
+			req.Args = []string{}
+		}
+		if req.Env, req.Config, err = a.parseWorkerSettings(cmd, env, config); err != nil {
+			return err
+		}
+		if req.Config == nil && cmd.Flag("config").Changed {
+			return cmdutil.UsageError(cmd, "--config is empty: give JSON, or null to remove the configuration")
+		}
+		req.UnsetConfig = strings.TrimSpace(string(req.Config)) == "null"
+		return checkUTF8(cmd, slices.Concat(req.Args, env, req.UnsetEnv)...)
+	}
+	f := cmd.Flags()
+	sourceFlags(cmd, &req.Source, &req.SHA256)
+	f.StringArrayVar(&req.Args, "arg", nil, "argument to pass to the worker (repeatable; replaces all arguments)")
+	f.BoolVar(&noArgs, "no-args", false, "remove all arguments")
+	f.StringArrayVar(&env, "env", nil, "environment variable to set, as KEY=VALUE (repeatable)")
+	f.StringArrayVar(&req.UnsetEnv, "unset-env", nil, "environment variable to remove (repeatable)")
+	f.StringVar(&config, "config", "", "new configuration as JSON, @FILE to read it from a file, or null to remove it")
+	f.StringVar(&req.Restart, "restart", "", "new restart policy: on_failure, always or never")
+	cmdutil.CompleteWords(cmd, "restart", "on_failure", "always", "never")
+	return cmd
+}
+
+func (a *app) workerRollbackCommand() *cobra.Command {
+	return a.newWorkerOpCommand(workerOp{
+		verb: "rollback", short: "Return a worker to its previous code",
+		long: `Reload the code that a worker had before its current code, so a second rollback undoes
+the first. After a failed load, return to the code that was last loaded. The worker
+keeps its settings and its checkpoint.`,
+		example:   "  miwnode worker rollback mailer --wait",
+		request:   simpleRequest("POST", "/rollback"),
+		waitUsage: reloadWaitUsage, reached: workerLoaded, watchesRun: true, done: workerSummary,
+	})
+}
+
+// watchRun follows a worker that has just been loaded, until its new run has lasted for runWatch,
+// and returns an error if a run has failed. Failed runs have no events, so it polls.
+func (a *app) watchRun(ctx context.Context, c *api.Client, w api.Worker) (api.Worker, error) {
+	// Until the holder has noticed the reload, Failing describes the old code.
+	for began := time.Now(); expectsRun(w) && time.Since(began) < runWatch; {
+		var now api.Worker
+		err := syncutil.Sleep(ctx, runWatch/20)
+		if err == nil {
+			_, err = a.call(ctx, c, api.Request{Method: "GET", Path: workerPath(w.WorkerID)}, &now)
+		}
+		if errors.Is(context.Cause(ctx), errWaitExpired) {
+			a.note("%s is loaded, but --wait expired before its new run had lasted %v", w.Name, runWatch)
+			break
+		}
+		if err != nil {
+			return w, a.workerWaitError(ctx, w, err)
+		}
+		if now.Switching || now.Token != w.Token && w.Failing == nil && now.Failing == nil {
+			began = time.Now()
+		}
+		w = now
+	}
+	cause := w.Error
+	switch {
+	case w.Failing != nil && w.Pause == nil:
+		cause = &w.Failing.Error
+	case w.State != "failed":
+		return w, nil
+	}
+	return w, fmt.Errorf("%s was loaded, but its run failed: %s", w.Name, workerErrorText(*cause))
+}
+
+// expectsRun reports whether the worker is running or about to be.
+func expectsRun(w api.Worker) bool { return w.State == "running" && w.Pause == nil && w.Lacks == "" }
+
+// noteSameCode prints which code a reload without --source loads.
+func (a *app) noteSameCode(w api.Worker) {
+	source, digest := w.Source, w.SHA256
+	if w.Next != nil {
+		source, digest = w.Next.Source, w.Next.SHA256
+	}
+	if digest != "" { // a function worker has no stored code
+		a.note("reloading the same code, the cluster's copy of %s (sha256 %.12s); use --source FILE to load new or edited code", source, digest)
+	}
+}
