@@ -43,6 +43,12 @@ type Node interface {
 	Call(ctx context.Context, s *fsm.Session, body []byte) (reply []byte, err error)
 	// HandleCalls sets the handler of the calls from other nodes.
 	HandleCalls(func(body []byte) (reply []byte))
+	// ReadOutput sends a query for the output of a worker to a node, which may be this one. The reply
+	// is empty if that node has no handler. The error is fsm.ErrNotFound if it is another instance
+	// by now, and fsm.ErrInvalidArgument if it runs an older release.
+	ReadOutput(ctx context.Context, who fsm.Identity, query []byte) (reply []byte, err error)
+	// ServeOutput sets the handler of those queries.
+	ServeOutput(func(query []byte) (reply []byte, err error))
 }
 
 // Of returns the Node of a *node.Node or of a wrapper that embeds one, and nil for any other value.

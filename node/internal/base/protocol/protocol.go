@@ -68,6 +68,7 @@ const (
 	MethodRecover      transport.Method = 25
 	MethodDialBack     transport.Method = 26
 	MethodReplica      transport.Method = 27
+	MethodWorkerOutput transport.Method = 28
 )
 
 // LeaderCommitFunc commits a leader's own commands in one entry, and only in the given term.

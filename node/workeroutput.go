@@ -1,0 +1,33 @@
+package node
+
+import (
+	"bytes"
+	"context"
+
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/node/internal/base/protocol"
+)
+
+func (a appMethods) ServeOutput(handler func([]byte) ([]byte, error)) { a.n.output.Store(&handler) }
+
+func (a appMethods) ReadOutput(ctx context.Context, who fsm.Identity, query []byte) ([]byte, error) {
+	query = append([]byte(who.InstanceID+"\n"), query...)
+	var reply wrapperspb.BytesValue
+	err := a.n.core.Call(ctx, who.NodeID, protocol.MethodWorkerOutput, wrapperspb.Bytes(query), &reply)
+	return reply.Value, err
+}
+
+// handleWorkerOutput passes a query to the node's worker catalog, which defines the encoding.
+func (n *Node) handleWorkerOutput(_ context.Context, q *wrapperspb.BytesValue) (_ *wrapperspb.BytesValue, err error) {
+	query, ours := bytes.CutPrefix(q.Value, []byte(n.InstanceID()+"\n"))
+	if !ours {
+		return nil, fsm.Errorf(fsm.CodeNotFound, "the node has restarted")
+	}
+	var reply []byte
+	if h := n.output.Load(); h != nil {
+		reply, err = (*h)(query)
+	}
+	return wrapperspb.Bytes(reply), err
+}
