@@ -31,6 +31,7 @@ type Catalog struct {
 	suspectSlot  chan struct{} // semaphore of one, for loads suspected of killing their drivers
 	loads        atomic.Int64  // loads in progress
 	cache        unitCache
+	output       logStore
 	running      atomic.Bool
 	loadRequests chan string    // IDs of workers created or reloaded through this Catalog
 	loadCalls    sync.WaitGroup // calls of fetchAndLoad, including abandoned ones
@@ -58,6 +59,7 @@ func NewCatalog(c coord.Cluster, options ...func(*Config)) (*Catalog, error) {
 		Client: NewClient(c), c: c, cfg: cfg, log: cfg.Logger,
 		runtimes: make(map[string]Runtime), provides: make(map[string]bool),
 		slots: make(chan struct{}, cfg.MaxLoads), suspectSlot: make(chan struct{}, 1), loadRequests: make(chan string, 1024),
+		output: logStore{c: c, buffers: make(map[logKey]*logBuffer)},
 	}
 	group := coord.Group{Name: fsm.WorkersGroup, Rebalance: coord.RebalanceGraceful}
 	for _, r := range cfg.Runtimes {
@@ -95,14 +97,12 @@ func (c *Catalog) Run(ctx context.Context) error {
 	defer c.running.Store(false)
 	defer asynclog.Flush(c.log)
 	loads, end := context.WithCancel(ctx)
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		newLoadScheduler(c).run(loads)
-	}()
+	var tasks sync.WaitGroup
+	tasks.Go(func() { newLoadScheduler(c).run(loads) })
+	tasks.Go(func() { c.output.sweep(loads) })
 	err := c.coordinator.Run(ctx)
 	end()
-	<-done
+	tasks.Wait()
 	c.cache.clear()
 	c.awaitLoadCalls()
 	return err

@@ -14,8 +14,10 @@ const maxLine = 16 << 10
 
 // Output is an io.WriteCloser that logs each line as a record, with the line as the message
 // and the stream name as an attribute. Runtimes use it for the stdout and stderr of workers.
+// If the logger is Run.Log or derives from it, the lines are also kept for [Client.Logs].
 type Output struct {
-	log *slog.Logger
+	log  *slog.Logger
+	keep func(line string) // may be nil
 
 	mu   sync.Mutex
 	rest []byte // guarded by mu: the incomplete last line
@@ -24,7 +26,11 @@ type Output struct {
 
 // NewOutput returns an Output that adds stream, such as "stdout", to each record.
 func NewOutput(log *slog.Logger, stream string) *Output {
-	return &Output{log: log.With(slog.String("stream", stream))}
+	var keep func(string)
+	if h, ok := log.Handler().(*runHandler); ok {
+		log, keep = slog.New(h.next), func(line string) { h.keep(stream, line) }
+	}
+	return &Output{log: log.With(slog.String("stream", stream)), keep: keep}
 }
 
 // Write implements io.Writer. It never fails.
@@ -58,8 +64,12 @@ func (o *Output) Close() error {
 
 func (o *Output) flush(end bool) {
 	if line := strings.TrimRight(string(o.rest), "\r\n"); line != "" || !o.cut {
+		line = strings.ToValidUTF8(line, "\uFFFD")
+		if o.keep != nil {
+			o.keep(line)
+		}
 		asynclog.Throttle(o.log)
-		o.log.Info(strings.ToValidUTF8(line, "\uFFFD"))
+		o.log.Info(line)
 	}
 	o.rest, o.cut = o.rest[:0], !end
 }
