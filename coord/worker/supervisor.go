@@ -194,12 +194,13 @@ func (s *supervisor) run(rec *fsm.Worker) (next *loadedUnit, took time.Duration,
 		s.signalRun(over, drain, cancel, reloaded)
 	}()
 	began := time.Now()
-	err = callRuntime(s.log, "run", func() error {
+	log := s.output.logger(s.log, rec, s.lease.Token())
+	err = callRuntime(log, "run", func() error {
 		defer runwatch.Cancellation(ctx, false)()
 		defer runwatch.Stalls(ctx, rec.StallTimeout)()
 		return s.unit.Run(runwatch.WithDraining(ctx, drain), Run{
 			WorkerID: s.id, Name: rec.Name, Key: s.lease.Key(), Token: s.lease.Token(), Number: s.runs,
-			Args: rec.Args, Env: labelMap(rec.Env), Config: rec.Config, Log: s.log, Lease: s.lease, Drain: drain,
+			Args: rec.Args, Env: labelMap(rec.Env), Config: rec.Config, Log: log, Lease: s.lease, Drain: drain,
 			StallTimeout: rec.StallTimeout,
 		})
 	})
