@@ -85,6 +85,7 @@ var routeRoles = map[string]string{
 	"POST /v1/workers":               "admin",
 	"GET /v1/workers":                "admin read",
 	"GET /v1/workers/{id}":           "admin read",
+	"GET /v1/workers/{id}/logs":      "admin",
 	"DELETE /v1/workers/{id}":        "admin",
 	"POST /v1/workers/{id}/start":    "admin",
 	"POST /v1/workers/{id}/stop":     "admin",

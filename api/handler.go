@@ -315,6 +315,7 @@ var routes = []route{
 	{method: "POST", path: "/v1/workers", write: true, handle: withBody((*call).createWorker)},
 	{method: "GET", path: "/v1/workers", roles: roleRead, query: "consistency,limit,after,state,runtime,name,tag...", handle: (*call).workers},
 	{method: "GET", path: "/v1/workers/{id}", roles: roleRead, query: "consistency", handle: (*call).worker},
+	{method: "GET", path: "/v1/workers/{id}/logs", query: "consistency,limit", handle: (*call).workerLogs},
 	{method: "DELETE", path: "/v1/workers/{id}", write: true, handle: withBody((*call).deleteWorker)},
 	{method: "POST", path: "/v1/workers/{id}/start", write: true, handle: workerAction(Catalog.Start)},
 	{method: "POST", path: "/v1/workers/{id}/stop", write: true, handle: workerAction(Catalog.Stop)},

@@ -737,6 +737,20 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Accepted'}
         default: {$ref: '#/components/responses/Error'}
+  /v1/workers/{id}/logs:
+    parameters: [{$ref: '#/components/parameters/worker'}]
+    get:
+      summary: Get the last lines of a worker's output.
+      description: |
+        Reads from the memory of the nodes that ran the worker, and waits up to 2 s for them.
+      operationId: workerLogs
+      x-roles: [admin]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/consistency'}, {$ref: '#/components/parameters/limit'}]
+      responses:
+        '200':
+          description: The output that is available.
+          content: {application/json: {schema: {$ref: '#/components/schemas/WorkerLogs'}}}
+        default: {$ref: '#/components/responses/Error'}
   /v1/workers/{id}/start:
     parameters: [{$ref: '#/components/parameters/worker'}]
     post:
@@ -1719,6 +1733,20 @@ components:
         start_requested: {type: boolean}
         etag: {type: integer, format: int64, description: The etag of the record right after the change.}
         lacks: {type: string, description: 'Why no node can load the worker, for humans. Set only on creation.'}
+    WorkerLogs:
+      type: object
+      properties:
+        revision: {$ref: '#/components/schemas/Revision'}
+        lines: {type: array, items: {$ref: '#/components/schemas/LogLine'}, description: Oldest first.}
+        missing: {type: array, items: {type: string}, description: A sentence for each node whose output is unavailable.}
+    LogLine:
+      type: object
+      properties:
+        at: {type: string, format: date-time}
+        node_id: {type: string}
+        token: {type: integer, format: int64}
+        stream: {type: string, description: 'stdout, stderr, or log for the logger of a run.'}
+        text: {type: string, description: May include control characters.}
     Workers:
       type: object
       properties:

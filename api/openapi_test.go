@@ -185,6 +185,7 @@ func TestOpenAPI_Fields(t *testing.T) {
 		WorkerTagsRequest{},
 		WorkerChanged{},
 		Workers{},
+		WorkerLogs{},
 		Worker{},
 		WorkerSource{},
 		WorkerError{},
@@ -211,6 +212,7 @@ func TestOpenAPI_Fields(t *testing.T) {
 		types[name] = reflect.TypeOf(v)
 	}
 	types["ReloadWorkerRequest"] = reflect.TypeFor[ChangeWorkerRequest]()
+	types["LogLine"] = reflect.TypeOf(WorkerLogs{}.Lines).Elem()
 	types["Access"] = reflect.TypeFor[accessResponse]()
 	types["BatchRequest"] = reflect.TypeFor[batchRequest]()
 	types["BatchItem"] = reflect.TypeFor[batchItem]()

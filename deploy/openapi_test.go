@@ -141,7 +141,7 @@ func TestOpenAPIMatchesLiveNode(t *testing.T) {
 	c.awaitText(worker, `"failing"`)
 	c.call(202, "POST", "/v1/instances/"+text(instance)+"/cordon", `{"reason": "test"}`)
 
-	for _, path := range []string{worker, "/v1/groups/g", "/v1/groups/shards/why?workload=a", "/v1/schedules/long"} {
+	for _, path := range []string{worker, worker + "/logs", "/v1/groups/g", "/v1/groups/shards/why?workload=a", "/v1/schedules/long"} {
 		c.call(200, "GET", path, "")
 	}
 	for path, item := range doc.Paths.Map() {
