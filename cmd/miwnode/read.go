@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"regexp"
 	"strings"
 	"time"
 
@@ -64,7 +65,7 @@ func (a *app) newReadCommand(r readCommand) *cobra.Command {
 				return a.qualifyNotFound(cmd.Context(), c, err)
 			}
 			if a.output == "json" {
-				_, err = a.stdout.Write(raw)
+				_, err = a.stdout.Write(escapeJSON(raw))
 			} else {
 				err = r.show(raw)
 			}
@@ -84,6 +85,14 @@ func (a *app) newReadCommand(r readCommand) *cobra.Command {
 		r.flags(cmd)
 	}
 	return cmd
+}
+
+// rawControls matches the control characters that package json does not escape.
+var rawControls = regexp.MustCompile(`[\x7f-\x9f]`)
+
+// escapeJSON returns the same JSON value without characters that a terminal would interpret.
+func escapeJSON(raw []byte) []byte {
+	return rawControls.ReplaceAllFunc(raw, func(c []byte) []byte { return fmt.Appendf(nil, `\u%04x`, []rune(string(c))[0]) })
 }
 
 // decoded adapts show to the raw response that a readCommand prints.

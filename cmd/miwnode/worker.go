@@ -41,7 +41,7 @@ in effect after the worker is stopped.`,
 	}
 	cmd.AddCommand(
 		a.workerCreateCommand(), a.workerStartCommand(), a.workerStopCommand(), a.workerReloadCommand(), a.workerRollbackCommand(), a.workerTagCommand(), a.workerDeleteCommand(),
-		a.workersCommand("list", "  miwnode worker list"), a.workerShowCommand(),
+		a.workersCommand("list", "  miwnode worker list"), a.workerShowCommand(), a.workerLogsCommand(),
 	)
 	return cmd
 }

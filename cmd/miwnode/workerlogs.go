@@ -1,0 +1,76 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/coord/worker"
+	"github.com/miwnode/miwnode/fsm"
+)
+
+func (a *app) workerLogsCommand() *cobra.Command {
+	var tail int
+	cmd := a.newReadCommand(readCommand{
+		use: "logs WORKER", short: "Show the recent output of a worker",
+		long: `Show the recent output of a worker, also after it has failed, stopped or moved.
+Each line has its time, node and stream. A node keeps the output in memory, and
+loses it when it restarts. This command needs the role admin.`,
+		example: `  miwnode worker logs mailer --tail 20`,
+		args: func(cmd *cobra.Command, args []string) error {
+			if tail < 1 {
+				return cmdutil.UsageError(cmd, "--tail is %d: it must be at least 1", tail)
+			}
+			return cmdutil.ExactArgs(1, workerArg)(cmd, args)
+		},
+		find: func(ctx context.Context, c *api.Client, args []string) (string, url.Values, error) {
+			w, err := a.worker(ctx, c, args[0])
+			return workerPath(w.WorkerID) + "/logs", url.Values{"limit": {fmt.Sprint(tail)}}, err
+		},
+		explain: func(err error) error {
+			if fsm.CodeOf(err) == fsm.CodeNotFound && strings.Contains(err.Error(), "there is nothing at") {
+				return errors.New("this node runs a release that keeps no output: upgrade it, or select an upgraded node with --data-dir or --addr")
+			}
+			return err
+		},
+		show: decoded(func(logs api.WorkerLogs) error {
+			err := a.printLines(collect(logs.Lines, func(l worker.LogLine) string {
+				return fmt.Sprintf("%s  %s  %-6s  %s", cell(l.At), l.NodeID, l.Stream, outputText(l))
+			})...)
+			for _, sentence := range logs.Missing {
+				a.note("%s", sentence)
+			}
+			if len(logs.Lines)+len(logs.Missing) == 0 {
+				a.note("the worker has no recent output")
+			}
+			return err
+		}),
+	})
+	cmd.Flags().IntVar(&tail, "tail", 1000, "show at most this many of the last lines")
+	cmd.ValidArgsFunction = a.completeWorkers
+	return cmd
+}
+
+func outputText(l worker.LogLine) string {
+	return cmdutil.Escape(strings.ReplaceAll(l.Text, "\t", "    "))
+}
+
+// recentOutput returns the last lines that a worker wrote since a time on its node's clock, escaped
+// and without a final newline. It returns "" after any error.
+func (a *app) recentOutput(ctx context.Context, c *api.Client, workerID string, since time.Time, lines int) string {
+	var logs api.WorkerLogs
+	req := api.Request{Method: "GET", Path: workerPath(workerID) + "/logs", Query: url.Values{"limit": {fmt.Sprint(lines)}}}
+	if _, err := a.call(ctx, c, req, &logs); err != nil {
+		return ""
+	}
+	recent := slices.DeleteFunc(logs.Lines, func(l worker.LogLine) bool { return l.At.Before(since) })
+	return strings.Join(collect(recent, outputText), "\n")
+}
