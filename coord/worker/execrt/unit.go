@@ -29,6 +29,8 @@ const (
 	// outputGrace is how long to wait for output after all processes of a run have exited, in
 	// case a process outside the run holds the pipe open.
 	outputGrace = time.Second
+	// maxPipeBytes is the most that a pipe holds by default, on any page size.
+	maxPipeBytes = 1 << 20
 )
 
 // unit is a worker loaded on this machine.
@@ -57,11 +59,11 @@ func (u *unit) Run(ctx context.Context, run worker.Run) error {
 		defer heartbeat.Close()
 		env = append(env, heartbeat.Env())
 	}
-	stdout, err := newPipe(worker.NewOutput(run.Log, "stdout"))
+	stdout, err := newPipe(ctx, worker.NewOutput(run.Log, "stdout"))
 	if err != nil {
 		return worker.Errorf(worker.TypeRunFailed, "make a pipe: %w", err)
 	}
-	stderr, err := newPipe(worker.NewOutput(run.Log, "stderr"))
+	stderr, err := newPipe(ctx, worker.NewOutput(run.Log, "stderr"))
 	if err != nil {
 		stdout.finish()
 		return worker.Errorf(worker.TypeRunFailed, "make a pipe: %w", err)
@@ -157,14 +159,20 @@ type pipe struct {
 	read sync.WaitGroup
 }
 
-func newPipe(to io.WriteCloser) (*pipe, error) {
+func newPipe(ctx context.Context, to io.WriteCloser) (*pipe, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		return nil, err
 	}
 	p := &pipe{r: r, w: w}
 	p.read.Go(func() {
-		_, _ = io.Copy(to, r)
+		if _, err := io.Copy(to, r); errors.Is(err, os.ErrDeadlineExceeded) && ctx.Err() == nil {
+			// A slow log may have used up outputGrace while the last lines were still in the pipe.
+			rest := make([]byte, maxPipeBytes)
+			_ = r.SetReadDeadline(time.Now().Add(outputGrace))
+			n, _ := r.Read(rest)
+			_, _ = to.Write(rest[:n])
+		}
 		_ = to.Close()
 	})
 	return p, nil
