@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
@@ -87,16 +88,35 @@ func TestLogStore_FloodsEvictOnlyTheirOwnLines(t *testing.T) {
 	})
 }
 
+func runCatalog(t *testing.T, s *logStore) *Catalog {
+	cat, err := NewCatalog(s.c, func(c *Config) {
+		c.Runtimes = []Runtime{Funcs(map[string]func(context.Context, Run) error{"f": nil})}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	go cat.Run(t.Context())
+	return cat
+}
+
+func TestLastHolders_AllMembersWithoutHistory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := newLogStore(t, 1)
+		runCatalog(t, s)
+		time.Sleep(time.Second)
+		if holders, known := lastHolders(s.c.View(), &fsm.Worker{ID: "w", StartedAfter: 1}); known || len(holders) != 1 {
+			t.Errorf("started: got %v, %t", holders, known)
+		}
+		if holders, known := lastHolders(s.c.View(), &fsm.Worker{ID: "w"}); !known || len(holders) != 0 {
+			t.Errorf("never started: got %v, %t", holders, known)
+		}
+	})
+}
+
 func TestLogStore_FreesDeletedWorkers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, keys := newLogStore(t, 2)
-		cat, err := NewCatalog(s.c, func(c *Config) {
-			c.Runtimes = []Runtime{Funcs(map[string]func(context.Context, Run) error{"f": nil})}
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		go cat.Run(t.Context())
+		cat := runCatalog(t, s)
 		s = &cat.output
 		s.add(keys[0], 1, "stdout", "a")
 		s.add(keys[1], 1, "stdout", "b")
