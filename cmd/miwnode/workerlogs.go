@@ -67,10 +67,20 @@ func outputText(l worker.LogLine) string {
 // and without a final newline. It returns "" after any error.
 func (a *app) recentOutput(ctx context.Context, c *api.Client, workerID string, since time.Time, lines int) string {
 	var logs api.WorkerLogs
-	req := api.Request{Method: "GET", Path: workerPath(workerID) + "/logs", Query: url.Values{"limit": {fmt.Sprint(lines)}}}
+	req := api.Request{Method: "GET", Path: workerPath(workerID) + "/logs"}
 	if _, err := a.call(ctx, c, req, &logs); err != nil {
 		return ""
 	}
 	recent := slices.DeleteFunc(logs.Lines, func(l worker.LogLine) bool { return l.At.Before(since) })
+	if cut := len(recent) - lines; cut > 0 && lines > 0 {
+		// The last error can arrive before earlier stdout that was still in its pipe.
+		for i, l := range slices.Backward(recent) {
+			if l.Stream == "stderr" {
+				recent[max(i, cut)] = l
+				break
+			}
+		}
+		recent = recent[cut:]
+	}
 	return strings.Join(collect(recent, outputText), "\n")
 }
