@@ -17,8 +17,9 @@ import (
 
 const (
 	// runWatch is how long --wait watches the first run after a reload.
-	runWatch        = 2 * time.Second
-	reloadWaitUsage = "wait until the worker is loaded and its new run has lasted 2s; --wait=1m sets a timeout"
+	runWatch         = 2 * time.Second
+	shownOutputLines = 20
+	reloadWaitUsage  = "wait until the worker is loaded and its new run has lasted 2s; --wait=1m sets a timeout"
 )
 
 func (a *app) workerReloadCommand() *cobra.Command {
@@ -96,6 +97,7 @@ keeps its settings and its checkpoint.`,
 // watchRun follows a worker that has just been loaded, until its new run has lasted for runWatch,
 // and returns an error if a run has failed. Failed runs have no events, so it polls.
 func (a *app) watchRun(ctx context.Context, c *api.Client, w api.Worker) (api.Worker, error) {
+	since := w.ChangedAt.Add(-time.Second) // the clocks of the nodes may differ
 	// Until the holder has noticed the reload, Failing describes the old code.
 	for began := time.Now(); expectsRun(w) && time.Since(began) < runWatch; {
 		var now api.Worker
@@ -122,7 +124,10 @@ func (a *app) watchRun(ctx context.Context, c *api.Client, w api.Worker) (api.Wo
 	case w.State != "failed":
 		return w, nil
 	}
-	return w, fmt.Errorf("%s was loaded, but its run failed: %s", w.Name, workerErrorText(*cause))
+	if output := a.recentOutput(context.WithoutCancel(ctx), c, w.WorkerID, since, shownOutputLines); output != "" {
+		fmt.Fprintln(a.stderr, output)
+	}
+	return w, fmt.Errorf("%s was loaded, but its run failed: %s; worker logs shows its output, and worker rollback returns to any previous code", w.Name, workerErrorText(*cause))
 }
 
 // expectsRun reports whether the worker is running or about to be.

@@ -1,0 +1,166 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/miwnode/miwnode/api"
+)
+
+// pipe runs a command that must succeed, with text as its standard input.
+func (c *cli) pipe(text string, args ...string) {
+	c.t.Helper()
+	cmd := c.command(c.t.Context(), args...)
+	cmd.Stdin = strings.NewReader(text)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		c.t.Fatalf("%v: %v\n%s", args, err, out)
+	}
+}
+
+func (n *nodeProcess) wantStateVersion(want uint32) {
+	n.t.Helper()
+	var s api.Status
+	if n.get("/v1/status", &s); s.Version != want {
+		n.t.Fatalf("the state version is %d, want %d", s.Version, want)
+	}
+}
+
+// A worker is created, fails, is diagnosed, changed, rolled back and deleted, each through a node
+// that does not run it. Its node crashes in between. No two runs overlap, and each continues from
+// the checkpoint of the last.
+func TestProcess_WorkerLifecycle(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	nodes := c.startCluster(3)
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.write("pids", "")
+	// A run takes longer to stop than --wait watches.
+	code := func(version, body string) string {
+		return fmt.Sprintf(`#!/bin/sh
+cd %s
+for p in $(cat pids); do kill -0 $p 2>/dev/null && echo $p >> overlaps; done
+echo $$ >> pids
+%s
+test -n "$TABLE" || { echo 'TABLE is not set' >&2; exit 1; }
+trap 'sleep 3; exit 0' TERM
+export MIW_TEST_MAIN=1
+at=$(%[3]s checkpoint get)
+echo ${at}x | %[3]s checkpoint set
+echo %s,$TABLE,$1,$at >> runs
+while :; do sleep 0.05; done
+`, c.dir, body, self, version)
+	}
+	var want []string
+	owner, other := nodes[0], nodes[1]
+	runs := func(run string) {
+		t.Helper()
+		want = append(want, run)
+		eventually(t, run, func() bool { return len(c.pids("runs")) >= len(want) })
+		if got := c.pids("runs"); !slices.Equal(got, want) {
+			t.Fatalf("runs %q, want %q", got, want)
+		}
+		node := other.workerNamed("job").NodeID
+		i := slices.IndexFunc(nodes, func(n *nodeProcess) bool { return id(n) == node })
+		owner, other = nodes[i], nodes[(i+1)%len(nodes)]
+	}
+
+	other.cli.pipe(code("v1", ""), "worker", "create", "job", "--source", "-", "--restart", "never", "--start")
+	eventually(t, "it has failed", func() bool { return other.workerNamed("job").State == "failed" })
+	for _, n := range nodes {
+		n.workerNamed("job") // a linearizable read
+		n.cli.run("worker", "logs", "job").ends(0).shows("TABLE is not set")
+	}
+	other.cli.run("worker", "reload", "job", "--env", "TABLE=orders", "--restart", "always", "--wait").ends(0).says("state version 14", "ends rollback")
+	runs("v1,orders,,")
+	if r := other.cli.run("worker", "reload", "job", "--source", c.write("v2", code("v2", "")), "--arg", "fast", "--wait").ends(0); r.errOut != "" {
+		t.Errorf("the second change printed %q", r.errOut)
+	}
+	runs("v2,orders,fast,x")
+
+	owner.signal(syscall.SIGKILL)
+	<-owner.done
+	nodes = slices.DeleteFunc(nodes, func(n *nodeProcess) bool { return n == owner })
+	runs("v2,orders,fast,xx")
+
+	other.cli.run("worker", "reload", "job", "--source", c.write("v3", code("v3", "fi")), "--wait").ends(1).says("its run failed", "yntax error")
+	other.cli.run("worker", "rollback", "job", "--wait").ends(0).shows("job: running on node")
+	runs("v2,orders,fast,xxx")
+
+	key := workerKey(other.workerNamed("job"))
+	other.cli.run("worker", "delete", "job").ends(0)
+	eventually(t, "its run has ended", func() bool { node, _ := other.holder(key); return node == "" })
+	if pids := c.pids("overlaps"); len(pids) > 0 {
+		t.Errorf("the processes %v were running when another run began", pids)
+	}
+}
+
+// Beside release 0.4.0, repairs and rollbacks work, and the calls that need state version 14 are
+// refused. After the upgrade, the first of them raises the version.
+func TestProcess_OperateBesideRelease(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	c.binary = buildRelease(t, "0.4.0")
+	nodes := c.startCluster(3, "--singleton", "mailer=exec sleep 600")
+	upgrade := func(n *nodeProcess, flags ...string) {
+		n.signal(syscall.SIGTERM)
+		n.ends(0)
+		n.cli.binary, n.args = "", append(n.args, flags...)
+		n.again()
+		n.ready()
+	}
+	n, old := nodes[0], nodes[2]
+	upgrade(n, "--workers=false")
+	n.cli.run("worker", "create", "job", "--source", c.write("bad", "#!/bin/sh\nexit 1\n"), "--restart", "never", "--start").ends(0)
+	eventually(t, "it has failed", func() bool { return n.workerNamed("job").State == "failed" })
+	for i, args := range [][]string{{"reload", "--source", c.script("v1", "pids")}, {"reload", "--source", c.script("v2", "pids")}, {"rollback"}} {
+		n.cli.run(slices.Concat([]string{"worker"}, args, []string{"job", "--wait"})...).ends(0)
+		eventually(t, "it runs", func() bool { return len(c.pids("pids")) == i+1 })
+	}
+	change, pause := []string{"worker", "reload", "job", "--env", "A=1"}, []string{"pause", "mailer"}
+	old.cli.binary = ""
+	for _, through := range []*nodeProcess{n, old} {
+		through.cli.run(change...).ends(1).complains("older release", "upgrade")
+		through.cli.run(pause...).ends(1).complains("older release", "upgrade")
+	}
+	old.cli.run("worker", "rollback", "job").ends(1).complains("older release", "upgrade")
+
+	upgrade(nodes[1])
+	upgrade(old)
+	n.wantStateVersion(12)
+	n.cli.run(pause...).ends(0).says("state version 14", "ends rollback")
+	n.wantStateVersion(14)
+	n.cli.run(change...).ends(0)
+}
+
+func TestWorkerReload_Flags(t *testing.T) {
+	n := newCLI(t).startNode("a", "--bind", "127.0.0.1:0")
+	c := n.cli
+	c.run("worker", "create", "w", "--source", c.script("w", "pids"), "--arg=x", "--env", "A=1", "--env", "B=1", "--config", "1", "--wait").ends(0)
+	for flags, want := range map[string]string{
+		"--arg=y --no-args": "together", "--env=A": "k=v", "--env=MIW_KEY=x": "reserved", "--env=A=2 --unset-env=A": "both set and unset",
+		"--config=": "empty", "--config={": "not valid JSON", "--restart=often": "on_failure, always or never", "--source=-": "standard input is empty",
+	} {
+		c.run(append([]string{"worker", "reload", "w"}, strings.Fields(flags)...)...).ends(2).complains(want)
+	}
+	n.wantStateVersion(12)
+	c.run("worker", "reload", "w", "--no-args", "--unset-env=A", "--config=null", "--wait").ends(0).shows("w: stopped")
+	if w := n.workerNamed("w"); fmt.Sprint(w.Args, w.Env, len(w.Config)) != "[] map[B:1] 0" {
+		t.Errorf("got %+v", w)
+	}
+
+	c.run("worker", "start", "w", "--wait").ends(0)
+	c.run("pause", "w").ends(0)
+	c.run("worker", "reload", "w", "--wait").ends(0).shows("paused")
+
+	c.pipe("\x00asm\x01\x00\x00\x00", "worker", "create", "module", "--source", "-")
+	if got := n.workerNamed("module").Runtime; got != "wasm" {
+		t.Errorf("the runtime is %q", got)
+	}
+}
