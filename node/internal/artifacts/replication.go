@@ -14,6 +14,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
 	"github.com/miwnode/miwnode/internal/shared/workercode"
+	"github.com/miwnode/miwnode/node/internal/base/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/base/protocol"
 	"github.com/miwnode/miwnode/node/internal/core"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -28,16 +29,23 @@ var errNoStore = errors.New("the node does not store artifacts")
 
 // Spread returns once a majority of the voters that store artifacts have the one with digest d.
 func (t *Transfers) Spread(ctx context.Context, d artifact.Digest) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	wg.Go(func() {
+		select {
+		case <-t.Life.Reached(lifecycle.Stopped):
+			cancel()
+		case <-ctx.Done():
+		}
+	})
 	select {
 	case <-t.Life.CaughtUp(): // the voters are known
 	case <-ctx.Done():
 		err := t.callbacks.MemberErr()
 		return errdetail.New(fsm.CodeNoQuorum, errdetail.ReasonOf(err), fmt.Sprintf("the code is on this node only: %v", err))
 	}
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	voters := t.Raft.Voters()
 	results := make(chan error, len(voters))
 	for _, id := range voters {
