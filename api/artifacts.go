@@ -6,16 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net/http"
 	"path/filepath"
-	"strings"
-	"syscall"
 	"time"
 
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/app/codestore"
 	"github.com/miwnode/miwnode/internal/shared/workercode"
 )
 
@@ -63,7 +61,7 @@ func (c *call) putArtifact() (any, int, error) {
 	case errors.Is(err, errBody):
 		return nil, 0, invalid("%v", err)
 	case err != nil:
-		return nil, 0, storeError(err)
+		return nil, 0, codestore.Failure(err)
 	}
 	c.w.Header().Del("Connection")
 	// The upload may have used up the request's timeout.
@@ -121,29 +119,21 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 // case missing is true.
 func (c *call) importSource(runtime string, s worker.Source) (taken worker.Source, missing bool, err error) {
 	switch {
-	case c.h.artifacts == nil, runtime == worker.RuntimeFunc, s.Text == "", strings.HasPrefix(s.Text, artifact.Scheme):
+	case c.h.artifacts == nil:
 		return s, false, nil
-	case artifact.IsURL(s.Text):
-		if _, err := artifact.CheckURL(s.Text); err != nil {
-			return s, false, invalid("source: %v", err)
-		}
-		if s.SHA256 == "" {
-			return s, false, invalid("sha256 is missing: it is required for code from a URL")
-		}
-		return s, false, nil
+	case !codestore.IsPath(runtime, s.Text):
+		return s, false, codestore.CheckURL(runtime, s.Text, s.SHA256)
 	}
 	if s.Text, err = filepath.Abs(s.Text); err != nil {
 		return s, false, fsm.Errorf(fsm.CodeInternal, "source: %v", err)
 	}
-	digest, size, err := c.h.artifacts.Import(s.Text)
+	digest, size, err := codestore.Import(c.h.artifacts, s.Text)
 	switch {
 	case errors.Is(err, artifact.ErrNotFound):
 		// For other runtimes, only the catalog knows whether the source must be a file.
 		return s, runtime == worker.RuntimeExec || runtime == worker.RuntimeWasm, nil
-	case errors.Is(err, artifact.ErrRefused), errors.Is(err, artifact.ErrTooLarge), unreadable(s.Text, err):
-		return s, false, invalid("source: %v", err)
 	case err != nil:
-		return s, false, storeError(err)
+		return s, false, err
 	}
 	if s.SHA256 == "" {
 		s.SHA256 = digest.String()
@@ -152,19 +142,4 @@ func (c *call) importSource(runtime string, s worker.Source) (taken worker.Sourc
 		c.setDeadline(time.Now().Add(c.replicationTimeout(size)))
 	}
 	return s, false, c.node.SpreadArtifact(c.context(), digest)
-}
-
-// unreadable reports whether err concerns the file at path rather than the store.
-func unreadable(path string, err error) bool {
-	of, ok := errors.AsType[*fs.PathError](err)
-	return ok && of.Path == path
-}
-
-// storeError converts a failure of the store to an internal error, because the client is not
-// at fault.
-func storeError(err error) error {
-	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
-		return fsm.Errorf(fsm.CodeInternal, "the disk of this node is full, so it cannot store the code: %v; free space in its data directory, or use another node", err)
-	}
-	return fsm.Errorf(fsm.CodeInternal, "this node cannot store the code: %v; check its data directory, or use another node", err)
 }

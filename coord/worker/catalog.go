@@ -5,14 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/app/codestore"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/usercode"
 )
@@ -187,7 +186,11 @@ func (c *Catalog) checkRuntime(s Spec) error {
 // digest returns the digest to record for a source. If none is given and the source is a local
 // path, it reads the file now. A missing file is left for the load to report.
 func (c *Catalog) digest(ctx context.Context, runtime, source, sha256 string) (string, error) {
-	if sha256 != "" || source == "" || runtime == RuntimeFunc || c.cfg.Artifacts == nil || strings.HasPrefix(source, artifact.Scheme) || artifact.IsURL(source) {
+	store, _ := c.artifacts()
+	if f, ok := c.cfg.Artifacts.(*ArtifactFetcher); ok && f.Store == store {
+		return sha256, nil // the Client stores the file
+	}
+	if sha256 != "" || c.cfg.Artifacts == nil || !codestore.IsPath(runtime, source) {
 		return sha256, nil
 	}
 	err := usercode.Call(func() error {

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/stall"
 )
@@ -47,6 +48,7 @@ type Worker struct {
 type Option func(*request)
 
 type request struct {
+	code []byte
 	etag uint64
 	by   string
 	via  State // nil means the Client's own
@@ -62,7 +64,8 @@ func IfEtag(etag uint64) Option { return func(r *request) { r.etag = etag } }
 func By(who string) Option { return func(r *request) { r.by = who } }
 
 // Via proposes the request through s instead of the Client's node. An API can use it to attach
-// its caller's options, such as an idempotency key.
+// its caller's options, such as an idempotency key. If the request has both a path and a digest,
+// the API must have stored the file.
 func Via(s State) Option { return func(r *request) { r.via = s } }
 
 func requestOf(options []Option) (r request) {
@@ -100,16 +103,31 @@ func (c *Client) Check(s Spec) error {
 	if err := stall.Check(s.StallTimeout); err != nil {
 		return invalid(what, fmt.Errorf("the stall timeout is %v: %w", s.StallTimeout, err))
 	}
+	if err := checkCode(s.Runtime, s.Source, s.Code); err != nil {
+		return invalid(what, err)
+	}
+	if s.Code != nil {
+		s.Source = artifact.Scheme + artifact.Digest{}.String() // Create computes the digest
+	}
 	return invalid(what, fsm.Check(s.op(newID(), ""), fsm.Version))
 }
 
 // Create records a worker, which an instance that has its runtime then loads. It returns the
 // record as created, in state fsm.WorkerLoading.
+//
+// If the node serves artifacts, as that of a miwnode.App does, Create and Reload first store the
+// code, or the local file that the source names, on a majority of the voters.
 func (c *Client) Create(ctx context.Context, s Spec, options ...Option) (Worker, error) {
 	if err := c.Check(s); err != nil {
 		return Worker{}, err
 	}
 	r := requestOf(options)
+	r.code = s.Code
+	stored, err := c.storeCode(ctx, s.Runtime, Source{Text: s.Source, SHA256: s.SHA256}, r)
+	if err != nil {
+		return Worker{}, fmt.Errorf("create worker %q: %w", s.Name, err)
+	}
+	s.Source, s.SHA256 = stored.Text, stored.SHA256
 	op := s.op(newID(), r.by)
 	res, err := c.submit(ctx, r, fmt.Sprintf("create worker %q", s.Name), op)
 	if err != nil {
@@ -137,7 +155,11 @@ func (c *Client) Stop(ctx context.Context, id string, options ...Option) (etag u
 // request, and a failed worker runs again. The option [With] also changes the settings. Reload
 // returns fsm.ErrWrongState while the worker is loading.
 func (c *Client) Reload(ctx context.Context, id string, s Source, options ...Option) (etag uint64, err error) {
-	return c.reload(ctx, id, s, requestOf(options))
+	r := requestOf(options)
+	if s, err = c.storeNewCode(ctx, id, s, r); err != nil {
+		return 0, fmt.Errorf("reload worker %s: %w", id, err)
+	}
+	return c.reload(ctx, id, s, r)
 }
 
 // SetTags replaces all tags of the worker.

@@ -24,8 +24,7 @@ const (
 // reservedEnv is the prefix of environment variables that only the node sets.
 const reservedEnv = "MIW_"
 
-// Spec defines a worker. Name, Runtime and Source are required. After creation, only the
-// source (by a reload) and the tags can change.
+// Spec defines a worker. Name, Runtime, and either Source or Code are required.
 type Spec struct {
 	// Name is a display name of 1 to 256 bytes. It need not be unique.
 	Name string
@@ -53,6 +52,8 @@ type Spec struct {
 	StallTimeout time.Duration
 	// Start requests that the worker run as soon as it is loaded.
 	Start bool
+	// Code is the code itself, of up to 256 MiB, in place of Source.
+	Code []byte
 }
 
 // Source is new code for a worker.
