@@ -390,6 +390,9 @@ func (sc *stopController) forceStop() {
 	if sc.state.forced || !sc.on.busy() {
 		return
 	}
+	if external := sc.on.killMargin() > 0; external {
+		sc.stuck.WhenLost = sc.stuck.whenLostExternal
+	}
 	if d := sc.unusedStopBudget(); d > 0 {
 		sc.force = time.After(d)
 		return

@@ -64,6 +64,8 @@ type StuckConfig struct {
 	// lease: T - M after the last confirmed keep-alive was sent. It is PolicyExit (the
 	// default) or PolicyReport. If the whole process was paused for over two stop budgets, as at a
 	// breakpoint, the work first gets one stop budget. A lack of CPU does not postpone the exit.
+	//
+	// For exec and wasm workers the default is PolicyReport, because their runtimes end them by force.
 	WhenLost Policy
 	// Exit exits the process. The default prints the reason to standard error and calls
 	// os.Exit. If the Cluster has a method Exit(code int), as a fake with a simulated process
@@ -72,6 +74,8 @@ type StuckConfig struct {
 
 	// whenStalled is WhileHeld with the default of a stalled run.
 	whenStalled Policy
+	// whenLostExternal is WhenLost with the default of a command or a module.
+	whenLostExternal Policy
 	// stderr receives the reason for the exit. It is nil unless Exit is os.Exit.
 	stderr io.Writer
 }
@@ -97,6 +101,7 @@ type exiter interface{ Exit(code int) }
 
 func (s StuckConfig) withDefaults(c Cluster, whenLost Policy) StuckConfig {
 	s.whenStalled = cmp.Or(s.whenStalled, s.WhileHeld, PolicyExit)
+	s.whenLostExternal = cmp.Or(s.whenLostExternal, s.WhenLost, PolicyReport)
 	if s.WhileHeld == PolicyDefault {
 		s.WhileHeld = PolicyHold
 	}

@@ -243,3 +243,34 @@ func TestStall_NewRunnerContinuesTheBackoff(t *testing.T) {
 		}
 	})
 }
+
+// The guard kills a command at the deadline of its lease, so its run returns just after it.
+func TestStuck_LostExternalWorkExitsOnlyOnRequest(t *testing.T) {
+	for _, tc := range []struct {
+		external bool
+		policy   coord.Policy
+		exits    bool
+	}{{true, coord.PolicyDefault, false}, {true, coord.PolicyExit, true}, {false, coord.PolicyDefault, true}} {
+		bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+			var exited atomic.Bool
+			a := w.Join("a")
+			r := run(t, coord.NewRunner(a, "k", func(ctx context.Context, _ *coord.Lease) error {
+				if tc.external {
+					runwatch.External(ctx)
+				}
+				<-ctx.Done()
+				time.Sleep(2 * time.Second)
+				return nil
+			}, func(c *coord.RunnerConfig) {
+				c.Stuck = coord.StuckConfig{WhenLost: tc.policy, Exit: func(int) { exited.Store(true) }}
+			}))
+			time.Sleep(time.Second)
+			a.Cut()
+			time.Sleep(time.Minute)
+			_ = r.stop()
+			if exited.Load() != tc.exits {
+				t.Errorf("%+v: exited is %v", tc, exited.Load())
+			}
+		})
+	}
+}
