@@ -13,10 +13,6 @@ func ExampleApp_AddRuntime() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	commands, err := execrt.New(execrt.Config{Spawner: app.Node(), Dir: "miw-data/run"})
-	if err != nil {
-		log.Fatal(err)
-	}
-	app.AddRuntime(commands)
+	app.AddRuntime(execrt.Default())
 	app.Main()
 }

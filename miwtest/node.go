@@ -115,7 +115,11 @@ func (n *Node) Go(program func(ctx context.Context) error) {
 //		return app.Run(ctx)
 //	})
 func (n *Node) App() *miwnode.App {
-	return service.NewApp(service.NewSimulated(n, n.Node, asynclog.Wrap(n.c.log))).(*miwnode.App)
+	svc := service.NewSimulated(n, n.Node, asynclog.Wrap(n.c.log))
+	if err := svc.OpenStore(); err != nil && !n.isDead() {
+		n.c.t.Errorf("node %d: %v", n.index, err)
+	}
+	return service.NewApp(svc).(*miwnode.App)
 }
 
 // SessionEnded implements coord.Cluster. The channel stays open if the process dies, so that

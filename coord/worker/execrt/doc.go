@@ -1,5 +1,5 @@
 // Package execrt runs workers as operating system commands. It is the "exec" runtime of a
-// worker.Catalog. Only programs that assemble their own Catalog need it.
+// worker.Catalog. A miwnode.App adds it with app.AddRuntime(execrt.Default()).
 //
 // # Overview
 //

@@ -11,6 +11,7 @@ import (
 	"github.com/tetratelabs/wazero/imports/wasi_snapshot_preview1"
 
 	"github.com/miwnode/miwnode/coord/worker"
+	"github.com/miwnode/miwnode/internal/app/builtin"
 )
 
 // Defaults of Config.
@@ -48,6 +49,14 @@ type Runtime struct {
 }
 
 var _ worker.Runtime = (*Runtime)(nil)
+
+// Default returns the runtime with its default limits, as in "miwnode start", for a miwnode.App.
+// The App closes it when Run returns.
+//
+//	app.AddRuntime(wasmrt.Default())
+func Default() worker.Runtime {
+	return &builtin.Runtime{Kind: worker.RuntimeWasm, Open: func(builtin.Host) (worker.Runtime, error) { return New(Config{}) }}
+}
 
 // New returns a Runtime.
 func New(cfg Config) (*Runtime, error) {

@@ -8,10 +8,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"syscall"
@@ -41,6 +41,8 @@ type Service struct {
 	Hook apphook.Node
 	// Cluster is what all work uses: Node, or miwtest's wrapper of it.
 	Cluster coord.Cluster
+	// Catalog changes workers. Listen replaces it if the node runs them.
+	Catalog api.Catalog
 	// Log has the node's ID as an attribute.
 	Log *slog.Logger
 	// NeedsSocket makes Listen fail, instead of warn, where Unix sockets are not supported.
@@ -48,8 +50,8 @@ type Service struct {
 
 	cfg       Config
 	stuck     coord.StuckConfig
-	simulated bool            // miwtest runs the node; there are no sockets and no artifacts
-	store     *artifact.Store // nil if simulated
+	simulated bool            // miwtest runs the node; there are no sockets
+	store     *artifact.Store // nil before OpenStore
 	runtimes  []worker.Runtime
 	metrics   *workerMetrics
 	scheduler *schedule.Scheduler
@@ -60,6 +62,7 @@ type Service struct {
 	// Set by Listen.
 	apiOptions []api.Option
 	servers    []*api.Server // that of the API comes first
+	opened     []io.Closer   // runtimes
 
 	tasks   sync.WaitGroup
 	mu      sync.Mutex
@@ -76,11 +79,10 @@ func New(cfg Config, stuck coord.StuckConfig) (*Service, error) {
 		return nil, err
 	}
 	s := newService(n, n, cfg, stuck)
-	if s.store, err = artifact.Open(filepath.Join(cfg.Node.DataDir, artifactDir)); err != nil {
+	if err := s.OpenStore(); err != nil {
 		s.Close()
 		return nil, err
 	}
-	n.ServeArtifacts(s.store)
 	return s, nil
 }
 
@@ -98,7 +100,7 @@ var NewApp func(*Service) any
 func newService(c coord.Cluster, n *node.Node, cfg Config, stuck coord.StuckConfig) *Service {
 	log := cfg.Logger.With("node", n.ID())
 	return &Service{
-		Node: n, Hook: apphook.Of(n), Cluster: c, Log: log, cfg: cfg, stuck: stuck,
+		Node: n, Hook: apphook.Of(n), Cluster: c, Catalog: worker.NewClient(c), Log: log, cfg: cfg, stuck: stuck,
 		metrics: newWorkerMetrics(), failed: make(chan error, 1), unblocked: make(chan struct{}), groups: map[string]membership{},
 		scheduler: schedule.New(c, schedule.Config{Logger: log, Stuck: stuck}),
 	}
@@ -109,6 +111,7 @@ func (s *Service) Simulated() bool { return s.simulated }
 
 // Close releases the sockets and the data directory of a Service on which Run is not called.
 func (s *Service) Close() {
+	s.closeRuntimes()
 	for _, server := range s.servers {
 		_ = server.Close() // a leftover socket is replaced at the next start
 	}
@@ -175,6 +178,7 @@ func (s *Service) API() *api.Server { return s.servers[0] }
 // An error that matches node.ErrRejoin asks for [Restart]. Run does not return it if
 // ctx or a signal has asked for a shutdown.
 func (s *Service) Run(ctx context.Context, signals <-chan os.Signal) error {
+	defer s.closeRuntimes()
 	planner, err := coord.NewPlanner(s.Cluster, func(c *coord.PlannerConfig) { c.Logger = s.cfg.Logger })
 	if err != nil {
 		return err

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -17,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/worker/execrt"
 	"github.com/miwnode/miwnode/coord/worker/wasmrt"
+	"github.com/miwnode/miwnode/internal/app/builtin"
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/app/settings"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
@@ -190,18 +189,9 @@ func runNode(ctx context.Context, cfg startConfig, r *reloader, signals <-chan o
 			return err
 		}
 	}
-	if !cfg.NoWorkers {
-		wasm, err := wasmrt.New(wasmrt.Config{})
-		if err != nil {
-			return err
-		}
-		defer wasm.Close() // after all runs have stopped
-		svc.AddRuntime(wasm)
-		if err := addExecRuntime(svc, cfg); err != nil {
-			return err
-		}
-	}
-	svc.NeedsSocket = guardAvailable() == nil // commands reach their node through it
+	svc.AddRuntime(wasmrt.Default())
+	svc.AddRuntime(execrt.Default())
+	svc.NeedsSocket = builtin.GuardAvailable() == nil // commands reach their node through it
 	if err := svc.Listen(api.WithMetrics(r.metrics())); err != nil {
 		return err
 	}
@@ -210,41 +200,6 @@ func runNode(ctx context.Context, cfg startConfig, r *reloader, signals <-chan o
 	defer close(stopped)
 	go r.run(stopped) // not waited for, because reading a file may block
 	return svc.Run(ctx, signals)
-}
-
-// runDir is the subdirectory of the data directory in which exec workers run.
-const runDir = "run"
-
-// addExecRuntime lets the node run exec workers, if it has a guard and may execute their code.
-func addExecRuntime(svc *service.Service, cfg startConfig) error {
-	if err := guardAvailable(); err != nil {
-		svc.Log.Warn("this node cannot run exec workers", "error", fmt.Errorf("%w: %w", node.ErrNoGuard, err))
-		return nil
-	}
-	timing, dir := cfg.Node.Timing.WithDefaults(), filepath.Join(cfg.Node.DataDir, runDir)
-	runtime, err := execrt.New(execrt.Config{
-		Spawner: svc.Node, Dir: dir, Addr: cmdutil.SocketPath(cfg.Node.DataDir), StopBudget: timing.StopBudget, KillTimeout: timing.KillTimeout,
-	})
-	if err != nil {
-		return err
-	}
-	if forbidsExec(dir) {
-		svc.Log.Warn("this node cannot run exec workers: allow execution in its data directory (noexec, NoExecPaths), or set --workers=false", "dir", dir)
-		return nil
-	}
-	svc.AddRuntime(runtime)
-	return nil
-}
-
-// forbidsExec reports whether the files in dir cannot be executed, as on a noexec mount.
-func forbidsExec(dir string) bool {
-	probe := filepath.Join(dir, "probe")
-	if os.WriteFile(probe, nil, 0o700) != nil {
-		return false // a full disk, for example, is reported elsewhere and may recover
-	}
-	defer os.Remove(probe)
-	_, err := exec.LookPath(probe)
-	return errors.Is(err, os.ErrPermission)
 }
 
 func (c startConfig) logWarnings(log *slog.Logger) {
