@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/signal"
 	"sync"
-	"sync/atomic"
 	"syscall"
 
 	"github.com/miwnode/miwnode/api"
@@ -46,7 +45,7 @@ type App struct {
 	listening chan struct{} // closed when the handlers can serve
 	failed    chan struct{} // closed instead of listening if Run cannot start
 	admin     http.Handler  // requires a token; set before listening is closed
-	returned  atomic.Bool   // Run has returned
+	returned  chan struct{} // closed when Run has returned
 
 	mu         sync.Mutex
 	ran        bool
@@ -82,7 +81,7 @@ func New(options ...func(*Config)) (*App, error) {
 func newApp(svc *service.Service, cfg service.Config) *App {
 	return &App{
 		svc: svc, cfg: cfg, router: route.New(svc.Cluster, svc.Hook, svc.Log),
-		listening: make(chan struct{}), failed: make(chan struct{}),
+		listening: make(chan struct{}), failed: make(chan struct{}), returned: make(chan struct{}),
 		declared: map[declaration]bool{}, funcs: map[string]func(context.Context, WorkerRun) error{},
 	}
 }
@@ -138,7 +137,7 @@ func (a *App) run(ctx context.Context, signals <-chan os.Signal) error {
 	if again {
 		return node.ErrAlreadyRun
 	}
-	defer a.returned.Store(true)
+	defer close(a.returned)
 	defer asynclog.Flush(a.cfg.Logger)
 	defer a.router.Stop()
 	if err := a.listen(); err != nil {
@@ -167,6 +166,35 @@ func (a *App) awaitRun(ctx context.Context, key string) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+}
+
+var errReturned = fmt.Errorf("%w: Run has returned", ErrClosing)
+
+// catchUp waits for Run, and until the local replica has every change that has completed.
+func (a *App) catchUp(ctx context.Context, key string) error {
+	if err := a.awaitRun(ctx, key); err != nil {
+		return err
+	}
+	if syncutil.IsClosed(a.returned) {
+		return errReturned
+	}
+	return a.svc.Cluster.Barrier(ctx)
+}
+
+// await calls done, now and after each change of the topics, until it returns true.
+func (a *App) await(ctx context.Context, done func() bool, topics ...string) error {
+	wake, stop := a.svc.Cluster.Watch(topics...)
+	defer stop()
+	for !done() {
+		select {
+		case <-wake:
+		case <-a.returned:
+			return errReturned
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return nil
 }
 
 // listen checks the declarations, passes them to the service and binds the sockets.

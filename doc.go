@@ -26,7 +26,8 @@
 //
 // A lease's Checkpoint method stores progress for the next owner. [App.Route] and [Serve]
 // bring HTTP requests to the owner of a key. [App.Once] runs a migration before all other work,
-// and [App.Acquire] takes a lease for a single task, optionally with a [Limit].
+// and [App.Acquire] takes a lease for a single task, optionally with a [Limit]. [App.Workers] creates
+// and changes workers at run time, and [App.Drain] moves all work off a replica.
 //
 // # Which packages to import
 //

@@ -41,6 +41,14 @@ var (
 	ErrUncertain = fsm.ErrUncertain
 	// ErrNoOwner means that [App.Owner] found nobody holding the key.
 	ErrNoOwner = errors.New("the key has no owner")
+	// ErrNotFound means that no worker has the name or ID.
+	ErrNotFound = fsm.ErrNotFound
+	// ErrInvalidArgument means that a call was refused for its arguments.
+	ErrInvalidArgument = fsm.ErrInvalidArgument
+	// ErrWrongState means that the call is not possible now, such as a reload of a worker that is loading.
+	ErrWrongState = fsm.ErrWrongState
+	// ErrLoadFailed means that [Workers.WaitLoaded] found that a worker's latest code did not load.
+	ErrLoadFailed = errors.New("the code did not load")
 )
 
 // ErrRejoin matches the error of [App.Run] if the node can continue only after a restart, usually as

@@ -278,3 +278,28 @@ func TestBeforeRun_WaitAtMostApplies(t *testing.T) {
 	}
 	start(t, app)
 }
+
+func TestLocal_WorkersFromBeforeRunUntilAfterIt(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("needs a guard")
+	}
+	t.Parallel()
+	socket, out := filepath.Join(t.TempDir(), "s"), filepath.Join(t.TempDir(), "out")
+	app := newLocal(t, func(c *miwnode.Config) { c.API.Socket = socket })
+	app.AddRuntime(execrt.Default())
+	ctx, errs := timeLimit(t, time.Minute), make(chan error, 2)
+	spec := miwnode.WorkerSpec{Name: "import", Code: []byte("#!/bin/sh\necho \"$MIW_ADDR $0\" > \"$1\"\n"), Args: []string{out}, Start: true}
+	go func() { _, err := app.Workers().Create(ctx, spec); errs <- err }()
+	go func() { errs <- errors.Join(app.Drain(ctx), app.Undrain(ctx)) }()
+	stop := start(t, app)
+	expectErr(t, errors.Join(<-errs, <-errs), nil)
+	var got []byte
+	await(t, "the command", func() bool { got, _ = os.ReadFile(out); return len(got) > 0 })
+	if want := socket + " " + app.Node().DataDir() + "/run/"; !strings.HasPrefix(string(got), want) {
+		t.Errorf("got %q, want the prefix %q", got, want)
+	}
+	stop()
+	_, err := app.Workers().Create(ctx, spec)
+	expectErr(t, err, miwnode.ErrClosing)
+	expectErr(t, app.Drain(ctx), miwnode.ErrClosing)
+}

@@ -35,7 +35,7 @@ type collector struct {
 func (*collector) Describe(chan<- *prometheus.Desc) {}
 
 func (c *collector) Collect(out chan<- prometheus.Metric) {
-	if !syncutil.IsClosed(c.app.listening) || c.app.returned.Load() {
+	if !syncutil.IsClosed(c.app.listening) || syncutil.IsClosed(c.app.returned) {
 		return
 	}
 	families, err := c.gatherer().Gather()

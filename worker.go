@@ -21,11 +21,12 @@ import (
 // Its Draining method returns a channel that is closed when the run should finish and return.
 type WorkerRun = worker.Run
 
-// WorkerSpec is the record of a worker. [App.Worker] sets its Name, Runtime and Source. Options
-// can set these fields:
+// WorkerSpec defines a worker. [Workers.Create] needs Name, and either Code []byte or Source, which is
+// a local file, an https URL with SHA256, or sha256:DIGEST. [App.Worker] sets Name, Runtime and Source
+// itself. The other fields are:
 //
 //   - Restart is "on_failure", which is the default, "always" or "never".
-//   - Start is true at first. If it is false, the worker waits for "miwnode worker start".
+//   - Start runs the worker once it is loaded. App.Worker sets it before it applies the options.
 //   - StallTimeout is like that of [SingletonConfig].
 //   - Args []string, Env map[string]string and Config json.RawMessage are passed to each run.
 //   - Tags map[string]string label the worker for operators.
@@ -69,9 +70,13 @@ func (a *App) Worker(name string, work func(ctx context.Context, r WorkerRun) er
 	})
 }
 
-// AddRuntime lets this replica run the workers of another runtime, such as those of packages
-// execrt and wasmrt. Anyone with access to the API or the cluster port can then run code in
-// it. Without this call, the replica runs only the functions that it declares.
+// AddRuntime lets this replica run the workers of another runtime:
+//
+//	app.AddRuntime(execrt.Default()) // commands
+//	app.AddRuntime(wasmrt.Default()) // WASI modules
+//
+// Anyone with access to the API or the cluster port can then run code in it. Without this call,
+// the replica runs only the functions that it declares.
 func (a *App) AddRuntime(r worker.Runtime) {
 	d := declaration{kind: "runtime"}
 	nameErr := usercode.Do(func() { d.name = r.Name() })

@@ -28,6 +28,9 @@ type key struct{}
 // With returns the context of r.
 func With(ctx context.Context, r Run) context.Context { return context.WithValue(ctx, key{}, r) }
 
+// Inside reports whether ctx belongs to a run.
+func Inside(ctx context.Context) bool { return ctx.Value(key{}) != nil }
+
 // Stalls applies a stall timeout, unless it is zero, to the calling goroutine until returned is
 // called. A stall cancels the whole run, and fails it whatever it returns.
 func Stalls(ctx context.Context, timeout time.Duration) (returned func()) {
