@@ -1,5 +1,5 @@
 // Package wasmrt runs workers as WebAssembly modules. It is the "wasm" runtime of a
-// worker.Catalog. Only programs that choose the runtimes of their Catalog need it.
+// worker.Catalog. A miwnode.App adds it with app.AddRuntime(wasmrt.Default()).
 //
 // # Overview
 //
@@ -24,8 +24,7 @@
 // Stdout and stderr are logged line by line. Exit code 0 means that the worker
 // completed its work; any other code, or a trap, is a failure.
 //
-// A module has three ways to learn that it should finish. Its stdin is empty and
-// blocks until then, when it reports end of file. It can also import two functions:
+// A module learns that it should finish by importing either of two functions:
 //
 //	(import "miwnode" "draining" (func (result i32)))
 //	(import "miwnode" "wait" (func (param i32) (result i32)))
@@ -36,6 +35,16 @@
 //
 //	__attribute__((import_module("miwnode"), import_name("wait"))) int miw_wait(int ms);
 //	while (!miw_wait(1000)) work();
+//
+// Without the imports, a module can poll its stdin, which is empty and reports end of
+// file when the worker should finish.
+//
+// A module has one thread, so wait and a read of stdin block all of it, including every
+// goroutine of a Go program. In Go, call draining between sleeps, as
+// examples/worker/goticker does:
+//
+//	//go:wasmimport miwnode draining
+//	func draining() int32
 //
 // A worker with a stall timeout reports progress by calling a third function:
 //
