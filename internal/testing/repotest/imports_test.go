@@ -37,6 +37,7 @@ func TestExamplesImportOnlyApplicationPackages(t *testing.T) {
 	t.Chdir(root)
 	exceptions := map[string]string{
 		"example_runtime_test.go":           "each runtime is a package, so that only its users link it",
+		"examples/workers/main.go":          "it adds the runtimes",
 		"examples/consumer/deprecated.go":   "a released function takes a coord.Cluster",
 		"examples/cron/cron.go":             "a released function takes a coord.Cluster",
 		"examples/embed/withoutapp_test.go": "the manual shows how to use a node without an App",
