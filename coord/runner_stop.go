@@ -103,6 +103,8 @@ type stopCallbacks struct {
 	busy  func() bool   // reports whether work may be running
 	// killMargin returns the time that the work has to return beyond the kill timeout.
 	killMargin func() time.Duration
+	// onlyExternal reports whether the run has called runwatch.OnlyExternal.
+	onlyExternal func() bool
 }
 
 const stuckReportInterval = time.Minute
@@ -390,7 +392,7 @@ func (sc *stopController) forceStop() {
 	if sc.state.forced || !sc.on.busy() {
 		return
 	}
-	if external := sc.on.killMargin() > 0; external {
+	if sc.on.onlyExternal() {
 		sc.stuck.WhenLost = sc.stuck.whenLostExternal
 	}
 	if d := sc.unusedStopBudget(); d > 0 {
@@ -552,7 +554,8 @@ func (l *Lease) watch(o acquireOptions) {
 			runID: func() uint64 { return h.run },
 			busy:  func() bool { return true },
 
-			killMargin: func() time.Duration { return 0 },
+			killMargin:   func() time.Duration { return 0 },
+			onlyExternal: func() bool { return false },
 		},
 	}
 	defer sc.begin()()

@@ -65,7 +65,7 @@ type StuckConfig struct {
 	// default) or PolicyReport. If the whole process was paused for over two stop budgets, as at a
 	// breakpoint, the work first gets one stop budget. A lack of CPU does not postpone the exit.
 	//
-	// For exec and wasm workers the default is PolicyReport, because their runtimes end them by force.
+	// The workers of execrt.Default and wasmrt.Default are ended by force, and only reported.
 	WhenLost Policy
 	// Exit exits the process. The default prints the reason to standard error and calls
 	// os.Exit. If the Cluster has a method Exit(code int), as a fake with a simulated process

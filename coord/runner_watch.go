@@ -101,6 +101,9 @@ func (e *run) Cancellation(ctx context.Context, exit bool) (returned func()) {
 // External implements runwatch.Run.
 func (e *run) External() { e.external.Store(true) }
 
+// OnlyExternal implements runwatch.Run.
+func (e *run) OnlyExternal() { e.noGoCode.Store(true) }
+
 // SawDrain implements runwatch.Run.
 func (e *run) SawDrain() bool {
 	watches := e.lease.watched.Load() || e.drainable != nil || e.r.cfg.Hooks.Stopping != nil

@@ -255,8 +255,9 @@ func TestStuck_LostExternalWorkExitsOnlyOnRequest(t *testing.T) {
 			var exited atomic.Bool
 			a := w.Join("a")
 			r := run(t, coord.NewRunner(a, "k", func(ctx context.Context, _ *coord.Lease) error {
+				runwatch.External(ctx) // Go code that wraps a runtime gets this far too
 				if tc.external {
-					runwatch.External(ctx)
+					runwatch.OnlyExternal(ctx)
 				}
 				<-ctx.Done()
 				time.Sleep(2 * time.Second)

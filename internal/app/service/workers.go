@@ -11,6 +11,7 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/builtin"
+	"github.com/miwnode/miwnode/internal/hook/runwatch"
 )
 
 // AddRuntime lets the node run the workers of a runtime, unless Config.NoWorkers is set.
@@ -35,10 +36,29 @@ func (s *Service) openRuntimes() (usable []worker.Runtime, err error) {
 				s.opened = append(s.opened, c)
 			}
 			s.NeedsSocket = s.NeedsSocket || b.Kind == worker.RuntimeExec
+			r = externalRuntime{r}
 		}
 		usable = append(usable, r)
 	}
 	return usable, nil
+}
+
+// externalRuntime is a built-in runtime that the application cannot have wrapped in its own code.
+type externalRuntime struct{ worker.Runtime }
+
+func (r externalRuntime) Load(ctx context.Context, p worker.Program) (worker.Unit, error) {
+	unit, err := r.Runtime.Load(ctx, p)
+	if err != nil {
+		return nil, err
+	}
+	return externalUnit{unit}, nil
+}
+
+type externalUnit struct{ worker.Unit }
+
+func (u externalUnit) Run(ctx context.Context, run worker.Run) error {
+	runwatch.OnlyExternal(ctx)
+	return u.Unit.Run(ctx, run)
 }
 
 func (s *Service) closeRuntimes() {

@@ -19,6 +19,7 @@ type Run interface {
 	Stalls(timeout time.Duration) (returned func())
 	Cancellation(ctx context.Context, exit bool) (returned func())
 	External()
+	OnlyExternal()
 	SawDrain() bool
 	WokenByDrain() bool
 }
@@ -55,6 +56,14 @@ func Cancellation(ctx context.Context, exit bool) (returned func()) {
 func External(ctx context.Context) {
 	if r, ok := ctx.Value(key{}).(Run); ok {
 		r.External()
+	}
+}
+
+// OnlyExternal declares that no Go code of the application takes part in the run, not even around
+// the external work. Outliving the lease then does not exit the process by default.
+func OnlyExternal(ctx context.Context) {
+	if r, ok := ctx.Value(key{}).(Run); ok {
+		r.OnlyExternal()
 	}
 }
 
