@@ -60,3 +60,5 @@ func (*DeleteSchedule) op()  {}
 
 func (*PutCheckpoint) op()    {}
 func (*DeleteCheckpoint) op() {}
+
+func (*PauseSingleton) op() {}
