@@ -79,6 +79,8 @@ type (
 
 	PutCheckpoint    = fsmpb.PutCheckpoint
 	DeleteCheckpoint = fsmpb.DeleteCheckpoint
+
+	PauseSingleton = fsmpb.PauseSingleton
 )
 
 // Messages nested in the group commands.
@@ -183,6 +185,8 @@ func Needs(op Op) uint32 {
 		return stateversion.Checkpoints
 	case *DeleteCheckpoint:
 		return stateversion.Checkpoints
+	case *PauseSingleton:
+		return stateversion.SingletonPause
 	case *RecordHold:
 		return stateversion.MinHold
 	case *Release:

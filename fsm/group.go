@@ -23,7 +23,7 @@ const (
 // Values of a lease's Note.By when something other than an operator asks the owner to stop.
 const (
 	ByPlanner = "planner" // a plan
-	ByPause   = "pause"   // the workload is paused; Note.Reason has the reason
+	ByPause   = "pause"   // the workload or singleton is paused; Note.Reason has the reason
 	ByGroup   = "group"   // the workload is no longer wanted, or its owner no longer declares it
 )
 

@@ -31,7 +31,8 @@ const (
 )
 
 // WorkloadMark identifies a pin or pause that expires. The leader clears it with a SetPin or
-// SetPause that carries the mark's revision and the leader's term.
+// SetPause that carries the mark's revision and the leader's term. For the pause of a singleton, Group
+// is "", Workload is the key, and the command is PauseSingleton.
 type WorkloadMark struct {
 	Group    string
 	Workload string
@@ -111,10 +112,10 @@ func checkMarkRevision(present *Mark, revision uint64) error {
 
 // mark creates a mark. If the mark expires, it is listed in the Outcome for the leader to
 // time.
-func (s *State) mark(g *group, workload string, kind MarkKind, by, reason string, expiresInMs int64) *Mark {
+func (s *State) mark(group, workload string, kind MarkKind, by, reason string, expiresInMs int64) *Mark {
 	m := &Mark{Revision: s.cluster.revision, Reason: reason, By: by, At: s.stamp, ExpiresIn: milliseconds(expiresInMs)}
 	if m.ExpiresIn > 0 {
-		s.outcome.MarkedWorkloads = append(s.outcome.MarkedWorkloads, WorkloadMark{g.Name, workload, kind, m})
+		s.outcome.MarkedWorkloads = append(s.outcome.MarkedWorkloads, WorkloadMark{group, workload, kind, m})
 	}
 	return m
 }
@@ -158,7 +159,7 @@ func (s *State) setPin(op *SetPin) error {
 		return Errorf(CodeWrongState, `instance %s does not declare workload "%s"; choose an instance that does`, op.InstanceId, op.Workload)
 	}
 	next.pin = &Pin{
-		Mark:       *s.mark(g, op.Workload, PinMark, op.By, op.Reason, op.ExpiresInMs),
+		Mark:       *s.mark(g.Name, op.Workload, PinMark, op.By, op.Reason, op.ExpiresInMs),
 		InstanceID: sess.InstanceID,
 		NodeID:     sess.NodeID,
 	}
@@ -209,7 +210,7 @@ func (s *State) setPause(op *SetPause) error {
 	if err := g.checkCanMark(next); err != nil {
 		return err
 	}
-	next.pause = s.mark(g, op.Workload, PauseMark, op.By, op.Reason, op.ExpiresInMs)
+	next.pause = s.mark(g.Name, op.Workload, PauseMark, op.By, op.Reason, op.ExpiresInMs)
 	s.setState(g, next)
 	if former == nil {
 		s.raiseInputs(g)

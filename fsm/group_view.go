@@ -181,6 +181,11 @@ func (v *View) Successions(sessionID string) iter.Seq[*Lease] {
 // every group.
 func (v *View) PendingMarks() iter.Seq[WorkloadMark] {
 	return func(yield func(WorkloadMark) bool) {
+		for key, m := range v.pauses.Scan {
+			if m.ExpiresIn > 0 && !yield(WorkloadMark{"", key, PauseMark, m}) {
+				return
+			}
+		}
 		for g := range v.Groups() {
 			more := true
 			g.group.states.Scan(func(_ string, st *workloadState) bool {

@@ -124,9 +124,10 @@ func (s *State) acquire(op *Acquire, r *Result) error {
 	if sess.Cordoned() && !op.Wait {
 		return Errorf(CodeWrongState, "instance %s is cordoned and accepts no new leases", sess.InstanceID)
 	}
-	barred := s.cluster.grantBar != 0
+	barred := s.cluster.grantBar != 0 || s.pausedFor(op.Key, sess, op.Holder)
 	if barred && !op.Wait {
-		return &Error{Code: CodeLeaseHeld, Message: s.grantBarMessage(), Detail: (&Lease{Key: strings.Clone(op.Key), State: Barred, Who: nobody, Note: noNote}).Record()}
+		why := cmp.Or(s.grantBarMessage(), "the key belongs to a paused singleton")
+		return &Error{Code: CodeLeaseHeld, Message: why, Detail: (&Lease{Key: strings.Clone(op.Key), State: Barred, Who: nobody, Note: noNote}).Record()}
 	}
 	w := requestOf(op, sess, s.shareFor(sess))
 	leaseKey, obstacle := s.vacancy(w.Key, w.limit)
@@ -260,6 +261,7 @@ func (s *State) endLease(l *Lease, reason EndReason, lost bool, failure string) 
 		EndReason:       reason,
 		Note:            ledgerNote,
 		class:           class,
+		purpose:         s.storedPurpose(l),
 		runs:            l.runs,
 	})
 	s.emit(Event{Type: EventLeaseEnded, Key: l.Key, Token: l.Token, Who: l.Who, Note: note, EndReason: reason, declared: class == declaredGrant})
@@ -296,6 +298,9 @@ func (s *State) transfer(op *Transfer) error {
 	}
 	if s.cluster.grantBar != 0 {
 		return Errorf(CodeWrongState, "%s", s.grantBarMessage())
+	}
+	if l.Group == "" && s.pauseOf(l.RequestedKey()) != nil {
+		return Errorf(CodeWrongState, "the singleton is paused; resume it first")
 	}
 	target, err := s.liveInstance(op.ToInstance)
 	if err != nil {

@@ -34,8 +34,9 @@ type LedgerEntry struct {
 	Downtime     time.Duration
 	DowntimeKind DowntimeKind
 
-	class grantClass
-	runs  *runTimes // nil until a start is recorded
+	class   grantClass
+	purpose purpose
+	runs    *runTimes // nil until a start is recorded
 }
 
 // endedCleanly reports whether the holder gave up the grant on its own, and without a failure.

@@ -79,6 +79,8 @@ func featureOf(op Op) string {
 			return "deleting a checkpoint under its lease"
 		}
 		return "a checkpoint"
+	case *PauseSingleton:
+		return "pausing a singleton"
 	case *Acquire:
 		if op.Limit != 0 {
 			return "a limit"
@@ -118,6 +120,8 @@ func checkOp(op Op) error {
 			checkDuration("lock_delay", op.LockDelayMs, 0, MaxLockDelay), checkDuration("min_hold", op.MinHoldMs, 0, MaxMinHold), checkLimit(op))
 	case *PutCheckpoint:
 		return checkPutCheckpoint(op)
+	case *PauseSingleton:
+		return checkPauseSingleton(op)
 	case *DeleteCheckpoint:
 		return checkKey(op.Key)
 	case *Release:

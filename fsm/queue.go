@@ -174,7 +174,7 @@ func (s *State) serveQueue(key, successor string) {
 
 // nextWaiter returns the position and the session of the next waiter for key: the successor's first
 // waiter if it is eligible, otherwise the first eligible one. Waiters whose instance is draining or
-// cordoned keep their positions. sess is nil if there is none.
+// cordoned, or whose key is paused, keep their positions. sess is nil if there is none.
 func (s *State) nextWaiter(key, successor string) (next int, sess *Session) {
 	if s.queues.Len() == 0 {
 		return 0, nil
@@ -188,7 +188,7 @@ func (s *State) nextWaiter(key, successor string) (next int, sess *Session) {
 		if !live && s.defects.DeadGrant {
 			ws, live = deadSession(w), true
 		}
-		if !live || !ws.eligible() {
+		if !live || !ws.eligible() || s.pausedFor(key, ws, w.Holder) {
 			continue
 		}
 		named := successor != "" && ws.InstanceID == successor

@@ -57,10 +57,12 @@ func (t *tables) slotsOf(key string) iter.Seq[*Lease] {
 }
 
 // LeasesOf yields, in key order, the lease of key and those of its slots, including barred ones.
-func (v *View) LeasesOf(key string) iter.Seq[*Lease] {
+func (v *View) LeasesOf(key string) iter.Seq[*Lease] { return v.leasesOf(key) }
+
+func (t *tables) leasesOf(key string) iter.Seq[*Lease] {
 	return func(yield func(*Lease) bool) {
-		if l, ok := v.leases.Get(key); !ok || yield(l) {
-			v.slotsOf(key)(yield)
+		if l, ok := t.leases.Get(key); !ok || yield(l) {
+			t.slotsOf(key)(yield)
 		}
 	}
 }

@@ -62,6 +62,8 @@ func (l *loader) add(rec *fsmpb.Record) error {
 		return l.ledger(r.Ledger)
 	case *fsmpb.Record_Checkpoint:
 		return l.checkpoint(r.Checkpoint)
+	case *fsmpb.Record_Pause:
+		return l.pause(r.Pause)
 	}
 	return l.addGroupRecord(rec)
 }
@@ -270,6 +272,9 @@ func (l *loader) ledger(r *fsmpb.LedgerRecord) error {
 	}
 	if r.Class >= uint32(numClasses) {
 		return &VersionError{What: fmt.Sprintf("grant class %d", r.Class)}
+	}
+	if r.Purpose >= uint32(numPurposes) {
+		return &VersionError{What: fmt.Sprintf("grant purpose %d", r.Purpose)}
 	}
 	l.last = recLedger
 	e := ledgerOf(r, l.identity(Identity{InstanceID: r.InstanceId, NodeID: r.NodeId, Name: r.Name}))

@@ -63,6 +63,9 @@ func (v *View) writeRecords(put func(*fsmpb.Record)) {
 	for _, c := range v.checkpoints.Scan {
 		put(&fsmpb.Record{Record: &fsmpb.Record_Checkpoint{Checkpoint: c.record()}})
 	}
+	for key, m := range v.pauses.Scan {
+		put(&fsmpb.Record{Record: &fsmpb.Record_Pause{Pause: &fsmpb.PauseRecord{Key: key, Mark: m.record()}}})
+	}
 }
 
 func (c *cluster) record() *fsmpb.ClusterRecord {
@@ -330,6 +333,7 @@ func (e *LedgerEntry) fill(r *fsmpb.LedgerRecord) {
 	r.To = e.Note.To
 	r.Runs = e.runs.record()
 	r.Class = uint32(e.class)
+	r.Purpose = uint32(e.purpose)
 }
 
 func ledgerOf(r *fsmpb.LedgerRecord, who *Identity) LedgerEntry {
@@ -344,6 +348,7 @@ func ledgerOf(r *fsmpb.LedgerRecord, who *Identity) LedgerEntry {
 		EndReason:       EndReason(r.EndReason),
 		Note:            noteOf(r.By, r.Reason, r.To),
 		class:           grantClass(r.Class),
+		purpose:         purpose(r.Purpose),
 		runs:            runTimesOf(r.Runs),
 	}
 }

@@ -18,6 +18,7 @@ type tables struct {
 	leases      leaseTree
 	slots       tree[*Lease] // the leases of slots, by Lease.slotIndexKey
 	checkpoints tree[*Checkpoint]
+	pauses      tree[*Mark]  // of singletons, by key
 	queues      tree[*queue] // contains no empty queue
 	waiters     int          // in all queues
 	clients     tree[*client]
@@ -104,6 +105,7 @@ func (s *State) View() *View {
 	v.leases = *s.leases.IsoCopy()
 	v.slots = *s.slots.IsoCopy()
 	v.checkpoints = *s.checkpoints.IsoCopy()
+	v.pauses = *s.pauses.IsoCopy()
 	v.queues = *s.queues.IsoCopy()
 	v.clients = *s.clients.IsoCopy()
 	v.idempotency.byKey = *s.idempotency.byKey.IsoCopy()
@@ -252,6 +254,8 @@ func (s *State) dispatch(op Op, r *Result) error {
 		return s.putCheckpoint(op)
 	case *DeleteCheckpoint:
 		return s.deleteCheckpoint(op)
+	case *PauseSingleton:
+		return s.pauseSingleton(op)
 	}
 	return s.dispatchGroup(op, r)
 }

@@ -86,6 +86,9 @@ func (w *World) expireWorkloadMark(m fsm.WorkloadMark) {
 		return
 	}
 	w.startLeaderTimer(m.ExpiresIn, func(term uint64) fsm.Op {
+		if m.Group == "" {
+			return &fsm.PauseSingleton{Key: m.Workload, MarkedRevision: m.Revision, Term: term}
+		}
 		if m.Kind == fsm.PinMark {
 			return &fsm.SetPin{Group: m.Group, Workload: m.Workload, MarkedRevision: m.Revision, Term: term}
 		}

@@ -39,6 +39,12 @@ func (l *lessor) addWorkloadMark(m fsm.WorkloadMark, now time.Duration) {
 // because it clears only the mark with the given revision.
 func workloadExpiryCommand(view *fsm.View, d *deadline, term uint64) fsm.Op {
 	group, workload, _ := strings.Cut(d.name, "/") // group names have no slash
+	if group == "" {
+		if m := view.SingletonPause(workload); m == nil || m.Revision != d.number {
+			return nil
+		}
+		return &fsm.PauseSingleton{Key: workload, MarkedRevision: d.number, Term: term, Reason: "expired"}
+	}
 	g, ok := view.Group(group)
 	if !ok {
 		return nil
