@@ -63,6 +63,8 @@ type SingletonConfig = coord.RunnerConfig
 // The work should finish when l.Draining is closed, and must return soon after ctx is done.
 // If it outlives a lost lease, the process exits with code 75. To move work that hangs, set
 // StallTimeout and call l.Heartbeat as the work makes progress.
+//
+// "miwnode pause KEY" drains the run, and no replica runs the work until "miwnode resume KEY".
 func (a *App) Singleton(key string, work func(ctx context.Context, l *Lease) error, options ...func(*SingletonConfig)) {
 	cfg := a.svc.RunnerConfig()
 	cfg.Rebalance = coord.RebalanceGraceful

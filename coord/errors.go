@@ -22,7 +22,7 @@ var (
 	// ErrMoved means that the lease is being transferred to another instance. It stays held
 	// until it is released.
 	ErrMoved = errors.New("lease moves to another instance")
-	// ErrPaused means that the workload was paused.
+	// ErrPaused means that the workload or singleton was paused.
 	ErrPaused = errors.New("workload paused")
 	// ErrUnassigned means that the workload was removed from the group, or that this instance
 	// no longer declares it.

@@ -44,6 +44,8 @@ type acquirer struct {
 	// onFirstInLine, if set, is called whenever the local replica shows the acquirer at the
 	// head of the queue.
 	onFirstInLine func()
+	// onPause, if set, is called during the wait with the key's current pause, or nil.
+	onPause func(*fsm.Mark)
 	// runCleanup calls leave, which leaves the queue. It may do so in the background.
 	runCleanup func(leave func())
 }
@@ -201,6 +203,10 @@ func (a *acquirer) waitInQueue(g *grant) error {
 	defer unwatch()
 	for {
 		v := c.View()
+		pause := v.SingletonPause(g.key)
+		if a.onPause != nil {
+			a.onPause(pause)
+		}
 		if l, ok := v.Grant(g.key, g.session.id, g.holder); ok {
 			g.receive(l.Key, l.Token)
 			return nil
@@ -214,7 +220,7 @@ func (a *acquirer) waitInQueue(g *grant) error {
 		if a.locks != nil && marked(v, g.session.id) {
 			return errMarked
 		}
-		if a.onFirstInLine != nil && firstInLine(v, g) {
+		if a.onFirstInLine != nil && pause == nil && firstInLine(v, g) {
 			a.onFirstInLine()
 		}
 		select {

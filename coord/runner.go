@@ -16,6 +16,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/base/usercode"
+	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/shared/attention"
 	"github.com/miwnode/miwnode/internal/shared/holderkind"
 )
@@ -154,6 +155,8 @@ type Runner struct {
 	refusal    attention.Refusal
 	background sync.WaitGroup // goroutines that report stuck runs to the cluster
 	planned    bool           // a planner grants the key; the Runner does not queue
+	once       bool           // the work is an App's Once, to which no pause applies
+	paused     bool           // as last logged
 	// graceful reports whether a run may finish before its lease is transferred.
 	graceful func() bool
 	// waitsForHandover reports whether a drain should wait for the next owner to prepare. nil
@@ -211,6 +214,7 @@ func (r *Runner) Err() error { return r.err }
 
 // Run queues for the key and runs the function while it holds the lease. It repeats this until
 // ctx is cancelled, the instance drains or the restart policy stops it.
+// An operator's pause of the key drains the run, and Run then waits in the queue.
 //
 // Cancelling ctx drains this Runner. The run has up to the drain timeout to finish before its
 // context is cancelled. Run releases the lease after the function has returned, and then
@@ -258,6 +262,8 @@ func (r *Runner) Run(ctx context.Context) error {
 
 // loop acquires the key, holds it and applies the restart policy, until Run must return.
 func (r *Runner) loop(ctx context.Context, mon *sessionMonitor) error {
+	n := apphook.Of(r.c)
+	r.once = n != nil && n.AwaitsOnce(r.key)
 	r.resumeBackoff(ctx, mon)
 	failures := 0
 	for {
@@ -308,7 +314,10 @@ func (r *Runner) loop(ctx context.Context, mon *sessionMonitor) error {
 		}
 		delay := r.cfg.Backoff.Delay(failures, rand.Float64())
 		r.failed(end.failure, failures, delay)
-		r.wait(ctx, mon, delay)
+		if r.backOff(ctx, mon, delay) {
+			failures = 0
+			r.set(func(s *Status) { s.Failures = 0 })
+		}
 	}
 }
 
@@ -316,6 +325,11 @@ func (r *Runner) acquire(ctx context.Context, mon *sessionMonitor) (*grant, erro
 	r.set(func(s *Status) { s.State, s.Token = StateWaiting, 0 })
 	a := &acquirer{monitor: mon, key: r.key, kind: holderkind.Runner, wait: true, lockDelay: r.cfg.LockDelay}
 	a.runCleanup = func(leave func()) { leave() }
+	if r.once {
+		a.kind = holderkind.Once
+	} else {
+		a.onPause = r.notePause
+	}
 	if r.cfg.Prepare != nil {
 		a.onFirstInLine = r.preparer.begin
 	}

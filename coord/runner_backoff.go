@@ -35,7 +35,7 @@ func (r *Runner) resumeBackoff(ctx context.Context, mon *sessionMonitor) {
 	}
 	r.set(func(s *Status) { s.State, s.LastError = StateBackingOff, last.Note.Reason })
 	r.events.emit(slog.LevelWarn, "earlier runs stalled; queueing after backoff", nil, slog.Int("stalls", stalls), slog.Duration("delay", delay))
-	r.wait(ctx, mon, delay)
+	r.backOff(ctx, mon, delay)
 }
 
 // consecutiveStalls counts the latest stalls of key, and returns the event of the last. A release

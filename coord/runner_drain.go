@@ -16,8 +16,8 @@ type Drainable interface {
 }
 
 // DrainConfig configures how a run is stopped while its lease is still held: when the instance
-// drains, when the node or the Runner stops, or, with RebalanceGraceful, when the lease is
-// transferred.
+// drains, when the node or the Runner stops, when a singleton is paused, or, with
+// RebalanceGraceful, when the lease is transferred.
 type DrainConfig struct {
 	// Timeout is how long the run may continue after it is asked to finish. Defaults to the
 	// node's drain timeout.

@@ -227,7 +227,7 @@ func (sc *stopController) check() {
 		case sc.state.cause != nil:
 		case sc.awaitingHandover():
 			sc.requestStop(sc.handoverCause)
-		case sc.graceful != nil && sc.graceful():
+		case sc.graceful != nil && (sc.graceful() || record.Group == "" && errors.Is(cause, ErrPaused)):
 			sc.requestStop(cause)
 		default:
 			if halt := sc.monitor.refresh(); halt != nil {
@@ -251,7 +251,7 @@ func (sc *stopController) check() {
 // transferCause returns the cancellation cause for a lease that is being transferred.
 func transferCause(l *fsm.Lease) error {
 	switch {
-	case l.Group == "":
+	case l.Group == "" && l.Note.To != "":
 	case l.Note.By == fsm.ByPause:
 		return ErrPaused
 	case l.Note.By == fsm.ByGroup && l.Note.To == "":

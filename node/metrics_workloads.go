@@ -1,6 +1,7 @@
 package node
 
 import (
+	"maps"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -13,11 +14,13 @@ var (
 	// The status "failed" lasts only until the next retry, so a scrape sees it by chance.
 	descFailing = prometheus.NewDesc("miw_workloads_failing",
 		"Workloads of a group that are not paused, and have failed with no healthy run since.", []string{"group"}, nil)
+	descPaused = prometheus.NewDesc("miw_singletons_paused", "Singletons that an operator has paused.", nil, nil)
 )
 
-// collectWorkloads counts the workloads of each group in the replicated state. The number of
+// collectWorkloads counts the paused singletons and the workloads of each group. The number of
 // series depends only on the number of groups.
 func (n *Node) collectWorkloads(out scrape) {
+	out.gauge(descPaused, float64(len(maps.Collect(n.View().PausedSingletons()))))
 	for g := range n.View().Groups() {
 		counts, failing := map[fsm.WorkloadStatus]int{}, 0
 		for w := range g.Workloads("") {

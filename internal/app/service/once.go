@@ -145,7 +145,7 @@ func (s *Service) awaitOnces(ctx context.Context, name string) bool {
 		defer attention.Register(s.Cluster.InstanceID(), func(f attention.Facts) []attention.Finding {
 			_, held := f.View.Lease(name)
 			pending := slices.IndexFunc(s.onces, s.oncePending)
-			if g, ok := f.View.Group(name); held || pending < 0 || ok && g.MemberCount() > 0 {
+			if g, ok := f.View.Group(name); held || pending < 0 || ok && g.MemberCount() > 0 || f.View.SingletonPause(name) != nil {
 				return nil
 			}
 			return []attention.Finding{f.Unowned(name, fmt.Sprintf("it waits until %q has succeeded once", s.onces[pending].Key()))}

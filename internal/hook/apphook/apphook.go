@@ -22,6 +22,8 @@ type Node interface {
 	// HoldReadiness makes Ready wait and ReadyErr return reason, until it is called with nil.
 	// The leader treats the node as one with a pending Once until all of onceKeys are done.
 	HoldReadiness(reason error, onceKeys ...string)
+	// AwaitsOnce reports whether key is among the current onceKeys.
+	AwaitsOnce(key string) bool
 	// AwaitVoters waits for the voter changes that preserve the quorum if a pending Once crashes
 	// the node. It fails only if ctx is done.
 	AwaitVoters(ctx context.Context) error

@@ -72,7 +72,7 @@ func (w crashWatch) findings(v *fsm.View, now time.Duration) (all []Finding) {
 	full := len(w) >= maxKeys
 	for key, c := range w {
 		recent := now-c.changed < recoveredAfter
-		if c.over(now) || full && !recent {
+		if c.over(now) || full && !recent || !c.workload && pausedSingleton(v, key) {
 			delete(w, key)
 		} else if recent && c.count >= minCrashes && (!c.workload || shouldRun(v, key)) {
 			detail := fmt.Sprintf("its holder crashed or lost its session %d times in a row, last on %s", c.count, nameOf(c.last.Who))

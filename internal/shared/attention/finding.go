@@ -106,8 +106,11 @@ func (f Facts) obstacle() string {
 }
 
 // Wanted returns the finding for a key outside groups that an instance wants to run, if nobody
-// holds it. A minimum hold is not a problem: it follows a run.
+// holds it and it is not paused. A minimum hold is not a problem: it follows a run.
 func (f Facts) Wanted(key string) []Finding {
+	if f.View.SingletonPause(key) != nil {
+		return nil
+	}
 	why := "every instance that wants it is draining, cordoned or unable to queue"
 	var l *fsm.Lease // the first that has a holder, or else the last barred one
 	for l = range f.View.LeasesOf(key) {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/shared/slotkey"
 )
 
 const (
@@ -102,6 +103,12 @@ func inGroup(v *fsm.View, key string) bool {
 	return wanted || name == fsm.WorkersGroup || name == fsm.SchedulesGroup
 }
 
+// pausedSingleton reports whether key is that of a paused singleton, or of one of its slots.
+func pausedSingleton(v *fsm.View, key string) bool {
+	requested, _, slot := slotkey.Split(key)
+	return v.SingletonPause(key) != nil || slot && v.SingletonPause(requested) != nil
+}
+
 // findings returns the current findings, and forgets the keys that have recovered.
 func (w *leaseWatch) findings(f Facts, now time.Duration) (all []Finding) {
 	all = w.crashed.findings(f.View, now)
@@ -115,7 +122,7 @@ func (w *leaseWatch) findings(f Facts, now time.Duration) (all []Finding) {
 		delete(w.stopping, key)
 	}
 	for key, last := range w.failed {
-		if now < last.until {
+		if now < last.until && !pausedSingleton(f.View, key) {
 			all = append(all, last.Finding)
 		} else {
 			delete(w.failed, key)
