@@ -4,8 +4,10 @@ import (
 	"errors"
 	"iter"
 	"net/http"
+	"strings"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/shared/holderkind"
 )
 
 // fewSlots is the most slots that the lookup of a key returns without waiting for its turn as a list.
@@ -27,6 +29,9 @@ func (c *call) leases() (any, int, error) {
 	leases := view.Leases(prefix, c.query["after"])
 	if one {
 		leases = leasesOf(view, key, c.query["after"])
+	}
+	if c.query["after"] == "" {
+		resp.PausedSingletons = pausedSingletons(view, func(k string) bool { return k == key || !one && strings.HasPrefix(k, prefix) })
 	}
 	var size pageSize
 	for l := range leases {
@@ -54,6 +59,7 @@ func leaseOf(view *fsm.View, l *fsm.Lease) Lease {
 	lease := Lease{
 		Key: l.Key, Token: l.Token, AcquiredAt: timestamp(l.AcquiredAt), AcquiredRevision: l.AcquiredRevision,
 		State: l.State.String(), Waiters: view.WaiterCount(l.RequestedKey()), Limit: l.Limit(), Group: l.Group, Stuck: stuckOf(l.Stuck),
+		Singleton: holderkind.IsSingleton(l.Holder) && !strings.HasPrefix(l.Key, "miw/"),
 	}
 	if l.HoldLeft() > 0 {
 		lease.MinHold = Duration(l.MinHold)

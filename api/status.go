@@ -21,6 +21,8 @@ type statusResponse struct {
 	GrantBarReason string         `json:"grant_bar_reason,omitempty"`
 	Rollback       string         `json:"rollback,omitempty"`
 	RollbackReason string         `json:"rollback_reason,omitempty"`
+
+	PausedSingletons []PausedSingleton `json:"paused_singletons,omitempty"`
 }
 
 // quorumResponse adds what Quorum has as a method, for clients in other languages.
@@ -65,6 +67,7 @@ func (c *call) status() (any, int, error) {
 	return statusResponse{
 		Attention: c.attention(view), Quorum: quorumResponse{quorum, quorum.FailureTolerance()}, Unavailable: unavailable, Warnings: warnings,
 		GrantBar: Duration(cluster.GrantBar), GrantBarReason: cluster.GrantBarReason, Rollback: rollback, RollbackReason: rollbackReason,
+		PausedSingletons: pausedSingletons(view, func(string) bool { return true }),
 		Status: Status{
 			Revision: view.Revision(), Age: age,
 			NodeID: s.NodeID, InstanceID: s.InstanceID, Boot: s.Boot,

@@ -174,6 +174,22 @@ type Leases struct {
 	Age      *Duration `json:"age,omitempty"`
 	Leases   []Lease   `json:"leases"`
 	Next     string    `json:"next,omitempty"`
+	// PausedSingletons are those that match the key or prefix. Only the first page has them.
+	PausedSingletons []PausedSingleton `json:"paused_singletons,omitempty"`
+}
+
+// PausedSingleton is a singleton that does not run until it is resumed.
+type PausedSingleton struct {
+	Key string `json:"key"`
+	Mark
+}
+
+// PauseRequest is the body of POST /v1/singletons/pause and, without ExpiresIn, of resume.
+type PauseRequest struct {
+	Key       string   `json:"key"`
+	Reason    string   `json:"reason,omitempty"`
+	By        string   `json:"by,omitempty"`
+	ExpiresIn Duration `json:"expires_in,omitempty"`
 }
 
 // Lease is a key that is held, or free but barred.
@@ -191,8 +207,9 @@ type Lease struct {
 	Successor        string    `json:"successor,omitempty"`
 	By               string    `json:"by,omitempty"`
 	Reason           string    `json:"reason,omitempty"`
-	Waiters          int       `json:"waiters"`         // for a slot, those of the key that it belongs to
-	Limit            int       `json:"limit,omitempty"` // set if the lease is that of a slot
+	Waiters          int       `json:"waiters"`             // for a slot, those of the key that it belongs to
+	Limit            int       `json:"limit,omitempty"`     // set if the lease is that of a slot
+	Singleton        bool      `json:"singleton,omitempty"` // the holder is a singleton, which can be paused
 }
 
 // Holder identifies the session that holds a lease by name and instance. It never includes the

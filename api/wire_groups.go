@@ -225,7 +225,8 @@ type JobRun struct {
 	FirstSkipped time.Time `json:"first_skipped,omitzero"`
 }
 
-// Why is the response to GET /v1/groups/{name}/why.
+// Why is the response to GET /v1/groups/{name}/why and GET /v1/singletons/why. For a singleton,
+// Workload is its key, and Group and Instances are empty.
 type Why struct {
 	Revision  uint64    `json:"revision"`
 	Age       *Duration `json:"age,omitempty"`
@@ -234,6 +235,7 @@ type Why struct {
 	Status    string    `json:"status"`
 	Owner     string    `json:"owner,omitempty"`
 	Successor string    `json:"successor,omitempty"`
+	Pause     *Mark     `json:"pause,omitempty"` // only for a singleton
 	// Because lists the reasons, the decisive one first.
 	Because []string `json:"because"`
 	// Instances are the members, in join order.
