@@ -447,6 +447,43 @@ paths:
       responses:
         '202': {$ref: '#/components/responses/Accepted'}
         default: {$ref: '#/components/responses/Error'}
+  /v1/singletons/pause:
+    post:
+      summary: Drain the run of a singleton and keep it from running.
+      description: An unknown key gets not_found. A Once, a lock or a workload gets wrong_state. Needs state version 14.
+      operationId: pauseSingleton
+      x-roles: [admin]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/PauseRequest'}}}}
+      responses:
+        '202': {$ref: '#/components/responses/Accepted'}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/singletons/resume:
+    post:
+      summary: Resume a paused singleton.
+      description: Changes nothing for a singleton that is not paused. Other keys are refused as for a pause.
+      operationId: resumeSingleton
+      x-roles: [admin]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/PauseRequest'}}}}
+      responses:
+        '202': {$ref: '#/components/responses/Accepted'}
+        default: {$ref: '#/components/responses/Error'}
+  /v1/singletons/why:
+    get:
+      summary: Explain where a singleton runs, or why it does not.
+      operationId: whySingleton
+      x-roles: [admin, read]
+      parameters:
+        - {$ref: '#/components/parameters/timeout'}
+        - {$ref: '#/components/parameters/name'}
+        - {$ref: '#/components/parameters/consistency'}
+        - {name: key, in: query, required: true, schema: {type: string}, description: The singleton's key.}
+      responses:
+        '200':
+          description: The explanation. The field workload has the key, and group and instances are empty.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Why'}}}
+        default: {$ref: '#/components/responses/Error'}
   /v1/checkpoints:
     get:
       summary: Get the checkpoint of a key, or list checkpoints, ordered by key.
@@ -1110,6 +1147,7 @@ components:
         grant_bar_reason: {type: string, description: 'Present with grant_bar: a sentence that explains it. The text is for humans and may change.'}
         recovery_wait: {type: string, description: 'What an automatic recovery is waiting for. It is absent if the node knows a leader or runs without --auto-recover. The text is for humans and may change.'}
         last_recovery: {$ref: '#/components/schemas/Recovery'}
+        paused_singletons: {type: array, items: {$ref: '#/components/schemas/PausedSingleton'}, description: Absent if there are none.}
         rollback: {type: string, enum: [possible, impossible, unknown], description: Whether a release with an older state version can still run in the cluster.}
         rollback_reason: {type: string, description: 'Explains rollback, and what a pending upgrade waits for. The text is for humans and may change.'}
         attention: {type: array, maxItems: 100, items: {$ref: '#/components/schemas/AttentionItem'}, description: 'The work of the whole cluster that needs attention, by kind and key. The node updates it every second, whatever the consistency of the request.'}
@@ -1253,6 +1291,24 @@ components:
         age: {$ref: '#/components/schemas/Duration'}
         leases: {type: array, items: {$ref: '#/components/schemas/Lease'}}
         next: {type: string}
+        paused_singletons: {type: array, items: {$ref: '#/components/schemas/PausedSingleton'}, description: Those that match the key or prefix. Only the first page has them.}
+    PausedSingleton:
+      type: object
+      properties:
+        key: {type: string}
+        reason: {type: string}
+        by: {type: string}
+        at: {$ref: '#/components/schemas/Time'}
+        expires_in: {$ref: '#/components/schemas/Duration'}
+    PauseRequest:
+      type: object
+      additionalProperties: false
+      required: [key]
+      properties:
+        key: {type: string}
+        reason: {type: string}
+        by: {type: string}
+        expires_in: {$ref: '#/components/schemas/Duration'}
     Lease:
       type: object
       properties:
@@ -1271,6 +1327,7 @@ components:
         reason: {type: string}
         waiters: {type: integer, description: 'For a slot, the waiters of the key that it belongs to.'}
         limit: {type: integer, description: The limit with which a slot was acquired. Other leases omit it.}
+        singleton: {type: boolean, description: 'The holder is a singleton, which can be paused.'}
     Holder:
       type: object
       properties:
@@ -1573,6 +1630,7 @@ components:
         status: {type: string, enum: [active, transferring, inactive, paused, stuck, failed]}
         owner: {type: string}
         successor: {type: string}
+        pause: {$ref: '#/components/schemas/Mark', description: Only for a singleton.}
         because: {type: array, items: {type: string}}
         instances: {type: array, items: {$ref: '#/components/schemas/Judgement'}}
     Judgement:

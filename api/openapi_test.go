@@ -175,6 +175,8 @@ func TestOpenAPI_Fields(t *testing.T) {
 		Joined{},
 		LeaveRequest{},
 		SteerRequest{},
+		PauseRequest{},
+		PausedSingleton{},
 		Why{},
 		Judgement{},
 		PlanRequest{},
