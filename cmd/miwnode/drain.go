@@ -116,6 +116,9 @@ func (a *app) holdings(ctx context.Context, c *api.Client, i api.Instance) (*hol
 				h.tokens[l.Key] = l.Token
 				h.granted[l.Key] = l.Group != ""
 				h.work[l.Key] = l.Group != "" || strings.HasPrefix(l.Holder.Who, holderkind.Runner+"-") || strings.HasPrefix(i.InstanceID, "http:")
+				if l.Singleton && l.By == fsm.ByPause {
+					h.work[l.Key] = false // it needs no new owner
+				}
 			case l.Holder.NodeID == i.NodeID && !strings.HasPrefix(i.InstanceID, "http:"):
 				h.clientLeases++
 			}

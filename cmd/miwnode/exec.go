@@ -345,7 +345,7 @@ func (e *execution) watch(g *guard.Guard, p *guard.Process, s *client.Session, l
 var (
 	errSessionLost = errors.New("the session was lost")
 	errRevoked     = errors.New("it was revoked")
-	errHandOver    = errors.New("another instance requested it")
+	errHandOver    = errors.New("another instance requested it, or it was paused")
 )
 
 // lossReason explains why a lease's context was cancelled. It returns nil for a missed

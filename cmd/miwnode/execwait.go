@@ -174,8 +174,13 @@ func (w *leaseWaiter) queue(ctx context.Context, s *client.Session) (*client.Lea
 	wg.Go(func() { w.reportHolder(ctx, w.e.sessionName()) })
 
 	kind := holderkind.Runner
-	if w.e.limited || w.e.minHold > 0 || w.e.slots > 1 { // the time between two such commands is not downtime
+	switch {
+	case w.e.limited || w.e.minHold > 0: // the time between two such commands is not downtime
 		kind = holderkind.Job
+	case w.e.slots > 1:
+		kind = holderkind.Slot
+	case w.e.once:
+		kind = holderkind.Once
 	}
 	options := []client.AcquireOption{client.WithMinHold(w.e.minHold), clienthook.HolderKind(kind).(client.AcquireOption)}
 	if w.e.slots > 1 {
@@ -289,6 +294,9 @@ func (w *leaseWaiter) describeHolder(ctx context.Context, own string) string {
 	req := api.Request{Method: "GET", Path: "/v1/leases", Query: url.Values{"key": {w.e.key}}}
 	if _, err := w.e.client.Do(ctx, req, &page); err != nil {
 		return ""
+	}
+	if len(page.PausedSingletons) > 0 {
+		return describePause(page.PausedSingletons[0])
 	}
 	if len(page.Leases) == 0 {
 		return w.describeGrantBar(ctx)

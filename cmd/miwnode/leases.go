@@ -34,7 +34,10 @@ func (a *app) leasesCommand() *cobra.Command {
 			return q
 		},
 		show: decoded(func(resp api.Leases) error {
+			paused := collect(resp.PausedSingletons, describePause)
 			switch {
+			case len(resp.Leases) == 0 && len(paused) > 0:
+				return a.printLines(paused...)
 			case len(resp.Leases) == 0 && key != "":
 				return a.printLine("%q is free.", key)
 			case len(resp.Leases) == 0 && page.after != "":
@@ -65,7 +68,7 @@ func (a *app) leasesCommand() *cobra.Command {
 				cells = append(cells, max(l.Limit, 1))
 				t.row(cells[:len(columns)]...)
 			}
-			return a.flushPage(t, resp.Next)
+			return cmp.Or(a.flushPage(t, resp.Next), a.printLines(paused...))
 		}),
 	})
 }
@@ -77,6 +80,9 @@ func whoOf(l api.Lease) string {
 		return "group " + l.Group
 	}
 	embedded := l.Holder.InstanceID != "" && !strings.HasPrefix(l.Holder.InstanceID, "http:")
+	if embedded && strings.HasPrefix(l.Holder.Who, holderkind.Once+"-") {
+		return "once"
+	}
 	if embedded && strings.HasPrefix(l.Holder.Who, holderkind.Runner+"-") {
 		return "singleton"
 	}

@@ -28,6 +28,8 @@ func (a *app) statusCommand() *cobra.Command {
 				Warnings       []string `json:"warnings"`
 				Rollback       string   `json:"rollback"`
 				RollbackReason string   `json:"rollback_reason"`
+
+				Paused []api.PausedSingleton `json:"paused_singletons"`
 			}
 			if err := json.Unmarshal(raw, &s); err != nil {
 				return err
@@ -70,6 +72,9 @@ func (a *app) statusCommand() *cobra.Command {
 			}
 			for _, w := range s.Warnings {
 				t.row("warning", w)
+			}
+			for _, p := range s.Paused {
+				t.row("paused", describePause(p))
 			}
 			if s.Counts != nil { // an older node has no list
 				t.row("attention", attentionSummary(s.Attention))

@@ -17,6 +17,7 @@ type steerCommand struct {
 	verb, short, long, example string
 	target                     bool // needs --to
 	expires                    bool // accepts --expires-in
+	singletons                 bool // accepts a singleton
 	done                       func(r workloadRef, to api.Instance) string
 }
 
@@ -60,16 +61,20 @@ func (a *app) unpinCommand() *cobra.Command {
 
 func (a *app) pauseCommand() *cobra.Command {
 	return a.newSteerCommand(steerCommand{
-		verb: "pause", short: "Stop a workload or schedule until it is resumed", expires: true,
+		verb: "pause", short: "Stop a workload, schedule or singleton until it is resumed", singletons: true, expires: true,
 		long: `Stop a workload, and do not assign it to any member of its group until it is
 resumed. For a schedule, the times that fall due meanwhile are skipped, and a run in
 progress has the drain timeout to finish.
 
-A pause applies to the group, not to the key: exec and other API clients can still
-acquire the lease GROUP/WORKLOAD directly.`,
+The pause of a workload applies to its group: exec and other API clients can still
+acquire the lease GROUP/WORKLOAD directly.
+
+The pause of a singleton applies to its key. The run has the drain timeout to finish,
+and replicas and clients then wait for the key. A Once or a lock cannot be paused.`,
 		example: `  miwnode pause shards/a --reason "database migration"
   miwnode pause shards/a --expires-in 30m
-  miwnode pause schedules/report`,
+  miwnode pause schedules/report
+  miwnode pause mailer --reason "it sends twice"`,
 		done: func(r workloadRef, _ api.Instance) string {
 			if r.group == fsm.SchedulesGroup {
 				return r.String() + ": paused; due times are skipped until it is resumed"
@@ -81,8 +86,8 @@ acquire the lease GROUP/WORKLOAD directly.`,
 
 func (a *app) resumeCommand() *cobra.Command {
 	return a.newSteerCommand(steerCommand{
-		verb: "resume", short: "Resume a paused workload or schedule, and clear its failures",
-		example: "  miwnode resume shards/a\n  miwnode resume schedules/report",
+		verb: "resume", short: "Resume a paused workload, schedule or singleton, and clear its failures", singletons: true,
+		example: "  miwnode resume shards/a\n  miwnode resume schedules/report\n  miwnode resume mailer",
 		done: func(r workloadRef, _ api.Instance) string {
 			if r.idle != "" {
 				return fmt.Sprintf("%s: not paused; the worker is %s", r, r.idle)
@@ -95,6 +100,7 @@ func (a *app) resumeCommand() *cobra.Command {
 func (a *app) newSteerCommand(s steerCommand) *cobra.Command {
 	var flags markFlags
 	var to string
+	var singleton bool
 	cmd := &cobra.Command{
 		Use: s.verb + " WORKLOAD", Short: s.short, Long: s.long, Example: s.example, Args: cmdutil.ExactArgs(1, workloadArg),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -110,7 +116,7 @@ func (a *app) newSteerCommand(s steerCommand) *cobra.Command {
 			}
 			defer c.Close()
 			req := api.SteerRequest{By: cmp.Or(flags.by, a.author()), Reason: flags.reason, ExpiresIn: api.Duration(flags.expiresIn)}
-			r, target, err := a.steer(cmd.Context(), c, s.verb, args[0], to, req)
+			r, target, err := a.steer(cmd.Context(), c, s, args[0], to, singleton, req)
 			if err != nil {
 				return err
 			}
@@ -119,6 +125,9 @@ func (a *app) newSteerCommand(s steerCommand) *cobra.Command {
 		ValidArgsFunction: a.completeWorkloads,
 	}
 	flags.declare(cmd, s.expires)
+	if s.singletons {
+		acceptSingleton(cmd, &singleton)
+	}
 	if s.target {
 		cmd.Flags().StringVar(&to, "to", "", "target instance: an instance ID, a prefix of one, or a node ID")
 		a.completeFlag(cmd, "to", a.completeInstances)
@@ -127,8 +136,14 @@ func (a *app) newSteerCommand(s steerCommand) *cobra.Command {
 }
 
 // steer resolves the workload and the target instance, and sends the request.
-func (a *app) steer(ctx context.Context, c *api.Client, verb, name, to string, req api.SteerRequest) (r workloadRef, target api.Instance, err error) {
-	if r, err = a.workload(ctx, c, name); err != nil {
+func (a *app) steer(ctx context.Context, c *api.Client, s steerCommand, name, to string, singleton bool, req api.SteerRequest) (r workloadRef, target api.Instance, err error) {
+	verb := s.verb
+	if s.singletons {
+		r, err = a.workloadOrSingleton(ctx, c, name, singleton)
+	} else {
+		r, err = a.workload(ctx, c, name)
+	}
+	if err != nil {
 		return r, target, err
 	}
 	if r.idle != "" && verb != "resume" && verb != "unpin" { // a stopped worker keeps its pin and pause
@@ -140,6 +155,10 @@ func (a *app) steer(ctx context.Context, c *api.Client, verb, name, to string, r
 		}
 	}
 	req.Workload, req.To = r.key, target.InstanceID
-	_, err = a.call(ctx, c, api.Request{Method: "POST", Path: r.path(verb), Body: req}, nil)
+	var body any = req
+	if r.group == "" {
+		body = api.PauseRequest{Key: r.key, Reason: req.Reason, By: req.By, ExpiresIn: req.ExpiresIn}
+	}
+	_, err = a.call(ctx, c, api.Request{Method: "POST", Path: r.path(verb), Body: body}, nil)
 	return r, target, err
 }

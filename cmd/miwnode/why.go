@@ -8,32 +8,40 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 )
 
 func (a *app) whyCommand() *cobra.Command {
 	var r workloadRef
 	var memberNames names
+	var singleton bool
 	cmd := a.newReadCommand(readCommand{
-		use: "why WORKLOAD", short: "Explain the placement of a workload",
+		use: "why WORKLOAD", short: "Explain the placement of a workload or singleton",
 		example: `  miwnode why shards/a
+  miwnode why mailer
   miwnode why a -o json`,
-		args: cmdutil.ExactArgs(1, workloadArg),
 		find: func(ctx context.Context, c *api.Client, args []string) (string, url.Values, error) {
 			var err error
-			if r, err = a.workload(ctx, c, args[0]); err != nil {
+			if r, err = a.workloadOrSingleton(ctx, c, args[0], singleton); err != nil {
 				return "", nil, err
+			}
+			if r.group == "" {
+				return r.path("why"), url.Values{"key": {r.key}}, nil
 			}
 			memberNames, err = a.namesIn(ctx, c, r.group)
 			return r.path("why"), url.Values{"workload": {r.key}}, err
 		},
 		show: decoded(func(why api.Why) error { return a.showWhy(r, why, memberNames) }),
 	})
+	acceptSingleton(cmd, &singleton)
 	cmd.ValidArgsFunction = a.completeWorkloads
 	return cmd
 }
 
 func (a *app) showWhy(r workloadRef, why api.Why, memberNames names) error {
+	if r.group == "" {
+		_ = a.printLine("The singleton %s is %s.", r, why.Status)
+		return a.printLines(collect(why.Because, func(s string) string { return "  " + s })...)
+	}
 	where := "no owner"
 	switch {
 	case why.Owner != "" && why.Successor != "":

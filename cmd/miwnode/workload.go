@@ -12,7 +12,7 @@ import (
 
 // workloadRef identifies the workload that an argument resolves to.
 type workloadRef struct {
-	group string
+	group string // "" for a singleton
 	key   string
 	// name replaces the key in messages, if the user has called a worker by its name.
 	name string
@@ -21,10 +21,18 @@ type workloadRef struct {
 	idle string
 }
 
-func (r workloadRef) String() string { return r.group + "/" + cmp.Or(r.name, r.key) }
+func (r workloadRef) String() string {
+	if r.group == "" {
+		return r.key
+	}
+	return r.group + "/" + cmp.Or(r.name, r.key)
+}
 
-// path returns the API path of an operation on the workload's group.
+// path returns the API path of an operation on the singleton, or on the workload's group.
 func (r workloadRef) path(call string) string {
+	if r.group == "" {
+		return "/v1/singletons/" + call
+	}
 	return "/v1/groups/" + api.PathEscape(r.group) + "/" + call
 }
 
@@ -63,6 +71,9 @@ func (a *app) workerAsWorkload(ctx context.Context, c *api.Client, name string) 
 	none := fsm.Errorf(fsm.CodeNotFound, "no workload or worker is named %q; see miwnode groups GROUP, miwnode schedules and miwnode workers, or miwnode leases for a singleton", name)
 	name = strings.TrimPrefix(name, fsm.WorkersGroup+"/")
 	w, err := a.workerOr(ctx, c, name, none)
+	if code := fsm.CodeOf(err); code == fsm.CodeNotFound || code == fsm.CodeNoQuorum { // see qualifyNotFound
+		err = unknownWorkload{err}
+	}
 	if err != nil {
 		return workloadRef{}, err
 	}
