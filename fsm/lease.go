@@ -261,7 +261,8 @@ func (s *State) endLease(l *Lease, reason EndReason, lost bool, failure string) 
 		EndReason:       reason,
 		Note:            ledgerNote,
 		class:           class,
-		purpose:         s.storedPurpose(l),
+		purpose:         purposeOf(l.Holder, l.limit),
+		unstored:        s.cluster.version < stateversion.SingletonPause,
 		runs:            l.runs,
 	})
 	s.emit(Event{Type: EventLeaseEnded, Key: l.Key, Token: l.Token, Who: l.Who, Note: note, EndReason: reason, declared: class == declaredGrant})

@@ -36,7 +36,10 @@ type LedgerEntry struct {
 
 	class   grantClass
 	purpose purpose
-	runs    *runTimes // nil until a start is recorded
+	// unstored means that the grant ended below stateversion.SingletonPause, so snapshots omit its
+	// purpose. Replicas can differ in both fields, and Apply must not read them.
+	unstored bool
+	runs     *runTimes // nil until a start is recorded
 }
 
 // endedCleanly reports whether the holder gave up the grant on its own, and without a failure.

@@ -3,7 +3,6 @@ package fsm
 import (
 	"strings"
 
-	"github.com/miwnode/miwnode/internal/base/stateversion"
 	"github.com/miwnode/miwnode/internal/shared/holderkind"
 	"github.com/miwnode/miwnode/internal/shared/slotkey"
 )
@@ -12,7 +11,7 @@ import (
 type purpose uint8
 
 const (
-	otherPurpose purpose = iota // also grants that ended below stateversion.SingletonPause
+	otherPurpose purpose = iota // or unknown; see LedgerEntry.unstored
 	singletonPurpose
 	slotPurpose // a singleton with a limit
 	oncePurpose
@@ -29,14 +28,6 @@ func purposeOf(holder string, limit uint16) purpose {
 		return oncePurpose
 	}
 	return otherPurpose
-}
-
-// storedPurpose returns the purpose to record for l in the ledger.
-func (s *State) storedPurpose(l *Lease) purpose {
-	if s.cluster.version < stateversion.SingletonPause {
-		return otherPurpose
-	}
-	return purposeOf(l.Holder, l.limit)
 }
 
 // CheckSingleton returns nil if key is paused or is that of a singleton. It returns [ErrWrongState] if
@@ -79,7 +70,7 @@ func (v *View) CheckSingleton(key string) error {
 	case last.purpose != otherPurpose, last.Token != 0 && !grouped:
 		return nil
 	case live[otherPurpose], used && !grouped:
-		return refuse("it is a lock; see miwnode leases for its holder, and miwnode revoke to stop it")
+		return refuse("it is known only as a lock; miwnode revoke stops the holder of a lock")
 	}
 	return Errorf(CodeNotFound, "no singleton has held or waited for the key %q; see miwnode leases", key)
 }
@@ -92,8 +83,9 @@ func (v *View) lastWork(key string) (last LedgerEntry, used bool) {
 			continue
 		}
 		if requested, _, slot := slotkey.Split(e.Key); e.Key == key || slot && requested == key && e.purpose != singletonPurpose {
+			// If a snapshot has omitted the purpose, the class or else a failure marks work.
 			failed := e.class == unclassified && e.EndReason == EndReleased && !e.endedCleanly()
-			if used = true; e.Token > last.Token && (e.purpose != otherPurpose || e.class == declaredGrant || failed) {
+			if used = true; e.Token > last.Token && (e.purpose != otherPurpose || !e.unstored && (e.class == declaredGrant || failed)) {
 				last = *e
 			}
 		}

@@ -333,7 +333,10 @@ func (e *LedgerEntry) fill(r *fsmpb.LedgerRecord) {
 	r.To = e.Note.To
 	r.Runs = e.runs.record()
 	r.Class = uint32(e.class)
-	r.Purpose = uint32(e.purpose)
+	r.Purpose = 0
+	if !e.unstored {
+		r.Purpose = uint32(e.purpose)
+	}
 }
 
 func ledgerOf(r *fsmpb.LedgerRecord, who *Identity) LedgerEntry {
