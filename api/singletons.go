@@ -71,6 +71,9 @@ func (c *call) whySingleton() (any, int, error) {
 	return resp, http.StatusOK, nil
 }
 
+// maxReasons is the length of an explanation from which waiters are only counted.
+const maxReasons = 20
+
 func explainSingleton(view *fsm.View, key string) Why {
 	why := Why{Revision: view.Revision(), Workload: key, Pause: markOf(view.SingletonPause(key)), Instances: []Judgement{}}
 	add := func(format string, args ...any) { why.Because = append(why.Because, fmt.Sprintf(format, args...)) }
@@ -113,14 +116,18 @@ func explainSingleton(view *fsm.View, key string) Why {
 		add("%s", bar)
 	}
 	for w := range view.Waiters(key) {
+		if len(why.Because) >= maxReasons {
+			add("%d wait for it in all", view.WaiterCount(key))
+			break
+		}
 		if s, live := view.Session(w.SessionID); live && (s.Draining() || s.Cordoned()) {
 			add("%s waits for it, but is draining or cordoned", name(s.Identity))
 		} else if live {
 			add("%s waits for it", name(s.Identity))
 		}
 	}
-	if view.WaiterCount(key) == 0 {
-		add("nobody waits for it; a replica that declares it does so unless it holds it, drains or backs off after a failure")
+	if view.WaiterCount(key) == 0 && lengthOf(view.LeasesOf(key)) == 0 {
+		add("nobody waits for it: any replica that declares it is draining, backing off or waiting for a Once")
 	}
 	why.Status = status.String()
 	return why
