@@ -67,6 +67,7 @@ func wireOps() map[string]fsm.Op {
 
 		"put_checkpoint":    &fsm.PutCheckpoint{Key: "k1", Token: 1<<40 + 1, Sequence: 3, Value: []byte{0, 0xff}, Done: true},
 		"delete_checkpoint": &fsm.DeleteCheckpoint{Key: "k1"},
+		"pause_singleton":   &fsm.PauseSingleton{Key: "k1", Paused: true, Reason: "disk", By: "ann", ExpiresInMs: 60_000, MarkedRevision: 5, Term: 7},
 
 		"create_worker": &fsm.CreateWorker{
 			WorkerId: workerID("x"), Name: "mailer", Runtime: "exec", Source: "https://x.example/mail", Sha256: strings.Repeat("0b", 32), Args: []string{"-v", ""},

@@ -282,7 +282,7 @@ func checkQueues(t testing.TB, v *fsm.View, keys []string) {
 				t.Errorf("a dead session waits for %q", key)
 				continue
 			}
-			if first && v.Cluster().GrantBar == 0 && !s.Draining() && !s.Cordoned() {
+			if first && v.Cluster().GrantBar == 0 && v.SingletonPause(key) == nil && !s.Draining() && !s.Cordoned() {
 				if first = false; hasRoom(v, key, w.Limit()) {
 					t.Errorf("key %q has room and %v waits for it", key, place)
 				}

@@ -107,6 +107,9 @@ func TestLimits(t *testing.T) {
 		{"delete with done", &fsm.PutCheckpoint{Key: "k", Token: 1, Delete: true, Done: true}, "delete cannot be combined"},
 		{"done with a value", &fsm.PutCheckpoint{Key: "k", Token: 1, Done: true, Value: []byte("v")}, "done cannot be combined"},
 		{"done with a sequence", &fsm.PutCheckpoint{Key: "k", Token: 1, Done: true, Sequence: 1}, "done cannot be combined"},
+		{"pause no key", &fsm.PauseSingleton{Paused: true}, "key must not be empty"},
+		{"pause a planner", &fsm.PauseSingleton{Key: "miw/group/g/planner", Paused: true}, "reserved prefix"},
+		{"resume with an expiry", &fsm.PauseSingleton{Key: "k", ExpiresInMs: 1}, "only when a mark is set"},
 		{"delete the checkpoint of no key", &fsm.DeleteCheckpoint{}, "key must not be empty"},
 
 		{"version 0", &fsm.SetVersion{}, "version is 0"},

@@ -71,3 +71,19 @@ func (t *model) setPause(op *fsm.SetPause) *modelResult {
 	n.paused = t.index
 	return modelDone
 }
+
+func (t *model) pauseSingleton(op *fsm.PauseSingleton) *modelResult {
+	if t.paused[op.Key] == op.Paused {
+		return modelDone
+	}
+	if t.paused[op.Key] = op.Paused; !op.Paused {
+		t.emit("workload.resumed %s 0", op.Key)
+		t.serve(op.Key, "")
+		return modelDone
+	}
+	t.emit("workload.paused %s 0", op.Key)
+	for _, l := range t.holders(op.Key) {
+		t.tell(l, &modelGroup{}, fsm.ByPause)
+	}
+	return modelDone
+}

@@ -105,6 +105,9 @@ func (g *generator) op() fsm.Op {
 		key = g.leaseKey(key)
 		return &fsm.RecordHold{Key: key, Token: g.token(key), LeftMs: pick(g, []int64{0, 0, 2000}), Term: g.termOf()}
 	}
+	if g.model.version >= 14 && !strings.HasPrefix(key, "miw/") && g.r.IntN(15) == 0 {
+		return &fsm.PauseSingleton{Key: key, Paused: g.r.IntN(3) == 0}
+	}
 	if g.model.version >= 10 && g.r.IntN(8) == 0 {
 		return g.checkpointOp(g.leaseKey(key))
 	}

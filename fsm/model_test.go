@@ -22,6 +22,7 @@ type model struct {
 	leases          map[string]*modelLease
 	queues          map[string][]*modelWaiter
 	checkpoints     map[string]modelCheckpoint
+	paused          map[string]bool
 	clients         map[string]*modelClient
 	keyed           []*modelKeyed
 	events          []string
@@ -92,6 +93,7 @@ func newModel() *model {
 		rivals:   map[string]uint64{},
 
 		checkpoints: map[string]modelCheckpoint{},
+		paused:      map[string]bool{},
 		modelGroups: newModelGroups(),
 		workers:     map[string]*modelWorker{},
 	}
@@ -313,6 +315,8 @@ func (t *model) run(op fsm.Op) *modelResult {
 		return t.putCheckpoint(op)
 	case *fsm.DeleteCheckpoint:
 		return t.deleteCheckpoint(op)
+	case *fsm.PauseSingleton:
+		return t.pauseSingleton(op)
 	case *fsm.BarGrants:
 		t.barred = true
 		return modelDone
@@ -362,7 +366,7 @@ func (t *model) acquire(op *fsm.Acquire) *modelResult {
 	s, l := t.sessions[op.SessionId], t.grantOf(op.Key, op.SessionId, op.Holder)
 	w := &modelWaiter{op.SessionId, op.Holder, op.LockDelayMs > 0, op.MinHoldMs, modelRefs(op.Ask), op.Limit}
 	free := t.room(op.Key, op.Limit)
-	if t.barred || slices.ContainsFunc(t.queues[op.Key], func(w *modelWaiter) bool { return t.mayRun(w.session) }) {
+	if t.barred || t.paused[op.Key] || slices.ContainsFunc(t.queues[op.Key], func(w *modelWaiter) bool { return t.mayRun(w.session) }) {
 		free = ""
 	}
 	switch {
@@ -454,7 +458,7 @@ func (t *model) transfer(op *fsm.Transfer) *modelResult {
 		return refusal(fsm.CodeNotFound)
 	case l.token != op.Token:
 		return refusal(fsm.CodeStaleToken)
-	case l.state == "revoked", t.barred:
+	case l.state == "revoked", t.barred, l.group == "" && t.paused[l.requested()]:
 		return refusal(fsm.CodeWrongState)
 	}
 	to := t.sessions[t.instance(op.ToInstance)]
@@ -495,7 +499,7 @@ func (t *model) serve(key, successor string) {
 		i := slices.IndexFunc(t.queues[key], func(w *modelWaiter) bool {
 			return t.mayRun(w.session) && (instance == "" || t.sessions[w.session].open.InstanceId == instance)
 		})
-		if i < 0 || t.barred || t.room(key, t.queues[key][i].limit) == "" {
+		if i < 0 || t.barred || t.paused[key] || t.room(key, t.queues[key][i].limit) == "" {
 			return false
 		}
 		t.admit(key, t.queues[key][i])

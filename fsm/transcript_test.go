@@ -232,6 +232,8 @@ func parseOp(w words, verb string) fsm.Op {
 		return &fsm.Acquire{Key: p["key"], SessionId: p["s"], Holder: p["h"], Wait: w.flags["wait"], LockDelayMs: w.ms("delay"), MinHoldMs: w.ms("hold"), Limit: uint32(w.number("limit", 0))}
 	case "checkpoint":
 		return &fsm.PutCheckpoint{Key: p["key"], Token: w.token(), Sequence: w.number("n", 0), Value: []byte(p["value"]), Done: w.flags["done"], Delete: w.flags["delete"]}
+	case "pause-key", "resume-key":
+		return &fsm.PauseSingleton{Key: p["key"], Paused: verb == "pause-key", By: p["by"], Reason: p["reason"]}
 	case "delete-checkpoint":
 		return &fsm.DeleteCheckpoint{Key: p["key"]}
 	case "hold":
