@@ -23,6 +23,7 @@ const (
 	checkSlots       = "slots"        // each holder has its own token, and its own slot below its limit
 	checkOnceFirst   = "once-first"   // declared work and readiness follow the success of their Once
 	checkOnceOnly    = "once-only"    // a Once that was recorded as done does not run again
+	checkPauses      = "pauses"       // a singleton does not start while it is paused, and runs after the resume
 	checkProgress    = "app-progress" // after the faults all work advances, and no slot is leaked
 )
 
@@ -43,13 +44,14 @@ const (
 	countOnceRuns        = "Once runs"
 	countOnceFailed      = "Once runs that failed"
 	countOnceInterrupted = "Once runs that were interrupted"
+	countPauses          = "pauses of a singleton"
 	countDeploys         = "deploys"
 )
 
 // appActivities must occur in any twenty seeds.
 var appActivities = []string{
 	countAcknowledged, countDraining, countUncertain, countOvertaken, countRefused, countFenced, countInherited,
-	countFull, countHeld, countGaveUp, countOnceFailed, countOnceInterrupted, countDeploys,
+	countFull, countHeld, countGaveUp, countOnceFailed, countOnceInterrupted, countDeploys, countPauses,
 }
 
 // finalReader is the token of the read that follows all owners.
@@ -150,7 +152,7 @@ func (r *appRecord) advance(key string) {
 func (r *appRecord) idleSince(since time.Duration) []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	keys := slices.Concat(appCounters, slices.Sorted(maps.Keys(appLimits)), []string{appSchedules, appWorker})
+	keys := slices.Concat(appCounters, slices.Sorted(maps.Keys(appLimits)), []string{appSchedules, appWorker, appPaused})
 	r.checked[checkProgress] = len(keys)
 	return slices.DeleteFunc(keys, func(key string) bool { return r.advanced[key] > since })
 }
@@ -283,7 +285,7 @@ func (r *appRecord) beginOnce(name, proc string, valid bool) (attempt int) {
 	r.counts[countOnceRuns]++
 	r.checked[checkOnceOnly]++
 	if o.done && valid {
-		r.failAt(r.now(), checkOnceOnly, "%s ran %s after it was recorded as done", proc, name)
+		r.failAt(r.now(), checkOnceOnly, checkPauses, "%s ran %s after it was recorded as done", proc, name)
 	}
 	return o.attempts
 }
@@ -331,6 +333,7 @@ func (r *appRecord) verdicts(h *jepsen.History) (all []jepsen.Verdict) {
 		r.checkCounter(key)
 	}
 	r.checkHolders(h.Runs)
+	r.checked[checkPauses] = r.counts[countPauses]
 	for _, check := range []string{checkCheckpoints, checkLimits, checkSlots, checkOnceFirst, checkOnceOnly, checkProgress} {
 		all = append(all, jepsen.NewVerdict(check, r.checked[check], r.faults[check]))
 	}

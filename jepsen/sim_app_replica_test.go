@@ -65,6 +65,7 @@ func newAppReplica(a *appSim, sn *simNode, p *simProcess, version int) *appRepli
 		})
 	}
 	r.app.Singleton("counter", r.count)
+	r.app.Singleton(appPaused, r.send)
 	r.app.Group("shards", miwnode.Shards(2), func(ctx context.Context, _ string, l *miwnode.Lease) error { return r.count(ctx, l) })
 	r.app.Schedule("tick", "@every 2s", func(_ context.Context, run miwnode.ScheduleRun) error {
 		r.beginDeclared(run.Lease).Stop()

@@ -48,7 +48,7 @@ type appSim struct {
 	apps     map[*simProcess]*appReplica
 }
 
-// TestSimApp checks the checkpoints, limits and Once of package miwnode under faults and deploys.
+// TestSimApp checks the checkpoints, limits, pauses and Once of package miwnode under faults and deploys.
 func TestSimApp(t *testing.T) {
 	var totals replay.Totals
 	checkTotals(t, &totals, func(n map[string]int) {
@@ -120,6 +120,11 @@ func simulateApp(t *testing.T, cfg simConfig, faults []jepsen.Fault, record *app
 			steps = appSchedule(cfg.seed, faults, deploys, a.names)
 		}
 		nemesis.Faults = slices.Concat(faults, deploys)
+		var operator sync.WaitGroup
+		pauses := !delaysUpgrade(cfg.seed) // the other seeds check that nothing raises the state version
+		if pauses {
+			operator.Go(a.pauseAtRandom)
+		}
 		nemesis.Run(a.ctx, steps) // the first faults hit the first Once
 
 		a.calm.Store(true)
@@ -127,7 +132,11 @@ func simulateApp(t *testing.T, cfg simConfig, faults []jepsen.Fault, record *app
 		if err := finishDeploys(); err != nil {
 			record.fail(checkProgress, "%v\n%s", err, a.c.Describe())
 		}
+		operator.Wait()
 		a.awaitProgress()
+		if pauses {
+			a.checkPause()
+		}
 		a.stopCallers()
 		a.atRest = a.checkSlotsFree
 		h, extra = a.finish()
