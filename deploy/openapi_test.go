@@ -126,6 +126,11 @@ func TestOpenAPIMatchesLiveNode(t *testing.T) {
 	c.call(200, "POST", "/v1/leases/release", `{"key": "k", "session_id": %s, "token": %s}`, session, token)
 	c.call(200, "POST", "/v1/leases/acquire", acquire, session, "second")
 
+	c.call(200, "POST", "/v1/leases/acquire", `{"key": "s", "session_id": %s, "holder": "runner-1"}`, session)
+	c.call(202, "POST", "/v1/singletons/resume", `{"key": "s"}`)
+	c.call(202, "POST", "/v1/singletons/pause", `{"key": "s", "by": "ann", "reason": "test", "expires_in": "1h"}`)
+	c.call(200, "GET", "/v1/singletons/why?key=s", "")
+
 	instance := c.call(200, "GET", "/v1/status", "")["instance_id"]
 	c.call(200, "PUT", "/v1/groups/g", `{"workloads": [{"key": "a", "weight": 2}, {"key": "b"}]}`)
 	c.call(200, "POST", "/v1/groups/g/join", `{"session_id": %s}`, session)
@@ -145,7 +150,7 @@ func TestOpenAPIMatchesLiveNode(t *testing.T) {
 		c.call(200, "GET", path, "")
 	}
 	for path, item := range doc.Paths.Map() {
-		if item.Get != nil && !strings.Contains(path, "{") && path != "/v1/events" {
+		if item.Get != nil && !strings.Contains(path, "{") && path != "/v1/events" && path != "/v1/singletons/why" {
 			c.call(200, "GET", path, "")
 		}
 	}

@@ -225,6 +225,7 @@ func (n *cappedNode) largestRequests() map[string]largestRequest {
 		"GET /v1/workers/{id}":             {parameter: n.worker},
 		"GET /v1/schedules/{name}":         {parameter: "report"},
 		"GET /v1/groups/{name}/why":        {parameter: "g", query: "workload=w0"},
+		"GET /v1/singletons/why":           {query: "key=own"},
 		"POST /v1/groups/{name}/plan":      {parameter: "g", body: api.PlanRequest{Add: 1000}},
 		"PUT /v1/groups/{name}":            {parameter: "more", body: groupWith(shortLabels())},
 		"POST /v1/groups/{name}/join":      {parameter: "g", body: api.JoinRequest{SessionID: n.session, Workloads: []string{long, long[:10]}}},
