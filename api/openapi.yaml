@@ -453,7 +453,7 @@ paths:
       description: An unknown key gets not_found. A Once, a lock or a workload gets wrong_state. Needs state version 14.
       operationId: pauseSingleton
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/PauseRequest'}}}}
       responses:
         '202': {$ref: '#/components/responses/Accepted'}
@@ -464,7 +464,7 @@ paths:
       description: Changes nothing for a singleton that is not paused. Other keys are refused as for a pause.
       operationId: resumeSingleton
       x-roles: [admin]
-      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/PauseRequest'}}}}
       responses:
         '202': {$ref: '#/components/responses/Accepted'}
@@ -476,7 +476,6 @@ paths:
       x-roles: [admin, read]
       parameters:
         - {$ref: '#/components/parameters/timeout'}
-        - {$ref: '#/components/parameters/name'}
         - {$ref: '#/components/parameters/consistency'}
         - {name: key, in: query, required: true, schema: {type: string}, description: The singleton's key.}
       responses:

@@ -47,7 +47,7 @@ func (c *call) checkSingleton(view *fsm.View, key string) error {
 func pausedSingletons(view *fsm.View, match func(key string) bool) (all []PausedSingleton) {
 	for key, m := range view.PausedSingletons() {
 		if match(key) {
-			all = append(all, PausedSingleton{key, *markOf(m)})
+			all = append(all, PausedSingleton{Key: key, Reason: m.Reason, By: m.By, At: timestamp(m.At), ExpiresIn: Duration(m.ExpiresIn)})
 		}
 	}
 	return all

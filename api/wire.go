@@ -180,8 +180,11 @@ type Leases struct {
 
 // PausedSingleton is a singleton that does not run until it is resumed.
 type PausedSingleton struct {
-	Key string `json:"key"`
-	Mark
+	Key       string    `json:"key"`
+	Reason    string    `json:"reason,omitempty"`
+	By        string    `json:"by,omitempty"`
+	At        time.Time `json:"at"`
+	ExpiresIn Duration  `json:"expires_in,omitempty"` // expires no earlier than this long after At
 }
 
 // PauseRequest is the body of POST /v1/singletons/pause and, without ExpiresIn, of resume.
