@@ -61,10 +61,10 @@ func (a *appSim) checkPause() {
 		return
 	}
 	a.record.count(countPauses)
-	time.Sleep(appTiming.SessionTTL)
+	sleeps(a.ctx, appTiming.SessionTTL)
 	since := a.r.Now()
 	ran := func() bool { return !slices.Contains(a.record.idleSince(since), appPaused) }
-	if time.Sleep(time.Second); ran() {
+	if sleeps(a.ctx, time.Second); ran() {
 		a.record.fail(checkPauses, "%s runs during its pause", appPaused)
 	}
 	if !a.await(func() bool { return a.setPause(0, appRecovery) }) || !a.await(ran) {
