@@ -285,7 +285,7 @@ func (r *appRecord) beginOnce(name, proc string, valid bool) (attempt int) {
 	r.counts[countOnceRuns]++
 	r.checked[checkOnceOnly]++
 	if o.done && valid {
-		r.failAt(r.now(), checkOnceOnly, checkPauses, "%s ran %s after it was recorded as done", proc, name)
+		r.failAt(r.now(), checkOnceOnly, "%s ran %s after it was recorded as done", proc, name)
 	}
 	return o.attempts
 }
@@ -334,7 +334,7 @@ func (r *appRecord) verdicts(h *jepsen.History) (all []jepsen.Verdict) {
 	}
 	r.checkHolders(h.Runs)
 	r.checked[checkPauses] = r.counts[countPauses]
-	for _, check := range []string{checkCheckpoints, checkLimits, checkSlots, checkOnceFirst, checkOnceOnly, checkProgress} {
+	for _, check := range []string{checkCheckpoints, checkLimits, checkSlots, checkOnceFirst, checkOnceOnly, checkPauses, checkProgress} {
 		all = append(all, jepsen.NewVerdict(check, r.checked[check], r.faults[check]))
 	}
 	return all
