@@ -108,6 +108,9 @@ func TestGroups_UnknownWithoutQuorum(t *testing.T) {
 		case "/v1/groups/g":
 			w.WriteHeader(http.StatusNotFound)
 			_, _ = io.WriteString(w, `{"error":{"code":"not_found","message":"there is no group g"},"revision":40}`)
+		case "/v1/singletons/why":
+			w.WriteHeader(http.StatusNotFound)
+			_, _ = io.WriteString(w, `{"error":{"code":"not_found","message":"no singleton"},"revision":40}`)
 		default:
 			_, _ = io.WriteString(w, `{"revision":40}`)
 		}
