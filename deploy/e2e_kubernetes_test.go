@@ -51,6 +51,7 @@ func TestE2EKubernetes(t *testing.T) {
 						add("adoption", testAdoption)
 					}
 					if !dnsCache {
+						add("dashboard", testDashboard)
 						add("slow-drain", testSlowDrain)
 						if kind == "statefulset" {
 							add("recovery", testRecovery)

@@ -9,8 +9,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"regexp"
-	"strings"
 	"testing"
 	"time"
 )
@@ -66,20 +64,6 @@ var slowDrain = []string{
 		}
 		log.Println("drained with token", l.Token())
 		return nil //`,
-}
-
-// documented returns the shell blocks under a heading of a page in docs/.
-func documented(t *testing.T, page, heading string) (blocks []string) {
-	t.Helper()
-	_, section, _ := strings.Cut(read(t, "../docs/"+page), "## "+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n##")
-	for _, m := range regexp.MustCompile("(?ms)^```sh\n(.*?)^```$").FindAllStringSubmatch(section, -1) {
-		blocks = append(blocks, m[1])
-	}
-	if len(blocks) == 0 {
-		t.Fatalf("%s has no commands under %q", page, heading)
-	}
-	return blocks
 }
 
 // warnings returns the warnings and errors that were logged after since.

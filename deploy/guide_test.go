@@ -20,3 +20,17 @@ func TestGuideSettings(t *testing.T) {
 		checkConfig(t, nil, strings.Fields("start "+m[1]))
 	}
 }
+
+// documented returns the shell blocks under a heading of a page in docs/.
+func documented(t *testing.T, page, heading string) (blocks []string) {
+	t.Helper()
+	_, section, _ := strings.Cut(read(t, "../docs/"+page), "## "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n##")
+	for _, m := range regexp.MustCompile("(?ms)^```sh\n(.*?)^```$").FindAllStringSubmatch(section, -1) {
+		blocks = append(blocks, m[1])
+	}
+	if len(blocks) == 0 {
+		t.Fatalf("%s has no commands under %q", page, heading)
+	}
+	return blocks
+}
