@@ -58,7 +58,7 @@ declare namespace API {
     changed_at: string;
   }
   interface Run extends Owner {
-    at: string; ended_at?: string; outcome: string; detail?: string; due?: string; attempt?: number; manual?: boolean; skipped?: number;
+    at: string; ended_at?: string; token?: number; outcome: string; detail?: string; due?: string; attempt?: number; manual?: boolean; skipped?: number;
   }
   interface Schedule {
     name: string; expression: string; zone: string; status: string; owner?: string; node_id?: string; pause?: Mark;

@@ -3,7 +3,7 @@ import { date, dateTime, duration, parseDuration, period, sortedByName, timeOfDa
 import { stack } from "../timeline/paint.js";
 import { keyHref, keyName } from "./keys.js";
 import { longOwnerName, ownerColor, ownerID, ownerName, withNames } from "./owners.js";
-import { runBars } from "./runs.js";
+import { restartBars, runBars } from "./runs.js";
 import { instanceVersions, versionBars } from "./versions.js";
 import { note } from "./widgets.js";
 
@@ -16,6 +16,7 @@ import { note } from "./widgets.js";
  * @property {API.AttentionItem} [problem]
  * @property {API.Run[]} [runs] of a schedule
  * @property {API.Schedule} [schedule]
+ * @property {API.Run[]} [restarts] the failed runs of a worker, and its recoveries
  */
 
 const maxLegend = 16;
@@ -58,7 +59,7 @@ export function grantsByKey(history, leases = []) {
  * @param {ReturnType<typeof instanceVersions>} versions
  * @returns {import("../timeline/paint.js").Row}
  */
-function keyRow(key, entries, whole, { isDown, problem, runs, schedule }, versions) {
+function keyRow(key, entries, whole, { isDown, problem, runs, schedule, restarts }, versions) {
   const start = (/** @type {API.Grant} */ g) => Date.parse(g.granted_at);
   const end = (/** @type {API.Grant} */ g) => (g.ended_at ? Date.parse(g.ended_at) : Math.max(whole.b, start(g)));
   const grants = entries.filter(isGrant), [first] = grants, name = keyName(key);
@@ -88,6 +89,7 @@ function keyRow(key, entries, whole, { isDown, problem, runs, schedule }, versio
     bars.push({ a: end(latest), b: whole.b, color: "bad", style: "gap", tip: () => [...cause(), name + ": not running", "since " + dateTime(end(latest), 3)] });
   }
   if (isHung) bars.push({ a: Date.parse(problem.since), b: whole.b, color: "bad", style: "gap", tip: cause });
+  if (restarts) bars.push(...restartBars(name, restarts, grants, problem, whole.b));
   if (runs && schedule) bars.push(...runBars(name, runs, schedule, first && !first.former_token ? start(first) : whole.a, whole.b));
   for (const e of entries.filter((e) => e.end_reason === "overlap")) {
     bars.push({ a: end(e), b: end(e), color: "bad", style: "overlap", tip: () => [name + ": two runs overlapped", "reported at " + dateTime(end(e), 3), e.reason ?? ""] });

@@ -85,13 +85,14 @@ export const schedules = () => many("schedules", 1, /^(schedule|job|workload|lea
 export const job = (key) => one(path(["v1", "jobs"], { key }), /^job\./);
 
 /**
- * The recent runs of a schedule. One request covers the first 200 schedules.
+ * The recent runs of a job. One request covers the first 200 jobs with the prefix.
+ * @param {string} prefix
  * @param {string} key
  * @returns {API.Run[] | undefined}
  */
-export function scheduleRuns(key) {
+export function recentRuns(prefix, key) {
   /** @type {Result<API.Page & {jobs: API.Job[]}>} */
-  const { data } = one(path(["v1", "jobs"], { prefix: "schedules/", limit: 200 }), /^job\./), found = data?.jobs.find((j) => j.key === key);
+  const { data } = one(path(["v1", "jobs"], { prefix, limit: 200 }), /^job\./), found = data?.jobs.find((j) => j.key === key);
   if (found || !data?.next) return found?.recent;
   return use({ id: "runs of " + key, load: () => get(path(["v1", "jobs"], { key })) }).data?.jobs[0]?.recent;
 }

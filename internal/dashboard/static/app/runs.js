@@ -1,10 +1,10 @@
-// Draws the runs of a schedule on the timeline, on a line below its owners.
+// Draws the runs of schedules and workers on the timeline.
 import { dateTime, number, period, plural } from "../lib/format.js";
 import { ownerName } from "./owners.js";
 
 /** @typedef {import("../timeline/paint.js").Bar} Bar */
 
-/** The number of runs that the cluster keeps for a schedule. */
+/** The number of runs that the cluster keeps for a job. */
 const maxRecent = 32;
 
 /** The colors of the outcomes. Later ones are drawn over earlier ones, so that no failure is hidden. */
@@ -58,5 +58,34 @@ export function runBars(name, recent, { counts, last_success_at }, since, now) {
       });
     }
   }
+  return bars;
+}
+
+/**
+ * Returns hatching from each first failure of a worker to its recovery or the end of the grant.
+ * A worker restarts under one grant, so the history does not show these failures.
+ * @param {string} name
+ * @param {API.Run[]} recent
+ * @param {API.Grant[]} grants
+ * @param {API.AttentionItem | undefined} problem
+ * @param {number} now
+ * @returns {Bar[]}
+ */
+export function restartBars(name, recent, grants, problem, now) {
+  /** @type {Bar[]} */
+  const bars = [];
+  // The node's list remembers the start of a series that is longer than the runs that are kept.
+  let since = problem ? Date.parse(problem.since) : Infinity;
+  recent.forEach((r, i) => {
+    const grant = grants.find((g) => g.token === r.token), next = recent[i + 1]?.token === r.token ? recent[i + 1] : undefined;
+    if (grant && r.outcome === "failed") {
+      since = Math.min(since, Date.parse(r.at));
+      if (next?.outcome === "failed") return;
+      const ended = next?.at ?? grant.ended_at, a = Math.max(since, Date.parse(grant.granted_at)), b = ended ? Date.parse(ended) : Math.max(now, a);
+      const tip = () => [`${name}: failing on ${ownerName(grant)}`, ended ? period(a, b) : "since " + dateTime(a, 3), r.detail?.split("\n")[0] ?? ""];
+      bars.push({ a, b, color: "bad", style: "gap", tip });
+    }
+    since = Infinity;
+  });
   return bars;
 }

@@ -1,0 +1,53 @@
+package browsertest
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func TestTimeline_FailingWorker(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
+	repaired := filepath.Join(t.TempDir(), "repaired")
+	c.createWorker("healthy", "exec sleep 3600", object{"start": true})
+	c.createWorker("import", `test -e "$1" || exit 3`, object{"start": true, "restart": "always", "args": []string{repaired}})
+	p := newTab(t)
+	p.signIn(c.url("node-1")+"/ui/", adminToken)
+	p.see(".problems", "failing workers/import .* times in a row")
+	p.visit("#/timeline?q=import")
+	p.see(".labels", "instances workers/import$")
+	p.seeTip(`^workers/import: failing on node-\d since .* in a row.*code 3`)
+	if !p.painted("bad-bg") {
+		t.Error("a worker that always fails is not hatched")
+	}
+	p.screenshot("failing-worker")
+
+	check(t, os.WriteFile(repaired, nil, 0o600))
+	p.seeTip(`^workers/import: failing on node-\d \d[^,]* to .*code 3`)
+	p.visit("#/timeline?q=healthy")
+	if p.see(".labels", "instances workers/healthy$"); p.painted("bad-bg") {
+		t.Error("a healthy worker is hatched")
+	}
+	p.checkLogs("willReadFrequently")
+
+	reader := newTab(t)
+	reader.signIn(c.url("node-2")+"/ui/#/timeline?q=import", readToken)
+	reader.see(".labels", "instances workers/import$")
+	reader.seeTip(`^workers/import: failing`)
+	hatchSeriesOfFailures(t, p)
+}
+
+// The first series began before the runs that are kept, and ends with its grant. The second ends
+// with a recovery, and the third has not ended.
+func hatchSeriesOfFailures(t *testing.T, p *tab) {
+	got := eval[string](p, `import("./app/runs.js").then(({restartBars}) => {
+		const time = (ms) => new Date(ms).toISOString();
+		const recent = [[20, 1], [25, 1], [50, 2], [55, 2], [60, 2, "recovered"], [80, 2]].map(([at, token, outcome = "failed"]) => ({at: time(at), token, outcome}));
+		const grants = [{token: 1, granted_at: time(0), ended_at: time(30)}, {token: 2, granted_at: time(40)}];
+		return restartBars("w", recent, grants, {since: time(10)}, 100).map(({a, b}) => a + "-" + b).join(" ");
+	})`)
+	if want := "10-30 50-60 80-100"; got != want {
+		t.Errorf("the hatching covers %s, want %s", got, want)
+	}
+}
