@@ -57,6 +57,8 @@ declare namespace API {
     args?: string[]; env?: Record<string, string>; redacted?: boolean; tags: Record<string, string>;
     changed_at: string;
   }
+  interface LogLine { at: string; node_id: string; stream: string; text: string }
+  interface WorkerLogs { lines: LogLine[]; missing?: string[] }
   interface Run extends Owner {
     at: string; ended_at?: string; token?: number; outcome: string; detail?: string; due?: string; attempt?: number; manual?: boolean; skipped?: number;
   }

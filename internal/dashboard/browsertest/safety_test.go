@@ -57,8 +57,14 @@ func tokens(t *testing.T, c *cluster, p *tab) {
 	p.checkLogs("status of 401")
 }
 
+const (
+	markupText = `<img/src=x/onerror=alert(1)><u>"'&amp;%2F#?`
+	// markupElements selects what markupText would become as HTML.
+	markupElements = "u, img:not([src='icon.svg']), [onerror]"
+)
+
 func markup(t *testing.T, c *cluster, p *tab) {
-	const text = `<img/src=x/onerror=alert(1)><u>"'&amp;%2F#?`
+	const text = markupText
 	session := call[api.Session](c, "POST", "/v1/sessions", object{"ttl": "60s", "name": text, "instance": true, "labels": object{"label": text}})
 	call[object](c, "POST", "/v1/leases/acquire", object{"session_id": session.SessionID, "key": text})
 	call[object](c, "POST", "/v1/leases/acquire", object{"session_id": session.SessionID, "key": "gnp\u202e.exe"})
@@ -70,7 +76,7 @@ func markup(t *testing.T, c *cluster, p *tab) {
 	literal := regexp.QuoteMeta(text)
 	unharmed := func(where string) {
 		t.Helper()
-		if n := eval[int](p, `document.querySelectorAll("u, img:not([src='icon.svg']), [onerror]").length`); n > 0 {
+		if n := len(p.texts(markupElements)); n > 0 {
 			t.Errorf("markup became %d elements in %s", n, where)
 		}
 	}

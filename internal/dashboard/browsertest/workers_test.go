@@ -3,7 +3,11 @@ package browsertest
 import (
 	"os"
 	"path/filepath"
+	"regexp"
+	"syscall"
 	"testing"
+
+	"github.com/chromedp/chromedp"
 )
 
 func TestTimeline_FailingWorker(t *testing.T) {
@@ -50,4 +54,50 @@ func hatchSeriesOfFailures(t *testing.T, p *tab) {
 	if want := "10-30 50-60 80-100"; got != want {
 		t.Errorf("the hatching covers %s, want %s", got, want)
 	}
+}
+
+func TestWorkerOutput(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
+	proceed := filepath.Join(t.TempDir(), "proceed")
+	worker := c.createWorker("import", `seq 300; printf '%0500d\n%s\033[31m\n' 0 "$1"
+		until test -e "$2"; do sleep 0.1; done; echo connecting
+		while test -e "$2"; do sleep 0.1; done; echo no database >&2; exit 3`,
+		object{"restart": "never", "args": []string{markupText, proceed}})
+	p := newTab(t)
+	p.signIn(c.url("node-1")+"/ui/#/workers/"+worker, readToken)
+	p.see("section", "^Recent output Only an admin token")
+	p.click("header button:nth-of-type(2)") // Sign out
+	p.enterToken(adminToken)
+	p.see("section", "^Recent output There is no recent output")
+	p.see("dl", "State stopped")
+	p.act("Start import")
+	owner := p.see("dl", `Owner (node-\d)`)[1]
+
+	next := run(t, "ui", "--data-dir", filepath.Join(c.dir, c.other(owner)))
+	defer p.do(chromedp.Navigate("about:blank")) // before the server stops
+	p.do(chromedp.Navigate(next(`http://\S+`)))
+	p.see(".connection", "Live")
+	p.visit("#/workers/" + worker)
+	p.see(".output", owner+" stdout "+regexp.QuoteMeta(markupText+`\u001b[31m`)+"$")
+	p.gone(markupElements)
+	check(t, os.WriteFile(proceed, nil, 0o600)) // causes no event
+	p.see(".output", "stdout connecting$")
+	check(t, os.Remove(proceed))
+	p.see("dl", "State failed")
+	p.see(".output", "stderr no database")
+	if n := len(p.texts(".output samp")); n != 200 {
+		t.Errorf("the page shows %d lines, want 200", n)
+	}
+	for name, width := range map[string]int64{"output": 1280, "narrow-output": 380} {
+		p.resize(width, 800)
+		if !eval[bool](p, `((box) => box.scrollWidth <= box.clientWidth && box.firstChild.getBoundingClientRect().bottom <= box.getBoundingClientRect().bottom)(document.querySelector(".output"))`) {
+			t.Errorf("at %d px, the output is too wide or its last line is out of view", width)
+		}
+		p.screenshot(name)
+	}
+
+	c.stop(owner, syscall.SIGKILL)
+	p.see("section", "(?i)^Recent output There is no recent output.* "+owner)
+	p.screenshot("missing-output")
 }

@@ -75,6 +75,13 @@ export const why = (name, workload) => one(path(["v1", "groups", name, "why"], {
 /** @returns {List<API.Worker>} */
 export const workers = () => many("workers", 100, ownership);
 
+/**
+ * No event announces output, so it is polled.
+ * @param {string} id
+ * @returns {Result<API.WorkerLogs>}
+ */
+export const workerLogs = (id) => use({ id: "logs of " + id, load: () => get(path(["v1", "workers", id, "logs"], { limit: 200 })), interval: 2000 });
+
 /** @returns {List<API.Schedule>} */
 export const schedules = () => many("schedules", 1, /^(schedule|job|workload|lease|group)\./);
 

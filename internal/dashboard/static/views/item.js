@@ -26,8 +26,9 @@ export function findWorkload(key) {
 /**
  * @param {string} key
  * @param {Record<string, import("../lib/dom.js").Child>} details
+ * @param {import("../lib/dom.js").Child} [extra] follows the status
  */
-export function itemSections(key, details) {
+export function itemSections(key, details, extra) {
   const result = query.lease(key), lease = result.data?.leases[0], { group, workload } = findWorkload(key);
   const runs = query.job(key).data?.jobs[0]?.recent ?? [];
   const { State, ...rest } = details;
@@ -45,6 +46,7 @@ export function itemSections(key, details) {
         Stuck: lease?.stuck && [stuckText(lease.stuck), lease.stuck.detail && h("pre", null, lease.stuck.detail)],
       })),
       section("Why here", group && workload ? loaded(query.why(group.name, workload.key), explanation) : loaded(result, () => reasons(leaseReasons(key, lease))))),
+    extra,
     runs.length > 0 && section("Runs", runTable(runs)),
     section("History", loaded(query.history(1000, key), (history) =>
       (history.entries.length > 0 ? [timeline([[key, history.entries]], history, Infinity), grantTable(history.entries)] : empty("The cluster has no record of a grant.")))),

@@ -1,11 +1,12 @@
 import { h } from "../lib/dom.js";
 import { workerActions, workloadActions } from "../app/actions.js";
 import { workerState, workerTrouble } from "../app/attention.js";
+import { sentence } from "../app/connection.js";
 import { ownerLink } from "../app/owners.js";
 import * as query from "../app/queries.js";
 import { href } from "../app/route.js";
 import { search, searchBox, table } from "../app/table.js";
-import { ago, badge, dim, empty, heading, labels, link, loaded, section } from "../app/widgets.js";
+import { ago, badge, clock, dim, empty, heading, labels, link, loaded, section } from "../app/widgets.js";
 import { findWorkload, itemSections } from "./item.js";
 
 export function workersView() {
@@ -44,6 +45,18 @@ export function workerView(id) {
       Tags: labels(worker.tags),
       // The values often hold secrets, and dashboards are often on shared screens.
       Environment: Object.keys(worker.env ?? {}).map((name) => h("code", { class: "label" }, name)),
-    }) : empty("There is no such worker. It may have been deleted."))),
+    }, section("Recent output", output(id))) : empty("There is no such worker. It may have been deleted."))),
   ];
+}
+
+/** @param {string} id */
+function output(id) {
+  if (query.access().data?.role !== "admin") return empty("Only an admin token can read the output, because it may contain secrets.");
+  return loaded(query.workerLogs(id), ({ lines, missing }) => [
+    lines.length === 0
+      ? empty("There is no recent output. A node keeps it only in memory.")
+      : h("div", { class: "output", tabindex: "0", role: "group", "aria-label": "Recent output" }, h("div", null, lines.map((l) =>
+        h("div", { key: l.at + l.text }, dim(clock(l.at), ` ${l.node_id} ${l.stream.padEnd(6)} `), h("samp", null, l.text))))),
+    missing?.map((text) => h("p", { class: "hint wrap" }, sentence(text))),
+  ]);
 }
