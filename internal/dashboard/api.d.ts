@@ -8,6 +8,7 @@ declare namespace API {
     quorum: { voters: number; alive: number; ok: boolean; failure_tolerance: number };
     recovery_wait?: string; last_recovery?: { at: string; node_id: string; last_leader_contact?: string };
     attention?: AttentionItem[]; attention_counts?: Record<string, number>; attention_total?: number;
+    paused_singletons?: PausedSingleton[];
   }
   interface AttentionItem { kind: string; key: string; name?: string; detail: string; since: string }
   interface Member {
@@ -17,6 +18,7 @@ declare namespace API {
   /** Anything that identifies the owner of a lease. */
   interface Owner { instance_id?: string; node_id?: string; name?: string }
   interface Mark { at: string; reason?: string; by?: string; expires_in?: string }
+  interface PausedSingleton extends Mark { key: string }
   interface Instance extends Owner {
     instance_id: string; joined_at: string; draining: boolean; cordoned: boolean; drain?: Mark; cordon?: Mark;
     zone: string; labels: Record<string, string>; leases: number;
@@ -24,7 +26,7 @@ declare namespace API {
   interface Stuck { at: string; detail?: string }
   interface Lease {
     key: string; token: number; state: string; holder?: Owner; acquired_at?: string; ttl?: string; min_hold?: string;
-    group?: string; stuck?: Stuck; successor?: string; by?: string; reason?: string; waiters: number;
+    group?: string; stuck?: Stuck; successor?: string; by?: string; reason?: string; waiters: number; limit?: number; singleton?: boolean;
   }
   interface Grant extends Owner {
     key: string; token: number; granted_at: string; ended_at?: string; end_reason?: string; by?: string; reason?: string;

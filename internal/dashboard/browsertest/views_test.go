@@ -30,7 +30,7 @@ func TestViews(t *testing.T) {
 			{"overview", "", ".problems", `failing billing It failed .*code 1\. .*fail\w+ workers/thumbnails .*3`},
 			{"timeline", "timeline", ".labels", "leader instances billing mailer .* shards/us-3 .*workers/indexer"},
 			{"leases", "leases", "tr", `^mailer held node-\d .* 2$`},
-			{"lease", "leases/mailer", ".reasons", "The queue has 2 waiters"},
+			{"lease", "leases/mailer", ".reasons", `node-\d has held mailer .*( node-\d waits for it\.){2}`},
 			{"groups", "groups", "tr", "^shards 6 active sticky 3$"},
 			{"group", "groups/shards", "tr", "^us-3 active node-"},
 			{"workload", "leases/" + url.PathEscape("shards/eu-1"), "tr", `^node-\d yes`},

@@ -65,10 +65,23 @@ export function workloadActions(group, workload, subject) {
     workload.pin
       ? button({ ...change("Unpin"), effect: "The planner may move it again.", fields: [reason] })
       : button({ ...change("Pin"), effect: "It moves to the instance if it runs elsewhere, and stays there.", fields: [target(hosts), reason, expiry] }, hosts.length === 0 && "No instance accepts work"),
-    button(workload.pause
-      ? { ...change("Resume"), effect: "It gets an owner and runs again.", fields: [reason] }
-      : { ...change("Pause"), effect: "The current run is asked to stop, and it runs nowhere until it is resumed.", fields: [reason, expiry] }),
+    pauseButton(change, workload.pause),
   ];
+}
+
+/**
+ * @param {(verb: string) => Omit<import("./dialog.js").Change, "effect">} change
+ * @param {API.Mark | undefined} pause
+ */
+const pauseButton = (change, pause, warning = "") => button(pause
+  ? { ...change("Resume"), effect: "It gets an owner and runs again.", fields: [reason] }
+  : { ...change("Pause"), effect: "The current run is asked to stop, and it runs nowhere until it is resumed." + warning, fields: [reason, expiry] });
+
+/** @param {{key: string, pause?: API.Mark}} singleton */
+export function singletonActions({ key, pause }) {
+  const change = (/** @type {string} */ verb) => ({ verb, subject: key, route: ["singletons", verb.toLowerCase()], body: { key } });
+  const status = query.status().data;
+  return status && pauseButton(change, pause, status.version < 14 ? " This raises the cluster to state version 14, which ends rollback to 0.4.0." : "");
 }
 
 /**

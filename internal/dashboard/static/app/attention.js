@@ -5,6 +5,7 @@ import { keyHref, keyName } from "./keys.js";
 import { ownerName } from "./owners.js";
 import * as query from "./queries.js";
 import { href } from "./route.js";
+import { note } from "./widgets.js";
 
 /**
  * @typedef {object} Problem
@@ -130,6 +131,16 @@ export function workProblem({ kind, key, name, detail, since }, groups) {
  * @param {string} key
  */
 export const attentionFor = (key) => query.status().data?.attention?.find((item) => item.key === key);
+
+export const pausedSingletons = () => query.status().data?.paused_singletons ?? [];
+
+/**
+ * A pause outlasts deploys, and is easily forgotten.
+ * @param {API.PausedSingleton} p
+ * @returns {Problem[]}
+ */
+export const pauseProblems = ({ key, at, by, reason }) =>
+  [{ tone: "warn", kind: "paused", subject: key, href: keyHref(key), text: sentence("It was paused " + note({ by: by || "an operator", reason })), since: Date.parse(at) }];
 
 /**
  * @param {API.Schedule} s

@@ -72,6 +72,16 @@ export const group = (name) => one(path(["v1", "groups", name], { limit: 10000 }
  */
 export const why = (name, workload) => one(path(["v1", "groups", name, "why"], { workload }), ownership);
 
+/**
+ * Explains a singleton. The data is null for any other key.
+ * @param {string} key
+ * @returns {Result<API.Why | null>}
+ */
+export function singleton(key) {
+  const id = path(["v1", "singletons", "why"], { key });
+  return use({ id, load: () => get(id).catch((e) => (e.code === "not_found" || e.code === "wrong_state" ? null : Promise.reject(e))), events: ownership });
+}
+
 /** @returns {List<API.Worker>} */
 export const workers = () => many("workers", 100, ownership);
 

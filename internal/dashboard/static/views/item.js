@@ -1,7 +1,7 @@
 // The sections that the pages of a lease, a workload, a worker and a schedule share.
 import { h } from "../lib/dom.js";
 import { duration, plural } from "../lib/format.js";
-import { stuckText } from "../app/attention.js";
+import { attentionFor, pausedSingletons, stuckText } from "../app/attention.js";
 import { downtimeText } from "../app/chart.js";
 import { sentence } from "../app/connection.js";
 import { findOwner, ownerLink, ownerName, withNames } from "../app/owners.js";
@@ -24,6 +24,25 @@ export function findWorkload(key) {
 }
 
 /**
+ * Finds the singleton whose lease has the key, which is KEY or KEY#SLOT. One that is paused or
+ * waits for a retry has no lease.
+ * @param {string} leaseKey
+ */
+export function findSingleton(leaseKey) {
+  const { data } = query.lease(leaseKey), lease = data?.leases[0], withoutSlot = leaseKey.replace(/#\d+$/, "");
+  const pauseOf = (/** @type {string} */ key) => pausedSingletons().find((p) => p.key === key);
+  const key = (lease ? lease.limit : !pauseOf(leaseKey) && pauseOf(withoutSlot)) ? withoutSlot : leaseKey, pause = pauseOf(key);
+  const isPossible = data && !lease?.holder && attentionFor(leaseKey) && !mayBeWorkload(leaseKey);
+  return pause || lease?.singleton || (isPossible && query.singleton(key).data) ? { key, pause, why: query.singleton(key).data } : undefined;
+}
+
+/**
+ * Reports whether the key may be that of a workload, which is unknown until the groups have loaded.
+ * @param {string} key
+ */
+const mayBeWorkload = (key) => key.includes("/") && (query.groups().data?.items.some((g) => key.startsWith(g.name + "/")) ?? true);
+
+/**
  * @param {string} key
  * @param {Record<string, import("../lib/dom.js").Child>} details
  * @param {import("../lib/dom.js").Child} [extra] follows the status
@@ -31,7 +50,7 @@ export function findWorkload(key) {
 export function itemSections(key, details, extra) {
   const result = query.lease(key), lease = result.data?.leases[0], { group, workload } = findWorkload(key);
   const runs = query.job(key).data?.jobs[0]?.recent ?? [];
-  const { State, ...rest } = details;
+  const { State, ...rest } = details, singleton = findSingleton(key), pause = (workload ?? singleton)?.pause;
   return [
     h("div", { class: "columns" },
       section("Status", facts({
@@ -41,11 +60,13 @@ export function itemSections(key, details, extra) {
         Token: lease?.holder && lease.token,
         "Moving to": lease?.successor && [ownerLink(findOwner(lease.successor)), " ", withNames(note(lease))],
         Pinned: workload?.pin && [ownerLink(workload.pin), " ", markText(workload.pin)],
-        Paused: workload?.pause && markText(workload.pause),
+        Paused: pause && markText(pause),
         ...rest,
         Stuck: lease?.stuck && [stuckText(lease.stuck), lease.stuck.detail && h("pre", null, lease.stuck.detail)],
       })),
-      section("Why here", group && workload ? loaded(query.why(group.name, workload.key), explanation) : loaded(result, () => reasons(leaseReasons(key, lease))))),
+      section("Why here", group && workload
+        ? loaded(query.why(group.name, workload.key), explanation)
+        : singleton?.why ? explanation(singleton.why) : loaded(result, () => reasons(leaseReasons(key, lease))))),
     extra,
     runs.length > 0 && section("Runs", runTable(runs)),
     section("History", loaded(query.history(1000, key), (history) =>

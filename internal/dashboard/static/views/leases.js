@@ -1,20 +1,20 @@
 import { h } from "../lib/dom.js";
 import { number, sortedByName } from "../lib/format.js";
-import { leaseActions, workloadActions } from "../app/actions.js";
-import { attentionFor, workloadState, workloadTrouble } from "../app/attention.js";
+import { leaseActions, singletonActions, workloadActions } from "../app/actions.js";
+import { attentionFor, pausedSingletons, workloadState, workloadTrouble } from "../app/attention.js";
 import { isInternal, keyHref, keyName } from "../app/keys.js";
 import { ownerLink } from "../app/owners.js";
 import * as query from "../app/queries.js";
 import { href } from "../app/route.js";
 import { search, searchBox, searchText, table } from "../app/table.js";
-import { ago, badge, dim, heading, labels, link, loaded, section } from "../app/widgets.js";
-import { findWorkload, itemSections } from "./item.js";
+import { ago, badge, dim, heading, labels, link, loaded, markText, section } from "../app/widgets.js";
+import { findSingleton, findWorkload, itemSections } from "./item.js";
 
 /** @param {API.Lease} lease */
 const leaseState = (lease) => (lease.stuck ? "stuck" : lease.state);
 
 export function leasesView() {
-  return [heading("Leases", searchBox("Search keys and holders")), section(null, loaded(query.leases(), ({ items, complete }) => {
+  return [heading("Leases", searchBox("Search keys and holders")), pausedSection(), section(null, loaded(query.leases(), ({ items, complete }) => {
     // The node can search only by prefix. It is asked for the keys that the first page lacks.
     const last = items[items.length - 1]?.key;
     const further = !complete && searchText() ? query.leases(searchText()).data?.items.filter((l) => l.key > last) ?? [] : [];
@@ -37,16 +37,26 @@ export function leasesView() {
   }))];
 }
 
+/** A paused singleton has no lease, so the list of leases lacks it. */
+function pausedSection() {
+  const found = search(pausedSingletons(), (p) => [p.key, "paused", p.by, p.reason]);
+  return found.length > 0 && section("Paused singletons", table(found, {
+    key: (p) => p.key, name: (p) => p.key, param: "paused", size: 10, none: "",
+    columns: { Key: (p) => link(keyHref(p.key), p.key), Paused: markText, Actions: (p) => singletonActions({ key: p.key, pause: p }) },
+  }));
+}
+
 /**
  * The page of a key, which may be a workload of a group.
  * @param {string} key
  */
 export function leaseView(key) {
   const lease = query.lease(key).data?.leases[0], { group, workload } = findWorkload(key), problem = attentionFor(key);
-  const state = workload ? workloadState(workload) : problem ? problem.kind : lease ? leaseState(lease) : query.lease(key).data && "free";
+  const singleton = findSingleton(key), isPaused = singleton?.pause && !lease?.holder;
+  const state = workload ? workloadState(workload) : isPaused ? "paused" : problem ? problem.kind : lease ? leaseState(lease) : query.lease(key).data && "free";
   const title = [group ? link(href(["groups", group.name]), group.name) : link(href(["leases"]), "Leases"), dim(" / "), workload?.key ?? key];
   return [
-    heading(title, group && workload ? workloadActions(group, workload, key) : lease && !lease.group && leaseActions(lease)),
+    heading(title, group && workload ? workloadActions(group, workload, key) : [lease && !lease.group && !singleton?.pause && leaseActions(lease), singleton && singletonActions(singleton)]),
     itemSections(key, {
       State: state && badge(state),
       Problem: workload ? workloadTrouble(workload) : problem?.detail,

@@ -88,6 +88,7 @@ function attentionSection() {
       .filter((p) => p.kind !== "certificate" || p.subject !== status?.node_id), // the status has that warning
     attention.capacityProblems([...nodeInstances().values()]),
     lists.instances.data?.items.flatMap(attention.instanceProblems),
+    attention.pausedSingletons().flatMap(attention.pauseProblems),
     lists.schedules.data?.items.flatMap(attention.undeclaredProblems),
   ].flatMap((found) => found ?? []).sort((p, q) => Number(q.tone === "bad") - Number(p.tone === "bad"));
   const checked = status && overlaps && Object.values(lists).every((result) => result.data);
