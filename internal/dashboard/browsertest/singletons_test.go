@@ -18,7 +18,7 @@ func TestPauseSingleton(t *testing.T) {
 	defer p.do(chromedp.Navigate("about:blank")) // before the server stops
 	p.do(chromedp.Navigate(next(`http://\S+`)))
 	p.see(".connection", "Live")
-	for _, step := range []func(*testing.T, *cluster, *tab){pauseFailing, pauseAndResume, offerNoPause, warnOfRollback} {
+	for _, step := range []func(*testing.T, *cluster, *tab){pauseFailing, pauseAndResume, pauseSlots, offerNoPause, warnOfRollback} {
 		step(t, c, p)
 	}
 }
@@ -42,6 +42,7 @@ func pauseAndResume(t *testing.T, c *cluster, p *tab) {
 	p.gone("dialog")
 	p.see("dl", "State paused Owner none Paused .*"+note+"$")
 	p.see(".reasons", "It was paused .*"+note)
+	p.see(".labels", "mail/send$")
 	p.seeTip("^mail/send: no owner since") // hatching would have a tooltip of its own
 	p.gone(markupElements)
 	p.screenshot("paused-singleton")
@@ -66,6 +67,14 @@ func pauseAndResume(t *testing.T, c *cluster, p *tab) {
 	p.screenshot("paused-leases")
 	p.act("Resume mail/send")
 	p.see("tr", "^mail/send held node-")
+}
+
+func pauseSlots(t *testing.T, c *cluster, p *tab) {
+	run(t, "exec", "--data-dir", filepath.Join(c.dir, "node-2"), "--key", "export", "--limit", "2", "--", "sleep", "3600")
+	p.visit("#/leases/export%230")
+	p.act("Pause export")
+	p.see("dl", "State paused Owner none")
+	p.see(".heading .controls", "^Resume$")
 }
 
 func offerNoPause(t *testing.T, c *cluster, p *tab) {

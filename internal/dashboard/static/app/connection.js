@@ -39,4 +39,4 @@ export function connection() {
  * Makes a sentence of an error message, without its code.
  * @param {string} message
  */
-export const sentence = (message) => message.replace(/^[a-z]+_[a-z]+: /, "").replace(/^(the|this|a|every|no|there|its?|automatic|cannot|waiting) /, (word) => word[0].toUpperCase() + word.slice(1)).replace(/\.?$/, ".");
+export const sentence = (message) => message.replace(/^[a-z]+_[a-z]+: /, "").replace(/^(the|this|a|every|no|nobody|there|its?|automatic|cannot|waiting) /, (word) => word[0].toUpperCase() + word.slice(1)).replace(/\.?$/, ".");
