@@ -70,7 +70,8 @@ The pause of a workload applies to its group: exec and other API clients can sti
 acquire the lease GROUP/WORKLOAD directly.
 
 The pause of a singleton applies to its key. The run has the drain timeout to finish,
-and replicas and clients then wait for the key. A Once or a lock cannot be paused.`,
+and replicas and clients then wait for the key. A Once or a lock cannot be paused.
+The first such pause rules out a rollback of the cluster to miwnode 0.4.0.`,
 		example: `  miwnode pause shards/a --reason "database migration"
   miwnode pause shards/a --expires-in 30m
   miwnode pause schedules/report
@@ -156,9 +157,13 @@ func (a *app) steer(ctx context.Context, c *api.Client, s steerCommand, name, to
 	}
 	req.Workload, req.To = r.key, target.InstanceID
 	var body any = req
+	call := a.call
 	if r.group == "" {
 		body = api.PauseRequest{Key: r.key, Reason: req.Reason, By: req.By, ExpiresIn: req.ExpiresIn}
+		if verb == "pause" {
+			call = a.callRaisingVersion
+		}
 	}
-	_, err = a.call(ctx, c, api.Request{Method: "POST", Path: r.path(verb), Body: body}, nil)
-	return r, target, err
+	_, err = call(ctx, c, api.Request{Method: "POST", Path: r.path(verb), Body: body}, nil)
+	return r, target, explainOldNode(c, err)
 }
