@@ -3605,7 +3605,7 @@ type ClusterState struct {
 	Defeated      []string               `protobuf:"bytes,12,rep,name=defeated,proto3" json:"defeated,omitempty"`                                // IDs of the clusters that it has won against
 	Lost          bool                   `protobuf:"varint,13,opt,name=lost,proto3" json:"lost,omitempty"`                                       // it has lost to a rival, and grants nothing
 	RanksByState  bool                   `protobuf:"varint,14,opt,name=ranks_by_state,json=ranksByState,proto3" json:"ranks_by_state,omitempty"` // no running member is older than the fields below
-	HasState      bool                   `protobuf:"varint,15,opt,name=has_state,json=hasState,proto3" json:"has_state,omitempty"`               // it has checkpoints, Once records or workers
+	HasState      bool                   `protobuf:"varint,15,opt,name=has_state,json=hasState,proto3" json:"has_state,omitempty"`               // it has checkpoints, Once records, paused singletons or workers
 	HasGranted    bool                   `protobuf:"varint,16,opt,name=has_granted,json=hasGranted,proto3" json:"has_granted,omitempty"`         // it has granted a lease at some time
 	ServedMs      int64                  `protobuf:"varint,17,opt,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty"`               // how long it has been able to grant leases
 	Returning     bool                   `protobuf:"varint,18,opt,name=returning,proto3" json:"returning,omitempty"`                             // it has been down, and its generation cannot serve yet

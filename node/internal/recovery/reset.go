@@ -26,7 +26,7 @@ type LostRecord struct {
 	ClusterID string `json:"cluster_id"`
 	NodeID    string `json:"node_id"`
 	Addr      string `json:"addr"`
-	HadState  bool   `json:"had_state,omitempty"` // the loser had checkpoints, Once records or workers
+	HadState  bool   `json:"had_state,omitempty"` // the loser had checkpoints, Once records, paused singletons or workers
 }
 
 // lostState reports whether the subdirectory holds a cluster that had state and was given up. A

@@ -12,9 +12,12 @@ const (
 	maxStep = time.Minute
 )
 
-// HasState reports whether v has checkpoints, Once records or workers.
+// HasState reports whether v has checkpoints, Once records, paused singletons or workers.
 func HasState(v *fsm.View) bool {
 	for range v.Checkpoints("", "") {
+		return true
+	}
+	for range v.PausedSingletons() {
 		return true
 	}
 	return v.WorkerCount() > 0

@@ -45,3 +45,14 @@ func TestEstimateServed(t *testing.T) {
 	}
 	want("after events were evicted", 60*day)
 }
+
+// An empty cluster must not displace one whose only state is a pause.
+func TestHasState_PausedSingleton(t *testing.T) {
+	state := fsm.NewState()
+	for i, op := range []fsm.Op{&fsm.InitCluster{ClusterId: "c", Version: 14}, &fsm.PauseSingleton{Key: "k", Paused: true}, &fsm.PauseSingleton{Key: "k"}} {
+		state.Apply(uint64(i+1), 1, &fsm.Batch{Proposals: []*fsm.Proposal{{Commands: []*fsm.Command{fsm.NewCommand(op)}}}})
+		if got := HasState(state.View()); got != (i == 1) {
+			t.Errorf("after %v: got %v", op, got)
+		}
+	}
+}
