@@ -258,7 +258,10 @@ func (t *model) changeWorker(op fsm.Op, id string, w *modelWorker) *modelResult 
 			t.forgetRun(id)
 		}
 	case *fsm.StopWorker:
-		if !w.start && !w.wanted() {
+		if w.state == "failed" && t.version >= 14 {
+			next.state, next.err = "stopped", ""
+			t.tellWorker("stopped", &next, t.runnerOf(id), "")
+		} else if !w.start && !w.wanted() {
 			return same
 		}
 		next.start = false

@@ -104,7 +104,8 @@ func (s *State) stopWorker(op *StopWorker, r *Result) error {
 	if err != nil {
 		return err
 	}
-	if !w.StartRequested && !w.Wanted() {
+	failed := w.State == WorkerFailed && s.cluster.version >= stateversion.ReloadStarts // or a reload would start it
+	if !w.StartRequested && !w.Wanted() && !failed {
 		r.Total = w.Etag
 		return nil
 	}
@@ -113,7 +114,10 @@ func (s *State) stopWorker(op *StopWorker, r *Result) error {
 		next.StartRequested = false
 		s.emitWorker(EventWorkerStartWithdrawn, &next, nobody, op.By, nil)
 	}
-	if w.Wanted() {
+	if failed {
+		next.State, next.Error = WorkerStopped, nil
+	}
+	if w.Wanted() || failed {
 		next.KeepsRunning = false
 		if w.State == WorkerRunning {
 			next.State = WorkerStopped

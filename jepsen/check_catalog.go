@@ -247,7 +247,7 @@ func transition(was *WorkerSeen, c *change) (next WorkerSeen, legal bool) {
 		legal = was.State == stateStopped || was.State == stateFailed
 		next.State = stateRunning
 	case workerStopped:
-		legal = wanted && (!was.StartRequested || c.by == "")
+		legal = wanted && (!was.StartRequested || c.by == "") || was.State == stateFailed && c.by != ""
 		stop(stateStopped)
 	case workerFailed:
 		legal = wanted && c.by == ""

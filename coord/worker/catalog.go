@@ -60,6 +60,8 @@ func NewCatalog(c coord.Cluster, options ...func(*Config)) (*Catalog, error) {
 		slots: make(chan struct{}, cfg.MaxLoads), suspectSlot: make(chan struct{}, 1), loadRequests: make(chan string, 1024),
 		output: logStore{c: c, buffers: make(map[logKey]*logBuffer)},
 	}
+	_, standard := cfg.Artifacts.(*ArtifactFetcher)
+	cat.customFetcher = cfg.Artifacts != nil && !standard
 	group := coord.Group{Name: fsm.WorkersGroup, Rebalance: coord.RebalanceGraceful}
 	for _, r := range cfg.Runtimes {
 		cat.runtimes[r.Name()] = r

@@ -88,6 +88,8 @@ func requestOf(options []Option) (r request) {
 // applied; retry).
 type Client struct {
 	state State
+	// customFetcher means that a Catalog resolves sources itself, so a source need not be a file.
+	customFetcher bool
 }
 
 // NewClient returns a Client that uses the node s.

@@ -56,7 +56,7 @@ func (c *Client) storeCode(ctx context.Context, runtime string, s Source, r requ
 			return s, codestore.Failure(err)
 		}
 		s.Text = artifact.Scheme + digest.String()
-	case store == nil, !codestore.IsPath(runtime, s.Text), r.via != nil && s.SHA256 != "": // see Via
+	case store == nil, c.customFetcher, !codestore.IsPath(runtime, s.Text), r.via != nil && s.SHA256 != "": // see Via
 		return s, nil
 	default:
 		if digest, _, err = codestore.Import(store, s.Text); errors.Is(err, artifact.ErrNotFound) {

@@ -95,14 +95,45 @@ func (c *Client) reload(ctx context.Context, id string, s Source, r request) (et
 	if etag, err = c.change(ctx, r, "reload", id, op); err != nil {
 		return 0, err
 	}
-	// An older state version needs a second command to start a failed worker.
 	w, known := before.Worker(id)
-	if !known || w.State != fsm.WorkerFailed || etag != w.Etag+1 || max(before.Cluster().Version, fsm.Needs(op)) >= stateversion.ReloadStarts {
-		return etag, nil
+	wasFailed := known && w.State == fsm.WorkerFailed && etag == w.Etag+1 // even if that event has been evicted
+	if err := c.startRepaired(ctx, id, r.by, wasFailed); err != nil {
+		return 0, fsm.Errorf(fsm.CodeUncertain, "worker %s was reloaded, but may not have been started: %v; start it", id, err)
 	}
-	_, err = submit(ctx, c.state, &fsm.StartWorker{WorkerId: id, By: r.by})
-	if err == nil || errors.Is(err, fsm.ErrWrongState) || errors.Is(err, fsm.ErrNotFound) { // the load has failed, or the worker is deleted
-		return etag, nil
+	return etag, nil
+}
+
+// startRepaired starts a worker that has failed before or during its latest reload. From
+// stateversion.ReloadStarts, the state machine does that itself.
+func (c *Client) startRepaired(ctx context.Context, id, by string, wasFailed bool) error {
+	v := c.state.View()
+	w, known := v.Worker(id)
+	if !known || v.Cluster().Version >= stateversion.ReloadStarts {
+		return nil
 	}
-	return 0, fsm.Errorf(fsm.CodeUncertain, "worker %s was reloaded, but may not have been started: %v; start it", id, err)
+	idle := w.State == fsm.WorkerStopped || w.State == fsm.WorkerLoading && !w.StartRequested && !w.KeepsRunning
+	if !idle || !wasFailed && !stoppedByFailure(v, id) {
+		return nil
+	}
+	_, err := submit(ctx, c.state, &fsm.StartWorker{WorkerId: id, By: by})
+	if errors.Is(err, fsm.ErrWrongState) || errors.Is(err, fsm.ErrNotFound) { // the load has failed, or the worker is deleted
+		return nil
+	}
+	return err
+}
+
+// stoppedByFailure reports whether only reloads have followed a worker's failure, of which at most
+// the latest has succeeded.
+func stoppedByFailure(v *fsm.View, id string) bool {
+	key, latest := fsm.WorkerKey(id), true
+	for e := range v.EventsBefore(fsm.EventID{Revision: v.Revision() + 1}) {
+		switch {
+		case e.Worker == nil || e.Key != key:
+		case e.Type == fsm.EventWorkerReloading, e.Type == fsm.EventWorkerLoadFailed, e.Type == fsm.EventWorkerLoaded && latest:
+			latest = false
+		default:
+			return e.Type == fsm.EventWorkerFailed
+		}
+	}
+	return false
 }

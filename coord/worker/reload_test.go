@@ -4,13 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/node/nodetest"
 )
 
 // The tests in this file run in a bubble, so time.Sleep advances a fake clock.
@@ -143,5 +149,119 @@ func TestRollback(t *testing.T) {
 			_, err = b.Rollback(t.Context(), id, worker.IfEtag(etag))
 			wantErr(t, err, fsm.ErrETagMismatch)
 		}
+	})
+}
+
+func TestReload_FailedWorker(t *testing.T) {
+	bubble(t, func(t *testing.T, w *world) {
+		r := w.stateful("a").(*scripted)
+		r.load = func(ctx context.Context, _ worker.Program) error { return syncutil.Sleep(ctx, 4*time.Second) }
+		a := w.join("a", r)
+		repaired, stopped := w.in(fsm.WorkerFailed, a), w.in(fsm.WorkerFailed, a)
+		a.reloaded(repaired, "f", worker.Settings{})
+		got, _ := a.Get(repaired)
+		equal(t, got.Switching, true, "switching while the holder loads the code")
+
+		_, err := a.Stop(t.Context(), stopped)
+		wantErr(t, err, nil)
+		a.reloaded(stopped, "f", worker.Settings{})
+		equal(t, w.worker(stopped).State, fsm.WorkerStopped, "state after a stop")
+		got, _ = a.Get(repaired)
+		equal(t, got.Switching, false, "switching afterwards")
+		equal(t, w.lastSource(repaired), "f", "source")
+	})
+}
+
+// keyedState proposes under an idempotency key, and loses the response if lose is set.
+type keyedState struct {
+	*node.Node
+	lose bool
+}
+
+func (k keyedState) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
+	res, err := k.Propose(ctx, op, node.WithIdempotency("key", make([]byte, 32)))
+	if k.lose {
+		return nil, fsm.ErrUncertain
+	}
+	return res, err
+}
+
+// A reload repairs a worker at the state version of a new cluster, whenever the run fails and whenever
+// a lost response is retried. The run fails after 10 s, and a load takes 2 s.
+func TestNode_RepairBelowVersion14(t *testing.T) {
+	for _, reloadAt := range []time.Duration{5, 7, 8, 9, 10, 11} {
+		for _, retryAfter := range []time.Duration{-1, 0, 1, 5} {
+			synctest.Test(t, func(t *testing.T) {
+				c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 1})
+				c.WaitReady()
+				n, w := c.Node(0), &world{t: t, seen: &observer{}}
+				cat, err := worker.NewCatalog(n, func(cfg *worker.Config) {
+					cfg.Runtimes = []worker.Runtime{w.script(func(s *scripted) {
+						s.load = func(ctx context.Context, _ worker.Program) error { return syncutil.Sleep(ctx, 2*time.Second) }
+						s.run = func(ctx context.Context, p worker.Program, r worker.Run) error {
+							if p.Source == "f" && r.Lease.Sleep(ctx, 10*time.Second) {
+								return errors.New("failed")
+							}
+							return untilAsked(ctx, r)
+						}
+					})("a")}
+				})
+				wantErr(t, err, nil)
+				ctx, cancel := context.WithCancel(t.Context())
+				var running sync.WaitGroup
+				running.Go(func() { _ = cat.Run(ctx) })
+				defer running.Wait()
+				defer cancel()
+
+				created, err := cat.Create(ctx, worker.Spec{Name: "w", Runtime: worker.RuntimeFunc, Source: "f", Restart: worker.RestartNever, Start: true})
+				wantErr(t, err, nil)
+				id := created.ID
+				w.untilRuns(id)
+				time.Sleep(reloadAt * time.Second)
+				if retryAfter >= 0 {
+					_, err = cat.Reload(ctx, id, worker.Source{Text: "g"}, worker.Via(keyedState{n, true}))
+					wantErr(t, err, fsm.ErrUncertain)
+					time.Sleep(retryAfter * time.Second)
+				}
+				_, err = cat.Reload(ctx, id, worker.Source{Text: "g"}, worker.Via(keyedState{n, false}))
+				wantErr(t, err, nil)
+				time.Sleep(20 * time.Second)
+				if w.seen.where(id) == "" || w.lastSource(id) != "g" {
+					t.Errorf("reload after %d s, retry after %d s: runs %+v", reloadAt, retryAfter, w.seen.of(id))
+				}
+
+				_, err = cat.Stop(ctx, id)
+				wantErr(t, err, nil)
+				_, err = cat.Reload(ctx, id, worker.Source{})
+				wantErr(t, err, nil)
+				time.Sleep(20 * time.Second)
+				equal(t, w.seen.where(id), "", "instance of the stopped worker")
+				equal(t, n.View().Cluster().Version, 12, "state version")
+				w.seen.check(t)
+			})
+		}
+	}
+}
+
+// packer is an Artifacts whose sources are directories.
+type packer struct{ worker.Artifacts }
+
+func (p packer) Fetch(ctx context.Context, dir, sha256 string) (worker.Code, error) {
+	return p.Artifacts.Fetch(ctx, filepath.Join(dir, "doc.go"), sha256)
+}
+
+func TestNode_CustomArtifactsResolveTheSource(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 1})
+		c.WaitReady()
+		store, err := artifact.Open(t.TempDir())
+		wantErr(t, err, nil)
+		c.Node(0).ServeArtifacts(store)
+		cat, err := worker.NewCatalog(c.Node(0), func(cfg *worker.Config) {
+			cfg.Runtimes, cfg.Artifacts = []worker.Runtime{&scripted{names: []string{"f"}}}, packer{&worker.ArtifactFetcher{Store: store}}
+		})
+		wantErr(t, err, nil)
+		_, err = cat.Create(t.Context(), worker.Spec{Name: "w", Runtime: worker.RuntimeExec, Source: "."})
+		wantErr(t, err, nil)
 	})
 }

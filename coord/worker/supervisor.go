@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -12,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/base/usercode"
 	"github.com/miwnode/miwnode/internal/hook/runwatch"
+	"github.com/miwnode/miwnode/internal/shared/attention"
 )
 
 // prepare loads a worker before it moves to this instance.
@@ -22,6 +24,11 @@ func (c *Catalog) prepare(ctx context.Context, w coord.Workload) error {
 	}
 	if c.cache.has(rec) {
 		return nil
+	}
+	if l := c.grantAfterReload(rec); l != nil {
+		limit, cancel := context.WithTimeout(ctx, time.Second)
+		_, _ = submit(limit, c.c, &fsm.RecordJob{Key: attention.WorkerRunsKey(w.Key), LeaseKey: l.Key, Token: l.Token, Outcome: runReloading}) // only informational
+		cancel()
 	}
 	unit, err := c.loadCurrent(ctx, rec)
 	if err != nil {
@@ -87,6 +94,9 @@ func (s *supervisor) loop(rec *fsm.Worker) error {
 	defer func() { s.cache.put(s.loadedUnit) }() // for the next grant here, if any
 	defer s.stopRecorder()
 	defer s.cancelReload()
+	if s.grantAfterReload(rec) != nil {
+		s.enqueueReport(runReport{outcome: runReloaded})
+	}
 	for {
 		next, took, err := s.run(s.rec)
 		if next != nil {
@@ -279,6 +289,9 @@ func (s *supervisor) finish(err error) bool {
 	for tries := 1; ; tries++ {
 		limit, cancel := context.WithTimeout(s.ctx, submitTimeout)
 		_, err := submit(limit, s.c, op)
+		if !op.Ok && (err == nil || errors.Is(err, fsm.ErrWrongState) || errors.Is(err, fsm.ErrStaleToken)) { // an earlier try may have been applied
+			err = cmp.Or(s.startRepaired(limit, s.id, "", false), err)
+		}
 		cancel()
 		switch {
 		case err == nil, s.ctx.Err() != nil:

@@ -3,6 +3,7 @@ package worker
 import (
 	"context"
 	"log/slog"
+	"time"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
@@ -15,6 +16,17 @@ type pendingReload struct {
 	result   chan loadResult // nil unless a load is in progress
 	cancel   context.CancelFunc
 	failures int // consecutive failures to load rec
+}
+
+// grantAfterReload returns this instance's lease on w if it was granted just after a reload, or nil. A
+// caller may then be waiting for the first run, so the load before it is recorded like a switch.
+func (c *Catalog) grantAfterReload(w *fsm.Worker) *fsm.Lease {
+	const firstLoad = 2 // the attempts of the create and of its driver
+	l, held := c.c.View().Lease(fsm.WorkerKey(w.ID))
+	if !held || l.Who.InstanceID != c.c.InstanceID() || w.Loaded <= firstLoad || time.Duration(l.AcquiredAt-w.ChangedAt) > 10*time.Second {
+		return nil
+	}
+	return l
 }
 
 // awaitReload waits for a reload and returns the new code, loaded on this instance. It returns
