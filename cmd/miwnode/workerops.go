@@ -123,7 +123,13 @@ timeout. A worker that is still loading does not start afterwards.`,
 		example: `  miwnode worker stop mailer
   miwnode worker stop mailer --wait`,
 		request: simpleRequest("POST", "/stop"), waitUsage: "wait until the worker has stopped; --wait=1m sets a timeout",
-		reached: func(w api.Worker) (bool, error) { return w.InstanceID == "" && !w.KeepsRunning, nil }, done: workerSummary,
+		reached: func(w api.Worker) (bool, error) { return w.InstanceID == "" && !w.KeepsRunning, nil },
+		done: func(w api.Worker) string {
+			if w.State == "failed" {
+				a.note("below state version 14, %s stays failed, and a reload starts it; see miwnode upgrade finalize", w.Name)
+			}
+			return workerSummary(w)
+		},
 	})
 }
 
@@ -159,7 +165,9 @@ func workerLoaded(w api.Worker) (bool, error) {
 	switch {
 	case w.State == "loading":
 		return false, nil
-	case w.State == "load_failed", w.State == "running" && w.Error != nil:
+	case w.State == "running" && w.Error != nil:
+		return false, fmt.Errorf("%s could not be loaded: %s: %s; its old code keeps running, and worker rollback discards the change", w.Name, w.Error.Type, w.Error.Message)
+	case w.State == "load_failed":
 		return false, fmt.Errorf("%s could not be loaded: %s: %s", w.Name, w.Error.Type, w.Error.Message)
 	}
 	return true, nil

@@ -40,6 +40,8 @@ A running worker keeps its old code and settings until the new code is ready, an
 if the new code fails to load. A failed worker runs again. A worker whose earlier load
 failed starts if a start was requested.
 
+A timeout of --wait that expires after the load only ends the watch of the new run.
+
 The first change of settings rules out a rollback of the cluster to miwnode 0.4.0.`,
 		example: `  miwnode worker reload mailer --source ./mailer.sh --wait    # load the file's current contents
   miwnode worker reload mailer --env QUEUE=bulk --wait        # change one variable
@@ -125,9 +127,9 @@ func (a *app) watchRun(ctx context.Context, c *api.Client, w api.Worker) (api.Wo
 		return w, nil
 	}
 	if output := a.recentOutput(context.WithoutCancel(ctx), c, w.WorkerID, since, shownOutputLines); output != "" {
-		fmt.Fprintln(a.stderr, output)
+		fmt.Fprintf(a.stderr, "The last output of %s:\n%s\n", w.Name, output)
 	}
-	return w, fmt.Errorf("%s was loaded, but its run failed: %s; worker logs shows its output, and worker rollback returns to any previous code", w.Name, workerErrorText(*cause))
+	return w, fmt.Errorf("%s was loaded, but its run failed: %s; see miwnode worker logs", w.Name, workerErrorText(*cause))
 }
 
 // expectsRun reports whether the worker is running or about to be.
