@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -29,26 +28,6 @@ func Previous(w *fsm.Worker) *fsm.Source {
 		}
 	}
 	return nil
-}
-
-// Replicated returns the code that must survive a deploy, the most important first: what workers
-// run or load, and then their previous code.
-func Replicated(v *fsm.View) (digests []artifact.Digest) {
-	var inUse, previous []*fsm.Source
-	for w := range v.Workers("") {
-		inUse, previous = append(inUse, w.Current, w.Next), append(previous, Previous(w))
-	}
-	seen := make(map[string]bool)
-	for _, src := range append(inUse, previous...) {
-		if src == nil || seen[src.SHA256] {
-			continue
-		}
-		seen[src.SHA256] = true
-		if d, err := artifact.ParseDigest(src.SHA256); err == nil {
-			digests = append(digests, d)
-		}
-	}
-	return digests
 }
 
 // Referenced returns the digests, in hex, that workers run, load or have in their history.

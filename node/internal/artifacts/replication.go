@@ -110,13 +110,33 @@ func (t *Transfers) HandleKeep(ctx context.Context, peer transport.Identity, q *
 	return &nodepb.KeepArtifactReply{}, t.fetch(ctx, d, s, []string{peer.NodeID}, nil)
 }
 
+// workerCode returns the code that must survive a deploy, the most important first: what workers
+// run or load, and then their previous code.
+func (t *Transfers) workerCode() (digests []artifact.Digest) {
+	var inUse, previous []*fsm.Source
+	for w := range t.View().Workers("") {
+		inUse, previous = append(inUse, w.Current, w.Next), append(previous, workercode.Previous(w))
+	}
+	seen := make(map[string]bool)
+	for _, src := range append(inUse, previous...) {
+		if src == nil || seen[src.SHA256] {
+			continue
+		}
+		seen[src.SHA256] = true
+		if d, err := artifact.ParseDigest(src.SHA256); err == nil {
+			digests = append(digests, d)
+		}
+	}
+	return digests
+}
+
 // FetchMissing tries once to get the code of every worker.
 func (t *Transfers) FetchMissing(ctx context.Context) {
 	s := t.store.Load()
 	if s == nil {
 		return
 	}
-	for _, d := range workercode.Replicated(t.View()) {
+	for _, d := range t.workerCode() {
 		if err := t.Fetch(ctx, d, s); err != nil {
 			t.Log.Debug("cannot fetch worker code", "sha256", d.String(), "err", err)
 		}
@@ -129,7 +149,7 @@ func (t *Transfers) HandOver(ctx context.Context) {
 	if s == nil {
 		return
 	}
-	digests := slices.DeleteFunc(workercode.Replicated(t.View()), func(d artifact.Digest) bool { return !s.Has(d) })
+	digests := slices.DeleteFunc(t.workerCode(), func(d artifact.Digest) bool { return !s.Has(d) })
 	ctx, cancel := context.WithTimeout(ctx, core.SettleTimeouts*t.Cfg.Timing.RaftTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
