@@ -95,12 +95,13 @@ func (s *State) stopIfUndeclared(g *group, spec *Spec) {
 }
 
 // clearRunFailure resets a worker's failure record, so that the next run starts counting from
-// zero.
+// zero. It wakes the planner, which may be waiting for the backoff.
 func (s *State) clearRunFailure(id string) {
 	g, _ := s.groups.Get(WorkersGroup)
 	if next := g.stateOf(id); next.failure != nil {
 		next.failure = nil
 		s.setState(g, next)
+		s.touchGroup(g)
 	}
 }
 

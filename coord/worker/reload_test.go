@@ -265,3 +265,21 @@ func TestNode_CustomArtifactsResolveTheSource(t *testing.T) {
 		wantErr(t, err, nil)
 	})
 }
+
+// A stall ends the grant, so it is the planner that waits for the backoff.
+func TestReload_EndsTheBackoffOfAStallingWorker(t *testing.T) {
+	bubble(t, func(t *testing.T, w *world) {
+		a, _, _ := w.three(w.script(func(s *scripted) {
+			s.load = func(ctx context.Context, _ worker.Program) error { return syncutil.Sleep(ctx, time.Second) }
+		}))
+		id := a.create(worker.Spec{Source: "f", Start: true, StallTimeout: 2 * time.Second}).ID
+		for got, _ := a.Get(id); got.Failing == nil || got.Failing.Count < 9; got, _ = a.Get(id) {
+			time.Sleep(time.Second)
+		}
+		runs := len(w.seen.of(id))
+		a.reloaded(id, "", worker.Settings{}) // another function would wake the planner by changing what the worker needs
+		if len(w.seen.of(id)) == runs {
+			t.Error("the worker has not run since its reload")
+		}
+	})
+}
