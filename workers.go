@@ -16,7 +16,8 @@ import (
 	"github.com/miwnode/miwnode/internal/app/codestore"
 )
 
-// Worker is a snapshot of a worker, and must not be modified. Its common fields are:
+// Worker is a snapshot of a worker, and must not be modified. It embeds a pointer to the record, which
+// is nil in the zero value but never in a result of [Workers]. Its common fields are:
 //
 //   - ID, Name and Runtime are strings, and State is a [WorkerState].
 //   - InstanceID is the replica that the worker is assigned to, or "".
@@ -90,9 +91,19 @@ func (ws *Workers) Create(ctx context.Context, s WorkerSpec) (Worker, error) {
 		err = ws.app.svc.CheckRuntime(s.Runtime)
 	}
 	if err != nil {
-		return Worker{}, fmt.Errorf("create worker %q: %w", s.Name, err)
+		return noWorker(), fmt.Errorf("create worker %q: %w", s.Name, err)
 	}
-	return ws.app.svc.Catalog.Create(ctx, s, ws.by())
+	return orNoWorker(ws.app.svc.Catalog.Create(ctx, s, ws.by()))
+}
+
+// noWorker accompanies an error. Unlike those of the zero Worker, its fields can be read.
+func noWorker() Worker { return Worker{Worker: new(fsm.Worker)} }
+
+func orNoWorker(w Worker, err error) (Worker, error) {
+	if err != nil {
+		return noWorker(), err
+	}
+	return w, nil
 }
 
 // checkSource refuses a source that cannot load. That of a custom runtime need not be a file.
@@ -108,7 +119,7 @@ func checkSource(runtime, source, sha256 string) error {
 // Get returns a worker.
 func (ws *Workers) Get(ctx context.Context, name string) (Worker, error) {
 	if err := ws.app.catchUp(ctx, fsm.WorkersGroup); err != nil {
-		return Worker{}, fmt.Errorf("find worker %q: %w", name, err)
+		return noWorker(), fmt.Errorf("find worker %q: %w", name, err)
 	}
 	if w, err := ws.client().Get(name); err == nil {
 		return w, nil
@@ -121,11 +132,11 @@ func (ws *Workers) Get(ctx context.Context, name string) (Worker, error) {
 	}
 	switch len(ids) {
 	case 0:
-		return Worker{}, fsm.Errorf(fsm.CodeNotFound, "no worker %q", name)
+		return noWorker(), fsm.Errorf(fsm.CodeNotFound, "no worker %q", name)
 	case 1:
-		return ws.client().Get(ids[0])
+		return orNoWorker(ws.client().Get(ids[0]))
 	}
-	return Worker{}, fsm.Errorf(fsm.CodeInvalidArgument, "%d workers are named %q: use an ID, such as %s or %s", len(ids), name, ids[0], ids[1])
+	return noWorker(), fsm.Errorf(fsm.CodeInvalidArgument, "%d workers are named %q: use an ID, such as %s or %s", len(ids), name, ids[0], ids[1])
 }
 
 // List returns all workers, ordered by ID.
@@ -146,7 +157,7 @@ func (ws *Workers) WaitLoaded(ctx context.Context, name string) (Worker, error) 
 	}
 	id := w.ID
 	if waitErr := ws.app.await(ctx, func() bool {
-		w, err = ws.client().Get(id)
+		w, err = orNoWorker(ws.client().Get(id))
 		return err != nil || w.State != WorkerLoading
 	}, fsm.WorkerTopic(id), fsm.GroupTopic(fsm.WorkersGroup)); waitErr != nil {
 		return w, fmt.Errorf("worker %q: %s: %w", name, cmp.Or(w.Lacks, "still loading"), waitErr)

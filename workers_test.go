@@ -101,6 +101,10 @@ func TestWorkers_LifeThroughAnyReplica(t *testing.T) {
 		expectErr(t, next().Delete(ctx, twin.ID), nil)
 		expectErr(t, next().Delete(ctx, "import"), nil)
 		expectErr(t, next().Start(ctx, "import"), miwnode.ErrNotFound)
+		w, err = next().WaitLoaded(ctx, "import")
+		if expectErr(t, err, miwnode.ErrNotFound); w.ID != "" {
+			t.Errorf("the error came with the worker %s", w.ID)
+		}
 	})
 }
 
@@ -154,7 +158,10 @@ func TestWorkers_RefusesBadInput(t *testing.T) {
 		} {
 			for _, app := range apps[1:] {
 				s.Name = "x"
-				_, err := app.Workers().Create(t.Context(), s)
+				w, err := app.Workers().Create(t.Context(), s)
+				if w.ID != "" {
+					t.Errorf("%s: got the worker %s", want, w.ID)
+				}
 				errs := []error{err}
 				if s.Runtime == "" {
 					errs = append(errs, app.Workers().Reload(t.Context(), "w", miwnode.WorkerChange{Code: s.Code, Source: s.Source}))
