@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 )
@@ -63,7 +64,13 @@ func (o *Output) Close() error {
 }
 
 func (o *Output) flush(end bool) {
-	if line := strings.TrimRight(string(o.rest), "\r\n"); line != "" || !o.cut {
+	n := len(o.rest)
+	for i := n - 1; !end && i > len(o.rest)-utf8.UTFMax; i-- {
+		if !utf8.FullRune(o.rest[i:]) { // the character continues in the next part
+			n = i
+		}
+	}
+	if line := strings.TrimRight(string(o.rest[:n]), "\r\n"); line != "" || !o.cut {
 		line = strings.ToValidUTF8(line, "\uFFFD")
 		if o.keep != nil {
 			o.keep(line)
@@ -71,5 +78,5 @@ func (o *Output) flush(end bool) {
 		asynclog.Throttle(o.log)
 		o.log.Info(line)
 	}
-	o.rest, o.cut = o.rest[:0], !end
+	o.rest, o.cut = append(o.rest[:0], o.rest[n:]...), !end
 }

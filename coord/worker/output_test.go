@@ -27,6 +27,9 @@ func TestOutput(t *testing.T) {
 		{"not UTF-8", []string{"a\xffb\n"}, []string{"a\uFFFDb"}},
 		{"as long as may be", []string{long + "\nnext\n"}, []string{long, "next"}},
 		{"longer", []string{long + "yz\nnext\n"}, []string{long, "yz", "next"}},
+		{"split after one byte of a character", []string{long[1:] + "😀z\n"}, []string{long[1:], "😀z"}},
+		{"split after three bytes", []string{long[3:] + "😀z\n"}, []string{long[3:], "😀z"}},
+		{"split after a character", []string{long[4:] + "😀z\n"}, []string{long[4:] + "😀", "z"}},
 		{"longer, in pieces", []string{long[1:], "xyz", "\n"}, []string{long, "yz"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
