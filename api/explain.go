@@ -8,6 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/placement"
+	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -36,6 +37,10 @@ func (c *call) why() (any, int, error) {
 	}
 	for _, j := range e.Instances {
 		resp.Instances = append(resp.Instances, Judgement(j))
+	}
+	// A worker restarts under its grant, so the group does not know of those failures.
+	if w, err := worker.NewClient(readOnlyView{view}).Get(workload); err == nil && name == fsm.WorkersGroup && w.Failing != nil && w.Token != 0 {
+		resp.Because = slices.Insert(resp.Because, 0, fmt.Sprintf("its runs are failing, %d in a row; see miwnode worker logs", w.Failing.Count))
 	}
 	return c.redactWhy(view, resp), http.StatusOK, nil
 }

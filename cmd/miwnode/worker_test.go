@@ -124,6 +124,7 @@ func TestWorker(t *testing.T) {
 		eventually(t, "it has failed twice", func() bool { f := n.workerNamed("crashes").Failing; return f != nil && f.Count > 1 })
 		c.run("workers").ends(0).shows("running", "failing: the run failed", "times in a row", "exited: ")
 		c.run("worker", "show", "crashes").ends(0).shows("failing: the run failed", "exited: ")
+		c.run("why", "crashes").ends(0).shows("its runs are failing", "worker logs")
 		c.run("worker", "show", "crashes", "-o", "json").ends(0).shows(`"failing":{"count":`, `"type":"exited"`, `"node_id":"`, `"next_try":"`)
 		c.run("worker", "stop", "crashes", "--wait").ends(0).shows("crashes: stopped")
 		if f := n.workerNamed("crashes").Failing; f != nil {
