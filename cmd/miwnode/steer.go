@@ -88,7 +88,7 @@ The first such pause rules out a rollback of the cluster to miwnode 0.4.0.`,
 func (a *app) resumeCommand() *cobra.Command {
 	return a.newSteerCommand(steerCommand{
 		verb: "resume", short: "Resume a paused workload, schedule or singleton", singletons: true,
-		long:    "Resume a paused workload, schedule or singleton. For a workload or schedule, this also\nclears its failures, even if it is not paused.",
+		long:    "Resume a paused workload, schedule or singleton. For a workload or schedule, this also\nclears its failures.",
 		example: "  miwnode resume shards/a\n  miwnode resume schedules/report\n  miwnode resume mailer",
 		done: func(r workloadRef, _ api.Instance) string {
 			if r.idle != "" {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 )
 
 func (a *app) upgradeCommand() *cobra.Command {
@@ -44,9 +45,10 @@ Nothing changes if a member runs an older release or does not respond.`,
 	return cmd
 }
 
-// callRaisingVersion is call for a request whose first use raises the state version. It says so if
-// that has happened, which is possible even if the request is then refused.
+// callRaisingVersion is call for a request whose first use raises the state version to 14. It says
+// so if that has happened, which is possible even if the request is then refused.
 func (a *app) callRaisingVersion(ctx context.Context, c requester, req api.Request, out any) ([]byte, error) {
+	const needed = max(stateversion.WorkerSettings, stateversion.SingletonPause)
 	version := func() uint32 {
 		var s api.Status
 		_, _ = a.send(ctx, c, api.Request{Method: "GET", Path: "/v1/status"}, time.Second, &s) // the request does not depend on it
@@ -54,8 +56,8 @@ func (a *app) callRaisingVersion(ctx context.Context, c requester, req api.Reque
 	}
 	before := version()
 	raw, err := a.call(ctx, c, req, out)
-	if before != 0 && before < fsm.Version && (err == nil || version() == fsm.Version) {
-		a.note("this raised the cluster to state version %d, which ends rollback: miwnode 0.4.0 and older can no longer run in it", fsm.Version)
+	if before != 0 && before < needed && (err == nil || version() >= needed) {
+		a.note("this raised the cluster to state version %d, which ends rollback: miwnode 0.4.0 and older can no longer run in it", needed)
 	}
 	return raw, err
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -109,7 +110,7 @@ func workerRemark(w api.Worker) string {
 	switch {
 	case w.Pause != nil:
 		parts = append(parts, "but "+pauseRemark(w))
-	case w.State == "loading" && w.KeepsRunning:
+	case w.State == "loading" && w.KeepsRunning && w.InstanceID != "":
 		parts = append(parts, "the old code keeps running meanwhile")
 	case w.Switching:
 		parts = append(parts, "switching to the reloaded code")
@@ -161,6 +162,8 @@ func failingRemark(f api.WorkerFailing, now time.Time) string {
 	}
 	why := workerErrorText(f.Error)
 	switch {
+	case f.NextTry == nil && f.Error.Type == worker.TypeStalled:
+		return fmt.Sprintf("failing: the run stalled %s, last %s ago on node %s: %s", times, age(f.At), f.NodeID, why)
 	case f.NextTry == nil:
 		return fmt.Sprintf("failed to load on its assigned node %s, %s, last %s ago: %s", f.NodeID, times, age(f.At), why)
 	case now.Before(*f.NextTry):

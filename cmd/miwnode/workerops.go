@@ -31,7 +31,7 @@ type workerOp struct {
 	done    func(w api.Worker) string
 	// watchesRun makes --wait continue with watchRun.
 	watchesRun bool
-	// raisesVersion, if set, reports whether the request needs the newest state version.
+	// raisesVersion, if set, reports whether the request needs state version 14.
 	raisesVersion func() bool
 }
 
@@ -67,6 +67,9 @@ func (a *app) newWorkerOpCommand(o workerOp) *cobra.Command {
 			}
 			if _, err := call(ctx, c, req, &resp); err != nil {
 				return explainOldNode(c, err)
+			}
+			if resp.State != w.State {
+				w.Error, w.Failing = nil, nil // they would read as the result of this command
 			}
 			w.State, w.StartRequested = resp.State, resp.StartRequested
 			if wait.text != "" {
@@ -165,8 +168,8 @@ func workerLoaded(w api.Worker) (bool, error) {
 	switch {
 	case w.State == "loading":
 		return false, nil
-	case w.State == "running" && w.Error != nil:
-		return false, fmt.Errorf("%s could not be loaded: %s: %s; its old code keeps running, and worker rollback discards the change", w.Name, w.Error.Type, w.Error.Message)
+	case w.State == "running" && w.Error != nil, w.State == "load_failed" && w.Next != nil:
+		return false, fmt.Errorf("%s could not be loaded: %s: %s; it keeps its old code, and worker rollback discards the change", w.Name, w.Error.Type, w.Error.Message)
 	case w.State == "load_failed":
 		return false, fmt.Errorf("%s could not be loaded: %s: %s", w.Name, w.Error.Type, w.Error.Message)
 	}

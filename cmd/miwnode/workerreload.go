@@ -40,7 +40,8 @@ A running worker keeps its old code and settings until the new code is ready, an
 if the new code fails to load. A failed worker runs again. A worker whose earlier load
 failed starts if a start was requested.
 
-A timeout of --wait that expires after the load only ends the watch of the new run.
+If the timeout of --wait expires after the load, the command says so and exits with 0.
+Allow for the time that the old run takes to stop.
 
 The first change of settings rules out a rollback of the cluster to miwnode 0.4.0.`,
 		example: `  miwnode worker reload mailer --source ./mailer.sh --wait    # load the file's current contents
@@ -68,6 +69,9 @@ The first change of settings rules out a rollback of the cluster to miwnode 0.4.
 		}
 		if req.Config == nil && cmd.Flag("config").Changed {
 			return cmdutil.UsageError(cmd, "--config is empty: give JSON, or null to remove the configuration")
+		}
+		if req.Restart == "" && cmd.Flag("restart").Changed {
+			return cmdutil.UsageError(cmd, "--restart is empty: give on_failure, always or never")
 		}
 		req.UnsetConfig = strings.TrimSpace(string(req.Config)) == "null"
 		return checkUTF8(cmd, slices.Concat(req.Args, env, req.UnsetEnv)...)

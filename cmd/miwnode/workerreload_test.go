@@ -7,6 +7,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/miwnode/miwnode/api"
 )
@@ -145,7 +146,7 @@ func TestWorkerReload_Flags(t *testing.T) {
 	c.run("worker", "create", "w", "--source", c.script("w", "pids"), "--arg=x", "--env", "A=1", "--env", "B=1", "--config", "1", "--wait").ends(0)
 	for flags, want := range map[string]string{
 		"--arg=y --no-args": "together", "--env=A": "k=v", "--env=MIW_KEY=x": "reserved", "--env=A=2 --unset-env=A": "both set and unset",
-		"--config=": "empty", "--config={": "not valid JSON", "--restart=often": "on_failure, always or never", "--source=-": "standard input is empty",
+		"--config=": "empty", "--restart=": "empty", "--config={": "not valid JSON", "--restart=often": "on_failure, always or never", "--source=-": "standard input is empty",
 	} {
 		c.run(append([]string{"worker", "reload", "w"}, strings.Fields(flags)...)...).ends(2).complains(want)
 	}
@@ -162,5 +163,21 @@ func TestWorkerReload_Flags(t *testing.T) {
 	c.pipe("\x00asm\x01\x00\x00\x00", "worker", "create", "module", "--source", "-")
 	if got := n.workerNamed("module").Runtime; got != "wasm" {
 		t.Errorf("the runtime is %q", got)
+	}
+}
+
+func TestWorkerRollback_AfterAFailedLoad(t *testing.T) {
+	c := newCLI(t).startNode("a", "--bind", "127.0.0.1:0").cli
+	c.run("worker", "create", "w", "--source", c.script("w", "pids"), "--wait").ends(0)
+	c.run("worker", "reload", "w", "--source", c.write("text", "no program"), "--wait").ends(1).complains("not_executable", "worker rollback")
+	if r := c.run("worker", "rollback", "w").ends(0); strings.Contains(r.out, "not_executable") {
+		t.Errorf("the rollback printed the error that it undoes: %s", r.out)
+	}
+}
+
+func TestFailingRemark_Stall(t *testing.T) {
+	f := api.WorkerFailing{Count: 2, NodeID: "a", At: time.Now(), Error: api.WorkerError{Type: "stalled", Message: "stalled: no heartbeat for 1s"}}
+	if got := failingRemark(f, f.At); !strings.HasPrefix(got, "failing: the run stalled 2 times in a row") {
+		t.Errorf("got %q", got)
 	}
 }

@@ -33,7 +33,7 @@ func (f Facts) examineWorkers() (all []Finding) {
 		case w.State == fsm.WorkerFailed:
 			summary = "it failed and is not restarted"
 		case w.Wanted() && w.State != fsm.WorkerLoading && w.Next != nil:
-			summary = "it runs its previous code, because the new code failed to load"
+			summary = "it keeps its old code, because the new code failed to load"
 		case w.State == fsm.WorkerLoadFailed:
 			summary = "it failed to load"
 		}
