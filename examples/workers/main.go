@@ -2,10 +2,13 @@
 //
 //	export TOKEN=$(openssl rand -hex 16)
 //	go run ./examples/workers &
+//
+// Once it has started:
+//
 //	call() { echo "Authorization: Bearer $TOKEN" | curl -H @- "$@"; }
 //	id=$(call --data-binary @examples/worker/ticker.sh '127.0.0.1:8080/workers?name=ticker')
 //	call 127.0.0.1:8080/workers/$id            # its state and output
-//	call -T new.sh 127.0.0.1:8080/workers/$id  # replace its code
+//	call -T new.sh 127.0.0.1:8080/workers/$id  # replace its code with your own script
 //	call -X DELETE 127.0.0.1:8080/workers/$id
 //
 // Whoever has the token can run commands as the service's user. Add TLS before you set ADDR to
