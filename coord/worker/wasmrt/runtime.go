@@ -58,6 +58,9 @@ func Default() worker.Runtime {
 	return &builtin.Runtime{Kind: worker.RuntimeWasm, Open: func(builtin.Host) (worker.Runtime, error) { return New(Config{}) }}
 }
 
+// newEngine serializes the creation of engines, during which wazero writes a global variable.
+var newEngine sync.Mutex
+
 // New returns a Runtime.
 func New(cfg Config) (*Runtime, error) {
 	if cfg.MemoryLimit < 0 || cfg.MemoryLimit > maxMemory || cfg.MaxModule < 0 {
@@ -67,7 +70,9 @@ func New(cfg Config) (*Runtime, error) {
 	ctx := withHostCallCheck(context.Background())
 	// The memory type enforces MemoryLimit, so that it can record a refusal. DWARF line
 	// numbers would be wrong, because checkpoints move the code.
+	newEngine.Lock()
 	engine := wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfig().WithCloseOnContextDone(true).WithDebugInfoEnabled(false))
+	newEngine.Unlock()
 	_, err := wasi_snapshot_preview1.Instantiate(ctx, engine)
 	if err == nil {
 		err = instantiateHost(ctx, engine)

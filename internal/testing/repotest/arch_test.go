@@ -279,7 +279,7 @@ var hiddenDependencies = map[string][]string{
 	},
 	"global registry": {
 		"attention.sources", "coord.monitors", "route.liveBlocks",
-		"guard.closers", "guard.initLocks", "guard.orphansAtStart", "stall.swept", // resources of the process
+		"guard.closers", "guard.initLocks", "guard.orphansAtStart", "stall.swept", "wasmrt.newEngine", // resources of the process
 		"api.fieldsByType", "schedule.zones", "usercode.dumps", // caches
 	},
 }
