@@ -44,6 +44,9 @@ func spread(_, caller int) int     { return caller % 3 }
 // What becomes of a killed node.
 const staysDown, restarts = false, true
 
+// What becomes of the guard of a killed node.
+const guardSurvives, guardDies = false, true
+
 var allCells = []cell{
 	{"start", "", "time from starting three new nodes to the first lease", false, inProcess(benchStart)},
 	{"pairs", "leader", "acquire and release, 1 caller on the leader", false, inProcess(benchPairs(1, onLeader))},
@@ -64,9 +67,10 @@ var allCells = []cell{
 	{"worker-load", "restart", "like worker-load/killed, but the node restarts immediately", false, benchWorkerLoad(restarts)},
 	{"failover", "default", "time from kill -9 of the Raft leader until an acquire succeeds", false, benchFailover()},
 	{"failover", "200ms", "like failover/default, with --raft-timeout 200ms", false, benchFailover("--raft-timeout", "200ms")},
-	{"crash", "guard", "time from kill -9 of a holder until the waiter on another node runs", false, benchCrash(onFollower, staysDown)},
-	{"crash", "leader", "like crash/guard, but the killed node is the Raft leader", false, benchCrash(onLeader, staysDown)},
-	{"crash", "restart", "time from restart until the work runs, after kill -9 of node and guard", false, benchCrash(onFollower, restarts)},
+	{"crash", "guard", "time from kill -9 of a holder until the waiter on another node runs", false, benchCrash(onFollower, guardSurvives, staysDown)},
+	{"crash", "leader", "like crash/guard, but the killed node is the Raft leader", false, benchCrash(onLeader, guardSurvives, staysDown)},
+	{"crash", "container", "like crash/guard, but the guard dies too, as in a lost container or host", false, benchCrash(onFollower, guardDies, staysDown)},
+	{"crash", "restart", "time from restart until the work runs, after kill -9 of node and guard", false, benchCrash(onFollower, guardDies, restarts)},
 	{"idle", "", "CPU of three idle nodes over --window, and memory of one", true, benchIdle},
 	{"hold", "", "additional CPU for holding 10,000 leases, over --window", true, inProcess(benchHold)},
 }

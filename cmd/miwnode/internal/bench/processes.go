@@ -258,9 +258,8 @@ func listenForRuns(path string) (*runListener, error) {
 }
 
 // benchCrash kills the node that holds the singleton, which is placed by at, and measures the time
-// until the work runs again. With restart, the guard is killed too, and the time is measured from
-// the node's restart.
-func benchCrash(at placement, restart bool) measurement {
+// until the work runs again. With restart, the time is measured from the node's restart.
+func benchCrash(at placement, killGuard, restart bool) measurement {
 	return func(ctx context.Context, b *bench) (row load.Row, err error) {
 		dir, err := os.MkdirTemp(b.dir, "o-")
 		if err != nil {
@@ -295,10 +294,12 @@ func benchCrash(at placement, restart bool) measurement {
 		guards := localcluster.Children(c.procs[holder].PID())
 		begin := time.Now()
 		c.procs[holder].Kill()
-		if restart {
+		if killGuard {
 			for _, pid := range guards {
 				sysproc.Kill(pid)
 			}
+		}
+		if restart {
 			if err := c.start(c.procs[holder]); err != nil {
 				return row, err
 			}
