@@ -128,5 +128,5 @@
 //
 // This package holds the API, starts and stops the node, and reports its readiness, status and
 // metrics. Each feature is a package under node/internal, and wiring.go connects them.
-// docs/architecture.md has a map.
+// ARCHITECTURE.md, at the root of the repository, has a map.
 package node

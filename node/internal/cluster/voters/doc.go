@@ -2,5 +2,5 @@
 // [Cluster]; [Cluster.Wanted] chooses the voters, and [Cluster.Plan] returns one step toward them.
 // [Cluster.JoinWait] and [Cluster.ExitWait] hold back members that start or stop meanwhile.
 //
-// docs/membership.md states the properties of these rules, and TestSearch checks them.
+// ../reconcile/DESIGN.md states the properties of these rules, and TestSearch checks them.
 package voters

@@ -15,8 +15,8 @@ import (
 var searchSize = flag.Int("members", 0, "the number of members in TestSearch, at most 7 (default: by scenario)")
 
 // TestSearch visits every state that the model can reach under the real rules, and checks the
-// properties in docs/membership.md. It reports the shortest path to each kind of fault. Every
-// scenario runs with and without replicas that have a pending Once.
+// properties in ../reconcile/DESIGN.md. It reports the shortest path to each kind of fault.
+// Every scenario runs with and without replicas that have a pending Once.
 func TestSearch(t *testing.T) {
 	for _, tt := range []struct {
 		name string
