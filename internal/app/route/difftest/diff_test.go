@@ -43,7 +43,7 @@ type scenario struct {
 	handler    http.HandlerFunc     // the default is inspect
 	only       string               // the protocol, if it needs one
 	want       string               // a part of the plain transcript, which shows that the scenario works
-	forwarded  string               // a part of the forwarded transcript, if docs/recipes.md lists a difference
+	forwarded  string               // a part of the forwarded transcript, if ../DESIGN.md lists a difference
 }
 
 // transcript is what the handler and the client have seen.
