@@ -19,6 +19,8 @@
 //   - Runs never overlap. Times that fall due during a run, or while there is no holder, follow
 //     [Definition.Missed].
 //   - Times that fall due while the schedule is paused, or before a recovery, are skipped.
+//     A schedule remembers 10,000 pauses that it has not yet caught up with. Beyond that, it also
+//     skips the due times between the oldest ones.
 //
 // # Moves and deploys
 //
@@ -40,7 +42,13 @@
 // # Clocks
 //
 // The cluster's time, as the holder's node knows it, decides when a time is due, so a minority of
-// wrong clocks has no effect. If that time steps back, nothing runs until it passes the cursor. If
-// it steps forward, the times in between count as missed. The cluster refuses a claim that is more
-// than a minute ahead of the entry's stamp; if that persists, the schedule moves.
+// wrong clocks has no effect. If some nodes do not respond and no majority of the clocks agrees,
+// the last agreed time continues. If the clocks are evenly split, those nearer to that time count,
+// or the earlier ones if no running node knows it.
+//
+// If the cluster's time steps back, nothing runs until it passes the cursor. If it steps forward,
+// the times in between count as missed. After a correction, the schedule then waits for the times
+// that it has already used up; "miwnode forget NAME" restarts it from the present. The cluster
+// refuses a claim that is more than a minute ahead of the entry's stamp; if that persists, the
+// schedule moves.
 package schedule
