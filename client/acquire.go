@@ -100,6 +100,11 @@ func (a *acquisition) remaining() time.Duration {
 //
 // All leases of Acquire share one session. If that is lost, its leases are lost and Acquire
 // opens another.
+//
+// A long wait is a series of overlapping requests: each waits for up to 20s, and the next is sent
+// after 15s. A waiter can therefore take four of a node's connections. It loses its place in the
+// queue if its node or a proxy restarts, if a proxy cuts requests within 15s, or if the next
+// request reaches a node that hangs or refuses it.
 func (c *Client) Acquire(ctx context.Context, key string, options ...AcquireOption) (*Lease, error) {
 	a, err := newAcquisition(key, options)
 	if err != nil {

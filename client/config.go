@@ -33,12 +33,15 @@ type Config struct {
 	Name string
 	// TTL is how long the cluster keeps a session, and its leases, without a keep-alive. It
 	// must be from 2s to 60s, and is refused if the node's margin leaves no time to renew a
-	// lease. Twice the margin is always enough. The default is 10s.
+	// lease: the TTL less the margin must exceed the keep-alive interval (a fifth of the TTL,
+	// at most 2s) plus the time to stop (an eighth, at most 1s). Twice the margin is always
+	// enough. The default is 10s.
 	TTL time.Duration
 	// DrainTimeout is the time from Lease.Draining to the cancellation of the lease's context,
 	// when the lease is requested back or Join stops. By default there is none.
 	DrainTimeout time.Duration
 	// Timeout limits each request to a node, apart from the wait for a key. The default is 5s.
+	// A value above 24s has the effect of 24s.
 	Timeout time.Duration
 
 	// Retry is called when a request fails for a reason that may pass, such as an unreachable

@@ -5,7 +5,8 @@
         while not lease.should_stop:
             send_next_message(fencing_token=lease.token)
 
-All durations are in seconds.
+All durations are in seconds. Every exception derives from Error. Diagnostics
+go to the logger "miwnode".
 """
 
 from ._client import Client

@@ -47,10 +47,31 @@ class Client:
 
     token is the API token, and token_file (MIW_API_TOKEN_FILE) a file with it.
     tls_ca (MIW_TLS_CA) is a PEM file that replaces the system's roots. timeout
-    (MIW_TIMEOUT, or 5) limits each request.
+    (MIW_TIMEOUT, or 5) limits each request. The token file is read again when
+    a node refuses the token. The client needs HTTP/1.1, and raises ConfigError
+    instead of following a redirect.
 
-    ttl is how long the cluster keeps a lease without a keep-alive. name
-    identifies this holder in listings.
+    ttl, from 2 to 60, is how long the cluster keeps a lease without a
+    keep-alive. name identifies this holder in listings.
+
+    Each lease and each member has its own session and keep-alive thread, so
+    use a group for many keys. Code that keeps the interpreter lock for most of
+    ttl delays the keep-alives and loses the lease.
+
+    A long poll reports grants, moves and revocations at once. Each takes a
+    thread and a connection, so a client has them for at most 64 members and 16
+    leases. Without one, as with an older or overloaded node or a proxy that
+    blocks it, the next keep-alive brings the change: within 0.5 seconds for a
+    member, and 2 for a lease.
+
+    A session belongs to the process that opened it. In a forked child, the
+    client opens sessions and connections of its own, and logs one warning if
+    it drops inherited work. Under gevent, threads survive a fork: a waiting
+    acquire or join raises ClosedError in the child, and running work continues
+    until it next checks its lease, and then runs its cleanup. A step in
+    progress can thus finish in both processes with the same token, which
+    fencing does not catch. While work runs, start processes with subprocess or
+    the spawn method of multiprocessing.
     """
 
     def __init__(
@@ -112,6 +133,13 @@ class Client:
         with the stack of the calling thread. The lease stays held until then.
 
         With limit, the key admits that many holders, each in its own slot.
+
+        Threads take a key in turn, and a lease is not reentrant. A call that
+        fails or is interrupted leaves no grant behind.
+
+        Use miwnode.aio instead of asyncio.to_thread(client.acquire, key),
+        which keeps waiting when it is cancelled. A lease that arrives later is
+        released with a warning, unless another function wraps acquire.
         """
         return self._acquire(
             key, timeout, min_hold, stall_timeout, limit, thread_stack(),
@@ -236,6 +264,9 @@ class Client:
         workloads and capacity limit what the member is granted. After a lost
         session the member waits for its work to return and joins again,
         unless rejoin is false: then Member.wait raises SessionLostError.
+
+        Limit a member to about 1,000 workloads with capacity, and to fewer if
+        the work computes. A member of miwnode.aio can run 10,000.
         """
         check_blocking(work)
         member = self._member(

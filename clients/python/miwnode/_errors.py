@@ -8,11 +8,17 @@ class Error(Exception):
 
 
 class ConfigError(Error, ValueError):
-    """An argument, variable or file is invalid, or does not suit the node."""
+    """An argument, variable or file is invalid, or does not suit the node.
+
+    That includes the case that no node's certificate or socket can be used.
+    """
 
 
 class UnavailableError(Error):
-    """No node answered in time, or the cluster has no quorum."""
+    """No node answered in time, or the cluster has no quorum.
+
+    It is also raised if a new session cannot start its thread.
+    """
 
 
 class LeaseHeldError(Error):
@@ -32,7 +38,7 @@ class SessionLostError(Error):
 
 
 class ClosedError(Error):
-    """The client was closed."""
+    """The client was closed, or a forked child has inherited the call."""
 
 
 class APIError(Error):

@@ -22,6 +22,10 @@ class Lease:
 
     The properties read the clock, so they are right at once after a pause or
     a suspend. A lease that has become invalid never becomes valid again.
+
+    In a forked child, an inherited lease is invalid and says should_stop. Its
+    checkpoint calls raise LeaseLostError, and the end of its block does
+    nothing. Pass token to the child, and check the lease in the parent.
     """
 
     _checkpoints: Checkpoints  # set by the session

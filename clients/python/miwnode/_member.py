@@ -31,7 +31,11 @@ from ._transport import Request, Transport
 
 
 class Member:
-    """A member of a group, from Client.join. Leaving a with block leaves."""
+    """A member of a group, from Client.join. Leaving a with block leaves.
+
+    In a forked child, an inherited member starts no work, wait returns True at
+    once, and leave does nothing.
+    """
 
     def __init__(
         self, transport: Transport, new_session: Callable[[], Session],

@@ -38,7 +38,8 @@ class Client:
         """Hold a lease during an async with block.
 
         When the lease says should_stop, the block is cancelled, and its end
-        raises LeaseLostError. Any other cancellation takes precedence.
+        raises LeaseLostError or StalledError, or ClosedError after close. Any
+        other cancellation takes precedence.
         """
         return LeaseBlock(lambda: self.acquire(
             key, timeout=timeout, min_hold=min_hold,
