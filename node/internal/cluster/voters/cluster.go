@@ -38,8 +38,8 @@ type Member struct {
 
 	Reachable      bool // it responds to raft and can write
 	CaughtUp       bool
-	KnowsNoVote    bool // it has been caught up since it last had a vote
-	ReadyFor       time.Duration
+	KnowsNoVote    bool          // it has been caught up since it last had a vote
+	ReadyFor       time.Duration // reachable without a pending Once; each Settle request restarts it
 	UnreachableFor time.Duration
 	LaggingFor     time.Duration // how long it has not been healthy
 	AbsentFor      time.Duration // absent from both raft and gossip; kept across leader changes

@@ -252,6 +252,8 @@ func TestJoinWait(t *testing.T) {
 		"A B C x":                              waitChange,
 		"A B C x:behind":                       waitPromotion,
 		"A B C:silent X":                       WaitVoters,
+		"A B C:slow X":                         WaitVoters, // c may just have been killed
+		"A B C:slow X:waited":                  "",
 		"A b:down X":                           WaitVoters,
 		"A B C:down x:down":                    waitPromotion,
 		"A b:gone X":                           "",

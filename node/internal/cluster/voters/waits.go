@@ -46,6 +46,12 @@ func (s Cluster) awaitsThird() bool {
 	return s.voters() < min(3, s.Floor) && returning > 0 && returning+s.Members.count(isReachable) >= 3
 }
 
+// awaitsLagging reports whether the starting member m cannot tell yet if a lagging voter still runs.
+// Such a voter acknowledges no new entry, and remains reachable for a raft timeout after it was killed.
+func (s Cluster) awaitsLagging(m Member) bool {
+	return s.Shrink && m.Reachable && m.ReadyFor < s.FailAfter/2 && s.Any(func(o Member) bool { return o.Voter && o.Reachable && !o.CaughtUp })
+}
+
 // awaitsMissing reports whether id waits because of thirdUnknown. An only voter depends on no other.
 func (s Cluster) awaitsMissing(id string) bool {
 	return s.thirdUnknown() && (id != s.Leader || s.voters() > 1)
@@ -96,7 +102,7 @@ func (s Cluster) JoinWait(id string) string {
 			ids = append(ids, o.ID)
 		}
 		return "a third replica: start one, or run miwnode members remove for those of " + strings.Join(ids, ", ") + " that will not return"
-	case s.Any(s.undecided), s.awaitsThird():
+	case s.Any(s.undecided), s.awaitsThird(), s.awaitsLagging(m):
 		return WaitVoters
 	case !m.Voter && !m.Leaving && (!m.Reachable || s.eventual().has(id)):
 		return waitPromotion
