@@ -55,7 +55,7 @@
 // limit of 0.25 CPU. miwnode's nodes and guards run within that limit. etcd's servers have none.
 // A round ends at the first loss. The quota received is that of the replica that got least: well
 // below 100%, the machine was too busy for a valid result. The case needs permission to create
-// cgroups, as described in docs/testing.md. Without it, a run of several cases skips this one.
+// cgroups, as described in jepsen/README.md. Without it, a run of several cases skips this one.
 // In busy-freeze, only the leases of the two surviving replicas count.
 //
 // In the clients cases, each client has its own connections, one session with a TTL of 10s, and

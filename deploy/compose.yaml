@@ -1,4 +1,5 @@
-# One service that scales. See docs/deploy.md.
+# Ephemeral replicas: one service that scales, and loses its state when all containers stop.
+# See docs/ephemeral.md. To keep the state, use compose.persistent.yaml.
 services:
   node:
     image: ${MIW_IMAGE:-miwnode}

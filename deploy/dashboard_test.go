@@ -25,7 +25,7 @@ func TestComposeDashboard(t *testing.T) {
 			p.compose("up", "-d")
 			p.await("the replicas to be ready", func() error { return p.ready(p.containers()) })
 
-			script := replace(t, documented(t, "dashboard.md", "Compose")[0], "-q node", "-q "+services[0])
+			script := replace(t, documented(t, "dashboard.md", "Compose")[0], "-q node1", "-q "+services[0])
 			script = replace(t, script, "docker compose", strings.Join(p.command, " "))
 			script = replace(t, script, "docker run", "docker run --name "+p.name)
 			t.Cleanup(func() { _, _ = try(nil, "docker", "rm", "--force", p.name) })

@@ -21,7 +21,7 @@ type loss struct {
 	staysListed              bool // the leader's address remains in DNS until the test removes it
 }
 
-// losses has the settings of "One and two replicas" in docs/deploy.md, besides the shipped ones.
+// losses has the settings for one and two replicas in docs/ephemeral.md, besides the shipped ones.
 var losses = map[string]loss{
 	"two-of-three": {replicas: 3, expect: 3, killed: 2},
 	"still-listed": {replicas: 3, expect: 3, killed: 2, staysListed: true},

@@ -36,7 +36,7 @@ func testServerSideApply(n *namespace) {
 	n.step("first start", 3, replace(n.t, n.documented("Install"), "kubectl apply", "kubectl apply --server-side"))
 	n.useManifest(read(n.t, n.manifest()))
 	n.sh("if " + apply + " 2>stderr; then exit 1; fi; cat stderr; grep rollingUpdate stderr")
-	n.handover("patch and apply", 3, n.documented("Helm, Flux and Argo CD")+apply)
+	n.handover("patch and apply", 3, codeBlock(n.t, "../CHANGELOG.md", "sh")+apply)
 }
 
 // testAssignedUser runs the pods with IDs like those that OpenShift assigns.

@@ -18,7 +18,7 @@ func testHardening(t *testing.T, image string) {
 	h.sh(t, documented(t, "deploy.md", "systemd")[0])
 	const noExec = "cannot run exec workers"
 	for _, tt := range []struct{ name, options, warning string }{
-		{name: "documented", options: codeBlock(t, "../docs/platforms.md", "ini")},
+		{name: "documented", options: codeBlock(t, "../docs/security.md", "ini")},
 		{name: "fatal system call filter", options: "SystemCallFilter=@system-service\nSystemCallFilter=~@privileged @resources\nSystemCallErrorNumber="},
 		{name: "no netlink", options: "RestrictAddressFamilies=AF_UNIX AF_INET"},
 		{name: "no temporary directory", options: "PrivateTmp=no\nInaccessiblePaths=/tmp /var/tmp /dev/shm /sys"},

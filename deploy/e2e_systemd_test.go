@@ -190,7 +190,7 @@ func (c *systemdCluster) crash(t *testing.T, signal string) {
 
 func (c *systemdCluster) recoverSurvivor(t *testing.T) {
 	c.mayWarn = true
-	steps := documented(t, "deploy.md", "Backup and recovery under systemd")
+	steps := documented(t, "recovery.md", "Under systemd")
 	c.owner.sh(t, steps[0]+"miwnode inspect miw.backup")
 	c.others().sh(t, "systemctl stop miwnode; rm -r /var/lib/miwnode")
 	c.owner.awaitUnit(t, "ActiveState=active", "StatusText=not ready: no leader")

@@ -11,7 +11,7 @@ import (
 )
 
 // TestComposeEmbedded builds the README's program as a module of its own, runs it with
-// compose.yaml, and replaces every container as docs/deploy.md describes.
+// compose.yaml, and replaces every container as compose-rollout.sh does.
 func TestComposeEmbedded(t *testing.T) {
 	t.Parallel()
 	p := newProject(t)

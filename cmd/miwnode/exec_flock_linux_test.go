@@ -41,7 +41,7 @@ func TestProcess_ExecMatchesFlock(t *testing.T) {
 	for _, test := range []struct {
 		name, script string
 		has          string // part of the output under flock, to show that the script works
-		differs      string // the output under exec, for the differences in docs/commands.md
+		differs      string // the output under exec, for the documented differences
 	}{
 		{name: "arguments", script: `$X printf '[%s]' $'caf\xe9' '' ' a  b ' $'\n' --ttl '<&>' $'\xe2\x80\xa8'`, has: "[caf\xe9][]"},
 		{name: "argv0", script: `ln -s /bin/sh $'s\xe9\t'; PATH=$PATH:. $X $'s\xe9\t' -c 'cat /proc/$$/cmdline'`, has: "s\xe9\t\x00-c"},

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -28,11 +29,13 @@ func readRunbook(t *testing.T) map[string]string {
 	sections := map[string]string{}
 	for _, section := range strings.Split(string(b), "\n## ") {
 		title, _, _ := strings.Cut(section, "\n")
-		for _, block := range strings.Split(section, "```sh\n")[1:] {
-			commands, _, _ := strings.Cut(block, "```")
-			sections[title] += commands
+		// An sh block has only commands. A console block has prompts, and output.
+		for _, m := range regexp.MustCompile("(?ms)^```sh\n(.*?)^```$|^\\$ (.*?\n)").FindAllStringSubmatch(section, -1) {
+			sections[title] += m[1] + m[2]
 		}
 	}
+	delete(sections, "Under systemd") // make systemd runs it
+	delete(sections, "Under Compose") // TestComposeRecovery in deploy/ runs it
 	return sections
 }
 

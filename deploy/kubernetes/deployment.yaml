@@ -2,7 +2,7 @@
 #
 #   miwnode keygen > secret && kubectl create secret generic miwnode --from-file=secret
 #
-# Set the image to one that you have pushed. See docs/kubernetes.md.
+# Set the image to one that you have pushed. See docs/ephemeral.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -112,7 +112,7 @@ spec:
             - {name: cluster, containerPort: 7400, protocol: TCP}
             - {name: gossip, containerPort: 7400, protocol: UDP}
             - {name: health, containerPort: 7481, protocol: TCP}
-          # Use /servingz if the pods have traffic that needs no lease; see docs/adoption.md.
+          # Use /servingz if the pods have traffic that needs no lease; see docs/deploy.md.
           readinessProbe:
             httpGet: {path: /readyz, port: health}
             periodSeconds: 2

@@ -44,7 +44,7 @@ spec:
   # Run rollout.sh after each change. Helm, Flux and Argo CD need it as a hook: without it they report
   # success and replace no pod. With Parallel, a RollingUpdate would stop a pod while another is down,
   # and before Kubernetes 1.34 ignore minReadySeconds. The null clears the default that 0.3.0's manifest
-  # got, but not under server-side apply: see docs/kubernetes.md.
+  # got, but not under server-side apply: see CHANGELOG.md.
   updateStrategy: {type: OnDelete, rollingUpdate: null}
   selector:
     matchLabels:
@@ -106,7 +106,7 @@ spec:
             - {name: cluster, containerPort: 7400, protocol: TCP}
             - {name: gossip, containerPort: 7400, protocol: UDP}
             - {name: health, containerPort: 7481, protocol: TCP}
-          # Use /servingz if the pods have traffic that needs no lease; see docs/adoption.md.
+          # Use /servingz if the pods have traffic that needs no lease; see docs/deploy.md.
           readinessProbe:
             httpGet: {path: /readyz, port: health}
             periodSeconds: 2

@@ -2,20 +2,17 @@ package main
 
 import (
 	"context"
-	"errors"
 	"log"
 	"log/slog"
 	"net/http"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/miwnode/miwnode"
 )
 
 // The functions in this file hold the snippets of docs/. They are compiled but not run, and
 // TestDocs_GoSnippetsAreCompiled compares the pages with them.
-var _ = []any{overview, configure, mount, acquire, groupOptions, outbox, saveShard, worker, lockOrder, replaceElection, register}
+var _ = []any{overview, configure, mount, groupOptions, outbox, worker, lockOrder}
 
 func overview(ctx context.Context, keys []string, consume func(context.Context, string, *miwnode.Lease) error, report func(context.Context, miwnode.ScheduleRun) error) error {
 	app, err := miwnode.New(miwnode.FromEnv())
@@ -53,15 +50,6 @@ func mount(app *miwnode.App, mux *http.ServeMux) error {
 	return nil
 }
 
-func acquire(ctx context.Context, app *miwnode.App, export func(context.Context, int) error) error {
-	lease, err := app.Acquire(ctx, "export", miwnode.Limit(2)) // waits for one of two slots
-	if err != nil {
-		return err
-	}
-	defer lease.Release(ctx)
-	return export(lease.Context(), lease.Slot())
-}
-
 func outbox(app *miwnode.App, pending func() []string, send func(context.Context, string) error) {
 	app.Singleton("outbox", func(ctx context.Context, l *miwnode.Lease) error {
 		for l.Sleep(ctx, 5*time.Minute) { // sleeping is not a stall
@@ -74,16 +62,6 @@ func outbox(app *miwnode.App, pending func() []string, send func(context.Context
 		}
 		return nil
 	}, func(c *miwnode.SingletonConfig) { c.StallTimeout = time.Minute })
-}
-
-func saveShard(ctx context.Context, l *miwnode.Lease, shard interface {
-	http.Handler
-	Encode() []byte
-},
-) error {
-	err := miwnode.Serve(ctx, l, shard)
-	// After a drain timeout, ctx is done but the lease is still held.
-	return errors.Join(err, l.Checkpoint(context.WithoutCancel(ctx), shard.Encode()))
 }
 
 func groupOptions(app *miwnode.App, consume func(context.Context, string, *miwnode.Lease) error) {
@@ -105,17 +83,4 @@ func lockOrder(ctx context.Context, app *miwnode.App, id string, charge func(con
 	}
 	defer lease.Release(ctx)
 	return charge(lease.Context(), id, lease.Token())
-}
-
-func replaceElection(app *miwnode.App, reconcile func(context.Context, uint64)) {
-	app.Singleton("reconciler", func(ctx context.Context, l *miwnode.Lease) error {
-		for l.Sleep(ctx, time.Minute) {
-			reconcile(ctx, l.Token())
-		}
-		return nil
-	})
-}
-
-func register(app *miwnode.App, registry *prometheus.Registry) {
-	registry.MustRegister(app.Collector())
 }

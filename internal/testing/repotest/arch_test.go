@@ -116,7 +116,7 @@ func TestInternalLevels(t *testing.T) {
 		allowed, known := internalLevels[level]
 		if !known {
 			if level != "app" && level != "testing" {
-				t.Errorf("%s is in no level; see docs/architecture.md", p.ImportPath)
+				t.Errorf("%s is in no level; see ARCHITECTURE.md", p.ImportPath)
 			}
 			continue
 		}
@@ -136,7 +136,7 @@ type nodeComponent struct {
 	files string
 }
 
-// nodeComponents is in dependency order; see docs/architecture.md.
+// nodeComponents is in dependency order; see ARCHITECTURE.md.
 var nodeComponents = []nodeComponent{
 	{"core", "Core", ""},
 	{"cluster/discovery", "Members", "members"},

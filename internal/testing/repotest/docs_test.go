@@ -42,6 +42,44 @@ func TestDocs_LinksResolve(t *testing.T) {
 	}
 }
 
+// TestDocs_ReleasedLinksResolve checks the links in the alerts, messages and deployment files of
+// the releases, which cannot be changed any more.
+func TestDocs_ReleasedLinksResolve(t *testing.T) {
+	t.Chdir(root)
+	links := strings.Fields(`adoption.md deploy.md#probes groups.md#reshard kubernetes.md proxy.md recovery.md
+		reference.md#limits security.md#roles`)
+	for _, alert := range strings.Fields(`
+		certificateexpiring clockwrong clusterdown declarationrefused diskslow diskspacelow frequentelections
+		gossipsendsfailing nodedown nodenotready nofailuretolerance noquorum overlap recoveredautomatically reloadfailed
+		replicadiverged rivalcluster runstalled runstuck schedulefailed scheduleoverdue shortofcpu singletonsfailing
+		snapshotfailed statebudgetnearlyfull statedisplaced workersfailing workfailing workloadsfailing workloadsunowned
+		workunowned`) {
+		links = append(links, "monitoring.md#miwnode"+alert)
+	}
+	for _, link := range links {
+		page, anchor, _ := strings.Cut(link, "#")
+		if all := anchors(t, "docs/"+page); anchor != "" && !slices.Contains(all, anchor) {
+			t.Errorf("a release links to docs/%s, which no longer exists", link)
+		}
+	}
+}
+
+func TestDocs_StayShort(t *testing.T) {
+	t.Chdir(root)
+	words := 0
+	for _, page := range filesWithSuffix(t, "docs", ".md") {
+		if filepath.Base(page) != "cli.md" {
+			words += len(strings.Fields(readText(t, page)))
+		}
+	}
+	if words > 26000 {
+		t.Errorf("docs/ has %d words without cli.md, want at most 26,000", words)
+	}
+	if size := len(readText(t, "README.md")); size > 7000 {
+		t.Errorf("README.md has %d bytes, want at most 7,000", size)
+	}
+}
+
 // TestDocs_CitedTestsExist checks the test names that Markdown files put in code spans.
 func TestDocs_CitedTestsExist(t *testing.T) {
 	t.Chdir(root)
@@ -78,7 +116,7 @@ func TestDocs_GoSnippetsAreCompiled(t *testing.T) {
 	for _, path := range exampleFiles(t) {
 		sources = append(sources, "\n"+indent.ReplaceAllString(readText(t, path), ""))
 	}
-	needGo := []string{"README.md", "docs/getting-started.md", "docs/groups.md", "docs/schedules.md", "docs/embedding.md", "docs/recipes.md", "docs/clients.md", "docs/security.md"}
+	needGo := []string{"README.md", "docs/quickstart.md", "docs/groups.md", "docs/schedules.md", "docs/embedding.md", "docs/singletons.md", "docs/routing.md", "docs/clients.md", "docs/security.md"}
 	for _, page := range append(filesWithSuffix(t, "docs", ".md"), "README.md") {
 		blocks := regexp.MustCompile("(?ms)^```go(\n.*?\n)```$").FindAllStringSubmatch(readText(t, page), -1)
 		if len(blocks) == 0 && slices.Contains(needGo, filepath.ToSlash(page)) {
@@ -174,9 +212,12 @@ func section(t *testing.T, page, heading string) string {
 	return text
 }
 
-// anchors returns the anchors that GitHub derives from the headings of a page.
+// anchors returns the explicit anchors of a page, and those that GitHub derives from its headings.
 func anchors(t *testing.T, page string) (all []string) {
 	t.Helper()
+	for _, m := range regexp.MustCompile(`<a id="([^"]+)">`).FindAllStringSubmatch(prose(t, page), -1) {
+		all = append(all, m[1])
+	}
 	punctuation := regexp.MustCompile(`[^\pL\pN _-]`)
 	for _, m := range regexp.MustCompile(`(?m)^#+ (.+)$`).FindAllStringSubmatch(prose(t, page), -1) {
 		all = append(all, strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-"))

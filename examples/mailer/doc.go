@@ -1,0 +1,2 @@
+// Command mailer is the program of docs/quickstart.md, and has one singleton.
+package main
