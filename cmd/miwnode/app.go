@@ -42,25 +42,23 @@ func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "miwnode",
 		Short: "Distributed leases with one owner per key",
-		Long: `miwnode grants leases with at most one owner per key, across crashes, partitions,
-pauses and deploys. Nodes discover each other and replicate their state with Raft,
-so no database or other service is needed.
+		Long: `miwnode runs a piece of work on exactly one replica of a service, and moves it to
+another after a crash, a partition or a deploy. It needs no database or other service.
 
-Exit codes:
+First steps:
 
-  0         success
-  1         failure
-  2         invalid usage
-  69        node unreachable, socket permission denied, or no quorum
-  75        lease lost
-  124       wait timed out
-  130, 143  stopped by SIGINT or SIGTERM
+  miwnode demo                                  watch three nodes fail over, with no setup
+  miwnode start --singleton mailer=./mailer     run a node, and a command on one node only
+  miwnode exec --key nightly -- ./report.sh     run a command under a lock
+  miwnode status                                is the cluster healthy, and all work running?
+  miwnode leases                                who runs what?
+  miwnode ui                                    open the dashboard
 
-miwnode exec also returns the exit code of its command.`,
-		Version: versionLine(),
-		Example: `  miwnode demo                                 # watch three nodes fail over, with no setup
-  miwnode start                                # run a node
-  miwnode exec --key nightly -- ./report.sh    # run a command while holding a lease`,
+The commands call the node whose data directory is --data-dir, also if that node is
+embedded in a Go service. The manual begins at
+https://github.com/miwnode/miwnode/blob/main/docs/quickstart.md.`,
+		Version:       versionLine(),
+		Example:       `  miwnode status --data-dir /var/lib/miwnode`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		Args:          cmdutil.NoArgs,
@@ -101,6 +99,13 @@ miwnode exec also returns the exit code of its command.`,
 	group("run", server.Command(a.lookupEnv, a.environ, a.addWork)) // it parses its own durations, along with those of its file
 	root.SetHelpCommand(helpCommand())
 	root.SetHelpCommandGroupID("prepare")
+	help := root.HelpFunc()
+	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		help(cmd, args)
+		if cmd == root {
+			fmt.Fprintf(cmd.OutOrStdout(), "\n%s\n", exitCodesHelp)
+		}
+	})
 	root.SetVersionTemplate("{{.Version}}\n")
 	for _, c := range root.Commands() {
 		if _, calls := clientGroups[c.GroupID]; !calls && c.Name() != "exec" {
@@ -110,6 +115,19 @@ miwnode exec also returns the exit code of its command.`,
 	root.CompletionOptions.DisableDefaultCmd = true
 	return root
 }
+
+// exitCodesHelp ends the help of the root command.
+const exitCodesHelp = `Exit codes:
+
+  0         success
+  1         failure
+  2         invalid usage or configuration
+  69        node unreachable or not ready, socket permission denied, no quorum, or outcome uncertain
+  75        lease lost or moved, or work that did not stop
+  124       wait timed out
+  130, 143  stopped by SIGINT or SIGTERM
+
+miwnode exec also returns the exit code of its command.`
 
 // clientGroups are the IDs of the help groups whose commands call a node.
 var clientGroups = map[string]struct{}{"read": {}, "operate": {}}

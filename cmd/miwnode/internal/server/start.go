@@ -29,71 +29,42 @@ func Command(lookupEnv func(string) (string, bool), environ []string, addWork fu
 	var printConfig, checkConfig bool
 	cmd := &cobra.Command{
 		Use: "start", Short: "Run a node", Args: cmdutil.NoArgs,
-		Long: `Run a node until SIGINT or SIGTERM. The node then shuts down gracefully: it drains
-its work, releases its leases and transfers leadership. A second signal, at least
-one second after the first, makes it exit immediately. A node that has to join its
-cluster anew (see miwnode rejoin) restarts in place and keeps its process ID.
+		Long: `Run a node until SIGINT or SIGTERM, and then hand its work over. Without flags, the
+node is a cluster of one.
 
-SIGHUP reloads the certificates, keys, secret, API tokens, group files and crontabs.
-Added workloads start, removed ones drain, and those with a new command are
-restarted; the others keep running. A changed crontab entry applies from its next
-run. If a file is missing or invalid, the node keeps its previous contents and logs
-why. Other changes in --config are logged and need a restart.
+To give it work, declare the same on every node:
 
-Every setting can also be given as an environment variable, or as a key in the YAML
-file of --config. Flags override the environment, which overrides the file.
-Repeatable flags are lists in the file and comma-separated in the environment
-(--singleton is separated by newlines). It is an error to override a secret, token,
-key or TLS file with an empty value.
+  --singleton KEY=CMD    run a command on exactly one node
+  --crontab FILE         run each cron job on one node
+  --group FILE           spread commands over the nodes
 
-To listen beyond loopback, give every node the same --secret-file (see miwnode
-keygen), or set MIW_SECRET to the secret itself. Anyone who has the secret can act
-as any node.
+To form a cluster, start three nodes with:
 
---singleton runs a command on exactly one of the nodes that declare the same key.
-The command line is split into words as in a POSIX shell, but no shell is run. The
-command gets MIW_KEY, MIW_TOKEN and MIW_ADDR in its environment. It receives SIGTERM
-when it must stop, and it is killed with all its descendants before the lease can
-pass to another node. A command that exits with code 0 runs again after about 2s
-under the same lease. A command that fails releases the lease and is retried with
-increasing backoff. With --stall-timeout, a command that does not touch the file in
-MIW_HEARTBEAT_FILE for that long is stopped, and has failed.
+  --data-dir DIR         a directory of the node's own, which survives restarts
+  --bind :7400           the port at which the other nodes reach it
+  --join HOSTS           the other nodes, or one name that resolves to all
+  --bootstrap-expect 3   how many nodes form the cluster
+  --secret-file FILE     the same secret on every node, from miwnode keygen
 
---group reads a YAML or JSON file of workloads, each of which is such a command. Each
-YAML document in the file is one group. The nodes in the group distribute the
-workloads, so that each runs on one node:
+Most clusters need no other flag. Each flag is also an environment variable, and a
+key in the YAML file of --config. Flags override the environment, which overrides the
+file. Repeatable flags are lists in the file and comma-separated in the environment
+(--singleton is separated by newlines).
 
-    group: shards
-    assigner: sticky       # or balanced, primary
-    rebalance: graceful    # or immediate
-    stall_timeout: 1m      # optional; overrides --stall-timeout
-    workloads:
-      - key: a
-        weight: 2          # optional
-        run: ["sh", "-c", "exec ./shard a"]
+A command gets MIW_KEY, MIW_TOKEN and MIW_ADDR in its environment, and no shell runs
+it unless it is in a crontab. It receives SIGTERM when it must stop, and is killed
+with all its descendants before the lease can pass to another node.
 
-The sticky assigner balances the weights and moves as few workloads as possible. The
-balanced assigner only counts workloads, and moves about half of them at each
-membership change. The primary assigner gives all workloads to the member that
-joined first. With graceful rebalancing, a run that has to move may finish its
-current work, up to --drain-timeout; with immediate, it is asked to stop at once.
+Anyone with the secret or full access to the API can run commands as the node's user,
+unless --workers=false is set. On a machine with other users, set a secret, and a token
+file or --api off.
 
---crontab reads a user crontab. Each due time of an entry runs on one of the nodes
-that have the entry. The command runs with sh -c in HOME, and also gets the due time
-in MIW_DUE. Times are in UTC unless CRON_TZ is set. A comment gives an entry its name
-for miwnode schedules, trigger, pause and resume:
+SIGHUP reloads the credentials, group files and crontabs. A second SIGINT or SIGTERM,
+at least one second after the first, makes the node exit immediately. A node that has
+to join its cluster anew (see miwnode rejoin) restarts in place.
 
-    CRON_TZ=Europe/Berlin
-    # name: report
-    0 6 * * MON-FRI  /opt/bin/report --until "$MIW_DUE"
-
-Every node runs workers (see miwnode worker) unless --workers=false is set. Anyone
-with full access to the API can therefore run commands as the node's user. Tokens
-from --api-read-token-file and --api-client-token-file cannot. On a machine with
-other users, set a token file or --api off on every node. On Linux, either
-setting also closes a loopback cluster port without TLS to other users, unless
---insecure is set; on other systems, use --secret-file. miwnode status warns about
-access that is left open.`,
+The formats of group files and crontabs are in
+https://github.com/miwnode/miwnode/blob/main/docs/commands.md.`,
 		Example: `  miwnode start
   miwnode start --singleton mailer='./mailer --queue main'
   miwnode start --group shards.yaml
