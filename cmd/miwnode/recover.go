@@ -121,7 +121,7 @@ started with --supersede. Nodes of the old generation stop when they contact the
 one, and the new one runs the backup's workers with higher tokens.
 
 To test a backup next to a running cluster, start the node with a new secret and
---workers=false, and without --join, --singleton or --group.`,
+--workers=false, and without --join, --singleton, --group or --crontab.`,
 		Example: `  miwnode restore miw.backup --data-dir n1`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := a.applyEnv(cmd); err != nil {

@@ -46,7 +46,7 @@ func mount(app *miwnode.App, mux *http.ServeMux) error {
 		return err
 	}
 	mux.Handle("/miw/", http.StripPrefix("/miw", admin))
-	mux.Handle("/probes/", http.StripPrefix("/probes", app.ProbeHandler())) // healthz, readyz, metrics
+	mux.Handle("/probes/", http.StripPrefix("/probes", app.ProbeHandler())) // healthz, readyz, servingz, metrics
 	return nil
 }
 

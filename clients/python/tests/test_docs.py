@@ -1,4 +1,4 @@
-"""The group examples of docs/python.md."""
+"""The examples of docs/python.md."""
 
 import re
 
@@ -9,6 +9,10 @@ def process_batch(workload, token):
     os.write(1, b"working\\n")
     time.sleep(0.1)
 """
+SINGLETON = """
+def send_next_message(fencing_token):
+    process_batch("", fencing_token)
+""" + BLOCKING
 ASYNC = """
 async def process_batch(workload, token):
     await asyncio.sleep(0.1)
@@ -30,3 +34,13 @@ class DocsTest(TestCase):
             self.assertEqual(child.wait(PATIENCE), 0)
             for workload in "abc":
                 self.assertEqual(node.lease(f"shards/{workload}"), {})
+
+    def test_singleton_hands_over_on_sigterm(self):
+        [node] = self.start_nodes(1)
+        page = (PACKAGE.parent.parent / "docs/python.md").read_text("utf-8")
+        code = re.search(r"(?s)```python\n(.*?)```", page)[1]
+        child = self.python(node.socket, SINGLETON + code)
+        self.assertEqual(self.read_line(child), "working")
+        child.terminate()
+        self.assertEqual(child.wait(PATIENCE), 0)
+        self.assertEqual(node.lease("mailer"), {})
