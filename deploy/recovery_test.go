@@ -12,10 +12,9 @@ func TestComposeRecovery(t *testing.T) {
 	t.Parallel()
 	p := newProject(t)
 	p.configureFile("compose.persistent.yaml", []string{"node1", "node2", "node3"}, `environment: {GODEBUG: netdns=go}`)
-	awaitReady := func() { p.await("the replicas to be ready", func() error { return p.ready(p.containers()) }) }
 	checkState := func() {
 		t.Helper()
-		awaitReady()
+		p.awaitHealthy()
 		p.await("the checkpoint on three replicas", func() error {
 			var got []string
 			for _, id := range p.containers() {
@@ -29,7 +28,7 @@ func TestComposeRecovery(t *testing.T) {
 		})
 	}
 	p.compose("up", "-d")
-	awaitReady()
+	p.awaitHealthy()
 	run(t, nil, "sh", "-c", "printf 42 | docker exec -i "+p.containers()[0]+" miwnode exec --key progress -- miwnode checkpoint set")
 
 	p.compose("up", "-d", "--force-recreate")
