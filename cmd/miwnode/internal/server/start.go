@@ -46,7 +46,7 @@ To form a cluster, start three nodes with:
   --bootstrap-expect 3   how many nodes form the cluster
   --secret-file FILE     the same secret on every node, from miwnode keygen
 
-Most clusters need no other flag. Each flag is also an environment variable, and a
+Most clusters need no other flag. Each setting is also an environment variable, and a
 key in the YAML file of --config. Flags override the environment, which overrides the
 file. Repeatable flags are lists in the file and comma-separated in the environment
 (--singleton is separated by newlines).
