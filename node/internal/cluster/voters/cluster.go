@@ -122,12 +122,16 @@ func (s Cluster) failed(m Member) bool {
 	return !m.Reachable && (m.Leaving || m.UnreachableFor >= s.FailAfter)
 }
 
-// staying reports whether m is a voter that needs no replacement.
-func (s Cluster) staying(m Member) bool { return m.Voter && (!s.Shrink || !m.Leaving && !s.failed(m)) }
+// staying reports whether m is a voter that needs no replacement. Without Shrink, none is replaced.
+func (s Cluster) staying(m Member) bool {
+	needsReplacement := s.Shrink && (m.Leaving || s.failed(m))
+	return m.Voter && !needsReplacement
+}
 
 // undecided reports whether m is a voter that may turn out to have failed.
 func (s Cluster) undecided(m Member) bool {
-	return s.Shrink && m.Voter && !s.failed(m) && (!m.Reachable || s.Responding(m))
+	inDoubt := !s.failed(m) && (!m.Reachable || s.Responding(m))
+	return s.Shrink && m.Voter && inDoubt
 }
 
 // Responding reports whether m lacks the latest entry, but is expected to acknowledge it soon.

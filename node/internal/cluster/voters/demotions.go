@@ -20,7 +20,10 @@ const (
 const repeatAfter = fsm.EventRingSize / 16
 
 // isMissing reports whether m is a stopped learner that may return as the third voter.
-func isMissing(m Member) bool { return m.claim && !m.Voter && !m.stays() && m.mayReturn() }
+func isMissing(m Member) bool {
+	stoppedLearner := !m.Voter && !m.stays()
+	return m.claim && stoppedLearner && m.mayReturn()
+}
 
 // mayBeReduced reports whether there are fewer than three voters, although the settings ask for three.
 func (s Cluster) mayBeReduced() bool { return s.Shrink && s.voters() < 3 && s.Floor >= 3 }
@@ -50,8 +53,10 @@ func (t *DemotionTracker) Update(s Cluster, view *fsm.View) {
 	}
 	t.reduced = t.reduced && s.mayBeReduced() && s.voters() < len(s.Members)
 	for i, m := range s.Members {
-		// A learner still votes at the cursor if a leader failed before it recorded the demotion.
-		t.owed[m.ID] = !m.Voter && s.mayBeReduced() && (t.owed[m.ID] || t.votes[m.ID])
+		// A learner that is owed a vote keeps its claim for as long as there are too few voters. That
+		// includes one that still votes at the cursor, because a leader failed to record its demotion.
+		hadVote := t.owed[m.ID] || t.votes[m.ID]
+		t.owed[m.ID] = !m.Voter && s.mayBeReduced() && hadVote
 		t.votes[m.ID] = t.votes[m.ID] && m.Voter
 		t.former[m.ID] = !m.stays() && (t.former[m.ID] || !t.reduced)
 		s.Members[i].claim, s.Members[i].keep = t.owed[m.ID] || t.reduced && !t.former[m.ID], t.reduced
@@ -121,10 +126,13 @@ func (t *DemotionTracker) read(e *fsm.Event, ephemeral bool) {
 // Once may withhold votes without demoting any member, and the event ring evicts old demotions.
 func (t *DemotionTracker) Unrecorded(s Cluster) fsm.Op {
 	threeReplicas := s.Expect >= 3 || s.Members.count(Member.stays) >= 3
+	mayBegin := !t.reduced && s.mayBeReduced() && threeReplicas
+	repeatDue := t.reduced && t.age >= repeatAfter
 	for _, m := range s.Members {
 		pending := m.willing() && m.OncePending
-		begins := !t.reduced && s.mayBeReduced() && threeReplicas && pending && !s.eventual().has(m.ID)
-		if begins || t.reduced && t.age >= repeatAfter && (pending || isMissing(m)) {
+		begins := mayBegin && pending && !s.eventual().has(m.ID)
+		repeats := repeatDue && (pending || isMissing(m))
+		if begins || repeats {
 			return Change{ID: m.ID, Kind: fsm.MemberDemoted, Reason: "no vote" + onceSuffix}.Op()
 		}
 	}

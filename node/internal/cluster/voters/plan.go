@@ -33,7 +33,12 @@ func (c Change) Op() fsm.Op {
 // quorate reports whether a majority of the voters is healthy once id has gained
 // or lost its vote.
 func (s Cluster) quorate(id string, voter bool) bool {
-	votes := func(m Member) bool { return m.ID != id && m.Voter || m.ID == id && voter }
+	votes := func(m Member) bool {
+		if m.ID == id {
+			return voter
+		}
+		return m.Voter
+	}
 	return s.Members.count(func(m Member) bool { return votes(m) && m.Healthy() }) > s.Members.count(votes)/2
 }
 
@@ -41,7 +46,8 @@ func (s Cluster) quorate(id string, voter bool) bool {
 // is its candidate.
 func (s Cluster) Supports(c Change) bool {
 	candidate, _ := s.Member(c.Candidate)
-	return s.quorate("", false) && s.quorate(c.ID, c.Kind == fsm.MemberPromoted) && (c.Candidate == "" || candidate.Healthy())
+	candidateFit := c.Candidate == "" || candidate.Healthy()
+	return s.quorate("", false) && s.quorate(c.ID, c.Kind == fsm.MemberPromoted) && candidateFit
 }
 
 // Plan returns the next change, if there is one that leaves a healthy majority. No vote changes
@@ -60,11 +66,13 @@ func (s Cluster) Plan() (c Change, ok bool) {
 	return c, true
 }
 
-// planTransfer picks the newest voter in w, which a rolling deploy stops last.
+// planTransfer picks the newest voter in w that can lead, because a rolling deploy stops it last.
+// A voter with a pending Once may crash, so it is picked only if there is no other.
 func (s Cluster) planTransfer(w Members) (Change, bool) {
 	for _, pending := range []bool{false, true} {
 		for _, m := range slices.Backward(s.Members) {
-			if m.Voter && m.Healthy() && !m.Leaving && m.OncePending == pending && w.has(m.ID) {
+			canLead := m.Voter && m.Healthy() && !m.Leaving
+			if canLead && m.OncePending == pending && w.has(m.ID) {
 				return Change{ID: m.ID, Transfer: true, Candidate: m.ID}, true
 			}
 		}
@@ -86,7 +94,10 @@ func (s Cluster) planVote(w Members) (Change, bool) {
 	}
 	transfer, canTransfer := s.planTransfer(w)
 	spare := s.Members.Where(func(m Member) bool {
-		return m.Voter && !w.has(m.ID) && s.quorate(m.ID, false) && (m.ID != s.Leader || canTransfer)
+		// A demotion must leave a healthy majority, and the leader must first hand over to another voter.
+		unwanted := m.Voter && !w.has(m.ID)
+		mustKeepLeading := m.ID == s.Leader && !canTransfer
+		return unwanted && s.quorate(m.ID, false) && !mustKeepLeading
 	})
 	if len(spare) > 0 {
 		out = slices.MaxFunc(spare, func(a, b Member) int {
@@ -98,7 +109,10 @@ func (s Cluster) planVote(w Members) (Change, bool) {
 	if in.OncePending {
 		demoteFirst = voters%2 == 1 // only then would the promotion enlarge the quorum
 	}
-	demoteFirst = voters > s.Target || demoteFirst && !out.Reachable && voters >= s.lowestFloor()
+	// Unless there are too many voters, a reachable one keeps its vote until its successor has one,
+	// and so does any voter while there are fewer than the lowest floor.
+	mayDemoteFirst := !out.Reachable && voters >= s.lowestFloor()
+	demoteFirst = voters > s.Target || demoteFirst && mayDemoteFirst
 	c := Change{ID: out.ID, Kind: fsm.MemberDemoted}
 	switch {
 	case in.ID != "" && (out.ID == "" || !demoteFirst):
@@ -119,13 +133,16 @@ func (s Cluster) planVote(w Members) (Change, bool) {
 	default:
 		c.Reason = "too many voters"
 	}
-	if c.Kind == fsm.MemberDemoted && voters <= 3 && !out.Remove && s.Any(awaitsOnce) {
+	// The suffix tells the DemotionTracker of every later leader that a Once has reduced the voters.
+	leavesFewerThanThree := c.Kind == fsm.MemberDemoted && voters <= 3
+	if leavesFewerThanThree && !out.Remove && s.Any(awaitsOnce) {
 		c.Reason += onceSuffix
 	}
 	// No vote moves to a stopped learner while a running one is catching up. That one may be the
 	// successor in the middle of a swap, which the move would undo.
 	toStopped := c.Candidate == "" && slices.ContainsFunc(w, func(m Member) bool { return !m.Voter && !m.willing() })
-	return c, c.ID != "" && !(toStopped && s.Any(func(m Member) bool { return m.willing() && s.Responding(m) }))
+	catchingUp := func(m Member) bool { return m.willing() && s.Responding(m) }
+	return c, c.ID != "" && !(toStopped && s.Any(catchingUp))
 }
 
 // planRemoval removes a non-voter that has left or has been absent for ReapAfter.
@@ -142,11 +159,13 @@ func (s Cluster) planRemoval() (Change, bool) {
 	}
 	self, _ := s.Member(s.Leader)
 	for _, m := range s.Members {
+		learningOfDemotion := !m.KnowsNoVote && s.Responding(m)
+		awaitedAsThird := m.keep && isMissing(m) && !s.SingleReplica
 		switch {
 		case m.Voter || m.ID == s.Leader:
-		case m.Remove && m.Drained && (m.KnowsNoVote || !s.Responding(m)):
+		case m.Remove && m.Drained && !learningOfDemotion:
 			return Change{ID: m.ID, Kind: fsm.MemberRemoved, Reason: "left"}, true
-		case m.keep && isMissing(m) && s.Members.count(isMissing) <= 3 && !s.SingleReplica:
+		case awaitedAsThird && s.Members.count(isMissing) <= 3:
 		case m.AbsentFor >= s.ReapAfter && m.UnreachableFor >= s.FailAfter && !self.Leaving:
 			return Change{ID: m.ID, Kind: fsm.MemberRemoved, Reason: reasonReaped}, true
 		}

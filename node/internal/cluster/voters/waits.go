@@ -37,7 +37,8 @@ func (s Cluster) AwaitsLearner() bool { return slices.ContainsFunc(s.eventual(),
 
 // returning reports whether m is a learner that has only just stopped or become unreachable.
 func (s Cluster) returning(m Member) bool {
-	return !m.Voter && !m.Reachable && m.mayReturn() && m.goneFor() < s.LearnerWait
+	unreachableLearner := !m.Voter && !m.Reachable
+	return unreachableLearner && m.mayReturn() && m.goneFor() < s.LearnerWait
 }
 
 // awaitsThird reports whether a learner that has only just stopped may return as the third voter.
@@ -49,7 +50,9 @@ func (s Cluster) awaitsThird() bool {
 // awaitsLagging reports whether the starting member m cannot tell yet if a lagging voter still runs.
 // Such a voter acknowledges no new entry, and remains reachable for a raft timeout after it was killed.
 func (s Cluster) awaitsLagging(m Member) bool {
-	return s.Shrink && m.Reachable && m.ReadyFor < s.FailAfter/2 && s.Any(func(o Member) bool { return o.Voter && o.Reachable && !o.CaughtUp })
+	justBeganWaiting := m.Reachable && m.ReadyFor < s.FailAfter/2
+	laggingVoter := func(o Member) bool { return o.Voter && o.Reachable && !o.CaughtUp }
+	return s.Shrink && justBeganWaiting && s.Any(laggingVoter)
 }
 
 // awaitsMissing reports whether id waits because of thirdUnknown. An only voter depends on no other.
@@ -62,17 +65,33 @@ func (s Cluster) awaitsMissing(id string) bool {
 // until it has failed, and a learner while it may yet respond and catch up.
 func (s Cluster) lacksTolerance(id string) bool {
 	running := s.Members.Where(func(m Member) bool {
-		return !m.Leaving && (m.ID == id || s.staying(m) || (m.Reachable || m.goneFor() < s.FailAfter) && m.LaggingFor < s.LearnerWait)
+		mayCatchUp := (m.Reachable || m.goneFor() < s.FailAfter) && m.LaggingFor < s.LearnerWait
+		presumedRunning := m.ID == id || s.staying(m) || mayCatchUp
+		return presumedRunning && !m.Leaving
 	})
 	established := running.count(func(m Member) bool { return !m.OncePending })
 	half := max(3, s.lowestFloor()) / 2
-	return s.Shrink && established > half && min(len(running), s.Target)-1 > half && running.Where(isReachable).count(isVoter)-1 <= s.voters()/2
+	// Take the smallest number of voters, at least three, that the floor allows. The members without a
+	// pending Once must be a majority of it, and so must the possible voters after one of them fails.
+	achievable := s.Shrink && established > half && min(len(running), s.Target)-1 > half
+	return achievable && running.Where(isReachable).count(isVoter)-1 <= s.voters()/2
 }
 
 // dependsOnOnce reports whether members without a pending Once may be running, and lack a quorum.
 func (s Cluster) dependsOnOnce() bool {
 	old := s.Members.Where(func(m Member) bool { return !m.OncePending && !m.Leaving && !s.failed(m) })
 	return len(old) > 0 && old.Where(isReachable).count(isVoter) <= s.voters()/2
+}
+
+// delaysOnce reports whether m has to wait before it runs its pending Once. That work may crash m, so
+// the votes must be in their final places first. A member that is unreachable but has not failed may
+// yet give the members without a pending Once their quorum.
+func (s Cluster) delaysOnce(m Member) bool {
+	if m.Voter && !m.Reachable {
+		return true
+	}
+	silent := s.Any(func(o Member) bool { return !o.Reachable && !s.failed(o) })
+	return silent && s.dependsOnOnce() || s.differs(s.eventual())
 }
 
 // MustWait reports whether the starting member id has to wait for JoinWait without a timeout.
@@ -88,12 +107,12 @@ func (s Cluster) MustWait(id string) bool {
 func (s Cluster) JoinWait(id string) string {
 	m, known := s.Member(id)
 	_, pending := s.Plan()
+	promotable := !m.Voter && !m.Leaving
 	switch {
 	case pending || !known:
 		return waitChange
 	case m.OncePending:
-		silent := s.Any(func(o Member) bool { return !o.Reachable && !s.failed(o) })
-		if m.Voter && !m.Reachable || silent && s.dependsOnOnce() || s.differs(s.eventual()) {
+		if s.delaysOnce(m) {
 			return WaitVoters
 		}
 	case s.awaitsMissing(id):
@@ -104,12 +123,27 @@ func (s Cluster) JoinWait(id string) string {
 		return "a third replica: start one, or run miwnode members remove for those of " + strings.Join(ids, ", ") + " that will not return"
 	case s.Any(s.undecided), s.awaitsThird(), s.awaitsLagging(m):
 		return WaitVoters
-	case !m.Voter && !m.Leaving && (!m.Reachable || s.eventual().has(id)):
-		return waitPromotion
+	case promotable && (!m.Reachable || s.eventual().has(id)):
+		return waitPromotion // until a learner responds, the leader cannot tell whether it should vote
 	case s.lacksTolerance(id), s.voters() < 3 && len(s.eventual()) >= 3:
 		return waitTolerance
 	}
 	return ""
+}
+
+// awaitsShutdown reports whether the leaving member m waits to see if the whole cluster stops. A
+// shutdown needs a running preferred member; see fill. So m waits for a limited time while the members
+// that stay are a majority of the eventual voters, unless one of them is at least as preferred as m.
+func (s Cluster) awaitsShutdown(m Member, eventual Members) bool {
+	mayWait := m.preference > 0 && !m.Remove && m.LeavingFor < 5*s.FailAfter/2
+	substitute := func(o Member) bool { return o.stays() && o.preference >= m.preference }
+	return mayWait && s.Members.count(Member.stays) > len(eventual)/2 && !s.Any(substitute)
+}
+
+// stopping reports whether m is shutting down and still responds. One that has declined a vote and
+// has not asked to leave soon afterwards does not count; see Departure.Declined.
+func (s Cluster) stopping(m Member) bool {
+	return m.Reachable && m.Leaving && m.DeclinedFor < s.FailAfter/2
 }
 
 // ExitWait returns what the leaving member id waits for before it exits, or "".
@@ -121,27 +155,31 @@ func (s Cluster) ExitWait(id string) string {
 	// A learner may have been admitted too recently to have responded. An ephemeral cluster ends
 	// with its last voter, so that one also waits out a short partition.
 	successor := slices.IndexFunc(s.Members, func(o Member) bool {
-		return s.returning(o) && !o.Leaving && (s.Ephemeral || o.goneFor() < s.FailAfter)
+		worthWaitingFor := s.Ephemeral || o.goneFor() < s.FailAfter
+		return s.returning(o) && !o.Leaving && worthWaitingFor
 	})
+	toBeRemoved := s.Shrink && m.Remove
+	// The voters cannot change without a quorum. Only a member that leaves for good waits for one.
+	waitsForChanges := quorum || m.Remove
+	remainingVoter := func(o Member) bool { return o.Voter && o.stays() }
+	otherStopping := func(o Member) bool { return o.ID != id && s.stopping(o) }
 	switch {
 	case !known:
 	case pending:
 		return waitChange
-	case m.preference > 0 && !m.Remove && m.LeavingFor < 5*s.FailAfter/2 && s.Members.count(Member.stays) > len(eventual)/2 &&
-		!s.Any(func(o Member) bool { return o.stays() && o.preference >= m.preference }):
-		return waitLeavers // a shutdown needs a preferred member; see fill
+	case s.awaitsShutdown(m, eventual):
+		return waitLeavers
 	case !m.Voter && !eventual.has(id):
-		if s.Shrink && m.Remove && m.Drained {
+		if toBeRemoved && m.Drained {
 			return WaitVoters
 		}
-	case s.Shrink && slices.ContainsFunc(eventual, Member.willing),
-		leads && s.Any(func(o Member) bool { return o.Voter && o.stays() }):
+	case s.Shrink && slices.ContainsFunc(eventual, Member.willing), leads && s.Any(remainingVoter):
 		return waitCatchUp
-	case s.Shrink && m.Remove && s.voters() == 1 && successor >= 0: // the learner could never elect a leader
+	case toBeRemoved && s.voters() == 1 && successor >= 0: // the learner could never elect a leader
 		return "member " + s.Members[successor].ID + " to respond"
-	case (quorum || m.Remove) && (s.differs(eventual) || s.differs(s.Wanted())):
+	case waitsForChanges && (s.differs(eventual) || s.differs(s.Wanted())):
 		return WaitVoters
-	case leads && m.Drained && s.Any(func(o Member) bool { return o.ID != id && o.Reachable && o.Leaving && o.DeclinedFor < s.FailAfter/2 }):
+	case leads && m.Drained && s.Any(otherStopping): // they need a leader in order to leave
 		return waitLeavers
 	case !s.CostsQuorum(id):
 	case s.lacksTolerance(id), s.Any(func(o Member) bool { return s.staying(o) && !o.Reachable && o.UnreachableFor < s.FailAfter/4 }):
@@ -153,7 +191,8 @@ func (s Cluster) ExitWait(id string) string {
 // ReapedWait extends ExitWait to members that a ReapAfter below LearnerWait has already removed. The
 // last voter of an ephemeral cluster waits for them as long as for learners.
 func (s Cluster) ReapedWait(id string, view *fsm.View, now time.Time) string {
-	if !s.Ephemeral || id != s.Leader || s.voters() > 1 || s.ReapAfter >= s.LearnerWait {
+	lastEphemeralVoter := s.Ephemeral && id == s.Leader && s.voters() <= 1
+	if !lastEphemeralVoter || s.ReapAfter >= s.LearnerWait {
 		return ""
 	}
 	rejoined := map[string]bool{}
@@ -175,7 +214,8 @@ func (s Cluster) ReapedWait(id string, view *fsm.View, now time.Time) string {
 // quorum.
 func (s Cluster) CostsQuorum(id string) bool {
 	voters := s.voters()
-	return voters > 1 && s.Members.count(func(m Member) bool { return m.Voter && m.Reachable && m.ID != id }) <= voters/2
+	otherRunningVoter := func(m Member) bool { return m.Voter && m.Reachable && m.ID != id }
+	return voters > 1 && s.Members.count(otherRunningVoter) <= voters/2
 }
 
 // Successors returns the learners on which CheckLeave relies if the leader is the only voter. No

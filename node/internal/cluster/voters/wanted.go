@@ -21,9 +21,12 @@ const (
 // MarkPreferred marks the members that a StatefulSet starts first: NAME-N with N below the floor,
 // provided that NAME-0 is a member. Ephemeral members and a floor of one gain nothing by it.
 func (s Cluster) MarkPreferred() {
+	if s.Ephemeral || s.Floor <= 1 {
+		return
+	}
 	for _, zero := range s.Members {
 		name, ok := strings.CutSuffix(zero.ID, "-0")
-		for n := 0; ok && !s.Ephemeral && s.Floor > 1 && n < s.Floor; n++ {
+		for n := 0; ok && n < s.Floor; n++ {
 			if i := s.Members.index(name + "-" + strconv.Itoa(n)); i >= 0 && n < 3 {
 				s.Members[i].preference = firstThree
 			} else if i >= 0 {
@@ -63,7 +66,10 @@ func (s Cluster) Wanted() Members {
 	if len(w) > 0 && s.thirdUnknown() {
 		return append(w.Where(isVoter), w...)[:1]
 	}
-	if s.SingleReplica && s.voters() == 1 && len(w) == 2 && w.has(s.Leader) {
+	// The second member of a service with a single replica is probably part of a deploy, and a crash
+	// of either of two voters costs the quorum. It therefore votes only after secondVoterDelay.
+	soleReplicaVotes := s.SingleReplica && s.voters() == 1
+	if soleReplicaVotes && len(w) == 2 && w.has(s.Leader) {
 		return w.Where(func(m Member) bool { return m.Voter || m.ReadyFor >= secondVoterDelay })
 	}
 	return s.addThird(s.fill(w, floor), floor)
@@ -76,12 +82,17 @@ func (s Cluster) choose(w Members, size int, ok func(Member) bool) Members {
 	swap := known && !s.Any(func(m Member) bool { return s.staying(m) && !m.Healthy() })
 	return s.extend(w, size, func(w Members, m Member) (rank, bool) {
 		inZone := w.count(func(o Member) bool { return o.Zone == m.Zone })
+		// A learner may displace a voter only for its zone or because it is preferred, and only while
+		// the zones are known and the voters that stay are healthy. Other learners only fill vacancies.
+		mayBeBetterPlaced := zoned && m.Zone != "" || m.preference > 0
+		mayDisplace := swap && !m.ZoneUnknown && mayBeBetterPlaced
+		canVote := s.staying(m) || m.willing() && m.CaughtUp
 		return rank{
 			first(m.ID == s.Leader && !known),
-			first(m.Voter || swap && !m.ZoneUnknown && (zoned && m.Zone != "" || m.preference > 0)), // others only fill vacancies
-			first(m.Zone != "" && inZone < (s.Target-1)/2),                                          // the cluster can still lose the zone
+			first(m.Voter || mayDisplace),
+			first(m.Zone != "" && inZone < (s.Target-1)/2), // the cluster can still lose the zone
 			-m.preference, first(m.Voter), first(m.ID == s.Leader), first(m.Healthy()), inZone,
-		}, ok(m) && (s.staying(m) || m.willing() && m.CaughtUp)
+		}, ok(m) && canVote
 	})
 }
 
@@ -97,9 +108,11 @@ func (s Cluster) lowestFloor() int {
 func (s Cluster) floor(w Members) int {
 	// If all members are stopped together, any majority of the default floor can start again.
 	othersMayStop := s.Any(func(m Member) bool { return m.Voter && m.Leaving && m.LeavingFor < s.FailAfter })
+	// The default floor must not keep a running voter from leaving for good, if another member stays.
+	awaitsRemoval := func(m Member) bool { return m.Voter && m.Remove && m.Reachable }
 	switch {
 	case s.FloorFixed:
-	case len(w) > 0 && s.Any(func(m Member) bool { return m.Voter && m.Remove && m.Reachable }):
+	case len(w) > 0 && s.Any(awaitsRemoval):
 		return 1
 	case s.voters() < s.Floor, len(w) >= 3 && len(w)-1 <= s.Floor/2 && !othersMayStop:
 		return s.lowestFloor()
@@ -113,8 +126,8 @@ func (s Cluster) floor(w Members) int {
 // majority, even if they have stopped, so that they can start by themselves. One of them must be
 // running, because no other could have the whole log.
 func (s Cluster) fill(w Members, floor int) Members {
-	shutdown := len(w) <= floor/2 && w.count(isVoter) < s.voters() &&
-		s.Any(func(m Member) bool { return m.preference > 0 && m.Reachable && !m.Remove })
+	runningPreferred := func(m Member) bool { return m.preference > 0 && m.Reachable && !m.Remove }
+	shutdown := len(w) <= floor/2 && w.count(isVoter) < s.voters() && s.Any(runningPreferred)
 	if self, _ := s.Member(s.Leader); len(w) == 0 {
 		w = append(w, self)
 	}
@@ -124,7 +137,9 @@ func (s Cluster) fill(w Members, floor int) Members {
 			preference = m.preference
 		}
 		r := rank{first(m.Reachable && running <= floor/2), -preference, first(m.Reachable), first(m.Voter), first(m.Leaving || m.Left)}
-		return r, (m.Voter || preference > 0) && !m.Remove && (m.Reachable || running > (len(w)+1)/2)
+		eligible := (m.Voter || preference > 0) && !m.Remove
+		keepsRunningMajority := m.Reachable || running > (len(w)+1)/2
+		return r, eligible && keepsRunningMajority
 	})
 }
 
@@ -132,7 +147,9 @@ func (s Cluster) fill(w Members, floor int) Members {
 // member can restore it. It waits while the member may still be running.
 func (s Cluster) addThird(w Members, floor int) Members {
 	third := s.Members.Where(func(m Member) bool { return isMissing(m) && !w.has(m.ID) })
-	if floor >= 3 && len(w) == 2 && w.count(isReachable) == 2 && len(third) == 1 && (third[0].Leaving || s.failed(third[0])) {
+	thirdVoteFree := floor >= 3 && len(w) == 2 && w.count(isReachable) == 2
+	thirdStopped := len(third) == 1 && (third[0].Leaving || s.failed(third[0]))
+	if thirdVoteFree && thirdStopped {
 		return append(w, third[0])
 	}
 	return w
@@ -141,7 +158,10 @@ func (s Cluster) addThird(w Members, floor int) Members {
 // thirdUnknown reports whether the third vote would go to one of several stopped members. A deploy
 // may have deleted any of them, so the cluster keeps a single voter and no learner becomes ready.
 func (s Cluster) thirdUnknown() bool {
-	running := s.Members.count(func(m Member) bool { return m.Reachable && (m.Voter || !m.Leaving && m.LaggingFor < s.LearnerWait) })
+	running := s.Members.count(func(m Member) bool {
+		mayBePromoted := !m.Leaving && m.LaggingFor < s.LearnerWait
+		return m.Reachable && (m.Voter || mayBePromoted)
+	})
 	return !s.FloorFixed && running < 3 && s.Members.count(isMissing) > 1
 }
 
