@@ -59,7 +59,7 @@ func (t *termState) record(id string) *memberRecord {
 func (t *termState) observe(ctx context.Context) (voters.Cluster, error) {
 	s, err := t.sample(ctx)
 	if unasked := s.Members.Where(func(m voters.Member) bool {
-		return m.Voter && m.ID != s.Leader && m.Reachable && !m.Leaving && !t.record(m.ID).asked
+		return m.Voter && askable(s, m) && !t.record(m.ID).asked
 	}); len(unasked) > 0 {
 		t.ask(ctx, unasked...)
 		return t.sample(ctx)
@@ -73,6 +73,11 @@ func (t *termState) observe(ctx context.Context) (voters.Cluster, error) {
 		return t.sample(ctx)
 	}
 	return s, err
+}
+
+// askable reports whether m is another member that responds and is not yet known to be leaving.
+func askable(s voters.Cluster, m voters.Member) bool {
+	return m.ID != s.Leader && m.Reachable && !m.Leaving
 }
 
 // ask records whether the members are leaving or have a pending Once, and reports whether nothing
@@ -156,12 +161,19 @@ func (t *termState) sample(ctx context.Context) (voters.Cluster, error) {
 			index, acked := run.Transport.Acked(id)
 			g, known := gossiped[id]
 			m.Zone, m.ZoneUnknown, m.AbsentFor = g.Meta.Zone, !known, r.discovery.Absences().Of(id, now)
-			m.Reachable = run.Transport.Available(id, timeout) && !run.Transport.Failing(id) && !rec.exited && !now.Before(rec.skipUntil)
+			// Raft may have heard recently from a member that has since been allowed to exit, or has
+			// failed to respond to a query. The leader must not rely on either.
+			respondsToRaft := run.Transport.Available(id, timeout) && !run.Transport.Failing(id)
+			m.Reachable = respondsToRaft && !rec.exited && !now.Before(rec.skipUntil)
 			// The word that a member is leaving does not reach every node. A voter that was gone
 			// before this term and still has its vote was probably left with it on purpose.
-			rec.inherited = !m.Reachable && (rec.inherited || !t.sampled && g.State != "alive")
+			goneBeforeTerm := !t.sampled && g.State != "alive"
+			rec.inherited = !m.Reachable && (rec.inherited || goneBeforeTerm)
 			m.Left = rec.inherited || g.State == "left" && g.Meta.Boot >= rec.boot
-			m.CaughtUp = acked && (index >= need || index >= confirmed && run.Transport.Delayed(id))
+			// A member is never caught up without the last confirmed entry. It may lack later entries that
+			// the leader is holding back for its next batch.
+			hasNeeded, hasConfirmed := acked && index >= need, acked && index >= confirmed
+			m.CaughtUp = hasNeeded || hasConfirmed && run.Transport.Delayed(id)
 		}
 		rec.knowsNoVote = !m.Voter && (rec.knowsNoVote || m.CaughtUp)
 		m.KnowsNoVote = rec.knowsNoVote

@@ -120,8 +120,12 @@ func (t *termState) confirmInputs(ctx context.Context, s voters.Cluster, c voter
 	}
 	wanted := s.Wanted()
 	return t.ask(ctx, s.Members.Where(func(m voters.Member) bool {
-		needed := m.ID == c.Candidate || m.Voter && !t.record(m.ID).asked || !m.Voter && slices.Contains(wanted, m)
-		return needed && m.ID != s.Leader && m.Reachable && !m.Leaving
+		if m.ID == c.Candidate {
+			return askable(s, m)
+		}
+		unaskedVoter := m.Voter && !t.record(m.ID).asked
+		wantedLearner := !m.Voter && slices.Contains(wanted, m)
+		return (unaskedVoter || wantedLearner) && askable(s, m)
 	})...)
 }
 
