@@ -162,7 +162,11 @@ func CheckPoll(f Facts, p discovery.Poll, waited time.Duration) error {
 	if missing != nil {
 		return fmt.Errorf("it bootstraps only after every join address has responded and none belongs to a cluster: %w", missing)
 	}
-	if running := len(p.Peers) + 1; f.HostList && p.Down != nil && p.Absent >= running && waited < missingHalfWait {
+	// If at least half of the hosts are missing, they may be a cluster that is restarting. A bootstrap
+	// would then create a second one.
+	running := len(p.Peers) + 1
+	halfMissing := f.HostList && p.Down != nil && p.Absent >= running
+	if halfMissing && waited < missingHalfWait {
 		return fmt.Errorf("only %d of %d hosts respond, so it waits up to %v for the others before it bootstraps: %w", running, running+p.Absent, missingHalfWait, p.Down)
 	}
 	return nil

@@ -144,8 +144,10 @@ func (j *Joiner) HandleCommitment(_ context.Context, peer transport.Identity, q 
 		want.Members = append(want.Members, p.NodeId)
 		inSet = inSet || p.NodeId == j.Ident.ID
 	}
+	// A node commits only to a set that includes it, and only to the member with the lowest ID.
+	invitedByFirst := inSet && want.Members[0] == peer.NodeID
 	switch expect := j.Cfg.BootstrapExpect; {
-	case q.ClusterId == "" || !inSet || want.Members[0] != peer.NodeID || !slices.IsSorted(want.Members):
+	case q.ClusterId == "" || !invitedByFirst || !slices.IsSorted(want.Members):
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "invalid bootstrap set: it must be sorted, start with %s and include this node", peer.NodeID)
 	case len(want.Members) != expect:
 		return refuse("expects %d nodes, not %d", expect, len(want.Members))

@@ -113,7 +113,8 @@ func (j *Joiner) DiscoverAddr(ctx context.Context, addr string) (*nodepb.Discove
 	if err := j.CallAddr(ctx, addr, "", protocol.MethodDiscover, q, reply); err != nil {
 		refused, ok := errors.AsType[*transport.RefusedError](err)
 		foreign := ok && refused.Refusal == transport.RefusedOtherCluster
-		if !foreign && reachedNode(err) && j.Ident.ClusterID() == "" && slices.Contains(j.discovery.Resolver().Last().Addrs, addr) {
+		mayBeMember := !foreign && reachedNode(err)
+		if mayBeMember && j.Ident.ClusterID() == "" && slices.Contains(j.discovery.Resolver().Last().Addrs, addr) {
 			// A member that serves no calls yet still names its cluster in a handshake.
 			if peer, _ := j.Identify(ctx, j.Transport.Load(), addr); peer.ClusterID != "" {
 				j.discovery.NoteCluster()

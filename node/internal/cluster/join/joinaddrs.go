@@ -35,7 +35,8 @@ type sighting struct{ first, last time.Time }
 // isStranger reports whether a node without a cluster must ignore peer, which it has met at addr
 // and which expects its replicas at theirs.
 func (j *Joiner) isStranger(peer *nodepb.Peer, theirs []string, addr string) bool {
-	if j.Ident.ClusterID() != "" || len(j.Cfg.Join) == 0 || len(theirs) == 0 || peer.GetClusterId() == j.generation.Commitments().Get().ClusterID {
+	seeksCluster := j.Ident.ClusterID() == "" && len(j.Cfg.Join) > 0
+	if !seeksCluster || len(theirs) == 0 || peer.GetClusterId() == j.generation.Commitments().Get().ClusterID {
 		return false
 	}
 	mine := j.discovery.Resolver().Last()

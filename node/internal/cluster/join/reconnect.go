@@ -83,16 +83,24 @@ func (j *Joiner) Refused() error {
 // resetIfOrphaned restarts an ephemeral learner whose voters are all gone. It could never get a
 // leader again, and would keep new replicas from bootstrapping. It has no vote, so the cluster
 // loses nothing if the voters are only hidden.
+//
+// The node keeps its state if a recovery may need it, if it may be the only copy, or if work may
+// still be running under the cluster's leases. The poll takes time, so the node checks again after it.
 func (j *Joiner) resetIfOrphaned(ctx context.Context) {
 	orphaned := func() bool {
-		return j.generation.Disposable() && !j.generation.AwaitsRecovery() && j.generation.NoQuorum() && !protocol.IsVoter(j.Raft.Servers(), j.Ident.ID) && !j.generation.HeldBack() && !j.generation.MayHaveHolders()
+		if !j.generation.Disposable() || j.generation.AwaitsRecovery() {
+			return false
+		}
+		leaderlessNonVoter := j.generation.NoQuorum() && !protocol.IsVoter(j.Raft.Servers(), j.Ident.ID)
+		return leaderlessNonVoter && !j.generation.HeldBack() && !j.generation.MayHaveHolders()
 	}
 	if !orphaned() {
 		return
 	}
 	p := j.pollAll(ctx)
 	voter := func(peer *nodepb.Peer) bool { return peer.ClusterId == j.Ident.ClusterID() && !peer.NonVoter }
-	if p.Complete() && !slices.ContainsFunc(p.Peers, voter) && orphaned() && ctx.Err() == nil {
+	votersGone := p.Complete() && !slices.ContainsFunc(p.Peers, voter)
+	if votersGone && orphaned() && ctx.Err() == nil {
 		if j.rivals.WithLog(&rivals.State{}).HasState {
 			lost := recovery.LostRecord{Format: datadir.Format, ClusterID: j.Ident.ClusterID(), HadState: true}
 			if err := j.DataDir.Write(recovery.LostFile, lost); err != nil {
