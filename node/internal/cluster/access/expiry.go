@@ -100,7 +100,11 @@ func (m *Manager) MostUrgentCertificate() (first *x509.Certificate) {
 	firstExpiring := false
 	for _, c := range m.certificates() {
 		e := Expiring(c.NotBefore, c.NotAfter)
-		if first == nil || e && !firstExpiring || e == firstExpiring && c.NotAfter.Before(first.NotAfter) {
+		moreUrgent := first == nil || c.NotAfter.Before(first.NotAfter)
+		if e != firstExpiring {
+			moreUrgent = e
+		}
+		if moreUrgent {
 			first, firstExpiring = c.Certificate, e
 		}
 	}

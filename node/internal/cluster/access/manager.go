@@ -42,8 +42,9 @@ func (m *Manager) Warnings() []string {
 
 // openPortWarnings describes how a process without credentials could join the cluster.
 func (m *Manager) openPortWarnings() []string {
+	hasCredentials := m.Cfg.TLS != nil || m.Cfg.Secret != nil
 	// Access to a custom network is up to the program that provides it.
-	if m.Cfg.TLS != nil || m.Cfg.Secret != nil || m.Cfg.Network != transport.OS() && !m.Cfg.SameUser {
+	if hasCredentials || m.Cfg.Network != transport.OS() && !m.Cfg.SameUser {
 		return nil
 	}
 	if why := m.Cfg.WhyAnyUser(); why != "" {

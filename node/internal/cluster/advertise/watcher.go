@@ -115,7 +115,8 @@ func (w *Watcher) followRoutes() error {
 	next := ChooseAddress(w.Cfg, r, w.Ident.ID, current)
 	// While an interface is down, the address of another one is of no use unless it leads to a peer.
 	stranded := r.Peers[next] == 0 && !slices.Contains(r.Listed, next) && len(w.Raft.Servers()) > 1
-	if next.IsValid() && next != current && !stranded && w.Transport.Load().SetAdvertiseHost(next.String()) == nil {
+	shouldMove := next.IsValid() && next != current && !stranded
+	if shouldMove && w.Transport.Load().SetAdvertiseHost(next.String()) == nil {
 		w.Book.Learn(w.Ident.ID, w.Advertised(), w.Ident.Boot())
 		w.Log.Info("advertised address changed", "addr", w.Advertised(), "former", former)
 		w.changes.Send()
@@ -148,7 +149,8 @@ func (w *Watcher) checkReplacement(r Routes) error {
 func (w *Watcher) checkFixedAddress() error {
 	bound, advertised := IP(w.Addr()), IP(w.Advertised())
 	if bound.IsLoopback() {
-		if w.Cfg.Advertise == "" && !loopback.IsHost(core.HostOf(w.Cfg.Bind)) && w.Ident.ClusterID() == "" && len(w.routes().Peers) > 0 {
+		unintendedLoopback := w.Cfg.Advertise == "" && !loopback.IsHost(core.HostOf(w.Cfg.Bind))
+		if unintendedLoopback && w.Ident.ClusterID() == "" && len(w.routes().Peers) > 0 {
 			w.Fail(fmt.Errorf("the bind address %s resolves to %s on this machine, which peers on other machines cannot reach: "+
 				"remove the name from --bind (node.Config.Bind), and give it to --advertise (node.Config.Advertise)", w.Cfg.Bind, bound))
 		}

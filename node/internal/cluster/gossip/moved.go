@@ -21,7 +21,8 @@ const (
 func (g *Gossip) hasMoved(id string, m Member) bool {
 	known, ok := g.cfg.Book.Lookup(id)
 	moved := known.Boot == m.Meta.Boot && known.Addr != m.Meta.Addr || time.Since(m.movedAt) < moveMemory
-	return ok && (known.Boot > m.Meta.Boot || moved && !m.Meta.Leaving)
+	earlierStart, formerAddr := known.Boot > m.Meta.Boot, moved && !m.Meta.Leaving
+	return ok && (earlierStart || formerAddr)
 }
 
 // ConfirmDeaths decides about the members that are in doubt, until ctx is done. lookup resolves

@@ -30,7 +30,8 @@ type Report struct {
 // bounded returns r with a short release, and without a validity that no certificate can have.
 func (r Report) bounded() Report {
 	r.Release = strings.ToValidUTF8(r.Release[:min(len(r.Release), maxRelease)], "")
-	if r.NotAfter <= 0 || r.NotAfter > maxTime || r.NotBefore < -maxTime || r.NotBefore > r.NotAfter {
+	outOfRange := r.NotAfter <= 0 || r.NotAfter > maxTime || r.NotBefore < -maxTime
+	if outOfRange || r.NotBefore > r.NotAfter {
 		r.NotBefore, r.NotAfter = 0, 0
 	}
 	return r

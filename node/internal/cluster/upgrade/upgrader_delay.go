@@ -57,7 +57,9 @@ func (u *Upgrader) InheritTimer(p *nodepb.Peer) { u.timer.Start(u.elapsedOf(p)) 
 // MergeTimer limits the upgrade timer to that of another member. An older node restarts it
 // even if it has not joined yet.
 func (u *Upgrader) MergeTimer(p *nodepb.Peer) {
-	if p.ClusterId != "" && p.ClusterId == u.Ident.ClusterID() || p.ClusterId == "" && p.MaxVersion < u.Version() {
+	member := p.ClusterId != "" && p.ClusterId == u.Ident.ClusterID()
+	olderNewcomer := p.ClusterId == "" && p.MaxVersion < u.Version()
+	if member || olderNewcomer {
 		u.timer.Limit(u.elapsedOf(p))
 	}
 }
@@ -73,7 +75,8 @@ func (u *Upgrader) elapsedOf(p *nodepb.Peer) time.Duration {
 // olderMember returns the lowest ID among the members that last ran an older release, or "".
 func (u *Upgrader) olderMember() (first string) {
 	for id, peer := range u.discovery.Peers() {
-		if v := peer.Meta.Version; v != 0 && v < u.Version() && (first == "" || id < first) {
+		older := peer.Meta.Version != 0 && peer.Meta.Version < u.Version()
+		if older && (first == "" || id < first) {
 			first = id
 		}
 	}
