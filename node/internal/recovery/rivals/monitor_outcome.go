@@ -46,8 +46,9 @@ func (m *Monitor) resolve(ctx context.Context, self *State, o *Other) {
 		}
 	case o.Beaten:
 		m.recordWin(ctx, o)
-	case serving && o.NoQuorum && o.Outranks(self) && o.LastToken > self.LastToken:
-		// Neither can win, but fenced storage must accept the holders of this cluster.
+	case serving && o.aheadWithoutQuorum(self) && o.LastToken > self.LastToken:
+		// Neither cluster can win, so this one keeps working. Its tokens must exceed the rival's,
+		// or fenced storage would reject its holders.
 		_ = m.raiseTokens(ctx, &fsm.RaiseTokens{TokenFloor: o.LastToken + tokenSlack}) // the next check repeats it
 	}
 }
@@ -85,8 +86,12 @@ func (m *Monitor) raiseTokens(ctx context.Context, op *fsm.RaiseTokens) bool {
 
 // LoseTo gives up this node's cluster if winner has recorded a win against it.
 func (m *Monitor) LoseTo(self, winner *State) {
+	if self.ClusterId == "" || m.generation.Lost() != nil {
+		return // there is no cluster to give up
+	}
+	// The node must also lose with its whole log, which may hold state or a win that is not applied yet.
 	loses := func(self *State) bool { return LosesTo(self, winner) }
-	if self.ClusterId != "" && m.generation.Lost() == nil && loses(self) && loses(m.WithLog(self)) {
+	if loses(self) && loses(m.WithLog(self)) {
 		m.giveUp(self, winner, loses)
 	}
 }
@@ -187,14 +192,16 @@ func (m *Monitor) Warnings() (all []string) {
 	const joinRemedy = "if both run the same work, give all replicas the same join addresses, and otherwise remove that address from --join"
 	const remedy = "start its other voters or run miwnode recover on it; to do without its state, restart its nodes with empty data directories"
 	for _, o := range others {
+		otherNeedsQuorum := o.HasState && o.aheadWithoutQuorum(self)
+		selfNeedsQuorum := self.HasState && self.NoQuorum && !o.Outranks(self)
 		switch rival := o.Rival(time.Now()); {
 		case o.Precedes(self) && o.NoQuorum:
 			all = append(all, fmt.Sprintf("this cluster grants nothing, because node %s at %s belongs to another one that has state but no quorum; %s", o.NodeId, o.Addr, remedy))
 		case o.Precedes(self) && !rival:
 			all = append(all, fmt.Sprintf("this cluster grants nothing, because node %s at %s belongs to another one that has state; %s", o.NodeId, o.Addr, joinRemedy))
-		case rival && o.NoQuorum && o.HasState && o.Outranks(self):
+		case rival && otherNeedsQuorum:
 			all = append(all, fmt.Sprintf("node %s at %s belongs to the rival cluster %s, which has state and replaces this one once it has a quorum; %s", o.NodeId, o.Addr, o.ClusterId, remedy))
-		case rival && self.NoQuorum && self.HasState && !o.Outranks(self):
+		case rival && selfNeedsQuorum:
 			all = append(all, fmt.Sprintf("this cluster has state, and replaces the rival of node %s at %s once it has a quorum; %s", o.NodeId, o.Addr, remedy))
 		case o.Lost:
 			all = append(all, fmt.Sprintf("node %s at %s belongs to a cluster that has lost to a rival; unless it is ephemeral, run miwnode rejoin on it", o.NodeId, o.Addr))

@@ -37,7 +37,9 @@ func prefer(a, b bool) int {
 // overrules reports whether a has state and outranks b by so much that a win of b must have been
 // based on an outdated report, such as that of a member that was down.
 func overrules(a, b *State) bool {
-	return byState(a, b) && a.HasState && (!b.HasState || a.ServedMs > 2*b.ServedMs+maxStep.Milliseconds())
+	servedFarLonger := a.ServedMs > 2*b.ServedMs+maxStep.Milliseconds()
+	farAhead := a.HasState && (!b.HasState || servedFarLonger)
+	return byState(a, b) && farAhead
 }
 
 // LosesTo reports whether the cluster of self must give up, because other has recorded a win

@@ -63,15 +63,19 @@ func Combine(self *State, responses []*State) *Other {
 	o := &Other{State: &State{ClusterId: first.ClusterId, NodeId: first.NodeId, Addr: first.Addr, NoQuorum: true, RanksByState: true}}
 	o.JoinAddrs, o.OwnAddrs, o.MemberAddrs = first.JoinAddrs, first.OwnAddrs, first.MemberAddrs
 	for _, r := range responses {
-		o.Full, o.HasLeader, o.Active, o.Lost = o.Full || r.Full, o.HasLeader || r.HasLeader, o.Active || r.Active, o.Lost || r.Lost
+		o.Full = o.Full || r.Full
+		o.HasLeader = o.HasLeader || r.HasLeader
+		o.Active = o.Active || r.Active
+		o.Lost = o.Lost || r.Lost
 		o.NoQuorum = o.NoQuorum && (r.NoQuorum || r.Lost)
 		o.LastToken = max(o.LastToken, r.LastToken)
 		if !r.Lost {
 			o.RanksByState, o.HasState, o.ServedMs = o.RanksByState && r.RanksByState, o.HasState || r.HasState, max(o.ServedMs, r.ServedMs)
 		}
-		mutual := Mutual(self, r)
-		o.Mutual = o.Mutual || mutual
-		o.Nested = o.Nested || mutual && (covers(self, r) || covers(r, self))
+		if Mutual(self, r) {
+			o.Mutual = true
+			o.Nested = o.Nested || covers(self, r) || covers(r, self)
+		}
 		o.Covered = o.Covered || covers(self, r)
 	}
 	return o
@@ -86,13 +90,21 @@ func Assess(self *State, responses map[string][]*State, previous map[string]*Oth
 		if others[id] = o; o.Mutual {
 			o.mutualSince = cmp.Or(cmp.Or(previous[id], o).mutualSince, now)
 		}
-		losing = losing || o.Rival(now) && o.HasLeader && !byState(self, o.State) && o.Outranks(self)
+		aheadByOldOrder := !byState(self, o.State) && o.Outranks(self)
+		canWin := o.Rival(now) && o.HasLeader
+		losing = losing || aheadByOldOrder && canWin
 	}
 	for id, o := range others {
+		// A cluster that is losing by the order of release 0.3.0 must not win by state. Under two
+		// orders, each of three clusters could beat the next, and none would remain.
 		if losing && byState(self, o.State) {
-			continue // under two orders, each of three clusters could beat the next
+			continue
 		}
-		if o.Mutual && self.HasLeader && (o.HasLeader || o.NoQuorum) && outranks(self, o.State) {
+		// A cluster wins only if it has a leader. It does not win while the other one may be
+		// electing a leader, because the election can change the ranks.
+		otherElecting := !o.HasLeader && !o.NoQuorum
+		canWin := self.HasLeader && !otherElecting
+		if o.Mutual && canWin && outranks(self, o.State) {
 			o.aheadSince = cmp.Or(cmp.Or(previous[id], o).aheadSince, now)
 			o.Beaten = now.Sub(o.aheadSince) >= settleTime
 		}
@@ -108,22 +120,35 @@ func (o *Other) Rival(now time.Time) bool {
 }
 
 // Precedes reports whether the cluster of self must not make its first grant, because the other one
-// has state. It has no work to lose, so it waits on weaker evidence than Rival.
+// has state. A cluster that has never granted has no work to lose, so it waits on weaker evidence
+// than Rival requires.
 func (o *Other) Precedes(self *State) bool {
-	return byState(self, o.State) && o.HasState && !self.HasState && !self.HasGranted && (o.Mutual || o.Covered)
+	onlyOtherHasState := o.HasState && !self.HasState
+	aheadByState := byState(self, o.State) && onlyOtherHasState
+	possibleRival := o.Mutual || o.Covered
+	return aheadByState && possibleRival && !self.HasGranted
 }
 
-// Blocks reports whether a new leader must wait before it serves. A cluster that is starting
-// has no work to lose, so it waits on weaker evidence, and for the election of a likely winner.
+// Blocks reports whether a new leader must wait before it serves, so that two clusters do not run
+// the same work. A cluster that is starting has no work to lose. It therefore waits on weaker
+// evidence than Rival requires, and also for a likely winner that is still electing its leader.
 func (o *Other) Blocks(self *State, starting bool, now time.Time) bool {
-	switch {
-	case o.Precedes(self), starting && o.Mutual && !o.NoQuorum && byState(self, o.State) && o.Outranks(self):
+	ranksHigher := byState(self, o.State) && o.Outranks(self)
+	likelyWinner := o.Mutual && ranksHigher && !o.NoQuorum
+	if o.Precedes(self) || starting && likelyWinner {
 		return true
-	case !o.Rival(now) && !(starting && (o.Mutual || o.Covered && !self.Full)):
-		return false
 	}
-	return o.Active || o.Mutual && o.HasLeader && !o.Beaten
+	suspected := o.Mutual || o.Covered && !self.Full
+	treatAsRival := o.Rival(now) || starting && suspected
+	// A rival blocks until its work has stopped. If it has a leader it could start more, so it
+	// must also be beaten.
+	unbeatenLeader := o.Mutual && o.HasLeader && !o.Beaten
+	return treatAsRival && (o.Active || unbeatenLeader)
 }
 
 // Outranks reports whether the other cluster ranks above that of self.
 func (o *Other) Outranks(self *State) bool { return outranks(o.State, self) }
+
+// aheadWithoutQuorum reports whether the other cluster ranks above that of self, but has no quorum
+// with which to record a win.
+func (o *Other) aheadWithoutQuorum(self *State) bool { return o.NoQuorum && o.Outranks(self) }
