@@ -15,15 +15,14 @@ import (
 )
 
 // CheckPeer handles a peer of another cluster. A node of an old generation stops: with other
-// such nodes it could grant the same leases as the new generation. A provisional generation stops
-// only nodes that have no quorum and keep their state.
+// such nodes it could grant the same leases as the new generation.
 func (t *Tracker) CheckPeer(peer transport.Identity) {
 	promise := t.Promise() // it ends after the cluster ID has changed
 	mine := t.Ident.ClusterID()
 	switch later := recovery.Supersedes(peer.ClusterID, mine); {
 	case promise != nil && promise.Attempt.ClusterId == peer.ClusterID:
 		t.callbacks.WakeRecovery()
-	case later && peer.Provisional && (t.Disposable() || !t.NoQuorum()):
+	case later && peer.Provisional && !t.stopsForProvisional():
 		t.mu.Lock()
 		t.later, t.laterAt = peer, time.Now()
 		t.mu.Unlock()
@@ -40,6 +39,11 @@ func (t *Tracker) CheckPeer(peer transport.Identity) {
 		t.Log.Warn("refused a connection from an old generation; if that node still runs, stop it, move its data directory aside and start it with an empty one", "peer", peer.NodeID, "addr", peer.Addr)
 	}
 }
+
+// stopsForProvisional reports whether the node stops for a later generation that is still provisional.
+// Such a generation gives way to an earlier one with a quorum, so it must neither stop a node that has
+// a quorum nor make a node discard its state.
+func (t *Tracker) stopsForProvisional() bool { return !t.Disposable() && t.NoQuorum() }
 
 func (t *Tracker) stopSuperseded(by transport.Identity) {
 	if t.Disposable() {

@@ -42,9 +42,10 @@ func (t *Tracker) CheckProvisional(ctx context.Context) error {
 	if len(t.Raft.Servers()) <= 1 && t.LastRecovery().At.IsZero() {
 		lastToken = 0 // it may be a trial, whose next start must still look for the former cluster
 	}
-	// A restarted node cannot apply its log without a leader. giveWay would find a first grant there too,
-	// but only after a returning leader of the former generation has waited in vain.
-	if t.provisional() && !t.LastRecovery().At.IsZero() && t.Transport.Load() != nil && !t.Life.Served() && t.NoQuorum() && t.loggedGrant(clusterID) {
+	// A first grant in the log confirms the generation, even if the node cannot apply it. giveWay would
+	// find that grant too, but only after a returning leader of the former generation has waited in vain.
+	provisionalAutoRecovery := t.provisional() && !t.LastRecovery().At.IsZero()
+	if provisionalAutoRecovery && t.startedWithoutQuorum() && t.loggedGrant(clusterID) {
 		t.Current.Confirm(clusterID)
 	}
 	if err := t.Current.Save(clusterID, lastToken); err != nil {
@@ -77,6 +78,12 @@ func (t *Tracker) CheckProvisional(ctx context.Context) error {
 	return nil
 }
 
+// startedWithoutQuorum reports whether the node listens, has no quorum, and has not been served by a
+// leader since its start. Such a node cannot apply its log.
+func (t *Tracker) startedWithoutQuorum() bool {
+	return t.Transport.Load() != nil && !t.Life.Served() && t.NoQuorum()
+}
+
 // loggedGrant reports whether the generation is confirmed, or would be if the whole log were applied.
 func (t *Tracker) loggedGrant(clusterID string) bool {
 	stored, _ := t.Preview(t.View()) // a read fails if it overlaps a compaction
@@ -88,7 +95,9 @@ func (t *Tracker) loggedGrant(clusterID string) bool {
 func (t *Tracker) awaitLeaderExit(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 2*CheckInterval+discovery.Timeout)
 	defer cancel()
-	for leader := t.Raft.Leader(); leader != "" && leader != t.Ident.ID && leader == t.Raft.Leader() && ctx.Err() == nil; {
+	leader := t.Raft.Leader()
+	following := leader != "" && leader != t.Ident.ID
+	for following && leader == t.Raft.Leader() && ctx.Err() == nil {
 		_ = syncutil.Sleep(ctx, core.PollInterval)
 	}
 }
@@ -146,8 +155,11 @@ func (t *Tracker) findFormerQuorum(ctx context.Context, addrs []string) (former 
 			continue
 		}
 		s, err := t.CompareWith(ctx, addrs[i], &nodepb.ClusterState{})
-		// A node that would discard its state does not act on a call that has merely failed.
-		unknown := err != nil && t.Transport.Load() == nil && (!t.Disposable() || errors.Is(err, fsm.ErrInvalidArgument))
+		// A starting node assumes that a peer which does not describe its cluster has a quorum. A node that
+		// would discard its state assumes so only for an older release, which rejects the call as invalid.
+		failedAtStart := err != nil && t.Transport.Load() == nil
+		unknown := failedAtStart && (!t.Disposable() || errors.Is(err, fsm.ErrInvalidArgument))
+		cannotServe := s.GetNoQuorum() || s.GetLost() || s.GetReturning()
 		hasLeader := s.GetHasLeader() && s.ClusterId == p.ClusterID
 		switch {
 		case unknown, hasLeader && !s.Returning && s.Active:
@@ -156,7 +168,7 @@ func (t *Tracker) findFormerQuorum(ctx context.Context, addrs []string) (former 
 			idle[p.ClusterID] = p
 		case s.GetLeads() && s.Returning:
 			returning[p.ClusterID] = true
-		case err == nil && !s.GetNoQuorum() && !s.GetLost() && !s.GetReturning():
+		case err == nil && !cannotServe:
 			former.electing = true
 		}
 	}

@@ -57,8 +57,14 @@ func (t *Tracker) AwaitsRecovery() bool {
 // case its rollout fails or while two other members are missing. If that voter is lost, the node may
 // have the only copy of the state.
 func (t *Tracker) HeldBack() bool {
-	return (t.Cfg.BootstrapExpect <= 1 || len(t.Life.AwaitedOnces()) > 0 || len(t.Raft.Servers()) >= 4) && t.Cfg.Voters > 1 && !t.HasLeft() &&
-		len(t.Raft.Voters()) == 1 && protocol.IsLearner(t.Raft.Servers(), t.Ident.ID)
+	// A promotion can be delayed in a service of one replica, while a Once is pending, or while two
+	// other members are missing, which takes a cluster of at least four.
+	mayBeDelayed := t.Cfg.BootstrapExpect <= 1 || len(t.Life.AwaitedOnces()) > 0 || len(t.Raft.Servers()) >= 4
+	if !mayBeDelayed {
+		return false
+	}
+	mayGetVote := t.Cfg.Voters > 1 && !t.HasLeft()
+	return mayGetVote && len(t.Raft.Voters()) == 1 && protocol.IsLearner(t.Raft.Servers(), t.Ident.ID)
 }
 
 // MayHaveHolders reports whether work may be running under this cluster's leases, on this node
