@@ -63,10 +63,14 @@ func (s Survey) SeenFloor() (floor uint64) {
 // termGap allows for elections that survivors begin between the survey and their promise.
 const termGap = 100
 
-// CheckLog returns why a survivor with the given log must not promise, or nil. A returning leader
-// has all committed writes, and the leaders that are elected during its attempt accept none.
+// CheckLog returns why a survivor with the given log must not promise, or nil.
 func CheckLog(a *nodepb.RecoveryAttempt, log *nodepb.SurvivorLog) error {
-	if recovery.CompareLogs(log, a.Log) > 0 && !a.Returning || log.LastIndex >= a.Index || log.Term >= a.Term {
+	// A better log may hold writes that the initiator lacks. That does not apply to a returning leader:
+	// it has all committed writes, and the leaders that are elected during its attempt accept none.
+	mayLoseWrites := recovery.CompareLogs(log, a.Log) > 0 && !a.Returning
+	// The new generation's snapshot must replace the log, so its index and term must both be higher.
+	snapshotAhead := a.Index > log.LastIndex && a.Term > log.Term
+	if mayLoseWrites || !snapshotAhead {
 		return errors.New("its log is ahead of the initiator's")
 	}
 	return nil

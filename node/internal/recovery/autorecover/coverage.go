@@ -65,9 +65,8 @@ func (s Survey) checkCoverage() error {
 func (s Survey) TurnedOff(members []string) bool {
 	nodes := append(s.nodes(false), s.Self)
 	silent := func(id string) bool { return !slices.ContainsFunc(nodes, hasID(id)) }
-	return s.Self.LookupError == "" && !slices.ContainsFunc(members, silent) && !slices.ContainsFunc(s.Responses, func(r Response) bool {
-		return r.Node.GetAutoRecoverMs() > 0 || r.Node == nil && s.lists(r.Addr)
-	})
+	mayHaveSetting := func(r Response) bool { return r.Node.GetAutoRecoverMs() > 0 || r.Node == nil && s.lists(r.Addr) }
+	return s.Self.LookupError == "" && !slices.ContainsFunc(members, silent) && !slices.ContainsFunc(s.Responses, mayHaveSetting)
 }
 
 func hasID(id string) func(*nodepb.SurveyReply) bool {

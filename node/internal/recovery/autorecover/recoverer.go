@@ -134,12 +134,24 @@ func (r *Recoverer) Run(ctx context.Context) error {
 		case <-ctx.Done():
 		}
 		standing, began := r.generation.Standing(), time.Now()
-		if standing == lifecycle.Promised || r.Cfg.AutoRecover > 0 && r.leaderless() && (standing == lifecycle.Member || r.discovery.SawCluster() || r.HasReserve()) {
+		if r.needsRound(standing) {
 			r.round(ctx)
 		}
 		took = time.Since(began)
 	}
 	return nil
+}
+
+// needsRound reports whether the node has a promise to settle, or lacks a leader and knows of a cluster
+// that may need a recovery.
+func (r *Recoverer) needsRound(standing lifecycle.Standing) bool {
+	if standing == lifecycle.Promised {
+		return true
+	}
+	if r.Cfg.AutoRecover <= 0 || !r.leaderless() {
+		return false
+	}
+	return standing == lifecycle.Member || r.discovery.SawCluster() || r.HasReserve()
 }
 
 // leaderless reports whether the node has known no leader since before the last survey.

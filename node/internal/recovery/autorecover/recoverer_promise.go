@@ -199,7 +199,9 @@ func (r *Recoverer) Resume(context.Context) error {
 		return err
 	}
 	// At the first start after Recover or Restore, an operator has made this generation the current one.
-	manual := last == 0 && p == nil && r.Raft.Admission.Get().Index == 0 && recovery.Floor(r.Ident.ClusterID()) > 0
+	// An automatic recovery or a join can leave the log empty too, but also leaves a promise or an admission.
+	neverRan := last == 0 && p == nil && r.Raft.Admission.Get().Index == 0
+	manual := neverRan && recovery.Floor(r.Ident.ClusterID()) > 0
 	if manual || r.generation.Standing() == lifecycle.Searching {
 		r.continuity.Set()
 	}

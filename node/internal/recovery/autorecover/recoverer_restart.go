@@ -66,7 +66,8 @@ func (r *Recoverer) observe(ctx context.Context, leader string) {
 	var listed []string
 	for _, id := range core.Distinct(append(r.Raft.Voters(), leader)) { // a new member has no configuration yet
 		addr, err := r.Book.Resolve(id)
-		if id != r.Ident.ID && (slices.Contains(old, id) || err == nil && r.lists(ctx, lookup().Answer, addr)) {
+		inAnswer := func() bool { return err == nil && r.lists(ctx, lookup().Answer, addr) }
+		if id != r.Ident.ID && (slices.Contains(old, id) || inAnswer()) {
 			listed = append(listed, id)
 		}
 	}

@@ -34,7 +34,12 @@ func (r *Recoverer) saveContinuity(ctx context.Context) {
 // leaveIfOverruled stops a node that is not continuous if the survey shows that its generation has been replaced.
 func (r *Recoverer) leaveIfOverruled(s Survey) bool {
 	other := s.Overruling()
-	if other == nil || !r.generation.Disposable() || r.generation.Promise() != nil || r.Ident.ClusterID() != s.Self.ClusterId { // it may be entering that generation
+	if other == nil || !r.generation.Disposable() {
+		return false
+	}
+	// A node that has promised, or has changed generation since the survey, may be entering the
+	// generation that overrules it. It must keep its state.
+	if r.generation.Promise() != nil || r.Ident.ClusterID() != s.Self.ClusterId {
 		return false
 	}
 	r.generation.LeaveGeneration(other.ClusterId, fmt.Sprintf("node %s at %s belongs to a generation that has replaced this one", other.NodeId, other.Addr))

@@ -118,8 +118,13 @@ func (r *Recoverer) HandleSurvey(ctx context.Context, q *nodepb.SurveyRequest) (
 		defer cancel()
 	}
 	d, err := r.describe(ctx, r.resolve(lookup, surveyInterval))
-	// This response lets the leader of another cluster serve, so this node must check before it serves.
-	if err == nil && q.Leads && (d.NoQuorum || d.ClusterId == "") && !recovery.Related(q.ClusterId, d.ClusterId) {
+	if err != nil || !q.Leads {
+		return d, err
+	}
+	// A response that shows no leader lets the leader of another cluster serve. This node must then
+	// make the same check before it serves, or both clusters could serve.
+	showsNoLeader := d.NoQuorum || d.ClusterId == ""
+	if showsNoLeader && !recovery.Related(q.ClusterId, d.ClusterId) {
 		err = r.continuity.Clear()
 		d.NoQuorum = d.NoQuorum && r.leaderless()
 	}

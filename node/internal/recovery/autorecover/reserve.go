@@ -43,9 +43,14 @@ func (s Survey) reserveHolder() (best *nodepb.SurveyReply) {
 	survivors := s.Survivors()
 	for _, n := range s.nodes(true) {
 		r := n.Reserve
+		// A reserve must not replace another cluster or a log that is at least as good. If its generation
+		// is provisional, it must not replace an earlier one that has resumed either.
 		prevails := func(other *nodepb.SurveyReply) bool {
-			return !recovery.Related(other.ClusterId, r.ClusterId) || recovery.CompareLogs(other.Log, r.Log) >= 0 ||
-				other.Continuous && recovery.GivesWay(r.ClusterId, r.Confirmed, other.ClusterId)
+			if !recovery.Related(other.ClusterId, r.ClusterId) {
+				return true
+			}
+			asGood := recovery.CompareLogs(other.Log, r.Log) >= 0
+			return asGood || other.Continuous && recovery.GivesWay(r.ClusterId, r.Confirmed, other.ClusterId)
 		}
 		if r != nil && !slices.ContainsFunc(survivors, prevails) && recovery.CompareLogs(r.Log, best.GetReserve().GetLog()) > 0 {
 			best = n

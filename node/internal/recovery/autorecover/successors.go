@@ -34,8 +34,13 @@ func (s Survey) Overruling() *nodepb.SurveyReply {
 // happened. view is this node's state.
 func (s Survey) Vouched(view *fsm.View) bool {
 	return slices.ContainsFunc(s.nodes(false), func(n *nodepb.SurveyReply) bool {
-		// An older release reports no directory and no continuity. It writes only under a leader that serves.
-		return n.ClusterId == s.Self.ClusterId && (n.Continuous || n.Directory == "" && view.ClientBoot(n.NodeId) == n.Boot)
+		if n.ClusterId != s.Self.ClusterId {
+			return false
+		}
+		// An older release reports no directory and no continuity. It writes only under a leader that
+		// serves, so a write from its current boot shows that it has kept running since then.
+		olderRelease := n.Directory == ""
+		return n.Continuous || olderRelease && view.ClientBoot(n.NodeId) == n.Boot
 	})
 }
 
@@ -78,10 +83,14 @@ func (o Objections) Update(s Survey, vouched bool) (first error) {
 
 // checkGeneration returns an error if n shows that another generation may serve.
 func (s Survey) checkGeneration(n *nodepb.SurveyReply) error {
-	switch mine := s.Self.ClusterId; {
+	mine := s.Self.ClusterId
+	// An attempt that has n's promise may have committed, unless it is this returning leader's own.
+	promisedToOther := n.PromisedTo != "" && n.PromisedTo != mine
+	ownAttempt := s.Returning && n.PromisedTo == s.Self.PromisedTo
+	switch {
 	case recovery.Supersedes(n.ClusterId, mine), n.Continuous && recovery.Supersedes(mine, n.ClusterId):
 		return fmt.Errorf("node %s at %s runs another generation", n.NodeId, n.Addr)
-	case recovery.Related(n.ClusterId, mine) && n.PromisedTo != "" && n.PromisedTo != mine && (!s.Returning || n.PromisedTo != s.Self.PromisedTo):
+	case recovery.Related(n.ClusterId, mine) && promisedToOther && !ownAttempt:
 		return fmt.Errorf("node %s at %s awaits the outcome of a recovery", n.NodeId, n.Addr)
 	}
 	return nil

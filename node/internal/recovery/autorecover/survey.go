@@ -36,7 +36,8 @@ func (s Survey) lists(addr string) bool { return slices.Contains(s.Self.Answer, 
 // nodes returns the nodes that have responded, sorted by ID. A node may have several addresses.
 func (s Survey) nodes(listedOnly bool) (all []*nodepb.SurveyReply) {
 	for _, r := range s.Responses {
-		if r.Node != nil && (!listedOnly || s.lists(r.Addr)) && !contains(all, r.Node) {
+		wanted := r.Node != nil && (!listedOnly || s.lists(r.Addr))
+		if wanted && !contains(all, r.Node) {
 			all = append(all, r.Node)
 		}
 	}
@@ -174,8 +175,10 @@ func (s Survey) BlocksRival() bool {
 	ahead := func(n *nodepb.SurveyReply) bool { // entry 1 is the configuration of a bootstrap
 		return recovery.Related(n.ClusterId, s.Self.ClusterId) && (!n.NoQuorum || n.Log.GetLastIndex() > 1)
 	}
-	return s.Self.ClusterId != "" && slices.ContainsFunc(survivors, rival) && !slices.ContainsFunc(survivors, ahead) &&
-		cmp.Or(s.CheckComplete(), s.checkAgreement(), s.CheckPromises(""), checkNoElection(survivors)) == nil
+	emptyBesideRival := s.Self.ClusterId != "" && slices.ContainsFunc(survivors, rival) && !slices.ContainsFunc(survivors, ahead)
+	// The node leaves its cluster on this result. So the survey must have reached every listed node,
+	// and neither an attempt nor an election may be about to produce a leader.
+	return emptyBesideRival && cmp.Or(s.CheckComplete(), s.checkAgreement(), s.CheckPromises(""), checkNoElection(survivors)) == nil
 }
 
 // checkUnlisted checks that no member runs at a remembered address. Any other node there shows that
@@ -209,8 +212,11 @@ func checkNoElection(survivors []*nodepb.SurveyReply) error {
 	return nil
 }
 
+// wouldVote reports whether n would give candidate a vote that counts. A vote that is bound to a data
+// directory counts only from that directory.
 func wouldVote(n, candidate *nodepb.SurveyReply) bool {
 	directory, voter := candidate.Log.GetVoters()[n.NodeId]
-	return voter && (directory == "" || directory == n.Directory) &&
-		n.ClusterId == candidate.ClusterId && n.Log.GetMayVote() && recovery.CompareLogs(candidate.Log, n.Log) >= 0
+	counts := voter && (directory == "" || directory == n.Directory)
+	mayVote := n.ClusterId == candidate.ClusterId && n.Log.GetMayVote()
+	return counts && mayVote && recovery.CompareLogs(candidate.Log, n.Log) >= 0
 }

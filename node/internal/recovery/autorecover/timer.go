@@ -35,10 +35,12 @@ func (t *Timer) Observe(holds bool, fingerprint string, now time.Time) time.Dura
 }
 
 // ObserveComplete returns how long surveys have had the same answer and passed CheckComplete, or 0 if s
-// does not pass. A listed address may have been silent for a moment.
+// does not pass. A listed address that is silent for less than maxSilence does not restart the period,
+// provided that the answer stays the same.
 func (t *Timer) ObserveComplete(s Survey, now time.Time) time.Duration {
 	complete, answer := s.CheckComplete() == nil, fmt.Sprint(s.Self.Answer)
-	if !complete && checkLookup(s.Self) == nil && answer == t.fingerprint && now.Sub(t.last) < maxSilence {
+	listedSilent := !complete && checkLookup(s.Self) == nil
+	if listedSilent && answer == t.fingerprint && now.Sub(t.last) < maxSilence {
 		return 0
 	}
 	return t.Observe(complete, answer, now)
