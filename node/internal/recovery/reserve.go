@@ -59,9 +59,14 @@ func describeSetAside(d *datadir.Dir, subdir string) (*nodepb.Reserve, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A manual recovery that has never run would skip the checks of a leader that returns.
-	if admitted, err := d.Read(datadir.AdmissionFile, new(datadir.AdmissionRecord)); err != nil || r.emptyLog && !admitted && Floor(r.clusterID) > 0 {
+	admitted, err := d.Read(datadir.AdmissionFile, new(datadir.AdmissionRecord))
+	if err != nil {
 		return nil, err
+	}
+	// The result of a manual recovery that has never run must not be a reserve. A node that started
+	// with it would take its generation for the current one, and skip the checks of a leader that returns.
+	if neverRan := r.emptyLog && !admitted; neverRan && Floor(r.clusterID) > 0 {
+		return nil, nil
 	}
 	generation, _, err := OpenCurrent(d, r.clusterID)
 	if err != nil {
