@@ -170,10 +170,13 @@ func (d *Detector) Accept(from protocol.Sender, term uint64, q *nodepb.RunReport
 		return nil
 	}
 	n := d.nodes[from.NodeID]
-	if n != nil && (from.Boot < n.Boot || from.Boot == n.Boot && q.Seq <= n.last.seq) {
-		return nil // a newer report has already arrived
+	if n != nil && n.isStale(from.Boot, q.Seq) {
+		return nil
 	}
-	if n == nil || n.Sender != from || n.epoch != q.Epoch || q.Term != term {
+	// A record is valid only for an unbroken series of reports. A restart or a new epoch withdraws
+	// the earlier ones, and a node that names another term has not had a reply from this leader.
+	sameEpoch := n != nil && n.Sender == from && n.epoch == q.Epoch
+	if !sameEpoch || q.Term != term {
 		n = d.trackNode(from, q.Epoch, n)
 	}
 	n.lastHeard = arrived
@@ -412,8 +415,11 @@ func (d *Detector) reportGap(a, b *trackedRun, end, start timeBounds) {
 		return
 	}
 	for _, r := range k.runs {
-		if r.token == a.token && r.began > a.began && r.node == a.node || r.token == b.token && r.gapMeasured {
-			return // a is not the last run of its grant, or b not the first
+		// A handover has one gap, from the last run of a's grant to the first run of b's.
+		followsA := r.token == a.token && r.node == a.node && r.began > a.began
+		alreadyMeasured := r.token == b.token && r.gapMeasured
+		if followsA || alreadyMeasured {
+			return
 		}
 	}
 	b.gapMeasured = true

@@ -94,6 +94,12 @@ type runInterval struct {
 	final bool
 }
 
+// endedBefore reports whether s certainly ended before o started.
+func (s runInterval) endedBefore(o runInterval) bool { return s.over && s.until.hi <= o.start.lo }
+
+// limitsOverlap reports whether s is final and o is known to extend at least as far.
+func (s runInterval) limitsOverlap(o runInterval) bool { return s.final && s.until.lo <= o.until.lo }
+
 // comparison is the result of comparing two runs.
 type comparison struct {
 	certain     time.Duration // minimum overlap; if not positive, there may be none
@@ -106,10 +112,11 @@ func compareIntervals(a, b runInterval) comparison {
 	var v comparison
 	v.certain = min(a.until.lo, b.until.lo) - max(a.start.hi, b.start.hi)
 	v.uncertainty = min(a.until.hi, b.until.hi) - max(a.start.lo, b.start.lo) - v.certain
-	v.decided = v.certain > 0 ||
-		a.over && a.until.hi <= b.start.lo || b.over && b.until.hi <= a.start.lo ||
-		a.final && (b.final || b.until.lo >= a.until.lo) ||
-		b.final && a.until.lo >= b.until.lo
+	// Later reports may extend an interval that is not final. That cannot create an overlap if
+	// the runs are disjoint, or if the interval that ends first is final.
+	disjoint := a.endedBefore(b) || b.endedBefore(a)
+	limited := a.limitsOverlap(b) || b.limitsOverlap(a)
+	v.decided = v.certain > 0 || disjoint || limited
 	return v
 }
 

@@ -405,7 +405,11 @@ func (r *Reporter) checkClock() {
 		}
 	}
 	r.lastCheck, r.paused = now, false
-	if len(r.unfinished) == 0 && r.resting == 0 && len(r.pending) == 0 && r.unechoed == 0 && now-r.lastActivity > watchLinger {
+	// A pause must be noticed for as long as it can affect a report: until every run has finished,
+	// and the leader has the round trip that it needs to map the last finish to its clock.
+	idle := len(r.unfinished) == 0 && r.resting == 0
+	allReported := len(r.pending) == 0 && r.unechoed == 0
+	if idle && allReported && now-r.lastActivity > watchLinger {
 		r.watching = false
 	}
 }

@@ -28,6 +28,12 @@ type trackedNode struct {
 	needsResend bool // there was no earlier record, and the node has not yet echoed a reply that requests its runs again
 }
 
+// isStale reports whether the report with this boot and number, or a newer one, has already
+// arrived. Reports must be applied in order, or a finished run could count as still running.
+func (n *trackedNode) isStale(boot, seq uint64) bool {
+	return boot < n.Boot || boot == n.Boot && seq <= n.last.seq
+}
+
 // lastReport describes a node's newest report.
 type lastReport struct {
 	seq      uint64
