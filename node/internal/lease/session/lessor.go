@@ -347,7 +347,8 @@ func (l *lessor) addLease(view *fsm.View, lease *fsm.Lease, now time.Duration) {
 
 // applied starts the timers that an entry calls for. It is called on the apply goroutine.
 func (l *lessor) applied(o *fsm.Outcome) {
-	if len(o.Events) == 0 && len(o.Marked) == 0 && len(o.MarkedWorkloads) == 0 && len(o.Holds) == 0 {
+	setsMarks := len(o.Marked) > 0 || len(o.MarkedWorkloads) > 0
+	if len(o.Events) == 0 && !setsMarks && len(o.Holds) == 0 {
 		return
 	}
 	l.mu.Lock()

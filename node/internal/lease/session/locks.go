@@ -27,7 +27,9 @@ type lockSession struct {
 func (m *Manager) LockSession(ctx context.Context) (string, error) {
 	return m.await(ctx, func(view *fsm.View) *heldSession {
 		own, live := view.Instance(m.self.InstanceID)
-		if !live || !own.Draining() && !own.Cordoned() && (m.current != nil || m.sessions[own.ID] == nil) {
+		marked := live && (own.Draining() || own.Cordoned())
+		lost := live && m.current == nil && m.sessions[own.ID] != nil
+		if !marked && !lost {
 			return m.current
 		}
 		if s := m.locks.current; s == nil || s.endingClosed {
@@ -77,7 +79,10 @@ func (m *Manager) idleLockSession(view *fsm.View, s *fsm.Session, now time.Durat
 		return false
 	}
 	own, live := view.Instance(m.self.InstanceID)
-	return live && !own.Draining() && !own.Cordoned() && s.LeaseCount() == 0 && now-m.locks.chosen > m.timing.SessionTTL
+	unmarked := live && !own.Draining() && !own.Cordoned()
+	// A caller of LockSession may be about to acquire a lock under s.
+	recentlyChosen := now-m.locks.chosen <= m.timing.SessionTTL
+	return unmarked && s.LeaseCount() == 0 && !recentlyChosen
 }
 
 // LockDeadline returns the earliest time at which a run under a lock session must stop, or the maximum

@@ -95,7 +95,8 @@ func (m *Manager) maintain(ctx context.Context, s *heldSession) {
 				sent <- keepAliveResult{c, err}
 			})
 		}
-		if !busy.closing && now >= busy.closeAfter && (ending || m.leaving.Err() != nil) && m.outstanding(s.id) == 0 {
+		mayTryClose := !busy.closing && now >= busy.closeAfter
+		if mayTryClose && m.readyToClose(s.id, ending) {
 			busy.closing = true
 			wg.Go(func() { closing <- m.closeOne(hctx, s.id) })
 		}
@@ -126,6 +127,12 @@ func (m *Manager) maintain(ctx context.Context, s *heldSession) {
 			return
 		}
 	}
+}
+
+// readyToClose reports whether the session is ending or the node is leaving, and no run is
+// outstanding. Closing a session frees its leases, so it must wait for the last run to return.
+func (m *Manager) readyToClose(id string, ending bool) bool {
+	return (ending || m.leaving.Err() != nil) && m.outstanding(id) == 0
 }
 
 // outstanding counts the runs under the session.

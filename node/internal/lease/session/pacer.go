@@ -43,5 +43,7 @@ func (p *pacer) routine(s *fsm.Session, now time.Duration) bool {
 	last, known := p.last[s.ID]
 	p.last[s.ID] = arrival{now, s.ChangedRevision}
 	onSchedule := known && now-last.at >= minRoutineGap && now-last.at <= maxRoutineGap
-	return onSchedule && last.changed == s.ChangedRevision && s.TTL >= minPacedTTL && len(p.last) >= minPacedSessions
+	unchanged := last.changed == s.ChangedRevision
+	paced := s.TTL >= minPacedTTL && len(p.last) >= minPacedSessions
+	return onSchedule && unchanged && paced
 }

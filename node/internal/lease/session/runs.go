@@ -161,7 +161,10 @@ func (r *RunRegistry) trackIfUnclaimed(lease *fsm.Lease) {
 // run. r.mu must be held.
 func (r *RunRegistry) isUnclaimed(lease *fsm.Lease) bool {
 	_, forLocks := r.lockSessions.Load(lease.SessionID)
-	if lease.State == fsm.Barred || lease.Who == nil || lease.Who.InstanceID != r.self.InstanceID && !forLocks {
+	// Only grants to this instance or to one of its lock sessions may be released. The holder of
+	// any other grant makes no claim here, even while it is running.
+	ours := lease.Who != nil && (lease.Who.InstanceID == r.self.InstanceID || forLocks)
+	if lease.State == fsm.Barred || !ours {
 		return false
 	}
 	if r.claims[claim{lease.RequestedKey(), lease.Holder}] > 0 {
@@ -177,7 +180,10 @@ func (r *RunRegistry) applied(o *fsm.Outcome) {
 		if r.doubleRun {
 			r.plantDoubleRun(e)
 		}
-		if e.Type != fsm.EventLeaseGranted || e.Who == nil || e.Who.InstanceID != r.self.InstanceID && e.Who.Name != r.self.InstanceID {
+		// A lock session has the instance's ID as its name. A client can use that name too, so
+		// isUnclaimed checks the session.
+		mayBeOurs := e.Who != nil && (e.Who.InstanceID == r.self.InstanceID || e.Who.Name == r.self.InstanceID)
+		if e.Type != fsm.EventLeaseGranted || !mayBeOurs {
 			continue
 		}
 		if lease, ok := r.machine.View().Lease(e.Key); ok {
