@@ -55,7 +55,8 @@ func readActivity(file string) *nodepb.Activity {
 	}
 	size, sum, body := binary.LittleEndian.Uint32(data), binary.LittleEndian.Uint32(data[4:]), data[headerBytes:]
 	a := &nodepb.Activity{}
-	if int64(size) > int64(len(body)) || crc32.ChecksumIEEE(body[:size]) != sum || proto.Unmarshal(body[:size], a) != nil || a.At.GetClock() == 0 {
+	intact := int64(size) <= int64(len(body)) && crc32.ChecksumIEEE(body[:size]) == sum
+	if !intact || proto.Unmarshal(body[:size], a) != nil || a.At.GetClock() == 0 {
 		return nil
 	}
 	return a
@@ -77,7 +78,13 @@ func (r *Recorder) recordPreviousBoot(ctx context.Context, a *nodepb.Activity) {
 		}
 	}
 	for _, e := range r.machine.View().History(fsm.HistoryQuery{Limit: math.MaxInt}) {
-		if e.Who.InstanceID == a.Holder && (e.EndedRevision == 0 || e.EndReason.Died() || idleGrant(a, e.Token) != nil) {
+		if e.Who.InstanceID != a.Holder {
+			continue
+		}
+		// The earlier process may not have reported the stop if it held the grant until it died, or
+		// if its last activity still lists the grant as idle.
+		heldUntilDeath := e.EndedRevision == 0 || e.EndReason.Died()
+		if heldUntilDeath || idleGrant(a, e.Token) != nil {
 			r.mu.Lock()
 			r.addBound(e.Key, e.Token, e.EndedRevision, a)
 			r.mu.Unlock()

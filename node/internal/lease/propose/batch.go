@@ -285,7 +285,9 @@ func (p *Proposer) nextEntry(term uint64) *entry {
 	for len(p.peers.list) > 0 {
 		c := p.peers.list[0]
 		late := c.term != 0 && c.term != term
-		if !late && (size+len(c.batch) > maxEntryBytes || commands > 0 && commands+c.n > maxEntryCommands) {
+		tooManyBytes := size+len(c.batch) > maxEntryBytes
+		tooManyCommands := commands > 0 && commands+c.n > maxEntryCommands
+		if !late && (tooManyBytes || tooManyCommands) {
 			break
 		}
 		p.peers.list[0] = nil

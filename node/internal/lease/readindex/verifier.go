@@ -194,7 +194,12 @@ func (v *LeaderVerifier) collectTerms(term uint64, shared bool, voters []string,
 		}
 	}
 	askAll := func() { ask(voters, began+v.latency.Stretch(v.timeout)) }
-	if shared && began < v.quickUntil && len(v.quick) == need && need < left {
+	// A shared round that closely follows another first asks the voters that completed that one,
+	// if they are just enough for a majority. Other rounds run concurrently, and must not read
+	// v.quick or v.quickUntil.
+	followsClosely := shared && began < v.quickUntil
+	hasSpareVoters := need < left
+	if followsClosely && len(v.quick) == need && hasSpareVoters {
 		ask(v.quick, v.quickUntil)
 	} else {
 		askAll()
