@@ -116,7 +116,7 @@ func (in *inbox) deliver(rpc raft.RPC) {
 		case <-tick.C:
 		}
 		disk := in.disk.State()
-		if q, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && isHeartbeat(q) && q.Term == in.raft.CurrentTerm() && in.raft.State() == raft.Follower {
+		if q, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && isHeartbeat(q) && in.followsIn(q.Term) {
 			// Raft counts any response as contact. Transport.heartbeat reads Success as
 			// whether this node can accept entries.
 			rpc.Respond(&raft.AppendEntriesResponse{Term: q.Term, LastLog: in.raft.LastIndex(), Success: !disk.Slow()}, nil)
@@ -127,6 +127,12 @@ func (in *inbox) deliver(rpc raft.RPC) {
 			return
 		}
 	}
+}
+
+// followsIn reports whether this node is a follower in term. Only then may a heartbeat of that term
+// be acknowledged without raft, which would otherwise reject it or change its own term or state.
+func (in *inbox) followsIn(term uint64) bool {
+	return term == in.raft.CurrentTerm() && in.raft.State() == raft.Follower
 }
 
 // call delivers a request and waits for the response.
@@ -190,8 +196,12 @@ func (in *inbox) install(q *raft.InstallSnapshotRequest, body io.Reader) raft.RP
 // them when it leads.
 func DropSuperseded(logs raft.LogStore, index, term uint64) error {
 	first, err := logs.FirstIndex()
-	if err != nil || first == 0 || first > index || TermAt(logs, index) == term {
+	if err != nil {
 		return err
+	}
+	nothingToDrop := first == 0 || first > index
+	if nothingToDrop || TermAt(logs, index) == term {
+		return nil
 	}
 	return logs.DeleteRange(first, index)
 }

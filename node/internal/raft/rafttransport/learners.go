@@ -39,6 +39,11 @@ func (s *subscription) notify() {
 	syncutil.Notify(s.wake)
 }
 
+// satisfiedBy reports whether the learner's progress, which may be nil, has reached s.wanted.
+func (s *subscription) satisfiedBy(k *peerProgress) bool {
+	return k != nil && k.ackedCommit >= s.wanted
+}
+
 // Subscribe makes the leader of term replicate to a learner in batches, except when changed
 // receives a value. It replaces the learner's previous subscription. unwatch is called when
 // changed is no longer used.
@@ -143,13 +148,16 @@ func (t *Transport) Delayed(id string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s, k := t.subscribed[raft.ServerID(id)], t.progress[raft.ServerID(id)]
-	return s != nil && k != nil && s.delayed && k.ackedCommit >= s.wanted
+	return s != nil && s.delayed && s.satisfiedBy(k)
 }
 
 // behind reports whether the peer lacks an entry or the commit index. t.mu must be held.
 func (t *Transport) behind(id raft.ServerID) bool {
 	k := t.progress[id]
-	return k == nil || k.index < t.raft.LastIndex() || k.ackedCommit < t.raft.CommitIndex() && !k.noticeInFlight
+	if k == nil || k.index < t.raft.LastIndex() {
+		return true
+	}
+	return k.ackedCommit < t.raft.CommitIndex() && !k.noticeInFlight
 }
 
 // awaitBatch delays a request to a subscribed learner until its batch is due, and then adds the
@@ -200,7 +208,8 @@ func (t *Transport) nextBatch(id raft.ServerID, s *subscription, hasEntries bool
 	if !hasEntries && !t.behind(id) {
 		return 0, false
 	}
-	if k := t.progress[id]; k == nil || k.ackedCommit < s.wanted || s.requests > 0 || t.flushes > 0 {
+	batchingSuspended := s.requests > 0 || t.flushes > 0
+	if !s.satisfiedBy(t.progress[id]) || batchingSuspended {
 		return 0, true
 	}
 	now := time.Now()

@@ -104,7 +104,10 @@ func (t *Transport) awaitConfiguration(id raft.ServerID, q *raft.AppendEntriesRe
 	// the entry too. Skip that check for an entry of an earlier term: a later entry may have
 	// promoted the peer, and the commit may then need its acknowledgement.
 	noVote := config.Term == q.Term && !protocol.IsVoter(raft.DecodeConfiguration(config.Data).Servers, string(id))
-	for r != nil && r.CommitIndex() < config.Index && (noVote || !protocol.IsVoter(r.GetConfiguration().Configuration().Servers, string(id))) {
+	lacksVote := func() bool {
+		return noVote || !protocol.IsVoter(r.GetConfiguration().Configuration().Servers, string(id))
+	}
+	for r != nil && r.CommitIndex() < config.Index && lacksVote() {
 		if r.CurrentTerm() != q.Term || r.State() != raft.Leader {
 			return ErrTermOver
 		}
@@ -164,7 +167,11 @@ func (t *Transport) awaitVoterHeartbeat(id raft.ServerID) bool {
 	wanted := func() bool {
 		return t.raft.State() == raft.Leader && protocol.IsVoter(t.raft.GetConfiguration().Configuration().Servers, string(id))
 	}
-	if !t.LongLease.Load() || t.heartbeatGap == 0 || t.latency.Slow() || !wanted() {
+	// Raft sees no response until the call returns, so its leader lease must outlast all heartbeats
+	// of the call, which may take too long in a slow cluster. Without heartbeatGap, they would be
+	// sent back to back.
+	mayRepeat := t.LongLease.Load() && t.heartbeatGap != 0 && !t.latency.Slow()
+	if !mayRepeat || !wanted() {
 		return false
 	}
 	t.pace(id)

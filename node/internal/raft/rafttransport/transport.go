@@ -232,7 +232,7 @@ func (t *Transport) Unusable(id string, limit time.Duration) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	c := t.contact[raft.ServerID(id)]
-	return c != nil && (c.slow || c.lost || c.inFlight > 0 && time.Since(c.since) > limit)
+	return c != nil && (c.impaired() || c.overdue(limit))
 }
 
 // Failing reports whether the last call to the peer failed.
@@ -270,7 +270,8 @@ func (t *Transport) awaitPeer(id raft.ServerID, term uint64) error {
 	for {
 		t.mu.Lock()
 		c, r := t.contact[id], t.raft
-		if c == nil || !c.lost && !c.slow || c.transfers > 0 || r == nil {
+		mustWait := c != nil && c.impaired() && c.transfers <= 0
+		if !mustWait || r == nil {
 			t.mu.Unlock()
 			return nil
 		}
@@ -315,6 +316,14 @@ func (t *Transport) Expedite(id raft.ServerID) (done func()) {
 		c.transfers--
 		t.mu.Unlock()
 	}
+}
+
+// impaired reports whether the peer has a slow disk or has failed a heartbeat.
+func (c *contact) impaired() bool { return c.slow || c.lost }
+
+// overdue reports whether a call has been waiting for a response for longer than limit.
+func (c *contact) overdue(limit time.Duration) bool {
+	return c.inFlight > 0 && time.Since(c.since) > limit
 }
 
 // wakeAll wakes the goroutines in awaitPeer.
@@ -380,7 +389,10 @@ func (t *Transport) recordResponse(id raft.ServerID, to raft.ServerAddress, q *r
 	if c := t.contact[id]; c != nil && q.Term == t.term && r.Term <= q.Term {
 		c.lastSupport = time.Now()
 	}
-	if heartbeat || q.Term != t.term || !r.Success || r.Term != q.Term {
+	// Only an append that the peer accepted in the tracked term proves that its log matches this
+	// node's. A heartbeat names no entry, and a match in an earlier term may have been overwritten.
+	acceptedInTerm := q.Term == t.term && r.Success && r.Term == q.Term
+	if heartbeat || !acceptedInTerm {
 		return
 	}
 	index, term := q.PrevLogEntry, q.PrevLogTerm
@@ -433,5 +445,6 @@ func (t *Transport) Silent(id string, limit time.Duration) bool {
 	if c == nil {
 		return false
 	}
-	return !c.lastFailure.IsZero() && time.Since(c.lastFailure) < failureWindowFactor*limit || c.inFlight > 0 && time.Since(c.since) > limit
+	failedRecently := !c.lastFailure.IsZero() && time.Since(c.lastFailure) < failureWindowFactor*limit
+	return failedRecently || c.overdue(limit)
 }
