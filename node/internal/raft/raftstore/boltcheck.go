@@ -112,12 +112,14 @@ func (b *boltChecker) meta() (root, freelist uint64, err error) {
 		sum := fnv.New64a()
 		_, _ = sum.Write(m[:boltMeta-8])
 		size := int64(le.Uint32(m[8:]))
+		validSize := size >= 1024 && size <= 1<<24 && size&(size-1) == 0
+		sizesDiffer := id > 0 && size != b.pageSize
 		switch {
 		case le.Uint32(m) != boltMagic, le.Uint64(m[56:]) != sum.Sum64(), le.Uint64(head) != id, le.Uint16(head[8:]) != boltMetaPage:
 			return 0, 0, pageError(id, errors.New("metadata is damaged"))
 		case le.Uint32(m[4:]) != boltVersion:
 			return 0, 0, pageError(id, fmt.Errorf("bolt format is %d, expected %d", le.Uint32(m[4:]), boltVersion))
-		case size < 1024 || size > 1<<24 || size&(size-1) != 0 || id > 0 && size != b.pageSize:
+		case !validSize, sizesDiffer:
 			return 0, 0, pageError(id, fmt.Errorf("invalid page size %d", size))
 		}
 		b.pageSize = size
@@ -144,7 +146,9 @@ type visitor func(e boltEntry) error
 // checkRootEntry checks a top-level bucket and its contents.
 func (b *boltChecker) checkRootEntry(e boltEntry) error {
 	inside := map[string]visitor{"logs": checkLogEntry, "conf": checkStableEntry}[string(e.key)]
-	if inside == nil || e.flags != boltBucket || e.size < boltHeaderSize || e.size > b.pageSize {
+	// The value is a bucket header and at most an inline leaf, which is smaller than a page.
+	validSize := e.size >= boltHeaderSize && e.size <= b.pageSize
+	if inside == nil || e.flags != boltBucket || !validSize {
 		return fmt.Errorf("%q is not a valid raft bucket", e.key)
 	}
 	v, err := e.value()
@@ -174,7 +178,8 @@ func checkLogEntry(e boltEntry) error {
 
 func checkStableEntry(e boltEntry) error {
 	size, known := stableKeys[string(e.key)]
-	if !known || e.flags != 0 || size >= 0 && size != e.size {
+	validSize := size < 0 || size == e.size
+	if !known || e.flags != 0 || !validSize {
 		return fmt.Errorf("unknown or invalid key %q with a value of %d bytes", e.key, e.size)
 	}
 	return nil
@@ -280,7 +285,9 @@ func (b *boltChecker) freelist(id uint64) error {
 	}
 	le := binary.LittleEndian
 	count := int64(le.Uint16(buf[10:]))
-	if le.Uint64(buf) != id || le.Uint16(buf[8:]) != boltFreelist || le.Uint32(buf[12:]) != 0 || boltHeaderSize+8*count > b.pageSize || b.visited[id] {
+	isFreelist := le.Uint64(buf) == id && le.Uint16(buf[8:]) == boltFreelist
+	fitsOnePage := le.Uint32(buf[12:]) == 0 && boltHeaderSize+8*count <= b.pageSize
+	if !isFreelist || !fitsOnePage || b.visited[id] {
 		return pageError(id, errors.New("not a valid freelist"))
 	}
 	b.visited[id] = true
@@ -348,14 +355,21 @@ func (p *boltPage) entries(low, high []byte, visit visitor) error {
 		}
 		at := end
 		end += int64(keySize) + e.size
-		if start+int64(pos) != at || keySize == 0 || keySize > boltMaxKey || end > p.size {
+		// Bolt reads an element without bounds checks, so its key and value must lie within the page.
+		contiguous := start+int64(pos) == at
+		validKeySize := keySize > 0 && keySize <= boltMaxKey
+		if !contiguous || !validKeySize || end > p.size {
 			return fmt.Errorf("element %d has an invalid offset or size", i)
 		}
 		var err error
 		if e.key, err = p.bytes(at, int64(keySize)); err != nil {
 			return err
 		}
-		if order := bytes.Compare(last, e.key); order > 0 || order == 0 && i > 0 || high != nil && bytes.Compare(e.key, high) >= 0 {
+		// Bolt finds keys by binary search, so they must ascend strictly within [low, high). Only
+		// the first key is compared with low, and may equal it.
+		order := bytes.Compare(last, e.key)
+		ascending := order < 0 || order == 0 && i == 0
+		if !ascending || high != nil && bytes.Compare(e.key, high) >= 0 {
 			return fmt.Errorf("the key of element %d is out of order", i)
 		}
 		last = e.key

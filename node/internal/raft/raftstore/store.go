@@ -368,10 +368,14 @@ func (s *Store) SetUint64(key []byte, val uint64) error {
 		return nil
 	}
 	// Raft saves its term again when it becomes a follower, which must not wait for the disk.
-	if stored, err := s.bolt.GetUint64(key); err == nil && stored == val && s.termSaved.Load() && s.Err() == nil {
+	// The write may be skipped only if the term is known to be durable: it is unchanged, this
+	// process has synced it, and the store has not failed.
+	stored, err := s.bolt.GetUint64(key)
+	unchanged := err == nil && stored == val
+	if unchanged && s.termSaved.Load() && s.Err() == nil {
 		return nil
 	}
-	err := s.appender.drain()
+	err = s.appender.drain()
 	if err == nil {
 		err = s.save(key, func() error { return s.bolt.SetUint64(key, val) })
 	}

@@ -217,7 +217,11 @@ func readHeader(b []byte, id walID) (epoch uint64, err error) {
 // is 0 unless b starts with an intact frame of that epoch and number.
 func readFrame(b []byte, epoch, number uint64) (payload []byte, size int) {
 	le := binary.LittleEndian
-	if len(b) < frameHeaderSize || le.Uint32(b) != frameMagic || le.Uint64(b[8:]) != epoch || le.Uint64(b[16:]) != number {
+	if len(b) < frameHeaderSize || le.Uint32(b) != frameMagic {
+		return nil, 0
+	}
+	// The file is reused, so an intact frame may be left from an earlier epoch. It must not be replayed.
+	if le.Uint64(b[8:]) != epoch || le.Uint64(b[16:]) != number {
 		return nil, 0
 	}
 	n := int(le.Uint32(b[4:]))
