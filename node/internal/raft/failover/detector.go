@@ -116,7 +116,10 @@ func (d *Detector) Handle(ctx context.Context, q *nodepb.LeaderExitedRequest) (*
 	together, stop := context.WithTimeout(ctx, d.Latency.Stretch(d.Timeout)/5)
 	defer stop()
 	reply := &nodepb.LeaderExitedReply{}
-	if d.Raft.Term() == q.Term && d.Streams.awaitDisconnect(together, q.Leader) && d.probe(ctx, q) && !d.Streams.Connected(q.Leader) {
+	// This node agrees only if it is in the leader's term, the leader's connections have ended, and
+	// a probe finds its process gone. A leader that has reconnected during the probe is alive.
+	disconnected := d.Raft.Term() == q.Term && d.Streams.awaitDisconnect(together, q.Leader)
+	if disconnected && d.probe(ctx, q) && !d.Streams.Connected(q.Leader) {
 		reply.Exited = true
 		reply.LastIndex, reply.LastTerm = d.Raft.LastEntry()
 	}

@@ -226,7 +226,10 @@ func (s *Supervisor) StopIf(confirm func() bool) error {
 	defer s.starting.Unlock()
 	running := s.Instance.Load() != nil
 	err := s.stopLocked(raftStopLimit)
-	if s.closed = confirm() || err != nil || s.closed; s.closed || !running {
+	confirmed := confirm()
+	// An instance that failed to stop may still use the log, so no other may start after it.
+	s.closed = s.closed || confirmed || err != nil
+	if s.closed || !running {
 		return err
 	}
 	return s.startLocked()
