@@ -16,9 +16,8 @@ func TestCompiledSize(t *testing.T) {
 	t.Chdir(root)
 	const limit = 145e6
 	// The limit is for a user's build, with debug information.
-	cmd := exec.Command("go", "list", "-deps", "-export", "-f", "{{with .Module}}{{if .Main}}{{$.Export}}{{end}}{{end}}", "./node")
-	cmd.Env = append(os.Environ(), "GOFLAGS=-trimpath")
-	out, err := cmd.Output()
+	out, err := exec.Command("go", "list", "-deps", "-export", "-gcflags="+module+"/...=-dwarf=true",
+		"-f", "{{with .Module}}{{if .Main}}{{$.Export}}{{end}}{{end}}", "./node").Output()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
