@@ -60,6 +60,7 @@ func TestE2EKubernetes(t *testing.T) {
 						}
 						add("upgrade-0-3", func(n *namespace) { testManifestUpgrade(n, "bbf7289") })
 						add("upgrade-0-4", func(n *namespace) { testManifestUpgrade(n, "b5041b12") })
+						add("upgrade-0-5", func(n *namespace) { testManifestUpgrade(n, "9b9dd81f") })
 						add("assigned-user", testAssignedUser)
 						add("bad-release", testBadRelease)
 						add("dead-host", testDeadHost)

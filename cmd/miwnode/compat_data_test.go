@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -31,6 +32,9 @@ func (r pastRelease) hasCheckpoints() bool { return r.version >= 11 }
 // hasClasses reports whether the release has classes of grants, and lets a holder delete its checkpoint.
 func (r pastRelease) hasClasses() bool { return r.version >= 13 }
 
+// hasCompatiblePlans reports whether the release accepts a plan from before a member joined.
+func (r pastRelease) hasCompatiblePlans() bool { return r.version >= 14 }
+
 // A node started on a data directory of a release has all the state that the
 // release recorded, keeps it over a second start, and continues from it.
 func TestReleasedDataDirectory(t *testing.T) { eachRelease(t, testReleasedDataDirectory) }
@@ -41,7 +45,7 @@ func testReleasedDataDirectory(t *testing.T, r pastRelease) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startOnFixture(t, dir, false)
 		checkReleasedState(t, n.View(), want)
-		checkReleasedArtifacts(t, n)
+		checkReleasedArtifacts(t, n, r)
 		if r.hasSchedules() {
 			checkReleasedSchedules(t, n.View(), false)
 			checkReleasedHolds(t, n)
@@ -54,6 +58,15 @@ func testReleasedDataDirectory(t *testing.T, r pastRelease) {
 			checkReleasedClasses(t, n.View())
 			checkReleasedDeletions(t, n.View())
 			checkDeletionsRefuseLateWrites(t, n)
+		}
+		if r.pausesSingletons() {
+			checkReleasedReloads(t, n)
+			checkReleasedPurposes(t, n.View())
+			checkReleasedPauses(t, n.View())
+			checkPausesHoldBackGrants(t, n)
+		}
+		if r.hasCompatiblePlans() {
+			checkReleasedPlans(t, n)
 		}
 
 		// Each lease passes to its first waiter, under a token that was never used.
@@ -96,7 +109,7 @@ func testRecoverRelease(t *testing.T, r pastRelease) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		n := startOnFixture(t, dir, false)
-		checkReleasedArtifacts(t, n)
+		checkReleasedArtifacts(t, n, r)
 		v, barred := n.View(), 0
 		if r.hasSchedules() {
 			checkReleasedSchedules(t, v, true)
@@ -109,6 +122,11 @@ func testRecoverRelease(t *testing.T, r pastRelease) {
 		if r.hasClasses() {
 			checkReleasedClasses(t, v)
 			checkReleasedDeletions(t, v)
+		}
+		if r.pausesSingletons() {
+			checkReleasedReloads(t, n)
+			checkReleasedPurposes(t, v)
+			checkReleasedPauses(t, v)
 		}
 		if _, ok := v.Group("journal"); !ok || v.Cluster().Generation != 2 || v.LeaseCount() != barred || v.LastToken() <= in.State.LastToken() {
 			t.Errorf("%+v with %d groups, %d leases and last token %d", v.Cluster(), v.GroupCount(), v.LeaseCount(), v.LastToken())
@@ -353,15 +371,143 @@ func checkReleasedSlots(t *testing.T, n *node.Node) {
 	}
 }
 
-func checkReleasedArtifacts(t *testing.T, n *node.Node) {
+// mustApply proposes a command, which must not be refused.
+func mustApply(t *testing.T, n *node.Node, op fsm.Op) *fsm.Result {
+	t.Helper()
+	result, err := n.Propose(t.Context(), op)
+	if err == nil {
+		err = fsm.ResultErr(result)
+	}
+	if err != nil {
+		t.Fatalf("%T{%v}: %v", op, op, err)
+	}
+	return result
+}
+
+// checkReleasedReloads checks the fixture's workers that had failed, and completes the pending load.
+func checkReleasedReloads(t *testing.T, n *node.Node) {
+	t.Helper()
+	const former, changed = "[old] [{KEPT 1} {UNSET 2}] 1 never", "[new] [{KEPT 1} {SET 3}] 2 always"
+	check := func(name string, state fsm.WorkerState, settings string) *fsm.Worker {
+		t.Helper()
+		for w := range n.View().Workers("") {
+			if w.Name != name {
+				continue
+			}
+			if got := fmt.Sprintf("%v %v %s %s", w.Args, w.Env, w.Config, w.Restart); w.State != state || got != settings {
+				t.Errorf("worker %s is %v with %s, want %v with %s", name, w.State, got, state, settings)
+			}
+			return w
+		}
+		t.Fatalf("no worker %s", name)
+		return nil
+	}
+	session, err := n.Session(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range fixtureParts {
+		check(name+"-reloaded", fsm.WorkerRunning, changed)
+		check(name+"-stopped", fsm.WorkerStopped, former)
+		w := check(name+"-loading", fsm.WorkerLoading, former)
+		if _, held := n.View().Lease(fsm.LoadKey(w.ID)); !held { // a recovery has ended it
+			mustApply(t, n, &fsm.Acquire{Key: fsm.LoadKey(w.ID), SessionId: session})
+		}
+		driver, _ := n.View().Lease(fsm.LoadKey(w.ID))
+		attempt := mustApply(t, n, &fsm.BeginLoad{WorkerId: w.ID, Token: driver.Token}).Token
+		mustApply(t, n, &fsm.FinishLoad{WorkerId: w.ID, Attempt: attempt, Ok: true, Sha256: w.Current.SHA256, Size: w.Current.Size, Tries: 1})
+		check(name+"-loading", fsm.WorkerRunning, changed)
+	}
+}
+
+// checkReleasedPurposes checks that the history tells the fixture's singletons from a slot and a Once.
+func checkReleasedPurposes(t *testing.T, v *fsm.View) {
+	t.Helper()
+	for _, name := range fixtureParts {
+		prefix := "purpose-" + name
+		for _, key := range []string{prefix + "-singleton", prefix + "-slots"} {
+			if err := v.CheckSingleton(key); err != nil {
+				t.Errorf("%s: %v, want a singleton", key, err)
+			}
+		}
+		for key, want := range map[string]string{prefix + "-slots#0": "it is a slot", prefix + "-once": "it is a Once"} {
+			if err := v.CheckSingleton(key); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("%s: %v, want it refused because %s", key, err, want)
+			}
+		}
+	}
+}
+
+// checkReleasedPauses checks the pauses of the fixture's singletons.
+func checkReleasedPauses(t *testing.T, v *fsm.View) {
+	t.Helper()
+	var got, want []string
+	for key, m := range v.PausedSingletons() {
+		got = append(got, fmt.Sprintf("%s by=%s reason=%s expires=%v", key, m.By, m.Reason, m.ExpiresIn))
+	}
+	for _, name := range slices.Sorted(slices.Values(fixtureParts)) {
+		want = append(want, name+"-paused by=operator reason=repair expires=0s", name+"-pausing by=operator reason= expires=1h0m0s")
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the pauses are %q, want %q", got, want)
+	}
+}
+
+// checkPausesHoldBackGrants checks that the holder of a paused singleton is asked to stop, and that
+// a waiter gets the key only once it is resumed.
+func checkPausesHoldBackGrants(t *testing.T, n *node.Node) {
+	t.Helper()
+	for _, name := range fixtureParts {
+		check := func(key string, state fsm.LeaseState) {
+			t.Helper()
+			if l, ok := n.View().Lease(key); !ok || l.State != state || l.Who.Name != name+"-a" {
+				t.Errorf("%s is %+v, want it %v by %s-a", key, l, state, name)
+			}
+		}
+		check(name+"-pausing", fsm.Transferring)
+		check(name+"-resumed", fsm.Held)
+		if l, ok := n.View().Lease(name + "-paused"); ok {
+			t.Errorf("%s is granted while it is paused: %+v", l.Key, l)
+		}
+		mustApply(t, n, &fsm.PauseSingleton{Key: name + "-paused"})
+		check(name+"-paused", fsm.Held)
+	}
+}
+
+// checkReleasedPlans checks that a plan from before a member joined has taken effect, and that
+// the group accepts another one for the same inputs.
+func checkReleasedPlans(t *testing.T, n *node.Node) {
+	t.Helper()
+	for _, name := range fixtureParts {
+		g, ok := n.View().Group(name + "-planned")
+		planner, held := n.View().Lease(fsm.PlannerKey(name + "-planned"))
+		if !ok || !held || g.PlannedInputs != g.Inputs-1 {
+			t.Fatalf("group %s-planned is %+v with the planner %+v, want a plan that is one behind its inputs", name, g, planner)
+		}
+		mustApply(t, n, &fsm.PlanGroup{
+			Group: g.Name, Inputs: g.PlannedInputs, PlannerToken: planner.Token,
+			Instances: []string{name + "-a"}, Assignments: []*fsmpb.Assignment{{Workload: "second"}},
+		})
+		for _, workload := range []string{"first", "second"} {
+			if l, ok := n.View().Lease(fsm.WorkloadKey(g.Name, workload)); !ok || l.Who.Name != name+"-a" {
+				t.Errorf("workload %s of %s is %+v, want it held by %s-a", workload, g.Name, l, name)
+			}
+		}
+	}
+}
+
+func checkReleasedArtifacts(t *testing.T, n *node.Node, r pastRelease) {
 	t.Helper()
 	store, err := artifact.Open(filepath.Join(n.DataDir(), "artifacts"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	workers := slices.Collect(n.View().Workers(""))
-	if len(workers) != 3 {
-		t.Fatalf("%d workers, want 3", len(workers))
+	workers, want := slices.Collect(n.View().Workers("")), 3
+	if r.pausesSingletons() {
+		want += 9 // those of checkReleasedReloads
+	}
+	if len(workers) != want {
+		t.Fatalf("%d workers, want %d", len(workers), want)
 	}
 	for _, w := range workers {
 		digest, err := artifact.ParseDigest(w.Current.SHA256)

@@ -85,6 +85,7 @@ func testRollback(t *testing.T, r pastRelease, d *deployment, update func(*deplo
 		store(1)
 		done = append(done, fmt.Sprint("migration-", len(done)))
 		run("exec", "--once", "--key", done[len(done)-1], "--", "echo", "ran").ends(0).shows("ran\n")
+		checkChanges, resume := d.pauseAndReload(r, fmt.Sprint("deploy-", len(done)))
 		d.binary = binary
 		for i := range 3 {
 			if update(d); i < 2 {
@@ -107,6 +108,8 @@ func testRollback(t *testing.T, r pastRelease, d *deployment, update func(*deplo
 				p.cli.run("exec", "--once", "--key", key, "--", "false").ends(0)
 			}
 		}
+		checkChanges()
+		resume()
 	}
 
 	deploy("")

@@ -35,9 +35,12 @@ func (r pastRelease) hasSchedules() bool { return r.version >= 8 }
 // delaysUpgrades reports whether the release has the upgrade delay and upgrade finalize.
 func (r pastRelease) delaysUpgrades() bool { return r.version >= 13 }
 
+// pausesSingletons reports whether the release can pause a singleton and change a worker's settings.
+func (r pastRelease) pausesSingletons() bool { return r.version >= 14 }
+
 // eachRelease runs a subtest for each release.
 func eachRelease(t *testing.T, test func(*testing.T, pastRelease)) {
-	versions := map[string]uint32{"0.1.0": 4, "0.2.0": 8, "0.3.0": 12, "0.4.0": 13}
+	versions := map[string]uint32{"0.1.0": 4, "0.2.0": 8, "0.3.0": 12, "0.4.0": 13, "0.5.0": 14}
 	for _, name := range slices.Sorted(maps.Keys(releaseCommits(t))) {
 		if versions[name] == 0 {
 			t.Fatalf("add the state version of release %s to eachRelease", name)
@@ -81,6 +84,7 @@ func testRollingUpgrade(t *testing.T, r pastRelease) {
 	extra := d.add(1)[0]
 	all := d.replicas
 	d.awaitVoters(all)
+	checkChanges, resume := d.pauseAndReload(r, "before-upgrade")
 
 	holds := map[string]uint64{}                      // tokens by key
 	for _, n := range []*nodeProcess{old[0], extra} { // this exec, against either release
@@ -99,6 +103,7 @@ func testRollingUpgrade(t *testing.T, r pastRelease) {
 			d.awaitSchedule()
 			d.checkHolds(holds)
 		}
+		checkChanges()
 	}
 	// checkVoters expects the running replicas, or all four if the release prevents a demotion.
 	checkVoters := func(when string) {
@@ -179,7 +184,52 @@ func testRollingUpgrade(t *testing.T, r pastRelease) {
 	d.roll(3, 1, syscall.SIGTERM)
 	d.awaitVoters(d.replicas)
 	awaitWork()
+	resume()
 	d.verify()
+}
+
+// pauseAndReload pauses the singleton "sweeper" and changes a new worker's environment through the
+// oldest replica, if the release can do so. check verifies that every replica has both changes, and
+// that the singleton has not run since. resume ends the pause and waits for the singleton to run.
+func (d *deployment) pauseAndReload(r pastRelease, label string) (check, resume func()) {
+	d.t.Helper()
+	if !r.pausesSingletons() {
+		return func() {}, func() {}
+	}
+	oldest := d.replicas[0]
+	oldest.cli.run("pause", "sweeper", "--reason", label).ends(0)
+	delete(d.leaseKeys, "sweeper")
+	eventually(d.t, "sweeper stops", func() bool {
+		_, token := oldest.holder("sweeper")
+		return token == 0
+	})
+	before := len(d.runs("sweeper"))
+	// A running worker would restart under the same token, which d.runs does not allow.
+	oldest.cli.run("worker", "create", label, "--runtime", "exec", "--source", d.path("work.sh"), "--env", "LABEL=none", "--wait").ends(0)
+	oldest.cli.run("worker", "reload", label, "--env", "LABEL="+label, "--wait").ends(0)
+
+	check = func() {
+		d.t.Helper()
+		for _, p := range d.replicas {
+			if w := p.workerNamed(label); w.Env["LABEL"] != label {
+				d.t.Fatalf("%s has the worker %+v, want LABEL=%s", id(p), w, label)
+			}
+			var page api.Leases
+			p.get("/v1/leases?consistency=linearizable&key=sweeper", &page)
+			if paused := page.PausedSingletons; len(paused) != 1 || paused[0].Key != "sweeper" || paused[0].Reason != label {
+				d.t.Fatalf("%s has the pauses %+v, want sweeper with the reason %s", id(p), paused, label)
+			}
+		}
+		if runs := d.runs("sweeper"); len(runs) != before {
+			d.t.Fatalf("sweeper ran while it was paused: %v", runs[before:])
+		}
+	}
+	return check, func() {
+		d.t.Helper()
+		d.replicas[0].cli.run("resume", "sweeper").ends(0)
+		d.leaseKeys["sweeper"] = "sweeper"
+		d.awaitWork()
+	}
 }
 
 // awaitSchedule waits for another run of the schedule "tick". It checks that no due

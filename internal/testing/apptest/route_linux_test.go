@@ -49,14 +49,13 @@ func TestProcess_RouteSurvivesDeploys(t *testing.T) {
 
 // The cluster stays at state version 12, which every one of these releases supports.
 func TestProcess_RouteSurvivesUpgradeAndRollback(t *testing.T) {
-	// The builds come before t.Parallel, so that they do not starve the fleets of other tests.
-	programs := map[string]string{
-		"0.3.0": buildReleasedTests(t, "0.3.0", "."),
-		"0.4.0": buildReleasedTests(t, "0.4.0", "./internal/testing/apptest"),
-	}
-	t.Parallel()
-	for name, released := range programs {
-		t.Run(name, func(t *testing.T) {
+	for _, release := range []struct{ name, pkg string }{
+		{"0.3.0", "."},
+		{"0.4.0", "./internal/testing/apptest"},
+		{"0.5.0", "./internal/testing/apptest"},
+	} {
+		t.Run(release.name, func(t *testing.T) {
+			released := buildReleasedTests(t, release.name, release.pkg)
 			runFleets(t, released, 20*time.Second, false, func(f *fleet) {
 				for _, f.program = range []string{"", released} {
 					for _, old := range f.ready() {
@@ -68,6 +67,9 @@ func TestProcess_RouteSurvivesUpgradeAndRollback(t *testing.T) {
 			})
 		})
 	}
+	// Each subtest has built its release, and waits in runFleets until this function returns. The builds
+	// come before t.Parallel, so that they do not starve the fleets of other tests.
+	t.Parallel()
 }
 
 // buildReleasedTests returns the test binary of pkg, the package in which a release has TestFleetReplica.

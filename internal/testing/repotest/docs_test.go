@@ -46,10 +46,10 @@ func TestDocs_LinksResolve(t *testing.T) {
 // the releases, which cannot be changed any more.
 func TestDocs_ReleasedLinksResolve(t *testing.T) {
 	t.Chdir(root)
-	links := strings.Fields(`adoption.md deploy.md#probes groups.md#reshard kubernetes.md proxy.md recovery.md
-		reference.md#limits security.md#roles`)
+	links := strings.Fields(`adoption.md commands.md deploy.md#probes ephemeral.md groups.md#reshard kubernetes.md
+		proxy.md quickstart.md recovery.md reference.md#limits security.md#roles`)
 	for _, alert := range strings.Fields(`
-		certificateexpiring clockwrong clusterdown declarationrefused diskslow diskspacelow frequentelections
+		apioverloaded certificateexpiring clockwrong clusterdown declarationrefused diskslow diskspacelow frequentelections
 		gossipsendsfailing nodedown nodenotready nofailuretolerance noquorum overlap recoveredautomatically reloadfailed
 		replicadiverged rivalcluster runstalled runstuck schedulefailed scheduleoverdue shortofcpu singletonsfailing
 		snapshotfailed statebudgetnearlyfull statedisplaced workersfailing workfailing workloadsfailing workloadsunowned
