@@ -60,9 +60,11 @@ func incompatible(oldDir, newDir string) ([]string, error) {
 	return changes, nil
 }
 
-// load returns the public packages of the module in dir.
+// load returns the public packages of the module in dir. NeedDeps makes it type-check the source,
+// which is much faster than compiling every release.
 func load(dir string) (*apidiff.Module, error) {
-	pkgs, err := packages.Load(&packages.Config{Dir: dir, Mode: packages.NeedName | packages.NeedTypes | packages.NeedModule}, "./...")
+	mode := packages.NeedName | packages.NeedTypes | packages.NeedModule | packages.NeedImports | packages.NeedDeps
+	pkgs, err := packages.Load(&packages.Config{Dir: dir, Mode: mode}, "./...")
 	if err != nil {
 		return nil, err
 	}
