@@ -1,4 +1,5 @@
-# .ci/run calls these targets; `make check` is the same without installing anything.
+# .ci/run calls these targets; `make check` is .ci/run full without installing anything.
+# With MIW_TEST_TIER=change, as in the run for each change, race, sim and process run fewer cases.
 GO     ?= go
 TOOL    = $(GO) tool -modfile=.ci/tools.mod
 PROTOS := fsm/fsmpb/fsm.proto node/nodepb/node.proto transport/transportpb/transport.proto
@@ -24,21 +25,26 @@ PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 # What `make dist` builds. Without a VERSION on the command line, the commit's tag gives it.
 PLATFORMS = linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 VERSION   =
+# Empty in the run for each change.
+FULL    = $(if $(filter change,$(MIW_TEST_TIER)),,1)
 # The toolchain of `make newest`.
 NEWEST   ?= $(shell $(GO) list -m -f '{{.Version}}' toolchain@latest)
 
-.PHONY: help check quick replay search delays test unit newest lint weblint fmt api race sim process modules deploy kubernetes compose systemd cross browser soak fuzz golden proto bench benchlint build dist distlint distcheck
+.PHONY: help check quick replay search delays test unit newest lint weblint fmt api race scenarios sim model process modules deploy kubernetes compose systemd cross browser soak fuzz golden proto bench benchlint build dist distlint distcheck
 
 help: ## this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | sort | expand -t12
 
-check: test unit newest lint weblint distlint benchlint api race sim process modules deploy browser ## everything that CI runs
+check: test unit newest lint weblint distlint benchlint api race sim model process modules deploy browser ## everything that .ci/run full runs
 
 quick: lint test ## for the edit loop: lint, the short tests unless they are cached, and three more seeds of each simulation
 	$(GO) test ./jepsen -run '^$(SEEDED)$$' -from 2 -seeds 3
 
 test: ## the short tests; they need only Go
 	$(GO) test -short ./...
+
+scenarios: ## a sample of the cases of each long scenario of node, with its short tests
+	MIW_TEST_SCENARIOS=1 $(GO) test -short ./node
 
 # make sim runs jepsen and the packages of EXACT at full size.
 unit: ## at full size, the tests that make test and make race shorten
@@ -72,18 +78,20 @@ api: ## the exported Go API against each release
 	bash .ci/apidiff
 
 # Only the Machine in fsm is concurrent.
-race: ## the short tests under the race detector
-	$(RACE) -short ./node $(filter-out %/fsm,$(UNIT))
+race: ## the short tests and a sample of node's scenarios under the race detector
+	MIW_TEST_SCENARIOS=$(FULL) $(RACE) -short ./node $(filter-out %/fsm,$(UNIT))
 	$(RACE) -short -run Machine ./fsm
 
 # One seed in five runs on the ordinary runtime, which preempts. make test has run jepsen's checkers at full size.
 # The single seed with -delays checks that delay injection still builds and injects.
-sim: ## simulated clusters: 584 seeds, most of them in exact mode, and 64 under the race detector; planted bugs; the model
+sim: ## simulated clusters: 584 seeds, most of them in exact mode, and 64 under the race detector; planted bugs
 	$(GO) test -timeout 30m -skip '^Test(Process|Check|Register|History|Recorder|Report|Loopback|.*Checker$$)' ./jepsen ./internal/testing/replay -exact 80
 	$(GO) test ./internal/app/schedule -exact 80
-	$(GO) test ./internal/testing/ownertest -exact 100 -delays -seeds 1
-	$(GO) test -timeout 30m ./jepsen/model
+	$(if $(FULL),$(GO) test ./internal/testing/ownertest -exact 100 -delays -seeds 1)
 	$(RACE) -skip '^TestProcess' ./jepsen
+
+model: ## the protocol models, with spin
+	$(GO) test -timeout 30m ./jepsen/model
 
 replay: ## one seed in exact mode: make replay TEST=TestSim SEED=17
 	$(if $(and $(TEST),$(SEED)),,$(error usage: make replay TEST=TestSim SEED=17))

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/testing/ci"
 	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/jepsen"
 )
@@ -78,7 +79,9 @@ func stretch(steps []jepsen.Step, d time.Duration) []jepsen.Step {
 // and delay, pauses, crashes with restarts at the same or a new address, clock drift and
 // jumps, graceful restarts and leadership transfers.
 func TestSim(t *testing.T) {
-	if *seedsFlag == 0 && *seedFlag == 0 && *scheduleFlag == "" && !raceEnabled && !testing.Short() && !replay.Exact() {
+	defaultSeeds := *seedsFlag == 0 && *seedFlag == 0 && *scheduleFlag == ""
+	fullSize := ci.Full() && !raceEnabled && !testing.Short()
+	if defaultSeeds && fullSize && !replay.Exact() {
 		t.Cleanup(func() { checkFailpointCoverage(t); checkDelayCoverage(t) })
 	}
 	runSeeds(t, simSeeds, simRaced, func(seed int64) seedRun {

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/miwnode/miwnode/internal/testing/ci"
 )
 
 // releaseBuilds holds the source and the binary of each release that a test has asked for.
@@ -34,13 +36,7 @@ func releaseCommits(t *testing.T) map[string]string {
 // source is in the same directory.
 func buildRelease(t *testing.T, name string) string {
 	t.Helper()
-	commit := releaseCommits(t)[name]
-	if commit == "" {
-		t.Fatalf("release %s is not in .ci/release", name)
-	}
-	if err := exec.Command("git", "cat-file", "-e", commit).Run(); err != nil {
-		t.Skipf("needs a git clone with commit %s: %v", commit, err) // in CI, "make api" has failed by now
-	}
+	commit := ci.ReleaseToBuild(t, "../..", name)
 	releaseBuilds.Lock()
 	defer releaseBuilds.Unlock()
 	if releaseBuilds.dir == "" {

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/testing/ci"
 	"github.com/miwnode/miwnode/internal/testing/soak"
 )
 
@@ -75,12 +76,13 @@ func TestProcess_RouteSurvivesUpgradeAndRollback(t *testing.T) {
 // buildReleasedTests returns the test binary of pkg, the package in which a release has TestFleetReplica.
 func buildReleasedTests(t *testing.T, name, pkg string) string {
 	const root = "../../.."
-	releases, dir := strings.Fields(readText(t, root+"/.ci/release")), t.TempDir()
-	commit, archive, binary := releases[slices.Index(releases, name)+1], filepath.Join(dir, "source.tar"), filepath.Join(dir, "tests")
-	if out, err := exec.Command("git", "-C", root, "archive", "-o", archive, commit).CombinedOutput(); err != nil {
-		t.Skipf("needs a git clone with commit %s: %s", commit, out) // in CI, "make api" has failed by now
-	}
-	for _, args := range [][]string{{"tar", "-xf", archive, "-C", dir}, {"go", "test", "-C", dir, "-c", "-trimpath", "-vet=off", "-o", binary, pkg}} {
+	commit, dir := ci.ReleaseToBuild(t, root, name), t.TempDir()
+	archive, binary := filepath.Join(dir, "source.tar"), filepath.Join(dir, "tests")
+	for _, args := range [][]string{
+		{"git", "-C", root, "archive", "-o", archive, commit},
+		{"tar", "-xf", archive, "-C", dir},
+		{"go", "test", "-C", dir, "-c", "-trimpath", "-vet=off", "-o", binary, pkg},
+	} {
 		if out, err := exec.CommandContext(t.Context(), args[0], args[1:]...).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %v\n%s", args, err, out)
 		}
