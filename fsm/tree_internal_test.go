@@ -33,7 +33,9 @@ func tablesOf(v reflect.Value, path string, found map[string]testTable) map[stri
 }
 
 func TestView_IsolatesEveryTable(t *testing.T) {
-	all := func(t *tables) map[string]testTable { return tablesOf(reflect.ValueOf(t).Elem(), "", map[string]testTable{}) }
+	all := func(t *tables) map[string]testTable {
+		return tablesOf(reflect.ValueOf(t).Elem(), "", map[string]testTable{})
+	}
 	s := NewState()
 	live := all(&s.tables)
 	if len(live) < 18 {
