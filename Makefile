@@ -1,5 +1,5 @@
 # .ci/run calls these targets; `make check` is .ci/run full without installing anything.
-# With MIW_TEST_TIER=change, as in the run for each change, race, sim and process run fewer cases.
+# With MIW_TEST_TIER=change, as in the run for each change, sim and process run fewer cases.
 GO     ?= go
 TOOL    = $(GO) tool -modfile=.ci/tools.mod
 PROTOS := fsm/fsmpb/fsm.proto node/nodepb/node.proto transport/transportpb/transport.proto
@@ -30,12 +30,12 @@ FULL    = $(if $(filter change,$(MIW_TEST_TIER)),,1)
 # The toolchain of `make newest`.
 NEWEST   ?= $(shell $(GO) list -m -f '{{.Version}}' toolchain@latest)
 
-.PHONY: help check quick replay search delays test unit newest lint weblint fmt api race scenarios sim model process modules deploy kubernetes compose systemd cross browser soak fuzz golden proto bench benchlint build dist distlint distcheck
+.PHONY: help check quick replay search delays test unit newest lint weblint fmt api race scenarios sim model process modulelint modules deploy kubernetes compose systemd cross browser soak fuzz golden proto bench benchlint build dist distlint distcheck
 
 help: ## this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | sort | expand -t12
 
-check: test unit newest lint weblint distlint benchlint api race sim model process modules deploy browser ## everything that .ci/run full runs
+check: test unit newest lint weblint distlint benchlint modulelint api race sim model process modules deploy browser ## everything that .ci/run full runs
 
 quick: lint test ## for the edit loop: lint, the short tests unless they are cached, and three more seeds of each simulation
 	$(GO) test ./jepsen -run '^$(SEEDED)$$' -from 2 -seeds 3
@@ -79,7 +79,7 @@ api: ## the exported Go API against each release
 
 # Only the Machine in fsm is concurrent.
 race: ## the short tests and a sample of node's scenarios under the race detector
-	MIW_TEST_SCENARIOS=$(FULL) $(RACE) -short ./node $(filter-out %/fsm,$(UNIT))
+	MIW_TEST_SCENARIOS=1 $(RACE) -short ./node $(filter-out %/fsm,$(UNIT))
 	$(RACE) -short -run Machine ./fsm
 
 # One seed in five runs on the ordinary runtime, which preempts. make test has run jepsen's checkers at full size.
@@ -107,20 +107,26 @@ exact = $(GO) test -p 1 -timeout 0 -run '^($(1))$$' \
 	$(or $(filter $(EXACT:=/),$(call having,($(1))[^[:alnum:]_])),$(error no simulation is named $(1))) -exact 100
 
 # No other package runs beside jepsen: their tests keep every core busy for seconds, which causes elections.
-# The test with a thousand commands would disturb all others. The rest mostly wait, so several run at once.
+# apptest's request load and the test with a thousand commands would disturb all others too.
+# The rest mostly wait, so several run at once.
 process: ## real processes: kill -9, SIGSTOP, a rolling upgrade, partitions in network namespaces
 	$(GO) test -timeout 30m -count=1 -run '^TestProcess' -parallel 3 ./jepsen
-	$(GO) test -timeout 30m -count=1 -run '^TestProcess' -skip ThousandCommands -parallel 4 ./cmd/miwnode $(filter-out ./jepsen/,$(PROCESS))
+	$(GO) test -timeout 30m -count=1 -run '^TestProcess' -skip ThousandCommands -parallel 4 ./cmd/miwnode $(filter-out ./jepsen/ %/apptest/,$(PROCESS))
+	$(GO) test -timeout 30m -count=1 -run '^TestProcess' -parallel 4 ./internal/testing/apptest
 	$(GO) test -count=1 -run ThousandCommands ./cmd/miwnode
-	$(RACE) -count=1 -run '^TestProcess' ./guard ./node
+	$(if $(FULL),$(RACE) -count=1 -run '^TestProcess' ./guard ./node)
 
-# The suites mostly wait, so they run together, once everything is compiled.
-modules: ## lint and test contrib/, the PostgreSQL example, routing behind web frameworks, and the Python client
-	staticcheck=$$($(TOOL) -n honnef.co/go/tools/cmd/staticcheck); for m in $(MODULES); do \
-		(cd $$m && $(GO) vet ./... && $$staticcheck ./... && $(GO) test -run '^$$' ./...) || exit 1; done
+modulelint: ## lint deploy/, the other separate Go modules and the Python client, and check its types
+	staticcheck=$$($(TOOL) -n honnef.co/go/tools/cmd/staticcheck); for m in deploy $(MODULES); do \
+		(cd $$m && $(GO) vet -tags e2e ./... && $$staticcheck -tags e2e ./...) || exit 1; done
+	cd deploy && $(GO) mod tidy -diff
 	$(MAKE) --no-print-directory $(MODULES:%/=%.tidy)
 	$(PYTHON) -m flake8 clients/python examples/python
 	$(PYTHON) -m mypy --strict --cache-dir /dev/null clients/python/miwnode examples/python
+
+# The suites mostly wait, so they run together, once everything is compiled.
+modules: ## test contrib/, the PostgreSQL example, routing behind web frameworks, and the Python client
+	for m in $(MODULES); do $(GO) test -C $$m -run '^$$' ./... || exit 1; done
 	$(GO) build -o bin/miwnode ./cmd/miwnode
 	$(MAKE) --no-print-directory -j $(MODULES:%/=%.gotest) $(PYTESTS:.py=.pytest)
 
@@ -137,8 +143,7 @@ modules: ## lint and test contrib/, the PostgreSQL example, routing behind web f
 	cd clients/python && timeout 600 $(PYTHON) -B -m unittest tests.$*
 
 deploy: ## deploy/: Compose on the local Docker engine, the manifests, the systemd unit, the alerts; the OpenAPI description
-	cd deploy && $(GO) vet -tags e2e ./... && $(GO) mod tidy -diff && $(GO) test -count=1 -timeout 20m .
-	cd deploy && $$(cd .. && $(TOOL) -n honnef.co/go/tools/cmd/staticcheck) -tags e2e ./...
+	cd deploy && $(GO) test -count=1 -timeout 20m .
 
 kubernetes: ## the manifests and their runbook on a real Kubernetes in a container; RUN=regexp selects scenarios
 	cd deploy && $(GO) test -tags e2e -count=1 -timeout 2h -parallel 6 -v -run '^TestE2EKubernetes$$/$(RUN)'
