@@ -108,9 +108,9 @@ exact = $(GO) test -p 1 -timeout 0 -run '^($(1))$$' \
 
 # No other package runs beside jepsen: their tests keep every core busy for seconds, which causes elections.
 # apptest's request load and the test with a thousand commands would disturb all others too.
-# The rest mostly wait, so several run at once.
+# The rest mostly wait, so several run at once. The run for each change has three of jepsen's tests.
 process: ## real processes: kill -9, SIGSTOP, a rolling upgrade, partitions in network namespaces
-	$(GO) test -timeout 30m -count=1 -run '^TestProcess' -parallel 3 ./jepsen
+	$(GO) test -timeout 30m -count=1 -run '^TestProcess$(if $(FULL),,(Partition|Torture)?$$)' -parallel 3 ./jepsen
 	$(GO) test -timeout 30m -count=1 -run '^TestProcess' -skip ThousandCommands -parallel 4 ./cmd/miwnode $(filter-out ./jepsen/ %/apptest/,$(PROCESS))
 	$(GO) test -timeout 30m -count=1 -run '^TestProcess' -parallel 4 ./internal/testing/apptest
 	$(GO) test -count=1 -run ThousandCommands ./cmd/miwnode

@@ -19,7 +19,7 @@ jobs:
       matrix:
         lane: [test, sim, process]
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 45
     steps:
       - uses: actions/checkout@v5
         with:
