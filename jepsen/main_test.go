@@ -15,7 +15,7 @@ import (
 
 var (
 	seedFlag  = flag.Int64("seed", 0, "run only this seed (0: use -seeds)")
-	seedsFlag = flag.Int("seeds", 0, "number of simulation seeds to run (0: the CI default)")
+	seedsFlag = flag.Int("seeds", 0, "number of simulation seeds to run (0: the default)")
 	fromFlag  = flag.Int64("from", 1, "first seed")
 	keepFlag  = flag.String("report", "", "directory for the reports of failed runs (default: the test's artifact directory)")
 )

@@ -22,7 +22,7 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-var catalogFlag = flag.Duration("catalog", 0, "duration of the random faults in TestProcessCatalog (0: the CI default)")
+var catalogFlag = flag.Duration("catalog", 0, "duration of the random faults in TestProcessCatalog (0: the default)")
 
 // catalogRig is a cluster of real processes that load and run workers.
 type catalogRig struct {

@@ -20,7 +20,7 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// The number of catalog seeds in CI, without and with the race detector.
+// The number of catalog seeds at full size, without and with the race detector.
 const (
 	catalogSeeds = 64
 	catalogRaced = 12

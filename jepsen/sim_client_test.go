@@ -21,7 +21,7 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// The number of client seeds in CI, without and with the race detector.
+// The number of client seeds at full size, without and with the race detector.
 const (
 	clientSeeds = 40
 	clientRaced = 2

@@ -19,7 +19,7 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// The number of deploy seeds in CI, without and with the race detector.
+// The number of deploy seeds at full size, without and with the race detector.
 const (
 	deploySeeds = 48
 	deployRaced = 6

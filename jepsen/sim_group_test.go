@@ -18,7 +18,7 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// The number of group seeds in CI, without and with the race detector.
+// The number of group seeds at full size, without and with the race detector.
 const (
 	groupSeeds = 96
 	groupRaced = 13

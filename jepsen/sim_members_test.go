@@ -11,7 +11,7 @@ import (
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// The number of membership seeds in CI, without and with the race detector.
+// The number of membership seeds at full size, without and with the race detector.
 const (
 	memberSeeds = 56
 	memberRaced = 7
