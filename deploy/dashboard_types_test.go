@@ -17,6 +17,9 @@ var schemaNames = map[string]string{
 	"Owner": "Holder", "Page": "",
 }
 
+// uiOnlyField comes from "miwnode ui", and never from a node.
+const uiOnlyField = "Access.sign_in"
+
 // Each field that the dashboard declares must be in the description of the API.
 func TestDashboardTypesMatchOpenAPI(t *testing.T) {
 	schemas := loadOpenAPI(t).Components.Schemas
@@ -39,8 +42,9 @@ func TestDashboardTypesMatchOpenAPI(t *testing.T) {
 			continue
 		}
 		for _, path := range interfaces[name] {
-			if !hasProperty(schema.Value, path) {
-				t.Errorf("api.d.ts declares %s.%s, which schema %s lacks", name, strings.Join(path, "."), schemaName)
+			field := name + "." + strings.Join(path, ".")
+			if field != uiOnlyField && !hasProperty(schema.Value, path) {
+				t.Errorf("api.d.ts declares %s, which schema %s lacks", field, schemaName)
 			}
 		}
 	}
