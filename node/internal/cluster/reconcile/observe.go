@@ -173,6 +173,7 @@ func (t *termState) sample(ctx context.Context) (voters.Cluster, error) {
 			// A member is never caught up without the last confirmed entry. It may lack later entries that
 			// the leader is holding back for its next batch.
 			hasNeeded, hasConfirmed := acked && index >= need, acked && index >= confirmed
+			m.UnprovenFor = now.Sub(run.Transport.AliveAfter(id))
 			m.CaughtUp = hasNeeded || hasConfirmed && run.Transport.Delayed(id)
 		}
 		rec.knowsNoVote = !m.Voter && (rec.knowsNoVote || m.CaughtUp)

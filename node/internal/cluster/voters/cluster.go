@@ -40,6 +40,7 @@ type Member struct {
 	CaughtUp       bool
 	KnowsNoVote    bool          // it has been caught up since it last had a vote
 	ReadyFor       time.Duration // reachable without a pending Once; each Settle request restarts it
+	UnprovenFor    time.Duration // since the start of the newest call that it has responded to
 	UnreachableFor time.Duration
 	LaggingFor     time.Duration // how long it has not been healthy
 	AbsentFor      time.Duration // absent from both raft and gossip; kept across leader changes

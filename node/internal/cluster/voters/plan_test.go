@@ -29,6 +29,8 @@ func stateOf(t *testing.T, text string) Cluster {
 				m.KnowsNoVote = true
 			case word == "slow":
 				m.CaughtUp, m.LaggingFor = false, time.Minute
+			case word == "unproven":
+				m.UnprovenFor = 2 * time.Hour
 			case word == "leaving":
 				m.Leaving = true
 			case word == "waited":
@@ -254,6 +256,7 @@ func TestJoinWait(t *testing.T) {
 		"A B C:silent X":                       WaitVoters,
 		"A B C:slow X":                         WaitVoters, // c may just have been killed
 		"A B C:slow X:waited":                  "",
+		"A B C:slow:unproven X:waited":         WaitVoters,
 		"A b:down X":                           WaitVoters,
 		"A B C:down x:down":                    waitPromotion,
 		"A b:gone X":                           "",

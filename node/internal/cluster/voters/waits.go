@@ -49,10 +49,13 @@ func (s Cluster) awaitsThird() bool {
 
 // awaitsLagging reports whether the starting member m cannot tell yet if a lagging voter still runs.
 // Such a voter acknowledges no new entry, and remains reachable for a raft timeout after it was killed.
+// A slow link stretches that timeout, so the voter must also respond to a call made during the wait.
 func (s Cluster) awaitsLagging(m Member) bool {
-	justBeganWaiting := m.Reachable && m.ReadyFor < s.FailAfter/2
-	laggingVoter := func(o Member) bool { return o.Voter && o.Reachable && !o.CaughtUp }
-	return s.Shrink && justBeganWaiting && s.Any(laggingVoter)
+	justBeganWaiting := m.ReadyFor < s.FailAfter/2
+	return s.Shrink && m.Reachable && s.Any(func(o Member) bool {
+		laggingVoter := o.Voter && o.Reachable && !o.CaughtUp
+		return laggingVoter && (justBeganWaiting || o.UnprovenFor >= m.ReadyFor)
+	})
 }
 
 // awaitsMissing reports whether id waits because of thirdUnknown. An only voter depends on no other.

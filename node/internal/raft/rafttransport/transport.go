@@ -66,6 +66,7 @@ type Transport struct {
 // contact records how a peer has responded to raft's calls.
 type contact struct {
 	lastResponse time.Time     // zero if it has never responded
+	aliveAfter   time.Time     // when the newest call that it has responded to began
 	lastSupport  time.Time     // of its last response that accepted this node as the leader
 	lastFailure  time.Time     // zero if no call has failed since the last response
 	lastErr      error         // of the call that failed at lastFailure
@@ -226,6 +227,17 @@ func (t *Transport) Available(id string, limit time.Duration) bool {
 	return c != nil && !c.slow && time.Since(c.lastResponse) < limit
 }
 
+// AliveAfter returns the latest time after which the peer certainly ran, or zero. That is the start of a
+// call, because a response can still be in transit when the peer dies.
+func (t *Transport) AliveAfter(id string) time.Time {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if c := t.contact[raft.ServerID(id)]; c != nil {
+		return c.aliveAfter
+	}
+	return time.Time{}
+}
+
 // Unusable reports whether the peer cannot write, has failed a heartbeat, or has left a call
 // unanswered for the limit. Unlike the opposite of Available, it is false before the first call.
 func (t *Transport) Unusable(id string, limit time.Duration) bool {
@@ -348,8 +360,9 @@ func (t *Transport) trackCall(id raft.ServerID, call func() error) error {
 		c = &contact{}
 		t.contact[id] = c
 	}
+	began := time.Now()
 	if c.inFlight++; c.inFlight == 1 {
-		c.since = time.Now()
+		c.since = began
 	}
 	t.mu.Unlock()
 	err := call()
@@ -362,6 +375,9 @@ func (t *Transport) trackCall(id raft.ServerID, call func() error) error {
 		return err
 	}
 	c.lastResponse, c.lastFailure, c.since, c.lost = now, time.Time{}, now, false
+	if began.After(c.aliveAfter) {
+		c.aliveAfter = began
+	}
 	c.wakeAll()
 	return nil
 }
