@@ -100,6 +100,8 @@ type Lease struct {
 	// DeletedSequence is that of the write with which this grant last deleted its checkpoint, or 0.
 	// It keeps a delayed write from restoring the checkpoint.
 	DeletedSequence uint64
+	// endsCheckpoint means that the grant's worker was deleted, so its checkpoint ends with the grant.
+	endsCheckpoint bool
 
 	refs acquireRefs
 	runs *runTimes // nil until a start is recorded
@@ -272,6 +274,9 @@ func (s *State) endLease(l *Lease, reason EndReason, lost bool, failure string) 
 	}
 	if s.openRuns.Len() > 0 {
 		s.loseRuns(l)
+	}
+	if l.endsCheckpoint {
+		s.dropCheckpoint(l.Key)
 	}
 	if l.LockDelay > 0 && lost || l.holdLeftMs > 0 {
 		barred := *l

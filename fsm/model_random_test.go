@@ -40,7 +40,7 @@ func newGenerator(seed uint64) *generator {
 	g.model.version = 1
 	switch {
 	case g.groups && seed%3 == 0:
-		g.model.version = 14
+		g.model.version = 15 - uint32(seed/12%2)
 	case g.workers:
 		g.model.version = 2
 	case g.groups:

@@ -43,6 +43,7 @@ type modelSession struct {
 
 type modelLease struct {
 	deleted uint64 // the sequence of the last deletion of its checkpoint
+	orphan  bool   // its worker was deleted
 
 	key, session, holder, instance, state, to string
 	token, granted, changed                   uint64
@@ -528,6 +529,9 @@ func (t *model) endLease(l *modelLease, reason string, lost bool) {
 		s.changed = t.index
 	}
 	t.loseRuns(l)
+	if l.orphan {
+		delete(t.checkpoints, l.key)
+	}
 	if l.delay = l.delay && lost; l.delay || l.holdLeft > 0 {
 		l.stuck = false
 		l.state, l.session, l.holder, l.asks, l.changed = "barred", "", "", nil, t.index

@@ -299,6 +299,11 @@ func (t *model) changeWorker(op fsm.Op, id string, w *modelWorker) *modelResult 
 		delete(t.workers, id)
 		t.follow(w, nil)
 		delete(t.groups["workers"].notes, id)
+		if l := t.leases[fsm.WorkerKey(id)]; l != nil && l.group == "workers" && l.state != "barred" {
+			l.orphan = l.orphan || t.version >= 15
+		} else if t.version >= 15 {
+			delete(t.checkpoints, fsm.WorkerKey(id))
+		}
 		return same
 	case *fsm.SetWorkerTags:
 		if next.tags = modelTags(op.Tags); next.tags == w.tags {

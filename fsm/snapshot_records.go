@@ -203,6 +203,7 @@ func (l *Lease) fill(r *LeaseRecord) {
 	r.ClientRole = l.share == clientShare
 	r.Limit = uint32(l.limit)
 	r.DeletedSequence = l.DeletedSequence
+	r.EndsCheckpoint = l.endsCheckpoint
 }
 
 // LeaseOf is the inverse of [Lease.Record].
@@ -224,6 +225,7 @@ func LeaseOf(r *LeaseRecord) *Lease {
 		Group:            r.GetGroup(),
 		Stuck:            stuckOf(r.GetStuck()),
 		DeletedSequence:  r.GetDeletedSequence(),
+		endsCheckpoint:   r.GetEndsCheckpoint(),
 		refs:             r.GetAsks(),
 		runs:             runTimesOf(r.GetRuns()),
 		share:            shareOf(r.GetClientRole()),

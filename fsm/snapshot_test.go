@@ -90,6 +90,9 @@ func TestSnapshot_Golden(t *testing.T) {
 		if s.View().Cluster().Version >= 11 {
 			want += 2 // slots
 		}
+		if s.View().Cluster().Version >= 15 {
+			want += 2 // a worker and its planner
+		}
 		if s.View().LeaseCount() != want {
 			t.Errorf("%s: %d leases", file, s.View().LeaseCount())
 		}
@@ -116,7 +119,7 @@ func TestSnapshot_EveryField(t *testing.T) {
 	data := snapshotBytes(t, l.state.View())
 	set := map[protoreflect.FullName]bool{}
 	all := map[protoreflect.FullName]bool{}
-	for _, data := range [][]byte{data, snapshotBytes(t, richLog(t).state.View()), snapshotBytes(t, richGroupLog(t).state.View()), snapshotBytes(t, richWorkerLog(t).state.View()), snapshotBytes(t, recoveredLog(t).state.View()), snapshotBytes(t, jobFailureLog(t).state.View()), snapshotBytes(t, runTimesLog(t).state.View()), snapshotBytes(t, schedulesLog(t).state.View()), snapshotBytes(t, rivalsLog(t).state.View()), snapshotBytes(t, sharesLog(t).state.View()), snapshotBytes(t, checkpointsLog(t).state.View()), snapshotBytes(t, classesLog(t).state.View()), snapshotBytes(t, compatiblePlansLog(t).state.View()), snapshotBytes(t, pausesLog(t).state.View())} {
+	for _, data := range [][]byte{data, snapshotBytes(t, richLog(t).state.View()), snapshotBytes(t, richGroupLog(t).state.View()), snapshotBytes(t, richWorkerLog(t).state.View()), snapshotBytes(t, recoveredLog(t).state.View()), snapshotBytes(t, jobFailureLog(t).state.View()), snapshotBytes(t, runTimesLog(t).state.View()), snapshotBytes(t, schedulesLog(t).state.View()), snapshotBytes(t, rivalsLog(t).state.View()), snapshotBytes(t, sharesLog(t).state.View()), snapshotBytes(t, checkpointsLog(t).state.View()), snapshotBytes(t, classesLog(t).state.View()), snapshotBytes(t, compatiblePlansLog(t).state.View()), snapshotBytes(t, pausesLog(t).state.View()), snapshotBytes(t, deletedWorkerLog(t).state.View())} {
 		for _, rec := range splitSnapshot(t, data) {
 			collectFields(rec.ProtoReflect(), set)
 		}
@@ -236,7 +239,7 @@ func TestSnapshot_Broken(t *testing.T) {
 	}
 	checkpoint := &fsmpb.Record{Record: &fsmpb.Record_Checkpoint{Checkpoint: &fsmpb.CheckpointRecord{Key: "k", Done: true}}}
 	result := &fsmpb.Record{Record: &fsmpb.Record_Result{Result: &fsmpb.SeqResult{Seq: 1, Result: &fsm.Result{}}}}
-	newer := &fsmpb.Record{Record: &fsmpb.Record_Cluster{Cluster: &fsmpb.ClusterRecord{ClusterId: "c", Version: 15}}}
+	newer := &fsmpb.Record{Record: &fsmpb.Record_Cluster{Cluster: &fsmpb.ClusterRecord{ClusterId: "c", Version: 16}}}
 	cases := []struct {
 		name    string
 		records []any
@@ -250,7 +253,7 @@ func TestSnapshot_Broken(t *testing.T) {
 		{"unknown record", []any{cluster, protowire.AppendBytes(protowire.AppendTag(nil, 14, protowire.BytesType), nil), end(2)}, "unknown field 14", true},
 		{"unknown field in a record", []any{cluster, join(marshal(t, session("a")), field(2, varint(99, 1))), end(2)}, "unknown field 99", true},
 		{"empty record", []any{cluster, []byte{}, end(2)}, "empty record", false},
-		{"newer cluster", []any{newer, end(1)}, "version 15", true},
+		{"newer cluster", []any{newer, end(1)}, "version 16", true},
 		{"session before cluster", []any{session("a"), cluster, end(2)}, "out of order", false},
 		{"second cluster", []any{cluster, cluster, end(2)}, "out of order", false},
 		{"same session twice", []any{cluster, session("a"), session("a"), end(3)}, "out of order", false},
@@ -297,9 +300,9 @@ func TestSnapshot_Broken(t *testing.T) {
 	})
 	t.Run("newer format", func(t *testing.T) {
 		data := joinSnapshot(t, cluster, end(1))
-		binary.BigEndian.PutUint32(data[8:], 15)
+		binary.BigEndian.PutUint32(data[8:], 16)
 		err := read(data)
-		if v, ok := errors.AsType[*fsm.VersionError](err); !ok || v.Need != 15 {
+		if v, ok := errors.AsType[*fsm.VersionError](err); !ok || v.Need != 16 {
 			t.Errorf("got %v", err)
 		}
 	})

@@ -7025,6 +7025,7 @@ type LeaseRecord struct {
 	ClientRole       bool                   `protobuf:"varint,23,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"`                // since state version 10
 	Limit            uint32                 `protobuf:"varint,24,opt,name=limit,proto3" json:"limit,omitempty"`                                            // since state version 11
 	DeletedSequence  uint64                 `protobuf:"varint,25,opt,name=deleted_sequence,json=deletedSequence,proto3" json:"deleted_sequence,omitempty"` // of the grant's last PutCheckpoint.delete; since state version 13
+	EndsCheckpoint   bool                   `protobuf:"varint,26,opt,name=ends_checkpoint,json=endsCheckpoint,proto3" json:"ends_checkpoint,omitempty"`    // the key's checkpoint is deleted when the grant ends; since state version 15
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -7225,6 +7226,13 @@ func (x *LeaseRecord) GetDeletedSequence() uint64 {
 		return x.DeletedSequence
 	}
 	return 0
+}
+
+func (x *LeaseRecord) GetEndsCheckpoint() bool {
+	if x != nil {
+		return x.EndsCheckpoint
+	}
+	return false
 }
 
 type StuckRecord struct {
@@ -10088,7 +10096,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x05drain\x18\x06 \x01(\v2\x1a.miwnode.fsm.v1.MarkRecordR\x05drain\x122\n" +
 	"\x06cordon\x18\a \x01(\v2\x1a.miwnode.fsm.v1.MarkRecordR\x06cordon\x12\x1f\n" +
 	"\vclient_role\x18\b \x01(\bR\n" +
-	"clientRole\"\xfe\x05\n" +
+	"clientRole\"\xa7\x06\n" +
 	"\vLeaseRecord\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x1d\n" +
@@ -10119,7 +10127,8 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\vclient_role\x18\x17 \x01(\bR\n" +
 	"clientRole\x12\x14\n" +
 	"\x05limit\x18\x18 \x01(\rR\x05limit\x12)\n" +
-	"\x10deleted_sequence\x18\x19 \x01(\x04R\x0fdeletedSequence\"Q\n" +
+	"\x10deleted_sequence\x18\x19 \x01(\x04R\x0fdeletedSequence\x12'\n" +
+	"\x0fends_checkpoint\x18\x1a \x01(\bR\x0eendsCheckpoint\"Q\n" +
 	"\vStuckRecord\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\x03R\x02at\x12\x16\n" +

@@ -4,13 +4,10 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/base32"
 	"errors"
 	"maps"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
@@ -18,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/shared/attention"
+	"github.com/miwnode/miwnode/internal/shared/workerid"
 )
 
 // declareTimeout limits one attempt to declare a worker.
@@ -35,7 +33,7 @@ func (s *Service) DeclareWorker(spec worker.Spec) error {
 		}
 		var refusal attention.Refusal
 		defer attention.Register(s.Cluster.InstanceID(), func(attention.Facts) []attention.Finding {
-			return refusal.Findings(fsm.WorkerKey(declaredID(spec.Name)), "the worker "+spec.Name)
+			return refusal.Findings(fsm.WorkerKey(workerid.Declared(spec.Name)), "the worker "+spec.Name)
 		})()
 		for failures := 1; ; failures++ {
 			if _, err := s.Cluster.Session(ctx); err != nil { // the node is stopping
@@ -57,7 +55,7 @@ func (s *Service) DeclareWorker(spec worker.Spec) error {
 func (s *Service) ensureWorker(ctx context.Context, spec worker.Spec) error {
 	ctx, cancel := context.WithTimeout(ctx, declareTimeout)
 	defer cancel()
-	id, by := declaredID(spec.Name), worker.By(s.Node.ID())
+	id, by := workerid.Declared(spec.Name), worker.By(s.Node.ID())
 	workers := worker.NewClient(fixedID{s.Cluster, id})
 	if _, err := workers.Create(ctx, spec, by); !errors.Is(err, fsm.ErrAlreadyExists) {
 		return err
@@ -73,13 +71,6 @@ func (s *Service) ensureWorker(ctx context.Context, spec worker.Spec) error {
 		_, err = workers.Reload(ctx, id, worker.Source{}, worker.IfEtag(w.Etag), by)
 	}
 	return err
-}
-
-// declaredID returns the ID of the declared worker with the given name. Replicas of different
-// releases must agree on it.
-func declaredID(name string) string {
-	sum := sha256.Sum256([]byte("declared worker " + name))
-	return "w" + strings.ToLower(base32.StdEncoding.WithPadding(base32.NoPadding).EncodeToString(sum[:16]))
 }
 
 // fixedID creates workers under one ID instead of a random one.

@@ -30,6 +30,7 @@ const (
 	WorkerSettings     = 14 // a reload changes the settings of a worker
 	ReloadStarts       = 14 // a failed worker starts once its reload has succeeded
 	SingletonPause     = 14 // pausing a singleton
+	WorkerCleanup      = 15 // deleting a worker deletes its checkpoint
 )
 
 // A node behaves as follows if it supports the version, even if its cluster is still below it.
