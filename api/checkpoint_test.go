@@ -12,13 +12,6 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
-// startCurrent is startReady for a node whose cluster has reached the newest state version.
-func startCurrent(t *testing.T) *node.Node {
-	n := startReady(t)
-	waitUntil(t, n, "state version 12", func() bool { return n.View().Cluster().Version == 12 })
-	return n
-}
-
 func checkpointBody(key string, token uint64, sequence int, value string) string {
 	return fmt.Sprintf(`{"key":%q,"token":%d,"sequence":%d,"value":%q}`, key, token, sequence, base64.StdEncoding.EncodeToString([]byte(value)))
 }
@@ -37,7 +30,7 @@ func (a *response) want(pathsAndValues ...any) *response {
 
 func TestCheckpoints(t *testing.T) {
 	t.Parallel()
-	s := serve(t, startCurrent(t))
+	s := serve(t, startReady(t))
 	session := s.session(`{"ttl": "1m"}`)
 	take := func(key string) uint64 {
 		return s.call("POST", "/v1/leases/acquire", acquireBody(key, session)).ok(200).number("token")
@@ -98,7 +91,7 @@ func TestCheckpoints(t *testing.T) {
 
 func TestCheckpoints_Roles(t *testing.T) {
 	t.Parallel()
-	s := serveRoles(t, startCurrent(t))
+	s := serveRoles(t, startReady(t))
 	session := s.call("POST", "/v1/sessions", `{"ttl": "1m"}`, asRole("admin")...).ok(201).text("session_id")
 	write := func(role, key string) *response {
 		token := s.call("POST", "/v1/leases/acquire", acquireBody(key, session), asRole("admin")...).ok(200).number("token")
@@ -134,7 +127,7 @@ func (n partitioned) Read(ctx context.Context, c node.Consistency) (*fsm.View, n
 
 func TestCheckpoints_LookupIsLinearizable(t *testing.T) {
 	t.Parallel()
-	s := serve(t, partitioned{startCurrent(t)})
+	s := serve(t, partitioned{startReady(t)})
 	s.call("GET", "/v1/checkpoints?key=k", "").refused(503, "no_quorum")
 	s.call("GET", "/v1/checkpoints?key=k&consistency=local", "").ok(200)
 	s.call("GET", "/v1/checkpoints", "").ok(200)

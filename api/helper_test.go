@@ -46,7 +46,17 @@ func startNode(t testing.TB, edit func(*node.Config)) *node.Node {
 
 func startReady(t testing.TB) *node.Node {
 	t.Helper()
-	n := startNode(t, nil)
+	return awaitReady(t, startNode(t, nil))
+}
+
+// startDelayed is startReady for a cluster that waits for the upgrade delay, at state version 12.
+func startDelayed(t testing.TB) *node.Node {
+	t.Helper()
+	return awaitReady(t, startNode(t, func(cfg *node.Config) { cfg.UpgradeDelay = time.Hour }))
+}
+
+func awaitReady(t testing.TB, n *node.Node) *node.Node {
+	t.Helper()
 	select {
 	case <-n.Ready():
 	case <-time.After(30 * time.Second):

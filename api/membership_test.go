@@ -122,9 +122,9 @@ func TestMembership_Refusals(t *testing.T) {
 }
 
 func TestFinalizeUpgrade(t *testing.T) {
-	s := serve(t, startReady(t))
+	s := serve(t, startDelayed(t))
 	if got := s.call("GET", "/v1/status", "").ok(200).at("rollback"); got != "possible" {
-		t.Errorf("rollback is %v in a new cluster, want possible", got)
+		t.Errorf("rollback is %v during the delay, want possible", got)
 	}
 	for range 2 {
 		if got := s.call("POST", "/v1/upgrade/finalize", "").ok(200).at("rollback"); got != "impossible" {

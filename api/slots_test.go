@@ -13,7 +13,7 @@ func slotBody(session, holder string, limit int, wait string) string {
 
 func TestAcquire_Limit(t *testing.T) {
 	t.Parallel()
-	s := serve(t, startCurrent(t))
+	s := serve(t, startReady(t))
 	session := s.session(`{"ttl": "1m"}`)
 	try := func(holder string, limit int, header ...string) *response {
 		return s.call("POST", "/v1/leases/acquire", slotBody(session, holder, limit, "0s"), header...)
@@ -53,7 +53,7 @@ func TestAcquire_Limit(t *testing.T) {
 
 func TestAcquire_WaitsForASlot(t *testing.T) {
 	t.Parallel()
-	n := startCurrent(t)
+	n := startReady(t)
 	s := serve(t, n)
 	session := s.session(`{"ttl": "1m"}`)
 	s.call("POST", "/v1/leases/acquire", slotBody(session, "a", 2, "1m")).ok(200)

@@ -68,7 +68,7 @@ func (idle) Unload() error { return nil }
 
 func newWorkerFixture(t *testing.T) *workerFixture {
 	t.Helper()
-	f := &workerFixture{node: startReady(t), slow: make(chan struct{})}
+	f := &workerFixture{node: startDelayed(t), slow: make(chan struct{})}
 	f.dir = filepath.Join(t.TempDir(), "artifacts")
 	store, err := artifact.Open(f.dir)
 	if err != nil {

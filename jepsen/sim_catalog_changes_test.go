@@ -83,7 +83,7 @@ func (s *simCluster) settingsRaisedVersion() bool {
 	c := s.cfg.catalog.changes
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.counts["settings"] > 0 || c.counts["settings requested"] > 0 && p.n.View().Cluster().Version == fsm.Version
+	return c.counts["settings"] > 0 || c.counts["settings requested"] > 0 && p.n.View().Cluster().Version == 14
 }
 
 // repairWorkers, in a bubble, breaks workers, rolls them back and reloads the failed ones.

@@ -218,8 +218,8 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 		Clock: func(i int) (float64, time.Duration) { sn := s.nodes[s.names[i]]; return sn.rate, sn.offset },
 		Edit: func(i int, c *node.Config) {
 			c.ID = s.nodes[s.names[i]].id
-			if !delaysUpgrade(cfg.seed) {
-				c.UpgradeDelay = time.Nanosecond
+			if c.UpgradeDelay = time.Nanosecond; delaysUpgrade(cfg.seed) {
+				c.UpgradeDelay = 24 * time.Hour
 			}
 			if cfg.deploy == nil {
 				c.MinVoters = min(len(s.names), jepsen.DefaultVoters)

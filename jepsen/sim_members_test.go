@@ -137,7 +137,7 @@ func (s *simCluster) notReady() (faults []string) {
 	return faults
 }
 
-// delaysUpgrade reports whether the nodes have the default upgrade delay, which outlasts the run.
+// delaysUpgrade reports whether the nodes have an upgrade delay that outlasts the run.
 // Otherwise they have none.
 func delaysUpgrade(seed int64) bool { return seed/2%2 == 0 }
 
@@ -145,8 +145,10 @@ func delaysUpgrade(seed int64) bool { return seed/2%2 == 0 }
 // support and the upgrade delay allows.
 func (s *simCluster) unrecovered() []string {
 	faults, want := s.notReady(), fsm.Version
-	if delaysUpgrade(s.cfg.seed) && !s.settingsRaisedVersion() {
-		want = 12
+	if delaysUpgrade(s.cfg.seed) {
+		if want = 12; s.settingsRaisedVersion() {
+			want = 14
+		}
 	}
 	for _, sn := range s.nodes {
 		if sn.outdated.Load() {

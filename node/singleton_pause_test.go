@@ -24,7 +24,7 @@ func TestSingletonPause_NeedsEveryMemberAtVersion14(t *testing.T) {
 		restartAt(c, &v, fsm.Version, 2)
 		c.WaitReady()
 		time.Sleep(10 * time.Second)
-		wantVersion(t, c, 12)
+		wantVersion(t, c, 13)
 		submit(t, c, 1, pause)
 		wantVersion(t, c, 14)
 	})

@@ -145,7 +145,8 @@ func (d *deployment) awaitSnapshots() {
 	}
 }
 
-// A cluster that this release has bootstrapped is rolled back too, here after a crash of its only node.
+// A cluster that this release has bootstrapped with an explicit upgrade delay is rolled back too,
+// here after a crash of its only node.
 func TestProcess_RollbackOfNewCluster(t *testing.T) {
 	t.Parallel()
 	eachRollbackTarget(t, testRollbackOfNewCluster)

@@ -8,7 +8,7 @@ import (
 )
 
 func TestPause_Singleton(t *testing.T) {
-	n := newCLI(t).startNode("a", "--bind", "127.0.0.1:0", "--singleton", "mail/out=sleep 100", "--singleton", "twin=sleep 100")
+	n := newCLI(t).with("MIW_UPGRADE_DELAY=1h").startNode("a", "--bind", "127.0.0.1:0", "--singleton", "mail/out=sleep 100", "--singleton", "twin=sleep 100")
 	run := n.cli.run
 	await := func(key string, held bool) {
 		t.Helper()

@@ -35,7 +35,7 @@ func (n *nodeProcess) wantStateVersion(want uint32) {
 // the checkpoint of the last.
 func TestProcess_WorkerLifecycle(t *testing.T) {
 	t.Parallel()
-	c := newCLI(t)
+	c := newCLI(t).with("MIW_UPGRADE_DELAY=1h")
 	nodes := c.startCluster(3)
 	self, err := os.Executable()
 	if err != nil {
@@ -141,7 +141,7 @@ func TestProcess_OperateBesideRelease(t *testing.T) {
 }
 
 func TestWorkerReload_Flags(t *testing.T) {
-	n := newCLI(t).startNode("a", "--bind", "127.0.0.1:0")
+	n := newCLI(t).with("MIW_UPGRADE_DELAY=1h").startNode("a", "--bind", "127.0.0.1:0")
 	c := n.cli
 	c.run("worker", "create", "w", "--source", c.script("w", "pids"), "--arg=x", "--env", "A=1", "--env", "B=1", "--config", "1", "--wait").ends(0)
 	for flags, want := range map[string]string{
@@ -150,6 +150,7 @@ func TestWorkerReload_Flags(t *testing.T) {
 	} {
 		c.run(append([]string{"worker", "reload", "w"}, strings.Fields(flags)...)...).ends(2).complains(want)
 	}
+	c.run("worker", "reload", "w", "--env=A=2", "--etag=1").ends(1).complains("etag")
 	n.wantStateVersion(12)
 	c.run("worker", "reload", "w", "--no-args", "--unset-env=A", "--config=null", "--wait").ends(0).shows("w: stopped")
 	if w := n.workerNamed("w"); fmt.Sprint(w.Args, w.Env, len(w.Config)) != "[] map[B:1] 0" {

@@ -186,13 +186,13 @@ func (k keyedState) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) 
 	return res, err
 }
 
-// A reload repairs a worker at the state version of a new cluster, whenever the run fails and whenever
+// A reload repairs a worker at state version 12, whenever the run fails and whenever
 // a lost response is retried. The run fails after 10 s, and a load takes 2 s.
 func TestNode_RepairBelowVersion14(t *testing.T) {
 	for _, reloadAt := range []time.Duration{5, 7, 8, 9, 10, 11} {
 		for _, retryAfter := range []time.Duration{-1, 0, 1, 5} {
 			synctest.Test(t, func(t *testing.T) {
-				c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 1})
+				c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 1, Edit: func(_ int, cfg *node.Config) { cfg.UpgradeDelay = time.Hour }})
 				c.WaitReady()
 				n, w := c.Node(0), &world{t: t, seen: &observer{}}
 				cat, err := worker.NewCatalog(n, func(cfg *worker.Config) {

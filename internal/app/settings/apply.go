@@ -47,9 +47,9 @@ func (b *Builder) Apply(c *service.Config, stderr io.Writer) {
 	if b.text("reap-after") != "" {
 		n.ReapAfter = b.duration("reap-after")
 	}
-	assign(b, "upgrade-delay", &n.UpgradeDelay, func(name string) time.Duration {
-		return max(b.durationOrZero(name), time.Nanosecond) // a zero field would select the default
-	})
+	if b.Values["upgrade-delay"].Origin != "default" { // only an explicit delay applies to a new cluster
+		n.UpgradeDelay = max(b.durationOrZero("upgrade-delay"), time.Nanosecond) // a zero field would select the default
+	}
 	assign(b, "health-addr", &c.HealthAddr, b.text)
 	b.unreadCreds = !b.secrets(n)
 

@@ -48,7 +48,7 @@ func TestProcess_RouteSurvivesDeploys(t *testing.T) {
 	})
 }
 
-// The cluster stays at state version 12, which every one of these releases supports.
+// The release creates the cluster at state version 12, and the upgrade delay keeps it there.
 func TestProcess_RouteSurvivesUpgradeAndRollback(t *testing.T) {
 	for _, release := range []struct{ name, pkg string }{
 		{"0.3.0", "."},

@@ -1,20 +1,36 @@
 package upgrade
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"time"
 
+	"github.com/miwnode/miwnode/node/internal/cluster/bootstrap"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // checkInterval is how often a node checks a pending upgrade if the members do not change.
 const checkInterval = 5 * time.Second
 
+const defaultDelay = 24 * time.Hour
+
 // Delay returns Config.UpgradeDelay, at the precision with which members exchange times.
-func (u *Upgrader) Delay() time.Duration { return u.Cfg.UpgradeDelay.Truncate(time.Millisecond) }
+func (u *Upgrader) Delay() time.Duration {
+	return cmp.Or(u.Cfg.UpgradeDelay, defaultDelay).Truncate(time.Millisecond)
+}
+
+// InitialVersion returns the state version of a new cluster whose initial members all support common.
+func (u *Upgrader) InitialVersion(common uint32) uint32 {
+	found := bootstrap.CommonVersion(u.discovery.Seen().Recent()) // includes the nodes that will join
+	if delayRequested := u.Cfg.UpgradeDelay != 0 && u.Delay() > 0; delayRequested {
+		found = 0
+	}
+	// The leader would raise a lower version to ImmediateVersion at once.
+	return min(u.Version(), common, max(found, u.Cfg.ImmediateVersion))
+}
 
 // Elapsed returns how much of the delay has passed on this node.
 func (u *Upgrader) Elapsed() time.Duration { return u.timer.Elapsed() }
