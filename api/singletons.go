@@ -13,7 +13,7 @@ import (
 )
 
 // pauseSingleton returns the handler for pause or resume. It proposes nothing that it can refuse or
-// skip, because a proposal raises the state version.
+// skip, because a pause or resume that the state accepts raises the state version.
 func pauseSingleton(paused bool) func(*call) (any, int, error) {
 	return withBody(func(c *call, req PauseRequest) (any, int, error) {
 		expires, err := millis("expires_in", req.ExpiresIn, maxTimeout)

@@ -48,11 +48,12 @@ func (s *State) runOncePerKey(cmd *Command, r *Result) *Result {
 		s.run(cmd, r)
 		return r
 	}
-	if e, ok := s.idempotency.byKey.Get(key); ok {
-		if !bytes.Equal(e.hash, cmd.IdempotencyHash) {
-			s.refuse(r, Errorf(CodeInvalidArgument, "the idempotency key (in HTTP the header Idempotency-Key) was used with another body; give each new request a key of its own"))
-			return r
-		}
+	e, err := s.firstUse(cmd)
+	if err != nil {
+		s.refuse(r, err)
+		return r
+	}
+	if e != nil {
 		r = s.replay(&e.cached, r)
 		if a := cmd.GetAcquire(); a != nil && r.Code == 0 {
 			s.addReplayRef(s.acquired, a.Ask)
@@ -60,12 +61,12 @@ func (s *State) runOncePerKey(cmd *Command, r *Result) *Result {
 		return r
 	}
 	op := OpOf(cmd)
-	if n := s.usage[s.author][resultTable].records; n >= s.countLimit(MaxIdempotencyKeys, !clientsSend(op)) {
+	if err := s.checkKeyCount(op); err != nil {
 		if s.hasBudget() && frees(op) {
 			s.run(cmd, r)
 			return r
 		}
-		s.refuse(r, Errorf(CodeOverloaded, "the limit on idempotency keys has been reached (%d are stored, each for %v); retry later", n, IdempotencyWindow))
+		s.refuse(r, err)
 		return r
 	}
 	s.run(cmd, r)
@@ -76,7 +77,7 @@ func (s *State) runOncePerKey(cmd *Command, r *Result) *Result {
 		return r
 	}
 	s.lastOrder++
-	e := &idempotencyEntry{
+	e = &idempotencyEntry{
 		key:      strings.Clone(key),
 		hash:     slices.Clone(cmd.IdempotencyHash),
 		elapsed:  s.cluster.elapsed,
@@ -89,6 +90,23 @@ func (s *State) runOncePerKey(cmd *Command, r *Result) *Result {
 	s.idempotency.add(e)
 	s.usage.add(e.cost())
 	return r
+}
+
+// firstUse returns the entry of cmd's idempotency key, or nil if the key is new.
+func (s *State) firstUse(cmd *Command) (*idempotencyEntry, error) {
+	e, ok := s.idempotency.byKey.Get(cmd.IdempotencyKey)
+	if ok && !bytes.Equal(e.hash, cmd.IdempotencyHash) {
+		return nil, Errorf(CodeInvalidArgument, "the idempotency key (in HTTP the header Idempotency-Key) was used with another body; give each new request a key of its own")
+	}
+	return e, nil
+}
+
+// checkKeyCount returns an error if there is no room for an idempotency key of op.
+func (s *State) checkKeyCount(op Op) error {
+	if n := s.usage[s.author][resultTable].records; n >= s.countLimit(MaxIdempotencyKeys, !clientsSend(op)) {
+		return Errorf(CodeOverloaded, "the limit on idempotency keys has been reached (%d are stored, each for %v); retry later", n, IdempotencyWindow)
+	}
+	return nil
 }
 
 // frees reports whether op only gives something up. If there is no room for its idempotency key,

@@ -29,13 +29,25 @@ func (t *tables) pausedFor(key string, sess *Session, holder string) bool {
 	return t.pauseOf(key) != nil && (sess.Client || purposeOf(holder, 0) != oncePurpose)
 }
 
+// checkPauseChange returns the reason why the state refuses op, or nil.
+func (s *State) checkPauseChange(op *PauseSingleton) error {
+	switch former := s.pauseOf(op.Key); {
+	case op.Paused && former == nil && s.pauses.Len() >= maxPausedSingletons:
+		return Errorf(CodeOverloaded, "the limit of %d paused singletons has been reached; resume some", maxPausedSingletons)
+	case !op.Paused && op.MarkedRevision != 0:
+		return first(s.checkTerm(op.Term), checkMarkRevision(former, op.MarkedRevision))
+	}
+	return nil
+}
+
 func (s *State) pauseSingleton(op *PauseSingleton) error {
+	if err := s.checkPauseChange(op); err != nil {
+		return err
+	}
 	former := s.pauseOf(op.Key)
 	if !op.Paused {
-		return s.resumeSingleton(op, former)
-	}
-	if former == nil && s.pauses.Len() >= maxPausedSingletons {
-		return Errorf(CodeOverloaded, "the limit of %d paused singletons has been reached; resume some", maxPausedSingletons)
+		s.resumeSingleton(op, former)
+		return nil
 	}
 	s.pauses.Set(op.Key, s.mark("", op.Key, PauseMark, op.By, op.Reason, op.ExpiresInMs))
 	if former != nil {
@@ -50,18 +62,12 @@ func (s *State) pauseSingleton(op *PauseSingleton) error {
 	return nil
 }
 
-func (s *State) resumeSingleton(op *PauseSingleton, pause *Mark) error {
-	if op.MarkedRevision != 0 {
-		if err := first(s.checkTerm(op.Term), checkMarkRevision(pause, op.MarkedRevision)); err != nil {
-			return err
-		}
-	}
+func (s *State) resumeSingleton(op *PauseSingleton, pause *Mark) {
 	if pause != nil {
 		s.pauses.Delete(op.Key)
 		s.announcePause(EventWorkloadResumed, op)
 		s.serveQueue(op.Key, "")
 	}
-	return nil
 }
 
 // announcePause emits the event of a pause or a resume, and wakes the key's watchers and waiters.

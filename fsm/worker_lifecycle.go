@@ -129,14 +129,24 @@ func (s *State) stopWorker(op *StopWorker, r *Result) error {
 }
 
 func (s *State) reloadWorker(op *ReloadWorker, r *Result) error {
-	w, err := s.worker(op.WorkerId, op.Etag)
+	w, next, err := s.reloaded(op)
 	if err != nil {
 		return err
 	}
-	if w.State == WorkerLoading {
-		return Errorf(CodeWrongState, "the worker is already loading; wait for the load to finish")
+	s.emitWorker(EventWorkerReloading, next, s.runnerOf(w), op.By, nil)
+	s.putWorker(w, next, r)
+	return nil
+}
+
+// reloaded returns a worker's record before and after op. It changes nothing.
+func (s *State) reloaded(op *ReloadWorker) (w, next *Worker, err error) {
+	if w, err = s.worker(op.WorkerId, op.Etag); err != nil {
+		return nil, nil, err
 	}
-	next := *w
+	if w.State == WorkerLoading {
+		return nil, nil, Errorf(CodeWrongState, "the worker is already loading; wait for the load to finish")
+	}
+	next = new(*w)
 	src := w.reloadSource()
 	if op.Source != "" {
 		src = s.sourceOf(op.Source, op.Sha256, op.By)
@@ -146,20 +156,18 @@ func (s *State) reloadWorker(op *ReloadWorker, r *Result) error {
 	}
 	if op.Settings != nil {
 		if next.NextSettings, err = cmp.Or(next.NextSettings, w.settings()).changed(op.Settings); err != nil {
-			return err
+			return nil, nil, err
 		}
 	}
 	if w.State == WorkerFailed && s.cluster.version >= stateversion.ReloadStarts {
 		next.StartRequested = true
 	}
-	if err := s.checkWorkerCapacity(w, &next); err != nil {
-		return err
+	if err := s.checkWorkerCapacity(w, next); err != nil {
+		return nil, nil, err
 	}
 	next.Next, next.State, next.KeepsRunning = &src, WorkerLoading, w.State == WorkerRunning
 	next.Attempt = w.Attempt + 1
-	s.emitWorker(EventWorkerReloading, &next, s.runnerOf(w), op.By, nil)
-	s.putWorker(w, &next, r)
-	return nil
+	return w, next, nil
 }
 
 func (s *State) deleteWorker(op *DeleteWorker, r *Result) error {

@@ -45,8 +45,8 @@ Nothing changes if a member runs an older release or does not respond.`,
 	return cmd
 }
 
-// callRaisingVersion is call for a request whose first use raises the state version to 14. It says
-// so if that has happened, which is possible even if the request is then refused.
+// callRaisingVersion is call for a request that needs state version 14. It says if the request has
+// raised the version, which is possible even if it then fails.
 func (a *app) callRaisingVersion(ctx context.Context, c requester, req api.Request, out any) ([]byte, error) {
 	const needed = max(stateversion.WorkerSettings, stateversion.SingletonPause)
 	version := func() uint32 {

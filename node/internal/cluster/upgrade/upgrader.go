@@ -16,6 +16,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/cluster/discovery"
 	"github.com/miwnode/miwnode/node/internal/cluster/reconcile"
 	"github.com/miwnode/miwnode/node/internal/core"
+	"github.com/miwnode/miwnode/node/internal/lease/readindex"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -44,16 +45,25 @@ func (u *Upgrader) Finalize(ctx context.Context) error {
 	return u.requestVersion(ctx, u.Version(), "an operator has finalized the upgrade")
 }
 
-// RaiseForCommand ends the upgrade delay if a command needs a version that waits for it.
-func (u *Upgrader) RaiseForCommand(ctx context.Context, needs uint32) error {
+// RaiseForCommand ends the upgrade delay if cmd needs a version that waits for it. If the current
+// state would refuse cmd, it keeps the version and returns the refusal.
+func (u *Upgrader) RaiseForCommand(ctx context.Context, cmd *fsm.Command) (refusal *fsm.Result, err error) {
+	needs := fsm.Needs(fsm.OpOf(cmd))
 	if needs <= u.Cfg.ImmediateVersion || needs > u.Version() {
-		return nil
+		return nil, nil
 	}
-	err := u.requestVersion(ctx, needs, "a feature that needs it was used")
+	view, _, err := u.Reader.Read(ctx, readindex.Linearizable)
+	if err != nil {
+		return nil, err
+	}
+	if refusal := view.Refusal(cmd); refusal != nil {
+		return refusal, nil
+	}
+	err = u.requestVersion(ctx, needs, "a feature that needs it was used")
 	if errors.Is(err, fsm.ErrUncertain) { // that concerns the version, not the command
-		return fsm.Errorf(fsm.CodeNoQuorum, "the command was not sent, because state version %d is not confirmed: %v", needs, err)
+		return nil, fsm.Errorf(fsm.CodeNoQuorum, "the command was not sent, because state version %d is not confirmed: %v", needs, err)
 	}
-	return err
+	return nil, err
 }
 
 // requestVersion asks the leader to raise the state version, and waits for the local replica.

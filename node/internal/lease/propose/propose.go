@@ -90,7 +90,8 @@ type Proposer struct {
 	ackBeforeCommit bool // planted bug
 	hooks           *failpoint.Hooks
 	// Upgrade, if set, may raise the state version for a valid command that needs a newer one.
-	Upgrade func(ctx context.Context, needs uint32) error
+	// A refusal is the command's result, and the command is not sent.
+	Upgrade func(context.Context, *fsm.Command) (refusal *fsm.Result, err error)
 	// Granted is called with each result, for Defects.AcquireTrusts only.
 	Granted func(op fsm.Op, sent time.Duration, r *fsm.Result)
 	wake    chan struct{} // capacity 1; wakes Run
@@ -229,8 +230,15 @@ func (p *Proposer) prepare(ctx context.Context, op fsm.Op, o proposeOptions) (*c
 		if err := fsm.CheckCommand(cmd, min(needs, fsm.Version)); err != nil {
 			return nil, err
 		}
-		if err := p.Upgrade(ctx, needs); err != nil {
+		cmd.ClientRole = fromClient
+		refusal, err := p.Upgrade(ctx, cmd)
+		if err != nil {
 			return nil, err
+		}
+		if refusal != nil {
+			c := &command{state: completed, reply: make(chan commandReply, 1)}
+			c.reply <- commandReply{result: refusal}
+			return c, nil
 		}
 	}
 	if fromClient {
@@ -308,6 +316,8 @@ func (p *Proposer) enqueue(c *command, repeat RequestID, reserved bool) error {
 		room, bytes = room+queueReserve, bytes+queueReserveBytes
 	}
 	switch {
+	case c.state == completed: // refused by prepare
+		return nil
 	case p.stopped:
 		return fsm.Errorf(fsm.CodeClosing, "the node has stopped")
 	case p.open >= room || p.bytes+len(c.body) > bytes:
