@@ -15,6 +15,10 @@ const (
 	// A watch reads all leases of its session. It pauses after that, so that it adds little to the
 	// cost of the session's own acquires and releases.
 	scanPause, scanPausePerLease = 10 * time.Millisecond, 5 * time.Microsecond
+	// maxWatchTime keeps a watch below a proxy's read timeout of 10 s. A proxy that cuts a watch may take
+	// its node for dead, and then refuses keep-alives. The clients of 0.5.0 ask for up to 20 s, and back
+	// off more often the earlier they get a response.
+	maxWatchTime = 9 * time.Second
 	// watchRetryAfter is the header Retry-After of a watch that has no room.
 	watchRetryAfter = "5"
 )
@@ -39,6 +43,9 @@ func (c *call) watch() (any, int, error) {
 		return nil, 0, err
 	}
 	c.releaseBody()
+	if c.timeout > maxWatchTime {
+		c.setDeadline(time.Now().Add(maxWatchTime))
+	}
 	resp, err := c.watchWithinLimits(since)
 	if errors.Is(err, fsm.ErrOverloaded) {
 		c.h.load.watchesDropped.Inc()

@@ -3,6 +3,8 @@ package api_test
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/miwnode/miwnode/api"
 )
@@ -37,6 +39,19 @@ func TestWatch(t *testing.T) {
 	quiet(other, began)
 	quiet("not-replicated-yet", began+1000)
 	g.call("GET", "/v1/sessions/s/watch?since=x", "").refused(400, "invalid_argument", "since")
+}
+
+func TestWatch_EndsBeforeAProxyCutsIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newDirectNode(t).as("client")
+		for timeout, want := range map[string]time.Duration{"8s": 8 * time.Second, "20s": 9 * time.Second} {
+			began := time.Now()
+			expect(t, h, "GET /v1/sessions/s/watch?since=2&timeout="+timeout, 200, `{"revision":2}`)
+			if got := time.Since(began); got != want {
+				t.Errorf("a watch with a timeout of %s took %v, want %v", timeout, got, want)
+			}
+		}
+	})
 }
 
 // Watches take nothing from waiting acquires, and do not delay the shutdown of a program's own server.
