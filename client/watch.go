@@ -17,6 +17,11 @@ const (
 	maxMemberWatches, maxLeaseWatches = 64, 4
 	// leaseWatchDelay delays the first watch, so that a short-lived session opens no second connection.
 	leaseWatchDelay = 100 * time.Millisecond
+	// watchWait keeps a watch below a proxy's read timeout of 10s. A proxy that cuts a watch may take
+	// its node for dead, and then refuses keep-alives.
+	watchWait = 8 * time.Second
+	// watchTimeout ends a watch whose node hangs.
+	watchTimeout = watchWait + 4*time.Second
 	// watchInterval is the least time between two watches of a session. Changes within it share
 	// one keep-alive.
 	watchInterval = 20 * time.Millisecond
@@ -67,7 +72,7 @@ func (s *Session) watchLoop(pause time.Duration) {
 
 // watch sends one watch to node. If that reports a change, it returns after the next keep-alive.
 func (s *Session) watch(node *apiclient.Client) error {
-	ctx, cancel := context.WithTimeout(s.ctx, maxRequestTime)
+	ctx, cancel := context.WithTimeout(s.ctx, watchTimeout)
 	defer cancel()
 	s.c.mu.Lock()
 	after, late := s.revision, s.c.lateKeepAlives > 0
@@ -81,7 +86,7 @@ func (s *Session) watch(node *apiclient.Client) error {
 	if late {
 		return context.Canceled
 	}
-	began, wait := time.Now(), apiclient.Jitter(maxRequestWait).Truncate(time.Millisecond)
+	began, wait := time.Now(), apiclient.Jitter(watchWait).Truncate(time.Millisecond)
 	var resp watchResponse
 	_, err := node.Do(ctx, apiclient.Request{
 		Method: "GET", Path: s.path() + "/watch", Token: *s.c.token.Load(),

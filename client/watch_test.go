@@ -120,6 +120,26 @@ func TestWatch_ConfirmsNothing(t *testing.T) {
 	})
 }
 
+// A node of 0.5.0 waits for as long as the client asks.
+func TestWatch_EndsBeforeAProxyCutsIt(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		p := c.pooled(Config{})
+		var watches atomic.Int64
+		p.inject(when(isWatch, func(node int, r *http.Request, serve func(*http.Request) *http.Response) (*http.Response, error) {
+			watches.Add(1)
+			if wait, err := time.ParseDuration(r.URL.Query().Get("timeout")); err != nil || wait > 8*time.Second {
+				t.Errorf("%s may be silent for more than 8s", r.URL)
+			}
+			return serve(r), nil
+		}))
+		p.take("k")
+		time.Sleep(time.Minute)
+		if n := watches.Load(); n < 8 || n > 12 {
+			t.Errorf("%d watches in a minute, want 8 to 12", n)
+		}
+	})
+}
+
 // A proxy may allow a client only one request at a time.
 func TestWatch_YieldsToKeepAlives(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
@@ -172,11 +192,11 @@ func TestWatch_LeavesANodeThatIsCutOff(t *testing.T) {
 		p.inject(when(func(node int, r *http.Request) bool {
 			return isWatch(node, r) && (stale.CompareAndSwap(0, int64(node+1)) || stale.Load() == int64(node+1))
 		}, func(node int, r *http.Request, serve func(*http.Request) *http.Response) (*http.Response, error) {
-			time.Sleep(14 * time.Second)
+			time.Sleep(5 * time.Second)
 			return respond(200, `{"revision":1}`)(node, r, serve)
 		}))
 		l := p.take("k")
-		time.Sleep(maxRequestTime)
+		time.Sleep(8 * time.Second)
 		c.wantRevocationWithin(atOnce, l)
 	})
 }

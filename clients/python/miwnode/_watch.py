@@ -17,7 +17,9 @@ from ._pacing import MIN_PAUSE, jitter, rand
 from ._time import format_duration, now
 from ._transport import Transport
 
-_MAX_WAIT = 20.0  # proxies cut a silent request
+# Below a proxy's read timeout of 10 s. A proxy that cuts a watch may take its
+# node for dead, and then refuses keep-alives.
+_MAX_WAIT = 8.0
 _RESPONSE_GRACE = 4.0
 _INTERVAL = 0.02  # the changes within it share one keep-alive
 # The first and the longest pause after a drop, or a failure at every address.

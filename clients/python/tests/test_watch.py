@@ -7,12 +7,11 @@ from unittest import mock
 
 import miwnode.aio
 from miwnode._session import Session
-from miwnode._time import now
+from miwnode._time import now, parse_duration
 
 from .cluster import PATIENCE, eventually
 from .relay import HANG, RelayCase, response
 
-# Less than the time after which a watch ends by itself.
 SOON = 10
 
 
@@ -26,6 +25,19 @@ def no_regular_keep_alives():
     return mock.patch.object(Session, "_keep_alive", keep_alive)
 
 
+class RequestTest(RelayCase):
+    def test_watch_ends_before_a_proxy_cuts_it(self):
+        client = self.client()
+        client.put_group(self.key, [])
+        with client.join(self.key, miwnode.Lease.wait):
+            eventually("it watches", lambda: self.relay.count("/watch"))
+        path = next(p for p, _ in self.relay.requests if "/watch" in p)
+        wait = parse_duration("timeout", path.partition("timeout=")[2])
+        self.assertLessEqual(wait, 8)
+
+
+# No watch that hangs ends by itself within SOON.
+@mock.patch("miwnode._watch._MAX_WAIT", 20)
 class WatchTest(RelayCase):
     def revoke(self, lease):
         self.node.call(
