@@ -250,7 +250,6 @@ func (s *Session) request(ctx context.Context, a *acquisition) (*Lease, error) {
 		}
 	}
 	s.renewIfBehind(l)
-	s.startWatching(s.c.leaseWatches, leaseWatchDelay)
 	if s.grants++; s.grants == grantsPerKeepAlive {
 		s.renewSoon()
 	}

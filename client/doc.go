@@ -49,10 +49,10 @@
 //
 // # Notifications
 //
-// A session that is in a group or has held a lease keeps a watch, which is a long poll, open at a
-// random address. When the watch reports a grant, move or revocation, the client sends a
-// keep-alive at once. Only that keep-alive makes a lease valid. Without a watch, changes arrive
-// with the next regular keep-alive, within 2s. That is the case:
+// A session that is in a group, or has held a lease for about a second, keeps a watch, which is a
+// long poll, open at a random address. When the watch reports a grant, move or revocation, the client
+// sends a keep-alive at once. Only that keep-alive makes a lease valid. Without a watch, changes
+// arrive with the next regular keep-alive, within 2s. That is the case:
 //
 //   - with nodes before 0.5.0, and nodes that need the connection for other requests;
 //   - for up to about 16s after the watch's node hangs or is cut off;

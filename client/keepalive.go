@@ -73,6 +73,7 @@ func (s *Session) deadlineLoop() {
 // same moment would otherwise send all later keep-alives together.
 func (s *Session) advance(now time.Duration) {
 	next := s.expire(now)
+	s.watchIfNeeded(now)
 	if now >= s.renewAt {
 		// Rounding down on the wall clock makes the keep-alives of many clients arrive in groups.
 		// Waking up for each one costs a server more than serving it.

@@ -24,6 +24,8 @@ type Lease struct {
 	released chan struct{} // closed once no work runs under the lease
 	pulse    stall.Pulse
 
+	trackedAt time.Duration // when the client learned of the grant, on c.now
+
 	// The rest is guarded by the client's mutex.
 	lockDelay  time.Duration
 	renewing   bool          // it is valid until Session.renewedUntil
@@ -41,6 +43,7 @@ type Lease struct {
 func (s *Session) track(key string, token, revision uint64) *Lease {
 	l := &Lease{s: s, key: key, token: token, revision: revision, draining: make(chan struct{}), released: make(chan struct{})}
 	l.ctx, l.cancel = context.WithCancelCause(context.Background())
+	l.trackedAt = s.c.now()
 	s.leases[token] = l
 	if lookup := s.lookups[token]; lookup != nil {
 		lookup.Stop()

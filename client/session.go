@@ -84,9 +84,6 @@ func (c *Client) open(ctx context.Context, interval time.Duration, granted func(
 	s.timer, s.renewAt = time.NewTimer(0), sent+interval
 	go s.deadlineLoop()
 	go s.keepAliveLoop()
-	if granted != nil {
-		s.startWatching(c.memberWatches, 0)
-	}
 	return s, nil
 }
 

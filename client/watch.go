@@ -15,8 +15,8 @@ import (
 const (
 	// A watch takes a connection, so only this many of a client's sessions have one.
 	maxMemberWatches, maxLeaseWatches = 64, 4
-	// leaseWatchDelay delays the first watch, so that a short-lived session opens no second connection.
-	leaseWatchDelay = 100 * time.Millisecond
+	// shortLock is how long a lease is held before it is worth the connection of a watch.
+	shortLock = time.Second
 	// watchWait keeps a watch below a proxy's read timeout of 10s. A proxy that cuts a watch may take
 	// its node for dead, and then refuses keep-alives.
 	watchWait = 8 * time.Second
@@ -31,17 +31,35 @@ const (
 
 var errWatchUseless = errors.New("the response to a watch does not match the keep-alives")
 
-// startWatching starts watchLoop, unless it has been started. The caller holds c.mu.
-func (s *Session) startWatching(slots chan struct{}, delay time.Duration) {
-	if s.watching {
-		return
+// watchIfNeeded starts watchLoop for a member, and for another session once it holds more than short
+// locks. The caller holds c.mu.
+func (s *Session) watchIfNeeded(now time.Duration) {
+	switch {
+	case s.watching:
+	case s.granted != nil:
+		s.startWatching(s.c.memberWatches)
+	case s.holdsLongLease(now):
+		s.startWatching(s.c.leaseWatches)
 	}
+}
+
+func (s *Session) holdsLongLease(now time.Duration) bool {
+	for _, l := range s.leases {
+		if l.ended == nil && now-l.trackedAt >= shortLock {
+			return true
+		}
+	}
+	return false
+}
+
+// startWatching runs watchLoop as soon as one of the slots is free. The caller holds c.mu.
+func (s *Session) startWatching(slots chan struct{}) {
 	s.watching = true
 	go func() {
 		select {
 		case slots <- struct{}{}:
 			defer func() { <-slots }()
-			s.watchLoop(delay)
+			s.watchLoop()
 		case <-s.ctx.Done():
 		}
 	}()
@@ -49,7 +67,8 @@ func (s *Session) startWatching(slots chan struct{}, delay time.Duration) {
 
 // watchLoop requests a keep-alive whenever a node reports that the cluster has changed the session's
 // leases. Nothing depends on it: the regular keep-alives bring the same changes, only later.
-func (s *Session) watchLoop(pause time.Duration) {
+func (s *Session) watchLoop() {
+	var pause time.Duration
 	nodes := s.c.nodes
 	node := rand.N(len(nodes)) // other requests prefer the first address
 	for failures, backoff := 0, minWatchPause; syncutil.Sleep(s.ctx, pause) == nil; {

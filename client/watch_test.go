@@ -18,6 +18,14 @@ const atOnce = 200 * time.Millisecond
 
 func isWatch(_ int, r *http.Request) bool { return strings.HasSuffix(r.URL.Path, "/watch") }
 
+// unwanted fails the test.
+func unwanted(t *testing.T) fault {
+	return func(node int, r *http.Request, serve func(*http.Request) *http.Response) (*http.Response, error) {
+		t.Errorf("the client sent %s", r.URL)
+		return refuse(node, r, serve)
+	}
+}
+
 // wantRevocationWithin revokes l just after a keep-alive.
 func (c *cluster) wantRevocationWithin(d time.Duration, l *Lease) {
 	c.t.Helper()
@@ -68,13 +76,32 @@ func TestWatch_StaysQuiet(t *testing.T) {
 		p, other := c.client(Config{}), c.client(Config{})
 		var tr traffic
 		p.inject(tr.of("/watch", passOn))
+		p.take("long")
+		time.Sleep(1500 * time.Millisecond)
 		for i := range 50 {
 			l := p.take("k")
 			c.revoke(other.take(fmt.Sprint(i)))
-			time.Sleep(100 * time.Millisecond)
+			time.Sleep(50 * time.Millisecond)
 			must(t, l.Release(t.Context()))
 		}
 		tr.wantAtMost(t, 1, 1)
+	})
+}
+
+func TestWatch_NoneForShortLocks(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		p := c.client(Config{})
+		p.inject(when(isWatch, unwanted(t)))
+		for range 10 {
+			l := p.take("k")
+			time.Sleep(900 * time.Millisecond)
+			must(t, l.Release(t.Context()))
+		}
+		time.Sleep(5 * time.Second)
+		p.inject(nil)
+		l := p.take("k")
+		time.Sleep(1500 * time.Millisecond)
+		c.wantRevocationWithin(atOnce, l)
 	})
 }
 
@@ -177,7 +204,7 @@ func TestWatch_SpreadsAndIsLimited(t *testing.T) {
 				must(t, err)
 			}
 		}
-		time.Sleep(time.Second)
+		time.Sleep(2 * time.Second)
 		a, b, d := watches[0].Load(), watches[1].Load(), watches[2].Load()
 		if a+b+d != 10*maxLeaseWatches || min(a, b, d) == 0 {
 			t.Errorf("the nodes have %d, %d and %d watches", a, b, d)
@@ -196,7 +223,7 @@ func TestWatch_LeavesANodeThatIsCutOff(t *testing.T) {
 			return respond(200, `{"revision":1}`)(node, r, serve)
 		}))
 		l := p.take("k")
-		time.Sleep(8 * time.Second)
+		time.Sleep(9 * time.Second)
 		c.wantRevocationWithin(atOnce, l)
 	})
 }

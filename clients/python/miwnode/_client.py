@@ -60,9 +60,9 @@ class Client:
 
     A long poll reports grants, moves and revocations at once. Each takes a
     thread and a connection, so a client has them for at most 64 members and 16
-    leases. Without one, as with an older or overloaded node or a proxy that
-    blocks it, the next keep-alive brings the change: within 0.5 seconds for a
-    member, and 2 for a lease.
+    leases, and for a lease only after its first second. Without one, as with
+    an older or overloaded node or a proxy that blocks it, the next keep-alive
+    brings the change: within 0.5 seconds for a member, and 2 for a lease.
 
     A session belongs to the process that opened it. In a forked child, the
     client opens sessions and connections of its own, and logs one warning if

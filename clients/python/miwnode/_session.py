@@ -25,6 +25,7 @@ from ._transport import HEDGE_AFTER, Request, Response, Transport
 from ._watch import Watch
 
 _RENEWED = ("held", "transferring")
+_SHORT_LOCK = 1.0  # such a lease is not worth the connection of a watch
 _LIST_HEADERS = ("Miw-Leases-Revision", "Miw-Leases-Since")
 
 
@@ -223,12 +224,14 @@ class Session:
             log(INFO, "cannot close a session, which will expire: %s", e)
 
     def _keep_alive(self, sent: float) -> None:
-        due, backoff, idle = sent + self._interval, Backoff(), False
+        due, backoff = sent + self._interval, Backoff()
+        watch_at = -math.inf if self._instance else math.inf
         try:
             while True:
                 self.check()
-                # A lease that is released at once needs no watch.
-                if self._instance or self.leases and idle:
+                if self.leases:
+                    watch_at = min(watch_at, now() + _SHORT_LOCK)
+                if now() >= watch_at:
                     self._watch.start(self.id)
                 self._watch.abort_if_unwanted()
                 idle = not self._renew_now.wait(next_poll(due))

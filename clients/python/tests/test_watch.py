@@ -35,9 +35,20 @@ class RequestTest(RelayCase):
         wait = parse_duration("timeout", path.partition("timeout=")[2])
         self.assertLessEqual(wait, 8)
 
+    def test_no_watch_for_a_short_lock(self):
+        def fault(path):
+            if "/watch" in path:
+                watched.put(now())
+
+        watched, self.relay.fault = queue.Queue(), fault
+        began = now()
+        with self.client().lease(self.key):
+            self.assertGreaterEqual(watched.get(timeout=SOON) - began, 1)
+
 
 # No watch that hangs ends by itself within SOON.
 @mock.patch("miwnode._watch._MAX_WAIT", 20)
+@mock.patch("miwnode._session._SHORT_LOCK", 0.1)
 class WatchTest(RelayCase):
     def revoke(self, lease):
         self.node.call(
@@ -160,6 +171,8 @@ class WatchTest(RelayCase):
                 import logging, select
                 logging.disable()
                 miwnode._session.Session._drop_watches = lambda _: None
+                miwnode._session._SHORT_LOCK = 0
+                miwnode._watch._MAX_WAIT = 20
                 lease = client.acquire(str(os.getpid()))
                 select.select([0], [], [])
                 input()
