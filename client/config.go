@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/config/duration"
 	"github.com/miwnode/miwnode/internal/config/userfile"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 // Config configures a Client. Only Addrs is required.
@@ -43,6 +44,9 @@ type Config struct {
 	// Timeout limits each request to a node, apart from the wait for a key. The default is 5s.
 	// A value above 24s has the effect of 24s.
 	Timeout time.Duration
+	// DisableWatch saves the connection of each session's watch, for a proxy that allows few.
+	// Grants, moves and revocations then arrive with the next keep-alive, within 2s.
+	DisableWatch bool
 
 	// Retry is called when a request fails for a reason that may pass, such as an unreachable
 	// node or a lost quorum. If it returns false, the call fails with ErrUnavailable. By
@@ -55,8 +59,8 @@ type Config struct {
 }
 
 // FromEnv returns the configuration that the miwnode command would use. It reads MIW_ADDR, or
-// else finds the socket in MIW_DATA_DIR, and reads MIW_API_TOKEN_FILE, MIW_TLS_CA and
-// MIW_TIMEOUT. Unlike the command, it accepts several addresses, separated by commas.
+// else finds the socket in MIW_DATA_DIR, and reads MIW_API_TOKEN_FILE, MIW_TLS_CA,
+// MIW_TIMEOUT and MIW_WATCH. Unlike the command, it accepts several addresses, separated by commas.
 func FromEnv() (Config, error) {
 	var errs []error
 	path := func(name, value string) string {
@@ -91,7 +95,9 @@ func FromEnv() (Config, error) {
 			errs = append(errs, fmt.Errorf("MIW_TIMEOUT is %q: %w", text, err))
 		}
 	}
-	return cfg, errors.Join(errs...)
+	var err error
+	cfg.DisableWatch, err = apiclient.WatchDisabled(os.Getenv(apiclient.WatchVariable))
+	return cfg, errors.Join(append(errs, err)...)
 }
 
 const (

@@ -50,13 +50,16 @@ func TestFromEnv(t *testing.T) {
 		},
 		"sockets":              {env: map[string]string{"MIW_ADDR": "a.sock,b.sock"}, want: Config{Addrs: []string{"a.sock", "b.sock"}}},
 		"comma in a directory": {env: map[string]string{"MIW_ADDR": "a,b/s"}, want: Config{Addrs: []string{"a,b/s"}}},
+		"watch":                {env: map[string]string{"MIW_ADDR": "s", "MIW_WATCH": "true"}, want: Config{Addrs: []string{"s"}}},
+		"no watch":             {env: map[string]string{"MIW_ADDR": "s", "MIW_WATCH": "false"}, want: Config{Addrs: []string{"s"}, DisableWatch: true}},
+		"not a boolean":        {env: map[string]string{"MIW_WATCH": "never"}, err: `MIW_WATCH is "never": it must be true or false`},
 		"no unit":              {env: map[string]string{"MIW_TIMEOUT": "5"}, err: `MIW_TIMEOUT is "5": it must be a duration with a unit`},
 		"no timeout":           {env: map[string]string{"MIW_TIMEOUT": "0s"}, err: "must be positive"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("HOME", "home")
 			t.Setenv("USERPROFILE", "home")
-			for _, v := range []string{"MIW_ADDR", "MIW_DATA_DIR", "MIW_API_TOKEN_FILE", "MIW_TLS_CA", "MIW_TIMEOUT"} {
+			for _, v := range []string{"MIW_ADDR", "MIW_DATA_DIR", "MIW_API_TOKEN_FILE", "MIW_TLS_CA", "MIW_TIMEOUT", "MIW_WATCH"} {
 				t.Setenv(v, tc.env[v])
 			}
 			got, err := FromEnv()

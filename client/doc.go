@@ -54,6 +54,7 @@
 // sends a keep-alive at once. Only that keep-alive makes a lease valid. Without a watch, changes
 // arrive with the next regular keep-alive, within 2s. That is the case:
 //
+//   - with [Config].DisableWatch, which MIW_WATCH=false sets in [FromEnv];
 //   - with nodes before 0.5.0, and nodes that need the connection for other requests;
 //   - for up to about 16s after the watch's node hangs or is cut off;
 //   - for a few seconds after a late keep-alive, and up to a minute if that repeats;

@@ -35,7 +35,7 @@ var errWatchUseless = errors.New("the response to a watch does not match the kee
 // locks. The caller holds c.mu.
 func (s *Session) watchIfNeeded(now time.Duration) {
 	switch {
-	case s.watching:
+	case s.watching, s.c.cfg.DisableWatch:
 	case s.granted != nil:
 		s.startWatching(s.c.memberWatches)
 	case s.holdsLongLease(now):

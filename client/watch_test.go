@@ -105,6 +105,17 @@ func TestWatch_NoneForShortLocks(t *testing.T) {
 	})
 }
 
+func TestWatch_Disabled(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		p := c.client(Config{Name: "a", DisableWatch: true})
+		p.inject(when(isWatch, unwanted(t)))
+		s := newShards(c, 1)
+		s.join(p, 0)
+		s.await(map[string]int{"a": 1})
+		c.wantRevocationWithin(2*time.Second+atOnce, p.take("k"))
+	})
+}
+
 func TestWatch_FallsBackToPolling(t *testing.T) {
 	for name, f := range map[string]fault{
 		"older node":    respond(404, `{"error":{"code":"not_found"}}`),

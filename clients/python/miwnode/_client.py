@@ -63,6 +63,8 @@ class Client:
     leases, and for a lease only after its first second. Without one, as with
     an older or overloaded node or a proxy that blocks it, the next keep-alive
     brings the change: within 0.5 seconds for a member, and 2 for a lease.
+    watch=False (MIW_WATCH=false) turns the long polls off, for a proxy that
+    allows few connections.
 
     A session belongs to the process that opened it. In a forked child, the
     client opens sessions and connections of its own, and logs one warning if
@@ -84,8 +86,9 @@ class Client:
         timeout: float | None = None,
         ttl: float = 10,
         name: str | None = None,
+        watch: bool | None = None,
     ) -> None:
-        self._config = Config(addrs, token, token_file, tls_ca, timeout)
+        self._config = Config(addrs, token, token_file, tls_ca, timeout, watch)
         self._ttl = check_seconds("ttl", ttl)
         self._name = name
         self._closed = False

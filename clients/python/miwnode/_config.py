@@ -36,6 +36,7 @@ class Config:
         token_file: Path | None,
         tls_ca: Path | None,
         timeout: float | None,
+        watch: bool | None,
     ) -> None:
         env = os.environ.get
         if addrs is None:
@@ -69,6 +70,12 @@ class Config:
         if not timeout:
             raise ConfigError("the client's timeout is 0: it must be positive")
 
+        if watch is None:
+            watch = _parse_boolean("MIW_WATCH", env("MIW_WATCH") or "true")
+        if not isinstance(watch, bool):
+            raise ConfigError(f"watch is {watch!r}: it must be True or False")
+        self.watch = watch
+
     def reload_token(self) -> None:
         """Read the first token of the token file, if there is a file."""
         if not self._token_file:
@@ -91,6 +98,15 @@ def _absolute(path: Path) -> str:
     # The program may change its directory later.
     path = os.path.expanduser(path)
     return path if os.path.isabs(path) else os.path.join(os.getcwd(), path)
+
+
+def _parse_boolean(name: str, text: str) -> bool:
+    """Accept the spellings that a node and the Go client do."""
+    if text in ("true", "True", "TRUE", "t", "T", "1"):
+        return True
+    if text in ("false", "False", "FALSE", "f", "F", "0"):
+        return False
+    raise ConfigError(f"{name} is {text!r}: it must be true or false")
 
 
 def _parse_address(text: str) -> Address:

@@ -49,7 +49,8 @@ class Watch:
 
     def start(self, session_id: str) -> None:
         """Start watching if there is room, unless it has started already."""
-        if not self._started and self._slots.acquire(blocking=False):
+        wanted = self._transport.config.watch and not self._started
+        if wanted and self._slots.acquire(blocking=False):
             self._started = self._transport.threads.try_start(
                 lambda: self._run(f"/v1/sessions/{session_id}/watch"))
             if not self._started:

@@ -187,6 +187,8 @@ class AccessTest(TestCase):
             ({"ttl": "10s"}, "number of seconds"),
             ({"timeout": 0}, "must be positive"),
             ({"env": {"MIW_TIMEOUT": "5"}}, "MIW_TIMEOUT is '5'"),
+            ({"env": {"MIW_WATCH": "no"}}, "MIW_WATCH is 'no': it must be"),
+            ({"watch": "false"}, "must be True or False"),
         ):
             with self.subTest(options):
                 with mock.patch.dict(os.environ, options.pop("env", {})):

@@ -1,6 +1,7 @@
 """Notifications, and what happens when they fail."""
 
 import asyncio
+import os
 import queue
 import time
 from unittest import mock
@@ -44,6 +45,20 @@ class RequestTest(RelayCase):
         began = now()
         with self.client().lease(self.key):
             self.assertGreaterEqual(watched.get(timeout=SOON) - began, 1)
+
+    def test_watches_can_be_turned_off(self):
+        def work(lease):
+            started.put(lease.workload)
+            lease.wait()
+
+        started = queue.Queue()
+        with mock.patch.dict(os.environ, MIW_WATCH="false"):
+            from_variable = self.client()
+        for client in from_variable, self.client(watch=False):
+            client.put_group(self.key, ["a"])
+            with client.join(self.key, work):
+                self.assertEqual(started.get(timeout=PATIENCE), "a")
+        self.assertEqual(self.relay.count("/watch"), 0)
 
 
 # No watch that hangs ends by itself within SOON.

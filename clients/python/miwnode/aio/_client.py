@@ -26,10 +26,11 @@ class Client:
         timeout: float | None = None,
         ttl: float = 10,
         name: str | None = None,
+        watch: bool | None = None,
     ) -> None:
         self._client = _client.Client(
             addrs, token=token, token_file=token_file, tls_ca=tls_ca,
-            timeout=timeout, ttl=ttl, name=name)
+            timeout=timeout, ttl=ttl, name=name, watch=watch)
 
     def lease(
         self, key: str, *, timeout: float | None = None, min_hold: float = 0,
