@@ -22,6 +22,7 @@ import (
 	"github.com/miwnode/miwnode/internal/app/settings"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/stall"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 	"github.com/miwnode/miwnode/internal/shared/slotkey"
 	"github.com/miwnode/miwnode/node"
 )
@@ -123,6 +124,10 @@ The exit code is that of the command, or one of these:
 				return err
 			}
 			defer c.Close()
+			watch, _ := a.lookupEnv(apiclient.WatchVariable)
+			if e.disableWatch, err = apiclient.WatchDisabled(watch); err != nil {
+				return cmdutil.UsageError(cmd, "%v", err)
+			}
 			e.client, e.argv = c, args
 			err = e.run(cmd.Context())
 			if e.sawInterrupt && exitCodeOf(err) == cmdutil.ExitSignal+int(syscall.SIGINT) && e.onTerminal() {
@@ -156,6 +161,8 @@ type execution struct {
 	once    bool
 	slots   positiveInt // --limit, or 0
 	argv    []string
+
+	disableWatch bool // from MIW_WATCH
 
 	stallTimeout time.Duration
 	stalls       *cmdutil.StallWatch

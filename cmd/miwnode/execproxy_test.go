@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -35,6 +36,23 @@ func TestProcess_ExecWaitsThroughProxyErrors(t *testing.T) {
 	defer proxy.Close()
 	c.run("exec", "--addr", proxy.URL, "--api-token-file", "token", "--key", "k", "--", "echo", "ran").
 		ends(0).shows("ran").says("a proxy responded with 502 Bad Gateway; retrying")
+}
+
+func TestProcess_ExecWithoutWatch(t *testing.T) {
+	t.Parallel()
+	c, addrs := newCLI(t), clusterAddrs(t, 2)
+	c.startNode("n", "--bind", addrs[0], "--api", addrs[1])
+	node := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: addrs[1]})
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/watch") {
+			t.Errorf("exec sent %s", r.URL)
+		}
+		node.ServeHTTP(w, r)
+	}))
+	defer proxy.Close()
+	exec := []string{"exec", "--addr", proxy.URL, "--key", "k", "--", "sleep", "2"}
+	c.with("MIW_WATCH=never").run(exec...).ends(2).complains(`MIW_WATCH is "never": it must be true or false`)
+	c.with("MIW_WATCH=false").run(exec...).ends(0)
 }
 
 func TestProcess_ProxyWithOnlyHTTP2(t *testing.T) {

@@ -69,7 +69,7 @@ func (e *execution) newWaiter() (w *leaseWaiter, err error) {
 	w = &leaseWaiter{e: e, began: time.Now()}
 	w.leases, err = client.New(client.Config{
 		Addrs: []string{addr}, Token: e.client.Token(), TLSCA: e.a.tlsCA, Name: e.sessionName(),
-		TTL: e.ttl, DrainTimeout: node.DefaultDrainTimeout, Timeout: e.a.timeout, Retry: w.retry,
+		TTL: e.ttl, DrainTimeout: node.DefaultDrainTimeout, Timeout: e.a.timeout, Retry: w.retry, DisableWatch: e.disableWatch,
 	})
 	return w, err
 }
