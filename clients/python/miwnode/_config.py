@@ -60,9 +60,8 @@ class Config:
 
         if tls_ca is None:
             tls_ca = env("MIW_TLS_CA")
-        self.tls = None
-        if any(a.scheme == "https" for a in self.addrs):
-            self.tls = _tls_context(tls_ca)
+        self._uses_tls = any(a.scheme == "https" for a in self.addrs)
+        self._ca = _read_ca(tls_ca) if self._uses_tls and tls_ca else None
 
         if timeout is None:
             timeout = parse_duration("MIW_TIMEOUT", env("MIW_TIMEOUT") or "5s")
@@ -75,6 +74,14 @@ class Config:
         if not isinstance(watch, bool):
             raise ConfigError(f"watch is {watch!r}: it must be True or False")
         self.watch = watch
+
+    def new_tls_context(self) -> ssl.SSLContext | None:
+        """Return a context for this process, if an address needs one.
+
+        One from before gevent patched ssl is unusable, and gunicorn's workers
+        patch it after the fork.
+        """
+        return _tls_context(self._ca) if self._uses_tls else None
 
     def reload_token(self) -> None:
         """Read the first token of the token file, if there is a file."""
@@ -144,17 +151,23 @@ def _check_token(where: str, token: str) -> str:
     return token
 
 
-def _tls_context(ca: Path | None) -> ssl.SSLContext:
-    if not ca:
-        return ssl.create_default_context()
-    text = _read_text("TLS CA", _absolute(ca))
-    certificates = re.findall(
-        "(?s)-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", text)
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+def _read_ca(path: Path) -> str:
+    """Return a file's certificates. A worker may not be able to read it."""
+    text = _read_text("TLS CA", _absolute(path))
+    ca = "\n".join(re.findall(
+        "(?s)-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", text))
     try:
-        context.load_verify_locations(cadata="\n".join(certificates))
+        _tls_context(ca)
     except (ssl.SSLError, TypeError, ValueError):
-        raise ConfigError(f"TLS CA {ca} holds no PEM certificate") from None
+        raise ConfigError(f"TLS CA {path} holds no PEM certificate") from None
+    return ca
+
+
+def _tls_context(ca: str | None) -> ssl.SSLContext:
+    if ca is None:
+        return ssl.create_default_context()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(cadata=ca)
     return context
 
 

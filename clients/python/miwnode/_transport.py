@@ -71,7 +71,8 @@ class Transport:
     def __init__(self, config: Config) -> None:
         self.config = config
         self.origin = Origin()
-        self.nodes = [Node(addr, config.tls) for addr in config.addrs]
+        tls = config.new_tls_context()
+        self.nodes = [Node(addr, tls) for addr in config.addrs]
         self.preferred = self.nodes[0]  # the first that a call tries
         # A single URL may be a load balancer.
         self.is_pool = (

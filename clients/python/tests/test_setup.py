@@ -120,6 +120,24 @@ class AccessTest(TestCase):
             with self.assertRaisesRegex(miwnode.AuthError, "role client"):
                 client.acquire("workers/w", timeout=0)
 
+    def test_gevent_patches_after_the_fork(self):
+        """That is the order in gunicorn --preload -k gevent."""
+        ca = shutil.copy(self.ca, self.dir / "preload-ca")
+        process = self.python(self.url, f"""
+            client = miwnode.Client(token={TOKEN!r}, tls_ca={str(ca)!r})
+            client.put_group("preload", [])
+            os.remove({str(ca)!r})  # a worker may run as another user
+            if os.fork():
+                sys.exit(os.wait()[1])
+            import gevent.monkey, warnings
+            warnings.simplefilter("ignore")  # ssl has been imported
+            gevent.monkey.patch_all()
+            with client.lease("preload", timeout=0) as lease:
+                print(lease.valid)
+        """)
+        self.assertEqual(self.read_line(process), "True")
+        self.assertEqual(process.wait(PATIENCE), 0)
+
     def test_files_from_other_systems(self):
         token, ca = self.dir / "other-token", self.dir / "other-ca"
         for encoding in ("utf-8-sig", "utf-16", "utf-16-be", "utf-32"):
