@@ -36,6 +36,8 @@ class InstallTest(TestCase):
         self.assertEqual(found, f"{scratch}/site/miwnode/__init__.py\n")
         self.assertTrue((scratch / "site/miwnode/py.typed").exists())
         self.assertFalse((scratch / "site/tests").exists())
+        [metadata] = scratch.glob("site/*.dist-info/METADATA")
+        self.assertIn(":: Apache Software License", metadata.read_text())
 
 
 class MarginTest(TestCase):
