@@ -28,7 +28,7 @@ jobs:
           zip python3-pip python3-setuptools python3-wheel python3-venv debootstrap debian-archive-keyring
       # distcheck runs make dist first. Root builds the image in which it installs the Debian package.
       - run: sudo env "PATH=$PATH" make distcheck
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: dist
           path: dist/

@@ -38,7 +38,7 @@ jobs:
       - run: make fuzz
       - name: Keep the failing input
         if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: fuzz-inputs
           path: "**/testdata/fuzz/"
