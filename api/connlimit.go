@@ -18,9 +18,6 @@ const (
 	evictionGrace = 50 * time.Millisecond
 	// admitRetry is how often a new connection checks for room.
 	admitRetry = 5 * time.Millisecond
-	// reservationTime is how long a connection stays reserved after a keep-alive. The client
-	// libraries send one at least every 2 s.
-	reservationTime = 5 * time.Second
 )
 
 // connLimiter bounds the connections of one listener.
@@ -31,7 +28,8 @@ const (
 // others out by sending or reading slowly.
 //
 // Reservations and watches yield to the other long requests, so that an eighth of the connections
-// always remains for short ones.
+// always remains for short ones. A session that is left without a connection is displaced. It needs one
+// for its next keep-alive, so it still counts against new sessions and watches.
 type connLimiter struct {
 	limit int
 	log   *slog.Logger
@@ -39,9 +37,10 @@ type connLimiter struct {
 
 	mu       sync.Mutex
 	open     map[net.Conn]*trackedConn
-	sessions map[string]*trackedConn // the reserved connections
+	sessions map[string]*trackedConn // the entries of reserved and displaced
 	// A connection is in at most one of these lists, oldest first.
 	idle, reserved, watches list.List
+	displaced               list.List // entries without a conn, oldest first
 	warned                  time.Time // used by the accept loop only
 }
 
@@ -53,8 +52,9 @@ type trackedConn struct {
 	entry *list.Element
 	since time.Time // when it entered the list
 
-	session  string // while it is reserved
-	endWatch func() // while it carries a watch
+	session  string    // while it is reserved
+	sharedAt time.Time // when its reservation last passed from one session to another
+	endWatch func()    // while it carries a watch
 }
 
 func newConnLimiter(limit int, log *slog.Logger, long ...*requestLimit) *connLimiter {
@@ -141,39 +141,15 @@ func (l *connLimiter) markBusy(r *http.Request, role role) bool {
 	})
 }
 
-// reserve keeps the request's connection open for the next keep-alive of a session, if there is room.
-// It reports whether the listener is crowded, given the sessions of the whole cluster.
-func (l *connLimiter) reserve(r *http.Request, session string, sessions int) (crowded bool) {
-	return l.with(r, func(c *trackedConn) bool {
-		if previous := l.sessions[session]; previous != nil && previous != c {
-			l.release(previous)
-		}
-		if !l.canReserve(c) {
-			return true
-		}
-		l.move(c, &l.reserved)
-		c.session, l.sessions[session] = session, c
-		share := sessions * 2 / 5 // a little more than that of one node in three
-		return l.reserved.Len() > min(max(share, l.limit/2), l.limit*3/4)
-	})
-}
-
-// isReserved reports whether the request's connection is reserved. l may be nil.
-func (l *connLimiter) isReserved(r *http.Request) bool {
-	return l != nil && l.with(r, func(c *trackedConn) bool { return c.list == &l.reserved })
-}
-
-// hasRoomForSession reports whether reserve would keep the request's connection. l may be nil.
-func (l *connLimiter) hasRoomForSession(r *http.Request) bool {
-	return l == nil || l.with(r, l.canReserve)
-}
-
 // markWatch reports whether there is room for a watch on the request's connection. If so, end is
 // called when the room is needed. l may be nil.
 func (l *connLimiter) markWatch(r *http.Request, end func()) bool {
 	return l == nil || l.with(r, func(c *trackedConn) bool {
-		if l.trim(); l.reserved.Len()+l.watches.Len() >= l.capacity() {
+		if l.trim(); l.claimed()+l.watches.Len() >= l.capacity() {
 			return false
+		}
+		if c.list == &l.reserved { // a client may send its watch on any idle connection
+			l.displace(c.session)
 		}
 		l.move(c, &l.watches)
 		c.endWatch = end
@@ -200,18 +176,15 @@ func (l *connLimiter) capacity() int {
 	return max(0, n)
 }
 
-func (l *connLimiter) canReserve(c *trackedConn) bool {
-	l.trim()
-	return c.list == &l.reserved || l.reserved.Len() < max(1, l.capacity())
-}
-
 // trim ends the reservations that have expired, and whatever exceeds the capacity.
 func (l *connLimiter) trim() {
+	l.expire(&l.reserved)
+	l.expire(&l.displaced)
 	capacity := l.capacity()
-	for l.reserved.Len() > capacity || l.reserved.Len() > 0 && time.Since(oldest(&l.reserved).since) > reservationTime {
-		l.release(oldest(&l.reserved))
+	for l.reserved.Len() > capacity {
+		l.displace(oldest(&l.reserved).session)
 	}
-	l.endWatches(l.reserved.Len() + l.watches.Len() - capacity)
+	l.endWatches(l.claimed() + l.watches.Len() - capacity)
 }
 
 // endWatches ends up to n watches.
@@ -225,7 +198,7 @@ func (l *connLimiter) endWatches(n int) {
 
 // release leaves c protected only by the request that it carries.
 func (l *connLimiter) release(c *trackedConn) {
-	if c.busy {
+	if c.busy || c.list == &l.displaced {
 		l.move(c, nil)
 	} else {
 		l.move(c, &l.idle)

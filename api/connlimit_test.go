@@ -30,7 +30,7 @@ func TestConnLimiter_RandomEvents(t *testing.T) {
 			connect := func() bool {
 				conn, reserved := new(net.TCPConn), map[net.Conn]bool{}
 				for _, c := range l.sessions {
-					reserved[c.conn] = time.Since(c.since) <= reservationTime
+					reserved[c.conn] = c.conn != nil && time.Since(c.since) <= reservationTime
 				}
 				evicted, ok, _ := l.tryAdmit(conn)
 				if busy[evicted] || watching[evicted] || reserved[evicted] {
@@ -64,13 +64,19 @@ func TestConnLimiter_RandomEvents(t *testing.T) {
 					watching[conn] = true
 				case event < 8:
 					busy[conn] = true
+				case event < 10:
+					l.unreserve(fmt.Sprint(random.IntN(3 * limit)))
+					l.track(t.Context(), conn, http.StateIdle)
+				case event < 12:
+					l.reserveNew(r, fmt.Sprint("new", random.Uint64()))
+					l.track(t.Context(), conn, http.StateIdle)
 				default:
 					l.reserve(r, fmt.Sprint(random.IntN(3*limit)), 0)
 					l.track(t.Context(), conn, http.StateIdle)
 				}
-				if len(l.open) != len(conns) || len(conns) > limit || len(l.sessions) != l.reserved.Len() || len(watching) != l.watches.Len() {
+				if len(l.open) != len(conns) || len(conns) > limit || len(l.sessions) != l.claimed() || len(watching) != l.watches.Len() {
 					t.Fatalf("seed %d: the limiter has %d of %d connections, %d sessions for %d reservations, and %d of %d watches",
-						seed, len(l.open), len(conns), len(l.sessions), l.reserved.Len(), l.watches.Len(), len(watching))
+						seed, len(l.open), len(conns), len(l.sessions), l.claimed(), l.watches.Len(), len(watching))
 				}
 			}
 		})

@@ -124,13 +124,14 @@ func (c *call) reserveConnection(session string) bool {
 	return c.h.conns != nil && c.h.conns.reserve(c.r, session, c.node.View().SessionCount())
 }
 
-// admitSession refuses a new session if it could cost an existing one its keep-alives.
-func (c *call) admitSession() error {
+// admitSession refuses a new session if it could cost an existing one its keep-alives. Otherwise it
+// reserves the request's connection for the session.
+func (c *call) admitSession(session string) error {
 	var reason string
 	switch {
 	case c.h.load.overloaded():
 		reason = "requests are queueing; give the nodes more CPU"
-	case !c.h.conns.hasRoomForSession(c.r):
+	case !c.h.conns.reserveNew(c.r, session):
 		reason = fmt.Sprintf("existing sessions need its %d connections; raise --api-max-connections and ulimit -n, or give clients the addresses of more nodes", c.h.maxConnections)
 		c.w.Header().Set("Connection", "close")
 	default:

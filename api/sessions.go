@@ -31,10 +31,10 @@ func (c *call) openSession(req OpenSessionRequest) (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	if err := c.admitSession(); err != nil {
+	op := &fsm.OpenSession{SessionId: newSessionID(), TtlMs: ttl, Name: req.Name, ViaNodeId: c.node.ID()}
+	if err := c.admitSession(op.SessionId); err != nil {
 		return nil, 0, err
 	}
-	op := &fsm.OpenSession{SessionId: newSessionID(), TtlMs: ttl, Name: req.Name, ViaNodeId: c.node.ID()}
 	for _, k := range slices.Sorted(maps.Keys(req.Labels)) {
 		op.Labels = append(op.Labels, &fsmpb.Label{Key: k, Value: req.Labels[k]})
 	}
@@ -45,6 +45,7 @@ func (c *call) openSession(req OpenSessionRequest) (any, int, error) {
 	res, err := c.propose(op)
 	c.h.load.end(began, 0)
 	if err != nil {
+		c.h.conns.unreserve(op.SessionId)
 		return nil, 0, err
 	}
 	c.noteRemoteClient(time.Duration(req.TTL))
@@ -53,6 +54,7 @@ func (c *call) openSession(req OpenSessionRequest) (any, int, error) {
 	}
 	// A retry with the same Idempotency-Key returns the session of the first request.
 	if first := res.GetSessionId(); first != "" && first != op.SessionId {
+		c.h.conns.unreserve(op.SessionId)
 		s, live := c.node.View().Session(first)
 		if !live {
 			return nil, 0, fsm.Errorf(fsm.CodeSessionExpired, "an earlier request with this Idempotency-Key opened a session, which has ended: retry with a new key")
@@ -89,7 +91,9 @@ func (c *call) closeSession() (any, int, error) {
 	if err := decodeJSON(c.body, &struct{}{}); err != nil {
 		return nil, 0, err
 	}
-	if _, err := c.propose(&fsm.CloseSession{SessionId: c.r.PathValue("id"), Reason: fsm.CloseClosed}); err != nil {
+	id := c.r.PathValue("id")
+	defer c.h.conns.unreserve(id) // if the close fails, a keep-alive can reserve the connection again
+	if _, err := c.propose(&fsm.CloseSession{SessionId: id, Reason: fsm.CloseClosed}); err != nil {
 		return nil, 0, err
 	}
 	return nil, http.StatusNoContent, nil
