@@ -56,10 +56,10 @@ func (c *call) receive(limit int64, reserve func(size int64) error) error {
 		return invalid("the body has %d bytes, more than the limit of %d", size, limit)
 	}
 	rc := http.NewResponseController(c.w)
-	defer func() { _ = rc.SetReadDeadline(time.Time{}) }()
 	read := func(into io.Writer, from io.Reader) error {
 		_ = rc.SetReadDeadline(time.Now().Add(bodyTimeout)) // not every ResponseWriter supports deadlines
 		_, err := io.Copy(into, from)
+		_ = rc.SetReadDeadline(time.Time{}) // over HTTP/2, it would end the body during the wait in reserve
 		return err
 	}
 	var buf bytes.Buffer

@@ -142,7 +142,7 @@ type handler struct {
 
 // Handler returns the HTTP API of n. If a client disconnects or gets an uncertain outcome, its
 // acquire is withdrawn in the background within ten seconds. No other work outlives its
-// request.
+// request. For authorized requests, its own deadlines replace the server's ReadTimeout and WriteTimeout.
 //
 // Without [WithToken], [WithReadToken] or [WithClientToken], anyone who can call the handler
 // can run workers on the cluster's nodes. The handler then warns of this in GET /v1/status, and
@@ -434,6 +434,9 @@ func (h *handler) serve(rt route, known map[string]bool, w http.ResponseWriter, 
 	if !rt.public && h.conns != nil && !h.conns.markBusy(r, role) {
 		return
 	}
+	if !rt.public {
+		liftDeadlines(w)
+	}
 	c := &call{h: h, node: h.node, w: w, r: r, role: role, share: h.shares[role]}
 	defer c.memory.release()
 	resp, status, err := c.run(rt, known)
@@ -445,6 +448,13 @@ func (h *handler) serve(rt route, known map[string]bool, w http.ResponseWriter, 
 	case status != 0: // 0: the route has written its own response
 		c.respond(status, c.redact(resp))
 	}
+}
+
+// liftDeadlines removes the ReadTimeout and the WriteTimeout of a program's own server. Over HTTP/2 they
+// would end a request that waits. Each read and write of a route sets a deadline of its own.
+func liftDeadlines(w http.ResponseWriter) {
+	rc := http.NewResponseController(w)
+	_, _ = rc.SetReadDeadline(time.Time{}), rc.SetWriteDeadline(time.Time{}) // not every ResponseWriter supports deadlines
 }
 
 func (c *call) run(rt route, known map[string]bool) (any, int, error) {
