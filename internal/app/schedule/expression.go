@@ -122,7 +122,7 @@ var (
 	fieldsParser = cron.NewParser(cron.Second | cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow)
 	// listItem excludes what the library would misread, such as an empty item or "*-5".
 	listItem = regexp.MustCompile(`^(\*|\?|[[:alnum:]]+(-[[:alnum:]]+)?)(/\d{1,4})?$`)
-	toSunday = regexp.MustCompile(`(?i)^(?:(\w+)-(?:7|sun)|(7))(?:/(\d+))?$`)
+	toSunday = regexp.MustCompile(`(?i)^(?:(\w+)-(?:0*7|sun)|(0*7))(?:/(\d+))?$`)
 	weekdays = map[string]int{"sun": 0, "mon": 1, "tue": 2, "wed": 3, "thu": 4, "fri": 5, "sat": 6}
 )
 
