@@ -2,5 +2,7 @@
 
 package service
 
+import "io/fs"
+
 // followMemoryLimits does nothing: the limits that it follows exist only on Linux.
-func followMemoryLimits(<-chan struct{}) {}
+func followMemoryLimits(fs.FS, <-chan struct{}) {}

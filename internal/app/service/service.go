@@ -206,7 +206,7 @@ func (s *Service) Run(ctx context.Context, signals <-chan os.Signal) error {
 	var background sync.WaitGroup
 	background.Go(func() { signaled = s.awaitSignals(signals, cancel, apiCtx.Done()) })
 	if signals != nil { // the service is in charge of the process
-		background.Go(func() { followMemoryLimits(apiCtx.Done()) })
+		background.Go(func() { followMemoryLimits(os.DirFS("/sys/fs/cgroup"), apiCtx.Done()) })
 		if _, err := restartPath(); err == nil {
 			s.Hook.SetRestartsInPlace()
 		}
