@@ -167,6 +167,20 @@ func TestNew_RefusesBadSettings(t *testing.T) {
 	}
 }
 
+func TestFromEnv_BlankFile(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := os.WriteFile("miw.yaml", nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	setEnv(t, "MIW_CONFIG=miw.yaml")
+	if _, _, err := configure([]func(*Config){FromEnv()}); err == nil || !strings.HasPrefix(err.Error(), "MIW_CONFIG: miw.yaml is empty") {
+		t.Errorf("alone: got %v", err)
+	}
+	if _, _, err := configure([]func(*Config){FromEnv(), func(c *Config) { c.Node.Join = []string{"127.0.0.1:7401"} }}); err != nil {
+		t.Errorf("with peers from the program: %v", err)
+	}
+}
+
 func TestFromEnv_MisspeltVariable(t *testing.T) {
 	t.Chdir(t.TempDir())
 	setEnv(t, "MIW_JOINS=a")

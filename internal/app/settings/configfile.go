@@ -8,15 +8,24 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/miwnode/miwnode/internal/config/userfile"
 	"github.com/miwnode/miwnode/internal/config/yamlfile"
+	"github.com/miwnode/miwnode/node"
 )
 
 // readConfigFile reads a file whose keys are flag names. A repeatable setting is a list or,
 // for label and singleton, a map. Several documents are read as one.
-func readConfigFile(path string) (map[string][]string, error) {
-	docs, err := yamlfile.Read(path)
+func readConfigFile(path string) (_ map[string][]string, blank bool, _ error) {
+	text, err := userfile.Read(path)
 	if err != nil {
-		return nil, fmt.Errorf("--config: %w", err)
+		return nil, false, fmt.Errorf("--config: %w", err)
+	}
+	if userfile.IsBlank(text) {
+		return nil, true, nil
+	}
+	docs, err := yamlfile.Parse(path, text)
+	if err != nil {
+		return nil, false, fmt.Errorf("--config: %w", err)
 	}
 	var errs Summary
 	errorf := func(n *yaml.Node, format string, args ...any) { errs.AddAt("--config: "+path, n.Line, format, args...) }
@@ -44,7 +53,20 @@ func readConfigFile(path string) (map[string][]string, error) {
 			}
 		}
 	}
-	return values, errors.Join(errs.List...)
+	return values, false, errors.Join(errs.List...)
+}
+
+// blankFile is the key in Values for the path of a config file that is blank. It is not a setting.
+const blankFile = "blank config file"
+
+// checkBlankFile refuses to create a cluster of one from a blank config file. The file may have lost
+// the data directory and the peers of a member, whose work would then run in two clusters.
+func (b *Builder) checkBlankFile(c node.Config) {
+	path := b.text(blankFile)
+	alone := len(c.Join) == 0 && c.BootstrapExpect <= 1
+	if path != "" && alone && !hasCluster(c.DataDir) {
+		b.Errs.Add(fmt.Errorf("--config: %s is empty, so this node would bootstrap a new cluster of one: restore the file, or write {} in it to run alone", path))
+	}
 }
 
 // yamlBooleans are the booleans of YAML 1.1 that strconv.ParseBool does not know.

@@ -136,7 +136,7 @@ type Values map[string]Value
 // command line by setting, and configFlags those of --config.
 func Resolve(flags map[string][]Value, configFlags []string, lookupEnv func(string) (string, bool)) (Values, error) {
 	var errs []error
-	fromFile := map[string][]string{}
+	all, fromFile := Values{}, map[string][]string{}
 	file, _ := lookupEnv("MIW_CONFIG")
 	var replaced []string
 	for _, next := range configFlags {
@@ -147,10 +147,13 @@ func Resolve(flags map[string][]Value, configFlags []string, lookupEnv func(stri
 	if path, _, err := userfile.ExpandHome(file, lookupEnv); err != nil {
 		errs = append(errs, fmt.Errorf("--config is %q: %w", file, err))
 	} else if path != "" {
-		fromFile, err = readConfigFile(path)
+		var blank bool
+		fromFile, blank, err = readConfigFile(path)
 		errs = append(errs, err)
+		if blank && path != os.DevNull { // which is chosen for being empty
+			all[blankFile] = Value{Values: []string{path}}
+		}
 	}
-	all := Values{}
 	for _, s := range All {
 		r := Value{Origin: "default"}
 		if s.Default != "" {
@@ -251,7 +254,7 @@ func (s Values) deriveTiming() {
 // checkNotDropped returns an error if replacing one config file with another would drop a
 // setting that restricts access.
 func (s Values) checkNotDropped(replaced, used string) error {
-	values, _ := readConfigFile(replaced) // a file that is not used need not exist or be valid
+	values, _, _ := readConfigFile(replaced) // a file that is not used need not exist or be valid
 	restricts := map[string]bool{"api": slices.Contains(values["api"], "off")}
 	if run, err := strconv.ParseBool(Value{Values: values["workers"]}.Text()); err == nil {
 		restricts["workers"] = !run

@@ -54,9 +54,12 @@ func CheckVariables(environ []string, c node.Config, configFile string, invalid 
 	return warnings, nil
 }
 
-// hasCluster reports whether a data directory belongs to a cluster. It also returns true for one
-// that cannot be read, which the node reports.
+// hasCluster reports whether a data directory belongs to a cluster or holds a restored one. It also
+// returns true for one that cannot be read, which the node reports.
 func hasCluster(dataDir string) bool {
+	if _, err := os.Stat(filepath.Join(dataDir, "recovery.json")); err == nil {
+		return true
+	}
 	data, err := os.ReadFile(filepath.Join(dataDir, "node.json"))
 	if err != nil {
 		return !errors.Is(err, fs.ErrNotExist)

@@ -18,6 +18,7 @@ import (
 // Validate adds the errors of c, whose defaults have been applied.
 func (b *Builder) Validate(c service.Config) {
 	bad := func(format string, args ...any) { b.AddFieldErrors(fmt.Errorf(format, args...)) }
+	b.checkBlankFile(c.Node)
 	bind := cmp.Or(c.Node.Bind, node.DefaultBind)
 	if addr := c.HealthAddr; addr != "" {
 		host, healthPort, err := SplitHealthAddr(addr)

@@ -77,6 +77,9 @@ func Decode(data []byte) ([]byte, error) {
 	return replace(replace(data, "\r\n", "\n"), "\n"+byteOrderMark, "\n"), nil
 }
 
+// IsBlank reports whether a decoded text has not even a comment, as after a failed write.
+func IsBlank(text []byte) bool { return len(bytes.TrimSpace(replace(text, byteOrderMark, ""))) == 0 }
+
 // replace is bytes.ReplaceAll without a copy if there is nothing to replace.
 func replace(data []byte, from, to string) []byte {
 	if !bytes.Contains(data, []byte(from)) {

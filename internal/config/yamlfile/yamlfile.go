@@ -23,7 +23,12 @@ func Read(path string) ([]*yaml.Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	docs, err := parseDocuments(string(data))
+	return Parse(path, data)
+}
+
+// Parse is like Read, for the text that userfile.Read has returned for path.
+func Parse(path string, text []byte) ([]*yaml.Node, error) {
+	docs, err := parseDocuments(string(text))
 	if err != nil {
 		return nil, fmt.Errorf("%s %w", path, err)
 	}

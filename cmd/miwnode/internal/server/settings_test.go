@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"os"
@@ -65,7 +66,7 @@ func TestSettings_Values(t *testing.T) {
 		{name: "stop-budget", want: "1s"},
 		{file: "data-dir: ~/miw", env: map[string]string{"HOME": "/h"}, name: "data-dir", want: filepath.FromSlash("/h/miw")},
 	} {
-		cfg, err := load(t, c.env, append(c.args, "--config", write(t, c.file))...)
+		cfg, err := load(t, c.env, append(c.args, "--config", write(t, cmp.Or(c.file, "{}")))...)
 		if got := strings.Join(cfg.settings[c.name].Values, "|"); err != nil || got != c.want || cfg.warnings() != nil {
 			t.Errorf("%+v: got %s, %v, notes %q", c, got, err, cfg.warnings())
 		}
@@ -168,6 +169,42 @@ func TestSettings_Notes(t *testing.T) {
 		cfg, err := load(t, nil, args...)
 		if notes := strings.Join(cfg.warnings(), "\n"); err != nil || !strings.Contains(notes, want) {
 			t.Errorf("%q: got %q, %v; want %s", args, notes, err, want)
+		}
+	}
+}
+
+func TestSettings_BlankFile(t *testing.T) {
+	t.Parallel()
+	fresh := "--data-dir=" + t.TempDir()
+	for _, text := range []string{"", " \r\n\t\n", "\uFEFF", "\uFEFF\n \uFEFF", "\xff\xfe", "\xff\xfe\r\x00\n\x00"} {
+		file := write(t, text)
+		_, byFlag := load(t, nil, fresh, "--config", file)
+		_, byVariable := load(t, map[string]string{"MIW_CONFIG": file}, fresh, "--bootstrap-expect=1")
+		for _, err := range []error{byFlag, byVariable} {
+			if want := "--config: " + file + " is empty, so this node would bootstrap a new cluster of one: restore the file, or write {} in it to run alone"; err == nil || err.Error() != want {
+				t.Errorf("%q: got %v, want %s", text, err, want)
+			}
+		}
+	}
+
+	dataDir := func(name, text string) string {
+		dir := t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return "--data-dir=" + dir
+	}
+	for name, args := range map[string][]string{
+		"joins":          {"--join=a"},
+		"waits for more": {"--bootstrap-expect=3"},
+		"restarts":       {dataDir("node.json", `{"cluster_id": "c"}`)},
+		"was restored":   {dataDir("recovery.json", "{}")},
+		"comments":       {"--config", write(t, "# nothing yet\n")},
+		"empty map":      {"--config", write(t, "{}")},
+		"null device":    {"--config", os.DevNull},
+	} {
+		if _, err := load(t, map[string]string{"MIW_CONFIG": write(t, "\t\n")}, append([]string{fresh}, args...)...); err != nil {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
