@@ -3,8 +3,9 @@ package node_test
 import (
 	"log/slog"
 	"os"
+	"regexp"
 	"runtime/debug"
-	"strings"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -59,33 +60,36 @@ func TestNode_FirstLease(t *testing.T) {
 }
 
 // Startup messages are accurate when they are logged: the node listens before it belongs to a
-// cluster, and is ready after that. A restarted node logs its cluster.
+// cluster, and is ready after that. It looks for others only if it expects any.
 func TestNode_LogsStartupProgress(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		log := &logBuffer{}
-		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 3, Log: slog.New(slog.NewTextHandler(log, nil))})
-		c.WaitReady()
-		synctest.Wait() // for the log
-		var said []string
-		for _, line := range log.with("cluster") {
-			for _, msg := range []string{"node is listening and looking for a cluster to join or bootstrap", "cluster bootstrapped", "node is ready"} {
-				if strings.Contains(line, msg) {
+	const alone = "node is listening and runs alone, as a cluster of one"
+	for nodes, want := range map[int]struct{ first, again string }{
+		1: {alone, alone},
+		2: {"node is listening and looking for a cluster to join or bootstrap", "node is listening and looking for the other members of its cluster"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			log := &logBuffer{}
+			c := nodetest.New(t, nodetest.Config{Nodes: nodes, Seed: 3, Log: slog.New(slog.NewTextHandler(log, nil))})
+			c.WaitReady()
+			founder := 0 // the node with the lowest ID
+			if c.Node(nodes-1).ID() < c.Node(0).ID() {
+				founder = nodes - 1
+			}
+			c.Restart(founder)
+			c.WaitReady()
+			synctest.Wait() // for the log
+			var said []string
+			for _, line := range log.with("node=" + c.Node(founder).ID()) {
+				if msg := startupMessage.FindString(line); msg != "" {
 					said = append(said, msg)
 				}
 			}
-		}
-		if got, want := strings.Join(said, "; "), "node is listening and looking for a cluster to join or bootstrap; cluster bootstrapped; node is ready"; got != want {
-			t.Errorf("logged %q, want %q", got, want)
-		}
-		c.Restart(0)
-		c.WaitReady()
-		synctest.Wait() // for the log
-		if n := len(log.with("node is listening and looking for the other members of its cluster")); n != 1 {
-			t.Errorf("logged %d times after a restart that it has a cluster, want once", n)
-		}
-		if n := len(log.with("node is ready")); n != 2 {
-			t.Errorf("logged %d times that it is ready, want once for each start", n)
-		}
-	})
+			if want := []string{want.first, "cluster bootstrapped", "node is ready", want.again, "node is ready"}; !slices.Equal(said, want) {
+				t.Errorf("%d nodes: logged %q, want %q", nodes, said, want)
+			}
+		})
+	}
 }
+
+var startupMessage = regexp.MustCompile(`node is listening[^"]*|cluster bootstrapped|node is ready`)

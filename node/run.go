@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -145,10 +146,14 @@ func (n *Node) catchSIGPIPE() {
 // logged then.
 func (n *Node) logListening() {
 	msg, cluster := "node is listening and looking for the other members of its cluster", n.core.Ident.ClusterID()
-	if cluster == "" {
-		msg, cluster = "node is listening and looking for a cluster to join or bootstrap", "none yet"
+	expectsNobody := len(n.core.Cfg.Join) == 0 && n.core.Cfg.BootstrapExpect == 1
+	switch {
+	case expectsNobody && (cluster == "" || len(n.core.Raft.Servers()) == 1):
+		msg = "node is listening and runs alone, as a cluster of one"
+	case cluster == "":
+		msg = "node is listening and looking for a cluster to join or bootstrap"
 	}
-	n.core.Log.Info(msg, "addr", n.Addr(), "advertise", n.core.Advertised(), "cluster", cluster, "instance", n.core.Ident.InstanceID, "boot", n.core.Ident.Boot(), "dir", n.core.Cfg.DataDir, "cluster_name", n.core.Cfg.ClusterName)
+	n.core.Log.Info(msg, "addr", n.Addr(), "advertise", n.core.Advertised(), "cluster", cmp.Or(cluster, "none yet"), "instance", n.core.Ident.InstanceID, "boot", n.core.Ident.Boot(), "dir", n.core.Cfg.DataDir, "cluster_name", n.core.Cfg.ClusterName)
 	for _, w := range slices.Concat(n.access.Warnings(), n.rivals.Warnings(), n.lifecycleWarnings()) {
 		n.core.Log.Warn(w)
 	}
