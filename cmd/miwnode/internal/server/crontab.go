@@ -55,7 +55,7 @@ func readCrontabs(b *settings.Builder, inUse []crontabFile) []crontabFile {
 			b.Errs.AddAt(setting.Origin+" "+path, line, format, args...)
 		}
 		notef := func(line int, format string, args ...any) { b.Notes.AddAt(path, line, format, args...) }
-		f := crontabFile{path: path, blank: strings.TrimSpace(string(text)) == "", entries: crontab.Parse(string(text), errorf, notef)}
+		f := crontabFile{path: path, blank: userfile.IsBlank(text), entries: crontab.Parse(string(text), errorf, notef)}
 		if len(f.entries) == 0 && b.Errs.Total == errsBefore {
 			b.Notes.Add(fmt.Errorf("%s has no entries", path))
 		}
@@ -87,9 +87,13 @@ func nameEntries(b *settings.Builder, files []crontabFile) {
 		for i := range f.entries {
 			e := &f.entries[i]
 			if first, taken := places[e.Name]; taken && !e.Named {
-				repeats[e.Name]++
-				e.Name = fmt.Sprintf("%s-%d", e.Name, repeats[e.Name]+1)
-				b.Notes.AddAt(f.path, e.Line, `the entry repeats %s and also runs, as %s: give each a "# name:" if their variables differ`, first, e.Name)
+				base := e.Name
+				for places[e.Name] != "" {
+					repeats[base]++
+					e.Name = fmt.Sprintf("%s-%d", base, repeats[base]+1)
+				}
+				b.Notes.AddAt(f.path, e.Line, `the entry repeats %s and is named by its position, so removing or inserting such an entry can run a job twice `+
+					`and move a pause to another job: put "# name: %s" above this one, and "# name: %s" above the first`, first, e.Name, base)
 			}
 			if first, taken := places[e.Name]; taken {
 				b.Errs.AddAt(b.Values["crontab"].Origin+" "+f.path, e.Line, "the name %.60q is already used in %s: choose another", e.Name, first)

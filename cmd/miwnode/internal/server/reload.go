@@ -35,6 +35,7 @@ type reloader struct {
 	settings   settings.Values // the last valid ones
 	groupFiles []groupFile     // in use
 	crontabs   []crontabFile   // in use
+	positional positionalNames
 }
 
 // metrics returns the metric of the reloader. It must be called once, before run.
@@ -49,7 +50,8 @@ func (r *reloader) metrics() prometheus.Gatherer {
 
 // run reloads at each SIGHUP until done is closed.
 func (r *reloader) run(done <-chan struct{}) {
-	r.settings, r.groupFiles, r.crontabs = r.started.settings, r.started.groups, r.started.crontabs
+	r.settings, r.groupFiles, r.positional = r.started.settings, r.started.groups, positionalNames{}
+	r.useCrontabs(r.started.crontabs)
 	for {
 		select {
 		case <-r.hangups:
