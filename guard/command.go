@@ -27,9 +27,9 @@ func (g *Guard) newSpawnMessage(ctx context.Context, s Spec) (*spawnMessage, err
 		s.Env = stripEnv(os.Environ(), "NOTIFY_SOCKET")
 	}
 	if !g.cfg.Inherit && !filepath.IsAbs(s.Dir) {
-		dir, err := os.Getwd()
+		dir, err := g.workDir()
 		if err != nil {
-			return nil, fmt.Errorf("find working directory: %w", err)
+			return nil, err
 		}
 		s.Dir = filepath.Join(dir, s.Dir)
 	}

@@ -87,7 +87,8 @@ type Spec struct {
 	// adds MIW_RUN, which identifies the command and its descendants.
 	Env []string
 	// Dir is the working directory. Empty means that of this process, which is also the base of
-	// a relative path.
+	// a relative path. If that has been deleted, its place is taken by the directory that now has
+	// the path it had at Start, or else by the subdirectory workdir of Config.Dir.
 	Dir string
 	// Stdin, Stdout and Stderr are the command's standard streams. Nil means /dev/null. The
 	// caller keeps its files and may close them once Spawn has returned. As with os/exec, a

@@ -37,6 +37,8 @@ type Guard struct {
 	cfg              Config
 	style            logStyle
 	mark             string // used if there is no data directory, which has its own mark
+	startDir         string // the working directory at Start, or ""
+	warnNoWorkDir    sync.Once
 	runs             atomic.Uint64
 	seqs             atomic.Uint64
 	gone             chan struct{}  // closed when the guard and all its commands have exited
@@ -81,6 +83,7 @@ func Start(cfg Config) (*Guard, error) {
 		gone: make(chan struct{}), deadlinesChanged: make(chan struct{}, 1), quit: make(chan struct{}),
 		starting: make(chan struct{}, maxStarting),
 	}
+	g.startDir, _ = os.Getwd() // it may be deleted already
 	if cfg.Dir != "" {
 		g.cfg.Dir = realPath(cfg.Dir)
 		if kernelBoot() == "" {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"os/signal"
@@ -57,8 +58,22 @@ func execSelf() error {
 	if err != nil {
 		return err
 	}
-	if err := os.Chdir(startDir); err != nil {
+	// In a deleted directory, the relative paths of the settings cannot name other files than before.
+	if err := os.Chdir(startDir); err != nil && !workDirDeleted() {
 		return err
 	}
 	return fmt.Errorf("exec %s: %w", path, syscall.Exec(path, startArgs, startEnv))
+}
+
+// ReenterStartDir returns to the path at which the process was started if its working directory has
+// been deleted, so that relative paths name the files of the deploy that has replaced it.
+func ReenterStartDir() {
+	if workDirDeleted() {
+		_ = os.Chdir(startDir) // if nothing is there, each relative path causes its own error
+	}
+}
+
+func workDirDeleted() bool {
+	_, err := os.Getwd()
+	return errors.Is(err, fs.ErrNotExist)
 }

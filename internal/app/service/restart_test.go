@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 func restartOnce(mode string) {
 	dir, _ := os.Getwd()
 	fmt.Println("start", os.Getpid(), filepath.Base(dir), os.Args[1:], os.Getenv("SECRET"))
-	if os.Mkdir("restarted", 0o700) != nil {
+	if os.Mkdir("restarted", 0o700) != nil { // it exists, or the directory is deleted
 		return
 	}
 	os.Args[1] = "changed"
@@ -44,6 +44,8 @@ func restartOnce(mode string) {
 		_, err = userfile.Read("/dev/stdin")
 	case "gone":
 		err = os.Rename(dir, dir+"-renamed")
+	case "deleted":
+		err = os.RemoveAll(dir)
 	}
 	if err != nil {
 		panic(err)
@@ -54,10 +56,11 @@ func restartOnce(mode string) {
 
 func TestRestart(t *testing.T) {
 	for mode, want := range map[string]string{
-		"plain":  "start PID work [a b] s3",
-		"signal": "returned <nil>",
-		"pipe":   "returned the cluster lost; cannot restart in place (/dev/stdin can be read only once): start the program again",
-		"gone":   "returned the cluster lost; cannot restart in place (chdir ",
+		"plain":   "start PID work [a b] s3",
+		"deleted": "start PID . [a b] s3",
+		"signal":  "returned <nil>",
+		"pipe":    "returned the cluster lost; cannot restart in place (/dev/stdin can be read only once): start the program again",
+		"gone":    "returned the cluster lost; cannot restart in place (chdir ",
 	} {
 		t.Run(mode, func(t *testing.T) {
 			self, err := os.Executable()

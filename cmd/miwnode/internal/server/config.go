@@ -21,6 +21,8 @@ type startConfig struct {
 	crontabs   []crontabFile
 	// stallTimeout applies to singletons, and to workloads whose file gives none.
 	stallTimeout time.Duration
+	// socket is MIW_ADDR. It is resolved at the start, while the working directory exists.
+	socket string
 
 	settings settings.Values
 	valid    bool     // build found no error
@@ -48,6 +50,7 @@ func build(s settings.Values, stderr io.Writer) (startConfig, error) {
 		b.Errs.Add(err)
 	}
 	c.Config = c.WithDefaults()
+	c.socket = cmdutil.SocketPath(c.Node.DataDir)
 	b.Validate(c.Config)
 	c.settings, c.valid, c.notes = s, b.Err() == nil, b.Notes.List
 	return c, b.Err()

@@ -64,6 +64,7 @@ func (r *reloader) run(done <-chan struct{}) {
 
 // reload logs each failure, and then one line with the changes.
 func (r *reloader) reload() {
+	service.ReenterStartDir()
 	var changes []string
 	failures := 0
 	for _, step := range []struct {

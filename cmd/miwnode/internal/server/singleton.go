@@ -42,7 +42,7 @@ func runnerLogger(l *slog.Logger) *slog.Logger {
 }
 
 func newCommand(n *node.Node, s singleton, cfg startConfig) *command {
-	return &command{singleton: s, node: n, addr: cmdutil.SocketPath(cfg.Node.DataDir), timing: cfg.Node.Timing.WithDefaults(), log: cfg.Logger.With("node", n.ID(), "key", s.key)}
+	return &command{singleton: s, node: n, addr: cfg.socket, timing: cfg.Node.Timing.WithDefaults(), log: cfg.Logger.With("node", n.ID(), "key", s.key)}
 }
 
 // command is the work of a singleton, a group workload or a crontab entry.
