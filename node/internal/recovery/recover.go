@@ -80,6 +80,7 @@ func Recover(dir string, opts Options) (kept string, err error) {
 	if err != nil {
 		return "", err
 	}
+	d.KeepOwner()
 	plan, pending, err := ReadPlan(d)
 	if err != nil {
 		return "", err

@@ -46,11 +46,13 @@ type Dir struct {
 	Hooks   *failpoint.Hooks // may be nil
 	Monitor *DiskMonitor     // may be nil
 
+	owner *owner // nil unless files are given to another user; see KeepOwner
+
 	mu   sync.Mutex
 	lock *os.File // nil once released
 }
 
-// Open creates dir if needed and locks it. The kernel releases the lock
+// Open creates dir if needed, locks it and keeps its owner. The kernel releases the lock
 // however the process exits.
 func Open(dir string) (*Dir, error) {
 	fail := func(kind error, format string, args ...any) (*Dir, error) {
@@ -71,7 +73,9 @@ func Open(dir string) (*Dir, error) {
 	if n, err := f.WriteAt([]byte(pid), 0); err == nil {
 		_ = f.Truncate(int64(n))
 	}
-	return &Dir{Root: dir, lock: f}, nil
+	d := &Dir{Root: dir, lock: f}
+	d.KeepOwner()
+	return d, nil
 }
 
 // Lock locks an existing directory without writing to it. One without a lock
@@ -159,10 +163,12 @@ const CheckInterval = 5 * time.Second
 // nil when ctx is done. Open files keep working without the directory, so nothing else would
 // reveal that their data will be missing at the next start.
 func (d *Dir) Watch(ctx context.Context) error {
+	d.giveAll()
 	for syncutil.Sleep(ctx, CheckInterval) == nil {
 		if err := d.check(); err != nil {
 			return fmt.Errorf("%w: %w", ErrStorage, err)
 		}
+		d.giveAll()
 	}
 	return nil
 }
@@ -192,6 +198,7 @@ func (d *Dir) check() error {
 
 // Release unlocks the directory. It may be called more than once.
 func (d *Dir) Release() {
+	d.giveAll()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.lock != nil {
@@ -250,7 +257,9 @@ func (d *Dir) Write(name string, v any) error {
 	points := failpointsByFile[name]
 	err = failpoint.Around(d.Hooks, points.write, points.renamed, func() error {
 		tmp := d.Path(name + ".tmp")
-		if err := WriteSynced(tmp, append(b, '\n')); err != nil {
+		err := WriteSynced(tmp, append(b, '\n'))
+		d.give(name + ".tmp")
+		if err != nil {
 			return err
 		}
 		return os.Rename(tmp, d.Path(name))

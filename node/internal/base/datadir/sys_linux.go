@@ -69,3 +69,12 @@ func lockHolder(locks string, m LockFileID, self int) int {
 	}
 	return 0
 }
+
+// mayGiveAway reports whether the process can give a file to another user and go on using it. Root
+// in a container may lack some of the capabilities for that.
+func mayGiveAway() bool {
+	const needed = 1<<unix.CAP_CHOWN | 1<<unix.CAP_DAC_OVERRIDE | 1<<unix.CAP_FOWNER
+	var sets [2]unix.CapUserData
+	err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &sets[0])
+	return err == nil && sets[0].Effective&needed == needed
+}

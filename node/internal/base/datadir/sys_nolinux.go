@@ -13,3 +13,6 @@ func birthTime(*os.File) time.Time { return time.Time{} }
 func diskSequence(uint64) uint64 { return 0 }
 
 func originalInUse(LockFileID) string { return "" }
+
+// mayGiveAway reports whether root can give a file to another user and go on using it.
+func mayGiveAway() bool { return true }

@@ -4,6 +4,7 @@ package datadir
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 	"syscall"
 
@@ -45,4 +46,26 @@ func lockIDOf(f *os.File) (LockFileID, error) {
 	}
 	device := uint64(sys.Dev)
 	return LockFileID{Device: device, Inode: sys.Ino, Born: birthTime(f), Disk: diskSequence(device), PID: os.Getpid()}, nil
+}
+
+// ownerToKeep returns the first owner of the paths that is not root. It returns nil if there is none,
+// or if the process is not root or cannot give files away.
+func ownerToKeep(paths ...string) *owner {
+	if os.Geteuid() != 0 {
+		return nil
+	}
+	for _, path := range paths {
+		var st unix.Stat_t
+		if unix.Lstat(path, &st) == nil && st.Uid != 0 && mayGiveAway() {
+			return &owner{int(st.Uid), int(st.Gid)}
+		}
+	}
+	return nil
+}
+
+// createdByRoot reports whether root owns a file and may have created it as a node. A node creates no
+// links, and a hard link may be that of a file outside the directory.
+func createdByRoot(info fs.FileInfo) bool {
+	st := info.Sys().(*syscall.Stat_t)
+	return st.Uid == 0 && (info.IsDir() || info.Mode().IsRegular() && st.Nlink == 1)
 }

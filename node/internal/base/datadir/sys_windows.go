@@ -2,6 +2,7 @@ package datadir
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 
 	"golang.org/x/sys/windows"
@@ -40,3 +41,8 @@ func lockIDOf(f *os.File) (LockFileID, error) {
 }
 
 func originalInUse(LockFileID) string { return "" }
+
+// ownerToKeep returns nil: new files inherit the access of their directory.
+func ownerToKeep(...string) *owner { return nil }
+
+func createdByRoot(fs.FileInfo) bool { return false }
