@@ -42,6 +42,8 @@
 //
 //   - Two runs of a worker never overlap, on one instance or across instances, as
 //     coord guarantees for the workloads of any group.
+//   - No run of code begins once its instance has seen a rollback of that code, unless the
+//     rollback fails to load.
 //   - A load has one outcome and one event for it, however many drivers attempted it.
 //   - The last start or stop request in log order wins, whatever was loading meanwhile.
 //   - A deleted worker does not come back, and its ID is not reused. The exception is a worker

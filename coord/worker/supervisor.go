@@ -67,6 +67,7 @@ type supervisor struct {
 	runs     int
 
 	loadedUnit // the code and settings in use
+	use        unitUse
 	pending    pendingReload
 }
 
@@ -98,15 +99,19 @@ func (s *supervisor) loop(rec *fsm.Worker) error {
 		s.enqueueReport(runReport{outcome: runReloaded})
 	}
 	for {
+		if err := s.awaitStart(); s.stopping() {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if s.use == unitReloaded {
+			s.log.Info("worker continues with the reloaded code", slog.String("source", s.rec.Current.Text))
+		}
 		next, took, err := s.run(s.rec)
 		if next != nil {
 			s.swapUnit(next)
 		}
-		if s.stopping() {
-			return nil
-		}
-		if next != nil {
-			s.log.Info("worker continues with the reloaded code", slog.String("source", s.rec.Current.Text))
+		if next != nil || s.stopping() {
 			continue
 		}
 		if errors.Is(err, runwatch.ErrInterrupted) {
@@ -124,9 +129,6 @@ func (s *supervisor) loop(rec *fsm.Worker) error {
 			if next = s.awaitReload(nil); next != nil {
 				s.swapUnit(next)
 			}
-			if s.stopping() {
-				return nil
-			}
 			continue
 		case err != nil:
 			s.log.Warn("run failed; restarting", slog.Any("error", err), slog.Int("failures", s.failures), slog.Duration("delay", v.after))
@@ -141,9 +143,6 @@ func (s *supervisor) loop(rec *fsm.Worker) error {
 		}
 		if next = s.waitBetweenRuns(v.after); next != nil {
 			s.swapUnit(next)
-		}
-		if s.stopping() {
-			return nil
 		}
 	}
 }
@@ -191,7 +190,7 @@ func (s *supervisor) setRunning(running bool) {
 // run runs the worker once. If the run was stopped for a reload, next is the new code. If it
 // ended without a valid lease, it may not have finished, and err matches runwatch.ErrInterrupted.
 func (s *supervisor) run(rec *fsm.Worker) (next *loadedUnit, took time.Duration, err error) {
-	s.runs++
+	s.runs, s.use = s.runs+1, unitRan
 	s.setRunning(true)
 	defer s.setRunning(false)
 	ctx, cancel := context.WithCancel(s.ctx)
@@ -298,7 +297,8 @@ func (s *supervisor) finish(err error) bool {
 			return true
 		case !errors.Is(err, fsm.ErrNoQuorum) && !errors.Is(err, fsm.ErrUncertain) && !errors.Is(err, fsm.ErrOverloaded):
 			rec, known := s.c.View().Worker(s.id)
-			return !known || !s.outdated(rec) // otherwise the worker was stopped or moved
+			replaced := known && rec.Wanted() && rec.Loaded != s.rec.Loaded
+			return !replaced // the worker was stopped or moved
 		}
 		s.log.Warn("could not record worker result; retrying", slog.Any("error", err))
 		_ = syncutil.Sleep(s.ctx, retryBackoff.Delay(tries, 0))

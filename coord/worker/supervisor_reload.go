@@ -29,6 +29,33 @@ func (c *Catalog) grantAfterReload(w *fsm.Worker) *fsm.Lease {
 	return l
 }
 
+// awaitStart waits until the unit may start a run or the worker must stop, and meanwhile switches
+// to the code that replaces it. It fails if this instance cannot load that code.
+func (s *supervisor) awaitStart() error {
+	wake, unwatch := s.c.Watch(fsm.WorkerTopic(s.id))
+	defer unwatch()
+	for p := &s.pending; !s.stopping(); {
+		rec, known := s.c.View().Worker(s.id)
+		if known && mayStart(s.rec, rec, s.use) {
+			break
+		}
+		if known && s.outdated(rec) {
+			s.beginReload(rec)
+		}
+		select {
+		case l := <-p.result:
+			if p.result = nil; l.err != nil {
+				return l.err
+			}
+			s.swapUnit(&loadedUnit{l.unit, p.rec})
+		case <-wake:
+		case <-s.lease.Draining():
+		case <-s.ctx.Done():
+		}
+	}
+	return nil
+}
+
 // awaitReload waits for a reload and returns the new code, loaded on this instance. It returns
 // nil if over is closed or the worker must stop.
 func (s *supervisor) awaitReload(over <-chan struct{}) *loadedUnit {
@@ -91,7 +118,7 @@ func (s *supervisor) cancelReload() {
 // swapUnit switches to reloaded code and its settings, and clears the failures.
 func (s *supervisor) swapUnit(next *loadedUnit) {
 	s.unload(s.id, s.unit)
-	s.loadedUnit, s.pending = *next, pendingReload{}
+	s.loadedUnit, s.use, s.pending = *next, unitReloaded, pendingReload{}
 	s.policy, s.failures, s.recorder.failures = next.rec.Restart, 0, 0
 	s.enqueueReport(runReport{outcome: runReloaded})
 }
