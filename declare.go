@@ -84,9 +84,10 @@ func (a *App) Singleton(key string, work func(ctx context.Context, l *Lease) err
 //
 // Work succeeds if it returns nil while its lease is valid and ctx is not done. Work that watches
 // for a drain, with l.Draining, a Drainable or the Stopping hook, must also return before one begins.
-// Otherwise it may have stopped early, so it runs again and can resume from a checkpoint. Work that
-// stops early for any other reason must return an error. A failure is retried after a backoff, on
-// any replica that declares name.
+// Otherwise it may have stopped early, so it runs again and can resume from a checkpoint. So does work
+// during which a service manager sent SIGTERM to all processes of the replica. Work that stops early
+// for any other reason must return an error. A failure is retried after a backoff, on any replica
+// that declares name.
 //
 // Work must be safe to repeat. It runs again if its replica crashes before the success is
 // recorded, in a new cluster, and after "miwnode checkpoint delete NAME". It waits while the

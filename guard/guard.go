@@ -17,6 +17,7 @@ import (
 
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/hook/termwatch"
 	"github.com/miwnode/miwnode/internal/platform/runqueue"
 )
 
@@ -34,6 +35,7 @@ const (
 // Guard is the owner's handle on its guard process. Create one with Start and stop it with
 // Close.
 type Guard struct {
+	terminations
 	cfg              Config
 	style            logStyle
 	mark             string // used if there is no data directory, which has its own mark
@@ -469,6 +471,8 @@ func (g *Guard) handleMessage(l *link, m message) {
 		}
 		g.mu.Unlock()
 		syncutil.Notify(g.deadlinesChanged)
+	case m.Term != nil:
+		termwatch.Count(g).Add(1)
 	case m.Note != nil:
 		g.logFromGuard(m.Note, l.pid)
 	}

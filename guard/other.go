@@ -15,7 +15,7 @@ func Main() {}
 func Available() error { return ErrUnsupported }
 
 // Guard is the owner's handle on its guard process.
-type Guard struct{}
+type Guard struct{ terminations }
 
 // Process is one command.
 type Process struct{}

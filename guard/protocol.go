@@ -46,6 +46,7 @@ type message struct {
 	Ended   *endedMessage   `json:"ended,omitempty"`
 	Fed     *fedMessage     `json:"fed,omitempty"`
 	Note    *logMessage     `json:"note,omitempty"`
+	Term    *struct{}       `json:"term,omitempty"` // the guard got SIGTERM or SIGINT
 }
 
 type initMessage struct {

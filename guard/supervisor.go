@@ -317,9 +317,12 @@ func (s *supervisor) nextDeadline() time.Duration {
 // advance enforces the deadlines and moves to the next stage if possible.
 func (s *supervisor) advance() {
 	now := BootTime()
-	if s.signals.terminate.Load() && s.ownerExit.terminated == 0 {
-		s.ownerExit.terminated = now
-		s.log(slog.LevelInfo, "received a termination signal; staying until the node exits")
+	if s.signals.terminate.Swap(false) {
+		s.control.send(message{Term: &struct{}{}})
+		if s.ownerExit.terminated == 0 {
+			s.ownerExit.terminated = now
+			s.log(slog.LevelInfo, "received a termination signal; staying until the node exits")
+		}
 	}
 	if exit := &s.ownerExit; exit.pipeEnded && s.stage == stageServing {
 		s.stage = stageOrphaned

@@ -12,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/client"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/hook/termwatch"
 )
 
 // errAlreadyDone ends the wait of exec --once.
@@ -35,9 +36,11 @@ func (w *leaseWaiter) checkNotDone(ctx context.Context) error {
 // markDone marks the key as done after the command has exited with code 0, unless it was
 // interrupted: a command that is asked to stop may well exit with 0.
 func (e *execution) markDone(ctx context.Context, p *guard.Process, lease *client.Lease, pending <-chan os.Signal) error {
-	select {
-	case e.lastSignal = <-pending: // the command may have got it too, as from systemd
-	default:
+	if e.lastSignal == nil {
+		select {
+		case e.lastSignal = <-pending: // the command may have got it first, as from systemd
+		case <-time.After(termwatch.Spread):
+		}
 	}
 	if sig, ok := e.lastSignal.(syscall.Signal); ok {
 		return cmdutil.WithExitCode(cmdutil.ExitSignal+int(sig), fmt.Errorf("%q is not marked as done, because the command exited after signal %d (%v)", e.key, int(sig), sig))

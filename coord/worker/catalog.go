@@ -14,6 +14,8 @@ import (
 	"github.com/miwnode/miwnode/internal/app/codestore"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/usercode"
+	"github.com/miwnode/miwnode/internal/hook/apphook"
+	"github.com/miwnode/miwnode/internal/hook/termwatch"
 )
 
 // Catalog loads workers on one instance and runs those that the workers group grants to it. It
@@ -21,6 +23,7 @@ import (
 type Catalog struct {
 	*Client
 	c            coord.Cluster
+	terminations termwatch.Source // may be nil
 	cfg          Config
 	log          *slog.Logger
 	runtimes     map[string]Runtime
@@ -55,7 +58,7 @@ func NewCatalog(c coord.Cluster, options ...func(*Config)) (*Catalog, error) {
 	}
 	cfg = cfg.withDefaults(c)
 	cat := &Catalog{
-		Client: NewClient(c), c: c, cfg: cfg, log: cfg.Logger,
+		Client: NewClient(c), c: c, terminations: apphook.Of(c), cfg: cfg, log: cfg.Logger,
 		runtimes: make(map[string]Runtime), provides: make(map[string]bool),
 		slots: make(chan struct{}, cfg.MaxLoads), suspectSlot: make(chan struct{}, 1), loadRequests: make(chan string, 1024),
 		output: logStore{c: c, buffers: make(map[logKey]*logBuffer)},

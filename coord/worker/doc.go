@@ -55,7 +55,8 @@
 //   - An idle catalog uses no messages, timers or log entries.
 //
 // Two things are not guaranteed. A run that succeeds just as it is asked to stop may
-// not count as done, and then runs again on the next instance. Counts of consecutive
+// not count as done, and then runs again on the next instance. The same applies to a run
+// during which all processes of its node got SIGTERM. Counts of consecutive
 // failures belong to one grant, and are lost if its holder dies.
 //
 // # Concurrency

@@ -11,8 +11,8 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/internal/base/usercode"
 	"github.com/miwnode/miwnode/internal/hook/runwatch"
+	"github.com/miwnode/miwnode/internal/hook/termwatch"
 	"github.com/miwnode/miwnode/internal/shared/attention"
 )
 
@@ -114,11 +114,15 @@ func (s *supervisor) loop(rec *fsm.Worker) error {
 		if next != nil || s.stopping() {
 			continue
 		}
-		if errors.Is(err, runwatch.ErrInterrupted) {
+		if interrupted(err) {
 			if !s.awaitValidLease() {
 				return nil
 			}
-			s.log.Warn("run was interrupted; restarting", slog.Any("error", err))
+			level := slog.LevelWarn
+			if errors.Is(err, termwatch.ErrSignalled) {
+				level = slog.LevelInfo // routine in the deploy of an application that delays its drain
+			}
+			s.log.Log(s.ctx, level, "run was interrupted; restarting", slog.Any("error", err))
 			continue
 		}
 		v := s.afterRun(err, took, rand.Float64())
@@ -188,7 +192,8 @@ func (s *supervisor) setRunning(running bool) {
 }
 
 // run runs the worker once. If the run was stopped for a reload, next is the new code. If it
-// ended without a valid lease, it may not have finished, and err matches runwatch.ErrInterrupted.
+// ended without a valid lease or after a signal to the whole node, it may not have finished, and
+// err satisfies interrupted.
 func (s *supervisor) run(rec *fsm.Worker) (next *loadedUnit, took time.Duration, err error) {
 	s.runs, s.use = s.runs+1, unitRan
 	s.setRunning(true)
@@ -202,7 +207,7 @@ func (s *supervisor) run(rec *fsm.Worker) (next *loadedUnit, took time.Duration,
 		defer close(reloaded)
 		s.signalRun(over, drain, cancel, reloaded)
 	}()
-	began := time.Now()
+	began, signals := time.Now(), termwatch.Begin(s.terminations)
 	log := s.output.logger(s.log, rec, s.lease.Token())
 	err = callRuntime(log, "run", func() error {
 		defer runwatch.Cancellation(ctx, false)()
@@ -219,27 +224,12 @@ func (s *supervisor) run(rec *fsm.Worker) (next *loadedUnit, took time.Duration,
 	}
 	close(over)
 	next = <-reloaded
-	s.reportRunEnd(rec, err, took, next != nil || s.stopping() || errors.Is(err, runwatch.ErrInterrupted))
+	stopped := next != nil || s.stopping() || interrupted(err)
+	if !stopped && s.signalled(signals, err, took) {
+		stopped, err = true, signalledError(err)
+	}
+	s.reportRunEnd(rec, err, took, stopped)
 	return next, took, err
-}
-
-// reportRunEnd passes the outcome of a run to the Returned hook, and logs the error of a stopped run.
-func (s *supervisor) reportRunEnd(rec *fsm.Worker, err error, took time.Duration, stopped bool) {
-	outcome := OutcomeDone
-	switch {
-	case errors.Is(context.Cause(s.ctx), coord.ErrStalled):
-		outcome = OutcomeFailed
-	case stopped:
-		outcome = OutcomeStopped
-	case err != nil:
-		outcome = OutcomeFailed
-	}
-	if stopped && !usercode.StoppedCleanly(s.ctx, err, runwatch.ErrInterrupted, coord.ErrDrained, coord.ErrShutDown, fsm.ErrDraining, fsm.ErrClosing) {
-		s.log.Warn("run failed while stopping", slog.Any("error", err))
-	}
-	if hook := s.cfg.Hooks.Returned; hook != nil {
-		usercode.Logged(s.log, "hook", func() { hook(s.id, rec.Runtime, outcome, took) })
-	}
 }
 
 // signalRun asks the run to finish when the lease starts draining, or when reloaded code has

@@ -25,7 +25,8 @@
 //
 // Stdout and stderr are logged line by line. Exit code 0 means that the worker
 // completed its work; anything else is a failure. A command that the guard stopped because
-// the lease was not renewed in time runs again, whatever its exit code.
+// the lease was not renewed in time runs again, whatever its exit code. So does one that
+// exits after a service manager has sent SIGTERM to all processes of the node.
 //
 // # Guarantees
 //

@@ -11,6 +11,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/hook/termwatch"
 )
 
 // Missed is the policy for due times that could not be started on time, because the schedule
@@ -41,6 +42,9 @@ type Definition struct {
 	// Retries is how often a lost run is started again with the same due time.
 	Retries int
 	Func    Func
+	// Terminations is set if Func runs a command. A run is then lost if all processes of the node
+	// get a termination signal during it.
+	Terminations termwatch.Source
 }
 
 // Func is the work of a schedule. It must return soon after ctx is done.

@@ -60,3 +60,45 @@ func TestLateRenewal_LosesTheRun(t *testing.T) {
 		})
 	}
 }
+
+// guardSignals stands in for the guard of a node.
+type guardSignals struct{ atomic.Uint64 }
+
+func (g *guardSignals) Terminations() (uint64, bool) { return g.Load(), true }
+
+func TestSignalToAllProcesses_LosesTheRun(t *testing.T) {
+	const ms = time.Millisecond
+	for name, tc := range map[string]struct {
+		signalAt, timeout time.Duration // from the start of the first attempt, which lasts 2 s
+		result            error
+		retries           int
+		want              []string
+	}{
+		"the guard gets it first":   {signalAt: 100 * ms, want: []string{"30 lost"}},
+		"the command gets it first": {signalAt: 2100 * ms, want: []string{"30 lost"}},
+		"the command dies of it":    {signalAt: 2000 * ms, result: errors.New("terminated"), retries: 1, want: []string{"30 lost", "30 succeeded"}},
+		"it comes later":            {signalAt: 2300 * ms, timeout: 2100 * ms, retries: 1, want: []string{"30 succeeded"}},
+		"the run has timed out":     {signalAt: 100 * ms, timeout: 1900 * ms, retries: 1, want: []string{"30 failed timed out after 1.9s: context deadline exceeded"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+				var signals guardSignals
+				def := Definition{Name: "r", Expression: "@every 30s", Retries: tc.retries, Timeout: tc.timeout, Terminations: &signals}
+				def.Func = func(_ context.Context, r Run) error {
+					if r.Attempt > 1 {
+						return nil
+					}
+					time.AfterFunc(tc.signalAt, func() { signals.Add(1) })
+					time.Sleep(2 * time.Second)
+					return tc.result
+				}
+				c.Deploy(func(ctx context.Context, n *miwtest.Node) error {
+					scheduler := New(n, Config{})
+					return errors.Join(scheduler.Set([]Definition{def}), scheduler.Run(ctx))
+				})
+				(&service{Cluster: c, t: t}).expect(40*time.Second, "r", tc.want...)
+			})
+		})
+	}
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/base/usercode"
 	"github.com/miwnode/miwnode/internal/hook/runwatch"
+	"github.com/miwnode/miwnode/internal/hook/termwatch"
 )
 
 const (
@@ -44,6 +45,7 @@ func (h *holder) execute(ctx context.Context, open *fsm.JobRun, total uint64) er
 	log.Log(ctx, infoIf(!h.ran && h.def.entry == "" || run.Manual), "scheduled run started")
 	h.ran, h.lastManual = true, run.Manual
 
+	signals := termwatch.Begin(h.def.Terminations)
 	begun, outcome := time.Now(), h.def.start(ctx, run, log)
 	var late <-chan time.Time
 	if h.def.Timeout > 0 {
@@ -52,8 +54,12 @@ func (h *holder) execute(ctx context.Context, open *fsm.JobRun, total uint64) er
 	var interrupted bool
 	select {
 	case err := <-outcome:
-		h.lastEnd = h.clock()
-		interrupted = h.record(ctx, log.With("took", time.Since(begun)), err)
+		h.lastEnd, log = h.clock(), log.With("took", time.Since(begun))
+		if timedOut := errors.Is(err, context.DeadlineExceeded); !timedOut && signals.Await(ctx, h.lease.Heartbeat) {
+			log.Warn("scheduled run interrupted", "cause", termwatch.ErrSignalled)
+			return abandonSignalled(ctx, h.lease.Draining())
+		}
+		interrupted = h.record(ctx, log, err)
 	case <-late:
 		interrupted = h.record(ctx, log.With("took", time.Since(begun)), h.def.timeoutError())
 		<-outcome
@@ -75,6 +81,19 @@ func abandon(ctx context.Context) error {
 		return nil
 	}
 	return runwatch.ErrInterrupted
+}
+
+// abandonSignalled makes the lease of a run end that a signal has interrupted. Usually the node is
+// about to drain. If it does not, the error releases the lease.
+func abandonSignalled(ctx context.Context, draining <-chan struct{}) error {
+	select {
+	case <-draining:
+		return errDrained
+	case <-ctx.Done():
+		return nil
+	case <-time.After(retryDelay):
+		return termwatch.ErrSignalled
+	}
 }
 
 func infoIf(notable bool) slog.Level {

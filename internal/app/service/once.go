@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/hook/runwatch"
+	"github.com/miwnode/miwnode/internal/hook/termwatch"
 	"github.com/miwnode/miwnode/internal/shared/attention"
 	"github.com/miwnode/miwnode/node"
 )
@@ -75,10 +76,11 @@ func (s *Service) attemptOnce(ctx context.Context, l *coord.Lease, work coord.Fu
 			return fmt.Errorf("discard the checkpoint of a client: %w", err)
 		}
 	}
+	signals := termwatch.Begin(s.Hook) // the work may run a command
 	if err := work(ctx, l); err != nil {
 		return err
 	}
-	if ctx.Err() != nil || !l.Valid() || runwatch.SawDrain(ctx) {
+	if runwatch.SawDrain(ctx) || signals.Await(ctx, l.Heartbeat) || ctx.Err() != nil || !l.Valid() {
 		s.Log.Info("work that runs once was asked to stop and may be unfinished, so it will run again", "key", l.Key())
 		return fmt.Errorf("the run was interrupted, so it does not count as a success: %w", context.Canceled)
 	}

@@ -30,6 +30,8 @@ type Node interface {
 	// Rest records that the run has succeeded, and that its holder waits until the next one is due. The
 	// time until done is called is not downtime. Call Rest before Finished.
 	Rest(run uint64) (done func())
+	// Terminations implements termwatch.Source.
+	Terminations() (count uint64, guarded bool)
 	// SetRestartsInPlace declares that the process does not exit after ErrRejoin.
 	SetRestartsInPlace()
 	ReadyErr() error

@@ -14,6 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/hook/termwatch"
 	"github.com/miwnode/miwnode/node/internal/base/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/base/protocol"
 	"github.com/miwnode/miwnode/node/internal/cluster/access"
@@ -237,6 +238,14 @@ func (c *Client) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error
 			return nil, protocol.Canceled(ctx, "no session allows a command to run")
 		}
 	}
+}
+
+// Terminations implements termwatch.Source.
+func (c *Client) Terminations() (count uint64, guarded bool) {
+	if !syncutil.IsClosed(c.started) || c.guard == nil {
+		return 0, false
+	}
+	return termwatch.Count(c.guard).Load(), true
 }
 
 // TimeLeft returns the time until the deadline that the guard was last fed.
