@@ -1802,7 +1802,7 @@ components:
         at: {type: string, format: date-time}
         node_id: {type: string}
         token: {type: integer, format: int64}
-        stream: {type: string, description: 'stdout, stderr, or log for the logger of a run.'}
+        stream: {type: string, description: 'stdout, stderr, log for the logger of a run, or run for its end and error.'}
         text: {type: string, description: May include control characters.}
     Workers:
       type: object

@@ -22,8 +22,9 @@ func (a *app) workerLogsCommand() *cobra.Command {
 	cmd := a.newReadCommand(readCommand{
 		use: "logs WORKER", short: "Show the recent output of a worker",
 		long: `Show the recent output of a worker, also after it has failed, stopped or moved.
-Each line has its time, node and stream. A node keeps the output in memory, and
-loses it when it restarts. This command needs the role admin.`,
+Each line has its time, node and stream. The stream "run" shows where each run ended,
+and its error. A node keeps the output in memory, and loses it when it restarts. This
+command needs the role admin.`,
 		example: `  miwnode worker logs mailer --tail 20`,
 		args: func(cmd *cobra.Command, args []string) error {
 			if tail < 1 {
@@ -71,7 +72,7 @@ func (a *app) recentOutput(ctx context.Context, c *api.Client, workerID string, 
 	if _, err := a.call(ctx, c, req, &logs); err != nil {
 		return ""
 	}
-	recent := slices.DeleteFunc(logs.Lines, func(l worker.LogLine) bool { return l.At.Before(since) })
+	recent := slices.DeleteFunc(logs.Lines, func(l worker.LogLine) bool { return l.At.Before(since) || l.Stream == "run" })
 	if cut := len(recent) - lines; cut > 0 && lines > 0 {
 		// The last error can arrive before earlier stdout that was still in its pipe.
 		for i, l := range slices.Backward(recent) {

@@ -21,10 +21,10 @@ func TestWorkerLogs(t *testing.T) {
 	c.run("worker", "logs", "w", "-o", "json").ends(0).shows(`"lines":[],"missing":[]`)
 	c.run("worker", "start", "w").ends(0)
 	n.says("worker failed")
-	c.run("worker", "logs", "w").ends(0).shows("stderr  first\n", `stderr  \x1b[2J\u009b`+"\uFFFD"+`\r    last`)
-	r := c.run("worker", "logs", "w", "--tail", "1", "-o", "json").ends(0).shows(`"stream":"stderr","text":"\u001b[2J\u009b`)
+	c.run("worker", "logs", "w").ends(0).shows("stderr  first\n", `stderr  \x1b[2J\u009b`+"\uFFFD"+`\r    last`, "run     ended after", "failed: command exited with code 1\n")
+	r := c.run("worker", "logs", "w", "--tail", "2", "-o", "json").ends(0).shows(`"stream":"stderr","text":"\u001b[2J\u009b`)
 	if strings.Contains(r.out, "first") {
-		t.Errorf("--tail 1 printed %s", r.out)
+		t.Errorf("--tail 2 printed %s", r.out)
 	}
 	c.run("worker", "logs", "w", "--tail", "0").ends(2).complains("--tail is 0")
 	c.run("worker", "logs", "other").ends(1).complains(`no worker "other"`)
@@ -39,6 +39,7 @@ func TestRecentOutput(t *testing.T) {
 			{At: time.Unix(2, 0), Stream: "stderr", Text: "fatal\a"},
 			{At: time.Unix(3, 0), Stream: "stdout", Text: "a"},
 			{At: time.Unix(4, 0), Stream: "stdout", Text: "b"},
+			{At: time.Unix(5, 0), Stream: "run", Text: "ended"},
 		}})
 	})
 	server := httptest.NewServer(mux)

@@ -31,7 +31,7 @@ type LogLine struct {
 	At     time.Time `json:"at"` // by the clock of the node
 	NodeID string    `json:"node_id"`
 	Token  uint64    `json:"token"`  // of the grant under which the worker ran
-	Stream string    `json:"stream"` // "stdout", "stderr", or "log" for Run.Log
+	Stream string    `json:"stream"` // "stdout", "stderr", "log" for Run.Log, or "run" for the end of a run
 	Text   string    `json:"text"`   // valid UTF-8, which may include control characters
 }
 

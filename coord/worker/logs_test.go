@@ -65,12 +65,12 @@ func TestLogs_AcrossNodes(t *testing.T) {
 		<-started
 		stop()
 		time.Sleep(time.Second)
-		begins(1, "|one stdout bye$")
+		begins(2, "|one stdout bye|one run ended after 0s: stopped$")
 
 		defer serve(2, func(context.Context, worker.Run) error { panic("boom") })()
 		c.Until(time.Minute, "the worker fails", func() bool { w, _ := client.Get(w.ID); return w.State == fsm.WorkerFailed })
 		const panicked = "|two log ERROR run panicked panic=boom stack="
-		begins(0, "|one log INFO hello|one stdout bye"+panicked)
+		begins(0, "|one log INFO hello|one stdout bye|one run ended after 0s: stopped"+panicked)
 
 		apphook.Of(c.Node(1)).ServeOutput(func([]byte) ([]byte, error) { return nil, fsm.ErrInvalidArgument })
 		begins(0, "node one runs a release that keeps no output: see its log, or upgrade it"+panicked)
@@ -94,5 +94,38 @@ func TestLogs_AcrossNodes(t *testing.T) {
 		if _, err := client.Logs(t.Context(), w.ID, -1); !errors.Is(err, fsm.ErrInvalidArgument) {
 			t.Errorf("negative limit: %v", err)
 		}
+	})
+}
+
+func TestLogs_ShowTheEndOfEachRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, nodetest.Config{Nodes: 1})
+		c.WaitReady()
+		f := func(_ context.Context, r worker.Run) error {
+			r.Log.Info("working")
+			if time.Sleep(time.Second); r.Number == 1 {
+				return errors.Join(errors.New("no database"), errors.New("no cache"))
+			}
+			return nil
+		}
+		cat, err := worker.NewCatalog(c.Node(0), func(cfg *worker.Config) {
+			cfg.Runtimes = []worker.Runtime{worker.Funcs(map[string]func(context.Context, worker.Run) error{"f": f})}
+		})
+		wantErr(t, err, nil)
+		var running sync.WaitGroup
+		defer running.Wait()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		running.Go(func() { _ = cat.Run(ctx) })
+		w, err := cat.Create(ctx, worker.Spec{Name: "w", Runtime: worker.RuntimeFunc, Source: "f", Start: true})
+		wantErr(t, err, nil)
+		time.Sleep(10 * time.Second)
+		logs, err := cat.Logs(ctx, w.ID, 0)
+		wantErr(t, err, nil)
+		var got string
+		for _, l := range logs.Lines {
+			got += l.Stream + " " + l.Text + "|"
+		}
+		equal(t, got, "log INFO working|run ended after 1s: failed: no database|run no cache|log INFO working|run ended after 1s: done|", "output")
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
@@ -36,12 +37,13 @@ func interrupted(err error) bool {
 	return errors.Is(err, runwatch.ErrInterrupted) || errors.Is(err, termwatch.ErrSignalled)
 }
 
-// reportRunEnd passes the outcome of a run to the Returned hook, and logs the error of a stopped run.
+// reportRunEnd passes the outcome of a run to its output and the Returned hook, and logs the error of
+// a stopped run.
 func (s *supervisor) reportRunEnd(rec *fsm.Worker, err error, took time.Duration, stopped bool) {
-	outcome := OutcomeDone
+	outcome, shown := OutcomeDone, err
 	switch {
 	case errors.Is(context.Cause(s.ctx), coord.ErrStalled):
-		outcome = OutcomeFailed
+		outcome, shown = OutcomeFailed, context.Cause(s.ctx)
 	case stopped:
 		outcome = OutcomeStopped
 	case err != nil:
@@ -50,7 +52,19 @@ func (s *supervisor) reportRunEnd(rec *fsm.Worker, err error, took time.Duration
 	if stopped && !usercode.StoppedCleanly(s.ctx, err, runwatch.ErrInterrupted, termwatch.ErrSignalled, coord.ErrDrained, coord.ErrShutDown, fsm.ErrDraining, fsm.ErrClosing) {
 		s.log.Warn("run failed while stopping", slog.Any("error", err))
 	}
+	for line := range strings.Lines(runEndText(outcome, took, shown)) {
+		s.output.add(logKeyOf(rec), s.lease.Token(), "run", strings.TrimRight(line, "\r\n"))
+	}
 	if hook := s.cfg.Hooks.Returned; hook != nil {
 		usercode.Logged(s.log, "hook", func() { hook(s.id, rec.Runtime, outcome, took) })
 	}
+}
+
+// runEndText describes the end of a run in the worker's output.
+func runEndText(outcome string, took time.Duration, err error) string {
+	text := fmt.Sprintf("ended after %v: %s", took.Round(time.Millisecond), outcome)
+	if err != nil {
+		text += ": " + fsm.ClipLines(fmt.Sprint(err), maxLine)
+	}
+	return text
 }
