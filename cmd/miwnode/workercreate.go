@@ -166,6 +166,9 @@ func (a *app) readConfig(value string) ([]byte, error) {
 	if !utf8.Valid(text) {
 		return nil, fmt.Errorf("%s is not valid UTF-8", name)
 	}
+	if err := workercode.CheckConfigDepth(text); err != nil {
+		return nil, err
+	}
 	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(text, new(json.RawMessage))); ok {
 		return nil, fmt.Errorf("%s is not valid JSON: line %d: %w", name, 1+bytes.Count(text[:syntax.Offset], []byte("\n")), syntax)
 	}

@@ -105,7 +105,7 @@ func NewClient(s State) *Client { return &Client{state: s} }
 // Create calls it first.
 func (c *Client) Check(s Spec) error {
 	what := fmt.Sprintf("create worker %q", s.Name)
-	if err := checkEnv(s.Env); err != nil {
+	if err := checkSettings(s.Env, s.Config); err != nil {
 		return invalid(what, err)
 	}
 	if err := stall.Check(s.StallTimeout); err != nil {

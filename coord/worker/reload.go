@@ -51,13 +51,14 @@ func (s Settings) change() *fsmpb.WorkerSettingsChange {
 	return c
 }
 
-func checkEnv(env map[string]string) error {
+// checkSettings finds the errors that package fsm does not, or does not explain.
+func checkSettings(env map[string]string, config []byte) error {
 	for _, key := range slices.Sorted(maps.Keys(env)) {
 		if strings.HasPrefix(key, reservedEnv) {
 			return fmt.Errorf("env %s is reserved: variables that start with %s are set by the node", key, reservedEnv)
 		}
 	}
-	return nil
+	return workercode.CheckConfigDepth(config)
 }
 
 // Rollback reloads the code that the worker had before its current code, so a second call undoes
@@ -87,7 +88,7 @@ func (c *Client) Rollback(ctx context.Context, id string, options ...Option) (et
 
 // reload proposes a reload of code that is already stored, or that the load fetches.
 func (c *Client) reload(ctx context.Context, id string, s Source, r request) (etag uint64, err error) {
-	if err := checkEnv(r.settings.Env); err != nil {
+	if err := checkSettings(r.settings.Env, r.settings.Config); err != nil {
 		return 0, invalid("reload worker "+id, err)
 	}
 	before := c.state.View()
