@@ -182,7 +182,7 @@ func TestStart_SecretStaysPrivate(t *testing.T) {
 	dump := c.write("dump.sh", "#!/bin/sh\n{ env; tr '\\0' '\\n' < /proc/$PPID/environ; } | grep MIW_; echo dumped by $MIW_KEY; exec sleep 100\n")
 	group := c.write("group.yaml", fmt.Sprintf("group: g\nworkloads:\n  - {key: shard, run: [sh, %q]}\n", dump))
 	n := c.startNode("a", "--bind", "127.0.0.1:0", "--log-level", "debug", "--singleton", "single=sh "+dump, "--group", group)
-	n.cli.run("worker", "create", "w", "--source", dump, "--start", "--wait").ends(0)
+	n.cli.run("worker", "create", "w", "--source", dump, "--start").ends(0)
 	eventually(t, "all three have printed their environment", func() bool { return strings.Count(n.text(), "dumped by") >= 3 })
 	execed := n.cli.run("exec", "--key", "k", "--", "sh", "-c", "env | grep MIW_").ends(0).shows("MIW_KEY=k")
 	for what, text := range map[string]string{"--print-config": printed.out, "the log": n.text(), "exec": execed.out} {

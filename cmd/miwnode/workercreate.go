@@ -92,7 +92,7 @@ MIW_HEARTBEAT_FILE, and a module by calling the import miwnode.heartbeat.`,
 	f.BoolVar(&k.req.Start, "start", false, "start the worker once it is loaded")
 	f.StringVar(&k.req.By, "by", "", "author to record with the change (default: user@host)")
 	a.outputFlag(cmd, "output format: json prints the API response unchanged")
-	k.wait.declare(cmd, "wait until the worker is loaded or, with --start, assigned to a node; --wait=1m sets a timeout")
+	k.wait.declare(cmd, "wait until the worker is loaded or, with --start, its run has lasted 2s or is done; --wait=1m sets a timeout")
 	cmdutil.CompleteWords(cmd, "runtime", "exec", "wasm", "func")
 	cmdutil.CompleteWords(cmd, "restart", "on_failure", "always", "never")
 	return cmd
@@ -225,7 +225,7 @@ func (k *workerCreate) run(ctx context.Context, c *api.Client) error {
 		if k.req.Start {
 			reached = workerRunning
 		}
-		if w, err = k.a.awaitWorker(ctx, c, w, k.wait, reached, false); err != nil {
+		if w, err = k.a.awaitWorker(ctx, c, api.Worker{}, w, k.wait, reached, k.req.Start); err != nil {
 			return err
 		}
 	}

@@ -21,7 +21,8 @@ func TestWorker_ByName(t *testing.T) {
 	n := c.startNode("a", "--bind", "127.0.0.1:0", "--id", "a")
 	miw := func(args ...string) result { return here(t, append(args, "--data-dir", n.dir, "--timeout", "30s")...) }
 	source := c.script("ed.sh", "pids")
-	miw("worker", "create", "ed", "--source", source, "--start", "--wait").ends(0)
+	miw("worker", "create", "ed", "--source", source, "--start").ends(0)
+	eventually(t, "it runs", func() bool { return len(c.pids("pids")) == 1 })
 	id := n.workerNamed("ed").WorkerID
 
 	// A short word is not an ID prefix, and a name takes precedence over a long one.

@@ -68,12 +68,13 @@ func (a *app) newWorkerOpCommand(o workerOp) *cobra.Command {
 			if _, err := call(ctx, c, req, &resp); err != nil {
 				return explainOldNode(c, err)
 			}
+			before := w
 			if resp.State != w.State {
 				w.Error, w.Failing = nil, nil // they would read as the result of this command
 			}
 			w.State, w.StartRequested = resp.State, resp.StartRequested
 			if wait.text != "" {
-				if w, err = a.awaitWorker(ctx, c, w, wait, o.reached, o.watchesRun); err != nil {
+				if w, err = a.awaitWorker(ctx, c, before, w, wait, o.reached, o.watchesRun); err != nil {
 					return err
 				}
 			} else if o.waitUsage != "" {
@@ -114,7 +115,8 @@ func (a *app) workerStartCommand() *cobra.Command {
 		verb: "start", short: "Start a worker, now or as soon as it is loaded",
 		example: `  miwnode worker start mailer
   miwnode worker start mailer --wait=30s`,
-		request: simpleRequest("POST", "/start"), waitUsage: "wait until the worker is assigned to a node; --wait=1m sets a timeout", reached: workerRunning, done: workerSummary,
+		request:   simpleRequest("POST", "/start"),
+		waitUsage: "wait until the worker's run has lasted 2s or is done; --wait=1m sets a timeout", reached: workerRunning, watchesRun: true, done: workerSummary,
 	})
 }
 
@@ -176,15 +178,13 @@ func workerLoaded(w api.Worker) (bool, error) {
 	return true, nil
 }
 
-// workerRunning reports whether the worker is assigned to a node or has already finished.
+// workerRunning reports whether the worker is assigned to a node, or has already finished or failed.
 func workerRunning(w api.Worker) (bool, error) {
 	switch w.State {
 	case "loading":
 		return false, nil
 	case "load_failed":
 		return workerLoaded(w)
-	case "failed":
-		return false, fmt.Errorf("%s failed: %s: %s", w.Name, w.Error.Type, w.Error.Message)
 	case "running":
 		if w.Pause != nil {
 			return false, fmt.Errorf("%s is started, but %s", w.Name, pauseRemark(w))
@@ -195,8 +195,8 @@ func workerRunning(w api.Worker) (bool, error) {
 }
 
 // awaitWorker checks the worker after each of its events, until reached returns true or an
-// error.
-func (a *app) awaitWorker(ctx context.Context, c *api.Client, w api.Worker, wait waitFlag, reached func(api.Worker) (bool, error), watchRun bool) (api.Worker, error) {
+// error. before is the worker before the command.
+func (a *app) awaitWorker(ctx context.Context, c *api.Client, before, w api.Worker, wait waitFlag, reached func(api.Worker) (bool, error), watchRun bool) (api.Worker, error) {
 	ctx, cancel := wait.limit(ctx)
 	defer cancel()
 	ctx, stop := cmdutil.Interruptible(ctx)
@@ -212,7 +212,7 @@ func (a *app) awaitWorker(ctx context.Context, c *api.Client, w api.Worker, wait
 	for {
 		done, err := check()
 		if done && watchRun {
-			return a.watchRun(ctx, c, w)
+			return a.watchRun(ctx, c, before, w)
 		}
 		if done || err != nil {
 			return w, a.workerWaitError(ctx, w, err)

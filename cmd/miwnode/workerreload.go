@@ -2,25 +2,16 @@ package main
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
-	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
-const (
-	// runWatch is how long --wait watches the first run after a reload.
-	runWatch         = 2 * time.Second
-	shownOutputLines = 20
-	reloadWaitUsage  = "wait until the worker is loaded and its new run has lasted 2s; --wait=1m sets a timeout"
-)
+const reloadWaitUsage = "wait until the worker is loaded and its new run has lasted 2s; --wait=1m sets a timeout"
 
 func (a *app) workerReloadCommand() *cobra.Command {
 	var req api.ChangeWorkerRequest
@@ -99,45 +90,6 @@ keeps its settings and its checkpoint.`,
 		waitUsage: reloadWaitUsage, reached: workerLoaded, watchesRun: true, done: workerSummary,
 	})
 }
-
-// watchRun follows a worker that has just been loaded, until its new run has lasted for runWatch,
-// and returns an error if a run has failed. Failed runs have no events, so it polls.
-func (a *app) watchRun(ctx context.Context, c *api.Client, w api.Worker) (api.Worker, error) {
-	since := w.ChangedAt.Add(-time.Second) // the clocks of the nodes may differ
-	// Until the holder has noticed the reload, Failing describes the old code.
-	for began := time.Now(); expectsRun(w) && time.Since(began) < runWatch; {
-		var now api.Worker
-		err := syncutil.Sleep(ctx, runWatch/20)
-		if err == nil {
-			_, err = a.call(ctx, c, api.Request{Method: "GET", Path: workerPath(w.WorkerID)}, &now)
-		}
-		if errors.Is(context.Cause(ctx), errWaitExpired) {
-			a.note("%s is loaded, but --wait expired before its new run had lasted %v", w.Name, runWatch)
-			break
-		}
-		if err != nil {
-			return w, a.workerWaitError(ctx, w, err)
-		}
-		if now.Switching || now.Token != w.Token && w.Failing == nil && now.Failing == nil {
-			began = time.Now()
-		}
-		w = now
-	}
-	cause := w.Error
-	switch {
-	case w.Failing != nil && w.Pause == nil:
-		cause = &w.Failing.Error
-	case w.State != "failed":
-		return w, nil
-	}
-	if output := a.recentOutput(context.WithoutCancel(ctx), c, w.WorkerID, since, shownOutputLines); output != "" {
-		fmt.Fprintf(a.stderr, "The last output of %s:\n%s\n", w.Name, output)
-	}
-	return w, fmt.Errorf("%s was loaded, but its run failed: %s; see miwnode worker logs", w.Name, workerErrorText(*cause))
-}
-
-// expectsRun reports whether the worker is running or about to be.
-func expectsRun(w api.Worker) bool { return w.State == "running" && w.Pause == nil && w.Lacks == "" }
 
 // noteSameCode prints which code a reload without --source loads.
 func (a *app) noteSameCode(w api.Worker) {
