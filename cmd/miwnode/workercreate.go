@@ -124,6 +124,9 @@ func (k *workerCreate) buildRequest(cmd *cobra.Command) error {
 	if k.req.Env, k.req.Config, err = k.a.parseWorkerSettings(cmd, k.env, k.config); err != nil {
 		return err
 	}
+	if err := checkEnvNames(k.req.Env); err != nil {
+		k.a.note("%v", err)
+	}
 	if k.req.Tags, err = parsePairs(cmd, "tag", k.tags); err != nil {
 		return err
 	}

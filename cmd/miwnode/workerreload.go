@@ -38,7 +38,14 @@ The first change of settings rules out a rollback of the cluster to miwnode 0.4.
 		example: `  miwnode worker reload mailer --source ./mailer.sh --wait    # load the file's current contents
   miwnode worker reload mailer --env QUEUE=bulk --wait        # change one variable
   miwnode worker reload mailer                                # load the stored code again`,
-		request: func(ctx context.Context, c *api.Client, w api.Worker, by string) (_ api.Request, err error) {
+		request: func(ctx context.Context, c *api.Client, w api.Worker, by string) (api.Request, error) {
+			notes, err := checkEnvChange(w, req)
+			if err != nil {
+				return api.Request{}, cmdutil.WithExitCode(cmdutil.ExitUsage, err)
+			}
+			for _, note := range notes {
+				a.note("%s", note)
+			}
 			if req.Source != "" {
 				req.Source, err = a.resolveSource(ctx, c, w.Runtime, req.Source)
 			} else if req.SHA256 == "" && (w.Next != nil || !changesSettings()) {
@@ -58,6 +65,9 @@ The first change of settings rules out a rollback of the cluster to miwnode 0.4.
 		if req.Env, req.Config, err = a.parseWorkerSettings(cmd, env, config); err != nil {
 			return err
 		}
+		if err := checkEnvNames(req.Env); err != nil {
+			return cmdutil.UsageError(cmd, "%v", err)
+		}
 		if req.Config == nil && cmd.Flag("config").Changed {
 			return cmdutil.UsageError(cmd, "--config is empty: give JSON, or null to remove the configuration")
 		}
@@ -65,6 +75,12 @@ The first change of settings rules out a rollback of the cluster to miwnode 0.4.
 			return cmdutil.UsageError(cmd, "--restart is empty: give on_failure, always or never")
 		}
 		req.UnsetConfig = strings.TrimSpace(string(req.Config)) == "null"
+		if req.Source == "" && cmd.Flag("source").Changed && changesSettings() {
+			return cmdutil.UsageError(cmd, "--source is empty: give the new code, or omit the flag to change only the settings")
+		}
+		if req.SHA256 == "" && cmd.Flag("sha256").Changed {
+			a.note("--sha256 is empty, so the code is not checked against a digest")
+		}
 		return checkUTF8(cmd, slices.Concat(req.Args, env, req.UnsetEnv)...)
 	}
 	f := cmd.Flags()

@@ -151,13 +151,23 @@ func TestWorkerReload_Flags(t *testing.T) {
 		c.run(append([]string{"worker", "reload", "w"}, strings.Fields(flags)...)...).ends(2).complains(want)
 	}
 	c.run("worker", "reload", "w", "--env=A=2", "--etag=1").ends(1).complains("etag")
+	for want, flags := range map[string][]string{
+		"takes one name": {"--unset-env=A,B"}, "repeat it": {"--unset-env=A B"}, `"export A", not "A"`: {"--env=export A=3"}, `"A ", not "A"`: {"--env=A =3"},
+		"--source is empty": {"--source=", "--env=A=2"}, "at most 1000 levels": {"--config=" + strings.Repeat("[", 20_000) + strings.Repeat("]", 20_000)},
+	} {
+		c.run(append([]string{"worker", "reload", "w"}, flags...)...).ends(2).complains(want)
+	}
 	n.wantStateVersion(12)
+	c.run("worker", "reload", "w", "--unset-env=C", "--env=A=2,B=2", "--sha256=", "--wait").ends(0).
+		says(`--unset-env "C" has no effect`, `"B" is not changed`, "not checked against a digest")
+	c.run("worker", "create", "x", "--source", "w", "--env=export A=3", "--wait").ends(0).says(`"export A", not "A"`)
+	c.run("worker", "reload", "x", "--unset-env=export A").ends(0)
 	c.run("worker", "reload", "w", "--no-args", "--unset-env=A", "--config=null", "--wait").ends(0).shows("w: stopped")
 	if w := n.workerNamed("w"); fmt.Sprint(w.Args, w.Env, len(w.Config)) != "[] map[B:1] 0" {
 		t.Errorf("got %+v", w)
 	}
 
-	c.run("worker", "start", "w", "--wait").ends(0)
+	c.run("worker", "start", "w").ends(0)
 	c.run("pause", "w").ends(0)
 	c.run("worker", "reload", "w", "--wait").ends(0).shows("paused")
 
