@@ -472,7 +472,7 @@ func (g *Guard) handleMessage(l *link, m message) {
 		g.mu.Unlock()
 		syncutil.Notify(g.deadlinesChanged)
 	case m.Term != nil:
-		termwatch.Count(g).Add(1)
+		termwatch.Count(&g.terminations).Add(1)
 	case m.Note != nil:
 		g.logFromGuard(m.Note, l.pid)
 	}
