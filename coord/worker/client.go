@@ -3,7 +3,6 @@ package worker
 import (
 	"context"
 	"crypto/rand"
-	"encoding/base32"
 	"fmt"
 	"iter"
 	"maps"
@@ -14,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/stall"
+	"github.com/miwnode/miwnode/internal/shared/workerid"
 )
 
 // State is the part of a node that a Client uses. *node.Node and every coord.Cluster implement
@@ -268,13 +268,11 @@ func submit(ctx context.Context, s State, op fsm.Op) (*fsm.Result, error) {
 	return res, err
 }
 
-var idEncoding = base32.StdEncoding.WithPadding(base32.NoPadding)
-
 // newID returns a random, unique worker ID.
 func newID() string {
-	b := make([]byte, 16)
-	_, _ = rand.Read(b) // never fails
-	return "w" + strings.ToLower(idEncoding.EncodeToString(b))
+	var b [16]byte
+	_, _ = rand.Read(b[:]) // never fails
+	return workerid.Encode(b)
 }
 
 // op returns the command that creates the worker.
