@@ -32,7 +32,8 @@ func (v *View) Refusal(c *Command) *Result {
 func (s *State) checkState(op Op) (err error) {
 	switch op := op.(type) {
 	case *PutCheckpoint:
-		_, err = s.checkpointWriter(op)
+		former, _ := s.checkpoints.Get(op.Key)
+		_, err = s.checkpointWriter(op, former)
 	case *PauseSingleton:
 		err = s.checkPauseChange(op)
 	case *ReloadWorker:
