@@ -15,14 +15,7 @@ import (
 
 // lagBehindSlowLink returns once the voter slow cannot keep up with the writes of the leader.
 func lagBehindSlowLink(t *testing.T, c *nodetest.Cluster, leader, slow int, oneWay time.Duration) {
-	for step := range time.Duration(5) {
-		d := oneWay * (step + 1) / 5
-		for _, other := range []int{(slow + 1) % 3, (slow + 2) % 3} {
-			c.Net.SetDelay(c.Host(slow), c.Host(other), d, d/10)
-			c.Net.SetDelay(c.Host(other), c.Host(slow), d, d/10)
-		}
-		time.Sleep(2 * time.Second)
-	}
+	slowFirst(1, oneWay, 300*time.Microsecond).ramp(c, slow, 10*time.Second)
 	write := &fsm.MarkInstance{InstanceId: c.Node(slow).InstanceID(), Mark: fsm.MarkCordon}
 	for end := time.Now().Add(15 * time.Second); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
 		if _, err := c.Node(leader).Submit(c.Context(time.Second), write); err != nil {
