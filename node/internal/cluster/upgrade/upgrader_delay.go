@@ -24,12 +24,14 @@ func (u *Upgrader) Delay() time.Duration {
 
 // InitialVersion returns the state version of a new cluster whose initial members all support common.
 func (u *Upgrader) InitialVersion(common uint32) uint32 {
-	found := bootstrap.CommonVersion(u.discovery.Seen().Recent()) // includes the nodes that will join
+	version := min(u.Version(), common)
 	if delayRequested := u.Cfg.UpgradeDelay != 0 && u.Delay() > 0; delayRequested {
-		found = 0
+		return min(version, u.Cfg.ImmediateVersion)
 	}
-	// The leader would raise a lower version to ImmediateVersion at once.
-	return min(u.Version(), common, max(found, u.Cfg.ImmediateVersion))
+	// Nodes that will join later count too, but only down to ImmediateVersion: the leader would raise a
+	// lower version to that at once.
+	found := bootstrap.CommonVersion(u.discovery.Seen().Recent())
+	return min(version, max(found, u.Cfg.ImmediateVersion))
 }
 
 // Elapsed returns how much of the delay has passed on this node.
