@@ -15,7 +15,7 @@ import (
 const (
 	// A watch takes a connection, so only this many of a client's sessions have one.
 	maxMemberWatches, maxLeaseWatches = 64, 4
-	// shortLock is how long a lease is held before it is worth the connection of a watch.
+	// shortLock is how long a lease must be held before its session opens a watch.
 	shortLock = time.Second
 	// watchWait keeps a watch below a proxy's read timeout of 10s. A proxy that cuts a watch may take
 	// its node for dead, and then refuses keep-alives.

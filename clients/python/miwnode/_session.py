@@ -25,7 +25,7 @@ from ._transport import HEDGE_AFTER, Request, Response, Transport
 from ._watch import Watch
 
 _RENEWED = ("held", "transferring")
-_SHORT_LOCK = 1.0  # such a lease is not worth the connection of a watch
+_SHORT_LOCK = 1.0  # a lease that is held for less opens no watch
 _LIST_HEADERS = ("Miw-Leases-Revision", "Miw-Leases-Since")
 
 

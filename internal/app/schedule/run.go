@@ -83,8 +83,8 @@ func abandon(ctx context.Context) error {
 	return runwatch.ErrInterrupted
 }
 
-// abandonSignalled makes the lease of a run end that a signal has interrupted. Usually the node is
-// about to drain. If it does not, the error releases the lease.
+// abandonSignalled gives up the lease after a signal has interrupted a run. Usually the node is about
+// to drain. If it does not, the returned error releases the lease.
 func abandonSignalled(ctx context.Context, draining <-chan struct{}) error {
 	select {
 	case <-draining:

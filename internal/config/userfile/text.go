@@ -77,7 +77,7 @@ func Decode(data []byte) ([]byte, error) {
 	return replace(replace(data, "\r\n", "\n"), "\n"+byteOrderMark, "\n"), nil
 }
 
-// IsBlank reports whether a decoded text has not even a comment, as after a failed write.
+// IsBlank reports whether a decoded text has only white space, as after a failed write.
 func IsBlank(text []byte) bool { return len(bytes.TrimSpace(replace(text, byteOrderMark, ""))) == 0 }
 
 // replace is bytes.ReplaceAll without a copy if there is nothing to replace.

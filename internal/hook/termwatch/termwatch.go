@@ -15,7 +15,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
-// Spread is the longest time between the signals to two processes of a node that is allowed for.
+// Spread is how long a service manager may take to signal all processes of a node.
 const Spread = 200 * time.Millisecond
 
 // ErrSignalled marks work whose result does not count.

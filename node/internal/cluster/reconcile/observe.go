@@ -165,6 +165,7 @@ func (t *termState) sample(ctx context.Context) (voters.Cluster, error) {
 			// failed to respond to a query. The leader must not rely on either.
 			respondsToRaft := run.Transport.Available(id, timeout) && !run.Transport.Failing(id)
 			m.Reachable = respondsToRaft && !rec.exited && !now.Before(rec.skipUntil)
+			m.UnprovenFor = now.Sub(run.Transport.AliveAfter(id))
 			// The word that a member is leaving does not reach every node. A voter that was gone
 			// before this term and still has its vote was probably left with it on purpose.
 			goneBeforeTerm := !t.sampled && g.State != "alive"
@@ -173,7 +174,6 @@ func (t *termState) sample(ctx context.Context) (voters.Cluster, error) {
 			// A member is never caught up without the last confirmed entry. It may lack later entries that
 			// the leader is holding back for its next batch.
 			hasNeeded, hasConfirmed := acked && index >= need, acked && index >= confirmed
-			m.UnprovenFor = now.Sub(run.Transport.AliveAfter(id))
 			m.CaughtUp = hasNeeded || hasConfirmed && run.Transport.Delayed(id)
 		}
 		rec.knowsNoVote = !m.Voter && (rec.knowsNoVote || m.CaughtUp)

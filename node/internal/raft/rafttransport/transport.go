@@ -227,8 +227,8 @@ func (t *Transport) Available(id string, limit time.Duration) bool {
 	return c != nil && !c.slow && time.Since(c.lastResponse) < limit
 }
 
-// AliveAfter returns the latest time after which the peer certainly ran, or zero. That is the start of a
-// call, because a response can still be in transit when the peer dies.
+// AliveAfter returns the start of the newest call to which the peer has responded, or zero. The peer was
+// running after that time. It may have died before its response arrived.
 func (t *Transport) AliveAfter(id string) time.Time {
 	t.mu.Lock()
 	defer t.mu.Unlock()
