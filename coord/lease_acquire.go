@@ -15,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
+	"github.com/miwnode/miwnode/internal/shared/holderkind"
 	"github.com/miwnode/miwnode/internal/shared/slotkey"
 )
 
@@ -163,7 +164,7 @@ func (a *acquirer) try(ctx context.Context) (*grant, error) {
 		g.receive(cmp.Or(res.SlotKey, a.key), res.Token)
 		return g, nil
 	case err == nil:
-		if err = a.waitInQueue(g); err == nil {
+		if err = a.waitInQueue(g, op); err == nil {
 			return g, nil
 		}
 		_, applied = c.View().Session(id) // an expired session leaves nothing to clean up
@@ -187,8 +188,8 @@ func (a *acquirer) try(ctx context.Context) (*grant, error) {
 	return nil, err
 }
 
-// waitInQueue waits until the key is granted.
-func (a *acquirer) waitInQueue(g *grant) error {
+// waitInQueue waits until the key is granted. op is the Acquire that was queued.
+func (a *acquirer) waitInQueue(g *grant, op *fsm.Acquire) error {
 	c := a.monitor.c
 	// A grant wakes only its receiver, so an acquirer that needs its position also watches the
 	// queue.
@@ -201,6 +202,7 @@ func (a *acquirer) waitInQueue(g *grant) error {
 	}
 	wake, unwatch := c.Watch(topics...)
 	defer unwatch()
+	var askAgain <-chan time.Time
 	for {
 		v := c.View()
 		pause := v.SingletonPause(g.key)
@@ -223,8 +225,16 @@ func (a *acquirer) waitInQueue(g *grant) error {
 		if a.onFirstInLine != nil && pause == nil && firstInLine(v, g) {
 			a.onFirstInLine()
 		}
+		if a.kind != holderkind.Spread || !awaitsReplicas(v, g) {
+			askAgain = nil
+		} else if askAgain == nil {
+			askAgain = time.After(spreadWait)
+		}
 		select {
 		case <-wake:
+		case <-askAgain:
+			askAgain = nil
+			_, _ = c.Submit(g.acquireCtx, op) // the next View shows the result
 		case <-g.acquireCtx.Done():
 			return contextError(g.acquireCtx, nil)
 		}

@@ -323,11 +323,9 @@ func (r *Runner) loop(ctx context.Context, mon *sessionMonitor) error {
 
 func (r *Runner) acquire(ctx context.Context, mon *sessionMonitor) (*grant, error) {
 	r.set(func(s *Status) { s.State, s.Token = StateWaiting, 0 })
-	a := &acquirer{monitor: mon, key: r.key, kind: holderkind.Runner, wait: true, lockDelay: r.cfg.LockDelay}
+	a := &acquirer{monitor: mon, key: r.key, kind: r.holderKind(), wait: true, lockDelay: r.cfg.LockDelay}
 	a.runCleanup = func(leave func()) { leave() }
-	if r.once {
-		a.kind = holderkind.Once
-	} else {
+	if !r.once {
 		a.onPause = r.notePause
 	}
 	if r.cfg.Prepare != nil {
@@ -338,6 +336,17 @@ func (r *Runner) acquire(ctx context.Context, mon *sessionMonitor) (*grant, erro
 		g.acquireCtx.end()
 	}
 	return g, r.refusal.Note(err)
+}
+
+// holderKind returns the prefix of the Runner's holder names, which decides its turn in the queue.
+func (r *Runner) holderKind() string {
+	switch {
+	case r.once:
+		return holderkind.Once
+	case r.cfg.Prepare != nil, strings.HasPrefix(r.key, "miw/"): // a standby is the head of its queue; a planner is not work
+		return holderkind.Runner
+	}
+	return holderkind.Spread
 }
 
 // wait waits for d, or until ctx is cancelled or the instance halts.

@@ -193,7 +193,7 @@ func (s *State) operatorsMove(g *group, workload string, l *Lease) bool {
 
 // grantWorkload grants a free key of the group.
 func (s *State) grantWorkload(g *group, sess *Session, key string, event EventType, note *Note) {
-	l := s.grantLease(sess, &Lease{Key: key, Holder: g.holder, Group: g.Name, share: g.grantShare(sess)})
+	l := s.grantLease(sess, &Lease{Key: key, Holder: g.holder, Group: g.Name, share: g.grantShare(sess)}, noNote)
 	s.emit(Event{Type: event, Key: key, Token: l.Token, Who: l.Who, Note: note})
 }
 

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -283,7 +284,9 @@ func checkQueues(t testing.TB, v *fsm.View, keys []string) {
 				continue
 			}
 			if first && v.Cluster().GrantBar == 0 && v.SingletonPause(key) == nil && !s.Draining() && !s.Cordoned() {
-				if first = false; hasRoom(v, key, w.Limit()) {
+				// A singleton may stay free for more replicas, unless someone else waits for it too.
+				spreads := v.Cluster().Version >= 15 && !s.Client && w.Limit() == 0 && strings.HasPrefix(w.Holder, "runner-spread-")
+				if first = spreads && hasRoom(v, key, 0); !first && hasRoom(v, key, w.Limit()) {
 					t.Errorf("key %q has room and %v waits for it", key, place)
 				}
 			}

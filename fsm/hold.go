@@ -28,7 +28,7 @@ func (s *State) shortenHold(l *Lease, leftMs uint32) *Lease {
 	next.holdLeftMs = min(l.holdLeftMs, leftMs)
 	s.outcome.Holds = append(s.outcome.Holds, l.Key)
 	if next.State == Barred {
-		s.updateBar(&next)
+		s.updateBar(&next, false)
 	} else {
 		s.putLease(&next)
 	}

@@ -146,17 +146,20 @@ func (s *State) acquire(op *Acquire, r *Result) error {
 	default:
 		return s.heldBy(obstacle)
 	}
-	// The first eligible waiter always has an obstacle, so granting below does not jump the queue.
+	// Granting below jumps no queue, except that of a singleton that waits for more replicas.
 	if obstacle != nil || barred || sess.Cordoned() {
 		err := s.enqueue(sess, op)
 		r.Queued = err == nil
 		return err
 	}
+	if op.Wait && s.spreads(sess, &w) && s.askForFreeSingleton(sess, op, r) {
+		return nil
+	}
 	c := cost{leaseTable, w.share, requestSize(w.Key, w.Holder, w.limit)}
 	if err := first(s.checkLeaseCount(sess, c.share), s.checkBudget(cost{}, c, sess)); err != nil {
 		return err
 	}
-	s.granted(op, s.grant(sess, leaseKey, &w), r)
+	s.granted(op, s.grant(sess, leaseKey, &w, noNote), r)
 	return nil
 }
 
@@ -198,18 +201,18 @@ func (s *State) heldBy(l *Lease) *Error {
 	return e
 }
 
-// grant gives the caller of an acquire a key that is free.
-func (s *State) grant(sess *Session, key string, w *Waiter) *Lease {
+// grant gives the caller of an acquire a key that is free. The note is for its event.
+func (s *State) grant(sess *Session, key string, w *Waiter, note *Note) *Lease {
 	if w.minHoldMs > 0 {
 		s.outcome.Holds = append(s.outcome.Holds, key)
 	}
 	return s.grantLease(sess, &Lease{
 		Key: key, Holder: w.Holder, LockDelay: w.LockDelay, MinHold: milliseconds(int64(w.minHoldMs)), holdLeftMs: w.minHoldMs,
 		refs: w.refs, share: w.share, limit: w.limit,
-	})
+	}, note)
 }
 
-func (s *State) grantLease(sess *Session, l *Lease) *Lease {
+func (s *State) grantLease(sess *Session, l *Lease, note *Note) *Lease {
 	l.Token = s.nextToken()
 	l.SessionID, l.Who = sess.ID, sess.Identity
 	l.State, l.Note = Held, noNote
@@ -217,20 +220,24 @@ func (s *State) grantLease(sess *Session, l *Lease) *Lease {
 	l.AcquiredRevision, l.ChangedRevision = s.cluster.revision, s.cluster.revision
 	s.storeLease(l)
 	s.markLeasesChanged(sess).setLease(l)
-	s.emit(Event{Type: EventLeaseGranted, Key: l.Key, Token: l.Token, Who: l.Who, declared: s.storedClass(l) == declaredGrant})
+	s.emit(Event{Type: EventLeaseGranted, Key: l.Key, Token: l.Token, Who: l.Who, Note: note, declared: s.storedClass(l) == declaredGrant})
 	s.touchLease(l)
 	return l
 }
 
 // passOn frees the key of a lease that has ended, and serves those who wait for it. KEY#SLOT has two
 // queues, its own and that of KEY. The one that the lease came from goes first.
-func (s *State) passOn(l *Lease) {
+func (s *State) passOn(l *Lease, failed bool) {
 	s.deleteLease(l.Key)
-	s.serveQueue(l.RequestedKey(), l.Note.To)
+	h := handover{successor: l.Note.To, failed: failed}
+	if s.ending != nil && !s.ending.Draining() {
+		h.wait = waitIfStarting
+	}
+	s.serveQueue(l.RequestedKey(), h)
 	if l.limit != 0 {
-		s.serveQueue(l.Key, "")
+		s.serveQueue(l.Key, handover{})
 	} else if key, _, ok := slotkey.Split(l.Key); ok && s.cluster.version >= stateversion.Slots {
-		s.serveQueue(key, "")
+		s.serveQueue(key, handover{})
 	}
 }
 
@@ -291,7 +298,7 @@ func (s *State) endLease(l *Lease, reason EndReason, lost bool, failure string) 
 	if s.groups.Len() > 0 && s.grantToSuccessor(l, reason) {
 		return
 	}
-	s.passOn(l)
+	s.passOn(l, failure != "" || reason.Died())
 }
 
 func (s *State) transfer(op *Transfer) error {
@@ -406,7 +413,7 @@ func (s *State) cancelWait(op *CancelWait) error {
 	// The wait may have been granted meanwhile. If the holder was also queued, the lease is a
 	// revoked one from its previous run, which releases it by token.
 	if s.leaveQueue(sess, op.Key, op.Holder) {
-		s.serveQueue(op.Key, "") // it may have kept waiters with a higher limit back
+		s.serveQueue(op.Key, handover{wait: alwaysWait}) // it may have kept waiters with a higher limit back
 	} else if l := s.grantOf(claim{op.Key, sess.ID, op.Holder}); l != nil {
 		if l.holdLeftMs > 0 {
 			l = s.shortenHold(l, 0) // the caller never saw the grant, so no work ran
@@ -444,20 +451,20 @@ func (s *State) liftBar(op *LiftBar) error {
 	}
 	next := *l
 	next.LockDelay = 0
-	s.updateBar(&next)
+	s.updateBar(&next, true)
 	return nil
 }
 
 // updateBar stores a changed barred lease, or passes the key on if neither a lock delay nor a
-// minimum hold is left.
-func (s *State) updateBar(l *Lease) {
+// minimum hold is left. lost means that a lock delay has just ended.
+func (s *State) updateBar(l *Lease, lost bool) {
 	if l.LockDelay > 0 || l.holdLeftMs > 0 {
 		s.storeLease(l)
 		return
 	}
 	s.emit(Event{Type: EventLeaseUnbarred, Key: l.Key, Token: l.Token, Who: l.Who})
 	s.touchLease(l)
-	s.passOn(l)
+	s.passOn(l, lost)
 }
 
 // storeLease and deleteLease make all changes to the table of leases.

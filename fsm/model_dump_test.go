@@ -15,7 +15,7 @@ func (t *model) dump() (out []string) {
 	out = append(out, fmt.Sprintf("cluster token=%d barred=%v rivals=%v", t.tokens, t.barred, t.rivals))
 	for _, id := range slices.Sorted(maps.Keys(t.sessions)) {
 		s := t.sessions[id]
-		out = append(out, fmt.Sprintf("session %s %s changed=%d drain=%d cordon=%d", id, s.open.InstanceId, s.changed, s.marks["drain"], s.marks["cordon"]))
+		out = append(out, fmt.Sprintf("session %s %s changed=%d drain=%d cordon=%d load=%d", id, s.open.InstanceId, s.changed, s.marks["drain"], s.marks["cordon"], t.load(id)))
 	}
 	byOrder := slices.SortedFunc(maps.Values(t.sessions), func(a, b *modelSession) int { return cmp.Compare(a.order, b.order) })
 	for _, s := range byOrder {
@@ -49,7 +49,8 @@ func dumpView(v *fsm.View, keys []string) (out []string) {
 	}
 	out = append(out, fmt.Sprintf("cluster token=%d barred=%v rivals=%v", v.LastToken(), v.Cluster().GrantBar > 0, v.Rivals()))
 	for s := range v.Sessions() {
-		out = append(out, fmt.Sprintf("session %s %s changed=%d drain=%d cordon=%d", s.ID, s.InstanceID, s.ChangedRevision, revision(s.Drain), revision(s.Cordon)))
+		held, arriving := s.Work()
+		out = append(out, fmt.Sprintf("session %s %s changed=%d drain=%d cordon=%d load=%d", s.ID, s.InstanceID, s.ChangedRevision, revision(s.Drain), revision(s.Cordon), held+arriving))
 	}
 	for s := range v.Instances() {
 		out = append(out, "instance "+s.InstanceID)

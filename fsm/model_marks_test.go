@@ -78,7 +78,7 @@ func (t *model) pauseSingleton(op *fsm.PauseSingleton) *modelResult {
 	}
 	if t.paused[op.Key] = op.Paused; !op.Paused {
 		t.emit("workload.resumed %s 0", op.Key)
-		t.serve(op.Key, "")
+		t.serve(op.Key, "", modelHandover{})
 		return modelDone
 	}
 	t.emit("workload.paused %s 0", op.Key)

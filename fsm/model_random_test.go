@@ -24,6 +24,8 @@ type generator struct {
 	groups bool
 	// workers adds worker commands and raises the cluster to state version 3 along the way.
 	workers bool
+	// spread makes most acquires those of singletons that spread.
+	spread bool
 }
 
 var (
@@ -39,6 +41,8 @@ func newGenerator(seed uint64) *generator {
 	g.groups, g.workers = seed%2 == 1, seed%4 == 3
 	g.model.version = 1
 	switch {
+	case seed >= spreadSeeds:
+		g.spread, g.groups, g.workers, g.model.version = true, seed%4 == 1, false, 15
 	case g.groups && seed%3 == 0:
 		g.model.version = 15 - uint32(seed/12%2)
 	case g.workers:
@@ -98,6 +102,12 @@ func (g *generator) op() fsm.Op {
 			return &fsm.ResumeGrants{Term: g.termOf()}
 		}
 	}
+	if l := g.model.leases[key]; g.spread && l != nil && l.session != "" && g.r.IntN(6) == 0 {
+		return &fsm.Release{Key: key, Token: l.token, SessionId: l.session, Failure: "failed"}
+	}
+	if g.spread && g.r.IntN(2) == 0 {
+		return &fsm.Acquire{Key: key, SessionId: s, Holder: "runner-spread-1", Wait: true, LockDelayMs: pick(g, []int64{0, 0, 0, 1000})}
+	}
 	if g.groups && g.r.IntN(3) != 0 {
 		return g.groupOp()
 	}
@@ -112,16 +122,19 @@ func (g *generator) op() fsm.Op {
 		return g.checkpointOp(g.leaseKey(key))
 	}
 	holder := pick(g, []string{"", "", "h"})
+	if g.spread {
+		holder = pick(g, []string{"", "runner-1", "runner-spread-1", "runner-spread-1"})
+	}
 	ask := uint64(g.r.IntN(4))
 	n := g.r.IntN(26)
 	if n >= 15 {
 		key = g.leaseKey(key)
-	} else if g.model.version >= 11 && !g.groups && g.r.IntN(3) != 0 {
+	} else if g.model.version >= 11 && !g.groups && !g.spread && g.r.IntN(3) != 0 {
 		key = "k1"
 	}
 	switch n {
 	case 0, 1, 2:
-		if g.r.IntN(3) == 0 {
+		if g.r.IntN(3) == 0 && (!g.spread || s == "e") {
 			open := &fsm.OpenSession{SessionId: s, TtlMs: 10_000}
 			if g.r.IntN(2) == 0 {
 				open.InstanceId = "client-" + s
@@ -135,7 +148,9 @@ func (g *generator) op() fsm.Op {
 		}
 		g.boots[node] = max(boot, g.boots[node])
 		open := &fsm.OpenSession{SessionId: s, TtlMs: 10_000, NodeId: node, Boot: boot, Nonce: "x", InstanceId: fmt.Sprintf("%s-%d", node, boot), RestartProved: g.r.IntN(2) == 0}
-		if g.model.version >= 4 && boot%3 == 0 {
+		if g.spread { // a node for each session
+			open.NodeId, open.InstanceId = "n"+fmt.Sprint(1+s[0]-'a'), fmt.Sprint(s, "-", boot)
+		} else if g.model.version >= 4 && boot%3 == 0 {
 			open.Marks = []*fsm.MarkInstance{{InstanceId: open.InstanceId, Mark: fsm.MarkCordon}}
 		}
 		return open
@@ -177,7 +192,7 @@ func (g *generator) op() fsm.Op {
 			s = l.session
 		}
 		release := &fsm.Release{Key: key, Token: g.token(key), SessionId: s}
-		if g.groups && g.r.IntN(3) == 0 {
+		if (g.groups || g.spread) && g.r.IntN(3) == 0 {
 			release.Failure = "failed"
 		}
 		return release
@@ -203,6 +218,8 @@ func (g *generator) op() fsm.Op {
 	m := &fsm.MarkInstance{InstanceId: "n2-1", Mark: pick(g, marks)}
 	if g.groups && g.r.IntN(2) == 0 {
 		m.Mark = fsm.MarkUndrain
+	} else if g.spread && g.r.IntN(2) == 0 { // so that most waiters are eligible
+		m.Mark = fsm.MarkUncordon
 	}
 	if s := g.model.sessions[s]; s != nil && s.open.InstanceId != "" {
 		m.InstanceId = s.open.InstanceId
@@ -222,6 +239,9 @@ func (g *generator) proposal() *fsm.Proposal {
 		return pick(g, g.sent) // a retry, maybe a very late one
 	}
 	node := pick(g, []string{"p1", "p2"})
+	if g.spread { // the state knows a node by its proposals
+		node = "n" + node[1:]
+	}
 	p := &fsm.Proposal{NodeId: node, Boot: 1 + g.model.index/100}
 	for range 1 + g.r.IntN(3) {
 		c := fsm.NewCommand(g.op())
@@ -259,7 +279,7 @@ func TestModel(t *testing.T) {
 	}
 }
 
-func compareModel(t *testing.T, seed uint64, entries int) {
+func compareModel(t *testing.T, seed uint64, entries int) *model {
 	g := newGenerator(seed)
 	l := newTestLog(t)
 	l.term = 2
@@ -281,7 +301,11 @@ func compareModel(t *testing.T, seed uint64, entries int) {
 		entries *= 2
 	}
 	for range entries {
-		l.stamp += g.r.Int64N(int64(20 * time.Second))
+		step := g.r.Int64N(int64(20 * time.Second))
+		if g.spread { // so that some sessions are starting
+			step /= 100
+		}
+		l.stamp += step
 		if g.r.IntN(40) == 0 {
 			l.stamp -= int64(time.Minute)
 		}
@@ -328,6 +352,7 @@ func compareModel(t *testing.T, seed uint64, entries int) {
 			t.Errorf("the view of revision %d changed later", k.view.Revision())
 		}
 	}
+	return g.model
 }
 
 func replay(t *testing.T, s *fsm.State, index, term uint64, stamp int64, proposals []*fsm.Proposal) {

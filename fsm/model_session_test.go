@@ -50,7 +50,7 @@ func (t *model) open(op *fsm.OpenSession) *modelResult {
 		t.end(s.open.SessionId, "restarted")
 	}
 	t.opened++
-	t.sessions[op.SessionId] = &modelSession{open: op, order: t.opened, marks: map[string]uint64{}}
+	t.sessions[op.SessionId] = &modelSession{open: op, order: t.opened, at: t.stamp, marks: map[string]uint64{}}
 	t.emit("session.opened %s", op.InstanceId)
 	if op.InstanceId != "" {
 		t.emit("instance.joined %s", op.InstanceId)
@@ -72,16 +72,19 @@ func (t *model) end(id, reason string) {
 	if s.open.InstanceId != "" {
 		t.emit("instance.left %s %s", s.open.InstanceId, reason)
 	}
+	waited := t.waitsOf(id)
 	for key := range t.queues {
 		t.queues[key] = slices.DeleteFunc(t.queues[key], func(w *modelWaiter) bool { return w.session == id })
 	}
 	t.leaveAll(s)
+	t.ending = s
 	for _, key := range slices.Sorted(maps.Keys(t.leases)) {
 		if t.leases[key].session == id {
 			t.endLease(t.leases[key], reason, reason == "expired")
 		}
 	}
-	t.serveAll()
+	t.ending = nil
+	t.serveAllAfter(waited...)
 }
 
 func (t *model) mark(op *fsm.MarkInstance) *modelResult {
@@ -99,7 +102,7 @@ func (t *model) mark(op *fsm.MarkInstance) *modelResult {
 			t.raiseFor(s)
 		}
 		s.marks[name] = t.index
-		t.serveAll()
+		t.serveAllAfter(t.waitsOf(s.open.SessionId)...)
 		return modelDone
 	}
 	if s.marks[name] == 0 {
@@ -111,6 +114,6 @@ func (t *model) mark(op *fsm.MarkInstance) *modelResult {
 	delete(s.marks, name)
 	t.emit("instance.%s %s", map[string]string{"drain": "undrained", "cordon": "uncordoned"}[name], op.InstanceId)
 	t.raiseFor(s)
-	t.serveAll()
+	t.serveAllAfter(t.waitsOf(s.open.SessionId)...)
 	return modelDone
 }

@@ -73,11 +73,15 @@ func (t *model) admit(key string, w *modelWaiter) *modelLease {
 
 // freed serves the queue that l came from, and then the others that its key can serve.
 func (t *model) freed(l *modelLease) {
-	t.serve(l.requested(), l.to)
+	h := modelHandover{failed: l.failed}
+	if t.ending != nil && t.ending.marks["drain"] == 0 {
+		h.waits = func(chosen *modelSession) bool { return max(t.stamp-chosen.at, chosen.at-t.stamp) < second }
+	}
+	t.serve(l.requested(), l.to, h)
 	if l.limit != 0 {
-		t.serve(l.key, "")
+		t.serve(l.key, "", modelHandover{})
 	} else if i := strings.LastIndex(l.key, "#"); i > 0 {
-		t.serve(l.key[:i], "")
+		t.serve(l.key[:i], "", modelHandover{})
 	}
 }
 

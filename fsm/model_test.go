@@ -32,18 +32,22 @@ type model struct {
 	rivals          map[string]uint64
 	modelGroups
 	workers map[string]*modelWorker
+	ending  *modelSession   // whose leases are being ended
+	seen    map[string]bool // cases of spreading
 }
 
 type modelSession struct {
 	open    *fsm.OpenSession
 	order   int
 	changed uint64
+	at      int64
 	marks   map[string]uint64 // "drain", "cordon": revision
 }
 
 type modelLease struct {
 	deleted uint64 // the sequence of the last deletion of its checkpoint
 	orphan  bool   // its worker was deleted
+	failed  bool   // it ends with a failure, or with its lock delay
 
 	key, session, holder, instance, state, to string
 	token, granted, changed                   uint64
@@ -62,6 +66,7 @@ type modelWaiter struct {
 	hold            int64
 	asks            []uint64
 	limit           uint32
+	passedOver      int
 }
 
 type modelClient struct {
@@ -97,6 +102,7 @@ func newModel() *model {
 		paused:      map[string]bool{},
 		modelGroups: newModelGroups(),
 		workers:     map[string]*modelWorker{},
+		seen:        map[string]bool{},
 	}
 }
 
@@ -251,6 +257,7 @@ func (t *model) run(op fsm.Op) *modelResult {
 				t.failed(t.groups[l.group], l.workload(), l.instance)
 			}
 		}
+		l.failed = op.Failure != ""
 		t.giveUp(l)
 		return modelDone
 	case *fsm.Transfer:
@@ -294,8 +301,9 @@ func (t *model) run(op fsm.Op) *modelResult {
 		case l.token != op.Token:
 			return refusal(fsm.CodeStaleToken)
 		}
-		l.delay = false
+		l.delay, l.failed = false, true
 		t.unbar(l)
+		l.failed = false
 		return modelDone
 	case *fsm.RecordHold:
 		l := t.leases[op.Key]
@@ -337,7 +345,9 @@ func (t *model) resume(op *fsm.ResumeGrants) *modelResult {
 	for _, g := range t.groups {
 		g.inputs++
 	}
-	t.serveAll()
+	for _, key := range slices.Sorted(maps.Keys(t.queues)) {
+		t.serve(key, "", modelHandover{})
+	}
 	return modelDone
 }
 
@@ -365,9 +375,11 @@ func (t *model) unbar(l *modelLease) {
 
 func (t *model) acquire(op *fsm.Acquire) *modelResult {
 	s, l := t.sessions[op.SessionId], t.grantOf(op.Key, op.SessionId, op.Holder)
-	w := &modelWaiter{op.SessionId, op.Holder, op.LockDelayMs > 0, op.MinHoldMs, modelRefs(op.Ask), op.Limit}
+	w := &modelWaiter{op.SessionId, op.Holder, op.LockDelayMs > 0, op.MinHoldMs, modelRefs(op.Ask), op.Limit, 0}
 	free := t.room(op.Key, op.Limit)
-	if t.barred || t.paused[op.Key] || slices.ContainsFunc(t.queues[op.Key], func(w *modelWaiter) bool { return t.mayRun(w.session) }) {
+	head := t.head(op.Key)
+	awaitsReplicas := head != nil && t.spreads(head) && t.room(op.Key, 0) != ""
+	if t.barred || t.paused[op.Key] || head != nil && !awaitsReplicas {
 		free = ""
 	}
 	switch {
@@ -385,16 +397,25 @@ func (t *model) acquire(op *fsm.Acquire) *modelResult {
 		return refusal(fsm.CodeWrongState)
 	case free == "" && !op.Wait:
 		return refusal(fsm.CodeLeaseHeld)
-	case free != "" && s.marks["cordon"] == 0:
-		return t.admit(op.Key, w).result(op)
 	}
-	switch earlier := t.waits(op.Key, op.SessionId, op.Holder); {
+	grantable := free != "" && s.marks["cordon"] == 0
+	earlier, h := t.waits(op.Key, op.SessionId, op.Holder), mayWait
+	switch {
+	case grantable && !(op.Wait && t.spreads(w)):
+		return t.admit(op.Key, w).result(op)
 	case earlier == nil:
 		t.queues[op.Key] = append(t.queues[op.Key], w)
 	case earlier.limit != op.Limit:
 		return refusal(fsm.CodeInvalidArgument)
 	default:
 		t.askAgain(op, op.Ask)
+		h = modelHandover{}
+	}
+	if grantable {
+		t.serve(op.Key, "", h)
+		if l := t.grantOf(op.Key, op.SessionId, op.Holder); l != nil {
+			return l.result(op)
+		}
 	}
 	return &modelResult{queued: true, acquire: op}
 }
@@ -444,7 +465,7 @@ func (t *model) cancel(op *fsm.CancelWait) *modelResult {
 	}
 	if w := t.waits(op.Key, op.SessionId, op.Holder); w != nil {
 		t.queues[op.Key] = slices.DeleteFunc(t.queues[op.Key], func(o *modelWaiter) bool { return o == w })
-		t.serveAll()
+		t.serveAllAfter(op.Key)
 	} else if l := t.grantOf(op.Key, op.SessionId, op.Holder); l != nil {
 		l.holdLeft = 0
 		t.giveUp(l)
@@ -495,7 +516,7 @@ func (t *model) grant(key string, w *modelWaiter) *modelLease {
 
 // serve admits the successor's first waiter if there is room for it, and then the eligible waiters
 // in order until there is no room for one.
-func (t *model) serve(key, successor string) {
+func (t *model) serve(key, successor string, h modelHandover) {
 	admitFirst := func(instance string) bool {
 		i := slices.IndexFunc(t.queues[key], func(w *modelWaiter) bool {
 			return t.mayRun(w.session) && (instance == "" || t.sessions[w.session].open.InstanceId == instance)
@@ -503,18 +524,18 @@ func (t *model) serve(key, successor string) {
 		if i < 0 || t.barred || t.paused[key] || t.room(key, t.queues[key][i].limit) == "" {
 			return false
 		}
+		if instance == "" && t.spreads(t.queues[key][i]) {
+			t.spread(key, h)
+			return false
+		}
 		t.admit(key, t.queues[key][i])
 		t.queues[key] = slices.Delete(slices.Clone(t.queues[key]), i, i+1)
 		return true
 	}
-	admitFirst(successor)
-	for admitFirst("") {
+	if successor != "" {
+		admitFirst(successor)
 	}
-}
-
-func (t *model) serveAll() {
-	for _, key := range slices.Sorted(maps.Keys(t.queues)) {
-		t.serve(key, "")
+	for admitFirst("") {
 	}
 }
 
@@ -533,11 +554,12 @@ func (t *model) endLease(l *modelLease, reason string, lost bool) {
 		delete(t.checkpoints, l.key)
 	}
 	if l.delay = l.delay && lost; l.delay || l.holdLeft > 0 {
-		l.stuck = false
+		l.stuck, l.failed = false, false
 		l.state, l.session, l.holder, l.asks, l.changed = "barred", "", "", nil, t.index
 		return
 	}
 	delete(t.leases, l.key)
+	l.failed = l.failed || reason == "expired" || reason == "crashed" || reason == "restarted"
 	if !t.passOn(l, reason) {
 		t.freed(l)
 	}

@@ -19,6 +19,8 @@ type Waiter struct {
 	refs      acquireRefs
 	share     share
 	limit     uint16
+
+	passedOver uint32 // failures of the key during this wait; counted only if it spreads
 }
 
 // queue holds the waiters for one key in arrival order. Views share the slice, so it is
@@ -151,8 +153,9 @@ func (s *State) leaveQueue(sess *Session, key, holder string) bool {
 }
 
 // serveQueue grants key, or its slots, to the waiters whose turn it is. No waiter overtakes an
-// eligible one, except the named successor's.
-func (s *State) serveQueue(key, successor string) {
+// eligible one, except the named successor's and among those that spread.
+func (s *State) serveQueue(key string, h handover) {
+	successor := h.successor
 	for s.cluster.grantBar == 0 && s.queues.Len() > 0 {
 		if _, taken := s.leases.Get(key); taken {
 			return
@@ -163,9 +166,14 @@ func (s *State) serveQueue(key, successor string) {
 		}
 		q, _ := s.queues.Get(key)
 		w := q.waiters[i]
-		if leaseKey, obstacle := s.vacancy(w.Key, w.limit); obstacle == nil {
-			s.grant(s.popWaiter(q, i, sess), leaseKey, w)
-		} else if successor == "" {
+		named := successor != "" && sess.InstanceID == successor
+		switch leaseKey, obstacle := s.vacancy(w.Key, w.limit); {
+		case obstacle == nil && !named && s.spreads(sess, w):
+			s.spreadSingleton(w.Key, h)
+			return
+		case obstacle == nil:
+			s.grant(s.popWaiter(q, i, sess), leaseKey, w, noNote)
+		case successor == "":
 			return
 		}
 		successor = ""

@@ -28,6 +28,9 @@ type endedLease struct{ token, acquired, ended uint64 }
 // removeLease requires a session returned by markLeasesChanged.
 func (s *Session) removeLease(l *Lease) {
 	s.leases.Delete(l.Key)
+	if l.isWork() {
+		s.work--
+	}
 	if !s.Client {
 		return
 	}

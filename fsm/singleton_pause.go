@@ -66,7 +66,7 @@ func (s *State) resumeSingleton(op *PauseSingleton, pause *Mark) {
 	if pause != nil {
 		s.pauses.Delete(op.Key)
 		s.announcePause(EventWorkloadResumed, op)
-		s.serveQueue(op.Key, "")
+		s.serveQueue(op.Key, handover{})
 	}
 }
 

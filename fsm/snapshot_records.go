@@ -245,6 +245,7 @@ func (w *Waiter) record() *fsmpb.WaiterRecord {
 		Asks:        w.refs,
 		ClientRole:  w.share == clientShare,
 		Limit:       uint32(w.limit),
+		PassedOver:  w.passedOver,
 	}
 }
 
@@ -260,6 +261,8 @@ func waiterOf(r *fsmpb.WaiterRecord) *Waiter {
 		refs:      r.Asks,
 		limit:     uint16(r.Limit),
 		share:     shareOf(r.ClientRole),
+
+		passedOver: r.PassedOver,
 	}
 }
 

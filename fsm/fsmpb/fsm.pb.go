@@ -7303,10 +7303,11 @@ type WaiterRecord struct {
 	LockDelayMs   int64                  `protobuf:"varint,4,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
 	Revision      uint64                 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"` // order: (revision, position)
 	Position      uint32                 `protobuf:"varint,6,opt,name=position,proto3" json:"position,omitempty"`
-	Asks          []uint64               `protobuf:"varint,7,rep,packed,name=asks,proto3" json:"asks,omitempty"`                        // as in LeaseRecord
-	MinHoldMs     uint32                 `protobuf:"varint,8,opt,name=min_hold_ms,json=minHoldMs,proto3" json:"min_hold_ms,omitempty"`  // since state version 8
-	ClientRole    bool                   `protobuf:"varint,9,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"` // since state version 10
-	Limit         uint32                 `protobuf:"varint,10,opt,name=limit,proto3" json:"limit,omitempty"`                            // since state version 11
+	Asks          []uint64               `protobuf:"varint,7,rep,packed,name=asks,proto3" json:"asks,omitempty"`                         // as in LeaseRecord
+	MinHoldMs     uint32                 `protobuf:"varint,8,opt,name=min_hold_ms,json=minHoldMs,proto3" json:"min_hold_ms,omitempty"`   // since state version 8
+	ClientRole    bool                   `protobuf:"varint,9,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"`  // since state version 10
+	Limit         uint32                 `protobuf:"varint,10,opt,name=limit,proto3" json:"limit,omitempty"`                             // since state version 11
+	PassedOver    uint32                 `protobuf:"varint,11,opt,name=passed_over,json=passedOver,proto3" json:"passed_over,omitempty"` // failures of the key during this wait; since state version 15
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7407,6 +7408,13 @@ func (x *WaiterRecord) GetClientRole() bool {
 func (x *WaiterRecord) GetLimit() uint32 {
 	if x != nil {
 		return x.Limit
+	}
+	return 0
+}
+
+func (x *WaiterRecord) GetPassedOver() uint32 {
+	if x != nil {
+		return x.PassedOver
 	}
 	return 0
 }
@@ -10132,7 +10140,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\vStuckRecord\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\x03R\x02at\x12\x16\n" +
-	"\x06detail\x18\x03 \x01(\tR\x06detail\"\x9e\x02\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\"\xbf\x02\n" +
 	"\fWaiterRecord\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1d\n" +
 	"\n" +
@@ -10146,7 +10154,9 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\vclient_role\x18\t \x01(\bR\n" +
 	"clientRole\x12\x14\n" +
 	"\x05limit\x18\n" +
-	" \x01(\rR\x05limit\"\x83\x01\n" +
+	" \x01(\rR\x05limit\x12\x1f\n" +
+	"\vpassed_over\x18\v \x01(\rR\n" +
+	"passedOver\"\x83\x01\n" +
 	"\fClientRecord\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04boot\x18\x02 \x01(\x04R\x04boot\x12\x1b\n" +

@@ -31,6 +31,7 @@ const (
 	ReloadStarts       = 14 // a failed worker starts once its reload has succeeded
 	SingletonPause     = 14 // pausing a singleton
 	WorkerCleanup      = 15 // deleting a worker deletes its checkpoint
+	Spread             = 15 // a singleton goes to the waiter that has the least work
 )
 
 // A node behaves as follows if it supports the version, even if its cluster is still below it.

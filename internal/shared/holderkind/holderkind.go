@@ -11,6 +11,8 @@ const (
 	Job = "miw-job"
 	// Once marks a Runner whose work runs once. Releases up to 0.4.0 name it like any other.
 	Once = Runner + "-once"
+	// Spread marks a Runner that competes by the work of its node, not by its place in the queue.
+	Spread = Runner + "-spread"
 	// Slot marks a Job that waits indefinitely for a slot of its key, as a singleton does for the key.
 	Slot = Job + "-slot"
 )
