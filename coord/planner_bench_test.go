@@ -65,7 +65,7 @@ func (f *benchFleet) join(members int, keys ...string) {
 func (f *benchFleet) pass() []*fsm.PlanGroup {
 	v := f.state.View()
 	g, _ := v.Group("g")
-	new(joinDebouncer).settled(g, 0, time.Time{})
+	new(joinDebouncer).settled(g, 0, time.Time{}, 0)
 	pi := newPlanInput(v, g, nil)
 	f.failures.apply(pi)
 	make(probation).apply(pi, time.Time{}, 0)

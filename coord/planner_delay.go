@@ -19,15 +19,18 @@ type joinDebouncer struct {
 	until  time.Time
 }
 
-// settled returns the time until which the planner waits for further joins.
-func (j *joinDebouncer) settled(g *fsm.Group, settle time.Duration, now time.Time) time.Time {
-	newest := uint64(0)
+// settled returns the time until which the planner waits for further joins. grantedAt is the
+// timestamp of its grant.
+func (j *joinDebouncer) settled(g *fsm.Group, settle time.Duration, now time.Time, grantedAt int64) time.Time {
+	newest, joinedAt := uint64(0), int64(0)
 	for m := range g.Members() {
-		newest = max(newest, m.JoinedRevision)
+		if m.JoinedRevision > newest {
+			newest, joinedAt = m.JoinedRevision, m.JoinedAt
+		}
 	}
 	if !j.known {
 		j.known = true
-		if g.PlannedInputs != 0 { // a previous planner has seen these members
+		if g.PlannedInputs != 0 && time.Duration(grantedAt-joinedAt) >= settle { // a previous planner has waited for these members
 			j.newest = newest
 		}
 	}
@@ -111,7 +114,7 @@ func (ad *assignDelay) until(at time.Time) bool {
 
 func (ad *assignDelay) reason(w *fsm.Workload, pi *planInput) string {
 	back := pi.members.returned(w.Last) != placement.None
-	if (w.Last == nil || orphaned(w.Last.Reason) && !back && !pi.members.outlasted(w.Last)) && ad.until(ad.settled) {
+	if !back && ad.awaitsJoins(w.Last, pi.members) && ad.until(ad.settled) {
 		return "instances are still joining"
 	}
 	// A workload that has had an owner since its failure has already waited.
@@ -134,6 +137,20 @@ func (ad *assignDelay) reason(w *fsm.Workload, pi *planInput) string {
 		}
 	}
 	return ""
+}
+
+// awaitsJoins reports whether a workload waits while instances are joining, so that the first does
+// not take everything. A handover does not wait.
+func (ad *assignDelay) awaitsJoins(last *fsm.LastOwner, members *memberIndex) bool {
+	switch {
+	case last == nil:
+		return true
+	case orphaned(last.Reason):
+		return !members.outlasted(last)
+	}
+	allRestarted := !last.Client && members.firstJoin > last.Revision
+	planner, ok := ad.view.Lease(ad.key)
+	return allRestarted && ok && ad.view.KnowsOtherNode(planner.Who.NodeID)
 }
 
 func times(n int) string {

@@ -75,6 +75,9 @@ func newPlanInput(v *fsm.View, g *fsm.Group, wait delayFunc) *planInput {
 		pi.add(&w)
 	}
 	pi.readDeclarations()
+	if g.Settings.Assigner == fsm.AssignSticky {
+		pi.readOtherWork(v)
+	}
 	return pi
 }
 

@@ -225,7 +225,11 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 	if pl.fault.backingOff(now, g.Inputs) {
 		return pl.fault.until
 	}
-	settled := pl.joined.settled(g, pl.cfg.Settle, now)
+	var grantedAt int64
+	if l, ok := v.Lease(pl.lease.Key()); ok {
+		grantedAt = l.AcquiredAt
+	}
+	settled := pl.joined.settled(g, pl.cfg.Settle, now, grantedAt)
 	pl.delay.begin(v, now, settled)
 	pi := newPlanInput(v, g, pl.delay.reason)
 	next = pl.delay.end()

@@ -73,6 +73,9 @@ type InstanceInfo struct {
 	Capacity       float64 // maximum sum of weights; 0 means unlimited
 	Eligible       bool    // accepts new workloads: neither cordoned nor draining
 	Draining       bool    // must give up its workloads; never eligible
+	// OtherWork counts its singletons and its workloads of other groups. The planner sets it only
+	// for [Sticky].
+	OtherWork int
 }
 
 // Takes reports whether the workload may be assigned to the instance. The instance must have

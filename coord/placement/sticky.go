@@ -27,9 +27,9 @@ import (
 //     always found if one exists; with different weights this is a packing problem and the
 //     search is best effort. Otherwise instances are loaded beyond capacity, since slow work
 //     is better than none.
-//   - Among equally loaded instances, one in the least loaded zone is preferred, then the
-//     newest, which a rolling restart has already replaced. While no workload has had an owner
-//     (see [WorkloadInfo]), the oldest is preferred.
+//   - Among equally loaded instances, one in the least loaded zone is preferred, then the one
+//     with the least OtherWork, then the newest, which a rolling restart has already replaced.
+//     While no workload has had an owner (see [WorkloadInfo]), the oldest is preferred.
 //   - An instance with a surplus gives up the workloads that it received last, so a
 //     replacement takes over the displaced workloads and the rest stay. With equal weights and
 //     interchangeable instances, a rolling restart that starts with the oldest and lets loads

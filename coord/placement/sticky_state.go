@@ -45,6 +45,7 @@ type placementState struct {
 type instanceLoad struct {
 	index    int // index in the Problem
 	zone     int
+	other    int  // InstanceInfo.OtherWork
 	eligible bool // accepts new workloads
 	load     int64
 	capacity int64
@@ -95,7 +96,7 @@ func newPlacementState(p Problem) *placementState {
 			zones[in.Zone] = zone
 		}
 		st.instanceOf[i] = int32(s)
-		st.instances[s] = instanceLoad{index: i, zone: zone, eligible: in.Eligible && !in.Draining, capacity: unit.floor(in.Capacity, len(p.Workloads))}
+		st.instances[s] = instanceLoad{index: i, zone: zone, other: in.OtherWork, eligible: in.Eligible && !in.Draining, capacity: unit.floor(in.Capacity, len(p.Workloads))}
 		if st.instances[s].eligible {
 			st.eligible[s/64] |= 1 << (s % 64)
 			st.numEligible++
@@ -291,9 +292,9 @@ func (st *placementState) move(k, to int32) {
 	st.put(k, to)
 }
 
-// less orders instances as receivers: lowest load first, then the least loaded zone, then the
-// newest, which a rolling restart has already replaced. The first placement of a group uses
-// join order instead.
+// less orders instances as receivers: lowest load first, then the least loaded zone, then the least
+// other work, then the newest, which a rolling restart has already replaced. The first placement
+// of a group uses join order instead.
 func (st *placementState) less(x, y int32) bool {
 	s, t := &st.instances[x], &st.instances[y]
 	switch {
@@ -301,6 +302,8 @@ func (st *placementState) less(x, y int32) bool {
 		return s.load < t.load
 	case st.zones[s.zone] != st.zones[t.zone]:
 		return st.zones[s.zone] < st.zones[t.zone]
+	case s.other != t.other:
+		return s.other < t.other
 	case st.started:
 		return x > y
 	}

@@ -1,0 +1,102 @@
+package coord
+
+import (
+	"math"
+	"slices"
+
+	"github.com/miwnode/miwnode/coord/placement"
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// readOtherWork sets the OtherWork of the instances.
+//
+// Planners that read the same state would all prefer the same instance. Each therefore assumes that
+// the groups whose names sort before its own take the instances with the least work first.
+func (pi *planInput) readOtherWork(v *fsm.View) {
+	instances := pi.problem.Instances
+	work := make([]int, 0, len(instances))
+	for _, s := range pi.group.Members() {
+		held, arriving := s.Work()
+		work = append(work, held+arriving)
+	}
+	started := slices.ContainsFunc(pi.problem.Workloads, func(w placement.WorkloadInfo) bool { return w.MovedRevision > 0 })
+	receivers := slices.DeleteFunc(pi.problem.JoinOrder(), func(i int) bool { return !instances[i].Eligible })
+	if started { // as Sticky breaks ties
+		slices.Reverse(receivers)
+	}
+	addToLeast(work, receivers, unplacedBefore(v, pi.group.Name))
+
+	for w, l := range pi.leases {
+		switch {
+		case l == nil:
+		case l.State == fsm.Held && l.Note.To == "":
+			subtractOne(work, pi.owners[w])
+		default:
+			subtractOne(work, pi.members.at(l.Who.InstanceID))
+			subtractOne(work, pi.members.at(l.Note.To))
+		}
+	}
+	for i := range instances {
+		instances[i].OtherWork = work[i]
+	}
+}
+
+func subtractOne(work []int, instance int) {
+	if instance != placement.None {
+		work[instance]--
+	}
+}
+
+// addToLeast adds n to work, one at a time, each to the first of the receivers that has the least.
+func addToLeast(work, receivers []int, n int) {
+	for n > 0 && len(receivers) > 0 {
+		least := math.MaxInt
+		for _, i := range receivers {
+			least = min(least, work[i])
+		}
+		for _, i := range receivers {
+			if n > 0 && work[i] == least {
+				work[i]++
+				n--
+			}
+		}
+	}
+}
+
+// maxOtherWorkloads limits how many workloads of other groups a plan reads.
+const maxOtherWorkloads = 2000
+
+// unplacedBefore estimates how many workloads the sticky groups before the named one are about to
+// place by their members' other work. That excludes those of which each member gets an equal number.
+func unplacedBefore(v *fsm.View, name string) (n int) {
+	budget := maxOtherWorkloads
+	for g := range v.Groups() {
+		pending := g.Inputs != g.PlannedInputs && g.MemberCount() > 0
+		switch {
+		case g.Name >= name:
+			return n
+		case !pending || g.Settings.Assigner != fsm.AssignSticky:
+		case g.WantedCount() > budget:
+			n++
+		default:
+			budget -= g.WantedCount()
+			n += unplaced(v, g) % g.MemberCount()
+		}
+	}
+	return n
+}
+
+// unplaced counts the workloads of g that need a new owner and have no successor.
+func unplaced(v *fsm.View, g *fsm.Group) (n int) {
+	for w := range g.Workloads("") {
+		needsOwner := w.Lease == nil
+		if !needsOwner && w.Successor() == "" {
+			s, live := v.Session(w.Lease.SessionID)
+			needsOwner = live && s.Draining()
+		}
+		if needsOwner && w.Pause == nil {
+			n++
+		}
+	}
+	return n
+}
