@@ -1,0 +1,3 @@
+// Package spreadtest checks that work is spread over the replicas after starts, deploys and faults.
+// It has only tests.
+package spreadtest
