@@ -80,6 +80,7 @@ var routeRoles = map[string]string{
 	"POST /v1/groups/{name}/pause":  "admin",
 	"POST /v1/groups/{name}/resume": "admin",
 	"GET /v1/groups/{name}/why":     "admin read",
+	"POST /v1/singletons/move":      "admin",
 	"POST /v1/singletons/pause":     "admin",
 	"POST /v1/singletons/resume":    "admin",
 	"GET /v1/singletons/why":        "admin read",

@@ -294,6 +294,7 @@ var routes = []route{
 	{method: "POST", path: "/v1/leases/revoke", write: true, handle: withBody((*call).revoke)},
 	{method: "POST", path: "/v1/batch", roles: roleClient, write: true, body: -1, handle: (*call).batch},
 
+	{method: "POST", path: "/v1/singletons/move", write: true, handle: withBody((*call).moveSingleton)},
 	{method: "POST", path: "/v1/singletons/pause", write: true, handle: pauseSingleton(true)},
 	{method: "POST", path: "/v1/singletons/resume", write: true, handle: pauseSingleton(false)},
 	{method: "GET", path: "/v1/singletons/why", roles: roleRead, query: "consistency,key", handle: (*call).whySingleton},

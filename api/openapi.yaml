@@ -447,6 +447,23 @@ paths:
       responses:
         '202': {$ref: '#/components/responses/Accepted'}
         default: {$ref: '#/components/responses/Error'}
+  /v1/singletons/move:
+    post:
+      summary: Drain the run of a singleton and hand its key to a waiting instance.
+      description: |
+        Unlike a transfer, a move gives the run its drain timeout whatever its Rebalance setting is.
+        The reason is stored with the prefix "singleton move". A move to the holder changes nothing.
+
+        An unknown key or instance gets not_found. A Once, a lock, a workload, a singleton that is
+        paused, not running or held in slots, and an instance that is draining, cordoned or not
+        waiting for the key get wrong_state.
+      operationId: moveSingleton
+      x-roles: [admin]
+      parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
+      requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/MoveRequest'}}}}
+      responses:
+        '202': {$ref: '#/components/responses/Accepted'}
+        default: {$ref: '#/components/responses/Error'}
   /v1/singletons/pause:
     post:
       summary: Drain the run of a singleton and keep it from running.
@@ -1299,6 +1316,15 @@ components:
         by: {type: string}
         at: {$ref: '#/components/schemas/Time'}
         expires_in: {$ref: '#/components/schemas/Duration'}
+    MoveRequest:
+      type: object
+      additionalProperties: false
+      required: [key, to]
+      properties:
+        key: {type: string}
+        to: {type: string, description: An instance ID.}
+        reason: {type: string}
+        by: {type: string}
     PauseRequest:
       type: object
       additionalProperties: false

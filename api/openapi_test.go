@@ -175,6 +175,7 @@ func TestOpenAPI_Fields(t *testing.T) {
 		Joined{},
 		LeaveRequest{},
 		SteerRequest{},
+		MoveRequest{},
 		PauseRequest{},
 		PausedSingleton{},
 		Why{},

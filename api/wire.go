@@ -187,6 +187,14 @@ type PausedSingleton struct {
 	ExpiresIn Duration  `json:"expires_in,omitempty"` // expires no earlier than this long after At
 }
 
+// MoveRequest is the body of POST /v1/singletons/move.
+type MoveRequest struct {
+	Key    string `json:"key"`
+	To     string `json:"to"` // an instance ID
+	Reason string `json:"reason,omitempty"`
+	By     string `json:"by,omitempty"`
+}
+
 // PauseRequest is the body of POST /v1/singletons/pause and, without ExpiresIn, of resume.
 type PauseRequest struct {
 	Key       string   `json:"key"`

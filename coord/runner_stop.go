@@ -12,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/shared/movenote"
 )
 
 // stopController stops the work under a grant, for a Runner or a lease returned by Acquire. It
@@ -227,7 +228,7 @@ func (sc *stopController) check() {
 		case sc.state.cause != nil:
 		case sc.awaitingHandover():
 			sc.requestStop(sc.handoverCause)
-		case sc.graceful != nil && (sc.graceful() || record.Group == "" && errors.Is(cause, ErrPaused)):
+		case sc.graceful != nil && (sc.graceful() || alwaysDrains(record)):
 			sc.requestStop(cause)
 		default:
 			if halt := sc.monitor.refresh(); halt != nil {
@@ -246,6 +247,13 @@ func (sc *stopController) check() {
 		sc.forceAfter(stopGrace(g.session.ttl()))
 		sc.lose(ErrLost)
 	}
+}
+
+// alwaysDrains reports whether an operator has paused or moved the singleton that holds l, which is
+// being transferred. The Runner's Rebalance setting does not apply to those.
+func alwaysDrains(l *fsm.Lease) bool {
+	paused := errors.Is(transferCause(l), ErrPaused)
+	return l.Group == "" && (paused || movenote.Marked(l.Note.Reason))
 }
 
 // transferCause returns the cancellation cause for a lease that is being transferred.

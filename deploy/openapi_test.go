@@ -127,6 +127,7 @@ func TestOpenAPIMatchesLiveNode(t *testing.T) {
 	c.call(200, "POST", "/v1/leases/acquire", acquire, session, "second")
 
 	c.call(200, "POST", "/v1/leases/acquire", `{"key": "s", "session_id": %s, "holder": "runner-1"}`, session)
+	c.call(404, "POST", "/v1/singletons/move", `{"key": "s", "to": "nobody", "by": "ann", "reason": "test"}`)
 	c.call(202, "POST", "/v1/singletons/resume", `{"key": "s"}`)
 	c.call(202, "POST", "/v1/singletons/pause", `{"key": "s", "by": "ann", "reason": "test", "expires_in": "1h"}`)
 	c.call(200, "GET", "/v1/singletons/why?key=s", "")

@@ -23,14 +23,19 @@ type steerCommand struct {
 
 func (a *app) moveCommand() *cobra.Command {
 	return a.newSteerCommand(steerCommand{
-		verb: "move", short: "Move a workload to another instance", target: true,
+		verb: "move", short: "Move a workload or singleton to another instance", target: true, singletons: true,
 		long: `Move a workload to another instance. The current run is asked to stop, and the new
 run starts when it has stopped. The planner may move the workload again later; use
-miwnode pin to keep it in place.`,
+miwnode pin to keep it in place.
+
+The run of a singleton has the drain timeout to finish. The target must be waiting for
+the key, and keeps it until the next restart, drain or failure. A Once or a lock cannot
+be moved.`,
 		example: `  miwnode move shards/a --to node-2
-  miwnode move a --to node-2 --reason "disk is slow"    # if only one group has a workload a`,
+  miwnode move a --to node-2 --reason "disk is slow"    # if only one group has a workload a
+  miwnode move mailer --to node-2`,
 		done: func(r workloadRef, to api.Instance) string {
-			return fmt.Sprintf("%s: moving to %s (see miwnode why %s/%s for progress)", r, nameOf(to), r.group, r.key)
+			return fmt.Sprintf("%s: moving to %s (see miwnode why %s for progress)", r, nameOf(to), workloadRef{group: r.group, key: r.key})
 		},
 	})
 }
@@ -159,7 +164,9 @@ func (a *app) steer(ctx context.Context, c *api.Client, s steerCommand, name, to
 	req.Workload, req.To = r.key, target.InstanceID
 	var body any = req
 	call := a.call
-	if r.group == "" {
+	if r.group == "" && verb == "move" {
+		body = api.MoveRequest{Key: r.key, To: req.To, Reason: req.Reason, By: req.By}
+	} else if r.group == "" {
 		body = api.PauseRequest{Key: r.key, Reason: req.Reason, By: req.By, ExpiresIn: req.ExpiresIn}
 		if verb == "pause" {
 			call = a.callRaisingVersion

@@ -18,7 +18,7 @@ const (
 )
 
 // OnceAdvice explains why a Once is not treated as a singleton.
-const OnceAdvice = "it is a Once, which cannot be paused because other work waits for it; to stop it, deploy a version without it"
+const OnceAdvice = "it is a Once, which cannot be paused or moved because other work waits for it; to stop it, deploy a version without it"
 
 // IsSingleton reports whether the name of a holder is that of a singleton.
 func IsSingleton(holder string) bool {
