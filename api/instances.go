@@ -40,11 +40,12 @@ func (c *call) instances() (any, int, error) {
 }
 
 func instanceOf(s *fsm.Session) Instance {
+	work, _ := s.Work()
 	return Instance{
 		InstanceID: s.InstanceID, NodeID: s.NodeID, Name: s.Name,
 		JoinedAt: timestamp(s.At), JoinedRevision: s.Revision,
 		Draining: s.Draining(), Cordoned: s.Cordoned(), Drain: markOf(s.Drain), Cordon: markOf(s.Cordon),
-		Zone: s.Zone, Labels: labelsOf(s.Labels), Leases: s.LeaseCount(),
+		Zone: s.Zone, Labels: labelsOf(s.Labels), Leases: s.LeaseCount(), Work: &work,
 	}
 }
 

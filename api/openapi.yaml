@@ -1239,6 +1239,7 @@ components:
         zone: {type: string}
         labels: {$ref: '#/components/schemas/Labels'}
         leases: {type: integer}
+        work: {type: integer, description: 'The singletons, workloads, schedules and workers that the instance holds. Nodes up to 0.5.0 omit it.'}
     Mark:
       type: object
       properties:

@@ -95,6 +95,9 @@ type Instance struct {
 	Zone           string            `json:"zone"`
 	Labels         map[string]string `json:"labels"`
 	Leases         int               `json:"leases"`
+	// Work is the number of singletons, workloads, schedules and workers that the instance holds.
+	// It is nil if the responding node runs release 0.5.0 or older.
+	Work *int `json:"work,omitempty"`
 }
 
 // Mark records who set a drain, cordon or pause, why, and for how long.

@@ -22,10 +22,14 @@ func (a *app) instancesCommand() *cobra.Command {
 			if len(resp.Instances) == 0 {
 				return a.printLine("No instances: no node has an open session.")
 			}
-			t := newTable(a.stdout, "INSTANCE", "NODE", "JOINED", "LEASES", "STATE", "REASON", "ZONE", "LABELS")
+			t := newTable(a.stdout, "INSTANCE", "NODE", "JOINED", "WORK", "LEASES", "STATE", "REASON", "ZONE", "LABELS")
 			for _, i := range resp.Instances {
 				state, because := instanceState(i)
-				t.row(shortID(i.InstanceID), i.NodeID, i.JoinedAt, i.Leases, state, because, i.Zone, i.Labels)
+				var work any = "" // an older node does not report it
+				if i.Work != nil {
+					work = *i.Work
+				}
+				t.row(shortID(i.InstanceID), i.NodeID, i.JoinedAt, work, i.Leases, state, because, i.Zone, i.Labels)
 			}
 			return a.flushPage(t, resp.Next)
 		}),
