@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"net/url"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/fsm"
 )
 
 func (a *app) jobsCommand() *cobra.Command {
@@ -45,17 +47,28 @@ func (a *app) jobsCommand() *cobra.Command {
 			case len(resp.Jobs) == 0:
 				return a.printLine("No jobs were recorded. Schedules record their runs as jobs, and programs record others with coord.Record or POST /v1/jobs/record.")
 			}
-			t := newTable(a.stdout, "JOB", "TOTAL", "LAST", "OUTCOME", "BY", "NODE")
+			t := newTable(a.stdout, "JOB", "TOTAL", "LAST", "OUTCOME", "BY", "NODE", "KIND")
 			for _, j := range sortedByName(resp.Jobs, func(j api.Job) string { return j.Key }) {
 				outcome := ""
 				if n := len(j.Recent); n > 0 {
 					outcome = j.Recent[n-1].Outcome
 				}
-				t.row(j.Key, j.Total, j.LastAt, outcome, j.Owner, j.NodeID)
+				t.row(j.Key, j.Total, j.LastAt, outcome, j.Owner, j.NodeID, jobKind(j.Key))
 			}
 			return a.flushPage(t, resp.Next)
 		}),
 	})
+}
+
+// jobKind returns what records the job with the given key.
+func jobKind(key string) string {
+	switch {
+	case isInternalKey(key):
+		return "internal"
+	case strings.HasPrefix(key, fsm.SchedulesGroup+"/"):
+		return "schedule"
+	}
+	return "job"
 }
 
 func (a *app) showJob(j api.Job) error {

@@ -73,11 +73,16 @@ func (a *app) leasesCommand() *cobra.Command {
 	})
 }
 
-// whoOf returns the owner of the lease within the holder's session: the group that granted it, a
-// singleton, whose name is the key, or the name in the request.
+// whoOf returns the owner of the lease within the holder's session: the group that granted it, the
+// cluster's own work, a singleton, whose name is the key, or the name in the request.
 func whoOf(l api.Lease) string {
-	if l.Group != "" {
+	switch {
+	case l.Group != "":
 		return "group " + l.Group
+	case isInternalKey(l.Key) && strings.HasSuffix(l.Key, "/planner"):
+		return "planner"
+	case isInternalKey(l.Key):
+		return "internal"
 	}
 	embedded := l.Holder.InstanceID != "" && !strings.HasPrefix(l.Holder.InstanceID, "http:")
 	if embedded && strings.HasPrefix(l.Holder.Who, holderkind.Once+"-") {
@@ -88,6 +93,9 @@ func whoOf(l api.Lease) string {
 	}
 	return l.Holder.Who
 }
+
+// isInternalKey reports whether the key of a lease or job is one of the cluster's own.
+func isInternalKey(key string) bool { return strings.HasPrefix(key, "miw/") }
 
 // holderName returns the name of a holder, or its short instance ID if it has none.
 func holderName(h *api.Holder) string { return cmp.Or(h.Name, shortID(h.InstanceID)) }

@@ -28,3 +28,15 @@ func TestLeases_Who(t *testing.T) {
 	}
 	n.cli.run("leases", "-o", "json").ends(0).shows(`"runner-1"`, `"runner-2"`)
 }
+
+func TestLeases_InternalKeysAreNotSingletons(t *testing.T) {
+	for key, want := range map[string]string{
+		"miw/group/shards/planner": "planner",
+		"miw/worker/w1/load":       "internal",
+		"reports/planner":          "singleton",
+	} {
+		if got := whoOf(api.Lease{Key: key, Holder: &api.Holder{InstanceID: "host:1:id", Who: "runner-1"}}); got != want {
+			t.Errorf("%s is held by %q, want %q", key, got, want)
+		}
+	}
+}
