@@ -27,7 +27,7 @@ func drain(t *testing.T, c *cluster, p *tab) {
 	before := c.owners()
 	drained := before["mailer"]
 	p.open("Drain " + drained)
-	p.see("dialog tr", "^mailer "+drained+" the next waiter$")
+	p.see("dialog tr", "^mailer "+drained+" one of its waiters$")
 	p.screenshot("drain")
 	preview := map[string]string{}
 	for _, row := range p.texts("dialog tbody tr") {

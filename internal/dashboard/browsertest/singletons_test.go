@@ -101,3 +101,41 @@ func warnOfRollback(_ *testing.T, _ *cluster, p *tab) {
 	p.see("dialog p", `ends rollback to 0\.4\.0\.$`)
 	p.screenshot("pause-rollback")
 }
+
+// TestMoveSingleton uses miwnode ui, which may be newer than the node that it shows.
+func TestMoveSingleton(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, "--singleton", "mail/send=sleep 3600")
+	p := newTab(t)
+	next := run(t, "ui", "--data-dir", filepath.Join(c.dir, "node-1"))
+	defer p.do(chromedp.Navigate("about:blank")) // before the server stops
+	p.do(chromedp.Navigate(next(`http://\S+`)))
+	p.see(".connection", "Live")
+	move := func(note, work string) {
+		p.visit("#/leases/mail%2Fsend")
+		p.open("Move mail/send")
+		target := p.see("dialog option:checked", `node-\d`)[0]
+		former := c.owners()["mail/send"]
+		p.confirm()
+		p.see("dl", "Owner "+target)
+		p.see("tr", former+" moved ?"+note+` \d`)
+		p.visit("#/")
+		p.see("tr", "^"+target+` alive .* state \d+ \S+ `+work+` \d+ Drain`)
+		p.screenshot("moved-singleton")
+	}
+	move("by dashboard: singleton move", "1")
+
+	// A node of 0.5.0 reports no work, and has only the route for a transfer.
+	eval[bool](p, `{
+		const original = fetch;
+		window.fetch = async (url, options) => {
+			const resp = await original(url, options);
+			if (!String(url).includes("v1/instances")) return resp;
+			return Response.json(JSON.parse(await resp.text(), (key, value) => (key === "work" ? undefined : value)), {headers: resp.headers});
+		};
+		true
+	}`)
+	p.act("Cordon node-1") // reloads the instances
+	p.act("Uncordon node-1")
+	move("by dashboard", "–")
+}

@@ -90,8 +90,12 @@ export function singletonActions({ key, pause }) {
  */
 export function leaseActions(lease) {
   const others = query.instances().data?.items.filter((i) => !i.draining && !i.cordoned && i.instance_id !== lease.holder?.instance_id) ?? [];
+  const hasMoveRoute = others.some((i) => i.work !== undefined); // the same release added both
+  const request = lease.singleton && !lease.limit && hasMoveRoute
+    ? { route: ["singletons", "move"], body: { key: lease.key } }
+    : { route: ["leases", "transfer"], body: { key: lease.key, token: lease.token } };
   return lease.holder && button({
-    verb: "Move", subject: lease.key, route: ["leases", "transfer"], body: { key: lease.key, token: lease.token }, fields: [target(others), reason],
+    ...request, verb: "Move", subject: lease.key, fields: [target(others), reason],
     effect: "The holder is asked to stop and hand the lease over. The instance must be waiting for the key.",
   }, (lease.waiters === 0 || others.length === 0) && "No other instance waits for the key");
 }

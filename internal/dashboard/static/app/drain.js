@@ -47,7 +47,7 @@ async function groupOutcomes(group, id) {
 function leaseOutcome({ key, waiters }, holder, cordoned) {
   const outcome = { key, from: holder.instance_id, to: "" };
   if (isClient(holder)) return { ...outcome, text: "stays until the client releases it" };
-  if (waiters > cordoned) return { ...outcome, text: "the next waiter" };
+  if (waiters > cordoned) return { ...outcome, text: "one of its waiters" };
   return { ...outcome, stops: true, text: waiters ? "its waiters may all be cordoned" : "nobody waits for it" };
 }
 

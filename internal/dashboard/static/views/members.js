@@ -10,6 +10,12 @@ import { ago, badge, dim, labels, loaded, section } from "../app/widgets.js";
 /** @param {{draining: boolean, cordoned: boolean} | undefined} instance */
 export const marks = (instance) => [instance?.draining && badge("draining"), instance?.cordoned && badge("cordoned")];
 
+/**
+ * A node up to 0.5.0 does not report the work.
+ * @param {API.Instance | undefined} instance
+ */
+const work = (instance) => (instance?.work === undefined ? dim("–") : number(instance.work));
+
 export function memberSections() {
   const clients = query.instances().data?.items.filter(isClient) ?? [], byNode = nodeInstances();
   return [
@@ -24,6 +30,7 @@ export function memberSections() {
         ...(items.some((m) => m.labels.version) && { Application: (m) => m.labels.version || dim("–") }),
         Release: (m) => h("span", { class: "nowrap" }, m.release && m.release + " ", dim(m.version ? `state ${m.version}` : "–")),
         "Lag#": (m) => (m.lag === undefined ? dim("–") : number(m.lag)),
+        "Work#": (m) => work(m.instance),
         "Leases#": (m) => (m.instance ? number(m.instance.leases) : dim("–")),
         Actions: (m) => m.instance && instanceActions(m.instance),
       },
@@ -35,6 +42,7 @@ export function memberSections() {
         State: (i) => [badge("alive"), marks(i)],
         Joined: (i) => ago(i.joined_at),
         Labels: (i) => labels(i.labels),
+        "Work#": work,
         "Leases#": (i) => number(i.leases),
         Actions: instanceActions,
       },
