@@ -297,7 +297,7 @@ var routes = []route{
 	{method: "POST", path: "/v1/singletons/move", write: true, handle: withBody((*call).moveSingleton)},
 	{method: "POST", path: "/v1/singletons/pause", write: true, handle: pauseSingleton(true)},
 	{method: "POST", path: "/v1/singletons/resume", write: true, handle: pauseSingleton(false)},
-	{method: "GET", path: "/v1/singletons/why", roles: roleRead, query: "consistency,key", handle: (*call).whySingleton},
+	{method: "GET", path: "/v1/singletons/why", roles: roleRead, query: "consistency,key,any", handle: (*call).whySingleton},
 
 	{method: "GET", path: "/v1/checkpoints", roles: roleRead | roleClient, query: "consistency,limit,after,key,prefix", handle: (*call).checkpoints},
 	{method: "PUT", path: "/v1/checkpoints", roles: roleClient, write: true, handle: withBody((*call).putCheckpoint)},

@@ -495,6 +495,7 @@ paths:
         - {$ref: '#/components/parameters/timeout'}
         - {$ref: '#/components/parameters/consistency'}
         - {name: key, in: query, required: true, schema: {type: string}, description: The singleton's key.}
+        - {name: any, in: query, schema: {type: boolean, default: false}, description: 'With true, any other key that has a lease or needs attention is explained too.'}
       responses:
         '200':
           description: The explanation. The field workload has the key, and group and instances are empty.
