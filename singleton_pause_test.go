@@ -138,6 +138,8 @@ func TestSingletonPause_RefusesAOnce(t *testing.T) {
 				wantResponse(t, c, pauseRoute, `{"key": "migrate"}`, 409, "it is a Once")
 				wantResponse(t, c, resumeRoute, `{"key": "migrate"}`, 409, "it is a Once")
 				wantResponse(t, c, "GET /v1/singletons/why?key=migrate", "", 409, "it is a Once")
+				wantResponse(t, c, "GET /v1/singletons/why?key=migrate&any=1", "", 400, "must be true or false")
+				wantResponse(t, c, "GET /v1/singletons/why?key=migrate&any=true", "", map[bool]int{true: 409, false: 200}[name == "done"], "it is a Once")
 			})
 		})
 	}

@@ -22,9 +22,10 @@ func (c *call) why() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
+	listed := c.attentionReasons(view, fsm.WorkloadKey(name, workload))
 	if w, exists := view.Worker(workload); exists && name == fsm.WorkersGroup && !w.Wanted() {
 		resp := whyIdle(view, w)
-		resp.Age = age
+		resp.Age, resp.Because = age, append(resp.Because, listed...)
 		return c.redactWhy(view, resp), http.StatusOK, nil
 	}
 	e, err := coord.Why(view, name, workload, c.h.assigners[name])
@@ -41,6 +42,9 @@ func (c *call) why() (any, int, error) {
 	// A worker restarts under its grant, so the group does not know of those failures.
 	if w, err := worker.NewClient(readOnlyView{view}).Get(workload); err == nil && name == fsm.WorkersGroup && w.Failing != nil && w.Token != 0 {
 		resp.Because = slices.Insert(resp.Because, 0, fmt.Sprintf("its runs are failing, %d in a row; see miwnode worker logs", w.Failing.Count))
+	}
+	if e.Owner != "" { // otherwise the list only repeats this explanation, or refers to it
+		resp.Because = append(resp.Because, listed...)
 	}
 	return c.redactWhy(view, resp), http.StatusOK, nil
 }

@@ -2,11 +2,14 @@ package api
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/shared/holderkind"
 	"github.com/miwnode/miwnode/node"
@@ -53,32 +56,43 @@ func pausedSingletons(view *fsm.View, match func(key string) bool) (all []Paused
 	return all
 }
 
-// whySingleton explains where a singleton runs, or why it does not.
+// whySingleton explains where a singleton runs, or why it does not. With ?any=true it also explains
+// any other key that has a lease or needs attention.
 func (c *call) whySingleton() (any, int, error) {
 	key := c.query["key"]
 	if key == "" {
 		return nil, 0, invalid("key is missing: name a singleton")
 	}
-	view, age, err := c.read()
-	if err == nil {
-		err = c.checkSingleton(view, key)
+	anyKey, given := c.query["any"]
+	if given && anyKey != "true" && anyKey != "false" {
+		return nil, 0, invalid("any is %q: it must be true or false", anyKey)
 	}
+	view, age, err := c.read()
 	if err != nil {
 		return nil, 0, err
 	}
-	resp := explainSingleton(view, key)
-	resp.Age = age
+	refusal, listed := c.checkSingleton(view, key), c.attentionReasons(view, key)
+	shown := len(listed) > 0 || lengthOf(view.LeasesOf(key)) > 0
+	if refusal != nil && (anyKey != "true" || !shown) {
+		return nil, 0, refusal
+	}
+	resp := explainKey(view, key, refusal)
+	resp.Age, resp.Because = age, append(resp.Because, listed...)
 	return resp, http.StatusOK, nil
 }
 
 // maxReasons is the length of an explanation from which waiters are only counted.
 const maxReasons = 20
 
-func explainSingleton(view *fsm.View, key string) Why {
+// explainKey explains a key outside groups. refusal is why it is not that of a singleton, or nil.
+func explainKey(view *fsm.View, key string, refusal error) Why {
 	why := Why{Revision: view.Revision(), Workload: key, Pause: markOf(view.SingletonPause(key)), Instances: []Judgement{}}
 	add := func(format string, args ...any) { why.Because = append(why.Because, fmt.Sprintf(format, args...)) }
 	name := func(who *fsm.Identity) string { return cmp.Or(who.Name, who.NodeID) }
-	status := fsm.StatusInactive
+	status, singleton := fsm.StatusInactive, refusal == nil
+	if e, ok := errors.AsType[*fsm.Error](refusal); ok && e.Code == fsm.CodeWrongState { // it says what the key is
+		add("%s", strings.TrimPrefix(e.Message, fmt.Sprintf("%q is not a singleton: ", key)))
+	}
 	if m := why.Pause; m != nil {
 		status = fsm.StatusPaused
 		add("it was paused at %s by %s: %s", m.At.Format(time.RFC3339), cmp.Or(m.By, "an operator"), cmp.Or(m.Reason, "no reason was given"))
@@ -97,6 +111,10 @@ func explainSingleton(view *fsm.View, key string) Why {
 		case l.State == fsm.Held:
 			status = fsm.StatusActive
 			add("%s has held %s since revision %d, with token %d", name(l.Who), l.Key, l.AcquiredRevision, l.Token)
+			if singleton && holderkind.IsSingleton(l.Holder) && l.Key == key {
+				add("%s", explainGrant(view, l))
+				add("running work is not moved when a replica joins; miwnode move KEY --to NODE moves it")
+			}
 		default:
 			status = fsm.StatusTransferring
 			add("%s was asked to stop at revision %d and has not released %s yet", name(l.Who), l.ChangedRevision, l.Key)
@@ -126,9 +144,36 @@ func explainSingleton(view *fsm.View, key string) Why {
 			add("%s waits for it", name(s.Identity))
 		}
 	}
-	if view.WaiterCount(key) == 0 && lengthOf(view.LeasesOf(key)) == 0 {
+	if singleton && view.WaiterCount(key) == 0 && lengthOf(view.LeasesOf(key)) == 0 {
 		add("nobody waits for it: any replica that declares it is draining, backing off or waiting for a Once")
 	}
 	why.Status = status.String()
 	return why
+}
+
+// explainGrant says why the holder of a singleton was chosen. If the state has no record of that, it
+// gives the rule that applies, which need not have been the reason.
+func explainGrant(view *fsm.View, l *fsm.Lease) string {
+	const chosen = "that replica was chosen because "
+	for e := range view.RetainedEvents(fsm.AfterRevision(l.AcquiredRevision - 1)) {
+		if e.ID.Revision != l.AcquiredRevision {
+			break
+		}
+		if e.Type == fsm.EventLeaseGranted && e.Token == l.Token && e.Note.Reason != "" {
+			return chosen + e.Note.Reason
+		}
+	}
+	for _, e := range view.History(fsm.HistoryQuery{Key: l.Key, Before: l.Token, Limit: 1}) {
+		moved := e.EndReason == fsm.EndMoved && e.EndedRevision == l.AcquiredRevision
+		if moved && e.Note.To != "" && e.Note.To == l.Who.InstanceID {
+			return chosen + "a move named it as the successor"
+		}
+	}
+	switch {
+	case view.Cluster().Version < stateversion.Spread:
+		return fmt.Sprintf("below state version %d, replicas get a singleton in the order of arrival, unless a move names one", stateversion.Spread)
+	case !strings.HasPrefix(l.Holder, holderkind.Spread+"-"):
+		return "clients, older releases and singletons with Prepare keep the order of arrival, unless a move names the successor"
+	}
+	return "the reason for this grant is not on record; as a rule, a singleton goes to the waiting replica that has the least work"
 }

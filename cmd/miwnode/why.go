@@ -2,12 +2,14 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/url"
 
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/fsm"
 )
 
 func (a *app) whyCommand() *cobra.Command {
@@ -15,13 +17,22 @@ func (a *app) whyCommand() *cobra.Command {
 	var memberNames names
 	var singleton bool
 	cmd := a.newReadCommand(readCommand{
-		use: "why WORKLOAD", short: "Explain the placement of a workload or singleton",
+		use: "why WORKLOAD", short: "Explain a workload, a singleton or any other key that status or leases shows",
 		example: `  miwnode why shards/a
   miwnode why mailer
   miwnode why a -o json`,
 		find: func(ctx context.Context, c *api.Client, args []string) (string, url.Values, error) {
 			var err error
-			if r, err = a.workloadOrSingleton(ctx, c, args[0], singleton); err != nil {
+			r, err = a.workloadOrSingleton(ctx, c, args[0], singleton)
+			if _, refused := errors.AsType[*fsm.Error](err); refused {
+				r = workloadRef{key: args[0], other: true}
+				req := api.Request{Method: "GET", Path: r.path("why"), Query: url.Values{"key": {r.key}, "any": {"true"}}}
+				// If this fails too, as it does on an older node, the first error says more.
+				if _, again := a.call(ctx, c, req, nil); again == nil {
+					return req.Path, req.Query, nil
+				}
+			}
+			if err != nil {
 				return "", nil, err
 			}
 			if r.group == "" {
@@ -39,7 +50,14 @@ func (a *app) whyCommand() *cobra.Command {
 
 func (a *app) showWhy(r workloadRef, why api.Why, memberNames names) error {
 	if r.group == "" {
-		_ = a.printLine("The singleton %s is %s.", r, why.Status)
+		switch {
+		case !r.other:
+			_ = a.printLine("The singleton %s is %s.", r, why.Status)
+		case why.Status == fsm.StatusInactive.String(): // it may be the name of a group whose workloads run
+			_ = a.printLine("Nobody holds the key %s.", r)
+		default:
+			_ = a.printLine("The key %s is %s.", r, why.Status)
+		}
 		return a.printLines(collect(why.Because, func(s string) string { return "  " + s })...)
 	}
 	where := "no owner"

@@ -19,6 +19,8 @@ type workloadRef struct {
 	// idle is the state of a worker that is not started, and so not listed by its group.
 	// It is "" otherwise.
 	idle string
+	// other is set for a key that is not known as a workload or a singleton.
+	other bool
 }
 
 func (r workloadRef) String() string {
