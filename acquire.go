@@ -63,5 +63,5 @@ func (a *App) Acquire(ctx context.Context, key string, options ...AcquireOption)
 		}
 	}
 	locks := apphook.WithLocks(a.svc.Hook).(AcquireOption)
-	return coord.Acquire(a.router.NewContext(ctx), a.svc.Cluster, key, append([]AcquireOption{coord.WithLogger(a.cfg.Logger), locks}, options...)...)
+	return coord.Acquire(a.router.NewContext(ctx), a.svc.Cluster, key, append([]AcquireOption{coord.WithLogger(a.svc.Log), locks}, options...)...)
 }

@@ -16,7 +16,8 @@ import (
 // package documentation.
 //
 // A type that wraps a node should also forward its HeldUp method. Without it, only the part of a
-// pause that delays the cancellation counts for StuckConfig.WhenLost.
+// pause that delays the cancellation counts for StuckConfig.WhenLost. It should forward ID too, so
+// that log records name the node.
 type Cluster interface {
 	// InstanceID identifies the instance that work is assigned to: host:pid:uuid.
 	InstanceID() string

@@ -88,7 +88,7 @@ func (c CoordinatorConfig) withDefaults(cl Cluster) CoordinatorConfig {
 	c.DrainTimeout = cmp.Or(c.DrainTimeout, cl.DrainTimeout())
 	c.KillTimeout = cmp.Or(c.KillTimeout, cl.KillTimeout())
 	c.Stuck = c.Stuck.withDefaults(cl, PolicyExit)
-	c.Logger = asynclog.Wrap(c.Logger)
+	c.Logger = asynclog.WithNode(asynclog.Wrap(c.Logger), cl)
 	return c
 }
 

@@ -138,7 +138,7 @@ func (c RunnerConfig) withDefaults(cl Cluster, key string) RunnerConfig {
 	c.Drain.Timeout = cmp.Or(c.Drain.Timeout, cl.DrainTimeout())
 	c.Drain.KillTimeout = cmp.Or(c.Drain.KillTimeout, cl.KillTimeout())
 	c.Stuck = c.Stuck.withDefaults(cl, PolicyExit)
-	c.Logger = asynclog.Wrap(c.Logger)
+	c.Logger = asynclog.WithNode(asynclog.Wrap(c.Logger), cl)
 	return c
 }
 

@@ -17,9 +17,21 @@ func Wrap(l *slog.Logger) *slog.Logger {
 		return slog.New(slog.DiscardHandler)
 	}
 	if h, ok := l.Handler().(*handler); ok {
-		return slog.New(&handler{queue: h.queue, target: h.target, demoted: h.demoted, quiet: h.quiet})
+		return slog.New(&handler{queue: h.queue, target: h.target, demoted: h.demoted, quiet: h.quiet, hasNode: h.hasNode})
 	}
 	return slog.New(&handler{queue: &queue{root: l.Handler()}, target: &target{handler: l.Handler()}, owner: true})
+}
+
+const nodeKey = "node"
+
+// WithNode adds the ID of node to l, a result of [Wrap], unless it has been added since l was first
+// wrapped. It returns l if node has no ID method.
+func WithNode(l *slog.Logger, node any) *slog.Logger {
+	h, wrapped := l.Handler().(*handler)
+	if n, ok := node.(interface{ ID() string }); ok && wrapped && !h.hasNode {
+		return l.With(nodeKey, n.ID())
+	}
+	return l
 }
 
 // Demote is like [Wrap], but the result logs the given messages at Debug.
@@ -82,6 +94,7 @@ type handler struct {
 
 	demoted []string // messages that are logged at Debug
 	quiet   bool     // records below Warn are dropped
+	hasNode bool     // it has the attribute nodeKey
 }
 
 // Enabled asks only handlers that are known not to block. For all others the
@@ -114,15 +127,17 @@ func (h *handler) Handle(ctx context.Context, r slog.Record) error {
 
 func (h *handler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	attrs, _ = copyAttrs(attrs)
-	return h.with(func(parent slog.Handler) slog.Handler { return parent.WithAttrs(attrs) })
+	next := h.with(func(parent slog.Handler) slog.Handler { return parent.WithAttrs(attrs) })
+	next.hasNode = h.hasNode || slices.ContainsFunc(attrs, func(a slog.Attr) bool { return a.Key == nodeKey })
+	return next
 }
 
 func (h *handler) WithGroup(name string) slog.Handler {
 	return h.with(func(parent slog.Handler) slog.Handler { return parent.WithGroup(name) })
 }
 
-func (h *handler) with(derive func(slog.Handler) slog.Handler) slog.Handler {
-	return &handler{queue: h.queue, target: &target{parent: h.target, derive: derive}, owner: h.owner, demoted: h.demoted, quiet: h.quiet}
+func (h *handler) with(derive func(slog.Handler) slog.Handler) *handler {
+	return &handler{queue: h.queue, target: &target{parent: h.target, derive: derive}, owner: h.owner, demoted: h.demoted, quiet: h.quiet, hasNode: h.hasNode}
 }
 
 // target is the user's handler with attributes and groups, which the queue's
