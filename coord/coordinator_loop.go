@@ -149,6 +149,7 @@ func (cl *coordinatorLoop) keepJoined(ctx context.Context) {
 	failures := 0
 	for ctx.Err() == nil {
 		id, err := cl.c.Session(ctx)
+		lost := false
 		if err == nil {
 			sess := cl.monitor.session(id)
 			scoped := within(ctx, sess.ending)
@@ -166,6 +167,7 @@ func (cl *coordinatorLoop) keepJoined(ctx context.Context) {
 				cl.wg.Go(func() { cl.leaveLostSession(ctx, id) })
 			}
 			if err != nil {
+				lost = sess.lost()
 				sess.unref()
 			}
 		}
@@ -174,7 +176,7 @@ func (cl *coordinatorLoop) keepJoined(ctx context.Context) {
 		}
 		failures++
 		cl.setJoined(false, err.Error())
-		if !syncutil.IsClosed(cl.c.Closing()) {
+		if !syncutil.IsClosed(cl.c.Closing()) && !lost {
 			cl.log.Warn("cannot join the group; retrying", slog.Any("error", err))
 		}
 		_ = syncutil.Sleep(ctx, cl.joinDelay(failures))

@@ -283,7 +283,11 @@ func (r *Runner) loop(ctx context.Context, mon *sessionMonitor) error {
 		g, err := r.acquire(ctx, mon)
 		if err != nil {
 			if ctx.Err() == nil && mon.refresh() == nil {
-				r.events.emit(slog.LevelWarn, "cannot queue for the lease; retrying", nil, slog.Any("error", err))
+				level := slog.LevelWarn
+				if errors.Is(err, ErrSessionLost) { // see session.lost
+					level = slog.LevelDebug
+				}
+				r.events.emit(level, "cannot queue for the lease; retrying", nil, slog.Any("error", err))
 				r.wait(ctx, mon, r.c.RenewInterval()/2)
 			}
 			continue

@@ -553,7 +553,9 @@ func (l *Lease) watch(o acquireOptions) {
 				l.c.Finished(h.run) // the caller must not act after the context is cancelled
 				o.log.Debug("lease context cancelled", key, token, slog.Any("cause", cause))
 			},
-			lost: func(cause error) { o.log.Warn("lease lost", key, token, slog.Any("cause", cause)) },
+			lost: func(cause error) {
+				o.log.Log(context.Background(), l.grant.session.lossLevel(cause), "lease lost", key, token, slog.Any("cause", cause))
+			},
 			stuck: func(s StuckRun, _ Policy, _ *stalledRun) <-chan struct{} {
 				o.log.LogAttrs(context.Background(), slog.LevelError, "lease has not been released in time", append(s.attrs(), key, slog.Bool("lost", s.Lost))...)
 				return nil

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/base/usercode"
@@ -112,7 +113,11 @@ func (h *holder) record(ctx context.Context, log *slog.Logger, err error) (inter
 		if !usercode.StoppedCleanly(ctx, err, runwatch.ErrInterrupted) {
 			log = log.With("error", err)
 		}
-		log.Warn("scheduled run interrupted", "cause", cmp.Or(context.Cause(ctx), runwatch.ErrInterrupted))
+		cause, level := cmp.Or(context.Cause(ctx), runwatch.ErrInterrupted), slog.LevelWarn
+		if errors.Is(cause, coord.ErrLost) && usercode.StoppedCleanly(ctx, err, runwatch.ErrInterrupted) {
+			level = slog.LevelInfo // the loss of the session or the lease has its own warning
+		}
+		log.Log(ctx, level, "scheduled run interrupted", "cause", cause)
 		return true
 	case err == nil && runwatch.WokenByDrain(ctx):
 		log.Warn("scheduled run interrupted", "cause", errDrained)

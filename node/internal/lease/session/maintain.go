@@ -59,6 +59,7 @@ func (m *Manager) maintain(ctx context.Context, s *heldSession) {
 		}
 		record, ok := view.Session(s.id)
 		if !ok {
+			m.end(s)
 			return
 		}
 		m.mu.Lock()
@@ -193,11 +194,7 @@ func (m *Manager) handleKeepAliveResult(s *heldSession, got keepAliveResult, b *
 		if errors.Is(got.err, fsm.ErrSessionExpired) {
 			// The verified leader has no such session, so it will soon be gone from this
 			// replica too. No other session is opened until then.
-			m.mu.Lock()
-			s.refused = true
-			s.validity.end(now)
-			m.advance(s, now)
-			m.mu.Unlock()
+			m.end(s)
 			return
 		}
 		if b.tries > 1 {

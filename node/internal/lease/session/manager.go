@@ -272,7 +272,11 @@ func (m *Manager) grants() map[string]uint64 {
 // advance is where a holder stops trusting its session: it moves the session's validity to now
 // and closes the ending and over channels when they are due. m.mu must be held.
 func (m *Manager) advance(s *heldSession, now time.Duration) {
+	wasEnding := s.validity.ending
 	ending, over := s.validity.advance(now)
+	if ending && !wasEnding {
+		m.logLoss(s, "no keep-alive was confirmed in time", now)
+	}
 	if ending && !s.endingClosed {
 		s.endingClosed = true
 		if m.current == s {
@@ -287,11 +291,35 @@ func (m *Manager) advance(s *heldSession, now time.Duration) {
 	}
 }
 
-// finish ends a session locally and forgets it.
-func (m *Manager) finish(s *heldSession) {
+// logLoss logs the only warning about a lost session. The holders of its leases log at a lower level.
+func (m *Manager) logLoss(s *heldSession, cause string, now time.Duration) {
+	m.log.Warn("session lost; all work under its leases is stopped", "cause", cause,
+		"last_confirmed", (now - s.validity.sent).Round(time.Millisecond), "request_locks", s.forLocks)
+}
+
+// end ends a session that the cluster no longer has. That is a loss unless the node may have closed it.
+func (m *Manager) end(s *heldSession) {
+	closed := m.readyToClose(s.id, false)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := m.clock.Boot()
+	if !closed && !s.validity.ending {
+		m.logLoss(s, "the cluster has ended it", now)
+	}
+	s.refused = true
+	s.validity.end(now)
+	m.advance(s, now)
+}
+
+// finish ends a session locally and forgets it.
+func (m *Manager) finish(s *heldSession) {
+	inUse := m.outstanding(s.id) > 0
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now := m.clock.Boot()
+	if inUse && !s.validity.ending {
+		m.logLoss(s, "the node has stopped", now)
+	}
 	s.validity.end(now)
 	m.advance(s, now)
 	delete(m.sessions, s.id)
