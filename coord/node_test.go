@@ -66,14 +66,17 @@ func TestNode_Singletons(t *testing.T) {
 			}
 			return count
 		}
-		equal(t, owners()["0"], singletons, "singletons of the first")
-
-		stops[0]() // the runners stop: everything passes to the second
 		time.Sleep(time.Second)
-		equal(t, owners()["1"], singletons, "singletons of the second")
+		equal(t, fmt.Sprint(owners()), "map[0:7 1:7 2:6]", "singletons after the start")
+
+		stops[0]() // the runners stop
+		time.Sleep(time.Second)
+		equal(t, fmt.Sprint(owners()), "map[1:10 2:10]", "singletons after the first has stopped")
 		for k := range singletons {
 			runs := o.of(fmt.Sprint("k", k))
-			if gap := runs[1].start.Sub(runs[0].end); gap > 100*time.Millisecond {
+			if runs[0].who != "0" {
+				equal(t, len(runs), 1, "runs of another node's singleton")
+			} else if gap := runs[1].start.Sub(runs[0].end); gap > 100*time.Millisecond {
 				t.Errorf("gap of %v", gap)
 			}
 		}

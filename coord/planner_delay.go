@@ -57,7 +57,8 @@ func (j *joinDebouncer) planned(now time.Time) {
 // assignDelay decides which unowned workloads must wait, and for how long.
 type assignDelay struct {
 	cfg     Planning
-	key     string // of the planner lease
+	key     string    // of the planner lease
+	began   time.Time // when the planner got that lease
 	view    *fsm.View
 	now     time.Time
 	settled time.Time
@@ -72,7 +73,7 @@ type firstSeen struct {
 }
 
 func newAssignDelay(cfg Planning, key string) assignDelay {
-	return assignDelay{cfg: cfg, key: key, seen: make(map[uint64]firstSeen)}
+	return assignDelay{cfg: cfg, key: key, began: time.Now(), seen: make(map[uint64]firstSeen)}
 }
 
 func (ad *assignDelay) begin(v *fsm.View, now, settled time.Time) {
@@ -114,7 +115,9 @@ func (ad *assignDelay) until(at time.Time) bool {
 
 func (ad *assignDelay) reason(w *fsm.Workload, pi *planInput) string {
 	back := pi.members.returned(w.Last) != placement.None
-	if !back && ad.awaitsJoins(w.Last, pi.members) && ad.until(ad.settled) {
+	unreleased := w.Last == nil || orphaned(w.Last.Reason) && !back && !pi.members.outlasted(w.Last)
+	returns := back && !pi.ignoresReturn(ad.cfg)
+	if unreleased && ad.until(ad.settled) || !returns && ad.awaitsRestarts(w.Last, pi.members) {
 		return "instances are still joining"
 	}
 	// A workload that has had an owner since its failure has already waited.
@@ -139,18 +142,16 @@ func (ad *assignDelay) reason(w *fsm.Workload, pi *planInput) string {
 	return ""
 }
 
-// awaitsJoins reports whether a workload waits while instances are joining, so that the first does
-// not take everything. A handover does not wait.
-func (ad *assignDelay) awaitsJoins(last *fsm.LastOwner, members *memberIndex) bool {
-	switch {
-	case last == nil:
-		return true
-	case orphaned(last.Reason):
-		return !members.outlasted(last)
+// awaitsRestarts reports whether a workload waits because every member has joined since its last
+// grant ended, and more may follow. A handover does not wait, nor does a cluster of one.
+func (ad *assignDelay) awaitsRestarts(last *fsm.LastOwner, members *memberIndex) bool {
+	end := ad.began.Add(2 * ad.cfg.Settle)
+	allRestarted := last != nil && !last.Client && members.firstJoin > last.Revision
+	if !allRestarted || !ad.now.Before(end) {
+		return false
 	}
-	allRestarted := !last.Client && members.firstJoin > last.Revision
 	planner, ok := ad.view.Lease(ad.key)
-	return allRestarted && ok && ad.view.KnowsOtherNode(planner.Who.NodeID)
+	return ok && ad.view.KnowsOtherNode(planner.Who.NodeID) && ad.until(end)
 }
 
 func times(n int) string {

@@ -21,7 +21,8 @@ import (
 type Planning struct {
 	// Settle is how long the planner waits for further instances after one has joined, before
 	// it assigns new workloads and rebalances. Further joins extend the wait to at most four
-	// times Settle. Defaults to 250 ms; a negative value disables the wait.
+	// times Settle. After a restart of all instances it waits twice as long, except in a cluster
+	// of one node. Defaults to 250 ms; a negative value disables the wait.
 	Settle time.Duration
 	// CoolDown is the minimum interval between two rebalancing plans. It does not delay
 	// workloads that have no owner or must move. Defaults to 1 s; a negative value disables
@@ -233,6 +234,9 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 	pl.delay.begin(v, now, settled)
 	pi := newPlanInput(v, g, pl.delay.reason)
 	next = pl.delay.end()
+	if pi.ignoresReturn(pl.cfg) && len(pi.leases) == 1 && pi.leases[0] == nil {
+		pi.problem.Current[0] = placement.None
+	}
 	defer func() { next = earliest(next, pl.forgetFailures(ctx, v, pi, now)) }() // the plan is more urgent
 	pl.failures.apply(pi)
 	recovered, probationEnd := pl.probation.apply(pi, now, probationFactor*pl.cfg.Backoff.Max)

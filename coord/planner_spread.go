@@ -24,7 +24,9 @@ func (pi *planInput) readOtherWork(v *fsm.View) {
 	if started { // as Sticky breaks ties
 		slices.Reverse(receivers)
 	}
-	addToLeast(work, receivers, unplacedBefore(v, pi.group.Name))
+	if pi.group.Inputs != pi.group.PlannedInputs || slices.Contains(pi.owners, placement.None) { // it has something to place
+		addToLeast(work, receivers, unplacedBefore(v, pi.group.Name))
+	}
 
 	for w, l := range pi.leases {
 		switch {
@@ -39,6 +41,13 @@ func (pi *planInput) readOtherWork(v *fsm.View) {
 	for i := range instances {
 		instances[i].OtherWork = work[i]
 	}
+}
+
+// ignoresReturn reports whether the group's workload goes to the instance with the least work, even if
+// its previous owner has restarted. The last replica to stop had all the work, and no rebalancing
+// would take the only workload of a group from it again.
+func (pi *planInput) ignoresReturn(cfg Planning) bool {
+	return pi.group.Settings.Assigner == fsm.AssignSticky && pi.group.WantedCount() == 1 && cfg.RestartGrace == 0
 }
 
 func subtractOne(work []int, instance int) {
@@ -71,16 +80,15 @@ const maxOtherWorkloads = 2000
 func unplacedBefore(v *fsm.View, name string) (n int) {
 	budget := maxOtherWorkloads
 	for g := range v.Groups() {
-		pending := g.Inputs != g.PlannedInputs && g.MemberCount() > 0
 		switch {
 		case g.Name >= name:
 			return n
-		case !pending || g.Settings.Assigner != fsm.AssignSticky:
-		case g.WantedCount() > budget:
-			n++
-		default:
+		case g.MemberCount() == 0 || g.Settings.Assigner != fsm.AssignSticky:
+		case g.WantedCount() <= budget:
 			budget -= g.WantedCount()
 			n += unplaced(v, g) % g.MemberCount()
+		case g.Inputs != g.PlannedInputs:
+			n++
 		}
 	}
 	return n

@@ -156,7 +156,7 @@ func (w *World) commit(ops ...fsm.Op) *fsm.Result {
 		commands = append(commands, fsm.NewCommand(op))
 	}
 	data, err := fsm.EncodeBatch(&fsm.Batch{
-		Proposals: []*fsm.Proposal{{NodeId: "coordtest", Boot: 1, Commands: commands}},
+		Proposals: []*fsm.Proposal{{Commands: commands}}, // of no node, so a free singleton waits for none
 	})
 	if err != nil {
 		panic(fmt.Sprintf("coordtest: a checked command cannot be encoded: %v", err))

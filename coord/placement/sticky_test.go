@@ -386,6 +386,8 @@ func movedAt(revisions ...uint64) (all []placement.WorkloadInfo) {
 
 func TestSticky_Table(t *testing.T) {
 	two := []placement.InstanceInfo{joined("a", 1), joined("b", 2)}
+	busyB := slices.Clone(two)
+	busyB[1].OtherWork = 9
 	none := placement.None
 	for _, c := range []struct {
 		name string
@@ -412,6 +414,14 @@ func TestSticky_Table(t *testing.T) {
 			Current: []int{0, 0, 2}, Can: func(i, w int) bool { return i != 2 || w != 1 },
 		}, "a: 1 | b: 2 | c: 3"},
 		{"a tie goes to the newest", placement.Problem{Workloads: movedAt(5), Instances: two}, "a: | b: 1"},
+		{"other work breaks a tie", placement.Problem{Workloads: movedAt(5), Instances: busyB}, "a: 1 | b:"},
+		{"other work leaves the group even", placement.Problem{Workloads: movedAt(5, 5, 5, 5), Instances: busyB}, "a: 1 3 | b: 2 4"},
+		{"other work moves nothing", placement.Problem{Workloads: movedAt(5), Instances: busyB, Current: []int{1}}, "a: | b: 1"},
+		{"the zone comes before other work", placement.Problem{
+			Workloads: workloads("1", "2"), Current: []int{0, none}, Instances: []placement.InstanceInfo{
+				{ID: "a", Zone: "x", Eligible: true}, {ID: "b", Zone: "x", Eligible: true}, {ID: "c", Zone: "y", Eligible: true, OtherWork: 9},
+			},
+		}, "a: 1 | b: | c: 2"},
 		{"what moved last goes to the newest", placement.Problem{Workloads: movedAt(5, 9), Instances: two}, "a: 1 | b: 2"},
 		{"cordoned keeps, gets nothing", placement.Problem{
 			Workloads: workloads("1", "2", "3", "4"), Current: []int{0, none, none, none},

@@ -40,7 +40,11 @@ type service struct {
 
 func newService(t *testing.T, m mix, seed uint64) *service {
 	s := &service{t: t, mix: m, random: rand.New(rand.NewPCG(seed, 1))}
-	s.Cluster = nodetest.New(t, nodetest.Config{Nodes: m.Replicas, Seed: seed, Idle: true})
+	expect := m.Replicas
+	if seed%2 == 0 { // the other replicas join a running cluster
+		expect = min(expect, 3)
+	}
+	s.Cluster = nodetest.New(t, nodetest.Config{Nodes: m.Replicas, Expect: expect, Seed: seed, Idle: true})
 	s.Net.SetDefault(time.Millisecond, time.Millisecond/2, 0)
 	for i := range m.Replicas {
 		s.replicas = append(s.replicas, i)

@@ -58,14 +58,12 @@ func operate(t *testing.T, m mix, seed uint64, check func(step string, shares []
 	step("lost quorum", s.loseQuorum)
 	step("deploy", func() { s.deploy(slices.Clone(s.replicas), false) })
 
-	victim := s.busiest()
-	if m.Replicas > 2 { // otherwise it may be the only voter
-		step("crash", func() { s.Crash(victim) })
-	} else {
-		step("stop", func() { _ = s.Stop(victim) })
+	if m.Replicas > 2 { // otherwise no quorum may be left
+		step("crash", func() { s.Crash(s.busiest()) })
 	}
-	before := s.leases()
-	s.start(victim)
+	before, added := s.leases(), s.AddIdle()
+	s.replicas = append(s.replicas, added)
+	s.start(added)
 	time.Sleep(5 * time.Second)
 	s.settle()
 	for key, l := range s.leases() {
@@ -117,5 +115,25 @@ func TestSpread_Mixes(t *testing.T) {
 				t.Logf("%+v: %d over the bound after the %s", m, over, step)
 			}
 		})
+	})
+}
+
+// Ensures that the last replica to stop, which has all the work and no quorum to release it, does not
+// get everything back, even if it starts first.
+func TestSpread_StoppedOneByOne(t *testing.T) {
+	seeds(t, 5, func(t *testing.T, seed uint64) {
+		m := mix{Replicas: 5, Singletons: 20, Groups: 10, Keys: 1}
+		s := newService(t, m, seed)
+		defer s.close()
+		s.startAll()
+		s.settle()
+		for _, i := range s.shuffled() {
+			_ = s.Stop(i)
+			time.Sleep(5 * time.Minute) // until it has lost its vote
+		}
+		s.startAll()
+		if shares := s.settle(); shares[0] > m.bound() {
+			t.Errorf("the shares are %v, want at most %d", shares, m.bound())
+		}
 	})
 }
