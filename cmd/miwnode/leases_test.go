@@ -26,7 +26,7 @@ func TestLeases_Who(t *testing.T) {
 	if who["one"] != "singleton" || who["two"] != "singleton" || who["three"] != "runner-of-a-script" {
 		t.Errorf("got %v", who)
 	}
-	n.cli.run("leases", "-o", "json").ends(0).shows(`"runner-1"`, `"runner-2"`)
+	n.cli.run("leases", "-o", "json").ends(0).shows(`"runner-spread-1"`, `"runner-spread-2"`)
 }
 
 func TestLeases_InternalKeysAreNotSingletons(t *testing.T) {

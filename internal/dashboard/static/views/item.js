@@ -96,7 +96,7 @@ function leaseReasons(key, lease) {
   if (!lease.holder) return [`The key is barred by ${lease.min_hold ? "a minimum hold of " + lease.min_hold : "a lock delay"}`, waiting];
   return [
     `${ownerName(lease.holder)} acquired the key, and keeps it until it releases it or its session ends`,
-    "No group places this key: it goes to the first waiter, or to the one that a move names",
+    "No group places this key. A singleton goes to the waiting replica with the least work, and a lock to the first waiter, unless a move names another",
     ...(lease.state === "held" ? [] : [`The holder has been asked to stop ${note(lease)}`.trim()]),
     waiting,
   ];
