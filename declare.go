@@ -60,6 +60,9 @@ type SingletonConfig = coord.RunnerConfig
 // called again after the node's renew interval, under the same lease. If it fails or panics,
 // the lease passes to another replica.
 //
+// A key that needs an owner goes to the replica with the least work, and may wait up to 0.5 s for
+// more replicas to ask for it. With Prepare, replicas get it in the order of their arrival.
+//
 // The work should finish when l.Draining is closed, and must return soon after ctx is done.
 // If it outlives a lost lease, the process exits with code 75. To move work that hangs, set
 // StallTimeout and call l.Heartbeat as the work makes progress.

@@ -214,7 +214,8 @@ func (r *Runner) Err() error { return r.err }
 
 // Run queues for the key and runs the function while it holds the lease. It repeats this until
 // ctx is cancelled, the instance drains or the restart policy stops it.
-// An operator's pause of the key drains the run, and Run then waits in the queue.
+// An operator's pause of the key drains the run, and Run then waits in the queue. Of the waiting
+// Runners without Prepare, the one whose node has the least work gets the key.
 //
 // Cancelling ctx drains this Runner. The run has up to the drain timeout to finish before its
 // context is cancelled. Run releases the lease after the function has returned, and then
