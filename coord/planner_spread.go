@@ -72,26 +72,30 @@ func addToLeast(work, receivers []int, n int) {
 	}
 }
 
-// maxOtherWorkloads limits how many workloads of other groups a plan reads.
-const maxOtherWorkloads = 2000
+// maxOtherWorkloads limits how many workloads of other groups a plan reads. Every planner reads them,
+// so the cost grows with the square of the number of groups.
+const maxOtherWorkloads = 200
 
 // unplacedBefore estimates how many workloads the sticky groups before the named one are about to
 // place by their members' other work. That excludes those of which each member gets an equal number.
-func unplacedBefore(v *fsm.View, name string) (n int) {
-	budget := maxOtherWorkloads
+func unplacedBefore(v *fsm.View, name string) int {
+	var small, read, workloads, found, large int
 	for g := range v.Groups() {
+		if g.Name >= name {
+			break
+		}
 		switch {
-		case g.Name >= name:
-			return n
 		case g.MemberCount() == 0 || g.Settings.Assigner != fsm.AssignSticky:
-		case g.WantedCount() <= budget:
-			budget -= g.WantedCount()
-			n += unplaced(v, g) % g.MemberCount()
+		case g.WantedCount() <= maxOtherWorkloads:
+			if small++; workloads < maxOtherWorkloads {
+				read, workloads = read+1, workloads+g.WantedCount()
+				found += unplaced(v, g) % g.MemberCount()
+			}
 		case g.Inputs != g.PlannedInputs:
-			n++
+			large++
 		}
 	}
-	return n
+	return found*small/max(read, 1) + large // the groups that were read stand for the others
 }
 
 // unplaced counts the workloads of g that need a new owner and have no successor.
