@@ -49,6 +49,13 @@ type acquirer struct {
 	onPause func(*fsm.Mark)
 	// runCleanup calls leave, which leaves the queue. It may do so in the background.
 	runCleanup func(leave func())
+
+	sessionID string // of the current attempt; "" until it has one
+}
+
+// sessionWasEnding reports whether the last attempt had a session that the node no longer offers.
+func (a *acquirer) sessionWasEnding() bool {
+	return a.sessionID != "" && syncutil.IsClosed(a.monitor.c.SessionEnding(a.sessionID))
 }
 
 // grant is a lease granted to, or still requested by, a holder in this process.
@@ -123,6 +130,7 @@ func (a *acquirer) acquire(ctx context.Context) (*grant, error) {
 // try makes one attempt, under one session and one holder name.
 func (a *acquirer) try(ctx context.Context) (*grant, error) {
 	c := a.monitor.c
+	a.sessionID = ""
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
@@ -140,6 +148,7 @@ func (a *acquirer) try(ctx context.Context) (*grant, error) {
 		scoped.end()
 		return nil, fmt.Errorf("wait for a valid session: %w", err)
 	}
+	a.sessionID = id
 	op := &fsm.Acquire{
 		Key: a.key, SessionId: id, Holder: newHolder(a.kind), Wait: a.wait, LockDelayMs: a.lockDelay.Milliseconds(),
 		MinHoldMs: (a.minHold + time.Millisecond - 1).Milliseconds(), Limit: a.limit,

@@ -337,6 +337,10 @@ func (r *Runner) acquire(ctx context.Context, mon *sessionMonitor) (*grant, erro
 		a.onFirstInLine = r.preparer.begin
 	}
 	g, err := a.acquire(ctx)
+	// Queue under the next session without a pause, or a former holder takes all its keys back.
+	for errors.Is(err, ErrSessionLost) && a.sessionWasEnding() {
+		g, err = a.acquire(ctx)
+	}
 	if err == nil {
 		g.acquireCtx.end()
 	}

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/fsm"
 )
 
 // readyService returns replicas that have been up for a while and declare nothing yet.
@@ -85,4 +87,26 @@ func TestWaitForReplicas(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Ensures that a waiter that has lost its session asks again as soon as a former holder would. After
+// a lost quorum, that holder would otherwise take all its keys back.
+func TestWaiterLosesItsSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := readyService(t, 3)
+		defer s.close()
+		for i := range 2 {
+			s.run(i, "k", s.work)
+			time.Sleep(time.Second)
+		}
+		n := s.Node(0)
+		lost, _ := n.View().NodeSession(s.Node(1).ID())
+		if _, err := n.Submit(t.Context(), &fsm.CloseSession{SessionId: lost.ID, Reason: fsm.CloseClosed}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(100 * time.Millisecond)
+		if waiters := slices.Collect(n.View().Waiters("k")); len(waiters) != 1 || waiters[0].SessionID == lost.ID {
+			t.Errorf("the waiters are %v, want one with a new session", waiters)
+		}
+	})
 }
