@@ -50,6 +50,8 @@ func TestSingletonMove_DrainsUnlikeATransfer(t *testing.T) {
 			to := 2 - i
 			wantResponse(t, c, moveRoute, moveBody(c, "a/b", to, reason), 202, "")
 			wantResponse(t, c, moveRoute, moveBody(c, "a/b", to, reason), 202, "") // a retry
+			time.Sleep(time.Second)
+			wantResponse(t, c, "GET /v1/singletons/why?key=a/b", "", 200, "it is being moved to "+c.Node(to).ID())
 			c.WaitOwner("a/b", to)
 			if had := <-drained; had != 3*time.Second {
 				t.Errorf("move %d: the run had %v to finish, want 3s", i, had)

@@ -91,7 +91,8 @@ func explainKey(view *fsm.View, key string, refusal error) Why {
 	name := func(who *fsm.Identity) string { return cmp.Or(who.Name, who.NodeID) }
 	status, singleton := fsm.StatusInactive, refusal == nil
 	if e, ok := errors.AsType[*fsm.Error](refusal); ok && e.Code == fsm.CodeWrongState { // it says what the key is
-		add("%s", strings.TrimPrefix(e.Message, fmt.Sprintf("%q is not a singleton: ", key)))
+		what, _, _ := strings.Cut(strings.TrimPrefix(e.Message, fmt.Sprintf("%q is not a singleton: ", key)), "; ") // without the advice
+		add("%s", what)
 	}
 	if m := why.Pause; m != nil {
 		status = fsm.StatusPaused
@@ -113,11 +114,16 @@ func explainKey(view *fsm.View, key string, refusal error) Why {
 			add("%s has held %s since revision %d, with token %d", name(l.Who), l.Key, l.AcquiredRevision, l.Token)
 			if singleton && holderkind.IsSingleton(l.Holder) && l.Key == key {
 				add("%s", explainGrant(view, l))
-				add("running work is not moved when a replica joins; miwnode move KEY --to NODE moves it")
+				if s, ok := view.Session(l.SessionID); ok && !s.Client {
+					add("running work is not moved when a replica joins; miwnode move KEY --to NODE moves it")
+				}
 			}
 		default:
 			status = fsm.StatusTransferring
 			add("%s was asked to stop at revision %d and has not released %s yet", name(l.Who), l.ChangedRevision, l.Key)
+			if to, ok := view.Instance(l.Note.To); ok {
+				add("it is being moved to %s", name(to.Identity))
+			}
 		}
 		why.Owner, why.Successor = l.Who.InstanceID, l.Note.To
 	}
