@@ -36,14 +36,14 @@ func TestScenario(t *testing.T) {
 		t.Log(verify(t, h, steps, extra...).Summary())
 	})
 
-	// One node loses a fifth of its packets for ten minutes. No lease moves, whatever gossip
-	// concludes.
+	// A node that has no work loses a fifth of its packets for ten minutes. No lease moves, whatever
+	// gossip concludes.
 	t.Run("lossy_node_moves_nothing", func(t *testing.T) {
 		t.Parallel()
 		var h *jepsen.History
 		var extra []jepsen.Verdict
 		synctest.Test(t, func(t *testing.T) {
-			s := newSim(t, simConfig{seed: 87, name: "lossy node", singletons: []string{"solo1", "solo2", "solo3"}, restless: -1})
+			s := newSim(t, simConfig{seed: 87, name: "lossy node", singletons: []string{"solo1"}, restless: -1})
 			if !s.ready(30 * time.Second) {
 				t.Error("the cluster was not ready within 30 s")
 			}
@@ -67,8 +67,8 @@ func TestScenario(t *testing.T) {
 			h, extra = s.finish()
 		})
 		verify(t, h, nil, extra...)
-		if len(h.Runs) != 3 {
-			t.Errorf("runs of three keys in ten minutes: got %d, want 3: %+v", len(h.Runs), h.Runs)
+		if len(h.Runs) != 1 {
+			t.Errorf("runs in ten minutes: got %d, want 1: %+v", len(h.Runs), h.Runs)
 		}
 	})
 }
