@@ -5,7 +5,6 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/shared/movenote"
-	"github.com/miwnode/miwnode/node"
 )
 
 // moveSingleton asks the holder of a singleton to drain its run and hand the key to another instance.
@@ -17,10 +16,7 @@ func (c *call) moveSingleton(req MoveRequest) (any, int, error) {
 	if err := fsm.Check(op, fsm.Version); err != nil { // any token will do for this check
 		return nil, 0, err
 	}
-	view, _, err := c.readAt(c.context(), node.Linearizable)
-	if err == nil {
-		err = c.checkSingleton(view, req.Key)
-	}
+	view, err := c.readSingleton(req.Key)
 	if err != nil {
 		return nil, 0, err
 	}

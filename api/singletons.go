@@ -24,10 +24,7 @@ func pauseSingleton(paused bool) func(*call) (any, int, error) {
 		if err := cmp.Or(err, fsm.Check(op, fsm.Version)); err != nil {
 			return nil, 0, err
 		}
-		view, _, err := c.readAt(c.context(), node.Linearizable)
-		if err == nil {
-			err = c.checkSingleton(view, req.Key)
-		}
+		view, err := c.readSingleton(req.Key)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -36,6 +33,15 @@ func pauseSingleton(paused bool) func(*call) (any, int, error) {
 		}
 		return c.proposeAndAccept(http.StatusAccepted, op)
 	})
+}
+
+// readSingleton returns a linearizable view, or an error if key is not that of a singleton.
+func (c *call) readSingleton(key string) (*fsm.View, error) {
+	view, _, err := c.readAt(c.context(), node.Linearizable)
+	if err != nil {
+		return nil, err
+	}
+	return view, c.checkSingleton(view, key)
 }
 
 // checkSingleton also refuses this node's pending Onces, which the state may not show as such.

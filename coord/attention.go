@@ -1,7 +1,6 @@
 package coord
 
 import (
-	"strings"
 	"time"
 
 	"github.com/miwnode/miwnode/internal/shared/attention"
@@ -13,7 +12,7 @@ const slowStart = time.Minute
 // findings is the attention.Source of a Runner. The replicated state has no trace of a singleton
 // that neither holds its key nor waits for it.
 func (r *Runner) findings(f attention.Facts) []attention.Finding {
-	if strings.HasPrefix(r.key, "miw/") {
+	if r.internal() {
 		return nil // a missing planner shows in its group
 	}
 	s := r.Status()

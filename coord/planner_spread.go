@@ -19,19 +19,16 @@ func (pi *planInput) readOtherWork(v *fsm.View) {
 		held, arriving := s.Work()
 		work = append(work, held+arriving)
 	}
-	started := slices.ContainsFunc(pi.problem.Workloads, func(w placement.WorkloadInfo) bool { return w.MovedRevision > 0 })
-	receivers := slices.DeleteFunc(pi.problem.JoinOrder(), func(i int) bool { return !instances[i].Eligible })
-	if started { // as Sticky breaks ties
-		slices.Reverse(receivers)
-	}
-	if pi.group.Inputs != pi.group.PlannedInputs || slices.Contains(pi.owners, placement.None) { // it has something to place
-		addToLeast(work, receivers, unplacedBefore(v, pi.group.Name))
+	mayPlace := pi.group.Inputs != pi.group.PlannedInputs || slices.Contains(pi.owners, placement.None)
+	if mayPlace {
+		addToLeast(work, receivers(pi.problem), unplacedBefore(v, pi.group.Name))
 	}
 
+	// The group's own leases are not other work.
 	for w, l := range pi.leases {
 		switch {
 		case l == nil:
-		case l.State == fsm.Held && l.Note.To == "":
+		case l.State == fsm.Held && l.Note.To == "": // the common case needs no lookup
 			subtractOne(work, pi.owners[w])
 		default:
 			subtractOne(work, pi.members.at(l.Who.InstanceID))
@@ -41,6 +38,15 @@ func (pi *planInput) readOtherWork(v *fsm.View) {
 	for i := range instances {
 		instances[i].OtherWork = work[i]
 	}
+}
+
+// receivers returns the eligible instances in the order in which Sticky breaks a tie between them.
+func receivers(p placement.Problem) []int {
+	order := slices.DeleteFunc(p.JoinOrder(), func(i int) bool { return !p.Instances[i].Eligible })
+	if slices.ContainsFunc(p.Workloads, func(w placement.WorkloadInfo) bool { return w.MovedRevision > 0 }) {
+		slices.Reverse(order) // newest first, except in the group's first placement
+	}
+	return order
 }
 
 // ignoresReturn reports whether the group's workload goes to the instance with the least work, even if

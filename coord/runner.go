@@ -347,12 +347,15 @@ func (r *Runner) acquire(ctx context.Context, mon *sessionMonitor) (*grant, erro
 	return g, r.refusal.Note(err)
 }
 
+// internal reports whether the Runner does the cluster's own work, such as planning a group.
+func (r *Runner) internal() bool { return strings.HasPrefix(r.key, "miw/") }
+
 // holderKind returns the prefix of the Runner's holder names, which decides its turn in the queue.
 func (r *Runner) holderKind() string {
 	switch {
 	case r.once:
 		return holderkind.Once
-	case r.cfg.Prepare != nil, strings.HasPrefix(r.key, "miw/"): // a standby is the head of its queue; a planner is not work
+	case r.cfg.Prepare != nil, r.internal(): // a standby is the head of its queue; a planner is not work
 		return holderkind.Runner
 	}
 	return holderkind.Spread
