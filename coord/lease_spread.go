@@ -10,8 +10,8 @@ import (
 // the commits before and after it within half a second.
 const spreadWait = 480 * time.Millisecond
 
-// awaitsReplicas reports whether nothing keeps the key from the queued grant except the wait for more
-// replicas. The state machine has no clock, so a waiter ends that wait by repeating its Acquire.
+// awaitsReplicas reports whether the key is free and could be granted, but is waiting for more replicas
+// to ask. The state machine has no clock, so a waiter ends that wait by repeating its Acquire.
 func awaitsReplicas(v *fsm.View, g *grant) bool {
 	for range v.LeasesOf(g.key) {
 		return false

@@ -21,8 +21,8 @@ import (
 type Planning struct {
 	// Settle is how long the planner waits for further instances after one has joined, before
 	// it assigns new workloads and rebalances. Further joins extend the wait to at most four
-	// times Settle. After a restart of all instances it waits twice as long, except in a cluster
-	// of one node. Defaults to 250 ms; a negative value disables the wait.
+	// times Settle. After a restart of all instances, it waits two times Settle from its own start,
+	// except in a cluster of one node. Defaults to 250 ms; a negative value disables the wait.
 	Settle time.Duration
 	// CoolDown is the minimum interval between two rebalancing plans. It does not delay
 	// workloads that have no owner or must move. Defaults to 1 s; a negative value disables

@@ -83,7 +83,7 @@ func addToLeast(work, receivers []int, n int) {
 const maxOtherWorkloads = 200
 
 // unplacedBefore estimates how many workloads the sticky groups before the named one are about to
-// place by their members' other work. That excludes those of which each member gets an equal number.
+// place. Only the remainder of a group counts: if it has 7 for 3 members, each gets 2 in any case.
 func unplacedBefore(v *fsm.View, name string) int {
 	var small, read, workloads, found, large int
 	for g := range v.Groups() {
@@ -101,7 +101,7 @@ func unplacedBefore(v *fsm.View, name string) int {
 			large++
 		}
 	}
-	return found*small/max(read, 1) + large // the groups that were read stand for the others
+	return found*small/max(read, 1) + large // extrapolated from the groups that were read
 }
 
 // unplaced counts the workloads of g that need a new owner and have no successor.

@@ -156,7 +156,8 @@ func (w *World) commit(ops ...fsm.Op) *fsm.Result {
 		commands = append(commands, fsm.NewCommand(op))
 	}
 	data, err := fsm.EncodeBatch(&fsm.Batch{
-		Proposals: []*fsm.Proposal{{Commands: commands}}, // of no node, so a free singleton waits for none
+		// Without a node ID the state knows no other node, so a free singleton is granted at once.
+		Proposals: []*fsm.Proposal{{Commands: commands}},
 	})
 	if err != nil {
 		panic(fmt.Sprintf("coordtest: a checked command cannot be encoded: %v", err))
