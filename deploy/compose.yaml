@@ -1,4 +1,4 @@
-# Ephemeral replicas: one service that scales, and loses its state when all containers stop.
+# Ephemeral replicas: one service that scales, and loses its state when its containers are removed.
 # See docs/ephemeral.md. To keep the state, use compose.persistent.yaml.
 services:
   node:
@@ -8,7 +8,7 @@ services:
       MIW_BOOTSTRAP_EXPECT: "3"
       MIW_EPHEMERAL: "true"
       # Recovers once a lost majority has been replaced. Safe on one host, but not under Swarm.
-      # Remove a killed container once it is replaced: it must not start without its successors.
+      # Remove a killed or stopped container once it is replaced: it must not start without its successors.
       MIW_AUTO_RECOVER: 60s
       # A new cluster waits for the holders of a lost one: keep this above the TTL of any client.
       MIW_BOOTSTRAP_GRANT_DELAY: 40s

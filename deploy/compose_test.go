@@ -80,18 +80,28 @@ func TestCompose(t *testing.T) {
 	}
 	scale(peak)
 	scale(1)
+	scale(3)
 	if soak {
-		scale(3)
 		step("kill and replace the owner", 3, func() { // takes a TTL
 			owner := p.owner()
 			p.docker("kill", owner)
 			p.remove(owner)
 			p.scale(3)
 		})
-		step("recreate all at once", 3, func() {
-			p.remember()
-			p.compose("up", "-d", "--force-recreate")
-		})
+	}
+
+	checkpoint := func() string {
+		out, _ := try(nil, "docker", "exec", p.containers()[0], "miwnode", "checkpoint", "get", "progress") // it may not exist
+		return out
+	}
+	run(t, nil, "sh", "-c", "printf 42 | docker exec -i "+p.containers()[0]+" miwnode exec --key progress -- miwnode checkpoint set")
+	step("restart", 3, func() { p.compose("restart") })
+	step("recreate all at once", 3, func() {
+		p.remember()
+		p.compose("up", "-d", "--force-recreate")
+	})
+	if got := checkpoint(); got != "42" {
+		t.Errorf("after a restart, the checkpoint is %q", got)
 	}
 
 	var before int
@@ -103,6 +113,9 @@ func TestCompose(t *testing.T) {
 	})
 	if runs := p.runs(); len(runs) != before+1 {
 		t.Errorf("the singleton ran %d times in the new cluster, want once", len(runs)-before)
+	}
+	if got := checkpoint(); got != "" {
+		t.Errorf("after a reset, the checkpoint is %q", got)
 	}
 }
 

@@ -27,6 +27,8 @@ var recoveryFloors = []ingredientFloor{
 	{ordinalIDs, 15},
 	{"return beside successors", 5},
 	{"full restart", 3},
+	{"clean restart", 2},
+	{"return after a clean stop", 1},
 	{"partition alone", 4},
 	{"partition longer than the wait", 5},
 	{"dead replica listed for longer than the wait", 3},

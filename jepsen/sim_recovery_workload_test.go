@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"testing/synctest"
 	"time"
 
@@ -160,8 +161,11 @@ func (w *recoveryWorkload) round() {
 		w.replaceAllAndReturn()
 		return
 	}
-	if w.chance(8) {
+	if w.chance(14) {
 		w.use("full restart")
+		if w.chance(50) {
+			w.stopAll("clean restart")
+		}
 		if w.chance(60) {
 			w.partition(w.faultLength(60))
 		}
@@ -216,13 +220,35 @@ func (w *recoveryWorkload) killAfterRollout() {
 	})
 }
 
-// replaceAllAndReturn kills and replaces all replicas, possibly while they admit a new one. They return
-// with their data, and a partition may then separate them from their successors.
+// stopAll begins a graceful stop of all replicas. It returns when they have exited, or earlier, so
+// that the caller's kill can interrupt the stop.
+func (w *recoveryWorkload) stopAll(ingredient string) {
+	w.use(ingredient)
+	var stopping atomic.Int32
+	for _, p := range w.up {
+		stopping.Add(1)
+		w.wg.Go(func() {
+			defer stopping.Add(-1)
+			w.stop(p.lifecycleReplica)
+		})
+		time.Sleep(w.upTo(0, 300*time.Millisecond))
+	}
+	for end := w.now() + oneOf(w.rng, time.Minute, time.Minute, w.upTo(2*time.Second)); stopping.Load() > 0 && w.now() < end; {
+		time.Sleep(10 * time.Millisecond)
+	}
+	synctest.Wait()
+}
+
+// replaceAllAndReturn kills or stops all replicas and replaces them, possibly while they admit a new one.
+// They return with their data, and a partition may then separate them from their successors.
 func (w *recoveryWorkload) replaceAllAndReturn() {
 	w.use("return beside a new cluster")
-	old := slices.Clone(w.up)
+	old, stopped := slices.Clone(w.up), w.chance(40)
+	if stopped {
+		w.stopAll("return after a clean stop")
+	}
 	w.outage.survivors, w.up = nil, nil
-	if w.chance(40) {
+	if !stopped && w.chance(60) {
 		w.use("loss during an admission")
 		w.admissionTrap.Store(new(func() {
 			for _, p := range old {

@@ -22,16 +22,22 @@ type operation struct {
 // skip is the bound of an operation that does not apply.
 const skip = -1
 
-// The bound of a restart is at most 15 s above the longest time that release 0.3.0 takes. Ephemeral
-// replicas that all stop gracefully do not restart their cluster: they bootstrap one, with its grant delay.
+// The bound of a restart is at most 15 s above the longest time that release 0.3.0 takes.
 // A recovery needs lookups that succeed, so its bounds include the time until dnsUp. Each change of
 // leader in a rollout restarts its minute without grants.
 var operations = []operation{
 	{"compose/first start", 0, 45, 15, []step{add(3)}},
-	{"compose/restart", 3, 50, 16, []step{restart}},
-	{"compose/restart of the only replica", 1, 95, 15, []step{restart}},
-	{"compose/stop and start", 3, 45, 15, []step{losesState, stop(), startAfter(60)}},
-	{"compose/stop and start after a kill", 3, 15, 15, []step{losesState, kill(0), wait(20), stop(1, 2), startAfter(60)}},
+	{"compose/restart", 3, 16, 16, []step{restart}},
+	{"compose/restart of the only replica", 1, 15, 15, []step{restart}},
+	{"compose/restart of two replicas", 2, 16, 16, []step{restart}},
+	{"compose/restart of seven replicas", 3, 16, 16, []step{add(4), wait(60), restart}},
+	{"compose/restart twice", 3, 30, 30, []step{restart, wait(2), restart}},
+	{"compose/stop and start", 3, 15, 15, []step{stop(), startAfter(60)}},
+	{"compose/stop, and start the last replica late", 3, 15, 15, []step{add(2), wait(60), stop(0, 1, 2, 3), stop(4), start(0, 1, 2, 3), wait(20), measure, start(4)}},
+	{"compose/stop and start after a missed removal", 3, 15, skip, []step{kill(0), add(1), wait(120), stop(1, 2, 3), startAfter(60)}},
+	{"compose/stop and start beside a new cluster", 3, 15, skip, []step{losesState, stop(), add(3), awaitWork, measure, start(0, 1, 2)}},
+	{"compose/down and up", 3, 45, skip, []step{losesState, remove(), add(3)}},
+	{"compose/stop and start after a kill", 3, 15, 15, []step{kill(0), wait(20), stop(1, 2), startAfter(60)}},
 	{"compose/stop and start after a recovery", 3, 15, skip, []step{losesState, kill(0, 1), add(1), wait(15), awaitWork, wait(5), stop(3), stop(2), startAfter(5)}},
 	{"compose/only the replaced containers start", 3, 26, skip, []step{losesState, kill(0, 1), add(1), wait(15), awaitWork, wait(5), powerOff(2, 3), wait(60), measure, start(0, 1)}},
 	{"compose/rollout", 3, 2, 2, []step{rollout}},
@@ -39,8 +45,8 @@ var operations = []operation{
 	{"compose/power failure", 3, 26, 26, []step{powerFailure}},
 	{"compose/power failure after a rollout", 3, 26, 26, []step{rolledOut, powerFailure}},
 	{"compose/power failure of the only replica", 1, 25, 25, []step{rolledOut, powerFailure}},
-	{"compose/power failure, then a restart", 3, 65, 27, []step{rolledOut, powerFailure, wait(30), restart}},
-	{"compose/power failure, then a late restart", 3, 65, 27, []step{rolledOut, powerFailure, wait(80), restart}},
+	{"compose/power failure, then a restart", 3, 27, 27, []step{rolledOut, powerFailure, wait(30), restart}},
+	{"compose/power failure, then a late restart", 3, 27, 27, []step{rolledOut, powerFailure, wait(80), restart}},
 	{"compose/power failure, then one crash loop", 3, 26, 28, []step{rolledOut, powerFailure, keepCrashing(3*sec, 0)}},
 	{"compose/suspend", 3, 15, 15, []step{suspendHost}},
 	{"compose/pause", 3, 15, 15, []step{pauseAll}},
@@ -66,6 +72,7 @@ var operations = []operation{
 	{"kubernetes/scale down, lose the host, scale up", 3, 55, skip, []step{losesState, remove(0, 1), wait(60), powerOff(0), unlist(0), add(1), wait(60), measure, add(2)}},
 	{"kubernetes/eviction of the only replica", 1, 145, skip, []step{losesState, evict, wait(8), add(1)}},
 	{"kubernetes/eviction with an early replacement", 1, 2, skip, []step{losesState, evict, wait(2), add(1)}},
+	{"kubernetes/the only replica is lost during its handover", 1, 390, skip, []step{losesState, add(1), wait(1), powerOff(0), unlist(0)}},
 	{"kubernetes/the leader's host dies", 3, 15, 15, []step{loseLeaderHost}},
 	{"kubernetes/the leader's link degrades", 3, 5, 5, []step{degradeLeaderLink}},
 	{"kubernetes/two hosts are replaced", 3, 180, skip, []step{loseTwoHosts, add(2)}},
@@ -94,6 +101,7 @@ var operations = []operation{
 
 // shortOperations run with -short.
 var shortOperations = []string{
+	"compose/restart",
 	"compose/power failure after a rollout",
 	"kubernetes/first start, then an unstarted pod",
 	"kubernetes/all crash beside an unstarted pod",

@@ -120,7 +120,6 @@ func powerFailure(d *deployment) {
 
 // restart is docker compose restart.
 func restart(d *deployment) {
-	losesState(d)
 	together(func(i int) {
 		d.stop(i)
 		time.Sleep(400 * time.Millisecond)
