@@ -30,7 +30,7 @@ FULL    = $(if $(filter change,$(MIW_TEST_TIER)),,1)
 # The toolchain of `make newest`.
 NEWEST   ?= $(shell $(GO) list -m -f '{{.Version}}' toolchain@latest)
 
-.PHONY: help check quick replay search delays test unit newest lint weblint fmt api race scenarios sim model process modulelint modules deploy kubernetes compose systemd cross browser soak fuzz golden proto bench benchlint build dist distlint distcheck
+.PHONY: help check quick replay search delays test unit newest lint weblint fmt api race scenarios sim model process modulelint modules chart deploy kubernetes compose systemd cross browser soak fuzz golden proto bench benchlint build dist distlint distcheck
 
 help: ## this list
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | sort | expand -t12
@@ -142,7 +142,10 @@ modules: ## test contrib/, the PostgreSQL example, routing behind web frameworks
 %.pytest:
 	cd clients/python && timeout 600 $(PYTHON) -B -m unittest tests.$*
 
-deploy: ## deploy/: Compose on the local Docker engine, the manifests, the systemd unit, the alerts; the OpenAPI description
+chart: ## the Helm chart: lint, rendering, and a comparison with the plain manifests
+	cd deploy && $(GO) test -count=1 -run '^TestChart' .
+
+deploy: ## deploy/: Compose on the local Docker engine, the manifests, the chart, the systemd unit, the alerts; the OpenAPI description
 	cd deploy && $(GO) test -count=1 -timeout 20m .
 
 kubernetes: ## the manifests and their runbook on a real Kubernetes in a container; RUN=regexp selects scenarios
@@ -190,7 +193,7 @@ proto: ## regenerate *.pb.go (needs protoc)
 build: ## the binary, here
 	$(GO) build -trimpath -o miwnode ./cmd/miwnode
 
-dist: ## the release files of HEAD, in dist/: archives, Debian packages, the Python wheel, checksums
+dist: ## the release files of HEAD, in dist/: archives, Debian packages, the Helm chart, the Python wheel, checksums
 	VERSION='$(VERSION)' PLATFORMS='$(PLATFORMS)' PYTHON='$(PYTHON)' bash packaging/build
 
 # manpages.go compiles only as a part of cmd/miwnode, with modules that go.mod lacks.

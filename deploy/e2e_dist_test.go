@@ -37,9 +37,24 @@ func TestE2EDist(t *testing.T) {
 	t.Run("archive", func(t *testing.T) { checkBinary(t, binary, version) })
 	t.Run("licenses", func(t *testing.T) { testLicenses(t, unpacked) })
 	t.Run("wheel", func(t *testing.T) { testWheel(t, binary, version) })
+	t.Run("chart", func(t *testing.T) { testPackagedChart(t, version) })
 	t.Run("deb", func(t *testing.T) { testDebianPackage(t, version) })
 	t.Run("modules", func(t *testing.T) { testGoModules(t, release) })
 	t.Run("reproducible", func(t *testing.T) { testReproducible(t, version) })
+}
+
+func testPackagedChart(t *testing.T, version string) {
+	out, err := helm(t, "{podMonitor: {enabled: true}, prometheusRule: {enabled: true}}", "template", "shop", distFile(t, "miwnode-"+version+".tgz"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	o := parseObjects(t, out)
+	if tag, _, _ := strings.Cut(version, "+"); o.container().Image != "miwnode:"+tag {
+		t.Errorf("the image is %s, want the tag %s", o.container().Image, tag)
+	}
+	if !strings.Contains(o.others["PrometheusRule"], "MiwnodeNoQuorum") {
+		t.Error("the chart has no alerts")
+	}
 }
 
 // distFile returns the absolute path of the only file in dist/ that matches pattern.

@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -22,6 +23,7 @@ import (
 // kubeFiles is what a Kubernetes host is started from.
 type kubeFiles struct {
 	hostImage, binaries string
+	helm                string
 	image, archive      string // the name of the pods' images, without a tag, and the file that has them
 }
 
@@ -31,12 +33,27 @@ var lateCrash = []string{
 	"app.Main()", `go func() { <-app.Node().Ready(); time.Sleep(25 * time.Second); panic("bad release") }(); app.Main()`,
 }
 
+// continuous is slowDrain without the delay of the drain. The program starts after $START_DELAY.
+var continuous = slices.Concat(slowDrain, []string{
+	"left := 200", "left := 1", `"time"`, `"time"; "os"`,
+	"app.Main()", `delay, _ := time.ParseDuration(os.Getenv("START_DELAY")); time.Sleep(delay); app.Main()`,
+})
+
+// brokenRelease edits the README's program so that it exits at once.
+var brokenRelease = []string{"app.Main()", `log.Fatal("bad release")`}
+
+// lastRelease returns the commit of the latest release.
+func lastRelease(t *testing.T) string {
+	words := strings.Fields(read(t, "../.ci/release"))
+	return words[len(words)-1]
+}
+
 func buildKubeFiles(t *testing.T) kubeFiles {
 	if version := run(t, nil, "docker", "info", "-f", "{{.CgroupVersion}}"); os.Geteuid() != 0 || version != "1" {
 		t.Fatalf("user %d, cgroup v%s: this test needs root on a machine with cgroup v1", os.Geteuid(), version)
 	}
 	f := kubeFiles{
-		hostImage: hostImage(t), binaries: kubeBinaries(t),
+		hostImage: hostImage(t), binaries: kubeBinaries(t), helm: helmBinary(t),
 		image: "miwtest" + strings.ToLower(rand.Text()[:8]), archive: filepath.Join(t.TempDir(), "images.tar"),
 	}
 	var images []string
@@ -50,11 +67,21 @@ func buildKubeFiles(t *testing.T) kubeFiles {
 	build("plain", buildDir)
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "Dockerfile"), replace(t, codeBlock(t, "../docs/deploy.md", "dockerfile"), "FROM miwnode", "FROM "+f.image+":plain"))
-	for tag, edits := range map[string][]string{"readme": nil, "slow": slowDrain, "crash": lateCrash} {
+	for tag, edits := range map[string][]string{"readme": nil, "next": continuous, "slow": slowDrain, "crash": lateCrash, "broken": brokenRelease} {
 		// Starting many pods can stall the machine for seconds, and a shorter period would then skip runs.
 		buildReadmeProgram(t, dir, append([]string{"@every 1s", "@every 5s"}, edits...)...)
 		build(tag, dir)
 	}
+	buildReadmeProgram(t, dir, "@every 1s", "@every 5s")
+	bare := write(t, filepath.Join(dir, "bare"), fmt.Sprintf(`FROM scratch
+		COPY --from=%s:plain /usr/local/bin/miwnode /bin/
+		COPY app /bin/
+		ENTRYPOINT ["app"]`, f.image))
+	build("bare", "-f", bare, dir)
+	released := t.TempDir()
+	run(t, nil, "sh", "-c", `git -C .. archive "$0" | tar -x -C "$1"`, lastRelease(t), released)
+	buildReadmeProgramWith(t, released, dir, "@every 1s", "@every 5s")
+	build("released", dir)
 	run(t, nil, "cp", filepath.Join(f.binaries, "pause"), filepath.Join(dir, "app"))
 	build("pause", dir)
 	if err := buildStatic("..", "-o", filepath.Join(dir, "app"), "deploy/testdata/adoption/main.go"); err != nil {
@@ -128,7 +155,7 @@ func startKubeHost(t *testing.T, files kubeFiles, dnsCache bool) *kubeHost {
 		"--security-opt", "seccomp=unconfined", "--security-opt", "apparmor=unconfined",
 		"--cap-add", "SYS_ADMIN", "--cap-add", "NET_ADMIN", "--cap-add", "SYS_PTRACE", "--cap-add", "DAC_READ_SEARCH",
 		"-v", state+":/state", "-v", h.binaries+":/kube:ro", "-v", h.archive+":/images.tar:ro", "-v", miwnode()+":/usr/local/bin/miwnode:ro",
-		"-e", "KUBECONFIG=/state/kubeconfig", "-e", "MIW_IMAGE="+h.image, "-e", fmt.Sprint("MIW_DNS_CACHE=", dnsCache),
+		"-v", h.helm+":/usr/local/bin/helm:ro", "-e", "KUBECONFIG=/state/kubeconfig", "-e", "MIW_IMAGE="+h.image, "-e", fmt.Sprint("MIW_DNS_CACHE=", dnsCache),
 		h.hostImage, "sh", "-c", "exec timeout 2h bash /state/kubernetes.sh >/state/start.log 2>&1")
 	poll(t, "Kubernetes to start", time.Second, 5*time.Minute, func() error {
 		if run(t, nil, "docker", "inspect", "-f", "{{.State.Running}}", h.container) != "true" {
@@ -164,10 +191,10 @@ func (h *kubeHost) keepLogs(ctx context.Context) {
 	}
 }
 
-// history returns the output of every container that has run in a namespace.
-func (h *kubeHost) history(t *testing.T, namespace string) history {
+// history returns the output of every container that has run in a namespace, in pods whose names have the prefix.
+func (h *kubeHost) history(t *testing.T, namespace, prefix string) history {
 	logs := history{}
-	paths, _ := filepath.Glob(h.state + "/logs/" + namespace + "_*") // the pattern is valid
+	paths, _ := filepath.Glob(h.state + "/logs/" + namespace + "_" + prefix + "*") // the pattern is valid
 	for _, path := range paths {
 		var log strings.Builder
 		for line := range strings.Lines(read(t, path)) {

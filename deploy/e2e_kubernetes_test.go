@@ -53,14 +53,22 @@ func TestE2EKubernetes(t *testing.T) {
 					if !dnsCache {
 						add("dashboard", testDashboard)
 						add("slow-drain", testSlowDrain)
+						add("helm", testHelm)
+						add("helm-scale", testHelmScale)
+						add("helm-two-releases", testTwoReleases)
+						add("helm-takeover", testHelmTakeover)
 						if kind == "statefulset" {
 							add("recovery", testRecovery)
+							add("helm-recovery", func(n *namespace) { n.useRelease("shop"); testRecovery(n) })
 							add("pod-down", testPodDown)
-							add("server-side", testServerSideApply)
+							add("pod-down-rolling", testRollingUpdateWithPodDown)
+							add("server-side", func(n *namespace) { testManifestUpgrade(n, "9b9dd81f", serverSide, serverSide) })
+							add("server-side-later", func(n *namespace) { testManifestUpgrade(n, "9b9dd81f", clientSide, serverSide) })
+							add("server-side-0-3", func(n *namespace) { testManifestUpgrade(n, "bbf7289", serverSide, serverSide) })
 						}
-						add("upgrade-0-3", func(n *namespace) { testManifestUpgrade(n, "bbf7289") })
-						add("upgrade-0-4", func(n *namespace) { testManifestUpgrade(n, "b5041b12") })
-						add("upgrade-0-5", func(n *namespace) { testManifestUpgrade(n, "9b9dd81f") })
+						add("upgrade-0-3", func(n *namespace) { testManifestUpgrade(n, "bbf7289", clientSide, clientSide) })
+						add("upgrade-0-4", func(n *namespace) { testManifestUpgrade(n, "b5041b12", clientSide, clientSide) })
+						add("upgrade-0-5", func(n *namespace) { testManifestUpgrade(n, "9b9dd81f", clientSide, clientSide) })
 						add("assigned-user", testAssignedUser)
 						add("bad-release", testBadRelease)
 						add("dead-host", testDeadHost)
@@ -203,25 +211,41 @@ func testDeadHost(n *namespace) {
 
 func testBadRelease(n *namespace) {
 	n.install(3)
-	cluster := n.clusterID()
-	n.sh(rollOut() + "kubectl set image $W miwnode=" + n.host.image + ":crash")
-	if n.persistent() {
-		n.sh(stuckRollout(70))
+	checkState := n.keepsState()
+	n.sh(rollOut() + "kubectl set image $W miwnode=" + n.host.image + ":crash\n" + stuckRollout(70))
+	n.awaitCrashes()
+	n.step("rollback", 3, n.documented("Rollback"))
+	n.checkImages("readme")
+	n.sh("kubectl set image $W miwnode=" + n.host.image + ":broken\n" + stuckRollout(30))
+	n.step("rollback of a release that never starts", 3, n.documented("Rollback"))
+	n.checkImages("readme")
+	checkState()
+}
+
+// podsWith counts the pods whose image has the tag.
+func (n *namespace) podsWith(tag string) int {
+	return len(slices.DeleteFunc(n.pods(), func(p corev1.Pod) bool { return !strings.HasSuffix(p.Spec.Containers[0].Image, ":"+tag) }))
+}
+
+func (n *namespace) checkImages(tag string) {
+	n.t.Helper()
+	if got, want := n.podsWith(tag), len(n.pods()); got != want {
+		n.t.Errorf("%d of %d pods have the image %s", got, want, tag)
 	}
+}
+
+// awaitCrashes waits until the image "crash" has crashed twice, and checks that only one pod has it.
+func (n *namespace) awaitCrashes() {
+	n.t.Helper()
 	n.await("the release to crash twice", func() error {
-		bad := slices.DeleteFunc(n.pods(), func(p corev1.Pod) bool { return !strings.HasSuffix(p.Spec.Containers[0].Image, ":crash") })
-		if len(bad) > 1 {
-			n.t.Fatalf("the release has reached %d pods", len(bad))
+		if bad := n.podsWith("crash"); bad > 1 {
+			n.t.Fatalf("the release has reached %d pods", bad)
 		}
 		if crashes := strings.Count(fmt.Sprint(n.history()), "panic: bad release"); crashes < 2 {
 			return fmt.Errorf("%d crashes", crashes)
 		}
 		return nil
 	})
-	n.step("rollback", 3, n.documented("Rollback"))
-	if now := n.clusterID(); now != cluster {
-		n.t.Errorf("cluster %s has replaced %s", now, cluster)
-	}
 }
 
 func testSlowDrain(n *namespace) {
@@ -251,7 +275,7 @@ func testRecovery(n *namespace) {
 	mark := func(text string) { n.sh("kubectl exec $W -- miwnode exec --key " + text + " -- miwnode version") }
 	check := func(text string, want bool) {
 		n.t.Helper()
-		if out := n.sh("kubectl exec miwnode-1 -- miwnode history"); strings.Contains(out, text) != want {
+		if out := n.sh("kubectl exec $NAME-1 -- miwnode history"); strings.Contains(out, text) != want {
 			n.t.Errorf("the history has %s: %v, want %v\n%s", text, !want, want, out)
 		}
 	}
@@ -260,7 +284,7 @@ func testRecovery(n *namespace) {
 	mark("after-backup")
 
 	n.step("3 to 0", 0, scaleTo(0))
-	n.sh("kubectl delete pvc data-miwnode-0 data-miwnode-1\n" + scaleTo(3))
+	n.sh("kubectl delete pvc data-$NAME-0 data-$NAME-1\n" + scaleTo(3))
 	n.awaitBlocked("quorum")
 	n.step("recover", 3, "N=2\n"+n.documented("Majority of the volumes lost"))
 	check("after-backup", true)

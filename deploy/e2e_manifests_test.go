@@ -12,31 +12,36 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// testManifestUpgrade applies the manifest over that of a release's commit.
-func testManifestUpgrade(n *namespace, commit string) {
+const (
+	clientSide = "kubectl apply"
+	serverSide = "kubectl apply --server-side"
+)
+
+// installReleased installs the manifest of a release's commit, with the program of the latest release.
+func (n *namespace) installReleased(commit, apply string) {
 	n.useManifest(run(n.t, nil, "git", "show", commit+":deploy/"+n.manifest()))
-	n.install(3)
+	n.edit(":readme", ":released")
+	n.step("first start", 3, replace(n.t, n.documented("Install"), clientSide, apply))
+}
+
+// testManifestUpgrade applies the manifest over that of a release's commit.
+func testManifestUpgrade(n *namespace, commit, firstApply, secondApply string) {
+	n.installReleased(commit, firstApply)
+	checkState := n.keepsState()
 	n.useManifest(read(n.t, n.manifest()))
-	n.handover("apply", 3, "kubectl apply -f deploy/"+n.manifest()+"\n"+rollOut())
-	if slices.ContainsFunc(n.pods(), func(p corev1.Pod) bool { return p.Spec.Containers[0].Lifecycle == nil }) {
-		n.t.Error("a pod of the old manifest remains")
+	wait := rollOut()
+	if secondApply == serverSide {
+		wait = "kubectl rollout status $W"
 	}
+	n.handover("apply", 3, secondApply+" -f deploy/"+n.manifest()+"\n"+wait)
+	n.checkImages("readme")
+	checkState()
 
 	deleted := n.step("delete 1", 3, deletePods(n.victims(1), ""))
 	grants := n.history().records("lease acquired")
 	if after := grants[len(grants)-1].Time.Sub(deleted); after < 5*time.Second {
 		n.t.Errorf("the pod stopped its work %v after its deletion, before the end of preStop", after)
 	}
-}
-
-// testServerSideApply checks that the StatefulSet of 0.3.0 needs the documented patch, and no more.
-func testServerSideApply(n *namespace) {
-	apply := "kubectl apply --server-side -f deploy/" + n.manifest()
-	n.useManifest(run(n.t, nil, "git", "show", "bbf7289:deploy/"+n.manifest()))
-	n.step("first start", 3, replace(n.t, n.documented("Install"), "kubectl apply", "kubectl apply --server-side"))
-	n.useManifest(read(n.t, n.manifest()))
-	n.sh("if " + apply + " 2>stderr; then exit 1; fi; cat stderr; grep rollingUpdate stderr")
-	n.handover("patch and apply", 3, codeBlock(n.t, "../CHANGELOG.md", "sh")+apply)
 }
 
 // testAssignedUser runs the pods with IDs like those that OpenShift assigns.
@@ -47,26 +52,64 @@ func testAssignedUser(n *namespace) {
 	n.handover("delete 1", 3, deletePods(n.victims(1), ""))
 }
 
-// testPodDown changes a StatefulSet while its first pod cannot start.
-func testPodDown(n *namespace) {
-	n.install(3)
+// breakFirstPod takes away the volume of a StatefulSet's first pod. The result is the script that returns it.
+func (n *namespace) breakFirstPod() (repair string) {
 	const volume = "volume=$(kubectl get pv $(kubectl get pvc data-miwnode-0 -o jsonpath={.spec.volumeName}) -o jsonpath={.spec.local.path})\n"
-	before := n.pods()
-	n.sh(rollOut() + volume + "mv $volume away\n" + deletePods(before[:1], ""))
+	n.sh(rollOut() + volume + "mv $volume away\n" + deletePods(n.pods()[:1], ""))
 	n.await("a pod without its volume", func() error {
 		if p := n.pods()[0]; p.Status.Phase != corev1.PodPending {
 			return fmt.Errorf("%s is %s", p.Name, p.Status.Phase)
 		}
 		return nil
 	})
+	return volume + "mv away $volume\n"
+}
+
+// testPodDown changes a StatefulSet with the strategy OnDelete while its first pod cannot start.
+func testPodDown(n *namespace) {
+	n.install(3)
+	n.sh(n.documented("OnDelete"))
+	before := n.pods()
+	repair := n.breakFirstPod()
 	n.sh("kubectl rollout restart $W\n" + stuckRollout(30))
 	for _, old := range before[1:] {
 		if !slices.ContainsFunc(n.pods(), func(p corev1.Pod) bool { return p.UID == old.UID && isReady(p) }) {
 			n.t.Fatalf("%s was stopped while miwnode-0 was down", old.Name)
 		}
 	}
-	n.step("repair", 3, volume+"mv away $volume")
+	n.step("repair", 3, repair)
 	n.handover("rest of the rollout", 3, rollOut())
+}
+
+// testRollingUpdateWithPodDown does the same with RollingUpdate, and logs how long the work pauses.
+func testRollingUpdateWithPodDown(n *namespace) {
+	n.edit(":readme", ":next")
+	n.install(3)
+	checkState := n.keepsState()
+	repair := n.breakFirstPod()
+	// The rollout cannot finish, because the first pod stays down.
+	deploy := func(name, script string, replaced func(corev1.Pod) bool) {
+		began := time.Now()
+		n.sh(script)
+		n.await("two ready pods after "+name, func() error {
+			return checkReady(slices.DeleteFunc(n.pods()[1:], func(p corev1.Pod) bool { return !replaced(p) }), 2)
+		})
+		n.awaitWork()
+		n.t.Logf("%s: %s: pauses %v", n.t.Name(), name, n.history().pauses(began))
+	}
+	n.sh("kubectl set image $W miwnode=" + n.host.image + ":broken")
+	n.awaitBlocked("quorum")
+	if bad := n.podsWith("broken"); bad != 1 {
+		n.t.Errorf("the release has reached %d pods", bad)
+	}
+	deploy("undo", "kubectl rollout undo $W", func(p corev1.Pod) bool { return strings.HasSuffix(p.Spec.Containers[0].Image, ":next") })
+	for _, delay := range []string{"0s", "20s"} {
+		deploy("start delay "+delay, "kubectl set env $W START_DELAY="+delay, func(p corev1.Pod) bool {
+			return slices.Contains(p.Spec.Containers[0].Env, corev1.EnvVar{Name: "START_DELAY", Value: delay})
+		})
+	}
+	n.step("repair", 3, repair+rollOut())
+	checkState()
 }
 
 // testSpread has the scheduler place the pods of several releases on hosts without a kubelet.
@@ -100,13 +143,10 @@ func testSpread(t *testing.T, host *kubeHost) {
 						used = nil
 						pods := n.pods()
 						for _, p := range pods {
-							switch current := p.Spec.Containers[0].Image == image; {
-							case !current && n.persistent():
-								n.sh(deletePods([]corev1.Pod{p}, "--ignore-not-found"))
-							case current && p.Spec.NodeName != "":
+							if p.Spec.Containers[0].Image == image && p.Spec.NodeName != "" {
 								used = append(used, domains[p.Spec.NodeName])
 								if !slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue }) {
-									n.sh("kubectl patch pod " + p.Name + ` --subresource=status -p '{"status": {"conditions": [{"type": "Ready", "status": "True"}]}}'`)
+									n.sh("kubectl patch pod " + p.Name + ` --subresource=status -p '{"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}}'`)
 								}
 							}
 						}

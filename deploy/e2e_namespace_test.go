@@ -15,17 +15,20 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// namespace is one miwnode cluster on Kubernetes, deployed from a shipped manifest.
+// namespace is one miwnode cluster on Kubernetes, deployed from a shipped manifest or the chart.
 type namespace struct {
 	t          *testing.T
 	host       *kubeHost
 	name, kind string
 	dir        string // the working directory of its commands, as the test sees it
+	release    string // empty without Helm
+	workload   string // the name of its objects
+	variables  string // the script that sets the variables of the runbook
 }
 
 func newNamespace(t *testing.T, host *kubeHost, kind, suffix string) *namespace {
 	n := &namespace{t: t, host: host, kind: kind, name: kind + "-" + path.Base(t.Name()) + suffix}
-	n.dir = host.state + "/" + n.name
+	n.dir, n.workload, n.variables = host.state+"/"+n.name, "miwnode", n.documented("Runbook")
 	run(t, nil, "mkdir", "-p", n.dir+"/deploy/kubernetes")
 	write(t, n.dir+"/deploy/kubernetes/recovery.yaml", replace(t, read(t, "kubernetes/recovery.yaml"), "image: miwnode", "image: "+host.image+":readme"))
 	run(t, nil, "cp", "kubernetes/rollout.sh", n.dir+"/deploy/kubernetes")
@@ -38,20 +41,22 @@ func newNamespace(t *testing.T, host *kubeHost, kind, suffix string) *namespace 
  nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: Exists}]}]}}}}"
 			done | kubectl create -f -`)
 	}
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Log(n.sh(`kubectl get pods -o wide; for pod in $(kubectl get pods -o name); do kubectl exec $pod -- miwnode status 2>&1 || true; done`))
-		}
-		n.sh("kubectl delete --ignore-not-found $W")
-		defer func() { n.history().checkExclusive(t) }()
-		n.awaitPods(0)
-	})
+	t.Cleanup(n.close)
 	return n
+}
+
+func (n *namespace) close() {
+	if n.t.Failed() {
+		n.t.Log(n.sh(`kubectl get pods -o wide; for pod in $(kubectl get pods -o name); do kubectl exec $pod -- miwnode status 2>&1 || true; done`))
+	}
+	n.sh("kubectl delete --ignore-not-found $W")
+	defer func() { n.history().checkExclusive(n.t) }()
+	n.awaitPods(0)
 }
 
 func (n *namespace) persistent() bool { return n.kind == "statefulset" }
 
-func (n *namespace) history() history { return n.host.history(n.t, n.name) }
+func (n *namespace) history() history { return n.host.history(n.t, n.name, n.workload) }
 
 // manifest returns the path of the manifest below deploy/.
 func (n *namespace) manifest() string { return "kubernetes/" + n.kind + ".yaml" }
@@ -74,7 +79,7 @@ func (n *namespace) edit(old, replacement string) {
 
 // try runs a script on the host, with the variables that the runbook defines.
 func (n *namespace) try(script string) (string, error) {
-	prelude := fmt.Sprintf("kubectl() { command kubectl -n %s \"$@\"; }; export -f kubectl\n%s", n.name, n.documented("Runbook"))
+	prelude := fmt.Sprintf("kubectl() { command kubectl -n %s \"$@\"; }; export -f kubectl; export HELM_NAMESPACE=%[1]s\n%[2]s", n.name, n.variables)
 	return try(nil, "docker", "exec", "-w", "/state/"+n.name, n.host.container, "nice", "bash", "-euo", "pipefail", "-c", prelude+script)
 }
 
@@ -94,6 +99,10 @@ func (n *namespace) documented(heading string) string {
 
 func (n *namespace) install(replicas int) {
 	n.t.Helper()
+	if n.release != "" {
+		n.installRelease(replicas)
+		return
+	}
 	n.edit("replicas: 3", fmt.Sprint("replicas: ", replicas))
 	n.step(fmt.Sprint("first start of ", replicas), replicas, n.documented("Install"))
 }
@@ -139,7 +148,7 @@ func (n *namespace) await(what string, check func() error) {
 // pods returns the replicas, without those on the dead host.
 func (n *namespace) pods() []corev1.Pod {
 	var list corev1.PodList
-	if err := n.host.get("namespaces/"+n.name+"/pods?labelSelector=app.kubernetes.io/name=miwnode", &list); err != nil {
+	if err := n.host.get("namespaces/"+n.name+"/pods?labelSelector=app.kubernetes.io/name="+n.workload, &list); err != nil {
 		n.t.Fatal(err)
 	}
 	return slices.DeleteFunc(list.Items, func(p corev1.Pod) bool { return p.Spec.NodeName == n.name })
@@ -176,10 +185,17 @@ func (n *namespace) awaitSettled(replicas int) {
 		}
 		return n.checkMembers(pods)
 	})
+	if replicas > 0 {
+		n.awaitWork()
+	}
+}
+
+func (n *namespace) awaitWork() {
+	n.t.Helper()
 	before := n.history()
 	n.await("the work to continue", func() error {
 		now := n.history()
-		if replicas > 0 && (len(now.mails()) == len(before.mails()) || len(now.reports()) == len(before.reports())) {
+		if len(now.mails()) == len(before.mails()) || len(now.reports()) == len(before.reports()) {
 			return errors.New("no new mail or no new report")
 		}
 		return nil
@@ -234,6 +250,19 @@ func (n *namespace) clusterID() string {
 	return status.ID
 }
 
+// keepsState writes a checkpoint, and returns a function that checks that the same cluster still has it.
+func (n *namespace) keepsState() (check func()) {
+	n.t.Helper()
+	cluster := n.clusterID()
+	n.sh("printf 42 | kubectl exec -i $W -- miwnode exec --key progress -- miwnode checkpoint set")
+	return func() {
+		n.t.Helper()
+		if now, got := n.clusterID(), n.sh("kubectl exec $W -- miwnode checkpoint get progress"); now != cluster || got != "42" {
+			n.t.Errorf("cluster %s has the checkpoint %q, want %s and 42", now, got, cluster)
+		}
+	}
+}
+
 // victims returns that many pods, beginning with the owner of the singleton.
 func (n *namespace) victims(count int) []corev1.Pod {
 	grants, pods := n.history().records("lease acquired"), n.pods()
@@ -250,7 +279,7 @@ func (n *namespace) victims(count int) []corev1.Pod {
 // rollOut fails if the rollout does not finish.
 func rollOut() string { return "deploy/kubernetes/rollout.sh $W\n" }
 
-// stuckRollout fails unless the rollout of a StatefulSet gives up after that many seconds.
+// stuckRollout fails unless the script gives up after that many seconds.
 func stuckRollout(seconds int) string {
 	return fmt.Sprintf("if WAIT=%d deploy/kubernetes/rollout.sh $W 2>stderr; then exit 1; fi; cat stderr; grep 'no progress' stderr\n", seconds)
 }

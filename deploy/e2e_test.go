@@ -89,3 +89,15 @@ func (h history) longestGap(since time.Time) (longest time.Duration, grants int)
 	}
 	return longest.Round(time.Millisecond), grants
 }
+
+// pauses returns each time of over a second in which the singleton did not log "working", and that
+// ended after since.
+func (h history) pauses(since time.Time) (all []time.Duration) {
+	runs := h.records("working")
+	for i := 1; i < len(runs); i++ {
+		if pause := runs[i].Time.Sub(runs[i-1].Time); runs[i].Time.After(since) && pause > time.Second {
+			all = append(all, pause.Round(100*time.Millisecond))
+		}
+	}
+	return all
+}

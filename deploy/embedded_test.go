@@ -78,18 +78,23 @@ func codeBlock(t *testing.T, page, language string) string {
 // buildReadmeProgram builds dir/app in a new module, which can import only public packages.
 // The edits are pairs of a text in the program and its replacement.
 func buildReadmeProgram(t *testing.T, dir string, edits ...string) {
+	buildReadmeProgramWith(t, "..", dir, edits...)
+}
+
+// buildReadmeProgramWith is buildReadmeProgram with the miwnode of another checkout.
+func buildReadmeProgramWith(t *testing.T, checkout, dir string, edits ...string) {
 	source := codeBlock(t, "../README.md", "go")
 	for edit := range slices.Chunk(edits, 2) {
 		source = replace(t, source, edit[0], edit[1])
 	}
-	checkout, err := filepath.Abs("..")
+	checkout, err := filepath.Abs(checkout)
 	if err != nil {
 		t.Fatal(err)
 	}
 	const module = "github.com/miwnode/miwnode"
 	write(t, filepath.Join(dir, "main.go"), source)
 	write(t, filepath.Join(dir, "go.mod"), fmt.Sprintf("module example.com/app\n\nrequire %[1]s v0.0.0\n\nreplace %[1]s => %[2]q\n", module, checkout))
-	write(t, filepath.Join(dir, "go.sum"), read(t, "../go.sum")) // spares the checksum database
+	write(t, filepath.Join(dir, "go.sum"), read(t, checkout+"/go.sum")) // spares the checksum database
 	run(t, nil, "go", "mod", "edit", "-C", dir, "-go="+values(read(t, "../go.mod"), "go ")[0])
 	if err := buildStatic(dir, "-mod=mod", "-o", "app", "."); err != nil {
 		t.Fatal(err)

@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"reflect"
@@ -37,34 +38,29 @@ func TestDecodeIsStrict(t *testing.T) {
 }
 
 func TestDeployment(t *testing.T) {
-	var d appsv1.Deployment
-	service, budget := load(t, "kubernetes/deployment.yaml", &d)
-	checkType(t, d.TypeMeta, "apps/v1", "Deployment")
-	checkPods(t, service, budget, d.Spec.Selector, d.Spec.Template)
-	if !slices.Contains(d.Spec.Template.Spec.Containers[0].Env, corev1.EnvVar{Name: "MIW_EPHEMERAL", Value: "true"}) {
+	o := parseObjects(t, read(t, "kubernetes/deployment.yaml"))
+	checkType(t, o.Deployment.TypeMeta, "apps/v1", "Deployment")
+	o.check(t)
+	if o.env()["MIW_EPHEMERAL"] != "true" {
 		t.Error("pods without persistent volumes need MIW_EPHEMERAL")
 	}
 }
 
 func TestStatefulSet(t *testing.T) {
-	var s appsv1.StatefulSet
-	service, budget := load(t, "kubernetes/statefulset.yaml", &s)
+	o := parseObjects(t, read(t, "kubernetes/statefulset.yaml"))
+	s := o.StatefulSet
 	checkType(t, s.TypeMeta, "apps/v1", "StatefulSet")
-	for _, claim := range s.Spec.VolumeClaimTemplates {
-		s.Spec.Template.Spec.Volumes = append(s.Spec.Template.Spec.Volumes, corev1.Volume{Name: claim.Name})
+	o.check(t)
+	if s.Spec.PodManagementPolicy != appsv1.ParallelPodManagement || s.Spec.ServiceName != o.Service.Name {
+		t.Errorf("policy %q and service %q, want Parallel and %q", s.Spec.PodManagementPolicy, s.Spec.ServiceName, o.Service.Name)
 	}
-	checkPods(t, service, budget, s.Spec.Selector, s.Spec.Template)
-	if s.Spec.PodManagementPolicy != appsv1.ParallelPodManagement || s.Spec.ServiceName != service.Name {
-		t.Errorf("policy %q and service %q, want Parallel and %q", s.Spec.PodManagementPolicy, s.Spec.ServiceName, service.Name)
-	}
-	if s.Spec.UpdateStrategy.Type != appsv1.OnDeleteStatefulSetStrategyType {
-		t.Error("a rolling update would stop a pod while another is down")
+	if s.Spec.UpdateStrategy.Type != appsv1.RollingUpdateStatefulSetStrategyType {
+		t.Error("kubectl apply would replace no pod")
 	}
 }
 
 func TestRecoveryJob(t *testing.T) {
-	var s appsv1.StatefulSet
-	load(t, "kubernetes/statefulset.yaml", &s)
+	s := parseObjects(t, read(t, "kubernetes/statefulset.yaml")).StatefulSet
 	var job batchv1.Job
 	if err := decode(read(t, "kubernetes/recovery.yaml"), &job); err != nil {
 		t.Fatal(err)
@@ -79,21 +75,41 @@ func TestRecoveryJob(t *testing.T) {
 	}
 }
 
-func load(t *testing.T, path string, workload any) (service corev1.Service, budget policyv1.PodDisruptionBudget) {
+// objects are the Kubernetes objects of a release or a plain manifest.
+type objects struct {
+	Service     corev1.Service
+	Budget      policyv1.PodDisruptionBudget
+	StatefulSet appsv1.StatefulSet
+	Deployment  appsv1.Deployment
+	others      map[string]string // the documents, by kind
+}
+
+func parseObjects(t *testing.T, text string) *objects {
 	t.Helper()
-	documents, objects := strings.Split(read(t, path), "\n---\n"), []any{&service, &budget, workload}
-	if len(documents) != len(objects) {
-		t.Fatalf("%s has %d documents, want %d", path, len(documents), len(objects))
-	}
-	for i, object := range objects {
-		if err := decode(documents[i], object); err != nil {
-			t.Fatalf("%s, document %d: %v", path, i+1, err)
+	o := &objects{others: map[string]string{}}
+	known := map[string]any{"Service": &o.Service, "PodDisruptionBudget": &o.Budget, "StatefulSet": &o.StatefulSet, "Deployment": &o.Deployment}
+	for document := range strings.SplitSeq(text, "\n---\n") {
+		kind := strings.Join(values(document, "kind:"), "")
+		if known[kind] == nil {
+			o.others[kind] = document
+		} else if err := decode(document, known[kind]); err != nil {
+			t.Fatalf("%v in:\n%s", err, document)
 		}
 	}
-	checkType(t, service.TypeMeta, "v1", "Service")
-	checkType(t, budget.TypeMeta, "policy/v1", "PodDisruptionBudget")
-	return service, budget
+	return o
 }
+
+func (o *objects) pod() *corev1.PodTemplateSpec {
+	if o.StatefulSet.Name != "" {
+		return &o.StatefulSet.Spec.Template
+	}
+	return &o.Deployment.Spec.Template
+}
+
+func (o *objects) container() *corev1.Container { return &o.pod().Spec.Containers[0] }
+
+// env returns the variables that the container sees.
+func (o *objects) env() map[string]string { return containerEnv(*o.container(), "10.1.2.3") }
 
 func checkType(t *testing.T, got metav1.TypeMeta, version, kind string) {
 	t.Helper()
@@ -102,12 +118,21 @@ func checkType(t *testing.T, got metav1.TypeMeta, version, kind string) {
 	}
 }
 
-// checkPods checks the references between the objects, the image and miwnode's settings.
-func checkPods(t *testing.T, service corev1.Service, budget policyv1.PodDisruptionBudget, selector *metav1.LabelSelector, pod corev1.PodTemplateSpec) {
+// check checks the references between the objects, the image and miwnode's settings.
+func (o *objects) check(t *testing.T) {
 	t.Helper()
+	if len(o.others) > 0 {
+		t.Errorf("unexpected objects: %q", o.others)
+	}
+	checkType(t, o.Service.TypeMeta, "v1", "Service")
+	checkType(t, o.Budget.TypeMeta, "policy/v1", "PodDisruptionBudget")
+	service, selector, pod := o.Service, cmp.Or(o.StatefulSet.Spec.Selector, o.Deployment.Spec.Selector), o.pod().DeepCopy()
+	for _, claim := range o.StatefulSet.Spec.VolumeClaimTemplates {
+		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: claim.Name})
+	}
 	c, imageEnv := pod.Spec.Containers[0], values(read(t, "Dockerfile"), "ENV ")
-	for _, labels := range []map[string]string{service.Spec.Selector, budget.Spec.Selector.MatchLabels, selector.MatchLabels} {
-		if !maps.Equal(labels, pod.Labels) {
+	for _, labels := range []map[string]string{service.Spec.Selector, o.Budget.Spec.Selector.MatchLabels, selector.MatchLabels} {
+		if name := "app.kubernetes.io/name"; !maps.Equal(labels, map[string]string{name: pod.Labels[name]}) {
 			t.Errorf("selector %v does not match the pod's labels %v", labels, pod.Labels)
 		}
 	}
@@ -131,19 +156,28 @@ func checkPods(t *testing.T, service corev1.Service, budget policyv1.PodDisrupti
 		}
 	}
 	for _, ip := range []string{"10.1.2.3", "fd00::3"} {
-		fields := map[string]string{"metadata.name": "miwnode-6d5f9c7b8d-x2x7q", "metadata.namespace": "default", "status.podIP": ip}
 		env := slices.Clone(imageEnv)
-		var references []string
-		for _, v := range c.Env {
-			if v.ValueFrom != nil {
-				v.Value = fields[v.ValueFrom.FieldRef.FieldPath]
-			}
-			env = append(env, v.Name+"="+strings.NewReplacer(references...).Replace(v.Value))
-			references = append(references, "$("+v.Name+")", v.Value)
+		for name, value := range containerEnv(c, ip) {
+			env = append(env, name+"="+value)
 		}
 		if line := strings.Join(env, " "); strings.Contains(line, "$(") {
 			t.Errorf("undefined variable in %s", line)
 		}
 		checkConfig(t, env, []string{"start"})
 	}
+}
+
+// containerEnv resolves the variables of a container as the kubelet does.
+func containerEnv(c corev1.Container, ip string) map[string]string {
+	fields := map[string]string{"metadata.name": "miwnode-6d5f9c7b8d-x2x7q", "metadata.namespace": "default", "status.podIP": ip}
+	env := map[string]string{}
+	var references []string
+	for _, v := range c.Env {
+		if v.ValueFrom != nil {
+			v.Value = fields[v.ValueFrom.FieldRef.FieldPath]
+		}
+		env[v.Name] = strings.NewReplacer(references...).Replace(v.Value)
+		references = append(references, "$("+v.Name+")", v.Value)
+	}
+	return env
 }

@@ -39,3 +39,20 @@ func TestRolloutScript(t *testing.T) {
 		})
 	}
 }
+
+// TestRolloutScript_RollingUpdate checks that WAIT limits each pod, and not the whole rollout.
+func TestRolloutScript_RollingUpdate(t *testing.T) {
+	t.Parallel()
+	rollOut := func(pods string) (string, error) {
+		dir := t.TempDir()
+		run(t, nil, "install", "testdata/kubectl.sh", filepath.Join(dir, "kubectl"))
+		env := []string{"WAIT=2", "ROLLING=RollingUpdate", "RAW_PREFIX=", "OUTDATED=" + write(t, filepath.Join(dir, "pods"), pods), "PATH=" + dir + ":" + os.Getenv("PATH")}
+		return try(env, "timeout", "60", "kubernetes/rollout.sh", "statefulset/app")
+	}
+	if out, err := rollOut(strings.Repeat("True,app,a\n", 4)); err != nil || !strings.HasSuffix(out, "complete") {
+		t.Errorf("a rollout that makes progress: %q, %v", out, err)
+	}
+	if out, err := rollOut("True,app-1,a\nFalse,app-0,b\n"); err == nil || !strings.Contains(err.Error(), "no progress in 2 s") {
+		t.Errorf("a rollout that is stuck: %q, %v", out, err)
+	}
+}

@@ -89,11 +89,11 @@ spec:
           # Variables configure both miwnode start and a program that embeds a node.
           env:
             - name: POD_NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+              valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.name}}
             - name: MIW_CLUSTER_NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+              valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.namespace}}
             - name: POD_IP
-              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+              valueFrom: {fieldRef: {apiVersion: v1, fieldPath: status.podIP}}
             - {name: MIW_ID, value: $(POD_NAME)}
             - {name: MIW_ADVERTISE, value: "[$(POD_IP)]:7400"}
             - {name: MIW_JOIN, value: miwnode}

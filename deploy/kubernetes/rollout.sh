@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Replaces the outdated pods of a StatefulSet, each only while all others have been ready for
-# minReadySeconds. For a Deployment, it waits for Kubernetes to replace them. See docs/kubernetes.md.
+# Replaces the outdated pods of a StatefulSet that has the strategy OnDelete, each only while all others
+# have been ready for minReadySeconds. With any other strategy, it waits for Kubernetes to replace them.
+# See docs/kubernetes.md.
 #
-# WAIT is the number of seconds that each pod of a StatefulSet may take.
+# WAIT is the number of seconds that each pod may take.
 set -euo pipefail
 : "${WAIT:=600}"
 
@@ -19,16 +20,34 @@ shift
 # shellcheck disable=SC2016 # the variables are those of the template
 spec=$(kubectl "$@" get "$workload" -o go-template='{{.metadata.namespace}} {{range $k, $v := .spec.selector.matchLabels}}{{$k}}={{$v}},{{end}} {{.spec.updateStrategy.type}}')
 read -r namespace selector strategy <<<"$spec"
+deadline=$((SECONDS + WAIT))
+
+give_up() {
+	kubectl "$@" get pods -l "${selector%,}" >&2
+	fail "no progress in $WAIT s; repair the pods that do not stay ready, or roll back, and try again"
+}
+
+# The --timeout of rollout status would limit the whole rollout, not each pod.
 if [ "$strategy" != OnDelete ]; then
-	kubectl "$@" rollout status "$workload"
-	exit
+	shown='' furthest=0
+	while status=$(kubectl "$@" rollout status "$workload" --watch=false) || exit; do
+		[ "$status" = "$shown" ] || echo "$status"
+		[[ $status = Waiting* ]] || exit 0
+		shown=$status
+		updated=$(kubectl "$@" get "$workload" -o jsonpath='{.status.updatedReplicas}')
+		# Until Kubernetes has observed the change, the count is that of the previous rollout.
+		if [[ $status != *observed* ]] && ((updated > furthest)); then
+			furthest=$updated deadline=$((SECONDS + WAIT))
+		fi
+		((SECONDS < deadline)) || give_up "$@"
+		sleep 2
+	done
 fi
 
 # The API server's URL may have a path, as behind Rancher. Inside a pod there is no configuration.
 prefix=$(kubectl "$@" config view --minify -o jsonpath='{.clusters[0].cluster.server}' 2>/dev/null | sed -E 's,^([a-z]+://)?[^/]*,,; s,/+$,,') || true
 
 evicted=
-deadline=$((SECONDS + WAIT))
 while ((SECONDS < deadline)) && sleep 5; do
 	status=$(kubectl "$@" get "$workload" -o jsonpath='{.metadata.generation},{.status.observedGeneration},{.spec.replicas},{.status.availableReplicas},{.status.updatedReplicas},{.status.updateRevision}')
 	IFS=, read -r generation observed replicas available updated revision <<<"$status"
@@ -63,5 +82,4 @@ while ((SECONDS < deadline)) && sleep 5; do
 		evicted=$uid deadline=$((SECONDS + WAIT))
 	fi
 done
-kubectl "$@" get pods -l "${selector%,}" >&2
-fail "no progress in $WAIT s; repair the pods that do not stay ready, or roll back, and try again"
+give_up "$@"

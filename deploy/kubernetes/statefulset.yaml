@@ -41,11 +41,9 @@ spec:
   serviceName: miwnode
   # With OrderedReady, the first pod would wait forever for a quorum.
   podManagementPolicy: Parallel
-  # Run rollout.sh after each change. Helm, Flux and Argo CD need it as a hook: without it they report
-  # success and replace no pod. With Parallel, a RollingUpdate would stop a pod while another is down,
-  # and before Kubernetes 1.34 ignore minReadySeconds. The null clears the default that 0.3.0's manifest
-  # got, but not under server-side apply: see CHANGELOG.md.
-  updateStrategy: {type: OnDelete, rollingUpdate: null}
+  # This also replaces a pod while another is down; docs/kubernetes.md has the cost and an alternative.
+  # Without the partition, kubectl rollout status could report an undo as finished too early.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   selector:
     matchLabels:
       app.kubernetes.io/name: miwnode
@@ -90,11 +88,11 @@ spec:
           # Variables configure both miwnode start and a program that embeds a node.
           env:
             - name: POD_NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+              valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.name}}
             - name: MIW_CLUSTER_NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+              valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.namespace}}
             - name: POD_IP
-              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+              valueFrom: {fieldRef: {apiVersion: v1, fieldPath: status.podIP}}
             - {name: MIW_ID, value: $(POD_NAME)}
             - {name: MIW_ADVERTISE, value: "[$(POD_IP)]:7400"}
             - {name: MIW_JOIN, value: miwnode}
@@ -130,10 +128,15 @@ spec:
       volumes:
         - name: secret
           secret: {secretName: miwnode, defaultMode: 0440}
+  # Server-side apply compares this list as a whole, and would take omitted defaults for a conflict.
   volumeClaimTemplates:
-    - metadata:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
         accessModes: [ReadWriteOnce]
+        volumeMode: Filesystem
         resources:
           requests: {storage: 2Gi}
+      status: {phase: Pending}

@@ -20,10 +20,11 @@ func TestVersionsAgree(t *testing.T) {
 		t.Skip("needs a checkout: a downloaded module does not include contrib/gocron")
 	}
 	for path, want := range map[string]string{
-		"clients/python/pyproject.toml": "\nversion = \"" + version + "\"\n",
-		"contrib/gocron/go.mod":         "github.com/miwnode/miwnode v" + version + "\n",
-		"contrib/gocron/README.md":      "gocron@v" + version + "\n",
-		"docs/install.md":               "miwnode@v" + version + "\n",
+		"clients/python/pyproject.toml":  "\nversion = \"" + version + "\"\n",
+		"contrib/gocron/go.mod":          "github.com/miwnode/miwnode v" + version + "\n",
+		"contrib/gocron/README.md":       "gocron@v" + version + "\n",
+		"deploy/helm/miwnode/Chart.yaml": "\nversion: " + version + "\nappVersion: \"" + version + "\"\n",
+		"docs/install.md":                "miwnode@v" + version + "\n",
 	} {
 		if !strings.Contains(readText(t, path), want) {
 			t.Errorf("CHANGELOG.md begins with %s, but %s lacks %q", version, path, want)

@@ -1,0 +1,228 @@
+package deploy
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
+	"sigs.k8s.io/yaml"
+)
+
+const chart = "helm/miwnode"
+
+// go tool would ignore GOFLAGS, and so share no compiled packages with the other builds.
+var buildHelm = sync.OnceValue(func() error {
+	return buildStatic(".", "-modfile=helm/tools.mod", "-ldflags=-s", "-o", buildDir, "helm.sh/helm/v4/cmd/helm")
+})
+
+// helmBinary returns the path of a static helm.
+func helmBinary(t *testing.T) string {
+	t.Helper()
+	if err := buildHelm(); err != nil {
+		t.Fatal(err)
+	}
+	return filepath.Join(buildDir, "helm")
+}
+
+// helm runs a command of Helm that needs no cluster, with values in YAML.
+func helm(t *testing.T, values string, args ...string) (string, error) {
+	t.Helper()
+	file := write(t, filepath.Join(t.TempDir(), "values.yaml"), values)
+	return try([]string{"KUBECONFIG=/dev/null"}, slices.Concat([]string{helmBinary(t)}, args, []string{"--namespace=prod", "--values=" + file})...)
+}
+
+func render(t *testing.T, release, values string) *objects {
+	t.Helper()
+	out, err := helm(t, values, "template", release, chart)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return parseObjects(t, out)
+}
+
+func toYAML(t *testing.T, v any) string {
+	t.Helper()
+	b, err := yaml.Marshal(v)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(b)
+}
+
+// bothModes runs a test with the value that selects each mode.
+func bothModes(t *testing.T, test func(t *testing.T, kind, mode string)) {
+	t.Parallel()
+	for _, kind := range []string{"statefulset", "deployment"} {
+		t.Run(kind, func(t *testing.T) { test(t, kind, fmt.Sprintf("persistence: {enabled: %t}\n", kind == "statefulset")) })
+	}
+}
+
+func TestChart_Lint(t *testing.T) {
+	bothModes(t, func(t *testing.T, _, mode string) {
+		for _, values := range []string{"", read(t, "testdata/values.yaml")} {
+			if out, err := helm(t, mode+values, "lint", "--strict", chart); err != nil {
+				t.Errorf("%v\n%s", err, out)
+			}
+		}
+	})
+}
+
+// TestChart_MatchesManifests allows only Helm's labels to differ, and where a variable is set.
+func TestChart_MatchesManifests(t *testing.T) {
+	bothModes(t, func(t *testing.T, kind, mode string) {
+		got, want := render(t, "miwnode", mode), parseObjects(t, read(t, "kubernetes/"+kind+".yaml"))
+		gotEnv, wantEnv := got.env(), want.env()
+		for _, setting := range values(read(t, "Dockerfile"), "ENV ") {
+			name, value, _ := strings.Cut(setting, "=")
+			wantEnv[name] = cmp.Or(wantEnv[name], value)
+		}
+		if delete(gotEnv, "POD_NAMESPACE"); !maps.Equal(gotEnv, wantEnv) {
+			t.Errorf("the chart has the variables\n%v\nthe manifest and the image have\n%v", gotEnv, wantEnv)
+		}
+		got.container().Env, want.container().Env = nil, nil
+		got.container().Image, _, _ = strings.Cut(got.container().Image, ":")
+		delete(got.pod().Labels, "app.kubernetes.io/instance")
+		for _, meta := range []*metav1.ObjectMeta{&got.Service.ObjectMeta, &got.Budget.ObjectMeta, &got.StatefulSet.ObjectMeta, &got.Deployment.ObjectMeta} {
+			meta.Labels = nil
+		}
+		if !reflect.DeepEqual(got, want) {
+			t.Errorf("the chart renders\n%s%v\nthe manifest is\n%s", toYAML(t, got), got.others, toYAML(t, want))
+		}
+	})
+}
+
+func TestChart_ReleasesAreSeparate(t *testing.T) {
+	long := strings.Repeat("a", 52)
+	bothModes(t, func(t *testing.T, _, mode string) {
+		users := map[string]string{}
+		for _, release := range []string{"miwnode", "miwnode-miwnode", "shop", "shop-miwnode", "shop.eu", "shopeu", "1shop", "123", "true", long + "1", long + "2"} {
+			o := render(t, release, mode)
+			o.check(t)
+			name := o.Service.Name
+			if problems := validation.IsDNS1035Label(name); len(problems) > 0 || len(name) > 52 {
+				t.Errorf("release %s has the name %s: %v", release, name, problems)
+			}
+			for _, identity := range []string{"name " + name, "cluster " + o.env()["MIW_CLUSTER_NAME"], fmt.Sprint("selector ", o.Service.Spec.Selector)} {
+				if other, taken := users[identity]; taken {
+					t.Errorf("releases %s and %s share the %s", other, release, identity)
+				}
+				users[identity] = release
+			}
+		}
+	})
+}
+
+func TestChart_Replicas(t *testing.T) {
+	bothModes(t, func(t *testing.T, kind, mode string) {
+		three := render(t, "shop", mode)
+		for _, replicas := range []int32{0, 1, 2, 4, 5, 12} {
+			values, few := fmt.Sprintln(mode+"replicas:", replicas), replicas == 1 || replicas == 2
+			if few && kind == "statefulset" {
+				values += fmt.Sprintln("confirmReplicas:", replicas)
+			}
+			o := render(t, "shop", values)
+			if got := *cmp.Or(o.StatefulSet.Spec.Replicas, o.Deployment.Spec.Replicas); got != replicas {
+				t.Errorf("got %d replicas, want %d", got, replicas)
+			}
+			if expect := o.env()["MIW_BOOTSTRAP_EXPECT"]; few && expect != fmt.Sprint(replicas) {
+				t.Errorf("%d replicas wait for %s", replicas, expect)
+			}
+			if !few && !reflect.DeepEqual(o.pod(), three.pod()) {
+				t.Errorf("scaling from 3 to %d replaces the pods", replicas)
+			}
+		}
+	})
+}
+
+// TestChart_Values checks that the values of testdata/values.yaml reach the pods.
+func TestChart_Values(t *testing.T) {
+	bothModes(t, func(t *testing.T, _, mode string) {
+		values := read(t, "testdata/values.yaml")
+		o := render(t, "shop", mode+values)
+		var given, pod, container map[string]any
+		for into, text := range map[*map[string]any]string{&given: values, &pod: toYAML(t, o.pod().Spec), &container: toYAML(t, o.container())} {
+			if err := yaml.Unmarshal([]byte(text), into); err != nil {
+				t.Fatal(err)
+			}
+		}
+		check := func(name string, got, want any) {
+			t.Helper()
+			if want == nil || toYAML(t, got) != toYAML(t, want) {
+				t.Errorf("%s is %v, want %v", name, got, want)
+			}
+		}
+		for _, name := range strings.Fields("imagePullSecrets nodeSelector tolerations priorityClassName topologySpreadConstraints serviceAccountName automountServiceAccountToken terminationGracePeriodSeconds") {
+			check(name, pod[name], given[name])
+		}
+		for _, name := range strings.Fields("command args envFrom resources readinessProbe livenessProbe startupProbe lifecycle") {
+			check(name, container[name], given[name])
+		}
+		spec, c := o.pod().Spec, o.container()
+		check("the annotations", o.pod().Annotations, given["podAnnotations"])
+		check("the labels", o.pod().Labels, map[string]string{"team": "billing", "app.kubernetes.io/name": "store", "app.kubernetes.io/instance": "shop"})
+		check("the image", []string{c.Image, string(c.ImagePullPolicy)}, []string{"example.com/shop:1.10", "Always"})
+		check("the added volumes", spec.Volumes[len(spec.Volumes)-1:], given["volumes"])
+		check("the added mounts", c.VolumeMounts[2:], given["volumeMounts"])
+		check("the Secret", spec.Volumes[len(spec.Volumes)-2].Secret.SecretName, "credentials")
+		check("both affinities", spec.Affinity.NodeAffinity != nil && spec.Affinity.PodAntiAffinity != nil, true)
+		check("no fixed user", spec.SecurityContext.RunAsUser == nil && *spec.SecurityContext.RunAsNonRoot, true)
+		check("a read-only root", c.SecurityContext.ReadOnlyRootFilesystem, false)
+		check("minReadySeconds", o.StatefulSet.Spec.MinReadySeconds+o.Deployment.Spec.MinReadySeconds, 0)
+		env := o.env()
+		check("the number of variables", len(c.Env), len(env))
+		for name, want := range map[string]string{
+			"MIW_SECRET_FILE": "/etc/miwnode/cluster.key", "MIW_API": ":7480", "MIW_JOIN": "store",
+			"MIW_SERVICE_URL": "http://10.1.2.3:8080", "MIW_SINGLETON": "mailer=mail --subject '{{ .Release.Name }}: \"#1\"'\nreport=true",
+		} {
+			check(name, env[name], want)
+		}
+	})
+}
+
+func TestChart_StorageAndDigest(t *testing.T) {
+	t.Parallel()
+	o := render(t, "shop", `{persistence: {size: 10Gi, storageClass: fast}, image: {tag: v1, digest: "sha256:00ff"}}`)
+	if claim := o.StatefulSet.Spec.VolumeClaimTemplates[0].Spec; *claim.StorageClassName != "fast" || claim.Resources.Requests.Storage().String() != "10Gi" {
+		t.Errorf("the claim is %v", &claim)
+	}
+	if image := o.container().Image; image != "miwnode@sha256:00ff" {
+		t.Errorf("the image is %s", image)
+	}
+}
+
+func TestChart_Refusals(t *testing.T) {
+	t.Parallel()
+	for values, want := range map[string]string{
+		`replicas: 1`:                            "set confirmReplicas=1",
+		`replicas: 2`:                            "set confirmReplicas=2",
+		`{replicas: 1, confirmReplicas: 2}`:      "set confirmReplicas=1",
+		`replicas: -1`:                           "/replicas",
+		`replicas: null`:                         "'replicas'",
+		`replicaCount: 5`:                        "'replicaCount'",
+		`persistence: {enabled: "false"}`:        "/persistence/enabled",
+		`persistence: {size: 2}`:                 "/persistence/size",
+		`image: {tag: 1.10}`:                     "/image/tag",
+		`existingSecret: ""`:                     "/existingSecret",
+		`readinessProbe: null`:                   "'readinessProbe'",
+		`fullnameOverride: Shop`:                 "/fullnameOverride",
+		`env: {MIW_LOG_LEVEL: debug}`:            "/env",
+		`env: [{name: MIW_VOTERS, value: 5}]`:    "/env/0/value",
+		`env: [{name: MIW_JOIN, value: other}]`:  "env sets MIW_JOIN",
+		`env: [{name: MIW_CLUSTER_NAME}]`:        "env sets MIW_CLUSTER_NAME",
+		`env: [{name: MIW_EPHEMERAL}]`:           "use persistence.enabled",
+		`podLabels: {app.kubernetes.io/name: a}`: "use fullnameOverride",
+		`prometheusRule: {enabled: true}`:        "set podMonitor.enabled=true",
+	} {
+		if _, err := helm(t, values, "template", "shop", chart); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want an error with %q", values, err, want)
+		}
+	}
+}

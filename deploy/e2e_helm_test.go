@@ -1,0 +1,130 @@
+//go:build e2e
+
+package deploy
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+)
+
+// useRelease makes the namespace's cluster a release of the chart. Its image has none of the
+// variables of the miwnode image.
+func (n *namespace) useRelease(release string) {
+	n.release = release
+	run(n.t, nil, "cp", "-r", "helm", n.dir+"/deploy")
+	write(n.t, n.dir+"/values.yaml", fmt.Sprintf(`
+image: {repository: %s, tag: bare}
+persistence: {enabled: %t}
+resources: {requests: {cpu: 10m}}
+env: [{name: MIW_LOG_FORMAT, value: json}, {name: MIW_LOG_LEVEL, value: debug}]`, n.host.image, n.persistent()))
+}
+
+// helm returns the commands under a heading of the chart's README, with further flags for the last.
+func (n *namespace) helm(heading, flags string) string {
+	script := strings.Join(documented(n.t, "../deploy/"+chart+"/README.md", heading), "")
+	return strings.TrimSpace(strings.ReplaceAll(script, "shop", n.release)) + " " + flags + "\n"
+}
+
+func replicasFlag(replicas int) string {
+	return fmt.Sprintf("--set replicas=%d,confirmReplicas=%[1]d", replicas)
+}
+
+func (n *namespace) installRelease(replicas int) {
+	n.startRelease(replicas, n.helm("Install", replicasFlag(replicas)))
+}
+
+// startRelease runs a script that installs the release, and takes the runbook's variables from its notes.
+func (n *namespace) startRelease(replicas int, script string) {
+	n.t.Helper()
+	notes := n.sh(script)
+	variables := regexp.MustCompile(`(?m)^ +NAME=(\S+)\n +W=\S+\n +PODS=\S+`).FindStringSubmatch(notes)
+	if variables == nil {
+		n.t.Fatalf("no variables in the notes:\n%s", notes)
+	}
+	n.variables, n.workload = variables[0]+"\n", variables[1]
+	if err := checkReady(n.pods(), replicas); err != nil {
+		n.t.Errorf("helm install --wait has returned, but %v", err)
+	}
+	n.awaitSettled(replicas)
+}
+
+// fails returns a script that fails unless the given one does, with the message.
+func fails(script, message string) string {
+	return fmt.Sprintf("if { %s} 2>stderr; then exit 1; fi; cat stderr; grep -E %q stderr\n", script, message)
+}
+
+func testHelm(n *namespace) {
+	n.useRelease("shop")
+	n.install(3)
+	checkState := n.keepsState()
+	n.handover("upgrade", 3, n.helm("Upgrade", "--set image.tag=next"))
+	n.checkImages("next")
+	n.handover("rollback", 3, n.helm("Roll back", ""))
+	n.checkImages("bare")
+
+	for _, change := range []string{fmt.Sprint("persistence.enabled=", !n.persistent()), "fullnameOverride=other"} {
+		n.sh(fails(n.helm("Upgrade", "--set "+change), "a second cluster"))
+	}
+
+	n.sh(fails(n.helm("Upgrade", "--set image.tag=crash --timeout 80s"), "UPGRADE FAILED"))
+	n.awaitCrashes()
+	n.awaitWork()
+	n.step("rollback of a broken release", 3, n.helm("Roll back", ""))
+	n.checkImages("bare")
+	checkState()
+
+	if n.persistent() {
+		n.step("uninstall", 0, "helm uninstall shop --wait")
+		n.step("install again", 3, n.documented("Helm"))
+		checkState()
+	}
+}
+
+func testHelmScale(n *namespace) {
+	n.useRelease("shop")
+	n.install(3)
+	checkState := n.keepsState()
+	scale := func(replicas int, flags string) string {
+		return n.helm("Upgrade", replicasFlag(replicas)+" --set minReadySeconds=5 "+flags)
+	}
+	n.handover("3 to 7", 7, scale(7, ""))
+	n.handover("7 to 3 with a new image", 3, scale(3, "--set image.tag=next"))
+	n.handover("3 to 5 with a new image", 5, scale(5, ""))
+	n.handover("5 to 3", 3, scale(3, ""))
+	if n.persistent() {
+		n.sh(fails(n.helm("Upgrade", "--set replicas=1"), "confirmReplicas=1"))
+		n.step("3 to 1", 1, n.documented("Scaling below three")+scale(1, ""))
+	} else {
+		n.handover("3 to 1", 1, scale(1, ""))
+	}
+	n.handover("1 to 3", 3, scale(3, "--force-conflicts"))
+	checkState()
+}
+
+// testTwoReleases installs two releases beside the plain manifest, all with one secret.
+func testTwoReleases(plain *namespace) {
+	plain.install(3)
+	clusters := map[string]bool{plain.clusterID(): true}
+	var last *namespace
+	for _, release := range []string{"shop", "mail"} {
+		last = new(*plain)
+		last.useRelease(release)
+		last.t.Cleanup(last.close)
+		last.startRelease(2, strings.ReplaceAll(strings.TrimSpace(last.documented("Helm")), "shop", release)+" "+replicasFlag(2))
+		clusters[last.clusterID()] = true
+	}
+	last.handover("2 to 3", 3, last.helm("Upgrade", ""))
+	if plain.awaitSettled(3); len(clusters) != 3 {
+		plain.t.Errorf("the clusters are %v, want three", clusters)
+	}
+}
+
+func testHelmTakeover(n *namespace) {
+	n.installReleased(lastRelease(n.t), clientSide)
+	checkState := n.keepsState()
+	n.useRelease("miwnode")
+	n.handover("takeover", 3, n.helm("Take over a plain manifest", ""))
+	n.checkImages("bare")
+	checkState()
+}

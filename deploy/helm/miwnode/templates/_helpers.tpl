@@ -1,0 +1,50 @@
+{{/*
+The name of all objects, which also selects the pods and names the cluster. It must therefore differ
+between releases: the usual shortening would give "shop" and "shop-miwnode" the same name. The name
+of a StatefulSet has at most 52 characters, and that of a Service has no dot and begins with a letter.
+*/}}
+{{- define "miwnode.fullname" -}}
+{{- $name := ternary .Chart.Name (printf "%s-%s" .Release.Name .Chart.Name) (eq .Release.Name .Chart.Name) -}}
+{{- if not (regexMatch "^[a-z][-a-z0-9]{0,51}$" $name) -}}
+{{- $name = printf "%s-%s" (regexReplaceAll "^[^a-z]+|[^-a-z0-9]" (lower $name) "" | trunc 43) (sha256sum $name | trunc 8) | trimPrefix "-" -}}
+{{- end -}}
+{{- .Values.fullnameOverride | default $name -}}
+{{- end }}
+
+{{- define "miwnode.kind" -}}
+{{ ternary "StatefulSet" "Deployment" .Values.persistence.enabled }}
+{{- end }}
+
+{{/* The usual name label is the chart's name, which the plain manifests would select too. */}}
+{{- define "miwnode.selector" -}}
+app.kubernetes.io/name: {{ include "miwnode.fullname" . | quote }}
+{{- end }}
+
+{{- define "miwnode.labels" -}}
+{{ include "miwnode.selector" . }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63 | trimAll "-_." }}
+{{- end }}
+
+{{/* The metadata of an object. The argument is a list of the context and the user's labels. */}}
+{{- define "miwnode.metadata" -}}
+metadata:
+  name: {{ include "miwnode.fullname" (first .) | quote }}
+  labels:
+    {{- merge (include "miwnode.labels" (first .) | fromYaml) (last . | default dict) | toYaml | nindent 4 }}
+{{- end }}
+
+{{/* The Prometheus job. MiwnodeClusterDown expects it to begin with "miwnode". */}}
+{{- define "miwnode.job" -}}
+miwnode/{{ .Release.Namespace }}/{{ include "miwnode.fullname" . }}
+{{- end }}
+
+{{/* Prints the entries of a dictionary that are not empty. */}}
+{{- define "miwnode.optional" -}}
+{{- range $key, $value := . }}
+{{- if $value }}
+{{ dict $key $value | toYaml }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,14 @@
+{{- if .Values.podMonitor.enabled }}
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+{{ include "miwnode.metadata" (list . .Values.podMonitor.labels) }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "miwnode.selector" . | nindent 6 }}
+  podMetricsEndpoints:
+    - port: health
+      {{- include "miwnode.optional" (pick .Values.podMonitor "interval") | indent 6 }}
+      relabelings:
+        - {action: replace, targetLabel: job, replacement: {{ include "miwnode.job" . | quote }}}
+{{- end }}

@@ -1,0 +1,90 @@
+{{- /* The plain manifests in deploy/kubernetes explain these settings. */ -}}
+{{- $v := .Values }}
+{{- $selector := include "miwnode.selector" . | fromYaml }}
+{{- $peers := dict "labelSelector" (dict "matchLabels" $selector) }}
+{{- if not $v.persistence.enabled }}
+{{- $_ := set $peers "matchLabelKeys" (list "pod-template-hash") }}
+{{- end }}
+{{- $hosts := merge (dict "maxSkew" 1 "topologyKey" "kubernetes.io/hostname" "whenUnsatisfiable" "ScheduleAnyway") $peers }}
+{{- $zones := dict "weight" 100 "podAffinityTerm" (merge (dict "topologyKey" "topology.kubernetes.io/zone") $peers) }}
+{{- $affinity := $v.affinity | default dict | deepCopy }}
+{{- if not (hasKey $affinity "podAntiAffinity") }}
+{{- $_ := set $affinity "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list $zones)) }}
+{{- end }}
+{{- $image := printf "%s:%s" $v.image.repository ($v.image.tag | default .Chart.AppVersion) }}
+{{- if $v.image.digest }}
+{{- $image = printf "%s@%s" $v.image.repository $v.image.digest }}
+{{- end -}}
+apiVersion: apps/v1
+kind: {{ include "miwnode.kind" . }}
+{{ include "miwnode.metadata" (list . nil) }}
+spec:
+  replicas: {{ int $v.replicas }}
+  minReadySeconds: {{ int $v.minReadySeconds }}
+  {{- if $v.persistence.enabled }}
+  serviceName: {{ include "miwnode.fullname" . | quote }}
+  podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
+  {{- else }}
+  strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}
+  {{- end }}
+  selector:
+    matchLabels:
+      {{- toYaml $selector | nindent 6 }}
+  template:
+    metadata:
+      {{- /* No chart version, so that a new chart alone replaces no pod. */}}
+      labels:
+        {{- merge (dict "app.kubernetes.io/instance" .Release.Name) $selector ($v.podLabels | default dict) | toYaml | nindent 8 }}
+      {{- include "miwnode.optional" (dict "annotations" $v.podAnnotations) | indent 6 }}
+    spec:
+      terminationGracePeriodSeconds: {{ int $v.terminationGracePeriodSeconds }}
+      automountServiceAccountToken: {{ $v.automountServiceAccountToken | default false }}
+      {{- include "miwnode.optional" (pick $v "serviceAccountName" "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName") | indent 6 }}
+      {{- include "miwnode.optional" (dict "securityContext" $v.podSecurityContext) | indent 6 }}
+      topologySpreadConstraints:
+        {{- $v.topologySpreadConstraints | default (list $hosts) | toYaml | nindent 8 }}
+      affinity:
+        {{- toYaml $affinity | nindent 8 }}
+      containers:
+        - name: miwnode
+          image: {{ quote $image }}
+          imagePullPolicy: {{ $v.image.pullPolicy }}
+          env:
+            {{- include "miwnode.mergedEnv" . | nindent 12 }}
+          ports:
+            - {name: cluster, containerPort: 7400, protocol: TCP}
+            - {name: gossip, containerPort: 7400, protocol: UDP}
+            - {name: health, containerPort: 7481, protocol: TCP}
+          {{- include "miwnode.optional" (pick $v "command" "args" "envFrom" "resources" "securityContext") | indent 10 }}
+          {{- include "miwnode.optional" (pick $v "readinessProbe" "livenessProbe" "startupProbe" "lifecycle") | indent 10 }}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: secret, mountPath: /etc/miwnode, readOnly: true}
+            {{- with $v.volumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      volumes:
+        {{- if not $v.persistence.enabled }}
+        - name: data
+          emptyDir: {}
+        {{- end }}
+        - name: secret
+          secret: {secretName: {{ quote $v.existingSecret }}, defaultMode: 0440}
+        {{- with $v.volumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+  {{- if $v.persistence.enabled }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        volumeMode: Filesystem
+        {{- include "miwnode.optional" (dict "storageClassName" $v.persistence.storageClass) | indent 8 }}
+        resources:
+          requests: {storage: {{ $v.persistence.size }}}
+      status: {phase: Pending}
+  {{- end }}
