@@ -22,7 +22,8 @@ type operation struct {
 // skip is the bound of an operation that does not apply.
 const skip = -1
 
-// The bound of a restart is at most 15 s above the longest time that release 0.3.0 takes.
+// The bound of a restart is at most 15 s above the longest time that release 0.3.0 takes. A cluster
+// that returns beside a new one, and wins against it, waits for the grant delay.
 // A recovery needs lookups that succeed, so its bounds include the time until dnsUp. Each change of
 // leader in a rollout restarts its minute without grants.
 var operations = []operation{
@@ -35,7 +36,7 @@ var operations = []operation{
 	{"compose/stop and start", 3, 15, 15, []step{stop(), startAfter(60)}},
 	{"compose/stop, and start the last replica late", 3, 15, 15, []step{add(2), wait(60), stop(0, 1, 2, 3), stop(4), start(0, 1, 2, 3), wait(20), measure, start(4)}},
 	{"compose/stop and start after a missed removal", 3, 15, skip, []step{kill(0), add(1), wait(120), stop(1, 2, 3), startAfter(60)}},
-	{"compose/stop and start beside a new cluster", 3, 15, skip, []step{losesState, stop(), add(3), awaitWork, measure, start(0, 1, 2)}},
+	{"compose/stop and start beside a new cluster", 3, 50, skip, []step{losesState, stop(), add(3), awaitWork, measure, start(0, 1, 2)}},
 	{"compose/down and up", 3, 45, skip, []step{losesState, remove(), add(3)}},
 	{"compose/stop and start after a kill", 3, 15, 15, []step{kill(0), wait(20), stop(1, 2), startAfter(60)}},
 	{"compose/stop and start after a recovery", 3, 15, skip, []step{losesState, kill(0, 1), add(1), wait(15), awaitWork, wait(5), stop(3), stop(2), startAfter(5)}},
