@@ -45,6 +45,9 @@ func render(t *testing.T, release, values string) *objects {
 	if err != nil {
 		t.Fatal(err)
 	}
+	if strings.Contains(out, " \n") { // it would become part of a multi-line value
+		t.Errorf("a line ends with a space:\n%s", out)
+	}
 	return parseObjects(t, out)
 }
 
@@ -159,7 +162,7 @@ func TestChart_Values(t *testing.T) {
 				t.Errorf("%s is %v, want %v", name, got, want)
 			}
 		}
-		for _, name := range strings.Fields("imagePullSecrets nodeSelector tolerations priorityClassName topologySpreadConstraints serviceAccountName automountServiceAccountToken terminationGracePeriodSeconds") {
+		for _, name := range strings.Fields("imagePullSecrets initContainers nodeSelector tolerations priorityClassName topologySpreadConstraints serviceAccountName automountServiceAccountToken terminationGracePeriodSeconds") {
 			check(name, pod[name], given[name])
 		}
 		for _, name := range strings.Fields("command args envFrom resources readinessProbe livenessProbe startupProbe lifecycle") {
@@ -168,7 +171,7 @@ func TestChart_Values(t *testing.T) {
 		spec, c := o.pod().Spec, o.container()
 		check("the annotations", o.pod().Annotations, given["podAnnotations"])
 		check("the labels", o.pod().Labels, map[string]string{"team": "billing", "app.kubernetes.io/name": "store", "app.kubernetes.io/instance": "shop"})
-		check("the image", []string{c.Image, string(c.ImagePullPolicy)}, []string{"example.com/shop:1.10", "Always"})
+		check("the image", []string{c.Image, string(c.ImagePullPolicy)}, []string{"example.com:5000/shop:1.10", "Always"})
 		check("the added volumes", spec.Volumes[len(spec.Volumes)-1:], given["volumes"])
 		check("the added mounts", c.VolumeMounts[2:], given["volumeMounts"])
 		check("the Secret", spec.Volumes[len(spec.Volumes)-2].Secret.SecretName, "credentials")
@@ -198,12 +201,48 @@ func TestChart_StorageAndDigest(t *testing.T) {
 	}
 }
 
+func TestChart_Handlers(t *testing.T) {
+	t.Parallel()
+	c := render(t, "shop", `
+readinessProbe: {tcpSocket: {port: 80}}
+livenessProbe: {exec: {command: [check]}}
+lifecycle: {preStop: {httpGet: {port: 80}}}`).container()
+	if c.ReadinessProbe.HTTPGet != nil || c.LivenessProbe.HTTPGet != nil || c.Lifecycle.PreStop.Sleep != nil {
+		t.Errorf("a default handler remains:\n%s", toYAML(t, c))
+	}
+	if c := render(t, "shop", "{livenessProbe: null, lifecycle: null}").container(); c.LivenessProbe != nil || c.Lifecycle != nil {
+		t.Errorf("a removed handler remains:\n%s", toYAML(t, c))
+	}
+}
+
+func TestChart_WaitsCoverPreStop(t *testing.T) {
+	t.Parallel()
+	for values, want := range map[string]string{
+		"lifecycle: null": "45s 60s",
+		"lifecycle: {preStop: {sleep: {seconds: 1}}}":  "45s 60s",
+		"lifecycle: {preStop: {sleep: {seconds: 55}}}": "95s 110s",
+		"env: [{name: MIW_AUTO_RECOVER, value: 2m}]":   "45s 2m",
+	} {
+		env := render(t, "shop", "persistence: {enabled: false}\n"+values).env()
+		if got := env["MIW_BOOTSTRAP_GRANT_DELAY"] + " " + env["MIW_AUTO_RECOVER"]; got != want {
+			t.Errorf("%s: the grant delay and the wait for a recovery are %s, want %s", values, got, want)
+		}
+	}
+}
+
 func TestChart_Refusals(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string]string{
-		`replicas: 1`:                            "set confirmReplicas=1",
-		`replicas: 2`:                            "set confirmReplicas=2",
-		`{replicas: 1, confirmReplicas: 2}`:      "set confirmReplicas=1",
+		`replicas: 1`:                       "set confirmReplicas=1",
+		`replicas: 2`:                       "set confirmReplicas=2",
+		`{replicas: 1, confirmReplicas: 2}`: "set confirmReplicas=1",
+
+		`{persistence: {enabled: false}, lifecycle: {preStop: {sleep: {seconds: 56}}}}`: "over 55 s",
+		`{persistence: {enabled: false}, updateStrategy: {type: OnDelete}}`:             "remove updateStrategy",
+
+		`image: {repository: "shop:v1"}`:         "/image/repository",
+		`image: {digest: abc}`:                   "/image/digest",
+		`podMonitor: {interval: 5m}`:             "/podMonitor/interval",
 		`replicas: -1`:                           "/replicas",
 		`replicas: null`:                         "'replicas'",
 		`replicaCount: 5`:                        "'replicaCount'",

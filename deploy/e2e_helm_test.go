@@ -98,7 +98,14 @@ func testHelmScale(n *namespace) {
 	} else {
 		n.handover("3 to 1", 1, scale(1, ""))
 	}
-	n.handover("1 to 3", 3, scale(3, "--force-conflicts"))
+	n.handover("1 to 3", 3, scale(3, "--set confirmReplicas=1 --force-conflicts"))
+	if n.persistent() {
+		n.sh(fails(scale(1, ""), "left over"))
+		n.handover("OnDelete", 3, scale(3, "--set updateStrategy.type=OnDelete,image.tag=next"))
+		n.checkImages("bare")
+		n.handover("rollout.sh", 3, rollOut())
+		n.checkImages("next")
+	}
 	checkState()
 }
 

@@ -1,6 +1,6 @@
 # Values for the chart that differ from its defaults.
 fullnameOverride: store
-image: {repository: example.com/shop, tag: "1.10", pullPolicy: Always}
+image: {repository: "example.com:5000/shop", tag: "1.10", pullPolicy: Always}
 imagePullSecrets: [{name: registry}]
 command: [shop]
 args: [serve, "--port=8080", "yes"]
@@ -14,6 +14,7 @@ env:
 envFrom: [{configMapRef: {name: settings}}]
 volumes: [{name: tmp, emptyDir: {}}]
 volumeMounts: [{name: tmp, mountPath: /tmp}]
+initContainers: [{name: migrate, image: example.com/migrate, resources: {}}]
 resources: {requests: {cpu: "1", memory: 1Gi}, limits: {memory: 1Gi}}
 readinessProbe: {httpGet: {path: /servingz, port: health}, periodSeconds: 3}
 livenessProbe: {httpGet: {path: /live, port: 8080}, timeoutSeconds: 1, failureThreshold: 2}

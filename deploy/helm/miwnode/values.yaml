@@ -1,5 +1,6 @@
-# The name of all objects. The default is RELEASE-miwnode, or miwnode for a release of that name.
-# It cannot change after the installation.
+# The name of all objects, which cannot change after the installation. The default is RELEASE-miwnode,
+# or miwnode for a release of that name. A subchart has its alias in place of miwnode. A default that
+# Kubernetes would reject is shortened, and gets a hash.
 fullnameOverride: ""
 
 # An image of miwnode, or of your own program that embeds a node.
@@ -16,8 +17,8 @@ command: []
 args: []
 
 replicas: 3
-# One or two persistent replicas need the same number here. Before you scale down to them, or roll
-# back to them, follow "Scaling below three" in docs/kubernetes.md. Otherwise the quorum is lost.
+# To run one or two persistent replicas, repeat that number here. If the release has more, first follow
+# "Scaling below three" in docs/kubernetes.md, or the quorum is lost.
 confirmReplicas: 0
 
 # None of these can change after the installation.
@@ -41,6 +42,7 @@ env: []
 envFrom: []
 volumes: []
 volumeMounts: []
+initContainers: []
 
 resources:
   requests: {cpu: 100m, memory: 128Mi}
@@ -56,13 +58,17 @@ livenessProbe:
   failureThreshold: 6
 startupProbe: {}
 
+# With OnDelete, Helm replaces no persistent pod; see docs/kubernetes.md.
+updateStrategy:
+  type: RollingUpdate
 # A release that crashes within this time reaches only one pod.
 minReadySeconds: 40
-# Delays SIGTERM until proxies have stopped sending requests to the pod. Without persistence, read
-# docs/ephemeral.md before you lengthen it.
+# Delays SIGTERM until proxies have stopped sending requests to the pod. Without persistence, the chart
+# adds a longer sleep to MIW_BOOTSTRAP_GRANT_DELAY and MIW_AUTO_RECOVER. For another kind of hook, you
+# must do that; see docs/ephemeral.md.
 lifecycle:
   preStop: {sleep: {seconds: 5}}
-# preStop, --drain-timeout, --kill-timeout and the handover of worker code and the vote
+# Keep this at least preStop + --drain-timeout + --kill-timeout + 45 s.
 terminationGracePeriodSeconds: 95
 
 nodeSelector: {}

@@ -23,9 +23,10 @@ image may lack.
 - {name: MIW_BOOTSTRAP_EXPECT, value: {{ $replicas | default 3 | min 3 | quote }}}
 - {name: MIW_SECRET_FILE, value: {{ print "/etc/miwnode/" .Values.existingSecretKey | quote }}}
 {{- if not .Values.persistence.enabled }}
+{{- $hook := include "miwnode.preStopSeconds" . | max 5 }}
 - {name: MIW_EPHEMERAL, value: "true"}
-- {name: MIW_BOOTSTRAP_GRANT_DELAY, value: 45s}
-- {name: MIW_AUTO_RECOVER, value: 60s}
+- {name: MIW_BOOTSTRAP_GRANT_DELAY, value: {{ add $hook 40 }}s}
+- {name: MIW_AUTO_RECOVER, value: {{ add $hook 55 }}s}
 {{- end }}
 {{- end }}
 

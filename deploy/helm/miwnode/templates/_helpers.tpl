@@ -40,11 +40,34 @@ metadata:
 miwnode/{{ .Release.Namespace }}/{{ include "miwnode.fullname" . }}
 {{- end }}
 
-{{/* Prints the entries of a dictionary that are not empty. */}}
+{{/* Prints the entries that are not empty. The argument is a list of the indentation and a dictionary. */}}
 {{- define "miwnode.optional" -}}
-{{- range $key, $value := . }}
+{{- range $key, $value := last . }}
 {{- if $value }}
-{{ dict $key $value | toYaml }}
+{{- dict $key $value | toYaml | nindent (first $) }}
 {{- end }}
 {{- end }}
+{{- end }}
+
+{{/*
+The probes and hooks. Helm merges the user's handler with the default one, but Kubernetes allows
+only one.
+*/}}
+{{- define "miwnode.handlers" -}}
+{{- $all := pick .Values "readinessProbe" "livenessProbe" "startupProbe" "lifecycle" | deepCopy }}
+{{- range list $all.readinessProbe $all.livenessProbe | compact }}
+{{- if pick . "exec" "tcpSocket" "grpc" }}
+{{- $_ := unset . "httpGet" }}
+{{- end }}
+{{- end }}
+{{- with ($all.lifecycle).preStop }}
+{{- if pick . "exec" "httpGet" }}
+{{- $_ := unset . "sleep" }}
+{{- end }}
+{{- end }}
+{{- toYaml $all }}
+{{- end }}
+
+{{- define "miwnode.preStopSeconds" -}}
+{{ (((include "miwnode.handlers" . | fromYaml).lifecycle).preStop).sleep | default dict | dig "seconds" 0 | int }}
 {{- end }}

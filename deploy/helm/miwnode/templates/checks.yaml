@@ -6,6 +6,24 @@
 {{- fail (printf "replicas is %d, and scaling persistent replicas below three loses the quorum unless you first follow \"Scaling below three\" in docs/kubernetes.md: do that if the release exists, and set confirmReplicas=%d" $replicas $replicas) }}
 {{- end }}
 
+{{- if and $belowThree .Release.IsUpgrade }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $leftOver := eq (dig "metadata" "annotations" "miwnode/confirm-replicas" "" .) (toString $replicas) }}
+{{- if and $leftOver (gt (int .spec.replicas) $replicas) }}
+{{- fail (printf "the release has %d replicas, and confirmReplicas=%d is left over from an earlier revision: raise replicas, or first follow \"Scaling below three\" in docs/kubernetes.md to its end" (int .spec.replicas) $replicas) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- if not .Values.persistence.enabled }}
+{{- if gt (include "miwnode.preStopSeconds" . | int) 55 }}
+{{- fail "without persistence, a force-deleted pod can overlap its successor if lifecycle.preStop sleeps for over 55 s: shorten it" }}
+{{- end }}
+{{- if eq .Values.updateStrategy.type "OnDelete" }}
+{{- fail "a Deployment has no strategy OnDelete: remove updateStrategy, or enable persistence" }}
+{{- end }}
+{{- end }}
+
 {{- if and .Values.prometheusRule.enabled (not .Values.podMonitor.enabled) }}
 {{- fail "prometheusRule has alerts only for the job of the PodMonitor: set podMonitor.enabled=true" }}
 {{- end }}

@@ -8,7 +8,7 @@ spec:
       {{- include "miwnode.selector" . | nindent 6 }}
   podMetricsEndpoints:
     - port: health
-      {{- include "miwnode.optional" (pick .Values.podMonitor "interval") | indent 6 }}
+      {{- include "miwnode.optional" (list 6 (pick .Values.podMonitor "interval")) }}
       relabelings:
         - {action: replace, targetLabel: job, replacement: {{ include "miwnode.job" . | quote }}}
 {{- end }}

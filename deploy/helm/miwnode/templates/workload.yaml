@@ -18,13 +18,21 @@
 apiVersion: apps/v1
 kind: {{ include "miwnode.kind" . }}
 {{ include "miwnode.metadata" (list . nil) }}
+  {{- with $v.confirmReplicas }}
+  annotations:
+    miwnode/confirm-replicas: {{ int . | quote }}
+  {{- end }}
 spec:
   replicas: {{ int $v.replicas }}
   minReadySeconds: {{ int $v.minReadySeconds }}
   {{- if $v.persistence.enabled }}
   serviceName: {{ include "miwnode.fullname" . | quote }}
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
+  updateStrategy:
+    type: {{ $v.updateStrategy.type }}
+    {{- if eq $v.updateStrategy.type "RollingUpdate" }}
+    rollingUpdate: {partition: 0}
+    {{- end }}
   {{- else }}
   strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}
   {{- end }}
@@ -36,12 +44,12 @@ spec:
       {{- /* No chart version, so that a new chart alone replaces no pod. */}}
       labels:
         {{- merge (dict "app.kubernetes.io/instance" .Release.Name) $selector ($v.podLabels | default dict) | toYaml | nindent 8 }}
-      {{- include "miwnode.optional" (dict "annotations" $v.podAnnotations) | indent 6 }}
+      {{- include "miwnode.optional" (list 6 (dict "annotations" $v.podAnnotations)) }}
     spec:
       terminationGracePeriodSeconds: {{ int $v.terminationGracePeriodSeconds }}
       automountServiceAccountToken: {{ $v.automountServiceAccountToken | default false }}
-      {{- include "miwnode.optional" (pick $v "serviceAccountName" "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName") | indent 6 }}
-      {{- include "miwnode.optional" (dict "securityContext" $v.podSecurityContext) | indent 6 }}
+      {{- include "miwnode.optional" (list 6 (pick $v "serviceAccountName" "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" "initContainers")) }}
+      {{- include "miwnode.optional" (list 6 (dict "securityContext" $v.podSecurityContext)) }}
       topologySpreadConstraints:
         {{- $v.topologySpreadConstraints | default (list $hosts) | toYaml | nindent 8 }}
       affinity:
@@ -56,8 +64,8 @@ spec:
             - {name: cluster, containerPort: 7400, protocol: TCP}
             - {name: gossip, containerPort: 7400, protocol: UDP}
             - {name: health, containerPort: 7481, protocol: TCP}
-          {{- include "miwnode.optional" (pick $v "command" "args" "envFrom" "resources" "securityContext") | indent 10 }}
-          {{- include "miwnode.optional" (pick $v "readinessProbe" "livenessProbe" "startupProbe" "lifecycle") | indent 10 }}
+          {{- include "miwnode.optional" (list 10 (pick $v "command" "args" "envFrom" "resources" "securityContext")) }}
+          {{- include "miwnode.optional" (list 10 (include "miwnode.handlers" . | fromYaml)) }}
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: secret, mountPath: /etc/miwnode, readOnly: true}
@@ -83,7 +91,7 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         volumeMode: Filesystem
-        {{- include "miwnode.optional" (dict "storageClassName" $v.persistence.storageClass) | indent 8 }}
+        {{- include "miwnode.optional" (list 8 (dict "storageClassName" $v.persistence.storageClass)) }}
         resources:
           requests: {storage: {{ $v.persistence.size }}}
       status: {phase: Pending}
