@@ -3,7 +3,9 @@
 # have been ready for minReadySeconds. With any other strategy, it waits for Kubernetes to replace them.
 # See docs/kubernetes.md.
 #
-# WAIT is the number of seconds that each pod may take.
+# WAIT is the number of seconds that each pod may take. The caller must be allowed to get the workload,
+# to get and list pods, and to create pods/eviction. If the API server's URL has a path, it must be
+# in the kubeconfig.
 set -euo pipefail
 : "${WAIT:=600}"
 
