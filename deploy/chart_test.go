@@ -20,7 +20,12 @@ const chart = "helm/miwnode"
 
 // go tool would ignore GOFLAGS, and so share no compiled packages with the other builds.
 var buildHelm = sync.OnceValue(func() error {
-	return buildStatic(".", "-modfile=helm/tools.mod", "-ldflags=-s", "-o", buildDir, "helm.sh/helm/v4/cmd/helm")
+	args := []string{"-modfile=helm/tools.mod", "-ldflags=-s", "-o", buildDir}
+	// Optimization would add a quarter to the build. The standard library is compiled already.
+	for _, host := range []string{"github.com", "google.golang.org", "helm.sh", "k8s.io", "sigs.k8s.io"} {
+		args = append(args, "-gcflags="+host+"/...=-N -l -dwarf=false")
+	}
+	return buildStatic(".", append(args, "helm.sh/helm/v4/cmd/helm")...)
 })
 
 // helmBinary returns the path of a static helm.
