@@ -49,11 +49,6 @@ func (n *namespace) startRelease(replicas int, script string) {
 	n.awaitSettled(replicas)
 }
 
-// fails returns a script that fails unless the given one does, with the message.
-func fails(script, message string) string {
-	return fmt.Sprintf("if { %s} 2>stderr; then exit 1; fi; cat stderr; grep -E %q stderr\n", script, message)
-}
-
 func testHelm(n *namespace) {
 	n.useRelease("shop")
 	n.install(3)

@@ -279,9 +279,14 @@ func (n *namespace) victims(count int) []corev1.Pod {
 // rollOut fails if the rollout does not finish.
 func rollOut() string { return "deploy/kubernetes/rollout.sh $W\n" }
 
-// stuckRollout fails unless the script gives up after that many seconds.
+// fails succeeds only if the script fails and prints the message.
+func fails(script, message string) string {
+	return fmt.Sprintf("if { %s} 2>stderr; then exit 1; fi; cat stderr; grep -E %q stderr\n", script, message)
+}
+
+// stuckRollout fails unless rollout.sh gives up after that many seconds.
 func stuckRollout(seconds int) string {
-	return fmt.Sprintf("if WAIT=%d deploy/kubernetes/rollout.sh $W 2>stderr; then exit 1; fi; cat stderr; grep 'no progress' stderr\n", seconds)
+	return fails(fmt.Sprintf("WAIT=%d %s", seconds, rollOut()), "no progress")
 }
 
 func scaleTo(replicas int) string { return fmt.Sprintln("kubectl scale $W --replicas", replicas) }

@@ -1,7 +1,8 @@
 {{/*
 The name of all objects, which also selects the pods and names the cluster. It must therefore differ
-between releases: the usual shortening would give "shop" and "shop-miwnode" the same name. The name
-of a StatefulSet has at most 52 characters, and that of a Service has no dot and begins with a letter.
+between releases. The template of helm create would give the releases "shop" and "shop-miwnode" the
+same name. The name of a StatefulSet has at most 52 characters, and that of a Service has no dot and
+begins with a letter.
 */}}
 {{- define "miwnode.fullname" -}}
 {{- $name := ternary .Chart.Name (printf "%s-%s" .Release.Name .Chart.Name) (eq .Release.Name .Chart.Name) -}}
@@ -15,7 +16,10 @@ of a StatefulSet has at most 52 characters, and that of a Service has no dot and
 {{ ternary "StatefulSet" "Deployment" .Values.persistence.enabled }}
 {{- end }}
 
-{{/* The usual name label is the chart's name, which the plain manifests would select too. */}}
+{{/*
+Most charts put the chart's name into this label. The Service and the budget of the plain manifests
+would then also select the pods of every release in their namespace.
+*/}}
 {{- define "miwnode.selector" -}}
 app.kubernetes.io/name: {{ include "miwnode.fullname" . | quote }}
 {{- end }}
