@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"regexp"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -20,21 +18,20 @@ import (
 
 // Expression is a parsed cron expression in a time zone. It is immutable.
 //
-// The cron library parses the fields and matches them against calendar times. This type maps
-// those to instants, because the library skips or repeats a time when the zone's offset changes.
+// The cron library parses the fields and matches the time of day. This type maps calendar times
+// to instants, because the library skips or repeats a time when the zone's offset changes.
 type Expression struct {
-	text   string
-	zone   *time.Location
-	every  int64              // seconds; 0 unless it is an @every expression
-	fields *cron.SpecSchedule // in UTC, which stands for the zone's calendar
-	fixed  bool               // neither the minute nor the hour begins with *
+	text  string
+	zone  *time.Location
+	every int64 // seconds; 0 unless it is an @every expression
+	days  days
+	times cron.SpecSchedule // on every day in UTC, which stands for the zone's calendar
+	fixed bool              // neither the minute nor the hour begins with *
 }
 
 const (
 	never    = math.MaxInt64 // a due time that does not come
 	maxEvery = 366 * 24 * time.Hour
-	// anyDay is the library's flag for a day field that does not restrict the other one.
-	anyDay = 1 << 63
 )
 
 var descriptors = map[string]string{
@@ -106,89 +103,6 @@ func (e *Expression) parseEvery(args []string) error {
 	return errors.New("@every takes one duration of whole seconds, from 1s to 366d, such as 90s or 1h30m")
 }
 
-var cronFields = [...]struct {
-	name, values string
-	parser       cron.Parser
-}{
-	{"second", "0-59", cron.NewParser(cron.Second)},
-	{"minute", "0-59", cron.NewParser(cron.Minute)},
-	{"hour", "0-23", cron.NewParser(cron.Hour)},
-	{"day of month", "1-31", cron.NewParser(cron.Dom)},
-	{"month", "1-12 or JAN-DEC", cron.NewParser(cron.Month)},
-	{"day of week", "0-7 or SUN-SAT", cron.NewParser(cron.Dow)},
-}
-
-var (
-	fieldsParser = cron.NewParser(cron.Second | cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow)
-	// listItem excludes what the library would misread, such as an empty item or "*-5".
-	listItem = regexp.MustCompile(`^(\*|\?|[[:alnum:]]+(-[[:alnum:]]+)?)(/\d{1,4})?$`)
-	toSunday = regexp.MustCompile(`(?i)^(?:(\w+)-(?:0*7|sun)|(0*7))(?:/(\d+))?$`)
-	weekdays = map[string]int{"sun": 0, "mon": 1, "tue": 2, "wed": 3, "thu": 4, "fri": 5, "sat": 6}
-)
-
-func (e *Expression) parseFields(words []string) error {
-	if len(words) == 5 {
-		words = append([]string{"0"}, words...)
-	}
-	if len(words) != len(cronFields) {
-		return errors.New("it needs five fields (minute, hour, day of month, month, day of week), or six with seconds first")
-	}
-	for i, f := range cronFields {
-		given, items := words[i], strings.Split(words[i], ",")
-		valid := true
-		for j, item := range items {
-			valid = valid && listItem.MatchString(item)
-			if i == len(cronFields)-1 {
-				items[j] = withSundayAsZero(item)
-			}
-		}
-		words[i] = strings.Join(items, ",")
-		if _, err := f.parser.Parse(words[i]); err != nil || !valid {
-			return fmt.Errorf("the %s is %q: use *, or values and ascending ranges in %s, with an optional /STEP", f.name, given, f.values)
-		}
-	}
-	parsed, err := fieldsParser.Parse(strings.Join(words, " "))
-	if err != nil {
-		return err
-	}
-	e.fields = parsed.(*cron.SpecSchedule)
-	e.fields.Location = time.UTC
-	// As in the system's cron, a field is a wildcard if it begins with one, such as */2.
-	wildcard := func(i int) bool { return words[i][0] == '*' || words[i][0] == '?' }
-	e.fixed = !wildcard(1) && !wildcard(2)
-	e.fields.Dom, e.fields.Dow = e.fields.Dom&^anyDay, e.fields.Dow&^anyDay
-	if wildcard(3) || wildcard(5) {
-		e.fields.Dom |= anyDay
-	}
-	if e.match(0) == never {
-		return errors.New("no date has that day and month")
-	}
-	return nil
-}
-
-// withSundayAsZero rewrites a day of the week that is 7, or a range that ends with it, as a
-// list of days from 0 to 6. The library accepts only those.
-func withSundayAsZero(item string) string {
-	m := toSunday.FindStringSubmatch(item)
-	if m == nil || strings.HasPrefix(strings.ToLower(item), "sun-sun") {
-		return item
-	}
-	from, named := weekdays[strings.ToLower(m[1])]
-	var fromErr error
-	if !named {
-		from, fromErr = strconv.Atoi(m[1] + m[2])
-	}
-	step, stepErr := strconv.ParseUint(cmp.Or(m[3], "1"), 10, 16)
-	if fromErr != nil || stepErr != nil || from > 7 || step == 0 {
-		return item
-	}
-	var days []string
-	for day := from; day <= 7; day += int(step) {
-		days = append(days, strconv.Itoa(day%7))
-	}
-	return strings.Join(days, ",")
-}
-
 // Next returns the first due time after the given one, in the expression's zone, or the zero
 // time if there is none.
 //
@@ -241,13 +155,36 @@ func (e *Expression) next(after int64) int64 {
 	}
 }
 
+// previous returns the last due time up to the given one, or 0 if there is none since 1970.
+func (e *Expression) previous(upTo int64) int64 {
+	low, high := int64(0), upTo
+	for low < high {
+		if mid := low + (high-low)/2; e.next(mid) > upTo {
+			high = mid
+		} else {
+			low = mid + 1
+		}
+	}
+	return low
+}
+
 // match returns the first calendar time at or after from that matches the fields.
 func (e *Expression) match(from int64) int64 {
-	// The library looks five years ahead. February 29 falls on a given weekday within forty.
-	for years := 0; years <= 40; years += 5 {
-		if t := e.fields.Next(time.Unix(from-1, 0).UTC().AddDate(years, 0, 0)); !t.IsZero() {
-			return t.Unix()
+	t := time.Unix(from, 0).UTC()
+	// February 29 falls on a given weekday within forty years.
+	for end := t.AddDate(41, 0, 0); t.Before(end); {
+		year, month, day := t.Date()
+		if !e.days.hasMonth(month) {
+			t = time.Date(year, month+1, 1, 0, 0, 0, 0, time.UTC)
+			continue
 		}
+		tomorrow := time.Date(year, month, day+1, 0, 0, 0, 0, time.UTC)
+		if e.days.has(day, t.Weekday(), time.Date(year, month+1, 0, 0, 0, 0, 0, time.UTC).Day()) {
+			if at := e.times.Next(t.Add(-time.Second)); at.Before(tomorrow) {
+				return at.Unix()
+			}
+		}
+		t = tomorrow
 	}
 	return never
 }

@@ -30,6 +30,10 @@ func TestNext(t *testing.T) {
 		{"either day", "0 0 2 * MON", "", "2027-01-01T00:00:00Z", "2027-01-02T00:00:00Z 2027-01-04T00:00:00Z"},
 		{"both days after a wildcard", "0 0 */2 * MON", "", "2027-01-01T00:00:00Z", "2027-01-11T00:00:00Z 2027-01-25T00:00:00Z"},
 		{"a leap day on a Sunday", "0 0 29 2 */7", "Europe/Berlin", "2033-01-01T00:00:00Z", "2060-02-29T00:00:00+01:00"},
+		{"the last day", "0 6 L * *", "", "2028-01-31T06:00:00Z", "2028-02-29T06:00:00Z 2028-03-31T06:00:00Z 2028-04-30T06:00:00Z"},
+		{"the second Friday", "0 0 6 ? * FRI#2", "", "2027-01-01T00:00:00Z", "2027-01-08T06:00:00Z 2027-02-12T06:00:00Z"},
+		{"the last Sunday, left out", "30 2 * 3 SUNL", "Europe/Berlin", "2027-01-01T00:00:00Z", "2027-03-28T03:00:00+02:00 2028-03-26T03:00:00+02:00"},
+		{"a fifth Monday in February", "0 0 * FEB MON#5", "", "2072-03-01T00:00:00Z", "2112-02-29T00:00:00Z"},
 		{"the last day of a leap year", "0 12 * * *", "Europe/Berlin", "2040-12-30T12:00:00Z", "2040-12-31T12:00:00+01:00 2041-01-01T12:00:00+01:00"},
 		{"left out", "30 2 * * *", "Europe/Berlin", "2027-03-27T12:00:00Z", "2027-03-28T03:00:00+02:00 2027-03-29T02:30:00+02:00"},
 		{"repeated", "30 2 * * *", "Europe/Berlin", "2027-10-30T12:00:00Z", "2027-10-31T02:30:00+02:00 2027-11-01T02:30:00+01:00"},
@@ -79,7 +83,11 @@ func TestNext_OncePerDay(t *testing.T) {
 func TestParse_Errors(t *testing.T) {
 	for expression, want := range map[string]string{
 		"": "five fields", "* * * *": "five fields", "* * * * * * *": "five fields",
-		"60 * * * *": `minute is "60"`, "0 24 * * *": "hour is", "0 0 0 * *": "day of month is", "0 0 L * *": "day of month is",
+		"60 * * * *": `minute is "60"`, "0 24 * * *": "hour is", "0 0 0 * *": "day of month is",
+		"0 0 LW * *": "or L for the last day", "0 0 L-3 * *": "day of month is", "0 0 15W * *": "day of month is", "0 0 L/2 * *": "day of month is",
+		"0 0 * * 5#2": "as a name", "0 0 * * 5L": "as a name", "0 0 * * MON,06l": "as a name", "0 0 * * L": "FRIL for the last",
+		"0 0 * * FRI#0": "1 to 5", "0 0 * * FRI#6": "1 to 5", "0 0 * * FRI#": "day of week is", "0 0 * * MON-FRI#2": "day of week is",
+		"0 0 * * FRI#2/2": "day of week is", "0 0 FRIL * *": "day of month is", "L * * * *": "minute is", "0 0 */31 * FRI#2": "no date",
 		"0 0 * 13 *": "month is", "0 0 * * 8": "day of week is", "0 0 * * 8-7": "day of week is", "0 0 * * FRI-MON": "ascending",
 		"*/0 * * * *": "minute is", "0 0 * * 1-7/0": "day of week is", ", * * * *": "minute is", "*-5 * * * *": "minute is",
 		"0 0 30 2 *": "no date", "@reboot": "use @hourly", "TZ=UTC": "separately", "TZ=UTC 0 ? * * *": "separately", "CRON_TZ=UTC 0 0 * * *": "separately",
@@ -116,7 +124,7 @@ func TestParse_RefusesAWSExpressions(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	for _, seed := range []string{"0 6 * * MON-FRI", "*/5 1,2 3-7/2 */2 jan 5-7", "@every 1d", "@weekly"} {
+	for _, seed := range []string{"0 6 * * MON-FRI", "*/5 1,2 3-7/2 */2 jan 5-7", "0 0 1,L * fri#5,sunL", "@every 1d", "@weekly"} {
 		f.Add(seed, uint32(1_800_000_000))
 	}
 	f.Fuzz(func(t *testing.T, expression string, after uint32) {
