@@ -88,14 +88,16 @@ func wireOps() map[string]fsm.Op {
 // laterFields returns commands with fields that later state versions added.
 func laterFields() map[string]fsm.Op {
 	return map[string]fsm.Op{
-		"checkpoint_delete":   &fsm.PutCheckpoint{Key: "k1", Token: 1<<40 + 1, Sequence: 3, Delete: true},
-		"acquire_limit":       &fsm.Acquire{Key: "k1", SessionId: "s1", Limit: 300},
-		"acquire_min_hold":    &fsm.Acquire{Key: "k1", SessionId: "s1", MinHoldMs: 30_000},
-		"create_worker_stall": &fsm.CreateWorker{WorkerId: workerID("a"), Name: "a", Runtime: "exec", Source: "/bin/a", StallTimeoutMs: 2000},
-		"init_cluster_floor":  &fsm.InitCluster{ClusterId: "c1", Version: 5, TokenFloor: clockFloor},
-		"record_job_failure":  &fsm.RecordJob{Key: "j", Token: 1<<40 + 1, Outcome: "failed", Failure: jobFailure()},
-		"release_failure":     &fsm.Release{Key: "k1", Token: 1<<40 + 1, SessionId: "s1", Failure: "no disk"},
-		"join_group_runtimes": &fsm.JoinGroup{Group: "workers", SessionId: "s1", Runtimes: []string{"exec", "func:mail"}},
+		"checkpoint_delete":    &fsm.PutCheckpoint{Key: "k1", Token: 1<<40 + 1, Sequence: 3, Delete: true},
+		"acquire_limit":        &fsm.Acquire{Key: "k1", SessionId: "s1", Limit: 300},
+		"acquire_min_hold":     &fsm.Acquire{Key: "k1", SessionId: "s1", MinHoldMs: 30_000},
+		"create_worker_stall":  &fsm.CreateWorker{WorkerId: workerID("a"), Name: "a", Runtime: "exec", Source: "/bin/a", StallTimeoutMs: 2000},
+		"init_cluster_floor":   &fsm.InitCluster{ClusterId: "c1", Version: 5, TokenFloor: clockFloor},
+		"record_job_failure":   &fsm.RecordJob{Key: "j", Token: 1<<40 + 1, Outcome: "failed", Failure: jobFailure()},
+		"record_job_retry":     &fsm.RecordJob{Key: "schedules/report", Token: 1<<40 + 1, Outcome: "failed", RetryAfterMs: 10_000},
+		"trigger_schedule_due": &fsm.TriggerSchedule{Name: "report", Due: 1_700_000_000},
+		"release_failure":      &fsm.Release{Key: "k1", Token: 1<<40 + 1, SessionId: "s1", Failure: "no disk"},
+		"join_group_runtimes":  &fsm.JoinGroup{Group: "workers", SessionId: "s1", Runtimes: []string{"exec", "func:mail"}},
 	}
 }
 

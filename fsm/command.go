@@ -210,6 +210,9 @@ func Needs(op Op) uint32 {
 		}
 		return 1
 	case *RecordJob:
+		if op.RetryAfterMs != 0 {
+			return stateversion.ScheduleRetries
+		}
 		if op.Failure != nil {
 			return stateversion.JobFailure
 		}
@@ -226,7 +229,12 @@ func Needs(op Op) uint32 {
 		return stateversion.Workers
 	case *RecordRuns:
 		return stateversion.RunTimes
-	case *DefineSchedule, *ClaimSchedule, *TriggerSchedule, *DeleteSchedule:
+	case *TriggerSchedule:
+		if op.GetDue() != 0 {
+			return stateversion.ScheduleRetries
+		}
+		return stateversion.Schedules
+	case *DefineSchedule, *ClaimSchedule, *DeleteSchedule:
 		return stateversion.Schedules
 	case *ResumeGrants:
 		return stateversion.Membership

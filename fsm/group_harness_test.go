@@ -238,7 +238,7 @@ func parseGroupOp(w words, verb string) fsm.Op {
 	case "forget":
 		return &fsm.ForgetFailure{Group: group, Workload: p["w"], Token: w.token(), SessionId: p["s"]}
 	case "job":
-		op := &fsm.RecordJob{Key: p["key"], LeaseKey: p["lease"], Token: w.token(), Outcome: p["outcome"], Detail: p["detail"], InstanceId: p["instance"]}
+		op := &fsm.RecordJob{Key: p["key"], LeaseKey: p["lease"], Token: w.token(), Outcome: p["outcome"], Detail: p["detail"], InstanceId: p["instance"], RetryAfterMs: w.ms("retry-after")}
 		if p["error"] != "" {
 			op.Failure = &fsm.JobFailure{Count: uint32(w.number("count", 0)), RetryDelayMs: w.ms("retry"), ErrorType: p["error"], Message: p["message"]}
 		}

@@ -87,7 +87,7 @@ func checkGroupOp(op Op) error {
 	case *DeleteSchedule:
 		return first(checkScheduleName(op.Name), checkAuthor(op.By, ""))
 	case *TriggerSchedule:
-		return first(checkScheduleName(op.Name), checkAuthor(op.By, ""))
+		return checkTriggerSchedule(op)
 	}
 	return checkWorkerOp(op)
 }
@@ -309,13 +309,15 @@ func checkRecordJob(op *RecordJob) error {
 		return invalid("instance_id", "is allowed only if token is not set")
 	case op.Failure != nil && op.Outcome == OutcomeStarted:
 		return invalid("failure", "must not be set to start a run")
+	case op.RetryAfterMs != 0 && op.Outcome != OutcomeFailed:
+		return invalid("retry_after", `is allowed only with the outcome "failed"`)
 	case op.LeaseKey != "":
 		if err := checkText("lease_key", op.LeaseKey, 1, MaxKeyBytes); err != nil {
 			return err
 		}
 	}
 	return first(checkKey(op.Key), checkText("outcome", op.Outcome, 0, MaxOutcomeBytes), checkLines("detail", op.Detail, MaxDetailBytes),
-		checkText("instance_id", op.InstanceId, 0, MaxIDBytes), checkJobFailure(op.Failure))
+		checkText("instance_id", op.InstanceId, 0, MaxIDBytes), checkJobFailure(op.Failure), checkDuration("retry_after", op.RetryAfterMs, 0, maxRetryDelay))
 }
 
 func checkJobFailure(f *JobFailure) error {

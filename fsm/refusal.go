@@ -38,6 +38,10 @@ func (s *State) checkState(op Op) (err error) {
 		err = s.checkPauseChange(op)
 	case *ReloadWorker:
 		_, _, err = s.reloaded(op)
+	case *RecordJob:
+		_, _, err = s.recordedRun(op)
+	case *TriggerSchedule:
+		_, err = s.triggerable(op)
 	}
 	return err
 }

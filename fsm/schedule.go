@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"strings"
 	"time"
 
@@ -168,6 +169,8 @@ func (s *State) claimSchedule(op *ClaimSchedule, r *Result) error {
 		return Errorf(CodeWrongState, "the cursor of the schedule is at %d, not at %d", job.Schedule.Cursor, op.Cursor)
 	case job.running():
 		return Errorf(CodeWrongState, "a run of the schedule is in progress")
+	case job.Schedule.FailedRun != nil && op.Kind != fsmpb.ClaimKind_CLAIM_KIND_RETRY:
+		return Errorf(CodeWrongState, "the retry of a failed run is pending")
 	}
 	next := job.withSchedule()
 	st := next.Schedule
@@ -188,24 +191,19 @@ func (s *State) claimSchedule(op *ClaimSchedule, r *Result) error {
 		run.EndedAt, run.Outcome, run.Detail = s.stamp, OutcomeSkipped, op.Reason
 		run.Scheduled = &ScheduledRun{Due: op.Due, Skipped: op.Skipped, FirstSkipped: op.FirstSkipped}
 	case fsmpb.ClaimKind_CLAIM_KIND_RETRY:
-		if st.LostRun.GetDue() != op.Due {
+		if run.Scheduled = cmp.Or(st.FailedRun, st.LostRun); run.Scheduled.GetDue() != op.Due {
 			return Errorf(CodeWrongState, "the latest run is not a lost run that was due at %d", op.Due)
 		}
-		run.Scheduled, st.LostRun = st.LostRun, nil
+		if st.FailedRun != nil {
+			run.Scheduled.Failures++
+		}
 		run.Scheduled.Attempt++
+		st.LostRun, st.FailedRun, st.RetryAt = nil, nil, 0
 	case fsmpb.ClaimKind_CLAIM_KIND_TRIGGER:
 		if unixSeconds(st.TriggeredAt) != op.Due {
 			return Errorf(CodeWrongState, "no manual run that was triggered at %d is pending", op.Due)
 		}
-		run.Scheduled.Manual = true
-		if s.cluster.version >= stateversion.ScheduleAccounting {
-			st.LastTriggeredAt = triggerTime(st.TriggeredAt, 0) // it may be from before that version
-			run.Scheduled.DueMs = uint32(time.Duration(st.LastTriggeredAt) % time.Second / time.Millisecond)
-		}
-		if st.TriggeredBy != "" {
-			run.Detail = "triggered by " + st.TriggeredBy
-		}
-		st.TriggeredAt, st.TriggeredBy, st.LostRun = 0, "", nil
+		s.takeTrigger(st, &run)
 	}
 	if err == nil && run.Outcome == OutcomeStarted {
 		err = s.checkOpenRunCapacity(job.Key, l.Key)
@@ -227,6 +225,13 @@ func (j *Job) endsScheduledRun(run *JobRun) bool {
 	return j.open(run.Token) >= 0 && (run.Outcome == OutcomeSucceeded || run.Outcome == OutcomeFailed)
 }
 
+// withRetry returns a copy of j in which the open run under token is to be retried at the given time.
+func (j *Job) withRetry(token uint64, at int64) *Job {
+	next := j.withSchedule()
+	next.Schedule.FailedRun, next.Schedule.RetryAt = j.recent[j.open(token)].Scheduled, at
+	return next
+}
+
 // scheduleAfter returns the state of a schedule once run has ended.
 func (s *State) scheduleAfter(st *ScheduleState, run *JobRun) *ScheduleState {
 	st = proto.CloneOf(st)
@@ -242,47 +247,6 @@ func (s *State) scheduleAfter(st *ScheduleState, run *JobRun) *ScheduleState {
 		}
 	}
 	return st
-}
-
-// triggerSchedule records a trigger, unless one is pending.
-func (s *State) triggerSchedule(op *TriggerSchedule) error {
-	job, err := s.schedule(op.Name)
-	if err != nil {
-		return err
-	}
-	if !s.declaresSchedule(job) {
-		return Errorf(CodeWrongState, "no running instance declares the schedule %s", op.Name)
-	}
-	if g, _ := s.groups.Get(SchedulesGroup); g.state(op.Name).pause != nil {
-		return Errorf(CodeWrongState, "the schedule %s is paused; resume it first", op.Name)
-	}
-	if job.Schedule.TriggeredAt != 0 {
-		return nil
-	}
-	next := job.withSchedule()
-	st := next.Schedule
-	st.TriggeredAt, st.TriggeredBy = s.stamp, op.By
-	if s.cluster.version >= stateversion.ScheduleAccounting {
-		st.TriggeredAt = triggerTime(s.stamp, st.LastTriggeredAt)
-	}
-	s.setJob(next)
-	s.emit(Event{Type: EventScheduleTriggered, Key: job.Key, Note: noteOf(op.By, "", "")})
-	return nil
-}
-
-// triggerTime returns the due time of a trigger at now, in Unix nanoseconds. It is a whole
-// millisecond. So that it identifies the run, it is not a whole second, and it is after the
-// previous trigger unless the clocks were set far back.
-func triggerTime(now, previous int64) int64 {
-	const ms = int64(time.Millisecond)
-	at := now - now%ms
-	if at <= previous && previous-at < int64(maxScheduleLead) {
-		at = previous + ms
-	}
-	if at%int64(time.Second) == 0 {
-		at += ms
-	}
-	return at
 }
 
 func (s *State) deleteSchedule(op *DeleteSchedule) error {

@@ -87,5 +87,6 @@ func resumeSchedule(s *State, st *ScheduleState) {
 // than the runs that did it.
 func recoverSchedule(s *State, st *ScheduleState) {
 	st.SkipAfter, st.SkipThrough, st.SkipReason, st.EarlierSkips = 0, unixSeconds(s.stamp), reasonRecovered, nil
-	st.LostRun, st.TriggeredAt, st.TriggeredBy = nil, 0, ""
+	st.LostRun, st.FailedRun, st.RetryAt = nil, nil, 0
+	st.TriggeredAt, st.TriggeredBy, st.TriggeredDue = 0, "", 0
 }

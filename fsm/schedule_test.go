@@ -29,7 +29,11 @@ func parseScheduleOp(w words, verb string) fsm.Op {
 	case "delete-schedule":
 		return &fsm.DeleteSchedule{Name: p["w"], By: p["by"]}
 	case "trigger":
-		return &fsm.TriggerSchedule{Name: p["w"], By: p["by"]}
+		op := &fsm.TriggerSchedule{Name: p["w"], By: p["by"]}
+		if p["due"] != "" {
+			op.Due = at("due")
+		}
+		return op
 	}
 	op := &fsm.ClaimSchedule{Name: p["w"], Token: w.token(), Kind: claimKind(p["kind"]), Cursor: at("cursor"), Due: at("due"), Reason: p["reason"]}
 	if op.Skipped = w.number("skipped", 0); op.Skipped != 0 {
@@ -42,6 +46,9 @@ func showSchedule(st *fsm.ScheduleState, out *strings.Builder) {
 	if st != nil {
 		fmt.Fprintf(out, "      schedule %s cursor=%ds succeeded=%d failed=%d lost=%d skipped=%d triggered=%v\n",
 			st.Expression, st.Cursor-scheduleEpoch, st.Succeeded, st.Failed, st.Lost, st.Skipped, st.TriggeredAt != 0)
+	}
+	if st.GetFailedRun() != nil {
+		fmt.Fprintf(out, "      retry at=%ds after%s failures=%d\n", st.RetryAt/second-scheduleEpoch, scheduledText(st.FailedRun), st.FailedRun.Failures)
 	}
 }
 
@@ -139,18 +146,22 @@ func TestSchedule_Limits(t *testing.T) {
 		return &fsm.ClaimSchedule{Name: "r", Token: 1, Kind: claimKind("skip"), Cursor: 10, FirstSkipped: first, Due: last, Skipped: n, Reason: reason}
 	}
 	for want, op := range map[string]fsm.Op{
-		"name":            &fsm.TriggerSchedule{},
-		"token":           &fsm.DefineSchedule{Name: "r"},
-		"expression":      &fsm.DefineSchedule{Name: "r", Token: 1, Expression: strings.Repeat("1,", 201)},
-		"zone":            &fsm.DefineSchedule{Name: "r", Token: 1, Expression: "@daily"},
-		"since":           &fsm.DefineSchedule{Name: "r", Token: 1, Expression: "@daily", Zone: "UTC", Since: 1 << 40},
-		"cursor":          &fsm.ClaimSchedule{Name: "r", Token: 1, Cursor: -1},
-		"kind must be d":  &fsm.ClaimSchedule{Name: "r", Token: 1, Cursor: 10, Due: 11, Kind: 5},
-		"kind must be sk": &fsm.ClaimSchedule{Name: "r", Token: 1, Cursor: 10, Due: 11, Kind: claimKind("due"), Skipped: 1},
-		"due must":        &fsm.ClaimSchedule{Name: "r", Token: 1, Cursor: 10, Due: 10, Kind: claimKind("due")},
-		"first_skipped":   skip(10, 12, 2, "missed"),
-		"skipped must":    skip(11, 12, 3, "missed"),
-		"reason":          skip(11, 12, 2, ""),
+		"name":                   &fsm.TriggerSchedule{},
+		"token":                  &fsm.DefineSchedule{Name: "r"},
+		"expression":             &fsm.DefineSchedule{Name: "r", Token: 1, Expression: strings.Repeat("1,", 201)},
+		"zone":                   &fsm.DefineSchedule{Name: "r", Token: 1, Expression: "@daily"},
+		"since":                  &fsm.DefineSchedule{Name: "r", Token: 1, Expression: "@daily", Zone: "UTC", Since: 1 << 40},
+		"cursor":                 &fsm.ClaimSchedule{Name: "r", Token: 1, Cursor: -1},
+		"kind must be d":         &fsm.ClaimSchedule{Name: "r", Token: 1, Cursor: 10, Due: 11, Kind: 5},
+		"kind must be sk":        &fsm.ClaimSchedule{Name: "r", Token: 1, Cursor: 10, Due: 11, Kind: claimKind("due"), Skipped: 1},
+		"due must":               &fsm.ClaimSchedule{Name: "r", Token: 1, Cursor: 10, Due: 10, Kind: claimKind("due")},
+		"due is -1":              &fsm.TriggerSchedule{Name: "r", Due: -1},
+		"retry_after is allowed": &fsm.RecordJob{Key: reportKey, Token: 1, Outcome: "succeeded", RetryAfterMs: 1},
+		"retry_after is -1ms":    &fsm.RecordJob{Key: reportKey, Token: 1, Outcome: "failed", RetryAfterMs: -1},
+		"retry_after is 8808h":   &fsm.RecordJob{Key: reportKey, Token: 1, Outcome: "failed", RetryAfterMs: 367 * 86_400_000},
+		"first_skipped":          skip(10, 12, 2, "missed"),
+		"skipped must":           skip(11, 12, 3, "missed"),
+		"reason":                 skip(11, 12, 2, ""),
 	} {
 		if err := fsm.Check(op, fsm.Version); !isErr(err, fsm.ErrInvalidArgument) || !strings.Contains(err.Error(), ": "+want) {
 			t.Errorf("%v: got %v, want an error about %q", op, err, want)

@@ -210,7 +210,7 @@ const (
 	ClaimKind_CLAIM_KIND_UNSPECIFIED ClaimKind = 0
 	ClaimKind_CLAIM_KIND_DUE         ClaimKind = 1 // run a due time
 	ClaimKind_CLAIM_KIND_SKIP        ClaimKind = 2 // account for due times without running them
-	ClaimKind_CLAIM_KIND_RETRY       ClaimKind = 3 // run the lost run again
+	ClaimKind_CLAIM_KIND_RETRY       ClaimKind = 3 // run the lost run, or the pending retry
 	ClaimKind_CLAIM_KIND_TRIGGER     ClaimKind = 4 // run the pending trigger
 )
 
@@ -3923,7 +3923,10 @@ type RecordJob struct {
 	Detail     string                 `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`
 	InstanceId string                 `protobuf:"bytes,6,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"` // instance that ran it; only without a token
 	// Set if the run failed; not allowed with "started". Since state version 6.
-	Failure       *JobFailure `protobuf:"bytes,7,opt,name=failure,proto3" json:"failure,omitempty"`
+	Failure *JobFailure `protobuf:"bytes,7,opt,name=failure,proto3" json:"failure,omitempty"`
+	// Set only to close a run of a schedule as "failed". The run is then retried after this delay,
+	// of at most 366 days. Since state version 15.
+	RetryAfterMs  int64 `protobuf:"varint,8,opt,name=retry_after_ms,json=retryAfterMs,proto3" json:"retry_after_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4005,6 +4008,13 @@ func (x *RecordJob) GetFailure() *JobFailure {
 		return x.Failure
 	}
 	return nil
+}
+
+func (x *RecordJob) GetRetryAfterMs() int64 {
+	if x != nil {
+		return x.RetryAfterMs
+	}
+	return 0
 }
 
 // JobFailure describes a failed run of a job. Since state version 6.
@@ -4257,11 +4267,13 @@ func (x *ClaimSchedule) GetReason() string {
 	return ""
 }
 
-// TriggerSchedule requests an additional run of a schedule. Since state version 8.
+// TriggerSchedule requests an additional run of a schedule. Without due, it instead ends the delay
+// of a pending retry, if there is one. Since state version 8.
 type TriggerSchedule struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	By            string                 `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
+	Due           int64                  `protobuf:"varint,3,opt,name=due,proto3" json:"due,omitempty"` // a due time to repeat, which the proposer has checked; since state version 15
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4308,6 +4320,13 @@ func (x *TriggerSchedule) GetBy() string {
 		return x.By
 	}
 	return ""
+}
+
+func (x *TriggerSchedule) GetDue() int64 {
+	if x != nil {
+		return x.Due
+	}
+	return 0
 }
 
 // DeleteSchedule deletes the job record of a schedule that has no open run. A holder then
@@ -4387,8 +4406,12 @@ type ScheduleState struct {
 	// The periods before skip_after that the cursor has not passed, in order. Since state version 10.
 	EarlierSkips    []*SkipPeriod `protobuf:"bytes,15,rep,name=earlier_skips,json=earlierSkips,proto3" json:"earlier_skips,omitempty"`
 	LastTriggeredAt int64         `protobuf:"varint,16,opt,name=last_triggered_at,json=lastTriggeredAt,proto3" json:"last_triggered_at,omitempty"` // of the latest trigger; since state version 10
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The remaining fields exist since state version 15.
+	TriggeredDue  int64         `protobuf:"varint,17,opt,name=triggered_due,json=triggeredDue,proto3" json:"triggered_due,omitempty"` // the due time that the pending trigger repeats; 0 = none
+	FailedRun     *ScheduledRun `protobuf:"bytes,18,opt,name=failed_run,json=failedRun,proto3" json:"failed_run,omitempty"`           // the latest run, if it failed and its retry is pending
+	RetryAt       int64         `protobuf:"varint,19,opt,name=retry_at,json=retryAt,proto3" json:"retry_at,omitempty"`                // when that retry is to start
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ScheduleState) Reset() {
@@ -4533,6 +4556,27 @@ func (x *ScheduleState) GetLastTriggeredAt() int64 {
 	return 0
 }
 
+func (x *ScheduleState) GetTriggeredDue() int64 {
+	if x != nil {
+		return x.TriggeredDue
+	}
+	return 0
+}
+
+func (x *ScheduleState) GetFailedRun() *ScheduledRun {
+	if x != nil {
+		return x.FailedRun
+	}
+	return nil
+}
+
+func (x *ScheduleState) GetRetryAt() int64 {
+	if x != nil {
+		return x.RetryAt
+	}
+	return 0
+}
+
 // SkipPeriod is a pause of a schedule or, if after is 0, the time before a recovery.
 type SkipPeriod struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4589,12 +4633,13 @@ func (x *SkipPeriod) GetThrough() int64 {
 // ScheduledRun describes a run of a schedule, or a series of skipped due times.
 type ScheduledRun struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Due           int64                  `protobuf:"varint,1,opt,name=due,proto3" json:"due,omitempty"`         // Unix seconds; for a skip, the last skipped time; for a trigger, its time
+	Due           int64                  `protobuf:"varint,1,opt,name=due,proto3" json:"due,omitempty"`         // Unix seconds; for a skip, the last skipped time; for a plain trigger, its time
 	Attempt       uint32                 `protobuf:"varint,2,opt,name=attempt,proto3" json:"attempt,omitempty"` // from 1; 0 for a skip
 	Manual        bool                   `protobuf:"varint,3,opt,name=manual,proto3" json:"manual,omitempty"`   // triggered
 	Skipped       uint64                 `protobuf:"varint,4,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	FirstSkipped  int64                  `protobuf:"varint,5,opt,name=first_skipped,json=firstSkipped,proto3" json:"first_skipped,omitempty"`
-	DueMs         uint32                 `protobuf:"varint,6,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"` // for a trigger, 1 to 999 milliseconds after due; since state version 10
+	DueMs         uint32                 `protobuf:"varint,6,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"` // for a plain trigger, 1 to 999 milliseconds after due; since state version 10
+	Failures      uint32                 `protobuf:"varint,7,opt,name=failures,proto3" json:"failures,omitempty"`        // earlier attempts that failed; the others were lost. Since state version 15.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4667,6 +4712,13 @@ func (x *ScheduledRun) GetFirstSkipped() int64 {
 func (x *ScheduledRun) GetDueMs() uint32 {
 	if x != nil {
 		return x.DueMs
+	}
+	return 0
+}
+
+func (x *ScheduledRun) GetFailures() uint32 {
+	if x != nil {
+		return x.Failures
 	}
 	return 0
 }
@@ -9828,7 +9880,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\bworkload\x18\x02 \x01(\tR\bworkload\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\x04R\x05token\x12\x1d\n" +
 	"\n" +
-	"session_id\x18\x04 \x01(\tR\tsessionId\"\xd9\x01\n" +
+	"session_id\x18\x04 \x01(\tR\tsessionId\"\xff\x01\n" +
 	"\tRecordJob\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1b\n" +
 	"\tlease_key\x18\x02 \x01(\tR\bleaseKey\x12\x14\n" +
@@ -9837,7 +9889,8 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x06detail\x18\x05 \x01(\tR\x06detail\x12\x1f\n" +
 	"\vinstance_id\x18\x06 \x01(\tR\n" +
 	"instanceId\x124\n" +
-	"\afailure\x18\a \x01(\v2\x1a.miwnode.fsm.v1.JobFailureR\afailure\"\x81\x01\n" +
+	"\afailure\x18\a \x01(\v2\x1a.miwnode.fsm.v1.JobFailureR\afailure\x12$\n" +
+	"\x0eretry_after_ms\x18\b \x01(\x03R\fretryAfterMs\"\x81\x01\n" +
 	"\n" +
 	"JobFailure\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12$\n" +
@@ -9861,13 +9914,14 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x03due\x18\x05 \x01(\x03R\x03due\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12#\n" +
 	"\rfirst_skipped\x18\a \x01(\x03R\ffirstSkipped\x12\x16\n" +
-	"\x06reason\x18\b \x01(\tR\x06reason\"5\n" +
+	"\x06reason\x18\b \x01(\tR\x06reason\"G\n" +
 	"\x0fTriggerSchedule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
-	"\x02by\x18\x02 \x01(\tR\x02by\"4\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by\x12\x10\n" +
+	"\x03due\x18\x03 \x01(\x03R\x03due\"4\n" +
 	"\x0eDeleteSchedule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
-	"\x02by\x18\x02 \x01(\tR\x02by\"\xb6\x04\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by\"\xb3\x05\n" +
 	"\rScheduleState\x12\x1e\n" +
 	"\n" +
 	"expression\x18\x01 \x01(\tR\n" +
@@ -9889,18 +9943,23 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\x04lost\x18\f \x01(\x04R\x04lost\x12\x18\n" +
 	"\askipped\x18\r \x01(\x04R\askipped\x12?\n" +
 	"\rearlier_skips\x18\x0f \x03(\v2\x1a.miwnode.fsm.v1.SkipPeriodR\fearlierSkips\x12*\n" +
-	"\x11last_triggered_at\x18\x10 \x01(\x03R\x0flastTriggeredAt\"<\n" +
+	"\x11last_triggered_at\x18\x10 \x01(\x03R\x0flastTriggeredAt\x12#\n" +
+	"\rtriggered_due\x18\x11 \x01(\x03R\ftriggeredDue\x12;\n" +
+	"\n" +
+	"failed_run\x18\x12 \x01(\v2\x1c.miwnode.fsm.v1.ScheduledRunR\tfailedRun\x12\x19\n" +
+	"\bretry_at\x18\x13 \x01(\x03R\aretryAt\"<\n" +
 	"\n" +
 	"SkipPeriod\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x03R\x05after\x12\x18\n" +
-	"\athrough\x18\x02 \x01(\x03R\athrough\"\xa8\x01\n" +
+	"\athrough\x18\x02 \x01(\x03R\athrough\"\xc4\x01\n" +
 	"\fScheduledRun\x12\x10\n" +
 	"\x03due\x18\x01 \x01(\x03R\x03due\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x16\n" +
 	"\x06manual\x18\x03 \x01(\bR\x06manual\x12\x18\n" +
 	"\askipped\x18\x04 \x01(\x04R\askipped\x12#\n" +
 	"\rfirst_skipped\x18\x05 \x01(\x03R\ffirstSkipped\x12\x15\n" +
-	"\x06due_ms\x18\x06 \x01(\rR\x05dueMs\"\xeb\x01\n" +
+	"\x06due_ms\x18\x06 \x01(\rR\x05dueMs\x12\x1a\n" +
+	"\bfailures\x18\a \x01(\rR\bfailures\"\xeb\x01\n" +
 	"\rRecordOverlap\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x17\n" +
 	"\atoken_a\x18\x02 \x01(\x04R\x06tokenA\x12\x17\n" +
@@ -10605,76 +10664,77 @@ var file_fsm_fsmpb_fsm_proto_depIdxs = []int32{
 	3,   // 64: miwnode.fsm.v1.ClaimSchedule.kind:type_name -> miwnode.fsm.v1.ClaimKind
 	51,  // 65: miwnode.fsm.v1.ScheduleState.lost_run:type_name -> miwnode.fsm.v1.ScheduledRun
 	50,  // 66: miwnode.fsm.v1.ScheduleState.earlier_skips:type_name -> miwnode.fsm.v1.SkipPeriod
-	55,  // 67: miwnode.fsm.v1.RecordRuns.grants:type_name -> miwnode.fsm.v1.GrantRuns
-	56,  // 68: miwnode.fsm.v1.GrantRuns.times:type_name -> miwnode.fsm.v1.RunTimes
-	57,  // 69: miwnode.fsm.v1.RunTimes.started:type_name -> miwnode.fsm.v1.Instant
-	57,  // 70: miwnode.fsm.v1.RunTimes.stopped:type_name -> miwnode.fsm.v1.Instant
-	16,  // 71: miwnode.fsm.v1.CreateWorker.env:type_name -> miwnode.fsm.v1.Label
-	16,  // 72: miwnode.fsm.v1.CreateWorker.tags:type_name -> miwnode.fsm.v1.Label
-	64,  // 73: miwnode.fsm.v1.ReloadWorker.settings:type_name -> miwnode.fsm.v1.WorkerSettingsChange
-	16,  // 74: miwnode.fsm.v1.WorkerSettingsChange.env:type_name -> miwnode.fsm.v1.Label
-	16,  // 75: miwnode.fsm.v1.SetWorkerTags.tags:type_name -> miwnode.fsm.v1.Label
-	78,  // 76: miwnode.fsm.v1.Result.held_by:type_name -> miwnode.fsm.v1.LeaseRecord
-	74,  // 77: miwnode.fsm.v1.Record.cluster:type_name -> miwnode.fsm.v1.ClusterRecord
-	77,  // 78: miwnode.fsm.v1.Record.session:type_name -> miwnode.fsm.v1.SessionRecord
-	78,  // 79: miwnode.fsm.v1.Record.lease:type_name -> miwnode.fsm.v1.LeaseRecord
-	80,  // 80: miwnode.fsm.v1.Record.waiter:type_name -> miwnode.fsm.v1.WaiterRecord
-	81,  // 81: miwnode.fsm.v1.Record.client:type_name -> miwnode.fsm.v1.ClientRecord
-	83,  // 82: miwnode.fsm.v1.Record.keyed:type_name -> miwnode.fsm.v1.KeyedRecord
-	84,  // 83: miwnode.fsm.v1.Record.event:type_name -> miwnode.fsm.v1.EventRecord
-	86,  // 84: miwnode.fsm.v1.Record.ledger:type_name -> miwnode.fsm.v1.LedgerRecord
-	82,  // 85: miwnode.fsm.v1.Record.result:type_name -> miwnode.fsm.v1.SeqResult
-	88,  // 86: miwnode.fsm.v1.Record.end:type_name -> miwnode.fsm.v1.EndRecord
-	89,  // 87: miwnode.fsm.v1.Record.catalog:type_name -> miwnode.fsm.v1.CatalogRecord
-	90,  // 88: miwnode.fsm.v1.Record.group:type_name -> miwnode.fsm.v1.GroupRecord
-	91,  // 89: miwnode.fsm.v1.Record.member:type_name -> miwnode.fsm.v1.MemberRecord
-	94,  // 90: miwnode.fsm.v1.Record.workload:type_name -> miwnode.fsm.v1.WorkloadRecord
-	96,  // 91: miwnode.fsm.v1.Record.job:type_name -> miwnode.fsm.v1.JobRecord
-	99,  // 92: miwnode.fsm.v1.Record.worker:type_name -> miwnode.fsm.v1.WorkerRecord
-	101, // 93: miwnode.fsm.v1.Record.checkpoint:type_name -> miwnode.fsm.v1.CheckpointRecord
-	87,  // 94: miwnode.fsm.v1.Record.pause:type_name -> miwnode.fsm.v1.PauseRecord
-	75,  // 95: miwnode.fsm.v1.ClusterRecord.rivals:type_name -> miwnode.fsm.v1.RivalRecord
-	17,  // 96: miwnode.fsm.v1.SessionRecord.open:type_name -> miwnode.fsm.v1.OpenSession
-	76,  // 97: miwnode.fsm.v1.SessionRecord.drain:type_name -> miwnode.fsm.v1.MarkRecord
-	76,  // 98: miwnode.fsm.v1.SessionRecord.cordon:type_name -> miwnode.fsm.v1.MarkRecord
-	4,   // 99: miwnode.fsm.v1.LeaseRecord.state:type_name -> miwnode.fsm.v1.LeaseState
-	79,  // 100: miwnode.fsm.v1.LeaseRecord.stuck:type_name -> miwnode.fsm.v1.StuckRecord
-	56,  // 101: miwnode.fsm.v1.LeaseRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
-	72,  // 102: miwnode.fsm.v1.SeqResult.result:type_name -> miwnode.fsm.v1.Result
-	82,  // 103: miwnode.fsm.v1.KeyedRecord.result:type_name -> miwnode.fsm.v1.SeqResult
-	1,   // 104: miwnode.fsm.v1.EventRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
-	85,  // 105: miwnode.fsm.v1.EventRecord.worker:type_name -> miwnode.fsm.v1.WorkerNoteRecord
-	5,   // 106: miwnode.fsm.v1.WorkerNoteRecord.state:type_name -> miwnode.fsm.v1.WorkerState
-	98,  // 107: miwnode.fsm.v1.WorkerNoteRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
-	1,   // 108: miwnode.fsm.v1.LedgerRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
-	56,  // 109: miwnode.fsm.v1.LedgerRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
-	76,  // 110: miwnode.fsm.v1.PauseRecord.mark:type_name -> miwnode.fsm.v1.MarkRecord
-	30,  // 111: miwnode.fsm.v1.CatalogRecord.put:type_name -> miwnode.fsm.v1.PutCatalog
-	31,  // 112: miwnode.fsm.v1.GroupRecord.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	33,  // 113: miwnode.fsm.v1.MemberRecord.join:type_name -> miwnode.fsm.v1.JoinGroup
-	1,   // 114: miwnode.fsm.v1.LastOwnerRecord.reason:type_name -> miwnode.fsm.v1.EndReason
-	76,  // 115: miwnode.fsm.v1.WorkloadRecord.pin:type_name -> miwnode.fsm.v1.MarkRecord
-	76,  // 116: miwnode.fsm.v1.WorkloadRecord.pause:type_name -> miwnode.fsm.v1.MarkRecord
-	92,  // 117: miwnode.fsm.v1.WorkloadRecord.failure:type_name -> miwnode.fsm.v1.FailureRecord
-	93,  // 118: miwnode.fsm.v1.WorkloadRecord.last:type_name -> miwnode.fsm.v1.LastOwnerRecord
-	44,  // 119: miwnode.fsm.v1.JobRunRecord.failure:type_name -> miwnode.fsm.v1.JobFailure
-	51,  // 120: miwnode.fsm.v1.JobRunRecord.scheduled:type_name -> miwnode.fsm.v1.ScheduledRun
-	95,  // 121: miwnode.fsm.v1.JobRecord.recent:type_name -> miwnode.fsm.v1.JobRunRecord
-	49,  // 122: miwnode.fsm.v1.JobRecord.schedule:type_name -> miwnode.fsm.v1.ScheduleState
-	97,  // 123: miwnode.fsm.v1.WorkerRecord.current:type_name -> miwnode.fsm.v1.SourceRecord
-	97,  // 124: miwnode.fsm.v1.WorkerRecord.next:type_name -> miwnode.fsm.v1.SourceRecord
-	97,  // 125: miwnode.fsm.v1.WorkerRecord.history:type_name -> miwnode.fsm.v1.SourceRecord
-	16,  // 126: miwnode.fsm.v1.WorkerRecord.env:type_name -> miwnode.fsm.v1.Label
-	16,  // 127: miwnode.fsm.v1.WorkerRecord.tags:type_name -> miwnode.fsm.v1.Label
-	5,   // 128: miwnode.fsm.v1.WorkerRecord.state:type_name -> miwnode.fsm.v1.WorkerState
-	98,  // 129: miwnode.fsm.v1.WorkerRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
-	100, // 130: miwnode.fsm.v1.WorkerRecord.next_settings:type_name -> miwnode.fsm.v1.WorkerSettingsRecord
-	16,  // 131: miwnode.fsm.v1.WorkerSettingsRecord.env:type_name -> miwnode.fsm.v1.Label
-	132, // [132:132] is the sub-list for method output_type
-	132, // [132:132] is the sub-list for method input_type
-	132, // [132:132] is the sub-list for extension type_name
-	132, // [132:132] is the sub-list for extension extendee
-	0,   // [0:132] is the sub-list for field type_name
+	51,  // 67: miwnode.fsm.v1.ScheduleState.failed_run:type_name -> miwnode.fsm.v1.ScheduledRun
+	55,  // 68: miwnode.fsm.v1.RecordRuns.grants:type_name -> miwnode.fsm.v1.GrantRuns
+	56,  // 69: miwnode.fsm.v1.GrantRuns.times:type_name -> miwnode.fsm.v1.RunTimes
+	57,  // 70: miwnode.fsm.v1.RunTimes.started:type_name -> miwnode.fsm.v1.Instant
+	57,  // 71: miwnode.fsm.v1.RunTimes.stopped:type_name -> miwnode.fsm.v1.Instant
+	16,  // 72: miwnode.fsm.v1.CreateWorker.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 73: miwnode.fsm.v1.CreateWorker.tags:type_name -> miwnode.fsm.v1.Label
+	64,  // 74: miwnode.fsm.v1.ReloadWorker.settings:type_name -> miwnode.fsm.v1.WorkerSettingsChange
+	16,  // 75: miwnode.fsm.v1.WorkerSettingsChange.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 76: miwnode.fsm.v1.SetWorkerTags.tags:type_name -> miwnode.fsm.v1.Label
+	78,  // 77: miwnode.fsm.v1.Result.held_by:type_name -> miwnode.fsm.v1.LeaseRecord
+	74,  // 78: miwnode.fsm.v1.Record.cluster:type_name -> miwnode.fsm.v1.ClusterRecord
+	77,  // 79: miwnode.fsm.v1.Record.session:type_name -> miwnode.fsm.v1.SessionRecord
+	78,  // 80: miwnode.fsm.v1.Record.lease:type_name -> miwnode.fsm.v1.LeaseRecord
+	80,  // 81: miwnode.fsm.v1.Record.waiter:type_name -> miwnode.fsm.v1.WaiterRecord
+	81,  // 82: miwnode.fsm.v1.Record.client:type_name -> miwnode.fsm.v1.ClientRecord
+	83,  // 83: miwnode.fsm.v1.Record.keyed:type_name -> miwnode.fsm.v1.KeyedRecord
+	84,  // 84: miwnode.fsm.v1.Record.event:type_name -> miwnode.fsm.v1.EventRecord
+	86,  // 85: miwnode.fsm.v1.Record.ledger:type_name -> miwnode.fsm.v1.LedgerRecord
+	82,  // 86: miwnode.fsm.v1.Record.result:type_name -> miwnode.fsm.v1.SeqResult
+	88,  // 87: miwnode.fsm.v1.Record.end:type_name -> miwnode.fsm.v1.EndRecord
+	89,  // 88: miwnode.fsm.v1.Record.catalog:type_name -> miwnode.fsm.v1.CatalogRecord
+	90,  // 89: miwnode.fsm.v1.Record.group:type_name -> miwnode.fsm.v1.GroupRecord
+	91,  // 90: miwnode.fsm.v1.Record.member:type_name -> miwnode.fsm.v1.MemberRecord
+	94,  // 91: miwnode.fsm.v1.Record.workload:type_name -> miwnode.fsm.v1.WorkloadRecord
+	96,  // 92: miwnode.fsm.v1.Record.job:type_name -> miwnode.fsm.v1.JobRecord
+	99,  // 93: miwnode.fsm.v1.Record.worker:type_name -> miwnode.fsm.v1.WorkerRecord
+	101, // 94: miwnode.fsm.v1.Record.checkpoint:type_name -> miwnode.fsm.v1.CheckpointRecord
+	87,  // 95: miwnode.fsm.v1.Record.pause:type_name -> miwnode.fsm.v1.PauseRecord
+	75,  // 96: miwnode.fsm.v1.ClusterRecord.rivals:type_name -> miwnode.fsm.v1.RivalRecord
+	17,  // 97: miwnode.fsm.v1.SessionRecord.open:type_name -> miwnode.fsm.v1.OpenSession
+	76,  // 98: miwnode.fsm.v1.SessionRecord.drain:type_name -> miwnode.fsm.v1.MarkRecord
+	76,  // 99: miwnode.fsm.v1.SessionRecord.cordon:type_name -> miwnode.fsm.v1.MarkRecord
+	4,   // 100: miwnode.fsm.v1.LeaseRecord.state:type_name -> miwnode.fsm.v1.LeaseState
+	79,  // 101: miwnode.fsm.v1.LeaseRecord.stuck:type_name -> miwnode.fsm.v1.StuckRecord
+	56,  // 102: miwnode.fsm.v1.LeaseRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
+	72,  // 103: miwnode.fsm.v1.SeqResult.result:type_name -> miwnode.fsm.v1.Result
+	82,  // 104: miwnode.fsm.v1.KeyedRecord.result:type_name -> miwnode.fsm.v1.SeqResult
+	1,   // 105: miwnode.fsm.v1.EventRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
+	85,  // 106: miwnode.fsm.v1.EventRecord.worker:type_name -> miwnode.fsm.v1.WorkerNoteRecord
+	5,   // 107: miwnode.fsm.v1.WorkerNoteRecord.state:type_name -> miwnode.fsm.v1.WorkerState
+	98,  // 108: miwnode.fsm.v1.WorkerNoteRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
+	1,   // 109: miwnode.fsm.v1.LedgerRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
+	56,  // 110: miwnode.fsm.v1.LedgerRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
+	76,  // 111: miwnode.fsm.v1.PauseRecord.mark:type_name -> miwnode.fsm.v1.MarkRecord
+	30,  // 112: miwnode.fsm.v1.CatalogRecord.put:type_name -> miwnode.fsm.v1.PutCatalog
+	31,  // 113: miwnode.fsm.v1.GroupRecord.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	33,  // 114: miwnode.fsm.v1.MemberRecord.join:type_name -> miwnode.fsm.v1.JoinGroup
+	1,   // 115: miwnode.fsm.v1.LastOwnerRecord.reason:type_name -> miwnode.fsm.v1.EndReason
+	76,  // 116: miwnode.fsm.v1.WorkloadRecord.pin:type_name -> miwnode.fsm.v1.MarkRecord
+	76,  // 117: miwnode.fsm.v1.WorkloadRecord.pause:type_name -> miwnode.fsm.v1.MarkRecord
+	92,  // 118: miwnode.fsm.v1.WorkloadRecord.failure:type_name -> miwnode.fsm.v1.FailureRecord
+	93,  // 119: miwnode.fsm.v1.WorkloadRecord.last:type_name -> miwnode.fsm.v1.LastOwnerRecord
+	44,  // 120: miwnode.fsm.v1.JobRunRecord.failure:type_name -> miwnode.fsm.v1.JobFailure
+	51,  // 121: miwnode.fsm.v1.JobRunRecord.scheduled:type_name -> miwnode.fsm.v1.ScheduledRun
+	95,  // 122: miwnode.fsm.v1.JobRecord.recent:type_name -> miwnode.fsm.v1.JobRunRecord
+	49,  // 123: miwnode.fsm.v1.JobRecord.schedule:type_name -> miwnode.fsm.v1.ScheduleState
+	97,  // 124: miwnode.fsm.v1.WorkerRecord.current:type_name -> miwnode.fsm.v1.SourceRecord
+	97,  // 125: miwnode.fsm.v1.WorkerRecord.next:type_name -> miwnode.fsm.v1.SourceRecord
+	97,  // 126: miwnode.fsm.v1.WorkerRecord.history:type_name -> miwnode.fsm.v1.SourceRecord
+	16,  // 127: miwnode.fsm.v1.WorkerRecord.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 128: miwnode.fsm.v1.WorkerRecord.tags:type_name -> miwnode.fsm.v1.Label
+	5,   // 129: miwnode.fsm.v1.WorkerRecord.state:type_name -> miwnode.fsm.v1.WorkerState
+	98,  // 130: miwnode.fsm.v1.WorkerRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
+	100, // 131: miwnode.fsm.v1.WorkerRecord.next_settings:type_name -> miwnode.fsm.v1.WorkerSettingsRecord
+	16,  // 132: miwnode.fsm.v1.WorkerSettingsRecord.env:type_name -> miwnode.fsm.v1.Label
+	133, // [133:133] is the sub-list for method output_type
+	133, // [133:133] is the sub-list for method input_type
+	133, // [133:133] is the sub-list for extension type_name
+	133, // [133:133] is the sub-list for extension extendee
+	0,   // [0:133] is the sub-list for field type_name
 }
 
 func init() { file_fsm_fsmpb_fsm_proto_init() }

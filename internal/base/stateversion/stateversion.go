@@ -32,6 +32,7 @@ const (
 	SingletonPause     = 14 // pausing a singleton
 	WorkerCleanup      = 15 // deleting a worker deletes its checkpoint
 	Spread             = 15 // a singleton goes to the waiter that has the least work
+	ScheduleRetries    = 15 // retries of failed runs, and triggers that repeat a due time
 )
 
 // A node behaves as follows if it supports the version, even if its cluster is still below it.
