@@ -154,6 +154,27 @@ func ExampleApp_Schedule() {
 	// Output: report, attempt 1
 }
 
+// A run that fails is retried with the same due time. A monthly job would use "0 6 L * *".
+func ExampleApp_Schedule_retries() {
+	app, cleanup := newExampleApp()
+	defer cleanup()
+	lines := make(chan string, 100)
+
+	app.Schedule("invoices", "@every 1s", func(ctx context.Context, r miwnode.ScheduleRun) error {
+		if r.Attempt < 3 {
+			return errors.New("the bank does not respond")
+		}
+		lines <- fmt.Sprintf("%s sent in attempt %d", r.Name, r.Attempt)
+		return nil
+	}, func(c *miwnode.ScheduleConfig) {
+		c.Retries, c.RetryDelay = 5, 10*time.Millisecond // after an error
+		c.RetryLost = 2                                  // after a crash
+	})
+
+	printNext(app, lines, 1)
+	// Output: invoices sent in attempt 3
+}
+
 // Each tenant has a schedule of its own. Every replica calls Set again when the tenants change.
 func ExampleApp_Schedules() {
 	app, cleanup := newExampleApp()

@@ -10,7 +10,7 @@ import (
 )
 
 // Missed is the policy for due times that could not start on time, because no replica held the
-// schedule or its previous run was in progress.
+// schedule, or its previous run was in progress or waited for a retry.
 type Missed int
 
 // The policies for missed times.
@@ -36,36 +36,45 @@ type ScheduleConfig struct {
 	// Jitter delays every run of the schedule by the same offset, which is less than Jitter.
 	Jitter time.Duration
 	// RetryLost is how often a run that was interrupted, for example by a crash, is started
-	// again with the same due time. The default is never. A run that fails is not retried.
+	// again with the same due time. The default is never.
 	RetryLost int
 	// ExitWhenStuck exits the process with code 75 if a run is stuck, so that the schedule can
 	// move. A run is stuck if it has not returned within the kill timeout after its context is
 	// done. By default it is only reported, and no other run starts until it returns.
 	ExitWhenStuck bool
+	// Retries is how often a run that has failed is started again with the same due time. The
+	// default is never. It is counted separately from RetryLost. Until the last attempt has ended,
+	// no other run starts.
+	Retries int
+	// RetryDelay is the delay before the first retry of a failed run. The default is ten seconds.
+	// Each further delay doubles, up to ten minutes. A RetryDelay above that stays constant.
+	RetryDelay time.Duration
 }
 
 // ScheduleRun describes one run of a schedule.
 type ScheduleRun struct {
 	// Name is the name of the schedule. For an entry of [App.Schedules] it is NAME/KEY.
 	Name string
-	// Due is the scheduled time of the run, in the schedule's zone. For a manual run it is the
+	// Due is the scheduled time of the run, in the schedule's zone. After a plain trigger it is the
 	// time of the trigger, which unlike a scheduled time is never a whole second. Two runs have
-	// the same Due only if one is a retry of the other.
+	// the same Due only if one is a retry of the other, or if an operator has repeated that time
+	// with "miwnode trigger NAME --due TIME".
 	Due time.Time
-	// Attempt is 1, except in the retry of a lost run.
+	// Attempt counts from 1, and rises with each retry of a failed or lost run. A repeat begins at 1.
 	Attempt int
-	// Manual reports that an operator has triggered the run.
+	// Manual reports that an operator has triggered the run, or its first attempt.
 	Manual bool
 	// Lease is the schedule's lease, with the key schedules/NAME.
 	Lease *Lease
 }
 
 // Schedule calls work at the times that a cron expression gives, on one of the replicas that
-// declare the name. No due time is started twice, unless RetryLost asks for it, and runs never
-// overlap. The work must return soon after ctx is done.
+// declare the name. No due time is started twice, except by a retry or an operator, and runs
+// never overlap. The work must return soon after ctx is done.
 //
 // The expression has five fields, or six with leading seconds, or is a shorthand such as
-// "@daily" or "@every 10m".
+// "@daily" or "@every 10m". The day of the month can be L for the last one, and the day of the
+// week FRI#2 for the second Friday or FRIL for the last.
 //
 //	app.Schedule("report", "0 6 * * MON-FRI", report, func(c *miwnode.ScheduleConfig) {
 //		c.Zone, c.Timeout = "Europe/Berlin", time.Hour
@@ -135,7 +144,8 @@ func scheduleDefinition(name, expression string, work func(context.Context, Sche
 	err := usercode.Apply(&c, options)
 	return schedule.Definition{
 		Name: name, Expression: expression, Zone: c.Zone, Missed: schedule.Missed(c.Missed), Window: c.Window,
-		Timeout: c.Timeout, Jitter: c.Jitter, Retries: c.RetryLost, ExitWhenStuck: c.ExitWhenStuck,
+		Timeout: c.Timeout, Jitter: c.Jitter, ExitWhenStuck: c.ExitWhenStuck,
+		RetryLost: c.RetryLost, Retries: c.Retries, RetryDelay: c.RetryDelay,
 		Func: func(ctx context.Context, r schedule.Run) error {
 			return work(ctx, ScheduleRun{Name: r.Name, Due: r.Due, Attempt: r.Attempt, Manual: r.Manual, Lease: r.Lease})
 		},

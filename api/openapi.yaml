@@ -957,10 +957,16 @@ paths:
         default: {$ref: '#/components/responses/Error'}
   /v1/schedules/{name}/trigger:
     post:
-      summary: Run a schedule once, now.
+      summary: Run a schedule now, or repeat a due time.
       description: |
         The run starts after any run in progress. Triggers that arrive before it starts
-        make one run. A paused or undeclared schedule is refused with wrong_state.
+        make one run. While the retry of a failed run is pending, a trigger without due starts
+        that retry instead. A paused or undeclared schedule is refused with wrong_state.
+
+        With due, the run has that due time, and starts after any pending retry. A time that the
+        expression does not give is refused with invalid_argument. The refusal is wrong_state if
+        the time has yet to run, is running or awaits its retry, or if another trigger is pending.
+        Until the run has started, further runs cannot be triggered. It needs state version 15.
       operationId: triggerSchedule
       x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/schedule'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
@@ -1730,8 +1736,8 @@ components:
         name: {type: string}
         outcome: {type: string}
         detail: {type: string}
-        due: {$ref: '#/components/schemas/Time', description: 'For a schedule: the due time, the last skipped time, or the time of the trigger, which has milliseconds.'}
-        attempt: {type: integer, description: 'For a run of a schedule: 1, or more for the retry of a lost run.'}
+        due: {$ref: '#/components/schemas/Time', description: 'For a schedule: the due time, the last skipped time, or the time of a trigger without due, which has milliseconds.'}
+        attempt: {type: integer, description: 'For a run of a schedule: 1, or more for the retry of a failed or lost run.'}
         manual: {type: boolean, description: The run was triggered.}
         skipped: {type: integer, format: int64, description: The number of due times from first_skipped to due that did not run. The detail is the reason.}
         first_skipped: {$ref: '#/components/schemas/Time'}
@@ -1751,11 +1757,13 @@ components:
         name: {type: string}
         expression: {type: string, description: That of the latest owner. A change emits the event schedule.defined.}
         zone: {type: string}
-        status: {type: string, enum: [idle, running, stuck, paused, unassigned, undeclared], description: The run of a stuck schedule was asked to stop and has not returned. An unassigned schedule has no owner. No running instance has an undeclared one.}
+        status: {type: string, enum: [idle, running, retrying, stuck, paused, unassigned, undeclared], description: A retrying schedule waits for retry_at. The run of a stuck schedule was asked to stop and has not returned. An unassigned schedule has no owner. No running instance has an undeclared one.}
         owner: {type: string, description: Instance ID.}
         node_id: {type: string}
         pause: {$ref: '#/components/schemas/Mark'}
         triggered_at: {$ref: '#/components/schemas/Time', description: Set from the event schedule.triggered until the run starts.}
+        triggered_due: {$ref: '#/components/schemas/Time', description: 'The due time that this trigger repeats, if any.'}
+        retry_at: {$ref: '#/components/schemas/Time', description: 'When last_run, which has failed, is to be retried. No other run starts before that.'}
         next_due: {$ref: '#/components/schemas/Time', description: 'The first due time that is neither started nor skipped, without jitter. It is absent if the schedule is paused or undeclared, and in the past if it is behind.'}
         last_run: {$ref: '#/components/schemas/JobRun', description: The latest run that was started. It is never a skip.}
         last_outcome: {$ref: '#/components/schemas/JobRun', description: The latest skip or run that has ended. It stays while the next run is in progress.}
@@ -1767,6 +1775,7 @@ components:
       additionalProperties: false
       properties:
         by: {type: string}
+        due: {type: string, format: date-time, description: 'For a trigger: the past due time to repeat.'}
     CreateWorkerRequest:
       type: object
       additionalProperties: false

@@ -5,13 +5,33 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/schedule"
+	"github.com/miwnode/miwnode/node"
 )
+
+// awaitSchedule waits until a field of a schedule has the given value.
+func awaitSchedule(t *testing.T, n *node.Node, s *testAPI, name, field string, want any) *response {
+	t.Helper()
+	changed, stop := n.Watch(fsm.JobTopic("schedules/"+name), fsm.GroupTopic("schedules"))
+	defer stop()
+	for timeout := time.After(30 * time.Second); ; {
+		got := s.call("GET", "/v1/schedules/"+url.PathEscape(name), "")
+		if got.at(field) == want {
+			return got.ok(200)
+		}
+		select {
+		case <-changed:
+		case <-timeout:
+			t.Fatalf("%s is not %v: %s", field, want, got.raw)
+		}
+	}
+}
 
 func TestSchedules(t *testing.T) {
 	t.Parallel()
@@ -40,24 +60,9 @@ func TestSchedules(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- scheduler.Run(t.Context()) }()
 	t.Cleanup(func() { <-done })
-	changed, stop := n.Watch(fsm.JobTopic("schedules/report"), fsm.JobTopic("schedules/a/b c"), fsm.GroupTopic("schedules"))
-	defer stop()
-	await := func(name, field string, want any) *response {
-		t.Helper()
-		for timeout := time.After(30 * time.Second); ; {
-			got := s.call("GET", "/v1/schedules/"+name, "")
-			if got.at(field) == want {
-				return got.ok(200)
-			}
-			select {
-			case <-changed:
-			case <-timeout:
-				t.Fatalf("%s is not %v: %s", field, want, got.raw)
-			}
-		}
-	}
+	await := func(name, field string, want any) *response { return awaitSchedule(t, n, s, name, field, want) }
 
-	await("a%2Fb%20c", "status", "idle")
+	await("a/b c", "status", "idle")
 	idle := await("report", "status", "idle")
 	if idle.text("expression") != "0 9 29 2 *" || idle.text("zone") != "Asia/Tokyo" || idle.text("owner") != n.InstanceID() ||
 		!strings.HasSuffix(idle.text("next_due"), "-02-29T00:00:00Z") || idle.at("last_run") != nil || idle.at("last_success_at") != nil {
@@ -131,7 +136,75 @@ func TestSchedules(t *testing.T) {
 	if err := scheduler.Set(defs[:1]); err != nil {
 		t.Fatal(err)
 	}
-	await("a%2Fb%20c", "status", "undeclared")
+	await("a/b c", "status", "undeclared")
 	s.call("DELETE", "/v1/schedules/a%2Fb%20c", "").ok(200)
 	s.call("GET", "/v1/schedules/a%2Fb%20c", "").refused(404, "not_found", "a/b c")
+}
+
+func TestSchedules_RetryAndRepeat(t *testing.T) {
+	t.Parallel()
+	n := startReady(t)
+	s := serve(t, n)
+	scheduler := schedule.New(n, schedule.Config{})
+	if err := scheduler.Set([]schedule.Definition{{
+		Name: "invoices", Expression: "0 6 L 2 *", Zone: "Europe/Berlin", Retries: 1, RetryDelay: time.Hour,
+		Func: func(_ context.Context, r schedule.Run) error {
+			return map[int]error{1: errors.New("no bank")}[r.Attempt]
+		},
+	}}); err != nil {
+		t.Fatal(err)
+	}
+	done := make(chan error, 1)
+	go func() { done <- scheduler.Run(t.Context()) }()
+	t.Cleanup(func() { <-done })
+	await := func(field string, want any) *response { return awaitSchedule(t, n, s, "invoices", field, want) }
+	repeat := func(due string, header ...string) *response {
+		return s.call("POST", "/v1/schedules/invoices/trigger", `{"due": "`+due+`"}`, header...)
+	}
+	next := await("status", "idle").text("next_due")
+
+	const nearest = "the nearest are 2023-02-28T06:00:00+01:00 and 2024-02-29T06:00:00+01:00"
+	for due, want := range map[string]string{
+		"2024-02-28T06:00:00+01:00": nearest, "2023-02-28T06:00:00Z": nearest, "2023-02-28T05:00:00.001Z": nearest,
+		"0001-01-01T00:00:00Z": "the nearest is 1970-02-28T06:00:00+01:00", "1970-01-01T00:00:00Z": "the nearest is",
+		"": "with its zone", "2024-02-29T06:00:00": "with its zone",
+	} {
+		repeat(due).refused(400, "invalid_argument", want)
+	}
+	repeat(next).refused(409, "wrong_state", "has yet to run")
+	s.call("POST", "/v1/schedules/other/trigger", `{"due": "2024-02-29T05:00:00Z"}`).refused(404, "not_found", "other")
+	s.call("DELETE", "/v1/schedules/invoices", `{"due": "2024-02-29T05:00:00Z"}`).refused(400, "invalid_argument", "only to a trigger")
+
+	repeat("2024-02-29T06:00:00+01:00", "Idempotency-Key", "leap").ok(202)
+	got := await("status", "retrying")
+	ended, _ := time.Parse(time.RFC3339, got.text("last_run.ended_at"))
+	retryAt, err := time.Parse(time.RFC3339, got.text("retry_at"))
+	if err != nil || retryAt.Sub(ended) != time.Hour || got.text("last_run.due") != "2024-02-29T05:00:00Z" || got.at("last_run.manual") != true {
+		t.Errorf("after the failure: %s", got.raw)
+	}
+	metrics := func() string { return string(s.call("GET", "/metrics", "").raw) }
+	for _, line := range []string{
+		fmt.Sprint(`miw_schedule_retry_timestamp_seconds{schedule="invoices"} `, float64(retryAt.UnixNano())/1e9),
+		`miw_schedule_status{schedule="invoices",status="retrying"} 1`,
+	} {
+		if !strings.Contains(metrics(), "\n"+line+"\n") {
+			t.Errorf("the metrics lack %s", line)
+		}
+	}
+	repeat("2024-02-29T06:00:00+01:00", "Idempotency-Key", "leap").ok(202)
+	repeat("2024-02-29T05:00:00Z").refused(409, "wrong_state", "yet to be retried")
+	repeat("2023-02-28T05:00:00Z").ok(202)
+	await("triggered_due", "2023-02-28T05:00:00Z")
+	repeat("2022-02-28T05:00:00Z").refused(409, "wrong_state", "is pending")
+
+	s.call("POST", "/v1/schedules/invoices/trigger", "").ok(202)
+	await("counts.failed", json.Number("2"))
+	s.call("POST", "/v1/schedules/invoices/trigger", "").ok(202)
+	got = await("counts.succeeded", json.Number("2"))
+	if got.text("status") != "idle" || got.at("retry_at") != nil || got.count("recent") != 4 || got.text("next_due") != next {
+		t.Errorf("after the retries: %s", got.raw)
+	}
+	if strings.Contains(metrics(), "miw_schedule_retry_timestamp_seconds{") {
+		t.Error("the metrics still show a retry")
+	}
 }

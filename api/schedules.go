@@ -9,6 +9,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/schedule"
 	"github.com/miwnode/miwnode/internal/shared/schedulemetrics"
+	"github.com/miwnode/miwnode/node"
 )
 
 // schedules lists the schedules without their recent runs.
@@ -34,22 +35,57 @@ func (c *call) schedule() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	s, ok := schedule.Describe(view, c.r.PathValue("name"))
-	if !ok {
-		return nil, 0, fsm.Errorf(fsm.CodeNotFound, "there is no schedule %q", c.r.PathValue("name"))
+	s, err := c.describeSchedule(view)
+	if err != nil {
+		return nil, 0, err
 	}
 	resp := scheduleOf(s)
 	resp.Revision, resp.Age, resp.Recent = view.Revision(), age, jobOf(s.Job).Recent
 	return resp, http.StatusOK, nil
 }
 
+func (c *call) describeSchedule(view *fsm.View) (schedule.Status, error) {
+	s, ok := schedule.Describe(view, c.r.PathValue("name"))
+	if !ok {
+		return s, fsm.Errorf(fsm.CodeNotFound, "there is no schedule %q", c.r.PathValue("name"))
+	}
+	return s, nil
+}
+
 // triggerSchedule asks the owner of a schedule for a run.
-func (c *call) triggerSchedule(req ScheduleRequest) (any, int, error) {
-	return c.proposeAndAccept(http.StatusAccepted, &fsm.TriggerSchedule{Name: c.r.PathValue("name"), By: req.By})
+func (c *call) triggerSchedule(req ScheduleRequest) (_ any, _ int, err error) {
+	op := &fsm.TriggerSchedule{Name: c.r.PathValue("name"), By: req.By}
+	if req.Due != nil {
+		if op.Due, err = c.repeatedDue(*req.Due); err != nil {
+			return nil, 0, err
+		}
+	}
+	return c.proposeAndAccept(http.StatusAccepted, op)
+}
+
+// repeatedDue returns a due time of the schedule in Unix seconds. The state machine checks that it
+// has passed, but cannot read the expression.
+func (c *call) repeatedDue(text string) (int64, error) {
+	due, err := time.Parse(time.RFC3339, text)
+	if err != nil {
+		return 0, invalid("due is %.100q, must be a time with its zone, such as 2027-01-31T06:00:00Z", text)
+	}
+	view, _, err := c.readAt(c.context(), node.Linearizable)
+	if err != nil {
+		return 0, err
+	}
+	s, err := c.describeSchedule(view)
+	if err != nil {
+		return 0, err
+	}
+	return due.Unix(), s.CheckDue(due)
 }
 
 // deleteSchedule deletes the record of a schedule.
 func (c *call) deleteSchedule(req ScheduleRequest) (any, int, error) {
+	if req.Due != nil {
+		return nil, 0, invalid("due applies only to a trigger")
+	}
 	return c.proposeAndAccept(http.StatusOK, &fsm.DeleteSchedule{Name: c.r.PathValue("name"), By: req.By})
 }
 
@@ -57,7 +93,8 @@ func scheduleOf(s schedule.Status) Schedule {
 	st := s.Job.Schedule
 	out := Schedule{
 		Name: s.Name, Expression: st.Expression, Zone: st.Zone, Status: scheduleStatus(s), Pause: markOf(s.Pause),
-		TriggeredAt: timestamp(st.TriggeredAt), NextDue: s.Next.UTC(), LastSuccessAt: timestamp(st.LastSuccessAt),
+		TriggeredAt: timestamp(st.TriggeredAt), TriggeredDue: dueTime(st.TriggeredDue), RetryAt: timestamp(st.RetryAt),
+		NextDue: s.Next.UTC(), LastSuccessAt: timestamp(st.LastSuccessAt),
 		Counts: map[string]uint64{fsm.OutcomeSucceeded: st.Succeeded, fsm.OutcomeFailed: st.Failed, fsm.OutcomeLost: st.Lost, fsm.OutcomeSkipped: st.Skipped},
 	}
 	if s.Owner != nil {
@@ -84,6 +121,8 @@ func scheduleStatus(s schedule.Status) string {
 		return "undeclared"
 	case s.Owner == nil:
 		return "unassigned"
+	case s.Job.Schedule.FailedRun != nil:
+		return "retrying"
 	}
 	return "idle"
 }

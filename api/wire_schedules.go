@@ -19,14 +19,18 @@ type Schedule struct {
 	// Expression and Zone are those of the latest owner.
 	Expression string `json:"expression"`
 	Zone       string `json:"zone"`
-	// Status is idle, running, stuck (a run was canceled and has not returned), paused,
-	// unassigned (it has no owner) or undeclared (no running instance has it).
+	// Status is idle, running, retrying (it waits for RetryAt), stuck (a run was canceled and has
+	// not returned), paused, unassigned (it has no owner) or undeclared (no running instance has it).
 	Status string `json:"status"`
 	Owner  string `json:"owner,omitempty"` // instance ID
 	NodeID string `json:"node_id,omitempty"`
 	Pause  *Mark  `json:"pause,omitempty"`
 	// TriggeredAt is the time of a trigger whose run has not started yet.
 	TriggeredAt time.Time `json:"triggered_at,omitzero"`
+	// TriggeredDue is the due time that this trigger repeats, if any.
+	TriggeredDue time.Time `json:"triggered_due,omitzero"`
+	// RetryAt is when LastRun, which has failed, is to be retried. No other run starts before that.
+	RetryAt time.Time `json:"retry_at,omitzero"`
 	// NextDue is the first due time that is neither started nor skipped, without jitter. It is
 	// zero if the schedule is paused or undeclared, and in the past if it is behind.
 	NextDue time.Time `json:"next_due,omitzero"`
@@ -47,4 +51,6 @@ type Schedule struct {
 // DELETE /v1/schedules/{name}. It is optional.
 type ScheduleRequest struct {
 	By string `json:"by,omitempty"`
+	// Due makes a trigger repeat this past due time, in RFC 3339 format.
+	Due *string `json:"due,omitempty"`
 }

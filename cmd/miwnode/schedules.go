@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -71,7 +70,7 @@ func (a *app) showSchedules(resp api.Schedules, page paging) error {
 		if s.LastRun != nil {
 			last = *s.LastRun
 		}
-		t.row(s.Name, s.Status, s.NodeID, wholeSeconds(last.At), last.Outcome, wholeSeconds(s.NextDue), s.Zone, s.Expression)
+		t.row(s.Name, s.Status, s.NodeID, wholeSeconds(last.At), last.Outcome, wholeSeconds(cmp.Or(s.RetryAt, s.NextDue)), s.Zone, s.Expression)
 	}
 	return a.flushPage(t, resp.Next)
 }
@@ -100,10 +99,19 @@ func (a *app) showSchedule(s api.Schedule) error {
 	t.row("Expression:", s.Expression)
 	t.row("Zone:", s.Zone)
 	t.row("Status:", status)
-	if !s.TriggeredAt.IsZero() {
+	if !s.TriggeredDue.IsZero() {
+		t.row("Triggered:", wholeSeconds(s.TriggeredAt)+" to repeat "+wholeSeconds(s.TriggeredDue)+", not started yet")
+	} else if !s.TriggeredAt.IsZero() {
 		t.row("Triggered:", wholeSeconds(s.TriggeredAt)+", not started yet")
 	}
-	t.row("Next run:", wholeSeconds(s.NextDue))
+	next := wholeSeconds(s.NextDue)
+	if retry := pendingRetry(s); retry != "" {
+		t.row("Retry:", wholeSeconds(s.RetryAt)+", "+retry)
+		if next != "" && s.NextDue.Before(s.RetryAt) {
+			next = "after the retry (due " + next + ")"
+		}
+	}
+	t.row("Next run:", next)
 	t.row("Last success:", wholeSeconds(s.LastSuccessAt))
 	var counts []string
 	for _, outcome := range []string{fsm.OutcomeSucceeded, fsm.OutcomeFailed, fsm.OutcomeLost, fsm.OutcomeSkipped} {
@@ -115,6 +123,14 @@ func (a *app) showSchedule(s api.Schedule) error {
 	}
 	fmt.Fprintln(a.stdout)
 	return a.showScheduledRuns(s.Recent)
+}
+
+// pendingRetry describes the attempt that a schedule waits for, or returns "".
+func pendingRetry(s api.Schedule) string {
+	if s.RetryAt.IsZero() || s.LastRun == nil {
+		return ""
+	}
+	return fmt.Sprintf("attempt %d of the run due at %s", s.LastRun.Attempt+1, wholeSeconds(s.LastRun.Due))
 }
 
 // showScheduledRuns prints the runs and skips of a schedule.
@@ -149,54 +165,4 @@ func wholeSeconds(t time.Time) string {
 		return ""
 	}
 	return t.UTC().Format("2006-01-02 15:04:05Z")
-}
-
-func (a *app) triggerCommand() *cobra.Command {
-	return a.scheduleAction(&cobra.Command{
-		Use: "trigger NAME", Short: "Run a schedule now",
-		Long: `Run a schedule once, now, in addition to its due times. The command returns when the
-request is recorded; miwnode schedules NAME shows the outcome.
-
-If a run is in progress, the triggered one starts after it. Several triggers that
-arrive before it starts make one run. A paused schedule cannot be triggered.`,
-		Example: "  miwnode trigger report",
-	}, "POST", "/trigger", "%s: triggered (see miwnode schedules %[1]s for the outcome)")
-}
-
-func (a *app) forgetCommand() *cobra.Command {
-	return a.scheduleAction(&cobra.Command{
-		Use: "forget NAME", Short: "Delete the record of a schedule",
-		Long: `Delete the runs and totals of a schedule, and the record of which times it has passed.
-Use it for a schedule that was removed or renamed.
-
-A schedule that is still declared starts anew from the present time. That revives one
-whose next run is far in the future because a clock was wrong. The times that it
-started under the wrong clock will then be started again when they come.`,
-		Example: "  miwnode forget old-report",
-	}, "DELETE", "", "%s: record deleted")
-}
-
-// scheduleAction completes a command that sends one request about a schedule. The format done
-// takes the name.
-func (a *app) scheduleAction(cmd *cobra.Command, method, suffix, done string) *cobra.Command {
-	var req api.ScheduleRequest
-	cmd.Args, cmd.ValidArgsFunction = cmdutil.ExactArgs(1, "NAME (a schedule; see miwnode schedules)"), a.completeSchedules
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := checkByAndReason(cmd, req.By, ""); err != nil {
-			return err
-		}
-		c, err := a.client(cmd)
-		if err != nil {
-			return err
-		}
-		defer c.Close()
-		req.By = cmp.Or(req.By, a.author())
-		path := a.schedulePath(cmd.Context(), c, args[0]) + suffix
-		if _, err := a.call(cmd.Context(), c, api.Request{Method: method, Path: path, Body: req}, nil); err != nil {
-			return err
-		}
-		return a.printLine(done, args[0])
-	}
-	cmd.Flags().StringVar(&req.By, "by", "", "author to record (default: user@host)")
-	return cmd
 }

@@ -98,6 +98,10 @@ func (s *Scheduler) undeclared(f attention.Facts, defs map[string]*compiled) (al
 func overdue(s Status, offset time.Duration, now time.Time) string {
 	late, running := now.Sub(s.Next.Add(offset)), s.Last != nil && s.Last.Outcome == fsm.OutcomeStarted
 	switch {
+	case s.Job.Schedule.FailedRun != nil: // its failure is listed, which matters more than the times it delays
+		if at := time.Unix(0, s.Job.Schedule.RetryAt); now.Sub(at) > grace {
+			return fmt.Sprintf("the retry due at %s has not started", at.UTC().Format(time.RFC3339))
+		}
 	case s.Next.IsZero():
 	case time.Unix(s.Job.Schedule.Cursor, 0).Sub(now) > time.Minute:
 		return fmt.Sprintf("its last due time is in the future, so nothing runs until %s; if a clock was wrong, reset it with miwnode forget", s.Next.Format(time.RFC3339))

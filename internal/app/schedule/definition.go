@@ -39,9 +39,13 @@ type Definition struct {
 	// Jitter delays every run by the same offset below it, which is derived from the cluster's
 	// ID and the name.
 	Jitter time.Duration
-	// Retries is how often a lost run is started again with the same due time.
+	// RetryLost is how often a lost run is started again with the same due time.
+	RetryLost int
+	// Retries is how often a failed run is started again with the same due time.
 	Retries int
-	Func    Func
+	// RetryDelay is the delay before the first of those retries. 0 means ten seconds.
+	RetryDelay time.Duration
+	Func       Func
 	// Terminations is set if Func runs a command. A run is then lost if all processes of the node
 	// get a termination signal during it.
 	Terminations termwatch.Source
@@ -53,7 +57,7 @@ type Func func(ctx context.Context, r Run) error
 // Run describes one call of a Func.
 type Run struct {
 	Name    string
-	Due     time.Time // in the schedule's zone; for a manual run, when it was triggered, which is never a whole second
+	Due     time.Time // in the schedule's zone; after a trigger without a due time, when that was, which is never a whole second
 	Attempt int       // from 1
 	Manual  bool
 	Lease   *coord.Lease
@@ -78,7 +82,7 @@ type compiled struct {
 // plansLike reports whether c and o agree on all that planInput.plan reads. A holder reads the
 // other fields anew before each claim.
 func (c *compiled) plansLike(o *compiled) bool {
-	return c.expr.is(o.expr.text, o.expr.zone.String()) && c.Missed == o.Missed && c.Window == o.Window && c.Jitter == o.Jitter && c.Retries == o.Retries
+	return c.expr.is(o.expr.text, o.expr.zone.String()) && c.Missed == o.Missed && c.Window == o.Window && c.Jitter == o.Jitter && c.RetryLost == o.RetryLost
 }
 
 // compile validates d. It reuses the parsed expression of former, which may be nil, if d has the same.
@@ -105,7 +109,10 @@ func compile(d Definition, former *compiled) (*compiled, error) {
 	check(d.Missed == RunAll || d.Window == 0, "a window applies only if all missed times are run")
 	check(d.Timeout == 0 || d.Timeout >= time.Millisecond, "the timeout is %v: it must be at least 1ms, or 0 for none", d.Timeout)
 	check(d.Jitter >= 0, "the jitter is %v: it must not be negative", d.Jitter)
-	check(d.Retries >= 0, "the number of retries is %d: it must not be negative", d.Retries)
+	check(d.RetryLost >= 0, "the number of retries is %d: it must not be negative", d.RetryLost)
+	check(d.Retries >= 0, "the number of retries after a failure is %d: it must not be negative", d.Retries)
+	check(d.RetryDelay == 0 || d.RetryDelay >= time.Millisecond && d.RetryDelay <= maxRetryDelay,
+		"the retry delay is %v: it must be 1ms to 366d, or 0 for the default", d.RetryDelay)
 	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("schedule %q: %w", d.Name, err)
 	}

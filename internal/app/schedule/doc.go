@@ -6,7 +6,7 @@
 // Each schedule is a workload of the group fsm.SchedulesGroup. The holder of its lease waits
 // for the next due time, claims it in the replicated log, calls the function and records the
 // outcome. The state machine keeps a cursor per schedule that never moves back, so no due time
-// is started twice. A schedule that is not due writes nothing.
+// is started twice, except by a retry or at an operator's request. A schedule that is not due writes nothing.
 //
 // # Accounting
 //
@@ -14,10 +14,13 @@
 //
 //   - A run fails if its function returns an error, panics or exceeds the timeout. One that
 //     ignores the timeout is also stuck, and its holder keeps the lease until it returns.
+//     [Definition.Retries] starts it again after a delay. That retry is in the replicated state,
+//     so any holder runs it, whatever its own Definition says.
 //   - A run is lost if its lease ends before the outcome is recorded, or if its context was
-//     canceled before it returned, whatever it returned. [Definition.Retries] starts it again.
-//   - Runs never overlap. Times that fall due during a run, or while there is no holder, follow
-//     [Definition.Missed].
+//     canceled before it returned, whatever it returned. [Definition.RetryLost] starts it again.
+//     Failed and lost attempts are counted separately.
+//   - Runs never overlap. Times that fall due during a run, before a retry, or while there is no
+//     holder, follow [Definition.Missed].
 //   - Times that fall due while the schedule is paused, or before a recovery, are skipped.
 //     A schedule remembers 10,000 pauses that it has not yet caught up with. Beyond that, it also
 //     skips the due times between the oldest ones.

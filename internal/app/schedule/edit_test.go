@@ -33,7 +33,7 @@ func TestEdits_MatchANewScheduler(t *testing.T) {
 		}
 		all := map[string]string{}
 		for name, c := range table.s.definitions() {
-			all[name] = fmt.Sprint(c.expr.text, c.expr.zone, c.Missed, c.Window, c.Jitter, c.Retries)
+			all[name] = fmt.Sprint(c.expr.text, c.expr.zone, c.Missed, c.Window, c.Jitter, c.RetryLost)
 		}
 		return all
 	}
@@ -58,7 +58,7 @@ func TestEdits_MatchANewScheduler(t *testing.T) {
 			default:
 				d := Definition{
 					Name: key, Expression: expression, Zone: []string{"", "Asia/Tokyo"}[rng.IntN(2)], Func: work,
-					Missed: Missed(rng.IntN(3)), Jitter: time.Duration(rng.IntN(2)), Retries: rng.IntN(2),
+					Missed: Missed(rng.IntN(3)), Jitter: time.Duration(rng.IntN(2)), RetryLost: rng.IntN(2),
 				}
 				if d.Missed == RunAll {
 					d.Window = time.Hour << rng.IntN(2)

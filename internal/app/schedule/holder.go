@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// retryDelay is the pause after a command could not be proposed or was refused.
-	retryDelay = time.Second
+	// resubmitDelay is the pause after a command could not be proposed or was refused.
+	resubmitDelay = time.Second
 	// maxRefusals is how many refusals in a row make a holder give up. After the clocks were set,
 	// the holder and the leader can disagree about the time until both have compared them.
 	maxRefusals = 5
@@ -79,7 +79,7 @@ func (s *Scheduler) hold(ctx context.Context, w coord.Workload, l *coord.Lease) 
 		}
 		res, err := s.c.Submit(ctx, op)
 		if err != nil {
-			_ = syncutil.Sleep(ctx, retryDelay) // the loop checks ctx
+			_ = syncutil.Sleep(ctx, resubmitDelay) // the loop checks ctx
 		} else if refusal := fsm.ResultErr(res); refusal == nil {
 			skipped, refusals = h.logSkip(op), 0
 		} else if view = s.c.View(); keepsLease(view, l) && stateOf(view, l.Key()) == h.state {
@@ -87,7 +87,7 @@ func (s *Scheduler) hold(ctx context.Context, w coord.Workload, l *coord.Lease) 
 				h.log.Error("the cluster refused the schedule's claim; giving up its lease", "error", refusal)
 				return refusal
 			}
-			h.wait(ctx, h.clock().Add(retryDelay), nil, nil)
+			h.wait(ctx, h.clock().Add(resubmitDelay), nil, nil)
 		}
 	}
 	return nil

@@ -41,7 +41,7 @@ func TestLateRenewal_LosesTheRun(t *testing.T) {
 			t.Parallel()
 			miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 				var calls atomic.Int32
-				def := Definition{Name: "r", Expression: "@every 30s", Retries: 1, Func: func(_ context.Context, r Run) error {
+				def := Definition{Name: "r", Expression: "@every 30s", RetryLost: 1, Func: func(_ context.Context, r Run) error {
 					if calls.Add(1); r.Attempt > 1 {
 						return nil
 					}
@@ -84,7 +84,7 @@ func TestSignalToAllProcesses_LosesTheRun(t *testing.T) {
 			t.Parallel()
 			miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 				var signals guardSignals
-				def := Definition{Name: "r", Expression: "@every 30s", Retries: tc.retries, Timeout: tc.timeout, Terminations: &signals}
+				def := Definition{Name: "r", Expression: "@every 30s", RetryLost: tc.retries, Timeout: tc.timeout, Terminations: &signals}
 				def.Func = func(_ context.Context, r Run) error {
 					if r.Attempt > 1 {
 						return nil

@@ -44,16 +44,21 @@ func (in planInput) plan() (op fsm.Op, wake time.Time) {
 		return define, time.Time{}
 	}
 	first, limit := in.stored.next(st.Cursor), int64(never)
-	if !own.is(st.Expression, st.Zone) {
-		if limit = switchAt; first > limit {
-			return define, time.Time{}
-		}
-		if in.returned {
-			return in.claimFrom(first, limit), time.Time{}
-		}
+	edited := !own.is(st.Expression, st.Zone)
+	if edited {
+		limit = switchAt
 	}
-	if lost := st.LostRun; lost != nil && int(lost.Attempt) <= in.def.Retries {
-		return in.claim(fsmpb.ClaimKind_CLAIM_KIND_RETRY, lost.Due), time.Time{}
+	switch retryAt := time.Unix(0, st.RetryAt); {
+	case edited && first > limit:
+		return define, time.Time{}
+	case st.FailedRun != nil && in.now.Before(retryAt):
+		return nil, retryAt
+	case st.FailedRun != nil:
+		return in.claim(fsmpb.ClaimKind_CLAIM_KIND_RETRY, st.FailedRun.Due), time.Time{}
+	case edited && in.returned:
+		return in.claimFrom(first, limit), time.Time{}
+	case in.def.retriesLost(st.LostRun):
+		return in.claim(fsmpb.ClaimKind_CLAIM_KIND_RETRY, st.LostRun.Due), time.Time{}
 	}
 	horizon := min(in.now.Add(-in.offset).Unix(), limit) // the last time that may start now
 	// Triggers take turns with due times, so that neither can starve the other.

@@ -18,7 +18,7 @@ import (
 
 const (
 	// recordDelay is how long after its timeout a run that has not returned is recorded as
-	// failed. If the process then ends, the run is not lost, and so it is not retried.
+	// failed. If the process then ends, the run is not lost, and so RetryLost does not apply.
 	recordDelay = 500 * time.Millisecond
 	// stuckDelay is added to the kill timeout of a run that has timed out. A command is killed
 	// at the kill timeout, and needs a moment to exit.
@@ -43,8 +43,10 @@ func (h *holder) execute(ctx context.Context, open *fsm.JobRun, total uint64) er
 	run := Run{Name: h.def.Name, Due: Due(claimed).In(h.def.expr.zone), Attempt: int(claimed.Attempt), Manual: claimed.Manual, Lease: h.lease}
 	log := h.log.With("due", run.Due, "attempt", run.Attempt, "token", h.token)
 	// A deploy moves thousands of table entries, so their first runs are routine.
-	log.Log(ctx, infoIf(!h.ran && h.def.entry == "" || run.Manual), "scheduled run started")
+	log.Log(ctx, infoIf(!h.ran && h.def.entry == "" || run.Manual || run.Attempt > 1), "scheduled run started")
 	h.ran, h.lastManual = true, run.Manual
+	h.failing = h.failing || claimed.Failures > 0
+	retryAfter := h.def.retryAfter(claimed)
 
 	signals := termwatch.Begin(h.def.Terminations)
 	begun, outcome := time.Now(), h.def.start(ctx, run, log)
@@ -60,9 +62,9 @@ func (h *holder) execute(ctx context.Context, open *fsm.JobRun, total uint64) er
 			log.Warn("scheduled run interrupted", "cause", termwatch.ErrSignalled)
 			return abandonSignalled(ctx, h.lease.Draining())
 		}
-		interrupted = h.record(ctx, log, err)
+		interrupted = h.record(ctx, log, err, retryAfter)
 	case <-late:
-		interrupted = h.record(ctx, log.With("took", time.Since(begun)), h.def.timeoutError())
+		interrupted = h.record(ctx, log.With("took", time.Since(begun)), h.def.timeoutError(), retryAfter)
 		<-outcome
 		h.lastEnd = h.clock()
 	}
@@ -78,7 +80,7 @@ func abandon(ctx context.Context) error {
 	if runwatch.WokenByDrain(ctx) {
 		return errDrained
 	}
-	if syncutil.Sleep(ctx, retryDelay) != nil {
+	if syncutil.Sleep(ctx, resubmitDelay) != nil {
 		return nil
 	}
 	return runwatch.ErrInterrupted
@@ -92,7 +94,7 @@ func abandonSignalled(ctx context.Context, draining <-chan struct{}) error {
 		return errDrained
 	case <-ctx.Done():
 		return nil
-	case <-time.After(retryDelay):
+	case <-time.After(resubmitDelay):
 		return termwatch.ErrSignalled
 	}
 }
@@ -104,8 +106,9 @@ func infoIf(notable bool) slog.Level {
 	return slog.LevelDebug
 }
 
-// record logs the outcome of the open run and, unless it was interrupted, stores it.
-func (h *holder) record(ctx context.Context, log *slog.Logger, err error) (interrupted bool) {
+// record logs the outcome of the open run and, unless it was interrupted, stores it. A
+// failure is retried after retryAfter, unless that is 0.
+func (h *holder) record(ctx context.Context, log *slog.Logger, err error, retryAfter time.Duration) (interrupted bool) {
 	record := &fsm.RecordJob{Key: h.lease.Key(), Token: h.token, Outcome: fsm.OutcomeSucceeded}
 	switch {
 	// The guard and the function can each notice a late renewal before ctx is canceled.
@@ -126,16 +129,32 @@ func (h *holder) record(ctx context.Context, log *slog.Logger, err error) (inter
 		if p, ok := errors.AsType[*usercode.PanicError](err); ok {
 			log = log.With("stack", string(p.Stack))
 		}
+		if retryAfter > 0 {
+			log, record.RetryAfterMs = log.With("retry_in", retryAfter), retryAfter.Milliseconds()
+		}
 		log.Warn("scheduled run failed", "error", err)
 		record.Outcome, record.Detail = fsm.OutcomeFailed, fsm.ClipLines(err.Error(), fsm.MaxDetailBytes)
 	default:
 		log.Log(ctx, infoIf(h.failing || h.lastManual), "scheduled run succeeded")
 	}
 	h.failing = err != nil
+	h.store(ctx, record)
+	return false
+}
+
+// store submits the outcome of the open run until the cluster has responded or ctx is done.
+func (h *holder) store(ctx context.Context, record *fsm.RecordJob) {
 	for {
+		_, err := h.c.Submit(ctx, record)
+		if record.RetryAfterMs != 0 && errors.Is(err, fsm.ErrWrongState) { // a member may run an older release
+			h.log.Warn("the failed run is not retried", "error", err)
+			why := fsm.Clip(" (not retried: "+err.Error(), fsm.MaxDetailBytes/2) + ")"
+			record.RetryAfterMs, record.Detail = 0, fsm.ClipLines(record.Detail, fsm.MaxDetailBytes-len(why))+why
+			continue
+		}
 		// A refusal is final, so only errors of the proposal are retried.
-		if _, err := h.c.Submit(ctx, record); err == nil || syncutil.Sleep(ctx, retryDelay) != nil {
-			return false
+		if err == nil || syncutil.Sleep(ctx, resubmitDelay) != nil {
+			return
 		}
 	}
 }

@@ -47,7 +47,7 @@ func TestTimeout_Ignored(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var code atomic.Int32
 				n, stop := runAlone(t, Config{Stuck: coord.StuckConfig{Exit: func(c int) { code.Store(int32(c)) }}},
-					Definition{Name: "r", Expression: "@every 10s", Timeout: time.Second, Retries: 1, ExitWhenStuck: exit, Func: hangUntilSecond25})
+					Definition{Name: "r", Expression: "@every 10s", Timeout: time.Second, RetryLost: 1, ExitWhenStuck: exit, Func: hangUntilSecond25})
 				defer stop()
 				at := func(d time.Duration) Status {
 					sleepUntil(d)

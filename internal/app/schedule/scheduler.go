@@ -254,7 +254,7 @@ func group(names []string) coord.Group {
 func (s *Scheduler) coordinate(ctx context.Context) error {
 	edited, names := s.edited.Wait(), declarable(s.c.View(), s.defs.Load().names)
 	if len(names) == 0 {
-		_ = syncutil.Sleep(ctx, retryDelay) // the caller checks ctx
+		_ = syncutil.Sleep(ctx, resubmitDelay) // the caller checks ctx
 		return nil
 	}
 	co, err := coord.NewCoordinator(s.c, group(names), s.hold, func(c *coord.CoordinatorConfig) {

@@ -157,7 +157,7 @@ func TestMissed_DuringARun(t *testing.T) {
 func TestLostRun(t *testing.T) {
 	for retries, want := range [][]string{{"30 lost"}, {"30 lost", "30 succeeded"}} {
 		t.Run(fmt.Sprint("retries=", retries), func(t *testing.T) {
-			withService(t, []Definition{{Name: "r", Expression: "@every 30s", Retries: retries, Func: taking(2 * time.Second)}}, func(t *testing.T, s *service) {
+			withService(t, []Definition{{Name: "r", Expression: "@every 30s", RetryLost: retries, Func: taking(2 * time.Second)}}, func(t *testing.T, s *service) {
 				s.expect(31*time.Second, "r", "30 started")
 				s.Crash(s.Owner("schedules/r"))
 				s.expect(59*time.Second, "r", want...)
@@ -270,7 +270,7 @@ func TestPause_KeepsEarlierWork(t *testing.T) {
 		}
 		return nil
 	}
-	withService(t, []Definition{{Name: "r", Expression: "10,20,30 * * * * *", Missed: RunAll, Window: time.Hour, Retries: 1, Func: work}}, func(t *testing.T, s *service) {
+	withService(t, []Definition{{Name: "r", Expression: "10,20,30 * * * * *", Missed: RunAll, Window: time.Hour, RetryLost: 1, Func: work}}, func(t *testing.T, s *service) {
 		sleepUntil(25 * time.Second)
 		s.submit(&fsm.SetPause{Group: fsm.SchedulesGroup, Workload: "r", Paused: true, ExpiresInMs: 35_000})
 		s.expect(65*time.Second, "r", "10 lost", "10 succeeded", "20 succeeded", "30 skipped 1 the schedule was paused")
@@ -401,7 +401,11 @@ func TestSet_Errors(t *testing.T) {
 		"window applies":    func(d *Definition) { d.Window = time.Hour },
 		"timeout is":        func(d *Definition) { d.Timeout = 30 },
 		"jitter is":         func(d *Definition) { d.Jitter = -1 },
-		"number of retries": func(d *Definition) { d.Retries = -1 },
+		"number of retries": func(d *Definition) { d.RetryLost = -1 },
+		"after a failure":   func(d *Definition) { d.Retries = -1 },
+		"delay is -1s":      func(d *Definition) { d.RetryDelay = -time.Second },
+		"delay is 30ns":     func(d *Definition) { d.RetryDelay = 30 },
+		"1ms to 366d":       func(d *Definition) { d.RetryDelay = 367 * 24 * time.Hour },
 	} {
 		s, d := New(nil, Config{}), valid
 		change(&d)

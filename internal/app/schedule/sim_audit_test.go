@@ -2,10 +2,11 @@ package schedule
 
 import (
 	"fmt"
+	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/miwnode/miwnode/fsm"
 )
@@ -27,10 +28,13 @@ type audit struct {
 }
 
 type scheduleAudit struct {
-	epochs  []epoch
-	pauses  []pause
-	calls   []*call
-	records map[recordID]fsm.JobRun
+	retryLost int
+	repeats   map[int64]int // accepted requests, by due time
+	order     []recordID    // of records
+	epochs    []epoch
+	pauses    []pause
+	calls     []*call
+	records   map[recordID]fsm.JobRun
 }
 
 // epoch is the time in which one expression was in force. It ends where the next begins.
@@ -42,6 +46,7 @@ type pause struct{ after, through int64 }
 type call struct {
 	attemptID
 	token        uint64
+	retries      int // the option of the process that made the call
 	returned, ok bool
 	halted       func() bool
 }
@@ -53,6 +58,9 @@ type attemptID struct {
 	manual  bool
 }
 
+// repeated reports whether the attempt belongs to a repeat. Only such attempts can occur twice.
+func (id attemptID) repeated() bool { return id.manual && id.dueMs == 0 }
+
 type recordID struct {
 	attemptID
 	token uint64
@@ -62,18 +70,18 @@ type recordID struct {
 func newAudit() *audit {
 	a := &audit{schedules: map[string]*scheduleAudit{}}
 	for _, d := range simDefinitions(0) {
-		a.schedules[fsm.WorkloadKey(fsm.SchedulesGroup, d.Name)] = &scheduleAudit{records: map[recordID]fsm.JobRun{}}
+		a.schedules[fsm.WorkloadKey(fsm.SchedulesGroup, d.Name)] = &scheduleAudit{retryLost: d.RetryLost, repeats: map[int64]int{}, records: map[recordID]fsm.JobRun{}}
 	}
 	return a
 }
 
 // begin notes a call in a process that has been halted the given number of times, which is odd
 // while it is halted.
-func (a *audit) begin(r Run, halts *atomic.Int64) (end func(ok bool)) {
+func (a *audit) begin(r Run, retries int, halts *atomic.Int64) (end func(ok bool)) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	before := halts.Load()
-	c := &call{attemptID: attemptID{r.Due.Unix(), r.Due.Nanosecond() / 1e6, r.Attempt, r.Manual}, token: r.Lease.Token()}
+	c := &call{attemptID: attemptID{r.Due.Unix(), r.Due.Nanosecond() / 1e6, r.Attempt, r.Manual}, token: r.Lease.Token(), retries: retries}
 	c.halted = func() bool { return before%2 == 1 || halts.Load() != before }
 	s := a.schedules[r.Lease.Key()]
 	for _, other := range s.calls {
@@ -106,14 +114,25 @@ func (a *audit) observe(v *fsm.View) {
 			s.pauses = append(s.pauses, pause{after: e.At / 1e9})
 		case fsm.EventWorkloadResumed:
 			s.pauses[len(s.pauses)-1].through = e.At / 1e9
+		case fsm.EventScheduleTriggered:
+			if e.Note == nil {
+				break
+			}
+			if due, err := time.Parse("repeat "+time.RFC3339, e.Note.Reason); err == nil {
+				s.repeats[due.Unix()]++
+			}
 		case fsm.EventScheduleDefined:
 			s.epochs = append(s.epochs, epoch{int64(e.Note.Number), simPeriods[e.Note.Reason]})
 		}
 	}
 	for job := range v.Jobs("", "") {
 		for r := range job.Recent() {
-			id := attemptID{r.Scheduled.Due, int(r.Scheduled.DueMs), int(r.Scheduled.Attempt), r.Scheduled.Manual}
-			a.schedules[job.Key].records[recordID{id, r.Token, r.At}] = *r
+			s := a.schedules[job.Key]
+			id := recordID{attemptID{r.Scheduled.Due, int(r.Scheduled.DueMs), int(r.Scheduled.Attempt), r.Scheduled.Manual}, r.Token, r.At}
+			if _, known := s.records[id]; !known {
+				s.order = append(s.order, id)
+			}
+			s.records[id] = *r
 		}
 	}
 }
@@ -123,36 +142,86 @@ func (a *audit) violations() []string {
 	for key, s := range a.schedules {
 		job, _ := a.final.Job(key)
 		report := func(format string, args ...any) { found = append(found, key+": "+fmt.Sprintf(format, args...)) }
-		s.checkCalls(strings.HasSuffix(key, "/retry"), report)
+		s.checkCalls(report)
+		s.checkRetries(job.Schedule, report)
+		s.checkRepeats(job.Schedule, report)
 		s.checkDueTimes(job.Schedule.Cursor, report)
 		s.checkRecords(job, report)
 	}
 	return found
 }
 
-// checkCalls checks that no due time was started twice, except by a retry of a lost run.
-func (s *scheduleAudit) checkCalls(retries bool, report func(string, ...any)) {
-	lost := map[attemptID]bool{}
-	for id, r := range s.records {
-		lost[id.attemptID] = lost[id.attemptID] || r.Outcome == fsm.OutcomeLost
+// checkCalls checks that each call has its own claim, and that no attempt was started twice outside
+// repeats.
+func (s *scheduleAudit) checkCalls(report func(string, ...any)) {
+	claims := map[recordID]int{}
+	for id := range s.records {
+		claims[recordID{attemptID: id.attemptID, token: id.token}]++
 	}
 	started := map[attemptID]bool{}
 	for _, c := range s.calls {
-		if started[c.attemptID] {
+		if started[c.attemptID] && !c.repeated() {
 			report("%+v was started twice", c.attemptID)
 		}
 		started[c.attemptID] = true
-		previous := attemptID{c.due, c.dueMs, c.attempt - 1, c.manual}
-		if c.attempt > 1 && (!retries || c.attempt > 3 || !lost[previous]) {
-			report("%+v is a retry that was not allowed", c.attemptID)
-		}
-		recorded := false
-		for id := range s.records {
-			recorded = recorded || id.attemptID == c.attemptID && id.token == c.token
-		}
-		if !recorded {
+		claim := recordID{attemptID: c.attemptID, token: c.token}
+		if claims[claim]--; claims[claim] < 0 {
 			report("%+v was started without a claim", c.attemptID)
 		}
+	}
+}
+
+// checkRetries checks that a retry directly follows a failed or lost attempt within the budget for
+// that outcome, and that every failure within its budget is retried before anything else happens.
+func (s *scheduleAudit) checkRetries(final *fsm.ScheduleState, report func(string, ...any)) {
+	var next attemptID // the retry of the last attempt
+	var allowed, required bool
+	var outcomes map[string]int // since the last first attempt
+	for _, id := range s.order {
+		outcome := s.records[id].Outcome
+		if required && id.attemptID != next {
+			report("the pending retry %+v was dropped for %+v", next, id.attemptID)
+		}
+		switch {
+		case outcome == fsm.OutcomeSkipped:
+			continue
+		case id.attempt == 1:
+			outcomes = map[string]int{}
+		case !allowed || id.attemptID != next:
+			report("%+v is a retry that was not allowed after %v", id.attemptID, outcomes)
+		}
+		outcomes[outcome]++
+		next = attemptID{id.due, id.dueMs, id.attempt + 1, id.manual}
+		required = outcome == fsm.OutcomeFailed && slices.ContainsFunc(s.calls, func(c *call) bool {
+			return c.token == id.token && outcomes[outcome] <= c.retries
+		})
+		allowed = required || outcome == fsm.OutcomeLost && outcomes[outcome] <= s.retryLost
+	}
+	if required != (final.FailedRun != nil) {
+		report("the pending retry is %v after %v", final.FailedRun, outcomes)
+	}
+}
+
+// checkRepeats checks that each accepted request for a repeat has exactly one run, or is pending.
+func (s *scheduleAudit) checkRepeats(final *fsm.ScheduleState, report func(string, ...any)) {
+	runs := map[int64]int{}
+	if final.TriggeredDue != 0 {
+		runs[final.TriggeredDue]++
+	}
+	accounted := s.epochs[0].since
+	for _, id := range s.order {
+		if !id.manual {
+			accounted = max(accounted, id.due)
+		} else if id.repeated() && id.attempt == 1 {
+			runs[id.due]++
+			moved := slices.ContainsFunc(s.epochs, func(e epoch) bool { return id.due <= e.since })
+			if id.due > accounted && !moved {
+				report("%d was repeated before it had run", id.due)
+			}
+		}
+	}
+	if !maps.Equal(runs, s.repeats) {
+		report("the repeats are %v, but the requests were %v", runs, s.repeats)
 	}
 }
 
@@ -232,10 +301,21 @@ func (a *audit) addTotals(totals map[string]int) {
 			totals[outcome] += int(n)
 		}
 		totals["changed expressions"] += len(s.epochs) - 1
-		for id := range s.records {
-			if id.attempt > 1 {
-				totals["retries"]++
-			} else if id.manual {
+		for i, id := range s.order {
+			switch {
+			case id.attempt > 1 && s.records[s.order[i-1]].Outcome == fsm.OutcomeFailed:
+				totals["retries of failures"]++
+				if id.token != s.order[i-1].token {
+					totals["retries by a later holder"]++
+				}
+				if s.records[id].Outcome == fsm.OutcomeLost {
+					totals["interrupted retries"]++
+				}
+			case id.attempt > 1:
+				totals["retries of lost runs"]++
+			case id.repeated():
+				totals["repeats"]++
+			case id.manual:
 				totals["triggered"]++
 			}
 		}

@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 }
 
 // TestSimSchedule runs schedules on real nodes under crashes, partitions, pauses, clock steps, hung
-// runs and deploys that change an expression, and checks them with an audit.
+// runs, triggers and deploys that change an expression or the retries, and checks them with an audit.
 func TestSimSchedule(t *testing.T) {
 	n := *seeds
 	if testing.Short() {
@@ -78,7 +78,9 @@ func simDefinitions(release int) []Definition {
 		{Name: "latest", Expression: "@every 2s"},
 		{Name: "skip", Expression: "*/3 * * * * *", Zone: "Europe/Berlin", Missed: Skip, Timeout: 2 * time.Second},
 		{Name: "all", Expression: "@every 2s", Missed: RunAll, Window: 20 * time.Second, Jitter: 3 * time.Second},
-		{Name: "retry", Expression: "@every 5s", Retries: 2},
+		{Name: "retry", Expression: "@every 5s", RetryLost: 2},
+		{Name: "flaky", Expression: "@every 5s", Retries: 3 * (1 - release%2), RetryDelay: 2 * time.Second},
+		{Name: "flaky-lost", Expression: "@every 4s", Retries: 2, RetryLost: 1, RetryDelay: time.Second, Timeout: 4 * time.Second},
 		{Name: "changing", Expression: []string{"@every 3s", "@every 4s"}[release%2], Missed: Missed(release % 2)},
 	}
 }
@@ -123,6 +125,9 @@ func simulate(t *testing.T, seed uint64, defects fsm.Defects) *audit {
 				s.observe()
 			}
 		}()
+		requests, stopRequests := context.WithCancel(t.Context())
+		defer stopRequests()
+		go s.repeat(requests, rand.New(rand.NewPCG(seed, 1)))
 		// Every seed has each of the first five faults. Faults overlap, within the limit of
 		// one process that is down or paused.
 		faults := []func(){s.crash, s.partition, s.stepClock, s.deploy, s.operate, s.pause}
@@ -135,6 +140,7 @@ func simulate(t *testing.T, seed uint64, defects fsm.Defects) *audit {
 			s.sleep(5 * time.Second)
 			fault()
 		}
+		stopRequests()
 		s.settle()
 		s.hang()
 		for _, p := range s.procs {
@@ -160,7 +166,7 @@ func (s *simulation) start(i int) {
 	scheduler := New(s.Node(i), Config{Stuck: coord.StuckConfig{WhenLost: coord.PolicyReport}})
 	defs := simDefinitions(s.release)
 	for j := range defs {
-		defs[j].Func = func(ctx context.Context, r Run) error { return s.work(ctx, p, r) }
+		defs[j].Func = func(ctx context.Context, r Run) error { return s.work(ctx, p, defs[j].Retries, r) }
 	}
 	if err := scheduler.Set(defs); err != nil {
 		s.t.Fatal(err)
@@ -174,8 +180,8 @@ func (s *simulation) start(i int) {
 }
 
 // work usually takes a second or less, and sometimes longer than the period or the drain timeout.
-func (s *simulation) work(ctx context.Context, p *simProcess, r Run) (err error) {
-	end := s.audit.begin(r, &p.halts)
+func (s *simulation) work(ctx context.Context, p *simProcess, retries int, r Run) (err error) {
+	end := s.audit.begin(r, retries, &p.halts)
 	defer func() { end(err == nil) }()
 	for r.Name == "skip" && s.hung.Load() {
 		time.Sleep(100 * time.Millisecond)
@@ -183,12 +189,13 @@ func (s *simulation) work(ctx context.Context, p *simProcess, r Run) (err error)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	dice := rand.New(rand.NewPCG(uint64(r.Due.Unix()), r.Lease.Token()+uint64(len(r.Name))))
+	dice := rand.New(rand.NewPCG(uint64(r.Due.Unix()), r.Lease.Token()+uint64(len(r.Name)+100*r.Attempt)))
 	takes := time.Duration(dice.Int64N(int64(time.Second)))
 	if dice.IntN(8) == 0 {
 		takes *= 8
 	}
-	if err := syncutil.Sleep(ctx, takes); err != nil || dice.IntN(10) != 0 {
+	fails := dice.IntN(10) == 0 || strings.HasPrefix(r.Name, "flaky") && dice.IntN(2) == 0
+	if err := syncutil.Sleep(ctx, takes); err != nil || !fails {
 		return err
 	}
 	return errors.New("planned failure")
@@ -286,9 +293,29 @@ func (s *simulation) hang() {
 	s.Until(time.Minute, "the schedule continues", func() bool { return status().Job.Total > total })
 }
 
+func anySchedule(rng *rand.Rand) string {
+	defs := simDefinitions(0)
+	return defs[rng.IntN(len(defs))].Name
+}
+
+// repeat keeps asking for recent due times again, and sometimes for a plain trigger. Many of those
+// requests are refused, or reach a node that is down.
+func (s *simulation) repeat(ctx context.Context, rng *rand.Rand) {
+	for syncutil.Sleep(ctx, time.Duration(rng.Int64N(int64(4*time.Second)))) == nil {
+		op := &fsm.TriggerSchedule{Name: anySchedule(rng)}
+		if st, ok := Describe(s.observe(), op.Name); ok && rng.IntN(4) != 0 {
+			period := simPeriods[st.Job.Schedule.Expression+" "+st.Job.Schedule.Zone]
+			op.Due = (st.Job.Schedule.Cursor/period + 1 - rng.Int64N(4)) * period
+		}
+		call, cancel := context.WithTimeout(ctx, 2*time.Second)
+		_, _ = s.Node(rng.IntN(s.Len())).Propose(call, op)
+		cancel()
+	}
+}
+
 // operate triggers a schedule, pauses it several times in a row, and then for a while.
 func (s *simulation) operate() {
-	name, n := simDefinitions(0)[s.rng.IntN(5)].Name, s.Node(s.anyNode())
+	name, n := anySchedule(s.rng), s.Node(s.anyNode())
 	trigger, resume := &fsm.TriggerSchedule{Name: name}, &fsm.SetPause{Group: fsm.SchedulesGroup, Workload: name}
 	pause := &fsm.SetPause{Group: fsm.SchedulesGroup, Workload: name, Paused: true, ExpiresInMs: 1000 + s.rng.Int64N(10_000)}
 	for _, op := range []fsm.Op{trigger, trigger, pause, resume, pause, resume, pause} {

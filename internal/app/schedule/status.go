@@ -12,7 +12,7 @@ import (
 type Status struct {
 	Name string
 	// Job has the recent runs. Job.Schedule has the expression, the zone, the counts by outcome,
-	// the last success and any pending trigger.
+	// the last success and any pending trigger or retry.
 	Job *fsm.Job
 	// Declared is false if no running instance has the schedule, for example after its removal.
 	Declared bool
@@ -89,4 +89,24 @@ func Describe(v *fsm.View, name string) (Status, bool) {
 		}
 	}
 	return s, true
+}
+
+// CheckDue returns nil if t is a due time of the stored expression, and otherwise an error that
+// names the nearest ones.
+func (s Status) CheckDue(t time.Time) error {
+	st := s.Job.Schedule
+	e, err := parseStored(st.Expression, st.Zone)
+	if err != nil {
+		return fsm.Errorf(fsm.CodeWrongState, "this node cannot read the schedule's expression; ask its owner: %v", err)
+	}
+	at := max(t.Unix(), 0)
+	previous := e.previous(at)
+	if previous != 0 && t.Equal(e.time(previous)) {
+		return nil
+	}
+	nearest := "the nearest is " + e.time(e.next(at)).Format(time.RFC3339)
+	if previous != 0 {
+		nearest = "the nearest are " + e.time(previous).Format(time.RFC3339) + " and " + e.time(e.next(at)).Format(time.RFC3339)
+	}
+	return fsm.Errorf(fsm.CodeInvalidArgument, "%s is not a due time of %q in %s; %s", t.Format(time.RFC3339Nano), st.Expression, st.Zone, nearest)
 }

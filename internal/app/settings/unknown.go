@@ -73,7 +73,7 @@ func hasCluster(dataDir string) bool {
 var (
 	// otherVariable matches the variables that are not settings. A node inherits them from a
 	// command that starts it, or shares them with clients, deployment files and tests.
-	otherVariable = regexp.MustCompile(`^MIW_(KEY|TOKEN|SLOT|ADDR|RUN|DUE|HEARTBEAT_FILE|WORKER_ID|GUARD_ROLE|CRON_(MISSED|TIMEOUT|JITTER|RETRY_LOST)|` +
+	otherVariable = regexp.MustCompile(`^MIW_(KEY|TOKEN|SLOT|ADDR|RUN|DUE|HEARTBEAT_FILE|WORKER_ID|GUARD_ROLE|CRON_(MISSED|TIMEOUT|JITTER|RETRIES|RETRY_DELAY|RETRY_LOST)|` +
 		`TIMEOUT|WATCH|IMAGE|SOAK|SIM_LOG|TORTURE(_LIFE)?|TEST_\w+)$`)
 	// serviceLink matches the NAME=VALUE entries that Kubernetes and Docker set for a service.
 	serviceLink = regexp.MustCompile(`^\w+_((SERVICE_(HOST|PORT\w*)|PORT_\d+_(TCP|UDP|SCTP)\w*|ENV_[^=]+)=|PORT=(tcp|udp|sctp)://|NAME=/)`)

@@ -2,6 +2,7 @@ package attention
 
 import (
 	"cmp"
+	"time"
 
 	"github.com/miwnode/miwnode/fsm"
 )
@@ -131,7 +132,11 @@ func FailedSchedule(v *fsm.View, key string) (_ Finding, ok bool) {
 	switch {
 	case r == nil:
 	case r.Outcome == fsm.OutcomeFailed:
-		return Failed(key, "its last run failed on "+nameOf(r.Who), r.Detail, r.EndedAt), true
+		summary := "its last run failed on " + nameOf(r.Who)
+		if job, _ := v.Job(key); job.Schedule.GetFailedRun() != nil {
+			summary += ", and is retried at " + time.Unix(0, job.Schedule.RetryAt).UTC().Format(time.RFC3339)
+		}
+		return Failed(key, summary, r.Detail, r.EndedAt), true
 	case r.Outcome == fsm.OutcomeLost:
 		return Failed(key, "its last run was lost on "+nameOf(r.Who), "the lease ended before the run did", r.EndedAt), true
 	}

@@ -52,6 +52,19 @@ MIW_CRON_TIMEOUT=
 # name: tick
 @every 90s date +\%s`
 
+func TestParse_RetriesAndCalendarDays(t *testing.T) {
+	got := mustParse(t, "MIW_CRON_RETRIES=3\nMIW_CRON_RETRY_DELAY=1m\n0 6 L * * a\nMIW_CRON_RETRIES=\nMIW_CRON_RETRY_DELAY=\n0 6 1,l * fri#2,SUNL b # c")
+	if len(got) != 2 {
+		t.Fatalf("got %+v", got)
+	}
+	if e := got[0]; e.Expression != "0 6 L * *" || e.Retries != 3 || e.RetryDelay != time.Minute || e.RetryLost != 0 {
+		t.Errorf("got %+v", e)
+	}
+	if e := got[1]; e.Expression != "0 6 1,l * fri#2,SUNL" || e.Command != "b # c" || e.Retries != 0 || e.RetryDelay != 0 {
+		t.Errorf("got %+v", e)
+	}
+}
+
 func TestParse(t *testing.T) {
 	got := mustParse(t, sample)
 	want := []Entry{
@@ -62,7 +75,7 @@ func TestParse(t *testing.T) {
 		{
 			Definition: schedule.Definition{
 				Name: "mail", Expression: "@weekly", Zone: "Europe/Berlin",
-				Missed: schedule.RunAll, Window: 24 * time.Hour, Timeout: 10 * time.Minute, Jitter: 5 * time.Minute, Retries: 2,
+				Missed: schedule.RunAll, Window: 24 * time.Hour, Timeout: 10 * time.Minute, Jitter: 5 * time.Minute, RetryLost: 2,
 			},
 			Named: true, Line: 15, Command: "mail ops", Input: "Hello,\n\n100% done\n",
 			Env: []string{
@@ -71,7 +84,7 @@ func TestParse(t *testing.T) {
 			},
 		},
 		{
-			Definition: schedule.Definition{Name: "tick", Expression: "@every 90s", Missed: schedule.RunAll, Window: 24 * time.Hour, Jitter: 3 * time.Second, Retries: 2},
+			Definition: schedule.Definition{Name: "tick", Expression: "@every 90s", Missed: schedule.RunAll, Window: 24 * time.Hour, Jitter: 3 * time.Second, RetryLost: 2},
 			Named:      true, Line: 21, Command: "date +%s",
 			Env: []string{
 				"MAILTO=", "A B=$HOME", "RANDOM_DELAY=5", "MIW_CRON_MISSED=all:1d", "MIW_CRON_RETRY_LOST=2",
@@ -163,6 +176,10 @@ func TestRefusedLines(t *testing.T) {
 		"MIW_CRON_MISSED=all":                  "such as all:24h",
 		"MIW_CRON_TIMEOUT=-1s":                 "negative",
 		"MIW_CRON_RETRY_LOST=many":             "integer",
+		"MIW_CRON_RETRIES=-1":                  "integer",
+		"MIW_CRON_RETRY_DELAY=-5s":             "negative",
+		"0 6 * * 5L x":                         "as a name",
+		"0 6 * * 6#2 x":                        "as a name",
 		"MIW_CRON_TIMOUT=1s":                   "no such option",
 		"# name: nightly report":               "one word",
 		"# name:":                              "one word",

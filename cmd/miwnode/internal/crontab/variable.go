@@ -85,12 +85,14 @@ func (p *parser) setOption(name, value string) (err error) {
 	case "MIW_CRON_JITTER":
 		o.Jitter, err = parseDuration(value)
 	case "MIW_CRON_RETRY_LOST":
-		if o.Retries, err = strconv.Atoi(cmp.Or(value, "0")); err != nil || o.Retries < 0 {
-			return errors.New("it must be a non-negative integer")
-		}
+		o.RetryLost, err = parseCount(value)
+	case "MIW_CRON_RETRIES":
+		o.Retries, err = parseCount(value)
+	case "MIW_CRON_RETRY_DELAY":
+		o.RetryDelay, err = parseDuration(value)
 	default:
 		if strings.HasPrefix(name, "MIW_CRON_") {
-			return errors.New("there is no such option: use MIW_CRON_MISSED, MIW_CRON_TIMEOUT, MIW_CRON_JITTER or MIW_CRON_RETRY_LOST")
+			return errors.New("there is no such option: use MIW_CRON_MISSED, MIW_CRON_TIMEOUT, MIW_CRON_JITTER, MIW_CRON_RETRIES, MIW_CRON_RETRY_DELAY or MIW_CRON_RETRY_LOST")
 		}
 	}
 	if err == nil {
@@ -111,6 +113,14 @@ func parseMissed(value string) (_ schedule.Missed, window time.Duration, _ error
 		}
 	}
 	return 0, 0, errors.New("it must be latest, skip, or all with a window of at least 1s, such as all:24h")
+}
+
+func parseCount(value string) (int, error) {
+	n, err := strconv.Atoi(cmp.Or(value, "0"))
+	if err != nil || n < 0 {
+		return 0, errors.New("it must be a non-negative integer")
+	}
+	return n, nil
 }
 
 func parseDuration(value string) (time.Duration, error) {

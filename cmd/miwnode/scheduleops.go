@@ -1,0 +1,101 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/fsm"
+)
+
+func (a *app) triggerCommand() *cobra.Command {
+	var due string
+	cmd := a.scheduleAction(&cobra.Command{
+		Use: "trigger NAME", Short: "Run a schedule now, or repeat a due time",
+		Long: `Run a schedule once, now, in addition to its due times. The command returns when the
+request is recorded; miwnode schedules NAME shows the outcome.
+
+If a run is in progress, the triggered one starts after it. Several triggers that
+arrive before it starts make one run. If a failed run waits for its retry, a trigger
+starts that retry instead. A paused schedule cannot be triggered.
+
+With --due, the run gets that past due time of the expression, even if it has
+succeeded before. It starts after any pending retry. It is refused while another
+trigger is pending, and until that time has run or been skipped.`,
+		Example: `  miwnode trigger report
+  miwnode trigger report --due 2027-01-31T06:00:00Z`,
+		PreRunE: func(cmd *cobra.Command, _ []string) error {
+			due = strings.Replace(strings.TrimSpace(due), " ", "T", 1) // as in the tables
+			if _, err := time.Parse(time.RFC3339, due); err != nil && cmd.Flags().Changed("due") {
+				return cmdutil.UsageError(cmd, "--due must be a time with its zone, such as 2027-01-31T06:00:00Z or 2027-01-31T07:00:00+01:00")
+			}
+			return nil
+		},
+	}, func(cmd *cobra.Command, c *api.Client, path string, req api.ScheduleRequest) (string, error) {
+		// This request only chooses the message, so it must not delay the error of the trigger.
+		brief, cancel := context.WithTimeout(cmd.Context(), time.Second)
+		defer cancel()
+		var before api.Schedule
+		_, _ = a.call(brief, c, api.Request{Method: "GET", Path: path}, &before)
+		done := "triggered"
+		switch retry := pendingRetry(before); {
+		case due != "" && retry != "":
+			req.Due, done = &due, "triggered for "+due+", after the pending retry"
+		case due != "":
+			req.Due, done = &due, "triggered for "+due
+		case retry != "":
+			done = "triggered " + retry
+		}
+		_, err := a.call(cmd.Context(), c, api.Request{Method: "POST", Path: path + "/trigger", Body: req}, nil)
+		if err != nil && strings.Contains(err.Error(), `unknown field "due"`) {
+			err = fsm.Errorf(fsm.CodeWrongState, "the node at %s runs a release that cannot repeat a due time: upgrade every node first", c.Addr())
+		}
+		return done + " (see miwnode schedules " + cmd.Flags().Arg(0) + " for the outcome)", err
+	})
+	cmd.Flags().StringVar(&due, "due", "", "repeat this past due `time`, in RFC 3339 format or as miwnode schedules prints it")
+	return cmd
+}
+
+func (a *app) forgetCommand() *cobra.Command {
+	return a.scheduleAction(&cobra.Command{
+		Use: "forget NAME", Short: "Delete the record of a schedule",
+		Long: `Delete the runs and totals of a schedule, and the record of which times it has passed.
+Use it for a schedule that was removed or renamed. It also drops a pending retry.
+
+A schedule that is still declared starts anew from the present time. That revives one
+whose next run is far in the future because a clock was wrong. The times that it
+started under the wrong clock will then be started again when they come.`,
+		Example: "  miwnode forget old-report",
+	}, func(cmd *cobra.Command, c *api.Client, path string, req api.ScheduleRequest) (string, error) {
+		_, err := a.call(cmd.Context(), c, api.Request{Method: "DELETE", Path: path, Body: req}, nil)
+		return "record deleted", err
+	})
+}
+
+// scheduleAction completes a command about one schedule. send gets its API path, and returns what it has done.
+func (a *app) scheduleAction(cmd *cobra.Command, send func(*cobra.Command, *api.Client, string, api.ScheduleRequest) (string, error)) *cobra.Command {
+	var by string
+	cmd.Args, cmd.ValidArgsFunction = cmdutil.ExactArgs(1, "NAME (a schedule; see miwnode schedules)"), a.completeSchedules
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := checkByAndReason(cmd, by, ""); err != nil {
+			return err
+		}
+		c, err := a.client(cmd)
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		done, err := send(cmd, c, a.schedulePath(cmd.Context(), c, args[0]), api.ScheduleRequest{By: cmp.Or(by, a.author())})
+		if err != nil {
+			return err
+		}
+		return a.printLine("%s: %s", args[0], done)
+	}
+	cmd.Flags().StringVar(&by, "by", "", "author to record (default: user@host)")
+	return cmd
+}
