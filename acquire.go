@@ -45,8 +45,8 @@ func RequestLock(on bool) AcquireOption { return coord.RequestLock(on) }
 // waiting when its replica enters such a state, or loses its session, moves to the end of the queue.
 //
 // A drain still moves a request lock that is held until it is told to stop. Once its holder has called
-// Draining and released its lease during a drain or shutdown, or the drain timeout has cancelled the
-// lease, this replica refuses that key with [ErrDraining] or [ErrClosing] until the drain ends.
+// Draining or UntilDrain and released its lease during a drain or shutdown, or the drain timeout has
+// cancelled the lease, this replica refuses that key with [ErrDraining] or [ErrClosing] until the drain ends.
 // A request handler should therefore use only the lease's Context.
 //
 // After an error the caller holds nothing. Besides the errors that the options describe, a request lock

@@ -23,6 +23,9 @@ import (
 //     drain, or when ctx or the lease has ended. The wait does not count as a stall.
 //   - Draining() returns a channel that is closed when the work should finish and return, as
 //     during a deploy.
+//   - UntilDrain(ctx) returns a context that is also cancelled at that point, for code that watches
+//     only its context. Its cause then matches [ErrDraining], and work that returns the cause or
+//     the context's error has stopped cleanly. A scheduled run that stops so counts as lost.
 //   - Context() returns a context that is cancelled when the work must stop. Declared work
 //     receives such a context as its argument.
 //   - Valid() bool reports whether this replica may still act under the lease. It sends no
@@ -86,10 +89,10 @@ func (a *App) Singleton(key string, work func(ctx context.Context, l *Lease) err
 // Once take effect in order.
 //
 // Work succeeds if it returns nil while its lease is valid and ctx is not done. Work that watches
-// for a drain, with l.Draining, a Drainable or the Stopping hook, must also return before one begins.
-// Otherwise it may have stopped early, so it runs again and can resume from a checkpoint. So does work
-// during which a service manager sent SIGTERM to all processes of the replica. Work that stops early
-// for any other reason must return an error. A failure is retried after a backoff, on any replica
+// for a drain, with l.Draining, l.UntilDrain, a Drainable or the Stopping hook, must also return before
+// one begins. Otherwise it may have stopped early, so it runs again and can resume from a checkpoint. So
+// does work during which a service manager sent SIGTERM to all processes of the replica. Work that stops
+// early for any other reason must return an error. A failure is retried after a backoff, on any replica
 // that declares name.
 //
 // Work must be safe to repeat. It runs again if its replica crashes before the success is

@@ -20,9 +20,9 @@
 // [App.AdminHandler] put the same routes into the program's own HTTP server.
 //
 // Work runs under a [Lease]. It should finish when the lease's Draining channel is closed, as
-// during a deploy, and must return soon after its context is done. It should send the lease's
-// token with every write, so that storage can reject a former holder. After a drain has been
-// undone, the replica takes work again.
+// during a deploy, and must return soon after its context is done. The lease's UntilDrain method
+// combines both in one context. Work should send the lease's token with every write, so that
+// storage can reject a former holder. After a drain has been undone, the replica takes work again.
 //
 // A lease's Checkpoint method stores progress for the next owner. [App.Route] and [Serve]
 // bring HTTP requests to the owner of a key. [App.Once] runs a migration before all other work,

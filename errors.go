@@ -29,7 +29,8 @@ var (
 	// If an outage was the cause, the error also matches ErrNoQuorum or ErrUncertain.
 	ErrWaitTimeout = fsm.ErrWaitTimeout
 	// ErrDraining means that this replica is drained. Use another replica. A request lock gets it
-	// only for a key that a holder has given up for the drain; see [App.Acquire].
+	// only for a key that a holder has given up for the drain; see [App.Acquire]. It also matches the cause
+	// of a context from a lease's UntilDrain method after any request to finish, such as for a move.
 	ErrDraining = fsm.ErrDraining
 	// ErrClosing means that this replica is shutting down, as in a deploy. Use another replica.
 	ErrClosing = fsm.ErrClosing

@@ -18,8 +18,8 @@ func ExampleApp_ServingErr() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	app.Singleton("mailer", func(ctx context.Context, _ *miwnode.Lease) error {
-		return withOldLock(ctx, sendMail)
+	app.Singleton("mailer", func(ctx context.Context, l *miwnode.Lease) error {
+		return withOldLock(l.UntilDrain(ctx), sendMail)
 	})
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /ready", func(w http.ResponseWriter, _ *http.Request) {

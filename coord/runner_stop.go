@@ -308,6 +308,7 @@ func (sc *stopController) requestStop(cause error) {
 	if sc.state.cause != nil {
 		return
 	}
+	sc.lease.drainCause = cause
 	sc.markStopping(cause)
 	if sc.drainTimeout <= 0 {
 		sc.cancelRun(cause)

@@ -111,7 +111,10 @@ func (e *run) SawDrain() bool {
 }
 
 // WokenByDrain implements runwatch.Run.
-func (e *run) WokenByDrain() bool { return e.lease.woken.Load() }
+func (e *run) WokenByDrain() bool { return e.lease.woken.Load() || e.CutShort() }
+
+// CutShort implements runwatch.Run.
+func (e *run) CutShort() bool { return e.lease.cutShort.Load() }
 
 // killMargin returns how long after the kill timeout the run counts as stuck. External work is
 // killed only at that timeout, and needs time to end.

@@ -122,6 +122,9 @@ func (h *holder) record(ctx context.Context, log *slog.Logger, err error, retryA
 		}
 		log.Log(ctx, level, "scheduled run interrupted", "cause", cause)
 		return true
+	case runwatch.CutShort(ctx) && usercode.StoppedCleanly(ctx, err, fsm.ErrDraining, fsm.ErrClosing):
+		log.Warn("scheduled run interrupted", "cause", "a drain ended the context of Lease.UntilDrain")
+		return true
 	case err == nil && runwatch.WokenByDrain(ctx):
 		log.Warn("scheduled run interrupted", "cause", errDrained)
 		return true

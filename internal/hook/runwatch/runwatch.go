@@ -22,6 +22,7 @@ type Run interface {
 	OnlyExternal()
 	SawDrain() bool
 	WokenByDrain() bool
+	CutShort() bool
 }
 
 type key struct{}
@@ -73,10 +74,16 @@ func SawDrain(ctx context.Context) bool {
 	return ok && r.SawDrain()
 }
 
-// WokenByDrain reports whether Lease.Sleep has told the work to stop because of a drain.
+// WokenByDrain reports whether Lease.Sleep or Lease.UntilDrain has told the work to stop because of a drain.
 func WokenByDrain(ctx context.Context) bool {
 	r, ok := ctx.Value(key{}).(Run)
 	return ok && r.WokenByDrain()
+}
+
+// CutShort reports whether a drain has cancelled a context of Lease.UntilDrain.
+func CutShort(ctx context.Context) bool {
+	r, ok := ctx.Value(key{}).(Run)
+	return ok && r.CutShort()
 }
 
 // drainedCall is a call within a run that can be asked to finish while its lease is not draining.

@@ -1,0 +1,115 @@
+package coord
+
+import (
+	"context"
+	"sync"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/hook/runwatch"
+)
+
+// UntilDrain returns a context that is like ctx, but is also cancelled when the work is asked to
+// finish or the lease ends. Pass it to code that watches only its context, which would otherwise
+// delay every deploy by the drain timeout:
+//
+//	return consume(l.UntilDrain(ctx))
+//
+// After a request to finish, such as a drain, a shutdown, a graceful move or the reload of a worker,
+// context.Cause matches fsm.ErrDraining and states the reason. Work that returns this cause or the
+// context's error has stopped cleanly. If ctx or the lease ends first, the cause is theirs. The lease
+// stays valid during a drain, so use ctx itself for a last [Lease.Checkpoint] or [Lease.Record].
+//
+// A call counts as one of [Lease.Draining]. A scheduled run that stops cleanly after a drain has
+// cancelled the context counts as lost.
+//
+// The context needs no cancel function, and repeated calls with the same ctx share their resources.
+// On a nil Lease, UntilDrain returns ctx.
+func (l *Lease) UntilDrain(ctx context.Context) context.Context {
+	if l == nil {
+		return ctx
+	}
+	l.Draining()
+	key, all := drainKey{ctx.Done(), runwatch.Draining(ctx)}, &l.untilDrain
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	cause := l.finishCause(ctx)
+	if shared := all.live[key]; shared != nil && cause == nil {
+		return drainContext{shared, ctx}
+	}
+	shared, cancel := context.WithCancelCause(ctx)
+	if cause != nil {
+		cancel(cause)
+		return shared
+	}
+	if all.live == nil {
+		all.live = map[drainKey]context.Context{}
+	}
+	all.live[key] = shared
+	go func() {
+		cancel(l.awaitFinish(ctx))
+		all.mu.Lock()
+		defer all.mu.Unlock()
+		delete(all.live, key)
+	}()
+	return shared
+}
+
+// drainContexts holds the contexts of UntilDrain that are not done. Nobody cancels one that is no
+// longer needed, so all calls whose contexts would end together share one.
+type drainContexts struct {
+	mu   sync.Mutex
+	live map[drainKey]context.Context
+}
+
+// drainKey is what ends a context of UntilDrain, besides the lease.
+type drainKey struct{ done, reload <-chan struct{} }
+
+// drainContext has the cancellation of a shared context, and the values of its own parent.
+type drainContext struct {
+	context.Context
+	parent context.Context
+}
+
+func (c drainContext) Value(key any) any {
+	// Package context finds the cause, and attaches children without a goroutine, through a private
+	// key for which a cancellable context returns itself.
+	if v := c.Context.Value(key); v == c.Context {
+		return v
+	}
+	return c.parent.Value(key)
+}
+
+// awaitFinish waits until finishCause is not nil, and returns it.
+func (l *Lease) awaitFinish(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+	case <-l.ctx.Done():
+	case <-l.draining:
+	case <-runwatch.Draining(ctx):
+	}
+	if cause := l.finishCause(ctx); cause != nil {
+		return cause
+	}
+	select { // a stop without a drain closes l.draining just before it cancels the lease
+	case <-ctx.Done():
+	case <-l.ctx.Done():
+	}
+	return l.finishCause(ctx)
+}
+
+// finishCause returns the cause with which to cancel a context of UntilDrain that derives from ctx,
+// or nil. If that is a drain, it notes that the run was cut short.
+func (l *Lease) finishCause(ctx context.Context) error {
+	reloading := syncutil.IsClosed(runwatch.Draining(ctx)) // read first: a drain closes this too, after l.draining
+	switch draining := syncutil.IsClosed(l.draining); {
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case draining && l.drainCause != nil:
+		l.cutShort.Store(true)
+		return fsm.Errorf(fsm.CodeDraining, "the work was asked to finish: %v", l.drainCause)
+	case reloading && !draining:
+		return fsm.Errorf(fsm.CodeDraining, "the work was asked to finish: worker reloaded")
+	}
+	return context.Cause(l.ctx)
+}
