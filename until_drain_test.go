@@ -245,3 +245,18 @@ func TestUntilDrain_RepeatedCallsRetainNothing(t *testing.T) {
 		}
 	}, func(c *miwtest.Config) { c.Nodes = 1 })
 }
+
+func TestUntilDrain_IsNamedWhileWorkDelaysAShutdown(t *testing.T) {
+	t.Parallel()
+	log := new(leaseLog)
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		app := c.Node(0).App()
+		app.Singleton("mailer", func(ctx context.Context, _ *miwnode.Lease) error { <-ctx.Done(); return nil })
+		c.Node(0).Go(app.Run)
+		c.WaitOwned("mailer")
+		c.Stop(0)
+	}, func(c *miwtest.Config) { c.Log = log.logger() })
+	if len(log.matching(`waiting for a run to return.*Lease\.UntilDrain.* key=mailer`)) == 0 {
+		t.Errorf("logged only %q", log.matching("key=mailer"))
+	}
+}

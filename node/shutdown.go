@@ -95,7 +95,8 @@ func (n *Node) awaitRuns(giveUp <-chan struct{}) bool {
 			for _, r := range n.Runs() {
 				// A run may use its whole drain timeout.
 				overdue := r.StuckFor > 0 || time.Since(began) > n.core.Cfg.Timing.DrainTimeout+n.core.Cfg.Timing.KillTimeout
-				n.core.Log.Log(context.Background(), logging.WarnIf(overdue), "waiting for a run to return", "key", r.Key, "token", r.Token, "stuck_for", r.StuckFor)
+				n.core.Log.Log(context.Background(), logging.WarnIf(overdue), "waiting for a run to return; Go code that watches only its context needs Lease.UntilDrain to notice a drain",
+					"key", r.Key, "token", r.Token, "stuck_for", r.StuckFor)
 			}
 		case <-giveUp:
 			return false
