@@ -37,10 +37,14 @@ import (
 //   - LastCheckpoint(ctx) ([]byte, error) returns the last stored value, or nil if there is none.
 //   - DeleteCheckpoint(ctx) error deletes that value, as a job should when it has finished. After
 //     its first use, the cluster cannot be rolled back to 0.3.0.
+//   - Record(ctx, outcome string) error counts one tick of the job that has the lease's key; see
+//     [App.Jobs]. The outcome is a label, cut to 64 bytes. "started" opens a tick that the next call
+//     closes, or that the end of the lease closes as "lost", which Record itself refuses. A schedule
+//     records its own runs, so on its lease Record fails with [ErrWrongState].
 //   - Release(ctx) error gives up a lease from [App.Acquire]. The App releases the leases of
 //     declared work.
 //
-// Once the lease has expired or was revoked, Confirm and the checkpoint methods return an
+// Once the lease has expired or was revoked, Confirm, Record and the checkpoint methods return an
 // error that matches [ErrLost] or [ErrRevoked].
 type Lease = coord.Lease
 

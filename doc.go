@@ -29,6 +29,8 @@
 // and [App.Acquire] takes a lease for a single task, optionally with a [Limit]. [App.Workers] creates
 // and changes workers at run time, and [App.Drain] moves all work off a replica.
 //
+// A lease's Record method counts the ticks of a job, and [App.Jobs] reads them on any replica.
+//
 // # Which packages to import
 //
 // Applications need at most three packages of this module:

@@ -1,8 +1,10 @@
 package coord
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/miwnode/miwnode/fsm"
 )
@@ -56,4 +58,34 @@ func Record(ctx context.Context, c Cluster, e Execution) (total uint64, err erro
 		return 0, fmt.Errorf("record an execution of %q: %w", op.Key, err)
 	}
 	return res.Total, nil
+}
+
+// Record records one execution, or tick, of the job that has the lease's key. It works until the lease
+// ends, also while it is draining. The outcome is as in [Execution]: "started" opens an execution that
+// the next call closes, and "lost" is refused with fsm.ErrInvalidArgument.
+//
+// A schedule records its own runs under that key, so on its lease Record returns fsm.ErrWrongState.
+// The ticks of a worker are separate from the record of its runs.
+//
+// The error matches ErrLost or ErrRevoked if the lease has ended. After fsm.ErrUncertain the tick
+// may have been recorded; after fsm.ErrNoQuorum it was not.
+func (l *Lease) Record(ctx context.Context, outcome string) error {
+	err := cmp.Or(l.endedIn(l.c.View()), context.Cause(ctx))
+	if strings.HasPrefix(l.Key(), fsm.SchedulesGroup+"/") {
+		err = fsm.Errorf(fsm.CodeWrongState, "a schedule records its own runs: return nil or an error from the run instead")
+	}
+	if err == nil {
+		scoped := within(ctx, l.grant.session.ending)
+		defer scoped.end()
+		var res *fsm.Result
+		op := &fsm.RecordJob{Key: l.Key(), LeaseKey: l.Key(), Token: l.Token(), Outcome: fsm.Clip(outcome, fsm.MaxOutcomeBytes)}
+		if res, err = l.c.Submit(scoped, op); err == nil {
+			err = fsm.ResultErr(res)
+		}
+		if err == nil {
+			return nil
+		}
+		err = l.writeError(scoped, err)
+	}
+	return fmt.Errorf("record a tick of %q: %w", l.Key(), err)
 }

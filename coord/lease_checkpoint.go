@@ -76,7 +76,7 @@ func (l *Lease) checkpoint(ctx context.Context, value []byte, remove bool) error
 	case l.checkpointing <- struct{}{}:
 		defer func() { <-l.checkpointing }()
 	case <-scoped.Done():
-		return l.checkpointError(scoped, context.Cause(scoped))
+		return l.writeError(scoped, context.Cause(scoped))
 	}
 	value = bytes.Clone(value) // the proposal can outlive this call
 	for {
@@ -101,13 +101,13 @@ func (l *Lease) checkpoint(ctx context.Context, value []byte, remove bool) error
 			return nil
 		}
 		if !errors.Is(err, fsm.ErrETagMismatch) {
-			return l.checkpointError(scoped, err)
+			return l.writeError(scoped, err)
 		}
 	}
 }
 
-// checkpointError adds the end of the lease to err, if that is its reason.
-func (l *Lease) checkpointError(ctx context.Context, err error) error {
+// writeError adds the end of the lease to err, if that is its reason.
+func (l *Lease) writeError(ctx context.Context, err error) error {
 	ended := l.endedIn(l.c.View())
 	switch {
 	case ended == nil:

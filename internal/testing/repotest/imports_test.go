@@ -36,7 +36,6 @@ func TestEveryMethodOfAppHasAnExample(t *testing.T) {
 func TestExamplesImportOnlyApplicationPackages(t *testing.T) {
 	t.Chdir(root)
 	exceptions := map[string]string{
-		"example_record_test.go":            "App has no method that records a job",
 		"example_runtime_test.go":           "each runtime is a package, so that only its users link it",
 		"examples/workers/main.go":          "it adds the runtimes",
 		"examples/consumer/deprecated.go":   "a released function takes a coord.Cluster",
