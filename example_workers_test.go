@@ -2,6 +2,8 @@ package miwnode_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log"
 	"time"
 
@@ -42,4 +44,35 @@ func ExampleApp_Undrain() {
 	if err := app.Undrain(context.Background()); err != nil {
 		log.Fatal(err)
 	}
+}
+
+func ExampleWorkers_Events() {
+	app, cleanup := newExampleApp()
+	defer cleanup()
+	running := make(chan struct{}, 1)
+	app.Worker("indexer", func(ctx context.Context, r miwnode.WorkerRun) error {
+		running <- struct{}{}
+		<-r.Lease.UntilDrain(ctx).Done()
+		return nil
+	})
+
+	runUntil(app, func(ctx context.Context) {
+		<-running
+		events := app.Workers().Events(ctx) // reports the changes from here on
+		if err := errors.Join(app.Workers().Stop(ctx, "indexer"), app.Workers().Delete(ctx, "indexer")); err != nil {
+			log.Fatal(err)
+		}
+		for event, err := range events {
+			if err != nil {
+				log.Fatal(err)
+			}
+			fmt.Println(event.Type, event.Name)
+			if event.Type == "worker.deleted" {
+				break
+			}
+		}
+	})
+	// Output:
+	// worker.stopped indexer
+	// worker.deleted indexer
 }
