@@ -30,7 +30,7 @@
 // and changes workers at run time, and [App.Drain] moves all work off a replica.
 //
 // A lease's Record method counts the ticks of a job, and [App.Jobs] reads them on any replica.
-// [Workers.Events] follows the changes of workers.
+// [App.Instances] lists the live replicas, and [Workers.Events] follows the changes of workers.
 //
 // # Which packages to import
 //
