@@ -45,7 +45,7 @@ func (a *app) jobsCommand() *cobra.Command {
 			case len(resp.Jobs) == 0 && prefix != "":
 				return a.printLine("No job with the prefix %q was recorded.", prefix)
 			case len(resp.Jobs) == 0:
-				return a.printLine("No jobs were recorded. Schedules record their runs as jobs, and programs record others with coord.Record or POST /v1/jobs/record.")
+				return a.printLine("No jobs were recorded. Schedules record their runs as jobs, and programs record others with Lease.Record or POST /v1/jobs/record.")
 			}
 			t := newTable(a.stdout, "JOB", "TOTAL", "LAST", "OUTCOME", "BY", "NODE", "KIND")
 			for _, j := range sortedByName(resp.Jobs, func(j api.Job) string { return j.Key }) {

@@ -37,9 +37,9 @@ func main() {
 		log.Fatal(err)
 	}
 	if os.Args[1] == "1" {
-		app.Singleton("mailer", func(ctx context.Context, _ *miwnode.Lease) error { return withOldLock(ctx, sendMail) })
+		app.Singleton("mailer", func(ctx context.Context, l *miwnode.Lease) error { return withOldLock(l.UntilDrain(ctx), sendMail) })
 	} else {
-		app.Singleton("mailer", func(ctx context.Context, _ *miwnode.Lease) error { return sendMail(ctx) })
+		app.Singleton("mailer", func(ctx context.Context, l *miwnode.Lease) error { return sendMail(l.UntilDrain(ctx)) })
 		app.Once("migrate", func(context.Context, *miwnode.Lease) error { events.Info("migrated"); return nil })
 	}
 	mux.HandleFunc("GET /ready", func(w http.ResponseWriter, _ *http.Request) {

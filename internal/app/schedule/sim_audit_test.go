@@ -171,33 +171,34 @@ func (s *scheduleAudit) checkCalls(report func(string, ...any)) {
 	}
 }
 
-// checkRetries checks that a retry directly follows a failed or lost attempt within the budget for
-// that outcome, and that every failure within its budget is retried before anything else happens.
+// checkRetries checks that a failed or lost attempt is directly followed by its retry if it is within
+// the budget for that outcome, and that there is no other retry.
 func (s *scheduleAudit) checkRetries(final *fsm.ScheduleState, report func(string, ...any)) {
-	var next attemptID // the retry of the last attempt
-	var allowed, required bool
+	var pending attemptID       // zero if the last attempt gets no retry
 	var outcomes map[string]int // since the last first attempt
+	var outcome string
 	for _, id := range s.order {
-		outcome := s.records[id].Outcome
-		if required && id.attemptID != next {
-			report("the pending retry %+v was dropped for %+v", next, id.attemptID)
-		}
 		switch {
-		case outcome == fsm.OutcomeSkipped:
-			continue
-		case id.attempt == 1:
+		case id.attemptID == pending:
+		case pending != attemptID{}:
+			report("the pending retry %+v was dropped for %+v", pending, id.attemptID)
+			fallthrough
+		case id.attempt <= 1:
 			outcomes = map[string]int{}
-		case !allowed || id.attemptID != next:
+		default:
 			report("%+v is a retry that was not allowed after %v", id.attemptID, outcomes)
 		}
+		outcome, pending = s.records[id].Outcome, attemptID{}
 		outcomes[outcome]++
-		next = attemptID{id.due, id.dueMs, id.attempt + 1, id.manual}
-		required = outcome == fsm.OutcomeFailed && slices.ContainsFunc(s.calls, func(c *call) bool {
-			return c.token == id.token && outcomes[outcome] <= c.retries
-		})
-		allowed = required || outcome == fsm.OutcomeLost && outcomes[outcome] <= s.retryLost
+		budget := map[string]int{fsm.OutcomeLost: s.retryLost}
+		if i := slices.IndexFunc(s.calls, func(c *call) bool { return c.token == id.token }); i >= 0 {
+			budget[fsm.OutcomeFailed] = s.calls[i].retries
+		}
+		if outcomes[outcome] <= budget[outcome] {
+			pending = attemptID{id.due, id.dueMs, id.attempt + 1, id.manual}
+		}
 	}
-	if required != (final.FailedRun != nil) {
+	if want := outcome == fsm.OutcomeFailed && pending.attempt > 0; want != (final.FailedRun != nil) {
 		report("the pending retry is %v after %v", final.FailedRun, outcomes)
 	}
 }

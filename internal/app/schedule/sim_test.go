@@ -128,10 +128,10 @@ func simulate(t *testing.T, seed uint64, defects fsm.Defects) *audit {
 		requests, stopRequests := context.WithCancel(t.Context())
 		defer stopRequests()
 		go s.repeat(requests, rand.New(rand.NewPCG(seed, 1)))
-		// Every seed has each of the first five faults. Faults overlap, within the limit of
+		// Every seed has each of the first six faults. Faults overlap, within the limit of
 		// one process that is down or paused.
-		faults := []func(){s.crash, s.partition, s.stepClock, s.deploy, s.operate, s.pause}
-		plan := slices.Clone(faults[:5])
+		faults := []func(){s.crash, s.partition, s.stepClock, s.deploy, s.operate, s.interruptRetry, s.pause}
+		plan := slices.Clone(faults[:6])
 		for range 5 {
 			plan = append(plan, faults[s.rng.IntN(len(faults))])
 		}
@@ -213,8 +213,26 @@ func (s *simulation) observe() *fsm.View {
 	return newest
 }
 
-func (s *simulation) crash() {
-	i := s.anyNode()
+func (s *simulation) crash() { s.crashNode(s.anyNode()) }
+
+// interruptRetry crashes a node during the retry of a failed run, if one begins soon.
+func (s *simulation) interruptRetry() {
+	for range 300 {
+		for st := range List(s.observe(), "") {
+			if r := st.Last; r != nil && r.Outcome == fsm.OutcomeStarted && r.Scheduled.Failures > 0 {
+				for i := range s.Len() {
+					if s.Node(i).ID() == r.Who.NodeID {
+						s.crashNode(i)
+					}
+				}
+				return
+			}
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+func (s *simulation) crashNode(i int) {
 	p := s.procs[i]
 	p.halts.Add(1)
 	s.Crash(i)
