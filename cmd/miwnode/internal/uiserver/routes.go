@@ -19,7 +19,7 @@ var writes = []string{
 	"POST /v1/groups/{name}/pause", "POST /v1/groups/{name}/resume",
 	"POST /v1/leases/transfer", "POST /v1/schedules/{name}/trigger",
 	"POST /v1/singletons/move", "POST /v1/singletons/pause", "POST /v1/singletons/resume",
-	"POST /v1/workers/{id}/start", "POST /v1/workers/{id}/stop",
+	"POST /v1/workers/{id}/start", "POST /v1/workers/{id}/stop", "POST /v1/workers/{id}/rollback",
 }
 
 func (s *Server) routes() http.Handler {

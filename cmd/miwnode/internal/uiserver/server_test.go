@@ -109,7 +109,7 @@ func TestForwardedRoutes(t *testing.T) {
 	}
 	want := "groups/x/move groups/x/pause groups/x/pin groups/x/plan groups/x/resume groups/x/unpin " +
 		"instances/x/cordon instances/x/drain instances/x/uncordon instances/x/undrain " +
-		"leases/transfer schedules/x/trigger singletons/move singletons/pause singletons/resume workers/x/start workers/x/stop"
+		"leases/transfer schedules/x/trigger singletons/move singletons/pause singletons/resume workers/x/rollback workers/x/start workers/x/stop"
 	if got := strings.Join(otherForwarded, " "); got != want {
 		t.Errorf("forwarded %s, want %s", got, want)
 	}

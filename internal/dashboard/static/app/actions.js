@@ -1,11 +1,13 @@
 // The buttons that change the cluster. Each opens a dialog first.
 import { h } from "../lib/dom.js";
 import { sortedByName } from "../lib/format.js";
+import { codeOf, codeText } from "./code.js";
 import { connection } from "./connection.js";
 import { confirm } from "./dialog.js";
 import { drainPreview } from "./drain.js";
 import { longOwnerName, ownerName } from "./owners.js";
 import * as query from "./queries.js";
+import { facts } from "./widgets.js";
 
 /** @typedef {import("./dialog.js").Field} Field */
 
@@ -107,6 +109,18 @@ export function workerActions(worker) {
     return button({ ...change("Stop"), effect: "The worker is asked to stop, and stays stopped until it is started." });
   }
   return button({ ...change("Start"), effect: "The worker runs on one node that has its runtime." }, worker.state === "load_failed" && "Its code must be reloaded first");
+}
+
+/** @param {API.Worker} worker */
+export function rollbackAction(worker) {
+  const { current, previous, pending } = codeOf(worker), from = pending ?? current, to = pending ? current : previous;
+  const code = pending ? "The change that failed to load is discarded, and the current code is loaded again." : "The previous code is loaded, and replaces the current code.";
+  const run = worker.state === "running" ? "restarts" : worker.state === "failed" || worker.start_requested ? "starts" : "stays stopped";
+  return button({
+    verb: "Rollback", subject: worker.name, route: ["workers", worker.worker_id, "rollback"], etag: worker.etag,
+    effect: `${code} The worker ${worker.pause ? "stays paused" : run}, and keeps its settings and its checkpoint.`,
+    preview: async () => facts({ From: from && codeText(from), To: to && codeText(to) }),
+  }, worker.state === "loading" ? "Its code is still loading" : !to && "It has no previous code");
 }
 
 /** @param {API.Schedule} schedule */

@@ -38,7 +38,7 @@ export const workerState = (w) => (w.state !== "running" ? w.state : w.pause ? "
 /** @param {API.Worker} w */
 export function workerTrouble(w) {
   if (w.failing) return `${plural(w.failing.count, "failure")} in a row: ${w.failing.error.message}`;
-  return w.lacks ?? w.error?.message ?? "";
+  return w.lacks ?? (w.error && w.state === "running" ? "The new code failed to load: " : "") + (w.error?.message ?? "");
 }
 
 /** @param {API.Workload} w */

@@ -19,6 +19,7 @@ import { invalidate } from "./store.js";
  * @property {string} effect
  * @property {string[]} route the segments after /v1/
  * @property {object} [body]
+ * @property {number} [etag] of the subject as the user saw it; the node refuses the change if it has another
  * @property {Field[]} [fields]
  * @property {() => Promise<Child>} [preview] must finish before the change can be confirmed
  */
@@ -41,7 +42,7 @@ function input({ name, label, options }) {
 }
 
 /** @param {Change} change */
-export function confirm({ verb, subject, effect, route, body, fields = [], preview }) {
+export function confirm({ verb, subject, effect, route, body, etag, fields = [], preview }) {
   const dialog = document.createElement("dialog");
   /** @type {{busy: boolean, preview?: Child, error: string, uncertain?: {request: string, key: string}}} */
   const state = { busy: Boolean(preview), error: "", preview: preview && h("p", { class: "empty", "aria-busy": "true" }, "Computing the preview…") };
@@ -68,14 +69,15 @@ export function confirm({ verb, subject, effect, route, body, fields = [], previ
     const key = state.uncertain?.request === request ? state.uncertain.key : crypto.getRandomValues(new Uint32Array(4)).join("-");
     update({ busy: true, error: "" });
     try {
-      await post(path(["v1", ...route]), payload, { "Idempotency-Key": key });
+      await post(path(["v1", ...route]), payload, { "Idempotency-Key": key, ...(etag && { "If-Match": `"${etag}"` }) });
       dialog.close();
       toast(`${verb} ${subject}: accepted.`);
     } catch (thrown) {
       const { code, message } = /** @type {APIError} */ (thrown);
       const unknown = code === "uncertain" || code === "unreachable";
       const outcome = unknown ? "The change may have been applied." : state.uncertain ? "An earlier attempt may have been applied." : "Nothing was changed.";
-      const error = `${sentence(withNames(message))} ${outcome}`;
+      const cause = code === "etag_mismatch" ? `${subject} has changed since the page showed it. Cancel, and check it again.` : sentence(withNames(message));
+      const error = `${cause} ${outcome}`;
       update({ busy: false, error: error + (unknown ? " Confirming again here does not apply it twice." : ""), uncertain: unknown ? { request, key } : state.uncertain });
       if (!dialog.open) toast(`${verb} ${subject}: ${error}`);
     }

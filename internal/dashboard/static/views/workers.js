@@ -1,12 +1,13 @@
 import { h } from "../lib/dom.js";
-import { workerActions, workloadActions } from "../app/actions.js";
+import { rollbackAction, workerActions, workloadActions } from "../app/actions.js";
 import { workerState, workerTrouble } from "../app/attention.js";
+import { codeOf, codeText } from "../app/code.js";
 import { sentence } from "../app/connection.js";
 import { ownerLink } from "../app/owners.js";
 import * as query from "../app/queries.js";
 import { href } from "../app/route.js";
 import { search, searchBox, table } from "../app/table.js";
-import { ago, badge, clock, dim, empty, heading, labels, link, loaded, section } from "../app/widgets.js";
+import { ago, badge, clock, dim, empty, facts, heading, labels, link, loaded, section } from "../app/widgets.js";
 import { findWorkload, itemSections } from "./item.js";
 
 export function workersView() {
@@ -34,18 +35,30 @@ export function workerView(id) {
   const key = "workers/" + id, { group, workload } = findWorkload(key);
   return [
     heading([link(href(["workers"]), "Workers"), dim(" / "), worker?.name ?? id],
-      worker && [workerActions(worker), group && workload && workloadActions(group, workload, worker.name)]),
+      worker && [workerActions(worker), rollbackAction(worker), group && workload && workloadActions(group, workload, worker.name)]),
     loaded(result, () => (worker ? itemSections(key, {
       State: badge(workerState(worker)),
       Problem: workerTrouble(worker),
       ID: id,
       Runtime: `${worker.runtime}, restart ${worker.restart}`,
-      Source: worker.source,
       Arguments: worker.redacted ? dim("hidden from a read-only token") : worker.args?.map((arg) => h("code", { class: "label" }, arg)),
       Tags: labels(worker.tags),
       // The values often hold secrets, and dashboards are often on shared screens.
       Environment: Object.keys(worker.env ?? {}).map((name) => h("code", { class: "label" }, name)),
-    }, section("Recent output", output(id))) : empty("There is no such worker. It may have been deleted."))),
+    }, [section("Code", code(worker)), section("Recent output", output(id))]) : empty("There is no such worker. It may have been deleted."))),
+  ];
+}
+
+/** @param {API.Worker} worker */
+function code(worker) {
+  const { current, previous, pending } = codeOf(worker);
+  return [
+    facts({
+      [worker.state === "loading" ? "Loading" : "Not loaded"]: pending && codeText(pending),
+      Current: current ? codeText(current) : dim("none: no code has been loaded"),
+      Previous: previous ? codeText(previous) : dim(current && pending ? "none" : "none, so there is nothing to roll back to"),
+    }),
+    worker.redacted && h("p", { class: "hint" }, "A read-only token does not see the credentials or the query of a URL."),
   ];
 }
 
