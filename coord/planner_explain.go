@@ -203,10 +203,36 @@ func endOf(v *fsm.View, w *fsm.Workload) string {
 	}
 	for _, e := range v.History(fsm.HistoryQuery{Key: w.LeaseKey, Since: last.Revision - 1}) {
 		if e.EndedRevision == last.Revision && e.Note.Reason != "" {
+			if last.Reason == fsm.EndMoved && unwantedWorker(e.Key, e.Note) {
+				return workerEnd(v, e.Key, last.Revision)
+			}
 			end += markedBy(&fsm.Mark{By: e.Note.By, Reason: e.Note.Reason})
 		}
 	}
 	return end
+}
+
+// unwantedWorker reports whether a note is the one that the grant of a worker gets when the worker
+// fails, stops or is deleted.
+func unwantedWorker(key string, n *fsm.Note) bool {
+	return strings.HasPrefix(key, fsm.WorkerKey("")) && n.By == fsm.ByGroup && n.Reason == "unwanted"
+}
+
+// workerEnd describes what had last ended the work of a worker at a revision. It omits the text of
+// a failure, which not every reader may see.
+func workerEnd(v *fsm.View, key string, revision uint64) string {
+	for e := range v.EventsBefore(fsm.EventID{Revision: revision + 1}) {
+		switch {
+		case e.Key != key:
+		case e.Type == fsm.EventWorkerFailed:
+			return "the worker failed"
+		case e.Type == fsm.EventWorkerStopped:
+			return "the worker stopped"
+		case e.Type == fsm.EventWorkerDeleted:
+			return "the worker was deleted"
+		}
+	}
+	return "the worker stopped or failed" // the event has been dropped
 }
 
 func markedBy(m *fsm.Mark) string {
@@ -224,7 +250,7 @@ func explainLease(w *fsm.Workload, add func(string, ...any)) {
 	l := w.Lease
 	who, to := l.Who.InstanceID, l.Note.To
 	why := ""
-	if l.Note.By != "" {
+	if l.Note.By != "" && !unwantedWorker(l.Key, l.Note) {
 		why = " (by " + l.Note.By
 		if l.Note.Reason != "" {
 			why += ": " + l.Note.Reason

@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"context"
 	"net/url"
+	"slices"
 	"strconv"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -19,6 +22,7 @@ func (a *app) historyCommand() *cobra.Command {
 	var key string
 	var since uint64
 	var noLocks bool
+	var ending func(api.HistoryEntry) (ended, by, reason string)
 	return a.newReadCommand(readCommand{
 		use: "history", short: "Show past lease holders and the downtime between them",
 		long: `Show the grants of each key, oldest first.
@@ -50,6 +54,7 @@ Both are "-" if no earlier grant is known.`,
 			cmd.Flags().BoolVar(&noLocks, "no-locks", false, "leave out locks that were held for less than a minute")
 		},
 		find: func(ctx context.Context, c *api.Client, _ []string) (string, url.Values, error) {
+			ending = a.grantEndings(ctx, c)
 			q := page.query()
 			if key != "" {
 				meant, err := a.leaseKey(ctx, c, "grants", key)
@@ -79,7 +84,7 @@ Both are "-" if no earlier grant is known.`,
 			}
 			t := newTable(a.stdout, "KEY", "TOKEN", "HOLDER", "NODE", "FROM", "UNTIL", "ENDED", "LEASE GAP", "DOWNTIME", "BY", "REASON")
 			for _, e := range resp.Entries {
-				ended, by, reason := grantEnding(e)
+				ended, by, reason := ending(e)
 				name := cmp.Or(e.Name, shortID(e.InstanceID))
 				t.row(e.Key, e.Token, name, e.NodeID, e.GrantedAt, e.EndedAt, ended, leaseGap(e), downtimeText(e), by, reason)
 			}
@@ -92,6 +97,41 @@ Both are "-" if no earlier grant is known.`,
 			return nil
 		}),
 	})
+}
+
+// grantEndings returns a grantEnding that also knows why the grant of a worker ended. The history
+// says "unwanted" whether the worker failed, stopped or was deleted.
+func (a *app) grantEndings(ctx context.Context, c *api.Client) func(api.HistoryEntry) (ended, by, reason string) {
+	var recent api.RecentEvents
+	var failed api.Workers
+	load := sync.OnceFunc(func() { // after an error, the cause is unknown
+		q := url.Values{"type": {"worker.failed,worker.stopped,worker.deleted"}, "limit": {"1000"}}
+		_, _ = a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/events/recent", Query: q}, &recent)
+		_, _ = a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/workers", Query: url.Values{"state": {"failed"}}}, &failed)
+	})
+	return func(e api.HistoryEntry) (ended, by, reason string) {
+		if ended, by, reason = grantEnding(e); ended != "unwanted" || !strings.HasPrefix(e.Key, fsm.WorkerKey("")) {
+			return ended, by, reason
+		}
+		load()
+		return workerEnding(e, recent.Events, failed.Workers)
+	}
+}
+
+// workerEnding finds the end of a grant among the events that ended the work of a worker. The
+// cluster drops old events, but a failed worker that has not changed since still has its failure.
+func workerEnding(e api.HistoryEntry, events []api.Event, failed []api.Worker) (ended, by, reason string) {
+	for _, v := range slices.Backward(events) {
+		if v.Key == e.Key && v.Revision <= e.EndedRevision {
+			return strings.TrimPrefix(v.Type, "worker."), v.By, cmp.Or(v.Error, &api.WorkerError{}).Message
+		}
+	}
+	for _, w := range failed {
+		if workerKey(w) == e.Key && w.Error != nil && !w.ChangedAt.After(e.EndedAt) {
+			return "failed", "", w.Error.Message
+		}
+	}
+	return "ended", "", "the worker stopped, failed or was deleted"
 }
 
 // grantEnding returns how a grant ended, who requested that, and why.

@@ -271,8 +271,9 @@ func (a *app) showWorkerRuns(ctx context.Context, c *api.Client, w api.Worker) e
 	}
 	fmt.Fprintln(a.stdout)
 	t := newTable(a.stdout, "RAN ON", "FROM", "UNTIL", "ENDED", "TOKEN")
+	ending := a.grantEndings(ctx, c)
 	for _, e := range slices.Backward(h.Entries) {
-		ended, _, _ := grantEnding(e)
+		ended, _, _ := ending(e)
 		t.row(e.NodeID, e.GrantedAt, e.EndedAt, ended, e.Token)
 	}
 	return t.flush()

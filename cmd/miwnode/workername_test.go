@@ -60,7 +60,7 @@ func TestWorker_ByName(t *testing.T) {
 
 	// Neither the pause nor the stop moved it.
 	for _, r := range []result{miw("history", "--key", "ed"), miw("worker", "show", "ed")} {
-		if strings.Contains(r.ends(0).shows("unwanted").out, " moved ") {
+		if out := r.ends(0).shows("Z  stopped ").out; strings.Contains(out, " moved ") || strings.Contains(out, "unwanted") {
 			t.Errorf("%s:\n%s", r.line, r.out)
 		}
 	}
