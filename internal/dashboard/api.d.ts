@@ -29,7 +29,7 @@ declare namespace API {
     group?: string; stuck?: Stuck; successor?: string; by?: string; reason?: string; waiters: number; limit?: number; singleton?: boolean;
   }
   interface Grant extends Owner {
-    key: string; token: number; granted_at: string; ended_at?: string; end_reason?: string; by?: string; reason?: string;
+    key: string; token: number; granted_at: string; ended_at?: string; ended_revision?: number; end_reason?: string; by?: string; reason?: string;
     gap?: string; former_token?: number; downtime?: string; downtime_kind?: string;
   }
   interface History extends Page { entries: Grant[] }
@@ -50,7 +50,7 @@ declare namespace API {
     name: string; assigner: string; rebalance: string; planner?: string; counts: Record<string, number>;
     members: GroupMember[]; workloads: Workload[];
   }
-  interface Why { because: string[]; instances: { instance_id: string; can: boolean; because: string }[] }
+  interface Why { group?: string; because: string[]; instances: { instance_id: string; can: boolean; because: string }[] }
   interface Move { workload: string; from: string; to: string; because: string }
   interface WorkerError { type: string; message: string }
   interface Code { source: string; sha256?: string; size?: number; by?: string; at?: string }

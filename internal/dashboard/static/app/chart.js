@@ -1,6 +1,7 @@
 // Converts grants and events into the rows of the ownership timeline.
 import { date, dateTime, duration, parseDuration, period, sortedByName, timeOfDay } from "../lib/format.js";
 import { stack } from "../timeline/paint.js";
+import { grantEnding } from "./ending.js";
 import { keyHref, keyName } from "./keys.js";
 import { longOwnerName, ownerColor, ownerID, ownerName, withNames } from "./owners.js";
 import { restartBars, runBars } from "./runs.js";
@@ -64,12 +65,13 @@ function keyRow(key, entries, whole, { isDown, problem, runs, schedule, restarts
   const end = (/** @type {API.Grant} */ g) => (g.ended_at ? Date.parse(g.ended_at) : Math.max(whole.b, start(g)));
   const grants = entries.filter(isGrant), [first] = grants, name = keyName(key);
   const version = (/** @type {API.Grant} */ g) => versions.get(g.instance_id)?.version ?? "";
+  const ending = (/** @type {{outcome?: string, text: string}} */ { outcome, text }) => [outcome && "ended: " + outcome, withNames(text)].filter(Boolean).join(", ");
   /** @type {Bar[]} */
   const bars = grants.map((g) => ({
     a: start(g), b: end(g), color: ownerColor(g), owner: ownerID(g), label: ownerName(g),
     tip: () => [
       `${name} on ${longOwnerName(g)}`, version(g) && "version " + version(g), "token " + g.token, g.ended_at ? period(start(g), end(g)) : "since " + dateTime(start(g), 3),
-      [g.end_reason && "ended: " + g.end_reason, withNames(note(g))].filter(Boolean).join(", "), g.downtime ? "downtime before it: " + downtimeText(g) : "",
+      ending(grantEnding(g)), g.downtime ? "downtime before it: " + downtimeText(g) : "",
     ],
   }));
   if (first?.former_token) { // without this bar, the row would suggest a gap

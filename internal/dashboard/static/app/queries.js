@@ -137,4 +137,6 @@ export const events = (params, events = /./) => one(path(["v1", "events", "recen
 export const milestones = () =>
   events({ limit: 1000, type: "leader.changed,instance.joined,instance.left,instance.draining,instance.undrained,instance.cordoned,instance.uncordoned" }, /^(leader|instance)\./);
 
+export const workerEndings = () => events({ limit: 1000, type: "worker.failed,worker.stopped,worker.deleted" }, /^worker\./);
+
 export const overlaps = () => events({ limit: 100, type: "lease.overlap" }, /^lease\.overlap$/);

@@ -1,5 +1,6 @@
 import { h } from "../lib/dom.js";
 import { number } from "../lib/format.js";
+import { isUnwantedWorker, workerEnding } from "../app/ending.js";
 import { keyHref, keyName } from "../app/keys.js";
 import { findOwner, ownerLink, ownerName, withNames } from "../app/owners.js";
 import * as query from "../app/queries.js";
@@ -16,6 +17,12 @@ const detail = (e) => [
   e.reason, e.to && "to " + ownerName(findOwner(e.to)), e.by && "by " + e.by, e.detail && withNames(e.detail), e.error?.message,
   e.term && "term " + e.term, e.version && "state version " + e.version, e.certain && "for at least " + e.certain,
 ].filter(Boolean).join(", ");
+
+/** @param {API.Event} e */
+function endingDetail(e) {
+  const { outcome, text } = workerEnding(e.key, e.revision, e.at);
+  return [e.reason !== "moved" && e.reason, outcome, text].filter(Boolean).join(", ");
+}
 
 /** @param {API.Event} e */
 function subject(e) {
@@ -41,7 +48,7 @@ export const eventTable = (events, withKey) => table([...events].reverse(), {
     Type: (e) => h("span", { class: /failed|stuck|overlap|expired/.test(e.type) ? "type error" : "type" }, e.type),
     ...(withKey ? { Key: subject } : {}),
     Who: actor,
-    Detail: (e) => dim(detail(e)),
+    Detail: (e) => dim(isUnwantedWorker(e, e.detail) ? endingDetail(e) : detail(e)),
   },
 });
 

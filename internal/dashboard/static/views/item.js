@@ -4,6 +4,7 @@ import { duration, plural } from "../lib/format.js";
 import { attentionFor, pausedSingletons, stuckText } from "../app/attention.js";
 import { downtimeText } from "../app/chart.js";
 import { sentence } from "../app/connection.js";
+import { becauseOf, grantEnding } from "../app/ending.js";
 import { findOwner, ownerLink, ownerName, withNames } from "../app/owners.js";
 import * as query from "../app/queries.js";
 import { href } from "../app/route.js";
@@ -51,6 +52,8 @@ export function itemSections(key, details, extra) {
   const result = query.lease(key), lease = result.data?.leases[0], { group, workload } = findWorkload(key);
   const runs = query.job(key).data?.jobs[0]?.recent ?? [];
   const { State, ...rest } = details, singleton = findSingleton(key), pause = (workload ?? singleton)?.pause;
+  // A worker that should not run is not in its group, but the node still explains it.
+  const placed = key.startsWith("workers/") ? { group: "workers", workload: key.slice("workers/".length) } : group && workload && { group: group.name, workload: workload.key };
   return [
     h("div", { class: "columns" },
       section("Status", facts({
@@ -64,9 +67,9 @@ export function itemSections(key, details, extra) {
         ...rest,
         Stuck: lease?.stuck && [stuckText(lease.stuck), lease.stuck.detail && h("pre", null, lease.stuck.detail)],
       })),
-      section("Why here", group && workload
-        ? loaded(query.why(group.name, workload.key), explanation)
-        : singleton?.why ? explanation(singleton.why) : loaded(result, () => reasons(leaseReasons(key, lease))))),
+      section("Why here", placed
+        ? loaded(query.why(placed.group, placed.workload), explanation)
+        : singleton?.why ? explanation(singleton.why) : loaded(result, () => reasons(leaseReasons(lease))))),
     extra,
     runs.length > 0 && section("Runs", runTable(runs)),
     section("History", loaded(query.history(1000, key), (history) =>
@@ -79,18 +82,17 @@ export function itemSections(key, details, extra) {
 const reasons = (all) => h("ul", { class: "reasons" }, all.map((reason) => h("li", null, sentence(withNames(reason)))));
 
 /** @param {API.Why} why */
-const explanation = (why) => [reasons(why.because), why.instances.length > 0 && table(why.instances, {
+const explanation = (why) => [reasons(becauseOf(why)), why.instances.length > 0 && table(why.instances, {
   key: (i) => i.instance_id, name: (i) => ownerName(findOwner(i.instance_id)), param: "instances", size: 8, none: "",
   columns: { Instance: (i) => ownerLink(findOwner(i.instance_id)), Eligible: (i) => (i.can ? "yes" : "no"), Reason: (i) => dim(withNames(i.because)) },
 })];
 
 /**
  * Explains the owner of a key that no group places.
- * @param {string} key
  * @param {API.Lease | undefined} lease
  */
-function leaseReasons(key, lease) {
-  if (!lease) return [key.startsWith("workers/") ? "Only a worker that is loaded and started gets an owner" : "Nobody holds the key. Instances that are draining or cordoned cannot get it"];
+function leaseReasons(lease) {
+  if (!lease) return ["Nobody holds the key. Instances that are draining or cordoned cannot get it"];
   if (lease.group) return [`The group ${lease.group} granted the key`];
   const waiting = lease.waiters ? `The queue has ${plural(lease.waiters, "waiter")}` : "Nobody waits for the key, so the work has no standby";
   if (!lease.holder) return [`The key is barred by ${lease.min_hold ? "a minimum hold of " + lease.min_hold : "a lock delay"}`, waiting];
@@ -111,7 +113,10 @@ const grantTable = (grants) => table([...grants].reverse(), {
   columns: {
     Granted: (g) => clock(g.granted_at),
     Owner: (g) => ownerLink(g),
-    Ended: (g) => [badge(g.end_reason ?? "held"), dim(withNames(note(g)))],
+    Ended: (g) => {
+      const { outcome = "held", text } = grantEnding(g);
+      return [badge(outcome), dim(withNames(text))];
+    },
     "Held for#": (g) => length({ at: g.granted_at, ended_at: g.ended_at }),
     "Downtime before#": (g) => downtimeText(g) || dim(g.former_token ? g.downtime_kind ?? "unknown" : "–"),
     "Token#": (g) => dim(g.token),

@@ -52,7 +52,10 @@ const unownedKeys = memoize((/** @type {API.Group[] | undefined} */ groups) =>
  */
 function keyState(key) {
   const problem = attentionFor(key), isDown = problem !== undefined || (key.includes("/") && unownedKeys(query.groups().data?.items).has(key));
-  if (key.startsWith("workers/")) return { isDown, problem, restarts: query.recentRuns("miw/worker/", `miw/worker/${key.slice("workers/".length)}/runs`) };
+  if (key.startsWith("workers/")) {
+    query.workerEndings(); // keeps them loaded for the tooltips
+    return { isDown, problem, restarts: query.recentRuns("miw/worker/", `miw/worker/${key.slice("workers/".length)}/runs`) };
+  }
   if (!key.startsWith("schedules/")) return { isDown, problem };
   return { isDown, problem, runs: query.recentRuns("schedules/", key), schedule: query.schedules().data?.items.find((s) => "schedules/" + s.name === key) };
 }
