@@ -53,10 +53,11 @@ export function confirm({ verb, subject, effect, route, body, etag, fields = [],
     render(dialog, h("form", { onsubmit: submit },
       h("h2", { id: "dialog-title" }, `${verb} ${subject}?`), h("p", null, effect), h("div", null, state.preview),
       fields.length > 0 && h("div", { class: "fields" }, fields.map(input)),
-      state.error && h("p", { class: "error", role: "alert" }, state.error),
-      h("div", { class: "controls" },
-        h("button", { type: "button", onclick: () => dialog.close() }, "Cancel"),
-        h("button", { type: "submit", class: "primary", "aria-disabled": String(state.busy) }, verb))));
+      h("footer", null,
+        state.error && h("p", { class: "error", role: "alert" }, state.error),
+        h("div", { class: "controls" },
+          h("button", { type: "button", onclick: () => dialog.close() }, "Cancel"),
+          h("button", { type: "submit", class: "primary", "aria-disabled": String(state.busy) }, verb)))));
   }
 
   /** @param {SubmitEvent} e */

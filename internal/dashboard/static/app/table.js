@@ -60,7 +60,7 @@ export function grid(items, key, columns) {
     ({ title: title.replace(/#$/, ""), cell, props: { class: title.endsWith("#") ? "number" : title === "Actions" ? "actions" : undefined } }));
   return h("div", { class: "scroll" }, h("table", null,
     h("thead", null, h("tr", null, all.map(({ title, props }) => h("th", { ...props, scope: "col" }, h("span", null, title))))),
-    h("tbody", null, items.map((item) => h("tr", { key: key(item) }, all.map(({ cell, props }) => h("td", props, cell(item))))))));
+    h("tbody", null, items.map((item) => h("tr", { key: key(item) }, all.map(({ title, cell, props }) => h("td", { ...props, "data-title": title }, cell(item))))))));
 }
 
 /**
