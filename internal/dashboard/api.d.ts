@@ -67,7 +67,7 @@ declare namespace API {
   }
   interface Schedule {
     name: string; expression: string; zone: string; status: string; owner?: string; node_id?: string; pause?: Mark;
-    triggered_at?: string; next_due?: string; last_run?: Run; last_outcome?: Run;
+    triggered_at?: string; triggered_due?: string; retry_at?: string; next_due?: string; last_run?: Run; last_outcome?: Run;
     last_success_at?: string; counts: Record<string, number>;
   }
   interface Job { key: string; recent: Run[] }

@@ -1,6 +1,6 @@
 // The buttons that change the cluster. Each opens a dialog first.
 import { h } from "../lib/dom.js";
-import { sortedByName } from "../lib/format.js";
+import { dateTime, sortedByName } from "../lib/format.js";
 import { codeOf, codeText } from "./code.js";
 import { connection } from "./connection.js";
 import { confirm } from "./dialog.js";
@@ -124,7 +124,30 @@ export function rollbackAction(worker) {
 }
 
 /** @param {API.Schedule} schedule */
-export const scheduleActions = (schedule) => button({
-  verb: "Trigger", subject: schedule.name, route: ["schedules", schedule.name, "trigger"],
-  effect: "The schedule runs once now, after any run in progress.",
-}, (schedule.status === "paused" || schedule.status === "undeclared") && "The schedule is " + schedule.status);
+const cannotTrigger = ({ status }) => (status === "paused" || status === "undeclared") && "The schedule is " + status;
+
+/** @param {API.Schedule} schedule */
+export function scheduleActions(schedule) {
+  const change = { subject: schedule.name, route: ["schedules", schedule.name, "trigger"] };
+  if (schedule.retry_at) {
+    const effect = "The pending retry starts now. If it has started by the time you confirm, the schedule gets an extra run instead.";
+    return button({ ...change, verb: "Retry", effect }, cannotTrigger(schedule));
+  }
+  return button({ ...change, verb: "Trigger", effect: "The schedule runs once now, after any run in progress." },
+    cannotTrigger(schedule) || (schedule.triggered_due && "A repeat is pending"));
+}
+
+/**
+ * Offers to run the due time of a run again. The time of a plain trigger is no whole second, and cannot be repeated.
+ * @param {API.Schedule} schedule
+ * @param {API.Run} run
+ */
+export function repeatAction(schedule, { due, ended_at, skipped = 0 }) {
+  if (!due || !ended_at || skipped > 1 || Date.parse(due) % 1000 !== 0) return null;
+  const isOpen = schedule.last_run?.due === due && (schedule.retry_at || !schedule.last_run.ended_at);
+  const raises = (query.status().data?.version ?? 15) < 15 ? " This raises the cluster to state version 15, which ends rollback to 0.5.0." : "";
+  return button({
+    verb: "Repeat", subject: `${schedule.name} for ${dateTime(Date.parse(due))}`, route: ["schedules", schedule.name, "trigger"], body: { due },
+    effect: `The schedule runs again with the due time ${due}, after any run in progress or pending retry. It does so even if that time has succeeded.` + raises,
+  }, cannotTrigger(schedule) || (schedule.triggered_at && "Another trigger is pending") || (isOpen && "Its last attempt has not ended"));
+}

@@ -1,6 +1,7 @@
 // The sections that the pages of a lease, a workload, a worker and a schedule share.
 import { h } from "../lib/dom.js";
-import { duration, plural } from "../lib/format.js";
+import { dateTime, duration, plural } from "../lib/format.js";
+import { repeatAction } from "../app/actions.js";
 import { attentionFor, pausedSingletons, stuckText } from "../app/attention.js";
 import { downtimeText } from "../app/chart.js";
 import { sentence } from "../app/connection.js";
@@ -47,8 +48,9 @@ const mayBeWorkload = (key) => key.includes("/") && (query.groups().data?.items.
  * @param {string} key
  * @param {Record<string, import("../lib/dom.js").Child>} details
  * @param {import("../lib/dom.js").Child} [extra] follows the status
+ * @param {API.Schedule} [schedule] set on the page of a schedule
  */
-export function itemSections(key, details, extra) {
+export function itemSections(key, details, extra, schedule) {
   const result = query.lease(key), lease = result.data?.leases[0], { group, workload } = findWorkload(key);
   const runs = query.job(key).data?.jobs[0]?.recent ?? [];
   const { State, ...rest } = details, singleton = findSingleton(key), pause = (workload ?? singleton)?.pause;
@@ -71,7 +73,7 @@ export function itemSections(key, details, extra) {
         ? loaded(query.why(placed.group, placed.workload), explanation)
         : singleton?.why ? explanation(singleton.why) : loaded(result, () => reasons(leaseReasons(lease))))),
     extra,
-    runs.length > 0 && section("Runs", runTable(runs)),
+    runs.length > 0 && section("Runs", runTable(runs, schedule)),
     section("History", loaded(query.history(1000, key), (history) =>
       (history.entries.length > 0 ? [timeline([[key, history.entries]], history, Infinity), grantTable(history.entries)] : empty("The cluster has no record of a grant.")))),
     section(["Events", link(href(["events"], { key }), "All events of this key")], loaded(query.events({ limit: 10, key }), ({ events }) => eventTable(events, false))),
@@ -126,14 +128,19 @@ const grantTable = (grants) => table([...grants].reverse(), {
 /** @param {API.Run} run */
 export const runOutcome = (run) => (run.outcome === "started" ? badge("running") : badge(run.outcome));
 
-/** @param {API.Run[]} runs */
-const runTable = (runs) => table([...runs].reverse(), {
+/**
+ * @param {API.Run[]} runs
+ * @param {API.Schedule} [schedule]
+ */
+const runTable = (runs, schedule) => table([...runs].reverse(), {
   key: (r) => `${r.at} ${r.due} ${r.attempt}`, param: "runs", size: 10, none: "",
   columns: {
     Started: (r) => clock(r.at),
+    ...(schedule ? { Due: (/** @type {API.Run} */ r) => r.due && h("time", { datetime: r.due }, dateTime(Date.parse(r.due))) } : {}),
     Outcome: runOutcome,
     Owner: (r) => ownerLink(r),
     "Duration#": length,
     Detail: (r) => dim(runDetail(r)),
+    ...(schedule ? { Actions: (/** @type {API.Run} */ r) => repeatAction(schedule, r) } : {}),
   },
 });

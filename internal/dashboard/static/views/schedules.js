@@ -1,5 +1,5 @@
 import { h } from "../lib/dom.js";
-import { number, roughDuration } from "../lib/format.js";
+import { dateTime, number, roughDuration } from "../lib/format.js";
 import { scheduleActions, workloadActions } from "../app/actions.js";
 import { now } from "../app/api.js";
 import { attentionFor } from "../app/attention.js";
@@ -18,7 +18,8 @@ const expression = (s) => [h("code", { class: "label" }, s.expression), dim(s.zo
  * Says when a schedule runs next. A due time that has passed is waiting for something, or for its jitter.
  * @param {API.Schedule} s
  */
-function nextRun({ name, status, next_due }) {
+function nextRun({ name, status, next_due, retry_at, last_run }) {
+  if (retry_at && status === "retrying") return [`attempt ${(last_run?.attempt ?? 0) + 1} `, Date.parse(retry_at) > now() + 500 ? ago(retry_at) : "is due"];
   if (!next_due || Date.parse(next_due) > now() + 500) return ago(next_due);
   const late = connection().asOf - Date.parse(next_due);
   if (status === "running" || status === "stuck") return "after the current run";
@@ -54,9 +55,10 @@ export function scheduleView(name) {
       State: badge(schedule.status),
       Expression: expression(schedule),
       "Next run": schedule.next_due && nextRun(schedule),
-      Triggered: schedule.triggered_at && ago(schedule.triggered_at),
+      "Pending retry": schedule.retry_at && schedule.last_run?.due && "of the run due at " + dateTime(Date.parse(schedule.last_run.due)),
+      Triggered: schedule.triggered_at && [ago(schedule.triggered_at), schedule.triggered_due && ", to repeat " + dateTime(Date.parse(schedule.triggered_due))],
       "Last success": schedule.last_success_at ? ago(schedule.last_success_at) : "never",
       Outcomes: Object.entries(schedule.counts).filter(([, count]) => count > 0).map(([outcome, count]) => badge(outcome, `${number(count)} ${outcome}`)),
-    }) : empty("There is no such schedule. A schedule appears once it has had an owner."))),
+    }, null, schedule) : empty("There is no such schedule. A schedule appears once it has had an owner."))),
   ];
 }
