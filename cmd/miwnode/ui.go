@@ -22,9 +22,9 @@ node. The node needs no TCP listener, and the browser never sees the API token.
 
 Open the printed link to sign in. A link works once; after each use, a new one is
 printed for another browser. The browser can read, drain, cordon, move, pin, pause,
-trigger, and start or stop workers. It cannot create or reload workers, upload code
-or take a backup. For a read-only dashboard, give --addr a TCP address and
---api-token-file a token with the role read.
+trigger, and start, stop or roll back workers. It cannot create or reload workers,
+upload code or take a backup. For a read-only dashboard, give --addr a TCP address
+and --api-token-file a token with the role read.
 
 To use the dashboard from another machine, forward the port with ssh -L.`,
 		Example: `  miwnode ui
