@@ -96,6 +96,9 @@ func TestSnapshot_Golden(t *testing.T) {
 		if strings.Contains(file, "spread") {
 			want++
 		}
+		if strings.Contains(file, "retry") {
+			want = 5 // it continues the log of version 8
+		}
 		if s.View().LeaseCount() != want {
 			t.Errorf("%s: %d leases", file, s.View().LeaseCount())
 		}

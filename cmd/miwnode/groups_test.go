@@ -38,7 +38,7 @@ func TestGroups(t *testing.T) {
 	c = n.cli
 	c.run("groups").ends(0).shows("No groups", "miwnode start --group")
 	c.run("groups", "shards").ends(1).complains("not found", `"shards"`)
-	c.run("jobs").ends(0).shows("No jobs were recorded", "coord.Record")
+	c.run("jobs").ends(0).shows("No jobs were recorded", "Lease.Record")
 	c.run("jobs", "--prefix", "x").ends(0).shows(`No job with the prefix "x"`)
 	c.run("jobs", "nightly").ends(0).shows(`"nightly" was never recorded.`)
 	c.run("pause", "a").ends(1).complains("no workload or worker is named", `"a"`, "miwnode groups")
