@@ -53,6 +53,7 @@ type parser struct {
 
 	env     []string            // shared with entries, so it is replaced on change
 	options schedule.Definition // what the variables so far have set
+	unused  int                 // the line of an option that no entry follows yet, or 0
 	name    pendingName
 	entries []Entry
 }
@@ -66,6 +67,9 @@ func Parse(text string, errorf, notef Reporter) []Entry {
 		p.parseLine(strings.TrimLeft(strings.TrimSuffix(line, "\n"), blanks))
 	}
 	p.dropName()
+	if p.unused != 0 {
+		p.notef(p.unused, "an option applies only to the entries below it, and there are none: move it above them")
+	}
 	return p.entries
 }
 
@@ -93,6 +97,7 @@ func (p *parser) parseLine(line string) {
 func (p *parser) entry(line string) {
 	e := Entry{Definition: p.options, Line: p.line, Env: p.env}
 	e.Name, e.Named = p.takeName()
+	p.unused = 0
 	fields, rest := cutTime(line)
 	if !p.checkTime(fields) {
 		return
@@ -114,6 +119,9 @@ func (p *parser) entry(line string) {
 	}
 	if zone := e.Getenv("TZ"); zone != "" && zone != "UTC" && e.Zone == "" {
 		p.notef(p.line, "TZ applies to the command only, so the times are in UTC: set CRON_TZ to choose their zone")
+	}
+	if strings.HasPrefix(e.Command, optionPrefix) {
+		p.notef(p.line, "an option has no effect as part of a command: put it on its own line above the entry")
 	}
 	p.entries = append(p.entries, e)
 }

@@ -106,10 +106,19 @@ func nameEntries(b *settings.Builder, files []crontabFile) {
 	}
 }
 
-// checkEntriesOnHost reports what depends on the users, programs and time zone of this host.
+// checkEntriesOnHost reports what depends on the users, programs, variables and time zone of this host.
 func checkEntriesOnHost(entries []crontab.Entry, errorf, notef crontab.Reporter) {
 	if i := slices.IndexFunc(entries, func(e crontab.Entry) bool { return e.Zone == "" }); i >= 0 && !isUTC(time.Local) {
 		notef(entries[i].Line, "the times are in UTC, not in this host's zone (%s): set CRON_TZ above the entry, to UTC or a name such as Europe/Berlin", time.Now().Format("MST"))
+	}
+	for _, v := range os.Environ() {
+		name, value, _ := strings.Cut(v, "=")
+		if !strings.HasPrefix(name, "MIW_CRON_") || value == "" {
+			continue
+		}
+		if i := slices.IndexFunc(entries, func(e crontab.Entry) bool { return e.Getenv(name) == "" }); i >= 0 {
+			notef(entries[i].Line, "%.60q has no effect in the node's environment: set it in the crontab, above the entry", name)
+		}
 	}
 	checked := map[[6]any]bool{}
 	for _, e := range entries {

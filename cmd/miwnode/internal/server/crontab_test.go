@@ -32,14 +32,34 @@ func TestCrontab_ReportsUnknownFirstWord(t *testing.T) {
 		"SHELL=/bin/cat\n@daily import this":                   "",
 		"SHELL=/bin/bash\nBASH_ENV=/functions\n@daily job now": "",
 	} {
-		var got string
-		report := func(kind string) crontab.Reporter {
-			return func(_ int, format string, args ...any) { got += kind + fmt.Sprintf(format, args...) }
-		}
-		errorf, notef := report("error: "), report("note: ")
-		checkEntriesOnHost(crontab.Parse("CRON_TZ=UTC\n"+text, errorf, notef), errorf, notef)
-		if !strings.Contains(got, want) || want == "" && got != "" {
+		if got := crontabReports(text); !strings.Contains(got, want) || want == "" && got != "" {
 			t.Errorf("%q: got %q, want %q", text, got, want)
 		}
 	}
+}
+
+func TestCrontab_ReportsMisplacedOptions(t *testing.T) {
+	t.Setenv("MIW_CRON_RETRY_LOST", "1")
+	const set = "MIW_CRON_RETRY_LOST=2\n"
+	for text, want := range map[string]string{
+		set + "@daily true\nMIW_CRON_RETRIES=3":               "note: an option applies only to the entries below it",
+		set + "@daily MIW_CRON_RETRIES=3 true":                "note: an option has no effect as part of a command",
+		"@daily true":                                         `note: "MIW_CRON_RETRY_LOST" has no effect in the node's environment`,
+		set + "@daily true\nMIW_CRON_RETRIES=3\n@weekly true": "",
+		set + "@daily true\nMIW_CRON_RETRY_LOST=":             "",
+	} {
+		if got := crontabReports(text); !strings.HasPrefix(got, want) || want == "" && got != "" {
+			t.Errorf("%q: got %q, want %q", text, got, want)
+		}
+	}
+}
+
+// crontabReports returns the errors and notes about a crontab.
+func crontabReports(text string) (got string) {
+	report := func(kind string) crontab.Reporter {
+		return func(_ int, format string, args ...any) { got += kind + fmt.Sprintf(format, args...) }
+	}
+	errorf, notef := report("error: "), report("note: ")
+	checkEntriesOnHost(crontab.Parse("CRON_TZ=UTC\n"+text, errorf, notef), errorf, notef)
+	return got
 }
