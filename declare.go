@@ -25,7 +25,8 @@ import (
 //     during a deploy.
 //   - UntilDrain(ctx) returns a context that is also cancelled at that point, for code that watches
 //     only its context. Its cause then matches [ErrDraining], and work that returns the cause or
-//     the context's error has stopped cleanly. A scheduled run that stops so counts as lost.
+//     the context's error has stopped cleanly. A scheduled run first gets up to half of the drain
+//     timeout to complete, and then counts as lost.
 //   - Context() returns a context that is cancelled when the work must stop. Declared work
 //     receives such a context as its argument.
 //   - Valid() bool reports whether this replica may still act under the lease. It sends no

@@ -15,13 +15,14 @@ import (
 //
 //	return consume(l.UntilDrain(ctx))
 //
-// After a request to finish, such as a drain, a shutdown, a graceful move or the reload of a worker,
-// context.Cause matches fsm.ErrDraining and states the reason. Work that returns this cause or the
-// context's error has stopped cleanly. If ctx or the lease ends first, the cause is theirs. The lease
+// After a request to finish, such as a drain, a shutdown, a pause, a graceful move or the reload of a
+// worker, context.Cause matches fsm.ErrDraining and states the reason. Work that returns this cause or
+// the context's error has stopped cleanly. If ctx or the lease ends first, the cause is theirs. The lease
 // stays valid during a drain, so use ctx itself for a last [Lease.Checkpoint] or [Lease.Record].
 //
-// A call counts as one of [Lease.Draining]. A scheduled run that stops cleanly after a drain has
-// cancelled the context counts as lost.
+// A call counts as one of [Lease.Draining]. A scheduled run whose context is cancelled in this way
+// counts as lost, whatever it returns. So that it can complete, a move waits for its end, and a drain
+// waits for up to half of the drain timeout if another replica can take the schedule.
 //
 // The context needs no cancel function, and repeated calls with the same ctx share their resources.
 // On a nil Lease, UntilDrain returns ctx.

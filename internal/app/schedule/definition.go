@@ -109,7 +109,7 @@ func compile(d Definition, former *compiled) (*compiled, error) {
 	check(d.Missed == RunAll || d.Window == 0, "a window applies only if all missed times are run")
 	check(d.Timeout == 0 || d.Timeout >= time.Millisecond, "the timeout is %v: it must be at least 1ms, or 0 for none", d.Timeout)
 	check(d.Jitter >= 0, "the jitter is %v: it must not be negative", d.Jitter)
-	check(d.RetryLost >= 0, "the number of retries is %d: it must not be negative", d.RetryLost)
+	check(d.RetryLost >= 0, "the number of retries after an interruption is %d: it must not be negative", d.RetryLost)
 	check(d.Retries >= 0, "the number of retries after a failure is %d: it must not be negative", d.Retries)
 	check(d.RetryDelay == 0 || d.RetryDelay >= time.Millisecond && d.RetryDelay <= maxRetryDelay,
 		"the retry delay is %v: it must be 1ms to 366d, or 0 for the default", d.RetryDelay)

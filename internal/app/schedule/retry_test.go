@@ -128,7 +128,7 @@ func TestRetry_TimesMeanwhileAreMissed(t *testing.T) {
 		sleepUntil(40 * time.Second)
 		list := s.Node(0).Attention()
 		for _, item := range list.Items {
-			if item.Kind != "failing" || !strings.HasSuffix(item.Detail, ", and is retried at 2000-01-01T00:00:41Z: busy") {
+			if item.Kind != "failing" || !strings.HasSuffix(item.Detail, ", and its retry is due at 2000-01-01T00:00:41Z: busy") {
 				t.Errorf("%+v needs attention", item)
 			}
 		}
@@ -173,6 +173,19 @@ func TestRepeat(t *testing.T) {
 		} {
 			if got := <-runs; got != want {
 				t.Errorf("got the run %s, want %s", got, want)
+			}
+		}
+	})
+}
+
+// The status tells a retry that is pending or running from a failure that is final.
+func TestRetry_Attention(t *testing.T) {
+	withService(t, []Definition{{Name: "r", Expression: at10, Retries: 1, Func: failingUntil(99, 10*time.Second)}}, func(t *testing.T, s *service) {
+		for i, want := range []string{", and its retry is due at 2000-01-01T00:00:30Z: attempt 1", ", and its retry is running: attempt 1", ": attempt 2"} {
+			sleepUntil(time.Duration(25+10*i) * time.Second)
+			want = "its last run failed on " + s.status("r").Owner.NodeID + want
+			if items := s.Node(0).Attention().Items; len(items) != 1 || items[0].Detail != want {
+				t.Errorf("%+v needs attention, want %q", items, want)
 			}
 		}
 	})

@@ -46,7 +46,6 @@ func (h *holder) execute(ctx context.Context, open *fsm.JobRun, total uint64) er
 	log.Log(ctx, infoIf(!h.ran && h.def.entry == "" || run.Manual || run.Attempt > 1), "scheduled run started")
 	h.ran, h.lastManual = true, run.Manual
 	h.failing = h.failing || claimed.Failures > 0
-	retryAfter := h.def.retryAfter(claimed)
 
 	signals := termwatch.Begin(h.def.Terminations)
 	begun, outcome := time.Now(), h.def.start(ctx, run, log)
@@ -62,9 +61,9 @@ func (h *holder) execute(ctx context.Context, open *fsm.JobRun, total uint64) er
 			log.Warn("scheduled run interrupted", "cause", termwatch.ErrSignalled)
 			return abandonSignalled(ctx, h.lease.Draining())
 		}
-		interrupted = h.record(ctx, log, err, retryAfter)
+		interrupted = h.record(ctx, log, err, claimed)
 	case <-late:
-		interrupted = h.record(ctx, log.With("took", time.Since(begun)), h.def.timeoutError(), retryAfter)
+		interrupted = h.record(ctx, log.With("took", time.Since(begun)), h.def.timeoutError(), claimed)
 		<-outcome
 		h.lastEnd = h.clock()
 	}
@@ -106,9 +105,8 @@ func infoIf(notable bool) slog.Level {
 	return slog.LevelDebug
 }
 
-// record logs the outcome of the open run and, unless it was interrupted, stores it. A
-// failure is retried after retryAfter, unless that is 0.
-func (h *holder) record(ctx context.Context, log *slog.Logger, err error, retryAfter time.Duration) (interrupted bool) {
+// record logs the outcome of the open run and, unless it was interrupted, stores it.
+func (h *holder) record(ctx context.Context, log *slog.Logger, err error, run *fsm.ScheduledRun) (interrupted bool) {
 	record := &fsm.RecordJob{Key: h.lease.Key(), Token: h.token, Outcome: fsm.OutcomeSucceeded}
 	switch {
 	// The guard and the function can each notice a late renewal before ctx is canceled.
@@ -122,7 +120,10 @@ func (h *holder) record(ctx context.Context, log *slog.Logger, err error, retryA
 		}
 		log.Log(ctx, level, "scheduled run interrupted", "cause", cause)
 		return true
-	case runwatch.CutShort(ctx) && usercode.StoppedCleanly(ctx, err, fsm.ErrDraining, fsm.ErrClosing):
+	case runwatch.CutShort(ctx): // many libraries do not wrap the error of a context
+		if !usercode.StoppedCleanly(ctx, err, fsm.ErrDraining, fsm.ErrClosing) {
+			log = log.With("error", err)
+		}
 		log.Warn("scheduled run interrupted", "cause", "a drain ended the context of Lease.UntilDrain")
 		return true
 	case err == nil && runwatch.WokenByDrain(ctx):
@@ -132,8 +133,10 @@ func (h *holder) record(ctx context.Context, log *slog.Logger, err error, retryA
 		if p, ok := errors.AsType[*usercode.PanicError](err); ok {
 			log = log.With("stack", string(p.Stack))
 		}
-		if retryAfter > 0 {
-			log, record.RetryAfterMs = log.With("retry_in", retryAfter), retryAfter.Milliseconds()
+		if delay := h.def.retryAfter(run); delay > 0 {
+			log, record.RetryAfterMs = log.With("retry_in", delay, "retries_left", h.def.Retries-int(run.Failures)), delay.Milliseconds()
+		} else if run.Failures > 0 {
+			log = log.With("retries_left", 0)
 		}
 		log.Warn("scheduled run failed", "error", err)
 		record.Outcome, record.Detail = fsm.OutcomeFailed, fsm.ClipLines(err.Error(), fsm.MaxDetailBytes)

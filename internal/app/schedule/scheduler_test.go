@@ -391,21 +391,21 @@ func TestWaitsForStateVersion(t *testing.T) {
 func TestSet_Errors(t *testing.T) {
 	valid := Definition{Name: "r", Expression: "@daily", Func: taking(0)}
 	for want, change := range map[string]func(*Definition){
-		"declared twice":    func(*Definition) {},
-		"one line":          func(d *Definition) { d.Name = "a\nb" },
-		"URL":               func(d *Definition) { d.Name = ".." },
-		"five fields":       func(d *Definition) { d.Expression = "daily" },
-		"function is nil":   func(d *Definition) { d.Func = nil },
-		"unknown":           func(d *Definition) { d.Missed = 3 },
-		"at least 1s":       func(d *Definition) { d.Missed = RunAll },
-		"window applies":    func(d *Definition) { d.Window = time.Hour },
-		"timeout is":        func(d *Definition) { d.Timeout = 30 },
-		"jitter is":         func(d *Definition) { d.Jitter = -1 },
-		"number of retries": func(d *Definition) { d.RetryLost = -1 },
-		"after a failure":   func(d *Definition) { d.Retries = -1 },
-		"delay is -1s":      func(d *Definition) { d.RetryDelay = -time.Second },
-		"delay is 30ns":     func(d *Definition) { d.RetryDelay = 30 },
-		"1ms to 366d":       func(d *Definition) { d.RetryDelay = 367 * 24 * time.Hour },
+		"declared twice":  func(*Definition) {},
+		"one line":        func(d *Definition) { d.Name = "a\nb" },
+		"URL":             func(d *Definition) { d.Name = ".." },
+		"five fields":     func(d *Definition) { d.Expression = "daily" },
+		"function is nil": func(d *Definition) { d.Func = nil },
+		"unknown":         func(d *Definition) { d.Missed = 3 },
+		"at least 1s":     func(d *Definition) { d.Missed = RunAll },
+		"window applies":  func(d *Definition) { d.Window = time.Hour },
+		"timeout is":      func(d *Definition) { d.Timeout = 30 },
+		"jitter is":       func(d *Definition) { d.Jitter = -1 },
+		"an interruption": func(d *Definition) { d.RetryLost = -1 },
+		"after a failure": func(d *Definition) { d.Retries = -1 },
+		"delay is -1s":    func(d *Definition) { d.RetryDelay = -time.Second },
+		"delay is 30ns":   func(d *Definition) { d.RetryDelay = 30 },
+		"1ms to 366d":     func(d *Definition) { d.RetryDelay = 367 * 24 * time.Hour },
 	} {
 		s, d := New(nil, Config{}), valid
 		change(&d)

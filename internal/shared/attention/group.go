@@ -134,11 +134,17 @@ func FailedSchedule(v *fsm.View, key string) (_ Finding, ok bool) {
 	case r.Outcome == fsm.OutcomeFailed:
 		summary := "its last run failed on " + nameOf(r.Who)
 		if job, _ := v.Job(key); job.Schedule.GetFailedRun() != nil {
-			summary += ", and is retried at " + time.Unix(0, job.Schedule.RetryAt).UTC().Format(time.RFC3339)
+			summary += ", and its retry is due at " + time.Unix(0, job.Schedule.RetryAt).UTC().Format(time.RFC3339)
+		} else if lastRun(v, key, isOpenRetry) != nil {
+			summary += ", and its retry is running"
 		}
 		return Failed(key, summary, r.Detail, r.EndedAt), true
 	case r.Outcome == fsm.OutcomeLost:
 		return Failed(key, "its last run was lost on "+nameOf(r.Who), "the lease ended before the run did", r.EndedAt), true
 	}
 	return Finding{}, false
+}
+
+func isOpenRetry(r *fsm.JobRun) bool {
+	return r.Outcome == fsm.OutcomeStarted && r.Scheduled.GetAttempt() > 1
 }
