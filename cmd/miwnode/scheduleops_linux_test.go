@@ -45,6 +45,12 @@ func TestProcess_RetryAndRepeat(t *testing.T) {
 	n.cli.run("trigger", "invoices", "--due", "2023-02-28T07:00:00+01:00").ends(0).shows("after the pending retry")
 	n.cli.run("schedules", "invoices").ends(0).shows(wholeSeconds(s.RetryAt)+", "+retry, "to repeat 2023-02-28 06:00:00Z", "(manual)")
 
+	n.cli.run("pause", "invoices").ends(0)
+	if out := n.cli.run("schedules").ends(0).out; strings.Contains(out, wholeSeconds(s.RetryAt)) {
+		t.Errorf("a paused schedule has a next run:\n%s", out)
+	}
+	n.cli.run("resume", "invoices").ends(0)
+
 	c.write("paid", "")
 	n.cli.run("trigger", "invoices").ends(0).shows("triggered " + retry)
 	n.schedule("invoices", "succeeds", counted("succeeded", 2))

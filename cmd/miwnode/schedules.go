@@ -70,7 +70,11 @@ func (a *app) showSchedules(resp api.Schedules, page paging) error {
 		if s.LastRun != nil {
 			last = *s.LastRun
 		}
-		t.row(s.Name, s.Status, s.NodeID, wholeSeconds(last.At), last.Outcome, wholeSeconds(cmp.Or(s.RetryAt, s.NextDue)), s.Zone, s.Expression)
+		next := s.NextDue
+		if !next.IsZero() { // a paused schedule starts no retry either
+			next = cmp.Or(s.RetryAt, next)
+		}
+		t.row(s.Name, s.Status, s.NodeID, wholeSeconds(last.At), last.Outcome, wholeSeconds(next), s.Zone, s.Expression)
 	}
 	return a.flushPage(t, resp.Next)
 }
