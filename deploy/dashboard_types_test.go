@@ -14,7 +14,7 @@ import (
 // without a schema only holds fields that others inherit.
 var schemaNames = map[string]string{
 	"Events": "RecentEvents", "Grant": "HistoryEntry", "Move": "PlannedMove", "Run": "JobRun", "Workload": "GroupWorkload",
-	"Owner": "Holder", "Page": "",
+	"Code": "WorkerSource", "Owner": "Holder", "Page": "",
 }
 
 // uiOnlyField comes from "miwnode ui", and never from a node.

@@ -54,8 +54,9 @@ declare namespace API {
   interface Move { workload: string; from: string; to: string; because: string }
   interface WorkerError { type: string; message: string }
   interface Code { source: string; sha256?: string; size?: number; by?: string; at?: string }
-  interface Worker extends Owner, Code {
-    worker_id: string; name: string; runtime: string; state: string; start_requested: boolean; keeps_running?: boolean;
+  interface Worker extends Owner {
+    worker_id: string; name: string; runtime: string; source: string; sha256?: string; size?: number;
+    state: string; start_requested: boolean; keeps_running?: boolean;
     error?: WorkerError; failing?: { count: number; error: WorkerError }; pause?: Mark; lacks?: string; next?: Code; restart: string;
     args?: string[]; env?: Record<string, string>; redacted?: boolean; tags: Record<string, string>;
     changed_at: string; etag: number; history: Code[];
