@@ -41,23 +41,28 @@ const (
 // lease. It returns fsm.ErrInvalidArgument for invalid input. After fsm.ErrUncertain the
 // execution may have been recorded; after fsm.ErrNoQuorum it was not.
 func Record(ctx context.Context, c Cluster, e Execution) (total uint64, err error) {
+	if e.Key == "" && e.Lease != nil {
+		e.Key = e.Lease.Key()
+	}
+	if total, err = e.submit(ctx, c); err != nil {
+		return 0, fmt.Errorf("record an execution of %q: %w", e.Key, err)
+	}
+	return total, nil
+}
+
+// submit records e, whose Key is set.
+func (e Execution) submit(ctx context.Context, c Cluster) (total uint64, err error) {
 	op := &fsm.RecordJob{Key: e.Key, Outcome: fsm.Clip(e.Outcome, fsm.MaxOutcomeBytes), Detail: fsm.ClipLines(e.Detail, fsm.MaxDetailBytes)}
 	if e.Lease != nil {
-		if op.Key == "" {
-			op.Key = e.Lease.Key()
-		}
 		op.LeaseKey, op.Token = e.Lease.Key(), e.Lease.Token()
 	} else {
 		op.InstanceId = c.InstanceID()
 	}
 	res, err := c.Submit(ctx, op)
-	if err == nil {
-		err = fsm.ResultErr(res)
-	}
 	if err != nil {
-		return 0, fmt.Errorf("record an execution of %q: %w", op.Key, err)
+		return 0, err
 	}
-	return res.Total, nil
+	return res.GetTotal(), fsm.ResultErr(res)
 }
 
 // Record records one execution, or tick, of the job that has the lease's key. It works until the lease
@@ -77,12 +82,8 @@ func (l *Lease) Record(ctx context.Context, outcome string) error {
 	if err == nil {
 		scoped := within(ctx, l.grant.session.ending)
 		defer scoped.end()
-		var res *fsm.Result
-		op := &fsm.RecordJob{Key: l.Key(), LeaseKey: l.Key(), Token: l.Token(), Outcome: fsm.Clip(outcome, fsm.MaxOutcomeBytes)}
-		if res, err = l.c.Submit(scoped, op); err == nil {
-			err = fsm.ResultErr(res)
-		}
-		if err == nil {
+		tick := Execution{Key: l.Key(), Lease: l, Outcome: outcome}
+		if _, err = tick.submit(scoped, l.c); err == nil {
 			return nil
 		}
 		err = l.writeError(scoped, err)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 )
 
@@ -20,11 +21,9 @@ func (d *Definition) retryAfter(failed *fsm.ScheduledRun) time.Duration {
 	if int64(failed.Failures) >= int64(d.Retries) {
 		return 0
 	}
-	delay := cmp.Or(d.RetryDelay, defaultRetryDelay)
-	for n := failed.Failures; n > 0 && delay < backoffLimit; n-- {
-		delay = min(2*delay, backoffLimit)
-	}
-	return delay
+	first := cmp.Or(d.RetryDelay, defaultRetryDelay)
+	backoff := coord.Backoff{Initial: first, Max: max(first, backoffLimit), Factor: 2}
+	return backoff.Delay(int(failed.Failures)+1, 0) // without jitter
 }
 
 // retriesLost reports whether a run that was lost is started again. lost may be nil.
