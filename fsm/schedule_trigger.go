@@ -26,7 +26,7 @@ func (s *State) triggerable(op *TriggerSchedule) (*Job, error) {
 		return nil, Errorf(CodeWrongState, "the schedule %s is paused; resume it first", op.Name)
 	}
 	switch st := job.Schedule; {
-	case op.Due == 0 && st.FailedRun != nil:
+	case op.Due == 0 && st.FailedRun != nil: // it starts the retry, even if a repeat is pending
 	case st.TriggeredDue != 0:
 		return nil, Errorf(CodeWrongState, "a trigger that repeats %s is pending; wait until its run has started", dueText(st.TriggeredDue))
 	case op.Due != 0:
@@ -58,8 +58,8 @@ func (j *Job) checkRepeat(due int64) error {
 
 func dueText(due int64) string { return time.Unix(due, 0).UTC().Format(time.RFC3339) }
 
-// triggerSchedule records a trigger. One without a due time ends the delay of a pending retry
-// instead, and changes nothing if only a trigger is pending.
+// triggerSchedule records a trigger. If a retry is pending, a trigger without a due time starts
+// that retry now instead. Otherwise such a trigger is merged with one that is already pending.
 func (s *State) triggerSchedule(op *TriggerSchedule) error {
 	job, err := s.triggerable(op)
 	if err != nil {
@@ -85,7 +85,7 @@ func (s *State) triggerSchedule(op *TriggerSchedule) error {
 	return nil
 }
 
-// takeTrigger makes run that of the pending trigger, which it removes from st.
+// takeTrigger removes the pending trigger from st, and copies its due time and author into run.
 func (s *State) takeTrigger(st *ScheduleState, run *JobRun) {
 	run.Scheduled.Manual = true
 	if st.TriggeredDue != 0 {

@@ -42,12 +42,15 @@ trigger is pending, and until that time has run or been skipped.`,
 		defer cancel()
 		var before api.Schedule
 		_, _ = a.call(brief, c, api.Request{Method: "GET", Path: path}, &before)
+		if due != "" {
+			req.Due = &due
+		}
 		done := "triggered"
 		switch retry := pendingRetry(before); {
 		case due != "" && retry != "":
-			req.Due, done = &due, "triggered for "+due+", after the pending retry"
+			done = "triggered for " + due + ", after the pending retry"
 		case due != "":
-			req.Due, done = &due, "triggered for "+due
+			done = "triggered for " + due
 		case retry != "":
 			done = "triggered " + retry
 		}

@@ -98,7 +98,7 @@ func (s *Scheduler) undeclared(f attention.Facts, defs map[string]*compiled) (al
 func overdue(s Status, offset time.Duration, now time.Time) string {
 	late, running := now.Sub(s.Next.Add(offset)), s.Last != nil && s.Last.Outcome == fsm.OutcomeStarted
 	switch {
-	case s.Job.Schedule.FailedRun != nil: // its failure is listed, which matters more than the times it delays
+	case s.Job.Schedule.FailedRun != nil: // late due times are not reported, because that would hide the failure
 		if at := time.Unix(0, s.Job.Schedule.RetryAt); now.Sub(at) > grace {
 			return fmt.Sprintf("the retry due at %s has not started", at.UTC().Format(time.RFC3339))
 		}

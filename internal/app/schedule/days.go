@@ -43,8 +43,11 @@ func (d *days) addRelative(field int, item string) (added bool, err error) {
 		d.lastDay = true
 		return true, nil
 	}
+	if field != weekdayField {
+		return false, nil
+	}
 	m := relativeWeekday.FindStringSubmatch(item)
-	if field != weekdayField || m == nil {
+	if m == nil {
 		return false, nil
 	}
 	weekday, named := weekdays[m[1]]

@@ -57,7 +57,7 @@ type Func func(ctx context.Context, r Run) error
 // Run describes one call of a Func.
 type Run struct {
 	Name    string
-	Due     time.Time // in the schedule's zone; after a trigger without a due time, when that was, which is never a whole second
+	Due     time.Time // in the schedule's zone; for a plain trigger, the time of the trigger, which is never a whole second
 	Attempt int       // from 1
 	Manual  bool
 	Lease   *coord.Lease

@@ -43,7 +43,8 @@ func (h *holder) execute(ctx context.Context, open *fsm.JobRun, total uint64) er
 	run := Run{Name: h.def.Name, Due: Due(claimed).In(h.def.expr.zone), Attempt: int(claimed.Attempt), Manual: claimed.Manual, Lease: h.lease}
 	log := h.log.With("due", run.Due, "attempt", run.Attempt, "token", h.token)
 	// A deploy moves thousands of table entries, so their first runs are routine.
-	log.Log(ctx, infoIf(!h.ran && h.def.entry == "" || run.Manual || run.Attempt > 1), "scheduled run started")
+	firstUnderGrant := !h.ran && h.def.entry == ""
+	log.Log(ctx, infoIf(firstUnderGrant || run.Manual || run.Attempt > 1), "scheduled run started")
 	h.ran, h.lastManual = true, run.Manual
 	h.failing = h.failing || claimed.Failures > 0
 

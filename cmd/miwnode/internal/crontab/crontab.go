@@ -120,7 +120,7 @@ func (p *parser) entry(line string) {
 	if zone := e.Getenv("TZ"); zone != "" && zone != "UTC" && e.Zone == "" {
 		p.notef(p.line, "TZ applies to the command only, so the times are in UTC: set CRON_TZ to choose their zone")
 	}
-	if strings.HasPrefix(e.Command, optionPrefix) {
+	if strings.HasPrefix(e.Command, OptionPrefix) {
 		p.notef(p.line, "an option has no effect as part of a command: put it on its own line above the entry")
 	}
 	p.entries = append(p.entries, e)

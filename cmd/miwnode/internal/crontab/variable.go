@@ -22,8 +22,8 @@ var (
 	trailingEntry   = regexp.MustCompile(`^\S+[ \t]+(@[a-z]+|([\d*][\d*,/-]*[ \t]+){3}\S+[ \t]+\S+)[ \t]+\S`)
 )
 
-// optionPrefix begins the names of the options that cron does not have.
-const optionPrefix = "MIW_CRON_"
+// OptionPrefix begins the names of the options that cron does not have.
+const OptionPrefix = "MIW_CRON_"
 
 // maxVariables bounds the work for a file that alternates between variables and entries.
 const maxVariables = 1000
@@ -49,7 +49,7 @@ func (p *parser) variable(name, value string) {
 		p.errorf(p.line, "%s is %.60q: %v", name, value, err)
 		return
 	}
-	if strings.HasPrefix(name, optionPrefix) && value != "" && len(p.entries) > 0 {
+	if strings.HasPrefix(name, OptionPrefix) && value != "" && len(p.entries) > 0 {
 		p.unused = p.line
 	}
 	switch name {
@@ -97,7 +97,7 @@ func (p *parser) setOption(name, value string) (err error) {
 	case "MIW_CRON_RETRY_DELAY":
 		o.RetryDelay, err = parseDuration(value)
 	default:
-		if strings.HasPrefix(name, optionPrefix) {
+		if strings.HasPrefix(name, OptionPrefix) {
 			return errors.New("there is no such option: use MIW_CRON_MISSED, MIW_CRON_TIMEOUT, MIW_CRON_JITTER, MIW_CRON_RETRIES, MIW_CRON_RETRY_DELAY or MIW_CRON_RETRY_LOST")
 		}
 	}

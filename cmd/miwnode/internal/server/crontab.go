@@ -113,7 +113,7 @@ func checkEntriesOnHost(entries []crontab.Entry, errorf, notef crontab.Reporter)
 	}
 	for _, v := range os.Environ() {
 		name, value, _ := strings.Cut(v, "=")
-		if !strings.HasPrefix(name, "MIW_CRON_") || value == "" {
+		if !strings.HasPrefix(name, crontab.OptionPrefix) || value == "" {
 			continue
 		}
 		if i := slices.IndexFunc(entries, func(e crontab.Entry) bool { return e.Getenv(name) == "" }); i >= 0 {
