@@ -250,6 +250,9 @@ func (s *Session) request(ctx context.Context, a *acquisition) (*Lease, error) {
 		}
 	}
 	s.renewIfBehind(l)
+	if watchAt := l.trackedAt + shortLock; s.mayStartWatch() && watchAt < s.wakeAt {
+		s.setTimer(watchAt, l.trackedAt)
+	}
 	if s.grants++; s.grants == grantsPerKeepAlive {
 		s.renewSoon()
 	}

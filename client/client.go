@@ -32,7 +32,7 @@ type Client struct {
 	closedIdle  []atomic.Pointer[time.Time] // by node: see closeSuspectConnections
 	token       atomic.Pointer[string]
 	now         func() time.Duration
-	ticks       func(time.Duration) (<-chan struct{}, func())
+	newTicker   func(time.Duration) bootclock.Ticker
 	hooks       clienthook.Hooks // zero outside the fault-injection tests
 
 	ctx      context.Context // cancelled by Close
@@ -60,7 +60,7 @@ func New(cfg Config) (*Client, error) {
 		return nil, err
 	}
 	c := &Client{
-		cfg: cfg, now: bootclock.Now, ticks: bootclock.Ticks,
+		cfg: cfg, now: bootclock.Now, newTicker: bootclock.NewTicker,
 		opening: make(chan struct{}, 1), releases: make(chan struct{}, maxReleases),
 		memberWatches: make(chan struct{}, maxMemberWatches), leaseWatches: make(chan struct{}, maxLeaseWatches),
 		closedIdle: make([]atomic.Pointer[time.Time], len(cfg.Addrs)),

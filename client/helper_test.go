@@ -19,6 +19,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/platform/bootclock"
 	"github.com/miwnode/miwnode/internal/testing/leakcheck"
 	"github.com/miwnode/miwnode/node/nodetest"
@@ -64,6 +65,27 @@ type process struct {
 	cluster   *cluster
 	fault     atomic.Pointer[fault]
 	suspended atomic.Int64 // how far its boot clock is ahead of Go's timers
+	ticks     atomic.Int64 // that its sessions have received
+}
+
+// kernelTicker obeys Postpone on the boot clock of the process, as the ticker of Linux does.
+func (p *process) kernelTicker(d time.Duration) bootclock.Ticker {
+	var due atomic.Int64
+	all, ticks, done := time.NewTicker(d), make(chan struct{}, 1), make(chan struct{})
+	go func() {
+		for {
+			select {
+			case <-all.C:
+				if int64(p.now()) >= due.Load() {
+					p.ticks.Add(1)
+					syncutil.Notify(ticks)
+				}
+			case <-done:
+				return
+			}
+		}
+	}()
+	return bootclock.Ticker{C: ticks, Stop: func() { close(done) }, Postpone: func(until time.Duration) { due.Store(int64(until)) }}
 }
 
 func (c *cluster) client(cfg Config) *process {
@@ -73,7 +95,7 @@ func (c *cluster) client(cfg Config) *process {
 	must(c.t, err)
 	p := &process{Client: client, cluster: c}
 	p.now = func() time.Duration { return time.Since(c.began) + time.Duration(p.suspended.Load()) }
-	p.ticks = bootclock.GoTicks
+	p.newTicker = p.kernelTicker
 	for _, node := range p.nodes {
 		node.HTTP.Transport = p
 	}

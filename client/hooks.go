@@ -26,7 +26,7 @@ func init() {
 		c := client.(*Client)
 		c.hooks = h
 		if h.Now != nil {
-			c.now, c.ticks = h.Now, bootclock.GoTicks
+			c.now, c.newTicker = h.Now, bootclock.NewGoTicker
 		}
 		if h.Transport != nil {
 			for _, node := range c.nodes {

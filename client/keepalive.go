@@ -17,6 +17,9 @@ func renewEvery(ttl time.Duration) time.Duration { return min(2*time.Second, ttl
 // stopBudget returns how long before the end of its validity a lease's context is cancelled.
 func stopBudget(ttl time.Duration) time.Duration { return min(time.Second, ttl/8) }
 
+// suspendCheck returns how late a session may act because the host was suspended.
+func suspendCheck(ttl time.Duration) time.Duration { return stopBudget(ttl) / 2 }
+
 // checkTTL returns an error if a lease would be lost before its next keep-alive is sent. A node
 // trusts a session for its TTL less the node's margin.
 func checkTTL(ttl, trustedFor time.Duration) error {
@@ -47,8 +50,7 @@ func (s *Session) renewSoon() {
 // never waits for the network.
 func (s *Session) deadlineLoop() {
 	c := s.c
-	ticks, stopTicks := c.ticks(stopBudget(c.cfg.TTL) / 2) // Go's timers are late after a suspend
-	defer stopTicks()
+	defer s.ticker.Stop()
 	defer s.timer.Stop()
 	for {
 		select {
@@ -58,7 +60,7 @@ func (s *Session) deadlineLoop() {
 				go s.closeLost()
 			}
 			return
-		case <-ticks:
+		case <-s.ticker.C:
 		case <-s.timer.C:
 		}
 		c.mu.Lock()
@@ -72,8 +74,7 @@ func (s *Session) deadlineLoop() {
 // An early keep-alive does not postpone the regular one. Members that are granted workloads at the
 // same moment would otherwise send all later keep-alives together.
 func (s *Session) advance(now time.Duration) {
-	next := s.expire(now)
-	s.watchIfNeeded(now)
+	next := min(s.expire(now), s.watchIfNeeded(now))
 	if now >= s.renewAt {
 		// Rounding down on the wall clock makes the keep-alives of many clients arrive in groups.
 		// Waking up for each one costs a server more than serving it.
@@ -81,7 +82,17 @@ func (s *Session) advance(now time.Duration) {
 		s.renewAt = now + s.interval - tick + syncutil.UntilTick(tick)
 		s.renewSoon()
 	}
-	s.timer.Reset(min(next, s.renewAt) - now)
+	s.setTimer(min(next, s.renewAt), now)
+}
+
+// setTimer makes deadlineLoop call advance at the given instant. The ticker fires only if the timer
+// is late. The caller holds c.mu.
+func (s *Session) setTimer(at, now time.Duration) {
+	s.timer.Reset(at - now)
+	if at != s.wakeAt { // saves a system call
+		s.wakeAt = at
+		s.ticker.Postpone(at + suspendCheck(s.c.cfg.TTL))
+	}
 }
 
 // keepAliveLoop sends the requested keep-alives, one at a time, until the session ends.

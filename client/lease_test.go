@@ -242,6 +242,18 @@ func TestLease_Lost(t *testing.T) {
 			equal(t, "valid after later keep-alives", watched.Valid(), false)
 		})
 	})
+	t.Run("a short suspend does not delay the next keep-alive", func(t *testing.T) {
+		inCluster(t, func(t *testing.T, c *cluster) {
+			p := c.client(Config{})
+			l := p.take("k")
+			time.Sleep(time.Minute)
+			equal(t, "ticks without a suspend", p.ticks.Load(), 0)
+			<-l.Renewed()
+			p.suspended.Store(int64(7 * time.Second)) // Go's timer would renew a second too late
+			time.Sleep(time.Minute)
+			equal(t, "valid", l.Valid(), true)
+		})
+	})
 	t.Run("the key becomes free although the session recovers", func(t *testing.T) {
 		inCluster(t, func(t *testing.T, c *cluster) {
 			p := c.client(Config{})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/platform/bootclock"
 )
 
 // Session holds leases for as long as the cluster receives its keep-alives, which it sends in
@@ -23,10 +24,12 @@ type Session struct {
 	granted  func(l *Lease, workload string) // receives the grants of a group, under c.mu; may be nil
 	interval time.Duration                   // between keep-alives
 	timer    *time.Timer                     // wakes deadlineLoop
+	ticker   bootclock.Ticker                // wakes it if a suspend has delayed timer
 
 	// The rest is guarded by c.mu.
 	validUntil time.Duration             // on c.now
 	renewAt    time.Duration             // when the next keep-alive is due
+	wakeAt     time.Duration             // when timer is due
 	revision   uint64                    // of the newest keep-alive response, or of the opening
 	failure    error                     // of the last keep-alive, or nil
 	leases     map[uint64]*Lease         // by token, until a keep-alive shows that the grant has ended
@@ -81,7 +84,7 @@ func (c *Client) open(ctx context.Context, interval time.Duration, granted func(
 	}
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	c.sessions[s] = struct{}{}
-	s.timer, s.renewAt = time.NewTimer(0), sent+interval
+	s.timer, s.ticker, s.renewAt = time.NewTimer(0), c.newTicker(suspendCheck(c.cfg.TTL)), sent+interval
 	go s.deadlineLoop()
 	go s.keepAliveLoop()
 	return s, nil

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"math"
 	"math/rand/v2"
 	"net/url"
 	"strconv"
@@ -32,25 +33,28 @@ const (
 var errWatchUseless = errors.New("the response to a watch does not match the keep-alives")
 
 // watchIfNeeded starts watchLoop for a member, and for another session once it holds more than short
-// locks. The caller holds c.mu.
-func (s *Session) watchIfNeeded(now time.Duration) {
+// locks. It returns when to call it again. The caller holds c.mu.
+func (s *Session) watchIfNeeded(now time.Duration) (next time.Duration) {
+	next = math.MaxInt64
 	switch {
-	case s.watching, s.c.cfg.DisableWatch:
+	case !s.mayStartWatch():
 	case s.granted != nil:
 		s.startWatching(s.c.memberWatches)
-	case s.holdsLongLease(now):
-		s.startWatching(s.c.leaseWatches)
-	}
-}
-
-func (s *Session) holdsLongLease(now time.Duration) bool {
-	for _, l := range s.leases {
-		if l.ended == nil && now-l.trackedAt >= shortLock {
-			return true
+	default:
+		for _, l := range s.leases {
+			if l.ended != nil {
+				continue
+			}
+			if next = min(next, l.trackedAt+shortLock); next <= now {
+				s.startWatching(s.c.leaseWatches)
+				return math.MaxInt64
+			}
 		}
 	}
-	return false
+	return next
 }
+
+func (s *Session) mayStartWatch() bool { return !s.watching && !s.c.cfg.DisableWatch }
 
 // startWatching runs watchLoop as soon as one of the slots is free. The caller holds c.mu.
 func (s *Session) startWatching(slots chan struct{}) {

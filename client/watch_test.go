@@ -105,6 +105,21 @@ func TestWatch_NoneForShortLocks(t *testing.T) {
 	})
 }
 
+func TestWatch_BeginsAfterAShortLock(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		for phase := time.Duration(0); phase < 2*time.Second; phase += 450 * time.Millisecond {
+			p := c.client(Config{})
+			must(t, p.take("opens the session").Release(t.Context()))
+			time.Sleep(2*time.Second + phase)
+			l := p.take(phase.String())
+			time.Sleep(shortLock + 10*time.Millisecond)
+			c.revoke(l)
+			time.Sleep(atOnce)
+			wantErr(t, context.Cause(l.Context()), ErrRevoked)
+		}
+	})
+}
+
 func TestWatch_Disabled(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		p := c.client(Config{Name: "a", DisableWatch: true})

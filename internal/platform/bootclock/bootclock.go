@@ -9,8 +9,19 @@ import (
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
-// GoTicks implements Ticks with Go's timers. After a suspend, the next tick is up to d late.
-func GoTicks(d time.Duration) (<-chan struct{}, func()) {
+// Ticker makes up for Go's timers, which are late by the length of a suspend.
+type Ticker struct {
+	// C receives the ticks.
+	C <-chan struct{}
+	// Stop ends the ticks.
+	Stop func()
+	// Postpone says that no tick is needed before an instant of Now. The regular ticks continue from there.
+	Postpone func(until time.Duration)
+}
+
+// NewGoTicker implements NewTicker with Go's timers. After a suspend, the next tick is up to d late.
+// It ignores Postpone, because a suspend would prolong the wait.
+func NewGoTicker(d time.Duration) Ticker {
 	c := make(chan struct{}, 1)
 	done := make(chan struct{})
 	var wg sync.WaitGroup
@@ -26,5 +37,5 @@ func GoTicks(d time.Duration) (<-chan struct{}, func()) {
 			}
 		}
 	})
-	return c, sync.OnceFunc(func() { close(done); wg.Wait() })
+	return Ticker{C: c, Stop: sync.OnceFunc(func() { close(done); wg.Wait() }), Postpone: func(time.Duration) {}}
 }

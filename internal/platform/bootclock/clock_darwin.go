@@ -16,5 +16,5 @@ func Now() time.Duration {
 	return time.Duration(ts.Nano())
 }
 
-// Ticks is GoTicks on this system.
-func Ticks(d time.Duration) (<-chan struct{}, func()) { return GoTicks(d) }
+// NewTicker is NewGoTicker on this system.
+func NewTicker(d time.Duration) Ticker { return NewGoTicker(d) }

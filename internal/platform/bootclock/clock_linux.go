@@ -31,17 +31,16 @@ func readBoot() time.Duration {
 
 var started = time.Now()
 
-// Ticks ticks on the boot clock. The kernel delivers a tick that was due during a suspend
-// as soon as the host resumes.
-func Ticks(d time.Duration) (<-chan struct{}, func()) {
+// NewTicker returns a ticker with the period d on the boot clock. The kernel delivers a tick that was
+// due during a suspend as soon as the host resumes.
+func NewTicker(d time.Duration) Ticker {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
 	if err != nil {
-		return GoTicks(d)
+		return NewGoTicker(d)
 	}
-	ts := unix.NsecToTimespec(int64(d))
-	if err := unix.TimerfdSettime(fd, 0, &unix.ItimerSpec{Interval: ts, Value: ts}, nil); err != nil {
+	if err := setTimer(fd, 0, d, d); err != nil {
 		unix.Close(fd)
-		return GoTicks(d)
+		return NewGoTicker(d)
 	}
 	f := os.NewFile(uintptr(fd), "timerfd")
 	c := make(chan struct{}, 1)
@@ -55,5 +54,18 @@ func Ticks(d time.Duration) (<-chan struct{}, func()) {
 			syncutil.Notify(c)
 		}
 	})
-	return c, sync.OnceFunc(func() { f.Close(); wg.Wait() })
+	return Ticker{
+		C: c, Stop: sync.OnceFunc(func() { f.Close(); wg.Wait() }),
+		Postpone: func(until time.Duration) {
+			// After a failure the ticks continue as before. Control fails once the file is closed.
+			if raw, err := f.SyscallConn(); err == nil {
+				_ = raw.Control(func(fd uintptr) { _ = setTimer(int(fd), unix.TFD_TIMER_ABSTIME, until, d) })
+			}
+		},
+	}
+}
+
+func setTimer(fd, flags int, next, period time.Duration) error {
+	next = max(next, 1) // zero would stop the timer
+	return unix.TimerfdSettime(fd, flags, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(next)), Interval: unix.NsecToTimespec(int64(period))}, nil)
 }

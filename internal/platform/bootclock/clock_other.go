@@ -10,5 +10,5 @@ var started = time.Now()
 // does not shorten local validity, and the holder learns of an expiry only from the leader.
 func Now() time.Duration { return time.Since(started) }
 
-// Ticks is GoTicks on this system.
-func Ticks(d time.Duration) (<-chan struct{}, func()) { return GoTicks(d) }
+// NewTicker is NewGoTicker on this system.
+func NewTicker(d time.Duration) Ticker { return NewGoTicker(d) }

@@ -168,4 +168,8 @@ func (c *machineClock) Boot() time.Duration { return bootclock.Now() }
 func (c *machineClock) Mono() time.Duration { return time.Since(c.base) }
 func (c *machineClock) Wall() time.Time     { return time.Now() }
 
-func (c *machineClock) Ticks(d time.Duration) (<-chan struct{}, func()) { return bootclock.Ticks(d) }
+func (c *machineClock) Ticks(d time.Duration) (<-chan struct{}, func()) {
+	t := bootclock.NewTicker(d)
+	t.Postpone(c.Boot() + syncutil.UntilTick(d))
+	return t.C, t.Stop
+}

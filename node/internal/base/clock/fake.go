@@ -66,13 +66,13 @@ func (c *Fake) Wall() time.Time {
 
 // Ticks implements Clock.
 func (c *Fake) Ticks(d time.Duration) (<-chan struct{}, func()) {
-	all, stopAll := bootclock.GoTicks(d)
+	all := bootclock.NewGoTicker(d)
 	ticks, done := make(chan struct{}, 1), make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for {
 			select {
-			case <-all:
+			case <-all.C:
 				if c.isFrozen() {
 					continue // a stopped process receives no ticks
 				}
@@ -82,7 +82,7 @@ func (c *Fake) Ticks(d time.Duration) (<-chan struct{}, func()) {
 			}
 		}
 	})
-	return ticks, sync.OnceFunc(func() { stopAll(); close(done); wg.Wait() })
+	return ticks, sync.OnceFunc(func() { all.Stop(); close(done); wg.Wait() })
 }
 
 // SetRate changes the rate from now on.
