@@ -228,4 +228,25 @@ func TestLease_GrantRenewalAndLoss(t *testing.T) {
 			t.Errorf("%d runs, want the first to have gone on", len(runs))
 		}
 	})
+
+	// TCP retransmits a keep-alive after 1.4s and then after 3s. This session must be renewed within
+	// 2.4s. It is still lost if a new connection has to repeat its SYN, but that is rare.
+	cfg.Timing = node.Timing{SessionTTL: 4 * time.Second}
+	bubble(t, "a_stalled_connection_is_replaced_within_a_short_TTL", cfg, func(t *testing.T, c *nodetest.Cluster) {
+		c.WaitReady()
+		a := (c.WaitLeader() + 1) % 3
+		o := newObserver(t)
+		workers(t, c, "w", o, 0, a)
+		c.Until(10*time.Second, "a run", runsOn(o, a))
+		for i := range 20 {
+			time.Sleep(6*time.Second + time.Duration(i)*71*time.Millisecond)
+			c.Isolate(a)
+			time.Sleep(2 * time.Second)
+			c.Rejoin(a)
+		}
+		time.Sleep(6 * time.Second)
+		if _, runs := o.now(); len(runs)-1 > 8 {
+			t.Errorf("%d of 20 outages ended the run, want at most 8", len(runs)-1)
+		}
+	})
 }

@@ -27,6 +27,7 @@ func (j *Joiner) Bind(ctx context.Context) error {
 	}
 	cfg := j.ClientConfig()
 	cfg.Bind, cfg.Insecure, cfg.ExtraTimeout = j.Cfg.Bind, j.Cfg.Insecure, j.Latency.ExtraForIO
+	cfg.PeerTimeout = j.peerTimeout()
 	cfg.Admit, cfg.Answered, cfg.Logger = j.admitUnique, protocol.AfterResponse(j.Cfg.Hooks), j.Log
 	cfg.Refused = func(e *transport.RefusedError) {
 		j.access.NoteWrongSecret(e)
@@ -114,4 +115,13 @@ func (j *Joiner) admitConn(k transport.Kind, peer transport.Identity) error {
 		j.Book.Learn(peer.NodeID, peer.Addr, peer.Boot)
 	}
 	return nil
+}
+
+// peerTimeout returns how long a connection may be silent. After an outage, TCP retransmits up to twice
+// as late as the outage was long, and a keep-alive waits behind that data. With a short TTL, the
+// connection must be replaced while that can still save the session.
+func (j *Joiner) peerTimeout() time.Duration {
+	t := j.Cfg.Timing
+	survivable := t.SessionTTL - t.Margin - t.StopBudget - t.RenewInterval
+	return min(transport.DefaultPeerTimeout, max(survivable*2/3, 2*t.RaftTimeout))
 }
