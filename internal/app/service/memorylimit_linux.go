@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // followMemoryLimits keeps the garbage collector's soft limit below the limits of the process and
@@ -19,8 +21,6 @@ func followMemoryLimits(cgroup fs.FS, stopped <-chan struct{}) {
 		return
 	}
 	container := uint64(math.MaxUint64)
-	tick := time.NewTicker(time.Second) // prlimit and a resize change the limits of a running process
-	defer tick.Stop()
 	for current := int64(math.MaxInt64); ; {
 		container = containerLimit(cgroup, container)
 		data := syscall.Rlimit{Cur: math.MaxUint64}
@@ -33,7 +33,7 @@ func followMemoryLimits(cgroup fs.FS, stopped <-chan struct{}) {
 			debug.SetMemoryLimit(current)
 		}
 		select {
-		case <-tick.C:
+		case <-time.After(syncutil.UntilTick(time.Second)): // prlimit and a resize change the limits of a running process
 		case <-stopped:
 			return
 		}

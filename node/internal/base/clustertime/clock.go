@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node/internal/base/clock"
 	"github.com/miwnode/miwnode/node/internal/base/protocol"
 	"github.com/miwnode/miwnode/node/nodepb"
@@ -125,7 +126,7 @@ func (c *Clock) Run(ctx context.Context) error {
 			asked, due = peers, c.Boot()+min(time.Duration(len(members))*intervalPerMember, maxInterval)
 			wrong = c.logChange(wrong)
 		}
-		wait := checkInterval
+		wait := syncutil.UntilTick(checkInterval)
 		if c.Raft.Leader() == "" {
 			leaderlessAt = c.Boot()
 		} else if last == nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/base/logging"
 	"github.com/miwnode/miwnode/node/internal/cluster/voters"
 	"github.com/miwnode/miwnode/node/internal/core"
+	"github.com/miwnode/miwnode/node/internal/raft/rafttransport"
 )
 
 // termState is what the leader knows about the members during one term. Reconciler.changeLock
@@ -52,7 +53,7 @@ func (t *termState) step(ctx context.Context) time.Duration {
 	case s.AwaitsLearner():
 		return core.PollInterval
 	}
-	return syncutil.UntilTick(t.r.Cfg.Timing.RaftTimeout / 2)
+	return syncutil.UntilTick(rafttransport.HeartbeatInterval(t.r.Cfg.Timing.RaftTimeout))
 }
 
 func (t *termState) apply(ctx context.Context, c voters.Change) error {

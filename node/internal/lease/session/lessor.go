@@ -17,9 +17,10 @@ import (
 
 const (
 	// lessorCheckInterval is the longest time between two clock checks. A check that is more
-	// than lessorSlack late means that the process was paused.
-	lessorCheckInterval = 250 * time.Millisecond
-	lessorSlack         = 100 * time.Millisecond
+	// than lessorSlack late means that the process was paused. With the default raft timeout, the
+	// checks coincide with the heartbeats.
+	lessorCheckInterval = 200 * time.Millisecond
+	lessorSlack         = 150 * time.Millisecond
 	// maxExpiryBatch limits the commands in one proposal.
 	maxExpiryBatch = 1024
 )

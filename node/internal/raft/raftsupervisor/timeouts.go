@@ -113,6 +113,7 @@ func (s *Supervisor) enforceLease(inst *Instance) {
 		}
 		select {
 		case <-check:
+		case <-inst.Transport.Responded.Wait(): // postpones check, which would wake an idle process
 		case <-changed:
 		case <-inst.stopped:
 			return

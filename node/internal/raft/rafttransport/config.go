@@ -17,8 +17,9 @@ import (
 // raftIOTimeout bounds a raft request of ordinary size; see scaledTimeouts.
 const raftIOTimeout = 2 * time.Second
 
-// heartbeatInterval returns the minimum time between two heartbeats to a peer.
-func heartbeatInterval(timeout time.Duration) time.Duration { return timeout * 2 / 5 }
+// HeartbeatInterval returns the minimum time between two heartbeats to a peer. They are sent at
+// its multiples on the wall clock.
+func HeartbeatInterval(timeout time.Duration) time.Duration { return timeout * 2 / 5 }
 
 // Config holds the dependencies and settings of a Transport.
 type Config struct {
@@ -49,7 +50,7 @@ func Open(c Config) *Transport {
 	t.logs, t.timeout, t.latency, t.dialer = c.Logs, c.Timeout, c.Latency, dialer
 	t.TimeoutScale = math.MaxInt            // scaledTimeouts covers snapshots too
 	if !c.Hooks.Defects.VerifyLeaderProof { // that defect needs raft's own heartbeats as its proof of leadership
-		t.heartbeatGap = heartbeatInterval(c.Timeout)
+		t.heartbeatGap = HeartbeatInterval(c.Timeout)
 	}
 	t.inbox = &inbox{admission: c.Admission, logs: c.Logs, disk: c.Disk, out: make(chan raft.RPC), closing: t.closing, maxWait: c.Timeout / 20}
 	t.inbox.latency, t.inbox.ties, t.inbox.heartbeats.interval = c.Latency, &t.ties, learnerHeartbeatInterval(c.Timeout)

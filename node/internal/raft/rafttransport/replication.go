@@ -156,7 +156,11 @@ func (t *Transport) heartbeat(id raft.ServerID, to raft.ServerAddress, q *raft.A
 		if err := t.sendHeartbeat(id, to, q, r); err != nil {
 			return err
 		}
-		if !t.awaitHeartbeat(id, q.Term) && (sent >= heartbeatsPerCall || !t.awaitVoterHeartbeat(id)) {
+		if t.awaitHeartbeat(id, q.Term) {
+			continue
+		}
+		t.Responded.Send()
+		if sent >= heartbeatsPerCall || !t.awaitVoterHeartbeat(id) {
 			return nil
 		}
 	}

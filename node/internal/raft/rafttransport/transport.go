@@ -43,6 +43,8 @@ type Transport struct {
 	Resigned atomic.Uint64
 	// LongLease means that raft's leader lease outlasts heartbeatsPerCall heartbeats.
 	LongLease atomic.Bool
+	// Responded is sent when a peer other than a subscribed learner has responded to a heartbeat.
+	Responded syncutil.Broadcast
 
 	logs     raft.LogStore
 	timeout  time.Duration // raft's heartbeat timeout
