@@ -17,8 +17,8 @@
 //
 // # Guarantees
 //
-// A process started by exec, --singleton or --group never outlives its lease. The guard
-// stops it at deadlines that are counted from when the last confirmed keep-alive was sent.
+// The guard stops a process of exec, --singleton or --group before its lease can pass on, within the
+// limits of docs/guarantees.md. Its deadlines count from when the last confirmed keep-alive was sent.
 // Every request is limited by --timeout, and a missing quorum is reported within two
 // seconds of that timeout. A user error is one line on standard error that states the
 // problem, its cause and the remedy.

@@ -36,9 +36,13 @@ MIW_KEY, MIW_TOKEN and MIW_ADDR in its environment. Pass MIW_TOKEN, the fencing
 token, to every system that the command writes to, and have that system reject lower
 tokens. Do not change MIW_RUN, by which the guard identifies its processes.
 
-The command never outlives the lease. If the lease cannot be renewed, the command
-and all its descendants get SIGTERM, and then SIGKILL before the key can be granted
-again. A revocation normally reaches the command at once, and otherwise with the next
+If the lease cannot be renewed, the command and its descendants get SIGTERM, and then
+SIGKILL before the key can be granted again. A process can still outlive the lease, for
+example if the machine is paused or the process has changed its user. Only the fencing
+token protects against that. The limits are listed in
+https://github.com/miwnode/miwnode/blob/main/docs/guarantees.md#work-that-does-not-stop.
+
+A revocation normally reaches the command at once, and otherwise with the next
 keep-alive: within a fifth of the TTL, and at most 2s.
 
 Unless --wait sets a limit, exec waits until the key is free, even through outages,
@@ -53,7 +57,7 @@ for up to 30s after a SIGTERM. Then they are stopped, and exec names them.
 
 With --min-hold, nobody gets the key again until that long after the grant, but exec
 still returns when the command ends. Combine it with --wait 0s so that a job that cron
-starts on several hosts runs only once, however short it is.
+starts on several hosts within that time runs only once, however short it is.
 
 With --stall-timeout, the command must touch the file in MIW_HEARTBEAT_FILE at least
 that often. Otherwise it is stopped, and the lease is released as failed.

@@ -53,7 +53,8 @@ file. Repeatable flags are lists in the file and comma-separated in the environm
 
 A command gets MIW_KEY, MIW_TOKEN and MIW_ADDR in its environment, and no shell runs
 it unless it is in a crontab. It receives SIGTERM when it must stop, and is killed
-with all its descendants before the lease can pass to another node.
+with its descendants before the lease can pass to another node. "miwnode exec --help"
+has the exceptions.
 
 Anyone with the secret or full access to the API can run commands as the node's user,
 unless --workers=false is set. On a machine with other users, set a secret, and a token
