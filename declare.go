@@ -36,8 +36,7 @@ import (
 //     key. It works until the lease ends, also during a drain. After [ErrUncertain] the value
 //     may have been stored, but it never replaces that of a later call.
 //   - LastCheckpoint(ctx) ([]byte, error) returns the last stored value, or nil if there is none.
-//   - DeleteCheckpoint(ctx) error deletes that value, as a job should when it has finished. After
-//     its first use, the cluster cannot be rolled back to 0.3.0.
+//   - DeleteCheckpoint(ctx) error deletes that value, as a job should when it has finished.
 //   - Record(ctx, outcome string) error counts one tick of the job that has the lease's key; see
 //     [App.Jobs]. The outcome is a label, cut to 64 bytes. "started" opens a tick that the next call
 //     closes, or that the end of the lease closes as "lost", which Record itself refuses. A schedule

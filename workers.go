@@ -183,9 +183,6 @@ func (ws *Workers) Stop(ctx context.Context, name string) error {
 // Reload changes the worker's code, its settings or neither, and loads it again. It stores code as
 // Create does. A run is replaced only once the load has succeeded, and the worker keeps its
 // checkpoint. Reload fails with [ErrWrongState] while the worker is loading.
-//
-// A change of settings is refused while a member runs release 0.4.0 or older, and the first one
-// rules out a return to those releases.
 func (ws *Workers) Reload(ctx context.Context, name string, c WorkerChange) error {
 	return ws.change(ctx, name, func(w Worker) (uint64, error) {
 		if err := checkSource(w.Runtime, c.Source, c.SHA256); err != nil {

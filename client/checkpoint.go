@@ -62,8 +62,7 @@ func (l *Lease) Checkpoint(ctx context.Context, value []byte) error {
 // DeleteCheckpoint deletes the value of the key's checkpoint, if it has one, so that a finished job
 // leaves nothing in the cluster. Its order, retries and errors are those of [Lease.Checkpoint].
 //
-// It needs state version 13, so its first use ends the time in which the cluster can be rolled
-// back to 0.3.0. If a member prevents that version, the error matches [errors.ErrUnsupported].
+// If a member of the cluster is too old to support it, the error matches [errors.ErrUnsupported].
 func (l *Lease) DeleteCheckpoint(ctx context.Context) error {
 	err := l.whileHeld(ctx, func(ctx context.Context, p *checkpointer) error { return l.writeCheckpoint(ctx, p, nil, true) })
 	if errors.Is(err, errNoCheckpoints) || codeOf(err) == "invalid_argument" { // an older node does not know the field

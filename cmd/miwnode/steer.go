@@ -75,8 +75,7 @@ The pause of a workload applies to its group: exec and other API clients can sti
 acquire the lease GROUP/WORKLOAD directly.
 
 The pause of a singleton applies to its key. The run has the drain timeout to finish,
-and replicas and clients then wait for the key. A Once or a lock cannot be paused.
-The first such pause rules out a rollback of the cluster to miwnode 0.4.0.`,
+and replicas and clients then wait for the key. A Once or a lock cannot be paused.`,
 		example: `  miwnode pause shards/a --reason "database migration"
   miwnode pause shards/a --expires-in 30m
   miwnode pause schedules/report

@@ -32,9 +32,7 @@ if the new code fails to load. A failed worker runs again. A worker whose earlie
 failed starts if a start was requested.
 
 If the timeout of --wait expires after the load, the command says so and exits with 0.
-Allow for the time that the old run takes to stop.
-
-The first change of settings rules out a rollback of the cluster to miwnode 0.4.0.`,
+Allow for the time that the old run takes to stop.`,
 		example: `  miwnode worker reload mailer --source ./mailer.sh --wait    # load the file's current contents
   miwnode worker reload mailer --env QUEUE=bulk --wait        # change one variable
   miwnode worker reload mailer                                # load the stored code again`,

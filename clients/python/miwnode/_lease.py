@@ -110,11 +110,7 @@ class Lease:
         self._checkpoints.write(self, value, lambda: None)
 
     def delete_checkpoint(self) -> None:
-        """Delete the stored value, if any. It is ordered like checkpoint.
-
-        It needs state version 13, so its first use ends the time in which the
-        cluster can be rolled back to 0.3.0.
-        """
+        """Delete the stored value, if any. It is ordered like checkpoint."""
         self._checkpoints.delete(self, lambda: None)
 
     def last_checkpoint(self) -> bytes | None:
