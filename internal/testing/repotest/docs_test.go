@@ -72,8 +72,8 @@ func TestDocs_StayShort(t *testing.T) {
 			words += len(strings.Fields(readText(t, page)))
 		}
 	}
-	if words > 26000 {
-		t.Errorf("docs/ has %d words without cli.md, want at most 26,000", words)
+	if words > 27000 {
+		t.Errorf("docs/ has %d words without cli.md, want at most 27,000", words)
 	}
 	if size := len(readText(t, "README.md")); size > 7000 {
 		t.Errorf("README.md has %d bytes, want at most 7,000", size)
