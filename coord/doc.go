@@ -91,8 +91,9 @@
 //     that is restarted under the same grant keeps the token.
 //   - A lease is released only after its work has returned. The release names
 //     the token, so a late release cannot free a newer grant.
-//   - Waiters are served first come, first served across the cluster. A release
-//     grants the key to the next waiter in the same log entry.
+//   - Waiters are served in order of arrival across the cluster, except that among
+//     Runners without Prepare, the one whose node has the least work comes first.
+//     A release grants the key to the next waiter in the same log entry.
 //   - A drain asks the work to finish ([Lease.Draining], [Drainable]) and cancels
 //     its context after the drain timeout. A workload whose successor is
 //     preparing keeps running until the successor is ready, for at most half of

@@ -273,7 +273,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: A file is invalid on {{ $value }} nodes of {{ $labels.job }}, and their restart would fail.
+          summary: A file was rejected on {{ $value }} nodes of {{ $labels.job }}. Correct it before they restart.
           runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodereloadfailed
 
       # Sends to a member that is down fail too, and other alerts report that. The reset
