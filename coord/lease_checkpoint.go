@@ -106,16 +106,17 @@ func (l *Lease) checkpoint(ctx context.Context, value []byte, remove bool) error
 	}
 }
 
-// writeError adds the end of the lease to err, if that is its reason.
+// writeError returns the reason for err, which may be the end of the lease or of ctx. An uncertain
+// write stays uncertain.
 func (l *Lease) writeError(ctx context.Context, err error) error {
-	ended := l.endedIn(l.c.View())
-	switch {
-	case ended == nil:
-		return contextError(ctx, err)
-	case errors.Is(err, fsm.ErrUncertain):
-		return fmt.Errorf("%w (%w)", err, ended)
+	reason := l.endedIn(l.c.View())
+	if reason == nil {
+		reason = contextError(ctx, err)
 	}
-	return ended
+	if errors.Is(err, fsm.ErrUncertain) && !errors.Is(reason, fsm.ErrUncertain) {
+		return fmt.Errorf("%w (%w)", err, reason)
+	}
+	return reason
 }
 
 // endedIn returns an error if the lease has ended, according to v or to this process. The error

@@ -124,6 +124,28 @@ func TestCheckpoint_Sizes(t *testing.T) {
 	})
 }
 
+// Ensures that a write stays uncertain if the run's context ends while it is in flight.
+func TestCheckpoint_UncertainWhenTheRunIsCanceled(t *testing.T) {
+	onBoth(t, func(t *testing.T, a, _, _ coord.Cluster) {
+		var cancelRun func()
+		l := mustAcquire(t, &interceptor{a, func(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
+			res, err := a.Submit(ctx, op)
+			if _, ok := op.(*fsm.PutCheckpoint); !ok {
+				return res, err
+			}
+			cancelRun()
+			<-ctx.Done()
+			return nil, fsm.ErrUncertain
+		}}, "k")
+		for _, cause := range []error{coord.ErrDrained, coord.ErrShutDown, coord.ErrSessionLost, coord.ErrRevoked} {
+			ctx, cancel := context.WithCancelCause(t.Context())
+			cancelRun = func() { cancel(cause) }
+			wantErr(t, l.Checkpoint(ctx, []byte(cause.Error())), fsm.ErrUncertain)
+			wantCheckpoint(t, l, cause.Error())
+		}
+	})
+}
+
 // Ensures that a call's value replaces those of earlier calls, whenever they arrive, and that of
 // another process under the same grant.
 func TestCheckpoint_Order(t *testing.T) {
