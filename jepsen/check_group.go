@@ -2,6 +2,7 @@ package jepsen
 
 import (
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -86,7 +87,8 @@ func (r *SteadyState) faults() (faults []string) {
 // old run's stop, provided that the old owner released it and no fault was active. External
 // members are exempt, because they learn of a grant only from keep-alive responses. Time that
 // the successor spends loading a worker's code is not counted: it may not have been asked to
-// prepare, or a reload may have changed the code since.
+// prepare, or a reload may have changed the code since. Nor is time in which any process loads a
+// rollback, because the code that was rolled back must not start.
 func checkHandOver(h *History) Verdict {
 	var faults []string
 	type grant struct {
@@ -126,16 +128,31 @@ func checkHandOver(h *History) Verdict {
 	return verdict(CheckHandOver, checked, faults)
 }
 
-// loading returns how long the process of next spent loading its worker between since and the
-// start of next, including the pauses between attempts.
+// loading returns how long next had to wait for loads of its worker between since and its start,
+// including the pauses between attempts.
 func (h *History) loading(next *Run, since time.Duration) time.Duration {
 	from, to := next.Start, since
 	for _, l := range h.Loads {
-		if l.Proc == next.Proc && l.Key == next.Key && l.Start < next.Start && l.Stop > since {
+		meanwhile := l.Key == next.Key && l.Start < next.Start && l.Stop > since
+		if meanwhile && (l.Proc == next.Proc || h.isRollback(l)) {
 			from, to = min(from, max(l.Start, since)), max(to, min(l.Stop, next.Start))
 		}
 	}
 	return max(0, to-from)
+}
+
+// isRollback reports whether l loads a source that its worker had before another one was loaded.
+func (h *History) isRollback(l Loading) bool {
+	first := l.Start
+	for _, other := range h.Loads {
+		if other.Key == l.Key && other.Source == l.Source {
+			first = min(first, other.Start)
+		}
+	}
+	return slices.ContainsFunc(h.Loads, func(other Loading) bool {
+		between := first < other.Start && other.Start < l.Start
+		return between && other.OK && other.Key == l.Key && other.Source != l.Source
+	})
 }
 
 // disturbed reports whether any fault was active between from and until. Draining, cordoning,

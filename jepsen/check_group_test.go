@@ -34,6 +34,13 @@ func atRest(assigner string, wanted int, nobody []string, shares ...jepsen.Share
 	return []jepsen.SteadyState{{Node: "n1", At: 20 * s, Revision: 9, Group: "g", Assigner: assigner, Wanted: wanted, Nobody: nobody, Shares: shares}}
 }
 
+// loadsSource is a successful load of a source on a.
+func loadsSource(source string, from, until time.Duration) jepsen.Loading {
+	l := loads("a", from, until)
+	l.Source = source
+	return l
+}
+
 // groupHistories lists histories with the group checks that each must fail.
 var groupHistories = []struct {
 	name string
@@ -61,6 +68,18 @@ var groupHistories = []struct {
 		Runs:   []jepsen.Run{run("a", 10, 1*s, 5*s), run("b", 11, 7*s+s/2, 30*s)},
 		Events: slices.Concat(gave(1, "assigned", 10, "a", s), took(2, 10, "moved", 5*s), gave(3, "moved", 11, "b", 5*s)),
 		Loads:  []jepsen.Loading{loads("b", 3*s, 4*s), loads("a", 5*s, 7*s)},
+	}, bad: []string{jepsen.CheckHandOver}},
+	{name: "late because another process loaded a rollback", h: jepsen.History{
+		Meta:   meta(30 * s),
+		Runs:   []jepsen.Run{run("a", 10, 1*s, 5*s), run("b", 11, 7*s+s/2, 30*s)},
+		Events: slices.Concat(gave(1, "assigned", 10, "a", s), took(2, 10, "moved", 5*s), gave(3, "moved", 11, "b", 5*s)),
+		Loads:  []jepsen.Loading{loadsSource("old", 0, s/4), loadsSource("new", s/2, s), loadsSource("old", 4*s, 7*s)},
+	}},
+	{name: "late while another process loaded new code", h: jepsen.History{
+		Meta:   meta(30 * s),
+		Runs:   []jepsen.Run{run("a", 10, 1*s, 5*s), run("b", 11, 7*s+s/2, 30*s)},
+		Events: slices.Concat(gave(1, "assigned", 10, "a", s), took(2, 10, "moved", 5*s), gave(3, "moved", 11, "b", 5*s)),
+		Loads:  []jepsen.Loading{loadsSource("old", 0, s/4), loadsSource("new", s/2, s), loadsSource("newer", 4*s, 7*s)},
 	}, bad: []string{jepsen.CheckHandOver}},
 	{name: "late long after the successor loaded the code", h: jepsen.History{
 		Meta:   meta(30 * s),
