@@ -2,8 +2,11 @@ package transport_test
 
 import (
 	"errors"
+	"log/slog"
+	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/miwnode/miwnode/transport"
 	"github.com/miwnode/miwnode/transport/memnet"
@@ -53,4 +56,52 @@ func TestRefusals_NameKnownIncarnation(t *testing.T) {
 			t.Errorf("a twin is told %+v", refused)
 		}
 	})
+}
+
+// A refusal that a late message of a stopped process can cause is a warning only if it recurs.
+func TestRefusals_LogLevels(t *testing.T) {
+	always, ifItRecurs := []slog.Level{slog.LevelWarn, slog.LevelWarn}, []slog.Level{slog.LevelInfo, slog.LevelWarn}
+	duplicateOf := func(boot uint64) error {
+		return &transport.RefusedError{Refusal: transport.RefusedDuplicateID, Known: transport.Identity{NodeID: "x", Boot: boot}}
+	}
+	for name, tt := range map[string]struct {
+		admit             error // for boot 6
+		refusing, refused []slog.Level
+	}{
+		"older boot":                 {nil, ifItRecurs, always},
+		"duplicate of a newer boot":  {duplicateOf(7), ifItRecurs, always},
+		"duplicate of an older boot": {duplicateOf(5), always, always},
+		"not admitted":               {errors.New("its predecessor responds"), ifItRecurs, ifItRecurs},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := memnet.New(1)
+				defer n.Close()
+				good := listen(t, n, "good", option{config: func(c *transport.Config) {
+					c.Admit = func(_ transport.Kind, peer transport.Identity) error {
+						if peer.Boot == 6 {
+							return tt.admit
+						}
+						return nil
+					}
+				}})
+				newer := listen(t, n, "x", option{host: "new-x", id: transport.Identity{Boot: 7}})
+				x := listen(t, n, "x", option{host: "old-x", id: transport.Identity{Boot: 6}})
+				if err := callEcho(newer, good.Addr(), "good"); err != nil {
+					t.Fatal(err)
+				}
+				for range 3 { // the log has one line a minute
+					if callEcho(x, good.Addr(), "good") == nil {
+						t.Fatal("boot 6 was admitted")
+					}
+					time.Sleep(40 * time.Second)
+				}
+				for m, want := range map[*member][]slog.Level{good: tt.refusing, x: tt.refused} {
+					if lines := m.log.all(); !slices.Equal(m.log.levels, want) {
+						t.Errorf("%s logs at levels %v, want %v: %q", m.id, m.log.levels, want, lines)
+					}
+				}
+			})
+		})
+	}
 }

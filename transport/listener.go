@@ -418,14 +418,24 @@ func (t *Transport) reportRefusal(refused *RefusedError, conn net.Conn, dialled 
 	if suppressed > 0 {
 		args = append(args, "suppressed", suppressed)
 	}
-	switch refused.Refusal {
-	case RefusedNotServing: // expected while a node starts or stops
-		t.log.Debug("stream refused", args...)
-	case RefusedWrongNode: // expected when a replica takes over the address of its predecessor
-		t.log.Info("stream refused", args...)
-	default:
-		t.log.Warn("stream refused", args...)
+	t.log.Log(t.ctx, refusalLevel(refused, suppressed > 0), "stream refused", args...)
+}
+
+// refusalLevel returns the log level of a refusal. The last messages of a stopped process can arrive
+// after the first of its successor, so a refusal that they can cause is a warning only if it recurs.
+func refusalLevel(r *RefusedError, recurs bool) slog.Level {
+	superseded := r.Refusal == RefusedOlderBoot || r.Refusal == RefusedDuplicateID && r.Peer.Boot < r.Known.Boot
+	lateHandshake := superseded && !r.ByPeer
+	lateResponse := r.Refusal == RefusedNotAdmitted // Config.Admit takes the predecessor to be running
+	switch {
+	case r.Refusal == RefusedNotServing: // expected while a node starts or stops
+		return slog.LevelDebug
+	case r.Refusal == RefusedWrongNode: // expected when a replica takes over the address of its predecessor
+		return slog.LevelInfo
+	case (lateHandshake || lateResponse) && !recurs:
+		return slog.LevelInfo
 	}
+	return slog.LevelWarn
 }
 
 // logIncompleteHandshake logs a handshake that did not finish. Only timeouts that recur are

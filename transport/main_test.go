@@ -20,8 +20,9 @@ func TestMain(m *testing.M) { leakcheck.Main(m) }
 
 // logRecorder is a slog.Handler that records lines of Info and above.
 type logRecorder struct {
-	mu    sync.Mutex
-	lines []string
+	mu     sync.Mutex
+	lines  []string
+	levels []slog.Level // of each line
 }
 
 func (l *logRecorder) Enabled(_ context.Context, level slog.Level) bool {
@@ -38,7 +39,7 @@ func (l *logRecorder) Handle(_ context.Context, r slog.Record) error {
 	})
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.lines = append(l.lines, b.String())
+	l.lines, l.levels = append(l.lines, b.String()), append(l.levels, r.Level)
 	return nil
 }
 
