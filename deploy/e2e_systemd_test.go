@@ -142,8 +142,8 @@ func (c *systemdCluster) commonScenarios(t *testing.T, slowDown string) {
 		c.hosts.sh(t, "systemctl start --no-block miwnode")
 	})
 	c.scenario(t, "slow drain", func(t *testing.T) {
-		c.owner.sh(t, slowDown+"; systemctl restart miwnode")
-		c.others().sh(t, "systemctl restart miwnode") // the work returns to the owner, which has waited longest
+		c.others().sh(t, slowDown+"; systemctl restart miwnode")
+		c.owner.sh(t, "systemctl restart miwnode") // the work moves to one of the others
 		owner := c.hosts.awaitWork(t)
 		token, began := slices.Max(c.hosts.history(t).mails()), time.Now()
 		owner.sh(t, "systemctl restart miwnode")
