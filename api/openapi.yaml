@@ -303,7 +303,8 @@ paths:
       description: |
         The response is only a hint to send a keep-alive now. It renews and confirms nothing.
         The end of the session counts as a change; its own acquires and releases do not. At the
-        timeout, and after 9 s at the latest, the response has no changed_revision.
+        timeout, and after 9 s at the latest, the response has no changed_revision. A timeout above
+        5 s can end up to 0.1 s early.
 
         Any node serves a watch, so choose one at random. After an error, wait, try another node,
         and rely on keep-alives meanwhile. A node that needs the connection responds with

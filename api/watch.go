@@ -19,6 +19,8 @@ const (
 	// its node for dead, and then refuses keep-alives. The clients of 0.5.0 ask for up to 20 s, and back
 	// off more often the earlier they get a response.
 	maxWatchTime = 9 * time.Second
+	// A watch that waits for more than longWatch ends at a multiple of watchTick on the wall clock.
+	longWatch, watchTick = 5 * time.Second, 100 * time.Millisecond
 	// watchRetryAfter is the header Retry-After of a watch that has no room.
 	watchRetryAfter = "5"
 )
@@ -43,9 +45,7 @@ func (c *call) watch() (any, int, error) {
 		return nil, 0, err
 	}
 	c.releaseBody()
-	if c.timeout > maxWatchTime {
-		c.setDeadline(time.Now().Add(maxWatchTime))
-	}
+	c.setDeadline(watchEnd(time.Now(), c.deadline))
 	resp, err := c.watchWithinLimits(since)
 	if errors.Is(err, fsm.ErrOverloaded) {
 		c.h.load.watchesDropped.Inc()
@@ -55,6 +55,17 @@ func (c *call) watch() (any, int, error) {
 		}
 	}
 	return resp, http.StatusOK, err
+}
+
+// watchEnd returns when a watch ends if nothing changes. Long watches end in groups, at the times when
+// Go clients send their keep-alives, because waking up for each one costs a node more than serving it.
+func watchEnd(now, deadline time.Time) time.Time {
+	wait := min(deadline.Sub(now), maxWatchTime)
+	end := now.Add(wait)
+	if wait <= longWatch {
+		return end
+	}
+	return end.Add(end.Truncate(watchTick).Sub(end)) // keeps the monotonic clock reading
 }
 
 func (c *call) watchWithinLimits(since uint64) (watchResponse, error) {

@@ -54,6 +54,24 @@ func TestWatch_EndsBeforeAProxyCutsIt(t *testing.T) {
 	})
 }
 
+func TestWatch_LongOnesEndInGroups(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newDirectNode(t).as("client")
+		const ms = time.Millisecond
+		for timeout, want := range map[string]time.Duration{
+			"10ms": 10 * ms, "5s": 5000 * ms, // exact
+			"7.95s": 7870 * ms, "7.97s": 7970 * ms, "8s": 7970 * ms, "8.069s": 7970 * ms, "20s": 8970 * ms,
+		} {
+			time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(1030 * ms)))
+			began := time.Now()
+			expect(t, h, "GET /v1/sessions/s/watch?since=2&timeout="+timeout, 200, `{"revision":2}`)
+			if got := time.Since(began); got != want {
+				t.Errorf("a watch with a timeout of %s took %v, want %v", timeout, got, want)
+			}
+		}
+	})
+}
+
 // Watches take nothing from waiting acquires, and do not delay the shutdown of a program's own server.
 func TestWatch_InAnotherServer(t *testing.T) {
 	n := startReady(t)
