@@ -54,3 +54,25 @@ func TestStopAll_WaitsForDrains(t *testing.T) {
 		}
 	}
 }
+
+// A voter that the quorum depends on stays for a moment after the leader has allowed it to exit. If a
+// replica joins in that time, the voter has to count again, or the replica could never get a vote.
+func TestStop_SuccessorJoinsAfterTheExitIsAllowed(t *testing.T) {
+	t.Parallel()
+	for _, after := range []time.Duration{700 * time.Millisecond, 1200 * time.Millisecond} {
+		bubble(t, after.String(), nodetest.Config{}, func(t *testing.T, c *nodetest.Cluster) {
+			c.WaitReady()
+			makeLeader(t, c, 0)
+			acquire(t, c, 0, "k")
+			c.Crash(1)
+			time.Sleep(5 * time.Second)
+
+			go func() { _ = c.Stop(2) }()
+			time.Sleep(after)
+			added := c.Add()
+			c.Until(20*time.Second, "the voter to stop", func() bool { return !c.Running(2) })
+			wantMembers(t, c, "0 (1) 2 3")
+			acquire(t, c, added, "after")
+		})
+	}
+}

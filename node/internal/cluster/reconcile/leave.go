@@ -33,6 +33,9 @@ func (r *Reconciler) HandleLeave(ctx context.Context, peer transport.Identity, q
 		rec.boot = peer.Boot
 		if q.Drained {
 			rec.onRemoved = func() { cancel(errRemoved) }
+			// A member that was allowed to exit asks again if it has stayed for its peers. It waits for the
+			// response, so it counts again: the changes that it waits for may need it for their quorum.
+			rec.exited = false
 		}
 		if !rec.Leaving || rec.Declined {
 			rec.leavingSince = time.Now().Add(-time.Duration(q.WaitedMs) * time.Millisecond)

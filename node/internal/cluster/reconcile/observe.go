@@ -35,7 +35,7 @@ type memberRecord struct {
 	askFailedSince            time.Time // the first of its consecutive failed queries
 	inherited                 bool      // it has been gone since before this term
 	knowsNoVote               bool      // see voters.Member
-	exited                    bool      // the leader has allowed it to exit
+	exited                    bool      // the leader has allowed it to exit, and it has not asked again
 	onRemoved                 func()    // responds to its request to leave, if any
 	voters.Departure
 }
