@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/miwnode/miwnode"
@@ -51,6 +52,7 @@ func TestStoppingRun_ErrorIsLoggedUnlessItIsTheCancellation(t *testing.T) {
 				})
 				time.Sleep(15 * time.Second)
 				c.Stop(0)
+				synctest.Wait() // the log is asynchronous
 				failed := lines{all: log.with("run failed")}
 				if got := failed.with(tc.want); tc.want == "" && len(got) != 0 || tc.want != "" && len(got) != 4 {
 					t.Errorf("warnings: %q", log.with("level=WARN"))
