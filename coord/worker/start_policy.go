@@ -8,18 +8,10 @@ import (
 	"github.com/miwnode/miwnode/internal/shared/workercode"
 )
 
-// unitUse is how far a supervisor has got with its unit.
-type unitUse int
-
-const (
-	unitGranted  unitUse = iota // it was current when the grant began, and has not run under it
-	unitReloaded                // it has replaced another under this grant, and has not run
-	unitRan                     // it has run under this grant
-)
-
 // mayStart reports whether a unit that was loaded from the record loaded may start a run, given the
-// worker's record now. DESIGN.md has the rule, under "Withdrawn code".
-func mayStart(loaded, now *fsm.Worker, use unitUse) bool {
+// worker's record now and whether the unit has run under this grant. DESIGN.md has the rule, under
+// "Withdrawn code".
+func mayStart(loaded, now *fsm.Worker, ran bool) bool {
 	current := now.Loaded == loaded.Loaded
 	switch {
 	case !now.Wanted():
@@ -29,7 +21,7 @@ func mayStart(loaded, now *fsm.Worker, use unitUse) bool {
 	case rolledBack(now, loaded.Current):
 		return false
 	}
-	return use == unitRan || use == unitGranted && current
+	return current || ran
 }
 
 // rolledBack reports whether a reload that followed src has asked for the code before src.

@@ -66,8 +66,8 @@ type supervisor struct {
 	recorder failureRecorder
 	runs     int
 
-	loadedUnit // the code and settings in use
-	use        unitUse
+	loadedUnit      // the code and settings in use
+	ran        bool // the unit has run under this grant
 	pending    pendingReload
 }
 
@@ -104,7 +104,7 @@ func (s *supervisor) loop(rec *fsm.Worker) error {
 		} else if err != nil {
 			return err
 		}
-		if s.use == unitReloaded {
+		if s.runs > 0 && !s.ran {
 			s.log.Info("worker continues with the reloaded code", slog.String("source", s.rec.Current.Text))
 		}
 		next, took, err := s.run(s.rec)
@@ -195,7 +195,7 @@ func (s *supervisor) setRunning(running bool) {
 // ended without a valid lease or after a signal to the whole node, it may not have finished, and
 // err satisfies interrupted.
 func (s *supervisor) run(rec *fsm.Worker) (next *loadedUnit, took time.Duration, err error) {
-	s.runs, s.use = s.runs+1, unitRan
+	s.runs, s.ran = s.runs+1, true
 	s.setRunning(true)
 	defer s.setRunning(false)
 	ctx, cancel := context.WithCancel(s.ctx)

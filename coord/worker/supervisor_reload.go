@@ -36,7 +36,7 @@ func (s *supervisor) awaitStart() error {
 	defer unwatch()
 	for p := &s.pending; !s.stopping(); {
 		rec, known := s.c.View().Worker(s.id)
-		if known && mayStart(s.rec, rec, s.use) {
+		if known && mayStart(s.rec, rec, s.ran) {
 			break
 		}
 		if known && s.outdated(rec) {
@@ -118,7 +118,7 @@ func (s *supervisor) cancelReload() {
 // swapUnit switches to reloaded code and its settings, and clears the failures.
 func (s *supervisor) swapUnit(next *loadedUnit) {
 	s.unload(s.id, s.unit)
-	s.loadedUnit, s.use, s.pending = *next, unitReloaded, pendingReload{}
+	s.loadedUnit, s.ran, s.pending = *next, false, pendingReload{}
 	s.policy, s.failures, s.recorder.failures = next.rec.Restart, 0, 0
 	s.enqueueReport(runReport{outcome: runReloaded})
 }

@@ -51,6 +51,7 @@ type stepped struct {
 func newStepped(w *world) *stepped {
 	x := &stepped{requested: "f"}
 	x.member = w.join("a", w.script(func(s *scripted) {
+		s.names = append(s.names, "h")
 		s.load = func(ctx context.Context, p worker.Program) error {
 			switch next := w.worker(p.WorkerID).Next; {
 			case len(w.seen.of(p.WorkerID)) == 0:
@@ -194,6 +195,28 @@ func TestSupervisor_RestartsDuringALoad(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The old run has been stopped for the reloaded code, so that code must not wait for a later load.
+func TestSupervisor_StartsReloadedCodeDuringTheNextLoad(t *testing.T) {
+	bubble(t, func(t *testing.T, w *world) {
+		x := newStepped(w)
+		for _, step := range []string{"reload", "drive", "load"} {
+			x.do(step)
+		}
+		_, err := x.Reload(t.Context(), x.id, worker.Source{Text: "h"})
+		wantErr(t, err, nil)
+		time.Sleep(time.Second)
+		x.do("end")
+		equal(t, w.worker(x.id).State, fsm.WorkerLoading, "state")
+		equal(t, w.seen.where(x.id) != "", true, "running")
+		equal(t, w.lastSource(x.id), "g", "running code")
+
+		x.ends.removed.Store(true)
+		x.do("drive")
+		x.do("load")
+		equal(t, w.lastSource(x.id), "h", "running code after the load")
+	})
 }
 
 // A worker stays idle neither if its rollback fails to load, nor if only its holder cannot load it.
