@@ -98,16 +98,40 @@ func (s *simCluster) leaves(sn *simNode, p *simProcess) {
 	s.wg.Go(func() { _ = s.c.Stop(sn.index) }) // ended records the result
 	timing := s.cfg.timing
 	bound := jepsen.StopBound(timing.DrainTimeout+timing.KillTimeout, timing.SessionTTL, timing.RaftTimeout, s.cfg.deploy != nil && s.cfg.deploy.ephemeral)
-	t := time.NewTimer(bound)
+	if p.stopsWithin(bound) {
+		return
+	}
+	// A node waits 20 raft timeouts to hand over its vote, and that timeout grows after late responses.
+	extra := 20 * (p.raftTimeout() - timing.RaftTimeout)
+	if extra > 0 && p.stopsWithin(extra) {
+		return
+	}
+	s.mu.Lock()
+	s.slow = append(s.slow, fmt.Sprintf("%s has not stopped %v after the request; runs: %+v", p.proc, bound+max(0, extra), p.n.Runs()))
+	s.mu.Unlock()
+	s.end(sn, p, "crash")
+}
+
+func (p *simProcess) stopsWithin(d time.Duration) bool {
+	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
 	case <-p.done:
+		return true
 	case <-t.C:
-		s.mu.Lock()
-		s.slow = append(s.slow, fmt.Sprintf("%s has not stopped %v after the request; runs: %+v", p.proc, bound, p.n.Runs()))
-		s.mu.Unlock()
-		s.end(sn, p, "crash")
+		return false
 	}
+}
+
+// raftTimeout returns the raft timeout that the node reports to be in effect, or 0.
+func (p *simProcess) raftTimeout() time.Duration {
+	families, _ := p.n.Metrics().Gather()
+	for _, f := range families {
+		if f.GetName() == "miw_raft_timeout_seconds" {
+			return time.Duration(f.GetMetric()[0].GetGauge().GetValue() * float64(time.Second))
+		}
+	}
+	return 0
 }
 
 // StepDown implements jepsen.Cluster.
