@@ -59,13 +59,21 @@ func (j *Joiner) Admit(ctx context.Context, q *nodepb.JoinRequest) (*nodepb.Join
 	if host, _, err := net.SplitHostPort(q.Addr); err != nil || loopback.IsHost(host) && !loopback.IsHost(core.HostOf(j.Advertised())) {
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "node %s advertises %q, which other machines cannot reach: set its advertised address", q.NodeId, q.Addr)
 	}
-	if q.Fresh && protocol.IsMember(j.Raft.Servers(), q.NodeId) {
+	before := j.Raft.Servers()
+	if q.Fresh && protocol.IsMember(before, q.NodeId) {
 		if err := j.confirmNotMember(ctx, q); err != nil {
 			return nil, err
 		}
 	}
 	var reply *nodepb.JoinReply
 	err := j.reconcile.Admit(ctx, func(term uint64) (err error) {
+		// A node that was admitted under this ID while the request waited may have replaced its sender.
+		// A sender that still runs asks again.
+		bound := protocol.DirectoryOf(j.Raft.Servers(), q.NodeId)
+		rebound := bound != "" && bound != protocol.DirectoryOf(before, q.NodeId)
+		if q.Fresh && rebound && bound != q.Directory {
+			return fsm.Errorf(fsm.CodeNotReady, "node %s has just joined with another data directory", q.NodeId)
+		}
 		reply, err = j.addLearner(ctx, term, q)
 		return err
 	})
@@ -111,7 +119,7 @@ func (j *Joiner) addLearner(ctx context.Context, term uint64, q *nodepb.JoinRequ
 	}, nil
 }
 
-// confirmNotMember checks that a node that is about to replace a member with its ID still
+// confirmNotMember checks that a node that is about to replace a member with its ID still runs and
 // belongs to no cluster. A request delayed by a partition may arrive after a later one has been served.
 func (j *Joiner) confirmNotMember(ctx context.Context, q *nodepb.JoinRequest) error {
 	var reply nodepb.DiscoverReply
@@ -120,6 +128,9 @@ func (j *Joiner) confirmNotMember(ctx context.Context, q *nodepb.JoinRequest) er
 	}
 	if reply.Self.GetClusterId() != "" {
 		return fsm.Errorf(fsm.CodeWrongState, "node %s at %s is already a member", q.NodeId, q.Addr)
+	}
+	if boot := reply.Self.GetBoot(); boot != 0 && q.Boot != 0 && boot != q.Boot { // earlier releases may send neither
+		return fsm.Errorf(fsm.CodeWrongState, "node %s at %s has been started again", q.NodeId, q.Addr)
 	}
 	return nil
 }
