@@ -145,7 +145,7 @@ func (h *recoveryHistory) checkOutages(report reportFunc) {
 	for _, o := range h.outages {
 		if o.unsettled != "" {
 			report(checkLifecycleRecovery, "%v after the last fault at %v, %s", o.end-o.healed, o.healed, o.unsettled)
-		} else if o.resumed-o.healed > resumeLimit+o.extraWait() {
+		} else if o.resumed-o.healed > resumeLimit+max(o.extraWait(), h.givingWay(o)) {
 			report(checkLifecycleRecovery, "the work resumes %v after the last fault at %v", o.resumed-o.healed, o.healed)
 		}
 		if !o.lost && o.newClusters > 0 {
@@ -162,9 +162,27 @@ func (h *recoveryHistory) checkOutages(report reportFunc) {
 	}
 }
 
+// givingWay returns how long replicas took to give up their cluster after the last fault, if that fault
+// was the return of a replica with its data. The recovery can only begin then.
+func (h *recoveryHistory) givingWay(o outageRecord) (took time.Duration) {
+	returned := func(p *processRecord) bool { return p.resumed && o.healed-noticeLimit <= p.start && p.start <= o.healed }
+	if !slices.ContainsFunc(h.processes, returned) {
+		return 0
+	}
+	for _, p := range h.processes {
+		if p.end < o.resumed {
+			took = max(took, p.end-o.healed)
+		}
+	}
+	return took
+}
+
 func TestRecoveryChecker(t *testing.T) {
 	const s = time.Second
 	type history = *recoveryHistory
+	returns := func(h history, until time.Duration) {
+		h.processes = append(h.processes, &processRecord{name: "a/2", resumed: true, start: 30 * s, end: until})
+	}
 	for _, tc := range []struct {
 		name string
 		edit func(history)
@@ -185,6 +203,9 @@ func TestRecoveryChecker(t *testing.T) {
 		{"the survivor restarts", func(h history) { h.processes[1].end = 75 * s }, "restarts"},
 		{"a substitute", func(h history) { h.processes[1].end, h.outages[0].unreplaced, h.outages[0].resumed = 75*s, true, 375*s }, ""},
 		{"a late substitute", func(h history) { h.outages[0].unreplaced, h.outages[0].resumed = true, 376*s }, "recovery"},
+		{"a returned replica gives way", func(h history) { returns(h, 50*s); h.outages[0].resumed = 185 * s }, ""},
+		{"late after it gave way", func(h history) { returns(h, 50*s); h.outages[0].resumed = 186 * s }, "recovery"},
+		{"late beside a returned replica", func(h history) { returns(h, notYet); h.outages[0].resumed = 166 * s }, "recovery"},
 		{"a restart loop", func(h history) { h.processes = slices.Repeat(h.processes, 10) }, "restarts"},
 		{"Run fails", func(h history) { h.processes[1].failure = "superseded" }, "exits"},
 	} {
