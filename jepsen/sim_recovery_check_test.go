@@ -165,7 +165,9 @@ func (h *recoveryHistory) checkOutages(report reportFunc) {
 // givingWay returns how long replicas took to give up their cluster after the last fault, if that fault
 // was the return of a replica with its data. The recovery can only begin then.
 func (h *recoveryHistory) givingWay(o outageRecord) (took time.Duration) {
-	returned := func(p *processRecord) bool { return p.resumed && o.healed-noticeLimit <= p.start && p.start <= o.healed }
+	returned := func(p *processRecord) bool {
+		return p.resumed && o.healed-noticeLimit <= p.start && p.start <= o.healed
+	}
 	if !slices.ContainsFunc(h.processes, returned) {
 		return 0
 	}
