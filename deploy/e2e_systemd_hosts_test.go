@@ -118,6 +118,18 @@ func (hosts systemdHosts) awaitWork(t *testing.T) systemdHost {
 	return systemdHost(grants[len(grants)-1].source)
 }
 
+// awaitReport waits until the schedule has run once more.
+func (hosts systemdHosts) awaitReport(t *testing.T) {
+	t.Helper()
+	before := len(hosts.history(t).reports())
+	await(t, "the schedule to continue", func() error {
+		if len(hosts.history(t).reports()) == before {
+			return errors.New("no report was written")
+		}
+		return nil
+	})
+}
+
 // logIfFailed logs the end of each journal if the test has failed.
 func (hosts systemdHosts) logIfFailed(t *testing.T) {
 	if !t.Failed() {

@@ -26,7 +26,11 @@ func TestE2ESystemd(t *testing.T) {
 		c.hosts.sh(t, documented(t, "deploy.md", "An embedded node under systemd")[0])
 		c.firstStart(t, 0)
 		c.scenario(t, "reload is refused", func(t *testing.T) { c.owner.sh(t, "! systemctl reload miwnode") })
-		c.scenario(t, "backup and recover", c.recoverSurvivor)
+		c.scenario(t, "backup and recover", func(t *testing.T) {
+			c.recoverSurvivor(t)
+			c.hosts.awaitWork(t)
+			c.hosts.awaitReport(t) // the schedule first warns of the due times that the recovery skipped
+		})
 		c.commonScenarios(t, "install slow /usr/local/bin/app")
 	})
 	t.Run("command", func(t *testing.T) {
