@@ -1,5 +1,5 @@
-// Generate writes a release's data.zip to standard output. See the README.md beside that file.
-// It must compile against every release.
+// Generate writes the fixture that its argument names to standard output. It must compile against
+// every release; see README.md.
 package main
 
 import (
@@ -36,27 +36,30 @@ var additions []func(w writer, name, session string)
 func main() {
 	root := must(os.MkdirTemp("", "fixture"))
 	defer os.RemoveAll(root)
-	dir := filepath.Join(root, "data")
-	host := memnet.New(1).Host("n1")
-	cfg := node.Config{ID: "n1", DataDir: dir, Network: host, Bind: host.IP() + ":7400", Insecure: true}
-	kill, done := make(chan struct{}), make(chan error)
-	node.SetSeams(&cfg, node.Seams{Kill: kill, SnapshotEntries: snapshotEntries, KernelBoot: "example"})
-	w := writer{must(node.New(cfg))}
-	go func() { done <- w.Run(context.Background()) }()
-	<-w.Ready()
+	switch os.Args[1] {
+	case "data.zip":
+		writeDirectory(root)
+	case "backup":
+		writeBackup(root)
+	case "cluster.zip":
+		writeCluster(root)
+	default:
+		log.Panic("unknown fixture ", os.Args[1])
+	}
+}
 
+// writeDirectory writes the directory of a single node that has crashed.
+func writeDirectory(root string) {
+	dir := filepath.Join(root, "data")
+	w := start(node.Config{ID: "n1", DataDir: dir}, memnet.New(1).Host("n1"))
+	<-w.Ready()
 	_, snapshotTo := w.populate("snapshot")
-	w.fill(snapshotEntries)
-	time.Sleep(3 * time.Second) // raft checks for a snapshot every one to two seconds
+	w.awaitSnapshot()
 	logFrom, logTo := w.populate("log")
 	w.fill(journalEntries)
 	journalFrom, journalTo := w.populate("journal")
-	close(kill)
-	<-done
-
-	z := zip.NewWriter(os.Stdout)
-	check(z.AddFS(os.DirFS(root)))
-	check(w.View().Snapshot(must(z.Create("state"))))
+	w.crash()
+	z := archive(root, w.View())
 
 	snapshot := must(must(raft.NewFileSnapshotStore(dir, 2, io.Discard)).List())[0].Index
 	bolt := must(raftboltdb.NewBoltStore(filepath.Join(dir, "raft.db")))
@@ -68,7 +71,92 @@ func main() {
 	check(z.Close())
 }
 
-type writer struct{ *node.Node }
+// writeBackup writes the backup of a single node.
+func writeBackup(root string) {
+	w := start(node.Config{ID: "n1", DataDir: root}, memnet.New(1).Host("n1"))
+	<-w.Ready()
+	for _, name := range []string{"snapshot", "log", "journal"} {
+		w.populate(name)
+	}
+	// Through an interface, because 0.1.0 lacks the method.
+	check(any(w.Node).(interface {
+		Backup(context.Context, io.Writer) error
+	}).Backup(context.Background(), os.Stdout))
+	w.crash()
+}
+
+// writeCluster writes the directories of three nodes that have crashed one after another. The
+// leader n1 has an entry that was never committed, n2 has exactly the committed entries, and n3
+// lacks the last part of the state.
+func writeCluster(root string) {
+	network, ids := memnet.New(1), []string{"n1", "n2", "n3"}
+	var join []string
+	for _, id := range ids {
+		join = append(join, network.Host(id).IP()+":7400")
+	}
+	var nodes []writer
+	for _, id := range ids {
+		cfg := node.Config{ID: id, DataDir: filepath.Join(root, id), Join: join, BootstrapExpect: 3}
+		nodes = append(nodes, start(cfg, network.Host(id)))
+	}
+	for _, w := range nodes {
+		<-w.Ready()
+	}
+	leader, follower, behind := nodes[0], nodes[1], nodes[2]
+	if leader.Status().LeaderID != "n1" {
+		log.Panic("n1 does not lead; run again")
+	}
+	leader.populate("snapshot")
+	leader.awaitSnapshot()
+	leader.populate("log")
+	time.Sleep(3 * time.Second) // the followers apply the entries
+	behind.crash()
+	leader.populate("journal")
+	time.Sleep(3 * time.Second)
+	follower.crash()
+	ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
+	defer cancel()
+	if _, err := leader.Propose(ctx, &fsm.RecordJob{Key: "uncommitted"}); err == nil {
+		log.Panic("a leader without followers has committed an entry")
+	}
+	leader.crash()
+	if leader.View().Revision() != follower.View().Revision() {
+		log.Panic("n2 has not applied all committed entries; run again")
+	}
+	check(archive(root, follower.View()).Close())
+}
+
+// archive writes the files in root and the state to standard output. The caller closes the archive.
+func archive(root string, state *fsm.View) *zip.Writer {
+	z := zip.NewWriter(os.Stdout)
+	check(z.AddFS(os.DirFS(root)))
+	check(state.Snapshot(must(z.Create("state"))))
+	return z
+}
+
+type writer struct {
+	*node.Node
+	crash func() // stops the node without a shutdown
+}
+
+func start(cfg node.Config, host *memnet.Host) writer {
+	cfg.Network, cfg.Bind, cfg.Insecure = host, host.IP()+":7400", true
+	kill, done := make(chan struct{}), make(chan error)
+	node.SetTestHooks(&cfg, node.TestHooks{Kill: kill, SnapshotEntries: snapshotEntries, KernelBoot: "example"})
+	n := must(node.New(cfg))
+	n.ServeArtifacts(must(artifact.Open(filepath.Join(cfg.DataDir, "artifacts"))))
+	go func() { done <- n.Run(context.Background()) }()
+	return writer{n, func() {
+		close(kill)
+		<-done
+	}}
+}
+
+// awaitSnapshot writes enough entries to cause a snapshot, and waits for it.
+func (w writer) awaitSnapshot() {
+	w.fill(snapshotEntries)
+	time.Sleep(3 * time.Second) // raft checks for a snapshot every one to two seconds
+}
 
 func (w writer) do(op fsm.Op, opts ...node.ProposeOption) *fsm.Result {
 	r := must(w.Propose(context.Background(), op, opts...))
