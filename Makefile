@@ -73,7 +73,7 @@ weblint: ## the dashboard: eslint, tsc, and the linters on its browser tests
 fmt: ## format the tree
 	$(TOOL) mvdan.cc/gofumpt -w $$(git ls-files '*.go' | grep -v '\.pb\.go$$')
 
-api: ## the exported Go API against each release
+api: ## the exported Go API against the last release
 	cd .ci/apicheck && $(GO) vet . && $$(cd ../.. && $(TOOL) -n honnef.co/go/tools/cmd/staticcheck) . && $(GO) test .
 	bash .ci/apidiff
 
@@ -198,7 +198,7 @@ dist: ## the release files of HEAD, in dist/: archives, Debian packages, the Hel
 
 # manpages.go compiles only as a part of cmd/miwnode, with modules that go.mod lacks.
 distlint: ## shellcheck on the scripts, and go vet on packaging/
-	shellcheck .ci/run .ci/cross deploy/*.sh deploy/kubernetes/*.sh packaging/build packaging/debian/p*
+	shellcheck .ci/run .ci/apidiff .ci/cross cmd/miwnode/testdata/generate deploy/*.sh deploy/kubernetes/*.sh packaging/build packaging/debian/p*
 	tmp=$$(mktemp -d) && trap 'rm -r "$$tmp"' EXIT && cp go.mod go.sum "$$tmp" && sed '/^\/\/go:build/d' packaging/manpages.go >"$$tmp/m.go" && \
 		echo "{\"Replace\": {\"cmd/miwnode/manpages.go\": \"$$tmp/m.go\"}}" >"$$tmp/overlay" && \
 		$(GO) vet -mod=mod -modfile="$$tmp/go.mod" -overlay="$$tmp/overlay" ./cmd/miwnode

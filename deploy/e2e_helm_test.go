@@ -123,7 +123,7 @@ func testTwoReleases(plain *namespace) {
 }
 
 func testHelmTakeover(n *namespace) {
-	n.installReleased(lastRelease(n.t), clientSide)
+	n.installReleased(clientSide)
 	checkState := n.keepsState()
 	n.useRelease("miwnode")
 	n.handover("takeover", 3, n.helm("Take over a plain manifest", ""))

@@ -17,16 +17,16 @@ const (
 	serverSide = "kubectl apply --server-side"
 )
 
-// installReleased installs the manifest of a release's commit, with the program of the latest release.
-func (n *namespace) installReleased(commit, apply string) {
-	n.useManifest(run(n.t, nil, "git", "show", commit+":deploy/"+n.manifest()))
+// installReleased installs the manifest and the program of the last release.
+func (n *namespace) installReleased(apply string) {
+	n.useManifest(run(n.t, nil, "git", "show", lastRelease(n.t)+":deploy/"+n.manifest()))
 	n.edit(":readme", ":released")
 	n.step("first start", 3, replace(n.t, n.documented("Install"), clientSide, apply))
 }
 
-// testManifestUpgrade applies the manifest over that of a release's commit.
-func testManifestUpgrade(n *namespace, commit, firstApply, secondApply string) {
-	n.installReleased(commit, firstApply)
+// testManifestUpgrade applies the manifest over that of the last release.
+func testManifestUpgrade(n *namespace, firstApply, secondApply string) {
+	n.installReleased(firstApply)
 	checkState := n.keepsState()
 	n.useManifest(read(n.t, n.manifest()))
 	wait := rollOut()

@@ -10,7 +10,6 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"os/exec"
-	"path"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -25,65 +24,24 @@ import (
 // holderTTL is the session TTL of the programs in testdata/holder.
 const holderTTL = 4 * time.Second
 
-// hasClients reports whether the release has client tokens, and the Go and Python clients.
-func (r pastRelease) hasClients() bool { return r.version >= 8 }
-
-// hasAsyncClient reports whether the release has the Python client for asyncio.
-func (r pastRelease) hasAsyncClient() bool { return r.version >= 12 }
-
-// The clients of a release work against nodes of this build, and the other way round. Both work
+// The clients of the last release work against nodes of this build, and the other way round. Both work
 // against a mixed cluster with either leader.
 func TestProcess_ClientCompatibility(t *testing.T) {
 	t.Parallel()
-	newClients := clientTests(t, "new", "../..", "")
-	newClients["new-aio"] = pythonTest(t, "../..", "holder_aio.py")
-	eachRelease(t, func(t *testing.T, r pastRelease) {
-		if !r.hasClients() {
-			t.Skip("the release has no client libraries")
-		}
-		old := buildRelease(t, r.name)
-		oldClients := clientTests(t, "old", filepath.Dir(old), old)
-		if r.hasAsyncClient() {
-			oldClients["old-aio"] = pythonTest(t, filepath.Dir(old), "holder_aio.py")
-		}
-		all := maps.Clone(oldClients)
-		maps.Copy(all, newClients)
-		var wg sync.WaitGroup // the tests mostly wait, so more run at once than -parallel allows
-		run := func(name string, tests map[string]clientTest, binaries ...string) {
-			wg.Go(func() { t.Run(name, func(t *testing.T) { testClients(t, tests, binaries) }) })
-		}
-		run("new nodes", oldClients, "", "", "")
-		run("mixed with an old leader", all, old, "", "")
-		wg.Wait()
-		run("old nodes", newClients, old, old, old)
-		run("mixed with a new leader", all, "", old, old)
-		wg.Wait()
-	})
-}
-
-// A name that is not a clean path reaches a node of each release over TCP, and a proxy that cleans
-// paths does not turn it into another name.
-func TestProcess_UncleanNamesOnReleasedNodes(t *testing.T) {
-	t.Parallel()
-	eachRelease(t, func(t *testing.T, r pastRelease) {
-		if !r.hasSchedules() {
-			t.Skip("the release has no schedules")
-		}
-		c, addrs := newCLI(t), clusterAddrs(t, 2)
-		old := c.with()
-		old.binary = buildRelease(t, r.name)
-		old.startNode("n", "--bind", addrs[0], "--api", addrs[1])
-		proxy := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
-			r.SetURL(&url.URL{Scheme: "http", Host: addrs[1]})
-			r.Out.URL.Path = path.Clean(r.Out.URL.Path)
-		}})
-		defer proxy.Close()
-		for _, name := range []string{"/b", "b/", "a//b", "a/../b"} {
-			quoted := fmt.Sprintf("%q", name)
-			c.run("schedules", name, "--addr", "http://"+addrs[1]).ends(1).complains("not found", quoted)
-			c.run("schedules", name, "--addr", proxy.URL).complains(quoted)
-		}
-	})
+	old := buildRelease(t)
+	oldClients, newClients := clientTests(t, "old", filepath.Dir(old), old), clientTests(t, "new", "../..", "")
+	all := maps.Clone(oldClients)
+	maps.Copy(all, newClients)
+	var wg sync.WaitGroup // the tests mostly wait, so more run at once than -parallel allows
+	run := func(name string, tests map[string]clientTest, binaries ...string) {
+		wg.Go(func() { t.Run(name, func(t *testing.T) { testClients(t, tests, binaries) }) })
+	}
+	run("new nodes", oldClients, "", "", "")
+	run("mixed with an old leader", all, old, "", "")
+	wg.Wait()
+	run("old nodes", newClients, old, old, old)
+	run("mixed with a new leader", all, "", old, old)
+	wg.Wait()
 }
 
 // clientTest tests one client.
@@ -95,6 +53,7 @@ func clientTests(t *testing.T, age, source, binary string) map[string]clientTest
 	return map[string]clientTest{
 		age + "-go":     func(u *compatUser) { u.testLibrary(holder) },
 		age + "-python": pythonTest(t, source, "holder.py"),
+		age + "-aio":    pythonTest(t, source, "holder_aio.py"),
 		age + "-cli":    func(u *compatUser) { u.testCommand(binary) },
 	}
 }

@@ -4,11 +4,11 @@ import (
 	"archive/zip"
 	"bytes"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,15 +16,24 @@ import (
 	"google.golang.org/protobuf/encoding/protodelim"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/miwnode/miwnode/artifact"
-	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport/memnet"
 )
 
-// fixtureParts name the state in a fixture for where its entries are.
-var fixtureParts = []string{"snapshot", "log", "journal"}
+// pastRelease is a release whose stored data is in testdata.
+type pastRelease struct {
+	name    string // such as 0.1.0; it also names its directory
+	version uint32 // its newest state version
+}
+
+var pastReleases = []pastRelease{{"0.1.0", 4}, {"0.2.0", 8}, {"0.3.0", 12}, {"0.4.0", 13}, {"0.5.0", 14}, {"0.6.0", 15}}
+
+// hasBackups reports whether the release can write a backup.
+func (r pastRelease) hasBackups() bool { return r.version >= 8 }
+
+// hasSchedules reports whether the release has schedules and minimum holds.
+func (r pastRelease) hasSchedules() bool { return r.version >= 8 }
 
 // hasCheckpoints reports whether the release has checkpoints, work that runs once, and slots.
 func (r pastRelease) hasCheckpoints() bool { return r.version >= 11 }
@@ -32,113 +41,137 @@ func (r pastRelease) hasCheckpoints() bool { return r.version >= 11 }
 // hasClasses reports whether the release has classes of grants, and lets a holder delete its checkpoint.
 func (r pastRelease) hasClasses() bool { return r.version >= 13 }
 
+// pausesSingletons reports whether the release can pause a singleton and change a worker's settings.
+func (r pastRelease) pausesSingletons() bool { return r.version >= 14 }
+
 // hasCompatiblePlans reports whether the release accepts a plan from before a member joined.
 func (r pastRelease) hasCompatiblePlans() bool { return r.version >= 14 }
 
+// retriesSchedules reports whether the release retries a failed run, spreads singletons, and deletes
+// the checkpoint of a deleted worker.
+func (r pastRelease) retriesSchedules() bool { return r.version >= 15 }
+
+// eachRelease runs a subtest for each release.
+func eachRelease(t *testing.T, test func(*testing.T, pastRelease)) {
+	for _, r := range pastReleases {
+		t.Run(r.name, func(t *testing.T) { test(t, r) })
+	}
+}
+
 // A node started on a data directory of a release has all the state that the
 // release recorded, keeps it over a second start, and continues from it.
-func TestReleasedDataDirectory(t *testing.T) { eachRelease(t, testReleasedDataDirectory) }
-
-func testReleasedDataDirectory(t *testing.T, r pastRelease) {
-	dir, want := unpackRelease(t, r)
-	synctest.Test(t, func(t *testing.T) { checkReleasedState(t, startOnFixture(t, dir, true).View(), want) })
-	synctest.Test(t, func(t *testing.T) {
-		n := startOnFixture(t, dir, false)
-		checkReleasedState(t, n.View(), want)
-		checkReleasedArtifacts(t, n, r)
-		if r.hasSchedules() {
-			checkReleasedSchedules(t, n.View(), false)
-			checkReleasedHolds(t, n)
-		}
-		if r.hasCheckpoints() {
-			checkReleasedCheckpoints(t, n.View())
-			checkReleasedSlots(t, n)
-		}
-		if r.hasClasses() {
-			checkReleasedClasses(t, n.View())
-			checkReleasedDeletions(t, n.View())
-			checkDeletionsRefuseLateWrites(t, n)
-		}
-		if r.pausesSingletons() {
-			checkReleasedReloads(t, n)
-			checkReleasedPurposes(t, n.View())
-			checkReleasedPauses(t, n.View())
-			checkPausesHoldBackGrants(t, n)
-		}
-		if r.hasCompatiblePlans() {
-			checkReleasedPlans(t, n)
-		}
-
-		// Each lease passes to its first waiter, under a token that was never used.
-		for _, name := range fixtureParts {
-			l, ok := n.View().Lease(name + "-held")
-			if !ok {
-				t.Fatalf("no lease %s-held", name)
-			}
-			if _, err := n.Propose(t.Context(), &fsm.Release{Key: l.Key, Token: l.Token, SessionId: l.SessionID}); err != nil {
-				t.Fatal(err)
-			}
-			used := want[0].GetCluster().TokenCounter
-			if next, ok := n.View().Lease(l.Key); !ok || next.Who.Name != name+"-b" || next.Token <= used {
-				t.Errorf("%s passed to %+v, want %s-b with a token above %d", l.Key, next, name, used)
-			}
-		}
+func TestReleasedDataDirectory(t *testing.T) {
+	eachRelease(t, func(t *testing.T, r pastRelease) {
+		root, want := unpackRelease(t, r, "data.zip")
+		dir := filepath.Join(root, "data")
+		synctest.Test(t, func(t *testing.T) { checkReleasedState(t, startOnFixture(t, dir, true).View(), want) })
+		synctest.Test(t, func(t *testing.T) {
+			n := startOnFixture(t, dir, false)
+			checkReleasedState(t, n.View(), want)
+			checkContinues(t, n, r, want)
+		})
 	})
 }
 
 // Inspect reads all of a release's state, including the journal, and Recover
 // continues from it without Moved.
-func TestReleasedDataDirectory_Recover(t *testing.T) { eachRelease(t, testRecoverRelease) }
+func TestReleasedDataDirectory_Recover(t *testing.T) {
+	eachRelease(t, func(t *testing.T, r pastRelease) {
+		root, want := unpackRelease(t, r, "data.zip")
+		dir := filepath.Join(root, "data")
+		in := inspectRelease(t, dir, want)
+		if _, err := node.Recover(dir, node.RecoverOptions{AssumeDead: true}); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Test(t, func(t *testing.T) { checkRecovered(t, startOnFixture(t, dir, false), r, in.State) })
+	})
+}
 
-func testRecoverRelease(t *testing.T, r pastRelease) {
-	dir, want := unpackRelease(t, r)
-	in, err := node.Inspect(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var state bytes.Buffer
-	if err := in.State.Snapshot(&state); err != nil {
-		t.Fatal(err)
-	}
-	equal := func(a, b *fsmpb.Record) bool { return proto.Equal(a, b) }
-	if !slices.EqualFunc(snapshotRecords(t, state.Bytes()), want, equal) || len(in.Warnings) > 0 {
-		t.Errorf("the state at revision %d is not the release's; warnings: %q", in.State.Revision(), in.Warnings)
-	}
-	if _, err := node.Recover(dir, node.RecoverOptions{AssumeDead: true}); err != nil {
-		t.Fatal(err)
-	}
-	synctest.Test(t, func(t *testing.T) {
-		n := startOnFixture(t, dir, false)
-		checkReleasedArtifacts(t, n, r)
-		v, barred := n.View(), 0
-		if r.hasSchedules() {
-			checkReleasedSchedules(t, v, true)
-			checkReleasedHolds(t, n)
-			barred = 6 // by the minimum holds
+// Inspect reads all the state in a release's backup, and a node continues from it after Restore.
+func TestReleasedBackup(t *testing.T) {
+	eachRelease(t, func(t *testing.T, r pastRelease) {
+		if !r.hasBackups() {
+			t.Skip("the release has no backups")
 		}
-		if r.hasCheckpoints() {
-			checkReleasedCheckpoints(t, v)
+		file, dir := filepath.Join("testdata", r.name, "backup"), t.TempDir()
+		backup, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
 		}
-		if r.hasClasses() {
-			checkReleasedClasses(t, v)
-			checkReleasedDeletions(t, v)
+		body := backup[len("MIWBACKUP")+1:] // after the format come the size of the state, and the state
+		in := inspectRelease(t, file, releasedRecords(t, r, body[8:][:binary.BigEndian.Uint64(body)]))
+		if _, err := node.Restore(file, dir, node.RecoverOptions{AssumeDead: true}); err != nil {
+			t.Fatal(err)
 		}
-		if r.pausesSingletons() {
-			checkReleasedReloads(t, n)
-			checkReleasedPurposes(t, v)
-			checkReleasedPauses(t, v)
-		}
-		if _, ok := v.Group("journal"); !ok || v.Cluster().Generation != 2 || v.LeaseCount() != barred || v.LastToken() <= in.State.LastToken() {
-			t.Errorf("%+v with %d groups, %d leases and last token %d", v.Cluster(), v.GroupCount(), v.LeaseCount(), v.LastToken())
+		synctest.Test(t, func(t *testing.T) { checkRecovered(t, startOnFixture(t, dir, false), r, in.State) })
+	})
+}
+
+// uncommittedJob is the key of the last entry in the log of a cluster fixture's leader.
+const uncommittedJob = "uncommitted"
+
+// Three nodes of a release have crashed with different logs: n1 has an entry that was never committed,
+// and n3 lacks acknowledged ones. In whichever order they return, they agree on a state with every
+// acknowledged write. The election decides whether the uncommitted entry is part of it.
+func TestReleasedCluster(t *testing.T) {
+	cases := map[string]struct {
+		first, later []string
+		ephemeral    bool
+	}{
+		"the former leader last":     {first: []string{"n2", "n3"}, later: []string{"n1"}},
+		"the former leader first":    {first: []string{"n1", "n3"}, later: []string{"n2"}},
+		"together":                   {first: []string{"n1", "n2", "n3"}},
+		"together, and as ephemeral": {first: []string{"n1", "n2", "n3"}, ephemeral: true},
+	}
+	eachRelease(t, func(t *testing.T, r pastRelease) {
+		for name, c := range cases {
+			t.Run(name, func(t *testing.T) {
+				root, want := unpackRelease(t, r, "cluster.zip")
+				synctest.Test(t, func(t *testing.T) {
+					network := fixtureNetwork(t)
+					cfg := node.Config{Moved: true, BootstrapExpect: 3, Ephemeral: c.ephemeral}
+					for _, id := range []string{"n1", "n2", "n3"} { // this order gives each its former address
+						cfg.Join = append(cfg.Join, network.Host(id).IP()+":7400")
+					}
+					nodes := map[string]*node.Node{}
+					for _, ids := range [][]string{c.first, c.later} {
+						for _, id := range ids {
+							cfg.DataDir = filepath.Join(root, id)
+							nodes[id] = launchOnFixture(t, network.Host(id), cfg)
+						}
+						for _, id := range ids {
+							awaitFixtureReady(t, nodes[id])
+						}
+					}
+
+					_, committed := nodes["n1"].View().Job(uncommittedJob)
+					if len(c.later) > 0 && committed != slices.Contains(c.first, "n1") {
+						t.Errorf("the uncommitted entry is applied: %t", committed)
+					}
+					for id, n := range nodes {
+						checkReleasedState(t, n.View(), want)
+						if _, has := n.View().Job(uncommittedJob); has != committed {
+							t.Errorf("%s and n1 disagree on the uncommitted entry", id)
+						}
+					}
+					checkContinues(t, nodes["n1"], r, want)
+					time.Sleep(2 * time.Minute) // the replicas compare their checksums, and the sessions expire
+					for id, n := range nodes {
+						if err := n.ReadyErr(); err != nil || n.View().Cluster().Generation != want[0].GetCluster().Generation {
+							t.Errorf("%s is in generation %d: %v", id, n.View().Cluster().Generation, err)
+						}
+					}
+				})
+			})
 		}
 	})
 }
 
-// unpackRelease returns a copy of the release's data directory and its state.
-func unpackRelease(t *testing.T, r pastRelease) (dir string, records []*fsmpb.Record) {
+// unpackRelease returns a copy of an archive in the release's directory, and the state in it.
+func unpackRelease(t *testing.T, r pastRelease, archive string) (root string, records []*fsmpb.Record) {
 	t.Helper()
-	root := t.TempDir()
-	z, err := zip.OpenReader(filepath.Join("testdata", r.name, "data.zip"))
+	root = t.TempDir()
+	z, err := zip.OpenReader(filepath.Join("testdata", r.name, archive))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,20 +183,59 @@ func unpackRelease(t *testing.T, r pastRelease) (dir string, records []*fsmpb.Re
 	if err != nil {
 		t.Fatal(err)
 	}
-	records = snapshotRecords(t, state)
-	if v := records[0].GetCluster().Version; v != r.version {
-		t.Fatalf("the data directory is at state version %d, want %d", v, r.version)
-	}
-	return filepath.Join(root, "data"), records
+	return root, releasedRecords(t, r, state)
 }
 
-// startOnFixture runs a node until the test ends and waits for it to be ready.
+// releasedRecords splits a snapshot, which must be at the release's state version.
+func releasedRecords(t *testing.T, r pastRelease, snapshot []byte) []*fsmpb.Record {
+	t.Helper()
+	records := snapshotRecords(t, snapshot)
+	if v := records[0].GetCluster().Version; v != r.version {
+		t.Fatalf("the fixture is at state version %d, want %d", v, r.version)
+	}
+	return records
+}
+
+// inspectRelease checks that Inspect finds exactly the given state in a data directory or backup.
+func inspectRelease(t *testing.T, path string, want []*fsmpb.Record) *node.Inspection {
+	t.Helper()
+	in, err := node.Inspect(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var state bytes.Buffer
+	if err := in.State.Snapshot(&state); err != nil {
+		t.Fatal(err)
+	}
+	equal := func(a, b *fsmpb.Record) bool { return proto.Equal(a, b) }
+	if !slices.EqualFunc(snapshotRecords(t, state.Bytes()), want, equal) || len(in.Warnings) > 0 {
+		t.Errorf("the state at revision %d is not the release's; warnings: %q", in.State.Revision(), in.Warnings)
+	}
+	return in
+}
+
+// fixtureNetwork returns a network for the nodes of one bubble.
+func fixtureNetwork(t *testing.T) *memnet.Net {
+	network := memnet.New(1)
+	t.Cleanup(func() {
+		time.Sleep(time.Minute) // gossip's timers outlive Run
+		network.Close()
+	})
+	return network
+}
+
+// startOnFixture runs a single node until the test ends, and waits for it to be ready.
 func startOnFixture(t *testing.T, dir string, moved bool) *node.Node {
 	t.Helper()
-	network := memnet.New(1)
-	t.Cleanup(network.Close)
-	host := network.Host("n1")
-	cfg := node.Config{DataDir: dir, Moved: moved, Network: host, Bind: host.IP() + ":7400", Insecure: true}
+	n := launchOnFixture(t, fixtureNetwork(t).Host("n1"), node.Config{DataDir: dir, Moved: moved})
+	awaitFixtureReady(t, n)
+	return n
+}
+
+// launchOnFixture runs a node until the test ends.
+func launchOnFixture(t *testing.T, host *memnet.Host, cfg node.Config) *node.Node {
+	t.Helper()
+	cfg.Network, cfg.Bind, cfg.Insecure = host, fmt.Sprint(host.IP(), ":7400"), true
 	// The system clock blocks in a read, which would keep the bubble's time from advancing.
 	node.SetTestHooks(&cfg, node.TestHooks{Clock: node.NewTestClock(1, 0)})
 	n, err := node.New(cfg)
@@ -177,16 +249,17 @@ func startOnFixture(t *testing.T, dir string, moved bool) *node.Node {
 			t.Errorf("Run: %v", err)
 		}
 	}()
-	t.Cleanup(func() {
-		<-running.Done()
-		time.Sleep(time.Minute) // gossip's timers outlive Run
-	})
+	t.Cleanup(func() { <-running.Done() })
+	return n
+}
+
+func awaitFixtureReady(t *testing.T, n *node.Node) {
+	t.Helper()
 	select {
 	case <-n.Ready():
 	case <-time.After(limit):
-		t.Fatalf("not ready: %v", n.ReadyErr())
+		t.Fatalf("%s is not ready: %v", n.ID(), n.ReadyErr())
 	}
-	return n
 }
 
 // snapshotRecords splits a snapshot without fsm's reader, which is under test.
@@ -204,318 +277,5 @@ func snapshotRecords(t *testing.T, snapshot []byte) []*fsmpb.Record {
 			return records
 		}
 		records = append(records, r)
-	}
-}
-
-// checkReleasedState compares every record that a restart does not change.
-func checkReleasedState(t *testing.T, v *fsm.View, want []*fsmpb.Record) {
-	t.Helper()
-	var snapshot bytes.Buffer
-	if err := v.Snapshot(&snapshot); err != nil {
-		t.Fatal(err)
-	}
-	got := snapshotRecords(t, snapshot.Bytes())
-	now, then := got[0].GetCluster(), want[0].GetCluster()
-	if now.ClusterId != then.ClusterId || now.Generation != then.Generation || now.TokenCounter != then.TokenCounter ||
-		now.MaxSessionTtlMs != then.MaxSessionTtlMs || now.Version < then.Version || now.LeaderTerm <= then.LeaderTerm {
-		t.Errorf("cluster {%v} does not continue {%v}", now, then)
-	}
-	stable := func(records []*fsmpb.Record) (lines []string) {
-		for _, r := range records[1:] {
-			perBoot := r.GetClient() != nil || r.GetResult() != nil || r.GetSession().GetOpen().GetNodeId() != ""
-			if !perBoot && r.GetEvent().GetRevision() <= then.Revision {
-				lines = append(lines, r.String())
-			}
-		}
-		return append(lines, "the end")
-	}
-	lines := stable(got)
-	for i, line := range stable(want) {
-		if lines[i] != line {
-			t.Fatalf("record %d:\n got %s\nwant %s", i, lines[i], line)
-		}
-	}
-}
-
-// checkReleasedSchedules checks the fixture's schedules. A recovery loses the open run and drops
-// the trigger.
-func checkReleasedSchedules(t *testing.T, v *fsm.View, recovered bool) {
-	t.Helper()
-	outcomes, triggeredBy := []string{"skipped", "succeeded", "failed", "started"}, "operator"
-	if recovered {
-		outcomes[3], triggeredBy = "lost", ""
-	}
-	for _, name := range fixtureParts {
-		job, ok := v.Job("schedules/" + name)
-		if !ok || job.Schedule == nil {
-			t.Fatalf("no schedule %s", name)
-		}
-		var got []string
-		var due int64
-		for run := range job.Recent() {
-			got, due = append(got, run.Outcome), run.Scheduled.GetDue()
-		}
-		if s := job.Schedule; !slices.Equal(got, outcomes) || s.Expression != "@hourly" || s.Zone != "Europe/Paris" || s.Cursor != due ||
-			s.Skipped != 2 || s.Succeeded != 1 || s.Failed != 1 || s.TriggeredBy != triggeredBy {
-			t.Errorf("schedule %s is {%v} with the runs %q, the last due at %d", name, s, got, due)
-		}
-	}
-}
-
-// checkReleasedHolds checks that the fixture's minimum holds have their time left and refuse a grant.
-func checkReleasedHolds(t *testing.T, n *node.Node) {
-	t.Helper()
-	session, err := n.Session(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range fixtureParts {
-		for key, left := range map[string]time.Duration{name + "-hold": 24 * time.Hour, name + "-barred": 23 * time.Hour} {
-			if l, ok := n.View().Lease(key); !ok || l.MinHold != 24*time.Hour || l.HoldLeft() != left {
-				t.Errorf("%s is %+v, want %v left of a hold of 24h", key, l, left)
-			}
-			result, err := n.Propose(t.Context(), &fsm.Acquire{Key: key, SessionId: session})
-			if err == nil {
-				err = fsm.ResultErr(result)
-			}
-			if fsm.CodeOf(err) != fsm.CodeLeaseHeld {
-				t.Errorf("acquire %s: %v, want it refused as held", key, err)
-			}
-		}
-	}
-}
-
-// checkReleasedCheckpoints checks the fixture's checkpoints and its records of work that has run once.
-func checkReleasedCheckpoints(t *testing.T, v *fsm.View) {
-	t.Helper()
-	for _, name := range fixtureParts {
-		var got []string
-		for c := range v.Checkpoints(name, "") {
-			got = append(got, fmt.Sprintf("%s %#v sequence=%d done=%t", c.Key, c.Value, c.Sequence, c.Done))
-		}
-		want := []string{
-			name + "-cursor []byte{0x0, 0xff} sequence=2 done=false",
-			name + "-empty []byte{} sequence=1 done=false",
-			name + "-once []byte(nil) sequence=0 done=true",
-		}
-		if !slices.Equal(got, want) {
-			t.Errorf("the checkpoints are %q, want %q", got, want)
-		}
-	}
-}
-
-// checkReleasedDeletions checks what is left of the checkpoints that their holders have deleted.
-func checkReleasedDeletions(t *testing.T, v *fsm.View) {
-	t.Helper()
-	for _, name := range fixtureParts {
-		prefix := "deletion-" + name
-		var got []string
-		for c := range v.Checkpoints(prefix, "") {
-			got = append(got, fmt.Sprintf("%s %q done=%t", c.Key, c.Value, c.Done))
-		}
-		if want := []string{prefix + `-done "" done=true`, prefix + `-rewritten "third" done=false`}; !slices.Equal(got, want) {
-			t.Errorf("the checkpoints are %q, want %q", got, want)
-		}
-	}
-}
-
-// checkDeletionsRefuseLateWrites repeats the write that preceded a deletion.
-func checkDeletionsRefuseLateWrites(t *testing.T, n *node.Node) {
-	t.Helper()
-	for _, name := range fixtureParts {
-		key := "deletion-" + name + "-gone"
-		l, ok := n.View().Lease(key)
-		if !ok {
-			t.Fatalf("no lease %s", key)
-		}
-		result, err := n.Propose(t.Context(), &fsm.PutCheckpoint{Key: key, Token: l.Token, Sequence: 1, Value: []byte("first")})
-		if err == nil {
-			err = fsm.ResultErr(result)
-		}
-		if fsm.CodeOf(err) != fsm.CodeETagMismatch {
-			t.Errorf("write %s: %v, want it refused for its sequence", key, err)
-		}
-	}
-}
-
-// checkReleasedClasses checks that the history tells the fixture's short locks from its other short grants.
-func checkReleasedClasses(t *testing.T, v *fsm.View) {
-	t.Helper()
-	for _, name := range fixtureParts {
-		for key, want := range map[string]int{name + "-runner-1": 1, name + "-miw-job-1": 1, name + "-lock": 0} {
-			all, work := v.History(fsm.HistoryQuery{Key: key}), v.History(fsm.HistoryQuery{Key: key, OmitLocks: true})
-			if len(all) != 1 || len(work) != want {
-				t.Errorf("%s has %d grants, and %d without locks, want 1 and %d", key, len(all), len(work), want)
-			}
-		}
-	}
-}
-
-// checkReleasedSlots checks the holders of the fixture's slots, and that a released slot passes to the waiter.
-func checkReleasedSlots(t *testing.T, n *node.Node) {
-	t.Helper()
-	for _, name := range fixtureParts {
-		held := func(slot, holder string) *fsm.Lease {
-			l, ok := n.View().Lease(name + "-slots#" + slot)
-			if !ok || l.Holder != holder || l.Limit() != 2 {
-				t.Fatalf("slot %s of %s-slots is %+v, want the holder %s and a limit of 2", slot, name, l, holder)
-			}
-			return l
-		}
-		held("0", "first")
-		l := held("1", "second")
-		if _, err := n.Propose(t.Context(), &fsm.Release{Key: l.Key, Token: l.Token, SessionId: l.SessionID}); err != nil {
-			t.Fatal(err)
-		}
-		held("1", "third")
-	}
-}
-
-// mustApply proposes a command, which must not be refused.
-func mustApply(t *testing.T, n *node.Node, op fsm.Op) *fsm.Result {
-	t.Helper()
-	result, err := n.Propose(t.Context(), op)
-	if err == nil {
-		err = fsm.ResultErr(result)
-	}
-	if err != nil {
-		t.Fatalf("%T{%v}: %v", op, op, err)
-	}
-	return result
-}
-
-// checkReleasedReloads checks the fixture's workers that had failed, and completes the pending load.
-func checkReleasedReloads(t *testing.T, n *node.Node) {
-	t.Helper()
-	const former, changed = "[old] [{KEPT 1} {UNSET 2}] 1 never", "[new] [{KEPT 1} {SET 3}] 2 always"
-	check := func(name string, state fsm.WorkerState, settings string) *fsm.Worker {
-		t.Helper()
-		for w := range n.View().Workers("") {
-			if w.Name != name {
-				continue
-			}
-			if got := fmt.Sprintf("%v %v %s %s", w.Args, w.Env, w.Config, w.Restart); w.State != state || got != settings {
-				t.Errorf("worker %s is %v with %s, want %v with %s", name, w.State, got, state, settings)
-			}
-			return w
-		}
-		t.Fatalf("no worker %s", name)
-		return nil
-	}
-	session, err := n.Session(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range fixtureParts {
-		check(name+"-reloaded", fsm.WorkerRunning, changed)
-		check(name+"-stopped", fsm.WorkerStopped, former)
-		w := check(name+"-loading", fsm.WorkerLoading, former)
-		if _, held := n.View().Lease(fsm.LoadKey(w.ID)); !held { // a recovery has ended it
-			mustApply(t, n, &fsm.Acquire{Key: fsm.LoadKey(w.ID), SessionId: session})
-		}
-		driver, _ := n.View().Lease(fsm.LoadKey(w.ID))
-		attempt := mustApply(t, n, &fsm.BeginLoad{WorkerId: w.ID, Token: driver.Token}).Token
-		mustApply(t, n, &fsm.FinishLoad{WorkerId: w.ID, Attempt: attempt, Ok: true, Sha256: w.Current.SHA256, Size: w.Current.Size, Tries: 1})
-		check(name+"-loading", fsm.WorkerRunning, changed)
-	}
-}
-
-// checkReleasedPurposes checks that the history tells the fixture's singletons from a slot and a Once.
-func checkReleasedPurposes(t *testing.T, v *fsm.View) {
-	t.Helper()
-	for _, name := range fixtureParts {
-		prefix := "purpose-" + name
-		for _, key := range []string{prefix + "-singleton", prefix + "-slots"} {
-			if err := v.CheckSingleton(key); err != nil {
-				t.Errorf("%s: %v, want a singleton", key, err)
-			}
-		}
-		for key, want := range map[string]string{prefix + "-slots#0": "it is a slot", prefix + "-once": "it is a Once"} {
-			if err := v.CheckSingleton(key); err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("%s: %v, want it refused because %s", key, err, want)
-			}
-		}
-	}
-}
-
-// checkReleasedPauses checks the pauses of the fixture's singletons.
-func checkReleasedPauses(t *testing.T, v *fsm.View) {
-	t.Helper()
-	var got, want []string
-	for key, m := range v.PausedSingletons() {
-		got = append(got, fmt.Sprintf("%s by=%s reason=%s expires=%v", key, m.By, m.Reason, m.ExpiresIn))
-	}
-	for _, name := range slices.Sorted(slices.Values(fixtureParts)) {
-		want = append(want, name+"-paused by=operator reason=repair expires=0s", name+"-pausing by=operator reason= expires=1h0m0s")
-	}
-	if !slices.Equal(got, want) {
-		t.Errorf("the pauses are %q, want %q", got, want)
-	}
-}
-
-// checkPausesHoldBackGrants checks that the holder of a paused singleton is asked to stop, and that
-// a waiter gets the key only once it is resumed.
-func checkPausesHoldBackGrants(t *testing.T, n *node.Node) {
-	t.Helper()
-	for _, name := range fixtureParts {
-		check := func(key string, state fsm.LeaseState) {
-			t.Helper()
-			if l, ok := n.View().Lease(key); !ok || l.State != state || l.Who.Name != name+"-a" {
-				t.Errorf("%s is %+v, want it %v by %s-a", key, l, state, name)
-			}
-		}
-		check(name+"-pausing", fsm.Transferring)
-		check(name+"-resumed", fsm.Held)
-		if l, ok := n.View().Lease(name + "-paused"); ok {
-			t.Errorf("%s is granted while it is paused: %+v", l.Key, l)
-		}
-		mustApply(t, n, &fsm.PauseSingleton{Key: name + "-paused"})
-		check(name+"-paused", fsm.Held)
-	}
-}
-
-// checkReleasedPlans checks that a plan from before a member joined has taken effect, and that
-// the group accepts another one for the same inputs.
-func checkReleasedPlans(t *testing.T, n *node.Node) {
-	t.Helper()
-	for _, name := range fixtureParts {
-		g, ok := n.View().Group(name + "-planned")
-		planner, held := n.View().Lease(fsm.PlannerKey(name + "-planned"))
-		if !ok || !held || g.PlannedInputs != g.Inputs-1 {
-			t.Fatalf("group %s-planned is %+v with the planner %+v, want a plan that is one behind its inputs", name, g, planner)
-		}
-		mustApply(t, n, &fsm.PlanGroup{
-			Group: g.Name, Inputs: g.PlannedInputs, PlannerToken: planner.Token,
-			Instances: []string{name + "-a"}, Assignments: []*fsmpb.Assignment{{Workload: "second"}},
-		})
-		for _, workload := range []string{"first", "second"} {
-			if l, ok := n.View().Lease(fsm.WorkloadKey(g.Name, workload)); !ok || l.Who.Name != name+"-a" {
-				t.Errorf("workload %s of %s is %+v, want it held by %s-a", workload, g.Name, l, name)
-			}
-		}
-	}
-}
-
-func checkReleasedArtifacts(t *testing.T, n *node.Node, r pastRelease) {
-	t.Helper()
-	store, err := artifact.Open(filepath.Join(n.DataDir(), "artifacts"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	workers, want := slices.Collect(n.View().Workers("")), 3
-	if r.pausesSingletons() {
-		want += 9 // those of checkReleasedReloads
-	}
-	if len(workers) != want {
-		t.Fatalf("%d workers, want %d", len(workers), want)
-	}
-	for _, w := range workers {
-		digest, err := artifact.ParseDigest(w.Current.SHA256)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if code, err := os.ReadFile(store.Path(digest)); err != nil || string(code) != "#!/bin/sh\necho "+w.Name+"\n" {
-			t.Errorf("artifact of worker %s: %q, %v", w.Name, code, err)
-		}
 	}
 }

@@ -4,58 +4,42 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"sync"
 	"testing"
 
 	"github.com/miwnode/miwnode/internal/testing/ci"
 )
 
-// releaseBuilds holds the source and the binary of each release that a test has asked for.
-var releaseBuilds struct {
+// releaseBuild holds the source and the binary of the last release, once a test has asked for it.
+var releaseBuild struct {
 	sync.Mutex
 	dir string
 }
 
-// releaseCommits maps the name of each release in .ci/release to its commit.
-func releaseCommits(t *testing.T) map[string]string {
-	t.Helper()
-	list, err := os.ReadFile("../../.ci/release")
-	if err != nil {
-		t.Fatal(err)
-	}
-	commits := map[string]string{}
-	for line := range strings.Lines(string(list)) {
-		name, commit, _ := strings.Cut(strings.TrimSpace(line), " ")
-		commits[name] = commit
-	}
-	return commits
-}
-
-// buildRelease builds a release, once for all tests, and returns the binary's path. The
+// buildRelease builds the last release, once for all tests, and returns the binary's path. The
 // source is in the same directory.
-func buildRelease(t *testing.T, name string) string {
+func buildRelease(t testing.TB) string {
 	t.Helper()
-	commit := ci.ReleaseToBuild(t, "../..", name)
-	releaseBuilds.Lock()
-	defer releaseBuilds.Unlock()
-	if releaseBuilds.dir == "" {
+	commit := ci.LastRelease(t, "../..")
+	releaseBuild.Lock()
+	defer releaseBuild.Unlock()
+	if releaseBuild.dir == "" {
 		var err error
-		if releaseBuilds.dir, err = os.MkdirTemp("", "miw-releases-"); err != nil {
+		if releaseBuild.dir, err = os.MkdirTemp("", "miw-release-"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	dir := filepath.Join(releaseBuilds.dir, name)
-	archive, binary := dir+".tar", filepath.Join(dir, "miwnode")
+	dir := releaseBuild.dir
+	archive, binary := filepath.Join(dir, "source.tar"), filepath.Join(dir, "miwnode")
 	if _, err := os.Stat(binary); err != nil {
-		runTool(t, "git", "-C", "../..", "archive", "--prefix", name+"/", "-o", archive, commit)
-		runTool(t, "tar", "-xf", archive, "-C", releaseBuilds.dir)
+		runTool(t, "git", "-C", "../..", "archive", "-o", archive, commit)
+		runTool(t, "tar", "-xf", archive, "-C", dir)
 		runTool(t, "go", "build", "-C", dir, "-buildvcs=false", "-o", binary, "./cmd/miwnode")
 	}
 	return binary
 }
 
-func runTool(t *testing.T, name string, args ...string) {
+func runTool(t testing.TB, name string, args ...string) {
 	t.Helper()
 	if out, err := exec.CommandContext(t.Context(), name, args...).CombinedOutput(); err != nil {
 		t.Fatalf("%s %v: %v\n%s", name, args, err, out)
@@ -66,6 +50,6 @@ func runTool(t *testing.T, name string, args ...string) {
 type removingReleases struct{ *testing.M }
 
 func (m removingReleases) Run() int {
-	defer func() { os.RemoveAll(releaseBuilds.dir) }()
+	defer func() { os.RemoveAll(releaseBuild.dir) }()
 	return m.M.Run()
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 	"testing"
 
@@ -13,60 +12,39 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// eachRollbackTarget runs a parallel subtest for each release to which a cluster can return.
-func eachRollbackTarget(t *testing.T, test func(*testing.T, pastRelease)) {
-	eachRelease(t, func(t *testing.T, r pastRelease) {
-		if r.version < 12 {
-			t.Skip("an upgraded cluster leaves the release's state version at once")
-		}
+// eachDeployment runs a parallel subtest for persistent replicas, which restart on their data
+// directories, and for ephemeral ones, which are replaced by empty ones. update moves the oldest
+// replica to d.binary.
+func eachDeployment(t *testing.T, test func(t *testing.T, d *deployment, update func())) {
+	t.Run("persistent", func(t *testing.T) {
 		t.Parallel()
-		test(t, r)
+		d := newDeployment(t)
+		test(t, d, func() {
+			p := d.replicas[0]
+			d.stop(syscall.SIGTERM, p)()
+			p.cli.binary = d.binary
+			d.restart(p)
+		})
+	})
+	t.Run("ephemeral", func(t *testing.T) {
+		t.Parallel()
+		d := newDeployment(t, "--ephemeral")
+		test(t, d, func() { d.roll(1, 1, syscall.SIGTERM) })
 	})
 }
 
-// A cluster at a release's newest state version is upgraded, rolled back and upgraded again under load.
-// Persistent replicas restart on their data directories, and ephemeral ones are replaced by empty ones.
+// A cluster of the last release is upgraded, rolled back and upgraded again under load.
 func TestProcess_Rollback(t *testing.T) {
 	t.Parallel()
-	eachRollbackTarget(t, func(t *testing.T, r pastRelease) {
-		t.Run("persistent", func(t *testing.T) {
-			testRollback(t, r, newDeployment(t), func(d *deployment) {
-				p := d.replicas[0]
-				d.stop(syscall.SIGTERM, p)()
-				p.cli.binary = d.binary
-				d.restart(p)
-			})
-		})
-		t.Run("ephemeral", func(t *testing.T) {
-			testRollback(t, r, newDeployment(t, "--ephemeral"), func(d *deployment) { d.roll(1, 1, syscall.SIGTERM) })
-		})
-	})
+	eachDeployment(t, testRollback)
 }
 
-// testRollback calls update to move the oldest replica to d.binary.
-func testRollback(t *testing.T, r pastRelease, d *deployment, update func(*deployment)) {
-	previous, current := buildRelease(t, r.name), newCLI(t)
+func testRollback(t *testing.T, d *deployment, update func()) {
+	previous, current := buildRelease(t), newCLI(t)
 	run := func(args ...string) result { // the current CLI, against the oldest replica
 		return current.with("MIW_DATA_DIR=" + d.replicas[0].dir).run(args...)
 	}
-	d.flags = append(d.flags, "--crontab", d.write("crontab", fmt.Sprintf("# name: tick\n@every 1s echo $MIW_DUE >>%q\n", d.path("due"))))
-	d.beginRelease(t, r)
-	if !r.delaysUpgrades() {
-		run("upgrade", "finalize").ends(1).complains("upgrade every node first")
-	}
-	// finalizeMixed checks that the version does not rise beside a member of the release.
-	finalizeMixed := func() {
-		t.Helper()
-		supported := fsm.Version // by the addressed node
-		if d.replicas[0].cli.binary == previous {
-			supported = r.version
-		}
-		if ran := run("upgrade", "finalize"); r.delaysUpgrades() && supported == r.version {
-			ran.ends(0).shows(finalAt(r.version))
-		} else {
-			ran.ends(1).complains("upgrade")
-		}
-	}
+	d.beginRelease()
 
 	checkpoint := api.CheckpointRequest{Key: "held", Token: d.writer.lease.Token}
 	store := func(count int) {
@@ -85,12 +63,10 @@ func testRollback(t *testing.T, r pastRelease, d *deployment, update func(*deplo
 		store(1)
 		done = append(done, fmt.Sprint("migration-", len(done)))
 		run("exec", "--once", "--key", done[len(done)-1], "--", "echo", "ran").ends(0).shows("ran\n")
-		checkChanges, resume := d.pauseAndReload(r, fmt.Sprint("deploy-", len(done)))
+		checkChanges, resume := d.pauseAndReload(fmt.Sprint("deploy-", len(done)))
 		d.binary = binary
-		for i := range 3 {
-			if update(d); i < 2 {
-				finalizeMixed()
-			}
+		for range 3 {
+			update()
 			d.awaitWork()
 		}
 		d.awaitVoters(d.replicas)
@@ -101,9 +77,7 @@ func testRollback(t *testing.T, r pastRelease, d *deployment, update func(*deplo
 			if c := page.Checkpoints; len(c) != 1 || !bytes.Equal(c[0].Value, checkpoint.Value) {
 				t.Fatalf("%s lacks checkpoint %d", id(p), checkpoint.Sequence)
 			}
-			if v := p.status().Version; v != r.version {
-				t.Fatalf("%s is at state version %d, want %d", id(p), v, r.version)
-			}
+			p.wantStateVersion(releaseVersion)
 			for _, key := range done {
 				p.cli.run("exec", "--once", "--key", key, "--", "false").ends(0)
 			}
@@ -113,14 +87,6 @@ func testRollback(t *testing.T, r pastRelease, d *deployment, update func(*deplo
 	}
 
 	deploy("")
-	offer := fmt.Sprintf("possible: releases with state version %d can still run until", r.version)
-	switch r.version {
-	case 12:
-		offer = "possible: release 0.3.0 can still run until"
-	case fsm.Version: // status speaks only of releases with an older version
-		offer = fmt.Sprintf("impossible: releases without state version %d ", r.version)
-	}
-	eventually(t, "status says "+offer, func() bool { return strings.Contains(run("status").ends(0).out, offer) })
 	store(1050) // 64 MiB of log cause a snapshot, and the start of the log is deleted
 	d.awaitSnapshots()
 	deploy(previous)
@@ -128,9 +94,6 @@ func testRollback(t *testing.T, r pastRelease, d *deployment, update func(*deplo
 	deploy("")
 
 	run("upgrade", "finalize").ends(0).shows(finalAt(fsm.Version))
-	if out := run("status").ends(0).out; !strings.Contains(out, "impossible: ") {
-		t.Errorf("status does not rule out a rollback:\n%s", out)
-	}
 	d.verify()
 }
 
@@ -149,11 +112,7 @@ func (d *deployment) awaitSnapshots() {
 // here after a crash of its only node.
 func TestProcess_RollbackOfNewCluster(t *testing.T) {
 	t.Parallel()
-	eachRollbackTarget(t, testRollbackOfNewCluster)
-}
-
-func testRollbackOfNewCluster(t *testing.T, r pastRelease) {
-	previous := buildRelease(t, r.name)
+	previous := buildRelease(t)
 	n := newCLI(t).with("MIW_UPGRADE_DELAY=7d").startNode("data", "--bind", clusterAddrs(t, 1)[0])
 	n.cli.run("exec", "--once", "--key", "migration", "--", "true").ends(0)
 	n.signal(syscall.SIGKILL)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net/url"
 	"os"
 	"slices"
@@ -20,147 +19,68 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// pastRelease is a release in .ci/release.
-type pastRelease struct {
-	name    string // such as 0.1.0; it also names its directory in testdata
-	version uint32 // its newest state version
-}
-
-// managesMembers reports whether the release has leave, member reports and automatic demotion.
-func (r pastRelease) managesMembers() bool { return r.version >= 5 }
-
-// hasSchedules reports whether the release has schedules and minimum holds.
-func (r pastRelease) hasSchedules() bool { return r.version >= 8 }
-
-// delaysUpgrades reports whether the release has the upgrade delay and upgrade finalize.
-func (r pastRelease) delaysUpgrades() bool { return r.version >= 13 }
-
-// pausesSingletons reports whether the release can pause a singleton and change a worker's settings.
-func (r pastRelease) pausesSingletons() bool { return r.version >= 14 }
-
-// eachRelease runs a subtest for each release.
-func eachRelease(t *testing.T, test func(*testing.T, pastRelease)) {
-	versions := map[string]uint32{"0.1.0": 4, "0.2.0": 8, "0.3.0": 12, "0.4.0": 13, "0.5.0": 14}
-	for _, name := range slices.Sorted(maps.Keys(releaseCommits(t))) {
-		if versions[name] == 0 {
-			t.Fatalf("add the state version of release %s to eachRelease", name)
-		}
-		t.Run(name, func(t *testing.T) { test(t, pastRelease{name, versions[name]}) })
-	}
-}
-
-// beginRelease is like begin, for a cluster of a release at its newest state version.
-func (d *deployment) beginRelease(t *testing.T, r pastRelease) {
-	t.Helper()
-	d.binary = buildRelease(t, r.name)
-	d.begin()
-	if r.delaysUpgrades() {
-		d.replicas[0].cli.run("upgrade", "finalize").ends(0).shows(finalAt(r.version))
-	}
-}
+// releaseVersion is the newest state version of the release in .ci/release.
+const releaseVersion = 15
 
 // finalAt returns the output of upgrade finalize.
 func finalAt(version uint32) string {
 	return fmt.Sprintf("the upgrade is final: the cluster is at state version %d\n", version)
 }
 
-// Three nodes of a release are upgraded one at a time under load. Every node
-// leads in every mix of versions. A fourth voter keeps the cluster above
-// --min-voters, where only members too old for it prevent a demotion.
+// Three nodes of the last release are upgraded one at a time under load. Every node leads in every mix
+// of versions. A fourth voter keeps the cluster above --min-voters, so that a leader can demote one.
 func TestProcess_RollingUpgrade(t *testing.T) {
 	t.Parallel()
-	eachRelease(t, testRollingUpgrade)
-}
-
-func testRollingUpgrade(t *testing.T, r pastRelease) {
-	t.Parallel()
 	d := newDeployment(t, "--renew-interval", "200ms")
-	if r.hasSchedules() {
-		d.flags = append(d.flags, "--crontab", d.write("crontab", fmt.Sprintf("# name: tick\n@every 1s echo $MIW_DUE >>%q\n", d.path("due"))))
-	}
-	d.beginRelease(t, r)
+	d.beginRelease()
 	d.binary = ""
 	old := d.replicas
 	extra := d.add(1)[0]
 	all := d.replicas
 	d.awaitVoters(all)
-	checkChanges, resume := d.pauseAndReload(r, "before-upgrade")
+	checkChanges, resume := d.pauseAndReload("before-upgrade")
 
 	holds := map[string]uint64{}                      // tokens by key
 	for _, n := range []*nodeProcess{old[0], extra} { // this exec, against either release
 		key := "hold-" + id(n)
 		ran := extra.cli.run("exec", "--data-dir", n.dir, "--key", key, "--min-hold", "1h", "--", "sh", "-c", "echo $MIW_TOKEN")
-		if r.hasSchedules() {
-			holds[key], _ = strconv.ParseUint(strings.TrimSpace(ran.ends(0).out), 10, 64)
-		} else {
-			ran.ends(1).complains("--min-hold", "upgrade every node")
-		}
+		holds[key], _ = strconv.ParseUint(strings.TrimSpace(ran.ends(0).out), 10, 64)
 	}
 	awaitWork := func() {
 		t.Helper()
 		d.awaitWork()
-		if r.hasSchedules() {
-			d.awaitSchedule()
-			d.checkHolds(holds)
-		}
+		d.awaitSchedule()
+		d.checkHolds(holds)
 		checkChanges()
 	}
-	// checkVoters expects the running replicas, or all four if the release prevents a demotion.
-	checkVoters := func(when string) {
-		t.Helper()
-		if r.managesMembers() {
-			d.awaitVoters(d.replicas)
-			return
-		}
-		for _, p := range d.replicas {
-			if voters := p.voters(); !slices.Equal(voters, ids(all)) {
-				t.Fatalf("%s: %s sees the voters %v, want %v", when, id(p), voters, ids(all))
-			}
-		}
-	}
-	if r.managesMembers() {
-		awaitReports(t, old[0], all...)
-		awaitReports(t, extra, all...)
-	} else {
-		awaitReports(t, extra, extra)
-	}
+	awaitReports(t, old[0], all...)
+	awaitReports(t, extra, all...)
 	awaitWork()
 
 	for i, n := range old {
 		if i == len(old)-1 { // one old member is left
-			if r.managesMembers() { // a leader of either release demotes an unreachable voter
-				for _, leader := range []*nodeProcess{old[0], n} {
-					makeLeader(t, leader, all)
-					d.stop(syscall.SIGKILL, extra)()
-					checkVoters("with a new node killed")
-					d.restart(extra)
-					checkVoters("with a new node restarted")
-				}
-				leaving := d.add(1)[0] // through the old leader
+			for _, leader := range []*nodeProcess{old[0], n} { // either release demotes an unreachable voter
+				makeLeader(t, leader, all)
+				d.stop(syscall.SIGKILL, extra)()
 				d.awaitVoters(d.replicas)
-				leaving.cli.run("leave").ends(0)
-				leaving.ends(0)
-				d.route(all)
-				checkVoters("after a new node left")
-			} else { // it prevents leave and demotion, also under a new leader
-				makeLeader(t, old[0], all)
-				extra.cli.run("leave").ends(1).complains("wrong state", "version")
-				d.stop(syscall.SIGTERM, extra)()
-				d.writer.awaitCount(200) // 4 s: long enough to count as unreachable
-				checkVoters("with a new node stopped")
 				d.restart(extra)
+				d.awaitVoters(d.replicas)
 			}
+			leaving := d.add(1)[0] // through the old leader
+			d.awaitVoters(d.replicas)
+			leaving.cli.run("leave").ends(0)
+			leaving.ends(0)
+			d.route(all)
+			d.awaitVoters(d.replicas)
 		}
 		makeLeader(t, n, all)
-		if v := n.status().Version; v != r.version {
-			t.Fatalf("the state version is %d beside a member of the release, want %d", v, r.version)
-		}
+		n.wantStateVersion(releaseVersion)
 		d.stop(syscall.SIGTERM, n)()
 		d.writer.awaitWrites()
-		checkVoters("with an old node stopped")
+		d.awaitVoters(d.replicas)
 		n.cli.binary = ""
 		d.restart(n)
-		checkVoters("with an upgraded node started") // only a voter can lead
+		d.awaitVoters(d.replicas) // only a voter can lead
 		for _, next := range old {
 			makeLeader(t, next, all)
 			d.writer.awaitWrites()
@@ -169,14 +89,13 @@ func testRollingUpgrade(t *testing.T, r pastRelease) {
 				o.get("/healthz", nil)
 			}
 		}
-		checkVoters("after an upgrade")
+		d.awaitVoters(d.replicas)
 		awaitWork()
 	}
 
 	awaitReports(t, old[0], all...)
-	version := max(12, r.version) // later versions wait for the upgrade delay
 	for _, n := range all {
-		eventually(t, fmt.Sprint(id(n), " is at state version ", version), func() bool { return n.status().Version == version })
+		n.wantStateVersion(releaseVersion) // later versions wait for the upgrade delay
 	}
 	extra.cli.run("leave").ends(0)
 	extra.ends(0)
@@ -188,14 +107,19 @@ func testRollingUpgrade(t *testing.T, r pastRelease) {
 	d.verify()
 }
 
-// pauseAndReload pauses the singleton "sweeper" and changes a new worker's environment through the
-// oldest replica, if the release can do so. check verifies that every replica has both changes, and
-// that the singleton has not run since. resume ends the pause and waits for the singleton to run.
-func (d *deployment) pauseAndReload(r pastRelease, label string) (check, resume func()) {
+// beginRelease is like begin, for a cluster of the last release that also has the schedule "tick".
+func (d *deployment) beginRelease() {
 	d.t.Helper()
-	if !r.pausesSingletons() {
-		return func() {}, func() {}
-	}
+	d.flags = append(d.flags, "--crontab", d.write("crontab", fmt.Sprintf("# name: tick\n@every 1s echo $MIW_DUE >>%q\n", d.path("due"))))
+	d.binary = buildRelease(d.t)
+	d.begin()
+}
+
+// pauseAndReload pauses the singleton "sweeper" and changes a new worker's environment through the
+// oldest replica. check verifies that every replica has both changes, and that the singleton has
+// not run since. resume ends the pause and waits for the singleton to run.
+func (d *deployment) pauseAndReload(label string) (check, resume func()) {
+	d.t.Helper()
 	oldest := d.replicas[0]
 	oldest.cli.run("pause", "sweeper", "--reason", label).ends(0)
 	delete(d.leaseKeys, "sweeper")

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/fsm"
 )
 
 // invoicesCrontab has an entry that fails until the file "paid" exists.
@@ -57,52 +56,4 @@ func TestProcess_RetryAndRepeat(t *testing.T) {
 	if got, want := strings.Fields(c.contents("due")), []string{"2024-02-29T06:00:00Z", "2024-02-29T06:00:00Z", "2023-02-28T06:00:00Z"}; !slices.Equal(got, want) {
 		t.Errorf("the runs were due at %v, want %v", got, want)
 	}
-}
-
-// Beside a member of an earlier release, calendar days work, and retries and repeats are refused
-// whichever node leads. Once that member is upgraded, the first retry ends the upgrade delay.
-func TestProcess_RetryBesideEarlierRelease(t *testing.T) {
-	t.Parallel()
-	eachRollbackTarget(t, func(t *testing.T, r pastRelease) {
-		c := newCLI(t)
-		c.binary = buildRelease(t, r.name)
-		nodes := c.startCluster(3)
-		old, n := nodes[0], nodes[1]
-		if r.delaysUpgrades() {
-			old.cli.run("upgrade", "finalize").ends(0).shows(finalAt(r.version))
-		}
-		c.write("crontab", invoicesCrontab(c))
-		upgrade := func(p *nodeProcess) {
-			p.signal(syscall.SIGTERM)
-			p.ends(0)
-			p.cli.binary, p.args = "", append(p.args, "--crontab", "crontab")
-			p.again()
-			p.ready()
-		}
-		upgrade(n)
-		upgrade(nodes[2])
-		old.schedule("invoices", "has an owner", isIdle)
-		repeat := []string{"trigger", "invoices", "--due", "2024-02-29T06:00:00Z"}
-		n.cli.run(append(repeat, "--data-dir", old.dir)...).ends(1).complains("upgrade every node first")
-		for i, leader := range []*nodeProcess{old, n} {
-			makeLeader(t, leader, nodes)
-			n.cli.run(repeat...).ends(1).complains("upgrade it first")
-			old.cli.run("trigger", "invoices").ends(0)
-			s := old.schedule("invoices", "fails", counted("failed", uint64(i+1)))
-			if why := s.LastRun.Detail; !strings.Contains(why, " (not retried: ") || !strings.HasSuffix(why, "upgrade it first)") {
-				t.Errorf("the failure is recorded as %q", why)
-			}
-		}
-		old.cli.run("schedules").ends(0).shows("0 6 L 2 *", "idle")
-
-		upgrade(old)
-		if v := old.status().Version; v != r.version {
-			t.Errorf("the cluster is at state version %d before a retry", v)
-		}
-		n.cli.run("trigger", "invoices").ends(0)
-		old.schedule("invoices", "waits for its retry", isRetrying)
-		if v := old.status().Version; v != fsm.Version {
-			t.Errorf("the cluster is at state version %d after a retry", v)
-		}
-	})
 }

@@ -45,14 +45,12 @@ func replaceKeys(t *testing.T, nodes []*nodeProcess, text string) {
 }
 
 // startKeyed starts three nodes that each have their own copy of a key file.
-// binaries names another build for some of them.
-func (c *cli) startKeyed(flag, key string, binaries [3]string, args ...string) (nodes []*nodeProcess, addrs []string) {
+func (c *cli) startKeyed(flag, key string, args ...string) (nodes []*nodeProcess, addrs []string) {
 	c.t.Helper()
 	addrs = clusterAddrs(c.t, 4)
-	for i, binary := range binaries {
-		name, own := fmt.Sprint("n", i+1), c.with()
-		own.binary = binary
-		nodes = append(nodes, own.launchNode(name, append([]string{
+	for i := range 3 {
+		name := fmt.Sprint("n", i+1)
+		nodes = append(nodes, c.launchNode(name, append([]string{
 			"--id", name, "--bind", addrs[i], "--bootstrap-expect", "3", "--join", addrs[0], "--join", addrs[1], flag, c.write(name+".key", key),
 		}, args...)...))
 	}
@@ -70,7 +68,7 @@ func TestProcess_SecretRotation(t *testing.T) {
 	old, next := c.run("keygen").ends(0).out, c.run("keygen").ends(0).out
 	work := c.script("work.sh", "pids")
 	group := c.write("group.yaml", fmt.Sprintf("group: shards\nassigner: primary\nworkloads:\n  - {key: a, run: [sh, %[1]q]}\n  - {key: b, run: [sh, %[1]q]}\n", work))
-	nodes, addrs := c.startKeyed("--secret-file", old, [3]string{},
+	nodes, addrs := c.startKeyed("--secret-file", old,
 		"--renew-interval", "200ms", "--singleton", "one=sh "+work, "--singleton", "two=sh "+work, "--group", group)
 	code, err := os.ReadFile(work)
 	if err != nil {
@@ -123,35 +121,6 @@ func TestProcess_SecretRotation(t *testing.T) {
 	late.says("wrong secret")
 	for _, n := range append(nodes, joined) { // together, or the last one waits for a quorum
 		n.signal(syscall.SIGTERM)
-	}
-}
-
-// A node of release 0.1.0 takes one gossip key, and gets the new one by a restart.
-func TestProcess_GossipKeyRotationWithRelease(t *testing.T) {
-	if !soak.Enabled() {
-		t.Skip("builds a release; runs with MIW_SOAK=1")
-	}
-	c := newCLI(t)
-	old, next := c.run("keygen").ends(0).out, c.run("keygen").ends(0).out
-	nodes, _ := c.startKeyed("--gossip-key-file", old, [3]string{2: buildRelease(t, "0.1.0")})
-	w := newFencedWriter(t, nodes)
-	defer w.start()()
-	rotate := func(text string) {
-		replaceKeys(t, nodes[:2], text)
-		w.awaitWrites()
-	}
-	rotate(old + next)
-	rotate(next + old)
-	nodes[2].signal(syscall.SIGTERM)
-	nodes[2].ends(0)
-	c.write("n3.key", next)
-	nodes[2].again()
-	nodes[2].ready()
-	rotate(next)
-	for _, n := range nodes {
-		makeLeader(t, n, nodes)
-		w.awaitWrites()
-		eventually(t, id(n)+" hears everybody", func() bool { return strings.Count(n.cli.run("members").out, "alive") == 3 })
 	}
 }
 

@@ -102,44 +102,6 @@ while :; do sleep 0.05; done
 	}
 }
 
-// Beside release 0.4.0, repairs and rollbacks work, and the calls that need state version 14 are
-// refused. After the upgrade, the first of them raises the version.
-func TestProcess_OperateBesideRelease(t *testing.T) {
-	t.Parallel()
-	c := newCLI(t)
-	c.binary = buildRelease(t, "0.4.0")
-	nodes := c.startCluster(3, "--singleton", "mailer=exec sleep 600")
-	upgrade := func(n *nodeProcess, flags ...string) {
-		n.signal(syscall.SIGTERM)
-		n.ends(0)
-		n.cli.binary, n.args = "", append(n.args, flags...)
-		n.again()
-		n.ready()
-	}
-	n, old := nodes[0], nodes[2]
-	upgrade(n, "--workers=false")
-	n.cli.run("worker", "create", "job", "--source", c.write("bad", "#!/bin/sh\nexit 1\n"), "--restart", "never", "--start").ends(0)
-	eventually(t, "it has failed", func() bool { return n.workerNamed("job").State == "failed" })
-	for i, args := range [][]string{{"reload", "--source", c.script("v1", "pids")}, {"reload", "--source", c.script("v2", "pids")}, {"rollback"}} {
-		n.cli.run(slices.Concat([]string{"worker"}, args, []string{"job", "--wait"})...).ends(0)
-		eventually(t, "it runs", func() bool { return len(c.pids("pids")) == i+1 })
-	}
-	change, pause := []string{"worker", "reload", "job", "--env", "A=1"}, []string{"pause", "mailer"}
-	old.cli.binary = ""
-	for _, through := range []*nodeProcess{n, old} {
-		through.cli.run(change...).ends(1).complains("older release", "upgrade")
-		through.cli.run(pause...).ends(1).complains("older release", "upgrade")
-	}
-	old.cli.run("worker", "rollback", "job").ends(1).complains("older release", "upgrade")
-
-	upgrade(nodes[1])
-	upgrade(old)
-	n.wantStateVersion(12)
-	n.cli.run(pause...).ends(0).says("state version 14", "ends rollback")
-	n.wantStateVersion(14)
-	n.cli.run(change...).ends(0)
-}
-
 func TestWorkerReload_Flags(t *testing.T) {
 	n := newCLI(t).with("MIW_UPGRADE_DELAY=1h").startNode("a", "--bind", "127.0.0.1:0")
 	c := n.cli

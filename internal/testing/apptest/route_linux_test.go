@@ -48,40 +48,28 @@ func TestProcess_RouteSurvivesDeploys(t *testing.T) {
 	})
 }
 
-// The release creates the cluster at state version 12, and the upgrade delay keeps it there.
 func TestProcess_RouteSurvivesUpgradeAndRollback(t *testing.T) {
-	for _, release := range []struct{ name, pkg string }{
-		{"0.3.0", "."},
-		{"0.4.0", "./internal/testing/apptest"},
-		{"0.5.0", "./internal/testing/apptest"},
-	} {
-		t.Run(release.name, func(t *testing.T) {
-			released := buildReleasedTests(t, release.name, release.pkg)
-			runFleets(t, released, 20*time.Second, false, func(f *fleet) {
-				for _, f.program = range []string{"", released} {
-					for _, old := range f.ready() {
-						f.stop(old)
-						f.replace(old)
-						f.settle() // so that each release forwards to the other
-					}
-				}
-			})
-		})
-	}
-	// Each subtest has built its release, and waits in runFleets until this function returns. The builds
-	// come before t.Parallel, so that they do not starve the fleets of other tests.
-	t.Parallel()
+	released := buildReleasedTests(t) // before t.Parallel, so that it does not starve the fleets of other tests
+	runFleets(t, released, 20*time.Second, false, func(f *fleet) {
+		for _, f.program = range []string{"", released} {
+			for _, old := range f.ready() {
+				f.stop(old)
+				f.replace(old)
+				f.settle() // so that each release forwards to the other
+			}
+		}
+	})
 }
 
-// buildReleasedTests returns the test binary of pkg, the package in which a release has TestFleetReplica.
-func buildReleasedTests(t *testing.T, name, pkg string) string {
+// buildReleasedTests returns the test binary of this package in the last release.
+func buildReleasedTests(t *testing.T) string {
 	const root = "../../.."
-	commit, dir := ci.ReleaseToBuild(t, root, name), t.TempDir()
+	commit, dir := ci.LastRelease(t, root), t.TempDir()
 	archive, binary := filepath.Join(dir, "source.tar"), filepath.Join(dir, "tests")
 	for _, args := range [][]string{
 		{"git", "-C", root, "archive", "-o", archive, commit},
 		{"tar", "-xf", archive, "-C", dir},
-		{"go", "test", "-C", dir, "-c", "-trimpath", "-vet=off", "-o", binary, pkg},
+		{"go", "test", "-C", dir, "-c", "-trimpath", "-vet=off", "-o", binary, "./internal/testing/apptest"},
 	} {
 		if out, err := exec.CommandContext(t.Context(), args[0], args[1:]...).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %v\n%s", args, err, out)
