@@ -38,8 +38,6 @@ func TestExamplesImportOnlyApplicationPackages(t *testing.T) {
 	exceptions := map[string]string{
 		"example_runtime_test.go":           "each runtime is a package, so that only its users link it",
 		"examples/workers/main.go":          "it adds the runtimes",
-		"examples/consumer/deprecated.go":   "a released function takes a coord.Cluster",
-		"examples/cron/cron.go":             "a released function takes a coord.Cluster",
 		"examples/embed/withoutapp_test.go": "the manual shows how to use a node without an App",
 	}
 	for _, path := range exampleFiles(t) {
