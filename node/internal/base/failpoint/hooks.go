@@ -23,6 +23,9 @@ type Hooks struct {
 	// Version, if set, is the newest state version that the node supports. It simulates an
 	// older binary.
 	Version uint32
+	// OldestVersion, if set, is the oldest state version at which the node serves. The versions
+	// above it wait for the upgrade delay.
+	OldestVersion uint32
 	// SnapshotEntries, if set, is the number of entries after which a snapshot is taken, and
 	// the number of entries kept after it. The threshold is checked every second.
 	SnapshotEntries uint64

@@ -82,7 +82,11 @@ func (j *Joiner) attempt(ctx context.Context) error {
 	if j.Ident.ClusterID() != "" || j.StopErr() != nil { // discovery may have met a member with this node's ID
 		return nil
 	}
-	for _, p := range j.BootstrapFacts().Peers {
+	peers := j.BootstrapFacts().Peers
+	if j.upgrade.FailBesideUnsupported(peers) != nil { // an older leader would admit this node
+		return nil
+	}
+	for _, p := range peers {
 		if p.ClusterId == "" || j.staying.Err() != nil {
 			continue
 		}
