@@ -100,8 +100,7 @@ func (a *App) Singleton(key string, work func(ctx context.Context, l *Lease) err
 // that declares name.
 //
 // Work must be safe to repeat. It runs again if its replica crashes before the success is
-// recorded, in a new cluster, and after "miwnode checkpoint delete NAME". It waits while the
-// cluster has a node that is too old for checkpoints.
+// recorded, in a new cluster, and after "miwnode checkpoint delete NAME".
 func (a *App) Once(name string, work func(ctx context.Context, l *Lease) error, options ...func(*SingletonConfig)) {
 	cfg := a.svc.RunnerConfig()
 	optionErr := usercode.Apply(&cfg, options)

@@ -269,11 +269,6 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 	marks := whole && g.Inputs != g.PlannedInputs
 	parts := proposals(g, pi, pl.lease.Token(), moves, !whole)
 	if len(parts[0].Assignments) > 0 || marks && !now.Before(pl.balanceAt) {
-		if inputs, ok := inputsAfterJoins(g, v.Revision(), pl.c.View()); ok {
-			for _, part := range parts {
-				part.Inputs, part.More = inputs, true // another plan must consider the new members
-			}
-		}
 		if !pl.propose(ctx, parts, now, g.Inputs) {
 			if len(moves) > 0 && moves[0].Cause == placement.CauseOwnerless {
 				pl.planAt = pl.urgentAt
@@ -300,22 +295,6 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 		next = earliest(next, pl.balanceAt)
 	}
 	return next
-}
-
-// inputsAfterJoins returns the inputs of g in latest, and reports whether they have changed since the
-// revision, but only by joins that added no workloads. Below state version 14, a plan must name them.
-func inputsAfterJoins(g *fsm.Group, revision uint64, latest *fsm.View) (inputs uint64, ok bool) {
-	current, known := latest.Group(g.Name)
-	if !known || current.Inputs == g.Inputs || current.Settings != g.Settings {
-		return 0, false
-	}
-	inputs = g.Inputs
-	for m := range current.Members() {
-		if m.JoinedRevision > revision && m.CatalogHash == "" {
-			inputs++
-		}
-	}
-	return inputs, inputs == current.Inputs
 }
 
 func earliest(a, b time.Time) time.Time {

@@ -44,7 +44,7 @@ type Identity struct {
 	Boot      uint64 // increases with each start of the node
 	Nonce     string // unique to this process
 	Addr      string // advertised host:port; "" lets the Transport fill in its own
-	// Directory identifies the node's data directory. It is "" for an older release.
+	// Directory identifies the node's data directory.
 	Directory string
 	// Provisional reports that the node runs a recovered or restored generation of its cluster
 	// that must not stop an earlier generation with a quorum.

@@ -47,16 +47,10 @@ type Worker struct {
 // Option modifies one request to the catalog.
 type Option func(*request)
 
-// request must stay comparable, because Option exposes it to the check of API compatibility.
 type request struct {
 	etag uint64
 	by   string
 	via  State // nil means the Client's own
-	*payload
-}
-
-// payload is the code and the settings that a request carries.
-type payload struct {
 	code     []byte
 	settings Settings
 }
@@ -74,7 +68,7 @@ func By(who string) Option { return func(r *request) { r.by = who } }
 func Via(s State) Option { return func(r *request) { r.via = s } }
 
 func requestOf(options []Option) request {
-	r := request{payload: new(payload)}
+	var r request
 	for _, set := range options {
 		if set != nil {
 			set(&r)

@@ -26,8 +26,8 @@ type FailureStatus struct {
 }
 
 // Failed runs are recorded as executions of a job, which every node can read and only the
-// holder of the worker's lease can append to. These strings are stored in the replicated state
-// and read by older releases: do not change them.
+// holder of the worker's lease can append to. These strings are stored in the replicated state:
+// do not change them.
 const (
 	runFailed    = "failed"
 	runRecovered = "recovered" // the earlier failures no longer apply
@@ -161,7 +161,7 @@ func (s *supervisor) recordFailure(err error, took, after time.Duration) {
 	delay := after.Round(time.Millisecond)
 	s.enqueueReport(runReport{
 		outcome: runFailed,
-		// Older nodes parse the sentence during a rolling upgrade, and job listings show it.
+		// Job listings show the sentence.
 		detail: fsm.ClipLines(fmt.Sprintf(failedDetail, r.failures, delay, typ, message), fsm.MaxDetailBytes),
 		failure: &fsm.JobFailure{
 			Count: uint32(r.failures), RetryDelayMs: delay.Milliseconds(),
@@ -235,14 +235,13 @@ func (s *supervisor) submitReport(ctx context.Context, report runReport, pending
 }
 
 // recordCommand returns the command that records a report. It omits the structured failure if
-// the cluster would refuse it, because the state version is too old or the delay exceeds the
-// field's limit. Readers then parse the detail.
+// the delay exceeds the field's limit. Readers then parse the detail.
 func (s *supervisor) recordCommand(report runReport) *fsm.RecordJob {
 	op := &fsm.RecordJob{
 		Key: attention.WorkerRunsKey(s.id), LeaseKey: s.lease.Key(), Token: s.lease.Token(),
 		Outcome: report.outcome, Detail: report.detail, Failure: report.failure,
 	}
-	if fsm.Check(op, s.c.View().Cluster().Version) != nil {
+	if fsm.Check(op, fsm.Version) != nil {
 		op.Failure = nil
 	}
 	return op

@@ -118,8 +118,6 @@ func fetchLines(ctx context.Context, node apphook.Node, v *fsm.View, who fsm.Ide
 	switch {
 	case errors.Is(err, fsm.ErrNotFound):
 		return nil, restarted
-	case errors.Is(err, fsm.ErrInvalidArgument):
-		return nil, errors.New("runs a release that keeps no output: see its log, or upgrade it")
 	case errors.Is(err, context.DeadlineExceeded):
 		return nil, errors.New("did not respond in time: try again, or see its log for the worker's output there")
 	case err != nil:

@@ -93,7 +93,7 @@ func (m *Mirror) fetchMissing(ctx context.Context) (last error) {
 }
 
 // fetchPrevious fetches the code for rollbacks, and returns false if it should be called again. It
-// adds code that no member has to lost. That needs no warning: older releases did not keep it.
+// adds code that no member has to lost. That needs no warning, because no worker runs it.
 func (m *Mirror) fetchPrevious(ctx context.Context, lost map[artifact.Digest]bool) bool {
 	var missing []artifact.Digest
 	for w := range m.State.View().Workers("") {

@@ -48,7 +48,7 @@ type Spec struct {
 	// StallTimeout fails a run that reports no progress for this long, and moves the worker to
 	// another instance. A function calls Run.Lease.Heartbeat, a command touches the file in
 	// $MIW_HEARTBEAT_FILE, and a module calls the import miwnode.heartbeat. It is at least 100 ms,
-	// and defaults to no limit. Creating a worker with one needs state version 10.
+	// and defaults to no limit.
 	StallTimeout time.Duration
 	// Start requests that the worker run as soon as it is loaded.
 	Start bool

@@ -20,7 +20,7 @@ import (
 )
 
 // envelopeHeader carries a sealed envelope, or the ID of one that the receiver holds. It is part of the
-// protocol between releases. Release 0.3.0 neither sends nor gets it.
+// protocol between releases.
 const envelopeHeader = "Miw-Route-Request"
 
 // envelope holds the parts of a request that forwarding changes, so that the receiver can restore

@@ -174,7 +174,7 @@ func (g *Group) update() {
 	if len(before.others) == 0 && len(others) > 0 {
 		since = time.Now()
 		if refuses {
-			g.retireServers() // a new member on release 0.3.0 does not wait for their streams
+			g.retireServers() // their streams would outlive the mapping of IDs to shards
 		}
 	}
 	g.agreement.Store(&agreement{own: g.own, others: others, since: since, established: established, refuses: refuses})

@@ -54,7 +54,7 @@ func (g *Group) askStopping(ctx context.Context) (asked bool) {
 			continue
 		}
 		names := st.Keys
-		if record := lastRecord(g.r.c.View(), g.name); st.Key == "" && record != nil { // it runs 0.3.0, or has no Route
+		if record := lastRecord(g.r.c.View(), g.name); st.Key == "" && record != nil { // it has no Route
 			names = []string{record.Detail}
 		}
 		g.mu.Lock()

@@ -30,7 +30,7 @@ type query struct {
 	Group   string       `json:",omitzero"` // asks for status.Keys
 }
 
-// status is zero for a replica of release 0.3.0.
+// status is zero for a replica that has no router.
 type status struct {
 	Key      string        // seals the envelopes for it
 	Uptime   time.Duration // dates them

@@ -43,13 +43,13 @@ type Node interface {
 	// Dial connects to host:port on the node's network.
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 	// Call sends body to the process of a node's session, even after this node has stopped. The reply
-	// is empty if that process has no handler or runs an older release. The handler may run twice.
+	// is empty if that process has no handler. The handler may run twice.
 	Call(ctx context.Context, s *fsm.Session, body []byte) (reply []byte, err error)
 	// HandleCalls sets the handler of the calls from other nodes.
 	HandleCalls(func(body []byte) (reply []byte))
 	// ReadOutput sends a query for the output of a worker to a node, which may be this one. The reply
 	// is empty if that node has no handler. The error is fsm.ErrNotFound if it is another instance
-	// by now, and fsm.ErrInvalidArgument if it runs an older release.
+	// by now.
 	ReadOutput(ctx context.Context, who fsm.Identity, query []byte) (reply []byte, err error)
 	// ServeOutput sets the handler of those queries.
 	ServeOutput(func(query []byte) (reply []byte, err error))

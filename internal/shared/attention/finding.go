@@ -127,8 +127,8 @@ func (f Facts) Wanted(key string) []Finding {
 	return []Finding{f.Unowned(key, why)}
 }
 
-// unreleased returns the finding for a lease that its holder does not give up. Older clients do
-// not report stuck runs, so the runs of clients are also timed here.
+// unreleased returns the finding for a lease that its holder does not give up. A client of the
+// HTTP API need not report stuck runs, so the runs of clients are also timed here.
 func (f Facts) unreleased(l *fsm.Lease) (_ Finding, ok bool) {
 	if l.Stuck != nil {
 		return StuckRun(l.Key, nameOf(l.Who), l.Stuck.At), true

@@ -6,8 +6,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// WorkerRunsKey returns the key of the job that records a worker's failed runs. Older releases
-// read it: do not change it.
+// WorkerRunsKey returns the key of the job that records a worker's failed runs. It is part of
+// the stored state: do not change it.
 func WorkerRunsKey(id string) string { return "miw/worker/" + id + "/runs" }
 
 // failedWorkerRun reports a worker that is restarted under the lease that it holds.

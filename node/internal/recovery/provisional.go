@@ -95,7 +95,7 @@ func (c *Current) LastConfirmed(clusterID string, lastToken uint64) string {
 	return clusterID
 }
 
-// Inherit durably records the generation that the node enters. Older releases send no g.
+// Inherit durably records the generation that the node enters.
 func (c *Current) Inherit(clusterID string, g *nodepb.Generation) error {
 	if Floor(clusterID) == 0 {
 		return nil

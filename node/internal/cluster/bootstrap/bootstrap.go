@@ -87,7 +87,7 @@ const (
 type Step struct {
 	Action Action
 	Others []*nodepb.Peer // for Initiate: the other initial members
-	// Reason explains what the node is waiting for. Older clients match the substring "no cluster yet".
+	// Reason explains what the node is waiting for.
 	Reason string
 }
 

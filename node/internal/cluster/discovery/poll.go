@@ -63,7 +63,7 @@ func (s *Peers) Poll(answer Answer, responses []Response, id string, own ...stri
 		}
 	}
 	newest := make(map[string]*nodepb.Peer)
-	for _, peer := range slices.Concat(indirect, s.Recent(), direct) { // older releases do not order theirs
+	for _, peer := range slices.Concat(indirect, s.Recent(), direct) {
 		if other := newest[peer.NodeId]; peer.NodeId != id && (other == nil || compareAge(peer, other) >= 0) {
 			newest[peer.NodeId] = peer
 		}

@@ -13,8 +13,7 @@ const (
 	maxTime    = 253402300799 // the end of the year 9999, the last that RFC 3339 can express
 )
 
-// Report is what a node says about itself when it acknowledges a probe. Older releases send
-// none and ignore it.
+// Report is what a node says about itself when it acknowledges a probe.
 type Report struct {
 	Revision uint64 `json:"r"` // of its replica
 	// Current is set if a leader has recently confirmed that the replica is up to date.

@@ -205,8 +205,7 @@ func (j *Joiner) IDConflictReason() string {
 	return idConflictMessage(j.Identity(), r.last)
 }
 
-// idConflictMessage describes the conflict and its remedy. Older clients match the substring
-// "this node ID".
+// idConflictMessage describes the conflict and its remedy.
 func idConflictMessage(self, other transport.Identity) string {
 	const remedy = "stop both, move both data directories aside and start with an empty one, which joins as a new node"
 	if other.Boot == self.Boot {

@@ -68,22 +68,12 @@ func (r *Reconciler) RecordChange(ctx context.Context, c voters.Change) error {
 	return r.Record(ctx, c.Op())
 }
 
-// BetweenChanges calls f while no membership change is in progress or can begin. It returns the
-// error of f, or that of ctx if it is done first.
-func (r *Reconciler) BetweenChanges(ctx context.Context, f func() error) error {
-	if err := r.changeLock.Acquire(ctx, 1); err != nil {
-		return err
-	}
-	defer r.changeLock.Release(1)
-	return f()
-}
-
-// AsLeader is BetweenChanges for a request that only the leader serves.
+// AsLeader calls f while no membership change is in progress or can begin, if this node is the leader.
 func (r *Reconciler) AsLeader(ctx context.Context, f func() error) error {
 	return r.withTerm(ctx, func(*termState) error { return f() })
 }
 
-// Admit is BetweenChanges for a request to join. It calls add with the current term if this node
+// Admit is like AsLeader, for a request to join. It calls add with the current term if this node
 // may add a member.
 func (r *Reconciler) Admit(ctx context.Context, add func(term uint64) error) error {
 	if err := r.changeLock.Acquire(ctx, 1); err != nil {

@@ -6,7 +6,7 @@ import (
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
 )
 
-// fileName is the file that carries a Timer over a restart. Older releases ignore it.
+// fileName is the file that carries a Timer over a restart.
 const fileName = "upgrade.json"
 
 // Start identifies one start of a member.

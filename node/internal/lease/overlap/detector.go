@@ -91,7 +91,7 @@ func (d *Detector) Serve(ctx context.Context, term uint64) error {
 			if len(ops) == 0 {
 				break
 			}
-			if err := d.record(ctx, term, ops); err != nil {
+			if _, err := d.commit(ctx, term, ops...); err != nil {
 				d.log.Debug("recording overlaps failed; retrying", "error", err)
 				_ = clock.Sleep(ctx, d.clock, protocol.LeaderRetry)
 				continue
@@ -106,17 +106,6 @@ func (d *Detector) Serve(ctx context.Context, term uint64) error {
 // reset discards everything that nodes have reported. d.mu must be held.
 func (d *Detector) reset() {
 	d.nodes, d.keys, d.total, d.finished = map[string]*trackedNode{}, map[string]*trackedKey{}, 0, nil
-}
-
-// record commits overlaps. If the cluster's state version does not support that, they appear
-// only in the metric and the log.
-func (d *Detector) record(ctx context.Context, term uint64, ops []fsm.Op) error {
-	version := d.machine.View().Cluster().Version
-	if slices.ContainsFunc(ops, func(op fsm.Op) bool { return fsm.Check(op, version) != nil }) {
-		return nil
-	}
-	_, err := d.commit(ctx, term, ops...)
-	return err
 }
 
 // Applied notes handovers: grants to a waiter, made by the entry that ended the previous

@@ -92,7 +92,7 @@ func (d *Detector) poll(ctx context.Context, q *nodepb.LeaderExitedRequest, vote
 		calls.Go(func() {
 			reply := new(nodepb.LeaderExitedReply)
 			if d.Peers.Call(ctx, id, protocol.MethodLeaderExited, q, reply) != nil {
-				return // it is down, or too old to know the method
+				return // it is down
 			}
 			mu.Lock()
 			defer mu.Unlock()

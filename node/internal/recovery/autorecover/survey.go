@@ -121,7 +121,7 @@ func checkLookup(n *nodepb.SurveyReply) error {
 }
 
 func (s Survey) checkAnswer(n *nodepb.SurveyReply) error {
-	if n.AutoRecoverMs == 0 { // an older release reports no answer
+	if n.AutoRecoverMs == 0 { // CheckSetting decides whether it needs the setting
 		return nil
 	}
 	if err := checkLookup(n); err != nil || slices.Equal(n.Answer, s.Self.Answer) {

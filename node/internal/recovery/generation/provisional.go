@@ -20,7 +20,7 @@ import (
 )
 
 // provisional reports whether the node's generation gives way to an earlier one with a quorum. It
-// does until it has granted a lease, raised its tokens or admitted a node of release 0.3.0.
+// does until it has granted a lease or raised its tokens.
 func (t *Tracker) provisional() bool {
 	return t.Current.Provisional(t.Ident.ClusterID(), t.View().LastToken())
 }

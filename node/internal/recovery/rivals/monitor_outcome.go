@@ -72,7 +72,7 @@ func (m *Monitor) recordWin(ctx context.Context, o *Other) {
 
 // raiseTokens reports whether it has committed op.
 func (m *Monitor) raiseTokens(ctx context.Context, op *fsm.RaiseTokens) bool {
-	if fsm.Needs(op) > m.View().Cluster().Version {
+	if fsm.Needs(op) > m.View().Cluster().Version { // a new leader has yet to raise the version
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, core.JoinTimeout)

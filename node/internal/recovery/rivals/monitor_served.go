@@ -15,7 +15,7 @@ import (
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
-// servedFile carries a servedTime over a restart. Older releases ignore it.
+// servedFile carries a servedTime over a restart.
 const servedFile = "served.json"
 
 type servedRecord struct {
