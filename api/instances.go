@@ -45,7 +45,7 @@ func instanceOf(s *fsm.Session) Instance {
 		InstanceID: s.InstanceID, NodeID: s.NodeID, Name: s.Name,
 		JoinedAt: timestamp(s.At), JoinedRevision: s.Revision,
 		Draining: s.Draining(), Cordoned: s.Cordoned(), Drain: markOf(s.Drain), Cordon: markOf(s.Cordon),
-		Zone: s.Zone, Labels: labelsOf(s.Labels), Leases: s.LeaseCount(), Work: &work,
+		Zone: s.Zone, Labels: labelsOf(s.Labels), Leases: s.LeaseCount(), Work: work,
 	}
 }
 

@@ -289,8 +289,8 @@ paths:
       parameters:
         - {$ref: '#/components/parameters/timeout'}
         - {$ref: '#/components/parameters/name'}
-        - {name: Miw-Leases-Revision, in: header, schema: {type: integer, minimum: 0}, description: 'The leases_revision of the last list that the client has for this session, or 0. If that list is still current, the response omits it. Older nodes ignore the header.'}
-        - {name: Miw-Leases-Since, in: header, schema: {type: integer, minimum: 0}, description: 'As Miw-Leases-Revision, which it overrides, but the response may have only the changes to that list. Older nodes ignore the header.'}
+        - {name: Miw-Leases-Revision, in: header, schema: {type: integer, minimum: 0}, description: 'The leases_revision of the last list that the client has for this session, or 0. If that list is still current, the response omits it.'}
+        - {name: Miw-Leases-Since, in: header, schema: {type: integer, minimum: 0}, description: 'As Miw-Leases-Revision, which it overrides, but the response may have only the changes to that list.'}
       responses:
         '200':
           description: The session's validity and its leases.
@@ -308,7 +308,7 @@ paths:
 
         Any node serves a watch, so choose one at random. After an error, wait, try another node,
         and rely on keep-alives meanwhile. A node that needs the connection responds with
-        overloaded and the header Retry-After, and one before 0.5.0 with not_found.
+        overloaded and the header Retry-After.
       operationId: watchSession
       x-roles: [admin, client]
       parameters:
@@ -358,16 +358,15 @@ paths:
         for is released.
 
         With min_hold, the key is granted to nobody until that long after the grant, however
-        the lease ends; the release itself returns at once. The limit is 744h. A cluster below
-        state version 8 refuses it with wrong_state. A repeated acquire by the same holder
-        keeps the first one's lock_delay and min_hold, and is refused if its limit differs.
+        the lease ends; the release itself returns at once. The limit is 744h. A repeated acquire
+        by the same holder keeps the first one's lock_delay and min_hold, and is refused if its
+        limit differs.
 
         With a limit above 1, up to that many holders share the key. They wait in its one queue,
         and each gets the lease of a slot, whose key is KEY#SLOT. Keep-alives list that key, and
         releases, revocations and checkpoints must name it. If callers disagree, a caller is
         admitted only if that exceeds neither its own limit nor that of any holder, and nobody
-        overtakes the first waiter. A cluster below state version 11 refuses a limit with
-        wrong_state, and an older node with invalid_argument.
+        overtakes the first waiter.
       operationId: acquire
       x-roles: [admin, client]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
@@ -404,7 +403,6 @@ paths:
         After overloaded, for the batch or for an item, the single routes may still have room.
         A keep-alive gets not_ready if it would delay the others, and overloaded if the changed
         sessions of the batch hold more than 4,096 leases. A batch takes no Idempotency-Key.
-        Nodes before 0.3.0 respond with not_found.
       operationId: batch
       x-roles: [admin, client]
       parameters: [{$ref: '#/components/parameters/timeout'}]
@@ -468,7 +466,7 @@ paths:
   /v1/singletons/pause:
     post:
       summary: Drain the run of a singleton and keep it from running.
-      description: An unknown key gets not_found. A Once, a lock or a workload gets wrong_state. Needs state version 14.
+      description: An unknown key gets not_found. A Once, a lock or a workload gets wrong_state.
       operationId: pauseSingleton
       x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/idempotencyKey'}]
@@ -508,9 +506,6 @@ paths:
       description: |
         The list is empty if there is none. Only a request with the key parameter gets the
         value, and never one with the role read. Such a request is linearizable by default.
-
-        On all checkpoint routes, a cluster below state version 11 responds with wrong_state, and
-        an older node with not_found.
       operationId: checkpoints
       x-roles: [admin, read, client]
       parameters:
@@ -847,7 +842,6 @@ paths:
       description: |
         A running worker keeps its old code and settings until the new code is ready, and
         also if the load fails. A failed worker runs again. Settings that are absent stay.
-        Changing one raises the cluster to state version 14, which release 0.4.0 lacks.
       operationId: reloadWorker
       x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}, {$ref: '#/components/parameters/ifMatch'}]
@@ -967,7 +961,7 @@ paths:
         With due, the run has that due time, and starts after any pending retry. A time that the
         expression does not give is refused with invalid_argument. The refusal is wrong_state if
         the time has yet to run, is running or awaits its retry, or if another trigger is pending.
-        Until the run has started, further runs cannot be triggered. It needs state version 15.
+        Until the run has started, further runs cannot be triggered.
       operationId: triggerSchedule
       x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/schedule'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}, {$ref: '#/components/parameters/idempotencyKey'}]
@@ -1247,7 +1241,7 @@ components:
         zone: {type: string}
         labels: {$ref: '#/components/schemas/Labels'}
         leases: {type: integer}
-        work: {type: integer, description: 'The singletons, workloads, schedules and workers that the instance holds. Nodes up to 0.5.0 omit it.'}
+        work: {type: integer, description: 'The singletons, workloads, schedules and workers that the instance holds.'}
     Mark:
       type: object
       properties:
@@ -1388,7 +1382,7 @@ components:
         key: {type: string, description: 'The key of the lease, which is KEY#SLOT for a slot.'}
         slot: {type: integer, description: 'The slot, from 0. It is present only with a limit above 1.'}
         token: {$ref: '#/components/schemas/Token'}
-        inherit: {type: boolean, description: 'The node will not withdraw the grant, so it is valid for as long as the session was before the first request with this holder name. Older nodes omit it.'}
+        inherit: {type: boolean, description: 'The node will not withdraw the grant, so it is valid for as long as the session was before the first request with this holder name.'}
     ReleaseRequest:
       type: object
       additionalProperties: false
@@ -1477,7 +1471,7 @@ components:
         sequence: {type: integer, format: int64, minimum: 1, description: Orders the writes of one grant. It is required unless done is set.}
         value: {type: string, contentEncoding: base64, description: At most 64 KiB before encoding. The default is an empty value.}
         done: {type: boolean, description: 'Records that work which runs once has succeeded, and keeps the stored value. It excludes sequence and value.'}
-        delete: {type: boolean, description: 'Deletes the stored value, if there is one, and the checkpoint unless it is done. It excludes value and done, and needs state version 13.'}
+        delete: {type: boolean, description: 'Deletes the stored value, if there is one, and the checkpoint unless it is done. It excludes value and done.'}
     Checkpoints:
       type: object
       properties:
@@ -1933,7 +1927,7 @@ components:
         ended_revision: {$ref: '#/components/schemas/Revision'}
         end_reason: {type: string, enum: [released, expired, revoked, moved, closed, restarted, crashed, overlap, slept]}
         by: {type: string, description: 'Who requested the move or revocation. With end_reason moved, the value pause means that the workload was paused and has no new owner.'}
-        reason: {type: string, description: 'Why the lease was moved or revoked. For other ends, from state version 10, the run''s failure, if any.'}
+        reason: {type: string, description: 'Why the lease was moved or revoked. For other ends, the run''s failure, if any.'}
         gap: {$ref: '#/components/schemas/Duration'}
         former_token: {type: integer, format: int64, description: 'Token of the key''s previous grant, if known. gap is the time between the two leases; see downtime for the work.'}
         downtime: {$ref: '#/components/schemas/Duration'}
@@ -1947,7 +1941,7 @@ components:
             clean handover from or to an HTTP client, which does not report its runs. An upper_bound
             before a client's grant ends at that grant. It is idle if nobody wanted the key in
             between. With idle and unknown, downtime is absent. Both are absent if no earlier grant
-            is known, and below state version 7.
+            is known.
     RecentEvents:
       type: object
       properties:

@@ -16,8 +16,7 @@ const (
 	// cost of the session's own acquires and releases.
 	scanPause, scanPausePerLease = 10 * time.Millisecond, 5 * time.Microsecond
 	// maxWatchTime keeps a watch below a proxy's read timeout of 10 s. A proxy that cuts a watch may take
-	// its node for dead, and then refuses keep-alives. The clients of 0.5.0 ask for up to 20 s, and back
-	// off more often the earlier they get a response.
+	// its node for dead, and then refuses keep-alives.
 	maxWatchTime = 9 * time.Second
 	// A watch that waits for more than longWatch ends at a multiple of watchTick on the wall clock.
 	longWatch, watchTick = 5 * time.Second, 100 * time.Millisecond

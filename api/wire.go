@@ -96,8 +96,7 @@ type Instance struct {
 	Labels         map[string]string `json:"labels"`
 	Leases         int               `json:"leases"`
 	// Work is the number of singletons, workloads, schedules and workers that the instance holds.
-	// It is nil if the responding node runs release 0.5.0 or older.
-	Work *int `json:"work,omitempty"`
+	Work int `json:"work"`
 }
 
 // Mark records who set a drain, cordon or pause, why, and for how long.
@@ -244,10 +243,10 @@ type AcquireRequest struct {
 	Wait      Duration `json:"wait,omitempty"`
 	LockDelay Duration `json:"lock_delay,omitempty"`
 	// MinHold keeps the key from any other grant until this long after this one, however the
-	// lease ends. It needs state version 8.
+	// lease ends.
 	MinHold Duration `json:"min_hold,omitempty"`
 	// Limit admits up to that many holders at once, at most 1000. Above 1, the lease is that of a
-	// slot, and has the key KEY#SLOT. It needs state version 11.
+	// slot, and has the key KEY#SLOT.
 	Limit int `json:"limit,omitempty"`
 }
 
@@ -330,7 +329,7 @@ type HistoryEntry struct {
 	// nil if DowntimeKind is empty, "idle" or "unknown".
 	Downtime *Duration `json:"downtime,omitempty"`
 	// DowntimeKind is "measured", "upper_bound", "lower_bound", "idle" or "unknown". It is empty if no
-	// earlier grant is known, and below state version 7.
+	// earlier grant is known.
 	DowntimeKind string `json:"downtime_kind,omitempty"`
 }
 

@@ -34,7 +34,7 @@ type ReloadWorkerRequest struct {
 }
 
 // ChangeWorkerRequest is the body of POST /v1/workers/{id}/reload. Without a source, the current
-// source is reloaded. Settings that are absent stay, and changing one needs state version 14.
+// source is reloaded. Settings that are absent stay.
 type ChangeWorkerRequest struct {
 	Source      string            `json:"source,omitempty"`
 	SHA256      string            `json:"sha256,omitempty"`

@@ -40,9 +40,6 @@ type callSubmitter struct{ c *call }
 func (p callSubmitter) View() *fsm.View { return p.c.node.View() }
 
 func (p callSubmitter) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
-	if p.c.changeRevision != 0 { // under the same key, a second command would repeat the first result
-		return p.c.node.Propose(ctx, op)
-	}
 	opts, err := p.c.idempotency()
 	if err != nil {
 		return nil, err

@@ -118,8 +118,8 @@ func (c *Client) sendBatch(node int, calls []*batchCall, timeout time.Duration) 
 	return nil
 }
 
-// pauseAfter returns how long a node gets no batches after err. An older node responds with 404,
-// and a proxy can refuse the route with any status. A 401 ends when the token has been reloaded.
+// pauseAfter returns how long a node gets no batches after err. A proxy can refuse the route
+// with any status. A 401 ends when the token has been reloaded.
 func pauseAfter(err error) time.Duration {
 	if e, ok := errors.AsType[*apiclient.Error](err); ok && e.Status != http.StatusUnauthorized && outcomeOf(err) != transient {
 		return pauseAfterRefusal

@@ -55,7 +55,7 @@
 // arrive with the next regular keep-alive, within 2s. That is the case:
 //
 //   - with [Config].DisableWatch, which MIW_WATCH=false sets in [FromEnv];
-//   - with nodes before 0.5.0, and nodes that need the connection for other requests;
+//   - with nodes that need the connection for other requests;
 //   - for up to about 16s after the watch's node hangs or is cut off;
 //   - for a few seconds after a late keep-alive, and up to a minute if that repeats;
 //   - for the sessions of one Client beyond 64 calls of Join and four other sessions.

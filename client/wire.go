@@ -31,7 +31,7 @@ type keepAliveResponse struct {
 	Revision   uint64       `json:"revision"`
 	TrustedFor wireDuration `json:"trusted_for"`
 	Leases     []keptLease  `json:"leases"`
-	// LeasesRevision identifies the list. It is 0 if the node is too old to say.
+	// LeasesRevision identifies the list. It is 0 if the session has never held a lease.
 	LeasesRevision uint64 `json:"leases_revision"`
 	// Unchanged means that the list which the request named stands in for Leases.
 	Unchanged bool `json:"unchanged"`
@@ -70,7 +70,7 @@ type acquireResponse struct {
 	Revision uint64 `json:"revision"`
 	Key      string `json:"key"` // of the lease, which differs from the requested one for a slot
 	Token    uint64 `json:"token"`
-	// Inherit is false from an older node, which may still withdraw the grant.
+	// Inherit means that the node will not withdraw the grant.
 	Inherit bool `json:"inherit"`
 }
 

@@ -25,11 +25,7 @@ func (a *app) instancesCommand() *cobra.Command {
 			t := newTable(a.stdout, "INSTANCE", "NODE", "JOINED", "WORK", "LEASES", "STATE", "REASON", "ZONE", "LABELS")
 			for _, i := range resp.Instances {
 				state, because := instanceState(i)
-				var work any = "" // an older node does not report it
-				if i.Work != nil {
-					work = *i.Work
-				}
-				t.row(shortID(i.InstanceID), i.NodeID, i.JoinedAt, work, i.Leases, state, because, i.Zone, i.Labels)
+				t.row(shortID(i.InstanceID), i.NodeID, i.JoinedAt, i.Work, i.Leases, state, because, i.Zone, i.Labels)
 			}
 			return a.flushPage(t, resp.Next)
 		}),

@@ -27,7 +27,7 @@ func (a *app) whyCommand() *cobra.Command {
 			if _, refused := errors.AsType[*fsm.Error](err); refused {
 				r = workloadRef{key: args[0], other: true}
 				req := api.Request{Method: "GET", Path: r.path("why"), Query: url.Values{"key": {r.key}, "any": {"true"}}}
-				// If this fails too, as it does on an older node, the first error says more.
+				// If this fails too, the first error says more.
 				if _, again := a.call(ctx, c, req, nil); again == nil {
 					return req.Path, req.Query, nil
 				}

@@ -21,7 +21,7 @@ declare namespace API {
   interface PausedSingleton extends Mark { key: string }
   interface Instance extends Owner {
     instance_id: string; joined_at: string; draining: boolean; cordoned: boolean; drain?: Mark; cordon?: Mark;
-    zone: string; labels: Record<string, string>; leases: number; work?: number;
+    zone: string; labels: Record<string, string>; leases: number; work: number;
   }
   interface Stuck { at: string; detail?: string }
   interface Lease {

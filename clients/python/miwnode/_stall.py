@@ -20,7 +20,7 @@ from ._time import check_seconds, now
 
 _MIN_TIMEOUT = 0.1
 _STUCK_AFTER = 1.0  # how long stalled work may take to stop
-_STUCK_RETRY = 10.0  # a node of an earlier release refuses the report
+_STUCK_RETRY = 10.0  # the pause after a report that has failed
 _MAX_FRAMES = 50
 
 Stack = Callable[[], list[traceback.FrameSummary]]  # shows where work is

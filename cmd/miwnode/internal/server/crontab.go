@@ -67,7 +67,7 @@ func readCrontabs(b *settings.Builder, inUse []crontabFile) []crontabFile {
 }
 
 // checkSchedulesGroup refuses a group or singleton that would take the place of the crontabs'
-// schedules. Without a crontab the names are allowed, as in earlier releases.
+// schedules. Without a crontab the names are allowed.
 func checkSchedulesGroup(groups []groupFile, singletons []singleton, crontabs []crontabFile) error {
 	for _, s := range singletons {
 		if strings.HasPrefix(s.key, fsm.SchedulesGroup+"/") && len(crontabs) > 0 {

@@ -33,10 +33,3 @@ export function grantEnding(g) {
   if (!isUnwantedWorker(g, g.reason)) return { outcome: g.end_reason, text: note(g) };
   return g.ended_at && g.end_reason === "moved" ? workerEnding(g.key, g.ended_revision ?? 0, g.ended_at) : { outcome: g.end_reason, text: "the run was asked to stop" };
 }
-
-/**
- * Returns the sentences of an explanation. A node of release 0.5.0 quotes the record in them.
- * @param {API.Why} why
- */
-export const becauseOf = ({ group, because }) =>
-  (group === "workers" ? because.map((text) => text.replace(/\((moved )?by group: unwanted\)$/, "(the worker stopped or failed)")) : because);

@@ -5,7 +5,7 @@ import { repeatAction } from "../app/actions.js";
 import { attentionFor, pausedSingletons, stuckText } from "../app/attention.js";
 import { downtimeText } from "../app/chart.js";
 import { sentence } from "../app/connection.js";
-import { becauseOf, grantEnding } from "../app/ending.js";
+import { grantEnding } from "../app/ending.js";
 import { findOwner, ownerLink, ownerName, withNames } from "../app/owners.js";
 import * as query from "../app/queries.js";
 import { href } from "../app/route.js";
@@ -84,7 +84,7 @@ export function itemSections(key, details, extra, schedule) {
 const reasons = (all) => h("ul", { class: "reasons" }, all.map((reason) => h("li", null, sentence(withNames(reason)))));
 
 /** @param {API.Why} why */
-const explanation = (why) => [reasons(becauseOf(why)), why.instances.length > 0 && table(why.instances, {
+const explanation = (why) => [reasons(why.because), why.instances.length > 0 && table(why.instances, {
   key: (i) => i.instance_id, name: (i) => ownerName(findOwner(i.instance_id)), param: "instances", size: 8, none: "",
   columns: { Instance: (i) => ownerLink(findOwner(i.instance_id)), Eligible: (i) => (i.can ? "yes" : "no"), Reason: (i) => dim(withNames(i.because)) },
 })];

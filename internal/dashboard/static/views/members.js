@@ -10,11 +10,8 @@ import { ago, badge, dim, labels, loaded, section } from "../app/widgets.js";
 /** @param {{draining: boolean, cordoned: boolean} | undefined} instance */
 export const marks = (instance) => [instance?.draining && badge("draining"), instance?.cordoned && badge("cordoned")];
 
-/**
- * A node up to 0.5.0 does not report the work.
- * @param {API.Instance | undefined} instance
- */
-const work = (instance) => (instance?.work === undefined ? dim("–") : number(instance.work));
+/** @param {API.Instance | undefined} instance */
+const work = (instance) => (instance ? number(instance.work) : dim("–"));
 
 export function memberSections() {
   const clients = query.instances().data?.items.filter(isClient) ?? [], byNode = nodeInstances();
