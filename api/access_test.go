@@ -220,6 +220,27 @@ func TestClientRole_CannotTouchTheNodesWork(t *testing.T) {
 	s.call("PUT", "/v1/groups/g", workloads, asRole("admin")...).ok(200)
 }
 
+func TestClientRole_IsChargedForItsWrites(t *testing.T) {
+	t.Parallel()
+	n := startReady(t)
+	s := serveRoles(t, n)
+	session := s.call("POST", "/v1/sessions", `{"ttl": "1m"}`, asRole("admin")...).ok(201).text("session_id")
+	for _, role := range []string{"admin", "client"} {
+		for _, write := range [][3]string{
+			{"POST", "/v1/sessions", `{"ttl": "1m"}`},
+			{"POST", "/v1/leases/acquire", acquireBody(role, session)},
+			{"POST", "/v1/batch", batchBody(acquireItem(role+"-batch", session))},
+			{"PUT", "/v1/groups/" + role, fmt.Sprintf(`{"workloads": [{"key": %q}]}`, role)},
+		} {
+			before := n.View().Usage().Budgets[1].Bytes
+			s.call(write[0], write[1], write[2], asRole(role)...)
+			if added := n.View().Usage().Budgets[1].Bytes - before; added > 0 != (role == "client") {
+				t.Errorf("%s %s with the role %s adds %d bytes to the clients' share", write[0], write[1], role, added)
+			}
+		}
+	}
+}
+
 func TestClientRole_HasItsOwnIdempotencyKeys(t *testing.T) {
 	t.Parallel()
 	s := serveRoles(t, startReady(t))

@@ -60,6 +60,18 @@ func (n *directNode) Propose(_ context.Context, op fsm.Op, _ ...node.ProposeOpti
 	return n.apply(op), nil
 }
 
+func (n *directNode) KeepAliveAll(_ context.Context, ids []string, done func(int, node.KeepAliveResponse, error)) {
+	for i := range ids {
+		done(i, node.KeepAliveResponse{TTL: 10 * time.Second}, nil)
+	}
+}
+
+func (n *directNode) ProposeAll(_ context.Context, ops []fsm.Op, done func(int, *fsm.Result, error), _ ...node.ProposeOption) {
+	for i, op := range ops {
+		done(i, n.apply(op), nil)
+	}
+}
+
 func (n *directNode) apply(op fsm.Op) *fsm.Result {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -13,7 +13,6 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/apihook"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -100,21 +99,14 @@ func TestBatch_EachItemHasItsOwnResult(t *testing.T) {
 	}
 }
 
-// interceptedNode calls before ahead of each proposal, which fails with its error.
-type interceptedNode struct {
-	*directNode
-	before func(context.Context) error
-}
+// stalledNode completes no proposal of a batch.
+type stalledNode struct{ *directNode }
 
-func (n interceptedNode) Propose(ctx context.Context, op fsm.Op, _ ...node.ProposeOption) (*fsm.Result, error) {
-	if err := n.before(ctx); err != nil {
-		return nil, err
+func (n stalledNode) ProposeAll(ctx context.Context, ops []fsm.Op, done func(int, *fsm.Result, error), _ ...node.ProposeOption) {
+	for i := range ops {
+		<-ctx.Done()
+		done(i, nil, ctx.Err())
 	}
-	return n.apply(op), nil
-}
-
-func (n *directNode) beforeProposals(before func(context.Context) error) {
-	n.handler = api.Handler(interceptedNode{n, before}, api.WithClientToken("client"))
 }
 
 // expectStatuses sends a batch with the role client.
@@ -142,22 +134,13 @@ func (n *directNode) unreadBatch(ctx context.Context, body string) {
 
 func TestBatch_AppliesTheRoleToEachItem(t *testing.T) {
 	n := newDirectNode(t)
-	n.beforeProposals(func(ctx context.Context) error {
-		if !apihook.HasClientRole(ctx) {
-			t.Error("a command is not charged to the role client")
-		}
-		return nil
-	})
 	n.expectStatuses(batchBody(acquireItem(fsm.WorkersGroup+"/w", "s"), acquireItem("k", "s"), acquireItem(fsm.SchedulesGroup+"/s", "s")), 403, 200, 403)
 }
 
 func TestBatch_SlowWritesLeaveAKeepAliveItsValidity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, began := newDirectNode(t), time.Now()
-		n.beforeProposals(func(ctx context.Context) error {
-			<-ctx.Done()
-			return ctx.Err()
-		})
+		n.handler = api.Handler(stalledNode{n}, api.WithClientToken("client"))
 		n.expectStatuses(batchBody(acquireItem("k", "s"), keepAliveItem("s")), 504, 200)
 		if took := time.Since(began); took != time.Second {
 			t.Errorf("the response took %v, want a tenth of the TTL", took)

@@ -10,7 +10,6 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/apihook"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
 	"github.com/miwnode/miwnode/node"
 )
@@ -44,9 +43,6 @@ func TestKeepAlive_OmitsAKnownList(t *testing.T) {
 	wantList(`"state":"held"`)
 	if raw := string(s.call("POST", "/v1/sessions/"+id+"/keepalive", "").ok(200).raw); strings.Contains(raw, "leases_revision") || !strings.Contains(raw, `"held"`) {
 		t.Errorf("got %s without the header, want the plain list", raw)
-	}
-	if ka, err := n.KeepAlive(apihook.OmitLeases(t.Context()), id); err != nil || ka.Leases != nil {
-		t.Errorf("the node lists %v, %v; want nothing", ka.Leases, err)
 	}
 	s.call("POST", "/v1/leases/revoke", tokenBody("k", token)).ok(202)
 	wantList(`"state":"revoked"`)

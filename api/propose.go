@@ -8,7 +8,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/apihook"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -25,16 +24,13 @@ func (c *call) propose(op fsm.Op) (*fsm.Result, error) {
 	}
 	ctx, cancel := c.detachedContext()
 	defer cancel()
-	return c.h.propose(ctx, op, opts...)
+	return c.commit(ctx, op, opts...)
 }
 
 // detachedContext returns a context that has the request's deadline but is not cancelled when
-// the client disconnects. Commands that are proposed with it are charged to the caller's role.
+// the client disconnects.
 func (c *call) detachedContext() (context.Context, context.CancelFunc) {
 	ctx := context.WithoutCancel(c.r.Context())
-	if c.role != roleAdmin {
-		ctx = apihook.WithClientRole(ctx)
-	}
 	if deadline, ok := c.r.Context().Deadline(); ok && (c.deadline.IsZero() || deadline.Before(c.deadline)) {
 		return context.WithDeadline(ctx, deadline) // set by the server that mounts the handler
 	}
@@ -42,6 +38,19 @@ func (c *call) detachedContext() (context.Context, context.CancelFunc) {
 		return ctx, func() {}
 	}
 	return context.WithDeadline(ctx, c.deadline)
+}
+
+// commit is like propose, with the given context and options.
+func (c *call) commit(ctx context.Context, op fsm.Op, opts ...node.ProposeOption) (*fsm.Result, error) {
+	return c.h.propose(ctx, op, c.withRole(opts)...)
+}
+
+// withRole adds the option that charges a command to the caller's role.
+func (c *call) withRole(opts []node.ProposeOption) []node.ProposeOption {
+	if c.role == roleAdmin {
+		return opts
+	}
+	return append(opts, node.WithClientRole())
 }
 
 func (h *handler) propose(ctx context.Context, op fsm.Op, opts ...node.ProposeOption) (*fsm.Result, error) {

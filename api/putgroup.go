@@ -67,7 +67,7 @@ func (c *call) putCatalogAndGroup(op *fsm.PutGroup, puts []*fsm.PutCatalog) (*fs
 		}
 		has = false
 		var res *fsm.Result
-		if res, err = c.h.propose(ctx, op, opts...); fsm.CodeOf(err) != fsm.CodeNotFound {
+		if res, err = c.commit(ctx, op, opts...); fsm.CodeOf(err) != fsm.CodeNotFound {
 			return res, err
 		}
 		if len(opts) > 0 {
@@ -79,7 +79,7 @@ func (c *call) putCatalogAndGroup(op *fsm.PutGroup, puts []*fsm.PutCatalog) (*fs
 
 func (c *call) putCatalog(ctx context.Context, puts []*fsm.PutCatalog) error {
 	for _, p := range puts {
-		if _, err := c.h.propose(ctx, p); err != nil {
+		if _, err := c.commit(ctx, p); err != nil {
 			return err
 		}
 	}

@@ -44,7 +44,7 @@ func (p callSubmitter) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, erro
 	if err != nil {
 		return nil, err
 	}
-	res, err := p.c.node.Propose(ctx, op, opts...)
+	res, err := p.c.node.Propose(ctx, op, p.c.withRole(opts)...)
 	p.c.changeRevision = res.GetRevision()
 	return res, err
 }

@@ -7,6 +7,8 @@ import (
 	"github.com/miwnode/miwnode/coord"
 )
 
+const ms = time.Millisecond
+
 func TestBackoff_Delay(t *testing.T) {
 	b := coord.Backoff{Initial: 200 * ms, Max: 2 * time.Second, Jitter: 0.5}
 	for _, c := range []struct {

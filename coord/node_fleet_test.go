@@ -299,11 +299,10 @@ func TestFleet_Idle(t *testing.T) {
 			}
 			keeping.Go(func() {
 				for clients.Err() == nil {
-					answer, err := n.KeepAlive(clients, id)
-					if err != nil && clients.Err() == nil {
+					if _, err := n.KeepAlive(clients, id); err != nil && clients.Err() == nil {
 						t.Errorf("session %d: %v", i, err)
 					}
-					for _, l := range answer.Leases { // release workloads that are moving away
+					for l := range n.View().SessionLeases(id) { // release workloads that are moving away
 						if l.State == fsm.Transferring {
 							_, _ = n.Submit(clients, &fsm.Release{Key: l.Key, Token: l.Token, SessionId: id})
 						}

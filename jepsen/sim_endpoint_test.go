@@ -108,11 +108,14 @@ func (e *simEndpoint) Open(ctx context.Context, name string, ttl time.Duration, 
 func (e *simEndpoint) KeepAlive(ctx context.Context, session string) (trusted time.Duration, leases []jepsen.Kept, err error) {
 	err = e.through(ctx, func(ctx context.Context) error {
 		a, err := e.l.n.KeepAlive(ctx, session)
+		if err != nil {
+			return err
+		}
 		trusted = a.TrustedFor
-		for _, l := range a.Leases {
+		for l := range e.l.n.View().SessionLeases(session) {
 			leases = append(leases, jepsen.Kept{Key: l.Key, Token: l.Token, Group: l.Group, Held: l.State == fsm.Held})
 		}
-		return err
+		return nil
 	})
 	return trusted, leases, err
 }

@@ -113,7 +113,8 @@ func (c *generationClient) renew(n *node.Node) {
 	}
 	sent := s.now()
 	response, err := n.KeepAlive(ctx, c.session)
-	i := slices.IndexFunc(response.Leases, func(l *fsm.Lease) bool { return l.State == fsm.Held })
+	leases := slices.Collect(n.View().SessionLeases(c.session))
+	i := slices.IndexFunc(leases, func(l *fsm.Lease) bool { return l.State == fsm.Held })
 	switch {
 	case fsm.CodeOf(err) == fsm.CodeSessionExpired:
 		c.session = ""
@@ -121,13 +122,13 @@ func (c *generationClient) renew(n *node.Node) {
 	case i >= 0:
 		s.locked(func() {
 			if c.held == nil {
-				c.held = &runRecord{process: c.process, token: response.Leases[i].Token, start: s.now()}
+				c.held = &runRecord{process: c.process, token: leases[i].Token, start: s.now()}
 				s.records.clientRuns = append(s.records.clientRuns, c.held)
 				s.notef("%s holds token %d", c.process.name, c.held.token)
 			}
 			c.held.end, s.progress[c.process.cluster].renewed = sent+response.TrustedFor, sent
 		})
-	case c.held != nil || len(response.Leases) > 0: // the lease is revoked
+	case c.held != nil || len(leases) > 0: // the lease is revoked
 		if c.held != nil {
 			s.locked(func() { c.held.end = min(c.held.end, s.now()) })
 		}

@@ -270,11 +270,11 @@ func TestCoreStaysSmall(t *testing.T) {
 // if an argument, a field or a method of apphook.Node can do the job.
 var hiddenDependencies = map[string][]string{
 	"function variable": {
-		"apihook.BatchMethods", "apphook.Accepted", "apphook.Of", "apphook.WithLocks",
+		"apphook.Accepted", "apphook.Of", "apphook.WithLocks",
 		"clienthook.Attach", "clienthook.HolderKind", "clienthook.Renew", "service.NewApp",
 	},
 	"context key": {
-		"apihook.clientRoleKey", "apihook.omitLeasesKey", "runwatch.key",
+		"runwatch.key",
 		"api.connKey", "route.peerKey", "route.routerKey", "wasmrt.leaseKey", "wasmrt.runKey",
 	},
 	"global registry": {

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/apihook"
 	"github.com/miwnode/miwnode/node/internal/base/fakecluster"
+	"github.com/miwnode/miwnode/node/internal/lease/propose"
 )
 
 func TestPropose_ClientsTimeoutKeepsNoResults(t *testing.T) {
@@ -21,7 +21,7 @@ func TestPropose_ClientsTimeoutKeepsNoResults(t *testing.T) {
 		c.Mu.Lock()
 		c.OnCommit = func(*fakecluster.Node, []byte) error { return fsm.ErrUncertain }
 		c.Mu.Unlock()
-		_, err := p.Propose(apihook.WithClientRole(fakecluster.TimeoutIn(t, time.Second)), &fsm.Release{Key: "k", Token: 1, SessionId: id})
+		_, err := p.Propose(fakecluster.TimeoutIn(t, time.Second), &fsm.Release{Key: "k", Token: 1, SessionId: id}, propose.WithClientRole())
 		if span, _ := p.RequestIDs(); !errors.Is(err, fsm.ErrUncertain) || span != 0 {
 			t.Errorf("%v with %d open request IDs, want ErrUncertain and none", err, span)
 		}
@@ -34,12 +34,12 @@ func TestPropose_ClientsLeaveRoomInTheQueue(t *testing.T) {
 		p, id := c.Nodes[1].Proposer, c.Nodes[1].OpenSession()
 		c.Depose(c.Nodes[0])
 		p.SetLimit(100)
-		client := apihook.WithClientRole(t.Context())
+		client := propose.WithClientRole()
 		var refused atomic.Int32
 		var wg sync.WaitGroup
 		for i := range 200 {
 			wg.Go(func() {
-				if _, err := p.Propose(client, &fsm.Acquire{Key: fmt.Sprint(i), SessionId: id}); errors.Is(err, fsm.ErrOverloaded) {
+				if _, err := p.Propose(t.Context(), &fsm.Acquire{Key: fmt.Sprint(i), SessionId: id}, client); errors.Is(err, fsm.ErrOverloaded) {
 					refused.Add(1)
 				}
 			})
@@ -47,7 +47,7 @@ func TestPropose_ClientsLeaveRoomInTheQueue(t *testing.T) {
 		synctest.Wait()
 		var own, release error
 		wg.Go(func() { _, own = p.Propose(t.Context(), &fsm.Acquire{Key: "own", SessionId: id}) })
-		wg.Go(func() { _, release = p.Propose(client, &fsm.Release{Key: "k", Token: 1, SessionId: id}) })
+		wg.Go(func() { _, release = p.Propose(t.Context(), &fsm.Release{Key: "k", Token: 1, SessionId: id}, client) })
 		synctest.Wait()
 		c.Elect(2)
 		wg.Wait()

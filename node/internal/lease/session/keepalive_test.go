@@ -18,8 +18,7 @@ import (
 	"github.com/miwnode/miwnode/transport"
 )
 
-// A client's keep-alive waits for the local replica and lists the session's leases. It fails
-// once the session is gone.
+// A client's keep-alive waits for the local replica. It fails once the session is gone.
 func TestKeepAlive_Client(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
@@ -27,13 +26,20 @@ func TestKeepAlive_Client(t *testing.T) {
 		n.OpenSession()
 		n.Must(&fsm.OpenSession{SessionId: "client", TtlMs: 3000, Name: "a client", ViaNodeId: n.ID})
 		token := n.Must(&fsm.Acquire{Key: "k", SessionId: "client"}).Token
+		state := func() fsm.LeaseState {
+			l, ok := n.Machine.View().Lease("k")
+			if !ok || l.Token != token {
+				t.Fatalf("the lease is %+v, want token %d", l, token)
+			}
+			return l.State
+		}
 		for range 10 {
 			time.Sleep(2 * time.Second)
 			a, err := n.Service.KeepAlives.Send(fakecluster.TimeoutIn(t, time.Second), "client")
 			if err != nil {
 				t.Fatal(err)
 			}
-			if a.TTL != 3*time.Second || a.TrustedFor != 2*time.Second || len(a.Leases) != 1 || a.Leases[0].Token != token || a.Leases[0].State != fsm.Held {
+			if a.TTL != 3*time.Second || a.TrustedFor != 2*time.Second || state() != fsm.Held {
 				t.Fatalf("answer %+v", a)
 			}
 		}
@@ -45,7 +51,7 @@ func TestKeepAlive_Client(t *testing.T) {
 		}
 		n.SetLag(false)
 		a, err := n.Service.KeepAlives.Send(fakecluster.TimeoutIn(t, time.Second), "client")
-		if err != nil || len(a.Leases) != 1 || a.Leases[0].State != fsm.Revoked {
+		if err != nil || state() != fsm.Revoked {
 			t.Errorf("answer %+v, %v; want the lease as revoked", a, err)
 		}
 		// Through another node, too, and across an election.
