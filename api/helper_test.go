@@ -52,7 +52,10 @@ func startReady(t testing.TB) *node.Node {
 // startDelayed is startReady for a cluster that waits for the upgrade delay, at state version 12.
 func startDelayed(t testing.TB) *node.Node {
 	t.Helper()
-	return awaitReady(t, startNode(t, func(cfg *node.Config) { cfg.UpgradeDelay = time.Hour }))
+	return awaitReady(t, startNode(t, func(cfg *node.Config) {
+		cfg.UpgradeDelay = time.Hour
+		node.SetTestHooks(cfg, node.TestHooks{OldestVersion: 12})
+	}))
 }
 
 func awaitReady(t testing.TB, n *node.Node) *node.Node {

@@ -121,7 +121,7 @@ func TestBatch_NoCallDependsOnIt(t *testing.T) {
 	}
 }
 
-func TestBatch_AsksAnOlderNodeOnceAMinute(t *testing.T) {
+func TestBatch_RepeatsARefusedRouteOnceAMinute(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		p := c.client(Config{}).alwaysBatch()
 		var batches atomic.Int64

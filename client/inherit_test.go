@@ -27,7 +27,7 @@ func rewrite(change func([]byte) ([]byte, error)) fault {
 	}
 }
 
-// withoutInherit makes the nodes respond as those of earlier releases do.
+// withoutInherit makes the nodes respond that they may withdraw a grant.
 var withoutInherit = rewrite(func(body []byte) ([]byte, error) {
 	return bytes.Replace(body, []byte(`,"inherit":true`), nil, 1), nil
 })

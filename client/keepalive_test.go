@@ -19,11 +19,10 @@ import (
 // The tests of this file sleep in a bubble.
 
 // countLists counts the keep-alive responses that list leases. The nodes for which old returns
-// true ignore the header, as those of earlier releases do.
+// true do not get the header, as behind a proxy that removes it.
 func countLists(lists *atomic.Int64, old func() bool) fault {
 	return func(_ int, r *http.Request, serve func(*http.Request) *http.Response) (*http.Response, error) {
 		if old() {
-			r.Header.Del(apiclient.LeasesRevisionHeader)
 			r.Header.Del(apiclient.LeasesSinceHeader)
 		}
 		resp := serve(r)

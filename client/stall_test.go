@@ -60,7 +60,7 @@ func TestJoin_StalledRunMoves(t *testing.T) {
 func TestJoin_StuckRunKeepsItsLease(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		s, p := newShards(c, 1), c.client(Config{})
-		p.inject(when(first(1, "/stuck"), respond(404, `{"error":{"code":"not_found"}}`))) // an earlier release
+		p.inject(when(first(1, "/stuck"), respond(404, `{"error":{"code":"not_found"}}`))) // from a proxy
 		deadlock, resolve := context.WithCancel(t.Context())
 		defer resolve()
 		started := make(chan *Lease, 100)

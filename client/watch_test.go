@@ -133,7 +133,7 @@ func TestWatch_Disabled(t *testing.T) {
 
 func TestWatch_FallsBackToPolling(t *testing.T) {
 	for name, f := range map[string]fault{
-		"older node":    respond(404, `{"error":{"code":"not_found"}}`),
+		"no such route": respond(404, `{"error":{"code":"not_found"}}`),
 		"at its limit":  withRetryAfter("5"),
 		"silent":        hang,
 		"refused":       refuse,

@@ -44,16 +44,14 @@ func (g *clientGroup) keepJoining(d time.Duration) {
 	}
 }
 
-// refusing refuses the plans that are proposed before a given time. Like a cluster below state
-// version 14, it also refuses those for earlier inputs.
+// refusing refuses the plans that are proposed before a given time.
 type refusing struct {
 	*coordtest.Instance
 	until time.Time
 }
 
 func (r refusing) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
-	g, _ := r.View().Group("g")
-	if plan, ok := op.(*fsm.PlanGroup); ok && (time.Now().Before(r.until) || plan.Inputs != g.Inputs) {
+	if plan, ok := op.(*fsm.PlanGroup); ok && time.Now().Before(r.until) {
 		plan.Inputs += 1000
 	}
 	return r.Instance.Submit(ctx, op)

@@ -31,11 +31,9 @@ type harness struct {
 	faultSets,
 	all []FaultSet
 	orchestrator *orchestrator // nil: the members are fixed
-	noDeploys    error         // why the binary does not support deploys, or nil
-	noHangs      error         // the same for stall timeouts
 
-	limits           *localcluster.CPULimits // nil unless a fault needs them and they work
-	noLimits, noBusy error                   // why verbThrottle and verbBusy are unavailable, or nil
+	limits   *localcluster.CPULimits // nil unless a fault needs them and they work
+	noLimits error                   // why verbThrottle is unavailable, or nil
 
 	goClients *goClients
 	sockets   map[string]*apiclient.Client // by node; they carry the requests of goClients
@@ -71,17 +69,10 @@ func (h *harness) open() error {
 	h.leaving, h.fullDisks = map[string]chan struct{}{}, map[string]func(){}
 	h.work, h.stop = context.WithCancel(context.Background())
 	h.watch, h.stopWatching = context.WithCancel(context.Background())
-	if t.Keys > 0 {
-		if err := supports(t.Binary, "torture", "--keys", "support for --keys"); err != nil {
-			return err
-		}
-	}
 	var nodes []string
 	hosts := t.Nodes
 	if deploys(t.Plagues) {
-		if h.noDeploys = supports(t.Binary, "leave", "miwnode leave", "leave command"); h.noDeploys == nil {
-			hosts += spareHosts
-		}
+		hosts += spareHosts
 	}
 	for i := range hosts {
 		nodes = append(nodes, NodeName(i))
@@ -99,11 +90,8 @@ func (h *harness) open() error {
 	if t.Ephemeral {
 		s.Args = []string{"--ephemeral"}
 	}
-	var stall time.Duration
-	if h.noHangs = supports(t.Binary, "start", "--stall-timeout", "stall timeout"); h.noHangs == nil {
-		s.Args = append(s.Args, "--stall-timeout", tortureStallTimeout.String())
-		stall = tortureStallTimeout + s.StopBudget
-	}
+	s.Args = append(s.Args, "--stall-timeout", tortureStallTimeout.String())
+	stall := tortureStallTimeout + s.StopBudget
 	wanted := append([]string(nil), tortureSingletons...)
 	for _, w := range tortureGroup {
 		wanted = append(wanted, "g/"+w)
@@ -134,8 +122,7 @@ func (h *harness) open() error {
 	if needs(t.Plagues, verbThrottle) {
 		h.starved = map[string]int{}
 		h.limits, h.noLimits = localcluster.NewCPULimits(h.dir)
-		h.noBusy = supports(t.Binary, "torture", "busy goroutines", "busy goroutines")
-		if h.noLimits == nil && h.noBusy == nil {
+		if h.noLimits == nil {
 			h.wrapper = []string{"torture", "busy", h.dir}
 		}
 	}
@@ -422,16 +409,10 @@ func (h *harness) lastLines() string {
 // Can implements Cluster.
 func (h *harness) Can(v Verb) error {
 	switch v {
-	case VerbCrashHost, VerbDisk, VerbDrain:
+	case VerbCrashHost, VerbDisk, VerbDrain, verbBusy, verbHang, verbDeploy:
 		return nil
 	case verbThrottle:
 		return h.noLimits
-	case verbBusy:
-		return h.noBusy
-	case verbHang:
-		return h.noHangs
-	case verbDeploy:
-		return h.noDeploys
 	}
 	return h.Processes.Can(v)
 }

@@ -1,13 +1,11 @@
 package jepsen
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"time"
@@ -20,21 +18,6 @@ var _ platform = (*harness)(nil)
 
 // deploys reports whether any of the sets adds or removes replicas.
 func deploys(sets []FaultSet) bool { return needs(sets, verbDeploy) }
-
-// supports returns an error that names the feature unless the help of the command contains text.
-func supports(binary, command, text, feature string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	// For an unknown command it prints the general help, and succeeds.
-	help, err := exec.CommandContext(ctx, binary, command, "--help").Output()
-	switch {
-	case err != nil:
-		return fmt.Errorf("%s %s --help: %w", binary, command, err)
-	case !bytes.Contains(help, []byte(text)):
-		return errors.New("the tested binary has no " + feature)
-	}
-	return nil
-}
 
 // finishDeploy waits until the deployment is back at its initial size, and reports whether it is.
 func (h *harness) finishDeploy() bool {

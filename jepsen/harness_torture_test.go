@@ -353,36 +353,6 @@ func TestProcessTorture_Starve(t *testing.T) {
 	x.leavesNothing()
 }
 
-// TestProcessTorture_OldBinary ensures that a default run skips the deploy faults, and says so,
-// if the tested binary cannot remove members.
-func TestProcessTorture_OldBinary(t *testing.T) {
-	t.Parallel()
-	x := newTortureRunner(t)
-	old := x.wrap(`[ "$1" = leave ] && set -- --help`)
-	args := []string{"--binary", old, "--network", "loopback", "--report", filepath.Join(t.TempDir(), "report")}
-	code, _, errOut := x.run(append(args, "--nemesis", "replace,scale")...)
-	if code != 1 || !strings.Contains(errOut, "none of the selected faults is available: deploy: the tested binary has no leave command") {
-		t.Errorf("exit code %d, want 1 and the reason\n%s", code, errOut)
-	}
-
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	cmd := x.command(ctx, args...)
-	lines := started(t, cmd)
-	await(t, lines, "note: skipped: scale: the tested binary has no leave command")
-	for _, until := range []string{"Stopping early", ""} {
-		if err := cmd.Process.Signal(os.Interrupt); err != nil {
-			t.Fatal(err)
-		}
-		if until != "" {
-			await(t, lines, until)
-		}
-	}
-	_, _ = io.ReadAll(lines)
-	_ = cmd.Wait() // it was interrupted
-	x.leavesNothing()
-}
-
 // TestProcessTorture_Deploy replaces and scales real replicas under other faults.
 func TestProcessTorture_Deploy(t *testing.T) {
 	t.Parallel()

@@ -58,7 +58,6 @@ func FaultSets() []FaultSet {
 		{"replace", "rolling deploy: give replicas a new ID, address and disk", replaceFaults()},
 		{"scale", "scale to between 1 and 7 replicas", scaleFaults()},
 		{"hang", "make a command stop its heartbeats, and sometimes ignore SIGTERM", hangFaults()},
-		// The harness looks for "busy goroutines" in the help of the tested binary.
 		{"starve", "limit the CPU of one or all nodes, and run busy goroutines in them", starveFaults()},
 		{httpFaultSet, "lose, delay, repeat and cut the Go client's requests and responses", httpFaults()},
 	}

@@ -121,10 +121,7 @@ func simulateApp(t *testing.T, cfg simConfig, faults []jepsen.Fault, record *app
 		}
 		nemesis.Faults = slices.Concat(faults, deploys)
 		var operator sync.WaitGroup
-		pauses := !delaysUpgrade(cfg.seed) // the other seeds check that nothing raises the state version
-		if pauses {
-			operator.Go(a.pauseAtRandom)
-		}
+		operator.Go(a.pauseAtRandom)
 		nemesis.Run(a.ctx, steps) // the first faults hit the first Once
 
 		a.calm.Store(true)
@@ -134,9 +131,7 @@ func simulateApp(t *testing.T, cfg simConfig, faults []jepsen.Fault, record *app
 		}
 		operator.Wait()
 		a.awaitProgress()
-		if pauses {
-			a.checkPause()
-		}
+		a.checkPause()
 		a.stopCallers()
 		a.atRest = a.checkSlotsFree
 		h, extra = a.finish()

@@ -66,24 +66,7 @@ func (e *simCatalog) reload(ctx context.Context, by string, c jepsen.WorkerChang
 	}
 	etag, err = e.cat.Reload(ctx, c.ID, worker.Source{Text: c.Source}, append(options, worker.With(s))...)
 	changes.count("settings", err)
-	changes.count("settings requested", nil)
-	if err != nil && strings.Contains(err.Error(), "cannot move to state version") { // this says nothing about the worker
-		err = fsm.ErrNotReady
-	}
 	return etag, err
-}
-
-// settingsRaisedVersion reports whether a change of settings has ended the upgrade delay. One that
-// failed may have.
-func (s *simCluster) settingsRaisedVersion() bool {
-	p := s.any()
-	if p == nil || s.cfg.catalog == nil || s.cfg.catalog.changes == nil {
-		return false
-	}
-	c := s.cfg.catalog.changes
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.counts["settings"] > 0 || c.counts["settings requested"] > 0 && p.n.View().Cluster().Version == 14
 }
 
 // repairWorkers, in a bubble, breaks workers, rolls them back and reloads the failed ones.

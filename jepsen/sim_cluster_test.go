@@ -233,9 +233,7 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 			sn.boot = &boot{s: s, sn: sn, proc: sn.proc()}
 			hooks.Step, hooks.LogStore = sn.boot.step, sn.boot.delay
 			testhook.Attach(hooks, sn.boot.hooks())
-			if sn.outdated.Load() {
-				hooks.Version = outdatedVersion
-			}
+			s.setVersions(sn, hooks)
 			if cfg.snapshots || cfg.seed%2 == 1 {
 				hooks.SnapshotEntries = 50
 			}

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/node"
 )
 
 // The number of membership seeds at full size, without and with the race detector.
@@ -17,9 +19,20 @@ const (
 	memberRaced = 7
 )
 
-// outdatedVersion is the state version from which nodes are upgraded: that of the last
-// release, which predates the membership rules.
-const outdatedVersion = 4
+// outdatedVersion is the state version from which nodes are upgraded.
+const outdatedVersion = stateversion.Oldest - 1
+
+// setVersions gives a node the state versions of its release. With an upgrade delay, an outdated node
+// supports the newest version, and the first upgraded one ends the delay. Without a delay, an outdated
+// node lacks that version, and the upgraded ones serve beside it.
+func (s *simCluster) setVersions(sn *simNode, hooks *node.TestHooks) {
+	switch outdated, delays := sn.outdated.Load(), delaysUpgrade(s.cfg.seed); {
+	case outdated && !delays:
+		hooks.Version = outdatedVersion
+	case outdated, s.cfg.outdated && !delays:
+		hooks.OldestVersion = outdatedVersion
+	}
+}
 
 // TestSimMembers changes the membership under all other faults: data directories are lost,
 // nodes are replaced, a fourth joins, and all are upgraded one at a time.
@@ -145,15 +158,13 @@ func delaysUpgrade(seed int64) bool { return seed/2%2 == 0 }
 // support and the upgrade delay allows.
 func (s *simCluster) unrecovered() []string {
 	faults, want := s.notReady(), fsm.Version
-	if delaysUpgrade(s.cfg.seed) {
-		if want = 12; s.settingsRaisedVersion() {
-			want = 14
-		}
-	}
-	for _, sn := range s.nodes {
-		if sn.outdated.Load() {
-			want = outdatedVersion
-		}
+	outdated := func(name string) bool { return s.node(name).outdated.Load() }
+	upgraded := func(name string) bool { return !outdated(name) }
+	switch delays := delaysUpgrade(s.cfg.seed); {
+	case delays && slices.ContainsFunc(s.present(), upgraded):
+		want = stateversion.Oldest
+	case slices.ContainsFunc(s.present(), outdated):
+		want = outdatedVersion
 	}
 	if p := s.any(); p != nil && p.n.View().Cluster().Version != want {
 		faults = append(faults, fmt.Sprintf("the state version is %d, want %d", p.n.View().Cluster().Version, want))

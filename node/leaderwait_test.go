@@ -55,39 +55,3 @@ func TestLeaderWait_Rival(t *testing.T) {
 		wantLeaderReason(t, s.Cluster, "waiting for another cluster to stop", s.a...)
 	})
 }
-
-// At state version 1, the leader itself waits for the grant delay to end.
-func TestLeaderWait_GrantDelay(t *testing.T) {
-	t.Parallel()
-	const reason = "the new cluster has a grant delay of 40s"
-	cfg := nodetest.Config{
-		Edit:  func(_ int, cfg *node.Config) { cfg.BootstrapGrantDelay = 40 * time.Second },
-		Seams: func(_ int, h *node.TestHooks) { h.Version = 1 },
-	}
-	bubble(t, "ends", cfg, func(t *testing.T, c *nodetest.Cluster) {
-		time.Sleep(10 * time.Second)
-		joiner := c.Add()
-		wantLeaderReason(t, c, reason, 0, 1, 2)
-		wantFailure(t, c.Node(joiner).ReadyErr(), fsm.ErrNotReady, reason)
-		time.Sleep(30 * time.Second)
-		c.WaitReady()
-		follower := (c.WaitLeader() + 1) % 3
-		c.Isolate(follower)
-		if _, _, err := c.Node(follower).Read(c.Context(100*time.Millisecond), node.Linearizable); fsm.CodeOf(err) != fsm.CodeNoQuorum {
-			t.Errorf("got %v after the wait, want no_quorum", err)
-		}
-		c.Rejoin(follower)
-	})
-	bubble(t, "the quorum is lost", cfg, func(t *testing.T, c *nodetest.Cluster) {
-		time.Sleep(10 * time.Second)
-		for i := range 3 {
-			c.Isolate(i)
-		}
-		time.Sleep(5 * time.Second)
-		for i := range 3 {
-			wantFailure(t, c.Node(i).ReadyErr(), fsm.ErrNotReady, "no leader is known")
-			_, _, err := c.Node(i).Read(c.Context(time.Second), node.Linearizable)
-			wantFailure(t, err, fsm.ErrNoQuorum, "no_quorum: no leader is known")
-		}
-	})
-}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/fsm/fsmpb"
-	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
@@ -20,7 +19,6 @@ func TestSession_MarksOutliveIt(t *testing.T) {
 		before  []fsmpb.Mark // set through the leader before the fault
 		cutOff  []fsmpb.Mark // set while the node is disconnected
 		suspend bool         // suspend the host; otherwise disconnect the node until its session expires
-		version uint32       // state version; 0 is the newest
 		drained bool
 		cordon  bool
 	}{
@@ -29,10 +27,9 @@ func TestSession_MarksOutliveIt(t *testing.T) {
 		{name: "drained and asleep", before: []fsmpb.Mark{fsm.MarkDrain}, suspend: true, drained: true},
 		{name: "marked while it was cut off", cutOff: []fsmpb.Mark{fsm.MarkDrain, fsm.MarkCordon}, drained: true, cordon: true},
 		{name: "drained, and undrained while it was cut off", before: []fsmpb.Mark{fsm.MarkDrain}, cutOff: []fsmpb.Mark{fsm.MarkUndrain}},
-		{name: "at state version 3", version: 3, before: []fsmpb.Mark{fsm.MarkDrain, fsm.MarkCordon}, drained: true, cordon: true},
 		{name: "never marked"},
 	} {
-		bubble(t, tc.name, nodetest.Config{Seed: 7, Seams: func(_ int, s *node.TestHooks) { s.Version = tc.version }}, func(t *testing.T, c *nodetest.Cluster) {
+		bubble(t, tc.name, nodetest.Config{Seed: 7}, func(t *testing.T, c *nodetest.Cluster) {
 			c.WaitReady()
 			leader := c.WaitLeader()
 			victim := (leader + 1) % 3

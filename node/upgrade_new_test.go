@@ -28,7 +28,7 @@ func TestNewCluster_StartsAtTheVersionOfTheOldestNodeFound(t *testing.T) {
 	for older, version := range []uint32{12, 14, 13, 14} {
 		var v versions
 		v.set(version, older)
-		cfg := nodetest.Config{Nodes: 4, Expect: 3, Seams: v.hooks, Edit: func(i int, cfg *node.Config) { cfg.ID = fmt.Sprint("n", i) }}
+		cfg := nodetest.Config{Nodes: 4, Expect: 3, Seams: v.from(12), Edit: func(i int, cfg *node.Config) { cfg.ID = fmt.Sprint("n", i) }}
 		bubble(t, fmt.Sprint("node ", older), cfg, func(t *testing.T, c *nodetest.Cluster) {
 			c.WaitReady()
 			wantVersion(t, c, version)

@@ -260,6 +260,9 @@ func awaitFixtureReady(t *testing.T, n *node.Node) {
 	case <-time.After(limit):
 		t.Fatalf("%s is not ready: %v", n.ID(), n.ReadyErr())
 	}
+	if v := n.View().Cluster().Version; v != 15 {
+		t.Errorf("%s is ready at state version %d, want 15", n.ID(), v)
+	}
 }
 
 // snapshotRecords splits a snapshot without fsm's reader, which is under test.

@@ -87,6 +87,7 @@ func testRollback(t *testing.T, d *deployment, update func()) {
 	}
 
 	deploy("")
+	run("status").ends(0).shows("possible: release 0.6.0 can still run")
 	store(1050) // 64 MiB of log cause a snapshot, and the start of the log is deleted
 	d.awaitSnapshots()
 	deploy(previous)
@@ -95,6 +96,26 @@ func testRollback(t *testing.T, d *deployment, update func()) {
 
 	run("upgrade", "finalize").ends(0).shows(finalAt(fsm.Version))
 	d.verify()
+}
+
+// The last release still delays its newest state version. The first upgraded replica ends that delay
+// while the work runs, and the cluster can return to that release.
+func TestProcess_RollbackAfterTheReleasesDelay(t *testing.T) {
+	t.Parallel()
+	eachDeployment(t, func(t *testing.T, d *deployment, update func()) {
+		d.flags = append(d.flags, "--upgrade-delay", "24h")
+		d.beginRelease()
+		d.replicas[0].wantStateVersion(12)
+		for _, d.binary = range []string{"", buildRelease(t)} {
+			for range 3 {
+				update()
+				d.awaitWork()
+				d.replicas[0].wantStateVersion(releaseVersion)
+			}
+			d.awaitSchedule()
+		}
+		d.verify()
+	})
 }
 
 // awaitSnapshots waits until every replica has a complete snapshot.

@@ -22,16 +22,6 @@ func TestInstances_CountsWork(t *testing.T) {
 	n.cli.run("instances", "-o", "json").ends(0).shows(`"work":2`, `"leases":1,"work":0`)
 }
 
-func TestInstances_OlderNodeReportsNoWork(t *testing.T) {
-	addr := serveStatus(t, `{"quorum":{"ok":true},"instances":[{"instance_id":"i","node_id":"n1","joined_at":"2026-01-02T03:04:05Z","leases":3}]}`)
-	if got := workCells(newCLI(t).run("instances", "--addr", addr).ends(0).out); got != "-" {
-		t.Errorf("the work is %q, want a dash", got)
-	}
-	if out := newCLI(t).run("instances", "--addr", addr, "-o", "json").ends(0).out; strings.Contains(out, "work") {
-		t.Errorf("got %s, want no field work", out)
-	}
-}
-
 // workCells returns the column WORK of a table of instances, joined with spaces.
 func workCells(table string) string {
 	var cells []string

@@ -8,7 +8,7 @@ import (
 )
 
 func TestPause_Singleton(t *testing.T) {
-	n := newCLI(t).with("MIW_UPGRADE_DELAY=1h").startNode("a", "--bind", "127.0.0.1:0", "--singleton", "mail/out=sleep 100", "--singleton", "twin=sleep 100")
+	n := newCLI(t).startNode("a", "--bind", "127.0.0.1:0", "--singleton", "mail/out=sleep 100", "--singleton", "twin=sleep 100")
 	run := n.cli.run
 	await := func(key string, held bool) {
 		t.Helper()
@@ -25,14 +25,8 @@ func TestPause_Singleton(t *testing.T) {
 		run(verb, "mail/uot", "--singleton").ends(1).complains("no singleton")
 	}
 	run("resume", "mail/out").ends(0)
-	if v := n.status().Version; v != 12 {
-		t.Fatalf("calls that changed nothing raised the state version to %d", v)
-	}
 
 	run("pause", "mail/out", "--by", "ann", "--reason", "it sends twice").ends(0)
-	if v := n.status().Version; v != 14 {
-		t.Errorf("state version %d, want 14", v)
-	}
 	await("mail/out", false)
 	for _, args := range [][]string{{"why", "mail/out"}, {"status"}, {"leases"}, {"leases", "--key", "mail/out"}} {
 		run(args...).ends(0).shows("by ann: it sends twice")

@@ -44,7 +44,7 @@ fault then also stops nodes at the moment when they receive its grants.
 
 When run as root, each node gets its own network namespace and disk. Otherwise the
 nodes communicate over loopback through a proxy that cuts, delays and drops traffic.
-Faults that this machine or --binary does not support are reported and skipped. Only
+Faults that this machine does not support are reported and skipped. Only
 the report remains afterwards: report.html, and the recorded observations in
 history.jsonl, which --check verifies again.
 

@@ -247,10 +247,12 @@ func TestWhy_SaysWhyASingletonIsWhereItIs(t *testing.T) {
 	})
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		deploy(c)
-		why(t, c, "mailer", "below state version 15, replicas get a singleton in the order of arrival")
 		if err := c.Node(c.Leader()).FinalizeUpgrade(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		why(t, c, "mailer", "the reason for this grant is not on record")
-	}, func(c *miwtest.Config) { c.Edit = func(_ int, cfg *node.Config) { cfg.UpgradeDelay = time.Hour } })
+	}, func(c *miwtest.Config) { // a grant from below state version 15 has no reason
+		c.Edit = func(_ int, cfg *node.Config) { cfg.UpgradeDelay = time.Hour }
+		c.Seams = func(_ int, h *node.TestHooks) { h.OldestVersion = 14 }
+	})
 }

@@ -35,7 +35,7 @@ func (n *nodeProcess) wantStateVersion(want uint32) {
 // the checkpoint of the last.
 func TestProcess_WorkerLifecycle(t *testing.T) {
 	t.Parallel()
-	c := newCLI(t).with("MIW_UPGRADE_DELAY=1h")
+	c := newCLI(t)
 	nodes := c.startCluster(3)
 	self, err := os.Executable()
 	if err != nil {
@@ -78,7 +78,7 @@ while :; do sleep 0.05; done
 		n.workerNamed("job") // a linearizable read
 		n.cli.run("worker", "logs", "job").ends(0).shows("TABLE is not set")
 	}
-	other.cli.run("worker", "reload", "job", "--env", "TABLE=orders", "--restart", "always", "--wait").ends(0).says("state version 14", "ends rollback")
+	other.cli.run("worker", "reload", "job", "--env", "TABLE=orders", "--restart", "always", "--wait").ends(0)
 	runs("v1,orders,,")
 	if r := other.cli.run("worker", "reload", "job", "--source", c.write("v2", code("v2", "")), "--arg", "fast", "--wait").ends(0); r.errOut != "" {
 		t.Errorf("the second change printed %q", r.errOut)
@@ -103,7 +103,7 @@ while :; do sleep 0.05; done
 }
 
 func TestWorkerReload_Flags(t *testing.T) {
-	n := newCLI(t).with("MIW_UPGRADE_DELAY=1h").startNode("a", "--bind", "127.0.0.1:0")
+	n := newCLI(t).startNode("a", "--bind", "127.0.0.1:0")
 	c := n.cli
 	c.run("worker", "create", "w", "--source", c.script("w", "pids"), "--arg=x", "--env", "A=1", "--env", "B=1", "--config", "1", "--wait").ends(0)
 	for flags, want := range map[string]string{
@@ -119,7 +119,6 @@ func TestWorkerReload_Flags(t *testing.T) {
 	} {
 		c.run(append([]string{"worker", "reload", "w"}, flags...)...).ends(2).complains(want)
 	}
-	n.wantStateVersion(12)
 	c.run("worker", "reload", "w", "--unset-env=C", "--env=A=2,B=2", "--sha256=", "--wait").ends(0).
 		says(`--unset-env "C" has no effect`, `"B" is not changed`, "not checked against a digest")
 	c.run("worker", "create", "x", "--source", "w", "--env=export A=3", "--wait").ends(0).says(`"export A", not "A"`)

@@ -172,16 +172,3 @@ class CheckpointTest(TestCase):
 
         asyncio.run(main())
         self.assertEqual(self.sequence(), 21)
-
-    def test_old_node(self):
-        def run(exchange, method, target, *args):
-            target = target.replace("/checkpoints", "/unknown")
-            return real(exchange, method, target, *args)
-
-        real, lease = _http.Exchange.run, self.client().acquire(self.key)
-        with mock.patch.object(_http.Exchange, "run", run):
-            for call in (lease.last_checkpoint, lambda: lease.checkpoint(b"")):
-                with self.assertRaisesRegex(
-                        miwnode.APIError, "too old for checkp.*wrong_state"):
-                    call()
-        self.assertTrue(lease.valid)

@@ -117,18 +117,3 @@ class LimitTest(TestCase):
         for limit in (0, -1, 1001, 2.0, "2", True, None):
             with self.assertRaisesRegex(miwnode.ConfigError, "from 1 to 1000"):
                 self.client().acquire(self.key, limit=limit)
-
-    def test_old_node(self):
-        def run(exchange, method, target, body, *args):
-            if b'"limit"' in body:
-                raise miwnode.APIError(
-                    "invalid_argument",
-                    'unknown field "limit"; valid fields: key')
-            return real(exchange, method, target, body, *args)
-
-        real, client = _http.Exchange.run, self.client()
-        with mock.patch.object(_http.Exchange, "run", run):
-            with self.assertRaisesRegex(
-                    miwnode.APIError, "too old for a limit.*wrong_state"):
-                client.acquire(self.key, limit=2)
-            client.acquire(self.key, limit=1, timeout=0).release()

@@ -184,12 +184,6 @@ func (r repair) explainStop() {
 	call[object](r.c, "DELETE", "/v1/workers/"+r.id, object{"by": "ann"})
 	r.see("tr", `lease\.ended \S+ node-\d deleted, by ann$`)
 	r.notUnwanted()
-
-	const old = "its previous owner was a, until revision 9 (moved by group: unwanted)"
-	got := eval[[]string](r.tab, `import("./app/ending.js").then((m) => ["workers", "shards"].flatMap((group) => m.becauseOf({group, because: [%s]})))`, old)
-	if got[0] != "its previous owner was a, until revision 9 (the worker stopped or failed)" || got[1] != old {
-		r.t.Errorf("the explanations of a 0.5.0 node read %q", got)
-	}
 }
 
 // A function has no digest, and the same code can have several sources.

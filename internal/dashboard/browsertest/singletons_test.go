@@ -18,7 +18,7 @@ func TestPauseSingleton(t *testing.T) {
 	defer p.do(chromedp.Navigate("about:blank")) // before the server stops
 	p.do(chromedp.Navigate(next(`http://\S+`)))
 	p.see(".connection", "Live")
-	for _, step := range []func(*testing.T, *cluster, *tab){pauseFailing, pauseAndResume, pauseSlots, offerNoPause, warnOfRollback} {
+	for _, step := range []func(*testing.T, *cluster, *tab){pauseFailing, pauseAndResume, pauseSlots, offerNoPause} {
 		step(t, c, p)
 	}
 }
@@ -84,25 +84,7 @@ func offerNoPause(t *testing.T, c *cluster, p *tab) {
 	p.see(".heading .controls", "^Move$")
 }
 
-// warnOfRollback changes the version in the status responses, because a new cluster has the newest.
-func warnOfRollback(_ *testing.T, _ *cluster, p *tab) {
-	eval[bool](p, `{
-		const original = fetch;
-		window.fetch = async (url, options) => {
-			const resp = await original(url, options);
-			return String(url).includes("v1/status") ? Response.json({...await resp.json(), version: 13}, {headers: resp.headers}) : resp;
-		};
-		true
-	}`)
-	p.visit("#/")
-	p.see(".tile", "state version 13")
-	p.visit("#/leases/mail%2Fsend")
-	p.open("Pause mail/send")
-	p.see("dialog p", `ends rollback to 0\.4\.0\.$`)
-	p.screenshot("pause-rollback")
-}
-
-// TestMoveSingleton uses miwnode ui, which may be newer than the node that it shows.
+// TestMoveSingleton uses miwnode ui.
 func TestMoveSingleton(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, "--singleton", "mail/send=sleep 3600")
@@ -111,31 +93,14 @@ func TestMoveSingleton(t *testing.T) {
 	defer p.do(chromedp.Navigate("about:blank")) // before the server stops
 	p.do(chromedp.Navigate(next(`http://\S+`)))
 	p.see(".connection", "Live")
-	move := func(note, work string) {
-		p.visit("#/leases/mail%2Fsend")
-		p.open("Move mail/send")
-		target := p.see("dialog option:checked", `node-\d`)[0]
-		former := c.owners()["mail/send"]
-		p.confirm()
-		p.see("dl", "Owner "+target)
-		p.see("tr", former+" moved ?"+note+` \d`)
-		p.visit("#/")
-		p.see("tr", "^"+target+` alive .* state \d+ \S+ `+work+` \d+ Drain`)
-		p.screenshot("moved-singleton")
-	}
-	move("by dashboard: singleton move", "1")
-
-	// A node of 0.5.0 reports no work, and has only the route for a transfer.
-	eval[bool](p, `{
-		const original = fetch;
-		window.fetch = async (url, options) => {
-			const resp = await original(url, options);
-			if (!String(url).includes("v1/instances")) return resp;
-			return Response.json(JSON.parse(await resp.text(), (key, value) => (key === "work" ? undefined : value)), {headers: resp.headers});
-		};
-		true
-	}`)
-	p.act("Cordon node-1") // reloads the instances
-	p.act("Uncordon node-1")
-	move("by dashboard", "–")
+	p.visit("#/leases/mail%2Fsend")
+	p.open("Move mail/send")
+	target := p.see("dialog option:checked", `node-\d`)[0]
+	former := c.owners()["mail/send"]
+	p.confirm()
+	p.see("dl", "Owner "+target)
+	p.see("tr", former+` moved ?by dashboard: singleton move \d`)
+	p.visit("#/")
+	p.see("tr", "^"+target+` alive .* state \d+ \S+ 1 \d+ Drain`)
+	p.screenshot("moved-singleton")
 }

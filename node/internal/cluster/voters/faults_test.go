@@ -22,16 +22,16 @@ func TestFaults_Usable(t *testing.T) {
 }
 
 func TestDialBacks_Successor(t *testing.T) {
-	cutOff, older := DialBack{Failures: 2, Reason: "timeout", CanLead: true}, DialBack{Failures: 2}
+	cutOff, weak := DialBack{Failures: 2, Reason: "timeout", CanLead: true}, DialBack{Failures: 2}
 	for name, test := range map[string]struct {
 		failing DialBacks
 		want    string
 	}{
-		"both followers":      {DialBacks{"b": cutOff, "c": cutOff}, "b"},
-		"one and a learner":   {DialBacks{"b": cutOff, "x": cutOff}, ""},
-		"a single failure":    {DialBacks{"b": cutOff, "c": {Failures: 1, Reason: "timeout"}}, ""},
-		"one older release":   {DialBacks{"b": older, "c": cutOff}, "c"},
-		"only older releases": {DialBacks{"b": older, "c": older}, ""},
+		"both followers":    {DialBacks{"b": cutOff, "c": cutOff}, "b"},
+		"one and a learner": {DialBacks{"b": cutOff, "x": cutOff}, ""},
+		"a single failure":  {DialBacks{"b": cutOff, "c": {Failures: 1, Reason: "timeout"}}, ""},
+		"one cannot lead":   {DialBacks{"b": weak, "c": cutOff}, "c"},
+		"neither can lead":  {DialBacks{"b": weak, "c": weak}, ""},
 	} {
 		if got := test.failing.Successor([]string{"a", "b", "c"}); got != test.want {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)
