@@ -30,8 +30,8 @@ type testLog struct {
 const second = int64(time.Second)
 
 // newTestLog returns a log whose cluster is initialised by entry 1.
-func newTestLog(t testing.TB, opts ...fsm.Option) *testLog {
-	l := &testLog{t: t, state: fsm.NewState(opts...), term: 1, stamp: 1_700_000_000 * second}
+func newTestLog(t testing.TB) *testLog {
+	l := &testLog{t: t, state: fsm.NewState(), term: 1, stamp: 1_700_000_000 * second}
 	l.done(&fsm.InitCluster{ClusterId: "c1", Version: 1})
 	return l
 }
@@ -164,10 +164,10 @@ func snapshotBytes(t testing.TB, v *fsm.View) []byte {
 }
 
 // reload returns the state after a round trip through a snapshot.
-func reload(t testing.TB, s *fsm.State, opts ...fsm.Option) *fsm.State {
+func reload(t testing.TB, s *fsm.State) *fsm.State {
 	t.Helper()
 	v := s.View()
-	n, err := fsm.ReadSnapshot(bytes.NewReader(snapshotBytes(t, v)), opts...)
+	n, err := fsm.ReadSnapshot(bytes.NewReader(snapshotBytes(t, v)))
 	if err != nil {
 		t.Fatalf("read snapshot: %v", err)
 	}

@@ -23,8 +23,6 @@ type MachineOptions struct {
 	// Version is the newest state version that the Machine accepts. Tests set it to imitate an
 	// older binary. The default is [Version].
 	Version uint32
-	// Defects switches on deliberate bugs. It is for tests only.
-	Defects Defects
 }
 
 // Machine adapts a State to raft.FSM. Only raft may call Apply, Snapshot and Restore, from one
@@ -46,7 +44,7 @@ var _ raft.FSM = (*Machine)(nil)
 // NewMachine returns a machine with an empty state.
 func NewMachine(o MachineOptions) *Machine {
 	m := &Machine{options: o, halted: make(chan struct{})}
-	m.state = NewState(WithDefects(o.Defects))
+	m.state = NewState()
 	m.view.Store(m.state.View())
 	return m
 }
@@ -157,7 +155,7 @@ func (m *Machine) Restore(r io.ReadCloser) (err error) {
 	if err := m.Halted(); err != nil {
 		return fmt.Errorf("restore: state machine has halted: %w", err)
 	}
-	s, err := ReadSnapshot(bufio.NewReaderSize(r, 1<<16), WithDefects(m.options.Defects))
+	s, err := ReadSnapshot(bufio.NewReaderSize(r, 1<<16))
 	if err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}

@@ -374,31 +374,3 @@ func (s *memorySink) Write(p []byte) (int, error) {
 func (s *memorySink) ID() string    { return "memory" }
 func (s *memorySink) Close() error  { s.closed = true; return nil }
 func (s *memorySink) Cancel() error { s.cancelled = true; return nil }
-
-// Each defect causes the bug that it names.
-func TestDefects(t *testing.T) {
-	t.Run("ReleaseByKey", func(t *testing.T) {
-		l := newTestLog(t, fsm.WithDefects(fsm.Defects{ReleaseByKey: true}))
-		l.open("a")
-		l.done(&fsm.Acquire{Key: "k", SessionId: "a"})
-		l.done(&fsm.Release{Key: "k", SessionId: "a", Token: token(99)})
-	})
-	t.Run("ExpiryWithoutTerm", func(t *testing.T) {
-		l := newTestLog(t, fsm.WithDefects(fsm.Defects{ExpiryWithoutTerm: true}))
-		l.open("a")
-		l.done(&fsm.ExpireSession{SessionId: "a", Term: 77})
-	})
-	t.Run("TokenResetOnRestore", func(t *testing.T) {
-		l := newTestLog(t)
-		l.open("a")
-		l.done(&fsm.Acquire{Key: "k", SessionId: "a"})
-		s, err := fsm.ReadSnapshot(bytes.NewReader(snapshotBytes(t, l.state.View())), fsm.WithDefects(fsm.Defects{TokenResetOnRestore: true}))
-		if err != nil {
-			t.Fatal(err)
-		}
-		l.state = s
-		if r := l.done(&fsm.Acquire{Key: "j", SessionId: "a"}); r.Token != token(1) {
-			t.Errorf("token %d", r.Token)
-		}
-	})
-}

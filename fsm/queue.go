@@ -193,9 +193,6 @@ func (s *State) nextWaiter(key, successor string) (next int, sess *Session) {
 	}
 	for i, w := range q.waiters {
 		ws, live := s.sessions.Get(w.SessionID)
-		if !live && s.defects.DeadGrant {
-			ws, live = deadSession(w), true
-		}
 		if !live || !ws.eligible() || s.pausedFor(key, ws, w.Holder) {
 			continue
 		}

@@ -212,10 +212,6 @@ func (s *State) claimSchedule(op *ClaimSchedule, r *Result) error {
 		return err
 	}
 	dropPassedSkips(st)
-	if run.Outcome == OutcomeSkipped && s.defects.SilentSkip {
-		s.setJob(next)
-		return nil
-	}
 	r.Total = s.addRun(next, run).Total
 	return nil
 }
@@ -242,9 +238,6 @@ func (s *State) scheduleAfter(st *ScheduleState, run *JobRun) *ScheduleState {
 		st.Failed++
 	case OutcomeLost:
 		st.Lost, st.LostRun = st.Lost+1, run.Scheduled
-		if s.defects.LostRunRewinds {
-			st.Cursor = min(st.Cursor, run.Scheduled.Due-1)
-		}
 	}
 	return st
 }

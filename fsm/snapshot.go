@@ -99,15 +99,15 @@ func (v *View) write(sw *snapshotWriter) {
 // ReadSnapshot reads a snapshot written by [View.Snapshot]. It fails unless r holds exactly
 // one complete, valid snapshot. The error wraps a [*VersionError] if the snapshot needs a
 // newer binary.
-func ReadSnapshot(r io.Reader, opts ...Option) (*State, error) {
-	s, err := readSnapshot(r, opts)
+func ReadSnapshot(r io.Reader) (*State, error) {
+	s, err := readSnapshot(r)
 	if err != nil {
 		return nil, fmt.Errorf("read snapshot: %w", err)
 	}
 	return s, nil
 }
 
-func readSnapshot(r io.Reader, opts []Option) (*State, error) {
+func readSnapshot(r io.Reader) (*State, error) {
 	sr := &snapshotReader{r: r, sum: sha256.New()}
 	head := make([]byte, snapshothead.Size)
 	if err := sr.full(head); err != nil {
@@ -119,7 +119,7 @@ func readSnapshot(r io.Reader, opts []Option) (*State, error) {
 	if version := binary.BigEndian.Uint32(head[len(snapshotMagic):]); version == 0 || version > Version {
 		return nil, &VersionError{Need: version, What: "snapshot"}
 	}
-	l := newLoader(opts)
+	l := newLoader()
 	for {
 		rec, err := sr.record()
 		if err != nil {

@@ -24,8 +24,8 @@ type loader struct {
 	grouped   []*Lease // leases granted by groups
 }
 
-func newLoader(opts []Option) *loader {
-	return &loader{s: NewState(opts...), who: map[Identity]*Identity{}, keys: map[string]string{}}
+func newLoader() *loader {
+	return &loader{s: NewState(), who: map[Identity]*Identity{}, keys: map[string]string{}}
 }
 
 // Field numbers of fsmpb.Record, in snapshot order.
@@ -96,9 +96,6 @@ func (l *loader) cluster(r *fsmpb.ClusterRecord) error {
 		return &VersionError{Need: r.Version, What: "snapshot is from a newer cluster"}
 	}
 	l.s.cluster = clusterOf(r)
-	if l.s.defects.TokenResetOnRestore {
-		l.s.cluster.counter = 0
-	}
 	return nil
 }
 
@@ -178,11 +175,7 @@ func (l *loader) waiter(r *fsmpb.WaiterRecord) error {
 	}
 	w := waiterOf(r)
 	sess, ok := l.s.sessions.Get(r.SessionId)
-	switch {
-	case ok:
-	case l.s.defects.DeadGrant:
-		sess = deadSession(w)
-	default:
+	if !ok {
 		return errSession
 	}
 	w.Key, w.SessionID = l.key(r.Key), sess.ID
@@ -208,9 +201,6 @@ func (l *loader) result(r *fsmpb.SeqResult) error {
 	}
 	if n := len(l.client.results); n > 0 && l.client.results[n-1].seq >= r.Seq {
 		return errOrder
-	}
-	if l.s.defects.ResultsForgotten {
-		return nil
 	}
 	m := cachedResultOf(r)
 	l.client.results = append(l.client.results, &m)

@@ -238,7 +238,7 @@ func (s *State) finishLoad(op *FinishLoad, r *Result) error {
 	if err := checkLoading(w); err != nil {
 		return err
 	}
-	if op.Attempt != w.Attempt && !s.defects.LateLoad {
+	if op.Attempt != w.Attempt {
 		return Errorf(CodeWrongState, "load attempt %d has been superseded by attempt %d", op.Attempt, w.Attempt)
 	}
 	if op.Ok && w.Next.SHA256 != "" && op.Sha256 != w.Next.SHA256 {
@@ -267,7 +267,7 @@ func (s *State) loaded(next *Worker, op *FinishLoad, driver *Identity) {
 	if n := next.NextSettings; n != nil {
 		next.Args, next.Env, next.Config, next.Restart, next.NextSettings = n.Args, n.Env, n.Config, n.Restart, nil
 	}
-	starts := next.StartRequested && !next.KeepsRunning && !s.defects.LostStart
+	starts := next.StartRequested && !next.KeepsRunning
 	next.State = WorkerStopped
 	if starts || next.KeepsRunning {
 		next.State = WorkerRunning

@@ -7,7 +7,6 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/jepsen"
-	"github.com/miwnode/miwnode/node"
 )
 
 // TestDefect_Catalog plants bugs in how a load result is applied to a worker's record.
@@ -15,13 +14,13 @@ func TestDefect_Catalog(t *testing.T) {
 	skipIfRaceOrShort(t)
 	t.Run("lost_start", func(t *testing.T) {
 		t.Parallel()
-		searchSeedsWith(t, simulateCatalog, simConfig{name: "lost start", defect: "lost start", defects: node.Defects{FSM: fsm.Defects{LostStart: true}}, stubborn: 60},
+		searchSeedsWith(t, simulateCatalog, simConfig{name: "lost start", defect: "LostStart", stubborn: 60},
 			nil, jepsen.CheckLostStart)
 	})
 	t.Run("late_load_commit", func(t *testing.T) {
 		t.Parallel()
 		runDirected(t, directedCase{
-			name: "late load commit", defects: node.Defects{FSM: fsm.Defects{LateLoad: true}}, want: jepsen.CheckLoadedSource,
+			name: "late load commit", defect: "LateLoad", want: jepsen.CheckLoadedSource,
 			edit:     func(cfg *simConfig) { cfg.singletons, cfg.catalog = nil, newCatalogConfig() },
 			schedule: lateOutcome,
 		})

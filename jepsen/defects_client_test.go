@@ -16,40 +16,33 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/client"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/clienthook"
 	"github.com/miwnode/miwnode/jepsen"
 )
 
-// clientDefects are bugs in the protocol between package client and the API. Those of the node
-// are planted around its handler, in serveWithDefects.
-type clientDefects struct {
-	clienthook.Defects
-	// WithdrawAfterWrite ends the grants in a response whose write failed.
-	WithdrawAfterWrite bool
-	// DeltaDropsRevocation leaves revoked and ended leases out of a keep-alive's changes.
-	DeltaDropsRevocation bool
-	// ReleaseIgnored acknowledges a release without proposing it.
-	ReleaseIgnored bool
-}
+// These bugs of the node are planted around its handler, in serveWithDefects.
+const (
+	withdrawAfterWrite   = "WithdrawAfterWrite"   // ends the grants in a response whose write failed
+	deltaDropsRevocation = "DeltaDropsRevocation" // leaves revoked and ended leases out of a keep-alive's changes
+	releaseIgnored       = "ReleaseIgnored"       // acknowledges a release without proposing it
+)
 
 // TestDefect_Client plants bugs in the rules by which a client may use a grant.
 func TestDefect_Client(t *testing.T) {
 	skipIfRaceOrShort(t)
 	for _, d := range []struct{ bug, fault, want string }{
-		{"WithdrawAfterWrite", "http-fail-write", jepsen.CheckOverlap},
-		{"DeltaDropsRevocation", "http-repeat-request", jepsen.CheckOverlap},
-		{"ReleaseIgnored", "http-repeat-request", "client-recovery"},
+		{withdrawAfterWrite, "http-fail-write", jepsen.CheckOverlap},
+		{deltaDropsRevocation, "http-repeat-request", jepsen.CheckOverlap},
+		{releaseIgnored, "http-repeat-request", "client-recovery"},
 	} {
 		t.Run(d.bug, func(t *testing.T) {
 			t.Parallel()
-			cfg := simConfig{name: d.bug, api: true, nodes: 1}
-			plantBug(t, &cfg, d.bug)
+			cfg := simConfig{name: d.bug, api: true, nodes: 1, defect: d.bug}
 			searchSeedsWith(t, simulateClients, cfg, []jepsen.Fault{jepsen.HTTPFault(d.fault)}, d.want)
 		})
 	}
 	for _, d := range []directedCase{
-		{name: "InheritAtResponse", clientDefects: clienthook.Defects{InheritAtResponse: true}, schedule: lateGrant},
-		{name: "ValidFromAcquire", clientDefects: clienthook.Defects{ValidFromAcquire: true}, schedule: unrenewedGrant},
+		{name: "InheritAtResponse", defect: "InheritAtResponse", schedule: lateGrant},
+		{name: "ValidFromAcquire", defect: "ValidFromAcquire", schedule: unrenewedGrant},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
@@ -64,19 +57,18 @@ var acquiredBody = regexp.MustCompile(`"revision":\d+,"key":"([^"]+)","token":(\
 
 // serveWithDefects is serveHTTP with the planted bugs of the node.
 func (s *simCluster) serveWithDefects(ctx context.Context, req jepsen.HTTPRequest) (jepsen.HTTPResponse, error) {
-	bugs := s.cfg.clientDefects
-	if bugs.ReleaseIgnored && req.Head.URL.Path == "/v1/leases/release" {
+	if s.cfg.defect == releaseIgnored && req.Head.URL.Path == "/v1/leases/release" {
 		return jepsen.HTTPResponse{Status: http.StatusOK, Body: []byte(`{"revision":1}`)}, nil
 	}
 	resp, err := s.serveHTTP(ctx, req)
-	if bugs.WithdrawAfterWrite && req.FailWrite {
+	if s.cfg.defect == withdrawAfterWrite && req.FailWrite {
 		for _, grant := range acquiredBody.FindAllStringSubmatch(string(resp.Body), -1) {
 			if l := s.leaseOf(grant[1]); l != nil && strconv.FormatUint(l.Token, 10) == grant[2] {
 				_ = s.submit(ctx, &fsm.Release{Key: l.Key, Token: l.Token, SessionId: l.SessionID})
 			}
 		}
 	}
-	if bugs.DeltaDropsRevocation && strings.HasSuffix(req.Head.URL.Path, "/keepalive") {
+	if s.cfg.defect == deltaDropsRevocation && strings.HasSuffix(req.Head.URL.Path, "/keepalive") {
 		resp.Body = withoutRevocations(resp.Body)
 	}
 	return resp, err
@@ -110,7 +102,7 @@ func (s *simCluster) contend(t *testing.T, serve serveFunc) {
 	defer wg.Wait()
 	for i, serve := range []serveFunc{serve, s.serveHTTP} {
 		network := jepsen.NewHTTPNetwork(s.r, s.cfg.seed, s, serve)
-		c, err := jepsen.NewGoClient(network, client.Config{Name: "go" + strconv.Itoa(i+1), Addrs: []string{"http://n1"}}, 1, s.cfg.clientDefects.Defects)
+		c, err := jepsen.NewGoClient(network, client.Config{Name: "go" + strconv.Itoa(i+1), Addrs: []string{"http://n1"}}, 1)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -3,22 +3,20 @@ package jepsen_test
 import (
 	"testing"
 
-	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/jepsen"
-	"github.com/miwnode/miwnode/node"
 )
 
 // TestDefect_Group plants bugs in how the state machine assigns a group's workloads.
 func TestDefect_Group(t *testing.T) {
 	skipIfRaceOrShort(t)
 	for _, d := range []struct {
-		name    string
-		defects fsm.Defects
-		want    string
+		name   string
+		defect string
+		want   string
 	}{
-		{"move_does_not_wait_for_the_stop", fsm.Defects{MoveAtOnce: true}, jepsen.CheckOverlap},
-		{"successor_is_not_rechecked", fsm.Defects{SuccessorUnseen: true}, jepsen.CheckPlan},
-		{"free_workload_wakes_no_planner", fsm.Defects{FreeUnseen: true}, jepsen.CheckTakeOver},
+		{"move_does_not_wait_for_the_stop", "MoveAtOnce", jepsen.CheckOverlap},
+		{"successor_is_not_rechecked", "SuccessorUnseen", jepsen.CheckPlan},
+		{"free_workload_wakes_no_planner", "FreeUnseen", jepsen.CheckTakeOver},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
@@ -26,7 +24,7 @@ func TestDefect_Group(t *testing.T) {
 				cfg.group = drawGroup(cfg.seed)
 				return simulateGroup(t, cfg, faults)
 			}
-			searchSeedsWith(t, run, simConfig{name: d.name, defect: d.name, defects: node.Defects{FSM: d.defects}, operator: true},
+			searchSeedsWith(t, run, simConfig{name: d.name, defect: d.defect, operator: true},
 				only("cut", "crash", "pause", "restart"), d.want)
 		})
 	}

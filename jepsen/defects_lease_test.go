@@ -21,24 +21,24 @@ func TestDefect_Lease(t *testing.T) {
 	skipIfRaceOrShort(t)
 	solo := []string{"solo1", "solo2", "solo3"}
 	for _, d := range []struct {
-		name    string
-		defects node.Defects
-		faults  []string
-		want    string
+		name   string
+		defect string
+		faults []string
+		want   string
 	}{
-		{"grant to a dead session", node.Defects{FSM: fsm.Defects{DeadGrant: true}}, []string{"crash", "cut"}, jepsen.CheckTakeOver},
-		{"re-elected leader keeps its old deadlines", node.Defects{OldDeadlines: true}, []string{"step-down"}, jepsen.CheckOverlap},
-		{"a drain forgets a run", node.Defects{DrainForgets: true}, []string{"restart"}, jepsen.CheckOverlap},
+		{"grant to a dead session", "DeadGrant", []string{"crash", "cut"}, jepsen.CheckTakeOver},
+		{"re-elected leader keeps its old deadlines", "OldDeadlines", []string{"step-down"}, jepsen.CheckOverlap},
+		{"a drain forgets a run", "DrainForgets", []string{"restart"}, jepsen.CheckOverlap},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
-			searchSeeds(t, simConfig{name: d.name, defect: d.name, defects: d.defects, singletons: solo}, only(d.faults...), d.want)
+			searchSeeds(t, simConfig{name: d.name, defect: d.defect, singletons: solo}, only(d.faults...), d.want)
 		})
 	}
 	for _, d := range []directedCase{
-		{name: "renewal counted before its revision is local", defects: node.Defects{UncoveredAnswers: true}, schedule: laggingHolder},
-		{name: "grant extends validity", defects: node.Defects{AcquireTrusts: true}, schedule: acquiringHolder, edit: renewSeldom},
-		{name: "restart proof from a copied data directory", defects: node.Defects{CopyProof: true}, schedule: copiedDataDir},
+		{name: "renewal counted before its revision is local", defect: "UncoveredAnswers", schedule: laggingHolder},
+		{name: "grant extends validity", defect: "AcquireTrusts", schedule: acquiringHolder, edit: renewSeldom},
+		{name: "restart proof from a copied data directory", defect: "CopyProof", schedule: copiedDataDir},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
@@ -129,7 +129,7 @@ func copiedDataDir(t *testing.T, s *simCluster) {
 	host := s.net.Host("copy")
 	cfg := s.c.Config(i)
 	cfg.DataDir, cfg.Network, cfg.Bind, cfg.Moved = dir, host, host.IP()+":7400", true
-	node.SetTestHooks(&cfg, node.TestHooks{Clock: node.NewTestClock(1, 0), Kill: kill, KernelBoot: "kernel-of-" + s.c.Host(i), JournalBytes: nodetest.JournalBytes, Defects: s.cfg.defects})
+	node.SetTestHooks(&cfg, node.TestHooks{Clock: node.NewTestClock(1, 0), Kill: kill, KernelBoot: "kernel-of-" + s.c.Host(i), JournalBytes: nodetest.JournalBytes})
 	n, err := node.New(cfg)
 	if err != nil {
 		t.Errorf("start the copy: %v", err)

@@ -22,9 +22,9 @@ func TestDefect_Raft(t *testing.T) {
 		g      = &gate{}
 	)
 	for _, d := range []directedCase{
-		{name: "a new leader serves before its barrier", defects: node.Defects{NoBarrier: true}, want: jepsen.CheckRegister, edit: d1.install, schedule: d1.unheardCommit},
-		{name: "acknowledged before the leader's disk has it", defects: node.Defects{AckBeforeDisk: true}, want: jepsen.CheckRegister, edit: d2.install, schedule: d2.hangingLeader},
-		{name: "commit notice with the state of an earlier term", defects: node.Defects{FormerNudge: true}, want: jepsen.CheckHash, edit: g.install, schedule: g.wrongSuffix},
+		{name: "a new leader serves before its barrier", defect: "NoBarrier", want: jepsen.CheckRegister, edit: d1.install, schedule: d1.unheardCommit},
+		{name: "acknowledged before the leader's disk has it", defect: "AckBeforeDisk", want: jepsen.CheckRegister, edit: d2.install, schedule: d2.hangingLeader},
+		{name: "commit notice with the state of an earlier term", defect: "FormerNudge", want: jepsen.CheckHash, edit: g.install, schedule: g.wrongSuffix},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
@@ -40,7 +40,7 @@ func TestDefect_Raft(t *testing.T) {
 func TestDefect_HeartbeatFastPath(t *testing.T) {
 	skipIfRaceOrShort(t)
 	cfg := singletonsConfig(0, "heartbeat fast path")
-	plantBug(t, &cfg, "HeartbeatFastPath")
+	cfg.defect = "HeartbeatFastPath"
 	searchSeeds(t, cfg, simFaults(), checkStored)
 }
 

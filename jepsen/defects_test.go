@@ -8,13 +8,22 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/clienthook"
+	"github.com/miwnode/miwnode/internal/testing/defect"
 	"github.com/miwnode/miwnode/jepsen"
 	"github.com/miwnode/miwnode/node"
 )
 
 // These tests validate the checks. Each enables a bug in the product, and the expected check
 // must catch it.
+
+// simulatedDefects are the bugs that the simulation itself adds, around the product. Package defect has the others.
+var simulatedDefects = []string{withdrawAfterWrite, deltaDropsRevocation, releaseIgnored, doneTooEarly, doneForgotten, forgedHeartbeats, unownedNotListed}
+
+// delegated is defect.Delegate for a bug of either kind.
+func delegated(t *testing.T, bug string) bool {
+	t.Helper()
+	return !slices.Contains(simulatedDefects, bug) && defect.Delegate(t, bug)
+}
 
 // only returns the named faults.
 func only(names ...string) []jepsen.Fault {
@@ -43,6 +52,9 @@ type simulation func(*testing.T, simConfig, []jepsen.Fault) (*jepsen.History, []
 
 func searchSeedsWith(t *testing.T, simulate simulation, cfg simConfig, faults []jepsen.Fault, want ...string) {
 	t.Helper()
+	if delegated(t, cfg.defect) {
+		return
+	}
 	// A seed does not determine goroutine scheduling. With this limit, a bug that one seed in
 	// 25 finds is missed once in ten million searches. Only a miss runs all seeds.
 	const most = 400
@@ -55,9 +67,11 @@ func searchSeedsWith(t *testing.T, simulate simulation, cfg simConfig, faults []
 			if slices.Contains(failed, w) {
 				t.Logf("%s: caught by %v after %d seeds, the last with %v of cluster time: %s", cfg.defect, failed, i+1, h.Meta.Length.Round(time.Second), firstOf(r.Verdicts, w))
 				// The same seed must pass without the bug.
-				cfg.defect, cfg.defects, cfg.clientDefects, cfg.fastPath = "", node.Defects{}, clientDefects{}, false
-				h, steps, extra := simulate(t, cfg, faults)
-				verify(t, h, steps, extra...)
+				cfg.defect = ""
+				defect.Without(func() {
+					h, steps, extra := simulate(t, cfg, faults)
+					verify(t, h, steps, extra...)
+				})
 				return
 			}
 		}
@@ -79,26 +93,26 @@ func TestDefect(t *testing.T) {
 	t.Run("no_margin", func(t *testing.T) {
 		t.Parallel()
 		// Clock rates at the assumed limits, and cuts long enough for a session to expire.
-		searchSeeds(t, simConfig{name: "no margin", rates: []float64{0.975, 1.025, 1.025}, defect: "no margin", defects: node.Defects{NoMargin: true}, singletons: solo, timing: longTiming, late: true, restless: 30, lasts: 12 * time.Second},
+		searchSeeds(t, simConfig{name: "no margin", rates: []float64{0.975, 1.025, 1.025}, defect: "NoMargin", singletons: solo, timing: longTiming, late: true, restless: 30, lasts: 12 * time.Second},
 			only("cut", "cut-outgoing", "step-down"), jepsen.CheckOverlap)
 	})
 	t.Run("release_by_key", func(t *testing.T) {
 		t.Parallel()
-		searchSeeds(t, simConfig{name: "release by key", defect: "release by key", defects: node.Defects{FSM: fsm.Defects{ReleaseByKey: true}}, singletons: solo},
+		searchSeeds(t, simConfig{name: "release by key", defect: "ReleaseByKey", singletons: solo},
 			simFaults(), jepsen.CheckRegister, jepsen.CheckOverlap)
 	})
 	t.Run("ack_before_commit", func(t *testing.T) {
 		t.Parallel()
-		searchSeeds(t, simConfig{name: "ack before commit", defect: "ack before commit", defects: node.Defects{AckBeforeCommit: true}, singletons: solo},
+		searchSeeds(t, simConfig{name: "ack before commit", defect: "AckBeforeCommit", singletons: solo},
 			only("isolate-leader", "cut", "cut-outgoing", "crash"), jepsen.CheckAcks)
 	})
 	t.Run("expiry_without_term", func(t *testing.T) {
 		t.Parallel()
-		runDirected(t, directedCase{name: "expiry without term", defects: node.Defects{FSM: fsm.Defects{ExpiryWithoutTerm: true}}, schedule: staleExpiry, want: jepsen.CheckOverlap})
+		runDirected(t, directedCase{name: "expiry without term", defect: "ExpiryWithoutTerm", schedule: staleExpiry, want: jepsen.CheckOverlap})
 	})
 	t.Run("verify_leader_as_proof", func(t *testing.T) {
 		t.Parallel()
-		runDirected(t, directedCase{name: "VerifyLeader as proof", defects: node.Defects{VerifyLeaderProof: true}, schedule: frozenLeader, want: jepsen.CheckOverlap, edit: func(c *simConfig) { c.raftLease = true }})
+		runDirected(t, directedCase{name: "VerifyLeader as proof", defect: "VerifyLeaderProof", schedule: frozenLeader, want: jepsen.CheckOverlap, edit: func(c *simConfig) { c.raftLease = true }})
 	})
 }
 
@@ -106,11 +120,9 @@ func TestDefect(t *testing.T) {
 // random schedules rarely produce.
 type directedCase struct {
 	name     string
-	defects  node.Defects
+	defect   string
 	schedule func(t *testing.T, s *simCluster)
 	want     string // the check that must fail
-	// clientDefects are planted in the Go clients.
-	clientDefects clienthook.Defects
 	// edit, if set, changes the cluster's configuration.
 	edit func(*simConfig)
 }
@@ -119,6 +131,9 @@ type directedCase struct {
 // Election timing is random, so it retries if the interleaving is missed.
 func runDirected(t *testing.T, d directedCase) {
 	t.Helper()
+	if defect.Delegate(t, d.defect) {
+		return
+	}
 	const tries = 30
 	for try := range tries {
 		cfg := directedConfig(int64(2*(try%5) + 2)) // even seeds take no extra snapshots
@@ -126,12 +141,13 @@ func runDirected(t *testing.T, d directedCase) {
 		if d.edit != nil {
 			d.edit(&cfg)
 		}
-		r := runSchedule(t, cfg, d.schedule)
+		var r *jepsen.Report
+		defect.Without(func() { r = runSchedule(t, cfg, d.schedule) })
 		if failed := jepsen.FailedChecks(r.Verdicts); len(failed) > 0 {
 			_ = r.Write(reportDir(t))
 			t.Fatalf("%s: the product without the bug failed %v: %v", d.name, failed, r.Faults())
 		}
-		cfg.defect, cfg.defects, cfg.clientDefects.Defects = d.name, d.defects, d.clientDefects
+		cfg.defect = d.defect
 		r = runSchedule(t, cfg, d.schedule)
 		if failed := jepsen.FailedChecks(r.Verdicts); slices.Contains(failed, d.want) {
 			t.Logf("%s: caught by %v, %d runs of a directed schedule: %s", d.name, failed, try+1, firstOf(r.Verdicts, d.want))

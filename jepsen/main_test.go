@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/miwnode/miwnode/internal/testing/defect"
 	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/jepsen"
@@ -31,6 +32,7 @@ func TestMain(m *testing.M) {
 	testenv.Setup()
 	code := m.Run()
 	replay.Cleanup()
+	defect.Cleanup()
 	if binaryDir != "" {
 		os.RemoveAll(binaryDir)
 	}

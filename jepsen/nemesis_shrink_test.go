@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/testing/defect"
 	"github.com/miwnode/miwnode/jepsen"
 )
 
@@ -55,10 +56,7 @@ func TestShrink(t *testing.T) {
 // it.
 func TestShrink_PlantedBug(t *testing.T) {
 	skipIfRaceOrShort(t)
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
+	self := defect.Binary(t)
 	run := func(args ...string) (out string, failed bool) {
 		cmd := exec.CommandContext(t.Context(), self, append([]string{"-test.run", "^TestSim$", "-test.timeout", "5m"}, args...)...)
 		raw, err := cmd.CombinedOutput()
@@ -68,8 +66,7 @@ func TestShrink_PlantedBug(t *testing.T) {
 		return string(raw), err != nil
 	}
 	dir := t.TempDir()
-	// With DeadGrant, a queue keeps the place of an ended session. It takes two crashes for a
-	// key to stay with a dead session.
+	// With DeadGrant, a queue keeps the place of an ended session, so a key can stay with it.
 	whole := filepath.Join(dir, "report.json")
 	schedule := []jepsen.Step{
 		{At: 2 * s, For: s, Fault: "wall-jump", Node: "n3", Jump: time.Minute},
@@ -98,7 +95,7 @@ func TestShrink_PlantedBug(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	if seed != 4 || len(steps) < 1 || len(steps) > 3 || slices.ContainsFunc(steps, func(s jepsen.Step) bool { return s.Fault != "crash" }) {
-		t.Errorf("seed %d, shrunk to %v, want one to three crashes of seed 4", seed, steps)
+		t.Errorf("seed %d, shrunk to %v, want one to three crashes of seed 4:\n%s", seed, steps, out)
 	}
 	if !strings.Contains(out, fmt.Sprintf("%d of 5 faults suffice", len(steps))) || !strings.Contains(out, "-schedule "+small) {
 		t.Errorf("the output lacks the shrunk schedule or its command:\n%s", out)

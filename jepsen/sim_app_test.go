@@ -87,9 +87,6 @@ func TestDefect_App(t *testing.T) {
 		t.Run(d.bug, func(t *testing.T) {
 			t.Parallel()
 			cfg := simConfig{name: "applications", defect: d.bug}
-			if d.bug != doneTooEarly && d.bug != doneForgotten {
-				plantBug(t, &cfg, d.bug)
-			}
 			searchSeedsWith(t, run, cfg, appFaults(), d.check)
 		})
 	}

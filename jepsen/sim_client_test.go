@@ -80,7 +80,7 @@ func (failingWriter) FlushError() error { return io.ErrClosedPipe }
 // goClients creates the Go clients.
 func (s *simCluster) goClients() *jepsen.GoClients {
 	s.http = jepsen.NewHTTPNetwork(s.r, s.cfg.seed, s, s.serveWithDefects)
-	g, err := jepsen.NewGoClients(s.http, jepsen.GoClientsConfig{Seed: s.cfg.seed, Margin: s.cfg.timing.Margin, Drift: true, Defects: s.cfg.clientDefects.Defects})
+	g, err := jepsen.NewGoClients(s.http, jepsen.GoClientsConfig{Seed: s.cfg.seed, Margin: s.cfg.timing.Margin, Drift: true})
 	if err != nil {
 		s.t.Fatal(err)
 	}

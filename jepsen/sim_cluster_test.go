@@ -26,15 +26,10 @@ import (
 
 // simConfig configures a simulated cluster.
 type simConfig struct {
-	seed    int64
-	name    string
-	defect  string
-	defects node.Defects
-	timing  node.Timing
-	// clientDefects need api.
-	clientDefects clientDefects
-	// fastPath plants the bug testhook.Hooks.HeartbeatFastPath.
-	fastPath bool
+	seed   int64
+	name   string
+	defect string // the name of the planted bug
+	timing node.Timing
 	// raftLease leaves the leader lease to raft, so that a parked main loop also delays its check.
 	raftLease bool
 	// rates are the clock rates of the nodes. If nil, they are drawn within 2.5% of true time.
@@ -228,7 +223,6 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 			}
 		},
 		Seams: func(i int, hooks *node.TestHooks) {
-			hooks.Defects = cfg.defects
 			sn := s.nodes[s.names[i]]
 			sn.boot = &boot{s: s, sn: sn, proc: sn.proc()}
 			hooks.Step, hooks.LogStore = sn.boot.step, sn.boot.delay

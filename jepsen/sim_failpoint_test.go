@@ -52,7 +52,7 @@ func (b *boot) hooks() testhook.Hooks {
 			}
 			return 1 << 39, 1 << 40
 		},
-		HeartbeatFastPath: b.s.cfg.fastPath, PublicRaftConfig: b.s.cfg.raftLease,
+		PublicRaftConfig: b.s.cfg.raftLease,
 	}
 }
 

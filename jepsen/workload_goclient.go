@@ -27,13 +27,13 @@ type goClient struct {
 }
 
 // newGoClient connects a client to the network. A rate of 0 selects the real boot clock.
-func newGoClient(n *httpNetwork, cfg client.Config, rate float64, defects clienthook.Defects) (*goClient, error) {
+func newGoClient(n *httpNetwork, cfg client.Config, rate float64) (*goClient, error) {
 	c, err := client.New(cfg)
 	if err != nil {
 		return nil, err
 	}
 	g := &goClient{Client: c, name: cfg.Name, r: n.r, rate: 1}
-	hooks := clienthook.Hooks{Transport: httpTransport{n, cfg.Name}, Inherited: func() { n.r.count(countInherited) }, Defects: defects}
+	hooks := clienthook.Hooks{Transport: httpTransport{n, cfg.Name}, Inherited: func() { n.r.count(countInherited) }}
 	if rate != 0 {
 		g.rate = rate
 		hooks.Now = func() time.Duration { return time.Hour + time.Duration(float64(n.r.Now())*rate) }

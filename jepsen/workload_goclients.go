@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/client"
-	"github.com/miwnode/miwnode/internal/hook/clienthook"
 )
 
 // All keys of the Go clients begin with goPrefix.
@@ -47,10 +46,9 @@ type goClients struct {
 
 // goClientsConfig configures goClients.
 type goClientsConfig struct {
-	Seed    int64
-	Margin  time.Duration // of the nodes
-	Drift   bool          // the clients get simulated clocks
-	Defects clienthook.Defects
+	Seed   int64
+	Margin time.Duration // of the nodes
+	Drift  bool          // the clients get simulated clocks
 }
 
 // newGoClients creates the clients. One has only the address of a pool, and each of the others
@@ -71,7 +69,7 @@ func newGoClients(n *httpNetwork, cfg goClientsConfig) (*goClients, error) {
 		if cfg.Drift {
 			rate = ClockRate(g.rng)
 		}
-		c, err := newGoClient(n, config, rate, cfg.Defects)
+		c, err := newGoClient(n, config, rate)
 		if err != nil {
 			return nil, err
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/defect"
 	"github.com/miwnode/miwnode/internal/testing/leakcheck"
 	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node/nodetest"
@@ -22,7 +23,24 @@ func TestMain(m *testing.M) {
 	roles(os.Args)
 	testenv.Setup()
 	debug.SetGCPercent(400) // simulated clusters allocate much and keep little
-	leakcheck.Main(m)
+	leakcheck.Main(removingDefects{m})
+}
+
+// removingDefects runs the tests, and then removes the binary with the planted bugs.
+type removingDefects struct{ *testing.M }
+
+func (m removingDefects) Run() int {
+	defer defect.Cleanup()
+	return m.M.Run()
+}
+
+// delegated is defect.Delegate, which compiles these tests again and is therefore skipped with -short.
+func delegated(t *testing.T, bug string) bool {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("builds the tests with the planted bugs")
+	}
+	return defect.Delegate(t, bug)
 }
 
 // Three new nodes promptly bootstrap a cluster, elect a leader and grant a lease to each node

@@ -6,64 +6,68 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 )
 
-// The nodes' clocks differ by hours in offset and by 5% in rate. A planted bug that starts
-// work twice is detected and recorded. Without the bug, nothing is.
-func TestNode_DoubleRun(t *testing.T) {
+func TestNode_NoOverlapOfOneRun(t *testing.T) {
 	t.Parallel()
-	for name, tc := range map[string]struct{ bug, leaderHolds bool }{
-		"no bug": {}, "a follower holds": {bug: true}, "the leader holds": {bug: true, leaderHolds: true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				c := nodetest.New(t, nodetest.Config{
-					Seed: 60, Unchecked: tc.bug,
-					Seams: func(_ int, s *node.TestHooks) { s.Defects.DoubleRun = tc.bug },
-					Clock: func(i int) (float64, time.Duration) {
-						return []float64{1, 0.975, 1.025}[i], time.Duration(i) * 100 * time.Hour
-					},
-				})
-				c.WaitReady()
-				leader := c.WaitLeader()
-				i := (leader + 1) % 3 // holds the lease; the others also run
-				if tc.leaderHolds {
-					i = leader
-				}
-				token := acquire(t, c, i, "k")
-				n := c.Node(i)
-				run, err := n.Begin(c.Context(time.Second), "k", token)
-				if err != nil {
-					t.Fatal(err)
-				}
-				n.Started(run)
-				time.Sleep(10 * time.Second)
-				n.Finished(run)
-				n.Returned(run)
-				want := 3.0 // pairs of three runs
-				if !tc.bug {
-					want = 0
-				}
-				if got := c.Overlaps(leader); got != want {
-					t.Errorf("%v overlaps, want %v", got, want)
-				}
-				for j := range 3 {
-					recorded := 0.0
-					events, _ := c.Node(j).View().Events(fsm.EventID{})
-					for e := range events {
-						if e.Type == fsm.EventLeaseOverlap && e.Key == "k" {
-							recorded++
-						}
-					}
-					if recorded != want {
-						t.Errorf("node %d has %v overlaps in its replica, want %v", j, recorded, want)
-					}
-				}
-			})
-		})
+	testOverlaps(t, false, false)
+}
+
+// A planted bug that starts work twice is detected and recorded.
+func TestDefect_DoubleRun(t *testing.T) {
+	if delegated(t, "DoubleRun") {
+		return
 	}
+	t.Run("a follower holds", func(t *testing.T) { testOverlaps(t, true, false) })
+	t.Run("the leader holds", func(t *testing.T) { testOverlaps(t, true, true) })
+}
+
+// testOverlaps runs work on one node. The nodes' clocks differ by hours in offset and by 5% in rate.
+func testOverlaps(t *testing.T, bug, leaderHolds bool) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, nodetest.Config{
+			Seed: 60, Unchecked: bug,
+			Clock: func(i int) (float64, time.Duration) {
+				return []float64{1, 0.975, 1.025}[i], time.Duration(i) * 100 * time.Hour
+			},
+		})
+		c.WaitReady()
+		leader := c.WaitLeader()
+		i := (leader + 1) % 3 // holds the lease; the others also run
+		if leaderHolds {
+			i = leader
+		}
+		token := acquire(t, c, i, "k")
+		n := c.Node(i)
+		run, err := n.Begin(c.Context(time.Second), "k", token)
+		if err != nil {
+			t.Fatal(err)
+		}
+		n.Started(run)
+		time.Sleep(10 * time.Second)
+		n.Finished(run)
+		n.Returned(run)
+		want := 3.0 // pairs of three runs
+		if !bug {
+			want = 0
+		}
+		if got := c.Overlaps(leader); got != want {
+			t.Errorf("%v overlaps, want %v", got, want)
+		}
+		for j := range 3 {
+			recorded := 0.0
+			events, _ := c.Node(j).View().Events(fsm.EventID{})
+			for e := range events {
+				if e.Type == fsm.EventLeaseOverlap && e.Key == "k" {
+					recorded++
+				}
+			}
+			if recorded != want {
+				t.Errorf("node %d has %v overlaps in its replica, want %v", j, recorded, want)
+			}
+		}
+	})
 }
 
 // A node that is paused during its work and resumes later is not reported as an overlap.

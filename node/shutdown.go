@@ -82,9 +82,6 @@ func (n *Node) markDraining(ctx context.Context) (done <-chan struct{}) {
 // is closed first.
 func (n *Node) awaitRuns(giveUp <-chan struct{}) bool {
 	idle := n.core.Sessions.Runs.Idle()
-	if n.core.Cfg.Hooks.Defects.DrainForgets && len(n.Runs()) == 1 {
-		return true
-	}
 	began, tick := time.Now(), time.NewTicker(runsLogInterval)
 	defer tick.Stop()
 	for {

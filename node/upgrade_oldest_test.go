@@ -112,7 +112,7 @@ func TestOldestVersion_AllNodesRestart(t *testing.T) {
 		m.restart(current, 0, 1)
 		m.wantState(15, 0, 1)
 		m.Start(2)
-		m.wantExit(2, "version 15 is needed: start a newer miwnode")
+		m.wantExit(2, "version 15 is needed: start a newer miwnode on this data directory")
 		m.wantState(15, 0, 1)
 		m.restart(current, 2)
 		m.wantState(15, 2)

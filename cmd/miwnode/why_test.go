@@ -20,7 +20,6 @@ import (
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/miwtest"
-	"github.com/miwnode/miwnode/node"
 )
 
 // simulatedCLI runs commands against a simulated cluster. Its channels belong to no bubble, so the
@@ -244,15 +243,5 @@ func TestWhy_SaysWhyASingletonIsWhereItIs(t *testing.T) {
 		}
 		c.Drain(c.Owner("mailer"))
 		why(t, c, "mailer", "chosen because it had the least work (0) of 2 waiting replicas")
-	})
-	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
-		deploy(c)
-		if err := c.Node(c.Leader()).FinalizeUpgrade(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		why(t, c, "mailer", "the reason for this grant is not on record")
-	}, func(c *miwtest.Config) { // a grant from below state version 15 has no reason
-		c.Edit = func(_ int, cfg *node.Config) { cfg.UpgradeDelay = time.Hour }
-		c.Seams = func(_ int, h *node.TestHooks) { h.OldestVersion = 14 }
 	})
 }

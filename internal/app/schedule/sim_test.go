@@ -15,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/testing/defect"
 	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
@@ -27,6 +28,7 @@ var (
 
 func TestMain(m *testing.M) {
 	defer replay.Cleanup()
+	defer defect.Cleanup()
 	m.Run()
 }
 
@@ -40,7 +42,7 @@ func TestSimSchedule(t *testing.T) {
 	var totals replay.Totals
 	t.Cleanup(func() { t.Log("totals:", &totals) })
 	replay.Run(t, *firstSeed, n, func(t *testing.T, seed int64) any {
-		a := simulate(t, uint64(seed), fsm.Defects{})
+		a := simulate(t, uint64(seed))
 		for _, violation := range a.violations() {
 			t.Error(violation)
 		}
@@ -57,11 +59,14 @@ func TestSim_CatchesPlantedBugs(t *testing.T) {
 	if testing.Short() {
 		t.Skip("searches seeds")
 	}
-	for want, defects := range map[string]fsm.Defects{"started twice": {LostRunRewinds: true}, "unaccounted for": {SilentSkip: true}} {
-		t.Run(want, func(t *testing.T) {
+	for bug, want := range map[string]string{"LostRunRewinds": "started twice", "SilentSkip": "unaccounted for"} {
+		t.Run(bug, func(t *testing.T) {
 			t.Parallel()
+			if defect.Delegate(t, bug) {
+				return
+			}
 			for seed := range uint64(50) {
-				found := simulate(t, seed+1, defects).violations()
+				found := simulate(t, seed+1).violations()
 				if i := slices.IndexFunc(found, func(v string) bool { return strings.Contains(v, want) }); i >= 0 {
 					t.Logf("seed %d: %s", seed+1, found[i])
 					return
@@ -107,14 +112,14 @@ type simProcess struct {
 	halts atomic.Int64
 }
 
-func simulate(t *testing.T, seed uint64, defects fsm.Defects) *audit {
+func simulate(t *testing.T, seed uint64) *audit {
 	a := newAudit()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := 3 + 2*int(seed%5/4)
 		s := &simulation{t: t, rng: rand.New(rand.NewPCG(seed, 0)), audit: a, procs: make([]*simProcess, nodes), skew: make([]atomic.Int64, nodes)}
 		s.Cluster = nodetest.New(t, nodetest.Config{
 			Nodes: nodes, Seed: seed, Idle: true, Timing: node.Timing{SessionTTL: 5 * time.Second, DrainTimeout: 3 * time.Second, KillTimeout: time.Second},
-			Seams: func(_ int, h *node.TestHooks) { h.Defects.FSM, h.SnapshotEntries = defects, 200 },
+			Seams: func(_ int, h *node.TestHooks) { h.SnapshotEntries = 200 },
 		})
 		for i := range nodes {
 			s.start(i)

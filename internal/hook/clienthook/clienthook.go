@@ -15,15 +15,6 @@ type Hooks struct {
 	Now func() time.Duration
 	// Inherited is called, under the client's mutex, when a grant inherits its session's validity.
 	Inherited func()
-	Defects
-}
-
-// Defects switches on planted bugs. Each allows two owners, and production code never sets one.
-type Defects struct {
-	// InheritAtResponse gives a grant the validity that its session has when the response arrives.
-	InheritAtResponse bool
-	// ValidFromAcquire counts the validity of a grant and its session from when the acquire was sent.
-	ValidFromAcquire bool
 }
 
 // Attach adds h to a *client.Client that has not been used yet. It is set when package client is

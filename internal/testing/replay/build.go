@@ -3,11 +3,12 @@ package replay
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
 	"sync"
 	"testing"
+
+	"github.com/miwnode/miwnode/internal/testing/defect"
+	"github.com/miwnode/miwnode/internal/testing/overlay"
 )
 
 // buildDir holds the overlay and the binary once a test has needed them.
@@ -15,35 +16,29 @@ var buildDir string
 
 // build compiles the tests of the current directory with the overlay.
 var build = sync.OnceValues(func() (string, error) {
-	root, err := goEnv("GOROOT")
+	root, err := overlay.GoEnv("GOROOT")
 	if err != nil {
 		return "", err
 	}
 	files, tag, err := delayedSources()
+	if err == nil && defect.Exists(defect.Selected()) {
+		err = defect.Plant(files)
+	}
+	if err == nil {
+		err = editRuntime(files, filepath.Join(root, "src"), edits)
+	}
+	if err == nil {
+		buildDir, err = os.MkdirTemp("", "miw-replay-")
+	}
 	if err != nil {
 		return "", err
 	}
-	if buildDir, err = os.MkdirTemp("", "miw-replay-"); err != nil {
-		return "", err
-	}
-	overlay, err := writeOverlay(buildDir, filepath.Join(root, "src"), edits, files)
+	path, err := files.BuildTests(buildDir, "-tags="+tag)
 	if err != nil {
-		return "", err
-	}
-	path := filepath.Join(buildDir, "exact.test")
-	cmd := exec.Command("go", "test", "-c", "-tags="+tag, "-overlay", overlay, "-o", path)
-	// The binary must not depend on the caller's flags or on the path of the checkout.
-	cmd.Env = append(os.Environ(), "GOFLAGS=-trimpath -gcflags=all=-dwarf=false -ldflags=-w -vet=off", "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("%w\n%sif the standard library does not compile, %s", err, out, adaptEdits)
+		return "", fmt.Errorf("%wif the standard library does not compile, %s", err, adaptEdits)
 	}
 	return path, nil
 })
-
-func goEnv(name string) (string, error) {
-	out, err := exec.Command("go", "env", name).Output()
-	return strings.TrimSpace(string(out)), err
-}
 
 // binary returns the path of the test binary for exact mode.
 func binary(t *testing.T) string {

@@ -3,10 +3,10 @@ package replay
 import (
 	"flag"
 	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/miwnode/miwnode/internal/testing/delay"
+	"github.com/miwnode/miwnode/internal/testing/overlay"
 )
 
 var delaysFlag = flag.Bool("delays", false, "make goroutines late at random; needs -exact 100")
@@ -15,15 +15,15 @@ var delaysFlag = flag.Bool("delays", false, "make goroutines late at random; nee
 func Delays() bool { return *delaysFlag }
 
 // delayedSources returns the files that -delays replaces, and the build tag that they need.
-func delayedSources() (files map[string]string, tag string, err error) {
+func delayedSources() (files overlay.Files, tag string, err error) {
 	if !Delays() {
-		return nil, "", nil
+		return overlay.Files{}, "", nil
 	}
-	mod, err := goEnv("GOMOD")
+	root, err := overlay.ModuleRoot()
 	if err != nil {
 		return nil, "", err
 	}
-	files, err = delay.Instrument(filepath.Dir(mod))
+	files, err = delay.Instrument(root)
 	return files, delay.BuildTag, err
 }
 

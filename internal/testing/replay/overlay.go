@@ -1,18 +1,16 @@
 package replay
 
 import (
-	"encoding/json"
 	"fmt"
-	"os"
-	"path/filepath"
-	"strings"
+
+	"github.com/miwnode/miwnode/internal/testing/overlay"
 )
 
-// An edit changes one file of the standard library.
+// edit changes a file of the standard library, relative to GOROOT/src.
 type edit struct {
-	file     string // relative to GOROOT/src
-	count    int    // how often old must occur
-	old, new string // in new, $0 stands for old
+	file     string
+	count    int
+	old, new string
 }
 
 // edits remove everything from a program with one processor and no garbage collection that
@@ -141,44 +139,14 @@ func hasAddress(t *abi.Type) bool {
 }
 `
 
-// writeOverlay writes edited copies of the files under src to dir, and returns the argument for
-// the go command's -overlay flag. The overlay also replaces each path in files with its text.
-func writeOverlay(dir, src string, edits []edit, files map[string]string) (string, error) {
-	copies := map[string]string{}
-	for path, text := range files {
-		copies[path] = filepath.Join(dir, fmt.Sprint(len(copies), "_", filepath.Base(path)))
-		if err := os.WriteFile(copies[path], []byte(text), 0o644); err != nil {
-			return "", err
-		}
-	}
+// editRuntime adds the edits of the standard library under src to files.
+func editRuntime(files overlay.Files, src string, edits []edit) error {
 	for _, e := range edits {
-		original := filepath.Join(src, e.file)
-		latest, ok := copies[original]
-		if !ok {
-			latest, copies[original] = original, filepath.Join(dir, strings.ReplaceAll(e.file, "/", "_"))
-		}
-		text, err := os.ReadFile(latest)
-		if err != nil {
-			return "", fmt.Errorf("%w; %s", err, adaptEdits)
-		}
-		if n := strings.Count(string(text), e.old); n != e.count {
-			return "", fmt.Errorf("%s contains %q %d times, want %d; %s", e.file, e.old, n, e.count, adaptEdits)
-		}
-		edited := strings.ReplaceAll(string(text), e.old, strings.ReplaceAll(e.new, "$0", e.old))
-		if err := os.WriteFile(copies[original], []byte(edited), 0o644); err != nil {
-			return "", err
+		if err := files.Apply(src, []overlay.Edit{{File: e.file, Count: e.count, Old: e.old, New: e.new}}); err != nil {
+			return fmt.Errorf("%w; %s", err, adaptEdits)
 		}
 	}
-	overlay := filepath.Join(dir, "overlay.json")
-	return overlay, writeJSON(overlay, map[string]any{"Replace": copies})
+	return nil
 }
 
 const adaptEdits = "adapt internal/testing/replay/overlay.go to this release of Go"
-
-func writeJSON(path string, v any) error {
-	text, err := json.Marshal(v)
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(path, text, 0o644)
-}

@@ -122,7 +122,8 @@ func runExactly(t *testing.T, simulate func(*testing.T, int64) any, totals []*To
 		if mem.NumGC > 0 {
 			t.Log("the garbage collector ran, so a replay may differ")
 		}
-		if err := writeJSON(*resultFlag, r); err != nil {
+		text, _ = json.Marshal(r) // strings and numbers cannot fail
+		if err := os.WriteFile(*resultFlag, text, 0o644); err != nil {
 			t.Error(err)
 		}
 	}()

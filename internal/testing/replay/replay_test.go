@@ -2,7 +2,6 @@ package replay
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -14,6 +13,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/testing/overlay"
 )
 
 func TestMain(m *testing.M) {
@@ -21,28 +22,21 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-func TestWriteOverlay(t *testing.T) {
+func TestEditRuntime(t *testing.T) {
 	src := t.TempDir()
 	original := filepath.Join(src, "a.go")
 	if err := os.WriteFile(original, []byte("x y x"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	path, err := writeOverlay(t.TempDir(), src, []edit{{"a.go", 2, "x", "($0)"}, {"a.go", 1, "y", "z"}}, map[string]string{"b.go": "b"})
-	if err != nil {
+	files := overlay.Files{}
+	if err := editRuntime(files, src, []edit{{"a.go", 2, "x", "($0)"}, {"a.go", 1, "y", "z"}}); err != nil {
 		t.Fatal(err)
 	}
-	var overlay struct{ Replace map[string]string }
-	text, _ := os.ReadFile(path)
-	if err := json.Unmarshal(text, &overlay); err != nil {
-		t.Fatal(err)
-	}
-	for path, want := range map[string]string{original: "x y x", overlay.Replace[original]: "(x) z (x)", overlay.Replace["b.go"]: "b"} {
-		if got, err := os.ReadFile(path); string(got) != want {
-			t.Errorf("%s: got %q, %v, want %q", path, got, err, want)
-		}
+	if onDisk, _ := os.ReadFile(original); string(onDisk) != "x y x" || files[original] != "(x) z (x)" {
+		t.Errorf("the file has %q and its copy %q", onDisk, files[original])
 	}
 	for _, e := range []edit{{"a.go", 1, "x", ""}, {"a.go", 1, "missing", ""}, {"missing.go", 1, "x", ""}} {
-		_, err := writeOverlay(t.TempDir(), src, []edit{e}, nil)
+		err := editRuntime(overlay.Files{}, src, []edit{e})
 		if text := fmt.Sprint(err); !strings.Contains(text, e.file) || !strings.Contains(text, "this release of Go") {
 			t.Errorf("%v: got %v, want the file and the remedy", e, err)
 		}

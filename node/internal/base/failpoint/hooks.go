@@ -38,8 +38,6 @@ type Hooks struct {
 	Step func(Name) error
 	// KernelBoot replaces the kernel's boot ID. If it is empty, the real ID is read.
 	KernelBoot string
-	// Defects are planted bugs that a suite must catch.
-	Defects Defects
 
 	//lint:ignore U1000 testhook.Attach and testhook.Of reach it through its promoted method.
 	slot

@@ -38,7 +38,7 @@ func (j *Joiner) bootstrap(ctx context.Context, set []*nodepb.Peer) (blocked, er
 		return nil, err
 	}
 	blocked = j.collectCommitments(j.staying, want, set)
-	if blocked == nil && !j.Cfg.Hooks.Defects.NoBootstrapCheck {
+	if blocked == nil {
 		blocked = j.checkNoCluster(j.staying)
 	}
 	if blocked != nil {

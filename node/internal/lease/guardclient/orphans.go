@@ -23,7 +23,6 @@ type orphanCheck struct {
 // kernel and the data directory are the same, and no spawned command remains.
 func (c *Client) RestartProved(context.Context) bool {
 	ok, why := c.Ident.SameHost()
-	ok = ok || c.Cfg.Hooks.Defects.CopyProof
 	l := &c.orphans
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -10,7 +10,6 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/node/internal/base/clock"
-	"github.com/miwnode/miwnode/node/internal/base/failpoint"
 	"github.com/miwnode/miwnode/node/internal/base/fakecluster"
 	"github.com/miwnode/miwnode/node/internal/base/protocol"
 	"github.com/miwnode/miwnode/transport"
@@ -24,7 +23,7 @@ type observations struct {
 }
 
 // option gives the nodes clocks of different rates and offsets, and counts.
-func (s *observations) option(defects func(i int) failpoint.Defects) fakecluster.Option {
+func (s *observations) option() fakecluster.Option {
 	return func(i int, cfg *protocol.Config) {
 		cfg.Clock = clock.NewFake([]float64{1, 0.975, 1.025}[i%3], time.Duration(i*i)*17*time.Hour)
 		cfg.Observe = protocol.Observer{
@@ -34,9 +33,6 @@ func (s *observations) option(defects func(i int) failpoint.Defects) fakecluster
 				s.gaps = append(s.gaps, d)
 				s.mu.Unlock()
 			},
-		}
-		if defects != nil {
-			cfg.Defects = defects(i)
 		}
 	}
 }
@@ -92,7 +88,7 @@ func overlapsIn(v *fsm.View) (n int) {
 func TestDetector_HandoverGaps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var observed observations
-		c := fakecluster.New(t, 3, observed.option(nil))
+		c := fakecluster.New(t, 3, observed.option())
 		c.Mu.Lock()
 		c.Delay = 2 * time.Millisecond
 		c.Mu.Unlock()
@@ -148,7 +144,7 @@ func TestDetector_HandoverGaps(t *testing.T) {
 func TestDetector_NoGapWithoutWaiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var observed observations
-		c := fakecluster.New(t, 3, observed.option(nil))
+		c := fakecluster.New(t, 3, observed.option())
 		for _, n := range c.Nodes {
 			stop, _ := take(n, "k")
 			time.Sleep(time.Second)
@@ -161,14 +157,15 @@ func TestDetector_NoGapWithoutWaiter(t *testing.T) {
 	})
 }
 
-// A planted bug that starts work twice is found, once, within three renewals,
+// Work that runs twice is found, once, within three renewals,
 // and recorded; under a new leader, too.
 func TestDetector_DoubleRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var observed observations
-		c := fakecluster.New(t, 3, observed.option(func(i int) failpoint.Defects { return failpoint.Defects{DoubleRun: i == 2} }))
+		c := fakecluster.New(t, 3, observed.option())
 		c.Nodes[1].OpenSession()
 		stop, token := take(c.Nodes[1], "k")
+		c.Nodes[2].Service.Reporter.Started(1, "k", token)
 		if took, ok := fakecluster.Eventually(10*time.Second, func() bool { return observed.overlaps.Load() > 0 }); !ok || took > 3*fakecluster.Timing.RenewInterval {
 			t.Errorf("found after %v (%t), want within %v", took, ok, 3*fakecluster.Timing.RenewInterval)
 		}
@@ -190,6 +187,7 @@ func TestDetector_DoubleRun(t *testing.T) {
 			t.Errorf("%d overlaps after a new leader, want 2", observed.overlaps.Load())
 		}
 		stop(0)
+		c.Nodes[2].Service.Reporter.Finished(1)
 		time.Sleep(time.Minute)
 		if n := observed.overlaps.Load(); n != 2 {
 			t.Errorf("%d overlaps in the end, want 2", n)
@@ -202,7 +200,7 @@ func TestDetector_DoubleRun(t *testing.T) {
 func TestDetector_WorkOutlivesItsLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var observed observations
-		c := fakecluster.New(t, 3, observed.option(nil))
+		c := fakecluster.New(t, 3, observed.option())
 		a, b := c.Nodes[1], c.Nodes[2]
 		_, token := take(a, "k")
 		time.Sleep(3 * time.Second)
@@ -236,7 +234,7 @@ func TestDetector_WorkOutlivesItsLease(t *testing.T) {
 func TestDetector_LeaderSuspendIsNoOverlap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var observed observations
-		c := fakecluster.New(t, 3, observed.option(nil))
+		c := fakecluster.New(t, 3, observed.option())
 		a, b := c.Nodes[1], c.Nodes[2]
 		c.Isolate(a)
 		first := work(a, "k", 1)
@@ -259,7 +257,7 @@ func TestDetector_LeaderSuspendIsNoOverlap(t *testing.T) {
 func TestDetector_RunsResentAfterLeaderSuspend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var observed observations
-		c := fakecluster.New(t, 3, observed.option(nil))
+		c := fakecluster.New(t, 3, observed.option())
 		work(c.Nodes[1], "k", 1)
 		time.Sleep(10 * time.Second)
 		c.Nodes[0].Clock.Suspend(2 * time.Second)
@@ -293,7 +291,7 @@ func TestDetector_PauseIsNoOverlap(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var observed observations
-				c := fakecluster.New(t, 3, observed.option(nil))
+				c := fakecluster.New(t, 3, observed.option())
 				a, b := c.Nodes[1], c.Nodes[2]
 				_, token := take(a, "k")
 				run := a.Service.Runs.List()[0].ID
@@ -338,7 +336,7 @@ func TestDetector_PauseIsNoOverlap(t *testing.T) {
 func TestDetector_ReturnedWithoutFinished(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var observed observations
-		c := fakecluster.New(t, 3, observed.option(nil))
+		c := fakecluster.New(t, 3, observed.option())
 		a, b := c.Nodes[1], c.Nodes[2]
 		id := a.OpenSession()
 		_, token := take(a, "k")
@@ -364,7 +362,7 @@ func TestDetector_ReturnedWithoutFinished(t *testing.T) {
 func TestDetector_CostsNothingWhenIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var observed observations
-		c := fakecluster.New(t, 3, observed.option(nil))
+		c := fakecluster.New(t, 3, observed.option())
 		var alone atomic.Int64
 		c.Mu.Lock()
 		c.Before = func(_ *fakecluster.Node, m transport.Method) error {

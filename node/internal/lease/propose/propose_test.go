@@ -340,21 +340,3 @@ func TestPropose_RejectsForgedSender(t *testing.T) {
 		}
 	})
 }
-
-// The AckBeforeCommit defect acknowledges a release that may never be committed.
-func TestPropose_AckBeforeCommitDefect(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := fakecluster.New(t, 3, func(_ int, cfg *protocol.Config) { cfg.Defects.AckBeforeCommit = true })
-		n := c.Nodes[1]
-		id := n.OpenSession()
-		defer n.Service.Runs.Claim("k", "")()
-		token := n.Must(&fsm.Acquire{Key: "k", SessionId: id}).Token
-		c.Depose(c.Nodes[0])
-		if r := n.Must(&fsm.Release{Key: "k", Token: token, SessionId: id}); r.GetCode() != 0 {
-			t.Errorf("%v, want an early yes", r)
-		}
-		if _, ok := n.Machine.View().Lease("k"); !ok {
-			t.Error("the release was committed without a leader")
-		}
-	})
-}

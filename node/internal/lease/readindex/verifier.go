@@ -37,13 +37,12 @@ const maxOwnRounds = 12
 // voters that completed the previous one. In a slow cluster a few callers do not wait, and run
 // a round of their own.
 type LeaderVerifier struct {
-	self       string
-	lead       protocol.Leadership
-	call       protocol.Caller
-	clock      clock.Clock
-	timeout    time.Duration
-	latency    *latency.Meter
-	raftVerify func() error // replaces the round, for Defects.VerifyLeaderProof
+	self    string
+	lead    protocol.Leadership
+	call    protocol.Caller
+	clock   clock.Clock
+	timeout time.Duration
+	latency *latency.Meter
 
 	rounds    *flightGroup[uint64]
 	ownRounds *semaphore.Weighted
@@ -88,9 +87,6 @@ func NewLeaderVerifier(cfg protocol.Config) *LeaderVerifier {
 		latency: cfg.Latency,
 		ctx:     context.Background(),
 		probes:  map[string]*voterProbe{},
-	}
-	if cfg.Defects.VerifyLeaderProof {
-		v.raftVerify = cfg.Verify
 	}
 	v.rounds = newFlightGroup(func() (uint64, error) { return v.runRound(true) })
 	v.ownRounds = semaphore.NewWeighted(maxOwnRounds)
@@ -147,12 +143,6 @@ func (v *LeaderVerifier) runRound(shared bool) (uint64, error) {
 	term, ok := v.lead.Serving()
 	if !ok {
 		return 0, protocol.NotLeaderError()
-	}
-	if v.raftVerify != nil {
-		if err := v.raftVerify(); err != nil {
-			return 0, protocol.NotLeaderError()
-		}
-		return term, nil
 	}
 	changed := v.lead.Changed()
 	voters := v.lead.Voters()

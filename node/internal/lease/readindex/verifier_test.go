@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/base/failpoint"
 	"github.com/miwnode/miwnode/node/internal/base/fakecluster"
 	"github.com/miwnode/miwnode/node/internal/base/protocol"
 	"github.com/miwnode/miwnode/node/internal/health/latency"
@@ -303,24 +302,6 @@ func TestLeaderVerifier_OtherTerm(t *testing.T) {
 		verifier, _, _ := newVerifierFixture(t, 1, agreed)
 		if err := verifier.Verify(t.Context(), 7); !errors.Is(err, fsm.ErrNotReady) {
 			t.Errorf("Verify of term 7 in term 1: %v, want ErrNotReady", err)
-		}
-	})
-}
-
-// With the VerifyLeaderProof defect, only raft.VerifyLeader is consulted.
-func TestLeaderVerifier_VerifyLeaderDefect(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := &fakecluster.Cluster{T: t, Cuts: map[[2]string]bool{}}
-		c.AddNode(0, 1)
-		c.AddNode(1, 1)
-		c.Nodes[0].LeaderTerm, c.Nodes[0].Serves, c.Nodes[0].RaftTerm = 1, true, 1
-		verifier := readindex.NewLeaderVerifier(protocol.Config{
-			Self: protocol.Self{NodeID: "n0"}, Timing: fakecluster.Timing, Clock: c.Nodes[0].Clock, Raft: c.Nodes[0], Peers: c.Nodes[0],
-			Verify: func() error { return nil }, Defects: failpoint.Defects{VerifyLeaderProof: true},
-		})
-		c.Isolate(c.Nodes[0])
-		if err := verifier.Verify(t.Context(), 1); err != nil {
-			t.Errorf("the defect should believe VerifyLeader: %v", err)
 		}
 	})
 }

@@ -393,16 +393,3 @@ func TestSession_GoneFromTheState(t *testing.T) {
 		}
 	})
 }
-
-// With the NoMargin defect, a session is trusted for its whole TTL.
-func TestSession_NoMarginDefect(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := fakecluster.New(t, 3, func(_ int, cfg *protocol.Config) { cfg.Defects.NoMargin = true })
-		n := c.Nodes[1]
-		id := n.OpenSession()
-		time.Sleep(1100 * time.Millisecond)
-		if left := n.Service.Manager.Trusted(id); left < 5500*time.Millisecond {
-			t.Errorf("trusted for %v, want the whole TTL with the defect", left)
-		}
-	})
-}

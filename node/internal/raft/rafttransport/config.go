@@ -8,7 +8,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
-	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
 	"github.com/miwnode/miwnode/node/internal/base/failpoint"
 	"github.com/miwnode/miwnode/node/internal/health/latency"
@@ -39,27 +38,19 @@ type Config struct {
 // Open returns a transport for one raft instance. Call Bind and Receive once that instance
 // exists.
 func Open(c Config) *Transport {
-	durable := c.Durable
-	if c.Hooks.Defects.AckBeforeDisk {
-		durable = func(uint64, <-chan struct{}) error { return nil }
-	}
 	dialer := &memberDialer{StreamLayer: c.Stream}
 	t := New(c.ID, raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: scaledTimeouts{dialer, c.Latency}, MaxPool: raftMaxPool, Timeout: raftIOTimeout, MaxRPCsInFlight: 1, Logger: c.Logger,
-	}), durable)
+	}), c.Durable)
 	t.logs, t.timeout, t.latency, t.dialer = c.Logs, c.Timeout, c.Latency, dialer
-	t.TimeoutScale = math.MaxInt            // scaledTimeouts covers snapshots too
-	if !c.Hooks.Defects.VerifyLeaderProof { // that defect needs raft's own heartbeats as its proof of leadership
-		t.heartbeatGap = HeartbeatInterval(c.Timeout)
-	}
+	t.TimeoutScale = math.MaxInt // scaledTimeouts covers snapshots too
+	t.heartbeatGap = HeartbeatInterval(c.Timeout)
 	t.inbox = &inbox{admission: c.Admission, logs: c.Logs, disk: c.Disk, out: make(chan raft.RPC), closing: t.closing, maxWait: c.Timeout / 20}
 	t.inbox.latency, t.inbox.ties, t.inbox.heartbeats.interval = c.Latency, &t.ties, learnerHeartbeatInterval(c.Timeout)
 	t.calls = t.inbox.out
 	if c.Hooks.Step != nil {
 		t.calls = withResponseFailpoints(t.calls, t.closing, c.Hooks.Step)
 	}
-	t.keepStaleProgress = c.Hooks.Defects.FormerNudge
-	t.fastPath = testhook.Of(c.Hooks).HeartbeatFastPath
 	return t
 }
 
@@ -67,9 +58,7 @@ func Open(c Config) *Transport {
 // goroutine in wg.
 func (t *Transport) Receive(r *raft.Raft, wg *sync.WaitGroup) {
 	t.inbox.raft = r
-	if !t.fastPath {
-		t.NetworkTransport.SetHeartbeatHandler(t.inbox.deliver)
-	}
+	t.NetworkTransport.SetHeartbeatHandler(t.inbox.deliver)
 	wg.Go(func() { t.inbox.run(t.NetworkTransport.Consumer()) })
 }
 
