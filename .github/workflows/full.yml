@@ -15,7 +15,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # the past releases and the tags
+          fetch-depth: 0 # the last release and the tags
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:

@@ -22,8 +22,8 @@ the cluster below --min-voters. Use this command to retire a node permanently; a
 restart or a deploy needs only SIGTERM. For a node that is already gone, use miwnode
 members remove.
 
-Nothing changes if the node is the only member, if its removal would break the
-quorum, or during an upgrade from a release without this command.
+Nothing changes if the node is the only member, or if its removal would break the
+quorum.
 
 The command returns when the removal has committed. It waits for 2m unless --timeout
 is set; after a timeout the node continues to leave. If a supervisor restarts the
@@ -114,8 +114,8 @@ func (a *app) removeMemberCommand() *cobra.Command {
 --min-voters. Any other member accepts the request. The node's leases end when its
 session expires, as they would without the removal.
 
-Nothing changes if the node still responds (run miwnode leave on it), if its removal
-would break the quorum, or if the leader runs a release without this command.
+Nothing changes if the node still responds (run miwnode leave on it), or if its
+removal would break the quorum.
 Removal needs a quorum: if a majority of the voters is gone, see miwnode recover.`,
 		Example:           `  miwnode members remove node-3`,
 		ValidArgsFunction: a.completeNodes,

@@ -44,9 +44,9 @@ fault then also stops nodes at the moment when they receive its grants.
 
 When run as root, each node gets its own network namespace and disk. Otherwise the
 nodes communicate over loopback through a proxy that cuts, delays and drops traffic.
-Faults that this machine does not support are reported and skipped. Only
-the report remains afterwards: report.html, and the recorded observations in
-history.jsonl, which --check verifies again.
+Faults that this machine does not support are reported and skipped. Only the report
+remains afterwards: report.html, and the recorded observations in history.jsonl,
+which --check verifies again.
 
 The exit code is 0 if all guarantees held, and 1 otherwise. Ctrl-C stops the run early
 and checks what was recorded; a second Ctrl-C exits immediately.`,

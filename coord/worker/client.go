@@ -48,9 +48,9 @@ type Worker struct {
 type Option func(*request)
 
 type request struct {
-	etag uint64
-	by   string
-	via  State // nil means the Client's own
+	etag     uint64
+	by       string
+	via      State // nil means the Client's own
 	code     []byte
 	settings Settings
 }

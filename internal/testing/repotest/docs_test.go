@@ -43,7 +43,7 @@ func TestDocs_LinksResolve(t *testing.T) {
 }
 
 // TestDocs_ReleasedLinksResolve checks the links in the alerts, messages and deployment files of
-// the releases, which cannot be changed any more.
+// the last release, which cannot be changed any more.
 func TestDocs_ReleasedLinksResolve(t *testing.T) {
 	t.Chdir(root)
 	links := strings.Fields(`adoption.md commands.md deploy.md#probes ephemeral.md groups.md#reshard kubernetes.md
@@ -51,9 +51,8 @@ func TestDocs_ReleasedLinksResolve(t *testing.T) {
 	for _, alert := range strings.Fields(`
 		apioverloaded certificateexpiring clockwrong clusterdown declarationrefused diskslow diskspacelow frequentelections
 		gossipsendsfailing nodedown nodenotready nofailuretolerance noquorum overlap recoveredautomatically reloadfailed
-		replicadiverged rivalcluster runstalled runstuck schedulefailed scheduleoverdue shortofcpu singletonsfailing
-		snapshotfailed statebudgetnearlyfull statedisplaced workersfailing workfailing workloadsfailing workloadsunowned
-		workunowned`) {
+		replicadiverged rivalcluster runstalled runstuck schedulefailed scheduleoverdue shortofcpu
+		snapshotfailed statebudgetnearlyfull statedisplaced workfailing workunowned`) {
 		links = append(links, "monitoring.md#miwnode"+alert)
 	}
 	for _, link := range links {
@@ -74,6 +73,9 @@ func TestDocs_StayShort(t *testing.T) {
 	}
 	if words > 27000 {
 		t.Errorf("docs/ has %d words without cli.md, want at most 27,000", words)
+	}
+	if words := len(strings.Fields(readText(t, "CHANGELOG.md"))); words > 2500 {
+		t.Errorf("CHANGELOG.md has %d words, want at most 2,500", words)
 	}
 	if size := len(readText(t, "README.md")); size > 7000 {
 		t.Errorf("README.md has %d bytes, want at most 7,000", size)
