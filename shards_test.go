@@ -406,7 +406,6 @@ func TestShards_FrequentChangesAreDeclared(t *testing.T) {
 	}, func(c *miwtest.Config) { c.Nodes = 1 })
 }
 
-// The other replica may run release 0.3.0, which does not wait.
 func TestShards_StreamsEndWhenAnotherReplicaDisagrees(t *testing.T) {
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {

@@ -126,8 +126,8 @@ paths:
       summary: Remove a member that is gone.
       description: |
         Fails with not_found if there is no such member, and with wrong_state if the
-        member still responds (call /v1/leave on it), if its removal would cost the
-        quorum, or if the leader runs a release without member removal.
+        member still responds (call /v1/leave on it), or if its removal would cost
+        the quorum.
       operationId: removeMember
       x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}]
@@ -139,10 +139,9 @@ paths:
       summary: Drain the addressed node, remove it from the cluster and stop it.
       description: |
         Takes as long as the drain. Fails with wrong_state, changing nothing, if the
-        node is the only member, if its removal would cost the quorum, or if a member
-        runs a release without member removal. The node continues to leave after an
-        uncertain error or a client disconnect. Do not send this request through a load
-        balancer: a retry would remove another node.
+        node is the only member, or if its removal would cost the quorum. The node continues
+        to leave after an uncertain error or a client disconnect. Do not send this request
+        through a load balancer: a retry would remove another node.
       operationId: leave
       x-roles: [admin]
       parameters: [{$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/node'}]

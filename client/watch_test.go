@@ -173,7 +173,7 @@ func TestWatch_ConfirmsNothing(t *testing.T) {
 	})
 }
 
-// A node of 0.5.0 waits for as long as the client asks.
+// The client limits the wait itself, whatever the node does.
 func TestWatch_EndsBeforeAProxyCutsIt(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		p := c.pooled(Config{})

@@ -25,12 +25,11 @@ func TestExec_ReportsBarredGrants(t *testing.T) {
 	n.cli.run("exec", "--key", "k", "--wait", "0s", "--", "true").ends(124).complains("was recovered and grants no lease")
 }
 
-// The grant_bar field of the status decides, not the text of a warning.
+// The grant_bar_reason field of the status decides, not the text of a warning.
 func TestExec_GrantBarField(t *testing.T) {
 	for status, want := range map[string]string{
 		`{"grant_bar":"10s","grant_bar_reason":"the cluster is new"}`: "the cluster is new",
-		`{"grant_bar":"10s"}`:                        "the cluster was recovered and grants no lease until a leader has served for 10s, because former holders may still be running",
-		`{"warnings":["the cluster was recovered"]}`: "",
+		`{"warnings":["the cluster was recovered"]}`:                  "",
 	} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, status) }))
 		defer node.Close()

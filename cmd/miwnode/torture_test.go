@@ -22,7 +22,6 @@ func TestTorture_BadInput(t *testing.T) {
 		{[]string{"torture", "--nodes", "99"}, 2, []string{"--nodes", "99"}},
 		{[]string{"torture", "--keys", "-1"}, 2, []string{"--keys is -1", "0 to 10000"}},
 		{[]string{"torture", "--keys", "10001"}, 2, []string{"--keys is 10001", "0 to 10000"}},
-		{[]string{"torture", "--keys", "9", "--binary", "/bin/true"}, 1, []string{"no support for --keys"}},
 		{[]string{"torture", "--for", "1s"}, 2, []string{"--for", "1s"}},
 		{[]string{"torture", "--ttl", "1s"}, 2, []string{"--ttl", "1s"}},
 		{[]string{"torture", "--network", "wifi"}, 2, []string{"--network", `"wifi"`, "loopback"}},

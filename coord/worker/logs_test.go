@@ -72,8 +72,8 @@ func TestLogs_AcrossNodes(t *testing.T) {
 		const panicked = "|two log ERROR run panicked panic=boom stack="
 		begins(0, "|one log INFO hello|one stdout bye|one run ended after 0s: stopped"+panicked)
 
-		apphook.Of(c.Node(1)).ServeOutput(func([]byte) ([]byte, error) { return nil, fsm.ErrInvalidArgument })
-		begins(0, "node one runs a release that keeps no output: see its log, or upgrade it"+panicked)
+		apphook.Of(c.Node(1)).ServeOutput(func([]byte) ([]byte, error) { return nil, fsm.ErrOverloaded })
+		begins(0, "node one did not return the worker's output: overloaded"+panicked)
 		c.Isolate(1)
 		begins(0, "node one did not respond in time")
 		time.Sleep(30 * time.Second)

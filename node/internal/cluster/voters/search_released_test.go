@@ -12,7 +12,7 @@ import (
 const (
 	release030 = "bbf7289ac0294384aafa1b1b5d0edd32316d588c"
 	inputs030  = `package voters
-func describeCluster(s Cluster, _ scenario) Cluster { s.FailTogetherAfter = 15 * s.FailAfter; return s }
+func describeCluster(s Cluster, _ scenario) Cluster { s.Shrink, s.FailTogetherAfter = true, 15*s.FailAfter; return s }
 func describeMember(m Member, _ replica) Member { return m }
 func mayTimeOut(Cluster, string) bool { return false }`
 )

@@ -1,6 +1,7 @@
 package downtime
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"github.com/miwnode/miwnode/fsm/fsmpb"
 	"github.com/miwnode/miwnode/node/internal/base/clock"
 	"github.com/miwnode/miwnode/node/internal/base/protocol"
+	"github.com/miwnode/miwnode/node/internal/lease/propose"
 	"github.com/miwnode/miwnode/node/nodepb"
 )
 
@@ -70,7 +72,8 @@ func TestActivityFile(t *testing.T) {
 
 func newTestRecorder() *Recorder {
 	cfg := protocol.Config{Clock: clock.NewFake(1, 0), Machine: fsm.NewMachine(fsm.MachineOptions{})}
-	r := New(cfg, nil, func() time.Duration { return 0 })
+	accept := func(context.Context, fsm.Op, ...propose.Option) (*fsm.Result, error) { return new(fsm.Result), nil }
+	r := New(cfg, accept, func() time.Duration { return 0 })
 	r.shared.lead(0)
 	return r
 }
