@@ -5,7 +5,6 @@ import queue
 from unittest import mock
 
 import miwnode.aio
-from miwnode import _http
 
 from .cluster import PATIENCE, Proxy, TestCase, background
 

@@ -1,10 +1,8 @@
 """Keys with several holders, on one real node."""
 
 import asyncio
-from unittest import mock
 
 import miwnode.aio
-from miwnode import _http
 
 from .cluster import PATIENCE, Proxy, TestCase, background, eventually
 
