@@ -99,8 +99,8 @@ func describeStall(cause error, stack string) string {
 	return fmt.Sprintf("%v, at %.512s", cause, usercode.Summary(stack))
 }
 
-// reportStuck marks the lease as stuck in the cluster. It repeats a report that was refused, as
-// by a proxy.
+// reportStuck marks the lease as stuck in the cluster. It repeats a report that fails, for example
+// because a proxy refuses it.
 func (l *Lease) reportStuck(ctx context.Context, cause error, stack string) {
 	c := l.s.c
 	c.cfg.Logger.Error("stalled run ignores its cancellation; end the process to let the work move", "key", l.key, "token", l.token, "stack", stack)
