@@ -284,14 +284,13 @@ func ExampleApp_Owner() {
 	// Output: nobody holds the key
 }
 
-func ExampleApp_Collector() {
+func ExampleApp_Metrics() {
 	app, err := miwnode.New(miwnode.FromEnv())
 	if err != nil {
 		log.Fatal(err)
 	}
-	registry := prometheus.NewRegistry() // also has the service's own metrics
-	registry.MustRegister(app.Collector())
-	go func() { log.Fatal(http.ListenAndServe(":9090", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))) }()
+	all := prometheus.Gatherers{prometheus.DefaultGatherer, app.Metrics()}
+	go func() { log.Fatal(http.ListenAndServe(":9090", promhttp.HandlerFor(all, promhttp.HandlerOpts{}))) }()
 	app.Main()
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/miwnode/miwnode"
+	"github.com/miwnode/miwnode/miwprom"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -27,8 +28,8 @@ func TestApp_CollectorHasTheSeriesOfTheProbeHandler(t *testing.T) {
 		}
 		apps := make(chan *miwnode.App, 1)
 		deploy(c, func(_ int, app *miwnode.App) {
-			own.MustRegister(app.Collector())
-			prometheus.WrapRegistererWith(prometheus.Labels{"service": "shop"}, labelled).MustRegister(app.Collector())
+			own.MustRegister(miwprom.Collector(app))
+			prometheus.WrapRegistererWith(prometheus.Labels{"service": "shop"}, labelled).MustRegister(miwprom.Collector(app))
 			if got := scrape(own); got != "" {
 				t.Errorf("before Run: %s", got)
 			}

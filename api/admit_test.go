@@ -43,7 +43,7 @@ func newDirectNode(t *testing.T, opts ...api.Option) *directNode {
 }
 
 func (n *directNode) View() *fsm.View                           { return n.view.Load() }
-func (n *directNode) Metrics() prometheus.Gatherer              { return prometheus.NewRegistry() }
+func (n *directNode) Metrics() node.Gatherer                    { return prometheus.NewRegistry() }
 func (n *directNode) Healthy() error                            { return nil }
 func (n *directNode) Closing() <-chan struct{}                  { return nil }
 func (n *directNode) Watch(...string) (<-chan struct{}, func()) { return nil, func() {} }

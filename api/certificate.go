@@ -6,8 +6,7 @@ import (
 	"crypto/x509"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
+	"github.com/miwnode/miwnode/internal/base/metric"
 	"github.com/miwnode/miwnode/internal/config/credential"
 	"github.com/miwnode/miwnode/node"
 )
@@ -48,10 +47,8 @@ func (s *Server) reportCertificate(n Node) {
 	}
 }
 
-func (s *Server) certificateMetrics() prometheus.Gatherer {
-	r := prometheus.NewRegistry()
-	r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: credential.ExpiryMetric, Help: credential.ExpiryHelp, ConstLabels: prometheus.Labels{"certificate": "api"},
-	}, func() float64 { return float64(s.cert.Last().Leaf.NotAfter.Unix()) }))
-	return r
+var descExpiry = metric.Gauge(credential.ExpiryMetric, credential.ExpiryHelp, "certificate")
+
+func (s *Server) collectCertificate(out metric.Scrape) {
+	out.Add(descExpiry, float64(s.cert.Last().Leaf.NotAfter.Unix()), "api")
 }

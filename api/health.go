@@ -1,14 +1,8 @@
 package api
 
 import (
-	"log/slog"
-	"maps"
 	"net/http"
 	"regexp"
-	"slices"
-
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
@@ -46,46 +40,6 @@ func (c *call) notReady(cause error) error {
 		message = uuidPattern.ReplaceAllString(message, "$1")
 	}
 	return notReadyError(cause, message)
-}
-
-// metrics renders the metrics into memory, where they are much smaller than while being gathered.
-func (c *call) metrics() (any, int, error) {
-	if err := c.takeTurn(c.share.gathering); err != nil {
-		return nil, 0, err
-	}
-	resp := &recordedResponse{header: http.Header{"Cache-Control": {"no-store"}}, status: http.StatusOK}
-	c.h.metrics.ServeHTTP(resp, c.r)
-	return resp, resp.status, nil
-}
-
-// recordedResponse is an http.ResponseWriter that keeps a response until it is admitted.
-type recordedResponse struct {
-	header http.Header
-	status int
-	Body   []byte // exported for footprint
-}
-
-func (r *recordedResponse) Header() http.Header    { return r.header }
-func (r *recordedResponse) WriteHeader(status int) { r.status = status }
-
-func (r *recordedResponse) Write(b []byte) (int, error) {
-	r.Body = append(r.Body, b...)
-	return len(b), nil
-}
-
-func (r *recordedResponse) writeTo(w http.ResponseWriter) {
-	maps.Copy(w.Header(), r.header)
-	writeHeader(w, r.status)
-	for piece := range slices.Chunk(r.Body, pieceBytes) {
-		_, _ = w.Write(piece) // fails only if the client is gone
-	}
-}
-
-func metricsHandler(g prometheus.Gatherer, log *slog.Logger) http.Handler {
-	return promhttp.HandlerFor(g, promhttp.HandlerOpts{
-		ErrorLog:      slog.NewLogLogger(log.Handler(), slog.LevelWarn),
-		ErrorHandling: promhttp.ContinueOnError,
-	})
 }
 
 // notReadyError returns a not_ready error that keeps the reason of cause, if that

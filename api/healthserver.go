@@ -7,10 +7,9 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/platform/sockerr"
+	"github.com/miwnode/miwnode/node"
 )
 
 // maxHealthConnections is the default connection limit of a health server.
@@ -40,7 +39,7 @@ func NewHealthServer(n Node, addr string, opts ...Option) (*Server, error) {
 func HealthHandler(n Node, opts ...Option) http.Handler { return newHealthHandler(n, opts) }
 
 // Metrics returns what /metrics serves. Package miwnode calls it on the result of HealthHandler.
-func (h *handler) Metrics() prometheus.Gatherer { return h.gatherers }
+func (h *handler) Metrics() node.Gatherer { return h.gatherers }
 
 func newHealthHandler(n Node, opts []Option) *handler {
 	h := newHandler(n, append([]Option{WithMaxConnections(maxHealthConnections)}, opts...))

@@ -20,8 +20,8 @@ type replicaNode struct {
 	view *fsm.View
 }
 
-func (n replicaNode) View() *fsm.View              { return n.view }
-func (n replicaNode) Metrics() prometheus.Gatherer { return prometheus.NewRegistry() }
+func (n replicaNode) View() *fsm.View        { return n.view }
+func (n replicaNode) Metrics() node.Gatherer { return prometheus.NewRegistry() }
 
 func (n replicaNode) Read(context.Context, node.Consistency) (*fsm.View, node.Freshness, error) {
 	return n.view, node.Freshness{}, nil

@@ -1,14 +1,14 @@
 package api
 
 import (
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/metric"
 	"github.com/miwnode/miwnode/internal/platform/runqueue"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
@@ -38,10 +38,8 @@ func repeatAfter(sessions int) Duration {
 
 // clientLoad is the load that clients put on a node, through all of its handlers.
 type clientLoad struct {
-	prometheus.Collector // of the metrics below
-
-	watches                         prometheus.Gauge
-	watchesDropped, sessionsRefused prometheus.Counter
+	watches                         atomic.Int64
+	watchesDropped, sessionsRefused atomic.Uint64
 
 	backlog    atomic.Int64 // requests between begin and end
 	queueing   atomic.Bool
@@ -56,29 +54,29 @@ type sessionRefusal struct {
 
 // clientLoadOf returns the clientLoad among the metrics of n, and adds it if need be. Another
 // implementation of Node may not allow that, and gets a new one in fallback.
-func clientLoadOf(n Node, fallback prometheus.Registerer) *clientLoad {
-	metrics := prometheus.NewRegistry()
-	l := &clientLoad{
-		Collector:       metrics,
-		watches:         prometheus.NewGauge(prometheus.GaugeOpts{Name: "miw_api_watches", Help: "Client sessions that wait for a notification from this node."}),
-		watchesDropped:  prometheus.NewCounter(prometheus.CounterOpts{Name: "miw_api_watches_dropped_total", Help: "Watches that were refused or ended for lack of connections or CPU."}),
-		sessionsRefused: prometheus.NewCounter(prometheus.CounterOpts{Name: "miw_api_sessions_refused_total", Help: "Requests for a new session that were refused to protect the existing ones."}),
-	}
-	overloaded := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "miw_api_overloaded", Help: "1 if the node has refused a new session in the last minute."}, func() float64 {
-		if l.warning() == "" {
-			return 0
-		}
-		return 1
-	})
-	metrics.MustRegister(l.watches, l.watchesDropped, l.sessionsRefused, overloaded)
-	registry, ok := n.Metrics().(prometheus.Registerer)
+func clientLoadOf(n Node, fallback *metric.Registry) *clientLoad {
+	registry, ok := n.Metrics().(*metric.Registry)
 	if !ok {
 		registry = fallback
 	}
-	if e, ok := errors.AsType[prometheus.AlreadyRegisteredError](registry.Register(l)); ok {
-		return e.ExistingCollector.(*clientLoad)
-	}
-	return l
+	return metric.Register(registry, new(clientLoad))
+}
+
+var (
+	descWatches         = metric.Gauge("miw_api_watches", "Client sessions that wait for a notification from this node.")
+	descWatchesDropped  = metric.Counter("miw_api_watches_dropped_total", "Watches that were refused or ended for lack of connections or CPU.")
+	descSessionsRefused = metric.Counter("miw_api_sessions_refused_total", "Requests for a new session that were refused to protect the existing ones.")
+	descOverloaded      = metric.Gauge("miw_api_overloaded", "1 if the node has refused a new session in the last minute.")
+)
+
+// Gather implements metric.Gatherer.
+func (l *clientLoad) Gather() ([]*dto.MetricFamily, error) {
+	return metric.Func(func(out metric.Scrape) {
+		out.Add(descWatches, float64(l.watches.Load()))
+		out.Add(descWatchesDropped, float64(l.watchesDropped.Load()))
+		out.Add(descSessionsRefused, float64(l.sessionsRefused.Load()))
+		out.AddBool(descOverloaded, l.warning() != "")
+	}).Gather()
 }
 
 // begin counts a request that opens or renews a session.
@@ -137,7 +135,7 @@ func (c *call) admitSession(session string) error {
 	default:
 		return nil
 	}
-	c.h.load.sessionsRefused.Inc()
+	c.h.load.sessionsRefused.Add(1)
 	if last := c.h.load.refusal.Swap(&sessionRefusal{time.Now(), reason}); last == nil || time.Since(last.at) >= overloadShownFor {
 		c.h.log.Warn("API is overloaded: refusing new sessions", "reason", reason)
 	}

@@ -4,10 +4,9 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/schedule"
+	"github.com/miwnode/miwnode/internal/base/metric"
 	"github.com/miwnode/miwnode/internal/shared/schedulemetrics"
 	"github.com/miwnode/miwnode/node"
 )
@@ -138,30 +137,21 @@ func dueOf(r *fsm.ScheduledRun) time.Time {
 // dueTime converts Unix seconds like timestamp.
 func dueTime(seconds int64) time.Time { return timestamp(seconds * int64(time.Second)) }
 
-// scheduleMetrics collects the metrics of schedules that the node cannot compute, because it
-// does not read expressions.
-type scheduleMetrics struct{ node Node }
-
 var (
-	descNextDue = prometheus.NewDesc("miw_schedule_next_due_timestamp_seconds",
-		"First due time of a schedule that is neither started nor skipped. Absent while it is paused or undeclared.", []string{"schedule"}, nil)
-	descScheduleStatus = prometheus.NewDesc("miw_schedule_status", "1 for the current status of a schedule.", []string{"schedule", "status"}, nil)
+	descNextDue = metric.Gauge("miw_schedule_next_due_timestamp_seconds",
+		"First due time of a schedule that is neither started nor skipped. Absent while it is paused or undeclared.", "schedule")
+	descScheduleStatus = metric.Gauge("miw_schedule_status", "1 for the current status of a schedule.", "schedule", "status")
 )
 
-// Describe implements prometheus.Collector.
-func (scheduleMetrics) Describe(ch chan<- *prometheus.Desc) {
-	ch <- descNextDue
-	ch <- descScheduleStatus
-}
-
-// Collect implements prometheus.Collector.
-func (m scheduleMetrics) Collect(ch chan<- prometheus.Metric) {
-	view := m.node.View()
+// collectSchedules collects the metrics of schedules that the node cannot compute, because it
+// does not read expressions.
+func (h *handler) collectSchedules(out metric.Scrape) {
+	view := h.node.View()
 	for name := range schedulemetrics.Exported(view) {
 		s, _ := schedule.Describe(view, name)
-		ch <- prometheus.MustNewConstMetric(descScheduleStatus, prometheus.GaugeValue, 1, s.Name, scheduleStatus(s))
+		out.Add(descScheduleStatus, 1, s.Name, scheduleStatus(s))
 		if !s.Next.IsZero() {
-			ch <- prometheus.MustNewConstMetric(descNextDue, prometheus.GaugeValue, float64(s.Next.Unix()), s.Name)
+			out.Add(descNextDue, float64(s.Next.Unix()), s.Name)
 		}
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/base/metric"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/config/credential"
 	"github.com/miwnode/miwnode/internal/platform/loopback"
@@ -139,7 +140,7 @@ func (s *Server) bind(n Node, opts []Option) (err error) {
 		if s.cert, err = credential.LoadKeyPair(s.cfg.TLSCert, s.cfg.TLSKey); err != nil {
 			return fmt.Errorf("TLS of the API: %w", err)
 		}
-		opts = append(opts, WithMetrics(s.certificateMetrics()))
+		opts = append(opts, WithMetrics(metric.Func(s.collectCertificate)))
 		s.reportCertificate(n)
 	}
 	s.node, s.opts = n, slices.Clip(opts)

@@ -47,7 +47,7 @@ func (c *call) watch() (any, int, error) {
 	c.setDeadline(watchEnd(time.Now(), c.deadline))
 	resp, err := c.watchWithinLimits(since)
 	if errors.Is(err, fsm.ErrOverloaded) {
-		c.h.load.watchesDropped.Inc()
+		c.h.load.watchesDropped.Add(1)
 		c.w.Header().Set("Retry-After", watchRetryAfter)
 		if !c.h.conns.isReserved(c.r) {
 			c.w.Header().Set("Connection", "close")
@@ -80,8 +80,8 @@ func (c *call) watchWithinLimits(since uint64) (watchResponse, error) {
 	if !c.h.conns.markWatch(c.r, func() { cancel(errNoRoomForWatch) }) {
 		return watchResponse{}, errNoRoomForWatch
 	}
-	c.h.load.watches.Inc()
-	defer c.h.load.watches.Dec()
+	c.h.load.watches.Add(1)
+	defer c.h.load.watches.Add(-1)
 	return c.awaitChange(ctx, c.r.PathValue("id"), since)
 }
 

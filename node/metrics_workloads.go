@@ -4,23 +4,22 @@ import (
 	"maps"
 	"strings"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/metric"
 )
 
 var (
-	descWorkloads = prometheus.NewDesc("miw_workloads", "Workloads of a group by status.", []string{"group", "status"}, nil)
+	descWorkloads = metric.Gauge("miw_workloads", "Workloads of a group by status.", "group", "status")
 	// The status "failed" lasts only until the next retry, so a scrape sees it by chance.
-	descFailing = prometheus.NewDesc("miw_workloads_failing",
-		"Workloads of a group that are not paused, and have failed with no healthy run since.", []string{"group"}, nil)
-	descPaused = prometheus.NewDesc("miw_singletons_paused", "Singletons that an operator has paused.", nil, nil)
+	descFailing = metric.Gauge("miw_workloads_failing",
+		"Workloads of a group that are not paused, and have failed with no healthy run since.", "group")
+	descPaused = metric.Gauge("miw_singletons_paused", "Singletons that an operator has paused.")
 )
 
 // collectWorkloads counts the paused singletons and the workloads of each group. The number of
 // series depends only on the number of groups.
-func (n *Node) collectWorkloads(out scrape) {
-	out.gauge(descPaused, float64(len(maps.Collect(n.View().PausedSingletons()))))
+func (n *Node) collectWorkloads(out metric.Scrape) {
+	out.Add(descPaused, float64(len(maps.Collect(n.View().PausedSingletons()))))
 	for g := range n.View().Groups() {
 		counts, failing := map[fsm.WorkloadStatus]int{}, 0
 		for w := range g.Workloads("") {
@@ -30,9 +29,9 @@ func (n *Node) collectWorkloads(out scrape) {
 			}
 		}
 		for s := fsm.StatusInactive; s <= fsm.StatusFailed; s++ {
-			out.gauge(descWorkloads, float64(counts[s]), g.Name, s.String())
+			out.Add(descWorkloads, float64(counts[s]), g.Name, s.String())
 		}
-		out.gauge(descFailing, float64(failing), g.Name)
+		out.Add(descFailing, float64(failing), g.Name)
 	}
 }
 

@@ -3,9 +3,8 @@ package node
 import (
 	"fmt"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/metric"
 )
 
 // budgetWarnings reports the budgets of the replicated state that are nine tenths full.
@@ -21,19 +20,19 @@ func budgetWarnings(u fsm.Usage) (warnings []string) {
 }
 
 var (
-	descStateBytes = prometheus.NewDesc("miw_state_bytes", "Estimated memory of the replicated state, by table.", []string{"table"}, nil)
-	descBudgetUsed = prometheus.NewDesc("miw_state_budget_used_bytes", "Part of the replicated state that counts toward a budget.", []string{"budget"}, nil)
-	descBudget     = prometheus.NewDesc("miw_state_budget_bytes", "Size of a budget of the replicated state.", []string{"budget"}, nil)
+	descStateBytes = metric.Gauge("miw_state_bytes", "Estimated memory of the replicated state, by table.", "table")
+	descBudgetUsed = metric.Gauge("miw_state_budget_used_bytes", "Part of the replicated state that counts toward a budget.", "budget")
+	descBudget     = metric.Gauge("miw_state_budget_bytes", "Size of a budget of the replicated state.", "budget")
 )
 
 // collectUsage collects the size of the replicated state and its budgets.
-func (n *Node) collectUsage(out scrape) {
+func (n *Node) collectUsage(out metric.Scrape) {
 	u := n.View().Usage()
 	for table, bytes := range u.Tables {
-		out.gauge(descStateBytes, float64(bytes), table)
+		out.Add(descStateBytes, float64(bytes), table)
 	}
 	for _, b := range u.Budgets {
-		out.gauge(descBudgetUsed, float64(b.Bytes), b.Name)
-		out.gauge(descBudget, float64(b.Limit), b.Name)
+		out.Add(descBudgetUsed, float64(b.Bytes), b.Name)
+		out.Add(descBudget, float64(b.Limit), b.Name)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/builtin"
+	"github.com/miwnode/miwnode/internal/base/metric"
 	"github.com/miwnode/miwnode/internal/hook/runwatch"
 )
 
@@ -87,7 +88,7 @@ func (s *Service) OpenStore() (err error) {
 // openWorkers adds the tasks that mirror the code of all workers, remove unreferenced code
 // and run workers. It returns the API options that expose them.
 func (s *Service) openWorkers() ([]api.Option, error) {
-	opts := []api.Option{api.WithMetrics(s.metrics.registry)}
+	opts := []api.Option{api.WithMetrics(metric.Func(s.metrics.collect))}
 	var artifacts worker.Artifacts
 	if s.store != nil {
 		opts = append(opts, api.WithArtifacts(s.store))

@@ -405,6 +405,19 @@ func TestRootPackageLinksLittle(t *testing.T) {
 	}
 }
 
+// TestOnlyMiwpromRegistersDebugHandlers keeps a program's command line and profiles off its
+// http.DefaultServeMux. The Prometheus client imports expvar.
+func TestOnlyMiwpromRegistersDebugHandlers(t *testing.T) {
+	t.Chdir(root)
+	for _, p := range listPackages(t, "./...") {
+		for _, d := range []string{"expvar", "net/http/pprof", "golang.org/x/net/trace"} {
+			if slices.Contains(p.Deps, d) && p.ImportPath != module+"/miwprom" {
+				t.Errorf("%s depends on %s, which adds routes to http.DefaultServeMux", p.ImportPath, d)
+			}
+		}
+	}
+}
+
 func TestGoModHasNoReplace(t *testing.T) {
 	t.Chdir(root)
 	b, err := os.ReadFile("go.mod")

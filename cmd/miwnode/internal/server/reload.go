@@ -8,11 +8,11 @@ import (
 	"os"
 	"slices"
 	"strings"
-
-	"github.com/prometheus/client_golang/prometheus"
+	"sync/atomic"
 
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/app/settings"
+	"github.com/miwnode/miwnode/internal/base/metric"
 	"github.com/miwnode/miwnode/internal/config/credential"
 )
 
@@ -30,7 +30,7 @@ type reloader struct {
 	service *service.Service
 	groups  *groupService
 	log     *slog.Logger
-	failed  prometheus.Gauge
+	failed  atomic.Bool // the last reload found an invalid file
 
 	settings   settings.Values // the last valid ones
 	groupFiles []groupFile     // in use
@@ -38,15 +38,9 @@ type reloader struct {
 	positional positionalNames
 }
 
-// metrics returns the metric of the reloader. It must be called once, before run.
-func (r *reloader) metrics() prometheus.Gatherer {
-	r.failed = prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "miw_config_reload_failed", Help: "1 if the last SIGHUP found an invalid file, whose previous contents are in use.",
-	})
-	registry := prometheus.NewRegistry()
-	registry.MustRegister(r.failed)
-	return registry
-}
+var descReloadFailed = metric.Gauge("miw_config_reload_failed", "1 if the last SIGHUP found an invalid file, whose previous contents are in use.")
+
+func (r *reloader) collect(out metric.Scrape) { out.AddBool(descReloadFailed, r.failed.Load()) }
 
 // run reloads at each SIGHUP until done is closed.
 func (r *reloader) run(done <-chan struct{}) {
@@ -88,7 +82,7 @@ func (r *reloader) reload() {
 			r.log.Error("cannot reload the "+step.what+", keeping the previous settings", "error", err)
 		}
 	}
-	r.failed.Set(float64(min(failures, 1)))
+	r.failed.Store(failures > 0)
 	if names := settings.NeedRestart(r.started.settings, r.settings); len(names) > 0 {
 		r.log.Warn("changed settings take effect only after a restart", "settings", strings.Join(names, ","))
 	}

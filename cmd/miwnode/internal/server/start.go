@@ -19,6 +19,7 @@ import (
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/app/settings"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/base/metric"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -164,7 +165,7 @@ func runNode(ctx context.Context, cfg startConfig, r *reloader, signals <-chan o
 	svc.AddRuntime(wasmrt.Default())
 	svc.AddRuntime(execrt.Default())
 	svc.NeedsSocket = builtin.GuardAvailable() == nil // commands reach their node through it
-	if err := svc.Listen(api.WithMetrics(r.metrics())); err != nil {
+	if err := svc.Listen(api.WithMetrics(metric.Func(r.collect))); err != nil {
 		return err
 	}
 	r.started, r.service, r.groups, r.log = cfg, svc, groups, svc.Log
