@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"path/filepath"
 	"time"
 
 	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/codestore"
+	"github.com/miwnode/miwnode/internal/base/userpath"
 	"github.com/miwnode/miwnode/internal/shared/workercode"
 )
 
@@ -124,7 +124,7 @@ func (c *call) importSource(runtime string, s worker.Source) (taken worker.Sourc
 	case !codestore.IsPath(runtime, s.Text):
 		return s, false, codestore.CheckURL(runtime, s.Text, s.SHA256)
 	}
-	if s.Text, err = filepath.Abs(s.Text); err != nil {
+	if s.Text, err = userpath.Abs(s.Text); err != nil {
 		return s, false, fsm.Errorf(fsm.CodeInternal, "source: %v", err)
 	}
 	digest, size, err := codestore.Import(c.h.artifacts, s.Text)

@@ -1594,7 +1594,7 @@ components:
       required: [workloads]
       properties:
         assigner: {type: string, enum: [sticky, balanced, primary, custom], default: sticky}
-        rebalance: {type: string, enum: [immediate, graceful], default: immediate}
+        rebalance: {type: string, enum: [immediate, graceful], default: graceful}
         max_moves: {type: integer, minimum: 0, maximum: 10000, description: Limit on concurrent moves. 0 means a tenth of the group.}
         workloads: {type: array, items: {$ref: '#/components/schemas/WorkloadRequest'}, maxItems: 10000}
         by: {type: string}

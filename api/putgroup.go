@@ -27,7 +27,7 @@ const (
 func (c *call) putGroup(req PutGroupRequest) (any, int, error) {
 	op := &fsm.PutGroup{
 		Group: c.r.PathValue("name"), By: req.By,
-		Settings: &fsm.GroupSettings{Assigner: req.Assigner, Rebalance: req.Rebalance, MaxMoves: req.MaxMoves},
+		Settings: &fsm.GroupSettings{Assigner: req.Assigner, Rebalance: cmp.Or(req.Rebalance, fsm.RebalanceGraceful), MaxMoves: req.MaxMoves},
 	}
 	if err := c.checkGroupOwner(op.Group); err != nil {
 		return nil, 0, err

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/miwnode/miwnode/internal/base/userpath"
 	"github.com/miwnode/miwnode/internal/platform/unixsock"
 )
 
@@ -143,7 +144,7 @@ func checkPrivate(dir string) error {
 // blockedAbove returns a directory above the socket at path that keeps out some who may
 // connect, or "". It knows neither ACLs nor the other groups of those users.
 func (a socketAccess) blockedAbove(path string) string {
-	dir, _ := filepath.Abs(path)
+	dir, _ := userpath.Abs(path)
 	for dir != filepath.Dir(dir) {
 		dir = filepath.Dir(dir)
 		if info, err := os.Stat(dir); err == nil && a.missingSearch(info) != 0 {

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"syscall"
 
+	"github.com/miwnode/miwnode/internal/base/userpath"
 	"github.com/miwnode/miwnode/internal/platform/fsync"
 )
 
@@ -47,7 +48,7 @@ func Open(dir string) (*Store, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open artifact store: %w", err)
 	}
-	abs, err := filepath.Abs(dir)
+	abs, err := userpath.Abs(dir)
 	if err != nil {
 		return nil, fmt.Errorf("open artifact store: %w", err)
 	}

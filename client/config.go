@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/base/userpath"
 	"github.com/miwnode/miwnode/internal/config/duration"
 	"github.com/miwnode/miwnode/internal/config/userfile"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
@@ -84,7 +85,8 @@ func FromEnv() (Config, error) {
 		}
 	}
 	if cfg.Addrs == nil {
-		cfg.Addrs = []string{filepath.Join(path("MIW_DATA_DIR", cmp.Or(os.Getenv("MIW_DATA_DIR"), "miw-data")), "miw.sock")}
+		dir := path("MIW_DATA_DIR", cmp.Or(os.Getenv("MIW_DATA_DIR"), "miw-data"))
+		cfg.Addrs = []string{filepath.Join(userpath.Resolve(dir), "miw.sock")}
 	}
 	if text := os.Getenv("MIW_TIMEOUT"); text != "" {
 		var err error

@@ -2,7 +2,7 @@
 # Each runs on one of the nodes started with this file, and prints a line to that node's log.
 group: shards
 assigner: sticky          # or balanced, primary
-rebalance: graceful       # or immediate
+rebalance: graceful       # the default, or immediate
 workloads:
   - {key: s01, run: [sh, -c, 'echo "runs $MIW_KEY with token $MIW_TOKEN at $MIW_ADDR"; exec sleep 100000']}
   - {key: s02, run: [sh, -c, 'echo "runs $MIW_KEY with token $MIW_TOKEN at $MIW_ADDR"; exec sleep 100000']}

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/miwnode/miwnode/internal/base/userpath"
 )
 
 // exitGrace is how long a guard's owner may still appear alive after it has released the data
@@ -325,7 +327,7 @@ func (t *procTable) findRuns(m processMatcher) (all []match) {
 
 // realPath returns the canonical path of a directory.
 func realPath(dir string) string {
-	abs, err := filepath.Abs(dir)
+	abs, err := userpath.Abs(dir)
 	if err != nil {
 		return dir
 	}

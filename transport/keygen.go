@@ -19,6 +19,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/base/userpath"
 	"github.com/miwnode/miwnode/internal/config/credential"
 	"github.com/miwnode/miwnode/internal/config/userfile"
 )
@@ -118,7 +119,7 @@ func NewNodeCert(caDir, id string, hosts []string, outDir string) error {
 		return fmt.Errorf("create certificate: %w", err)
 	}
 	files := []file{{NodeCertFile, encodePEM("CERTIFICATE", der)}, {NodeKeyFile, encodePEM("PRIVATE KEY", keyDER)}}
-	if existing, err := userfile.Read(filepath.Join(outDir, CACertFile)); err != nil || !bytes.Equal(existing, caPEM) {
+	if existing, err := userfile.Read(filepath.Join(userpath.Resolve(outDir), CACertFile)); err != nil || !bytes.Equal(existing, caPEM) {
 		files = append(files, file{CACertFile, caPEM})
 	}
 	return writeNew(outDir, files...)
@@ -146,6 +147,7 @@ func readCA(dir string) (cert *x509.Certificate, key any, certPEM []byte, err er
 		}
 		return nil, nil, nil, fmt.Errorf("read CA: %w", err)
 	}
+	dir = userpath.Resolve(dir)
 	if certPEM, err = userfile.Read(filepath.Join(dir, CACertFile)); err != nil {
 		return fail(err)
 	}
@@ -190,7 +192,7 @@ func ParseGossipKey(text string) ([]byte, error) {
 
 // WriteGossipKey writes a key to a new file with mode 0600. It never overwrites a file.
 func WriteGossipKey(path string, key []byte) error {
-	return writeNew(filepath.Dir(path), file{filepath.Base(path), []byte(EncodeGossipKey(key) + "\n")})
+	return writeNew(filepath.Dir(userpath.Resolve(path)), file{filepath.Base(path), []byte(EncodeGossipKey(key) + "\n")})
 }
 
 // ReadGossipKey reads a file written by WriteGossipKey or `miwnode keygen`.
@@ -213,6 +215,7 @@ type file struct {
 
 // writeNew creates all of the files or none, readable only by their owner.
 func writeNew(dir string, files ...file) (err error) {
+	dir = userpath.Resolve(dir)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("write %s: %w", files[0].name, err)
 	}

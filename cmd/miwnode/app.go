@@ -17,6 +17,7 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/demo"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/server"
 	"github.com/miwnode/miwnode/internal/app/settings"
+	"github.com/miwnode/miwnode/internal/base/userpath"
 	"github.com/miwnode/miwnode/internal/config/userfile"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
@@ -224,7 +225,7 @@ func (a *app) applyEnv(cmd *cobra.Command) error {
 		if err != nil {
 			return cmdutil.UsageError(cmd, "--%s is %q: %v", name, *path, err)
 		}
-		if *path = expanded; note != "" {
+		if *path = userpath.Resolve(expanded); note != "" {
 			a.note("--%s: %s", name, note)
 		}
 	}

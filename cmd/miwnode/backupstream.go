@@ -30,6 +30,7 @@ func (a *app) streamBackup(ctx context.Context, cmd *cobra.Command, c *api.Clien
 	if isTerminal(a.stdout) {
 		return cmdutil.UsageError(cmd, "standard output is a terminal: redirect it to a file, and run kubectl or docker without -t")
 	}
+	a.restrictStdout()
 	check := apiclient.NewBackupCheck()
 	if err := c.Backup(ctx, io.MultiWriter(a.stdout, check)); err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/base/userpath"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -100,7 +101,7 @@ tool; its key can be in PKCS #8, PKCS #1 or SEC 1 format. A cluster that uses
 
 func (a *app) printWritten(dir string, files ...string) error {
 	for _, f := range files {
-		if err := a.printLine("wrote %s", filepath.Join(dir, f)); err != nil {
+		if err := a.printLine("wrote %s", filepath.Join(userpath.Resolve(dir), f)); err != nil {
 			return err
 		}
 	}

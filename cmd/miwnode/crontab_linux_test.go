@@ -175,19 +175,18 @@ SHELL=`+c.path("shell")+`
 	n.cli.run("trigger", "nothing").ends(1).complains(`schedule "nothing" does not exist`)
 }
 
-func TestStart_ReloadKeepsNamesOfRepeatedEntries(t *testing.T) {
+func TestStart_RepeatedEntriesNeedNames(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t)
-	const a, b, z = "TENANT=a\n@yearly true\n", "TENANT=b\n@yearly true\n", "TENANT=z\n@yearly true\n"
+	const a, b = "TENANT=a\n@daily true\n", "TENANT=b\n@daily true\n"
 	c.write("crontab", a+b)
-	n := c.startNode("n1", "--bind", "127.0.0.1:0", "--crontab", "crontab")
-	n.says("can run a job twice")
-	c.write("crontab", b)
-	n.reload("crontab line 2: the entry would take the name true-", "which is the name it had", "errors=1")
+	c.run("start", "--crontab", "crontab").ends(2).says("crontab line 2: ", "# name: true-e41b68d9\n", "crontab line 4: ", "# name: true-e41b68d9-2\n")
 	c.write("crontab", a)
-	n.reload("removed [true-", "errors=0")
-	c.write("crontab", a+z)
-	n.reload("crontab line 4: the entry would take the name true-", "errors=1")
+	n := c.startNode("n1", "--bind", "127.0.0.1:0", "--crontab", "crontab")
+	c.write("crontab", a+b)
+	n.reload("crontab line 4: entries with the same time and command need names", "errors=1")
+	c.write("crontab", "# name: true-e41b68d9\n"+a+"# name: true-e41b68d9-2\n"+b)
+	n.reload(`changed="schedules: added [true-e41b68d9-2]"`, "errors=0")
 }
 
 func TestStart_CheckCrontab(t *testing.T) {
@@ -196,12 +195,11 @@ func TestStart_CheckCrontab(t *testing.T) {
 	check := func(c *cli, args ...string) result {
 		return c.run(append([]string{"start", "--check-config", "--bind", "127.0.0.1:0", "--api", "off"}, args...)...)
 	}
-	c.write("a", "# name: report\n@daily true\n@hourly ./missing\n@hourly ./missing\n")
+	c.write("a", "# name: report\n@daily true\n@hourly ./missing\n")
 	c.write("b", "\n# name: report\n@daily true\n0 25 * * * true\n@daily nobody true\n")
 	c.write("miw.yaml", "crontab: [a]\n")
 	check(c.with("TZ=Asia/Tokyo"), "--config", "miw.yaml").ends(0).shows(
-		"a line 2: the times are in UTC, not in this host's zone (JST)", "a line 3: ", "missing cannot be run", "a line 4: the entry repeats a line 3",
-		"can run a job twice", `put "# name: missing-`, "valid")
+		"a line 2: the times are in UTC, not in this host's zone (JST)", "a line 3: ", "missing cannot be run", "valid")
 	c.write("group.yaml", "{group: schedules, workloads: [{key: a, run: 'true'}]}")
 	check(c, "--group", "group.yaml").ends(0)
 	check(c, "--group", "group.yaml", "--crontab", "a").ends(2).complains("rename the group")

@@ -15,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/printable"
 )
 
 func (a *app) eventsCommand() *cobra.Command {
@@ -185,7 +186,7 @@ func eventLine(e api.StreamEvent) string {
 
 // quoted quotes s if it would not read as a single word.
 func quoted(s string) string {
-	if strings.ContainsAny(s, " \t\n\"=") || cmdutil.Escape(s) != s {
+	if strings.ContainsAny(s, " \t\n\"=") || printable.Escape(s) != s {
 		return strconv.Quote(s)
 	}
 	return s

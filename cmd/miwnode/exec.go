@@ -22,6 +22,7 @@ import (
 	"github.com/miwnode/miwnode/internal/app/settings"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/stall"
+	"github.com/miwnode/miwnode/internal/base/userpath"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
 	"github.com/miwnode/miwnode/internal/shared/slotkey"
 	"github.com/miwnode/miwnode/node"
@@ -415,7 +416,7 @@ func absoluteAddr(addr string) string {
 	if filepath.IsAbs(addr) || len(addr) == 0 || isURL(addr) {
 		return addr
 	}
-	abs, err := filepath.Abs(addr)
+	abs, err := userpath.Abs(addr)
 	if err != nil {
 		return addr
 	}

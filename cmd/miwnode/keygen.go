@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"runtime"
 
 	"github.com/spf13/cobra"
 
@@ -35,10 +36,27 @@ node reloads it at SIGHUP.`,
 				}
 				return a.printLine("wrote %s", out)
 			}
+			a.restrictStdout()
 			_, err := fmt.Fprintln(a.stdout, transport.EncodeGossipKey(key))
 			return err
 		},
 	}
 	cmd.Flags().StringVar(&out, "out", "", "write to this new file (mode 0600) instead of standard output")
 	return cmd
+}
+
+// restrictStdout keeps other users from a file that the shell has just created for secret output. A file
+// with content keeps its mode, which may have been chosen for its readers.
+func (a *app) restrictStdout() {
+	f := asFile(a.stdout)
+	if f == nil || runtime.GOOS == "windows" { // a file has the permissions of its directory there
+		return
+	}
+	info, err := f.Stat()
+	if err != nil || !info.Mode().IsRegular() || info.Size() > 0 || info.Mode()&0o077 == 0 {
+		return
+	}
+	if err := f.Chmod(info.Mode() &^ 0o077); err != nil {
+		a.note("other users may be able to read the output: %v", err)
+	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/userpath"
 	"github.com/miwnode/miwnode/internal/platform/fsync"
 	"github.com/miwnode/miwnode/node"
 )
@@ -46,7 +47,7 @@ exit code is 0 only if all of it was written and its checksum matches.`,
 			}
 			ctx, stop := cmdutil.Interruptible(ctx) // so that the partial file is removed
 			defer stop()
-			in, err := saveBackup(ctx, c, args[0])
+			in, err := saveBackup(ctx, c, userpath.Resolve(args[0]))
 			if err != nil {
 				return err
 			}

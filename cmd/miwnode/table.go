@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/base/printable"
 )
 
 // table writes aligned columns; the first row is the heading. Cells are escaped, so a row
@@ -35,7 +36,7 @@ func (t *table) row(cells ...any) {
 func (t *table) write(texts []string) {
 	escaped := make([]string, len(texts))
 	for i, text := range texts {
-		escaped[i] = cmdutil.Escape(text)
+		escaped[i] = printable.Escape(text)
 	}
 	fmt.Fprintln(t.w, strings.Join(escaped, "\t"))
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/userpath"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/jepsen"
 )
@@ -138,7 +139,7 @@ func (a *app) torture(ctx context.Context, t *jepsen.Torture) error {
 	if t.Binary, err = exec.LookPath(t.Binary); err != nil {
 		return err
 	}
-	if t.Binary, err = filepath.Abs(t.Binary); err != nil {
+	if t.Binary, err = userpath.Abs(t.Binary); err != nil {
 		return err
 	}
 	tested, err := exec.CommandContext(ctx, t.Binary, "version").Output()
@@ -148,7 +149,7 @@ func (a *app) torture(ctx context.Context, t *jepsen.Torture) error {
 	if t.Seed == 0 {
 		t.Seed = 1 + rand.Int64N(1<<31)
 	}
-	if t.Report == "" {
+	if t.Report = userpath.Resolve(t.Report); t.Report == "" {
 		t.Report = "miw-report-" + time.Now().Format("20060102-150405")
 	}
 	if entries, err := os.ReadDir(t.Report); err == nil && len(entries) > 0 {

@@ -12,7 +12,6 @@ import (
 	"maps"
 	"net/url"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -27,6 +26,7 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/stall"
+	"github.com/miwnode/miwnode/internal/base/userpath"
 	"github.com/miwnode/miwnode/internal/config/userfile"
 	"github.com/miwnode/miwnode/internal/shared/workercode"
 )
@@ -309,7 +309,7 @@ func (a *app) resolveSource(ctx context.Context, c *api.Client, runtime, source 
 		return "", cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--source: %s is not a regular file", source))
 	}
 	if !isURL(c.Addr()) {
-		path, err := filepath.Abs(source)
+		path, err := userpath.Abs(source)
 		if err != nil {
 			return "", fmt.Errorf("--source: %w", err)
 		}

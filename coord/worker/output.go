@@ -8,13 +8,15 @@ import (
 	"unicode/utf8"
 
 	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/base/printable"
 )
 
 // maxLine is the length at which a line of output is split in the log.
 const maxLine = 16 << 10
 
 // Output is an io.WriteCloser that logs each line as a record, with the line as the message
-// and the stream name as an attribute. Runtimes use it for the stdout and stderr of workers.
+// and the stream name as an attribute. Control characters in the message are escaped.
+// Runtimes use it for the stdout and stderr of workers.
 // If the logger is Run.Log or derives from it, the lines are also kept for [Client.Logs].
 type Output struct {
 	log  *slog.Logger
@@ -76,7 +78,7 @@ func (o *Output) flush(end bool) {
 			o.keep(line)
 		}
 		asynclog.Throttle(o.log)
-		o.log.Info(line)
+		o.log.Info(printable.EscapeExceptTabs(line)) // slog's default logger prints a message as it is
 	}
 	o.rest, o.cut = append(o.rest[:0], o.rest[n:]...), !end
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/internal/app/builtin"
+	"github.com/miwnode/miwnode/internal/base/userpath"
 )
 
 // Default returns the runtime as "miwnode start" configures it, for a miwnode.App:
@@ -28,7 +29,7 @@ func open(h builtin.Host) (worker.Runtime, error) {
 		h.Log.Warn("this node cannot run exec workers", "error", "commands are refused without a guard: "+err.Error())
 		return nil, nil
 	}
-	addr, err := filepath.Abs(h.Socket)
+	addr, err := userpath.Abs(h.Socket)
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/base/stall"
+	"github.com/miwnode/miwnode/internal/base/userpath"
 )
 
 // Spawner starts commands under a guard. *node.Node implements it with the node's guard.
@@ -78,7 +79,7 @@ func New(cfg Config) (*Runtime, error) {
 	if cfg.Dir == "" {
 		return nil, errors.New("runtime exec: Dir is empty: set a directory for executables")
 	}
-	dir, err := filepath.Abs(cfg.Dir)
+	dir, err := userpath.Abs(cfg.Dir)
 	if err != nil {
 		return nil, fmt.Errorf("runtime exec: %w", err)
 	}

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/base/userpath"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -24,9 +25,8 @@ type Config struct {
 // WithDefaults returns c with the fields that follow from others.
 func (c Config) WithDefaults() Config {
 	c.Node.Logger, c.API.Logger = c.Logger, c.Logger
-	c.API.Socket = cmp.Or(c.API.Socket, filepath.Join(c.Node.DataDir, api.SocketName))
-	// Restricting the API is useless while the cluster port is open to other users.
-	c.Node.SameUser = c.Node.SameUser || c.HasTokenFile() || !c.ServesTCP()
+	c.Node.DataDir = userpath.Resolve(c.Node.DataDir)
+	c.API.Socket = cmp.Or(userpath.Resolve(c.API.Socket), filepath.Join(c.Node.DataDir, api.SocketName))
 	if c.HealthAddr == "off" {
 		c.HealthAddr = ""
 	}

@@ -2,9 +2,10 @@ package settings
 
 import (
 	"fmt"
-	"path/filepath"
 	"regexp"
 	"strings"
+
+	"github.com/miwnode/miwnode/internal/base/userpath"
 )
 
 // Unlike a shell, docker run --env-file and kubectl --from-env-file keep the quotes and the
@@ -48,7 +49,7 @@ func envFileNotes(variable, value string) []string {
 	}
 	note := fmt.Sprintf("%s is %.100q, including %s: %s", variable, value, what, envFileAdvice)
 	if isDataDir {
-		abs, _ := filepath.Abs(value)
+		abs, _ := userpath.Abs(value)
 		note += fmt.Sprintf("; the data directory is %q, which may be outside the intended volume, so move any state in it before you correct the variable", abs)
 	}
 	return []string{note}

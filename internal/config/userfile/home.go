@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+
+	"github.com/miwnode/miwnode/internal/base/userpath"
 )
 
 // ExpandHome replaces a leading ~ in path with the home directory. No shell does that for
@@ -23,11 +25,11 @@ func ExpandHome(path string, lookupEnv func(string) (string, bool)) (expanded, n
 		variable = "USERPROFILE"
 	}
 	home, _ := lookupEnv(variable)
-	expanded = filepath.Join(home, path[1:])
+	expanded = filepath.Clean(userpath.Resolve(home + path[1:]))
 	if dir, err := os.Stat("~"); err == nil && dir.IsDir() {
 		_, err := os.Lstat(path)
 		if !errors.Is(err, fs.ErrNotExist) && (home == "" || !isEmptyDir(path) || isEmptyDir(expanded)) {
-			abs, _ := filepath.Abs(path)
+			abs, _ := userpath.Abs(path)
 			return path, fmt.Sprintf("using %s, which exists, and not the home directory: write the absolute path", abs), nil
 		}
 	}

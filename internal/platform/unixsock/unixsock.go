@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+
+	"github.com/miwnode/miwnode/internal/base/userpath"
 )
 
 // maxSocketPath is a path length that fits into a unix socket address on every system.
@@ -39,7 +41,7 @@ func shortPath(path string, use func(short string) error) error {
 	if len(path) <= maxSocketPath {
 		return use(path)
 	}
-	dir, err := os.OpenFile(filepath.Dir(path), openForSearch, 0)
+	dir, err := os.OpenFile(filepath.Dir(userpath.Resolve(path)), openForSearch, 0)
 	if err != nil {
 		return err
 	}

@@ -472,6 +472,18 @@ func TestBannedCalls(t *testing.T) {
 	}
 }
 
+func TestOnlyUserpathMakesPathsAbsolute(t *testing.T) {
+	t.Chdir(root)
+	exempt := regexp.MustCompile(`_test\.go$|^(bench|internal/testing|internal/base/userpath)/`)
+	eachFile(t, ".", func(path string, f *ast.File) {
+		for n := range ast.Preorder(f) {
+			if call, ok := n.(*ast.CallExpr); ok && selector(call.Fun) == "filepath.Abs" && !exempt.MatchString(filepath.ToSlash(path)) {
+				t.Errorf("%s calls filepath.Abs, which can name another file; use userpath.Abs", path)
+			}
+		}
+	})
+}
+
 // TestScenariosAreTested checks that each failure in the table of jepsen/README.md names
 // at least one subtest, and that the subtests exist in their packages.
 func TestScenariosAreTested(t *testing.T) {

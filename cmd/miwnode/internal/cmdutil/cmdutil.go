@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/base/userpath"
 )
 
 // StderrTimeout is how long time-critical code waits for a write to standard error.
@@ -16,7 +17,7 @@ const StderrTimeout = 200 * time.Millisecond
 // the working directory cannot be determined.
 func SocketPath(dataDir string) string {
 	path := filepath.Join(dataDir, api.SocketName)
-	if abs, err := filepath.Abs(path); err == nil {
+	if abs, err := userpath.Abs(path); err == nil {
 		return abs
 	}
 	return path

@@ -2,7 +2,10 @@ package cmdutil
 
 import (
 	"fmt"
+	"io"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/base/printable"
 )
 
 // ShortDuration formats d, rounded to a precision that suits its size.
@@ -23,4 +26,10 @@ func Count(n uint64, what string) string {
 		what += "s"
 	}
 	return fmt.Sprintf("%d %s", n, what)
+}
+
+// PrintLine writes exactly one line, escaped by printable.Escape.
+func PrintLine(w io.Writer, format string, args ...any) error {
+	_, err := fmt.Fprintln(w, printable.Escape(fmt.Sprintf(format, args...)))
+	return err
 }

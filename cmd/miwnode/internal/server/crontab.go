@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -14,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/crontab"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/settings"
+	"github.com/miwnode/miwnode/internal/base/userpath"
 	"github.com/miwnode/miwnode/internal/config/userfile"
 )
 
@@ -31,7 +33,7 @@ func findCrontab(files []crontabFile, path string) (crontabFile, bool) {
 	return crontabFile{}, false
 }
 
-// readCrontabs reads the files of --crontab and gives their entries unique names. A pipe can be read
+// readCrontabs reads the files of --crontab and checks the names of their entries. A pipe can be read
 // only once, so if it is among the files in use, its entries are taken from there.
 func readCrontabs(b *settings.Builder, inUse []crontabFile) []crontabFile {
 	var files []crontabFile
@@ -62,7 +64,7 @@ func readCrontabs(b *settings.Builder, inUse []crontabFile) []crontabFile {
 		checkEntriesOnHost(f.entries, errorf, notef)
 		files = append(files, f)
 	}
-	nameEntries(b, files)
+	checkNames(b, files)
 	return files
 }
 
@@ -78,32 +80,6 @@ func checkSchedulesGroup(groups []groupFile, singletons []singleton, crontabs []
 		return fmt.Errorf("%s defines the group %q, which --crontab needs: rename the group", groups[i].path, fsm.SchedulesGroup)
 	}
 	return nil
-}
-
-// nameEntries refuses a name that is given twice, and numbers the repetitions of an unnamed entry.
-func nameEntries(b *settings.Builder, files []crontabFile) {
-	places, repeats := map[string]string{}, map[string]int{}
-	for _, f := range files {
-		for i := range f.entries {
-			e := &f.entries[i]
-			if first, taken := places[e.Name]; taken && !e.Named {
-				base := e.Name
-				for places[e.Name] != "" {
-					repeats[base]++
-					e.Name = fmt.Sprintf("%s-%d", base, repeats[base]+1)
-				}
-				b.Notes.AddAt(f.path, e.Line, `the entry repeats %s and is named by its position, so removing or inserting such an entry can run a job twice `+
-					`and move a pause to another job: put "# name: %s" above this one, and "# name: %s" above the first`, first, e.Name, base)
-			}
-			if first, taken := places[e.Name]; taken {
-				b.Errs.AddAt(b.Values["crontab"].Origin+" "+f.path, e.Line, "the name %.60q is already used in %s: choose another", e.Name, first)
-			}
-			places[e.Name] = fmt.Sprintf("%s line %d", f.path, e.Line)
-		}
-	}
-	if len(places) > fsm.MaxWorkloads {
-		b.Errorf("crontab", "has %d entries, but a cluster can have at most %d schedules", len(places), fsm.MaxWorkloads)
-	}
 }
 
 // checkEntriesOnHost reports what depends on the users, programs, variables and time zone of this host.
@@ -164,15 +140,15 @@ func isUser(name string) bool {
 func findProgram(program, dir, path string) error {
 	check := func(file string) error {
 		if !filepath.IsAbs(file) {
-			file = filepath.Join(dir, file)
+			file = cmp.Or(dir, ".") + "/" + file
 		}
-		file, _ = filepath.Abs(file) // fails only without a working directory, and so does the check
+		file, _ = userpath.Abs(file) // fails only without a working directory, and so does the check
 		return cmdutil.CheckCommand([]string{file})
 	}
 	if strings.Contains(program, "/") {
 		return check(program)
 	}
-	if program == "" || slices.ContainsFunc(filepath.SplitList(path), func(d string) bool { return check(filepath.Join(d, program)) == nil }) {
+	if program == "" || slices.ContainsFunc(filepath.SplitList(path), func(d string) bool { return check(cmp.Or(d, ".")+"/"+program) == nil }) {
 		return nil
 	}
 	return errors.New(program + " is not in PATH")

@@ -27,29 +27,21 @@ func (r *reloader) reloadCrontabs() ([]string, error) {
 			b.Errs.Add(fmt.Errorf("%s is empty: to remove all its entries, leave a comment in it", f.path))
 		}
 	}
-	if b.Err() == nil { // an invalid line would look like a removed one
-		r.positional.check(b, r.crontabs, cfg.crontabs)
-	}
 	if err := errors.Join(b.Err(), cfg.checkGuard(), checkSchedulesGroup(r.groupFiles, r.started.singletons, cfg.crontabs)); err != nil {
 		return nil, err
 	}
 	changes := crontabChanges(entriesByName(r.crontabs), entriesByName(cfg.crontabs))
 	if len(changes) == 0 {
-		r.useCrontabs(cfg.crontabs) // entries may have moved, or have been given the names that they had
+		r.crontabs = cfg.crontabs // entries may have moved, or have been given the names that they had
 		return nil, nil
 	}
 	if err := setCrontabs(r.service, cfg.crontabs, r.started); err != nil {
 		return nil, err
 	}
-	r.useCrontabs(cfg.crontabs)
+	r.crontabs = cfg.crontabs
 	cfg.notes = b.Notes.List
 	cfg.logWarnings(r.log)
 	return []string{"schedules: " + strings.Join(changes, ", ")}, nil
-}
-
-func (r *reloader) useCrontabs(files []crontabFile) {
-	r.crontabs = files
-	r.positional.record(files)
 }
 
 func entriesByName(files []crontabFile) map[string]crontab.Entry {

@@ -44,7 +44,7 @@ func newGroupMember(svc *service.Service, f groupFile, cfg startConfig) (*groupM
 		return nil, err
 	}
 	m := &groupMember{group: coord.Group{Name: f.name, Assigner: assigner, MaxMoves: f.maxMoves, Capacity: f.capacity}}
-	if f.rebalance == fsm.RebalanceGraceful {
+	if f.rebalance != fsm.RebalanceImmediate {
 		m.group.Rebalance = coord.RebalanceGraceful
 	}
 	m.commands = make(map[string]workloadCommand, len(f.workloads))

@@ -35,7 +35,6 @@ type reloader struct {
 	settings   settings.Values // the last valid ones
 	groupFiles []groupFile     // in use
 	crontabs   []crontabFile   // in use
-	positional positionalNames
 }
 
 var descReloadFailed = metric.Gauge("miw_config_reload_failed", "1 if the last SIGHUP found an invalid file, whose previous contents are in use.")
@@ -44,8 +43,7 @@ func (r *reloader) collect(out metric.Scrape) { out.AddBool(descReloadFailed, r.
 
 // run reloads at each SIGHUP until done is closed.
 func (r *reloader) run(done <-chan struct{}) {
-	r.settings, r.groupFiles, r.positional = r.started.settings, r.started.groups, positionalNames{}
-	r.useCrontabs(r.started.crontabs)
+	r.settings, r.groupFiles, r.crontabs = r.started.settings, r.started.groups, r.started.crontabs
 	for {
 		select {
 		case <-r.hangups:

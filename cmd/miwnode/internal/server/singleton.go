@@ -32,7 +32,9 @@ func addSingleton(svc *service.Service, s singleton, cfg startConfig) error {
 	c := newCommand(svc.Node, s, cfg)
 	c.stallTimeout = cfg.stallTimeout
 	work := func(ctx context.Context, l *coord.Lease) error { return c.run(ctx, l) }
-	return svc.Singleton(s.key, work, func(c *coord.RunnerConfig) { c.Logger = runnerLogger(c.Logger) })
+	return svc.Singleton(s.key, work, func(c *coord.RunnerConfig) {
+		c.Logger, c.Rebalance = runnerLogger(c.Logger), coord.RebalanceGraceful
+	})
 }
 
 // runnerLogger returns the logger for the runner of a command. The command logs its own start and
@@ -64,14 +66,15 @@ type lease interface {
 }
 
 // run runs the command until it exits or has to stop. It returns nil if the command was
-// asked to stop or exited with code 0, unless it had stalled.
+// asked to stop or exited with code 0, unless it had stalled. The error is stored in the
+// cluster, so like the log it omits the arguments, which may be secret.
 func (c *command) run(ctx context.Context, l lease) error {
 	status, stopRequested, err := c.execute(ctx, l, guard.Spec{Linger: c.timing.StopBudget})
 	if errors.Is(err, stall.Err) {
 		return err
 	}
 	if err != nil {
-		return fmt.Errorf("start %s: %w", strings.Join(c.argv, " "), err)
+		return fmt.Errorf("start %s: %w", c.argv[0], err)
 	}
 	if stopRequested && !usercode.ExitedCleanly(ctx, status.ExitCode()) {
 		c.log.Warn("command failed while stopping", "token", l.Token(), "how", status.String())
@@ -79,7 +82,7 @@ func (c *command) run(ctx context.Context, l lease) error {
 	if stopRequested || status.ExitCode() == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s: %s", strings.Join(c.argv, " "), status)
+	return fmt.Errorf("%s: %s", c.argv[0], status)
 }
 
 // execute runs the command with the directory, input, additional variables and Linger of spec,
@@ -108,7 +111,7 @@ func (c *command) execute(ctx context.Context, l lease, spec guard.Spec) (_ guar
 	if c.lastToken.Swap(l.Token()) == l.Token() {
 		level = slog.LevelDebug // further runs under one lease are routine
 	}
-	c.log.Log(ctx, level, "command started", "pid", p.PID(), "token", l.Token(), "command", strings.Join(c.argv, " "))
+	c.log.Log(ctx, level, "command started", "pid", p.PID(), "token", l.Token(), "command", c.argv[0])
 	stalls.Start(ctx, p, c.timing.StopBudget, c.stuckReporter(l.Token()))
 	stopRequested = c.supervise(ctx, l, p)
 	status, _ := p.Wait(context.WithoutCancel(ctx)) // fails only if the context is done

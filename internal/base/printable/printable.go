@@ -1,8 +1,7 @@
-package cmdutil
+// Package printable escapes untrusted text for terminals and logs.
+package printable
 
 import (
-	"fmt"
-	"io"
 	"strconv"
 	"strings"
 	"unicode"
@@ -13,6 +12,9 @@ import (
 // and the characters that could move, reorder or hide text, as in a Go string: \n, \x1b,
 // \u202e. Backslashes are left alone, so escaping twice changes nothing.
 func Escape(s string) string {
+	if !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' }) {
+		return s
+	}
 	var b strings.Builder
 	for s != "" {
 		r, size := utf8.DecodeRuneInString(s)
@@ -26,14 +28,17 @@ func Escape(s string) string {
 	return b.String()
 }
 
+// EscapeExceptTabs is like Escape, for text that need not fit into a column.
+func EscapeExceptTabs(s string) string {
+	parts := strings.Split(s, "\t")
+	for i, part := range parts {
+		parts[i] = Escape(part)
+	}
+	return strings.Join(parts, "\t")
+}
+
 // zeroWidth has the invisible spaces. The joiners are not among them, because emoji and
 // several scripts need those.
 var zeroWidth = &unicode.RangeTable{R16: []unicode.Range16{
 	{Lo: 0x200b, Hi: 0x200b, Stride: 1}, {Lo: 0x2060, Hi: 0x2064, Stride: 1}, {Lo: 0xfeff, Hi: 0xfeff, Stride: 1},
 }}
-
-// PrintLine writes exactly one line, escaped by Escape.
-func PrintLine(w io.Writer, format string, args ...any) error {
-	_, err := fmt.Fprintln(w, Escape(fmt.Sprintf(format, args...)))
-	return err
-}
