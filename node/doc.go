@@ -48,6 +48,7 @@
 //	superseded.json   generation   it has met a later generation
 //	lost.json         rivals       its cluster has lost to a rival, or has lost all its voters
 //	served.json       rivals       how long its cluster has been able to grant leases
+//	timeline.json     rivals       when its ephemeral cluster began, and was last down
 //	observed.json     autorecover  what it has seen that an automatic recovery depends on
 //	recovery.json     recovery     the plan of an unfinished Recover or Restore
 //	provisional.json  recovery     its generation has granted nothing yet

@@ -124,6 +124,7 @@ func (n *Node) stages(bg *background) []stage {
 			bg.run("other clusters", n.rivals.Run)
 			bg.run("automatic recovery", n.autorecover.Run)
 			bg.run("time served", n.rivals.SaveServed)
+			bg.run("timeline", n.rivals.KeepTimeline)
 			bg.run("readiness", n.watchReady)
 			bg.run("readiness after once", n.settleAfterOnce)
 			bg.run("attention", n.watchAttention)

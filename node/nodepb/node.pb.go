@@ -1037,6 +1037,7 @@ type Peer struct {
 	HasLeader     bool              `protobuf:"varint,17,opt,name=has_leader,json=hasLeader,proto3" json:"has_leader,omitempty"`    // and is not returning; see ClusterState
 	HasReserve    bool              `protobuf:"varint,18,opt,name=has_reserve,json=hasReserve,proto3" json:"has_reserve,omitempty"` // see Reserve
 	AutoRecover   bool              `protobuf:"varint,19,opt,name=auto_recover,json=autoRecover,proto3" json:"auto_recover,omitempty"`
+	Timeline      *Timeline         `protobuf:"bytes,20,opt,name=timeline,proto3" json:"timeline,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1202,6 +1203,13 @@ func (x *Peer) GetAutoRecover() bool {
 		return x.AutoRecover
 	}
 	return false
+}
+
+func (x *Peer) GetTimeline() *Timeline {
+	if x != nil {
+		return x.Timeline
+	}
+	return nil
 }
 
 // Promise commits a node without state to one bootstrap set.
@@ -3610,6 +3618,7 @@ type ClusterState struct {
 	ServedMs      int64                  `protobuf:"varint,17,opt,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty"`               // how long it has been able to grant leases
 	Returning     bool                   `protobuf:"varint,18,opt,name=returning,proto3" json:"returning,omitempty"`                             // it has been down, and its generation cannot serve yet
 	Leads         bool                   `protobuf:"varint,19,opt,name=leads,proto3" json:"leads,omitempty"`
+	Timeline      *Timeline              `protobuf:"bytes,20,opt,name=timeline,proto3" json:"timeline,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3777,6 +3786,75 @@ func (x *ClusterState) GetLeads() bool {
 	return false
 }
 
+func (x *ClusterState) GetTimeline() *Timeline {
+	if x != nil {
+		return x.Timeline
+	}
+	return nil
+}
+
+// Timeline says when a cluster has served, in Unix milliseconds. It is absent unless all members
+// are ephemeral and know this message.
+type Timeline struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	BeganMs       int64                  `protobuf:"varint,1,opt,name=began_ms,json=beganMs,proto3" json:"began_ms,omitempty"`       // when it could first grant a lease
+	StoppedMs     int64                  `protobuf:"varint,2,opt,name=stopped_ms,json=stoppedMs,proto3" json:"stopped_ms,omitempty"` // the beginning of the latest outage in which its nodes restarted; 0 = none
+	ResumedMs     int64                  `protobuf:"varint,3,opt,name=resumed_ms,json=resumedMs,proto3" json:"resumed_ms,omitempty"` // the end of that outage; 0 = it has not ended
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Timeline) Reset() {
+	*x = Timeline{}
+	mi := &file_node_nodepb_node_proto_msgTypes[56]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Timeline) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Timeline) ProtoMessage() {}
+
+func (x *Timeline) ProtoReflect() protoreflect.Message {
+	mi := &file_node_nodepb_node_proto_msgTypes[56]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Timeline.ProtoReflect.Descriptor instead.
+func (*Timeline) Descriptor() ([]byte, []int) {
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{56}
+}
+
+func (x *Timeline) GetBeganMs() int64 {
+	if x != nil {
+		return x.BeganMs
+	}
+	return 0
+}
+
+func (x *Timeline) GetStoppedMs() int64 {
+	if x != nil {
+		return x.StoppedMs
+	}
+	return 0
+}
+
+func (x *Timeline) GetResumedMs() int64 {
+	if x != nil {
+		return x.ResumedMs
+	}
+	return 0
+}
+
 // ReportAttention tells a peer about problems that the replicated state does not show. It replaces
 // the caller's previous report.
 type ReportAttentionRequest struct {
@@ -3788,7 +3866,7 @@ type ReportAttentionRequest struct {
 
 func (x *ReportAttentionRequest) Reset() {
 	*x = ReportAttentionRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[56]
+	mi := &file_node_nodepb_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3800,7 +3878,7 @@ func (x *ReportAttentionRequest) String() string {
 func (*ReportAttentionRequest) ProtoMessage() {}
 
 func (x *ReportAttentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[56]
+	mi := &file_node_nodepb_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3813,7 +3891,7 @@ func (x *ReportAttentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAttentionRequest.ProtoReflect.Descriptor instead.
 func (*ReportAttentionRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{56}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ReportAttentionRequest) GetFindings() []*AttentionFinding {
@@ -3831,7 +3909,7 @@ type ReportAttentionReply struct {
 
 func (x *ReportAttentionReply) Reset() {
 	*x = ReportAttentionReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[57]
+	mi := &file_node_nodepb_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3843,7 +3921,7 @@ func (x *ReportAttentionReply) String() string {
 func (*ReportAttentionReply) ProtoMessage() {}
 
 func (x *ReportAttentionReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[57]
+	mi := &file_node_nodepb_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3856,7 +3934,7 @@ func (x *ReportAttentionReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAttentionReply.ProtoReflect.Descriptor instead.
 func (*ReportAttentionReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{57}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{58}
 }
 
 type AttentionFinding struct {
@@ -3871,7 +3949,7 @@ type AttentionFinding struct {
 
 func (x *AttentionFinding) Reset() {
 	*x = AttentionFinding{}
-	mi := &file_node_nodepb_node_proto_msgTypes[58]
+	mi := &file_node_nodepb_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3883,7 +3961,7 @@ func (x *AttentionFinding) String() string {
 func (*AttentionFinding) ProtoMessage() {}
 
 func (x *AttentionFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[58]
+	mi := &file_node_nodepb_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3896,7 +3974,7 @@ func (x *AttentionFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttentionFinding.ProtoReflect.Descriptor instead.
 func (*AttentionFinding) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{58}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *AttentionFinding) GetKind() uint32 {
@@ -3936,7 +4014,7 @@ type ClockRequest struct {
 
 func (x *ClockRequest) Reset() {
 	*x = ClockRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[59]
+	mi := &file_node_nodepb_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3948,7 +4026,7 @@ func (x *ClockRequest) String() string {
 func (*ClockRequest) ProtoMessage() {}
 
 func (x *ClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[59]
+	mi := &file_node_nodepb_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3961,7 +4039,7 @@ func (x *ClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockRequest.ProtoReflect.Descriptor instead.
 func (*ClockRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{59}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{60}
 }
 
 type ClockReply struct {
@@ -3974,7 +4052,7 @@ type ClockReply struct {
 
 func (x *ClockReply) Reset() {
 	*x = ClockReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[60]
+	mi := &file_node_nodepb_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3986,7 +4064,7 @@ func (x *ClockReply) String() string {
 func (*ClockReply) ProtoMessage() {}
 
 func (x *ClockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[60]
+	mi := &file_node_nodepb_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3999,7 +4077,7 @@ func (x *ClockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockReply.ProtoReflect.Descriptor instead.
 func (*ClockReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{60}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ClockReply) GetWall() int64 {
@@ -4028,7 +4106,7 @@ type ReportDelayRequest struct {
 
 func (x *ReportDelayRequest) Reset() {
 	*x = ReportDelayRequest{}
-	mi := &file_node_nodepb_node_proto_msgTypes[61]
+	mi := &file_node_nodepb_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4040,7 +4118,7 @@ func (x *ReportDelayRequest) String() string {
 func (*ReportDelayRequest) ProtoMessage() {}
 
 func (x *ReportDelayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[61]
+	mi := &file_node_nodepb_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4053,7 +4131,7 @@ func (x *ReportDelayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportDelayRequest.ProtoReflect.Descriptor instead.
 func (*ReportDelayRequest) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{61}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ReportDelayRequest) GetDelayMs() uint32 {
@@ -4085,7 +4163,7 @@ type ReportDelayReply struct {
 
 func (x *ReportDelayReply) Reset() {
 	*x = ReportDelayReply{}
-	mi := &file_node_nodepb_node_proto_msgTypes[62]
+	mi := &file_node_nodepb_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4097,7 +4175,7 @@ func (x *ReportDelayReply) String() string {
 func (*ReportDelayReply) ProtoMessage() {}
 
 func (x *ReportDelayReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_nodepb_node_proto_msgTypes[62]
+	mi := &file_node_nodepb_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4110,7 +4188,7 @@ func (x *ReportDelayReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportDelayReply.ProtoReflect.Descriptor instead.
 func (*ReportDelayReply) Descriptor() ([]byte, []int) {
-	return file_node_nodepb_node_proto_rawDescGZIP(), []int{62}
+	return file_node_nodepb_node_proto_rawDescGZIP(), []int{63}
 }
 
 var File_node_nodepb_node_proto protoreflect.FileDescriptor
@@ -4187,7 +4265,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\rreplica_addrs\x18\x04 \x03(\tR\freplicaAddrs\x1a;\n" +
 	"\rAbsentMsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xad\x05\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xe4\x05\n" +
 	"\x04Peer\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1d\n" +
@@ -4213,7 +4291,8 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"has_leader\x18\x11 \x01(\bR\thasLeader\x12\x1f\n" +
 	"\vhas_reserve\x18\x12 \x01(\bR\n" +
 	"hasReserve\x12!\n" +
-	"\fauto_recover\x18\x13 \x01(\bR\vautoRecover\x1a?\n" +
+	"\fauto_recover\x18\x13 \x01(\bR\vautoRecover\x125\n" +
+	"\btimeline\x18\x14 \x01(\v2\x19.miwnode.node.v1.TimelineR\btimeline\x1a?\n" +
 	"\x11MemberDelaysEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"`\n" +
@@ -4412,7 +4491,7 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"\x0eCompareRequest\x127\n" +
 	"\acluster\x18\x01 \x01(\v2\x1d.miwnode.node.v1.ClusterStateR\acluster\"G\n" +
 	"\fCompareReply\x127\n" +
-	"\acluster\x18\x01 \x01(\v2\x1d.miwnode.node.v1.ClusterStateR\acluster\"\xa5\x04\n" +
+	"\acluster\x18\x01 \x01(\v2\x1d.miwnode.node.v1.ClusterStateR\acluster\"\xdc\x04\n" +
 	"\fClusterState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -4438,7 +4517,14 @@ const file_node_nodepb_node_proto_rawDesc = "" +
 	"hasGranted\x12\x1b\n" +
 	"\tserved_ms\x18\x11 \x01(\x03R\bservedMs\x12\x1c\n" +
 	"\treturning\x18\x12 \x01(\bR\treturning\x12\x14\n" +
-	"\x05leads\x18\x13 \x01(\bR\x05leads\"W\n" +
+	"\x05leads\x18\x13 \x01(\bR\x05leads\x125\n" +
+	"\btimeline\x18\x14 \x01(\v2\x19.miwnode.node.v1.TimelineR\btimeline\"c\n" +
+	"\bTimeline\x12\x19\n" +
+	"\bbegan_ms\x18\x01 \x01(\x03R\abeganMs\x12\x1d\n" +
+	"\n" +
+	"stopped_ms\x18\x02 \x01(\x03R\tstoppedMs\x12\x1d\n" +
+	"\n" +
+	"resumed_ms\x18\x03 \x01(\x03R\tresumedMs\"W\n" +
 	"\x16ReportAttentionRequest\x12=\n" +
 	"\bfindings\x18\x01 \x03(\v2!.miwnode.node.v1.AttentionFindingR\bfindings\"\x16\n" +
 	"\x14ReportAttentionReply\"f\n" +
@@ -4474,7 +4560,7 @@ func file_node_nodepb_node_proto_rawDescGZIP() []byte {
 	return file_node_nodepb_node_proto_rawDescData
 }
 
-var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 68)
+var file_node_nodepb_node_proto_msgTypes = make([]protoimpl.MessageInfo, 69)
 var file_node_nodepb_node_proto_goTypes = []any{
 	(*ProposeRequest)(nil),         // 0: miwnode.node.v1.ProposeRequest
 	(*ProposeReply)(nil),           // 1: miwnode.node.v1.ProposeReply
@@ -4532,23 +4618,24 @@ var file_node_nodepb_node_proto_goTypes = []any{
 	(*CompareRequest)(nil),         // 53: miwnode.node.v1.CompareRequest
 	(*CompareReply)(nil),           // 54: miwnode.node.v1.CompareReply
 	(*ClusterState)(nil),           // 55: miwnode.node.v1.ClusterState
-	(*ReportAttentionRequest)(nil), // 56: miwnode.node.v1.ReportAttentionRequest
-	(*ReportAttentionReply)(nil),   // 57: miwnode.node.v1.ReportAttentionReply
-	(*AttentionFinding)(nil),       // 58: miwnode.node.v1.AttentionFinding
-	(*ClockRequest)(nil),           // 59: miwnode.node.v1.ClockRequest
-	(*ClockReply)(nil),             // 60: miwnode.node.v1.ClockReply
-	(*ReportDelayRequest)(nil),     // 61: miwnode.node.v1.ReportDelayRequest
-	(*ReportDelayReply)(nil),       // 62: miwnode.node.v1.ReportDelayReply
-	nil,                            // 63: miwnode.node.v1.DiscoverReply.AbsentMsEntry
-	nil,                            // 64: miwnode.node.v1.Peer.MemberDelaysEntry
-	nil,                            // 65: miwnode.node.v1.JoinReply.AddrsEntry
-	nil,                            // 66: miwnode.node.v1.SurvivorLog.VotersEntry
-	nil,                            // 67: miwnode.node.v1.ReportDelayRequest.MemberDelaysEntry
-	(*fsmpb.Result)(nil),           // 68: miwnode.fsm.v1.Result
-	(*fsmpb.Instant)(nil),          // 69: miwnode.fsm.v1.Instant
+	(*Timeline)(nil),               // 56: miwnode.node.v1.Timeline
+	(*ReportAttentionRequest)(nil), // 57: miwnode.node.v1.ReportAttentionRequest
+	(*ReportAttentionReply)(nil),   // 58: miwnode.node.v1.ReportAttentionReply
+	(*AttentionFinding)(nil),       // 59: miwnode.node.v1.AttentionFinding
+	(*ClockRequest)(nil),           // 60: miwnode.node.v1.ClockRequest
+	(*ClockReply)(nil),             // 61: miwnode.node.v1.ClockReply
+	(*ReportDelayRequest)(nil),     // 62: miwnode.node.v1.ReportDelayRequest
+	(*ReportDelayReply)(nil),       // 63: miwnode.node.v1.ReportDelayReply
+	nil,                            // 64: miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	nil,                            // 65: miwnode.node.v1.Peer.MemberDelaysEntry
+	nil,                            // 66: miwnode.node.v1.JoinReply.AddrsEntry
+	nil,                            // 67: miwnode.node.v1.SurvivorLog.VotersEntry
+	nil,                            // 68: miwnode.node.v1.ReportDelayRequest.MemberDelaysEntry
+	(*fsmpb.Result)(nil),           // 69: miwnode.fsm.v1.Result
+	(*fsmpb.Instant)(nil),          // 70: miwnode.fsm.v1.Instant
 }
 var file_node_nodepb_node_proto_depIdxs = []int32{
-	68, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
+	69, // 0: miwnode.node.v1.ProposeReply.results:type_name -> miwnode.fsm.v1.Result
 	40, // 1: miwnode.node.v1.KeepAliveRequest.report:type_name -> miwnode.node.v1.RunReport
 	8,  // 2: miwnode.node.v1.KeepAliveRequest.activity:type_name -> miwnode.node.v1.Activity
 	4,  // 3: miwnode.node.v1.KeepAliveRequest.faults:type_name -> miwnode.node.v1.VoterFault
@@ -4559,33 +4646,35 @@ var file_node_nodepb_node_proto_depIdxs = []int32{
 	4,  // 8: miwnode.node.v1.KeepAliveReply.faults:type_name -> miwnode.node.v1.VoterFault
 	4,  // 9: miwnode.node.v1.DialBackRequest.faults:type_name -> miwnode.node.v1.VoterFault
 	4,  // 10: miwnode.node.v1.DialBackReply.faults:type_name -> miwnode.node.v1.VoterFault
-	69, // 11: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
+	70, // 11: miwnode.node.v1.Activity.at:type_name -> miwnode.fsm.v1.Instant
 	9,  // 12: miwnode.node.v1.Activity.idle:type_name -> miwnode.node.v1.IdleGrant
 	17, // 13: miwnode.node.v1.DiscoverRequest.self:type_name -> miwnode.node.v1.Peer
 	17, // 14: miwnode.node.v1.DiscoverRequest.known:type_name -> miwnode.node.v1.Peer
 	17, // 15: miwnode.node.v1.DiscoverReply.self:type_name -> miwnode.node.v1.Peer
 	17, // 16: miwnode.node.v1.DiscoverReply.known:type_name -> miwnode.node.v1.Peer
-	63, // 17: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
-	64, // 18: miwnode.node.v1.Peer.member_delays:type_name -> miwnode.node.v1.Peer.MemberDelaysEntry
-	17, // 19: miwnode.node.v1.PromiseRequest.members:type_name -> miwnode.node.v1.Peer
-	65, // 20: miwnode.node.v1.JoinReply.addrs:type_name -> miwnode.node.v1.JoinReply.AddrsEntry
-	22, // 21: miwnode.node.v1.JoinReply.generation:type_name -> miwnode.node.v1.Generation
-	26, // 22: miwnode.node.v1.SurveyReply.log:type_name -> miwnode.node.v1.SurvivorLog
-	25, // 23: miwnode.node.v1.SurveyReply.reserve:type_name -> miwnode.node.v1.Reserve
-	26, // 24: miwnode.node.v1.Reserve.log:type_name -> miwnode.node.v1.SurvivorLog
-	66, // 25: miwnode.node.v1.SurvivorLog.voters:type_name -> miwnode.node.v1.SurvivorLog.VotersEntry
-	22, // 26: miwnode.node.v1.RecoveryAttempt.generation:type_name -> miwnode.node.v1.Generation
-	26, // 27: miwnode.node.v1.RecoveryAttempt.log:type_name -> miwnode.node.v1.SurvivorLog
-	41, // 28: miwnode.node.v1.RunReport.runs:type_name -> miwnode.node.v1.RunInterval
-	55, // 29: miwnode.node.v1.CompareRequest.cluster:type_name -> miwnode.node.v1.ClusterState
-	55, // 30: miwnode.node.v1.CompareReply.cluster:type_name -> miwnode.node.v1.ClusterState
-	58, // 31: miwnode.node.v1.ReportAttentionRequest.findings:type_name -> miwnode.node.v1.AttentionFinding
-	67, // 32: miwnode.node.v1.ReportDelayRequest.member_delays:type_name -> miwnode.node.v1.ReportDelayRequest.MemberDelaysEntry
-	33, // [33:33] is the sub-list for method output_type
-	33, // [33:33] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	64, // 17: miwnode.node.v1.DiscoverReply.absent_ms:type_name -> miwnode.node.v1.DiscoverReply.AbsentMsEntry
+	65, // 18: miwnode.node.v1.Peer.member_delays:type_name -> miwnode.node.v1.Peer.MemberDelaysEntry
+	56, // 19: miwnode.node.v1.Peer.timeline:type_name -> miwnode.node.v1.Timeline
+	17, // 20: miwnode.node.v1.PromiseRequest.members:type_name -> miwnode.node.v1.Peer
+	66, // 21: miwnode.node.v1.JoinReply.addrs:type_name -> miwnode.node.v1.JoinReply.AddrsEntry
+	22, // 22: miwnode.node.v1.JoinReply.generation:type_name -> miwnode.node.v1.Generation
+	26, // 23: miwnode.node.v1.SurveyReply.log:type_name -> miwnode.node.v1.SurvivorLog
+	25, // 24: miwnode.node.v1.SurveyReply.reserve:type_name -> miwnode.node.v1.Reserve
+	26, // 25: miwnode.node.v1.Reserve.log:type_name -> miwnode.node.v1.SurvivorLog
+	67, // 26: miwnode.node.v1.SurvivorLog.voters:type_name -> miwnode.node.v1.SurvivorLog.VotersEntry
+	22, // 27: miwnode.node.v1.RecoveryAttempt.generation:type_name -> miwnode.node.v1.Generation
+	26, // 28: miwnode.node.v1.RecoveryAttempt.log:type_name -> miwnode.node.v1.SurvivorLog
+	41, // 29: miwnode.node.v1.RunReport.runs:type_name -> miwnode.node.v1.RunInterval
+	55, // 30: miwnode.node.v1.CompareRequest.cluster:type_name -> miwnode.node.v1.ClusterState
+	55, // 31: miwnode.node.v1.CompareReply.cluster:type_name -> miwnode.node.v1.ClusterState
+	56, // 32: miwnode.node.v1.ClusterState.timeline:type_name -> miwnode.node.v1.Timeline
+	59, // 33: miwnode.node.v1.ReportAttentionRequest.findings:type_name -> miwnode.node.v1.AttentionFinding
+	68, // 34: miwnode.node.v1.ReportDelayRequest.member_delays:type_name -> miwnode.node.v1.ReportDelayRequest.MemberDelaysEntry
+	35, // [35:35] is the sub-list for method output_type
+	35, // [35:35] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_node_nodepb_node_proto_init() }
@@ -4593,14 +4682,14 @@ func file_node_nodepb_node_proto_init() {
 	if File_node_nodepb_node_proto != nil {
 		return
 	}
-	file_node_nodepb_node_proto_msgTypes[61].OneofWrappers = []any{}
+	file_node_nodepb_node_proto_msgTypes[62].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_nodepb_node_proto_rawDesc), len(file_node_nodepb_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   68,
+			NumMessages:   69,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

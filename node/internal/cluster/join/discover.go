@@ -32,7 +32,7 @@ func (j *Joiner) DescribeSelf() *nodepb.Peer {
 		NonVoter: j.Raft.Instance.Load() != nil && !protocol.IsVoter(j.Raft.Servers(), id.NodeID),
 
 		OnceKeys: j.Life.AwaitedOnces(), MemberDelays: j.health.MemberDelays(), AutoRecover: j.Cfg.AutoRecover > 0,
-		UpgradeElapsedMs: j.upgrade.Elapsed().Milliseconds(), ServedMs: j.rivals.Served().Milliseconds(),
+		UpgradeElapsedMs: j.upgrade.Elapsed().Milliseconds(), ServedMs: j.rivals.Served().Milliseconds(), Timeline: j.rivals.Timeline(),
 	}
 }
 

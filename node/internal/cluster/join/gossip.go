@@ -27,7 +27,7 @@ func (j *Joiner) runAt(ctx context.Context, at advertise.GossipAddress) (adverti
 		},
 	}, gossip.Meta{
 		Boot: j.Ident.Boot(), Version: j.Version(), Addr: at.Addr, Zone: j.Cfg.Zone, API: j.Cfg.APIAddr, SameUser: j.Cfg.SameUserOnly(),
-		AutoRecover: j.Cfg.AutoRecover > 0,
+		AutoRecover: j.Cfg.AutoRecover > 0, Ephemeral: j.Cfg.Ephemeral,
 	})
 	if err != nil {
 		return at, err

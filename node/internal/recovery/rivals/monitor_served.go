@@ -70,10 +70,11 @@ func (s *servedTime) raise(total time.Duration) {
 // Served returns how long the cluster has been able to grant leases, as far as that was counted.
 func (m *Monitor) Served() time.Duration { return m.served.counted() }
 
-// MergeServed adopts the time of another member if that is higher.
+// MergeServed adopts the time of another member if that is higher, and what it knows of the timeline.
 func (m *Monitor) MergeServed(p *nodepb.Peer) {
 	if id := p.GetClusterId(); id != "" && id == m.Ident.ClusterID() {
 		m.served.raise(time.Duration(p.ServedMs) * time.Millisecond)
+		m.timeline.merge(p.Timeline)
 	}
 }
 
