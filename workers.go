@@ -75,7 +75,7 @@ func (a *App) Workers() *Workers { return &Workers{a} }
 // its Source names, is by then stored on a majority of the voters. Runtime defaults to "wasm" if Code
 // is a module or Source ends in ".wasm", and otherwise to "exec".
 //
-// Names need not be unique: a second call creates a second worker, also after [ErrUncertain].
+// It fails with [ErrAlreadyExists] if a worker has that name, so a call can be repeated after [ErrUncertain].
 func (ws *Workers) Create(ctx context.Context, s WorkerSpec) (Worker, error) {
 	if s.Runtime == "" {
 		s.Runtime = worker.RuntimeExec

@@ -2,10 +2,12 @@ package miwnode_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -88,7 +90,7 @@ func TestWorkers_LifeThroughAnyReplica(t *testing.T) {
 				t.Fatalf("after change %d: %+v, %v", i, all, err)
 			}
 		}
-		twin, err := next().Create(ctx, miwnode.WorkerSpec{Name: "import", Code: []byte("\x00asm")})
+		twin, err := next().Create(ctx, miwnode.WorkerSpec{Name: "module", Code: []byte("\x00asm")})
 		if expectErr(t, err, nil); twin.Runtime != "wasm" {
 			t.Errorf("the runtime of a module is %q", twin.Runtime)
 		}
@@ -97,7 +99,6 @@ func TestWorkers_LifeThroughAnyReplica(t *testing.T) {
 		if expectErr(t, err, context.DeadlineExceeded); !strings.Contains(err.Error(), "wasm") {
 			t.Errorf("the error does not name the missing runtime: %v", err)
 		}
-		expectErr(t, next().Delete(ctx, "import"), miwnode.ErrInvalidArgument)
 		expectErr(t, next().Delete(ctx, twin.ID), nil)
 		expectErr(t, next().Delete(ctx, "import"), nil)
 		expectErr(t, next().Start(ctx, "import"), miwnode.ErrNotFound)
@@ -196,4 +197,38 @@ func TestWorkers_CallsWithoutQuorumEndWithTheNode(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestWorkers_NameInUse(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		apps := make(chan *miwnode.App, 1)
+		var declare atomic.Bool
+		deploy(c, func(_ int, app *miwnode.App) {
+			if declare.Load() {
+				app.Worker("sync", holdWorker)
+			}
+			apps <- app
+		})
+		workers, spec := (<-apps).Workers(), miwnode.WorkerSpec{Name: "sync", Code: []byte("#!/bin/sh\n")}
+		first, err := workers.Create(t.Context(), spec)
+		if _, again := workers.Create(t.Context(), spec); err != nil || !errors.Is(again, miwnode.ErrAlreadyExists) {
+			t.Fatalf("got %v and %v", err, again)
+		}
+
+		declare.Store(true)
+		c.Restart(0)
+		workers = (<-apps).Workers()
+		time.Sleep(time.Minute)
+		if got := c.Node(0).Attention().Counts["refused"]; got != 1 {
+			t.Errorf("%d declarations are listed as refused", got)
+		}
+		if err := workers.Delete(t.Context(), first.ID); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Minute)
+		if w, err := workers.Get(t.Context(), "sync"); err != nil || w.State != miwnode.WorkerRunning {
+			t.Errorf("the declared worker: %+v, %v", w, err)
+		}
+	}, func(c *miwtest.Config) { c.Nodes = 1 })
 }

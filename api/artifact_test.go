@@ -26,7 +26,7 @@ func TestArtifacts(t *testing.T) {
 	f.call("PUT", "/v1/artifacts", strings.Repeat("x", artifact.MaxUpload)).ok(200)
 	f.call("PUT", "/v1/artifacts", strings.Repeat("x", artifact.MaxUpload+1)).refused(400, "invalid_argument", "16777216")
 	f.call("PUT", "/v1/artifacts", "").refused(400, "invalid_argument", "empty")
-	unknown := f.create(`{"name": "x", "runtime": "exec", "source": "sha256:` + digestOf("never") + `"}`)
+	unknown := f.create(`{"name": "y", "runtime": "exec", "source": "sha256:` + digestOf("never") + `"}`)
 	if got := f.is(unknown, "load_failed"); got.text("error.type") != "source_not_found" {
 		t.Errorf("got %s", got.raw)
 	}

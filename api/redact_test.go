@@ -50,7 +50,7 @@ func TestRoles_WorkerValuesStayHidden(t *testing.T) {
 	cat, s := runLeakyWorkers(t, n), serveRoles(t, n)
 	var ids []string
 	create := func(fields string, reached func(worker.Worker) bool) worker.Worker {
-		id := s.call("POST", "/v1/workers", `{"name": "w", "start": true, "args": ["hunter2"], "env": {"PASSWORD": "hunter2"}, "config": {"key": "hunter2"}, `+fields+`}`,
+		id := s.call("POST", "/v1/workers", `{"name": "w`+fmt.Sprint(len(ids))+`", "start": true, "args": ["hunter2"], "env": {"PASSWORD": "hunter2"}, "config": {"key": "hunter2"}, `+fields+`}`,
 			asRole("admin")...).text("worker_id")
 		ids = append(ids, id)
 		var w worker.Worker

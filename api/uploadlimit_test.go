@@ -122,7 +122,7 @@ func TestArtifacts_SpreadTimeout(t *testing.T) {
 		if got := (<-n.deadlines).Sub(began); got < needed {
 			t.Errorf("%s allows %v, want at least %v", c.path, got, needed)
 		}
-		s.call(c.method, c.path+"?timeout=1m", c.body).ok(c.status)
+		s.call(c.method, c.path+"?timeout=1m", strings.Replace(c.body, `"x"`, `"y"`, 1)).ok(c.status)
 		if got := time.Until(<-n.deadlines); got > time.Minute {
 			t.Errorf("%s with a timeout of 1m allows %v", c.path, got)
 		}

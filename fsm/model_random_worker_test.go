@@ -46,7 +46,7 @@ func (g *generator) workerOp() fsm.Op {
 	digest := pick(g, []string{"", "", strings.Repeat("0b", 32)})
 	switch g.r.IntN(30) {
 	case 0, 1:
-		op := &fsm.CreateWorker{WorkerId: id, Name: "w", Runtime: runtime, Source: source, Start: g.r.IntN(2) == 0, By: by}
+		op := &fsm.CreateWorker{WorkerId: id, Name: pick(g, []string{id, id, id, "w"}), Runtime: runtime, Source: source, Start: g.r.IntN(2) == 0, By: by}
 		if runtime == "exec" {
 			op.Sha256 = digest
 		}

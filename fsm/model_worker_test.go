@@ -179,6 +179,11 @@ func (t *model) createWorker(op *fsm.CreateWorker) *modelResult {
 	if t.workers[op.WorkerId] != nil {
 		return refusal(fsm.CodeAlreadyExists)
 	}
+	for _, w := range t.workers {
+		if t.version >= 16 && w.op.Name == op.Name {
+			return refusal(fsm.CodeAlreadyExists)
+		}
+	}
 	if t.groups["workers"] == nil {
 		t.newGroup("workers").inputs = 1
 	}

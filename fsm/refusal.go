@@ -4,7 +4,7 @@ import "google.golang.org/protobuf/proto"
 
 // Refusal returns the result with which the state would refuse c at the state version that c needs,
 // or nil. A node calls it before it ends the upgrade delay for c, because that cannot be undone. c must
-// be valid. The result is defined only if c needs a version above 12.
+// be valid. The result is defined only if c needs a version above 12, or creates a worker.
 func (v *View) Refusal(c *Command) *Result {
 	// s shares its memory with v, so nothing below may change a table.
 	s := &State{tables: v.tables, term: v.cluster.leaderTerm, author: shareOf(c.ClientRole)}
@@ -28,7 +28,8 @@ func (v *View) Refusal(c *Command) *Result {
 	return r
 }
 
-// checkState is the part of dispatch that refuses a command, for those that end the upgrade delay.
+// checkState is the part of dispatch that refuses a command, for those that end the upgrade delay
+// or whose refusal need not wait for it.
 func (s *State) checkState(op Op) (err error) {
 	switch op := op.(type) {
 	case *PutCheckpoint:
@@ -36,6 +37,8 @@ func (s *State) checkState(op Op) (err error) {
 		_, err = s.checkpointWriter(op, former)
 	case *PauseSingleton:
 		err = s.checkPauseChange(op)
+	case *CreateWorker:
+		err = s.checkWorkerName(op.Name)
 	case *ReloadWorker:
 		_, _, err = s.reloaded(op)
 	case *RecordJob:

@@ -245,7 +245,7 @@ func TestSnapshot_Broken(t *testing.T) {
 	}
 	checkpoint := &fsmpb.Record{Record: &fsmpb.Record_Checkpoint{Checkpoint: &fsmpb.CheckpointRecord{Key: "k", Done: true}}}
 	result := &fsmpb.Record{Record: &fsmpb.Record_Result{Result: &fsmpb.SeqResult{Seq: 1, Result: &fsm.Result{}}}}
-	newer := &fsmpb.Record{Record: &fsmpb.Record_Cluster{Cluster: &fsmpb.ClusterRecord{ClusterId: "c", Version: 16}}}
+	newer := &fsmpb.Record{Record: &fsmpb.Record_Cluster{Cluster: &fsmpb.ClusterRecord{ClusterId: "c", Version: 17}}}
 	cases := []struct {
 		name    string
 		records []any
@@ -259,7 +259,7 @@ func TestSnapshot_Broken(t *testing.T) {
 		{"unknown record", []any{cluster, protowire.AppendBytes(protowire.AppendTag(nil, 14, protowire.BytesType), nil), end(2)}, "unknown field 14", true},
 		{"unknown field in a record", []any{cluster, join(marshal(t, session("a")), field(2, varint(99, 1))), end(2)}, "unknown field 99", true},
 		{"empty record", []any{cluster, []byte{}, end(2)}, "empty record", false},
-		{"newer cluster", []any{newer, end(1)}, "version 16", true},
+		{"newer cluster", []any{newer, end(1)}, "version 17", true},
 		{"session before cluster", []any{session("a"), cluster, end(2)}, "out of order", false},
 		{"second cluster", []any{cluster, cluster, end(2)}, "out of order", false},
 		{"same session twice", []any{cluster, session("a"), session("a"), end(3)}, "out of order", false},
@@ -306,9 +306,9 @@ func TestSnapshot_Broken(t *testing.T) {
 	})
 	t.Run("newer format", func(t *testing.T) {
 		data := joinSnapshot(t, cluster, end(1))
-		binary.BigEndian.PutUint32(data[8:], 16)
+		binary.BigEndian.PutUint32(data[8:], 17)
 		err := read(data)
-		if v, ok := errors.AsType[*fsm.VersionError](err); !ok || v.Need != 16 {
+		if v, ok := errors.AsType[*fsm.VersionError](err); !ok || v.Need != 17 {
 			t.Errorf("got %v", err)
 		}
 	})

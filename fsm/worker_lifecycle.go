@@ -29,6 +29,11 @@ func (s *State) createWorker(op *CreateWorker, r *Result) error {
 	if _, ok := s.workers.Get(op.WorkerId); ok {
 		return Errorf(CodeAlreadyExists, "worker %s already exists", op.WorkerId)
 	}
+	if s.cluster.version >= stateversion.WorkerNames {
+		if err := s.checkWorkerName(op.Name); err != nil {
+			return err
+		}
+	}
 	if s.workers.Len() >= MaxWorkers {
 		return Errorf(CodeOverloaded, "the limit of %d workers has been reached; delete unused workers", s.workers.Len())
 	}
@@ -63,6 +68,17 @@ func (s *State) createWorker(op *CreateWorker, r *Result) error {
 	s.putWorker(nil, next, r)
 	r.WorkerId = next.ID
 	return nil
+}
+
+// checkWorkerName refuses a name that is in use. Workers from before that rule can share one.
+func (s *State) checkWorkerName(name string) (err error) {
+	s.workers.Scan(func(id string, w *Worker) bool {
+		if w.Name == name {
+			err = Errorf(CodeAlreadyExists, "a worker named %q already exists (%s): reload it to change it, or delete it first", name, id)
+		}
+		return err == nil
+	})
+	return err
 }
 
 func (s *State) sourceOf(text, sha256, by string) Source {

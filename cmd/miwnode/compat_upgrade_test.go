@@ -333,3 +333,29 @@ func (w *fencedWriter) awaitCount(n uint64) {
 		w.t.FailNow()
 	}
 }
+
+func TestProcess_UpgradeKeepsWorkersThatShareAName(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	c.binary = buildRelease(t)
+	c.write("job.sh", "#!/bin/sh\n")
+	create := []string{"worker", "create", "text", "--source", "job.sh", "--wait"}
+	n := c.startNode("data", "--bind", clusterAddrs(t, 1)[0])
+	n.cli.run(create...).ends(0)
+	first := n.workerNamed("text").WorkerID
+	n.cli.binary = ""
+	n.cli.run(create...).ends(0).complains("another worker is named text: " + first)
+	n.signal(syscall.SIGTERM)
+	n.ends(0)
+	n.again()
+	n.ready()
+
+	n.cli.run(create...).ends(1).complains("already exists")
+	n.wantStateVersion(releaseVersion)
+	n.cli.run("upgrade", "finalize").ends(0)
+	n.cli.run(create...).ends(1).complains("already exists")
+	n.cli.run("worker", "stop", "text").ends(2).complains(`"text" is ambiguous`, "use the full ID")
+	n.cli.run("events", "--key", "text").ends(2).complains("2 workers are named text", "workers/"+first)
+	n.cli.run("worker", "delete", first).ends(0)
+	n.cli.run("worker", "stop", "text").ends(0)
+}

@@ -102,10 +102,7 @@ func TestWorker(t *testing.T) {
 		c.run("worker", "start", "text").ends(1).complains("wrong state", "reload")
 		first := n.workerNamed("text").WorkerID
 		c.run("workers", "--state", "load_failed").ends(0).shows("not_executable")
-		c.run("worker", "create", "text", "--source", "mailer.sh", "--wait").ends(0).shows("text: stopped").
-			complains("another worker is named text: "+first+" (load_failed); the new one is w", "worker delete", "worker reload")
-		c.run("worker", "stop", "text").ends(2).complains(`"text" is ambiguous`, "use the full ID")
-		c.run("events", "--key", "text").ends(2).complains("2 workers are named text", "workers/"+first)
+		c.run("worker", "create", "text", "--source", "mailer.sh", "--start").ends(1).complains(`a worker named "text" already exists`, first, "reload")
 		c.run("exec", "--key", "text", "--", "true").ends(0)
 		c.run("events", "--since", "0", "--count", "1", "--key", "text").ends(0).shows("lease.granted").complains("the events of the lease text", "workers/"+first)
 	})
@@ -134,7 +131,7 @@ func TestWorker(t *testing.T) {
 	})
 	t.Run("metrics", func(t *testing.T) {
 		text := n.metrics()
-		for _, want := range []string{`miw_workers{state="stopped"} 1`, `miw_workers{state="load_failed"} 1`, `miw_workers{state="running"} 0`, `miw_worker_runs_total{outcome="failed"} `, "miw_worker_load_seconds_count"} {
+		for _, want := range []string{`miw_workers{state="stopped"} 0`, `miw_workers{state="load_failed"} 1`, `miw_workers{state="running"} 0`, `miw_worker_runs_total{outcome="failed"} `, "miw_worker_load_seconds_count"} {
 			if !strings.Contains(text, want) {
 				t.Errorf("no %s in the metrics", want)
 			}

@@ -49,7 +49,8 @@ func (a *app) workerCreateCommand() *cobra.Command {
 		Use: "create NAME --source SOURCE [flags]", Short: "Create a worker and load its code",
 		Long: `Create a worker and load its code. With --start, the worker also runs. The source is
 a local file or - for standard input, which is copied into the cluster; an https URL,
-together with --sha256; or sha256:DIGEST for code that the cluster already has.
+together with --sha256; or sha256:DIGEST for code that the cluster already has. If
+the name is in use, nothing changes and the exit code is 1; see worker reload.
 
 A command (runtime exec) gets MIW_WORKER_ID, MIW_KEY, MIW_TOKEN, MIW_ADDR and
 MIW_CONFIG in its environment, and its output goes to the log of its node. To stop
@@ -259,7 +260,7 @@ func (k *workerCreate) checkRuntime(ctx context.Context, c *api.Client) error {
 	return cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--runtime is %q: it must be one of %s, or a custom runtime that a node provides", k.req.Runtime, strings.Join(ours, ", ")))
 }
 
-// warnDuplicateName warns if other workers have the same name, which may be a mistake.
+// warnDuplicateName warns if other workers have the same name, which is accepted during an upgrade.
 func (k *workerCreate) warnDuplicateName(ctx context.Context, c *api.Client, id string) {
 	var page api.Workers
 	if _, err := k.a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/workers", Query: url.Values{"name": {k.req.Name}}}, &page); err != nil {

@@ -125,6 +125,9 @@ func (m *member) create(s worker.Spec) worker.Worker {
 	m.w.t.Helper()
 	if s.Name == "" {
 		s.Name = "worker"
+		for w := range m.List(worker.Filter{}) {
+			s.Name = max(s.Name, w.Name+"2")
+		}
 	}
 	if s.Runtime == "" {
 		s.Runtime = worker.RuntimeFunc

@@ -60,7 +60,7 @@ func TestCatalog_Interleavings(t *testing.T) {
 			for i := range workers {
 				x := &interleaved{what: []string{"start", "start", "stop start", "start stop", "start start stop", "start delete"}[rng.IntN(6)]}
 				workers[i] = x
-				s := worker.Spec{Name: fmt.Sprint(rng.IntN(8)), Runtime: worker.RuntimeFunc, Source: "f"}
+				s := worker.Spec{Name: fmt.Sprintf("%d-%d-%d", rng.IntN(8), n, i), Runtime: worker.RuntimeFunc, Source: "f"}
 				creator := members[rng.IntN(3)]
 				type request struct {
 					m     *member

@@ -21,9 +21,9 @@ func newLogStore(t *testing.T, n int) (*logStore, []logKey) {
 	c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 1})
 	c.WaitReady()
 	var creates sync.WaitGroup
-	for range n {
+	for i := range n {
 		creates.Go(func() {
-			if _, err := NewClient(c.Node(0)).Create(t.Context(), Spec{Name: "w", Runtime: RuntimeFunc, Source: "f"}); err != nil {
+			if _, err := NewClient(c.Node(0)).Create(t.Context(), Spec{Name: fmt.Sprint("w", i), Runtime: RuntimeFunc, Source: "f"}); err != nil {
 				t.Error(err)
 			}
 		})

@@ -25,6 +25,7 @@ func TestOutput(t *testing.T) {
 		{"no end", []string{"one\ntwo"}, []string{"one", "two"}},
 		{"nothing", []string{""}, nil},
 		{"not UTF-8", []string{"a\xffb\n"}, []string{"a\uFFFDb"}},
+		{"control characters", []string{"a\rINFO b\x1b[2K\u0085\tc\n"}, []string{`a\\rINFO b\\x1b[2K\\u0085\tc`}},
 		{"as long as may be", []string{long + "\nnext\n"}, []string{long, "next"}},
 		{"longer", []string{long + "yz\nnext\n"}, []string{long, "yz", "next"}},
 		{"split after one byte of a character", []string{long[1:] + "😀z\n"}, []string{long[1:], "😀z"}},

@@ -26,7 +26,7 @@ const reservedEnv = "MIW_"
 
 // Spec defines a worker. Name, Runtime, and either Source or Code are required.
 type Spec struct {
-	// Name is a display name of 1 to 256 bytes. It need not be unique.
+	// Name has 1 to 256 bytes. Create fails with fsm.ErrAlreadyExists if it is in use.
 	Name string
 	// Runtime is RuntimeFunc, RuntimeExec or RuntimeWasm.
 	Runtime string

@@ -105,6 +105,8 @@ func handle(token string, f func(r *http.Request, body []byte) (string, error)) 
 			fmt.Fprintln(w, text)
 		case errors.Is(err, miwnode.ErrNotFound):
 			http.Error(w, err.Error(), http.StatusNotFound)
+		case errors.Is(err, miwnode.ErrAlreadyExists):
+			http.Error(w, err.Error(), http.StatusConflict)
 		case errors.Is(err, miwnode.ErrInvalidArgument), errors.Is(err, miwnode.ErrLoadFailed):
 			http.Error(w, err.Error(), http.StatusBadRequest)
 		default:

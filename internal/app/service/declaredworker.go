@@ -57,12 +57,13 @@ func (s *Service) ensureWorker(ctx context.Context, spec worker.Spec) error {
 	defer cancel()
 	id, by := workerid.Declared(spec.Name), worker.By(s.Node.ID())
 	workers := worker.NewClient(fixedID{s.Cluster, id})
-	if _, err := workers.Create(ctx, spec, by); !errors.Is(err, fsm.ErrAlreadyExists) {
-		return err
+	_, createErr := workers.Create(ctx, spec, by)
+	if !errors.Is(createErr, fsm.ErrAlreadyExists) {
+		return createErr
 	}
 	w, err := workers.Get(id)
 	if err != nil {
-		return nil // an operator has just deleted it
+		return createErr // another worker has its name
 	}
 	if differs(w.Worker, spec) {
 		s.Log.Warn("the worker keeps the settings that the cluster has stored, which differ from the declared ones: change them with miwnode worker reload", "name", spec.Name, "worker_id", id)
