@@ -1,23 +1,26 @@
-# Ephemeral replicas: one service that scales, and loses its state when its containers are removed.
-# See docs/ephemeral.md. To keep the state, use compose.persistent.yaml.
+# Three replicas whose state survives a stop of all containers. See docs/deploy.md.
+# Each is a service of its own, because the containers of one service would share a named volume.
+x-node: &node
+  image: ${MIW_IMAGE:-miwnode}
+  environment:
+    MIW_JOIN: node # the alias below, which resolves to every replica
+    MIW_BOOTSTRAP_EXPECT: "3"
+    MIW_SECRET: ${MIW_SECRET:?set it to the output of miwnode keygen}
+    # MIW_SINGLETON: mailer=/usr/local/bin/mailer --queue main
+  networks:
+    default: {aliases: [node]}
+  restart: unless-stopped
+  stop_grace_period: 90s # --drain-timeout, --kill-timeout and the handover of leadership
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+
 services:
-  node:
-    image: ${MIW_IMAGE:-miwnode}
-    environment:
-      MIW_JOIN: node # resolves to every replica of this service
-      MIW_BOOTSTRAP_EXPECT: "3"
-      MIW_EPHEMERAL: "true"
-      # Recovers once a lost majority has been replaced. Safe on one host, but not under Swarm.
-      # Remove a killed or stopped container once it is replaced: it must not start without its successors.
-      MIW_AUTO_RECOVER: 60s
-      # A new cluster waits for the holders of a lost one: keep this above the TTL of any client.
-      MIW_BOOTSTRAP_GRANT_DELAY: 40s
-      MIW_SECRET: ${MIW_SECRET:?set it to the output of miwnode keygen}
-      # MIW_SINGLETON: mailer=/usr/local/bin/mailer --queue main
-    deploy:
-      replicas: 3
-    restart: unless-stopped
-    stop_grace_period: 90s # --drain-timeout, --kill-timeout and leaving the cluster
-    read_only: true
-    cap_drop: [ALL]
-    security_opt: ["no-new-privileges:true"]
+  node1: {<<: *node, hostname: node1, volumes: ["data1:/data"]}
+  node2: {<<: *node, hostname: node2, volumes: ["data2:/data"]}
+  node3: {<<: *node, hostname: node3, volumes: ["data3:/data"]}
+
+volumes:
+  data1:
+  data2:
+  data3:

@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// TestCompose runs compose.yaml with a singleton added. Every look at the
+// TestCompose runs compose.ephemeral.yaml with a singleton added. Every look at the
 // singleton checks that its runs did not overlap and that their tokens grew.
 func TestCompose(t *testing.T) {
 	t.Parallel()
@@ -163,7 +163,7 @@ func (p *project) addSingleton() {
 	if err := os.Chmod(p.runsFile, 0o666); err != nil {
 		t.Fatal(err)
 	}
-	p.configure(`environment: {MIW_SINGLETON: job=/shared/singleton, MIW_BOOTSTRAP_GRANT_DELAY: 1s, GODEBUG: netdns=go}`,
+	p.configure(`environment: {MIW_SINGLETON: job=/shared/singleton, MIW_BOOTSTRAP_GRANT_DELAY: 0s, GODEBUG: netdns=go}`,
 		fmt.Sprintf(`volumes: ["%[1]s/runs:/shared/runs", "%[1]s/singleton:/shared/singleton:ro"]`, dir))
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -172,9 +172,9 @@ func (p *project) addSingleton() {
 	})
 }
 
-// configure adds lines to the service of compose.yaml, and takes the project down after the test.
+// configure adds lines to the service of compose.ephemeral.yaml, and takes the project down after the test.
 func (p *project) configure(lines ...string) {
-	p.configureFile("compose.yaml", []string{"node"}, lines...)
+	p.configureFile("compose.ephemeral.yaml", []string{"node"}, lines...)
 }
 
 // configureFile is configure for the services of any Compose file.

@@ -18,7 +18,7 @@ import (
 
 // TestComposeDashboard opens the dashboard of both Compose files with the documented commands.
 func TestComposeDashboard(t *testing.T) {
-	for file, services := range map[string][]string{"compose.yaml": {"node"}, "compose.persistent.yaml": {"node1", "node2", "node3"}} {
+	for file, services := range map[string][]string{"compose.ephemeral.yaml": {"node"}, "compose.yaml": {"node1", "node2", "node3"}} {
 		t.Run(file, func(t *testing.T) {
 			p := newProject(t)
 			p.configureFile(file, services, `environment: {GODEBUG: netdns=go}`)

@@ -10,14 +10,14 @@ import (
 	"time"
 )
 
-// TestE2ECompose kills and replaces containers of compose.yaml, with its real waits, and rolls out
+// TestE2ECompose kills and replaces containers of compose.ephemeral.yaml, with its real waits, and rolls out
 // images with both Compose files.
 func TestE2ECompose(t *testing.T) {
 	dir := t.TempDir()
 	buildReadmeProgram(t, dir, "@every 1s", "@every 5s")
 	image := newProject(t)
-	t.Run("rollout-ephemeral", func(t *testing.T) { testComposeRollout(t, dir, "ephemeral", "compose.yaml") })
-	t.Run("rollout-persistent", func(t *testing.T) { testComposeRollout(t, dir, "persistent", "compose.persistent.yaml") })
+	t.Run("rollout-ephemeral", func(t *testing.T) { testComposeRollout(t, dir, "ephemeral", "compose.ephemeral.yaml") })
+	t.Run("rollout-persistent", func(t *testing.T) { testComposeRollout(t, dir, "persistent", "compose.yaml") })
 	for name, l := range losses {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -22,7 +22,7 @@ func testComposeRollout(t *testing.T, dir, mode, file string) {
 		p.docker("build", "--force-rm", "--network=none", "-t", p.name+":"+tag, "-f", write(t, t.TempDir()+"/Dockerfile", dockerfile+line), dir)
 	}
 	services := values(read(t, "../docs/deploy.md")+read(t, "../docs/ephemeral.md"), "./compose-rollout.sh "+mode)
-	p.configureFile(file, services, `environment: {MIW_LOG_FORMAT: json, MIW_LOG_LEVEL: debug, MIW_BOOTSTRAP_GRANT_DELAY: 1s, GODEBUG: netdns=go}`)
+	p.configureFile(file, services, `environment: {MIW_LOG_FORMAT: json, MIW_LOG_LEVEL: debug, MIW_BOOTSTRAP_GRANT_DELAY: 0s, GODEBUG: netdns=go}`)
 	rollOut := func(tag, wait string) error {
 		p.env = append(p.env, "MIW_IMAGE="+p.name+":"+tag, "COMPOSE="+strings.Join(p.command, " "), "WAIT="+wait)
 		_, err := try(p.env, append([]string{"./compose-rollout.sh", mode}, services...)...)

@@ -11,7 +11,7 @@ import (
 )
 
 // TestComposeEmbedded builds the README's program as a module of its own, runs it with
-// compose.yaml, and replaces every container as compose-rollout.sh does.
+// compose.ephemeral.yaml, and replaces every container as compose-rollout.sh does.
 func TestComposeEmbedded(t *testing.T) {
 	t.Parallel()
 	p := newProject(t)
@@ -24,7 +24,7 @@ func TestComposeEmbedded(t *testing.T) {
 		t.Cleanup(func() { _, _ = try(nil, "docker", "rmi", image) })
 		p.docker("build", "--force-rm", "--network=none", "--label", "version="+version, "-t", image, dir)
 	}
-	p.configure(`environment: {MIW_LOG_FORMAT: json, MIW_LOG_LEVEL: debug, MIW_RENEW_INTERVAL: 500ms, MIW_BOOTSTRAP_GRANT_DELAY: 1s, GODEBUG: netdns=go}`)
+	p.configure(`environment: {MIW_LOG_FORMAT: json, MIW_LOG_LEVEL: debug, MIW_RENEW_INTERVAL: 500ms, MIW_BOOTSTRAP_GRANT_DELAY: 0s, GODEBUG: netdns=go}`)
 
 	p.env = append(p.env, "MIW_IMAGE="+p.name+"-app:v1")
 	p.compose("up", "-d")

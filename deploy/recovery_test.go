@@ -11,7 +11,7 @@ import (
 func TestComposeRecovery(t *testing.T) {
 	t.Parallel()
 	p := newProject(t)
-	p.configureFile("compose.persistent.yaml", []string{"node1", "node2", "node3"}, `environment: {GODEBUG: netdns=go}`)
+	p.configureFile("compose.yaml", []string{"node1", "node2", "node3"}, `environment: {GODEBUG: netdns=go}`)
 	checkState := func() {
 		t.Helper()
 		p.awaitHealthy()

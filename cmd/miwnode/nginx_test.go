@@ -59,6 +59,19 @@ func (p nodePool) behind(t *testing.T, name string, cfg nginxtest.Config) *compa
 	return u
 }
 
+// The nodes are set up as docs/proxy.md says.
+func TestProcess_NginxVerifiesTheNodes(t *testing.T) {
+	c := newCLI(t)
+	c.run("keygen", "--out", "secret").ends(0)
+	c.run("cert", "ca", "--out", "other").ends(0)
+	c.run("cert", "ca", "--out", "pki").ends(0)
+	c.run("cert", "node", "--ca", "pki", "--id", "api", "--host", "miwnode", "--out", "pki/api").ends(0)
+	p := startPool(t, c, "--secret-file", "secret", "--tls-cert", "pki/api/node.crt", "--tls-key", "pki/api/node.key")
+	p.behind(t, "shards", nginxtest.Config{NodeCA: c.path("pki/ca.crt")}).cli.run("groups").ends(0).shows("shards")
+	deceived := nginxtest.Start(t, nginxtest.Config{Example: "../../deploy/nginx.conf", Nodes: p.addrs, NodeCA: c.path("other/ca.crt")})
+	p.cli.run("groups", "--addr", deceived.URL, "--tls-ca", deceived.CA, "--timeout=1s").ends(69).complains("502")
+}
+
 func (u *compatUser) putGroup(name string) {
 	u.t.Helper()
 	u.do(api.Request{Method: "PUT", Path: "/v1/groups/" + api.PathEscape(name), Body: json.RawMessage(`{"workloads":[{"key":"a"},{"key":"b"}]}`)}, nil)

@@ -2,6 +2,7 @@
 package nginxtest
 
 import (
+	"cmp"
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
@@ -19,6 +20,8 @@ import (
 type Config struct {
 	Example string   // the path of deploy/nginx.conf
 	Nodes   []string // the API addresses of up to three nodes
+	// NodeCA is the file that verifies the nodes. Without it, the proxy reaches them in plain text.
+	NodeCA string
 	// Defaults removes the example's tuning, which leaves nginx's default limits, HTTP/1.0 to the
 	// nodes, and a Host header that is not the client's.
 	Defaults bool
@@ -70,7 +73,11 @@ func Start(t testing.TB, cfg Config) Proxy {
 	binary, dir := Find(t), t.TempDir()
 	example, err := os.ReadFile(cfg.Example)
 	check(t, err)
-	site := strings.ReplaceAll(string(example), "/etc/nginx/miwnode/", "")
+	site := strings.Replace(string(example), "/etc/nginx/miwnode/ca.crt", cmp.Or(cfg.NodeCA, "proxy.crt"), 1)
+	site = strings.ReplaceAll(site, "/etc/nginx/miwnode/", "")
+	if cfg.NodeCA == "" {
+		site = strings.Replace(site, "proxy_pass https:", "proxy_pass http:", 1)
+	}
 	if cfg.Defaults {
 		site = tuning.ReplaceAllString(site, "")
 	}
