@@ -65,7 +65,7 @@ type Config struct {
 //
 // New logs a warning for an unknown MIW_* variable. It fails if the name resembles MIW_JOIN,
 // MIW_BOOTSTRAP_EXPECT, MIW_CONFIG or MIW_DATA_DIR, and the node would bootstrap a cluster
-// of one without that setting.
+// of one without that setting. On Kubernetes, a new node needs MIW_JOIN or MIW_BOOTSTRAP_EXPECT.
 func FromEnv() func(*Config) {
 	return func(c *Config) {
 		env, applied := settings.NewEmbeddedBuilder(lookupEnv), c.service()

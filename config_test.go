@@ -125,7 +125,7 @@ func TestFromEnv_Defaults(t *testing.T) {
 	for env, bind := range map[string]string{"": "127.0.0.1:0", "MIW_JOIN=127.0.0.1:7401": "", "MIW_BIND=127.0.0.1:7401": "127.0.0.1:7401"} {
 		setEnv(t, env)
 		cfg, _, err := configure([]func(*Config){FromEnv()})
-		if err != nil || cfg.Node.Bind != bind || cfg.ServesTCP() || !cfg.Node.SameUser || cfg.API.Socket != filepath.Join("miw-data", "miw.sock") {
+		if err != nil || cfg.Node.Bind != bind || cfg.ServesTCP() || cfg.API.Socket != filepath.Join("miw-data", "miw.sock") {
 			t.Errorf("%q: got %+v, %v", env, cfg, err)
 		}
 	}
@@ -194,5 +194,19 @@ func TestFromEnv_MisspeltVariable(t *testing.T) {
 	}
 	if _, warnings, err := configure(nil); err != nil || len(warnings) > 0 {
 		t.Errorf("without FromEnv: got %q, %v", warnings, err)
+	}
+}
+
+func TestFromEnv_NeedsToKnowItsPeersOnKubernetes(t *testing.T) {
+	t.Chdir(t.TempDir())
+	t.Setenv("KUBERNETES_SERVICE_HOST", "10.96.0.1")
+	if _, _, err := configure([]func(*Config){FromEnv()}); err == nil || !strings.Contains(err.Error(), "MIW_BOOTSTRAP_EXPECT=1") {
+		t.Errorf("got %v", err)
+	}
+	alone := func(c *Config) { c.Node.BootstrapExpect = 1 }
+	for _, options := range [][]func(*Config){nil, {alone, FromEnv()}, {FromEnv(), alone}} {
+		if _, _, err := configure(options); err != nil {
+			t.Error(err)
+		}
 	}
 }

@@ -38,7 +38,9 @@ func (a *App) AdminHandler() (http.Handler, error) {
 // InsecureAdminHandler is like [App.AdminHandler], but requires no token. Anyone who can call
 // it controls the cluster, and can run code on every node that runs exec workers.
 func (a *App) InsecureAdminHandler() http.Handler {
-	return a.onceListening(func() http.Handler { return api.Handler(insecureNode{a.svc.Node}, a.svc.APIOptions()...) })
+	return a.onceListening(func() http.Handler {
+		return api.Handler(insecureNode{a.svc.Node}, append(a.svc.APIOptions(), api.WithInsecure())...)
+	})
 }
 
 // insecureNode is the node behind InsecureAdminHandler.

@@ -15,7 +15,7 @@ func TestHandler_WarnsWithoutToken(t *testing.T) {
 	for _, token := range []string{"", "0123456789abcdef"} {
 		var logged strings.Builder
 		log.SetOutput(&logged) // where slog.Default writes
-		s := serveHandler(t, n, api.Handler(n, api.WithToken(token)))
+		s := serveHandler(t, n, api.Handler(n, api.WithToken(token), api.WithInsecure()))
 		status := s.call("GET", "/v1/status", "", "Authorization", "Bearer "+token).ok(200)
 		for _, text := range []string{logged.String(), string(status.raw)} {
 			if strings.Contains(text, "has no token") != (token == "") {

@@ -20,9 +20,9 @@
 // # Roles
 //
 // A token has the role admin ([WithToken]), read ([WithReadToken]) or client
-// ([WithClientToken]). Where no token is required, every request has the role admin. A role that
-// may not make a request gets permission_denied. The handler also serves a dashboard at /ui/,
-// whose files need no token.
+// ([WithClientToken]). A handler without tokens gives the role admin to its process's own user
+// and to root; see [Handler]. A role that may not make a request gets permission_denied. The
+// handler also serves a dashboard at /ui/, whose files need no token.
 //
 // # Guarantees
 //

@@ -20,7 +20,7 @@ func ExampleHandler() {
 		return
 	}
 	defer os.RemoveAll(dir)
-	n, err := node.New(node.Config{DataDir: dir, Bind: "127.0.0.1:0", SameUser: true})
+	n, err := node.New(node.Config{DataDir: dir, Bind: "127.0.0.1:0"})
 	if err != nil {
 		fmt.Println(err)
 		return

@@ -31,3 +31,8 @@ func ServeInMemory(t *testing.T, server *http.Server) (dial func(ctx context.Con
 		return client, nil
 	}
 }
+
+// WithLocalUser gives a Server's check of every connection the result err.
+func WithLocalUser(err error) Option {
+	return func(h *handler) { h.checkUser = func(_, _ net.Addr) error { return err } }
+}

@@ -483,3 +483,14 @@ func (n laggingNode) Read(ctx context.Context, c node.Consistency) (*fsm.View, n
 	}
 	return n.Node.Read(ctx, c)
 }
+
+// The clients send no such setting.
+func TestPutGroup_RebalancesGracefullyByDefault(t *testing.T) {
+	n := startReady(t)
+	for body, want := range map[string]string{`{"workloads": []}`: "graceful", `{"workloads": [], "rebalance": "immediate"}`: "immediate"} {
+		serve(t, n).call("PUT", "/v1/groups/shards", body).ok(200)
+		if g, _ := n.View().Group("shards"); g.Settings.Rebalance != want {
+			t.Errorf("%s: got %s", body, g.Settings.Rebalance)
+		}
+	}
+}

@@ -49,6 +49,9 @@ type meteredConn struct {
 	unread   []byte // read from Conn, but beyond maxReadLines
 	refused  bool
 
+	checkUser sync.Once
+	userErr   error // see checkLocalUser
+
 	mu       sync.Mutex
 	complete bool // the header of the current request has been read
 	cost     int

@@ -22,8 +22,8 @@ func (c *call) metrics() (any, int, error) {
 		return nil, 0, err
 	}
 	families, problems := c.h.gatherers.Gather()
-	format := expfmt.Negotiate(c.r.Header)
-	header := http.Header{"Cache-Control": {"no-store"}, "Content-Type": {string(format)}}
+	format := expfmt.NegotiateAccept(c.r.Header, expfmt.DefaultAcceptedFormats()...)
+	header := http.Header{"Cache-Control": {"no-store"}, "Content-Type": {string(format)}, "Vary": {"Accept", "Accept-Encoding"}}
 	var body bytes.Buffer
 	var out io.Writer = &body
 	if acceptsGzip(c.r) {

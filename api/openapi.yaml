@@ -1263,6 +1263,7 @@ components:
       type: object
       additionalProperties: false
       required: [ttl]
+      description: An ephemeral node refuses a ttl above its grant delay, 40s by default.
       properties:
         ttl: {$ref: '#/components/schemas/Duration'}
         name: {type: string}
@@ -1775,7 +1776,7 @@ components:
       additionalProperties: false
       required: [name, runtime, source]
       properties:
-        name: {type: string, minLength: 1, maxLength: 256, description: Display name. It need not be unique.}
+        name: {type: string, minLength: 1, maxLength: 256, description: 'A name that is in use fails with already_exists, unless a member still runs release 0.6.0.'}
         runtime: {type: string, description: 'exec, wasm or func. Programs that embed a node may add others.'}
         source: {type: string, maxLength: 2048, description: 'A path on the node that receives the request, an https URL, sha256:DIGEST of an artifact or, for the func runtime, the name of a function.'}
         sha256: {type: string, description: 'Expected digest of the code, in hex. Required for a URL.'}

@@ -50,8 +50,10 @@ type ServerConfig struct {
 	// ClientTokenFile hold those of [WithReadToken] and [WithClientToken]. No token may be in
 	// two files. [Server.Reload] reads the files again.
 	//
-	// If any of the three is set, TCP clients must send one of the tokens. Otherwise no token
-	// is required, and a loopback listener checks the Host header to keep out web browsers.
+	// If any of the three is set, TCP clients must send one of the tokens. Otherwise a loopback
+	// listener serves only this process's user and root, apart from the probes and metrics, and checks
+	// the Host header to keep out web browsers. Outside Linux it cannot tell the user, and refuses
+	// worker code and backups instead.
 	TokenFile, ReadTokenFile, ClientTokenFile string
 	// TLSCert and TLSKey are PEM files; set both or neither. A renewal needs no restart. One
 	// that is unreadable, expired or does not match its key is logged and ignored.
@@ -59,7 +61,7 @@ type ServerConfig struct {
 	// TLS serves the node's own certificate in place of TLSCert and TLSKey, so that
 	// the API ignores every renewal that the node rejects.
 	TLS *transport.TLS
-	// Insecure allows a non-loopback address without a token and TLS.
+	// Insecure allows other users without a token, and a non-loopback address without a token and TLS.
 	Insecure bool
 	// Logger receives errors that cannot be reported to clients. Nil discards them.
 	Logger *slog.Logger
@@ -161,7 +163,7 @@ func (s *Server) bind(n Node, opts []Option) (err error) {
 		if err != nil {
 			return err
 		}
-		if h.tokens == nil {
+		if h.servesAnyUser() {
 			h.warnNoToken("the HTTP API on "+s.cfg.Listen, "set --api-token-file or --api off")
 			local.warnings = h.warnings
 		}
@@ -333,7 +335,7 @@ func (s *Server) listenTCP() error {
 }
 
 // tcpHandler returns the handler for TCP. It requires a token or, on loopback without a token
-// file, a loopback Host header.
+// file, a loopback Host header and the node's own user.
 func (s *Server) tcpHandler() (*handler, error) {
 	opts := s.opts
 	if s.cfg.hasTokenFile() && s.tokens == nil {
@@ -347,6 +349,9 @@ func (s *Server) tcpHandler() (*handler, error) {
 		opts = append(opts, func(h *handler) { h.tokens = s.tokens })
 	} else if host, _, _ := net.SplitHostPort(s.cfg.Listen); loopback.IsHost(host) {
 		opts = append(opts, withHosts(loopback.IsHostHeader))
+	}
+	if s.cfg.Insecure {
+		opts = append(opts, WithInsecure())
 	}
 	return newHandler(s.node, opts), nil
 }

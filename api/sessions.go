@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"maps"
-	"net"
 	"net/http"
 	"slices"
 	"time"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/fsm/fsmpb"
-	"github.com/miwnode/miwnode/node"
 )
 
 // openSession opens a session for a client. The ID is a secret of 128 random bits, and anyone
@@ -26,6 +24,9 @@ func (c *call) openSession(req OpenSessionRequest) (any, int, error) {
 	}
 	if d := time.Duration(req.TTL); d < fsm.MinSessionTTL || d > limit {
 		return nil, 0, invalid("ttl is %v: it must be between %v and %v", d, fsm.MinSessionTTL, limit)
+	}
+	if err := c.node.CheckClientTTL(time.Duration(req.TTL)); err != nil {
+		return nil, 0, err
 	}
 	ttl, err := millis("ttl", req.TTL, limit)
 	if err != nil {
@@ -48,7 +49,6 @@ func (c *call) openSession(req OpenSessionRequest) (any, int, error) {
 		c.h.conns.unreserve(op.SessionId)
 		return nil, 0, err
 	}
-	c.noteRemoteClient(time.Duration(req.TTL))
 	resp := Session{
 		Revision: res.GetRevision(), SessionID: op.SessionId, InstanceID: op.InstanceId, TTL: Duration(ttl) * Duration(time.Millisecond),
 	}
@@ -64,20 +64,6 @@ func (c *call) openSession(req OpenSessionRequest) (any, int, error) {
 	c.reserveConnection(resp.SessionID)
 	resp.TrustedFor = Duration(c.node.TrustedFor(time.Duration(resp.TTL)))
 	return resp, http.StatusCreated, nil
-}
-
-// remoteClientNoter is an optional part of Node.
-type remoteClientNoter interface{ NoteRemoteClient(ttl time.Duration) }
-
-var _ remoteClientNoter = (*node.Node)(nil)
-
-// noteRemoteClient tells the node about a session that was not opened over a unix socket. Its
-// holder may outlive an ephemeral cluster.
-func (c *call) noteRemoteClient(ttl time.Duration) {
-	_, local := c.r.Context().Value(http.LocalAddrContextKey).(*net.UnixAddr)
-	if n, ok := c.node.(remoteClientNoter); ok && !local {
-		n.NoteRemoteClient(ttl)
-	}
 }
 
 func newSessionID() string {

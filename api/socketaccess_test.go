@@ -50,7 +50,7 @@ func TestServer_SocketAccess(t *testing.T) {
 		if err := os.Mkdir(path+".d", 0o700); err != nil { // as after a crash
 			t.Fatal(err)
 		}
-		runServer(t, n, api.ServerConfig{Socket: path, SocketGroup: c.group, SocketMode: c.mode, Listen: "127.0.0.1:0"})
+		runServer(t, n, api.ServerConfig{Socket: path, SocketGroup: c.group, SocketMode: c.mode, Listen: "127.0.0.1:0", Insecure: true})
 		if socket, dir := modeOf(t, path), modeOf(t, dir); socket != c.wantSocket || dir != c.wantDir {
 			t.Errorf("%+v: the socket has mode %v and its directory %v", c, socket, dir)
 		}

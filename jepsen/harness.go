@@ -87,10 +87,8 @@ func (h *harness) open() error {
 	s := t.timing()
 	s.Binary, s.Dir, s.Nodes, s.Net, s.Ended = t.Binary, h.dir, t.Nodes, h.net, h.handleExit
 	s.Singletons, s.Group, s.WorkerStop, s.Stops = tortureSingletons, tortureGroup, "100ms", tortureStops
-	if t.Ephemeral {
-		s.Args = []string{"--ephemeral"}
-	}
-	s.Args = append(s.Args, "--stall-timeout", tortureStallTimeout.String())
+	// The explicit --ephemeral accepts a directory on overlayfs. No earlier cluster can have left holders.
+	s.Args = []string{fmt.Sprint("--ephemeral=", t.Ephemeral), "--bootstrap-grant-delay=0s", "--stall-timeout", tortureStallTimeout.String()}
 	stall := tortureStallTimeout + s.StopBudget
 	wanted := append([]string(nil), tortureSingletons...)
 	for _, w := range tortureGroup {

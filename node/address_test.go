@@ -121,7 +121,7 @@ func TestAddress_LeadsToThePeersAndFollowsChanges(t *testing.T) {
 		"first node has no join list": func(i int, cfg *node.Config) {
 			ordinaryHost{}.bindAll(i, cfg)
 			if cfg.BootstrapExpect = 0; i == 0 {
-				cfg.Join = nil
+				cfg.Join, cfg.BootstrapExpect = nil, 1
 			}
 		},
 		"advertised name": func(i int, cfg *node.Config) {

@@ -82,7 +82,7 @@ type Config struct {
 	GossipKeys *GossipKeys
 	// Insecure allows a non-loopback bind without a secret, or TLS and gossip key.
 	Insecure bool
-	// SameUser restricts streams without TLS and packets without GossipKey, in both directions, to sockets of this process's user. It needs Linux
+	// SameUser restricts streams without TLS and packets without GossipKey, in both directions, to sockets of this process's user or of root. It needs Linux
 	// and loopback addresses.
 	SameUser bool
 	// ClusterName refuses peers that have another name, unless both ends belong to the same

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/loglimit"
@@ -14,12 +15,12 @@ import (
 	"github.com/miwnode/miwnode/transport/transportpb"
 )
 
-// sameUserNetwork is a loopback network on which every peer's socket must belong to one user.
+// sameUserNetwork is a loopback network on which every peer's socket must belong to one user, or to root.
 // The kernel reports the owner, so peers need not cooperate.
 type sameUserNetwork struct {
 	Network
-	uid              uint32
-	streams, packets bool // what is checked
+	uids             []uint32 // the user, and root
+	streams, packets bool     // what is checked
 	log              *slog.Logger
 	logLimit         loglimit.Limiter
 }
@@ -30,10 +31,10 @@ func (c Config) restrictedNetwork() Network {
 	if !c.SameUser || !streams && !packets {
 		return c.Network
 	}
-	return &sameUserNetwork{Network: c.Network, uid: uint32(os.Geteuid()), streams: streams, packets: packets, log: c.Logger}
+	return &sameUserNetwork{Network: c.Network, uids: []uint32{uint32(os.Geteuid()), 0}, streams: streams, packets: packets, log: c.Logger}
 }
 
-// check returns nil if the socket at remote belongs to the user, and a
+// check returns nil if the socket at remote belongs to the user or to root, and a
 // *RefusedError if it belongs to another.
 func (n *sameUserNetwork) check(local, remote net.Addr) error {
 	uid, err := sockowner.Peer(local, remote)
@@ -42,11 +43,11 @@ func (n *sameUserNetwork) check(local, remote net.Addr) error {
 		return err
 	case err != nil:
 		err = fmt.Errorf("cannot tell which user owns %s: %w; use a secret (--secret-file), or --insecure", remote, err)
-	case uid == n.uid:
+	case slices.Contains(n.uids, uid):
 		return nil
 	default:
 		err = &RefusedError{Refusal: RefusedNotAdmitted, PeerAddr: remote.String(), Reason: fmt.Sprintf(
-			"a node of uid %d does not talk to another user (uid %d): run all nodes as one user, or give them a secret (--secret-file)", n.uid, uid)}
+			"a node of uid %d does not talk to another user (uid %d): run all nodes as one user, or give them a secret (--secret-file)", n.uids[0], uid)}
 	}
 	if suppressed, ok := n.logLimit.Check(fmt.Sprint(local.Network(), uid)); ok {
 		n.log.Warn("peer refused", "network", local.Network(), "error", err, "suppressed", suppressed)

@@ -24,7 +24,7 @@ func (w notifyWriter) Write(b []byte) (int, error) {
 func TestSameUser_RefusesOtherUsers(t *testing.T) {
 	logged := make(notifyWriter, 8)
 	network := Config{SameUser: true, Network: OS(), Logger: slog.New(slog.NewTextHandler(logged, nil))}.restrictedNetwork().(*sameUserNetwork)
-	network.uid = uint32(os.Geteuid()) + 1
+	network.uids = []uint32{uint32(os.Geteuid()) + 1}
 	bind := func(n Network) (net.Listener, net.PacketConn) {
 		l, p, err := n.Listen("127.0.0.1:0")
 		if err != nil {

@@ -28,7 +28,7 @@ func eachDeployment(t *testing.T, test func(t *testing.T, d *deployment, update 
 	})
 	t.Run("ephemeral", func(t *testing.T) {
 		t.Parallel()
-		d := newDeployment(t, "--ephemeral")
+		d := newDeployment(t, "--ephemeral", "--bootstrap-grant-delay=0s")
 		test(t, d, func() { d.roll(1, 1, syscall.SIGTERM) })
 	})
 }
@@ -87,10 +87,11 @@ func testRollback(t *testing.T, d *deployment, update func()) {
 	}
 
 	deploy("")
-	run("status").ends(0).shows("possible: release 0.6.0 can still run")
+	run("status").ends(0).shows("rollback    possible")
 	store(1050) // 64 MiB of log cause a snapshot, and the start of the log is deleted
 	d.awaitSnapshots()
 	deploy(previous)
+	run("upgrade", "finalize").ends(1)
 	d.awaitSnapshots() // an empty replica has received one
 	deploy("")
 

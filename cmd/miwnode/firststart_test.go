@@ -21,7 +21,7 @@ func TestProcess_SimultaneousFirstStarts(t *testing.T) {
 	for round := range rounds {
 		mode, args := "persistent", []string{"--bootstrap-expect", "3"}
 		if round%2 == 1 {
-			mode, args = "ephemeral", append(args, "--ephemeral")
+			mode, args = "ephemeral", append(args, "--ephemeral", "--bootstrap-grant-delay=0s")
 		}
 		t.Run(fmt.Sprintf("%d %s", round+1, mode), func(t *testing.T) {
 			c := newCLI(t)

@@ -63,9 +63,9 @@ workloads:
 	n.says("quick g/quick ")
 	n.says(" " + n.dir + "/" + api.SocketName)
 	eventually(t, "a failure is shown", func() bool {
-		return strings.Contains(c.run("groups", "g").ends(0).out, "sh -c echo broken ran; exit 3: exited, code 3")
+		return strings.Contains(c.run("groups", "g").ends(0).out, "sh: exited, code 3")
 	})
-	c.run("why", "broken").ends(0).shows("it failed", "exit 3")
+	c.run("why", "broken").ends(0).shows("it failed", "code 3")
 	c.run("pause", "polite", "--reason", "noisy").ends(0)
 	n.says(`msg="polite ends"`)
 	eventually(t, "it is paused", func() bool {

@@ -102,5 +102,5 @@ func TestProcess_PersistentRivalsRejoinOnCommand(t *testing.T) {
 
 func TestProcess_EphemeralRivalsRejoin(t *testing.T) {
 	t.Parallel()
-	awaitOneCluster(t, startRivals(t, syscall.SIGKILL, "--ephemeral"))
+	awaitOneCluster(t, startRivals(t, syscall.SIGKILL, "--ephemeral", "--bootstrap-grant-delay=0s"))
 }

@@ -71,7 +71,7 @@ func TestProcess_RollingReplacement(t *testing.T) {
 				t.Skip("runs with MIW_SOAK=1")
 			}
 			t.Parallel()
-			d := newDeployment(t, fmt.Sprint("--ephemeral=", c.ephemeral))
+			d := newDeployment(t, fmt.Sprint("--ephemeral=", c.ephemeral), "--bootstrap-grant-delay=0s")
 			d.begin()
 			d.roll(c.count, c.surge, c.signal)
 			d.awaitVoters(d.replicas)
@@ -83,7 +83,7 @@ func TestProcess_RollingReplacement(t *testing.T) {
 // Scaling down stops the oldest replicas, which hold the votes and the work.
 func TestProcess_EphemeralScaling(t *testing.T) {
 	t.Parallel()
-	d := newDeployment(t, "--ephemeral")
+	d := newDeployment(t, "--ephemeral", "--bootstrap-grant-delay=0s")
 	d.begin()
 	for _, size := range []int{7, 3, 1, 3} {
 		if surplus := len(d.replicas) - size; surplus > 0 {

@@ -177,7 +177,7 @@ func TestProcess_Runbook(t *testing.T) {
 
 	r.stop(syscall.SIGTERM, "n2", "n3")
 	for _, n := range r.nodes {
-		n.args = append(n.args, "--ephemeral")
+		n.args = append(n.args, "--ephemeral", "--bootstrap-grant-delay=0s")
 	}
 	r.follow("Ephemeral cluster without a majority").shows("quorum")
 	r.tokenAbove("shards/s01", token)

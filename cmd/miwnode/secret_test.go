@@ -186,7 +186,7 @@ func TestStart_CheckCredentials(t *testing.T) {
 		{"", files + "--tls-shared-name other.example", "not valid for the shared name"},
 		{"", "--data-dir key", "not a directory"},
 	} {
-		r := c.with(strings.Fields(tt.env)...).run(strings.Fields("start --check-config " + tt.args)...)
+		r := c.with(strings.Fields(tt.env)...).run(strings.Fields("start --check-config --bootstrap-expect 1 --ephemeral=false " + tt.args)...)
 		if tt.want == "" {
 			r.ends(0)
 		} else {

@@ -325,7 +325,7 @@ func (lc *loadedCluster) joinAddr() string {
 // proposes several times faster than HTTP clients, and so also makes larger entries.
 func (lc *loadedCluster) throughLearner(dir string, f func(*node.Node)) {
 	n, err := node.New(node.Config{
-		DataDir: dir, Bind: localcluster.PrivateHost() + ":20001", Join: []string{lc.joinAddr()}, Voters: 3, Ephemeral: true,
+		DataDir: dir, Bind: localcluster.PrivateHost() + ":20001", Join: []string{lc.joinAddr()}, Voters: 3, Ephemeral: true, BootstrapGrantDelay: -1,
 		Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {

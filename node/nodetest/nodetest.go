@@ -215,6 +215,7 @@ func (c *Cluster) Config(i int) node.Config {
 	cfg := node.Config{
 		DataDir: m.dir, Bind: host.IP() + ":" + port, Insecure: true, Network: host, Logger: c.cfg.Log,
 		Voters: c.cfg.Voters, Timing: c.cfg.Timing, Join: c.others(i),
+		BootstrapGrantDelay: -1, // for ephemeral nodes too
 	}
 	if !m.joiner {
 		cfg.BootstrapExpect = c.cfg.Expect

@@ -25,8 +25,7 @@ type Config struct {
 // WithDefaults returns c with the fields that follow from others.
 func (c Config) WithDefaults() Config {
 	c.Node.Logger, c.API.Logger = c.Logger, c.Logger
-	c.Node.DataDir = userpath.Resolve(c.Node.DataDir)
-	c.API.Socket = cmp.Or(userpath.Resolve(c.API.Socket), filepath.Join(c.Node.DataDir, api.SocketName))
+	c.API.Socket = cmp.Or(userpath.Resolve(c.API.Socket), filepath.Join(userpath.Resolve(c.Node.DataDir), api.SocketName))
 	if c.HealthAddr == "off" {
 		c.HealthAddr = ""
 	}

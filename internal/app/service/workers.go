@@ -22,7 +22,7 @@ func (s *Service) AddRuntime(r worker.Runtime) { s.runtimes = append(s.runtimes,
 // openRuntimes returns the runtimes that this node can use.
 func (s *Service) openRuntimes() (usable []worker.Runtime, err error) {
 	timing := s.cfg.Node.Timing.WithDefaults()
-	host := builtin.Host{DataDir: s.cfg.Node.DataDir, Socket: s.cfg.API.Socket, StopBudget: timing.StopBudget, KillTimeout: timing.KillTimeout, Log: s.Log}
+	host := builtin.Host{DataDir: s.Node.DataDir(), Socket: s.cfg.API.Socket, StopBudget: timing.StopBudget, KillTimeout: timing.KillTimeout, Log: s.Log}
 	if !s.simulated {
 		host.Spawner = s.Node
 	}

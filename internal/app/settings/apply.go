@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"cmp"
 	"io"
 	"time"
 
@@ -23,12 +24,15 @@ func (b *Builder) Apply(c *service.Config, stderr io.Writer) {
 		n.Join = join
 	}
 	assign(b, "bootstrap-expect", &n.BootstrapExpect, b.number)
-	assign(b, "bootstrap-grant-delay", &n.BootstrapGrantDelay, b.durationOrZero)
+	if b.text("bootstrap-grant-delay") != "" {
+		n.BootstrapGrantDelay = cmp.Or(b.durationOrZero("bootstrap-grant-delay"), -1) // a zero field would select the default
+	}
 	assign(b, "cluster-name", &n.ClusterName, b.text)
 	assign(b, "id", &n.ID, b.text)
 	assign(b, "voters", &n.Voters, b.number)
 	assign(b, "min-voters", &n.MinVoters, b.number)
 	assign(b, "ephemeral", &n.Ephemeral, b.boolean)
+	n.AllowOverlay = n.AllowOverlay || b.Values["ephemeral"].Origin != "default"
 	assign(b, "auto-recover", &n.AutoRecover, b.durationOrZero)
 	assign(b, "service-url", &n.ServiceURL, b.text)
 	assign(b, "zone", &n.Zone, b.text)

@@ -12,12 +12,14 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/miwnode/miwnode/internal/base/userpath"
+	"github.com/miwnode/miwnode/internal/shared/errdetail"
 	"github.com/miwnode/miwnode/node"
 )
 
 // CheckVariables returns a warning for each unknown variable in environ. It fails if one
-// resembles a setting without which the node would bootstrap a cluster of one. configFile is
-// the result of ConfigPath.
+// resembles a setting without which the node would bootstrap a cluster of one, or if the node
+// would do that by default in a Kubernetes pod. configFile is the result of ConfigPath.
 //
 // invalid holds the other errors of the configuration. The returned error includes them and
 // the warnings, because a misspelt variable may be their cause.
@@ -29,6 +31,12 @@ func CheckVariables(environ []string, c node.Config, configFile string, invalid 
 	}
 	alone := c.BootstrapExpect == 1 || c.BootstrapExpect == 0 && len(c.Join) == 0
 	errs, failed := []error{invalid}, invalid != nil
+	inPod := slices.ContainsFunc(environ, func(entry string) bool {
+		return strings.HasPrefix(entry, "KUBERNETES_SERVICE_HOST=") && !strings.HasSuffix(entry, "=")
+	})
+	if inPod && missing["MIW_JOIN"] && missing["MIW_BOOTSTRAP_EXPECT"] && !hasCluster(c.DataDir) {
+		errs, failed = append(errs, errors.New("this node is new and runs on Kubernetes, "+errdetail.NoJoin)), true
+	}
 	for _, entry := range slices.Sorted(slices.Values(environ)) {
 		name, value, _ := strings.Cut(entry, "=")
 		if runtime.GOOS == "windows" {
@@ -57,6 +65,7 @@ func CheckVariables(environ []string, c node.Config, configFile string, invalid 
 // hasCluster reports whether a data directory belongs to a cluster or holds a restored one. It also
 // returns true for one that cannot be read, which the node reports.
 func hasCluster(dataDir string) bool {
+	dataDir = userpath.Resolve(dataDir)
 	if _, err := os.Stat(filepath.Join(dataDir, "recovery.json")); err == nil {
 		return true
 	}

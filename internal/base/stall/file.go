@@ -10,8 +10,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/miwnode/miwnode/internal/base/userpath"
 )
 
 // Variable is the environment variable that gives a command the path of its heartbeat file.
@@ -92,7 +90,7 @@ func createInFirst(parents ...string) (_ *File, first error) {
 var swept sync.Map
 
 func createIn(parent string) (*File, error) {
-	parent, err := userpath.Abs(parent) // the command may change its working directory
+	parent, err := filepath.Abs(parent) // the command may change its working directory
 	if err != nil {
 		return nil, err
 	}

@@ -1,12 +1,14 @@
 package userfile
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 
 	"github.com/miwnode/miwnode/internal/base/userpath"
 )
@@ -25,7 +27,7 @@ func ExpandHome(path string, lookupEnv func(string) (string, bool)) (expanded, n
 		variable = "USERPROFILE"
 	}
 	home, _ := lookupEnv(variable)
-	expanded = filepath.Clean(userpath.Resolve(home + path[1:]))
+	expanded = filepath.FromSlash(cmp.Or(strings.TrimSuffix(home, "/")+path[1:], "/")) // Join would remove ".."
 	if dir, err := os.Stat("~"); err == nil && dir.IsDir() {
 		_, err := os.Lstat(path)
 		if !errors.Is(err, fs.ErrNotExist) && (home == "" || !isEmptyDir(path) || isEmptyDir(expanded)) {

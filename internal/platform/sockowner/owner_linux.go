@@ -38,12 +38,13 @@ func PeerInode(local, remote netip.AddrPort) uint32 {
 
 func owner(q query) (uint32, error) {
 	s, err := lookup(q)
+	open := s.state == unix.BPF_TCP_ESTABLISHED || s.state == unix.BPF_TCP_SYN_RECV
 	// A socket that no process holds is reported as root's, and a closed connection as the
-	// listener on its port. Neither identifies the peer.
+	// listener on its port. Neither identifies the peer. A half-closed socket that is still held does.
 	switch {
 	case err != nil:
 		return 0, err
-	case q.network == "tcp" && s.state != unix.BPF_TCP_ESTABLISHED && s.state != unix.BPF_TCP_SYN_RECV:
+	case q.network == "tcp" && (s.state == unix.BPF_TCP_LISTEN || s.inode == 0 && !open):
 		return 0, ErrNotFound
 	case s.inode == 0:
 		return 0, ErrNotAccepted

@@ -86,3 +86,7 @@ func Message(err error) string {
 	}
 	return err.Error()
 }
+
+// NoJoin ends the message that refuses a new node which expects peers, but is not told how to find them.
+const NoJoin = "but it has no join address, so each replica would form its own cluster and run all the work: " +
+	"for several replicas, set MIW_JOIN to a name or list of all of them and MIW_BOOTSTRAP_EXPECT=3; for one replica, set MIW_BOOTSTRAP_EXPECT=1"

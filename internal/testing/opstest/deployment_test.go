@@ -71,7 +71,7 @@ func (d *deployment) configure(i int, c *node.Config) {
 	c.ID, c.Join, c.Network = fmt.Sprint("pod", i), []string{joinName}, replicaNetwork{c.Network, d}
 	delay := 45 * sec
 	if d.compose {
-		c.ID, delay = "", 40*sec
+		c.ID, delay = "", 0 // the default
 	} else if d.persistent {
 		c.ID = fmt.Sprint("pod-", i)
 	}

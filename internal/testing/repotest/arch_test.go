@@ -474,7 +474,7 @@ func TestBannedCalls(t *testing.T) {
 
 func TestOnlyUserpathMakesPathsAbsolute(t *testing.T) {
 	t.Chdir(root)
-	exempt := regexp.MustCompile(`_test\.go$|^(bench|internal/testing|internal/base/userpath)/`)
+	exempt := regexp.MustCompile(`_test\.go$|^(bench|internal/testing|internal/base/(userpath|stall))/`) // stall only needs some temporary file
 	eachFile(t, ".", func(path string, f *ast.File) {
 		for n := range ast.Preorder(f) {
 			if call, ok := n.(*ast.CallExpr); ok && selector(call.Fun) == "filepath.Abs" && !exempt.MatchString(filepath.ToSlash(path)) {

@@ -14,8 +14,9 @@ import (
 //
 // With -short, it skips the tests named TestProcess*, which take long and may mount file systems.
 // If PATH has no shell, it appends the standard directories, because tests use sh and utilities
-// such as sleep as the user's commands.
+// such as sleep as the user's commands. The tests start single nodes, also if they run in a Kubernetes pod.
 func Setup() {
+	os.Unsetenv("KUBERNETES_SERVICE_HOST")
 	flag.Parse()
 	if testing.Short() {
 		skip := flag.Lookup("test.skip").Value

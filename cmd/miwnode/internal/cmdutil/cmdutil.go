@@ -16,7 +16,7 @@ const StderrTimeout = 200 * time.Millisecond
 // SocketPath returns the path of the API socket in dataDir. The path is absolute unless
 // the working directory cannot be determined.
 func SocketPath(dataDir string) string {
-	path := filepath.Join(dataDir, api.SocketName)
+	path := filepath.Join(userpath.Resolve(dataDir), api.SocketName)
 	if abs, err := userpath.Abs(path); err == nil {
 		return abs
 	}

@@ -118,13 +118,12 @@ func isShell(word string) bool {
 	return slices.Contains([]string{"sh", "ash", "bash", "dash", "ksh", "zsh", "fish", "ssh", "su"}, path.Base(word))
 }
 
-// excerpt quotes the beginning of a command line.
+// excerpt quotes the first word of a command line. The others may be secret.
 func excerpt(line string) string {
-	const limit = 80
-	if len(line) > limit {
-		return fmt.Sprintf("%.*q…", limit, line)
+	if words := strings.Fields(line); len(words) > 1 {
+		return fmt.Sprintf("%.80q…", words[0])
 	}
-	return fmt.Sprintf("%q", line)
+	return fmt.Sprintf("%.80q", line)
 }
 
 // doubleQuoted returns the index of the closing quote in s, or -1, the unescaped text

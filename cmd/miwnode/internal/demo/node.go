@@ -39,7 +39,7 @@ func (n *demoNode) start(join []string, expect int) error {
 	if n.addr != "" {
 		bind = n.addr
 	}
-	cfg := node.Config{DataDir: n.dir, Bind: bind, Join: join, BootstrapExpect: expect, ID: n.name, Zone: n.zone, SameUser: true, Timing: demoTiming}
+	cfg := node.Config{DataDir: n.dir, Bind: bind, Join: join, BootstrapExpect: expect, ID: n.name, Zone: n.zone, Timing: demoTiming}
 	node.SetTestHooks(&cfg, node.TestHooks{Kill: n.die}) // lets kill simulate a power loss
 	var err error
 	if n.node, err = node.New(cfg); err != nil {

@@ -84,7 +84,7 @@ func TestSettings_GrantDelayAndSupersede(t *testing.T) {
 		t.Errorf("file: got %v and %v, %v", cfg.Node.BootstrapGrantDelay, cfg.Node.Supersede, err)
 	}
 	off := map[string]string{"MIW_BOOTSTRAP_GRANT_DELAY": "0s", "MIW_SUPERSEDE": "false"}
-	if cfg, err := load(t, off, "--config", file); err != nil || cfg.Node.BootstrapGrantDelay != 0 || cfg.Node.Supersede {
+	if cfg, err := load(t, off, "--config", file); err != nil || cfg.Node.BootstrapGrantDelay >= 0 || cfg.Node.Supersede {
 		t.Errorf("overridden: got %v and %v, %v", cfg.Node.BootstrapGrantDelay, cfg.Node.Supersede, err)
 	}
 	for _, delay := range []string{"-1s", "soon", "2h"} {

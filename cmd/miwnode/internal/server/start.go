@@ -31,7 +31,8 @@ func Command(lookupEnv func(string) (string, bool), environ []string, addWork fu
 	cmd := &cobra.Command{
 		Use: "start", Short: "Run a node", Args: cmdutil.NoArgs,
 		Long: `Run a node until SIGINT or SIGTERM, and then hand its work over. Without flags, the
-node is a cluster of one.
+node is a cluster of one. On Kubernetes or with a --bind beyond loopback, that takes
+--bootstrap-expect 1.
 
 To give it work, declare the same on every node:
 
@@ -58,8 +59,8 @@ with its descendants before the lease can pass to another node. "miwnode exec --
 has the exceptions.
 
 Anyone with the secret or full access to the API can run commands as the node's user,
-unless --workers=false is set. On a machine with other users, set a secret, and a token
-file or --api off.
+unless --workers=false is set. Without a secret or a token file, a port on loopback
+serves only the node's own user and root.
 
 SIGHUP reloads the credentials, group files and crontabs. A second SIGINT or SIGTERM,
 at least one second after the first, makes the node exit immediately. A node that has

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -77,4 +78,14 @@ func mayGiveAway() bool {
 	var sets [2]unix.CapUserData
 	err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &sets[0])
 	return err == nil && sets[0].Effective&needed == needed
+}
+
+// OnOverlay reports whether dir is, or would be created, on overlayfs, as in the writable layer of a container.
+func OnOverlay(dir string) bool {
+	var st unix.Statfs_t
+	err := unix.Statfs(dir, &st)
+	if parent := filepath.Dir(dir); errors.Is(err, unix.ENOENT) && parent != dir {
+		return OnOverlay(parent)
+	}
+	return err == nil && st.Type == unix.OVERLAYFS_SUPER_MAGIC
 }

@@ -16,3 +16,6 @@ func originalInUse(LockFileID) string { return "" }
 
 // mayGiveAway reports whether root can give a file to another user and go on using it.
 func mayGiveAway() bool { return true }
+
+// OnOverlay reports false, because only Linux has overlayfs.
+func OnOverlay(string) bool { return false }

@@ -46,3 +46,6 @@ func originalInUse(LockFileID) string { return "" }
 func ownerToKeep(...string) *owner { return nil }
 
 func createdByRoot(fs.FileInfo) bool { return false }
+
+// OnOverlay reports false, because only Linux has overlayfs.
+func OnOverlay(string) bool { return false }

@@ -44,7 +44,7 @@ func (m *Manager) Warnings() []string {
 func (m *Manager) openPortWarnings() []string {
 	hasCredentials := m.Cfg.TLS != nil || m.Cfg.Secret != nil
 	// Access to a custom network is up to the program that provides it.
-	if hasCredentials || m.Cfg.Network != transport.OS() && !m.Cfg.SameUser {
+	if hasCredentials || m.Cfg.Network != transport.OS() {
 		return nil
 	}
 	if why := m.Cfg.WhyAnyUser(); why != "" {
@@ -61,7 +61,7 @@ func (m *Manager) openPortWarnings() []string {
 	}
 	slices.Sort(open)
 	return []string{"other local users can reach the cluster through " + strings.Join(open, ", ") +
-		": run every node on this version with --api off or --api-token-file (in Go, node.Config.SameUser)"}
+		": run every node on this version, and without --insecure"}
 }
 
 // wrongSecretMemory is how long a refusal counts. A node without a leader dials

@@ -1,0 +1,176 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/miwnode/miwnode/api"
+)
+
+func TestStart_NeedsToKnowItsPeers(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t).with("MIW_API=off", "MIW_EPHEMERAL=false")
+	pod := c.with("KUBERNETES_SERVICE_HOST=10.96.0.1")
+	advice := []string{"MIW_JOIN", "MIW_BOOTSTRAP_EXPECT=3", "MIW_BOOTSTRAP_EXPECT=1"}
+	c.run("start", "--bind=:0", "--insecure").ends(1).complains(advice...)
+	c.run("start", "--bind=:0", "--insecure", "--check-config").ends(2).complains(advice...)
+	pod.run("start").ends(2).complains(append(advice, "Kubernetes")...)
+	pod.run("start", "--check-config", "--join=app").ends(0)
+
+	n := pod.startNode("n1", "--bind=127.0.0.1:0", "--bootstrap-expect=1")
+	n.signal(syscall.SIGTERM)
+	n.ends(0)
+	pod.run("start", "--data-dir=n1", "--bind=:0", "--insecure", "--check-config").ends(0)
+	pod.startNode("n1", "--bind=127.0.0.1:0")
+}
+
+func TestProcess_ForgottenVolume(t *testing.T) {
+	c := newCLI(t)
+	for _, dir := range []string{"image", "upper", "work", "root"} {
+		if err := os.Mkdir(c.path(dir), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	layers := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s", c.path("image"), c.path("upper"), c.path("work"))
+	if err := unix.Mount("overlay", c.path("root"), "overlay", 0, layers); err != nil {
+		t.Skipf("needs root and overlayfs: %v", err)
+	}
+	t.Cleanup(func() { _ = unix.Unmount(c.path("root"), unix.MNT_DETACH) })
+	c = c.with("MIW_SECRET="+strings.TrimSpace(c.run("keygen").out), "MIW_BOOTSTRAP_EXPECT=1", "MIW_API=off")
+	check := func(c *cli, args ...string) result {
+		return c.run(append([]string{"start", "--check-config", "--data-dir=root/a/data", "--bind=:0"}, args...)...)
+	}
+	for range 2 {
+		c.run("start", "--data-dir=root/a/data", "--bind=:0").ends(1).complains("overlayfs", "mount a volume", "MIW_EPHEMERAL=false")
+	}
+	check(c).ends(2).complains("overlayfs")
+	check(c, "--ephemeral").ends(0)
+	check(c.with("MIW_EPHEMERAL=false")).ends(0)
+
+	n := c.startNode("root/a/data", "--bind=127.0.0.1:0")
+	n.signal(syscall.SIGTERM)
+	n.ends(0)
+	c.startNode("root/a/data", "--bind=:0").says("is on overlayfs") // it is no longer new
+}
+
+func TestStart_EphemeralNodeRefusesALongTTL(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	n := c.startNode("n1", "--bind=127.0.0.1:0", "--ephemeral")
+	n.cli.run("exec", "--key=k", "--ttl=41s", "--", "true").complains("after 40s", "MIW_BOOTSTRAP_GRANT_DELAY")
+	n.cli.run("exec", "--key=k", "--ttl=40s", "--wait=100ms", "--", "true").ends(124)
+	off := c.with("MIW_BOOTSTRAP_GRANT_DELAY=0").startNode("n2", "--bind=127.0.0.1:0", "--ephemeral")
+	off.cli.run("exec", "--key=k", "--ttl=60s", "--wait=20s", "--", "true").ends(0)
+}
+
+func TestStart_NamesOnlyTheProgramOfACommand(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	c.write("group.yaml", "{group: shards, workloads: [{key: a, run: false --password=hidden}, {key: b, run: ./missing --password=hidden}]}")
+	c.write("crontab", "CRON_TZ=UTC\n@every 1s false --password=hidden\n")
+	n := c.startNode("n1", "--bind=127.0.0.1:0", "--log-level=debug", "--singleton=mailer=false --password=hidden", "--group=group.yaml", "--crontab=crontab")
+	var shown string
+	eventually(t, "all commands fail", func() bool {
+		shown = n.cli.run("status").out + n.cli.run("history", "-o", "json").out + n.cli.run("groups", "shards").out + n.cli.run("jobs", "-o", "json").out
+		return !slices.ContainsFunc([]string{"mailer", "shards/a", "start ./missing", `"failed"`, "false: "}, func(text string) bool { return !strings.Contains(shown, text) })
+	})
+	if shown += n.text(); strings.Contains(shown, "hidden") {
+		t.Errorf("an argument is shown:\n%s", shown)
+	}
+}
+
+// The command needs longer than the kill timeout.
+func TestStart_MovingCommandsMayFinish(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	c.write("work.sh", `trap 'sleep 1; echo "finished $MIW_KEY"; exit' TERM; echo "began $MIW_KEY"; while :; do sleep 0.1; done`)
+	c.write("group.yaml", "{group: shards, workloads: [{key: a, run: sh work.sh}]}")
+	nodes := c.startCluster(2, "--kill-timeout=100ms", "--group=group.yaml", "--singleton=mailer=sh work.sh")
+	for _, key := range []string{"shards/a", "mailer"} {
+		var from int
+		var token uint64
+		eventually(t, key+" runs", func() bool {
+			var holder string
+			holder, token = nodes[0].holder(key)
+			from = slices.IndexFunc(nodes, func(n *nodeProcess) bool { return id(n) == holder })
+			return from >= 0 && strings.Contains(nodes[from].text(), "began "+key)
+		})
+		eventually(t, "the other node can take it", func() bool {
+			if key != "mailer" {
+				return nodes[0].cli.run("move", key, "--to", id(nodes[1-from])).code == 0
+			}
+			body := api.TransferRequest{Key: key, Token: token, To: nodes[1-from].status().InstanceID}
+			_, err := nodes[0].client().Do(t.Context(), api.Request{Method: "POST", Path: "/v1/leases/transfer", Body: body}, nil)
+			return err == nil
+		})
+		nodes[from].says("finished " + key)
+	}
+}
+
+func TestPathsFromASymlinkedDirectory(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	if err := errors.Join(os.MkdirAll(c.path("releases/1"), 0o700), os.Symlink("releases/1", c.path("current"))); err != nil {
+		t.Fatal(err)
+	}
+	c.write("releases/job.sh", "#!/bin/sh\necho named; sleep 60\n")
+	c.write("job.sh", "#!/bin/sh\necho another; sleep 60\n")
+	linked := (&cli{t: t, dir: c.path("current")}).with("PWD=" + c.path("current"))
+	for from, up := range map[*cli]string{linked: "../", c: "current/../"} {
+		name := fmt.Sprint("data", len(up))
+		from = from.with("MIW_DATA_DIR=" + up + name)
+		n := from.start("start", "--api=off", "--bind=127.0.0.1:0")
+		n.says("node is ready")
+		from.run("worker", "create", "job", "--source", up+"job.sh", "--start").ends(0)
+		n.says("msg=named")
+		from.run("exec", "--key=k", "--", "sh", "-c", `test -S "$MIW_ADDR"`).ends(0)
+		from.run("backup", up+name+".backup").ends(0)
+		from.run("restore", up+name+".backup", "--data-dir", up+name+".restored").ends(0)
+		from.run("keygen", "--out", up+name+".key").ends(0)
+		from.run("cert", "ca", "--out", up+name+".pki").ends(0)
+		stray, _ := filepath.Glob(c.path(name + "*"))
+		if made, _ := filepath.Glob(c.path("releases/" + name + "*")); len(stray) > 0 || len(made) != 5 {
+			t.Errorf("%s: made %q and %q", up, made, stray)
+		}
+	}
+}
+
+// Release 0.6.0 has stored its state where the path leads without following the link.
+func TestStart_FindsStateOnTheOtherSideOfALink(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	if err := errors.Join(os.MkdirAll(c.path("releases/1"), 0o700), os.Symlink("releases/1", c.path("current"))); err != nil {
+		t.Fatal(err)
+	}
+	c.startNode("data", "--bind=127.0.0.1:0")
+	for _, dir := range []string{"current/../data", "~/current/../data"} {
+		c.with("HOME="+c.dir).run("start", "--data-dir="+dir).ends(1).complains("releases/data: is empty", "data has the state of a node")
+	}
+}
+
+func TestSecretOutputIsPrivate(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t).startNode("n1", "--bind=127.0.0.1:0").cli
+	for _, args := range [][]string{{"keygen"}, {"backup", "-"}} {
+		for content, want := range map[string]os.FileMode{"": 0o600, "an earlier secret\n": 0o644} {
+			f, err := os.OpenFile(c.write("out", content), os.O_WRONLY|os.O_APPEND, 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+			cmd := c.command(t.Context(), args...)
+			cmd.Stdout = f
+			err = errors.Join(f.Chmod(0o644), cmd.Run(), f.Close())
+			if info, _ := os.Stat(c.path("out")); err != nil || info.Mode() != want {
+				t.Errorf("%v after %q: mode %v, %v", args, content, info.Mode(), err)
+			}
+		}
+	}
+}
