@@ -65,8 +65,10 @@ func testRollback(t *testing.T, d *deployment, update func()) {
 		run("exec", "--once", "--key", done[len(done)-1], "--", "echo", "ran").ends(0).shows("ran\n")
 		checkChanges, resume := d.pauseAndReload(fmt.Sprint("deploy-", len(done)))
 		d.binary = binary
-		for range 3 {
-			update()
+		for i := range 3 {
+			if update(); i < 2 && d.replicas[0].cli.binary != previous { // a rollback has begun
+				run("upgrade", "finalize").ends(1).complains("upgrade")
+			}
 			d.awaitWork()
 		}
 		d.awaitVoters(d.replicas)
@@ -91,11 +93,11 @@ func testRollback(t *testing.T, d *deployment, update func()) {
 	store(1050) // 64 MiB of log cause a snapshot, and the start of the log is deleted
 	d.awaitSnapshots()
 	deploy(previous)
-	run("upgrade", "finalize").ends(1)
 	d.awaitSnapshots() // an empty replica has received one
 	deploy("")
 
 	run("upgrade", "finalize").ends(0).shows(finalAt(fsm.Version))
+	run("status").ends(0).shows("impossible: ")
 	d.verify()
 }
 
