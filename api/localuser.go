@@ -6,7 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
+	"slices"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/platform/loopback"
@@ -23,7 +23,7 @@ func checkOwner(local, remote net.Addr) error {
 	switch {
 	case err != nil:
 		return fmt.Errorf("the user of this connection is unknown: %w", err)
-	case uid != 0 && int(uid) != os.Geteuid():
+	case !slices.Contains(sockowner.TrustedUsers(), uid):
 		return fmt.Errorf("this connection is from uid %d", uid)
 	}
 	return nil
@@ -54,7 +54,14 @@ func (h *handler) checkLocalUser(rt route, r *http.Request) error {
 		return fsm.Errorf(fsm.CodePermissionDenied, "without a token, the API serves only the node's own user and root, but %v: for a sidecar or proxy of another user, %s", err, advice)
 	case unsupported && rt.code:
 		return fsm.Errorf(fsm.CodePermissionDenied, "this system cannot tell the user of a TCP connection, so worker code and backups need a token: use the socket in the data directory, or %s", advice)
-	case !loopback.IsHostHeader(r.Host): // an attacker can point a name at this address, and reach it through a browser
+	}
+	return checkHost(r)
+}
+
+// checkHost refuses a request whose Host header is not a loopback name. This prevents DNS rebinding, in
+// which an attacker points a name at this address to reach it through a browser.
+func checkHost(r *http.Request) error {
+	if !loopback.IsHostHeader(r.Host) {
 		return fsm.Errorf(fsm.CodePermissionDenied, "host %q is not allowed: without a token, only loopback names are accepted", r.Host)
 	}
 	return nil

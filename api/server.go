@@ -348,7 +348,7 @@ func (s *Server) tcpHandler() (*handler, error) {
 	if s.tokens != nil {
 		opts = append(opts, func(h *handler) { h.tokens = s.tokens })
 	} else if host, _, _ := net.SplitHostPort(s.cfg.Listen); loopback.IsHost(host) {
-		opts = append(opts, withHosts(loopback.IsHostHeader))
+		opts = append(opts, func(h *handler) { h.onLoopback = true })
 	}
 	if s.cfg.Insecure {
 		opts = append(opts, WithInsecure())

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"slices"
 	"time"
 
@@ -31,7 +30,7 @@ func (c Config) restrictedNetwork() Network {
 	if !c.SameUser || !streams && !packets {
 		return c.Network
 	}
-	return &sameUserNetwork{Network: c.Network, uids: []uint32{uint32(os.Geteuid()), 0}, streams: streams, packets: packets, log: c.Logger}
+	return &sameUserNetwork{Network: c.Network, uids: sockowner.TrustedUsers(), streams: streams, packets: packets, log: c.Logger}
 }
 
 // check returns nil if the socket at remote belongs to the user or to root, and a

@@ -115,12 +115,18 @@ func TestStart_MovingCommandsMayFinish(t *testing.T) {
 	}
 }
 
-func TestPathsFromASymlinkedDirectory(t *testing.T) {
-	t.Parallel()
+// newLinkedCLI returns a cli in whose directory current is a link to releases/1.
+func newLinkedCLI(t *testing.T) *cli {
 	c := newCLI(t)
 	if err := errors.Join(os.MkdirAll(c.path("releases/1"), 0o700), os.Symlink("releases/1", c.path("current"))); err != nil {
 		t.Fatal(err)
 	}
+	return c
+}
+
+func TestPathsFromASymlinkedDirectory(t *testing.T) {
+	t.Parallel()
+	c := newLinkedCLI(t)
 	c.write("releases/job.sh", "#!/bin/sh\necho named; sleep 60\n")
 	c.write("job.sh", "#!/bin/sh\necho another; sleep 60\n")
 	linked := (&cli{t: t, dir: c.path("current")}).with("PWD=" + c.path("current"))
@@ -146,10 +152,7 @@ func TestPathsFromASymlinkedDirectory(t *testing.T) {
 // Release 0.6.0 has stored its state where the path leads without following the link.
 func TestStart_FindsStateOnTheOtherSideOfALink(t *testing.T) {
 	t.Parallel()
-	c := newCLI(t)
-	if err := errors.Join(os.MkdirAll(c.path("releases/1"), 0o700), os.Symlink("releases/1", c.path("current"))); err != nil {
-		t.Fatal(err)
-	}
+	c := newLinkedCLI(t)
 	c.startNode("data", "--bind=127.0.0.1:0")
 	for _, dir := range []string{"current/../data", "~/current/../data"} {
 		c.with("HOME="+c.dir).run("start", "--data-dir="+dir).ends(1).complains("releases/data: is empty", "data has the state of a node")

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"os"
 )
 
 var (
@@ -28,6 +29,10 @@ func Peer(local, remote net.Addr) (uid uint32, err error) {
 	}
 	return owner(q)
 }
+
+// TrustedUsers returns the users who need no credentials on a loopback port: first that of this
+// process, and then root.
+func TrustedUsers() []uint32 { return []uint32{uint32(os.Geteuid()), 0} }
 
 type query struct {
 	network       string // tcp or udp

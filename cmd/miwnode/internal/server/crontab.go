@@ -44,7 +44,7 @@ func readCrontabs(b *settings.Builder, inUse []crontabFile) []crontabFile {
 			continue
 		}
 		if f, ok := findCrontab(inUse, path); ok && isPipe(path) {
-			files = append(files, crontabFile{path: path, entries: slices.Clone(f.entries)})
+			files = append(files, crontabFile{path: path, entries: f.entries})
 			continue
 		}
 		text, err := userfile.Read(path)
