@@ -28,8 +28,9 @@ func (c Config) checkFirstStart() error {
 	}
 	var errs []error
 	refuse := func(text string) { errs = append(errs, &datadir.Error{Dir: dir.Root, Text: text}) }
-	if _, err := os.Stat(filepath.Join(c.DataDir, datadir.IdentityFile)); err == nil && !used { // Join ignores symbolic links
-		refuse("is empty, but " + filepath.Clean(c.DataDir) + " has the state of a node: specify the one that you mean without ..")
+	// Earlier releases removed ".." without following symbolic links, so the state may be at that path.
+	if _, err := os.Stat(filepath.Join(c.DataDir, datadir.IdentityFile)); err == nil && !used {
+		refuse("is empty, but " + filepath.Clean(c.DataDir) + ` has the state of a node: specify the directory that you want by a path without ".."`)
 	}
 	if full.listensForPeers() && len(c.Join) == 0 && c.BootstrapExpect == 0 {
 		refuse("has no cluster, and the node listens for peers on " + full.Bind + ", " + errdetail.NoJoin)

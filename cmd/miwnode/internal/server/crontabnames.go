@@ -30,7 +30,7 @@ func checkNames(b *settings.Builder, files []crontabFile) {
 				if repeats[e.Name] == 0 && !first.named {
 					needs(first, name)
 				}
-				for taken[name].text != "" { // stored schedules can have these names
+				for taken[name].text != "" { // suggest the name under which an earlier release stored the schedule
 					repeats[e.Name]++
 					name = fmt.Sprintf("%s-%d", e.Name, repeats[e.Name]+1)
 				}

@@ -7,7 +7,7 @@ import (
 	"runtime"
 )
 
-// DenyWritesByOthers removes the permission of all users to write to the directory. With it, they could
+// DenyWritesByOthers is chmod o-w on the directory. If it is world-writable, any user can
 // replace the node's state and the code of its workers.
 func (d *Dir) DenyWritesByOthers() error {
 	const writeByOthers fs.FileMode = 0o002

@@ -13,7 +13,7 @@ import (
 const (
 	// timelineFile carries a timelineRecord over a restart. Only an ephemeral node writes it.
 	timelineFile = "timeline.json"
-	// timelineInterval is the error of the time at which a node is known to have stopped.
+	// timelineInterval is how often that file is written. The recorded time of a stop can be this much too early.
 	timelineInterval = 5 * time.Second
 )
 
