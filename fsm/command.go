@@ -190,6 +190,9 @@ func Needs(op Op) uint32 {
 	case *RecordHold:
 		return stateversion.MinHold
 	case *Release:
+		if op.SessionLost {
+			return stateversion.ShortGrants
+		}
 		if op.Failure != "" {
 			return stateversion.Groups
 		}

@@ -343,6 +343,8 @@ func decodeRelease(r reader) (*Command, error) {
 			m.op.SessionId = r.string()
 		case n == 4 && t == protowire.BytesType:
 			m.op.Failure = r.string()
+		case n == 5 && t == protowire.VarintType:
+			m.op.SessionLost = r.uvarint() != 0
 		default:
 			r.unknown(n, t, "Release")
 		}

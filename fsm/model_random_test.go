@@ -42,7 +42,7 @@ func newGenerator(seed uint64) *generator {
 	g.model.version = 1
 	switch {
 	case seed >= spreadSeeds:
-		g.spread, g.groups, g.workers, g.model.version = true, seed%4 == 1, false, 15
+		g.spread, g.groups, g.workers, g.model.version = true, seed%4 == 1, false, 16-uint32(seed%3/2)
 	case g.groups && seed%3 == 0:
 		g.model.version = 15 - uint32(seed/12%2)
 	case g.workers:
@@ -195,6 +195,7 @@ func (g *generator) op() fsm.Op {
 		if (g.groups || g.spread) && g.r.IntN(3) == 0 {
 			release.Failure = "failed"
 		}
+		release.SessionLost = g.model.version >= 16 && g.r.IntN(3) == 0
 		return release
 	case 18, 19:
 		to := "n1-1"
@@ -304,6 +305,9 @@ func compareModel(t *testing.T, seed uint64, entries int) *model {
 		step := g.r.Int64N(int64(20 * time.Second))
 		if g.spread { // so that some sessions are starting
 			step /= 100
+		}
+		if g.spread && g.r.IntN(50) == 0 { // so that some grants are long
+			step += int64(10 * time.Minute)
 		}
 		l.stamp += step
 		if g.r.IntN(40) == 0 {

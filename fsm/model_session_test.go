@@ -80,6 +80,7 @@ func (t *model) end(id, reason string) {
 	t.ending = s
 	for _, key := range slices.Sorted(maps.Keys(t.leases)) {
 		if t.leases[key].session == id {
+			t.countGrant(t.leases[key], reason != "closed" || s.marks["drain"] == 0)
 			t.endLease(t.leases[key], reason, reason == "expired")
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 // This file is the reference model of spreading singletons.
@@ -43,6 +44,21 @@ func (t *model) knowsOtherNode(node string) bool {
 	return false
 }
 
+// countGrant updates the waiters of a singleton whose grant is ending.
+func (t *model) countGrant(l *modelLease, lost bool) {
+	if t.version < 16 || !strings.HasPrefix(l.holder, "runner-spread-") {
+		return
+	}
+	for _, w := range t.queues[l.key] {
+		if time.Duration(t.stamp-l.at).Abs() >= 10*time.Minute {
+			t.seen["a long grant ends the turns"] = t.seen["a long grant ends the turns"] || w.passedOver >= 4
+			w.passedOver = 0
+		} else if t.spreads(w) && time.Duration(t.stamp-t.sessions[w.session].at).Abs() >= time.Second {
+			w.passedOver += map[bool]int{true: 4, false: 1}[lost]
+		}
+	}
+}
+
 // spread serves a free key whose first eligible waiter spreads.
 func (t *model) spread(key string, h modelHandover) {
 	all := slices.DeleteFunc(slices.Clone(t.queues[key]), func(w *modelWaiter) bool { return !t.mayRun(w.session) })
@@ -51,7 +67,10 @@ func (t *model) spread(key string, h modelHandover) {
 		all = all[:other]
 	}
 	slices.SortStableFunc(all, func(a, b *modelWaiter) int {
-		if h.failed && a.passedOver != b.passedOver {
+		if turns := b.passedOver/4 - a.passedOver/4; t.version >= 16 && turns != 0 {
+			return turns
+		}
+		if t.version == 15 && h.failed && a.passedOver != b.passedOver {
 			return b.passedOver - a.passedOver
 		}
 		return t.load(a.session) - t.load(b.session)
@@ -61,7 +80,7 @@ func (t *model) spread(key string, h modelHandover) {
 	t.seen["a lock behind singletons"] = t.seen["a lock behind singletons"] || other >= 0
 	for _, w := range all {
 		t.seen["passed over before least work"] = t.seen["passed over before least work"] || t.load(w.session) < t.load(chosen.session)
-		if h.failed {
+		if h.failed && t.version == 15 {
 			w.passedOver++
 		}
 	}
@@ -111,7 +130,7 @@ func TestModel_Spread(t *testing.T) {
 			}
 		})
 	}
-	for _, what := range []string{"least work before arrival", "a lock behind singletons", "passed over before least work", "a free singleton waits"} {
+	for _, what := range []string{"least work before arrival", "a lock behind singletons", "passed over before least work", "a free singleton waits", "a long grant ends the turns"} {
 		if !seen[what] {
 			t.Errorf("the generator never makes %q", what)
 		}

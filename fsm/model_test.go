@@ -52,7 +52,7 @@ type modelLease struct {
 	key, session, holder, instance, state, to string
 	token, granted, changed                   uint64
 	delay                                     bool
-	holdLeft                                  int64
+	holdLeft, at                              int64
 	asks                                      []uint64
 	group, by                                 string // of a lease that a group granted
 	stuck                                     bool
@@ -258,6 +258,7 @@ func (t *model) run(op fsm.Op) *modelResult {
 			}
 		}
 		l.failed = op.Failure != ""
+		t.countGrant(l, l.failed || op.SessionLost)
 		t.giveUp(l)
 		return modelDone
 	case *fsm.Transfer:
@@ -289,6 +290,7 @@ func (t *model) run(op fsm.Op) *modelResult {
 		case l.state != "revoked":
 			return refusal(fsm.CodeWrongState)
 		}
+		t.countGrant(l, true)
 		t.endLease(l, "revoked", true)
 		return modelDone
 	case *fsm.LiftBar:
@@ -507,7 +509,7 @@ func (t *model) grant(key string, w *modelWaiter) *modelLease {
 	s.changed = t.index
 	l := &modelLease{
 		key: key, session: w.session, holder: w.holder, instance: s.open.InstanceId, state: "held",
-		token: t.tokens, granted: t.index, changed: t.index, delay: w.delay, holdLeft: w.hold, asks: w.asks,
+		token: t.tokens, granted: t.index, at: t.stamp, changed: t.index, delay: w.delay, holdLeft: w.hold, asks: w.asks,
 	}
 	t.leases[key] = l
 	t.emit("lease.granted %s %d %s", key, l.token, l.instance)

@@ -20,7 +20,7 @@ type Waiter struct {
 	share     share
 	limit     uint16
 
-	passedOver uint32 // failures of the key during this wait; counted only if it spreads
+	passedOver uint32 // see countGrant
 }
 
 // queue holds the waiters for one key in arrival order. Views share the slice, so it is

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 	"time"
 
@@ -144,6 +145,9 @@ func (s *State) defineSchedule(op *DefineSchedule) error {
 		next.Schedule = &ScheduleState{}
 	}
 	st := next.Schedule
+	if st.Zone != op.Zone && s.cluster.version >= stateversion.RunZone {
+		next.keepZones()
+	}
 	same := st.Expression == op.Expression && st.Zone == op.Zone
 	st.Expression, st.Zone, st.Cursor = op.Expression, op.Zone, max(st.Cursor, op.Since)
 	dropPassedSkips(st)
@@ -154,6 +158,23 @@ func (s *State) defineSchedule(op *DefineSchedule) error {
 	}
 	s.emit(Event{Type: EventScheduleDefined, Key: l.Key, Token: l.Token, Who: l.Who, Note: &Note{Reason: op.Expression + " " + op.Zone, Number: uint64(st.Cursor)}})
 	return nil
+}
+
+// keepZones stores the schedule's zone, which is about to change, in the runs that fell due in it. j
+// must be a result of withSchedule.
+func (j *Job) keepZones() {
+	st := j.Schedule
+	inZone := func(r *ScheduledRun) *ScheduledRun {
+		if r != nil && r.Zone == "" {
+			r = proto.CloneOf(r)
+			r.Zone = st.Zone
+		}
+		return r
+	}
+	st.FailedRun, st.LostRun, j.recent = inZone(st.FailedRun), inZone(st.LostRun), slices.Clone(j.recent)
+	for i := range j.recent {
+		j.recent[i].Scheduled = inZone(j.recent[i].Scheduled)
+	}
 }
 
 func (s *State) claimSchedule(op *ClaimSchedule, r *Result) error {
@@ -203,7 +224,7 @@ func (s *State) claimSchedule(op *ClaimSchedule, r *Result) error {
 		if unixSeconds(st.TriggeredAt) != op.Due {
 			return Errorf(CodeWrongState, "no manual run that was triggered at %d is pending", op.Due)
 		}
-		s.takeTrigger(st, &run)
+		s.takeTrigger(next, &run)
 	}
 	if err == nil && run.Outcome == OutcomeStarted {
 		err = s.checkOpenRunCapacity(job.Key, l.Key)

@@ -26,6 +26,35 @@ func TestSnapshot_GoldenV15Retry(t *testing.T) {
 	golden(t, "snapshot/v15_retry.golden", []byte(hex.Dump(snapshotBytes(t, reload(t, retryLog(t).state).View()))))
 }
 
+// zoneLog is retryLog at state version 16, after two changes of the schedule's zone.
+func zoneLog(t testing.TB) *testLog {
+	l := retryLog(t)
+	l.done(&fsm.SetVersion{Version: 16})
+	held := l.done(&fsm.Acquire{Key: reportKey, SessionId: "scheduler"}).Token
+	for _, zone := range []string{"Asia/Tokyo", "America/Lima"} {
+		l.done(&fsm.DefineSchedule{Name: "report", Token: held, Expression: "@daily", Zone: zone, Since: 1})
+	}
+	l.done(&fsm.Release{Key: reportKey, SessionId: "scheduler", Token: held})
+	return l
+}
+
+func TestSnapshot_GoldenV16Zone(t *testing.T) {
+	golden(t, "snapshot/v16_zone.golden", []byte(hex.Dump(snapshotBytes(t, reload(t, zoneLog(t).state).View()))))
+}
+
+func TestSchedule_RunsKeepTheirZone(t *testing.T) {
+	before, _ := retryLog(t).state.View().Job(reportKey)
+	j, _ := reload(t, zoneLog(t).state).View().Job(reportKey)
+	if got := j.Schedule.FailedRun.Zone; got != before.Schedule.Zone {
+		t.Errorf("the pending retry has the zone %q, want %q", got, before.Schedule.Zone)
+	}
+	for run := range j.Recent() {
+		if run.Scheduled.Zone != before.Schedule.Zone {
+			t.Errorf("a run has the zone %q, want %q", run.Scheduled.Zone, before.Schedule.Zone)
+		}
+	}
+}
+
 func TestRecover_DropsRetryAndRepeat(t *testing.T) {
 	l := retryLog(t)
 	if err := l.state.Recover(l.index+1, fsm.Recovery{ClusterID: "c2", NodeID: "n1", Stamp: l.stamp}); err != nil {

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"slices"
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/stateversion"
@@ -56,6 +57,16 @@ func (j *Job) checkRepeat(due int64) error {
 	return nil
 }
 
+// RecentDue returns the latest of the recent runs and skips that names the due time, or nil.
+func (j *Job) RecentDue(due int64) *ScheduledRun {
+	for _, run := range slices.Backward(j.recent) {
+		if r := run.Scheduled; r != nil && r.DueMs == 0 && (r.Due == due || r.Skipped > 0 && r.FirstSkipped == due) {
+			return r
+		}
+	}
+	return nil
+}
+
 func dueText(due int64) string { return time.Unix(due, 0).UTC().Format(time.RFC3339) }
 
 // triggerSchedule records a trigger. If a retry is pending, a trigger without a due time starts
@@ -85,11 +96,12 @@ func (s *State) triggerSchedule(op *TriggerSchedule) error {
 	return nil
 }
 
-// takeTrigger removes the pending trigger from st, and copies its due time and author into run.
-func (s *State) takeTrigger(st *ScheduleState, run *JobRun) {
+// takeTrigger removes the pending trigger from job, and copies its due time and author into run.
+func (s *State) takeTrigger(job *Job, run *JobRun) {
+	st := job.Schedule
 	run.Scheduled.Manual = true
 	if st.TriggeredDue != 0 {
-		run.Scheduled.Due = st.TriggeredDue
+		run.Scheduled.Due, run.Scheduled.Zone = st.TriggeredDue, job.RecentDue(st.TriggeredDue).GetZone()
 	} else if s.cluster.version >= stateversion.ScheduleAccounting {
 		st.LastTriggeredAt = triggerTime(st.TriggeredAt, 0) // it may be from before that version
 		run.Scheduled.DueMs = uint32(time.Duration(st.LastTriggeredAt) % time.Second / time.Millisecond)

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -15,10 +16,18 @@ import (
 // startingTime is how long a node counts as starting after it has opened its session.
 const startingTime = time.Second
 
+const (
+	// stableGrant is how long a grant must last to show that its holder can keep the key. Any other is short.
+	stableGrant = 10 * time.Minute
+	// orderlyEndsPerTurn is how many short grants that end in order count as one that is lost. Rolling
+	// deploys end fewer during one wait, because they restart the waiter too.
+	orderlyEndsPerTurn = 4
+)
+
 // A handover describes why a queue is served. The zero value grants a free key at once.
 type handover struct {
 	successor string // instance that comes first
-	failed    bool   // the last grant ended with a failure, a stall, a crash or an expiry
+	failed    bool   // the last grant ended with a failure, a stall, a crash or an expiry; unused from stateversion.ShortGrants
 	wait      waitRule
 }
 
@@ -97,36 +106,66 @@ func (s *State) candidates(q *queue) (all []candidate, others bool) {
 	return all, false
 }
 
-// choose returns the candidate that gets the key, and the reason for the event of its grant. After a
-// failure, those who were passed over most often come first: a failing replica always has the least work.
-func choose(all []candidate, failed bool) (best candidate, reason string) {
-	best = all[0]
-	least := best.sess.load()
-	for _, c := range all[1:] {
-		least = min(least, c.sess.load())
-		if failed && c.passedOver != best.passedOver {
-			if c.passedOver > best.passedOver {
-				best = c
-			}
-		} else if c.sess.load() < best.sess.load() {
-			best = c
-		}
+// countGrant updates the waiters of a singleton whose grant is about to end. A short grant brings them
+// closer to their turn, and a long one resets them. lost means that the grant failed, or that its
+// holder died or lost its session.
+func (s *State) countGrant(l *Lease, lost bool) {
+	if !strings.HasPrefix(l.Holder, holderkind.Spread+"-") || s.cluster.version < stateversion.ShortGrants || s.queueLen(l.Key) == 0 {
+		return
 	}
+	short := time.Duration(s.stamp-l.AcquiredAt).Abs() < stableGrant
+	q := s.queue(l.Key)
+	q.waiters = slices.Clone(q.waiters)
+	for i, w := range q.waiters {
+		next := *w
+		switch sess, live := s.sessions.Get(w.SessionID); {
+		case !short:
+			next.passedOver = 0
+		case !live || !s.spreads(sess, w) || s.starting(sess): // a restart of all nodes passes keys through dead sessions
+		case lost:
+			next.passedOver += orderlyEndsPerTurn
+		default:
+			next.passedOver++
+		}
+		q.waiters[i] = &next
+	}
+}
+
+// priority returns the rank of a candidate, which comes before its work. A replica that keeps losing
+// its grants always has the least work.
+func (s *State) priority(c candidate, h handover) uint32 {
 	switch {
-	case best.sess.load() > least:
+	case s.cluster.version >= stateversion.ShortGrants:
+		return c.passedOver / orderlyEndsPerTurn
+	case h.failed:
+		return c.passedOver
+	}
+	return 0
+}
+
+// choose returns the candidate that gets the key, and the reason for the event of its grant.
+func (s *State) choose(all []candidate, h handover) (best candidate, reason string) {
+	best = slices.MinFunc(all, func(a, b candidate) int {
+		return cmp.Or(cmp.Compare(s.priority(b, h), s.priority(a, h)), cmp.Compare(a.sess.load(), b.sess.load()))
+	})
+	overtakes := slices.ContainsFunc(all, func(c candidate) bool { return c.sess.load() < best.sess.load() })
+	switch {
+	case overtakes && s.cluster.version >= stateversion.ShortGrants:
+		return best, "the last grants of this singleton were short, and it was next in turn"
+	case overtakes:
 		return best, "it was passed over at an earlier failure of this singleton"
 	case len(all) == 1:
 		return best, "it was the only replica that waited"
 	}
-	return best, fmt.Sprintf("it had the least work (%d) of %d waiting replicas", least, len(all))
+	return best, fmt.Sprintf("it had the least work (%d) of %d waiting replicas", best.sess.load(), len(all))
 }
 
 // spreadSingleton serves a free key whose first eligible waiter spreads.
 func (s *State) spreadSingleton(key string, h handover) {
 	q := s.queue(key)
 	all, others := s.candidates(q)
-	best, reason := choose(all, h.failed)
-	if h.failed {
+	best, reason := s.choose(all, h)
+	if h.failed && s.cluster.version < stateversion.ShortGrants {
 		q.waiters = slices.Clone(q.waiters)
 		for _, c := range all {
 			next := *c.Waiter
@@ -146,9 +185,12 @@ func (s *State) spreadSingleton(key string, h handover) {
 // waitsForReplicas reports whether a singleton stays free instead of going to sess, because a replica
 // with less work may be about to ask for it.
 func (s *State) waitsForReplicas(sess *Session, rule waitRule) bool {
-	starting := time.Duration(s.stamp-sess.At).Abs() < startingTime
-	applies := rule == alwaysWait || rule == waitIfStarting && starting
+	applies := rule == alwaysWait || rule == waitIfStarting && s.starting(sess)
 	return applies && sess.load() > 0 && s.knowsOtherNode(sess.NodeID)
+}
+
+func (s *State) starting(sess *Session) bool {
+	return time.Duration(s.stamp-sess.At).Abs() < startingTime
 }
 
 // KnowsOtherNode reports whether a node with another ID is a member or has a session.

@@ -2,8 +2,10 @@ package fsm_test
 
 import (
 	"encoding/hex"
+	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/miwnode/miwnode/fsm"
 )
@@ -175,4 +177,47 @@ func passedOverLog(t *testing.T) *testLog {
 
 func TestSnapshot_GoldenV15Spread(t *testing.T) {
 	golden(t, "snapshot/v15_spread.golden", []byte(hex.Dump(snapshotBytes(t, reload(t, passedOverLog(t).state).View()))))
+}
+
+// Ensures that the waiters take turns after short grants that are lost, and only then.
+func TestSpread_ShortGrants(t *testing.T) {
+	sessionLost := func(l *testLog) {
+		l.done(&fsm.Release{Key: "k", SessionId: "b", Token: l.token("k"), SessionLost: true})
+	}
+	closed := func(l *testLog) { l.done(&fsm.CloseSession{SessionId: "b", Reason: fsm.CloseClosed}) }
+	ends := map[string]func(l *testLog){
+		"failure":        func(l *testLog) { l.release("k", "broken") },
+		"crash":          func(l *testLog) { l.done(&fsm.CloseSession{SessionId: "b", Reason: fsm.CloseCrashed}) },
+		"expiry":         func(l *testLog) { l.done(&fsm.ExpireSession{SessionId: "b", Term: l.term}) },
+		"lost session":   sessionLost,
+		"closed session": closed,
+	}
+	for name, end := range ends {
+		for held, want := range map[time.Duration]string{9 * time.Minute: "healthy", 11 * time.Minute: "a"} {
+			t.Run(fmt.Sprint(name, " after ", held), func(t *testing.T) {
+				l := spreadLog(t, 16, "a", "b", "healthy")
+				l.busy("healthy", "x")
+				l.ask("k", "a", "healthy", "b")
+				l.release("k", "broken")
+				l.wantOwner("k", "b")
+				l.ask("k", "a")
+				l.state = reload(t, l.state)
+				l.stamp += int64(held)
+				end(l)
+				l.wantOwner("k", want)
+			})
+		}
+	}
+}
+
+func TestSpread_OrderlyEndsAddUp(t *testing.T) {
+	l := spreadLog(t, 16, "a", "b", "healthy")
+	l.busy("healthy", "x")
+	l.ask("k", "a", "healthy", "b")
+	for _, owner := range []string{"a", "b", "a", "b"} {
+		l.wantOwner("k", owner)
+		l.release("k", "")
+		l.ask("k", owner)
+	}
+	l.wantOwner("k", "healthy")
 }

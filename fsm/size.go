@@ -179,7 +179,7 @@ func (j *Job) cost() cost {
 func (r *JobRun) size() int {
 	n := jobRunBytes + len(r.LeaseKey) + textsSize(r.Failure.GetErrorType(), r.Failure.GetMessage(), "")
 	if r.Scheduled != nil {
-		n += objectBytes
+		n += objectBytes + len(r.Scheduled.Zone)
 	}
 	if r.Outcome == OutcomeStarted {
 		return n + MaxOutcomeBytes + MaxDetailBytes // so that closing it needs no room

@@ -10,11 +10,12 @@
 package fsmpb
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -2284,7 +2285,8 @@ type Release struct {
 	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Token         uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
 	SessionId     string                 `protobuf:"bytes,3,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
-	Failure       string                 `protobuf:"bytes,4,opt,name=failure,proto3" json:"failure,omitempty"` // error message if the run failed
+	Failure       string                 `protobuf:"bytes,4,opt,name=failure,proto3" json:"failure,omitempty"`                             // error message if the run failed
+	SessionLost   bool                   `protobuf:"varint,5,opt,name=session_lost,json=sessionLost,proto3" json:"session_lost,omitempty"` // the holder could not renew its session; since state version 16
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2345,6 +2347,13 @@ func (x *Release) GetFailure() string {
 		return x.Failure
 	}
 	return ""
+}
+
+func (x *Release) GetSessionLost() bool {
+	if x != nil {
+		return x.SessionLost
+	}
+	return false
 }
 
 // Transfer asks the holder to hand the key to an instance that is waiting for it.
@@ -4640,6 +4649,7 @@ type ScheduledRun struct {
 	FirstSkipped  int64                  `protobuf:"varint,5,opt,name=first_skipped,json=firstSkipped,proto3" json:"first_skipped,omitempty"`
 	DueMs         uint32                 `protobuf:"varint,6,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"` // for a plain trigger, 1 to 999 milliseconds after due; since state version 10
 	Failures      uint32                 `protobuf:"varint,7,opt,name=failures,proto3" json:"failures,omitempty"`        // earlier attempts that failed; the others were lost. Since state version 15.
+	Zone          string                 `protobuf:"bytes,8,opt,name=zone,proto3" json:"zone,omitempty"`                 // in which it fell due, if the schedule's has changed since. Since state version 16.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4721,6 +4731,13 @@ func (x *ScheduledRun) GetFailures() uint32 {
 		return x.Failures
 	}
 	return 0
+}
+
+func (x *ScheduledRun) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
 }
 
 // RecordOverlap records that two runs of one key definitely overlapped. The leader of the
@@ -7359,7 +7376,7 @@ type WaiterRecord struct {
 	MinHoldMs     uint32                 `protobuf:"varint,8,opt,name=min_hold_ms,json=minHoldMs,proto3" json:"min_hold_ms,omitempty"`   // since state version 8
 	ClientRole    bool                   `protobuf:"varint,9,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"`  // since state version 10
 	Limit         uint32                 `protobuf:"varint,10,opt,name=limit,proto3" json:"limit,omitempty"`                             // since state version 11
-	PassedOver    uint32                 `protobuf:"varint,11,opt,name=passed_over,json=passedOver,proto3" json:"passed_over,omitempty"` // failures of the key during this wait; since state version 15
+	PassedOver    uint32                 `protobuf:"varint,11,opt,name=passed_over,json=passedOver,proto3" json:"passed_over,omitempty"` // see "Spreading singletons" in fsm/DESIGN.md; since state version 15
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9740,13 +9757,14 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\n" +
 	"session_id\x18\x02 \x01(\tR\tsessionId\x12\x16\n" +
 	"\x06holder\x18\x03 \x01(\tR\x06holder\x12\x10\n" +
-	"\x03ask\x18\x04 \x01(\x04R\x03ask\"j\n" +
+	"\x03ask\x18\x04 \x01(\x04R\x03ask\"\x8d\x01\n" +
 	"\aRelease\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x03 \x01(\tR\tsessionId\x12\x18\n" +
-	"\afailure\x18\x04 \x01(\tR\afailure\"{\n" +
+	"\afailure\x18\x04 \x01(\tR\afailure\x12!\n" +
+	"\fsession_lost\x18\x05 \x01(\bR\vsessionLost\"{\n" +
 	"\bTransfer\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x1f\n" +
@@ -9951,7 +9969,7 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\n" +
 	"SkipPeriod\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x03R\x05after\x12\x18\n" +
-	"\athrough\x18\x02 \x01(\x03R\athrough\"\xc4\x01\n" +
+	"\athrough\x18\x02 \x01(\x03R\athrough\"\xd8\x01\n" +
 	"\fScheduledRun\x12\x10\n" +
 	"\x03due\x18\x01 \x01(\x03R\x03due\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x16\n" +
@@ -9959,7 +9977,8 @@ const file_fsm_fsmpb_fsm_proto_rawDesc = "" +
 	"\askipped\x18\x04 \x01(\x04R\askipped\x12#\n" +
 	"\rfirst_skipped\x18\x05 \x01(\x03R\ffirstSkipped\x12\x15\n" +
 	"\x06due_ms\x18\x06 \x01(\rR\x05dueMs\x12\x1a\n" +
-	"\bfailures\x18\a \x01(\rR\bfailures\"\xeb\x01\n" +
+	"\bfailures\x18\a \x01(\rR\bfailures\x12\x12\n" +
+	"\x04zone\x18\b \x01(\tR\x04zone\"\xeb\x01\n" +
 	"\rRecordOverlap\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x17\n" +
 	"\atoken_a\x18\x02 \x01(\x04R\x06tokenA\x12\x17\n" +
