@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // Method identifies a remote procedure. The user of the Transport assigns the numbers.
@@ -30,7 +31,10 @@ type rpc struct {
 	peers map[peerKey]*poolPeer // guarded by mu
 }
 
-type peerKey struct{ addr, want string }
+type peerKey struct {
+	addr, want string
+	spare      int // 0 for the connection that all calls share; see CallHedged
+}
 
 // poolPeer holds the connection to one peer, or the dial in progress.
 type poolPeer struct {
@@ -57,11 +61,61 @@ const staleTries = 3
 // *RefusedError, means that the request did not reach a handler. After any other error
 // (ErrConnLost or a context error), the handler may have run.
 func (t *Transport) Call(ctx context.Context, addr, wantNodeID string, m Method, body []byte) ([]byte, Identity, error) {
+	return t.call(ctx, peerKey{addr: addr, want: wantNodeID}, m, body)
+}
+
+// spareConns is how many further connections to a peer CallHedged may use.
+const spareConns = 3
+
+// CallHedged is like Call, for a request that may be handled more than once. If delay passes without a
+// response, it also sends the request on some spare connections, so that the retransmissions of one
+// connection do not hold it up. It returns the first response, or the last error once no attempt is
+// left in flight. The caller must not modify body afterwards. With a delay of 0, CallHedged is Call.
+func (t *Transport) CallHedged(ctx context.Context, addr, wantNodeID string, m Method, body []byte, delay time.Duration) ([]byte, Identity, error) {
+	if delay <= 0 {
+		return t.Call(ctx, addr, wantNodeID, m, body)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type result struct {
+		body []byte
+		peer Identity
+		err  error
+	}
+	results, sent := make(chan result, 1+spareConns), 0
+	send := func() {
+		k := peerKey{addr, wantNodeID, sent}
+		sent++
+		go func() {
+			response, peer, err := t.call(ctx, k, m, body)
+			results <- result{response, peer, err}
+		}()
+	}
+	late := time.NewTimer(delay)
+	defer late.Stop()
+	send()
+	for failed := 0; ; {
+		select {
+		case r := <-results:
+			_, refused := errors.AsType[*RPCError](r.err)
+			if failed++; r.err == nil || refused || failed == sent {
+				return r.body, r.peer, r.err
+			}
+		case <-late.C:
+			for sent <= spareConns { // all at once, so that none is closed as idle before it is needed
+				send()
+			}
+		}
+	}
+}
+
+func (t *Transport) call(ctx context.Context, k peerKey, m Method, body []byte) ([]byte, Identity, error) {
+	addr := k.addr
 	if len(body) > MaxBody {
 		return nil, Identity{}, notSent(fmt.Errorf("call %s: %w: the body has %d bytes, at most %d fit", addr, ErrTooLarge, len(body), MaxBody))
 	}
 	for try := 1; ; try++ {
-		c, err := t.connTo(ctx, peerKey{addr, wantNodeID})
+		c, err := t.connTo(ctx, k)
 		if err != nil {
 			return nil, Identity{}, notSent(fmt.Errorf("call %s: %w", addr, err))
 		}

@@ -1,0 +1,160 @@
+package node_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/node/nodetest"
+	"github.com/miwnode/miwnode/transport"
+)
+
+// The tests in this file sleep in a bubble.
+
+// withLearner returns three voters and one learner, which is node 3.
+func withLearner(t *testing.T, seed uint64) *nodetest.Cluster {
+	c := nodetest.New(t, nodetest.Config{Nodes: 3, Voters: 3, Seed: seed})
+	c.WaitVoters(3)
+	c.WaitReady(c.Add())
+	time.Sleep(10 * time.Second)
+	return c
+}
+
+// sessionEnding returns the channel that is closed when the current session of node i is lost.
+func sessionEnding(t *testing.T, c *nodetest.Cluster, i int) <-chan struct{} {
+	id, err := c.Node(i).Session(c.Context(time.Minute))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c.Node(i).SessionEnding(id)
+}
+
+func TestLossyLink_KeepsTheSession(t *testing.T) {
+	faults := map[string]func(c *nodetest.Cluster){
+		"loss": func(c *nodetest.Cluster) {
+			for i := range 3 {
+				c.Net.SetLoss(c.Host(3), c.Host(i), 0.4)
+				c.Net.SetLoss(c.Host(i), c.Host(3), 0.4)
+			}
+			time.Sleep(10 * time.Minute)
+		},
+		"flapping": func(c *nodetest.Cluster) {
+			for i := range 150 {
+				c.Isolate(3)
+				time.Sleep(2*time.Second + time.Duration(i)*time.Millisecond)
+				c.Rejoin(3)
+				time.Sleep(2 * time.Second)
+			}
+		},
+	}
+	for name, fault := range faults {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := withLearner(t, 1)
+				ending := sessionEnding(t, c, 3)
+				if fault(c); syncutil.IsClosed(ending) {
+					t.Error("the session was lost")
+				}
+			})
+		})
+	}
+}
+
+// rpcCounter counts the open connections that a node without TLS has dialed for calls.
+type rpcCounter struct {
+	transport.Network
+	open *atomic.Int32
+}
+
+func (n rpcCounter) DialContext(ctx context.Context, addr string) (net.Conn, error) {
+	conn, err := n.Network.DialContext(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	return &countedConn{Conn: conn, open: n.open}, nil
+}
+
+type countedConn struct {
+	net.Conn
+	open    *atomic.Int32
+	counted atomic.Bool
+}
+
+func (c *countedConn) Write(b []byte) (int, error) {
+	if bytes.HasPrefix(b, []byte("MIW1C")) && !c.counted.Swap(true) {
+		c.open.Add(1)
+	}
+	return c.Conn.Write(b)
+}
+
+func (c *countedConn) Close() error {
+	if c.counted.Swap(false) {
+		c.open.Add(-1)
+	}
+	return c.Conn.Close()
+}
+
+// Ensures that keep-alives use one connection unless packets are lost, however distant the leader is.
+func TestHealthyLink_OpensNoSpareConnection(t *testing.T) {
+	for _, delay := range []time.Duration{time.Millisecond, 100 * time.Millisecond, 300 * time.Millisecond} {
+		t.Run(fmt.Sprint(delay), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var open atomic.Int32
+				c := nodetest.New(t, nodetest.Config{Nodes: 3, Voters: 3, Edit: func(i int, cfg *node.Config) {
+					if i == 3 {
+						cfg.Network = rpcCounter{cfg.Network, &open}
+					}
+				}})
+				c.WaitVoters(3)
+				i := c.AddIdle()
+				for voter := range 3 {
+					c.Net.SetDelay(c.Host(i), c.Host(voter), delay, delay/5)
+					c.Net.SetDelay(c.Host(voter), c.Host(i), delay, delay/5)
+				}
+				c.Start(i)
+				c.WaitReady(i)
+				time.Sleep(5 * time.Minute)
+				for range 60 {
+					if time.Sleep(5 * time.Second); open.Load() > 3 {
+						t.Fatalf("the learner has %d connections for calls, want at most one to each voter", open.Load())
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestStatus_NamesTheUnreachableLeader(t *testing.T) {
+	for _, role := range []string{"voter", "learner"} {
+		for _, restart := range []bool{false, true} {
+			t.Run(fmt.Sprint(role, " restart=", restart), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c := withLearner(t, 1)
+					leader, i := c.WaitLeader(), 3
+					if role == "voter" {
+						i = (leader + 1) % 3
+					}
+					if c.Cut(i, leader); restart {
+						c.Crash(i)
+						c.Start(i)
+					}
+					time.Sleep(10 * time.Second)
+					for range 20 {
+						time.Sleep(7 * time.Second)
+						if err := c.Node(i).ReadyErr(); err == nil || !strings.Contains(err.Error(), "cannot reach "+c.Node(leader).ID()+" at ") {
+							t.Fatalf("the node reports %v", err)
+						}
+					}
+				})
+			})
+		}
+	}
+}
