@@ -30,7 +30,7 @@ type Loopback struct {
 	wg     sync.WaitGroup
 
 	links     map[[2]string]*link // by sender and receiver; immutable
-	listeners []*proxyListener    // one per node
+	listeners []*proxyListener    // one per node; immutable once they are open, because delayed packets outlive Close
 
 	mu      sync.Mutex
 	streams map[*net.TCPConn]struct{} // guarded by mu; open connections
@@ -74,6 +74,7 @@ func newLoopback(nodes []string, owner func(stream, to netip.AddrPort) string) (
 			return l, nil
 		}
 		l.closeListeners()
+		l.listeners = nil
 	}
 	l.cancel()
 	return nil, fmt.Errorf("loopback: %w", err)
@@ -109,7 +110,6 @@ func (l *Loopback) closeListeners() {
 			pl.packets.Close()
 		}
 	}
-	l.listeners = nil
 }
 
 // The first host numbers of the bind addresses and of the advertised addresses.

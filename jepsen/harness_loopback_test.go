@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/miwnode/miwnode/jepsen"
 )
@@ -172,6 +173,36 @@ func TestLoopback_Packets(t *testing.T) {
 	}
 	send(a, "two")
 	receive("two", "a")
+}
+
+// Ensures that a packet that is still delayed when the network closes is dropped.
+func TestLoopback_CloseWithDelayedPacket(t *testing.T) {
+	l := loopback(t)
+	var conns []*net.UDPConn
+	for _, node := range []string{"a", "b"} {
+		c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(l.BindAddr(node)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		conns = append(conns, c)
+	}
+	const delay = 200 * time.Millisecond
+	if err := l.Shape("a", "b", delay, 0, 0); err != nil {
+		t.Fatal(err)
+	}
+	for _, from := range conns { // the second packet has no delay, and passes through the same listener
+		if _, err := from.WriteToUDPAddrPort([]byte("x"), l.AdvertiseAddr("b")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	buf := make([]byte, 1)
+	if _, err := conns[1].Read(buf); err != nil {
+		t.Fatal(err)
+	}
+	l.Close()
+	_ = conns[1].SetReadDeadline(time.Now().Add(2 * delay))
+	_, _ = conns[1].Read(buf) // the packet falls due meanwhile, which must not panic
 }
 
 // TestSocketOwner ensures that the sender of a stream is identified by its process.
