@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 	"syscall"
 	"testing"
@@ -58,6 +59,19 @@ func TestSettings_OversizedGroupFile(t *testing.T) {
 	c := newCLI(t)
 	c.write("g.yaml", "group: g\nworkloads: ["+strings.Repeat("{},", 10_001)+"]\n")
 	c.run("start", "--check-config", "--group=g.yaml").ends(2).complains("workloads has 10001 entries")
+}
+
+func TestSettings_OversizedCrontabs(t *testing.T) {
+	c := newCLI(t)
+	for name, count := range map[string]int{"a": 6000, "b": 4000, "c": 1} {
+		var text strings.Builder
+		for i := range count {
+			fmt.Fprintf(&text, "@daily true %s %d\n", name, i)
+		}
+		c.write(name, text.String())
+	}
+	c.run("start", "--check-config", "--crontab=a", "--crontab=b").ends(0)
+	c.run("start", "--check-config", "--crontab=a", "--crontab=b", "--crontab=c").ends(2).complains("at most 10000 schedules")
 }
 
 func TestSettings_MisspeltVariable(t *testing.T) {

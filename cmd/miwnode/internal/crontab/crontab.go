@@ -59,12 +59,15 @@ type parser struct {
 }
 
 // Parse returns the valid entries of a text whose lines end with LF. It reports every invalid
-// line to errorf, and doubtful ones to notef.
-func Parse(text string, errorf, notef Reporter) []Entry {
+// line to errorf, and doubtful ones to notef. It stops once it has more than room entries.
+func Parse(text string, room int, errorf, notef Reporter) []Entry {
 	p := parser{errorf: errorf, notef: notef}
 	for line := range strings.Lines(text) {
 		p.line++
 		p.parseLine(strings.TrimLeft(strings.TrimSuffix(line, "\n"), blanks))
+		if len(p.entries) > room {
+			return p.entries
+		}
 	}
 	p.dropName()
 	if p.unused != 0 {

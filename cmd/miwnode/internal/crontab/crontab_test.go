@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/schedule"
 )
 
@@ -17,7 +18,7 @@ func parse(text string) (entries []Entry, errs, notes []string) {
 			*list = append(*list, fmt.Sprintf("%d: ", line)+fmt.Sprintf(format, args...))
 		}
 	}
-	entries = Parse(text, into(&errs), into(&notes))
+	entries = Parse(text, fsm.MaxWorkloads, into(&errs), into(&notes))
 	return entries, errs, notes
 }
 
@@ -122,6 +123,13 @@ func TestTimesAsInCron(t *testing.T) {
 	}
 }
 
+func TestParse_StopsAtTheLimit(t *testing.T) {
+	report := func(line int, format string, _ ...any) { t.Errorf("line %d: %s", line, format) }
+	if got := Parse(strings.Repeat("@daily x\n", 100)+"invalid", 3, report, report); len(got) != 4 {
+		t.Errorf("got %d entries, want one more than there is room for", len(got))
+	}
+}
+
 func TestPercent(t *testing.T) {
 	for text, want := range map[string][2]string{
 		`cat`:            {"cat", ""},
@@ -148,6 +156,8 @@ func TestRefusedLines(t *testing.T) {
 		"@fortnightly x":                       "@fortnightly",
 		"*/5 * * * * * x":                      "five time fields",
 		"0 0 6 * * MON-FRI x":                  "five time fields",
+		"0 0 6 * * FRIL x":                     "five time fields",
+		"0 0 6 * * mon#1,fril x":               "five time fields",
 		"0 6 * * * 2030 x":                     "five time fields",
 		"@every 1h 30m x":                      "one duration",
 		"@reboot x":                            "use --singleton",
@@ -242,7 +252,7 @@ func FuzzParse(f *testing.F) {
 	f.Add("*/5 1-3,7 * * 7 A='b c' x\\%y%z\n# name: a\n#@daily b\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		seen := map[int]bool{}
-		entries := Parse(text, func(line int, _ string, _ ...any) { seen[line] = true }, func(int, string, ...any) {})
+		entries := Parse(text, fsm.MaxWorkloads, func(line int, _ string, _ ...any) { seen[line] = true }, func(int, string, ...any) {})
 		for _, e := range entries {
 			if err := validate(e.Definition); err != nil || e.Command == "" || seen[e.Line] {
 				t.Errorf("accepted %+v: %v", e, err)

@@ -37,14 +37,14 @@ func findCrontab(files []crontabFile, path string) (crontabFile, bool) {
 // only once, so if it is among the files in use, its entries are taken from there.
 func readCrontabs(b *settings.Builder, inUse []crontabFile) []crontabFile {
 	var files []crontabFile
-	setting := b.Values["crontab"]
+	setting, room := b.Values["crontab"], fsm.MaxWorkloads
 	for i, path := range setting.Values {
 		if slices.Contains(setting.Values[:i], path) {
 			b.Errorf("crontab", "names %s twice", path)
 			continue
 		}
 		if f, ok := findCrontab(inUse, path); ok && isPipe(path) {
-			files = append(files, crontabFile{path: path, entries: f.entries})
+			files, room = append(files, crontabFile{path: path, entries: f.entries}), room-len(f.entries)
 			continue
 		}
 		text, err := userfile.Read(path)
@@ -57,12 +57,18 @@ func readCrontabs(b *settings.Builder, inUse []crontabFile) []crontabFile {
 			b.Errs.AddAt(setting.Origin+" "+path, line, format, args...)
 		}
 		notef := func(line int, format string, args ...any) { b.Notes.AddAt(path, line, format, args...) }
-		f := crontabFile{path: path, blank: userfile.IsBlank(text), entries: crontab.Parse(string(text), errorf, notef)}
+		f := crontabFile{path: path, blank: userfile.IsBlank(text), entries: crontab.Parse(string(text), room, errorf, notef)}
+		if room -= len(f.entries); room < 0 {
+			break
+		}
 		if len(f.entries) == 0 && b.Errs.Total == errsBefore {
 			b.Notes.Add(fmt.Errorf("%s has no entries", path))
 		}
 		checkEntriesOnHost(f.entries, errorf, notef)
 		files = append(files, f)
+	}
+	if room < 0 {
+		b.Errorf("crontab", "has too many entries: a cluster can have at most %d schedules", fsm.MaxWorkloads)
 	}
 	checkNames(b, files)
 	return files

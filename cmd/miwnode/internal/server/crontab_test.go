@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/crontab"
+	"github.com/miwnode/miwnode/fsm"
 )
 
 func TestCrontab_ReportsUnknownFirstWord(t *testing.T) {
@@ -60,6 +61,6 @@ func crontabReports(text string) (got string) {
 		return func(_ int, format string, args ...any) { got += kind + fmt.Sprintf(format, args...) }
 	}
 	errorf, notef := report("error: "), report("note: ")
-	checkEntriesOnHost(crontab.Parse("CRON_TZ=UTC\n"+text, errorf, notef), errorf, notef)
+	checkEntriesOnHost(crontab.Parse("CRON_TZ=UTC\n"+text, fsm.MaxWorkloads, errorf, notef), errorf, notef)
 	return got
 }

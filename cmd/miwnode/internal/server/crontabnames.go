@@ -3,7 +3,6 @@ package server
 import (
 	"fmt"
 
-	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/settings"
 )
 
@@ -38,8 +37,5 @@ func checkNames(b *settings.Builder, files []crontabFile) {
 			}
 			taken[name] = here
 		}
-	}
-	if len(taken) > fsm.MaxWorkloads {
-		b.Errorf("crontab", "has %d entries, but a cluster can have at most %d schedules", len(taken), fsm.MaxWorkloads)
 	}
 }
