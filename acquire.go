@@ -34,8 +34,12 @@ func RequestLock(on bool) AcquireOption { return coord.RequestLock(on) }
 // Acquire waits for a lease on key until ctx is done. The callers of all replicas are served first
 // come, first served. Use the lease's Context for the work, and call its Release afterwards.
 //
-// A call is a request lock if ctx has a deadline or derives from a request of a [net/http.Server], or if
-// it passes [WaitAtMost]. Any other call is a background job. [RequestLock] overrides this.
+// Declared work, such as a singleton or a scheduled run, should pass its own context or one derived from
+// it. The call then works like a request lock for as long as that run may continue, and the lease's
+// context ends with the run's drain timeout.
+//
+// Otherwise a call is a request lock if ctx has a deadline or derives from a request of a [net/http.Server],
+// or if it passes [WaitAtMost]. Any other call is a background job. [RequestLock] overrides this.
 //
 // A background job fails with [ErrDraining] or [ErrClosing] as soon as its replica is drained or begins
 // to stop, and fails if the replica loses its session during the wait. It gets no grant during a cordon.

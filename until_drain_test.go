@@ -260,3 +260,66 @@ func TestUntilDrain_IsNamedWhileWorkDelaysAShutdown(t *testing.T) {
 		t.Errorf("logged only %q", log.matching("key=mailer"))
 	}
 }
+
+// Ensures that a loop that ends on context.Canceled ends, although net/http returns the cause.
+func TestContexts_CausesMatchCanceled(t *testing.T) {
+	t.Parallel()
+	for name, stop := range map[string]func(c *miwtest.Cluster){
+		"drain":    func(c *miwtest.Cluster) { c.Drain(0) },
+		"shutdown": func(c *miwtest.Cluster) { c.Stop(0) },
+		"crash":    func(c *miwtest.Cluster) { c.Crash(0) },
+		"loss":     func(c *miwtest.Cluster) { c.Isolate(0) },
+		"revoke":   func(c *miwtest.Cluster) { c.Revoke("s") },
+		"stall":    func(*miwtest.Cluster) {},
+	} {
+		t.Run(name, func(t *testing.T) {
+			miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+				app, contexts := c.Node(0).App(), make(chan []context.Context, 1)
+				var deployed context.Context
+				app.Singleton("s", func(ctx context.Context, l *miwnode.Lease) error {
+					lock, err := app.Acquire(ctx, "lock")
+					if err != nil {
+						return err
+					}
+					defer lock.Release(ctx)
+					select {
+					case contexts <- []context.Context{ctx, l.Context(), l.UntilDrain(ctx), lock.Context(), lock.UntilDrain(t.Context())}:
+					default:
+					}
+					<-ctx.Done()
+					return nil
+				}, func(c *miwnode.SingletonConfig) { c.StallTimeout = time.Minute })
+				c.Node(0).Go(func(ctx context.Context) error {
+					deployed = ctx
+					return app.Run(ctx)
+				})
+				all := <-contexts
+				stop(c)
+				if name == "crash" || name == "shutdown" {
+					all = append(all, deployed)
+				}
+				for i, ctx := range all {
+					if <-ctx.Done(); !errors.Is(context.Cause(ctx), context.Canceled) {
+						t.Errorf("context %d has the cause %v", i, context.Cause(ctx))
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestUntilDrain_OfItsOwnResult(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		_, l := acquireOnNewApp(t, c)
+		first := l.UntilDrain(t.Context())
+		for _, ctx := range []context.Context{first, l.UntilDrain(t.Context())} {
+			if l.UntilDrain(ctx) != ctx || ctx.Done() != first.Done() {
+				t.Error("a call has added a context")
+			}
+		}
+		c.Drain(0)
+		<-l.UntilDrain(first).Done()
+		expectErr(t, l.Release(t.Context()), nil)
+	})
+}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/base/cancelcause"
 	"github.com/miwnode/miwnode/internal/base/stall"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
@@ -42,7 +43,8 @@ type Lease struct {
 // track adds a grant to the session. The caller holds c.mu.
 func (s *Session) track(key string, token, revision uint64) *Lease {
 	l := &Lease{s: s, key: key, token: token, revision: revision, draining: make(chan struct{}), released: make(chan struct{})}
-	l.ctx, l.cancel = context.WithCancelCause(context.Background())
+	ctx, cancel := context.WithCancelCause(context.Background())
+	l.ctx, l.cancel = ctx, func(cause error) { cancel(cancelcause.Canceled(cause)) }
 	l.trackedAt = s.c.now()
 	s.leases[token] = l
 	if lookup := s.lookups[token]; lookup != nil {
@@ -68,9 +70,9 @@ func (l *Lease) Slot() int { return l.slot }
 func (l *Lease) Token() uint64 { return l.token }
 
 // Context returns a context that is cancelled when the work under the lease must stop. Its
-// cause matches ErrLost, ErrRevoked, ErrMoved, ErrStalled, ErrClosed or ErrReleased. The client
-// normally learns of a revocation or a move at once, and otherwise with the next keep-alive: within
-// a fifth of the TTL, and at most 2s.
+// cause matches ErrLost, ErrRevoked, ErrMoved, ErrStalled, ErrClosed or ErrReleased, and also
+// context.Canceled. The client normally learns of a revocation or a move at once, and otherwise with
+// the next keep-alive: within a fifth of the TTL, and at most 2s.
 func (l *Lease) Context() context.Context { return l.ctx }
 
 // Draining returns a channel that is closed when the work should finish what it is doing and

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/base/cancelcause"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/platform/bootclock"
 )
@@ -19,7 +20,8 @@ type Session struct {
 	id       string
 	ctx      context.Context
 	cancel   context.CancelCauseFunc
-	kick     chan struct{} // requests a keep-alive now
+	public   context.Context // ends with ctx, whose cause must not match context.Canceled, because calls return it
+	kick     chan struct{}   // requests a keep-alive now
 	renewed  syncutil.Broadcast
 	granted  func(l *Lease, workload string) // receives the grants of a group, under c.mu; may be nil
 	interval time.Duration                   // between keep-alives
@@ -82,7 +84,12 @@ func (c *Client) open(ctx context.Context, interval time.Duration, granted func(
 	if err != nil {
 		return nil, err
 	}
-	s.ctx, s.cancel = context.WithCancelCause(context.Background())
+	own, cancelOwn := context.WithCancelCause(context.Background())
+	public, cancelPublic := context.WithCancelCause(context.Background())
+	s.ctx, s.public, s.cancel = own, public, func(cause error) {
+		cancelPublic(cancelcause.Canceled(cause))
+		cancelOwn(cause)
+	}
 	c.sessions[s] = struct{}{}
 	s.timer, s.ticker, s.renewAt = time.NewTimer(0), c.newTicker(suspendCheck(c.cfg.TTL)), sent+interval
 	go s.deadlineLoop()
@@ -128,8 +135,8 @@ func (s *Session) establish(ctx context.Context) (sent time.Duration, err error)
 func (s *Session) ID() string { return s.id }
 
 // Context returns a context that is cancelled when the session ends. Its cause matches ErrLost
-// or ErrClosed.
-func (s *Session) Context() context.Context { return s.ctx }
+// or ErrClosed, and also context.Canceled.
+func (s *Session) Context() context.Context { return s.public }
 
 func (s *Session) path() string { return "/v1/sessions/" + url.PathEscape(s.id) }
 

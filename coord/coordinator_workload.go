@@ -7,6 +7,7 @@ import (
 	"log/slog"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/cancelcause"
 	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
@@ -127,7 +128,7 @@ func (c *Coordinator) latest(w *Workload) Workload {
 
 // prepareWithTimeout calls Prepare once. Its error is stored in the replicated state.
 func (c *Coordinator) prepareWithTimeout(ctx context.Context, w Workload) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.PrepareTimeout, fmt.Errorf("not ready within %v", c.cfg.PrepareTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.PrepareTimeout, cancelcause.DeadlineExceeded(fmt.Errorf("not ready within %v", c.cfg.PrepareTimeout)))
 	defer cancel()
 	err := c.cfg.Prepare(ctx, w)
 	if err != nil && ctx.Err() != nil {

@@ -6,37 +6,38 @@ import (
 
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/cancelcause"
 	"github.com/miwnode/miwnode/internal/base/stall"
 	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
 // Causes of cancellation. context.Cause returns one of these for [Lease.Context] and for the
-// context that a Runner passes to its function.
+// context that a Runner passes to its function. Every such cause also matches context.Canceled.
 var (
 	// ErrLost means that the session was not renewed in time, or that the local replica no
 	// longer shows the grant. Treat the key as held by another process from T - M - S on (see
 	// the package documentation).
-	ErrLost = errors.New("lease lost")
+	ErrLost = cancelcause.New("lease lost")
 	// ErrRevoked means that an operator or a planner revoked the lease.
-	ErrRevoked = errors.New("lease revoked")
+	ErrRevoked = cancelcause.New("lease revoked")
 	// ErrMoved means that the lease is being transferred to another instance. It stays held
 	// until it is released.
-	ErrMoved = errors.New("lease moves to another instance")
+	ErrMoved = cancelcause.New("lease moves to another instance")
 	// ErrPaused means that the workload or singleton was paused.
-	ErrPaused = errors.New("workload paused")
+	ErrPaused = cancelcause.New("workload paused")
 	// ErrUnassigned means that the workload was removed from the group, or that this instance
 	// no longer declares it.
-	ErrUnassigned = errors.New("workload no longer assigned here")
+	ErrUnassigned = cancelcause.New("workload no longer assigned here")
 	// ErrDrained means that the instance is draining and the drain timeout has expired.
-	ErrDrained = errors.New("instance drained")
+	ErrDrained = cancelcause.New("instance drained")
 	// ErrShutDown means that the node or the Runner is stopping and the drain timeout has
 	// expired.
-	ErrShutDown = errors.New("shut down")
+	ErrShutDown = cancelcause.New("shut down")
 	// ErrStalled means that the run did not call [Lease.Heartbeat] within its StallTimeout. The
 	// cause and the run's failure wrap it, so test for it with errors.Is.
 	ErrStalled = stall.Err
 	// ErrReleased means that Release was called.
-	ErrReleased = errors.New("lease released")
+	ErrReleased = cancelcause.New("lease released")
 )
 
 var (

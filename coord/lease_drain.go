@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/cancelcause"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/hook/runwatch"
 )
@@ -16,9 +17,10 @@ import (
 //	return consume(l.UntilDrain(ctx))
 //
 // After a request to finish, such as a drain, a shutdown, a pause, a graceful move or the reload of a
-// worker, context.Cause matches fsm.ErrDraining and states the reason. Work that returns this cause or
-// the context's error has stopped cleanly. If ctx or the lease ends first, the cause is theirs. The lease
-// stays valid during a drain, so use ctx itself for a last [Lease.Checkpoint] or [Lease.Record].
+// worker, context.Cause matches fsm.ErrDraining and context.Canceled, and states the reason. Work that
+// returns this cause or the context's error has stopped cleanly. If ctx or the lease ends first, the
+// cause is theirs. The lease stays valid during a drain, so use ctx itself for a last
+// [Lease.Checkpoint] or [Lease.Record].
 //
 // A call counts as one of [Lease.Draining]. A scheduled run whose context is cancelled in this way
 // counts as lost, whatever it returns. So that it can complete, a move waits for its end, and a drain
@@ -36,6 +38,9 @@ func (l *Lease) UntilDrain(ctx context.Context) context.Context {
 	defer all.mu.Unlock()
 	cause := l.finishCause(ctx)
 	if shared := all.live[key]; shared != nil && cause == nil {
+		if shared.Done() == ctx.Done() {
+			return ctx
+		}
 		return drainContext{shared, ctx}
 	}
 	shared, cancel := context.WithCancelCause(ctx)
@@ -46,12 +51,14 @@ func (l *Lease) UntilDrain(ctx context.Context) context.Context {
 	if all.live == nil {
 		all.live = map[drainKey]context.Context{}
 	}
-	all.live[key] = shared
+	own := drainKey{shared.Done(), key.reload} // for calls with the result
+	all.live[key], all.live[own] = shared, shared
 	go func() {
 		cancel(l.awaitFinish(ctx))
 		all.mu.Lock()
 		defer all.mu.Unlock()
 		delete(all.live, key)
+		delete(all.live, own)
 	}()
 	return shared
 }
@@ -108,9 +115,13 @@ func (l *Lease) finishCause(ctx context.Context) error {
 		return context.Cause(ctx)
 	case draining && l.drainCause != nil:
 		l.cutShort.Store(true)
-		return fsm.Errorf(fsm.CodeDraining, "the work was asked to finish: %v", l.drainCause)
+		return askedToFinish(l.drainCause.Error())
 	case reloading && !draining:
-		return fsm.Errorf(fsm.CodeDraining, "the work was asked to finish: worker reloaded")
+		return askedToFinish("worker reloaded")
 	}
 	return context.Cause(l.ctx)
+}
+
+func askedToFinish(reason string) error {
+	return cancelcause.Canceled(fsm.Errorf(fsm.CodeDraining, "the work was asked to finish: %s", reason))
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
+	"github.com/miwnode/miwnode/internal/hook/runwatch"
 )
 
 func init() {
@@ -31,11 +32,45 @@ func (o *acquireOptions) isRequestLock(ctx context.Context) bool {
 // errMarked means that the session of a lock was drained or cordoned before the grant.
 var errMarked = errors.New("the session is drained or cordoned")
 
-// acquireLock is acquire for a request lock, whose caller cannot move to another
-// replica. It continues under another session when its own is lost or can get no grant.
-func acquireLock(ctx context.Context, mon *sessionMonitor, key string, o acquireOptions) (*Lease, error) {
+// forRun returns the options of a lock that a run takes. ok is false if the call is not one.
+func (o acquireOptions) forRun(ctx context.Context, c Cluster) (_ acquireOptions, ok bool) {
+	owner := runwatch.GrantOf(ctx)
+	backgroundJob := o.requestLock != nil && !*o.requestLock
+	if owner == nil || owner.Instance != c.InstanceID() || backgroundJob {
+		return o, false
+	}
+	if o.owner = owner; o.drainTimeout == c.DrainTimeout() {
+		o.drainTimeout = max(o.drainTimeout, owner.DrainTimeout)
+	}
+	if o.locks == nil {
+		o.locks = apphook.Of(c)
+	}
+	return o, o.locks != nil
+}
+
+// obtain acquires key as the lock of a run, as a request lock or as a background job.
+func obtain(ctx context.Context, mon *sessionMonitor, key string, o acquireOptions) (*Lease, error) {
+	if o, ok := o.forRun(ctx, mon.c); ok {
+		// A caller that outlives the run continues like any other.
+		if l, err := acquireLock(ctx, o.owner.Context, mon, key, o); err == nil || o.owner.Context.Err() == nil {
+			return l, err
+		}
+	}
+	switch {
+	case !o.isRequestLock(ctx):
+		o.locks = nil
+		return acquire(ctx, mon, key, o)
+	case o.locks == nil:
+		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "coord.Acquire takes no request locks: use App.Acquire")
+	}
 	closed, end := o.locks.BeginLock()
 	defer end()
+	return acquireLock(ctx, closed, mon, key, o)
+}
+
+// acquireLock is acquire for a caller that cannot move to another replica. Until closed is done, it
+// continues under another session when its own is lost or can get no grant.
+func acquireLock(ctx, closed context.Context, mon *sessionMonitor, key string, o acquireOptions) (*Lease, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	refusal := func() error { return haltError(ErrShutDown) }
@@ -55,8 +90,13 @@ func acquireLock(ctx context.Context, mon *sessionMonitor, key string, o acquire
 // yields reports whether the holder keeps its lease until it is told to stop, and was told. Unlike
 // a request, such work asks for the key again at once, and a drain must move it to another replica.
 func (l *Lease) yields() bool {
-	cause := context.Cause(l.ctx)
-	return l.watched.Load() && syncutil.IsClosed(l.draining) || errors.Is(cause, ErrDrained) || errors.Is(cause, ErrShutDown)
+	return l.watched.Load() && syncutil.IsClosed(l.draining) || drainTimedOut(l.ctx)
+}
+
+// drainTimedOut reports whether the drain timeout has cancelled the context of a lease.
+func drainTimedOut(ctx context.Context) bool {
+	cause := context.Cause(ctx)
+	return errors.Is(cause, ErrDrained) || errors.Is(cause, ErrShutDown)
 }
 
 // marked reports whether a session is drained or cordoned.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/base/cancelcause"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/shared/movenote"
 )
@@ -338,7 +339,7 @@ func (sc *stopController) cancelRun(cause error) {
 		sc.markStopping(cause)
 	}
 	sc.drain, sc.halt, sc.handoverWait = nil, nil, handoverWait{}
-	sc.lease.cancel(cause)
+	sc.lease.cancel(cancelcause.Canceled(cause))
 	sc.stopBudget = sc.monitor.startBudget(stopBudgetOf(sc.monitor.c))
 	late := sc.lease.grant.session.overdue()
 	sc.state.toldLate, sc.state.heldUp = late > 0, late
@@ -571,6 +572,18 @@ func (l *Lease) watch(o acquireOptions) {
 	}
 	defer sc.begin()()
 	sc.check()
-	for sc.next(h.releasing, nil, nil) != workDone {
+	var ownerEnded <-chan struct{}
+	if o.owner != nil {
+		ownerEnded = o.owner.Context.Done()
+	}
+	for {
+		switch sc.next(h.releasing, ownerEnded, nil) {
+		case workDone:
+			return
+		case stopRequested:
+			if ownerEnded = nil; drainTimedOut(o.owner.Context) {
+				sc.cancelRun(context.Cause(o.owner.Context))
+			}
+		}
 	}
 }

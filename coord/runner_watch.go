@@ -9,6 +9,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/stall"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/base/usercode"
+	"github.com/miwnode/miwnode/internal/hook/runwatch"
 )
 
 // DefaultStopBudget is the time between cancelling work and stopping it by force, unless the
@@ -115,6 +116,9 @@ func (e *run) WokenByDrain() bool { return e.lease.woken.Load() || e.CutShort() 
 
 // CutShort implements runwatch.Run.
 func (e *run) CutShort() bool { return e.lease.cutShort.Load() }
+
+// Grant implements runwatch.Run.
+func (e *run) Grant() *runwatch.Grant { return runwatch.GrantOf(e.lease.ctx) }
 
 // killMargin returns how long after the kill timeout the run counts as stuck. External work is
 // killed only at that timeout, and needs time to end.

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/base/cancelcause"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/node/nodetest"
 	"github.com/miwnode/miwnode/transport/memnet"
@@ -196,7 +197,7 @@ func (c *Cluster) markDead(n *Node, cause error) {
 	}
 	c.runs.kill(n, c.Elapsed())
 	c.works.kill(n, c.Elapsed())
-	n.cancel(cause)
+	n.cancel(cancelcause.Canceled(cause))
 }
 
 // exited handles a process that exits by itself, and restarts it as a supervisor would. It may

@@ -11,6 +11,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/base/cancelcause"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport/memnet"
@@ -57,7 +58,7 @@ var _ coord.Cluster = (*Node)(nil)
 // Causes of the cancellation of a program's context.
 var (
 	errCrashed = errors.New("the node has crashed")
-	errStopped = errors.New("the node is stopping")
+	errStopped = cancelcause.New("the node is stopping")
 )
 
 func newNode(c *Cluster, i, boot int, inner *node.Node) *Node {

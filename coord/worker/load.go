@@ -8,6 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/cancelcause"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/base/usercode"
 )
@@ -59,7 +60,8 @@ func (c *Catalog) loadWithRetries(ctx context.Context, w *fsm.Worker, src *fsm.S
 	c.loads.Add(1)
 	defer c.loads.Add(-1)
 	began := time.Now()
-	limit, cancel := context.WithTimeoutCause(ctx, c.cfg.LoadTimeout, Errorf(TypeLoadTimeout, "not loaded within %v", c.cfg.LoadTimeout))
+	timedOut := cancelcause.DeadlineExceeded(Errorf(TypeLoadTimeout, "not loaded within %v", c.cfg.LoadTimeout))
+	limit, cancel := context.WithTimeoutCause(ctx, c.cfg.LoadTimeout, timedOut)
 	defer cancel()
 	backoff := coord.Backoff{Initial: c.cfg.LoadBackoff, Max: c.cfg.LoadTimeout, Jitter: -1}
 	for n := 1; ; n++ {

@@ -11,13 +11,14 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/base/cancelcause"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // This file applies the agreements of the groups to requests.
 
 var (
-	errShardsChanged = errors.New("the shards of the group are changing")
+	errShardsChanged = cancelcause.New("the shards of the group are changing")
 	errIDMoved       = errors.New("SetKeys has moved the ID since KeyFor returned this key: call KeyFor in the function that you pass to Route")
 	errStoredKey     = errors.New("SetKeys has moved the ID: call KeyFor for each request, or store a strings.Clone of the key if the ID must stay on its shard")
 )

@@ -9,13 +9,14 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/base/cancelcause"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
 // slowDrain is how long requests in flight may delay a handover before that is logged.
 const slowDrain = 10 * time.Second
 
-var errDraining = errors.New("the key is moving to another replica")
+var errDraining = cancelcause.New("the key is moving to another replica")
 
 // server passes requests to a handler under one lease.
 type server struct {

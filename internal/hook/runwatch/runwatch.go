@@ -23,6 +23,7 @@ type Run interface {
 	SawDrain() bool
 	WokenByDrain() bool
 	CutShort() bool
+	Grant() *Grant
 }
 
 type key struct{}
@@ -30,7 +31,26 @@ type key struct{}
 // With returns the context of r.
 func With(ctx context.Context, r Run) context.Context { return context.WithValue(ctx, key{}, r) }
 
-// Inside reports whether ctx belongs to a run.
+// Grant describes the lease under which runs take place, for the locks that they take.
+type Grant struct {
+	Context      context.Context // of the lease
+	Instance     string
+	DrainTimeout time.Duration
+}
+
+// WithGrant returns g.Context for use as the context of that lease.
+func WithGrant(g *Grant) context.Context { return context.WithValue(g.Context, key{}, g) }
+
+// GrantOf returns the Grant for the context of a run or of its lease, and otherwise nil.
+func GrantOf(ctx context.Context) *Grant {
+	if r, ok := ctx.Value(key{}).(Run); ok {
+		return r.Grant()
+	}
+	g, _ := ctx.Value(key{}).(*Grant)
+	return g
+}
+
+// Inside reports whether ctx belongs to a run or to its lease.
 func Inside(ctx context.Context) bool { return ctx.Value(key{}) != nil }
 
 // Stalls applies a stall timeout, unless it is zero, to the calling goroutine until returned is
