@@ -184,7 +184,7 @@ func TestGroup_SetKeys(t *testing.T) {
 		runs := len(c.Runs("g/a"))
 		set("a", "b", "d")
 		await("g/a g/b g/d")
-		if err := groups[0].SetKeys([]string{"x", "x"}); !errors.Is(err, fsm.ErrInvalidArgument) {
+		if err := groups[0].SetKeys([]string{"a", "b", "d", "d"}); !errors.Is(err, fsm.ErrInvalidArgument) {
 			t.Errorf("duplicate keys: %v", err)
 		}
 		await("g/a g/b g/d")

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord"
@@ -18,6 +20,7 @@ import (
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/base/usercode"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
+	"github.com/miwnode/miwnode/internal/shared/attention"
 )
 
 // Workload is a key of a group, for [Group.SetWorkloads]. It has these fields:
@@ -60,6 +63,10 @@ type Group struct {
 
 	keys        *route.Group
 	coordinator *coord.Coordinator // nil while there are no keys; only declare uses it
+
+	mu        sync.Mutex                        // serializes SetWorkloads
+	workloads []Workload                        // the latest that were applied
+	refusal   atomic.Pointer[attention.Finding] // of the latest call, or nil
 }
 
 // Group spreads the keys over the replicas that declare the group, and calls work for each key
@@ -92,7 +99,10 @@ func (a *App) Group(name string, keys []string, work func(ctx context.Context, k
 		if g.cfg.Assigner != nil {
 			a.apiOptions = append(a.apiOptions, api.WithAssigner(name, g.cfg.Assigner))
 		}
-		a.svc.Go(g.keys.Run)
+		a.svc.Go(func(ctx context.Context) {
+			defer attention.Register(a.svc.Cluster.InstanceID(), g.findings)()
+			g.keys.Run(ctx)
+		})
 		return g.SetKeys(keys)
 	})
 	return g
@@ -102,7 +112,9 @@ func (a *App) Group(name string, keys []string, work func(ctx context.Context, k
 // keep running, and removed ones drain. A replica without keys leaves the group until it has
 // some again. A key stops for good only when no replica declares it.
 //
-// SetKeys does not wait for the cluster. If a key is invalid, it changes nothing.
+// SetKeys does not wait for the cluster. It applies the valid keys even if it returns an error, which
+// lists those that are invalid or repeated. A list that is too long, has no valid key or comes from an
+// invalid [Shards] changes nothing. The cluster's status shows an error until a later call succeeds.
 //
 // If [Group.KeyFor] is in use, a change ends the streams in [Serve], and takes effect once
 // the requests in flight have finished or the drain timeout has passed.
@@ -110,19 +122,80 @@ func (g *Group) SetKeys(keys []string) error {
 	workloads := make([]Workload, len(keys))
 	for i, key := range keys {
 		if n, bad := strings.CutPrefix(key, badShards); bad {
-			return fmt.Errorf("Shards(%s): the number must be between 1 and %d", n, fsm.MaxWorkloads)
+			return g.report(fmt.Errorf("Shards(%s): the number must be between 1 and %d", n, fsm.MaxWorkloads), keysUnchanged)
 		}
 		workloads[i].Key = key
 	}
 	return g.SetWorkloads(workloads)
 }
 
-// SetWorkloads is like [Group.SetKeys], for keys with weights or labels.
+// SetWorkloads is like [Group.SetKeys], for keys with weights or labels. A workload that is refused
+// keeps the declaration that it had in this process, if any.
 func (g *Group) SetWorkloads(workloads []Workload) error {
 	if g.err != nil {
 		return g.err
 	}
-	workloads = slices.Clone(workloads)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	err := g.apply(slices.Clone(workloads))
+	if err == nil {
+		g.refusal.Store(nil)
+		return nil
+	}
+	if usable := g.usable(workloads); len(usable) > 0 && g.apply(usable) == nil {
+		return g.report(err, someKeysRefused)
+	}
+	return g.report(err, keysUnchanged)
+}
+
+// usable returns the valid workloads, and the previous declarations of the others. It returns nil if
+// none is valid or there are too many.
+func (g *Group) usable(workloads []Workload) (usable []Workload) {
+	if len(workloads) > fsm.MaxWorkloads {
+		return nil
+	}
+	valid := map[string]bool{} // has every key
+	for i, w := range workloads {
+		if !valid[w.Key] {
+			if valid[w.Key] = g.with(workloads[i:i+1]).Validate() == nil; valid[w.Key] {
+				usable = append(usable, w)
+			}
+		}
+	}
+	if len(usable) == 0 {
+		return nil
+	}
+	for _, previous := range g.workloads {
+		if ok, listed := valid[previous.Key]; listed && !ok {
+			usable = append(usable, previous)
+		}
+	}
+	return usable
+}
+
+// The effects of an error of SetKeys.
+const (
+	someKeysRefused = "some of its keys were refused"
+	keysUnchanged   = "its list of keys was refused, so the previous one still applies"
+)
+
+// report lists err in the cluster's status, and returns it.
+func (g *Group) report(err error, effect string) error {
+	text := strings.TrimPrefix(err.Error(), fmt.Sprintf("%v: group %q: ", fsm.CodeInvalidArgument, g.name))
+	g.refusal.Store(&attention.Finding{Kind: attention.Refused, Key: g.name, Detail: effect + ": " + strings.ReplaceAll(text, "\n", "; ")})
+	return err
+}
+
+// findings is the attention.Source of the group.
+func (g *Group) findings(attention.Facts) []attention.Finding {
+	if f := g.refusal.Load(); f != nil {
+		return []attention.Finding{*f}
+	}
+	return nil
+}
+
+// apply declares workloads, which it keeps. It changes nothing if any is invalid. g.mu must be held.
+func (g *Group) apply(workloads []Workload) error {
 	var c *coord.Coordinator
 	if len(workloads) > 0 {
 		var err error
@@ -134,6 +207,7 @@ func (g *Group) SetWorkloads(workloads []Workload) error {
 	for i, w := range workloads {
 		keys[i], workloads[i].Labels = w.Key, maps.Clone(w.Labels) // declare may run later
 	}
+	g.workloads = workloads
 	g.keys.SetKeys(keys, func() func() bool { return g.declare(workloads, c) })
 	return nil
 }

@@ -396,7 +396,7 @@ func TestSchedules_ReplacedAtTheLimit(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		s.set(tenantRange(0, 10_000, "@daily"), 0)
 		time.Sleep(12 * time.Second)
-		if items := s.Node(0).Attention().Items; len(items) == 0 || items[0].Key != "schedules/reports/0" || !strings.Contains(items[0].Detail, "limit on schedules") {
+		if items := s.Node(0).Attention().Items; len(items) == 0 || items[0].Key != "schedules/reports/0" || !strings.Contains(items[0].Detail, "limit of 10000") {
 			t.Errorf("the entry without room is not listed: %v", items)
 		}
 		for _, first := range []int{0, 20_000} {

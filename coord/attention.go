@@ -1,8 +1,10 @@
 package coord
 
 import (
+	"fmt"
 	"time"
 
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/shared/attention"
 )
 
@@ -42,12 +44,17 @@ func (r *Runner) queued(f attention.Facts) bool {
 	return false
 }
 
+var groupIsFull = fmt.Sprintf("the replicas together have reached the limit of %d keys in its group; remove others", fsm.MaxWorkloads)
+
 // findings is the attention.Source of a Coordinator. The replicated state has no trace of
 // workloads whose declaration it has not accepted.
 func (c *Coordinator) findings(f attention.Facts) []attention.Finding {
 	all := c.refusal.Findings(c.name, "the declaration of this group")
 	if g, ok := f.View.Group(c.name); (!ok || g.WantedCount() == 0) && len(c.declared.Load().workloads) > 0 && !c.stopping.Load() {
 		all = append(all, f.Unowned(c.name, "no instance has been able to join this group"))
+	}
+	for _, key := range c.leftOut() {
+		all = append(all, f.Unowned(fsm.WorkloadKey(c.name, key), groupIsFull))
 	}
 	return all
 }

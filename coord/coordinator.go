@@ -112,7 +112,8 @@ type Coordinator struct {
 	mu      sync.Mutex
 	local   map[string]*localWorkload // by workload key
 	joined  bool
-	joinErr string // why the instance has not joined
+	joinErr string   // why the instance has not joined
+	excess  []string // declared workloads that the last join left out; see declaration.excess
 }
 
 // NewCoordinator returns a Coordinator of g for this instance. Options modify the
@@ -174,6 +175,12 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	defer attention.Register(c.c.InstanceID(), c.findings)()
 	newCoordinatorLoop(c, mon).run(ctx)
 	return nil
+}
+
+func (c *Coordinator) leftOut() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.excess
 }
 
 // find returns the workload with the given key, or nil if this instance does not know it.

@@ -51,6 +51,46 @@ func declare(g Group, errs ...error) (*declaration, error) {
 
 func (d *declaration) isWorkers() bool { return len(d.Runtimes) > 0 }
 
+// excess returns the keys of d for which the group has no room. The limit applies to all members
+// together, and the cluster refuses a declaration as a whole. So if these keys were not left out, the
+// members could not withdraw those that occupy the room.
+func (d *declaration) excess(v *fsm.View) (keys []string) {
+	g, ok := v.Group(d.Name)
+	if !ok {
+		return nil
+	}
+	room := fsm.MaxWorkloads - g.WantedCount()
+	if len(d.Workloads) <= room {
+		return nil
+	}
+	for _, w := range d.Workloads {
+		if _, wanted := g.Wanted(w.Key); wanted {
+			continue
+		}
+		if room--; room < 0 {
+			keys = append(keys, w.Key)
+		}
+	}
+	return keys
+}
+
+// without returns the catalog of d without the given keys, which must be in the order of d.Workloads.
+func (d *declaration) without(keys []string) (catalog string, parts []*fsm.PutCatalog) {
+	if len(keys) == 0 {
+		return d.catalog, d.parts
+	}
+	var specs []fsm.Spec
+	for _, w := range d.Workloads {
+		if len(keys) > 0 && keys[0] == w.Key {
+			keys = keys[1:]
+		} else {
+			specs = append(specs, w.spec())
+		}
+	}
+	catalog, parts, _ = fsm.NewCatalog(specs) // a part of a valid catalog is valid
+	return catalog, parts
+}
+
 // Update replaces the Group that this instance declares, whether or not Run is in progress.
 // The instance stays a member, and the runs of workloads that it still declares continue under
 // their leases. Added workloads become eligible to run here. The runs of removed workloads are
@@ -58,8 +98,9 @@ func (d *declaration) isWorkers() bool { return len(d.Runtimes) > 0 }
 // an instance joins, g sets the group's settings unless they were put through the API.
 //
 // Update does not wait for the cluster: Run declares g in the background, and retries until it
-// is accepted. If g is invalid or has another name, Update changes nothing and returns an error
-// that matches fsm.ErrInvalidArgument.
+// is accepted. If the group is full, added workloads wait until all members have withdrawn the removed
+// ones. If g is invalid or has another name, Update changes nothing and returns an error that matches
+// fsm.ErrInvalidArgument.
 func (c *Coordinator) Update(g Group) error {
 	var renamed error
 	if g.Name != c.name {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -183,14 +184,26 @@ func (cl *coordinatorLoop) keepJoined(ctx context.Context) {
 	}
 }
 
-// keepDeclared joins again after each Update, until ctx is done. While the cluster does not
-// accept the new declaration, the instance stays a member under the previous one.
+// roomInterval is how often a member whose workloads do not all fit into the group looks for room.
+const roomInterval = 250 * time.Millisecond
+
+// keepDeclared joins again after each Update, and when the group has room for more of its workloads,
+// until ctx is done. While the cluster does not accept the new declaration, the instance stays a member
+// under the previous one.
 func (cl *coordinatorLoop) keepDeclared(ctx context.Context, session string, updated <-chan struct{}) {
 	var retry <-chan time.Time
 	for failures := 0; ; {
+		var recheck <-chan time.Time
+		if len(cl.leftOut()) > 0 && retry == nil {
+			recheck = time.After(roomInterval)
+		}
 		select {
 		case <-updated:
 		case <-retry:
+		case <-recheck:
+			if slices.Equal(cl.declared.Load().excess(cl.c.View()), cl.leftOut()) {
+				continue
+			}
 		case <-ctx.Done():
 			return
 		}
@@ -226,19 +239,26 @@ func (cl *coordinatorLoop) join(ctx context.Context, session string) error {
 		return err
 	}
 	d := cl.declared.Load()
+	excess := d.excess(cl.c.View())
+	catalog, parts := d.without(excess)
 	for tries := 1; ; tries++ {
-		if _, known := cl.c.View().Catalog(d.catalog); !known {
-			for _, part := range d.parts {
+		if _, known := cl.c.View().Catalog(catalog); !known {
+			for _, part := range parts {
 				if err := submit(part); err != nil {
 					return err
 				}
 			}
 		}
 		err := submit(&fsm.JoinGroup{
-			Group: cl.name, SessionId: session, CatalogHash: d.catalog, Runtimes: d.Runtimes, Capacity: d.Capacity,
+			Group: cl.name, SessionId: session, CatalogHash: catalog, Runtimes: d.Runtimes, Capacity: d.Capacity,
 			Embedded: true, Prepares: cl.cfg.Prepare != nil, Settings: d.settings(),
 		})
 		if err == nil {
+			cl.mu.Lock()
+			cl.excess = excess
+			cl.mu.Unlock()
+		}
+		if err == nil && len(excess) == 0 {
 			cl.accepted.Store(d)
 		}
 		// fsm soon discards an unreferenced catalog, so it may have to be uploaded again.

@@ -156,3 +156,42 @@ func TestPlanner_EvenAfterFailedPrepare(t *testing.T) {
 		equal(t, m.watch.count(), "a 2, c 2", "runs after the drain")
 	})
 }
+
+// Ensures that WhatIf and Why know of a probation, although only the planner keeps it.
+func TestPlanner_ExplainsHeldBackMember(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(6)})
+		began := time.Now()
+		m.work = func(ctx context.Context, who string, _ coord.Workload, l *coord.Lease) error {
+			if who == "bad" && time.Since(began) < time.Minute {
+				return errBroken
+			}
+			for l.Sleep(ctx, time.Hour) {
+			}
+			return nil
+		}
+		m.join("a")
+		m.join("bad")
+		time.Sleep(5 * time.Minute)
+		equal(t, m.watch.count(), "a 6", "runs")
+		moves, err := coord.WhatIf(w.View(), "g", coord.Change{}, nil)
+		if err != nil || len(moves) != 3 {
+			t.Fatal(moves, err)
+		}
+		for _, move := range moves {
+			why, err := coord.Why(w.View(), "g", move.Workload, nil)
+			equal(t, err, nil, "error of Why")
+			for _, text := range []string{move.Because, fmt.Sprint(why.Because), fmt.Sprint(why.Instances)} {
+				if !move.Later || !strings.Contains(text, "is held back because g/") {
+					t.Errorf("%+v is explained by %q", move, text)
+				}
+			}
+		}
+		moves, _ = coord.WhatIf(w.View(), "g", coord.Change{Add: 1}, nil)
+		for _, move := range moves {
+			equal(t, strings.Contains(move.Because, "held back"), move.To != "new-1", "the move to "+move.To+" is held back")
+		}
+		time.Sleep(10 * time.Minute)
+		equal(t, m.watch.count(), "a 3, bad 3", "runs after the probation")
+	})
+}

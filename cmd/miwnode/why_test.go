@@ -245,3 +245,35 @@ func TestWhy_SaysWhyASingletonIsWhereItIs(t *testing.T) {
 		why(t, c, "mailer", "chosen because it had the least work (0) of 2 waiting replicas")
 	})
 }
+
+func TestWhy_Undeclared(t *testing.T) {
+	cli := newSimulatedCLI(t)
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		keys := []string{"kept", "dropped"}
+		c.Deploy(func(ctx context.Context, n *miwtest.Node) error {
+			app := n.App()
+			app.Group("g", keys, func(ctx context.Context, _ string, l *miwnode.Lease) error { return untilStopped(ctx, l) })
+			for _, key := range keys {
+				app.Singleton(key+"-singleton", untilStopped)
+				app.Schedule(key+"-schedule", "@daily", func(context.Context, miwnode.ScheduleRun) error { return nil })
+			}
+			return app.Run(ctx)
+		})
+		c.WaitOwned("g/dropped", "dropped-singleton", "schedules/dropped-schedule")
+		keys = keys[:1]
+		for i := range c.Len() {
+			c.Restart(i)
+			c.WaitReady()
+		}
+		time.Sleep(15 * time.Second)
+		for _, key := range []string{"g/dropped", "dropped-singleton", "schedules/dropped-schedule"} {
+			cli.run(t, c.Node(0), "why", key).ends(0).shows("no replica declares it")
+		}
+		cli.run(t, c.Node(0), "why", "dropped").ends(1).complains("no replica declares")
+		for i := range c.Len() {
+			c.Drain(i)
+		}
+		time.Sleep(15 * time.Second)
+		cli.run(t, c.Node(0), "why", "kept-singleton").ends(0).shows("any replica that declares it is draining")
+	})
+}

@@ -190,3 +190,55 @@ func TestRetry_Attention(t *testing.T) {
 		}
 	})
 }
+
+// Ensures that a run that fell due at the start of a month is not in the previous month after an edit.
+func TestRetry_KeepsItsZone(t *testing.T) {
+	dues := make(chan string, 10)
+	def := Definition{Name: "r", Expression: "10 0 0 1 * *", Retries: 1, RetryDelay: time.Minute, Func: func(ctx context.Context, r Run) error {
+		dues <- r.Due.Format(time.RFC3339)
+		return failingUntil(2, 0)(ctx, r)
+	}}
+	withService(t, []Definition{def}, func(t *testing.T, s *service) {
+		sleepUntil(20 * time.Second)
+		def.Expression, def.Zone, def.Retries = "0 0 2 * *", "America/Lima", 0
+		s.set(def)
+		sleepUntil(2 * time.Minute)
+		due := midnight.Add(10 * time.Second)
+		if err := s.status("r").CheckDue(due); err != nil {
+			t.Errorf("a listed run cannot be repeated: %v", err)
+		}
+		if s.status("r").CheckDue(due.Add(time.Millisecond)) == nil || s.status("r").CheckDue(due.AddDate(0, -1, 0)) == nil {
+			t.Error("a time that is neither listed nor due can be repeated")
+		}
+		s.submit(&fsm.TriggerSchedule{Name: "r", Due: due.Unix()})
+		sleepUntil(3 * time.Minute)
+		if len(dues) != 3 {
+			t.Fatalf("there were %d runs, want the first, its retry and a repeat", len(dues))
+		}
+		for i := range 3 {
+			if got := <-dues; got != "2000-01-01T00:00:10Z" {
+				t.Errorf("run %d was due at %s", i+1, got)
+			}
+		}
+	})
+}
+
+func TestRetry_UndeclaredNeedsAttention(t *testing.T) {
+	failing := Definition{Name: "r", Expression: at10, Retries: 1, RetryDelay: time.Hour, Func: failingUntil(2, 0)}
+	withService(t, []Definition{failing}, func(t *testing.T, s *service) {
+		expect := func(want string) {
+			t.Helper()
+			time.Sleep(15 * time.Second)
+			if items := s.Node(0).Attention().Items; (len(items) == 0) != (want == "") || !strings.Contains(fmt.Sprint(items), want) {
+				t.Fatalf("the status lists %v, want %q", items, want)
+			}
+		}
+		expect("its retry is due")
+		s.set(Definition{Name: "corrected", Expression: at10, Func: taking(0)})
+		expect("miwnode forget r")
+		s.set()
+		expect("miwnode forget r")
+		s.submit(&fsm.DeleteSchedule{Name: "r"})
+		expect("")
+	})
+}

@@ -39,14 +39,6 @@ func isDeclared(v *fsm.View, name string) bool {
 	return ok
 }
 
-// declaredCount returns the number of schedules that any instance declares.
-func declaredCount(v *fsm.View) int {
-	if g, ok := v.Group(fsm.SchedulesGroup); ok {
-		return g.WantedCount()
-	}
-	return 0
-}
-
 // List yields, in name order, the schedules whose name is greater than after.
 func List(v *fsm.View, after string) iter.Seq[Status] {
 	prefix := fsm.WorkloadKey(fsm.SchedulesGroup, "")
@@ -91,9 +83,12 @@ func Describe(v *fsm.View, name string) (Status, bool) {
 	return s, true
 }
 
-// CheckDue returns nil if t is a due time of the stored expression, and otherwise an error that
-// names the nearest ones.
+// CheckDue returns nil if t is a due time of the stored expression or of a recent run, and otherwise
+// an error that names the nearest ones.
 func (s Status) CheckDue(t time.Time) error {
+	if t.Nanosecond() == 0 && s.Job.RecentDue(t.Unix()) != nil {
+		return nil
+	}
 	st := s.Job.Schedule
 	e, err := parseStored(st.Expression, st.Zone)
 	if err != nil {

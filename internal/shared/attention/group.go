@@ -2,6 +2,7 @@ package attention
 
 import (
 	"cmp"
+	"strings"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -143,6 +144,25 @@ func FailedSchedule(v *fsm.View, key string) (_ Finding, ok bool) {
 		return Failed(key, "its last run was lost on "+nameOf(r.Who), "the lease ended before the run did", r.EndedAt), true
 	}
 	return Finding{}, false
+}
+
+// examineRetries returns the findings for pending retries of schedules that no replica declares.
+func (f Facts) examineRetries() (all []Finding) {
+	prefix := fsm.WorkloadKey(fsm.SchedulesGroup, "")
+	g, grouped := f.View.Group(fsm.SchedulesGroup)
+	for job := range f.View.Jobs(prefix, "") {
+		if job.Schedule.GetFailedRun() == nil {
+			continue
+		}
+		name, declared := strings.TrimPrefix(job.Key, prefix), false
+		if grouped {
+			_, declared = g.Wanted(name)
+		}
+		if !declared {
+			all = append(all, f.Unowned(job.Key, "its retry cannot run, because no replica declares the schedule; declare it again, or discard the retry with miwnode forget "+name))
+		}
+	}
+	return all
 }
 
 func isOpenRetry(r *fsm.JobRun) bool {

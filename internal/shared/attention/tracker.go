@@ -33,7 +33,7 @@ type List struct {
 type Tracker struct {
 	leases  leaseWatch
 	groups  map[string]examined
-	others  examined // workers and queues
+	others  examined // workers, queues and retries
 	onsets  map[subject]onset
 	listed  map[string]Item // by the previous update, by key
 	updates int
@@ -78,7 +78,7 @@ func (t *Tracker) Update(f Facts, now time.Duration, own, peers []Finding) List 
 	live := t.live && !f.Stale
 	t.leases.advance(f, now, live)
 	if !t.others.current(f) {
-		t.others = examined{f.View.Revision(), f.Stale, append(f.examineWorkers(), f.examineQueues()...)}
+		t.others = examined{f.View.Revision(), f.Stale, slices.Concat(f.examineWorkers(), f.examineQueues(), f.examineRetries())}
 	}
 	// The state comes first, because it words an entry the same on every node.
 	all := slices.Concat(t.leases.findings(f, now), t.examineGroups(f), t.others.findings, f.delayOutdated(peers), own)
