@@ -156,6 +156,9 @@ func TestServe_LeaseOutlastsRequestsInFlight(t *testing.T) {
 				<-r.Context().Done()
 				time.Sleep(10 * time.Millisecond)
 			}
+			if cause := context.Cause(r.Context()); !errors.Is(cause, r.Context().Err()) {
+				t.Errorf("the cause %q does not match the context's error", cause)
+			}
 			steps.add("end %s: %v", id, context.Cause(r.Context()))
 		})
 		first := make(chan int, 1)
@@ -393,7 +396,9 @@ func TestRoute_ForwardedEventsEndWithTheReplica(t *testing.T) {
 			w.Header().Set("Content-Type", "text/event-stream; charset=utf-8")
 			_, _ = io.WriteString(w, "data: hello\n\n")
 			w.(http.Flusher).Flush()
-			<-r.Context().Done()
+			if <-r.Context().Done(); !errors.Is(context.Cause(r.Context()), context.Canceled) {
+				t.Errorf("the stream ended with %q", context.Cause(r.Context()))
+			}
 		})
 		via, got := (c.Owner("rooms/0")+1)%3, make(chan string, 1)
 		go func() { _, body, _ := send(c, via, "GET", "/room/a/", ""); got <- body }()

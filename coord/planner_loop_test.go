@@ -2,6 +2,7 @@ package coord_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -271,6 +272,9 @@ func TestPlanner_Prepare(t *testing.T) {
 				case <-time.After(takes):
 				case <-ctx.Done():
 					tr.add("given up %s", x.Key)
+					if !errors.Is(context.Cause(ctx), ctx.Err()) {
+						t.Errorf("the cause %q does not match %q", context.Cause(ctx), ctx.Err())
+					}
 					return ctx.Err()
 				}
 				if fails != nil && fails.Load() {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -68,6 +69,21 @@ func TestLossyLink_KeepsTheSession(t *testing.T) {
 	}
 }
 
+// Ensures that keep-alives continue while raft's heartbeats are missing, but not for good.
+func TestLostHeartbeats(t *testing.T) {
+	withFirewall(t, "learner", 4, 3, func(t *testing.T, c *firewalled) {
+		i := slices.IndexFunc([]int{0, 1, 2, 3}, func(i int) bool { return c.Node(i).Status().Role == node.RoleLearner })
+		n := c.Node(i)
+		id, _ := n.Session(t.Context())
+		c.block(i, true, 0, 1, 2, 3)
+		c.Until(5*time.Second, "raft to lose its leader", func() bool { return n.Status().LeaderID == "" })
+		if err := n.Confirm(c.Context(time.Second), id); err != nil {
+			t.Errorf("no keep-alive is confirmed: %v", err)
+		}
+		c.Until(16*time.Second, "the session to expire", func() bool { _, live := c.Node(c.leader).View().Session(id); return !live })
+	})
+}
+
 // rpcCounter counts the open connections that a node without TLS has dialed for calls.
 type rpcCounter struct {
 	transport.Network
@@ -104,7 +120,7 @@ func (c *countedConn) Close() error {
 
 // Ensures that keep-alives use one connection unless packets are lost, however distant the leader is.
 func TestHealthyLink_OpensNoSpareConnection(t *testing.T) {
-	for _, delay := range []time.Duration{time.Millisecond, 100 * time.Millisecond, 300 * time.Millisecond} {
+	for _, delay := range []time.Duration{time.Millisecond, 100 * time.Millisecond, 300 * time.Millisecond, 600 * time.Millisecond} {
 		t.Run(fmt.Sprint(delay), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var open atomic.Int32
@@ -114,14 +130,13 @@ func TestHealthyLink_OpensNoSpareConnection(t *testing.T) {
 					}
 				}})
 				c.WaitVoters(3)
-				i := c.AddIdle()
+				i := c.Add()
+				c.WaitReady(i)
 				for voter := range 3 {
 					c.Net.SetDelay(c.Host(i), c.Host(voter), delay, delay/5)
 					c.Net.SetDelay(c.Host(voter), c.Host(i), delay, delay/5)
 				}
-				c.Start(i)
-				c.WaitReady(i)
-				time.Sleep(5 * time.Minute)
+				time.Sleep(5 * time.Minute) // a sudden delay looks like a loss
 				for range 60 {
 					if time.Sleep(5 * time.Second); open.Load() > 3 {
 						t.Fatalf("the learner has %d connections for calls, want at most one to each voter", open.Load())

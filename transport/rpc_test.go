@@ -82,6 +82,37 @@ func bubble(t *testing.T, run func(t *testing.T, n *memnet.Net, a, b *member, s 
 	})
 }
 
+func TestCallHedged(t *testing.T) {
+	bubble(t, func(t *testing.T, n *memnet.Net, a, b *member, _ *testServer) {
+		var attempts atomic.Int32
+		b.Serve(func(ctx context.Context, _ transport.Identity, m transport.Method, body []byte) ([]byte, error) {
+			if attempt := attempts.Add(1); m == codedMethod {
+				return nil, coded{}
+			} else if m == waitMethod && attempt != 3 {
+				<-ctx.Done()
+			}
+			return body, ctx.Err()
+		})
+		call := func(m transport.Method, wantConns uint64, wantAfter time.Duration) error {
+			t.Helper()
+			attempts.Store(0)
+			began := time.Now()
+			got, _, err := a.CallHedged(t.Context(), b.Addr(), "b", m, []byte("x"), time.Second)
+			took := time.Since(began).Truncate(time.Second)
+			if synctest.Wait(); n.Stats().Conns != wantConns || took != wantAfter || err == nil && string(got) != "x" {
+				t.Errorf("method %d: got %q after %v, with %d connections", m, got, took, n.Stats().Conns)
+			}
+			return err
+		}
+		if err := call(codedMethod, 1, 0); err == nil {
+			t.Error("a refusal was not returned")
+		}
+		if err := errors.Join(call(echoMethod, 1, 0), call(waitMethod, 4, time.Second), call(waitMethod, 4, time.Second)); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func TestCall_Responses(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *memnet.Net, a, b *member, _ *testServer) {
 		call := func(m transport.Method, body string) ([]byte, error) {

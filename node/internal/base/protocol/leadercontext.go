@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 )
 
 // LeaderContext provides a context that is cancelled when the known leader changes, so that
@@ -16,8 +17,9 @@ type LeaderContext struct {
 	lead Leadership
 
 	mu      sync.Mutex
-	leader  string // that ctx is for
-	term    uint64 // in which ctx was created
+	leader  string    // that ctx is for
+	term    uint64    // in which ctx was created
+	lostAt  time.Time // since when no leader is known; zero while one is
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 	stopped bool // Watch has returned
@@ -39,6 +41,11 @@ func (c *LeaderContext) Context() context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	leader, term := c.lead.Leader(), c.lead.Term()
+	if leader != "" {
+		c.lostAt = time.Time{}
+	} else if c.lostAt.IsZero() {
+		c.lostAt = time.Now()
+	}
 	changed := leader != c.leader
 	if c.UntilReplaced {
 		changed = leader != "" && (changed || term != c.term)
@@ -51,11 +58,14 @@ func (c *LeaderContext) Context() context.Context {
 	return c.ctx
 }
 
-// Leader returns the leader that the latest context is for.
-func (c *LeaderContext) Leader() string {
+// Leader returns the leader that the latest context is for, and for how long no leader has been known.
+func (c *LeaderContext) Leader() (id string, lostFor time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.leader
+	if !c.lostAt.IsZero() {
+		lostFor = time.Since(c.lostAt)
+	}
+	return c.leader, lostFor
 }
 
 // Watch follows leader changes until ctx is done, then cancels the last context.
