@@ -35,8 +35,8 @@ func RequestLock(on bool) AcquireOption { return coord.RequestLock(on) }
 // come, first served. Use the lease's Context for the work, and call its Release afterwards.
 //
 // Declared work, such as a singleton or a scheduled run, should pass its own context or one derived from
-// it. The call then works like a request lock for as long as that run may continue, and the lease's
-// context ends with the run's drain timeout.
+// it. No cordon, drain or shutdown then refuses the call for as long as that run may continue, and the
+// lease's context ends with the run's drain timeout.
 //
 // Otherwise a call is a request lock if ctx has a deadline or derives from a request of a [net/http.Server],
 // or if it passes [WaitAtMost]. Any other call is a background job. [RequestLock] overrides this.

@@ -67,6 +67,7 @@ func TestAcquire_InARun(t *testing.T) {
 								t.Errorf("lock %d: %v", i, err)
 								return nil
 							}
+							l.Draining() // a request lock would then be refused the key
 							time.Sleep(time.Second)
 							expectErr(t, errors.Join(context.Cause(l.Context()), l.Release(ctx)), nil)
 						}
@@ -151,4 +152,46 @@ func TestAcquire_OutlivesItsRun(t *testing.T) {
 		expectErr(t, held.Release(t.Context()), nil)
 		expectErr(t, <-result, nil)
 	})
+}
+
+// Ensures that releasing its locks does not make a run outlast the stop budget, which would end the process.
+func TestAcquire_InARunThatLosesItsLease(t *testing.T) {
+	t.Parallel()
+	for _, state := range []string{"ready", "cordoned", "other context"} {
+		for _, releaseAfter := range []time.Duration{5 * time.Second, time.Hour} {
+			t.Run(fmt.Sprint(state, releaseAfter), func(t *testing.T) {
+				miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+					app, late := c.Node(0).App(), make(chan time.Duration, 1)
+					app.Singleton("s", func(ctx context.Context, own *miwnode.Lease) error {
+						var lost atomic.Int64
+						defer context.AfterFunc(ctx, func() { lost.Store(int64(c.Elapsed())) })()
+						defer func() { <-ctx.Done(); time.Sleep(time.Millisecond); late <- c.Elapsed() - time.Duration(lost.Load()) }()
+						lockCtx := ctx
+						switch state {
+						case "cordoned":
+							cordon(c)
+							time.Sleep(time.Second) // so that the two sessions are renewed at different times
+						case "other context":
+							lockCtx = context.Background()
+						}
+						for i := range 20 {
+							l, err := app.Acquire(lockCtx, fmt.Sprint("k", i))
+							if err != nil {
+								return err
+							}
+							defer l.Release(lockCtx)
+						}
+						c.Isolate(0)
+						own.Sleep(ctx, releaseAfter)
+						return nil
+					})
+					c.Node(0).Go(app.Run)
+					if d := <-late; d > 100*time.Millisecond {
+						t.Errorf("the run returned %v after its context ended", d)
+					}
+					c.Crash(0)
+				})
+			})
+		}
+	}
 }

@@ -173,16 +173,17 @@ func (g *Group) usable(workloads []Workload) (usable []Workload) {
 	return usable
 }
 
-// The effects of an error of SetKeys.
+// The effects of an error of SetKeys, as formats for the ID of the node.
 const (
-	someKeysRefused = "some of its keys were refused"
-	keysUnchanged   = "its list of keys was refused, so the previous one still applies"
+	someKeysRefused = "some of its keys were refused on %s"
+	keysUnchanged   = "its list of keys was refused on %s, so the previous one still applies"
 )
 
 // report lists err in the cluster's status, and returns it.
 func (g *Group) report(err error, effect string) error {
 	text := strings.TrimPrefix(err.Error(), fmt.Sprintf("%v: group %q: ", fsm.CodeInvalidArgument, g.name))
-	g.refusal.Store(&attention.Finding{Kind: attention.Refused, Key: g.name, Detail: effect + ": " + strings.ReplaceAll(text, "\n", "; ")})
+	detail := fmt.Sprintf(effect, g.svc.Node.ID()) + ": " + strings.ReplaceAll(text, "\n", "; ")
+	g.refusal.Store(&attention.Finding{Kind: attention.Refused, Key: g.name, Detail: detail})
 	return err
 }
 

@@ -36,7 +36,7 @@ func TestSetKeys_AppliesTheValidKeys(t *testing.T) {
 				return
 			}
 			wantAttention(t, c, "refused tenants")
-			if detail := c.Node(1).Attention().Items[0].Detail; !strings.Contains(fmt.Sprint(err), refused) || !strings.Contains(detail, refused) {
+			if detail := c.Node(1).Attention().Items[0].Detail; !strings.Contains(fmt.Sprint(err), refused) || !strings.Contains(detail, refused) || !strings.Contains(detail, c.Node(0).ID()) {
 				t.Errorf("the error is %v, and the status says %q; want %q in both", err, detail, refused)
 			}
 		}

@@ -121,7 +121,7 @@ func checkWorkloads(workloads []Workload) (errs []error) {
 		}
 		// fsm performs the remaining checks.
 		if _, _, err := fsm.NewCatalog([]fsm.Spec{w.spec()}); err != nil {
-			bad("workload %q: %s", w.Key, messageOf(err))
+			bad("workload %.100q: %s", w.Key, messageOf(err))
 		}
 	}
 	if faults > maxWorkloadErrors {

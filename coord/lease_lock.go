@@ -76,7 +76,7 @@ func acquireLock(ctx, closed context.Context, mon *sessionMonitor, key string, o
 	refusal := func() error { return haltError(ErrShutDown) }
 	defer context.AfterFunc(closed, func() { cancel(refusal()) })()
 	for closed.Err() == nil && ctx.Err() == nil {
-		if o.locks.Yielded(key) {
+		if o.owner == nil && o.locks.Yielded(key) {
 			return nil, haltError(mon.refresh())
 		}
 		l, err := acquire(ctx, mon, key, o)

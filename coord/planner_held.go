@@ -13,46 +13,65 @@ import (
 //
 // Only the planner knows its probations. But it marks a plan as complete while it holds moves back, so
 // any node can tell: the assigner wants moves that the planner has neither made nor deferred.
-type heldBack map[int]string
+type heldBack struct {
+	why    map[int]string // by member
+	failed map[string]int // the workloads that have failed on those members
+}
 
 // heldBack returns the members that are held back now. Call it before simulating a change.
 func (pi *planInput) heldBack(v *fsm.View, a placement.Assigner) heldBack {
+	held := heldBack{map[int]string{}, map[string]int{}}
 	if pi.group.Inputs != pi.group.PlannedInputs || pi.underWay > 0 {
-		return nil
+		return held
 	}
 	moves, _, _ := pi.moves(a, placement.MoveLimits{Most: -1}) // the caller's own plan reports an error
-	held := heldBack{}
 	for _, m := range moves {
-		if m.Cause == placement.CauseRebalance && held[m.To] == "" {
-			held[m.To] = pi.whyHeldBack(v, m.To)
+		if m.Cause != placement.CauseRebalance || held.why[m.To] != "" {
+			continue
+		}
+		held.why[m.To] = "the loads are evened out at the next change of the group's members, workloads or settings"
+		for i, key := range pi.recentFailures(v, m.To) {
+			if held.failed[key] = m.To; i == 0 {
+				held.why[m.To] = fmt.Sprintf("%s is held back because %s failed there; the loads are evened out once that has run well for 11 times the longest backoff, by default 11 minutes",
+					pi.id(m.To), fsm.WorkloadKey(pi.group.Name, key))
+			}
 		}
 	}
 	return held
 }
 
-// whyHeldBack returns why a member has less than its share, going by the last workload that left it.
-func (pi *planInput) whyHeldBack(v *fsm.View, member int) string {
+// recentFailures returns the workloads that have failed on a member since one last moved away from it,
+// the latest first.
+func (pi *planInput) recentFailures(v *fsm.View, member int) (workloads []string) {
 	id, prefix := pi.id(member), fsm.WorkloadKey(pi.group.Name, "")
 	isMember := func(who *fsm.Identity) bool { return who.InstanceID == id || pi.members.atSite(who.NodeID) == member }
 	for e := range v.EventsBefore(fsm.AfterRevision(v.Revision())) {
-		if !strings.HasPrefix(e.Key, prefix) || !isMember(e.Who) {
-			continue
-		}
-		if e.Type == fsm.EventWorkloadFailed {
-			return fmt.Sprintf("%s is held back because %s failed there; the loads are evened out once the failed workloads have run for 11 minutes, by default", id, e.Key)
-		}
-		if e.Type == fsm.EventLeaseEnded && e.EndReason == fsm.EndMoved {
-			break
+		switch key, inGroup := strings.CutPrefix(e.Key, prefix); {
+		case !inGroup || !isMember(e.Who):
+		case e.Type == fsm.EventWorkloadFailed:
+			workloads = append(workloads, key)
+		case e.Type == fsm.EventLeaseEnded && e.EndReason == fsm.EndMoved:
+			return workloads
 		}
 	}
-	return "the loads are evened out at the next change of the group's members, workloads or settings"
+	return workloads
+}
+
+// simulateProbation prepares for a plan after a change. The planner then moves healthy workloads to any
+// member, but leaves the failed ones where they are.
+func (pi *planInput) simulateProbation(held heldBack) {
+	for w, info := range pi.problem.Workloads {
+		if member, failed := held.failed[info.Key]; failed && pi.owners[w] != placement.None && pi.owners[w] != member {
+			pi.unstable[info.Key], pi.problem.Avoid[w] = true, member
+		}
+	}
 }
 
 // obstacle returns why the planner does not make a move now, or "".
 func (pi *planInput) obstacle(m placement.Move, held heldBack) string {
 	switch {
 	case m.Cause == placement.CauseRebalance:
-		return held[m.To]
+		return held.why[m.To]
 	case m.To != placement.None && pi.leases[m.Workload] == nil && pi.unstable[pi.problem.Workloads[m.Workload].Key]:
 		return "it has failed, and is retried after a backoff"
 	}

@@ -188,10 +188,16 @@ func TestPlanner_ExplainsHeldBackMember(t *testing.T) {
 			}
 		}
 		moves, _ = coord.WhatIf(w.View(), "g", coord.Change{Add: 1}, nil)
-		for _, move := range moves {
-			equal(t, strings.Contains(move.Because, "held back"), move.To != "new-1", "the move to "+move.To+" is held back")
+		m.join("c")
+		time.Sleep(time.Minute)
+		restarted := 0
+		for _, x := range many(6) {
+			if runs := m.watch.of("g/" + x.Key); runs[len(runs)-1].who != "a" {
+				restarted++
+			}
 		}
+		equal(t, len(moves), restarted, "moves that were announced for a new member")
 		time.Sleep(10 * time.Minute)
-		equal(t, m.watch.count(), "a 3, bad 3", "runs after the probation")
+		equal(t, m.watch.count(), "a 2, bad 2, c 2", "runs after the probation")
 	})
 }

@@ -89,5 +89,9 @@ func (a *app) showPlan(group string, plan api.Plan, memberNames names) error {
 	if later > 0 {
 		after = fmt.Sprintf(", %d of them later", later)
 	}
-	return a.printLine("%s: %d workloads would move%s. Nothing was changed.", group, len(plan.Moves), after)
+	noun := "workloads"
+	if len(plan.Moves) == 1 {
+		noun = "workload"
+	}
+	return a.printLine("%s: %d %s would move%s. Nothing was changed.", group, len(plan.Moves), noun, after)
 }

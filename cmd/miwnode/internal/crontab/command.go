@@ -34,7 +34,7 @@ func cutInput(text string) (command, input string) {
 var (
 	// extraField matches a day of week after a field of seconds, a year, or the rest of a
 	// duration. It is narrower than timeField, so that it does not match names of programs.
-	extraField = regexp.MustCompile(`^(?i:(([*?]|(\d+|sun|mon|tue|wed|thu|fri|sat)L?)([-,/#]|$))+|(\d+[dhms])+)$`)
+	extraField = regexp.MustCompile(`^(?i:(([*?]|(\d+|sun|mon|tue|wed|thu|fri|sat)L?|(?-i:L))([-,/#]|$))+|(\d+[dhms])+)$`)
 	// cutOff matches a command that ends in a format of date, a URL or a substitution.
 	cutOff = regexp.MustCompile(`\bdate\b.*\+\S*$|://\S*$|\$\([^)]*$`)
 	// closedQuotes matches a command in which every quote is closed.

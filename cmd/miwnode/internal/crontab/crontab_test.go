@@ -156,6 +156,7 @@ func TestRefusedLines(t *testing.T) {
 		"@fortnightly x":                       "@fortnightly",
 		"*/5 * * * * * x":                      "five time fields",
 		"0 0 6 * * MON-FRI x":                  "five time fields",
+		"0 0 6 * * L x":                        "five time fields",
 		"0 0 6 * * FRIL x":                     "five time fields",
 		"0 0 6 * * mon#1,fril x":               "five time fields",
 		"0 6 * * * 2030 x":                     "five time fields",
