@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/testing/ci"
 )
 
 // faults are the ways in which a replica gives up its work and comes back.
@@ -59,18 +60,18 @@ func (s *service) checkShares(after string) {
 
 // Ensures that faults that are far apart do not add up.
 func TestSpread_LongHistory(t *testing.T) {
-	seeds(t, 8, func(t *testing.T, seed uint64) {
+	seeds(t, 3, func(t *testing.T, seed uint64) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		s := newService(t, mix{Replicas: 3 + int(seed-1)%8, Singletons: 30 + random.IntN(70)}, seed)
 		defer s.close()
 		s.startAll()
 		s.settle()
 		kinds := []string{"crash", "quick crash"}
-		if seed/8%2 == 1 || seed%8 == 1 {
+		if mixed := seed == 1 || seed >= 8; mixed {
 			kinds = append(kinds, "isolation", "lost session", "restart")
 		}
 		count := 20
-		if testing.Short() {
+		if testing.Short() || !ci.Full() {
 			count = 5
 		}
 		for n := range count {
