@@ -957,8 +957,8 @@ paths:
         make one run. While the retry of a failed run is pending, a trigger without due starts
         that retry instead. A paused or undeclared schedule is refused with wrong_state.
 
-        With due, the run has that due time, and starts after any pending retry. A time that the
-        expression does not give is refused with invalid_argument. The refusal is wrong_state if
+        With due, the run has that due time, and starts after any pending retry. A time that
+        neither the expression nor a recent run has is refused with invalid_argument. The refusal is wrong_state if
         the time has yet to run, is running or awaits its retry, or if another trigger is pending.
         Until the run has started, further runs cannot be triggered.
       operationId: triggerSchedule
