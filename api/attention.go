@@ -51,9 +51,9 @@ func (c *call) attention(view *fsm.View) Attention {
 	return resp
 }
 
-// attentionReasons returns what the node's list says about key, as sentences of an explanation.
-func (c *call) attentionReasons(view *fsm.View, key string) (reasons []string) {
-	for _, item := range c.attention(view).Items {
+// reasons returns what the list says about key, as sentences of an explanation.
+func (a Attention) reasons(key string) (reasons []string) {
+	for _, item := range a.Items {
 		if item.Key == key {
 			reasons = append(reasons, "the status lists it as "+item.Kind+": "+item.Detail)
 		}

@@ -25,7 +25,7 @@ func (c *call) why() (any, int, error) {
 	key := fsm.WorkloadKey(name, workload)
 	if w, exists := view.Worker(workload); exists && name == fsm.WorkersGroup && !w.Wanted() {
 		resp := whyIdle(view, w)
-		resp.Age, resp.Because = age, append(resp.Because, c.attentionReasons(view, key)...)
+		resp.Age, resp.Because = age, append(resp.Because, c.attention(view).reasons(key)...)
 		return c.redactWhy(view, resp), http.StatusOK, nil
 	}
 	e, err := coord.Why(view, name, workload, c.h.assigners[name])
@@ -44,7 +44,7 @@ func (c *call) why() (any, int, error) {
 		resp.Because = slices.Insert(resp.Because, 0, fmt.Sprintf("its runs are failing, %d in a row; see miwnode worker logs", w.Failing.Count))
 	}
 	if e.Owner != "" { // otherwise the list only repeats this explanation, or refers to it
-		resp.Because = append(resp.Because, c.attentionReasons(view, key)...)
+		resp.Because = append(resp.Because, c.attention(view).reasons(key)...)
 	}
 	return c.redactWhy(view, resp), http.StatusOK, nil
 }

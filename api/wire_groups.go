@@ -272,5 +272,5 @@ type PlannedMove struct {
 	From     string `json:"from"`
 	To       string `json:"to"`
 	Because  string `json:"because"`
-	Later    bool   `json:"later,omitempty"` // deferred by the limit on concurrent moves, or for the reason that ends Because
+	Later    bool   `json:"later,omitempty"` // deferred by the limit on concurrent moves, or for a reason given in Because
 }

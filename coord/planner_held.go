@@ -8,33 +8,34 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// heldBack holds the members to which the planner moves nothing for balance although they have too
-// little, with the reason for each.
+// heldBack describes the members that have less than their share, but to which the planner moves nothing.
 //
-// Only the planner knows its probations. But it marks a plan as complete while it holds moves back, so
-// any node can tell: the assigner wants moves that the planner has neither made nor deferred.
+// Only the planner knows which workloads are on probation. Other nodes infer it: the planner has marked
+// its plan as complete, and yet the assigner still wants to rebalance.
 type heldBack struct {
 	why    map[int]string // by member
 	failed map[string]int // the workloads that have failed on those members
 }
 
-// heldBack returns the members that are held back now. Call it before simulating a change.
-func (pi *planInput) heldBack(v *fsm.View, a placement.Assigner) heldBack {
+// heldBack returns the members that are held back, given the moves that the assigner wants now.
+func (pi *planInput) heldBack(v *fsm.View, moves []placement.Move) heldBack {
 	held := heldBack{map[int]string{}, map[string]int{}}
 	if pi.group.Inputs != pi.group.PlannedInputs || pi.underWay > 0 {
 		return held
 	}
-	moves, _, _ := pi.moves(a, placement.MoveLimits{Most: -1}) // the caller's own plan reports an error
 	for _, m := range moves {
 		if m.Cause != placement.CauseRebalance || held.why[m.To] != "" {
 			continue
 		}
-		held.why[m.To] = "the loads are evened out at the next change of the group's members, workloads or settings"
-		for i, key := range pi.recentFailures(v, m.To) {
-			if held.failed[key] = m.To; i == 0 {
-				held.why[m.To] = fmt.Sprintf("%s is held back because %s failed there; the loads are evened out once that has run well for 11 times the longest backoff, by default 11 minutes",
-					pi.id(m.To), fsm.WorkloadKey(pi.group.Name, key))
-			}
+		failed := pi.recentFailures(v, m.To)
+		if len(failed) == 0 {
+			held.why[m.To] = "the loads are evened out at the next change of the group's members, workloads or settings"
+			continue
+		}
+		held.why[m.To] = fmt.Sprintf("%s is held back because %s failed there; rebalancing resumes once that workload has run without a failure, by default for 11 minutes",
+			pi.id(m.To), fsm.WorkloadKey(pi.group.Name, failed[0]))
+		for _, key := range failed {
+			held.failed[key] = m.To
 		}
 	}
 	return held

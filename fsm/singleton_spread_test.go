@@ -114,6 +114,18 @@ func TestSpread_CrashSharesOutTheKeys(t *testing.T) {
 	}
 }
 
+// failedOnceLog returns a cluster in which k has failed on a and gone to b. a and a busy, healthy replica wait for it.
+func failedOnceLog(t *testing.T, version uint32) *testLog {
+	l := spreadLog(t, version, "a", "b", "healthy")
+	l.busy("healthy", "x")
+	l.ask("k", "a", "healthy", "b")
+	l.release("k", "broken")
+	l.wantOwner("k", "b")
+	l.ask("k", "a")
+	l.state = reload(t, l.state)
+	return l
+}
+
 func TestSpread_PassedOverComesFirstAfterAFailure(t *testing.T) {
 	ends := map[string]func(l *testLog){
 		"failure": func(l *testLog) { l.release("k", "broken") },
@@ -123,13 +135,7 @@ func TestSpread_PassedOverComesFirstAfterAFailure(t *testing.T) {
 	}
 	for name, end := range ends {
 		t.Run(name, func(t *testing.T) {
-			l := spreadLog(t, 15, "a", "b", "healthy")
-			l.busy("healthy", "x")
-			l.ask("k", "a", "healthy", "b")
-			l.release("k", "broken")
-			l.wantOwner("k", "b")
-			l.ask("k", "a")
-			l.state = reload(t, l.state)
+			l := failedOnceLog(t, 15)
 			end(l)
 			l.wantOwner("k", map[bool]string{true: "a", false: "healthy"}[name == "release"])
 		})
@@ -195,13 +201,7 @@ func TestSpread_ShortGrants(t *testing.T) {
 	for name, end := range ends {
 		for held, want := range map[time.Duration]string{9 * time.Minute: "healthy", 11 * time.Minute: "a"} {
 			t.Run(fmt.Sprint(name, " after ", held), func(t *testing.T) {
-				l := spreadLog(t, 16, "a", "b", "healthy")
-				l.busy("healthy", "x")
-				l.ask("k", "a", "healthy", "b")
-				l.release("k", "broken")
-				l.wantOwner("k", "b")
-				l.ask("k", "a")
-				l.state = reload(t, l.state)
+				l := failedOnceLog(t, 16)
 				l.stamp += int64(held)
 				end(l)
 				l.wantOwner("k", want)

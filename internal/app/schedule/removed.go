@@ -7,6 +7,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/shared/attention"
 )
 
 const (
@@ -69,7 +70,7 @@ func (t *Table) isRemoved(v *fsm.View, job *fsm.Job) bool {
 		return false
 	}
 	_, held := v.Lease(job.Key)
-	return !held && !isDeclared(v, nameOf(job))
+	return !held && !attention.ScheduleDeclared(v, nameOf(job))
 }
 
 // forget deletes a record, unless the current state shows that its entry has returned. An entry

@@ -30,15 +30,6 @@ type Status struct {
 // Due returns the due time of a run, in UTC.
 func Due(r *fsm.ScheduledRun) time.Time { return time.UnixMilli(r.Due*1000 + int64(r.DueMs)).UTC() }
 
-// isDeclared reports whether any instance declares the schedule.
-func isDeclared(v *fsm.View, name string) bool {
-	g, ok := v.Group(fsm.SchedulesGroup)
-	if ok {
-		_, ok = g.Wanted(name)
-	}
-	return ok
-}
-
 // List yields, in name order, the schedules whose name is greater than after.
 func List(v *fsm.View, after string) iter.Seq[Status] {
 	prefix := fsm.WorkloadKey(fsm.SchedulesGroup, "")

@@ -146,19 +146,20 @@ func FailedSchedule(v *fsm.View, key string) (_ Finding, ok bool) {
 	return Finding{}, false
 }
 
+// ScheduleDeclared reports whether any instance declares the schedule.
+func ScheduleDeclared(v *fsm.View, name string) bool {
+	g, ok := v.Group(fsm.SchedulesGroup)
+	if ok {
+		_, ok = g.Wanted(name)
+	}
+	return ok
+}
+
 // examineRetries returns the findings for pending retries of schedules that no replica declares.
 func (f Facts) examineRetries() (all []Finding) {
 	prefix := fsm.WorkloadKey(fsm.SchedulesGroup, "")
-	g, grouped := f.View.Group(fsm.SchedulesGroup)
 	for job := range f.View.Jobs(prefix, "") {
-		if job.Schedule.GetFailedRun() == nil {
-			continue
-		}
-		name, declared := strings.TrimPrefix(job.Key, prefix), false
-		if grouped {
-			_, declared = g.Wanted(name)
-		}
-		if !declared {
+		if name := strings.TrimPrefix(job.Key, prefix); job.Schedule.GetFailedRun() != nil && !ScheduleDeclared(f.View, name) {
 			all = append(all, f.Unowned(job.Key, "its retry cannot run, because no replica declares the schedule; declare it again, or discard the retry with miwnode forget "+name))
 		}
 	}
