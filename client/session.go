@@ -20,7 +20,7 @@ type Session struct {
 	id       string
 	ctx      context.Context
 	cancel   context.CancelCauseFunc
-	public   context.Context // ends with ctx, whose cause must not match context.Canceled, because calls return it
+	public   context.Context // like ctx, but its cause matches context.Canceled, which the errors of calls must not
 	kick     chan struct{}   // requests a keep-alive now
 	renewed  syncutil.Broadcast
 	granted  func(l *Lease, workload string) // receives the grants of a group, under c.mu; may be nil

@@ -20,7 +20,7 @@ func (a *app) planCommand() *cobra.Command {
 and --add to simulate instances that leave or join. Nothing is changed.
 
 Rebalancing moves a few workloads at a time: moves marked "later" wait for the
-others, or for what their reason says, such as the time after a failure.`,
+others. A move can also wait after a failure, and its reason then says so.`,
 		Example: `  miwnode plan shards
   miwnode plan shards --without node-1    # before removing node-1
   miwnode plan shards --add 2             # before adding two instances`,

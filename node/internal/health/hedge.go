@@ -42,7 +42,7 @@ func (r *roundTrips) shortest(initial time.Duration) time.Duration {
 }
 
 // callHedged sends a keep-alive, and repeats it on other connections once it has taken longer than it
-// would without packet loss. Distance and a shortage of CPU therefore open no connection.
+// would without packet loss. A steady delay opens no connection, but a sudden one does.
 func (m *Monitor) callHedged(ctx context.Context, leader string, q *nodepb.KeepAliveRequest, reply *nodepb.KeepAliveReply) error {
 	timeout, began := m.Cfg.Timing.RaftTimeout, time.Now()
 	// Lost packets stretch the timeouts too, so only a part of the stretch applies.
