@@ -2,7 +2,7 @@
 # With MIW_TEST_TIER=change, as in the run for each change, sim and process run fewer cases.
 GO     ?= go
 TOOL    = $(GO) tool -modfile=.ci/tools.mod
-PROTOS := fsm/fsmpb/fsm.proto node/nodepb/node.proto transport/transportpb/transport.proto
+PROTOS := internal/pb/fsmpb/fsm.proto internal/pb/nodepb/node.proto transport/internal/transportpb/transport.proto
 SEEDS  ?= 10000
 FROM   ?= 1
 # By default the race detector sleeps for a second when a process exits, and remaps shadow memory for every large buffer.
@@ -116,7 +116,7 @@ process: ## real processes: kill -9, SIGSTOP, a rolling upgrade, partitions in n
 	$(GO) test -timeout 30m -count=1 -run '^TestProcess' -skip ThousandCommands -parallel 4 ./cmd/miwnode $(filter-out ./jepsen/ %/apptest/,$(PROCESS))
 	$(GO) test -timeout 30m -count=1 -run '^TestProcess' -parallel 4 ./internal/testing/apptest
 	$(GO) test -count=1 -run ThousandCommands ./cmd/miwnode
-	$(if $(FULL),$(RACE) -count=1 -run '^TestProcess' ./guard ./node)
+	$(if $(FULL),$(RACE) -count=1 -run '^TestProcess' ./internal/guard ./node)
 
 modulelint: ## lint deploy/, the other separate Go modules and the Python client, and check its types
 	staticcheck=$$($(TOOL) -n honnef.co/go/tools/cmd/staticcheck); for m in deploy $(MODULES); do \

@@ -19,6 +19,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/service"
+	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/miwtest"
 	"github.com/miwnode/miwnode/node"
 )
@@ -32,7 +33,7 @@ func wantAttention(t *testing.T, c *miwtest.Cluster, want ...string) {
 			continue
 		}
 		h := api.Handler(c.Node(i).Node, api.WithToken(token))
-		var status api.Attention
+		var status wire.Attention
 		if err := json.Unmarshal(serve(h, "GET", "/v1/status", token, "").Body.Bytes(), &status); err != nil {
 			t.Fatal(err)
 		}

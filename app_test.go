@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode"
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -114,7 +114,7 @@ func TestApp_PlansGroupsOfHTTPMembers(t *testing.T) {
 		time.Sleep(time.Second)
 		admin := app.InsecureAdminHandler()
 		serve(admin, "PUT", "/v1/groups/remote", "", `{"workloads": [{"key": "a"}]}`)
-		var join api.JoinRequest
+		var join wire.JoinRequest
 		if err := json.NewDecoder(serve(admin, "POST", "/v1/sessions", "", `{"ttl": "60s", "instance": true}`).Body).Decode(&join); err != nil {
 			t.Fatal(err)
 		}

@@ -6,9 +6,9 @@ import (
 	"fmt"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/fsm/fsmpb"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/hook/runwatch"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 // Drain asks all work on this replica to finish, and waits until it has released its leases, like

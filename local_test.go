@@ -21,6 +21,7 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/coord/worker/execrt"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -68,7 +69,7 @@ func TestLocal_ServesSocketUntilDrained(t *testing.T) {
 	dir := t.TempDir()
 	for range 2 { // the second start has another port
 		app := newLocal(t, func(c *miwnode.Config) { c.Node.DataDir = dir })
-		cli, err := api.NewClient(api.ClientConfig{Addr: filepath.Join(dir, api.SocketName)})
+		cli, err := admin.NewClient(admin.Config{Addr: filepath.Join(dir, api.SocketName)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -78,7 +79,7 @@ func TestLocal_ServesSocketUntilDrained(t *testing.T) {
 			close(started)
 			_ = hold(ctx, l)
 			<-app.Node().Closing()
-			_, err := cli.Do(ctx, api.Request{Method: "GET", Path: "/v1/leases"}, nil)
+			_, err := cli.Do(ctx, admin.Request{Method: "GET", Path: "/v1/leases"}, nil)
 			duringDrain = errors.Join(err, l.Confirm(ctx))
 			return nil
 		})

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"maps"
 	"math/rand/v2"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -298,7 +299,7 @@ schedule "reports/zone": invalid cron expression "0 6 * * * TZ=UTC": give the ti
 		const token = "0123456789abcdef"
 		h := api.Handler(s.Node(0).Node, api.WithToken(token))
 		for i, key := range append(odd, "edited") {
-			if resp := serve(h, "POST", "/v1/schedules/"+api.PathEscape("reports/"+key)+"/trigger", token, "{}"); resp.Code != 202 {
+			if resp := serve(h, "POST", "/v1/schedules/"+url.PathEscape("reports/"+key)+"/trigger", token, "{}"); resp.Code != 202 {
 				t.Fatalf("trigger %q: %d %s", key, resp.Code, resp.Body)
 			}
 			s.sleepUntil(26 + i)

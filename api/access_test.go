@@ -15,6 +15,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
 )
 
 // tokenOf returns the token that these tests give to a role.
@@ -332,18 +333,18 @@ func TestServer_WithoutAdminTokenFile(t *testing.T) {
 		t.Run("", func(t *testing.T) {
 			cfg.Listen, cfg.Socket = "127.0.0.1:0", socket
 			addr := "http://" + runServer(t, n, cfg).Addr()
-			if err := statusOf(t, api.ClientConfig{Addr: addr}); fsm.CodeOf(err) != fsm.CodeUnauthenticated {
+			if err := statusOf(t, admin.Config{Addr: addr}); fsm.CodeOf(err) != fsm.CodeUnauthenticated {
 				t.Errorf("without a token: %v", err)
 			}
-			if err := statusOf(t, api.ClientConfig{Addr: addr, Token: oldToken}); err != nil {
+			if err := statusOf(t, admin.Config{Addr: addr, Token: oldToken}); err != nil {
 				t.Errorf("with the token: %v", err)
 			}
-			local, err := api.NewClient(api.ClientConfig{Addr: socket, Token: oldToken})
+			local, err := admin.NewClient(admin.Config{Addr: socket, Token: oldToken})
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer local.Close()
-			if raw, err := local.Do(t.Context(), api.Request{Method: "GET", Path: "/v1/access"}, nil); !strings.Contains(string(raw), `"admin"`) {
+			if raw, err := local.Do(t.Context(), admin.Request{Method: "GET", Path: "/v1/access"}, nil); !strings.Contains(string(raw), `"admin"`) {
 				t.Errorf("on the socket: %s, %v", raw, err)
 			}
 		})

@@ -10,10 +10,11 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/shared/slotkey"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // acquire acquires a lease, immediately or after waiting in the key's queue.
-func (c *call) acquire(req AcquireRequest) (any, int, error) {
+func (c *call) acquire(req wire.AcquireRequest) (any, int, error) {
 	op, err := c.acquireCommand(req)
 	if err != nil {
 		return nil, 0, err
@@ -45,8 +46,8 @@ func (c *call) acquire(req AcquireRequest) (any, int, error) {
 
 // grantOf returns the response to an acquire of key, without its revision. leaseKey may be empty
 // unless the lease is that of a slot.
-func grantOf(key, leaseKey string, token uint64) Acquired {
-	granted := Acquired{Key: cmp.Or(leaseKey, key), Token: token, Inherit: true}
+func grantOf(key, leaseKey string, token uint64) wire.Acquired {
+	granted := wire.Acquired{Key: cmp.Or(leaseKey, key), Token: token, Inherit: true}
 	if granted.Key != key {
 		_, slot, _ := slotkey.Split(leaseKey)
 		granted.Slot = &slot
@@ -55,7 +56,7 @@ func grantOf(key, leaseKey string, token uint64) Acquired {
 }
 
 // acquireCommand checks req and returns its command.
-func (c *call) acquireCommand(req AcquireRequest) (*fsm.Acquire, error) {
+func (c *call) acquireCommand(req wire.AcquireRequest) (*fsm.Acquire, error) {
 	if req.Key != "" && strings.TrimSpace(req.Key) == "" {
 		return nil, invalid("key must not be blank")
 	}
@@ -65,10 +66,10 @@ func (c *call) acquireCommand(req AcquireRequest) (*fsm.Acquire, error) {
 	if err := c.checkKeys(req.Key); err != nil {
 		return nil, err
 	}
-	if req.Wait < 0 || time.Duration(req.Wait) > maxTimeout {
-		return nil, invalid("wait is %v: it must be between 0s and %v", req.Wait, maxTimeout)
+	if req.Wait < 0 || time.Duration(req.Wait) > wire.MaxTimeout {
+		return nil, invalid("wait is %v: it must be between 0s and %v", req.Wait, wire.MaxTimeout)
 	}
-	delay, err := millis("lock_delay", req.LockDelay, maxTimeout)
+	delay, err := millis("lock_delay", req.LockDelay, wire.MaxTimeout)
 	if err != nil {
 		return nil, err
 	}
@@ -89,12 +90,12 @@ func (c *call) acquireCommand(req AcquireRequest) (*fsm.Acquire, error) {
 // pendingAcquire is an acquire that has been proposed and has no response yet.
 type pendingAcquire struct {
 	c   *call
-	req AcquireRequest
+	req wire.AcquireRequest
 	ref uint64 // identifies this request in CancelWait
 }
 
 // wait returns the grant once the local replica shows it.
-func (w *pendingAcquire) wait(left time.Duration) (Acquired, error) {
+func (w *pendingAcquire) wait(left time.Duration) (wire.Acquired, error) {
 	wake, stop := w.c.node.Watch(fsm.GrantTopic(w.req.Key, w.req.SessionID, w.req.Holder), fsm.SessionTopic(w.req.SessionID))
 	defer stop()
 	timer := time.NewTimer(left)
@@ -111,40 +112,40 @@ func (w *pendingAcquire) wait(left time.Duration) (Acquired, error) {
 			if hungUp(w.c.r.Context()) {
 				w.c.w.Header().Set("Connection", "close") // drop any pipelined request too
 				w.withdraw()
-				return Acquired{}, context.Canceled
+				return wire.Acquired{}, context.Canceled
 			}
 		case <-timer.C:
-			return Acquired{}, w.leaveQueue(fsm.Errorf(fsm.CodeWaitTimeout, "%q was not free within %v", w.req.Key, w.req.Wait))
+			return wire.Acquired{}, w.leaveQueue(fsm.Errorf(fsm.CodeWaitTimeout, "%q was not free within %v", w.req.Key, w.req.Wait))
 		case <-w.c.node.Closing():
-			return Acquired{}, w.leaveQueue(fsm.Errorf(fsm.CodeClosing, "this node is shutting down; use another node"))
+			return wire.Acquired{}, w.leaveQueue(fsm.Errorf(fsm.CodeClosing, "this node is shutting down; use another node"))
 		case <-w.c.context().Done():
 			if w.c.r.Context().Err() != nil {
 				w.withdraw()
-				return Acquired{}, w.c.r.Context().Err()
+				return wire.Acquired{}, w.c.r.Context().Err()
 			}
-			return Acquired{}, w.leaveQueue(fsm.Errorf(fsm.CodeWaitTimeout, "%q was not free within the call's timeout", w.req.Key))
+			return wire.Acquired{}, w.leaveQueue(fsm.Errorf(fsm.CodeWaitTimeout, "%q was not free within the call's timeout", w.req.Key))
 		}
 	}
 }
 
 // check reports the state of the wait in the local replica.
-func (w *pendingAcquire) check() (granted Acquired, over bool, err error) {
+func (w *pendingAcquire) check() (granted wire.Acquired, over bool, err error) {
 	view := w.c.node.View()
 	l, held := view.Grant(w.req.Key, w.req.SessionID, w.req.Holder)
 	if held && (l.State == fsm.Held || l.State == fsm.Transferring) && l.KeptFor(w.ref) {
 		return grantOf(w.req.Key, l.Key, l.Token), true, nil
 	}
 	if view.Waiting(w.req.Key, w.req.SessionID, w.req.Holder) {
-		return Acquired{}, false, nil
+		return wire.Acquired{}, false, nil
 	}
 	if _, live := view.Session(w.req.SessionID); !live {
-		return Acquired{}, true, fsm.Errorf(fsm.CodeSessionExpired, "the session ended while it waited for %q", w.req.Key)
+		return wire.Acquired{}, true, fsm.Errorf(fsm.CodeSessionExpired, "the session ended while it waited for %q", w.req.Key)
 	}
-	return Acquired{}, true, fsm.Errorf(fsm.CodeStaleToken, "the wait for %q is over: the lease was granted and has already ended, or another call of the same holder left the queue", w.req.Key)
+	return wire.Acquired{}, true, fsm.Errorf(fsm.CodeStaleToken, "the wait for %q is over: the lease was granted and has already ended, or another call of the same holder left the queue", w.req.Key)
 }
 
 // deliver responds with the grant, or withdraws the acquire if the client has disconnected.
-func (w *pendingAcquire) deliver(granted Acquired) (any, int, error) {
+func (w *pendingAcquire) deliver(granted wire.Acquired) (any, int, error) {
 	if w.c.r.Context().Err() != nil {
 		w.withdraw()
 		return nil, 0, w.c.r.Context().Err()

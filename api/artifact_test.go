@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/miwnode/miwnode/artifact"
+	"github.com/miwnode/miwnode/internal/artifact"
 )
 
 // Code is uploaded once and used by its digest.

@@ -9,12 +9,13 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/codestore"
+	"github.com/miwnode/miwnode/internal/artifact"
 	"github.com/miwnode/miwnode/internal/base/userpath"
 	"github.com/miwnode/miwnode/internal/shared/workercode"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 const (
@@ -70,7 +71,7 @@ func (c *call) putArtifact() (any, int, error) {
 	if err := c.node.SpreadArtifact(ctx, digest); err != nil {
 		return nil, 0, err
 	}
-	return Artifact{Revision: c.node.View().Revision(), SHA256: digest.String(), Size: size}, http.StatusOK, nil
+	return wire.Artifact{Revision: c.node.View().Revision(), SHA256: digest.String(), Size: size}, http.StatusOK, nil
 }
 
 // replicationTimeout is the default timeout of a request that copies size bytes to the voters.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -16,7 +17,6 @@ const (
 	maxBackups = 2
 	// backupChunk is how much the client must accept within each writeTimeout.
 	backupChunk = 64 << 10
-	backupType  = "application/octet-stream"
 )
 
 // backupSource is an optional part of Node.
@@ -86,7 +86,7 @@ func (w *backupWriter) Write(p []byte) (written int, err error) {
 		if !w.started {
 			w.started = true
 			w.c.h.setHeaders(w.c.w)
-			w.c.w.Header().Set("Content-Type", backupType)
+			w.c.w.Header().Set("Content-Type", wire.BackupType)
 		}
 		_ = w.rc.SetWriteDeadline(time.Now().Add(writeTimeout)) // not every ResponseWriter supports deadlines
 		n, err := w.c.w.Write(chunk)

@@ -15,7 +15,8 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/nodetest"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 )
 
 // backupFunc is a node whose backup a test controls.
@@ -34,9 +35,9 @@ func sending(n api.Node, data []byte, err error) api.Node {
 	}}
 }
 
-func clientOf(t *testing.T, addr, token string) *api.Client {
+func clientOf(t *testing.T, addr, token string) *admin.Client {
 	t.Helper()
-	c, err := api.NewClient(api.ClientConfig{Addr: addr, Token: token})
+	c, err := admin.NewClient(admin.Config{Addr: addr, Token: token})
 	if err != nil {
 		t.Fatal(err)
 	}

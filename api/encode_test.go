@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // pieceRecorder notes the length of the longest write.
@@ -23,17 +25,17 @@ func (r *pieceRecorder) Write(b []byte) (int, error) {
 
 func TestPieceEncoder_MatchesMarshal(t *testing.T) {
 	text := strings.Repeat(`<"]\,`, 200)
-	group := Group{
-		Name: text, UpdatedAt: time.Now(), Counts: map[string]int{"active": 1}, Pins: []Pin{},
-		Workloads: slices.Repeat([]GroupWorkload{{Key: "k", Labels: map[string]string{"l": text}, Stuck: &Stuck{Detail: text}}}, 200),
+	group := wire.Group{
+		Name: text, UpdatedAt: time.Now(), Counts: map[string]int{"active": 1}, Pins: []wire.Pin{},
+		Workloads: slices.Repeat([]wire.GroupWorkload{{Key: "k", Labels: map[string]string{"l": text}, Stuck: &wire.Stuck{Detail: text}}}, 200),
 	}
 	for _, resp := range []any{
 		group,
-		Groups{Age: new(Duration(5)), Groups: []Group{group, {}, {}, group}, Next: "next"},
-		KeptAlive{},
-		Schedule{Recent: slices.Repeat([]JobRun{{Detail: text}}, 500)},
-		Workers{Workers: []Worker{{Args: []string{strings.Repeat(text, 70), ""}, Config: json.RawMessage(`[1, 2]`)}}},
-		statusResponse{Status: Status{NodeID: "n"}, Warnings: slices.Repeat([]string{text}, 500)},
+		wire.Groups{Age: new(wire.Duration(5)), Groups: []wire.Group{group, {}, {}, group}, Next: "next"},
+		wire.KeptAlive{},
+		wire.Schedule{Recent: slices.Repeat([]wire.JobRun{{Detail: text}}, 500)},
+		wire.Workers{Workers: []wire.Worker{{Args: []string{strings.Repeat(text, 70), ""}, Config: json.RawMessage(`[1, 2]`)}}},
+		statusResponse{Status: wire.Status{NodeID: "n"}, Warnings: slices.Repeat([]string{text}, 500)},
 	} {
 		want, err := json.Marshal(resp)
 		if err != nil {

@@ -6,7 +6,7 @@ import (
 	"net/http"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/shared/apiclient"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // statuses maps each error code to its HTTP status. Every code must have an entry.
@@ -33,15 +33,8 @@ var statuses = map[string]int{
 
 // errorResponse is the body of every error response.
 type errorResponse struct {
-	Error    ErrorBody `json:"error"`
-	Revision uint64    `json:"revision"`
-}
-
-// ErrorBody is the JSON form of an error.
-type ErrorBody struct {
-	Code    string `json:"code"`
-	Message string `json:"message"`
-	Detail  any    `json:"detail,omitempty"`
+	Error    wire.ErrorBody `json:"error"`
+	Revision uint64         `json:"revision"`
 }
 
 // invalid returns an invalid_argument error.
@@ -51,7 +44,7 @@ func invalid(format string, args ...any) error {
 
 // bodyOf converts an error to its JSON form and HTTP status. write reports whether the request
 // may have changed the state; if so, an error without a code becomes uncertain.
-func bodyOf(err error, write bool) (ErrorBody, int) {
+func bodyOf(err error, write bool) (wire.ErrorBody, int) {
 	var e *fsm.Error
 	if errors.As(err, &e) {
 		name := e.Code.String()
@@ -60,7 +53,7 @@ func bodyOf(err error, write bool) (ErrorBody, int) {
 			if message == "" {
 				message = err.Error()
 			}
-			return ErrorBody{Code: name, Message: message, Detail: e.Detail}, status
+			return wire.ErrorBody{Code: name, Message: message, Detail: e.Detail}, status
 		}
 	}
 	code := "no_quorum"
@@ -70,10 +63,5 @@ func bodyOf(err error, write bool) (ErrorBody, int) {
 	case !errors.Is(err, context.DeadlineExceeded):
 		code = "not_ready"
 	}
-	return ErrorBody{Code: code, Message: err.Error()}, statuses[code]
+	return wire.ErrorBody{Code: code, Message: err.Error()}, statuses[code]
 }
-
-// UnreachableError is returned by a Client when it gets no response from its address. Its
-// fields are Addr, the cause Err, which it wraps, and Sent, which reports that the request may
-// have reached the node.
-type UnreachableError = apiclient.UnreachableError

@@ -16,12 +16,15 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/node"
 )
 
 // stream opens an event stream and returns a function that reads the next event.
-func (s *testAPI) stream(ctx context.Context, path string, header ...string) func() api.StreamEvent {
+func (s *testAPI) stream(ctx context.Context, path string, header ...string) func() admin.StreamEvent {
 	s.t.Helper()
 	req, err := http.NewRequestWithContext(ctx, "GET", s.url+path, nil)
 	if err != nil {
@@ -39,9 +42,9 @@ func (s *testAPI) stream(ctx context.Context, path string, header ...string) fun
 		s.t.Fatalf("status %d, content type %q", resp.StatusCode, got)
 	}
 	lines := bufio.NewScanner(resp.Body)
-	return func() api.StreamEvent {
+	return func() admin.StreamEvent {
 		s.t.Helper()
-		var e api.StreamEvent
+		var e admin.StreamEvent
 		for lines.Scan() {
 			name, value, _ := strings.Cut(lines.Text(), ": ")
 			switch name {
@@ -62,9 +65,9 @@ func (s *testAPI) stream(ctx context.Context, path string, header ...string) fun
 	}
 }
 
-func dataOf(t *testing.T, e api.StreamEvent) api.Event {
+func dataOf(t *testing.T, e admin.StreamEvent) wire.Event {
 	t.Helper()
-	var v api.Event
+	var v wire.Event
 	if err := json.Unmarshal(e.Data, &v); err != nil {
 		t.Fatal(err)
 	}
@@ -173,7 +176,7 @@ func TestEvents_Resync(t *testing.T) {
 	defer cancel()
 	next := s.stream(ctx, "/v1/events?since=2")
 	e := next()
-	var resync api.Resync
+	var resync wire.Resync
 	if err := json.Unmarshal(e.Data, &resync); err != nil || e.Type != "resync" || resync.Revision != 35 || e.ID != "35.4294967295" {
 		t.Fatalf("got %s %s %s, want a resync at revision 35", e.ID, e.Type, e.Data)
 	}
@@ -236,7 +239,7 @@ func (v viewNode) Read(context.Context, node.Consistency) (*fsm.View, node.Fresh
 }
 
 // recent returns a page of GET /v1/events/recent, and the IDs of its events.
-func (s *testAPI) recent(query string) (page api.RecentEvents, ids []string) {
+func (s *testAPI) recent(query string) (page wire.RecentEvents, ids []string) {
 	s.t.Helper()
 	if err := json.Unmarshal(s.call("GET", "/v1/events/recent?"+query, "").ok(200).raw, &page); err != nil {
 		s.t.Fatal(err)
@@ -355,7 +358,7 @@ func TestEvents_SlowReader(t *testing.T) {
 func TestClient_Events(t *testing.T) {
 	n := startReady(t)
 	s := serve(t, n)
-	c, err := api.NewClient(api.ClientConfig{Addr: s.url})
+	c, err := admin.NewClient(admin.Config{Addr: s.url})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -367,8 +370,8 @@ func TestClient_Events(t *testing.T) {
 	got := make(chan struct{}, 100)
 	ended := make(chan error, 1)
 	go func() {
-		ended <- c.Events(ctx, url.Values{"type": {"lease.granted"}, "since": {"0"}}, 10*time.Second, func(e api.StreamEvent) bool {
-			var v api.Event
+		ended <- c.Events(ctx, url.Values{"type": {"lease.granted"}, "since": {"0"}}, 10*time.Second, func(e admin.StreamEvent) bool {
+			var v wire.Event
 			_ = json.Unmarshal(e.Data, &v)
 			keys = append(keys, v.Key)
 			got <- struct{}{}
@@ -395,7 +398,7 @@ func TestClient_Events(t *testing.T) {
 // stream.
 func TestClient_PastEvents(t *testing.T) {
 	s := serve(t, startReady(t))
-	c, err := api.NewClient(api.ClientConfig{Addr: s.url})
+	c, err := admin.NewClient(admin.Config{Addr: s.url})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -410,7 +413,7 @@ func TestClient_PastEvents(t *testing.T) {
 	}
 	keys := map[string]bool{}
 	for _, e := range past {
-		var v api.Event
+		var v wire.Event
 		if err := json.Unmarshal(e.Data, &v); err != nil {
 			t.Fatal(err)
 		}
@@ -429,18 +432,18 @@ func TestClient_PastEvents(t *testing.T) {
 }
 
 func TestClient_Unreachable(t *testing.T) {
-	c, err := api.NewClient(api.ClientConfig{Addr: t.TempDir() + "/miw.sock"})
+	c, err := admin.NewClient(admin.Config{Addr: t.TempDir() + "/miw.sock"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	_, err = c.Do(t.Context(), api.Request{Method: "GET", Path: "/v1/status"}, nil)
-	var un *api.UnreachableError
+	_, err = c.Do(t.Context(), admin.Request{Method: "GET", Path: "/v1/status"}, nil)
+	var un *apiclient.UnreachableError
 	if !asError(err, &un) || un.Sent || !strings.Contains(err.Error(), "there is no socket") {
 		t.Errorf("got %v", err)
 	}
 	for _, addr := range []string{"", "ftp://x", "http://", "http://a?b=c"} {
-		if _, err := api.NewClient(api.ClientConfig{Addr: addr}); err == nil {
+		if _, err := admin.NewClient(admin.Config{Addr: addr}); err == nil {
 			t.Errorf("address %q is taken", addr)
 		}
 	}

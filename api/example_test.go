@@ -9,6 +9,8 @@ import (
 	"os"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -37,14 +39,14 @@ func ExampleHandler() {
 	service := httptest.NewServer(mux)
 	defer service.Close()
 
-	client, err := api.NewClient(api.ClientConfig{Addr: service.URL + "/miw", Token: token})
+	client, err := admin.NewClient(admin.Config{Addr: service.URL + "/miw", Token: token})
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
 	defer client.Close()
-	var status api.Status
-	if _, err := client.Do(ctx, api.Request{Method: "GET", Path: "/v1/status"}, &status); err != nil {
+	var status wire.Status
+	if _, err := client.Do(ctx, admin.Request{Method: "GET", Path: "/v1/status"}, &status); err != nil {
 		fmt.Println(err)
 		return
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // why explains the placement of a workload.
@@ -25,34 +26,34 @@ func (c *call) why() (any, int, error) {
 	key := fsm.WorkloadKey(name, workload)
 	if w, exists := view.Worker(workload); exists && name == fsm.WorkersGroup && !w.Wanted() {
 		resp := whyIdle(view, w)
-		resp.Age, resp.Because = age, append(resp.Because, c.attention(view).reasons(key)...)
+		resp.Age, resp.Because = age, append(resp.Because, attentionReasons(c.attention(view), key)...)
 		return c.redactWhy(view, resp), http.StatusOK, nil
 	}
 	e, err := coord.Why(view, name, workload, c.h.assigners[name])
 	if err != nil {
 		return nil, 0, assignerError(err)
 	}
-	resp := Why{
+	resp := wire.Why{
 		Revision: view.Revision(), Age: age, Group: e.Group, Workload: e.Workload, Status: e.Status.String(),
-		Owner: e.Owner, Successor: e.Successor, Because: append([]string{}, e.Because...), Instances: []Judgement{},
+		Owner: e.Owner, Successor: e.Successor, Because: append([]string{}, e.Because...), Instances: []wire.Judgement{},
 	}
 	for _, j := range e.Instances {
-		resp.Instances = append(resp.Instances, Judgement(j))
+		resp.Instances = append(resp.Instances, wire.Judgement(j))
 	}
 	// A worker restarts under its grant, so the group does not know of those failures.
 	if w, err := worker.NewClient(readOnlyView{view}).Get(workload); err == nil && name == fsm.WorkersGroup && w.Failing != nil && w.Token != 0 {
 		resp.Because = slices.Insert(resp.Because, 0, fmt.Sprintf("its runs are failing, %d in a row; see miwnode worker logs", w.Failing.Count))
 	}
 	if e.Owner != "" { // otherwise the list only repeats this explanation, or refers to it
-		resp.Because = append(resp.Because, c.attention(view).reasons(key)...)
+		resp.Because = append(resp.Because, attentionReasons(c.attention(view), key)...)
 	}
 	return c.redactWhy(view, resp), http.StatusOK, nil
 }
 
 // whyIdle explains a worker that should not run and is therefore not in the workers group.
-func whyIdle(view *fsm.View, w *fsm.Worker) Why {
-	resp := Why{
-		Revision: view.Revision(), Group: fsm.WorkersGroup, Workload: w.ID, Status: fsm.StatusInactive.String(), Instances: []Judgement{},
+func whyIdle(view *fsm.View, w *fsm.Worker) wire.Why {
+	resp := wire.Why{
+		Revision: view.Revision(), Group: fsm.WorkersGroup, Workload: w.ID, Status: fsm.StatusInactive.String(), Instances: []wire.Judgement{},
 		Because: []string{fmt.Sprintf("the worker %s is %s: only a worker that is loaded and started is assigned to a node", w.Name, w.State)},
 	}
 	if e := w.Error; e != nil {
@@ -66,7 +67,7 @@ func whyIdle(view *fsm.View, w *fsm.Worker) Why {
 }
 
 // plan returns the moves that a change of members would cause. It changes nothing.
-func (c *call) plan(req PlanRequest) (any, int, error) {
+func (c *call) plan(req wire.PlanRequest) (any, int, error) {
 	if slices.Contains(req.Without, "") {
 		return nil, 0, invalid("without has an empty name: name instances")
 	}
@@ -83,9 +84,9 @@ func (c *call) plan(req PlanRequest) (any, int, error) {
 	if err != nil {
 		return nil, 0, assignerError(err)
 	}
-	resp := Plan{Revision: view.Revision(), Age: age, Inputs: g.Inputs, Moves: []PlannedMove{}}
+	resp := wire.Plan{Revision: view.Revision(), Age: age, Inputs: g.Inputs, Moves: []wire.PlannedMove{}}
 	for _, m := range moves {
-		resp.Moves = append(resp.Moves, PlannedMove(m))
+		resp.Moves = append(resp.Moves, wire.PlannedMove(m))
 	}
 	return resp, http.StatusOK, nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -167,7 +168,7 @@ func TestGroup_Delete(t *testing.T) {
 }
 
 // event returns the first event of a type after a revision.
-func (g *groupFixture) event(since uint64, kind string) (e api.Event) {
+func (g *groupFixture) event(since uint64, kind string) (e wire.Event) {
 	g.t.Helper()
 	ctx, cancel := context.WithTimeout(g.t.Context(), 20*time.Second)
 	defer cancel()
@@ -220,7 +221,7 @@ func TestGroup_Steer(t *testing.T) {
 		t.Errorf("after resume: %s", got.raw)
 	}
 
-	cordon := "/v1/instances/" + api.PathEscape(second)
+	cordon := "/v1/instances/" + url.PathEscape(second)
 	g.call("POST", cordon+"/cordon", "").ok(202)
 	for _, c := range []struct {
 		name, verb, body string

@@ -5,11 +5,12 @@ import (
 	"slices"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // joinGroup makes a session's instance a member of a group. The session's keep-alive responses
 // list the workloads that it is granted.
-func (c *call) joinGroup(req JoinRequest) (any, int, error) {
+func (c *call) joinGroup(req wire.JoinRequest) (any, int, error) {
 	if err := c.checkGroupName(c.r.PathValue("name")); err != nil {
 		return nil, 0, err
 	}
@@ -29,7 +30,7 @@ func (c *call) joinGroup(req JoinRequest) (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	resp := Joined{Revision: res.GetRevision()}
+	resp := wire.Joined{Revision: res.GetRevision()}
 	if s, live := c.node.View().Session(req.SessionID); live {
 		resp.InstanceID = s.InstanceID
 	}
@@ -38,19 +39,19 @@ func (c *call) joinGroup(req JoinRequest) (any, int, error) {
 
 // leaveGroup removes an instance from a group. The instance must stop and release its
 // workloads.
-func (c *call) leaveGroup(req LeaveRequest) (any, int, error) {
+func (c *call) leaveGroup(req wire.LeaveRequest) (any, int, error) {
 	return c.proposeAndAccept(http.StatusOK, &fsm.LeaveGroup{Group: c.r.PathValue("name"), SessionId: req.SessionID})
 }
 
 // deleteGroup deletes a group that has no members.
-func (c *call) deleteGroup(req DeleteGroupRequest) (any, int, error) {
+func (c *call) deleteGroup(req wire.DeleteGroupRequest) (any, int, error) {
 	return c.proposeAndAccept(http.StatusOK, &fsm.DeleteGroup{Group: c.r.PathValue("name"), By: req.By})
 }
 
 // steer returns the handler for move, pin, unpin, pause or resume.
-func steer(makeOp func(group string, req SteerRequest, expires int64) (fsm.Op, error)) func(*call) (any, int, error) {
-	return withBody(func(c *call, req SteerRequest) (any, int, error) {
-		expires, err := millis("expires_in", req.ExpiresIn, maxTimeout)
+func steer(makeOp func(group string, req wire.SteerRequest, expires int64) (fsm.Op, error)) func(*call) (any, int, error) {
+	return withBody(func(c *call, req wire.SteerRequest) (any, int, error) {
+		expires, err := millis("expires_in", req.ExpiresIn, wire.MaxTimeout)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -62,7 +63,7 @@ func steer(makeOp func(group string, req SteerRequest, expires int64) (fsm.Op, e
 	})
 }
 
-func moveOp(group string, req SteerRequest, _ int64) (fsm.Op, error) {
+func moveOp(group string, req wire.SteerRequest, _ int64) (fsm.Op, error) {
 	if req.ExpiresIn != 0 {
 		return nil, invalid("expires_in: a move does not expire; use pin to keep a workload on an instance")
 	}
@@ -72,28 +73,28 @@ func moveOp(group string, req SteerRequest, _ int64) (fsm.Op, error) {
 	return &fsm.MoveWorkload{Group: group, Workload: req.Workload, ToInstance: req.To, By: req.By, Reason: req.Reason}, nil
 }
 
-func pinOp(group string, req SteerRequest, expires int64) (fsm.Op, error) {
+func pinOp(group string, req wire.SteerRequest, expires int64) (fsm.Op, error) {
 	if req.To == "" {
 		return nil, errNoTarget
 	}
 	return &fsm.SetPin{Group: group, Workload: req.Workload, InstanceId: req.To, By: req.By, Reason: req.Reason, ExpiresInMs: expires}, nil
 }
 
-func unpinOp(group string, req SteerRequest, expires int64) (fsm.Op, error) {
+func unpinOp(group string, req wire.SteerRequest, expires int64) (fsm.Op, error) {
 	if req.To != "" {
 		return nil, errTarget
 	}
 	return &fsm.SetPin{Group: group, Workload: req.Workload, By: req.By, Reason: req.Reason, ExpiresInMs: expires}, nil
 }
 
-func pauseOp(group string, req SteerRequest, expires int64) (fsm.Op, error) {
+func pauseOp(group string, req wire.SteerRequest, expires int64) (fsm.Op, error) {
 	if req.To != "" {
 		return nil, errTarget
 	}
 	return &fsm.SetPause{Group: group, Workload: req.Workload, Paused: true, By: req.By, Reason: req.Reason, ExpiresInMs: expires}, nil
 }
 
-func resumeOp(group string, req SteerRequest, expires int64) (fsm.Op, error) {
+func resumeOp(group string, req wire.SteerRequest, expires int64) (fsm.Op, error) {
 	if req.To != "" {
 		return nil, errTarget
 	}

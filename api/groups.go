@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // pageWorkloads is the most workloads in a page of groups, not counting those of its last
@@ -18,7 +19,7 @@ func (c *call) groups() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	resp := Groups{Revision: view.Revision(), Age: age, Groups: []Group{}}
+	resp := wire.Groups{Revision: view.Revision(), Age: age, Groups: []wire.Group{}}
 	shown, size := 0, pageSize(0)
 	for g := range view.Groups() {
 		if g.Name <= c.query["after"] && c.query["after"] != "" {
@@ -74,14 +75,14 @@ type workloadPage struct {
 }
 
 // groupOf converts a group. The counts cover all workloads, and the list only those in page.
-func groupOf(view *fsm.View, g *fsm.Group, page workloadPage) Group {
-	group := Group{
+func groupOf(view *fsm.View, g *fsm.Group, page workloadPage) wire.Group {
+	group := wire.Group{
 		Name: g.Name, Assigner: g.Settings.Assigner, Rebalance: g.Settings.Rebalance, MaxMoves: g.Settings.MaxMoves,
 		By: g.By, UpdatedAt: timestamp(g.UpdatedAt), Inputs: g.Inputs, PlannedInputs: g.PlannedInputs, PlannedAt: timestamp(g.PlannedAt),
-		Counts: map[string]int{}, Members: []GroupMember{}, Workloads: []GroupWorkload{}, Pins: []Pin{},
+		Counts: map[string]int{}, Members: []wire.GroupMember{}, Workloads: []wire.GroupWorkload{}, Pins: []wire.Pin{},
 	}
 	if page.only == "" {
-		group.Workloads = make([]GroupWorkload, 0, min(page.limit, g.WantedCount()))
+		group.Workloads = make([]wire.GroupWorkload, 0, min(page.limit, g.WantedCount()))
 	}
 	if l, ok := view.Lease(fsm.PlannerKey(g.Name)); ok && l.State != fsm.Barred {
 		group.Planner = l.Who.InstanceID
@@ -112,8 +113,8 @@ func groupOf(view *fsm.View, g *fsm.Group, page workloadPage) Group {
 // owned reports whether the workload has an owner. A barred lease has none.
 func owned(w *fsm.Workload) bool { return w.Lease != nil && w.Lease.State != fsm.Barred }
 
-func workloadOf(w *fsm.Workload) GroupWorkload {
-	out := GroupWorkload{
+func workloadOf(w *fsm.Workload) wire.GroupWorkload {
+	out := wire.GroupWorkload{
 		Key: w.Key, DisplayName: w.DisplayName, Weight: w.Weight, Status: w.Status.String(),
 		Pin: pinOf(w.Key, w.Pin), Pause: markOf(w.Pause),
 	}
@@ -127,15 +128,15 @@ func workloadOf(w *fsm.Workload) GroupWorkload {
 		out.Successor, out.Preparing, out.By, out.Reason = w.Successor(), w.Preparing(), l.Note.By, l.Note.Reason
 	}
 	if f := w.Failure; f != nil {
-		out.Failure = &Failure{InstanceID: f.InstanceID, Count: f.Count, Error: f.Error, At: timestamp(f.At)}
+		out.Failure = &wire.Failure{InstanceID: f.InstanceID, Count: f.Count, Error: f.Error, At: timestamp(f.At)}
 	}
 	if o := w.Last; o != nil {
-		out.LastOwner = &LastOwner{InstanceID: o.InstanceID, NodeID: o.NodeID, Name: o.Name, EndedAt: timestamp(o.At), EndReason: o.Reason.String()}
+		out.LastOwner = &wire.LastOwner{InstanceID: o.InstanceID, NodeID: o.NodeID, Name: o.Name, EndedAt: timestamp(o.At), EndReason: o.Reason.String()}
 	}
 	return out
 }
 
-func groupMemberOf(m *fsm.Member, s *fsm.Session, has int) GroupMember {
+func groupMemberOf(m *fsm.Member, s *fsm.Session, has int) wire.GroupMember {
 	declares := "keys"
 	switch {
 	case m.All:
@@ -145,26 +146,26 @@ func groupMemberOf(m *fsm.Member, s *fsm.Session, has int) GroupMember {
 	case len(m.Runtimes) > 0:
 		declares = "runtimes"
 	}
-	return GroupMember{
+	return wire.GroupMember{
 		InstanceID: s.InstanceID, NodeID: s.NodeID, Name: s.Name, Zone: s.Zone,
 		Declares: declares, Runtimes: m.Runtimes, Capacity: m.Capacity, Embedded: m.Embedded,
 		Draining: s.Draining(), Cordoned: s.Cordoned(), JoinedAt: timestamp(m.JoinedAt), Workloads: has,
 	}
 }
 
-func pinOf(workload string, p *fsm.Pin) *Pin {
+func pinOf(workload string, p *fsm.Pin) *wire.Pin {
 	if p == nil {
 		return nil
 	}
-	return &Pin{
+	return &wire.Pin{
 		Workload: workload, InstanceID: p.InstanceID, NodeID: p.NodeID,
-		Reason: p.Reason, By: p.By, At: timestamp(p.At), ExpiresIn: Duration(p.ExpiresIn),
+		Reason: p.Reason, By: p.By, At: timestamp(p.At), ExpiresIn: wire.Duration(p.ExpiresIn),
 	}
 }
 
-func stuckOf(s *fsm.Stuck) *Stuck {
+func stuckOf(s *fsm.Stuck) *wire.Stuck {
 	if s == nil {
 		return nil
 	}
-	return &Stuck{At: timestamp(s.At), Detail: s.Detail}
+	return &wire.Stuck{At: timestamp(s.At), Detail: s.Detail}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"reflect"
 	"strings"
 	"testing"
@@ -368,7 +369,7 @@ func TestHandler_ClusterViews(t *testing.T) {
 				t.Errorf("%s is %d, want %d", path, got, want)
 			}
 		}
-		path := "/v1/instances/" + api.PathEscape(n.InstanceID())
+		path := "/v1/instances/" + url.PathEscape(n.InstanceID())
 		s.call("POST", path+"/cordon", `{"reason": "disk", "by": "op", "expires_in": "1h"}`).ok(202)
 		list := s.call("GET", "/v1/instances", "").ok(200)
 		if list.at("instances.0.cordoned") != true || list.text("instances.0.cordon.reason") != "disk" || list.text("instances.0.cordon.expires_in") != "1h0m0s" {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // healthz returns 200 while the process is serving.
@@ -27,7 +28,7 @@ func (c *call) probe(err error) (any, int, error) {
 	if err != nil {
 		return nil, 0, c.notReady(err)
 	}
-	return Health{Revision: c.node.View().Revision(), OK: true}, http.StatusOK, nil
+	return wire.Health{Revision: c.node.View().Revision(), OK: true}, http.StatusOK, nil
 }
 
 var uuidPattern = regexp.MustCompile(`([0-9a-f]{8})(-[0-9a-f]{4}){3}-[0-9a-f]{12}`)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/testing/leakcheck"
 	"github.com/miwnode/miwnode/node"
 )
@@ -54,7 +55,7 @@ func startDelayed(t testing.TB) *node.Node {
 	t.Helper()
 	return awaitReady(t, startNode(t, func(cfg *node.Config) {
 		cfg.UpgradeDelay = time.Hour
-		node.SetTestHooks(cfg, node.TestHooks{OldestVersion: 12})
+		node.SetTestHooks(cfg, failpoint.Hooks{OldestVersion: 12})
 	}))
 }
 

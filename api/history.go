@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // history lists grants, oldest first within a page. Pages go back in time: a page has only
@@ -34,7 +35,7 @@ func (c *call) history() (any, int, error) {
 		return nil, 0, err
 	}
 	entries, more := historyPage(view, query)
-	resp := History{Revision: view.Revision(), Age: age, Entries: make([]HistoryEntry, 0, len(entries))}
+	resp := wire.History{Revision: view.Revision(), Age: age, Entries: make([]wire.HistoryEntry, 0, len(entries))}
 	if more {
 		resp.Next = strconv.FormatUint(entries[0].Token, 10)
 	}
@@ -61,18 +62,18 @@ func historyPage(view *fsm.View, q fsm.HistoryQuery) (page []*fsm.LedgerEntry, m
 	}
 }
 
-func historyEntryOf(e *fsm.LedgerEntry) HistoryEntry {
-	entry := HistoryEntry{
+func historyEntryOf(e *fsm.LedgerEntry) wire.HistoryEntry {
+	entry := wire.HistoryEntry{
 		Key: e.Key, Token: e.Token, InstanceID: e.Who.InstanceID, NodeID: e.Who.NodeID, Name: e.Who.Name,
 		GrantedAt: timestamp(e.GrantedAt), GrantedRevision: e.GrantedRevision,
 		EndedAt: timestamp(e.EndedAt), EndedRevision: e.EndedRevision, EndReason: e.EndReason.String(),
-		Gap: Duration(e.Gap.Round(time.Microsecond)), FormerToken: e.Former, DowntimeKind: e.DowntimeKind.String(),
+		Gap: wire.Duration(e.Gap.Round(time.Microsecond)), FormerToken: e.Former, DowntimeKind: e.DowntimeKind.String(),
 	}
 	switch e.DowntimeKind {
 	case fsm.DowntimeMeasured, fsm.DowntimeAtLeast:
-		entry.Downtime = new(Duration(e.Downtime.Truncate(time.Microsecond)))
+		entry.Downtime = new(wire.Duration(e.Downtime.Truncate(time.Microsecond)))
 	case fsm.DowntimeAtMost:
-		entry.Downtime = new(Duration(e.Downtime.Truncate(time.Millisecond) + time.Millisecond))
+		entry.Downtime = new(wire.Duration(e.Downtime.Truncate(time.Millisecond) + time.Millisecond))
 	}
 	if e.Note != nil {
 		entry.By, entry.Reason = e.Note.By, e.Note.Reason

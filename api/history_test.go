@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // A grant and its annotations share a token, by which the history is paged.
@@ -32,7 +32,7 @@ func TestHistory_PagesKeepAnnotations(t *testing.T) {
 	for limit := 1; limit <= len(want); limit++ {
 		var got []string
 		for after, more := "", true; more; {
-			var page api.History
+			var page wire.History
 			if err := json.Unmarshal(s.call("GET", fmt.Sprint("/v1/history?limit=", limit, after), "").ok(200).raw, &page); err != nil {
 				t.Fatal(err)
 			}

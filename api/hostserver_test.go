@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/artifact"
-	"github.com/miwnode/miwnode/node/nodetest"
+	"github.com/miwnode/miwnode/internal/artifact"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 )
 
 // The tests of this file sleep in a bubble.

@@ -6,7 +6,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func (c *call) instances() (any, int, error) {
@@ -21,7 +22,7 @@ func (c *call) instances() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	resp := Instances{Revision: view.Revision(), Age: age, Instances: []Instance{}}
+	resp := wire.Instances{Revision: view.Revision(), Age: age, Instances: []wire.Instance{}}
 	var last fsm.EventID
 	var size pageSize
 	for s := range view.Instances() {
@@ -39,9 +40,9 @@ func (c *call) instances() (any, int, error) {
 	return resp, http.StatusOK, nil
 }
 
-func instanceOf(s *fsm.Session) Instance {
+func instanceOf(s *fsm.Session) wire.Instance {
 	work, _ := s.Work()
-	return Instance{
+	return wire.Instance{
 		InstanceID: s.InstanceID, NodeID: s.NodeID, Name: s.Name,
 		JoinedAt: timestamp(s.At), JoinedRevision: s.Revision,
 		Draining: s.Draining(), Cordoned: s.Cordoned(), Drain: markOf(s.Drain), Cordon: markOf(s.Cordon),
@@ -49,17 +50,17 @@ func instanceOf(s *fsm.Session) Instance {
 	}
 }
 
-func markOf(m *fsm.Mark) *Mark {
+func markOf(m *fsm.Mark) *wire.Mark {
 	if m == nil {
 		return nil
 	}
-	return &Mark{Reason: m.Reason, By: m.By, At: timestamp(m.At), ExpiresIn: Duration(m.ExpiresIn)}
+	return &wire.Mark{Reason: m.Reason, By: m.By, At: timestamp(m.At), ExpiresIn: wire.Duration(m.ExpiresIn)}
 }
 
 // mark returns the handler for drain, undrain, cordon or uncordon.
 func mark(kind fsmpb.Mark) func(*call) (any, int, error) {
-	return withBody(func(c *call, req MarkRequest) (any, int, error) {
-		expires, err := millis("expires_in", req.ExpiresIn, maxTimeout)
+	return withBody(func(c *call, req wire.MarkRequest) (any, int, error) {
+		expires, err := millis("expires_in", req.ExpiresIn, wire.MaxTimeout)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -70,7 +71,7 @@ func mark(kind fsmpb.Mark) func(*call) (any, int, error) {
 }
 
 // millis checks a duration from a request and converts it to milliseconds, rounding up.
-func millis(name string, d Duration, limit time.Duration) (int64, error) {
+func millis(name string, d wire.Duration, limit time.Duration) (int64, error) {
 	if d < 0 || time.Duration(d) > limit {
 		return 0, invalid("%s is %v: it must be between 0s and %v", name, d, limit)
 	}

@@ -5,11 +5,12 @@ import (
 	"net/http"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // recordJob records one execution. A record with a token is accepted only while the lease is
 // held under that token. A record without one is attributed to this node's instance.
-func (c *call) recordJob(req RecordJobRequest) (any, int, error) {
+func (c *call) recordJob(req wire.RecordJobRequest) (any, int, error) {
 	if err := c.checkKeys(req.Key, req.LeaseKey); err != nil {
 		return nil, 0, err
 	}
@@ -24,7 +25,7 @@ func (c *call) recordJob(req RecordJobRequest) (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	return JobRecorded{Revision: res.GetRevision(), Total: res.GetTotal()}, http.StatusOK, nil
+	return wire.JobRecorded{Revision: res.GetRevision(), Total: res.GetTotal()}, http.StatusOK, nil
 }
 
 // jobs lists job records. With ?key=, it always returns a record, even for a job that never
@@ -41,9 +42,9 @@ func (c *call) jobs() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	resp := Jobs{Revision: view.Revision(), Age: age, Jobs: []Job{}}
+	resp := wire.Jobs{Revision: view.Revision(), Age: age, Jobs: []wire.Job{}}
 	if one {
-		job := Job{Key: key, Recent: []JobRun{}}
+		job := wire.Job{Key: key, Recent: []wire.JobRun{}}
 		if j, ok := view.Job(key); ok {
 			job = jobOf(j)
 		}
@@ -61,10 +62,10 @@ func (c *call) jobs() (any, int, error) {
 	return resp, http.StatusOK, nil
 }
 
-func jobOf(j *fsm.Job) Job {
-	job := Job{
+func jobOf(j *fsm.Job) wire.Job {
+	job := wire.Job{
 		Key: j.Key, Total: j.Total, Owner: cmp.Or(j.Owner.InstanceID, j.Owner.Name), NodeID: j.Owner.NodeID,
-		LastAt: timestamp(j.LastAt), Recent: []JobRun{},
+		LastAt: timestamp(j.LastAt), Recent: []wire.JobRun{},
 	}
 	for r := range j.Recent() {
 		job.Recent = append(job.Recent, jobRunOf(r))
@@ -72,9 +73,9 @@ func jobOf(j *fsm.Job) Job {
 	return job
 }
 
-func jobRunOf(r *fsm.JobRun) JobRun {
+func jobRunOf(r *fsm.JobRun) wire.JobRun {
 	s := r.Scheduled
-	return JobRun{
+	return wire.JobRun{
 		At: timestamp(r.At), EndedAt: timestamp(r.EndedAt), Token: r.Token, LeaseKey: r.LeaseKey,
 		InstanceID: r.Who.InstanceID, NodeID: r.Who.NodeID, Name: r.Who.Name, Outcome: r.Outcome, Detail: r.Detail,
 		Due: dueOf(s), Attempt: s.GetAttempt(), Manual: s.GetManual(), Skipped: s.GetSkipped(), FirstSkipped: dueTime(s.GetFirstSkipped()),

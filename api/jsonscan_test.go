@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // FuzzJSONScan compares the scanner with encoding/json.
@@ -18,7 +20,7 @@ func FuzzJSONScan(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
 		raw := bytes.TrimSpace(body)
-		err := decodeJSON(body, new(PutGroupRequest))
+		err := decodeJSON(body, new(wire.PutGroupRequest))
 		if !json.Valid(body) || !utf8.Valid(body) {
 			if err == nil && len(raw) > 0 {
 				t.Fatal("invalid JSON was accepted")

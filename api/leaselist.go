@@ -7,6 +7,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // knownList names the list of leases that the sender of a keep-alive already has.
@@ -32,7 +33,7 @@ func (c *call) knownList() (knownList, error) {
 
 // update adds to resp what the sender needs to know the leases of s. It calls fits with the number
 // of entries before it copies any, and reports false if they do not fit.
-func (k knownList) update(resp *KeptAlive, s *fsm.Session, fits func(entries int) bool) bool {
+func (k knownList) update(resp *wire.KeptAlive, s *fsm.Session, fits func(entries int) bool) bool {
 	if k.named {
 		resp.LeasesRevision = s.ChangedRevision
 	}

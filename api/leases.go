@@ -8,6 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/shared/holderkind"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // fewSlots is the most slots that the lookup of a key returns without waiting for its turn as a list.
@@ -25,7 +26,7 @@ func (c *call) leases() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	resp := Leases{Revision: view.Revision(), Age: age, Leases: []Lease{}}
+	resp := wire.Leases{Revision: view.Revision(), Age: age, Leases: []wire.Lease{}}
 	leases := view.Leases(prefix, c.query["after"])
 	if one {
 		leases = leasesOf(view, key, c.query["after"])
@@ -55,44 +56,44 @@ func leasesOf(view *fsm.View, key, after string) iter.Seq[*fsm.Lease] {
 	}
 }
 
-func leaseOf(view *fsm.View, l *fsm.Lease) Lease {
-	lease := Lease{
+func leaseOf(view *fsm.View, l *fsm.Lease) wire.Lease {
+	lease := wire.Lease{
 		Key: l.Key, Token: l.Token, AcquiredAt: timestamp(l.AcquiredAt), AcquiredRevision: l.AcquiredRevision,
 		State: l.State.String(), Waiters: view.WaiterCount(l.RequestedKey()), Limit: l.Limit(), Group: l.Group, Stuck: stuckOf(l.Stuck),
 		Singleton: holderkind.IsSingleton(l.Holder) && !strings.HasPrefix(l.Key, "miw/"),
 	}
 	if l.HoldLeft() > 0 {
-		lease.MinHold = Duration(l.MinHold)
+		lease.MinHold = wire.Duration(l.MinHold)
 	}
 	if l.Note != nil {
 		lease.Successor, lease.By, lease.Reason = l.Note.To, l.Note.By, l.Note.Reason
 	}
 	if l.State != fsm.Barred {
-		lease.Holder = &Holder{Name: l.Who.Name, InstanceID: l.Who.InstanceID, NodeID: l.Who.NodeID, Who: l.Holder}
+		lease.Holder = &wire.Holder{Name: l.Who.Name, InstanceID: l.Who.InstanceID, NodeID: l.Who.NodeID, Who: l.Holder}
 		if s, ok := view.Session(l.SessionID); ok {
-			lease.TTL = Duration(s.TTL)
+			lease.TTL = wire.Duration(s.TTL)
 		}
 	}
 	return lease
 }
 
 // release releases a lease by its token.
-func (c *call) release(req ReleaseRequest) (any, int, error) {
-	return c.proposeAndAccept(http.StatusOK, req.command())
+func (c *call) release(req wire.ReleaseRequest) (any, int, error) {
+	return c.proposeAndAccept(http.StatusOK, releaseCommand(req))
 }
 
-func (r ReleaseRequest) command() *fsm.Release {
+func releaseCommand(r wire.ReleaseRequest) *fsm.Release {
 	return &fsm.Release{Key: r.Key, Token: r.Token, SessionId: r.SessionID, Failure: fsm.Clip(r.Failure, fsm.MaxFailureBytes)}
 }
 
 // transfer asks the holder to hand the lease to a waiter of another instance.
-func (c *call) transfer(req TransferRequest) (any, int, error) {
+func (c *call) transfer(req wire.TransferRequest) (any, int, error) {
 	return c.proposeAndAccept(http.StatusAccepted, &fsm.Transfer{Key: req.Key, Token: req.Token, ToInstance: req.To, By: req.By, Reason: req.Reason})
 }
 
 // revoke takes a lease from its holder, which must stop before its TTL runs out. On a key that
 // is barred by a minimum hold, it ends the hold.
-func (c *call) revoke(req RevokeRequest) (any, int, error) {
+func (c *call) revoke(req wire.RevokeRequest) (any, int, error) {
 	return c.proposeAndAccept(http.StatusAccepted, &fsm.Revoke{Key: req.Key, Token: req.Token, Reason: req.Reason, By: req.By})
 }
 
@@ -101,7 +102,7 @@ func (c *call) proposeAndAccept(status int, op fsm.Op) (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	return Accepted{Revision: res.GetRevision()}, status, nil
+	return wire.Accepted{Revision: res.GetRevision()}, status, nil
 }
 
 // withHolder converts the detail of a lease_held error to a Lease.

@@ -17,7 +17,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/node/nodetest"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 )
 
 func jsonList(n int, element string) string {
@@ -154,7 +155,7 @@ func TestLimits_IdleConnections(t *testing.T) {
 		}
 	}
 	for _, addr := range []string{socket, "http://" + s.Addr()} {
-		if err := statusOf(t, api.ClientConfig{Addr: addr}); err != nil {
+		if err := statusOf(t, admin.Config{Addr: addr}); err != nil {
 			t.Error(err)
 		}
 	}

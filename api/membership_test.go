@@ -11,8 +11,9 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/node"
-	"github.com/miwnode/miwnode/node/nodetest"
 )
 
 // leaveFunc is a node whose leave a test controls.
@@ -72,7 +73,7 @@ func TestRejoin_ResponseOutlivesServer(t *testing.T) {
 	}
 	stopped := make(chan error)
 	go func() { stopped <- server.Run(running) }()
-	_, err = clientOf(t, socket, "").Do(t.Context(), api.Request{Method: "POST", Path: "/v1/rejoin"}, nil)
+	_, err = clientOf(t, socket, "").Do(t.Context(), admin.Request{Method: "POST", Path: "/v1/rejoin"}, nil)
 	stop()
 	if err := errors.Join(err, <-stopped); err != nil {
 		t.Error(err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 type openAPIDoc struct {
@@ -51,7 +52,7 @@ func (doc openAPIDoc) lacksInt64(s openAPISchema, typ reflect.Type) bool {
 		_, _ = s.Items.Decode(&element), s.Values.Decode(&element)
 		return doc.lacksInt64(element, typ.Elem())
 	case reflect.Int64, reflect.Uint64:
-		return typ != reflect.TypeFor[Duration]() && s.Format != "int64"
+		return typ != reflect.TypeFor[wire.Duration]() && s.Format != "int64"
 	}
 	return false
 }
@@ -129,84 +130,84 @@ func TestOpenAPI_Fields(t *testing.T) {
 	types := map[string]reflect.Type{}
 	for _, v := range []any{
 		errorResponse{},
-		ErrorBody{},
-		Health{},
-		Status{},
-		Quorum{},
-		Recovery{},
-		AttentionItem{},
-		Members{},
-		Member{},
-		Instances{},
-		Instance{},
-		Mark{},
-		MarkRequest{},
-		Accepted{},
-		OpenSessionRequest{},
-		Session{},
-		KeptAlive{},
-		KeptLease{},
-		Leases{},
-		Lease{},
-		Holder{},
-		AcquireRequest{},
-		Acquired{},
-		ReleaseRequest{},
-		StuckRequest{},
-		TransferRequest{},
-		RevokeRequest{},
-		CheckpointRequest{},
-		Checkpoints{},
-		Checkpoint{},
-		StepDownRequest{},
-		Groups{},
-		Group{},
-		GroupMember{},
-		GroupWorkload{},
-		Pin{},
-		Failure{},
-		Stuck{},
-		LastOwner{},
-		PutGroupRequest{},
-		WorkloadRequest{},
-		GroupPut{},
-		DeleteGroupRequest{},
-		JoinRequest{},
-		Joined{},
-		LeaveRequest{},
-		SteerRequest{},
-		MoveRequest{},
-		PauseRequest{},
-		PausedSingleton{},
-		Why{},
-		Judgement{},
-		PlanRequest{},
-		Plan{},
-		PlannedMove{},
-		CreateWorkerRequest{},
-		WorkerRequest{},
-		WorkerTagsRequest{},
-		WorkerChanged{},
-		Workers{},
-		WorkerLogs{},
-		Worker{},
-		WorkerSource{},
-		WorkerError{},
-		WorkerFailing{},
-		Artifact{},
-		Schedules{},
-		Schedule{},
-		ScheduleRequest{},
-		RecordJobRequest{},
-		JobRecorded{},
-		Jobs{},
-		Job{},
-		JobRun{},
-		History{},
-		HistoryEntry{},
-		RecentEvents{},
-		Event{},
-		Resync{},
+		wire.ErrorBody{},
+		wire.Health{},
+		wire.Status{},
+		wire.Quorum{},
+		wire.Recovery{},
+		wire.AttentionItem{},
+		wire.Members{},
+		wire.Member{},
+		wire.Instances{},
+		wire.Instance{},
+		wire.Mark{},
+		wire.MarkRequest{},
+		wire.Accepted{},
+		wire.OpenSessionRequest{},
+		wire.Session{},
+		wire.KeptAlive{},
+		wire.KeptLease{},
+		wire.Leases{},
+		wire.Lease{},
+		wire.Holder{},
+		wire.AcquireRequest{},
+		wire.Acquired{},
+		wire.ReleaseRequest{},
+		wire.StuckRequest{},
+		wire.TransferRequest{},
+		wire.RevokeRequest{},
+		wire.CheckpointRequest{},
+		wire.Checkpoints{},
+		wire.Checkpoint{},
+		wire.StepDownRequest{},
+		wire.Groups{},
+		wire.Group{},
+		wire.GroupMember{},
+		wire.GroupWorkload{},
+		wire.Pin{},
+		wire.Failure{},
+		wire.Stuck{},
+		wire.LastOwner{},
+		wire.PutGroupRequest{},
+		wire.WorkloadRequest{},
+		wire.GroupPut{},
+		wire.DeleteGroupRequest{},
+		wire.JoinRequest{},
+		wire.Joined{},
+		wire.LeaveRequest{},
+		wire.SteerRequest{},
+		wire.MoveRequest{},
+		wire.PauseRequest{},
+		wire.PausedSingleton{},
+		wire.Why{},
+		wire.Judgement{},
+		wire.PlanRequest{},
+		wire.Plan{},
+		wire.PlannedMove{},
+		wire.CreateWorkerRequest{},
+		wire.WorkerRequest{},
+		wire.WorkerTagsRequest{},
+		wire.WorkerChanged{},
+		wire.Workers{},
+		wire.WorkerLogs{},
+		wire.Worker{},
+		wire.WorkerSource{},
+		wire.WorkerError{},
+		wire.WorkerFailing{},
+		wire.Artifact{},
+		wire.Schedules{},
+		wire.Schedule{},
+		wire.ScheduleRequest{},
+		wire.RecordJobRequest{},
+		wire.JobRecorded{},
+		wire.Jobs{},
+		wire.Job{},
+		wire.JobRun{},
+		wire.History{},
+		wire.HistoryEntry{},
+		wire.RecentEvents{},
+		wire.Event{},
+		wire.Resync{},
 	} {
 		name := reflect.TypeOf(v).Name()
 		if name == "errorResponse" {
@@ -214,8 +215,8 @@ func TestOpenAPI_Fields(t *testing.T) {
 		}
 		types[name] = reflect.TypeOf(v)
 	}
-	types["ReloadWorkerRequest"] = reflect.TypeFor[ChangeWorkerRequest]()
-	types["LogLine"] = reflect.TypeOf(WorkerLogs{}.Lines).Elem()
+	types["ReloadWorkerRequest"] = reflect.TypeFor[wire.ChangeWorkerRequest]()
+	types["LogLine"] = reflect.TypeOf(wire.WorkerLogs{}.Lines).Elem()
 	types["Access"] = reflect.TypeFor[accessResponse]()
 	types["BatchRequest"] = reflect.TypeFor[batchRequest]()
 	types["BatchItem"] = reflect.TypeFor[batchItem]()
@@ -235,7 +236,7 @@ func TestOpenAPI_Fields(t *testing.T) {
 		parts := []reflect.Type{typ}
 		switch name {
 		case "Status":
-			parts = append(parts, reflect.TypeFor[statusResponse](), reflect.TypeFor[Attention]())
+			parts = append(parts, reflect.TypeFor[statusResponse](), reflect.TypeFor[wire.Attention]())
 		case "Quorum":
 			parts = append(parts, reflect.TypeFor[quorumResponse]())
 		}

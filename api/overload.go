@@ -11,6 +11,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/metric"
 	"github.com/miwnode/miwnode/internal/platform/runqueue"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 const (
@@ -29,11 +30,11 @@ const (
 
 // repeatAfter returns KeptAlive.RepeatAfter. While the nodes stall, it limits the repeated requests of
 // all clients to about a thousand a second. Up to 500 clients need no such limit.
-func repeatAfter(sessions int) Duration {
+func repeatAfter(sessions int) wire.Duration {
 	if sessions <= 500 {
 		return 0
 	}
-	return Duration(min(time.Duration(sessions)*time.Millisecond, apiclient.MaxPause))
+	return wire.Duration(min(time.Duration(sessions)*time.Millisecond, apiclient.MaxPause))
 }
 
 // clientLoad is the load that clients put on a node, through all of its handlers.

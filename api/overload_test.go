@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/node"
-	"github.com/miwnode/miwnode/node/nodetest"
 )
 
 // singleConn sends all requests on one connection, and fails once that has been closed.

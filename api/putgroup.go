@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 const (
@@ -24,7 +25,7 @@ const (
 // putGroup sets a group's workloads and settings. It first writes the workloads as a catalog
 // in several parts. One final command then points the group at the catalog, which makes the
 // change atomic.
-func (c *call) putGroup(req PutGroupRequest) (any, int, error) {
+func (c *call) putGroup(req wire.PutGroupRequest) (any, int, error) {
 	op := &fsm.PutGroup{
 		Group: c.r.PathValue("name"), By: req.By,
 		Settings: &fsm.GroupSettings{Assigner: req.Assigner, Rebalance: cmp.Or(req.Rebalance, fsm.RebalanceGraceful), MaxMoves: req.MaxMoves},
@@ -46,7 +47,7 @@ func (c *call) putGroup(req PutGroupRequest) (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	return GroupPut{Revision: res.GetRevision(), Workloads: len(specs), CatalogHash: op.CatalogHash}, http.StatusOK, nil
+	return wire.GroupPut{Revision: res.GetRevision(), Workloads: len(specs), CatalogHash: op.CatalogHash}, http.StatusOK, nil
 }
 
 // putCatalogAndGroup writes the catalog, unless the group already has it, and then the group.
@@ -87,7 +88,7 @@ func (c *call) putCatalog(ctx context.Context, puts []*fsm.PutCatalog) error {
 }
 
 // checkGroup validates a group and reports all problems in one error.
-func (c *call) checkGroup(op *fsm.PutGroup, workloads []WorkloadRequest) ([]fsm.Spec, error) {
+func (c *call) checkGroup(op *fsm.PutGroup, workloads []wire.WorkloadRequest) ([]fsm.Spec, error) {
 	problems := settingProblems(op)
 	if op.Settings.Assigner == fsm.AssignCustom {
 		isCustom := func(v *fsm.View) bool {
@@ -125,7 +126,7 @@ func (c *call) checkGroup(op *fsm.PutGroup, workloads []WorkloadRequest) ([]fsm.
 	return specs, validationError(problems)
 }
 
-func specOf(w WorkloadRequest) fsm.Spec {
+func specOf(w wire.WorkloadRequest) fsm.Spec {
 	spec := fsm.Spec{Key: w.Key, DisplayName: w.DisplayName}
 	if w.Weight != nil {
 		spec.Weight = *w.Weight

@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/config/duration"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
+	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -97,10 +98,10 @@ func (c *call) parseLimit() (int, error) {
 }
 
 // read is readBrief for a response that may be large. It waits for the request's turn.
-func (c *call) read() (*fsm.View, *Duration, error) { return c.readInTurn(c.share.listing) }
+func (c *call) read() (*fsm.View, *wire.Duration, error) { return c.readInTurn(c.share.listing) }
 
 // readOneOrMany is readBrief for the lookup of one key, and read for a list.
-func (c *call) readOneOrMany(one bool) (*fsm.View, *Duration, error) {
+func (c *call) readOneOrMany(one bool) (*fsm.View, *wire.Duration, error) {
 	if one {
 		return c.readBrief()
 	}
@@ -108,7 +109,7 @@ func (c *call) readOneOrMany(one bool) (*fsm.View, *Duration, error) {
 }
 
 // readInTurn holds no turn while it waits for the leader, and no view while it waits for its turn.
-func (c *call) readInTurn(kind *semaphore.Weighted) (*fsm.View, *Duration, error) {
+func (c *call) readInTurn(kind *semaphore.Weighted) (*fsm.View, *wire.Duration, error) {
 	view, age, err := c.readBrief()
 	if err != nil || c.tryTurn(kind) {
 		return view, age, err
@@ -120,7 +121,7 @@ func (c *call) readInTurn(kind *semaphore.Weighted) (*fsm.View, *Duration, error
 }
 
 // readBrief returns the state at the level that ?consistency= selects, and its age if known.
-func (c *call) readBrief() (*fsm.View, *Duration, error) {
+func (c *call) readBrief() (*fsm.View, *wire.Duration, error) {
 	level, err := parseConsistency(c.query["consistency"])
 	if err != nil {
 		return nil, nil, err
@@ -128,18 +129,18 @@ func (c *call) readBrief() (*fsm.View, *Duration, error) {
 	return c.readAt(c.context(), level)
 }
 
-func (c *call) readAt(ctx context.Context, level node.Consistency) (*fsm.View, *Duration, error) {
+func (c *call) readAt(ctx context.Context, level node.Consistency) (*fsm.View, *wire.Duration, error) {
 	view, fresh, err := c.node.Read(ctx, level)
 	if err != nil || fresh.Age < 0 {
 		return view, nil, err
 	}
-	age := Duration(fresh.Age.Round(time.Microsecond))
+	age := wire.Duration(fresh.Age.Round(time.Microsecond))
 	return view, &age, nil
 }
 
 // readForDiagnosis is readBrief for the routes that describe the node rather than the
 // replicated state. Unless asked for a consistency, they neither wait nor fail.
-func (c *call) readForDiagnosis() (*fsm.View, *Duration, error) {
+func (c *call) readForDiagnosis() (*fsm.View, *wire.Duration, error) {
 	if level, err := parseConsistency(c.query["consistency"]); err != nil || level != node.Local {
 		return c.readBrief()
 	}

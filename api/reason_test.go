@@ -8,8 +8,9 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
-	"github.com/miwnode/miwnode/node/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 )
 
 func TestErrorReason_NoCluster(t *testing.T) {
@@ -44,7 +45,7 @@ func TestErrorReason_ReachesClient(t *testing.T) {
 		"":                   "",
 	} {
 		s := serve(t, stubNode{Node: n, ready: errdetail.New(fsm.CodeNotReady, reason, "cause")})
-		_, err := clientOf(t, s.url, "").Do(t.Context(), api.Request{Method: "GET", Path: "/readyz"}, nil)
+		_, err := clientOf(t, s.url, "").Do(t.Context(), admin.Request{Method: "GET", Path: "/readyz"}, nil)
 		e, ok := errors.AsType[*fsm.Error](err)
 		if !ok || e.Code != fsm.CodeNotReady || errdetail.ReasonOf(err) != want || want == "" && e.Detail != nil {
 			t.Errorf("reason %q: got %#v, want not_ready with reason %q", reason, err, want)

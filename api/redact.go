@@ -5,8 +5,9 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/artifact"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // This file removes what a worker was given from the responses to all roles but admin. The text
@@ -24,30 +25,30 @@ func (c *call) redact(resp any) any {
 		return resp
 	}
 	switch r := resp.(type) {
-	case Worker:
+	case wire.Worker:
 		redactWorker(&r)
 		return r
-	case Group:
+	case wire.Group:
 		redactGroup(&r)
 		return r
-	case Event:
+	case wire.Event:
 		redactEvent(&r)
 		return r
-	case Workers:
+	case wire.Workers:
 		each(r.Workers, redactWorker)
-	case Groups:
+	case wire.Groups:
 		each(r.Groups, redactGroup)
-	case RecentEvents:
+	case wire.RecentEvents:
 		each(r.Events, redactEvent)
-	case Leases:
+	case wire.Leases:
 		each(r.Leases, redactLease)
-	case Jobs:
+	case wire.Jobs:
 		each(r.Jobs, redactJob)
-	case History:
+	case wire.History:
 		each(r.Entries, redactHistoryEntry)
-	case Checkpoints:
+	case wire.Checkpoints:
 		if c.role != roleClient {
-			each(r.Checkpoints, func(cp *Checkpoint) { cp.Value = nil })
+			each(r.Checkpoints, func(cp *wire.Checkpoint) { cp.Value = nil })
 		}
 	}
 	return resp
@@ -59,7 +60,7 @@ func each[T any](list []T, edit func(*T)) {
 	}
 }
 
-func redactWorker(w *Worker) {
+func redactWorker(w *wire.Worker) {
 	w.Redacted, w.Args, w.Config = true, nil, nil
 	for name := range w.Env {
 		w.Env[name] = ""
@@ -68,7 +69,7 @@ func redactWorker(w *Worker) {
 	if w.Next != nil {
 		w.Next.Source = redactSource(w.Next.Source)
 	}
-	each(w.History, func(s *WorkerSource) { s.Source = redactSource(s.Source) })
+	each(w.History, func(s *wire.WorkerSource) { s.Source = redactSource(s.Source) })
 	if w.Error != nil {
 		w.Error.Message = redactFailure(w.Error.Message)
 	}
@@ -103,7 +104,7 @@ func redactFailure(text string) string {
 
 func isWorkerKey(key string) bool { return strings.HasPrefix(key, fsm.WorkerKey("")) }
 
-func redactGroup(g *Group) {
+func redactGroup(g *wire.Group) {
 	if g.Name != fsm.WorkersGroup {
 		return
 	}
@@ -115,29 +116,29 @@ func redactGroup(g *Group) {
 	}
 }
 
-func redactLease(l *Lease) {
+func redactLease(l *wire.Lease) {
 	if isWorkerKey(l.Key) {
 		redactStuck(l.Stuck)
 	}
 }
 
 // redactStuck hides a worker's stack trace, which shows the arguments of its functions.
-func redactStuck(s *Stuck) {
+func redactStuck(s *wire.Stuck) {
 	if s != nil {
 		s.Detail = redactFailure(s.Detail)
 	}
 }
 
 // redactJob hides the details of the runs under a worker's lease, which include its failures.
-func redactJob(j *Job) {
-	each(j.Recent, func(r *JobRun) {
+func redactJob(j *wire.Job) {
+	each(j.Recent, func(r *wire.JobRun) {
 		if isWorkerKey(r.LeaseKey) {
 			r.Detail = redactFailure(r.Detail)
 		}
 	})
 }
 
-func redactHistoryEntry(e *HistoryEntry) {
+func redactHistoryEntry(e *wire.HistoryEntry) {
 	switch e.EndReason {
 	case "", "moved", "revoked", "overlap", "slept": // the reason is not a failure
 	default:
@@ -147,7 +148,7 @@ func redactHistoryEntry(e *HistoryEntry) {
 	}
 }
 
-func redactEvent(e *Event) {
+func redactEvent(e *wire.Event) {
 	if e.Error != nil {
 		e.Error.Message = redactFailure(e.Error.Message)
 	}
@@ -158,7 +159,7 @@ func redactEvent(e *Event) {
 
 // redactWhy hides a worker's failures in the sentences that end with them. Unlike redact, it
 // needs the view from which the response was built.
-func (c *call) redactWhy(view *fsm.View, why Why) Why {
+func (c *call) redactWhy(view *fsm.View, why wire.Why) wire.Why {
 	if c.role == roleAdmin || why.Group != fsm.WorkersGroup {
 		return why
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // shortMessage is the length to which an error's message is cut if there is no room for all of it.
@@ -108,7 +109,7 @@ func (h *handler) writeError(w http.ResponseWriter, err error, write bool) {
 
 // writeErrorBody keeps the code of an error whatever its size. A message can quote much of the
 // request, so it is shortened if the budget has no room.
-func (h *handler) writeErrorBody(w http.ResponseWriter, status int, body ErrorBody) {
+func (h *handler) writeErrorBody(w http.ResponseWriter, status int, body wire.ErrorBody) {
 	var memory reservation
 	defer memory.release()
 	if size := footprint(body); size > smallResponse && !memory.try(h.longErrors, size+maxEscape*size) {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 func TestScheduleMetrics_OnlyTheRemovedOnesThatRanLast(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"github.com/miwnode/miwnode/internal/app/schedule"
 	"github.com/miwnode/miwnode/internal/base/metric"
 	"github.com/miwnode/miwnode/internal/shared/schedulemetrics"
+	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -17,7 +18,7 @@ func (c *call) schedules() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	resp := Schedules{Revision: view.Revision(), Age: age, Schedules: []Schedule{}}
+	resp := wire.Schedules{Revision: view.Revision(), Age: age, Schedules: []wire.Schedule{}}
 	for s := range schedule.List(view, c.query["after"]) {
 		if len(resp.Schedules) == c.limit {
 			resp.Next = resp.Schedules[c.limit-1].Name
@@ -52,7 +53,7 @@ func (c *call) describeSchedule(view *fsm.View) (schedule.Status, error) {
 }
 
 // triggerSchedule asks the owner of a schedule for a run.
-func (c *call) triggerSchedule(req ScheduleRequest) (_ any, _ int, err error) {
+func (c *call) triggerSchedule(req wire.ScheduleRequest) (_ any, _ int, err error) {
 	op := &fsm.TriggerSchedule{Name: c.r.PathValue("name"), By: req.By}
 	if req.Due != nil {
 		if op.Due, err = c.repeatedDue(*req.Due); err != nil {
@@ -81,16 +82,16 @@ func (c *call) repeatedDue(text string) (int64, error) {
 }
 
 // deleteSchedule deletes the record of a schedule.
-func (c *call) deleteSchedule(req ScheduleRequest) (any, int, error) {
+func (c *call) deleteSchedule(req wire.ScheduleRequest) (any, int, error) {
 	if req.Due != nil {
 		return nil, 0, invalid("due applies only to a trigger")
 	}
 	return c.proposeAndAccept(http.StatusOK, &fsm.DeleteSchedule{Name: c.r.PathValue("name"), By: req.By})
 }
 
-func scheduleOf(s schedule.Status) Schedule {
+func scheduleOf(s schedule.Status) wire.Schedule {
 	st := s.Job.Schedule
-	out := Schedule{
+	out := wire.Schedule{
 		Name: s.Name, Expression: st.Expression, Zone: st.Zone, Status: scheduleStatus(s), Pause: markOf(s.Pause),
 		TriggeredAt: timestamp(st.TriggeredAt), TriggeredDue: dueTime(st.TriggeredDue), RetryAt: timestamp(st.RetryAt),
 		NextDue: s.Next.UTC(), LastSuccessAt: timestamp(st.LastSuccessAt),

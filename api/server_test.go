@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -35,17 +37,17 @@ func runServer(t *testing.T, n api.Node, cfg api.ServerConfig, opts ...api.Optio
 	return s
 }
 
-func statusOf(t *testing.T, cfg api.ClientConfig) error {
+func statusOf(t *testing.T, cfg admin.Config) error {
 	t.Helper()
-	c, err := api.NewClient(cfg)
+	c, err := admin.NewClient(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	var s api.Status
-	_, err = c.Do(ctx, api.Request{Method: "GET", Path: "/v1/status"}, &s)
+	var s wire.Status
+	_, err = c.Do(ctx, admin.Request{Method: "GET", Path: "/v1/status"}, &s)
 	if err == nil && s.NodeID != "n1" {
 		t.Errorf("got the status of %q", s.NodeID)
 	}
@@ -71,7 +73,7 @@ func TestServer_Socket(t *testing.T) {
 	}
 	stale.SetUnlinkOnClose(false)
 	stale.Close()
-	if err := statusOf(t, api.ClientConfig{Addr: path}); err == nil || !strings.Contains(err.Error(), "no process is listening") {
+	if err := statusOf(t, admin.Config{Addr: path}); err == nil || !strings.Contains(err.Error(), "no process is listening") {
 		t.Errorf("a stale socket gives %v", err)
 	}
 	runServer(t, n, api.ServerConfig{Socket: path, TokenFile: token})
@@ -82,7 +84,7 @@ func TestServer_Socket(t *testing.T) {
 	if st.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v, want 0600", st.Mode().Perm())
 	}
-	if err := statusOf(t, api.ClientConfig{Addr: path}); err != nil {
+	if err := statusOf(t, admin.Config{Addr: path}); err != nil {
 		t.Error(err)
 	}
 }
@@ -137,7 +139,7 @@ func TestServer_Token(t *testing.T) {
 	s.call("GET", "/metrics", "").refused(401, "unauthenticated")
 	s.call("GET", "/healthz", "").ok(200)
 	s.call("GET", "/readyz", "").ok(200)
-	if err := statusOf(t, api.ClientConfig{Addr: s.url, Token: "0123456789abcdef"}); err != nil {
+	if err := statusOf(t, admin.Config{Addr: s.url, Token: "0123456789abcdef"}); err != nil {
 		t.Error(err)
 	}
 }
@@ -193,13 +195,13 @@ func TestServer_TLS(t *testing.T) {
 		Listen: "127.0.0.1:0", TLSCert: filepath.Join(cert, transport.NodeCertFile), TLSKey: filepath.Join(cert, transport.NodeKeyFile),
 	})
 	caFile := filepath.Join(ca, transport.CACertFile)
-	if err := statusOf(t, api.ClientConfig{Addr: "https://" + srv.Addr(), TLSCA: caFile}); err != nil {
+	if err := statusOf(t, admin.Config{Addr: "https://" + srv.Addr(), TLSCA: caFile}); err != nil {
 		t.Error(err)
 	}
-	if err := statusOf(t, api.ClientConfig{Addr: "https://" + srv.Addr()}); err == nil {
+	if err := statusOf(t, admin.Config{Addr: "https://" + srv.Addr()}); err == nil {
 		t.Error("a client trusts an unknown CA")
 	}
-	if err := statusOf(t, api.ClientConfig{Addr: "http://" + srv.Addr()}); err == nil {
+	if err := statusOf(t, admin.Config{Addr: "http://" + srv.Addr()}); err == nil {
 		t.Error("plain HTTP is served on a TLS port")
 	}
 	pem, err := os.ReadFile(caFile)
@@ -265,13 +267,13 @@ func TestServer_PortTaken(t *testing.T) {
 	addr := l.Addr().String()
 	path := filepath.Join(t.TempDir(), api.SocketName)
 	runServer(t, n, api.ServerConfig{Socket: path, Listen: addr})
-	if err := statusOf(t, api.ClientConfig{Addr: path}); err != nil {
+	if err := statusOf(t, admin.Config{Addr: path}); err != nil {
 		t.Error(err)
 	}
 	l.Close()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
-	for limit := time.After(10 * time.Second); statusOf(t, api.ClientConfig{Addr: "http://" + addr}) != nil; {
+	for limit := time.After(10 * time.Second); statusOf(t, admin.Config{Addr: "http://" + addr}) != nil; {
 		select {
 		case <-tick.C:
 		case <-limit:

@@ -12,12 +12,13 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // openSession opens a session for a client. The ID is a secret of 128 random bits, and anyone
 // who knows it can act for the session.
-func (c *call) openSession(req OpenSessionRequest) (any, int, error) {
+func (c *call) openSession(req wire.OpenSessionRequest) (any, int, error) {
 	limit := c.node.View().Cluster().MaxSessionTTL
 	if req.TTL == 0 {
 		return nil, 0, invalid(`ttl is missing: give a duration such as "10s", from %v to %v`, fsm.MinSessionTTL, limit)
@@ -49,8 +50,8 @@ func (c *call) openSession(req OpenSessionRequest) (any, int, error) {
 		c.h.conns.unreserve(op.SessionId)
 		return nil, 0, err
 	}
-	resp := Session{
-		Revision: res.GetRevision(), SessionID: op.SessionId, InstanceID: op.InstanceId, TTL: Duration(ttl) * Duration(time.Millisecond),
+	resp := wire.Session{
+		Revision: res.GetRevision(), SessionID: op.SessionId, InstanceID: op.InstanceId, TTL: wire.Duration(ttl) * wire.Duration(time.Millisecond),
 	}
 	// A retry with the same Idempotency-Key returns the session of the first request.
 	if first := res.GetSessionId(); first != "" && first != op.SessionId {
@@ -62,7 +63,7 @@ func (c *call) openSession(req OpenSessionRequest) (any, int, error) {
 		resp.SessionID, resp.InstanceID = s.ID, s.InstanceID
 	}
 	c.reserveConnection(resp.SessionID)
-	resp.TrustedFor = Duration(c.node.TrustedFor(time.Duration(resp.TTL)))
+	resp.TrustedFor = wire.Duration(c.node.TrustedFor(time.Duration(resp.TTL)))
 	return resp, http.StatusCreated, nil
 }
 

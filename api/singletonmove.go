@@ -5,10 +5,11 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/shared/movenote"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // moveSingleton asks the holder of a singleton to drain its run and hand the key to another instance.
-func (c *call) moveSingleton(req MoveRequest) (any, int, error) {
+func (c *call) moveSingleton(req wire.MoveRequest) (any, int, error) {
 	if req.To == "" {
 		return nil, 0, errNoTarget
 	}
@@ -25,7 +26,7 @@ func (c *call) moveSingleton(req MoveRequest) (any, int, error) {
 		return nil, 0, err
 	}
 	if l.Who.InstanceID == req.To {
-		return Accepted{Revision: view.Revision()}, http.StatusAccepted, nil
+		return wire.Accepted{Revision: view.Revision()}, http.StatusAccepted, nil
 	}
 	op.Token, op.Reason = l.Token, fsm.Clip(movenote.Reason(req.Reason), fsm.MaxReasonBytes)
 	return c.proposeAndAccept(http.StatusAccepted, op)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
 )
 
 func modeOf(t *testing.T, path string) fs.FileMode {
@@ -57,11 +58,11 @@ func TestServer_SocketAccess(t *testing.T) {
 		if entries, _ := os.ReadDir(dir); len(entries) != 1 {
 			t.Errorf("%+v: the directory holds %v", c, entries)
 		}
-		client, err := api.NewClient(api.ClientConfig{Addr: path})
+		client, err := admin.NewClient(admin.Config{Addr: path})
 		if err != nil {
 			t.Fatal(err)
 		}
-		status, err := client.Do(t.Context(), api.Request{Method: "GET", Path: "/v1/status"}, nil)
+		status, err := client.Do(t.Context(), admin.Request{Method: "GET", Path: "/v1/status"}, nil)
 		client.Close()
 		if text := string(status); err != nil || strings.Contains(text, "the socket ") != (c.mode == 0o666) || !strings.Contains(text, "the HTTP API on") {
 			t.Errorf("%+v: status %s, %v", c, status, err)

@@ -6,34 +6,30 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/hook/apphook"
+	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/node"
 )
 
 // statusResponse is the body of GET /v1/status. A slice in Status itself would
 // break the programs that compare Status values.
 type statusResponse struct {
-	Status
-	Attention
+	wire.Status
+	wire.Attention
 	Quorum         quorumResponse `json:"quorum"`
 	Unavailable    []string       `json:"unavailable_voters,omitempty"`
 	Warnings       []string       `json:"warnings"`
-	GrantBar       Duration       `json:"grant_bar,omitempty"` // see fsm.Cluster.GrantBar
+	GrantBar       wire.Duration  `json:"grant_bar,omitempty"` // see fsm.Cluster.GrantBar
 	GrantBarReason string         `json:"grant_bar_reason,omitempty"`
 	Rollback       string         `json:"rollback,omitempty"`
 	RollbackReason string         `json:"rollback_reason,omitempty"`
 
-	PausedSingletons []PausedSingleton `json:"paused_singletons,omitempty"`
+	PausedSingletons []wire.PausedSingleton `json:"paused_singletons,omitempty"`
 }
 
-// quorumResponse adds what Quorum has as a method, for clients in other languages.
+// quorumResponse adds what node.Quorum has as a method, for clients in other languages.
 type quorumResponse struct {
-	Quorum
+	wire.Quorum
 	FailureTolerance int `json:"failure_tolerance"`
-}
-
-// FailureTolerance is how many more voters can fail before the quorum is lost.
-func (q Quorum) FailureTolerance() int {
-	return node.Quorum{Voters: q.Voters, Alive: q.Alive, OK: q.OK}.FailureTolerance()
 }
 
 // warner is an optional part of Node.
@@ -62,20 +58,20 @@ func (c *call) status() (any, int, error) {
 	if n := apphook.Of(c.node); n != nil && s.Quorum.Alive < s.Quorum.Voters {
 		unavailable = n.UnavailableVoters()
 	}
-	quorum := Quorum{Voters: s.Quorum.Voters, Alive: s.Quorum.Alive, OK: s.Quorum.OK}
+	quorum := wire.Quorum{Voters: s.Quorum.Voters, Alive: s.Quorum.Alive, OK: s.Quorum.OK}
 	cluster := view.Cluster()
 	return statusResponse{
-		Attention: c.attention(view), Quorum: quorumResponse{quorum, quorum.FailureTolerance()}, Unavailable: unavailable, Warnings: warnings,
-		GrantBar: Duration(cluster.GrantBar), GrantBarReason: cluster.GrantBarReason, Rollback: rollback, RollbackReason: rollbackReason,
+		Attention: c.attention(view), Quorum: quorumResponse{quorum, s.Quorum.FailureTolerance()}, Unavailable: unavailable, Warnings: warnings,
+		GrantBar: wire.Duration(cluster.GrantBar), GrantBarReason: cluster.GrantBarReason, Rollback: rollback, RollbackReason: rollbackReason,
 		PausedSingletons: pausedSingletons(view, func(string) bool { return true }),
-		Status: Status{
+		Status: wire.Status{
 			Revision: view.Revision(), Age: age,
 			NodeID: s.NodeID, InstanceID: s.InstanceID, Boot: s.Boot,
 			ClusterID: s.ClusterID, Generation: s.Generation, Version: s.Version,
 			Role: string(s.Role), LeaderID: s.LeaderID, Term: s.Term,
 			CommitIndex: s.CommitIndex, AppliedIndex: s.AppliedIndex,
 			Ready: s.Ready, ReadyReason: s.ReadyReason, Draining: s.Draining, RecoveryWait: s.RecoveryWait,
-			LastRecovery: Recovery{At: s.LastRecovery.At.UTC(), NodeID: s.LastRecovery.NodeID, LastLeaderContact: s.LastRecovery.LastLeaderContact.UTC()},
+			LastRecovery: wire.Recovery{At: s.LastRecovery.At.UTC(), NodeID: s.LastRecovery.NodeID, LastLeaderContact: s.LastRecovery.LastLeaderContact.UTC()},
 		},
 	}, http.StatusOK, nil
 }
@@ -85,7 +81,7 @@ func (c *call) members() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	resp := Members{Revision: view.Revision(), Age: age, Members: []Member{}}
+	resp := wire.Members{Revision: view.Revision(), Age: age, Members: []wire.Member{}}
 	for _, m := range c.node.Members() {
 		if m.NodeID <= c.query["after"] && c.query["after"] != "" {
 			continue
@@ -94,13 +90,13 @@ func (c *call) members() (any, int, error) {
 			resp.Next = resp.Members[c.limit-1].NodeID
 			break
 		}
-		member := Member{
+		member := wire.Member{
 			NodeID: m.NodeID, Addr: m.Addr, APIAddr: m.APIAddr, Zone: m.Zone, Labels: m.Labels,
 			Voter: m.Voter, Leader: m.Leader, Gossip: cmp.Or(m.Gossip, "unknown"), Version: m.Version,
 			Lag: m.Lag, Release: m.Release, CertificateExpiresAt: m.CertificateExpiresAt, CertificateExpiring: m.CertificateExpiring,
 		}
 		if m.LastContact >= 0 {
-			d := Duration(m.LastContact.Round(time.Millisecond))
+			d := wire.Duration(m.LastContact.Round(time.Millisecond))
 			member.LastContact = &d
 		}
 		if member.Labels == nil {
@@ -112,11 +108,11 @@ func (c *call) members() (any, int, error) {
 }
 
 // stepDown transfers raft leadership to the given node, or to the most up-to-date voter.
-func (c *call) stepDown(req StepDownRequest) (any, int, error) {
+func (c *call) stepDown(req wire.StepDownRequest) (any, int, error) {
 	if err := c.node.StepDown(c.context(), req.To); err != nil {
 		return nil, 0, err
 	}
-	return Accepted{Revision: c.node.View().Revision()}, http.StatusAccepted, nil
+	return wire.Accepted{Revision: c.node.View().Revision()}, http.StatusAccepted, nil
 }
 
 // timestamp converts Unix nanoseconds from the state to a time. 0 gives the zero time.

@@ -3,9 +3,9 @@ package api
 import (
 	"fmt"
 
-	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/artifact"
 	"github.com/miwnode/miwnode/internal/shared/workercode"
 )
 

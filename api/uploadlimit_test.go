@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/artifact"
+	"github.com/miwnode/miwnode/internal/artifact"
 )
 
 // storeSparse puts count files of a size into the artifact directory, as earlier uploads would.

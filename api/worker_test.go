@@ -12,9 +12,9 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/artifact"
 	"github.com/miwnode/miwnode/node"
 )
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -63,7 +64,7 @@ func (c *call) recordOnlyCatalog() Catalog { return worker.NewClient(callSubmitt
 
 // createWorker records a worker. The source is checked when it is loaded. A file on this node
 // is imported first, so that other nodes can fetch it with its current contents.
-func (c *call) createWorker(req CreateWorkerRequest) (any, int, error) {
+func (c *call) createWorker(req wire.CreateWorkerRequest) (any, int, error) {
 	if err := c.knownRuntime(req.Runtime); err != nil {
 		return nil, 0, err
 	}
@@ -90,7 +91,7 @@ func (c *call) createWorker(req CreateWorkerRequest) (any, int, error) {
 		return nil, 0, err
 	}
 	c.setEtag(w.Etag)
-	return WorkerChanged{
+	return wire.WorkerChanged{
 		Revision: w.Revision, WorkerID: w.ID, State: w.State.String(), StartRequested: w.StartRequested, Etag: w.Etag, Lacks: c.unloadableReason(ctx, w.ID),
 	}, http.StatusCreated, nil
 }
@@ -135,7 +136,7 @@ func (c *call) knownRuntime(name string) error {
 
 // workerAction returns the handler for a change without parameters: start or stop.
 func workerAction(change func(cat Catalog, ctx context.Context, id string, options ...worker.Option) (uint64, error)) func(*call) (any, int, error) {
-	return withBody(func(c *call, req WorkerRequest) (any, int, error) {
+	return withBody(func(c *call, req wire.WorkerRequest) (any, int, error) {
 		return c.changeWorker(req.By, func(ctx context.Context, cat Catalog, id string, options []worker.Option) (uint64, error) {
 			return change(cat, ctx, id, options...)
 		})
@@ -156,7 +157,7 @@ func (c *call) changeWorker(by string, change func(ctx context.Context, cat Cata
 		return nil, 0, err
 	}
 	view := c.node.View()
-	resp := WorkerChanged{Revision: c.changeRevision, WorkerID: id, Etag: etag, State: "deleted"} // unless the worker still exists
+	resp := wire.WorkerChanged{Revision: c.changeRevision, WorkerID: id, Etag: etag, State: "deleted"} // unless the worker still exists
 	if w, exists := view.Worker(id); exists {
 		resp.State, resp.StartRequested = w.State.String(), w.StartRequested
 	}
@@ -167,7 +168,7 @@ func (c *call) changeWorker(by string, change func(ctx context.Context, cat Cata
 	return resp, http.StatusOK, nil
 }
 
-func (c *call) reloadWorker(req ChangeWorkerRequest) (any, int, error) {
+func (c *call) reloadWorker(req wire.ChangeWorkerRequest) (any, int, error) {
 	if req.Source == "" && req.SHA256 != "" {
 		return nil, 0, invalid("sha256 needs a source: give both, or neither to reload the current source")
 	}
@@ -198,7 +199,7 @@ func (c *call) reloadWorker(req ChangeWorkerRequest) (any, int, error) {
 	})
 }
 
-func (c *call) rollBackWorker(req WorkerRequest) (any, int, error) {
+func (c *call) rollBackWorker(req wire.WorkerRequest) (any, int, error) {
 	if _, _, err := c.node.Read(c.context(), node.Linearizable); err != nil {
 		return nil, 0, err
 	}
@@ -207,7 +208,7 @@ func (c *call) rollBackWorker(req WorkerRequest) (any, int, error) {
 	})
 }
 
-func (c *call) tagWorker(req WorkerTagsRequest) (any, int, error) {
+func (c *call) tagWorker(req wire.WorkerTagsRequest) (any, int, error) {
 	if req.Tags == nil {
 		return nil, 0, invalid("tags is missing: it replaces all tags; use {} to remove them")
 	}
@@ -217,7 +218,7 @@ func (c *call) tagWorker(req WorkerTagsRequest) (any, int, error) {
 }
 
 // deleteWorker deletes a worker in any state. A running worker is stopped.
-func (c *call) deleteWorker(req WorkerRequest) (any, int, error) {
+func (c *call) deleteWorker(req wire.WorkerRequest) (any, int, error) {
 	etag, err := c.ifMatch()
 	if err != nil {
 		return nil, 0, err
@@ -227,5 +228,5 @@ func (c *call) deleteWorker(req WorkerRequest) (any, int, error) {
 	if err := c.catalog().Delete(ctx, c.r.PathValue("id"), worker.IfEtag(etag), worker.By(req.By), worker.Via(callSubmitter{c})); err != nil {
 		return nil, 0, err
 	}
-	return Accepted{Revision: c.changeRevision}, http.StatusOK, nil
+	return wire.Accepted{Revision: c.changeRevision}, http.StatusOK, nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // pageWorkerBytes is the size limit of a page of workers, not counting its last record.
@@ -24,7 +25,7 @@ func (c *call) workers() (any, int, error) {
 		return nil, 0, err
 	}
 	name, named := c.query["name"]
-	resp := Workers{Revision: view.Revision(), Age: age, Workers: []Worker{}}
+	resp := wire.Workers{Revision: view.Revision(), Age: age, Workers: []wire.Worker{}}
 	size := 0
 	for w := range worker.NewClient(readOnlyView{view}).List(filter) {
 		if named && w.Name != name {
@@ -101,13 +102,13 @@ func (c *call) worker() (any, int, error) {
 	return resp, http.StatusOK, nil
 }
 
-func workerOf(view *fsm.View, w worker.Worker) Worker {
-	out := Worker{
+func workerOf(view *fsm.View, w worker.Worker) wire.Worker {
+	out := wire.Worker{
 		WorkerID: w.ID, Name: w.Name, Runtime: w.Runtime, State: w.State.String(),
 		StartRequested: w.StartRequested, KeepsRunning: w.KeepsRunning, Switching: w.Switching, Attempts: int(w.Tries), Lacks: w.Lacks,
 		InstanceID: w.InstanceID, Token: w.Token, Restart: w.Restart, Args: w.Args, Config: w.Config, Tags: labelsOf(w.Tags),
-		StallTimeout: Duration(w.StallTimeout),
-		CreatedAt:    timestamp(w.CreatedAt), ChangedAt: timestamp(w.ChangedAt), Etag: w.Etag, History: []WorkerSource{},
+		StallTimeout: wire.Duration(w.StallTimeout),
+		CreatedAt:    timestamp(w.CreatedAt), ChangedAt: timestamp(w.ChangedAt), Etag: w.Etag, History: []wire.WorkerSource{},
 	}
 	if len(w.Env) > 0 {
 		out.Env = labelsOf(w.Env)
@@ -124,11 +125,11 @@ func workerOf(view *fsm.View, w worker.Worker) Worker {
 		out.Source, out.SHA256, out.Size = src.Text, src.SHA256, src.Size
 	}
 	if e := w.Error; e != nil {
-		out.Error = &WorkerError{Type: e.Type, Message: e.Message}
+		out.Error = &wire.WorkerError{Type: e.Type, Message: e.Message}
 	}
 	if f := w.Failing; f != nil {
-		out.Failing = &WorkerFailing{
-			Count: f.Count, Error: WorkerError{Type: f.Error.Type, Message: f.Error.Message}, NodeID: f.Instance.NodeID, At: timestamp(f.At),
+		out.Failing = &wire.WorkerFailing{
+			Count: f.Count, Error: wire.WorkerError{Type: f.Error.Type, Message: f.Error.Message}, NodeID: f.Instance.NodeID, At: timestamp(f.At),
 		}
 		if f.Next != 0 {
 			next := timestamp(f.Next)
@@ -149,8 +150,8 @@ func workerOf(view *fsm.View, w worker.Worker) Worker {
 	return out
 }
 
-func sourceOf(s *fsm.Source) WorkerSource {
-	return WorkerSource{Source: s.Text, SHA256: s.SHA256, Size: s.Size, By: s.By, At: timestamp(s.At)}
+func sourceOf(s *fsm.Source) wire.WorkerSource {
+	return wire.WorkerSource{Source: s.Text, SHA256: s.SHA256, Size: s.Size, By: s.By, At: timestamp(s.At)}
 }
 
 // readOnlyView lets a worker.Client read from one view of the state.

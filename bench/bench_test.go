@@ -14,8 +14,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func TestMain(m *testing.M) {
@@ -138,9 +138,9 @@ func TestPickRoles(t *testing.T) {
 		"Lvvvvs":  nil,
 	} {
 		var servers []*server
-		var members []api.Member
+		var members []wire.Member
 		for i, r := range roles {
-			m := api.Member{Addr: string(rune('a' + i)), Leader: r == 'L', Voter: r == 'L' || r == 'v', Gossip: "alive"}
+			m := wire.Member{Addr: string(rune('a' + i)), Leader: r == 'L', Voter: r == 'L' || r == 'v', Gossip: "alive"}
 			if r == 's' {
 				m.Gossip = "suspect"
 			}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/load"
+	"github.com/miwnode/miwnode/internal/load"
 )
 
 // benchCase is one measurement.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/load"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
-	"github.com/miwnode/miwnode/load"
 )
 
 const (

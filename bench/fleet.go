@@ -9,9 +9,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 const (
@@ -119,8 +120,8 @@ func fleetRoles(ctx context.Context, c *cluster) (leader, learner *server, err e
 	}
 	defer client.Close()
 	err = localcluster.Retry(ctx, func(ctx context.Context) error {
-		var list api.Members
-		if _, err := client.Do(ctx, api.Request{Method: "GET", Path: "/v1/members", Query: map[string][]string{"limit": {"1000"}}}, &list); err != nil {
+		var list wire.Members
+		if _, err := client.Do(ctx, admin.Request{Method: "GET", Path: "/v1/members", Query: map[string][]string{"limit": {"1000"}}}, &list); err != nil {
 			return err
 		}
 		var err error
@@ -136,11 +137,11 @@ func fleetRoles(ctx context.Context, c *cluster) (leader, learner *server, err e
 const defaultVoters = 5
 
 // pickRoles is one attempt of fleetRoles, on a list of members.
-func pickRoles(servers []*server, members []api.Member) (leader, learner *server, err error) {
+func pickRoles(servers []*server, members []wire.Member) (leader, learner *server, err error) {
 	var follower *server
 	voters := 0
 	for _, s := range servers {
-		i := slices.IndexFunc(members, func(m api.Member) bool { return m.Addr == s.Peer && m.Gossip == "alive" })
+		i := slices.IndexFunc(members, func(m wire.Member) bool { return m.Addr == s.Peer && m.Gossip == "alive" })
 		switch {
 		case i < 0:
 			return nil, nil, fmt.Errorf("node %d is not a live member", s.Index)

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/load"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
-	"github.com/miwnode/miwnode/load"
 )
 
 // usage is CPU time per elapsed time, so 1 is a whole core.

@@ -16,11 +16,12 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode"
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/client"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/hook/clienthook"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // buildMiwnode builds ../cmd/miwnode in dir, with profile.go added to it.
@@ -78,14 +79,14 @@ func serveSingleton(ctx context.Context) error {
 type miwnodeConn struct {
 	cfg     serverConfig
 	library *client.Client
-	api     *api.Client
+	api     *admin.Client
 	session string // of the plain requests
 	stop    context.CancelFunc
 	renewer sync.WaitGroup
 }
 
-func newAPIClient(cfg serverConfig) (*api.Client, error) {
-	return api.NewClient(api.ClientConfig{Addr: "http://" + cfg.Client})
+func newAPIClient(cfg serverConfig) (*admin.Client, error) {
+	return admin.NewClient(admin.Config{Addr: "http://" + cfg.Client})
 }
 
 func dialMiwnode(ctx context.Context, cfg serverConfig) (_ conn, err error) {
@@ -118,23 +119,23 @@ func dialMiwnode(ctx context.Context, cfg serverConfig) (_ conn, err error) {
 	return m, nil
 }
 
-func post(ctx context.Context, c *api.Client, path string, body, out any) error {
-	_, err := c.Do(ctx, api.Request{Method: "POST", Path: path, Body: body}, out)
+func post(ctx context.Context, c *admin.Client, path string, body, out any) error {
+	_, err := c.Do(ctx, admin.Request{Method: "POST", Path: path, Body: body}, out)
 	return err
 }
 
-func openMiwnodeSession(ctx context.Context, c *api.Client) (id string, err error) {
-	var s api.Session
-	err = post(ctx, c, "/v1/sessions", api.OpenSessionRequest{TTL: api.Duration(sessionTTL)}, &s)
+func openMiwnodeSession(ctx context.Context, c *admin.Client) (id string, err error) {
+	var s wire.Session
+	err = post(ctx, c, "/v1/sessions", wire.OpenSessionRequest{TTL: wire.Duration(sessionTTL)}, &s)
 	return s.SessionID, err
 }
 
-func keepAlive(ctx context.Context, c *api.Client, session string) error {
-	return post(ctx, c, "/v1/sessions/"+session+"/keepalive", nil, new(api.KeptAlive))
+func keepAlive(ctx context.Context, c *admin.Client, session string) error {
+	return post(ctx, c, "/v1/sessions/"+session+"/keepalive", nil, new(wire.KeptAlive))
 }
 
-func (m *miwnodeConn) status(ctx context.Context) (s api.Status, err error) {
-	_, err = m.api.Do(ctx, api.Request{Method: "GET", Path: "/v1/status"}, &s)
+func (m *miwnodeConn) status(ctx context.Context) (s wire.Status, err error) {
+	_, err = m.api.Do(ctx, admin.Request{Method: "GET", Path: "/v1/status"}, &s)
 	return s, err
 }
 
@@ -152,10 +153,10 @@ func (m *miwnodeConn) lock(ctx context.Context, key string) (operation, error) {
 }
 
 func (m *miwnodeConn) bareLock(ctx context.Context, key string) (operation, error) {
-	var got api.Acquired
-	err := post(ctx, m.api, "/v1/leases/acquire", api.AcquireRequest{Key: key, SessionID: m.session}, &got)
+	var got wire.Acquired
+	err := post(ctx, m.api, "/v1/leases/acquire", wire.AcquireRequest{Key: key, SessionID: m.session}, &got)
 	return func(ctx context.Context) error {
-		return post(ctx, m.api, "/v1/leases/release", api.ReleaseRequest{Key: key, Token: got.Token, SessionID: m.session}, nil)
+		return post(ctx, m.api, "/v1/leases/release", wire.ReleaseRequest{Key: key, Token: got.Token, SessionID: m.session}, nil)
 	}, err
 }
 
@@ -172,8 +173,8 @@ func (m *miwnodeConn) openSession(ctx context.Context) (operation, error) {
 
 func (m *miwnodeConn) awaitWaiter(ctx context.Context, key string) error {
 	return localcluster.Retry(ctx, func(ctx context.Context) error {
-		var list api.Leases
-		_, err := m.api.Do(ctx, api.Request{Method: "GET", Path: "/v1/leases", Query: map[string][]string{"key": {key}}}, &list)
+		var list wire.Leases
+		_, err := m.api.Do(ctx, admin.Request{Method: "GET", Path: "/v1/leases", Query: map[string][]string{"key": {key}}}, &list)
 		if err == nil && (len(list.Leases) == 0 || list.Leases[0].Waiters == 0) {
 			err = errors.New("nobody waits")
 		}
@@ -186,7 +187,7 @@ func (m *miwnodeConn) close() {
 	m.renewer.Wait()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_, _ = m.api.Do(ctx, api.Request{Method: "DELETE", Path: "/v1/sessions/" + m.session}, nil) // otherwise it expires
+	_, _ = m.api.Do(ctx, admin.Request{Method: "DELETE", Path: "/v1/sessions/" + m.session}, nil) // otherwise it expires
 	_ = m.library.Close()
 	m.api.Close()
 }

@@ -16,7 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // The tests of this file sleep in a bubble.
@@ -95,7 +95,7 @@ func TestJoin_Handover(t *testing.T) {
 		s.join(c.client(Config{Name: "b"}), 12*time.Second)
 		s.await(map[string]int{"a": 2, "b": 2})
 
-		var g api.Group
+		var g wire.Group
 		c.call("GET", "/v1/groups/g", "", &g)
 		c.call("POST", "/v1/instances/"+g.Members[1].InstanceID+"/drain", "", nil)
 		s.await(map[string]int{"a": 4})
@@ -148,7 +148,7 @@ func TestJoin_OpensOneInstance(t *testing.T) {
 				p.inject(f)
 				s.join(p, 0)
 				s.await(map[string]int{"p": 1})
-				var all api.Instances
+				var all wire.Instances
 				c.call("GET", "/v1/instances", "", &all)
 				equal(t, "instances beside the nodes", len(all.Instances)-c.Len(), 1)
 			})
@@ -201,7 +201,7 @@ func TestJoin_RunEnds(t *testing.T) {
 				first := <-tokens
 				equal(t, "token after a success", <-tokens, first)
 				equal(t, "a failure ends the grant", <-tokens > first, true)
-				var g api.Group
+				var g wire.Group
 				c.call("GET", "/v1/groups/g", "", &g)
 				if f := g.Workloads[1].Failure; f == nil || !strings.Contains(f.Error, want) {
 					t.Errorf("failure %+v, want %q", f, want)

@@ -22,7 +22,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/platform/bootclock"
 	"github.com/miwnode/miwnode/internal/testing/leakcheck"
-	"github.com/miwnode/miwnode/node/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 )
 
 func TestMain(m *testing.M) { leakcheck.Main(m) }

@@ -7,13 +7,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // The tests of this file sleep in a bubble.
 
-func (c *cluster) workload() api.GroupWorkload {
-	var g api.Group
+func (c *cluster) workload() wire.GroupWorkload {
+	var g wire.Group
 	c.call("GET", "/v1/groups/g", "", &g)
 	return g.Workloads[0]
 }

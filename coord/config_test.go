@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/coord/coordtest"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/coordtest"
 )
 
 var configCases = []testCase{

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/coord/coordtest"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/coordtest"
 )
 
 // Ensures that a move does not wait forever for a successor that has already reported an

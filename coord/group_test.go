@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/coord/coordtest"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/coordtest"
 )
 
 // Ensures that all errors in a group are reported at once, each with the valid values.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/coord/coordtest"
+	"github.com/miwnode/miwnode/internal/testing/coordtest"
 )
 
 // Measures this package and the in-memory state, without a commit.

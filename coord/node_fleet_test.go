@@ -14,7 +14,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 )
 
 // nodeFleet is a set of real nodes that all join the same groups. It is used in a bubble.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/coord/coordtest"
+	"github.com/miwnode/miwnode/internal/testing/coordtest"
 )
 
 // drainable records its drain request.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/coord/coordtest"
+	"github.com/miwnode/miwnode/internal/testing/coordtest"
 )
 
 // A stuck run must not outlive its lease because nobody reads standard error.

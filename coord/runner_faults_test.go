@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/coord/coordtest"
+	"github.com/miwnode/miwnode/internal/testing/coordtest"
 )
 
 var seeds = flag.Int("seeds", 60, "seeds of TestRunner_RandomFaults")

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/coord/coordtest"
+	"github.com/miwnode/miwnode/internal/testing/coordtest"
 )
 
 var errWork = errors.New("the work failed")

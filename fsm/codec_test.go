@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 // wireOps is one command of each kind, with every field set.
@@ -382,7 +382,7 @@ func hasUnknown(m protoreflect.Message) bool {
 // Field numbers are append-only: a number keeps its name and type.
 func TestFieldNumbers(t *testing.T) {
 	var out strings.Builder
-	messages := fsmpb.File_fsm_fsmpb_fsm_proto.Messages()
+	messages := fsmpb.File_internal_pb_fsmpb_fsm_proto.Messages()
 	for i := range messages.Len() {
 		m := messages.Get(i)
 		for j := range m.Fields().Len() {
@@ -394,7 +394,7 @@ func TestFieldNumbers(t *testing.T) {
 			fmt.Fprintf(&out, "%s %d %s %v %s\n", m.Name(), fd.Number(), fd.Name(), fd.Cardinality(), kind)
 		}
 	}
-	enums := fsmpb.File_fsm_fsmpb_fsm_proto.Enums()
+	enums := fsmpb.File_internal_pb_fsmpb_fsm_proto.Enums()
 	for i := range enums.Len() {
 		e := enums.Get(i)
 		for j := range e.Values().Len() {

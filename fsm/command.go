@@ -3,8 +3,8 @@ package fsm
 import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/miwnode/miwnode/fsm/fsmpb"
 	"github.com/miwnode/miwnode/internal/base/stateversion"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 // Version is the newest state version that this binary can apply. The replicated
@@ -23,7 +23,7 @@ type (
 // Op is the operation that a Command carries: one of the messages below.
 type Op = fsmpb.Op
 
-// The commands. Their fields and rules are described in fsmpb/fsm.proto.
+// The commands. Their fields and rules are described in internal/pb/fsmpb/fsm.proto.
 type (
 	InitCluster   = fsmpb.InitCluster
 	SetVersion    = fsmpb.SetVersion

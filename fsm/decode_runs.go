@@ -3,7 +3,7 @@ package fsm
 import (
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 // decodeRecordRuns is on the hot path because every grant is recorded in a RecordRuns.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 // MaxRecordedGrants limits the grants in one [RecordRuns].

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 // Code is the result code of a command. The numbers are stored in snapshots and sent over RPC,

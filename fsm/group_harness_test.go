@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 // newGroupLog returns a log whose entry 2 raises the cluster to state version 2.

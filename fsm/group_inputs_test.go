@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 // compatiblePlansLog sets every field that state version 14 added to snapshots.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 // This file writes and reads the snapshot records of groups and jobs.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 // classesLog sets every field that state version 13 added to snapshots.

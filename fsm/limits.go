@@ -6,8 +6,8 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/miwnode/miwnode/fsm/fsmpb"
 	"github.com/miwnode/miwnode/internal/base/stateversion"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 // Limits are checked before a command is proposed and again when it is applied. The field

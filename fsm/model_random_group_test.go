@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 var modelCatalogs = [][]string{{"w1", "w2", "w3"}, {"w2", "w3", "w4"}, {"w1"}, {"w3", "w4"}}

@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/miwnode/miwnode/fsm/fsmpb"
 	"github.com/miwnode/miwnode/internal/base/stateversion"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 // SchedulesGroup is the group whose workloads are the schedules. The lease and the job record
@@ -23,7 +23,7 @@ const (
 	OutcomeSkipped   = "skipped" // the detail is the reason
 )
 
-// The parts of a job record that belong to a schedule. See fsmpb/fsm.proto.
+// The parts of a job record that belong to a schedule. See internal/pb/fsmpb/fsm.proto.
 type (
 	ScheduleState = fsmpb.ScheduleState
 	ScheduledRun  = fsmpb.ScheduledRun

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/miwnode/miwnode/fsm/fsmpb"
 	"github.com/miwnode/miwnode/internal/base/stateversion"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 // These reasons are stored in the replicated state: do not reword them.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 // maxPausedSingletons bounds the pauses in place of the budget, so that work can be stopped in a full state.

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/miwnode/miwnode/fsm/fsmpb"
 	"github.com/miwnode/miwnode/internal/base/stateversion"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 // loader builds a State from snapshot records. It validates them: a snapshot that breaks an

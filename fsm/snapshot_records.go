@@ -3,7 +3,7 @@ package fsm
 import (
 	"time"
 
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 // This file converts between the state and snapshot records. snapshot_load.go validates the

@@ -5,7 +5,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 // WorkerSettings are the fields of a [Worker] that a reload can change. They are immutable.

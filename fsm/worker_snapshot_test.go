@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
 // richWorkerLog has workers in every state and sets every field at least once.

@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/client"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/jepsen"
 )
 
@@ -52,7 +52,7 @@ func TestDefect_Client(t *testing.T) {
 	}
 }
 
-// acquiredBody matches an api.Acquired, alone or in a batch.
+// acquiredBody matches an wire.Acquired, alone or in a batch.
 var acquiredBody = regexp.MustCompile(`"revision":\d+,"key":"([^"]+)","token":(\d+)`)
 
 // serveWithDefects is serveHTTP with the planted bugs of the node.
@@ -75,9 +75,9 @@ func (s *simCluster) serveWithDefects(ctx context.Context, req jepsen.HTTPReques
 }
 
 func withoutRevocations(body []byte) []byte {
-	var k api.KeptAlive
+	var k wire.KeptAlive
 	if json.Unmarshal(body, &k) == nil && k.Since != 0 {
-		k.Leases, k.Ended = slices.DeleteFunc(k.Leases, func(l api.KeptLease) bool { return l.State == "revoked" }), nil
+		k.Leases, k.Ended = slices.DeleteFunc(k.Leases, func(l wire.KeptLease) bool { return l.State == "revoked" }), nil
 		body, _ = json.Marshal(k)
 	}
 	return body

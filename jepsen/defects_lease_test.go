@@ -11,9 +11,11 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/clock"
+	"github.com/miwnode/miwnode/internal/failpoint"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/jepsen"
 	"github.com/miwnode/miwnode/node"
-	"github.com/miwnode/miwnode/node/nodetest"
 )
 
 // TestDefect_Lease plants bugs in the rules for granting, validating and ending a lease.
@@ -129,7 +131,7 @@ func copiedDataDir(t *testing.T, s *simCluster) {
 	host := s.net.Host("copy")
 	cfg := s.c.Config(i)
 	cfg.DataDir, cfg.Network, cfg.Bind, cfg.Moved = dir, host, host.IP()+":7400", true
-	node.SetTestHooks(&cfg, node.TestHooks{Clock: node.NewTestClock(1, 0), Kill: kill, KernelBoot: "kernel-of-" + s.c.Host(i), JournalBytes: nodetest.JournalBytes})
+	node.SetTestHooks(&cfg, failpoint.Hooks{Clock: clock.NewTestClock(1, 0), Kill: kill, KernelBoot: "kernel-of-" + s.c.Host(i), JournalBytes: nodetest.JournalBytes})
 	n, err := node.New(cfg)
 	if err != nil {
 		t.Errorf("start the copy: %v", err)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/jepsen"
 	"github.com/miwnode/miwnode/node"
 )
@@ -55,7 +56,7 @@ type disks struct {
 func (d *disks) install(cfg *simConfig) {
 	d.hangs = map[string]chan struct{}{}
 	cfg.singletons = nil
-	cfg.hooks = func(name string, s *node.TestHooks) {
+	cfg.hooks = func(name string, s *failpoint.Hooks) {
 		s.LogStore = func(int) error {
 			if f := d.onWrite.Load(); f != nil {
 				(*f)(name)
@@ -241,7 +242,7 @@ func (g *gate) install(cfg *simConfig) {
 	// No session may expire, because the schedule depends on the number of log entries.
 	cfg.timing.SessionTTL, cfg.timing.Margin = 20*time.Second, 2*time.Second
 	cfg.singletons = nil
-	cfg.hooks = func(name string, hooks *node.TestHooks) {
+	cfg.hooks = func(name string, hooks *failpoint.Hooks) {
 		hooks.Dispatch = func() {
 			h := g.held.Load()
 			if h == nil || h.name != name {

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 var _ platform = (*harness)(nil)
@@ -109,7 +109,7 @@ func (h *harness) Ready(ctx context.Context, host string) bool {
 func (h *harness) Voters(ctx context.Context, host string) (ids []string) {
 	ctx, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 	defer cancel()
-	var all api.Members
+	var all wire.Members
 	if h.API(host).do(ctx, http.MethodGet, "/v1/members", nil, nil, &all) != nil {
 		return nil
 	}

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -58,9 +58,9 @@ func (h *harness) FreeDisk(name string) error {
 // appliesWrite commits a new entry and reports whether the node applied it and is
 // still healthy.
 func (e *HTTPEndpoint) appliesWrite(ctx context.Context) bool {
-	var opened api.Session
-	var health api.Health
-	req := api.OpenSessionRequest{TTL: api.Duration(3 * time.Second), Name: "disk-probe"}
+	var opened wire.Session
+	var health wire.Health
+	req := wire.OpenSessionRequest{TTL: wire.Duration(3 * time.Second), Name: "disk-probe"}
 	return e.do(ctx, http.MethodPost, "/v1/sessions", nil, req, &opened) == nil &&
 		e.do(ctx, http.MethodGet, "/healthz", nil, nil, &health) == nil && health.Revision >= opened.Revision
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // tortureStallTimeout is the stall timeout of the singletons and workloads.
@@ -41,7 +41,7 @@ func (h *harness) hanging() bool {
 // recordListings records every second what a node lists as needing attention.
 func (h *harness) recordListings(node string) {
 	for sleep(h.watch, time.Second) {
-		var list api.Attention
+		var list wire.Attention
 		ctx, cancel := context.WithTimeout(h.watch, time.Second)
 		_ = h.API(node).do(ctx, http.MethodGet, "/v1/status", nil, nil, &list) // a node that is down lists nothing
 		cancel()

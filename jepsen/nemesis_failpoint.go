@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/internal/failpoint"
 )
 
 // Verbs that need a FailpointCluster.
@@ -35,7 +35,7 @@ type FailpointCluster interface {
 
 // CrashPoint is where a node crashes: the Nth time it reaches the failpoint Step.
 type CrashPoint struct {
-	Step node.Failpoint `json:"step"`
+	Step failpoint.Name `json:"step"`
 	Nth  int            `json:"nth"`
 	// Torn simulates a power loss that leaves the current write half done.
 	Torn bool `json:"torn,omitempty"`
@@ -56,31 +56,31 @@ const (
 var crashPoints = []struct {
 	when  phase
 	most  int
-	steps []node.Failpoint
+	steps []failpoint.Name
 }{
-	{running, 40, []node.Failpoint{
-		node.StepLogWrite, node.StepLogSync, node.StepLogSynced, node.StepAppendAnswer, node.StepAppendAnswered,
-		node.StepTermAnswer, node.StepTermAnswered,
+	{running, 40, []failpoint.Name{
+		failpoint.LogWrite, failpoint.LogSync, failpoint.LogSynced, failpoint.AppendAnswer, failpoint.AppendAnswered,
+		failpoint.TermAnswer, failpoint.TermAnswered,
 	}},
-	{running, 8, []node.Failpoint{node.StepGrantAnswer, node.StepReleaseAnswer}},
-	{running, 2, []node.Failpoint{
-		node.StepLogBegin, node.StepLogBegun, node.StepLogMove, node.StepLogMoved, node.StepLogCut, node.StepLogWasCut,
-		node.StepSnapshotCreate, node.StepSnapshotCreated, node.StepSnapshotWrote, node.StepSnapshotClose, node.StepSnapshotClosed,
-		node.StepAddressesWrite, node.StepAddressesRenamed, node.StepAddressesWritten,
+	{running, 8, []failpoint.Name{failpoint.GrantAnswer, failpoint.ReleaseAnswer}},
+	{running, 2, []failpoint.Name{
+		failpoint.LogBegin, failpoint.LogBegun, failpoint.LogMove, failpoint.LogMoved, failpoint.LogCut, failpoint.LogWasCut,
+		failpoint.SnapshotCreate, failpoint.SnapshotCreated, failpoint.SnapshotWrote, failpoint.SnapshotClose, failpoint.SnapshotClosed,
+		failpoint.AddressesWrite, failpoint.AddressesRenamed, failpoint.AddressesWritten,
 	}},
-	{leading, 30, []node.Failpoint{
-		node.StepCommandsPropose, node.StepCommandsCommitted, node.StepCommandsAnswer, node.StepCommandsAnswered,
-		node.StepKeepAliveAnswer, node.StepKeepAliveAnswered,
+	{leading, 30, []failpoint.Name{
+		failpoint.CommandsPropose, failpoint.CommandsCommitted, failpoint.CommandsAnswer, failpoint.CommandsAnswered,
+		failpoint.KeepAliveAnswer, failpoint.KeepAliveAnswered,
 	}},
-	{leading, 5, []node.Failpoint{node.StepReadAnswer, node.StepReadAnswered}},
-	{electing, 1, []node.Failpoint{
-		node.StepTermSave, node.StepTermSaved, node.StepVoteTermSave, node.StepVoteTermSaved, node.StepVoteSave, node.StepVoteSaved,
-		node.StepVoteAnswer, node.StepVoteAnswered,
+	{leading, 5, []failpoint.Name{failpoint.ReadAnswer, failpoint.ReadAnswered}},
+	{electing, 1, []failpoint.Name{
+		failpoint.TermSave, failpoint.TermSaved, failpoint.VoteTermSave, failpoint.VoteTermSaved, failpoint.VoteSave, failpoint.VoteSaved,
+		failpoint.VoteAnswer, failpoint.VoteAnswered,
 	}},
-	{starting, 1, []node.Failpoint{
-		node.StepIdentityWrite, node.StepIdentityRenamed, node.StepIdentityWritten, node.StepAddressesWrite, node.StepAddressesRenamed,
-		node.StepLogBegin, node.StepLogBegun, node.StepLogMove, node.StepLogMoved, node.StepSnapshotRestore, node.StepSnapshotRestored,
-		node.StepRestartProof, node.StepSessionOpened,
+	{starting, 1, []failpoint.Name{
+		failpoint.IdentityWrite, failpoint.IdentityRenamed, failpoint.IdentityWritten, failpoint.AddressesWrite, failpoint.AddressesRenamed,
+		failpoint.LogBegin, failpoint.LogBegun, failpoint.LogMove, failpoint.LogMoved, failpoint.SnapshotRestore, failpoint.SnapshotRestored,
+		failpoint.RestartProof, failpoint.SessionOpened,
 	}},
 }
 
@@ -89,7 +89,7 @@ func drawCrashPoint(when ...phase) func(rng *rand.Rand, s *Step) {
 	type choice struct {
 		when phase
 		most int
-		step node.Failpoint
+		step failpoint.Name
 	}
 	var choices []choice
 	for _, d := range crashPoints {
@@ -103,7 +103,7 @@ func drawCrashPoint(when ...phase) func(rng *rand.Rand, s *Step) {
 	}
 	return func(rng *rand.Rand, s *Step) {
 		c := choices[rng.IntN(len(choices))]
-		s.Doom = &CrashPoint{Step: c.step, Nth: 1 + rng.IntN(c.most), Torn: c.step == node.StepLogSync && rng.IntN(2) == 0}
+		s.Doom = &CrashPoint{Step: c.step, Nth: 1 + rng.IntN(c.most), Torn: c.step == failpoint.LogSync && rng.IntN(2) == 0}
 		if c.when == leading && rng.IntN(4) > 0 {
 			s.Node = leader
 		}

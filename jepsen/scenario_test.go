@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/jepsen"
-	"github.com/miwnode/miwnode/node"
 )
 
 // TestScenario reproduces failures reported for similar systems, on a whole cluster and with
@@ -85,7 +85,7 @@ func TestRegression(t *testing.T) {
 			writer, reader := s.newScriptedClient("c1"), s.newScriptedClient("c2")
 			session := writer.open(s.ctx, leader)
 			time.Sleep(time.Second)
-			s.armDelay(jepsen.Step{Node: leader, For: time.Second, Jump: 200 * time.Millisecond, Doom: &jepsen.CrashPoint{Step: node.Failpoint(testhook.FSM), Nth: 1}})
+			s.armDelay(jepsen.Step{Node: leader, For: time.Second, Jump: 200 * time.Millisecond, Doom: &jepsen.CrashPoint{Step: failpoint.Name(testhook.FSM), Nth: 1}})
 			s.wg.Go(func() { writer.acquire(s.ctx, leader, "raw1", session) })
 			for _, via := range []string{s.others(leader)[0], leader} {
 				time.Sleep(50 * time.Millisecond)
@@ -102,7 +102,7 @@ func TestRegression(t *testing.T) {
 	// raft took more than three seconds to shut down.
 	t.Run("leader_stalls_in_a_transfer", func(t *testing.T) {
 		t.Parallel()
-		stall := jepsen.Step{At: 2 * time.Second, For: 6 * time.Second, Jump: 5 * time.Second, Fault: "delay-election", Node: "leader", Doom: &jepsen.CrashPoint{Step: node.Failpoint(testhook.Logger), Nth: 1}}
+		stall := jepsen.Step{At: 2 * time.Second, For: 6 * time.Second, Jump: 5 * time.Second, Fault: "delay-election", Node: "leader", Doom: &jepsen.CrashPoint{Step: failpoint.Name(testhook.Logger), Nth: 1}}
 		h, steps, extra := simulate(t, simConfig{seed: 2, name: "stalled transfer", steps: []jepsen.Step{stall}}, simFaults())
 		verify(t, h, steps, extra...)
 	})

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/jepsen"
 	"github.com/miwnode/miwnode/node"
@@ -161,7 +162,7 @@ func newAppSim(t *testing.T, cfg simConfig, record *appRecord) *appSim {
 	a := &appSim{record: record, rolling: make(chan struct{}, 1), release: 1, versions: map[string]int{}, apps: map[*simProcess]*appReplica{}}
 	created := make(chan struct{})
 	defer close(created)
-	cfg.hooks = func(name string, _ *node.TestHooks) {
+	cfg.hooks = func(name string, _ *failpoint.Hooks) {
 		go func() {
 			<-created
 			if p := a.processOf(name); p != nil { // waits for the start that called the hook

@@ -16,9 +16,9 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/jepsen"
-	"github.com/miwnode/miwnode/node"
 )
 
 // The number of client seeds at full size, without and with the race detector.
@@ -135,7 +135,7 @@ func TestSimClient(t *testing.T) {
 	}
 	runSeeds(t, clientSeeds, clientRaced, func(seed int64) seedRun {
 		cfg := simConfig{seed: seed, name: "Go clients", api: true, nodes: []int{3, 3, 5, 1, 3, 2, 4}[seed%7], handles: jepsen.GoKeys[7:]}
-		cfg.hooks = func(_ string, h *node.TestHooks) { h.SnapshotEntries *= 5 } // the clients write much
+		cfg.hooks = func(_ string, h *failpoint.Hooks) { h.SnapshotEntries *= 5 } // the clients write much
 		faults := jepsen.SimHTTPFaults()
 		if cfg.nodes > 1 && seed%5 > 0 {
 			faults = append(faults, simFaults()...)

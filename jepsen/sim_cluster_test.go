@@ -14,13 +14,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/artifact"
+	"github.com/miwnode/miwnode/internal/clock"
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/internal/testing/delay"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/jepsen"
 	"github.com/miwnode/miwnode/node"
-	"github.com/miwnode/miwnode/node/nodetest"
 	"github.com/miwnode/miwnode/transport/memnet"
 )
 
@@ -72,7 +74,7 @@ type simConfig struct {
 	// crashPoints are armed for the first start of the nodes, by name.
 	crashPoints map[string]jepsen.CrashPoint
 	// hooks, if set, edits a node's test hooks before each start.
-	hooks func(name string, s *node.TestHooks)
+	hooks func(name string, s *failpoint.Hooks)
 }
 
 // simTiming is short enough for many faults per minute, and valid for node.Config.
@@ -222,7 +224,7 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 				c.Join, c.Ephemeral, c.ReapAfter = []string{serviceName}, cfg.deploy.ephemeral, cfg.deploy.reapAfter
 			}
 		},
-		Seams: func(i int, hooks *node.TestHooks) {
+		Seams: func(i int, hooks *failpoint.Hooks) {
 			sn := s.nodes[s.names[i]]
 			sn.boot = &boot{s: s, sn: sn, proc: sn.proc()}
 			hooks.Step, hooks.LogStore = sn.boot.step, sn.boot.delay
@@ -268,7 +270,7 @@ func (s *simCluster) Nodes() []string { return s.names }
 
 func (s *simCluster) node(name string) *simNode { return s.nodes[name] }
 
-func (s *simCluster) clock(name string) *node.TestClock { return s.c.Clock(s.nodes[name].index) }
+func (s *simCluster) clock(name string) *clock.TestClock { return s.c.Clock(s.nodes[name].index) }
 
 // processOf returns the running process of a node, or nil if it is down.
 func (s *simCluster) processOf(name string) *simProcess {

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/jepsen"
-	"github.com/miwnode/miwnode/node"
 )
 
 // Time in a bubble advances only while every goroutine is blocked, so no goroutine
@@ -43,7 +43,7 @@ func delayFault(name string, weight int, targets []delayTarget, election bool) j
 	var points []jepsen.CrashPoint
 	for _, t := range targets {
 		for n := range t.calls {
-			points = append(points, jepsen.CrashPoint{Step: node.Failpoint(t.component), Nth: n + 1})
+			points = append(points, jepsen.CrashPoint{Step: failpoint.Name(t.component), Nth: n + 1})
 		}
 	}
 	return jepsen.Fault{
@@ -94,7 +94,7 @@ type callDelay struct {
 func (d *callDelay) matches(c testhook.Component, name string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if node.Failpoint(c) != d.step.Doom.Step || d.seen[name] {
+	if failpoint.Name(c) != d.step.Doom.Step || d.seen[name] {
 		return false
 	}
 	d.seen[name] = true

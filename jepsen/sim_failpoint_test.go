@@ -13,10 +13,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/jepsen"
-	"github.com/miwnode/miwnode/node"
 )
 
 // This file implements jepsen.FailpointCluster for the simulation.
@@ -57,7 +57,7 @@ func (b *boot) hooks() testhook.Hooks {
 }
 
 // step is the node's TestHooks.Step.
-func (b *boot) step(step node.Failpoint) error {
+func (b *boot) step(step failpoint.Name) error {
 	if b.dead.Load() {
 		return errDead
 	}
@@ -75,7 +75,7 @@ func (b *boot) step(step node.Failpoint) error {
 	if !b.die(d) || !d.Torn {
 		return errDead
 	}
-	return node.ErrTorn
+	return failpoint.ErrTorn
 }
 
 // die simulates kill -9 from inside the node. Nothing it does afterwards has an effect,
@@ -110,25 +110,25 @@ type diskFault struct {
 
 // slowSteps are delayed by a slow disk. No goroutine waits for one of the node's locks there,
 // which would halt the bubble's clock. Log writes are delayed in boot.delay.
-var slowSteps = map[node.Failpoint]bool{
-	node.StepTermSave: true, node.StepVoteTermSave: true, node.StepVoteSave: true, node.StepLogCut: true,
-	node.StepSnapshotCreate: true, node.StepSnapshotClose: true, node.StepAddressesWrite: true,
+var slowSteps = map[failpoint.Name]bool{
+	failpoint.TermSave: true, failpoint.VoteTermSave: true, failpoint.VoteSave: true, failpoint.LogCut: true,
+	failpoint.SnapshotCreate: true, failpoint.SnapshotClose: true, failpoint.AddressesWrite: true,
 }
 
 // fullSteps fail on a full disk. The write-ahead log is preallocated, so appends succeed.
-var fullSteps = map[node.Failpoint]bool{
-	node.StepLogMove: true, node.StepLogCut: true, node.StepTermSave: true, node.StepVoteTermSave: true, node.StepVoteSave: true,
-	node.StepSnapshotCreate: true, node.StepSnapshotClose: true, node.StepIdentityWrite: true, node.StepPromiseWrite: true, node.StepAddressesWrite: true,
+var fullSteps = map[failpoint.Name]bool{
+	failpoint.LogMove: true, failpoint.LogCut: true, failpoint.TermSave: true, failpoint.VoteTermSave: true, failpoint.VoteSave: true,
+	failpoint.SnapshotCreate: true, failpoint.SnapshotClose: true, failpoint.IdentityWrite: true, failpoint.CommitmentWrite: true, failpoint.AddressesWrite: true,
 }
 
 // failingSteps fail on a failing disk, in addition to fullSteps.
-var failingSteps = map[node.Failpoint]bool{node.StepLogSync: true, node.StepLogBegin: true}
+var failingSteps = map[failpoint.Name]bool{failpoint.LogSync: true, failpoint.LogBegin: true}
 
 // snapshotSteps may fail without stopping the node, which still has its log.
-var snapshotSteps = map[node.Failpoint]bool{node.StepSnapshotCreate: true, node.StepSnapshotClose: true}
+var snapshotSteps = map[failpoint.Name]bool{failpoint.SnapshotCreate: true, failpoint.SnapshotClose: true}
 
 // write applies the current disk fault to a failpoint.
-func (b *boot) write(step node.Failpoint) error {
+func (b *boot) write(step failpoint.Name) error {
 	a := b.sn.disk.Load()
 	switch {
 	case a == nil:
@@ -154,7 +154,7 @@ func (b *boot) delay(int) error {
 }
 
 // refused records the first failure of an essential write, and the node's reaction.
-func (b *boot) refused(a *diskFault, step node.Failpoint) {
+func (b *boot) refused(a *diskFault, step failpoint.Name) {
 	if !b.diskFailed.CompareAndSwap(false, true) {
 		return
 	}
@@ -193,7 +193,7 @@ func (b *boot) refused(a *diskFault, step node.Failpoint) {
 		s.mu.Lock()
 		// A node that has left saves its peers' addresses as it exits. They are only a
 		// hint, and like a killed node it has no time to report the error.
-		killed := p.killed || p.leaving && step == node.StepAddressesWrite
+		killed := p.killed || p.leaving && step == failpoint.AddressesWrite
 		s.mu.Unlock()
 		now := s.r.Now()
 		change(func(t *jepsen.DiskFailure) { t.Ended, t.Killed = now, killed })
@@ -282,20 +282,20 @@ func TestSimBootstrap(t *testing.T) {
 	skipIfRaceOrShort(t)
 	for _, c := range []struct {
 		nth   int
-		steps []node.Failpoint
+		steps []failpoint.Name
 	}{
-		{1, []node.Failpoint{
-			node.StepIdentityWrite, node.StepIdentityRenamed, node.StepIdentityWritten, node.StepPromiseWrite, node.StepPromiseRenamed, node.StepPromiseWritten,
-			node.StepPromiseAnswer, node.StepPromiseAnswered, node.StepLogBegin, node.StepLogBegun, node.StepLogWrite, node.StepLogSync, node.StepLogSynced,
-			node.StepTermSave, node.StepTermSaved, node.StepVoteTermSave, node.StepVoteTermSaved, node.StepVoteSave, node.StepVoteSaved,
-			node.StepVoteAnswer, node.StepVoteAnswered, node.StepAppendAnswer, node.StepAppendAnswered, node.StepAddressesWrite,
-			node.StepCommandsPropose, node.StepCommandsCommitted, node.StepSessionOpened,
+		{1, []failpoint.Name{
+			failpoint.IdentityWrite, failpoint.IdentityRenamed, failpoint.IdentityWritten, failpoint.CommitmentWrite, failpoint.CommitmentRenamed, failpoint.CommitmentWritten,
+			failpoint.CommitmentAnswer, failpoint.CommitmentAnswered, failpoint.LogBegin, failpoint.LogBegun, failpoint.LogWrite, failpoint.LogSync, failpoint.LogSynced,
+			failpoint.TermSave, failpoint.TermSaved, failpoint.VoteTermSave, failpoint.VoteTermSaved, failpoint.VoteSave, failpoint.VoteSaved,
+			failpoint.VoteAnswer, failpoint.VoteAnswered, failpoint.AppendAnswer, failpoint.AppendAnswered, failpoint.AddressesWrite,
+			failpoint.CommandsPropose, failpoint.CommandsCommitted, failpoint.SessionOpened,
 		}},
-		{2, []node.Failpoint{
-			node.StepIdentityWrite, node.StepIdentityRenamed, node.StepIdentityWritten, node.StepLogWrite, node.StepLogSync, node.StepLogSynced,
-			node.StepTermSave, node.StepTermSaved, node.StepAppendAnswered,
+		{2, []failpoint.Name{
+			failpoint.IdentityWrite, failpoint.IdentityRenamed, failpoint.IdentityWritten, failpoint.LogWrite, failpoint.LogSync, failpoint.LogSynced,
+			failpoint.TermSave, failpoint.TermSaved, failpoint.AppendAnswered,
 		}},
-		{3, []node.Failpoint{node.StepIdentityWrite, node.StepIdentityRenamed, node.StepLogSync, node.StepTermSaved}},
+		{3, []failpoint.Name{failpoint.IdentityWrite, failpoint.IdentityRenamed, failpoint.LogSync, failpoint.TermSaved}},
 	} {
 		for _, step := range c.steps {
 			t.Run(fmt.Sprintf("%s_%d", strings.ReplaceAll(string(step), " ", "_"), c.nth), func(t *testing.T) {
@@ -306,7 +306,7 @@ func TestSimBootstrap(t *testing.T) {
 						name := fmt.Sprintf("n%d", i+1)
 						s := newSim(t, simConfig{
 							seed: int64(c.nth), name: "bootstrap", singletons: []string{"solo1"}, handles: []string{"raw1"}, restless: -1,
-							crashPoints: map[string]jepsen.CrashPoint{name: {Step: step, Nth: c.nth, Torn: i == 0 && step == node.StepLogSync}},
+							crashPoints: map[string]jepsen.CrashPoint{name: {Step: step, Nth: c.nth, Torn: i == 0 && step == failpoint.LogSync}},
 						})
 						time.Sleep(4 * time.Second)
 						if s.node(name).revived.Load() != nil {
@@ -348,7 +348,7 @@ const leastHit = 40
 func checkFailpointCoverage(t *testing.T) {
 	t.Helper()
 	var never, unhit []string
-	for _, step := range node.Steps() {
+	for _, step := range failpoint.All() {
 		reached, crashes := failpointsReached.Counts()[string(step)], failpointCrashes.Counts()[string(step)]
 		t.Logf("%-22s reached %7d times, %d crashes", step, reached, crashes)
 		if reached == 0 {
@@ -359,14 +359,14 @@ func checkFailpointCoverage(t *testing.T) {
 		}
 	}
 	refused := refusals.Counts()["processes"]
-	t.Logf("%d processes had a failed write; nodes crashed at %d failpoints", refused, len(node.Steps())-len(unhit))
+	t.Logf("%d processes had a failed write; nodes crashed at %d failpoints", refused, len(failpoint.All())-len(unhit))
 	if refused < leastRefusals {
 		t.Errorf("%d processes had a failed write, want at least %d", refused, leastRefusals)
 	}
 	if len(never) > 0 {
 		t.Errorf("failpoints never reached: %q", never)
 	}
-	if n := len(node.Steps()) - len(unhit); n < leastHit {
+	if n := len(failpoint.All()) - len(unhit); n < leastHit {
 		t.Errorf("nodes crashed at %d failpoints, want at least %d; none at %q", n, leastHit, unhit)
 	}
 }

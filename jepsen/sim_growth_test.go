@@ -23,11 +23,12 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/internal/testing/soak"
 	"github.com/miwnode/miwnode/node"
-	"github.com/miwnode/miwnode/node/nodetest"
 )
 
 // TestReplacementsLevelOff replaces the replicas of a cluster of three again and
@@ -92,7 +93,7 @@ func newChurn(t *testing.T, mode string) *churn {
 		Edit: func(_ int, c *node.Config) {
 			c.Join, c.Ephemeral, c.ReapAfter = []string{serviceName}, mode == "ephemeral", 2*time.Second
 		},
-		Seams: func(i int, s *node.TestHooks) {
+		Seams: func(i int, s *failpoint.Hooks) {
 			s.SnapshotEntries = 200
 			testhook.Attach(s, testhook.Hooks{Stored: func(entries []*raft.Log) {
 				for _, e := range entries {

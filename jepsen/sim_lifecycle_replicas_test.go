@@ -14,8 +14,9 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/failpoint"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/node"
-	"github.com/miwnode/miwnode/node/nodetest"
 )
 
 // The replicas of TestSimLifecycle and TestSimRecovery, with their supervisors and their work. All
@@ -31,7 +32,7 @@ type lifecycleSim struct {
 
 	// A simulation may replace these before it starts a replica. The first two run with mu held.
 	editConfig func(*lifecycleReplica, *node.Config)
-	editHooks  func(*lifecycleReplica, *node.TestHooks)
+	editHooks  func(*lifecycleReplica, *failpoint.Hooks)
 	onRun      func(context.Context, *coord.Lease, *runRecord)
 
 	mu          sync.Mutex          // guards the following, the records and the replicas
@@ -138,7 +139,7 @@ func (s *lifecycleSim) configure(i int, c *node.Config) {
 	}
 }
 
-func (s *lifecycleSim) hook(i int, h *node.TestHooks) {
+func (s *lifecycleSim) hook(i int, h *failpoint.Hooks) {
 	if s.editHooks != nil {
 		s.locked(func() { s.editHooks(s.all[i], h) })
 	}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/stateversion"
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/jepsen"
-	"github.com/miwnode/miwnode/node"
 )
 
 // The number of membership seeds at full size, without and with the race detector.
@@ -25,7 +25,7 @@ const outdatedVersion = stateversion.Oldest - 1
 // setVersions gives a node the state versions of its release. With an upgrade delay, an outdated node
 // supports the newest version, and the first upgraded one ends the delay. Without a delay, an outdated
 // node lacks that version, and the upgraded ones serve beside it.
-func (s *simCluster) setVersions(sn *simNode, hooks *node.TestHooks) {
+func (s *simCluster) setVersions(sn *simNode, hooks *failpoint.Hooks) {
 	switch outdated, delays := sn.outdated.Load(), delaysUpgrade(s.cfg.seed); {
 	case outdated && !delays:
 		hooks.Version = outdatedVersion

@@ -12,6 +12,7 @@ import (
 	"unicode"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport"
@@ -26,7 +27,7 @@ type recoverySim struct {
 	settings recoveryConfig
 	trap     atomic.Pointer[recoveryTrap]
 	// resetTrap is the step at which a replica that has given up its generation loses the one that won.
-	resetTrap atomic.Pointer[node.Failpoint]
+	resetTrap atomic.Pointer[failpoint.Name]
 	// admissionTrap runs when a running node has stored its cluster ID.
 	admissionTrap atomic.Pointer[func()]
 
@@ -77,13 +78,13 @@ func (s *recoverySim) configurePod(r *lifecycleReplica, c *node.Config) {
 // recoveryTrap is a crash at a failpoint. It counts the hits on all nodes, from the first promise of
 // a node that has a cluster.
 type recoveryTrap struct {
-	step           node.Failpoint
+	step           failpoint.Name
 	killsInitiator bool // instead of the node that has reached the step
 	left           atomic.Int64
 	initiator      atomic.Pointer[func()] // kills the node of the first promise
 }
 
-func (s *recoverySim) hookPod(r *lifecycleReplica, h *node.TestHooks) {
+func (s *recoverySim) hookPod(r *lifecycleReplica, h *failpoint.Hooks) {
 	p, process := s.pods[r.index-1], r.process
 	p.latest.Store(process)
 	hooks := testhook.Of(h)
@@ -102,15 +103,15 @@ func (s *recoverySim) hookPod(r *lifecycleReplica, h *node.TestHooks) {
 	}
 	reset, former := has("reset.json") && !has("lost.json"), p.status.ClusterID
 	h.SnapshotEntries = s.settings.snapshotEntries
-	h.Step = func(step node.Failpoint) error { // it may run under the node's locks, so it must not take s.mu
+	h.Step = func(step failpoint.Name) error { // it may run under the node's locks, so it must not take s.mu
 		if t := s.resetTrap.Load(); reset && t != nil && *t == step && s.resetTrap.CompareAndSwap(t, nil) {
 			s.wg.Go(func() { s.locked(func() { s.killWinners(p, former) }) })
 		}
-		if t := s.admissionTrap.Load(); t != nil && step == node.StepIdentityWritten && s.nodes.Running(r.index) {
+		if t := s.admissionTrap.Load(); t != nil && step == failpoint.IdentityWritten && s.nodes.Running(r.index) {
 			(*t)()
 		}
 		if t := s.trap.Load(); t != nil && !process.killed.Load() && s.nodes.Running(r.index) {
-			if step == node.StepPromiseWrite && p.member.Load() {
+			if step == failpoint.CommitmentWrite && p.member.Load() {
 				t.initiator.CompareAndSwap(nil, &kill)
 			}
 			switch initiator := t.initiator.Load(); {

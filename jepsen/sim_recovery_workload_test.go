@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -68,12 +69,12 @@ const (
 )
 
 // recoverySteps are the failpoints that a recovery and the admissions after it reach.
-var recoverySteps = []node.Failpoint{
-	node.StepPromiseWrite, node.StepPromiseRenamed, node.StepPromiseWritten, node.StepPromiseWritten,
-	node.StepIdentityWrite, node.StepIdentityRenamed, node.StepIdentityWritten,
-	node.StepSnapshotCreate, node.StepSnapshotWrote, node.StepSnapshotClose, node.StepSnapshotClosed,
-	node.StepSnapshotRestore, node.StepSnapshotRestored,
-	node.StepLogCut, node.StepLogWasCut, node.StepLogSynced, node.StepTermSaved, node.StepAppendAnswer,
+var recoverySteps = []failpoint.Name{
+	failpoint.CommitmentWrite, failpoint.CommitmentRenamed, failpoint.CommitmentWritten, failpoint.CommitmentWritten,
+	failpoint.IdentityWrite, failpoint.IdentityRenamed, failpoint.IdentityWritten,
+	failpoint.SnapshotCreate, failpoint.SnapshotWrote, failpoint.SnapshotClose, failpoint.SnapshotClosed,
+	failpoint.SnapshotRestore, failpoint.SnapshotRestored,
+	failpoint.LogCut, failpoint.LogWasCut, failpoint.LogSynced, failpoint.TermSaved, failpoint.AppendAnswer,
 }
 
 type scheduledStep struct {
@@ -188,7 +189,7 @@ func (w *recoveryWorkload) round() {
 		w.after(w.upTo(delay, time.Minute), func() { w.partition(w.faultLength(40)) })
 	}
 	if w.chance(60) {
-		w.resetTrap.Store(new(oneOf(w.rng, node.StepIdentityWritten, node.StepTermSaved, node.StepSnapshotCreate, node.StepLogSynced)))
+		w.resetTrap.Store(new(oneOf(w.rng, failpoint.IdentityWritten, failpoint.TermSaved, failpoint.SnapshotCreate, failpoint.LogSynced)))
 	}
 	switch n := w.rng.IntN(100); {
 	case n < 35:

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // goOperator revokes, transfers and moves the leases of the Go clients.
@@ -30,8 +30,8 @@ func (o *goOperator) do(ctx context.Context, req apiclient.Request, out any) err
 	return err
 }
 
-func (o *goOperator) leases(ctx context.Context) ([]api.Lease, error) {
-	var page api.Leases
+func (o *goOperator) leases(ctx context.Context) ([]wire.Lease, error) {
+	var page wire.Leases
 	query := map[string][]string{"prefix": {goPrefix}, "consistency": {"linearizable"}}
 	err := o.do(ctx, apiclient.Request{Method: http.MethodGet, Path: "/v1/leases", Query: query}, &page)
 	return page.Leases, err
@@ -47,15 +47,15 @@ func (o *goOperator) run(ctx context.Context, rng *rand.Rand) {
 		switch l := leases[rng.IntN(len(leases))]; {
 		case l.Key == goLongKey:
 		case rng.IntN(2) == 0 || !o.move(ctx, rng, l):
-			body := api.RevokeRequest{Key: l.Key, Token: l.Token, By: "operator"}
+			body := wire.RevokeRequest{Key: l.Key, Token: l.Token, By: "operator"}
 			_ = o.do(ctx, apiclient.Request{Method: http.MethodPost, Path: "/v1/leases/revoke", Body: body}, nil)
 		}
 	}
 }
 
 // move offers a lease to the instances in random order, and reports whether one could take it.
-func (o *goOperator) move(ctx context.Context, rng *rand.Rand, l api.Lease) bool {
-	var all api.Instances
+func (o *goOperator) move(ctx context.Context, rng *rand.Rand, l wire.Lease) bool {
+	var all wire.Instances
 	if o.do(ctx, apiclient.Request{Method: http.MethodGet, Path: "/v1/instances"}, &all) != nil {
 		return false
 	}
@@ -64,9 +64,9 @@ func (o *goOperator) move(ctx context.Context, rng *rand.Rand, l api.Lease) bool
 		if member := strings.HasPrefix(to, "http:"); member != (l.Group != "") {
 			continue // only nodes wait for keys as instances, and only clients are in the group
 		}
-		req := apiclient.Request{Method: http.MethodPost, Path: "/v1/leases/transfer", Body: api.TransferRequest{Key: l.Key, Token: l.Token, To: to, By: "operator"}}
+		req := apiclient.Request{Method: http.MethodPost, Path: "/v1/leases/transfer", Body: wire.TransferRequest{Key: l.Key, Token: l.Token, To: to, By: "operator"}}
 		if workload, ok := strings.CutPrefix(l.Key, goGroup+"/"); ok {
-			req.Path, req.Body = "/v1/groups/"+goGroup+"/move", api.SteerRequest{Workload: workload, To: to, By: "operator"}
+			req.Path, req.Body = "/v1/groups/"+goGroup+"/move", wire.SteerRequest{Workload: workload, To: to, By: "operator"}
 		}
 		if o.do(ctx, req, nil) == nil {
 			return true

@@ -12,19 +12,21 @@ import (
 	"strings"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // HTTPEndpoint is a client for one node's HTTP API.
 type HTTPEndpoint struct {
-	c    *api.Client
+	c    *admin.Client
 	sock string
 }
 
 // NewHTTPEndpoint returns an endpoint for a node's Unix socket.
 func NewHTTPEndpoint(sock string) (*HTTPEndpoint, error) {
-	c, err := api.NewClient(api.ClientConfig{Addr: sock})
+	c, err := admin.NewClient(admin.Config{Addr: sock})
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %s: %w", sock, err)
 	}
@@ -32,10 +34,10 @@ func NewHTTPEndpoint(sock string) (*HTTPEndpoint, error) {
 }
 
 func (e *HTTPEndpoint) do(ctx context.Context, method, path string, query url.Values, body, out any) error {
-	return e.send(ctx, api.Request{Method: method, Path: path, Query: query, Body: body}, out)
+	return e.send(ctx, admin.Request{Method: method, Path: path, Query: query, Body: body}, out)
 }
 
-func (e *HTTPEndpoint) send(ctx context.Context, req api.Request, out any) error {
+func (e *HTTPEndpoint) send(ctx context.Context, req admin.Request, out any) error {
 	if req.Query == nil {
 		req.Query = url.Values{}
 	}
@@ -44,7 +46,7 @@ func (e *HTTPEndpoint) send(ctx context.Context, req api.Request, out any) error
 		req.Query.Set("timeout", max(50*time.Millisecond, time.Until(d)-50*time.Millisecond).Round(time.Millisecond).String())
 	}
 	_, err := e.c.Do(ctx, req, out)
-	if u, ok := errors.AsType[*api.UnreachableError](err); ok && !u.Sent {
+	if u, ok := errors.AsType[*apiclient.UnreachableError](err); ok && !u.Sent {
 		return fsm.Errorf(fsm.CodeNotReady, "%v", err) // certainly not applied
 	}
 	return err
@@ -52,14 +54,14 @@ func (e *HTTPEndpoint) send(ctx context.Context, req api.Request, out any) error
 
 // Open implements Endpoint.
 func (e *HTTPEndpoint) Open(ctx context.Context, name string, ttl time.Duration, instance bool) (string, time.Duration, error) {
-	var s api.Session
-	err := e.do(ctx, http.MethodPost, "/v1/sessions", nil, api.OpenSessionRequest{TTL: api.Duration(ttl), Name: name, Instance: instance}, &s)
+	var s wire.Session
+	err := e.do(ctx, http.MethodPost, "/v1/sessions", nil, wire.OpenSessionRequest{TTL: wire.Duration(ttl), Name: name, Instance: instance}, &s)
 	return s.SessionID, time.Duration(s.TrustedFor), err
 }
 
 // KeepAlive implements Endpoint.
 func (e *HTTPEndpoint) KeepAlive(ctx context.Context, session string) (trusted time.Duration, leases []Kept, err error) {
-	var k api.KeptAlive
+	var k wire.KeptAlive
 	err = e.do(ctx, http.MethodPost, "/v1/sessions/"+session+"/keepalive", nil, nil, &k)
 	for _, l := range k.Leases {
 		leases = append(leases, Kept{Key: l.Key, Token: l.Token, Group: l.Group, Held: l.State == "held"})
@@ -74,11 +76,11 @@ func (e *HTTPEndpoint) Close(ctx context.Context, session string) error {
 
 // Acquire implements Endpoint.
 func (e *HTTPEndpoint) Acquire(ctx context.Context, key, session, holder string) (token, heldBy uint64, err error) {
-	var a api.Acquired
-	err = e.do(ctx, http.MethodPost, "/v1/leases/acquire", nil, api.AcquireRequest{Key: key, SessionID: session, Holder: holder}, &a)
+	var a wire.Acquired
+	err = e.do(ctx, http.MethodPost, "/v1/leases/acquire", nil, wire.AcquireRequest{Key: key, SessionID: session, Holder: holder}, &a)
 	if r, ok := errors.AsType[*fsm.Error](err); ok {
 		if raw, ok := r.Detail.(json.RawMessage); ok {
-			var l api.Lease
+			var l wire.Lease
 			if json.Unmarshal(raw, &l) == nil && l.Key == key {
 				heldBy = l.Token
 			}
@@ -89,12 +91,12 @@ func (e *HTTPEndpoint) Acquire(ctx context.Context, key, session, holder string)
 
 // Release implements Endpoint.
 func (e *HTTPEndpoint) Release(ctx context.Context, key string, token uint64, session string) error {
-	return e.do(ctx, http.MethodPost, "/v1/leases/release", nil, api.ReleaseRequest{Key: key, Token: token, SessionID: session}, nil)
+	return e.do(ctx, http.MethodPost, "/v1/leases/release", nil, wire.ReleaseRequest{Key: key, Token: token, SessionID: session}, nil)
 }
 
 // Read implements Endpoint.
 func (e *HTTPEndpoint) Read(ctx context.Context, key string) (uint64, error) {
-	var l api.Leases
+	var l wire.Leases
 	if err := e.do(ctx, http.MethodGet, "/v1/leases", url.Values{"key": {key}, "consistency": {"linearizable"}}, nil, &l); err != nil {
 		return 0, err
 	}
@@ -108,16 +110,16 @@ func (e *HTTPEndpoint) Read(ctx context.Context, key string) (uint64, error) {
 
 // Join implements Endpoint.
 func (e *HTTPEndpoint) Join(ctx context.Context, group, session string) error {
-	return e.do(ctx, http.MethodPost, "/v1/groups/"+group+"/join", nil, api.JoinRequest{SessionID: session}, nil)
+	return e.do(ctx, http.MethodPost, "/v1/groups/"+group+"/join", nil, wire.JoinRequest{SessionID: session}, nil)
 }
 
 // LeaveGroup implements Endpoint.
 func (e *HTTPEndpoint) LeaveGroup(ctx context.Context, group, session string) error {
-	return e.do(ctx, http.MethodPost, "/v1/groups/"+group+"/leave", nil, api.LeaveRequest{SessionID: session}, nil)
+	return e.do(ctx, http.MethodPost, "/v1/groups/"+group+"/leave", nil, wire.LeaveRequest{SessionID: session}, nil)
 }
 
 // Group reads a group.
-func (e *HTTPEndpoint) Group(ctx context.Context, name string) (g api.Group, err error) {
+func (e *HTTPEndpoint) Group(ctx context.Context, name string) (g wire.Group, err error) {
 	return g, e.do(ctx, http.MethodGet, "/v1/groups/"+name, nil, nil, &g)
 }
 
@@ -156,7 +158,7 @@ func (s HTTPSteering) Members() (all []GroupInstance) {
 // Mark implements Steering.
 func (s HTTPSteering) Mark(ctx context.Context, mark, instance string) error {
 	return s.via(func(e *HTTPEndpoint) error {
-		return e.do(ctx, http.MethodPost, "/v1/instances/"+instance+"/"+mark, nil, api.MarkRequest{By: "operator", Reason: "fault injection"}, nil)
+		return e.do(ctx, http.MethodPost, "/v1/instances/"+instance+"/"+mark, nil, wire.MarkRequest{By: "operator", Reason: "fault injection"}, nil)
 	})
 }
 
@@ -164,31 +166,31 @@ func (s HTTPSteering) Mark(ctx context.Context, mark, instance string) error {
 func (s HTTPSteering) Steer(ctx context.Context, verb, workload, to string) error {
 	return s.via(func(e *HTTPEndpoint) error {
 		if verb != "revoke" {
-			return e.do(ctx, http.MethodPost, "/v1/groups/"+s.Name+"/"+verb, nil, api.SteerRequest{Workload: workload, To: to, By: "operator"}, nil)
+			return e.do(ctx, http.MethodPost, "/v1/groups/"+s.Name+"/"+verb, nil, wire.SteerRequest{Workload: workload, To: to, By: "operator"}, nil)
 		}
-		var l api.Leases
+		var l wire.Leases
 		key := s.Name + "/" + workload
 		if err := e.do(ctx, http.MethodGet, "/v1/leases", url.Values{"key": {key}}, nil, &l); err != nil || len(l.Leases) == 0 {
 			return err
 		}
-		return e.do(ctx, http.MethodPost, "/v1/leases/revoke", nil, api.RevokeRequest{Key: key, Token: l.Leases[0].Token, By: "operator"}, nil)
+		return e.do(ctx, http.MethodPost, "/v1/leases/revoke", nil, wire.RevokeRequest{Key: key, Token: l.Leases[0].Token, By: "operator"}, nil)
 	})
 }
 
 // Status returns the node's status.
-func (e *HTTPEndpoint) Status(ctx context.Context) (api.Status, error) {
-	var s api.Status
+func (e *HTTPEndpoint) Status(ctx context.Context) (wire.Status, error) {
+	var s wire.Status
 	return s, e.do(ctx, http.MethodGet, "/v1/status", nil, nil, &s)
 }
 
 // StepDown requests a leadership transfer.
 func (e *HTTPEndpoint) StepDown(ctx context.Context) error {
-	return e.do(ctx, http.MethodPost, "/v1/raft/step-down", nil, api.StepDownRequest{}, nil)
+	return e.do(ctx, http.MethodPost, "/v1/raft/step-down", nil, wire.StepDownRequest{}, nil)
 }
 
 // Get returns the body of a GET request.
 func (e *HTTPEndpoint) Get(ctx context.Context, path string, query url.Values) ([]byte, error) {
-	return e.c.Do(ctx, api.Request{Method: http.MethodGet, Path: path, Query: query}, nil)
+	return e.c.Do(ctx, admin.Request{Method: http.MethodGet, Path: path, Query: query}, nil)
 }
 
 // Follow records the node's events under the name reader until ctx is done. If the stream
@@ -242,7 +244,7 @@ func (e *HTTPEndpoint) Follow(ctx context.Context, r *Recorder, reader string) {
 }
 
 func decodeEvent(raw []byte, reader string) (Event, error) {
-	var v api.Event
+	var v wire.Event
 	err := json.Unmarshal(raw, &v)
 	e := Event{
 		Revision: v.Revision, Position: v.Position, Type: v.Type, Key: v.Key, Token: v.Token,
@@ -260,13 +262,13 @@ func decodeEvent(raw []byte, reader string) (Event, error) {
 // MarkNode drains, undrains, cordons or uncordons a node's current instance. Removing a mark
 // that is not set is not an error.
 func (e *HTTPEndpoint) MarkNode(ctx context.Context, node, mark string) error {
-	var all api.Instances
+	var all wire.Instances
 	if err := e.do(ctx, http.MethodGet, "/v1/instances", nil, nil, &all); err != nil {
 		return err
 	}
 	for _, i := range all.Instances {
 		if i.NodeID == node && !strings.HasPrefix(i.InstanceID, "http:") {
-			return e.do(ctx, http.MethodPost, "/v1/instances/"+api.PathEscape(i.InstanceID)+"/"+mark, nil, api.MarkRequest{By: "torture", Reason: "fault injection"}, nil)
+			return e.do(ctx, http.MethodPost, "/v1/instances/"+url.PathEscape(i.InstanceID)+"/"+mark, nil, wire.MarkRequest{By: "torture", Reason: "fault injection"}, nil)
 		}
 	}
 	return fsm.Errorf(fsm.CodeNotFound, "%s has no instance", node)

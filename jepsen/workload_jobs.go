@@ -8,8 +8,9 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // JobClient records job executions, each under its own request ID. It retries a request
@@ -97,15 +98,15 @@ func (c *JobClient) ReadTotal(ctx context.Context, job, node string) {
 
 // Record records one execution of a job and returns the new total.
 func (e *HTTPEndpoint) Record(ctx context.Context, job, requestID string) (uint64, error) {
-	var r api.JobRecorded
-	err := e.send(ctx, api.Request{Method: http.MethodPost, Path: "/v1/jobs/record", Body: api.RecordJobRequest{Key: job}, IdempotencyKey: requestID}, &r)
+	var r wire.JobRecorded
+	err := e.send(ctx, admin.Request{Method: http.MethodPost, Path: "/v1/jobs/record", Body: wire.RecordJobRequest{Key: job}, IdempotencyKey: requestID}, &r)
 	return r.Total, err
 }
 
 // Total returns the number of executions of a job. It is linearizable.
 func (e *HTTPEndpoint) Total(ctx context.Context, job string) (uint64, error) {
-	var j api.Jobs
-	err := e.send(ctx, api.Request{Method: http.MethodGet, Path: "/v1/jobs", Query: url.Values{"key": {job}, "consistency": {"linearizable"}}}, &j)
+	var j wire.Jobs
+	err := e.send(ctx, admin.Request{Method: http.MethodGet, Path: "/v1/jobs", Query: url.Values{"key": {job}, "consistency": {"linearizable"}}}, &j)
 	if err != nil || len(j.Jobs) == 0 {
 		return 0, err
 	}

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/miwnode/miwnode/node/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 )
 
 // DefaultWait is how long, in simulated time, a wait may take before it fails the test. It

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node"
-	"github.com/miwnode/miwnode/node/nodetest"
+	"github.com/miwnode/miwnode/internal/failpoint"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 )
 
 // heldDisk blocks the log writes of one node.
@@ -19,7 +19,7 @@ type heldDisk struct {
 	over chan error   // the result for each of them
 }
 
-func (d *heldDisk) hooks(i int, s *node.TestHooks) {
+func (d *heldDisk) hooks(i int, s *failpoint.Hooks) {
 	s.LogStore = func(int) error {
 		if int(d.node.Load()) != i {
 			return nil

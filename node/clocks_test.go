@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/miwnode/miwnode/node/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 )
 
 // expectClocks checks how far each running node's time is ahead, and its warnings about clocks.

@@ -12,16 +12,17 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/node"
-	"github.com/miwnode/miwnode/node/nodetest"
 )
 
 // newCorrupting returns a cluster in which the node at offset from the leader applies "wrong"
 // where an entry contains "right".
 func newCorrupting(t *testing.T, offset int) (c *nodetest.Cluster, victim int) {
 	var corrupt [3]atomic.Bool
-	c = nodetest.New(t, nodetest.Config{Unchecked: true, Seams: func(i int, s *node.TestHooks) {
+	c = nodetest.New(t, nodetest.Config{Unchecked: true, Seams: func(i int, s *failpoint.Hooks) {
 		corrupt[i].Store(false)
 		testhook.Attach(s, testhook.Hooks{Corrupt: func(entry *raft.Log) []byte {
 			if !corrupt[i].Load() {

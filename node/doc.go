@@ -122,7 +122,7 @@
 //
 // # Testing
 //
-// Test an application with package miwtest. [TestHooks], [TestClock] and the Step
+// Test an application with package miwtest. [failpoint.Hooks], [clock.TestClock] and the Step
 // constants serve this project's own tests, and are not for applications.
 //
 // # Implementation

@@ -8,7 +8,7 @@ import (
 	"os"
 
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/guard"
 	"github.com/miwnode/miwnode/node"
 )
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/node"
-	"github.com/miwnode/miwnode/node/nodetest"
 )
 
 // The tests that sleep run in a bubble.

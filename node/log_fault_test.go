@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/node/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 )
 
 // faultyHandler is called with the name of each slog.Handler method that is used.

@@ -13,8 +13,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/defect"
 	"github.com/miwnode/miwnode/internal/testing/leakcheck"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/internal/testing/testenv"
-	"github.com/miwnode/miwnode/node/nodetest"
 )
 
 // The test binary also acts as the programs that some tests run, and as their guards and

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/miwnode/miwnode/node/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 )
 
 // A node starts on a reattached volume without Moved. The volume may be a clone, so neither

@@ -13,8 +13,9 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/failpoint"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/node"
-	"github.com/miwnode/miwnode/node/nodetest"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -94,7 +95,7 @@ func TestMembers_LagWhileReplicationIsBlocked(t *testing.T) {
 		var blocked atomic.Int32
 		blocked.Store(-1)
 		disk := make(chan struct{})
-		c := nodetest.New(t, nodetest.Config{Seed: 2, Timing: node.Timing{SessionTTL: time.Minute}, Seams: func(i int, h *node.TestHooks) {
+		c := nodetest.New(t, nodetest.Config{Seed: 2, Timing: node.Timing{SessionTTL: time.Minute}, Seams: func(i int, h *failpoint.Hooks) {
 			h.LogStore = func(int) error {
 				if int(blocked.Load()) == i {
 					<-disk

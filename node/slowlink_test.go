@@ -11,8 +11,9 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/failpoint"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/node"
-	"github.com/miwnode/miwnode/node/nodetest"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -63,7 +64,7 @@ func TestReplication_CatchesUpOverSlowLink(t *testing.T) {
 				var perByte atomic.Int64
 				c := nodetest.New(t, nodetest.Config{
 					Edit:  func(_ int, cfg *node.Config) { cfg.Network = throttledNetwork{cfg.Network, &perByte} },
-					Seams: func(_ int, s *node.TestHooks) { s.SnapshotEntries = tc.snapshotEntries },
+					Seams: func(_ int, s *failpoint.Hooks) { s.SnapshotEntries = tc.snapshotEntries },
 				})
 				c.WaitReady()
 				leader := c.Node(c.WaitLeader())

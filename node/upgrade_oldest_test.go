@@ -9,9 +9,10 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/node"
-	"github.com/miwnode/miwnode/node/nodetest"
 )
 
 // Every test in this file runs in a bubble.
@@ -42,7 +43,7 @@ func mixed(t *testing.T, name string, first release, f func(*testing.T, *mixedCl
 	m := &mixedCluster{releases: [5]release{first, first, first}}
 	bubble(t, name, nodetest.Config{
 		Edit: func(_ int, cfg *node.Config) { cfg.UpgradeDelay, cfg.Ephemeral = 24*time.Hour, m.ephemeral },
-		Seams: func(i int, h *node.TestHooks) {
+		Seams: func(i int, h *failpoint.Hooks) {
 			r, hooks := m.releases[i], testhook.Of(h)
 			h.OldestVersion, h.Version = r.oldest, r.newest
 			hooks.Discover = func() error {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/platform/runqueue"
-	"github.com/miwnode/miwnode/transport/transportpb"
+	"github.com/miwnode/miwnode/transport/internal/transportpb"
 )
 
 // dial opens a stream and performs the dialer's side of the handshake within handshakeTimeout.

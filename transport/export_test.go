@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/miwnode/miwnode/transport/transportpb"
+	"github.com/miwnode/miwnode/transport/internal/transportpb"
 )
 
 // Handshake performs the dialer's side of a plaintext handshake, for tests that then send raw

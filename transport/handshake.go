@@ -12,7 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/miwnode/miwnode/transport/transportpb"
+	"github.com/miwnode/miwnode/transport/internal/transportpb"
 )
 
 // The handshake, inside TLS if that is configured:

@@ -16,7 +16,7 @@ import (
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/platform/runqueue"
-	"github.com/miwnode/miwnode/transport/transportpb"
+	"github.com/miwnode/miwnode/transport/internal/transportpb"
 )
 
 const (

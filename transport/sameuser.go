@@ -11,7 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/internal/base/loglimit"
 	"github.com/miwnode/miwnode/internal/platform/sockowner"
-	"github.com/miwnode/miwnode/transport/transportpb"
+	"github.com/miwnode/miwnode/transport/internal/transportpb"
 )
 
 // sameUserNetwork is a loopback network on which every peer's socket must belong to one user, or to root.

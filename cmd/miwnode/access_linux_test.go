@@ -8,12 +8,12 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // otherUserCLI runs miwnode as another user, from a directory that it can use.
-func otherUserCLI(t *testing.T) *cli {
+func otherUserCLI(t *testing.T) *commandLine {
 	const uid = 54321
 	dir, err := os.MkdirTemp("/tmp", "miw")
 	if err != nil {
@@ -28,7 +28,7 @@ func otherUserCLI(t *testing.T) *cli {
 	if err := errors.Join(err, os.WriteFile(binary, b, 0o700), os.Chown(binary, uid, uid)); err != nil {
 		t.Fatal(err)
 	}
-	return &cli{t: t, dir: dir, binary: binary, attr: &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: uid}}}
+	return &commandLine{t: t, dir: dir, binary: binary, attr: &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: uid}}}
 }
 
 func TestProcessOtherUserIsKeptOut(t *testing.T) {
@@ -45,7 +45,7 @@ func TestProcessOtherUserIsKeptOut(t *testing.T) {
 			other.launchNode("in", "--insecure", "--bind=127.0.0.1:0", "--join", addrs[0]).says("another user")
 			c.launchNode("out", append(flags, "--bind=127.0.0.1:0", "--join", addrs[1])...).says("another user")
 			for _, n := range []*nodeProcess{own, foreign} {
-				var m api.Members
+				var m wire.Members
 				if n.get("/v1/members", &m); len(m.Members) != 1 {
 					t.Errorf("%s has the members %+v", id(n), m.Members)
 				}
@@ -87,15 +87,15 @@ func TestProcessAccessWarnings(t *testing.T) {
 		t.Fatal(err)
 	}
 	closed := c.startNode("closed", "--bind", addrs[0], "--api=127.0.0.1:0")
-	if out := closed.cli.run("status").ends(0).out + closed.text(); strings.Contains(out, "local users") {
+	if out := closed.commandLine.run("status").ends(0).out + closed.text(); strings.Contains(out, "local users") {
 		t.Errorf("a node with the default access warns:\n%s", out)
 	}
 	open := c.startNode("open", "--id=n2", "--insecure", "--api=127.0.0.1:0", "--bind=127.0.0.1:0", "--join", addrs[0])
 	for _, warning := range []string{"has no token", "cluster port is unauthenticated"} {
 		open.says(warning)
-		open.cli.run("status").shows(warning)
+		open.commandLine.run("status").shows(warning)
 	}
 	eventually(t, "the closed node names its open peer", func() bool {
-		return strings.Contains(closed.cli.run("status").out, "through n2")
+		return strings.Contains(closed.commandLine.run("status").out, "through n2")
 	})
 }

@@ -13,11 +13,12 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/bench"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/demo"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/server"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/app/settings"
 	"github.com/miwnode/miwnode/internal/base/userpath"
+	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/internal/config/userfile"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
@@ -62,7 +63,7 @@ https://github.com/miwnode/miwnode/blob/main/docs/quickstart.md.`,
 		Example:       `  miwnode status --data-dir /var/lib/miwnode`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
-		Args:          cmdutil.NoArgs,
+		Args:          cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return cmd.Help()
 		},
@@ -142,7 +143,7 @@ func isChange(cmd *cobra.Command) bool {
 // subcommandOnly refuses the arguments of a command that only has subcommands.
 func subcommandOnly(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
-		return cmdutil.UnknownCommand(cmd, args[0])
+		return cli.UnknownCommand(cmd, args[0])
 	}
 	return nil
 }
@@ -151,7 +152,7 @@ func subcommandOnly(cmd *cobra.Command, args []string) error {
 func noArgs(advice string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) > 0 {
-			return cmdutil.UsageError(cmd, "unexpected argument %q: %s", args[0], advice)
+			return cli.UsageError(cmd, "unexpected argument %q: %s", args[0], advice)
 		}
 		return nil
 	}
@@ -160,10 +161,10 @@ func noArgs(advice string) cobra.PositionalArgs {
 // outputFlag declares -o, and makes cmd check its value before it runs.
 func (a *app) outputFlag(cmd *cobra.Command, usage string) {
 	cmd.Flags().StringVarP(&a.output, "output", "o", "", usage)
-	cmdutil.CompleteWords(cmd, "output", "json")
+	cli.CompleteWords(cmd, "output", "json")
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
 		if a.output != "" && a.output != "json" {
-			return cmdutil.UsageError(cmd, "-o is %q: it must be json", a.output)
+			return cli.UsageError(cmd, "-o is %q: it must be json", a.output)
 		}
 		return nil
 	}
@@ -197,7 +198,7 @@ func helpCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			at, rest, err := cmd.Root().Find(args)
 			if err != nil || len(rest) > 0 {
-				return cmdutil.UnknownCommand(cmd.Root(), strings.Join(args, " "))
+				return cli.UnknownCommand(cmd.Root(), strings.Join(args, " "))
 			}
 			at.InitDefaultHelpFlag()
 			at.InitDefaultVersionFlag()
@@ -215,7 +216,7 @@ func (a *app) applyEnv(cmd *cobra.Command) error {
 		flag := cmd.Flag(name)
 		if value, ok := a.lookupEnv(env); ok && flag != nil && !flag.Changed {
 			if err := flag.Value.Set(value); err != nil {
-				return cmdutil.UsageError(cmd, "%s is %q: %v", env, value, err)
+				return cli.UsageError(cmd, "%s is %q: %v", env, value, err)
 			}
 		}
 	}
@@ -223,20 +224,20 @@ func (a *app) applyEnv(cmd *cobra.Command) error {
 	for name, path := range map[string]*string{"addr": &a.addr, "data-dir": &a.dataDir, "api-token-file": &a.tokenFile, "tls-ca": &a.tlsCA} {
 		expanded, note, err := userfile.ExpandHome(*path, a.lookupEnv)
 		if err != nil {
-			return cmdutil.UsageError(cmd, "--%s is %q: %v", name, *path, err)
+			return cli.UsageError(cmd, "--%s is %q: %v", name, *path, err)
 		}
 		if *path = userpath.Resolve(expanded); note != "" {
 			a.note("--%s: %s", name, note)
 		}
 	}
 	if a.timeout <= 0 {
-		return cmdutil.UsageError(cmd, "--timeout is %v: it must be positive", a.timeout)
+		return cli.UsageError(cmd, "--timeout is %v: it must be positive", a.timeout)
 	}
 	return nil
 }
 
 // client returns an API client for the node that the global flags select.
-func (a *app) client(cmd *cobra.Command) (*api.Client, error) {
+func (a *app) client(cmd *cobra.Command) (*admin.Client, error) {
 	if err := a.applyEnv(cmd); err != nil {
 		return nil, err
 	}
@@ -244,7 +245,7 @@ func (a *app) client(cmd *cobra.Command) (*api.Client, error) {
 }
 
 // withClient returns a RunE function that calls run with a client.
-func (a *app) withClient(run func(cmd *cobra.Command, c *api.Client, args []string) error) func(*cobra.Command, []string) error {
+func (a *app) withClient(run func(cmd *cobra.Command, c *admin.Client, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		c, err := a.client(cmd)
 		if err != nil {
@@ -256,25 +257,25 @@ func (a *app) withClient(run func(cmd *cobra.Command, c *api.Client, args []stri
 }
 
 // connect is client for a caller that has called applyEnv.
-func (a *app) connect(cmd *cobra.Command) (*api.Client, error) {
+func (a *app) connect(cmd *cobra.Command) (*admin.Client, error) {
 	a.changes = isChange(cmd)
-	cfg := api.ClientConfig{Addr: a.addr, TLSCA: a.tlsCA}
+	cfg := admin.Config{Addr: a.addr, TLSCA: a.tlsCA}
 	if cfg.Addr == "" {
 		cfg.Addr = filepath.Join(a.dataDir, api.SocketName)
 	}
 	if a.tokenFile != "" {
 		token, err := api.ReadToken(a.tokenFile)
 		if err != nil {
-			return nil, cmdutil.UsageError(cmd, "--api-token-file: %v", err)
+			return nil, cli.UsageError(cmd, "--api-token-file: %v", err)
 		}
 		cfg.Token = token
 	}
 	if apiclient.LacksScheme(cfg.Addr) {
-		return nil, cmdutil.UsageError(cmd, "--addr is %q: did you mean http://%s or https://%s?", cfg.Addr, cfg.Addr, cfg.Addr)
+		return nil, cli.UsageError(cmd, "--addr is %q: did you mean http://%s or https://%s?", cfg.Addr, cfg.Addr, cfg.Addr)
 	}
-	c, err := api.NewClient(cfg)
+	c, err := admin.NewClient(cfg)
 	if err != nil {
-		return nil, cmdutil.UsageError(cmd, "--addr: %v", err)
+		return nil, cli.UsageError(cmd, "--addr: %v", err)
 	}
 	return c, nil
 }

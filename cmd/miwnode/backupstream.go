@@ -10,8 +10,8 @@ import (
 	"github.com/mattn/go-isatty"
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
 	"github.com/miwnode/miwnode/node"
 )
@@ -26,9 +26,9 @@ func isTerminal(stream any) bool {
 
 // streamBackup writes a backup to standard output and verifies its checksum. It does not decode the
 // state, because under kubectl exec that memory would count against the limit of the node.
-func (a *app) streamBackup(ctx context.Context, cmd *cobra.Command, c *api.Client) error {
+func (a *app) streamBackup(ctx context.Context, cmd *cobra.Command, c *admin.Client) error {
 	if isTerminal(a.stdout) {
-		return cmdutil.UsageError(cmd, "standard output is a terminal: redirect it to a file, and run kubectl or docker without -t")
+		return cli.UsageError(cmd, "standard output is a terminal: redirect it to a file, and run kubectl or docker without -t")
 	}
 	a.restrictStdout()
 	check := apiclient.NewBackupCheck()
@@ -50,7 +50,7 @@ func (a *app) streamBackup(ctx context.Context, cmd *cobra.Command, c *api.Clien
 func (a *app) backupInput(cmd *cobra.Command) (io.Reader, error) {
 	const advice = "redirect it from a backup, and run kubectl or docker with -i and without -t"
 	if isTerminal(a.stdin) {
-		return nil, cmdutil.UsageError(cmd, "standard input is a terminal: "+advice)
+		return nil, cli.UsageError(cmd, "standard input is a terminal: "+advice)
 	}
 	in := bufio.NewReader(a.stdin)
 	_, err := in.Peek(1)

@@ -10,23 +10,24 @@ import (
 	"strings"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 // maxSilence is the longest timeout of a request to a URL. A proxy cuts a request that is silent
 // for long, and then avoids the node for all its clients.
 const maxSilence = 24 * time.Second
 
-// requester is the part of api.Client that call uses.
+// requester is the part of admin.Client that call uses.
 type requester interface {
 	Addr() string
-	Do(ctx context.Context, req api.Request, out any) ([]byte, error)
+	Do(ctx context.Context, req admin.Request, out any) ([]byte, error)
 }
 
 // call makes one API call, limited by --timeout. It takes a URL for a proxy in front of several
 // nodes, and splits a long wait into several requests.
-func (a *app) call(ctx context.Context, c requester, req api.Request, out any) ([]byte, error) {
+func (a *app) call(ctx context.Context, c requester, req admin.Request, out any) ([]byte, error) {
 	left := a.timeoutWithin(ctx)
 	if !isURL(c.Addr()) {
 		return a.send(ctx, c, req, left, out)
@@ -68,31 +69,31 @@ func (a *app) timeoutWithin(ctx context.Context) time.Duration {
 
 // send sends one request. The timeout is passed to the node, which gets one more second to
 // respond with an error.
-func (a *app) send(ctx context.Context, c requester, req api.Request, timeout time.Duration, out any) ([]byte, error) {
+func (a *app) send(ctx context.Context, c requester, req admin.Request, timeout time.Duration, out any) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout+time.Second)
 	defer cancel()
 	req.Query = withParameter(req.Query, "timeout", timeout.String())
 	raw, err := c.Do(ctx, req, out)
-	if lost, ok := errors.AsType[*api.UnreachableError](err); ok && lost.Sent && a.changes && req.Method != "GET" {
+	if lost, ok := errors.AsType[*apiclient.UnreachableError](err); ok && lost.Sent && a.changes && req.Method != "GET" {
 		err = fmt.Errorf("%w; the request may have taken effect", err)
 	}
 	return raw, err
 }
 
 // mayContinue reports whether a request that ran out of time with err is safe to send again.
-func mayContinue(req api.Request, err error) bool {
+func mayContinue(req admin.Request, err error) bool {
 	code := fsm.CodeOf(err)
 	return code == fsm.CodeNoQuorum || code == fsm.CodeNotReady || code == fsm.CodeUncertain && req.Path == "/v1/leave"
 }
 
 // readsState reports whether a GET is for the cluster's state, and not for that of one node.
-func readsState(req api.Request) bool {
+func readsState(req admin.Request) bool {
 	return strings.HasPrefix(req.Path, "/v1/") && req.Path != "/v1/status"
 }
 
 // copiesCode reports whether the node may copy a worker's code before it responds. Another
 // request would begin the copy again.
-func copiesCode(req api.Request) bool {
+func copiesCode(req admin.Request) bool {
 	return req.Method == "POST" && (req.Path == "/v1/workers" || strings.HasSuffix(req.Path, "/reload"))
 }
 

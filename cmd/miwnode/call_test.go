@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
 )
 
 // slowNode returns the next of its results at the timeout of each request.
@@ -20,7 +20,7 @@ type slowNode struct {
 
 func (n *slowNode) Addr() string { return n.addr }
 
-func (n *slowNode) Do(_ context.Context, req api.Request, _ any) ([]byte, error) {
+func (n *slowNode) Do(_ context.Context, req admin.Request, _ any) ([]byte, error) {
 	n.timeouts = append(n.timeouts, req.Query.Get("timeout"))
 	d, _ := time.ParseDuration(req.Query.Get("timeout"))
 	time.Sleep(d)
@@ -46,7 +46,7 @@ func TestCall_SplitsALongTimeout(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			n := &slowNode{addr: tt.addr, results: tt.results}
-			_, err := (&app{timeout: time.Minute}).call(t.Context(), n, api.Request{Method: "POST", Path: tt.path}, nil)
+			_, err := (&app{timeout: time.Minute}).call(t.Context(), n, admin.Request{Method: "POST", Path: tt.path}, nil)
 			if got := strings.Join(n.timeouts, " "); got != tt.timeouts || err != tt.want {
 				t.Errorf("%+v: timeouts %s, error %v", tt, got, err)
 			}

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/internal/base/userpath"
+	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -27,14 +27,14 @@ func (a *app) certCommand() *cobra.Command {
 func (a *app) certCACommand() *cobra.Command {
 	var out string
 	cmd := &cobra.Command{
-		Use: "ca", Short: "Create a certificate authority (CA)", Args: cmdutil.NoArgs,
+		Use: "ca", Short: "Create a certificate authority (CA)", Args: cli.NoArgs,
 		Long: `Create a certificate authority (CA) that is valid for 10 years. Every node needs
 ca.crt. ca.key signs node certificates; do not copy it to the nodes. Existing files
 are not overwritten.`,
 		Example: "  miwnode cert ca --out pki",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if out == "" {
-				return cmdutil.UsageError(cmd, "--out is missing")
+				return cli.UsageError(cmd, "--out is missing")
 			}
 			if err := transport.NewCA(out); err != nil {
 				return err
@@ -50,7 +50,7 @@ func (a *app) certNodeCommand() *cobra.Command {
 	var ca, id, out string
 	var hosts, uris []string
 	cmd := &cobra.Command{
-		Use: "node", Short: "Create a node certificate", Args: cmdutil.NoArgs,
+		Use: "node", Short: "Create a node certificate", Args: cli.NoArgs,
 		Long: `Create node.crt, node.key and a copy of ca.crt. The certificate is valid for 5
 years, and only for the node that is started with the same --id. To renew it, create
 a new one in another directory and replace the old files. A running node reloads
@@ -66,23 +66,23 @@ tool; its key can be in PKCS #8, PKCS #1 or SEC 1 format. A cluster that uses
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			for _, f := range []struct{ name, value string }{{"--ca", ca}, {"--id", id}, {"--out", out}} {
 				if f.value == "" {
-					return cmdutil.UsageError(cmd, "%s is missing", f.name)
+					return cli.UsageError(cmd, "%s is missing", f.name)
 				}
 			}
 			if strings.ContainsFunc(id, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }) {
-				return cmdutil.UsageError(cmd, "--id is %q: it must not contain white space or control characters", id)
+				return cli.UsageError(cmd, "--id is %q: it must not contain white space or control characters", id)
 			}
 			if len(hosts) == 0 {
-				return cmdutil.UsageError(cmd, "--host is missing: list every host name and address at which the node is reached")
+				return cli.UsageError(cmd, "--host is missing: list every host name and address at which the node is reached")
 			}
 			for _, uri := range uris {
 				if !strings.Contains(uri, "://") {
-					return cmdutil.UsageError(cmd, "--uri is %q: it must look like spiffe://example.org/miwnode", uri)
+					return cli.UsageError(cmd, "--uri is %q: it must look like spiffe://example.org/miwnode", uri)
 				}
 			}
 			for _, host := range hosts {
 				if strings.Contains(host, "://") {
-					return cmdutil.UsageError(cmd, "--host is %q: give only the host, or use --uri", host)
+					return cli.UsageError(cmd, "--host is %q: give only the host, or use --uri", host)
 				}
 			}
 			if err := transport.NewNodeCert(ca, id, append(hosts, uris...), out); err != nil {

@@ -64,12 +64,12 @@ func init() {
 
 // clientRig is a cluster, and a record of the work of its clients.
 type clientRig struct {
-	t     *testing.T
-	cli   *cli
-	nodes []*nodeProcess
-	addrs map[*nodeProcess]string
-	cfg   client.Config // the credentials
-	fault syscall.Signal
+	t           *testing.T
+	commandLine *commandLine
+	nodes       []*nodeProcess
+	addrs       map[*nodeProcess]string
+	cfg         client.Config // the credentials
+	fault       syscall.Signal
 
 	mu      sync.Mutex
 	grants  map[string][]grantStart  // by key
@@ -85,7 +85,7 @@ type grantStart struct {
 // over TLS with a client token.
 func newClientRig(t *testing.T, fault syscall.Signal, secure bool) *clientRig {
 	c := newCLI(t)
-	r := &clientRig{t: t, cli: c, fault: fault, addrs: map[*nodeProcess]string{}, grants: map[string][]grantStart{}, running: map[string]*client.Lease{}}
+	r := &clientRig{t: t, commandLine: c, fault: fault, addrs: map[*nodeProcess]string{}, grants: map[string][]grantStart{}, running: map[string]*client.Lease{}}
 	if secure {
 		c.run("keygen", "--out", "gossip.key").ends(0)
 		c.run("keygen", "--out", "api.token").ends(0)
@@ -308,7 +308,7 @@ func (r *clientRig) faults(t *testing.T) {
 	if err := patient.PutGroup(t.Context(), client.Group{Name: "shards", Workloads: []client.Workload{{Key: "a"}, {Key: "b"}}}); err != nil {
 		t.Fatal(err)
 	}
-	program := r.cli.in(t).with("MIW_TEST_CLIENT=1", "MIW_ADDR="+strings.Join(r.from(follower), ","), "MIW_API_TOKEN_FILE="+r.cfg.TokenFile, "MIW_TLS_CA="+r.cfg.TLSCA).start()
+	program := r.commandLine.in(t).with("MIW_TEST_CLIENT=1", "MIW_ADDR="+strings.Join(r.from(follower), ","), "MIW_API_TOKEN_FILE="+r.cfg.TokenFile, "MIW_TLS_CA="+r.cfg.TLSCA).start()
 	for _, key := range []string{"solo", "shards/a", "shards/b"} {
 		program.says("step " + key)
 	}

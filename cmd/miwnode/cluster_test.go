@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -48,23 +48,23 @@ func TestProcess_Cluster(t *testing.T) {
 		if other == n {
 			other = nodes[1]
 		}
-		other.cli.in(t).run("drain", id(n), "-o", "json").ends(2).complains("needs --wait")
-		other.cli.in(t).run("drain", id(n), "--reason", "deploy", "--wait").ends(0).shows("job", "1 of 1 leases moved", "longest gap between leases", "longest downtime", "LEASE GAP", "DOWNTIME")
+		other.commandLine.in(t).run("drain", id(n), "-o", "json").ends(2).complains("needs --wait")
+		other.commandLine.in(t).run("drain", id(n), "--reason", "deploy", "--wait").ends(0).shows("job", "1 of 1 leases moved", "longest gap between leases", "longest downtime", "LEASE GAP", "DOWNTIME")
 		now, next := owner()
 		if now == n || next <= token {
 			t.Errorf("held by %s with token %d, was %s with %d", id(now), next, id(n), token)
 		}
-		other.cli.in(t).run("instances").ends(0).shows("draining", "deploy")
-		other.cli.in(t).run("undrain", id(n)).ends(0)
+		other.commandLine.in(t).run("instances").ends(0).shows("draining", "deploy")
+		other.commandLine.in(t).run("undrain", id(n)).ends(0)
 
 		var report drainReport
-		if err := json.Unmarshal([]byte(now.cli.in(t).run("drain", id(now), "--wait", "-o", "json").ends(0).out), &report); err != nil {
+		if err := json.Unmarshal([]byte(now.commandLine.in(t).run("drain", id(now), "--wait", "-o", "json").ends(0).out), &report); err != nil {
 			t.Fatal(err)
 		}
 		if len(report.Leases) != 1 || report.Leases[0].Key != "job" || report.Leases[0].Next.FormerToken != next {
 			t.Errorf("the report is %+v, want the grant of job after token %d", report, next)
 		}
-		now.cli.in(t).run("undrain", id(now)).ends(0)
+		now.commandLine.in(t).run("undrain", id(now)).ends(0)
 	})
 	t.Run("a crash confirmed by the guard hands over", func(t *testing.T) {
 		n, token := owner()
@@ -84,21 +84,21 @@ func TestProcess_Cluster(t *testing.T) {
 		n.again()
 		n.ready()
 		eventually(t, "the history bounds the downtime", func() bool {
-			var h api.History
+			var h wire.History
 			n.get("/v1/history?key=job", &h)
-			return slices.ContainsFunc(h.Entries, func(e api.HistoryEntry) bool {
+			return slices.ContainsFunc(h.Entries, func(e wire.HistoryEntry) bool {
 				return e.FormerToken == token && e.DowntimeKind == "upper_bound" && *e.Downtime > e.Gap
 			})
 		})
-		n.cli.in(t).run("history", "--key", "job").ends(0).shows("DOWNTIME", " <=")
+		n.commandLine.in(t).run("history", "--key", "job").ends(0).shows("DOWNTIME", " <=")
 	})
 	t.Run("leadership moves on request", func(t *testing.T) {
 		before := leader(t, nodes)
-		before.cli.in(t).run("step-down").ends(0)
+		before.commandLine.in(t).run("step-down").ends(0)
 		eventually(t, "all know another leader", func() bool {
 			known := map[string]bool{}
 			for _, n := range nodes {
-				var s api.Status
+				var s wire.Status
 				n.get("/v1/status", &s)
 				known[s.LeaderID] = true
 			}
@@ -113,9 +113,9 @@ func TestProcess_Cluster(t *testing.T) {
 				<-o.done
 			}
 		}
-		c := n.cli.in(t)
+		c := n.commandLine.in(t)
 		eventually(t, "the survivor sees it", func() bool {
-			var s api.Status
+			var s wire.Status
 			n.get("/v1/status", &s)
 			return !s.Quorum.OK
 		})
@@ -195,7 +195,7 @@ func TestProcess_Secured(t *testing.T) {
 	for _, n := range nodes {
 		n.ready()
 	}
-	nodes[0].cli.run("members").ends(0).shows("n1", "n2", "n3")
+	nodes[0].commandLine.run("members").ends(0).shows("n1", "n2", "n3")
 
 	api0, err := localcluster.FreeAddrs(1)
 	if err != nil {

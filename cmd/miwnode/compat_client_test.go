@@ -18,7 +18,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // holderTTL is the session TTL of the programs in testdata/holder.
@@ -71,7 +72,7 @@ func pythonTest(t *testing.T, source, script string) clientTest {
 		if err != nil {
 			u.t.Skip("no python3 here: ", err)
 		}
-		u.cli = u.cli.with("PYTHONPATH=" + library)
+		u.commandLine = u.commandLine.with("PYTHONPATH=" + library)
 		u.testLibrary(python, "-B", script)
 	}
 }
@@ -111,13 +112,13 @@ func testClients(t *testing.T, tests map[string]clientTest, binaries []string) {
 	})
 	t.Cleanup(pool.Close)
 	c = c.with("MIW_ADDR="+pool.URL, "MIW_API_TOKEN_FILE=client.token")
-	admin := nodes[0].client()
+	operator := nodes[0].client()
 	var wg sync.WaitGroup
 	for name, test := range tests {
 		wg.Go(func() {
 			t.Run(name, func(t *testing.T) {
-				u := &compatUser{t: t, name: name, cli: c.in(t), admin: admin, adminCLI: nodes[0].cli.in(t)}
-				u.do(api.Request{Method: "PUT", Path: "/v1/groups/" + name, Body: json.RawMessage(`{"workloads":[{"key":"a"},{"key":"b"}]}`)}, nil)
+				u := &compatUser{t: t, name: name, commandLine: c.in(t), admin: operator, adminCLI: nodes[0].commandLine.in(t)}
+				u.do(admin.Request{Method: "PUT", Path: "/v1/groups/" + name, Body: json.RawMessage(`{"workloads":[{"key":"a"},{"key":"b"}]}`)}, nil)
 				test(u)
 				u.checkAllReleased()
 			})
@@ -128,11 +129,11 @@ func testClients(t *testing.T, tests map[string]clientTest, binaries []string) {
 
 // compatUser is the user of one client.
 type compatUser struct {
-	t        *testing.T
-	name     string // of its group, and the prefix of its keys
-	cli      *cli   // has the client token
-	admin    *api.Client
-	adminCLI *cli
+	t           *testing.T
+	name        string       // of its group, and the prefix of its keys
+	commandLine *commandLine // has the client token
+	admin       *admin.Client
+	adminCLI    *commandLine
 }
 
 // testLibrary runs two copies of a program in testdata/holder.
@@ -142,12 +143,12 @@ func (u *compatUser) testLibrary(program string, args ...string) {
 		keys = append(keys, fmt.Sprint(u.name, "-", i))
 	}
 	workloads := []string{u.name + "/a", u.name + "/b"}
-	u.cli.binary, args = program, append(append(args, u.name), keys...)
-	first := u.cli.start(args...)
+	u.commandLine.binary, args = program, append(append(args, u.name), keys...)
+	first := u.commandLine.start(args...)
 	u.awaitHolds(first, keys...)
 	u.awaitHolds(first, workloads...)
 
-	second := u.cli.start(args...)
+	second := u.commandLine.start(args...)
 	u.checkWaits(first, second, keys...)
 	first.says("stops " + u.name + "/") // the group moves a workload
 	second.says("holds " + u.name + "/")
@@ -166,27 +167,27 @@ func (u *compatUser) testLibrary(program string, args ...string) {
 
 // testCommand runs exec and the commands that show and revoke its lease.
 func (u *compatUser) testCommand(binary string) {
-	u.cli.binary, u.adminCLI.binary = binary, binary
+	u.commandLine.binary, u.adminCLI.binary = binary, binary
 	key := u.name + "-0"
 	args := []string{"exec", "--key", key, "--ttl", holderTTL.String(), "--", "sh", "-c", "echo holds $MIW_KEY $MIW_TOKEN; exec sleep 600"}
-	first := u.cli.start(args...)
+	first := u.commandLine.start(args...)
 	u.awaitHolds(first, key)
-	u.cli.run("exec", "--key", key, "--wait", "0s", "--", "true").ends(124)
-	u.cli.run("leases", "--key", key, "--consistency", "linearizable").ends(0).shows(fmt.Sprint(u.lease(key).Token))
-	u.cli.run("groups", u.name, "--consistency", "linearizable").ends(0).shows(u.name)
+	u.commandLine.run("exec", "--key", key, "--wait", "0s", "--", "true").ends(124)
+	u.commandLine.run("leases", "--key", key, "--consistency", "linearizable").ends(0).shows(fmt.Sprint(u.lease(key).Token))
+	u.commandLine.run("groups", u.name, "--consistency", "linearizable").ends(0).shows(u.name)
 	u.adminCLI.run("status").ends(0).shows("n1")
 
-	second := u.cli.start(args...)
+	second := u.commandLine.start(args...)
 	u.checkWaits(first, second, key)
 	u.revoke(key)
 	first.ends(75)
 	u.awaitHolds(second, key)
 	second.signal(syscall.SIGTERM)
 	second.ends(143)
-	u.cli.run("exec", "--key", key, "--wait", "0s", "--", "sh", "-c", "exit 7").ends(7)
+	u.commandLine.run("exec", "--key", key, "--wait", "0s", "--", "sh", "-c", "exit 7").ends(7)
 }
 
-func (u *compatUser) do(req api.Request, out any) {
+func (u *compatUser) do(req admin.Request, out any) {
 	u.t.Helper()
 	if _, err := u.admin.Do(u.t.Context(), req, out); err != nil {
 		u.t.Fatalf("%s %s: %v", req.Method, req.Path, err)
@@ -194,11 +195,11 @@ func (u *compatUser) do(req api.Request, out any) {
 }
 
 // lease returns the first lease with the prefix, or the zero value.
-func (u *compatUser) lease(prefix string) api.Lease {
+func (u *compatUser) lease(prefix string) wire.Lease {
 	u.t.Helper()
-	var page api.Leases
-	u.do(api.Request{Method: "GET", Path: "/v1/leases", Query: url.Values{"prefix": {prefix}, "consistency": {"linearizable"}}}, &page)
-	return append(page.Leases, api.Lease{})[0]
+	var page wire.Leases
+	u.do(admin.Request{Method: "GET", Path: "/v1/leases", Query: url.Values{"prefix": {prefix}, "consistency": {"linearizable"}}}, &page)
+	return append(page.Leases, wire.Lease{})[0]
 }
 
 func (u *compatUser) revoke(key string) {
@@ -243,7 +244,7 @@ func (u *compatUser) checkAllReleased() {
 		u.t.Fatalf("%d events: %v", len(events), err)
 	}
 	for _, raw := range events {
-		var e api.Event
+		var e wire.Event
 		if err := json.Unmarshal(raw.Data, &e); err != nil {
 			u.t.Fatal(err)
 		}

@@ -16,7 +16,9 @@ import (
 	"google.golang.org/protobuf/encoding/protodelim"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/clock"
+	"github.com/miwnode/miwnode/internal/failpoint"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport/memnet"
 )
@@ -237,7 +239,7 @@ func launchOnFixture(t *testing.T, host *memnet.Host, cfg node.Config) *node.Nod
 	t.Helper()
 	cfg.Network, cfg.Bind, cfg.Insecure = host, fmt.Sprint(host.IP(), ":7400"), true
 	// The system clock blocks in a read, which would keep the bubble's time from advancing.
-	node.SetTestHooks(&cfg, node.TestHooks{Clock: node.NewTestClock(1, 0)})
+	node.SetTestHooks(&cfg, failpoint.Hooks{Clock: clock.NewTestClock(1, 0)})
 	n, err := node.New(cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -8,8 +8,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // eachDeployment runs a parallel subtest for persistent replicas, which restart on their data
@@ -22,7 +23,7 @@ func eachDeployment(t *testing.T, test func(t *testing.T, d *deployment, update 
 		test(t, d, func() {
 			p := d.replicas[0]
 			d.stop(syscall.SIGTERM, p)()
-			p.cli.binary = d.binary
+			p.commandLine.binary = d.binary
 			d.restart(p)
 		})
 	})
@@ -46,13 +47,13 @@ func testRollback(t *testing.T, d *deployment, update func()) {
 	}
 	d.beginRelease()
 
-	checkpoint := api.CheckpointRequest{Key: "held", Token: d.writer.lease.Token}
+	checkpoint := wire.CheckpointRequest{Key: "held", Token: d.writer.lease.Token}
 	store := func(count int) {
 		c := d.replicas[0].client()
 		for range count {
 			checkpoint.Sequence++
 			checkpoint.Value = bytes.Repeat(fmt.Appendf(nil, "%8d", checkpoint.Sequence), 8<<10)
-			if _, err := c.Do(t.Context(), api.Request{Method: "PUT", Path: "/v1/checkpoints", Body: checkpoint}, nil); err != nil {
+			if _, err := c.Do(t.Context(), admin.Request{Method: "PUT", Path: "/v1/checkpoints", Body: checkpoint}, nil); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -66,7 +67,7 @@ func testRollback(t *testing.T, d *deployment, update func()) {
 		checkChanges, resume := d.pauseAndReload(fmt.Sprint("deploy-", len(done)))
 		d.binary = binary
 		for i := range 3 {
-			if update(); i < 2 && d.replicas[0].cli.binary != previous { // a rollback has begun
+			if update(); i < 2 && d.replicas[0].commandLine.binary != previous { // a rollback has begun
 				run("upgrade", "finalize").ends(1).complains("upgrade")
 			}
 			d.awaitWork()
@@ -74,14 +75,14 @@ func testRollback(t *testing.T, d *deployment, update func()) {
 		d.awaitVoters(d.replicas)
 		d.awaitSchedule()
 		for _, p := range d.replicas {
-			var page api.Checkpoints
+			var page wire.Checkpoints
 			p.get("/v1/checkpoints?consistency=linearizable&key=held", &page)
 			if c := page.Checkpoints; len(c) != 1 || !bytes.Equal(c[0].Value, checkpoint.Value) {
 				t.Fatalf("%s lacks checkpoint %d", id(p), checkpoint.Sequence)
 			}
 			p.wantStateVersion(releaseVersion)
 			for _, key := range done {
-				p.cli.run("exec", "--once", "--key", key, "--", "false").ends(0)
+				p.commandLine.run("exec", "--once", "--key", key, "--", "false").ends(0)
 			}
 		}
 		checkChanges()
@@ -138,17 +139,17 @@ func TestProcess_RollbackOfNewCluster(t *testing.T) {
 	t.Parallel()
 	previous := buildRelease(t)
 	n := newCLI(t).with("MIW_UPGRADE_DELAY=7d").startNode("data", "--bind", clusterAddrs(t, 1)[0])
-	n.cli.run("exec", "--once", "--key", "migration", "--", "true").ends(0)
+	n.commandLine.run("exec", "--once", "--key", "migration", "--", "true").ends(0)
 	n.signal(syscall.SIGKILL)
 	n.ends(-1)
-	n.cli.binary = previous
+	n.commandLine.binary = previous
 	n.again()
 	n.ready()
-	n.cli.run("exec", "--once", "--key", "migration", "--", "false").ends(0)
+	n.commandLine.run("exec", "--once", "--key", "migration", "--", "false").ends(0)
 
 	n.signal(syscall.SIGTERM)
 	n.ends(0)
-	n.cli.binary, n.args = "", append(n.args, "--upgrade-delay", "0")
+	n.commandLine.binary, n.args = "", append(n.args, "--upgrade-delay", "0")
 	n.again()
 	n.ready()
 	eventually(t, "the version rises without a delay", func() bool { return n.status().Version == fsm.Version })

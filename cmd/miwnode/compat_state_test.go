@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/fsm/fsmpb"
+	"github.com/miwnode/miwnode/internal/artifact"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 	"github.com/miwnode/miwnode/node"
 )
 

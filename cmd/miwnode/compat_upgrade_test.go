@@ -15,8 +15,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // releaseVersion is the newest state version of the release in .ci/release.
@@ -43,7 +45,7 @@ func TestProcess_RollingUpgrade(t *testing.T) {
 	holds := map[string]uint64{}                      // tokens by key
 	for _, n := range []*nodeProcess{old[0], extra} { // this exec, against either release
 		key := "hold-" + id(n)
-		ran := extra.cli.run("exec", "--data-dir", n.dir, "--key", key, "--min-hold", "1h", "--", "sh", "-c", "echo $MIW_TOKEN")
+		ran := extra.commandLine.run("exec", "--data-dir", n.dir, "--key", key, "--min-hold", "1h", "--", "sh", "-c", "echo $MIW_TOKEN")
 		holds[key], _ = strconv.ParseUint(strings.TrimSpace(ran.ends(0).out), 10, 64)
 	}
 	awaitWork := func() {
@@ -68,7 +70,7 @@ func TestProcess_RollingUpgrade(t *testing.T) {
 			}
 			leaving := d.add(1)[0] // through the old leader
 			d.awaitVoters(d.replicas)
-			leaving.cli.run("leave").ends(0)
+			leaving.commandLine.run("leave").ends(0)
 			leaving.ends(0)
 			d.route(all)
 			d.awaitVoters(d.replicas)
@@ -78,7 +80,7 @@ func TestProcess_RollingUpgrade(t *testing.T) {
 		d.stop(syscall.SIGTERM, n)()
 		d.writer.awaitWrites()
 		d.awaitVoters(d.replicas)
-		n.cli.binary = ""
+		n.commandLine.binary = ""
 		d.restart(n)
 		d.awaitVoters(d.replicas) // only a voter can lead
 		for _, next := range old {
@@ -97,7 +99,7 @@ func TestProcess_RollingUpgrade(t *testing.T) {
 	for _, n := range all {
 		n.wantStateVersion(releaseVersion) // later versions wait for the upgrade delay
 	}
-	extra.cli.run("leave").ends(0)
+	extra.commandLine.run("leave").ends(0)
 	extra.ends(0)
 	d.route(old)
 	d.roll(3, 1, syscall.SIGTERM)
@@ -121,7 +123,7 @@ func (d *deployment) beginRelease() {
 func (d *deployment) pauseAndReload(label string) (check, resume func()) {
 	d.t.Helper()
 	oldest := d.replicas[0]
-	oldest.cli.run("pause", "sweeper", "--reason", label).ends(0)
+	oldest.commandLine.run("pause", "sweeper", "--reason", label).ends(0)
 	delete(d.leaseKeys, "sweeper")
 	eventually(d.t, "sweeper stops", func() bool {
 		_, token := oldest.holder("sweeper")
@@ -129,8 +131,8 @@ func (d *deployment) pauseAndReload(label string) (check, resume func()) {
 	})
 	before := len(d.runs("sweeper"))
 	// A running worker would restart under the same token, which d.runs does not allow.
-	oldest.cli.run("worker", "create", label, "--runtime", "exec", "--source", d.path("work.sh"), "--env", "LABEL=none", "--wait").ends(0)
-	oldest.cli.run("worker", "reload", label, "--env", "LABEL="+label, "--wait").ends(0)
+	oldest.commandLine.run("worker", "create", label, "--runtime", "exec", "--source", d.path("work.sh"), "--env", "LABEL=none", "--wait").ends(0)
+	oldest.commandLine.run("worker", "reload", label, "--env", "LABEL="+label, "--wait").ends(0)
 
 	check = func() {
 		d.t.Helper()
@@ -138,7 +140,7 @@ func (d *deployment) pauseAndReload(label string) (check, resume func()) {
 			if w := p.workerNamed(label); w.Env["LABEL"] != label {
 				d.t.Fatalf("%s has the worker %+v, want LABEL=%s", id(p), w, label)
 			}
-			var page api.Leases
+			var page wire.Leases
 			p.get("/v1/leases?consistency=linearizable&key=sweeper", &page)
 			if paused := page.PausedSingletons; len(paused) != 1 || paused[0].Key != "sweeper" || paused[0].Reason != label {
 				d.t.Fatalf("%s has the pauses %+v, want sweeper with the reason %s", id(p), paused, label)
@@ -150,7 +152,7 @@ func (d *deployment) pauseAndReload(label string) (check, resume func()) {
 	}
 	return check, func() {
 		d.t.Helper()
-		d.replicas[0].cli.run("resume", "sweeper").ends(0)
+		d.replicas[0].commandLine.run("resume", "sweeper").ends(0)
 		d.leaseKeys["sweeper"] = "sweeper"
 		d.awaitWork()
 	}
@@ -170,7 +172,7 @@ func (d *deployment) awaitSchedule() {
 	if len(slices.Compact(slices.Sorted(slices.Values(due)))) != len(due) {
 		d.t.Fatalf("a due time ran twice: %v", due)
 	}
-	var s api.Schedule
+	var s wire.Schedule
 	d.replicas[0].get("/v1/schedules/tick?consistency=linearizable", &s)
 	if ended := s.Counts["succeeded"] + s.Counts["failed"] + s.Counts["lost"]; ended+1 < uint64(len(due)) { // one may be open
 		d.t.Fatalf("the schedule counts %v after %d runs", s.Counts, len(due))
@@ -182,13 +184,13 @@ func (d *deployment) checkHolds(tokens map[string]uint64) {
 	d.t.Helper()
 	for key, token := range tokens {
 		for _, p := range d.replicas {
-			var page api.Leases
+			var page wire.Leases
 			p.get("/v1/leases?consistency=linearizable&key="+key, &page)
-			if l := page.Leases; len(l) != 1 || l[0].Token != token || l[0].MinHold != api.Duration(time.Hour) {
+			if l := page.Leases; len(l) != 1 || l[0].Token != token || l[0].MinHold != wire.Duration(time.Hour) {
 				d.t.Fatalf("%s has %+v, want %s under token %d with a minimum hold of 1h", id(p), l, key, token)
 			}
 		}
-		d.replicas[0].cli.run("exec", "--key", key, "--wait", "0s", "--", "true").ends(124).complains("minimum hold")
+		d.replicas[0].commandLine.run("exec", "--key", key, "--wait", "0s", "--", "true").ends(124).complains("minimum hold")
 	}
 }
 
@@ -196,7 +198,7 @@ func (d *deployment) checkHolds(tokens map[string]uint64) {
 func awaitReports(t *testing.T, n *nodeProcess, reporting ...*nodeProcess) {
 	t.Helper()
 	eventually(t, id(n)+" has the reports of the members", func() bool {
-		var resp api.Members
+		var resp wire.Members
 		n.get("/v1/members", &resp)
 		for _, m := range resp.Members {
 			if want := slices.Contains(ids(reporting), m.NodeID); (m.Lag != nil) != want || (m.Release != "") != want {
@@ -213,9 +215,9 @@ func makeLeader(t *testing.T, n *nodeProcess, nodes []*nodeProcess) {
 	c := n.client()
 	eventually(t, id(n)+" leads", func() bool {
 		// Refused if n leads already or an election is under way.
-		_, _ = c.Do(t.Context(), api.Request{Method: "POST", Path: "/v1/raft/step-down", Body: api.StepDownRequest{To: id(n)}}, nil)
+		_, _ = c.Do(t.Context(), admin.Request{Method: "POST", Path: "/v1/raft/step-down", Body: wire.StepDownRequest{To: id(n)}}, nil)
 		for _, o := range nodes {
-			var s api.Status
+			var s wire.Status
 			if o.get("/v1/status", &s); s.LeaderID != id(n) {
 				return false
 			}
@@ -228,10 +230,10 @@ func makeLeader(t *testing.T, n *nodeProcess, nodes []*nodeProcess) {
 // through each node in turn.
 type fencedWriter struct {
 	t       testing.TB
-	clients atomic.Pointer[[]*api.Client]
+	clients atomic.Pointer[[]*admin.Client]
 	calls   int
-	session api.Session
-	lease   api.Acquired
+	session wire.Session
+	lease   wire.Acquired
 	writes  atomic.Uint64 // acknowledged
 	slowest time.Duration // of the writes, retries included; read it after stop
 }
@@ -240,10 +242,10 @@ func newFencedWriter(t testing.TB, nodes []*nodeProcess) *fencedWriter {
 	t.Helper()
 	w := &fencedWriter{t: t}
 	w.use(nodes)
-	if err := w.post("/v1/sessions", "open", api.OpenSessionRequest{TTL: api.Duration(30 * time.Second)}, &w.session); err != nil {
+	if err := w.post("/v1/sessions", "open", wire.OpenSessionRequest{TTL: wire.Duration(30 * time.Second)}, &w.session); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.post("/v1/leases/acquire", "acquire", api.AcquireRequest{Key: "held", SessionID: w.session.SessionID}, &w.lease); err != nil {
+	if err := w.post("/v1/leases/acquire", "acquire", wire.AcquireRequest{Key: "held", SessionID: w.session.SessionID}, &w.lease); err != nil {
 		t.Fatal(err)
 	}
 	return w
@@ -251,7 +253,7 @@ func newFencedWriter(t testing.TB, nodes []*nodeProcess) *fencedWriter {
 
 // use sends further requests to these nodes.
 func (w *fencedWriter) use(nodes []*nodeProcess) {
-	var clients []*api.Client
+	var clients []*admin.Client
 	for _, n := range nodes {
 		clients = append(clients, n.client())
 	}
@@ -282,7 +284,7 @@ func (w *fencedWriter) start() (stop func()) {
 
 // write renews the lease and records one job, which must count exactly once.
 func (w *fencedWriter) write() error {
-	var alive api.KeptAlive
+	var alive wire.KeptAlive
 	if err := w.post("/v1/sessions/"+w.session.SessionID+"/keepalive", "", nil, &alive); err != nil {
 		return err
 	}
@@ -290,8 +292,8 @@ func (w *fencedWriter) write() error {
 		return fmt.Errorf("the session holds %+v, want token %d", alive.Leases, w.lease.Token)
 	}
 	next := w.writes.Load() + 1
-	var job api.JobRecorded
-	if err := w.post("/v1/jobs/record", fmt.Sprint("write-", next), api.RecordJobRequest{Key: "held", Token: w.lease.Token}, &job); err != nil {
+	var job wire.JobRecorded
+	if err := w.post("/v1/jobs/record", fmt.Sprint("write-", next), wire.RecordJobRequest{Key: "held", Token: w.lease.Token}, &job); err != nil {
 		return err
 	}
 	if job.Total != next {
@@ -305,12 +307,12 @@ func (w *fencedWriter) write() error {
 func (w *fencedWriter) post(path, idempotencyKey string, body, out any) error {
 	ctx, cancel := context.WithTimeout(w.t.Context(), limit)
 	defer cancel()
-	req := api.Request{Method: "POST", Path: path, Query: url.Values{"timeout": {"2s"}}, Body: body, IdempotencyKey: idempotencyKey}
+	req := admin.Request{Method: "POST", Path: path, Query: url.Values{"timeout": {"2s"}}, Body: body, IdempotencyKey: idempotencyKey}
 	for tick := time.Tick(5 * time.Millisecond); ; <-tick {
 		w.calls++
 		clients := *w.clients.Load()
 		_, err := clients[w.calls%len(clients)].Do(ctx, req, out)
-		_, down := errors.AsType[*api.UnreachableError](err)
+		_, down := errors.AsType[*apiclient.UnreachableError](err)
 		temporary := down || slices.Contains([]fsm.Code{fsm.CodeNoQuorum, fsm.CodeNotReady, fsm.CodeUncertain, fsm.CodeClosing}, fsm.CodeOf(err))
 		if !temporary || ctx.Err() != nil {
 			return err
@@ -341,21 +343,21 @@ func TestProcess_UpgradeKeepsWorkersThatShareAName(t *testing.T) {
 	c.write("job.sh", "#!/bin/sh\n")
 	create := []string{"worker", "create", "text", "--source", "job.sh", "--wait"}
 	n := c.startNode("data", "--bind", clusterAddrs(t, 1)[0])
-	n.cli.run(create...).ends(0)
+	n.commandLine.run(create...).ends(0)
 	first := n.workerNamed("text").WorkerID
-	n.cli.binary = ""
-	n.cli.run(create...).ends(0).complains("another worker is named text: " + first)
+	n.commandLine.binary = ""
+	n.commandLine.run(create...).ends(0).complains("another worker is named text: " + first)
 	n.signal(syscall.SIGTERM)
 	n.ends(0)
 	n.again()
 	n.ready()
 
-	n.cli.run(create...).ends(1).complains("already exists")
+	n.commandLine.run(create...).ends(1).complains("already exists")
 	n.wantStateVersion(releaseVersion)
-	n.cli.run("upgrade", "finalize").ends(0)
-	n.cli.run(create...).ends(1).complains("already exists")
-	n.cli.run("worker", "stop", "text").ends(2).complains(`"text" is ambiguous`, "use the full ID")
-	n.cli.run("events", "--key", "text").ends(2).complains("2 workers are named text", "workers/"+first)
-	n.cli.run("worker", "delete", first).ends(0)
-	n.cli.run("worker", "stop", "text").ends(0)
+	n.commandLine.run("upgrade", "finalize").ends(0)
+	n.commandLine.run(create...).ends(1).complains("already exists")
+	n.commandLine.run("worker", "stop", "text").ends(2).complains(`"text" is ambiguous`, "use the full ID")
+	n.commandLine.run("events", "--key", "text").ends(2).complains("2 workers are named text", "workers/"+first)
+	n.commandLine.run("worker", "delete", first).ends(0)
+	n.commandLine.run("worker", "stop", "text").ends(0)
 }

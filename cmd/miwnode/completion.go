@@ -6,14 +6,15 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // complete offers the words that list gets from the node, for the first argument only. A completion
 // has no way to show an error.
-func (a *app) complete(cmd *cobra.Command, args []string, list func(*api.Client) ([]string, error)) ([]string, cobra.ShellCompDirective) {
+func (a *app) complete(cmd *cobra.Command, args []string, list func(*admin.Client) ([]string, error)) ([]string, cobra.ShellCompDirective) {
 	if c, err := a.client(cmd); err == nil && len(args) == 0 {
 		defer c.Close()
 		if words, err := list(c); err == nil {
@@ -33,68 +34,68 @@ func collect[T any](items []T, word func(T) string) (words []string) {
 
 // completeKeys completes the keys of held leases.
 func (a *app) completeKeys(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
-	return a.complete(cmd, args, func(c *api.Client) ([]string, error) {
-		var page api.Leases
-		_, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: "/v1/leases", Query: url.Values{"prefix": {word}}}, &page)
-		return collect(page.Leases, func(l api.Lease) string { return l.Key }), err
+	return a.complete(cmd, args, func(c *admin.Client) ([]string, error) {
+		var page wire.Leases
+		_, err := a.call(cmd.Context(), c, admin.Request{Method: "GET", Path: "/v1/leases", Query: url.Values{"prefix": {word}}}, &page)
+		return collect(page.Leases, func(l wire.Lease) string { return l.Key }), err
 	})
 }
 
 // completeCheckpoints completes the keys that have a checkpoint.
 func (a *app) completeCheckpoints(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
-	return a.complete(cmd, args, func(c *api.Client) ([]string, error) {
-		var page api.Checkpoints
-		_, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: checkpointsPath, Query: url.Values{"prefix": {word}}}, &page)
-		return collect(page.Checkpoints, func(c api.Checkpoint) string { return c.Key }), err
+	return a.complete(cmd, args, func(c *admin.Client) ([]string, error) {
+		var page wire.Checkpoints
+		_, err := a.call(cmd.Context(), c, admin.Request{Method: "GET", Path: checkpointsPath, Query: url.Values{"prefix": {word}}}, &page)
+		return collect(page.Checkpoints, func(c wire.Checkpoint) string { return c.Key }), err
 	})
 }
 
 // completeNodes completes the IDs of cluster members.
 func (a *app) completeNodes(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	return a.complete(cmd, args, func(c *api.Client) ([]string, error) {
-		var page api.Members
-		_, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: "/v1/members"}, &page)
-		return collect(page.Members, func(m api.Member) string { return m.NodeID }), err
+	return a.complete(cmd, args, func(c *admin.Client) ([]string, error) {
+		var page wire.Members
+		_, err := a.call(cmd.Context(), c, admin.Request{Method: "GET", Path: "/v1/members"}, &page)
+		return collect(page.Members, func(m wire.Member) string { return m.NodeID }), err
 	})
 }
 
 // completeWorkers completes the names of workers.
 func (a *app) completeWorkers(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	return a.complete(cmd, args, func(c *api.Client) ([]string, error) {
-		var page api.Workers
-		_, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: "/v1/workers"}, &page)
-		return collect(page.Workers, func(w api.Worker) string { return w.Name }), err
+	return a.complete(cmd, args, func(c *admin.Client) ([]string, error) {
+		var page wire.Workers
+		_, err := a.call(cmd.Context(), c, admin.Request{Method: "GET", Path: "/v1/workers"}, &page)
+		return collect(page.Workers, func(w wire.Worker) string { return w.Name }), err
 	})
 }
 
 // completeSchedules completes the names of schedules.
 func (a *app) completeSchedules(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	return a.complete(cmd, args, func(c *api.Client) ([]string, error) {
-		var page api.Schedules
-		_, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: "/v1/schedules", Query: url.Values{"limit": {fmt.Sprint(fsm.MaxWorkloads)}}}, &page)
-		return collect(page.Schedules, func(s api.Schedule) string { return s.Name }), err
+	return a.complete(cmd, args, func(c *admin.Client) ([]string, error) {
+		var page wire.Schedules
+		_, err := a.call(cmd.Context(), c, admin.Request{Method: "GET", Path: "/v1/schedules", Query: url.Values{"limit": {fmt.Sprint(fsm.MaxWorkloads)}}}, &page)
+		return collect(page.Schedules, func(s wire.Schedule) string { return s.Name }), err
 	})
 }
 
 // completeInstances completes the IDs of instances.
 func (a *app) completeInstances(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	return a.complete(cmd, args, func(c *api.Client) ([]string, error) {
+	return a.complete(cmd, args, func(c *admin.Client) ([]string, error) {
 		all, err := a.allInstances(cmd.Context(), c)
-		return collect(all, func(i api.Instance) string { return i.InstanceID }), err
+		return collect(all, func(i wire.Instance) string { return i.InstanceID }), err
 	})
 }
 
 // completeGroupNames completes the names of groups.
 func (a *app) completeGroupNames(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	return a.complete(cmd, args, func(c *api.Client) ([]string, error) {
+	return a.complete(cmd, args, func(c *admin.Client) ([]string, error) {
 		groups, err := a.allGroups(cmd.Context(), c, nil)
-		return collect(groups, func(g api.Group) string { return g.Name }), err
+		return collect(groups, func(g wire.Group) string { return g.Name }), err
 	})
 }
 
 // completeWorkloads completes GROUP/WORKLOAD names.
 func (a *app) completeWorkloads(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	return a.complete(cmd, args, func(c *api.Client) (names []string, _ error) {
+	return a.complete(cmd, args, func(c *admin.Client) (names []string, _ error) {
 		groups, err := a.allGroups(cmd.Context(), c, nil)
 		for _, g := range groups {
 			for _, w := range g.Workloads {
@@ -117,7 +118,7 @@ func (a *app) completionCommand() *cobra.Command {
 		Use: "completion bash|zsh|fish|powershell", Short: "Generate a shell completion script",
 		Example: `  source <(miwnode completion bash)
   miwnode completion fish > ~/.config/fish/completions/miwnode.fish`,
-		Args:      cmdutil.ExactArgs(1, "the shell (bash, zsh, fish or powershell)"),
+		Args:      cli.ExactArgs(1, "the shell (bash, zsh, fish or powershell)"),
 		ValidArgs: []string{"bash", "zsh", "fish", "powershell"},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			root := cmd.Root()
@@ -131,7 +132,7 @@ func (a *app) completionCommand() *cobra.Command {
 			case "powershell":
 				return root.GenPowerShellCompletionWithDesc(a.stdout)
 			}
-			return cmdutil.UsageError(cmd, "unknown shell %q: it must be bash, zsh, fish or powershell", args[0])
+			return cli.UsageError(cmd, "unknown shell %q: it must be bash, zsh, fish or powershell", args[0])
 		},
 	}
 }

@@ -10,25 +10,26 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // schedule waits until a schedule has been defined and satisfies ok, and returns it.
-func (n *nodeProcess) schedule(name, what string, ok func(api.Schedule) bool) (s api.Schedule) {
+func (n *nodeProcess) schedule(name, what string, ok func(wire.Schedule) bool) (s wire.Schedule) {
 	n.t.Helper()
 	c := n.client()
 	eventually(n.t, name+" "+what, func() bool {
-		s = api.Schedule{}
-		_, err := c.Do(n.t.Context(), api.Request{Method: "GET", Path: "/v1/schedules/" + name}, &s)
+		s = wire.Schedule{}
+		_, err := c.Do(n.t.Context(), admin.Request{Method: "GET", Path: "/v1/schedules/" + name}, &s)
 		return err == nil && s.Expression != "" && ok(s)
 	})
 	return s
 }
 
-func isIdle(s api.Schedule) bool { return s.Status == "idle" }
+func isIdle(s wire.Schedule) bool { return s.Status == "idle" }
 
-func counted(outcome string, n uint64) func(api.Schedule) bool {
-	return func(s api.Schedule) bool { return s.Counts[outcome] >= n }
+func counted(outcome string, n uint64) func(wire.Schedule) bool {
+	return func(s wire.Schedule) bool { return s.Counts[outcome] >= n }
 }
 
 func TestProcess_Crontab(t *testing.T) {
@@ -43,7 +44,7 @@ func TestProcess_Crontab(t *testing.T) {
 `
 	c.write("crontab", fmt.Sprintf(entries, 1))
 	nodes := c.startCluster(3, "--crontab", "crontab", "--session-ttl", "5s")
-	ownerOf := func(s api.Schedule) *nodeProcess {
+	ownerOf := func(s wire.Schedule) *nodeProcess {
 		return nodes[slices.IndexFunc(nodes, func(n *nodeProcess) bool { return id(n) == s.NodeID })]
 	}
 	nodes[0].schedule("tick", "runs", counted("succeeded", 1))
@@ -51,7 +52,7 @@ func TestProcess_Crontab(t *testing.T) {
 	t.Log("the owner is killed during a run")
 	c.write("hold", "")
 	eventually(t, "a run is held", func() bool { _, err := os.Stat(c.path("held")); return err == nil })
-	var tick api.Schedule
+	var tick wire.Schedule
 	nodes[0].get("/v1/schedules/tick?consistency=linearizable", &tick)
 	owner := ownerOf(tick)
 	owner.signal(syscall.SIGKILL)
@@ -65,11 +66,11 @@ func TestProcess_Crontab(t *testing.T) {
 	n.schedule("tick", "runs elsewhere", counted("succeeded", tick.Counts["succeeded"]+1))
 
 	t.Log("due times are skipped during a pause")
-	n.cli.run("pause", "tick", "--reason", "migration").ends(0).shows("schedules/tick: paused")
-	tick = n.schedule("tick", "stops", func(s api.Schedule) bool { return s.Status == "paused" && s.Owner == "" })
+	n.commandLine.run("pause", "tick", "--reason", "migration").ends(0).shows("schedules/tick: paused")
+	tick = n.schedule("tick", "stops", func(s wire.Schedule) bool { return s.Status == "paused" && s.Owner == "" })
 	paused := time.Now()
-	n.cli.run("trigger", "tick").ends(1).complains("paused")
-	n.cli.run("schedules", "tick").ends(0).shows("migration", "miwnode resume schedules/tick", "lost")
+	n.commandLine.run("trigger", "tick").ends(1).complains("paused")
+	n.commandLine.run("schedules", "tick").ends(0).shows("migration", "miwnode resume schedules/tick", "lost")
 
 	t.Log("a reload changes a command, unless the file is invalid")
 	for _, n := range nodes {
@@ -81,23 +82,23 @@ func TestProcess_Crontab(t *testing.T) {
 		n.reload("crontab is empty", "errors=1")
 	}
 	n.schedule("yearly", "has an owner", isIdle)
-	n.cli.run("trigger", "schedules/yearly", "--by", "ops").ends(0).shows("triggered")
+	n.commandLine.run("trigger", "schedules/yearly", "--by", "ops").ends(0).shows("triggered")
 	yearly := n.schedule("yearly", "runs", counted("succeeded", 1))
 	eventually(t, "the output is logged", func() bool {
 		return strings.Contains(nodes[0].text()+nodes[1].text(), "version 2 of schedules/yearly")
 	})
-	n.cli.run("schedules").ends(0).shows("LAST RUN", "paused", "succeeded", yearly.NextDue.Format("2006")+"-01-01 00:00:00Z", "@yearly")
-	n.cli.run("jobs", "schedules/yearly").ends(0).shows("(manual)", "triggered by ops")
-	n.cli.run("events", "--since", "0", "--type", "schedule.triggered", "--count", "1").ends(0).shows("key=schedules/yearly", "by=ops")
-	n.cli.run("__complete", "trigger", "").ends(0).shows("tick\n", "yearly\n")
+	n.commandLine.run("schedules").ends(0).shows("LAST RUN", "paused", "succeeded", yearly.NextDue.Format("2006")+"-01-01 00:00:00Z", "@yearly")
+	n.commandLine.run("jobs", "schedules/yearly").ends(0).shows("(manual)", "triggered by ops")
+	n.commandLine.run("events", "--since", "0", "--type", "schedule.triggered", "--count", "1").ends(0).shows("key=schedules/yearly", "by=ops")
+	n.commandLine.run("__complete", "trigger", "").ends(0).shows("tick\n", "yearly\n")
 
 	eventually(t, "a time is due during the pause", func() bool { return time.Since(paused) > time.Second })
-	n.cli.run("resume", "tick").ends(0)
+	n.commandLine.run("resume", "tick").ends(0)
 	n.schedule("tick", "runs again", counted("succeeded", tick.Counts["succeeded"]+1))
-	n.cli.run("schedules", "tick").ends(0).shows("skipped", "the schedule was paused")
+	n.commandLine.run("schedules", "tick").ends(0).shows("skipped", "the schedule was paused")
 
 	t.Log("each due time is recorded once, and ran at most once")
-	if err := json.Unmarshal([]byte(n.cli.run("schedules", "tick", "-o", "json").ends(0).out), &tick); err != nil {
+	if err := json.Unmarshal([]byte(n.commandLine.run("schedules", "tick", "-o", "json").ends(0).out), &tick); err != nil {
 		t.Fatal(err)
 	}
 	ran := strings.Fields(c.contents("due"))
@@ -149,10 +150,10 @@ SHELL=`+c.path("shell")+`
 	outcomes := map[string]string{"environment": "succeeded", "background": "succeeded", "shell": "succeeded", "fails": "failed", "slow": "failed"}
 	for name := range outcomes {
 		n.schedule(name, "has an owner", isIdle)
-		n.cli.run("trigger", name).ends(0)
+		n.commandLine.run("trigger", name).ends(0)
 	}
 	for name, outcome := range outcomes {
-		s := n.schedule(name, "has run", func(s api.Schedule) bool { return s.LastRun != nil && !s.LastRun.EndedAt.IsZero() })
+		s := n.schedule(name, "has run", func(s wire.Schedule) bool { return s.LastRun != nil && !s.LastRun.EndedAt.IsZero() })
 		if r := s.LastRun; r.Outcome != outcome || name == "fails" && r.Detail != "exited, code 3" {
 			t.Errorf("%s: %+v, want %s", name, r, outcome)
 		}
@@ -163,16 +164,16 @@ SHELL=`+c.path("shell")+`
 	c.contents("home/finished")
 	n.says("custom shell got -c text")
 
-	n.cli.run("trigger", "drains").ends(0)
+	n.commandLine.run("trigger", "drains").ends(0)
 	n.says("msg=waiting")
-	n.cli.run("drain", "n1").ends(0)
+	n.commandLine.run("drain", "n1").ends(0)
 	c.write("home/go", "")
-	if s := n.schedule("drains", "ends", func(s api.Schedule) bool { return s.LastRun.Outcome != "started" }); s.LastRun.Outcome != "succeeded" {
+	if s := n.schedule("drains", "ends", func(s wire.Schedule) bool { return s.LastRun.Outcome != "started" }); s.LastRun.Outcome != "succeeded" {
 		t.Errorf("a run during a drain: %+v", s.LastRun)
 	}
-	n.cli.run("forget", "drains").ends(0).shows("deleted")
-	n.cli.run("schedules", "drains").ends(1).complains("no schedule")
-	n.cli.run("trigger", "nothing").ends(1).complains(`schedule "nothing" does not exist`)
+	n.commandLine.run("forget", "drains").ends(0).shows("deleted")
+	n.commandLine.run("schedules", "drains").ends(1).complains("no schedule")
+	n.commandLine.run("trigger", "nothing").ends(1).complains(`schedule "nothing" does not exist`)
 }
 
 func TestStart_RepeatedEntriesNeedNames(t *testing.T) {
@@ -192,7 +193,7 @@ func TestStart_RepeatedEntriesNeedNames(t *testing.T) {
 func TestStart_CheckCrontab(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t)
-	check := func(c *cli, args ...string) result {
+	check := func(c *commandLine, args ...string) result {
 		return c.run(append([]string{"start", "--check-config", "--bind", "127.0.0.1:0", "--api", "off"}, args...)...)
 	}
 	c.write("a", "# name: report\n@daily true\n@hourly ./missing\n")

@@ -12,7 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func TestStart_NeedsToKnowItsPeers(t *testing.T) {
@@ -45,7 +46,7 @@ func TestProcess_ForgottenVolume(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = unix.Unmount(c.path("root"), unix.MNT_DETACH) })
 	c = c.with("MIW_SECRET="+strings.TrimSpace(c.run("keygen").out), "MIW_BOOTSTRAP_EXPECT=1", "MIW_API=off")
-	check := func(c *cli, args ...string) result {
+	check := func(c *commandLine, args ...string) result {
 		return c.run(append([]string{"start", "--check-config", "--data-dir=root/a/data", "--bind=:0"}, args...)...)
 	}
 	for range 2 {
@@ -65,10 +66,10 @@ func TestStart_EphemeralNodeRefusesALongTTL(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t)
 	n := c.startNode("n1", "--bind=127.0.0.1:0", "--ephemeral")
-	n.cli.run("exec", "--key=k", "--ttl=41s", "--", "true").complains("after 40s", "MIW_BOOTSTRAP_GRANT_DELAY")
-	n.cli.run("exec", "--key=k", "--ttl=40s", "--wait=100ms", "--", "true").ends(124)
+	n.commandLine.run("exec", "--key=k", "--ttl=41s", "--", "true").complains("after 40s", "MIW_BOOTSTRAP_GRANT_DELAY")
+	n.commandLine.run("exec", "--key=k", "--ttl=40s", "--wait=100ms", "--", "true").ends(124)
 	off := c.with("MIW_BOOTSTRAP_GRANT_DELAY=0").startNode("n2", "--bind=127.0.0.1:0", "--ephemeral")
-	off.cli.run("exec", "--key=k", "--ttl=60s", "--wait=20s", "--", "true").ends(0)
+	off.commandLine.run("exec", "--key=k", "--ttl=60s", "--wait=20s", "--", "true").ends(0)
 }
 
 func TestStart_NamesOnlyTheProgramOfACommand(t *testing.T) {
@@ -79,7 +80,7 @@ func TestStart_NamesOnlyTheProgramOfACommand(t *testing.T) {
 	n := c.startNode("n1", "--bind=127.0.0.1:0", "--log-level=debug", "--singleton=mailer=false --password=hidden", "--group=group.yaml", "--crontab=crontab")
 	var shown string
 	eventually(t, "all commands fail", func() bool {
-		shown = n.cli.run("status").out + n.cli.run("history", "-o", "json").out + n.cli.run("groups", "shards").out + n.cli.run("jobs", "-o", "json").out
+		shown = n.commandLine.run("status").out + n.commandLine.run("history", "-o", "json").out + n.commandLine.run("groups", "shards").out + n.commandLine.run("jobs", "-o", "json").out
 		return !slices.ContainsFunc([]string{"mailer", "shards/a", "start ./missing", `"failed"`, "false: "}, func(text string) bool { return !strings.Contains(shown, text) })
 	})
 	if shown += n.text(); strings.Contains(shown, "hidden") {
@@ -105,18 +106,18 @@ func TestStart_MovingCommandsMayFinish(t *testing.T) {
 		})
 		eventually(t, "the other node can take it", func() bool {
 			if key != "mailer" {
-				return nodes[0].cli.run("move", key, "--to", id(nodes[1-from])).code == 0
+				return nodes[0].commandLine.run("move", key, "--to", id(nodes[1-from])).code == 0
 			}
-			body := api.TransferRequest{Key: key, Token: token, To: nodes[1-from].status().InstanceID}
-			_, err := nodes[0].client().Do(t.Context(), api.Request{Method: "POST", Path: "/v1/leases/transfer", Body: body}, nil)
+			body := wire.TransferRequest{Key: key, Token: token, To: nodes[1-from].status().InstanceID}
+			_, err := nodes[0].client().Do(t.Context(), admin.Request{Method: "POST", Path: "/v1/leases/transfer", Body: body}, nil)
 			return err == nil
 		})
 		nodes[from].says("finished " + key)
 	}
 }
 
-// newLinkedCLI returns a cli in whose directory current is a link to releases/1.
-func newLinkedCLI(t *testing.T) *cli {
+// newLinkedCLI returns a commandLine in whose directory current is a link to releases/1.
+func newLinkedCLI(t *testing.T) *commandLine {
 	c := newCLI(t)
 	if err := errors.Join(os.MkdirAll(c.path("releases/1"), 0o700), os.Symlink("releases/1", c.path("current"))); err != nil {
 		t.Fatal(err)
@@ -129,8 +130,8 @@ func TestPathsFromASymlinkedDirectory(t *testing.T) {
 	c := newLinkedCLI(t)
 	c.write("releases/job.sh", "#!/bin/sh\necho named; sleep 60\n")
 	c.write("job.sh", "#!/bin/sh\necho another; sleep 60\n")
-	linked := (&cli{t: t, dir: c.path("current")}).with("PWD=" + c.path("current"))
-	for from, up := range map[*cli]string{linked: "../", c: "current/../"} {
+	linked := (&commandLine{t: t, dir: c.path("current")}).with("PWD=" + c.path("current"))
+	for from, up := range map[*commandLine]string{linked: "../", c: "current/../"} {
 		name := fmt.Sprint("data", len(up))
 		from = from.with("MIW_DATA_DIR=" + up + name)
 		n := from.start("start", "--api=off", "--bind=127.0.0.1:0")
@@ -161,7 +162,7 @@ func TestStart_FindsStateOnTheOtherSideOfALink(t *testing.T) {
 
 func TestSecretOutputIsPrivate(t *testing.T) {
 	t.Parallel()
-	c := newCLI(t).startNode("n1", "--bind=127.0.0.1:0").cli
+	c := newCLI(t).startNode("n1", "--bind=127.0.0.1:0").commandLine
 	for _, args := range [][]string{{"keygen"}, {"backup", "-"}} {
 		for content, want := range map[string]os.FileMode{"": 0o600, "an earlier secret\n": 0o644} {
 			f, err := os.OpenFile(c.write("out", content), os.O_WRONLY|os.O_APPEND, 0)

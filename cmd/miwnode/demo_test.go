@@ -1,14 +1,15 @@
 package main
 
 import (
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func TestProcess_Demo(t *testing.T) {
@@ -34,9 +35,9 @@ func TestProcess_Demo(t *testing.T) {
 		demo := newCLI(t).start("demo", "--kill-after", "5s", "--restart-after", "1ms")
 		b := signIn(demo)
 		demo.says("mailer sweeper")
-		var status api.Status
+		var status wire.Status
 		b.must("GET /v1/status", nil, &status)
-		b.must("POST /v1/groups/mail/pin", api.SteerRequest{Workload: "mailer", To: status.InstanceID}, nil)
+		b.must("POST /v1/groups/mail/pin", wire.SteerRequest{Workload: "mailer", To: status.InstanceID}, nil)
 
 		stream, last := b.events("0"), ""
 		ended := make(chan struct{})
@@ -71,9 +72,9 @@ func TestProcess_Demo(t *testing.T) {
 		demo := newCLI(t).start("demo", "--kill-after", "0")
 		b := signIn(demo)
 		demo.says("mailer sweeper")
-		b.must("POST /v1/groups/mail/pause", api.SteerRequest{Workload: "mailer"}, nil)
+		b.must("POST /v1/groups/mail/pause", wire.SteerRequest{Workload: "mailer"}, nil)
 		for _, i := range b.instances() {
-			b.must("POST /v1/instances/"+api.PathEscape(i.InstanceID)+"/drain", nil, nil)
+			b.must("POST /v1/instances/"+url.PathEscape(i.InstanceID)+"/drain", nil, nil)
 		}
 		demo.says("none: a b c d e f")
 		demo.signal(syscall.SIGINT)

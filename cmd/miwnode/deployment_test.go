@@ -10,16 +10,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // deployment starts and stops replicas as an orchestrator does. Every replica has
 // the same flags and a new ID, port and data directory. Together they run two
 // singletons, a group and an uploaded worker, while a client writes.
 type deployment struct {
-	*cli
+	*commandLine
 	flags    []string
 	host     string
 	launched int
@@ -27,7 +28,7 @@ type deployment struct {
 	replicas []*nodeProcess // not told to stop, oldest first
 
 	leaseKeys   map[string]string // of each piece of work, by name
-	cluster     api.Status        // when the work was set up
+	cluster     wire.Status       // when the work was set up
 	writer      *fencedWriter
 	stopWriting func()
 }
@@ -46,7 +47,7 @@ func newDeployment(t *testing.T, flags ...string) *deployment {
 	if runtime.GOOS != "linux" {
 		t.Skip("commands need Linux")
 	}
-	d := &deployment{cli: newCLI(t), host: localcluster.PrivateHost(), addrs: map[*nodeProcess]string{}, leaseKeys: map[string]string{}}
+	d := &deployment{commandLine: newCLI(t), host: localcluster.PrivateHost(), addrs: map[*nodeProcess]string{}, leaseKeys: map[string]string{}}
 	script := d.write("work.sh", workScript)
 	d.flags = append([]string{"--bootstrap-expect", "3", "--group", d.path("group.yaml")}, flags...)
 	for _, name := range []string{"mailer", "sweeper"} {
@@ -163,11 +164,11 @@ func (p *running) exited() bool {
 func (d *deployment) begin() {
 	d.t.Helper()
 	first := d.add(3)[0]
-	var code api.Artifact
-	if _, err := first.client().Do(d.t.Context(), api.Request{Method: "PUT", Path: "/v1/artifacts", Body: strings.NewReader(workScript)}, &code); err != nil {
+	var code wire.Artifact
+	if _, err := first.client().Do(d.t.Context(), admin.Request{Method: "PUT", Path: "/v1/artifacts", Body: strings.NewReader(workScript)}, &code); err != nil {
 		d.t.Fatal(err)
 	}
-	first.cli.run("worker", "create", "worker", "--runtime", "exec", "--source", "sha256:"+code.SHA256, "--arg", d.runsFile("worker"), "--start").ends(0)
+	first.commandLine.run("worker", "create", "worker", "--runtime", "exec", "--source", "sha256:"+code.SHA256, "--arg", d.runsFile("worker"), "--start").ends(0)
 	d.leaseKeys["worker"] = "workers/" + first.workerNamed("worker").WorkerID
 	d.cluster = first.status()
 	d.writer = newFencedWriter(d.t, d.replicas)
@@ -229,7 +230,7 @@ func (d *deployment) verify() {
 	d.awaitWork()
 	d.stopWriting()
 	for _, p := range d.replicas {
-		var jobs api.Jobs
+		var jobs wire.Jobs
 		p.get("/v1/jobs?key=held&consistency=linearizable", &jobs)
 		if want := d.writer.writes.Load(); len(jobs.Jobs) != 1 || jobs.Jobs[0].Total != want {
 			d.t.Errorf("%s has %+v, want %d writes", id(p), jobs.Jobs, want)
@@ -251,7 +252,7 @@ func (d *deployment) verify() {
 // voters returns the sorted IDs of the voters that the node knows.
 func (n *nodeProcess) voters() (voters []string) {
 	n.t.Helper()
-	var all api.Members
+	var all wire.Members
 	n.get("/v1/members", &all)
 	for _, m := range all.Members {
 		if m.Voter {
@@ -270,7 +271,7 @@ func ids(nodes []*nodeProcess) (all []string) {
 	return all
 }
 
-func (n *nodeProcess) status() (s api.Status) {
+func (n *nodeProcess) status() (s wire.Status) {
 	n.t.Helper()
 	n.get("/v1/status", &s)
 	return s

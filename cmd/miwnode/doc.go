@@ -12,7 +12,7 @@
 //   - internal/demo: demo
 //   - internal/bench: bench
 //
-// internal/cmdutil holds what they share with this package, and internal/uiserver serves the
+// internal/cli holds what they share with this package, and internal/uiserver serves the
 // dashboard for ui and demo.
 //
 // # Guarantees

@@ -14,11 +14,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/internal/config/duration"
 	"github.com/miwnode/miwnode/internal/shared/holderkind"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func (a *app) drainCommand() *cobra.Command {
@@ -44,13 +45,13 @@ running (DOWNTIME) and how long the key had no holder (LEASE GAP); see miwnode h
 			a.outputFlag(cmd, "output format of the report of --wait: json")
 		},
 	}
-	m.after = func(ctx context.Context, c *api.Client, i api.Instance, name string, before *holdings) error {
+	m.after = func(ctx context.Context, c *admin.Client, i wire.Instance, name string, before *holdings) error {
 		if before == nil {
 			h, err := a.holdings(ctx, c, i)
 			if err != nil {
 				return err
 			}
-			return a.printLine("%s: draining, %s to hand over (see miwnode instances for progress)%s", name, cmdutil.Count(uint64(i.Leases), "lease"), h.clientLeaseNote())
+			return a.printLine("%s: draining, %s to hand over (see miwnode instances for progress)%s", name, cli.Count(uint64(i.Leases), "lease"), h.clientLeaseNote())
 		}
 		watch, cancel := wait.limit(ctx)
 		defer cancel()
@@ -65,7 +66,7 @@ running (DOWNTIME) and how long the key had no holder (LEASE GAP); see miwnode h
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 2 && wait.text == "forever" {
 			if _, err := duration.Parse(args[1]); err == nil {
-				return cmdutil.UsageError(cmd, "unexpected argument %q: use --wait=%s", args[1], args[1])
+				return cli.UsageError(cmd, "unexpected argument %q: use --wait=%s", args[1], args[1])
 			}
 		}
 		return one(cmd, args)
@@ -76,7 +77,7 @@ running (DOWNTIME) and how long the key had no holder (LEASE GAP); see miwnode h
 			return err
 		}
 		if a.output != "" && wait.text == "" {
-			return cmdutil.UsageError(cmd, "-o json needs --wait: there is no report without it")
+			return cli.UsageError(cmd, "-o json needs --wait: there is no report without it")
 		}
 		return check(cmd, args)
 	}
@@ -103,9 +104,9 @@ func (h *holdings) clientLeaseNote() string {
 	return fmt.Sprintf("; %d leases that clients acquired through this node are not affected", h.clientLeases)
 }
 
-func (a *app) holdings(ctx context.Context, c *api.Client, i api.Instance) (*holdings, error) {
+func (a *app) holdings(ctx context.Context, c *admin.Client, i wire.Instance) (*holdings, error) {
 	h := &holdings{tokens: map[string]uint64{}, granted: map[string]bool{}, work: map[string]bool{}}
-	err := eachPage(ctx, a, c, "/v1/leases", nil, func(page api.Leases) string {
+	err := eachPage(ctx, a, c, "/v1/leases", nil, func(page wire.Leases) string {
 		if h.revision == 0 {
 			h.revision = page.Revision
 		}
@@ -148,7 +149,7 @@ type drainProgress struct {
 }
 
 // apply updates the progress with e and reports whether there is more to wait for.
-func (d *drainProgress) apply(e api.Event) (more bool) {
+func (d *drainProgress) apply(e wire.Event) (more bool) {
 	switch {
 	case e.Type == "lease.granted" && e.InstanceID == d.instance:
 		d.held[e.Key] = e.Token // granted after the leases were listed, before the drain began
@@ -169,7 +170,7 @@ func (d *drainProgress) apply(e api.Event) (more bool) {
 
 // watchDrain follows events until the instance holds no leases, and returns how long
 // that took.
-func (a *app) watchDrain(ctx context.Context, c *api.Client, i api.Instance, h *holdings) (*drainProgress, time.Duration, error) {
+func (a *app) watchDrain(ctx context.Context, c *admin.Client, i wire.Instance, h *holdings) (*drainProgress, time.Duration, error) {
 	began := time.Now()
 	took := time.Duration(0)
 	d := &drainProgress{instance: i.InstanceID, held: maps.Clone(h.tokens), ended: map[string]uint64{}, unassigned: map[string]bool{}, granted: h.granted}
@@ -178,12 +179,12 @@ func (a *app) watchDrain(ctx context.Context, c *api.Client, i api.Instance, h *
 		defer stop(nil)
 		var grace *time.Timer
 		query := url.Values{"since": {strconv.FormatUint(h.revision, 10)}}
-		err := c.Events(follow, query, a.timeout, func(se api.StreamEvent) bool {
+		err := c.Events(follow, query, a.timeout, func(se admin.StreamEvent) bool {
 			if se.Type == "resync" {
 				stop(errDrainUnobserved)
 				return false
 			}
-			var e api.Event
+			var e wire.Event
 			if json.Unmarshal(se.Data, &e) != nil {
 				return true
 			}
@@ -212,8 +213,8 @@ func (a *app) drainUnfinished(ctx context.Context, err error, left map[string]ui
 	if errors.Is(context.Cause(ctx), errWaitExpired) {
 		return fmt.Errorf("the instance still holds %d leases (%s) and continues to drain; check its log for runs that do not stop", len(left), strings.Join(keys, ", "))
 	}
-	if errors.Is(context.Cause(ctx), cmdutil.ErrInterrupted) {
-		return cmdutil.WithExitCode(cmdutil.ExitSignal+2, fmt.Errorf("interrupted; the instance continues to drain and still holds %d leases", len(left)))
+	if errors.Is(context.Cause(ctx), cli.ErrInterrupted) {
+		return cli.WithExitCode(cli.ExitSignal+2, fmt.Errorf("interrupted; the instance continues to drain and still holds %d leases", len(left)))
 	}
 	return err
 }

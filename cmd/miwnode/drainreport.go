@@ -12,10 +12,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 const (
@@ -28,7 +29,7 @@ const (
 // drainReport is the result of drain --wait, and its JSON output.
 type drainReport struct {
 	InstanceID   string         `json:"instance_id"`
-	Took         api.Duration   `json:"took"`
+	Took         wire.Duration  `json:"took"`
 	Left         bool           `json:"left"`
 	Died         bool           `json:"died"`
 	ClientLeases uint64         `json:"client_leases"`
@@ -37,14 +38,14 @@ type drainReport struct {
 
 // drainedLease is a key that the instance gave up.
 type drainedLease struct {
-	Key  string            `json:"key"`
-	Next *api.HistoryEntry `json:"next,omitempty"` // nil if the key has no new owner
-	lock bool              // it needs none
+	Key  string             `json:"key"`
+	Next *wire.HistoryEntry `json:"next,omitempty"` // nil if the key has no new owner
+	lock bool               // it needs none
 }
 
 // reportDrain prints the new owner of each key and its downtime, taken from the history.
-func (a *app) reportDrain(ctx context.Context, c *api.Client, i api.Instance, name string, d *drainProgress, took time.Duration, h *holdings) error {
-	r := drainReport{InstanceID: i.InstanceID, Took: api.Duration(took.Round(time.Microsecond)), Left: d.gone, Died: d.died, ClientLeases: h.clientLeases, Leases: []drainedLease{}}
+func (a *app) reportDrain(ctx context.Context, c *admin.Client, i wire.Instance, name string, d *drainProgress, took time.Duration, h *holdings) error {
+	r := drainReport{InstanceID: i.InstanceID, Took: wire.Duration(took.Round(time.Microsecond)), Left: d.gone, Died: d.died, ClientLeases: h.clientLeases, Leases: []drainedLease{}}
 	grace, cancel := context.WithTimeout(ctx, runGrace)
 	defer cancel()
 	for _, key := range slices.Sorted(maps.Keys(d.ended)) {
@@ -70,7 +71,7 @@ func (a *app) showDrain(name string, r drainReport, stays string) error {
 		return a.printLine("%s: drained, it held no leases%s.", name, stays)
 	}
 	t := newTable(a.stdout, "KEY", "TO", "TOKEN", "LEASE GAP", "DOWNTIME")
-	var moved []api.HistoryEntry
+	var moved []wire.HistoryEntry
 	var locks int
 	for _, l := range r.Leases {
 		if l.Next == nil && l.lock {
@@ -94,32 +95,32 @@ func (a *app) showDrain(name string, r drainReport, stays string) error {
 		end = "drained and left"
 	}
 	if locks > 0 {
-		stays = "; " + cmdutil.Count(uint64(locks), "lock") + " ended" + stays
+		stays = "; " + cli.Count(uint64(locks), "lock") + " ended" + stays
 	}
 	if lost := uint64(len(r.Leases) - locks - len(moved)); lost > 0 {
 		verb := map[bool]string{true: "has", false: "have"}[lost == 1]
-		stays = fmt.Sprintf("; WARNING: %s %s no owner now, so that work is not running (undrain the instance, or start another node to take it over)%s", cmdutil.Count(lost, "lease"), verb, stays)
+		stays = fmt.Sprintf("; WARNING: %s %s no owner now, so that work is not running (undrain the instance, or start another node to take it over)%s", cli.Count(lost, "lease"), verb, stays)
 	}
 	if len(moved) > 0 {
-		gap := slices.MaxFunc(moved, func(a, b api.HistoryEntry) int { return cmp.Compare(a.Gap, b.Gap) }).Gap
-		stays = fmt.Sprintf(", longest gap between leases %s, longest downtime %s%s", cmdutil.ShortDuration(time.Duration(gap)), longestDowntime(moved), stays)
+		gap := slices.MaxFunc(moved, func(a, b wire.HistoryEntry) int { return cmp.Compare(a.Gap, b.Gap) }).Gap
+		stays = fmt.Sprintf(", longest gap between leases %s, longest downtime %s%s", cli.ShortDuration(time.Duration(gap)), longestDowntime(moved), stays)
 	}
-	return a.printLine("%s: %s in %s; %d of %d leases moved%s.", name, end, cmdutil.ShortDuration(time.Duration(r.Took)), len(moved), len(r.Leases)-locks, stays)
+	return a.printLine("%s: %s in %s; %d of %d leases moved%s.", name, end, cli.ShortDuration(time.Duration(r.Took)), len(moved), len(r.Leases)-locks, stays)
 }
 
 // longestDowntime describes the longest downtime before any of the grants.
-func longestDowntime(grants []api.HistoryEntry) string {
-	grants = slices.DeleteFunc(slices.Clone(grants), func(e api.HistoryEntry) bool { return e.DowntimeKind == fsm.DowntimeIdle.String() })
+func longestDowntime(grants []wire.HistoryEntry) string {
+	grants = slices.DeleteFunc(slices.Clone(grants), func(e wire.HistoryEntry) bool { return e.DowntimeKind == fsm.DowntimeIdle.String() })
 	if len(grants) == 0 {
 		return "0s"
 	}
 	has := func(kind fsm.DowntimeKind) bool {
-		return slices.ContainsFunc(grants, func(e api.HistoryEntry) bool { return e.DowntimeKind == kind.String() })
+		return slices.ContainsFunc(grants, func(e wire.HistoryEntry) bool { return e.DowntimeKind == kind.String() })
 	}
-	if slices.ContainsFunc(grants, func(e api.HistoryEntry) bool { return e.Downtime == nil }) || has(fsm.DowntimeAtLeast) && has(fsm.DowntimeAtMost) {
+	if slices.ContainsFunc(grants, func(e wire.HistoryEntry) bool { return e.Downtime == nil }) || has(fsm.DowntimeAtLeast) && has(fsm.DowntimeAtMost) {
 		return "unknown"
 	}
-	longest := slices.MaxFunc(grants, func(a, b api.HistoryEntry) int { return cmp.Compare(*a.Downtime, *b.Downtime) })
+	longest := slices.MaxFunc(grants, func(a, b wire.HistoryEntry) int { return cmp.Compare(*a.Downtime, *b.Downtime) })
 	if has(fsm.DowntimeAtLeast) {
 		longest.DowntimeKind = fsm.DowntimeAtLeast.String()
 	}
@@ -128,7 +129,7 @@ func longestDowntime(grants []api.HistoryEntry) string {
 
 // granteeName returns the display name of a grant's holder: the name of an HTTP session,
 // or else the node ID.
-func granteeName(e *api.HistoryEntry) string {
+func granteeName(e *wire.HistoryEntry) string {
 	if strings.HasPrefix(e.InstanceID, "http:") || e.InstanceID == "" {
 		return cmp.Or(e.Name, e.InstanceID)
 	}
@@ -136,10 +137,10 @@ func granteeName(e *api.HistoryEntry) string {
 }
 
 // grantAfter returns the first grant of key at or after revision, or nil if there is none.
-func (a *app) grantAfter(ctx context.Context, c *api.Client, key string, revision uint64) (*api.HistoryEntry, error) {
-	var history api.History
+func (a *app) grantAfter(ctx context.Context, c *admin.Client, key string, revision uint64) (*wire.HistoryEntry, error) {
+	var history wire.History
 	q := url.Values{"key": {key}, "since": {strconv.FormatUint(revision-1, 10)}}
-	if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/history", Query: q}, &history); err != nil {
+	if _, err := a.call(ctx, c, admin.Request{Method: "GET", Path: "/v1/history", Query: q}, &history); err != nil {
 		return nil, err
 	}
 	for _, e := range history.Entries {

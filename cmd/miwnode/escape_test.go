@@ -4,7 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func TestUserTextIsEscaped(t *testing.T) {
@@ -13,14 +14,14 @@ func TestUserTextIsEscaped(t *testing.T) {
 	n := newCLI(t).startNode("n1", "--bind=127.0.0.1:0", "--label", "l=x\u202e", "--workers=false")
 	post := func(path string, body, out any) {
 		t.Helper()
-		if _, err := n.client().Do(t.Context(), api.Request{Method: "POST", Path: path, Body: body}, out); err != nil {
+		if _, err := n.client().Do(t.Context(), admin.Request{Method: "POST", Path: path, Body: body}, out); err != nil {
 			t.Fatal(err)
 		}
 	}
-	var session api.Session
-	post("/v1/jobs/record", api.RecordJobRequest{Key: bidi, Detail: "first\nsecond\tline"}, nil)
+	var session wire.Session
+	post("/v1/jobs/record", wire.RecordJobRequest{Key: bidi, Detail: "first\nsecond\tline"}, nil)
 	post("/v1/sessions", map[string]string{"ttl": "60s", "name": bidi}, &session)
-	post("/v1/leases/acquire", api.AcquireRequest{Key: bidi, SessionID: session.SessionID}, nil)
+	post("/v1/leases/acquire", wire.AcquireRequest{Key: bidi, SessionID: session.SessionID}, nil)
 	post("/v1/workers", map[string]any{
 		"name": bidi, "runtime": "func", "source": "f", "args": []string{"1\n2", "\t"}, "env": map[string]string{"E": "3\n4"},
 	}, nil)
@@ -38,10 +39,10 @@ func TestUserTextIsEscaped(t *testing.T) {
 		{[]string{"exec", "--wait=0s", "--key", bidi, "true"}, 124, []string{escaped + " holds it"}},
 		{[]string{"status", "--addr", "\x1b[2J\xff"}, 69, []string{`\x1b[2J\xff`}},
 	} {
-		r := n.cli.run(c.args...).ends(c.code)
+		r := n.commandLine.run(c.args...).ends(c.code)
 		if r.out += r.errOut; strings.ContainsAny(r.shows(c.want...).out, "\u202e\x1b\r\t") {
 			t.Errorf("%q prints a control character: %q", c.args, r.out)
 		}
 	}
-	n.cli.run("jobs", bidi, "-o", "json").ends(0).shows(`"key":"`+bidi+`"`, `"detail":"first\nsecond\tline"`)
+	n.commandLine.run("jobs", bidi, "-o", "json").ends(0).shows(`"key":"`+bidi+`"`, `"detail":"first\nsecond\tline"`)
 }

@@ -12,10 +12,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/base/printable"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func (a *app) eventsCommand() *cobra.Command {
@@ -23,7 +25,7 @@ func (a *app) eventsCommand() *cobra.Command {
 	var kind, key string
 	var count int
 	cmd := &cobra.Command{
-		Use: "events", Short: "Stream cluster events", Args: cmdutil.NoArgs,
+		Use: "events", Short: "Stream cluster events", Args: cli.NoArgs,
 		Long: `Stream cluster events until Ctrl-C, or until --count events have been printed.
 
 If the connection breaks and the node returns within --timeout, the stream resumes
@@ -42,28 +44,28 @@ With --since 0, the stream starts with all events that the cluster retains.`,
 				return err
 			}
 			defer c.Close()
-			ctx, stop := cmdutil.Interruptible(cmd.Context())
+			ctx, stop := cli.Interruptible(cmd.Context())
 			defer stop()
 			if err := checkEventType(kind); err != nil {
-				return cmdutil.UsageError(cmd, "--type is %q: %v", kind, err)
+				return cli.UsageError(cmd, "--type is %q: %v", kind, err)
 			}
 			if count < 0 {
-				return cmdutil.UsageError(cmd, "--count is %d: it must not be negative", count)
+				return cli.UsageError(cmd, "--count is %d: it must not be negative", count)
 			}
 			now, err := a.revision(ctx, c)
 			if err != nil {
 				return err
 			}
 			if since > 0 && uint64(since) > now { // the node's replica may be behind
-				var page api.Instances
+				var page wire.Instances
 				q := url.Values{"limit": {"1"}, "consistency": {"linearizable"}}
-				if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/instances", Query: q}, &page); err != nil {
+				if _, err := a.call(ctx, c, admin.Request{Method: "GET", Path: "/v1/instances", Query: q}, &page); err != nil {
 					return err
 				}
 				now = page.Revision
 			}
 			if since > 0 && uint64(since) > now {
-				return cmdutil.UsageError(cmd, "--since is %d, but the current revision is %d: omit --since to stream new events", since, now)
+				return cli.UsageError(cmd, "--since is %d, but the current revision is %d: omit --since to stream new events", since, now)
 			}
 			// Start from an explicit revision, so that the stream can resume even if it
 			// breaks before the first event.
@@ -110,10 +112,10 @@ func checkEventType(kind string) error {
 	return fmt.Errorf("unknown event type; valid prefixes are %s", strings.Join(families, ", "))
 }
 
-func (a *app) follow(ctx context.Context, c *api.Client, query url.Values, count int) error {
+func (a *app) follow(ctx context.Context, c *admin.Client, query url.Values, count int) error {
 	shown, noted := 0, false
-	show := func(e api.StreamEvent) bool {
-		var resync api.Resync
+	show := func(e admin.StreamEvent) bool {
+		var resync wire.Resync
 		if e.Type == "resync" && json.Unmarshal(e.Data, &resync) == nil && resync.Initial {
 			if !noted {
 				fmt.Fprintln(a.stderr, "miwnode: the cluster has dropped some older events; showing those that it retains")
@@ -137,21 +139,21 @@ func (a *app) follow(ctx context.Context, c *api.Client, query url.Values, count
 	case <-ctx.Done(): // show may be blocked on a pipe that nobody reads
 		err = context.Cause(ctx)
 	}
-	if errors.Is(context.Cause(ctx), cmdutil.ErrInterrupted) {
+	if errors.Is(context.Cause(ctx), cli.ErrInterrupted) {
 		return nil
 	}
-	if _, gone := errors.AsType[*api.UnreachableError](err); gone {
+	if _, gone := errors.AsType[*apiclient.UnreachableError](err); gone {
 		return fmt.Errorf("the node did not return within --timeout (%v): %w", a.timeout, err)
 	}
 	return err
 }
 
 // eventLine formats an event for display.
-func eventLine(e api.StreamEvent) string {
+func eventLine(e admin.StreamEvent) string {
 	if e.Type == "resync" {
 		return fmt.Sprintf("%-24s this stream missed some events: read the current state again before you continue", e.Type)
 	}
-	var v api.Event
+	var v wire.Event
 	if err := json.Unmarshal(e.Data, &v); err != nil {
 		return fmt.Sprintf("%-24s %s", e.Type, e.Data)
 	}

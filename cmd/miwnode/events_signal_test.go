@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/cli"
 )
 
 func TestEvents_SignalEndsABlockedWrite(t *testing.T) {
@@ -21,7 +21,7 @@ func TestEvents_SignalEndsABlockedWrite(t *testing.T) {
 		fmt.Fprint(w, "event: lease.granted\ndata: {}\n\n")
 	}))
 	defer node.Close()
-	c, err := api.NewClient(api.ClientConfig{Addr: node.URL})
+	c, err := admin.NewClient(admin.Config{Addr: node.URL})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +31,7 @@ func TestEvents_SignalEndsABlockedWrite(t *testing.T) {
 	defer reader.Close()
 	go func() {
 		_, _ = reader.Read(make([]byte, 1)) // the rest of the line is never read
-		cancel(&cmdutil.SignalError{Signal: syscall.SIGTERM})
+		cancel(&cli.SignalError{Signal: syscall.SIGTERM})
 	}()
 	unblock := time.AfterFunc(30*time.Second, func() { reader.Close() })
 	var a app

@@ -14,15 +14,15 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/client"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/app/settings"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/stall"
 	"github.com/miwnode/miwnode/internal/base/userpath"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/guard"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
 	"github.com/miwnode/miwnode/internal/shared/slotkey"
 	"github.com/miwnode/miwnode/node"
@@ -89,40 +89,40 @@ The exit code is that of the command, or one of these:
   miwnode exec --key migrate --ttl 30s -- sh -c 'echo "token $MIW_TOKEN"; ./migrate'`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return cmdutil.UsageError(cmd, "the command is missing: put it after --")
+				return cli.UsageError(cmd, "the command is missing: put it after --")
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !cmd.Flags().Changed("key") {
-				return cmdutil.UsageError(cmd, "--key is missing: it names the lease")
+				return cli.UsageError(cmd, "--key is missing: it names the lease")
 			}
-			if err := cmdutil.CheckKey(e.key); err != nil {
-				return cmdutil.UsageError(cmd, "--key: %v", err)
+			if err := cli.CheckKey(e.key); err != nil {
+				return cli.UsageError(cmd, "--key: %v", err)
 			}
 			if e.ttl < node.MinSessionTTL || e.ttl > node.MaxSessionTTL {
-				return cmdutil.UsageError(cmd, "--ttl is %v: it must be between %v and %v", e.ttl, node.MinSessionTTL, node.MaxSessionTTL)
+				return cli.UsageError(cmd, "--ttl is %v: it must be between %v and %v", e.ttl, node.MinSessionTTL, node.MaxSessionTTL)
 			}
 			e.limited = cmd.Flags().Changed("wait")
 			if e.wait < 0 {
-				return cmdutil.UsageError(cmd, "--wait is %v: it must not be negative", e.wait)
+				return cli.UsageError(cmd, "--wait is %v: it must not be negative", e.wait)
 			}
 			if e.linger < 0 {
-				return cmdutil.UsageError(cmd, "--linger is %v: it must not be negative", e.linger)
+				return cli.UsageError(cmd, "--linger is %v: it must not be negative", e.linger)
 			}
 			if e.minHold < 0 || e.minHold > fsm.MaxMinHold {
-				return cmdutil.UsageError(cmd, "--min-hold is %v: it must be between 0s and %v", e.minHold, fsm.MaxMinHold)
+				return cli.UsageError(cmd, "--min-hold is %v: it must be between 0s and %v", e.minHold, fsm.MaxMinHold)
 			}
 			if err := stall.Check(e.stallTimeout); err != nil {
-				return cmdutil.UsageError(cmd, "--stall-timeout is %v: %v", e.stallTimeout, err)
+				return cli.UsageError(cmd, "--stall-timeout is %v: %v", e.stallTimeout, err)
 			}
 			switch {
 			case e.slots > slotkey.MaxLimit:
-				return cmdutil.UsageError(cmd, "--limit is %d: it must be between 1 and %d", e.slots, slotkey.MaxLimit)
+				return cli.UsageError(cmd, "--limit is %d: it must be between 1 and %d", e.slots, slotkey.MaxLimit)
 			case e.once && e.slots != 0:
-				return cmdutil.UsageError(cmd, "--once and --limit cannot be combined: work that runs once has one holder")
+				return cli.UsageError(cmd, "--once and --limit cannot be combined: work that runs once has one holder")
 			case e.once && e.minHold != 0:
-				return cmdutil.UsageError(cmd, "--once and --min-hold cannot be combined: --once already prevents a second run")
+				return cli.UsageError(cmd, "--once and --min-hold cannot be combined: --once already prevents a second run")
 			}
 			c, err := a.client(cmd)
 			if err != nil {
@@ -131,11 +131,11 @@ The exit code is that of the command, or one of these:
 			defer c.Close()
 			watch, _ := a.lookupEnv(apiclient.WatchVariable)
 			if e.disableWatch, err = apiclient.WatchDisabled(watch); err != nil {
-				return cmdutil.UsageError(cmd, "%v", err)
+				return cli.UsageError(cmd, "%v", err)
 			}
 			e.client, e.argv = c, args
 			err = e.run(cmd.Context())
-			if e.sawInterrupt && exitCodeOf(err) == cmdutil.ExitSignal+int(syscall.SIGINT) && e.onTerminal() {
+			if e.sawInterrupt && exitCodeOf(err) == cli.ExitSignal+int(syscall.SIGINT) && e.onTerminal() {
 				exitByInterrupt()
 			}
 			return err
@@ -156,7 +156,7 @@ The exit code is that of the command, or one of these:
 // execution is one invocation of the exec command.
 type execution struct {
 	a       *app
-	client  *api.Client // for the requests that explain a wait
+	client  *admin.Client // for the requests that explain a wait
 	key     string
 	wait    time.Duration
 	limited bool
@@ -170,7 +170,7 @@ type execution struct {
 	disableWatch bool // from MIW_WATCH
 
 	stallTimeout time.Duration
-	stalls       *cmdutil.StallWatch
+	stalls       *cli.StallWatch
 
 	sawInterrupt bool      // this process or the command got SIGINT
 	lastSignal   os.Signal // that was forwarded to the command, or nil
@@ -190,10 +190,10 @@ func (e *execution) run(ctx context.Context) error {
 		return fmt.Errorf("cannot start the guard process: %w", err)
 	}
 	defer g.Close(context.WithoutCancel(ctx))
-	signals := cmdutil.NotifyForwardable()
+	signals := cli.NotifyForwardable()
 	defer signals.Stop()
 	// Before the grant, so that a failure does not use up a minimum hold.
-	if e.stalls, err = cmdutil.NewStallWatch(e.stallTimeout, ""); err != nil {
+	if e.stalls, err = cli.NewStallWatch(e.stallTimeout, ""); err != nil {
 		return err
 	}
 	defer e.stalls.Close()
@@ -224,36 +224,36 @@ func (e *execution) run(ctx context.Context) error {
 
 // report prints one line on standard error. It gives up if nobody reads it.
 func (e *execution) report(format string, args ...any) {
-	asynclog.Within(cmdutil.StderrTimeout, func() { _ = cmdutil.PrintLine(e.a.stderr, "miwnode exec: "+format, args...) })
+	asynclog.Within(cli.StderrTimeout, func() { _ = cli.PrintLine(e.a.stderr, "miwnode exec: "+format, args...) })
 }
 
 func (e *execution) lookupError(err error) error {
-	code := cmdutil.ExitNotExecutable
+	code := cli.ExitNotExecutable
 	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, os.ErrNotExist) {
-		code = cmdutil.ExitNotFound
+		code = cli.ExitNotFound
 	}
 	if inner := (*exec.Error)(nil); errors.As(err, &inner) {
 		err = inner.Err
 	}
-	return cmdutil.WithExitCode(code, fmt.Errorf("%s cannot be run: %w", e.argv[0], err))
+	return cli.WithExitCode(code, fmt.Errorf("%s cannot be run: %w", e.argv[0], err))
 }
 
 // untilSignal calls wait with a context that a signal cancels. It then returns the error for that
 // signal, even if wait has succeeded.
-func (e *execution) untilSignal(ctx context.Context, signals *cmdutil.SignalQueue, wait func(context.Context) error) error {
+func (e *execution) untilSignal(ctx context.Context, signals *cli.SignalQueue, wait func(context.Context) error) error {
 	ctx, release := signals.Interruptible(ctx)
 	err := wait(ctx)
 	release()
-	if sig, ok := errors.AsType[*cmdutil.SignalError](context.Cause(ctx)); ok {
+	if sig, ok := errors.AsType[*cli.SignalError](context.Cause(ctx)); ok {
 		e.sawInterrupt = sig.Signal == syscall.SIGINT
-		return cmdutil.WithExitCode(cmdutil.ExitSignal+int(sig.Signal), fmt.Errorf("%v while waiting for %q", sig, e.key))
+		return cli.WithExitCode(cli.ExitSignal+int(sig.Signal), fmt.Errorf("%v while waiting for %q", sig, e.key))
 	}
 	return err
 }
 
 // supervise runs the command under the lease. The guard kills the command at a deadline,
 // which watch extends after each confirmed keep-alive that lists the lease.
-func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *client.Session, lease *client.Lease, signals *cmdutil.SignalQueue) error {
+func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *client.Session, lease *client.Lease, signals *cli.SignalQueue) error {
 	if err := g.Feed(e.feed(s, lease)); err != nil {
 		return err
 	}
@@ -264,8 +264,8 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *client.Ses
 		Linger: e.linger, LingerAfterTerm: max(e.linger, node.DefaultDrainTimeout),
 	})
 	if err != nil {
-		if code := guard.ExitCode(err); code == cmdutil.ExitNotFound || code == cmdutil.ExitNotExecutable {
-			return cmdutil.WithExitCode(code, err)
+		if code := guard.ExitCode(err); code == cli.ExitNotFound || code == cli.ExitNotExecutable {
+			return cli.WithExitCode(code, err)
 		}
 		return fmt.Errorf("start %s: %w", e.argv[0], err)
 	}
@@ -289,13 +289,13 @@ func (e *execution) supervise(ctx context.Context, g *guard.Guard, s *client.Ses
 		lost = errors.New("the guard process died")
 	}
 	if lost != nil {
-		return cmdutil.WithExitCode(cmdutil.ExitLeaseLost, fmt.Errorf("lost the lease on %q: %w; the command was stopped", lease.Key(), lost))
+		return cli.WithExitCode(cli.ExitLeaseLost, fmt.Errorf("lost the lease on %q: %w; the command was stopped", lease.Key(), lost))
 	}
 	if code := status.ExitCode(); code != 0 {
-		return cmdutil.WithExitCode(code, nil)
+		return cli.WithExitCode(code, nil)
 	}
 	if e.sawInterrupt && len(p.StoppedDescendants()) > 0 {
-		return cmdutil.WithExitCode(cmdutil.ExitSignal+int(syscall.SIGINT), nil)
+		return cli.WithExitCode(cli.ExitSignal+int(syscall.SIGINT), nil)
 	}
 	if e.once {
 		return e.markDone(ctx, p, lease, signals.C)
@@ -324,7 +324,7 @@ func (e *execution) env(lease *client.Lease) []string {
 
 // watch extends the guard's deadlines and forwards signals until the command exits. If the
 // lease was lost, it returns the reason.
-func (e *execution) watch(g *guard.Guard, p *guard.Process, s *client.Session, lease *client.Lease, signals *cmdutil.SignalQueue) (lost error) {
+func (e *execution) watch(g *guard.Guard, p *guard.Process, s *client.Session, lease *client.Lease, signals *cli.SignalQueue) (lost error) {
 	draining, ended := lease.Draining(), lease.Context().Done()
 	for {
 		renewed := lease.Renewed()

@@ -22,7 +22,7 @@ func wrappedShell(ctx context.Context, t *testing.T, n *nodeProcess, wrapper str
 			t.Skip(err)
 		}
 	}
-	like := n.cli.command(ctx)
+	like := n.commandLine.command(ctx)
 	cmd := exec.CommandContext(ctx, "bash", args...)
 	cmd.Dir, cmd.SysProcAttr = t.TempDir(), &syscall.SysProcAttr{Setsid: true}
 	flock, _ := exec.LookPath("flock")

@@ -11,13 +11,15 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
 	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // pidIn reads the PID that a command wrote to a file.
-func (c *cli) pidIn(name string) int {
+func (c *commandLine) pidIn(name string) int {
 	c.t.Helper()
 	pid := 0
 	eventually(c.t, "a process number in "+name, func() bool {
@@ -53,7 +55,7 @@ func TestExec(t *testing.T) {
 		if node, _ := n.holder("k"); node != "" {
 			t.Error("the lease is kept after the end")
 		}
-		var h api.History
+		var h wire.History
 		n.get("/v1/history?key=k", &h)
 		if len(h.Entries) != 1 || h.Entries[0].EndReason != "released" {
 			t.Errorf("history %+v, want one grant that was released", h.Entries)
@@ -102,7 +104,7 @@ func TestExec(t *testing.T) {
 		w := c.start("exec", "--key", "k", "--", "true")
 		waiting := func(count int) func() bool {
 			return func() bool {
-				var l api.Leases
+				var l wire.Leases
 				n.get("/v1/leases?key=k", &l)
 				return len(l.Leases) == 1 && l.Leases[0].Waiters == count
 			}
@@ -284,7 +286,7 @@ func TestProcess_ExecLost(t *testing.T) {
 		// exec retries keep-alives until its own deadline, so it keeps the lease.
 		c.write("done", "")
 		e.ends(3)
-		var h api.History
+		var h wire.History
 		n.get("/v1/history?key=k", &h)
 		if last := h.Entries[len(h.Entries)-1]; last.Token != token || last.EndReason != "released" {
 			t.Errorf("the last grant is %+v, want token %d, released", last, token)
@@ -295,22 +297,22 @@ func TestProcess_ExecLost(t *testing.T) {
 		e := c.start("exec", "--key", "k", "--", "sh", "-c", "trap 'echo finishing; exit 0' TERM; echo began; while :; do sleep 0.1; done")
 		e.says("began")
 		client := n.client()
-		var to api.Session
-		if _, err := client.Do(t.Context(), api.Request{Method: "POST", Path: "/v1/sessions", Body: api.OpenSessionRequest{TTL: api.Duration(30 * time.Second), Instance: true}}, &to); err != nil {
+		var to wire.Session
+		if _, err := client.Do(t.Context(), admin.Request{Method: "POST", Path: "/v1/sessions", Body: wire.OpenSessionRequest{TTL: wire.Duration(30 * time.Second), Instance: true}}, &to); err != nil {
 			t.Fatal(err)
 		}
 		granted := make(chan error, 1)
 		go func() {
-			_, err := client.Do(t.Context(), api.Request{Method: "POST", Path: "/v1/leases/acquire", Body: api.AcquireRequest{Key: "k", SessionID: to.SessionID, Wait: api.Duration(time.Minute)}}, nil)
+			_, err := client.Do(t.Context(), admin.Request{Method: "POST", Path: "/v1/leases/acquire", Body: wire.AcquireRequest{Key: "k", SessionID: to.SessionID, Wait: wire.Duration(time.Minute)}}, nil)
 			granted <- err
 		}()
 		eventually(t, "it waits", func() bool {
-			var l api.Leases
+			var l wire.Leases
 			n.get("/v1/leases?key=k", &l)
 			return len(l.Leases) == 1 && l.Leases[0].Waiters == 1
 		})
 		_, token := n.holder("k")
-		if _, err := client.Do(t.Context(), api.Request{Method: "POST", Path: "/v1/leases/transfer", Body: api.TransferRequest{Key: "k", Token: token, To: to.InstanceID}}, nil); err != nil {
+		if _, err := client.Do(t.Context(), admin.Request{Method: "POST", Path: "/v1/leases/transfer", Body: wire.TransferRequest{Key: "k", Token: token, To: to.InstanceID}}, nil); err != nil {
 			t.Fatal(err)
 		}
 		e.says("finishing")

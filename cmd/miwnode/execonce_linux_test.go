@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // untilFile is a script that prints its lease, and then waits for the file that is named after its
@@ -16,7 +16,7 @@ const untilFile = `echo "began $MIW_KEY."; until test -e "$MIW_KEY.end"; do slee
 
 func (n *nodeProcess) hasWaiters(key string, count int) func() bool {
 	return func() bool {
-		var l api.Leases
+		var l wire.Leases
 		n.get("/v1/leases?key="+key, &l)
 		return len(l.Leases) > 0 && l.Leases[0].Waiters == count
 	}
@@ -27,7 +27,7 @@ func TestProcess_ExecOnce(t *testing.T) {
 	c, addrs := newCLI(t), clusterAddrs(t, 2)
 	c.write("token", "client-0123456789abcdef")
 	n := c.startNode("miw-data", "--bind", addrs[0], "--api", addrs[1], "--api-client-token-file", "token")
-	notDone := func(c *cli, key string) {
+	notDone := func(c *commandLine, key string) {
 		c.t.Helper()
 		c.run("checkpoint", "get", key).ends(1).complains("has no checkpoint")
 	}

@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/cli"
 )
 
 // After a recovery the key is free but cannot be granted yet.
@@ -19,10 +19,10 @@ func TestExec_ReportsBarredGrants(t *testing.T) {
 	n := newCLI(t).startNode("a", "--bind", "127.0.0.1:0")
 	n.signal(syscall.SIGTERM)
 	n.ends(0)
-	n.cli.run("recover", "--data-dir", n.dir, "--yes").ends(0)
+	n.commandLine.run("recover", "--data-dir", n.dir, "--yes").ends(0)
 	n.again()
 	n.ready()
-	n.cli.run("exec", "--key", "k", "--wait", "0s", "--", "true").ends(124).complains("was recovered and grants no lease")
+	n.commandLine.run("exec", "--key", "k", "--wait", "0s", "--", "true").ends(124).complains("was recovered and grants no lease")
 }
 
 // The grant_bar_reason field of the status decides, not the text of a warning.
@@ -33,7 +33,7 @@ func TestExec_GrantBarField(t *testing.T) {
 	} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, status) }))
 		defer node.Close()
-		c, err := api.NewClient(api.ClientConfig{Addr: node.URL})
+		c, err := admin.NewClient(admin.Config{Addr: node.URL})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -47,7 +47,7 @@ func TestExec_GrantBarField(t *testing.T) {
 
 func TestExec_SignalWithTheGrantIsNotLost(t *testing.T) {
 	for i := range 1000 {
-		e, signals := &execution{key: "k"}, &cmdutil.SignalQueue{C: make(chan os.Signal, 1)}
+		e, signals := &execution{key: "k"}, &cli.SignalQueue{C: make(chan os.Signal, 1)}
 		err := e.untilSignal(t.Context(), signals, func(ctx context.Context) error {
 			signals.C <- syscall.SIGTERM
 			if i%2 == 0 {
@@ -71,7 +71,7 @@ func TestExec_BacksOff(t *testing.T) {
 				http.Error(w, `{"error":{"code":"overloaded","message":"no new session"}}`, http.StatusTooManyRequests)
 			}))
 			defer node.Close()
-			newCLI(t).run("exec", "--addr", node.URL, "--key", "k", "--wait", "3s", "--", "true").ends(cmdutil.ExitUnreachable)
+			newCLI(t).run("exec", "--addr", node.URL, "--key", "k", "--wait", "3s", "--", "true").ends(cli.ExitUnreachable)
 			if n := requests.Load(); n > most {
 				t.Errorf("%d requests, want at most %d", n, most)
 			}

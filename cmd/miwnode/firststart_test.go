@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
 	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // Twelve nodes that expect three contain four disjoint bootstrap sets. Started at once, they
@@ -41,7 +41,7 @@ func TestProcess_SimultaneousFirstStarts(t *testing.T) {
 			clusters := map[string][]string{}
 			for _, n := range nodes {
 				n.ready()
-				var s api.Status
+				var s wire.Status
 				n.get("/v1/status", &s)
 				clusters[s.ClusterID] = append(clusters[s.ClusterID], id(n))
 			}

@@ -17,13 +17,14 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // owners returns the node or name that owns each workload of a group, or "" if the
 // workload has no owner or is being transferred.
 func (n *nodeProcess) owners(group string) map[string]string {
 	n.t.Helper()
-	var g api.Group
+	var g wire.Group
 	n.get("/v1/groups/"+group, &g)
 	owners := map[string]string{}
 	for _, w := range g.Workloads {
@@ -57,7 +58,7 @@ workloads:
     run: ["sh", "-c", "echo broken ran; exit 3"]
 `)
 	n := c.startNode("a", "--bind", "127.0.0.1:0", "--group", file, "--renew-interval", "500ms")
-	c = n.cli
+	c = n.commandLine
 	n.says(`msg="polite began"`)
 	n.says(`msg="broken ran"`)
 	n.says("quick g/quick ")
@@ -93,7 +94,7 @@ func TestProcess_Group(t *testing.T) {
 	}
 	nodes := c.startCluster(3, "--group", shards, "--session-ttl", "5s", "--renew-interval", "500ms")
 	n1, n2, n3 := nodes[0], nodes[1], nodes[2]
-	c = n1.cli
+	c = n1.commandLine
 	even := func(want map[string]int, what string) map[string]string {
 		t.Helper()
 		var owners map[string]string
@@ -107,7 +108,7 @@ func TestProcess_Group(t *testing.T) {
 	before := even(map[string]int{"n1": 4, "n2": 4, "n3": 4}, "each has four")
 	for _, n := range nodes {
 		n.says("runs shards/s")
-		other := n.cli.in(t).run("groups", "shards").ends(0) // the same from any node
+		other := n.commandLine.in(t).run("groups", "shards").ends(0) // the same from any node
 		other.shows("s01", "s12", "n1", "n2", "n3", "active")
 	}
 	c.run("groups").ends(0).shows("shards", "sticky", "12")
@@ -140,9 +141,9 @@ func TestProcess_Group(t *testing.T) {
 		requested := time.Now()
 		c.run("move", "shards/"+key, "--to", "n1", "--reason", "slow").ends(0).shows("moving to")
 		eventually(t, "it has moved", func() bool {
-			var g api.Group
+			var g wire.Group
 			n1.get("/v1/groups/shards", &g)
-			return slices.ContainsFunc(g.Workloads, func(w api.GroupWorkload) bool {
+			return slices.ContainsFunc(g.Workloads, func(w wire.GroupWorkload) bool {
 				// A rebalance may already have taken it from n1 again.
 				last := w.LastOwner
 				return w.Key == key && last != nil && last.EndedAt.After(requested) && (last.NodeID == "n3" || last.NodeID == "n1")
@@ -186,7 +187,7 @@ func keyOf(owners map[string]string, owner string) string {
 }
 
 // member runs the Python example.
-func (c *cli) member(python string, n *nodeProcess, out *os.File) *exec.Cmd {
+func (c *commandLine) member(python string, n *nodeProcess, out *os.File) *exec.Cmd {
 	c.t.Helper()
 	script, err := filepath.Abs("../../examples/python/member.py")
 	if err != nil {
@@ -237,7 +238,7 @@ func TestExample_Python(t *testing.T) {
 	owners(map[string]int{name(first): 4}, "one has all")
 	second := c.member(python, n, files[1])
 	owners(map[string]int{name(first): 2, name(second): 2}, "two share")
-	n.cli.run("groups", "py").ends(0).shows(name(first), name(second), "all", "active")
+	n.commandLine.run("groups", "py").ends(0).shows(name(first), name(second), "all", "active")
 
 	// A member that is suspended and resumed much later has stopped working in time.
 	if err := first.Process.Signal(sysproc.SIGSTOP); err != nil {

@@ -11,8 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func (a *app) groupsCommand() *cobra.Command {
@@ -25,17 +26,17 @@ func (a *app) groupsCommand() *cobra.Command {
   miwnode groups shards -o json`,
 		args:  atMostOne,
 		flags: page.flags,
-		find: func(_ context.Context, _ *api.Client, args []string) (string, url.Values, error) {
+		find: func(_ context.Context, _ *admin.Client, args []string) (string, url.Values, error) {
 			if one = len(args) == 1; one {
-				return "/v1/groups/" + api.PathEscape(args[0]), page.query(), nil
+				return "/v1/groups/" + url.PathEscape(args[0]), page.query(), nil
 			}
 			return "/v1/groups", page.query(), nil
 		},
 		show: func(raw []byte) error {
 			if one {
-				return decoded(func(g api.Group) error { return a.showGroup(g, page) })(raw)
+				return decoded(func(g wire.Group) error { return a.showGroup(g, page) })(raw)
 			}
-			return decoded(func(resp api.Groups) error { return a.showGroups(resp, page) })(raw)
+			return decoded(func(resp wire.Groups) error { return a.showGroups(resp, page) })(raw)
 		},
 	})
 	cmd.ValidArgsFunction = a.completeGroupNames
@@ -44,20 +45,20 @@ func (a *app) groupsCommand() *cobra.Command {
 }
 
 func (a *app) deleteGroupCommand() *cobra.Command {
-	var req api.DeleteGroupRequest
+	var req wire.DeleteGroupRequest
 	cmd := &cobra.Command{
 		Use: "delete GROUP", Short: "Delete a group that has no members",
 		Long: `Delete a group, including its pins and pauses. The request fails while the group has
 members or running workloads, so stop the programs that belong to it first. An
 instance that joins later creates the group again.`,
 		Example: "  miwnode groups delete shards",
-		Args:    cmdutil.ExactArgs(1, "GROUP"), ValidArgsFunction: a.completeGroupNames,
-		RunE: a.withClient(func(cmd *cobra.Command, c *api.Client, args []string) error {
+		Args:    cli.ExactArgs(1, "GROUP"), ValidArgsFunction: a.completeGroupNames,
+		RunE: a.withClient(func(cmd *cobra.Command, c *admin.Client, args []string) error {
 			if err := checkByAndReason(cmd, req.By, ""); err != nil {
 				return err
 			}
 			req.By = cmp.Or(req.By, a.author())
-			if _, err := a.call(cmd.Context(), c, api.Request{Method: "DELETE", Path: "/v1/groups/" + api.PathEscape(args[0]), Body: req}, nil); err != nil {
+			if _, err := a.call(cmd.Context(), c, admin.Request{Method: "DELETE", Path: "/v1/groups/" + url.PathEscape(args[0]), Body: req}, nil); err != nil {
 				return err
 			}
 			return a.printLine("%s: deleted", args[0])
@@ -69,15 +70,15 @@ instance that joins later creates the group again.`,
 
 func atMostOne(cmd *cobra.Command, args []string) error {
 	if len(args) > 1 {
-		return cmdutil.UsageError(cmd, "unexpected argument %q", args[1])
+		return cli.UsageError(cmd, "unexpected argument %q", args[1])
 	}
 	if slices.Contains(args, "") {
-		return cmdutil.UsageError(cmd, "the argument is empty")
+		return cli.UsageError(cmd, "the argument is empty")
 	}
 	return nil
 }
 
-func (a *app) showGroups(resp api.Groups, page paging) error {
+func (a *app) showGroups(resp wire.Groups, page paging) error {
 	if len(resp.Groups) == 0 && page.after != "" {
 		return a.printEndOfList(page)
 	}
@@ -85,7 +86,7 @@ func (a *app) showGroups(resp api.Groups, page paging) error {
 		return a.printLine("No groups: no instance has declared workloads. To declare some, run: miwnode start --group shards.yaml")
 	}
 	t := newTable(a.stdout, "GROUP", "ASSIGNER", "MEMBERS", "WORKLOADS", "ACTIVE", "OTHERS", "PLANNER")
-	for _, g := range sortedByName(resp.Groups, func(g api.Group) string { return g.Name }) {
+	for _, g := range sortedByName(resp.Groups, func(g wire.Group) string { return g.Name }) {
 		total := 0
 		for _, n := range g.Counts {
 			total += n
@@ -106,7 +107,7 @@ func nonActiveSummary(counts map[string]int) string {
 	return strings.Join(parts, ", ")
 }
 
-func plannerOf(g api.Group, memberNames names) string {
+func plannerOf(g wire.Group, memberNames names) string {
 	switch {
 	case g.Planner != "":
 		return cmp.Or(memberNames.of[g.Planner], shortID(g.Planner))
@@ -116,7 +117,7 @@ func plannerOf(g api.Group, memberNames names) string {
 	return "none yet"
 }
 
-func (a *app) showGroup(g api.Group, page paging) error {
+func (a *app) showGroup(g wire.Group, page paging) error {
 	memberNames := namesOf(g)
 	head := newTable(a.stdout, "group", g.Name)
 	head.row("assigner", g.Assigner)
@@ -141,7 +142,7 @@ func (a *app) showGroup(g api.Group, page paging) error {
 	return a.showWorkloads(g, memberNames, page)
 }
 
-func (a *app) showMembers(g api.Group, memberNames names) error {
+func (a *app) showMembers(g wire.Group, memberNames names) error {
 	if len(g.Members) == 0 {
 		return a.printLine("No members: nothing runs until an instance joins (miwnode start --group FILE, App.Group in Go, or POST /v1/groups/%s/join).", g.Name)
 	}
@@ -151,13 +152,13 @@ func (a *app) showMembers(g api.Group, memberNames names) error {
 		if m.Capacity > 0 {
 			capacity = fmt.Sprint(m.Capacity)
 		}
-		state, _ := instanceState(api.Instance{Draining: m.Draining, Cordoned: m.Cordoned})
+		state, _ := instanceState(wire.Instance{Draining: m.Draining, Cordoned: m.Cordoned})
 		t.row(memberNames.name(m.InstanceID), m.Workloads, m.Declares, capacity, state, m.Zone, m.JoinedAt, shortID(m.InstanceID))
 	}
 	return t.flush()
 }
 
-func (a *app) showWorkloads(g api.Group, memberNames names, page paging) error {
+func (a *app) showWorkloads(g wire.Group, memberNames names, page paging) error {
 	if len(g.Workloads) == 0 && page.after != "" {
 		return a.printEndOfList(page)
 	}
@@ -165,7 +166,7 @@ func (a *app) showWorkloads(g api.Group, memberNames names, page paging) error {
 		return a.printLine("No workloads: none were declared by a member or set through the API.")
 	}
 	t := newTable(a.stdout, "WORKLOAD", "STATUS", "OWNER", "TOKEN", "SINCE", "TO", "REASON")
-	for _, w := range sortedByName(g.Workloads, func(w api.GroupWorkload) string { return w.Key }) {
+	for _, w := range sortedByName(g.Workloads, func(w wire.GroupWorkload) string { return w.Key }) {
 		token := ""
 		if w.Token != 0 {
 			token = fmt.Sprint(w.Token)
@@ -176,7 +177,7 @@ func (a *app) showWorkloads(g api.Group, memberNames names, page paging) error {
 }
 
 // workloadRemark describes the pause, pin, transfer and failure of a workload.
-func workloadRemark(w api.GroupWorkload, memberNames names) string {
+func workloadRemark(w wire.GroupWorkload, memberNames names) string {
 	var parts []string
 	add := func(format string, args ...any) { parts = append(parts, fmt.Sprintf(format, args...)) }
 	if w.Pause != nil {
@@ -217,7 +218,7 @@ func attribution(reason, by string) string {
 }
 
 // expiry formats the time at which a mark expires, or returns "" if it does not.
-func expiry(at time.Time, d api.Duration) string {
+func expiry(at time.Time, d wire.Duration) string {
 	if d == 0 {
 		return ""
 	}

@@ -9,7 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // do sends an API request that must succeed.
@@ -17,16 +18,16 @@ func (n *nodeProcess) do(method, path string, body, out any) {
 	n.t.Helper()
 	ctx, cancel := context.WithTimeout(n.t.Context(), 10*time.Second)
 	defer cancel()
-	if _, err := n.client().Do(ctx, api.Request{Method: method, Path: path, Body: body}, out); err != nil {
+	if _, err := n.client().Do(ctx, admin.Request{Method: method, Path: path, Body: body}, out); err != nil {
 		n.t.Fatalf("%s %s of %s: %v", method, path, n.dir, err)
 	}
 }
 
 func (n *nodeProcess) putGroup(name, assigner string, keys ...string) {
 	n.t.Helper()
-	req := api.PutGroupRequest{Assigner: assigner}
+	req := wire.PutGroupRequest{Assigner: assigner}
 	for _, k := range keys {
-		req.Workloads = append(req.Workloads, api.WorkloadRequest{Key: k})
+		req.Workloads = append(req.Workloads, wire.WorkloadRequest{Key: k})
 	}
 	n.do("PUT", "/v1/groups/"+name, req, nil)
 }
@@ -35,7 +36,7 @@ func (n *nodeProcess) putGroup(name, assigner string, keys ...string) {
 func TestGroups(t *testing.T) {
 	c := newCLI(t)
 	n := c.startNode("a", "--bind", "127.0.0.1:0")
-	c = n.cli
+	c = n.commandLine
 	c.run("groups").ends(0).shows("No groups", "miwnode start --group")
 	c.run("groups", "shards").ends(1).complains("not found", `"shards"`)
 	c.run("jobs").ends(0).shows("No jobs were recorded", "Lease.Record")
@@ -81,7 +82,7 @@ func TestGroups(t *testing.T) {
 	c.run("groups", "delete", "others").ends(1).complains("not found", "others")
 	c.run("groups").ends(0).shows("shards")
 
-	n.do("POST", "/v1/jobs/record", api.RecordJobRequest{Key: "nightly", Outcome: "failed", Detail: "no disk"}, nil)
+	n.do("POST", "/v1/jobs/record", wire.RecordJobRequest{Key: "nightly", Outcome: "failed", Detail: "no disk"}, nil)
 	c.run("jobs").ends(0).shows("JOB", "nightly", "failed", "a")
 	c.run("jobs", "nightly").ends(0).shows("nightly: 1 execution,", "FROM", "failed", "no disk")
 	c.run("jobs", "nightly", "-o", "json").ends(0).shows(`"total":1`)

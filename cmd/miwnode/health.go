@@ -8,16 +8,17 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/app/settings"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func (a *app) healthCommand() *cobra.Command {
 	var ready, serving bool
 	var healthAddr string
 	cmd := &cobra.Command{
-		Use: "health", Short: "Check whether a node is healthy or ready", Args: cmdutil.NoArgs,
+		Use: "health", Short: "Check whether a node is healthy or ready", Args: cli.NoArgs,
 		Long: `Probe a node, for example in an image without curl. The exit code is 0 if /healthz
 succeeds, and 1 if it fails or the node does not respond. --ready probes /readyz
 instead, and --serving probes /servingz.
@@ -30,7 +31,7 @@ other command. Flags take precedence over environment variables.`,
 			path, state := "/healthz", "healthy"
 			switch {
 			case ready && serving:
-				return cmdutil.UsageError(cmd, "give either --ready or --serving")
+				return cli.UsageError(cmd, "give either --ready or --serving")
 			case ready:
 				path, state = "/readyz", "ready"
 			case serving:
@@ -43,11 +44,11 @@ other command. Flags take precedence over environment variables.`,
 			}
 			if healthAddr != "" && healthAddr != "off" {
 				if cmd.Flag("addr").Changed {
-					return cmdutil.UsageError(cmd, "give either --addr or --health-addr")
+					return cli.UsageError(cmd, "give either --addr or --health-addr")
 				}
 				host, port, err := settings.SplitHealthAddr(healthAddr)
 				if err != nil {
-					return cmdutil.UsageError(cmd, "%s %v", origin, err)
+					return cli.UsageError(cmd, "%s %v", origin, err)
 				}
 				if isWildcard(host) {
 					host = "127.0.0.1"
@@ -72,9 +73,9 @@ func (a *app) probe(cmd *cobra.Command, path, state string) error {
 		return err
 	}
 	defer c.Close()
-	var health api.Health
-	if _, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: path}, &health); err != nil {
-		return cmdutil.WithExitCode(cmdutil.ExitFailed, err) // Docker defines only 0 and 1 for health checks
+	var health wire.Health
+	if _, err := a.call(cmd.Context(), c, admin.Request{Method: "GET", Path: path}, &health); err != nil {
+		return cli.WithExitCode(cli.ExitFailed, err) // Docker defines only 0 and 1 for health checks
 	}
 	if !health.OK {
 		return fmt.Errorf("the server at %s is not a miwnode: check the address", c.Addr())

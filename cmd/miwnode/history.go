@@ -12,9 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func (a *app) historyCommand() *cobra.Command {
@@ -22,7 +23,7 @@ func (a *app) historyCommand() *cobra.Command {
 	var key string
 	var since uint64
 	var noLocks bool
-	var ending func(api.HistoryEntry) (ended, by, reason string)
+	var ending func(wire.HistoryEntry) (ended, by, reason string)
 	return a.newReadCommand(readCommand{
 		use: "history", short: "Show past lease holders and the downtime between them",
 		long: `Show the grants of each key, oldest first.
@@ -53,7 +54,7 @@ Both are "-" if no earlier grant is known.`,
 			cmd.Flags().Uint64Var(&since, "since", 0, "show only grants that began or ended after this revision")
 			cmd.Flags().BoolVar(&noLocks, "no-locks", false, "leave out locks that were held for less than a minute")
 		},
-		find: func(ctx context.Context, c *api.Client, _ []string) (string, url.Values, error) {
+		find: func(ctx context.Context, c *admin.Client, _ []string) (string, url.Values, error) {
 			ending = a.grantEndings(ctx, c)
 			q := page.query()
 			if key != "" {
@@ -71,7 +72,7 @@ Both are "-" if no earlier grant is known.`,
 			}
 			return "/v1/history", q, nil
 		},
-		show: decoded(func(resp api.History) error {
+		show: decoded(func(resp wire.History) error {
 			switch {
 			case len(resp.Entries) == 0 && noLocks:
 				return a.printLine("No history. Omit --no-locks to include short locks.")
@@ -101,15 +102,15 @@ Both are "-" if no earlier grant is known.`,
 
 // grantEndings returns a grantEnding that also knows why the grant of a worker ended. The history
 // says "unwanted" whether the worker failed, stopped or was deleted.
-func (a *app) grantEndings(ctx context.Context, c *api.Client) func(api.HistoryEntry) (ended, by, reason string) {
-	var recent api.RecentEvents
-	var failed api.Workers
+func (a *app) grantEndings(ctx context.Context, c *admin.Client) func(wire.HistoryEntry) (ended, by, reason string) {
+	var recent wire.RecentEvents
+	var failed wire.Workers
 	load := sync.OnceFunc(func() { // after an error, the cause is unknown
 		q := url.Values{"type": {"worker.failed,worker.stopped,worker.deleted"}, "limit": {"1000"}}
-		_, _ = a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/events/recent", Query: q}, &recent)
-		_, _ = a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/workers", Query: url.Values{"state": {"failed"}}}, &failed)
+		_, _ = a.call(ctx, c, admin.Request{Method: "GET", Path: "/v1/events/recent", Query: q}, &recent)
+		_, _ = a.call(ctx, c, admin.Request{Method: "GET", Path: "/v1/workers", Query: url.Values{"state": {"failed"}}}, &failed)
 	})
-	return func(e api.HistoryEntry) (ended, by, reason string) {
+	return func(e wire.HistoryEntry) (ended, by, reason string) {
 		if ended, by, reason = grantEnding(e); ended != "unwanted" || !strings.HasPrefix(e.Key, fsm.WorkerKey("")) {
 			return ended, by, reason
 		}
@@ -120,10 +121,10 @@ func (a *app) grantEndings(ctx context.Context, c *api.Client) func(api.HistoryE
 
 // workerEnding finds the end of a grant among the events that ended the work of a worker. The
 // cluster drops old events, but a failed worker that has not changed since still has its failure.
-func workerEnding(e api.HistoryEntry, events []api.Event, failed []api.Worker) (ended, by, reason string) {
+func workerEnding(e wire.HistoryEntry, events []wire.Event, failed []wire.Worker) (ended, by, reason string) {
 	for _, v := range slices.Backward(events) {
 		if v.Key == e.Key && v.Revision <= e.EndedRevision {
-			return strings.TrimPrefix(v.Type, "worker."), v.By, cmp.Or(v.Error, &api.WorkerError{}).Message
+			return strings.TrimPrefix(v.Type, "worker."), v.By, cmp.Or(v.Error, &wire.WorkerError{}).Message
 		}
 	}
 	for _, w := range failed {
@@ -135,7 +136,7 @@ func workerEnding(e api.HistoryEntry, events []api.Event, failed []api.Worker) (
 }
 
 // grantEnding returns how a grant ended, who requested that, and why.
-func grantEnding(e api.HistoryEntry) (ended, by, reason string) {
+func grantEnding(e wire.HistoryEntry) (ended, by, reason string) {
 	switch {
 	case e.EndedAt.IsZero():
 		return "still held", e.By, e.Reason
@@ -151,16 +152,16 @@ func grantEnding(e api.HistoryEntry) (ended, by, reason string) {
 
 // leaseGap returns the time for which the key had no holder before the grant, or "" if no
 // earlier grant is known.
-func leaseGap(e api.HistoryEntry) string {
+func leaseGap(e wire.HistoryEntry) string {
 	if e.FormerToken == 0 {
 		return ""
 	}
-	return cmdutil.ShortDuration(time.Duration(e.Gap))
+	return cli.ShortDuration(time.Duration(e.Gap))
 }
 
 // downtimeText returns how long the work was not running before the grant, or "" if no earlier
 // grant is known.
-func downtimeText(e api.HistoryEntry) string {
+func downtimeText(e wire.HistoryEntry) string {
 	switch {
 	case e.FormerToken == 0:
 		return ""
@@ -171,9 +172,9 @@ func downtimeText(e api.HistoryEntry) string {
 	case e.DowntimeKind == fsm.DowntimeAtMost.String():
 		return "<=" + roundUp(time.Duration(*e.Downtime)).String()
 	case e.DowntimeKind == fsm.DowntimeAtLeast.String():
-		return ">=" + cmdutil.ShortDuration(time.Duration(*e.Downtime))
+		return ">=" + cli.ShortDuration(time.Duration(*e.Downtime))
 	}
-	return cmdutil.ShortDuration(time.Duration(*e.Downtime))
+	return cli.ShortDuration(time.Duration(*e.Downtime))
 }
 
 // roundUp shortens an upper bound for display, without making it smaller.

@@ -5,39 +5,39 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func TestDowntimeText(t *testing.T) {
-	entry := func(kind string, d time.Duration) api.HistoryEntry {
-		return api.HistoryEntry{FormerToken: 1, DowntimeKind: kind, Downtime: new(api.Duration(d))}
+	entry := func(kind string, d time.Duration) wire.HistoryEntry {
+		return wire.HistoryEntry{FormerToken: 1, DowntimeKind: kind, Downtime: new(wire.Duration(d))}
 	}
-	unknown := api.HistoryEntry{FormerToken: 1, DowntimeKind: "unknown"}
-	idle := api.HistoryEntry{FormerToken: 1, DowntimeKind: "idle"}
+	unknown := wire.HistoryEntry{FormerToken: 1, DowntimeKind: "unknown"}
+	idle := wire.HistoryEntry{FormerToken: 1, DowntimeKind: "idle"}
 	for _, c := range []struct {
-		grants []api.HistoryEntry
+		grants []wire.HistoryEntry
 		want   string
 	}{
-		{[]api.HistoryEntry{entry("measured", 4203*time.Microsecond)}, "4.2ms"},
-		{[]api.HistoryEntry{entry("upper_bound", 12301*time.Millisecond)}, "<=12.4s"}, // never rounded down
-		{[]api.HistoryEntry{entry("upper_bound", 61001*time.Millisecond)}, "<=1m2s"},
-		{[]api.HistoryEntry{entry("measured", time.Second), entry("upper_bound", 2*time.Second)}, "<=2s"},
-		{[]api.HistoryEntry{entry("measured", 3*time.Second), entry("upper_bound", 2*time.Second)}, "3s"},
-		{[]api.HistoryEntry{entry("measured", 3*time.Second), entry("lower_bound", time.Second)}, ">=3s"},
-		{[]api.HistoryEntry{entry("upper_bound", 3*time.Second), entry("lower_bound", time.Second)}, "unknown"},
-		{[]api.HistoryEntry{entry("measured", time.Second), unknown}, "unknown"},
-		{[]api.HistoryEntry{entry("measured", time.Second), idle}, "1s"},
-		{[]api.HistoryEntry{idle}, "0s"},
+		{[]wire.HistoryEntry{entry("measured", 4203*time.Microsecond)}, "4.2ms"},
+		{[]wire.HistoryEntry{entry("upper_bound", 12301*time.Millisecond)}, "<=12.4s"}, // never rounded down
+		{[]wire.HistoryEntry{entry("upper_bound", 61001*time.Millisecond)}, "<=1m2s"},
+		{[]wire.HistoryEntry{entry("measured", time.Second), entry("upper_bound", 2*time.Second)}, "<=2s"},
+		{[]wire.HistoryEntry{entry("measured", 3*time.Second), entry("upper_bound", 2*time.Second)}, "3s"},
+		{[]wire.HistoryEntry{entry("measured", 3*time.Second), entry("lower_bound", time.Second)}, ">=3s"},
+		{[]wire.HistoryEntry{entry("upper_bound", 3*time.Second), entry("lower_bound", time.Second)}, "unknown"},
+		{[]wire.HistoryEntry{entry("measured", time.Second), unknown}, "unknown"},
+		{[]wire.HistoryEntry{entry("measured", time.Second), idle}, "1s"},
+		{[]wire.HistoryEntry{idle}, "0s"},
 	} {
 		if got := longestDowntime(c.grants); got != c.want {
 			t.Errorf("got %q, want %q", got, c.want)
 		}
 	}
 	// An older node sends no downtime.
-	if got := downtimeText(api.HistoryEntry{FormerToken: 1}); got != "unknown" {
+	if got := downtimeText(wire.HistoryEntry{FormerToken: 1}); got != "unknown" {
 		t.Errorf("got %q without a downtime, want unknown", got)
 	}
-	if got := downtimeText(api.HistoryEntry{}); got != "" {
+	if got := downtimeText(wire.HistoryEntry{}); got != "" {
 		t.Errorf("got %q for a first grant", got)
 	}
 }

@@ -22,7 +22,7 @@ func TestStart_StartDirectoryIsDeleted(t *testing.T) {
 	}
 	deploy("old")
 	args := []string{"start", "--data-dir", c.path("n1"), "--api=off", "--bind=127.0.0.1:0", "--crontab=crontab"}
-	n := &nodeProcess{running: app.start(args...), cli: c.with("MIW_DATA_DIR=" + c.path("n1")), dir: c.path("n1")}
+	n := &nodeProcess{running: app.start(args...), commandLine: c.with("MIW_DATA_DIR=" + c.path("n1")), dir: c.path("n1")}
 	n.ready()
 	base, err := filepath.EvalSymlinks(c.dir)
 	if err != nil {
@@ -31,7 +31,7 @@ func TestStart_StartDirectoryIsDeleted(t *testing.T) {
 	runsIn := func(name, dir string) {
 		t.Helper()
 		n.schedule(name, "has an owner", isIdle)
-		n.cli.run("trigger", name).ends(0)
+		n.commandLine.run("trigger", name).ends(0)
 		n.says("schedules/" + name + " in " + filepath.Join(base, dir) + ".")
 	}
 

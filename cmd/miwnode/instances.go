@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func (a *app) instancesCommand() *cobra.Command {
@@ -15,7 +15,7 @@ func (a *app) instancesCommand() *cobra.Command {
 		example: `  miwnode instances
   miwnode instances --consistency linearizable`,
 		path: "/v1/instances", flags: page.flags, query: func([]string) url.Values { return page.query() },
-		show: decoded(func(resp api.Instances) error {
+		show: decoded(func(resp wire.Instances) error {
 			if len(resp.Instances) == 0 && page.after != "" {
 				return a.printEndOfList(page)
 			}
@@ -32,7 +32,7 @@ func (a *app) instancesCommand() *cobra.Command {
 	})
 }
 
-func instanceState(i api.Instance) (state, because string) {
+func instanceState(i wire.Instance) (state, because string) {
 	mark := i.Drain
 	switch {
 	case i.Draining && i.Cordoned:

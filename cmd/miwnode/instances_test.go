@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func TestInstances_CountsWork(t *testing.T) {
@@ -12,14 +12,14 @@ func TestInstances_CountsWork(t *testing.T) {
 	for _, key := range []string{"one", "two"} {
 		eventually(t, key+" is held", func() bool { node, _ := n.holder(key); return node != "" })
 	}
-	var s api.Session
-	n.do("POST", "/v1/sessions", api.OpenSessionRequest{TTL: api.Duration(30e9), Name: "script", Instance: true}, &s)
-	n.do("POST", "/v1/leases/acquire", api.AcquireRequest{Key: "lock", SessionID: s.SessionID}, nil)
+	var s wire.Session
+	n.do("POST", "/v1/sessions", wire.OpenSessionRequest{TTL: wire.Duration(30e9), Name: "script", Instance: true}, &s)
+	n.do("POST", "/v1/leases/acquire", wire.AcquireRequest{Key: "lock", SessionID: s.SessionID}, nil)
 
-	if got := workCells(n.cli.run("instances").ends(0).shows("WORK  LEASES").out); got != "2 0" {
+	if got := workCells(n.commandLine.run("instances").ends(0).shows("WORK  LEASES").out); got != "2 0" {
 		t.Errorf("the node and the holder of a lock have the work %q, want 2 0", got)
 	}
-	n.cli.run("instances", "-o", "json").ends(0).shows(`"work":2`, `"leases":1,"work":0`)
+	n.commandLine.run("instances", "-o", "json").ends(0).shows(`"work":2`, `"leases":1,"work":0`)
 }
 
 // workCells returns the column WORK of a table of instances, joined with spaces.

@@ -8,9 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func (a *app) jobsCommand() *cobra.Command {
@@ -27,7 +28,7 @@ func (a *app) jobsCommand() *cobra.Command {
 			page.flags(cmd)
 			cmd.Flags().StringVar(&prefix, "prefix", "", "show only keys with this prefix")
 		},
-		find: func(_ context.Context, _ *api.Client, args []string) (string, url.Values, error) {
+		find: func(_ context.Context, _ *admin.Client, args []string) (string, url.Values, error) {
 			q := page.query()
 			if len(args) == 1 {
 				key = args[0]
@@ -36,7 +37,7 @@ func (a *app) jobsCommand() *cobra.Command {
 			setIfGiven(q, "prefix", prefix)
 			return "/v1/jobs", q, nil
 		},
-		show: decoded(func(resp api.Jobs) error {
+		show: decoded(func(resp wire.Jobs) error {
 			switch {
 			case key != "" && len(resp.Jobs) == 1:
 				return a.showJob(resp.Jobs[0])
@@ -48,7 +49,7 @@ func (a *app) jobsCommand() *cobra.Command {
 				return a.printLine("No jobs were recorded. Schedules record their runs as jobs, and programs record others with Lease.Record or POST /v1/jobs/record.")
 			}
 			t := newTable(a.stdout, "JOB", "TOTAL", "LAST", "OUTCOME", "BY", "NODE", "KIND")
-			for _, j := range sortedByName(resp.Jobs, func(j api.Job) string { return j.Key }) {
+			for _, j := range sortedByName(resp.Jobs, func(j wire.Job) string { return j.Key }) {
 				outcome := ""
 				if n := len(j.Recent); n > 0 {
 					outcome = j.Recent[n-1].Outcome
@@ -71,14 +72,14 @@ func jobKind(key string) string {
 	return "job"
 }
 
-func (a *app) showJob(j api.Job) error {
+func (a *app) showJob(j wire.Job) error {
 	if len(j.Recent) > 0 && !j.Recent[len(j.Recent)-1].Due.IsZero() {
 		return a.showScheduledRuns(j.Recent)
 	}
 	if j.Total == 0 {
 		return a.printLine("%q was never recorded.", j.Key)
 	}
-	if err := a.printLine("%s: %s, showing the last %d:", j.Key, cmdutil.Count(j.Total, "execution"), len(j.Recent)); err != nil {
+	if err := a.printLine("%s: %s, showing the last %d:", j.Key, cli.Count(j.Total, "execution"), len(j.Recent)); err != nil {
 		return err
 	}
 	t := newTable(a.stdout, "FROM", "UNTIL", "OUTCOME", "BY", "NODE", "TOKEN", "DETAIL")

@@ -6,14 +6,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/transport"
 )
 
 func (a *app) keygenCommand() *cobra.Command {
 	var out string
 	cmd := &cobra.Command{
-		Use: "keygen", Short: "Generate a cluster secret, API token or gossip key", Args: cmdutil.NoArgs,
+		Use: "keygen", Short: "Generate a cluster secret, API token or gossip key", Args: cli.NoArgs,
 		Long: `Generate 32 random bytes in base64, for use as a cluster secret, an API token or a
 gossip key. Generate a new value for each purpose and each cluster.
 

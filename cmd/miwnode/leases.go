@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/internal/shared/holderkind"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func (a *app) leasesCommand() *cobra.Command {
@@ -33,7 +33,7 @@ func (a *app) leasesCommand() *cobra.Command {
 			setIfGiven(q, "prefix", prefix)
 			return q
 		},
-		show: decoded(func(resp api.Leases) error {
+		show: decoded(func(resp wire.Leases) error {
 			paused := collect(resp.PausedSingletons, describePause)
 			switch {
 			case len(resp.Leases) == 0 && len(paused) > 0:
@@ -48,15 +48,15 @@ func (a *app) leasesCommand() *cobra.Command {
 				return a.printLine("No leases are held. Try: miwnode exec%s --key demo -- sleep 60", a.targetFlags())
 			}
 			columns := []string{"KEY", "TOKEN", "STATE", "HOLDER", "WHO", "NODE", "SINCE", "TTL", "WAITERS", "TO"}
-			holds := slices.ContainsFunc(resp.Leases, func(l api.Lease) bool { return l.MinHold > 0 })
+			holds := slices.ContainsFunc(resp.Leases, func(l wire.Lease) bool { return l.MinHold > 0 })
 			if holds {
 				columns = append(columns, "MIN-HOLD")
 			}
-			if slices.ContainsFunc(resp.Leases, func(l api.Lease) bool { return l.Limit > 0 }) {
+			if slices.ContainsFunc(resp.Leases, func(l wire.Lease) bool { return l.Limit > 0 }) {
 				columns = append(columns, "LIMIT")
 			}
 			t := newTable(a.stdout, columns...)
-			for _, l := range sortedByName(resp.Leases, func(l api.Lease) string { return l.Key }) {
+			for _, l := range sortedByName(resp.Leases, func(l wire.Lease) string { return l.Key }) {
 				name, who, node := "", "", ""
 				if l.Holder != nil {
 					name, who, node = holderName(l.Holder), whoOf(l), l.Holder.NodeID
@@ -75,7 +75,7 @@ func (a *app) leasesCommand() *cobra.Command {
 
 // whoOf returns the owner of the lease within the holder's session: the group that granted it, the
 // cluster's own work, a singleton, whose name is the key, or the name in the request.
-func whoOf(l api.Lease) string {
+func whoOf(l wire.Lease) string {
 	switch {
 	case l.Group != "":
 		return "group " + l.Group
@@ -98,4 +98,4 @@ func whoOf(l api.Lease) string {
 func isInternalKey(key string) bool { return strings.HasPrefix(key, "miw/") }
 
 // holderName returns the name of a holder, or its short instance ID if it has none.
-func holderName(h *api.Holder) string { return cmp.Or(h.Name, shortID(h.InstanceID)) }
+func holderName(h *wire.Holder) string { return cmp.Or(h.Name, shortID(h.InstanceID)) }

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // The WHO column shows the name that a client gave, but not the generated name of a singleton.
@@ -14,19 +14,19 @@ func TestLeases_Who(t *testing.T) {
 	for _, key := range []string{"one", "two"} {
 		eventually(t, key+" is held", func() bool { node, _ := n.holder(key); return node != "" })
 	}
-	var s api.Session
-	n.do("POST", "/v1/sessions", api.OpenSessionRequest{TTL: api.Duration(30e9), Name: "script"}, &s)
-	n.do("POST", "/v1/leases/acquire", api.AcquireRequest{Key: "three", SessionID: s.SessionID, Holder: "runner-of-a-script"}, nil)
+	var s wire.Session
+	n.do("POST", "/v1/sessions", wire.OpenSessionRequest{TTL: wire.Duration(30e9), Name: "script"}, &s)
+	n.do("POST", "/v1/leases/acquire", wire.AcquireRequest{Key: "three", SessionID: s.SessionID, Holder: "runner-of-a-script"}, nil)
 
 	who := map[string]string{}
-	for line := range strings.Lines(n.cli.run("leases").ends(0).shows("WHO").out) {
+	for line := range strings.Lines(n.commandLine.run("leases").ends(0).shows("WHO").out) {
 		cells := strings.Fields(line)
 		who[cells[0]] = cells[4]
 	}
 	if who["one"] != "singleton" || who["two"] != "singleton" || who["three"] != "runner-of-a-script" {
 		t.Errorf("got %v", who)
 	}
-	n.cli.run("leases", "-o", "json").ends(0).shows(`"runner-spread-1"`, `"runner-spread-2"`)
+	n.commandLine.run("leases", "-o", "json").ends(0).shows(`"runner-spread-1"`, `"runner-spread-2"`)
 }
 
 func TestLeases_InternalKeysAreNotSingletons(t *testing.T) {
@@ -35,7 +35,7 @@ func TestLeases_InternalKeysAreNotSingletons(t *testing.T) {
 		"miw/worker/w1/load":       "internal",
 		"reports/planner":          "singleton",
 	} {
-		if got := whoOf(api.Lease{Key: key, Holder: &api.Holder{InstanceID: "host:1:id", Who: "runner-1"}}); got != want {
+		if got := whoOf(wire.Lease{Key: key, Holder: &wire.Holder{InstanceID: "host:1:id", Who: "runner-1"}}); got != want {
 			t.Errorf("%s is held by %q, want %q", key, got, want)
 		}
 	}

@@ -2,13 +2,16 @@ package main
 
 import (
 	"errors"
+	"net/url"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // leaveTimeout replaces the default of --timeout for leave, which waits for a drain.
@@ -81,8 +84,8 @@ func (a *app) postToNode(cmd *cobra.Command, path string, timeout time.Duration,
 	if !a.timeoutGiven(cmd) {
 		a.timeout = timeout
 	}
-	_, err = a.call(cmd.Context(), c, api.Request{Method: "POST", Path: path, Node: id}, nil)
-	if lost, ok := errors.AsType[*api.UnreachableError](err); ok && lost.Sent {
+	_, err = a.call(cmd.Context(), c, admin.Request{Method: "POST", Path: path, Node: id}, nil)
+	if lost, ok := errors.AsType[*apiclient.UnreachableError](err); ok && lost.Sent {
 		err = fsm.Errorf(fsm.CodeUncertain, "no response from node %s (%v): %s", id, lost.Err, hint)
 	}
 	return id, err
@@ -92,14 +95,14 @@ func (a *app) postToNode(cmd *cobra.Command, path string, timeout time.Duration,
 const poolProbes = 8
 
 // addressedNode returns the ID of the node at the client's address, and fails if it finds several.
-func (a *app) addressedNode(cmd *cobra.Command, c *api.Client) (id string, err error) {
+func (a *app) addressedNode(cmd *cobra.Command, c *admin.Client) (id string, err error) {
 	for range poolProbes {
-		var s api.Status
-		if _, err := a.call(cmd.Context(), c, api.Request{Method: "GET", Path: "/v1/status"}, &s); err != nil || !isURL(c.Addr()) {
+		var s wire.Status
+		if _, err := a.call(cmd.Context(), c, admin.Request{Method: "GET", Path: "/v1/status"}, &s); err != nil || !isURL(c.Addr()) {
 			return s.NodeID, err
 		}
 		if id != "" && id != s.NodeID {
-			return "", cmdutil.UsageError(cmd, "%s leads to several nodes, such as %s and %s: use the node's own address or socket", c.Addr(), id, s.NodeID)
+			return "", cli.UsageError(cmd, "%s leads to several nodes, such as %s and %s: use the node's own address or socket", c.Addr(), id, s.NodeID)
 		}
 		id = s.NodeID
 		c.Close() // a load balancer may choose a node for each connection
@@ -109,7 +112,7 @@ func (a *app) addressedNode(cmd *cobra.Command, c *api.Client) (id string, err e
 
 func (a *app) removeMemberCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "remove NODE", Short: "Remove a member that is gone", Args: cmdutil.ExactArgs(1, "NODE"),
+		Use: "remove NODE", Short: "Remove a member that is gone", Args: cli.ExactArgs(1, "NODE"),
 		Long: `Remove a member that is permanently gone, even if that takes the cluster below
 --min-voters. Any other member accepts the request. The node's leases end when its
 session expires, as they would without the removal.
@@ -119,8 +122,8 @@ removal would break the quorum.
 Removal needs a quorum: if a majority of the voters is gone, see miwnode recover.`,
 		Example:           `  miwnode members remove node-3`,
 		ValidArgsFunction: a.completeNodes,
-		RunE: a.withClient(func(cmd *cobra.Command, c *api.Client, args []string) error {
-			if _, err := a.call(cmd.Context(), c, api.Request{Method: "DELETE", Path: "/v1/members/" + api.PathEscape(args[0])}, nil); err != nil {
+		RunE: a.withClient(func(cmd *cobra.Command, c *admin.Client, args []string) error {
+			if _, err := a.call(cmd.Context(), c, admin.Request{Method: "DELETE", Path: "/v1/members/" + url.PathEscape(args[0])}, nil); err != nil {
 				return err
 			}
 			return a.printLine("%s was removed from the cluster", args[0])

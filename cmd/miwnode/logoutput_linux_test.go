@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
 )
 
@@ -40,7 +40,7 @@ func brokenOutput(t *testing.T, fault string) *os.File {
 }
 
 // startWithOutput is start with the given standard output and standard error.
-func (c *cli) startWithOutput(out *os.File, args ...string) *running {
+func (c *commandLine) startWithOutput(out *os.File, args ...string) *running {
 	c.t.Helper()
 	p := &running{t: c.t, line: "miwnode " + args[0], cmd: c.command(c.t.Context(), args...)}
 	p.cmd.Stdout, p.cmd.Stderr = out, out
@@ -69,18 +69,18 @@ func TestProcessBrokenLogOutput(t *testing.T) {
 			created("singleton")
 			c.run("worker", "create", "w", "--source", c.write("w.sh", "#!/bin/sh\n"+noisy("worker")+"\n"), "--start", "--wait").ends(0)
 			created("worker")
-			metrics, err := n.client().Do(t.Context(), api.Request{Method: "GET", Path: "/metrics"}, nil)
+			metrics, err := n.client().Do(t.Context(), admin.Request{Method: "GET", Path: "/metrics"}, nil)
 			if err != nil || !regexp.MustCompile(`miw_log_dropped_total [1-9]`).Match(metrics) {
 				t.Errorf("no dropped records counted: %v\n%s", err, metrics)
 			}
 
 			holder := c.startWithOutput(out, "exec", "--key", "k", "--ttl", "60s", "--", "sh", "-c", "touch held; exec sleep 600")
 			created("held")
-			c.startWithOutput(out, "exec", "--key", "k", "--wait", "2s", "--", "true").ends(cmdutil.ExitWaitTimeout)
+			c.startWithOutput(out, "exec", "--key", "k", "--wait", "2s", "--", "true").ends(cli.ExitWaitTimeout)
 			holder.signal(syscall.SIGKILL) // its guard logs, then closes the session long before the TTL
 			c.startWithOutput(out, "exec", "--key", "k", "--wait", "30s", "--", "true").ends(0)
 
-			c.startWithOutput(out, "start", "--api", "off").ends(cmdutil.ExitFailed) // the data directory is in use
+			c.startWithOutput(out, "start", "--api", "off").ends(cli.ExitFailed) // the data directory is in use
 			n.signal(syscall.SIGTERM)
 			n.ends(0)
 		})

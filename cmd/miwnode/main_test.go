@@ -20,11 +20,13 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/guard"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
 	"github.com/miwnode/miwnode/internal/testing/leakcheck"
 	"github.com/miwnode/miwnode/internal/testing/testenv"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
@@ -50,8 +52,8 @@ func TestMain(m *testing.M) {
 // limit is the timeout of every wait in a test. It is generous for busy machines.
 const limit = 60 * time.Second
 
-// cli runs miwnode in its own directory.
-type cli struct {
+// commandLine runs miwnode in its own directory.
+type commandLine struct {
 	t   testing.TB
 	dir string
 	env []string
@@ -60,21 +62,21 @@ type cli struct {
 	attr   *syscall.SysProcAttr
 }
 
-func newCLI(t testing.TB) *cli { return &cli{t: t, dir: t.TempDir()} }
+func newCLI(t testing.TB) *commandLine { return &commandLine{t: t, dir: t.TempDir()} }
 
 // with returns a copy of c with additional environment variables.
-func (c *cli) with(env ...string) *cli {
-	return &cli{t: c.t, dir: c.dir, binary: c.binary, attr: c.attr, env: append(append([]string{}, c.env...), env...)}
+func (c *commandLine) with(env ...string) *commandLine {
+	return &commandLine{t: c.t, dir: c.dir, binary: c.binary, attr: c.attr, env: append(append([]string{}, c.env...), env...)}
 }
 
 // in returns a copy of c for another test.
-func (c *cli) in(t *testing.T) *cli {
-	return &cli{t: t, dir: c.dir, binary: c.binary, attr: c.attr, env: c.env}
+func (c *commandLine) in(t *testing.T) *commandLine {
+	return &commandLine{t: t, dir: c.dir, binary: c.binary, attr: c.attr, env: c.env}
 }
 
-func (c *cli) path(name string) string { return filepath.Join(c.dir, name) }
+func (c *commandLine) path(name string) string { return filepath.Join(c.dir, name) }
 
-func (c *cli) write(name, text string) string {
+func (c *commandLine) write(name, text string) string {
 	c.t.Helper()
 	if err := os.WriteFile(c.path(name), []byte(text), 0o600); err != nil {
 		c.t.Fatal(err)
@@ -82,7 +84,7 @@ func (c *cli) write(name, text string) string {
 	return c.path(name)
 }
 
-func (c *cli) command(ctx context.Context, args ...string) *exec.Cmd {
+func (c *commandLine) command(ctx context.Context, args ...string) *exec.Cmd {
 	self, err := os.Executable()
 	if err != nil {
 		c.t.Fatal(err)
@@ -109,7 +111,7 @@ type result struct {
 }
 
 // run runs a command and waits for it to exit.
-func (c *cli) run(args ...string) result {
+func (c *commandLine) run(args ...string) result {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), limit)
 	defer cancel()
@@ -181,7 +183,7 @@ type running struct {
 	wake chan struct{} // closed at the next output
 }
 
-func (c *cli) start(args ...string) *running {
+func (c *commandLine) start(args ...string) *running {
 	c.t.Helper()
 	p := &running{t: c.t, line: "miwnode " + strings.Join(args, " "), cmd: c.command(context.Background(), args...), read: make(chan struct{}), wake: make(chan struct{})}
 	r, w, err := os.Pipe()
@@ -296,34 +298,34 @@ func eventually(t testing.TB, what string, ok func() bool) {
 // nodeProcess is a running "miwnode start".
 type nodeProcess struct {
 	*running
-	cli  *cli // addresses this node by default
-	dir  string
-	args []string
+	commandLine *commandLine // addresses this node by default
+	dir         string
+	args        []string
 }
 
 // startNode starts a node with its data in dir, and waits until it is ready.
-func (c *cli) startNode(dir string, args ...string) *nodeProcess {
+func (c *commandLine) startNode(dir string, args ...string) *nodeProcess {
 	c.t.Helper()
 	n := c.launchNode(dir, args...)
 	n.ready()
 	return n
 }
 
-func (c *cli) launchNode(dir string, args ...string) *nodeProcess {
+func (c *commandLine) launchNode(dir string, args ...string) *nodeProcess {
 	c.t.Helper()
 	args = append([]string{"start", "--data-dir", dir, "--api", "off"}, args...)
-	return &nodeProcess{running: c.start(args...), cli: c.with("MIW_DATA_DIR=" + c.path(dir)), dir: c.path(dir), args: args}
+	return &nodeProcess{running: c.start(args...), commandLine: c.with("MIW_DATA_DIR=" + c.path(dir)), dir: c.path(dir), args: args}
 }
 
 // again restarts a stopped node on the same data directory.
 func (n *nodeProcess) again() {
 	n.t.Helper()
-	n.running = n.cli.start(n.args...)
+	n.running = n.commandLine.start(n.args...)
 }
 
-func (n *nodeProcess) client() *api.Client {
+func (n *nodeProcess) client() *admin.Client {
 	n.t.Helper()
-	c, err := api.NewClient(api.ClientConfig{Addr: filepath.Join(n.dir, api.SocketName)})
+	c, err := admin.NewClient(admin.Config{Addr: filepath.Join(n.dir, api.SocketName)})
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -342,7 +344,7 @@ func (n *nodeProcess) ready() {
 		}
 		ctx, cancel := context.WithTimeout(n.t.Context(), time.Second)
 		defer cancel()
-		_, err := c.Do(ctx, api.Request{Method: "GET", Path: "/readyz"}, nil)
+		_, err := c.Do(ctx, admin.Request{Method: "GET", Path: "/readyz"}, nil)
 		return err == nil
 	})
 }
@@ -353,7 +355,7 @@ func (n *nodeProcess) get(path string, out any) {
 	ctx, cancel := context.WithTimeout(n.t.Context(), 10*time.Second)
 	defer cancel()
 	path, raw, _ := strings.Cut(path, "?")
-	req := api.Request{Method: "GET", Path: path, Query: map[string][]string{}}
+	req := admin.Request{Method: "GET", Path: path, Query: map[string][]string{}}
 	for _, pair := range strings.FieldsFunc(raw, func(r rune) bool { return r == '&' }) {
 		k, v, _ := strings.Cut(pair, "=")
 		req.Query[k] = []string{v}
@@ -366,7 +368,7 @@ func (n *nodeProcess) get(path string, out any) {
 // holder returns the node that holds key and its token, or "" if the key is free.
 func (n *nodeProcess) holder(key string) (node string, token uint64) {
 	n.t.Helper()
-	var l api.Leases
+	var l wire.Leases
 	n.get("/v1/leases?key="+key, &l)
 	if len(l.Leases) == 0 || l.Leases[0].Holder == nil {
 		return "", 0
@@ -392,7 +394,7 @@ func clusterAddrs(t testing.TB, n int) (addrs []string) {
 }
 
 // startCluster starts n nodes named n1, n2, …, and waits until all are ready.
-func (c *cli) startCluster(n int, args ...string) []*nodeProcess {
+func (c *commandLine) startCluster(n int, args ...string) []*nodeProcess {
 	c.t.Helper()
 	addrs := clusterAddrs(c.t, n)
 	var nodes []*nodeProcess
@@ -411,8 +413,8 @@ func (c *cli) startCluster(n int, args ...string) []*nodeProcess {
 	}
 	for _, p := range nodes {
 		eventually(c.t, "all have joined", func() bool {
-			var all api.Instances
-			var members api.Members
+			var all wire.Instances
+			var members wire.Members
 			p.get("/v1/instances", &all)
 			p.get("/v1/members", &members)
 			voters := 0
@@ -433,7 +435,7 @@ func leader(t *testing.T, nodes []*nodeProcess) *nodeProcess {
 	var found *nodeProcess
 	eventually(t, "one leads", func() bool {
 		for _, n := range nodes {
-			var s api.Status
+			var s wire.Status
 			n.get("/v1/status", &s)
 			if s.Role == "leader" {
 				found = n

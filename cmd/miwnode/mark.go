@@ -3,14 +3,16 @@ package main
 import (
 	"cmp"
 	"context"
+	"net/url"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // markCommand describes one of drain, undrain, cordon and uncordon.
@@ -18,11 +20,11 @@ type markCommand struct {
 	verb, short, long, example string
 	expires                    bool // accepts --expires-in
 	// after runs once the mark is set. If it is nil, a confirmation is printed.
-	after func(ctx context.Context, c *api.Client, i api.Instance, name string, before *holdings) error
+	after func(ctx context.Context, c *admin.Client, i wire.Instance, name string, before *holdings) error
 	flags func(cmd *cobra.Command)
 	// marked reports whether the mark to be removed is set. It is nil for commands that
 	// set a mark.
-	marked func(i api.Instance) bool
+	marked func(i wire.Instance) bool
 	mark   string
 	// watch reports whether after needs the leases that were held before the mark was set.
 	watch func() bool
@@ -32,7 +34,7 @@ func (a *app) undrainCommand() *cobra.Command {
 	return a.newMarkCommand(markCommand{
 		verb: "undrain", short: "Allow a drained instance to accept work again",
 		example: "  miwnode undrain node-1",
-		marked:  func(i api.Instance) bool { return i.Draining }, mark: "draining",
+		marked:  func(i wire.Instance) bool { return i.Draining }, mark: "draining",
 	})
 }
 
@@ -50,14 +52,14 @@ func (a *app) uncordonCommand() *cobra.Command {
 	return a.newMarkCommand(markCommand{
 		verb: "uncordon", short: "Allow a cordoned instance to accept new work again",
 		example: "  miwnode uncordon node-1",
-		marked:  func(i api.Instance) bool { return i.Cordoned }, mark: "cordoned",
+		marked:  func(i wire.Instance) bool { return i.Cordoned }, mark: "cordoned",
 	})
 }
 
 func (a *app) newMarkCommand(m markCommand) *cobra.Command {
 	var flags markFlags
 	cmd := &cobra.Command{
-		Use: m.verb + " INSTANCE", Short: m.short, Long: m.long, Example: m.example, Args: cmdutil.ExactArgs(1, "INSTANCE (an instance ID, a prefix of one, or a node ID)"),
+		Use: m.verb + " INSTANCE", Short: m.short, Long: m.long, Example: m.example, Args: cli.ExactArgs(1, "INSTANCE (an instance ID, a prefix of one, or a node ID)"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := flags.check(cmd); err != nil {
 				return err
@@ -67,7 +69,7 @@ func (a *app) newMarkCommand(m markCommand) *cobra.Command {
 				return err
 			}
 			defer c.Close()
-			ctx, stop := cmdutil.Interruptible(cmd.Context())
+			ctx, stop := cli.Interruptible(cmd.Context())
 			defer stop()
 			i, err := a.instance(ctx, c, args[0])
 			if err != nil {
@@ -79,9 +81,9 @@ func (a *app) newMarkCommand(m markCommand) *cobra.Command {
 					return err
 				}
 			}
-			req := api.MarkRequest{By: cmp.Or(flags.by, a.author()), Reason: flags.reason, ExpiresIn: api.Duration(flags.expiresIn)}
-			path := "/v1/instances/" + api.PathEscape(i.InstanceID) + "/" + m.verb
-			if _, err := a.call(ctx, c, api.Request{Method: "POST", Path: path, Body: req}, nil); err != nil {
+			req := wire.MarkRequest{By: cmp.Or(flags.by, a.author()), Reason: flags.reason, ExpiresIn: wire.Duration(flags.expiresIn)}
+			path := "/v1/instances/" + url.PathEscape(i.InstanceID) + "/" + m.verb
+			if _, err := a.call(ctx, c, admin.Request{Method: "POST", Path: path, Body: req}, nil); err != nil {
 				return err
 			}
 			name := shortID(i.InstanceID)
@@ -107,15 +109,15 @@ func (a *app) newMarkCommand(m markCommand) *cobra.Command {
 
 // instance resolves name, which is an instance ID, a node ID or a unique prefix of an
 // instance ID.
-func (a *app) instance(ctx context.Context, c *api.Client, name string) (api.Instance, error) {
+func (a *app) instance(ctx context.Context, c *admin.Client, name string) (wire.Instance, error) {
 	if strings.TrimSpace(name) == "" { // an empty prefix would match every ID
-		return api.Instance{}, fsm.Errorf(fsm.CodeInvalidArgument, "the instance name is empty; see miwnode instances")
+		return wire.Instance{}, fsm.Errorf(fsm.CodeInvalidArgument, "the instance name is empty; see miwnode instances")
 	}
 	all, err := a.allInstances(ctx, c)
 	if err != nil {
-		return api.Instance{}, err
+		return wire.Instance{}, err
 	}
-	var near []api.Instance
+	var near []wire.Instance
 	for _, i := range all {
 		if i.InstanceID == name {
 			return i, nil
@@ -128,15 +130,15 @@ func (a *app) instance(ctx context.Context, c *api.Client, name string) (api.Ins
 	case 1:
 		return near[0], nil
 	case 0:
-		return api.Instance{}, a.qualifyNotFound(ctx, c, fsm.Errorf(fsm.CodeNotFound, "no instance %q; see miwnode instances", name))
+		return wire.Instance{}, a.qualifyNotFound(ctx, c, fsm.Errorf(fsm.CodeNotFound, "no instance %q; see miwnode instances", name))
 	}
-	ids := collect(near, func(i api.Instance) string { return i.InstanceID })
+	ids := collect(near, func(i wire.Instance) string { return i.InstanceID })
 	slices.Sort(ids)
-	return api.Instance{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q is ambiguous: it matches %s; use a longer prefix", name, strings.Join(ids, ", "))
+	return wire.Instance{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q is ambiguous: it matches %s; use a longer prefix", name, strings.Join(ids, ", "))
 }
 
-func (a *app) allInstances(ctx context.Context, c *api.Client) (all []api.Instance, err error) {
-	err = eachPage(ctx, a, c, "/v1/instances", nil, func(page api.Instances) string {
+func (a *app) allInstances(ctx context.Context, c *admin.Client) (all []wire.Instance, err error) {
+	err = eachPage(ctx, a, c, "/v1/instances", nil, func(page wire.Instances) string {
 		all = append(all, page.Instances...)
 		return page.Next
 	})

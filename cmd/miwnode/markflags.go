@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/cli"
 )
 
 // maxExpiry is the largest value of --expires-in.
@@ -31,7 +31,7 @@ func (f *markFlags) declare(cmd *cobra.Command, expires bool) {
 
 func (f *markFlags) check(cmd *cobra.Command) error {
 	if cmd.Flags().Changed("expires-in") && (f.expiresIn <= 0 || f.expiresIn > maxExpiry) {
-		return cmdutil.UsageError(cmd, "--expires-in is %v: it must be more than 0s and at most 366 days", f.expiresIn)
+		return cli.UsageError(cmd, "--expires-in is %v: it must be more than 0s and at most 366 days", f.expiresIn)
 	}
 	return checkByAndReason(cmd, f.by, f.reason)
 }
@@ -41,9 +41,9 @@ func checkByAndReason(cmd *cobra.Command, by, reason string) error {
 	for _, f := range []struct{ name, text string }{{"by", by}, {"reason", reason}} {
 		switch {
 		case !utf8.ValidString(f.text):
-			return cmdutil.UsageError(cmd, "--%s is %q: it is not valid UTF-8", f.name, f.text)
+			return cli.UsageError(cmd, "--%s is %q: it is not valid UTF-8", f.name, f.text)
 		case strings.ContainsFunc(f.text, unicode.IsControl):
-			return cmdutil.UsageError(cmd, "--%s is %q: it contains a control character", f.name, f.text)
+			return cli.UsageError(cmd, "--%s is %q: it contains a control character", f.name, f.text)
 		}
 	}
 	return nil

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func (a *app) membersCommand() *cobra.Command {
@@ -19,7 +19,7 @@ func (a *app) membersCommand() *cobra.Command {
   miwnode members -o json
   miwnode members remove node-3`,
 		path: "/v1/members", flags: page.flags, query: func([]string) url.Values { return page.query() },
-		show: decoded(func(resp api.Members) error {
+		show: decoded(func(resp wire.Members) error {
 			if len(resp.Members) == 0 && page.after != "" {
 				return a.printEndOfList(page)
 			}
@@ -27,10 +27,10 @@ func (a *app) membersCommand() *cobra.Command {
 				return a.printLine("No members: this node has neither bootstrapped nor joined a cluster yet.")
 			}
 			t := newTable(a.stdout, "NODE", "ADDRESS", "VOTES", "LEADS", "GOSSIP", "SEEN", "VERSION", "ZONE", "LAG", "RELEASE", "LABELS")
-			for _, m := range sortedByName(resp.Members, func(m api.Member) string { return m.NodeID }) {
+			for _, m := range sortedByName(resp.Members, func(m wire.Member) string { return m.NodeID }) {
 				seen, lag := "", ""
 				if m.LastContact != nil {
-					seen = cmdutil.ShortDuration(time.Duration(*m.LastContact)) + " ago"
+					seen = cli.ShortDuration(time.Duration(*m.LastContact)) + " ago"
 				}
 				if m.Lag != nil {
 					lag = strconv.FormatUint(*m.Lag, 10)

@@ -25,6 +25,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // A node with 1.5 GB of data survives whatever the roles client and read may ask of it.
@@ -95,7 +96,7 @@ type cappedNode struct {
 func tokenOfRole(role string) string { return role + "-0123456789abcdef" }
 
 // reportEntry is a schedule that records its runs.
-func reportEntry(c *cli) string {
+func reportEntry(c *commandLine) string {
 	return "# name: report\n0 0 1 1 * echo ran >>" + c.path("runs") + "\n"
 }
 
@@ -114,13 +115,13 @@ func startCappedNode(t *testing.T) *cappedNode {
 		n.background.Wait()
 		n.http.CloseIdleConnections()
 	})
-	var w api.WorkerChanged
-	n.must("admin", "POST /v1/workers", api.CreateWorkerRequest{Name: "w", Runtime: "func", Source: "f"}, &w)
+	var w wire.WorkerChanged
+	n.must("admin", "POST /v1/workers", wire.CreateWorkerRequest{Name: "w", Runtime: "func", Source: "f"}, &w)
 	n.session, n.worker = n.openSession(0, nil), w.WorkerID
 	n.must("client", "PUT /v1/groups/g", groupWith(shortLabels()), nil)
-	n.must("client", "PUT /v1/groups/empty", api.PutGroupRequest{Workloads: []api.WorkloadRequest{}}, nil)
+	n.must("client", "PUT /v1/groups/empty", wire.PutGroupRequest{Workloads: []wire.WorkloadRequest{}}, nil)
 	for _, key := range []string{"held", "released"} {
-		n.must("client", "POST /v1/leases/acquire", api.AcquireRequest{Key: key, SessionID: n.session}, nil)
+		n.must("client", "POST /v1/leases/acquire", wire.AcquireRequest{Key: key, SessionID: n.session}, nil)
 	}
 	return n
 }
@@ -201,7 +202,7 @@ func (n *cappedNode) largestRequests() map[string]largestRequest {
 	long := longText(0, 1_000_000)
 	batch := slices.Repeat([]map[string]any{
 		{"keepalive": map[string]string{"session_id": n.session}},
-		{"acquire": api.AcquireRequest{Key: "held", Holder: long[:fsm.MaxHolderBytes], SessionID: n.session}},
+		{"acquire": wire.AcquireRequest{Key: "held", Holder: long[:fsm.MaxHolderBytes], SessionID: n.session}},
 	}, 128)
 	return map[string]largestRequest{
 		"GET /healthz":                     {},
@@ -226,20 +227,20 @@ func (n *cappedNode) largestRequests() map[string]largestRequest {
 		"GET /v1/schedules/{name}":         {parameter: "report"},
 		"GET /v1/groups/{name}/why":        {parameter: "g", query: "workload=w0"},
 		"GET /v1/singletons/why":           {query: "key=own"},
-		"POST /v1/groups/{name}/plan":      {parameter: "g", body: api.PlanRequest{Add: 1000}},
+		"POST /v1/groups/{name}/plan":      {parameter: "g", body: wire.PlanRequest{Add: 1000}},
 		"PUT /v1/groups/{name}":            {parameter: "more", body: groupWith(shortLabels())},
-		"POST /v1/groups/{name}/join":      {parameter: "g", body: api.JoinRequest{SessionID: n.session, Workloads: []string{long, long[:10]}}},
-		"POST /v1/groups/{name}/leave":     {parameter: "g", body: api.LeaveRequest{SessionID: long}},
-		"POST /v1/sessions":                {body: api.OpenSessionRequest{TTL: api.Duration(time.Minute), Labels: longestLabels()}},
+		"POST /v1/groups/{name}/join":      {parameter: "g", body: wire.JoinRequest{SessionID: n.session, Workloads: []string{long, long[:10]}}},
+		"POST /v1/groups/{name}/leave":     {parameter: "g", body: wire.LeaveRequest{SessionID: long}},
+		"POST /v1/sessions":                {body: wire.OpenSessionRequest{TTL: wire.Duration(time.Minute), Labels: longestLabels()}},
 		"GET /v1/sessions/{id}/watch":      {parameter: n.session},
 		"POST /v1/sessions/{id}/keepalive": {parameter: n.session, extra: 100},
 		"DELETE /v1/sessions/{id}":         {parameter: strings.Repeat("s", 60_000)},
-		"POST /v1/leases/acquire":          {extra: 1000, body: api.AcquireRequest{Key: "held", Holder: long[:fsm.MaxHolderBytes], SessionID: n.session, Wait: api.Duration(time.Minute)}},
-		"POST /v1/leases/release":          {body: api.ReleaseRequest{Key: "free", Token: 1, SessionID: n.session, Failure: long}},
+		"POST /v1/leases/acquire":          {extra: 1000, body: wire.AcquireRequest{Key: "held", Holder: long[:fsm.MaxHolderBytes], SessionID: n.session, Wait: wire.Duration(time.Minute)}},
+		"POST /v1/leases/release":          {body: wire.ReleaseRequest{Key: "free", Token: 1, SessionID: n.session, Failure: long}},
 		"POST /v1/leases/stuck":            {body: map[string]any{"key": "free", "token": 1, "session_id": n.session, "detail": long}},
 		"POST /v1/batch":                   {extra: 100, body: map[string]any{"items": batch}},
-		"POST /v1/jobs/record":             {body: api.RecordJobRequest{Key: "job", Detail: long}},
-		"PUT /v1/checkpoints":              {body: api.CheckpointRequest{Key: "free", Token: 1, Sequence: 1, Value: []byte(long[:700_000])}},
+		"POST /v1/jobs/record":             {body: wire.RecordJobRequest{Key: "job", Detail: long}},
+		"PUT /v1/checkpoints":              {body: wire.CheckpointRequest{Key: "free", Token: 1, Sequence: 1, Value: []byte(long[:700_000])}},
 	}
 }
 
@@ -306,7 +307,7 @@ func (n *cappedNode) checkSurvival() {
 	n.report("the flood")
 	n.must("client", "POST /v1/sessions/"+n.session+"/keepalive", nil, nil)
 	_, token := n.holder("released")
-	n.must("client", "POST /v1/leases/release", api.ReleaseRequest{Key: "released", Token: token, SessionID: n.session}, nil)
+	n.must("client", "POST /v1/leases/release", wire.ReleaseRequest{Key: "released", Token: token, SessionID: n.session}, nil)
 	n.must("admin", "DELETE /v1/groups/empty", nil, nil)
 	n.checkOperations()
 	if _, now := n.holder("own"); now != own || own == 0 {
@@ -336,15 +337,15 @@ func (n *cappedNode) checkOperations() {
 	for _, path := range []string{"/healthz", "/readyz", "/metrics", "/v1/status", "/v1/leases", "/v1/backup"} {
 		n.must("admin", "GET "+path, nil, nil)
 	}
-	n.must("admin", "POST /v1/groups/g/pause", api.SteerRequest{Workload: "w0"}, nil)
+	n.must("admin", "POST /v1/groups/g/pause", wire.SteerRequest{Workload: "w0"}, nil)
 	eventually(n.t, "the singleton and the schedule have an owner", func() bool {
 		singleton, _ := n.holder("own")
 		schedule, _ := n.holder("schedules/report")
 		return singleton != "" && schedule != ""
 	})
-	runs := len(n.cli.words("runs"))
+	runs := len(n.commandLine.words("runs"))
 	n.must("admin", "POST /v1/schedules/report/trigger", nil, nil)
-	eventually(n.t, "the schedule runs", func() bool { return len(n.cli.words("runs")) > runs })
+	eventually(n.t, "the schedule runs", func() bool { return len(n.commandLine.words("runs")) > runs })
 }
 
 // report logs the node's peak resident memory, and its data, which never shrinks.

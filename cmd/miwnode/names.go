@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/url"
 	"strings"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // names maps the instance IDs of a group to display names. A member is shown by its HTTP
@@ -17,11 +19,11 @@ type names struct {
 	text *strings.Replacer
 }
 
-func namesOf(g api.Group) names {
+func namesOf(g wire.Group) names {
 	n := names{of: map[string]string{}}
 	often := map[string]int{}
 	for _, m := range g.Members {
-		name := nameOf(api.Instance{InstanceID: m.InstanceID, NodeID: m.NodeID, Name: m.Name})
+		name := nameOf(wire.Instance{InstanceID: m.InstanceID, NodeID: m.NodeID, Name: m.Name})
 		n.of[m.InstanceID] = name
 		often[name]++
 	}
@@ -52,7 +54,7 @@ func namesOf(g api.Group) names {
 }
 
 // nameOf returns the display name of a live instance.
-func nameOf(i api.Instance) string {
+func nameOf(i wire.Instance) string {
 	if strings.HasPrefix(i.InstanceID, "http:") {
 		return cmp.Or(i.Name, i.InstanceID)
 	}
@@ -66,8 +68,8 @@ func (n names) name(instance string) string { return cmp.Or(n.of[instance], inst
 func (n names) replaceIn(sentence string) string { return n.text.Replace(sentence) }
 
 // namesIn fetches a group and returns the display names of its members.
-func (a *app) namesIn(ctx context.Context, c *api.Client, group string) (names, error) {
-	var g api.Group
-	_, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/groups/" + api.PathEscape(group)}, &g)
+func (a *app) namesIn(ctx context.Context, c *admin.Client, group string) (names, error) {
+	var g wire.Group
+	_, err := a.call(ctx, c, admin.Request{Method: "GET", Path: "/v1/groups/" + url.PathEscape(group)}, &g)
 	return namesOf(g), err
 }

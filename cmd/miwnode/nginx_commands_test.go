@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/testing/nginxtest"
 )
 
@@ -45,42 +45,42 @@ func TestProcess_NginxCommands(t *testing.T) {
 	t.Run("group names", func(t *testing.T) {
 		u := p.behind(t, "kept", defaults)
 		for _, name := range []string{"x/../kept", "/kept", "./kept"} {
-			u.cli.run("groups", "delete", name).ends(2).complains("slash")
+			u.commandLine.run("groups", "delete", name).ends(2).complains("slash")
 		}
 		for _, name := range []string{".", "..", "-", "%", "%6Bept", "kept?x", "kept#x", "kept;x", `a b+é\`} {
 			u.putGroup(name)
-			u.cli.run("pause", "--", name+"/a").ends(0)
-			u.cli.run("groups", name, "--consistency", "linearizable").ends(0).shows("paused")
-			u.cli.run("groups", "delete", name).ends(0)
+			u.commandLine.run("pause", "--", name+"/a").ends(0)
+			u.commandLine.run("groups", name, "--consistency", "linearizable").ends(0).shows("paused")
+			u.commandLine.run("groups", "delete", name).ends(0)
 		}
-		u.cli.run("groups", "kept", "--consistency", "linearizable").ends(0)
+		u.commandLine.run("groups", "kept", "--consistency", "linearizable").ends(0)
 	})
 	t.Run("schedule names", func(t *testing.T) {
 		u := p.behind(t, "g", defaults)
-		events := u.cli.start("events", "--since", "0", "--type", "job.recorded")
+		events := u.commandLine.start("events", "--since", "0", "--type", "job.recorded")
 		for _, name := range schedules {
 			eventually(t, name+" is defined", func() bool {
-				return strings.Contains(p.nodes[0].cli.in(t).run("jobs", "-o", "json").out, `"schedules/`+name+`"`)
+				return strings.Contains(p.nodes[0].commandLine.in(t).run("jobs", "-o", "json").out, `"schedules/`+name+`"`)
 			})
-			u.cli.run("trigger", name).ends(0)
+			u.commandLine.run("trigger", name).ends(0)
 			events.says("key=schedules/" + name + " ")
 		}
 	})
 	t.Run("compression and a cache", func(t *testing.T) {
 		u := p.behind(t, "g", nginxtest.Config{Defaults: true, Directives: `gzip_types *; charset utf-8; charset_types *;
 			proxy_cache_path cache keys_zone=all:1m; proxy_cache all; proxy_cache_valid any 1h;`})
-		u.cli.run("worker", "create", "w", "--source", c.write("w.sh", "#!/bin/sh\nexec sleep 600\n"), "--start", "--wait").ends(0).shows("running")
-		u.cli.run("worker", "tag", "w", "a=1").ends(0)
-		u.cli.run("worker", "tag", "w", "b=2").ends(0).shows("a=1", "b=2")
-		u.cli.run("drain", "n2", "--wait").ends(0).shows("moved")
-		u.cli.run("undrain", "n2").ends(0).shows("undrained")
-		u.cli.run("worker", "stop", "w", "--wait").ends(0).shows("stopped")
-		u.cli.run("worker", "delete", "w").ends(0)
-		u.cli.run("backup", "whole").ends(0)
-		u.cli.run("health", "--ready").ends(0)
-		signIn(u.cli.start("ui")).must("GET /v1/status", nil, nil)
+		u.commandLine.run("worker", "create", "w", "--source", c.write("w.sh", "#!/bin/sh\nexec sleep 600\n"), "--start", "--wait").ends(0).shows("running")
+		u.commandLine.run("worker", "tag", "w", "a=1").ends(0)
+		u.commandLine.run("worker", "tag", "w", "b=2").ends(0).shows("a=1", "b=2")
+		u.commandLine.run("drain", "n2", "--wait").ends(0).shows("moved")
+		u.commandLine.run("undrain", "n2").ends(0).shows("undrained")
+		u.commandLine.run("worker", "stop", "w", "--wait").ends(0).shows("stopped")
+		u.commandLine.run("worker", "delete", "w").ends(0)
+		u.commandLine.run("backup", "whole").ends(0)
+		u.commandLine.run("health", "--ready").ends(0)
+		signIn(u.commandLine.start("ui")).must("GET /v1/status", nil, nil)
 		metrics := func() string {
-			raw, _ := u.admin.Do(t.Context(), api.Request{Method: "GET", Path: "/metrics"}, nil)
+			raw, _ := u.admin.Do(t.Context(), admin.Request{Method: "GET", Path: "/metrics"}, nil)
 			return string(raw)
 		}
 		if first := metrics(); first == metrics() {
@@ -89,8 +89,8 @@ func TestProcess_NginxCommands(t *testing.T) {
 	})
 	t.Run("a large upload", func(t *testing.T) {
 		create := []string{"worker", "create", "large", "--wait", "--source", c.write("large.sh", "#!/bin/sh\n"+strings.Repeat("#\n", 4<<20))}
-		p.behind(t, "g", defaults).cli.run(create...).ends(1).complains("client_max_body_size")
-		p.behind(t, "g", nginxtest.Config{}).cli.run(create...).ends(0)
+		p.behind(t, "g", defaults).commandLine.run(create...).ends(1).complains("client_max_body_size")
+		p.behind(t, "g", nginxtest.Config{}).commandLine.run(create...).ends(0)
 	})
 	t.Run("a backup that is cut off", func(t *testing.T) {
 		for _, size := range []int64{0, 5, 1000} {
@@ -101,7 +101,7 @@ func TestProcess_NginxCommands(t *testing.T) {
 				}
 				return nil
 			})})
-			if r := u.cli.run("backup", "part").complains("unexpected EOF"); r.code == 0 {
+			if r := u.commandLine.run("backup", "part").complains("unexpected EOF"); r.code == 0 {
 				t.Errorf("after %d bytes: the backup succeeded", size)
 			}
 			if err := u.admin.Backup(t.Context(), io.Discard); !errors.Is(err, io.ErrUnexpectedEOF) {
@@ -117,16 +117,16 @@ func TestProcess_NginxCommands(t *testing.T) {
 			}
 			return nil
 		})})
-		u.cli.run("worker", "create", "lost", "--source", c.write("lost.sh", "#!/bin/sh\n"), "--wait").ends(0)
+		u.commandLine.run("worker", "create", "lost", "--source", c.write("lost.sh", "#!/bin/sh\n"), "--wait").ends(0)
 		lose.Store(true)
-		u.cli.run("pause", "lost/a").ends(69).says("502", "may have taken effect")
+		u.commandLine.run("pause", "lost/a").ends(69).says("502", "may have taken effect")
 		for _, repeated := range []string{"groups delete lost", "worker tag lost a=1", "worker delete lost"} {
 			lose.Store(true)
-			u.cli.run(strings.Fields(repeated)...).ends(0)
+			u.commandLine.run(strings.Fields(repeated)...).ends(0)
 		}
 	})
 	t.Run("a replica that is behind", func(t *testing.T) {
-		before := p.nodes[0].cli.in(t).run("instances", "-o", "json").ends(0).out
+		before := p.nodes[0].commandLine.in(t).run("instances", "-o", "json").ends(0).out
 		u := p.behind(t, "g", nginxtest.Config{Nodes: p.faulty(t, func(r *http.Response) error {
 			if at := r.Request.URL; at.Path == "/v1/instances" && at.Query().Get("consistency") != "linearizable" {
 				r.Body.Close()
@@ -135,20 +135,20 @@ func TestProcess_NginxCommands(t *testing.T) {
 			}
 			return nil
 		})})
-		u.cli.run("cordon", "n1").ends(0)
-		u.cli.run("uncordon", "n1").ends(0).shows("uncordoned")
+		u.commandLine.run("cordon", "n1").ends(0)
+		u.commandLine.run("uncordon", "n1").ends(0).shows("uncordoned")
 	})
 	t.Run("commands for one node", func(t *testing.T) {
 		u := p.behind(t, "g", defaults)
-		u.cli.run("leave").ends(2).complains("several nodes")
-		u.cli.run("rejoin").ends(2).complains("several nodes")
+		u.commandLine.run("leave").ends(2).complains("several nodes")
+		u.commandLine.run("rejoin").ends(2).complains("several nodes")
 		// The pool changes its node between the status and the request.
 		p.behind(t, "g", nginxtest.Config{Nodes: p.faulty(t, func(r *http.Response) error {
 			raw, err := io.ReadAll(r.Body)
 			r.Body = io.NopCloser(strings.NewReader(strings.ReplaceAll(string(raw), `"node_id":"n1"`, `"node_id":"n2"`)))
 			return err
-		})[:1]}).cli.run("leave").ends(1).complains("reached node n1")
-		p.behind(t, "g", nginxtest.Config{Defaults: true, Nodes: p.addrs[2:]}).cli.run("leave").ends(0).shows("n3 has left")
+		})[:1]}).commandLine.run("leave").ends(1).complains("reached node n1")
+		p.behind(t, "g", nginxtest.Config{Defaults: true, Nodes: p.addrs[2:]}).commandLine.run("leave").ends(0).shows("n3 has left")
 		p.nodes[2].ends(0)
 	})
 }

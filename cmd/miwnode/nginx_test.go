@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"net/url"
 	"os/exec"
 	"slices"
 	"strings"
@@ -12,22 +13,23 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/testing/nginxtest"
 	"github.com/miwnode/miwnode/internal/testing/soak"
 )
 
 // nodePool is three nodes that serve their API over TCP, with a token.
 type nodePool struct {
-	cli   *cli
-	nodes []*nodeProcess
-	addrs []string
+	commandLine *commandLine
+	nodes       []*nodeProcess
+	addrs       []string
 }
 
-func startPool(t *testing.T, c *cli, args ...string) nodePool {
+func startPool(t *testing.T, c *commandLine, args ...string) nodePool {
 	nginxtest.Find(t)
 	c.run("keygen", "--out", "api.token").ends(0)
 	addrs := clusterAddrs(t, 6)
-	p := nodePool{cli: c.with("MIW_API_TOKEN_FILE=api.token"), addrs: addrs[3:]}
+	p := nodePool{commandLine: c.with("MIW_API_TOKEN_FILE=api.token"), addrs: addrs[3:]}
 	for i, addr := range p.addrs {
 		id := fmt.Sprint("n", i+1)
 		own := []string{"--id", id, "--bind", addrs[i], "--bootstrap-expect", "3", "--join", addrs[(i+1)%3], "--api", addr, "--api-token-file", "api.token"}
@@ -45,11 +47,11 @@ func (p nodePool) behind(t *testing.T, name string, cfg nginxtest.Config) *compa
 		cfg.Nodes = p.addrs
 	}
 	proxy := nginxtest.Start(t, cfg)
-	u := &compatUser{t: t, name: name, cli: p.cli.in(t).with("MIW_ADDR="+proxy.URL, "MIW_TLS_CA="+proxy.CA)}
-	u.adminCLI = u.cli.with()
-	token, err := api.ReadToken(p.cli.path("api.token"))
+	u := &compatUser{t: t, name: name, commandLine: p.commandLine.in(t).with("MIW_ADDR="+proxy.URL, "MIW_TLS_CA="+proxy.CA)}
+	u.adminCLI = u.commandLine.with()
+	token, err := api.ReadToken(p.commandLine.path("api.token"))
 	if err == nil {
-		u.admin, err = api.NewClient(api.ClientConfig{Addr: proxy.URL, TLSCA: proxy.CA, Token: token})
+		u.admin, err = admin.NewClient(admin.Config{Addr: proxy.URL, TLSCA: proxy.CA, Token: token})
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -67,14 +69,14 @@ func TestProcess_NginxVerifiesTheNodes(t *testing.T) {
 	c.run("cert", "ca", "--out", "pki").ends(0)
 	c.run("cert", "node", "--ca", "pki", "--id", "api", "--host", "miwnode", "--out", "pki/api").ends(0)
 	p := startPool(t, c, "--secret-file", "secret", "--tls-cert", "pki/api/node.crt", "--tls-key", "pki/api/node.key")
-	p.behind(t, "shards", nginxtest.Config{NodeCA: c.path("pki/ca.crt")}).cli.run("groups").ends(0).shows("shards")
+	p.behind(t, "shards", nginxtest.Config{NodeCA: c.path("pki/ca.crt")}).commandLine.run("groups").ends(0).shows("shards")
 	deceived := nginxtest.Start(t, nginxtest.Config{Example: "../../deploy/nginx.conf", Nodes: p.addrs, NodeCA: c.path("other/ca.crt")})
-	p.cli.run("groups", "--addr", deceived.URL, "--tls-ca", deceived.CA, "--timeout=1s").ends(69).complains("502")
+	p.commandLine.run("groups", "--addr", deceived.URL, "--tls-ca", deceived.CA, "--timeout=1s").ends(69).complains("502")
 }
 
 func (u *compatUser) putGroup(name string) {
 	u.t.Helper()
-	u.do(api.Request{Method: "PUT", Path: "/v1/groups/" + api.PathEscape(name), Body: json.RawMessage(`{"workloads":[{"key":"a"},{"key":"b"}]}`)}, nil)
+	u.do(admin.Request{Method: "PUT", Path: "/v1/groups/" + url.PathEscape(name), Body: json.RawMessage(`{"workloads":[{"key":"a"},{"key":"b"}]}`)}, nil)
 }
 
 // Every client holds, waits and hands over through nginx with its default settings.
@@ -98,7 +100,7 @@ func TestProcess_NginxClients(t *testing.T) {
 func holders(t *testing.T) map[string]func(u *compatUser, key string) *running {
 	program := func(binary string, args ...string) func(*compatUser, string) *running {
 		return func(u *compatUser, key string) *running {
-			c := u.cli.with("PYTHONPATH=" + absolutePath(t, "../../clients/python"))
+			c := u.commandLine.with("PYTHONPATH=" + absolutePath(t, "../../clients/python"))
 			c.binary = binary
 			return c.start(append(args, u.name, key)...)
 		}
@@ -106,7 +108,7 @@ func holders(t *testing.T) map[string]func(u *compatUser, key string) *running {
 	all := map[string]func(*compatUser, string) *running{
 		"go": program(buildHolder(t, "../..")),
 		"exec": func(u *compatUser, key string) *running {
-			return u.cli.start("exec", "--key", key, "--", "sh", "-c", "echo holds $MIW_KEY $MIW_TOKEN; exec sleep 600")
+			return u.commandLine.start("exec", "--key", key, "--", "sh", "-c", "echo holds $MIW_KEY $MIW_TOKEN; exec sleep 600")
 		},
 	}
 	if python, err := exec.LookPath("python3"); err == nil {
@@ -118,7 +120,7 @@ func holders(t *testing.T) map[string]func(u *compatUser, key string) *running {
 // checkHandoverAfter starts a holder and standbys of each client, and checks that nothing changes
 // during disturb. It then stops each holder, and expects the first standby to take over.
 func (u *compatUser) checkHandoverAfter(standbys int, disturb func()) {
-	events := u.cli.start("events", "--since", "0", "--type", "lease.granted", "--timeout", "1m")
+	events := u.commandLine.start("events", "--since", "0", "--type", "lease.granted", "--timeout", "1m")
 	queues := map[string][]*running{}
 	for key, start := range holders(u.t) {
 		queues[key] = []*running{start(u, key)}
@@ -200,7 +202,7 @@ func TestProcess_NginxSlowLeave(t *testing.T) {
 		return i >= 0
 	})
 	u := p.behind(t, "g", nginxtest.Config{Defaults: true, Nodes: p.addrs[i : i+1], Directives: "proxy_read_timeout 26s;"})
-	if r := u.cli.run("leave").ends(0).shows("has left"); r.took < 26*time.Second {
+	if r := u.commandLine.run("leave").ends(0).shows("has left"); r.took < 26*time.Second {
 		t.Errorf("the drain took only %v", r.took)
 	}
 }

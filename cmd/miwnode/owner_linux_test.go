@@ -13,7 +13,7 @@ import (
 func TestProcess_RootKeepsOwnerOfDataDir(t *testing.T) {
 	user := otherUserCLI(t) // before t.Parallel: a concurrent fork would keep the new binary busy
 	t.Parallel()
-	root := &cli{t: t, dir: user.dir}
+	root := &commandLine{t: t, dir: user.dir}
 	uid := int(user.attr.Credential.Uid)
 	belongsToUser := func(dir, after string) {
 		t.Helper()
@@ -40,9 +40,9 @@ func TestProcess_RootKeepsOwnerOfDataDir(t *testing.T) {
 	}
 
 	n := root.startNode("n1", "--bind=127.0.0.1:0")
-	n.cli.run("worker", "create", "w", "--runtime=exec", "--source", root.write("script", "#!/bin/sh\necho working\nexec sleep 1000\n"), "--start").ends(0)
+	n.commandLine.run("worker", "create", "w", "--runtime=exec", "--source", root.write("script", "#!/bin/sh\necho working\nexec sleep 1000\n"), "--start").ends(0)
 	n.says("working")
-	n.cli.run("backup", "backup").ends(0)
+	n.commandLine.run("backup", "backup").ends(0)
 	n.signal(syscall.SIGTERM)
 	n.ends(0)
 	belongsToUser("n1", "start")

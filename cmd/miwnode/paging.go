@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
 )
 
 // paging holds the pagination flags of a list command.
@@ -73,10 +73,10 @@ func setIfGiven(query url.Values, name, value string) {
 
 // eachPage gets the pages of a list in order. visit returns the Next field of its page, or "" to
 // stop.
-func eachPage[T any](ctx context.Context, a *app, c *api.Client, path string, query url.Values, visit func(page T) (next string)) error {
+func eachPage[T any](ctx context.Context, a *app, c *admin.Client, path string, query url.Values, visit func(page T) (next string)) error {
 	for {
 		var page T
-		if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: path, Query: query}, &page); err != nil {
+		if _, err := a.call(ctx, c, admin.Request{Method: "GET", Path: path, Query: query}, &page); err != nil {
 			return err
 		}
 		next := visit(page)

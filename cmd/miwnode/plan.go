@@ -4,18 +4,20 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"net/url"
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func (a *app) planCommand() *cobra.Command {
 	var without []string
 	var add int
 	cmd := &cobra.Command{
-		Use: "plan GROUP", Short: "Preview which workloads of a group would move", Args: cmdutil.ExactArgs(1, "GROUP"),
+		Use: "plan GROUP", Short: "Preview which workloads of a group would move", Args: cli.ExactArgs(1, "GROUP"),
 		Long: `Show which workloads the next plans of a group would move, and why. Use --without
 and --add to simulate instances that leave or join. Nothing is changed.
 
@@ -26,14 +28,14 @@ others. A move can also wait after a failure, and its reason then says so.`,
   miwnode plan shards --add 2             # before adding two instances`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if add < 0 {
-				return cmdutil.UsageError(cmd, "--add is %d: it must not be negative", add)
+				return cli.UsageError(cmd, "--add is %d: it must not be negative", add)
 			}
 			c, err := a.client(cmd)
 			if err != nil {
 				return err
 			}
 			defer c.Close()
-			req := api.PlanRequest{Add: add}
+			req := wire.PlanRequest{Add: add}
 			for _, name := range without {
 				i, err := a.instance(cmd.Context(), c, name)
 				if err != nil {
@@ -41,8 +43,8 @@ others. A move can also wait after a failure, and its reason then says so.`,
 				}
 				req.Without = append(req.Without, i.InstanceID)
 			}
-			path := "/v1/groups/" + api.PathEscape(args[0]) + "/plan"
-			raw, err := a.call(cmd.Context(), c, api.Request{Method: "POST", Path: path, Body: req}, nil)
+			path := "/v1/groups/" + url.PathEscape(args[0]) + "/plan"
+			raw, err := a.call(cmd.Context(), c, admin.Request{Method: "POST", Path: path, Body: req}, nil)
 			if err != nil {
 				return a.qualifyNotFound(cmd.Context(), c, err)
 			}
@@ -50,7 +52,7 @@ others. A move can also wait after a failure, and its reason then says so.`,
 				_, err = a.stdout.Write(raw)
 				return err
 			}
-			var plan api.Plan
+			var plan wire.Plan
 			if err := json.Unmarshal(raw, &plan); err != nil {
 				return err
 			}
@@ -68,7 +70,7 @@ others. A move can also wait after a failure, and its reason then says so.`,
 	return cmd
 }
 
-func (a *app) showPlan(group string, plan api.Plan, memberNames names) error {
+func (a *app) showPlan(group string, plan wire.Plan, memberNames names) error {
 	if len(plan.Moves) == 0 {
 		return a.printLine("%s: nothing would move.", group)
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/cli"
 )
 
 // linuxCells are the cells of bench that need a guard or /proc.
@@ -24,7 +24,7 @@ func checkPlatform(cmd *cobra.Command, goos string) error {
 	case name == "exec":
 		return errors.New("needs Linux, where a guard process stops the command before its lease ends; " + useLinux + ", or hold the lease through the HTTP API")
 	case name == "torture" && cmd.Flag("check").Value.String() == "":
-		return cmdutil.WithExitCode(cmdutil.ExitUsage, errors.New("needs Linux for guard processes and a clock that all processes share; "+useLinux))
+		return cli.WithExitCode(cli.ExitUsage, errors.New("needs Linux for guard processes and a clock that all processes share; "+useLinux))
 	case name == "bench" && goos == "windows":
 		return errors.New("needs Unix signals to stop its nodes; " + useLinux)
 	case name == "bench":

@@ -12,17 +12,17 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/base/userpath"
+	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/internal/platform/fsync"
 	"github.com/miwnode/miwnode/node"
 )
 
 func (a *app) backupCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "backup FILE", Short: "Save the cluster state and worker code to a file", Args: cmdutil.ExactArgs(1, "FILE"),
+		Use: "backup FILE", Short: "Save the cluster state and worker code to a file", Args: cli.ExactArgs(1, "FILE"),
 		Long: `Save the state of a running cluster and the code of its workers to a file. The
 cluster must have a quorum.
 
@@ -35,7 +35,7 @@ If FILE is -, the backup goes to standard output, which must not be a terminal. 
 exit code is 0 only if all of it was written and its checksum matches.`,
 		Example: `  miwnode backup miw.backup
   miwnode backup - > miw.backup`,
-		RunE: a.withClient(func(cmd *cobra.Command, c *api.Client, args []string) error {
+		RunE: a.withClient(func(cmd *cobra.Command, c *admin.Client, args []string) error {
 			ctx := cmd.Context()
 			if a.timeoutGiven(cmd) {
 				var cancel context.CancelFunc
@@ -45,7 +45,7 @@ exit code is 0 only if all of it was written and its checksum matches.`,
 			if args[0] == standardStream {
 				return a.streamBackup(ctx, cmd, c)
 			}
-			ctx, stop := cmdutil.Interruptible(ctx) // so that the partial file is removed
+			ctx, stop := cli.Interruptible(ctx) // so that the partial file is removed
 			defer stop()
 			in, err := saveBackup(ctx, c, userpath.Resolve(args[0]))
 			if err != nil {
@@ -57,7 +57,7 @@ exit code is 0 only if all of it was written and its checksum matches.`,
 }
 
 // saveBackup downloads a backup to path or, if that is a symbolic link, to its target.
-func saveBackup(ctx context.Context, c *api.Client, path string) (*node.Inspection, error) {
+func saveBackup(ctx context.Context, c *admin.Client, path string) (*node.Inspection, error) {
 	if info, err := os.Lstat(path); err != nil || info.Mode()&os.ModeSymlink == 0 {
 		return downloadBackup(ctx, c, path)
 	}
@@ -79,7 +79,7 @@ func saveBackup(ctx context.Context, c *api.Client, path string) (*node.Inspecti
 }
 
 // downloadBackup replaces path with a verified backup, or leaves it as it was.
-func downloadBackup(ctx context.Context, c *api.Client, path string) (*node.Inspection, error) {
+func downloadBackup(ctx context.Context, c *admin.Client, path string) (*node.Inspection, error) {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s is not a regular file: specify a file to write", path)
 	} else if err == nil && info.Size() > 0 {
@@ -112,7 +112,7 @@ func downloadBackup(ctx context.Context, c *api.Client, path string) (*node.Insp
 func (a *app) restoreCommand() *cobra.Command {
 	var opts node.RecoverOptions
 	cmd := &cobra.Command{
-		Use: "restore FILE", Short: "Create a new cluster from a backup", Args: cmdutil.ExactArgs(1, "FILE"),
+		Use: "restore FILE", Short: "Create a new cluster from a backup", Args: cli.ExactArgs(1, "FILE"),
 		Long: `Unpack a backup into an empty --data-dir, offline. The node that starts on it is the
 only voter of a new generation; the other nodes join it with empty data directories.
 Sessions and leases are dropped. If FILE is -, the backup is read from standard input.
@@ -142,7 +142,7 @@ func (a *app) recoverCommand() *cobra.Command {
 	var opts node.RecoverOptions
 	var yes bool
 	cmd := &cobra.Command{
-		Use: "recover", Short: "Rebuild a cluster from one surviving node after quorum is lost", Args: cmdutil.NoArgs,
+		Use: "recover", Short: "Rebuild a cluster from one surviving node after quorum is lost", Args: cli.NoArgs,
 		Long: `Make the stopped node in --data-dir the only voter of a new generation, after a
 majority of the voters has been lost permanently. Run this command on one survivor
 only; use miwnode inspect to choose the best one.
@@ -170,7 +170,7 @@ unless it is started with --supersede.`,
 				return err
 			}
 			change := fmt.Sprintf("node %s the only voter of generation %d, with %s and without its %s and %s", in.NodeID, in.State.Cluster().Generation+1,
-				keptState(in.State), cmdutil.Count(uint64(in.State.SessionCount()), "session"), cmdutil.Count(uint64(in.State.LeaseCount()), "lease"))
+				keptState(in.State), cli.Count(uint64(in.State.SessionCount()), "session"), cli.Count(uint64(in.State.LeaseCount()), "lease"))
 			if !yes {
 				return a.printLines("", "This would make "+change+".", grantsResume(in.State, opts), "Nothing was changed; add --yes to do it.")
 			}
@@ -204,8 +204,8 @@ func offline(cmd *cobra.Command, hidden ...string) *cobra.Command {
 }
 
 func keptState(v *fsm.View) string {
-	return cmdutil.Count(uint64(v.GroupCount()), "group") + ", " + cmdutil.Count(uint64(v.WorkerCount()), "worker") +
-		", " + cmdutil.Count(uint64(countCheckpoints(v)), "checkpoint")
+	return cli.Count(uint64(v.GroupCount()), "group") + ", " + cli.Count(uint64(v.WorkerCount()), "worker") +
+		", " + cli.Count(uint64(countCheckpoints(v)), "checkpoint")
 }
 
 func grantsResume(v *fsm.View, opts node.RecoverOptions) string {
@@ -223,7 +223,7 @@ const (
 
 func (a *app) inspectCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "inspect DIR", Short: "Inspect a stopped node's data directory or a backup file", Args: cmdutil.ExactArgs(1, "DIR"),
+		Use: "inspect DIR", Short: "Inspect a stopped node's data directory or a backup file", Args: cli.ExactArgs(1, "DIR"),
 		Long: `Show the contents of a stopped node's data directory, or verify a backup file.
 Nothing is changed. The argument - reads a backup from standard input.
 

@@ -7,7 +7,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // startRivals runs three nodes alone, ends them with sig, and starts them again with a common
@@ -36,8 +37,8 @@ func startRivals(t *testing.T, sig syscall.Signal, args ...string) (nodes []*nod
 }
 
 // tryStatus returns the zero value while the node is starting or restarting.
-func (n *nodeProcess) tryStatus() (s api.Status) {
-	_, _ = n.client().Do(n.t.Context(), api.Request{Method: "GET", Path: "/v1/status"}, &s)
+func (n *nodeProcess) tryStatus() (s wire.Status) {
+	_, _ = n.client().Do(n.t.Context(), admin.Request{Method: "GET", Path: "/v1/status"}, &s)
 	return s
 }
 
@@ -86,10 +87,10 @@ func TestProcess_PersistentRivalsRejoinOnCommand(t *testing.T) {
 		return winner != nil && len(losers) == 2
 	})
 	cluster := winner.status().ClusterID
-	winner.cli.run("rejoin").ends(1).complains("wrong state")
+	winner.commandLine.run("rejoin").ends(1).complains("wrong state")
 	for _, n := range losers {
-		n.cli.run("status").ends(69).complains("not ready", "run miwnode rejoin on this node")
-		n.cli.run("rejoin").ends(0).shows(id(n) + " is restarting")
+		n.commandLine.run("status").ends(69).complains("not ready", "run miwnode rejoin on this node")
+		n.commandLine.run("rejoin").ends(0).shows(id(n) + " is restarting")
 		n.says("restarting to join")
 	}
 	awaitOneCluster(t, nodes)

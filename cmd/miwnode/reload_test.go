@@ -16,8 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
+	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -38,14 +39,14 @@ func (n *nodeProcess) reload(texts ...string) {
 // reloadFails returns the value of the metric for failed reloads.
 func (n *nodeProcess) reloadFails() bool {
 	n.t.Helper()
-	metrics, err := n.client().Do(n.t.Context(), api.Request{Method: "GET", Path: "/metrics"}, nil)
+	metrics, err := n.client().Do(n.t.Context(), admin.Request{Method: "GET", Path: "/metrics"}, nil)
 	if err != nil {
 		n.t.Fatal(err)
 	}
 	return !bytes.Contains(metrics, []byte("\nmiw_config_reload_failed 0\n"))
 }
 
-func (c *cli) contents(name string) string {
+func (c *commandLine) contents(name string) string {
 	c.t.Helper()
 	b, err := os.ReadFile(c.path(name))
 	if err != nil {
@@ -57,7 +58,7 @@ func (c *cli) contents(name string) string {
 func newKey() string { return transport.EncodeGossipKey(transport.NewGossipKey()) + "\n" }
 
 // newCA creates a CA in a directory and returns its certificate.
-func (c *cli) newCA(dir string) string {
+func (c *commandLine) newCA(dir string) string {
 	c.t.Helper()
 	if err := transport.NewCA(c.path(dir)); err != nil {
 		c.t.Fatal(err)
@@ -66,9 +67,9 @@ func (c *cli) newCA(dir string) string {
 }
 
 // issue writes a new certificate and key for a node to ID.crt and ID.pem.
-func (c *cli) issue(ca, id string) {
+func (c *commandLine) issue(ca, id string) {
 	c.t.Helper()
-	out := &cli{t: c.t, dir: c.t.TempDir()}
+	out := &commandLine{t: c.t, dir: c.t.TempDir()}
 	if err := transport.NewNodeCert(c.path(ca), id, []string{"127.0.0.1"}, out.dir); err != nil {
 		c.t.Fatal(err)
 	}
@@ -96,12 +97,12 @@ func TestStart_ReloadCredentials(t *testing.T) {
 			n.says("API listening")
 			addr := regexp.MustCompile(`API listening.*addr=(\S+)`).FindStringSubmatch(n.text())[1]
 			accepts := func(token string) bool {
-				client, err := api.NewClient(api.ClientConfig{Addr: "https://" + addr, Token: strings.TrimSpace(token), TLSCA: c.path("roots")})
+				client, err := admin.NewClient(admin.Config{Addr: "https://" + addr, Token: strings.TrimSpace(token), TLSCA: c.path("roots")})
 				if err != nil {
 					t.Fatal(err)
 				}
 				defer client.Close()
-				_, err = client.Do(t.Context(), api.Request{Method: "GET", Path: "/v1/status"}, nil)
+				_, err = client.Do(t.Context(), admin.Request{Method: "GET", Path: "/v1/status"}, nil)
 				return err == nil
 			}
 			c.write("roots", c.contents("ca.crt"))
@@ -181,7 +182,7 @@ func shards(group string, workloads ...string) string {
 	return text
 }
 
-func (c *cli) checkNoOverlap() {
+func (c *commandLine) checkNoOverlap() {
 	c.t.Helper()
 	if keys := c.pids("overlaps"); len(keys) > 0 {
 		c.t.Errorf("two runs at once of %v", keys)
@@ -327,7 +328,7 @@ func TestProcess_RollingReload(t *testing.T) {
 			}
 			var owner *nodeProcess
 			eventually(t, "the first member runs every workload", func() bool {
-				var g api.Group
+				var g wire.Group
 				nodes[0].get("/v1/groups/g?consistency=linearizable", &g)
 				first := g.Members[0].NodeID
 				owner = nodes[slices.IndexFunc(nodes, func(n *nodeProcess) bool { return id(n) == first })]

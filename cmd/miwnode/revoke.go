@@ -9,14 +9,15 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func (a *app) revokeCommand() *cobra.Command {
-	var req api.RevokeRequest
+	var req wire.RevokeRequest
 	cmd := &cobra.Command{
 		Use: "revoke KEY", Short: "Revoke a lease from its holder",
 		Long: `Revoke a lease. The holder is notified and must stop. If it does not respond, the
@@ -34,21 +35,21 @@ or by --token.
 Only the current grant is revoked. A later grant of the same key is never affected.`,
 		Example: `  miwnode revoke mailer --reason "stuck since noon"
   miwnode revoke mailer --token 1099511627790`,
-		Args: cmdutil.ExactArgs(1, "KEY"), ValidArgsFunction: a.completeKeys,
-		RunE: a.withClient(func(cmd *cobra.Command, c *api.Client, args []string) error {
+		Args: cli.ExactArgs(1, "KEY"), ValidArgsFunction: a.completeKeys,
+		RunE: a.withClient(func(cmd *cobra.Command, c *admin.Client, args []string) error {
 			ctx := cmd.Context()
 			req.Key = args[0]
 			if err := checkByAndReason(cmd, req.By, req.Reason); err != nil {
 				return err
 			}
 			req.By = cmp.Or(req.By, a.author())
-			var page api.Leases
+			var page wire.Leases
 			q := url.Values{"key": {req.Key}, "consistency": {"linearizable"}}
-			if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/leases", Query: q}, &page); err != nil {
+			if _, err := a.call(ctx, c, admin.Request{Method: "GET", Path: "/v1/leases", Query: q}, &page); err != nil {
 				return err
 			}
 			if len(page.Leases) > 0 && page.Leases[0].Key != req.Key { // its slots
-				i := slices.IndexFunc(page.Leases, func(l api.Lease) bool { return l.Token == req.Token })
+				i := slices.IndexFunc(page.Leases, func(l wire.Lease) bool { return l.Token == req.Token })
 				if i < 0 {
 					return fmt.Errorf("%q is held in slots: name one, such as %q, or give its token with --token; miwnode leases --key lists them", req.Key, page.Leases[0].Key)
 				}
@@ -63,7 +64,7 @@ Only the current grant is revoked. A later grant of the same key is never affect
 			if warning := revokeWarning(page.Leases, req.Token); warning != "" {
 				fmt.Fprintln(a.stderr, warning)
 			}
-			if _, err := a.call(ctx, c, api.Request{Method: "POST", Path: "/v1/leases/revoke", Body: req}, nil); err != nil {
+			if _, err := a.call(ctx, c, admin.Request{Method: "POST", Path: "/v1/leases/revoke", Body: req}, nil); err != nil {
 				if errors.Is(err, fsm.ErrStaleToken) {
 					return fmt.Errorf("%w; miwnode leases --key %s shows the current token", err, req.Key)
 				}
@@ -85,7 +86,7 @@ Only the current grant is revoked. A later grant of the same key is never affect
 }
 
 // revokeWarning returns a warning if revoking the grant will end its holder's process, or "".
-func revokeWarning(leases []api.Lease, token uint64) string {
+func revokeWarning(leases []wire.Lease, token uint64) string {
 	for _, l := range leases {
 		if l.Token == token && l.Stuck != nil && l.Holder != nil {
 			return fmt.Sprintf("warning: the run of %q is stuck. If it is Go code, revoking it ends the holder's process on node %q, and all other work in it: by default the process exits with code %d within its session TTL",

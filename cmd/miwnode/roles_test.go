@@ -17,7 +17,7 @@ func TestRoles_Settings(t *testing.T) {
 	c.write("one", "0123456789abcdef")
 	c.write("same", "0123456789abcdef")
 	c.write("short", "abc")
-	check := func(c *cli, args ...string) result {
+	check := func(c *commandLine, args ...string) result {
 		return c.run(append([]string{"start", "--check-config", "--api=127.0.0.1:0"}, args...)...)
 	}
 	check(c, "--api-read-token-file=one").ends(0)
@@ -35,17 +35,17 @@ func TestProcess_Roles(t *testing.T) {
 	c.write("client", "client-0123456789abcdef")
 	n := c.startNode("n1", "--id", "n1", "--bind", addrs[0], "--api", addrs[1], "--api-read-token-file", "read", "--api-client-token-file", "client")
 	addr := "http://" + addrs[1]
-	as := func(t *testing.T, role string) *cli {
+	as := func(t *testing.T, role string) *commandLine {
 		return c.in(t).with("MIW_ADDR="+addr, "MIW_API_TOKEN_FILE="+c.path(role))
 	}
 	c.with("MIW_ADDR=" + addr).run("status").ends(1).complains("unauthenticated")
-	if status := n.cli.run("status").ends(0); strings.Contains(status.out+status.errOut, "has no token") {
+	if status := n.commandLine.run("status").ends(0); strings.Contains(status.out+status.errOut, "has no token") {
 		t.Errorf("the node warns of an open API:\n%s%s", status.out, status.errOut)
 	}
 
 	t.Run("read", func(t *testing.T) {
 		script := c.write("w.sh", "#!/bin/sh\nexec sleep 600\n")
-		n.cli.in(t).run("worker", "create", "w", "--source", script, "--env", "PASSWORD=hunter2", "--start", "--wait").ends(0)
+		n.commandLine.in(t).run("worker", "create", "w", "--source", script, "--env", "PASSWORD=hunter2", "--start", "--wait").ends(0)
 		read := as(t, "read")
 		for _, line := range []string{"status", "members", "instances", "leases", "groups", "schedules", "jobs", "history", "why w", "plan workers"} {
 			read.run(strings.Fields(line)...).ends(0)
@@ -65,7 +65,7 @@ func TestProcess_Roles(t *testing.T) {
 		waiter.says("holds it")
 		holder.signal(syscall.SIGKILL) // the guard closes the session, long before its TTL
 		waiter.ends(0)
-		n.cli.in(t).run("history", "--key", "k").ends(0).shows("closed")
+		n.commandLine.in(t).run("history", "--key", "k").ends(0).shows("closed")
 		exec.run("exec", "--key", "workers/w", "--", "true").ends(1).complains("role client", "choose another key")
 	})
 

@@ -10,13 +10,13 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // runbook runs the commands of docs/recovery.md on a cluster.
 type runbook struct {
-	*cli
+	*commandLine
 	nodes    []*nodeProcess
 	sections map[string]string // commands by heading, until they have been run
 }
@@ -113,7 +113,7 @@ func (r *runbook) stop(signal syscall.Signal, lost ...string) {
 
 func (r *runbook) waitVoters() {
 	eventually(r.t, "three voters", func() bool {
-		var s api.Status
+		var s wire.Status
 		r.nodes[0].get("/v1/status", &s)
 		return s.Quorum.Voters == 3 && s.Quorum.Alive == 3
 	})
@@ -135,12 +135,12 @@ func TestProcess_Runbook(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &runbook{cli: newCLI(t), sections: readRunbook(t)}
+	r := &runbook{commandLine: newCLI(t), sections: readRunbook(t)}
 	r.nodes = r.startCluster(3, "--group", examples+"/shards.yaml")
 	n1, n3 := r.nodes[0], r.nodes[2]
 	script := r.write("job.sh", "#!/bin/sh\necho the worker runs\nexec sleep 1000\n")
-	n1.cli.run("worker", "create", "job", "--source", script, "--start", "--wait").ends(0)
-	n1.cli.run("pause", "shards/s02").ends(0)
+	n1.commandLine.run("worker", "create", "job", "--source", script, "--start", "--wait").ends(0)
+	n1.commandLine.run("pause", "shards/s02").ends(0)
 	if err := os.Remove(script); err != nil {
 		t.Fatal(err)
 	}
@@ -155,7 +155,7 @@ func TestProcess_Runbook(t *testing.T) {
 	r.stop(syscall.SIGKILL, "n1", "n2")
 	r.follow("Majority lost").shows("last index", "Nothing was changed", "The old files are in n3/generation-1", "grants no lease", "job")
 	r.waitVoters()
-	n3.cli.run("exec", "--key", "k", "--wait", "0", "--", "true").ends(cmdutil.ExitWaitTimeout)
+	n3.commandLine.run("exec", "--key", "k", "--wait", "0", "--", "true").ends(cli.ExitWaitTimeout)
 
 	r.follow("Backup").shows("wrote miw.backup", "1 worker")
 	if info, err := os.Stat(r.path("miw.backup")); err != nil || info.Mode() != 0o600 {
@@ -165,7 +165,7 @@ func TestProcess_Runbook(t *testing.T) {
 	r.run("backup", r.write("notes.txt", "keep me"), "--data-dir", "n1").ends(1).complains("is not replaced", "not a miwnode backup")
 	r.follow("Standard input and output").shows("last index", "restored revision", "1 worker")
 	r.stop(syscall.SIGTERM, "n1", "n2", "n3")
-	r.run("backup", "miw.backup", "--data-dir", "n1").ends(cmdutil.ExitUnreachable) // and leaves the file
+	r.run("backup", "miw.backup", "--data-dir", "n1").ends(cli.ExitUnreachable) // and leaves the file
 	r.run("recover", "--data-dir", "miw.backup").ends(1).complains("not a survivor")
 	r.follow("Restore").shows("restored revision", "job")
 	r.waitVoters()
@@ -173,7 +173,7 @@ func TestProcess_Runbook(t *testing.T) {
 	eventually(t, "the worker runs", func() bool {
 		return slices.ContainsFunc(r.nodes, func(n *nodeProcess) bool { return strings.Contains(n.text(), "the worker runs") })
 	})
-	n1.cli.run("why", "shards/s02").ends(0).shows("paused")
+	n1.commandLine.run("why", "shards/s02").ends(0).shows("paused")
 
 	r.stop(syscall.SIGTERM, "n2", "n3")
 	for _, n := range r.nodes {

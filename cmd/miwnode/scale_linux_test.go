@@ -10,13 +10,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // writeGroup writes a group file in which count workloads run the script. The script can block
 // without a child process by reading the FIFO "idle".
-func (c *cli) writeGroup(count int, script string) string {
+func (c *commandLine) writeGroup(count int, script string) string {
 	c.t.Helper()
 	if err := syscall.Mkfifo(c.path("idle"), 0o600); err != nil {
 		c.t.Fatal(err)
@@ -29,7 +30,7 @@ func (c *cli) writeGroup(count int, script string) string {
 }
 
 // words returns the words of a file, which need not exist.
-func (c *cli) words(name string) []string {
+func (c *commandLine) words(name string) []string {
 	b, _ := os.ReadFile(c.path(name))
 	return strings.Fields(string(b))
 }
@@ -51,7 +52,7 @@ func TestProcess_ThousandCommands(t *testing.T) {
 
 	n.signal(syscall.SIGSTOP)
 	eventually(t, "the leases have ended", func() bool {
-		var l api.Leases
+		var l wire.Leases
 		voter.get("/v1/leases?key=g/w0", &l)
 		return len(l.Leases) == 0 || l.Leases[0].Holder == nil
 	})
@@ -118,7 +119,7 @@ func BenchmarkDrain(b *testing.B) {
 			owners := nodes[0].owners("g")
 			return owners["w0"] != "" && spread(owners)[owners["w0"]] == count
 		})
-		var l api.Leases
+		var l wire.Leases
 		nodes[0].get("/v1/leases?key=g/w0", &l)
 		for buf := make([]byte, 4096); ; { // discard the reports of earlier starts
 			up.SetReadDeadline(time.Now().Add(time.Second))
@@ -146,7 +147,7 @@ func BenchmarkDrain(b *testing.B) {
 			cmd.Wait()
 		}
 		mark := func(verb string) {
-			if _, err := nodes[0].client().Do(b.Context(), api.Request{Method: "POST", Path: "/v1/instances/" + owner + "/" + verb}, nil); err != nil {
+			if _, err := nodes[0].client().Do(b.Context(), admin.Request{Method: "POST", Path: "/v1/instances/" + owner + "/" + verb}, nil); err != nil {
 				b.Fatal(err)
 			}
 		}

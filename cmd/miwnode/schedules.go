@@ -10,8 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func (a *app) schedulesCommand() *cobra.Command {
@@ -28,7 +29,7 @@ pin and why take its name. miwnode trigger runs it now.`,
   miwnode schedules report
   miwnode schedules -o json`,
 		args: atMostOne, flags: page.flags,
-		find: func(ctx context.Context, c *api.Client, args []string) (string, url.Values, error) {
+		find: func(ctx context.Context, c *admin.Client, args []string) (string, url.Values, error) {
 			if one = len(args) == 1; one {
 				return a.schedulePath(ctx, c, args[0]), url.Values{}, nil
 			}
@@ -38,7 +39,7 @@ pin and why take its name. miwnode trigger runs it now.`,
 			if one {
 				return decoded(a.showSchedule)(raw)
 			}
-			return decoded(func(resp api.Schedules) error { return a.showSchedules(resp, page) })(raw)
+			return decoded(func(resp wire.Schedules) error { return a.showSchedules(resp, page) })(raw)
 		},
 	})
 	cmd.ValidArgsFunction = a.completeSchedules
@@ -47,17 +48,17 @@ pin and why take its name. miwnode trigger runs it now.`,
 
 // schedulePath returns the API path of a schedule. Like the commands for workloads, it also
 // accepts the key schedules/NAME.
-func (a *app) schedulePath(ctx context.Context, c *api.Client, name string) string {
-	path := "/v1/schedules/" + api.PathEscape(name)
+func (a *app) schedulePath(ctx context.Context, c *admin.Client, name string) string {
+	path := "/v1/schedules/" + url.PathEscape(name)
 	if short, isKey := strings.CutPrefix(name, fsm.SchedulesGroup+"/"); isKey && short != "" {
-		if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: path}, nil); fsm.CodeOf(err) == fsm.CodeNotFound {
-			return "/v1/schedules/" + api.PathEscape(short)
+		if _, err := a.call(ctx, c, admin.Request{Method: "GET", Path: path}, nil); fsm.CodeOf(err) == fsm.CodeNotFound {
+			return "/v1/schedules/" + url.PathEscape(short)
 		}
 	}
 	return path
 }
 
-func (a *app) showSchedules(resp api.Schedules, page paging) error {
+func (a *app) showSchedules(resp wire.Schedules, page paging) error {
 	switch {
 	case len(resp.Schedules) == 0 && page.after != "":
 		return a.printEndOfList(page)
@@ -65,8 +66,8 @@ func (a *app) showSchedules(resp api.Schedules, page paging) error {
 		return a.printLine("No schedules. Declare them with miwnode start --crontab FILE, or with App.Schedule in Go.")
 	}
 	t := newTable(a.stdout, "SCHEDULE", "STATUS", "NODE", "LAST RUN", "OUTCOME", "NEXT RUN", "ZONE", "EXPRESSION")
-	for _, s := range sortedByName(resp.Schedules, func(s api.Schedule) string { return s.Name }) {
-		var last api.JobRun
+	for _, s := range sortedByName(resp.Schedules, func(s wire.Schedule) string { return s.Name }) {
+		var last wire.JobRun
 		if s.LastRun != nil {
 			last = *s.LastRun
 		}
@@ -79,7 +80,7 @@ func (a *app) showSchedules(resp api.Schedules, page paging) error {
 	return a.flushPage(t, resp.Next)
 }
 
-func (a *app) showSchedule(s api.Schedule) error {
+func (a *app) showSchedule(s wire.Schedule) error {
 	status := s.Status
 	switch key := fsm.WorkloadKey(fsm.SchedulesGroup, s.Name); {
 	case s.Status == "paused":
@@ -130,7 +131,7 @@ func (a *app) showSchedule(s api.Schedule) error {
 }
 
 // pendingRetry describes the attempt that a schedule waits for, or returns "".
-func pendingRetry(s api.Schedule) string {
+func pendingRetry(s wire.Schedule) string {
 	if s.RetryAt.IsZero() || s.LastRun == nil {
 		return ""
 	}
@@ -138,7 +139,7 @@ func pendingRetry(s api.Schedule) string {
 }
 
 // showScheduledRuns prints the runs and skips of a schedule.
-func (a *app) showScheduledRuns(runs []api.JobRun) error {
+func (a *app) showScheduledRuns(runs []wire.JobRun) error {
 	t := newTable(a.stdout, "DUE", "STARTED", "TOOK", "OUTCOME", "ATTEMPT", "NODE", "DETAIL")
 	for _, r := range runs {
 		if r.Skipped > 0 {

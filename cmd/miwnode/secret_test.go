@@ -11,15 +11,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/app/settings"
 	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // tokens returns the token of each lease.
 func (n *nodeProcess) tokens() map[string]uint64 {
 	n.t.Helper()
-	var page api.Leases
+	var page wire.Leases
 	n.get("/v1/leases?consistency=linearizable", &page)
 	all := map[string]uint64{}
 	for _, l := range page.Leases {
@@ -35,7 +36,7 @@ func replaceKeys(t *testing.T, nodes []*nodeProcess, text string) {
 	var before []int
 	for _, n := range nodes {
 		before = append(before, reloads(n))
-		if err := os.Rename(n.cli.write("next", text), n.dir+".key"); err != nil {
+		if err := os.Rename(n.commandLine.write("next", text), n.dir+".key"); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -45,7 +46,7 @@ func replaceKeys(t *testing.T, nodes []*nodeProcess, text string) {
 }
 
 // startKeyed starts three nodes that each have their own copy of a key file.
-func (c *cli) startKeyed(flag, key string, args ...string) (nodes []*nodeProcess, addrs []string) {
+func (c *commandLine) startKeyed(flag, key string, args ...string) (nodes []*nodeProcess, addrs []string) {
 	c.t.Helper()
 	addrs = clusterAddrs(c.t, 4)
 	for i := range 3 {
@@ -74,11 +75,11 @@ func TestProcess_SecretRotation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var up api.Artifact
-	if _, err := nodes[0].client().Do(t.Context(), api.Request{Method: "PUT", Path: "/v1/artifacts", Body: bytes.NewReader(code)}, &up); err != nil {
+	var up wire.Artifact
+	if _, err := nodes[0].client().Do(t.Context(), admin.Request{Method: "PUT", Path: "/v1/artifacts", Body: bytes.NewReader(code)}, &up); err != nil {
 		t.Fatal(err)
 	}
-	nodes[0].cli.run("worker", "create", "uploaded", "--source", "sha256:"+up.SHA256, "--runtime", "exec", "--start", "--wait").ends(0)
+	nodes[0].commandLine.run("worker", "create", "uploaded", "--source", "sha256:"+up.SHA256, "--runtime", "exec", "--start", "--wait").ends(0)
 	eventually(t, "five commands run", func() bool { return len(c.pids("pids")) >= 5 })
 	w := newFencedWriter(t, nodes)
 	stop := w.start()
@@ -112,7 +113,7 @@ func TestProcess_SecretRotation(t *testing.T) {
 		holder, _ := other.holder("one")
 		return holder != "" && holder != name
 	})
-	other.cli.run("history", "--key", "one").ends(0).shows("crashed")
+	other.commandLine.run("history", "--key", "one").ends(0).shows("crashed")
 	victim.again()
 	victim.ready()
 
@@ -151,9 +152,9 @@ func TestStart_SecretStaysPrivate(t *testing.T) {
 	dump := c.write("dump.sh", "#!/bin/sh\n{ env; tr '\\0' '\\n' < /proc/$PPID/environ; } | grep MIW_; echo dumped by $MIW_KEY; exec sleep 100\n")
 	group := c.write("group.yaml", fmt.Sprintf("group: g\nworkloads:\n  - {key: shard, run: [sh, %q]}\n", dump))
 	n := c.startNode("a", "--bind", "127.0.0.1:0", "--log-level", "debug", "--singleton", "single=sh "+dump, "--group", group)
-	n.cli.run("worker", "create", "w", "--source", dump, "--start").ends(0)
+	n.commandLine.run("worker", "create", "w", "--source", dump, "--start").ends(0)
 	eventually(t, "all three have printed their environment", func() bool { return strings.Count(n.text(), "dumped by") >= 3 })
-	execed := n.cli.run("exec", "--key", "k", "--", "sh", "-c", "env | grep MIW_").ends(0).shows("MIW_KEY=k")
+	execed := n.commandLine.run("exec", "--key", "k", "--", "sh", "-c", "env | grep MIW_").ends(0).shows("MIW_KEY=k")
 	for what, text := range map[string]string{"--print-config": printed.out, "the log": n.text(), "exec": execed.out} {
 		if strings.Contains(text, secret) {
 			t.Errorf("%s shows the secret", what)

@@ -3,13 +3,13 @@ package main
 import (
 	"testing"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func TestPause_Singleton(t *testing.T) {
 	n := newCLI(t).startNode("a", "--bind", "127.0.0.1:0", "--singleton", "mail/out=sleep 100", "--singleton", "twin=sleep 100")
-	run := n.cli.run
+	run := n.commandLine.run
 	await := func(key string, held bool) {
 		t.Helper()
 		eventually(t, "the lease of "+key+" changes", func() bool { node, _ := n.holder(key); return node != "" == held })
@@ -34,12 +34,12 @@ func TestPause_Singleton(t *testing.T) {
 	run("resume", "mail/out").ends(0)
 	await("mail/out", true)
 
-	slot := n.cli.start("exec", "--key", "pool", "--limit", "2", "--", "sh", "-c", `echo up >"$0"; exec sleep 100`, n.cli.write("up", ""))
-	eventually(t, "the command runs", func() bool { return n.cli.contents("up") != "" })
+	slot := n.commandLine.start("exec", "--key", "pool", "--limit", "2", "--", "sh", "-c", `echo up >"$0"; exec sleep 100`, n.commandLine.write("up", ""))
+	eventually(t, "the command runs", func() bool { return n.commandLine.contents("up") != "" })
 	run("pause", "pool").ends(0)
-	slot.ends(cmdutil.ExitLeaseLost)
+	slot.ends(cli.ExitLeaseLost)
 
-	n.do("PUT", "/v1/groups/g", api.PutGroupRequest{Workloads: []api.WorkloadRequest{{Key: "twin"}}}, nil)
+	n.do("PUT", "/v1/groups/g", wire.PutGroupRequest{Workloads: []wire.WorkloadRequest{{Key: "twin"}}}, nil)
 	run("pause", "twin").ends(0).says("using g/twin; add --singleton")
 	run("why", "twin", "--singleton").ends(0).shows("is active")
 	run("pause", "twin", "--singleton").ends(0)

@@ -30,6 +30,7 @@ import (
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
 	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -150,7 +151,7 @@ type loadedCluster struct {
 	writes           atomic.Int64
 }
 
-func startLoadedCluster(t *testing.T, c *cli) *loadedCluster {
+func startLoadedCluster(t *testing.T, c *commandLine) *loadedCluster {
 	lc := &loadedCluster{t: t, nodes: c.startCluster(3, "--voters", "3")}
 	for _, n := range lc.nodes {
 		lc.clients = append(lc.clients, n.pooledClient())
@@ -198,9 +199,9 @@ func (lc *loadedCluster) post(c *apiclient.Client, path string, body, out any) b
 // holder would have had to stop its work.
 func (lc *loadedCluster) session(via int) (id string, abandon func()) {
 	const stopBudget = time.Second
-	var s api.Session
+	var s wire.Session
 	confirmed := time.Now()
-	if !lc.post(lc.clients[via], "/v1/sessions", api.OpenSessionRequest{TTL: api.Duration(10 * time.Second), Name: "soak"}, &s) {
+	if !lc.post(lc.clients[via], "/v1/sessions", wire.OpenSessionRequest{TTL: wire.Duration(10 * time.Second), Name: "soak"}, &s) {
 		lc.t.FailNow()
 	}
 	var known uint64
@@ -449,7 +450,7 @@ func TestSoak_ManyLeases(t *testing.T) {
 	})
 	debug.FreeOSMemory() // the learner's replica
 	lead := lc.leaderIndex()
-	var filled api.Status
+	var filled wire.Status
 	lc.nodes[lead].get("/v1/status", &filled)
 	lc.phase("steady", func() {})
 	for _, n := range lc.nodes {
@@ -492,9 +493,9 @@ func TestSoak_ManyLeases(t *testing.T) {
 
 // putLargeGroup replaces the workloads of a group, which writes about 1 MB to the log.
 func (lc *loadedCluster) putLargeGroup(via, turn int) {
-	var req api.PutGroupRequest
+	var req wire.PutGroupRequest
 	for i := range 1000 {
-		req.Workloads = append(req.Workloads, api.WorkloadRequest{Key: fmt.Sprint("w", i), Labels: map[string]string{"l": fmt.Sprintf("%01000d", turn)}})
+		req.Workloads = append(req.Workloads, wire.WorkloadRequest{Key: fmt.Sprint("w", i), Labels: map[string]string{"l": fmt.Sprintf("%01000d", turn)}})
 	}
 	if _, err := lc.clients[via].Do(context.Background(), apiclient.Request{Method: "PUT", Path: "/v1/groups/large", Body: req}, nil); err != nil {
 		lc.t.Errorf("put a group: %v", err)
@@ -559,7 +560,7 @@ func (lc *loadedCluster) diskLevelsOff() {
 			}
 		}
 	}
-	var s api.Status
+	var s wire.Status
 	lc.nodes[0].get("/v1/status", &s)
 	lc.t.Logf("peaks %v MB over %d pairs, %d entries and %d snapshots; longest acquire and release %v, longest keep-alive %v",
 		peaks, lc.writes.Load(), s.Revision, len(snapshots), lc.write.take(), lc.keepAlive.take())

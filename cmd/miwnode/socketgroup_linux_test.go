@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 func TestProcessSocketGroup(t *testing.T) {
@@ -25,7 +25,7 @@ func TestProcessSocketGroup(t *testing.T) {
 	}
 	data := strings.Repeat("d", 110) // too long for a socket address
 	socket := filepath.Join(owner.path(data), "miw.sock")
-	as := func(uid uint32, groups ...uint32) *cli {
+	as := func(uid uint32, groups ...uint32) *commandLine {
 		c := owner.with("MIW_ADDR=unix://" + data + "/miw.sock")
 		c.attr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: uid, Groups: groups}}
 		return c
@@ -65,13 +65,13 @@ func TestProcessSocketGroup(t *testing.T) {
 
 // A node creates its data directory before its socket.
 func TestExec_WaitsForStartingNodeToShareSocket(t *testing.T) {
-	denied := &api.UnreachableError{Addr: "miw.sock", Err: syscall.EACCES}
+	denied := &apiclient.UnreachableError{Addr: "miw.sock", Err: syscall.EACCES}
 	synctest.Test(t, func(t *testing.T) {
 		w := &leaseWaiter{e: &execution{}, reported: "outage"}
 		if w.recordResult(denied); w.mayBeStarting() {
 			t.Error("a denial without an outage is tolerated")
 		}
-		w.recordResult(&api.UnreachableError{Addr: "miw.sock", Err: syscall.ENOENT})
+		w.recordResult(&apiclient.UnreachableError{Addr: "miw.sock", Err: syscall.ENOENT})
 		time.Sleep(4 * time.Second)
 		if w.recordResult(denied); !w.mayBeStarting() {
 			t.Error("a denial 4s after an outage ends the wait")

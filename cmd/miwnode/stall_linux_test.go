@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func (n *nodeProcess) failedWith(c *cli, key, text string) {
+func (n *nodeProcess) failedWith(c *commandLine, key, text string) {
 	c.t.Helper()
 	c.run("events", "--since", "0", "--count", "1", "--type", "workload.failed", "--key", key, "--data-dir", n.dir).ends(0).shows(text)
 }

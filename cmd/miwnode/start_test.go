@@ -114,7 +114,7 @@ func TestStart_UnusableDataDir(t *testing.T) {
 	c := newCLI(t)
 	n := c.startNode("a", "--bind", "127.0.0.1:0")
 	c.run("start", "--data-dir", "a", "--api", "off", "--bind", "127.0.0.1:0").ends(1).complains("data directory a", "in use")
-	n.cli.run("status").ends(0) // the socket still belongs to the first node
+	n.commandLine.run("status").ends(0) // the socket still belongs to the first node
 	n.signal(syscall.SIGTERM)
 	n.ends(0)
 	if _, err := os.Lstat(n.dir + "/" + api.SocketName); !os.IsNotExist(err) {
@@ -223,7 +223,7 @@ func TestStart_Singletons(t *testing.T) {
 		var token uint64
 		eventually(t, "it is held", func() bool { _, token = n.holder("alone"); return token != 0 })
 		n.says(fmt.Sprintf("token %d key alone at %s", token, n.dir+"/"+api.SocketName))
-		n.cli.in(t).run("instances").ends(0).shows("active")
+		n.commandLine.in(t).run("instances").ends(0).shows("active")
 	})
 }
 

@@ -23,6 +23,6 @@ func TestProcess_NotifiesSystemd(t *testing.T) {
 			t.Fatalf("no READY=1: %v", err)
 		}
 	}
-	n.cli.run("health", "--ready").ends(0)
+	n.commandLine.run("health", "--ready").ends(0)
 	n.says("socket-unset")
 }

@@ -9,8 +9,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/internal/base/printable"
+	"github.com/miwnode/miwnode/internal/cli"
 )
 
 // table writes aligned columns; the first row is the heading. Cells are escaped, so a row
@@ -79,7 +79,7 @@ func cell(v any) string {
 		}
 		return v.UTC().Format("2006-01-02 15:04:05.000Z")
 	case time.Duration:
-		return cmdutil.ShortDuration(v)
+		return cli.ShortDuration(v)
 	case map[string]string:
 		pairs := make([]string, 0, len(v))
 		for k, value := range v {

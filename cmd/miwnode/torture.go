@@ -15,9 +15,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/userpath"
+	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/jepsen"
 )
@@ -30,7 +30,7 @@ func (a *app) tortureCommand() *cobra.Command {
 	var check string
 	var nemesis []string
 	cmd := &cobra.Command{
-		Use: "torture", Short: "Run fault-injection tests on a local cluster and report violations", Args: cmdutil.NoArgs,
+		Use: "torture", Short: "Run fault-injection tests on a local cluster and report violations", Args: cli.NoArgs,
 		Long: `Start a cluster of local processes, run clients, singletons, a group and workers on
 it, and inject faults on a schedule derived from --seed. An external checker then
 verifies the guarantees: at most one owner at any time, increasing tokens, no loss
@@ -61,14 +61,14 @@ and checks what was recorded; a second Ctrl-C exits immediately.`,
 			if check != "" {
 				for _, name := range []string{"nodes", "keys", "for", "nemesis", "seed", "report", "binary", "network", "ttl", "ephemeral"} {
 					if cmd.Flags().Changed(name) {
-						return cmdutil.UsageError(cmd, "--check cannot be combined with --%s: it checks an existing recording", name)
+						return cli.UsageError(cmd, "--check cannot be combined with --%s: it checks an existing recording", name)
 					}
 				}
 				return a.recheck(check)
 			}
 			var err error
 			if t.Plagues, err = jepsen.ChooseFaultSets(nemesis); err != nil {
-				return cmdutil.UsageError(cmd, "--nemesis: %v", err)
+				return cli.UsageError(cmd, "--nemesis: %v", err)
 			}
 			if err := checkTorture(cmd, &t); err != nil {
 				return err
@@ -107,21 +107,21 @@ func faultTable() string {
 func checkTorture(cmd *cobra.Command, t *jepsen.Torture) error {
 	switch {
 	case t.Nodes < 2 || t.Nodes > maxTortureNodes:
-		return cmdutil.UsageError(cmd, "--nodes is %d: it must be from 2 to %d", t.Nodes, maxTortureNodes)
+		return cli.UsageError(cmd, "--nodes is %d: it must be from 2 to %d", t.Nodes, maxTortureNodes)
 	case t.Keys < 0 || t.Keys > fsm.MaxWorkloads:
-		return cmdutil.UsageError(cmd, "--keys is %d: it must be from 0 to %d", t.Keys, fsm.MaxWorkloads)
+		return cli.UsageError(cmd, "--keys is %d: it must be from 0 to %d", t.Keys, fsm.MaxWorkloads)
 	case t.Length < 5*time.Second || t.Length > 24*time.Hour:
-		return cmdutil.UsageError(cmd, "--for is %v: it must be from 5s to 24h", t.Length)
+		return cli.UsageError(cmd, "--for is %v: it must be from 5s to 24h", t.Length)
 	case t.TTL < 3*time.Second || t.TTL > time.Minute:
-		return cmdutil.UsageError(cmd, "--ttl is %v: it must be from 3s to 1m", t.TTL)
+		return cli.UsageError(cmd, "--ttl is %v: it must be from 3s to 1m", t.TTL)
 	case t.Network != "" && t.Network != jepsen.NetworkNamespaces && t.Network != jepsen.NetworkLoopback:
-		return cmdutil.UsageError(cmd, "--network is %q: it must be %s or %s", t.Network, jepsen.NetworkNamespaces, jepsen.NetworkLoopback)
+		return cli.UsageError(cmd, "--network is %q: it must be %s or %s", t.Network, jepsen.NetworkNamespaces, jepsen.NetworkLoopback)
 	case t.Seed < 0:
-		return cmdutil.UsageError(cmd, "--seed is %d: it must not be negative", t.Seed)
+		return cli.UsageError(cmd, "--seed is %d: it must not be negative", t.Seed)
 	}
 	if t.Binary != "" {
-		if err := cmdutil.CheckCommand([]string{t.Binary}); err != nil {
-			return cmdutil.UsageError(cmd, "--binary: %v", err)
+		if err := cli.CheckCommand([]string{t.Binary}); err != nil {
+			return cli.UsageError(cmd, "--binary: %v", err)
 		}
 	}
 	return nil
@@ -153,12 +153,12 @@ func (a *app) torture(ctx context.Context, t *jepsen.Torture) error {
 		t.Report = "miw-report-" + time.Now().Format("20060102-150405")
 	}
 	if entries, err := os.ReadDir(t.Report); err == nil && len(entries) > 0 {
-		return cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--report: %s is not empty; choose another directory", t.Report))
+		return cli.WithExitCode(cli.ExitUsage, fmt.Errorf("--report: %s is not empty; choose another directory", t.Report))
 	}
 	t.Worker = []string{self, "torture", "worker"}
 	t.Setup = jepsen.Setup{Command: os.Args, Version: versionLine(), Binary: t.Binary, Tested: strings.TrimSpace(string(tested))}
 
-	q := cmdutil.NotifySignals(os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	q := cli.NotifySignals(os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer q.Stop()
 	tctx, stop := q.Interruptible(ctx)
 	defer stop()
@@ -179,7 +179,7 @@ func (a *app) torture(ctx context.Context, t *jepsen.Torture) error {
 		show.line("Stopping early and checking what was recorded. Press Ctrl-C again to exit without a report.")
 		select {
 		case s := <-q.C:
-			abort(&cmdutil.SignalError{Signal: s.(syscall.Signal)})
+			abort(&cli.SignalError{Signal: s.(syscall.Signal)})
 		case <-abortCtx.Done():
 		}
 	}()
@@ -190,21 +190,21 @@ func (a *app) torture(ctx context.Context, t *jepsen.Torture) error {
 	abort(nil)
 	<-done
 	if err != nil {
-		if errors.Is(err, cmdutil.ErrInterrupted) {
-			return cmdutil.WithExitCode(cmdutil.ExitSignal+signalOf(err), errors.New("aborted; no report was written"))
+		if errors.Is(err, cli.ErrInterrupted) {
+			return cli.WithExitCode(cli.ExitSignal+signalOf(err), errors.New("aborted; no report was written"))
 		}
 		return err
 	}
 	verdictErr := a.printVerdicts(rep, t.Report)
-	if verdictErr == nil && errors.Is(interrupted, cmdutil.ErrInterrupted) {
-		return cmdutil.WithExitCode(cmdutil.ExitSignal+signalOf(interrupted), nil)
+	if verdictErr == nil && errors.Is(interrupted, cli.ErrInterrupted) {
+		return cli.WithExitCode(cli.ExitSignal+signalOf(interrupted), nil)
 	}
 	return verdictErr
 }
 
 // signalOf returns the number of the signal that caused err, or that of SIGINT.
 func signalOf(err error) int {
-	if s, ok := errors.AsType[*cmdutil.SignalError](err); ok {
+	if s, ok := errors.AsType[*cli.SignalError](err); ok {
 		return int(s.Signal)
 	}
 	return int(syscall.SIGINT)
@@ -230,7 +230,7 @@ func (a *app) printVerdicts(rep *jepsen.Report, dir string) error {
 	for _, check := range jepsen.FailedChecks(rep.Verdicts) {
 		broken = append(broken, fmt.Sprintf("%s (%s)", jepsen.PromiseOf(check).Name, check))
 	}
-	return cmdutil.WithExitCode(cmdutil.ExitFailed, fmt.Errorf("guarantees violated: %s; see %s", strings.Join(broken, ", "), filepath.Join(dir, "report.html")))
+	return cli.WithExitCode(cli.ExitFailed, fmt.Errorf("guarantees violated: %s; see %s", strings.Join(broken, ", "), filepath.Join(dir, "report.html")))
 }
 
 func writeVerdicts(w io.Writer, rep *jepsen.Report) {
@@ -257,7 +257,7 @@ func (a *app) tortureBusyCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			go localcluster.ServeBusy(args[0])
 			if code := run(cmd.Context(), args[1:], a.process); code != 0 {
-				return cmdutil.WithExitCode(code, nil)
+				return cli.WithExitCode(code, nil)
 			}
 			return nil
 		},
@@ -273,7 +273,7 @@ func tortureWorkerCommand() *cobra.Command {
 		Example: "  miwnode torture worker /tmp/observer.sock n1 100ms",
 		RunE: func(_ *cobra.Command, args []string) error {
 			if code := jepsen.Worker(args); code != 0 {
-				return cmdutil.WithExitCode(code, nil)
+				return cli.WithExitCode(code, nil)
 			}
 			return nil
 		},

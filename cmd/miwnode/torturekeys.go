@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/internal/app/service"
+	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/internal/platform/runreport"
 )
 
@@ -26,7 +26,7 @@ func (a *app) tortureKeysCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			count, err := strconv.Atoi(args[3])
 			if err != nil {
-				return cmdutil.UsageError(cmd, "COUNT is %q: it must be an integer", args[3])
+				return cli.UsageError(cmd, "COUNT is %q: it must be an integer", args[3])
 			}
 			conn, err := net.Dial("unix", args[0])
 			if err != nil {
@@ -43,7 +43,7 @@ func (a *app) tortureKeysCommand() *cobra.Command {
 			p := a.process
 			p.addWork = func(svc *service.Service) error { return joinReportedGroup(svc, args[2], count, reporter) }
 			if code := run(cmd.Context(), args[4:], p); code != 0 {
-				return cmdutil.WithExitCode(code, nil)
+				return cli.WithExitCode(code, nil)
 			}
 			return nil
 		},

@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/release"
+	"github.com/miwnode/miwnode/internal/cli"
 )
 
 // version is set by release builds with -ldflags -X. If it is empty, the module version is
@@ -24,7 +24,7 @@ func versionLine() string {
 
 func (a *app) versionCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "version", Short: "Show the binary version and the state version it supports", Args: cmdutil.NoArgs,
+		Use: "version", Short: "Show the binary version and the state version it supports", Args: cli.NoArgs,
 		Example: `  miwnode version
   miwnode version -o json`,
 		RunE: func(*cobra.Command, []string) error {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
+	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/internal/config/duration"
 )
 
@@ -27,9 +27,9 @@ func (w *waitFlag) check(cmd *cobra.Command) error {
 	}
 	switch d, err := duration.Parse(w.text); {
 	case err != nil:
-		return cmdutil.UsageError(cmd, "--wait is %q: %v", w.text, err)
+		return cli.UsageError(cmd, "--wait is %q: %v", w.text, err)
 	case d <= 0:
-		return cmdutil.UsageError(cmd, "--wait is %q: it must be a positive duration such as 2m", w.text)
+		return cli.UsageError(cmd, "--wait is %q: it must be a positive duration such as 2m", w.text)
 	}
 	return nil
 }

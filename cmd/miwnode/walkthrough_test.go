@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// newExamplesCLI returns a cli whose directory has examples/, like the root of a clone.
-func newExamplesCLI(t *testing.T) *cli {
+// newExamplesCLI returns a commandLine whose directory has examples/, like the root of a clone.
+func newExamplesCLI(t *testing.T) *commandLine {
 	t.Helper()
 	c := newCLI(t)
 	examples, err := filepath.Abs("../../examples")

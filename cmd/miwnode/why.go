@@ -8,8 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func (a *app) whyCommand() *cobra.Command {
@@ -21,12 +22,12 @@ func (a *app) whyCommand() *cobra.Command {
 		example: `  miwnode why shards/a
   miwnode why mailer
   miwnode why a -o json`,
-		find: func(ctx context.Context, c *api.Client, args []string) (string, url.Values, error) {
+		find: func(ctx context.Context, c *admin.Client, args []string) (string, url.Values, error) {
 			var err error
 			r, err = a.workloadOrSingleton(ctx, c, args[0], singleton)
 			if _, refused := errors.AsType[*fsm.Error](err); refused {
 				r = workloadRef{key: args[0], other: true}
-				req := api.Request{Method: "GET", Path: r.path("why"), Query: url.Values{"key": {r.key}, "any": {"true"}}}
+				req := admin.Request{Method: "GET", Path: r.path("why"), Query: url.Values{"key": {r.key}, "any": {"true"}}}
 				// If this fails too, the first error says more.
 				if _, again := a.call(ctx, c, req, nil); again == nil {
 					return req.Path, req.Query, nil
@@ -41,14 +42,14 @@ func (a *app) whyCommand() *cobra.Command {
 			memberNames, err = a.namesIn(ctx, c, r.group)
 			return r.path("why"), url.Values{"workload": {r.key}}, err
 		},
-		show: decoded(func(why api.Why) error { return a.showWhy(r, why, memberNames) }),
+		show: decoded(func(why wire.Why) error { return a.showWhy(r, why, memberNames) }),
 	})
 	acceptSingleton(cmd, &singleton)
 	cmd.ValidArgsFunction = a.completeWorkloads
 	return cmd
 }
 
-func (a *app) showWhy(r workloadRef, why api.Why, memberNames names) error {
+func (a *app) showWhy(r workloadRef, why wire.Why, memberNames names) error {
 	if r.group == "" {
 		switch {
 		case !r.other:

@@ -19,6 +19,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -73,8 +74,8 @@ func (s *simulatedCLI) run(t *testing.T, n *miwtest.Node, args ...string) result
 
 // shownKeys returns the keys that status and leases show, each with its kind or state.
 func (s *simulatedCLI) shownKeys(t *testing.T, n *miwtest.Node) map[string]string {
-	var status api.Attention
-	var leases api.Leases
+	var status wire.Attention
+	var leases wire.Leases
 	for command, into := range map[string]any{"status": &status, "leases": &leases} {
 		if err := json.Unmarshal([]byte(s.run(t, n, command, "-o", "json").ends(0).out), into); err != nil {
 			t.Fatal(err)
@@ -156,7 +157,7 @@ func disturb(c *miwtest.Cluster, rng *rand.Rand, keys []string) {
 }
 
 func TestWhy_ExplainsEveryKeyThatIsShown(t *testing.T) {
-	cli, seen := newSimulatedCLI(t), map[string]bool{}
+	commandLine, seen := newSimulatedCLI(t), map[string]bool{}
 	onces := []coord.Func{func(context.Context, *miwnode.Lease) error { return nil }, failAtOnce, untilStopped}
 	for seed, once := range []int{0, 0, 0, 1, 2} {
 		miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
@@ -165,14 +166,14 @@ func TestWhy_ExplainsEveryKeyThatIsShown(t *testing.T) {
 			time.Sleep(80 * time.Second)
 			for range 6 {
 				n := c.Node(0)
-				shown := cli.shownKeys(t, n)
+				shown := commandLine.shownKeys(t, n)
 				keys := slices.Sorted(maps.Keys(shown))
 				for _, key := range keys {
 					seen[shown[key]] = true
-					cli.run(t, n, "why", key).ends(0).shows(key, "\n  ")
+					commandLine.run(t, n, "why", key).ends(0).shows(key, "\n  ")
 				}
-				cli.run(t, n, "why", "unknown").ends(1).complains(`no workload or worker is named "unknown", and no singleton has used that key`)
-				cli.run(t, n, "why", "miw/unknown").ends(1).complains("is not a singleton")
+				commandLine.run(t, n, "why", "unknown").ends(1).complains(`no workload or worker is named "unknown", and no singleton has used that key`)
+				commandLine.run(t, n, "why", "miw/unknown").ends(1).complains("is not a singleton")
 				disturb(c, rng, keys)
 				time.Sleep([]time.Duration{time.Millisecond, time.Second, 15 * time.Second}[rng.IntN(3)])
 			}
@@ -186,7 +187,7 @@ func TestWhy_ExplainsEveryKeyThatIsShown(t *testing.T) {
 }
 
 func TestWhy_SaysWhatAKeyIs(t *testing.T) {
-	cli := newSimulatedCLI(t)
+	commandLine := newSimulatedCLI(t)
 	for _, tc := range []struct {
 		once coord.Func
 		want map[string][]string
@@ -210,7 +211,7 @@ func TestWhy_SaysWhatAKeyIs(t *testing.T) {
 			c.Deploy(func(ctx context.Context, n *miwtest.Node) error { return declareVariedWork(n, tc.once).Run(ctx) })
 			time.Sleep(90 * time.Second)
 			for key, want := range tc.want {
-				if r := cli.run(t, c.Node(0), "why", key).ends(0).shows(want...); strings.Contains(r.out, "miwnode move") {
+				if r := commandLine.run(t, c.Node(0), "why", key).ends(0).shows(want...); strings.Contains(r.out, "miwnode move") {
 					t.Errorf("%s is explained like a singleton that runs:\n%s", key, r.out)
 				}
 			}
@@ -219,7 +220,7 @@ func TestWhy_SaysWhatAKeyIs(t *testing.T) {
 }
 
 func TestWhy_SaysWhyASingletonIsWhereItIs(t *testing.T) {
-	cli := newSimulatedCLI(t)
+	commandLine := newSimulatedCLI(t)
 	deploy := func(c *miwtest.Cluster) {
 		c.Deploy(func(ctx context.Context, n *miwtest.Node) error {
 			app := n.App()
@@ -232,7 +233,7 @@ func TestWhy_SaysWhyASingletonIsWhereItIs(t *testing.T) {
 	why := func(t *testing.T, c *miwtest.Cluster, key, reason string) {
 		t.Helper()
 		time.Sleep(5 * time.Second)
-		cli.run(t, c.Node(0), "why", key).ends(0).shows("The singleton "+key+" is active.", reason, "not moved when a replica joins; miwnode move KEY --to NODE")
+		commandLine.run(t, c.Node(0), "why", key).ends(0).shows("The singleton "+key+" is active.", reason, "not moved when a replica joins; miwnode move KEY --to NODE")
 	}
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		deploy(c)
@@ -247,7 +248,7 @@ func TestWhy_SaysWhyASingletonIsWhereItIs(t *testing.T) {
 }
 
 func TestWhy_Undeclared(t *testing.T) {
-	cli := newSimulatedCLI(t)
+	commandLine := newSimulatedCLI(t)
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		keys := []string{"kept", "dropped"}
 		c.Deploy(func(ctx context.Context, n *miwtest.Node) error {
@@ -267,13 +268,13 @@ func TestWhy_Undeclared(t *testing.T) {
 		}
 		time.Sleep(15 * time.Second)
 		for _, key := range []string{"g/dropped", "dropped-singleton", "schedules/dropped-schedule"} {
-			cli.run(t, c.Node(0), "why", key).ends(0).shows("no replica declares it")
+			commandLine.run(t, c.Node(0), "why", key).ends(0).shows("no replica declares it")
 		}
-		cli.run(t, c.Node(0), "why", "dropped").ends(1).complains("no replica declares")
+		commandLine.run(t, c.Node(0), "why", "dropped").ends(1).complains("no replica declares")
 		for i := range c.Len() {
 			c.Drain(i)
 		}
 		time.Sleep(15 * time.Second)
-		cli.run(t, c.Node(0), "why", "kept-singleton").ends(0).shows("any replica that declares it is draining")
+		commandLine.run(t, c.Node(0), "why", "kept-singleton").ends(0).shows("any replica that declares it is draining")
 	})
 }

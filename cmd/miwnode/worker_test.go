@@ -9,28 +9,29 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // script writes a worker that announces its start, appends its PID to a file, and runs
 // until SIGTERM.
-func (c *cli) script(name, pids string) string {
+func (c *commandLine) script(name, pids string) string {
 	c.t.Helper()
 	return c.write(name, "#!/bin/sh\ntrap 'echo finished; exit 0' TERM\necho \"began as "+name+" $MIW_WORKER_ID $MIW_KEY $MIW_TOKEN $MIW_CONFIG $QUEUE $1\"\n"+
 		"echo $$ >> "+c.path(pids)+"\nwhile :; do sleep 0.05; done\n")
 }
 
 // pids returns the PIDs in a file, in order.
-func (c *cli) pids(name string) []string {
+func (c *commandLine) pids(name string) []string {
 	b, _ := os.ReadFile(c.path(name))
 	return strings.Fields(string(b))
 }
 
 // workerNamed fetches the worker with that name.
-func (n *nodeProcess) workerNamed(name string) (w api.Worker) {
+func (n *nodeProcess) workerNamed(name string) (w wire.Worker) {
 	n.t.Helper()
-	var page api.Workers
+	var page wire.Workers
 	n.get("/v1/workers?consistency=linearizable&name="+name, &page)
 	if len(page.Workers) == 1 {
 		w = page.Workers[0]
@@ -42,7 +43,7 @@ func (n *nodeProcess) workerNamed(name string) (w api.Worker) {
 func TestWorker(t *testing.T) {
 	c := newCLI(t)
 	n := c.startNode("a", "--bind", "127.0.0.1:0")
-	c = n.cli
+	c = n.commandLine
 	c.run("workers").ends(0).shows("No workers.", "miwnode worker create")
 	c.run("worker", "show", "mailer").ends(1).complains("not found", `"mailer"`, "miwnode workers")
 
@@ -142,7 +143,7 @@ func TestWorker(t *testing.T) {
 // metrics returns the node's metrics as text.
 func (n *nodeProcess) metrics() string {
 	n.t.Helper()
-	raw, err := n.client().Do(n.t.Context(), api.Request{Method: "GET", Path: "/metrics"}, nil)
+	raw, err := n.client().Do(n.t.Context(), admin.Request{Method: "GET", Path: "/metrics"}, nil)
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -223,7 +224,7 @@ trap 'exit 0' TERM
 while :; do sleep 0.02; done
 `)
 	c.write("pids", "")
-	nodes[0].cli.run("worker", "create", "solo", "--source", c.path("solo.sh"), "--restart", "never", "--wait").ends(0).shows("solo: stopped")
+	nodes[0].commandLine.run("worker", "create", "solo", "--source", c.path("solo.sh"), "--restart", "never", "--wait").ends(0).shows("solo: stopped")
 	if err := os.Remove(c.path("solo.sh")); err != nil { // other machines would not have it
 		t.Fatal(err)
 	}
@@ -231,7 +232,7 @@ while :; do sleep 0.02; done
 		code := filepath.Join(n.dir, "artifacts", n.workerNamed("solo").SHA256)
 		eventually(t, id(n)+" has the code", func() bool { _, err := os.Stat(code); return err == nil })
 	}
-	nodes[1].cli.run("worker", "start", "solo", "--wait").ends(0).shows("solo: running on node")
+	nodes[1].commandLine.run("worker", "start", "solo", "--wait").ends(0).shows("solo: running on node")
 
 	// begun waits for the nth start of the worker, and returns its process, its node and
 	// another node.
@@ -266,17 +267,17 @@ while :; do sleep 0.02; done
 		return rest
 	}
 	pid, first, _ := begun(1, nodes...)
-	first.cli.run("drain", id(first), "--wait").ends(0).shows("workers/w")
+	first.commandLine.run("drain", id(first), "--wait").ends(0).shows("workers/w")
 	_, second, _ := begun(2, without(first)...)
 	if !gone(pid) {
 		t.Errorf("the process of the drained node is still there")
 	}
-	first.cli.run("undrain", id(first)).ends(0)
+	first.commandLine.run("undrain", id(first)).ends(0)
 
 	second.signal(syscall.SIGKILL)
 	<-second.done
 	_, third, other := begun(3, without(second)...)
-	other.cli.run("history", "--limit", "3").ends(0).shows("crashed")
+	other.commandLine.run("history", "--limit", "3").ends(0).shows("crashed")
 
 	third.signal(syscall.SIGTERM)
 	third.ends(0)
@@ -284,9 +285,9 @@ while :; do sleep 0.02; done
 	second.ready()
 	pid, _, other = begun(4, without(third)...)
 
-	other.cli.run("worker", "delete", "solo").ends(0)
+	other.commandLine.run("worker", "delete", "solo").ends(0)
 	eventually(t, "nothing of it is left", func() bool { return gone(pid) })
-	other.cli.run("events", "--since", "0", "--type", "worker.deleted", "--count", "1").ends(0).shows("worker.deleted")
+	other.commandLine.run("events", "--since", "0", "--type", "worker.deleted", "--count", "1").ends(0).shows("worker.deleted")
 	if b, err := os.ReadFile(c.path("overlaps")); err == nil {
 		t.Errorf("processes were there when the next was begun: %s", b)
 	}

@@ -20,15 +20,16 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/artifact"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/artifact"
 	"github.com/miwnode/miwnode/internal/base/stall"
 	"github.com/miwnode/miwnode/internal/base/userpath"
+	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/internal/config/userfile"
 	"github.com/miwnode/miwnode/internal/shared/workercode"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // uploadTimeout is the minimum timeout for uploading a file.
@@ -37,7 +38,7 @@ const uploadTimeout = 2 * time.Minute
 // workerCreate is one invocation of "worker create".
 type workerCreate struct {
 	a         *app
-	req       api.CreateWorkerRequest
+	req       wire.CreateWorkerRequest
 	env, tags []string
 	config    string
 	wait      waitFlag
@@ -67,7 +68,7 @@ MIW_HEARTBEAT_FILE, and a module by calling the import miwnode.heartbeat.`,
 		Example: `  miwnode worker create mailer --source ./mailer.sh --start
   miwnode worker create mailer --source ./mailer.sh --arg=-v --env QUEUE=main --config @mailer.json
   miwnode worker create sums --source ./sums.wasm --restart always --start --wait=1m`,
-		Args: cmdutil.ExactArgs(1, "NAME"),
+		Args: cli.ExactArgs(1, "NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			k.req.Name = args[0]
 			if err := k.buildRequest(cmd); err != nil {
@@ -94,8 +95,8 @@ MIW_HEARTBEAT_FILE, and a module by calling the import miwnode.heartbeat.`,
 	f.StringVar(&k.req.By, "by", "", "author to record with the change (default: user@host)")
 	a.outputFlag(cmd, "output format: json prints the API response unchanged")
 	k.wait.declare(cmd, "wait until the worker is loaded or, with --start, its run has lasted 2s or is done; --wait=1m sets a timeout")
-	cmdutil.CompleteWords(cmd, "runtime", "exec", "wasm", "func")
-	cmdutil.CompleteWords(cmd, "restart", "on_failure", "always", "never")
+	cli.CompleteWords(cmd, "runtime", "exec", "wasm", "func")
+	cli.CompleteWords(cmd, "restart", "on_failure", "always", "never")
 	return cmd
 }
 
@@ -107,10 +108,10 @@ func sourceFlags(cmd *cobra.Command, source, digest *string) {
 // buildRequest validates the flags and fills in the request.
 func (k *workerCreate) buildRequest(cmd *cobra.Command) error {
 	if k.req.Source == "" {
-		return cmdutil.UsageError(cmd, "--source is missing")
+		return cli.UsageError(cmd, "--source is missing")
 	}
 	if err := stall.Check(time.Duration(k.req.StallTimeout)); err != nil {
-		return cmdutil.UsageError(cmd, "--stall-timeout is %v: %v", time.Duration(k.req.StallTimeout), err)
+		return cli.UsageError(cmd, "--stall-timeout is %v: %v", time.Duration(k.req.StallTimeout), err)
 	}
 	if err := checkUTF8(cmd, slices.Concat([]string{k.req.Name, k.req.Source, k.req.By}, k.req.Args, k.env, k.tags)...); err != nil {
 		return err
@@ -142,11 +143,11 @@ func (a *app) parseWorkerSettings(cmd *cobra.Command, pairs []string, configFlag
 	}
 	for _, key := range slices.Sorted(maps.Keys(env)) {
 		if strings.HasPrefix(key, "MIW_") {
-			return nil, nil, cmdutil.UsageError(cmd, "--env %s is reserved: the node sets all MIW_ variables, such as MIW_CONFIG from --config", key)
+			return nil, nil, cli.UsageError(cmd, "--env %s is reserved: the node sets all MIW_ variables, such as MIW_CONFIG from --config", key)
 		}
 	}
 	if config, err = a.readConfig(configFlag); err != nil {
-		return nil, nil, cmdutil.UsageError(cmd, "--config: %v", err)
+		return nil, nil, cli.UsageError(cmd, "--config: %v", err)
 	}
 	return env, config, nil
 }
@@ -184,7 +185,7 @@ func (a *app) readConfig(value string) ([]byte, error) {
 func checkUTF8(cmd *cobra.Command, words ...string) error {
 	for _, word := range words {
 		if !utf8.ValidString(word) {
-			return cmdutil.UsageError(cmd, "%q is not valid UTF-8", word)
+			return cli.UsageError(cmd, "%q is not valid UTF-8", word)
 		}
 	}
 	return nil
@@ -196,17 +197,17 @@ func parsePairs(cmd *cobra.Command, flag string, values []string) (map[string]st
 	for _, value := range values {
 		k, v, ok := strings.Cut(value, "=")
 		if !ok || k == "" {
-			return nil, cmdutil.UsageError(cmd, "--%s is %q: it must be k=v", flag, value)
+			return nil, cli.UsageError(cmd, "--%s is %q: it must be k=v", flag, value)
 		}
 		if _, twice := m[k]; twice {
-			return nil, cmdutil.UsageError(cmd, "--%s sets %q twice", flag, k)
+			return nil, cli.UsageError(cmd, "--%s sets %q twice", flag, k)
 		}
 		m[k] = v
 	}
 	return m, nil
 }
 
-func (k *workerCreate) run(ctx context.Context, c *api.Client) error {
+func (k *workerCreate) run(ctx context.Context, c *admin.Client) error {
 	if err := k.checkRuntime(ctx, c); err != nil {
 		return err
 	}
@@ -214,8 +215,8 @@ func (k *workerCreate) run(ctx context.Context, c *api.Client) error {
 	if k.req.Source, err = k.a.resolveSource(ctx, c, k.req.Runtime, k.req.Source); err != nil {
 		return err
 	}
-	var created api.WorkerChanged
-	raw, err := k.a.call(ctx, c, api.Request{Method: "POST", Path: "/v1/workers", Body: k.req}, &created)
+	var created wire.WorkerChanged
+	raw, err := k.a.call(ctx, c, admin.Request{Method: "POST", Path: "/v1/workers", Body: k.req}, &created)
 	if err != nil {
 		return err
 	}
@@ -223,13 +224,13 @@ func (k *workerCreate) run(ctx context.Context, c *api.Client) error {
 		k.a.note("%s was created, but %s", k.req.Name, lacksRemark(created.State, created.Lacks))
 	}
 	k.warnDuplicateName(ctx, c, created.WorkerID)
-	w := api.Worker{WorkerID: created.WorkerID, Name: k.req.Name, State: created.State, StartRequested: created.StartRequested}
+	w := wire.Worker{WorkerID: created.WorkerID, Name: k.req.Name, State: created.State, StartRequested: created.StartRequested}
 	if k.wait.text != "" {
 		reached := workerLoaded
 		if k.req.Start {
 			reached = workerRunning
 		}
-		if w, err = k.a.awaitWorker(ctx, c, api.Worker{}, w, k.wait, reached, k.req.Start); err != nil {
+		if w, err = k.a.awaitWorker(ctx, c, wire.Worker{}, w, k.wait, reached, k.req.Start); err != nil {
 			return err
 		}
 	}
@@ -242,13 +243,13 @@ func (k *workerCreate) run(ctx context.Context, c *api.Client) error {
 
 // checkRuntime rejects a runtime that is neither built in nor provided by a node. A
 // program that embeds a node may add its own runtimes.
-func (k *workerCreate) checkRuntime(ctx context.Context, c *api.Client) error {
+func (k *workerCreate) checkRuntime(ctx context.Context, c *admin.Client) error {
 	ours := []string{worker.RuntimeExec, worker.RuntimeWasm, worker.RuntimeFunc}
 	if slices.Contains(ours, k.req.Runtime) {
 		return nil
 	}
-	var g api.Group
-	_, err := k.a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/groups/" + fsm.WorkersGroup}, &g)
+	var g wire.Group
+	_, err := k.a.call(ctx, c, admin.Request{Method: "GET", Path: "/v1/groups/" + fsm.WorkersGroup}, &g)
 	if err != nil && !errors.Is(err, fsm.ErrNotFound) {
 		return err
 	}
@@ -257,13 +258,13 @@ func (k *workerCreate) checkRuntime(ctx context.Context, c *api.Client) error {
 			return nil
 		}
 	}
-	return cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--runtime is %q: it must be one of %s, or a custom runtime that a node provides", k.req.Runtime, strings.Join(ours, ", ")))
+	return cli.WithExitCode(cli.ExitUsage, fmt.Errorf("--runtime is %q: it must be one of %s, or a custom runtime that a node provides", k.req.Runtime, strings.Join(ours, ", ")))
 }
 
 // warnDuplicateName warns if other workers have the same name, which is accepted during an upgrade.
-func (k *workerCreate) warnDuplicateName(ctx context.Context, c *api.Client, id string) {
-	var page api.Workers
-	if _, err := k.a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/workers", Query: url.Values{"name": {k.req.Name}}}, &page); err != nil {
+func (k *workerCreate) warnDuplicateName(ctx context.Context, c *admin.Client, id string) {
+	var page wire.Workers
+	if _, err := k.a.call(ctx, c, admin.Request{Method: "GET", Path: "/v1/workers", Query: url.Values{"name": {k.req.Name}}}, &page); err != nil {
 		return // the worker has been created regardless
 	}
 	var others []string
@@ -281,7 +282,7 @@ func (k *workerCreate) warnDuplicateName(ctx context.Context, c *api.Client, id 
 // resolveSource converts a local file to a source that the node can load: its absolute
 // path if the node is reached through its socket, or else its digest after an upload. It
 // uploads standard input for "-", and returns other sources unchanged.
-func (a *app) resolveSource(ctx context.Context, c *api.Client, runtime, source string) (string, error) {
+func (a *app) resolveSource(ctx context.Context, c *admin.Client, runtime, source string) (string, error) {
 	if runtime == worker.RuntimeFunc || strings.HasPrefix(source, artifact.Scheme) || artifact.IsURL(source) {
 		return source, nil
 	}
@@ -291,9 +292,9 @@ func (a *app) resolveSource(ctx context.Context, c *api.Client, runtime, source 
 		case err != nil:
 			return "", fmt.Errorf("--source: %w", err)
 		case len(code) == 0:
-			return "", cmdutil.WithExitCode(cmdutil.ExitUsage, errors.New("--source: standard input is empty; pipe the code into this command"))
+			return "", cli.WithExitCode(cli.ExitUsage, errors.New("--source: standard input is empty; pipe the code into this command"))
 		case len(code) > artifact.MaxUpload:
-			return "", cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--source: standard input is limited to %d bytes; use a file on a node's host, or an https URL", artifact.MaxUpload))
+			return "", cli.WithExitCode(cli.ExitUsage, fmt.Errorf("--source: standard input is limited to %d bytes; use a file on a node's host, or an https URL", artifact.MaxUpload))
 		}
 		return a.upload(ctx, c, bytes.NewReader(code))
 	}
@@ -307,7 +308,7 @@ func (a *app) resolveSource(ctx context.Context, c *api.Client, runtime, source 
 	case err != nil:
 		return "", fmt.Errorf("--source: %w", err)
 	case !st.Mode().IsRegular():
-		return "", cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--source: %s is not a regular file", source))
+		return "", cli.WithExitCode(cli.ExitUsage, fmt.Errorf("--source: %s is not a regular file", source))
 	}
 	if !isURL(c.Addr()) {
 		path, err := userpath.Abs(source)
@@ -320,7 +321,7 @@ func (a *app) resolveSource(ctx context.Context, c *api.Client, runtime, source 
 		return path, nil
 	}
 	if st.Size() > artifact.MaxUpload {
-		return "", cmdutil.WithExitCode(cmdutil.ExitUsage, fmt.Errorf("--source: %s has %d bytes, but uploads are limited to %d; run this command on a node's host through its socket, or use an https URL", source, st.Size(), artifact.MaxUpload))
+		return "", cli.WithExitCode(cli.ExitUsage, fmt.Errorf("--source: %s has %d bytes, but uploads are limited to %d; run this command on a node's host through its socket, or use an https URL", source, st.Size(), artifact.MaxUpload))
 	}
 	return a.upload(ctx, c, f)
 }
@@ -334,11 +335,11 @@ func (a *app) stdinIsWasm() bool {
 }
 
 // upload stores code in the cluster and returns it as a source.
-func (a *app) upload(ctx context.Context, c *api.Client, code io.Reader) (string, error) {
+func (a *app) upload(ctx context.Context, c *admin.Client, code io.Reader) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, max(a.timeout, uploadTimeout))
 	defer cancel()
-	var up api.Artifact
-	if _, err := c.Do(ctx, api.Request{Method: "PUT", Path: "/v1/artifacts", Body: code}, &up); err != nil {
+	var up wire.Artifact
+	if _, err := c.Do(ctx, admin.Request{Method: "PUT", Path: "/v1/artifacts", Body: code}, &up); err != nil {
 		return "", err
 	}
 	return artifact.Scheme + up.SHA256, nil

@@ -5,12 +5,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // The history and why name what ended the grant of a worker, also after the worker has changed.
 func TestWorker_HistoryNamesTheEnd(t *testing.T) {
-	c := newCLI(t).startNode("a", "--bind", "127.0.0.1:0").cli
+	c := newCLI(t).startNode("a", "--bind", "127.0.0.1:0").commandLine
 	history := func(pattern string) {
 		t.Helper()
 		re := regexp.MustCompile(`(?ms)` + pattern)
@@ -33,9 +33,9 @@ func TestWorker_HistoryNamesTheEnd(t *testing.T) {
 }
 
 func TestWorkerEnding_WithoutEvents(t *testing.T) {
-	failed := []api.Worker{{WorkerID: "w", ChangedAt: time.Unix(10, 0), Error: &api.WorkerError{Message: "no database"}}}
+	failed := []wire.Worker{{WorkerID: "w", ChangedAt: time.Unix(10, 0), Error: &wire.WorkerError{Message: "no database"}}}
 	for endedAt, want := range map[int64]string{11: "failed: no database", 9: "ended: the worker stopped, failed or was deleted"} {
-		ended, _, reason := workerEnding(api.HistoryEntry{Key: "workers/w", EndedAt: time.Unix(endedAt, 0)}, nil, failed)
+		ended, _, reason := workerEnding(wire.HistoryEntry{Key: "workers/w", EndedAt: time.Unix(endedAt, 0)}, nil, failed)
 		if got := ended + ": " + reason; got != want {
 			t.Errorf("a grant that ended at %d: got %q, want %q", endedAt, got, want)
 		}

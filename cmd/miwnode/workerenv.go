@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // checkEnvNames rejects a name in --env that has kept some of the syntax of a shell or a file.
@@ -24,7 +24,7 @@ func checkEnvNames(env map[string]string) error {
 
 // checkEnvChange compares a reload with the variables that a worker has. It fails if --unset-env was
 // given a list, and returns a note for each other part that will not have its apparent effect.
-func checkEnvChange(w api.Worker, req api.ChangeWorkerRequest) (notes []string, err error) {
+func checkEnvChange(w wire.Worker, req wire.ChangeWorkerRequest) (notes []string, err error) {
 	for _, name := range req.UnsetEnv {
 		switch _, set := w.Env[name]; {
 		case set:

@@ -8,13 +8,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord/worker"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func TestWorkerLogs(t *testing.T) {
 	n := newCLI(t).startNode("a", "--bind", "127.0.0.1:0")
-	c := n.cli
+	c := n.commandLine
 	c.write("w.sh", "#!/bin/sh\necho first >&2\nprintf '\\033[2J\\302\\233\\377\\r\\tlast' >&2\nexit 1\n")
 	c.run("worker", "create", "w", "--source", "w.sh", "--restart", "never", "--wait").ends(0)
 	c.run("worker", "logs", "w").ends(0).complains("no recent output")
@@ -34,7 +35,7 @@ func TestRecentOutput(t *testing.T) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/v1/workers/w/logs", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(api.WorkerLogs{Lines: []worker.LogLine{
+		_ = json.NewEncoder(w).Encode(wire.WorkerLogs{Lines: []worker.LogLine{
 			{At: time.Unix(1, 0), Stream: "stderr", Text: "old"},
 			{At: time.Unix(2, 0), Stream: "stderr", Text: "fatal\a"},
 			{At: time.Unix(3, 0), Stream: "stdout", Text: "a"},
@@ -44,7 +45,7 @@ func TestRecentOutput(t *testing.T) {
 	})
 	server := httptest.NewServer(mux)
 	defer server.Close()
-	c, err := api.NewClient(api.ClientConfig{Addr: server.URL})
+	c, err := admin.NewClient(admin.Config{Addr: server.URL})
 	if err != nil {
 		t.Fatal(err)
 	}

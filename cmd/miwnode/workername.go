@@ -6,8 +6,9 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // workerIDPrefix matches a worker ID, or a prefix too long to equal a name by accident:
@@ -16,13 +17,13 @@ var workerIDPrefix = regexp.MustCompile(`^w[a-z2-7]{7,26}$`)
 
 // matchWorkers returns the worker whose ID is word, or else the workers with that name, or
 // else those whose ID has that prefix.
-func (a *app) matchWorkers(ctx context.Context, c *api.Client, word string) ([]api.Worker, error) {
-	list := func(q url.Values) ([]api.Worker, error) {
-		var page api.Workers
-		_, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/workers", Query: q}, &page)
+func (a *app) matchWorkers(ctx context.Context, c *admin.Client, word string) ([]wire.Worker, error) {
+	list := func(q url.Values) ([]wire.Worker, error) {
+		var page wire.Workers
+		_, err := a.call(ctx, c, admin.Request{Method: "GET", Path: "/v1/workers", Query: q}, &page)
 		return page.Workers, err
 	}
-	var begun []api.Worker
+	var begun []wire.Worker
 	if workerIDPrefix.MatchString(word) {
 		// List from just before the prefix, so that matching IDs come first.
 		before := word[:len(word)-1] + string(word[len(word)-1]-1) + "\x7f"
@@ -32,7 +33,7 @@ func (a *app) matchWorkers(ctx context.Context, c *api.Client, word string) ([]a
 		}
 		for _, w := range next {
 			if w.WorkerID == word {
-				return []api.Worker{w}, nil
+				return []wire.Worker{w}, nil
 			}
 			if strings.HasPrefix(w.WorkerID, word) {
 				begun = append(begun, w)
@@ -46,23 +47,23 @@ func (a *app) matchWorkers(ctx context.Context, c *api.Client, word string) ([]a
 }
 
 // worker resolves name to exactly one worker.
-func (a *app) worker(ctx context.Context, c *api.Client, name string) (api.Worker, error) {
+func (a *app) worker(ctx context.Context, c *admin.Client, name string) (wire.Worker, error) {
 	return a.workerOr(ctx, c, name, fsm.Errorf(fsm.CodeNotFound, "no worker %q; see miwnode workers", name))
 }
 
 // workerOr is like worker, but returns none if no worker matches.
-func (a *app) workerOr(ctx context.Context, c *api.Client, name string, none error) (api.Worker, error) {
+func (a *app) workerOr(ctx context.Context, c *admin.Client, name string, none error) (wire.Worker, error) {
 	found, err := a.matchWorkers(ctx, c, name)
 	switch {
 	case err != nil:
-		return api.Worker{}, err
+		return wire.Worker{}, err
 	case len(found) == 0:
-		return api.Worker{}, a.qualifyNotFound(ctx, c, none)
+		return wire.Worker{}, a.qualifyNotFound(ctx, c, none)
 	case len(found) == 1:
 		return found[0], nil
 	}
-	ids := collect(found, func(w api.Worker) string { return w.WorkerID })
-	return api.Worker{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q is ambiguous: it matches %s; use the full ID", name, strings.Join(ids, ", "))
+	ids := collect(found, func(w wire.Worker) string { return w.WorkerID })
+	return wire.Worker{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q is ambiguous: it matches %s; use the full ID", name, strings.Join(ids, ", "))
 }
 
 // workerID matches a complete worker ID.
@@ -71,7 +72,7 @@ var workerID = regexp.MustCompile(`^w[a-z2-7]{26}$`)
 // leaseKey resolves the --key of events and history. It returns the key of a worker if key
 // names one and no lease has or had that key. what is "events" or "grants", for the notice
 // that it prints.
-func (a *app) leaseKey(ctx context.Context, c *api.Client, what, key string) (string, error) {
+func (a *app) leaseKey(ctx context.Context, c *admin.Client, what, key string) (string, error) {
 	word := strings.TrimPrefix(key, fsm.WorkersGroup+"/")
 	if workerID.MatchString(word) { // the worker may have been deleted
 		return fsm.WorkerKey(word), nil
@@ -81,12 +82,12 @@ func (a *app) leaseKey(ctx context.Context, c *api.Client, what, key string) (st
 		return key, err
 	}
 	keys := collect(found, workerKey)
-	var held api.Leases
-	if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/leases", Query: url.Values{"key": {key}}}, &held); err != nil {
+	var held wire.Leases
+	if _, err := a.call(ctx, c, admin.Request{Method: "GET", Path: "/v1/leases", Query: url.Values{"key": {key}}}, &held); err != nil {
 		return key, err
 	}
-	var was api.History
-	if _, err := a.call(ctx, c, api.Request{Method: "GET", Path: "/v1/history", Query: url.Values{"key": {key}, "limit": {"1"}}}, &was); err != nil {
+	var was wire.History
+	if _, err := a.call(ctx, c, admin.Request{Method: "GET", Path: "/v1/history", Query: url.Values{"key": {key}, "limit": {"1"}}}, &was); err != nil {
 		return key, err
 	}
 	switch {

@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // pipe runs a command that must succeed, with text as its standard input.
-func (c *cli) pipe(text string, args ...string) {
+func (c *commandLine) pipe(text string, args ...string) {
 	c.t.Helper()
 	cmd := c.command(c.t.Context(), args...)
 	cmd.Stdin = strings.NewReader(text)
@@ -24,7 +24,7 @@ func (c *cli) pipe(text string, args ...string) {
 
 func (n *nodeProcess) wantStateVersion(want uint32) {
 	n.t.Helper()
-	var s api.Status
+	var s wire.Status
 	if n.get("/v1/status", &s); s.Version != want {
 		n.t.Fatalf("the state version is %d, want %d", s.Version, want)
 	}
@@ -72,15 +72,15 @@ while :; do sleep 0.05; done
 		owner, other = nodes[i], nodes[(i+1)%len(nodes)]
 	}
 
-	other.cli.pipe(code("v1", ""), "worker", "create", "job", "--source", "-", "--restart", "never", "--start")
+	other.commandLine.pipe(code("v1", ""), "worker", "create", "job", "--source", "-", "--restart", "never", "--start")
 	eventually(t, "it has failed", func() bool { return other.workerNamed("job").State == "failed" })
 	for _, n := range nodes {
 		n.workerNamed("job") // a linearizable read
-		n.cli.run("worker", "logs", "job").ends(0).shows("TABLE is not set")
+		n.commandLine.run("worker", "logs", "job").ends(0).shows("TABLE is not set")
 	}
-	other.cli.run("worker", "reload", "job", "--env", "TABLE=orders", "--restart", "always", "--wait").ends(0)
+	other.commandLine.run("worker", "reload", "job", "--env", "TABLE=orders", "--restart", "always", "--wait").ends(0)
 	runs("v1,orders,,")
-	if r := other.cli.run("worker", "reload", "job", "--source", c.write("v2", code("v2", "")), "--arg", "fast", "--wait").ends(0); r.errOut != "" {
+	if r := other.commandLine.run("worker", "reload", "job", "--source", c.write("v2", code("v2", "")), "--arg", "fast", "--wait").ends(0); r.errOut != "" {
 		t.Errorf("the second change printed %q", r.errOut)
 	}
 	runs("v2,orders,fast,x")
@@ -90,12 +90,12 @@ while :; do sleep 0.05; done
 	nodes = slices.DeleteFunc(nodes, func(n *nodeProcess) bool { return n == owner })
 	runs("v2,orders,fast,xx")
 
-	other.cli.run("worker", "reload", "job", "--source", c.write("v3", code("v3", "fi")), "--wait").ends(1).says("its run failed", "yntax error")
-	other.cli.run("worker", "rollback", "job", "--wait").ends(0).shows("job: running on node")
+	other.commandLine.run("worker", "reload", "job", "--source", c.write("v3", code("v3", "fi")), "--wait").ends(1).says("its run failed", "yntax error")
+	other.commandLine.run("worker", "rollback", "job", "--wait").ends(0).shows("job: running on node")
 	runs("v2,orders,fast,xxx")
 
 	key := workerKey(other.workerNamed("job"))
-	other.cli.run("worker", "delete", "job").ends(0)
+	other.commandLine.run("worker", "delete", "job").ends(0)
 	eventually(t, "its run has ended", func() bool { node, _ := other.holder(key); return node == "" })
 	if pids := c.pids("overlaps"); len(pids) > 0 {
 		t.Errorf("the processes %v were running when another run began", pids)
@@ -104,7 +104,7 @@ while :; do sleep 0.05; done
 
 func TestWorkerReload_Flags(t *testing.T) {
 	n := newCLI(t).startNode("a", "--bind", "127.0.0.1:0")
-	c := n.cli
+	c := n.commandLine
 	c.run("worker", "create", "w", "--source", c.script("w", "pids"), "--arg=x", "--env", "A=1", "--env", "B=1", "--config", "1", "--wait").ends(0)
 	for flags, want := range map[string]string{
 		"--arg=y --no-args": "together", "--env=A": "k=v", "--env=MIW_KEY=x": "reserved", "--env=A=2 --unset-env=A": "both set and unset",
@@ -139,7 +139,7 @@ func TestWorkerReload_Flags(t *testing.T) {
 }
 
 func TestWorkerRollback_AfterAFailedLoad(t *testing.T) {
-	c := newCLI(t).startNode("a", "--bind", "127.0.0.1:0").cli
+	c := newCLI(t).startNode("a", "--bind", "127.0.0.1:0").commandLine
 	c.run("worker", "create", "w", "--source", c.script("w", "pids"), "--wait").ends(0)
 	c.run("worker", "reload", "w", "--source", c.write("text", "no program"), "--wait").ends(1).complains("not_executable", "worker rollback")
 	if r := c.run("worker", "rollback", "w").ends(0); strings.Contains(r.out, "not_executable") {
@@ -148,7 +148,7 @@ func TestWorkerRollback_AfterAFailedLoad(t *testing.T) {
 }
 
 func TestFailingRemark_Stall(t *testing.T) {
-	f := api.WorkerFailing{Count: 2, NodeID: "a", At: time.Now(), Error: api.WorkerError{Type: "stalled", Message: "stalled: no heartbeat for 1s"}}
+	f := wire.WorkerFailing{Count: 2, NodeID: "a", At: time.Now(), Error: wire.WorkerError{Type: "stalled", Message: "stalled: no heartbeat for 1s"}}
 	if got := failingRemark(f, f.At); !strings.HasPrefix(got, "failing: the run stalled 2 times in a row") {
 		t.Errorf("got %q", got)
 	}

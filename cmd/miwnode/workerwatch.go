@@ -6,8 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 const (
@@ -19,14 +20,14 @@ const (
 // watchRun follows a worker that has just been started or loaded, until its new run has lasted for
 // runWatch, and returns an error if a run has failed. before is the worker before the command. Failed
 // runs have no events, so it polls.
-func (a *app) watchRun(ctx context.Context, c *api.Client, before, w api.Worker) (api.Worker, error) {
+func (a *app) watchRun(ctx context.Context, c *admin.Client, before, w wire.Worker) (wire.Worker, error) {
 	since := w.ChangedAt.Add(-time.Second) // the clocks of the nodes may differ
 	// Until the holder has noticed a reload, Failing describes the old code.
 	for began := time.Now(); expectsRun(w) && time.Since(began) < runWatch; {
-		var now api.Worker
+		var now wire.Worker
 		err := syncutil.Sleep(ctx, runWatch/20)
 		if err == nil {
-			_, err = a.call(ctx, c, api.Request{Method: "GET", Path: workerPath(w.WorkerID)}, &now)
+			_, err = a.call(ctx, c, admin.Request{Method: "GET", Path: workerPath(w.WorkerID)}, &now)
 		}
 		if errors.Is(context.Cause(ctx), errWaitExpired) {
 			a.note("%s is loaded, but --wait expired before its new run had lasted %v", w.Name, runWatch)
@@ -51,20 +52,20 @@ func (a *app) watchRun(ctx context.Context, c *api.Client, before, w api.Worker)
 }
 
 // expectsRun reports whether the worker is running or about to be.
-func expectsRun(w api.Worker) bool { return w.State == "running" && w.Pause == nil && w.Lacks == "" }
+func expectsRun(w wire.Worker) bool { return w.State == "running" && w.Pause == nil && w.Lacks == "" }
 
 // runIsAhead reports whether the run to watch had not begun at the last poll.
-func runIsAhead(before, last, now api.Worker) bool {
+func runIsAhead(before, last, now wire.Worker) bool {
 	moved := now.Token != last.Token && last.Failing == nil && now.Failing == nil
 	return now.Switching || moved || wasStopping(before) && now.Token == before.Token
 }
 
 // wasStopping reports whether a worker had been stopped, but still had its lease.
-func wasStopping(w api.Worker) bool { return w.Token != 0 && w.State != "running" && !w.KeepsRunning }
+func wasStopping(w wire.Worker) bool { return w.Token != 0 && w.State != "running" && !w.KeepsRunning }
 
 // runFailure returns why the watched run of w has failed, or nil. A start does not restart a worker
 // that is running, so an earlier failure does not count if the run after it has lasted.
-func runFailure(before, w api.Worker, now time.Time) *api.WorkerError {
+func runFailure(before, w wire.Worker, now time.Time) *wire.WorkerError {
 	f := w.Failing
 	switch {
 	case w.State == "failed":

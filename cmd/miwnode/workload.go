@@ -6,8 +6,9 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // workloadRef identifies the workload that an argument resolves to.
@@ -35,7 +36,7 @@ func (r workloadRef) path(call string) string {
 	if r.group == "" {
 		return "/v1/singletons/" + call
 	}
-	return "/v1/groups/" + api.PathEscape(r.group) + "/" + call
+	return "/v1/groups/" + url.PathEscape(r.group) + "/" + call
 }
 
 const workloadArg = "WORKLOAD (GROUP/WORKLOAD, a workload key that only one group has, a schedule or a worker)"
@@ -43,7 +44,7 @@ const workloadArg = "WORKLOAD (GROUP/WORKLOAD, a workload key that only one grou
 // workload resolves name. It tries GROUP/WORKLOAD first, because that is never ambiguous,
 // then a key that only one group has, and last a worker in any state, as NAME or
 // workers/NAME.
-func (a *app) workload(ctx context.Context, c *api.Client, name string) (workloadRef, error) {
+func (a *app) workload(ctx context.Context, c *admin.Client, name string) (workloadRef, error) {
 	if group, key, full := strings.Cut(name, "/"); full {
 		found, err := a.workloadsOf(ctx, c, key)
 		if err != nil {
@@ -69,7 +70,7 @@ func (a *app) workload(ctx context.Context, c *api.Client, name string) (workloa
 	return workloadRef{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q is in %d groups; use one of %s", name, len(names), strings.Join(names, ", "))
 }
 
-func (a *app) workerAsWorkload(ctx context.Context, c *api.Client, name string) (workloadRef, error) {
+func (a *app) workerAsWorkload(ctx context.Context, c *admin.Client, name string) (workloadRef, error) {
 	none := fsm.Errorf(fsm.CodeNotFound, "no workload or worker is named %q; see miwnode groups GROUP, miwnode schedules and miwnode workers, or miwnode leases for a singleton", name)
 	name = strings.TrimPrefix(name, fsm.WorkersGroup+"/")
 	w, err := a.workerOr(ctx, c, name, none)
@@ -90,7 +91,7 @@ func (a *app) workerAsWorkload(ctx context.Context, c *api.Client, name string) 
 }
 
 // workloadsOf returns the workloads with the given key in all groups.
-func (a *app) workloadsOf(ctx context.Context, c *api.Client, key string) ([]workloadRef, error) {
+func (a *app) workloadsOf(ctx context.Context, c *admin.Client, key string) ([]workloadRef, error) {
 	if key == "" {
 		return nil, nil
 	}
@@ -107,8 +108,8 @@ func (a *app) workloadsOf(ctx context.Context, c *api.Client, key string) ([]wor
 	return found, nil
 }
 
-func (a *app) allGroups(ctx context.Context, c *api.Client, query url.Values) (all []api.Group, err error) {
-	err = eachPage(ctx, a, c, "/v1/groups", query, func(page api.Groups) string {
+func (a *app) allGroups(ctx context.Context, c *admin.Client, query url.Values) (all []wire.Group, err error) {
+	err = eachPage(ctx, a, c, "/v1/groups", query, func(page wire.Groups) string {
 		all = append(all, page.Groups...)
 		return page.Next
 	})

@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/miwnode/miwnode/coord/coordtest"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/coordtest"
 )
 
 // This Catalog runs named functions of the program as workers. In production the node comes

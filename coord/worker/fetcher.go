@@ -7,7 +7,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/miwnode/miwnode/artifact"
+	"github.com/miwnode/miwnode/internal/artifact"
 )
 
 // Peers fetches artifacts from the other nodes of a cluster. *node.Node implements it.

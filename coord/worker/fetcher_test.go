@@ -12,8 +12,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/coord/worker"
+	"github.com/miwnode/miwnode/internal/artifact"
 )
 
 const (

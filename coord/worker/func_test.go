@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/coord/worker"
-	"github.com/miwnode/miwnode/coord/worker/runtimetest"
+	"github.com/miwnode/miwnode/internal/testing/runtimetest"
 )
 
 // The func runtime passes the conformance suite.

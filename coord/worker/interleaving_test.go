@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/coord/coordtest"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/coordtest"
 )
 
 // The tests in this file run in a bubble, so time.Sleep advances a fake clock.

@@ -13,8 +13,8 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/node"
-	"github.com/miwnode/miwnode/node/nodetest"
 )
 
 // Node 0 runs no workers, and reads the output of one that moves from node 1 to node 2.

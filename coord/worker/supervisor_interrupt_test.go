@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/coord/coordtest"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/coordtest"
 )
 
 // suspendable is an instance whose session can be invalid without ending, as after a host suspend.

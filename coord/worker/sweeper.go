@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/artifact"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/shared/workercode"
 )

@@ -9,12 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/artifact"
-	"github.com/miwnode/miwnode/coord/coordtest"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/coord/worker/execrt"
-	"github.com/miwnode/miwnode/coord/worker/runtimetest"
-	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/artifact"
+	"github.com/miwnode/miwnode/internal/guard"
+	"github.com/miwnode/miwnode/internal/testing/coordtest"
+	"github.com/miwnode/miwnode/internal/testing/runtimetest"
 )
 
 // renewingSpawner extends the guard's deadline before each command.

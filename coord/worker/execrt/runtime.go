@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord/worker"
-	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/base/stall"
 	"github.com/miwnode/miwnode/internal/base/userpath"
+	"github.com/miwnode/miwnode/internal/guard"
 )
 
 // Spawner starts commands under a guard. *node.Node implements it with the node's guard.

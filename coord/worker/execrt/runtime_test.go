@@ -20,8 +20,8 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/coord/worker/execrt"
-	"github.com/miwnode/miwnode/coord/worker/runtimetest"
-	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/guard"
+	"github.com/miwnode/miwnode/internal/testing/runtimetest"
 )
 
 func newRuntime(t *testing.T, edit ...func(*execrt.Config)) *execrt.Runtime {

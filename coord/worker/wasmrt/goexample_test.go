@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/coord/worker"
-	"github.com/miwnode/miwnode/coord/worker/runtimetest"
 	"github.com/miwnode/miwnode/coord/worker/wasmrt"
+	"github.com/miwnode/miwnode/internal/testing/runtimetest"
 )
 
 func TestGoExample_WorksUntilDrained(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"github.com/tetratelabs/wazero/experimental"
 
 	"github.com/miwnode/miwnode/coord/worker"
-	"github.com/miwnode/miwnode/coord/worker/runtimetest"
+	"github.com/miwnode/miwnode/internal/testing/runtimetest"
 )
 
 // hookedEngine calls before at the start of each compilation.

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/coord/worker"
-	"github.com/miwnode/miwnode/coord/worker/runtimetest"
+	"github.com/miwnode/miwnode/internal/testing/runtimetest"
 )
 
 const drop = "\x1a"

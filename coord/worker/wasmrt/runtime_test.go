@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord/worker"
-	"github.com/miwnode/miwnode/coord/worker/runtimetest"
 	"github.com/miwnode/miwnode/coord/worker/wasmrt"
+	"github.com/miwnode/miwnode/internal/testing/runtimetest"
 )
 
 func newRuntime(t *testing.T, cfg wasmrt.Config) *wasmrt.Runtime {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord/worker"
-	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/guard"
 )
 
 // Host is what a runtime needs from its service.

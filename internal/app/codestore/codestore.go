@@ -8,8 +8,8 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/artifact"
 )
 
 // IsPath reports whether source may name a local file.

@@ -11,8 +11,8 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	. "github.com/miwnode/miwnode/internal/app/schedule"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/internal/testing/sweep"
-	"github.com/miwnode/miwnode/node/nodetest"
 )
 
 // A minority of wrong clocks changes nothing: neither the runs, nor pauses, triggers or the owner.

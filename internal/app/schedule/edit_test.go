@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/coord/coordtest"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/testing/coordtest"
 )
 
 // After each random edit, a Scheduler has the definitions of one that got them all at once, and has

@@ -17,8 +17,8 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	. "github.com/miwnode/miwnode/internal/app/schedule"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/node"
-	"github.com/miwnode/miwnode/node/nodetest"
 )
 
 // runAlone runs a schedule on a single node with a kill timeout of 2 s, until stop is called.

@@ -15,10 +15,11 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/testing/defect"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/node"
-	"github.com/miwnode/miwnode/node/nodetest"
 )
 
 var (
@@ -119,7 +120,7 @@ func simulate(t *testing.T, seed uint64) *audit {
 		s := &simulation{t: t, rng: rand.New(rand.NewPCG(seed, 0)), audit: a, procs: make([]*simProcess, nodes), skew: make([]atomic.Int64, nodes)}
 		s.Cluster = nodetest.New(t, nodetest.Config{
 			Nodes: nodes, Seed: seed, Idle: true, Timing: node.Timing{SessionTTL: 5 * time.Second, DrainTimeout: 3 * time.Second, KillTimeout: time.Second},
-			Seams: func(_ int, h *node.TestHooks) { h.SnapshotEntries = 200 },
+			Seams: func(_ int, h *failpoint.Hooks) { h.SnapshotEntries = 200 },
 		})
 		for i := range nodes {
 			s.start(i)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
-	"github.com/miwnode/miwnode/node/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 )
 
 func TestDiscardCheckpoint_DelayedCommandKeepsLaterWrites(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/chromedp/chromedp/kb"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func TestActions(t *testing.T) {
@@ -64,8 +64,8 @@ func drain(t *testing.T, c *cluster, p *tab) {
 func cordon(t *testing.T, c *cluster, p *tab) {
 	p.act("Cordon node-2")
 	p.see("tr", "^node-2 alive ?cordoned")
-	instances := call[api.Instances](c, "GET", "/v1/instances?consistency=linearizable", nil).Instances
-	if i := slices.IndexFunc(instances, func(i api.Instance) bool { return i.Cordoned }); i < 0 || instances[i].NodeID != "node-2" || instances[i].Cordon.By != "dashboard" {
+	instances := call[wire.Instances](c, "GET", "/v1/instances?consistency=linearizable", nil).Instances
+	if i := slices.IndexFunc(instances, func(i wire.Instance) bool { return i.Cordoned }); i < 0 || instances[i].NodeID != "node-2" || instances[i].Cordon.By != "dashboard" {
 		t.Errorf("the instances are %+v, want node-2 cordoned by the dashboard", instances)
 	}
 	p.act("Cordon node-1")
@@ -93,8 +93,8 @@ func steer(t *testing.T, c *cluster, p *tab) {
 	target = p.see("dialog option:checked", `node-\d`)[0]
 	p.confirm()
 	eventually(t, func() error { // the planner may move it back at once
-		entries := call[api.History](c, "GET", "/v1/history?key=shards/eu-1", nil).Entries
-		if i := slices.IndexFunc(entries, func(e api.HistoryEntry) bool { return e.By == "dashboard" && e.EndReason == "moved" }); i < 0 || i+1 == len(entries) || entries[i+1].NodeID != target {
+		entries := call[wire.History](c, "GET", "/v1/history?key=shards/eu-1", nil).Entries
+		if i := slices.IndexFunc(entries, func(e wire.HistoryEntry) bool { return e.By == "dashboard" && e.EndReason == "moved" }); i < 0 || i+1 == len(entries) || entries[i+1].NodeID != target {
 			return fmt.Errorf("the workload did not move to %s: %+v", target, entries)
 		}
 		return nil

@@ -13,7 +13,7 @@ import (
 	"github.com/chromedp/cdproto/page"
 	"github.com/chromedp/chromedp"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // repeat calls f at an interval until the benchmark ends.
@@ -36,7 +36,7 @@ func repeat(b *testing.B, interval time.Duration, f func()) {
 }
 
 func openSession(b *testing.B, c *cluster, name string) string {
-	id := call[api.Session](c, "POST", "/v1/sessions", object{"ttl": "60s", "name": name, "instance": true}).SessionID
+	id := call[wire.Session](c, "POST", "/v1/sessions", object{"ttl": "60s", "name": name, "instance": true}).SessionID
 	repeat(b, 10*time.Second, func() {
 		if err := c.try("node-2", "POST", "/v1/sessions/"+id+"/keepalive", nil, nil); err != nil {
 			b.Error(err)
@@ -102,7 +102,7 @@ func BenchmarkStreaming(b *testing.B) {
 	session := openSession(b, c, "churn")
 	var pairs atomic.Int64
 	repeat(b, 4*time.Millisecond, func() {
-		var grant api.Acquired
+		var grant wire.Acquired
 		err := c.try("node-2", "POST", "/v1/leases/acquire", object{"session_id": session, "key": fmt.Sprint("job-", pairs.Add(1))}, &grant)
 		if err == nil {
 			err = c.try("node-2", "POST", "/v1/leases/release", object{"session_id": session, "key": grant.Key, "token": grant.Token}, nil)

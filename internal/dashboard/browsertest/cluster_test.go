@@ -19,8 +19,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 const (
@@ -196,7 +196,7 @@ func call[T any](c *cluster, method, path string, body any) (out T) {
 // owners maps each held key to its node.
 func (c *cluster) owners() map[string]string {
 	owners := map[string]string{}
-	for _, l := range call[api.Leases](c, "GET", "/v1/leases?consistency=linearizable", nil).Leases {
+	for _, l := range call[wire.Leases](c, "GET", "/v1/leases?consistency=linearizable", nil).Leases {
 		if l.State == "held" && !strings.HasPrefix(l.Key, "miw/") {
 			owners[l.Key] = l.Holder.NodeID
 		}
@@ -208,19 +208,19 @@ func (c *cluster) owners() map[string]string {
 func (c *cluster) waitForSampleWork() {
 	c.t.Helper()
 	eventually(c.t, func() error {
-		var shards, schedules api.Group
-		var mailer api.Leases
+		var shards, schedules wire.Group
+		var mailer wire.Leases
 		for path, out := range map[string]any{"groups/shards?": &shards, "groups/schedules?": &schedules, "leases?key=mailer&": &mailer} {
 			if err := c.try(c.other(), "GET", "/v1/"+path+"consistency=linearizable", nil, out); err != nil {
 				return err
 			}
 		}
-		for _, g := range []api.Group{shards, schedules} {
+		for _, g := range []wire.Group{shards, schedules} {
 			if len(g.Members) != len(c.nodes) || g.Counts["active"] != len(g.Workloads) || g.PlannedInputs != g.Inputs {
 				return fmt.Errorf("the group has not settled: %+v", g)
 			}
 		}
-		if slices.ContainsFunc(shards.Members, func(m api.GroupMember) bool { return m.Workloads != 6/len(c.nodes) }) {
+		if slices.ContainsFunc(shards.Members, func(m wire.GroupMember) bool { return m.Workloads != 6/len(c.nodes) }) {
 			return fmt.Errorf("the shards are uneven: %+v", shards.Members)
 		}
 		if len(mailer.Leases) == 0 || mailer.Leases[0].Waiters != len(c.nodes)-1 {
@@ -235,7 +235,7 @@ func (c *cluster) createWorker(name, script string, fields object) string {
 	source := filepath.Join(c.t.TempDir(), "worker.sh")
 	check(c.t, os.WriteFile(source, []byte("#!/bin/sh\n"+script+"\n"), 0o700))
 	fields["name"], fields["runtime"], fields["source"] = name, "exec", source
-	return call[api.WorkerChanged](c, "POST", "/v1/workers", fields).WorkerID
+	return call[wire.WorkerChanged](c, "POST", "/v1/workers", fields).WorkerID
 }
 
 // run runs a command of miwnode until the test ends, and returns a function that waits for the

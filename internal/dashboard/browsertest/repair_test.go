@@ -11,7 +11,7 @@ import (
 
 	"github.com/chromedp/chromedp"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // unbroken is text that offers no place for a line break.
@@ -53,7 +53,7 @@ func (r repair) reload(name, code string) string {
 
 func (r repair) wantSources(want int) {
 	r.t.Helper()
-	if got := call[api.Worker](r.c, "GET", "/v1/workers/"+r.id+"?consistency=linearizable", nil).History; len(got) != want {
+	if got := call[wire.Worker](r.c, "GET", "/v1/workers/"+r.id+"?consistency=linearizable", nil).History; len(got) != want {
 		r.t.Errorf("the worker has had the sources %+v, want %d", got, want)
 	}
 }
@@ -121,7 +121,7 @@ func (r repair) onScreen(selector string) {
 
 func (r repair) fitPhone() {
 	schedule := unbroken[:60]
-	missing := call[api.WorkerChanged](r.c, "POST", "/v1/workers", object{"name": unbroken, "runtime": "exec", "source": strings.Repeat("/"+unbroken, 6)}).WorkerID
+	missing := call[wire.WorkerChanged](r.c, "POST", "/v1/workers", object{"name": unbroken, "runtime": "exec", "source": strings.Repeat("/"+unbroken, 6)}).WorkerID
 	call[object](r.c, "POST", "/v1/schedules/"+schedule+"/trigger", object{})
 	r.resize(360, 640)
 	for _, view := range []struct{ name, route, row string }{

@@ -15,7 +15,7 @@ import (
 
 	"github.com/chromedp/chromedp"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func TestAccess(t *testing.T) {
@@ -65,7 +65,7 @@ const (
 
 func markup(t *testing.T, c *cluster, p *tab) {
 	const text = markupText
-	session := call[api.Session](c, "POST", "/v1/sessions", object{"ttl": "60s", "name": text, "instance": true, "labels": object{"label": text}})
+	session := call[wire.Session](c, "POST", "/v1/sessions", object{"ttl": "60s", "name": text, "instance": true, "labels": object{"label": text}})
 	call[object](c, "POST", "/v1/leases/acquire", object{"session_id": session.SessionID, "key": text})
 	call[object](c, "POST", "/v1/leases/acquire", object{"session_id": session.SessionID, "key": "gnp\u202e.exe"})
 	call[object](c, "POST", "/v1/jobs/record", object{"key": text, "outcome": "<u>", "detail": text})

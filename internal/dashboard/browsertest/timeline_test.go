@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func writeCrontab(t *testing.T, content string) string {
@@ -96,7 +96,7 @@ func TestTimeline(t *testing.T) {
 }
 
 func hideShortLocks(c *cluster, p *tab) {
-	session := call[api.Session](c, "POST", "/v1/sessions", object{"ttl": "60s", "name": "shop"}).SessionID
+	session := call[wire.Session](c, "POST", "/v1/sessions", object{"ttl": "60s", "name": "shop"}).SessionID
 	token := call[struct{ Token uint64 }](c, "POST", "/v1/leases/acquire", object{"key": "order/1", "session_id": session}).Token
 	call[object](c, "POST", "/v1/leases/release", object{"key": "order/1", "session_id": session, "token": token})
 	p.visit("#/timeline?q=order/&locks=show")

@@ -11,9 +11,10 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
+	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/node"
-	"github.com/miwnode/miwnode/node/nodetest"
 )
 
 // Everything in this file runs in a bubble.
@@ -56,7 +57,7 @@ func newDeployment(t *testing.T, compose, persistent bool, expect int) *deployme
 	d := &deployment{t: t, compose: compose, persistent: persistent, work: singleton{t: t}}
 	d.Cluster = nodetest.New(t, nodetest.Config{
 		Nodes: len(d.replicas), Expect: expect, Idle: true, Unchecked: true, Edit: d.configure,
-		Seams: func(i int, h *node.TestHooks) {
+		Seams: func(i int, h *failpoint.Hooks) {
 			h.KernelBoot += fmt.Sprint(d.replicas[i].reboots.Load())
 			hooks := testhook.Of(h)
 			hooks.RestartsInPlace = true

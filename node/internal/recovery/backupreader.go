@@ -15,8 +15,8 @@ import (
 	"os"
 	"strings"
 
-	"github.com/miwnode/miwnode/artifact"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/artifact"
 )
 
 var errBackupDamaged = errors.New("the file is truncated or corrupt (checksum mismatch); use another copy")

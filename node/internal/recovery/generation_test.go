@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/miwnode/miwnode/node/nodepb"
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 )
 
 func TestWithoutSuperseded(t *testing.T) {

@@ -6,9 +6,9 @@ import (
 	"io/fs"
 	"os"
 
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/internal/platform/fsync"
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
-	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // reserveDir holds the state that a node has given up for another generation, until the node has

@@ -7,7 +7,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/miwnode/miwnode/artifact"
+	"github.com/miwnode/miwnode/internal/artifact"
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
 )
 

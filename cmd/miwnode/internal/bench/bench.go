@@ -19,8 +19,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
-	"github.com/miwnode/miwnode/load"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/load"
 )
 
 // cell is one measurement. Each run of it starts a new cluster.
@@ -106,17 +106,17 @@ A cell is one measurement. The cells idle and hold take minutes, and run only if
 		Example: `  miwnode bench
   miwnode bench --cells pairs/spread,handover --runs 5
   miwnode bench --cells idle,hold --window 60s -o json`,
-		Args: cmdutil.NoArgs,
+		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if runs < 1 || b.duration <= 0 || b.window <= 0 {
-				return cmdutil.UsageError(cmd, "--runs, --duration and --window must be positive")
+				return cli.UsageError(cmd, "--runs, --duration and --window must be positive")
 			}
 			if output != "" && output != "json" {
-				return cmdutil.UsageError(cmd, "-o is %q: it must be json, or omitted for a table", output)
+				return cli.UsageError(cmd, "-o is %q: it must be json, or omitted for a table", output)
 			}
 			chosen, err := chooseCells(cells)
 			if err != nil {
-				return cmdutil.UsageError(cmd, "%v", err)
+				return cli.UsageError(cmd, "%v", err)
 			}
 			if b.self, err = os.Executable(); err != nil {
 				return err

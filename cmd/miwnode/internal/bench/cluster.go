@@ -14,8 +14,8 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/load"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
-	"github.com/miwnode/miwnode/load"
 	"github.com/miwnode/miwnode/node"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/load"
+	"github.com/miwnode/miwnode/internal/load"
 )
 
 // prepareFunc prepares the next owner of a workload, before the old owner is asked to stop.

@@ -19,12 +19,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/load"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
-	"github.com/miwnode/miwnode/load"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // processCluster is three "miwnode start" processes on loopback.
@@ -40,8 +42,8 @@ type processCluster struct {
 type nodeProcess struct {
 	*localcluster.Process
 	dir, addr string
-	client    *api.Client
-	status    api.Status // when it became ready
+	client    *admin.Client
+	status    wire.Status // when it became ready
 }
 
 // startProcesses starts a new cluster and waits until it is ready.
@@ -56,7 +58,7 @@ func (b *bench) startProcesses(ctx context.Context, env []string, args ...string
 	}
 	for i, addr := range addrs {
 		p := &nodeProcess{dir: filepath.Join(c.dir, strconv.Itoa(i)), addr: addr}
-		if p.client, err = api.NewClient(api.ClientConfig{Addr: filepath.Join(p.dir, api.SocketName)}); err == nil {
+		if p.client, err = admin.NewClient(admin.Config{Addr: filepath.Join(p.dir, api.SocketName)}); err == nil {
 			err = c.start(p)
 		}
 		if err != nil {
@@ -88,7 +90,7 @@ func (c *processCluster) start(p *nodeProcess) error {
 }
 
 func (p *nodeProcess) get(ctx context.Context, path string, out any) error {
-	_, err := p.client.Do(ctx, api.Request{Method: "GET", Path: path}, out)
+	_, err := p.client.Do(ctx, admin.Request{Method: "GET", Path: path}, out)
 	return err
 }
 
@@ -117,7 +119,7 @@ func (c *processCluster) close() error {
 // leader returns the index of the Raft leader.
 func (c *processCluster) leader(ctx context.Context) (int, error) {
 	for i, p := range c.procs {
-		var s api.Status
+		var s wire.Status
 		if err := p.get(ctx, "/v1/status", &s); err != nil {
 			return 0, err
 		}
@@ -135,7 +137,7 @@ func (c *processCluster) placeLeader(ctx context.Context, accept func(leader int
 		return err
 	}
 	to := slices.IndexFunc([]int{0, 1, 2}, accept)
-	step := api.Request{Method: "POST", Path: "/v1/raft/step-down", Body: api.StepDownRequest{To: c.procs[to].status.NodeID}}
+	step := admin.Request{Method: "POST", Path: "/v1/raft/step-down", Body: wire.StepDownRequest{To: c.procs[to].status.NodeID}}
 	if _, err := c.procs[leader].client.Do(ctx, step, nil); err != nil {
 		return err
 	}
@@ -151,8 +153,8 @@ func (c *processCluster) placeLeader(ctx context.Context, accept func(leader int
 // the index of the holder's node.
 func (c *processCluster) waitForHolder(ctx context.Context, key string, waiters int) (holder int, err error) {
 	err = localcluster.Retry(ctx, func(ctx context.Context) error {
-		var list api.Leases
-		get := api.Request{Method: "GET", Path: "/v1/leases", Query: map[string][]string{"key": {key}}}
+		var list wire.Leases
+		get := admin.Request{Method: "GET", Path: "/v1/leases", Query: map[string][]string{"key": {key}}}
 		if _, err := c.procs[0].client.Do(ctx, get, &list); err != nil {
 			return err
 		}
@@ -179,16 +181,16 @@ func benchFailover(args ...string) measurement {
 			return row, err
 		}
 		survivor := c.procs[(leader+1)%3]
-		var s api.Session
-		open := api.Request{Method: "POST", Path: "/v1/sessions", Body: api.OpenSessionRequest{TTL: api.Duration(10 * time.Second)}}
+		var s wire.Session
+		open := admin.Request{Method: "POST", Path: "/v1/sessions", Body: wire.OpenSessionRequest{TTL: wire.Duration(10 * time.Second)}}
 		if _, err := survivor.client.Do(ctx, open, &s); err != nil {
 			return row, err
 		}
 		begin := time.Now()
 		c.procs[leader].Kill()
-		acquire := api.Request{
+		acquire := admin.Request{
 			Method: "POST", Path: "/v1/leases/acquire", IdempotencyKey: "bench",
-			Body: api.AcquireRequest{Key: "bench/failover", SessionID: s.SessionID},
+			Body: wire.AcquireRequest{Key: "bench/failover", SessionID: s.SessionID},
 		}
 		if _, err := survivor.client.Do(ctx, acquire, nil); err != nil {
 			return row, err
@@ -202,7 +204,7 @@ func benchFailover(args ...string) measurement {
 // It holds a connection to a runListener for as long as it runs.
 func benchWorkerCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "worker SOCKET", Hidden: true, Args: cmdutil.ExactArgs(1, "the observer's socket"),
+		Use: "worker SOCKET", Hidden: true, Args: cli.ExactArgs(1, "the observer's socket"),
 		Short:   "Report a run to an observer until SIGTERM (used internally by bench)",
 		Example: "  miwnode bench worker /tmp/observer.sock",
 		RunE: func(cmd *cobra.Command, args []string) error {

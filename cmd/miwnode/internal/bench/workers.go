@@ -15,13 +15,14 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/load"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
-	"github.com/miwnode/miwnode/load"
+	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -186,8 +187,8 @@ func benchWorkerLoad(restart bool) measurement {
 			return row, err
 		}
 		defer func() { err = errors.Join(err, c.close()) }()
-		var created api.WorkerChanged
-		create := api.Request{Method: "POST", Path: "/v1/workers", Body: api.CreateWorkerRequest{
+		var created wire.WorkerChanged
+		create := admin.Request{Method: "POST", Path: "/v1/workers", Body: wire.CreateWorkerRequest{
 			Name: "bench", Runtime: worker.RuntimeExec, Source: o.url, SHA256: fmt.Sprintf("%x", sha256.Sum256([]byte(gatedCode))),
 		}}
 		if _, err := c.procs[0].client.Do(ctx, create, &created); err != nil {
@@ -204,7 +205,7 @@ func benchWorkerLoad(restart bool) measurement {
 		if err := c.placeLeader(ctx, func(leader int) bool { return leader != loader }); err != nil {
 			return row, err
 		}
-		for g := (api.Group{}); len(g.Members) < 3; {
+		for g := (wire.Group{}); len(g.Members) < 3; {
 			if err := syncutil.Sleep(ctx, 5*time.Millisecond); err != nil {
 				return row, err
 			}
@@ -224,7 +225,7 @@ func benchWorkerLoad(restart bool) measurement {
 				return row, err
 			}
 		}
-		for w := (api.Worker{}); w.State != fsm.WorkerStopped.String(); {
+		for w := (wire.Worker{}); w.State != fsm.WorkerStopped.String(); {
 			if err := syncutil.Sleep(ctx, 5*time.Millisecond); err != nil {
 				return row, err
 			}

@@ -17,12 +17,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/fsm/fsmpb"
 	"github.com/miwnode/miwnode/internal/app/schedule"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -69,7 +69,7 @@ var demoTiming = node.Timing{
 func Command() *cobra.Command {
 	var length, killAfter, restartAfter time.Duration
 	cmd := &cobra.Command{
-		Use: "demo", Short: "Demonstrate failover with three nodes in one process", Args: cmdutil.NoArgs,
+		Use: "demo", Short: "Demonstrate failover with three nodes in one process", Args: cli.NoArgs,
 		Long: `Run three nodes in one process, over loopback and in a temporary directory. Six
 workloads are spread evenly across them, and two more run on one node with the
 others on standby. There is also one schedule.
@@ -89,13 +89,13 @@ the mailer; this replaces the scripted kill if that has not happened yet.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			for name, d := range map[string]time.Duration{"--for": length, "--kill-after": killAfter, "--restart-after": restartAfter} {
 				if d < 0 {
-					return cmdutil.UsageError(cmd, "%s is %v: it must not be negative", name, d)
+					return cli.UsageError(cmd, "%s is %v: it must not be negative", name, d)
 				}
 			}
 			if length > 0 && killAfter >= length {
-				return cmdutil.UsageError(cmd, "--kill-after is %v: it must be less than --for (%v)", killAfter, length)
+				return cli.UsageError(cmd, "--kill-after is %v: it must be less than --for (%v)", killAfter, length)
 			}
-			ctx, stop := cmdutil.Interruptible(cmd.Context())
+			ctx, stop := cli.Interruptible(cmd.Context())
 			defer stop()
 			d := newDemo(cmd.OutOrStdout())
 			if length == 0 {
@@ -413,7 +413,7 @@ func (d *demo) stop() {
 // ran.
 func (d *demo) summarize() error {
 	runs, gaps, overlaps := d.observer.totals()
-	d.out.printf("%s, %s.", cmdutil.Count(uint64(runs), "run"), gaps)
+	d.out.printf("%s, %s.", cli.Count(uint64(runs), "run"), gaps)
 	if overlaps > 0 {
 		return fmt.Errorf("runs of a workload overlapped %d times: this is a bug, please report it", overlaps)
 	}

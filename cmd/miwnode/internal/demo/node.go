@@ -8,9 +8,10 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/internal/app/schedule"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -40,12 +41,12 @@ func (n *demoNode) start(join []string, expect int) error {
 		bind = n.addr
 	}
 	cfg := node.Config{DataDir: n.dir, Bind: bind, Join: join, BootstrapExpect: expect, ID: n.name, Zone: n.zone, Timing: demoTiming}
-	node.SetTestHooks(&cfg, node.TestHooks{Kill: n.die}) // lets kill simulate a power loss
+	node.SetTestHooks(&cfg, failpoint.Hooks{Kill: n.die}) // lets kill simulate a power loss
 	var err error
 	if n.node, err = node.New(cfg); err != nil {
 		return fmt.Errorf("create %s: %w", n.name, err)
 	}
-	server, err := api.NewServer(n.node, api.ServerConfig{Socket: cmdutil.SocketPath(n.dir)})
+	server, err := api.NewServer(n.node, api.ServerConfig{Socket: cli.SocketPath(n.dir)})
 	if err != nil {
 		return err
 	}
@@ -134,7 +135,7 @@ func (n *demoNode) ready(ctx context.Context) error {
 		if _, err := n.waitForAddr(ctx); err != nil {
 			return err
 		}
-		return n.demo.live.add(n.node, cmdutil.SocketPath(n.dir))
+		return n.demo.live.add(n.node, cli.SocketPath(n.dir))
 	case <-n.dead:
 		return fmt.Errorf("start %s: %w", n.name, n.failed)
 	case <-limit.Done():

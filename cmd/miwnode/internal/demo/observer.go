@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/cli"
 )
 
 // timeline prints the demo's messages, each with the time since the start.
@@ -165,7 +165,7 @@ func (o *observer) summary() (lines []string) {
 		for _, t := range o.recent {
 			longest = max(longest, t.gap)
 		}
-		lines = append(lines, fmt.Sprintf("  takeovers: %d; longest gap: %s", len(o.recent), cmdutil.ShortDuration(longest)))
+		lines = append(lines, fmt.Sprintf("  takeovers: %d; longest gap: %s", len(o.recent), cli.ShortDuration(longest)))
 		o.recent = nil
 	}
 	return lines
@@ -176,7 +176,7 @@ func (o *observer) totals() (runs int, gaps string, overlaps int) {
 	defer o.mu.Unlock()
 	gaps = "no gap to measure"
 	if o.longest > 0 {
-		gaps = fmt.Sprintf("%d of them takeovers, longest gap %s", o.gaps, cmdutil.ShortDuration(o.longest))
+		gaps = fmt.Sprintf("%d of them takeovers, longest gap %s", o.gaps, cli.ShortDuration(o.longest))
 	}
 	return o.runs, gaps, o.overlaps
 }
@@ -192,7 +192,7 @@ func (o *observer) close() {
 		}
 		gap := time.Since(t.last.ended)
 		o.longest = max(o.longest, gap)
-		o.out.printf("No node has run %s for %s.", w, cmdutil.ShortDuration(gap))
+		o.out.printf("No node has run %s for %s.", w, cli.ShortDuration(gap))
 	}
 }
 

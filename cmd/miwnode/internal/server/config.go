@@ -8,9 +8,9 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/app/settings"
+	"github.com/miwnode/miwnode/internal/cli"
 )
 
 // startConfig is the parsed form of the settings.
@@ -50,7 +50,7 @@ func build(s settings.Values, stderr io.Writer) (startConfig, error) {
 		b.Errs.Add(err)
 	}
 	c.Config = c.WithDefaults()
-	c.socket = cmdutil.SocketPath(c.Node.DataDir)
+	c.socket = cli.SocketPath(c.Node.DataDir)
 	b.Validate(c.Config)
 	c.settings, c.valid, c.notes = s, b.Err() == nil, b.Notes.List
 	return c, b.Err()
@@ -67,7 +67,7 @@ func (c startConfig) warnings() []string {
 				continue
 			}
 			checked[w.argv[0]] = true
-			if err := cmdutil.CheckCommand(w.argv); err != nil {
+			if err := cli.CheckCommand(w.argv); err != nil {
 				missing.Addf(g.path, "%s: workload %s: %v", g.path, w.key, err)
 			}
 		}
@@ -86,7 +86,7 @@ func (c startConfig) checkHost() error {
 		errs.List = c.preflight()
 	}
 	for _, s := range c.singletons {
-		if err := cmdutil.CheckCommand(s.argv); err != nil {
+		if err := cli.CheckCommand(s.argv); err != nil {
 			errs.Addf("singleton", "--singleton %s: %w", s.key, err)
 		}
 	}
@@ -102,11 +102,11 @@ func parseSingletons(b *settings.Builder) []singleton {
 			b.Errorf("singleton", "is %q: it must be key=CMD", s)
 			continue
 		}
-		if err := cmdutil.CheckKey(key); err != nil {
+		if err := cli.CheckKey(key); err != nil {
 			b.Errorf("singleton", "is %.60q: %w", s, err)
 			continue
 		}
-		argv, note, err := cmdutil.ParseCommand(line)
+		argv, note, err := cli.ParseCommand(line)
 		switch {
 		case err != nil:
 			b.Errorf("singleton", "%s: %w", key, err)

@@ -11,11 +11,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/crontab"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/settings"
 	"github.com/miwnode/miwnode/internal/base/userpath"
+	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/internal/config/userfile"
 )
 
@@ -149,7 +149,7 @@ func findProgram(program, dir, path string) error {
 			file = cmp.Or(dir, ".") + "/" + file
 		}
 		file, _ = userpath.Abs(file) // fails only without a working directory, and so does the check
-		return cmdutil.CheckCommand([]string{file})
+		return cli.CheckCommand([]string{file})
 	}
 	if strings.Contains(program, "/") {
 		return check(program)

@@ -5,7 +5,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/guard"
 	"github.com/miwnode/miwnode/internal/hook/runwatch"
 )
 

@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/internal/app/settings"
+	"github.com/miwnode/miwnode/internal/cli"
 )
 
 // stringFlag is a string flag that records every value if it is repeated.
@@ -46,7 +46,7 @@ func addSettingFlags(cmd *cobra.Command) {
 	for name, words := range map[string][]string{
 		"log-level": {"debug", "info", "warn", "error"}, "log-format": {"text", "json"}, "voters": {"1", "3", "5", "7"},
 	} {
-		cmdutil.CompleteWords(cmd, name, words...)
+		cli.CompleteWords(cmd, name, words...)
 	}
 }
 

@@ -13,9 +13,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/settings"
+	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/internal/config/yamlfile"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
 )
@@ -275,7 +275,7 @@ func (r *groupReader) command(n *yaml.Node) []string {
 	case n.Kind == yaml.ScalarNode:
 		var parsed bool
 		if c, parsed = r.commands[n.Value]; !parsed {
-			c.argv, c.note, c.err = cmdutil.ParseCommand(n.Value)
+			c.argv, c.note, c.err = cli.ParseCommand(n.Value)
 			r.commands[n.Value] = c
 		}
 	case n.Kind == yaml.SequenceNode:
@@ -283,7 +283,7 @@ func (r *groupReader) command(n *yaml.Node) []string {
 		for i, word := range n.Content {
 			r.text("each element of run", &c.argv[i])(word)
 		}
-		c.note = cmdutil.ArgsNote(c.argv)
+		c.note = cli.ArgsNote(c.argv)
 	default:
 		r.errorf(n, "run must be a list of arguments or a command line")
 		return nil
@@ -309,7 +309,7 @@ func readGroups(b *settings.Builder) []groupFile {
 		r := &groupReader{path: path, defined: defined, commands: map[string]commandLine{}}
 		groups, err := r.groups()
 		if err != nil {
-			for _, e := range cmdutil.Flatten(err) {
+			for _, e := range cli.Flatten(err) {
 				b.Errs.Add(fmt.Errorf("%s %w", b.Values["group"].Origin, e))
 			}
 		}

@@ -9,12 +9,12 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/cli"
 )
 
 // groupMember is this node's part in one group of a --group file, whose workloads the guard
@@ -114,7 +114,7 @@ func (m *groupMember) checkNewCommands(next *groupMember) error {
 	for _, w := range next.group.Workloads {
 		old, known := m.commands[w.Key]
 		if argv := next.commands[w.Key].argv; known && old.argv[0] != argv[0] {
-			if err := cmdutil.CheckCommand(argv); err != nil {
+			if err := cli.CheckCommand(argv); err != nil {
 				return fmt.Errorf("workload %s of group %s: %w", w.Key, m.group.Name, err)
 			}
 		}

@@ -3,7 +3,7 @@ package server
 import (
 	"testing"
 
-	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/guard"
 	"github.com/miwnode/miwnode/internal/testing/leakcheck"
 	"github.com/miwnode/miwnode/internal/testing/testenv"
 )

@@ -16,13 +16,13 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/guard"
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/stall"
 	"github.com/miwnode/miwnode/internal/base/usercode"
+	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/guard"
 	"github.com/miwnode/miwnode/internal/hook/runwatch"
 	"github.com/miwnode/miwnode/node"
 )
@@ -89,7 +89,7 @@ func (c *command) run(ctx context.Context, l lease) error {
 // and logs its output. It fails only if the command cannot be started, or stalls.
 func (c *command) execute(ctx context.Context, l lease, spec guard.Spec) (_ guard.Status, stopRequested bool, _ error) {
 	runwatch.External(ctx)
-	stalls, err := cmdutil.NewStallWatch(c.stallTimeout, filepath.Dir(c.addr))
+	stalls, err := cli.NewStallWatch(c.stallTimeout, filepath.Dir(c.addr))
 	if err != nil {
 		return guard.Status{}, false, err
 	}

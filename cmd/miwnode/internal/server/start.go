@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/cmd/miwnode/internal/cmdutil"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/worker/execrt"
 	"github.com/miwnode/miwnode/coord/worker/wasmrt"
@@ -20,6 +19,7 @@ import (
 	"github.com/miwnode/miwnode/internal/app/settings"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/metric"
+	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -29,7 +29,7 @@ func Command(lookupEnv func(string) (string, bool), environ []string, addWork fu
 	var file stringFlag
 	var printConfig, checkConfig bool
 	cmd := &cobra.Command{
-		Use: "start", Short: "Run a node", Args: cmdutil.NoArgs,
+		Use: "start", Short: "Run a node", Args: cli.NoArgs,
 		Long: `Run a node until SIGINT or SIGTERM, and then hand its work over. Without flags, the
 node is a cluster of one. On Kubernetes or with a --bind beyond loopback, that takes
 --bootstrap-expect 1.
@@ -85,12 +85,12 @@ https://github.com/miwnode/miwnode/blob/main/docs/commands.md.`,
 			r.resolve = func() (settings.Values, error) { return settings.Resolve(givenFlags(cmd), file.given, lookupEnv) }
 			if !printConfig && !checkConfig {
 				// Never stopped, so that SIGHUP cannot kill a node that is starting or exiting.
-				r.hangups = cmdutil.NotifySignals(syscall.SIGHUP).C
+				r.hangups = cli.NotifySignals(syscall.SIGHUP).C
 			}
 			s, fileErr := r.resolve()
 			if printConfig {
 				if fileErr != nil {
-					return cmdutil.WithExitCode(cmdutil.ExitUsage, fileErr)
+					return cli.WithExitCode(cli.ExitUsage, fileErr)
 				}
 				return s.Print(stdout)
 			}
@@ -100,18 +100,18 @@ https://github.com/miwnode/miwnode/blob/main/docs/commands.md.`,
 			}
 			cfg.unknown, err = settings.CheckVariables(environ, cfg.Node, r.configFile, errors.Join(fileErr, err))
 			if err != nil {
-				return cmdutil.WithExitCode(cmdutil.ExitUsage, err)
+				return cli.WithExitCode(cli.ExitUsage, err)
 			}
 			if checkConfig {
 				for _, warning := range cfg.warnings() {
-					if err := cmdutil.PrintLine(stdout, "note: %s", warning); err != nil {
+					if err := cli.PrintLine(stdout, "note: %s", warning); err != nil {
 						return err
 					}
 				}
 				_, err := fmt.Fprintln(stdout, "the configuration is valid")
 				return err
 			}
-			q := cmdutil.NotifySignals(os.Interrupt, syscall.SIGTERM) // from here on, these signals do not kill the process
+			q := cli.NotifySignals(os.Interrupt, syscall.SIGTERM) // from here on, these signals do not kill the process
 			defer q.Stop()
 			err = runNode(cmd.Context(), cfg, r, q.C, addWork)
 			if errors.Is(err, node.ErrRejoin) {

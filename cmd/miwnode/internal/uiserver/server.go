@@ -19,10 +19,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/platform/loopback"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
+	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // DefaultAddr selects a free port.
@@ -120,7 +120,7 @@ func writeError(w http.ResponseWriter, status int, code fsm.Code, format string,
 	if status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", "Bearer")
 	}
-	writeJSON(w, status, map[string]any{"error": api.ErrorBody{Code: code.String(), Message: fmt.Sprintf(format, args...)}, "revision": 0})
+	writeJSON(w, status, map[string]any{"error": wire.ErrorBody{Code: code.String(), Message: fmt.Sprintf(format, args...)}, "revision": 0})
 }
 
 func writeJSON(w http.ResponseWriter, status int, body any) {

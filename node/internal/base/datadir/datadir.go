@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/platform/fsync"
-	"github.com/miwnode/miwnode/node/internal/base/failpoint"
 )
 
 // File names in the data directory.

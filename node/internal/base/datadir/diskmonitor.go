@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
-	"github.com/miwnode/miwnode/node/internal/base/failpoint"
 )
 
 const (

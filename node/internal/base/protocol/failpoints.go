@@ -1,7 +1,7 @@
 package protocol
 
 import (
-	"github.com/miwnode/miwnode/node/internal/base/failpoint"
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/transport"
 )
 

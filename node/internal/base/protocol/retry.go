@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/miwnode/miwnode/node/internal/base/clock"
+	"github.com/miwnode/miwnode/internal/clock"
 )
 
 // WaitRetry waits for Backoff(try) or until leadership changes. It returns an error if ctx is

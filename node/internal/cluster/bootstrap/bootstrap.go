@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/node/internal/cluster/discovery"
-	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // MissingHostWait is how long a new node waits for a join address at which nothing runs, before

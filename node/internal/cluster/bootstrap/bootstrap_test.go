@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
-	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 func TestBootstrapSet(t *testing.T) {

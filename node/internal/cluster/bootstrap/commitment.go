@@ -6,8 +6,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
-	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // Commitment binds a node without state to one bootstrap set. The node is released

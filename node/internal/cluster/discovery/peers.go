@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miwnode/miwnode/node/nodepb"
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 )
 
 const (

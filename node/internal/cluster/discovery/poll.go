@@ -6,8 +6,8 @@ import (
 	"net"
 	"slices"
 
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/internal/platform/loopback"
-	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // Response is the result of querying one address.

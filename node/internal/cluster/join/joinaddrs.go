@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/node/internal/cluster/discovery"
 	"github.com/miwnode/miwnode/node/internal/core"
 	"github.com/miwnode/miwnode/node/internal/recovery/rivals"
-	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // replicaAddrs returns where a member expects the replicas of its service, or nil if it has no

@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
 	"github.com/miwnode/miwnode/node/internal/base/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/base/logging"
@@ -17,7 +18,6 @@ import (
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/internal/recovery/generation"
 	"github.com/miwnode/miwnode/node/internal/recovery/rivals"
-	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // stayConnected rediscovers and rejoins the cluster whenever no leader is known. All addresses

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/node/internal/cluster/discovery"
-	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // exclusionGrace is how long a node that serves without a cluster may take to join one that appears.

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/node/internal/cluster/discovery"
-	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 func TestServing_Polls(t *testing.T) {

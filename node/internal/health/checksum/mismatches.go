@@ -3,7 +3,7 @@ package checksum
 import (
 	"sync"
 
-	"github.com/miwnode/miwnode/node/nodepb"
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 )
 
 // Mismatches records which peers' replicas differ from this node's. The differing entry

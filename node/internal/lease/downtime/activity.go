@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/fsm/fsmpb"
-	"github.com/miwnode/miwnode/node/nodepb"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 )
 
 const (

@@ -4,9 +4,9 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/miwnode/miwnode/fsm/fsmpb"
-	"github.com/miwnode/miwnode/node/internal/base/clock"
-	"github.com/miwnode/miwnode/node/nodepb"
+	"github.com/miwnode/miwnode/internal/clock"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 )
 
 // sharedClock maps this node's boot clock to one that all nodes share. A follower adopts the

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miwnode/miwnode/guard"
+	"github.com/miwnode/miwnode/internal/guard"
 )
 
 // orphanTimeout limits the time to kill and await the orphans of an earlier start.

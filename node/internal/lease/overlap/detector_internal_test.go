@@ -5,9 +5,9 @@ import (
 	"log/slog"
 	"testing"
 
-	"github.com/miwnode/miwnode/node/internal/base/clock"
+	"github.com/miwnode/miwnode/internal/clock"
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/node/internal/base/protocol"
-	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // Stale and duplicate reports are ignored, and memory is bounded.

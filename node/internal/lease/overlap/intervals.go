@@ -3,7 +3,7 @@ package overlap
 import (
 	"time"
 
-	"github.com/miwnode/miwnode/node/internal/base/clock"
+	"github.com/miwnode/miwnode/internal/clock"
 )
 
 // This file compares intervals measured on unsynchronized clocks. An instant is known only

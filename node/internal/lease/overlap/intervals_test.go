@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/node/internal/base/clock"
+	"github.com/miwnode/miwnode/internal/clock"
 )
 
 // skewedClock is a clock with a rate and an offset, read at true instants.

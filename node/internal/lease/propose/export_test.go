@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/nodepb"
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 )
 
 const RequestIDLifetime = requestIDLifetime

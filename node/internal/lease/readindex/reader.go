@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/base/clock"
+	"github.com/miwnode/miwnode/internal/clock"
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/node/internal/base/protocol"
 	"github.com/miwnode/miwnode/node/internal/health/latency"
-	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // Consistency specifies how fresh a read must be. The zero value is Local.

@@ -10,10 +10,10 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/base/clock"
+	"github.com/miwnode/miwnode/internal/clock"
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/node/internal/base/protocol"
 	"github.com/miwnode/miwnode/node/internal/health/latency"
-	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // quickRound is how long a round relies on the voters that completed the previous round, counted

@@ -3,7 +3,7 @@ package failover
 import (
 	"cmp"
 
-	"github.com/miwnode/miwnode/node/nodepb"
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 )
 
 // poll holds the voters' responses about the leader of one term.

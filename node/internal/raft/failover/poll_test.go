@@ -3,7 +3,7 @@ package failover
 import (
 	"testing"
 
-	"github.com/miwnode/miwnode/node/nodepb"
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 )
 
 func TestCandidate(t *testing.T) {

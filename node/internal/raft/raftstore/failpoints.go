@@ -5,7 +5,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/miwnode/miwnode/node/internal/base/failpoint"
+	"github.com/miwnode/miwnode/internal/failpoint"
 )
 
 // failpointWAL adds failpoints to the writes and syncs of a WAL file. It is not safe for

@@ -8,8 +8,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
-	"github.com/miwnode/miwnode/node/internal/base/failpoint"
 )
 
 // A truncated, empty or garbage file is rejected before bolt maps it. Access to a missing page

@@ -7,8 +7,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
-	"github.com/miwnode/miwnode/node/internal/base/failpoint"
 )
 
 // runScripted runs each of these tests in a bubble.

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/base/failpoint"
+	"github.com/miwnode/miwnode/internal/failpoint"
 )
 
 func TestSnapshotDue(t *testing.T) {

@@ -17,9 +17,9 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
-	"github.com/miwnode/miwnode/node/internal/base/failpoint"
 	"github.com/miwnode/miwnode/node/internal/raft/raftstore"
 	"github.com/miwnode/miwnode/node/internal/raft/rafttransport"
 )

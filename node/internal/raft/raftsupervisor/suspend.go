@@ -3,9 +3,9 @@ package raftsupervisor
 import (
 	"github.com/hashicorp/raft"
 
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/node/internal/base/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
-	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // Suspend stops raft until Resume, and returns the log as raft has left it. The log is nil if raft

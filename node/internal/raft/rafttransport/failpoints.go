@@ -3,7 +3,7 @@ package rafttransport
 import (
 	"github.com/hashicorp/raft"
 
-	"github.com/miwnode/miwnode/node/internal/base/failpoint"
+	"github.com/miwnode/miwnode/internal/failpoint"
 )
 
 // withResponseFailpoints forwards the requests of peers to raft one at a time, and calls step

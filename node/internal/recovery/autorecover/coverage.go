@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/miwnode/miwnode/node/nodepb"
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 )
 
 // Coverage records which members of a node's cluster lack the setting. Such a member may not check for a

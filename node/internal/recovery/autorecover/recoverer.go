@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/node/internal/base/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/cluster/advertise"
 	"github.com/miwnode/miwnode/node/internal/cluster/discovery"
@@ -20,7 +21,6 @@ import (
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/internal/recovery/generation"
 	"github.com/miwnode/miwnode/node/internal/recovery/rivals"
-	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // Recoverer takes part in automatic recoveries, and delays a leader that may have missed one. It is

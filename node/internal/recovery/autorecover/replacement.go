@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/node/internal/recovery"
-	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // ReplacementWait is how long the survivors wait for a new replica before one of them restarts. An

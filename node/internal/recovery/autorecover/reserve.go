@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/node/internal/recovery"
-	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // ReserveStep is what a node does so that a recovery can use a state that was kept in reserve.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/node/internal/recovery"
-	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // Response is what a survey has found at one address.

@@ -9,10 +9,10 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
 	"github.com/miwnode/miwnode/node/internal/cluster/discovery"
 	"github.com/miwnode/miwnode/node/internal/recovery"
-	"github.com/miwnode/miwnode/node/nodepb"
 )
 
 // servedFile carries a servedTime over a restart.

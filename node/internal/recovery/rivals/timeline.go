@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/miwnode/miwnode/node/nodepb"
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 )
 
 // Timeline says when a cluster of ephemeral replicas has served.
