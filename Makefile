@@ -82,15 +82,15 @@ race: ## the short tests and a sample of node's scenarios under the race detecto
 	MIW_TEST_SCENARIOS=1 $(RACE) -short ./node $(filter-out %/fsm,$(UNIT))
 	$(RACE) -short -run Machine ./fsm
 
-# One seed in five runs on the ordinary runtime, which preempts. make test has run jepsen's checkers at full size.
+# One seed in five runs on the ordinary runtime, which preempts. make test has run the checkers at full size.
 # In the full tier, make unit runs the planted bugs of node.
 # The single seed with -delays checks that delay injection still builds and injects.
 sim: ## simulated clusters: 584 seeds, most of them in exact mode, and 64 under the race detector; planted bugs
-	$(GO) test -timeout 30m -skip '^Test(Process|Check|Register|History|Recorder|Report|Loopback|.*Checker$$)' ./jepsen ./internal/testing/replay -exact 80
+	$(GO) test -timeout 30m -skip '^Test(Process|.*Checker$$)' ./jepsen ./internal/testing/replay -exact 80
 	$(GO) test ./internal/app/schedule -exact 80
 	$(if $(FULL),,$(GO) test ./node -run '^TestDefect')
 	$(if $(FULL),$(GO) test ./internal/testing/ownertest -exact 100 -delays -seeds 1)
-	$(RACE) -skip '^TestProcess' ./jepsen
+	$(RACE) -skip '^TestProcess' ./jepsen ./jepsen/internal/...
 
 model: ## the protocol models, with spin
 	$(GO) test -timeout 30m ./jepsen/model

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // TestDefect_Catalog plants bugs in how a load result is applied to a worker's record.
@@ -15,12 +15,12 @@ func TestDefect_Catalog(t *testing.T) {
 	t.Run("lost_start", func(t *testing.T) {
 		t.Parallel()
 		searchSeedsWith(t, simulateCatalog, simConfig{name: "lost start", defect: "LostStart", stubborn: 60},
-			nil, jepsen.CheckLostStart)
+			nil, harness.CheckLostStart)
 	})
 	t.Run("late_load_commit", func(t *testing.T) {
 		t.Parallel()
 		runDirected(t, directedCase{
-			name: "late load commit", defect: "LateLoad", want: jepsen.CheckLoadedSource,
+			name: "late load commit", defect: "LateLoad", want: harness.CheckLoadedSource,
 			edit:     func(cfg *simConfig) { cfg.singletons, cfg.catalog = nil, newCatalogConfig() },
 			schedule: lateOutcome,
 		})
@@ -33,8 +33,8 @@ func lateOutcome(t *testing.T, s *simCluster) {
 	s.calm.Store(true) // no node leaves the group
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	o := &jepsen.CatalogOperator{Name: "o", R: s.r, Nodes: s.names, Endpoint: s.catalogEndpoint, Pool: s.cfg.catalog.pool}
-	id, err := o.CreateStarted(ctx, jepsen.NewWorker{Name: "w", Source: "flaky"})
+	o := &harness.CatalogOperator{Name: "o", R: s.r, Nodes: s.names, Endpoint: s.catalogEndpoint, Pool: s.cfg.catalog.pool}
+	id, err := o.CreateStarted(ctx, harness.NewWorker{Name: "w", Source: "flaky"})
 	if err != nil {
 		t.Errorf("create and start: %v", err)
 		return
@@ -51,7 +51,7 @@ func lateOutcome(t *testing.T, s *simCluster) {
 		t.Error(err)
 	}
 	healed()
-	if err := o.Do(ctx, via, jepsen.WorkerChange{Kind: jepsen.KindReload, ID: id, Source: "hung"}); err != nil {
+	if err := o.Do(ctx, via, harness.WorkerChange{Kind: harness.KindReload, ID: id, Source: "hung"}); err != nil {
 		t.Errorf("reload: %v", err)
 		return
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/miwnode/miwnode/client"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/wire"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // These bugs of the node are planted around its handler, in serveWithDefects.
@@ -30,14 +30,14 @@ const (
 func TestDefect_Client(t *testing.T) {
 	skipIfRaceOrShort(t)
 	for _, d := range []struct{ bug, fault, want string }{
-		{withdrawAfterWrite, "http-fail-write", jepsen.CheckOverlap},
-		{deltaDropsRevocation, "http-repeat-request", jepsen.CheckOverlap},
+		{withdrawAfterWrite, "http-fail-write", harness.CheckOverlap},
+		{deltaDropsRevocation, "http-repeat-request", harness.CheckOverlap},
 		{releaseIgnored, "http-repeat-request", "client-recovery"},
 	} {
 		t.Run(d.bug, func(t *testing.T) {
 			t.Parallel()
 			cfg := simConfig{name: d.bug, api: true, nodes: 1, defect: d.bug}
-			searchSeedsWith(t, simulateClients, cfg, []jepsen.Fault{jepsen.HTTPFault(d.fault)}, d.want)
+			searchSeedsWith(t, simulateClients, cfg, []harness.Fault{harness.HTTPFault(d.fault)}, d.want)
 		})
 	}
 	for _, d := range []directedCase{
@@ -46,7 +46,7 @@ func TestDefect_Client(t *testing.T) {
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
-			d.want, d.edit = jepsen.CheckOverlap, func(cfg *simConfig) { cfg.api = true }
+			d.want, d.edit = harness.CheckOverlap, func(cfg *simConfig) { cfg.api = true }
 			runDirected(t, d)
 		})
 	}
@@ -56,9 +56,9 @@ func TestDefect_Client(t *testing.T) {
 var acquiredBody = regexp.MustCompile(`"revision":\d+,"key":"([^"]+)","token":(\d+)`)
 
 // serveWithDefects is serveHTTP with the planted bugs of the node.
-func (s *simCluster) serveWithDefects(ctx context.Context, req jepsen.HTTPRequest) (jepsen.HTTPResponse, error) {
+func (s *simCluster) serveWithDefects(ctx context.Context, req harness.HTTPRequest) (harness.HTTPResponse, error) {
 	if s.cfg.defect == releaseIgnored && req.Head.URL.Path == "/v1/leases/release" {
-		return jepsen.HTTPResponse{Status: http.StatusOK, Body: []byte(`{"revision":1}`)}, nil
+		return harness.HTTPResponse{Status: http.StatusOK, Body: []byte(`{"revision":1}`)}, nil
 	}
 	resp, err := s.serveHTTP(ctx, req)
 	if s.cfg.defect == withdrawAfterWrite && req.FailWrite {
@@ -101,8 +101,8 @@ func (s *simCluster) contend(t *testing.T, serve serveFunc) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for i, serve := range []serveFunc{serve, s.serveHTTP} {
-		network := jepsen.NewHTTPNetwork(s.r, s.cfg.seed, s, serve)
-		c, err := jepsen.NewGoClient(network, client.Config{Name: "go" + strconv.Itoa(i+1), Addrs: []string{"http://n1"}}, 1)
+		network := harness.NewHTTPNetwork(s.r, s.cfg.seed, s, serve)
+		c, err := harness.NewGoClient(network, client.Config{Name: "go" + strconv.Itoa(i+1), Addrs: []string{"http://n1"}}, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -128,7 +128,7 @@ func (s *simCluster) contend(t *testing.T, serve serveFunc) {
 // Meanwhile only the session's keep-alives succeed.
 func lateGrant(t *testing.T, s *simCluster) {
 	var served atomic.Bool
-	s.contend(t, func(ctx context.Context, req jepsen.HTTPRequest) (resp jepsen.HTTPResponse, err error) {
+	s.contend(t, func(ctx context.Context, req harness.HTTPRequest) (resp harness.HTTPResponse, err error) {
 		if strings.HasPrefix(req.Head.URL.Path, "/v1/sessions") {
 			return s.serveHTTP(ctx, req)
 		}
@@ -146,9 +146,9 @@ func lateGrant(t *testing.T, s *simCluster) {
 
 // unrenewedGrant grants a key to a session whose keep-alives are all lost.
 func unrenewedGrant(t *testing.T, s *simCluster) {
-	s.contend(t, func(ctx context.Context, req jepsen.HTTPRequest) (jepsen.HTTPResponse, error) {
+	s.contend(t, func(ctx context.Context, req harness.HTTPRequest) (harness.HTTPResponse, error) {
 		if strings.HasSuffix(req.Head.URL.Path, "/keepalive") {
-			return jepsen.HTTPResponse{}, http.ErrHandlerTimeout
+			return harness.HTTPResponse{}, http.ErrHandlerTimeout
 		}
 		return s.serveHTTP(ctx, req)
 	})

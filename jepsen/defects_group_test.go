@@ -3,7 +3,7 @@ package jepsen_test
 import (
 	"testing"
 
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // TestDefect_Group plants bugs in how the state machine assigns a group's workloads.
@@ -14,13 +14,13 @@ func TestDefect_Group(t *testing.T) {
 		defect string
 		want   string
 	}{
-		{"move_does_not_wait_for_the_stop", "MoveAtOnce", jepsen.CheckOverlap},
-		{"successor_is_not_rechecked", "SuccessorUnseen", jepsen.CheckPlan},
-		{"free_workload_wakes_no_planner", "FreeUnseen", jepsen.CheckTakeOver},
+		{"move_does_not_wait_for_the_stop", "MoveAtOnce", harness.CheckOverlap},
+		{"successor_is_not_rechecked", "SuccessorUnseen", harness.CheckPlan},
+		{"free_workload_wakes_no_planner", "FreeUnseen", harness.CheckTakeOver},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
-			run := func(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict) {
+			run := func(t *testing.T, cfg simConfig, faults []harness.Fault) (*harness.History, []harness.Step, []harness.Verdict) {
 				cfg.group = drawGroup(cfg.seed)
 				return simulateGroup(t, cfg, faults)
 			}

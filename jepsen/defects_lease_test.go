@@ -14,7 +14,7 @@ import (
 	"github.com/miwnode/miwnode/internal/clock"
 	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -28,9 +28,9 @@ func TestDefect_Lease(t *testing.T) {
 		faults []string
 		want   string
 	}{
-		{"grant to a dead session", "DeadGrant", []string{"crash", "cut"}, jepsen.CheckTakeOver},
-		{"re-elected leader keeps its old deadlines", "OldDeadlines", []string{"step-down"}, jepsen.CheckOverlap},
-		{"a drain forgets a run", "DrainForgets", []string{"restart"}, jepsen.CheckOverlap},
+		{"grant to a dead session", "DeadGrant", []string{"crash", "cut"}, harness.CheckTakeOver},
+		{"re-elected leader keeps its old deadlines", "OldDeadlines", []string{"step-down"}, harness.CheckOverlap},
+		{"a drain forgets a run", "DrainForgets", []string{"restart"}, harness.CheckOverlap},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
@@ -44,7 +44,7 @@ func TestDefect_Lease(t *testing.T) {
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
-			d.want = jepsen.CheckOverlap
+			d.want = harness.CheckOverlap
 			runDirected(t, d)
 		})
 	}

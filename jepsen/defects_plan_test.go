@@ -9,7 +9,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // TestDefect_StalePlan applies a plan that was made before an operator pinned the workload it
@@ -19,7 +19,7 @@ func TestDefect_StalePlan(t *testing.T) {
 	t.Parallel()
 	p := &slowAssigner{}
 	runDirected(t, directedCase{
-		name: "a stale plan is applied", defect: "StalePlan", want: jepsen.CheckPlan,
+		name: "a stale plan is applied", defect: "StalePlan", want: harness.CheckPlan,
 		edit: func(cfg *simConfig) {
 			cfg.singletons = nil
 			cfg.group = &groupConfig{group: coord.Group{Name: "g", Assigner: p, MaxMoves: 3, Workloads: []coord.Workload{{Key: "w00"}, {Key: "w01"}, {Key: "w02"}}}}

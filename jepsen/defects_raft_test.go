@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/failpoint"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -23,9 +23,9 @@ func TestDefect_Raft(t *testing.T) {
 		g      = &gate{}
 	)
 	for _, d := range []directedCase{
-		{name: "a new leader serves before its barrier", defect: "NoBarrier", want: jepsen.CheckRegister, edit: d1.install, schedule: d1.unheardCommit},
-		{name: "acknowledged before the leader's disk has it", defect: "AckBeforeDisk", want: jepsen.CheckRegister, edit: d2.install, schedule: d2.hangingLeader},
-		{name: "commit notice with the state of an earlier term", defect: "FormerNudge", want: jepsen.CheckHash, edit: g.install, schedule: g.wrongSuffix},
+		{name: "a new leader serves before its barrier", defect: "NoBarrier", want: harness.CheckRegister, edit: d1.install, schedule: d1.unheardCommit},
+		{name: "acknowledged before the leader's disk has it", defect: "AckBeforeDisk", want: harness.CheckRegister, edit: d2.install, schedule: d2.hangingLeader},
+		{name: "commit notice with the state of an earlier term", defect: "FormerNudge", want: harness.CheckHash, edit: g.install, schedule: g.wrongSuffix},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
@@ -91,7 +91,7 @@ func (d *disks) hang(name string) (die func()) {
 // scriptedClient makes single recorded calls for a directed schedule, in a bubble.
 type scriptedClient struct {
 	s   *simCluster
-	st  *jepsen.Stream
+	st  *harness.Stream
 	rng *rand.Rand
 }
 
@@ -101,7 +101,7 @@ func (s *simCluster) newScriptedClient(name string) *scriptedClient {
 
 // open opens a session through a node.
 func (a *scriptedClient) open(ctx context.Context, via string) string {
-	p := a.st.Call(jepsen.Op{Node: via, Kind: jepsen.KindOpen})
+	p := a.st.Call(harness.Op{Node: via, Kind: harness.KindOpen})
 	id, _, err := a.s.endpoint(via, a.rng).Open(ctx, "asker", 60*time.Second, false)
 	a.ends(p, 0, err)
 	return id
@@ -109,7 +109,7 @@ func (a *scriptedClient) open(ctx context.Context, via string) string {
 
 // acquire requests a key and reports whether it was granted.
 func (a *scriptedClient) acquire(ctx context.Context, via, key, session string) bool {
-	p := a.st.Call(jepsen.Op{Node: via, Kind: jepsen.KindAcquire, Key: key})
+	p := a.st.Call(harness.Op{Node: via, Kind: harness.KindAcquire, Key: key})
 	token, _, err := a.s.endpoint(via, a.rng).Acquire(ctx, key, session, "asker")
 	a.ends(p, token, err)
 	return err == nil
@@ -117,13 +117,13 @@ func (a *scriptedClient) acquire(ctx context.Context, via, key, session string) 
 
 // read reads the holder of a key.
 func (a *scriptedClient) read(ctx context.Context, via, key string) error {
-	p := a.st.Call(jepsen.Op{Node: via, Kind: jepsen.KindRead, Key: key})
+	p := a.st.Call(harness.Op{Node: via, Kind: harness.KindRead, Key: key})
 	token, err := a.s.endpoint(via, a.rng).Read(ctx, key)
 	a.ends(p, token, err)
 	return err
 }
 
-func (a *scriptedClient) ends(p *jepsen.Pending, got uint64, err error) {
+func (a *scriptedClient) ends(p *harness.Pending, got uint64, err error) {
 	if err != nil {
 		p.Uncertain(err.Error())
 		return

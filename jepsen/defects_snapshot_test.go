@@ -3,7 +3,7 @@ package jepsen_test
 import (
 	"testing"
 
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // TestDefect_Snapshot plants bugs that omit state from a snapshot.
@@ -16,8 +16,8 @@ func TestDefect_Snapshot(t *testing.T) {
 		faults []string
 		want   []string
 	}{
-		{"snapshot_resets_tokens", "TokenResetOnRestore", []string{"crash", "restart", "isolate-leader"}, []string{jepsen.CheckTokens, jepsen.CheckHash, jepsen.CheckRegister}},
-		{"snapshot_omits_cached_results", "ResultsForgotten", []string{"crash", "restart", "isolate-leader"}, []string{jepsen.CheckHash}},
+		{"snapshot_resets_tokens", "TokenResetOnRestore", []string{"crash", "restart", "isolate-leader"}, []string{harness.CheckTokens, harness.CheckHash, harness.CheckRegister}},
+		{"snapshot_omits_cached_results", "ResultsForgotten", []string{"crash", "restart", "isolate-leader"}, []string{harness.CheckHash}},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()

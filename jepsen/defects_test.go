@@ -9,7 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/defect"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -26,19 +26,19 @@ func delegated(t *testing.T, bug string) bool {
 }
 
 // only returns the named faults.
-func only(names ...string) []jepsen.Fault {
-	return slices.DeleteFunc(simFaults(), func(f jepsen.Fault) bool { return !slices.Contains(names, f.Name) })
+func only(names ...string) []harness.Fault {
+	return slices.DeleteFunc(simFaults(), func(f harness.Fault) bool { return !slices.Contains(names, f.Name) })
 }
 
 // searchSeeds runs seeds until one of the wanted checks fails, and logs how many it took. That
 // seed must pass without the bug.
-func searchSeeds(t *testing.T, cfg simConfig, faults []jepsen.Fault, want ...string) {
+func searchSeeds(t *testing.T, cfg simConfig, faults []harness.Fault, want ...string) {
 	t.Helper()
 	searchSeedsWith(t, simulate, cfg, faults, want...)
 }
 
 // firstOf returns the first violation of a check.
-func firstOf(vs []jepsen.Verdict, check string) string {
+func firstOf(vs []harness.Verdict, check string) string {
 	for _, v := range vs {
 		if v.Check == check && len(v.Faults) > 0 {
 			return check + ": " + v.Faults[0]
@@ -48,9 +48,9 @@ func firstOf(vs []jepsen.Verdict, check string) string {
 }
 
 // simulation runs one seed.
-type simulation func(*testing.T, simConfig, []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict)
+type simulation func(*testing.T, simConfig, []harness.Fault) (*harness.History, []harness.Step, []harness.Verdict)
 
-func searchSeedsWith(t *testing.T, simulate simulation, cfg simConfig, faults []jepsen.Fault, want ...string) {
+func searchSeedsWith(t *testing.T, simulate simulation, cfg simConfig, faults []harness.Fault, want ...string) {
 	t.Helper()
 	if delegated(t, cfg.defect) {
 		return
@@ -61,8 +61,8 @@ func searchSeedsWith(t *testing.T, simulate simulation, cfg simConfig, faults []
 	for i := range most {
 		cfg.seed = *fromFlag + int64(i)
 		h, steps, extra := simulate(t, cfg, faults)
-		r := &jepsen.Report{History: h, Schedule: steps, Verdicts: append(jepsen.Check(h), extra...)}
-		failed := jepsen.FailedChecks(r.Verdicts)
+		r := &harness.Report{History: h, Schedule: steps, Verdicts: append(harness.Check(h), extra...)}
+		failed := harness.FailedChecks(r.Verdicts)
 		for _, w := range want {
 			if slices.Contains(failed, w) {
 				t.Logf("%s: caught by %v after %d seeds, the last with %v of cluster time: %s", cfg.defect, failed, i+1, h.Meta.Length.Round(time.Second), firstOf(r.Verdicts, w))
@@ -94,25 +94,25 @@ func TestDefect(t *testing.T) {
 		t.Parallel()
 		// Clock rates at the assumed limits, and cuts long enough for a session to expire.
 		searchSeeds(t, simConfig{name: "no margin", rates: []float64{0.975, 1.025, 1.025}, defect: "NoMargin", singletons: solo, timing: longTiming, late: true, restless: 30, lasts: 12 * time.Second},
-			only("cut", "cut-outgoing", "step-down"), jepsen.CheckOverlap)
+			only("cut", "cut-outgoing", "step-down"), harness.CheckOverlap)
 	})
 	t.Run("release_by_key", func(t *testing.T) {
 		t.Parallel()
 		searchSeeds(t, simConfig{name: "release by key", defect: "ReleaseByKey", singletons: solo},
-			simFaults(), jepsen.CheckRegister, jepsen.CheckOverlap)
+			simFaults(), harness.CheckRegister, harness.CheckOverlap)
 	})
 	t.Run("ack_before_commit", func(t *testing.T) {
 		t.Parallel()
 		searchSeeds(t, simConfig{name: "ack before commit", defect: "AckBeforeCommit", singletons: solo},
-			only("isolate-leader", "cut", "cut-outgoing", "crash"), jepsen.CheckAcks)
+			only("isolate-leader", "cut", "cut-outgoing", "crash"), harness.CheckAcks)
 	})
 	t.Run("expiry_without_term", func(t *testing.T) {
 		t.Parallel()
-		runDirected(t, directedCase{name: "expiry without term", defect: "ExpiryWithoutTerm", schedule: staleExpiry, want: jepsen.CheckOverlap})
+		runDirected(t, directedCase{name: "expiry without term", defect: "ExpiryWithoutTerm", schedule: staleExpiry, want: harness.CheckOverlap})
 	})
 	t.Run("verify_leader_as_proof", func(t *testing.T) {
 		t.Parallel()
-		runDirected(t, directedCase{name: "VerifyLeader as proof", defect: "VerifyLeaderProof", schedule: frozenLeader, want: jepsen.CheckOverlap, edit: func(c *simConfig) { c.raftLease = true }})
+		runDirected(t, directedCase{name: "VerifyLeader as proof", defect: "VerifyLeaderProof", schedule: frozenLeader, want: harness.CheckOverlap, edit: func(c *simConfig) { c.raftLease = true }})
 	})
 }
 
@@ -141,15 +141,15 @@ func runDirected(t *testing.T, d directedCase) {
 		if d.edit != nil {
 			d.edit(&cfg)
 		}
-		var r *jepsen.Report
+		var r *harness.Report
 		defect.Without(func() { r = runSchedule(t, cfg, d.schedule) })
-		if failed := jepsen.FailedChecks(r.Verdicts); len(failed) > 0 {
+		if failed := harness.FailedChecks(r.Verdicts); len(failed) > 0 {
 			_ = r.Write(reportDir(t))
 			t.Fatalf("%s: the product without the bug failed %v: %v", d.name, failed, r.Faults())
 		}
 		cfg.defect = d.defect
 		r = runSchedule(t, cfg, d.schedule)
-		if failed := jepsen.FailedChecks(r.Verdicts); slices.Contains(failed, d.want) {
+		if failed := harness.FailedChecks(r.Verdicts); slices.Contains(failed, d.want) {
 			t.Logf("%s: caught by %v, %d runs of a directed schedule: %s", d.name, failed, try+1, firstOf(r.Verdicts, d.want))
 			return
 		}
@@ -158,9 +158,9 @@ func runDirected(t *testing.T, d directedCase) {
 	t.Errorf("%s was not caught by %s in %d runs of its directed schedule", d.name, d.want, tries)
 }
 
-func runSchedule(t *testing.T, cfg simConfig, schedule func(t *testing.T, s *simCluster)) *jepsen.Report {
-	h := &jepsen.History{}
-	var logs []jepsen.Verdict
+func runSchedule(t *testing.T, cfg simConfig, schedule func(t *testing.T, s *simCluster)) *harness.Report {
+	h := &harness.History{}
+	var logs []harness.Verdict
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t, cfg)
 		if s.ready(30 * time.Second) {
@@ -171,7 +171,7 @@ func runSchedule(t *testing.T, cfg simConfig, schedule func(t *testing.T, s *sim
 		h, _ = s.finish()
 		logs = s.logs.verdicts()
 	})
-	return &jepsen.Report{History: h, Verdicts: append(jepsen.Check(h), logs...)}
+	return &harness.Report{History: h, Verdicts: append(harness.Check(h), logs...)}
 }
 
 // directedConfig returns a quiet cluster with equal clocks, whose work always uses its whole

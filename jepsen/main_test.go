@@ -11,7 +11,7 @@ import (
 	"github.com/miwnode/miwnode/internal/testing/defect"
 	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/internal/testing/testenv"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 var (
@@ -24,10 +24,7 @@ var (
 // The test binary also serves as the observed command of the process tier.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "worker" {
-		os.Exit(jepsen.Worker(os.Args[2:]))
-	}
-	if len(os.Args) > 2 && os.Args[1] == "dial" {
-		os.Exit(dial(os.Args[2]))
+		os.Exit(harness.Worker(os.Args[2:]))
 	}
 	testenv.Setup()
 	code := m.Run()
@@ -57,9 +54,9 @@ func replayCommand(t *testing.T, seed int64) string {
 }
 
 // verify checks h. On a violation it writes a report and fails t.
-func verify(t *testing.T, h *jepsen.History, schedule []jepsen.Step, extra ...jepsen.Verdict) *jepsen.Report {
+func verify(t *testing.T, h *harness.History, schedule []harness.Step, extra ...harness.Verdict) *harness.Report {
 	t.Helper()
-	r := &jepsen.Report{History: h, Schedule: schedule, Verdicts: append(jepsen.Check(h), extra...)}
+	r := &harness.Report{History: h, Schedule: schedule, Verdicts: append(harness.Check(h), extra...)}
 	r.Replay = replayCommand(t, h.Meta.Seed)
 	if !r.OK() {
 		dir := reportDir(t)

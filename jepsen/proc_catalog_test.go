@@ -19,7 +19,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 var catalogFlag = flag.Duration("catalog", 0, "duration of the random faults in TestProcessCatalog (0: the default)")
@@ -27,7 +27,7 @@ var catalogFlag = flag.Duration("catalog", 0, "duration of the random faults in 
 // catalogRig is a cluster of real processes that load and run workers.
 type catalogRig struct {
 	*rig
-	pool    *jepsen.CatalogPool
+	pool    *harness.CatalogPool
 	sources []string
 	digests map[string]string
 	late    map[string]*lateCode // by name
@@ -44,8 +44,8 @@ type lateCode struct {
 // the observer, one exits at once, and one is not executable.
 func newCatalogRig(t *testing.T, name string) *catalogRig {
 	t.Helper()
-	c := &catalogRig{rig: bareRig(t), pool: &jepsen.CatalogPool{Most: 30, Alive: 12}, digests: map[string]string{}, late: map[string]*lateCode{}}
-	sources, err := jepsen.WriteWorkerSources(c.dir, []string{c.self, "worker", c.sock()})
+	c := &catalogRig{rig: bareRig(t), pool: &harness.CatalogPool{Most: 30, Alive: 12}, digests: map[string]string{}, late: map[string]*lateCode{}}
+	sources, err := harness.WriteWorkerSources(c.dir, []string{c.self, "worker", c.sock()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,11 +55,11 @@ func newCatalogRig(t *testing.T, name string) *catalogRig {
 	}
 	c.sources = sources.Weighted()
 	c.serve(string(text), "left", "back", "late")
-	c.wire(jepsen.Settings{
+	c.wire(harness.Settings{
 		Nodes: 3, TTL: procSettings.TTL, Renew: procSettings.Renew, Margin: procSettings.Margin, StopBudget: procSettings.StopBudget,
 		DrainTimeout: procSettings.DrainTimeout, KillTimeout: procSettings.KillTimeout, RaftTimeout: procSettings.RaftTimeout,
 		Args: []string{"--allow-private-sources"},
-	}, name, jepsen.Bounds{Invalid: []string{sources.Invalid}, Sound: []string{sources.Good, c.late["left"].source, c.late["back"].source, c.late["late"].source}})
+	}, name, harness.Bounds{Invalid: []string{sources.Invalid}, Sound: []string{sources.Good, c.late["left"].source, c.late["back"].source, c.late["late"].source}})
 	return c
 }
 
@@ -87,11 +87,11 @@ func (c *catalogRig) serve(text string, names ...string) {
 	}
 }
 
-func (c *catalogRig) at(node string) *jepsen.HTTPCatalog {
-	return &jepsen.HTTPCatalog{HTTPEndpoint: c.API(node), Runtime: "exec", Digests: c.digests}
+func (c *catalogRig) at(node string) *harness.HTTPCatalog {
+	return &harness.HTTPCatalog{HTTPEndpoint: c.API(node), Runtime: "exec", Digests: c.digests}
 }
 
-func (c *catalogRig) endpoint(node string) jepsen.CatalogEndpoint {
+func (c *catalogRig) endpoint(node string) harness.CatalogEndpoint {
 	if !c.Up(node) {
 		return nil
 	}
@@ -99,8 +99,8 @@ func (c *catalogRig) endpoint(node string) jepsen.CatalogEndpoint {
 }
 
 // operator returns an operator that uses any node.
-func (c *catalogRig) operator(i int) *jepsen.CatalogOperator {
-	return &jepsen.CatalogOperator{
+func (c *catalogRig) operator(i int) *harness.CatalogOperator {
+	return &harness.CatalogOperator{
 		Name: fmt.Sprintf("o%d", i+1), R: c.r, Rng: rand.New(rand.NewPCG(uint64(cmp.Or(*seedFlag, 1)), uint64(200+i))), Nodes: c.Nodes(),
 		Endpoint: c.endpoint, Pool: c.pool, Sources: c.sources, CallTimeout: 2 * time.Second, Pause: 500 * time.Millisecond,
 	}
@@ -126,8 +126,8 @@ func (c *catalogRig) lateLoad(name string) (code *lateCode, id, driver string) {
 	c.t.Helper()
 	code = c.late[name]
 	o := c.operator(9)
-	o.Name, o.Pool = "director-"+name, &jepsen.CatalogPool{} // keep it from the other operators
-	id, err := o.CreateStarted(c.t.Context(), jepsen.NewWorker{Name: name, Source: code.source})
+	o.Name, o.Pool = "director-"+name, &harness.CatalogPool{} // keep it from the other operators
+	id, err := o.CreateStarted(c.t.Context(), harness.NewWorker{Name: name, Source: code.source})
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -206,11 +206,11 @@ func (c *catalogRig) again(node string) {
 }
 
 // withGuards returns a fault that calls crashAll.
-func (c *catalogRig) withGuards() jepsen.Fault {
-	return jepsen.Fault{
-		Name: "kill-all", Needs: []jepsen.Verb{jepsen.VerbCrash}, Weight: 14,
-		Inject: func(_ context.Context, _ *jepsen.Nemesis, s jepsen.Step) error { c.crashAll(s.Node); return nil },
-		Heal:   func(_ context.Context, n *jepsen.Nemesis, s jepsen.Step) error { return n.C.Start(s.Node, false) },
+func (c *catalogRig) withGuards() harness.Fault {
+	return harness.Fault{
+		Name: "kill-all", Needs: []harness.Verb{harness.VerbCrash}, Weight: 14,
+		Inject: func(_ context.Context, _ *harness.Nemesis, s harness.Step) error { c.crashAll(s.Node); return nil },
+		Heal:   func(_ context.Context, n *harness.Nemesis, s harness.Step) error { return n.C.Start(s.Node, false) },
 	}
 }
 
@@ -230,20 +230,20 @@ func TestProcessCatalog(t *testing.T) {
 	t.Logf("driver stopped for longer than the TTL: the worker runs after %v", c.pauseDriver("late"))
 
 	faults := append(catalogFaults(func() string { return c.driver("", c.up(), 0) }), c.withGuards())
-	can := slices.DeleteFunc(slices.Clone(faults), func(f jepsen.Fault) bool { return f.Available(c) != nil })
-	steps := jepsen.Schedule(cmp.Or(*seedFlag, 1), can, c.Nodes(), cmp.Or(*catalogFlag, 5*time.Second))
+	can := slices.DeleteFunc(slices.Clone(faults), func(f harness.Fault) bool { return f.Available(c) != nil })
+	steps := harness.Schedule(cmp.Or(*seedFlag, 1), can, c.Nodes(), cmp.Or(*catalogFlag, 5*time.Second))
 	for i := range steps {
 		steps[i].For = min(steps[i].For, 4*time.Second)
 	}
-	(&jepsen.Nemesis{C: c, R: c.r, Faults: faults}).Run(t.Context(), steps)
+	(&harness.Nemesis{C: c, R: c.r, Faults: faults}).Run(t.Context(), steps)
 	stop()
 	operating.Wait()
 	c.ready(20*time.Second, c.Nodes()...)
-	if err := jepsen.CatalogAtRest(t.Context(), c.r, c.at("n2"), c.pool, jepsen.AwaitWorkers(c.Processes, t.Context(), 20*time.Second)); err != nil {
+	if err := harness.CatalogAtRest(t.Context(), c.r, c.at("n2"), c.pool, c.Processes.AwaitWorkers(t.Context(), 20*time.Second)); err != nil {
 		t.Error(err)
 	}
-	rep := c.finish(steps, jepsen.CheckCatalogRecord, jepsen.CheckCatalogEvents, jepsen.CheckLostStart, jepsen.CheckLoadedSource)
-	n := jepsen.CountCatalog(rep.History)
+	rep := c.finish(steps, harness.CheckCatalogRecord, harness.CheckCatalogEvents, harness.CheckLostStart, harness.CheckLoadedSource)
+	n := harness.CountCatalog(rep.History)
 	t.Logf("%+v", n)
 	if n.Workers < 8 || n.Changes < 40 || n.Starts < 10 {
 		soakErrorf(t, "too little activity: %+v", n)

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // procWorkloads are the workloads of the group in the process tests.
@@ -21,7 +21,7 @@ var procWorkloads = []string{"w00", "w01", "w02", "w03", "w04", "w05", "w06", "w
 // startMembers starts two external members of the group. They stop leaving once calm is set.
 func (g *rig) startMembers(calm *atomic.Bool) {
 	for i := range 2 {
-		m := &jepsen.Member{
+		m := &harness.Member{
 			Name: fmt.Sprintf("m%d", i+1), Group: "g", TTL: 3 * time.Second, Renew: 400 * time.Millisecond, Stop: 200 * time.Millisecond,
 			R: g.r, Rng: rand.New(rand.NewPCG(uint64(cmp.Or(*seedFlag, 1)), uint64(100+i))), Rate: 1, Nodes: g.Nodes(), Endpoint: g.Endpoint, Calm: calm.Load,
 		}
@@ -30,8 +30,8 @@ func (g *rig) startMembers(calm *atomic.Bool) {
 }
 
 // steering returns a Steering that uses any ready node.
-func (g *rig) steering() jepsen.HTTPSteering {
-	return jepsen.HTTPSteering{Name: "g", Any: func() *jepsen.HTTPEndpoint {
+func (g *rig) steering() harness.HTTPSteering {
+	return harness.HTTPSteering{Name: "g", Any: func() *harness.HTTPEndpoint {
 		for _, n := range g.Nodes() {
 			ctx, cancel := context.WithTimeout(g.t.Context(), 300*time.Millisecond)
 			_, err := g.API(n).Get(ctx, "/readyz", nil)
@@ -48,7 +48,7 @@ func (g *rig) steering() jepsen.HTTPSteering {
 // checks.
 func (g *rig) rest(within time.Duration) {
 	g.t.Helper()
-	var r jepsen.SteadyState
+	var r harness.SteadyState
 	for deadline := g.r.Now() + within; ; {
 		r = g.atRest()
 		least, most := len(procWorkloads), 0
@@ -65,7 +65,7 @@ func (g *rig) rest(within time.Duration) {
 	}
 }
 
-func (g *rig) atRest() (r jepsen.SteadyState) {
+func (g *rig) atRest() (r harness.SteadyState) {
 	e := g.steering().Any()
 	if e == nil {
 		return r
@@ -76,14 +76,14 @@ func (g *rig) atRest() (r jepsen.SteadyState) {
 	if err != nil {
 		return r
 	}
-	r = jepsen.SteadyState{Node: "any", Revision: group.Revision, Group: "g", Assigner: group.Assigner, Wanted: len(group.Workloads)}
+	r = harness.SteadyState{Node: "any", Revision: group.Revision, Group: "g", Assigner: group.Assigner, Wanted: len(group.Workloads)}
 	for _, w := range group.Workloads {
 		if w.Owner == "" {
 			r.Nobody = append(r.Nobody, w.Key)
 		}
 	}
 	for _, m := range group.Members {
-		r.Shares = append(r.Shares, jepsen.Share{Instance: m.InstanceID, Has: m.Workloads, Draining: m.Draining, Cordoned: m.Cordoned})
+		r.Shares = append(r.Shares, harness.Share{Instance: m.InstanceID, Has: m.Workloads, Draining: m.Draining, Cordoned: m.Cordoned})
 	}
 	return r
 }
@@ -190,15 +190,15 @@ func TestProcessGroup(t *testing.T) {
 
 // runGroupFaults executes a schedule while members and an operator are active, and checks the
 // history.
-func (g *rig) runGroupFaults(steps []jepsen.Step) {
+func (g *rig) runGroupFaults(steps []harness.Step) {
 	g.t.Helper()
 	var calm atomic.Bool
 	g.startMembers(&calm)
-	operator := &jepsen.GroupOperator{R: g.r, Rng: rand.New(rand.NewPCG(uint64(cmp.Or(*seedFlag, 1)), 7)), Group: "g", Workloads: procWorkloads, S: g.steering()}
+	operator := &harness.GroupOperator{R: g.r, Rng: rand.New(rand.NewPCG(uint64(cmp.Or(*seedFlag, 1)), 7)), Group: "g", Workloads: procWorkloads, S: g.steering()}
 	octx, stop := context.WithCancel(g.ctx)
 	var operating sync.WaitGroup
 	operating.Go(func() { operator.Run(octx) })
-	(&jepsen.Nemesis{C: g, R: g.r, Faults: g.faults}).Run(g.t.Context(), steps)
+	(&harness.Nemesis{C: g, R: g.r, Faults: g.faults}).Run(g.t.Context(), steps)
 	stop()
 	operating.Wait()
 	calm.Store(true)
@@ -213,10 +213,10 @@ func (g *rig) runGroupFaults(steps []jepsen.Step) {
 func TestProcessGroupPartition(t *testing.T) {
 	t.Parallel()
 	processTier(t)
-	if err := jepsen.NamespacesAvailable(); err != nil {
+	if err := harness.NamespacesAvailable(); err != nil {
 		t.Skipf("cannot partition real processes on this machine: %v", err)
 	}
-	ns, err := jepsen.NewNamespaces([]string{"n1", "n2", "n3"})
+	ns, err := harness.NewNamespaces([]string{"n1", "n2", "n3"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -228,7 +228,7 @@ func TestProcessGroupPartition(t *testing.T) {
 		}
 	}
 	g.rest(20 * time.Second)
-	steps := []jepsen.Step{
+	steps := []harness.Step{
 		{At: time.Second, For: 8 * time.Second, Fault: "isolate-leader", Node: "leader", Other: "n1"},
 		{At: 14 * time.Second, For: 6 * time.Second, Fault: "cut-outgoing", Node: "leader", Other: "n1"},
 		{At: 24 * time.Second, For: 6 * time.Second, Fault: "cut-incoming", Node: "leader", Other: "n1"},

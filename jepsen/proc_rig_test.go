@@ -22,19 +22,19 @@ import (
 
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
 	"github.com/miwnode/miwnode/internal/testing/soak"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // rig is a cluster of real processes with its observer and clients.
 type rig struct {
-	*jepsen.Processes
+	*harness.Processes
 	t      *testing.T
-	r      *jepsen.Recorder
-	obs    *jepsen.Observer
+	r      *harness.Recorder
+	obs    *harness.Observer
 	dir    string
 	bin    string // path of miwnode
 	self   string // path of the test binary, which is also the observed command
-	faults []jepsen.Fault
+	faults []harness.Fault
 	wanted []string           // the keys that must run
 	stop   context.CancelFunc // stops clients and readers
 	wg     sync.WaitGroup
@@ -67,7 +67,7 @@ var binary = sync.OnceValues(func() (string, error) {
 	return bin, nil
 })
 
-var procSettings = jepsen.Settings{
+var procSettings = harness.Settings{
 	Nodes: 3, TTL: 4 * time.Second, Renew: 500 * time.Millisecond, Margin: 400 * time.Millisecond, StopBudget: 500 * time.Millisecond,
 	DrainTimeout: 5 * time.Second, KillTimeout: time.Second, RaftTimeout: 300 * time.Millisecond,
 	Singletons: []string{"solo1", "solo2", "solo3"}, WorkerStop: "100ms",
@@ -75,10 +75,10 @@ var procSettings = jepsen.Settings{
 
 // newRig starts nodes that run the singletons or, if group is not nil, those workloads. A nil
 // network means loopback.
-func newRig(t *testing.T, name string, network jepsen.Network, group []string) *rig {
+func newRig(t *testing.T, name string, network harness.Network, group []string) *rig {
 	t.Helper()
 	g := bareRig(t)
-	g.faults = jepsen.AllFaults()
+	g.faults = harness.AllFaults()
 	s := procSettings
 	s.Net, s.Worker = network, []string{g.self, "worker", g.sock()}
 	wanted := s.Singletons
@@ -88,15 +88,15 @@ func newRig(t *testing.T, name string, network jepsen.Network, group []string) *
 			wanted = append(wanted, "g/"+w)
 		}
 	}
-	g.wire(s, name, jepsen.Bounds{Wanted: wanted})
+	g.wire(s, name, harness.Bounds{Wanted: wanted})
 	if group != nil {
 		return g
 	}
 	for i, n := range g.Nodes() {
 		g.wg.Go(func() { g.execute(n) })
-		c := &jepsen.Client{
+		c := &harness.Client{
 			Name: fmt.Sprintf("c%d", i+1), R: g.r, Rng: rand.New(rand.NewPCG(uint64(rigSeed()), uint64(i))), Rate: 1, Nodes: g.Nodes(), Endpoint: g.Endpoint,
-			Load: jepsen.Load{Keys: []string{"raw1", "raw2"}, TTL: 3 * time.Second, Renew: 500 * time.Millisecond, Hold: time.Second, CallTimeout: 2 * time.Second},
+			Load: harness.Load{Keys: []string{"raw1", "raw2"}, TTL: 3 * time.Second, Renew: 500 * time.Millisecond, Hold: time.Second, CallTimeout: 2 * time.Second},
 		}
 		g.wg.Go(func() { c.Run(g.ctx) })
 	}
@@ -128,11 +128,11 @@ func rigSeed() int64 { return cmp.Or(*seedFlag, 1) }
 
 // wire starts three nodes, their observer and their event readers. The network defaults to
 // loopback. It fills in the time bounds of b.
-func (g *rig) wire(s jepsen.Settings, name string, b jepsen.Bounds) {
+func (g *rig) wire(s harness.Settings, name string, b harness.Bounds) {
 	g.t.Helper()
 	nodes := []string{"n1", "n2", "n3"}
 	if s.Net == nil {
-		network, err := jepsen.NewLoopback(nodes, g.dir)
+		network, err := harness.NewLoopback(nodes, g.dir)
 		if err != nil {
 			g.t.Fatal(err)
 		}
@@ -142,18 +142,18 @@ func (g *rig) wire(s jepsen.Settings, name string, b jepsen.Bounds) {
 	s.Binary, s.Dir = g.bin, g.dir
 	b.TTL, b.Election, b.Slack = s.TTL, 2*time.Second, soak.Limit(3*time.Second, busySlack)
 	g.wanted = b.Wanted
-	g.r = jepsen.NewRecorder(jepsen.Meta{Tier: "processes", Name: name, Seed: rigSeed(), Nodes: nodes, Bounds: b})
+	g.r = harness.NewRecorder(harness.Meta{Tier: "processes", Name: name, Seed: rigSeed(), Nodes: nodes, Bounds: b})
 	var err error
-	if g.obs, err = jepsen.Observe(g.r, g.sock()); err != nil {
+	if g.obs, err = harness.Observe(g.r, g.sock()); err != nil {
 		g.t.Fatal(err)
 	}
-	if g.Processes, err = jepsen.NewProcesses(s, g.r, g.obs); err != nil {
+	if g.Processes, err = harness.NewProcesses(s, g.r, g.obs); err != nil {
 		g.t.Fatal(err)
 	}
 	g.ctx, g.stop = context.WithCancel(g.t.Context())
 	g.t.Cleanup(g.cleanup)
 	g.wg.Go(func() { g.r.Pulse(g.ctx, nodes) })
-	started := g.r.Fault(jepsen.FaultStart, nodes, "cluster startup")
+	started := g.r.Fault(harness.FaultStart, nodes, "cluster startup")
 	for _, n := range nodes {
 		if err := g.Start(n, false); err != nil {
 			g.t.Fatal(err)
@@ -243,7 +243,7 @@ func (g *rig) cleanup() {
 
 // finish stops the work, compares the replicas, stops the nodes and checks the history. The
 // basic checks, and those in seen, must have examined something.
-func (g *rig) finish(schedule []jepsen.Step, seen ...string) *jepsen.Report {
+func (g *rig) finish(schedule []harness.Step, seen ...string) *harness.Report {
 	g.t.Helper()
 	g.ready(20*time.Second, g.Nodes()...)
 	g.settle()
@@ -257,10 +257,10 @@ func (g *rig) finish(schedule []jepsen.Step, seen ...string) *jepsen.Report {
 			g.t.Errorf("replay the events of %s: %v", n, err)
 		}
 	}
-	g.r.Fault(jepsen.FaultEnd, g.Nodes(), "cluster shutdown")
+	g.r.Fault(harness.FaultEnd, g.Nodes(), "cluster shutdown")
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	leaks := jepsen.Verdict{Check: jepsen.CheckLeaks, OK: true, Checked: len(g.Nodes())}
+	leaks := harness.Verdict{Check: harness.CheckLeaks, OK: true, Checked: len(g.Nodes())}
 	if err := g.StopAll(ctx); err != nil {
 		leaks.OK, leaks.Faults = false, append(leaks.Faults, err.Error())
 	}
@@ -281,8 +281,8 @@ func (g *rig) finish(schedule []jepsen.Step, seen ...string) *jepsen.Report {
 	g.obs.Close()
 	rep := verify(g.t, g.r.Finish(), schedule, leaks)
 	g.t.Log(rep.Summary())
-	for _, check := range append(seen, jepsen.CheckOverlap, jepsen.CheckAcks, jepsen.CheckEvents) {
-		if verdictOf(g.t, rep.Verdicts, check).Checked == 0 {
+	for _, check := range append(seen, harness.CheckOverlap, harness.CheckAcks, harness.CheckEvents) {
+		if !slices.ContainsFunc(rep.Verdicts, func(v harness.Verdict) bool { return v.Check == check && v.Checked > 0 }) {
 			g.t.Errorf("%s had nothing to check", check)
 		}
 	}
@@ -413,7 +413,7 @@ func (g *rig) settled() {
 }
 
 // owner waits until key runs and returns its run.
-func (g *rig) owner(key string, since, within time.Duration) (jepsen.Run, bool) {
+func (g *rig) owner(key string, since, within time.Duration) (harness.Run, bool) {
 	g.t.Helper()
 	ctx, cancel := context.WithTimeout(g.t.Context(), soak.Limit(within, within+busySlack))
 	defer cancel()
@@ -433,10 +433,10 @@ func processTier(t *testing.T) {
 }
 
 // schedule draws from the faults that this cluster supports.
-func (g *rig) schedule(length time.Duration) []jepsen.Step {
+func (g *rig) schedule(length time.Duration) []harness.Step {
 	seed := cmp.Or(*seedFlag, 1)
-	can := slices.DeleteFunc(jepsen.AllFaults(), func(f jepsen.Fault) bool { return f.Available(g) != nil })
-	steps := jepsen.Schedule(seed, can, g.Nodes(), length)
+	can := slices.DeleteFunc(harness.AllFaults(), func(f harness.Fault) bool { return f.Available(g) != nil })
+	steps := harness.Schedule(seed, can, g.Nodes(), length)
 	for i := range steps {
 		steps[i].For = min(steps[i].For, 6*time.Second)
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // TestProcess runs three real nodes on loopback under kill -9 with and without the guard,
@@ -97,7 +97,7 @@ func TestProcess(t *testing.T) {
 
 	// Random faults.
 	steps := g.schedule(25 * time.Second)
-	(&jepsen.Nemesis{C: g, R: g.r, Faults: g.faults}).Run(t.Context(), steps)
+	(&harness.Nemesis{C: g, R: g.r, Faults: g.faults}).Run(t.Context(), steps)
 	g.finish(steps)
 }
 
@@ -105,10 +105,10 @@ func TestProcess(t *testing.T) {
 func TestProcessPartition(t *testing.T) {
 	t.Parallel()
 	processTier(t)
-	if err := jepsen.NamespacesAvailable(); err != nil {
+	if err := harness.NamespacesAvailable(); err != nil {
 		t.Skipf("cannot partition real processes on this machine: %v", err)
 	}
-	ns, err := jepsen.NewNamespaces([]string{"n1", "n2", "n3"})
+	ns, err := harness.NewNamespaces([]string{"n1", "n2", "n3"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,8 +119,8 @@ func TestProcessPartition(t *testing.T) {
 			return
 		}
 	}
-	n := &jepsen.Nemesis{C: g, R: g.r, Faults: g.faults}
-	steps := []jepsen.Step{
+	n := &harness.Nemesis{C: g, R: g.r, Faults: g.faults}
+	steps := []harness.Step{
 		{At: time.Second, For: 8 * time.Second, Fault: "isolate-leader", Node: "leader", Other: "n1"},
 		{At: 14 * time.Second, For: 6 * time.Second, Fault: "cut-outgoing", Node: "leader", Other: "n1"},
 		{At: 24 * time.Second, For: 6 * time.Second, Fault: "cut-incoming", Node: "leader", Other: "n1"},

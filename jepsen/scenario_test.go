@@ -11,7 +11,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // TestScenario reproduces failures reported for similar systems, on a whole cluster and with
@@ -23,16 +23,16 @@ func TestScenario(t *testing.T) {
 	t.Run("flapping_link_under_load", func(t *testing.T) {
 		t.Parallel()
 		rng := rand.New(rand.NewPCG(9, 9))
-		var steps []jepsen.Step
+		var steps []harness.Step
 		for at := 3 * time.Second; len(steps) < 50; {
-			s := jepsen.Step{At: at, For: 100*time.Millisecond + time.Duration(rng.Int64N(int64(7900*time.Millisecond))), Fault: "cut", Node: "n1", Other: "n2"}
+			s := harness.Step{At: at, For: 100*time.Millisecond + time.Duration(rng.Int64N(int64(7900*time.Millisecond))), Fault: "cut", Node: "n1", Other: "n2"}
 			if len(steps)%2 == 1 {
 				s.Node = "leader"
 			}
 			steps = append(steps, s)
 			at += s.For + 200*time.Millisecond + time.Duration(rng.Int64N(int64(2*time.Second)))
 		}
-		h, steps, extra := simulate(t, simConfig{seed: 9, name: "flapping link", singletons: []string{"solo1", "solo2"}, handles: []string{"raw1"}, steps: steps}, jepsen.AllFaults())
+		h, steps, extra := simulate(t, simConfig{seed: 9, name: "flapping link", singletons: []string{"solo1", "solo2"}, handles: []string{"raw1"}, steps: steps}, harness.AllFaults())
 		t.Log(verify(t, h, steps, extra...).Summary())
 	})
 
@@ -40,8 +40,8 @@ func TestScenario(t *testing.T) {
 	// gossip concludes.
 	t.Run("lossy_node_moves_nothing", func(t *testing.T) {
 		t.Parallel()
-		var h *jepsen.History
-		var extra []jepsen.Verdict
+		var h *harness.History
+		var extra []harness.Verdict
 		synctest.Test(t, func(t *testing.T) {
 			s := newSim(t, simConfig{seed: 87, name: "lossy node", singletons: []string{"solo1"}, restless: -1})
 			if !s.ready(30 * time.Second) {
@@ -85,7 +85,7 @@ func TestRegression(t *testing.T) {
 			writer, reader := s.newScriptedClient("c1"), s.newScriptedClient("c2")
 			session := writer.open(s.ctx, leader)
 			time.Sleep(time.Second)
-			s.armDelay(jepsen.Step{Node: leader, For: time.Second, Jump: 200 * time.Millisecond, Doom: &jepsen.CrashPoint{Step: failpoint.Name(testhook.FSM), Nth: 1}})
+			s.armDelay(harness.Step{Node: leader, For: time.Second, Jump: 200 * time.Millisecond, Doom: &harness.CrashPoint{Step: failpoint.Name(testhook.FSM), Nth: 1}})
 			s.wg.Go(func() { writer.acquire(s.ctx, leader, "raw1", session) })
 			for _, via := range []string{s.others(leader)[0], leader} {
 				time.Sleep(50 * time.Millisecond)
@@ -102,8 +102,8 @@ func TestRegression(t *testing.T) {
 	// raft took more than three seconds to shut down.
 	t.Run("leader_stalls_in_a_transfer", func(t *testing.T) {
 		t.Parallel()
-		stall := jepsen.Step{At: 2 * time.Second, For: 6 * time.Second, Jump: 5 * time.Second, Fault: "delay-election", Node: "leader", Doom: &jepsen.CrashPoint{Step: failpoint.Name(testhook.Logger), Nth: 1}}
-		h, steps, extra := simulate(t, simConfig{seed: 2, name: "stalled transfer", steps: []jepsen.Step{stall}}, simFaults())
+		stall := harness.Step{At: 2 * time.Second, For: 6 * time.Second, Jump: 5 * time.Second, Fault: "delay-election", Node: "leader", Doom: &harness.CrashPoint{Step: failpoint.Name(testhook.Logger), Nth: 1}}
+		h, steps, extra := simulate(t, simConfig{seed: 2, name: "stalled transfer", steps: []harness.Step{stall}}, simFaults())
 		verify(t, h, steps, extra...)
 	})
 	// A command in flight to the leader when its node stopped failed with "closing", which
@@ -158,7 +158,7 @@ func TestRegression(t *testing.T) {
 					}
 				}
 				h, _ := s.finish()
-				verify(t, &jepsen.History{Meta: h.Meta}, nil, s.logs.verdicts()...)
+				verify(t, &harness.History{Meta: h.Meta}, nil, s.logs.verdicts()...)
 			})
 		}
 	})

@@ -13,7 +13,7 @@ import (
 
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // The checks of TestSimApp.
@@ -248,8 +248,8 @@ func (r *appRecord) granted(key string, l *miwnode.Lease, limit int) {
 }
 
 // checkHolders counts the holders of a key whenever one begins to act.
-func (r *appRecord) checkHolders(runs []jepsen.Run) {
-	runs = slices.DeleteFunc(slices.Clone(runs), func(run jepsen.Run) bool { return r.grants[run.Token].limit == 0 })
+func (r *appRecord) checkHolders(runs []harness.Run) {
+	runs = slices.DeleteFunc(slices.Clone(runs), func(run harness.Run) bool { return r.grants[run.Token].limit == 0 })
 	for _, run := range runs {
 		r.checked[checkLimits]++
 		r.checked[checkSlots]++
@@ -326,7 +326,7 @@ func (r *appRecord) requireOnce(version int, format string, args ...any) {
 }
 
 // verdicts runs the checks that need the whole history. Call it once.
-func (r *appRecord) verdicts(h *jepsen.History) (all []jepsen.Verdict) {
+func (r *appRecord) verdicts(h *harness.History) (all []harness.Verdict) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, key := range appCounters {
@@ -335,7 +335,7 @@ func (r *appRecord) verdicts(h *jepsen.History) (all []jepsen.Verdict) {
 	r.checkHolders(h.Runs)
 	r.checked[checkPauses] = r.counts[countPauses]
 	for _, check := range []string{checkCheckpoints, checkLimits, checkSlots, checkOnceFirst, checkOnceOnly, checkPauses, checkProgress} {
-		all = append(all, jepsen.NewVerdict(check, r.checked[check], r.faults[check]))
+		all = append(all, harness.NewVerdict(check, r.checked[check], r.faults[check]))
 	}
 	return all
 }

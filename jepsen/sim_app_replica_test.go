@@ -19,7 +19,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/service"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -136,12 +136,12 @@ func (r *appReplica) work(ctx context.Context, l *miwnode.Lease, d time.Duration
 }
 
 // begin records a run. It returns nil if the process is dead.
-func (r *appReplica) begin(l *miwnode.Lease) *jepsen.RunHandle {
-	return r.r.Start(jepsen.Run{Proc: r.p.proc, Node: r.sn.name, Key: l.Key(), Token: l.Token()}, l.Valid)
+func (r *appReplica) begin(l *miwnode.Lease) *harness.RunHandle {
+	return r.r.Start(harness.Run{Proc: r.p.proc, Node: r.sn.name, Key: l.Key(), Token: l.Token()}, l.Valid)
 }
 
 // beginDeclared is begin for work that must wait for every Once of this version.
-func (r *appReplica) beginDeclared(l *miwnode.Lease) *jepsen.RunHandle {
+func (r *appReplica) beginDeclared(l *miwnode.Lease) *harness.RunHandle {
 	run := r.begin(l)
 	if run != nil {
 		r.record.requireOnce(r.version, "%s ran %s", r.p.proc, l.Key())
@@ -217,7 +217,7 @@ func (r *appReplica) pauseSuccessor(key string) {
 		return
 	}
 	session, _ := v.Session(waiters[0].SessionID)
-	name := jepsen.HostOf(session.NodeID)
+	name := harness.HostOf(session.NodeID)
 	over := r.r.Fault("pause", []string{name}, "pause "+name+" while it waits for "+key)
 	r.Pause(name)
 	r.wg.Go(func() {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/testing/replay"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -59,7 +59,7 @@ func TestSimApp(t *testing.T) {
 			}
 		}
 	})
-	run := func(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict) {
+	run := func(t *testing.T, cfg simConfig, faults []harness.Fault) (*harness.History, []harness.Step, []harness.Verdict) {
 		record := newAppRecord()
 		h, steps, extra := simulateApp(t, cfg, faults, record)
 		totals.Add("seeds", 1)
@@ -69,13 +69,13 @@ func TestSimApp(t *testing.T) {
 	}
 	runSeeds(t, 20, 2, func(seed int64) seedRun {
 		return seedRun{run: run, faults: appFaults(), cfg: simConfig{seed: seed, name: "applications"}}
-	}, func(c jepsen.Counts) bool { return c.Grants >= 20 && c.Runs >= 20 && c.Faults >= 3 }, &totals)
+	}, func(c harness.Counts) bool { return c.Grants >= 20 && c.Runs >= 20 && c.Faults >= 3 }, &totals)
 }
 
 // TestDefect_App plants bugs in checkpoints, limits and Once.
 func TestDefect_App(t *testing.T) {
 	skipIfRaceOrShort(t)
-	run := func(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict) {
+	run := func(t *testing.T, cfg simConfig, faults []harness.Fault) (*harness.History, []harness.Step, []harness.Verdict) {
 		return simulateApp(t, cfg, faults, newAppRecord())
 	}
 	for _, d := range []struct{ bug, check string }{
@@ -93,23 +93,23 @@ func TestDefect_App(t *testing.T) {
 	}
 }
 
-func appFaults() []jepsen.Fault {
+func appFaults() []harness.Fault {
 	return only("cut", "cut-link", "cut-outgoing", "cut-incoming", "cut-one-way", "cut-all", "isolate-leader", "bridge", "flapping",
-		"jumble", "lossy", "pause", "crash", "crash-move", "crash-two", "restart", "step-down", jepsen.DiskSlow)
+		"jumble", "lossy", "pause", "crash", "crash-move", "crash-two", "restart", "step-down", harness.DiskSlow)
 }
 
 // simulateApp runs one seed. Two in three restart their nodes to deploy, and the others replace them.
-func simulateApp(t *testing.T, cfg simConfig, faults []jepsen.Fault, record *appRecord) (h *jepsen.History, steps []jepsen.Step, extra []jepsen.Verdict) {
+func simulateApp(t *testing.T, cfg simConfig, faults []harness.Fault, record *appRecord) (h *harness.History, steps []harness.Step, extra []harness.Verdict) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg.timing, cfg.nodes = appTiming, []int{3, 3, 5, 3, 4, 3, 3, 5, 3, 7}[cfg.seed%10]
 		if cfg.seed%3 == 0 {
-			cfg.nodes, cfg.deploy = 3+jepsen.SpareHosts, &deployConfig{size: 3}
+			cfg.nodes, cfg.deploy = 3+harness.SpareHosts, &deployConfig{size: 3}
 		}
 		a := newAppSim(t, cfg, record)
-		nemesis, deploys := &jepsen.Nemesis{C: a, R: a.r}, []jepsen.Fault{a.rollingRestart()}
+		nemesis, deploys := &harness.Nemesis{C: a, R: a.r}, []harness.Fault{a.rollingRestart()}
 		finishDeploys := func() error { a.rollout.Wait(); return nil }
 		if cfg.deploy != nil {
-			o := jepsen.NewOrchestrator(a, a.r, cfg.deploy.size, false, 50*time.Millisecond)
+			o := harness.NewOrchestrator(a, a.r, cfg.deploy.size, false, 50*time.Millisecond)
 			o.Start(a.ctx)
 			nemesis, deploys = o.Nemesis(nil), a.replacements()
 			finishDeploys = func() error { _, err := o.Finish(appRecovery); return err }
@@ -143,9 +143,9 @@ func simulateApp(t *testing.T, cfg simConfig, faults []jepsen.Fault, record *app
 }
 
 // appSchedule draws about six faults and one or two deploys, within 14 s.
-func appSchedule(seed int64, faults, deploys []jepsen.Fault, nodes []string) []jepsen.Step {
-	steps := jepsen.Schedule(seed, faults, nodes, 42*time.Second)
-	rollouts := jepsen.Schedule(^seed, deploys, nodes, 42*time.Second)
+func appSchedule(seed int64, faults, deploys []harness.Fault, nodes []string) []harness.Step {
+	steps := harness.Schedule(seed, faults, nodes, 42*time.Second)
+	rollouts := harness.Schedule(^seed, deploys, nodes, 42*time.Second)
 	steps = append(steps, rollouts[1])
 	if seed%4 == 0 {
 		steps = append(steps, rollouts[3])
@@ -154,7 +154,7 @@ func appSchedule(seed int64, faults, deploys []jepsen.Fault, nodes []string) []j
 		steps[i].At /= 3
 		steps[i].For /= 2
 	}
-	slices.SortStableFunc(steps, func(a, b jepsen.Step) int { return cmp.Compare(a.At, b.At) })
+	slices.SortStableFunc(steps, func(a, b harness.Step) int { return cmp.Compare(a.At, b.At) })
 	return steps
 }
 
@@ -202,10 +202,10 @@ func (a *appSim) publishRelease() (version int) {
 }
 
 // replacements returns the orchestrator's deploys, each with a new version.
-func (a *appSim) replacements() []jepsen.Fault {
-	deploys := slices.DeleteFunc(jepsen.ReplaceFaults(), func(f jepsen.Fault) bool { return !strings.HasPrefix(f.Name, "deploy") })
+func (a *appSim) replacements() []harness.Fault {
+	deploys := slices.DeleteFunc(harness.ReplaceFaults(), func(f harness.Fault) bool { return !strings.HasPrefix(f.Name, "deploy") })
 	for i, f := range deploys {
-		deploys[i].Inject = func(ctx context.Context, n *jepsen.Nemesis, s jepsen.Step) error {
+		deploys[i].Inject = func(ctx context.Context, n *harness.Nemesis, s harness.Step) error {
 			a.publishRelease()
 			return f.Inject(ctx, n, s)
 		}
@@ -215,7 +215,7 @@ func (a *appSim) replacements() []jepsen.Fault {
 
 // rollingRestart returns a deploy that restarts each node with a new version, and waits until it
 // is ready.
-func (a *appSim) rollingRestart() jepsen.Fault {
+func (a *appSim) rollingRestart() harness.Fault {
 	roll := func() {
 		a.rolling <- struct{}{}
 		defer func() { <-a.rolling }()
@@ -237,7 +237,7 @@ func (a *appSim) rollingRestart() jepsen.Fault {
 			}
 		}
 	}
-	return jepsen.Fault{Name: "rolling-restart", Weight: 1, Late: true, Inject: func(context.Context, *jepsen.Nemesis, jepsen.Step) error {
+	return harness.Fault{Name: "rolling-restart", Weight: 1, Late: true, Inject: func(context.Context, *harness.Nemesis, harness.Step) error {
 		a.rollout.Go(roll)
 		return nil
 	}}

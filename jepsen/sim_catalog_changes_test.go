@@ -12,7 +12,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // workerChanges adds changes of settings, rollbacks and repairs to the catalog simulation. The
@@ -49,7 +49,7 @@ func previousSource(w *fsm.Worker) string {
 
 // reload is a rollback if that loads the requested source. Otherwise it mostly changes the settings
 // too, to values that name the call and its source.
-func (e *simCatalog) reload(ctx context.Context, by string, c jepsen.WorkerChange, options []worker.Option) (etag uint64, err error) {
+func (e *simCatalog) reload(ctx context.Context, by string, c harness.WorkerChange, options []worker.Option) (etag uint64, err error) {
 	changes, draw := e.s.cfg.catalog.changes, crc32.ChecksumIEEE([]byte(by))%4
 	w, known := e.l.n.View().Worker(c.ID)
 	switch {
@@ -72,8 +72,8 @@ func (e *simCatalog) reload(ctx context.Context, by string, c jepsen.WorkerChang
 // repairWorkers, in a bubble, breaks workers, rolls them back and reloads the failed ones.
 func (s *simCluster) repairWorkers(ctx context.Context) {
 	rng := rand.New(rand.NewPCG(uint64(s.cfg.seed), 0x726570))
-	var endpoint jepsen.CatalogEndpoint
-	o := &jepsen.CatalogOperator{Name: "repair", R: s.r, Endpoint: func(string) jepsen.CatalogEndpoint { return endpoint }}
+	var endpoint harness.CatalogEndpoint
+	o := &harness.CatalogOperator{Name: "repair", R: s.r, Endpoint: func(string) harness.CatalogEndpoint { return endpoint }}
 	for ; ctx.Err() == nil; time.Sleep(2 * time.Second) {
 		p := s.any()
 		if endpoint = s.catalogEndpoint(s.names[rng.IntN(len(s.names))]); p == nil || endpoint == nil {
@@ -88,7 +88,7 @@ func (s *simCluster) repairWorkers(ctx context.Context) {
 				continue
 			}
 			limit, cancel := context.WithTimeout(ctx, 2*time.Second)
-			err := o.Do(limit, "", jepsen.WorkerChange{Kind: jepsen.KindReload, ID: w.ID, Source: source})
+			err := o.Do(limit, "", harness.WorkerChange{Kind: harness.KindReload, ID: w.ID, Source: source})
 			if cancel(); w.State == fsm.WorkerFailed {
 				s.cfg.catalog.changes.count("repairs", err)
 			}

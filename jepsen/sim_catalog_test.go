@@ -16,7 +16,7 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/replay"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -30,7 +30,7 @@ const (
 // how it loads and runs.
 type catalogConfig struct {
 	runtime  string // worker.RuntimeFunc, or another whose code is an artifact
-	pool     *jepsen.CatalogPool
+	pool     *harness.CatalogPool
 	changes  *workerChanges // nil unless settings change
 	mu       sync.Mutex
 	catalogs map[*simProcess]*worker.Catalog // guarded by mu
@@ -41,7 +41,7 @@ type catalogConfig struct {
 var simSources = []string{"good", "slow", "flaky", "good", "slow", "flaky", "hung", "bad", "crash", "done"}
 
 func newCatalogConfig() *catalogConfig {
-	return &catalogConfig{runtime: worker.RuntimeFunc, pool: &jepsen.CatalogPool{Most: 26, Alive: 10}, catalogs: map[*simProcess]*worker.Catalog{}, marked: map[string]string{}}
+	return &catalogConfig{runtime: worker.RuntimeFunc, pool: &harness.CatalogPool{Most: 26, Alive: 10}, catalogs: map[*simProcess]*worker.Catalog{}, marked: map[string]string{}}
 }
 
 // scriptedRuntime is the worker runtime of one simulated process. Its behavior depends on the
@@ -72,7 +72,7 @@ func (r *scriptedRuntime) Check(worker.Spec) error { return nil }
 
 // Load implements worker.Runtime, in a bubble.
 func (r *scriptedRuntime) Load(ctx context.Context, p worker.Program) (_ worker.Unit, err error) {
-	over := r.s.r.Load(jepsen.Loading{Proc: r.l.proc, Key: fsm.WorkerKey(p.WorkerID), Source: p.Source})
+	over := r.s.r.Load(harness.Loading{Proc: r.l.proc, Key: fsm.WorkerKey(p.WorkerID), Source: p.Source})
 	defer func() { over(err == nil) }()
 	r.mu.Lock()
 	r.tries[p.WorkerID]++
@@ -124,11 +124,11 @@ func (u *scriptedUnit) Unload() error { return nil }
 // Run implements worker.Unit.
 func (u *scriptedUnit) Run(ctx context.Context, run worker.Run) error {
 	u.r.s.checkRunSettings(u.p, run)
-	g := jepsen.Grant{Proc: u.r.l.proc, Node: u.r.sn.name, Key: run.Key, Token: run.Token, Valid: run.Lease.Valid, Draining: run.Draining(), Dead: u.r.l.dead}
+	g := harness.Grant{Proc: u.r.l.proc, Node: u.r.sn.name, Key: run.Key, Token: run.Token, Valid: run.Lease.Valid, Draining: run.Draining(), Dead: u.r.l.dead}
 	if u.p.Source != "crash" && u.p.Source != "done" {
 		return u.r.s.work.Do(ctx, g)
 	}
-	h := u.r.s.r.Start(jepsen.Run{Proc: g.Proc, Node: g.Node, Key: g.Key, Token: g.Token}, g.Valid)
+	h := u.r.s.r.Start(harness.Run{Proc: g.Proc, Node: g.Node, Key: g.Key, Token: g.Token}, g.Valid)
 	defer h.Stop()
 	t := time.NewTimer(time.Second)
 	defer t.Stop()
@@ -184,7 +184,7 @@ func (s *simCluster) leaveAndRejoin(ctx context.Context, sn *simNode, rng *rand.
 			if s.calm.Load() {
 				return
 			}
-			back = s.r.Fault(jepsen.FaultAway, []string{sn.name}, sn.name+" leaves the group for "+away.Round(time.Millisecond).String())
+			back = s.r.Fault(harness.FaultAway, []string{sn.name}, sn.name+" leaves the group for "+away.Round(time.Millisecond).String())
 			leave()
 		})
 		_ = run(there)
@@ -198,14 +198,14 @@ func (s *simCluster) leaveAndRejoin(ctx context.Context, sn *simNode, rng *rand.
 	}
 }
 
-// simCatalog is the jepsen.CatalogEndpoint of one simulated process.
+// simCatalog is the harness.CatalogEndpoint of one simulated process.
 type simCatalog struct {
 	simEndpoint
 	cat *worker.Catalog
 }
 
 // catalogEndpoint returns a node's endpoint, or nil while it is down.
-func (s *simCluster) catalogEndpoint(name string) jepsen.CatalogEndpoint {
+func (s *simCluster) catalogEndpoint(name string) harness.CatalogEndpoint {
 	p := s.processOf(name)
 	if p == nil {
 		return nil
@@ -235,8 +235,8 @@ func (k keyed) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
 	return k.n.Propose(ctx, op, node.WithIdempotency(k.key, hash[:]))
 }
 
-// Create implements jepsen.CatalogEndpoint.
-func (e *simCatalog) Create(ctx context.Context, key, by string, w jepsen.NewWorker) (id string, etag uint64, err error) {
+// Create implements harness.CatalogEndpoint.
+func (e *simCatalog) Create(ctx context.Context, key, by string, w harness.NewWorker) (id string, etag uint64, err error) {
 	err = e.through(ctx, func(ctx context.Context) error {
 		got, err := e.cat.Create(ctx, worker.Spec{Name: w.Name, Runtime: e.s.cfg.catalog.runtime, Source: w.Source, Tags: w.Tags, Start: w.Start}, worker.By(by), worker.Via(keyed{e.l.n, key}))
 		if err == nil {
@@ -247,20 +247,20 @@ func (e *simCatalog) Create(ctx context.Context, key, by string, w jepsen.NewWor
 	return id, etag, err
 }
 
-// Change implements jepsen.CatalogEndpoint.
-func (e *simCatalog) Change(ctx context.Context, key, by string, c jepsen.WorkerChange) (etag uint64, err error) {
+// Change implements harness.CatalogEndpoint.
+func (e *simCatalog) Change(ctx context.Context, key, by string, c harness.WorkerChange) (etag uint64, err error) {
 	options := []worker.Option{worker.IfEtag(c.Etag), worker.By(by), worker.Via(keyed{e.l.n, key})}
 	err = e.through(ctx, func(ctx context.Context) (err error) {
 		switch c.Kind {
-		case jepsen.KindStart:
+		case harness.KindStart:
 			etag, err = e.cat.Start(ctx, c.ID, options...)
-		case jepsen.KindStop:
+		case harness.KindStop:
 			etag, err = e.cat.Stop(ctx, c.ID, options...)
-		case jepsen.KindReload:
+		case harness.KindReload:
 			etag, err = e.reload(ctx, by, c, options)
-		case jepsen.KindTag:
+		case harness.KindTag:
 			etag, err = e.cat.SetTags(ctx, c.ID, c.Tags, options...)
-		case jepsen.KindDelete:
+		case harness.KindDelete:
 			err = e.cat.Delete(ctx, c.ID, options...)
 		}
 		return err
@@ -268,8 +268,8 @@ func (e *simCatalog) Change(ctx context.Context, key, by string, c jepsen.Worker
 	return etag, err
 }
 
-// Show implements jepsen.CatalogEndpoint.
-func (e *simCatalog) Show(ctx context.Context, id string) (w jepsen.WorkerSeen, etag uint64, err error) {
+// Show implements harness.CatalogEndpoint.
+func (e *simCatalog) Show(ctx context.Context, id string) (w harness.WorkerSeen, etag uint64, err error) {
 	err = e.through(ctx, func(ctx context.Context) error {
 		v, _, err := e.l.n.Read(ctx, node.Linearizable)
 		if err != nil {
@@ -283,9 +283,9 @@ func (e *simCatalog) Show(ctx context.Context, id string) (w jepsen.WorkerSeen, 
 		for _, l := range rec.Tags {
 			tags[l.Key] = l.Value
 		}
-		w = jepsen.WorkerSeen{
+		w = harness.WorkerSeen{
 			Name: rec.Name, Source: rec.History[len(rec.History)-1].Text, State: rec.State.String(), StartRequested: rec.StartRequested,
-			KeepsRunning: rec.KeepsRunning, Tags: jepsen.TagText(tags),
+			KeepsRunning: rec.KeepsRunning, Tags: harness.TagText(tags),
 		}
 		if rec.Error != nil {
 			w.Error = rec.Error.Type
@@ -314,7 +314,7 @@ func (s *simCluster) driver() string {
 // existing workers.
 type workerSteering struct{ simSteering }
 
-func (g workerSteering) Members() (all []jepsen.GroupInstance) {
+func (g workerSteering) Members() (all []harness.GroupInstance) {
 	v := g.view()
 	if v == nil {
 		return nil
@@ -324,12 +324,12 @@ func (g workerSteering) Members() (all []jepsen.GroupInstance) {
 		return nil
 	}
 	for _, sess := range group.Members() {
-		all = append(all, jepsen.GroupInstance{ID: sess.InstanceID, Node: sess.NodeID, Draining: sess.Draining(), Cordoned: sess.Cordoned()})
+		all = append(all, harness.GroupInstance{ID: sess.InstanceID, Node: sess.NodeID, Draining: sess.Draining(), Cordoned: sess.Cordoned()})
 	}
 	return all
 }
 
-// Steer implements jepsen.Steering.
+// Steer implements harness.Steering.
 func (g workerSteering) Steer(ctx context.Context, verb, name, to string) error {
 	v := g.view()
 	if v == nil {
@@ -393,7 +393,7 @@ func (s *simCluster) workersRest() {
 	for w := range v.Workers("") {
 		ids = append(ids, w.ID)
 	}
-	if err := jepsen.CatalogAtRest(s.ctx, s.r, s.catalogEndpoint(jepsen.HostOf(p.n.ID())), s.cfg.catalog.pool, ids); err != nil {
+	if err := harness.CatalogAtRest(s.ctx, s.r, s.catalogEndpoint(harness.HostOf(p.n.ID())), s.cfg.catalog.pool, ids); err != nil {
 		s.t.Error(err)
 	}
 	g, ok := v.Group(fsm.WorkersGroup)
@@ -405,22 +405,22 @@ func (s *simCluster) workersRest() {
 
 // catalogFaults returns simFaults plus driver crashes. It omits wall-clock jumps, which expire
 // idempotency keys early.
-func catalogFaults(driver func() string) []jepsen.Fault {
-	var faults []jepsen.Fault
+func catalogFaults(driver func() string) []harness.Fault {
+	var faults []harness.Fault
 	for _, f := range simFaults() {
 		if f.Name != "wall-jump" {
 			faults = append(faults, f)
 		}
 	}
-	return append(faults, jepsen.CrashDriver(driver))
+	return append(faults, harness.CrashDriver(driver))
 }
 
 // simulateCatalog runs one catalog seed under catalogFaults and returns its history.
-func simulateCatalog(t *testing.T, cfg simConfig, _ []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict) {
+func simulateCatalog(t *testing.T, cfg simConfig, _ []harness.Fault) (*harness.History, []harness.Step, []harness.Verdict) {
 	var (
-		h     *jepsen.History
-		extra []jepsen.Verdict
-		steps []jepsen.Step
+		h     *harness.History
+		extra []harness.Verdict
+		steps []harness.Step
 	)
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(uint64(cfg.seed), 0x6c6f6164))
@@ -433,7 +433,7 @@ func simulateCatalog(t *testing.T, cfg simConfig, _ []jepsen.Fault) (*jepsen.His
 		s := newSim(t, cfg)
 		faults := catalogFaults(s.driver)
 		if steps = cfg.steps; steps == nil {
-			steps = jepsen.Schedule(cfg.seed, faults, s.names, length)
+			steps = harness.Schedule(cfg.seed, faults, s.names, length)
 		}
 		if !s.ready(30 * time.Second) {
 			t.Error("the cluster was not ready within 30 s")
@@ -441,16 +441,16 @@ func simulateCatalog(t *testing.T, cfg simConfig, _ []jepsen.Fault) (*jepsen.His
 		octx, stop := context.WithCancel(s.ctx)
 		var operating sync.WaitGroup
 		for i := range 4 {
-			o := &jepsen.CatalogOperator{
+			o := &harness.CatalogOperator{
 				Name: fmt.Sprintf("o%d", i+1), R: s.r, Rng: rand.New(rand.NewPCG(uint64(cfg.seed), uint64(200+i))), Nodes: s.names,
 				Endpoint: s.catalogEndpoint, Pool: cfg.catalog.pool, Sources: simSources, CallTimeout: 2 * time.Second, Pause: 2 * time.Second,
 			}
 			operating.Go(func() { o.Run(octx) })
 		}
-		marks := &jepsen.GroupOperator{R: s.r, Rng: rand.New(rand.NewPCG(uint64(cfg.seed), 0x6f70)), Group: fsm.WorkersGroup, Workloads: []string{"1", "2", "3"}, S: workerSteering{simSteering{s}}}
+		marks := &harness.GroupOperator{R: s.r, Rng: rand.New(rand.NewPCG(uint64(cfg.seed), 0x6f70)), Group: fsm.WorkersGroup, Workloads: []string{"1", "2", "3"}, S: workerSteering{simSteering{s}}}
 		operating.Go(func() { marks.Run(octx) })
 		operating.Go(func() { s.repairWorkers(octx) })
-		(&jepsen.Nemesis{C: s, R: s.r, Faults: faults}).Run(s.ctx, steps)
+		(&harness.Nemesis{C: s, R: s.r, Faults: faults}).Run(s.ctx, steps)
 		stop()
 		operating.Wait()
 
@@ -483,11 +483,11 @@ func simulateCatalog(t *testing.T, cfg simConfig, _ []jepsen.Fault) (*jepsen.His
 // crash, pause, restart and are partitioned.
 func TestSimCatalog(t *testing.T) {
 	var totals replay.Totals
-	run := func(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict) {
+	run := func(t *testing.T, cfg simConfig, faults []harness.Fault) (*harness.History, []harness.Step, []harness.Verdict) {
 		cfg.catalog = newCatalogConfig()
 		h, steps, extra := simulateCatalog(t, cfg, faults)
 		totals.AddAll(cfg.catalog.changes.counts)
-		c := jepsen.CountCatalog(h)
+		c := harness.CountCatalog(h)
 		t.Logf("%+v", c)
 		if cfg.steps == nil && (c.Workers < 3 || c.Changes < 10 || c.Starts < 3 || c.Loads < 2) {
 			soakErrorf(t, "too little activity: %+v", c)
@@ -504,7 +504,7 @@ func TestSimCatalog(t *testing.T) {
 	})
 	runSeeds(t, catalogSeeds, catalogRaced, func(seed int64) seedRun {
 		return seedRun{run: run, cfg: simConfig{seed: seed, name: "workers under random faults", stubborn: 60}}
-	}, func(c jepsen.Counts) bool {
+	}, func(c harness.Counts) bool {
 		return c.Grants >= 8 && c.Runs >= 2 && c.Faults >= 2 && c.Rests == 1
 	}, &totals)
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/testing/replay"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // The number of client seeds at full size, without and with the race detector.
@@ -39,13 +39,13 @@ func (s *simCluster) serveAPI(p *simProcess) error {
 }
 
 // HTTPNetwork returns the network of the Go clients, for the HTTP faults.
-func (s *simCluster) HTTPNetwork() *jepsen.HTTPNetwork { return s.http }
+func (s *simCluster) HTTPNetwork() *harness.HTTPNetwork { return s.http }
 
 // serveHTTP passes a request to the API handler of a node.
-func (s *simCluster) serveHTTP(ctx context.Context, req jepsen.HTTPRequest) (jepsen.HTTPResponse, error) {
+func (s *simCluster) serveHTTP(ctx context.Context, req harness.HTTPRequest) (harness.HTTPResponse, error) {
 	p := s.processOf(req.Node)
 	if p == nil {
-		return jepsen.HTTPResponse{}, errors.New("connection refused")
+		return harness.HTTPResponse{}, errors.New("connection refused")
 	}
 	recorder := httptest.NewRecorder()
 	err := (&simEndpoint{s: s, name: req.Node, l: p}).through(ctx, func(ctx context.Context) error {
@@ -60,7 +60,7 @@ func (s *simCluster) serveHTTP(ctx context.Context, req jepsen.HTTPRequest) (jep
 		p.api.ServeHTTP(w, r)
 		return ctx.Err()
 	})
-	return jepsen.HTTPResponse{Status: recorder.Code, Header: recorder.Header(), Body: recorder.Body.Bytes()}, err
+	return harness.HTTPResponse{Status: recorder.Code, Header: recorder.Header(), Body: recorder.Body.Bytes()}, err
 }
 
 // failingWriter delivers what is written, but tells the handler that the connection broke.
@@ -78,36 +78,36 @@ func (w failingWriter) Write(b []byte) (int, error) {
 func (failingWriter) FlushError() error { return io.ErrClosedPipe }
 
 // goClients creates the Go clients.
-func (s *simCluster) goClients() *jepsen.GoClients {
-	s.http = jepsen.NewHTTPNetwork(s.r, s.cfg.seed, s, s.serveWithDefects)
-	g, err := jepsen.NewGoClients(s.http, jepsen.GoClientsConfig{Seed: s.cfg.seed, Margin: s.cfg.timing.Margin, Drift: true})
+func (s *simCluster) goClients() *harness.GoClients {
+	s.http = harness.NewHTTPNetwork(s.r, s.cfg.seed, s, s.serveWithDefects)
+	g, err := harness.NewGoClients(s.http, harness.GoClientsConfig{Seed: s.cfg.seed, Margin: s.cfg.timing.Margin, Drift: true})
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	return g
 }
 
-type serveFunc func(context.Context, jepsen.HTTPRequest) (jepsen.HTTPResponse, error)
+type serveFunc func(context.Context, harness.HTTPRequest) (harness.HTTPResponse, error)
 
 // simulateClients runs one seed of the Go clients. HTTP faults have a schedule of their own.
-func simulateClients(t *testing.T, cfg simConfig, faults []jepsen.Fault) (h *jepsen.History, steps []jepsen.Step, extra []jepsen.Verdict) {
+func simulateClients(t *testing.T, cfg simConfig, faults []harness.Fault) (h *harness.History, steps []harness.Step, extra []harness.Verdict) {
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(uint64(cfg.seed), 0x6c6f6164))
 		length := 28*time.Second + time.Duration(rng.Int64N(int64(12*time.Second)))
 		s := newSim(t, cfg)
 		if steps = cfg.steps; steps == nil {
-			ofNodes := slices.DeleteFunc(slices.Clone(faults), func(f jepsen.Fault) bool { return jepsen.IsHTTPFault(f.Name) })
+			ofNodes := slices.DeleteFunc(slices.Clone(faults), func(f harness.Fault) bool { return harness.IsHTTPFault(f.Name) })
 			if len(ofNodes) > 0 {
-				steps = jepsen.Schedule(cfg.seed, ofNodes, s.names, length)
+				steps = harness.Schedule(cfg.seed, ofNodes, s.names, length)
 			}
-			steps = jepsen.WithHTTPFaults(steps, cfg.seed, faults, length)
+			steps = harness.WithHTTPFaults(steps, cfg.seed, faults, length)
 		}
 		if !s.ready(30 * time.Second) {
 			t.Error("the cluster was not ready within 30 s")
 		}
 		clients := s.goClients()
 		clients.Start()
-		(&jepsen.Nemesis{C: s, R: s.r, Faults: faults}).Run(s.ctx, steps)
+		(&harness.Nemesis{C: s, R: s.r, Faults: faults}).Run(s.ctx, steps)
 		s.mend()
 		clients.Settle(s.ctx)
 		clients.Close()
@@ -121,25 +121,25 @@ func simulateClients(t *testing.T, cfg simConfig, faults []jepsen.Fault) (h *jep
 func TestSimClient(t *testing.T) {
 	var totals replay.Totals
 	checkTotals(t, &totals, func(n map[string]int) {
-		for _, name := range jepsen.ActivityNames() {
+		for _, name := range harness.ActivityNames() {
 			if seeds := n["seeds"]; seeds >= clientSeeds && n[name] < seeds/4 {
 				t.Errorf("too little activity: %d %s in %d seeds", n[name], name, seeds)
 			}
 		}
 	})
-	counting := func(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict) {
+	counting := func(t *testing.T, cfg simConfig, faults []harness.Fault) (*harness.History, []harness.Step, []harness.Verdict) {
 		h, steps, extra := simulateClients(t, cfg, faults)
 		totals.Add("seeds", 1)
 		totals.AddAll(h.Activity())
 		return h, steps, extra
 	}
 	runSeeds(t, clientSeeds, clientRaced, func(seed int64) seedRun {
-		cfg := simConfig{seed: seed, name: "Go clients", api: true, nodes: []int{3, 3, 5, 1, 3, 2, 4}[seed%7], handles: jepsen.GoKeys[7:]}
+		cfg := simConfig{seed: seed, name: "Go clients", api: true, nodes: []int{3, 3, 5, 1, 3, 2, 4}[seed%7], handles: harness.GoKeys[7:]}
 		cfg.hooks = func(_ string, h *failpoint.Hooks) { h.SnapshotEntries *= 5 } // the clients write much
-		faults := jepsen.SimHTTPFaults()
+		faults := harness.SimHTTPFaults()
 		if cfg.nodes > 1 && seed%5 > 0 {
 			faults = append(faults, simFaults()...)
 		}
 		return seedRun{run: counting, faults: faults, cfg: cfg}
-	}, func(c jepsen.Counts) bool { return c.Grants >= 20 && c.Runs >= 20 && c.Faults >= 4 }, &totals)
+	}, func(c harness.Counts) bool { return c.Grants >= 20 && c.Runs >= 20 && c.Faults >= 4 }, &totals)
 }

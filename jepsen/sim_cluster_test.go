@@ -21,7 +21,7 @@ import (
 	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/internal/testing/delay"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport/memnet"
 )
@@ -57,7 +57,7 @@ type simConfig struct {
 	// restless, if not 0, overrides Work.Restless; -1 means none.
 	restless int
 	// steps, if set, replace the seed's schedule.
-	steps []jepsen.Step
+	steps []harness.Step
 	// lasts is the minimum duration of a fault.
 	lasts time.Duration
 	// snapshots forces frequent snapshots and a short log, which odd seeds have anyway.
@@ -72,7 +72,7 @@ type simConfig struct {
 	// outdated starts the initial nodes at an older state version, until they are upgraded.
 	outdated bool
 	// crashPoints are armed for the first start of the nodes, by name.
-	crashPoints map[string]jepsen.CrashPoint
+	crashPoints map[string]harness.CrashPoint
 	// hooks, if set, edits a node's test hooks before each start.
 	hooks func(name string, s *failpoint.Hooks)
 }
@@ -84,15 +84,15 @@ var simTiming = node.Timing{
 }
 
 // simCluster is a cluster in a bubble, with real raft, transport code and files, an in-memory
-// network and drifting clocks. It implements jepsen.Cluster.
+// network and drifting clocks. It implements harness.Cluster.
 type simCluster struct {
 	t     *testing.T
 	cfg   simConfig
 	c     *nodetest.Cluster
 	net   *memnet.Net
-	http  *jepsen.HTTPNetwork // nil without Go clients
-	r     *jepsen.Recorder
-	work  *jepsen.Work
+	http  *harness.HTTPNetwork // nil without Go clients
+	r     *harness.Recorder
+	work  *harness.Work
 	hangs hangableWork
 	ctx   context.Context // stops the work, the readers and the clients
 	stop  context.CancelFunc
@@ -163,7 +163,7 @@ type simProcess struct {
 	leaving bool
 }
 
-var _ jepsen.FailpointCluster = (*simCluster)(nil)
+var _ harness.FailpointCluster = (*simCluster)(nil)
 
 // newSim creates a cluster and starts its nodes. Call it in a bubble.
 func newSim(t *testing.T, cfg simConfig) *simCluster {
@@ -174,7 +174,7 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 	rng := rand.New(rand.NewPCG(uint64(cfg.seed), 0x636c6f636b))
 	for i := range cmp.Or(cfg.nodes, 3) {
 		name := fmt.Sprintf("n%d", i+1)
-		rate := jepsen.ClockRate(rng)
+		rate := harness.ClockRate(rng)
 		if cfg.rates != nil {
 			rate = cfg.rates[i]
 		}
@@ -198,11 +198,11 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 		stall = cfg.stallTimeout + cfg.timing.StopBudget
 		s.hangs = hangableWork{orders: map[string]chan bool{}, over: map[string]func(){}}
 	}
-	s.r = jepsen.NewRecorder(jepsen.Meta{Tier: "simulation", Name: cfg.name, Seed: cfg.seed, Nodes: s.names, Defect: cfg.defect, Bounds: jepsen.Bounds{
+	s.r = harness.NewRecorder(harness.Meta{Tier: "simulation", Name: cfg.name, Seed: cfg.seed, Nodes: s.names, Defect: cfg.defect, Bounds: harness.Bounds{
 		TTL: cfg.timing.SessionTTL, Election: 8 * cfg.timing.RaftTimeout, Slack: slack, Stall: stall, Wanted: wanted,
 	}})
 	if last := s.nodes[s.names[len(s.names)-1]]; cfg.latecomer {
-		last.absent.Store(new(s.r.Fault(jepsen.FaultAbsent, []string{last.name}, last.name+" has not joined yet")))
+		last.absent.Store(new(s.r.Fault(harness.FaultAbsent, []string{last.name}, last.name+" has not joined yet")))
 		last.outdated.Store(false)
 	}
 	if cfg.deploy != nil {
@@ -219,7 +219,7 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 				c.UpgradeDelay = 24 * time.Hour
 			}
 			if cfg.deploy == nil {
-				c.MinVoters = min(len(s.names), jepsen.DefaultVoters)
+				c.MinVoters = min(len(s.names), harness.DefaultVoters)
 			} else {
 				c.Join, c.Ephemeral, c.ReapAfter = []string{serviceName}, cfg.deploy.ephemeral, cfg.deploy.reapAfter
 			}
@@ -246,7 +246,7 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 	s.net = s.c.Net
 	s.publish()
 	s.net.SetDefault(time.Millisecond, time.Millisecond, 0)
-	s.work = jepsen.NewWork(s.r, cfg.seed, cfg.timing.StopBudget)
+	s.work = harness.NewWork(s.r, cfg.seed, cfg.timing.StopBudget)
 	s.work.Stubborn, s.work.Late = cfg.stubborn, cfg.late
 	if cfg.restless != 0 {
 		s.work.Restless = cfg.restless
@@ -265,7 +265,7 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 	return s
 }
 
-// Nodes implements jepsen.Cluster.
+// Nodes implements harness.Cluster.
 func (s *simCluster) Nodes() []string { return s.names }
 
 func (s *simCluster) node(name string) *simNode { return s.nodes[name] }
@@ -279,10 +279,10 @@ func (s *simCluster) processOf(name string) *simProcess {
 	return s.nodes[name].process
 }
 
-// Up implements jepsen.Cluster.
+// Up implements harness.Cluster.
 func (s *simCluster) Up(name string) bool { return s.processOf(name) != nil }
 
-// Leader implements jepsen.Cluster. It returns the leader with the highest term.
+// Leader implements harness.Cluster. It returns the leader with the highest term.
 func (s *simCluster) Leader() string {
 	best, term := "", uint64(0)
 	for _, name := range s.names {
@@ -295,10 +295,10 @@ func (s *simCluster) Leader() string {
 	return best
 }
 
-// Can implements jepsen.Cluster.
-func (s *simCluster) Can(jepsen.Verb) error { return nil }
+// Can implements harness.Cluster.
+func (s *simCluster) Can(harness.Verb) error { return nil }
 
-// Start implements jepsen.Cluster.
+// Start implements harness.Cluster.
 func (s *simCluster) Start(name string, newAddress bool) error {
 	return s.start(name, newAddress, func() {})
 }
@@ -424,7 +424,7 @@ func (s *simCluster) ended(sn *simNode, p *simProcess) {
 }
 
 // over marks the process as dead for all observers.
-func (p *simProcess) over(r *jepsen.Recorder, how string) {
+func (p *simProcess) over(r *harness.Recorder, how string) {
 	p.once.Do(func() {
 		r.Kill(p.proc, how)
 		close(p.dead)
@@ -485,7 +485,7 @@ func (s *simCluster) mend() {
 
 // finish heals all faults, lets the cluster settle, samples the replicas, stops the nodes
 // gracefully and returns the history.
-func (s *simCluster) finish() (*jepsen.History, []jepsen.Verdict) {
+func (s *simCluster) finish() (*harness.History, []harness.Verdict) {
 	s.mend()
 	rest := s.cfg.timing.SessionTTL + 8*s.cfg.timing.RaftTimeout + 4*time.Second
 	time.Sleep(rest)
@@ -507,7 +507,7 @@ func (s *simCluster) finish() (*jepsen.History, []jepsen.Verdict) {
 	}
 	h := s.r.Finish()
 	for _, f := range h.Found {
-		if f.Check == jepsen.CheckRecovery { // a finding of the orchestrator
+		if f.Check == harness.CheckRecovery { // a finding of the orchestrator
 			recovery.OK, recovery.Faults = false, append(recovery.Faults, fmt.Sprintf("at %v: %s", f.At, f.What))
 		}
 	}
@@ -523,18 +523,18 @@ func (s *simCluster) finish() (*jepsen.History, []jepsen.Verdict) {
 		<-p.done
 	}
 	s.wg.Wait()
-	var logs []jepsen.Verdict
+	var logs []harness.Verdict
 	if len(s.names) > 1 { // they compare nodes
 		logs = s.logs.verdicts()
 	}
-	return h, append(logs, recovery, s.oneCluster(), jepsen.NewVerdict(jepsen.CheckLeave, len(procs), s.slow), jepsen.NewVerdict(jepsen.CheckExits, len(s.names), s.exits))
+	return h, append(logs, recovery, s.oneCluster(), harness.NewVerdict(harness.CheckLeave, len(procs), s.slow), harness.NewVerdict(harness.CheckExits, len(s.names), s.exits))
 }
 
 // oneCluster checks that all processes that applied anything belonged to the same cluster.
-func (s *simCluster) oneCluster() jepsen.Verdict {
+func (s *simCluster) oneCluster() harness.Verdict {
 	var faults []string
 	if len(s.clusters) > 1 {
 		faults = append(faults, fmt.Sprintf("there were %d clusters: %v", len(s.clusters), s.clusters))
 	}
-	return jepsen.NewVerdict("one-cluster", len(s.clusters), faults)
+	return harness.NewVerdict("one-cluster", len(s.clusters), faults)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/internal/testing/replay"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // Time in a bubble advances only while every goroutine is blocked, so no goroutine
@@ -29,9 +29,9 @@ var (
 )
 
 // simFaults are all faults of a simulated cluster with fixed members.
-func simFaults() []jepsen.Fault {
-	return append(jepsen.AllFaults(), diskLowFault(),
-		delayFault(jepsen.FaultDelay, 10, steadyTargets, false),
+func simFaults() []harness.Fault {
+	return append(harness.AllFaults(), diskLowFault(),
+		delayFault(harness.FaultDelay, 10, steadyTargets, false),
 		delayFault("delay-election", 14, electionTargets, true))
 }
 
@@ -39,22 +39,22 @@ func simFaults() []jepsen.Fault {
 // call that raft makes to the component Doom.Step. Repeated calls don't count, so a
 // call made once per election is hit as often as a heartbeat. With election,
 // leadership moves to the node, or away from it if it leads.
-func delayFault(name string, weight int, targets []delayTarget, election bool) jepsen.Fault {
-	var points []jepsen.CrashPoint
+func delayFault(name string, weight int, targets []delayTarget, election bool) harness.Fault {
+	var points []harness.CrashPoint
 	for _, t := range targets {
 		for n := range t.calls {
-			points = append(points, jepsen.CrashPoint{Step: failpoint.Name(t.component), Nth: n + 1})
+			points = append(points, harness.CrashPoint{Step: failpoint.Name(t.component), Nth: n + 1})
 		}
 	}
-	return jepsen.Fault{
-		Name: name, Needs: []jepsen.Verb{jepsen.VerbStep}, Weight: weight, Late: true,
-		Draw: func(rng *rand.Rand, s *jepsen.Step) {
+	return harness.Fault{
+		Name: name, Needs: []harness.Verb{harness.VerbStep}, Weight: weight, Late: true,
+		Draw: func(rng *rand.Rand, s *harness.Step) {
 			// Up to an election timeout, a few elections, or more than a session TTL.
 			most := []time.Duration{300 * time.Millisecond, 2 * time.Second, 2 * time.Second, 5 * time.Second}[rng.IntN(4)]
 			s.Doom, s.Jump = &points[rng.IntN(len(points))], time.Millisecond+time.Duration(rng.Int64N(int64(most)))
 			s.For = max(s.For, s.Jump)
 		},
-		Inject: func(ctx context.Context, n *jepsen.Nemesis, step jepsen.Step) error {
+		Inject: func(ctx context.Context, n *harness.Nemesis, step harness.Step) error {
 			s := n.C.(*simCluster)
 			p := s.armDelay(step)
 			if p == nil || !election {
@@ -72,7 +72,7 @@ func delayFault(name string, weight int, targets []delayTarget, election bool) j
 
 // armDelay arms a delay in a node's process and returns the process, or nil if the node is
 // down.
-func (s *simCluster) armDelay(step jepsen.Step) *simProcess {
+func (s *simCluster) armDelay(step harness.Step) *simProcess {
 	p := s.processOf(step.Node)
 	if p != nil {
 		s.node(step.Node).delay.Store(&callDelay{step: step, life: p, until: s.r.Now() + step.For, seen: map[string]bool{}})
@@ -82,7 +82,7 @@ func (s *simCluster) armDelay(step jepsen.Step) *simProcess {
 
 // callDelay is a delay that waits for its call.
 type callDelay struct {
-	step  jepsen.Step
+	step  harness.Step
 	life  *simProcess
 	until time.Duration // when it expires unused
 
@@ -108,7 +108,7 @@ func (b *boot) raftCall(c testhook.Component, name string) {
 		return
 	}
 	delayed.Add(string(c), 1)
-	over := b.s.r.Fault(jepsen.FaultDelay, []string{b.sn.name}, fmt.Sprintf("%s: a goroutine waits %v at %s %q", b.sn.name, d.step.Jump.Round(time.Millisecond), c, name))
+	over := b.s.r.Fault(harness.FaultDelay, []string{b.sn.name}, fmt.Sprintf("%s: a goroutine waits %v at %s %q", b.sn.name, d.step.Jump.Round(time.Millisecond), c, name))
 	defer over()
 	// A node that stops may wait for this goroutine on a mutex, which halts the bubble's clock.
 	select {

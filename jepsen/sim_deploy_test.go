@@ -16,7 +16,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/artifact"
 	"github.com/miwnode/miwnode/internal/testing/replay"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // The number of deploy seeds at full size, without and with the race detector.
@@ -39,7 +39,7 @@ type deployConfig struct {
 	calm bool
 
 	addresses int // given out so far; guarded by simCluster.mu
-	counts    jepsen.DeployCounts
+	counts    harness.DeployCounts
 }
 
 // TestSimDeploy replaces and scales the replicas of a simulated application under
@@ -52,7 +52,7 @@ func TestSimDeploy(t *testing.T) {
 			t.Errorf("too little activity in %d seeds", seeds)
 		}
 	})
-	run := func(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict) {
+	run := func(t *testing.T, cfg simConfig, faults []harness.Fault) (*harness.History, []harness.Step, []harness.Verdict) {
 		cfg.deploy = drawDeploy(cfg.seed)
 		h, steps, extra := simulateDeploy(t, cfg, faults)
 		c := cfg.deploy.counts
@@ -70,7 +70,7 @@ func TestSimDeploy(t *testing.T) {
 		return seedRun{run: run, faults: simFaults(), cfg: simConfig{
 			seed: seed, name: "deploys under random faults", singletons: []string{"solo1", "solo2"}, group: group, stubborn: 60, restless: -1,
 		}}
-	}, func(c jepsen.Counts) bool { return c.Grants >= 15 && c.Runs >= 15 && c.Samples >= 5 }, &totals)
+	}, func(c harness.Counts) bool { return c.Grants >= 15 && c.Runs >= 15 && c.Samples >= 5 }, &totals)
 }
 
 func drawDeploy(seed int64) *deployConfig {
@@ -83,25 +83,25 @@ func drawDeploy(seed int64) *deployConfig {
 }
 
 // simulateDeploy runs one seed and returns its history.
-func simulateDeploy(t *testing.T, cfg simConfig, faults []jepsen.Fault) (h *jepsen.History, steps []jepsen.Step, extra []jepsen.Verdict) {
+func simulateDeploy(t *testing.T, cfg simConfig, faults []harness.Fault) (h *harness.History, steps []harness.Step, extra []harness.Verdict) {
 	synctest.Test(t, func(t *testing.T) {
 		d := cfg.deploy
-		cfg.nodes, cfg.catalog = d.size+jepsen.SpareHosts, newCatalogConfig()
+		cfg.nodes, cfg.catalog = d.size+harness.SpareHosts, newCatalogConfig()
 		cfg.catalog.runtime = worker.RuntimeWasm
 		s := newSim(t, cfg)
 		s.r.Notef("", "deployment: ephemeral %v, reap after %v, addresses reused %v", d.ephemeral, d.reapAfter, d.reuse)
-		o := jepsen.NewOrchestrator(s, s.r, d.size, d.ephemeral, 25*time.Millisecond)
+		o := harness.NewOrchestrator(s, s.r, d.size, d.ephemeral, 25*time.Millisecond)
 		if d.ephemeral {
-			faults = jepsen.ForEphemeral(faults)
+			faults = harness.ForEphemeral(faults)
 		}
-		deploys := append(jepsen.ReplaceFaults(), jepsen.ScaleFaults()...)
+		deploys := append(harness.ReplaceFaults(), harness.ScaleFaults()...)
 		if steps = cfg.steps; steps == nil {
 			const length = 32 * time.Second
-			steps = jepsen.Schedule(^cfg.seed, deploys, s.names, length)
+			steps = harness.Schedule(^cfg.seed, deploys, s.names, length)
 			if !d.calm {
-				steps = append(steps, jepsen.Schedule(cfg.seed, faults, s.names, length)...)
+				steps = append(steps, harness.Schedule(cfg.seed, faults, s.names, length)...)
 			}
-			slices.SortStableFunc(steps, func(a, b jepsen.Step) int { return cmp.Compare(a.At, b.At) })
+			slices.SortStableFunc(steps, func(a, b harness.Step) int { return cmp.Compare(a.At, b.At) })
 		}
 		if !s.ready(30 * time.Second) {
 			t.Error("the cluster was not ready within 30 s")
@@ -109,10 +109,10 @@ func simulateDeploy(t *testing.T, cfg simConfig, faults []jepsen.Fault) (h *jeps
 		code := s.uploadWorker()
 		for i := range 2 {
 			rng := rand.New(rand.NewPCG(uint64(cfg.seed), uint64(i)))
-			c := &jepsen.Client{
-				Name: fmt.Sprintf("c%d", i+1), R: s.r, Rng: rng, Rate: jepsen.ClockRate(rng), Nodes: s.names,
-				Load:     jepsen.Load{Keys: []string{"raw1"}, TTL: 3 * time.Second, Renew: 500 * time.Millisecond, Hold: 1500 * time.Millisecond, CallTimeout: 2 * time.Second},
-				Endpoint: func(n string) jepsen.Endpoint { return s.endpoint(n, rng) },
+			c := &harness.Client{
+				Name: fmt.Sprintf("c%d", i+1), R: s.r, Rng: rng, Rate: harness.ClockRate(rng), Nodes: s.names,
+				Load:     harness.Load{Keys: []string{"raw1"}, TTL: 3 * time.Second, Renew: 500 * time.Millisecond, Hold: 1500 * time.Millisecond, CallTimeout: 2 * time.Second},
+				Endpoint: func(n string) harness.Endpoint { return s.endpoint(n, rng) },
 			}
 			s.wg.Go(func() { c.Run(s.ctx) })
 		}
@@ -124,7 +124,7 @@ func simulateDeploy(t *testing.T, cfg simConfig, faults []jepsen.Fault) (h *jeps
 		s.mend()
 		var err error
 		if d.counts, err = o.Finish(2 * time.Minute); err != nil {
-			s.r.Found(jepsen.CheckRecovery, "%v\n%s", err, s.c.Describe())
+			s.r.Found(harness.CheckRecovery, "%v\n%s", err, s.c.Describe())
 		} else {
 			s.atRest = func() { s.checkWorker(code) }
 		}
@@ -144,11 +144,11 @@ func (s *simCluster) uploadWorker() artifact.Digest {
 		err = p.n.SpreadArtifact(ctx, code)
 	}
 	if err == nil {
-		o := &jepsen.CatalogOperator{
+		o := &harness.CatalogOperator{
 			Name: "o1", R: s.r, Rng: rand.New(rand.NewPCG(uint64(s.cfg.seed), 200)), Nodes: s.present(),
 			Endpoint: s.catalogEndpoint, Pool: s.cfg.catalog.pool, CallTimeout: 2 * time.Second,
 		}
-		_, err = o.CreateStarted(ctx, jepsen.NewWorker{Name: "uploaded", Source: "sha256:" + code.String()})
+		_, err = o.CreateStarted(ctx, harness.NewWorker{Name: "uploaded", Source: "sha256:" + code.String()})
 	}
 	if err != nil {
 		s.t.Errorf("upload a worker: %v", err)
@@ -161,7 +161,7 @@ func (s *simCluster) uploadWorker() artifact.Digest {
 func (s *simCluster) checkWorker(code artifact.Digest) {
 	s.workersRest()
 	if !slices.ContainsFunc(s.present(), func(name string) bool { p := s.processOf(name); return p != nil && p.store.Has(code) }) {
-		s.r.Found(jepsen.CheckRecovery, "no replica has the code of the uploaded worker")
+		s.r.Found(harness.CheckRecovery, "no replica has the code of the uploaded worker")
 	}
 }
 
@@ -176,7 +176,7 @@ func (s *simCluster) publish() {
 
 // The rest of this file is the platform of an orchestrator.
 
-func (s *simCluster) Endpoint(name string) jepsen.Endpoint { return s.endpoint(name, nil) }
+func (s *simCluster) Endpoint(name string) harness.Endpoint { return s.endpoint(name, nil) }
 
 func (s *simCluster) Provision(name, id string) error {
 	s.mu.Lock()

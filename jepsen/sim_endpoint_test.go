@@ -11,11 +11,11 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 	"github.com/miwnode/miwnode/internal/testing/replay"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 	"github.com/miwnode/miwnode/node"
 )
 
-// simEndpoint is the jepsen.Endpoint of one simulated process, and behaves like the HTTP API.
+// simEndpoint is the harness.Endpoint of one simulated process, and behaves like the HTTP API.
 // A call is uncertain if the process dies during it, and blocks while the process is paused.
 type simEndpoint struct {
 	s    *simCluster
@@ -25,7 +25,7 @@ type simEndpoint struct {
 }
 
 // endpoint returns a node's endpoint for one client, or nil while the node is down.
-func (s *simCluster) endpoint(name string, rng *rand.Rand) jepsen.Endpoint {
+func (s *simCluster) endpoint(name string, rng *rand.Rand) harness.Endpoint {
 	if p := s.processOf(name); p != nil {
 		return &simEndpoint{s: s, name: name, l: p, rng: rng}
 	}
@@ -93,7 +93,7 @@ func (e *simEndpoint) submit(ctx context.Context, op fsm.Op) (r *fsm.Result, err
 	return r, err
 }
 
-// Open implements jepsen.Endpoint.
+// Open implements harness.Endpoint.
 func (e *simEndpoint) Open(ctx context.Context, name string, ttl time.Duration, instance bool) (string, time.Duration, error) {
 	id := fmt.Sprintf("%016x%016x", e.rng.Uint64(), e.rng.Uint64())
 	op := &fsm.OpenSession{SessionId: id, TtlMs: ttl.Milliseconds(), Name: name, ViaNodeId: e.name}
@@ -104,8 +104,8 @@ func (e *simEndpoint) Open(ctx context.Context, name string, ttl time.Duration, 
 	return id, ttl - max(e.s.cfg.timing.Margin, ttl/10), err
 }
 
-// KeepAlive implements jepsen.Endpoint.
-func (e *simEndpoint) KeepAlive(ctx context.Context, session string) (trusted time.Duration, leases []jepsen.Kept, err error) {
+// KeepAlive implements harness.Endpoint.
+func (e *simEndpoint) KeepAlive(ctx context.Context, session string) (trusted time.Duration, leases []harness.Kept, err error) {
 	err = e.through(ctx, func(ctx context.Context) error {
 		a, err := e.l.n.KeepAlive(ctx, session)
 		if err != nil {
@@ -113,32 +113,32 @@ func (e *simEndpoint) KeepAlive(ctx context.Context, session string) (trusted ti
 		}
 		trusted = a.TrustedFor
 		for l := range e.l.n.View().SessionLeases(session) {
-			leases = append(leases, jepsen.Kept{Key: l.Key, Token: l.Token, Group: l.Group, Held: l.State == fsm.Held})
+			leases = append(leases, harness.Kept{Key: l.Key, Token: l.Token, Group: l.Group, Held: l.State == fsm.Held})
 		}
 		return nil
 	})
 	return trusted, leases, err
 }
 
-// Close implements jepsen.Endpoint.
+// Close implements harness.Endpoint.
 func (e *simEndpoint) Close(ctx context.Context, session string) error {
 	_, err := e.submit(ctx, &fsm.CloseSession{SessionId: session, Reason: fsmpb.EndReason_END_REASON_CLOSED})
 	return err
 }
 
-// Acquire implements jepsen.Endpoint.
+// Acquire implements harness.Endpoint.
 func (e *simEndpoint) Acquire(ctx context.Context, key, session, holder string) (token, heldBy uint64, err error) {
 	r, err := e.submit(ctx, &fsm.Acquire{Key: key, SessionId: session, Holder: holder})
 	return r.GetToken(), r.GetHeldBy().GetToken(), err
 }
 
-// Release implements jepsen.Endpoint.
+// Release implements harness.Endpoint.
 func (e *simEndpoint) Release(ctx context.Context, key string, token uint64, session string) error {
 	_, err := e.submit(ctx, &fsm.Release{Key: key, Token: token, SessionId: session})
 	return err
 }
 
-// Read implements jepsen.Endpoint.
+// Read implements harness.Endpoint.
 func (e *simEndpoint) Read(ctx context.Context, key string) (token uint64, err error) {
 	err = e.through(ctx, func(ctx context.Context) error {
 		v, _, err := e.l.n.Read(ctx, node.Linearizable)
@@ -153,13 +153,13 @@ func (e *simEndpoint) Read(ctx context.Context, key string) (token uint64, err e
 	return token, err
 }
 
-// Join implements jepsen.Endpoint.
+// Join implements harness.Endpoint.
 func (e *simEndpoint) Join(ctx context.Context, group, session string) error {
 	_, err := e.submit(ctx, &fsm.JoinGroup{Group: group, SessionId: session, All: true})
 	return err
 }
 
-// LeaveGroup implements jepsen.Endpoint.
+// LeaveGroup implements harness.Endpoint.
 func (e *simEndpoint) LeaveGroup(ctx context.Context, group, session string) error {
 	_, err := e.submit(ctx, &fsm.LeaveGroup{Group: group, SessionId: session})
 	return err

@@ -16,17 +16,17 @@ import (
 	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/internal/testing/replay"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
-// This file implements jepsen.FailpointCluster for the simulation.
+// This file implements harness.FailpointCluster for the simulation.
 
 // errDead is returned by every failpoint of a node that has crashed at one.
 var errDead = errors.New("the process is dead")
 
 // armedCrash is a crash point and the number of hits left until it fires.
 type armedCrash struct {
-	jepsen.CrashPoint
+	harness.CrashPoint
 	left atomic.Int64
 }
 
@@ -132,11 +132,11 @@ func (b *boot) write(step failpoint.Name) error {
 	a := b.sn.disk.Load()
 	switch {
 	case a == nil:
-	case a.kind == jepsen.DiskSlow:
+	case a.kind == harness.DiskSlow:
 		if slowSteps[step] {
 			time.Sleep(a.delay)
 		}
-	case fullSteps[step], a.kind == jepsen.DiskFailing && failingSteps[step]:
+	case fullSteps[step], a.kind == harness.DiskFailing && failingSteps[step]:
 		if !snapshotSteps[step] {
 			b.refused(a, step)
 		}
@@ -147,7 +147,7 @@ func (b *boot) write(step failpoint.Name) error {
 
 // delay delays one log write on a slow disk.
 func (b *boot) delay(int) error {
-	if a := b.sn.disk.Load(); a != nil && a.kind == jepsen.DiskSlow {
+	if a := b.sn.disk.Load(); a != nil && a.kind == harness.DiskSlow {
 		time.Sleep(a.delay)
 	}
 	return nil
@@ -164,11 +164,11 @@ func (b *boot) refused(a *diskFault, step failpoint.Name) {
 		(*before)()
 	}
 	refusals.Add("processes", 1)
-	change := s.r.Trouble(jepsen.DiskFailure{Node: b.sn.name, Proc: b.proc, What: a.err.Error()})
+	change := s.r.Trouble(harness.DiskFailure{Node: b.sn.name, Proc: b.proc, What: a.err.Error()})
 	s.wg.Go(func() {
 		p := s.processOf(b.sn.name)
 		if p == nil || p.proc != b.proc { // New returned the error, or the process was killed
-			change(func(t *jepsen.DiskFailure) { t.Said, t.Saying, t.Ended = t.At, t.What, t.At })
+			change(func(t *harness.DiskFailure) { t.Said, t.Saying, t.Ended = t.At, t.What, t.At })
 			return
 		}
 		t := time.NewTicker(20 * time.Millisecond)
@@ -178,7 +178,7 @@ func (b *boot) refused(a *diskFault, step failpoint.Name) {
 			if err := p.n.Healthy(); err != nil && !said {
 				said = true
 				now := s.r.Now()
-				change(func(t *jepsen.DiskFailure) { t.Said, t.Saying = now, err.Error() })
+				change(func(t *harness.DiskFailure) { t.Said, t.Saying = now, err.Error() })
 			}
 			if gone {
 				break
@@ -196,35 +196,35 @@ func (b *boot) refused(a *diskFault, step failpoint.Name) {
 		killed := p.killed || p.leaving && step == failpoint.AddressesWrite
 		s.mu.Unlock()
 		now := s.r.Now()
-		change(func(t *jepsen.DiskFailure) { t.Ended, t.Killed = now, killed })
+		change(func(t *harness.DiskFailure) { t.Ended, t.Killed = now, killed })
 	})
 }
 
 // diskLowFault reports no free space to a node. Under disk-full, by contrast, a
 // write fails without warning.
-func diskLowFault() jepsen.Fault {
-	add := func(delta int32) func(context.Context, *jepsen.Nemesis, jepsen.Step) error {
-		return func(_ context.Context, n *jepsen.Nemesis, step jepsen.Step) error {
+func diskLowFault() harness.Fault {
+	add := func(delta int32) func(context.Context, *harness.Nemesis, harness.Step) error {
+		return func(_ context.Context, n *harness.Nemesis, step harness.Step) error {
 			n.C.(*simCluster).node(step.Node).diskLow.Add(delta)
 			return nil
 		}
 	}
-	return jepsen.Fault{
-		Name: jepsen.FaultDiskLow, Needs: []jepsen.Verb{jepsen.VerbAil}, Weight: 5, Inject: add(1), Heal: add(-1),
-		Hits: func(_ *jepsen.Nemesis, step jepsen.Step) []string { return []string{step.Node} },
+	return harness.Fault{
+		Name: harness.FaultDiskLow, Needs: []harness.Verb{harness.VerbAil}, Weight: 5, Inject: add(1), Heal: add(-1),
+		Hits: func(_ *harness.Nemesis, step harness.Step) []string { return []string{step.Node} },
 	}
 }
 
-// Ail implements jepsen.FailpointCluster.
+// Ail implements harness.FailpointCluster.
 func (s *simCluster) Ail(name, ailment string, delay time.Duration) {
 	a := &diskFault{kind: ailment, delay: delay, err: syscall.EIO}
-	if ailment == jepsen.DiskFull {
+	if ailment == harness.DiskFull {
 		a.err = syscall.ENOSPC
 	}
 	s.node(name).disk.Store(a)
 }
 
-// Cure implements jepsen.FailpointCluster.
+// Cure implements harness.FailpointCluster.
 func (s *simCluster) Cure(name string) error {
 	a := s.node(name).disk.Swap(nil)
 	if a == nil {
@@ -250,15 +250,15 @@ func (s *simCluster) Cure(name string) error {
 	return s.start(name, false, over)
 }
 
-// Doom implements jepsen.FailpointCluster.
-func (s *simCluster) Doom(name string, d jepsen.CrashPoint) {
+// Doom implements harness.FailpointCluster.
+func (s *simCluster) Doom(name string, d harness.CrashPoint) {
 	armed := &armedCrash{CrashPoint: d}
 	armed.left.Store(int64(d.Nth))
 	s.node(name).crash.Store(armed)
 }
 
-// DoomStart implements jepsen.FailpointCluster.
-func (s *simCluster) DoomStart(name string, d jepsen.CrashPoint) error {
+// DoomStart implements harness.FailpointCluster.
+func (s *simCluster) DoomStart(name string, d harness.CrashPoint) error {
 	started := s.r.Fault("crash-starting", []string{name}, name+" is killed and started, to die at "+string(d.Step))
 	defer started()
 	s.Crash(name)
@@ -266,7 +266,7 @@ func (s *simCluster) DoomStart(name string, d jepsen.CrashPoint) error {
 	return s.Start(name, false)
 }
 
-// Revive implements jepsen.FailpointCluster.
+// Revive implements harness.FailpointCluster.
 func (s *simCluster) Revive(name string) error {
 	s.node(name).crash.Store(nil)
 	return s.start(name, false, func() {
@@ -306,7 +306,7 @@ func TestSimBootstrap(t *testing.T) {
 						name := fmt.Sprintf("n%d", i+1)
 						s := newSim(t, simConfig{
 							seed: int64(c.nth), name: "bootstrap", singletons: []string{"solo1"}, handles: []string{"raw1"}, restless: -1,
-							crashPoints: map[string]jepsen.CrashPoint{name: {Step: step, Nth: c.nth, Torn: i == 0 && step == failpoint.LogSync}},
+							crashPoints: map[string]harness.CrashPoint{name: {Step: step, Nth: c.nth, Torn: i == 0 && step == failpoint.LogSync}},
 						})
 						time.Sleep(4 * time.Second)
 						if s.node(name).revived.Load() != nil {

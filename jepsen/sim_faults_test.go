@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // Faults that act on a simulated node from outside.
 
-// Crash implements jepsen.Cluster.
+// Crash implements harness.Cluster.
 func (s *simCluster) Crash(name string) {
 	sn := s.node(name)
 	if p := s.processOf(name); p != nil {
@@ -34,7 +34,7 @@ func (s *simCluster) end(sn *simNode, p *simProcess, how string) {
 	s.wg.Go(func() { s.c.Crash(sn.index) }) // asynchronous, because the caller may be one of the node's goroutines
 }
 
-// Pause implements jepsen.Cluster. The node's traffic, timers and work stop, and client calls
+// Pause implements harness.Cluster. The node's traffic, timers and work stop, and client calls
 // block.
 func (s *simCluster) Pause(name string) {
 	s.mu.Lock()
@@ -56,7 +56,7 @@ func (s *simCluster) paused(name string) bool {
 	return s.nodes[name].paused != nil
 }
 
-// Resume implements jepsen.Cluster.
+// Resume implements harness.Cluster.
 func (s *simCluster) Resume(name string) { s.resume(s.node(name)) }
 
 func (s *simCluster) resume(sn *simNode) {
@@ -74,7 +74,7 @@ func (s *simCluster) resume(sn *simNode) {
 	}
 }
 
-// Leave implements jepsen.Cluster. It returns at once, and the node must stop within its
+// Leave implements harness.Cluster. It returns at once, and the node must stop within its
 // bound.
 func (s *simCluster) Leave(_ context.Context, name string) error {
 	s.resume(s.node(name))
@@ -97,7 +97,7 @@ func (s *simCluster) Leave(_ context.Context, name string) error {
 func (s *simCluster) leaves(sn *simNode, p *simProcess) {
 	s.wg.Go(func() { _ = s.c.Stop(sn.index) }) // ended records the result
 	timing := s.cfg.timing
-	bound := jepsen.StopBound(timing.DrainTimeout+timing.KillTimeout, timing.SessionTTL, timing.RaftTimeout, s.cfg.deploy != nil && s.cfg.deploy.ephemeral)
+	bound := harness.StopBound(timing.DrainTimeout+timing.KillTimeout, timing.SessionTTL, timing.RaftTimeout, s.cfg.deploy != nil && s.cfg.deploy.ephemeral)
 	if p.stopsWithin(bound) {
 		return
 	}
@@ -134,7 +134,7 @@ func (p *simProcess) raftTimeout() time.Duration {
 	return 0
 }
 
-// StepDown implements jepsen.Cluster.
+// StepDown implements harness.Cluster.
 func (s *simCluster) StepDown(ctx context.Context) error { return s.transfer(ctx, "") }
 
 // transfer moves leadership to the node with that ID, or to any if it is empty.
@@ -152,23 +152,23 @@ func (s *simCluster) transfer(ctx context.Context, to string) error {
 	return p.n.StepDown(ctx, to)
 }
 
-// Cut implements jepsen.Cluster.
+// Cut implements harness.Cluster.
 func (s *simCluster) Cut(from, to string) { s.net.CutOneWay(from, to) }
 
-// Mend implements jepsen.Cluster.
+// Mend implements harness.Cluster.
 func (s *simCluster) Mend(from, to string) { s.net.HealOneWay(from, to) }
 
-// Shape implements jepsen.Cluster.
+// Shape implements harness.Cluster.
 func (s *simCluster) Shape(from, to string, delay, jitter time.Duration, loss float64) {
 	s.net.SetDelay(from, to, max(delay, time.Millisecond), max(jitter, time.Millisecond))
 	s.net.SetLoss(from, to, loss)
 }
 
-// SetRate implements jepsen.Cluster.
+// SetRate implements harness.Cluster.
 func (s *simCluster) SetRate(name string, rate float64) { s.clock(name).SetRate(rate) }
 
-// Suspend implements jepsen.Cluster.
+// Suspend implements harness.Cluster.
 func (s *simCluster) Suspend(name string, d time.Duration) { s.clock(name).Suspend(d) }
 
-// StepWall implements jepsen.Cluster.
+// StepWall implements harness.Cluster.
 func (s *simCluster) StepWall(name string, d time.Duration) { s.clock(name).StepWall(d) }

@@ -15,7 +15,7 @@ import (
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/replay"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // The number of group seeds at full size, without and with the race detector.
@@ -95,7 +95,7 @@ func (s *simCluster) runGroup(sn *simNode, p *simProcess, cfg *groupConfig) {
 	ctx := s.during(p)
 	rng := rand.New(rand.NewPCG(uint64(s.cfg.seed), uint64(sn.index*1000+sn.boots)))
 	work := func(ctx context.Context, w coord.Workload, lease *coord.Lease) error {
-		return s.do(ctx, lease, jepsen.Grant{Proc: p.proc, Node: sn.name, Key: lease.Key(), Token: lease.Token(), Valid: lease.Valid, Draining: lease.Draining(), Dead: p.dead})
+		return s.do(ctx, lease, harness.Grant{Proc: p.proc, Node: sn.name, Key: lease.Key(), Token: lease.Token(), Valid: lease.Valid, Draining: lease.Draining(), Dead: p.dead})
 	}
 	co, err := coord.NewCoordinator(p.n, cfg.declares(rng), work, func(c *coord.CoordinatorConfig) {
 		c.Planning.Backoff = coord.Backoff{Initial: 200 * time.Millisecond, Max: time.Second}
@@ -148,17 +148,17 @@ func (g simSteering) view() *fsm.View {
 	return nil
 }
 
-// Members implements jepsen.Steering.
-func (g simSteering) Members() (all []jepsen.GroupInstance) {
+// Members implements harness.Steering.
+func (g simSteering) Members() (all []harness.GroupInstance) {
 	v := g.view()
 	if v == nil {
 		return nil
 	}
 	if group, ok := v.Group("g"); ok {
 		for _, sess := range group.Members() {
-			i := jepsen.GroupInstance{ID: sess.InstanceID, Draining: sess.Draining(), Cordoned: sess.Cordoned()}
+			i := harness.GroupInstance{ID: sess.InstanceID, Draining: sess.Draining(), Cordoned: sess.Cordoned()}
 			if !sess.Client {
-				i.Node = jepsen.HostOf(sess.NodeID)
+				i.Node = harness.HostOf(sess.NodeID)
 			}
 			all = append(all, i)
 		}
@@ -166,7 +166,7 @@ func (g simSteering) Members() (all []jepsen.GroupInstance) {
 	return all
 }
 
-// Mark implements jepsen.Steering.
+// Mark implements harness.Steering.
 func (g simSteering) Mark(ctx context.Context, mark, instance string) error {
 	marks := map[string]func() *fsm.MarkInstance{
 		"drain":    func() *fsm.MarkInstance { return &fsm.MarkInstance{Mark: fsm.MarkDrain} },
@@ -179,7 +179,7 @@ func (g simSteering) Mark(ctx context.Context, mark, instance string) error {
 	return g.s.submit(ctx, op)
 }
 
-// Steer implements jepsen.Steering.
+// Steer implements harness.Steering.
 func (g simSteering) Steer(ctx context.Context, verb, workload, to string) error {
 	switch verb {
 	case "move":
@@ -217,8 +217,8 @@ func (s *simCluster) rest() {
 }
 
 // restOf returns the state of a group in one view.
-func (s *simCluster) restOf(p *simProcess, v *fsm.View, g *fsm.Group) jepsen.SteadyState {
-	r := jepsen.SteadyState{Node: p.n.ID(), Revision: v.Revision(), Group: g.Name, Assigner: g.Settings.Assigner, Wanted: g.WantedCount()}
+func (s *simCluster) restOf(p *simProcess, v *fsm.View, g *fsm.Group) harness.SteadyState {
+	r := harness.SteadyState{Node: p.n.ID(), Revision: v.Revision(), Group: g.Name, Assigner: g.Settings.Assigner, Wanted: g.WantedCount()}
 	if s.cfg.group != nil && s.cfg.group.deploys {
 		r.Assigner += ", not all can run all"
 	}
@@ -232,7 +232,7 @@ func (s *simCluster) restOf(p *simProcess, v *fsm.View, g *fsm.Group) jepsen.Ste
 		}
 	}
 	for _, sess := range g.Members() {
-		r.Shares = append(r.Shares, jepsen.Share{Instance: sess.InstanceID, Has: has[sess.InstanceID], Draining: sess.Draining(), Cordoned: sess.Cordoned()})
+		r.Shares = append(r.Shares, harness.Share{Instance: sess.InstanceID, Has: has[sess.InstanceID], Draining: sess.Draining(), Cordoned: sess.Cordoned()})
 	}
 	return r
 }
@@ -282,38 +282,38 @@ func (s *simCluster) could(g *fsm.Group, workload *fsm.Spec) bool {
 }
 
 // simulateGroup runs one group seed and returns its history.
-func simulateGroup(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict) {
+func simulateGroup(t *testing.T, cfg simConfig, faults []harness.Fault) (*harness.History, []harness.Step, []harness.Verdict) {
 	var (
-		h     *jepsen.History
-		extra []jepsen.Verdict
-		steps []jepsen.Step
+		h     *harness.History
+		extra []harness.Verdict
+		steps []harness.Step
 	)
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(uint64(cfg.seed), 0x6c6f6164))
 		length := 40*time.Second + time.Duration(rng.Int64N(int64(40*time.Second)))
 		s := newSim(t, cfg)
 		if steps = cfg.steps; steps == nil {
-			steps = jepsen.Schedule(cfg.seed, faults, s.names, length)
+			steps = harness.Schedule(cfg.seed, faults, s.names, length)
 		}
 		if !s.ready(30 * time.Second) {
 			t.Error("the cluster was not ready within 30 s")
 		}
 		for i := range cfg.group.members {
 			mrng := rand.New(rand.NewPCG(uint64(cfg.seed), uint64(100+i)))
-			m := &jepsen.Member{
+			m := &harness.Member{
 				Name: fmt.Sprintf("m%d", i+1), Group: "g", TTL: 3 * time.Second, Renew: 400 * time.Millisecond, Stop: 500 * time.Millisecond,
-				R: s.r, Rng: mrng, Rate: jepsen.ClockRate(mrng), Nodes: s.names, Calm: s.calm.Load,
+				R: s.r, Rng: mrng, Rate: harness.ClockRate(mrng), Nodes: s.names, Calm: s.calm.Load,
 			}
-			m.Endpoint = func(n string) jepsen.Endpoint { return s.endpoint(n, mrng) }
+			m.Endpoint = func(n string) harness.Endpoint { return s.endpoint(n, mrng) }
 			s.wg.Go(func() { m.Run(s.ctx) })
 		}
-		operator := &jepsen.GroupOperator{R: s.r, Rng: rand.New(rand.NewPCG(uint64(cfg.seed), 0x6f70)), Group: "g", Workloads: cfg.group.names(), S: simSteering{s}}
+		operator := &harness.GroupOperator{R: s.r, Rng: rand.New(rand.NewPCG(uint64(cfg.seed), 0x6f70)), Group: "g", Workloads: cfg.group.names(), S: simSteering{s}}
 		octx, stop := context.WithCancel(s.ctx)
 		var operating sync.WaitGroup
 		if cfg.operator {
 			operating.Go(func() { operator.Run(octx) })
 		}
-		(&jepsen.Nemesis{C: s, R: s.r, Faults: faults}).Run(s.ctx, steps)
+		(&harness.Nemesis{C: s, R: s.r, Faults: faults}).Run(s.ctx, steps)
 		stop()
 		operating.Wait()
 		s.settles(operator, rng)
@@ -324,7 +324,7 @@ func simulateGroup(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.
 
 // settles records two steady states of the group: with all members eligible, and with one
 // drained or cordoned.
-func (s *simCluster) settles(operator *jepsen.GroupOperator, rng *rand.Rand) {
+func (s *simCluster) settles(operator *harness.GroupOperator, rng *rand.Rand) {
 	s.calm.Store(true)
 	s.work.Calm()
 	s.mend()
@@ -363,7 +363,7 @@ func TestSimGroup(t *testing.T) {
 		return seedRun{run: simulateGroup, faults: simFaults(), cfg: simConfig{
 			seed: seed, name: "group under random faults", group: drawGroup(seed), operator: true, stubborn: 60,
 		}}
-	}, func(c jepsen.Counts) bool {
+	}, func(c harness.Counts) bool {
 		totals.Add("seeds", 1)
 		totals.Add("runs", c.Runs)
 		return c.Grants > 24 && c.Runs > 24 && c.Moves > 0 && c.Faults >= 5 && c.Rests == 2

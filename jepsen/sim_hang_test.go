@@ -10,7 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 const simStallTimeout = 2 * time.Second
@@ -42,11 +42,11 @@ func (s *simCluster) Hang(key string, ignoresStop bool) {
 }
 
 // do executes one run of a singleton or workload.
-func (s *simCluster) do(ctx context.Context, lease *coord.Lease, g jepsen.Grant) error {
+func (s *simCluster) do(ctx context.Context, lease *coord.Lease, g harness.Grant) error {
 	if s.cfg.stallTimeout == 0 {
 		return s.work.Do(ctx, g)
 	}
-	run := s.r.Start(jepsen.Run{Proc: g.Proc, Node: g.Node, Key: g.Key, Token: g.Token}, g.Valid)
+	run := s.r.Start(harness.Run{Proc: g.Proc, Node: g.Node, Key: g.Key, Token: g.Token}, g.Valid)
 	if run == nil {
 		return context.Canceled
 	}
@@ -117,17 +117,17 @@ func (s *simCluster) drainAll() {
 	}
 }
 
-func simulateHangs(t *testing.T, cfg simConfig, faults []jepsen.Fault) (h *jepsen.History, steps []jepsen.Step, extra []jepsen.Verdict) {
+func simulateHangs(t *testing.T, cfg simConfig, faults []harness.Fault) (h *harness.History, steps []harness.Step, extra []harness.Verdict) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t, cfg)
 		if steps = cfg.steps; steps == nil {
-			steps = jepsen.Schedule(cfg.seed, faults, s.names, time.Minute)
+			steps = harness.Schedule(cfg.seed, faults, s.names, time.Minute)
 		}
 		if !s.ready(30 * time.Second) {
 			t.Error("the cluster was not ready within 30 s")
 		}
 		s.wg.Go(s.recordListings)
-		(&jepsen.Nemesis{C: s, R: s.r, Faults: faults}).Run(s.ctx, steps)
+		(&harness.Nemesis{C: s, R: s.r, Faults: faults}).Run(s.ctx, steps)
 		s.calm.Store(true)
 		s.mend()
 		time.Sleep(15 * time.Second)
@@ -153,10 +153,10 @@ func hangConfig(seed int64) simConfig {
 
 // TestSimHang hangs the runs of singletons and workloads, amid other faults.
 func TestSimHang(t *testing.T) {
-	faults := slices.Concat(jepsen.HangFaults(), jepsen.HangFaults(), only("cut", "isolate-leader", "pause", "crash", "restart", "suspend", "wall-jump"))
+	faults := slices.Concat(harness.HangFaults(), harness.HangFaults(), only("cut", "isolate-leader", "pause", "crash", "restart", "suspend", "wall-jump"))
 	runSeeds(t, 16, 2, func(seed int64) seedRun {
 		return seedRun{run: simulateHangs, faults: faults, cfg: hangConfig(seed)}
-	}, func(c jepsen.Counts) bool { return c.Runs > 6 && c.Faults >= 4 })
+	}, func(c harness.Counts) bool { return c.Runs > 6 && c.Faults >= 4 })
 }
 
 func TestDefect_Liveness(t *testing.T) {
@@ -166,7 +166,7 @@ func TestDefect_Liveness(t *testing.T) {
 			t.Parallel()
 			cfg := hangConfig(1)
 			cfg.defect = defect
-			searchSeedsWith(t, simulateHangs, cfg, jepsen.HangFaults()[:1], "liveness")
+			searchSeedsWith(t, simulateHangs, cfg, harness.HangFaults()[:1], "liveness")
 		})
 	}
 }

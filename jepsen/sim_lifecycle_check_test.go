@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // The checks of TestSimLifecycle. They compare clusters with each other.
@@ -102,7 +102,7 @@ type roundRecord struct {
 }
 
 // checkLifecycle returns the verdicts on a history.
-func checkLifecycle(h *lifecycleHistory) []jepsen.Verdict {
+func checkLifecycle(h *lifecycleHistory) []harness.Verdict {
 	faults := map[string][]string{}
 	report := func(check, format string, args ...any) {
 		faults[check] = append(faults[check], fmt.Sprintf(format, args...))
@@ -116,9 +116,9 @@ func checkLifecycle(h *lifecycleHistory) []jepsen.Verdict {
 			report(checkLifecycleExits, "%s: %s", p.name, p.failure)
 		}
 	}
-	var verdicts []jepsen.Verdict
+	var verdicts []harness.Verdict
 	for _, check := range []string{checkLifecycleOverlap, checkLifecycleTokens, checkLifecycleSplit, checkLifecycleStranger, checkLifecycleRecovery, checkLifecycleExits, checkLifecycleState} {
-		verdicts = append(verdicts, jepsen.NewVerdict(check, len(h.processes), faults[check]))
+		verdicts = append(verdicts, harness.NewVerdict(check, len(h.processes), faults[check]))
 	}
 	return verdicts
 }
@@ -399,7 +399,7 @@ func TestLifecycleChecker(t *testing.T) {
 		if tc.want != "" {
 			want = []string{tc.want}
 		}
-		if got := jepsen.FailedChecks(checkLifecycle(h.lifecycleHistory)); !slices.Equal(got, want) {
+		if got := harness.FailedChecks(checkLifecycle(h.lifecycleHistory)); !slices.Equal(got, want) {
 			t.Errorf("%s: failed checks %v, want %v", tc.name, got, want)
 		}
 	}

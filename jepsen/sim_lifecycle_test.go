@@ -8,7 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/internal/testing/soak"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // ingredientFloor is the percentage of seeds that must have an ingredient in a soak run of at least
@@ -85,9 +85,9 @@ func runLifecycle(t *testing.T, seed int64, totals *replay.Totals) []string {
 
 // conclude reports the failed checks and counts the ingredients. It returns the story and the final
 // status.
-func (s *lifecycleSim) conclude(t *testing.T, settings any, verdicts []jepsen.Verdict, status string, totals *replay.Totals) []string {
+func (s *lifecycleSim) conclude(t *testing.T, settings any, verdicts []harness.Verdict, status string, totals *replay.Totals) []string {
 	seed := s.cfg.seed
-	if failed := jepsen.FailedChecks(verdicts); len(failed) > 0 {
+	if failed := harness.FailedChecks(verdicts); len(failed) > 0 {
 		var faults []string
 		for _, v := range verdicts {
 			for _, f := range v.Faults {

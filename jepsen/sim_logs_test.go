@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // Checks that look inside the nodes, and so exist in the simulation only.
@@ -93,7 +93,7 @@ func (c *logChecker) alarmed() bool {
 
 // verdicts also fails a check that compared nothing: every cluster replicates
 // entries, so its hook was not called.
-func (c *logChecker) verdicts() (all []jepsen.Verdict) {
+func (c *logChecker) verdicts() (all []harness.Verdict) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.checked[checkDiverged] = c.checked[checkApplied]
@@ -102,7 +102,7 @@ func (c *logChecker) verdicts() (all []jepsen.Verdict) {
 		if c.checked[check] == 0 {
 			faults = append(faults, "no entries were compared")
 		}
-		all = append(all, jepsen.NewVerdict(check, c.checked[check], faults))
+		all = append(all, harness.NewVerdict(check, c.checked[check], faults))
 	}
 	return all
 }
@@ -129,7 +129,7 @@ func TestLogChecker(t *testing.T) {
 			c.applied(proc, entry(2, "a", 0))
 		}
 		tc.do(c)
-		if got := jepsen.FailedChecks(c.verdicts()); !slices.Equal(got, tc.want) {
+		if got := harness.FailedChecks(c.verdicts()); !slices.Equal(got, tc.want) {
 			t.Errorf("%s: failed checks %v, want %v", tc.name, got, tc.want)
 		}
 	}

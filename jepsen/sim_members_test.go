@@ -10,7 +10,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/stateversion"
 	"github.com/miwnode/miwnode/internal/failpoint"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // The number of membership seeds at full size, without and with the race detector.
@@ -51,19 +51,21 @@ func TestSimMembers(t *testing.T) {
 }
 
 // memberFaults returns the faults that change the membership. Each records its own window.
-func memberFaults() []jepsen.Fault {
-	fault := func(name string, weight int, do func(s *simCluster, sn *simNode)) jepsen.Fault {
-		return jepsen.Fault{
+func memberFaults() []harness.Fault {
+	fault := func(name string, weight int, do func(s *simCluster, sn *simNode)) harness.Fault {
+		return harness.Fault{
 			Name: name, Weight: weight, Late: true,
-			Inject: func(_ context.Context, n *jepsen.Nemesis, step jepsen.Step) error {
+			Inject: func(_ context.Context, n *harness.Nemesis, step harness.Step) error {
 				s := n.C.(*simCluster)
 				do(s, s.node(step.Node))
 				return nil
 			},
-			Heal: func(_ context.Context, n *jepsen.Nemesis, step jepsen.Step) error { return n.C.Start(step.Node, false) },
+			Heal: func(_ context.Context, n *harness.Nemesis, step harness.Step) error {
+				return n.C.Start(step.Node, false)
+			},
 		}
 	}
-	return []jepsen.Fault{
+	return []harness.Fault{
 		fault("wipe", 30, func(s *simCluster, sn *simNode) { s.wipe(sn, false) }),
 		fault("replace", 20, func(s *simCluster, sn *simNode) { s.wipe(sn, true) }),
 		fault("join", 20, func(s *simCluster, _ *simNode) { s.join() }),
@@ -143,7 +145,7 @@ func (s *simCluster) notReady() (faults []string) {
 		p := s.processOf(name)
 		if p == nil {
 			faults = append(faults, name+" is down")
-		} else if st := p.n.Status(); !st.Ready || st.Quorum.Voters != min(len(present), jepsen.DefaultVoters) {
+		} else if st := p.n.Status(); !st.Ready || st.Quorum.Voters != min(len(present), harness.DefaultVoters) {
 			faults = append(faults, fmt.Sprintf("%s is %s and knows %d voters of %d; %s", name, st.Role, st.Quorum.Voters, len(present), st.ReadyReason))
 		}
 	}
@@ -173,10 +175,10 @@ func (s *simCluster) unrecovered() []string {
 }
 
 // recovery gives a healed cluster time to recover, and returns the verdict.
-func (s *simCluster) recovery() jepsen.Verdict {
+func (s *simCluster) recovery() harness.Verdict {
 	faults := s.unrecovered()
 	for end := time.Now().Add(10 * time.Second); len(faults) > 0 && time.Now().Before(end); faults = s.unrecovered() {
 		time.Sleep(100 * time.Millisecond) // in a bubble
 	}
-	return jepsen.Verdict{Check: jepsen.CheckRecovery, OK: len(faults) == 0, Checked: len(s.present()), Faults: faults}
+	return harness.Verdict{Check: harness.CheckRecovery, OK: len(faults) == 0, Checked: len(s.present()), Faults: faults}
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // The work and the observers of one simulated process.
@@ -15,7 +15,7 @@ import (
 // singleton runs key's work under a Runner, as an application does. It runs in a bubble.
 func (s *simCluster) singleton(sn *simNode, p *simProcess, key string) {
 	run := coord.NewRunner(p.n, key, func(ctx context.Context, lease *coord.Lease) error {
-		return s.do(ctx, lease, jepsen.Grant{Proc: p.proc, Node: sn.name, Key: key, Token: lease.Token(), Valid: lease.Valid, Dead: p.dead})
+		return s.do(ctx, lease, harness.Grant{Proc: p.proc, Node: sn.name, Key: key, Token: lease.Token(), Valid: lease.Valid, Dead: p.dead})
 	}, func(c *coord.RunnerConfig) {
 		c.StallTimeout = s.cfg.stallTimeout
 		c.Drain.Resume = s.cfg.stallTimeout > 0 // the liveness check needs it to stay declared
@@ -51,8 +51,8 @@ func (s *simCluster) handles(sn *simNode, p *simProcess, keys []string) {
 }
 
 // operator returns an operator that drains, cordons, revokes and transfers at random.
-func (s *simCluster) operator(keys []string) *jepsen.Operator {
-	return &jepsen.Operator{
+func (s *simCluster) operator(keys []string) *harness.Operator {
+	return &harness.Operator{
 		R: s.r, Rng: rand.New(rand.NewPCG(uint64(s.cfg.seed), 0x6f70)), Keys: keys, Nodes: s.names, Submit: s.submit,
 		View: func() *fsm.View {
 			if p := s.any(); p != nil {
@@ -117,12 +117,12 @@ func (s *simCluster) follow(sn *simNode, p *simProcess) {
 		}
 		if !s.r.Dead(p.proc) {
 			for e := range events {
-				seen := jepsen.Event{
+				seen := harness.Event{
 					Revision: e.ID.Revision, Position: e.ID.Position, Type: e.Type.String(), Key: e.Key, Token: e.Token,
 					Reason: e.EndReason.String(), Instance: e.Who.InstanceID, Reader: sn.name, Resync: resync,
 				}
 				if w := e.Worker; w != nil {
-					seen.Worker = &jepsen.WorkerSeen{Name: w.Name, State: w.State.String(), StartRequested: w.StartRequested}
+					seen.Worker = &harness.WorkerSeen{Name: w.Name, State: w.State.String(), StartRequested: w.StartRequested}
 					if w.Error != nil {
 						seen.Worker.Error = w.Error.Type
 					}

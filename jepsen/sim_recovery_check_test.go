@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // The checks that TestSimRecovery has in addition to those that it shares with TestSimLifecycle.
@@ -86,7 +86,7 @@ func clusterOrigin(id string) string {
 }
 
 // checkRecovery returns the verdicts on a history.
-func checkRecovery(h *recoveryHistory) (verdicts []jepsen.Verdict) {
+func checkRecovery(h *recoveryHistory) (verdicts []harness.Verdict) {
 	faults := map[string][]string{}
 	report := func(check, format string, args ...any) {
 		faults[check] = append(faults[check], fmt.Sprintf(format, args...))
@@ -123,7 +123,7 @@ func checkRecovery(h *recoveryHistory) (verdicts []jepsen.Verdict) {
 		checkLifecycleOverlap, checkLifecycleTokens, checkNeedlessRecovery, checkEarlyRecovery,
 		checkLifecycleState, checkLifecycleRecovery, checkSurvivorRestarts, checkLifecycleExits,
 	} {
-		verdicts = append(verdicts, jepsen.NewVerdict(check, len(h.processes), faults[check]))
+		verdicts = append(verdicts, harness.NewVerdict(check, len(h.processes), faults[check]))
 	}
 	return verdicts
 }
@@ -223,7 +223,7 @@ func TestRecoveryChecker(t *testing.T) {
 			outages:          []outageRecord{{healed: 30 * s, resumed: 135 * s, end: 140 * s, lost: true, newClusters: 1, survivors: []*processRecord{b}}},
 		}
 		tc.edit(h)
-		if got := jepsen.FailedChecks(checkRecovery(h)); !slices.Equal(got, strings.Fields(tc.want)) {
+		if got := harness.FailedChecks(checkRecovery(h)); !slices.Equal(got, strings.Fields(tc.want)) {
 			t.Errorf("%s: failed checks %v, want %q", tc.name, got, tc.want)
 		}
 	}

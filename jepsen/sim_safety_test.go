@@ -4,16 +4,16 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // timedChecks bound the time that something takes, which assumes that no goroutine is late.
-var timedChecks = []string{"liveness", jepsen.CheckTakeOver, jepsen.CheckBounds, jepsen.CheckHandOver, jepsen.CheckLeave, jepsen.CheckDisk}
+var timedChecks = []string{"liveness", harness.CheckTakeOver, harness.CheckBounds, harness.CheckHandOver, harness.CheckLeave, harness.CheckDisk}
 
 // verifySafety is verify for a run with -delays. It applies all checks except timedChecks.
-func verifySafety(t *testing.T, r *jepsen.Report) {
+func verifySafety(t *testing.T, r *harness.Report) {
 	t.Helper()
-	r.Verdicts = slices.DeleteFunc(r.Verdicts, func(v jepsen.Verdict) bool { return slices.Contains(timedChecks, v.Check) })
+	r.Verdicts = slices.DeleteFunc(r.Verdicts, func(v harness.Verdict) bool { return slices.Contains(timedChecks, v.Check) })
 	r.Replay = replayCommand(t, r.History.Meta.Seed)
 	t.Log(r.Summary())
 	if len(r.History.Runs) == 0 {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/internal/testing/ci"
 	"github.com/miwnode/miwnode/internal/testing/replay"
-	"github.com/miwnode/miwnode/jepsen"
+	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
 
 // The number of seeds in CI, without and with the race detector.
@@ -21,18 +21,18 @@ const (
 )
 
 // simulate runs one seed and returns its history.
-func simulate(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.History, []jepsen.Step, []jepsen.Verdict) {
+func simulate(t *testing.T, cfg simConfig, faults []harness.Fault) (*harness.History, []harness.Step, []harness.Verdict) {
 	var (
-		h     *jepsen.History
-		extra []jepsen.Verdict
-		steps []jepsen.Step
+		h     *harness.History
+		extra []harness.Verdict
+		steps []harness.Step
 	)
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(uint64(cfg.seed), 0x6c6f6164))
 		length := time.Minute + time.Duration(rng.Int64N(int64(time.Minute)))
 		s := newSim(t, cfg)
 		if steps = cfg.steps; steps == nil {
-			steps = jepsen.Schedule(cfg.seed, faults, s.names, length)
+			steps = harness.Schedule(cfg.seed, faults, s.names, length)
 		}
 		if cfg.lasts > 0 {
 			steps = stretch(steps, cfg.lasts)
@@ -42,11 +42,11 @@ func simulate(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.Histo
 		}
 		for i := range 4 {
 			crng := rand.New(rand.NewPCG(uint64(cfg.seed), uint64(i)))
-			c := &jepsen.Client{
-				Name: fmt.Sprintf("c%d", i+1), R: s.r, Rng: crng, Rate: jepsen.ClockRate(crng), Nodes: s.names,
-				Load: jepsen.Load{Keys: []string{"raw1", "raw2"}, TTL: 3 * time.Second, Renew: 500 * time.Millisecond, Hold: 1500 * time.Millisecond, CallTimeout: 2 * time.Second},
+			c := &harness.Client{
+				Name: fmt.Sprintf("c%d", i+1), R: s.r, Rng: crng, Rate: harness.ClockRate(crng), Nodes: s.names,
+				Load: harness.Load{Keys: []string{"raw1", "raw2"}, TTL: 3 * time.Second, Renew: 500 * time.Millisecond, Hold: 1500 * time.Millisecond, CallTimeout: 2 * time.Second},
 			}
-			c.Endpoint = func(n string) jepsen.Endpoint { return s.endpoint(n, crng) }
+			c.Endpoint = func(n string) harness.Endpoint { return s.endpoint(n, crng) }
 			s.wg.Go(func() { c.Run(s.ctx) })
 		}
 		octx, stop := context.WithCancel(s.ctx)
@@ -54,7 +54,7 @@ func simulate(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.Histo
 		if cfg.operator {
 			operator.Go(func() { s.operator(append([]string{"raw1", "raw2"}, cfg.singletons...)).Run(octx) })
 		}
-		(&jepsen.Nemesis{C: s, R: s.r, Faults: faults}).Run(s.ctx, steps)
+		(&harness.Nemesis{C: s, R: s.r, Faults: faults}).Run(s.ctx, steps)
 		stop()
 		operator.Wait()
 		h, extra = s.finish()
@@ -63,7 +63,7 @@ func simulate(t *testing.T, cfg simConfig, faults []jepsen.Fault) (*jepsen.Histo
 }
 
 // stretch makes faults last at least d, one after the other.
-func stretch(steps []jepsen.Step, d time.Duration) []jepsen.Step {
+func stretch(steps []harness.Step, d time.Duration) []harness.Step {
 	at := time.Duration(0)
 	for i := range steps {
 		steps[i].At, steps[i].For = max(at, steps[i].At), max(steps[i].For, d)
@@ -94,6 +94,6 @@ func singletonsConfig(seed int64, name string) simConfig {
 	return simConfig{seed: seed, name: name, singletons: []string{"solo1", "solo2", "solo3"}, handles: []string{"raw1", "raw2"}, operator: true, stubborn: 30}
 }
 
-func enoughSingletons(c jepsen.Counts) bool {
+func enoughSingletons(c harness.Counts) bool {
 	return c.Grants >= 20 && c.Runs >= 20 && c.Faults >= 5 && c.Samples >= 20
 }

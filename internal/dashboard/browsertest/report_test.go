@@ -3,34 +3,33 @@ package browsertest
 import (
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
 	"testing"
-	"time"
 
 	"github.com/chromedp/chromedp"
-
-	"github.com/miwnode/miwnode/jepsen"
 )
 
 // TestTortureReport checks that the timeline also works in the single file of a report.
 func TestTortureReport(t *testing.T) {
 	t.Parallel()
-	const s = time.Second
-	h := &jepsen.History{
-		Meta: jepsen.Meta{Name: "torture", Nodes: []string{"n1", "n2", "n3"}, Length: 20 * s, Bounds: jepsen.Bounds{Wanted: []string{"mailer"}}},
-		Runs: []jepsen.Run{
-			{Key: "mailer", Node: "n1", Proc: "n1", Token: 1, Start: s, Stop: 9 * s},
-			{Key: "mailer", Node: "n2", Proc: "<u>", Token: 2, Start: 8 * s, Stop: 20 * s},
-		},
-		Windows: []jepsen.Window{{Fault: "crash", Nodes: []string{"n3"}, From: 12 * s, To: 14 * s}},
+	dir := t.TempDir()
+	const history = `{"type": "meta", "meta": {"name": "torture", "nodes": ["n1", "n2", "n3"], "length": 20000000000, "bounds": {"wanted": ["mailer"]}, "setup": {}}}
+{"type": "run", "run": {"key": "mailer", "node": "n1", "proc": "n1", "token": 1, "start": 1000000000, "stop": 9000000000}}
+{"type": "run", "run": {"key": "mailer", "node": "n2", "proc": "<u>", "token": 2, "start": 8000000000, "stop": 20000000000}}
+{"type": "window", "window": {"fault": "crash", "nodes": ["n3"], "from": 12000000000, "to": 14000000000}}`
+	if err := os.WriteFile(filepath.Join(dir, "history.jsonl"), []byte(history), 0o600); err != nil {
+		t.Fatal(err)
 	}
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if err := (&jepsen.Report{History: h, Verdicts: jepsen.CheckProcesses(h)}).WriteHTML(w); err != nil {
-			t.Error(err)
-		}
-	}))
+	if out, err := exec.Command(binary, "torture", "--check", dir).CombinedOutput(); !strings.Contains(string(out), "guarantees violated") {
+		t.Fatalf("torture --check: %v\n%s", err, out)
+	}
+	server := httptest.NewServer(http.FileServer(http.Dir(dir)))
 	defer server.Close()
 	p := newTab(t)
-	p.do(chromedp.Navigate(server.URL))
+	p.do(chromedp.Navigate(server.URL + "/report.html"))
 	p.see(".labels", "calls/s leader n1 n2 n3 mailer$")
 	p.pointAtLastRow(0.9)
 	p.see(".tip", "^mailer in <u> token 2 .* overlaps the previous run by 1 s$")

@@ -59,18 +59,14 @@ var forbidden = map[string]map[string]string{
 		"net": "the state is pure", "os": "the state is pure", "math/rand": "the state is deterministic", "math/rand/v2": "the state is deterministic",
 		"log/slog": "return outcomes, and let the node log them", module + "/node": "node imports fsm", module + "/transport": "the state is independent of the network",
 	},
-	"fsm/fsmpb":             {module + "/fsm": "fsm imports its wire format"},
-	"transport":             {module + "/fsm": "transport only moves bytes", module + "/node": "node imports transport", module + "/coord": "transport only moves bytes"},
-	"transport/memnet":      {module + "/fsm": "memnet only moves bytes", module + "/node": "memnet only moves bytes"},
-	"node":                  {module + "/coord": "coord uses the node through coord.Cluster", module + "/api": "api imports node", "testing": "test support belongs in nodetest"},
-	"coord":                 {module + "/node": "declare it in coord.Cluster", module + "/transport": "declare it in coord.Cluster", "github.com/hashicorp/raft": "declare it in coord.Cluster"},
-	"coord/placement":       {module + "/coord": "coord imports placement", module + "/node": "assigners are pure", module + "/transport": "assigners are pure", "github.com/hashicorp/raft": "assigners are pure"},
-	"api":                   {"github.com/hashicorp/raft": "use the node", "github.com/hashicorp/memberlist": "use the node"},
-	"cmd/miwnode":           {"github.com/hashicorp/raft": "use the node", "github.com/hashicorp/memberlist": "use the node"},
-	"artifact":              {module + "/node": "node imports artifact", module + "/fsm": "artifacts are independent of workers", module + "/coord": "coord/worker imports artifact"},
-	"guard":                 {module + "/node": "the guard outlives the node", module + "/api": "the guard outlives the node"},
-	"miwtest":               {"github.com/hashicorp/raft": "use nodetest", module + "/api": "it tests work, not the HTTP API", "go.uber.org/goleak": "its users would depend on it"},
-	"transport/transportpb": {module + "/transport": "transport imports its wire format"},
+	"transport":        {module + "/fsm": "transport only moves bytes", module + "/node": "node imports transport", module + "/coord": "transport only moves bytes"},
+	"transport/memnet": {module + "/fsm": "memnet only moves bytes", module + "/node": "memnet only moves bytes"},
+	"node":             {module + "/coord": "coord uses the node through coord.Cluster", module + "/api": "api imports node", "testing": "test support belongs in nodetest"},
+	"coord":            {module + "/node": "declare it in coord.Cluster", module + "/transport": "declare it in coord.Cluster", "github.com/hashicorp/raft": "declare it in coord.Cluster"},
+	"coord/placement":  {module + "/coord": "coord imports placement", module + "/node": "assigners are pure", module + "/transport": "assigners are pure", "github.com/hashicorp/raft": "assigners are pure"},
+	"api":              {"github.com/hashicorp/raft": "use the node", "github.com/hashicorp/memberlist": "use the node"},
+	"cmd/miwnode":      {"github.com/hashicorp/raft": "use the node", "github.com/hashicorp/memberlist": "use the node"},
+	"miwtest":          {"github.com/hashicorp/raft": "use nodetest", module + "/api": "it tests work, not the HTTP API", "go.uber.org/goleak": "its users would depend on it"},
 }
 
 // fakecluster is test support, so it may import package testing.
@@ -88,7 +84,7 @@ func TestImportDirection(t *testing.T) {
 			if imp == module+"/jepsen" && owner != "cmd/miwnode" && !strings.HasPrefix(rel, "jepsen") {
 				t.Errorf("%s imports jepsen, which only tests and the command may", rel)
 			}
-			if strings.HasSuffix(imp, "/nodetest") && rel != "jepsen" && rel != "miwtest" {
+			if strings.HasSuffix(imp, "/nodetest") && rel != "miwtest" {
 				t.Errorf("%s imports nodetest outside a test", rel)
 			}
 			if imp == module+"/miwtest" || imp == module+"/"+fakecluster {
@@ -99,7 +95,7 @@ func TestImportDirection(t *testing.T) {
 }
 
 // internalLevels maps each directory of internal/ to the directories of this module that its
-// packages may import. Those of app and testing, which are above the node, may import any.
+// packages may import. Those of app, cli and testing, which are above the node, may import any.
 var internalLevels = map[string][]string{
 	"base":      nil,
 	"platform":  {"internal/base"},
@@ -107,6 +103,14 @@ var internalLevels = map[string][]string{
 	"config":    {"internal/base", "internal/config"},
 	"hook":      {"internal/base", "fsm"},
 	"shared":    {"internal/base", "internal/platform", "internal/config", "internal/shared", "fsm"},
+	"pb":        {"internal/pb"},
+	"load":      nil,
+	"clock":     {"internal/base", "internal/platform"},
+	"failpoint": {"internal/clock", "internal/hook"},
+	"artifact":  {"internal/base", "internal/platform"},
+	"guard":     {"internal/base", "internal/platform", "internal/config", "internal/hook", "internal/shared", "internal/pb", "transport"},
+	"wire":      {"internal/config", "coord/worker"},
+	"admin":     {"internal/base", "internal/shared", "internal/wire", "fsm"},
 }
 
 func TestInternalLevels(t *testing.T) {
@@ -115,7 +119,7 @@ func TestInternalLevels(t *testing.T) {
 		level, _, _ := strings.Cut(strings.TrimPrefix(p.ImportPath, module+"/internal/"), "/")
 		allowed, known := internalLevels[level]
 		if !known {
-			if level != "app" && level != "testing" {
+			if level != "app" && level != "cli" && level != "testing" {
 				t.Errorf("%s is in no level; see ARCHITECTURE.md", p.ImportPath)
 			}
 			continue
@@ -379,7 +383,7 @@ func TestEveryPackageHasOneDoc(t *testing.T) {
 // The command does link jepsen, for "miwnode torture".
 func TestNoTestKitsInBinary(t *testing.T) {
 	t.Chdir(root)
-	for _, p := range listPackages(t, ".", "./cmd/miwnode", "./node", "./coord", "./api", "./guard", "./artifact") {
+	for _, p := range listPackages(t, ".", "./cmd/miwnode", "./node", "./coord", "./api", "./internal/guard", "./internal/artifact") {
 		for _, d := range p.Deps {
 			if d == "go.uber.org/goleak" || strings.HasSuffix(d, "/nodetest") || strings.HasSuffix(d, "/memnet") || d == module+"/miwtest" {
 				t.Errorf("%s depends on %s", p.ImportPath, d)
@@ -434,10 +438,10 @@ func TestGoModHasNoReplace(t *testing.T) {
 // a comment with the words "in a bubble".
 func TestBannedCalls(t *testing.T) {
 	t.Chdir(root)
-	library := []string{"fsm", "transport", "node", "coord", "guard", "api", "artifact", "client"}
+	library := []string{"fsm", "transport", "node", "coord", "internal/guard", "api", "internal/admin", "internal/artifact", "client"}
 	for _, dir := range library {
 		eachFile(t, dir, func(path string, f *ast.File) {
-			test := strings.HasSuffix(path, "_test.go") || strings.Contains(path, "nodetest")
+			test := strings.HasSuffix(path, "_test.go")
 			ast.Inspect(f, func(n ast.Node) bool {
 				call, ok := n.(*ast.CallExpr)
 				if !ok {
@@ -448,7 +452,7 @@ func TestBannedCalls(t *testing.T) {
 				case test:
 				case strings.HasPrefix(name, "log.") && importsPath(f, "log") && name != "log.New", name == "fmt.Print", name == "fmt.Println", name == "fmt.Printf":
 					t.Errorf("%s calls %s; take a *slog.Logger", path, name)
-				case name == "os.Exit" && dir != "guard" && dir != "coord":
+				case name == "os.Exit" && dir != "internal/guard" && dir != "coord":
 					t.Errorf("%s calls os.Exit", path)
 				case strings.HasPrefix(path, "fsm/") && (name == "time.Now" || name == "time.Since"):
 					t.Errorf("%s reads a clock", path)
