@@ -24,7 +24,7 @@
 // combines both in one context. Work should send the lease's token with every write, so that
 // storage can reject a former holder. After a drain has been undone, the replica takes work again.
 //
-// A lease's Checkpoint method stores progress for the next owner. [App.Route] and [Serve]
+// A lease's Checkpoint method stores progress for the next owner. [Group.Route] and [Serve]
 // bring HTTP requests to the owner of a key. [App.Once] runs a migration before all other work,
 // and [App.Acquire] takes a lease for a single task, optionally with a [Limit]. [App.Workers] creates
 // and changes workers at run time, and [App.Drain] moves all work off a replica.

@@ -246,7 +246,7 @@ func ExampleApp_Acquire() {
 
 // Any replica accepts the request, and the owner of the room's shard serves it. With several
 // replicas, set MIW_SERVICE_URL to the address of the HTTP server.
-func ExampleApp_Route() {
+func ExampleGroup_Route() {
 	app, cleanup := newExampleApp()
 	defer cleanup()
 
@@ -256,7 +256,7 @@ func ExampleApp_Route() {
 		}))
 	})
 	mux := http.NewServeMux()
-	mux.Handle("/room/{id}", app.Route(func(r *http.Request) string { return rooms.KeyFor(r.PathValue("id")) }))
+	mux.Handle("/room/{id}", rooms.Route(func(r *http.Request) string { return r.PathValue("id") }))
 
 	runUntil(app, func(context.Context) {
 		w := httptest.NewRecorder()

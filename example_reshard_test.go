@@ -55,7 +55,7 @@ func reshard(ctx context.Context, app *miwnode.App, from string, shards []string
 			return err
 		}
 		for id, state := range byID {
-			key := to.KeyFor(id)
+			key := to.ShardKey(id)
 			if byKey[key] == nil {
 				byKey[key] = map[string]json.RawMessage{}
 			}

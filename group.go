@@ -17,7 +17,6 @@ import (
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/route"
-	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/base/usercode"
 	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/shared/attention"
@@ -55,7 +54,7 @@ type GroupConfig struct {
 
 // Group is this replica's membership in a group. It is safe for concurrent use.
 type Group struct {
-	svc  *service.Service
+	app  *App
 	name string
 	cfg  GroupConfig
 	work coord.WorkloadFunc
@@ -77,7 +76,7 @@ type Group struct {
 // keys, the group has all of them, and each runs on a replica that declares it.
 func (a *App) Group(name string, keys []string, work func(ctx context.Context, key string, l *Lease) error, options ...func(*GroupConfig)) *Group {
 	g := &Group{
-		svc: a.svc, name: name, cfg: GroupConfig{Rebalance: coord.RebalanceGraceful, CoordinatorConfig: a.svc.CoordinatorConfig()},
+		app: a, name: name, cfg: GroupConfig{Rebalance: coord.RebalanceGraceful, CoordinatorConfig: a.svc.CoordinatorConfig()},
 		work: func(ctx context.Context, w Workload, l *Lease) error { return work(ctx, w.Key, l) },
 	}
 	optionErr := usercode.Apply(&g.cfg, options)
@@ -116,8 +115,8 @@ func (a *App) Group(name string, keys []string, work func(ctx context.Context, k
 // lists those that are invalid or repeated. A list that is too long, has no valid key or comes from an
 // invalid [Shards] changes nothing. The cluster's status shows an error until a later call succeeds.
 //
-// If [Group.KeyFor] is in use, a change ends the streams in [Serve], and takes effect once
-// the requests in flight have finished or the drain timeout has passed.
+// If [Group.Route], [Group.Owner] or [Group.ShardKey] is in use, a change ends the streams in [Serve],
+// and takes effect once the requests in flight have finished or the drain timeout has passed.
 func (g *Group) SetKeys(keys []string) error {
 	workloads := make([]Workload, len(keys))
 	for i, key := range keys {
@@ -182,7 +181,7 @@ const (
 // report lists err in the cluster's status, and returns it.
 func (g *Group) report(err error, effect string) error {
 	text := strings.TrimPrefix(err.Error(), fmt.Sprintf("%v: group %q: ", fsm.CodeInvalidArgument, g.name))
-	detail := fmt.Sprintf(effect, g.svc.Node.ID()) + ": " + strings.ReplaceAll(text, "\n", "; ")
+	detail := fmt.Sprintf(effect, g.app.svc.Node.ID()) + ": " + strings.ReplaceAll(text, "\n", "; ")
 	g.refusal.Store(&attention.Finding{Kind: attention.Refused, Key: g.name, Detail: detail})
 	return err
 }
@@ -213,20 +212,18 @@ func (g *Group) apply(workloads []Workload) error {
 	return nil
 }
 
-// KeyFor maps any ID, such as that of a user or a chat room, to the lease key of one of the keys
-// that this replica declares. It returns "" if there are none.
+// ShardKey maps any ID, such as that of a user or a chat room, to the lease key of one of the keys
+// that this replica declares. It returns "" if there are none. Use it to divide stored state by
+// shard, or to check that an ID belongs to a lease.
 //
 // The result depends only on id, the group's name and the set of keys, so it is the same on every
 // replica that declares those, in every release. Adding or removing a key moves only the IDs of
 // that key. Their state does not move with them.
 //
-// While replicas declare different keys, [App.Route] and [App.Owner] refuse the IDs that would move.
-// Call KeyFor for each call of Route's handler, and pass its result on as it is. A copied or reused key
-// may be refused during a change, and keeps its shard afterwards.
-//
-// To store a key, copy it with [strings.Clone]. The result itself can retain about 1 KiB of memory, and
-// Route refuses its first use if the ID has moved.
-func (g *Group) KeyFor(id string) string { return g.keys.KeyFor(id) }
+// To route by ID, use [Group.Route] and [Group.Owner], which protect the ID while the keys change.
+// [App.Route] and [App.Owner] do not know the ID behind a key. They may refuse any key during a
+// change, and a key from before the change still leads to the ID's former shard.
+func (g *Group) ShardKey(id string) string { return g.keys.ShardKey(id) }
 
 // badShards begins the invalid key with which Shards reports a bad number.
 const badShards = "\x00shards "
@@ -251,9 +248,9 @@ func (g *Group) declare(workloads []Workload, c *coord.Coordinator) (accepted fu
 		c = g.coordinator
 		_ = c.Update(g.with(workloads)) // newCoordinator has validated them
 	case c != nil:
-		g.svc.Join(g.name, c)
+		g.app.svc.Join(g.name, c)
 	case g.coordinator != nil:
-		g.svc.Leave(g.name)
+		g.app.svc.Leave(g.name)
 	}
 	g.coordinator = c
 	return func() bool { return c == nil || apphook.Accepted(c) }
@@ -264,5 +261,5 @@ func (g *Group) with(workloads []Workload) coord.Group {
 }
 
 func (g *Group) newCoordinator(workloads []Workload) (*coord.Coordinator, error) {
-	return coord.NewCoordinator(g.svc.Cluster, g.with(workloads), g.work, func(c *coord.CoordinatorConfig) { *c = g.cfg.CoordinatorConfig })
+	return coord.NewCoordinator(g.app.svc.Cluster, g.with(workloads), g.work, func(c *coord.CoordinatorConfig) { *c = g.cfg.CoordinatorConfig })
 }

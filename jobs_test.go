@@ -45,7 +45,7 @@ func TestJobs_ScheduleHasNoTickBeforeItsFirstRun(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		app := c.Node(0).App()
 		app.Schedule("report", "0 6 * * *", holdRun)
-		app.Group("shards", miwnode.Shards(2), holdKey).KeyFor("id") // has internal records
+		app.Group("shards", miwnode.Shards(2), holdKey).ShardKey("id") // has internal records
 		c.Node(0).Go(app.Run)
 		time.Sleep(2 * time.Minute)
 		if jobs, err := app.Jobs(t.Context()); !slices.Equal(jobs, []miwnode.Job{{Key: "schedules/report"}}) || c.Node(0).View().JobCount() < 2 {

@@ -11,8 +11,8 @@ import (
 	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
-// Serve passes the requests that [App.Route] has for the key of l to handler, for as long as the
-// lease is valid. Call it from the work that runs under l, and return its result.
+// Serve passes the requests that [Group.Route] or [App.Route] has for the key of l to handler, for as
+// long as the lease is valid. Call it from the work that runs under l, and return its result.
 //
 // When l starts draining, Serve admits no further request, waits for those in flight and returns
 // nil. Streams that would never finish are ended at once, so that their clients reconnect to the
@@ -26,7 +26,7 @@ func Serve(ctx context.Context, l *Lease, handler http.Handler) error {
 	return route.Serve(ctx, l, handler)
 }
 
-// RouteConfig configures [App.Route]. Zero fields use their defaults.
+// RouteConfig configures [Group.Route] and [App.Route]. Zero fields use their defaults.
 type RouteConfig struct {
 	// Timeout is how long a request may wait for an owner. It does not limit the handler. The
 	// default is 15 s, which covers the takeover after a crash with the default TTL.
@@ -38,7 +38,7 @@ type RouteConfig struct {
 
 // Route returns a handler that passes each request to the owner of the lease that keyOf names,
 // which serves it with [Serve]. keyOf must not read the body, and may be called more than once. If it
-// returns "", the response is 404.
+// returns "", the response is 404. To route by an ID that maps to a shard, use [Group.Route].
 //
 // A request for another replica is forwarded to that replica's MIW_SERVICE_URL with its original
 // path, so every replica must mount Route alike. During a handover the request waits. If it finds
@@ -52,9 +52,27 @@ type RouteConfig struct {
 // Keep the HTTP server running until Run has returned, and then shut it down gracefully. Streams of
 // server-sent events that this replica forwards end when Run returns.
 func (a *App) Route(keyOf func(*http.Request) string, options ...func(*RouteConfig)) http.Handler {
+	return a.route(nil, keyOf, options)
+}
+
+// Route is like [App.Route], but passes each request to the shard of the ID that idOf returns, such as
+// that of a user or a chat room. The response is 404 if the ID is "" or this replica declares no keys.
+//
+// No ID is served by two shards at once. While replicas declare different keys, requests for the IDs
+// that would move wait or get 503.
+//
+// The ID is always hashed as by [Group.ShardKey], even if it equals a key. To reach a key by its name,
+// pass NAME/KEY to App.Route. To choose among several groups or keys, make a handler for each, and call
+// one of them from your own.
+func (g *Group) Route(idOf func(*http.Request) string, options ...func(*RouteConfig)) http.Handler {
+	return g.app.route(g.keys, idOf, options)
+}
+
+// route returns a handler for the IDs of g, or for lease keys if g is nil.
+func (a *App) route(g *route.Group, nameOf func(*http.Request) string, options []func(*RouteConfig)) http.Handler {
 	var c RouteConfig
 	err := usercode.Apply(&c, options)
-	if keyOf == nil {
+	if nameOf == nil {
 		err = errNilFunc
 	} else if c.Timeout < 0 {
 		err = fmt.Errorf("RouteConfig.Timeout is %v: it must be positive, or 0 for the default", c.Timeout)
@@ -63,7 +81,7 @@ func (a *App) Route(keyOf func(*http.Request) string, options ...func(*RouteConf
 		a.declare(declaration{"route", "handler"}, func() error { return err })
 		return http.NotFoundHandler()
 	}
-	return a.router.Handler(keyOf, c.Timeout, c.TLS)
+	return a.router.Handler(g, nameOf, c.Timeout, c.TLS)
 }
 
 // Owner describes the holder of a lease.
@@ -81,24 +99,44 @@ type Owner struct {
 
 // Owner returns the current owner of a key, for protocols that [App.Route] cannot forward. It asks
 // the leader, and so waits for Run and a quorum until ctx is done. It returns [ErrNoOwner] if the
-// key is free, its lease is revoked, or the replicas disagree about the shard; see [Group.KeyFor]. The
-// lease can move at any time, so the receiver of a message must check that its lease is still valid.
-// If the keys of the group can change, the receiver must also check that KeyFor still maps the ID to that lease.
+// key is free, its lease is revoked, or the replicas disagree about the shard. The lease can move at
+// any time, so the receiver of a message must check that its lease is still valid. To find the owner
+// of an ID that maps to a shard, use [Group.Owner].
 func (a *App) Owner(ctx context.Context, key string) (Owner, error) {
-	err := a.awaitRun(ctx, key)
-	if err == nil {
-		err = a.svc.Cluster.Barrier(ctx)
-	}
+	owner, err := a.owner(ctx, key, func() (string, error) { return key, a.router.CheckKey(key) })
 	if err != nil {
 		return Owner{}, fmt.Errorf("find the owner of %q: %w", key, err)
 	}
-	if err := a.router.CheckKey(key); err != nil {
-		return Owner{}, fmt.Errorf("find the owner of %q: %w: %w", key, ErrNoOwner, err)
+	return owner, nil
+}
+
+// Owner is like [App.Owner], for the shard of an ID. It also returns [ErrNoOwner] if this replica
+// declares no keys, or if replicas declare different keys and the ID would move. If the keys can change,
+// the receiver of a message must also check that [Group.ShardKey] still maps the ID to its lease.
+func (g *Group) Owner(ctx context.Context, id string) (Owner, error) {
+	owner, err := g.app.owner(ctx, g.name, func() (string, error) { return g.keys.CheckID(id) })
+	if err != nil {
+		return Owner{}, fmt.Errorf("find the owner of ID %q in group %q: %w", id, g.name, err)
+	}
+	return owner, nil
+}
+
+// owner calls resolve once the local state is up to date, and returns the owner of its key. name is for the log.
+func (a *App) owner(ctx context.Context, name string, resolve func() (key string, err error)) (Owner, error) {
+	if err := a.awaitRun(ctx, name); err != nil {
+		return Owner{}, err
+	}
+	if err := a.svc.Cluster.Barrier(ctx); err != nil {
+		return Owner{}, err
+	}
+	key, err := resolve()
+	if err != nil {
+		return Owner{}, fmt.Errorf("%w: %w", ErrNoOwner, err)
 	}
 	l, s := route.Holder(a.svc.Cluster.View(), key)
 	switch {
 	case s == nil:
-		return Owner{}, fmt.Errorf("find the owner of %q: %w", key, ErrNoOwner)
+		return Owner{}, ErrNoOwner
 	case s.Client:
 		return Owner{Token: l.Token}, nil
 	}

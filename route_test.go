@@ -34,7 +34,7 @@ func deployRooms(c *miwtest.Cluster, shards int, handler func(node int, l *miwno
 			return miwnode.Serve(ctx, l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handler(n.Index(), l, w, r) }))
 		})
 		mux := http.NewServeMux()
-		mux.Handle("/room/{id}/", app.Route(func(r *http.Request) string { return rooms.KeyFor(r.PathValue("id")) }))
+		mux.Handle("/room/{id}/", rooms.Route(func(r *http.Request) string { return r.PathValue("id") }))
 		n.Serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Access-Control-Allow-Origin", "*")
 			http.StripPrefix("/api", mux).ServeHTTP(w, r)
@@ -517,12 +517,12 @@ func TestOwner(t *testing.T) {
 }
 
 // The expected keys must never change: applications store data by them.
-func TestGroup_KeyFor(t *testing.T) {
+func TestGroup_ShardKey(t *testing.T) {
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		app := c.Node(0).App()
 		rooms, regions := app.Group("rooms", miwnode.Shards(64), holdKey), app.Group("regions", nil, holdKey)
-		if got := regions.KeyFor("a"); got != "" {
+		if got := regions.ShardKey("a"); got != "" {
 			t.Errorf("without keys: %q", got)
 		}
 		for _, keys := range [][]string{{"eu", "us", "ap"}, {"ap", "us", "eu"}} {
@@ -533,7 +533,7 @@ func TestGroup_KeyFor(t *testing.T) {
 				"": "rooms/35 regions/eu", "lobby": "rooms/3 regions/eu", "42": "rooms/27 regions/eu",
 				"user:7": "rooms/33 regions/us", "größe": "rooms/43 regions/us", "a/b": "rooms/25 regions/us",
 			} {
-				if got := rooms.KeyFor(id) + " " + regions.KeyFor(id); got != want {
+				if got := rooms.ShardKey(id) + " " + regions.ShardKey(id); got != want {
 					t.Errorf("%q maps to %s, want %s", id, got, want)
 				}
 			}
@@ -541,14 +541,14 @@ func TestGroup_KeyFor(t *testing.T) {
 
 		var before []string
 		for id := range 65_000 {
-			before = append(before, rooms.KeyFor(strconv.Itoa(id)))
+			before = append(before, rooms.ShardKey(strconv.Itoa(id)))
 		}
 		if err := rooms.SetKeys(miwnode.Shards(65)); err != nil {
 			t.Fatal(err)
 		}
 		counts := map[string]int{}
 		for id, was := range before {
-			key := rooms.KeyFor(strconv.Itoa(id))
+			key := rooms.ShardKey(strconv.Itoa(id))
 			if counts[key]++; key != was && key != "rooms/64" {
 				t.Fatalf("a new shard has moved %d from %s to %s", id, was, key)
 			}
@@ -559,6 +559,52 @@ func TestGroup_KeyFor(t *testing.T) {
 			}
 		}
 	}, func(c *miwtest.Config) { c.Nodes = 1 })
+}
+
+// One handler chooses among groups with numbered, named and no keys, and a literal key.
+func TestGroup_RouteAndOwner(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		var groups [3]map[string]*miwnode.Group
+		c.Deploy(func(ctx context.Context, n *miwtest.Node) error {
+			app, own := n.App(), map[string]*miwnode.Group{}
+			idOf := func(r *http.Request) string { return r.FormValue("id") }
+			handlers := map[string]http.Handler{"literal": app.Route(idOf)}
+			for name, keys := range map[string][]string{"rooms": miwnode.Shards(4), "regions": {"eu", "us", "ap"}, "empty": nil} {
+				own[name] = app.Group(name, keys, func(ctx context.Context, _ string, l *miwnode.Lease) error {
+					return miwnode.Serve(ctx, l, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, l.Key()) }))
+				})
+				handlers[name] = own[name].Route(idOf)
+			}
+			groups[n.Index()] = own
+			n.Serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handlers[r.FormValue("to")].ServeHTTP(w, r) }))
+			return app.Run(ctx)
+		})
+		time.Sleep(20 * time.Second)
+		for i, own := range groups {
+			for _, name := range []string{"rooms", "regions"} {
+				for _, id := range []string{"lobby", "eu", "us", "ap", "rooms/0"} {
+					key := own[name].ShardKey(id)
+					for _, query := range []string{"to=" + name + "&id=" + id, "to=literal&id=" + key} {
+						if status, body, _ := send(c, i, "GET", "/?"+query, ""); body != key {
+							t.Errorf("%s through node %d: %d %q, want %s", query, i, status, body, key)
+						}
+					}
+					if o, err := own[name].Owner(t.Context(), id); err != nil || o.NodeID != c.Node(c.Owner(key)).ID() {
+						t.Errorf("Owner of %s in %s on node %d: %+v, %v", id, name, i, o, err)
+					}
+				}
+			}
+			for _, query := range []string{"to=rooms&id=", "to=empty&id=lobby"} {
+				if status, _, _ := send(c, i, "GET", "/?"+query, ""); status != http.StatusNotFound {
+					t.Errorf("%s through node %d: %d", query, i, status)
+				}
+			}
+			if _, err := own["empty"].Owner(t.Context(), "lobby"); !errors.Is(err, miwnode.ErrNoOwner) {
+				t.Errorf("Owner without keys: %v", err)
+			}
+		}
+	})
 }
 
 func TestNew_RefusesBadServiceURL(t *testing.T) {
@@ -579,7 +625,7 @@ func BenchmarkRoute(b *testing.B) {
 	}
 	shard := http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
 	rooms := app.Group("rooms", miwnode.Shards(64), func(ctx context.Context, _ string, l *miwnode.Lease) error { return miwnode.Serve(ctx, l, shard) })
-	routed := app.Route(func(r *http.Request) string { return rooms.KeyFor(r.PathValue("id")) })
+	routed := rooms.Route(func(r *http.Request) string { return r.PathValue("id") })
 	done := make(chan error)
 	go func() { done <- app.Run(b.Context()) }()
 	b.Cleanup(func() { <-done })

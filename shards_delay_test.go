@@ -7,9 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"net/http/httptest"
 	"os"
-	"runtime"
 	"strconv"
 	"sync"
 	"testing"
@@ -20,41 +18,60 @@ import (
 	"github.com/miwnode/miwnode/miwtest"
 )
 
-// deployDelayed deploys a counter whose middleware puts the key in a header. It then delays the request
-// if the parameter "delay" is the index of its node. With the parameter "retry", it routes the request twice.
-func deployDelayed(t *testing.T, c *miwtest.Cluster, keys []string, keyOf func(*miwnode.Group, *http.Request) string) *counter {
+// routing returns the handler that routes the requests of a counter.
+type routing func(*miwnode.App, *miwnode.Group) http.Handler
+
+// deployDelayed deploys a counter whose middleware delays a request if the parameter "delay" is the index
+// of its node.
+func deployDelayed(t *testing.T, c *miwtest.Cluster, keys []string, route routing) *counter {
 	return deployCounter(t, c, counterVersion{keys: keys, handler: func(node int, app *miwnode.App, g *miwnode.Group) http.HandlerFunc {
-		routed := app.Route(func(r *http.Request) string { return r.Header.Get("Shard") })
+		routed := route(app, g)
 		return func(w http.ResponseWriter, r *http.Request) {
-			r.Header.Set("Shard", keyOf(g, r))
 			if r.FormValue("delay") == strconv.Itoa(node) {
 				d, _ := time.ParseDuration(r.FormValue("by"))
 				time.Sleep(d)
-			}
-			if r.Form.Has("retry") {
-				routed.ServeHTTP(httptest.NewRecorder(), r)
 			}
 			routed.ServeHTTP(w, r)
 		}
 	}})
 }
 
-func newKey(g *miwnode.Group, r *http.Request) string { return g.KeyFor(r.FormValue("id")) }
+func byID(_ *miwnode.App, g *miwnode.Group) http.Handler { return g.Route(copyID) }
 
-// forwardedKey calls KeyFor on the first replica only.
-func forwardedKey(g *miwnode.Group, r *http.Request) string {
-	if key := r.Header.Get("Shard"); key != "" {
-		return key
+func byKey(keyOf func(*miwnode.Group, *http.Request) string) routing {
+	return func(app *miwnode.App, g *miwnode.Group) http.Handler {
+		return app.Route(func(r *http.Request) string { return keyOf(g, r) })
 	}
-	return newKey(g, r)
 }
 
-var keyMiddleware = map[string]func(*miwnode.Group, *http.Request) string{
-	"new":       newKey,
-	"forwarded": forwardedKey,
-	"changed URL": func(g *miwnode.Group, r *http.Request) string {
-		r.RequestURI += "&via=x"
-		return forwardedKey(g, r)
+// byForwardedKey maps the ID on the first replica only, which passes the key on in a header.
+func byForwardedKey(app *miwnode.App, g *miwnode.Group) http.Handler {
+	later := app.Route(func(r *http.Request) string { return r.Header.Get("Shard") })
+	first := sync.OnceValue(func() http.Handler {
+		return g.Route(func(r *http.Request) string {
+			r.Header.Set("Shard", g.ShardKey(copyID(r)))
+			return copyID(r)
+		})
+	})
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Shard") != "" {
+			later.ServeHTTP(w, r)
+		} else {
+			first().ServeHTTP(w, r)
+		}
+	})
+}
+
+var routings = map[string]routing{
+	"ID":        byID,
+	"ShardKey":  byKey(func(g *miwnode.Group, r *http.Request) string { return g.ShardKey(copyID(r)) }),
+	"forwarded": byForwardedKey,
+	"changed URL": func(app *miwnode.App, g *miwnode.Group) http.Handler {
+		routed := byForwardedKey(app, g)
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			r.RequestURI += "&via=x"
+			routed.ServeHTTP(w, r)
+		})
 	},
 }
 
@@ -70,7 +87,6 @@ func (s *counter) setKeys(v counterVersion) {
 		s.setKeysOf(i, v.keys)
 		time.Sleep(time.Second)
 	}
-	runtime.GC() // what is known about a key must last as long as the key
 }
 
 // Every ID enters through every node, and is delayed on every node until each stage of the change.
@@ -85,12 +101,12 @@ func TestShards_DelayedRequestNeverReachesAFormerShard(t *testing.T) {
 		"and back": {withShards(2), withShards(4), withShards(2)},
 		"names":    {{keys: []string{"a", "b"}}, {keys: []string{"b", "c"}}},
 	} {
-		for middleware, keyOf := range keyMiddleware {
+		for middleware, route := range routings {
 			cases.Add([]any{name, middleware}, func() {
 				t.Run(name+"/"+middleware, func(t *testing.T) {
 					miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 						first, last := versions[0], versions[len(versions)-1]
-						s := deployDelayed(t, c, first.keys, keyOf)
+						s := deployDelayed(t, c, first.keys, route)
 						var requests sync.WaitGroup
 						defer requests.Wait()
 						for n := range 8 * c.Len() {
@@ -105,9 +121,10 @@ func TestShards_DelayedRequestNeverReachesAFormerShard(t *testing.T) {
 									})
 								}
 								requests.Go(func() {
-									want := map[bool]string{true: "200", false: "503"}[first.shard(id) == last.shard(id)]
-									if got := s.get(entry, id, fmt.Sprintf("delay=%d&by=45s&for=1s", node)); got != want {
-										t.Errorf("ID %d through node %d, delayed on node %d: got %s, want %s", id, entry, node, got, want)
+									// serveShard checks the shard. A request that was forwarded to a former one may be refused.
+									got := s.get(entry, id, fmt.Sprintf("delay=%d&by=45s&for=1s&shard=%s", node, last.shard(id)))
+									if mayFail := node != entry && first.shard(id) != last.shard(id); got != "200" && (got != "503" || !mayFail) {
+										t.Errorf("ID %d through node %d, delayed on node %d: got %s", id, entry, node, got)
 									}
 								})
 							}
@@ -126,32 +143,24 @@ func TestShards_DelayedRequestNeverReachesAFormerShard(t *testing.T) {
 // A program may store the first key of an ID, so that the ID stays with its state.
 func TestShards_StoredKeysKeepTheirShard(t *testing.T) {
 	t.Parallel()
-	var log lines
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		old, next := withShards(2), withShards(4)
 		var stored sync.Map
-		s := deployDelayed(t, c, old.keys, func(g *miwnode.Group, r *http.Request) string {
-			key, _ := stored.LoadOrStore(r.FormValue("id"), g.KeyFor(r.FormValue("id")))
+		s := deployDelayed(t, c, old.keys, byKey(func(g *miwnode.Group, r *http.Request) string {
+			key, _ := stored.LoadOrStore(r.FormValue("id"), g.ShardKey(r.FormValue("id")))
 			return key.(string)
-		})
+		}))
 		s.want(0, func(id int) string { return old.shard(id) + " 1" })
 		s.setKeys(next)
-		s.get(0, findID(old, "counts/0", next, "counts/0"), "for=1s")
-		if got := log.with("stored key"); len(got) > 0 {
-			t.Errorf("warnings for an ID that has not moved: %q", got)
-		}
 		s.want(0, func(id int) string { return old.shard(id) + " 2" })
-		if len(log.with("stored key")) == 0 {
-			t.Error("no warning for the IDs that have moved")
-		}
-	}, log.asLog)
+	})
 }
 
-func TestShards_OwnerThatNeverCallsKeyForWaitsToo(t *testing.T) {
+func TestShards_OwnerThatNeverMapsAnIDWaitsToo(t *testing.T) {
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		old, next := withShards(1), withShards(2)
-		s, id := deployDelayed(t, c, old.keys, forwardedKey), findID(old, "counts/0", next, "counts/1")
+		s, id := deployDelayed(t, c, old.keys, byForwardedKey), findID(old, "counts/0", next, "counts/1")
 		entry := (c.Owner("counts/0") + 1) % 3
 		slow := s.begin(entry, id, "for=10s")
 		s.setKeys(next)
@@ -161,18 +170,13 @@ func TestShards_OwnerThatNeverCallsKeyForWaitsToo(t *testing.T) {
 	})
 }
 
-// KeyFor returns "" there, but the ID exists.
+// The ID has no shard there, but it exists.
 func TestShards_OwnerThatDroppedItsKeysDoesNotRespondNotFound(t *testing.T) {
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
-		s := deployDelayed(t, c, miwnode.Shards(1), func(g *miwnode.Group, r *http.Request) string {
-			if r.Header.Get("Shard") != "" {
-				time.Sleep(time.Second)
-			}
-			return newKey(g, r)
-		})
+		s := deployDelayed(t, c, miwnode.Shards(1), byID)
 		owner := c.Owner("counts/0")
-		forwarded := s.begin((owner+1)%3, 0, "")
+		forwarded := s.begin((owner+1)%3, 0, fmt.Sprintf("delay=%d&by=1s", owner))
 		s.setKeysOf(owner, nil)
 		if got := <-forwarded; got != "503" {
 			t.Errorf("got %s, want 503", got)
@@ -180,39 +184,11 @@ func TestShards_OwnerThatDroppedItsKeysDoesNotRespondNotFound(t *testing.T) {
 	})
 }
 
-func TestShards_RetryWithTheSameKeyIsRefusedAgain(t *testing.T) {
-	t.Parallel()
-	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
-		old, next := withShards(1), withShards(2)
-		s, owner := deployDelayed(t, c, old.keys, newKey), c.Owner("counts/0")
-		late := s.begin(owner, findID(old, "counts/0", next, "counts/1"), fmt.Sprintf("retry&delay=%d&by=8s", owner))
-		s.setKeys(next)
-		if got := <-late; got != "503" {
-			t.Errorf("got %s, want 503", got)
-		}
-	})
-}
-
-// The first use of a stored key cannot be told from a delayed request.
-func TestShards_StoredKeyIsRefusedAtMostOnce(t *testing.T) {
-	t.Parallel()
-	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
-		old, next := withShards(1), withShards(2)
-		id, stored := findID(old, "counts/0", next, "counts/1"), ""
-		s := deployDelayed(t, c, old.keys, func(*miwnode.Group, *http.Request) string { return stored })
-		stored = s.replicas[0].Load().group.KeyFor(strconv.Itoa(id))
-		s.setKeys(next)
-		if got := <-s.begin(0, id, "") + ", " + s.get(0, id, ""); got != "503, counts/0 1" {
-			t.Errorf("got %s", got)
-		}
-	})
-}
-
 func TestShards_LiteralKeyWaitsForAChange(t *testing.T) {
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
-		s := deployDelayed(t, c, miwnode.Shards(1), func(*miwnode.Group, *http.Request) string { return "counts/0" })
-		s.replicas[0].Load().group.KeyFor("any")
+		s := deployDelayed(t, c, miwnode.Shards(1), byKey(func(*miwnode.Group, *http.Request) string { return "counts/0" }))
+		s.replicas[0].Load().group.ShardKey("any")
 		s.setKeysOf(0, miwnode.Shards(2))
 		waiting := s.begin(0, 0, "")
 		s.setKeys(withShards(2))
@@ -233,12 +209,12 @@ func TestShards_RandomChanges(t *testing.T) {
 		seeds = 500
 	}
 	for seed := range seeds {
-		for middleware, keyOf := range keyMiddleware {
+		for middleware, route := range routings {
 			cases.Add([]any{middleware}, func() {
 				t.Run(fmt.Sprint(middleware, "/", seed), func(t *testing.T) {
 					t.Parallel()
 					miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
-						s := deployDelayed(t, c, miwnode.Shards(2), keyOf)
+						s := deployDelayed(t, c, miwnode.Shards(2), route)
 						ctx, stop := context.WithCancel(t.Context())
 						var clients sync.WaitGroup
 						for n := range uint64(30) {

@@ -30,7 +30,7 @@ func TestShards_NewGroupNameFailsNoRequest(t *testing.T) {
 					echoBody(w, r)
 				}))
 			})
-			node.Serve(app.Route(func(r *http.Request) string { return g.KeyFor(r.URL.RawQuery) }))
+			node.Serve(g.Route(func(r *http.Request) string { return r.URL.RawQuery }))
 			return app.Run(ctx)
 		})
 		time.Sleep(5 * time.Second)

@@ -34,8 +34,8 @@ type counter struct {
 
 type counterVersion struct {
 	keys      []string
-	modulo    bool // it does not use KeyFor
-	early     bool // a middleware calls KeyFor
+	modulo    bool // it routes by literal keys
+	early     bool // a middleware chooses the ID
 	resharded bool
 	handler   func(node int, app *miwnode.App, g *miwnode.Group) http.HandlerFunc // replaces the default routing
 }
@@ -46,6 +46,8 @@ type counterReplica struct {
 }
 
 func withShards(n int) counterVersion { return counterVersion{keys: miwnode.Shards(n)} }
+
+func copyID(r *http.Request) string { return strings.Clone(r.FormValue("id")) }
 
 func deployCounter(t *testing.T, c *miwtest.Cluster, first counterVersion) *counter {
 	s := &counter{t: t, c: c}
@@ -61,18 +63,21 @@ func deployCounter(t *testing.T, c *miwtest.Cluster, first counterVersion) *coun
 			n.Serve(v.handler(n.Index(), app, g))
 			return app.Run(ctx)
 		}
-		routed := app.Route(func(r *http.Request) string {
-			switch id, _ := strconv.Atoi(r.FormValue("id")); {
-			case v.modulo:
+		var routed http.Handler
+		switch {
+		case v.modulo:
+			routed = app.Route(func(r *http.Request) string {
+				id, _ := strconv.Atoi(r.FormValue("id"))
 				return "counts/" + v.keys[id%len(v.keys)]
-			case v.early:
-				return r.PathValue("key")
-			}
-			return g.KeyFor(r.FormValue("id"))
-		})
+			})
+		case v.early:
+			routed = g.Route(func(r *http.Request) string { return r.PathValue("id") })
+		default:
+			routed = g.Route(copyID)
+		}
 		n.Serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if v.early {
-				r.SetPathValue("key", g.KeyFor(r.FormValue("id")))
+				r.SetPathValue("id", copyID(r))
 			}
 			routed.ServeHTTP(w, r)
 		}))
@@ -101,6 +106,9 @@ func (s *counter) serveShard(ctx context.Context, _ string, l *miwnode.Lease) er
 			if o := other.([2]string); o[0] == id && o[1] != l.Key() {
 				s.t.Errorf("%s and %s serve ID %s at once", o[1], l.Key(), id)
 			}
+		}
+		if want := r.FormValue("shard"); want != "" && want != l.Key() {
+			s.t.Errorf("%s serves ID %s, which belongs to %s", l.Key(), id, want)
 		}
 		if r.Form.Has("stream") {
 			w.Header().Set("Content-Type", "text/event-stream")
@@ -195,7 +203,7 @@ func TestShards_DisputedIDsAreRefusedUntilTheRollback(t *testing.T) {
 				for i := range c.Len() {
 					s.want(i, func(id int) string {
 						r, disputed := s.replicas[i].Load(), old.shard(id) != next.shard(id)
-						if _, err := r.app.Owner(t.Context(), r.group.KeyFor(strconv.Itoa(id))); errors.Is(err, miwnode.ErrNoOwner) != disputed {
+						if _, err := r.group.Owner(t.Context(), strings.Clone(strconv.Itoa(id))); errors.Is(err, miwnode.ErrNoOwner) != disputed {
 							t.Errorf("Owner of ID %d on node %d: %v", id, i, err)
 						}
 						if disputed {
@@ -218,7 +226,7 @@ func TestShards_DisputedIDsAreRefusedUntilTheRollback(t *testing.T) {
 }
 
 // The keys may be numbers of partitions, which keep their meaning when more are added.
-func TestShards_ChangeWithoutKeyForIsOnlyLogged(t *testing.T) {
+func TestShards_ChangeWithoutIDsIsOnlyLogged(t *testing.T) {
 	t.Parallel()
 	var log lines
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
@@ -357,7 +365,7 @@ func TestShards_StoppingReplicasWithTheSameKeysDelayNothing(t *testing.T) {
 		for _, node := range []int{2, 1, 0} {
 			r, id := s.replicas[node].Load(), owned[0][1]
 			got := s.get(node, id, "for=1ms")
-			if _, err := r.app.Owner(t.Context(), r.group.KeyFor(strconv.Itoa(id))); err != nil || got != "200" || len(slow) > 0 {
+			if _, err := r.group.Owner(t.Context(), strconv.Itoa(id)); err != nil || got != "200" || len(slow) > 0 {
 				t.Errorf("node %d: status %s, Owner: %v; %d slow requests ended first", node, got, err, len(slow))
 			}
 		}
@@ -426,7 +434,7 @@ func TestShards_StreamsEndWhenAnotherReplicaDisagrees(t *testing.T) {
 
 func TestShards_WaitingRequestGetsItsNewKey(t *testing.T) {
 	t.Parallel()
-	for early, want := range map[bool]string{false: "counts/1 1", true: "503"} {
+	for _, early := range []bool{false, true} {
 		miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 			old, next := counterVersion{keys: miwnode.Shards(1), early: early}, withShards(2)
 			s := deployCounter(t, c, old)
@@ -438,8 +446,8 @@ func TestShards_WaitingRequestGetsItsNewKey(t *testing.T) {
 				s.setKeysOf(i, next.keys)
 				time.Sleep(time.Second)
 			}
-			if got := <-waiting; got != want {
-				t.Errorf("early %v: got %q, want %q", early, got, want)
+			if got := <-waiting; got != "counts/1 1" {
+				t.Errorf("early %v: got %q", early, got)
 			}
 		})
 	}
@@ -504,9 +512,9 @@ func TestShards_RemovedShardIsReportedWithoutARecord(t *testing.T) {
 		miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 			s := deployCounter(t, c, counterVersion{keys: []string{"7"}, modulo: true})
 			s.get(0, 0, "")
-			s.roll(withShards(n), 0)
+			s.roll(counterVersion{keys: miwnode.Shards(n), modulo: true}, 0)
 			wantAttention(t, c)
-			s.get(0, 0, "") // the first call of KeyFor
+			s.replicas[0].Load().group.ShardKey("any")
 			time.Sleep(5 * time.Second)
 			wantAttention(t, c, want...)
 		}, func(c *miwtest.Config) { c.Nodes = 1 })

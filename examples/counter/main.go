@@ -44,8 +44,8 @@ func declare(app *miwnode.App) http.Handler {
 	})
 	shards := app.Group("counts", miwnode.Shards(8), serveShard)
 	mux := http.NewServeMux()
-	mux.Handle("POST /count/{name}", app.Route(func(r *http.Request) string {
-		return shards.KeyFor(r.PathValue("name"))
+	mux.Handle("POST /count/{name}", shards.Route(func(r *http.Request) string {
+		return r.PathValue("name")
 	}))
 	return mux
 }

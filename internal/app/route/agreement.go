@@ -25,18 +25,22 @@ type agreement struct {
 	// established is set if all replicas have agreed on own at some time since this one declared it.
 	// That is never true of two replicas with different keys.
 	established bool
-	// refuses is set if the replicas disagree and the program uses KeyFor. Other programs may route by
+	// refuses is set if the replicas disagree and the program maps IDs to keys. Other programs may route by
 	// keys that keep their meaning, such as the numbers of partitions.
 	refuses bool
 }
 
-// mapping is a lease key, and the hash of the ID that KeyFor has mapped to it. It is part of an envelope.
+// mapping is a lease key, and the hash of the ID that was mapped to it. It is part of an envelope.
 type mapping struct {
 	Key   string
 	ID    uint64
-	HasID bool // false if the program has stored the key, or chosen it in another way
+	HasID bool // false if the program has named the key
+}
 
-	under string // the name of the Keys that KeyFor used, if known; they need no second check
+// mapID returns the mapping of id by the keys of this replica. Its Key is "" if there are none.
+func (a *agreement) mapID(id string) mapping {
+	h := hash(id)
+	return mapping{Key: a.own.forHash(h), ID: h, HasID: true}
 }
 
 // check returns an error if the replicas disagree, and another shard may be serving the ID of m.
@@ -54,7 +58,7 @@ func (a *agreement) check(m mapping) error {
 	return fmt.Errorf("the ID may belong to another shard, because %s", a.describe())
 }
 
-func (m mapping) differsIn(k *Keys) bool { return k.name != m.under && k.forHash(m.ID) != m.Key }
+func (m mapping) differsIn(k *Keys) bool { return k.forHash(m.ID) != m.Key }
 
 // moved reports whether this replica no longer maps the ID of m to its key.
 func (a *agreement) moved(m mapping) bool { return m.HasID && m.differsIn(a.own) }

@@ -20,7 +20,7 @@ const acceptInterval = 50 * time.Millisecond
 
 // Group keeps the agreement about the keys of one group up to date. It is safe for concurrent use.
 //
-// The keys are taken for shards if they are those of miwnode.Shards, or once KeyFor has been called.
+// The keys are taken for shards if they are those of miwnode.Shards, or once the program maps IDs to them.
 // Other keys are names, such as those of tenants, and replicas are free to declare different ones.
 type Group struct {
 	r            *Router
@@ -28,11 +28,11 @@ type Group struct {
 	drainTimeout time.Duration
 	agreement    atomic.Pointer[agreement]
 	changed      syncutil.Broadcast // agreement was replaced, or the keys became shards
-	firstKeyFor  sync.Once
+	firstHash    sync.Once
 
 	mu       sync.Mutex
 	own      *Keys
-	hashed   bool             // KeyFor has been called, here or for a forwarded request
+	hashed   bool             // the program maps IDs to the keys, here or for a forwarded request
 	running  bool             // the App has started
 	queued   *change          // the latest, while another is pending
 	pending  *change          // waits until retiring is 0
@@ -64,15 +64,15 @@ func (r *Router) NewGroup(name string, drainTimeout time.Duration) *Group {
 	return g
 }
 
-// KeyFor implements miwnode.Group.KeyFor.
-func (g *Group) KeyFor(id string) string {
+// ShardKey implements miwnode.Group.ShardKey.
+func (g *Group) ShardKey(id string) string {
 	g.markHashed()
 	return g.agreement.Load().own.For(id)
 }
 
-// markHashed records that the program uses KeyFor.
+// markHashed records that the program maps IDs to the keys.
 func (g *Group) markHashed() {
-	g.firstKeyFor.Do(func() {
+	g.firstHash.Do(func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		g.hashed = true

@@ -13,7 +13,7 @@ import (
 // This file tells operators about shards that differ between replicas, or have changed.
 //
 // A group forgets its keys with its last member, so the replicas record those that they agree on as a
-// job, which every state version can store. A second job records that the group uses KeyFor, which a
+// job, which every state version can store. A second job records that IDs are mapped to them, which a
 // replica that has just started cannot know.
 
 const (
@@ -29,14 +29,15 @@ const (
 	// outcomeResharded marks the record of a change that affected checkpoints. It is stored.
 	outcomeResharded = "resharded"
 
-	disagreementSummary = "replicas disagree about the shards of the group, and refuse requests for the IDs that KeyFor would move"
+	disagreementSummary = "replicas disagree about the shards of the group, and refuse requests for the IDs that would move"
 	changeSummary       = "the shards of the group have changed, but its checkpoints were written for the previous ones"
 	changeAdvice        = "IDs that have moved do not find their state; restore the previous keys, or reshard as in docs/groups.md"
 )
 
 func recordKey(group string) string { return "miw/group/" + group + "/keys" }
 
-func keyForRecordKey(group string) string { return "miw/group/" + group + "/keyfor" }
+// hashedRecordKey is stored, so it must not change.
+func hashedRecordKey(group string) string { return "miw/group/" + group + "/keyfor" }
 
 // lastRecord returns the record whose Detail names the keys last agreed on, or nil.
 func lastRecord(v *fsm.View, group string) (last *fsm.JobRun) {
@@ -51,8 +52,8 @@ func lastRecord(v *fsm.View, group string) (last *fsm.JobRun) {
 // record stores the keys on which the replicas agree, and warns if checkpoints were written for others.
 func (g *Group) record(ctx context.Context, keys *Keys) {
 	v := g.r.c.View()
-	if here, recorded := g.usesKeyFor(v); here && !recorded {
-		g.submit(ctx, &fsm.RecordJob{Key: keyForRecordKey(g.name), InstanceId: g.r.c.InstanceID()})
+	if here, recorded := g.isHashed(v); here && !recorded {
+		g.submit(ctx, &fsm.RecordJob{Key: hashedRecordKey(g.name), InstanceId: g.r.c.InstanceID()})
 	}
 	last := lastRecord(v, g.name)
 	if last != nil && last.Detail == keys.name {
@@ -82,9 +83,9 @@ func (g *Group) submit(ctx context.Context, op *fsm.RecordJob) {
 	_, _ = g.r.c.Submit(ctx, op) // Run tries again while the state lacks the record
 }
 
-// usesKeyFor reports whether this replica has used KeyFor, and whether v records that any has.
-func (g *Group) usesKeyFor(v *fsm.View) (here, recorded bool) {
-	_, recorded = v.Job(keyForRecordKey(g.name))
+// isHashed reports whether this replica maps IDs to the keys, and whether v records that any does.
+func (g *Group) isHashed(v *fsm.View) (here, recorded bool) {
+	_, recorded = v.Job(hashedRecordKey(g.name))
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.hashed, recorded
@@ -92,7 +93,7 @@ func (g *Group) usesKeyFor(v *fsm.View) (here, recorded bool) {
 
 // findings is the Group's attention.Source.
 func (g *Group) findings(f attention.Facts) []attention.Finding {
-	if here, recorded := g.usesKeyFor(f.View); !here && !recorded {
+	if here, recorded := g.isHashed(f.View); !here && !recorded {
 		return nil // the keys may keep their meaning, as the numbers of partitions do
 	}
 	if a := g.agreement.Load(); len(a.others) > 0 && time.Since(a.since) >= disagreementGrace {

@@ -19,8 +19,7 @@ import (
 
 var (
 	errShardsChanged = cancelcause.New("the shards of the group are changing")
-	errIDMoved       = errors.New("SetKeys has moved the ID since KeyFor returned this key: call KeyFor in the function that you pass to Route")
-	errStoredKey     = errors.New("SetKeys has moved the ID: call KeyFor for each request, or store a strings.Clone of the key if the ID must stay on its shard")
+	errIDMoved       = errors.New("SetKeys has moved the ID since another replica chose this key: use Group.Route on every replica")
 )
 
 // groups holds the Groups of a Router.
@@ -53,62 +52,63 @@ func (gs *groups) invalidate() {
 	}
 }
 
-// CheckKey returns an error if another shard may be serving the ID that was mapped to key.
+// CheckKey returns an error if another shard may be serving an ID that the program has mapped to key.
 func (r *Router) CheckKey(key string) error {
 	g := r.groups.of(key)
 	if g == nil {
 		return nil
 	}
+	return g.latest().check(mapping{Key: key})
+}
+
+// CheckID returns the lease key of id, or an error if it has none or another shard may be serving it.
+func (g *Group) CheckID(id string) (key string, err error) {
+	g.markHashed()
+	a := g.latest()
+	m := a.mapID(id)
+	if m.Key == "" {
+		return "", errors.New("this replica declares no keys")
+	}
+	return m.Key, a.check(m)
+}
+
+// latest returns an agreement that reflects the local state, which Run may have yet to see.
+func (g *Group) latest() *agreement {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.hashed {
 		g.update()
 	}
-	m := mapping{Key: key}
-	if o, ok := originOf(key); ok {
-		m = o.mapping(key)
-	}
-	return g.agreement.Load().check(m)
-}
-
-// identify returns the mapping of a request that has chosen a key. earlier is the mapping that the same
-// request had before, on this replica or on the one that forwarded it.
-//
-// The ID is checked only for the first request that uses a result of KeyFor. Later requests treat the result
-// as a literal key, because a program may store it to keep the ID on its shard.
-func (g *Group) identify(c *choice, earlier mapping) mapping {
-	key := c.key
-	switch o, ok := originOf(key); {
-	case ok && o.markRouted():
-		c.marked = o
-		return o.mapping(key)
-	case earlier.HasID && earlier.Key == key:
-		g.markHashed()
-		return earlier
-	case ok && g.agreement.Load().moved(o.mapping(key)):
-		g.r.warn("a stored key sends an ID to its former shard", key, errStoredKey)
-	}
-	return mapping{Key: key}
+	return g.agreement.Load()
 }
 
 // choice is the key of a request.
 type choice struct {
-	keyOf    func(*http.Request) string
+	group    *Group                     // nil if the program names the key
+	nameOf   func(*http.Request) string // returns an ID of group, or else the key
 	key      string
 	outdated <-chan struct{} // closed when the key must be chosen again
-	marked   origin          // of the last key that this request was the first to use, or zero
 
 	awaitUnknown bool // the request waits its whole timeout for the key to be declared
 }
 
-// allowRetry keeps the key of a refused request marked as unused until the request's context ends. If a
-// middleware retries with the same key, its ID is then checked again.
-func (c *choice) allowRetry(w http.ResponseWriter, req *http.Request) {
-	o, ctx := c.marked, req.Context()
-	if o.block != nil && w.Header()["Retry-After"] != nil && ctx.Done() != nil && ctx.Value(http.ServerContextKey) != nil {
-		o.unmarkRouted()
-		context.AfterFunc(ctx, func() { o.markRouted() })
+// identify returns the mapping of a request, and the agreement of its group, or nil if it has no group.
+// earlier is the mapping that the same request had before, on this replica or on the one that forwarded it.
+func (r *Router) identify(c *choice, earlier mapping, req *http.Request) (mapping, *agreement) {
+	name := c.nameOf(req)
+	if name != "" && c.group != nil {
+		a := c.group.agreement.Load()
+		return a.mapID(name), a
 	}
+	m, g := mapping{Key: name}, r.groups.of(name)
+	if g == nil {
+		return m, nil
+	}
+	if earlier.HasID && earlier.Key == name {
+		g.markHashed()
+		m = earlier
+	}
+	return m, g.agreement.Load()
 }
 
 // current reports whether the request may be passed to a server that was looked up before the call.
@@ -121,7 +121,8 @@ func (c *choice) current() bool { return !syncutil.IsClosed(c.outdated) }
 func (r *Router) choose(c *choice, from *hop, w http.ResponseWriter, req *http.Request) bool {
 	for {
 		c.outdated = r.groups.next()
-		if c.key = c.keyOf(req); c.key == "" {
+		m, a := r.identify(c, from.mapping, req)
+		if c.key = m.Key; c.key == "" {
 			if g := r.groups.of(from.mapping.Key); g != nil && g.agreement.Load().moved(from.mapping) {
 				unavailable(w) // the ID had a key, which this replica has since dropped
 			} else {
@@ -129,21 +130,19 @@ func (r *Router) choose(c *choice, from *hop, w http.ResponseWriter, req *http.R
 			}
 			return false
 		}
-		g := r.groups.of(c.key)
-		if g == nil {
+		if a == nil {
 			return true
 		}
 		if from.mapping.Key != "" && r.groups.of(from.mapping.Key) == nil {
 			from.token = 0 // the sender has another name for the group, so the token is that of another key
 		}
-		from.mapping = g.identify(c, from.mapping)
-		a := g.agreement.Load()
-		err := a.check(from.mapping)
+		from.mapping = m
+		err := a.check(m)
 		switch {
 		case err != nil:
-		case !a.moved(from.mapping):
+		case c.group != nil || !a.moved(m): // only an earlier mapping can be out of date
 			return true
-		case c.current(): // otherwise the keys have changed during keyOf
+		case c.current(): // otherwise the keys have changed during nameOf
 			err, from.wait = errIDMoved, 0
 		}
 		began := time.Now()

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 
 	"github.com/miwnode/miwnode/fsm"
 )
@@ -19,8 +18,6 @@ type Keys struct {
 	hashes    []uint64
 	numbered  bool   // they are those of miwnode.Shards
 	name      string // identifies the set; it is stored, so its format must not change
-
-	openBlocks sync.Pool // of *keyBlock that may have room
 }
 
 // NewKeys returns the mapping to the given keys of a group, which must be distinct.
@@ -48,14 +45,8 @@ func (k *Keys) has(leaseKey string) bool {
 	return ok
 }
 
-// For returns the lease key of id, or "" if k has no keys. originOf finds the ID from the result.
-func (k *Keys) For(id string) string {
-	h := hash(id)
-	if key := k.forHash(h); key != "" {
-		return k.withOrigin(key, h)
-	}
-	return ""
-}
+// For returns the lease key of id, or "" if k has no keys.
+func (k *Keys) For(id string) string { return k.forHash(hash(id)) }
 
 func (k *Keys) forHash(h uint64) string {
 	if len(k.hashes) == 0 {

@@ -91,23 +91,23 @@ func Holder(v *fsm.View, key string) (*fsm.Lease, *fsm.Session) {
 	return nil, nil
 }
 
-// Handler returns a handler that routes each request by its key, and lets it wait for an owner for
-// at most timeout. 0 means defaultTimeout, or unknownGrace for an undeclared key. tlsConfig may be nil.
-func (r *Router) Handler(keyOf func(*http.Request) string, timeout time.Duration, tlsConfig *tls.Config) http.Handler {
+// Handler returns a handler that routes each request by the result of nameOf, which is an ID of g, or a
+// lease key if g is nil. A request waits for an owner for at most timeout. 0 means defaultTimeout, or
+// unknownGrace for an undeclared key. tlsConfig may be nil.
+func (r *Router) Handler(g *Group, nameOf func(*http.Request) string, timeout time.Duration, tlsConfig *tls.Config) http.Handler {
+	if g != nil {
+		g.markHashed()
+	}
 	f := newForwarder(r, tlsConfig)
 	return r.receiver(cmp.Or(timeout, defaultTimeout), func(from hop, w http.ResponseWriter, req *http.Request) {
-		r.dispatch(f, &choice{keyOf: keyOf, awaitUnknown: timeout > 0}, from, w, req)
+		r.dispatch(f, &choice{group: g, nameOf: nameOf, awaitUnknown: timeout > 0}, from, w, req)
 	})
 }
 
 func (r *Router) dispatch(f *forwarder, c *choice, from hop, w http.ResponseWriter, req *http.Request) {
-	if r.choose(c, &from, w, req) {
-		if r.serveLocally(c, w, req) {
-			return
-		}
+	if r.choose(c, &from, w, req) && !r.serveLocally(c, w, req) {
 		r.route(f, c, from, w, req)
 	}
-	c.allowRetry(w, req)
 }
 
 func (r *Router) serveLocally(c *choice, w http.ResponseWriter, req *http.Request) bool {

@@ -105,7 +105,7 @@ func TestFleetReplica(t *testing.T) {
 			serveFleetRequest(w, r, id)
 		}))
 	}, survive)
-	route := app.Route(func(r *http.Request) string { return rooms.KeyFor(r.PathValue("room")) })
+	route := rooms.Route(func(r *http.Request) string { return r.PathValue("room") })
 	mux := http.NewServeMux()
 	mux.HandleFunc("/room/{room}", func(w http.ResponseWriter, r *http.Request) {
 		route.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), arrivedKey{}, monotonic())))

@@ -282,7 +282,7 @@ var hiddenDependencies = map[string][]string{
 		"api.connKey", "route.peerKey", "route.routerKey", "wasmrt.leaseKey", "wasmrt.runKey",
 	},
 	"global registry": {
-		"attention.sources", "coord.monitors", "route.liveBlocks",
+		"attention.sources", "coord.monitors",
 		"guard.closers", "guard.initLocks", "guard.orphansAtStart", "stall.swept", "wasmrt.newEngine", // resources of the process
 		"api.fieldsByType", "schedule.zones", "usercode.dumps", // caches
 	},
