@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 )
 
 // AcquireOption configures [App.Acquire].
@@ -66,6 +65,5 @@ func (a *App) Acquire(ctx context.Context, key string, options ...AcquireOption)
 			return nil, fmt.Errorf("acquire %q: %w", key, err)
 		}
 	}
-	locks := apphook.WithLocks(a.svc.Hook).(AcquireOption)
-	return coord.Acquire(a.router.NewContext(ctx), a.svc.Cluster, key, append([]AcquireOption{coord.WithLogger(a.svc.Log), locks}, options...)...)
+	return coord.Acquire(a.router.NewContext(ctx), a.svc.Cluster, key, append([]AcquireOption{coord.WithLogger(a.svc.Log), coord.WithLocks(a.svc.Cluster)}, options...)...)
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/miwnode/miwnode/internal/app/settings"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/base/usercode"
 	"github.com/miwnode/miwnode/internal/guard"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -80,7 +80,7 @@ func New(options ...func(*Config)) (*App, error) {
 
 func newApp(svc *service.Service, cfg service.Config) *App {
 	return &App{
-		svc: svc, cfg: cfg, router: route.New(svc.Cluster, svc.Hook, svc.Log),
+		svc: svc, cfg: cfg, router: route.New(svc.Cluster, svc.Node, svc.Log),
 		listening: make(chan struct{}), failed: make(chan struct{}), returned: make(chan struct{}),
 		declared: map[declaration]bool{}, funcs: map[string]func(context.Context, WorkerRun) error{},
 	}
@@ -157,7 +157,7 @@ func (a *App) awaitRun(ctx context.Context, key string) error {
 	if syncutil.IsClosed(a.listening) {
 		return nil
 	}
-	defer apphook.WarnBeforeRun(a.svc.Log, a.listening, key)()
+	defer usercode.WarnBeforeRun(a.svc.Log, a.listening, key)()
 	select {
 	case <-a.listening:
 		return nil

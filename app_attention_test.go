@@ -16,7 +16,7 @@ import (
 
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/wire"
@@ -197,7 +197,7 @@ func TestAttention_StalledAndStuckRuns(t *testing.T) {
 
 // fullCluster refuses declarations while full is set.
 type fullCluster struct {
-	coord.Cluster
+	worker.Cluster
 	full atomic.Bool
 }
 

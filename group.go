@@ -18,7 +18,6 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/route"
 	"github.com/miwnode/miwnode/internal/base/usercode"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/shared/attention"
 )
 
@@ -99,7 +98,7 @@ func (a *App) Group(name string, keys []string, work func(ctx context.Context, k
 			a.apiOptions = append(a.apiOptions, api.WithAssigner(name, g.cfg.Assigner))
 		}
 		a.svc.Go(func(ctx context.Context) {
-			defer attention.Register(a.svc.Cluster.InstanceID(), g.findings)()
+			defer a.svc.Cluster.AddAttentionSource(g.findings)()
 			g.keys.Run(ctx)
 		})
 		return g.SetKeys(keys)
@@ -253,7 +252,7 @@ func (g *Group) declare(workloads []Workload, c *coord.Coordinator) (accepted fu
 		g.app.svc.Leave(g.name)
 	}
 	g.coordinator = c
-	return func() bool { return c == nil || apphook.Accepted(c) }
+	return func() bool { return c == nil || c.Accepted() }
 }
 
 func (g *Group) with(workloads []Workload) coord.Group {

@@ -10,7 +10,6 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/config/credential"
-	"github.com/miwnode/miwnode/node"
 )
 
 // ServingErr returns nil if the replica may take traffic, and otherwise the reason. Use it in the
@@ -39,16 +38,9 @@ func (a *App) AdminHandler() (http.Handler, error) {
 // it controls the cluster, and can run code on every node that runs exec workers.
 func (a *App) InsecureAdminHandler() http.Handler {
 	return a.onceListening(func() http.Handler {
-		return api.Handler(insecureNode{a.svc.Node}, append(a.svc.APIOptions(), api.WithInsecure())...)
+		advice := api.WithTokenAdvice("InsecureAdminHandler", "keep it behind your own authentication, or use AdminHandler and set MIW_API_TOKEN_FILE")
+		return api.Handler(a.svc.Node, append(a.svc.APIOptions(), api.WithInsecure(), advice)...)
 	})
-}
-
-// insecureNode is the node behind InsecureAdminHandler.
-type insecureNode struct{ *node.Node }
-
-// TokenAdvice gives package api the words for its warning about a handler without a token.
-func (insecureNode) TokenAdvice() (handler, fix string) {
-	return "InsecureAdminHandler", "keep it behind your own authentication, or use AdminHandler and set MIW_API_TOKEN_FILE"
 }
 
 // onceListening defers the creation of a handler, which depends on the declarations.

@@ -168,7 +168,7 @@ func TestLocal_RunsCommandsOnlyOnRequest(t *testing.T) {
 	app := newLocal(t, func(c *miwnode.Config) { c.Node.DataDir = data })
 	app.Worker("indexer", holdWorker)
 	stop := start(t, app)
-	workers := worker.NewClient(app.Cluster())
+	workers := worker.NewClient(app.Cluster().(worker.Node))
 	created, err := workers.Create(t.Context(), worker.Spec{Name: "touch", Runtime: worker.RuntimeExec, Source: script, Args: []string{ran}, Start: true})
 	if err != nil {
 		t.Fatal(err)

@@ -14,7 +14,7 @@ import (
 // before Run is called or after it has returned. Package miwprom adds them to a Prometheus registry.
 func (a *App) Metrics() node.Gatherer {
 	return appMetrics{a, sync.OnceValue(func() node.Gatherer {
-		return api.HealthHandler(a.svc.Node, a.svc.APIOptions()...).(interface{ Metrics() node.Gatherer }).Metrics()
+		return api.Metrics(a.svc.Node, a.svc.APIOptions()...)
 	})}
 }
 

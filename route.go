@@ -140,5 +140,5 @@ func (a *App) owner(ctx context.Context, name string, resolve func() (key string
 	case s.Client:
 		return Owner{Token: l.Token}, nil
 	}
-	return Owner{NodeID: s.NodeID, URL: a.svc.Hook.ServiceURL(s), Token: l.Token, Local: s.InstanceID == a.svc.Cluster.InstanceID()}, nil
+	return Owner{NodeID: s.NodeID, URL: a.svc.Node.ServiceURL(s), Token: l.Token, Local: s.InstanceID == a.svc.Cluster.InstanceID()}, nil
 }

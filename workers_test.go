@@ -117,7 +117,7 @@ func TestWorkers_CodeOutlivesItsReplica(t *testing.T) {
 			expectErr(t, os.WriteFile(file, []byte("new"), 0o600), nil)
 			miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 				apps, expectRun := echoApps(t, c)
-				client, spec := worker.NewClient(apps[0].Cluster()), worker.Spec{Name: "w", Runtime: "exec", Source: file, Start: true}
+				client, spec := worker.NewClient(apps[0].Cluster().(worker.Node)), worker.Spec{Name: "w", Runtime: "exec", Source: file, Start: true}
 				if strings.HasSuffix(name, "code") {
 					spec.Source, spec.Code = "", []byte("new")
 				}
@@ -186,7 +186,10 @@ func TestWorkers_CallsWithoutQuorumEndWithTheNode(t *testing.T) {
 		_, err := apps[0].Workers().Create(timeLimit(t, 5*time.Second), spec)
 		expectErr(t, err, miwnode.ErrNoQuorum)
 		go func() { _, err := apps[0].Workers().Create(t.Context(), spec); errs <- err }()
-		go func() { _, err := worker.NewClient(apps[0].Cluster()).Create(t.Context(), spec); errs <- err }()
+		go func() {
+			_, err := worker.NewClient(apps[0].Cluster().(worker.Node)).Create(t.Context(), spec)
+			errs <- err
+		}()
 		go func() { errs <- apps[0].Drain(t.Context()) }()
 		time.Sleep(time.Second)
 		c.Stop(0)

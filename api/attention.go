@@ -5,20 +5,11 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/wire"
-	"github.com/miwnode/miwnode/node"
 )
-
-// attentionLister is an optional part of Node.
-type attentionLister interface{ Attention() node.Attention }
-
-var _ attentionLister = (*node.Node)(nil)
 
 // attention returns the node's list as the request's role may see it.
 func (c *call) attention(view *fsm.View) wire.Attention {
-	list := node.Attention{Counts: map[string]int{}}
-	if n, ok := c.node.(attentionLister); ok {
-		list = n.Attention()
-	}
+	list := c.node.Attention()
 	resp := wire.Attention{Items: []wire.AttentionItem{}, Counts: list.Counts, Total: list.Total}
 	for _, found := range list.Items {
 		item := wire.AttentionItem{Kind: found.Kind, Key: found.Key, Detail: found.Detail, Since: found.Since}

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"io"
 	"net/http"
 	"slices"
 	"time"
@@ -19,19 +18,8 @@ const (
 	backupChunk = 64 << 10
 )
 
-// backupSource is an optional part of Node.
-type backupSource interface {
-	Backup(ctx context.Context, w io.Writer) error
-}
-
-var _ backupSource = (*node.Node)(nil)
-
 // backup streams a backup. It has no deadline unless the request sets one.
 func (c *call) backup() (any, int, error) {
-	n, ok := c.node.(backupSource)
-	if !ok {
-		return nil, 0, unsupported("Backup")
-	}
 	// A backup holds session secrets, so it gets the cross-origin check of a write.
 	asWrite := *c.r
 	asWrite.Method = http.MethodPost
@@ -52,7 +40,7 @@ func (c *call) backup() (any, int, error) {
 	}
 
 	w := &backupWriter{c: c, rc: http.NewResponseController(c.w)}
-	err := n.Backup(c.context(), w)
+	err := c.node.Backup(c.context(), w)
 	switch {
 	case err == nil:
 		_ = w.rc.SetWriteDeadline(time.Now().Add(writeTimeout)) // for the final chunk

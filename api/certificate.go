@@ -8,7 +8,6 @@ import (
 
 	"github.com/miwnode/miwnode/internal/base/metric"
 	"github.com/miwnode/miwnode/internal/config/credential"
-	"github.com/miwnode/miwnode/node"
 )
 
 func (c ServerConfig) hasTLS() bool { return c.TLS != nil || c.TLSCert != "" }
@@ -33,18 +32,9 @@ func (s *Server) watchCertificate(ctx context.Context) {
 	}
 }
 
-// certificateReporter is an optional part of Node.
-type certificateReporter interface {
-	SetAPICertificate(current func() *x509.Certificate)
-}
-
-var _ certificateReporter = (*node.Node)(nil)
-
 // reportCertificate makes n warn about the expiry of TLSCert, and report it to its peers.
 func (s *Server) reportCertificate(n Node) {
-	if r, ok := n.(certificateReporter); ok {
-		r.SetAPICertificate(func() *x509.Certificate { return s.cert.Last().Leaf })
-	}
+	n.SetAPICertificate(func() *x509.Certificate { return s.cert.Last().Leaf })
 }
 
 var descExpiry = metric.Gauge(credential.ExpiryMetric, credential.ExpiryHelp, "certificate")

@@ -41,7 +41,7 @@ func (c *call) why() (any, int, error) {
 		resp.Instances = append(resp.Instances, wire.Judgement(j))
 	}
 	// A worker restarts under its grant, so the group does not know of those failures.
-	if w, err := worker.NewClient(readOnlyView{view}).Get(workload); err == nil && name == fsm.WorkersGroup && w.Failing != nil && w.Token != 0 {
+	if w, err := worker.NewRecordClient(readOnlyView{view}).Get(workload); err == nil && name == fsm.WorkersGroup && w.Failing != nil && w.Token != 0 {
 		resp.Because = slices.Insert(resp.Because, 0, fmt.Sprintf("its runs are failing, %d in a row; see miwnode worker logs", w.Failing.Count))
 	}
 	if e.Owner != "" { // otherwise the list only repeats this explanation, or refers to it

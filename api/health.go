@@ -16,12 +16,7 @@ func (c *call) healthz() (any, int, error) { return c.probe(c.node.Healthy()) }
 func (c *call) readyz() (any, int, error) { return c.probe(c.node.ReadyErr()) }
 
 // servingz returns 200 when the replica may take traffic that needs no lease.
-func (c *call) servingz() (any, int, error) {
-	if n, ok := c.node.(interface{ ServingErr() error }); ok {
-		return c.probe(n.ServingErr())
-	}
-	return c.readyz()
-}
+func (c *call) servingz() (any, int, error) { return c.probe(c.node.ServingErr()) }
 
 // probe returns the response to a probe whose check has returned err.
 func (c *call) probe(err error) (any, int, error) {

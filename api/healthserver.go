@@ -38,8 +38,8 @@ func NewHealthServer(n Node, addr string, opts ...Option) (*Server, error) {
 // HealthHandler returns the routes of [NewHealthServer], for use in another HTTP server.
 func HealthHandler(n Node, opts ...Option) http.Handler { return newHealthHandler(n, opts) }
 
-// Metrics returns what /metrics serves. Package miwnode calls it on the result of HealthHandler.
-func (h *handler) Metrics() node.Gatherer { return h.gatherers }
+// Metrics returns what the route /metrics of [HealthHandler] serves.
+func Metrics(n Node, opts ...Option) node.Gatherer { return newHealthHandler(n, opts).gatherers }
 
 func newHealthHandler(n Node, opts []Option) *handler {
 	h := newHandler(n, append([]Option{WithMaxConnections(maxHealthConnections)}, opts...))

@@ -7,41 +7,11 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
-	"github.com/miwnode/miwnode/node"
 )
 
 // leaveTimeout is the default timeout of a leave. It covers the default drain and kill
 // timeouts several times over.
 const leaveTimeout = 2 * time.Minute
-
-// These interfaces are optional parts of Node.
-type (
-	leaver interface {
-		Leave(ctx context.Context) error
-	}
-	rejoiner interface {
-		Rejoin() error
-	}
-	memberRemover interface {
-		RemoveMember(ctx context.Context, id string) error
-	}
-	upgrader interface {
-		FinalizeUpgrade(ctx context.Context) error
-		RollbackStatus() (status, reason string)
-	}
-)
-
-var (
-	_ leaver        = (*node.Node)(nil)
-	_ rejoiner      = (*node.Node)(nil)
-	_ memberRemover = (*node.Node)(nil)
-	_ upgrader      = (*node.Node)(nil)
-)
-
-// unsupported is the error for a Node that lacks an optional method.
-func unsupported(method string) error {
-	return fsm.Errorf(fsm.CodeWrongState, "the node behind this API has no %s method: pass the *node.Node itself to api.Handler, or use another node", method)
-}
 
 // checkNodeRequest checks a request that stops this node. A proxy may have chosen the node.
 func (c *call) checkNodeRequest() error {
@@ -53,10 +23,6 @@ func (c *call) checkNodeRequest() error {
 
 // leave drains this node and removes it from the cluster.
 func (c *call) leave() (any, int, error) {
-	n, ok := c.node.(leaver)
-	if !ok {
-		return nil, 0, unsupported("Leave")
-	}
 	if err := c.checkNodeRequest(); err != nil {
 		return nil, 0, err
 	}
@@ -64,44 +30,32 @@ func (c *call) leave() (any, int, error) {
 	// not turn the result into "uncertain".
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.context()), c.timeoutOr(leaveTimeout))
 	defer cancel()
-	return nil, http.StatusNoContent, n.Leave(ctx)
+	return nil, http.StatusNoContent, c.node.Leave(ctx)
 }
 
 // rejoin makes a node whose cluster has lost to a rival join the winner. It needs no quorum.
 // The server that a rejoin stops still sends this response.
 func (c *call) rejoin() (any, int, error) {
-	n, ok := c.node.(rejoiner)
-	if !ok {
-		return nil, 0, unsupported("Rejoin")
-	}
 	if err := c.checkNodeRequest(); err != nil {
 		return nil, 0, err
 	}
-	return nil, http.StatusNoContent, n.Rejoin()
+	return nil, http.StatusNoContent, c.node.Rejoin()
 }
 
 // removeMember removes a member that is gone.
 func (c *call) removeMember() (any, int, error) {
-	n, ok := c.node.(memberRemover)
-	if !ok {
-		return nil, 0, unsupported("RemoveMember")
-	}
 	if err := decodeJSON(c.body, &struct{}{}); err != nil {
 		return nil, 0, err
 	}
-	return nil, http.StatusNoContent, n.RemoveMember(c.context(), c.r.PathValue("id"))
+	return nil, http.StatusNoContent, c.node.RemoveMember(c.context(), c.r.PathValue("id"))
 }
 
 // finalizeUpgrade raises the cluster to this node's newest state version, and returns the status.
 func (c *call) finalizeUpgrade() (any, int, error) {
-	n, ok := c.node.(upgrader)
-	if !ok {
-		return nil, 0, unsupported("FinalizeUpgrade")
-	}
 	if err := decodeJSON(c.body, &struct{}{}); err != nil {
 		return nil, 0, err
 	}
-	if err := n.FinalizeUpgrade(c.context()); err != nil {
+	if err := c.node.FinalizeUpgrade(c.context()); err != nil {
 		return nil, 0, err
 	}
 	return c.status()

@@ -5,9 +5,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/wire"
-	"github.com/miwnode/miwnode/node"
 )
 
 // statusResponse is the body of GET /v1/status. A slice in Status itself would
@@ -32,11 +30,6 @@ type quorumResponse struct {
 	FailureTolerance int `json:"failure_tolerance"`
 }
 
-// warner is an optional part of Node.
-type warner interface{ Warnings() []string }
-
-var _ warner = (*node.Node)(nil)
-
 func (c *call) status() (any, int, error) {
 	view, age, err := c.readForDiagnosis()
 	if err != nil {
@@ -47,16 +40,11 @@ func (c *call) status() (any, int, error) {
 	if warning := c.h.load.warning(); warning != "" {
 		warnings = append(warnings, warning)
 	}
-	if n, ok := c.node.(warner); ok {
-		warnings = append(warnings, n.Warnings()...)
-	}
-	var rollback, rollbackReason string
-	if n, ok := c.node.(upgrader); ok {
-		rollback, rollbackReason = n.RollbackStatus()
-	}
+	warnings = append(warnings, c.node.Warnings()...)
+	rollback, rollbackReason := c.node.RollbackStatus()
 	var unavailable []string
-	if n := apphook.Of(c.node); n != nil && s.Quorum.Alive < s.Quorum.Voters {
-		unavailable = n.UnavailableVoters()
+	if s.Quorum.Alive < s.Quorum.Voters {
+		unavailable = c.node.UnavailableVoters()
 	}
 	quorum := wire.Quorum{Voters: s.Quorum.Voters, Alive: s.Quorum.Alive, OK: s.Quorum.OK}
 	cluster := view.Cluster()

@@ -4,7 +4,6 @@ import (
 	"net/http"
 
 	"github.com/miwnode/miwnode/coord/worker"
-	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
@@ -14,12 +13,8 @@ func (c *call) workerLogs() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	state, ok := c.node.(worker.State)
-	if !ok {
-		return nil, 0, fsm.Errorf(fsm.CodeWrongState, "a %T cannot read the output of workers: embed *node.Node in it", c.node)
-	}
 	resp := wire.WorkerLogs{Revision: view.Revision()}
-	logs, err := worker.NewClient(state).Logs(c.context(), c.r.PathValue("id"), c.limit)
+	logs, err := worker.NewClient(c.node).Logs(c.context(), c.r.PathValue("id"), c.limit)
 	resp.Lines, resp.Missing = append([]worker.LogLine{}, logs.Lines...), append([]string{}, logs.Missing...)
 	return resp, http.StatusOK, err
 }

@@ -60,7 +60,7 @@ func (c *call) catalog() Catalog {
 
 // recordOnlyCatalog returns a Catalog that records changes without loading workers on this
 // node.
-func (c *call) recordOnlyCatalog() Catalog { return worker.NewClient(callSubmitter{c}) }
+func (c *call) recordOnlyCatalog() Catalog { return worker.NewRecordClient(callSubmitter{c}) }
 
 // createWorker records a worker. The source is checked when it is loaded. A file on this node
 // is imported first, so that other nodes can fetch it with its current contents.
@@ -107,7 +107,7 @@ func (c *call) unloadableReason(ctx context.Context, id string) string {
 	wake, stop := c.node.Watch(fsm.GroupTopic(fsm.WorkersGroup), fsm.WorkerTopic(id))
 	defer stop()
 	for {
-		w, err := worker.NewClient(readOnlyView{c.node.View()}).Get(id)
+		w, err := worker.NewRecordClient(readOnlyView{c.node.View()}).Get(id)
 		if err != nil || w.Lacks == "" {
 			return ""
 		}
@@ -204,7 +204,7 @@ func (c *call) rollBackWorker(req wire.WorkerRequest) (any, int, error) {
 		return nil, 0, err
 	}
 	return c.changeWorker(req.By, func(ctx context.Context, _ Catalog, id string, options []worker.Option) (uint64, error) {
-		return worker.NewClient(callSubmitter{c}).Rollback(ctx, id, options...)
+		return worker.NewRecordClient(callSubmitter{c}).Rollback(ctx, id, options...)
 	})
 }
 

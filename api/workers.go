@@ -27,7 +27,7 @@ func (c *call) workers() (any, int, error) {
 	name, named := c.query["name"]
 	resp := wire.Workers{Revision: view.Revision(), Age: age, Workers: []wire.Worker{}}
 	size := 0
-	for w := range worker.NewClient(readOnlyView{view}).List(filter) {
+	for w := range worker.NewRecordClient(readOnlyView{view}).List(filter) {
 		if named && w.Name != name {
 			continue
 		}
@@ -92,7 +92,7 @@ func (c *call) worker() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	w, err := worker.NewClient(readOnlyView{view}).Get(c.r.PathValue("id"))
+	w, err := worker.NewRecordClient(readOnlyView{view}).Get(c.r.PathValue("id"))
 	if err != nil {
 		return nil, 0, err
 	}

@@ -5,20 +5,20 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/shared/attention"
 )
 
-// Cluster is the interface that this package needs from a node. *node.Node implements it.
-// Tests can substitute a fake, such as the one in package coordtest, which keeps a real
-// replicated state in memory.
+// Cluster is what this package needs from a node. Programs pass a *node.Node, or a type that embeds
+// one. Later releases may add methods.
 //
 // All methods must be safe for concurrent use. The value must be comparable, such as a
 // pointer, because users of the same Cluster share its watches. T, M and S are defined in the
 // package documentation.
-//
-// A type that wraps a node should also forward its HeldUp method. Without it, only the part of a
-// pause that delays the cancellation counts for StuckConfig.WhenLost. It should forward ID too, so
-// that log records name the node.
 type Cluster interface {
+	Locks
+
+	// ID identifies the node in log records.
+	ID() string
 	// InstanceID identifies the instance that work is assigned to: host:pid:uuid.
 	InstanceID() string
 
@@ -65,6 +65,9 @@ type Cluster interface {
 	// The work may act only between the two calls.
 	Started(run uint64)
 	Finished(run uint64)
+	// Rest reports that the run has succeeded, and that its holder waits until the next one is due.
+	// The time until done is called is not downtime. Call Rest before Finished.
+	Rest(run uint64) (done func())
 	// Stopping reports that the run was asked to stop.
 	Stopping(run uint64)
 	// Stuck reports that the run did not return in time; stack shows where it is blocked.
@@ -78,9 +81,39 @@ type Cluster interface {
 	// Closing returns a channel that is closed when the node starts to shut down.
 	Closing() <-chan struct{}
 
-	// DrainTimeout, KillTimeout and RenewInterval return the node's settings, which this
+	// HeldUp returns how long the process was paused, if it has only just resumed.
+	HeldUp() time.Duration
+	// SimulatedExit returns the function that ends a simulated process, or nil for a real one.
+	SimulatedExit() func(code int)
+	// ClusterTime returns the time on which the members agree, and whether that is known yet.
+	ClusterTime() (now time.Time, known bool)
+
+	// AwaitsOnce reports whether the node is not ready until the work under key has succeeded.
+	AwaitsOnce(key string) bool
+	// WarnBeforeRun logs advice unless the node is started or stop is called soon.
+	WarnBeforeRun(key string) (stop func())
+	// AddAttentionSource lists the findings of s in the node's status until remove is called.
+	AddAttentionSource(s attention.Source) (remove func())
+
+	// DrainTimeout, KillTimeout, StopBudget and RenewInterval return the node's settings, which this
 	// package uses as defaults.
 	DrainTimeout() time.Duration
 	KillTimeout() time.Duration
+	StopBudget() time.Duration
 	RenewInterval() time.Duration
+}
+
+// Locks is what a request lock needs to work on a node that is drained, cordoned or stopping.
+type Locks interface {
+	// BeginLock makes a stopping node wait until end is called. The call must fail once closed
+	// is done.
+	BeginLock() (closed context.Context, end func())
+	// LockSession waits for a valid session that can be granted a lease, and returns its ID.
+	LockSession(ctx context.Context) (string, error)
+	// DrainDeadline returns when the drain timeout of a stopping node ends, or else zero.
+	DrainDeadline() time.Time
+	// Yield records that a holder gave up key for the current drain or shutdown, if there is one.
+	Yield(key string)
+	// Yielded reports whether Yield was called for key during the current drain or shutdown.
+	Yielded(key string) bool
 }

@@ -88,7 +88,7 @@ func (c CoordinatorConfig) withDefaults(cl Cluster) CoordinatorConfig {
 	c.DrainTimeout = cmp.Or(c.DrainTimeout, cl.DrainTimeout())
 	c.KillTimeout = cmp.Or(c.KillTimeout, cl.KillTimeout())
 	c.Stuck = c.Stuck.withDefaults(cl, PolicyExit)
-	c.Logger = asynclog.WithNode(asynclog.Wrap(c.Logger), cl)
+	c.Logger = asynclog.WithNode(asynclog.Wrap(c.Logger), cl.ID())
 	return c
 }
 
@@ -172,7 +172,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 		return fsm.Errorf(fsm.CodeWrongState, "a coordinator of group %q is already running on this node", c.name)
 	}
 	defer mon.unregisterGroup(c.name)
-	defer attention.Register(c.c.InstanceID(), c.findings)()
+	defer c.c.AddAttentionSource(c.findings)()
 	newCoordinatorLoop(c, mon).run(ctx)
 	return nil
 }

@@ -7,15 +7,10 @@ import (
 	"slices"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 )
 
-func init() {
-	apphook.Accepted = func(coordinator any) bool {
-		c := coordinator.(*Coordinator)
-		return c.accepted.Load() == c.declared.Load()
-	}
-}
+// Accepted reports whether the cluster has accepted the latest declaration of the group.
+func (c *Coordinator) Accepted() bool { return c.accepted.Load() == c.declared.Load() }
 
 // declaration is a validated Group in the form in which an instance joins with it. It is
 // immutable.

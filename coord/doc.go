@@ -58,8 +58,7 @@
 // With a StallTimeout, a run must call [Lease.Heartbeat] at least that often.
 // Otherwise it is cancelled with [ErrStalled] and fails with its stack. If it has
 // not returned S later, the process exits so that the work can move; see
-// [StuckConfig]. S is the result of the Cluster's method StopBudget, or
-// [DefaultStopBudget] if it has none.
+// [StuckConfig]. S is the node's stop budget.
 //
 // # Groups
 //

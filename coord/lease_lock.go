@@ -8,16 +8,14 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/hook/runwatch"
 )
 
-func init() {
-	apphook.WithLocks = func(l apphook.Locks) any { return AcquireOption(func(o *acquireOptions) { o.locks = l }) }
-}
+// WithLocks lets [Acquire] take request locks from l. miwnode.App.Acquire always passes it.
+func WithLocks(l Locks) AcquireOption { return func(o *acquireOptions) { o.locks = l } }
 
 // RequestLock sets whether a call of miwnode.App.Acquire is a request lock, which a drained or
-// stopping replica still grants. [Acquire] itself takes none, and refuses RequestLock(true).
+// stopping replica still grants. Without [WithLocks], [Acquire] refuses RequestLock(true).
 func RequestLock(on bool) AcquireOption { return func(o *acquireOptions) { o.requestLock = &on } }
 
 // isRequestLock reports whether a call with these options is a request lock or a background job.
@@ -42,10 +40,8 @@ func (o acquireOptions) forRun(ctx context.Context, c Cluster) (_ acquireOptions
 	if o.owner = owner; o.drainTimeout == c.DrainTimeout() {
 		o.drainTimeout = max(o.drainTimeout, owner.DrainTimeout)
 	}
-	if o.locks == nil {
-		o.locks = apphook.Of(c)
-	}
-	return o, o.locks != nil
+	o.locks = c
+	return o, true
 }
 
 // obtain acquires key as the lock of a run, as a request lock or as a background job.

@@ -290,9 +290,9 @@ type simulated struct {
 	exits *atomic.Int64
 }
 
-func (s simulated) Exit(code int) { s.exits.Store(int64(code)) }
+func (s simulated) SimulatedExit() func(int) { return func(code int) { s.exits.Store(int64(code)) } }
 
-// Ensures that a Cluster with an Exit method replaces os.Exit.
+// Ensures that the SimulatedExit of a Cluster replaces os.Exit.
 func TestRunner_UsesClusterExit(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		a := w.Join("a")

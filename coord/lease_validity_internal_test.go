@@ -46,7 +46,7 @@ func TestMinValidityAndStopGrace(t *testing.T) {
 			t.Errorf("grace(%v) = %v, want %v", c.ttl, got, c.grace)
 		}
 		const margin, renew = time.Second, 2 * time.Second // the defaults for a TTL of 10 s
-		if c.ttl == 10*time.Second && minValidity(c.ttl) > c.ttl-margin-DefaultStopBudget-renew {
+		if c.ttl == 10*time.Second && minValidity(c.ttl) > c.ttl-margin-time.Second-renew {
 			t.Error("a healthy session has too little")
 		}
 	}

@@ -57,7 +57,7 @@ func NewPlanner(c Cluster, options ...func(*PlannerConfig)) (*Planner, error) {
 	if err := errors.Join(errs...); err != nil {
 		return nil, &fsm.Error{Code: fsm.CodeInvalidArgument, Message: fmt.Sprintf("planner: %v", err)}
 	}
-	cfg.Logger = asynclog.WithNode(asynclog.Wrap(cfg.Logger), c)
+	cfg.Logger = asynclog.WithNode(asynclog.Wrap(cfg.Logger), c.ID())
 	return &Planner{passes: make(chan struct{}, 4), c: c, cfg: cfg, groups: make(map[string]*hostedGroup)}, nil
 }
 

@@ -16,7 +16,6 @@ import (
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/base/usercode"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/shared/attention"
 	"github.com/miwnode/miwnode/internal/shared/holderkind"
 )
@@ -138,7 +137,7 @@ func (c RunnerConfig) withDefaults(cl Cluster, key string) RunnerConfig {
 	c.Drain.Timeout = cmp.Or(c.Drain.Timeout, cl.DrainTimeout())
 	c.Drain.KillTimeout = cmp.Or(c.Drain.KillTimeout, cl.KillTimeout())
 	c.Stuck = c.Stuck.withDefaults(cl, PolicyExit)
-	c.Logger = asynclog.WithNode(asynclog.Wrap(c.Logger), cl)
+	c.Logger = asynclog.WithNode(asynclog.Wrap(c.Logger), cl.ID())
 	return c
 }
 
@@ -239,7 +238,7 @@ func (r *Runner) Run(ctx context.Context) error {
 
 	mon := monitorFor(r.c)
 	defer mon.unref()
-	defer attention.Register(r.c.InstanceID(), r.findings)()
+	defer r.c.AddAttentionSource(r.findings)()
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
 	r.preparer.ctx = life
 	r.events.emit(slog.LevelDebug, "runner started", nil, slog.String("instance", r.c.InstanceID()))
@@ -263,8 +262,7 @@ func (r *Runner) Run(ctx context.Context) error {
 
 // loop acquires the key, holds it and applies the restart policy, until Run must return.
 func (r *Runner) loop(ctx context.Context, mon *sessionMonitor) error {
-	n := apphook.Of(r.c)
-	r.once = n != nil && n.AwaitsOnce(r.key)
+	r.once = r.c.AwaitsOnce(r.key)
 	r.resumeBackoff(ctx, mon)
 	failures := 0
 	for {

@@ -109,7 +109,7 @@ func TestRunner_StopBudget(t *testing.T) {
 	}
 }
 
-// Ensures that work survives a long pause behind a wrapper that hides the node's HeldUp method.
+// Ensures that work survives a long pause behind a wrapper of the node.
 func TestRunner_PauseBehindWrapper(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		a := &lateInstance{Instance: w.Join("a"), ending: make(chan struct{}), ended: make(chan struct{})}
@@ -121,6 +121,7 @@ func TestRunner_PauseBehindWrapper(t *testing.T) {
 		synctest.Wait()
 		a.Cut()
 		time.Sleep(13 * time.Second)
+		a.heldUp.Store(int64(13 * time.Second))
 		close(a.ending)
 		close(a.ended)
 		equal(t, ra.stop(), nil, "Run")

@@ -340,12 +340,9 @@ func (sc *stopController) cancelRun(cause error) {
 	}
 	sc.drain, sc.halt, sc.handoverWait = nil, nil, handoverWait{}
 	sc.lease.cancel(cancelcause.Canceled(cause))
-	sc.stopBudget = sc.monitor.startBudget(stopBudgetOf(sc.monitor.c))
+	sc.stopBudget = sc.monitor.startBudget(sc.monitor.c.StopBudget())
 	late := sc.lease.grant.session.overdue()
-	sc.state.toldLate, sc.state.heldUp = late > 0, late
-	if c, ok := sc.monitor.c.(pauseReporter); ok {
-		sc.state.heldUp = c.HeldUp()
-	}
+	sc.state.toldLate, sc.state.heldUp = late > 0, sc.monitor.c.HeldUp()
 	sc.stuckAfter(sc.killTimeout + sc.on.killMargin())
 	sc.on.cancelled(cause)
 }
@@ -367,7 +364,7 @@ func (sc *stopController) stopHung(h hang) {
 	case ok:
 		sc.state.stalled = stalled
 		sc.cancelRun(stalled)
-		budget := stopBudgetOf(sc.monitor.c)
+		budget := sc.monitor.c.StopBudget()
 		if stalled.external { // it is killed only at the end of the budget
 			budget += sc.killTimeout
 		}
@@ -421,10 +418,10 @@ func (sc *stopController) forceStop() {
 // work that ignores its context can starve the process itself.
 func (sc *stopController) unusedStopBudget() time.Duration {
 	// Only the node notices a suspend, which stops the monotonic clock.
-	sc.state.heldUp = max(sc.state.heldUp, heldUp(sc.monitor.c))
+	sc.state.heldUp = max(sc.state.heldUp, sc.monitor.c.HeldUp())
 	b := sc.stopBudget
 	if sc.stuck.WhenLost == PolicyExit {
-		if left := b.left() - b.starved(); left > 0 && sc.state.heldUp > 2*stopBudgetOf(sc.monitor.c) {
+		if left := b.left() - b.starved(); left > 0 && sc.state.heldUp > 2*sc.monitor.c.StopBudget() {
 			return max(left, runningTick)
 		}
 		return 0
@@ -463,7 +460,7 @@ func (sc *stopController) stuckRun() StuckRun {
 	run := StuckRun{
 		Key: sc.lease.Key(), Token: sc.lease.Token(), Cause: sc.state.cause,
 		Age: time.Since(sc.state.requestedAt), Lost: sc.state.isLost,
-		HeldUp: max(sc.state.heldUp, heldUp(sc.monitor.c)),
+		HeldUp: max(sc.state.heldUp, sc.monitor.c.HeldUp()),
 	}
 	if sc.state.stalled != nil {
 		run.Cause = sc.state.stalled

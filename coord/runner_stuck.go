@@ -96,9 +96,6 @@ func (s StuckConfig) Validate() error {
 	return errors.Join(errs...)
 }
 
-// exiter is implemented by a Cluster that simulates its own process.
-type exiter interface{ Exit(code int) }
-
 func (s StuckConfig) withDefaults(c Cluster, whenLost Policy) StuckConfig {
 	s.whenStalled = cmp.Or(s.whenStalled, s.WhileHeld, PolicyExit)
 	s.whenLostExternal = cmp.Or(s.whenLostExternal, s.WhenLost, PolicyReport)
@@ -110,8 +107,8 @@ func (s StuckConfig) withDefaults(c Cluster, whenLost Policy) StuckConfig {
 	}
 	if s.Exit == nil {
 		s.Exit, s.stderr = os.Exit, os.Stderr
-		if p, ok := c.(exiter); ok {
-			s.Exit, s.stderr = p.Exit, nil
+		if exit := c.SimulatedExit(); exit != nil {
+			s.Exit, s.stderr = exit, nil
 		}
 	}
 	return s
@@ -129,17 +126,6 @@ type StuckRun struct {
 	// starved), during which the work could not return. It is 0 if there was no pause or that
 	// is unknown.
 	HeldUp time.Duration
-}
-
-// pauseReporter is implemented by a Cluster that knows how long its process was paused.
-type pauseReporter interface{ HeldUp() time.Duration }
-
-// heldUp returns how long the process of c was paused, if it has only just resumed.
-func heldUp(c Cluster) time.Duration {
-	if c, ok := c.(pauseReporter); ok {
-		return c.HeldUp()
-	}
-	return 0
 }
 
 // exitMessage returns the line printed before the process exits because of r.

@@ -7,10 +7,13 @@ import (
 	"time"
 )
 
-// simulatedCluster is a Cluster whose process is simulated.
-type simulatedCluster struct{ Cluster }
+// exitCluster is a Cluster whose process is simulated if exit is set.
+type exitCluster struct {
+	Cluster
+	exit func(int)
+}
 
-func (simulatedCluster) Exit(int) {}
+func (c exitCluster) SimulatedExit() func(int) { return c.exit }
 
 // Ensures that the reason for an exit is printed. Without a logger, the process would
 // otherwise exit silently with code 75.
@@ -28,13 +31,13 @@ func TestStuck_ExitIsReportedOnStderr(t *testing.T) {
 	if got, want := run.exitMessage(), want+"; its lease was revoked or lost, so another process may start the work"; got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
-	if s := (StuckConfig{}).withDefaults(nil, PolicyExit); s.stderr != os.Stderr {
+	if s := (StuckConfig{}).withDefaults(exitCluster{}, PolicyExit); s.stderr != os.Stderr {
 		t.Errorf("the default takes the line to %v, want standard error", s.stderr)
 	}
-	if s := (StuckConfig{}).withDefaults(simulatedCluster{}, PolicyExit); s.stderr != nil {
+	if s := (StuckConfig{}).withDefaults(exitCluster{exit: func(int) {}}, PolicyExit); s.stderr != nil {
 		t.Error("a simulated process writes to the standard error of the real one")
 	}
-	if s := (StuckConfig{Exit: func(int) {}}).withDefaults(nil, PolicyExit); s.stderr != nil {
+	if s := (StuckConfig{Exit: func(int) {}}).withDefaults(exitCluster{}, PolicyExit); s.stderr != nil {
 		t.Error("a caller's own Exit finds a line on standard error that it did not write")
 	}
 }

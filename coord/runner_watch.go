@@ -12,10 +12,6 @@ import (
 	"github.com/miwnode/miwnode/internal/hook/runwatch"
 )
 
-// DefaultStopBudget is the time between cancelling work and stopping it by force, unless the
-// Cluster has a method StopBudget.
-const DefaultStopBudget = time.Second
-
 // hang tells the stop controller that a run is hung.
 type hang struct {
 	cause error // a *stalledRun, or the cause of a cancellation that the work has ignored
@@ -43,14 +39,6 @@ func checkStallTimeout(d time.Duration) error {
 		return fmt.Errorf("StallTimeout is %v: %w", d, err)
 	}
 	return nil
-}
-
-// stopBudgetOf returns how long a run that has stalled or lost its lease has to return.
-func stopBudgetOf(c Cluster) time.Duration {
-	if c, ok := c.(interface{ StopBudget() time.Duration }); ok {
-		return c.StopBudget()
-	}
-	return DefaultStopBudget
 }
 
 // Stalls implements runwatch.Run.
@@ -124,7 +112,7 @@ func (e *run) Grant() *runwatch.Grant { return runwatch.GrantOf(e.lease.ctx) }
 // killed only at that timeout, and needs time to end.
 func (e *run) killMargin() time.Duration {
 	if e.external.Load() {
-		return stopBudgetOf(e.r.c)
+		return e.r.c.StopBudget()
 	}
 	return 0
 }

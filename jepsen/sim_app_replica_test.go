@@ -375,8 +375,10 @@ func (c *appCluster) Begin(ctx context.Context, key string, token uint64) (uint6
 	return c.Node.Begin(ctx, key, token)
 }
 
-// Exit replaces os.Exit for work that has outlived its lease.
-func (c *appCluster) Exit(int) {
+func (c *appCluster) SimulatedExit() func(int) { return c.exit }
+
+// exit replaces os.Exit for work that has outlived its lease.
+func (c *appCluster) exit(int) {
 	if r := c.r; !r.r.Dead(r.p.proc) {
 		r.exit(r.sn, r.p, "the application")
 	}

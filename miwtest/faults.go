@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 )
 
 // Crash stops the process of node i as kill -9 does, and keeps its data directory. It does
@@ -291,7 +290,7 @@ func (c *Cluster) submit(op fsm.Op, again ...error) {
 	var last error
 	for end := time.Now().Add(DefaultWait); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 		for i := range c.Len() {
-			if !c.active(i) || apphook.Of(c.Node(i).Node).MemberErr() != nil {
+			if !c.active(i) || c.Node(i).Node.MemberErr() != nil {
 				continue
 			}
 			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)

@@ -243,3 +243,6 @@ func (n *Node) Exit(code int) {
 	n.c.notef("the process of node %d exits with code %d", n.index, code)
 	n.c.exited(n)
 }
+
+// SimulatedExit implements coord.Cluster. It returns [Node.Exit].
+func (n *Node) SimulatedExit() func(code int) { return n.Exit }

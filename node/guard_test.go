@@ -19,7 +19,6 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/guard"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/node"
 )
@@ -299,12 +298,12 @@ func TestNode_GuardFollowsTheLockSession(t *testing.T) {
 	check(err)
 	_, err = n.Submit(ctx, &fsm.MarkInstance{InstanceId: n.InstanceID(), Mark: fsm.MarkCordon})
 	check(err)
-	second, err := apphook.Of(n).LockSession(ctx)
+	second, err := n.LockSession(ctx)
 	check(err)
 	check(n.Confirm(ctx, second)) // first, so that the node's own session lasts longer
 	check(n.Confirm(ctx, own))
 
-	l, err := coord.Acquire(ctx, n, "k", apphook.WithLocks(apphook.Of(n)).(coord.AcquireOption))
+	l, err := coord.Acquire(ctx, n, "k", coord.WithLocks(n))
 	check(err)
 	defer l.Release(ctx)
 	spec := guard.Spec{Argv: []string{"sleep", "600"}}

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport"
@@ -86,11 +85,11 @@ func TestServing_FirstRollout(t *testing.T) {
 		c.Start(1)
 		wantServing(t, c, 10*time.Second, 0)
 		wantText(t, c.Node(1).ServingErr(), "do not include this node")
-		apphook.Of(c.Node(1)).HoldReadiness(errors.New("migrating"), "migrate")
+		c.Node(1).HoldReadiness(errors.New("migrating"), "migrate")
 		publish(c, "app", 0, 1)
 		wantServing(t, c, 10*time.Second, 0)
 		wantText(t, c.Node(1).ServingErr(), "add the Once in a later deploy")
-		apphook.Of(c.Node(1)).HoldReadiness(nil)
+		c.Node(1).HoldReadiness(nil)
 		wantServing(t, c, time.Second, 0) // after its Once, a node still waits for its vote
 		stopAll(t, c, 0)
 		wantText(t, c.Node(0).ServingErr(), "has stopped")

@@ -10,12 +10,15 @@ import (
 	"github.com/miwnode/miwnode/node/internal/base/protocol"
 )
 
-func (a appMethods) ServeOutput(handler func([]byte) ([]byte, error)) { a.n.output.Store(&handler) }
+// ServeOutput sets the handler of [Node.ReadOutput].
+func (n *Node) ServeOutput(handler func([]byte) ([]byte, error)) { n.output.Store(&handler) }
 
-func (a appMethods) ReadOutput(ctx context.Context, who fsm.Identity, query []byte) ([]byte, error) {
+// ReadOutput sends a query for the output of a worker to a node, which may be this one. The reply
+// is empty if that node has no handler. The error is fsm.ErrNotFound if it is another instance by now.
+func (n *Node) ReadOutput(ctx context.Context, who fsm.Identity, query []byte) ([]byte, error) {
 	query = append([]byte(who.InstanceID+"\n"), query...)
 	var reply wrapperspb.BytesValue
-	err := a.n.core.Call(ctx, who.NodeID, protocol.MethodWorkerOutput, wrapperspb.Bytes(query), &reply)
+	err := n.core.Call(ctx, who.NodeID, protocol.MethodWorkerOutput, wrapperspb.Bytes(query), &reply)
 	return reply.Value, err
 }
 

@@ -14,16 +14,22 @@ import (
 	"github.com/miwnode/miwnode/internal/app/codestore"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/usercode"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
-	"github.com/miwnode/miwnode/internal/hook/termwatch"
 )
+
+// Cluster is the part of a node that a Catalog uses. *node.Node implements it, and documents the methods.
+type Cluster interface {
+	coord.Cluster
+	Node
+	ServeOutput(handler func(query []byte) (reply []byte, err error))
+	SetRunning(key string, token uint64, running bool)
+	Terminations() (count uint64, guarded bool)
+}
 
 // Catalog loads workers on one instance and runs those that the workers group grants to it. It
 // embeds a Client, so it can also read and change the catalog. It is safe for concurrent use.
 type Catalog struct {
 	*Client
-	c            coord.Cluster
-	terminations termwatch.Source // may be nil
+	c            Cluster
 	cfg          Config
 	log          *slog.Logger
 	runtimes     map[string]Runtime
@@ -46,7 +52,7 @@ type Catalog struct {
 //	})
 //
 // All configuration errors are reported together, as fsm.ErrInvalidArgument.
-func NewCatalog(c coord.Cluster, options ...func(*Config)) (*Catalog, error) {
+func NewCatalog(c Cluster, options ...func(*Config)) (*Catalog, error) {
 	var cfg Config
 	optionErr := usercode.Apply(&cfg, options)
 	err := errors.Join(optionErr, cfg.Validate())
@@ -58,7 +64,7 @@ func NewCatalog(c coord.Cluster, options ...func(*Config)) (*Catalog, error) {
 	}
 	cfg = cfg.withDefaults(c)
 	cat := &Catalog{
-		Client: NewClient(c), c: c, terminations: apphook.Of(c), cfg: cfg, log: cfg.Logger,
+		Client: NewClient(c), c: c, cfg: cfg, log: cfg.Logger,
 		runtimes: make(map[string]Runtime), provides: make(map[string]bool),
 		slots: make(chan struct{}, cfg.MaxLoads), suspectSlot: make(chan struct{}, 1), loadRequests: make(chan string, 1024),
 		output: logStore{c: c, buffers: make(map[logKey]*logBuffer)},
@@ -191,8 +197,7 @@ func (c *Catalog) checkRuntime(s Spec) error {
 // digest returns the digest to record for a source. If none is given and the source is a local
 // path, it reads the file now. A missing file is left for the load to report.
 func (c *Catalog) digest(ctx context.Context, runtime, source, sha256 string) (string, error) {
-	store, _ := c.artifacts()
-	if f, ok := c.cfg.Artifacts.(*ArtifactFetcher); ok && f.Store == store {
+	if f, ok := c.cfg.Artifacts.(*ArtifactFetcher); ok && f.Store == c.store() {
 		return sha256, nil // the Client stores the file
 	}
 	if sha256 != "" || c.cfg.Artifacts == nil || !codestore.IsPath(runtime, source) {

@@ -16,14 +16,22 @@ import (
 	"github.com/miwnode/miwnode/internal/shared/workerid"
 )
 
-// State is the part of a node that a Client uses. *node.Node and every coord.Cluster implement
-// it.
+// State is the part of a node through which a Client reads and changes the records of workers.
 type State interface {
 	// Submit proposes a command and returns its result once the local replica has applied it.
 	// A refusal is a result with a code, not an error.
 	Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error)
 	// View returns the local replica of the replicated state.
 	View() *fsm.View
+}
+
+// Node is the part of a node that a Client uses. *node.Node implements it, and documents the methods.
+type Node interface {
+	State
+	Barrier(ctx context.Context) error
+	ArtifactStore() *artifact.Store
+	SpreadArtifact(ctx context.Context, d artifact.Digest) error
+	ReadOutput(ctx context.Context, who fsm.Identity, query []byte) (reply []byte, err error)
 }
 
 // Worker is a worker as read from a replica. It must not be modified.
@@ -88,12 +96,16 @@ func requestOf(options []Option) request {
 // applied; retry).
 type Client struct {
 	state State
+	node  Node // nil if the Client has only the records
 	// customFetcher means that a Catalog resolves sources itself, so a source need not be a file.
 	customFetcher bool
 }
 
-// NewClient returns a Client that uses the node s.
-func NewClient(s State) *Client { return &Client{state: s} }
+// NewClient returns a Client that uses the node n.
+func NewClient(n Node) *Client { return &Client{state: n, node: n} }
+
+// NewRecordClient returns a Client that can neither store code nor read output.
+func NewRecordClient(s State) *Client { return &Client{state: s} }
 
 // Check validates s without changing anything, and reports problems as fsm.ErrInvalidArgument.
 // Create calls it first.

@@ -10,7 +10,6 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/codestore"
 	"github.com/miwnode/miwnode/internal/artifact"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 )
 
 // WithCode gives Reload the new code itself, like Spec.Code. Other requests ignore it.
@@ -30,23 +29,18 @@ func checkCode(runtime, source string, code []byte) error {
 	return nil
 }
 
-// codeNode is implemented by the apphook.Node of a node. Package apphook cannot name these types.
-type codeNode interface {
-	Artifacts() (_ *artifact.Store, spread func(context.Context, artifact.Digest) error)
-}
-
-// artifacts returns the store that the Client's node serves, or nil, and its SpreadArtifact.
-func (c *Client) artifacts() (*artifact.Store, func(context.Context, artifact.Digest) error) {
-	if n, ok := apphook.Of(c.state).(codeNode); ok {
-		return n.Artifacts()
+// store returns the store that the Client's node serves, or nil.
+func (c *Client) store() *artifact.Store {
+	if c.node == nil {
+		return nil
 	}
-	return nil, nil
+	return c.node.ArtifactStore()
 }
 
 // storeCode stores r.code, or the file that s names, on a majority of the voters, and returns the
 // source to record. The load reports a missing file or a wrong digest.
 func (c *Client) storeCode(ctx context.Context, runtime string, s Source, r request) (_ Source, err error) {
-	store, spread := c.artifacts()
+	store := c.store()
 	var digest artifact.Digest
 	switch {
 	case r.code != nil && store == nil:
@@ -66,17 +60,17 @@ func (c *Client) storeCode(ctx context.Context, runtime string, s Source, r requ
 		}
 	}
 	s.SHA256 = cmp.Or(s.SHA256, digest.String())
-	return s, spread(ctx, digest)
+	return s, c.node.SpreadArtifact(ctx, digest)
 }
 
 // storeNewCode is storeCode for a worker that exists.
 func (c *Client) storeNewCode(ctx context.Context, id string, s Source, r request) (Source, error) {
-	if store, _ := c.artifacts(); r.code == nil && (store == nil || s.Text == "" || r.via != nil && s.SHA256 != "") {
+	if r.code == nil && (c.store() == nil || s.Text == "" || r.via != nil && s.SHA256 != "") {
 		return s, nil
 	}
 	w, err := c.Get(id)
-	if n, ok := c.state.(interface{ Barrier(context.Context) error }); ok && err != nil { // the replica may lag
-		if err = n.Barrier(ctx); err == nil {
+	if c.node != nil && err != nil { // the replica may lag
+		if err = c.node.Barrier(ctx); err == nil {
 			w, err = c.Get(id)
 		}
 	}

@@ -136,7 +136,7 @@ func (c Config) withDefaults(cl coord.Cluster) Config {
 	c.RunBackoff.Max = max(cmp.Or(c.RunBackoff.Max, defaultRunBackoff.Max), c.RunBackoff.Initial)
 	c.DrainTimeout = cmp.Or(c.DrainTimeout, cl.DrainTimeout())
 	c.KillTimeout = cmp.Or(c.KillTimeout, cl.KillTimeout())
-	c.Logger = asynclog.WithNode(asynclog.Wrap(c.Logger), cl)
+	c.Logger = asynclog.WithNode(asynclog.Wrap(c.Logger), cl.ID())
 	return c
 }
 

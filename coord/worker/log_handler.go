@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 )
 
 // runHandler is the handler of Run.Log. It passes records on to the node's log, and keeps those
@@ -20,9 +19,7 @@ type runHandler struct {
 
 // logger returns the Run.Log of a run of w, which also writes to log.
 func (s *logStore) logger(log *slog.Logger, w *fsm.Worker, token uint64) *slog.Logger {
-	if node := apphook.Of(s.c); node != nil {
-		node.ServeOutput(s.serve) // only now is it certain that no other Catalog runs on the node
-	}
+	s.c.ServeOutput(s.serve) // only now is it certain that no other Catalog runs on the node
 	key := logKeyOf(w)
 	return slog.New(&runHandler{next: log.Handler(), keep: func(stream, text string) { s.add(key, token, stream, text) }})
 }

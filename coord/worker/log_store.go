@@ -11,7 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
@@ -37,7 +36,7 @@ func (k logKey) exists(v *fsm.View) bool {
 
 // logStore holds the recent output of the workers that ran on this instance.
 type logStore struct {
-	c coord.Cluster
+	c Cluster
 
 	mu      sync.Mutex
 	buffers map[logKey]*logBuffer // guarded by mu

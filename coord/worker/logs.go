@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 )
 
 const (
@@ -43,24 +42,23 @@ type logQuery struct {
 
 // Logs returns the last limit lines of a worker's output, or all that are kept if limit is 0. It
 // reads them from the memory of the nodes that ran the worker, and waits up to two seconds for
-// those. The Client and the Catalogs must each use a *node.Node, or a type that embeds one.
+// those.
 func (c *Client) Logs(ctx context.Context, id string, limit int) (Logs, error) {
 	w, err := c.Get(id)
-	node := apphook.Of(c.state)
 	switch {
 	case err != nil:
 		return Logs{}, err
 	case limit < 0:
 		return Logs{}, fsm.Errorf(fsm.CodeInvalidArgument, "the limit is %d: it must be a number of lines, or 0 for all", limit)
-	case node == nil:
-		return Logs{}, fsm.Errorf(fsm.CodeWrongState, "a %T cannot read the output of workers: embed *node.Node in it", c.state)
+	case c.node == nil:
+		return Logs{}, fsm.Errorf(fsm.CodeWrongState, "a Client from NewRecordClient cannot read the output of workers")
 	}
 	v := c.state.View()
 	holders, known := lastHolders(v, w.Worker)
 	lines, errs := make([][]LogLine, len(holders)), make([]error, len(holders))
 	var calls sync.WaitGroup
 	for i, who := range holders {
-		calls.Go(func() { lines[i], errs[i] = fetchLines(ctx, node, v, who, logQuery{logKeyOf(w.Worker), limit}) })
+		calls.Go(func() { lines[i], errs[i] = fetchLines(ctx, c.node, v, who, logQuery{logKeyOf(w.Worker), limit}) })
 	}
 	calls.Wait()
 	if errors.Is(ctx.Err(), context.Canceled) {
@@ -100,7 +98,7 @@ func lastHolders(v *fsm.View, w *fsm.Worker) (holders []fsm.Identity, known bool
 }
 
 // fetchLines asks one instance. Its error continues a sentence that begins with the node.
-func fetchLines(ctx context.Context, node apphook.Node, v *fsm.View, who fsm.Identity, q logQuery) (lines []LogLine, err error) {
+func fetchLines(ctx context.Context, node Node, v *fsm.View, who fsm.Identity, q logQuery) (lines []LogLine, err error) {
 	restarted := errors.New("has restarted: see its log for the worker's earlier output")
 	switch s, up := v.NodeSession(who.NodeID); {
 	case !up:

@@ -12,7 +12,6 @@ import (
 
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/node"
 )
@@ -72,7 +71,7 @@ func TestLogs_AcrossNodes(t *testing.T) {
 		const panicked = "|two log ERROR run panicked panic=boom stack="
 		begins(0, "|one log INFO hello|one stdout bye|one run ended after 0s: stopped"+panicked)
 
-		apphook.Of(c.Node(1)).ServeOutput(func([]byte) ([]byte, error) { return nil, fsm.ErrOverloaded })
+		c.Node(1).ServeOutput(func([]byte) ([]byte, error) { return nil, fsm.ErrOverloaded })
 		begins(0, "node one did not return the worker's output: overloaded"+panicked)
 		c.Isolate(1)
 		begins(0, "node one did not respond in time")
@@ -84,7 +83,7 @@ func TestLogs_AcrossNodes(t *testing.T) {
 		c.WaitReady()
 		time.Sleep(5 * time.Second)
 		begins(0, "node one has restarted")
-		if _, err := apphook.Of(c.Node(0)).ReadOutput(t.Context(), former, nil); !errors.Is(err, fsm.ErrNotFound) {
+		if _, err := c.Node(0).ReadOutput(t.Context(), former, nil); !errors.Is(err, fsm.ErrNotFound) {
 			t.Errorf("query for a former instance: %v", err)
 		}
 

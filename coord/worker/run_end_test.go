@@ -10,12 +10,16 @@ import (
 
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/coordtest"
 )
 
 // The tests in this file run in a bubble, so time.Sleep advances a fake clock.
 
 // guardSignals stands in for the guard of a node.
-type guardSignals struct{ atomic.Uint64 }
+type guardSignals struct {
+	*coordtest.Instance
+	atomic.Uint64
+}
 
 func (g *guardSignals) Terminations() (uint64, bool) { return g.Load(), true }
 
@@ -29,8 +33,8 @@ func TestSupervisor_RunsAgainAfterASignalToAllProcesses(t *testing.T) {
 		} {
 			t.Run(fmt.Sprint(result, " ", signalAt), func(t *testing.T) {
 				bubble(t, func(t *testing.T, w *world) {
-					var signals guardSignals
-					a := w.join("a", w.script(func(s *scripted) {
+					signals := &guardSignals{Instance: w.Join("a")}
+					runtime := w.script(func(s *scripted) {
 						s.run = func(_ context.Context, _ worker.Program, r worker.Run) error {
 							if r.Number == 1 {
 								time.AfterFunc(signalAt, func() { signals.Add(1) })
@@ -38,8 +42,12 @@ func TestSupervisor_RunsAgainAfterASignalToAllProcesses(t *testing.T) {
 							}
 							return result
 						}
-					})("a"))
-					a.SetTerminations(&signals)
+					})("a")
+					cat, err := worker.NewCatalog(signals, func(c *worker.Config) { c.Runtimes = []worker.Runtime{runtime} })
+					if err != nil {
+						t.Fatal(err)
+					}
+					a := w.runCatalog(signals.Instance, cat)
 					id := a.create(worker.Spec{Source: "f", Start: true, Restart: worker.RestartNever}).ID
 					time.Sleep(lasts + 2*time.Second)
 					equal(t, len(w.seen.of(id)), runs, "runs")

@@ -17,7 +17,6 @@ import (
 
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/internal/hook/termwatch"
 	"github.com/miwnode/miwnode/internal/platform/runqueue"
 )
 
@@ -35,7 +34,7 @@ const (
 // Guard is the owner's handle on its guard process. Create one with Start and stop it with
 // Close.
 type Guard struct {
-	terminations
+	terminations     atomic.Uint64
 	cfg              Config
 	style            logStyle
 	mark             string // used if there is no data directory, which has its own mark
@@ -472,7 +471,7 @@ func (g *Guard) handleMessage(l *link, m message) {
 		g.mu.Unlock()
 		syncutil.Notify(g.deadlinesChanged)
 	case m.Term != nil:
-		termwatch.Count(&g.terminations).Add(1)
+		g.terminations.Add(1)
 	case m.Note != nil:
 		g.logFromGuard(m.Note, l.pid)
 	}
@@ -509,3 +508,6 @@ func failure(m *failedMessage) error {
 	}
 	return errors.New(m.Reason)
 }
+
+// Terminations returns how often a guard process has got SIGTERM or SIGINT.
+func (g *Guard) Terminations() uint64 { return g.terminations.Load() }

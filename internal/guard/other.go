@@ -15,7 +15,10 @@ func Main() {}
 func Available() error { return ErrUnsupported }
 
 // Guard is the owner's handle on its guard process.
-type Guard struct{ terminations }
+type Guard struct{}
+
+// Terminations returns 0.
+func (*Guard) Terminations() uint64 { return 0 }
 
 // Process is one command.
 type Process struct{}

@@ -75,7 +75,7 @@ func (r *Router) list(key, summary string, err error) {
 	r.mu.Lock()
 	r.refused = attention.Failed(key, summary, err.Error(), time.Now().UnixNano())
 	r.mu.Unlock()
-	r.reportOnce.Do(func() { context.AfterFunc(r.stopped, attention.Register(r.c.InstanceID(), r.findings)) })
+	r.reportOnce.Do(func() { context.AfterFunc(r.stopped, r.c.AddAttentionSource(r.findings)) })
 }
 
 // findings is the Router's attention.Source.

@@ -12,7 +12,6 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/internal/shared/attention"
 )
 
 // acceptInterval is the time between two checks whether the cluster has accepted new keys.
@@ -100,7 +99,7 @@ func (g *Group) areShards(k *Keys) bool { return k.numbered || g.hashed && len(k
 
 // Run follows the group until ctx is done.
 func (g *Group) Run(ctx context.Context) {
-	defer attention.Register(g.r.c.InstanceID(), g.findings)()
+	defer g.r.c.AddAttentionSource(g.findings)()
 	wake, unwatch := g.r.c.Watch(fsm.GroupTopic(g.name))
 	defer unwatch()
 	var warned time.Time // the start of the last disagreement that was logged

@@ -12,11 +12,10 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 )
 
 type slowNode struct {
-	apphook.Node
+	Node
 	calls atomic.Int32
 	err   error
 }

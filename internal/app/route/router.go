@@ -19,6 +19,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"net"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -27,7 +28,6 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/shared/attention"
 )
 
@@ -38,10 +38,20 @@ const (
 	defaultTimeout = 15 * time.Second
 )
 
+// Node is how a Router reaches the other replicas. *node.Node implements it, and documents the methods.
+type Node interface {
+	ReadyErr() error
+	MemberErr() error
+	ServiceURL(*fsm.Session) string
+	Dial(ctx context.Context, addr string) (net.Conn, error)
+	Call(ctx context.Context, s *fsm.Session, body []byte) (reply []byte, err error)
+	HandleCalls(func(body []byte) (reply []byte))
+}
+
 // Router routes the requests of one replica. It is safe for concurrent use.
 type Router struct {
 	c    coord.Cluster
-	node apphook.Node
+	node Node
 	log  *slog.Logger
 
 	key     string      // see status
@@ -65,7 +75,7 @@ type Router struct {
 }
 
 // New returns a Router on a node. c is that node, or a wrapper of it.
-func New(c coord.Cluster, node apphook.Node, log *slog.Logger) *Router {
+func New(c coord.Cluster, node Node, log *slog.Logger) *Router {
 	r := &Router{c: c, node: node, log: log, key: cryptorand.Text(), began: time.Now(), peers: map[string]*peer{}, warnedAt: map[string]time.Time{}}
 	r.stopped, r.stop = context.WithCancel(context.Background())
 	return r
@@ -86,7 +96,7 @@ func (r *Router) NewContext(ctx context.Context) context.Context {
 func Holder(v *fsm.View, key string) (*fsm.Lease, *fsm.Session) {
 	if l, ok := v.Lease(key); ok && (l.State == fsm.Held || l.State == fsm.Transferring) {
 		s, _ := v.Session(l.SessionID)
-		return l, apphook.ReplicaSession(v, s)
+		return l, v.ReplicaSession(s)
 	}
 	return nil, nil
 }

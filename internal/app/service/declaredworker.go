@@ -32,7 +32,7 @@ func (s *Service) DeclareWorker(spec worker.Spec) error {
 			return
 		}
 		var refusal attention.Refusal
-		defer attention.Register(s.Cluster.InstanceID(), func(attention.Facts) []attention.Finding {
+		defer s.Cluster.AddAttentionSource(func(attention.Facts) []attention.Finding {
 			return refusal.Findings(fsm.WorkerKey(workerid.Declared(spec.Name)), "the worker "+spec.Name)
 		})()
 		for failures := 1; ; failures++ {
@@ -56,7 +56,7 @@ func (s *Service) ensureWorker(ctx context.Context, spec worker.Spec) error {
 	ctx, cancel := context.WithTimeout(ctx, declareTimeout)
 	defer cancel()
 	id, by := workerid.Declared(spec.Name), worker.By(s.Node.ID())
-	workers := worker.NewClient(fixedID{s.Cluster, id})
+	workers := worker.NewRecordClient(fixedID{s.Cluster, id})
 	_, createErr := workers.Create(ctx, spec, by)
 	if !errors.Is(createErr, fsm.ErrAlreadyExists) {
 		return createErr

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
+	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
 )
 
@@ -41,7 +41,7 @@ func TestDiscardCheckpoint_DelayedCommandKeepsLaterWrites(t *testing.T) {
 
 // signalledNode is a node whose guard the test stands in for.
 type signalledNode struct {
-	apphook.Node
+	worker.Cluster
 	signals atomic.Uint64
 }
 
@@ -53,8 +53,8 @@ func TestOnce_RunsAgainAfterASignalToAllProcesses(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1})
 		c.WaitReady()
 		s := NewSimulated(c.Node(0), c.Node(0), slog.New(slog.DiscardHandler))
-		hook, runs := &signalledNode{Node: s.Hook}, 0
-		s.Hook = hook
+		hook, runs := &signalledNode{Cluster: s.Cluster}, 0
+		s.Cluster = hook
 		err := s.Once("k", func(context.Context, *coord.Lease) error {
 			if runs++; runs == 1 {
 				time.AfterFunc(150*time.Millisecond, func() { hook.signals.Add(1) })

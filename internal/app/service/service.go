@@ -22,7 +22,6 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/schedule"
 	"github.com/miwnode/miwnode/internal/artifact"
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/internal/platform/sockerr"
 	"github.com/miwnode/miwnode/node"
 )
@@ -37,10 +36,8 @@ const artifactDir = "artifacts"
 // Run. Groups and schedules can also change during Run, from any goroutine.
 type Service struct {
 	Node *node.Node
-	// Hook has the methods of Node that package node does not export.
-	Hook apphook.Node
 	// Cluster is what all work uses: Node, or miwtest's wrapper of it.
-	Cluster coord.Cluster
+	Cluster worker.Cluster
 	// Catalog changes workers. Listen replaces it if the node runs them.
 	Catalog api.Catalog
 	// Log has the node's ID as an attribute.
@@ -87,7 +84,7 @@ func New(cfg Config, stuck coord.StuckConfig) (*Service, error) {
 }
 
 // NewSimulated returns a Service on a node that miwtest runs. c wraps n.
-func NewSimulated(c coord.Cluster, n *node.Node, log *slog.Logger) *Service {
+func NewSimulated(c worker.Cluster, n *node.Node, log *slog.Logger) *Service {
 	s := newService(c, n, Config{Logger: log}, coord.StuckConfig{})
 	s.simulated = true
 	return s
@@ -97,10 +94,10 @@ func NewSimulated(c coord.Cluster, n *node.Node, log *slog.Logger) *Service {
 // miwtest, so that it need not export a constructor.
 var NewApp func(*Service) any
 
-func newService(c coord.Cluster, n *node.Node, cfg Config, stuck coord.StuckConfig) *Service {
+func newService(c worker.Cluster, n *node.Node, cfg Config, stuck coord.StuckConfig) *Service {
 	log := cfg.Logger.With("node", n.ID())
 	return &Service{
-		Node: n, Hook: apphook.Of(n), Cluster: c, Catalog: worker.NewClient(c), Log: log, cfg: cfg, stuck: stuck,
+		Node: n, Cluster: c, Catalog: worker.NewClient(c), Log: log, cfg: cfg, stuck: stuck,
 		metrics: newWorkerMetrics(), failed: make(chan error, 1), unblocked: make(chan struct{}), groups: map[string]membership{},
 		scheduler: schedule.New(c, schedule.Config{Logger: log, Stuck: stuck}),
 	}
@@ -208,7 +205,7 @@ func (s *Service) Run(ctx context.Context, signals <-chan os.Signal) error {
 	if signals != nil { // the service is in charge of the process
 		background.Go(func() { followMemoryLimits(os.DirFS("/sys/fs/cgroup"), apiCtx.Done()) })
 		if _, err := restartPath(); err == nil {
-			s.Hook.SetRestartsInPlace()
+			s.Node.SetRestartsInPlace()
 		}
 	}
 	background.Go(func() {

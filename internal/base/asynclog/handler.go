@@ -24,12 +24,10 @@ func Wrap(l *slog.Logger) *slog.Logger {
 
 const nodeKey = "node"
 
-// WithNode adds the ID of node to l, a result of [Wrap], unless it has been added since l was first
-// wrapped. It returns l if node has no ID method.
-func WithNode(l *slog.Logger, node any) *slog.Logger {
-	h, wrapped := l.Handler().(*handler)
-	if n, ok := node.(interface{ ID() string }); ok && wrapped && !h.hasNode {
-		return l.With(nodeKey, n.ID())
+// WithNode adds the ID of a node to l, a result of [Wrap], unless it has been added since l was first wrapped.
+func WithNode(l *slog.Logger, id string) *slog.Logger {
+	if h, wrapped := l.Handler().(*handler); wrapped && !h.hasNode {
+		return l.With(nodeKey, id)
 	}
 	return l
 }

@@ -9,7 +9,6 @@ package termwatch
 import (
 	"context"
 	"errors"
-	"sync/atomic"
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
@@ -21,7 +20,7 @@ const Spread = 200 * time.Millisecond
 // ErrSignalled marks work whose result does not count.
 var ErrSignalled = errors.New("all processes of the node got a termination signal")
 
-// Source is implemented by apphook.Node.
+// Source is implemented by *node.Node.
 type Source interface {
 	// Terminations returns the number of signals that the guard has reported, or false without a guard.
 	Terminations() (count uint64, guarded bool)
@@ -65,11 +64,3 @@ func (w Watch) Await(ctx context.Context, heartbeat func()) bool {
 	}
 	return w.Seen()
 }
-
-// Counter is embedded in guard.Guard under an unexported name, which keeps it out of that API.
-type Counter struct{ n atomic.Uint64 }
-
-func (c *Counter) count() *atomic.Uint64 { return &c.n }
-
-// Count returns the number of signals that a *guard.Guard has reported.
-func Count(guard interface{ count() *atomic.Uint64 }) *atomic.Uint64 { return guard.count() }

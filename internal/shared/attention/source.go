@@ -2,8 +2,6 @@ package attention
 
 import (
 	"errors"
-	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -13,36 +11,19 @@ import (
 // Source reports the problems of work that one instance declares. It must not block.
 type Source func(Facts) []Finding
 
-// sources is keyed by instance ID, which reaches the node through any wrapper of coord.Cluster.
-var sources = struct {
-	sync.Mutex
-	of map[string]map[*Source]bool
-}{of: map[string]map[*Source]bool{}}
+// Sources is a set of sources. The zero value is empty, and safe for concurrent use.
+type Sources struct{ set sync.Map } // keyed by *Source
 
-// Register adds a source to the instance until remove is called.
-func Register(instance string, s Source) (remove func()) {
-	sources.Lock()
-	defer sources.Unlock()
-	if sources.of[instance] == nil {
-		sources.of[instance] = map[*Source]bool{}
-	}
-	sources.of[instance][&s] = true
-	return func() {
-		sources.Lock()
-		defer sources.Unlock()
-		if delete(sources.of[instance], &s); len(sources.of[instance]) == 0 {
-			delete(sources.of, instance)
-		}
-	}
+// Add adds a source until remove is called.
+func (s *Sources) Add(source Source) (remove func()) {
+	s.set.Store(&source, nil)
+	return func() { s.set.Delete(&source) }
 }
 
-// Declared returns the findings of the instance's sources.
-func Declared(instance string, f Facts) (all []Finding) {
-	sources.Lock()
-	list := slices.Collect(maps.Keys(sources.of[instance]))
-	sources.Unlock()
-	for _, s := range list {
-		all = append(all, (*s)(f)...)
+// Findings returns the findings of all sources.
+func (s *Sources) Findings(f Facts) (all []Finding) {
+	for source := range s.set.Range {
+		all = append(all, (*source.(*Source))(f)...)
 	}
 	return all
 }

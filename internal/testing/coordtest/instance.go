@@ -42,6 +42,8 @@ type Run struct {
 
 // Instance is the fake node of one process. It implements coord.Cluster.
 type Instance struct {
+	unsimulated
+
 	w       *World
 	name    string
 	boot    uint64

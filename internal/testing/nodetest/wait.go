@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/miwnode/miwnode/internal/hook/apphook"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -42,7 +41,7 @@ func (c *Cluster) WaitLeader() int {
 	leader := -1
 	c.Until(DefaultWait, "a leader", func() bool {
 		leader = c.Leader()
-		return leader >= 0 && apphook.Of(c.Node(leader)).MemberErr() == nil
+		return leader >= 0 && c.Node(leader).MemberErr() == nil
 	})
 	return leader
 }

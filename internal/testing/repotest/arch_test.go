@@ -271,10 +271,9 @@ func TestCoreStaysSmall(t *testing.T) {
 }
 
 // hiddenDependencies lists what connects code without appearing in a signature. Do not add to it
-// if an argument, a field or a method of apphook.Node can do the job.
+// if an argument, a field or a method can do the job.
 var hiddenDependencies = map[string][]string{
 	"function variable": {
-		"apphook.Accepted", "apphook.Of", "apphook.WithLocks",
 		"clienthook.Attach", "clienthook.HolderKind", "clienthook.Renew", "service.NewApp",
 	},
 	"context key": {
@@ -282,7 +281,7 @@ var hiddenDependencies = map[string][]string{
 		"api.connKey", "route.peerKey", "route.routerKey", "wasmrt.leaseKey", "wasmrt.runKey",
 	},
 	"global registry": {
-		"attention.sources", "coord.monitors",
+		"coord.monitors",
 		"guard.closers", "guard.initLocks", "guard.orphansAtStart", "stall.swept", "wasmrt.newEngine", // resources of the process
 		"api.fieldsByType", "schedule.zones", "usercode.dumps", // caches
 	},

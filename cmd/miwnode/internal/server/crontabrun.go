@@ -24,7 +24,7 @@ func setCrontabs(svc *service.Service, files []crontabFile, cfg startConfig) err
 		for _, e := range f.entries {
 			c := newCommand(svc.Node, singleton{fsm.WorkloadKey(fsm.SchedulesGroup, e.Name), []string{cronShell(e), "-c", e.Command}}, cfg)
 			d := e.Definition
-			d.Terminations = svc.Hook
+			d.Terminations = svc.Node
 			d.Func = func(ctx context.Context, r schedule.Run) error { return c.runEntry(ctx, e, r) }
 			defs = append(defs, d)
 		}

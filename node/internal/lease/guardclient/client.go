@@ -14,7 +14,6 @@ import (
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/guard"
-	"github.com/miwnode/miwnode/internal/hook/termwatch"
 	"github.com/miwnode/miwnode/node/internal/base/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/base/protocol"
 	"github.com/miwnode/miwnode/node/internal/cluster/access"
@@ -245,7 +244,7 @@ func (c *Client) Terminations() (count uint64, guarded bool) {
 	if !syncutil.IsClosed(c.started) || c.guard == nil {
 		return 0, false
 	}
-	return termwatch.Count(c.guard).Load(), true
+	return c.guard.Terminations(), true
 }
 
 // TimeLeft returns the time until the deadline that the guard was last fed.
