@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/miwnode/miwnode/coord/worker"
@@ -16,8 +15,8 @@ import (
 	"github.com/miwnode/miwnode/internal/app/codestore"
 )
 
-// Worker is a snapshot of a worker, and must not be modified. It embeds a pointer to the record, which
-// is nil in the zero value but never in a result of [Workers]. Its common fields are:
+// Worker is the caller's copy of a worker: changing it has no effect on the cluster. It embeds a pointer
+// to an [fsm.Worker], which is nil in the zero value but never in a result of [Workers]. Its common fields are:
 //
 //   - ID, Name and Runtime are strings, and State is a [WorkerState].
 //   - InstanceID is the replica that the worker is assigned to, or "".
@@ -93,16 +92,18 @@ func (ws *Workers) Create(ctx context.Context, s WorkerSpec) (Worker, error) {
 	if err != nil {
 		return noWorker(), fmt.Errorf("create worker %q: %w", s.Name, err)
 	}
-	return orNoWorker(ws.app.svc.Catalog.Create(ctx, s, ws.by()))
+	return callersCopy(ws.app.svc.Catalog.Create(ctx, s, ws.by()))
 }
 
 // noWorker accompanies an error. Unlike those of the zero Worker, its fields can be read.
 func noWorker() Worker { return Worker{Worker: new(fsm.Worker)} }
 
-func orNoWorker(w Worker, err error) (Worker, error) {
+// callersCopy detaches a result from the replica's state.
+func callersCopy(w Worker, err error) (Worker, error) {
 	if err != nil {
 		return noWorker(), err
 	}
+	w.Worker = w.Clone()
 	return w, nil
 }
 
@@ -122,7 +123,7 @@ func (ws *Workers) Get(ctx context.Context, name string) (Worker, error) {
 		return noWorker(), fmt.Errorf("find worker %q: %w", name, err)
 	}
 	if w, err := ws.client().Get(name); err == nil {
-		return w, nil
+		return callersCopy(w, nil)
 	}
 	var ids []string
 	for w := range ws.app.svc.Cluster.View().Workers("") {
@@ -134,7 +135,7 @@ func (ws *Workers) Get(ctx context.Context, name string) (Worker, error) {
 	case 0:
 		return noWorker(), fsm.Errorf(fsm.CodeNotFound, "no worker %q", name)
 	case 1:
-		return orNoWorker(ws.client().Get(ids[0]))
+		return callersCopy(ws.client().Get(ids[0]))
 	}
 	return noWorker(), fsm.Errorf(fsm.CodeInvalidArgument, "%d workers are named %q: use an ID, such as %s or %s", len(ids), name, ids[0], ids[1])
 }
@@ -144,7 +145,12 @@ func (ws *Workers) List(ctx context.Context) ([]Worker, error) {
 	if err := ws.app.catchUp(ctx, fsm.WorkersGroup); err != nil {
 		return nil, fmt.Errorf("list workers: %w", err)
 	}
-	return slices.Collect(ws.client().List(worker.Filter{})), nil
+	var all []Worker
+	for w := range ws.client().List(worker.Filter{}) {
+		w.Worker = w.Clone()
+		all = append(all, w)
+	}
+	return all, nil
 }
 
 // WaitLoaded waits until the worker is not loading, and returns it. If its latest code did not load,
@@ -157,7 +163,7 @@ func (ws *Workers) WaitLoaded(ctx context.Context, name string) (Worker, error) 
 	}
 	id := w.ID
 	if waitErr := ws.app.await(ctx, func() bool {
-		w, err = orNoWorker(ws.client().Get(id))
+		w, err = callersCopy(ws.client().Get(id))
 		return err != nil || w.State != WorkerLoading
 	}, fsm.WorkerTopic(id), fsm.GroupTopic(fsm.WorkersGroup)); waitErr != nil {
 		return w, fmt.Errorf("worker %q: %s: %w", name, cmp.Or(w.Lacks, "still loading"), waitErr)

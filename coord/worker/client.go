@@ -34,7 +34,8 @@ type Node interface {
 	ReadOutput(ctx context.Context, who fsm.Identity, query []byte) (reply []byte, err error)
 }
 
-// Worker is a worker as read from a replica. It must not be modified.
+// Worker is a worker and what is known about its run. A [Client] returns the replica's own record,
+// which must not be modified. miwnode.Workers returns a copy.
 type Worker struct {
 	*fsm.Worker
 	// InstanceID is the instance that holds the worker's lease, or "" if none does. The worker

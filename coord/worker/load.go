@@ -3,6 +3,7 @@ package worker
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -121,7 +122,7 @@ func (c *Catalog) fetchAndLoad(ctx context.Context, w *fsm.Worker, src *fsm.Sour
 	}
 	p := c.program(w, src, l.code)
 	if n := w.NextSettings; n != nil && src == w.Next {
-		p.Args, p.Env, p.Config = n.Args, labelMap(n.Env), n.Config
+		p.Args, p.Env, p.Config = slices.Clone(n.Args), labelMap(n.Env), slices.Clone(n.Config)
 		if l.err = r.Check(Spec{
 			Name: w.Name, Runtime: w.Runtime, Source: src.Text, SHA256: src.SHA256, Tags: labelMap(w.Tags), StallTimeout: w.StallTimeout,
 			Args: p.Args, Env: p.Env, Config: p.Config, Restart: n.Restart,
@@ -138,7 +139,8 @@ func (c *Catalog) fetchAndLoad(ctx context.Context, w *fsm.Worker, src *fsm.Sour
 
 func (c *Catalog) program(w *fsm.Worker, src *fsm.Source, code Code) Program {
 	return Program{
-		WorkerID: w.ID, Name: w.Name, Source: src.Text, Code: code, Args: w.Args, Env: labelMap(w.Env), Config: w.Config, Log: c.logOf(w),
+		WorkerID: w.ID, Name: w.Name, Source: src.Text, Code: code, Log: c.logOf(w),
+		Args: slices.Clone(w.Args), Env: labelMap(w.Env), Config: slices.Clone(w.Config),
 	}
 }
 
