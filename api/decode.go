@@ -50,7 +50,7 @@ func (u undecoded) decode(into any) error {
 func decodeJSON(body []byte, into any) error {
 	body, err := userfile.Decode(body) // a body is often a file, as with curl -d @FILE
 	if err != nil {
-		return invalid("the body is not JSON: %v", err)
+		return invalid("the body is not JSON: %v: send it as UTF-8", err)
 	}
 	if len(bytes.TrimSpace(body)) == 0 {
 		return nil

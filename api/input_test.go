@@ -35,6 +35,7 @@ func TestBodyEncodings(t *testing.T) {
 		}
 	}
 	s.call("PUT", "/v1/groups/cut", string(wide[:len(wide)-1])).refused(400, "invalid_argument", "UTF-16")
+	s.call("PUT", "/v1/groups/unmarked", string(wide[2:])).refused(400, "invalid_argument", "without a byte order mark: send it as UTF-8")
 	s.call("PUT", "/v1/groups/latin", "{\"workloads\":[{\"key\":\"\xe9\"}]}").refused(400, "invalid_argument", "workloads[0].key is not valid UTF-8")
 }
 

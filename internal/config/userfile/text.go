@@ -6,13 +6,14 @@ package userfile
 
 import (
 	"bytes"
-	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"sync/atomic"
-	"unicode/utf16"
-	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // MaxSize is the size of the largest file that Read accepts.
@@ -43,7 +44,7 @@ func ReadLimit(path string, limit int) ([]byte, error) {
 	}
 	text, err := Decode(data)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
+		return nil, fmt.Errorf("%s: %w: save the file as UTF-8", path, err)
 	}
 	return text, nil
 }
@@ -57,24 +58,26 @@ func Consumed() string {
 	return path
 }
 
-// Decode converts UTF-16 and UTF-32 to UTF-8, removes byte order marks at the start of a
-// line, and ends lines with LF. Other bytes are unchanged, even if they are not valid
-// UTF-8. The result may share memory with data.
+// Decode converts UTF-16 that has a byte order mark to UTF-8, removes marks at the start of
+// a line, and ends lines with LF. Other bytes are unchanged, even if they are not valid
+// UTF-8. It refuses text with a NUL, which is how other wide encodings appear.
 func Decode(data []byte) ([]byte, error) {
-	if width, order := encodingOf(data); width > 1 {
-		var ok bool
-		if data, ok = toUTF8(data, width, order); !ok {
-			return nil, fmt.Errorf("the text begins as UTF-%d but is cut off or continues in another encoding: save it as UTF-8", 8*width)
-		}
+	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data)
+	if err != nil {
+		return nil, err
 	}
-	for bytes.HasPrefix(data, []byte(byteOrderMark)) {
-		data = data[len(byteOrderMark):]
+	if i := bytes.IndexByte(text, 0); i >= 0 {
+		return nil, fmt.Errorf("line %d has a NUL character, as in UTF-32 or in UTF-16 without a byte order mark", 1+bytes.Count(text[:i], []byte("\n")))
 	}
-	if bytes.IndexByte(data, '\n') < 0 {
-		data = replace(data, "\r", "\n")
+	// The library copies UTF-8, but silently replaces invalid UTF-16 with U+FFFD.
+	if bytes.Contains(text, []byte("\uFFFD")) && !bytes.HasSuffix(data, text) {
+		return nil, errors.New("the text begins as UTF-16 but is cut off or has an invalid character")
+	}
+	if text = bytes.TrimLeft(text, byteOrderMark); bytes.IndexByte(text, '\n') < 0 {
+		text = replace(text, "\r", "\n")
 	}
 	// Concatenated files, such as a certificate chain, have a mark at the start of each part.
-	return replace(replace(data, "\r\n", "\n"), "\n"+byteOrderMark, "\n"), nil
+	return replace(replace(text, "\r\n", "\n"), "\n"+byteOrderMark, "\n"), nil
 }
 
 // IsBlank reports whether a decoded text has only white space, as after a failed write.
@@ -86,46 +89,4 @@ func replace(data []byte, from, to string) []byte {
 		return data
 	}
 	return bytes.ReplaceAll(data, []byte(from), []byte(to))
-}
-
-// encodingOf returns the size and byte order of the code units of data. Without a byte
-// order mark it relies on the first character being ASCII, as section 5.2 of YAML 1.2 does.
-func encodingOf(data []byte) (width int, order binary.ByteOrder) {
-	for _, width := range []int{4, 2} {
-		for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-			if len(data) < width {
-				continue
-			}
-			if r := codeUnit(data, width, order); r == 0xFEFF || 0 < r && r < utf8.RuneSelf {
-				return width, order
-			}
-		}
-	}
-	return 1, nil
-}
-
-func codeUnit(data []byte, width int, order binary.ByteOrder) rune {
-	if width == 2 {
-		return rune(order.Uint16(data))
-	}
-	return rune(order.Uint32(data))
-}
-
-func toUTF8(data []byte, width int, order binary.ByteOrder) (text []byte, ok bool) {
-	text = make([]byte, 0, len(data)/width)
-	for ; len(data) >= width; data = data[width:] {
-		r := codeUnit(data, width, order)
-		if width == 2 && utf16.IsSurrogate(r) && len(data) >= 4 {
-			data = data[2:]
-			if r = utf16.DecodeRune(r, codeUnit(data, 2, order)); r == utf8.RuneError {
-				return nil, false
-			}
-		}
-		if !utf8.ValidRune(r) {
-			return nil, false
-		}
-		text = utf8.AppendRune(text, r)
-	}
-	// A tool that is unaware of the encoding may have appended a one-byte newline.
-	return text, len(data) == 0 || string(data) == "\n"
 }

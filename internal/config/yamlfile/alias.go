@@ -1,8 +1,10 @@
 package yamlfile
 
 import (
+	"errors"
 	"fmt"
 	"iter"
+	"maps"
 	"slices"
 	"strings"
 
@@ -10,7 +12,8 @@ import (
 )
 
 // An alias costs the length of the text that it stands for, plus nodeCost for each value in
-// it. The limit keeps a small file from describing gigabytes.
+// it. The limit keeps a small file from describing gigabytes. The library's own limit ignores
+// lengths, and refuses a large group whose workloads share their labels.
 const (
 	maxAliasCost = 64 << 20
 	nodeCost     = 16
@@ -80,39 +83,37 @@ func hasPlainTag(n *yaml.Node) bool {
 	return false
 }
 
-// merge replaces the << key of the map n with the entries of the maps that it names. The
-// map's own keys override them, and an earlier map overrides a later one.
+// merge replaces the << key of the map n with the entries that the library merges, sorted by
+// name. The library gets only that key: it compares all pairs of keys, which is slow in a large map.
 func merge(n *yaml.Node) error {
-	at := -1
-	for i := 0; i < len(n.Content); i += 2 {
-		switch key := n.Content[i]; {
+	var own, merges []*yaml.Node
+	count := map[string]int{}
+	for key, value := range Entries(n) {
+		switch count[key.Value]++; {
 		case key.Kind != yaml.ScalarNode:
 			return fmt.Errorf("line %d: a key must be a string: quote a value that begins with { or [", key.Line)
-		case key.Tag == "!!merge" && at >= 0:
-			return fmt.Errorf("line %d: << is set twice: write <<: [*a, *b]", key.Line)
+		case count[key.Value] > 2: // one repeat shows the mistake, and the library keeps an error for each pair
 		case key.Tag == "!!merge":
-			at = i
+			merges = append(merges, key, value)
+		default:
+			key.Tag = "!!str"       // the library would drop the key null
+			value.Column = key.Line // it returns only values, and an error needs the line of the key
+			own = append(own, key, value)
 		}
 	}
-	if at < 0 {
+	if n.Content = own; merges == nil {
 		return nil
 	}
-	sources := []*yaml.Node{n.Content[at+1]}
-	if sources[0].Kind == yaml.SequenceNode {
-		sources = sources[0].Content
-	}
-	own := &yaml.Node{Kind: yaml.MappingNode, Content: append(n.Content[:at:at], n.Content[at+2:]...)}
-	n.Content = nil
-	setBy := map[string]int{}
-	for i, source := range append([]*yaml.Node{own}, sources...) {
-		if source.Kind != yaml.MappingNode {
-			return fmt.Errorf("line %d: << must be a map or a list of maps, such as <<: *defaults", source.Line)
+	var merged map[string]yaml.Node
+	if err := (&yaml.Node{Kind: yaml.MappingNode, Content: merges}).Decode(&merged); err != nil {
+		if duplicates, ok := errors.AsType[*yaml.TypeError](err); ok {
+			return errors.New(duplicates.Errors[0])
 		}
-		for key, value := range Entries(source) {
-			if first, set := setBy[key.Value]; !set || first == i { // the caller reports duplicates
-				setBy[key.Value] = i
-				n.Content = append(n.Content, key, value)
-			}
+		return fmt.Errorf("line %d: << must be a map or a list of maps, such as <<: *defaults", merges[1].Line)
+	}
+	for _, name := range slices.Sorted(maps.Keys(merged)) {
+		if value := merged[name]; count[name] == 0 {
+			n.Content = append(n.Content, &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: name, Line: value.Column}, &value)
 		}
 	}
 	return nil

@@ -7,6 +7,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/miwnode/miwnode/fsm"
 )
 
 func TestGroupFile(t *testing.T) {
@@ -76,7 +78,7 @@ func TestGroupFile_Forms(t *testing.T) {
 	const json = `{"group":"g","workloads":[{"key":"a","run":["x"]}]}`
 	for name, c := range map[string]struct{ text, want string }{
 		"mark and CR LF":    {"\uFEFF" + strings.ReplaceAll(plain, "\n", "\r\n"), a},
-		"UTF-16":            {strings.Join(strings.Split(plain, ""), "\x00") + "\x00", a},
+		"UTF-16":            {"\xff\xfe" + strings.Join(strings.Split(plain, ""), "\x00") + "\x00", a},
 		"documents":         {plain + "---\ngroup: h\nworkloads: [{key: b, run: y}]\n", a + `; h/b 1 ["y"]`},
 		"directives":        {"%YAML 1.2 # c\n\n---\n" + plain + "...\n%YAML 1.2\n---\n", a},
 		"directive in text": {groupHead + "- {key: a, run: [\"x\n%YAML 1.2\"]}", `g/a 1 ["x %YAML 1.2"]`},
@@ -85,16 +87,22 @@ func TestGroupFile_Forms(t *testing.T) {
 			"x-a: &a {weight: 2}\nx-more:\n  b: &b {<<: *a, weight: 3, run: x}\n" + groupHead + "- {<<: [*a, *b], key: a}\n- {<<: *b, key: b}\n",
 			`g/a 2 ["x"]; g/b 3 ["x"]`,
 		},
-		"merged labels":   {groupHead + "- {key: a, run: x, labels: {<<: {p: 1, q: 2}, q: 3, '<<': 4}}", a + "; map[<<:4 p:1 q:3]"},
-		"alias as a key":  {groupHead + "- {key: &k a, run: x, labels: {*k : v}}", a + "; map[a:v]"},
-		"scalars as text": {groupHead + "- {key: 010, run: [true, 1e3, no, 1.10, 0x1F, 'null', !!str ~], labels: {null: 1.0}}", `g/010 1 ["true" "1e3" "no" "1.10" "0x1F" "null" "~"]; map[null:1.0]`},
-		"escaped slash":   {groupHead + `- {key: a, run: ["\/x\\/", '\/', \/]}`, `g/a 1 ["/x\\/" "\\/" "\\/"]`},
-		"continued line":  {groupHead + "- key: a\n  run: |\n    x -a \\\n      -b\n", `g/a 1 ["x" "-a" "-b"]`},
-		"JSON escapes":    {`{"group":"g","workloads":[{"key":"a","run":["\/x","\ud83d\ude00","\uFFFD",1.10]}]}`, "g/a 1 [\"/x\" \"😀\" \"\uFFFD\" \"1.10\"]"},
-		"JSON layout":     {"\t{\"group\"\n:\n\t\"g\",\"workloads\":[{\"key\":\"a\",\"run\":\"x\",\"labels\":null,\"weight\":1E0}]}", a},
-		"JSON numbers":    {`{"group":"g","max_moves":3.0,"capacity":null,"stall_timeout":0.0,"workloads":[{"key":"a","run":"x","weight":null,"display_name":null}]}`, a},
-		"JSON stream":     {json + "\n" + strings.Replace(json, `"g"`, `"h"`, 1), a + `; h/a 1 ["x"]`},
-		"flow YAML":       {`{group: g, workloads: [{key: a, run: x},]}`, a},
+		"merged labels":     {groupHead + "- {key: a, run: x, labels: {<<: {p: 1, q: 2}, q: 3, '<<': 4}}", a + "; map[<<:4 p:1 q:3]"},
+		"merged numbers":    {groupHead + "- {key: a, run: x, labels: {<<: {1: a, true: a, null: a, 010: 2001-02-30}, 1: b, true: b}}", a + "; map[010:2001-02-30 1:b null:a true:b]"},
+		"quoted <<":         {groupHead + "- {key: a, run: x, labels: {'<<': <<}}", a + "; map[<<:<<]"},
+		"<< in JSON":        {`{"group":"g","workloads":[{"key":"a","run":"x","labels":{"<<":"v"}}]}`, a + "; map[<<:v]"},
+		"anchor in a merge": {"x-r: &r x\n" + groupHead + "- {<<: &d {run: [*r]}, key: a, run: y}\n- {<<: *d, key: b}", `g/a 1 ["y"]; g/b 1 ["x"]`},
+		"repeated x- key":   {"x-d: &a 2\nx-d: &b y\nx-d: &c x\n" + groupHead + "- {key: a, run: *c}", a},
+		"large numbers":     {groupHead + "- {key: a, run: [123456789012345678901234567890, !!int 1.5, 2001-02-03]}", `g/a 1 ["123456789012345678901234567890" "1.5" "2001-02-03"]`},
+		"alias as a key":    {groupHead + "- {key: &k a, run: x, labels: {*k : v}}", a + "; map[a:v]"},
+		"scalars as text":   {groupHead + "- {key: 010, run: [true, 1e3, no, 1.10, 0x1F, 'null', !!str ~], labels: {null: 1.0}}", `g/010 1 ["true" "1e3" "no" "1.10" "0x1F" "null" "~"]; map[null:1.0]`},
+		"escaped slash":     {groupHead + `- {key: a, run: ["\/x\\/", '\/', \/]}`, `g/a 1 ["/x\\/" "\\/" "\\/"]`},
+		"continued line":    {groupHead + "- key: a\n  run: |\n    x -a \\\n      -b\n", `g/a 1 ["x" "-a" "-b"]`},
+		"JSON escapes":      {`{"group":"g","workloads":[{"key":"a","run":["\/x","\ud83d\ude00","\uFFFD",1.10]}]}`, "g/a 1 [\"/x\" \"😀\" \"\uFFFD\" \"1.10\"]"},
+		"JSON layout":       {"\t{\"group\"\n:\n\t\"g\",\"workloads\":[{\"key\":\"a\",\"run\":\"x\",\"labels\":null,\"weight\":1E0}]}", a},
+		"JSON numbers":      {`{"group":"g","max_moves":3.0,"capacity":null,"stall_timeout":0.0,"workloads":[{"key":"a","run":"x","weight":null,"display_name":null}]}`, a},
+		"JSON stream":       {json + "\n" + strings.Replace(json, `"g"`, `"h"`, 1), a + `; h/a 1 ["x"]`},
+		"flow YAML":         {`{group: g, workloads: [{key: a, run: x},]}`, a},
 	} {
 		cfg, err := load(t, nil, "--group", write(t, c.text))
 		if got := describe(cfg); err != nil || got != c.want {
@@ -122,9 +130,14 @@ func TestGroupFile_Refusals(t *testing.T) {
 		{groupHead + "- {key: {{ name }}, run: x}", "line 3: a key must be a string"},
 		{"// note\n{\"group\":\"g\"}", "a comment starts with #"},
 		{groupHead + "- {key: a, run: x, stall_timeout: -1s}", `line 3: stall_timeout is "-1s": it must be at least 100ms`},
+		{"x-d: &d\n  lables:\n    a: b\n" + groupHead + "- {<<: *d, key: a, run: x}", `line 2: a workload has an unknown key "lables"`},
 		{groupHead + "- {<<: x}", "line 3: << must be a map"},
-		{groupHead + "- {<<: {key: a}, <<: {run: x}}", "line 3: << is set twice"},
-		{groupHead + "- {<<: {key: a, key: b}, run: x}", `line 3: a workload sets "key" twice`},
+		{groupHead + "- {<<: {key: a}, <<: {run: x}}", `line 3: mapping key "<<" already defined at line 3`},
+		{groupHead + "- {<<: {key: a, key: b}, run: x}", `line 3: mapping key "key" already defined`},
+		{groupHead + "- {key: &k a, run: x, labels: {a: v, *k : w}}", `line 3: labels sets "a" twice`},
+		{groupHead + "- <<:\n" + strings.Repeat("    key: a\n", 50_000), `line 5: mapping key "key" already defined at line 4`},
+		{groupHead + "- {key: a, run: &r [*r]}", "line 3: the alias *r is inside"},
+		{strings.Join(strings.Split(groupHead, ""), "\x00"), "save the file as UTF-8"},
 		{groupHead + "- &d {key: a, run: x}\n- *d", `line 4: key "a" is already used on line 3`},
 		{groupHead + "- &d {<<: *d}", "line 3: the alias *d is inside"},
 		{groupHead + "- {key: caf\xe9, run: x}", "line 3 is not valid UTF-8"},
@@ -146,6 +159,27 @@ func TestGroupFile_Refusals(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%.100q: got %.300v, want one error with %s", c.text, err, c.want)
 		}
+	}
+}
+
+// The library's decoder would refuse this file for the share of its values that come from aliases.
+func TestGroupFile_LargestGroupSharesDefaults(t *testing.T) {
+	t.Parallel()
+	var b strings.Builder
+	b.WriteString("x-d: &d\n  run: x\n  labels:\n")
+	for i := range fsm.MaxLabels {
+		fmt.Fprintf(&b, "    l%d: v\n", i)
+	}
+	b.WriteString("x-keys:\n")
+	for i := range fsm.MaxWorkloads {
+		fmt.Fprintf(&b, "  k%d: &k%[1]d w%[1]d\n", i)
+	}
+	b.WriteString(groupHead)
+	for i := range fsm.MaxWorkloads {
+		fmt.Fprintf(&b, "- {<<: *d, key: *k%d}\n", i)
+	}
+	if cfg, err := load(t, nil, "--group", write(t, b.String())); err != nil || len(cfg.groups[0].workloads) != fsm.MaxWorkloads {
+		t.Errorf("got %.300v, want all workloads", err)
 	}
 }
 
