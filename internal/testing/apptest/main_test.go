@@ -1,4 +1,5 @@
-// Package apptest tests Apps that run as separate processes, through deploys, kills, pauses and stalls.
+// Package apptest tests the root package through its exported API. Most tests simulate a cluster. Those named
+// TestProcess* run Apps as separate processes, through deploys, kills, pauses and stalls.
 package apptest
 
 import (

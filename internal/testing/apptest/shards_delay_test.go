@@ -1,6 +1,6 @@
 // The tests of this file run in a bubble.
 
-package miwnode_test
+package apptest
 
 import (
 	"context"

@@ -1,6 +1,6 @@
 //go:build unix
 
-package miwnode_test
+package apptest
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package miwnode_test
+package apptest
 
 import (
 	"context"
@@ -149,9 +149,9 @@ func TestWorkers_RefusesBadInput(t *testing.T) {
 		expectRun("one")
 		for want, s := range map[string]miwnode.WorkerSpec{
 			"has 0 bytes":        {Code: []byte{}},
-			"set only one":       {Code: code, Source: "go.mod"},
+			"set only one":       {Code: code, Source: "../../../go.mod"},
 			"missing.sh":         {Source: "missing.sh"},
-			"not a regular file": {Source: "docs"},
+			"not a regular file": {Source: "../../../docs"},
 			"sha256 is missing":  {Source: "https://code.invalid/x"},
 			"takes no code":      {Code: code, Runtime: "func"},
 			"unknown runtime":    {Code: code, Runtime: "exce"},

@@ -1,4 +1,4 @@
-package miwnode_test
+package apptest
 
 // These tests run in a bubble.
 

@@ -1,6 +1,6 @@
 // The tests of this file sleep only in a bubble.
 
-package miwnode_test
+package apptest
 
 import (
 	"bufio"
