@@ -73,7 +73,7 @@ weblint: ## the dashboard: eslint, tsc, and the linters on its browser tests
 fmt: ## format the tree
 	$(TOOL) mvdan.cc/gofumpt -w $$(git ls-files '*.go' | grep -v '\.pb\.go$$')
 
-api: ## the exported Go API against the last release
+api: ## the documented Go names against the last release, and the total of exported names
 	cd .ci/apicheck && $(GO) vet . && $$(cd ../.. && $(TOOL) -n honnef.co/go/tools/cmd/staticcheck) . && $(GO) test .
 	bash .ci/apidiff
 

@@ -1,9 +1,10 @@
-// Command apicheck reports incompatible changes between the exported APIs of two
-// checkouts of a module.
+// Command apicheck compares a checkout with the list of documented names in its .ci/api.txt. It fails if
+// one is missing, or if the total of exported names differs. Otherwise it prints the incompatible changes
+// to those names since an older checkout.
 //
 //	apicheck OLD_DIR NEW_DIR
 //
-// It is apidiff with one correction: apidiff reports a type that was moved or renamed
+// The changes are those of apidiff with one correction: apidiff reports a type that was moved or renamed
 // as a different type even if an alias keeps its old name, or no caller can name it.
 package main
 
@@ -14,6 +15,7 @@ import (
 	"go/types"
 	"log"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -26,24 +28,36 @@ func main() {
 	if len(os.Args) != 3 {
 		log.Fatal("usage: apicheck OLD_DIR NEW_DIR")
 	}
-	changes, err := incompatible(os.Args[1], os.Args[2])
-	if err != nil {
+	if err := check(os.Args[1], os.Args[2]); err != nil {
 		log.Fatal(err)
-	}
-	for _, c := range changes {
-		fmt.Println(c)
 	}
 }
 
-func incompatible(oldDir, newDir string) ([]string, error) {
-	before, err := load(oldDir)
+func check(oldDir, newDir string) error {
+	text, err := os.ReadFile(filepath.Join(newDir, ".ci", "api.txt"))
 	if err != nil {
-		return nil, err
+		return err
 	}
-	after, err := load(newDir)
-	if err != nil {
-		return nil, err
+	p, err := parsePromise(string(text))
+	before, beforeErr := load(oldDir)
+	after, afterErr := load(newDir)
+	adapter, adapterErr := load(filepath.Join(newDir, "contrib", "gocron"))
+	if err := errors.Join(err, beforeErr, afterErr, adapterErr); err != nil {
+		return err
 	}
+	if problems := p.problems(exportedNames(after), exportedNames(adapter)); len(problems) > 0 {
+		return errors.New(".ci/api.txt: " + strings.Join(problems, "\n.ci/api.txt: "))
+	}
+	for _, change := range incompatible(before, after) {
+		if p.covers(change) {
+			fmt.Println(change)
+		}
+	}
+	return nil
+}
+
+// incompatible returns the messages of apidiff. It changes the names of types in both modules.
+func incompatible(before, after *apidiff.Module) []string {
 	for _, old := range before.Packages {
 		if i := slices.IndexFunc(after.Packages, func(p *types.Package) bool { return p.Path() == old.Path() }); i >= 0 {
 			restoreInternalPaths(old, after.Packages[i])
@@ -57,7 +71,7 @@ func incompatible(oldDir, newDir string) ([]string, error) {
 		}
 	}
 	slices.Sort(changes)
-	return changes, nil
+	return changes
 }
 
 // load returns the public packages of the module in dir. NeedDeps makes it type-check the source,
@@ -73,7 +87,7 @@ func load(dir string) (*apidiff.Module, error) {
 	}
 	m := &apidiff.Module{Path: pkgs[0].Module.Path}
 	for _, p := range pkgs {
-		if p.Name != "main" && !isInternal(p.Types) {
+		if p.Name != "main" && !isInternal(p.Types) && !strings.Contains(p.PkgPath, "/examples/") {
 			m.Packages = append(m.Packages, p.Types)
 		}
 	}

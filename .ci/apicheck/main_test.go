@@ -5,10 +5,12 @@ import (
 	"slices"
 	"testing"
 	"testing/fstest"
+
+	"golang.org/x/exp/apidiff"
 )
 
 // module writes a module in which package b uses the type T of package a.
-func module(t *testing.T, a, moved string) string {
+func module(t *testing.T, a, moved string) *apidiff.Module {
 	dir := t.TempDir()
 	err := os.CopyFS(dir, fstest.MapFS{
 		"go.mod":                {Data: []byte("module m\ngo 1.26\n")},
@@ -20,27 +22,31 @@ func module(t *testing.T, a, moved string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return dir
+	m, err := load(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return m
 }
 
 func TestMovedType(t *testing.T) {
-	old := module(t, "type T struct{ N int }\nfunc (T) M() {}", "")
+	old := func() *apidiff.Module { return module(t, "type T struct{ N int }\nfunc (T) M() {}", "") }
 	for moved, want := range map[string][]string{
 		"type U struct{ N int }\nfunc (U) M() {}":    nil,
 		"type U struct{ N string }\nfunc (U) M() {}": {"./a.T.N: changed from int to string"},
 		"type U struct{}\nfunc (U) M() {}":           {"./a.T.N: removed"},
 		"type U struct{ N int }":                     {"./a.T.M: removed"},
 	} {
-		got, err := incompatible(old, module(t, "import \"m/internal/x\"\ntype T = x.U", moved))
-		if err != nil || !slices.Equal(got, want) {
-			t.Errorf("%s: got %q, %v; want %q", moved, got, err, want)
+		got := incompatible(old(), module(t, "import \"m/internal/x\"\ntype T = x.U", moved))
+		if !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", moved, got, want)
 		}
 	}
 }
 
 func TestAliasOfInternalType(t *testing.T) {
 	const alias = "import \"m/internal/x\"\ntype T = x."
-	old := module(t, alias+"U", "type U struct{ N int }\nfunc (U) M() {}")
+	old := func() *apidiff.Module { return module(t, alias+"U", "type U struct{ N int }\nfunc (U) M() {}") }
 	for _, tt := range []struct {
 		a, moved string
 		want     []string
@@ -51,20 +57,56 @@ func TestAliasOfInternalType(t *testing.T) {
 		{alias + "V", "type V struct{ N string }\nfunc (V) M() {}", []string{"./a.T.N: changed from int to string"}},
 		{"type T struct{ N int }", "", []string{"./internal/x.m/a.T.M: removed"}},
 	} {
-		got, err := incompatible(old, module(t, tt.a, tt.moved))
-		if err != nil || !slices.Equal(got, tt.want) {
-			t.Errorf("%s, %s: got %q, %v; want %q", tt.a, tt.moved, got, err, tt.want)
+		got := incompatible(old(), module(t, tt.a, tt.moved))
+		if !slices.Equal(got, tt.want) {
+			t.Errorf("%s, %s: got %q, want %q", tt.a, tt.moved, got, tt.want)
 		}
 	}
 }
 
 func TestMovedInternalPackage(t *testing.T) {
 	const options = "type options struct{}\ntype U "
-	old := module(t, "import \"m/internal/x\"\ntype T = x.U", options+"func(*options)")
+	old := func() *apidiff.Module {
+		return module(t, "import \"m/internal/x\"\ntype T = x.U", options+"func(*options)")
+	}
 	for signature, want := range map[string]int{"func(*options)": 0, "func(options)": 1, "func(*options) error": 1} {
-		got, err := incompatible(old, module(t, "import \"m/internal/group/x\"\ntype T = x.U", options+signature))
-		if err != nil || len(got) != want {
-			t.Errorf("%s: got %q, %v; want %d changes", signature, got, err, want)
+		got := incompatible(old(), module(t, "import \"m/internal/group/x\"\ntype T = x.U", options+signature))
+		if len(got) != want {
+			t.Errorf("%s: got %q, want %d changes", signature, got, want)
+		}
+	}
+}
+
+func TestPromise_Problems(t *testing.T) {
+	p, err := parsePromise("# comment\ntotal 4\n\nm/a.T\nm/internal/x.U.N\n")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for moved, want := range map[string]int{
+		"type U struct{ N, O int }":                           0,
+		"type U struct{ M, O int }":                           1, // a promised name is gone
+		"type U struct{ N, O, P int }":                        1, // the total has grown
+		"type U struct{ N int; O V }\ntype V struct{ P int }": 1, // also through a field
+	} {
+		got := p.problems(exportedNames(module(t, "import \"m/internal/x\"\ntype T = x.U", moved)), nil)
+		if len(got) != want {
+			t.Errorf("%s: got %q, want %d problems", moved, got, want)
+		}
+	}
+}
+
+func TestPromise_Covers(t *testing.T) {
+	p := promise{names: []string{"miwnode.App.Run", "api.Node", "coord/worker.Unit", "coord/worker.Unit.Run", "node.Node.ID"}}
+	for change, want := range map[string]bool{
+		"(*App).Run: changed from func() to func() error":   true,
+		"./node.(*Node).ID, method set of *Node: removed":   true,
+		"./coord/worker.Unit.Close: added":                  true,
+		"./api.Node.Leave: added":                           false,
+		"./node.(*Node).Boot: removed":                      false,
+		"package github.com/miwnode/miwnode/guard: removed": false,
+	} {
+		if got := p.covers(change); got != want {
+			t.Errorf("covers(%q) = %v", change, got)
 		}
 	}
 }
