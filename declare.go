@@ -14,38 +14,20 @@ import (
 )
 
 // Lease is the exclusive right to a key, under which work runs. It is safe for concurrent use.
-// Work needs these methods:
+// Its methods are documented in package coord:
 //
-//   - Key() string returns the key, and Slot() int its slot under a [Limit].
-//   - Token() uint64 returns the fencing token, which grows with each grant of the key. Send it
-//     with every write, so that storage can reject a former holder.
-//   - Sleep(ctx, d) bool waits for d, and returns false as soon as the work should return: on a
-//     drain, or when ctx or the lease has ended. The wait does not count as a stall.
-//   - Draining() returns a channel that is closed when the work should finish and return, as
-//     during a deploy.
-//   - UntilDrain(ctx) returns a context that is also cancelled at that point, for code that watches
-//     only its context. Its cause then matches [ErrDraining], and work that returns the cause or
-//     the context's error has stopped cleanly. A scheduled run first gets up to half of the drain
-//     timeout to complete, and then counts as lost.
-//   - Context() returns a context that is cancelled when the work must stop. Declared work
-//     receives such a context as its argument.
-//   - Valid() bool reports whether this replica may still act under the lease. It sends no
-//     request. Confirm(ctx) error asks the cluster instead.
-//   - Heartbeat() reports progress, for work that has a StallTimeout.
-//   - Checkpoint(ctx, value []byte) error stores up to 64 KiB for this and later holders of the
-//     key. It works until the lease ends, also during a drain. After [ErrUncertain] the value
-//     may have been stored, but it never replaces that of a later call.
-//   - LastCheckpoint(ctx) ([]byte, error) returns the last stored value, or nil if there is none.
-//   - DeleteCheckpoint(ctx) error deletes that value, as a job should when it has finished.
-//   - Record(ctx, outcome string) error counts one tick of the job that has the lease's key; see
-//     [App.Jobs]. The outcome is a label, cut to 64 bytes. "started" opens a tick that the next call
-//     closes, or that the end of the lease closes as "lost", which Record itself refuses. A schedule
-//     records its own runs, so on its lease Record fails with [ErrWrongState].
-//   - Release(ctx) error gives up a lease from [App.Acquire]. The App releases the leases of
-//     declared work.
+//   - [coord.Lease.Key], [coord.Lease.Slot]: what is leased
+//   - [coord.Lease.Token]: the fencing token, to send with every write
+//   - [coord.Lease.Sleep], [coord.Lease.Draining], [coord.Lease.UntilDrain]: when the work should
+//     finish, as during a deploy
+//   - [coord.Lease.Context], [coord.Lease.Valid], [coord.Lease.Confirm]: whether the work may still act
+//   - [coord.Lease.Checkpoint], [coord.Lease.LastCheckpoint], [coord.Lease.DeleteCheckpoint]: progress
+//     that is stored for the next holder
+//   - [coord.Lease.Heartbeat]: a sign of progress, for work that has a StallTimeout
+//   - [coord.Lease.Record]: counts one tick of a job, for [App.Jobs]
+//   - [coord.Lease.Release]: gives up a lease from [App.Acquire]; the App releases those of declared work
 //
-// Once the lease has expired or was revoked, Confirm, Record and the checkpoint methods return an
-// error that matches [ErrLost] or [ErrRevoked].
+// This package has the errors that they name, such as [ErrLost], [ErrRevoked] and [ErrUncertain].
 type Lease = coord.Lease
 
 // SingletonConfig configures [App.Singleton] and [App.Once]. Its common fields are durations:

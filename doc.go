@@ -1,5 +1,5 @@
 // Package miwnode embeds a node in a Go service, and runs each piece of the service's
-// background work on exactly one replica.
+// background work on exactly one replica. An [App] declares the work, and each piece runs under a [Lease].
 //
 // # Overview
 //
@@ -19,18 +19,21 @@
 // running App through the socket in its data directory. [App.ProbeHandler] and
 // [App.AdminHandler] put the same routes into the program's own HTTP server.
 //
-// Work runs under a [Lease]. It should finish when the lease's Draining channel is closed, as
-// during a deploy, and must return soon after its context is done. The lease's UntilDrain method
-// combines both in one context. Work should send the lease's token with every write, so that
-// storage can reject a former holder. After a drain has been undone, the replica takes work again.
+// # Leases
 //
-// A lease's Checkpoint method stores progress for the next owner. [Group.Route] and [Serve]
-// bring HTTP requests to the owner of a key. [App.Once] runs a migration before all other work,
-// and [App.Acquire] takes a lease for a single task, optionally with a [Limit]. [App.Workers] creates
-// and changes workers at run time, and [App.Drain] moves all work off a replica.
+// Work should finish when [coord.Lease.Draining] is closed, as during a deploy, and must return soon
+// after its context is done. [coord.Lease.Sleep] watches both, and so does the context of
+// [coord.Lease.UntilDrain]. Work should send [coord.Lease.Token] with every write, so that storage can
+// reject a former holder. [coord.Lease.Checkpoint] stores progress for the next one. [Lease] lists
+// all of these methods.
 //
-// A lease's Record method counts the ticks of a job, and [App.Jobs] reads them on any replica.
-// [App.Instances] lists the live replicas, and [Workers.Events] follows the changes of workers.
+// # Other tasks
+//
+// [Group.Route] and [Serve] bring HTTP requests to the owner of a key. [App.Once] runs a migration
+// before all other work, and [App.Acquire] takes a lease for a single task, optionally with a [Limit].
+// [App.Workers] creates and changes workers at run time, and [Workers.Events] follows the changes.
+// [App.Drain] moves all work off a replica until [App.Undrain]. [App.Instances] lists the live replicas,
+// and [App.Jobs] reads the ticks that work has recorded.
 //
 // # Which packages to import
 //
@@ -42,6 +45,7 @@
 //
 // The others are the parts that an App is built from. They serve rare needs, such as a custom
 // assigner or another worker runtime, and [App.Node] and [App.Cluster] lead to them.
+// Only those of their names that the manual or this package uses are stable.
 //
 // # The guard
 //
@@ -49,7 +53,7 @@
 // at once if the program crashes. This package's initialization takes that process over, so it
 // never runs main, TestMain or the initialization of a package that imports this one. Other
 // packages may be initialized in it first. Importing this package also makes a program that
-// is PID 1 reap orphaned processes. See package guard.
+// is PID 1 reap orphaned processes.
 //
 // # Testing
 //

@@ -266,6 +266,26 @@ func ExampleGroup_Route() {
 	// Output: welcome to lobby
 }
 
+// Any replica accepts the request, and the one that runs the singleton serves it.
+func ExampleApp_Route() {
+	app, cleanup := newExampleApp()
+	defer cleanup()
+
+	app.Singleton("mailer", func(ctx context.Context, l *miwnode.Lease) error {
+		return miwnode.Serve(ctx, l, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprintln(w, "queued")
+		}))
+	})
+	outbox := app.Route(func(*http.Request) string { return "mailer" })
+
+	runUntil(app, func(context.Context) {
+		w := httptest.NewRecorder()
+		outbox.ServeHTTP(w, httptest.NewRequest("POST", "/outbox", nil))
+		fmt.Print(w.Body)
+	})
+	// Output: queued
+}
+
 func ExampleApp_Owner() {
 	app, cleanup := newExampleApp()
 	defer cleanup()

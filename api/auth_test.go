@@ -27,13 +27,14 @@ func TestHandler_WarnsWithoutToken(t *testing.T) {
 
 type joiningNode struct{ api.Node }
 
-func (n joiningNode) ReadyErr() error { return errors.New("joining cluster " + n.Status().ClusterID) }
+func (n joiningNode) ReadyErr() error   { return errors.New("joining cluster " + n.Status().ClusterID) }
+func (n joiningNode) ServingErr() error { return n.ReadyErr() }
 
 func TestHandler_ProbeHidesClusterID(t *testing.T) {
 	n := startReady(t)
 	s := serve(t, joiningNode{n}, api.WithToken("secret"))
 	s.call("GET", "/readyz", "", "Authorization", "Bearer secret").refused(503, "not_ready", n.ClusterID())
-	s.call("GET", "/servingz", "").refused(503, "not_ready", "joining") // the node has no ServingErr
+	s.call("GET", "/servingz", "").refused(503, "not_ready", "joining")
 	if a := s.call("GET", "/readyz", "").refused(503, "not_ready", "joining"); strings.Contains(string(a.raw), n.ClusterID()) {
 		t.Errorf("a caller without the token got %s", a.raw)
 	}

@@ -1,7 +1,7 @@
-// Package api serves a node's HTTP API (JSON, server-sent events, metrics and health probes)
-// and provides the client that the command line uses. It is for programs that run a node without
-// an App, and for tools that operate a cluster. Applications serve the API with the handlers of
-// miwnode.App, and take leases over it with package client.
+// Package api serves a node's HTTP API: JSON, server-sent events, metrics and health probes. It is for
+// programs that run a node without an App. Applications serve the API with the handlers of miwnode.App,
+// and take leases over it with package client.
+// Only the names that the manual or package miwnode uses are stable. The others may change in any release.
 //
 // # Overview
 //
@@ -12,7 +12,7 @@
 // The http.Server that serves it should set [ConnContext].
 //
 // [Server] serves the handler on a unix socket in the node's data directory and on a TCP
-// address. [Client] connects to either. [WithCatalog] and [WithArtifacts] connect the handler
+// address. [WithCatalog] and [WithArtifacts] connect the handler
 // to the node's own workers; without them it can still manage workers that run on other nodes.
 // openapi.yaml describes every route and field. [OpenAPI] returns it, and tests check it
 // against the code.
@@ -60,12 +60,5 @@
 //
 // An error response has the form {"error": {"code", "message", "detail"}}, with the codes of
 // package fsm. Some no_quorum and not_ready errors have a detail such as {"reason": "no_cluster"};
-// openapi.yaml lists the reasons. [Client] returns an error response as an *fsm.Error, so
-// errors.Is(err, fsm.ErrLeaseHeld) also works in the client. If the node cannot be reached,
-// the error is an *[UnreachableError].
-//
-// # Testing
-//
-// A Handler needs only the [Node] interface. The package's tests use stubs and an in-memory
-// state for error cases, and real nodes on loopback otherwise.
+// openapi.yaml lists the reasons.
 package api

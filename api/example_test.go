@@ -9,8 +9,6 @@ import (
 	"os"
 
 	"github.com/miwnode/miwnode/api"
-	"github.com/miwnode/miwnode/internal/admin"
-	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -39,21 +37,18 @@ func ExampleHandler() {
 	service := httptest.NewServer(mux)
 	defer service.Close()
 
-	client, err := admin.NewClient(admin.Config{Addr: service.URL + "/miw", Token: token})
+	req, _ := http.NewRequestWithContext(ctx, "GET", service.URL+"/miw/v1/status", nil)
+	req.Header.Set("Authorization", "Bearer "+token)
+	resp, err := service.Client().Do(req)
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	defer client.Close()
-	var status wire.Status
-	if _, err := client.Do(ctx, admin.Request{Method: "GET", Path: "/v1/status"}, &status); err != nil {
-		fmt.Println(err)
-		return
-	}
-	fmt.Println(status.Role, status.Ready, status.Quorum.OK)
+	resp.Body.Close()
+	fmt.Println(resp.Status)
 	cancel()
 	fmt.Println(<-ended)
 	// Output:
-	// leader true true
+	// 200 OK
 	// <nil>
 }

@@ -102,16 +102,15 @@ func TestLeave_Timeout(t *testing.T) {
 
 func TestMembership_Refusals(t *testing.T) {
 	n := startReady(t)
-	guarded, minimal := serve(t, n, api.WithToken("secret")), serve(t, struct{ api.Node }{n})
-	for _, r := range []struct{ method, path, missing string }{
-		{"POST", "/v1/leave", "Leave"},
-		{"POST", "/v1/rejoin", "Rejoin"},
-		{"DELETE", "/v1/members/n2", "RemoveMember"},
-		{"GET", "/v1/backup", "Backup"},
-		{"POST", "/v1/upgrade/finalize", "FinalizeUpgrade"},
+	guarded := serve(t, n, api.WithToken("secret"))
+	for _, r := range []struct{ method, path string }{
+		{"POST", "/v1/leave"},
+		{"POST", "/v1/rejoin"},
+		{"DELETE", "/v1/members/n2"},
+		{"GET", "/v1/backup"},
+		{"POST", "/v1/upgrade/finalize"},
 	} {
 		guarded.call(r.method, r.path, "").refused(401, "unauthenticated")
-		minimal.call(r.method, r.path, "").refused(409, "wrong_state", r.missing)
 	}
 	// A caller that names another node must not stop this one.
 	s := serve(t, leaveFunc{n, func(context.Context) error { return errors.New("Leave was called") }})

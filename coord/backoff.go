@@ -26,17 +26,17 @@ type Backoff struct {
 
 // Defaults of Backoff.
 const (
-	DefaultBackoffInitial = time.Second
-	DefaultBackoffMax     = time.Minute
-	DefaultBackoffFactor  = 2.0
-	DefaultBackoffJitter  = 0.2
+	defaultBackoffInitial = time.Second
+	defaultBackoffMax     = time.Minute
+	defaultBackoffFactor  = 2.0
+	defaultBackoffJitter  = 0.2
 )
 
 func (b Backoff) withDefaults() Backoff {
-	b.Initial = cmp.Or(b.Initial, DefaultBackoffInitial)
-	b.Max = cmp.Or(b.Max, max(DefaultBackoffMax, b.Initial))
-	b.Factor = cmp.Or(b.Factor, DefaultBackoffFactor)
-	b.Jitter = cmp.Or(b.Jitter, DefaultBackoffJitter)
+	b.Initial = cmp.Or(b.Initial, defaultBackoffInitial)
+	b.Max = cmp.Or(b.Max, max(defaultBackoffMax, b.Initial))
+	b.Factor = cmp.Or(b.Factor, defaultBackoffFactor)
+	b.Jitter = cmp.Or(b.Jitter, defaultBackoffJitter)
 	return b
 }
 
@@ -45,16 +45,16 @@ func (b Backoff) Validate() error {
 	b = b.withDefaults()
 	var errs []error
 	if b.Initial < 0 {
-		errs = append(errs, fmt.Errorf("Backoff.Initial is %v: it must be positive; try %v", b.Initial, DefaultBackoffInitial))
+		errs = append(errs, fmt.Errorf("Backoff.Initial is %v: it must be positive; try %v", b.Initial, defaultBackoffInitial))
 	}
 	if b.Max < b.Initial {
 		errs = append(errs, fmt.Errorf("Backoff.Max is %v: it must not be less than Initial; try %v", b.Max, b.Initial))
 	}
 	if !(b.Factor >= 1) || math.IsInf(b.Factor, 0) {
-		errs = append(errs, fmt.Errorf("Backoff.Factor is %v: it must be at least 1; try %v", b.Factor, DefaultBackoffFactor))
+		errs = append(errs, fmt.Errorf("Backoff.Factor is %v: it must be at least 1; try %v", b.Factor, defaultBackoffFactor))
 	}
 	if !(b.Jitter <= 1) {
-		errs = append(errs, fmt.Errorf("Backoff.Jitter is %v: it must be at most 1; try %v", b.Jitter, DefaultBackoffJitter))
+		errs = append(errs, fmt.Errorf("Backoff.Jitter is %v: it must be at most 1; try %v", b.Jitter, defaultBackoffJitter))
 	}
 	return errors.Join(errs...)
 }

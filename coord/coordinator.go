@@ -73,8 +73,8 @@ type CoordinatorConfig struct {
 	Logger *slog.Logger
 }
 
-// DefaultPrepareTimeout is the default of CoordinatorConfig.PrepareTimeout.
-const DefaultPrepareTimeout = 5 * time.Minute
+// defaultPrepareTimeout is the default of CoordinatorConfig.PrepareTimeout.
+const defaultPrepareTimeout = 5 * time.Minute
 
 // Validate returns all errors in c, joined.
 func (c CoordinatorConfig) Validate() error {
@@ -84,7 +84,7 @@ func (c CoordinatorConfig) Validate() error {
 
 func (c CoordinatorConfig) withDefaults(cl Cluster) CoordinatorConfig {
 	c.RestartDelay = max(0, cmp.Or(c.RestartDelay, cl.RenewInterval()))
-	c.PrepareTimeout = cmp.Or(c.PrepareTimeout, DefaultPrepareTimeout)
+	c.PrepareTimeout = cmp.Or(c.PrepareTimeout, defaultPrepareTimeout)
 	c.DrainTimeout = cmp.Or(c.DrainTimeout, cl.DrainTimeout())
 	c.KillTimeout = cmp.Or(c.KillTimeout, cl.KillTimeout())
 	c.Stuck = c.Stuck.withDefaults(cl, PolicyExit)
@@ -254,14 +254,4 @@ func (c *Coordinator) Status() CoordinatorStatus {
 	slices.SortFunc(s.Runs, func(a, b Status) int { return cmp.Compare(a.Key, b.Key) })
 	s.Planner = c.planner.state()
 	return s
-}
-
-// Why calls the function [Why] with this Coordinator's group and Assigner.
-func (c *Coordinator) Why(workload string) (*Explanation, error) {
-	return Why(c.c.View(), c.name, workload, c.declared.Load().Assigner)
-}
-
-// WhatIf calls the function [WhatIf] with this Coordinator's group and Assigner.
-func (c *Coordinator) WhatIf(change Change) ([]PlannedMove, error) {
-	return WhatIf(c.c.View(), c.name, change, c.declared.Load().Assigner)
 }

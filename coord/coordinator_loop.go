@@ -296,7 +296,7 @@ func (cl *coordinatorLoop) leave(ctx context.Context, session string, ending con
 
 // isLive reports whether the session is valid, or becomes valid again as it does after a suspend.
 func (cl *coordinatorLoop) isLive(ctx context.Context, session string) bool {
-	ctx, cancel := context.WithTimeout(ctx, MaxSessionTTL)
+	ctx, cancel := context.WithTimeout(ctx, maxSessionTTL)
 	defer cancel()
 	return cl.c.Trusted(session) > 0 || cl.c.Confirm(ctx, session) == nil
 }
@@ -304,7 +304,7 @@ func (cl *coordinatorLoop) isLive(ctx context.Context, session string) bool {
 // leaveLostSession removes a lost session from the group. Such a session stays open until its
 // runs return, and would immediately give up anything granted to it.
 func (cl *coordinatorLoop) leaveLostSession(ctx context.Context, session string) {
-	ctx, cancel := context.WithTimeout(ctx, MaxSessionTTL)
+	ctx, cancel := context.WithTimeout(ctx, maxSessionTTL)
 	defer cancel()
 	cl.submitWithRetry(ctx, &fsm.LeaveGroup{Group: cl.name, SessionId: session}) // on failure, the session's end removes the member
 }

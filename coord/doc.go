@@ -1,6 +1,15 @@
-// Package coord provides leases, singleton work and groups of workloads on top of a
-// node. It is for advanced programs that assemble a node themselves. Applications need
-// only the packages miwnode, client and miwtest; miwnode.App is built on this one.
+// Package coord defines [Lease], and the settings of singletons and groups. Applications get these
+// through package miwnode, and read about them here.
+// Only the names that the manual or package miwnode uses are stable. The others may change in any release.
+//
+// # For applications
+//
+//   - [Lease] is miwnode.Lease, under which all work runs.
+//   - [RunnerConfig] is miwnode.SingletonConfig, and [CoordinatorConfig] is a part of miwnode.GroupConfig.
+//   - [Workload] is one piece of a group's work.
+//   - [Hooks] observe runs, and [StuckConfig] decides what happens to one that does not return.
+//
+// The rest of the package is what miwnode.App is built on.
 //
 // # Overview
 //
@@ -130,10 +139,4 @@
 // that it may have been. context.Cause returns the reason for a cancellation:
 // [ErrLost], [ErrRevoked], [ErrMoved], [ErrPaused], [ErrUnassigned],
 // [ErrDrained], [ErrShutDown], [ErrStalled] or [ErrReleased].
-//
-// # Testing
-//
-// Test an application with package miwtest. For code that calls this package
-// directly, package coordtest provides an in-memory Cluster. In a testing/synctest
-// bubble, hours of leases, partitions and drains take milliseconds.
 package coord

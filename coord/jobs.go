@@ -18,19 +18,12 @@ type Execution struct {
 	// that grant is still current, so a stale holder is not counted.
 	Lease *Lease
 	// Outcome is a label of the caller's choice, at most 64 bytes. Defaults to "done".
-	// OutcomeStarted, which requires a Lease, opens an execution that the next record under
+	// "started", which requires a Lease, opens an execution that the next record under
 	// the same lease closes. If the lease ends first, the execution is closed as lost.
 	Outcome string
 	// Detail is human-readable text of at most 512 bytes. It may have several lines.
 	Detail string
 }
-
-// Outcomes with a special meaning.
-const (
-	OutcomeStarted = fsm.OutcomeStarted
-	OutcomeDone    = fsm.OutcomeDone
-	OutcomeLost    = fsm.OutcomeLost // recorded only by the state machine
-)
 
 // Record records an execution of a job and returns the job's total number of executions. An
 // execution opened with OutcomeStarted is counted when it opens, not when it closes. Every

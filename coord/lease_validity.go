@@ -6,11 +6,8 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// Limits of a session's TTL.
-const (
-	MinSessionTTL = 2 * time.Second
-	MaxSessionTTL = 60 * time.Second
-)
+// maxSessionTTL is the longest TTL of a node's session.
+const maxSessionTTL = 60 * time.Second
 
 // grantStatus is the status of a grant in the local replica.
 type grantStatus uint8

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/coordtest"
 )
@@ -76,7 +77,7 @@ func TestWhy(t *testing.T) {
 		wantErr(t, err, fsm.ErrNotFound)
 		_, err = coord.Why(w.View(), "nothing", "w1", nil)
 		wantErr(t, err, fsm.ErrNotFound)
-		if e, err := a.co.Why("w2"); err != nil || len(e.Because) == 0 {
+		if e, err := coord.Why(a.View(), "g", "w2", placement.Sticky{}); err != nil || len(e.Because) == 0 {
 			t.Errorf("got %v, %v", e, err)
 		}
 	})
@@ -142,7 +143,7 @@ func TestWhatIf(t *testing.T) {
 			"w1 a>new-1 a is gone, and new-1 has no workloads")
 		_, err := coord.WhatIf(w.View(), "g", coord.Change{Without: []string{"nobody"}}, nil)
 		wantErr(t, err, fsm.ErrInvalidArgument)
-		_, err = a.co.WhatIf(coord.Change{Add: -1})
+		_, err = coord.WhatIf(a.View(), "g", coord.Change{Add: -1}, nil)
 		wantErr(t, err, fsm.ErrInvalidArgument)
 		equal(t, w.Entries()-entries, 0, "entries")
 	})

@@ -41,7 +41,7 @@ type Planning struct {
 // Defaults of Planning.
 const (
 	DefaultSettle   = 250 * time.Millisecond
-	DefaultCoolDown = time.Second
+	defaultCoolDown = time.Second
 )
 
 // returnGrace is how long a restarted node has to rejoin the group.
@@ -54,7 +54,7 @@ func (p Planning) Validate() error {
 
 func (p Planning) withDefaults() Planning {
 	p.Settle = max(0, cmp.Or(p.Settle, DefaultSettle))
-	p.CoolDown = max(0, cmp.Or(p.CoolDown, DefaultCoolDown))
+	p.CoolDown = max(0, cmp.Or(p.CoolDown, defaultCoolDown))
 	p.Backoff = p.Backoff.withDefaults()
 	return p
 }

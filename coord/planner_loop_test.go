@@ -609,7 +609,7 @@ func TestPlanner_FaultyAssigner(t *testing.T) {
 		equal(t, m.watch.count(), "a 4", "runs: the last good plan")
 		_, s := planningOf(a, b)
 		equal(t, s.Error, "assigner coord.AssignerFunc panicked: boom", "error")
-		e, err := b.co.Why("w00000")
+		e, err := coord.Why(b.View(), "g", "w00000", faulty)
 		if err != nil {
 			t.Fatal(err)
 		}

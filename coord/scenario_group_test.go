@@ -193,7 +193,7 @@ func lostRun(t *testing.T, w *coordtest.World) {
 			if i.InstanceID() != who+":1:coordtest" {
 				continue
 			}
-			if _, err := coord.Record(ctx, i, coord.Execution{Lease: l, Outcome: coord.OutcomeStarted}); err != nil {
+			if _, err := coord.Record(ctx, i, coord.Execution{Lease: l, Outcome: fsm.OutcomeStarted}); err != nil {
 				t.Error(err)
 			}
 		}

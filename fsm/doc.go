@@ -4,6 +4,7 @@
 // it uses no clock, no I/O and no goroutines. [Machine] adapts it to hashicorp/raft. It is
 // for miwnode's own packages and for tools that read the state directly. Applications need
 // only the packages miwnode, client and miwtest.
+// Only the names that the manual or package miwnode uses are stable. The others may change in any release.
 //
 // # Overview
 //

@@ -7,3 +7,9 @@ func (v *View) ClientBoot(nodeID string) uint64 {
 	}
 	return 0
 }
+
+// CatalogHash returns the hash that [NewCatalog] returns for specs, or "" if they are invalid.
+func CatalogHash(specs []Spec) string {
+	hash, _, _ := NewCatalog(specs)
+	return hash
+}

@@ -103,19 +103,13 @@ func NewCatalog(specs []Spec) (hash string, puts []*PutCatalog, err error) {
 		total += n
 		last.Workloads = append(last.Workloads, w)
 	}
-	if total > MaxCatalogBytes {
-		return "", nil, invalid("workloads", "have %d bytes together, at most %d are allowed", total, MaxCatalogBytes)
+	if total > maxCatalogBytes {
+		return "", nil, invalid("workloads", "have %d bytes together, at most %d are allowed", total, maxCatalogBytes)
 	}
 	for _, p := range puts {
 		p.Parts = uint32(len(puts))
 	}
 	return hash, puts, nil
-}
-
-// CatalogHash returns the hash that [NewCatalog] returns for specs, or "" if they are invalid.
-func CatalogHash(specs []Spec) string {
-	hash, _, _ := NewCatalog(specs)
-	return hash
 }
 
 // specSize returns the number of bytes that w adds to a part.
@@ -235,8 +229,8 @@ func (e *catalogEntry) assemble() error {
 	if n > MaxWorkloads {
 		return tooManyWorkloads(n)
 	}
-	if size > MaxCatalogBytes {
-		return invalid("workloads", "have %d bytes together, at most %d are allowed", size, MaxCatalogBytes)
+	if size > maxCatalogBytes {
+		return invalid("workloads", "have %d bytes together, at most %d are allowed", size, maxCatalogBytes)
 	}
 	c := &Catalog{Hash: e.hash, specs: make([]Spec, 0, n), made: e.made}
 	for _, p := range e.parts {
@@ -307,7 +301,7 @@ func (s *State) storeCatalog(e *catalogEntry) {
 	var kept []string
 	for _, hash := range s.idle {
 		other, _ := s.catalogs.Get(hash)
-		full := used.records > MaxIdleCatalogs || s.hasBudget() && used.bytes > maxIdleCatalogBytes[e.share]
+		full := used.records > maxIdleCatalogs || s.hasBudget() && used.bytes > maxIdleCatalogBytes[e.share]
 		if !full || other == e || other.share != e.share {
 			kept = append(kept, hash)
 			continue

@@ -17,9 +17,9 @@ const (
 	MaxGroups       = 1_000
 	MaxWorkloads    = 10_000    // per group and per catalog
 	MaxMembers      = 10_000    // per group
-	MaxMemberKeys   = 1_000_000 // individually declared keys and runtimes, over all members
-	MaxCatalogBytes = 16 << 20
-	MaxIdleCatalogs = 16        // catalogs that no group or member refers to
+	maxMemberKeys   = 1_000_000 // individually declared keys and runtimes, over all members
+	maxCatalogBytes = 16 << 20
+	maxIdleCatalogs = 16        // catalogs that no group or member refers to
 	maxAllCatalogs  = 512 << 20 // total bytes of all catalogs, below state version 10
 	maxCatalogParts = 64
 	maxPartBytes    = MaxCommandBytes - 64<<10 // leaves room for the enclosing snapshot record
@@ -294,7 +294,7 @@ func checkMark(set bool, expiresInMs int64, markedRevision, term uint64) error {
 	case (markedRevision == 0) != (term == 0):
 		return invalid("marked_revision", "and term must be set together")
 	}
-	return checkDuration("expires_in", expiresInMs, 0, MaxMarkExpiry)
+	return checkDuration("expires_in", expiresInMs, 0, maxMarkExpiry)
 }
 
 func checkRecordJob(op *RecordJob) error {

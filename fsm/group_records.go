@@ -404,7 +404,7 @@ func (l *loader) finishGroups() (err error) {
 		}
 		return err == nil
 	})
-	if max(s.usage[clusterShare][idleCatalogTable].records, s.usage[clientShare][idleCatalogTable].records) > MaxIdleCatalogs {
+	if max(s.usage[clusterShare][idleCatalogTable].records, s.usage[clientShare][idleCatalogTable].records) > maxIdleCatalogs {
 		return fmt.Errorf("%d catalogs are idle", len(idle))
 	}
 	slices.SortFunc(idle, func(a, b *catalogEntry) int { return strings.Compare(orderKey(a.idle), orderKey(b.idle)) })

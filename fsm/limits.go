@@ -18,12 +18,12 @@ const (
 	MaxHolderBytes         = 512
 	MaxNameBytes           = 256
 	MaxIDBytes             = 256 // session, instance, node and cluster IDs; also nonces and zones
-	MaxByBytes             = 128
+	maxByBytes             = 128
 	MaxReasonBytes         = 512
 	MaxLabels              = 64
 	MaxLabelKeyBytes       = 128
 	MaxLabelValueBytes     = 1024
-	MaxIdempotencyKeyBytes = 256
+	maxIdempotencyKeyBytes = 256
 
 	MaxCommandBytes = 1 << 20
 	MaxBatchBytes   = 4 << 20
@@ -42,9 +42,9 @@ const (
 	DefaultMaxSessionTTL = 60 * time.Second
 	maxMaxSessionTTL     = time.Hour
 	maxGrantBar          = time.Hour
-	MaxLockDelay         = time.Hour
+	maxLockDelay         = time.Hour
 	MaxMinHold           = 31 * 24 * time.Hour // in milliseconds it fits 32 bits
-	MaxMarkExpiry        = 366 * 24 * time.Hour
+	maxMarkExpiry        = 366 * 24 * time.Hour
 
 	// IdempotencyWindow is how long the result for an idempotency key is kept.
 	IdempotencyWindow = 10 * time.Minute
@@ -103,7 +103,7 @@ func checkCommand(c *Command, op Op, version uint32) error {
 		return invalid("client_role", "needs state version %d", stateversion.Budget)
 	}
 	if c.GetIdempotencyKey() != "" || len(c.GetIdempotencyHash()) != 0 {
-		if err := checkText("idempotency_key", c.IdempotencyKey, 1, MaxIdempotencyKeyBytes); err != nil {
+		if err := checkText("idempotency_key", c.IdempotencyKey, 1, maxIdempotencyKeyBytes); err != nil {
 			return err
 		}
 		if len(c.IdempotencyHash) != 32 {
@@ -117,7 +117,7 @@ func checkOp(op Op) error {
 	switch op := op.(type) {
 	case *Acquire:
 		return first(checkKey(op.Key), checkID("session_id", op.SessionId), checkHolder(op.Holder),
-			checkDuration("lock_delay", op.LockDelayMs, 0, MaxLockDelay), checkDuration("min_hold", op.MinHoldMs, 0, MaxMinHold), checkLimit(op))
+			checkDuration("lock_delay", op.LockDelayMs, 0, maxLockDelay), checkDuration("min_hold", op.MinHoldMs, 0, MaxMinHold), checkLimit(op))
 	case *PutCheckpoint:
 		return checkPutCheckpoint(op)
 	case *PauseSingleton:
@@ -226,7 +226,7 @@ func checkOwnMarks(op *OpenSession) error {
 
 func checkMarkInstance(op *MarkInstance) error {
 	if err := first(checkID("instance_id", op.InstanceId), checkAuthor(op.By, op.Reason),
-		checkDuration("expires_in", op.ExpiresInMs, 0, MaxMarkExpiry)); err != nil {
+		checkDuration("expires_in", op.ExpiresInMs, 0, maxMarkExpiry)); err != nil {
 		return err
 	}
 	switch op.Mark {
@@ -262,7 +262,7 @@ func checkHolder(s string) error { return checkText("holder", s, 0, MaxHolderByt
 func checkID(field, s string) error { return checkText(field, s, 1, MaxIDBytes) }
 
 func checkAuthor(by, reason string) error {
-	return first(checkText("by", by, 0, MaxByBytes), checkText("reason", reason, 0, MaxReasonBytes))
+	return first(checkText("by", by, 0, maxByBytes), checkText("reason", reason, 0, MaxReasonBytes))
 }
 
 func checkNonZero(field string, v uint64) error {

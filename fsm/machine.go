@@ -114,9 +114,6 @@ func (m *Machine) Halted() error {
 	}
 }
 
-// HaltedCh returns a channel that is closed when the Machine halts.
-func (m *Machine) HaltedCh() <-chan struct{} { return m.halted }
-
 // Snapshot returns the current View for raft to persist, in constant time.
 func (m *Machine) Snapshot() (raft.FSMSnapshot, error) {
 	if err := m.Halted(); err != nil {

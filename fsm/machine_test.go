@@ -113,10 +113,8 @@ func TestMachine_Halt(t *testing.T) {
 			if err := l.m.Wait(t.Context(), 100); !errors.Is(err, halts[0]) {
 				t.Errorf("Wait got %v", err)
 			}
-			select {
-			case <-l.m.HaltedCh():
-			default:
-				t.Error("HaltedCh is open")
+			if err := l.m.Halted(); !errors.Is(err, halts[0]) {
+				t.Errorf("Halted got %v", err)
 			}
 			if len(halts) != 1 {
 				t.Errorf("OnHalt was called %d times", len(halts))

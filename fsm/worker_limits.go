@@ -11,8 +11,8 @@ import (
 // Limits of workers.
 const (
 	MaxWorkers           = 10_000
-	MaxRuntimeBytes      = 64
-	MaxSourceBytes       = 2048
+	maxRuntimeBytes      = 64
+	maxSourceBytes       = 2048
 	MaxSources           = 32 // sources kept in a worker's history
 	MaxWorkerArgs        = 256
 	MaxWorkerEnv         = 256
@@ -21,7 +21,7 @@ const (
 	MaxWorkerTags        = 50 // keys and values have the same limits as labels
 	MaxErrorTypeBytes    = 64
 	MaxWorkerErrorBytes  = 1024
-	MaxMemberRuntimes    = 1_000    // runtimes that one instance may declare
+	maxMemberRuntimes    = 1_000    // runtimes that one instance may declare
 	maxAllWorkers        = 64 << 20 // total bytes of all worker records
 	minStallTimeout      = 100 * time.Millisecond
 	maxStallTimeout      = 366 * 24 * time.Hour
@@ -101,7 +101,7 @@ func checkWorkerID(s string) error {
 
 // checkRuntimeName excludes the colon, which separates the runtime from a function name.
 func checkRuntimeName(s string) error {
-	if err := checkText("runtime", s, 1, MaxRuntimeBytes); err != nil {
+	if err := checkText("runtime", s, 1, maxRuntimeBytes); err != nil {
 		return err
 	}
 	if strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789_-") != "" {
@@ -111,7 +111,7 @@ func checkRuntimeName(s string) error {
 }
 
 func checkSource(source, sha256 string) error {
-	if err := first(checkText("source", source, 1, MaxSourceBytes), checkOptionalDigest(sha256)); err != nil {
+	if err := first(checkText("source", source, 1, maxSourceBytes), checkOptionalDigest(sha256)); err != nil {
 		return err
 	}
 	digest, ok := strings.CutPrefix(source, "sha256:")
@@ -221,8 +221,8 @@ func checkOutcome(ok bool, errorType, message string) error {
 
 // checkRuntimes validates the runtimes that a member declares.
 func checkRuntimes(runtimes []string) error {
-	if len(runtimes) > MaxMemberRuntimes {
-		return invalid("runtimes", "has %d entries, at most %d are allowed", len(runtimes), MaxMemberRuntimes)
+	if len(runtimes) > maxMemberRuntimes {
+		return invalid("runtimes", "has %d entries, at most %d are allowed", len(runtimes), maxMemberRuntimes)
 	}
 	size := 0
 	for i, r := range runtimes {
@@ -248,7 +248,7 @@ func checkProvided(s string) error {
 		return invalid("runtimes", "must be runtime names or func:<name>, but one is %q", s)
 	}
 	if of {
-		return checkText("runtimes: function", function, 1, MaxSourceBytes)
+		return checkText("runtimes: function", function, 1, maxSourceBytes)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 // Package node runs one member of a cluster inside the calling process: raft, gossip, the RPC
 // transport and the replicated state. It is for programs that assemble a node themselves.
 // Applications need only packages miwnode, client and miwtest.
+// Only the names that the manual or package miwnode uses are stable. The others may change in any release.
 //
 // # Overview
 //
@@ -22,12 +23,12 @@
 //
 // # Guard process
 //
-// If a program calls guard.Main at the start of main, each of its nodes gets a guard: a small
+// If a program imports package miwnode, each of its nodes gets a guard: a small
 // process of the same binary that outlives the program. If the program crashes, the guard
 // stops the commands started by [Node.Spawn] and closes the node's session through any peer,
 // so that its leases are granted elsewhere within milliseconds.
 //
-// Without that call, or on a system without guard support, Run logs a warning and continues. A
+// Without that import, or on a system without guard support, Run logs a warning and continues. A
 // crash is then detected only when the node restarts on the same data directory or its session
 // expires, and Spawn fails. A node with a custom Config.Network has no guard.
 //
@@ -55,29 +56,7 @@
 //	recovered.json    recovery     the automatic recovery that began its generation
 //	reset.json        recovery     the next start must set the state aside, or move it back
 //
-// Package guard owns guard.lock, init.lock and runs.
-//
-// # Guard process
-//
-// If a program calls guard.Main at the start of main, each of its nodes gets a guard: a small
-// process of the same binary that outlives the program. If the program crashes, the guard
-// stops the commands started by [Node.Spawn] and closes the node's session through any peer,
-// so that its leases are granted elsewhere within milliseconds.
-//
-// Without that call, or on a system without guard support, Run logs a warning and continues. A
-// crash is then detected only when the node restarts on the same data directory or its session
-// expires, and Spawn fails. A node with a custom Config.Network has no guard.
-//
-// # Data directory
-//
-//	lock                         locked while the node is in use
-//	node.json                    the node's identity
-//	promise.json                 its commitment to a bootstrap set
-//	joined.json                  the point in the log at which it joined
-//	peers.json                   the last known addresses of its peers
-//	journal, raft.db             the raft log, term and vote
-//	snapshots/                   raft snapshots
-//	guard.lock, init.lock, runs  the guard's files
+// The guard owns guard.lock, init.lock and runs.
 //
 // # Guarantees
 //
@@ -118,12 +97,11 @@
 // node refused it. Use errors.Is with the sentinels of package fsm. New and Run fail with the
 // errors of this package: [ErrDataDirInUse], [ErrDataDirCopied], [ErrDataDirDamaged],
 // [ErrDataDirNewer], [ErrOtherID], [ErrOtherCluster], [ErrDuplicateID], [ErrStorage] and
-// [ErrRejoin]. Spawn fails with [ErrNoGuard] or an error of package guard.
+// [ErrRejoin]. Spawn fails with [ErrNoGuard] or an error of the guard.
 //
 // # Testing
 //
-// Test an application with package miwtest. [failpoint.Hooks], [clock.TestClock] and the Step
-// constants serve this project's own tests, and are not for applications.
+// Test an application with package miwtest.
 //
 // # Implementation
 //

@@ -155,7 +155,7 @@ func TestProcess_Unguarded(t *testing.T) {
 	p.work()
 	p.awaitReport("began")
 	p.awaitLog("no guard process: if this process crashes, its leases are freed only after the session TTL or a restart; commands are refused")
-	p.awaitLog("guard.Main")
+	p.awaitLog("import package miwnode")
 	if pids := p.guards(); len(pids) != 0 {
 		t.Errorf("there are guards: %v", pids)
 	}
@@ -166,7 +166,7 @@ func TestProcess_Unguarded(t *testing.T) {
 	p = startProgram(t, unguardedRole, s)
 	p.awaitReport("ready")
 	p.work()
-	if line := p.refused(); !strings.Contains(line.Err, "commands are refused without a guard") || !strings.Contains(line.Err, "guard.Main") {
+	if line := p.refused(); !strings.Contains(line.Err, "commands are refused without a guard") || !strings.Contains(line.Err, "import package miwnode") {
 		t.Errorf("refused with %q", line.Err)
 	}
 }

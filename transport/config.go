@@ -51,8 +51,8 @@ type Identity struct {
 	Provisional bool
 }
 
-// DefaultBind is the default listen address, which only the local machine can reach.
-const DefaultBind = "127.0.0.1:" + DefaultPort
+// defaultBind is the default listen address, which only the local machine can reach.
+const defaultBind = "127.0.0.1:" + DefaultPort
 
 // DefaultPeerTimeout is the default of Config.PeerTimeout.
 const DefaultPeerTimeout = 3 * time.Second
@@ -61,7 +61,7 @@ const DefaultPeerTimeout = 3 * time.Second
 type Config struct {
 	// Network provides sockets and name resolution. Defaults to OS().
 	Network Network
-	// Bind is the host:port to listen on for both TCP and UDP. Defaults to DefaultBind. Port 0
+	// Bind is the host:port to listen on for both TCP and UDP. Defaults to 127.0.0.1:7400. Port 0
 	// selects a free port.
 	Bind string
 	// Advertise is the host or host:port at which other nodes reach this node. Defaults to the
@@ -120,7 +120,7 @@ func (c Config) withDefaults() Config {
 	if c.Network == nil {
 		c.Network = OS()
 	}
-	c.Bind = cmp.Or(c.Bind, DefaultBind)
+	c.Bind = cmp.Or(c.Bind, defaultBind)
 	if c.ExtraTimeout == nil {
 		c.ExtraTimeout = func() time.Duration { return 0 }
 	}
@@ -145,10 +145,10 @@ func (c Config) Validate() error {
 }
 
 func (c Config) validateBind() error {
-	bind := cmp.Or(c.Bind, DefaultBind)
+	bind := cmp.Or(c.Bind, defaultBind)
 	host, port, err := net.SplitHostPort(bind)
 	if err != nil {
-		return fieldError("Bind", "%q is not host:port: use a value such as %s", bind, DefaultBind)
+		return fieldError("Bind", "%q is not host:port: use a value such as %s", bind, defaultBind)
 	}
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 		return fieldError("Bind", "port %q of %q is not a number up to 65535", port, bind)
@@ -168,7 +168,7 @@ func (c Config) validateBind() error {
 	}
 	return fieldError("Bind", "%s is reachable from other machines, but %s is not set: set Secret, or create credentials with `miwnode cert ca`, `miwnode cert node` and "+
 		"`miwnode keygen`, or bind a loopback address like %s, or set Insecure if the network is trusted",
-		bind, strings.Join(missing, " and "), DefaultBind)
+		bind, strings.Join(missing, " and "), defaultBind)
 }
 
 func (c Config) validateAdvertise() error {
@@ -183,7 +183,7 @@ func (c Config) validateAdvertise() error {
 		return fieldError("Advertise", "%s is not a reachable address: use the host or host:port at which other nodes reach this node", c.Advertise)
 	}
 	// validateBind reports a Bind that cannot be parsed.
-	if bound, _, err := net.SplitHostPort(cmp.Or(c.Bind, DefaultBind)); err == nil && loopback.IsHost(host) && !loopback.IsHost(bound) {
+	if bound, _, err := net.SplitHostPort(cmp.Or(c.Bind, defaultBind)); err == nil && loopback.IsHost(host) && !loopback.IsHost(bound) {
 		return fieldError("Advertise", "%s is reachable from this machine only, but Bind %s accepts other machines, which would be given that address: "+
 			"advertise an address of this machine, or bind a loopback address", c.Advertise, c.Bind)
 	}

@@ -1,6 +1,7 @@
 // Package transport carries all traffic between the nodes of a cluster over one port: gossip
 // packets, gossip streams, raft streams and RPCs. It is for programs that configure package
 // node directly. Applications need only packages miwnode, client and miwtest.
+// Only the names that the manual or package miwnode uses are stable. The others may change in any release.
 //
 // # Overview
 //

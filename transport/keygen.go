@@ -195,19 +195,6 @@ func WriteGossipKey(path string, key []byte) error {
 	return writeNew(filepath.Dir(userpath.Resolve(path)), file{filepath.Base(path), []byte(EncodeGossipKey(key) + "\n")})
 }
 
-// ReadGossipKey reads a file written by WriteGossipKey or `miwnode keygen`.
-func ReadGossipKey(path string) ([]byte, error) {
-	text, err := userfile.Read(path)
-	if err != nil {
-		return nil, fmt.Errorf("gossip key: %w", err)
-	}
-	key, err := ParseGossipKey(string(text))
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
-	}
-	return key, nil
-}
-
 type file struct {
 	name string
 	data []byte

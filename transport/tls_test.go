@@ -251,7 +251,11 @@ func TestKeygen(t *testing.T) {
 	if err != nil || string(before) != string(after) {
 		t.Errorf("the CA key was touched: %v", err)
 	}
-	if got, err := transport.ReadGossipKey(keyFile); err != nil || string(got) != string(key) {
+	text, err := os.ReadFile(keyFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := transport.ParseGossipKey(string(text)); err != nil || string(got) != string(key) {
 		t.Errorf("gossip key: got %x, %v, want %x", got, err, key)
 	}
 	// A node's files may be written to the CA's own directory.

@@ -77,10 +77,10 @@ const (
 // Defaults of Config.
 const (
 	DefaultMaxLoads    = 8
-	DefaultLoadTimeout = 5 * time.Minute
-	DefaultLoadTries   = 3
-	DefaultLoadBackoff = 200 * time.Millisecond
-	DefaultRunRestarts = 10
+	defaultLoadTimeout = 5 * time.Minute
+	defaultLoadTries   = 3
+	defaultLoadBackoff = 200 * time.Millisecond
+	defaultRunRestarts = 10
 )
 
 // defaultRunBackoff is the default of Config.RunBackoff.
@@ -111,7 +111,7 @@ func (c Config) Validate() error {
 		bad("MaxLoads is %d: it must be positive, or 0 for %d", c.MaxLoads, DefaultMaxLoads)
 	}
 	if c.LoadTries < 0 {
-		bad("LoadTries is %d: it must be positive, or 0 for %d", c.LoadTries, DefaultLoadTries)
+		bad("LoadTries is %d: it must be positive, or 0 for %d", c.LoadTries, defaultLoadTries)
 	}
 	for _, d := range []struct {
 		name string
@@ -129,9 +129,9 @@ func (c Config) Validate() error {
 
 func (c Config) withDefaults(cl coord.Cluster) Config {
 	c.MaxLoads = cmp.Or(c.MaxLoads, DefaultMaxLoads)
-	c.LoadTimeout = cmp.Or(c.LoadTimeout, DefaultLoadTimeout)
-	c.LoadTries = cmp.Or(c.LoadTries, DefaultLoadTries)
-	c.LoadBackoff = cmp.Or(c.LoadBackoff, DefaultLoadBackoff)
+	c.LoadTimeout = cmp.Or(c.LoadTimeout, defaultLoadTimeout)
+	c.LoadTries = cmp.Or(c.LoadTries, defaultLoadTries)
+	c.LoadBackoff = cmp.Or(c.LoadBackoff, defaultLoadBackoff)
 	c.RunBackoff.Initial = cmp.Or(c.RunBackoff.Initial, defaultRunBackoff.Initial)
 	c.RunBackoff.Max = max(cmp.Or(c.RunBackoff.Max, defaultRunBackoff.Max), c.RunBackoff.Initial)
 	c.DrainTimeout = cmp.Or(c.DrainTimeout, cl.DrainTimeout())

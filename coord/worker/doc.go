@@ -1,6 +1,7 @@
 // Package worker manages a catalog of workers: programs and functions that the cluster stores,
 // loads, places, starts, stops and replaces at run time. It is for programs that host a
 // catalog or add a runtime themselves. Applications declare workers with miwnode.App.Worker.
+// Only the names that the manual or package miwnode uses are stable. The others may change in any release.
 //
 // # Overview
 //
@@ -71,9 +72,4 @@
 // fsm.ErrETagMismatch, fsm.ErrWrongState or fsm.ErrInvalidArgument. Failures of loads
 // and runs are not returned by any call. They are stored in the worker's record as a
 // type (one of the Type constants) and a message. A Runtime creates them with [Errorf].
-//
-// # Testing
-//
-// Package coord/coordtest provides an in-memory cluster for use with testing/synctest.
-// Package runtimetest is a conformance suite for Runtime implementations.
 package worker

@@ -62,10 +62,6 @@ var (
 	ErrSourceNotFound = &Error{Type: TypeSourceNotFound}
 	ErrFetchFailed    = &Error{Type: TypeFetchFailed}
 	ErrDigestMismatch = &Error{Type: TypeDigestMismatch}
-	ErrTooLarge       = &Error{Type: TypeTooLarge}
-	ErrForbidden      = &Error{Type: TypeForbidden}
-	ErrNotExecutable  = &Error{Type: TypeNotExecutable}
-	ErrInvalidModule  = &Error{Type: TypeInvalidModule}
 )
 
 // permanent holds the error types that retrying a load cannot fix.

@@ -25,7 +25,7 @@ const (
 )
 
 // A load fails after maxDriverDeaths consecutive driver deaths, and is suspected of causing
-// them after suspectAfter. The limit is higher than DefaultLoadTries because a power failure
+// them after suspectAfter. The limit is higher than defaultLoadTries because a power failure
 // also kills drivers.
 const (
 	maxDriverDeaths = 5

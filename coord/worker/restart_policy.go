@@ -42,5 +42,5 @@ func (r *restartPolicy) afterRun(err error, took time.Duration, random float64) 
 
 // givesUp reports whether that many consecutive failures or stalls exceed the limit.
 func (r *restartPolicy) givesUp(failures int) bool {
-	return r.policy == RestartNever || failures > cmp.Or(r.maxRestarts, DefaultRunRestarts)
+	return r.policy == RestartNever || failures > cmp.Or(r.maxRestarts, defaultRunRestarts)
 }

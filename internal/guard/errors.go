@@ -10,7 +10,7 @@ import (
 var ErrUnsupported = errors.New("guard processes need Linux 5.3 or newer, with /proc")
 
 // ErrNoMain is returned by Start if the program did not call Main.
-var ErrNoMain = errors.New("the program does not call guard.Main at the start of main")
+var ErrNoMain = errors.New("the program does not import package miwnode")
 
 // ErrFolderInUse is returned by Start if another process's guard has locked the data
 // directory.

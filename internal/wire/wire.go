@@ -92,7 +92,7 @@ type Member struct {
 	// never has.
 	LastContact *Duration `json:"last_contact,omitempty"`
 	// Lag is how many log entries the member is behind, or nil if that is unknown. See
-	// [node.Member] for this field and the following ones.
+	// node.Member for this field and the following ones.
 	Lag                  *uint64   `json:"lag,omitempty"`
 	Release              string    `json:"release,omitempty"`
 	CertificateExpiresAt time.Time `json:"certificate_expires_at,omitzero"`

@@ -32,7 +32,7 @@
 //
 //   - A run is a separate process group under the node's guard. The command and all its
 //     descendants are gone before the lease can pass to another instance, and are
-//     killed if this process dies. See package guard.
+//     killed if this process dies.
 //   - When the worker must stop, the command receives SIGTERM and may finish its work.
 //     After the drain timeout, all its processes are told to terminate, and are killed
 //     if they do not. Run returns when none is left.

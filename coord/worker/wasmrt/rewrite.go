@@ -45,7 +45,7 @@ func (s shape) rewrite(module []byte, cfg Config) ([]byte, error) {
 // codeSection returns the content of the code section with checkpoints and without remainders.
 func (s shape) codeSection(p *instrumenter, maxModule uint64) ([]byte, error) {
 	// A larger MaxModule raises the limits on compilation. A smaller one does not lower them.
-	scale := min(max(maxModule, DefaultMaxModule), maxMemory)
+	scale := min(max(maxModule, defaultMaxModule), maxMemory)
 	section := binary.AppendUvarint(nil, uint64(len(s.bodies)))
 	values := uint64(0)
 	for i, body := range s.bodies {

@@ -16,8 +16,8 @@ import (
 
 // Defaults of Config.
 const (
-	DefaultMemoryLimit = 64 << 20
-	DefaultMaxModule   = 32 << 20
+	defaultMemoryLimit = 64 << 20
+	defaultMaxModule   = 32 << 20
 )
 
 // maxMemory is the size of a module's address space.
@@ -66,7 +66,7 @@ func New(cfg Config) (*Runtime, error) {
 	if cfg.MemoryLimit < 0 || cfg.MemoryLimit > maxMemory || cfg.MaxModule < 0 {
 		return nil, fmt.Errorf("runtime wasm: MemoryLimit is %d and MaxModule %d: they must be positive, the former at most %d", cfg.MemoryLimit, cfg.MaxModule, int64(maxMemory))
 	}
-	cfg.MemoryLimit, cfg.MaxModule = cmp.Or(cfg.MemoryLimit, DefaultMemoryLimit), cmp.Or(cfg.MaxModule, DefaultMaxModule)
+	cfg.MemoryLimit, cfg.MaxModule = cmp.Or(cfg.MemoryLimit, defaultMemoryLimit), cmp.Or(cfg.MaxModule, defaultMaxModule)
 	ctx := withHostCallCheck(context.Background())
 	// The memory type enforces MemoryLimit, so that it can record a refusal. DWARF line
 	// numbers would be wrong, because checkpoints move the code.

@@ -102,7 +102,7 @@ var internalLevels = map[string][]string{
 	"dashboard": nil,
 	"config":    {"internal/base", "internal/config"},
 	"hook":      {"internal/base", "fsm"},
-	"shared":    {"internal/base", "internal/platform", "internal/config", "internal/shared", "fsm"},
+	"shared":    {"internal/base", "internal/platform", "internal/config", "internal/shared", "internal/pb", "fsm"},
 	"pb":        {"internal/pb"},
 	"load":      nil,
 	"clock":     {"internal/base", "internal/platform"},

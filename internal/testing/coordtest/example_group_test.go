@@ -1,4 +1,4 @@
-package coord_test
+package coordtest_test
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 
 // Each instance that declares the group gets a share of its workloads. The Cluster is a node
 // in production (node.New) and a fake here.
-func ExampleNewCoordinator() {
+func Example_newCoordinator() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
 	n := world.Join("a")
@@ -48,7 +48,7 @@ func ExampleNewCoordinator() {
 
 // The next owner prepares while the old one keeps running, so the handover waits only for the
 // old run to stop.
-func ExampleNewCoordinator_prepare() {
+func Example_newCoordinatorPrepare() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
 
@@ -111,7 +111,7 @@ func ExampleNewCoordinator_prepare() {
 }
 
 // WhatIf shows what a change of membership would move, without changing anything.
-func ExampleWhatIf() {
+func Example_whatIf() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
 	ctx, stop := context.WithCancel(context.Background())
@@ -147,7 +147,7 @@ func ExampleWhatIf() {
 }
 
 // An execution is recorded under its lease, so a stale holder is not counted.
-func ExampleRecord() {
+func Example_record() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
 	n := world.Join("a")

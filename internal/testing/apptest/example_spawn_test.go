@@ -1,6 +1,6 @@
 //go:build linux
 
-package node_test
+package apptest
 
 import (
 	"context"
@@ -13,8 +13,8 @@ import (
 )
 
 // The work can be a program in any language. It runs on one node only, and outlives neither
-// its lease nor this process. Call guard.Main at the start of main.
-func ExampleNode_Spawn() {
+// its lease nor this process.
+func Example_spawn() {
 	dir, err := os.MkdirTemp("", "example")
 	if err != nil {
 		fmt.Println(err)

@@ -1,4 +1,4 @@
-package worker_test
+package coordtest_test
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 
 // This Catalog runs named functions of the program as workers. In production the node comes
 // from node.New; here it is a fake.
-func ExampleNewCatalog() {
+func Example_newCatalog() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
 	n := world.Join("a")
@@ -52,7 +52,7 @@ func ExampleNewCatalog() {
 
 // A Client reads and changes the catalog through a node that runs no workers. IfEtag applies a
 // change only if the worker is unchanged since it was read.
-func ExampleNewClient() {
+func Example_newClient() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
 	client := worker.NewClient(world.Join("a"))
@@ -78,7 +78,7 @@ func ExampleNewClient() {
 
 // A reload replaces a worker's code. The old code keeps running until the new code is loaded
 // on the worker's instance.
-func ExampleClient_Reload() {
+func Example_clientReload() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
 

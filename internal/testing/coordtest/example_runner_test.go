@@ -1,4 +1,4 @@
-package coord_test
+package coordtest_test
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 
 // A singleton: the function runs in exactly one of all processes that run this.
 // The Cluster is a node in production (node.New) and a fake here.
-func ExampleNewRunner() {
+func Example_newRunner() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
 	n := world.Join("a")
@@ -35,7 +35,7 @@ func ExampleNewRunner() {
 
 // A job that stops after its first success, is tried at most three times, and reports its
 // failures.
-func ExampleNewRunner_options() {
+func Example_newRunnerOptions() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
 
@@ -56,7 +56,7 @@ func ExampleNewRunner_options() {
 
 // Hold a lease for the duration of a task. Pass the token with every write, so that the
 // receiving system can reject a stale writer.
-func ExampleAcquire() {
+func Example_acquire() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
 	a, b := world.Join("a"), world.Join("b")
@@ -85,7 +85,7 @@ func ExampleAcquire() {
 }
 
 // A lease passes to a waiting instance once its holder has stopped.
-func ExampleLease_Transfer() {
+func Example_leaseTransfer() {
 	world := coordtest.New(coordtest.Timing{})
 	defer world.Close()
 	a, b := world.Join("a"), world.Join("b")
