@@ -18,7 +18,7 @@ import (
 )
 
 func init() {
-	root := (&app{process: process{lookupEnv: os.LookupEnv}}).root()
+	root := newRoot(process{lookupEnv: os.LookupEnv})
 	root.DisableAutoGenTag = true
 	root.Long += "\n\n" + exitCodesHelp
 	if err := writeManPages(root, os.Args[1], os.Args[2]); err != nil {

@@ -57,7 +57,12 @@ func TestProcess_Cluster(t *testing.T) {
 		other.commandLine.in(t).run("instances").ends(0).shows("draining", "deploy")
 		other.commandLine.in(t).run("undrain", id(n)).ends(0)
 
-		var report drainReport
+		var report struct {
+			Leases []struct {
+				Key  string             `json:"key"`
+				Next *wire.HistoryEntry `json:"next"`
+			} `json:"leases"`
+		}
 		if err := json.Unmarshal([]byte(now.commandLine.in(t).run("drain", id(now), "--wait", "-o", "json").ends(0).out), &report); err != nil {
 			t.Fatal(err)
 		}

@@ -3,17 +3,20 @@
 //
 // # Layout
 //
-// app.go builds the command tree and defines the global flags, and most commands have a
-// file of their own. They are API clients that reach a node through the Unix socket in its
-// data directory, or through --addr. exec (exec.go, execwait.go) combines package client
-// with a guard process of its own. The commands that run nodes are separate packages:
+// root.go builds the command tree and defines the global flags. The commands are in the packages
+// below internal. Most are API clients that reach a node through the Unix socket in its data
+// directory, or through --addr:
 //
-//   - internal/server: start
-//   - internal/demo: demo
-//   - internal/bench: bench
+//   - query: status, leases, why and the other queries
+//   - operate: drain, move, leave and the other changes to a running cluster
+//   - worker, checkpoint: the commands of those names
+//   - execcmd: exec
+//   - recovery: backup, restore, recover and inspect
+//   - setup: keygen and cert
+//   - server, demo, bench: start, demo and bench, which run nodes
 //
-// internal/cli holds what they share with this package, and internal/uiserver serves the
-// dashboard for ui and demo.
+// lookup resolves their arguments, describe formats what several of them show, and uiserver serves
+// the dashboard for ui and demo. The module's internal/cli holds calls, tables and exit codes.
 //
 // # Guarantees
 //

@@ -5,6 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/miwnode/miwnode/internal/cli"
 )
 
 func TestEveryDurationFlagAcceptsDays(t *testing.T) {
@@ -27,14 +29,14 @@ func TestEveryDurationFlagAcceptsDays(t *testing.T) {
 			check(sub)
 		}
 	}
-	check(new(app).root())
+	check(newRoot(process{}))
 	if checked < 10 {
 		t.Errorf("found only %d duration flags", checked)
 	}
-	wait := waitFlag{"1d"}
-	ctx, cancel := wait.limit(t.Context())
+	wait := cli.WaitFlag{Text: "1d"}
+	ctx, cancel := wait.Limit(t.Context())
 	defer cancel()
-	if _, limited := ctx.Deadline(); !limited || wait.check(new(cobra.Command)) != nil {
+	if _, limited := ctx.Deadline(); !limited || wait.Check(new(cobra.Command)) != nil {
 		t.Error("--wait=1d sets no deadline")
 	}
 }

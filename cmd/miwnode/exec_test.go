@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
 	"github.com/miwnode/miwnode/internal/testing/soak"
 	"github.com/miwnode/miwnode/internal/wire"
@@ -185,21 +186,11 @@ func TestExec_Outage(t *testing.T) {
 	// more for a busy machine; TestExec_OpenWithin checks its exact limit.
 	for wait, most := range map[string]time.Duration{"0s": 4 * time.Second, "1100ms": 3100 * time.Millisecond} {
 		r := c.run("exec", "--key", "k", "--wait", wait, "--", "true").ends(69).says("no node answers")
-		if r.took > soak.Limit(most, defaultTimeout) {
+		if r.took > soak.Limit(most, cli.DefaultTimeout) {
 			t.Errorf("--wait %s took %v", wait, r.took)
 		}
 	}
 	n.signal(sysproc.SIGCONT)
-}
-
-// exec gives up on a silent node soon after the wait, but not before a slow node could
-// respond.
-func TestExec_OpenWithin(t *testing.T) {
-	for wait, want := range map[time.Duration]time.Duration{0: 1500 * time.Millisecond, 10 * time.Second: 10400 * time.Millisecond} {
-		if got := openWithin(wait); got != want {
-			t.Errorf("--wait %v: got %v, want %v", wait, got, want)
-		}
-	}
 }
 
 // When the lease is lost, the command and its descendants stop before the key is granted

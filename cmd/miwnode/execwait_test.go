@@ -1,16 +1,12 @@
 package main
 
 import (
-	"context"
-	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"sync/atomic"
 	"syscall"
 	"testing"
 
-	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/cli"
 )
 
@@ -23,42 +19,6 @@ func TestExec_ReportsBarredGrants(t *testing.T) {
 	n.again()
 	n.ready()
 	n.commandLine.run("exec", "--key", "k", "--wait", "0s", "--", "true").ends(124).complains("was recovered and grants no lease")
-}
-
-// The grant_bar_reason field of the status decides, not the text of a warning.
-func TestExec_GrantBarField(t *testing.T) {
-	for status, want := range map[string]string{
-		`{"grant_bar":"10s","grant_bar_reason":"the cluster is new"}`: "the cluster is new",
-		`{"warnings":["the cluster was recovered"]}`:                  "",
-	} {
-		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, status) }))
-		defer node.Close()
-		c, err := admin.NewClient(admin.Config{Addr: node.URL})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer c.Close()
-		w := &leaseWaiter{e: &execution{client: c}}
-		if got := w.describeGrantBar(t.Context()); got != want {
-			t.Errorf("status %s: got %q, want %q", status, got, want)
-		}
-	}
-}
-
-func TestExec_SignalWithTheGrantIsNotLost(t *testing.T) {
-	for i := range 1000 {
-		e, signals := &execution{key: "k"}, &cli.SignalQueue{C: make(chan os.Signal, 1)}
-		err := e.untilSignal(t.Context(), signals, func(ctx context.Context) error {
-			signals.C <- syscall.SIGTERM
-			if i%2 == 0 {
-				<-ctx.Done()
-			}
-			return nil
-		})
-		if forwarded := len(signals.C) == 1; !forwarded && exitCodeOf(err) != 143 {
-			t.Fatalf("attempt %d: the signal was consumed, and the wait returned %v", i, err)
-		}
-	}
 }
 
 func TestExec_BacksOff(t *testing.T) {

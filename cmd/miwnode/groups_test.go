@@ -88,18 +88,6 @@ func TestGroups(t *testing.T) {
 	c.run("jobs", "nightly", "-o", "json").ends(0).shows(`"total":1`)
 }
 
-// A time on another day includes the date.
-func TestFormatClockTime(t *testing.T) {
-	now := time.Date(2026, 11, 30, 23, 30, 0, 0, time.FixedZone("", -3600)) // 00:30 of the next day
-	for in, want := range map[time.Duration]string{
-		time.Hour: "01:30:00Z", -time.Hour: "2026-11-30 23:30:00Z", 24 * time.Hour: "2026-12-02 00:30:00Z",
-	} {
-		if got := formatClockTime(now.Add(in), now); got != want {
-			t.Errorf("in %v: %q, want %q", in, got, want)
-		}
-	}
-}
-
 // Without a quorum, not_found is reported as possibly stale.
 func TestGroups_UnknownWithoutQuorum(t *testing.T) {
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

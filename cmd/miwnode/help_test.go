@@ -29,7 +29,7 @@ func visibleCommands(cmd *cobra.Command) []*cobra.Command {
 
 // Every command has a summary and an example, and the CLI reference is up to date.
 func TestHelp(t *testing.T) {
-	root := (&app{process: process{lookupEnv: os.LookupEnv}}).root()
+	root := newRoot(process{lookupEnv: os.LookupEnv})
 	for _, cmd := range visibleCommands(root) {
 		if !strings.Contains(cmd.Example, cmd.CommandPath()) {
 			t.Errorf("%s: its help has no example of it", cmd.CommandPath())

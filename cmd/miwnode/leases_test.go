@@ -28,15 +28,3 @@ func TestLeases_Who(t *testing.T) {
 	}
 	n.commandLine.run("leases", "-o", "json").ends(0).shows(`"runner-spread-1"`, `"runner-spread-2"`)
 }
-
-func TestLeases_InternalKeysAreNotSingletons(t *testing.T) {
-	for key, want := range map[string]string{
-		"miw/group/shards/planner": "planner",
-		"miw/worker/w1/load":       "internal",
-		"reports/planner":          "singleton",
-	} {
-		if got := whoOf(wire.Lease{Key: key, Holder: &wire.Holder{InstanceID: "host:1:id", Who: "runner-1"}}); got != want {
-			t.Errorf("%s is held by %q, want %q", key, got, want)
-		}
-	}
-}

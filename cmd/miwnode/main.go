@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/internal/guard"
 )
 
@@ -32,8 +33,7 @@ type process struct {
 
 // run runs one command line and returns its exit code.
 func run(ctx context.Context, args []string, p process) int {
-	a := &app{process: p}
-	root := a.root()
+	root := newRoot(p)
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return checkPlatform(cmd, runtime.GOOS) }
 	root.SetArgs(args)
 	root.SetIn(p.stdin)
@@ -45,8 +45,8 @@ func run(ctx context.Context, args []string, p process) int {
 	}
 	if cmd.Parent() == root && (cmd.Name() == "start" || cmd.Name() == "exec") {
 		// A supervisor waits for the exit code, even if nobody reads standard error.
-		asynclog.Within(asynclog.FlushTimeout, func() { a.report(cmd, err) })
-		return exitCodeOf(err)
+		asynclog.Within(asynclog.FlushTimeout, func() { cli.Report(p.stderr, cmd, err) })
+		return cli.ExitCodeOf(err)
 	}
-	return a.report(cmd, err)
+	return cli.Report(p.stderr, cmd, err)
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"testing"
 
+	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
@@ -14,7 +15,7 @@ func TestMarks_RespondWithTheGivenName(t *testing.T) {
 		return len(list.Instances) == 1
 	})
 	id := list.Instances[0].InstanceID
-	for given, name := range map[string]string{"n0": "n0", id: shortID(id)} {
+	for given, name := range map[string]string{"n0": "n0", id: cli.ShortID(id)} {
 		n.commandLine.run("cordon", given).ends(0).shows(name + ": cordoned")
 		n.commandLine.run("uncordon", given).ends(0).shows(name + ": uncordoned")
 		n.commandLine.run("undrain", given).ends(0).shows(name + ": was not draining")

@@ -4,6 +4,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/miwnode/miwnode/internal/cli"
 )
 
 func TestCheckPlatform(t *testing.T) {
@@ -32,7 +34,7 @@ func TestCheckPlatform(t *testing.T) {
 		{"windows", "worker create w --runtime exec --source w.sh", 0, ""},
 	} {
 		t.Run(c.goos+" "+c.line, func(t *testing.T) {
-			cmd, args, err := (&app{process: process{lookupEnv: os.LookupEnv}}).root().Find(strings.Fields(c.line))
+			cmd, args, err := newRoot(process{lookupEnv: os.LookupEnv}).Find(strings.Fields(c.line))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -42,8 +44,8 @@ func TestCheckPlatform(t *testing.T) {
 			switch err := checkPlatform(cmd, c.goos); {
 			case (err == nil) != (c.code == 0):
 				t.Errorf("error %v, want exit code %d", err, c.code)
-			case err != nil && (exitCodeOf(err) != c.code || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), "run it on Linux")):
-				t.Errorf("exit code %d, %q; want %d, %q and an alternative", exitCodeOf(err), err, c.code, c.want)
+			case err != nil && (cli.ExitCodeOf(err) != c.code || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), "run it on Linux")):
+				t.Errorf("exit code %d, %q; want %d, %q and an alternative", cli.ExitCodeOf(err), err, c.code, c.want)
 			}
 		})
 	}

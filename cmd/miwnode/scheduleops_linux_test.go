@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/describe"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
@@ -40,12 +41,12 @@ func TestProcess_RetryAndRepeat(t *testing.T) {
 	n.ready()
 	s := n.schedule("invoices", "keeps its retry", isRetrying)
 	const retry = "attempt 2 of the run due at 2024-02-29 06:00:00Z"
-	n.commandLine.run("schedules").ends(0).shows("retrying", "failed", wholeSeconds(s.RetryAt))
+	n.commandLine.run("schedules").ends(0).shows("retrying", "failed", describe.WholeSeconds(s.RetryAt))
 	n.commandLine.run("trigger", "invoices", "--due", "2023-02-28T07:00:00+01:00").ends(0).shows("after the pending retry")
-	n.commandLine.run("schedules", "invoices").ends(0).shows(wholeSeconds(s.RetryAt)+", "+retry, "to repeat 2023-02-28 06:00:00Z", "(manual)")
+	n.commandLine.run("schedules", "invoices").ends(0).shows(describe.WholeSeconds(s.RetryAt)+", "+retry, "to repeat 2023-02-28 06:00:00Z", "(manual)")
 
 	n.commandLine.run("pause", "invoices").ends(0)
-	if out := n.commandLine.run("schedules").ends(0).out; strings.Contains(out, wholeSeconds(s.RetryAt)) {
+	if out := n.commandLine.run("schedules").ends(0).out; strings.Contains(out, describe.WholeSeconds(s.RetryAt)) {
 		t.Errorf("a paused schedule has a next run:\n%s", out)
 	}
 	n.commandLine.run("resume", "invoices").ends(0)

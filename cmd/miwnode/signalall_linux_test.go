@@ -1,11 +1,7 @@
 package main
 
 import (
-	"os"
-	"syscall"
 	"testing"
-	"testing/synctest"
-	"time"
 )
 
 // The node itself is not signalled, so it is like an application that delays its drain forever.
@@ -29,15 +25,4 @@ func TestProcess_SignalToAllProcesses(t *testing.T) {
 		c.run("trigger", "job").ends(0)
 		n.schedule("job", "has a run that is "+outcome, counted(outcome, 1))
 	}
-}
-
-// A service manager may signal exec only after the command has exited.
-func TestExecOnce_LateSignal(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		signals := make(chan os.Signal, 1)
-		time.AfterFunc(150*time.Millisecond, func() { signals <- syscall.SIGTERM })
-		if err := new(execution).markDone(t.Context(), nil, nil, signals); exitCodeOf(err) != 143 {
-			t.Errorf("got %v, want exit code 143", err)
-		}
-	})
 }

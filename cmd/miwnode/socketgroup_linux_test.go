@@ -9,10 +9,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"testing/synctest"
-	"time"
-
-	"github.com/miwnode/miwnode/internal/shared/apiclient"
 )
 
 func TestProcessSocketGroup(t *testing.T) {
@@ -61,24 +57,4 @@ func TestProcessSocketGroup(t *testing.T) {
 	n.ends(0)
 	owner.startNode(data, "--bind=127.0.0.1:0")
 	member.run("exec", "--key=k", "true").ends(69).complains("permission denied by the socket (mode 0600", "--socket-group")
-}
-
-// A node creates its data directory before its socket.
-func TestExec_WaitsForStartingNodeToShareSocket(t *testing.T) {
-	denied := &apiclient.UnreachableError{Addr: "miw.sock", Err: syscall.EACCES}
-	synctest.Test(t, func(t *testing.T) {
-		w := &leaseWaiter{e: &execution{}, reported: "outage"}
-		if w.recordResult(denied); w.mayBeStarting() {
-			t.Error("a denial without an outage is tolerated")
-		}
-		w.recordResult(&apiclient.UnreachableError{Addr: "miw.sock", Err: syscall.ENOENT})
-		time.Sleep(4 * time.Second)
-		if w.recordResult(denied); !w.mayBeStarting() {
-			t.Error("a denial 4s after an outage ends the wait")
-		}
-		time.Sleep(time.Second)
-		if w.recordResult(denied); w.mayBeStarting() {
-			t.Error("a denial 5s after an outage is tolerated")
-		}
-	})
 }

@@ -18,22 +18,22 @@ import (
 )
 
 // tortureCommand returns "miwnode torture", with the hidden commands through which it starts nodes.
-func (a *app) tortureCommand() *cobra.Command {
+func tortureCommand(p process) *cobra.Command {
 	cmd := jepsen.Command(versionLine())
-	cmd.AddCommand(a.tortureBusyCommand(), a.tortureKeysCommand())
+	cmd.AddCommand(tortureBusyCommand(p), tortureKeysCommand(p))
 	return cmd
 }
 
 // tortureBusyCommand returns the hidden command through which torture starts a node that it can
 // keep busy. It is a separate command so that no setting or signal can do that to a real node.
-func (a *app) tortureBusyCommand() *cobra.Command {
+func tortureBusyCommand(p process) *cobra.Command {
 	return &cobra.Command{
 		Use: "busy DIR COMMAND...", Hidden: true, Args: cobra.MinimumNArgs(2), DisableFlagParsing: true,
 		Short:   "Run a miwnode command beside busy goroutines (used internally by torture)",
 		Example: "  miwnode torture busy /tmp/run start",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			go localcluster.ServeBusy(args[0])
-			if code := run(cmd.Context(), args[1:], a.process); code != 0 {
+			if code := run(cmd.Context(), args[1:], p); code != 0 {
 				return cli.WithExitCode(code, nil)
 			}
 			return nil
@@ -44,7 +44,7 @@ func (a *app) tortureBusyCommand() *cobra.Command {
 // tortureKeysCommand returns the hidden command through which torture starts a node with the group
 // of --keys. Its work runs in goroutines, because one machine cannot start thousands of commands
 // within the takeover bounds.
-func (a *app) tortureKeysCommand() *cobra.Command {
+func tortureKeysCommand(p process) *cobra.Command {
 	return &cobra.Command{
 		Use: "keys SOCKET PROCESS GROUP COUNT COMMAND...", Hidden: true, Args: cobra.MinimumNArgs(5), DisableFlagParsing: true,
 		Short:   "Run a node with a group that reports to an observer (used internally by torture)",
@@ -66,7 +66,6 @@ func (a *app) tortureKeysCommand() *cobra.Command {
 					reporter.Tick()
 				}
 			}()
-			p := a.process
 			p.addWork = func(svc *service.Service) error { return joinReportedGroup(svc, args[2], count, reporter) }
 			if code := run(cmd.Context(), args[4:], p); code != 0 {
 				return cli.WithExitCode(code, nil)

@@ -22,20 +22,20 @@ func versionLine() string {
 	return fmt.Sprintf("miwnode %s, state version %d, %s %s/%s", release.Version(), fsm.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH)
 }
 
-func (a *app) versionCommand() *cobra.Command {
+func versionCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "version", Short: "Show the binary version and the state version it supports", Args: cli.NoArgs,
 		Example: `  miwnode version
   miwnode version -o json`,
 		RunE: func(*cobra.Command, []string) error {
-			if a.output == "" {
-				return a.printLine("%s", versionLine())
+			if a.Output == "" {
+				return a.PrintLine("%s", versionLine())
 			}
-			return json.NewEncoder(a.stdout).Encode(map[string]any{
+			return json.NewEncoder(a.Stdout).Encode(map[string]any{
 				"version": release.Version(), "state_version": fsm.Version, "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
 			})
 		},
 	}
-	a.outputFlag(cmd, "output format: json prints one JSON object")
+	a.OutputFlag(cmd, "output format: json prints one JSON object")
 	return cmd
 }

@@ -3,9 +3,6 @@ package main
 import (
 	"regexp"
 	"testing"
-	"time"
-
-	"github.com/miwnode/miwnode/internal/wire"
 )
 
 // The history and why name what ended the grant of a worker, also after the worker has changed.
@@ -30,14 +27,4 @@ func TestWorker_HistoryNamesTheEnd(t *testing.T) {
 	c.run("why", "w").ends(0).shows("(the worker stopped)")
 	c.run("worker", "delete", "w", "--by", "bob").ends(0)
 	history(failed + `.*Z +stopped [^\n]* ann .*Z +deleted [^\n]* bob `)
-}
-
-func TestWorkerEnding_WithoutEvents(t *testing.T) {
-	failed := []wire.Worker{{WorkerID: "w", ChangedAt: time.Unix(10, 0), Error: &wire.WorkerError{Message: "no database"}}}
-	for endedAt, want := range map[int64]string{11: "failed: no database", 9: "ended: the worker stopped, failed or was deleted"} {
-		ended, _, reason := workerEnding(wire.HistoryEntry{Key: "workers/w", EndedAt: time.Unix(endedAt, 0)}, nil, failed)
-		if got := ended + ": " + reason; got != want {
-			t.Errorf("a grant that ended at %d: got %q, want %q", endedAt, got, want)
-		}
-	}
 }

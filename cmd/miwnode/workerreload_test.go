@@ -7,8 +7,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
+	"github.com/miwnode/miwnode/cmd/miwnode/internal/lookup"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
@@ -94,7 +94,7 @@ while :; do sleep 0.05; done
 	other.commandLine.run("worker", "rollback", "job", "--wait").ends(0).shows("job: running on node")
 	runs("v2,orders,fast,xxx")
 
-	key := workerKey(other.workerNamed("job"))
+	key := lookup.WorkerKey(other.workerNamed("job"))
 	other.commandLine.run("worker", "delete", "job").ends(0)
 	eventually(t, "its run has ended", func() bool { node, _ := other.holder(key); return node == "" })
 	if pids := c.pids("overlaps"); len(pids) > 0 {
@@ -144,12 +144,5 @@ func TestWorkerRollback_AfterAFailedLoad(t *testing.T) {
 	c.run("worker", "reload", "w", "--source", c.write("text", "no program"), "--wait").ends(1).complains("not_executable", "worker rollback")
 	if r := c.run("worker", "rollback", "w").ends(0); strings.Contains(r.out, "not_executable") {
 		t.Errorf("the rollback printed the error that it undoes: %s", r.out)
-	}
-}
-
-func TestFailingRemark_Stall(t *testing.T) {
-	f := wire.WorkerFailing{Count: 2, NodeID: "a", At: time.Now(), Error: wire.WorkerError{Type: "stalled", Message: "stalled: no heartbeat for 1s"}}
-	if got := failingRemark(f, f.At); !strings.HasPrefix(got, "failing: the run stalled 2 times in a row") {
-		t.Errorf("got %q", got)
 	}
 }

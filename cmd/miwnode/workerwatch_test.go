@@ -2,9 +2,6 @@ package main
 
 import (
 	"testing"
-	"time"
-
-	"github.com/miwnode/miwnode/internal/wire"
 )
 
 func TestWorkerStart_WaitWatchesTheRun(t *testing.T) {
@@ -25,23 +22,4 @@ func TestProcess_WorkerStartWaitsForTheNewRun(t *testing.T) {
 	eventually(t, "it runs", func() bool { return len(c.pids("ran")) == 1 })
 	c.run("worker", "stop", "w").ends(0)
 	c.run("worker", "start", "w", "--wait").ends(1).says("its run failed", "code 3")
-}
-
-func TestRunFailure_EarlierFailure(t *testing.T) {
-	failing := func(at, next int64) wire.Worker {
-		return wire.Worker{State: "running", Failing: &wire.WorkerFailing{At: time.Unix(at, 0), NextTry: new(time.Unix(next, 0))}}
-	}
-	for name, c := range map[string]struct {
-		before, after wire.Worker
-		fails         bool
-	}{
-		"the run after it has lasted": {failing(10, 11), failing(10, 11), false},
-		"the next run has just begun": {failing(10, 99), failing(10, 99), true},
-		"the run has failed again":    {failing(10, 11), failing(97, 98), true},
-		"there was none":              {wire.Worker{}, failing(97, 98), true},
-	} {
-		if got := runFailure(c.before, c.after, time.Unix(100, 0)); (got != nil) != c.fails {
-			t.Errorf("%s: got %v", name, got)
-		}
-	}
 }

@@ -78,3 +78,52 @@ func CheckCommand(argv []string) error {
 	}
 	return fmt.Errorf("%s cannot be run: %w", argv[0], err)
 }
+
+// SubcommandOnly refuses the arguments of a command that only has subcommands.
+func SubcommandOnly(cmd *cobra.Command, args []string) error {
+	if len(args) > 0 {
+		return UnknownCommand(cmd, args[0])
+	}
+	return nil
+}
+
+// NoArgsWithAdvice refuses any argument, with advice on what to do instead.
+func NoArgsWithAdvice(advice string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) > 0 {
+			return UsageError(cmd, "unexpected argument %q: %s", args[0], advice)
+		}
+		return nil
+	}
+}
+
+// AtMostOne accepts no argument, or one that is not empty.
+func AtMostOne(cmd *cobra.Command, args []string) error {
+	if len(args) > 1 {
+		return UsageError(cmd, "unexpected argument %q", args[1])
+	}
+	if slices.Contains(args, "") {
+		return UsageError(cmd, "the argument is empty")
+	}
+	return nil
+}
+
+// CheckByAndReason rejects an author or a reason that cannot be shown in a table.
+func CheckByAndReason(cmd *cobra.Command, by, reason string) error {
+	for _, f := range []struct{ name, text string }{{"by", by}, {"reason", reason}} {
+		switch {
+		case !utf8.ValidString(f.text):
+			return UsageError(cmd, "--%s is %q: it is not valid UTF-8", f.name, f.text)
+		case strings.ContainsFunc(f.text, unicode.IsControl):
+			return UsageError(cmd, "--%s is %q: it contains a control character", f.name, f.text)
+		}
+	}
+	return nil
+}
+
+// CompleteFlag registers by as the completion of a flag, ignoring positional arguments.
+func CompleteFlag(cmd *cobra.Command, flag string, by cobra.CompletionFunc) {
+	_ = cmd.RegisterFlagCompletionFunc(flag, func(cmd *cobra.Command, _ []string, word string) ([]string, cobra.ShellCompDirective) {
+		return by(cmd, nil, word)
+	})
+}

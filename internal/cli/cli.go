@@ -1,5 +1,5 @@
-// Package cli holds the helpers that the commands of miwnode share: exit codes,
-// argument validation, signal handling and formatting.
+// Package cli holds what the commands of miwnode share: the global flags and API calls of [App],
+// tables, paging, errors and exit codes, argument validation and signal handling.
 package cli
 
 import (

@@ -18,33 +18,33 @@ const (
 	ExitSignal        = 128
 )
 
-// ExitError is an error with an exit code. If Err is nil, nothing is printed.
-type ExitError struct {
+// exitError is an error with an exit code. If Err is nil, nothing is printed.
+type exitError struct {
 	Code int
 	Err  error
 }
 
-func (e *ExitError) Error() string {
+func (e *exitError) Error() string {
 	if e.Err == nil {
 		return fmt.Sprintf("exit code %d", e.Code)
 	}
 	return e.Err.Error()
 }
 
-func (e *ExitError) Unwrap() error { return e.Err }
+func (e *exitError) Unwrap() error { return e.Err }
 
 // WithExitCode returns an error that makes the process exit with code. If err is nil,
 // nothing is printed.
-func WithExitCode(code int, err error) error { return &ExitError{Code: code, Err: err} }
+func WithExitCode(code int, err error) error { return &exitError{Code: code, Err: err} }
 
 // UsageError returns an error with the code ExitUsage that refers to the help of cmd.
 func UsageError(cmd *cobra.Command, format string, args ...any) error {
-	return &ExitError{ExitUsage, fmt.Errorf(format+"; see %s --help", append(args, cmd.CommandPath())...)}
+	return &exitError{ExitUsage, fmt.Errorf(format+"; see %s --help", append(args, cmd.CommandPath())...)}
 }
 
 // Flatten returns the errors that were combined with errors.Join, or else err itself.
 func Flatten(err error) []error {
-	if exit, ok := err.(*ExitError); ok && exit.Err != nil { //nolint:errorlint // the wrapper itself is looked through
+	if exit, ok := err.(*exitError); ok && exit.Err != nil { //nolint:errorlint // the wrapper itself is looked through
 		return Flatten(exit.Err)
 	}
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {

@@ -33,3 +33,19 @@ func PrintLine(w io.Writer, format string, args ...any) error {
 	_, err := fmt.Fprintln(w, printable.Escape(fmt.Sprintf(format, args...)))
 	return err
 }
+
+// Age formats the time since at, or returns a dash for the zero time.
+func Age(at time.Time) string {
+	if at.IsZero() {
+		return "-"
+	}
+	return ShortDuration(time.Since(at).Round(time.Second))
+}
+
+// Collect returns the word for each item.
+func Collect[T any](items []T, word func(T) string) (words []string) {
+	for _, item := range items {
+		words = append(words, word(item))
+	}
+	return words
+}
