@@ -25,7 +25,8 @@ func TestLinksNothingOfTheNode(t *testing.T) {
 	deps := strings.Fields(string(out))
 	equal(t, "last package", deps[len(deps)-1], module+"client")
 	for _, dep := range deps[:len(deps)-1] {
-		if !strings.HasPrefix(dep, module+"internal/") && dep != "golang.org/x/sys/unix" {
+		decodesFiles := strings.HasPrefix(dep, "golang.org/x/text/")
+		if !strings.HasPrefix(dep, module+"internal/") && dep != "golang.org/x/sys/unix" && !decodesFiles {
 			t.Errorf("package client depends on %s", dep)
 		}
 	}

@@ -1,5 +1,5 @@
 // Package client takes leases and joins groups through the HTTP API of a cluster. It is for
-// programs that do not embed a node, and links none of the node's dependencies. Such a program
+// programs that do not embed a node, and links only golang.org/x/sys and x/text. Such a program
 // needs no other package of this module. A service that embeds a node uses package
 // [github.com/miwnode/miwnode] instead.
 //

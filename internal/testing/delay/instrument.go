@@ -13,7 +13,7 @@ const BuildTag = "miwdelays"
 
 // packages are the directories that get delays: those that start work or give up grants.
 var packages = []string{
-	".", "api", "client", "coord", "coord/worker", "internal/admin", "internal/app/schedule", "internal/app/service",
+	".", "api", "client", "coord", "coord/worker", "internal/app/schedule", "internal/app/service",
 	"node", "node/internal/lease/propose", "node/internal/lease/session",
 }
 
