@@ -11,3 +11,5 @@ func SetYield(c Cluster, yield func()) (undo func()) {
 	mon.running.yield = yield
 	return mon.unref
 }
+
+const DefaultSettle = defaultSettle

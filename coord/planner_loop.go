@@ -40,7 +40,7 @@ type Planning struct {
 
 // Defaults of Planning.
 const (
-	DefaultSettle   = 250 * time.Millisecond
+	defaultSettle   = 250 * time.Millisecond
 	defaultCoolDown = time.Second
 )
 
@@ -53,7 +53,7 @@ func (p Planning) Validate() error {
 }
 
 func (p Planning) withDefaults() Planning {
-	p.Settle = max(0, cmp.Or(p.Settle, DefaultSettle))
+	p.Settle = max(0, cmp.Or(p.Settle, defaultSettle))
 	p.CoolDown = max(0, cmp.Or(p.CoolDown, defaultCoolDown))
 	p.Backoff = p.Backoff.withDefaults()
 	return p

@@ -131,7 +131,7 @@ func (s *State) runOnce(c *client, cmd *Command, r *Result) *Result {
 	if known {
 		return s.replay(c.results[i], r)
 	}
-	if len(c.results) >= MaxResults {
+	if len(c.results) >= maxResults {
 		s.refuse(r, Errorf(CodeOverloaded, "the limit of %d unacknowledged results for this node has been reached; retry later", len(c.results)))
 		return r
 	}

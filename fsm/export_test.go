@@ -13,3 +13,13 @@ func CatalogHash(specs []Spec) string {
 	hash, _, _ := NewCatalog(specs)
 	return hash
 }
+
+const (
+	MaxJobs              = maxJobs
+	MaxOpenRuns          = maxOpenRuns
+	MaxResults           = maxResults
+	MaxSources           = maxSources
+	MaxWaiters           = maxWaiters
+	MaxWaitersPerKey     = maxWaitersPerKey
+	MaxWorkerConfigBytes = maxWorkerConfigBytes
+)

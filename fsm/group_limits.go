@@ -31,9 +31,9 @@ const (
 	maxPlanInstances    = 10_000
 	maxPlanReasons      = 1_000
 
-	MaxJobs         = 20_000
+	maxJobs         = 20_000
 	MaxJobRuns      = 32 // runs kept per job
-	MaxOpenRuns     = 32 // per grant
+	maxOpenRuns     = 32 // per grant
 	MaxOutcomeBytes = 64
 	MaxDetailBytes  = 512
 	maxRetryDelay   = 366 * 24 * time.Hour

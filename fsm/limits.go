@@ -29,11 +29,11 @@ const (
 	MaxBatchBytes   = 4 << 20
 
 	MaxLeases          = 1_000_000 // barred keys included
-	MaxWaiters         = 1_000_000 // in all queues
-	MaxWaitersPerKey   = 10_000    // a queue is scanned linearly
+	maxWaiters         = 1_000_000 // in all queues
+	maxWaitersPerKey   = 10_000    // a queue is scanned linearly
 	MaxSessions        = 100_000
 	MaxIdempotencyKeys = 10_000
-	MaxResults         = 65_536 // cached results per boot, above its low-water mark
+	maxResults         = 65_536 // cached results per boot, above its low-water mark
 	maxRetiredClients  = 1_024  // client records of removed nodes, below state version 5
 	maxNonMembers      = 128    // client records of non-members without a session
 	maxRivals          = 16     // remembered rival clusters

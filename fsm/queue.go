@@ -56,10 +56,10 @@ func (s *State) enqueue(sess *Session, op *Acquire) error {
 		return nil
 	}
 	c := cost{waiterTable, s.shareFor(sess), requestSize(op.Key, op.Holder, uint16(op.Limit))}
-	if n := s.usage[c.share][waiterTable].records; n >= s.countLimit(MaxWaiters, !sess.Client) {
+	if n := s.usage[c.share][waiterTable].records; n >= s.countLimit(maxWaiters, !sess.Client) {
 		return Errorf(CodeOverloaded, "the limit on waiters has been reached (%d are queued); retry later", n)
 	}
-	if n := s.queueLen(op.Key); n >= s.countLimit(MaxWaitersPerKey, !sess.Client) {
+	if n := s.queueLen(op.Key); n >= s.countLimit(maxWaitersPerKey, !sess.Client) {
 		return Errorf(CodeOverloaded, "the limit on waiters for this key has been reached (%d are queued); retry later", n)
 	}
 	if err := s.checkBudget(cost{}, c, sess); err != nil {

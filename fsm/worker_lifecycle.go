@@ -167,7 +167,7 @@ func (s *State) reloaded(op *ReloadWorker) (w, next *Worker, err error) {
 	if op.Source != "" {
 		src = s.sourceOf(op.Source, op.Sha256, op.By)
 		next.History = append(slices.Clone(w.History), src)
-		next.History = next.History[max(0, len(next.History)-MaxSources):]
+		next.History = next.History[max(0, len(next.History)-maxSources):]
 		next.NextSettings = nil // they were meant for the source that failed to load
 	}
 	if op.Settings != nil {

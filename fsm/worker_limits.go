@@ -13,11 +13,11 @@ const (
 	MaxWorkers           = 10_000
 	maxRuntimeBytes      = 64
 	maxSourceBytes       = 2048
-	MaxSources           = 32 // sources kept in a worker's history
+	maxSources           = 32 // sources kept in a worker's history
 	MaxWorkerArgs        = 256
 	MaxWorkerEnv         = 256
 	MaxWorkerArgBytes    = 64 << 10 // arguments and environment together
-	MaxWorkerConfigBytes = 64 << 10
+	maxWorkerConfigBytes = 64 << 10
 	MaxWorkerTags        = 50 // keys and values have the same limits as labels
 	MaxErrorTypeBytes    = 64
 	MaxWorkerErrorBytes  = 1024
@@ -180,8 +180,8 @@ func checkConfig(config []byte) error {
 	switch {
 	case len(config) == 0:
 		return nil
-	case len(config) > MaxWorkerConfigBytes:
-		return invalid("config", "has %d bytes, at most %d are allowed", len(config), MaxWorkerConfigBytes)
+	case len(config) > maxWorkerConfigBytes:
+		return invalid("config", "has %d bytes, at most %d are allowed", len(config), maxWorkerConfigBytes)
 	case !utf8.Valid(config):
 		return invalid("config", "is not valid UTF-8")
 	case !validJSON(config):

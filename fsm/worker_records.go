@@ -159,7 +159,7 @@ func (w *Worker) consistent() error {
 	loads := w.State == WorkerLoading || w.State == WorkerLoadFailed
 	n := len(w.History)
 	switch {
-	case n == 0, n > MaxSources, w.Attempt == 0, w.Etag == 0:
+	case n == 0, n > maxSources, w.Attempt == 0, w.Etag == 0:
 	case w.Next == nil && (loads || w.Current == nil || w.NextSettings != nil):
 	case w.Current == nil && (w.Wanted() || !loads):
 	case (w.Current == nil) != (w.Loaded == 0), w.Loaded > w.Attempt:

@@ -76,7 +76,7 @@ const (
 
 // Defaults of Config.
 const (
-	DefaultMaxLoads    = 8
+	defaultMaxLoads    = 8
 	defaultLoadTimeout = 5 * time.Minute
 	defaultLoadTries   = 3
 	defaultLoadBackoff = 200 * time.Millisecond
@@ -108,7 +108,7 @@ func (c Config) Validate() error {
 		seen[name] = true
 	}
 	if c.MaxLoads < 0 {
-		bad("MaxLoads is %d: it must be positive, or 0 for %d", c.MaxLoads, DefaultMaxLoads)
+		bad("MaxLoads is %d: it must be positive, or 0 for %d", c.MaxLoads, defaultMaxLoads)
 	}
 	if c.LoadTries < 0 {
 		bad("LoadTries is %d: it must be positive, or 0 for %d", c.LoadTries, defaultLoadTries)
@@ -128,7 +128,7 @@ func (c Config) Validate() error {
 }
 
 func (c Config) withDefaults(cl coord.Cluster) Config {
-	c.MaxLoads = cmp.Or(c.MaxLoads, DefaultMaxLoads)
+	c.MaxLoads = cmp.Or(c.MaxLoads, defaultMaxLoads)
 	c.LoadTimeout = cmp.Or(c.LoadTimeout, defaultLoadTimeout)
 	c.LoadTries = cmp.Or(c.LoadTries, defaultLoadTries)
 	c.LoadBackoff = cmp.Or(c.LoadBackoff, defaultLoadBackoff)

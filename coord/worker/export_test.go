@@ -1,0 +1,3 @@
+package worker
+
+const DefaultMaxLoads = defaultMaxLoads
