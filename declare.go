@@ -26,8 +26,9 @@ import (
 //   - [coord.Lease.Heartbeat]: a sign of progress, for work that has a StallTimeout
 //   - [coord.Lease.Record]: counts one tick of a job, for [App.Jobs]
 //   - [coord.Lease.Release]: gives up a lease from [App.Acquire]; the App releases those of declared work
+//   - [coord.Lease.Transfer]: passes the lease to an instance that waits for it
 //
-// This package has the errors that they name, such as [ErrLost], [ErrRevoked] and [ErrUncertain].
+// This package repeats their common errors, such as [ErrLost], [ErrRevoked] and [ErrUncertain].
 type Lease = coord.Lease
 
 // SingletonConfig configures [App.Singleton] and [App.Once]. Its common fields are durations:

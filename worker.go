@@ -75,6 +75,7 @@ func (a *App) Worker(name string, work func(ctx context.Context, r WorkerRun) er
 //	app.AddRuntime(execrt.Default()) // commands
 //	app.AddRuntime(wasmrt.Default()) // WASI modules
 //
+// Those packages are in github.com/miwnode/miwnode/coord/worker.
 // Anyone with access to the API or the cluster port can then run code in it. Without this call,
 // the replica runs only the functions that it declares.
 func (a *App) AddRuntime(r worker.Runtime) {

@@ -12,8 +12,7 @@
 // The http.Server that serves it should set [ConnContext].
 //
 // [Server] serves the handler on a unix socket in the node's data directory and on a TCP
-// address. [WithCatalog] and [WithArtifacts] connect the handler
-// to the node's own workers; without them it can still manage workers that run on other nodes.
+// address. A handler without an App manages only workers that run on other nodes.
 // openapi.yaml describes every route and field. [OpenAPI] returns it, and tests check it
 // against the code.
 //

@@ -17,7 +17,7 @@ import (
 	"github.com/miwnode/miwnode/internal/guard"
 )
 
-// Spawner starts commands under a guard. *node.Node implements it with the node's guard.
+// Spawner starts commands under a guard. Only *node.Node implements it.
 type Spawner interface {
 	Spawn(context.Context, guard.Spec) (*guard.Process, error)
 }

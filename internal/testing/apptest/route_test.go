@@ -89,6 +89,25 @@ func TestRoute_OwnerSeesTheOriginalRequest(t *testing.T) {
 	})
 }
 
+func TestGroup_OwnerAgreesWithShardKey(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		app := c.Node(0).App()
+		g := app.Group("g", miwnode.Shards(4), func(ctx context.Context, _ string, l *miwnode.Lease) error {
+			return miwnode.Serve(ctx, l, http.NotFoundHandler())
+		})
+		c.Node(0).Go(app.Run)
+		for _, id := range []string{"", "a", "b", "g/0", "\x00"} {
+			c.WaitOwner(g.ShardKey(id))
+			want, err := app.Owner(t.Context(), g.ShardKey(id))
+			expectErr(t, err, nil)
+			if got, err := g.Owner(t.Context(), id); got != want || err != nil {
+				t.Errorf("Owner(%q) = %+v, %v; want %+v", id, got, err, want)
+			}
+		}
+	})
+}
+
 func TestRoute_DeployFailsAndRepeatsNoRequest(t *testing.T) {
 	t.Parallel()
 	var log lines
