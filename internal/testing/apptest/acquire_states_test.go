@@ -272,7 +272,7 @@ func TestAcquire_IdleLockSessionIsClosedAfterAnUndrain(t *testing.T) {
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		app := startApps(c)[0]
-		for range 2 {
+		for range 20 { // the end of the session must not overtake the result of the release
 			c.Drain(0)
 			l := mustAcquire(t, app, "k")
 			record, _ := c.Node(0).View().Lease("k")

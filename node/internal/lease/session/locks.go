@@ -73,7 +73,8 @@ func (m *Manager) forgetLockSession(ctx context.Context, id string) {
 	m.locks.all.Delete(id)
 }
 
-// idleLockSession reports whether the lock session s has no further use. m.mu must be held.
+// idleLockSession reports whether the lock session s, which has no lease or run, has no further use.
+// m.mu must be held.
 func (m *Manager) idleLockSession(view *fsm.View, s *fsm.Session, now time.Duration) bool {
 	for range s.Awaited() {
 		return false
@@ -82,7 +83,7 @@ func (m *Manager) idleLockSession(view *fsm.View, s *fsm.Session, now time.Durat
 	unmarked := live && !own.Draining() && !own.Cordoned()
 	// A caller of LockSession may be about to acquire a lock under s.
 	recentlyChosen := now-m.locks.chosen <= m.timing.SessionTTL
-	return unmarked && s.LeaseCount() == 0 && !recentlyChosen
+	return unmarked && !recentlyChosen
 }
 
 // LockDeadline returns the earliest time at which a run under a lock session must stop, or the maximum
