@@ -1,6 +1,7 @@
 package voters
 
 import (
+	"bytes"
 	"encoding/json"
 	"os"
 	"os/exec"
@@ -44,7 +45,8 @@ func TestSearch_FindsReleasedFaults(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"plan.go", "placement.go", "preferred.go"} {
-		replace[name] = write(name, must(exec.Command("git", "show", release030+":node/internal/voters/"+name).Output()))
+		source := must(exec.Command("git", "show", release030+":node/internal/voters/"+name).Output())
+		replace[name] = write(name, bytes.ReplaceAll(source, []byte("/fsm/fsmpb"), []byte("/internal/pb/fsmpb")))
 	}
 	replace["search_inputs_test.go"] = write("inputs.go", []byte(inputs030))
 	overlay, binary := write("overlay.json", must(json.Marshal(map[string]any{"Replace": replace}))), filepath.Join(dir, "search")
