@@ -58,7 +58,7 @@ var binary = sync.OnceValues(func() (string, error) {
 	bin := filepath.Join(dir, "miwnode")
 	ldflags := "-ldflags=-w"
 	if !soak.Enabled() {
-		ldflags += " -X github.com/miwnode/miwnode/jepsen.tortureSlack=" + busySlack.String()
+		ldflags += " -X github.com/miwnode/miwnode/jepsen/internal/harness.tortureSlack=" + busySlack.String()
 	}
 	out, err := exec.Command("go", "build", ldflags, "-o", bin, "../cmd/miwnode").CombinedOutput()
 	if err != nil {

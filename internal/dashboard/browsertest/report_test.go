@@ -26,10 +26,12 @@ func TestTortureReport(t *testing.T) {
 	if out, err := exec.Command(binary, "torture", "--check", dir).CombinedOutput(); !strings.Contains(string(out), "guarantees violated") {
 		t.Fatalf("torture --check: %v\n%s", err, out)
 	}
-	server := httptest.NewServer(http.FileServer(http.Dir(dir)))
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		http.ServeFile(w, r, filepath.Join(dir, "report.html")) // also as the icon that the browser requests
+	}))
 	defer server.Close()
 	p := newTab(t)
-	p.do(chromedp.Navigate(server.URL + "/report.html"))
+	p.do(chromedp.Navigate(server.URL))
 	p.see(".labels", "calls/s leader n1 n2 n3 mailer$")
 	p.pointAtLastRow(0.9)
 	p.see(".tip", "^mailer in <u> token 2 .* overlaps the previous run by 1 s$")
