@@ -130,7 +130,7 @@ func (s *lifecycleSim) configure(i int, c *node.Config) {
 	case r.stranger:
 		c.Join, c.BootstrapExpect = []string{strangerJoinName}, 3
 	case r.alone:
-		c.Join, c.BootstrapExpect = nil, 0
+		c.Join, c.BootstrapExpect = nil, 1
 	default:
 		c.Join, c.BootstrapExpect, c.Ephemeral = s.cfg.join(), s.cfg.expect(), s.cfg.ephemeral
 	}
