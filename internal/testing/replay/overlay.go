@@ -20,7 +20,8 @@ var edits = []edit{
 	// cryptotest.SetGlobalRandom seeds. Threads start at any time, so they must not draw from it.
 	{"runtime/rand.go", 1, "globalRand.state.Init(*seed)", "clear(seed[:]); $0"},
 	{"runtime/rand.go", 1, "func rand() uint64 {", seededRand + "func unusedRand() uint64 {"},
-	{"runtime/rand.go", 1, "mp.cheaprand = rand()", "mp.cheaprand = seed[0]"},
+	{"runtime/rand.go", 1, "mp.cheaprand = uint32(rand())", "mp.cheaprand = uint32(seed[0])"},
+	{"runtime/rand.go", 1, "mp.cheaprand64 = rand()", "mp.cheaprand64 = seed[1]"},
 	{"testing/cryptotest/rand.go", 1, `"sync"`, `$0; "runtime"`},
 	{"testing/cryptotest/rand.go", 1, "randSetTestingReader(r)", "$0; runtime.StartReplay(seed)"},
 
@@ -44,9 +45,9 @@ var edits = []edit{
 	// Addresses vary, so all keys that contain one get the same hash. Their map must fit in one
 	// table, because a full table is split by hash.
 	{"internal/runtime/maps/map.go", 5, "typ.Hasher(", "replayHash(typ, "},
-	{"internal/runtime/maps/runtime.go", 3, "typ.Hasher(", "replayHash(typ, "},
-	{"internal/runtime/maps/runtime_fast32.go", 4, "typ.Hasher(", "replayHash(typ, "},
-	{"internal/runtime/maps/runtime_fast64.go", 4, "typ.Hasher(", "replayHash(typ, "},
+	{"internal/runtime/maps/runtime.go", 2, "typ.Hasher(", "replayHash(typ, "},
+	{"internal/runtime/maps/runtime_fast32.go", 3, "if memHashAESImplemented &&", "if hasAddress(typ.Key) { hash = m.seed } else $0"},
+	{"internal/runtime/maps/runtime_fast64.go", 3, "if memHashAESImplemented &&", "if hasAddress(typ.Key) { hash = m.seed } else $0"},
 	{"internal/runtime/maps/table.go", 4, "typ.Hasher(", "replayHash(typ, "},
 	{"internal/runtime/maps/table.go", 1, "const maxTableCapacity = 1024", "const maxTableCapacity = 8192" + replayHash},
 	{
@@ -93,7 +94,7 @@ func MakeMutexWaitsDurable() {
 // seededRand replaces runtime.rand with the generator wyrand.
 const seededRand = `func rand() uint64 {
 	replayState += 0xa0761d6478bd642f
-	hi, lo := math.Mul64(replayState, replayState^0xe7037ed1a0b428db)
+	hi, lo := bits.Mul64(replayState, replayState^0xe7037ed1a0b428db)
 	return hi ^ lo
 }
 
