@@ -59,7 +59,7 @@ func TestHeaders_ShareABudget(t *testing.T) {
 			}
 		}
 		const head = "POST / HTTP/1.1\r\nHost: h\r\n"
-		lines := "a:\r\n" + strings.Repeat(" a\r\n", 14_999) // one field, because Go 1.27 refuses more than 500
+		lines := "a:\r\n" + strings.Repeat(" a\r\n", 14_999) // one field, because net/http refuses more than 500
 		for range 9 {                                        // an idle connection holds nothing
 			expect(head+lines+"\r\n", 200, "")
 		}

@@ -8,8 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/pb/fsmpb"
@@ -41,7 +40,7 @@ func (c *call) openSession(req wire.OpenSessionRequest) (any, int, error) {
 		op.Labels = append(op.Labels, &fsmpb.Label{Key: k, Value: req.Labels[k]})
 	}
 	if req.Instance {
-		op.InstanceId = "http:" + cmp.Or(req.Name, "session") + ":" + uuid.NewString()
+		op.InstanceId = "http:" + cmp.Or(req.Name, "session") + ":" + uuid.New().String()
 	}
 	began := c.h.load.begin()
 	res, err := c.propose(op)

@@ -13,7 +13,7 @@ import (
 func module(t *testing.T, a, moved string) *apidiff.Module {
 	dir := t.TempDir()
 	err := os.CopyFS(dir, fstest.MapFS{
-		"go.mod":                {Data: []byte("module m\ngo 1.26\n")},
+		"go.mod":                {Data: []byte("module m\ngo 1.27\n")},
 		"a/a.go":                {Data: []byte("package a\n" + a)},
 		"b/b.go":                {Data: []byte("package b\nimport \"m/a\"\nfunc F(a.T) {}")},
 		"internal/group/x/x.go": {Data: []byte("package x\n" + moved)},

@@ -19,7 +19,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: 1.26.x
+          go-version: 1.27.x
           cache: false # root has caches of its own
       # Root installs the missing packages, and creates network namespaces and mounts for the tests.
       - run: sudo env "PATH=$PATH" .ci/run full

@@ -19,7 +19,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: 1.26.x
+          go-version: 1.27.x
           cache: false # root has caches of its own
       - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends spin nftables
       # Root creates network namespaces and mounts for the tests.
@@ -34,7 +34,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: 1.26.x
+          go-version: 1.27.x
       - run: make fuzz
       - name: Keep the failing input
         if: failure()

@@ -9,8 +9,7 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 )
 
 // Identity identifies this node. Nonce and InstanceID belong to this process; Record is saved
@@ -246,7 +245,7 @@ func newInstanceID() string {
 	if err != nil || host == "" {
 		host = "localhost"
 	}
-	return fmt.Sprintf("%s:%d:%s", host, os.Getpid(), uuid.NewString())
+	return fmt.Sprintf("%s:%d:%s", host, os.Getpid(), uuid.New().String())
 }
 
 // RandomHex returns n random bytes in hexadecimal.

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -27,7 +27,7 @@ import (
 //
 // blocked is the reason why the attempt failed. err is an error of the node's storage.
 func (j *Joiner) bootstrap(ctx context.Context, set []*nodepb.Peer) (blocked, err error) {
-	want := bootstrap.Commitment{ClusterID: uuid.NewString(), Initiator: j.Ident.ID, Version: bootstrap.CommonVersion(set)}
+	want := bootstrap.Commitment{ClusterID: uuid.New().String(), Initiator: j.Ident.ID, Version: bootstrap.CommonVersion(set)}
 	for _, p := range set {
 		want.Members = append(want.Members, p.NodeId)
 	}

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"sort"
 	"sync"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -89,7 +89,7 @@ func (r *Recorder) Loaded(v *fsm.View) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.current = History{loadID: uuid.NewString(), sums: []Sum{sum}}
+	r.current = History{loadID: uuid.New().String(), sums: []Sum{sum}}
 }
 
 // Applied adds the checksum for an applied entry and the events that it produced. Loaded must
