@@ -67,7 +67,7 @@ func TestRecoveryJob(t *testing.T) {
 	}
 	checkType(t, job.TypeMeta, "batch/v1", "Job")
 	got, want := job.Spec.Template.Spec, s.Spec.Template.Spec
-	if !reflect.DeepEqual(got.SecurityContext, want.SecurityContext) || got.Containers[0].VolumeMounts[0] != want.Containers[0].VolumeMounts[0] {
+	if !reflect.DeepEqual(got.SecurityContext, want.SecurityContext) || !reflect.DeepEqual(got.Containers[0].VolumeMounts[0], want.Containers[0].VolumeMounts[0]) {
 		t.Error("the Job must use the volume as the same user and at the same path as the StatefulSet")
 	}
 	if claim := s.Spec.VolumeClaimTemplates[0].Name + "-" + s.Name + "-0"; got.Volumes[0].PersistentVolumeClaim.ClaimName != claim {
