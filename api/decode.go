@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"maps"
@@ -71,10 +72,8 @@ func decodeStruct(raw json.RawMessage, v reflect.Value, path string) error {
 	fields := jsonFields(v.Type())
 	seen := make([]bool, v.NumField())
 	for quoted, value := range elements(raw) {
-		name, err := unquote(bytes.TrimSpace(quoted))
-		if err != nil {
-			return invalid("the body is not JSON: %v", err)
-		}
+		text, _ := jsontext.AppendUnquote(nil, bytes.TrimSpace(quoted)) // invalid Unicode is replaced, and matches no field
+		name := string(text)
 		full := name
 		if path != "" {
 			full = path + "." + name
@@ -146,7 +145,7 @@ func decodeValue(raw json.RawMessage, v reflect.Value, path string) error {
 	case freeText[path]:
 	case !utf8.Valid(raw):
 		return invalid("%s is not valid UTF-8", path)
-	case hasLoneSurrogate(raw):
+	case !raw.IsValid(jsontext.AllowDuplicateNames(true)): // the only fault that is left
 		return invalid("%s has half of a surrogate pair, which is not valid Unicode", path)
 	}
 	return nil

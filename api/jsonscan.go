@@ -2,11 +2,7 @@ package api
 
 import (
 	"bytes"
-	"encoding/json"
 	"iter"
-	"strconv"
-	"unicode"
-	"unicode/utf16"
 	"unicode/utf8"
 )
 
@@ -52,16 +48,6 @@ func literal(raw []byte) (text []byte, ok bool) {
 	return raw[1 : len(raw)-1], true
 }
 
-// unquote decodes a string.
-func unquote(raw []byte) (string, error) {
-	if text, ok := literal(raw); ok {
-		return string(text), nil
-	}
-	var s string
-	err := json.Unmarshal(raw, &s)
-	return s, err
-}
-
 // countElements returns the length of an array or object, and 0 for other values.
 func countElements(raw []byte) (n int) {
 	if raw[0] == '[' || raw[0] == '{' {
@@ -70,28 +56,4 @@ func countElements(raw []byte) (n int) {
 		}
 	}
 	return n
-}
-
-// hasLoneSurrogate reports whether raw escapes half of a surrogate pair, which
-// encoding/json would silently replace.
-func hasLoneSurrogate(raw []byte) bool {
-	escaped := func(i int) rune {
-		if !bytes.HasPrefix(raw[i:], []byte(`\u`)) {
-			return 0
-		}
-		r, _ := strconv.ParseUint(string(raw[i+2:i+6]), 16, 16) // valid JSON has four digits here
-		return rune(r)
-	}
-	for i := 0; i < len(raw); i++ {
-		if raw[i] != '\\' {
-			continue
-		}
-		if r := escaped(i); utf16.IsSurrogate(r) {
-			if i += len(`\u0000`); utf16.DecodeRune(r, escaped(i)) == unicode.ReplacementChar {
-				return true
-			}
-		}
-		i++
-	}
-	return false
 }

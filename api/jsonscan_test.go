@@ -7,6 +7,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/miwnode/miwnode/internal/config/userfile"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
@@ -14,26 +15,31 @@ import (
 func FuzzJSONScan(f *testing.F) {
 	for _, s := range []string{
 		`[]`, `{ }`, ` [ 1 , [2,{"a":3}] ,"],\"\\" ] `, `{"a:" : {"b":[]}, "\u0061":null}`, `{"workloads":[{"key":"a","labels":{"k":"v"}},null]}`,
-		`"\ud83d\ude00"`, `"\ud83d"`, `"\ude00\ud83d"`, `"\\ud83d"`, `"\ud83d\n"`, `{} {}`, "\v{}",
+		`"\ud83d\ude00"`, `"\ud83d"`, `"\ude00\ud83d"`, `"\\ud83d"`, `"\ud83d\n"`, `{} {}`, "\v{}", "\xff\xfe", "\ufeff{}",
 	} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		raw := bytes.TrimSpace(body)
 		err := decodeJSON(body, new(wire.PutGroupRequest))
+		if text, err := userfile.Decode(body); err == nil {
+			body = text
+		}
+		raw := bytes.TrimSpace(body)
 		if !json.Valid(body) || !utf8.Valid(body) {
 			if err == nil && len(raw) > 0 {
 				t.Fatal("invalid JSON was accepted")
 			}
 			return
 		}
-		lone := hasLoneSurrogate(raw)
 		dec := json.NewDecoder(bytes.NewReader(raw))
 		switch first, _ := dec.Token(); first := first.(type) {
 		case string:
 			written := bytes.ContainsRune(raw, utf8.RuneError) || bytes.Contains(bytes.ToLower(raw), []byte(`\ufffd`))
-			if !written && lone != strings.ContainsRune(first, utf8.RuneError) {
-				t.Fatalf("hasLoneSurrogate = %v for %q", lone, first)
+			err := decodeJSON([]byte(`{"name":`+string(raw)+`}`), new(struct {
+				Name string `json:"name"`
+			}))
+			if !written && (err != nil) != strings.ContainsRune(first, utf8.RuneError) {
+				t.Fatalf("got %v for %q", err, first)
 			}
 		case json.Delim:
 			for name, value := range elements(raw) {

@@ -29,14 +29,13 @@ func Join(key string, slot int) string { return key + "#" + strconv.Itoa(slot) }
 // Split is the inverse of Join. It returns leaseKey, 0 and false if leaseKey does not have that
 // form. An ordinary key can have the form too.
 func Split(leaseKey string) (key string, slot int, ok bool) {
-	i := strings.LastIndexByte(leaseKey, '#')
-	if i <= 0 {
+	key, digits, found := strings.CutLast(leaseKey, "#")
+	if !found || key == "" {
 		return leaseKey, 0, false
 	}
-	digits := leaseKey[i+1:]
 	slot, err := strconv.Atoi(digits)
 	if err != nil || slot < 0 || slot >= MaxLimit || strconv.Itoa(slot) != digits {
 		return leaseKey, 0, false
 	}
-	return leaseKey[:i], slot, true
+	return key, slot, true
 }
