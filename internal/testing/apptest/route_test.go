@@ -17,6 +17,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/miwnode/miwnode"
@@ -599,7 +600,7 @@ func TestGroup_RouteAndOwner(t *testing.T) {
 			n.Serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handlers[r.FormValue("to")].ServeHTTP(w, r) }))
 			return app.Run(ctx)
 		})
-		time.Sleep(20 * time.Second)
+		synctest.Sleep(20 * time.Second)
 		for i, own := range groups {
 			for _, name := range []string{"rooms", "regions"} {
 				for _, id := range []string{"lobby", "eu", "us", "ap", "rooms/0"} {
