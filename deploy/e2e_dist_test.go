@@ -132,7 +132,7 @@ func testLicenses(t *testing.T, dir string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := []string{"Mozilla Public License, version 2.0", "--- COPYRIGHT ---", "--- internal/github.com/golang/gddo/LICENSE ---"}
+	want := []string{"Mozilla Public License, version 2.0", "--- COPYRIGHT ---", "--- NOTICE ---", "--- PATENTS ---"}
 	for _, module := range info.Deps {
 		want = append(want, "Source: https://pkg.go.dev/"+module.Path+"@"+module.Version)
 	}
