@@ -72,7 +72,8 @@ func decodeStruct(raw json.RawMessage, v reflect.Value, path string) error {
 	fields := jsonFields(v.Type())
 	seen := make([]bool, v.NumField())
 	for quoted, value := range elements(raw) {
-		text, _ := jsontext.AppendUnquote(nil, bytes.TrimSpace(quoted)) // invalid Unicode is replaced, and matches no field
+		// The only error is invalid Unicode. It is replaced by U+FFFD, so the name matches no field.
+		text, _ := jsontext.AppendUnquote(make([]byte, 0, 32), bytes.TrimSpace(quoted))
 		name := string(text)
 		full := name
 		if path != "" {
@@ -145,7 +146,7 @@ func decodeValue(raw json.RawMessage, v reflect.Value, path string) error {
 	case freeText[path]:
 	case !utf8.Valid(raw):
 		return invalid("%s is not valid UTF-8", path)
-	case !raw.IsValid(jsontext.AllowDuplicateNames(true)): // the only fault that is left
+	case !raw.IsValid(jsontext.AllowDuplicateNames(true)): // raw is valid JSON and UTF-8, so only an escape can fail
 		return invalid("%s has half of a surrogate pair, which is not valid Unicode", path)
 	}
 	return nil
