@@ -61,6 +61,8 @@ type (
 	RecordSleep   = fsmpb.RecordSleep
 	RecordRuns    = fsmpb.RecordRuns
 	DeleteGroup   = fsmpb.DeleteGroup
+	ReportLoads   = fsmpb.ReportLoads
+	ForgetLoads   = fsmpb.ForgetLoads
 
 	CreateWorker  = fsmpb.CreateWorker
 	StartWorker   = fsmpb.StartWorker
@@ -88,6 +90,7 @@ type (
 	WorkloadSpec  = fsmpb.WorkloadSpec
 	GroupSettings = fsmpb.GroupSettings
 	Assignment    = fsmpb.Assignment
+	LoadReport    = fsmpb.LoadReport
 )
 
 // JobFailure describes a failed run of a job, in [RecordJob] and in [JobRun]. It
@@ -187,6 +190,8 @@ func Needs(op Op) uint32 {
 		return stateversion.Checkpoints
 	case *PauseSingleton:
 		return stateversion.SingletonPause
+	case *ReportLoads, *ForgetLoads:
+		return stateversion.Loads
 	case *RecordHold:
 		return stateversion.MinHold
 	case *Release:

@@ -64,6 +64,10 @@ func checkGroupOp(op Op) error {
 			checkText("message", op.Message, 0, MaxFailureBytes))
 	case *ForgetFailure:
 		return first(checkGroupName(op.Group), checkWorkloadKey(op.Workload), checkNonZero("token", op.Token), checkID("session_id", op.SessionId))
+	case *ReportLoads:
+		return checkReportLoads(op)
+	case *ForgetLoads:
+		return checkGroupName(op.Group)
 	case *RecordJob:
 		return checkRecordJob(op)
 	case *RecordOverlap:

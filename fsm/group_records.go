@@ -87,6 +87,7 @@ func (g *group) record() *fsmpb.GroupRecord {
 		PlannerName:       g.Planner.Name,
 		ClientRole:        g.share == clientShare,
 		CompatibleInputs:  g.compatible,
+		LoadsRevision:     g.LoadsRevision,
 	}
 }
 
@@ -104,6 +105,7 @@ func (l *loader) headOf(r *fsmpb.GroupRecord) GroupHead {
 		PlannedInputs:   r.PlannedInputs,
 		PlannedRevision: r.PlannedRevision,
 		PlannedAt:       r.PlannedAt,
+		LoadsRevision:   r.LoadsRevision,
 		Planner:         l.identity(Identity{InstanceID: r.PlannerInstanceId, NodeID: r.PlannerNodeId, Name: r.PlannerName}),
 	}
 }
@@ -123,6 +125,7 @@ func (m *Member) record() *fsmpb.MemberRecord {
 		JoinedRevision: m.JoinedRevision,
 		JoinedAt:       m.JoinedAt,
 		ClientRole:     m.share == clientShare,
+		Reports:        m.Reports,
 	}
 }
 
@@ -140,6 +143,9 @@ func (st *workloadState) record() *fsmpb.WorkloadRecord {
 			Revision: o.Revision, At: o.At, Reason: fsmpb.EndReason(o.Reason),
 		}
 	}
+	if st.load.Measured {
+		r.Load = &fsmpb.LoadRecord{Rate: st.load.Rate, Bursty: st.load.Bursty}
+	}
 	return r
 }
 
@@ -156,6 +162,9 @@ func (l *loader) stateOf(r *fsmpb.WorkloadRecord) *workloadState {
 			Identity: l.identity(Identity{InstanceID: o.InstanceId, NodeID: o.NodeId, Name: o.Name}),
 			Client:   o.Client, Revision: o.Revision, At: o.At, Reason: EndReason(o.Reason),
 		}
+	}
+	if r.Load != nil {
+		st.load = Load{Rate: r.Load.Rate, Bursty: r.Load.Bursty, Measured: true}
 	}
 	return st
 }
@@ -290,6 +299,7 @@ func (l *loader) member(r *fsmpb.MemberRecord) error {
 	}
 	m := memberOf(r.Join, catalog)
 	m.SessionID, m.JoinedRevision, m.JoinedAt, m.share = sess.ID, r.JoinedRevision, r.JoinedAt, shareOf(r.ClientRole)
+	m.Reports = r.Reports
 	g := l.group
 	if (g.derived != nil) != (len(m.Runtimes) > 0) {
 		return errors.New("a member must declare runtimes if and only if it is in the workers group")

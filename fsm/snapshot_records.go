@@ -89,6 +89,7 @@ func (c *cluster) record() *fsmpb.ClusterRecord {
 		GrantBarMs:      c.grantBar.Milliseconds(),
 		GrantBarReason:  c.barReason,
 		Rivals:          rivals,
+		CrashSearch:     c.search.record(),
 	}
 }
 
@@ -112,6 +113,7 @@ func clusterOf(r *fsmpb.ClusterRecord) cluster {
 		grantBar:   milliseconds(r.GrantBarMs),
 		barReason:  r.GrantBarReason,
 		rivals:     rivals,
+		search:     searchOf(r.CrashSearch),
 	}
 }
 

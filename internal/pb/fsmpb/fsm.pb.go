@@ -554,6 +554,8 @@ type Command struct {
 	//	*Command_RecordOverlap
 	//	*Command_RecordStuck
 	//	*Command_DeleteGroup
+	//	*Command_ReportLoads
+	//	*Command_ForgetLoads
 	//	*Command_CreateWorker
 	//	*Command_StartWorker
 	//	*Command_StopWorker
@@ -939,6 +941,24 @@ func (x *Command) GetDeleteGroup() *DeleteGroup {
 	return nil
 }
 
+func (x *Command) GetReportLoads() *ReportLoads {
+	if x != nil {
+		if x, ok := x.Op.(*Command_ReportLoads); ok {
+			return x.ReportLoads
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetForgetLoads() *ForgetLoads {
+	if x != nil {
+		if x, ok := x.Op.(*Command_ForgetLoads); ok {
+			return x.ForgetLoads
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetCreateWorker() *CreateWorker {
 	if x != nil {
 		if x, ok := x.Op.(*Command_CreateWorker); ok {
@@ -1237,6 +1257,14 @@ type Command_DeleteGroup struct {
 	DeleteGroup *DeleteGroup `protobuf:"bytes,63,opt,name=delete_group,json=deleteGroup,proto3,oneof"`
 }
 
+type Command_ReportLoads struct {
+	ReportLoads *ReportLoads `protobuf:"bytes,64,opt,name=report_loads,json=reportLoads,proto3,oneof"`
+}
+
+type Command_ForgetLoads struct {
+	ForgetLoads *ForgetLoads `protobuf:"bytes,65,opt,name=forget_loads,json=forgetLoads,proto3,oneof"`
+}
+
 type Command_CreateWorker struct {
 	CreateWorker *CreateWorker `protobuf:"bytes,70,opt,name=create_worker,json=createWorker,proto3,oneof"`
 }
@@ -1374,6 +1402,10 @@ func (*Command_RecordOverlap) isCommand_Op() {}
 func (*Command_RecordStuck) isCommand_Op() {}
 
 func (*Command_DeleteGroup) isCommand_Op() {}
+
+func (*Command_ReportLoads) isCommand_Op() {}
+
+func (*Command_ForgetLoads) isCommand_Op() {}
 
 func (*Command_CreateWorker) isCommand_Op() {}
 
@@ -3920,6 +3952,182 @@ func (x *ForgetFailure) GetSessionId() string {
 	return ""
 }
 
+// ReportLoads stores the loads that a member has measured, and marks it as one that reports. A load
+// whose token is not that of the member's current grant is skipped. Since state version 16.
+type ReportLoads struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	SessionId     string                 `protobuf:"bytes,2,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
+	Loads         []*LoadReport          `protobuf:"bytes,3,rep,name=loads,proto3" json:"loads,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportLoads) Reset() {
+	*x = ReportLoads{}
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportLoads) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportLoads) ProtoMessage() {}
+
+func (x *ReportLoads) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportLoads.ProtoReflect.Descriptor instead.
+func (*ReportLoads) Descriptor() ([]byte, []int) {
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *ReportLoads) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *ReportLoads) GetSessionId() string {
+	if x != nil {
+		return x.SessionId
+	}
+	return ""
+}
+
+func (x *ReportLoads) GetLoads() []*LoadReport {
+	if x != nil {
+		return x.Loads
+	}
+	return nil
+}
+
+// LoadReport is the measured load of one workload.
+type LoadReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Workload      string                 `protobuf:"bytes,1,opt,name=workload,proto3" json:"workload,omitempty"`
+	Token         uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
+	Rate          float64                `protobuf:"fixed64,3,opt,name=rate,proto3" json:"rate,omitempty"`    // per second, in the unit of the group
+	Bursty        bool                   `protobuf:"varint,4,opt,name=bursty,proto3" json:"bursty,omitempty"` // it is idle most of the time
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoadReport) Reset() {
+	*x = LoadReport{}
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoadReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoadReport) ProtoMessage() {}
+
+func (x *LoadReport) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoadReport.ProtoReflect.Descriptor instead.
+func (*LoadReport) Descriptor() ([]byte, []int) {
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *LoadReport) GetWorkload() string {
+	if x != nil {
+		return x.Workload
+	}
+	return ""
+}
+
+func (x *LoadReport) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *LoadReport) GetRate() float64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+func (x *LoadReport) GetBursty() bool {
+	if x != nil {
+		return x.Bursty
+	}
+	return false
+}
+
+// ForgetLoads deletes the loads of a group. It is refused if a member reports. Since state version 16.
+type ForgetLoads struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForgetLoads) Reset() {
+	*x = ForgetLoads{}
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForgetLoads) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForgetLoads) ProtoMessage() {}
+
+func (x *ForgetLoads) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForgetLoads.ProtoReflect.Descriptor instead.
+func (*ForgetLoads) Descriptor() ([]byte, []int) {
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *ForgetLoads) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
 // RecordJob records an execution of a job. The outcome "started" opens a run, and the next
 // record under the same token closes it. If the lease ends first, the run is closed as "lost".
 type RecordJob struct {
@@ -3941,7 +4149,7 @@ type RecordJob struct {
 
 func (x *RecordJob) Reset() {
 	*x = RecordJob{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[37]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3953,7 +4161,7 @@ func (x *RecordJob) String() string {
 func (*RecordJob) ProtoMessage() {}
 
 func (x *RecordJob) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[37]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3966,7 +4174,7 @@ func (x *RecordJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordJob.ProtoReflect.Descriptor instead.
 func (*RecordJob) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{37}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RecordJob) GetKey() string {
@@ -4038,7 +4246,7 @@ type JobFailure struct {
 
 func (x *JobFailure) Reset() {
 	*x = JobFailure{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[38]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4050,7 +4258,7 @@ func (x *JobFailure) String() string {
 func (*JobFailure) ProtoMessage() {}
 
 func (x *JobFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[38]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4063,7 +4271,7 @@ func (x *JobFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailure.ProtoReflect.Descriptor instead.
 func (*JobFailure) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{38}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *JobFailure) GetCount() uint32 {
@@ -4109,7 +4317,7 @@ type DefineSchedule struct {
 
 func (x *DefineSchedule) Reset() {
 	*x = DefineSchedule{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[39]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4121,7 +4329,7 @@ func (x *DefineSchedule) String() string {
 func (*DefineSchedule) ProtoMessage() {}
 
 func (x *DefineSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[39]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4134,7 +4342,7 @@ func (x *DefineSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DefineSchedule.ProtoReflect.Descriptor instead.
 func (*DefineSchedule) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{39}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DefineSchedule) GetName() string {
@@ -4191,7 +4399,7 @@ type ClaimSchedule struct {
 
 func (x *ClaimSchedule) Reset() {
 	*x = ClaimSchedule{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[40]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4203,7 +4411,7 @@ func (x *ClaimSchedule) String() string {
 func (*ClaimSchedule) ProtoMessage() {}
 
 func (x *ClaimSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[40]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4216,7 +4424,7 @@ func (x *ClaimSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimSchedule.ProtoReflect.Descriptor instead.
 func (*ClaimSchedule) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{40}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ClaimSchedule) GetName() string {
@@ -4288,7 +4496,7 @@ type TriggerSchedule struct {
 
 func (x *TriggerSchedule) Reset() {
 	*x = TriggerSchedule{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[41]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4300,7 +4508,7 @@ func (x *TriggerSchedule) String() string {
 func (*TriggerSchedule) ProtoMessage() {}
 
 func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[41]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4313,7 +4521,7 @@ func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSchedule.ProtoReflect.Descriptor instead.
 func (*TriggerSchedule) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{41}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *TriggerSchedule) GetName() string {
@@ -4349,7 +4557,7 @@ type DeleteSchedule struct {
 
 func (x *DeleteSchedule) Reset() {
 	*x = DeleteSchedule{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[42]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4361,7 +4569,7 @@ func (x *DeleteSchedule) String() string {
 func (*DeleteSchedule) ProtoMessage() {}
 
 func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[42]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4374,7 +4582,7 @@ func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSchedule.ProtoReflect.Descriptor instead.
 func (*DeleteSchedule) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{42}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DeleteSchedule) GetName() string {
@@ -4424,7 +4632,7 @@ type ScheduleState struct {
 
 func (x *ScheduleState) Reset() {
 	*x = ScheduleState{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[43]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4436,7 +4644,7 @@ func (x *ScheduleState) String() string {
 func (*ScheduleState) ProtoMessage() {}
 
 func (x *ScheduleState) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[43]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4449,7 +4657,7 @@ func (x *ScheduleState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleState.ProtoReflect.Descriptor instead.
 func (*ScheduleState) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{43}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ScheduleState) GetExpression() string {
@@ -4596,7 +4804,7 @@ type SkipPeriod struct {
 
 func (x *SkipPeriod) Reset() {
 	*x = SkipPeriod{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[44]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4608,7 +4816,7 @@ func (x *SkipPeriod) String() string {
 func (*SkipPeriod) ProtoMessage() {}
 
 func (x *SkipPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[44]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4621,7 +4829,7 @@ func (x *SkipPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SkipPeriod.ProtoReflect.Descriptor instead.
 func (*SkipPeriod) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{44}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SkipPeriod) GetAfter() int64 {
@@ -4655,7 +4863,7 @@ type ScheduledRun struct {
 
 func (x *ScheduledRun) Reset() {
 	*x = ScheduledRun{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[45]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4667,7 +4875,7 @@ func (x *ScheduledRun) String() string {
 func (*ScheduledRun) ProtoMessage() {}
 
 func (x *ScheduledRun) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[45]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4680,7 +4888,7 @@ func (x *ScheduledRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduledRun.ProtoReflect.Descriptor instead.
 func (*ScheduledRun) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{45}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ScheduledRun) GetDue() int64 {
@@ -4757,7 +4965,7 @@ type RecordOverlap struct {
 
 func (x *RecordOverlap) Reset() {
 	*x = RecordOverlap{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[46]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4769,7 +4977,7 @@ func (x *RecordOverlap) String() string {
 func (*RecordOverlap) ProtoMessage() {}
 
 func (x *RecordOverlap) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[46]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4782,7 +4990,7 @@ func (x *RecordOverlap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordOverlap.ProtoReflect.Descriptor instead.
 func (*RecordOverlap) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{46}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RecordOverlap) GetKey() string {
@@ -4855,7 +5063,7 @@ type RecordSleep struct {
 
 func (x *RecordSleep) Reset() {
 	*x = RecordSleep{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[47]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4867,7 +5075,7 @@ func (x *RecordSleep) String() string {
 func (*RecordSleep) ProtoMessage() {}
 
 func (x *RecordSleep) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[47]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4880,7 +5088,7 @@ func (x *RecordSleep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordSleep.ProtoReflect.Descriptor instead.
 func (*RecordSleep) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{47}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RecordSleep) GetKey() string {
@@ -4922,7 +5130,7 @@ type RecordRuns struct {
 
 func (x *RecordRuns) Reset() {
 	*x = RecordRuns{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[48]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4934,7 +5142,7 @@ func (x *RecordRuns) String() string {
 func (*RecordRuns) ProtoMessage() {}
 
 func (x *RecordRuns) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[48]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4947,7 +5155,7 @@ func (x *RecordRuns) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordRuns.ProtoReflect.Descriptor instead.
 func (*RecordRuns) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{48}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RecordRuns) GetGrants() []*GrantRuns {
@@ -4969,7 +5177,7 @@ type GrantRuns struct {
 
 func (x *GrantRuns) Reset() {
 	*x = GrantRuns{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[49]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4981,7 +5189,7 @@ func (x *GrantRuns) String() string {
 func (*GrantRuns) ProtoMessage() {}
 
 func (x *GrantRuns) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[49]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4994,7 +5202,7 @@ func (x *GrantRuns) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantRuns.ProtoReflect.Descriptor instead.
 func (*GrantRuns) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{49}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *GrantRuns) GetKey() string {
@@ -5032,7 +5240,7 @@ type RunTimes struct {
 
 func (x *RunTimes) Reset() {
 	*x = RunTimes{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[50]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5044,7 +5252,7 @@ func (x *RunTimes) String() string {
 func (*RunTimes) ProtoMessage() {}
 
 func (x *RunTimes) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[50]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5057,7 +5265,7 @@ func (x *RunTimes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunTimes.ProtoReflect.Descriptor instead.
 func (*RunTimes) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{50}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RunTimes) GetStarted() *Instant {
@@ -5100,7 +5308,7 @@ type Instant struct {
 
 func (x *Instant) Reset() {
 	*x = Instant{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[51]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5112,7 +5320,7 @@ func (x *Instant) String() string {
 func (*Instant) ProtoMessage() {}
 
 func (x *Instant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[51]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5125,7 +5333,7 @@ func (x *Instant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Instant.ProtoReflect.Descriptor instead.
 func (*Instant) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{51}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Instant) GetClock() uint64 {
@@ -5162,7 +5370,7 @@ type RecordStuck struct {
 
 func (x *RecordStuck) Reset() {
 	*x = RecordStuck{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[52]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5174,7 +5382,7 @@ func (x *RecordStuck) String() string {
 func (*RecordStuck) ProtoMessage() {}
 
 func (x *RecordStuck) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[52]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5187,7 +5395,7 @@ func (x *RecordStuck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordStuck.ProtoReflect.Descriptor instead.
 func (*RecordStuck) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{52}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RecordStuck) GetKey() string {
@@ -5230,7 +5438,7 @@ type DeleteGroup struct {
 
 func (x *DeleteGroup) Reset() {
 	*x = DeleteGroup{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[53]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5242,7 +5450,7 @@ func (x *DeleteGroup) String() string {
 func (*DeleteGroup) ProtoMessage() {}
 
 func (x *DeleteGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[53]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5255,7 +5463,7 @@ func (x *DeleteGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGroup.ProtoReflect.Descriptor instead.
 func (*DeleteGroup) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{53}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *DeleteGroup) GetGroup() string {
@@ -5294,7 +5502,7 @@ type CreateWorker struct {
 
 func (x *CreateWorker) Reset() {
 	*x = CreateWorker{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[54]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5306,7 +5514,7 @@ func (x *CreateWorker) String() string {
 func (*CreateWorker) ProtoMessage() {}
 
 func (x *CreateWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[54]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5319,7 +5527,7 @@ func (x *CreateWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateWorker.ProtoReflect.Descriptor instead.
 func (*CreateWorker) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{54}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *CreateWorker) GetWorkerId() string {
@@ -5426,7 +5634,7 @@ type StartWorker struct {
 
 func (x *StartWorker) Reset() {
 	*x = StartWorker{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[55]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5438,7 +5646,7 @@ func (x *StartWorker) String() string {
 func (*StartWorker) ProtoMessage() {}
 
 func (x *StartWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[55]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5451,7 +5659,7 @@ func (x *StartWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartWorker.ProtoReflect.Descriptor instead.
 func (*StartWorker) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{55}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *StartWorker) GetWorkerId() string {
@@ -5487,7 +5695,7 @@ type StopWorker struct {
 
 func (x *StopWorker) Reset() {
 	*x = StopWorker{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[56]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5499,7 +5707,7 @@ func (x *StopWorker) String() string {
 func (*StopWorker) ProtoMessage() {}
 
 func (x *StopWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[56]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5512,7 +5720,7 @@ func (x *StopWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopWorker.ProtoReflect.Descriptor instead.
 func (*StopWorker) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{56}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *StopWorker) GetWorkerId() string {
@@ -5552,7 +5760,7 @@ type ReloadWorker struct {
 
 func (x *ReloadWorker) Reset() {
 	*x = ReloadWorker{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[57]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5564,7 +5772,7 @@ func (x *ReloadWorker) String() string {
 func (*ReloadWorker) ProtoMessage() {}
 
 func (x *ReloadWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[57]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5577,7 +5785,7 @@ func (x *ReloadWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReloadWorker.ProtoReflect.Descriptor instead.
 func (*ReloadWorker) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{57}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ReloadWorker) GetWorkerId() string {
@@ -5638,7 +5846,7 @@ type WorkerSettingsChange struct {
 
 func (x *WorkerSettingsChange) Reset() {
 	*x = WorkerSettingsChange{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[58]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5650,7 +5858,7 @@ func (x *WorkerSettingsChange) String() string {
 func (*WorkerSettingsChange) ProtoMessage() {}
 
 func (x *WorkerSettingsChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[58]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5663,7 +5871,7 @@ func (x *WorkerSettingsChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerSettingsChange.ProtoReflect.Descriptor instead.
 func (*WorkerSettingsChange) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{58}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *WorkerSettingsChange) GetSetArgs() bool {
@@ -5726,7 +5934,7 @@ type DeleteWorker struct {
 
 func (x *DeleteWorker) Reset() {
 	*x = DeleteWorker{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[59]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5738,7 +5946,7 @@ func (x *DeleteWorker) String() string {
 func (*DeleteWorker) ProtoMessage() {}
 
 func (x *DeleteWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[59]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5751,7 +5959,7 @@ func (x *DeleteWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteWorker.ProtoReflect.Descriptor instead.
 func (*DeleteWorker) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{59}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *DeleteWorker) GetWorkerId() string {
@@ -5788,7 +5996,7 @@ type SetWorkerTags struct {
 
 func (x *SetWorkerTags) Reset() {
 	*x = SetWorkerTags{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[60]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5800,7 +6008,7 @@ func (x *SetWorkerTags) String() string {
 func (*SetWorkerTags) ProtoMessage() {}
 
 func (x *SetWorkerTags) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[60]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5813,7 +6021,7 @@ func (x *SetWorkerTags) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetWorkerTags.ProtoReflect.Descriptor instead.
 func (*SetWorkerTags) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{60}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SetWorkerTags) GetWorkerId() string {
@@ -5855,7 +6063,7 @@ type BeginLoad struct {
 
 func (x *BeginLoad) Reset() {
 	*x = BeginLoad{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[61]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5867,7 +6075,7 @@ func (x *BeginLoad) String() string {
 func (*BeginLoad) ProtoMessage() {}
 
 func (x *BeginLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[61]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5880,7 +6088,7 @@ func (x *BeginLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginLoad.ProtoReflect.Descriptor instead.
 func (*BeginLoad) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{61}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *BeginLoad) GetWorkerId() string {
@@ -5914,7 +6122,7 @@ type FinishLoad struct {
 
 func (x *FinishLoad) Reset() {
 	*x = FinishLoad{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[62]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5926,7 +6134,7 @@ func (x *FinishLoad) String() string {
 func (*FinishLoad) ProtoMessage() {}
 
 func (x *FinishLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[62]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5939,7 +6147,7 @@ func (x *FinishLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishLoad.ProtoReflect.Descriptor instead.
 func (*FinishLoad) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{62}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *FinishLoad) GetWorkerId() string {
@@ -6013,7 +6221,7 @@ type FinishRun struct {
 
 func (x *FinishRun) Reset() {
 	*x = FinishRun{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[63]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6025,7 +6233,7 @@ func (x *FinishRun) String() string {
 func (*FinishRun) ProtoMessage() {}
 
 func (x *FinishRun) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[63]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6038,7 +6246,7 @@ func (x *FinishRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRun.ProtoReflect.Descriptor instead.
 func (*FinishRun) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{63}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *FinishRun) GetWorkerId() string {
@@ -6105,7 +6313,7 @@ type PutCheckpoint struct {
 
 func (x *PutCheckpoint) Reset() {
 	*x = PutCheckpoint{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[64]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6117,7 +6325,7 @@ func (x *PutCheckpoint) String() string {
 func (*PutCheckpoint) ProtoMessage() {}
 
 func (x *PutCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[64]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6130,7 +6338,7 @@ func (x *PutCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutCheckpoint.ProtoReflect.Descriptor instead.
 func (*PutCheckpoint) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{64}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *PutCheckpoint) GetKey() string {
@@ -6185,7 +6393,7 @@ type DeleteCheckpoint struct {
 
 func (x *DeleteCheckpoint) Reset() {
 	*x = DeleteCheckpoint{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[65]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6197,7 +6405,7 @@ func (x *DeleteCheckpoint) String() string {
 func (*DeleteCheckpoint) ProtoMessage() {}
 
 func (x *DeleteCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[65]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6210,7 +6418,7 @@ func (x *DeleteCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpoint.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpoint) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{65}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *DeleteCheckpoint) GetKey() string {
@@ -6240,7 +6448,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[66]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6252,7 +6460,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[66]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6265,7 +6473,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{66}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Result) GetCode() uint32 {
@@ -6367,7 +6575,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[67]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6379,7 +6587,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[67]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6392,7 +6600,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{67}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Record) GetRecord() isRecord_Record {
@@ -6699,14 +6907,15 @@ type ClusterRecord struct {
 	GrantBarReason string `protobuf:"bytes,14,opt,name=grant_bar_reason,json=grantBarReason,proto3" json:"grant_bar_reason,omitempty"`
 	// The clusters that this one has won against, the most recently named last. Since state
 	// version 9.
-	Rivals        []*RivalRecord `protobuf:"bytes,15,rep,name=rivals,proto3" json:"rivals,omitempty"`
+	Rivals        []*RivalRecord     `protobuf:"bytes,15,rep,name=rivals,proto3" json:"rivals,omitempty"`
+	CrashSearch   *CrashSearchRecord `protobuf:"bytes,16,opt,name=crash_search,json=crashSearch,proto3" json:"crash_search,omitempty"` // since state version 16
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[68]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6718,7 +6927,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[68]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6731,7 +6940,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{68}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ClusterRecord) GetClusterId() string {
@@ -6839,6 +7048,138 @@ func (x *ClusterRecord) GetRivals() []*RivalRecord {
 	return nil
 }
 
+func (x *ClusterRecord) GetCrashSearch() *CrashSearchRecord {
+	if x != nil {
+		return x.CrashSearch
+	}
+	return nil
+}
+
+// CrashSearchRecord is the search for a workload that kills its process. See fsm.CrashSearch.
+type CrashSearchRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Workloads     []uint64               `protobuf:"fixed64,1,rep,packed,name=workloads,proto3" json:"workloads,omitempty"`   // FNV-1a hashes of lease keys, sorted
+	Singletons    []uint64               `protobuf:"fixed64,2,rep,packed,name=singletons,proto3" json:"singletons,omitempty"` // likewise
+	Culprit       string                 `protobuf:"bytes,3,opt,name=culprit,proto3" json:"culprit,omitempty"`
+	Deaths        uint32                 `protobuf:"varint,4,opt,name=deaths,proto3" json:"deaths,omitempty"`
+	SoleDeaths    uint32                 `protobuf:"varint,5,opt,name=sole_deaths,json=soleDeaths,proto3" json:"sole_deaths,omitempty"`
+	Refuted       uint32                 `protobuf:"varint,6,opt,name=refuted,proto3" json:"refuted,omitempty"`
+	NodeId        string                 `protobuf:"bytes,7,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	AppVersion    string                 `protobuf:"bytes,8,opt,name=app_version,json=appVersion,proto3" json:"app_version,omitempty"`
+	Revision      uint64                 `protobuf:"varint,9,opt,name=revision,proto3" json:"revision,omitempty"`
+	DeadlineNs    int64                  `protobuf:"varint,10,opt,name=deadline_ns,json=deadlineNs,proto3" json:"deadline_ns,omitempty"` // compared with ClusterRecord.elapsed_ns
+	Holds         bool                   `protobuf:"varint,11,opt,name=holds,proto3" json:"holds,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CrashSearchRecord) Reset() {
+	*x = CrashSearchRecord{}
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CrashSearchRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CrashSearchRecord) ProtoMessage() {}
+
+func (x *CrashSearchRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CrashSearchRecord.ProtoReflect.Descriptor instead.
+func (*CrashSearchRecord) Descriptor() ([]byte, []int) {
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *CrashSearchRecord) GetWorkloads() []uint64 {
+	if x != nil {
+		return x.Workloads
+	}
+	return nil
+}
+
+func (x *CrashSearchRecord) GetSingletons() []uint64 {
+	if x != nil {
+		return x.Singletons
+	}
+	return nil
+}
+
+func (x *CrashSearchRecord) GetCulprit() string {
+	if x != nil {
+		return x.Culprit
+	}
+	return ""
+}
+
+func (x *CrashSearchRecord) GetDeaths() uint32 {
+	if x != nil {
+		return x.Deaths
+	}
+	return 0
+}
+
+func (x *CrashSearchRecord) GetSoleDeaths() uint32 {
+	if x != nil {
+		return x.SoleDeaths
+	}
+	return 0
+}
+
+func (x *CrashSearchRecord) GetRefuted() uint32 {
+	if x != nil {
+		return x.Refuted
+	}
+	return 0
+}
+
+func (x *CrashSearchRecord) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *CrashSearchRecord) GetAppVersion() string {
+	if x != nil {
+		return x.AppVersion
+	}
+	return ""
+}
+
+func (x *CrashSearchRecord) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *CrashSearchRecord) GetDeadlineNs() int64 {
+	if x != nil {
+		return x.DeadlineNs
+	}
+	return 0
+}
+
+func (x *CrashSearchRecord) GetHolds() bool {
+	if x != nil {
+		return x.Holds
+	}
+	return false
+}
+
 type RivalRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -6849,7 +7190,7 @@ type RivalRecord struct {
 
 func (x *RivalRecord) Reset() {
 	*x = RivalRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[69]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6861,7 +7202,7 @@ func (x *RivalRecord) String() string {
 func (*RivalRecord) ProtoMessage() {}
 
 func (x *RivalRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[69]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6874,7 +7215,7 @@ func (x *RivalRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RivalRecord.ProtoReflect.Descriptor instead.
 func (*RivalRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{69}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RivalRecord) GetClusterId() string {
@@ -6904,7 +7245,7 @@ type MarkRecord struct {
 
 func (x *MarkRecord) Reset() {
 	*x = MarkRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[70]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6916,7 +7257,7 @@ func (x *MarkRecord) String() string {
 func (*MarkRecord) ProtoMessage() {}
 
 func (x *MarkRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[70]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6929,7 +7270,7 @@ func (x *MarkRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkRecord.ProtoReflect.Descriptor instead.
 func (*MarkRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{70}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *MarkRecord) GetRevision() uint64 {
@@ -6983,7 +7324,7 @@ type SessionRecord struct {
 
 func (x *SessionRecord) Reset() {
 	*x = SessionRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[71]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6995,7 +7336,7 @@ func (x *SessionRecord) String() string {
 func (*SessionRecord) ProtoMessage() {}
 
 func (x *SessionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[71]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7008,7 +7349,7 @@ func (x *SessionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRecord.ProtoReflect.Descriptor instead.
 func (*SessionRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{71}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *SessionRecord) GetOpen() *OpenSession {
@@ -7100,7 +7441,7 @@ type LeaseRecord struct {
 
 func (x *LeaseRecord) Reset() {
 	*x = LeaseRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[72]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7112,7 +7453,7 @@ func (x *LeaseRecord) String() string {
 func (*LeaseRecord) ProtoMessage() {}
 
 func (x *LeaseRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[72]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7125,7 +7466,7 @@ func (x *LeaseRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseRecord.ProtoReflect.Descriptor instead.
 func (*LeaseRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{72}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *LeaseRecord) GetKey() string {
@@ -7314,7 +7655,7 @@ type StuckRecord struct {
 
 func (x *StuckRecord) Reset() {
 	*x = StuckRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[73]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7326,7 +7667,7 @@ func (x *StuckRecord) String() string {
 func (*StuckRecord) ProtoMessage() {}
 
 func (x *StuckRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[73]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7339,7 +7680,7 @@ func (x *StuckRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StuckRecord.ProtoReflect.Descriptor instead.
 func (*StuckRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{73}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *StuckRecord) GetRevision() uint64 {
@@ -7382,7 +7723,7 @@ type WaiterRecord struct {
 
 func (x *WaiterRecord) Reset() {
 	*x = WaiterRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[74]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7394,7 +7735,7 @@ func (x *WaiterRecord) String() string {
 func (*WaiterRecord) ProtoMessage() {}
 
 func (x *WaiterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[74]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7407,7 +7748,7 @@ func (x *WaiterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaiterRecord.ProtoReflect.Descriptor instead.
 func (*WaiterRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{74}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *WaiterRecord) GetKey() string {
@@ -7499,7 +7840,7 @@ type ClientRecord struct {
 
 func (x *ClientRecord) Reset() {
 	*x = ClientRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[75]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7511,7 +7852,7 @@ func (x *ClientRecord) String() string {
 func (*ClientRecord) ProtoMessage() {}
 
 func (x *ClientRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[75]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7524,7 +7865,7 @@ func (x *ClientRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientRecord.ProtoReflect.Descriptor instead.
 func (*ClientRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{75}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ClientRecord) GetNodeId() string {
@@ -7570,7 +7911,7 @@ type SeqResult struct {
 
 func (x *SeqResult) Reset() {
 	*x = SeqResult{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[76]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7582,7 +7923,7 @@ func (x *SeqResult) String() string {
 func (*SeqResult) ProtoMessage() {}
 
 func (x *SeqResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[76]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7595,7 +7936,7 @@ func (x *SeqResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeqResult.ProtoReflect.Descriptor instead.
 func (*SeqResult) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{76}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *SeqResult) GetSeq() uint64 {
@@ -7648,7 +7989,7 @@ type KeyedRecord struct {
 
 func (x *KeyedRecord) Reset() {
 	*x = KeyedRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[77]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7660,7 +8001,7 @@ func (x *KeyedRecord) String() string {
 func (*KeyedRecord) ProtoMessage() {}
 
 func (x *KeyedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[77]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7673,7 +8014,7 @@ func (x *KeyedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyedRecord.ProtoReflect.Descriptor instead.
 func (*KeyedRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{77}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *KeyedRecord) GetKey() string {
@@ -7749,7 +8090,7 @@ type EventRecord struct {
 
 func (x *EventRecord) Reset() {
 	*x = EventRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[78]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7761,7 +8102,7 @@ func (x *EventRecord) String() string {
 func (*EventRecord) ProtoMessage() {}
 
 func (x *EventRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[78]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7774,7 +8115,7 @@ func (x *EventRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventRecord.ProtoReflect.Descriptor instead.
 func (*EventRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{78}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *EventRecord) GetRevision() uint64 {
@@ -7903,7 +8244,7 @@ type WorkerNoteRecord struct {
 
 func (x *WorkerNoteRecord) Reset() {
 	*x = WorkerNoteRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[79]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7915,7 +8256,7 @@ func (x *WorkerNoteRecord) String() string {
 func (*WorkerNoteRecord) ProtoMessage() {}
 
 func (x *WorkerNoteRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[79]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7928,7 +8269,7 @@ func (x *WorkerNoteRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerNoteRecord.ProtoReflect.Descriptor instead.
 func (*WorkerNoteRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{79}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *WorkerNoteRecord) GetName() string {
@@ -7990,7 +8331,7 @@ type LedgerRecord struct {
 
 func (x *LedgerRecord) Reset() {
 	*x = LedgerRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[80]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8002,7 +8343,7 @@ func (x *LedgerRecord) String() string {
 func (*LedgerRecord) ProtoMessage() {}
 
 func (x *LedgerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[80]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8015,7 +8356,7 @@ func (x *LedgerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LedgerRecord.ProtoReflect.Descriptor instead.
 func (*LedgerRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{80}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *LedgerRecord) GetKey() string {
@@ -8141,7 +8482,7 @@ type PauseRecord struct {
 
 func (x *PauseRecord) Reset() {
 	*x = PauseRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[81]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8153,7 +8494,7 @@ func (x *PauseRecord) String() string {
 func (*PauseRecord) ProtoMessage() {}
 
 func (x *PauseRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[81]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8166,7 +8507,7 @@ func (x *PauseRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRecord.ProtoReflect.Descriptor instead.
 func (*PauseRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{81}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *PauseRecord) GetKey() string {
@@ -8192,7 +8533,7 @@ type EndRecord struct {
 
 func (x *EndRecord) Reset() {
 	*x = EndRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[82]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8204,7 +8545,7 @@ func (x *EndRecord) String() string {
 func (*EndRecord) ProtoMessage() {}
 
 func (x *EndRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[82]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8217,7 +8558,7 @@ func (x *EndRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecord.ProtoReflect.Descriptor instead.
 func (*EndRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{82}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *EndRecord) GetRecords() uint64 {
@@ -8242,7 +8583,7 @@ type CatalogRecord struct {
 
 func (x *CatalogRecord) Reset() {
 	*x = CatalogRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[83]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8254,7 +8595,7 @@ func (x *CatalogRecord) String() string {
 func (*CatalogRecord) ProtoMessage() {}
 
 func (x *CatalogRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[83]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8267,7 +8608,7 @@ func (x *CatalogRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogRecord.ProtoReflect.Descriptor instead.
 func (*CatalogRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{83}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *CatalogRecord) GetPut() *PutCatalog {
@@ -8331,13 +8672,14 @@ type GroupRecord struct {
 	PlannerName       string                 `protobuf:"bytes,15,opt,name=planner_name,json=plannerName,proto3" json:"planner_name,omitempty"`
 	ClientRole        bool                   `protobuf:"varint,16,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"`                   // since state version 10
 	CompatibleInputs  uint64                 `protobuf:"varint,17,opt,name=compatible_inputs,json=compatibleInputs,proto3" json:"compatible_inputs,omitempty"` // how far a plan may be behind inputs; since state version 14
+	LoadsRevision     uint64                 `protobuf:"varint,18,opt,name=loads_revision,json=loadsRevision,proto3" json:"loads_revision,omitempty"`          // of the last change of its loads; since state version 16
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
 
 func (x *GroupRecord) Reset() {
 	*x = GroupRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[84]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8349,7 +8691,7 @@ func (x *GroupRecord) String() string {
 func (*GroupRecord) ProtoMessage() {}
 
 func (x *GroupRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[84]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8362,7 +8704,7 @@ func (x *GroupRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupRecord.ProtoReflect.Descriptor instead.
 func (*GroupRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{84}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *GroupRecord) GetName() string {
@@ -8484,19 +8826,27 @@ func (x *GroupRecord) GetCompatibleInputs() uint64 {
 	return 0
 }
 
+func (x *GroupRecord) GetLoadsRevision() uint64 {
+	if x != nil {
+		return x.LoadsRevision
+	}
+	return 0
+}
+
 type MemberRecord struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Join           *JoinGroup             `protobuf:"bytes,1,opt,name=join,proto3" json:"join,omitempty"` // without group and settings
 	JoinedRevision uint64                 `protobuf:"varint,2,opt,name=joined_revision,json=joinedRevision,proto3" json:"joined_revision,omitempty"`
 	JoinedAt       int64                  `protobuf:"varint,3,opt,name=joined_at,json=joinedAt,proto3" json:"joined_at,omitempty"`
 	ClientRole     bool                   `protobuf:"varint,4,opt,name=client_role,json=clientRole,proto3" json:"client_role,omitempty"` // since state version 10
+	Reports        bool                   `protobuf:"varint,5,opt,name=reports,proto3" json:"reports,omitempty"`                         // it has reported loads; since state version 16
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *MemberRecord) Reset() {
 	*x = MemberRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[85]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8508,7 +8858,7 @@ func (x *MemberRecord) String() string {
 func (*MemberRecord) ProtoMessage() {}
 
 func (x *MemberRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[85]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8521,7 +8871,7 @@ func (x *MemberRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberRecord.ProtoReflect.Descriptor instead.
 func (*MemberRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{85}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *MemberRecord) GetJoin() *JoinGroup {
@@ -8552,6 +8902,13 @@ func (x *MemberRecord) GetClientRole() bool {
 	return false
 }
 
+func (x *MemberRecord) GetReports() bool {
+	if x != nil {
+		return x.Reports
+	}
+	return false
+}
+
 type FailureRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	InstanceId    string                 `protobuf:"bytes,1,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
@@ -8565,7 +8922,7 @@ type FailureRecord struct {
 
 func (x *FailureRecord) Reset() {
 	*x = FailureRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[86]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8577,7 +8934,7 @@ func (x *FailureRecord) String() string {
 func (*FailureRecord) ProtoMessage() {}
 
 func (x *FailureRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[86]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8590,7 +8947,7 @@ func (x *FailureRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureRecord.ProtoReflect.Descriptor instead.
 func (*FailureRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{86}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *FailureRecord) GetInstanceId() string {
@@ -8643,7 +9000,7 @@ type LastOwnerRecord struct {
 
 func (x *LastOwnerRecord) Reset() {
 	*x = LastOwnerRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[87]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8655,7 +9012,7 @@ func (x *LastOwnerRecord) String() string {
 func (*LastOwnerRecord) ProtoMessage() {}
 
 func (x *LastOwnerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[87]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8668,7 +9025,7 @@ func (x *LastOwnerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastOwnerRecord.ProtoReflect.Descriptor instead.
 func (*LastOwnerRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{87}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *LastOwnerRecord) GetInstanceId() string {
@@ -8729,13 +9086,14 @@ type WorkloadRecord struct {
 	Pause         *MarkRecord            `protobuf:"bytes,5,opt,name=pause,proto3" json:"pause,omitempty"`
 	Failure       *FailureRecord         `protobuf:"bytes,6,opt,name=failure,proto3" json:"failure,omitempty"`
 	Last          *LastOwnerRecord       `protobuf:"bytes,7,opt,name=last,proto3" json:"last,omitempty"`
+	Load          *LoadRecord            `protobuf:"bytes,8,opt,name=load,proto3" json:"load,omitempty"` // since state version 16
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WorkloadRecord) Reset() {
 	*x = WorkloadRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[88]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8747,7 +9105,7 @@ func (x *WorkloadRecord) String() string {
 func (*WorkloadRecord) ProtoMessage() {}
 
 func (x *WorkloadRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[88]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8760,7 +9118,7 @@ func (x *WorkloadRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadRecord.ProtoReflect.Descriptor instead.
 func (*WorkloadRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{88}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *WorkloadRecord) GetKey() string {
@@ -8812,6 +9170,65 @@ func (x *WorkloadRecord) GetLast() *LastOwnerRecord {
 	return nil
 }
 
+func (x *WorkloadRecord) GetLoad() *LoadRecord {
+	if x != nil {
+		return x.Load
+	}
+	return nil
+}
+
+type LoadRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Rate          float64                `protobuf:"fixed64,1,opt,name=rate,proto3" json:"rate,omitempty"`
+	Bursty        bool                   `protobuf:"varint,2,opt,name=bursty,proto3" json:"bursty,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoadRecord) Reset() {
+	*x = LoadRecord{}
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[93]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoadRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoadRecord) ProtoMessage() {}
+
+func (x *LoadRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[93]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoadRecord.ProtoReflect.Descriptor instead.
+func (*LoadRecord) Descriptor() ([]byte, []int) {
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{93}
+}
+
+func (x *LoadRecord) GetRate() float64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+func (x *LoadRecord) GetBursty() bool {
+	if x != nil {
+		return x.Bursty
+	}
+	return false
+}
+
 type JobRunRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	At            int64                  `protobuf:"varint,1,opt,name=at,proto3" json:"at,omitempty"`
@@ -8831,7 +9248,7 @@ type JobRunRecord struct {
 
 func (x *JobRunRecord) Reset() {
 	*x = JobRunRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[89]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8843,7 +9260,7 @@ func (x *JobRunRecord) String() string {
 func (*JobRunRecord) ProtoMessage() {}
 
 func (x *JobRunRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[89]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8856,7 +9273,7 @@ func (x *JobRunRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRunRecord.ProtoReflect.Descriptor instead.
 func (*JobRunRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{89}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *JobRunRecord) GetAt() int64 {
@@ -8955,7 +9372,7 @@ type JobRecord struct {
 
 func (x *JobRecord) Reset() {
 	*x = JobRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[90]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8967,7 +9384,7 @@ func (x *JobRecord) String() string {
 func (*JobRecord) ProtoMessage() {}
 
 func (x *JobRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[90]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8980,7 +9397,7 @@ func (x *JobRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRecord.ProtoReflect.Descriptor instead.
 func (*JobRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{90}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *JobRecord) GetKey() string {
@@ -9073,7 +9490,7 @@ type SourceRecord struct {
 
 func (x *SourceRecord) Reset() {
 	*x = SourceRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[91]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9085,7 +9502,7 @@ func (x *SourceRecord) String() string {
 func (*SourceRecord) ProtoMessage() {}
 
 func (x *SourceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[91]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9098,7 +9515,7 @@ func (x *SourceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceRecord.ProtoReflect.Descriptor instead.
 func (*SourceRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{91}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *SourceRecord) GetText() string {
@@ -9146,7 +9563,7 @@ type WorkerErrorRecord struct {
 
 func (x *WorkerErrorRecord) Reset() {
 	*x = WorkerErrorRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[92]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9158,7 +9575,7 @@ func (x *WorkerErrorRecord) String() string {
 func (*WorkerErrorRecord) ProtoMessage() {}
 
 func (x *WorkerErrorRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[92]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9171,7 +9588,7 @@ func (x *WorkerErrorRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerErrorRecord.ProtoReflect.Descriptor instead.
 func (*WorkerErrorRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{92}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *WorkerErrorRecord) GetType() string {
@@ -9222,7 +9639,7 @@ type WorkerRecord struct {
 
 func (x *WorkerRecord) Reset() {
 	*x = WorkerRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[93]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9234,7 +9651,7 @@ func (x *WorkerRecord) String() string {
 func (*WorkerRecord) ProtoMessage() {}
 
 func (x *WorkerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[93]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9247,7 +9664,7 @@ func (x *WorkerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerRecord.ProtoReflect.Descriptor instead.
 func (*WorkerRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{93}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *WorkerRecord) GetWorkerId() string {
@@ -9444,7 +9861,7 @@ type WorkerSettingsRecord struct {
 
 func (x *WorkerSettingsRecord) Reset() {
 	*x = WorkerSettingsRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[94]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9456,7 +9873,7 @@ func (x *WorkerSettingsRecord) String() string {
 func (*WorkerSettingsRecord) ProtoMessage() {}
 
 func (x *WorkerSettingsRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[94]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9469,7 +9886,7 @@ func (x *WorkerSettingsRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerSettingsRecord.ProtoReflect.Descriptor instead.
 func (*WorkerSettingsRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{94}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *WorkerSettingsRecord) GetArgs() []string {
@@ -9516,7 +9933,7 @@ type CheckpointRecord struct {
 
 func (x *CheckpointRecord) Reset() {
 	*x = CheckpointRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[95]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9528,7 +9945,7 @@ func (x *CheckpointRecord) String() string {
 func (*CheckpointRecord) ProtoMessage() {}
 
 func (x *CheckpointRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[95]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9541,7 +9958,7 @@ func (x *CheckpointRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRecord.ProtoReflect.Descriptor instead.
 func (*CheckpointRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{95}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *CheckpointRecord) GetKey() string {
@@ -9613,7 +10030,7 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\x04boot\x18\x02 \x01(\x04R\x04boot\x12\x1b\n" +
 	"\tlow_water\x18\x03 \x01(\x04R\blowWater\x123\n" +
 	"\bcommands\x18\x04 \x03(\v2\x17.miwnode.fsm.v1.CommandR\bcommands\x12\x18\n" +
-	"\aversion\x18\x05 \x01(\rR\aversion\"\x8b\x1b\n" +
+	"\aversion\x18\x05 \x01(\rR\aversion\"\x8f\x1c\n" +
 	"\aCommand\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\x12)\n" +
@@ -9662,7 +10079,9 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"record_job\x18< \x01(\v2\x19.miwnode.fsm.v1.RecordJobH\x00R\trecordJob\x12F\n" +
 	"\x0erecord_overlap\x18= \x01(\v2\x1d.miwnode.fsm.v1.RecordOverlapH\x00R\rrecordOverlap\x12@\n" +
 	"\frecord_stuck\x18> \x01(\v2\x1b.miwnode.fsm.v1.RecordStuckH\x00R\vrecordStuck\x12@\n" +
-	"\fdelete_group\x18? \x01(\v2\x1b.miwnode.fsm.v1.DeleteGroupH\x00R\vdeleteGroup\x12C\n" +
+	"\fdelete_group\x18? \x01(\v2\x1b.miwnode.fsm.v1.DeleteGroupH\x00R\vdeleteGroup\x12@\n" +
+	"\freport_loads\x18@ \x01(\v2\x1b.miwnode.fsm.v1.ReportLoadsH\x00R\vreportLoads\x12@\n" +
+	"\fforget_loads\x18A \x01(\v2\x1b.miwnode.fsm.v1.ForgetLoadsH\x00R\vforgetLoads\x12C\n" +
 	"\rcreate_worker\x18F \x01(\v2\x1c.miwnode.fsm.v1.CreateWorkerH\x00R\fcreateWorker\x12@\n" +
 	"\fstart_worker\x18G \x01(\v2\x1b.miwnode.fsm.v1.StartWorkerH\x00R\vstartWorker\x12=\n" +
 	"\vstop_worker\x18H \x01(\v2\x1a.miwnode.fsm.v1.StopWorkerH\x00R\n" +
@@ -9897,7 +10316,20 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\bworkload\x18\x02 \x01(\tR\bworkload\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\x04R\x05token\x12\x1d\n" +
 	"\n" +
-	"session_id\x18\x04 \x01(\tR\tsessionId\"\xff\x01\n" +
+	"session_id\x18\x04 \x01(\tR\tsessionId\"t\n" +
+	"\vReportLoads\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1d\n" +
+	"\n" +
+	"session_id\x18\x02 \x01(\tR\tsessionId\x120\n" +
+	"\x05loads\x18\x03 \x03(\v2\x1a.miwnode.fsm.v1.LoadReportR\x05loads\"j\n" +
+	"\n" +
+	"LoadReport\x12\x1a\n" +
+	"\bworkload\x18\x01 \x01(\tR\bworkload\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x12\n" +
+	"\x04rate\x18\x03 \x01(\x01R\x04rate\x12\x16\n" +
+	"\x06bursty\x18\x04 \x01(\bR\x06bursty\"#\n" +
+	"\vForgetLoads\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\"\xff\x01\n" +
 	"\tRecordJob\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1b\n" +
 	"\tlease_key\x18\x02 \x01(\tR\bleaseKey\x12\x14\n" +
@@ -10135,7 +10567,7 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"checkpoint\x18\x1a \x01(\v2 .miwnode.fsm.v1.CheckpointRecordH\x00R\n" +
 	"checkpoint\x123\n" +
 	"\x05pause\x18\x1b \x01(\v2\x1b.miwnode.fsm.v1.PauseRecordH\x00R\x05pauseB\b\n" +
-	"\x06record\"\xa9\x04\n" +
+	"\x06record\"\xef\x04\n" +
 	"\rClusterRecord\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1e\n" +
@@ -10159,7 +10591,26 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\fgrant_bar_ms\x18\r \x01(\x03R\n" +
 	"grantBarMs\x12(\n" +
 	"\x10grant_bar_reason\x18\x0e \x01(\tR\x0egrantBarReason\x123\n" +
-	"\x06rivals\x18\x0f \x03(\v2\x1b.miwnode.fsm.v1.RivalRecordR\x06rivals\"M\n" +
+	"\x06rivals\x18\x0f \x03(\v2\x1b.miwnode.fsm.v1.RivalRecordR\x06rivals\x12D\n" +
+	"\fcrash_search\x18\x10 \x01(\v2!.miwnode.fsm.v1.CrashSearchRecordR\vcrashSearch\"\xcb\x02\n" +
+	"\x11CrashSearchRecord\x12\x1c\n" +
+	"\tworkloads\x18\x01 \x03(\x06R\tworkloads\x12\x1e\n" +
+	"\n" +
+	"singletons\x18\x02 \x03(\x06R\n" +
+	"singletons\x12\x18\n" +
+	"\aculprit\x18\x03 \x01(\tR\aculprit\x12\x16\n" +
+	"\x06deaths\x18\x04 \x01(\rR\x06deaths\x12\x1f\n" +
+	"\vsole_deaths\x18\x05 \x01(\rR\n" +
+	"soleDeaths\x12\x18\n" +
+	"\arefuted\x18\x06 \x01(\rR\arefuted\x12\x17\n" +
+	"\anode_id\x18\a \x01(\tR\x06nodeId\x12\x1f\n" +
+	"\vapp_version\x18\b \x01(\tR\n" +
+	"appVersion\x12\x1a\n" +
+	"\brevision\x18\t \x01(\x04R\brevision\x12\x1f\n" +
+	"\vdeadline_ns\x18\n" +
+	" \x01(\x03R\n" +
+	"deadlineNs\x12\x14\n" +
+	"\x05holds\x18\v \x01(\bR\x05holds\"M\n" +
 	"\vRivalRecord\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1f\n" +
@@ -10315,7 +10766,7 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\ridle_revision\x18\x04 \x01(\x04R\fidleRevision\x12#\n" +
 	"\ridle_position\x18\x05 \x01(\rR\fidlePosition\x12\x1f\n" +
 	"\vclient_role\x18\x06 \x01(\bR\n" +
-	"clientRole\"\xe2\x04\n" +
+	"clientRole\"\x89\x05\n" +
 	"\vGroupRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x129\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1d.miwnode.fsm.v1.GroupSettingsR\bsettings\x12!\n" +
@@ -10337,13 +10788,15 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\fplanner_name\x18\x0f \x01(\tR\vplannerName\x12\x1f\n" +
 	"\vclient_role\x18\x10 \x01(\bR\n" +
 	"clientRole\x12+\n" +
-	"\x11compatible_inputs\x18\x11 \x01(\x04R\x10compatibleInputs\"\xa4\x01\n" +
+	"\x11compatible_inputs\x18\x11 \x01(\x04R\x10compatibleInputs\x12%\n" +
+	"\x0eloads_revision\x18\x12 \x01(\x04R\rloadsRevision\"\xbe\x01\n" +
 	"\fMemberRecord\x12-\n" +
 	"\x04join\x18\x01 \x01(\v2\x19.miwnode.fsm.v1.JoinGroupR\x04join\x12'\n" +
 	"\x0fjoined_revision\x18\x02 \x01(\x04R\x0ejoinedRevision\x12\x1b\n" +
 	"\tjoined_at\x18\x03 \x01(\x03R\bjoinedAt\x12\x1f\n" +
 	"\vclient_role\x18\x04 \x01(\bR\n" +
-	"clientRole\"\x88\x01\n" +
+	"clientRole\x12\x18\n" +
+	"\areports\x18\x05 \x01(\bR\areports\"\x88\x01\n" +
 	"\rFailureRecord\x12\x1f\n" +
 	"\vinstance_id\x18\x01 \x01(\tR\n" +
 	"instanceId\x12\x14\n" +
@@ -10359,7 +10812,7 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\x06client\x18\x04 \x01(\bR\x06client\x12\x1a\n" +
 	"\brevision\x18\x05 \x01(\x04R\brevision\x12\x0e\n" +
 	"\x02at\x18\x06 \x01(\x03R\x02at\x121\n" +
-	"\x06reason\x18\a \x01(\x0e2\x19.miwnode.fsm.v1.EndReasonR\x06reason\"\xb8\x02\n" +
+	"\x06reason\x18\a \x01(\x0e2\x19.miwnode.fsm.v1.EndReasonR\x06reason\"\xe8\x02\n" +
 	"\x0eWorkloadRecord\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12&\n" +
 	"\x0fpin_instance_id\x18\x02 \x01(\tR\rpinInstanceId\x12\x1e\n" +
@@ -10367,7 +10820,12 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\x03pin\x18\x04 \x01(\v2\x1a.miwnode.fsm.v1.MarkRecordR\x03pin\x120\n" +
 	"\x05pause\x18\x05 \x01(\v2\x1a.miwnode.fsm.v1.MarkRecordR\x05pause\x127\n" +
 	"\afailure\x18\x06 \x01(\v2\x1d.miwnode.fsm.v1.FailureRecordR\afailure\x123\n" +
-	"\x04last\x18\a \x01(\v2\x1f.miwnode.fsm.v1.LastOwnerRecordR\x04last\"\xde\x02\n" +
+	"\x04last\x18\a \x01(\v2\x1f.miwnode.fsm.v1.LastOwnerRecordR\x04last\x12.\n" +
+	"\x04load\x18\b \x01(\v2\x1a.miwnode.fsm.v1.LoadRecordR\x04load\"8\n" +
+	"\n" +
+	"LoadRecord\x12\x12\n" +
+	"\x04rate\x18\x01 \x01(\x01R\x04rate\x12\x16\n" +
+	"\x06bursty\x18\x02 \x01(\bR\x06bursty\"\xde\x02\n" +
 	"\fJobRunRecord\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\x03R\x02at\x12\x19\n" +
 	"\bended_at\x18\x02 \x01(\x03R\aendedAt\x12\x14\n" +
@@ -10509,7 +10967,7 @@ func file_internal_pb_fsmpb_fsm_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_pb_fsmpb_fsm_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_internal_pb_fsmpb_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 96)
+var file_internal_pb_fsmpb_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
 var file_internal_pb_fsmpb_fsm_proto_goTypes = []any{
 	(MemberChange)(0),            // 0: miwnode.fsm.v1.MemberChange
 	(EndReason)(0),               // 1: miwnode.fsm.v1.EndReason
@@ -10554,65 +11012,70 @@ var file_internal_pb_fsmpb_fsm_proto_goTypes = []any{
 	(*SetPause)(nil),             // 40: miwnode.fsm.v1.SetPause
 	(*Prepared)(nil),             // 41: miwnode.fsm.v1.Prepared
 	(*ForgetFailure)(nil),        // 42: miwnode.fsm.v1.ForgetFailure
-	(*RecordJob)(nil),            // 43: miwnode.fsm.v1.RecordJob
-	(*JobFailure)(nil),           // 44: miwnode.fsm.v1.JobFailure
-	(*DefineSchedule)(nil),       // 45: miwnode.fsm.v1.DefineSchedule
-	(*ClaimSchedule)(nil),        // 46: miwnode.fsm.v1.ClaimSchedule
-	(*TriggerSchedule)(nil),      // 47: miwnode.fsm.v1.TriggerSchedule
-	(*DeleteSchedule)(nil),       // 48: miwnode.fsm.v1.DeleteSchedule
-	(*ScheduleState)(nil),        // 49: miwnode.fsm.v1.ScheduleState
-	(*SkipPeriod)(nil),           // 50: miwnode.fsm.v1.SkipPeriod
-	(*ScheduledRun)(nil),         // 51: miwnode.fsm.v1.ScheduledRun
-	(*RecordOverlap)(nil),        // 52: miwnode.fsm.v1.RecordOverlap
-	(*RecordSleep)(nil),          // 53: miwnode.fsm.v1.RecordSleep
-	(*RecordRuns)(nil),           // 54: miwnode.fsm.v1.RecordRuns
-	(*GrantRuns)(nil),            // 55: miwnode.fsm.v1.GrantRuns
-	(*RunTimes)(nil),             // 56: miwnode.fsm.v1.RunTimes
-	(*Instant)(nil),              // 57: miwnode.fsm.v1.Instant
-	(*RecordStuck)(nil),          // 58: miwnode.fsm.v1.RecordStuck
-	(*DeleteGroup)(nil),          // 59: miwnode.fsm.v1.DeleteGroup
-	(*CreateWorker)(nil),         // 60: miwnode.fsm.v1.CreateWorker
-	(*StartWorker)(nil),          // 61: miwnode.fsm.v1.StartWorker
-	(*StopWorker)(nil),           // 62: miwnode.fsm.v1.StopWorker
-	(*ReloadWorker)(nil),         // 63: miwnode.fsm.v1.ReloadWorker
-	(*WorkerSettingsChange)(nil), // 64: miwnode.fsm.v1.WorkerSettingsChange
-	(*DeleteWorker)(nil),         // 65: miwnode.fsm.v1.DeleteWorker
-	(*SetWorkerTags)(nil),        // 66: miwnode.fsm.v1.SetWorkerTags
-	(*BeginLoad)(nil),            // 67: miwnode.fsm.v1.BeginLoad
-	(*FinishLoad)(nil),           // 68: miwnode.fsm.v1.FinishLoad
-	(*FinishRun)(nil),            // 69: miwnode.fsm.v1.FinishRun
-	(*PutCheckpoint)(nil),        // 70: miwnode.fsm.v1.PutCheckpoint
-	(*DeleteCheckpoint)(nil),     // 71: miwnode.fsm.v1.DeleteCheckpoint
-	(*Result)(nil),               // 72: miwnode.fsm.v1.Result
-	(*Record)(nil),               // 73: miwnode.fsm.v1.Record
-	(*ClusterRecord)(nil),        // 74: miwnode.fsm.v1.ClusterRecord
-	(*RivalRecord)(nil),          // 75: miwnode.fsm.v1.RivalRecord
-	(*MarkRecord)(nil),           // 76: miwnode.fsm.v1.MarkRecord
-	(*SessionRecord)(nil),        // 77: miwnode.fsm.v1.SessionRecord
-	(*LeaseRecord)(nil),          // 78: miwnode.fsm.v1.LeaseRecord
-	(*StuckRecord)(nil),          // 79: miwnode.fsm.v1.StuckRecord
-	(*WaiterRecord)(nil),         // 80: miwnode.fsm.v1.WaiterRecord
-	(*ClientRecord)(nil),         // 81: miwnode.fsm.v1.ClientRecord
-	(*SeqResult)(nil),            // 82: miwnode.fsm.v1.SeqResult
-	(*KeyedRecord)(nil),          // 83: miwnode.fsm.v1.KeyedRecord
-	(*EventRecord)(nil),          // 84: miwnode.fsm.v1.EventRecord
-	(*WorkerNoteRecord)(nil),     // 85: miwnode.fsm.v1.WorkerNoteRecord
-	(*LedgerRecord)(nil),         // 86: miwnode.fsm.v1.LedgerRecord
-	(*PauseRecord)(nil),          // 87: miwnode.fsm.v1.PauseRecord
-	(*EndRecord)(nil),            // 88: miwnode.fsm.v1.EndRecord
-	(*CatalogRecord)(nil),        // 89: miwnode.fsm.v1.CatalogRecord
-	(*GroupRecord)(nil),          // 90: miwnode.fsm.v1.GroupRecord
-	(*MemberRecord)(nil),         // 91: miwnode.fsm.v1.MemberRecord
-	(*FailureRecord)(nil),        // 92: miwnode.fsm.v1.FailureRecord
-	(*LastOwnerRecord)(nil),      // 93: miwnode.fsm.v1.LastOwnerRecord
-	(*WorkloadRecord)(nil),       // 94: miwnode.fsm.v1.WorkloadRecord
-	(*JobRunRecord)(nil),         // 95: miwnode.fsm.v1.JobRunRecord
-	(*JobRecord)(nil),            // 96: miwnode.fsm.v1.JobRecord
-	(*SourceRecord)(nil),         // 97: miwnode.fsm.v1.SourceRecord
-	(*WorkerErrorRecord)(nil),    // 98: miwnode.fsm.v1.WorkerErrorRecord
-	(*WorkerRecord)(nil),         // 99: miwnode.fsm.v1.WorkerRecord
-	(*WorkerSettingsRecord)(nil), // 100: miwnode.fsm.v1.WorkerSettingsRecord
-	(*CheckpointRecord)(nil),     // 101: miwnode.fsm.v1.CheckpointRecord
+	(*ReportLoads)(nil),          // 43: miwnode.fsm.v1.ReportLoads
+	(*LoadReport)(nil),           // 44: miwnode.fsm.v1.LoadReport
+	(*ForgetLoads)(nil),          // 45: miwnode.fsm.v1.ForgetLoads
+	(*RecordJob)(nil),            // 46: miwnode.fsm.v1.RecordJob
+	(*JobFailure)(nil),           // 47: miwnode.fsm.v1.JobFailure
+	(*DefineSchedule)(nil),       // 48: miwnode.fsm.v1.DefineSchedule
+	(*ClaimSchedule)(nil),        // 49: miwnode.fsm.v1.ClaimSchedule
+	(*TriggerSchedule)(nil),      // 50: miwnode.fsm.v1.TriggerSchedule
+	(*DeleteSchedule)(nil),       // 51: miwnode.fsm.v1.DeleteSchedule
+	(*ScheduleState)(nil),        // 52: miwnode.fsm.v1.ScheduleState
+	(*SkipPeriod)(nil),           // 53: miwnode.fsm.v1.SkipPeriod
+	(*ScheduledRun)(nil),         // 54: miwnode.fsm.v1.ScheduledRun
+	(*RecordOverlap)(nil),        // 55: miwnode.fsm.v1.RecordOverlap
+	(*RecordSleep)(nil),          // 56: miwnode.fsm.v1.RecordSleep
+	(*RecordRuns)(nil),           // 57: miwnode.fsm.v1.RecordRuns
+	(*GrantRuns)(nil),            // 58: miwnode.fsm.v1.GrantRuns
+	(*RunTimes)(nil),             // 59: miwnode.fsm.v1.RunTimes
+	(*Instant)(nil),              // 60: miwnode.fsm.v1.Instant
+	(*RecordStuck)(nil),          // 61: miwnode.fsm.v1.RecordStuck
+	(*DeleteGroup)(nil),          // 62: miwnode.fsm.v1.DeleteGroup
+	(*CreateWorker)(nil),         // 63: miwnode.fsm.v1.CreateWorker
+	(*StartWorker)(nil),          // 64: miwnode.fsm.v1.StartWorker
+	(*StopWorker)(nil),           // 65: miwnode.fsm.v1.StopWorker
+	(*ReloadWorker)(nil),         // 66: miwnode.fsm.v1.ReloadWorker
+	(*WorkerSettingsChange)(nil), // 67: miwnode.fsm.v1.WorkerSettingsChange
+	(*DeleteWorker)(nil),         // 68: miwnode.fsm.v1.DeleteWorker
+	(*SetWorkerTags)(nil),        // 69: miwnode.fsm.v1.SetWorkerTags
+	(*BeginLoad)(nil),            // 70: miwnode.fsm.v1.BeginLoad
+	(*FinishLoad)(nil),           // 71: miwnode.fsm.v1.FinishLoad
+	(*FinishRun)(nil),            // 72: miwnode.fsm.v1.FinishRun
+	(*PutCheckpoint)(nil),        // 73: miwnode.fsm.v1.PutCheckpoint
+	(*DeleteCheckpoint)(nil),     // 74: miwnode.fsm.v1.DeleteCheckpoint
+	(*Result)(nil),               // 75: miwnode.fsm.v1.Result
+	(*Record)(nil),               // 76: miwnode.fsm.v1.Record
+	(*ClusterRecord)(nil),        // 77: miwnode.fsm.v1.ClusterRecord
+	(*CrashSearchRecord)(nil),    // 78: miwnode.fsm.v1.CrashSearchRecord
+	(*RivalRecord)(nil),          // 79: miwnode.fsm.v1.RivalRecord
+	(*MarkRecord)(nil),           // 80: miwnode.fsm.v1.MarkRecord
+	(*SessionRecord)(nil),        // 81: miwnode.fsm.v1.SessionRecord
+	(*LeaseRecord)(nil),          // 82: miwnode.fsm.v1.LeaseRecord
+	(*StuckRecord)(nil),          // 83: miwnode.fsm.v1.StuckRecord
+	(*WaiterRecord)(nil),         // 84: miwnode.fsm.v1.WaiterRecord
+	(*ClientRecord)(nil),         // 85: miwnode.fsm.v1.ClientRecord
+	(*SeqResult)(nil),            // 86: miwnode.fsm.v1.SeqResult
+	(*KeyedRecord)(nil),          // 87: miwnode.fsm.v1.KeyedRecord
+	(*EventRecord)(nil),          // 88: miwnode.fsm.v1.EventRecord
+	(*WorkerNoteRecord)(nil),     // 89: miwnode.fsm.v1.WorkerNoteRecord
+	(*LedgerRecord)(nil),         // 90: miwnode.fsm.v1.LedgerRecord
+	(*PauseRecord)(nil),          // 91: miwnode.fsm.v1.PauseRecord
+	(*EndRecord)(nil),            // 92: miwnode.fsm.v1.EndRecord
+	(*CatalogRecord)(nil),        // 93: miwnode.fsm.v1.CatalogRecord
+	(*GroupRecord)(nil),          // 94: miwnode.fsm.v1.GroupRecord
+	(*MemberRecord)(nil),         // 95: miwnode.fsm.v1.MemberRecord
+	(*FailureRecord)(nil),        // 96: miwnode.fsm.v1.FailureRecord
+	(*LastOwnerRecord)(nil),      // 97: miwnode.fsm.v1.LastOwnerRecord
+	(*WorkloadRecord)(nil),       // 98: miwnode.fsm.v1.WorkloadRecord
+	(*LoadRecord)(nil),           // 99: miwnode.fsm.v1.LoadRecord
+	(*JobRunRecord)(nil),         // 100: miwnode.fsm.v1.JobRunRecord
+	(*JobRecord)(nil),            // 101: miwnode.fsm.v1.JobRecord
+	(*SourceRecord)(nil),         // 102: miwnode.fsm.v1.SourceRecord
+	(*WorkerErrorRecord)(nil),    // 103: miwnode.fsm.v1.WorkerErrorRecord
+	(*WorkerRecord)(nil),         // 104: miwnode.fsm.v1.WorkerRecord
+	(*WorkerSettingsRecord)(nil), // 105: miwnode.fsm.v1.WorkerSettingsRecord
+	(*CheckpointRecord)(nil),     // 106: miwnode.fsm.v1.CheckpointRecord
 }
 var file_internal_pb_fsmpb_fsm_proto_depIdxs = []int32{
 	7,   // 0: miwnode.fsm.v1.Batch.proposals:type_name -> miwnode.fsm.v1.Proposal
@@ -10646,113 +11109,118 @@ var file_internal_pb_fsmpb_fsm_proto_depIdxs = []int32{
 	40,  // 28: miwnode.fsm.v1.Command.set_pause:type_name -> miwnode.fsm.v1.SetPause
 	41,  // 29: miwnode.fsm.v1.Command.prepared:type_name -> miwnode.fsm.v1.Prepared
 	42,  // 30: miwnode.fsm.v1.Command.forget_failure:type_name -> miwnode.fsm.v1.ForgetFailure
-	43,  // 31: miwnode.fsm.v1.Command.record_job:type_name -> miwnode.fsm.v1.RecordJob
-	52,  // 32: miwnode.fsm.v1.Command.record_overlap:type_name -> miwnode.fsm.v1.RecordOverlap
-	58,  // 33: miwnode.fsm.v1.Command.record_stuck:type_name -> miwnode.fsm.v1.RecordStuck
-	59,  // 34: miwnode.fsm.v1.Command.delete_group:type_name -> miwnode.fsm.v1.DeleteGroup
-	60,  // 35: miwnode.fsm.v1.Command.create_worker:type_name -> miwnode.fsm.v1.CreateWorker
-	61,  // 36: miwnode.fsm.v1.Command.start_worker:type_name -> miwnode.fsm.v1.StartWorker
-	62,  // 37: miwnode.fsm.v1.Command.stop_worker:type_name -> miwnode.fsm.v1.StopWorker
-	63,  // 38: miwnode.fsm.v1.Command.reload_worker:type_name -> miwnode.fsm.v1.ReloadWorker
-	65,  // 39: miwnode.fsm.v1.Command.delete_worker:type_name -> miwnode.fsm.v1.DeleteWorker
-	66,  // 40: miwnode.fsm.v1.Command.set_worker_tags:type_name -> miwnode.fsm.v1.SetWorkerTags
-	67,  // 41: miwnode.fsm.v1.Command.begin_load:type_name -> miwnode.fsm.v1.BeginLoad
-	68,  // 42: miwnode.fsm.v1.Command.finish_load:type_name -> miwnode.fsm.v1.FinishLoad
-	69,  // 43: miwnode.fsm.v1.Command.finish_run:type_name -> miwnode.fsm.v1.FinishRun
-	53,  // 44: miwnode.fsm.v1.Command.record_sleep:type_name -> miwnode.fsm.v1.RecordSleep
-	54,  // 45: miwnode.fsm.v1.Command.record_runs:type_name -> miwnode.fsm.v1.RecordRuns
-	45,  // 46: miwnode.fsm.v1.Command.define_schedule:type_name -> miwnode.fsm.v1.DefineSchedule
-	46,  // 47: miwnode.fsm.v1.Command.claim_schedule:type_name -> miwnode.fsm.v1.ClaimSchedule
-	47,  // 48: miwnode.fsm.v1.Command.trigger_schedule:type_name -> miwnode.fsm.v1.TriggerSchedule
-	48,  // 49: miwnode.fsm.v1.Command.delete_schedule:type_name -> miwnode.fsm.v1.DeleteSchedule
-	70,  // 50: miwnode.fsm.v1.Command.put_checkpoint:type_name -> miwnode.fsm.v1.PutCheckpoint
-	71,  // 51: miwnode.fsm.v1.Command.delete_checkpoint:type_name -> miwnode.fsm.v1.DeleteCheckpoint
-	39,  // 52: miwnode.fsm.v1.Command.pause_singleton:type_name -> miwnode.fsm.v1.PauseSingleton
-	0,   // 53: miwnode.fsm.v1.RecordMember.change:type_name -> miwnode.fsm.v1.MemberChange
-	16,  // 54: miwnode.fsm.v1.OpenSession.labels:type_name -> miwnode.fsm.v1.Label
-	28,  // 55: miwnode.fsm.v1.OpenSession.marks:type_name -> miwnode.fsm.v1.MarkInstance
-	1,   // 56: miwnode.fsm.v1.CloseSession.reason:type_name -> miwnode.fsm.v1.EndReason
-	2,   // 57: miwnode.fsm.v1.MarkInstance.mark:type_name -> miwnode.fsm.v1.Mark
-	16,  // 58: miwnode.fsm.v1.WorkloadSpec.labels:type_name -> miwnode.fsm.v1.Label
-	29,  // 59: miwnode.fsm.v1.PutCatalog.workloads:type_name -> miwnode.fsm.v1.WorkloadSpec
-	31,  // 60: miwnode.fsm.v1.PutGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	31,  // 61: miwnode.fsm.v1.JoinGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	35,  // 62: miwnode.fsm.v1.PlanGroup.assignments:type_name -> miwnode.fsm.v1.Assignment
-	44,  // 63: miwnode.fsm.v1.RecordJob.failure:type_name -> miwnode.fsm.v1.JobFailure
-	3,   // 64: miwnode.fsm.v1.ClaimSchedule.kind:type_name -> miwnode.fsm.v1.ClaimKind
-	51,  // 65: miwnode.fsm.v1.ScheduleState.lost_run:type_name -> miwnode.fsm.v1.ScheduledRun
-	50,  // 66: miwnode.fsm.v1.ScheduleState.earlier_skips:type_name -> miwnode.fsm.v1.SkipPeriod
-	51,  // 67: miwnode.fsm.v1.ScheduleState.failed_run:type_name -> miwnode.fsm.v1.ScheduledRun
-	55,  // 68: miwnode.fsm.v1.RecordRuns.grants:type_name -> miwnode.fsm.v1.GrantRuns
-	56,  // 69: miwnode.fsm.v1.GrantRuns.times:type_name -> miwnode.fsm.v1.RunTimes
-	57,  // 70: miwnode.fsm.v1.RunTimes.started:type_name -> miwnode.fsm.v1.Instant
-	57,  // 71: miwnode.fsm.v1.RunTimes.stopped:type_name -> miwnode.fsm.v1.Instant
-	16,  // 72: miwnode.fsm.v1.CreateWorker.env:type_name -> miwnode.fsm.v1.Label
-	16,  // 73: miwnode.fsm.v1.CreateWorker.tags:type_name -> miwnode.fsm.v1.Label
-	64,  // 74: miwnode.fsm.v1.ReloadWorker.settings:type_name -> miwnode.fsm.v1.WorkerSettingsChange
-	16,  // 75: miwnode.fsm.v1.WorkerSettingsChange.env:type_name -> miwnode.fsm.v1.Label
-	16,  // 76: miwnode.fsm.v1.SetWorkerTags.tags:type_name -> miwnode.fsm.v1.Label
-	78,  // 77: miwnode.fsm.v1.Result.held_by:type_name -> miwnode.fsm.v1.LeaseRecord
-	74,  // 78: miwnode.fsm.v1.Record.cluster:type_name -> miwnode.fsm.v1.ClusterRecord
-	77,  // 79: miwnode.fsm.v1.Record.session:type_name -> miwnode.fsm.v1.SessionRecord
-	78,  // 80: miwnode.fsm.v1.Record.lease:type_name -> miwnode.fsm.v1.LeaseRecord
-	80,  // 81: miwnode.fsm.v1.Record.waiter:type_name -> miwnode.fsm.v1.WaiterRecord
-	81,  // 82: miwnode.fsm.v1.Record.client:type_name -> miwnode.fsm.v1.ClientRecord
-	83,  // 83: miwnode.fsm.v1.Record.keyed:type_name -> miwnode.fsm.v1.KeyedRecord
-	84,  // 84: miwnode.fsm.v1.Record.event:type_name -> miwnode.fsm.v1.EventRecord
-	86,  // 85: miwnode.fsm.v1.Record.ledger:type_name -> miwnode.fsm.v1.LedgerRecord
-	82,  // 86: miwnode.fsm.v1.Record.result:type_name -> miwnode.fsm.v1.SeqResult
-	88,  // 87: miwnode.fsm.v1.Record.end:type_name -> miwnode.fsm.v1.EndRecord
-	89,  // 88: miwnode.fsm.v1.Record.catalog:type_name -> miwnode.fsm.v1.CatalogRecord
-	90,  // 89: miwnode.fsm.v1.Record.group:type_name -> miwnode.fsm.v1.GroupRecord
-	91,  // 90: miwnode.fsm.v1.Record.member:type_name -> miwnode.fsm.v1.MemberRecord
-	94,  // 91: miwnode.fsm.v1.Record.workload:type_name -> miwnode.fsm.v1.WorkloadRecord
-	96,  // 92: miwnode.fsm.v1.Record.job:type_name -> miwnode.fsm.v1.JobRecord
-	99,  // 93: miwnode.fsm.v1.Record.worker:type_name -> miwnode.fsm.v1.WorkerRecord
-	101, // 94: miwnode.fsm.v1.Record.checkpoint:type_name -> miwnode.fsm.v1.CheckpointRecord
-	87,  // 95: miwnode.fsm.v1.Record.pause:type_name -> miwnode.fsm.v1.PauseRecord
-	75,  // 96: miwnode.fsm.v1.ClusterRecord.rivals:type_name -> miwnode.fsm.v1.RivalRecord
-	17,  // 97: miwnode.fsm.v1.SessionRecord.open:type_name -> miwnode.fsm.v1.OpenSession
-	76,  // 98: miwnode.fsm.v1.SessionRecord.drain:type_name -> miwnode.fsm.v1.MarkRecord
-	76,  // 99: miwnode.fsm.v1.SessionRecord.cordon:type_name -> miwnode.fsm.v1.MarkRecord
-	4,   // 100: miwnode.fsm.v1.LeaseRecord.state:type_name -> miwnode.fsm.v1.LeaseState
-	79,  // 101: miwnode.fsm.v1.LeaseRecord.stuck:type_name -> miwnode.fsm.v1.StuckRecord
-	56,  // 102: miwnode.fsm.v1.LeaseRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
-	72,  // 103: miwnode.fsm.v1.SeqResult.result:type_name -> miwnode.fsm.v1.Result
-	82,  // 104: miwnode.fsm.v1.KeyedRecord.result:type_name -> miwnode.fsm.v1.SeqResult
-	1,   // 105: miwnode.fsm.v1.EventRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
-	85,  // 106: miwnode.fsm.v1.EventRecord.worker:type_name -> miwnode.fsm.v1.WorkerNoteRecord
-	5,   // 107: miwnode.fsm.v1.WorkerNoteRecord.state:type_name -> miwnode.fsm.v1.WorkerState
-	98,  // 108: miwnode.fsm.v1.WorkerNoteRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
-	1,   // 109: miwnode.fsm.v1.LedgerRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
-	56,  // 110: miwnode.fsm.v1.LedgerRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
-	76,  // 111: miwnode.fsm.v1.PauseRecord.mark:type_name -> miwnode.fsm.v1.MarkRecord
-	30,  // 112: miwnode.fsm.v1.CatalogRecord.put:type_name -> miwnode.fsm.v1.PutCatalog
-	31,  // 113: miwnode.fsm.v1.GroupRecord.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	33,  // 114: miwnode.fsm.v1.MemberRecord.join:type_name -> miwnode.fsm.v1.JoinGroup
-	1,   // 115: miwnode.fsm.v1.LastOwnerRecord.reason:type_name -> miwnode.fsm.v1.EndReason
-	76,  // 116: miwnode.fsm.v1.WorkloadRecord.pin:type_name -> miwnode.fsm.v1.MarkRecord
-	76,  // 117: miwnode.fsm.v1.WorkloadRecord.pause:type_name -> miwnode.fsm.v1.MarkRecord
-	92,  // 118: miwnode.fsm.v1.WorkloadRecord.failure:type_name -> miwnode.fsm.v1.FailureRecord
-	93,  // 119: miwnode.fsm.v1.WorkloadRecord.last:type_name -> miwnode.fsm.v1.LastOwnerRecord
-	44,  // 120: miwnode.fsm.v1.JobRunRecord.failure:type_name -> miwnode.fsm.v1.JobFailure
-	51,  // 121: miwnode.fsm.v1.JobRunRecord.scheduled:type_name -> miwnode.fsm.v1.ScheduledRun
-	95,  // 122: miwnode.fsm.v1.JobRecord.recent:type_name -> miwnode.fsm.v1.JobRunRecord
-	49,  // 123: miwnode.fsm.v1.JobRecord.schedule:type_name -> miwnode.fsm.v1.ScheduleState
-	97,  // 124: miwnode.fsm.v1.WorkerRecord.current:type_name -> miwnode.fsm.v1.SourceRecord
-	97,  // 125: miwnode.fsm.v1.WorkerRecord.next:type_name -> miwnode.fsm.v1.SourceRecord
-	97,  // 126: miwnode.fsm.v1.WorkerRecord.history:type_name -> miwnode.fsm.v1.SourceRecord
-	16,  // 127: miwnode.fsm.v1.WorkerRecord.env:type_name -> miwnode.fsm.v1.Label
-	16,  // 128: miwnode.fsm.v1.WorkerRecord.tags:type_name -> miwnode.fsm.v1.Label
-	5,   // 129: miwnode.fsm.v1.WorkerRecord.state:type_name -> miwnode.fsm.v1.WorkerState
-	98,  // 130: miwnode.fsm.v1.WorkerRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
-	100, // 131: miwnode.fsm.v1.WorkerRecord.next_settings:type_name -> miwnode.fsm.v1.WorkerSettingsRecord
-	16,  // 132: miwnode.fsm.v1.WorkerSettingsRecord.env:type_name -> miwnode.fsm.v1.Label
-	133, // [133:133] is the sub-list for method output_type
-	133, // [133:133] is the sub-list for method input_type
-	133, // [133:133] is the sub-list for extension type_name
-	133, // [133:133] is the sub-list for extension extendee
-	0,   // [0:133] is the sub-list for field type_name
+	46,  // 31: miwnode.fsm.v1.Command.record_job:type_name -> miwnode.fsm.v1.RecordJob
+	55,  // 32: miwnode.fsm.v1.Command.record_overlap:type_name -> miwnode.fsm.v1.RecordOverlap
+	61,  // 33: miwnode.fsm.v1.Command.record_stuck:type_name -> miwnode.fsm.v1.RecordStuck
+	62,  // 34: miwnode.fsm.v1.Command.delete_group:type_name -> miwnode.fsm.v1.DeleteGroup
+	43,  // 35: miwnode.fsm.v1.Command.report_loads:type_name -> miwnode.fsm.v1.ReportLoads
+	45,  // 36: miwnode.fsm.v1.Command.forget_loads:type_name -> miwnode.fsm.v1.ForgetLoads
+	63,  // 37: miwnode.fsm.v1.Command.create_worker:type_name -> miwnode.fsm.v1.CreateWorker
+	64,  // 38: miwnode.fsm.v1.Command.start_worker:type_name -> miwnode.fsm.v1.StartWorker
+	65,  // 39: miwnode.fsm.v1.Command.stop_worker:type_name -> miwnode.fsm.v1.StopWorker
+	66,  // 40: miwnode.fsm.v1.Command.reload_worker:type_name -> miwnode.fsm.v1.ReloadWorker
+	68,  // 41: miwnode.fsm.v1.Command.delete_worker:type_name -> miwnode.fsm.v1.DeleteWorker
+	69,  // 42: miwnode.fsm.v1.Command.set_worker_tags:type_name -> miwnode.fsm.v1.SetWorkerTags
+	70,  // 43: miwnode.fsm.v1.Command.begin_load:type_name -> miwnode.fsm.v1.BeginLoad
+	71,  // 44: miwnode.fsm.v1.Command.finish_load:type_name -> miwnode.fsm.v1.FinishLoad
+	72,  // 45: miwnode.fsm.v1.Command.finish_run:type_name -> miwnode.fsm.v1.FinishRun
+	56,  // 46: miwnode.fsm.v1.Command.record_sleep:type_name -> miwnode.fsm.v1.RecordSleep
+	57,  // 47: miwnode.fsm.v1.Command.record_runs:type_name -> miwnode.fsm.v1.RecordRuns
+	48,  // 48: miwnode.fsm.v1.Command.define_schedule:type_name -> miwnode.fsm.v1.DefineSchedule
+	49,  // 49: miwnode.fsm.v1.Command.claim_schedule:type_name -> miwnode.fsm.v1.ClaimSchedule
+	50,  // 50: miwnode.fsm.v1.Command.trigger_schedule:type_name -> miwnode.fsm.v1.TriggerSchedule
+	51,  // 51: miwnode.fsm.v1.Command.delete_schedule:type_name -> miwnode.fsm.v1.DeleteSchedule
+	73,  // 52: miwnode.fsm.v1.Command.put_checkpoint:type_name -> miwnode.fsm.v1.PutCheckpoint
+	74,  // 53: miwnode.fsm.v1.Command.delete_checkpoint:type_name -> miwnode.fsm.v1.DeleteCheckpoint
+	39,  // 54: miwnode.fsm.v1.Command.pause_singleton:type_name -> miwnode.fsm.v1.PauseSingleton
+	0,   // 55: miwnode.fsm.v1.RecordMember.change:type_name -> miwnode.fsm.v1.MemberChange
+	16,  // 56: miwnode.fsm.v1.OpenSession.labels:type_name -> miwnode.fsm.v1.Label
+	28,  // 57: miwnode.fsm.v1.OpenSession.marks:type_name -> miwnode.fsm.v1.MarkInstance
+	1,   // 58: miwnode.fsm.v1.CloseSession.reason:type_name -> miwnode.fsm.v1.EndReason
+	2,   // 59: miwnode.fsm.v1.MarkInstance.mark:type_name -> miwnode.fsm.v1.Mark
+	16,  // 60: miwnode.fsm.v1.WorkloadSpec.labels:type_name -> miwnode.fsm.v1.Label
+	29,  // 61: miwnode.fsm.v1.PutCatalog.workloads:type_name -> miwnode.fsm.v1.WorkloadSpec
+	31,  // 62: miwnode.fsm.v1.PutGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	31,  // 63: miwnode.fsm.v1.JoinGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	35,  // 64: miwnode.fsm.v1.PlanGroup.assignments:type_name -> miwnode.fsm.v1.Assignment
+	44,  // 65: miwnode.fsm.v1.ReportLoads.loads:type_name -> miwnode.fsm.v1.LoadReport
+	47,  // 66: miwnode.fsm.v1.RecordJob.failure:type_name -> miwnode.fsm.v1.JobFailure
+	3,   // 67: miwnode.fsm.v1.ClaimSchedule.kind:type_name -> miwnode.fsm.v1.ClaimKind
+	54,  // 68: miwnode.fsm.v1.ScheduleState.lost_run:type_name -> miwnode.fsm.v1.ScheduledRun
+	53,  // 69: miwnode.fsm.v1.ScheduleState.earlier_skips:type_name -> miwnode.fsm.v1.SkipPeriod
+	54,  // 70: miwnode.fsm.v1.ScheduleState.failed_run:type_name -> miwnode.fsm.v1.ScheduledRun
+	58,  // 71: miwnode.fsm.v1.RecordRuns.grants:type_name -> miwnode.fsm.v1.GrantRuns
+	59,  // 72: miwnode.fsm.v1.GrantRuns.times:type_name -> miwnode.fsm.v1.RunTimes
+	60,  // 73: miwnode.fsm.v1.RunTimes.started:type_name -> miwnode.fsm.v1.Instant
+	60,  // 74: miwnode.fsm.v1.RunTimes.stopped:type_name -> miwnode.fsm.v1.Instant
+	16,  // 75: miwnode.fsm.v1.CreateWorker.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 76: miwnode.fsm.v1.CreateWorker.tags:type_name -> miwnode.fsm.v1.Label
+	67,  // 77: miwnode.fsm.v1.ReloadWorker.settings:type_name -> miwnode.fsm.v1.WorkerSettingsChange
+	16,  // 78: miwnode.fsm.v1.WorkerSettingsChange.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 79: miwnode.fsm.v1.SetWorkerTags.tags:type_name -> miwnode.fsm.v1.Label
+	82,  // 80: miwnode.fsm.v1.Result.held_by:type_name -> miwnode.fsm.v1.LeaseRecord
+	77,  // 81: miwnode.fsm.v1.Record.cluster:type_name -> miwnode.fsm.v1.ClusterRecord
+	81,  // 82: miwnode.fsm.v1.Record.session:type_name -> miwnode.fsm.v1.SessionRecord
+	82,  // 83: miwnode.fsm.v1.Record.lease:type_name -> miwnode.fsm.v1.LeaseRecord
+	84,  // 84: miwnode.fsm.v1.Record.waiter:type_name -> miwnode.fsm.v1.WaiterRecord
+	85,  // 85: miwnode.fsm.v1.Record.client:type_name -> miwnode.fsm.v1.ClientRecord
+	87,  // 86: miwnode.fsm.v1.Record.keyed:type_name -> miwnode.fsm.v1.KeyedRecord
+	88,  // 87: miwnode.fsm.v1.Record.event:type_name -> miwnode.fsm.v1.EventRecord
+	90,  // 88: miwnode.fsm.v1.Record.ledger:type_name -> miwnode.fsm.v1.LedgerRecord
+	86,  // 89: miwnode.fsm.v1.Record.result:type_name -> miwnode.fsm.v1.SeqResult
+	92,  // 90: miwnode.fsm.v1.Record.end:type_name -> miwnode.fsm.v1.EndRecord
+	93,  // 91: miwnode.fsm.v1.Record.catalog:type_name -> miwnode.fsm.v1.CatalogRecord
+	94,  // 92: miwnode.fsm.v1.Record.group:type_name -> miwnode.fsm.v1.GroupRecord
+	95,  // 93: miwnode.fsm.v1.Record.member:type_name -> miwnode.fsm.v1.MemberRecord
+	98,  // 94: miwnode.fsm.v1.Record.workload:type_name -> miwnode.fsm.v1.WorkloadRecord
+	101, // 95: miwnode.fsm.v1.Record.job:type_name -> miwnode.fsm.v1.JobRecord
+	104, // 96: miwnode.fsm.v1.Record.worker:type_name -> miwnode.fsm.v1.WorkerRecord
+	106, // 97: miwnode.fsm.v1.Record.checkpoint:type_name -> miwnode.fsm.v1.CheckpointRecord
+	91,  // 98: miwnode.fsm.v1.Record.pause:type_name -> miwnode.fsm.v1.PauseRecord
+	79,  // 99: miwnode.fsm.v1.ClusterRecord.rivals:type_name -> miwnode.fsm.v1.RivalRecord
+	78,  // 100: miwnode.fsm.v1.ClusterRecord.crash_search:type_name -> miwnode.fsm.v1.CrashSearchRecord
+	17,  // 101: miwnode.fsm.v1.SessionRecord.open:type_name -> miwnode.fsm.v1.OpenSession
+	80,  // 102: miwnode.fsm.v1.SessionRecord.drain:type_name -> miwnode.fsm.v1.MarkRecord
+	80,  // 103: miwnode.fsm.v1.SessionRecord.cordon:type_name -> miwnode.fsm.v1.MarkRecord
+	4,   // 104: miwnode.fsm.v1.LeaseRecord.state:type_name -> miwnode.fsm.v1.LeaseState
+	83,  // 105: miwnode.fsm.v1.LeaseRecord.stuck:type_name -> miwnode.fsm.v1.StuckRecord
+	59,  // 106: miwnode.fsm.v1.LeaseRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
+	75,  // 107: miwnode.fsm.v1.SeqResult.result:type_name -> miwnode.fsm.v1.Result
+	86,  // 108: miwnode.fsm.v1.KeyedRecord.result:type_name -> miwnode.fsm.v1.SeqResult
+	1,   // 109: miwnode.fsm.v1.EventRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
+	89,  // 110: miwnode.fsm.v1.EventRecord.worker:type_name -> miwnode.fsm.v1.WorkerNoteRecord
+	5,   // 111: miwnode.fsm.v1.WorkerNoteRecord.state:type_name -> miwnode.fsm.v1.WorkerState
+	103, // 112: miwnode.fsm.v1.WorkerNoteRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
+	1,   // 113: miwnode.fsm.v1.LedgerRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
+	59,  // 114: miwnode.fsm.v1.LedgerRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
+	80,  // 115: miwnode.fsm.v1.PauseRecord.mark:type_name -> miwnode.fsm.v1.MarkRecord
+	30,  // 116: miwnode.fsm.v1.CatalogRecord.put:type_name -> miwnode.fsm.v1.PutCatalog
+	31,  // 117: miwnode.fsm.v1.GroupRecord.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	33,  // 118: miwnode.fsm.v1.MemberRecord.join:type_name -> miwnode.fsm.v1.JoinGroup
+	1,   // 119: miwnode.fsm.v1.LastOwnerRecord.reason:type_name -> miwnode.fsm.v1.EndReason
+	80,  // 120: miwnode.fsm.v1.WorkloadRecord.pin:type_name -> miwnode.fsm.v1.MarkRecord
+	80,  // 121: miwnode.fsm.v1.WorkloadRecord.pause:type_name -> miwnode.fsm.v1.MarkRecord
+	96,  // 122: miwnode.fsm.v1.WorkloadRecord.failure:type_name -> miwnode.fsm.v1.FailureRecord
+	97,  // 123: miwnode.fsm.v1.WorkloadRecord.last:type_name -> miwnode.fsm.v1.LastOwnerRecord
+	99,  // 124: miwnode.fsm.v1.WorkloadRecord.load:type_name -> miwnode.fsm.v1.LoadRecord
+	47,  // 125: miwnode.fsm.v1.JobRunRecord.failure:type_name -> miwnode.fsm.v1.JobFailure
+	54,  // 126: miwnode.fsm.v1.JobRunRecord.scheduled:type_name -> miwnode.fsm.v1.ScheduledRun
+	100, // 127: miwnode.fsm.v1.JobRecord.recent:type_name -> miwnode.fsm.v1.JobRunRecord
+	52,  // 128: miwnode.fsm.v1.JobRecord.schedule:type_name -> miwnode.fsm.v1.ScheduleState
+	102, // 129: miwnode.fsm.v1.WorkerRecord.current:type_name -> miwnode.fsm.v1.SourceRecord
+	102, // 130: miwnode.fsm.v1.WorkerRecord.next:type_name -> miwnode.fsm.v1.SourceRecord
+	102, // 131: miwnode.fsm.v1.WorkerRecord.history:type_name -> miwnode.fsm.v1.SourceRecord
+	16,  // 132: miwnode.fsm.v1.WorkerRecord.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 133: miwnode.fsm.v1.WorkerRecord.tags:type_name -> miwnode.fsm.v1.Label
+	5,   // 134: miwnode.fsm.v1.WorkerRecord.state:type_name -> miwnode.fsm.v1.WorkerState
+	103, // 135: miwnode.fsm.v1.WorkerRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
+	105, // 136: miwnode.fsm.v1.WorkerRecord.next_settings:type_name -> miwnode.fsm.v1.WorkerSettingsRecord
+	16,  // 137: miwnode.fsm.v1.WorkerSettingsRecord.env:type_name -> miwnode.fsm.v1.Label
+	138, // [138:138] is the sub-list for method output_type
+	138, // [138:138] is the sub-list for method input_type
+	138, // [138:138] is the sub-list for extension type_name
+	138, // [138:138] is the sub-list for extension extendee
+	0,   // [0:138] is the sub-list for field type_name
 }
 
 func init() { file_internal_pb_fsmpb_fsm_proto_init() }
@@ -10794,6 +11262,8 @@ func file_internal_pb_fsmpb_fsm_proto_init() {
 		(*Command_RecordOverlap)(nil),
 		(*Command_RecordStuck)(nil),
 		(*Command_DeleteGroup)(nil),
+		(*Command_ReportLoads)(nil),
+		(*Command_ForgetLoads)(nil),
 		(*Command_CreateWorker)(nil),
 		(*Command_StartWorker)(nil),
 		(*Command_StopWorker)(nil),
@@ -10813,7 +11283,7 @@ func file_internal_pb_fsmpb_fsm_proto_init() {
 		(*Command_DeleteCheckpoint)(nil),
 		(*Command_PauseSingleton)(nil),
 	}
-	file_internal_pb_fsmpb_fsm_proto_msgTypes[67].OneofWrappers = []any{
+	file_internal_pb_fsmpb_fsm_proto_msgTypes[70].OneofWrappers = []any{
 		(*Record_Cluster)(nil),
 		(*Record_Session)(nil),
 		(*Record_Lease)(nil),
@@ -10839,7 +11309,7 @@ func file_internal_pb_fsmpb_fsm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_pb_fsmpb_fsm_proto_rawDesc), len(file_internal_pb_fsmpb_fsm_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   96,
+			NumMessages:   101,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

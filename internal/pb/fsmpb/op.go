@@ -62,3 +62,6 @@ func (*PutCheckpoint) op()    {}
 func (*DeleteCheckpoint) op() {}
 
 func (*PauseSingleton) op() {}
+
+func (*ReportLoads) op() {}
+func (*ForgetLoads) op() {}

@@ -1,0 +1,259 @@
+package fsm
+
+import (
+	"fmt"
+	"hash/fnv"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/miwnode/miwnode/internal/base/stateversion"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
+)
+
+// This file finds a workload that kills its process, and holds it back. See "Crash holds" in DESIGN.md.
+
+const (
+	// ByCrashHold is the Mark.By of a pause that holds back a workload because it kills its process.
+	ByCrashHold = "crash-hold"
+	// CrashHoldLabel is a label of a session. If its value is "off", the death of that session
+	// causes no hold.
+	CrashHoldLabel = "crash-hold"
+
+	confirmingDeaths = 3 // as the only suspect, each on another node than the one before
+	maxRefuted       = 3 // searches in a row, after which none starts for searchMemory
+	searchMemory     = 10 * time.Minute
+	maxSuspects      = 100_000 // so that the search fits into a snapshot record
+)
+
+var holdTimes = [...]time.Duration{time.Minute, 4 * time.Minute, 16 * time.Minute}
+
+// CrashSearch holds the suspects: the work that was running at each of the recent deaths of a
+// node's process. It is immutable.
+type CrashSearch struct {
+	Deaths   int
+	NodeID   string // of the last death
+	Revision uint64 // of the last death
+	// Culprit is the lease key of the only suspect, once that is a workload and is confirmed.
+	Culprit string
+
+	workloads  []uint64 // hashes of the suspects' lease keys, sorted
+	singletons []uint64
+	soleDeaths int // deaths with one suspect, each on another node than the one before
+	refuted    int // earlier searches in this series of deaths
+	appVersion string
+	holds      bool          // Culprit is paused
+	deadline   time.Duration // the end of the hold or else of the search, on cluster.elapsed
+}
+
+// CrashSearch returns the current search, or nil if there are no suspects.
+func (v *View) CrashSearch() *CrashSearch {
+	if c := v.cluster.search; c != nil && c.suspects() > 0 {
+		return c
+	}
+	return nil
+}
+
+// TimeLeft returns how long the hold or else the search continues after the revision of v. The first
+// entry after that time ends it.
+func (c *CrashSearch) TimeLeft(v *View) time.Duration { return c.deadline - v.cluster.elapsed }
+
+// Workload returns the position of a workload among those that are suspects.
+func (c *CrashSearch) Workload(leaseKey string) (position int, suspect bool) {
+	return slices.BinarySearch(c.workloads, suspectHash(leaseKey))
+}
+
+// Suspects reports whether the workload or singleton with the given lease key is a suspect.
+func (c *CrashSearch) Suspects(leaseKey string) bool {
+	_, workload := c.Workload(leaseKey)
+	_, singleton := slices.BinarySearch(c.singletons, suspectHash(leaseKey))
+	return workload || singleton
+}
+
+func (c *CrashSearch) suspects() int { return len(c.workloads) + len(c.singletons) }
+
+// CrashHold returns the pause that holds the workload back because it kills its process, or nil.
+func (w *Workload) CrashHold() *Mark {
+	if w.Pause != nil && w.Pause.By == ByCrashHold {
+		return w.Pause
+	}
+	return nil
+}
+
+func suspectHash(leaseKey string) uint64 {
+	h := fnv.New64a()
+	h.Write([]byte(leaseKey))
+	return h.Sum64()
+}
+
+// after returns the search that follows c when a node dies while it runs the given work. c may be nil.
+func (c *CrashSearch) after(nodeID string, running []*Lease) *CrashSearch {
+	next := &CrashSearch{}
+	if c != nil {
+		suspects := slices.DeleteFunc(slices.Clone(running), func(l *Lease) bool { return !c.Suspects(l.Key) })
+		if len(suspects) == 0 {
+			next.refuted = c.refuted + 1
+		} else {
+			running = suspects
+			next.Deaths, next.NodeID, next.soleDeaths, next.refuted = c.Deaths, c.NodeID, c.soleDeaths, c.refuted
+		}
+	}
+	if next.refuted == maxRefuted || len(running) > maxSuspects {
+		return next
+	}
+	for _, l := range running {
+		if l.Group != "" {
+			next.workloads = append(next.workloads, suspectHash(l.Key))
+		} else {
+			next.singletons = append(next.singletons, suspectHash(l.Key))
+		}
+	}
+	slices.Sort(next.workloads)
+	slices.Sort(next.singletons)
+	if len(running) == 1 && nodeID != next.NodeID {
+		next.soleDeaths++
+	}
+	next.Deaths, next.NodeID = next.Deaths+1, nodeID
+	if next.earlierHolds() >= 0 && running[0].Group != "" {
+		next.Culprit = running[0].Key
+	}
+	return next
+}
+
+// earlierHolds is negative until the only suspect is confirmed. Each refuted search asks for one more death.
+func (c *CrashSearch) earlierHolds() int { return c.soleDeaths - confirmingDeaths - c.refuted }
+
+// noteDeath advances the search if an ending session is that of a node that has died. A node that dies
+// while it drains was probably killed for taking too long. It reports whether the death confirms a culprit.
+func (s *State) noteDeath(sess *Session, reason EndReason) (confirmed bool) {
+	died := reason.Died() && !sess.Client && sess.InstanceID != "" && !sess.Draining()
+	gaveUp := s.cluster.search != nil && s.cluster.search.refuted == maxRefuted
+	if !died || gaveUp || s.cluster.version < stateversion.CrashHolds || sess.label(CrashHoldLabel) == "off" {
+		return false
+	}
+	s.endHold("a node died without it")
+	next := s.cluster.search.after(sess.NodeID, s.runningWork(sess))
+	next.Revision, next.appVersion, next.deadline = s.cluster.revision, sess.label("version"), s.cluster.elapsed+searchMemory
+	s.setSearch(next)
+	return next.Culprit != ""
+}
+
+// runningWork returns the leases of the work that may have killed a session's process. If runs had
+// stalled, the process has exited because of those.
+func (s *State) runningWork(sess *Session) []*Lease {
+	if sess.leases == nil {
+		return nil
+	}
+	var running, stalled []*Lease
+	for _, l := range sess.leases.Values() {
+		_, hasRun := s.openRuns.Get(l.Key)
+		switch {
+		case !l.isWork() || l.Group == SchedulesGroup && !hasRun:
+		case l.Stuck != nil && s.isStall(l.Stuck.Detail):
+			stalled = append(stalled, l)
+		default:
+			running = append(running, l)
+		}
+	}
+	if len(stalled) > 0 {
+		return stalled
+	}
+	return running
+}
+
+// setSearch replaces the search, and wakes the planners.
+func (s *State) setSearch(next *CrashSearch) {
+	s.cluster.search = next
+	for _, g := range valuesOf(&s.groups) {
+		s.touchGroup(g)
+	}
+}
+
+// holdCulprit pauses the confirmed workload, unless an operator has paused it.
+func (s *State) holdCulprit() {
+	c := s.cluster.search
+	g, workload := s.culprit()
+	if g == nil || g.state(workload).pause != nil {
+		return
+	}
+	length := holdTimes[min(c.earlierHolds(), len(holdTimes)-1)]
+	// The last member that declared the workload may have died, so it need not be wanted.
+	s.pause(g, &SetPause{
+		Workload: workload, By: ByCrashHold, ExpiresInMs: length.Milliseconds(),
+		Reason: fmt.Sprintf("the process that ran it died %d times in a row, last on node %s", c.Deaths, c.NodeID),
+	})
+	next := *c
+	next.holds, next.deadline = true, s.cluster.elapsed+length
+	s.setSearch(&next)
+}
+
+// culprit returns the confirmed workload. Its group is nil if it has been deleted.
+func (s *State) culprit() (*group, string) {
+	name, workload, _ := strings.Cut(s.cluster.search.Culprit, "/")
+	g, _ := s.groups.Get(name)
+	return g, workload
+}
+
+// endHold resumes the workload that is held, if there is one and no operator has paused it since.
+func (s *State) endHold(why string) {
+	c := s.cluster.search
+	if c == nil || !c.holds {
+		return
+	}
+	if g, workload := s.culprit(); g != nil {
+		if pause := g.state(workload).pause; pause != nil && pause.By == ByCrashHold {
+			s.resume(g, &SetPause{Workload: workload, By: ByCrashHold, Reason: why})
+		}
+	}
+	s.noteResumed(c.Culprit)
+}
+
+// noteResumed keeps the search for a while after a hold, so that the next death leads to a longer one.
+func (s *State) noteResumed(leaseKey string) {
+	if c := s.cluster.search; c != nil && c.holds && c.Culprit == leaseKey {
+		next := *c
+		next.holds, next.deadline = false, s.cluster.elapsed+searchMemory
+		s.setSearch(&next)
+	}
+}
+
+// endHoldForNewVersion ends a hold when another version of the application joins the workload's group.
+func (s *State) endHoldForNewVersion(g *group, sess *Session) {
+	if c := s.cluster.search; c != nil && strings.HasPrefix(c.Culprit, WorkloadKey(g.Name, "")) && sess.label("version") != c.appVersion {
+		s.endHold("another version of the application has joined")
+	}
+}
+
+// advanceSearch ends a hold or a search whose time is over. The leader also times the pause, but a
+// new leader starts that timer anew.
+func (s *State) advanceSearch() {
+	switch c := s.cluster.search; {
+	case c == nil || s.cluster.elapsed < c.deadline:
+	case c.holds:
+		s.endHold("its time is over")
+	default:
+		s.setSearch(nil)
+	}
+}
+
+func (c *CrashSearch) record() *fsmpb.CrashSearchRecord {
+	if c == nil {
+		return nil
+	}
+	return &fsmpb.CrashSearchRecord{
+		Workloads: c.workloads, Singletons: c.singletons, Culprit: c.Culprit,
+		Deaths: uint32(c.Deaths), SoleDeaths: uint32(c.soleDeaths), Refuted: uint32(c.refuted),
+		NodeId: c.NodeID, AppVersion: c.appVersion, Revision: c.Revision, DeadlineNs: int64(c.deadline), Holds: c.holds,
+	}
+}
+
+func searchOf(r *fsmpb.CrashSearchRecord) *CrashSearch {
+	if r == nil {
+		return nil
+	}
+	return &CrashSearch{
+		workloads: r.Workloads, singletons: r.Singletons, Culprit: r.Culprit,
+		Deaths: int(r.Deaths), soleDeaths: int(r.SoleDeaths), refuted: int(r.Refuted),
+		NodeID: r.NodeId, appVersion: r.AppVersion, Revision: r.Revision, deadline: time.Duration(r.DeadlineNs), holds: r.Holds,
+	}
+}
