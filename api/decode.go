@@ -23,6 +23,7 @@ import (
 // is missing here accepts no elements.
 var maxElements = map[string]int{
 	"workloads": fsm.MaxWorkloads,
+	"samples":   fsm.MaxWorkloads,
 	"without":   fsm.MaxMembers,
 	"labels":    fsm.MaxLabels,
 	"args":      fsm.MaxWorkerArgs,

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/meter"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
@@ -34,6 +35,7 @@ type coordinatorLoop struct {
 	handoverDeadline <-chan time.Time // set while a stop waits for successors to prepare
 	stopped          bool             // stop has been called
 	left             bool             // keepJoined has returned
+	measures         bool             // a run has called AddLoad
 }
 
 func newCoordinatorLoop(c *Coordinator, mon *sessionMonitor) *coordinatorLoop {
@@ -63,7 +65,7 @@ func (cl *coordinatorLoop) run(ctx context.Context) {
 		cl.post(func() { cl.left = true })
 	})
 
-	stop, closing := ctx.Done(), cl.c.Closing()
+	stop, closing, sample := ctx.Done(), cl.c.Closing(), time.Tick(meter.Interval)
 	for !cl.stopped || !cl.left || len(cl.local) > 0 {
 		select {
 		case <-stop:
@@ -76,6 +78,8 @@ func (cl *coordinatorLoop) run(ctx context.Context) {
 			cl.stop()
 		case <-cl.wake:
 			cl.processEvents()
+		case <-sample:
+			cl.sampleLoads()
 		case f := <-cl.inbox:
 			f()
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"time"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/cancelcause"
@@ -21,6 +22,7 @@ type localWorkload struct {
 
 	token     uint64 // token of the current grant, or 0
 	lastToken uint64 // token of the previous grant
+	measured  measuredGrant
 
 	preparing    bool
 	ready        bool       // Prepare has returned
@@ -157,6 +159,7 @@ func (cl *coordinatorLoop) close(lw *localWorkload) {
 func (cl *coordinatorLoop) begin(lw *localWorkload, l *fsm.Lease) {
 	lw.token = l.Token
 	g := &grant{key: l.Key, holder: l.Holder, token: l.Token, session: cl.monitor.session(l.SessionID), unclaim: cl.c.Claim(l.Key, l.Holder)}
+	lw.measured = measuredGrant{counter: &g.load, sampledAt: time.Now()}
 	cl.wg.Go(func() {
 		lw.runner.hold(cl.runs, cl.monitor, g)
 		cl.post(func() { cl.ended(lw) })

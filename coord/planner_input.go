@@ -33,6 +33,8 @@ type planInput struct {
 	// unprepared counts running workloads whose failure ended no grant, such as a successor's
 	// failed Prepare.
 	unprepared int
+	suspects   int  // workloads that separateSuspects has pinned
+	measured   bool // the assigner has measured loads to even out
 }
 
 // waitingWorkload is a workload that must not be assigned now.
@@ -75,6 +77,8 @@ func newPlanInput(v *fsm.View, g *fsm.Group, wait delayFunc) *planInput {
 		pi.add(&w)
 	}
 	pi.readDeclarations()
+	pi.separateSuspects(v)
+	p.Rebalancing = pi.members.lastJoin > g.PlannedRevision
 	if g.Settings.Assigner == fsm.AssignSticky {
 		pi.readOtherWork(v)
 	}
@@ -87,6 +91,7 @@ type memberIndex struct {
 	byInstance map[string]int
 	byNode     map[string]int // excludes client sessions
 	firstJoin  uint64         // revision of the earliest join
+	lastJoin   uint64
 }
 
 func (idx *memberIndex) at(instanceID string) int {
@@ -103,7 +108,7 @@ func (pi *planInput) readMembers() *memberIndex {
 	for m, s := range pi.group.Members() {
 		i := len(pi.problem.Instances)
 		idx.members = append(idx.members, m)
-		idx.firstJoin = min(idx.firstJoin, m.JoinedRevision)
+		idx.firstJoin, idx.lastJoin = min(idx.firstJoin, m.JoinedRevision), max(idx.lastJoin, m.JoinedRevision)
 		idx.byInstance[s.InstanceID] = i
 		if !s.Client {
 			idx.byNode[s.NodeID] = i
@@ -158,6 +163,10 @@ func (pi *planInput) waitReason(w *fsm.Workload, wait delayFunc) string {
 func (pi *planInput) add(w *fsm.Workload) {
 	members := pi.members
 	info := placement.WorkloadInfo{Key: w.Key, Weight: w.Weight, Labels: pi.labels(w.Labels)}
+	if assigner := pi.group.Settings.Assigner; assigner == fsm.AssignSticky || assigner == fsm.AssignCustom {
+		info.Load, info.Measured = w.Load.Rate, w.Load.Measured
+		pi.measured = pi.measured || info.Load > 0
+	}
 	owner, preferred := placement.None, placement.None
 	pin := members.pinOf(w.Pin)
 	if l := w.Lease; l == nil {

@@ -171,6 +171,9 @@ type plannerLoop struct {
 	failures     failureTracker
 	probation    probation
 	recoveries   recoveries
+	loads        loadTimer
+	search       searchTimer
+	rebalancing  bool // the last pass that could rebalance has left moves for later
 	needsBalance bool // rebalance even if the group's inputs have not changed
 	fault        planFault
 }
@@ -237,17 +240,20 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 	if pi.ignoresReturn(pl.cfg) && len(pi.leases) == 1 && pi.leases[0] == nil {
 		pi.problem.Current[0] = placement.None
 	}
-	defer func() { next = earliest(next, pl.forgetFailures(ctx, v, pi, now)) }() // the plan is more urgent
+	defer func() { // the plan is more urgent
+		next = earliest(next, earliest(pl.forgetFailures(ctx, v, pi, now), pl.forgetLoads(ctx, g, now)))
+	}()
 	pl.failures.apply(pi)
 	recovered, probationEnd := pl.probation.apply(pi, now, probationFactor*pl.cfg.Backoff.Max)
-	next = earliest(next, probationEnd)
+	waits, loadsDue := pl.waitsForLoads(pi, now)
+	next = earliest(earliest(next, probationEnd), earliest(loadsDue, pl.followSearch(ctx, v, pi, now)))
 
 	// An operator's move stays until an input of balancing changes. Failures change no input,
 	// but leave the loads uneven.
 	pl.needsBalance = pl.needsBalance || recovered || pi.unprepared > 0
 	seeks := g.Inputs != g.PlannedInputs || pl.needsBalance
 	limits := noBalance
-	if seeks && !now.Before(settled) && !now.Before(pl.balanceAt) {
+	if seeks && !waits && !now.Before(settled) && !now.Before(pl.balanceAt) {
 		limits = placement.MoveLimits{Most: g.Settings.MaxMoves, UnderWay: pi.underWay}
 	}
 	assigner, err := assignerFor(g.Settings, pl.assigner())
@@ -263,6 +269,7 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 	}
 	pl.planAt, pl.urgentAt = pl.pace.next(now, time.Now())
 	pl.clearFault(ctx)
+	pl.rebalancing = len(later) > 0 && (pl.rebalancing || limits != noBalance)
 	pl.set(func(s *PlannerStatus) { s.Waiting, s.Later = len(pi.waiting), len(later) })
 
 	whole := len(later) == 0 && !now.Before(settled)

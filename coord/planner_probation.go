@@ -4,6 +4,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/miwnode/miwnode/coord/internal/loads"
 	"github.com/miwnode/miwnode/coord/placement"
 )
 
@@ -68,30 +69,29 @@ func (pi *planInput) keepHealthy(to placement.Assignment) {
 	unstable := false
 	for w, from := range pi.owners {
 		if from != placement.None {
-			table.Load[from] -= table.Size(w)
+			table.Remove(w, from)
 		}
 		switch {
 		case pi.unstable[p.Workloads[w].Key]:
 			unstable = true
 		case to[w] == placement.None:
 		case from != to[w] && p.Pinned[w] != to[w] && pi.mayStay(from, pi.specs[w]):
-			table.Load[from] += table.Size(w)
+			table.Add(w, from)
 			optional = append(optional, w)
 		default:
-			table.Load[to[w]] += table.Size(w)
+			table.Add(w, to[w])
 		}
 	}
 	if !unstable {
 		return
 	}
-	const rounding = 1e-9
 	for _, w := range optional {
 		from, size := pi.owners[w], table.Size(w)
-		if table.Load[from]-table.Load[to[w]] < size+rounding && table.Room(from) > -rounding {
+		if table.Load[from]-table.Load[to[w]] < size*(1+loads.Rounding) && table.Room(from) > -loads.Rounding {
 			to[w] = from
 			continue
 		}
-		table.Load[from] -= size
-		table.Load[to[w]] += size
+		table.Remove(w, from)
+		table.Add(w, to[w])
 	}
 }

@@ -51,6 +51,10 @@ type Problem struct {
 	Current []int // the owner, or the successor named by an earlier plan
 	Pinned  []int // the instance it is pinned to
 	Avoid   []int // the instance on which it last failed
+
+	// Rebalancing reports that an instance has joined, or that the moves of an earlier plan were
+	// limited. Measured loads are then evened out even if they differ too little to start that.
+	Rebalancing bool
 }
 
 // WorkloadInfo describes a workload of a [Problem].
@@ -61,6 +65,9 @@ type WorkloadInfo struct {
 	// MovedRevision is the revision at which the workload was granted to its owner or, if it
 	// has none, lost the last one. 0 means that it never had an owner.
 	MovedRevision uint64
+	// Load is the rate that its owners have measured with AddLoad. It counts only if Measured is set.
+	Load     float64
+	Measured bool
 }
 
 // InstanceInfo describes an instance of a [Problem]. Only live instances are included.
@@ -160,6 +167,8 @@ func (p *Problem) Validate() error {
 			return bad("workload %q is listed twice", in.Key)
 		case math.IsNaN(in.Weight) || math.IsInf(in.Weight, 0) || in.Weight < 0:
 			return bad("weight of workload %q is %v: it must be positive and finite, or 0 for the default of 1", in.Key, in.Weight)
+		case !(in.Load >= 0 && in.Load <= fsm.MaxLoad):
+			return bad("load of workload %q is %v: it must be between 0 and %g", in.Key, in.Load, fsm.MaxLoad)
 		}
 	}
 	for i := range p.Instances {

@@ -79,7 +79,7 @@ func Moves(p Problem, to Assignment, limits MoveLimits) (now, later []Move) {
 		}
 	}
 	slices.SortStableFunc(now, func(x, y Move) int {
-		return cmp.Or(cmp.Compare(x.Cause.rank(), y.Cause.rank()), cmp.Compare(p.weight(y.Workload), p.weight(x.Workload)))
+		return cmp.Or(cmp.Compare(x.Cause.rank(), y.Cause.rank()), cmp.Compare(d.Size(y.Workload), d.Size(x.Workload)))
 	})
 	for i := range now {
 		d.apply(&now[i])
@@ -94,7 +94,10 @@ type diff struct {
 	p Problem
 }
 
-func newDiff(p Problem) *diff {
+func newDiff(p Problem) *diff { return &diff{Table: newTable(p, p.Loads(), p.Current), p: p} }
+
+// newTable returns the loads of the instances when they run the workloads that owners gives them.
+func newTable(p Problem, measured []float64, owners []int) *loads.Table {
 	weights := make([]float64, len(p.Workloads))
 	for w := range p.Workloads {
 		weights[w] = p.Workloads[w].Weight
@@ -103,7 +106,7 @@ func newDiff(p Problem) *diff {
 	for i, in := range p.Instances {
 		instances[i] = loads.Instance{ID: in.ID, Capacity: in.Capacity}
 	}
-	return &diff{Table: loads.New(weights, instances, p.JoinOrder(), p.Current), p: p}
+	return loads.New(weights, measured, instances, p.JoinOrder(), owners)
 }
 
 func (d *diff) cause(m Move) Cause {
@@ -124,10 +127,10 @@ func (d *diff) cause(m Move) Cause {
 func (d *diff) apply(m *Move) {
 	m.Because = d.because(m)
 	if m.From != None {
-		d.Load[m.From] -= d.Size(m.Workload)
+		d.Remove(m.Workload, m.From)
 	}
 	if m.To != None {
-		d.Load[m.To] += d.Size(m.Workload)
+		d.Add(m.Workload, m.To)
 	}
 }
 
@@ -166,8 +169,8 @@ func (d *diff) rebalanceReason(m *Move) string {
 	switch {
 	case m.To == None:
 		return "the assigner leaves it unassigned"
-	case d.Room(m.From) < -1e-9:
-		return fmt.Sprintf("%s has %s and room for %s, %s has %s", d.id(m.From), d.Describe(m.From), loads.Format(d.Capacity(m.From)), d.id(m.To), d.Describe(m.To))
+	case d.Room(m.From) < -loads.Rounding:
+		return fmt.Sprintf("%s has %s and room for %s, %s has %s", d.id(m.From), d.DescribeUsed(m.From), loads.Format(d.Capacity(m.From)), d.id(m.To), d.DescribeUsed(m.To))
 	case d.Load[m.From] > d.Load[m.To]:
 		return d.id(m.From) + " has " + d.Describe(m.From) + ", " + d.id(m.To) + " has " + d.Describe(m.To)
 	}
@@ -207,7 +210,7 @@ func (d *diff) choose(all []Move, most int) (chosen, others []Move) {
 	}
 	taken := make([]bool, len(all))
 	for len(chosen) < most && len(routes) > 0 {
-		r := d.bestRoute(routes)
+		r := d.bestRoute(routes, all)
 		i := r.moves[0]
 		d.apply(&all[i])
 		chosen, taken[i] = append(chosen, all[i]), true
@@ -226,7 +229,7 @@ func (d *diff) choose(all []Move, most int) (chosen, others []Move) {
 
 // bestRoute returns the route whose next move comes first: by room on the target, then by the
 // difference of the loads, the size and the workload's key.
-func (d *diff) bestRoute(routes []route) (best *route) {
+func (d *diff) bestRoute(routes []route, all []Move) (best *route) {
 	if len(routes) == 1 {
 		return &routes[0]
 	}
@@ -238,7 +241,7 @@ func (d *diff) bestRoute(routes []route) (best *route) {
 		if bestFits && !better {
 			continue
 		}
-		if fits := d.Room(r.to) >= r.size-1e-9; fits || better && !bestFits {
+		if fits := d.Fits(all[r.moves[0]].Workload, r.to); fits || better && !bestFits {
 			best, bestFits, bestGap = r, fits, gap
 		}
 	}

@@ -40,10 +40,14 @@ import (
 //
 // Small changes to unequal weights cause no moves. Loads may drift apart up to the bound; once
 // they exceed it, the gap is reduced to half the bound.
+//
+// If workloads have measured loads, Sticky evens out those instead, and weights only count against
+// capacities. It starts when two instances differ by a quarter of the fair share, and continues to 8%.
+// Drains, cordons, pins and Avoid apply as above.
 type Sticky struct {
 	// DeadBand widens the allowed load difference when weights differ. It is a fraction of the
 	// mean load per instance: 0.1 means a tenth. It applies only if it exceeds the largest
-	// weight, as with many light workloads whose weights are measured. 0 disables it.
+	// weight, as with many light workloads. 0 disables it.
 	DeadBand float64
 }
 
@@ -52,6 +56,9 @@ func (Sticky) String() string { return "sticky" }
 
 // Assign implements [Assigner].
 func (s Sticky) Assign(p Problem) Assignment {
+	if sizes := p.Loads(); sizes != nil {
+		return assignByLoad(p, sizes)
+	}
 	st := newPlacementState(p)
 	unplaced := st.keep()
 	for _, k := range unplaced {

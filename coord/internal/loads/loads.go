@@ -6,6 +6,8 @@ package loads
 import (
 	"math"
 	"strconv"
+
+	"github.com/miwnode/miwnode/internal/base/meter"
 )
 
 // Instance is the part of an instance that a Table needs.
@@ -14,14 +16,20 @@ type Instance struct {
 	Capacity float64 // sum of weights; 0 means unlimited
 }
 
+// Rounding is the error that a sum of weights may have.
+const Rounding = 1e-9
+
 // Table holds the load of each instance. Workloads and instances are identified
-// by index. If all weights are equal, each workload counts as 1.
+// by index. A workload counts with its measured load or, if the group has none,
+// with its weight. If all weights are equal, each counts as 1.
 type Table struct {
 	// Load is indexed by instance. An ID that occurs twice has all its load at
 	// its canonical index.
 	Load []float64
 
+	used      []float64 // by instance, in the unit of its capacity
 	weights   []float64
+	measured  []float64 // by workload; nil if the group has no measured loads
 	instances []Instance
 	canonical []int
 	uniform   bool // all weights are equal
@@ -30,15 +38,16 @@ type Table struct {
 // New returns the loads that result when owners[w] runs workload w. A missing
 // or out-of-range owner means none. joinOrder holds one index per instance ID,
 // which becomes the canonical index of that ID.
-func New(weights []float64, instances []Instance, joinOrder, owners []int) *Table {
-	t := &Table{Load: make([]float64, len(instances)), weights: weights, instances: instances, uniform: true}
+func New(weights, measured []float64, instances []Instance, joinOrder, owners []int) *Table {
+	t := &Table{Load: make([]float64, len(instances)), weights: weights, measured: measured, instances: instances, uniform: true}
+	t.used = make([]float64, len(instances))
 	t.canonical = Canonical(len(instances), joinOrder, func(i int) string { return instances[i].ID })
 	for _, w := range weights {
 		t.uniform = t.uniform && Weight(w) == Weight(weights[0])
 	}
 	for w, i := range owners[:min(len(owners), len(weights))] {
 		if i >= 0 && i < len(instances) {
-			t.Load[t.canonical[i]] += t.Size(w)
+			t.Add(w, t.canonical[i])
 		}
 	}
 	return t
@@ -83,41 +92,86 @@ func (t *Table) Canonical(i int) int {
 
 // Size returns the load that workload w adds to its owner.
 func (t *Table) Size(w int) float64 {
+	if t.measured != nil {
+		return t.measured[w]
+	}
+	return t.weight(w)
+}
+
+// weight returns how much of its owner's capacity workload w uses.
+func (t *Table) weight(w int) float64 {
 	if t.uniform {
 		return 1
 	}
 	return Weight(t.weights[w])
 }
 
+// Add adds workload w to instance i.
+func (t *Table) Add(w, i int) {
+	t.Load[i] += t.Size(w)
+	t.used[i] += t.weight(w)
+}
+
+// Remove removes workload w from instance i.
+func (t *Table) Remove(w, i int) {
+	t.Load[i] -= t.Size(w)
+	t.used[i] -= t.weight(w)
+}
+
 // Room returns the spare capacity of instance i.
 func (t *Table) Room(i int) float64 {
 	if c := t.Capacity(i); c > 0 {
-		return c - t.Load[i]
+		return c - t.used[i]
 	}
 	return math.Inf(1)
 }
 
-// Capacity returns the capacity of instance i in the unit of Load; 0 means
-// unlimited.
+// Fits reports whether instance i has room for workload w.
+func (t *Table) Fits(w, i int) bool { return t.Room(i) >= t.weight(w)-Rounding }
+
+// FairShare returns the mean load of n instances that share the given workloads. It leaves out
+// the workloads above that mean, and an instance for each.
+func (t *Table) FairShare(lightestFirst []int, n int) float64 {
+	sums := make([]float64, len(lightestFirst)+1) // subtracting a heavy load would lose the light ones
+	for k, w := range lightestFirst {
+		sums[k+1] = sums[k] + t.Size(w)
+	}
+	k := len(lightestFirst)
+	for k > 1 && n > 1 && t.Size(lightestFirst[k-1]) > sums[k]/float64(n) {
+		k, n = k-1, n-1
+	}
+	return sums[k] / float64(n)
+}
+
+// Capacity returns the capacity of instance i in weights or, if those are
+// equal, in workloads; 0 means unlimited.
 func (t *Table) Capacity(i int) float64 {
 	c := t.instances[i].Capacity
 	if c > 0 && t.uniform {
-		return math.Floor(c/Weight(t.weights[0]) + 1e-9)
+		return math.Floor(c/Weight(t.weights[0]) + Rounding)
 	}
 	return max(c, 0)
 }
 
 // Describe returns the load of instance i as text, such as "3 workloads".
 func (t *Table) Describe(i int) string {
+	if t.measured == nil || t.used[i] < Rounding {
+		return t.DescribeUsed(i)
+	}
+	return "a measured load of " + meter.Format(t.Load[i])
+}
+
+// DescribeUsed is like Describe, for what counts against the capacity.
+func (t *Table) DescribeUsed(i int) string {
 	switch {
-	case t.Load[i] < 1e-9:
+	case t.used[i] < Rounding:
 		return "no workloads"
 	case !t.uniform:
-		return "a load of " + Format(t.Load[i])
-	case t.Load[i] == 1:
+		return "a load of " + Format(t.used[i])
+	case t.used[i] == 1:
 		return "1 workload"
 	}
-	return strconv.Itoa(int(t.Load[i])) + " workloads"
+	return strconv.Itoa(int(t.used[i])) + " workloads"
 }
 
 // Format formats a load with at most three decimals.

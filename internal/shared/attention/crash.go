@@ -69,10 +69,12 @@ func (w crashWatch) note(e *fsm.Event, at time.Duration) {
 
 // findings returns the current findings, and forgets the series that have ended.
 func (w crashWatch) findings(v *fsm.View, now time.Duration) (all []Finding) {
-	full := len(w) >= maxKeys
+	full, search := len(w) >= maxKeys, v.CrashSearch()
 	for key, c := range w {
 		recent := now-c.changed < recoveredAfter
-		if c.over(now) || full && !recent || !c.workload && pausedSingleton(v, key) {
+		// Other work has run at each of these deaths, and is the likelier cause.
+		cleared := search != nil && search.Deaths >= c.count && search.Deaths >= minCrashes && !search.Suspects(key)
+		if c.over(now) || full && !recent || cleared || !c.workload && pausedSingleton(v, key) {
 			delete(w, key)
 		} else if recent && c.count >= minCrashes && (!c.workload || shouldRun(v, key)) {
 			detail := fmt.Sprintf("its holder crashed or lost its session %d times in a row, last on %s", c.count, nameOf(c.last.Who))
@@ -91,4 +93,10 @@ func shouldRun(v *fsm.View, key string) bool {
 	}
 	w, ok := g.Workload(workload)
 	return ok && w.Pause == nil
+}
+
+// CrashHoldDetail describes the hold of a workload that kills its process.
+func CrashHoldDetail(w *fsm.Workload) string {
+	until := time.Unix(0, w.Pause.At).Add(w.Pause.ExpiresIn).UTC().Format(time.RFC3339)
+	return fmt.Sprintf("it is held back until %s, because %s; miwnode resume ends the wait", until, w.Pause.Reason)
 }

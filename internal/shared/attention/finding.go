@@ -22,11 +22,12 @@ const (
 	Overdue
 	Failing
 	Displaced // not work, but the state of a cluster that has lost to a rival
+	Held      // a workload that kills its process is held back
 	Kinds     // the number of kinds
 )
 
 func (k Kind) String() string {
-	return [Kinds]string{"stuck", "stalled", "refused", "unowned", "overdue", "failing", "displaced"}[k]
+	return [Kinds]string{"stuck", "stalled", "refused", "unowned", "overdue", "failing", "displaced", "held"}[k]
 }
 
 const (

@@ -65,6 +65,8 @@ func (f Facts) examineWorkload(g *fsm.Group, w *fsm.Workload, obstacle string) (
 		}
 	}
 	switch {
+	case w.CrashHold() != nil:
+		return Finding{Kind: Held, Key: w.LeaseKey, Detail: CrashHoldDetail(w), At: w.Pause.At}, true
 	case w.Pause != nil:
 	case !owned && (obstacle != "" || w.Failure == nil):
 		return f.Unowned(w.LeaseKey, cmp.Or(obstacle, "no member has been assigned it; miwnode why gives the reason")), true

@@ -1,0 +1,98 @@
+package coord
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/miwnode/miwnode/coord/placement"
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// separateSuspects pins the suspects of a crash search evenly to the members, so that the next death
+// clears most of them. A single death changes nothing. Where workloads run is the point of the assigner
+// primary and of a custom one, so their groups are left alone.
+func (pi *planInput) separateSuspects(v *fsm.View) {
+	search, assigner := v.CrashSearch(), pi.group.Settings.Assigner
+	if search == nil || search.Deaths < 2 || assigner == fsm.AssignPrimary || assigner == fsm.AssignCustom {
+		return
+	}
+	p := &pi.problem
+	survivors, returned := pi.suspectTargets(v, search)
+	for w, spec := range pi.specs {
+		n, suspect := search.Workload(fsm.WorkloadKey(pi.group.Name, spec.Key))
+		if !suspect || p.Pinned[w] != placement.None {
+			continue
+		}
+		pi.suspects++
+		// The dead node's part waits on the survivors until that node is back.
+		turn, round := n%(len(survivors)+1), n/(len(survivors)+1)
+		owner := pi.owners[w]
+		placed := pi.mayStay(owner, spec)
+		switch {
+		case turn == len(survivors) && returned != placement.None && (!placed || p.Workloads[w].MovedRevision < pi.members.members[returned].JoinedRevision):
+			p.Pinned[w] = returned
+		case placed:
+			p.Pinned[w] = owner
+		case turn < len(survivors):
+			p.Pinned[w] = survivors[turn]
+		case len(survivors) > 0:
+			p.Pinned[w] = survivors[round%len(survivors)]
+		}
+	}
+}
+
+// suspectTargets returns the member that has taken the place of the last dead node, or None, and the
+// other eligible members. Of those, the newest comes first: a fault that kills every process in time
+// strikes it last. Members that run a suspect singleton come last, because a singleton cannot be pinned.
+func (pi *planInput) suspectTargets(v *fsm.View, search *fsm.CrashSearch) (survivors []int, returned int) {
+	returned = placement.None
+	singletons := make([]int, len(pi.members.members))
+	for i, m := range pi.members.members { // in join order
+		if !pi.problem.Instances[i].Eligible {
+			continue
+		}
+		survivors = append(survivors, i)
+		s, _ := v.Session(m.SessionID)
+		if s.Revision >= search.Revision && (returned == placement.None || s.NodeID == search.NodeID) {
+			returned = i
+		}
+		for l := range v.SessionLeases(m.SessionID) {
+			if l.Group == "" && search.Suspects(l.Key) {
+				singletons[i]++
+			}
+		}
+	}
+	survivors = slices.DeleteFunc(survivors, func(i int) bool { return i == returned })
+	slices.SortFunc(survivors, func(x, y int) int { return cmp.Or(cmp.Compare(singletons[x], singletons[y]), cmp.Compare(y, x)) })
+	return survivors, returned
+}
+
+// searchTimer follows the deadline of a crash search on the planner's clock.
+type searchTimer struct {
+	revision uint64 // of the view from which deadline was computed
+	deadline time.Time
+	suspects int // that the last pass has pinned
+}
+
+// followSearch lets a hold or a search that concerns the group end on time, and rebalances after
+// suspects are cleared. It returns when it must be called again, or zero.
+func (pl *plannerLoop) followSearch(ctx context.Context, v *fsm.View, pi *planInput, now time.Time) time.Time {
+	t, search := &pl.search, v.CrashSearch()
+	pl.needsBalance = pl.needsBalance || pi.suspects != t.suspects
+	t.suspects = pi.suspects
+	holds := slices.ContainsFunc(pi.waiting, func(w waitingWorkload) bool { return w.workload.CrashHold() != nil })
+	if search == nil || pi.suspects == 0 && !holds {
+		return time.Time{}
+	}
+	if t.revision != v.Revision() {
+		t.revision, t.deadline = v.Revision(), now.Add(max(search.TimeLeft(v), time.Second))
+	}
+	if now.Before(t.deadline) {
+		return t.deadline
+	}
+	// The state has no clock, so an idle cluster needs an entry. A plan without moves changes nothing else.
+	pl.propose(ctx, proposals(pi.group, pi, pl.lease.Token(), nil, true), now, pi.group.Inputs)
+	return now.Add(time.Second)
+}

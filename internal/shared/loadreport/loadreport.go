@@ -1,0 +1,103 @@
+// Package loadreport turns the samples of a group's member into reports for the replicated state. It
+// serves the members in a node's process and those that use the HTTP API.
+package loadreport
+
+import (
+	"math"
+	"slices"
+
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/meter"
+	"github.com/miwnode/miwnode/internal/base/stateversion"
+)
+
+const (
+	// A member reports if its sum is off by netDrift, or if the errors of its workloads add up to
+	// grossDrift. Both are fractions of its stored load or of the mean member's, whichever is larger.
+	netDrift   = 0.1
+	grossDrift = 0.3
+	// perCommand is how many loads with the longest key fit into a command.
+	perCommand = 2000
+)
+
+// Sample is the load that a run has added since the previous sample, or since its grant.
+type Sample struct {
+	Workload string
+	Token    uint64
+	Amount   float64
+	Seconds  float64      // the length of that time; positive
+	Meter    *meter.Meter // kept from sample to sample; the zero value for a new grant
+}
+
+// Commands adds the samples of all workloads of a member to their meters, and returns what the member
+// should propose. That is nothing while the stored loads are close enough, and below the state version
+// that has loads, so that a report does not end the upgrade delay.
+func Commands(v *fsm.View, group, sessionID string, samples []Sample) (ops []*fsm.ReportLoads) {
+	g, known := v.Group(group)
+	sess, live := v.Session(sessionID)
+	if !known || !live {
+		return nil
+	}
+	m, member := g.Member(sess.InstanceID)
+	if !member {
+		return nil
+	}
+	loads, d := measure(g, samples)
+	if v.Cluster().Version < stateversion.Loads {
+		return nil
+	}
+	// The mean takes a pass over the whole group, so it is computed last.
+	if d.unmeasured || d.exceeds(d.stored) && d.exceeds(meanLoad(g)) {
+		for part := range slices.Chunk(loads, perCommand) {
+			ops = append(ops, &fsm.ReportLoads{Group: group, SessionId: sessionID, Loads: part})
+		}
+	}
+	if len(ops) == 0 && !m.Reports { // the stored loads are forgotten unless a member reports
+		ops = append(ops, &fsm.ReportLoads{Group: group, SessionId: sessionID})
+	}
+	return ops
+}
+
+// drift is the difference between the measured and the stored loads of a member.
+type drift struct {
+	stored, net, gross float64
+	unmeasured         bool // a workload has its first load
+}
+
+func (d drift) exceeds(base float64) bool {
+	return math.Abs(d.net) > netDrift*base || d.gross > grossDrift*base
+}
+
+// measure adds the samples to their meters, and returns the loads that are known.
+func measure(g *fsm.Group, samples []Sample) (loads []*fsm.LoadReport, d drift) {
+	for _, s := range samples {
+		w, wanted := g.Workload(s.Workload)
+		if !wanted || w.Lease == nil || w.Lease.Token != s.Token {
+			continue
+		}
+		if s.Meter.History == 0 && w.Load.Measured {
+			age := s.Meter.Age
+			*s.Meter = meter.Resume(w.Load.Rate, w.Load.Bursty)
+			s.Meter.Age = age
+		}
+		s.Meter.Add(min(s.Amount/s.Seconds, fsm.MaxLoad), s.Seconds)
+		if !s.Meter.Known() {
+			continue
+		}
+		rate := min(max(s.Meter.Average, 0), fsm.MaxLoad) // rounding
+		loads = append(loads, &fsm.LoadReport{Workload: s.Workload, Token: s.Token, Rate: rate, Bursty: s.Meter.Bursty()})
+		d.stored += w.Load.Rate
+		d.net += rate - w.Load.Rate
+		d.gross += math.Abs(rate - w.Load.Rate)
+		d.unmeasured = d.unmeasured || !w.Load.Measured
+	}
+	return loads, d
+}
+
+// meanLoad returns the stored load of the mean member.
+func meanLoad(g *fsm.Group) (sum float64) {
+	for w := range g.Workloads("") {
+		sum += w.Load.Rate
+	}
+	return sum / float64(g.MemberCount())
+}
