@@ -5,9 +5,9 @@ const MaxLoad = 1e100
 
 // Load is what the owners of a workload have measured.
 type Load struct {
-	Rate     float64 // per second, in a unit that the group's members agree on
-	Bursty   bool    // the workload is idle most of the time
-	Measured bool    // if it is not set, neither are the other fields
+	Rate      float64 // per second, in a unit that the group's members agree on
+	BurstyFor uint32  // if the workload is idle most of the time, the seconds that Rate stands for
+	Measured  bool    // if it is not set, neither are the other fields
 }
 
 // HasReporter reports whether a member of the group has reported loads.
@@ -60,7 +60,7 @@ func (s *State) reportLoads(op *ReportLoads) error {
 		current := held && l.Group == g.Name && l.Token == r.Token && l.SessionID == sess.ID
 		if current && s.tracksWorkload(g, r.Workload) && s.hasStateRoom(g) {
 			next := g.stateOf(r.Workload)
-			next.load = Load{Rate: r.Rate, Bursty: r.Bursty, Measured: true}
+			next.load = Load{Rate: r.Rate, BurstyFor: r.BurstyFor, Measured: true}
 			s.setState(g, next)
 			g.LoadsRevision = s.cluster.revision
 		}

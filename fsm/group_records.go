@@ -144,7 +144,7 @@ func (st *workloadState) record() *fsmpb.WorkloadRecord {
 		}
 	}
 	if st.load.Measured {
-		r.Load = &fsmpb.LoadRecord{Rate: st.load.Rate, Bursty: st.load.Bursty}
+		r.Load = &fsmpb.LoadRecord{Rate: st.load.Rate, BurstyFor: st.load.BurstyFor}
 	}
 	return r
 }
@@ -164,7 +164,7 @@ func (l *loader) stateOf(r *fsmpb.WorkloadRecord) *workloadState {
 		}
 	}
 	if r.Load != nil {
-		st.load = Load{Rate: r.Load.Rate, Bursty: r.Load.Bursty, Measured: true}
+		st.load = Load{Rate: r.Load.Rate, BurstyFor: r.Load.BurstyFor, Measured: true}
 	}
 	return st
 }

@@ -14,9 +14,13 @@ type modelWorkload struct {
 	group, key, status, pin, failed, last string
 	pinned, paused                        uint64
 	failures                              int
+	load                                  fsm.Load
 }
 
 func (t *model) dumpGroups() (out []string) {
+	if c := t.search; c != nil && len(c.suspects) > 0 {
+		out = append(out, fmt.Sprintf("search %d %s %s", c.deaths, c.node, c.culprit))
+	}
 	for _, name := range slices.Sorted(maps.Keys(t.groups)) {
 		g := t.groups[name]
 		out = append(out, fmt.Sprintf("group %s %s put=%v inputs=%d planned=%d wanted=%v", name, g.assigner, g.put, g.inputs, g.planned, t.wanted(g)))
@@ -24,7 +28,7 @@ func (t *model) dumpGroups() (out []string) {
 		out = append(out, fmt.Sprintf("members %v", members))
 		for _, w := range t.wanted(g) {
 			n, l := g.note(w), t.leases[fsm.WorkloadKey(name, w)]
-			row := modelWorkload{name, w, "inactive", n.pin, n.failed, n.last, n.pinned, n.paused, n.failures}
+			row := modelWorkload{name, w, "inactive", n.pin, n.failed, n.last, n.pinned, n.paused, n.failures, n.load}
 			switch {
 			case l == nil && n.paused != 0:
 				row.status = "paused"
@@ -49,6 +53,9 @@ func (t *model) dumpGroups() (out []string) {
 }
 
 func dumpGroups(v *fsm.View) (out []string) {
+	if c := v.CrashSearch(); c != nil {
+		out = append(out, fmt.Sprintf("search %d %s %s", c.Deaths, c.NodeID, c.Culprit))
+	}
 	for g := range v.Groups() {
 		wanted, members := []string(nil), []string(nil)
 		for w := range g.Workloads("") {
@@ -60,7 +67,7 @@ func dumpGroups(v *fsm.View) (out []string) {
 		out = append(out, fmt.Sprintf("group %s %s put=%v inputs=%d planned=%d wanted=%v", g.Name, g.Settings.Assigner, g.Put, g.Inputs, g.PlannedInputs, wanted))
 		out = append(out, fmt.Sprintf("members %v", members))
 		for w := range g.Workloads("") {
-			row := modelWorkload{group: g.Name, key: w.Key, status: w.Status.String()}
+			row := modelWorkload{group: g.Name, key: w.Key, status: w.Status.String(), load: w.Load}
 			if w.Pin != nil {
 				row.pin, row.pinned = w.Pin.InstanceID, w.Pin.Revision
 			}

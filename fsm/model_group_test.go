@@ -26,6 +26,8 @@ type modelGroup struct {
 	applied                 uint64                    // inputs of the last plan or part
 	members                 map[string]*fsm.JoinGroup // by session
 	notes                   map[string]*modelNotes    // by workload
+	reports                 map[string]bool           // by session
+	measured                bool
 }
 
 type modelNotes struct {
@@ -34,6 +36,8 @@ type modelNotes struct {
 	failed         string
 	failures       int
 	last           string
+	held           bool // the pause is a crash hold
+	load           fsm.Load
 }
 
 func newModelGroups() modelGroups {
@@ -83,6 +87,10 @@ func (t *model) runGroup(op fsm.Op) *modelResult {
 			t.emit("workload.stuck %s %d %s", l.key, l.token, l.instance)
 		}
 		return modelDone
+	case *fsm.ReportLoads:
+		return t.reportLoads(op)
+	case *fsm.ForgetLoads:
+		return t.forgetLoads(op)
 	case *fsm.RecordSleep:
 		t.ledger = append(t.ledger, fmt.Sprintf("%s %d %s %d-%d slept", op.Key, op.Token, op.InstanceId, t.index, t.index))
 		t.emit("lease.slept %s %d %s", op.Key, op.Token, op.InstanceId)
@@ -280,6 +288,7 @@ func (t *model) leaveGroup(op *fsm.LeaveGroup) *modelResult {
 }
 
 func (t *model) takeOut(g *modelGroup, s *modelSession) {
+	delete(g.reports, s.open.SessionId)
 	g.inputs++
 	t.emit("group.updated %s 0 %s", g.name, s.open.InstanceId)
 	t.changed(g, func() { delete(g.members, s.open.SessionId) })

@@ -56,6 +56,7 @@ func (t *model) setPause(op *fsm.SetPause) *modelResult {
 			return refusal(fsm.CodeWrongState)
 		}
 		n.paused, n.failed, n.failures = 0, "", 0
+		t.resumed(key)
 		g.inputs++
 		t.emit("workload.resumed %s 0", key)
 		return modelDone
@@ -68,7 +69,7 @@ func (t *model) setPause(op *fsm.SetPause) *modelResult {
 		t.emit("workload.paused %s 0", key)
 		t.tell(t.leases[key], g, fsm.ByPause)
 	}
-	n.paused = t.index
+	n.paused, n.held = t.index, false
 	return modelDone
 }
 

@@ -68,6 +68,12 @@ func (g *generator) groupOp() fsm.Op {
 	if op := g.plannerOp(name); op != nil {
 		return op
 	}
+	if t.version >= 16 && g.r.IntN(12) == 0 {
+		if g.r.IntN(4) == 0 {
+			return &fsm.ForgetLoads{Group: name}
+		}
+		return &fsm.ReportLoads{Group: name, SessionId: s, Loads: []*fsm.LoadReport{{Workload: workload, Token: token, Rate: float64(t.index % 7), BurstyFor: uint32(t.index % 2)}}}
+	}
 	switch g.r.IntN(25) {
 	case 0:
 		_, puts, _ := fsm.NewCatalog(specsOf(pick(g, modelCatalogs)...))

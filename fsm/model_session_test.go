@@ -72,6 +72,7 @@ func (t *model) end(id, reason string) {
 	if s.open.InstanceId != "" {
 		t.emit("instance.left %s %s", s.open.InstanceId, reason)
 	}
+	counted := t.noteDeath(s, reason)
 	waited := t.waitsOf(id)
 	for key := range t.queues {
 		t.queues[key] = slices.DeleteFunc(t.queues[key], func(w *modelWaiter) bool { return w.session == id })
@@ -85,6 +86,9 @@ func (t *model) end(id, reason string) {
 		}
 	}
 	t.ending = nil
+	if counted {
+		t.hold()
+	}
 	t.serveAllAfter(waited...)
 }
 

@@ -25,7 +25,7 @@ func (t *model) spreads(w *modelWaiter) bool {
 
 func (t *model) load(session string) (n int) {
 	for _, l := range t.leases {
-		if l.session == session && (l.group != "" || strings.HasPrefix(l.holder, "runner-") && !strings.HasPrefix(l.key, "miw/")) {
+		if l.session == session && l.isWork() {
 			n++
 		}
 		if l.group != "" && l.state != "barred" && l.to != "" && t.instance(l.to) == session {
@@ -135,4 +135,8 @@ func TestModel_Spread(t *testing.T) {
 			t.Errorf("the generator never makes %q", what)
 		}
 	}
+}
+
+func (l *modelLease) isWork() bool {
+	return l.group != "" || strings.HasPrefix(l.holder, "runner-") && !strings.HasPrefix(l.key, "miw/")
 }

@@ -34,6 +34,7 @@ type model struct {
 	workers map[string]*modelWorker
 	ending  *modelSession   // whose leases are being ended
 	seen    map[string]bool // cases of spreading
+	search  *modelSearch
 }
 
 type modelSession struct {
@@ -117,6 +118,7 @@ func (t *model) apply(index, term uint64, stamp int64, proposals []*fsm.Proposal
 	}
 	t.lastSeen = stamp
 	t.keyed = slices.DeleteFunc(t.keyed, func(k *modelKeyed) bool { return t.elapsed-k.elapsed >= int64(10*time.Minute) })
+	t.advanceSearch()
 	for _, p := range proposals {
 		out = append(out, t.proposal(p))
 	}

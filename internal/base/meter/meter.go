@@ -1,7 +1,6 @@
 package meter
 
 import (
-	"math"
 	"strconv"
 )
 
@@ -23,19 +22,20 @@ const (
 // Meter averages the load of one workload under one grant. The zero value knows nothing. Its fields
 // have a fixed size, so that encoding/binary can store it.
 type Meter struct {
-	Age       float64 // time since the grant
-	History   float64 // time that the average stands for
-	Average   float64
-	Deviation float64 // the mean distance of the samples from the average
+	Age     float64 // time since the grant
+	History float64 // time that the average stands for
+	Average float64
+	Idle    float64 // the fraction of that time in which the rate was far below the average, or 0
 	// Step is the run of samples, up to the latest, that are all far above or all far below the
 	// average. They enter the average when the run ends.
 	Step struct{ Time, Sum float64 }
 }
 
 // Resume returns a Meter that continues from the load that an earlier owner has measured.
-func Resume(rate float64, bursty bool) Meter {
-	if bursty {
-		return Meter{History: burstyMemory / 2, Average: rate, Deviation: 1.5 * rate}
+// burstyFor is the result of its [Meter.BurstyFor].
+func Resume(rate float64, burstyFor uint32) Meter {
+	if burstyFor > 0 {
+		return Meter{History: float64(burstyFor), Average: rate, Idle: 0.9}
 	}
 	return Meter{History: steadyMemory, Average: rate}
 }
@@ -43,8 +43,16 @@ func Resume(rate float64, bursty bool) Meter {
 // Known reports whether Average is the workload's load.
 func (m *Meter) Known() bool { return m.History >= minHistory }
 
-// Bursty reports whether the workload is idle for more than about half of the time.
-func (m *Meter) Bursty() bool { return m.Deviation > m.Average }
+// bursty reports whether the workload is idle most of the time.
+func (m *Meter) bursty() bool { return m.Idle > 0.5 }
+
+// BurstyFor returns the seconds that the average of a bursty workload stands for, and 0 for a steady one.
+func (m *Meter) BurstyFor() uint32 {
+	if !m.bursty() {
+		return 0
+	}
+	return uint32(min(m.History, burstyMemory))
+}
 
 // Add records the mean rate of the time since the previous call, or since the grant.
 func (m *Meter) Add(rate, seconds float64) {
@@ -77,7 +85,7 @@ func (m *Meter) direction(rate float64) int {
 	case !m.Known():
 	case rate > stepFactor*m.Average:
 		return 1
-	case rate < m.Average/stepFactor && !m.Bursty():
+	case rate < m.Average/stepFactor && !m.bursty():
 		return -1
 	}
 	return 0
@@ -86,15 +94,15 @@ func (m *Meter) direction(rate float64) int {
 // average adds a period to the average, which is a plain mean until it stands for the whole memory.
 func (m *Meter) average(rate, seconds float64) {
 	memory := float64(steadyMemory)
-	if m.Bursty() {
+	if m.bursty() {
 		memory = burstyMemory
 	}
 	m.History = min(m.History+seconds, max(memory, seconds))
 	share := seconds / m.History
-	// The earlier samples are now further from the average too, which the factor 2 stands for.
-	distance := math.Abs(rate - m.Average)
 	m.Average += share * (rate - m.Average)
-	m.Deviation += share * (min(2*(1-share), 1)*distance - m.Deviation)
+	if m.Idle *= 1 - share; rate <= m.Average/stepFactor {
+		m.Idle += share
+	}
 }
 
 // Format formats a load with three significant digits, but without rounding an integer part.

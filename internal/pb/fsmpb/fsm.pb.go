@@ -4019,8 +4019,8 @@ type LoadReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Workload      string                 `protobuf:"bytes,1,opt,name=workload,proto3" json:"workload,omitempty"`
 	Token         uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
-	Rate          float64                `protobuf:"fixed64,3,opt,name=rate,proto3" json:"rate,omitempty"`    // per second, in the unit of the group
-	Bursty        bool                   `protobuf:"varint,4,opt,name=bursty,proto3" json:"bursty,omitempty"` // it is idle most of the time
+	Rate          float64                `protobuf:"fixed64,3,opt,name=rate,proto3" json:"rate,omitempty"`                           // per second, in the unit of the group
+	BurstyFor     uint32                 `protobuf:"varint,4,opt,name=bursty_for,json=burstyFor,proto3" json:"bursty_for,omitempty"` // if it is idle most of the time, the seconds that rate stands for
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4076,11 +4076,11 @@ func (x *LoadReport) GetRate() float64 {
 	return 0
 }
 
-func (x *LoadReport) GetBursty() bool {
+func (x *LoadReport) GetBurstyFor() uint32 {
 	if x != nil {
-		return x.Bursty
+		return x.BurstyFor
 	}
-	return false
+	return 0
 }
 
 // ForgetLoads deletes the loads of a group. It is refused if a member reports. Since state version 16.
@@ -9180,7 +9180,7 @@ func (x *WorkloadRecord) GetLoad() *LoadRecord {
 type LoadRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Rate          float64                `protobuf:"fixed64,1,opt,name=rate,proto3" json:"rate,omitempty"`
-	Bursty        bool                   `protobuf:"varint,2,opt,name=bursty,proto3" json:"bursty,omitempty"`
+	BurstyFor     uint32                 `protobuf:"varint,2,opt,name=bursty_for,json=burstyFor,proto3" json:"bursty_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9222,11 +9222,11 @@ func (x *LoadRecord) GetRate() float64 {
 	return 0
 }
 
-func (x *LoadRecord) GetBursty() bool {
+func (x *LoadRecord) GetBurstyFor() uint32 {
 	if x != nil {
-		return x.Bursty
+		return x.BurstyFor
 	}
-	return false
+	return 0
 }
 
 type JobRunRecord struct {
@@ -10321,13 +10321,14 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x02 \x01(\tR\tsessionId\x120\n" +
-	"\x05loads\x18\x03 \x03(\v2\x1a.miwnode.fsm.v1.LoadReportR\x05loads\"j\n" +
+	"\x05loads\x18\x03 \x03(\v2\x1a.miwnode.fsm.v1.LoadReportR\x05loads\"q\n" +
 	"\n" +
 	"LoadReport\x12\x1a\n" +
 	"\bworkload\x18\x01 \x01(\tR\bworkload\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x12\n" +
-	"\x04rate\x18\x03 \x01(\x01R\x04rate\x12\x16\n" +
-	"\x06bursty\x18\x04 \x01(\bR\x06bursty\"#\n" +
+	"\x04rate\x18\x03 \x01(\x01R\x04rate\x12\x1d\n" +
+	"\n" +
+	"bursty_for\x18\x04 \x01(\rR\tburstyFor\"#\n" +
 	"\vForgetLoads\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\"\xff\x01\n" +
 	"\tRecordJob\x12\x10\n" +
@@ -10821,11 +10822,12 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\x05pause\x18\x05 \x01(\v2\x1a.miwnode.fsm.v1.MarkRecordR\x05pause\x127\n" +
 	"\afailure\x18\x06 \x01(\v2\x1d.miwnode.fsm.v1.FailureRecordR\afailure\x123\n" +
 	"\x04last\x18\a \x01(\v2\x1f.miwnode.fsm.v1.LastOwnerRecordR\x04last\x12.\n" +
-	"\x04load\x18\b \x01(\v2\x1a.miwnode.fsm.v1.LoadRecordR\x04load\"8\n" +
+	"\x04load\x18\b \x01(\v2\x1a.miwnode.fsm.v1.LoadRecordR\x04load\"?\n" +
 	"\n" +
 	"LoadRecord\x12\x12\n" +
-	"\x04rate\x18\x01 \x01(\x01R\x04rate\x12\x16\n" +
-	"\x06bursty\x18\x02 \x01(\bR\x06bursty\"\xde\x02\n" +
+	"\x04rate\x18\x01 \x01(\x01R\x04rate\x12\x1d\n" +
+	"\n" +
+	"bursty_for\x18\x02 \x01(\rR\tburstyFor\"\xde\x02\n" +
 	"\fJobRunRecord\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\x03R\x02at\x12\x19\n" +
 	"\bended_at\x18\x02 \x01(\x03R\aendedAt\x12\x14\n" +

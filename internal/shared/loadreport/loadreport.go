@@ -77,7 +77,7 @@ func measure(g *fsm.Group, samples []Sample) (loads []*fsm.LoadReport, d drift) 
 		}
 		if s.Meter.History == 0 && w.Load.Measured {
 			age := s.Meter.Age
-			*s.Meter = meter.Resume(w.Load.Rate, w.Load.Bursty)
+			*s.Meter = meter.Resume(w.Load.Rate, w.Load.BurstyFor)
 			s.Meter.Age = age
 		}
 		s.Meter.Add(min(s.Amount/s.Seconds, fsm.MaxLoad), s.Seconds)
@@ -85,7 +85,7 @@ func measure(g *fsm.Group, samples []Sample) (loads []*fsm.LoadReport, d drift) 
 			continue
 		}
 		rate := min(max(s.Meter.Average, 0), fsm.MaxLoad) // rounding
-		loads = append(loads, &fsm.LoadReport{Workload: s.Workload, Token: s.Token, Rate: rate, Bursty: s.Meter.Bursty()})
+		loads = append(loads, &fsm.LoadReport{Workload: s.Workload, Token: s.Token, Rate: rate, BurstyFor: s.Meter.BurstyFor()})
 		d.stored += w.Load.Rate
 		d.net += rate - w.Load.Rate
 		d.gross += math.Abs(rate - w.Load.Rate)
