@@ -77,7 +77,6 @@ func newPlanInput(v *fsm.View, g *fsm.Group, wait delayFunc) *planInput {
 		pi.add(&w)
 	}
 	pi.readDeclarations()
-	pi.separateSuspects(v)
 	p.Rebalancing = pi.members.lastJoin > g.PlannedRevision
 	if g.Settings.Assigner == fsm.AssignSticky {
 		pi.readOtherWork(v)
@@ -92,6 +91,7 @@ type memberIndex struct {
 	byNode     map[string]int // excludes client sessions
 	firstJoin  uint64         // revision of the earliest join
 	lastJoin   uint64
+	eligible   int // members that accept new workloads
 }
 
 func (idx *memberIndex) at(instanceID string) int {
@@ -117,6 +117,9 @@ func (pi *planInput) readMembers() *memberIndex {
 			ID: s.InstanceID, JoinedRevision: s.Revision, Position: s.Position, Zone: s.Zone, Labels: pi.labels(s.Labels),
 			Capacity: m.Capacity, Eligible: !s.Draining() && !s.Cordoned(), Draining: s.Draining(),
 		})
+		if pi.problem.Instances[i].Eligible {
+			idx.eligible++
+		}
 	}
 	return idx
 }

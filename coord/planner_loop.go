@@ -173,7 +173,7 @@ type plannerLoop struct {
 	recoveries   recoveries
 	loads        loadTimer
 	search       searchTimer
-	rebalancing  bool // the last pass that could rebalance has left moves for later
+	deferred     deferredMoves
 	needsBalance bool // rebalance even if the group's inputs have not changed
 	fault        planFault
 }
@@ -243,10 +243,11 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 	defer func() { // the plan is more urgent
 		next = earliest(next, earliest(pl.forgetFailures(ctx, v, pi, now), pl.forgetLoads(ctx, g, now)))
 	}()
+	next = earliest(next, pl.followSearch(ctx, v, pi, now))
 	pl.failures.apply(pi)
 	recovered, probationEnd := pl.probation.apply(pi, now, probationFactor*pl.cfg.Backoff.Max)
 	waits, loadsDue := pl.waitsForLoads(pi, now)
-	next = earliest(earliest(next, probationEnd), earliest(loadsDue, pl.followSearch(ctx, v, pi, now)))
+	next = earliest(next, earliest(probationEnd, loadsDue))
 
 	// An operator's move stays until an input of balancing changes. Failures change no input,
 	// but leave the loads uneven.
@@ -269,7 +270,6 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 	}
 	pl.planAt, pl.urgentAt = pl.pace.next(now, time.Now())
 	pl.clearFault(ctx)
-	pl.rebalancing = len(later) > 0 && (pl.rebalancing || limits != noBalance)
 	pl.set(func(s *PlannerStatus) { s.Waiting, s.Later = len(pi.waiting), len(later) })
 
 	whole := len(later) == 0 && !now.Before(settled)
@@ -290,6 +290,9 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 		next = earliest(next, now.Add(recheckInterval))
 	}
 	pl.joined.planned(now)
+	if pi.measured && limits != noBalance {
+		pl.deferred = deferMoves(pi, later)
+	}
 	pl.needsBalance = pi.unprepared > 0 || pl.needsBalance && len(later) > 0
 	if len(later) == 0 && pl.probation.prune(now) {
 		// The loads may still be uneven if only a recovered workload could even them out.

@@ -112,7 +112,7 @@ func TestPlanner_AvoidsRestartedNode(t *testing.T) {
 		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(1)})
 		members := map[string]*member{"a": m.join("a"), "b": m.join("b"), "c": m.join("c")}
 		last := ""
-		for range 5 {
+		for range 3 {
 			time.Sleep(20 * time.Second)
 			l, _ := w.View().Lease("g/w00000")
 			node := l.Who.NodeID
@@ -128,6 +128,9 @@ func TestPlanner_AvoidsRestartedNode(t *testing.T) {
 			tried[r.who] = true
 		}
 		equal(t, len(tried), 3, "nodes tried")
+		g, _ := w.View().Group("g")
+		held, _ := g.Workload("w00000")
+		equal(t, held.CrashHold() != nil, true, "held after the third exit")
 	})
 }
 

@@ -22,7 +22,7 @@ func (pi *planInput) separateSuspects(v *fsm.View) {
 	survivors, returned := pi.suspectTargets(v, search)
 	for w, spec := range pi.specs {
 		n, suspect := search.Workload(fsm.WorkloadKey(pi.group.Name, spec.Key))
-		if !suspect || p.Pinned[w] != placement.None {
+		if !suspect || p.Pinned[w] != placement.None || pi.failures[spec.Key] != nil { // a stall names its run
 			continue
 		}
 		pi.suspects++
@@ -45,7 +45,8 @@ func (pi *planInput) separateSuspects(v *fsm.View) {
 
 // suspectTargets returns the member that has taken the place of the last dead node, or None, and the
 // other eligible members. Of those, the newest comes first: a fault that kills every process in time
-// strikes it last. Members that run a suspect singleton come last, because a singleton cannot be pinned.
+// strikes it last. A confirmed culprit gets the oldest instead, so that it tries them all. Members that
+// run a suspect singleton come last, because a singleton cannot be pinned.
 func (pi *planInput) suspectTargets(v *fsm.View, search *fsm.CrashSearch) (survivors []int, returned int) {
 	returned = placement.None
 	singletons := make([]int, len(pi.members.members))
@@ -65,34 +66,40 @@ func (pi *planInput) suspectTargets(v *fsm.View, search *fsm.CrashSearch) (survi
 		}
 	}
 	survivors = slices.DeleteFunc(survivors, func(i int) bool { return i == returned })
-	slices.SortFunc(survivors, func(x, y int) int { return cmp.Or(cmp.Compare(singletons[x], singletons[y]), cmp.Compare(y, x)) })
+	if search.Culprit == "" {
+		slices.Reverse(survivors)
+	}
+	slices.SortStableFunc(survivors, func(x, y int) int { return cmp.Compare(singletons[x], singletons[y]) })
 	return survivors, returned
 }
 
 // searchTimer follows the deadline of a crash search on the planner's clock.
 type searchTimer struct {
-	revision uint64 // of the view from which deadline was computed
+	search   *fsm.CrashSearch // as last seen
 	deadline time.Time
 	suspects int // that the last pass has pinned
 }
 
-// followSearch lets a hold or a search that concerns the group end on time, and rebalances after
-// suspects are cleared. It returns when it must be called again, or zero.
-func (pl *plannerLoop) followSearch(ctx context.Context, v *fsm.View, pi *planInput, now time.Time) time.Time {
+// followSearch separates the suspects until the search ends, and then has the group rebalanced. It
+// returns when it must be called again, or zero.
+func (pl *plannerLoop) followSearch(ctx context.Context, v *fsm.View, pi *planInput, now time.Time) (next time.Time) {
 	t, search := &pl.search, v.CrashSearch()
+	if search != nil && search != t.search {
+		t.search, t.deadline = search, now.Add(search.TimeLeft(v))
+	}
+	holds := slices.ContainsFunc(pi.waiting, func(w waitingWorkload) bool { return w.workload.CrashHold() != nil })
+	switch {
+	case search == nil:
+	case now.Before(t.deadline):
+		if pi.separateSuspects(v); pi.suspects > 0 || holds {
+			next = t.deadline
+		}
+	case holds:
+		// The state has no clock, so an idle cluster needs an entry. A plan without moves changes nothing else.
+		pl.propose(ctx, proposals(pi.group, pi, pl.lease.Token(), nil, true), now, pi.group.Inputs)
+		next = now.Add(time.Second)
+	}
 	pl.needsBalance = pl.needsBalance || pi.suspects != t.suspects
 	t.suspects = pi.suspects
-	holds := slices.ContainsFunc(pi.waiting, func(w waitingWorkload) bool { return w.workload.CrashHold() != nil })
-	if search == nil || pi.suspects == 0 && !holds {
-		return time.Time{}
-	}
-	if t.revision != v.Revision() {
-		t.revision, t.deadline = v.Revision(), now.Add(max(search.TimeLeft(v), time.Second))
-	}
-	if now.Before(t.deadline) {
-		return t.deadline
-	}
-	// The state has no clock, so an idle cluster needs an entry. A plan without moves changes nothing else.
-	pl.propose(ctx, proposals(pi.group, pi, pl.lease.Token(), nil, true), now, pi.group.Inputs)
-	return now.Add(time.Second)
+	return next
 }

@@ -52,8 +52,8 @@ type Problem struct {
 	Pinned  []int // the instance it is pinned to
 	Avoid   []int // the instance on which it last failed
 
-	// Rebalancing reports that an instance has joined, or that the moves of an earlier plan were
-	// limited. Measured loads are then evened out even if they differ too little to start that.
+	// Rebalancing reports that an instance has joined, or that a change has interrupted an earlier
+	// rebalancing. Measured loads are then evened out even if they differ too little to start that.
 	Rebalancing bool
 }
 

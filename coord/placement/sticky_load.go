@@ -75,11 +75,32 @@ func assignByLoad(p Problem, sizes []float64) Assignment {
 	if p.Rebalancing {
 		st.refill(lightestFirst)
 	}
-	if p.Rebalancing || st.step(startGap) || st.displace() {
-		for st.step(stopGap) || st.displace() {
+	if p.Rebalancing || st.step(startGap) {
+		st.even()
+	}
+	// A displacement makes the loads worse at first. It stays only if the steps after it make up for that.
+	for {
+		before, squares := slices.Clone(st.owner), st.squares()
+		if !st.displace() {
+			return before
+		}
+		if st.even(); st.squares() >= squares {
+			return before
 		}
 	}
-	return st.owner
+}
+
+func (st *loadState) even() {
+	for st.step(stopGap) {
+	}
+}
+
+// squares measures how uneven the loads are. Every step lowers it.
+func (st *loadState) squares() (sum float64) {
+	for _, load := range st.Load {
+		sum += (load / st.share) * (load / st.share)
+	}
+	return sum
 }
 
 // keep leaves every workload on its owner if it may stay there, and returns the others.
@@ -142,13 +163,13 @@ func (st *loadState) refill(lightestFirst []int) {
 	moved := func(w int) uint64 { return st.p.Workloads[w].MovedRevision }
 	latestLast := slices.Clone(lightestFirst)
 	slices.SortStableFunc(latestLast, func(x, y int) int { return cmp.Compare(moved(x), moved(y)) })
-	slack := stopGap / 2 * st.share
+	slack := startGap / 2 * st.share
 	for _, w := range slices.Backward(latestLast) {
 		from, size := st.owner[w], st.Size(w)
 		if from == None || from == to || !st.p.Instances[from].Eligible || moved(w) > st.p.Instances[to].JoinedRevision {
 			continue
 		}
-		spare := st.Load[from] > st.share && st.Load[from]-size >= st.share-slack
+		spare := st.Load[from]-size >= st.share-slack
 		fits := st.Load[to] < st.share && st.Load[to]+size <= max(st.share, size)+slack
 		if spare && fits && st.accepts(to, w) {
 			if at := slices.Index(st.movable[from], w); at >= 0 {
@@ -195,7 +216,8 @@ func (st *loadState) pick(from, to int, gap, limit float64) int {
 }
 
 // displace separates heavy workloads that share an instance because no other has room for one. It
-// moves one to an instance that can shed enough light workloads, which later steps do.
+// moves one to an instance that can shed enough light workloads, which later steps do. Failing that,
+// it swaps one for a lighter one.
 func (st *loadState) displace() bool {
 	st.sortByLoad()
 	for _, from := range slices.Backward(st.eligible) {
@@ -216,8 +238,33 @@ func (st *loadState) displace() bool {
 			st.fix(st.take(from, 0), best)
 			return true
 		}
+		if st.swap(from) {
+			return true
+		}
 	}
 	return false
+}
+
+// swap exchanges a workload of an instance for a lighter one, if that clearly lowers the higher load.
+func (st *loadState) swap(from int) bool {
+	bestGain, best := stopGap/2*st.share, struct{ at, to, other int }{to: None}
+	for at, w := range st.movable[from] {
+		for _, to := range st.eligible {
+			for other, v := range st.movable[to][:st.upTo(to, st.Size(w))] {
+				shift := st.Size(w) - st.Size(v)
+				if gain := min(shift, st.Load[from]-st.Load[to]-shift); gain > bestGain && st.accepts(to, w) && st.accepts(from, v) {
+					bestGain, best.at, best.to, best.other = gain, at, to, other
+				}
+			}
+		}
+	}
+	if best.to == None {
+		return false
+	}
+	w, v := st.take(from, best.at), st.take(best.to, best.other)
+	st.put(w, best.to)
+	st.put(v, from)
+	return true
 }
 
 // loadAfterShedding returns the load of an instance without those of its workloads that have at most
