@@ -218,6 +218,9 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 			if c.UpgradeDelay = time.Nanosecond; delaysUpgrade(cfg.seed) {
 				c.UpgradeDelay = 24 * time.Hour
 			}
+			if cfg.group == nil || cfg.group.loaded == nil {
+				c.Labels = map[string]string{fsm.CrashHoldLabel: "off"} // the faults kill owners on purpose
+			}
 			if cfg.deploy == nil {
 				c.MinVoters = min(len(s.names), harness.DefaultVoters)
 			} else {

@@ -35,6 +35,8 @@ type groupConfig struct {
 	// deploys varies the second half of the workloads that a Coordinator declares from one
 	// boot to the next.
 	deploys bool
+	// loaded, if set, gives the workloads loads, and lets one of them kill its process.
+	loaded *loadedGroup
 }
 
 // drawGroup draws a group from the seed.
@@ -95,6 +97,9 @@ func (s *simCluster) runGroup(sn *simNode, p *simProcess, cfg *groupConfig) {
 	ctx := s.during(p)
 	rng := rand.New(rand.NewPCG(uint64(s.cfg.seed), uint64(sn.index*1000+sn.boots)))
 	work := func(ctx context.Context, w coord.Workload, lease *coord.Lease) error {
+		if cfg.loaded != nil {
+			defer cfg.loaded.run(s, sn, p, w.Key, lease)()
+		}
 		return s.do(ctx, lease, harness.Grant{Proc: p.proc, Node: sn.name, Key: lease.Key(), Token: lease.Token(), Valid: lease.Valid, Draining: lease.Draining(), Dead: p.dead})
 	}
 	co, err := coord.NewCoordinator(p.n, cfg.declares(rng), work, func(c *coord.CoordinatorConfig) {
@@ -222,6 +227,9 @@ func (s *simCluster) restOf(p *simProcess, v *fsm.View, g *fsm.Group) harness.St
 	if s.cfg.group != nil && s.cfg.group.deploys {
 		r.Assigner += ", not all can run all"
 	}
+	if s.cfg.group != nil && s.cfg.group.loaded != nil {
+		r.Assigner += ", by load"
+	}
 	has := map[string]int{}
 	for w := range g.Workloads("") {
 		switch {
@@ -291,6 +299,10 @@ func simulateGroup(t *testing.T, cfg simConfig, faults []harness.Fault) (*harnes
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(uint64(cfg.seed), 0x6c6f6164))
 		length := 40*time.Second + time.Duration(rng.Int64N(int64(40*time.Second)))
+		loaded := cfg.group.loaded
+		if loaded != nil {
+			length += time.Minute
+		}
 		s := newSim(t, cfg)
 		if steps = cfg.steps; steps == nil {
 			steps = harness.Schedule(cfg.seed, faults, s.names, length)
@@ -313,6 +325,9 @@ func simulateGroup(t *testing.T, cfg simConfig, faults []harness.Fault) (*harnes
 		if cfg.operator {
 			operating.Go(func() { operator.Run(octx) })
 		}
+		if loaded != nil {
+			loaded.begin(s)
+		}
 		(&harness.Nemesis{C: s, R: s.r, Faults: faults}).Run(s.ctx, steps)
 		stop()
 		operating.Wait()
@@ -330,6 +345,9 @@ func (s *simCluster) settles(operator *harness.GroupOperator, rng *rand.Rand) {
 	s.mend()
 	time.Sleep(s.cfg.timing.SessionTTL + 8*s.cfg.timing.RaftTimeout) // let the sessions of dead nodes expire
 	operator.Relieve(s.ctx)
+	if loaded := s.cfg.group.loaded; loaded != nil {
+		loaded.end(s)
+	}
 	well := func(p *simProcess, v *fsm.View) bool { return s.even(p, v, "g") }
 	s.settled(40*time.Second, well)
 	s.rest()
@@ -349,7 +367,8 @@ func (s *simCluster) settles(operator *harness.GroupOperator, rng *rand.Rand) {
 }
 
 // TestSimGroup runs a group in a simulated cluster while instances join, leave, crash, pause
-// and restart, and are drained, cordoned and partitioned.
+// and restart, and are drained, cordoned and partitioned. One seed in five has measured loads
+// and a workload that kills its process.
 func TestSimGroup(t *testing.T) {
 	var totals replay.Totals
 	checkTotals(t, &totals, func(n map[string]int) {
@@ -358,10 +377,17 @@ func TestSimGroup(t *testing.T) {
 		if n["seeds"] >= groupSeeds && n["runs"] < 100*n["seeds"] {
 			t.Errorf("too little activity: %d runs in %d seeds", n["runs"], n["seeds"])
 		}
+		if n["seeds"] >= groupSeeds && (n["holds"] < 3 || n["moves by load"] < 20) {
+			t.Errorf("too little activity: %d holds and %d moves by load in %d seeds", n["holds"], n["moves by load"], n["seeds"])
+		}
 	})
 	runSeeds(t, groupSeeds, groupRaced, func(seed int64) seedRun {
+		group := drawGroup(seed)
+		if seed%5 == 2 {
+			group.loaded = &loadedGroup{totals: &totals}
+		}
 		return seedRun{run: simulateGroup, faults: simFaults(), cfg: simConfig{
-			seed: seed, name: "group under random faults", group: drawGroup(seed), operator: true, stubborn: 60,
+			seed: seed, name: "group under random faults", group: group, operator: true, stubborn: 60,
 		}}
 	}, func(c harness.Counts) bool {
 		totals.Add("seeds", 1)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"runtime"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/cancelcause"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/node"
@@ -38,6 +40,9 @@ type Config struct {
 	Timing node.Timing
 	// Edit changes the configuration of node i before each start.
 	Edit func(i int, cfg *node.Config)
+	// CrashHolds lets the cluster hold back a workload whose owners keep dying, as it does in
+	// production. It is off by default, because a test that crashes owners looks like such a workload.
+	CrashHolds bool
 	// Log receives the nodes' logs. Nil discards them, unless MIW_TEST_LOG is set to debug,
 	// info or warn.
 	Log *slog.Logger
@@ -96,6 +101,11 @@ func newCluster(t *testing.T, cfg Config) *Cluster {
 			nc.ServiceURL = "http://:" + servicePort
 			if cfg.Edit != nil {
 				cfg.Edit(i, nc)
+			}
+			if !cfg.CrashHolds {
+				labels := map[string]string{fsm.CrashHoldLabel: "off"}
+				maps.Copy(labels, nc.Labels)
+				nc.Labels = labels
 			}
 		},
 	})

@@ -1,0 +1,86 @@
+package jepsen_test
+
+import (
+	"context"
+	"math/rand/v2"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/testing/replay"
+)
+
+const culprit = "w00"
+
+// loadedGroup makes a few workloads of the group heavy, and lets the culprit kill its process.
+type loadedGroup struct {
+	totals *replay.Totals
+	deadly atomic.Bool
+}
+
+// run adds load beside a run until the returned function is called.
+func (g *loadedGroup) run(s *simCluster, sn *simNode, p *simProcess, workload string, lease *coord.Lease) (stop func()) {
+	ctx, cancel := context.WithCancel(lease.Context())
+	s.wg.Go(func() {
+		for ran := 1; syncutil.Sleep(ctx, time.Second) == nil; ran++ {
+			if lease.AddLoad(1); (int64(workload[2])+s.cfg.seed)%5 == 0 {
+				lease.AddLoad(20)
+			}
+			if workload == culprit && g.deadly.Load() && ran > int(s.cfg.seed%3) && s.processOf(sn.name) == p {
+				s.exit(sn, p, "the culprit")
+				return
+			}
+		}
+	})
+	return cancel
+}
+
+// begin lets the loads become known and the culprit strike. In most seeds it does so before the other
+// faults begin, because those keep refuting the search.
+func (g *loadedGroup) begin(s *simCluster) {
+	s.wg.Go(func() { g.watch(s) })
+	rng := rand.New(rand.NewPCG(uint64(s.cfg.seed), 0x686f6c64))
+	time.Sleep(time.Duration(60+rng.IntN(60)) * time.Second)
+	g.deadly.Store(true)
+	time.Sleep(time.Duration(rng.IntN(4)) * 20 * time.Second)
+}
+
+// end disarms the culprit, and ends any hold as an operator would.
+func (g *loadedGroup) end(s *simCluster) {
+	g.deadly.Store(false)
+	time.Sleep(s.cfg.timing.SessionTTL + 8*s.cfg.timing.RaftTimeout) // until the last death is recorded
+	for _, workload := range s.cfg.group.names() {
+		if err := (simSteering{s}).Steer(s.ctx, "resume", workload, ""); err != nil {
+			s.t.Errorf("resume %s: %v", workload, err)
+		}
+	}
+}
+
+// watch records each hold as a pause of its workload, and counts the moves that loads have caused.
+func (g *loadedGroup) watch(s *simCluster) {
+	var seen uint64
+	held := map[string]func(){}
+	for syncutil.Sleep(s.ctx, 100*time.Millisecond) == nil {
+		v := simSteering{s}.view()
+		if v == nil || v.Revision() <= seen {
+			continue
+		}
+		events, _ := v.Events(fsm.AfterRevision(seen))
+		seen = v.Revision()
+		for e := range events {
+			switch {
+			case e.Type == fsm.EventWorkloadPaused && e.Note.By == fsm.ByCrashHold:
+				held[e.Key] = s.r.Kept("pause-workload", e.Key, "hold of "+e.Key)
+				g.totals.Add("holds", 1)
+			case e.Type == fsm.EventWorkloadResumed && held[e.Key] != nil:
+				held[e.Key]()
+				delete(held, e.Key)
+			case e.Type == fsm.EventWorkloadMoved && strings.Contains(e.Note.Reason, "measured load"):
+				g.totals.Add("moves by load", 1)
+			}
+		}
+	}
+}
