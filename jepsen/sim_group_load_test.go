@@ -43,9 +43,10 @@ func (g *loadedGroup) run(s *simCluster, sn *simNode, p *simProcess, workload st
 func (g *loadedGroup) begin(s *simCluster) {
 	s.wg.Go(func() { g.watch(s) })
 	rng := rand.New(rand.NewPCG(uint64(s.cfg.seed), 0x686f6c64))
-	time.Sleep(time.Duration(60+rng.IntN(60)) * time.Second)
+	time.Sleep(time.Duration(100+rng.IntN(45)) * time.Second)
 	g.deadly.Store(true)
-	time.Sleep(time.Duration(rng.IntN(4)) * 20 * time.Second)
+	time.Sleep(time.Duration(rng.IntN(4)) * 10 * time.Second)
+	s.calm.Store(false)
 }
 
 // end disarms the culprit, and ends any hold as an operator would.

@@ -300,12 +300,13 @@ func simulateGroup(t *testing.T, cfg simConfig, faults []harness.Fault) (*harnes
 		rng := rand.New(rand.NewPCG(uint64(cfg.seed), 0x6c6f6164))
 		length := 40*time.Second + time.Duration(rng.Int64N(int64(40*time.Second)))
 		loaded := cfg.group.loaded
-		if loaded != nil {
-			length += time.Minute
-		}
 		s := newSim(t, cfg)
 		if steps = cfg.steps; steps == nil {
 			steps = harness.Schedule(cfg.seed, faults, s.names, length)
+		}
+		if loaded != nil { // a load is known only after a run of 90 s
+			s.calm.Store(true)
+			s.work.Calm()
 		}
 		if !s.ready(30 * time.Second) {
 			t.Error("the cluster was not ready within 30 s")
@@ -319,14 +320,14 @@ func simulateGroup(t *testing.T, cfg simConfig, faults []harness.Fault) (*harnes
 			m.Endpoint = func(n string) harness.Endpoint { return s.endpoint(n, mrng) }
 			s.wg.Go(func() { m.Run(s.ctx) })
 		}
+		if loaded != nil {
+			loaded.begin(s)
+		}
 		operator := &harness.GroupOperator{R: s.r, Rng: rand.New(rand.NewPCG(uint64(cfg.seed), 0x6f70)), Group: "g", Workloads: cfg.group.names(), S: simSteering{s}}
 		octx, stop := context.WithCancel(s.ctx)
 		var operating sync.WaitGroup
 		if cfg.operator {
 			operating.Go(func() { operator.Run(octx) })
-		}
-		if loaded != nil {
-			loaded.begin(s)
 		}
 		(&harness.Nemesis{C: s, R: s.r, Faults: faults}).Run(s.ctx, steps)
 		stop()
@@ -367,7 +368,7 @@ func (s *simCluster) settles(operator *harness.GroupOperator, rng *rand.Rand) {
 }
 
 // TestSimGroup runs a group in a simulated cluster while instances join, leave, crash, pause
-// and restart, and are drained, cordoned and partitioned. One seed in five has measured loads
+// and restart, and are drained, cordoned and partitioned. One seed in eight has measured loads
 // and a workload that kills its process.
 func TestSimGroup(t *testing.T) {
 	var totals replay.Totals
@@ -383,8 +384,8 @@ func TestSimGroup(t *testing.T) {
 	})
 	runSeeds(t, groupSeeds, groupRaced, func(seed int64) seedRun {
 		group := drawGroup(seed)
-		if seed%5 == 2 {
-			group.loaded = &loadedGroup{totals: &totals}
+		if seed%8 == 2 { // these have no upgrade delay
+			group.loaded, group.members = &loadedGroup{totals: &totals}, int(seed/8%2)
 		}
 		return seedRun{run: simulateGroup, faults: simFaults(), cfg: simConfig{
 			seed: seed, name: "group under random faults", group: group, operator: true, stubborn: 60,
