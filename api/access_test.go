@@ -75,6 +75,7 @@ var routeRoles = map[string]string{
 	"DELETE /v1/groups/{name}":      "admin",
 	"POST /v1/groups/{name}/join":   "admin client",
 	"POST /v1/groups/{name}/leave":  "admin client",
+	"POST /v1/groups/{name}/loads":  "admin client",
 	"POST /v1/groups/{name}/move":   "admin",
 	"POST /v1/groups/{name}/pin":    "admin",
 	"POST /v1/groups/{name}/unpin":  "admin",

@@ -4,10 +4,14 @@ import (
 	"encoding/binary"
 	"net/http"
 
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/meter"
 	"github.com/miwnode/miwnode/internal/shared/loadreport"
 	"github.com/miwnode/miwnode/internal/wire"
 )
+
+// maxSampleSeconds is longer than any grant, and keeps the arithmetic of a meter finite.
+const maxSampleSeconds = 1e9
 
 // sampleLoads adds a member's samples to its meters, and stores the loads if they have changed enough.
 // The member keeps the meters, because its next request may reach another node.
@@ -17,13 +21,10 @@ func (c *call) sampleLoads(req wire.LoadsRequest) (any, int, error) {
 	}
 	samples := make([]loadreport.Sample, len(req.Samples))
 	for i, s := range req.Samples {
-		if s.Amount < 0 || s.Seconds <= 0 {
-			return nil, 0, invalid("samples[%d]: amount must not be negative, and seconds must be above 0", i)
+		if s.Amount < 0 || s.Seconds <= 0 || s.Seconds > maxSampleSeconds {
+			return nil, 0, invalid("samples[%d]: amount must not be negative, and seconds must be above 0 and at most %g", i, maxSampleSeconds)
 		}
-		samples[i] = loadreport.Sample{Workload: s.Workload, Token: s.Token, Amount: s.Amount, Seconds: s.Seconds, Meter: new(meter.Meter)}
-		if len(s.Meter) > 0 { // a meter of another release may not decode, and then starts anew
-			_, _ = binary.Decode(s.Meter, binary.BigEndian, samples[i].Meter)
-		}
+		samples[i] = loadreport.Sample{Workload: s.Workload, Token: s.Token, Amount: s.Amount, Seconds: s.Seconds, Meter: decodeMeter(s.Meter)}
 	}
 	view := c.node.View()
 	g, err := findGroup(view, c.r.PathValue("name"))
@@ -37,9 +38,24 @@ func (c *call) sampleLoads(req wire.LoadsRequest) (any, int, error) {
 			return nil, 0, err
 		}
 	}
-	resp := wire.LoadsSampled{Meters: make([][]byte, len(samples))}
+	resp := wire.LoadsSampled{Revision: c.node.View().Revision(), Meters: make([][]byte, len(samples))}
 	for i, s := range samples {
 		resp.Meters[i], _ = binary.Append(nil, binary.BigEndian, s.Meter) // its size is fixed
 	}
 	return resp, http.StatusOK, nil
+}
+
+// decodeMeter returns a new meter in place of one that is damaged or of another release. A member keeps
+// its meters after a refusal, so refusing one would end its reports for as long as the grant lasts.
+func decodeMeter(b []byte) *meter.Meter {
+	m := new(meter.Meter)
+	n, err := binary.Decode(b, binary.BigEndian, m)
+	valid := err == nil && n == len(b) && m.Step.Sum <= 2*fsm.MaxLoad*m.Step.Time
+	for _, x := range []float64{m.Age, m.History, m.Average, m.Deviation, m.Step.Time, m.Step.Sum} {
+		valid = valid && x >= 0 && x <= fsm.MaxLoad*maxSampleSeconds
+	}
+	if !valid {
+		*m = meter.Meter{}
+	}
+	return m
 }

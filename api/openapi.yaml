@@ -638,6 +638,25 @@ paths:
       responses:
         '200': {$ref: '#/components/responses/Accepted'}
         default: {$ref: '#/components/responses/Error'}
+  /v1/groups/{name}/loads:
+    post:
+      summary: Send samples of the load of a member's workloads.
+      description: |
+        A member that measures load calls this every 10 s, with a sample for each workload that it
+        holds, even an idle one. It stores each returned meter, and sends it with the next sample of
+        that grant. After a failure it drops the samples and keeps its meters. Any node can take
+        the request, and repeating it is harmless.
+
+        The node averages the samples, and stores the loads when they have changed enough. A load
+        is first known about 100 s after the grant. A sample with a stale token is ignored, and so
+        is a session that is not a member. Nothing is stored below state version 16.
+      operationId: sampleLoads
+      x-roles: [admin, client]
+      parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}]
+      requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/LoadsRequest'}}}}
+      responses:
+        '200': {description: The new meters., content: {application/json: {schema: {$ref: '#/components/schemas/LoadsSampled'}}}}
+        default: {$ref: '#/components/responses/Error'}
   /v1/groups/{name}/move:
     post:
       summary: Move a workload to an instance.
@@ -1638,6 +1657,28 @@ components:
       required: [session_id]
       properties:
         session_id: {type: string}
+    LoadsRequest:
+      type: object
+      additionalProperties: false
+      required: [session_id]
+      properties:
+        session_id: {type: string}
+        samples: {type: array, maxItems: 10000, items: {$ref: '#/components/schemas/LoadSample'}}
+    LoadSample:
+      type: object
+      additionalProperties: false
+      required: [workload, token, seconds]
+      properties:
+        workload: {type: string}
+        token: {$ref: '#/components/schemas/Token'}
+        amount: {type: number, format: double, minimum: 0, description: 'The load since the previous sample, or since the grant, in a unit that the members agree on.'}
+        seconds: {type: number, format: double, maximum: 1000000000, description: The length of that time. It must be above 0.}
+        meter: {type: string, contentEncoding: base64, description: 'What the last response returned for this grant. It is opaque. Without it, or if the node cannot read it, the measurement starts again.'}
+    LoadsSampled:
+      type: object
+      properties:
+        revision: {$ref: '#/components/schemas/Revision'}
+        meters: {type: array, items: {type: string, contentEncoding: base64}, description: 'One for each sample, in order.'}
     SteerRequest:
       type: object
       additionalProperties: false

@@ -135,6 +135,7 @@ func TestOpenAPIMatchesLiveNode(t *testing.T) {
 	instance := c.call(200, "GET", "/v1/status", "")["instance_id"]
 	c.call(200, "PUT", "/v1/groups/g", `{"workloads": [{"key": "a", "weight": 2}, {"key": "b"}]}`)
 	c.call(200, "POST", "/v1/groups/g/join", `{"session_id": %s}`, session)
+	c.call(200, "POST", "/v1/groups/g/loads", `{"session_id": %s, "samples": [{"workload": "a", "token": 1, "amount": 2.5, "seconds": 10}]}`, session)
 	c.call(202, "POST", "/v1/groups/g/pause", `{"workload": "b", "expires_in": "1h"}`)
 	c.call(202, "POST", "/v1/groups/shards/pin", `{"workload": "a", "to": %s}`, instance)
 	c.call(200, "POST", "/v1/groups/shards/plan", `{"without": %s, "add": 1}`, instance)

@@ -20,5 +20,6 @@ type LoadSample struct {
 
 // LoadsSampled is the response to POST /v1/groups/{name}/loads.
 type LoadsSampled struct {
-	Meters [][]byte `json:"meters"` // one for each sample, in order
+	Revision uint64   `json:"revision"`
+	Meters   [][]byte `json:"meters"` // one for each sample, in order
 }
