@@ -29,6 +29,11 @@
 // [Lease.Checkpoint] stores a value for the key's later holders, who read it with
 // [Lease.LastCheckpoint]. The cluster refuses the write of a former holder.
 //
+// # Load
+//
+// Once a run has called [Lease.AddLoad], even with 0, its member sends one request every 10s with
+// the loads of all its workloads. A request that fails is not repeated, and does not affect the work.
+//
 // # Failover and retries
 //
 // Requests go to the node that responded last. If it fails, or is silent for up to half a second,

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"runtime/pprof"
 	"sync"
 	"time"
 
@@ -66,8 +67,9 @@ type Member struct {
 	StallTimeout time.Duration
 }
 
-// WorkloadFunc runs a workload. ctx is the context of the lease. The function must return when
-// it is cancelled, and must not release the lease.
+// WorkloadFunc runs a workload. ctx ends with the context of the lease. The function must return
+// when it is cancelled, and must not release the lease. Its goroutine and ctx have the pprof label
+// miw_key, which is the key of the lease.
 type WorkloadFunc func(ctx context.Context, workload string, l *Lease) error
 
 // Join makes this process a member of a group until ctx is done. It calls run in a goroutine
@@ -91,9 +93,10 @@ func (c *Client) Join(ctx context.Context, m Member, run WorkloadFunc) error {
 	}
 	defer asynclog.Flush(c.cfg.Logger)
 	var backoff apiclient.Backoff
+	loads := &loadSampler{c: c, group: m.Group}
 	for {
 		began := time.Now()
-		err := (&membership{c: c, member: m, run: run}).serve(ctx)
+		err := (&membership{c: c, member: m, run: run, loads: loads}).serve(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -109,6 +112,7 @@ type membership struct {
 	c        *Client
 	member   Member
 	run      WorkloadFunc
+	loads    *loadSampler
 	runs     sync.WaitGroup
 	stopping bool // guarded by c.mu
 }
@@ -129,6 +133,7 @@ func (m *membership) serve(ctx context.Context) error {
 	defer cancel()
 	body := memberRequest{SessionID: s.id, Workloads: m.member.Workloads, Capacity: m.member.Capacity}
 	if _, err = m.c.do(ctx, request{method: "POST", path: groupPath(m.member.Group) + "/join", body: body}, nil); err == nil {
+		m.runs.Go(func() { m.loads.run(ctx, s.id) })
 		<-ctx.Done()
 	}
 	if ctx.Err() != nil {
@@ -161,6 +166,7 @@ func (m *membership) granted(l *Lease, workload string) {
 
 // hold runs a workload until it fails or must stop, and then releases it.
 func (m *membership) hold(l *Lease, workload string) {
+	m.loads.track(l, workload)
 	usercode.Run(func() error { return m.repeat(l, workload) }, func(err error) {
 		p, panicked := errors.AsType[*usercode.PanicError](err)
 		if panicked {
@@ -179,11 +185,12 @@ func (m *membership) hold(l *Lease, workload string) {
 }
 
 // runOnce calls the member's function under its stall timeout.
-func (m *membership) runOnce(l *Lease, workload string) error {
+func (m *membership) runOnce(l *Lease, workload string) (err error) {
 	returned := make(chan struct{})
 	defer close(returned)
 	l.watch(m.member.StallTimeout, returned)
-	return m.run(l.ctx, workload, l)
+	pprof.Do(l.ctx, pprof.Labels("miw_key", l.key), func(ctx context.Context) { err = m.run(ctx, workload, l) })
+	return err
 }
 
 func (m *membership) repeat(l *Lease, workload string) error {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/cancelcause"
+	"github.com/miwnode/miwnode/internal/base/meter"
 	"github.com/miwnode/miwnode/internal/base/stall"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
@@ -24,6 +25,7 @@ type Lease struct {
 	draining chan struct{}
 	released chan struct{} // closed once no work runs under the lease
 	pulse    stall.Pulse
+	load     meter.Counter
 
 	trackedAt time.Duration // when the client learned of the grant, on c.now
 

@@ -121,6 +121,23 @@ type memberRequest struct {
 	Capacity  float64  `json:"capacity,omitempty"`
 }
 
+type loadsRequest struct {
+	SessionID string       `json:"session_id"`
+	Samples   []loadSample `json:"samples,omitempty"`
+}
+
+type loadSample struct {
+	Workload string  `json:"workload"`
+	Token    uint64  `json:"token"`
+	Amount   float64 `json:"amount"`
+	Seconds  float64 `json:"seconds"`
+	Meter    []byte  `json:"meter,omitempty"`
+}
+
+type loadsResponse struct {
+	Meters [][]byte `json:"meters"`
+}
+
 type groupRequest struct {
 	Assigner  string            `json:"assigner,omitempty"`
 	Workloads []workloadRequest `json:"workloads"`
