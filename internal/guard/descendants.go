@@ -4,6 +4,7 @@ package guard
 
 import (
 	"bytes"
+	"cmp"
 	"os"
 	"strconv"
 	"sync"
@@ -128,7 +129,8 @@ func (s *supervisor) collectOrphans(l *childLister) (orphanSet, error) {
 			}
 			set[o.run] = append(set[o.run], o)
 		}
-		if reaped, _ := unix.Wait4(pid, nil, unix.WNOHANG, nil); reaped == pid {
+		pgid, _ := unix.Getpgid(pid)
+		if reaped, _ := s.reap(pid, nil, cmp.Or(s.orphans[pid].run, s.leaders[pgid])); reaped == pid {
 			delete(s.orphans, pid)
 			s.sweepDue = len(s.ending) > 0
 		}

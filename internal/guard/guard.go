@@ -47,6 +47,7 @@ type Guard struct {
 	quit             chan struct{}  // closed by Close
 	starting         chan struct{}  // one element for each command that is being started
 	jobs             sync.WaitGroup // job control goroutines
+	census           census
 
 	mu      sync.Mutex
 	link    *link               // guarded by mu; nil while a guard that died is being replaced
@@ -445,6 +446,12 @@ func (g *Guard) handleMessage(l *link, m message) {
 		if p := g.forget(m.Refused.Run); p != nil {
 			p.refuse(p.refusal(m.Refused))
 		}
+	case m.Reaped != nil:
+		g.mu.Lock()
+		if p := g.procs[m.Reaped.Run]; p != nil {
+			p.reapedCPU.Add(int64(m.Reaped.CPU))
+		}
+		g.mu.Unlock()
 	case m.Ended != nil:
 		if p := g.forget(m.Ended.Run); p != nil {
 			p.stopped = &m.Ended.Stopped

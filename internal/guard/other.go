@@ -56,6 +56,9 @@ func (*Process) Wait(context.Context) (Status, error) { return Status{}, ErrUnsu
 // StoppedDescendants returns nil on this system.
 func (*Process) StoppedDescendants() []string { return nil }
 
+// CPUTime returns ErrUnsupported on this system.
+func (*Process) CPUTime() (time.Duration, error) { return 0, ErrUnsupported }
+
 // Signal returns ErrUnsupported on this system.
 func (*Process) Signal(syscall.Signal) error { return ErrUnsupported }
 

@@ -28,12 +28,13 @@ const runVariable = "MIW_RUN"
 type proc struct {
 	pid, ppid, pgid, sid int
 	start                uint64 // ticks since boot
+	cpu                  uint64 // ticks, including those of the children that it has waited for
 	state                byte
 	dying                bool // the process is exiting and may have lost its environment
 }
 
-// clockTick is the unit of proc.start. USER_HZ is 100 on every Linux platform that Go
-// supports.
+// clockTick is the unit of proc.start and proc.cpu. USER_HZ is 100 on every Linux platform
+// that Go supports.
 const clockTick = 10 * time.Millisecond
 
 // hiddenChild is the start time of a child of this process that /proc does not show, as with the
@@ -88,6 +89,10 @@ func parseStat(b []byte) (proc, error) {
 	}
 	if p.start, err = strconv.ParseUint(string(f[19]), 10, 64); err != nil {
 		return proc{}, errBadStat
+	}
+	for _, field := range f[11:15] { // utime, stime, cutime and cstime
+		ticks, _ := strconv.ParseUint(string(field), 10, 64) // a bad value must not hide a process
+		p.cpu += ticks
 	}
 	flags, err := strconv.ParseUint(string(f[6]), 10, 64)
 	if err != nil {

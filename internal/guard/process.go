@@ -28,6 +28,7 @@ type Process struct {
 	paused    chan pausedMessage // nil without job control
 	stopped   *[]string          // set before done is closed; a pointer keeps Process comparable
 	signalled atomic.Uint64      // bit n is set once Signal was called with signal n
+	reapedCPU atomic.Int64       // nanoseconds, of the processes that the guard has reaped
 	status    Status             // set before done is closed
 
 	pid, sid int    // guarded by guard.mu until started; then constant

@@ -43,6 +43,7 @@ type message struct {
 	Started *startedMessage `json:"started,omitempty"`
 	Refused *refusedMessage `json:"refused,omitempty"`
 	Paused  *pausedMessage  `json:"paused,omitempty"`
+	Reaped  *reapedMessage  `json:"reaped,omitempty"`
 	Ended   *endedMessage   `json:"ended,omitempty"`
 	Fed     *fedMessage     `json:"fed,omitempty"`
 	Note    *logMessage     `json:"note,omitempty"`
@@ -172,6 +173,12 @@ type pausedMessage struct {
 	Run    uint64 `json:"run"`
 	Exited bool   `json:"exited,omitempty"`
 	Signal int    `json:"signal,omitempty"` // the signal that caused it
+}
+
+// reapedMessage reports the CPU time of a process of the run that has left /proc.
+type reapedMessage struct {
+	Run uint64        `json:"run"`
+	CPU time.Duration `json:"cpu"`
 }
 
 type endedMessage struct {

@@ -243,7 +243,7 @@ func (s *supervisor) reportSuspended() {
 // finish reports the exit of a run of which only the command's zombie is left.
 func (s *supervisor) finish(r *run) {
 	var ws unix.WaitStatus
-	if _, err := unix.Wait4(r.pid, &ws, unix.WNOHANG, nil); err != nil && err != unix.ECHILD {
+	if _, err := s.reap(r.pid, &ws, r); err != nil && err != unix.ECHILD {
 		return
 	}
 	delete(s.runs, r.id)
