@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from ._checkpoints import Checkpoints
+from ._counter import Counter
 from ._errors import LeaseLostError, StalledError
 from ._fork import Origin
 from ._time import deadline_after, now
@@ -50,6 +51,7 @@ class Lease:
         self._wake.acquire()
         self._beaten = False  # since the stall watch last looked
         self._stalled = False
+        self._load = Counter()
         self._failure = ""  # reported with the release
         self._released = False  # by the holder
         self._returned = False  # the cluster has confirmed the release
@@ -90,6 +92,16 @@ class Lease:
     def heartbeat(self) -> None:
         """Report progress, for stall_timeout. It only sets a flag."""
         self._beaten = True
+
+    def add_load(self, n: float) -> None:
+        """Record n units of work, such as rows, requests or seconds.
+
+        All workloads of a group must use the same unit. The default assigner
+        then evens out the measured loads instead of the number of workloads.
+        It only adds to a counter, and ignores a negative or non-finite n.
+        Outside a group, or in a forked child, it has no effect.
+        """
+        self._load.add(n)
 
     def check(self) -> None:
         """Raise LeaseLostError unless the lease is valid.

@@ -21,6 +21,7 @@ from ._errors import (
 from ._failure import log
 from ._groups import group_path
 from ._http import JSON
+from ._loads import LoadSampler
 from ._pacing import Backoff
 from ._run import Run, RunThread
 from ._runs import Runs
@@ -51,6 +52,7 @@ class Member:
         self._stall_timeout = stall_timeout
         self._origin = transport.origin
         self._session = new_session()
+        self._loads = LoadSampler(transport, group)
         self._backoff = Backoff()
         self._leaving = False
         self._done = False
@@ -127,7 +129,7 @@ class Member:
                 session.open(deadline, self._check)
                 stalls = StallWatcher(session, self._stall_timeout)
                 self._post("/join", self._declaration, deadline)
-                return Runs(session, stalls, self._execute)
+                return Runs(session, stalls, self._begin)
             except UnavailableError as e:
                 if deadline < math.inf:
                     raise
@@ -138,6 +140,10 @@ class Member:
                 if now() >= deadline:
                     raise UnavailableError(str(e)) from e
             self._replace_session(deadline)
+
+    def _begin(self, run: Run) -> None:
+        self._loads.track(run.lease)
+        self._execute(run)
 
     def _replace_session(self, deadline: float) -> None:
         self._backoff.sleep(self._session.created, self._check, deadline)
@@ -176,6 +182,7 @@ class Member:
         try:
             while not self._leaving:
                 session.check()
+                self._loads.step(session.id)
                 runs.step()
             # Leave first, so that what the runs release is not granted back.
             with suppress(Error):

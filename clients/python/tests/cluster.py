@@ -20,6 +20,7 @@ from concurrent.futures import Future
 PACKAGE = pathlib.Path(__file__).resolve().parent.parent
 BINARY = PACKAGE.parent.parent / "bin" / "miwnode"
 PATIENCE = 60
+FULL = os.environ.get("MIW_TEST_TIER") != "change"  # see CONTRIBUTING.md
 
 # Outgoing connections take their ports on 127.0.0.1, so they cannot take one
 # that a node is about to bind on another address.
@@ -42,8 +43,8 @@ def free_port():
             return port
 
 
-def eventually(what, condition):
-    deadline = time.monotonic() + PATIENCE
+def eventually(what, condition, patience=PATIENCE):
+    deadline = time.monotonic() + patience
     while not (result := condition()):
         if time.monotonic() > deadline:
             raise AssertionError(f"timed out waiting until {what}")

@@ -55,6 +55,10 @@ class Lease:
         """Report progress, for stall_timeout."""
         self._lease.heartbeat()
 
+    def add_load(self, n: float) -> None:
+        """Record n units of work, for balancing. Any thread may call it."""
+        self._lease._load.add(n)
+
     def check(self) -> None:
         """Raise LeaseLostError if the lease is invalid or the work stalled."""
         self._lease.check()
