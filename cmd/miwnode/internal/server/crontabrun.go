@@ -71,7 +71,7 @@ func (c *command) runEntry(ctx context.Context, e crontab.Entry, r schedule.Run)
 		spec.Stdin = stdin
 	}
 	// The command does not see a drain, so it may finish until ctx is done.
-	status, stopped, err := c.execute(ctx, drainedLease{Lease: r.Lease}, spec)
+	status, stopped, err := c.execute(ctx, drainedLease{Lease: r.Lease}, spec, nil)
 	switch {
 	case err != nil:
 		return fmt.Errorf("cannot run the command: %w", err)

@@ -28,6 +28,7 @@ type groupFile struct {
 	rebalance string
 	maxMoves  int
 	capacity  float64
+	loadCPU   bool
 	workloads []groupWorkload
 
 	stallTimeout *time.Duration // nil means that of the node
@@ -177,6 +178,11 @@ func (r *groupReader) read(n *yaml.Node, g *groupFile) {
 				r.errorf(n, "max_moves is %q: it must be an integer from 1 to %d", n.Value, fsm.MaxWorkloads)
 			}
 			g.maxMoves = int(moves)
+		},
+		"load": func(n *yaml.Node) {
+			if g.loadCPU = n.Value == "cpu"; !g.loadCPU {
+				r.errorf(n, "load is %.60q: it must be cpu, or be left out to balance by weight", n.Value)
+			}
 		},
 		"capacity":      r.number("capacity", &g.capacity),
 		"stall_timeout": func(n *yaml.Node) { g.stallTimeout = r.stallTimeout(n) },

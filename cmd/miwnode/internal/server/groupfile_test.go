@@ -19,6 +19,7 @@ assigner: balanced
 rebalance: graceful
 max_moves: 3
 capacity: 4.5
+load: cpu
 workloads:
   - key: a
     weight: 2
@@ -37,7 +38,7 @@ workloads:
 	}
 	got := cfg.groups
 	want := groupFile{
-		path: path, name: "shards", assigner: "balanced", rebalance: "graceful", maxMoves: 3, capacity: 4.5,
+		path: path, name: "shards", assigner: "balanced", rebalance: "graceful", maxMoves: 3, capacity: 4.5, loadCPU: true,
 		workloads: []groupWorkload{
 			{key: "a", weight: 2, argv: []string{"sh", "-c", "exec ./shard a"}},
 			{key: "b/1", displayName: "second", weight: 1, labels: map[string]string{"disk": "ssd"}, argv: []string{"./shard", "b 1"}},
@@ -145,6 +146,9 @@ func TestGroupFile_Refusals(t *testing.T) {
 		{"defaults: &d {run: x}\n" + groupHead + "- {<<: *d, key: a}", `must begin with "x-"`},
 		{"x-weight: 2\n" + groupHead + "- {key: a, run: x}", `unknown key "x-weight"`},
 		{"%YAML 2.0\n---\n" + groupHead, "incompatible YAML document"},
+		{"load: memory\n" + groupHead + "- {key: a, run: x}", `line 1: load is "memory": it must be cpu`},
+		{"load: [cpu]\n" + groupHead + "- {key: a, run: x}", "it must be cpu"},
+		{groupHead + "- {key: a, run: x, load: cpu}", `a workload has an unknown key "load"`},
 		{"max_moves: 1.5\n" + groupHead + "- {key: a, run: x}", `max_moves is "1.5"`},
 		{groupHead + "- {key: a, run: x, weight: }", `weight is ""`},
 		{"// a\n{\n\"group\": \"g\"}", "line 1 is a // comment"},

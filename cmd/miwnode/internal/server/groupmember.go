@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/placement"
@@ -22,6 +23,7 @@ import (
 type groupMember struct {
 	group       coord.Group
 	coordinator *coord.Coordinator
+	loadCPU     atomic.Bool
 
 	mu       sync.Mutex
 	commands map[string]workloadCommand // by workload key
@@ -47,6 +49,7 @@ func newGroupMember(svc *service.Service, f groupFile, cfg startConfig) (*groupM
 	if f.rebalance != fsm.RebalanceImmediate {
 		m.group.Rebalance = coord.RebalanceGraceful
 	}
+	m.loadCPU.Store(f.loadCPU)
 	m.commands = make(map[string]workloadCommand, len(f.workloads))
 	for _, w := range f.workloads {
 		m.group.Workloads = append(m.group.Workloads, coord.Workload{Key: w.key, DisplayName: w.displayName, Weight: w.weight, Labels: w.labels})
@@ -99,6 +102,9 @@ func (m *groupMember) update(next *groupMember) (string, error) {
 			return "", err
 		}
 	}
+	if on := next.loadCPU.Load(); m.loadCPU.Swap(on) != on {
+		changes = append(changes, "new load setting")
+	}
 	for _, key := range slices.Concat(removed, replaced) {
 		close(m.commands[key].outdated)
 	}
@@ -144,7 +150,7 @@ func (m *groupMember) run(ctx context.Context, w coord.Workload, l *coord.Lease)
 		if !declared { // the cluster is about to ask for the lease back
 			return nil
 		}
-		if err := c.runUntilOutdated(ctx, l); !syncutil.IsClosed(c.outdated) {
+		if err := c.runUntilOutdated(ctx, l, &cpuLoad{l, &m.loadCPU}); !syncutil.IsClosed(c.outdated) {
 			return err
 		}
 	}
@@ -152,7 +158,7 @@ func (m *groupMember) run(ctx context.Context, w coord.Workload, l *coord.Lease)
 }
 
 // runUntilOutdated is like run, but also drains the command when it becomes outdated.
-func (c workloadCommand) runUntilOutdated(ctx context.Context, l *coord.Lease) error {
+func (c workloadCommand) runUntilOutdated(ctx context.Context, l *coord.Lease, load *cpuLoad) error {
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -169,7 +175,7 @@ func (c workloadCommand) runUntilOutdated(ctx context.Context, l *coord.Lease) e
 			cancel()
 		}
 	})
-	return c.run(ctx, drainedLease{l, draining})
+	return c.run(ctx, drainedLease{l, draining}, load)
 }
 
 // drainedLease is a lease whose work can be asked to finish while the lease stays held.

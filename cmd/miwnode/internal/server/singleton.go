@@ -31,7 +31,7 @@ import (
 func addSingleton(svc *service.Service, s singleton, cfg startConfig) error {
 	c := newCommand(svc.Node, s, cfg)
 	c.stallTimeout = cfg.stallTimeout
-	work := func(ctx context.Context, l *coord.Lease) error { return c.run(ctx, l) }
+	work := func(ctx context.Context, l *coord.Lease) error { return c.run(ctx, l, nil) }
 	return svc.Singleton(s.key, work, func(c *coord.RunnerConfig) {
 		c.Logger, c.Rebalance = runnerLogger(c.Logger), coord.RebalanceGraceful
 	})
@@ -68,8 +68,8 @@ type lease interface {
 // run runs the command until it exits or has to stop. It returns nil if the command was
 // asked to stop or exited with code 0, unless it had stalled. The error is stored in the
 // cluster, so like the log it omits the arguments, which may be secret.
-func (c *command) run(ctx context.Context, l lease) error {
-	status, stopRequested, err := c.execute(ctx, l, guard.Spec{Linger: c.timing.StopBudget})
+func (c *command) run(ctx context.Context, l lease, load *cpuLoad) error {
+	status, stopRequested, err := c.execute(ctx, l, guard.Spec{Linger: c.timing.StopBudget}, load)
 	if errors.Is(err, stall.Err) {
 		return err
 	}
@@ -86,8 +86,8 @@ func (c *command) run(ctx context.Context, l lease) error {
 }
 
 // execute runs the command with the directory, input, additional variables and Linger of spec,
-// and logs its output. It fails only if the command cannot be started, or stalls.
-func (c *command) execute(ctx context.Context, l lease, spec guard.Spec) (_ guard.Status, stopRequested bool, _ error) {
+// and logs its output. It fails only if the command cannot be started, or stalls. load may be nil.
+func (c *command) execute(ctx context.Context, l lease, spec guard.Spec, load *cpuLoad) (_ guard.Status, stopRequested bool, _ error) {
 	runwatch.External(ctx)
 	stalls, err := cli.NewStallWatch(c.stallTimeout, filepath.Dir(c.addr))
 	if err != nil {
@@ -113,6 +113,9 @@ func (c *command) execute(ctx context.Context, l lease, spec guard.Spec) (_ guar
 	}
 	c.log.Log(ctx, level, "command started", "pid", p.PID(), "token", l.Token(), "command", c.argv[0])
 	stalls.Start(ctx, p, c.timing.StopBudget, c.stuckReporter(l.Token()))
+	if load != nil {
+		go load.measure(p, c.log) // a slow read of /proc must not delay a stop or a release
+	}
 	stopRequested = c.supervise(ctx, l, p)
 	status, _ := p.Wait(context.WithoutCancel(ctx)) // fails only if the context is done
 	if stopRequested || status.Reason != guard.ReasonExited || status.ExitCode() != 0 {
