@@ -51,7 +51,7 @@ func decodeMeter(b []byte) *meter.Meter {
 	m := new(meter.Meter)
 	n, err := binary.Decode(b, binary.BigEndian, m)
 	valid := err == nil && n == len(b) && m.Step.Sum <= 2*fsm.MaxLoad*m.Step.Time
-	for _, x := range []float64{m.Age, m.History, m.Average, m.Deviation, m.Step.Time, m.Step.Sum} {
+	for _, x := range []float64{m.Age, m.History, m.Average, m.Idle, m.Step.Time, m.Step.Sum} {
 		valid = valid && x >= 0 && x <= fsm.MaxLoad*maxSampleSeconds
 	}
 	if !valid {

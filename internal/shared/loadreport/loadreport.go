@@ -42,7 +42,7 @@ func Commands(v *fsm.View, group, sessionID string, samples []Sample) (ops []*fs
 	if !member {
 		return nil
 	}
-	loads, d := measure(g, samples)
+	loads, d := measure(g, sessionID, samples)
 	if v.Cluster().Version < stateversion.Loads {
 		return nil
 	}
@@ -69,10 +69,10 @@ func (d drift) exceeds(base float64) bool {
 }
 
 // measure adds the samples to their meters, and returns the loads that are known.
-func measure(g *fsm.Group, samples []Sample) (loads []*fsm.LoadReport, d drift) {
+func measure(g *fsm.Group, sessionID string, samples []Sample) (loads []*fsm.LoadReport, d drift) {
 	for _, s := range samples {
 		w, wanted := g.Workload(s.Workload)
-		if !wanted || w.Lease == nil || w.Lease.Token != s.Token {
+		if owned := wanted && w.Lease != nil && w.Lease.Token == s.Token && w.Lease.SessionID == sessionID; !owned {
 			continue
 		}
 		if s.Meter.History == 0 && w.Load.Measured {

@@ -14,6 +14,10 @@ import (
 // cpuInterval is short enough that each sample of a lease's load has a reading.
 const cpuInterval = meter.Interval / 2
 
+// idleCPU is the least that a reading counts for. A stray clock tick would otherwise make one of
+// many idle commands the heaviest, and move the others away from it.
+const idleCPU = cpuInterval / 1000
+
 // cpuLoad adds the CPU seconds of a workload's commands to the load of its lease.
 type cpuLoad struct {
 	lease   *coord.Lease
@@ -32,7 +36,7 @@ func (c *cpuLoad) measure(p *guard.Process, log *slog.Logger) {
 		if !c.enabled.Load() {
 			readings.skipped = true
 		} else if total, err := p.CPUTime(); err == nil {
-			c.lease.AddLoad(readings.add(total).Seconds())
+			c.lease.AddLoad(max(readings.add(total), idleCPU).Seconds())
 		} else if failures++; failures == 2 { // one reading can fail as the command exits
 			log.Warn("cannot measure the command's CPU time, so its load counts as 0: run it as the node's user, or mount /proc without hidepid", "error", err)
 		}
