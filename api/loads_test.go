@@ -82,7 +82,7 @@ func TestLoads_StoredOnceKnown(t *testing.T) {
 	f.wantLoad("a", fsm.Load{})
 	f.send(1)
 	f.wantLoad("a", rateOfFive)
-	f.wantLoad("idle", fsm.Load{Measured: true})
+	f.wantLoad("idle", fsm.Load{BurstyFor: 60, Measured: true})
 	f.wantLoad("stale", fsm.Load{})
 
 	before, _ := f.node.View().Group("shards")
