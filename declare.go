@@ -23,6 +23,7 @@ import (
 //   - [coord.Lease.Context], [coord.Lease.Valid], [coord.Lease.Confirm]: whether the work may still act
 //   - [coord.Lease.Checkpoint], [coord.Lease.LastCheckpoint], [coord.Lease.DeleteCheckpoint]: progress
 //     that is stored for the next holder
+//   - [coord.Lease.AddLoad]: the work that a workload has done, by which its group is balanced
 //   - [coord.Lease.Heartbeat]: a sign of progress, for work that has a StallTimeout
 //   - [coord.Lease.Record]: counts one tick of a job, for [App.Jobs]
 //   - [coord.Lease.Release]: gives up a lease from [App.Acquire]; the App releases those of declared work

@@ -94,6 +94,34 @@ func ExampleApp_Once() {
 	// sending mail
 }
 
+// Each tenant reports the rows that it has synchronized, so that the replicas get equal numbers of
+// rows instead of equal numbers of tenants.
+func ExampleApp_Group_load() {
+	app, cleanup := newExampleApp()
+	defer cleanup()
+	lines := make(chan string, 100)
+	tenants := []string{"acme"}
+	syncTenant := func(_ context.Context, key string) (rows int, err error) {
+		lines <- key + ": 250 rows"
+		return 250, nil
+	}
+
+	app.Group("tenants", tenants, func(ctx context.Context, key string, l *miwnode.Lease) error {
+		for l.Sleep(ctx, time.Second) {
+			rows, err := syncTenant(ctx, key)
+			if err != nil {
+				return err
+			}
+			l.AddLoad(float64(rows))
+		}
+		return nil
+	})
+
+	printNext(app, lines, 1)
+	// Output:
+	// acme: 250 rows
+}
+
 // Each key of the group keeps its offset in a checkpoint, from which the next run continues on
 // whichever replica has the key.
 func ExampleApp_Group() {

@@ -129,6 +129,9 @@ func (g *Group) SetKeys(keys []string) error {
 
 // SetWorkloads is like [Group.SetKeys], for keys with weights or labels. A workload that is refused
 // keeps the declaration that it had in this process, if any.
+//
+// If replicas declare different weights, the newest declaration wins. To balance by measurements, use
+// [coord.Lease.AddLoad] instead.
 func (g *Group) SetWorkloads(workloads []Workload) error {
 	if g.err != nil {
 		return g.err
