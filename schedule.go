@@ -49,6 +49,11 @@ type ScheduleConfig struct {
 	// RetryDelay is the delay before the first retry of a failed run. The default is ten seconds.
 	// Each further delay doubles, up to ten minutes. A RetryDelay above that stays constant.
 	RetryDelay time.Duration
+	// MaxConcurrent limits how many entries of [App.Schedules] run at once on each replica. The
+	// default is no limit. The others wait in order of arrival, as do retries and triggered runs. An
+	// entry that waits has not started: it moves freely, uses no retry, and its Timeout has not begun.
+	// MaxConcurrent is refused with SkipMissed, and by [App.Schedule].
+	MaxConcurrent int
 }
 
 // ScheduleRun describes one run of a schedule.
@@ -103,7 +108,8 @@ type Schedules struct {
 // [Schedules.Set] supplies the entries. Each is a schedule called NAME/KEY, and behaves like one
 // of [App.Schedule]. The name must not contain a slash.
 //
-// Entries that are due together run concurrently. Set Jitter to spread them out.
+// Entries that are due together run concurrently. Set MaxConcurrent to limit them, or Jitter to spread
+// them out.
 func (a *App) Schedules(name string, work func(ctx context.Context, key string, r ScheduleRun) error, options ...func(*ScheduleConfig)) *Schedules {
 	template, optionErr := scheduleDefinition(name, "", func(ctx context.Context, r ScheduleRun) error {
 		return work(ctx, strings.TrimPrefix(r.Name, name+"/"), r)
@@ -145,7 +151,7 @@ func scheduleDefinition(name, expression string, work func(context.Context, Sche
 	return schedule.Definition{
 		Name: name, Expression: expression, Zone: c.Zone, Missed: schedule.Missed(c.Missed), Window: c.Window,
 		Timeout: c.Timeout, Jitter: c.Jitter, ExitWhenStuck: c.ExitWhenStuck,
-		RetryLost: c.RetryLost, Retries: c.Retries, RetryDelay: c.RetryDelay,
+		RetryLost: c.RetryLost, Retries: c.Retries, RetryDelay: c.RetryDelay, MaxConcurrent: c.MaxConcurrent,
 		Func: func(ctx context.Context, r schedule.Run) error {
 			return work(ctx, ScheduleRun{Name: r.Name, Due: r.Due, Attempt: r.Attempt, Manual: r.Manual, Lease: r.Lease})
 		},

@@ -1793,7 +1793,7 @@ components:
         name: {type: string}
         expression: {type: string, description: That of the latest owner. A change emits the event schedule.defined.}
         zone: {type: string}
-        status: {type: string, enum: [idle, running, retrying, stuck, paused, unassigned, undeclared], description: A retrying schedule waits for retry_at. The run of a stuck schedule was asked to stop and has not returned. An unassigned schedule has no owner. No running instance has an undeclared one.}
+        status: {type: string, enum: [idle, running, waiting, retrying, stuck, paused, unassigned, undeclared], description: The owner of a waiting schedule runs as many others of its set as MaxConcurrent allows. A retrying schedule waits for retry_at. The run of a stuck schedule was asked to stop and has not returned. An unassigned schedule has no owner. No running instance has an undeclared one.}
         owner: {type: string, description: Instance ID.}
         node_id: {type: string}
         pause: {$ref: '#/components/schemas/Mark'}

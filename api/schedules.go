@@ -19,12 +19,13 @@ func (c *call) schedules() (any, int, error) {
 		return nil, 0, err
 	}
 	resp := wire.Schedules{Revision: view.Revision(), Age: age, Schedules: []wire.Schedule{}}
+	occupancy := schedule.NewOccupancy(view, time.Now())
 	for s := range schedule.List(view, c.query["after"]) {
 		if len(resp.Schedules) == c.limit {
 			resp.Next = resp.Schedules[c.limit-1].Name
 			break
 		}
-		resp.Schedules = append(resp.Schedules, scheduleOf(s))
+		resp.Schedules = append(resp.Schedules, scheduleOf(s, occupancy))
 	}
 	return resp, http.StatusOK, nil
 }
@@ -39,7 +40,7 @@ func (c *call) schedule() (any, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	resp := scheduleOf(s)
+	resp := scheduleOf(s, schedule.NewOccupancy(view, time.Now()))
 	resp.Revision, resp.Age, resp.Recent = view.Revision(), age, jobOf(s.Job).Recent
 	return resp, http.StatusOK, nil
 }
@@ -89,10 +90,10 @@ func (c *call) deleteSchedule(req wire.ScheduleRequest) (any, int, error) {
 	return c.proposeAndAccept(http.StatusOK, &fsm.DeleteSchedule{Name: c.r.PathValue("name"), By: req.By})
 }
 
-func scheduleOf(s schedule.Status) wire.Schedule {
+func scheduleOf(s schedule.Status, o *schedule.Occupancy) wire.Schedule {
 	st := s.Job.Schedule
 	out := wire.Schedule{
-		Name: s.Name, Expression: st.Expression, Zone: st.Zone, Status: scheduleStatus(s), Pause: markOf(s.Pause),
+		Name: s.Name, Expression: st.Expression, Zone: st.Zone, Status: scheduleStatus(s, o), Pause: markOf(s.Pause),
 		TriggeredAt: timestamp(st.TriggeredAt), TriggeredDue: dueTime(st.TriggeredDue), RetryAt: timestamp(st.RetryAt),
 		NextDue: s.Next.UTC(), LastSuccessAt: timestamp(st.LastSuccessAt),
 		Counts: map[string]uint64{fsm.OutcomeSucceeded: st.Succeeded, fsm.OutcomeFailed: st.Failed, fsm.OutcomeLost: st.Lost, fsm.OutcomeSkipped: st.Skipped},
@@ -109,7 +110,7 @@ func scheduleOf(s schedule.Status) wire.Schedule {
 	return out
 }
 
-func scheduleStatus(s schedule.Status) string {
+func scheduleStatus(s schedule.Status, o *schedule.Occupancy) string {
 	switch {
 	case s.Stuck:
 		return "stuck"
@@ -121,6 +122,8 @@ func scheduleStatus(s schedule.Status) string {
 		return "undeclared"
 	case s.Owner == nil:
 		return "unassigned"
+	case o.Waiting(s):
+		return "waiting"
 	case s.Job.Schedule.FailedRun != nil:
 		return "retrying"
 	}
@@ -148,9 +151,10 @@ var (
 // does not read expressions.
 func (h *handler) collectSchedules(out metric.Scrape) {
 	view := h.node.View()
+	occupancy := schedule.NewOccupancy(view, time.Now())
 	for name := range schedulemetrics.Exported(view) {
 		s, _ := schedule.Describe(view, name)
-		out.Add(descScheduleStatus, 1, s.Name, scheduleStatus(s))
+		out.Add(descScheduleStatus, 1, s.Name, scheduleStatus(s, occupancy))
 		if !s.Next.IsZero() {
 			out.Add(descNextDue, float64(s.Next.Unix()), s.Name)
 		}

@@ -19,8 +19,9 @@ type Schedule struct {
 	// Expression and Zone are those of the latest owner.
 	Expression string `json:"expression"`
 	Zone       string `json:"zone"`
-	// Status is idle, running, retrying (it waits for RetryAt), stuck (a run was canceled and has
-	// not returned), paused, unassigned (it has no owner) or undeclared (no running instance has it).
+	// Status is idle, running, waiting (its owner runs MaxConcurrent others of its set), retrying (it
+	// waits for RetryAt), stuck (a run was canceled and has not returned), paused, unassigned (it has
+	// no owner) or undeclared (no running instance has it).
 	Status string `json:"status"`
 	Owner  string `json:"owner,omitempty"` // instance ID
 	NodeID string `json:"node_id,omitempty"`

@@ -45,7 +45,9 @@ type Definition struct {
 	Retries int
 	// RetryDelay is the delay before the first of those retries. 0 means ten seconds.
 	RetryDelay time.Duration
-	Func       Func
+	// MaxConcurrent limits the entries of a Table that run at once on this instance. 0 means no limit.
+	MaxConcurrent int
+	Func          Func
 	// Terminations is set if Func runs a command. A run is then lost if all processes of the node
 	// get a termination signal during it.
 	Terminations termwatch.Source
@@ -72,9 +74,11 @@ func (d Definition) Validate() error {
 // compiled is a valid Definition. It is immutable.
 type compiled struct {
 	Definition
-	expr  *Expression
-	entry string    // the text that Table.Set was given; "" outside tables
-	since time.Time // when this instance was given the expression, on the monotonic clock
+	expr           *Expression
+	entry          string            // the text that Table.Set was given; "" outside tables
+	since          time.Time         // when this instance was given the expression, on the monotonic clock
+	slots          *slots            // of its table; nil without a limit
+	workloadLabels map[string]string // the result of labels
 
 	replan *syncutil.Broadcast // wakes the holder; passed on to the definition that replaces this one
 }
@@ -113,10 +117,11 @@ func compile(d Definition, former *compiled) (*compiled, error) {
 	check(d.Retries >= 0, "the number of retries after a failure is %d: it must not be negative", d.Retries)
 	check(d.RetryDelay == 0 || d.RetryDelay >= time.Millisecond && d.RetryDelay <= maxRetryDelay,
 		"the retry delay is %v: it must be 1ms to 366d, or 0 for the default", d.RetryDelay)
+	check(d.MaxConcurrent == 0, "MaxConcurrent applies only to a set of schedules: the runs of one schedule never overlap")
 	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("schedule %q: %w", d.Name, err)
 	}
-	return &compiled{Definition: d, expr: expr}, nil
+	return &compiled{Definition: d, expr: expr, workloadLabels: d.labels()}, nil
 }
 
 // offset returns the delay that the jitter adds. It is the same on every replica, so a move

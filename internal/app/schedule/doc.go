@@ -42,6 +42,12 @@
 // table. A removed entry keeps its record, and so its cursor, until it has been due for a week or the
 // state machine needs the room. An entry without a record is first due after the present.
 //
+// With [Definition.MaxConcurrent], the entries share that many slots on each instance, in order of
+// arrival. A holder takes a slot before it claims a run, and keeps it until the function has returned.
+// An entry that waits has therefore written nothing, and the next holder finds its time still due.
+// The wait does not make that time missed, but a new holder judges it afresh. Other nodes read the
+// limit from the labels of the workload, and infer the wait from the owner's runs; see [Occupancy].
+//
 // # Clocks
 //
 // The cluster's time, as the holder's node knows it, decides when a time is due, so a minority of

@@ -30,6 +30,7 @@ type holder struct {
 	ran     bool      // a run has started under this grant
 	failing bool      // the last one failed
 	behind  bool      // the warning about a cursor in the future has been logged
+	ticket  *ticket   // nil unless it has a slot or waits for one
 }
 
 // hold is the workload function of a schedule. It returns nil when it is asked to stop. An
@@ -48,11 +49,16 @@ func (s *Scheduler) hold(ctx context.Context, w coord.Workload, l *coord.Lease) 
 	_, h.started = openRun(s.c.View(), l.Key())
 	changed, stop := s.c.Watch(fsm.JobTopic(l.Key()), fsm.LeaseTopic(l.Key()), fsm.InstanceTopic(s.c.InstanceID()))
 	defer stop()
+	defer h.leaveQueue()
 	for skipped, refusals := false, 0; ctx.Err() == nil; {
 		replan, view := s.replanned(w.Key), s.c.View()
 		// This comes before the drain, because a claimed run that is not started is lost.
 		if run, total := openRun(view, l.Key()); run != nil {
-			if err := h.execute(ctx, run, total); errors.Is(err, errDrained) {
+			if !h.awaitSlot(ctx) { // a claim whose outcome was uncertain can take effect late
+				break
+			}
+			err := h.execute(ctx, run, total)
+			if h.leaveQueue(); errors.Is(err, errDrained) {
 				break
 			} else if err != nil {
 				return err
@@ -64,7 +70,8 @@ func (s *Scheduler) hold(ctx context.Context, w coord.Workload, l *coord.Lease) 
 		}
 		// After a skip the plan continues at the same instant. Otherwise a log that is slower
 		// than the schedule would supersede every due time before it is claimed.
-		if !skipped {
+		// It also continues there after a wait for a slot, so that the wait misses no due time.
+		if !skipped && h.ticket == nil {
 			h.now = s.clock()
 		}
 		skipped = false
@@ -73,7 +80,11 @@ func (s *Scheduler) hold(ctx context.Context, w coord.Workload, l *coord.Lease) 
 		if h.load(view, w.Key) {
 			op, wake = h.plan()
 		}
-		if op == nil {
+		switch {
+		case h.ticket != nil && !startsRun(op): // any other decision needs the present time
+			h.leaveQueue()
+			continue
+		case op == nil, startsRun(op) && !h.takeSlot():
 			h.wait(ctx, wake, changed, replan)
 			continue
 		}
@@ -87,10 +98,40 @@ func (s *Scheduler) hold(ctx context.Context, w coord.Workload, l *coord.Lease) 
 				h.log.Error("the cluster refused the schedule's claim; giving up its lease", "error", refusal)
 				return refusal
 			}
+			h.leaveQueue()
 			h.wait(ctx, h.clock().Add(resubmitDelay), nil, nil)
 		}
 	}
 	return nil
+}
+
+// takeSlot joins the queue for a slot, unless the holder is in it, and reports whether a run may start.
+func (h *holder) takeSlot() bool {
+	if h.ticket == nil && h.def != nil && h.def.slots != nil {
+		h.ticket = h.def.slots.join()
+	}
+	return h.ticket == nil || syncutil.IsClosed(h.ticket.admitted)
+}
+
+// awaitSlot waits until a run may start. It returns false if ctx is done first.
+func (h *holder) awaitSlot(ctx context.Context) bool {
+	if h.takeSlot() {
+		return true
+	}
+	select {
+	case <-h.ticket.admitted:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// leaveQueue gives up the holder's slot, or its place in the queue.
+func (h *holder) leaveQueue() {
+	if h.ticket != nil {
+		h.ticket.leave()
+		h.ticket = nil
+	}
 }
 
 // stateOf returns the stored state of a schedule, or nil.
@@ -148,7 +189,8 @@ func (h *holder) load(v *fsm.View, name string) bool {
 	return true
 }
 
-// wait returns at the given time, unless that is zero, or when the plan may have changed.
+// wait returns at the given time, unless that is zero, when the plan may have changed, or when the
+// holder gets a slot.
 func (h *holder) wait(ctx context.Context, until time.Time, changed, replan <-chan struct{}) {
 	var due <-chan time.Time
 	if !until.IsZero() {
@@ -156,8 +198,13 @@ func (h *holder) wait(ctx context.Context, until time.Time, changed, replan <-ch
 		defer t.Stop()
 		due = t.C
 	}
+	var admitted <-chan struct{}
+	if h.ticket != nil {
+		admitted = h.ticket.admitted
+	}
 	select {
 	case <-due:
+	case <-admitted:
 	case <-changed:
 	case <-replan:
 	case <-h.lease.Draining():

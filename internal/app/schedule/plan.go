@@ -136,3 +136,9 @@ func (in planInput) missedReason(due int64, superseded bool) string {
 func (in planInput) claim(kind fsmpb.ClaimKind, due int64) *fsm.ClaimSchedule {
 	return &fsm.ClaimSchedule{Name: in.def.Name, Token: in.token, Kind: kind, Cursor: in.state.Cursor, Due: due}
 }
+
+// startsRun reports whether op, which may be nil, opens a run.
+func startsRun(op fsm.Op) bool {
+	claim, ok := op.(*fsm.ClaimSchedule)
+	return ok && claim.Kind != fsmpb.ClaimKind_CLAIM_KIND_SKIP
+}

@@ -35,6 +35,7 @@ func TestMain(m *testing.M) {
 
 // TestSimSchedule runs schedules on real nodes under crashes, partitions, pauses, clock steps, hung
 // runs, triggers and deploys that change an expression or the retries, and checks them with an audit.
+// Some of them share a limit on concurrent runs.
 func TestSimSchedule(t *testing.T) {
 	n := *seeds
 	if testing.Short() {
@@ -80,7 +81,7 @@ func TestSim_CatchesPlantedBugs(t *testing.T) {
 
 // simDefinitions returns the schedules of a release of the simulated service.
 func simDefinitions(release int) []Definition {
-	return []Definition{
+	defs := []Definition{
 		{Name: "latest", Expression: "@every 2s"},
 		{Name: "skip", Expression: "*/3 * * * * *", Zone: "Europe/Berlin", Missed: Skip, Timeout: 2 * time.Second},
 		{Name: "all", Expression: "@every 2s", Missed: RunAll, Window: 20 * time.Second, Jitter: 3 * time.Second},
@@ -89,7 +90,20 @@ func simDefinitions(release int) []Definition {
 		{Name: "flaky-lost", Expression: "@every 4s", Retries: 2, RetryLost: 1, RetryDelay: time.Second, Timeout: 4 * time.Second},
 		{Name: "changing", Expression: []string{"@every 3s", "@every 4s"}[release%2], Missed: Missed(release % 2)},
 	}
+	for key, expression := range simEntries {
+		entry := simTable
+		entry.Name, entry.Expression = simTable.Name+"/"+key, expression
+		defs = append(defs, entry)
+	}
+	slices.SortFunc(defs, func(a, b Definition) int { return strings.Compare(a.Name, b.Name) })
+	return defs
 }
+
+// simTable has more entries than a cluster has nodes, so that some of them wait for a slot.
+var (
+	simTable   = Definition{Name: "limited", MaxConcurrent: 1, Retries: 1, RetryLost: 1, RetryDelay: time.Second}
+	simEntries = map[string]string{"a": "@every 4s", "b": "@every 4s", "c": "@every 4s", "d": "@every 5s", "e": "@every 5s", "f": "@every 5s"}
+)
 
 // simulation is a cluster with a Scheduler in the process of each node.
 type simulation struct {
@@ -170,19 +184,40 @@ func (s *simulation) start(i int) {
 	p := &simProcess{stop: stop, done: make(chan struct{})}
 	s.procs[i] = p
 	scheduler := New(s.Node(i), Config{Stuck: coord.StuckConfig{WhenLost: coord.PolicyReport}})
-	defs := simDefinitions(s.release)
+	defs := slices.DeleteFunc(simDefinitions(s.release), func(d Definition) bool { return d.MaxConcurrent > 0 })
 	for j := range defs {
 		defs[j].Func = func(ctx context.Context, r Run) error { return s.work(ctx, p, defs[j].Retries, r) }
 	}
 	if err := scheduler.Set(defs); err != nil {
 		s.t.Fatal(err)
 	}
+	s.addTable(scheduler, p)
 	go func() {
 		defer close(p.done)
 		if err := scheduler.Run(ctx); err != nil {
 			s.t.Error(err)
 		}
 	}()
+}
+
+// addTable declares simTable, and checks that the process keeps to its limit.
+func (s *simulation) addTable(scheduler *Scheduler, p *simProcess) {
+	var running atomic.Int64
+	template := simTable
+	template.Func = func(ctx context.Context, r Run) error {
+		defer running.Add(-1)
+		if n := running.Add(1); n > int64(simTable.MaxConcurrent) {
+			s.t.Errorf("%s is one of %d runs of its table in one process", r.Name, n)
+		}
+		return s.work(ctx, p, simTable.Retries, r)
+	}
+	table, err := scheduler.NewTable(template)
+	if err == nil {
+		err = table.Set(simEntries)
+	}
+	if err != nil {
+		s.t.Fatal(err)
+	}
 }
 
 // work usually takes a second or less, and sometimes longer than the period or the drain timeout.

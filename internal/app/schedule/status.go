@@ -48,11 +48,8 @@ func Describe(v *fsm.View, name string) (Status, bool) {
 	if !ok || job.Schedule == nil {
 		return Status{}, false
 	}
-	s := Status{Name: name, Job: job}
+	s := Status{Name: name, Job: job, Last: lastRun(job)}
 	for run := range job.Recent() {
-		if run.Scheduled != nil && run.Outcome != fsm.OutcomeSkipped {
-			s.Last = run
-		}
 		if run.Scheduled != nil && run.EndedAt != 0 {
 			s.LastOutcome = run
 		}
@@ -72,6 +69,25 @@ func Describe(v *fsm.View, name string) (Status, bool) {
 		}
 	}
 	return s, true
+}
+
+// lastRun returns the latest run of a schedule that is not a skip, or nil.
+func lastRun(job *fsm.Job) (last *fsm.JobRun) {
+	for run := range job.Recent() {
+		if run.Scheduled != nil && run.Outcome != fsm.OutcomeSkipped {
+			last = run
+		}
+	}
+	return last
+}
+
+func (s Status) running() bool { return s.Last != nil && s.Last.Outcome == fsm.OutcomeStarted }
+
+// RetriesLost reports whether the last run was lost and is to be started again. v is the View that
+// s describes.
+func (s Status) RetriesLost(v *fsm.View) bool {
+	d := s.options(v)
+	return d.retriesLost(s.Job.Schedule.LostRun)
 }
 
 // CheckDue returns nil if t is a due time of the stored expression or of a recent run, and otherwise

@@ -17,7 +17,9 @@ import (
 type Table struct {
 	s        *Scheduler
 	template Definition
-	prefix   string // NAME/
+	prefix   string            // NAME/
+	slots    *slots            // nil without a limit
+	labels   map[string]string // of every entry
 
 	entries map[string]*compiled                // by key; guarded by s.mu
 	refused atomic.Pointer[[]attention.Finding] // nil before the first Set
@@ -30,10 +32,22 @@ func (s *Scheduler) NewTable(template Definition) (*Table, error) {
 		return nil, fmt.Errorf("the name must have at most %d bytes and no slash", fsm.MaxGroupNameBytes)
 	}
 	template.Expression = "@daily" // the options must be valid even while there are no entries
-	if err := template.Validate(); err != nil {
+	entry, limit := template, template.MaxConcurrent
+	entry.MaxConcurrent = 0
+	err := entry.Validate()
+	switch {
+	case limit < 0:
+		err = errors.Join(err, fmt.Errorf("MaxConcurrent is %d: it must be positive, or 0 for no limit", limit))
+	case limit > 0 && template.Missed == Skip:
+		err = errors.Join(err, errors.New("MaxConcurrent cannot be combined with SkipMissed, because a move would skip every entry that waits: choose another policy for missed times"))
+	}
+	if err != nil {
 		return nil, err
 	}
-	t := &Table{s: s, template: template, prefix: template.Name + "/", entries: map[string]*compiled{}}
+	t := &Table{s: s, template: template, prefix: template.Name + "/", labels: template.labels(), entries: map[string]*compiled{}}
+	if limit > 0 {
+		t.slots = &slots{limit: limit}
+	}
 	s.tables = append(s.tables, t)
 	return t, nil
 }
@@ -106,7 +120,7 @@ func (t *Table) compile(key, entry string) (*compiled, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &compiled{Definition: d, expr: expr, entry: entry}, nil
+	return &compiled{Definition: d, expr: expr, entry: entry, slots: t.slots, workloadLabels: t.labels}, nil
 }
 
 // findings is the attention.Source of the table. It reports the refused entries, and entries that

@@ -83,6 +83,8 @@ func showSchedule(a *cli.App, s wire.Schedule) error {
 		status += " (see miwnode resume " + key + ")"
 	case s.Status == "stuck":
 		status += " on " + s.NodeID + " (see miwnode why " + key + ")"
+	case s.Status == "waiting":
+		status += " on " + s.NodeID + " (other runs of its set have reached MaxConcurrent)"
 	case s.Status == "unassigned":
 		status += " (see miwnode why " + key + ")"
 	case s.Status == "undeclared":
