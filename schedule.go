@@ -44,7 +44,7 @@ type ScheduleConfig struct {
 	ExitWhenStuck bool
 	// Retries is how often a run that has failed is started again with the same due time. The
 	// default is never. It is counted separately from RetryLost. Until the last attempt has ended,
-	// no other run starts.
+	// no other run starts. See also [NoRetry].
 	Retries int
 	// RetryDelay is the delay before the first retry of a failed run. The default is ten seconds.
 	// Each further delay doubles, up to ten minutes. A RetryDelay above that stays constant.

@@ -15,7 +15,7 @@
 //   - A run fails if its function returns an error, panics or exceeds the timeout. One that
 //     ignores the timeout is also stuck, and its holder keeps the lease until it returns.
 //     [Definition.Retries] starts it again after a delay. That retry is in the replicated state,
-//     so any holder runs it, whatever its own Definition says.
+//     so any holder runs it, whatever its own Definition says. An error from [NoRetry] gets none.
 //   - A run is lost if its lease ends before the outcome is recorded, or if its context was
 //     canceled before it returned, whatever it returned. [Definition.RetryLost] starts it again.
 //     Failed and lost attempts are counted separately.

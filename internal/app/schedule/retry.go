@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"cmp"
+	"errors"
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
@@ -16,9 +17,27 @@ const (
 	maxRetryDelay = 366 * 24 * time.Hour
 )
 
-// retryAfter returns the delay before the retry of a run that has failed, or 0 if it gets none.
-func (d *Definition) retryAfter(failed *fsm.ScheduledRun) time.Duration {
-	if int64(failed.Failures) >= int64(d.Retries) {
+// finalError is a failure that gets no retry.
+type finalError struct{ error }
+
+func (e *finalError) Unwrap() error { return e.error }
+
+// NoRetry marks err as a failure that gets no retry. It returns nil if err is nil.
+func NoRetry(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &finalError{err}
+}
+
+func isFinal(err error) bool {
+	_, final := errors.AsType[*finalError](err)
+	return final
+}
+
+// retryAfter returns the delay before the retry of a run that has failed with err, or 0 if it gets none.
+func (d *Definition) retryAfter(failed *fsm.ScheduledRun, err error) time.Duration {
+	if isFinal(err) || int64(failed.Failures) >= int64(d.Retries) {
 		return 0
 	}
 	first := cmp.Or(d.RetryDelay, defaultRetryDelay)
