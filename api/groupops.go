@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/shared/target"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
@@ -91,14 +92,14 @@ func pauseOp(group string, req wire.SteerRequest, expires int64) (fsm.Op, error)
 	if req.To != "" {
 		return nil, errTarget
 	}
-	return &fsm.SetPause{Group: group, Workload: req.Workload, Paused: true, By: req.By, Reason: req.Reason, ExpiresInMs: expires}, nil
+	return target.Ref{Group: group, Key: req.Workload}.SetPause(true, req.By, req.Reason, expires), nil
 }
 
 func resumeOp(group string, req wire.SteerRequest, expires int64) (fsm.Op, error) {
 	if req.To != "" {
 		return nil, errTarget
 	}
-	return &fsm.SetPause{Group: group, Workload: req.Workload, By: req.By, Reason: req.Reason, ExpiresInMs: expires}, nil
+	return target.Ref{Group: group, Key: req.Workload}.SetPause(false, req.By, req.Reason, expires), nil
 }
 
 var (

@@ -10,6 +10,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/shared/target"
 )
 
 // AcceptSingleton makes a command that takes a workload take a singleton too.
@@ -37,8 +38,7 @@ func WorkloadOrSingleton(ctx context.Context, a *cli.App, c *admin.Client, name 
 	case fsm.CodeOf(refusal) != fsm.CodeNotFound:
 		return singleton, refusal
 	default:
-		return r, a.QualifyNotFound(ctx, c, fsm.Errorf(fsm.CodeNotFound,
-			"no workload or worker is named %q, and no singleton has used that key, so no replica declares it; see miwnode groups GROUP, miwnode schedules, miwnode workers and miwnode leases", name))
+		return r, a.QualifyNotFound(ctx, c, target.Unknown(name))
 	}
 	return r, nil
 }

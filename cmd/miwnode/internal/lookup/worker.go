@@ -4,47 +4,38 @@ import (
 	"context"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/shared/target"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
-// workerIDPrefix matches a worker ID, or a prefix too long to equal a name by accident:
-// every ID starts with w, and seven more characters are 35 random bits.
-var workerIDPrefix = regexp.MustCompile(`^w[a-z2-7]{7,26}$`)
-
-// matchWorkers returns the worker whose ID is word, or else the workers with that name, or
-// else those whose ID has that prefix.
+// matchWorkers returns the result of target.MatchWorkers for all workers.
 func matchWorkers(ctx context.Context, a *cli.App, c *admin.Client, word string) ([]wire.Worker, error) {
 	list := func(q url.Values) ([]wire.Worker, error) {
 		var page wire.Workers
 		_, err := a.Call(ctx, c, admin.Request{Method: "GET", Path: "/v1/workers", Query: q}, &page)
 		return page.Workers, err
 	}
-	var begun []wire.Worker
-	if workerIDPrefix.MatchString(word) {
+	var next []wire.Worker
+	if target.WorkerIDPrefix.MatchString(word) {
 		// List from just before the prefix, so that matching IDs come first.
 		before := word[:len(word)-1] + string(word[len(word)-1]-1) + "\x7f"
-		next, err := list(url.Values{"after": {before}, "limit": {"2"}})
-		if err != nil {
+		var err error
+		if next, err = list(url.Values{"after": {before}, "limit": {"2"}}); err != nil {
 			return nil, err
 		}
-		for _, w := range next {
-			if w.WorkerID == word {
-				return []wire.Worker{w}, nil
-			}
-			if strings.HasPrefix(w.WorkerID, word) {
-				begun = append(begun, w)
-			}
-		}
 	}
-	if named, err := list(url.Values{"name": {word}}); err != nil || len(named) > 0 {
-		return named, err
+	named, err := list(url.Values{"name": {word}})
+	if err != nil {
+		return nil, err
 	}
-	return begun, nil
+	others := slices.DeleteFunc(next, func(w wire.Worker) bool { return w.Name == word })
+	return target.MatchWorkers(word, append(named, others...), func(w wire.Worker) (string, string) { return w.WorkerID, w.Name }), nil
 }
 
 // Worker resolves name to exactly one worker.
@@ -63,8 +54,7 @@ func workerOr(ctx context.Context, a *cli.App, c *admin.Client, name string, non
 	case len(found) == 1:
 		return found[0], nil
 	}
-	ids := cli.Collect(found, func(w wire.Worker) string { return w.WorkerID })
-	return wire.Worker{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q is ambiguous: it matches %s; use the full ID", name, strings.Join(ids, ", "))
+	return wire.Worker{}, target.AmbiguousWorker(name, cli.Collect(found, func(w wire.Worker) string { return w.WorkerID }))
 }
 
 // workerID matches a complete worker ID.

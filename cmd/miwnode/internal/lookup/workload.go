@@ -11,6 +11,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/shared/target"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
@@ -45,33 +46,14 @@ func (r WorkloadRef) Path(call string) string {
 // WorkloadArg describes the argument of Workload in a usage error.
 const WorkloadArg = "WORKLOAD (GROUP/WORKLOAD, a workload key that only one group has, a schedule or a worker)"
 
-// Workload resolves name. It tries GROUP/WORKLOAD first, because that is never ambiguous,
-// then a key that only one group has, and last a worker in any state, as NAME or
+// Workload resolves name like target.Workload, or else as a worker in any state, given as NAME or
 // workers/NAME.
 func Workload(ctx context.Context, a *cli.App, c *admin.Client, name string) (WorkloadRef, error) {
-	if group, key, full := strings.Cut(name, "/"); full {
-		found, err := workloadsOf(ctx, a, c, key)
-		if err != nil {
-			return WorkloadRef{}, err
-		}
-		for _, r := range found {
-			if r.Group == group {
-				return r, nil
-			}
-		}
+	r, err := target.Workload(name, func(key string) ([]string, error) { return groupsWith(ctx, a, c, key) })
+	if err != nil || r.Group != "" {
+		return WorkloadRef{Group: r.Group, Key: r.Key}, err
 	}
-	found, err := workloadsOf(ctx, a, c, name)
-	if err != nil {
-		return WorkloadRef{}, err
-	}
-	switch len(found) {
-	case 1:
-		return found[0], nil
-	case 0:
-		return workerAsWorkload(ctx, a, c, name)
-	}
-	names := cli.Collect(found, WorkloadRef.String)
-	return WorkloadRef{}, fsm.Errorf(fsm.CodeInvalidArgument, "%q is in %d groups; use one of %s", name, len(names), strings.Join(names, ", "))
+	return workerAsWorkload(ctx, a, c, name)
 }
 
 func workerAsWorkload(ctx context.Context, a *cli.App, c *admin.Client, name string) (WorkloadRef, error) {
@@ -94,22 +76,13 @@ func workerAsWorkload(ctx context.Context, a *cli.App, c *admin.Client, name str
 	return r, nil
 }
 
-// workloadsOf returns the workloads with the given key in all groups.
-func workloadsOf(ctx context.Context, a *cli.App, c *admin.Client, key string) ([]WorkloadRef, error) {
+// groupsWith returns the groups that have a workload with the given key.
+func groupsWith(ctx context.Context, a *cli.App, c *admin.Client, key string) ([]string, error) {
 	if key == "" {
 		return nil, nil
 	}
 	groups, err := allGroups(ctx, a, c, url.Values{"workload": {key}})
-	if err != nil {
-		return nil, err
-	}
-	var found []WorkloadRef
-	for _, g := range groups {
-		for _, w := range g.Workloads {
-			found = append(found, WorkloadRef{Group: g.Name, Key: w.Key})
-		}
-	}
-	return found, nil
+	return cli.Collect(groups, func(g wire.Group) string { return g.Name }), err
 }
 
 func allGroups(ctx context.Context, a *cli.App, c *admin.Client, query url.Values) (all []wire.Group, err error) {
@@ -123,11 +96,9 @@ func allGroups(ctx context.Context, a *cli.App, c *admin.Client, query url.Value
 // SchedulePath returns the API path of a schedule. Like the commands for workloads, it also
 // accepts the key schedules/NAME.
 func SchedulePath(ctx context.Context, a *cli.App, c *admin.Client, name string) string {
-	path := "/v1/schedules/" + url.PathEscape(name)
-	if short, isKey := strings.CutPrefix(name, fsm.SchedulesGroup+"/"); isKey && short != "" {
-		if _, err := a.Call(ctx, c, admin.Request{Method: "GET", Path: path}, nil); fsm.CodeOf(err) == fsm.CodeNotFound {
-			return "/v1/schedules/" + url.PathEscape(short)
-		}
-	}
-	return path
+	path := func(name string) string { return "/v1/schedules/" + url.PathEscape(name) }
+	return path(target.Schedule(name, func(name string) bool {
+		_, err := a.Call(ctx, c, admin.Request{Method: "GET", Path: path(name)}, nil)
+		return fsm.CodeOf(err) != fsm.CodeNotFound
+	}))
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/cli"
+	"github.com/miwnode/miwnode/internal/shared/target"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
@@ -125,11 +126,11 @@ func newSteerCommand(a *cli.App, s steerCommand) *cobra.Command {
 			}
 			defer c.Close()
 			req := wire.SteerRequest{By: cmp.Or(flags.by, a.Author()), Reason: flags.reason, ExpiresIn: wire.Duration(flags.expiresIn)}
-			r, target, err := steer(cmd.Context(), a, c, s, args[0], to, singleton, req)
+			r, instance, err := steer(cmd.Context(), a, c, s, args[0], to, singleton, req)
 			if err != nil {
 				return err
 			}
-			return a.PrintLine("%s", s.done(r, target))
+			return a.PrintLine("%s", s.done(r, instance))
 		},
 		ValidArgsFunction: lookup.CompleteWorkloads(a),
 	}
@@ -145,7 +146,7 @@ func newSteerCommand(a *cli.App, s steerCommand) *cobra.Command {
 }
 
 // steer resolves the workload and the target instance, and sends the request.
-func steer(ctx context.Context, a *cli.App, c *admin.Client, s steerCommand, name, to string, singleton bool, req wire.SteerRequest) (r lookup.WorkloadRef, target wire.Instance, err error) {
+func steer(ctx context.Context, a *cli.App, c *admin.Client, s steerCommand, name, to string, singleton bool, req wire.SteerRequest) (r lookup.WorkloadRef, instance wire.Instance, err error) {
 	verb := s.verb
 	if s.singletons {
 		r, err = lookup.WorkloadOrSingleton(ctx, a, c, name, singleton)
@@ -153,17 +154,17 @@ func steer(ctx context.Context, a *cli.App, c *admin.Client, s steerCommand, nam
 		r, err = lookup.Workload(ctx, a, c, name)
 	}
 	if err != nil {
-		return r, target, err
+		return r, instance, err
 	}
 	if r.Idle != "" && verb != "resume" && verb != "unpin" { // a stopped worker keeps its pin and pause
-		return r, target, fsm.Errorf(fsm.CodeWrongState, "worker %s is %s, so there is nothing to %s; run it with miwnode worker start", name, r.Idle, verb)
+		return r, instance, target.IdleWorker(name, r.Idle, verb)
 	}
 	if to != "" {
-		if target, err = lookup.Instance(ctx, a, c, to); err != nil {
-			return r, target, err
+		if instance, err = lookup.Instance(ctx, a, c, to); err != nil {
+			return r, instance, err
 		}
 	}
-	req.Workload, req.To = r.Key, target.InstanceID
+	req.Workload, req.To = r.Key, instance.InstanceID
 	var body any = req
 	if r.Group == "" && verb == "move" {
 		body = wire.MoveRequest{Key: r.Key, To: req.To, Reason: req.Reason, By: req.By}
@@ -171,5 +172,5 @@ func steer(ctx context.Context, a *cli.App, c *admin.Client, s steerCommand, nam
 		body = wire.PauseRequest{Key: r.Key, Reason: req.Reason, By: req.By, ExpiresIn: req.ExpiresIn}
 	}
 	_, err = a.Call(ctx, c, admin.Request{Method: "POST", Path: r.Path(verb), Body: body}, nil)
-	return r, target, err
+	return r, instance, err
 }
