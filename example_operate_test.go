@@ -18,6 +18,7 @@ func ExampleApp_Pause() {
 	app.Singleton("mailer", func(ctx context.Context, l *miwnode.Lease) error {
 		lines <- "started"
 		for l.Sleep(ctx, time.Hour) {
+			log.Println("sending mail")
 		}
 		lines <- "stopped"
 		return nil
@@ -43,6 +44,7 @@ func ExampleApp_Resume() {
 	app.Singleton("mailer", func(ctx context.Context, l *miwnode.Lease) error {
 		lines <- "started"
 		for l.Sleep(ctx, time.Hour) {
+			log.Println("sending mail")
 		}
 		return nil
 	})
