@@ -1786,7 +1786,7 @@ components:
         next: {type: string}
     Schedule:
       type: object
-      description: In a list, revision, age and recent are absent.
+      description: In a list, revision, age, retry_lost and recent are absent.
       properties:
         revision: {$ref: '#/components/schemas/Revision'}
         age: {$ref: '#/components/schemas/Duration'}
@@ -1800,6 +1800,7 @@ components:
         triggered_at: {$ref: '#/components/schemas/Time', description: Set from the event schedule.triggered until the run starts.}
         triggered_due: {$ref: '#/components/schemas/Time', description: 'The due time that this trigger repeats, if any.'}
         retry_at: {$ref: '#/components/schemas/Time', description: 'When last_run, which has failed, is to be retried. No other run starts before that.'}
+        retry_lost: {type: boolean, description: 'Set if last_run was lost and is to be started again. It is absent while the owner runs release 0.6.0.'}
         next_due: {$ref: '#/components/schemas/Time', description: 'The first due time that is neither started nor skipped, without jitter. It is absent if the schedule is paused or undeclared, and in the past if it is behind.'}
         last_run: {$ref: '#/components/schemas/JobRun', description: The latest run that was started. It is never a skip.}
         last_outcome: {$ref: '#/components/schemas/JobRun', description: The latest skip or run that has ended. It stays while the next run is in progress.}

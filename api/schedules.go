@@ -42,6 +42,7 @@ func (c *call) schedule() (any, int, error) {
 	}
 	resp := scheduleOf(s, schedule.NewOccupancy(view, time.Now()))
 	resp.Revision, resp.Age, resp.Recent = view.Revision(), age, jobOf(s.Job).Recent
+	resp.RetryLost = s.RetriesLost(view)
 	return resp, http.StatusOK, nil
 }
 

@@ -10,8 +10,8 @@ type Schedules struct {
 	Next      string     `json:"next,omitempty"`
 }
 
-// Schedule is the state of a schedule. Revision, Age and Recent are set only in the response to
-// GET /v1/schedules/{name}.
+// Schedule is the state of a schedule. Revision, Age, RetryLost and Recent are set only in the
+// response to GET /v1/schedules/{name}.
 type Schedule struct {
 	Revision uint64    `json:"revision,omitempty"`
 	Age      *Duration `json:"age,omitempty"`
@@ -32,6 +32,8 @@ type Schedule struct {
 	TriggeredDue time.Time `json:"triggered_due,omitzero"`
 	// RetryAt is when LastRun, which has failed, is to be retried. No other run starts before that.
 	RetryAt time.Time `json:"retry_at,omitzero"`
+	// RetryLost reports that LastRun was lost and is to be started again.
+	RetryLost bool `json:"retry_lost,omitempty"`
 	// NextDue is the first due time that is neither started nor skipped, without jitter. It is
 	// zero if the schedule is paused or undeclared, and in the past if it is behind.
 	NextDue time.Time `json:"next_due,omitzero"`

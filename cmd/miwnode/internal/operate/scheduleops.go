@@ -17,10 +17,12 @@ import (
 
 func TriggerCommand(a *cli.App) *cobra.Command {
 	var due string
+	var repeats time.Time
+	var wait cli.WaitFlag
 	cmd := scheduleAction(a, &cobra.Command{
 		Use: "trigger NAME", Short: "Run a schedule now, or repeat a due time",
-		Long: `Run a schedule once, now, in addition to its due times. The command returns when the
-request is recorded; miwnode schedules NAME shows the outcome.
+		Long: `Run a schedule once, now, in addition to its due times. Without --wait, the command
+returns when the request is recorded; miwnode schedules NAME shows the outcome.
 
 If a run is in progress, the triggered one starts after it. Several triggers that
 arrive before it starts make one run. If a failed run waits for its retry, a trigger
@@ -28,25 +30,42 @@ starts that retry instead. A paused schedule cannot be triggered.
 
 With --due, the run gets that past due time of the expression or of a listed run,
 even if it has succeeded before. It starts after any pending retry. It is refused
-while another trigger is pending, and until that time has run or been skipped.`,
+while another trigger is pending, and until that time has run or been skipped.
+
+With --wait, the command waits through retries and outages until the last attempt has
+ended. The exit code is 0 if that attempt succeeded, 1 if it failed and 75 if it was
+lost. It is also 1 if a pause keeps an attempt from starting. A timeout or a signal
+ends only the wait, not the run.`,
 		Example: `  miwnode trigger report
-  miwnode trigger report --due 2027-01-31T06:00:00Z`,
-		PreRunE: func(cmd *cobra.Command, _ []string) error {
+  miwnode trigger report --due 2027-01-31T06:00:00Z
+  for d in 29 30 31; do miwnode trigger report --due 2027-01-${d}T06:00:00Z --wait || break; done`,
+		PreRunE: func(cmd *cobra.Command, _ []string) (err error) {
 			due = strings.Replace(strings.TrimSpace(due), " ", "T", 1) // as in the tables
-			if _, err := time.Parse(time.RFC3339, due); err != nil && cmd.Flags().Changed("due") {
+			if repeats, err = time.Parse(time.RFC3339, due); err != nil && cmd.Flags().Changed("due") {
 				return cli.UsageError(cmd, "--due must be a time with its zone, such as 2027-01-31T06:00:00Z or 2027-01-31T07:00:00+01:00")
 			}
-			return nil
+			return wait.Check(cmd)
 		},
 	}, func(cmd *cobra.Command, c *admin.Client, path string, req wire.ScheduleRequest) (string, error) {
+		if due != "" {
+			req.Due = &due
+		}
+		trigger := admin.Request{Method: "POST", Path: path + "/trigger", Body: req}
+		if wait.Text != "" {
+			before, err := readSchedule(cmd.Context(), a, c, path)
+			if err == nil {
+				_, err = a.Call(cmd.Context(), c, trigger, nil)
+			}
+			if err != nil {
+				return "", err
+			}
+			return awaitRun(cmd.Context(), a, c, path, newTriggeredRun(before, repeats), wait)
+		}
 		// This request only chooses the message, so it must not delay the error of the trigger.
 		brief, cancel := context.WithTimeout(cmd.Context(), time.Second)
 		defer cancel()
 		var before wire.Schedule
 		_, _ = a.Call(brief, c, admin.Request{Method: "GET", Path: path}, &before)
-		if due != "" {
-			req.Due = &due
-		}
 		done := "triggered"
 		switch retry := describe.PendingRetry(before); {
 		case due != "" && retry != "":
@@ -56,10 +75,11 @@ while another trigger is pending, and until that time has run or been skipped.`,
 		case retry != "":
 			done = "triggered " + retry
 		}
-		_, err := a.Call(cmd.Context(), c, admin.Request{Method: "POST", Path: path + "/trigger", Body: req}, nil)
+		_, err := a.Call(cmd.Context(), c, trigger, nil)
 		return done + " (see miwnode schedules " + cmd.Flags().Arg(0) + " for the outcome)", err
 	})
 	cmd.Flags().StringVar(&due, "due", "", "repeat this past due `time`, in RFC 3339 format or as miwnode schedules prints it")
+	wait.Declare(cmd, "wait for the run and exit with its outcome; --wait=1h sets a timeout")
 	return cmd
 }
 
