@@ -310,6 +310,8 @@ func TestMaxConcurrent_AStuckRunKeepsItsSlot(t *testing.T) {
 	timeout := func(c *miwnode.ScheduleConfig) { c.Timeout = time.Second }
 	withLimit(t, limitedSet{1, 1, staggered("stuck", "b"), work, timeout}, func(t *testing.T, s *limitedService) {
 		s.Expect(miwtest.Stuck)
+		s.sleepUntil(64) // the run is recorded as failed, and is not yet stuck
+		s.wantStatus("b", "waiting")
 		s.sleepUntil(110)
 		s.wantStatus("stuck", "stuck")
 		s.wantStatus("b", "waiting")
