@@ -10,6 +10,7 @@ import (
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/shared/groupload"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
@@ -86,9 +87,34 @@ func (c *call) plan(req wire.PlanRequest) (any, int, error) {
 	}
 	resp := wire.Plan{Revision: view.Revision(), Age: age, Inputs: g.Inputs, Moves: []wire.PlannedMove{}}
 	for _, m := range moves {
-		resp.Moves = append(resp.Moves, wire.PlannedMove(m))
+		w, _ := g.Workload(m.Workload)
+		resp.Moves = append(resp.Moves, wire.PlannedMove{Workload: m.Workload, From: m.From, To: m.To, Because: m.Because, Later: m.Later, Load: loadOf(w.Load)})
 	}
+	resp.Loads = plannedLoads(g, moves, req.Add)
 	return resp, http.StatusOK, nil
+}
+
+// plannedLoads returns the loads of the members and of the added instances, or nil if the group has none.
+func plannedLoads(g *fsm.Group, moves []coord.PlannedMove, added int) (loads []wire.PlannedLoad) {
+	before := groupload.Current(g)
+	if before == nil {
+		return nil
+	}
+	owners := make(map[string]string, len(moves))
+	for _, m := range moves {
+		owners[m.Workload] = m.To
+	}
+	after := groupload.After(g, owners)
+	add := func(id string) {
+		loads = append(loads, wire.PlannedLoad{InstanceID: id, Before: before[id], After: after[id]})
+	}
+	for _, s := range g.Members() {
+		add(s.InstanceID)
+	}
+	for i := range added {
+		add(fmt.Sprintf("new-%d", i+1))
+	}
+	return loads
 }
 
 // assignerError converts the failure of a custom assigner to a wrong_state error.

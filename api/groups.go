@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/shared/groupload"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
@@ -104,8 +105,13 @@ func groupOf(view *fsm.View, g *fsm.Group, page workloadPage) wire.Group {
 			group.Next = group.Workloads[page.limit-1].Key
 		}
 	}
+	loads := groupload.Current(g)
 	for m, s := range g.Members() {
-		group.Members = append(group.Members, groupMemberOf(m, s, has[s.InstanceID]))
+		member := groupMemberOf(m, s, has[s.InstanceID])
+		if loads != nil {
+			member.Load = new(loads[s.InstanceID])
+		}
+		group.Members = append(group.Members, member)
 	}
 	return group
 }
@@ -115,7 +121,7 @@ func owned(w *fsm.Workload) bool { return w.Lease != nil && w.Lease.State != fsm
 
 func workloadOf(w *fsm.Workload) wire.GroupWorkload {
 	out := wire.GroupWorkload{
-		Key: w.Key, DisplayName: w.DisplayName, Weight: w.Weight, Status: w.Status.String(),
+		Key: w.Key, DisplayName: w.DisplayName, Weight: w.Weight, Load: loadOf(w.Load), Status: w.Status.String(),
 		Pin: pinOf(w.Key, w.Pin), Pause: markOf(w.Pause),
 	}
 	if len(w.Labels) > 0 {
@@ -134,6 +140,13 @@ func workloadOf(w *fsm.Workload) wire.GroupWorkload {
 		out.LastOwner = &wire.LastOwner{InstanceID: o.InstanceID, NodeID: o.NodeID, Name: o.Name, EndedAt: timestamp(o.At), EndReason: o.Reason.String()}
 	}
 	return out
+}
+
+func loadOf(l fsm.Load) *float64 {
+	if !l.Measured {
+		return nil
+	}
+	return new(l.Rate)
 }
 
 func groupMemberOf(m *fsm.Member, s *fsm.Session, has int) wire.GroupMember {

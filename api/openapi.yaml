@@ -1201,7 +1201,7 @@ components:
       type: object
       required: [kind, key, detail, since]
       properties:
-        kind: {type: string, enum: [stuck, stalled, refused, unowned, overdue, failing, displaced]}
+        kind: {type: string, enum: [stuck, stalled, refused, unowned, overdue, failing, displaced, held]}
         key: {type: string, description: 'The key of a lease, or the name of a group.'}
         name: {type: string, description: 'The name of the worker, if the key is that of one.'}
         detail: {type: string, description: 'One line for humans, which may change. The text of a failure is hidden from the client role, and that of a worker also from the read role.'}
@@ -1556,12 +1556,14 @@ components:
         cordoned: {type: boolean}
         joined_at: {$ref: '#/components/schemas/Time'}
         workloads: {type: integer}
+        load: {type: number, minimum: 0, description: The sum of the measured loads of the workloads that it owns. It is absent if the group has no loads.}
     GroupWorkload:
       type: object
       properties:
         key: {type: string}
         display_name: {type: string}
         weight: {type: number}
+        load: {type: number, minimum: 0, description: 'The load per second that its owners last reported. It is absent until it has been measured.'}
         labels: {$ref: '#/components/schemas/Labels'}
         status: {type: string, enum: [active, transferring, inactive, paused, stuck, failed]}
         owner: {type: string, description: Instance ID.}
@@ -1721,6 +1723,13 @@ components:
         age: {$ref: '#/components/schemas/Duration'}
         inputs: {type: integer, format: int64}
         moves: {type: array, items: {$ref: '#/components/schemas/PlannedMove'}}
+        loads: {type: array, items: {$ref: '#/components/schemas/PlannedLoad'}, description: 'One entry for each member, and then for each added instance. It is absent if the group has no loads.'}
+    PlannedLoad:
+      type: object
+      properties:
+        instance_id: {type: string}
+        before: {type: number, minimum: 0, description: The sum of the measured loads of the workloads that it owns.}
+        after: {type: number, minimum: 0, description: 'That sum after all moves, including later ones and those under way.'}
     PlannedMove:
       type: object
       properties:
@@ -1729,6 +1738,7 @@ components:
         to: {type: string}
         because: {type: string}
         later: {type: boolean}
+        load: {type: number, minimum: 0, description: The load per second of the workload. It is absent until it has been measured.}
     RecordJobRequest:
       type: object
       additionalProperties: false

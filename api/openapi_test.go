@@ -186,6 +186,7 @@ func TestOpenAPI_Fields(t *testing.T) {
 		wire.Judgement{},
 		wire.PlanRequest{},
 		wire.Plan{},
+		wire.PlannedLoad{},
 		wire.PlannedMove{},
 		wire.CreateWorkerRequest{},
 		wire.WorkerRequest{},

@@ -46,7 +46,8 @@ type GroupMember struct {
 	Draining   bool      `json:"draining"`
 	Cordoned   bool      `json:"cordoned"`
 	JoinedAt   time.Time `json:"joined_at"`
-	Workloads  int       `json:"workloads"` // how many it owns
+	Workloads  int       `json:"workloads"`      // how many it owns
+	Load       *float64  `json:"load,omitempty"` // the sum of their loads; nil if the group has none
 }
 
 // GroupWorkload is a workload of a group. Its lease has the key GROUP/KEY.
@@ -54,6 +55,7 @@ type GroupWorkload struct {
 	Key         string            `json:"key"`
 	DisplayName string            `json:"display_name,omitempty"`
 	Weight      float64           `json:"weight"`
+	Load        *float64          `json:"load,omitempty"` // per second; nil if it has not been measured
 	Labels      map[string]string `json:"labels,omitempty"`
 	Status      string            `json:"status"`
 	Owner       string            `json:"owner,omitempty"` // empty if there is no owner
@@ -263,14 +265,24 @@ type Plan struct {
 	// Inputs is the value of Group.Inputs on which the plan is based.
 	Inputs uint64        `json:"inputs"`
 	Moves  []PlannedMove `json:"moves"`
+	// Loads has an entry for each member and each hypothetical instance, if the group has loads.
+	Loads []PlannedLoad `json:"loads,omitempty"`
+}
+
+// PlannedLoad is the measured load of an instance now, and after all moves of a Plan.
+type PlannedLoad struct {
+	InstanceID string  `json:"instance_id"`
+	Before     float64 `json:"before"`
+	After      float64 `json:"after"`
 }
 
 // PlannedMove is one move of a Plan. From and To are instance IDs, or empty for none.
 // Hypothetical instances are named new-1, new-2 and so on.
 type PlannedMove struct {
-	Workload string `json:"workload"`
-	From     string `json:"from"`
-	To       string `json:"to"`
-	Because  string `json:"because"`
-	Later    bool   `json:"later,omitempty"` // deferred by the limit on concurrent moves, or for a reason given in Because
+	Workload string   `json:"workload"`
+	From     string   `json:"from"`
+	To       string   `json:"to"`
+	Because  string   `json:"because"`
+	Later    bool     `json:"later,omitempty"` // deferred by the limit on concurrent moves, or for a reason given in Because
+	Load     *float64 `json:"load,omitempty"`  // of the workload; nil if it has not been measured
 }
