@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -132,18 +133,22 @@ func showGroup(a *cli.App, g wire.Group, page cli.Paging) error {
 	return showWorkloads(a, g, memberNames, page)
 }
 
+func hasLoads(g wire.Group) bool {
+	return len(g.Members) > 0 && g.Members[0].Load != nil || slices.ContainsFunc(g.Workloads, func(w wire.GroupWorkload) bool { return w.Load != nil })
+}
+
 func showMembers(a *cli.App, g wire.Group, memberNames names) error {
 	if len(g.Members) == 0 {
 		return a.PrintLine("No members: nothing runs until an instance joins (miwnode start --group FILE, App.Group in Go, or POST /v1/groups/%s/join).", g.Name)
 	}
-	t := cli.NewTable(a.Stdout, "MEMBER", "WORKLOADS", "DECLARES", "CAPACITY", "STATE", "ZONE", "JOINED", "INSTANCE")
+	t := newLoadTable(a.Stdout, hasLoads(g), "MEMBER", "WORKLOADS", "LOAD", "DECLARES", "CAPACITY", "STATE", "ZONE", "JOINED", "INSTANCE")
 	for _, m := range g.Members {
 		capacity := ""
 		if m.Capacity > 0 {
 			capacity = fmt.Sprint(m.Capacity)
 		}
 		state, _ := instanceState(wire.Instance{Draining: m.Draining, Cordoned: m.Cordoned})
-		t.Row(memberNames.name(m.InstanceID), m.Workloads, m.Declares, capacity, state, m.Zone, m.JoinedAt, cli.ShortID(m.InstanceID))
+		t.Row(memberNames.name(m.InstanceID), m.Workloads, loadText(m.Load), m.Declares, capacity, state, m.Zone, m.JoinedAt, cli.ShortID(m.InstanceID))
 	}
 	return t.Flush()
 }
@@ -155,15 +160,15 @@ func showWorkloads(a *cli.App, g wire.Group, memberNames names, page cli.Paging)
 	if len(g.Workloads) == 0 {
 		return a.PrintLine("No workloads: none were declared by a member or set through the API.")
 	}
-	t := cli.NewTable(a.Stdout, "WORKLOAD", "STATUS", "OWNER", "TOKEN", "SINCE", "TO", "REASON")
+	t := newLoadTable(a.Stdout, hasLoads(g), "WORKLOAD", "STATUS", "OWNER", "LOAD", "TOKEN", "SINCE", "TO", "REASON")
 	for _, w := range cli.SortedByName(g.Workloads, func(w wire.GroupWorkload) string { return w.Key }) {
 		token := ""
 		if w.Token != 0 {
 			token = fmt.Sprint(w.Token)
 		}
-		t.Row(w.Key, w.Status, memberNames.name(w.Owner), token, cli.Age(w.Since), memberNames.name(w.Successor), workloadRemark(w, memberNames))
+		t.Row(w.Key, w.Status, memberNames.name(w.Owner), loadText(w.Load), token, cli.Age(w.Since), memberNames.name(w.Successor), workloadRemark(w, memberNames))
 	}
-	return a.FlushPage(t, g.Next)
+	return a.FlushPage(t.Table, g.Next)
 }
 
 // workloadRemark describes the pause, pin, transfer and failure of a workload.

@@ -72,10 +72,13 @@ others. A move can also wait after a failure, and its reason then says so.`,
 }
 
 func showPlan(a *cli.App, group string, plan wire.Plan, memberNames names) error {
+	if err := showPlannedLoads(a, plan.Loads, memberNames); err != nil {
+		return err
+	}
 	if len(plan.Moves) == 0 {
 		return a.PrintLine("%s: nothing would move.", group)
 	}
-	t := cli.NewTable(a.Stdout, "WORKLOAD", "FROM", "TO", "WHEN", "REASON")
+	t := newLoadTable(a.Stdout, len(plan.Loads) > 0, "WORKLOAD", "LOAD", "FROM", "TO", "WHEN", "REASON")
 	later := 0
 	for _, m := range plan.Moves {
 		when := "now"
@@ -83,7 +86,7 @@ func showPlan(a *cli.App, group string, plan wire.Plan, memberNames names) error
 			when = "later"
 			later++
 		}
-		t.Row(m.Workload, cmp.Or(memberNames.name(m.From), "none"), cmp.Or(memberNames.name(m.To), "none"), when, memberNames.replaceIn(m.Because))
+		t.Row(m.Workload, loadText(m.Load), cmp.Or(memberNames.name(m.From), "none"), cmp.Or(memberNames.name(m.To), "none"), when, memberNames.replaceIn(m.Because))
 	}
 	if err := t.Flush(); err != nil {
 		return err
@@ -97,4 +100,16 @@ func showPlan(a *cli.App, group string, plan wire.Plan, memberNames names) error
 		noun = "workload"
 	}
 	return a.PrintLine("%s: %d %s would move%s. Nothing was changed.", group, len(plan.Moves), noun, after)
+}
+
+func showPlannedLoads(a *cli.App, loads []wire.PlannedLoad, memberNames names) error {
+	if len(loads) == 0 {
+		return nil
+	}
+	t := cli.NewTable(a.Stdout, "MEMBER", "LOAD", "AFTER")
+	for _, l := range loads {
+		t.Row(memberNames.name(l.InstanceID), loadText(&l.Before), loadText(&l.After))
+	}
+	t.Row() // a blank line before the moves
+	return t.Flush()
 }
