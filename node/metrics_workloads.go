@@ -13,11 +13,12 @@ var (
 	// The status "failed" lasts only until the next retry, so a scrape sees it by chance.
 	descFailing = metric.Gauge("miw_workloads_failing",
 		"Workloads of a group that are not paused, and have failed with no healthy run since.", "group")
-	descPaused = metric.Gauge("miw_singletons_paused", "Singletons that an operator has paused.")
+	descCrashHold = metric.Gauge("miw_workload_held", "1 for a workload that is held back because it kills its process. Other workloads have no series.", "key")
+	descPaused    = metric.Gauge("miw_singletons_paused", "Singletons that an operator has paused.")
 )
 
 // collectWorkloads counts the paused singletons and the workloads of each group. The number of
-// series depends only on the number of groups.
+// series does not grow with the number of workloads.
 func (n *Node) collectWorkloads(out metric.Scrape) {
 	out.Add(descPaused, float64(len(maps.Collect(n.View().PausedSingletons()))))
 	for g := range n.View().Groups() {
@@ -27,11 +28,15 @@ func (n *Node) collectWorkloads(out metric.Scrape) {
 			if w.Failure != nil && w.Pause == nil {
 				failing++
 			}
+			if w.CrashHold() != nil {
+				out.Add(descCrashHold, 1, w.LeaseKey)
+			}
 		}
 		for s := fsm.StatusInactive; s <= fsm.StatusFailed; s++ {
 			out.Add(descWorkloads, float64(counts[s]), g.Name, s.String())
 		}
 		out.Add(descFailing, float64(failing), g.Name)
+		collectLoads(out, g)
 	}
 }
 
