@@ -190,7 +190,11 @@ func TestRunbookCommandsExist(t *testing.T) {
 
 func TestMonitoringUsesExportedMetrics(t *testing.T) {
 	t.Parallel()
-	exported := parseMetrics(startNode(t).awaitText("/metrics", "\nmiw_ready 1\n"))
+	n := startNode(t)
+	// A single node never holds a workload by itself.
+	run(t, nil, miwnode(), "pause", "shards/a", "--by", "crash-hold", "--data-dir", filepath.Join(n.dir, "data"))
+	n.awaitText("/metrics", "\nmiw_workload_held{")
+	exported := parseMetrics(n.awaitText("/metrics", "\nmiw_ready 1\n"))
 	check := func(expr string, labels ...string) {
 		t.Helper()
 		for _, problem := range exported.check(expr, labels...) {
@@ -209,7 +213,11 @@ func TestMonitoringUsesExportedMetrics(t *testing.T) {
 		}
 	}
 	for _, kind := range exported["miw_attention"]["kind"] {
-		if !slices.ContainsFunc(alerts, func(a rule) bool { return strings.Contains(a.Expr, `miw_attention:max{kind="`+kind+`"}`) }) {
+		series := `miw_attention:max{kind="` + kind + `"}`
+		if kind == "held" {
+			series = "miw_workload_held:max" // it also names the workload
+		}
+		if !slices.ContainsFunc(alerts, func(a rule) bool { return strings.Contains(a.Expr, series) }) {
 			t.Errorf("no alert fires for %s work", kind)
 		}
 	}

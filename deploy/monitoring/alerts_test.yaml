@@ -377,6 +377,34 @@ tests:
           - {labels: '{alertname="MiwnodeWorkFailing", severity="warning", job="a", kind="failing"}', value: 1}
       - {eval_time: 23m, expr: *firing, exp_samples: []}
 
+  - name: a workload is held twice, and a node that is not ready has a stale hold
+    interval: 1m
+    input_series:
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x60}
+      - {series: 'miw_ready{job="a", instance="2"}', values: 1x60}
+      - {series: 'miw_ready{job="a", instance="3"}', values: 0x60}
+      - {series: 'miw_workload_held{job="a", instance="1", key="tenants/acme"}', values: _x5 1 stale _x3 1x3 stale}
+      - {series: 'miw_workload_held{job="a", instance="2", key="tenants/acme"}', values: _x5 1 stale _x3 1x3 stale}
+      - {series: 'miw_workload_held{job="a", instance="3", key="tenants/old"}', values: 1x60}
+      - {series: 'miw_attention{job="a", instance="1", kind="held"}', values: 0x4 1 0x3 1x3 0x40}
+    promql_expr_test:
+      - {eval_time: 4m, expr: *firing, exp_samples: []}
+      - eval_time: 5m
+        expr: *firing
+        exp_samples: &held
+          - {labels: '{alertname="MiwnodeWorkloadHeld", severity="warning", job="a", key="tenants/acme"}', value: 1}
+      - {eval_time: 9m, expr: *firing, exp_samples: *held}
+      - {eval_time: 22m, expr: *firing, exp_samples: *held}
+      - {eval_time: 24m, expr: *firing, exp_samples: []}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: MiwnodeWorkloadHeld
+        exp_alerts:
+          - exp_labels: {severity: warning, job: a, key: tenants/acme}
+            exp_annotations:
+              summary: Cluster a has held back workload tenants/acme, because the processes that run it keep dying.
+              runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeworkloadheld
+
   - name: schedules fail for the first time, and a node joins with the old count
     interval: 1m
     input_series:

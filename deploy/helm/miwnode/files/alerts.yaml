@@ -19,6 +19,9 @@ groups:
       - record: job_kind:miw_attention:max
         expr: max by (job, kind) (miw_attention and on (job, instance) miw_ready == 1)
 
+      - record: job_key:miw_workload_held:max
+        expr: max by (job, key) (miw_workload_held and on (job, instance) miw_ready == 1)
+
       # This count is replicated, so a new node starts with the cluster's value instead of 0.
       - record: job_schedule:miw_schedule_failures:max
         expr: |
@@ -183,6 +186,14 @@ groups:
         annotations:
           summary: Cluster {{ $labels.job }} has {{ $value }} keys whose work is failing; see miwnode status.
           runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeworkfailing
+
+      # The range covers the retry between two holds. After it, the cluster no longer suspects the workload.
+      - alert: MiwnodeWorkloadHeld
+        expr: max_over_time(job_key:miw_workload_held:max[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Cluster {{ $labels.job }} has held back workload {{ $labels.key }}, because the processes that run it keep dying.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeworkloadheld
 
       # The second term finds a new schedule that failed before its first scrape. It waits
       # until the rules have run for an hour, because at first every schedule looks new.
