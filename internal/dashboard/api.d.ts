@@ -39,10 +39,10 @@ declare namespace API {
   }
   interface Events extends Page { events: Event[] }
   interface GroupMember extends Owner {
-    instance_id: string; zone: string; capacity?: number; draining: boolean; cordoned: boolean; workloads: number;
+    instance_id: string; zone: string; capacity?: number; draining: boolean; cordoned: boolean; workloads: number; load?: number;
   }
   interface Workload {
-    key: string; display_name?: string; weight: number; labels?: Record<string, string>; status: string;
+    key: string; display_name?: string; weight: number; load?: number; labels?: Record<string, string>; status: string;
     owner?: string; node_id?: string; name?: string; token?: number; since?: string; successor?: string;
     pin?: Mark & Owner; pause?: Mark; stuck?: Stuck; failure?: { count: number; error: string; at: string };
   }

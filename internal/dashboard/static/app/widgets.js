@@ -10,7 +10,7 @@ import { sentence } from "./connection.js";
 const tones = Object.fromEntries([
   ...["held", "active", "running", "alive", "idle", "succeeded", "done"].map((state) => [state, "good"]),
   ...["transferring", "revoked", "suspect", "draining", "cordoned", "paused", "loading", "unowned", "unassigned", "retrying", "skipped"].map((state) => [state, "warn"]),
-  ...["stalled", "stuck", "overdue", "refused", "failed", "failing", "load_failed", "dead", "lost", "expired", "crashed", "overlap"].map((state) => [state, "bad"]),
+  ...["stalled", "stuck", "overdue", "refused", "failed", "failing", "load_failed", "dead", "lost", "expired", "crashed", "overlap", "held back"].map((state) => [state, "bad"]),
 ]);
 
 /** @param {string} state */
@@ -49,6 +49,13 @@ export const clock = (time) => (time ? h("time", { datetime: time }, dateTime(Da
  * @param {{by?: string, reason?: string} | undefined} change
  */
 export const note = (change) => [change?.by && "by " + change.by, change?.reason].filter(Boolean).join(": ");
+
+/**
+ * Names the state of paused work. The cluster pauses a workload that kills its process, and the
+ * node lists that as "held", which here is the state of a healthy lease.
+ * @param {API.Mark} pause
+ */
+export const pauseState = (pause) => (pause.by === "crash-hold" ? "held back" : "paused");
 
 /** @param {API.Mark} mark */
 export const markText = (mark) => [ago(mark.at), " ", note(mark), mark.expires_in && ` (for ${mark.expires_in})`];

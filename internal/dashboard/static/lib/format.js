@@ -16,6 +16,12 @@ export function printable(text) {
 export const number = (n) => n.toLocaleString("en-US");
 
 /**
+ * Formats a load with three significant digits, but without rounding an integer part.
+ * @param {number} n
+ */
+export const loadRate = (n) => `${n >= 1e12 ? n.toExponential(2) : n >= 100 ? number(Math.round(n)) : Number(n.toPrecision(3))}/s`;
+
+/**
  * @param {number} n
  * @param {string} one
  * @param {string} [many]

@@ -1,7 +1,7 @@
 import { h } from "../lib/dom.js";
-import { number, sortedByName } from "../lib/format.js";
+import { loadRate, number, sortedByName } from "../lib/format.js";
 import { leaseActions, singletonActions, workloadActions } from "../app/actions.js";
-import { attentionFor, pausedSingletons, workloadState, workloadTrouble } from "../app/attention.js";
+import { attentionFor, attentionState, pausedSingletons, workloadState, workloadTrouble } from "../app/attention.js";
 import { isInternal, keyHref, keyName } from "../app/keys.js";
 import { ownerLink } from "../app/owners.js";
 import * as query from "../app/queries.js";
@@ -53,7 +53,7 @@ function pausedSection() {
 export function leaseView(key) {
   const lease = query.lease(key).data?.leases[0], { group, workload } = findWorkload(key), problem = attentionFor(key);
   const singleton = findSingleton(key), isPaused = singleton?.pause && !lease?.holder;
-  const state = workload ? workloadState(workload) : isPaused ? "paused" : problem ? problem.kind : lease ? leaseState(lease) : query.lease(key).data && "free";
+  const state = workload ? workloadState(workload) : isPaused ? "paused" : problem ? attentionState(problem) : lease ? leaseState(lease) : query.lease(key).data && "free";
   const title = [group ? link(href(["groups", group.name]), group.name) : link(href(["leases"]), "Leases"), dim(" / "), workload?.key ?? key];
   return [
     heading(title, group && workload ? workloadActions(group, workload, key) : [lease && !lease.group && !singleton?.pause && leaseActions(lease), singleton && singletonActions(singleton)]),
@@ -62,6 +62,7 @@ export function leaseView(key) {
       Problem: workload ? workloadTrouble(workload) : problem?.detail,
       Name: workload?.display_name,
       Weight: workload?.weight,
+      Load: workload?.load !== undefined && loadRate(workload.load),
       Labels: labels(workload?.labels),
     }),
   ];

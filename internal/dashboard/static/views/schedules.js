@@ -8,8 +8,11 @@ import { ownerLink, ownerOf } from "../app/owners.js";
 import * as query from "../app/queries.js";
 import { href } from "../app/route.js";
 import { search, searchBox, table } from "../app/table.js";
-import { ago, badge, dim, empty, heading, link, loaded, section } from "../app/widgets.js";
+import { ago, badge, dim, empty, heading, link, loaded, pauseState, section } from "../app/widgets.js";
 import { findWorkload, itemSections, runOutcome } from "./item.js";
+
+/** @param {API.Schedule} s */
+const scheduleState = ({ status, pause }) => (status === "paused" && pause ? pauseState(pause) : status);
 
 /** @param {API.Schedule} s */
 const expression = (s) => [h("code", { class: "label" }, s.expression), dim(s.zone)];
@@ -30,12 +33,12 @@ function nextRun({ name, status, next_due, retry_at, last_run }) {
 
 export function schedulesView() {
   return [heading("Schedules", searchBox("Search schedules")), section(null, loaded(query.schedules(), ({ items }) =>
-    table(search(items, (s) => [s.name, s.expression, s.status, s.node_id, s.last_run?.outcome]), {
+    table(search(items, (s) => [s.name, s.expression, scheduleState(s), s.node_id, s.last_run?.outcome]), {
       key: (s) => s.name, name: (s) => s.name,
       none: ["There are no schedules. Declare one in your program, or with ", h("code", null, "miwnode start --crontab FILE"), "."],
       columns: {
         Schedule: (s) => link(href(["schedules", s.name]), s.name),
-        State: (s) => badge(s.status),
+        State: (s) => badge(scheduleState(s)),
         Owner: (s) => ownerLink(ownerOf(s)),
         Expression: expression,
         "Last run": (s) => (s.last_run ? [runOutcome(s.last_run), ago(s.last_run.at)] : dim("never")),
@@ -52,7 +55,7 @@ export function scheduleView(name) {
   return [
     heading([link(href(["schedules"]), "Schedules"), dim(" / "), name], schedule && scheduleActions(schedule), group && workload && workloadActions(group, workload, name)),
     loaded(result, () => (schedule ? itemSections(key, {
-      State: badge(schedule.status),
+      State: badge(scheduleState(schedule)),
       Expression: expression(schedule),
       "Next run": schedule.next_due && nextRun(schedule),
       "Pending retry": schedule.retry_at && schedule.last_run?.due && "of the run due at " + dateTime(Date.parse(schedule.last_run.due)),
