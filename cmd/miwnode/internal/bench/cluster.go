@@ -80,7 +80,10 @@ func inProcess(measure func(context.Context, *cluster) (load.Row, error)) measur
 func (c *cluster) boot() error {
 	c.nodes = nil
 	for i, addr := range c.addrs {
-		n, err := node.New(node.Config{DataDir: filepath.Join(c.root, strconv.Itoa(i)), Bind: addr, Join: c.addrs, BootstrapExpect: 3})
+		n, err := node.New(node.Config{
+			DataDir: filepath.Join(c.root, strconv.Itoa(i)), Bind: addr, Join: c.addrs, BootstrapExpect: 3,
+			Labels: map[string]string{fsm.CrashHoldLabel: "off"},
+		})
 		if err != nil {
 			return err
 		}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/cli"
@@ -77,6 +78,7 @@ func (b *bench) startProcesses(ctx context.Context, env []string, args ...string
 // start starts or restarts p on its data directory.
 func (c *processCluster) start(p *nodeProcess) error {
 	args := []string{"start", "--data-dir", p.dir, "--bind", p.addr, "--api", "off", "--bootstrap-expect", "3", "--log-level", "error"}
+	args = append(args, "--label", fsm.CrashHoldLabel+"=off") // owners are killed on purpose
 	for _, addr := range c.addrs {
 		args = append(args, "--join", addr)
 	}
