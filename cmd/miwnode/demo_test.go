@@ -4,11 +4,13 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/testing/ci"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
@@ -22,7 +24,7 @@ func TestProcess_Demo(t *testing.T) {
 		}
 		demo := c.with("TMPDIR="+tmp).start("demo", "--for", "14s", "--kill-after", "2s", "--restart-after", "1s")
 		demo.ends(0)
-		for _, text := range []string{"shards", "balanced", "mail", "primary", "mailer sweeper", "KILL", "restarts with", "has caught up", "DRAIN", "takeovers:", "No workload ever ran on two nodes at once"} {
+		for _, text := range []string{"shards", "balanced", "mail", "primary", "mailer sweeper", "tenants", "KILL", "restarts with", "has caught up", "DRAIN", "takeovers:", "No workload ever ran on two nodes at once"} {
 			demo.says(text)
 		}
 		if left, _ := filepath.Glob(tmp + "/*"); len(left) != 0 {
@@ -60,11 +62,32 @@ func TestProcess_Demo(t *testing.T) {
 		awaitEvent(t, b.events(last), "lease.granted")
 
 		b.must("POST /v1/schedules/report/trigger", nil, nil)
+		for _, i := range b.instances() {
+			if i.Labels["crash-hold"] != "off" {
+				t.Errorf("%s has the labels %v, so its death can cause a hold", i.NodeID, i.Labels)
+			}
+		}
 		if zone := b.instances()[0].Zone; !strings.HasPrefix(zone, "zone-") {
 			t.Errorf("the zone is %q", zone)
 		}
 		demo.signal(syscall.SIGINT)
 		demo.ends(0)
+	})
+
+	t.Run("heavy tenants are spread out", func(t *testing.T) {
+		if !ci.Full() {
+			t.Skip("measuring takes two minutes")
+		}
+		t.Parallel()
+		demo := newCLI(t).start("demo", "--for", "160s", "--kill-after", "0")
+		<-demo.done
+		demo.ends(0)
+		demo.says("MEASURED")
+		text := demo.text()
+		last := text[strings.LastIndex(text, "  tenants  "):]
+		if !regexp.MustCompile(`^  tenants  (node-\d:( \d)* \d-big( \d)*\s+){3}(?s:.*)requests per second: node-1: \d`).MatchString(last) {
+			t.Errorf("the nodes do not end with one big tenant each:\n%s", text)
+		}
 	})
 
 	t.Run("work that the user stops is not a gap", func(t *testing.T) {

@@ -39,6 +39,8 @@ const demoMail = "mail/mailer"
 var demoGroups = []demoGroup{
 	{"shards", "spread evenly (balanced)", placement.Balanced{}, []string{"a", "b", "c", "d", "e", "f"}},
 	{"mail", "all on one node, with the others on standby (primary)", placement.Primary{}, []string{"mailer", "sweeper"}},
+	// Sticky deals out unmeasured workloads in turn, so the big ones begin on one node.
+	{demoTenants, "spread by their load once that is known (sticky)", placement.Sticky{}, []string{"1-big", "2", "3", "4-big", "5", "6", "7-big", "8", "9"}},
 }
 
 func (g demoGroup) group() coord.Group {
@@ -171,11 +173,12 @@ func (d *demo) run(ctx context.Context, s script) error {
 	if err := d.start(ctx); err != nil {
 		return err
 	}
-	d.out.printf("The nodes have formed a cluster. They run two groups:")
+	d.out.printf("The nodes have formed a cluster. They run three groups:")
 	for _, g := range demoGroups {
-		d.out.printf("  %-6s  %d workloads, %s", g.name, len(g.workloads), g.description)
+		d.out.printf("  %-7s  %d workloads, %s", g.name, len(g.workloads), g.description)
 	}
-	d.out.printf("They also run the schedule %s (%s).", demoSchedule.Name, demoSchedule.Expression)
+	d.out.printf("The big tenants get ten times the requests of the others. Measuring that takes about two minutes.")
+	d.out.printf("The nodes also run the schedule %s (%s).", demoSchedule.Name, demoSchedule.Expression)
 	d.out.printf("Inspect them from another terminal: miwnode groups shards --data-dir %s", d.nodes[0].dir)
 	stopDashboard, err := d.serveDashboard()
 	if err != nil {
@@ -232,7 +235,7 @@ func (d *demo) play(ctx context.Context, s script) error {
 			<-busy
 		}
 	}()
-	taken := false
+	taken, measured := false, false
 	killOwner := func() {
 		kill = nil
 		if dead = d.kill(); dead != nil {
@@ -257,6 +260,11 @@ func (d *demo) play(ctx context.Context, s script) error {
 			return nil
 		case <-poll.C:
 			d.observer.suspend(suspended(d.live.view()))
+			if !measured && loadSummary(d.live.view()) != "" {
+				measured = true
+				d.out.printf("MEASURED the load of every tenant. If the nodes differ much, tenants move within 30s.")
+				d.printOwners()
+			}
 		case <-changed:
 			quiet = after(demoQuiet)
 		case <-quiet:
@@ -298,10 +306,13 @@ func (d *demo) play(ctx context.Context, s script) error {
 	}
 }
 
-// printOwners prints which node runs each workload.
+// printOwners prints which node runs each workload, and the loads once they are known.
 func (d *demo) printOwners() {
 	for _, line := range d.observer.summary() {
 		d.out.printf("%s", line)
+	}
+	if loads := loadSummary(d.live.view()); loads != "" {
+		d.out.printf("  requests per second: %s", loads)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/schedule"
 	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/internal/failpoint"
@@ -41,7 +42,8 @@ func (n *demoNode) start(join []string, expect int) error {
 		bind = n.addr
 	}
 	cfg := node.Config{DataDir: n.dir, Bind: bind, Join: join, BootstrapExpect: expect, ID: n.name, Zone: n.zone, Timing: demoTiming}
-	node.SetTestHooks(&cfg, failpoint.Hooks{Kill: n.die}) // lets kill simulate a power loss
+	cfg.Labels = map[string]string{fsm.CrashHoldLabel: "off"} // the mailer's owner is killed on purpose
+	node.SetTestHooks(&cfg, failpoint.Hooks{Kill: n.die})     // lets kill simulate a power loss
 	var err error
 	if n.node, err = node.New(cfg); err != nil {
 		return fmt.Errorf("create %s: %w", n.name, err)
@@ -91,20 +93,26 @@ func (n *demoNode) start(join []string, expect int) error {
 	return nil
 }
 
-// work returns the sample workload, which only reports its start and end to the observer.
+// work returns the sample workload, which only counts its requests as load, and reports its start
+// and end to the observer.
 func (n *demoNode) work(group string) coord.WorkloadFunc {
 	return func(ctx context.Context, w coord.Workload, l *coord.Lease) error {
 		run := n.demo.observer.begin(group+"/"+w.Key, n.name, l.Token())
-		select {
-		case <-l.Draining():
-			run.end()
-		case <-ctx.Done():
-			run.end()
-		case <-n.die:
-			run.end() // the work dies with the node, which must not release the lease
-			<-n.dead
+		for incoming := requests(group, w.Key); ; {
+			select {
+			case <-incoming:
+				l.AddLoad(1)
+				continue
+			case <-l.Draining():
+				run.end()
+			case <-ctx.Done():
+				run.end()
+			case <-n.die:
+				run.end() // the work dies with the node, which must not release the lease
+				<-n.dead
+			}
+			return nil
 		}
-		return nil
 	}
 }
 

@@ -158,7 +158,7 @@ func (o *observer) summary() (lines []string) {
 		for _, node := range slices.Sorted(maps.Keys(has)) {
 			parts = append(parts, node+": "+strings.Join(has[node], " "))
 		}
-		lines = append(lines, fmt.Sprintf("  %-6s  %s", g.name, strings.Join(parts, "   ")))
+		lines = append(lines, fmt.Sprintf("  %-7s  %s", g.name, strings.Join(parts, "   ")))
 	}
 	if len(o.recent) > 0 {
 		longest := time.Duration(0)
