@@ -16,6 +16,7 @@ import (
 const culprit = "w00"
 
 // loadedGroup makes a few workloads of the group heavy, and lets the culprit kill its process.
+// It runs in a bubble.
 type loadedGroup struct {
 	totals *replay.Totals
 	deadly atomic.Bool
@@ -79,7 +80,7 @@ func (g *loadedGroup) watch(s *simCluster) {
 			case e.Type == fsm.EventWorkloadResumed && held[e.Key] != nil:
 				held[e.Key]()
 				delete(held, e.Key)
-			case e.Type == fsm.EventWorkloadMoved && strings.Contains(e.Note.Reason, "measured load"):
+			case e.Type == fsm.EventWorkloadMoved && strings.Contains(e.Note.Reason, "estimated load"):
 				g.totals.Add("moves by load", 1)
 			}
 		}

@@ -230,6 +230,7 @@ func (n *cappedNode) largestRequests() map[string]largestRequest {
 		"POST /v1/groups/{name}/plan":      {parameter: "g", body: wire.PlanRequest{Add: 1000}},
 		"PUT /v1/groups/{name}":            {parameter: "more", body: groupWith(shortLabels())},
 		"POST /v1/groups/{name}/join":      {parameter: "g", body: wire.JoinRequest{SessionID: n.session, Workloads: []string{long, long[:10]}}},
+		"POST /v1/groups/{name}/loads":     {parameter: "g", body: wire.LoadsRequest{SessionID: n.session, Samples: slices.Repeat([]wire.LoadSample{{Workload: long[:700], Token: 1, Seconds: 1}}, fsm.MaxWorkloads)}},
 		"POST /v1/groups/{name}/leave":     {parameter: "g", body: wire.LeaveRequest{SessionID: long}},
 		"POST /v1/sessions":                {body: wire.OpenSessionRequest{TTL: wire.Duration(time.Minute), Labels: longestLabels()}},
 		"GET /v1/sessions/{id}/watch":      {parameter: n.session},

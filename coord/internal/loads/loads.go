@@ -153,12 +153,13 @@ func (t *Table) Capacity(i int) float64 {
 	return max(c, 0)
 }
 
-// Describe returns the load of instance i as text, such as "3 workloads".
+// Describe returns the load of instance i as text, such as "3 workloads". Measured loads are
+// called estimates, because idle and unmeasured workloads count too.
 func (t *Table) Describe(i int) string {
 	if t.measured == nil || t.used[i] < Rounding {
 		return t.DescribeUsed(i)
 	}
-	return "a measured load of " + meter.Format(t.Load[i])
+	return "an estimated load of " + meter.Format(t.Load[i])
 }
 
 // DescribeUsed is like Describe, for what counts against the capacity.

@@ -138,6 +138,7 @@ func TestDocs_GoSnippetsAreCompiled(t *testing.T) {
 func TestDocs_MetricsMatchCode(t *testing.T) {
 	t.Chdir(root)
 	inCode := slices.Sorted(maps.Keys(findInSource(t, ".", `"(miw_[a-z_]+)"()`)))
+	inCode = slices.DeleteFunc(inCode, func(name string) bool { return name == "miw_key" }) // a pprof label
 	var documented []string
 	for _, m := range regexp.MustCompile("(?m)^\\| `(miw_[a-z_]+)").FindAllStringSubmatch(section(t, "docs/reference.md", "Metrics"), -1) {
 		documented = append(documented, m[1])

@@ -9,7 +9,7 @@ import { sentence } from "./connection.js";
 /** @type {Record<string, string>} */
 const tones = Object.fromEntries([
   ...["held", "active", "running", "alive", "idle", "succeeded", "done"].map((state) => [state, "good"]),
-  ...["transferring", "revoked", "suspect", "draining", "cordoned", "paused", "loading", "unowned", "unassigned", "retrying", "skipped"].map((state) => [state, "warn"]),
+  ...["transferring", "revoked", "suspect", "draining", "cordoned", "paused", "loading", "unowned", "unassigned", "retrying", "waiting", "skipped"].map((state) => [state, "warn"]),
   ...["stalled", "stuck", "overdue", "refused", "failed", "failing", "load_failed", "dead", "lost", "expired", "crashed", "overlap", "held back"].map((state) => [state, "bad"]),
 ]);
 
