@@ -77,7 +77,7 @@ func newPlanInput(v *fsm.View, g *fsm.Group, wait delayFunc) *planInput {
 		pi.add(&w)
 	}
 	pi.readDeclarations()
-	p.Rebalancing = pi.members.lastJoin > g.PlannedRevision
+	p.Joined = pi.members.lastJoin > g.PlannedRevision
 	if g.Settings.Assigner == fsm.AssignSticky {
 		pi.readOtherWork(v)
 	}

@@ -49,7 +49,7 @@ func (pl *plannerLoop) waitsForLoads(pi *planInput, now time.Time) (waits bool, 
 	ended, due := pl.loads.ready(pi.group, pi.members.eligible, now)
 	pl.needsBalance = pl.needsBalance || ended
 	continues := pl.deferred.apply(pi)
-	return !due.IsZero() && !continues && !pi.problem.Rebalancing, due
+	return !due.IsZero() && !continues && !pi.problem.Joined, due
 }
 
 // deferredMoves holds the rest of a rebalancing of measured loads whose moves were limited. Some moves
@@ -74,7 +74,8 @@ func (d deferredMoves) apply(pi *planInput) bool {
 		return false
 	}
 	p := &pi.problem
-	if p.Rebalancing = d.revision != pi.group.LoadsRevision || d.inputs != pi.group.Inputs; !p.Rebalancing {
+	if d.revision == pi.group.LoadsRevision && d.inputs == pi.group.Inputs {
+		p.Joined = false
 		for w, info := range p.Workloads {
 			if id, ok := d.to[info.Key]; ok {
 				p.Current[w] = pi.members.at(id)

@@ -52,9 +52,9 @@ type Problem struct {
 	Pinned  []int // the instance it is pinned to
 	Avoid   []int // the instance on which it last failed
 
-	// Rebalancing reports that an instance has joined, or that a change has interrupted an earlier
-	// rebalancing. Measured loads are then evened out even if they differ too little to start that.
-	Rebalancing bool
+	// Joined reports that an instance has joined since the last complete plan. With measured loads,
+	// the newest instance then gets its share even if the loads differ too little for a rebalancing.
+	Joined bool
 }
 
 // WorkloadInfo describes a workload of a [Problem].

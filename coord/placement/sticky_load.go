@@ -72,10 +72,10 @@ func assignByLoad(p Problem, sizes []float64) Assignment {
 		for st.Room(i) < -loads.Rounding && st.relieve(i) {
 		}
 	}
-	if p.Rebalancing {
+	if p.Joined {
 		st.refill(lightestFirst)
 	}
-	if p.Rebalancing || st.step(startGap) {
+	if st.step(startGap) {
 		st.even()
 	}
 	// A displacement makes the loads worse at first. It stays only if the steps after it make up for that.
@@ -90,6 +90,7 @@ func assignByLoad(p Problem, sizes []float64) Assignment {
 	}
 }
 
+// even makes steps until the loads are within stopGap, as far as possible.
 func (st *loadState) even() {
 	for st.step(stopGap) {
 	}

@@ -50,7 +50,7 @@ func settleLoads(t *testing.T, p *placement.Problem) {
 		if slices.Equal(to, p.Current) {
 			return
 		}
-		p.Current, p.Rebalancing = to, false
+		p.Current, p.Joined = to, false
 	}
 	t.Fatal("the moves do not end")
 }
@@ -88,7 +88,7 @@ func TestSticky_MeasuredLoadsKeepTheConstraints(t *testing.T) {
 		p.Instances[1].Eligible, p.Instances[1].Draining = false, true
 		p.Instances[2].Capacity = float64(1 + rng.IntN(5))
 		p.Pinned, p.Avoid = slices.Repeat([]int{placement.None}, len(loads)), slices.Repeat([]int{placement.None}, len(loads))
-		p.Pinned[0], p.Rebalancing = 3, seed%2 == 0
+		p.Pinned[0], p.Joined = 3, seed%2 == 0
 		p.Can = func(i, w int) bool { return i <= 3 || (i+w)%3 != 0 }
 		for w := range loads {
 			in := &p.Workloads[w]
@@ -143,7 +143,7 @@ func BenchmarkSticky_MeasuredLoads(b *testing.B) {
 				p.Current = placement.Sticky{}.Assign(p)
 				switch state {
 				case "join":
-					p.Instances, p.Rebalancing = append(p.Instances, placement.InstanceInfo{ID: "new", JoinedRevision: 5000, Eligible: true}), true
+					p.Instances, p.Joined = append(p.Instances, placement.InstanceInfo{ID: "new", JoinedRevision: 5000, Eligible: true}), true
 				case "unowned":
 					p.Current = nil
 				}

@@ -46,6 +46,25 @@ func TestBalance_ScaleUp(t *testing.T) {
 	})
 }
 
+// A rebalancing that needs a displacement ends although each plan may make only one move.
+func TestBalance_OneMoveAtATime(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, 4, func(t *testing.T, c *miwtest.Cluster, rng *rand.Rand) {
+		f := deploy(t, c, rng, 4, slices.Repeat([]float64{1}, 60), func(c *miwnode.GroupConfig) { c.MaxMoves = 1 })
+		f.change(func() {
+			for w, heavy := 0, 2; heavy > 0; w++ {
+				if f.owner(w) == 0 {
+					f.demand[w], heavy = 24, heavy-1
+				}
+			}
+		})
+		took := f.settles(4, 4*time.Minute)
+		if moves, _ := f.moves(func() { time.Sleep(3 * time.Minute) }); took > 4*time.Minute || moves > 0 {
+			t.Errorf("even after %v, and then %d moves", took, moves)
+		}
+	})
+}
+
 func TestBalance_SurvivesADeploy(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 6, func(t *testing.T, c *miwtest.Cluster, rng *rand.Rand) {

@@ -53,7 +53,7 @@ func eachSeed(t *testing.T, nodes int, f func(t *testing.T, c *miwtest.Cluster, 
 
 // deploy starts the service on the first replicas nodes. The others follow at grow. Every call of
 // AddLoad is off by up to 30%.
-func deploy(t *testing.T, c *miwtest.Cluster, rng *rand.Rand, replicas int, demand []float64) *fleet {
+func deploy(t *testing.T, c *miwtest.Cluster, rng *rand.Rand, replicas int, demand []float64, options ...func(*miwnode.GroupConfig)) *fleet {
 	f := &fleet{
 		Cluster: c, t: t, rng: rng, size: len(demand), demand: demand, period: 5 * time.Second,
 		starts: make([]atomic.Int64, len(demand)), grown: make(chan struct{}),
@@ -80,7 +80,7 @@ func deploy(t *testing.T, c *miwtest.Cluster, rng *rand.Rand, replicas int, dema
 				}
 			}
 			return nil
-		})
+		}, options...)
 		return app.Run(ctx)
 	})
 	f.awaitAll()
