@@ -30,6 +30,9 @@ func (pi *planInput) heldBack(v *fsm.View, moves []placement.Move) heldBack {
 		failed := pi.recentFailures(v, m.To)
 		if len(failed) == 0 {
 			held.why[m.To] = "the loads are evened out at the next change of the group's members, workloads or settings"
+			if pi.measured {
+				held.why[m.To] = "the loads are evened out about 30 s after a member reports a change"
+			}
 			continue
 		}
 		held.why[m.To] = fmt.Sprintf("%s is held back because %s failed there; rebalancing resumes once that workload has run without a failure, by default for 11 minutes",

@@ -33,8 +33,8 @@ type planInput struct {
 	// unprepared counts running workloads whose failure ended no grant, such as a successor's
 	// failed Prepare.
 	unprepared int
-	suspects   int  // workloads that separateSuspects has pinned
-	measured   bool // the assigner has measured loads to even out
+	suspects   map[int]int // the workloads that separateSuspects has pinned, and their positions in the search
+	measured   bool        // the assigner has measured loads to even out
 }
 
 // waitingWorkload is a workload that must not be assigned now.
@@ -346,7 +346,9 @@ func (pi *planInput) moves(a placement.Assigner, limits placement.MoveLimits) (n
 	now, later = placement.Moves(pi.withOwners(), to, limits)
 	for i := range now {
 		m := &now[i]
-		switch {
+		switch _, suspect := pi.suspects[m.Workload]; {
+		case suspect && m.To != placement.None && m.To == pi.problem.Pinned[m.Workload]:
+			m.Because = "it ran on the last nodes that died, so it is kept apart from other such work"
 		case m.Cause != placement.CauseOwnerless || m.To == placement.None:
 		case pi.leases[m.Workload] != nil:
 			m.Because = "its owner is stopping, and it has no successor"

@@ -19,17 +19,23 @@ func (pi *planInput) separateSuspects(v *fsm.View) {
 		return
 	}
 	p := &pi.problem
-	survivors, returned := pi.suspectTargets(v, search)
+	pi.suspects = map[int]int{}
+	hasFirst := false
 	for w, spec := range pi.specs {
 		n, suspect := search.Workload(fsm.WorkloadKey(pi.group.Name, spec.Key))
-		if !suspect || p.Pinned[w] != placement.None || pi.failures[spec.Key] != nil { // a stall names its run
-			continue
+		if suspect && p.Pinned[w] == placement.None && pi.failures[spec.Key] == nil { // a stall names its run
+			pi.suspects[w], hasFirst = n, hasFirst || n == 0
 		}
-		pi.suspects++
+	}
+	survivors, returned := pi.suspectTargets(v, search)
+	if hasFirst { // this reads every lease of the members, so it is done only for the suspect that is left last
+		pi.sortBySuspectSingletons(v, search, survivors)
+	}
+	for w, n := range pi.suspects {
 		// The dead node's part waits on the survivors until that node is back.
 		turn, round := n%(len(survivors)+1), n/(len(survivors)+1)
 		owner := pi.owners[w]
-		placed := pi.mayStay(owner, spec)
+		placed := pi.mayStay(owner, pi.specs[w])
 		switch {
 		case turn == len(survivors) && returned != placement.None && (!placed || p.Workloads[w].MovedRevision < pi.members.members[returned].JoinedRevision):
 			p.Pinned[w] = returned
@@ -45,11 +51,9 @@ func (pi *planInput) separateSuspects(v *fsm.View) {
 
 // suspectTargets returns the member that has taken the place of the last dead node, or None, and the
 // other eligible members. Of those, the newest comes first: a fault that kills every process in time
-// strikes it last. A confirmed culprit gets the oldest instead, so that it tries them all. Members that
-// run a suspect singleton come last, because a singleton cannot be pinned.
+// strikes it last. A confirmed culprit gets the oldest instead, so that it tries them all.
 func (pi *planInput) suspectTargets(v *fsm.View, search *fsm.CrashSearch) (survivors []int, returned int) {
 	returned = placement.None
-	singletons := make([]int, len(pi.members.members))
 	for i, m := range pi.members.members { // in join order
 		if !pi.problem.Instances[i].Eligible {
 			continue
@@ -59,18 +63,26 @@ func (pi *planInput) suspectTargets(v *fsm.View, search *fsm.CrashSearch) (survi
 		if s.Revision >= search.Revision && (returned == placement.None || s.NodeID == search.NodeID) {
 			returned = i
 		}
-		for l := range v.SessionLeases(m.SessionID) {
-			if l.Group == "" && search.Suspects(l.Key) {
-				singletons[i]++
-			}
-		}
 	}
 	survivors = slices.DeleteFunc(survivors, func(i int) bool { return i == returned })
 	if search.Culprit == "" {
 		slices.Reverse(survivors)
 	}
-	slices.SortStableFunc(survivors, func(x, y int) int { return cmp.Compare(singletons[x], singletons[y]) })
 	return survivors, returned
+}
+
+// sortBySuspectSingletons puts the members that run suspect singletons last. A singleton cannot be pinned,
+// so the workloads must keep away from it.
+func (pi *planInput) sortBySuspectSingletons(v *fsm.View, search *fsm.CrashSearch, members []int) {
+	singletons := map[int]int{}
+	for _, i := range members {
+		for l := range v.SessionLeases(pi.members.members[i].SessionID) {
+			if l.Group == "" && search.Suspects(l.Key) {
+				singletons[i]++
+			}
+		}
+	}
+	slices.SortStableFunc(members, func(x, y int) int { return cmp.Compare(singletons[x], singletons[y]) })
 }
 
 // searchTimer follows the deadline of a crash search on the planner's clock.
@@ -91,7 +103,7 @@ func (pl *plannerLoop) followSearch(ctx context.Context, v *fsm.View, pi *planIn
 	switch {
 	case search == nil:
 	case now.Before(t.deadline):
-		if pi.separateSuspects(v); pi.suspects > 0 || holds {
+		if pi.separateSuspects(v); len(pi.suspects) > 0 || holds {
 			next = t.deadline
 		}
 	case holds:
@@ -99,7 +111,7 @@ func (pl *plannerLoop) followSearch(ctx context.Context, v *fsm.View, pi *planIn
 		pl.propose(ctx, proposals(pi.group, pi, pl.lease.Token(), nil, true), now, pi.group.Inputs)
 		next = now.Add(time.Second)
 	}
-	pl.needsBalance = pl.needsBalance || pi.suspects != t.suspects
-	t.suspects = pi.suspects
+	pl.needsBalance = pl.needsBalance || len(pi.suspects) != t.suspects
+	t.suspects = len(pi.suspects)
 	return next
 }

@@ -58,7 +58,7 @@ func (w crashWatch) note(e *fsm.Event, at time.Duration) {
 	case c == nil:
 	case ended && e.EndReason == fsm.EndMoved: // a group rebalances whenever a crashed member returns
 		c.held, c.changed = false, at
-	case ended:
+	case ended, e.Type == fsm.EventWorkloadPaused: // a resume clears its failures
 		delete(w, e.Key)
 	case e.Type == fsm.EventLeaseGranted:
 		c.held, c.changed = true, at

@@ -186,6 +186,10 @@ func TestHold_EndsOnTimeOrByResume(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Until(time.Second, "resume ends the third hold", func() bool { return c.Owner("g/0") >= 0 })
+		time.Sleep(5 * time.Second)
+		if items := c.Node(c.Leader()).Attention().Items; len(items) > 0 {
+			t.Errorf("it runs again, but is listed: %+v", items)
+		}
 	}, withHolds)
 }
 
