@@ -3,6 +3,7 @@ package coord
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -45,6 +46,27 @@ func (pi *planInput) separateSuspects(v *fsm.View) {
 			p.Pinned[w] = survivors[turn]
 		case len(survivors) > 0:
 			p.Pinned[w] = survivors[round%len(survivors)]
+		}
+	}
+	if returned != placement.None {
+		survivors = append(survivors, returned)
+	}
+	pi.levelSuspects(survivors)
+}
+
+// levelSuspects repins suspects from members that have more than their part, as when others were away
+// at the last death. Pins that pile up would slow the search, and keep the group uneven until it ends.
+func (pi *planInput) levelSuspects(members []int) {
+	pinned, counts := pi.problem.Pinned, map[int]int{}
+	for w := range pi.suspects {
+		counts[pinned[w]]++
+	}
+	for _, w := range slices.Sorted(maps.Keys(pi.suspects)) {
+		if from := pinned[w]; slices.Contains(members, from) {
+			to := slices.MinFunc(members, func(x, y int) int { return cmp.Compare(counts[x], counts[y]) })
+			if counts[from] > counts[to]+1 && pi.members.members[to].Declares(pi.specs[w]) {
+				pinned[w], counts[from], counts[to] = to, counts[from]-1, counts[to]+1
+			}
 		}
 	}
 }
