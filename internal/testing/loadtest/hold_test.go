@@ -27,6 +27,7 @@ type incident struct {
 	stalls  bool          // it hangs instead, and the process exits by itself
 	armed   atomic.Bool
 	deaths  atomic.Int64
+	mu      sync.Mutex // orders kill and the end of the test
 	restart sync.WaitGroup
 }
 
@@ -62,14 +63,18 @@ func (in *incident) deploy(t *testing.T, workloads, singletons int) {
 	time.Sleep(10 * time.Second)
 	in.armed.Store(true)
 	t.Cleanup(func() {
+		in.mu.Lock()
 		in.armed.Store(false)
+		in.mu.Unlock()
 		in.restart.Wait()
 	})
 }
 
 // kill crashes a node, and starts it again after 2 to 3 s.
 func (in *incident) kill(i int) {
-	if in.Running(i) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if in.armed.Load() && in.Running(i) {
 		n := in.deaths.Add(1)
 		in.Crash(i)
 		in.restart.Go(func() {
