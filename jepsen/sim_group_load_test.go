@@ -20,6 +20,7 @@ const culprit = "w00"
 type loadedGroup struct {
 	totals *replay.Totals
 	deadly atomic.Bool
+	held   atomic.Bool
 }
 
 // run adds load beside a run until the returned function is called.
@@ -31,6 +32,7 @@ func (g *loadedGroup) run(s *simCluster, sn *simNode, p *simProcess, workload st
 				lease.AddLoad(20)
 			}
 			if workload == culprit && g.deadly.Load() && ran > int(s.cfg.seed%3) && s.processOf(sn.name) == p {
+				s.c.Net.Crash(s.c.Host(sn.index)) // the runs return before the node stops, and must not release their leases
 				s.exit(sn, p, "the culprit")
 				return
 			}
@@ -39,14 +41,16 @@ func (g *loadedGroup) run(s *simCluster, sn *simNode, p *simProcess, workload st
 	return cancel
 }
 
-// begin lets the loads become known and the culprit strike. In most seeds it does so before the other
-// faults begin, because those keep refuting the search.
+// begin lets the loads become known and the culprit strike. In most seeds the other faults begin only
+// once it is held, because they keep refuting the search.
 func (g *loadedGroup) begin(s *simCluster) {
 	s.wg.Go(func() { g.watch(s) })
 	rng := rand.New(rand.NewPCG(uint64(s.cfg.seed), 0x686f6c64))
 	time.Sleep(time.Duration(100+rng.IntN(45)) * time.Second)
 	g.deadly.Store(true)
-	time.Sleep(time.Duration(rng.IntN(4)) * 10 * time.Second)
+	for left := min(rng.IntN(4), 1) * 90; left > 0 && !g.held.Load(); left-- {
+		time.Sleep(time.Second)
+	}
 	s.calm.Store(false)
 }
 
@@ -76,6 +80,7 @@ func (g *loadedGroup) watch(s *simCluster) {
 			switch {
 			case e.Type == fsm.EventWorkloadPaused && e.Note.By == fsm.ByCrashHold:
 				held[e.Key] = s.r.Kept("pause-workload", e.Key, "hold of "+e.Key)
+				g.held.Store(true)
 				g.totals.Add("holds", 1)
 			case e.Type == fsm.EventWorkloadResumed && held[e.Key] != nil:
 				held[e.Key]()

@@ -385,7 +385,10 @@ func TestSimGroup(t *testing.T) {
 	runSeeds(t, groupSeeds, groupRaced, func(seed int64) seedRun {
 		group := drawGroup(seed)
 		if seed%8 == 2 { // these have no upgrade delay
-			group.loaded, group.members = &loadedGroup{totals: &totals}, int(seed/8%2)
+			group.loaded = &loadedGroup{totals: &totals}
+			if seed%32 != 10 { // the culprit cannot kill an external member, and would come to rest there
+				group.members = 0
+			}
 		}
 		return seedRun{run: simulateGroup, faults: simFaults(), cfg: simConfig{
 			seed: seed, name: "group under random faults", group: group, operator: true, stubborn: 60,
