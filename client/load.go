@@ -83,7 +83,7 @@ func (s *loadSampler) held() (_ []*sampledGrant, measures bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.grants = slices.DeleteFunc(s.grants, func(g *sampledGrant) bool {
-		released := syncutil.IsClosed(g.lease.released)
+		released := syncutil.IsClosed(g.lease.released) // read first, so that the run's last AddLoad counts
 		s.measures = s.measures || g.lease.load.Used()
 		return released
 	})

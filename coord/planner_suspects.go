@@ -12,8 +12,8 @@ import (
 )
 
 // separateSuspects pins the suspects of a crash search evenly to the members, so that the next death
-// clears most of them. A single death changes nothing. Where workloads run is the point of the assigner
-// primary and of a custom one, so their groups are left alone.
+// clears most of them. A single death changes nothing. Groups with the assigner primary or a custom one
+// are left alone, because pins would break their placement rules.
 func (pi *planInput) separateSuspects(v *fsm.View) {
 	search, assigner := v.CrashSearch(), pi.group.Settings.Assigner
 	if search == nil || search.Deaths < 2 || assigner == fsm.AssignPrimary || assigner == fsm.AssignCustom {
@@ -33,12 +33,13 @@ func (pi *planInput) separateSuspects(v *fsm.View) {
 		pi.sortBySuspectSingletons(v, search, survivors)
 	}
 	for w, n := range pi.suspects {
-		// The dead node's part waits on the survivors until that node is back.
+		// Suspects are dealt out in turn. The dead node's part runs on the survivors until that node is back.
 		turn, round := n%(len(survivors)+1), n/(len(survivors)+1)
 		owner := pi.owners[w]
 		placed := pi.mayStay(owner, pi.specs[w])
+		belongsToReturned := turn == len(survivors) && returned != placement.None
 		switch {
-		case turn == len(survivors) && returned != placement.None && (!placed || p.Workloads[w].MovedRevision < pi.members.members[returned].JoinedRevision):
+		case belongsToReturned && (!placed || p.Workloads[w].MovedRevision < pi.members.members[returned].JoinedRevision):
 			p.Pinned[w] = returned
 		case placed:
 			p.Pinned[w] = owner

@@ -1,8 +1,6 @@
 package meter
 
-import (
-	"strconv"
-)
+import "strconv"
 
 // Times in this file are in seconds.
 const (
