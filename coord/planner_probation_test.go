@@ -123,14 +123,16 @@ func TestPlanner_AvoidsRestartedNode(t *testing.T) {
 			m.crash(members[node])
 			last, members[node] = node, m.coordinate(w.Restart(members[node].Instance, true), node, m.group)
 		}
+		g, _ := w.View().Group("g")
+		held, _ := g.Workload("w00000")
+		equal(t, held.CrashHold() != nil, true, "held after the third exit")
+		// A new planner does not know the earlier failures, so the last node's turn may come after the hold.
+		time.Sleep(70 * time.Second)
 		tried := map[string]bool{}
 		for _, r := range m.watch.of("g/w00000") {
 			tried[r.who] = true
 		}
 		equal(t, len(tried), 3, "nodes tried")
-		g, _ := w.View().Group("g")
-		held, _ := g.Workload("w00000")
-		equal(t, held.CrashHold() != nil, true, "held after the third exit")
 	})
 }
 
