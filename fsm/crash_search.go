@@ -20,6 +20,9 @@ const (
 	// causes no hold.
 	CrashHoldLabel = "crash-hold"
 
+	// endedHold is the expiry of a hold that is over. The leader, which knows the voters, clears it.
+	endedHold = time.Millisecond
+
 	confirmingDeaths = 3 // as the only suspect, each on another node than the one before
 	maxRefuted       = 3 // searches in a row, after which none starts for searchMemory
 	searchMemory     = 10 * time.Minute
@@ -74,11 +77,17 @@ func (c *CrashSearch) suspects() int { return len(c.workloads) + len(c.singleton
 
 // CrashHold returns the pause that holds the workload back because it kills its process, or nil.
 func (w *Workload) CrashHold() *Mark {
-	if w.Pause != nil && w.Pause.By == ByCrashHold {
+	if w.Pause.isCrashHold() {
 		return w.Pause
 	}
 	return nil
 }
+
+func (m *Mark) isCrashHold() bool { return m != nil && m.By == ByCrashHold }
+
+// EndedHold reports whether m is a crash hold that is over, and that the leader has yet to clear. Its
+// Reason then says why it is over.
+func (m *Mark) EndedHold() bool { return m.isCrashHold() && m.ExpiresIn == endedHold }
 
 func suspectHash(leaseKey string) uint64 {
 	h := fnv.New64a()
@@ -131,7 +140,11 @@ func (s *State) noteDeath(sess *Session, reason EndReason) (confirmed bool) {
 	if !died || gaveUp || s.cluster.version < stateversion.CrashHolds || sess.label(CrashHoldLabel) == "off" {
 		return false
 	}
-	s.endHold("a node died without it")
+	if g, _ := s.heldCulprit(); g != nil {
+		// The suspect is kept. A new search after every unrelated crash would cost many more deaths.
+		s.endHold("a node died without it")
+		return false
+	}
 	next := s.cluster.search.after(sess.NodeID, s.runningWork(sess))
 	next.Revision, next.appVersion, next.deadline = s.cluster.revision, sess.label("version"), s.cluster.elapsed+searchMemory
 	s.setSearch(next)
@@ -194,16 +207,26 @@ func (s *State) culprit() (*group, string) {
 	return g, workload
 }
 
-// endHold resumes the workload that is held, if there is one and no operator has paused it since.
+// heldCulprit returns the confirmed workload if a hold, even one that is over, pauses it. Otherwise its group is nil.
+func (s *State) heldCulprit() (*group, string) {
+	if s.cluster.search == nil {
+		return nil, ""
+	}
+	g, workload := s.culprit()
+	if g == nil || !g.state(workload).pause.isCrashHold() {
+		return nil, ""
+	}
+	return g, workload
+}
+
+// endHold lets the current hold expire, if there is one and no operator has paused the workload since.
 func (s *State) endHold(why string) {
 	c := s.cluster.search
 	if c == nil || !c.holds {
 		return
 	}
-	if g, workload := s.culprit(); g != nil {
-		if pause := g.state(workload).pause; pause != nil && pause.By == ByCrashHold {
-			s.resume(g, &SetPause{Workload: workload, By: ByCrashHold, Reason: why})
-		}
+	if g, workload := s.heldCulprit(); g != nil {
+		s.pause(g, &SetPause{Workload: workload, By: ByCrashHold, Reason: why, ExpiresInMs: endedHold.Milliseconds()})
 	}
 	s.noteResumed(c.Culprit)
 }
@@ -217,10 +240,20 @@ func (s *State) noteResumed(leaseKey string) {
 	}
 }
 
-// endHoldForNewVersion ends a hold when another version of the application joins the workload's group.
-func (s *State) endHoldForNewVersion(g *group, sess *Session) {
-	if c := s.cluster.search; c != nil && strings.HasPrefix(c.Culprit, WorkloadKey(g.Name, "")) && sess.label("version") != c.appVersion {
-		s.endHold("another version of the application has joined")
+// endHoldAfterDeploy ends a hold in a group once all its members run another version of the application.
+// Before that, the workload could kill a replica while the deploy is restarting another.
+func (s *State) endHoldAfterDeploy(g *group) {
+	c := s.cluster.search
+	if c == nil || !c.holds || !strings.HasPrefix(c.Culprit, WorkloadKey(g.Name, "")) {
+		return
+	}
+	members := valuesOf(g.members)
+	runsSameVersion := func(m *Member) bool {
+		sess, _ := s.sessions.Get(m.SessionID)
+		return sess.label("version") == c.appVersion
+	}
+	if len(members) > 0 && !slices.ContainsFunc(members, runsSameVersion) {
+		s.endHold("another version of the application has been deployed")
 	}
 }
 

@@ -3,6 +3,7 @@ package fsm_test
 import (
 	"encoding/hex"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -59,11 +60,22 @@ func (l *testLog) pass(d time.Duration) {
 	l.batch()
 }
 
-// wantHold checks the length of the hold of w1, which is 0 if there is none.
+// expire clears the hold of w1, which must have ended, as the leader does.
+func (l *testLog) expire() {
+	l.t.Helper()
+	l.wantHold(0, "before it is cleared")
+	marks := slices.Collect(l.state.View().PendingMarks())
+	if len(marks) != 1 || !marks[0].EndedHold() {
+		l.t.Fatalf("the leader has the timers %+v", marks)
+	}
+	l.done(&fsm.SetPause{Group: "g", Workload: "w1", MarkedRevision: marks[0].Revision, Term: l.term})
+}
+
+// wantHold checks the length of the hold of w1, which is 0 if there is none or it has ended.
 func (l *testLog) wantHold(want time.Duration, when string) {
 	l.t.Helper()
 	got, w := time.Duration(0), l.workload("w1")
-	if hold := w.CrashHold(); hold != nil {
+	if hold := w.CrashHold(); hold != nil && !hold.EndedHold() {
 		got = hold.ExpiresIn
 	}
 	if got != want {
@@ -169,7 +181,7 @@ func TestCrashSearch_HoldsGrowAndEnd(t *testing.T) {
 		l.pass(minutes*time.Minute - time.Second)
 		l.wantHold(minutes*time.Minute, "just before the end")
 		l.pass(time.Second)
-		l.wantHold(0, "at the end")
+		l.expire()
 		l.pass(9 * time.Minute)
 	}
 	l.pass(time.Minute)
@@ -179,8 +191,7 @@ func TestCrashSearch_HoldsGrowAndEnd(t *testing.T) {
 
 func TestCrashSearch_WhatEndsAHold(t *testing.T) {
 	for name, end := range map[string]func(l *testLog){
-		"resume":        func(l *testLog) { l.done(&fsm.SetPause{Group: "g", Workload: "w1", By: "ann"}) },
-		"a new version": func(l *testLog) { l.start("b", map[string]string{"version": "2"}) },
+		"a death": func(l *testLog) { l.die("b:w2") },
 		"a recovery": func(l *testLog) {
 			l.index++
 			if err := l.state.Recover(l.index, fsm.Recovery{ClusterID: "c2", NodeID: "a", Stamp: l.stamp}); err != nil {
@@ -193,8 +204,60 @@ func TestCrashSearch_WhatEndsAHold(t *testing.T) {
 			l.start("a", nil)
 			l.wantHold(time.Minute, "after a restart")
 			end(l)
-			l.wantHold(0, "afterwards")
+			l.expire()
 		})
+	}
+}
+
+func TestCrashSearch_ResumeDoesNotWaitForTheLeader(t *testing.T) {
+	l := holdLog(t)
+	l.done(&fsm.SetPause{Group: "g", Workload: "w1", By: "ann"})
+	if pause := l.workload("w1").Pause; pause != nil {
+		t.Errorf("got %+v", pause)
+	}
+}
+
+func TestCrashSearch_DeployEndsAHold(t *testing.T) {
+	for _, surge := range []bool{false, true} {
+		l := holdLog(t)
+		old := []string{l.start("a", nil), l.start("b", nil)}
+		for i, session := range old {
+			start := func() { l.start(fmt.Sprint("new", i), map[string]string{"version": "2"}) }
+			if surge {
+				start()
+			}
+			l.wantHold(time.Minute, "while an old replica runs")
+			l.done(&fsm.CloseSession{SessionId: session, Reason: fsm.CloseClosed})
+			if !surge {
+				start()
+			}
+		}
+		l.expire()
+	}
+	l := holdLog(t)
+	l.done(&fsm.CloseSession{SessionId: l.start("a", nil), Reason: fsm.CloseClosed})
+	l.wantHold(time.Minute, "without members")
+	l.start("a", map[string]string{"version": "2"})
+	l.expire()
+}
+
+func TestCrashSearch_SuspectOutlastsDeathsDuringItsHold(t *testing.T) {
+	for deaths, want := range map[string]time.Duration{"c:w1,w3": 4 * time.Minute, "c:w3 b:w1": 0} {
+		l := holdLog(t)
+		l.die("b:w2", "c:w2")
+		l.expire()
+		l.die(strings.Fields(deaths)...)
+		l.wantHold(want, "after "+deaths)
+	}
+}
+
+// The entry that ends a hold may also carry an operator's pause, which the leader must not clear.
+func TestCrashSearch_PauseAtTheEndOfAHold(t *testing.T) {
+	l := holdLog(t)
+	l.stamp += int64(time.Minute)
+	l.done(&fsm.SetPause{Group: "g", Workload: "w1", Paused: true, By: "ann"})
+	if timers := l.last.MarkedWorkloads; len(timers) > 0 {
+		t.Errorf("the leader starts the timers %+v", timers)
 	}
 }
 

@@ -23,7 +23,12 @@ func (t *model) noteDeath(s *modelSession, reason string) (counted bool) {
 	if t.version < 16 || reason == "closed" || s.open.NodeId == "" || s.open.InstanceId == "" || s.marks["drain"] != 0 || c != nil && c.refuted == 3 {
 		return false
 	}
-	t.endHold()
+	if c != nil {
+		if g, workload := t.culprit(); g != nil && g.note(workload).paused != 0 && g.note(workload).held {
+			t.endHold()
+			return false
+		}
+	}
 	var running []string
 	for key, l := range t.leases {
 		if l.session == s.open.SessionId && l.isWork() {
@@ -73,7 +78,7 @@ func (t *model) endHold() {
 		return
 	}
 	if g, workload := t.culprit(); g != nil && g.note(workload).held {
-		t.setPause(&fsm.SetPause{Group: g.name, Workload: workload})
+		g.note(workload).paused = t.index
 	}
 	t.resumed(t.search.culprit)
 }

@@ -97,6 +97,9 @@ func shouldRun(v *fsm.View, key string) bool {
 
 // CrashHoldDetail describes the hold of a workload that kills its process.
 func CrashHoldDetail(w *fsm.Workload) string {
+	if w.Pause.EndedHold() {
+		return fmt.Sprintf("its hold has ended, because %s, but it waits for up to 30s while one more death would cost the quorum; miwnode resume ends the wait", w.Pause.Reason)
+	}
 	until := time.Unix(0, w.Pause.At).Add(w.Pause.ExpiresIn).UTC().Format(time.RFC3339)
 	return fmt.Sprintf("it is held back until %s, because %s; miwnode resume ends the wait", until, w.Pause.Reason)
 }
