@@ -14,14 +14,18 @@ import (
 
 // held returns an incident on which the second hold, of 4 minutes, has just begun.
 func held(t *testing.T, c *miwtest.Cluster, rng *rand.Rand, fuse time.Duration) *incident {
-	in := &incident{Cluster: c, culprit: fmt.Sprint("g/", rng.IntN(200)), fuse: fuse}
-	in.deploy(t, 200, 0)
+	workloads := 200
+	if testing.Short() {
+		workloads = 9
+	}
+	in := &incident{Cluster: c, culprit: fmt.Sprint("g/", rng.IntN(workloads)), fuse: fuse}
+	in.deploy(t, workloads, 0)
 	in.awaitHolds(t, 2)
 	return in
 }
 
-// wantNoDeath lets time pass, and checks that the culprit is not tried.
-func (in *incident) wantNoDeath(t *testing.T, when string, f func()) {
+// wantNoRetry checks that the culprit is not started during f.
+func (in *incident) wantNoRetry(t *testing.T, when string, f func()) {
 	t.Helper()
 	before := len(in.Runs(in.culprit))
 	f()
@@ -62,7 +66,7 @@ func TestHold_WaitsForAVoter(t *testing.T) {
 						if !leader {
 							victim = (victim + 1 + rng.IntN(2)) % 3
 						}
-						in.wantNoDeath(t, "while a voter was down", func() {
+						in.wantNoRetry(t, "while a voter was down", func() {
 							c.down(cluster, victim)
 							time.Sleep(25 * time.Second)
 						})
@@ -111,7 +115,7 @@ func TestHold_OutlastsARollout(t *testing.T) {
 					rng := rand.New(rand.NewPCG(*fromFlag+seed, 0))
 					in := held(t, c, rng, fuse)
 					time.Sleep(10 * time.Second)
-					in.wantNoDeath(t, "during the rollout", func() {
+					in.wantNoRetry(t, "during the rollout", func() {
 						for _, i := range rng.Perm(3) {
 							c.WaitReady()
 							time.Sleep(2 * time.Second)
