@@ -8,7 +8,7 @@ import (
 
 // spreadWait is how long a free singleton waits for more replicas to ask for it. It leaves time for
 // the commits before and after it within half a second.
-const spreadWait = 480 * time.Millisecond
+const spreadWait = 450 * time.Millisecond
 
 // awaitsReplicas reports whether the key is free and could be granted, but is waiting for more replicas
 // to ask. The state machine has no clock, so a waiter ends that wait by repeating its Acquire.
