@@ -14,6 +14,7 @@ import (
 type planInput struct {
 	group   *fsm.Group
 	members *memberIndex
+	search  *fsm.CrashSearch // may be nil
 	// problem is the input of the Assigner. Its Current holds each workload's preferred
 	// instance: the owner, the named successor, or a previous owner that has restarted.
 	problem placement.Problem
@@ -48,7 +49,7 @@ type delayFunc func(w *fsm.Workload, pi *planInput) (why string)
 
 // newPlanInput reads the group. Its cost grows with the number of workloads and members.
 func newPlanInput(v *fsm.View, g *fsm.Group, wait delayFunc) *planInput {
-	pi := &planInput{group: g, failures: make(map[string]*fsm.Failure), failedOn: make(map[string]string), unstable: make(map[string]bool)}
+	pi := &planInput{group: g, search: v.CrashSearch(), failures: make(map[string]*fsm.Failure), failedOn: make(map[string]string), unstable: make(map[string]bool)}
 	n := g.WantedCount()
 	p := &pi.problem
 	p.Workloads = make([]placement.WorkloadInfo, 0, n)
@@ -148,6 +149,8 @@ func (pi *planInput) waitReason(w *fsm.Workload, wait delayFunc) string {
 	switch l := w.Lease; {
 	case w.Pause != nil:
 		return "it is paused"
+	case pi.search.Delays(w.LeaseKey):
+		return "it may kill its process, and waits for a voter"
 	case l == nil:
 		if wait != nil {
 			return wait(w, pi)

@@ -15,7 +15,7 @@ import (
 // clears most of them. A single death changes nothing. Groups with the assigner primary or a custom one
 // are left alone, because pins would break their placement rules.
 func (pi *planInput) separateSuspects(v *fsm.View) {
-	search, assigner := v.CrashSearch(), pi.group.Settings.Assigner
+	search, assigner := pi.search, pi.group.Settings.Assigner
 	if search == nil || search.Deaths < 2 || assigner == fsm.AssignPrimary || assigner == fsm.AssignCustom {
 		return
 	}
@@ -118,7 +118,7 @@ type searchTimer struct {
 // followSearch separates the suspects until the search ends, and then has the group rebalanced. It
 // returns when it must be called again, or zero.
 func (pl *plannerLoop) followSearch(ctx context.Context, v *fsm.View, pi *planInput, now time.Time) (next time.Time) {
-	t, search := &pl.search, v.CrashSearch()
+	t, search := &pl.search, pi.search
 	if search != nil && search != t.search {
 		t.search, t.deadline = search, now.Add(search.TimeLeft(v))
 	}

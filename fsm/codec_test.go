@@ -55,6 +55,7 @@ func wireOps() map[string]fsm.Op {
 		"prepared":         &fsm.Prepared{Group: "g", Workload: "a", Token: 1<<40 + 1, SessionId: "s1", Ok: true, Message: "warm"},
 		"forget_failure":   &fsm.ForgetFailure{Group: "g", Workload: "a", Token: 1<<40 + 1, SessionId: "s1"},
 		"report_loads":     &fsm.ReportLoads{Group: "g", SessionId: "s1", Loads: []*fsm.LoadReport{{Workload: "a", Token: 1<<40 + 1, Rate: 2.5, BurstyFor: 900}}},
+		"resume_suspects":  &fsm.ResumeSuspects{Term: 7, Revision: 5},
 		"forget_loads":     &fsm.ForgetLoads{Group: "g"},
 		"record_job":       &fsm.RecordJob{Key: "j", LeaseKey: "g/a", Token: 1<<40 + 1, Outcome: "done", Detail: "12 rows", InstanceId: "h:1:u"},
 		"record_overlap":   &fsm.RecordOverlap{Key: "g/a", TokenA: 1<<40 + 1, TokenB: 1<<40 + 2, InstanceA: "h:1:u", InstanceB: "h:2:u", CertainNs: 5, UncertaintyNs: 3, Term: 7},

@@ -64,6 +64,8 @@ type (
 	ReportLoads   = fsmpb.ReportLoads
 	ForgetLoads   = fsmpb.ForgetLoads
 
+	ResumeSuspects = fsmpb.ResumeSuspects
+
 	CreateWorker  = fsmpb.CreateWorker
 	StartWorker   = fsmpb.StartWorker
 	StopWorker    = fsmpb.StopWorker
@@ -192,6 +194,8 @@ func Needs(op Op) uint32 {
 		return stateversion.SingletonPause
 	case *ReportLoads, *ForgetLoads:
 		return stateversion.Loads
+	case *ResumeSuspects:
+		return stateversion.CrashHolds
 	case *RecordHold:
 		return stateversion.MinHold
 	case *Release:

@@ -20,9 +20,6 @@ const (
 	// causes no hold.
 	CrashHoldLabel = "crash-hold"
 
-	// endedHold is the expiry of a hold that is over. The leader, which knows the voters, clears it.
-	endedHold = time.Millisecond
-
 	confirmingDeaths = 3 // as the only suspect, each on another node than the one before
 	maxRefuted       = 3 // searches in a row, after which none starts for searchMemory
 	searchMemory     = 10 * time.Minute
@@ -40,13 +37,15 @@ type CrashSearch struct {
 	// Culprit is the lease key of the only suspect, once that is a workload and is confirmed.
 	Culprit string
 
-	workloads  []uint64 // hashes of the suspects' lease keys, sorted
-	singletons []uint64
-	soleDeaths int // deaths with one suspect, each on another node than the one before
-	refuted    int // earlier searches in this series of deaths
-	appVersion string
-	holds      bool          // Culprit is paused
-	deadline   time.Duration // the end of the hold or else of the search, on cluster.elapsed
+	workloads    []uint64 // hashes of the suspects' lease keys, sorted
+	singletons   []uint64
+	soleDeaths   int // deaths with one suspect, each on another node than the one before
+	refuted      int // earlier searches in this series of deaths
+	appVersion   string
+	severalNodes bool          // not all deaths were on one node
+	holds        bool          // Culprit is paused
+	waits        bool          // the suspects are not granted until the leader has checked the voters
+	deadline     time.Duration // the end of the hold, of the wait or else of the search, on cluster.elapsed
 }
 
 // CrashSearch returns the current search, or nil if there are no suspects.
@@ -57,8 +56,8 @@ func (v *View) CrashSearch() *CrashSearch {
 	return nil
 }
 
-// TimeLeft returns how long the hold or else the search continues after the revision of v. The first
-// entry after that time ends it.
+// TimeLeft returns how long the hold, the wait or else the search continues after the revision of v. The
+// first entry after that time ends it.
 func (c *CrashSearch) TimeLeft(v *View) time.Duration { return c.deadline - v.cluster.elapsed }
 
 // Workload returns the position of a workload among those that are suspects.
@@ -77,17 +76,11 @@ func (c *CrashSearch) suspects() int { return len(c.workloads) + len(c.singleton
 
 // CrashHold returns the pause that holds the workload back because it kills its process, or nil.
 func (w *Workload) CrashHold() *Mark {
-	if w.Pause.isCrashHold() {
+	if w.Pause != nil && w.Pause.By == ByCrashHold {
 		return w.Pause
 	}
 	return nil
 }
-
-func (m *Mark) isCrashHold() bool { return m != nil && m.By == ByCrashHold }
-
-// EndedHold reports whether m is a crash hold that is over, and that the leader has yet to clear. Its
-// Reason then says why it is over.
-func (m *Mark) EndedHold() bool { return m.isCrashHold() && m.ExpiresIn == endedHold }
 
 func suspectHash(leaseKey string) uint64 {
 	h := fnv.New64a()
@@ -105,6 +98,7 @@ func (c *CrashSearch) after(nodeID string, running []*Lease) *CrashSearch {
 		} else {
 			running = suspects
 			next.Deaths, next.NodeID, next.soleDeaths, next.refuted = c.Deaths, c.NodeID, c.soleDeaths, c.refuted
+			next.severalNodes = c.severalNodes || nodeID != c.NodeID
 		}
 	}
 	if next.refuted == maxRefuted || len(running) > maxSuspects {
@@ -140,13 +134,17 @@ func (s *State) noteDeath(sess *Session, reason EndReason) (confirmed bool) {
 	if !died || gaveUp || s.cluster.version < stateversion.CrashHolds || sess.label(CrashHoldLabel) == "off" {
 		return false
 	}
-	if g, _ := s.heldCulprit(); g != nil {
+	c := s.cluster.search
+	if g, _ := s.heldCulprit(); g != nil || c.Waits() && c.Culprit != "" {
 		// The suspect is kept. A new search after every unrelated crash would cost many more deaths.
 		s.endHold("a node died without it")
 		return false
 	}
-	next := s.cluster.search.after(sess.NodeID, s.runningWork(sess))
+	next := c.after(sess.NodeID, s.runningWork(sess))
 	next.Revision, next.appVersion, next.deadline = s.cluster.revision, sess.label("version"), s.cluster.elapsed+searchMemory
+	if next.severalNodes && len(next.workloads) > 0 && (next.Deaths > 2 || s.wasDownAtDeath(c.NodeID, sess)) {
+		next.beginWait(s.cluster.elapsed)
+	}
 	s.setSearch(next)
 	return next.Culprit != ""
 }
@@ -196,7 +194,7 @@ func (s *State) holdCulprit() {
 		Reason: fmt.Sprintf("the process that ran it died %d times in a row, last on node %s", c.Deaths, c.NodeID),
 	})
 	next := *c
-	next.holds, next.deadline = true, s.cluster.elapsed+length
+	next.holds, next.waits, next.deadline = true, false, s.cluster.elapsed+length
 	s.setSearch(&next)
 }
 
@@ -207,35 +205,38 @@ func (s *State) culprit() (*group, string) {
 	return g, workload
 }
 
-// heldCulprit returns the confirmed workload if a hold, even one that is over, pauses it. Otherwise its group is nil.
+// heldCulprit returns the confirmed workload if a hold pauses it. Otherwise its group is nil.
 func (s *State) heldCulprit() (*group, string) {
 	if s.cluster.search == nil {
 		return nil, ""
 	}
 	g, workload := s.culprit()
-	if g == nil || !g.state(workload).pause.isCrashHold() {
+	if g == nil {
+		return nil, ""
+	}
+	if pause := g.state(workload).pause; pause == nil || pause.By != ByCrashHold {
 		return nil, ""
 	}
 	return g, workload
 }
 
-// endHold lets the current hold expire, if there is one and no operator has paused the workload since.
+// endHold resumes the workload that is held, if there is one and no operator has paused the workload since.
 func (s *State) endHold(why string) {
 	c := s.cluster.search
 	if c == nil || !c.holds {
 		return
 	}
 	if g, workload := s.heldCulprit(); g != nil {
-		s.pause(g, &SetPause{Workload: workload, By: ByCrashHold, Reason: why, ExpiresInMs: endedHold.Milliseconds()})
+		s.resume(g, &SetPause{Workload: workload, By: ByCrashHold, Reason: why})
 	}
 	s.noteResumed(c.Culprit)
 }
 
-// noteResumed keeps the search for a while after a hold, so that the next death leads to a longer one.
+// noteResumed follows a hold with a wait for the voters. It keeps the search, so that the next death leads to a longer hold.
 func (s *State) noteResumed(leaseKey string) {
 	if c := s.cluster.search; c != nil && c.holds && c.Culprit == leaseKey {
 		next := *c
-		next.holds, next.deadline = false, s.cluster.elapsed+searchMemory
+		next.beginWait(s.cluster.elapsed)
 		s.setSearch(&next)
 	}
 }
@@ -257,13 +258,15 @@ func (s *State) endHoldAfterDeploy(g *group) {
 	}
 }
 
-// advanceSearch ends a hold or a search whose time is over. The leader also times the pause, but a
+// advanceSearch ends a hold, a wait or a search whose time is over. The leader also times the pause, but a
 // new leader starts that timer anew.
 func (s *State) advanceSearch() {
 	switch c := s.cluster.search; {
 	case c == nil || s.cluster.elapsed < c.deadline:
 	case c.holds:
 		s.endHold("its time is over")
+	case c.waits:
+		s.endWait()
 	default:
 		s.setSearch(nil)
 	}
@@ -277,6 +280,7 @@ func (c *CrashSearch) record() *fsmpb.CrashSearchRecord {
 		Workloads: c.workloads, Singletons: c.singletons, Culprit: c.Culprit,
 		Deaths: uint32(c.Deaths), SoleDeaths: uint32(c.soleDeaths), Refuted: uint32(c.refuted),
 		NodeId: c.NodeID, AppVersion: c.appVersion, Revision: c.Revision, DeadlineNs: int64(c.deadline), Holds: c.holds,
+		SeveralNodes: c.severalNodes, Waits: c.waits,
 	}
 }
 
@@ -288,5 +292,6 @@ func searchOf(r *fsmpb.CrashSearchRecord) *CrashSearch {
 		workloads: r.Workloads, singletons: r.Singletons, Culprit: r.Culprit,
 		Deaths: int(r.Deaths), soleDeaths: int(r.SoleDeaths), refuted: int(r.Refuted),
 		NodeID: r.NodeId, appVersion: r.AppVersion, Revision: r.Revision, deadline: time.Duration(r.DeadlineNs), holds: r.Holds,
+		severalNodes: r.SeveralNodes, waits: r.Waits,
 	}
 }

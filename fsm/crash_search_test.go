@@ -3,7 +3,6 @@ package fsm_test
 import (
 	"encoding/hex"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -32,9 +31,12 @@ func (l *testLog) start(node string, labels map[string]string, keys ...string) (
 	for _, key := range keys {
 		if strings.HasPrefix(key, "s") {
 			l.done(&fsm.Acquire{Key: key, SessionId: open.SessionId, Holder: "runner-1"})
-		} else {
-			l.done(&fsm.MoveWorkload{Group: "g", Workload: key, ToInstance: open.InstanceId})
+			continue
 		}
+		if l.waits(key) {
+			l.resumeSuspects()
+		}
+		l.done(&fsm.MoveWorkload{Group: "g", Workload: key, ToInstance: open.InstanceId})
 	}
 	return open.SessionId
 }
@@ -60,22 +62,18 @@ func (l *testLog) pass(d time.Duration) {
 	l.batch()
 }
 
-// expire clears the hold of w1, which must have ended, as the leader does.
+// expire checks that the hold of w1 has ended, and ends the wait that follows it.
 func (l *testLog) expire() {
 	l.t.Helper()
-	l.wantHold(0, "before it is cleared")
-	marks := slices.Collect(l.state.View().PendingMarks())
-	if len(marks) != 1 || !marks[0].EndedHold() {
-		l.t.Fatalf("the leader has the timers %+v", marks)
-	}
-	l.done(&fsm.SetPause{Group: "g", Workload: "w1", MarkedRevision: marks[0].Revision, Term: l.term})
+	l.wantHold(0, "before the wait")
+	l.resumeSuspects()
 }
 
-// wantHold checks the length of the hold of w1, which is 0 if there is none or it has ended.
+// wantHold checks the length of the hold of w1, which is 0 if there is none.
 func (l *testLog) wantHold(want time.Duration, when string) {
 	l.t.Helper()
 	got, w := time.Duration(0), l.workload("w1")
-	if hold := w.CrashHold(); hold != nil && !hold.EndedHold() {
+	if hold := w.CrashHold(); hold != nil {
 		got = hold.ExpiresIn
 	}
 	if got != want {
@@ -204,7 +202,10 @@ func TestCrashSearch_WhatEndsAHold(t *testing.T) {
 			l.start("a", nil)
 			l.wantHold(time.Minute, "after a restart")
 			end(l)
-			l.expire()
+			l.wantHold(0, "afterwards")
+			if waits := l.waits("w1"); waits != (name == "a death") {
+				t.Errorf("it waits for a voter: %t", waits)
+			}
 		})
 	}
 }
@@ -212,8 +213,8 @@ func TestCrashSearch_WhatEndsAHold(t *testing.T) {
 func TestCrashSearch_ResumeDoesNotWaitForTheLeader(t *testing.T) {
 	l := holdLog(t)
 	l.done(&fsm.SetPause{Group: "g", Workload: "w1", By: "ann"})
-	if pause := l.workload("w1").Pause; pause != nil {
-		t.Errorf("got %+v", pause)
+	if pause := l.workload("w1").Pause; pause != nil || l.waits("w1") {
+		t.Errorf("it is paused by %+v, or waits", pause)
 	}
 }
 
@@ -251,11 +252,17 @@ func TestCrashSearch_SuspectOutlastsDeathsDuringItsHold(t *testing.T) {
 	}
 }
 
-// The entry that ends a hold may also carry an operator's pause, which the leader must not clear.
-func TestCrashSearch_PauseAtTheEndOfAHold(t *testing.T) {
-	l := holdLog(t)
-	l.stamp += int64(time.Minute)
-	l.done(&fsm.SetPause{Group: "g", Workload: "w1", Paused: true, By: "ann"})
+// The entry that begins a hold may also carry an operator's pause, which the leader must not clear.
+func TestCrashSearch_PauseAtTheStartOfAHold(t *testing.T) {
+	l := newSearchLog(t, 16)
+	l.die("a:w1", "b:w1")
+	l.batch(&fsm.Proposal{Commands: []*fsm.Command{
+		fsm.NewCommand(&fsm.CloseSession{SessionId: l.start("c", nil, "w1"), Reason: fsm.CloseCrashed}),
+		fsm.NewCommand(&fsm.SetPause{Group: "g", Workload: "w1", Paused: true, By: "ann"}),
+	}})
+	if l.state.View().CrashSearch().Culprit == "" {
+		t.Fatal("no hold has begun")
+	}
 	if timers := l.last.MarkedWorkloads; len(timers) > 0 {
 		t.Errorf("the leader starts the timers %+v", timers)
 	}

@@ -68,6 +68,8 @@ func checkGroupOp(op Op) error {
 		return checkReportLoads(op)
 	case *ForgetLoads:
 		return checkGroupName(op.Group)
+	case *ResumeSuspects:
+		return first(checkNonZero("term", op.Term), checkNonZero("revision", op.Revision))
 	case *RecordJob:
 		return checkRecordJob(op)
 	case *RecordOverlap:

@@ -19,7 +19,7 @@ type modelWorkload struct {
 
 func (t *model) dumpGroups() (out []string) {
 	if c := t.search; c != nil && len(c.suspects) > 0 {
-		out = append(out, fmt.Sprintf("search %d %s %s", c.deaths, c.node, c.culprit))
+		out = append(out, fmt.Sprintf("search %d %s %s %t", c.deaths, c.node, c.culprit, c.waits))
 	}
 	for _, name := range slices.Sorted(maps.Keys(t.groups)) {
 		g := t.groups[name]
@@ -54,7 +54,7 @@ func (t *model) dumpGroups() (out []string) {
 
 func dumpGroups(v *fsm.View) (out []string) {
 	if c := v.CrashSearch(); c != nil {
-		out = append(out, fmt.Sprintf("search %d %s %s", c.Deaths, c.NodeID, c.Culprit))
+		out = append(out, fmt.Sprintf("search %d %s %s %t", c.Deaths, c.NodeID, c.Culprit, c.Waits()))
 	}
 	for g := range v.Groups() {
 		wanted, members := []string(nil), []string(nil)

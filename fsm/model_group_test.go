@@ -89,6 +89,8 @@ func (t *model) runGroup(op fsm.Op) *modelResult {
 		return modelDone
 	case *fsm.ReportLoads:
 		return t.reportLoads(op)
+	case *fsm.ResumeSuspects:
+		return t.resumeSuspects(op)
 	case *fsm.ForgetLoads:
 		return t.forgetLoads(op)
 	case *fsm.RecordSleep:
@@ -336,7 +338,7 @@ func (t *model) grantable(g *modelGroup, workload string, s *modelSession) fsm.C
 		return fsm.CodeWrongState
 	case !t.wants(g, workload):
 		return fsm.CodeNotFound
-	case !t.declares(m, workload), g.note(workload).paused != 0:
+	case !t.declares(m, workload), g.note(workload).paused != 0, t.delays(fsm.WorkloadKey(g.name, workload)):
 		return fsm.CodeWrongState
 	}
 	return fsm.CodeDone

@@ -39,6 +39,14 @@ func (t *model) setPin(op *fsm.SetPin) *modelResult {
 	return modelDone
 }
 
+func (t *model) unpause(g *modelGroup, workload string) {
+	n, key := g.note(workload), fsm.WorkloadKey(g.name, workload)
+	n.paused, n.failed, n.failures = 0, "", 0
+	t.resumed(key)
+	g.inputs++
+	t.emit("workload.resumed %s 0", key)
+}
+
 func (t *model) setPause(op *fsm.SetPause) *modelResult {
 	if op.MarkedRevision != 0 && op.Term != t.term {
 		return refusal(fsm.CodeWrongState)
@@ -51,14 +59,14 @@ func (t *model) setPause(op *fsm.SetPause) *modelResult {
 	if !op.Paused {
 		switch {
 		case n.paused == 0:
-			return modelDone
 		case op.MarkedRevision != 0 && op.MarkedRevision != n.paused:
 			return refusal(fsm.CodeWrongState)
+		default:
+			t.unpause(g, op.Workload)
 		}
-		n.paused, n.failed, n.failures = 0, "", 0
-		t.resumed(key)
-		g.inputs++
-		t.emit("workload.resumed %s 0", key)
+		if op.MarkedRevision == 0 && t.delays(key) {
+			t.endWait()
+		}
 		return modelDone
 	}
 	if !t.wants(g, op.Workload) {

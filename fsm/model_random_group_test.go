@@ -68,6 +68,9 @@ func (g *generator) groupOp() fsm.Op {
 	if op := g.plannerOp(name); op != nil {
 		return op
 	}
+	if c := t.search; c != nil && (c.waits && g.r.IntN(8) == 0 || g.r.IntN(100) == 0) {
+		return &fsm.ResumeSuspects{Term: g.termOf(), Revision: c.revision + g.r.Uint64N(3)/2}
+	}
 	if t.version >= 16 && g.r.IntN(12) == 0 {
 		if g.r.IntN(4) == 0 {
 			return &fsm.ForgetLoads{Group: name}

@@ -11,10 +11,11 @@ import (
 // This file is the reference model of the search for a workload that kills its process.
 
 type modelSearch struct {
-	suspects              []string
+	suspects, workloads   []string
 	deaths, sole, refuted int
 	node, culprit         string
-	holds                 bool
+	holds, waits, several bool
+	revision              uint64
 	deadline              int64
 }
 
@@ -24,7 +25,7 @@ func (t *model) noteDeath(s *modelSession, reason string) (counted bool) {
 		return false
 	}
 	if c != nil {
-		if g, workload := t.culprit(); g != nil && g.note(workload).paused != 0 && g.note(workload).held {
+		if g, workload := t.culprit(); g != nil && g.note(workload).paused != 0 && g.note(workload).held || c.waits && c.culprit != "" {
 			t.endHold()
 			return false
 		}
@@ -38,6 +39,7 @@ func (t *model) noteDeath(s *modelSession, reason string) (counted bool) {
 	next := modelSearch{suspects: running}
 	if c != nil {
 		next = *c
+		next.several, next.waits = c.several || c.node != s.open.NodeId, false
 		next.suspects = slices.DeleteFunc(slices.Clone(running), func(key string) bool { return !slices.Contains(c.suspects, key) })
 		if len(next.suspects) == 0 {
 			next = modelSearch{suspects: running, refuted: c.refuted + 1}
@@ -53,8 +55,45 @@ func (t *model) noteDeath(s *modelSession, reason string) (counted bool) {
 		next.culprit = next.suspects[0]
 	}
 	next.deaths, next.node, next.deadline = next.deaths+1, s.open.NodeId, t.elapsed+int64(10*time.Minute)
+	next.revision = t.index
 	t.search = &next
+	next.workloads = slices.DeleteFunc(slices.Clone(next.suspects), func(key string) bool { return t.leases[key].group == "" })
+	if next.several && len(next.workloads) > 0 && (next.deaths >= 3 || !t.upFor(c.node, time.Duration(s.open.TtlMs)*time.Millisecond+10*time.Second)) {
+		t.beginWait()
+	}
 	return true
+}
+
+// upFor reports whether the newest boot of a node has had a session for at least d.
+func (t *model) upFor(node string, d time.Duration) bool {
+	var newest *modelSession
+	for _, s := range t.sessions {
+		if s.open.NodeId == node && (newest == nil || s.open.Boot > newest.open.Boot) {
+			newest = s
+		}
+	}
+	return newest != nil && t.stamp-newest.at >= int64(d)
+}
+
+func (t *model) beginWait() {
+	c := t.search
+	c.holds, c.waits, c.deadline = false, true, t.elapsed+int64(time.Minute)*int64(min(c.deaths-1, 6))
+}
+
+func (t *model) endWait() {
+	t.search.waits, t.search.deadline = false, t.elapsed+int64(10*time.Minute)
+}
+
+func (t *model) delays(key string) bool {
+	return t.search != nil && t.search.waits && slices.Contains(t.search.workloads, key)
+}
+
+func (t *model) resumeSuspects(op *fsm.ResumeSuspects) *modelResult {
+	if c := t.search; op.Term != t.term || c == nil || !c.waits || c.revision != op.Revision {
+		return refusal(fsm.CodeWrongState)
+	}
+	t.endWait()
+	return modelDone
 }
 
 func (t *model) culprit() (*modelGroup, string) {
@@ -69,7 +108,7 @@ func (t *model) hold() {
 		t.emit("workload.paused %s 0", c.culprit)
 		t.tell(t.leases[c.culprit], g, fsm.ByPause)
 		g.note(workload).paused, g.note(workload).held = t.index, true
-		c.holds, c.deadline = true, t.elapsed+int64(time.Minute)<<(2*min(2, c.sole-3-c.refuted))
+		c.holds, c.waits, c.deadline = true, false, t.elapsed+int64(time.Minute)<<(2*min(2, c.sole-3-c.refuted))
 	}
 }
 
@@ -77,15 +116,15 @@ func (t *model) endHold() {
 	if t.search == nil || !t.search.holds {
 		return
 	}
-	if g, workload := t.culprit(); g != nil && g.note(workload).held {
-		g.note(workload).paused = t.index
+	if g, workload := t.culprit(); g != nil && g.note(workload).paused != 0 && g.note(workload).held {
+		t.unpause(g, workload)
 	}
 	t.resumed(t.search.culprit)
 }
 
 func (t *model) resumed(key string) {
 	if c := t.search; c != nil && c.holds && c.culprit == key {
-		c.holds, c.deadline = false, t.elapsed+int64(10*time.Minute)
+		t.beginWait()
 	}
 }
 
@@ -94,6 +133,8 @@ func (t *model) advanceSearch() {
 	case c == nil || t.elapsed < c.deadline:
 	case c.holds:
 		t.endHold()
+	case c.waits:
+		t.endWait()
 	default:
 		t.search = nil
 	}

@@ -65,10 +65,11 @@ func (g *loadedGroup) end(s *simCluster) {
 	}
 }
 
-// watch records each hold as a pause of its workload, and counts the moves that loads have caused.
+// watch records each hold, and each wait of a suspect for a voter, as a pause of its workload,
+// and counts the moves that loads have caused.
 func (g *loadedGroup) watch(s *simCluster) {
 	var seen uint64
-	held := map[string]func(){}
+	held, waiting := map[string]func(){}, map[string]func(){}
 	for syncutil.Sleep(s.ctx, 100*time.Millisecond) == nil {
 		v := simSteering{s}.view()
 		if v == nil || v.Revision() <= seen {
@@ -76,6 +77,17 @@ func (g *loadedGroup) watch(s *simCluster) {
 		}
 		events, _ := v.Events(fsm.AfterRevision(seen))
 		seen = v.Revision()
+		for _, workload := range s.cfg.group.names() {
+			key := fsm.WorkloadKey("g", workload)
+			switch waits := v.CrashSearch().Delays(key); {
+			case waits && waiting[key] == nil:
+				waiting[key] = s.r.Kept("pause-workload", key, "wait of "+key)
+				g.totals.Add("waits of suspects", 1)
+			case !waits && waiting[key] != nil:
+				waiting[key]()
+				delete(waiting, key)
+			}
+		}
 		for e := range events {
 			switch {
 			case e.Type == fsm.EventWorkloadPaused && e.Note.By == fsm.ByCrashHold:

@@ -6,6 +6,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/metric"
+	"github.com/miwnode/miwnode/internal/shared/attention"
 )
 
 var (
@@ -20,15 +21,16 @@ var (
 // collectWorkloads counts the paused singletons and the workloads of each group. The number of
 // series does not grow with the number of workloads.
 func (n *Node) collectWorkloads(out metric.Scrape) {
-	out.Add(descPaused, float64(len(maps.Collect(n.View().PausedSingletons()))))
-	for g := range n.View().Groups() {
+	view := n.View()
+	out.Add(descPaused, float64(len(maps.Collect(view.PausedSingletons()))))
+	for g := range view.Groups() {
 		counts, failing := map[fsm.WorkloadStatus]int{}, 0
 		for w := range g.Workloads("") {
 			counts[w.Status]++
 			if w.Failure != nil && w.Pause == nil {
 				failing++
 			}
-			if w.CrashHold() != nil {
+			if attention.CrashHold(view, &w) != "" {
 				out.Add(descCrashHold, 1, w.LeaseKey)
 			}
 		}

@@ -556,6 +556,7 @@ type Command struct {
 	//	*Command_DeleteGroup
 	//	*Command_ReportLoads
 	//	*Command_ForgetLoads
+	//	*Command_ResumeSuspects
 	//	*Command_CreateWorker
 	//	*Command_StartWorker
 	//	*Command_StopWorker
@@ -959,6 +960,15 @@ func (x *Command) GetForgetLoads() *ForgetLoads {
 	return nil
 }
 
+func (x *Command) GetResumeSuspects() *ResumeSuspects {
+	if x != nil {
+		if x, ok := x.Op.(*Command_ResumeSuspects); ok {
+			return x.ResumeSuspects
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetCreateWorker() *CreateWorker {
 	if x != nil {
 		if x, ok := x.Op.(*Command_CreateWorker); ok {
@@ -1265,6 +1275,10 @@ type Command_ForgetLoads struct {
 	ForgetLoads *ForgetLoads `protobuf:"bytes,65,opt,name=forget_loads,json=forgetLoads,proto3,oneof"`
 }
 
+type Command_ResumeSuspects struct {
+	ResumeSuspects *ResumeSuspects `protobuf:"bytes,66,opt,name=resume_suspects,json=resumeSuspects,proto3,oneof"`
+}
+
 type Command_CreateWorker struct {
 	CreateWorker *CreateWorker `protobuf:"bytes,70,opt,name=create_worker,json=createWorker,proto3,oneof"`
 }
@@ -1406,6 +1420,8 @@ func (*Command_DeleteGroup) isCommand_Op() {}
 func (*Command_ReportLoads) isCommand_Op() {}
 
 func (*Command_ForgetLoads) isCommand_Op() {}
+
+func (*Command_ResumeSuspects) isCommand_Op() {}
 
 func (*Command_CreateWorker) isCommand_Op() {}
 
@@ -4128,6 +4144,60 @@ func (x *ForgetLoads) GetGroup() string {
 	return ""
 }
 
+// ResumeSuspects ends the wait of the suspects of a crash search. The leader of the given term proposes
+// it. Since state version 16.
+type ResumeSuspects struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Term          uint64                 `protobuf:"varint,1,opt,name=term,proto3" json:"term,omitempty"`
+	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"` // of the death that began the wait; it is refused after a later one
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResumeSuspects) Reset() {
+	*x = ResumeSuspects{}
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResumeSuspects) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResumeSuspects) ProtoMessage() {}
+
+func (x *ResumeSuspects) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResumeSuspects.ProtoReflect.Descriptor instead.
+func (*ResumeSuspects) Descriptor() ([]byte, []int) {
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *ResumeSuspects) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *ResumeSuspects) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
 // RecordJob records an execution of a job. The outcome "started" opens a run, and the next
 // record under the same token closes it. If the lease ends first, the run is closed as "lost".
 type RecordJob struct {
@@ -4149,7 +4219,7 @@ type RecordJob struct {
 
 func (x *RecordJob) Reset() {
 	*x = RecordJob{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[40]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4161,7 +4231,7 @@ func (x *RecordJob) String() string {
 func (*RecordJob) ProtoMessage() {}
 
 func (x *RecordJob) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[40]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4174,7 +4244,7 @@ func (x *RecordJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordJob.ProtoReflect.Descriptor instead.
 func (*RecordJob) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{40}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RecordJob) GetKey() string {
@@ -4246,7 +4316,7 @@ type JobFailure struct {
 
 func (x *JobFailure) Reset() {
 	*x = JobFailure{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[41]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4258,7 +4328,7 @@ func (x *JobFailure) String() string {
 func (*JobFailure) ProtoMessage() {}
 
 func (x *JobFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[41]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4271,7 +4341,7 @@ func (x *JobFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailure.ProtoReflect.Descriptor instead.
 func (*JobFailure) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{41}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *JobFailure) GetCount() uint32 {
@@ -4317,7 +4387,7 @@ type DefineSchedule struct {
 
 func (x *DefineSchedule) Reset() {
 	*x = DefineSchedule{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[42]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4329,7 +4399,7 @@ func (x *DefineSchedule) String() string {
 func (*DefineSchedule) ProtoMessage() {}
 
 func (x *DefineSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[42]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4342,7 +4412,7 @@ func (x *DefineSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DefineSchedule.ProtoReflect.Descriptor instead.
 func (*DefineSchedule) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{42}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DefineSchedule) GetName() string {
@@ -4399,7 +4469,7 @@ type ClaimSchedule struct {
 
 func (x *ClaimSchedule) Reset() {
 	*x = ClaimSchedule{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[43]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4411,7 +4481,7 @@ func (x *ClaimSchedule) String() string {
 func (*ClaimSchedule) ProtoMessage() {}
 
 func (x *ClaimSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[43]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4424,7 +4494,7 @@ func (x *ClaimSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimSchedule.ProtoReflect.Descriptor instead.
 func (*ClaimSchedule) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{43}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ClaimSchedule) GetName() string {
@@ -4496,7 +4566,7 @@ type TriggerSchedule struct {
 
 func (x *TriggerSchedule) Reset() {
 	*x = TriggerSchedule{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[44]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4508,7 +4578,7 @@ func (x *TriggerSchedule) String() string {
 func (*TriggerSchedule) ProtoMessage() {}
 
 func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[44]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4521,7 +4591,7 @@ func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSchedule.ProtoReflect.Descriptor instead.
 func (*TriggerSchedule) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{44}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *TriggerSchedule) GetName() string {
@@ -4557,7 +4627,7 @@ type DeleteSchedule struct {
 
 func (x *DeleteSchedule) Reset() {
 	*x = DeleteSchedule{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[45]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4569,7 +4639,7 @@ func (x *DeleteSchedule) String() string {
 func (*DeleteSchedule) ProtoMessage() {}
 
 func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[45]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4582,7 +4652,7 @@ func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSchedule.ProtoReflect.Descriptor instead.
 func (*DeleteSchedule) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{45}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *DeleteSchedule) GetName() string {
@@ -4632,7 +4702,7 @@ type ScheduleState struct {
 
 func (x *ScheduleState) Reset() {
 	*x = ScheduleState{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[46]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4644,7 +4714,7 @@ func (x *ScheduleState) String() string {
 func (*ScheduleState) ProtoMessage() {}
 
 func (x *ScheduleState) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[46]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4657,7 +4727,7 @@ func (x *ScheduleState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleState.ProtoReflect.Descriptor instead.
 func (*ScheduleState) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{46}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ScheduleState) GetExpression() string {
@@ -4804,7 +4874,7 @@ type SkipPeriod struct {
 
 func (x *SkipPeriod) Reset() {
 	*x = SkipPeriod{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[47]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4816,7 +4886,7 @@ func (x *SkipPeriod) String() string {
 func (*SkipPeriod) ProtoMessage() {}
 
 func (x *SkipPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[47]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4829,7 +4899,7 @@ func (x *SkipPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SkipPeriod.ProtoReflect.Descriptor instead.
 func (*SkipPeriod) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{47}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SkipPeriod) GetAfter() int64 {
@@ -4863,7 +4933,7 @@ type ScheduledRun struct {
 
 func (x *ScheduledRun) Reset() {
 	*x = ScheduledRun{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[48]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4875,7 +4945,7 @@ func (x *ScheduledRun) String() string {
 func (*ScheduledRun) ProtoMessage() {}
 
 func (x *ScheduledRun) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[48]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4888,7 +4958,7 @@ func (x *ScheduledRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduledRun.ProtoReflect.Descriptor instead.
 func (*ScheduledRun) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{48}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ScheduledRun) GetDue() int64 {
@@ -4965,7 +5035,7 @@ type RecordOverlap struct {
 
 func (x *RecordOverlap) Reset() {
 	*x = RecordOverlap{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[49]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4977,7 +5047,7 @@ func (x *RecordOverlap) String() string {
 func (*RecordOverlap) ProtoMessage() {}
 
 func (x *RecordOverlap) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[49]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4990,7 +5060,7 @@ func (x *RecordOverlap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordOverlap.ProtoReflect.Descriptor instead.
 func (*RecordOverlap) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{49}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RecordOverlap) GetKey() string {
@@ -5063,7 +5133,7 @@ type RecordSleep struct {
 
 func (x *RecordSleep) Reset() {
 	*x = RecordSleep{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[50]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5075,7 +5145,7 @@ func (x *RecordSleep) String() string {
 func (*RecordSleep) ProtoMessage() {}
 
 func (x *RecordSleep) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[50]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5088,7 +5158,7 @@ func (x *RecordSleep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordSleep.ProtoReflect.Descriptor instead.
 func (*RecordSleep) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{50}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RecordSleep) GetKey() string {
@@ -5130,7 +5200,7 @@ type RecordRuns struct {
 
 func (x *RecordRuns) Reset() {
 	*x = RecordRuns{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[51]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5142,7 +5212,7 @@ func (x *RecordRuns) String() string {
 func (*RecordRuns) ProtoMessage() {}
 
 func (x *RecordRuns) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[51]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5155,7 +5225,7 @@ func (x *RecordRuns) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordRuns.ProtoReflect.Descriptor instead.
 func (*RecordRuns) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{51}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RecordRuns) GetGrants() []*GrantRuns {
@@ -5177,7 +5247,7 @@ type GrantRuns struct {
 
 func (x *GrantRuns) Reset() {
 	*x = GrantRuns{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[52]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5189,7 +5259,7 @@ func (x *GrantRuns) String() string {
 func (*GrantRuns) ProtoMessage() {}
 
 func (x *GrantRuns) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[52]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5202,7 +5272,7 @@ func (x *GrantRuns) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantRuns.ProtoReflect.Descriptor instead.
 func (*GrantRuns) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{52}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *GrantRuns) GetKey() string {
@@ -5240,7 +5310,7 @@ type RunTimes struct {
 
 func (x *RunTimes) Reset() {
 	*x = RunTimes{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[53]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5252,7 +5322,7 @@ func (x *RunTimes) String() string {
 func (*RunTimes) ProtoMessage() {}
 
 func (x *RunTimes) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[53]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5265,7 +5335,7 @@ func (x *RunTimes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunTimes.ProtoReflect.Descriptor instead.
 func (*RunTimes) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{53}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RunTimes) GetStarted() *Instant {
@@ -5308,7 +5378,7 @@ type Instant struct {
 
 func (x *Instant) Reset() {
 	*x = Instant{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[54]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5320,7 +5390,7 @@ func (x *Instant) String() string {
 func (*Instant) ProtoMessage() {}
 
 func (x *Instant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[54]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5333,7 +5403,7 @@ func (x *Instant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Instant.ProtoReflect.Descriptor instead.
 func (*Instant) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{54}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Instant) GetClock() uint64 {
@@ -5370,7 +5440,7 @@ type RecordStuck struct {
 
 func (x *RecordStuck) Reset() {
 	*x = RecordStuck{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[55]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5382,7 +5452,7 @@ func (x *RecordStuck) String() string {
 func (*RecordStuck) ProtoMessage() {}
 
 func (x *RecordStuck) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[55]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5395,7 +5465,7 @@ func (x *RecordStuck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordStuck.ProtoReflect.Descriptor instead.
 func (*RecordStuck) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{55}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RecordStuck) GetKey() string {
@@ -5438,7 +5508,7 @@ type DeleteGroup struct {
 
 func (x *DeleteGroup) Reset() {
 	*x = DeleteGroup{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[56]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5450,7 +5520,7 @@ func (x *DeleteGroup) String() string {
 func (*DeleteGroup) ProtoMessage() {}
 
 func (x *DeleteGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[56]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5463,7 +5533,7 @@ func (x *DeleteGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGroup.ProtoReflect.Descriptor instead.
 func (*DeleteGroup) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{56}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DeleteGroup) GetGroup() string {
@@ -5502,7 +5572,7 @@ type CreateWorker struct {
 
 func (x *CreateWorker) Reset() {
 	*x = CreateWorker{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[57]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5514,7 +5584,7 @@ func (x *CreateWorker) String() string {
 func (*CreateWorker) ProtoMessage() {}
 
 func (x *CreateWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[57]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5527,7 +5597,7 @@ func (x *CreateWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateWorker.ProtoReflect.Descriptor instead.
 func (*CreateWorker) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{57}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *CreateWorker) GetWorkerId() string {
@@ -5634,7 +5704,7 @@ type StartWorker struct {
 
 func (x *StartWorker) Reset() {
 	*x = StartWorker{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[58]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5646,7 +5716,7 @@ func (x *StartWorker) String() string {
 func (*StartWorker) ProtoMessage() {}
 
 func (x *StartWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[58]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5659,7 +5729,7 @@ func (x *StartWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartWorker.ProtoReflect.Descriptor instead.
 func (*StartWorker) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{58}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *StartWorker) GetWorkerId() string {
@@ -5695,7 +5765,7 @@ type StopWorker struct {
 
 func (x *StopWorker) Reset() {
 	*x = StopWorker{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[59]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5707,7 +5777,7 @@ func (x *StopWorker) String() string {
 func (*StopWorker) ProtoMessage() {}
 
 func (x *StopWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[59]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5720,7 +5790,7 @@ func (x *StopWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopWorker.ProtoReflect.Descriptor instead.
 func (*StopWorker) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{59}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *StopWorker) GetWorkerId() string {
@@ -5760,7 +5830,7 @@ type ReloadWorker struct {
 
 func (x *ReloadWorker) Reset() {
 	*x = ReloadWorker{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[60]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5772,7 +5842,7 @@ func (x *ReloadWorker) String() string {
 func (*ReloadWorker) ProtoMessage() {}
 
 func (x *ReloadWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[60]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5785,7 +5855,7 @@ func (x *ReloadWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReloadWorker.ProtoReflect.Descriptor instead.
 func (*ReloadWorker) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{60}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ReloadWorker) GetWorkerId() string {
@@ -5846,7 +5916,7 @@ type WorkerSettingsChange struct {
 
 func (x *WorkerSettingsChange) Reset() {
 	*x = WorkerSettingsChange{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[61]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5858,7 +5928,7 @@ func (x *WorkerSettingsChange) String() string {
 func (*WorkerSettingsChange) ProtoMessage() {}
 
 func (x *WorkerSettingsChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[61]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5871,7 +5941,7 @@ func (x *WorkerSettingsChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerSettingsChange.ProtoReflect.Descriptor instead.
 func (*WorkerSettingsChange) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{61}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *WorkerSettingsChange) GetSetArgs() bool {
@@ -5934,7 +6004,7 @@ type DeleteWorker struct {
 
 func (x *DeleteWorker) Reset() {
 	*x = DeleteWorker{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[62]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5946,7 +6016,7 @@ func (x *DeleteWorker) String() string {
 func (*DeleteWorker) ProtoMessage() {}
 
 func (x *DeleteWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[62]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5959,7 +6029,7 @@ func (x *DeleteWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteWorker.ProtoReflect.Descriptor instead.
 func (*DeleteWorker) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{62}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *DeleteWorker) GetWorkerId() string {
@@ -5996,7 +6066,7 @@ type SetWorkerTags struct {
 
 func (x *SetWorkerTags) Reset() {
 	*x = SetWorkerTags{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[63]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6008,7 +6078,7 @@ func (x *SetWorkerTags) String() string {
 func (*SetWorkerTags) ProtoMessage() {}
 
 func (x *SetWorkerTags) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[63]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6021,7 +6091,7 @@ func (x *SetWorkerTags) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetWorkerTags.ProtoReflect.Descriptor instead.
 func (*SetWorkerTags) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{63}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SetWorkerTags) GetWorkerId() string {
@@ -6063,7 +6133,7 @@ type BeginLoad struct {
 
 func (x *BeginLoad) Reset() {
 	*x = BeginLoad{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[64]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6075,7 +6145,7 @@ func (x *BeginLoad) String() string {
 func (*BeginLoad) ProtoMessage() {}
 
 func (x *BeginLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[64]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6088,7 +6158,7 @@ func (x *BeginLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginLoad.ProtoReflect.Descriptor instead.
 func (*BeginLoad) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{64}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *BeginLoad) GetWorkerId() string {
@@ -6122,7 +6192,7 @@ type FinishLoad struct {
 
 func (x *FinishLoad) Reset() {
 	*x = FinishLoad{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[65]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6134,7 +6204,7 @@ func (x *FinishLoad) String() string {
 func (*FinishLoad) ProtoMessage() {}
 
 func (x *FinishLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[65]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6147,7 +6217,7 @@ func (x *FinishLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishLoad.ProtoReflect.Descriptor instead.
 func (*FinishLoad) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{65}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *FinishLoad) GetWorkerId() string {
@@ -6221,7 +6291,7 @@ type FinishRun struct {
 
 func (x *FinishRun) Reset() {
 	*x = FinishRun{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[66]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6233,7 +6303,7 @@ func (x *FinishRun) String() string {
 func (*FinishRun) ProtoMessage() {}
 
 func (x *FinishRun) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[66]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6246,7 +6316,7 @@ func (x *FinishRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRun.ProtoReflect.Descriptor instead.
 func (*FinishRun) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{66}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *FinishRun) GetWorkerId() string {
@@ -6313,7 +6383,7 @@ type PutCheckpoint struct {
 
 func (x *PutCheckpoint) Reset() {
 	*x = PutCheckpoint{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[67]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6325,7 +6395,7 @@ func (x *PutCheckpoint) String() string {
 func (*PutCheckpoint) ProtoMessage() {}
 
 func (x *PutCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[67]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6338,7 +6408,7 @@ func (x *PutCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutCheckpoint.ProtoReflect.Descriptor instead.
 func (*PutCheckpoint) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{67}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *PutCheckpoint) GetKey() string {
@@ -6393,7 +6463,7 @@ type DeleteCheckpoint struct {
 
 func (x *DeleteCheckpoint) Reset() {
 	*x = DeleteCheckpoint{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[68]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6405,7 +6475,7 @@ func (x *DeleteCheckpoint) String() string {
 func (*DeleteCheckpoint) ProtoMessage() {}
 
 func (x *DeleteCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[68]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6418,7 +6488,7 @@ func (x *DeleteCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpoint.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpoint) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{68}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *DeleteCheckpoint) GetKey() string {
@@ -6448,7 +6518,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[69]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6460,7 +6530,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[69]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6473,7 +6543,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{69}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Result) GetCode() uint32 {
@@ -6575,7 +6645,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[70]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6587,7 +6657,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[70]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6600,7 +6670,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{70}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Record) GetRecord() isRecord_Record {
@@ -6915,7 +6985,7 @@ type ClusterRecord struct {
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[71]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6927,7 +6997,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[71]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6940,7 +7010,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{71}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ClusterRecord) GetClusterId() string {
@@ -7069,13 +7139,15 @@ type CrashSearchRecord struct {
 	Revision      uint64                 `protobuf:"varint,9,opt,name=revision,proto3" json:"revision,omitempty"`
 	DeadlineNs    int64                  `protobuf:"varint,10,opt,name=deadline_ns,json=deadlineNs,proto3" json:"deadline_ns,omitempty"` // compared with ClusterRecord.elapsed_ns
 	Holds         bool                   `protobuf:"varint,11,opt,name=holds,proto3" json:"holds,omitempty"`
+	SeveralNodes  bool                   `protobuf:"varint,12,opt,name=several_nodes,json=severalNodes,proto3" json:"several_nodes,omitempty"`
+	Waits         bool                   `protobuf:"varint,13,opt,name=waits,proto3" json:"waits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CrashSearchRecord) Reset() {
 	*x = CrashSearchRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[72]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7087,7 +7159,7 @@ func (x *CrashSearchRecord) String() string {
 func (*CrashSearchRecord) ProtoMessage() {}
 
 func (x *CrashSearchRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[72]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7100,7 +7172,7 @@ func (x *CrashSearchRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CrashSearchRecord.ProtoReflect.Descriptor instead.
 func (*CrashSearchRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{72}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *CrashSearchRecord) GetWorkloads() []uint64 {
@@ -7180,6 +7252,20 @@ func (x *CrashSearchRecord) GetHolds() bool {
 	return false
 }
 
+func (x *CrashSearchRecord) GetSeveralNodes() bool {
+	if x != nil {
+		return x.SeveralNodes
+	}
+	return false
+}
+
+func (x *CrashSearchRecord) GetWaits() bool {
+	if x != nil {
+		return x.Waits
+	}
+	return false
+}
+
 type RivalRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -7190,7 +7276,7 @@ type RivalRecord struct {
 
 func (x *RivalRecord) Reset() {
 	*x = RivalRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[73]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7202,7 +7288,7 @@ func (x *RivalRecord) String() string {
 func (*RivalRecord) ProtoMessage() {}
 
 func (x *RivalRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[73]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7215,7 +7301,7 @@ func (x *RivalRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RivalRecord.ProtoReflect.Descriptor instead.
 func (*RivalRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{73}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RivalRecord) GetClusterId() string {
@@ -7245,7 +7331,7 @@ type MarkRecord struct {
 
 func (x *MarkRecord) Reset() {
 	*x = MarkRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[74]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7257,7 +7343,7 @@ func (x *MarkRecord) String() string {
 func (*MarkRecord) ProtoMessage() {}
 
 func (x *MarkRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[74]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7270,7 +7356,7 @@ func (x *MarkRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkRecord.ProtoReflect.Descriptor instead.
 func (*MarkRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{74}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *MarkRecord) GetRevision() uint64 {
@@ -7324,7 +7410,7 @@ type SessionRecord struct {
 
 func (x *SessionRecord) Reset() {
 	*x = SessionRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[75]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7336,7 +7422,7 @@ func (x *SessionRecord) String() string {
 func (*SessionRecord) ProtoMessage() {}
 
 func (x *SessionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[75]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7349,7 +7435,7 @@ func (x *SessionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRecord.ProtoReflect.Descriptor instead.
 func (*SessionRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{75}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *SessionRecord) GetOpen() *OpenSession {
@@ -7441,7 +7527,7 @@ type LeaseRecord struct {
 
 func (x *LeaseRecord) Reset() {
 	*x = LeaseRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[76]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7453,7 +7539,7 @@ func (x *LeaseRecord) String() string {
 func (*LeaseRecord) ProtoMessage() {}
 
 func (x *LeaseRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[76]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7466,7 +7552,7 @@ func (x *LeaseRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseRecord.ProtoReflect.Descriptor instead.
 func (*LeaseRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{76}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *LeaseRecord) GetKey() string {
@@ -7655,7 +7741,7 @@ type StuckRecord struct {
 
 func (x *StuckRecord) Reset() {
 	*x = StuckRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[77]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7667,7 +7753,7 @@ func (x *StuckRecord) String() string {
 func (*StuckRecord) ProtoMessage() {}
 
 func (x *StuckRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[77]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7680,7 +7766,7 @@ func (x *StuckRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StuckRecord.ProtoReflect.Descriptor instead.
 func (*StuckRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{77}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *StuckRecord) GetRevision() uint64 {
@@ -7723,7 +7809,7 @@ type WaiterRecord struct {
 
 func (x *WaiterRecord) Reset() {
 	*x = WaiterRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[78]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7735,7 +7821,7 @@ func (x *WaiterRecord) String() string {
 func (*WaiterRecord) ProtoMessage() {}
 
 func (x *WaiterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[78]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7748,7 +7834,7 @@ func (x *WaiterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaiterRecord.ProtoReflect.Descriptor instead.
 func (*WaiterRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{78}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *WaiterRecord) GetKey() string {
@@ -7840,7 +7926,7 @@ type ClientRecord struct {
 
 func (x *ClientRecord) Reset() {
 	*x = ClientRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[79]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7852,7 +7938,7 @@ func (x *ClientRecord) String() string {
 func (*ClientRecord) ProtoMessage() {}
 
 func (x *ClientRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[79]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7865,7 +7951,7 @@ func (x *ClientRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientRecord.ProtoReflect.Descriptor instead.
 func (*ClientRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{79}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ClientRecord) GetNodeId() string {
@@ -7911,7 +7997,7 @@ type SeqResult struct {
 
 func (x *SeqResult) Reset() {
 	*x = SeqResult{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[80]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7923,7 +8009,7 @@ func (x *SeqResult) String() string {
 func (*SeqResult) ProtoMessage() {}
 
 func (x *SeqResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[80]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7936,7 +8022,7 @@ func (x *SeqResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeqResult.ProtoReflect.Descriptor instead.
 func (*SeqResult) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{80}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *SeqResult) GetSeq() uint64 {
@@ -7989,7 +8075,7 @@ type KeyedRecord struct {
 
 func (x *KeyedRecord) Reset() {
 	*x = KeyedRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[81]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8001,7 +8087,7 @@ func (x *KeyedRecord) String() string {
 func (*KeyedRecord) ProtoMessage() {}
 
 func (x *KeyedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[81]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8014,7 +8100,7 @@ func (x *KeyedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyedRecord.ProtoReflect.Descriptor instead.
 func (*KeyedRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{81}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *KeyedRecord) GetKey() string {
@@ -8090,7 +8176,7 @@ type EventRecord struct {
 
 func (x *EventRecord) Reset() {
 	*x = EventRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[82]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8102,7 +8188,7 @@ func (x *EventRecord) String() string {
 func (*EventRecord) ProtoMessage() {}
 
 func (x *EventRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[82]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8115,7 +8201,7 @@ func (x *EventRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventRecord.ProtoReflect.Descriptor instead.
 func (*EventRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{82}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *EventRecord) GetRevision() uint64 {
@@ -8244,7 +8330,7 @@ type WorkerNoteRecord struct {
 
 func (x *WorkerNoteRecord) Reset() {
 	*x = WorkerNoteRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[83]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8256,7 +8342,7 @@ func (x *WorkerNoteRecord) String() string {
 func (*WorkerNoteRecord) ProtoMessage() {}
 
 func (x *WorkerNoteRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[83]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8269,7 +8355,7 @@ func (x *WorkerNoteRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerNoteRecord.ProtoReflect.Descriptor instead.
 func (*WorkerNoteRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{83}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *WorkerNoteRecord) GetName() string {
@@ -8331,7 +8417,7 @@ type LedgerRecord struct {
 
 func (x *LedgerRecord) Reset() {
 	*x = LedgerRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[84]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8343,7 +8429,7 @@ func (x *LedgerRecord) String() string {
 func (*LedgerRecord) ProtoMessage() {}
 
 func (x *LedgerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[84]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8356,7 +8442,7 @@ func (x *LedgerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LedgerRecord.ProtoReflect.Descriptor instead.
 func (*LedgerRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{84}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *LedgerRecord) GetKey() string {
@@ -8482,7 +8568,7 @@ type PauseRecord struct {
 
 func (x *PauseRecord) Reset() {
 	*x = PauseRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[85]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8494,7 +8580,7 @@ func (x *PauseRecord) String() string {
 func (*PauseRecord) ProtoMessage() {}
 
 func (x *PauseRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[85]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8507,7 +8593,7 @@ func (x *PauseRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRecord.ProtoReflect.Descriptor instead.
 func (*PauseRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{85}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *PauseRecord) GetKey() string {
@@ -8533,7 +8619,7 @@ type EndRecord struct {
 
 func (x *EndRecord) Reset() {
 	*x = EndRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[86]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8545,7 +8631,7 @@ func (x *EndRecord) String() string {
 func (*EndRecord) ProtoMessage() {}
 
 func (x *EndRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[86]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8558,7 +8644,7 @@ func (x *EndRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecord.ProtoReflect.Descriptor instead.
 func (*EndRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{86}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *EndRecord) GetRecords() uint64 {
@@ -8583,7 +8669,7 @@ type CatalogRecord struct {
 
 func (x *CatalogRecord) Reset() {
 	*x = CatalogRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[87]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8595,7 +8681,7 @@ func (x *CatalogRecord) String() string {
 func (*CatalogRecord) ProtoMessage() {}
 
 func (x *CatalogRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[87]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8608,7 +8694,7 @@ func (x *CatalogRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogRecord.ProtoReflect.Descriptor instead.
 func (*CatalogRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{87}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *CatalogRecord) GetPut() *PutCatalog {
@@ -8679,7 +8765,7 @@ type GroupRecord struct {
 
 func (x *GroupRecord) Reset() {
 	*x = GroupRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[88]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8691,7 +8777,7 @@ func (x *GroupRecord) String() string {
 func (*GroupRecord) ProtoMessage() {}
 
 func (x *GroupRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[88]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8704,7 +8790,7 @@ func (x *GroupRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupRecord.ProtoReflect.Descriptor instead.
 func (*GroupRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{88}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *GroupRecord) GetName() string {
@@ -8846,7 +8932,7 @@ type MemberRecord struct {
 
 func (x *MemberRecord) Reset() {
 	*x = MemberRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[89]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8858,7 +8944,7 @@ func (x *MemberRecord) String() string {
 func (*MemberRecord) ProtoMessage() {}
 
 func (x *MemberRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[89]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8871,7 +8957,7 @@ func (x *MemberRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberRecord.ProtoReflect.Descriptor instead.
 func (*MemberRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{89}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *MemberRecord) GetJoin() *JoinGroup {
@@ -8922,7 +9008,7 @@ type FailureRecord struct {
 
 func (x *FailureRecord) Reset() {
 	*x = FailureRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[90]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8934,7 +9020,7 @@ func (x *FailureRecord) String() string {
 func (*FailureRecord) ProtoMessage() {}
 
 func (x *FailureRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[90]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8947,7 +9033,7 @@ func (x *FailureRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureRecord.ProtoReflect.Descriptor instead.
 func (*FailureRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{90}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *FailureRecord) GetInstanceId() string {
@@ -9000,7 +9086,7 @@ type LastOwnerRecord struct {
 
 func (x *LastOwnerRecord) Reset() {
 	*x = LastOwnerRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[91]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9012,7 +9098,7 @@ func (x *LastOwnerRecord) String() string {
 func (*LastOwnerRecord) ProtoMessage() {}
 
 func (x *LastOwnerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[91]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9025,7 +9111,7 @@ func (x *LastOwnerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastOwnerRecord.ProtoReflect.Descriptor instead.
 func (*LastOwnerRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{91}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *LastOwnerRecord) GetInstanceId() string {
@@ -9093,7 +9179,7 @@ type WorkloadRecord struct {
 
 func (x *WorkloadRecord) Reset() {
 	*x = WorkloadRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[92]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9105,7 +9191,7 @@ func (x *WorkloadRecord) String() string {
 func (*WorkloadRecord) ProtoMessage() {}
 
 func (x *WorkloadRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[92]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9118,7 +9204,7 @@ func (x *WorkloadRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadRecord.ProtoReflect.Descriptor instead.
 func (*WorkloadRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{92}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *WorkloadRecord) GetKey() string {
@@ -9187,7 +9273,7 @@ type LoadRecord struct {
 
 func (x *LoadRecord) Reset() {
 	*x = LoadRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[93]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9199,7 +9285,7 @@ func (x *LoadRecord) String() string {
 func (*LoadRecord) ProtoMessage() {}
 
 func (x *LoadRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[93]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9212,7 +9298,7 @@ func (x *LoadRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadRecord.ProtoReflect.Descriptor instead.
 func (*LoadRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{93}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *LoadRecord) GetRate() float64 {
@@ -9248,7 +9334,7 @@ type JobRunRecord struct {
 
 func (x *JobRunRecord) Reset() {
 	*x = JobRunRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[94]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9260,7 +9346,7 @@ func (x *JobRunRecord) String() string {
 func (*JobRunRecord) ProtoMessage() {}
 
 func (x *JobRunRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[94]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9273,7 +9359,7 @@ func (x *JobRunRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRunRecord.ProtoReflect.Descriptor instead.
 func (*JobRunRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{94}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *JobRunRecord) GetAt() int64 {
@@ -9372,7 +9458,7 @@ type JobRecord struct {
 
 func (x *JobRecord) Reset() {
 	*x = JobRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[95]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9384,7 +9470,7 @@ func (x *JobRecord) String() string {
 func (*JobRecord) ProtoMessage() {}
 
 func (x *JobRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[95]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9397,7 +9483,7 @@ func (x *JobRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRecord.ProtoReflect.Descriptor instead.
 func (*JobRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{95}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *JobRecord) GetKey() string {
@@ -9490,7 +9576,7 @@ type SourceRecord struct {
 
 func (x *SourceRecord) Reset() {
 	*x = SourceRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[96]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9502,7 +9588,7 @@ func (x *SourceRecord) String() string {
 func (*SourceRecord) ProtoMessage() {}
 
 func (x *SourceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[96]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9515,7 +9601,7 @@ func (x *SourceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceRecord.ProtoReflect.Descriptor instead.
 func (*SourceRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{96}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *SourceRecord) GetText() string {
@@ -9563,7 +9649,7 @@ type WorkerErrorRecord struct {
 
 func (x *WorkerErrorRecord) Reset() {
 	*x = WorkerErrorRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[97]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9575,7 +9661,7 @@ func (x *WorkerErrorRecord) String() string {
 func (*WorkerErrorRecord) ProtoMessage() {}
 
 func (x *WorkerErrorRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[97]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9588,7 +9674,7 @@ func (x *WorkerErrorRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerErrorRecord.ProtoReflect.Descriptor instead.
 func (*WorkerErrorRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{97}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *WorkerErrorRecord) GetType() string {
@@ -9639,7 +9725,7 @@ type WorkerRecord struct {
 
 func (x *WorkerRecord) Reset() {
 	*x = WorkerRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[98]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9651,7 +9737,7 @@ func (x *WorkerRecord) String() string {
 func (*WorkerRecord) ProtoMessage() {}
 
 func (x *WorkerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[98]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9664,7 +9750,7 @@ func (x *WorkerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerRecord.ProtoReflect.Descriptor instead.
 func (*WorkerRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{98}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *WorkerRecord) GetWorkerId() string {
@@ -9861,7 +9947,7 @@ type WorkerSettingsRecord struct {
 
 func (x *WorkerSettingsRecord) Reset() {
 	*x = WorkerSettingsRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[99]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9873,7 +9959,7 @@ func (x *WorkerSettingsRecord) String() string {
 func (*WorkerSettingsRecord) ProtoMessage() {}
 
 func (x *WorkerSettingsRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[99]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9886,7 +9972,7 @@ func (x *WorkerSettingsRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerSettingsRecord.ProtoReflect.Descriptor instead.
 func (*WorkerSettingsRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{99}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *WorkerSettingsRecord) GetArgs() []string {
@@ -9933,7 +10019,7 @@ type CheckpointRecord struct {
 
 func (x *CheckpointRecord) Reset() {
 	*x = CheckpointRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[100]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9945,7 +10031,7 @@ func (x *CheckpointRecord) String() string {
 func (*CheckpointRecord) ProtoMessage() {}
 
 func (x *CheckpointRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[100]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9958,7 +10044,7 @@ func (x *CheckpointRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRecord.ProtoReflect.Descriptor instead.
 func (*CheckpointRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{100}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *CheckpointRecord) GetKey() string {
@@ -10030,7 +10116,7 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\x04boot\x18\x02 \x01(\x04R\x04boot\x12\x1b\n" +
 	"\tlow_water\x18\x03 \x01(\x04R\blowWater\x123\n" +
 	"\bcommands\x18\x04 \x03(\v2\x17.miwnode.fsm.v1.CommandR\bcommands\x12\x18\n" +
-	"\aversion\x18\x05 \x01(\rR\aversion\"\x8f\x1c\n" +
+	"\aversion\x18\x05 \x01(\rR\aversion\"\xda\x1c\n" +
 	"\aCommand\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\x12)\n" +
@@ -10081,7 +10167,8 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\frecord_stuck\x18> \x01(\v2\x1b.miwnode.fsm.v1.RecordStuckH\x00R\vrecordStuck\x12@\n" +
 	"\fdelete_group\x18? \x01(\v2\x1b.miwnode.fsm.v1.DeleteGroupH\x00R\vdeleteGroup\x12@\n" +
 	"\freport_loads\x18@ \x01(\v2\x1b.miwnode.fsm.v1.ReportLoadsH\x00R\vreportLoads\x12@\n" +
-	"\fforget_loads\x18A \x01(\v2\x1b.miwnode.fsm.v1.ForgetLoadsH\x00R\vforgetLoads\x12C\n" +
+	"\fforget_loads\x18A \x01(\v2\x1b.miwnode.fsm.v1.ForgetLoadsH\x00R\vforgetLoads\x12I\n" +
+	"\x0fresume_suspects\x18B \x01(\v2\x1e.miwnode.fsm.v1.ResumeSuspectsH\x00R\x0eresumeSuspects\x12C\n" +
 	"\rcreate_worker\x18F \x01(\v2\x1c.miwnode.fsm.v1.CreateWorkerH\x00R\fcreateWorker\x12@\n" +
 	"\fstart_worker\x18G \x01(\v2\x1b.miwnode.fsm.v1.StartWorkerH\x00R\vstartWorker\x12=\n" +
 	"\vstop_worker\x18H \x01(\v2\x1a.miwnode.fsm.v1.StopWorkerH\x00R\n" +
@@ -10330,7 +10417,10 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\n" +
 	"bursty_for\x18\x04 \x01(\rR\tburstyFor\"#\n" +
 	"\vForgetLoads\x12\x14\n" +
-	"\x05group\x18\x01 \x01(\tR\x05group\"\xff\x01\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\"@\n" +
+	"\x0eResumeSuspects\x12\x12\n" +
+	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\xff\x01\n" +
 	"\tRecordJob\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1b\n" +
 	"\tlease_key\x18\x02 \x01(\tR\bleaseKey\x12\x14\n" +
@@ -10593,7 +10683,7 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"grantBarMs\x12(\n" +
 	"\x10grant_bar_reason\x18\x0e \x01(\tR\x0egrantBarReason\x123\n" +
 	"\x06rivals\x18\x0f \x03(\v2\x1b.miwnode.fsm.v1.RivalRecordR\x06rivals\x12D\n" +
-	"\fcrash_search\x18\x10 \x01(\v2!.miwnode.fsm.v1.CrashSearchRecordR\vcrashSearch\"\xcb\x02\n" +
+	"\fcrash_search\x18\x10 \x01(\v2!.miwnode.fsm.v1.CrashSearchRecordR\vcrashSearch\"\x86\x03\n" +
 	"\x11CrashSearchRecord\x12\x1c\n" +
 	"\tworkloads\x18\x01 \x03(\x06R\tworkloads\x12\x1e\n" +
 	"\n" +
@@ -10611,7 +10701,9 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\vdeadline_ns\x18\n" +
 	" \x01(\x03R\n" +
 	"deadlineNs\x12\x14\n" +
-	"\x05holds\x18\v \x01(\bR\x05holds\"M\n" +
+	"\x05holds\x18\v \x01(\bR\x05holds\x12#\n" +
+	"\rseveral_nodes\x18\f \x01(\bR\fseveralNodes\x12\x14\n" +
+	"\x05waits\x18\r \x01(\bR\x05waits\"M\n" +
 	"\vRivalRecord\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1f\n" +
@@ -10969,7 +11061,7 @@ func file_internal_pb_fsmpb_fsm_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_pb_fsmpb_fsm_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_internal_pb_fsmpb_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
+var file_internal_pb_fsmpb_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 102)
 var file_internal_pb_fsmpb_fsm_proto_goTypes = []any{
 	(MemberChange)(0),            // 0: miwnode.fsm.v1.MemberChange
 	(EndReason)(0),               // 1: miwnode.fsm.v1.EndReason
@@ -11017,67 +11109,68 @@ var file_internal_pb_fsmpb_fsm_proto_goTypes = []any{
 	(*ReportLoads)(nil),          // 43: miwnode.fsm.v1.ReportLoads
 	(*LoadReport)(nil),           // 44: miwnode.fsm.v1.LoadReport
 	(*ForgetLoads)(nil),          // 45: miwnode.fsm.v1.ForgetLoads
-	(*RecordJob)(nil),            // 46: miwnode.fsm.v1.RecordJob
-	(*JobFailure)(nil),           // 47: miwnode.fsm.v1.JobFailure
-	(*DefineSchedule)(nil),       // 48: miwnode.fsm.v1.DefineSchedule
-	(*ClaimSchedule)(nil),        // 49: miwnode.fsm.v1.ClaimSchedule
-	(*TriggerSchedule)(nil),      // 50: miwnode.fsm.v1.TriggerSchedule
-	(*DeleteSchedule)(nil),       // 51: miwnode.fsm.v1.DeleteSchedule
-	(*ScheduleState)(nil),        // 52: miwnode.fsm.v1.ScheduleState
-	(*SkipPeriod)(nil),           // 53: miwnode.fsm.v1.SkipPeriod
-	(*ScheduledRun)(nil),         // 54: miwnode.fsm.v1.ScheduledRun
-	(*RecordOverlap)(nil),        // 55: miwnode.fsm.v1.RecordOverlap
-	(*RecordSleep)(nil),          // 56: miwnode.fsm.v1.RecordSleep
-	(*RecordRuns)(nil),           // 57: miwnode.fsm.v1.RecordRuns
-	(*GrantRuns)(nil),            // 58: miwnode.fsm.v1.GrantRuns
-	(*RunTimes)(nil),             // 59: miwnode.fsm.v1.RunTimes
-	(*Instant)(nil),              // 60: miwnode.fsm.v1.Instant
-	(*RecordStuck)(nil),          // 61: miwnode.fsm.v1.RecordStuck
-	(*DeleteGroup)(nil),          // 62: miwnode.fsm.v1.DeleteGroup
-	(*CreateWorker)(nil),         // 63: miwnode.fsm.v1.CreateWorker
-	(*StartWorker)(nil),          // 64: miwnode.fsm.v1.StartWorker
-	(*StopWorker)(nil),           // 65: miwnode.fsm.v1.StopWorker
-	(*ReloadWorker)(nil),         // 66: miwnode.fsm.v1.ReloadWorker
-	(*WorkerSettingsChange)(nil), // 67: miwnode.fsm.v1.WorkerSettingsChange
-	(*DeleteWorker)(nil),         // 68: miwnode.fsm.v1.DeleteWorker
-	(*SetWorkerTags)(nil),        // 69: miwnode.fsm.v1.SetWorkerTags
-	(*BeginLoad)(nil),            // 70: miwnode.fsm.v1.BeginLoad
-	(*FinishLoad)(nil),           // 71: miwnode.fsm.v1.FinishLoad
-	(*FinishRun)(nil),            // 72: miwnode.fsm.v1.FinishRun
-	(*PutCheckpoint)(nil),        // 73: miwnode.fsm.v1.PutCheckpoint
-	(*DeleteCheckpoint)(nil),     // 74: miwnode.fsm.v1.DeleteCheckpoint
-	(*Result)(nil),               // 75: miwnode.fsm.v1.Result
-	(*Record)(nil),               // 76: miwnode.fsm.v1.Record
-	(*ClusterRecord)(nil),        // 77: miwnode.fsm.v1.ClusterRecord
-	(*CrashSearchRecord)(nil),    // 78: miwnode.fsm.v1.CrashSearchRecord
-	(*RivalRecord)(nil),          // 79: miwnode.fsm.v1.RivalRecord
-	(*MarkRecord)(nil),           // 80: miwnode.fsm.v1.MarkRecord
-	(*SessionRecord)(nil),        // 81: miwnode.fsm.v1.SessionRecord
-	(*LeaseRecord)(nil),          // 82: miwnode.fsm.v1.LeaseRecord
-	(*StuckRecord)(nil),          // 83: miwnode.fsm.v1.StuckRecord
-	(*WaiterRecord)(nil),         // 84: miwnode.fsm.v1.WaiterRecord
-	(*ClientRecord)(nil),         // 85: miwnode.fsm.v1.ClientRecord
-	(*SeqResult)(nil),            // 86: miwnode.fsm.v1.SeqResult
-	(*KeyedRecord)(nil),          // 87: miwnode.fsm.v1.KeyedRecord
-	(*EventRecord)(nil),          // 88: miwnode.fsm.v1.EventRecord
-	(*WorkerNoteRecord)(nil),     // 89: miwnode.fsm.v1.WorkerNoteRecord
-	(*LedgerRecord)(nil),         // 90: miwnode.fsm.v1.LedgerRecord
-	(*PauseRecord)(nil),          // 91: miwnode.fsm.v1.PauseRecord
-	(*EndRecord)(nil),            // 92: miwnode.fsm.v1.EndRecord
-	(*CatalogRecord)(nil),        // 93: miwnode.fsm.v1.CatalogRecord
-	(*GroupRecord)(nil),          // 94: miwnode.fsm.v1.GroupRecord
-	(*MemberRecord)(nil),         // 95: miwnode.fsm.v1.MemberRecord
-	(*FailureRecord)(nil),        // 96: miwnode.fsm.v1.FailureRecord
-	(*LastOwnerRecord)(nil),      // 97: miwnode.fsm.v1.LastOwnerRecord
-	(*WorkloadRecord)(nil),       // 98: miwnode.fsm.v1.WorkloadRecord
-	(*LoadRecord)(nil),           // 99: miwnode.fsm.v1.LoadRecord
-	(*JobRunRecord)(nil),         // 100: miwnode.fsm.v1.JobRunRecord
-	(*JobRecord)(nil),            // 101: miwnode.fsm.v1.JobRecord
-	(*SourceRecord)(nil),         // 102: miwnode.fsm.v1.SourceRecord
-	(*WorkerErrorRecord)(nil),    // 103: miwnode.fsm.v1.WorkerErrorRecord
-	(*WorkerRecord)(nil),         // 104: miwnode.fsm.v1.WorkerRecord
-	(*WorkerSettingsRecord)(nil), // 105: miwnode.fsm.v1.WorkerSettingsRecord
-	(*CheckpointRecord)(nil),     // 106: miwnode.fsm.v1.CheckpointRecord
+	(*ResumeSuspects)(nil),       // 46: miwnode.fsm.v1.ResumeSuspects
+	(*RecordJob)(nil),            // 47: miwnode.fsm.v1.RecordJob
+	(*JobFailure)(nil),           // 48: miwnode.fsm.v1.JobFailure
+	(*DefineSchedule)(nil),       // 49: miwnode.fsm.v1.DefineSchedule
+	(*ClaimSchedule)(nil),        // 50: miwnode.fsm.v1.ClaimSchedule
+	(*TriggerSchedule)(nil),      // 51: miwnode.fsm.v1.TriggerSchedule
+	(*DeleteSchedule)(nil),       // 52: miwnode.fsm.v1.DeleteSchedule
+	(*ScheduleState)(nil),        // 53: miwnode.fsm.v1.ScheduleState
+	(*SkipPeriod)(nil),           // 54: miwnode.fsm.v1.SkipPeriod
+	(*ScheduledRun)(nil),         // 55: miwnode.fsm.v1.ScheduledRun
+	(*RecordOverlap)(nil),        // 56: miwnode.fsm.v1.RecordOverlap
+	(*RecordSleep)(nil),          // 57: miwnode.fsm.v1.RecordSleep
+	(*RecordRuns)(nil),           // 58: miwnode.fsm.v1.RecordRuns
+	(*GrantRuns)(nil),            // 59: miwnode.fsm.v1.GrantRuns
+	(*RunTimes)(nil),             // 60: miwnode.fsm.v1.RunTimes
+	(*Instant)(nil),              // 61: miwnode.fsm.v1.Instant
+	(*RecordStuck)(nil),          // 62: miwnode.fsm.v1.RecordStuck
+	(*DeleteGroup)(nil),          // 63: miwnode.fsm.v1.DeleteGroup
+	(*CreateWorker)(nil),         // 64: miwnode.fsm.v1.CreateWorker
+	(*StartWorker)(nil),          // 65: miwnode.fsm.v1.StartWorker
+	(*StopWorker)(nil),           // 66: miwnode.fsm.v1.StopWorker
+	(*ReloadWorker)(nil),         // 67: miwnode.fsm.v1.ReloadWorker
+	(*WorkerSettingsChange)(nil), // 68: miwnode.fsm.v1.WorkerSettingsChange
+	(*DeleteWorker)(nil),         // 69: miwnode.fsm.v1.DeleteWorker
+	(*SetWorkerTags)(nil),        // 70: miwnode.fsm.v1.SetWorkerTags
+	(*BeginLoad)(nil),            // 71: miwnode.fsm.v1.BeginLoad
+	(*FinishLoad)(nil),           // 72: miwnode.fsm.v1.FinishLoad
+	(*FinishRun)(nil),            // 73: miwnode.fsm.v1.FinishRun
+	(*PutCheckpoint)(nil),        // 74: miwnode.fsm.v1.PutCheckpoint
+	(*DeleteCheckpoint)(nil),     // 75: miwnode.fsm.v1.DeleteCheckpoint
+	(*Result)(nil),               // 76: miwnode.fsm.v1.Result
+	(*Record)(nil),               // 77: miwnode.fsm.v1.Record
+	(*ClusterRecord)(nil),        // 78: miwnode.fsm.v1.ClusterRecord
+	(*CrashSearchRecord)(nil),    // 79: miwnode.fsm.v1.CrashSearchRecord
+	(*RivalRecord)(nil),          // 80: miwnode.fsm.v1.RivalRecord
+	(*MarkRecord)(nil),           // 81: miwnode.fsm.v1.MarkRecord
+	(*SessionRecord)(nil),        // 82: miwnode.fsm.v1.SessionRecord
+	(*LeaseRecord)(nil),          // 83: miwnode.fsm.v1.LeaseRecord
+	(*StuckRecord)(nil),          // 84: miwnode.fsm.v1.StuckRecord
+	(*WaiterRecord)(nil),         // 85: miwnode.fsm.v1.WaiterRecord
+	(*ClientRecord)(nil),         // 86: miwnode.fsm.v1.ClientRecord
+	(*SeqResult)(nil),            // 87: miwnode.fsm.v1.SeqResult
+	(*KeyedRecord)(nil),          // 88: miwnode.fsm.v1.KeyedRecord
+	(*EventRecord)(nil),          // 89: miwnode.fsm.v1.EventRecord
+	(*WorkerNoteRecord)(nil),     // 90: miwnode.fsm.v1.WorkerNoteRecord
+	(*LedgerRecord)(nil),         // 91: miwnode.fsm.v1.LedgerRecord
+	(*PauseRecord)(nil),          // 92: miwnode.fsm.v1.PauseRecord
+	(*EndRecord)(nil),            // 93: miwnode.fsm.v1.EndRecord
+	(*CatalogRecord)(nil),        // 94: miwnode.fsm.v1.CatalogRecord
+	(*GroupRecord)(nil),          // 95: miwnode.fsm.v1.GroupRecord
+	(*MemberRecord)(nil),         // 96: miwnode.fsm.v1.MemberRecord
+	(*FailureRecord)(nil),        // 97: miwnode.fsm.v1.FailureRecord
+	(*LastOwnerRecord)(nil),      // 98: miwnode.fsm.v1.LastOwnerRecord
+	(*WorkloadRecord)(nil),       // 99: miwnode.fsm.v1.WorkloadRecord
+	(*LoadRecord)(nil),           // 100: miwnode.fsm.v1.LoadRecord
+	(*JobRunRecord)(nil),         // 101: miwnode.fsm.v1.JobRunRecord
+	(*JobRecord)(nil),            // 102: miwnode.fsm.v1.JobRecord
+	(*SourceRecord)(nil),         // 103: miwnode.fsm.v1.SourceRecord
+	(*WorkerErrorRecord)(nil),    // 104: miwnode.fsm.v1.WorkerErrorRecord
+	(*WorkerRecord)(nil),         // 105: miwnode.fsm.v1.WorkerRecord
+	(*WorkerSettingsRecord)(nil), // 106: miwnode.fsm.v1.WorkerSettingsRecord
+	(*CheckpointRecord)(nil),     // 107: miwnode.fsm.v1.CheckpointRecord
 }
 var file_internal_pb_fsmpb_fsm_proto_depIdxs = []int32{
 	7,   // 0: miwnode.fsm.v1.Batch.proposals:type_name -> miwnode.fsm.v1.Proposal
@@ -11111,118 +11204,119 @@ var file_internal_pb_fsmpb_fsm_proto_depIdxs = []int32{
 	40,  // 28: miwnode.fsm.v1.Command.set_pause:type_name -> miwnode.fsm.v1.SetPause
 	41,  // 29: miwnode.fsm.v1.Command.prepared:type_name -> miwnode.fsm.v1.Prepared
 	42,  // 30: miwnode.fsm.v1.Command.forget_failure:type_name -> miwnode.fsm.v1.ForgetFailure
-	46,  // 31: miwnode.fsm.v1.Command.record_job:type_name -> miwnode.fsm.v1.RecordJob
-	55,  // 32: miwnode.fsm.v1.Command.record_overlap:type_name -> miwnode.fsm.v1.RecordOverlap
-	61,  // 33: miwnode.fsm.v1.Command.record_stuck:type_name -> miwnode.fsm.v1.RecordStuck
-	62,  // 34: miwnode.fsm.v1.Command.delete_group:type_name -> miwnode.fsm.v1.DeleteGroup
+	47,  // 31: miwnode.fsm.v1.Command.record_job:type_name -> miwnode.fsm.v1.RecordJob
+	56,  // 32: miwnode.fsm.v1.Command.record_overlap:type_name -> miwnode.fsm.v1.RecordOverlap
+	62,  // 33: miwnode.fsm.v1.Command.record_stuck:type_name -> miwnode.fsm.v1.RecordStuck
+	63,  // 34: miwnode.fsm.v1.Command.delete_group:type_name -> miwnode.fsm.v1.DeleteGroup
 	43,  // 35: miwnode.fsm.v1.Command.report_loads:type_name -> miwnode.fsm.v1.ReportLoads
 	45,  // 36: miwnode.fsm.v1.Command.forget_loads:type_name -> miwnode.fsm.v1.ForgetLoads
-	63,  // 37: miwnode.fsm.v1.Command.create_worker:type_name -> miwnode.fsm.v1.CreateWorker
-	64,  // 38: miwnode.fsm.v1.Command.start_worker:type_name -> miwnode.fsm.v1.StartWorker
-	65,  // 39: miwnode.fsm.v1.Command.stop_worker:type_name -> miwnode.fsm.v1.StopWorker
-	66,  // 40: miwnode.fsm.v1.Command.reload_worker:type_name -> miwnode.fsm.v1.ReloadWorker
-	68,  // 41: miwnode.fsm.v1.Command.delete_worker:type_name -> miwnode.fsm.v1.DeleteWorker
-	69,  // 42: miwnode.fsm.v1.Command.set_worker_tags:type_name -> miwnode.fsm.v1.SetWorkerTags
-	70,  // 43: miwnode.fsm.v1.Command.begin_load:type_name -> miwnode.fsm.v1.BeginLoad
-	71,  // 44: miwnode.fsm.v1.Command.finish_load:type_name -> miwnode.fsm.v1.FinishLoad
-	72,  // 45: miwnode.fsm.v1.Command.finish_run:type_name -> miwnode.fsm.v1.FinishRun
-	56,  // 46: miwnode.fsm.v1.Command.record_sleep:type_name -> miwnode.fsm.v1.RecordSleep
-	57,  // 47: miwnode.fsm.v1.Command.record_runs:type_name -> miwnode.fsm.v1.RecordRuns
-	48,  // 48: miwnode.fsm.v1.Command.define_schedule:type_name -> miwnode.fsm.v1.DefineSchedule
-	49,  // 49: miwnode.fsm.v1.Command.claim_schedule:type_name -> miwnode.fsm.v1.ClaimSchedule
-	50,  // 50: miwnode.fsm.v1.Command.trigger_schedule:type_name -> miwnode.fsm.v1.TriggerSchedule
-	51,  // 51: miwnode.fsm.v1.Command.delete_schedule:type_name -> miwnode.fsm.v1.DeleteSchedule
-	73,  // 52: miwnode.fsm.v1.Command.put_checkpoint:type_name -> miwnode.fsm.v1.PutCheckpoint
-	74,  // 53: miwnode.fsm.v1.Command.delete_checkpoint:type_name -> miwnode.fsm.v1.DeleteCheckpoint
-	39,  // 54: miwnode.fsm.v1.Command.pause_singleton:type_name -> miwnode.fsm.v1.PauseSingleton
-	0,   // 55: miwnode.fsm.v1.RecordMember.change:type_name -> miwnode.fsm.v1.MemberChange
-	16,  // 56: miwnode.fsm.v1.OpenSession.labels:type_name -> miwnode.fsm.v1.Label
-	28,  // 57: miwnode.fsm.v1.OpenSession.marks:type_name -> miwnode.fsm.v1.MarkInstance
-	1,   // 58: miwnode.fsm.v1.CloseSession.reason:type_name -> miwnode.fsm.v1.EndReason
-	2,   // 59: miwnode.fsm.v1.MarkInstance.mark:type_name -> miwnode.fsm.v1.Mark
-	16,  // 60: miwnode.fsm.v1.WorkloadSpec.labels:type_name -> miwnode.fsm.v1.Label
-	29,  // 61: miwnode.fsm.v1.PutCatalog.workloads:type_name -> miwnode.fsm.v1.WorkloadSpec
-	31,  // 62: miwnode.fsm.v1.PutGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	31,  // 63: miwnode.fsm.v1.JoinGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	35,  // 64: miwnode.fsm.v1.PlanGroup.assignments:type_name -> miwnode.fsm.v1.Assignment
-	44,  // 65: miwnode.fsm.v1.ReportLoads.loads:type_name -> miwnode.fsm.v1.LoadReport
-	47,  // 66: miwnode.fsm.v1.RecordJob.failure:type_name -> miwnode.fsm.v1.JobFailure
-	3,   // 67: miwnode.fsm.v1.ClaimSchedule.kind:type_name -> miwnode.fsm.v1.ClaimKind
-	54,  // 68: miwnode.fsm.v1.ScheduleState.lost_run:type_name -> miwnode.fsm.v1.ScheduledRun
-	53,  // 69: miwnode.fsm.v1.ScheduleState.earlier_skips:type_name -> miwnode.fsm.v1.SkipPeriod
-	54,  // 70: miwnode.fsm.v1.ScheduleState.failed_run:type_name -> miwnode.fsm.v1.ScheduledRun
-	58,  // 71: miwnode.fsm.v1.RecordRuns.grants:type_name -> miwnode.fsm.v1.GrantRuns
-	59,  // 72: miwnode.fsm.v1.GrantRuns.times:type_name -> miwnode.fsm.v1.RunTimes
-	60,  // 73: miwnode.fsm.v1.RunTimes.started:type_name -> miwnode.fsm.v1.Instant
-	60,  // 74: miwnode.fsm.v1.RunTimes.stopped:type_name -> miwnode.fsm.v1.Instant
-	16,  // 75: miwnode.fsm.v1.CreateWorker.env:type_name -> miwnode.fsm.v1.Label
-	16,  // 76: miwnode.fsm.v1.CreateWorker.tags:type_name -> miwnode.fsm.v1.Label
-	67,  // 77: miwnode.fsm.v1.ReloadWorker.settings:type_name -> miwnode.fsm.v1.WorkerSettingsChange
-	16,  // 78: miwnode.fsm.v1.WorkerSettingsChange.env:type_name -> miwnode.fsm.v1.Label
-	16,  // 79: miwnode.fsm.v1.SetWorkerTags.tags:type_name -> miwnode.fsm.v1.Label
-	82,  // 80: miwnode.fsm.v1.Result.held_by:type_name -> miwnode.fsm.v1.LeaseRecord
-	77,  // 81: miwnode.fsm.v1.Record.cluster:type_name -> miwnode.fsm.v1.ClusterRecord
-	81,  // 82: miwnode.fsm.v1.Record.session:type_name -> miwnode.fsm.v1.SessionRecord
-	82,  // 83: miwnode.fsm.v1.Record.lease:type_name -> miwnode.fsm.v1.LeaseRecord
-	84,  // 84: miwnode.fsm.v1.Record.waiter:type_name -> miwnode.fsm.v1.WaiterRecord
-	85,  // 85: miwnode.fsm.v1.Record.client:type_name -> miwnode.fsm.v1.ClientRecord
-	87,  // 86: miwnode.fsm.v1.Record.keyed:type_name -> miwnode.fsm.v1.KeyedRecord
-	88,  // 87: miwnode.fsm.v1.Record.event:type_name -> miwnode.fsm.v1.EventRecord
-	90,  // 88: miwnode.fsm.v1.Record.ledger:type_name -> miwnode.fsm.v1.LedgerRecord
-	86,  // 89: miwnode.fsm.v1.Record.result:type_name -> miwnode.fsm.v1.SeqResult
-	92,  // 90: miwnode.fsm.v1.Record.end:type_name -> miwnode.fsm.v1.EndRecord
-	93,  // 91: miwnode.fsm.v1.Record.catalog:type_name -> miwnode.fsm.v1.CatalogRecord
-	94,  // 92: miwnode.fsm.v1.Record.group:type_name -> miwnode.fsm.v1.GroupRecord
-	95,  // 93: miwnode.fsm.v1.Record.member:type_name -> miwnode.fsm.v1.MemberRecord
-	98,  // 94: miwnode.fsm.v1.Record.workload:type_name -> miwnode.fsm.v1.WorkloadRecord
-	101, // 95: miwnode.fsm.v1.Record.job:type_name -> miwnode.fsm.v1.JobRecord
-	104, // 96: miwnode.fsm.v1.Record.worker:type_name -> miwnode.fsm.v1.WorkerRecord
-	106, // 97: miwnode.fsm.v1.Record.checkpoint:type_name -> miwnode.fsm.v1.CheckpointRecord
-	91,  // 98: miwnode.fsm.v1.Record.pause:type_name -> miwnode.fsm.v1.PauseRecord
-	79,  // 99: miwnode.fsm.v1.ClusterRecord.rivals:type_name -> miwnode.fsm.v1.RivalRecord
-	78,  // 100: miwnode.fsm.v1.ClusterRecord.crash_search:type_name -> miwnode.fsm.v1.CrashSearchRecord
-	17,  // 101: miwnode.fsm.v1.SessionRecord.open:type_name -> miwnode.fsm.v1.OpenSession
-	80,  // 102: miwnode.fsm.v1.SessionRecord.drain:type_name -> miwnode.fsm.v1.MarkRecord
-	80,  // 103: miwnode.fsm.v1.SessionRecord.cordon:type_name -> miwnode.fsm.v1.MarkRecord
-	4,   // 104: miwnode.fsm.v1.LeaseRecord.state:type_name -> miwnode.fsm.v1.LeaseState
-	83,  // 105: miwnode.fsm.v1.LeaseRecord.stuck:type_name -> miwnode.fsm.v1.StuckRecord
-	59,  // 106: miwnode.fsm.v1.LeaseRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
-	75,  // 107: miwnode.fsm.v1.SeqResult.result:type_name -> miwnode.fsm.v1.Result
-	86,  // 108: miwnode.fsm.v1.KeyedRecord.result:type_name -> miwnode.fsm.v1.SeqResult
-	1,   // 109: miwnode.fsm.v1.EventRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
-	89,  // 110: miwnode.fsm.v1.EventRecord.worker:type_name -> miwnode.fsm.v1.WorkerNoteRecord
-	5,   // 111: miwnode.fsm.v1.WorkerNoteRecord.state:type_name -> miwnode.fsm.v1.WorkerState
-	103, // 112: miwnode.fsm.v1.WorkerNoteRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
-	1,   // 113: miwnode.fsm.v1.LedgerRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
-	59,  // 114: miwnode.fsm.v1.LedgerRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
-	80,  // 115: miwnode.fsm.v1.PauseRecord.mark:type_name -> miwnode.fsm.v1.MarkRecord
-	30,  // 116: miwnode.fsm.v1.CatalogRecord.put:type_name -> miwnode.fsm.v1.PutCatalog
-	31,  // 117: miwnode.fsm.v1.GroupRecord.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	33,  // 118: miwnode.fsm.v1.MemberRecord.join:type_name -> miwnode.fsm.v1.JoinGroup
-	1,   // 119: miwnode.fsm.v1.LastOwnerRecord.reason:type_name -> miwnode.fsm.v1.EndReason
-	80,  // 120: miwnode.fsm.v1.WorkloadRecord.pin:type_name -> miwnode.fsm.v1.MarkRecord
-	80,  // 121: miwnode.fsm.v1.WorkloadRecord.pause:type_name -> miwnode.fsm.v1.MarkRecord
-	96,  // 122: miwnode.fsm.v1.WorkloadRecord.failure:type_name -> miwnode.fsm.v1.FailureRecord
-	97,  // 123: miwnode.fsm.v1.WorkloadRecord.last:type_name -> miwnode.fsm.v1.LastOwnerRecord
-	99,  // 124: miwnode.fsm.v1.WorkloadRecord.load:type_name -> miwnode.fsm.v1.LoadRecord
-	47,  // 125: miwnode.fsm.v1.JobRunRecord.failure:type_name -> miwnode.fsm.v1.JobFailure
-	54,  // 126: miwnode.fsm.v1.JobRunRecord.scheduled:type_name -> miwnode.fsm.v1.ScheduledRun
-	100, // 127: miwnode.fsm.v1.JobRecord.recent:type_name -> miwnode.fsm.v1.JobRunRecord
-	52,  // 128: miwnode.fsm.v1.JobRecord.schedule:type_name -> miwnode.fsm.v1.ScheduleState
-	102, // 129: miwnode.fsm.v1.WorkerRecord.current:type_name -> miwnode.fsm.v1.SourceRecord
-	102, // 130: miwnode.fsm.v1.WorkerRecord.next:type_name -> miwnode.fsm.v1.SourceRecord
-	102, // 131: miwnode.fsm.v1.WorkerRecord.history:type_name -> miwnode.fsm.v1.SourceRecord
-	16,  // 132: miwnode.fsm.v1.WorkerRecord.env:type_name -> miwnode.fsm.v1.Label
-	16,  // 133: miwnode.fsm.v1.WorkerRecord.tags:type_name -> miwnode.fsm.v1.Label
-	5,   // 134: miwnode.fsm.v1.WorkerRecord.state:type_name -> miwnode.fsm.v1.WorkerState
-	103, // 135: miwnode.fsm.v1.WorkerRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
-	105, // 136: miwnode.fsm.v1.WorkerRecord.next_settings:type_name -> miwnode.fsm.v1.WorkerSettingsRecord
-	16,  // 137: miwnode.fsm.v1.WorkerSettingsRecord.env:type_name -> miwnode.fsm.v1.Label
-	138, // [138:138] is the sub-list for method output_type
-	138, // [138:138] is the sub-list for method input_type
-	138, // [138:138] is the sub-list for extension type_name
-	138, // [138:138] is the sub-list for extension extendee
-	0,   // [0:138] is the sub-list for field type_name
+	46,  // 37: miwnode.fsm.v1.Command.resume_suspects:type_name -> miwnode.fsm.v1.ResumeSuspects
+	64,  // 38: miwnode.fsm.v1.Command.create_worker:type_name -> miwnode.fsm.v1.CreateWorker
+	65,  // 39: miwnode.fsm.v1.Command.start_worker:type_name -> miwnode.fsm.v1.StartWorker
+	66,  // 40: miwnode.fsm.v1.Command.stop_worker:type_name -> miwnode.fsm.v1.StopWorker
+	67,  // 41: miwnode.fsm.v1.Command.reload_worker:type_name -> miwnode.fsm.v1.ReloadWorker
+	69,  // 42: miwnode.fsm.v1.Command.delete_worker:type_name -> miwnode.fsm.v1.DeleteWorker
+	70,  // 43: miwnode.fsm.v1.Command.set_worker_tags:type_name -> miwnode.fsm.v1.SetWorkerTags
+	71,  // 44: miwnode.fsm.v1.Command.begin_load:type_name -> miwnode.fsm.v1.BeginLoad
+	72,  // 45: miwnode.fsm.v1.Command.finish_load:type_name -> miwnode.fsm.v1.FinishLoad
+	73,  // 46: miwnode.fsm.v1.Command.finish_run:type_name -> miwnode.fsm.v1.FinishRun
+	57,  // 47: miwnode.fsm.v1.Command.record_sleep:type_name -> miwnode.fsm.v1.RecordSleep
+	58,  // 48: miwnode.fsm.v1.Command.record_runs:type_name -> miwnode.fsm.v1.RecordRuns
+	49,  // 49: miwnode.fsm.v1.Command.define_schedule:type_name -> miwnode.fsm.v1.DefineSchedule
+	50,  // 50: miwnode.fsm.v1.Command.claim_schedule:type_name -> miwnode.fsm.v1.ClaimSchedule
+	51,  // 51: miwnode.fsm.v1.Command.trigger_schedule:type_name -> miwnode.fsm.v1.TriggerSchedule
+	52,  // 52: miwnode.fsm.v1.Command.delete_schedule:type_name -> miwnode.fsm.v1.DeleteSchedule
+	74,  // 53: miwnode.fsm.v1.Command.put_checkpoint:type_name -> miwnode.fsm.v1.PutCheckpoint
+	75,  // 54: miwnode.fsm.v1.Command.delete_checkpoint:type_name -> miwnode.fsm.v1.DeleteCheckpoint
+	39,  // 55: miwnode.fsm.v1.Command.pause_singleton:type_name -> miwnode.fsm.v1.PauseSingleton
+	0,   // 56: miwnode.fsm.v1.RecordMember.change:type_name -> miwnode.fsm.v1.MemberChange
+	16,  // 57: miwnode.fsm.v1.OpenSession.labels:type_name -> miwnode.fsm.v1.Label
+	28,  // 58: miwnode.fsm.v1.OpenSession.marks:type_name -> miwnode.fsm.v1.MarkInstance
+	1,   // 59: miwnode.fsm.v1.CloseSession.reason:type_name -> miwnode.fsm.v1.EndReason
+	2,   // 60: miwnode.fsm.v1.MarkInstance.mark:type_name -> miwnode.fsm.v1.Mark
+	16,  // 61: miwnode.fsm.v1.WorkloadSpec.labels:type_name -> miwnode.fsm.v1.Label
+	29,  // 62: miwnode.fsm.v1.PutCatalog.workloads:type_name -> miwnode.fsm.v1.WorkloadSpec
+	31,  // 63: miwnode.fsm.v1.PutGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	31,  // 64: miwnode.fsm.v1.JoinGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	35,  // 65: miwnode.fsm.v1.PlanGroup.assignments:type_name -> miwnode.fsm.v1.Assignment
+	44,  // 66: miwnode.fsm.v1.ReportLoads.loads:type_name -> miwnode.fsm.v1.LoadReport
+	48,  // 67: miwnode.fsm.v1.RecordJob.failure:type_name -> miwnode.fsm.v1.JobFailure
+	3,   // 68: miwnode.fsm.v1.ClaimSchedule.kind:type_name -> miwnode.fsm.v1.ClaimKind
+	55,  // 69: miwnode.fsm.v1.ScheduleState.lost_run:type_name -> miwnode.fsm.v1.ScheduledRun
+	54,  // 70: miwnode.fsm.v1.ScheduleState.earlier_skips:type_name -> miwnode.fsm.v1.SkipPeriod
+	55,  // 71: miwnode.fsm.v1.ScheduleState.failed_run:type_name -> miwnode.fsm.v1.ScheduledRun
+	59,  // 72: miwnode.fsm.v1.RecordRuns.grants:type_name -> miwnode.fsm.v1.GrantRuns
+	60,  // 73: miwnode.fsm.v1.GrantRuns.times:type_name -> miwnode.fsm.v1.RunTimes
+	61,  // 74: miwnode.fsm.v1.RunTimes.started:type_name -> miwnode.fsm.v1.Instant
+	61,  // 75: miwnode.fsm.v1.RunTimes.stopped:type_name -> miwnode.fsm.v1.Instant
+	16,  // 76: miwnode.fsm.v1.CreateWorker.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 77: miwnode.fsm.v1.CreateWorker.tags:type_name -> miwnode.fsm.v1.Label
+	68,  // 78: miwnode.fsm.v1.ReloadWorker.settings:type_name -> miwnode.fsm.v1.WorkerSettingsChange
+	16,  // 79: miwnode.fsm.v1.WorkerSettingsChange.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 80: miwnode.fsm.v1.SetWorkerTags.tags:type_name -> miwnode.fsm.v1.Label
+	83,  // 81: miwnode.fsm.v1.Result.held_by:type_name -> miwnode.fsm.v1.LeaseRecord
+	78,  // 82: miwnode.fsm.v1.Record.cluster:type_name -> miwnode.fsm.v1.ClusterRecord
+	82,  // 83: miwnode.fsm.v1.Record.session:type_name -> miwnode.fsm.v1.SessionRecord
+	83,  // 84: miwnode.fsm.v1.Record.lease:type_name -> miwnode.fsm.v1.LeaseRecord
+	85,  // 85: miwnode.fsm.v1.Record.waiter:type_name -> miwnode.fsm.v1.WaiterRecord
+	86,  // 86: miwnode.fsm.v1.Record.client:type_name -> miwnode.fsm.v1.ClientRecord
+	88,  // 87: miwnode.fsm.v1.Record.keyed:type_name -> miwnode.fsm.v1.KeyedRecord
+	89,  // 88: miwnode.fsm.v1.Record.event:type_name -> miwnode.fsm.v1.EventRecord
+	91,  // 89: miwnode.fsm.v1.Record.ledger:type_name -> miwnode.fsm.v1.LedgerRecord
+	87,  // 90: miwnode.fsm.v1.Record.result:type_name -> miwnode.fsm.v1.SeqResult
+	93,  // 91: miwnode.fsm.v1.Record.end:type_name -> miwnode.fsm.v1.EndRecord
+	94,  // 92: miwnode.fsm.v1.Record.catalog:type_name -> miwnode.fsm.v1.CatalogRecord
+	95,  // 93: miwnode.fsm.v1.Record.group:type_name -> miwnode.fsm.v1.GroupRecord
+	96,  // 94: miwnode.fsm.v1.Record.member:type_name -> miwnode.fsm.v1.MemberRecord
+	99,  // 95: miwnode.fsm.v1.Record.workload:type_name -> miwnode.fsm.v1.WorkloadRecord
+	102, // 96: miwnode.fsm.v1.Record.job:type_name -> miwnode.fsm.v1.JobRecord
+	105, // 97: miwnode.fsm.v1.Record.worker:type_name -> miwnode.fsm.v1.WorkerRecord
+	107, // 98: miwnode.fsm.v1.Record.checkpoint:type_name -> miwnode.fsm.v1.CheckpointRecord
+	92,  // 99: miwnode.fsm.v1.Record.pause:type_name -> miwnode.fsm.v1.PauseRecord
+	80,  // 100: miwnode.fsm.v1.ClusterRecord.rivals:type_name -> miwnode.fsm.v1.RivalRecord
+	79,  // 101: miwnode.fsm.v1.ClusterRecord.crash_search:type_name -> miwnode.fsm.v1.CrashSearchRecord
+	17,  // 102: miwnode.fsm.v1.SessionRecord.open:type_name -> miwnode.fsm.v1.OpenSession
+	81,  // 103: miwnode.fsm.v1.SessionRecord.drain:type_name -> miwnode.fsm.v1.MarkRecord
+	81,  // 104: miwnode.fsm.v1.SessionRecord.cordon:type_name -> miwnode.fsm.v1.MarkRecord
+	4,   // 105: miwnode.fsm.v1.LeaseRecord.state:type_name -> miwnode.fsm.v1.LeaseState
+	84,  // 106: miwnode.fsm.v1.LeaseRecord.stuck:type_name -> miwnode.fsm.v1.StuckRecord
+	60,  // 107: miwnode.fsm.v1.LeaseRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
+	76,  // 108: miwnode.fsm.v1.SeqResult.result:type_name -> miwnode.fsm.v1.Result
+	87,  // 109: miwnode.fsm.v1.KeyedRecord.result:type_name -> miwnode.fsm.v1.SeqResult
+	1,   // 110: miwnode.fsm.v1.EventRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
+	90,  // 111: miwnode.fsm.v1.EventRecord.worker:type_name -> miwnode.fsm.v1.WorkerNoteRecord
+	5,   // 112: miwnode.fsm.v1.WorkerNoteRecord.state:type_name -> miwnode.fsm.v1.WorkerState
+	104, // 113: miwnode.fsm.v1.WorkerNoteRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
+	1,   // 114: miwnode.fsm.v1.LedgerRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
+	60,  // 115: miwnode.fsm.v1.LedgerRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
+	81,  // 116: miwnode.fsm.v1.PauseRecord.mark:type_name -> miwnode.fsm.v1.MarkRecord
+	30,  // 117: miwnode.fsm.v1.CatalogRecord.put:type_name -> miwnode.fsm.v1.PutCatalog
+	31,  // 118: miwnode.fsm.v1.GroupRecord.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	33,  // 119: miwnode.fsm.v1.MemberRecord.join:type_name -> miwnode.fsm.v1.JoinGroup
+	1,   // 120: miwnode.fsm.v1.LastOwnerRecord.reason:type_name -> miwnode.fsm.v1.EndReason
+	81,  // 121: miwnode.fsm.v1.WorkloadRecord.pin:type_name -> miwnode.fsm.v1.MarkRecord
+	81,  // 122: miwnode.fsm.v1.WorkloadRecord.pause:type_name -> miwnode.fsm.v1.MarkRecord
+	97,  // 123: miwnode.fsm.v1.WorkloadRecord.failure:type_name -> miwnode.fsm.v1.FailureRecord
+	98,  // 124: miwnode.fsm.v1.WorkloadRecord.last:type_name -> miwnode.fsm.v1.LastOwnerRecord
+	100, // 125: miwnode.fsm.v1.WorkloadRecord.load:type_name -> miwnode.fsm.v1.LoadRecord
+	48,  // 126: miwnode.fsm.v1.JobRunRecord.failure:type_name -> miwnode.fsm.v1.JobFailure
+	55,  // 127: miwnode.fsm.v1.JobRunRecord.scheduled:type_name -> miwnode.fsm.v1.ScheduledRun
+	101, // 128: miwnode.fsm.v1.JobRecord.recent:type_name -> miwnode.fsm.v1.JobRunRecord
+	53,  // 129: miwnode.fsm.v1.JobRecord.schedule:type_name -> miwnode.fsm.v1.ScheduleState
+	103, // 130: miwnode.fsm.v1.WorkerRecord.current:type_name -> miwnode.fsm.v1.SourceRecord
+	103, // 131: miwnode.fsm.v1.WorkerRecord.next:type_name -> miwnode.fsm.v1.SourceRecord
+	103, // 132: miwnode.fsm.v1.WorkerRecord.history:type_name -> miwnode.fsm.v1.SourceRecord
+	16,  // 133: miwnode.fsm.v1.WorkerRecord.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 134: miwnode.fsm.v1.WorkerRecord.tags:type_name -> miwnode.fsm.v1.Label
+	5,   // 135: miwnode.fsm.v1.WorkerRecord.state:type_name -> miwnode.fsm.v1.WorkerState
+	104, // 136: miwnode.fsm.v1.WorkerRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
+	106, // 137: miwnode.fsm.v1.WorkerRecord.next_settings:type_name -> miwnode.fsm.v1.WorkerSettingsRecord
+	16,  // 138: miwnode.fsm.v1.WorkerSettingsRecord.env:type_name -> miwnode.fsm.v1.Label
+	139, // [139:139] is the sub-list for method output_type
+	139, // [139:139] is the sub-list for method input_type
+	139, // [139:139] is the sub-list for extension type_name
+	139, // [139:139] is the sub-list for extension extendee
+	0,   // [0:139] is the sub-list for field type_name
 }
 
 func init() { file_internal_pb_fsmpb_fsm_proto_init() }
@@ -11266,6 +11360,7 @@ func file_internal_pb_fsmpb_fsm_proto_init() {
 		(*Command_DeleteGroup)(nil),
 		(*Command_ReportLoads)(nil),
 		(*Command_ForgetLoads)(nil),
+		(*Command_ResumeSuspects)(nil),
 		(*Command_CreateWorker)(nil),
 		(*Command_StartWorker)(nil),
 		(*Command_StopWorker)(nil),
@@ -11285,7 +11380,7 @@ func file_internal_pb_fsmpb_fsm_proto_init() {
 		(*Command_DeleteCheckpoint)(nil),
 		(*Command_PauseSingleton)(nil),
 	}
-	file_internal_pb_fsmpb_fsm_proto_msgTypes[70].OneofWrappers = []any{
+	file_internal_pb_fsmpb_fsm_proto_msgTypes[71].OneofWrappers = []any{
 		(*Record_Cluster)(nil),
 		(*Record_Session)(nil),
 		(*Record_Lease)(nil),
@@ -11311,7 +11406,7 @@ func file_internal_pb_fsmpb_fsm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_pb_fsmpb_fsm_proto_rawDesc), len(file_internal_pb_fsmpb_fsm_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   101,
+			NumMessages:   102,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -65,3 +65,5 @@ func (*PauseSingleton) op() {}
 
 func (*ReportLoads) op() {}
 func (*ForgetLoads) op() {}
+
+func (*ResumeSuspects) op() {}

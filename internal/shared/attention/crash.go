@@ -95,11 +95,25 @@ func shouldRun(v *fsm.View, key string) bool {
 	return ok && w.Pause == nil
 }
 
-// CrashHoldDetail describes the hold of a workload that kills its process.
-func CrashHoldDetail(w *fsm.Workload) string {
-	if w.Pause.EndedHold() {
-		return fmt.Sprintf("its hold has ended, because %s, but it waits for up to 30s while one more death would cost the quorum; miwnode resume ends the wait", w.Pause.Reason)
+// CrashHold describes the hold of a workload that kills its process, or the wait that follows the hold.
+// It returns "" for any other workload.
+func CrashHold(v *fsm.View, w *fsm.Workload) string {
+	if hold := w.CrashHold(); hold != nil {
+		until := time.Unix(0, hold.At).Add(hold.ExpiresIn).UTC().Format(time.RFC3339)
+		return fmt.Sprintf("it is held back until %s, because %s; miwnode resume ends the wait", until, hold.Reason)
 	}
-	until := time.Unix(0, w.Pause.At).Add(w.Pause.ExpiresIn).UTC().Format(time.RFC3339)
-	return fmt.Sprintf("it is held back until %s, because %s; miwnode resume ends the wait", until, w.Pause.Reason)
+	if search := v.CrashSearch(); search.Waits() && search.Culprit == w.LeaseKey {
+		return SuspectWait(v, w)
+	}
+	return ""
+}
+
+// SuspectWait describes the wait of a workload that may kill its process. It returns "" if the workload does not wait.
+func SuspectWait(v *fsm.View, w *fsm.Workload) string {
+	search := v.CrashSearch()
+	if w.Pause != nil || !search.Delays(w.LeaseKey) {
+		return ""
+	}
+	return fmt.Sprintf("it ran on each of the last %d nodes that died, so it waits for up to %v while a voter is down and one more death would cost the quorum; miwnode resume ends the wait",
+		search.Deaths, search.WaitLimit())
 }

@@ -207,6 +207,9 @@ func (w *World) updateTimers(out *fsm.Outcome) {
 	for _, m := range out.MarkedWorkloads {
 		w.expireWorkloadMark(m)
 	}
+	if search := view.CrashSearch(); search.Waits() { // a world has no voters to wait for
+		w.startLeaderTimer(0, func(term uint64) fsm.Op { return &fsm.ResumeSuspects{Term: term, Revision: search.Revision} })
+	}
 	for s := range view.Sessions() {
 		if w.deadlines[s.ID] == nil {
 			w.setDeadline(s.ID)

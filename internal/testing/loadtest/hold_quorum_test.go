@@ -83,19 +83,50 @@ func TestHold_WaitsForAVoter(t *testing.T) {
 	}
 }
 
+// Both followers have a session and respond to the leader, but could not elect another.
+func TestHold_WaitsForAFaultyVoter(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, 3, func(t *testing.T, c *miwtest.Cluster, rng *rand.Rand) {
+		in := held(t, c, rng, time.Second)
+		i, j := (c.Leader()+1)%3, (c.Leader()+2)%3
+		in.wantNoRetry(t, "while the followers could not reach each other", func() {
+			c.Cut(i, j)
+			time.Sleep(4*time.Minute + 30*time.Second)
+		})
+		c.Heal(i, j)
+		in.wantHeldAgain(t, time.Minute)
+	}, withHolds)
+}
+
+func TestHold_EndsOnTimeWithTwoNodes(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, 2, func(t *testing.T, c *miwtest.Cluster, rng *rand.Rand) {
+		in := held(t, c, rng, time.Second)
+		in.wantHeldAgain(t, 4*time.Minute+time.Second)
+	}, withHolds)
+}
+
 func TestHold_WaitsForAVoterOnlySoLong(t *testing.T) {
 	t.Parallel()
-	for nodes, want := range map[int]time.Duration{3: 30 * time.Second, 5: 0} {
+	for nodes, waits := range map[int]bool{3: true, 5: false} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
 			t.Parallel()
 			eachSeed(t, nodes, func(t *testing.T, c *miwtest.Cluster, rng *rand.Rand) {
-				in := held(t, c, rng, time.Second)
+				in := &incident{Cluster: c, culprit: "g/0", fuse: time.Second}
+				in.deploy(t, 1, 0)
+				in.awaitHolds(t, 2)
 				time.Sleep(time.Minute)
 				in.armed.Store(false)
 				c.Crash(rng.IntN(nodes))
 				c.Until(time.Minute, "the session ends", func() bool { return in.view().SessionCount() < nodes })
 				began := in.Elapsed()
-				c.Until(time.Minute, "the workload runs", func() bool { return c.Owner(in.culprit) >= 0 })
+				var want time.Duration
+				if waits {
+					want = time.Duration(in.deaths.Load()-1) * time.Minute
+					time.Sleep(time.Minute)
+					c.StepDown() // a new leader continues the wait
+				}
+				c.Until(6*time.Minute, "the workload runs", func() bool { return c.Owner(in.culprit) >= 0 })
 				if took := in.Elapsed() - began; (took - want).Abs() > 3*time.Second {
 					t.Errorf("it waited %v, want %v", took, want)
 				}

@@ -15,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/miwtest"
+	"github.com/miwnode/miwnode/node"
 )
 
 func withHolds(c *miwtest.Config) { c.CrashHolds = true }
@@ -25,10 +26,16 @@ type incident struct {
 	culprit string        // a lease key, or ""
 	fuse    time.Duration // from the start of its run to the death
 	stalls  bool          // it hangs instead, and the process exits by itself
-	armed   atomic.Bool
-	deaths  atomic.Int64
-	mu      sync.Mutex // orders kill and the end of the test
-	restart sync.WaitGroup
+	guarded bool          // a guard reports each death at once, as under systemd
+	// downtime returns how long a node is down after its nth death. If it is nil, that is 2 to 3 s.
+	downtime func(n int) time.Duration
+	armed    atomic.Bool
+	deaths   atomic.Int64
+	restart  sync.WaitGroup
+
+	mu     sync.Mutex // orders kill and the end of the test
+	killed []int      // the node of each death
+	losses []int      // the positions in killed of the deaths that left no majority of the voters running
 }
 
 func (in *incident) deploy(t *testing.T, workloads, singletons int) {
@@ -70,17 +77,51 @@ func (in *incident) deploy(t *testing.T, workloads, singletons int) {
 	})
 }
 
-// kill crashes a node, and starts it again after 2 to 3 s.
+// kill crashes a node, and starts it again after its downtime.
 func (in *incident) kill(i int) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if in.armed.Load() && in.Running(i) {
-		n := in.deaths.Add(1)
-		in.Crash(i)
-		in.restart.Go(func() {
-			time.Sleep(2*time.Second + time.Duration(n*377%1000)*time.Millisecond)
-			in.Start(i)
-		})
+	if !in.armed.Load() || !in.Running(i) {
+		return
+	}
+	n, members := in.deaths.Add(1), in.Node(i).Members()
+	session, live := in.Node(i).View().NodeSession(in.Node(i).ID())
+	in.Crash(i)
+	if !in.majorityRuns(members) {
+		in.losses = append(in.losses, len(in.killed))
+	}
+	in.killed = append(in.killed, i)
+	if in.guarded && live {
+		in.restart.Go(func() { in.report(session) })
+	}
+	downtime := 2 * time.Second
+	if in.downtime != nil {
+		downtime = in.downtime(len(slices.DeleteFunc(slices.Clone(in.killed), func(other int) bool { return other != i })))
+	}
+	in.restart.Go(func() {
+		time.Sleep(downtime + time.Duration(n*377%1000)*time.Millisecond)
+		in.Start(i)
+	})
+}
+
+func (in *incident) majorityRuns(members []node.Member) bool {
+	voters, running := slices.DeleteFunc(members, func(m node.Member) bool { return !m.Voter }), 0
+	for i := range in.Len() {
+		if in.Running(i) && slices.ContainsFunc(voters, func(m node.Member) bool { return m.NodeID == in.Node(i).ID() }) {
+			running++
+		}
+	}
+	return running > len(voters)/2
+}
+
+// report closes the session of a dead process through a node that runs. Without a quorum, it gives up.
+func (in *incident) report(dead *fsm.Session) {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	for i := range in.Len() {
+		if in.Running(i) && in.Node(i).CloseCrashed(ctx, dead.ID, dead.NodeID, dead.Boot) == nil {
+			return
+		}
 	}
 }
 
@@ -108,7 +149,7 @@ func (in *incident) holds() (keys []string) {
 // awaitHolds waits for the nth hold.
 func (in *incident) awaitHolds(t *testing.T, n int) {
 	t.Helper()
-	for end := in.Elapsed() + 20*time.Minute; len(in.holds()) < n; time.Sleep(500 * time.Millisecond) {
+	for end := in.Elapsed() + time.Hour; len(in.holds()) < n; time.Sleep(500 * time.Millisecond) {
 		if in.Elapsed() > end || in.deaths.Load() > 30 {
 			t.Fatalf("%d holds after %d deaths", len(in.holds()), in.deaths.Load())
 		}

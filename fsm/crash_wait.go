@@ -1,0 +1,61 @@
+package fsm
+
+import "time"
+
+// This file keeps the suspects of a crash search from killing a voter that the quorum needs. See
+// "Crash holds" in DESIGN.md.
+
+const (
+	// maxWait exceeds the five minutes that Kubernetes may wait before it restarts a container.
+	maxWait = 6 * time.Minute
+	// electionAllowance is ample time for a cluster that has a majority again to elect a leader.
+	electionAllowance = 10 * time.Second
+)
+
+// Waits reports whether the suspects wait for the leader's ResumeSuspects. c may be nil.
+func (c *CrashSearch) Waits() bool { return c != nil && c.waits }
+
+// Delays reports whether the workload with the given lease key is a suspect that waits. c may be nil.
+func (c *CrashSearch) Delays(leaseKey string) bool {
+	if !c.Waits() {
+		return false
+	}
+	_, suspect := c.Workload(leaseKey)
+	return suspect
+}
+
+// WaitLimit returns the longest time that the suspects wait. It grows with the deaths, as does the delay
+// with which a supervisor restarts a process, while fewer and fewer of the suspects are innocent.
+func (c *CrashSearch) WaitLimit() time.Duration {
+	return min(time.Duration(c.Deaths-1)*time.Minute, maxWait)
+}
+
+// beginWait modifies c, which must be a copy.
+func (c *CrashSearch) beginWait(elapsed time.Duration) {
+	c.holds, c.waits, c.deadline = false, true, elapsed+c.WaitLimit()
+}
+
+// wasDownAtDeath reports whether a node may have been down when the process of an ending session died.
+// If that death cost the quorum, the session ends up to a TTL after the node has returned.
+func (s *State) wasDownAtDeath(nodeID string, dead *Session) bool {
+	returned, ok := s.nodeSession(nodeID)
+	return !ok || time.Duration(s.stamp-returned.At) < dead.TTL+electionAllowance
+}
+
+func (s *State) resumeSuspects(op *ResumeSuspects) error {
+	if err := s.checkTerm(op.Term); err != nil {
+		return err
+	}
+	if c := s.cluster.search; !c.Waits() || c.Revision != op.Revision {
+		return Errorf(CodeWrongState, "no suspects wait since the death at revision %d", op.Revision)
+	}
+	s.endWait()
+	return nil
+}
+
+// endWait lets the suspects be granted again. The search continues.
+func (s *State) endWait() {
+	next := *s.cluster.search
+	next.waits, next.deadline = false, s.cluster.elapsed+searchMemory
+	s.setSearch(&next)
+}

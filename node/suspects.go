@@ -1,0 +1,59 @@
+package node
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/miwnode/miwnode/fsm"
+)
+
+// voterCheckInterval is how often the leader checks the voters while suspects wait.
+const voterCheckInterval = 100 * time.Millisecond
+
+// resumeSuspects is a leader task. It ends the wait of the workloads that may kill their process, once
+// the quorum can spare a voter or the wait has reached its limit.
+func (n *Node) resumeSuspects(ctx context.Context, term uint64) error {
+	wake, unwatch := n.Watch(fsm.GroupsTopic)
+	defer unwatch()
+	var (
+		timed    *fsm.CrashSearch
+		deadline time.Time
+	)
+	for {
+		var recheck <-chan time.Time
+		v := n.View()
+		if search := v.CrashSearch(); search.Waits() {
+			if search != timed {
+				timed, deadline = search, time.Now().Add(search.TimeLeft(v))
+			}
+			if !n.awaitsVoter(v) || !time.Now().Before(deadline) {
+				if _, err := n.proposer.CommitAsLeader(ctx, term, &fsm.ResumeSuspects{Term: term, Revision: search.Revision}); err != nil {
+					n.core.Log.Debug("cannot resume the suspects of a crash search; retrying", "err", err)
+				}
+			}
+			recheck = time.After(voterCheckInterval)
+		}
+		select {
+		case <-wake:
+		case <-recheck:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// awaitsVoter reports whether a voter is unavailable or stopping, and one more death would cost the quorum.
+// A cluster of one or two voters can never spare one, so it has nothing to wait for while all are up.
+func (n *Node) awaitsVoter(v *fsm.View) bool {
+	q, missing := n.pollVoters()
+	for _, id := range n.core.Raft.Voters() {
+		// A death ends the session before raft's requests time out.
+		s, live := v.NodeSession(id)
+		stopping := live && s.Draining() && s.Drain.Reason == leavingReason
+		if (!live || stopping) && !slices.Contains(missing, id) {
+			q.Alive--
+		}
+	}
+	return q.Alive < q.Voters && q.FailureTolerance() <= 0
+}
