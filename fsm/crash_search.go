@@ -135,14 +135,16 @@ func (s *State) noteDeath(sess *Session, reason EndReason) (confirmed bool) {
 		return false
 	}
 	c := s.cluster.search
-	if g, _ := s.heldCulprit(); g != nil || c.Waits() && c.Culprit != "" {
+	awaitsRetry := c.Waits() && c.Culprit != ""
+	if g, _ := s.heldCulprit(); g != nil || awaitsRetry {
 		// The suspect is kept. A new search after every unrelated crash would cost many more deaths.
 		s.endHold("a node died without it")
 		return false
 	}
 	next := c.after(sess.NodeID, s.runningWork(sess))
 	next.Revision, next.appVersion, next.deadline = s.cluster.revision, sess.label("version"), s.cluster.elapsed+searchMemory
-	if next.severalNodes && len(next.workloads) > 0 && (next.Deaths > 2 || s.wasDownAtDeath(c.NodeID, sess)) {
+	spreads := next.severalNodes && (next.Deaths > 2 || s.wasDownAtDeath(c.NodeID, sess))
+	if spreads && len(next.workloads) > 0 {
 		next.beginWait(s.cluster.elapsed)
 	}
 	s.setSearch(next)
@@ -241,17 +243,18 @@ func (s *State) noteResumed(leaseKey string) {
 	}
 }
 
-// endHoldAfterDeploy ends a hold in a group once all its members run another version of the application.
-// Before that, the workload could kill a replica while the deploy is restarting another.
-func (s *State) endHoldAfterDeploy(g *group) {
-	c := s.cluster.search
-	if c == nil || !c.holds || !strings.HasPrefix(c.Culprit, WorkloadKey(g.Name, "")) {
+// endHoldAfterDeploy ends a hold once all members of its group run another version of the application.
+// Before that, the workload could kill a replica while the deploy is restarting another. It is not called
+// when a member leaves the group, because the leader cannot always tell yet that its node is stopping.
+func (s *State) endHoldAfterDeploy() {
+	g, _ := s.heldCulprit()
+	if g == nil {
 		return
 	}
 	members := valuesOf(g.members)
 	runsSameVersion := func(m *Member) bool {
 		sess, _ := s.sessions.Get(m.SessionID)
-		return sess.label("version") == c.appVersion
+		return sess.label("version") == s.cluster.search.appVersion
 	}
 	if len(members) > 0 && !slices.ContainsFunc(members, runsSameVersion) {
 		s.endHold("another version of the application has been deployed")

@@ -227,6 +227,7 @@ func TestCrashSearch_DeployEndsAHold(t *testing.T) {
 			if surge {
 				start()
 			}
+			l.done(&fsm.LeaveGroup{Group: "g", SessionId: session})
 			l.wantHold(time.Minute, "while an old replica runs")
 			l.done(&fsm.CloseSession{SessionId: session, Reason: fsm.CloseClosed})
 			if !surge {
