@@ -37,15 +37,15 @@ type CrashSearch struct {
 	// Culprit is the lease key of the only suspect, once that is a workload and is confirmed.
 	Culprit string
 
-	workloads    []uint64 // hashes of the suspects' lease keys, sorted
-	singletons   []uint64
-	soleDeaths   int // deaths with one suspect, each on another node than the one before
-	refuted      int // earlier searches in this series of deaths
-	appVersion   string
-	severalNodes bool          // not all deaths were on one node
-	holds        bool          // Culprit is paused
-	waits        bool          // the suspects are not granted until the leader has checked the voters
-	deadline     time.Duration // the end of the hold, of the wait or else of the search, on cluster.elapsed
+	workloads  []uint64 // hashes of the suspects' lease keys, sorted
+	singletons []uint64
+	soleDeaths int // deaths with one suspect, each on another node than the one before
+	refuted    int // earlier searches in this series of deaths
+	appVersion string
+	overlapped bool          // a node has died while the one before was still down
+	holds      bool          // Culprit is paused
+	waits      bool          // the suspects are not granted until the leader has checked the voters
+	deadline   time.Duration // the end of the hold, of the wait or else of the search, on cluster.elapsed
 }
 
 // CrashSearch returns the current search, or nil if there are no suspects.
@@ -98,7 +98,7 @@ func (c *CrashSearch) after(nodeID string, running []*Lease) *CrashSearch {
 		} else {
 			running = suspects
 			next.Deaths, next.NodeID, next.soleDeaths, next.refuted = c.Deaths, c.NodeID, c.soleDeaths, c.refuted
-			next.severalNodes = c.severalNodes || nodeID != c.NodeID
+			next.overlapped = c.overlapped
 		}
 	}
 	if next.refuted == maxRefuted || len(running) > maxSuspects {
@@ -143,8 +143,10 @@ func (s *State) noteDeath(sess *Session, reason EndReason) (confirmed bool) {
 	}
 	next := c.after(sess.NodeID, s.runningWork(sess))
 	next.Revision, next.appVersion, next.deadline = s.cluster.revision, sess.label("version"), s.cluster.elapsed+searchMemory
-	spreads := next.severalNodes && (next.Deaths > 2 || s.wasDownAtDeath(c.NodeID, sess))
-	if spreads && len(next.workloads) > 0 {
+	if followsAnotherNode := next.Deaths > 1 && c.NodeID != sess.NodeID; followsAnotherNode && s.wasDownAtDeath(c.NodeID, sess, reason) {
+		next.overlapped = true
+	}
+	if next.overlapped && len(next.workloads) > 0 {
 		next.beginWait(s.cluster.elapsed)
 	}
 	s.setSearch(next)
@@ -283,7 +285,7 @@ func (c *CrashSearch) record() *fsmpb.CrashSearchRecord {
 		Workloads: c.workloads, Singletons: c.singletons, Culprit: c.Culprit,
 		Deaths: uint32(c.Deaths), SoleDeaths: uint32(c.soleDeaths), Refuted: uint32(c.refuted),
 		NodeId: c.NodeID, AppVersion: c.appVersion, Revision: c.Revision, DeadlineNs: int64(c.deadline), Holds: c.holds,
-		SeveralNodes: c.severalNodes, Waits: c.waits,
+		Overlapped: c.overlapped, Waits: c.waits,
 	}
 }
 
@@ -295,6 +297,6 @@ func searchOf(r *fsmpb.CrashSearchRecord) *CrashSearch {
 		workloads: r.Workloads, singletons: r.Singletons, Culprit: r.Culprit,
 		Deaths: int(r.Deaths), soleDeaths: int(r.SoleDeaths), refuted: int(r.Refuted),
 		NodeID: r.NodeId, appVersion: r.AppVersion, Revision: r.Revision, deadline: time.Duration(r.DeadlineNs), holds: r.Holds,
-		severalNodes: r.SeveralNodes, waits: r.Waits,
+		overlapped: r.Overlapped, waits: r.Waits,
 	}
 }

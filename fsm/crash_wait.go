@@ -8,8 +8,8 @@ import "time"
 const (
 	// maxWait exceeds the five minutes that Kubernetes may wait before it restarts a container.
 	maxWait = 6 * time.Minute
-	// electionAllowance is ample time for a cluster that has a majority again to elect a leader.
-	electionAllowance = 10 * time.Second
+	// reportDelay allows for the time until a guard's report, or an expiry that is due, is in the log.
+	reportDelay = time.Second
 )
 
 // Waits reports whether the suspects wait for the leader's ResumeSuspects. c may be nil.
@@ -36,10 +36,15 @@ func (c *CrashSearch) beginWait(elapsed time.Duration) {
 }
 
 // wasDownAtDeath reports whether a node may have been down when the process of an ending session died.
-// If that death cost the quorum, the session ends up to a TTL after the node has returned.
-func (s *State) wasDownAtDeath(nodeID string, dead *Session) bool {
+// A death that cost the quorum is recorded only after the node has returned: at once if a guard reports
+// it, and otherwise up to a TTL later.
+func (s *State) wasDownAtDeath(nodeID string, dead *Session, reason EndReason) bool {
+	delay := reportDelay
+	if reason != EndCrashed {
+		delay += dead.TTL
+	}
 	returned, ok := s.nodeSession(nodeID)
-	return !ok || time.Duration(s.stamp-returned.At) < dead.TTL+electionAllowance
+	return !ok || time.Duration(s.stamp-returned.At) < delay
 }
 
 func (s *State) resumeSuspects(op *ResumeSuspects) error {

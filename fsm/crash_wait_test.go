@@ -39,10 +39,11 @@ func TestCrashWait_WhenSuspectsWait(t *testing.T) {
 		"a:w2 b:w1":                         false,
 		"a:w1,w2 b:w1,w2":                   true,
 		"a:w1,w2 5m b:w1,w2":                true,
-		"a:w1,w2 a 19s b:w1,w2":             true,
-		"a:w1,w2 a 21s b:w1,w2":             false,
-		"a:w1,w2 a 21s b:w1,w2 1m b:w1,w2":  true,
-		"a:w1,w2 a:w1,w2 a 1m b:w1,w2":      true,
+		"a:w1,w2 a 900ms b:w1,w2":           true,
+		"a:w1,w2 a 1s b:w1,w2":              false,
+		"a:w1,w2 a 1s b:w1,w2 b 1s c:w1,w2": false,
+		"a:w1,w2 a 1s b:w1,w2 c:w1,w2":      true,
+		"a:w1,w2 b:w1,w2 a b 5m c:w1,w2":    true,
 		"a:w1,w2 b:w1,w2 c:w3":              false,
 		"a:w1,w2,s1 b:w1,w2,s1 c:s1":        false,
 		"a:w1,w2 b:w1,w2 59s":               true,
@@ -64,6 +65,20 @@ func TestCrashWait_WhenSuspectsWait(t *testing.T) {
 		}
 		if l.waits("w1") != want || l.state.View().CrashSearch().Waits() != want {
 			t.Errorf("%s: waits is %t", steps, !want)
+		}
+	}
+}
+
+func TestCrashWait_AnExpiryIsATTLLate(t *testing.T) {
+	for returned, want := range map[time.Duration]bool{10 * time.Second: true, 11 * time.Second: false} {
+		l := newSearchLog(t, 16)
+		l.die("a:w1")
+		session := l.start("b", nil, "w1")
+		l.start("a", nil)
+		l.pass(returned)
+		l.done(&fsm.ExpireSession{SessionId: session, Term: l.term})
+		if l.waits("w1") != want {
+			t.Errorf("%v after the first node has returned, waits is %t", returned, !want)
 		}
 	}
 }

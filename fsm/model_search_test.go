@@ -14,7 +14,7 @@ type modelSearch struct {
 	suspects, workloads   []string
 	deaths, sole, refuted int
 	node, culprit         string
-	holds, waits, several bool
+	holds, waits, overlap bool
 	revision              uint64
 	deadline              int64
 }
@@ -39,7 +39,9 @@ func (t *model) noteDeath(s *modelSession, reason string) (counted bool) {
 	next := modelSearch{suspects: running}
 	if c != nil {
 		next = *c
-		next.several, next.waits = c.several || c.node != s.open.NodeId, false
+		unnoticed := map[bool]int64{false: s.open.TtlMs}[reason == "crashed"]
+		next.overlap = c.overlap || c.node != s.open.NodeId && !t.upFor(c.node, time.Duration(unnoticed+1000)*time.Millisecond)
+		next.waits = false
 		next.suspects = slices.DeleteFunc(slices.Clone(running), func(key string) bool { return !slices.Contains(c.suspects, key) })
 		if len(next.suspects) == 0 {
 			next = modelSearch{suspects: running, refuted: c.refuted + 1}
@@ -58,7 +60,7 @@ func (t *model) noteDeath(s *modelSession, reason string) (counted bool) {
 	next.revision = t.index
 	t.search = &next
 	next.workloads = slices.DeleteFunc(slices.Clone(next.suspects), func(key string) bool { return t.leases[key].group == "" })
-	if next.several && len(next.workloads) > 0 && (next.deaths >= 3 || !t.upFor(c.node, time.Duration(s.open.TtlMs)*time.Millisecond+10*time.Second)) {
+	if next.overlap && len(next.workloads) > 0 {
 		t.beginWait()
 	}
 	return true

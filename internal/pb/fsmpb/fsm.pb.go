@@ -7139,7 +7139,7 @@ type CrashSearchRecord struct {
 	Revision      uint64                 `protobuf:"varint,9,opt,name=revision,proto3" json:"revision,omitempty"`
 	DeadlineNs    int64                  `protobuf:"varint,10,opt,name=deadline_ns,json=deadlineNs,proto3" json:"deadline_ns,omitempty"` // compared with ClusterRecord.elapsed_ns
 	Holds         bool                   `protobuf:"varint,11,opt,name=holds,proto3" json:"holds,omitempty"`
-	SeveralNodes  bool                   `protobuf:"varint,12,opt,name=several_nodes,json=severalNodes,proto3" json:"several_nodes,omitempty"`
+	Overlapped    bool                   `protobuf:"varint,12,opt,name=overlapped,proto3" json:"overlapped,omitempty"`
 	Waits         bool                   `protobuf:"varint,13,opt,name=waits,proto3" json:"waits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7252,9 +7252,9 @@ func (x *CrashSearchRecord) GetHolds() bool {
 	return false
 }
 
-func (x *CrashSearchRecord) GetSeveralNodes() bool {
+func (x *CrashSearchRecord) GetOverlapped() bool {
 	if x != nil {
-		return x.SeveralNodes
+		return x.Overlapped
 	}
 	return false
 }
@@ -10683,7 +10683,7 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"grantBarMs\x12(\n" +
 	"\x10grant_bar_reason\x18\x0e \x01(\tR\x0egrantBarReason\x123\n" +
 	"\x06rivals\x18\x0f \x03(\v2\x1b.miwnode.fsm.v1.RivalRecordR\x06rivals\x12D\n" +
-	"\fcrash_search\x18\x10 \x01(\v2!.miwnode.fsm.v1.CrashSearchRecordR\vcrashSearch\"\x86\x03\n" +
+	"\fcrash_search\x18\x10 \x01(\v2!.miwnode.fsm.v1.CrashSearchRecordR\vcrashSearch\"\x81\x03\n" +
 	"\x11CrashSearchRecord\x12\x1c\n" +
 	"\tworkloads\x18\x01 \x03(\x06R\tworkloads\x12\x1e\n" +
 	"\n" +
@@ -10701,8 +10701,10 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\vdeadline_ns\x18\n" +
 	" \x01(\x03R\n" +
 	"deadlineNs\x12\x14\n" +
-	"\x05holds\x18\v \x01(\bR\x05holds\x12#\n" +
-	"\rseveral_nodes\x18\f \x01(\bR\fseveralNodes\x12\x14\n" +
+	"\x05holds\x18\v \x01(\bR\x05holds\x12\x1e\n" +
+	"\n" +
+	"overlapped\x18\f \x01(\bR\n" +
+	"overlapped\x12\x14\n" +
 	"\x05waits\x18\r \x01(\bR\x05waits\"M\n" +
 	"\vRivalRecord\x12\x1d\n" +
 	"\n" +

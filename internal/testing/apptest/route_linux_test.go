@@ -221,6 +221,7 @@ func (f *fleet) start(hosts ...fleetHost) {
 			"FLEET_RECORDS=" + r.path + ".json", "MIW_ID=" + h.id, "MIW_DATA_DIR=" + filepath.Join(f.dir, h.id), "MIW_LOG_FORMAT=text",
 			"MIW_BIND=" + h.bind, "MIW_SERVICE_URL=" + h.url, "MIW_JOIN=" + strings.Join(join, ","), "MIW_BOOTSTRAP_EXPECT=3",
 			"MIW_SESSION_TTL=" + f.ttl.String(), "MIW_EPHEMERAL=" + strconv.FormatBool(f.ephemeral), "MIW_BOOTSTRAP_GRANT_DELAY=0s",
+			"MIW_LABEL=crash-hold=off", // owners are killed on purpose, each as soon as the last one is back
 		}
 		f.check(errors.Join(r.cmd.Start(), log.Close()))
 		go func() { _ = r.cmd.Wait(); close(r.exited) }()

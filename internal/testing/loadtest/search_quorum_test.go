@@ -26,8 +26,8 @@ var supervisors = map[string]func(n int) time.Duration{
 	},
 }
 
-// Until it kills a second node, a culprit looks like a crash or a faulty node, whose work must fail over
-// at once. No later death may cost the quorum.
+// Until two nodes are down at once, a culprit looks like ordinary crashes, whose work must fail over
+// at once. So three voters can lose their quorum once, and five never.
 func TestHold_SearchKeepsTheQuorum(t *testing.T) {
 	t.Parallel()
 	var cases sweep.Cases
@@ -61,9 +61,12 @@ func (in *incident) wantQuorumKept(t *testing.T) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	t.Logf("held after %d deaths and %v; of the deaths of %v, these cost the quorum: %v", first, took, in.killed, in.losses)
-	secondNode := slices.IndexFunc(in.killed, func(i int) bool { return i != in.killed[0] })
-	if first > 10 || slices.ContainsFunc(in.losses, func(death int) bool { return death != secondNode }) {
-		t.Errorf("want a hold within 10 deaths, and no loss but at death %d", secondNode)
+	allowed := 1
+	if in.Len() >= 5 {
+		allowed = 0
+	}
+	if first > 10 || len(in.losses) > allowed {
+		t.Errorf("want a hold within 10 deaths, and at most %d losses", allowed)
 	}
 }
 
@@ -85,9 +88,9 @@ func TestHold_OrdinaryCrashesFailOverAtOnce(t *testing.T) {
 		victims []int
 		apart   time.Duration
 	}{
-		"a faulty node":               {3, []int{1, 1, 1, 1, 1}, 25 * time.Second},
-		"two nodes, a minute apart":   {3, []int{0, 1}, time.Minute},
-		"three nodes of five in turn": {5, []int{0, 1, 2}, 25 * time.Second},
+		"a faulty node":       {3, []int{1, 1, 1, 1, 1}, 25 * time.Second},
+		"three nodes in turn": {3, []int{0, 1, 2, 0, 1, 2}, 18 * time.Second},
+		"five nodes in turn":  {5, []int{0, 1, 2, 3, 4}, 18 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
