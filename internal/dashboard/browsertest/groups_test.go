@@ -71,7 +71,10 @@ func TestHeldWorkload(t *testing.T) {
 	check(t, os.WriteFile(group, []byte("group: tenants\nworkloads: [{key: acme, run: [sleep, '3600']}]\n"), 0o600))
 	c := startCluster(t, "--group", group)
 	var dead string
-	for range 3 {
+	for deaths := range 3 {
+		if deaths == 2 { // the deaths were so close that the workload waits for this voter
+			c.start(dead)
+		}
 		var owner string
 		eventually(t, func() error {
 			if owner = c.owners()["tenants/acme"]; owner == "" || owner == dead {
@@ -79,7 +82,7 @@ func TestHeldWorkload(t *testing.T) {
 			}
 			return nil
 		})
-		if dead != "" {
+		if deaths == 1 { // any earlier, and the workload could return to the same node
 			c.start(dead)
 		}
 		c.stop(owner, syscall.SIGKILL)
