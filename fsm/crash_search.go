@@ -76,11 +76,13 @@ func (c *CrashSearch) suspects() int { return len(c.workloads) + len(c.singleton
 
 // CrashHold returns the pause that holds the workload back because it kills its process, or nil.
 func (w *Workload) CrashHold() *Mark {
-	if w.Pause != nil && w.Pause.By == ByCrashHold {
+	if w.Pause.isCrashHold() {
 		return w.Pause
 	}
 	return nil
 }
+
+func (m *Mark) isCrashHold() bool { return m != nil && m.By == ByCrashHold }
 
 func suspectHash(leaseKey string) uint64 {
 	h := fnv.New64a()
@@ -215,10 +217,7 @@ func (s *State) heldCulprit() (*group, string) {
 		return nil, ""
 	}
 	g, workload := s.culprit()
-	if g == nil {
-		return nil, ""
-	}
-	if pause := g.state(workload).pause; pause == nil || pause.By != ByCrashHold {
+	if g == nil || !g.state(workload).pause.isCrashHold() {
 		return nil, ""
 	}
 	return g, workload

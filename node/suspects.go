@@ -50,8 +50,7 @@ func (n *Node) awaitsVoter(v *fsm.View) bool {
 	for _, id := range n.core.Raft.Voters() {
 		// A death ends the session before raft's requests time out.
 		s, live := v.NodeSession(id)
-		stopping := live && s.Draining() && s.Drain.Reason == leavingReason
-		if (!live || stopping) && !slices.Contains(missing, id) {
+		if (!live || nodeIsStopping(s)) && !slices.Contains(missing, id) {
 			q.Alive--
 		}
 	}
