@@ -1,7 +1,7 @@
 # Mounts the volume of a stopped pod of statefulset.yaml, so that kubectl exec can run
 # miwnode inspect, recover or restore on it. The Job itself changes nothing.
 #
-# Set the image to that of the StatefulSet. See docs/kubernetes.md.
+# Use the image, the pull secrets and the user of the StatefulSet. See docs/kubernetes.md.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -14,6 +14,7 @@ spec:
       restartPolicy: Never
       terminationGracePeriodSeconds: 1
       automountServiceAccountToken: false
+      imagePullSecrets: []
       securityContext:
         runAsNonRoot: true
         # On OpenShift, which assigns these three IDs itself, delete them.
@@ -29,6 +30,9 @@ spec:
           # The image has no sleep command. This one waits for input until the Job is deleted.
           command: [miwnode, inspect, "-"]
           stdin: true
+          # An image that is not built on miwnode's lacks this variable.
+          env:
+            - {name: MIW_DATA_DIR, value: /data/node}
           resources:
             requests: {cpu: 100m, memory: 128Mi}
           securityContext:
