@@ -53,6 +53,14 @@ func TestChart_AlertsAreCurrent(t *testing.T) {
 	}
 }
 
+func TestChart_AlertsHaveNamespace(t *testing.T) {
+	t.Parallel()
+	_, rules := monitoring(t, "shop")
+	if alerts, labels := strings.Count(rules, " alert: "), strings.Count(rules, " namespace: prod\n"); alerts == 0 || labels != alerts {
+		t.Errorf("%d rules have the label namespace, want the %d alerts", labels, alerts)
+	}
+}
+
 // TestChart_Alerts loads the rules of two releases into one Prometheus.
 func TestChart_Alerts(t *testing.T) {
 	t.Parallel()
@@ -71,7 +79,7 @@ func TestChart_Alerts(t *testing.T) {
 			series = append(series, fmt.Sprintf(`{series: 'up{job="%s", instance="a"}', values: 0x10}`, job))
 		}
 		for _, job := range down {
-			alerts = append(alerts, fmt.Sprintf(`{labels: '{job="%s"}', value: 1}`, job))
+			alerts = append(alerts, fmt.Sprintf(`{labels: '{job="%s", namespace="prod"}', value: 1}`, job))
 		}
 		run(t, nil, "promtool", "test", "rules", write(t, filepath.Join(dir, "test.yaml"), fmt.Sprintf(`
 rule_files: [%s]
@@ -79,7 +87,7 @@ tests:
   - input_series: [%s]
     interval: 1m
     promql_expr_test:
-      - {expr: 'count by (job) (ALERTS{alertstate="firing"})', eval_time: 9m, exp_samples: [%s]}`,
+      - {expr: 'count by (job, namespace) (ALERTS{alertstate="firing"})', eval_time: 9m, exp_samples: [%s]}`,
 			files, strings.Join(series, ", "), strings.Join(alerts, ", "))))
 	}
 }

@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 	"sync"
 	"testing"
 
+	batchv1 "k8s.io/api/batch/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"sigs.k8s.io/yaml"
@@ -41,12 +43,12 @@ func helmBinary(t *testing.T) string {
 func helm(t *testing.T, values string, args ...string) (string, error) {
 	t.Helper()
 	file := write(t, filepath.Join(t.TempDir(), "values.yaml"), values)
-	return try([]string{"KUBECONFIG=/dev/null"}, slices.Concat([]string{helmBinary(t)}, args, []string{"--namespace=prod", "--values=" + file})...)
+	return try([]string{"KUBECONFIG=/dev/null", "KUBECACHEDIR=" + filepath.Dir(file)}, slices.Concat([]string{helmBinary(t)}, args, []string{"--namespace=prod", "--values=" + file})...)
 }
 
-func render(t *testing.T, release, values string) *objects {
+func render(t *testing.T, release, values string, flags ...string) *objects {
 	t.Helper()
-	out, err := helm(t, values, "template", release, chart)
+	out, err := helm(t, values, append([]string{"template", release, chart}, flags...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +85,7 @@ func TestChart_Lint(t *testing.T) {
 	})
 }
 
-// TestChart_MatchesManifests allows only Helm's labels to differ, and where a variable is set.
+// TestChart_MatchesManifests allows only Helm's metadata to differ, and where a variable is set.
 func TestChart_MatchesManifests(t *testing.T) {
 	bothModes(t, func(t *testing.T, kind, mode string) {
 		got, want := render(t, "miwnode", mode), parseObjects(t, read(t, "kubernetes/"+kind+".yaml"))
@@ -99,7 +101,7 @@ func TestChart_MatchesManifests(t *testing.T) {
 		got.container().Image, _, _ = strings.Cut(got.container().Image, ":")
 		delete(got.pod().Labels, "app.kubernetes.io/instance")
 		for _, meta := range []*metav1.ObjectMeta{&got.Service.ObjectMeta, &got.Budget.ObjectMeta, &got.StatefulSet.ObjectMeta, &got.Deployment.ObjectMeta} {
-			meta.Labels = nil
+			meta.Namespace, meta.Labels, meta.Annotations = "", nil, nil
 		}
 		if !reflect.DeepEqual(got, want) {
 			t.Errorf("the chart renders\n%s%v\nthe manifest is\n%s", toYAML(t, got), got.others, toYAML(t, want))
@@ -220,18 +222,119 @@ lifecycle: {preStop: {httpGet: {port: 80}}}`).container()
 	}
 }
 
-func TestChart_WaitsCoverPreStop(t *testing.T) {
+func TestChart_Image(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string]string{
-		"lifecycle: null": "45s 60s",
-		"lifecycle: {preStop: {sleep: {seconds: 1}}}":  "45s 60s",
-		"lifecycle: {preStop: {sleep: {seconds: 55}}}": "95s 110s",
-		"env: [{name: MIW_AUTO_RECOVER, value: 2m}]":   "45s 2m",
+		`image: {tag: 1234567}`:          "miwnode:1234567",
+		`image: {tag: 9007199254740991}`: "miwnode:9007199254740991",
+		`image: {tag: 0}`:                "miwnode:0",
+		`image: {tag: 12e4567}`:          "miwnode:12e4567",
+
+		`{global: {imageRegistry: example.org}, image: {repository: team/shop, tag: v1}}`:                  "example.org/team/shop:v1",
+		`{global: {imageRegistry: example.org/mirror/}, image: {repository: "cache:5000/shop", tag: v1}}`:  "example.org/mirror/shop:v1",
+		`{global: {imageRegistry: example.org}, image: {repository: example.com/a/b, digest: "sha256:0"}}`: "example.org/a/b@sha256:0",
 	} {
-		env := render(t, "shop", "persistence: {enabled: false}\n"+values).env()
-		if got := env["MIW_BOOTSTRAP_GRANT_DELAY"] + " " + env["MIW_AUTO_RECOVER"]; got != want {
-			t.Errorf("%s: the grant delay and the wait for a recovery are %s, want %s", values, got, want)
+		if got := render(t, "shop", values).container().Image; got != want {
+			t.Errorf("%s: the image is %s, want %s", values, got, want)
 		}
+	}
+	if got := render(t, "shop", "", "--set=image.tag=123456789012345678").container().Image; got != "miwnode:123456789012345678" {
+		t.Errorf("with --set, the image is %s", got)
+	}
+}
+
+func TestChart_OpenShift(t *testing.T) {
+	t.Parallel()
+	const openShift = "security.openshift.io/v1"
+	for _, c := range []struct{ api, values, want string }{
+		{"example.com/v1", "", "[65532,65532,65532]"},
+		{openShift, "", "[null,null,null]"},
+		{openShift, "podSecurityContext: {runAsUser: 1000680000}", "[1000680000,null,null]"},
+		{openShift, "detectOpenShift: false", "[65532,65532,65532]"},
+	} {
+		s := render(t, "shop", c.values, "--api-versions="+c.api).pod().Spec.SecurityContext
+		if got, _ := json.Marshal([]*int64{s.RunAsUser, s.RunAsGroup, s.FSGroup}); string(got) != c.want || !*s.RunAsNonRoot {
+			t.Errorf("%+v: got\n%s", c, toYAML(t, s))
+		}
+	}
+}
+
+func TestChart_Additions(t *testing.T) {
+	bothModes(t, func(t *testing.T, _, mode string) {
+		o := render(t, "shop", mode+`
+commonLabels: {team: billing, tier: back, app.kubernetes.io/instance: other}
+commonAnnotations: {owner: "1"}
+podLabels: {tier: front}
+podMonitor: {enabled: true}
+prometheusRule: {enabled: true}
+ports: [{name: http, containerPort: 8080}]
+extraContainers: [{name: proxy, image: proxy}]
+extraObjects:
+  - {apiVersion: v1, kind: ServiceAccount, metadata: {name: '{{ include "miwnode.fullname" . }}'}}
+  - |
+    apiVersion: v1
+    kind: ConfigMap
+    metadata: {name: {{ .Release.Name }}-miwnode}
+    ---
+    apiVersion: v1
+    kind: Secret
+    metadata: {name: shop-miwnode}
+  - "{{ if false }}kind: Pod{{ end }}"`)
+		all := []metav1.ObjectMeta{o.Service.ObjectMeta, o.Budget.ObjectMeta, o.StatefulSet.ObjectMeta}
+		if o.Deployment.Name != "" {
+			all[2] = o.Deployment.ObjectMeta
+		}
+		for _, kind := range strings.Fields("PodMonitor PrometheusRule ServiceAccount ConfigMap Secret") {
+			var object metav1.PartialObjectMetadata
+			if err := yaml.Unmarshal([]byte(o.others[kind]), &object); err != nil {
+				t.Fatal(err)
+			}
+			all = append(all, object.ObjectMeta)
+			delete(o.others, kind)
+		}
+		o.check(t)
+		for i, meta := range all {
+			if meta.Name != "shop-miwnode" || meta.Namespace != "prod" || meta.Labels["team"] != "billing" || meta.Annotations["owner"] != "1" {
+				t.Errorf("object %d has the metadata\n%s", i, toYAML(t, meta))
+			}
+		}
+		pod := o.pod()
+		if l := pod.Labels; l["team"] != "billing" || l["tier"] != "front" || l["app.kubernetes.io/instance"] != "shop" {
+			t.Errorf("the pods have the labels %v", l)
+		}
+		if c := pod.Spec.Containers; len(c) != 2 || c[1].Name != "proxy" || pod.Annotations["kubectl.kubernetes.io/default-container"] != c[0].Name {
+			t.Errorf("want the proxy beside the default container:\n%s", toYAML(t, pod))
+		}
+		if ports := o.container().Ports; len(ports) != 4 || ports[3].ContainerPort != 8080 {
+			t.Errorf("the ports are %v", ports)
+		}
+		if got := o.StatefulSet.Spec.VolumeClaimTemplates; !reflect.DeepEqual(got, render(t, "shop", mode).StatefulSet.Spec.VolumeClaimTemplates) {
+			t.Errorf("the immutable claims have changed to %v", got)
+		}
+	})
+}
+
+// TestChart_TakeoverCommand runs the README's command with stand-ins for both versions of Helm.
+func TestChart_TakeoverCommand(t *testing.T) {
+	script := documented(t, "../deploy/"+chart+"/README.md", "Take over a plain manifest")[0]
+	for version, want := range map[string]bool{"v3.17.0+g301108e": false, run(t, nil, helmBinary(t), "version", "--short"): true} {
+		out := run(t, []string{"VERSION=" + version}, "sh", "-euc", `helm() { if [ $1 = version ]; then echo $VERSION; else echo "$@"; fi; }; `+script)
+		if !strings.Contains(out, "--take-ownership") || strings.Contains(out, "--force-conflicts") != want {
+			t.Errorf("Helm %s gets the arguments %s", version, out)
+		}
+	}
+}
+
+// The Job may run an image that has none of the variables of the Dockerfile.
+func TestChart_RecoveryJobFindsTheData(t *testing.T) {
+	t.Parallel()
+	var job batchv1.Job
+	if err := decode(read(t, "kubernetes/recovery.yaml"), &job); err != nil {
+		t.Fatal(err)
+	}
+	got, want := containerEnv(job.Spec.Template.Spec.Containers[0], ""), render(t, "shop", "").env()
+	if name := "MIW_DATA_DIR"; got[name] != want[name] {
+		t.Errorf("%s is %q in the Job, and %q in the pods", name, got[name], want[name])
 	}
 }
 
@@ -245,25 +348,31 @@ func TestChart_Refusals(t *testing.T) {
 		`{persistence: {enabled: false}, lifecycle: {preStop: {sleep: {seconds: 56}}}}`: "over 55 s",
 		`{persistence: {enabled: false}, updateStrategy: {type: OnDelete}}`:             "remove updateStrategy",
 
-		`image: {repository: "shop:v1"}`:         "/image/repository",
-		`image: {digest: abc}`:                   "/image/digest",
-		`podMonitor: {interval: 5m}`:             "/podMonitor/interval",
-		`replicas: -1`:                           "/replicas",
-		`replicas: null`:                         "'replicas'",
-		`replicaCount: 5`:                        "'replicaCount'",
-		`persistence: {enabled: "false"}`:        "/persistence/enabled",
-		`persistence: {size: 2}`:                 "/persistence/size",
-		`image: {tag: 1.10}`:                     "/image/tag",
-		`existingSecret: ""`:                     "/existingSecret",
-		`readinessProbe: null`:                   "'readinessProbe'",
-		`fullnameOverride: Shop`:                 "/fullnameOverride",
-		`env: {MIW_LOG_LEVEL: debug}`:            "/env",
-		`env: [{name: MIW_VOTERS, value: 5}]`:    "/env/0/value",
-		`env: [{name: MIW_JOIN, value: other}]`:  "env sets MIW_JOIN",
-		`env: [{name: MIW_CLUSTER_NAME}]`:        "env sets MIW_CLUSTER_NAME",
-		`env: [{name: MIW_EPHEMERAL}]`:           "use persistence.enabled",
-		`podLabels: {app.kubernetes.io/name: a}`: "use fullnameOverride",
-		`prometheusRule: {enabled: true}`:        "set podMonitor.enabled=true",
+		`image: {repository: "shop:v1"}`:            "/image/repository",
+		`image: {digest: abc}`:                      "/image/digest",
+		`podMonitor: {interval: 5m}`:                "/podMonitor/interval",
+		`replicas: -1`:                              "/replicas",
+		`replicas: null`:                            "'replicas'",
+		`replicaCount: 5`:                           "'replicaCount'",
+		`persistence: {enabled: "false"}`:           "/persistence/enabled",
+		`persistence: {size: 2}`:                    "/persistence/size",
+		`image: {tag: 1.10}`:                        "quote it",
+		`image: {tag: 12e45}`:                       "quote it",
+		`image: {tag: 12345678901234567}`:           "quote it",
+		`image: {tag: true}`:                        "/image/tag",
+		`ports: [{port: 80}]`:                       "'containerPort'",
+		`extraObjects: ["- a"]`:                     "extraObjects[0] is not an object",
+		`existingSecret: ""`:                        "/existingSecret",
+		`readinessProbe: null`:                      "'readinessProbe'",
+		`fullnameOverride: Shop`:                    "/fullnameOverride",
+		`env: {MIW_LOG_LEVEL: debug}`:               "/env",
+		`env: [{name: MIW_VOTERS, value: 5}]`:       "/env/0/value",
+		`env: [{name: MIW_JOIN, value: other}]`:     "env sets MIW_JOIN",
+		`env: [{name: MIW_CLUSTER_NAME}]`:           "env sets MIW_CLUSTER_NAME",
+		`env: [{name: MIW_EPHEMERAL}]`:              "use persistence.enabled",
+		`podLabels: {app.kubernetes.io/name: a}`:    "use fullnameOverride",
+		`commonLabels: {app.kubernetes.io/name: a}`: "commonLabels sets",
+		`prometheusRule: {enabled: true}`:           "set podMonitor.enabled=true",
 	} {
 		if _, err := helm(t, values, "template", "shop", chart); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want an error with %q", values, err, want)

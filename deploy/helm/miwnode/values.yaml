@@ -2,11 +2,23 @@
 # or miwnode for a release of that name. A subchart has its alias in place of miwnode. A default that
 # Kubernetes would reject is shortened, and gets a hash.
 fullnameOverride: ""
+# A subchart refuses the name of its parent chart, whose pods usually have that name in the label that
+# selects miwnode's. Allow it if they do not, or if the cluster already has state under that name.
+allowParentName: false
+
+# For all objects. The labels also go on the pods.
+commonLabels: {}
+commonAnnotations: {}
+
+global:
+  # Replaces the registry in image.repository, or precedes a repository that has none.
+  imageRegistry: ""
 
 # An image of miwnode, or of your own program that embeds a node.
 image:
   repository: miwnode
-  # The default is the chart's appVersion. Quote a tag that looks like a number.
+  # The default is the chart's appVersion. Quote a tag such as 1.0, 0123456 or 1234e5, which YAML reads as
+  # another number.
   tag: ""
   # Takes precedence over the tag.
   digest: ""
@@ -15,6 +27,9 @@ imagePullSecrets: []
 # These replace the image's ENTRYPOINT and CMD.
 command: []
 args: []
+# Further ports of the container.
+ports: []
+# - {name: http, containerPort: 8080}
 
 replicas: 3
 # To run one or two persistent replicas, repeat that number here. If the release has more, first follow
@@ -36,13 +51,20 @@ existingSecret: miwnode
 existingSecretKey: secret
 
 # Variables configure both miwnode start and a program that embeds a node. Of those that the chart
-# sets, you can replace MIW_API, MIW_AUTO_RECOVER and MIW_BOOTSTRAP_GRANT_DELAY.
+# sets, you can replace MIW_API, MIW_AUTO_RECOVER, MIW_BOOTSTRAP_GRANT_DELAY and MIW_QUORUM_WAIT.
 env: []
 # - {name: MIW_SINGLETON, value: "mailer=/usr/local/bin/mailer --queue main"}
 envFrom: []
 volumes: []
 volumeMounts: []
 initContainers: []
+extraContainers: []
+# Further objects of the release, as maps or strings. They are templates, and get the release's
+# namespace and the common labels and annotations unless they set their own.
+extraObjects: []
+# - apiVersion: v1
+#   kind: ServiceAccount
+#   metadata: {name: "{{ .Release.Name }}"}
 
 resources:
   requests: {cpu: 100m, memory: 128Mi}
@@ -63,13 +85,12 @@ updateStrategy:
   type: RollingUpdate
 # A release that crashes within this time reaches only one pod.
 minReadySeconds: 40
-# Delays SIGTERM until proxies have stopped sending requests to the pod. Without persistence, the chart
-# adds a longer sleep to MIW_BOOTSTRAP_GRANT_DELAY and MIW_AUTO_RECOVER. For another kind of hook, you
-# must do that; see docs/ephemeral.md.
+# Delays SIGTERM until proxies have stopped sending requests to the pod.
 lifecycle:
   preStop: {sleep: {seconds: 5}}
-# Keep this at least preStop + --drain-timeout + --kill-timeout + 45 s.
-terminationGracePeriodSeconds: 95
+# The default is 155, or 95 without persistence, and follows the settings under "Time to stop" in the
+# README. Keep your own at least preStop + --drain-timeout + --kill-timeout + MIW_QUORUM_WAIT + 45 s.
+terminationGracePeriodSeconds: null
 
 nodeSelector: {}
 tolerations: []
@@ -85,12 +106,14 @@ serviceAccountName: ""
 automountServiceAccountToken: false
 podSecurityContext:
   runAsNonRoot: true
-  # On OpenShift, which assigns these three IDs itself, set them to null.
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
+# OpenShift assigns user and group IDs itself. Where its API group security.openshift.io/v1 exists, omit
+# those above that are 65532.
+detectOpenShift: true
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true

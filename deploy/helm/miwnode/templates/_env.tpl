@@ -22,17 +22,19 @@ image may lack.
 - {name: MIW_JOIN, value: {{ quote $name }}}
 - {name: MIW_BOOTSTRAP_EXPECT, value: {{ $replicas | default 3 | min 3 | quote }}}
 - {name: MIW_SECRET_FILE, value: {{ print "/etc/miwnode/" .Values.existingSecretKey | quote }}}
-{{- if not .Values.persistence.enabled }}
-{{- $hook := include "miwnode.preStopSeconds" . | max 5 }}
+{{- if .Values.persistence.enabled }}
+- {name: MIW_QUORUM_WAIT, value: 60s}
+{{- else }}
+{{- $work := (include "miwnode.stop" . | fromYaml).work }}
 - {name: MIW_EPHEMERAL, value: "true"}
-- {name: MIW_BOOTSTRAP_GRANT_DELAY, value: {{ add $hook 40 }}s}
-- {name: MIW_AUTO_RECOVER, value: {{ add $hook 55 }}s}
+- {name: MIW_BOOTSTRAP_GRANT_DELAY, value: {{ add $work 5 }}s}
+- {name: MIW_AUTO_RECOVER, value: {{ add $work 20 }}s}
 {{- end }}
 {{- end }}
 
 {{/* Server-side apply rejects a repeated name, so the user's variable replaces the chart's. */}}
 {{- define "miwnode.mergedEnv" -}}
-{{- $replaceable := list "POD_NAME" "POD_NAMESPACE" "POD_IP" "MIW_API" "MIW_AUTO_RECOVER" "MIW_BOOTSTRAP_GRANT_DELAY" }}
+{{- $replaceable := list "POD_NAME" "POD_NAMESPACE" "POD_IP" "MIW_API" "MIW_AUTO_RECOVER" "MIW_BOOTSTRAP_GRANT_DELAY" "MIW_QUORUM_WAIT" }}
 {{- $given := dict }}
 {{- range .Values.env }}
 {{- $_ := set $given .name . }}

@@ -31,12 +31,16 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63 | trimAll "-_." }}
 {{- end }}
 
-{{/* The metadata of an object. The argument is a list of the context and the user's labels. */}}
+{{/* The metadata that the chart's objects share with extraObjects. */}}
+{{- define "miwnode.commonMetadata" -}}
+namespace: {{ quote .Release.Namespace }}
+{{- include "miwnode.optional" (list 0 (dict "labels" .Values.commonLabels "annotations" .Values.commonAnnotations)) }}
+{{- end }}
+
+{{/* The metadata of an object. The argument is a list of the context and further metadata. */}}
 {{- define "miwnode.metadata" -}}
-metadata:
-  name: {{ include "miwnode.fullname" (first .) | quote }}
-  labels:
-    {{- merge (include "miwnode.labels" (first .) | fromYaml) (last . | default dict) | toYaml | nindent 4 }}
+{{- $own := dict "name" (include "miwnode.fullname" (first .)) "labels" (include "miwnode.labels" (first .) | fromYaml) }}
+{{- dict "metadata" (merge $own (last . | default dict) (include "miwnode.commonMetadata" (first .) | fromYaml)) | toYaml }}
 {{- end }}
 
 {{/* The Prometheus job. MiwnodeClusterDown expects it to begin with "miwnode". */}}
@@ -72,6 +76,22 @@ only one.
 {{- toYaml $all }}
 {{- end }}
 
-{{- define "miwnode.preStopSeconds" -}}
-{{ (((include "miwnode.handlers" . | fromYaml).lifecycle).preStop).sleep | default dict | dig "seconds" 0 | int }}
+{{- define "miwnode.image" -}}
+{{- $image := .Values.image }}
+{{- $repository := $image.repository }}
+{{- with (.Values.global).imageRegistry }}
+{{- $repository = printf "%s/%s" (trimSuffix "/" .) (regexReplaceAll "^(localhost|[^/]*[.:][^/]*)/" $repository "") }}
+{{- end }}
+{{- $tag := $image.tag }}
+{{- if kindIs "float64" $tag }}{{/* any number in a file of values; it is exact below 2^53 */}}
+{{- if or (ne $tag (floor $tag)) (ge $tag 9007199254740992.0) }}
+{{- fail (printf "YAML reads image.tag as the number %v, which may not be what you wrote: quote it" $tag) }}
+{{- end }}
+{{- $tag = int64 $tag }}
+{{- end }}
+{{- if $image.digest }}
+{{- printf "%s@%s" $repository $image.digest }}
+{{- else }}
+{{- printf "%s:%s" $repository (list $tag | join "" | default .Chart.AppVersion) }}
+{{- end }}
 {{- end }}

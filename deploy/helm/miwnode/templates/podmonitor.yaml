@@ -1,7 +1,7 @@
 {{- if .Values.podMonitor.enabled }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
-{{ include "miwnode.metadata" (list . .Values.podMonitor.labels) }}
+{{ include "miwnode.metadata" (list . (pick .Values.podMonitor "labels")) }}
 spec:
   selector:
     matchLabels:

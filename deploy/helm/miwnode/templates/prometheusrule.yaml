@@ -5,11 +5,14 @@
 {{- range $alerts.groups }}
 {{- range .rules }}
 {{- $_ := set . "expr" (printf "(%s) and on (job) %s" (trim .expr) $ownJob) }}
+{{- if .alert }}{{/* An AlertmanagerConfig gets only the alerts of its namespace, and aggregation drops that label. */}}
+{{- $_ := set .labels "namespace" $.Release.Namespace }}
+{{- end }}
 {{- end }}
 {{- end }}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
-{{ include "miwnode.metadata" (list . .Values.prometheusRule.labels) }}
+{{ include "miwnode.metadata" (list . (pick .Values.prometheusRule "labels")) }}
 spec:
   {{- toYaml $alerts | nindent 2 }}
 {{- end }}

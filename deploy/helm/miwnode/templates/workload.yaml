@@ -11,17 +11,26 @@
 {{- if not (hasKey $affinity "podAntiAffinity") }}
 {{- $_ := set $affinity "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list $zones)) }}
 {{- end }}
-{{- $image := printf "%s:%s" $v.image.repository ($v.image.tag | default .Chart.AppVersion) }}
-{{- if $v.image.digest }}
-{{- $image = printf "%s@%s" $v.image.repository $v.image.digest }}
+{{- $podSecurity := $v.podSecurityContext | default dict | deepCopy }}
+{{- if and $v.detectOpenShift (.Capabilities.APIVersions.Has "security.openshift.io/v1") }}
+{{- range list "runAsUser" "runAsGroup" "fsGroup" }}
+{{- if eq (get $podSecurity . | int) 65532 }}
+{{- $_ := unset $podSecurity . }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- $podAnnotations := $v.podAnnotations | default dict | deepCopy }}
+{{- if $v.extraContainers }}
+{{- $_ := merge $podAnnotations (dict "kubectl.kubernetes.io/default-container" "miwnode") }}
+{{- end }}
+{{- /* checks.yaml reads these at the next upgrade. */}}
+{{- $annotations := dict "miwnode/chart-path" (dir .Template.BasePath) }}
+{{- with $v.confirmReplicas }}
+{{- $_ := set $annotations "miwnode/confirm-replicas" (int . | toString) }}
 {{- end -}}
 apiVersion: apps/v1
 kind: {{ include "miwnode.kind" . }}
-{{ include "miwnode.metadata" (list . nil) }}
-  {{- with $v.confirmReplicas }}
-  annotations:
-    miwnode/confirm-replicas: {{ int . | quote }}
-  {{- end }}
+{{ include "miwnode.metadata" (list . (dict "annotations" $annotations)) }}
 spec:
   replicas: {{ int $v.replicas }}
   minReadySeconds: {{ int $v.minReadySeconds }}
@@ -43,20 +52,20 @@ spec:
     metadata:
       {{- /* No chart version, so that a new chart alone replaces no pod. */}}
       labels:
-        {{- merge (dict "app.kubernetes.io/instance" .Release.Name) $selector ($v.podLabels | default dict) | toYaml | nindent 8 }}
-      {{- include "miwnode.optional" (list 6 (dict "annotations" $v.podAnnotations)) }}
+        {{- merge (dict "app.kubernetes.io/instance" .Release.Name) $selector ($v.podLabels | default dict) ($v.commonLabels | default dict) | toYaml | nindent 8 }}
+      {{- include "miwnode.optional" (list 6 (dict "annotations" $podAnnotations)) }}
     spec:
-      terminationGracePeriodSeconds: {{ int $v.terminationGracePeriodSeconds }}
+      terminationGracePeriodSeconds: {{ (include "miwnode.stop" . | fromYaml).grace | int }}
       automountServiceAccountToken: {{ $v.automountServiceAccountToken | default false }}
       {{- include "miwnode.optional" (list 6 (pick $v "serviceAccountName" "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" "initContainers")) }}
-      {{- include "miwnode.optional" (list 6 (dict "securityContext" $v.podSecurityContext)) }}
+      {{- include "miwnode.optional" (list 6 (dict "securityContext" $podSecurity)) }}
       topologySpreadConstraints:
         {{- $v.topologySpreadConstraints | default (list $hosts) | toYaml | nindent 8 }}
       affinity:
         {{- toYaml $affinity | nindent 8 }}
       containers:
         - name: miwnode
-          image: {{ quote $image }}
+          image: {{ include "miwnode.image" . | quote }}
           imagePullPolicy: {{ $v.image.pullPolicy }}
           env:
             {{- include "miwnode.mergedEnv" . | nindent 12 }}
@@ -64,6 +73,9 @@ spec:
             - {name: cluster, containerPort: 7400, protocol: TCP}
             - {name: gossip, containerPort: 7400, protocol: UDP}
             - {name: health, containerPort: 7481, protocol: TCP}
+            {{- with $v.ports }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           {{- include "miwnode.optional" (list 10 (pick $v "command" "args" "envFrom" "resources" "securityContext")) }}
           {{- include "miwnode.optional" (list 10 (include "miwnode.handlers" . | fromYaml)) }}
           volumeMounts:
@@ -72,6 +84,9 @@ spec:
             {{- with $v.volumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
+        {{- with $v.extraContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
         {{- if not $v.persistence.enabled }}
         - name: data
