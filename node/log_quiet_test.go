@@ -179,7 +179,7 @@ func TestLog_LongWaitAtStart(t *testing.T) {
 		edit  func(int, *node.Config)
 		quiet time.Duration
 	}{
-		"1 of 3 expected nodes seen":  {func(_ int, cfg *node.Config) { cfg.BootstrapExpect = 3 }, 290 * time.Second},
+		"1 of 3 expected nodes seen":  {func(_ int, cfg *node.Config) { cfg.BootstrapExpect = 3 }, 55 * time.Second},
 		"advertise=late.example:7400": {func(_ int, cfg *node.Config) { cfg.Advertise = "late.example:7400" }, 40 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {

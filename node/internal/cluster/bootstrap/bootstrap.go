@@ -133,7 +133,7 @@ func (f Facts) reason() string {
 	case enough:
 		return fmt.Sprintf("all %d expected nodes are seen; the one with the lowest ID bootstraps the cluster; if this persists, miwnode status on that node shows why; last error: %s", f.Expect, f.LastErr)
 	case f.Expect > 0:
-		return fmt.Sprintf("%d of %d expected nodes seen; start the others and check the join addresses; last error: %s", free, f.Expect, f.LastErr)
+		return fmt.Sprintf("%d of %d expected nodes seen; start the others and check the join addresses, or lower --bootstrap-expect (MIW_BOOTSTRAP_EXPECT) if there are no others; last error: %s", free, f.Expect, f.LastErr)
 	}
 	return fmt.Sprintf("no member responds at %s; last error: %s", strings.Join(f.Join, ", "), f.LastErr)
 }

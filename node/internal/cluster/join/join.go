@@ -19,9 +19,9 @@ import (
 	"github.com/miwnode/miwnode/node/internal/recovery"
 )
 
-// clusterGrace is how long a node waits for a cluster before it warns. The other replicas may be
-// waiting for a host or an image.
-const clusterGrace = 5 * time.Minute
+// clusterGrace is how long a node waits for a cluster before it warns. ServingErr can pass meanwhile,
+// so the warning may be the only sign that no work runs.
+const clusterGrace = time.Minute
 
 const (
 	joinWaitMin = 20 * time.Millisecond
@@ -123,7 +123,7 @@ func (j *Joiner) attempt(ctx context.Context) error {
 		}
 	}
 	if j.LogLimiter.Allow("wait") {
-		j.Log.Log(ctx, logging.WarnIf(time.Since(j.joinBegan) > clusterGrace), "waiting for a cluster", "why", bootstrap.Next(j.BootstrapFacts()).Reason)
+		j.Log.Log(ctx, logging.WarnIf(time.Since(j.joinBegan) > clusterGrace), "waiting for a cluster, and running no work until then", "why", bootstrap.Next(j.BootstrapFacts()).Reason)
 	}
 	return nil
 }
