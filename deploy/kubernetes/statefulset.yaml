@@ -41,7 +41,7 @@ spec:
   serviceName: miwnode
   # With OrderedReady, the first pod would wait forever for a quorum.
   podManagementPolicy: Parallel
-  # This also replaces a pod while another is down; docs/kubernetes.md has the cost and an alternative.
+  # Before Kubernetes 1.37, this also replaces a pod while another is down; see docs/kubernetes.md.
   # Without the partition, kubectl rollout status could report an undo as finished too early.
   updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   selector:
@@ -52,8 +52,8 @@ spec:
       labels:
         app.kubernetes.io/name: miwnode
     spec:
-      # preStop, --drain-timeout, --kill-timeout and the handover of worker code and the vote
-      terminationGracePeriodSeconds: 95
+      # preStop, --drain-timeout, --kill-timeout, MIW_QUORUM_WAIT and the handover of worker code and the vote
+      terminationGracePeriodSeconds: 155
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -98,6 +98,8 @@ spec:
             - {name: MIW_JOIN, value: miwnode}
             - {name: MIW_BOOTSTRAP_EXPECT, value: "3"}
             - {name: MIW_SECRET_FILE, value: /etc/miwnode/secret}
+            # A second deploy can delete a pod while another is starting. It then keeps voting until that one is back.
+            - {name: MIW_QUORUM_WAIT, value: 60s}
             # Only for miwnode start:
             # - {name: MIW_SINGLETON, value: "mailer=/usr/local/bin/mailer --queue main"}
           ports:

@@ -34,6 +34,7 @@ func (b *Builder) Apply(c *service.Config, stderr io.Writer) {
 	assign(b, "ephemeral", &n.Ephemeral, b.boolean)
 	n.AllowOverlay = n.AllowOverlay || b.Values["ephemeral"].Origin != "default"
 	assign(b, "auto-recover", &n.AutoRecover, b.durationOrZero)
+	assign(b, "quorum-wait", &n.QuorumWait, b.durationOrZero)
 	assign(b, "service-url", &n.ServiceURL, b.text)
 	assign(b, "zone", &n.Zone, b.text)
 	assign(b, "label", &n.Labels, b.labels)

@@ -67,6 +67,7 @@ var All = []Setting{
 	{"min-voters", KindString, "", "minimum number of voters; above it, a voter that stops or fails is demoted even without a replacement (default: the larger of 3 and --bootstrap-expect, at most --voters)"},
 	{"ephemeral", KindBool, "false", "the data directory does not outlive the process: leave the cluster at exit, and bootstrap only if no --join address has a cluster; setting it to either value accepts a data directory on overlayfs"},
 	{"auto-recover", KindDuration, "0s", "recover from a lost quorum once the lost --ephemeral replicas have been replaced for this long, at least 45s; safe only if a replica that the --join name no longer lists has stopped or is stopping, and does not return while it cannot reach its successors; 0 turns it off"},
+	{"quorum-wait", KindDuration, "0s", "time for which a stopping voter keeps voting after its drain, while another is down and a third would lose the quorum; meant for a StatefulSet"},
 	{"reap-after", KindDuration, "", "remove a non-voter that is unreachable for this long (default: 1h, or 1m with --ephemeral)"},
 	{"upgrade-delay", KindDuration, "24h", "time for which a rollback stays possible after every member runs a release with a newer state version; 0s turns the delay off; applies to a new cluster only if set"},
 	{"service-url", KindString, "", "URL at which other replicas reach the application's own HTTP server, such as http://:8080; an omitted host is the advertised one"},

@@ -80,7 +80,7 @@ var fieldNames = map[string]string{
 	"Bind": "bind", "Advertise": "advertise", "ID": "id", "ServiceURL": "service-url", "ClusterName": "cluster-name", "Secret": "secret-file", "GossipKey": "gossip-key-file", "Insecure": "insecure",
 	"SessionTTL": "session-ttl", "RenewInterval": "renew-interval", "Margin": "margin", "StopBudget": "stop-budget",
 	"DrainTimeout": "drain-timeout", "KillTimeout": "kill-timeout", "RaftTimeout": "raft-timeout",
-	"SocketGroup": "socket-group", "SocketMode": "socket-mode", "HealthAddr": "health-addr", "AutoRecover": "auto-recover", "Ephemeral": "ephemeral",
+	"SocketGroup": "socket-group", "SocketMode": "socket-mode", "HealthAddr": "health-addr", "AutoRecover": "auto-recover", "QuorumWait": "quorum-wait", "Ephemeral": "ephemeral",
 	"TokenFile": "api-token-file", "ReadTokenFile": "api-read-token-file", "ClientTokenFile": "api-client-token-file",
 	"Listen": "api", "TLSCert": "tls-cert", "TLSKey": "tls-key", "TLS": "tls-cert",
 }

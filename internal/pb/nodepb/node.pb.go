@@ -1038,6 +1038,8 @@ type Peer struct {
 	HasReserve    bool              `protobuf:"varint,18,opt,name=has_reserve,json=hasReserve,proto3" json:"has_reserve,omitempty"` // see Reserve
 	AutoRecover   bool              `protobuf:"varint,19,opt,name=auto_recover,json=autoRecover,proto3" json:"auto_recover,omitempty"`
 	Timeline      *Timeline         `protobuf:"bytes,20,opt,name=timeline,proto3" json:"timeline,omitempty"`
+	Starting      bool              `protobuf:"varint,21,opt,name=starting,proto3" json:"starting,omitempty"`                    // it has not caught up since its start
+	KeepsVote     bool              `protobuf:"varint,22,opt,name=keeps_vote,json=keepsVote,proto3" json:"keeps_vote,omitempty"` // it is leaving, but waits while the quorum needs it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1210,6 +1212,20 @@ func (x *Peer) GetTimeline() *Timeline {
 		return x.Timeline
 	}
 	return nil
+}
+
+func (x *Peer) GetStarting() bool {
+	if x != nil {
+		return x.Starting
+	}
+	return false
+}
+
+func (x *Peer) GetKeepsVote() bool {
+	if x != nil {
+		return x.KeepsVote
+	}
+	return false
 }
 
 // Promise commits a node without state to one bootstrap set.
@@ -4265,7 +4281,7 @@ const file_internal_pb_nodepb_node_proto_rawDesc = "" +
 	"\rreplica_addrs\x18\x04 \x03(\tR\freplicaAddrs\x1a;\n" +
 	"\rAbsentMsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xe4\x05\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x9f\x06\n" +
 	"\x04Peer\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1d\n" +
@@ -4292,7 +4308,10 @@ const file_internal_pb_nodepb_node_proto_rawDesc = "" +
 	"\vhas_reserve\x18\x12 \x01(\bR\n" +
 	"hasReserve\x12!\n" +
 	"\fauto_recover\x18\x13 \x01(\bR\vautoRecover\x125\n" +
-	"\btimeline\x18\x14 \x01(\v2\x19.miwnode.node.v1.TimelineR\btimeline\x1a?\n" +
+	"\btimeline\x18\x14 \x01(\v2\x19.miwnode.node.v1.TimelineR\btimeline\x12\x1a\n" +
+	"\bstarting\x18\x15 \x01(\bR\bstarting\x12\x1d\n" +
+	"\n" +
+	"keeps_vote\x18\x16 \x01(\bR\tkeepsVote\x1a?\n" +
 	"\x11MemberDelaysEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"`\n" +

@@ -26,6 +26,7 @@ const (
 	preStop     = 5 * sec
 	minReady    = 40 * sec
 	gracePeriod = 90 * sec
+	quorumWait  = 60 * sec
 )
 
 // replica is a container or a pod.
@@ -74,7 +75,7 @@ func (d *deployment) configure(i int, c *node.Config) {
 	if d.compose {
 		c.ID, delay = "", 0 // the default
 	} else if d.persistent {
-		c.ID = fmt.Sprint("pod-", i)
+		c.ID, c.QuorumWait = fmt.Sprint("pod-", i), quorumWait
 	}
 	if c.Ephemeral = !d.persistent; c.Ephemeral {
 		c.AutoRecover = 60 * sec
@@ -189,7 +190,7 @@ func (d *deployment) stop(i int) {
 		time.Sleep(preStop)
 	}
 	d.replicas[i].stopping.Store(true)
-	defer time.AfterFunc(gracePeriod, func() { d.crash(i) }).Stop()
+	defer time.AfterFunc(gracePeriod+d.Config(i).QuorumWait, func() { d.crash(i) }).Stop()
 	_ = d.Stop(i) // it may have no quorum to leave
 	d.crash(i)
 }

@@ -55,6 +55,8 @@ var operations = []operation{
 	{"kubernetes/first start, then an unstarted pod", 0, 55, 15, []step{add(3), wait(10), unstartedPod}},
 	{"kubernetes/first start with one crash loop", 0, 55, 15, []step{add(3), keepCrashing(5*sec, 2)}},
 	{"kubernetes/rollout", 3, 2, 2, []step{rollout}},
+	{"kubernetes/a second deploy while a pod starts", 3, skip, 2, []step{replacePod(1), wait(10), replacePod(2), wait(60)}},
+	{"kubernetes/a second deploy while a pod stops", 3, skip, 2, []step{replacePod(1), replacePod(2), wait(60)}},
 	{"kubernetes/rollback of a crash loop", 3, 45, skip, []step{rolledOut, keepCrashing(45 * sec), wait(300), measure, rollout}},
 	{"kubernetes/power failure", 3, 26, 26, []step{rolledOut, powerFailure}},
 	{"kubernetes/all crash", 3, 18, 18, []step{crash()}},

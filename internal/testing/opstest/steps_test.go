@@ -133,6 +133,18 @@ func evict(d *deployment) {
 	d.background.Go(func() { d.remove(oldest) })
 }
 
+// replacePod begins to replace a pod of a StatefulSet with one that takes 15 s to start.
+func replacePod(i int) step {
+	return func(d *deployment) {
+		d.background.Go(func() {
+			d.stop(i)
+			time.Sleep(15 * sec)
+			d.Move(i)
+			d.start(i)
+		})
+	}
+}
+
 func removeAnyTwo(d *deployment) { together(d.remove, d.pick(rand.Perm(3)[:2])...) }
 
 func loseLeaderHost(d *deployment) { d.powerOff(d.WaitLeader()) }

@@ -107,6 +107,7 @@ func TestSettings_AutoRecover(t *testing.T) {
 		t.Errorf("two replicas: got the warnings %q, %v", cfg.warnings(), err)
 	}
 	for args, want := range map[string]string{
+		"--quorum-wait=1m --ephemeral":                                 "--quorum-wait is 1m0s: it cannot be combined with --ephemeral",
 		"--auto-recover=1m --join=app":                                 "--auto-recover is 1m0s: it needs --ephemeral",
 		"--auto-recover=1m --ephemeral":                                "--auto-recover is 1m0s: it needs --join",
 		"--auto-recover=44s --ephemeral --join=app":                    "--auto-recover is 44s: it must be at least 45s; 0 turns it off",

@@ -30,6 +30,7 @@ func (j *Joiner) DescribeSelf() *nodepb.Peer {
 		Expect: uint32(j.Cfg.BootstrapExpect), PromisedTo: current.ClusterID, Abandoned: current.Abandoned, MaxVersion: j.Version(),
 		Leaving:  syncutil.IsClosed(j.Closing()) || j.generation.HasLeft(),
 		NonVoter: j.Raft.Instance.Load() != nil && !protocol.IsVoter(j.Raft.Servers(), id.NodeID),
+		Starting: !syncutil.IsClosed(j.Life.CaughtUp()), KeepsVote: j.KeepsVote.Load(),
 
 		OnceKeys: j.Life.AwaitedOnces(), MemberDelays: j.health.MemberDelays(), AutoRecover: j.Cfg.AutoRecover > 0,
 		UpgradeElapsedMs: j.upgrade.Elapsed().Milliseconds(), ServedMs: j.rivals.Served().Milliseconds(), Timeline: j.rivals.Timeline(),
