@@ -43,7 +43,7 @@ func testAdoption(n *namespace) {
 	n.deployRelease(0, serviceWithoutMiwnode)
 	stopWatching := n.watchReadyPods(3)
 	defer stopWatching()
-	n.deployRelease(1, guide("Kubernetes"))
+	n.deployRelease(1, n.documented("Secret")+guide("Kubernetes"))
 	cluster := n.clusterID()
 	n.sh(`kubectl patch $W -p '{"spec": {"minReadySeconds": 0}}'`) // from here on, only the probe paces a rollout
 	n.deployRelease(2, guide("Release 2: drop the old lock"))

@@ -47,6 +47,7 @@ func (n *namespace) startRelease(replicas int, script string) {
 		n.t.Errorf("helm install --wait has returned, but %v", err)
 	}
 	n.awaitSettled(replicas)
+	n.awaitAvailable(replicas)
 }
 
 func testHelm(n *namespace) {
@@ -84,6 +85,7 @@ func testHelmScale(n *namespace) {
 		return n.helm("Upgrade", replicasFlag(replicas)+" --set minReadySeconds=5 "+flags)
 	}
 	n.handover("3 to 7", 7, scale(7, ""))
+	n.awaitAvailable(7)
 	n.handover("7 to 3 with a new image", 3, scale(3, "--set image.tag=next"))
 	n.handover("3 to 5 with a new image", 5, scale(5, ""))
 	n.handover("5 to 3", 3, scale(3, ""))
@@ -96,6 +98,7 @@ func testHelmScale(n *namespace) {
 	n.handover("1 to 3", 3, scale(3, "--set confirmReplicas=1 --force-conflicts"))
 	if n.persistent() {
 		n.sh(fails(scale(1, ""), "left over"))
+		n.awaitAvailable(3)
 		n.handover("OnDelete", 3, scale(3, "--set updateStrategy.type=OnDelete,image.tag=next"))
 		n.checkImages("bare")
 		n.handover("rollout.sh", 3, rollOut())
@@ -120,6 +123,43 @@ func testTwoReleases(plain *namespace) {
 	if plain.awaitSettled(3); len(clusters) != 3 {
 		plain.t.Errorf("the clusters are %v, want three", clusters)
 	}
+}
+
+// testHelmUpgrade upgrades the chart and the program of the last release, and rolls back.
+func testHelmUpgrade(n *namespace) {
+	n.useRelease("shop")
+	run(n.t, nil, "sh", "-c", `rm -r "$1/deploy/helm" && git -C .. archive "$0" deploy/helm | tar -x -C "$1"`, lastRelease(n.t), n.dir)
+	n.startRelease(3, n.helm("Install", "--set image.tag=released"))
+	checkState := n.keepsState()
+	run(n.t, nil, "rm", "-r", n.dir+"/deploy/helm")
+	n.useRelease("shop")
+	n.handover("upgrade", 3, n.helm("Upgrade", ""))
+	n.checkImages("bare")
+	n.handover("rollback", 3, n.helm("Roll back", ""))
+	n.checkImages("released")
+	checkState()
+}
+
+// testOwnChart adds the lines of docs/kubernetes.md to a chart from helm create, whose pods are running.
+func testOwnChart(n *namespace) {
+	n.workload, n.variables = "shop", "W="+n.kind+"/shop\n"
+	deploy := func(tag string) string {
+		return fmt.Sprintf("helm upgrade --install shop ./shop --wait --set image.repository=%s,image.tag=%s ", n.host.image, tag)
+	}
+	dir := createChart(n.t, n.dir)
+	n.sh(deploy("pause") + "--set replicaCount=3,livenessProbe=null,readinessProbe=null")
+	if !n.persistent() {
+		defer n.watchReadyPods(3)()
+	}
+	addMiwnode(n.t, dir, n.kind)
+	workload := dir + "/templates/deployment.yaml"
+	write(n.t, workload, replace(n.t, read(n.t, workload), "env:\n", testVariables))
+	n.step("add miwnode", 3, n.documented("Secret")+deploy("bare"))
+	n.awaitAvailable(3)
+	checkState := n.keepsState()
+	n.handover("upgrade", 3, deploy("next"))
+	n.checkImages("next")
+	checkState()
 }
 
 func testHelmTakeover(n *namespace) {

@@ -128,7 +128,7 @@ type kubeHost struct {
 	api       http.Client
 }
 
-func startKubeHost(t *testing.T, files kubeFiles, dnsCache bool) *kubeHost {
+func startKubeHost(t *testing.T, files kubeFiles, dnsCache bool, featureGates ...string) *kubeHost {
 	state, err := os.MkdirTemp("", "miwnode-kube") // t.TempDir is too long for a socket
 	if err != nil {
 		t.Fatal(err)
@@ -156,7 +156,7 @@ func startKubeHost(t *testing.T, files kubeFiles, dnsCache bool) *kubeHost {
 		"--cap-add", "SYS_ADMIN", "--cap-add", "NET_ADMIN", "--cap-add", "SYS_PTRACE", "--cap-add", "DAC_READ_SEARCH",
 		"-v", state+":/state", "-v", h.binaries+":/kube:ro", "-v", h.archive+":/images.tar:ro", "-v", miwnode()+":/usr/local/bin/miwnode:ro",
 		"-v", h.helm+":/usr/local/bin/helm:ro", "-e", "KUBECONFIG=/state/kubeconfig", "-e", "MIW_IMAGE="+h.image, "-e", fmt.Sprint("MIW_DNS_CACHE=", dnsCache),
-		h.hostImage, "sh", "-c", "exec timeout 2h bash /state/kubernetes.sh >/state/start.log 2>&1")
+		"-e", "MIW_FEATURE_GATES="+strings.Join(featureGates, ","), h.hostImage, "sh", "-c", "exec timeout 2h bash /state/kubernetes.sh >/state/start.log 2>&1")
 	poll(t, "Kubernetes to start", time.Second, 5*time.Minute, func() error {
 		if run(t, nil, "docker", "inspect", "-f", "{{.State.Running}}", h.container) != "true" {
 			t.Fatalf("Kubernetes has exited:\n%s", read(t, state+"/start.log"))

@@ -26,6 +26,15 @@ func TestE2EKubernetes(t *testing.T) {
 		}
 	})
 	t.Run("spread", func(t *testing.T) { testSpread(t, startKubeHost(t, files, false)) })
+	// Without this feature, as before Kubernetes 1.37, a StatefulSet replaces a pod while another is down.
+	t.Run("earlier", func(t *testing.T) {
+		t.Parallel()
+		host := startKubeHost(t, files, true, "MaxUnavailableStatefulSet=false")
+		add := scenarioAdder(t, host, "statefulset")
+		add("pod-down-rolling", testRollingUpdateWithPodDown)
+		add("second-deploy", func(n *namespace) { testSecondDeploy(n); n.checkKeptQuorum() })
+		add("helm-second-deploy", func(n *namespace) { testHelmSecondDeploy(n); n.checkKeptQuorum() })
+	})
 	for name, dnsCache := range map[string]bool{"cached": true, "direct": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -33,12 +42,7 @@ func TestE2EKubernetes(t *testing.T) {
 			for _, kind := range kinds {
 				t.Run(kind, func(t *testing.T) {
 					t.Parallel()
-					add := func(name string, scenario func(*namespace)) {
-						t.Run(name, func(t *testing.T) {
-							t.Parallel()
-							scenario(newNamespace(t, host, kind, ""))
-						})
-					}
+					add := scenarioAdder(t, host, kind)
 					add("rollout", testRollout)
 					add("scale", testScale)
 					add("delete", testDelete)
@@ -57,11 +61,13 @@ func TestE2EKubernetes(t *testing.T) {
 						add("helm-scale", testHelmScale)
 						add("helm-two-releases", testTwoReleases)
 						add("helm-takeover", testHelmTakeover)
+						add("helm-upgrade", testHelmUpgrade)
+						add("own-chart", testOwnChart)
+						add("second-deploy", testSecondDeploy)
 						if kind == "statefulset" {
 							add("recovery", testRecovery)
 							add("helm-recovery", func(n *namespace) { n.useRelease("shop"); testRecovery(n) })
 							add("pod-down", testPodDown)
-							add("pod-down-rolling", testRollingUpdateWithPodDown)
 							add("server-side", func(n *namespace) { testManifestUpgrade(n, serverSide, serverSide) })
 							add("server-side-later", func(n *namespace) { testManifestUpgrade(n, clientSide, serverSide) })
 						}
@@ -79,6 +85,16 @@ func TestE2EKubernetes(t *testing.T) {
 					})
 				})
 			}
+		})
+	}
+}
+
+// scenarioAdder returns a function that starts a scenario as a parallel subtest of t.
+func scenarioAdder(t *testing.T, host *kubeHost, kind string) func(name string, scenario func(*namespace)) {
+	return func(name string, scenario func(*namespace)) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			scenario(newNamespace(t, host, kind, ""))
 		})
 	}
 }
@@ -276,6 +292,11 @@ func testRecovery(n *namespace) {
 			n.t.Errorf("the history has %s: %v, want %v\n%s", text, !want, want, out)
 		}
 	}
+	// The claim of another workload with the same label, as in a parent chart.
+	n.sh(`kubectl create -f - <<EOF
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data-$NAME-db-0, labels: {app.kubernetes.io/name: $NAME}},
+ spec: {storageClassName: "", accessModes: [ReadWriteOnce], resources: {requests: {storage: 2Gi}}}}
+EOF`)
 	mark("before-backup")
 	n.sh(n.documented("Backup"))
 	mark("after-backup")
@@ -292,6 +313,7 @@ func testRecovery(n *namespace) {
 	n.step("restore", 3, n.documented("Restore"))
 	check("before-backup", true)
 	check("after-backup", false)
+	n.sh("kubectl get pvc data-$NAME-db-0")
 }
 
 // testAddressReuse makes two clusters swap their addresses while DNS may still have the old ones:

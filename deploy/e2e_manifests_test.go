@@ -21,7 +21,8 @@ const (
 func (n *namespace) installReleased(apply string) {
 	n.useManifest(run(n.t, nil, "git", "show", lastRelease(n.t)+":deploy/"+n.manifest()))
 	n.edit(":readme", ":released")
-	n.step("first start", 3, replace(n.t, n.documented("Install"), clientSide, apply))
+	n.step("first start", 3, n.documented("Secret")+replace(n.t, n.documented("Install"), clientSide, apply))
+	n.awaitAvailable(3)
 }
 
 // testManifestUpgrade applies the manifest over that of the last release.
@@ -84,6 +85,7 @@ func testPodDown(n *namespace) {
 // testRollingUpdateWithPodDown does the same with RollingUpdate, and logs how long the work pauses.
 func testRollingUpdateWithPodDown(n *namespace) {
 	n.edit(":readme", ":next")
+	n.edit("MIW_QUORUM_WAIT, value: 60s", "MIW_QUORUM_WAIT, value: 5s") // each pod waits in vain
 	n.install(3)
 	checkState := n.keepsState()
 	repair := n.breakFirstPod()
@@ -132,7 +134,7 @@ func testSpread(t *testing.T, host *kubeHost) {
  status: {capacity: {cpu: 64, memory: 256Gi, pods: 100}}}`+"\n", node, n.name, label)
 				}
 				n.edit("minReadySeconds: 40", "minReadySeconds: 0")
-				n.edit("terminationGracePeriodSeconds: 95", "terminationGracePeriodSeconds: 0\n      tolerations: [{operator: Exists}]\n      nodeSelector: {pool: "+n.name+"}")
+				n.edit("terminationGracePeriodSeconds:", "tolerations: [{operator: Exists}]\n      nodeSelector: {pool: "+n.name+"}\n      terminationGracePeriodSeconds: 0 #")
 				n.edit("sleep: {seconds: 5}", "sleep: {seconds: 0}")
 				n.sh("kubectl create -f - <<EOF\n" + nodes + "EOF\n" + n.documented("Install"))
 				for release := range 6 {

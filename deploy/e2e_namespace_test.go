@@ -30,7 +30,8 @@ func newNamespace(t *testing.T, host *kubeHost, kind, suffix string) *namespace 
 	n := &namespace{t: t, host: host, kind: kind, name: kind + "-" + path.Base(t.Name()) + suffix}
 	n.dir, n.workload, n.variables = host.state+"/"+n.name, "miwnode", n.documented("Runbook")
 	run(t, nil, "mkdir", "-p", n.dir+"/deploy/kubernetes")
-	write(t, n.dir+"/deploy/kubernetes/recovery.yaml", replace(t, read(t, "kubernetes/recovery.yaml"), "image: miwnode", "image: "+host.image+":readme"))
+	// This image has none of the variables of the miwnode image.
+	write(t, n.dir+"/deploy/kubernetes/recovery.yaml", replace(t, read(t, "kubernetes/recovery.yaml"), "image: miwnode", "image: "+host.image+":bare"))
 	run(t, nil, "cp", "kubernetes/rollout.sh", n.dir+"/deploy/kubernetes")
 	n.useManifest(read(t, n.manifest()))
 	n.sh("kubectl create namespace " + n.name)
@@ -66,10 +67,14 @@ func (n *namespace) useManifest(text string) {
 	write(n.t, n.dir+"/deploy/"+n.manifest(), text)
 	n.edit("image: miwnode", "image: "+n.host.image+":readme")
 	n.edit("cpu: 100m", "cpu: 10m") // so that all scenarios fit on two cores
-	n.edit("env:\n", `env:
-            - {name: MIW_LOG_FORMAT, value: json}
-            - {name: MIW_LOG_LEVEL, value: debug}`+"\n")
+	n.edit("env:\n", testVariables)
 }
+
+// testVariables begins the variables of a container whose log is part of a history.
+const testVariables = `env:
+            - {name: MIW_LOG_FORMAT, value: json}
+            - {name: MIW_LOG_LEVEL, value: debug}
+`
 
 // edit changes the namespace's copy of the manifest.
 func (n *namespace) edit(old, replacement string) {
@@ -104,7 +109,16 @@ func (n *namespace) install(replicas int) {
 		return
 	}
 	n.edit("replicas: 3", fmt.Sprint("replicas: ", replicas))
-	n.step(fmt.Sprint("first start of ", replicas), replicas, n.documented("Install"))
+	n.step(fmt.Sprint("first start of ", replicas), replicas, n.documented("Secret")+n.documented("Install"))
+	n.awaitAvailable(replicas)
+}
+
+// awaitAvailable waits out the minReadySeconds of a StatefulSet. Until then, a deploy replaces all pods at once.
+func (n *namespace) awaitAvailable(replicas int) {
+	n.t.Helper()
+	if n.persistent() {
+		n.sh(fmt.Sprintf("kubectl wait --for=jsonpath={.status.availableReplicas}=%d --timeout=3m $W", replicas))
+	}
 }
 
 // step runs a script and waits until the cluster has settled with that many replicas. It logs
@@ -125,18 +139,24 @@ func (n *namespace) handover(name string, replicas int, script string) {
 	n.t.Helper()
 	cluster, repeated := n.clusterID(), n.history().repeatedReports()
 	began := n.step(name, replicas, script)
+	n.checkQuiet(name, began)
+	if now := n.clusterID(); now != cluster {
+		n.t.Errorf("%s: cluster %s has replaced %s", name, now, cluster)
+	}
+	if n.history().repeatedReports() != repeated {
+		n.t.Errorf("%s: a report was written twice: %v", name, n.history().reports())
+	}
+}
+
+// checkQuiet checks that no replica has warned about the cluster since the step began.
+func (n *namespace) checkQuiet(name string, began time.Time) {
+	n.t.Helper()
 	// The scenarios share one machine, and a node is right to report it when that stalls.
 	stall := func(r record) bool {
 		return strings.HasPrefix(r.Msg, "leader was paused") || strings.HasPrefix(r.Msg, "disk is slow")
 	}
 	if warnings := slices.DeleteFunc(n.history().warnings(began), stall); len(warnings) > 0 {
 		n.t.Errorf("%s: the first warning is in %s: %s", name, warnings[0].source, warnings[0].line)
-	}
-	if now := n.clusterID(); now != cluster {
-		n.t.Errorf("%s: cluster %s has replaced %s", name, now, cluster)
-	}
-	if n.history().repeatedReports() != repeated {
-		n.t.Errorf("%s: a report was written twice: %v", name, n.history().reports())
 	}
 }
 

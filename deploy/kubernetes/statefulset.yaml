@@ -18,6 +18,7 @@ spec:
     - {name: gossip, port: 7400, protocol: UDP}
     - {name: health, port: 7481, protocol: TCP}
 ---
+# Without a budget, draining hosts can evict a majority at once.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -89,6 +90,7 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.name}}
+            # Clusters with the same secret and name can merge when they reuse each other's addresses.
             - name: MIW_CLUSTER_NAME
               valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.namespace}}
             - name: POD_IP
@@ -106,6 +108,7 @@ spec:
             - {name: cluster, containerPort: 7400, protocol: TCP}
             - {name: gossip, containerPort: 7400, protocol: UDP}
             - {name: health, containerPort: 7481, protocol: TCP}
+          # Without this probe, a rollout can stop voters faster than they return.
           # Use /servingz if the pods have traffic that needs no lease; see docs/deploy.md.
           readinessProbe:
             httpGet: {path: /readyz, port: health}
@@ -126,6 +129,7 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
+            # With subPath, pods would not see a rotated secret.
             - {name: secret, mountPath: /etc/miwnode, readOnly: true}
       volumes:
         - name: secret

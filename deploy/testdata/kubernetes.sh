@@ -63,13 +63,13 @@ cat >"$KUBECONFIG" <<EOF
  contexts: [{name: test, context: {cluster: test, user: test}}]}
 EOF
 start kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address $address \
-	--tls-cert-file cert --tls-private-key-file key --token-auth-file tokens \
+	--feature-gates "$MIW_FEATURE_GATES" --tls-cert-file cert --tls-private-key-file key --token-auth-file tokens \
 	--service-account-issuer test --service-account-key-file cert --service-account-signing-key-file key \
 	--service-cluster-ip-range 10.96.0.0/24 --endpoint-reconciler-type none --kubelet-preferred-address-types Hostname
 retry ctr -n k8s.io images import /images.tar
 retry kubectl get --raw /readyz
 
-start kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0
+start kube-controller-manager --feature-gates "$MIW_FEATURE_GATES" --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0
 start kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0
 cat >kubelet.yaml <<EOF
 apiVersion: kubelet.config.k8s.io/v1beta1
@@ -81,6 +81,7 @@ clusterDomain: cluster.local
 resolvConf: ""
 oomScoreAdj: 0
 failSwapOn: false
+failCgroupV1: false
 makeIPTablesUtilChains: false
 imageGCHighThresholdPercent: 100
 evictionHard: {memory.available: "0%"}
