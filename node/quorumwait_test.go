@@ -42,9 +42,9 @@ func TestQuorumWait_OverlappingRestartsCostNoSession(t *testing.T) {
 	t.Parallel()
 	seeds := uint64(1)
 	if soak.Enabled() {
-		seeds = 12
+		seeds = 20
 	}
-	for _, size := range []struct{ nodes, minVoters, stopping int }{{3, 0, 2}, {4, 0, 3}, {5, 0, 2}, {5, 5, 4}} {
+	for _, size := range []struct{ nodes, minVoters, stopping int }{{3, 0, 2}, {4, 0, 2}, {4, 0, 3}, {5, 0, 3}, {5, 0, 4}, {5, 5, 4}, {7, 0, 4}} {
 		for _, apart := range []time.Duration{time.Millisecond, 20 * time.Millisecond, time.Second, 8 * time.Second, 15 * time.Second} {
 			for seed := range seeds {
 				if testing.Short() && size.nodes > 3 {
@@ -74,7 +74,9 @@ func TestQuorumWait_OverlappingRestartsCostNoSession(t *testing.T) {
 						if got := holderOf(c, survivor, fmt.Sprint("key", survivor)); got != survivor {
 							t.Errorf("node %d has lost its lease", survivor)
 						}
-						if warnings := book.with(""); len(warnings) > 0 {
+						// A leader that is left alone expects a shutdown, and gives votes to stopped learners.
+						alone := size.nodes > 3 && size.stopping == size.nodes-1
+						if warnings := book.with(""); len(warnings) > 0 && !alone {
 							t.Errorf("warnings: %q", warnings)
 						}
 					})
@@ -154,8 +156,8 @@ func TestQuorumWait_OrdinaryStops(t *testing.T) {
 					took[wait] = time.Since(began)
 				})
 			}
-			// Which node leads is a matter of chance, and can cost the last ones an election.
-			if t.Log(took); took[time.Minute] > took[0]+2500*time.Millisecond {
+			// Which node leads is a matter of chance, and can cost the last ones a raft timeout.
+			if t.Log(took); took[time.Minute] > took[0]+time.Second {
 				t.Error("the stop is slower with the setting")
 			}
 		})

@@ -1,7 +1,5 @@
 package voters
 
-import "slices"
-
 // State is what a stopping voter knows about another voter.
 type State int
 
@@ -9,15 +7,14 @@ type State int
 const (
 	Down        State = iota
 	Stopping          // it may exit at any time
-	Waiting           // it is stopping, but keeps its vote while Awaited tells it to
+	Waiting           // it is stopping, but keeps its vote while it is NeededForQuorum
 	Unconfirmed       // it seems to be running, but is starting or has not responded
 	Up                // it has caught up and is not stopping
 )
 
-// Awaited returns the sorted IDs of the voters for which the stopping voter self waits, or nil if it
-// may exit. It waits only if that keeps a quorum for a voter that is not stopping. Of several waiting
-// voters, those with the lowest IDs stay, and the others exit so that they can start again.
-func Awaited(self string, others map[string]State) (ids []string) {
+// NeededForQuorum reports whether the stopping voter self keeps a quorum for a voter that is not stopping.
+// Of several waiting voters, those with the lowest IDs stay, and the others exit so that they can start again.
+func NeededForQuorum(self string, others map[string]State) bool {
 	running, staying, reliable := 1, 0, 0
 	for id, state := range others {
 		if state != Down {
@@ -28,15 +25,8 @@ func Awaited(self string, others map[string]State) (ids []string) {
 		}
 		if state == Up || state == Waiting && id < self {
 			reliable++
-		} else {
-			ids = append(ids, id)
 		}
 	}
 	majority := (len(others)+1)/2 + 1
-	canSpareOne := len(others) >= majority
-	if !canSpareOne || staying == 0 || running < majority || reliable >= majority {
-		return nil
-	}
-	slices.Sort(ids)
-	return ids
+	return staying > 0 && running >= majority && reliable < majority
 }
