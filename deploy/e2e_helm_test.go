@@ -144,7 +144,7 @@ func testHelmUpgrade(n *namespace) {
 func testOwnChart(n *namespace) {
 	n.workload, n.variables = "shop", "W="+n.kind+"/shop\n"
 	deploy := func(tag string) string {
-		return fmt.Sprintf("helm upgrade --install shop ./shop --wait --set image.repository=%s,image.tag=%s ", n.host.image, tag)
+		return fmt.Sprintf("helm upgrade --install shop ./shop --wait --set podSecurityContext.runAsUser=65532,image.repository=%s,image.tag=%s ", n.host.image, tag)
 	}
 	dir := createChart(n.t, n.dir)
 	n.sh(deploy("pause") + "--set replicaCount=3,livenessProbe=null,readinessProbe=null")

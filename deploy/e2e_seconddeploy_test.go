@@ -37,7 +37,8 @@ func (n *namespace) interruptRollouts(deploy func(release int) string) {
 	checkState, began, release := n.keepsState(), time.Now(), 0
 	n.sh(deploy(release))
 	for nth := range 3 {
-		for _, phase := range []string{"stopping", "starting", "ready"} {
+		// Stopping comes last, because the pod then returns with the next release, and that rollout skips it.
+		for _, phase := range []string{"starting", "ready", "stopping"} {
 			poll(n.t, fmt.Sprintf("pod %d of the rollout to be %s", nth+1, phase), 200*time.Millisecond, 5*time.Minute, func() error {
 				if !rolloutHasReached(n.pods(), slowStart(release), nth, phase) {
 					return errors.New("not yet")
@@ -77,7 +78,7 @@ func rolloutHasReached(pods []corev1.Pod, delay string, nth int, phase string) b
 // checkKeptQuorum checks that Kubernetes has stopped a pod while another was down.
 func (n *namespace) checkKeptQuorum() {
 	waits := len(n.history().records("keeping the quorum until a stopped voter is back"))
-	if n.t.Logf("%s: %d pods have waited", n.t.Name(), waits); waits == 0 {
-		n.t.Error("want at least one")
+	if n.t.Logf("%s: %d pods have waited", n.t.Name(), waits); waits < 2 {
+		n.t.Error("want at least two")
 	}
 }
