@@ -61,3 +61,10 @@ func TestChart_QuorumWait(t *testing.T) {
 		}
 	}
 }
+
+func TestChart_NullMinReadySeconds(t *testing.T) {
+	t.Parallel()
+	if got := render(t, "shop", "minReadySeconds: null").StatefulSet.Spec.MinReadySeconds; got != 40 {
+		t.Errorf("got %d, want the default", got)
+	}
+}

@@ -33,7 +33,7 @@ kind: {{ include "miwnode.kind" . }}
 {{ include "miwnode.metadata" (list . (dict "annotations" $annotations)) }}
 spec:
   replicas: {{ int $v.replicas }}
-  minReadySeconds: {{ int $v.minReadySeconds }}
+  minReadySeconds: {{ kindIs "invalid" $v.minReadySeconds | ternary 40 (int $v.minReadySeconds) }}
   {{- if $v.persistence.enabled }}
   serviceName: {{ include "miwnode.fullname" . | quote }}
   podManagementPolicy: Parallel
