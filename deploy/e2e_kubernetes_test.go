@@ -68,6 +68,7 @@ func TestE2EKubernetes(t *testing.T) {
 							add("recovery", testRecovery)
 							add("helm-recovery", func(n *namespace) { n.useRelease("shop"); testRecovery(n) })
 							add("pod-down", testPodDown)
+							add("released-image", testReleasedImage)
 							add("server-side", func(n *namespace) { testManifestUpgrade(n, serverSide, serverSide) })
 							add("server-side-later", func(n *namespace) { testManifestUpgrade(n, clientSide, serverSide) })
 						}

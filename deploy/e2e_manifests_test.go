@@ -37,7 +37,17 @@ func testManifestUpgrade(n *namespace, firstApply, secondApply string) {
 	n.handover("apply", 3, secondApply+" -f deploy/"+n.manifest()+"\n"+wait)
 	n.checkImages("readme")
 	checkState()
+	n.checkPreStop()
+}
 
+// testReleasedImage runs the program of the last release with today's manifest.
+func testReleasedImage(n *namespace) {
+	n.edit(":readme", ":released")
+	n.install(3)
+	n.checkPreStop()
+}
+
+func (n *namespace) checkPreStop() {
 	deleted := n.step("delete 1", 3, deletePods(n.victims(1), ""))
 	grants := n.history().records("lease acquired")
 	if after := grants[len(grants)-1].Time.Sub(deleted); after < 5*time.Second {
