@@ -32,7 +32,7 @@ func testHelmSecondDeploy(n *namespace) {
 }
 
 // interruptRollouts deploys again while each of the three pods stops, starts, and has just become ready.
-// No session may expire.
+// No node may warn, as it does when it loses its session or the quorum.
 func (n *namespace) interruptRollouts(deploy func(release int) string) {
 	checkState, began, release := n.keepsState(), time.Now(), 0
 	n.sh(deploy(release))
@@ -51,9 +51,6 @@ func (n *namespace) interruptRollouts(deploy func(release int) string) {
 	}
 	n.handover("the last rollout", 3, rollOut())
 	n.checkQuiet("the interrupted rollouts", began)
-	if out := n.sh("kubectl exec $W -- miwnode history -o json"); strings.Contains(out, "expired") {
-		n.t.Errorf("a session has expired:\n%s", out)
-	}
 	n.t.Logf("%s: pauses %v", n.t.Name(), n.history().pauses(began))
 	checkState()
 }

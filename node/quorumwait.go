@@ -24,8 +24,8 @@ func (n *Node) keepQuorum(ctx context.Context, limit time.Duration) time.Duratio
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	n.core.KeepsVote.Store(true)
-	defer n.core.KeepsVote.Store(false)
+	n.join.SetKeepsVote(true)
+	defer n.join.SetKeepsVote(false)
 	n.core.Log.Info("keeping the quorum until a stopped voter is back", "timeout", limit.Round(time.Second))
 	_, _ = n.handOver(ctx, began, false) // the leader may find another member for the vote
 	for n.neededForQuorum(ctx) && syncutil.Sleep(ctx, core.PollInterval) == nil {

@@ -30,12 +30,15 @@ func (j *Joiner) DescribeSelf() *nodepb.Peer {
 		Expect: uint32(j.Cfg.BootstrapExpect), PromisedTo: current.ClusterID, Abandoned: current.Abandoned, MaxVersion: j.Version(),
 		Leaving:  syncutil.IsClosed(j.Closing()) || j.generation.HasLeft(),
 		NonVoter: j.Raft.Instance.Load() != nil && !protocol.IsVoter(j.Raft.Servers(), id.NodeID),
-		Starting: !syncutil.IsClosed(j.Life.CaughtUp()), KeepsVote: j.KeepsVote.Load(),
+		Starting: !syncutil.IsClosed(j.Life.CaughtUp()), KeepsVote: j.keepsVote.Load(),
 
 		OnceKeys: j.Life.AwaitedOnces(), MemberDelays: j.health.MemberDelays(), AutoRecover: j.Cfg.AutoRecover > 0,
 		UpgradeElapsedMs: j.upgrade.Elapsed().Milliseconds(), ServedMs: j.rivals.Served().Milliseconds(), Timeline: j.rivals.Timeline(),
 	}
 }
+
+// SetKeepsVote sets whether the description says that this stopping node waits while the quorum needs it.
+func (j *Joiner) SetKeepsVote(keeps bool) { j.keepsVote.Store(keeps) }
 
 // observePeer records a peer's description of itself.
 func (j *Joiner) observePeer(p *nodepb.Peer, boot uint64) {

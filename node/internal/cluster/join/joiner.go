@@ -41,6 +41,7 @@ type Joiner struct {
 	discovering    sync.WaitGroup
 	joinBegan      time.Time                    // owned by joinOrBootstrap
 	rollout        atomic.Pointer[FirstRollout] // never nil
+	keepsVote      atomic.Bool
 	conflict       idConflict
 	gossipFailures gossip.SendFailures
 
