@@ -39,7 +39,8 @@ func (n *Node) neededForQuorum(ctx context.Context) bool {
 	return protocol.IsVoter(n.core.Raft.Servers(), self) && voters.NeededForQuorum(self, n.queryVoters(ctx))
 }
 
-// peerKeepsQuorum reports whether another voter is in keepQuorum. The leader may take that one for gone.
+// peerKeepsQuorum reports whether another voter is waiting in keepQuorum. The leader may have allowed
+// that voter to exit, and then no longer counts it.
 func (n *Node) peerKeepsQuorum(ctx context.Context) bool {
 	return slices.Contains(slices.Collect(maps.Values(n.queryVoters(ctx))), voters.Waiting)
 }
@@ -48,10 +49,7 @@ func (n *Node) peerKeepsQuorum(ctx context.Context) bool {
 func (n *Node) queryVoters(ctx context.Context) map[string]voters.State {
 	view := n.View()
 	others := slices.DeleteFunc(n.core.Raft.Voters(), func(id string) bool { return id == n.core.Ident.ID })
-	serves := func(id string) bool {
-		s, live := view.NodeSession(id)
-		return live && !nodeIsStopping(s)
-	}
+	serves := func(id string) bool { return nodeServes(view, id) }
 	mayWait := n.core.Cfg.QuorumWait > 0 && !n.leavesForGood()
 	// Two members can never spare a voter. More can, even if a swap has left only two voters for now.
 	if !mayWait || len(n.core.Raft.Servers()) < 3 || !slices.ContainsFunc(others, serves) {

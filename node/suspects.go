@@ -49,8 +49,7 @@ func (n *Node) awaitsVoter(v *fsm.View) bool {
 	q, missing := n.pollVoters()
 	for _, id := range n.core.Raft.Voters() {
 		// A death ends the session before raft's requests time out.
-		s, live := v.NodeSession(id)
-		if (!live || nodeIsStopping(s)) && !slices.Contains(missing, id) {
+		if !nodeServes(v, id) && !slices.Contains(missing, id) {
 			q.Alive--
 		}
 	}
