@@ -100,7 +100,8 @@ spec:
             - {name: MIW_JOIN, value: miwnode}
             - {name: MIW_BOOTSTRAP_EXPECT, value: "3"}
             - {name: MIW_SECRET_FILE, value: /etc/miwnode/secret}
-            # A second deploy can delete a pod while another is starting. It then keeps voting until that one is back.
+            # A second deploy can delete a pod while another is starting. The deleted pod then keeps voting
+            # until the other is back, for at most this long.
             - {name: MIW_QUORUM_WAIT, value: 60s}
             # Only for miwnode start:
             # - {name: MIW_SINGLETON, value: "mailer=/usr/local/bin/mailer --queue main"}
