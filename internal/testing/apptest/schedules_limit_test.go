@@ -192,6 +192,20 @@ func TestMaxConcurrent_WaitingIsHealthy(t *testing.T) {
 	}
 }
 
+// A commit through a follower takes at least two round trips, 0.2 s. The 40 runs of a follower would
+// therefore take 16 s if each claim waited until the previous outcome was stored.
+func TestMaxConcurrent_SlotIsFreeWhileTheOutcomeIsStored(t *testing.T) {
+	withLimit(t, limitedSet{3, 1, tenantRange(0, 120, atMinuteOne), working(0), nil}, func(t *testing.T, s *limitedService) {
+		for from := range s.Len() {
+			for to := range s.Len() {
+				s.Net().SetDelay(s.Host(from), s.Host(to), 50*time.Millisecond, 0)
+			}
+		}
+		s.quietUntil(75)
+		s.wantEachOnce(120)
+	})
+}
+
 func TestMaxConcurrent_WaitingEntriesMove(t *testing.T) {
 	for name, fault := range map[string]func(*limitedService){
 		"crash":   func(s *limitedService) { s.Crash(1) },
