@@ -1184,7 +1184,7 @@ components:
         recovery_wait: {type: string, description: 'What an automatic recovery is waiting for. It is absent if the node knows a leader or runs without --auto-recover. The text is for humans and may change.'}
         last_recovery: {$ref: '#/components/schemas/Recovery'}
         paused_singletons: {type: array, items: {$ref: '#/components/schemas/PausedSingleton'}, description: Absent if there are none.}
-        rollback: {type: string, enum: [possible, impossible, unknown], description: Whether an earlier release can still run in the cluster.}
+        rollback: {type: string, enum: [possible, impossible, unknown], description: 'Whether an earlier release of miwnode can still run in the cluster. Outside an upgrade, impossible is normal. It does not concern your own code.'}
         rollback_reason: {type: string, description: 'Explains rollback, and what a pending upgrade waits for. The text is for humans and may change.'}
         attention: {type: array, maxItems: 100, items: {$ref: '#/components/schemas/AttentionItem'}, description: 'The work of the whole cluster that needs attention, by kind and key. The node updates it every second, whatever the consistency of the request.'}
         attention_counts: {type: object, additionalProperties: {type: integer}, description: 'The number of entries of each kind, including those that the list omits. The metric miw_attention has the same values.'}

@@ -106,7 +106,7 @@ func TestOldestVersion_AllNodesRestart(t *testing.T) {
 	mixed(t, "together", unsupported, func(t *testing.T, m *mixedCluster) {
 		m.restart(current, 0, 1, 2)
 		m.wantState(15, 0, 1, 2)
-		wantRollback(t, m.Node(0), "possible: release 0.6.0 can still run")
+		wantRollback(t, m.Node(0), "possible: miwnode itself can return to 0.6.0")
 	})
 	mixed(t, "one returns late, and not upgraded", unsupported, func(_ *testing.T, m *mixedCluster) {
 		m.Crash(2)

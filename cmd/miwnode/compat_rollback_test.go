@@ -98,7 +98,7 @@ func testRollback(t *testing.T, d *deployment, update func()) {
 	deploy("")
 
 	run("upgrade", "finalize").ends(0).shows(finalAt(fsm.Version))
-	run("status").ends(0).shows("impossible: ")
+	run("status").ends(0).shows("rollback    miwnode itself must be 0.7.0 or later")
 	d.verify()
 }
 

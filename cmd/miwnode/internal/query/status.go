@@ -72,7 +72,7 @@ func StatusCommand(a *cli.App) *cobra.Command {
 				t.Row("recovered", recoveryText(s.LastRecovery))
 			}
 			t.Row("version", s.Version)
-			t.Row("rollback", s.Rollback+": "+s.RollbackReason)
+			t.Row("rollback", rollbackText(s.Rollback, s.RollbackReason))
 			for _, w := range s.Warnings {
 				t.Row("warning", w)
 			}
@@ -94,6 +94,15 @@ func StatusCommand(a *cli.App) *cobra.Command {
 			return t.Flush()
 		},
 	})
+}
+
+// rollbackText says which releases of miwnode can run in the cluster. It omits the status
+// "impossible", which is normal outside an upgrade and says nothing about the application.
+func rollbackText(status, reason string) string {
+	if status == "impossible" {
+		return reason
+	}
+	return status + ": " + reason
 }
 
 // recoveryText describes an automatic recovery and the writes that it lost.

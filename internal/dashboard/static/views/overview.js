@@ -49,7 +49,7 @@ function quorumTiles() {
   const { ok, alive, voters, failure_tolerance: tolerance } = status.quorum;
   if (voters === 0) return [tile("Quorum", "No cluster", "the node has not joined one", "warn"), tile("Leader", "None")];
   const value = !ok ? "Lost" : tolerance === 0 ? "Tolerates no failure" : "Tolerates " + plural(tolerance, "failure");
-  const rollback = status.rollback === "possible" ? ", rollback possible" : "";
+  const rollback = status.rollback === "possible" ? ", miwnode can be rolled back" : "";
   return [
     tile("Quorum", value, `${alive} of ${plural(voters, "voter")} alive`, !ok ? "bad" : tolerance === 0 ? "warn" : "good"),
     tile("Leader", status.leader_id || "None", `term ${number(status.term)}, state version ${status.version}${rollback}`, status.leader_id ? "" : "bad"),
