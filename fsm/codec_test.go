@@ -45,6 +45,7 @@ func wireOps() map[string]fsm.Op {
 		"mark_instance":  &fsm.MarkInstance{InstanceId: "h:1:u", Mark: fsm.MarkUndrain, Reason: "done", By: "ann", ExpiresInMs: 60_000, MarkedRevision: 5, Term: 7},
 
 		"put_catalog":      &fsm.PutCatalog{Hash: strings.Repeat("0a", 32), Part: 1, Parts: 2, Workloads: []*fsm.WorkloadSpec{{Key: "a", DisplayName: "A", Weight: 2.5, Labels: fsm.LabelsOf(map[string]string{"zone": "z1"})}}},
+		"patch_catalog":    &fsm.PatchCatalog{Hash: strings.Repeat("0a", 32), BaseHash: strings.Repeat("0b", 32), Removed: []string{"b", "c"}, Workloads: []*fsm.WorkloadSpec{{Key: "a", DisplayName: "A", Weight: 2.5, Labels: fsm.LabelsOf(map[string]string{"zone": "z1"})}}},
 		"put_group":        &fsm.PutGroup{Group: "g", Settings: &fsm.GroupSettings{Assigner: "primary", Rebalance: "graceful", MaxMoves: 5}, CatalogHash: strings.Repeat("0a", 32), By: "ann"},
 		"join_group":       &fsm.JoinGroup{Group: "g", SessionId: "s1", CatalogHash: strings.Repeat("0a", 32), Keys: []string{"a", "b"}, All: true, Capacity: 1.5, Embedded: true, Prepares: true, Settings: &fsm.GroupSettings{Assigner: "balanced"}},
 		"leave_group":      &fsm.LeaveGroup{Group: "g", SessionId: "s1"},

@@ -46,6 +46,7 @@ type (
 	MarkInstance  = fsmpb.MarkInstance
 
 	PutCatalog    = fsmpb.PutCatalog
+	PatchCatalog  = fsmpb.PatchCatalog
 	PutGroup      = fsmpb.PutGroup
 	JoinGroup     = fsmpb.JoinGroup
 	LeaveGroup    = fsmpb.LeaveGroup
@@ -196,6 +197,8 @@ func Needs(op Op) uint32 {
 		return stateversion.Loads
 	case *ResumeSuspects:
 		return stateversion.CrashHolds
+	case *PatchCatalog:
+		return stateversion.CatalogPatches
 	case *RecordHold:
 		return stateversion.MinHold
 	case *Release:

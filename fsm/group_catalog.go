@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
-	"iter"
 	"math"
 	"slices"
 	"sort"
@@ -46,21 +45,21 @@ func (c *Catalog) Find(key string) (*Spec, bool) {
 	return &c.specs[i], true
 }
 
-// without yields, in order, the keys of c that are not in other.
-func (c *Catalog) without(other *Catalog) iter.Seq[string] {
-	return func(yield func(string) bool) {
-		rest := other.specs
-		for i := range c.specs {
-			key := c.specs[i].Key
-			for len(rest) > 0 && rest[0].Key < key {
+// ascendingLookup returns a function that reports whether c has a key. Each key must be greater
+// than the one before, so all calls together make one pass over c.
+func (c *Catalog) ascendingLookup() func(key string) bool {
+	rest := c.specs
+	return func(key string) bool {
+		for ; len(rest) > 0; rest = rest[1:] {
+			switch strings.Compare(rest[0].Key, key) {
+			case 0:
 				rest = rest[1:]
-			}
-			if len(rest) > 0 && rest[0].Key == key {
-				rest = rest[1:]
-			} else if !yield(key) {
-				return
+				return true
+			case 1:
+				return false
 			}
 		}
+		return false
 	}
 }
 
@@ -78,38 +77,44 @@ func NewCatalog(specs []Spec) (hash string, puts []*PutCatalog, err error) {
 			w.Labels = slices.SortedFunc(slices.Values(w.Labels), func(a, b Label) int { return strings.Compare(a.Key, b.Key) })
 		}
 	}
-	slices.SortStableFunc(sorted, func(a, b Spec) int { return strings.Compare(a.Key, b.Key) })
+	slices.SortFunc(sorted, func(a, b Spec) int { return strings.Compare(a.Key, b.Key) })
 	if len(sorted) > MaxWorkloads {
 		return "", nil, tooManyWorkloads(len(sorted))
 	}
-	wire := make([]*WorkloadSpec, len(sorted))
-	for i := range sorted {
-		wire[i] = sorted[i].wire()
-	}
+	wire := wireSpecs(sorted)
 	if err := checkSpecs(wire); err != nil {
 		return "", nil, err
 	}
 	hash = hashSpecs(sorted)
-	puts = []*PutCatalog{{Hash: hash}}
-	size, total := 0, 0
-	for _, w := range wire {
-		last := puts[len(puts)-1]
-		n := specSize(w)
-		if size += n; size > maxPartBytes {
-			last = &PutCatalog{Hash: hash, Part: last.Part + 1}
-			puts = append(puts, last)
-			size = n
-		}
-		total += n
-		last.Workloads = append(last.Workloads, w)
+	parts, total := split(sorted, func(i int) int { return specSize(wire[i]) }), 0
+	for i, p := range parts {
+		n := len(p.specs)
+		puts = append(puts, &PutCatalog{Hash: hash, Part: uint32(i), Parts: uint32(len(parts)), Workloads: wire[:n:n]})
+		wire, total = wire[n:], total+p.size
 	}
 	if total > maxCatalogBytes {
 		return "", nil, invalid("workloads", "have %d bytes together, at most %d are allowed", total, maxCatalogBytes)
 	}
-	for _, p := range puts {
-		p.Parts = uint32(len(puts))
-	}
 	return hash, puts, nil
+}
+
+// split divides specs into parts that each fit a command and a snapshot record. sizeOf returns the
+// specSize of specs[i]. An empty catalog has one part.
+func split(specs []Spec, sizeOf func(i int) int) (parts []*catalogPart) {
+	from, size := 0, 0
+	cut := func(to int) {
+		parts = append(parts, &catalogPart{specs: specs[from:to], size: size, heap: specsSize(specs[from:to])})
+		from, size = to, 0
+	}
+	for i := range specs {
+		n := sizeOf(i)
+		if size+n > maxPartBytes {
+			cut(i)
+		}
+		size += n
+	}
+	cut(len(specs))
+	return parts
 }
 
 // specSize returns the number of bytes that w adds to a part.
@@ -165,13 +170,9 @@ func partOf(op *PutCatalog) *catalogPart {
 }
 
 func (s *State) putCatalog(op *PutCatalog) error {
-	e, known := s.catalogs.Get(op.Hash)
-	if known && e.catalog != nil {
+	next := s.incompleteCatalog(op.Hash)
+	if next == nil {
 		return nil
-	}
-	next := &catalogEntry{hash: op.Hash, share: s.author}
-	if known {
-		*next = *e
 	}
 	if len(next.parts) == int(op.Parts) {
 		next.parts = slices.Clone(next.parts)
@@ -182,6 +183,25 @@ func (s *State) putCatalog(op *PutCatalog) error {
 	if err := next.assemble(); err != nil {
 		return err
 	}
+	return s.storeParts(next)
+}
+
+// incompleteCatalog returns a copy of the entry with the given hash, or a new entry. It returns nil
+// if the catalog is complete.
+func (s *State) incompleteCatalog(hash string) *catalogEntry {
+	e, known := s.catalogs.Get(hash)
+	switch {
+	case !known:
+		return &catalogEntry{hash: hash, share: s.author}
+	case e.catalog == nil:
+		return new(*e)
+	}
+	return nil
+}
+
+// storeParts stores an entry from incompleteCatalog whose parts have changed.
+func (s *State) storeParts(next *catalogEntry) error {
+	e, known := s.catalogs.Get(next.hash)
 	grown := next.size()
 	if known {
 		grown -= e.size()
@@ -322,9 +342,19 @@ func specsOf(workloads []*WorkloadSpec) []Spec {
 	return out
 }
 
-// wire is the inverse of specsOf.
-func (s *Spec) wire() *WorkloadSpec {
-	return &WorkloadSpec{Key: s.Key, DisplayName: s.DisplayName, Weight: s.Weight, Labels: wireLabels(s.Labels)}
+// wireSpecs is the inverse of specsOf.
+func wireSpecs(specs []Spec) []*WorkloadSpec {
+	out, messages := make([]*WorkloadSpec, len(specs)), make([]WorkloadSpec, len(specs))
+	for i := range specs {
+		out[i] = specs[i].wire(&messages[i])
+	}
+	return out
+}
+
+// wire overwrites w with s, and returns it.
+func (s *Spec) wire(w *WorkloadSpec) *WorkloadSpec {
+	w.Key, w.DisplayName, w.Weight, w.Labels = s.Key, s.DisplayName, s.Weight, wireLabels(s.Labels)
+	return w
 }
 
 func labelsFrom(wire []*fsmpb.Label) (out []Label) {

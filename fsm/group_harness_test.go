@@ -26,6 +26,13 @@ func specsOf(keys ...string) (specs []fsm.Spec) {
 	return specs
 }
 
+func wireSpecsOf(keys ...string) (specs []*fsm.WorkloadSpec) {
+	for _, k := range keys {
+		specs = append(specs, &fsm.WorkloadSpec{Key: k, Weight: 1})
+	}
+	return specs
+}
+
 // catalog puts a catalog of these keys and returns its hash.
 func (l *testLog) catalog(keys ...string) string {
 	l.t.Helper()
@@ -195,6 +202,8 @@ func parseGroupOp(w words, verb string) fsm.Op {
 			w.l.t.Fatal(err)
 		}
 		return puts[0]
+	case "patch":
+		return &fsm.PatchCatalog{Hash: catalog(p["catalog"]), BaseHash: catalog(p["base"]), Removed: commas(p["remove"]), Workloads: wireSpecsOf(commas(p["add"])...)}
 	case "group":
 		return &fsm.PutGroup{Group: group, CatalogHash: catalog(p["catalog"]), Settings: settings, By: p["by"]}
 	case "join":

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"math"
+	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -43,6 +44,8 @@ func checkGroupOp(op Op) error {
 	switch op := op.(type) {
 	case *PutCatalog:
 		return checkPutCatalog(op)
+	case *PatchCatalog:
+		return checkPatchCatalog(op)
 	case *PutGroup:
 		return first(checkGroupName(op.Group), checkSettings(op.Settings), checkOptionalHash(op.CatalogHash), checkAuthor(op.By, ""))
 	case *JoinGroup:
@@ -172,6 +175,40 @@ func checkPutCatalog(op *PutCatalog) error {
 	return checkSpecs(op.Workloads)
 }
 
+func checkPatchCatalog(op *PatchCatalog) error {
+	if len(op.Workloads) > MaxWorkloads {
+		return tooManyWorkloads(len(op.Workloads))
+	}
+	if err := first(checkCatalogHash(op.Hash), checkCatalogHash(op.BaseHash), checkWorkloadKeys(op.Removed), checkSpecs(op.Workloads)); err != nil {
+		return err
+	}
+	if n := patchSize(op); n > maxPartBytes {
+		return invalid("workloads", "have %d bytes together, at most %d are allowed", n, maxPartBytes)
+	}
+	for _, w := range op.Workloads {
+		if _, removed := slices.BinarySearch(op.Removed, w.Key); removed {
+			return invalid("workloads", "list the key %q twice", w.Key)
+		}
+	}
+	return nil
+}
+
+// checkWorkloadKeys checks a list of keys, which must be sorted.
+func checkWorkloadKeys(keys []string) error {
+	if len(keys) > MaxWorkloads {
+		return tooManyWorkloads(len(keys))
+	}
+	for i, k := range keys {
+		if err := checkWorkloadKey(k); err != nil {
+			return err
+		}
+		if i > 0 && keys[i-1] >= k {
+			return invalid("workloads", "must be sorted and have no duplicates, but %q is out of order or repeated", k)
+		}
+	}
+	return nil
+}
+
 // checkSpecs checks workloads, which must be sorted by key.
 func checkSpecs(specs []*WorkloadSpec) error {
 	for i, w := range specs {
@@ -239,20 +276,10 @@ func checkJoinGroup(op *JoinGroup) error {
 	if x := op.Capacity; !(x >= 0) || math.IsInf(x, 0) {
 		return invalid("capacity", "is %v, must be finite and not negative", x)
 	}
-	if len(op.Keys) > MaxWorkloads {
-		return tooManyWorkloads(len(op.Keys))
+	if err := checkWorkloadKeys(op.Keys); err != nil {
+		return err
 	}
-	size := 0
-	for i, k := range op.Keys {
-		if err := checkWorkloadKey(k); err != nil {
-			return err
-		}
-		if i > 0 && op.Keys[i-1] >= k {
-			return invalid("workloads", "must be sorted and have no duplicates, but %q is out of order or repeated", k)
-		}
-		size += len(k) + 4
-	}
-	if size > maxPartBytes {
+	if size := keysSize(op.Keys); size > maxPartBytes {
 		return invalid("workloads", "have %d bytes together, at most %d are allowed: declare all workloads instead", size, maxPartBytes)
 	}
 	return first(checkGroupName(op.Group), checkID("session_id", op.SessionId), checkOptionalHash(op.CatalogHash), checkRuntimes(op.Runtimes), checkSettings(op.Settings))
@@ -386,3 +413,13 @@ func partSize(specs []*WorkloadSpec) (n int) {
 	}
 	return n
 }
+
+// keysSize is like partSize, for a list of keys.
+func keysSize(keys []string) (n int) {
+	for _, k := range keys {
+		n += len(k) + 4
+	}
+	return n
+}
+
+func patchSize(op *PatchCatalog) int { return keysSize(op.Removed) + partSize(op.Workloads) }

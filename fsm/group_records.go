@@ -50,10 +50,7 @@ func (v *View) writeGroups(put func(*fsmpb.Record)) {
 }
 
 func (e *catalogEntry) record(part int, p *catalogPart) *fsmpb.CatalogRecord {
-	op := &PutCatalog{Hash: e.hash, Part: uint32(part), Parts: uint32(len(e.parts))}
-	for i := range p.specs {
-		op.Workloads = append(op.Workloads, p.specs[i].wire())
-	}
+	op := &PutCatalog{Hash: e.hash, Part: uint32(part), Parts: uint32(len(e.parts)), Workloads: wireSpecs(p.specs)}
 	return &fsmpb.CatalogRecord{
 		Put:          op,
 		MadeRevision: e.made.Revision,

@@ -53,6 +53,8 @@ func (t *model) runGroup(op fsm.Op) *modelResult {
 		}
 		t.catalogs[op.Hash] = keys
 		return modelDone
+	case *fsm.PatchCatalog:
+		return t.patchCatalog(op)
 	case *fsm.PutGroup:
 		return t.putGroup(op)
 	case *fsm.JoinGroup:
@@ -187,6 +189,33 @@ func modelAssigner(s *fsm.GroupSettings) string { return cmp.Or(s.GetAssigner(),
 func (t *model) newGroup(name string) *modelGroup {
 	t.groups[name] = &modelGroup{name: name, assigner: "sticky", compatible: map[uint64]bool{}, members: map[string]*fsm.JoinGroup{}, notes: map[string]*modelNotes{}}
 	return t.groups[name]
+}
+
+func (t *model) patchCatalog(op *fsm.PatchCatalog) *modelResult {
+	base := t.catalogs[op.BaseHash]
+	switch {
+	case t.version < 16:
+		return refusal(fsm.CodeWrongState)
+	case t.catalogs[op.Hash] != nil:
+		return modelDone
+	case base == nil:
+		return refusal(fsm.CodeNotFound)
+	}
+	keys := except(base, op.Removed)
+	for _, w := range op.Workloads {
+		keys = append(keys, w.Key)
+	}
+	keys = slices.Compact(slices.Sorted(slices.Values(keys)))
+	if len(except(op.Removed, base)) > 0 || fsm.CatalogHash(specsOf(keys...)) != op.Hash {
+		return refusal(fsm.CodeInvalidArgument)
+	}
+	t.catalogs[op.Hash], t.seen["a patched catalog"] = keys, true
+	return modelDone
+}
+
+// except returns the keys that are not in others.
+func except(keys, others []string) []string {
+	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return slices.Contains(others, key) })
 }
 
 func (t *model) putGroup(op *fsm.PutGroup) *modelResult {

@@ -77,6 +77,20 @@ func (g *generator) groupOp() fsm.Op {
 		}
 		return &fsm.ReportLoads{Group: name, SessionId: s, Loads: []*fsm.LoadReport{{Workload: workload, Token: token, Rate: float64(t.index % 7), BurstyFor: uint32(t.index % 2)}}}
 	}
+	if t.version >= 16 && g.r.IntN(10) == 0 {
+		base, next := pick(g, modelCatalogs), pick(g, modelCatalogs)
+		op := &fsm.PatchCatalog{
+			Hash: fsm.CatalogHash(specsOf(next...)), BaseHash: fsm.CatalogHash(specsOf(base...)),
+			Removed: except(base, next), Workloads: wireSpecsOf(except(next, base)...),
+		}
+		switch g.r.IntN(8) { // most of these no longer match
+		case 0:
+			op.Hash = hash
+		case 1:
+			op.BaseHash = hash
+		}
+		return op
+	}
 	switch g.r.IntN(25) {
 	case 0:
 		_, puts, _ := fsm.NewCatalog(specsOf(pick(g, modelCatalogs)...))

@@ -130,7 +130,7 @@ func TestModel_Spread(t *testing.T) {
 			}
 		})
 	}
-	for _, what := range []string{"least work before arrival", "a lock behind singletons", "passed over before least work", "a free singleton waits", "a long grant ends the turns"} {
+	for _, what := range []string{"least work before arrival", "a lock behind singletons", "passed over before least work", "a free singleton waits", "a long grant ends the turns", "a patched catalog"} {
 		if !seen[what] {
 			t.Errorf("the generator never makes %q", what)
 		}

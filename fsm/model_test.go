@@ -33,7 +33,7 @@ type model struct {
 	modelGroups
 	workers map[string]*modelWorker
 	ending  *modelSession   // whose leases are being ended
-	seen    map[string]bool // cases of spreading
+	seen    map[string]bool // rare cases, such as those of spreading
 	search  *modelSearch
 }
 

@@ -37,6 +37,8 @@ func (s *State) checkState(op Op) (err error) {
 		_, err = s.checkpointWriter(op, former)
 	case *PauseSingleton:
 		err = s.checkPauseChange(op)
+	case *PatchCatalog:
+		_, err = s.patched(op)
 	case *CreateWorker:
 		err = s.checkWorkerName(op.Name)
 	case *ReloadWorker:

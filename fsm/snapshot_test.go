@@ -100,7 +100,7 @@ func TestSnapshot_Golden(t *testing.T) {
 		if strings.Contains(file, "retry") || strings.Contains(file, "zone") {
 			want = 5 // it continues the log of version 8
 		}
-		if n, ok := map[string]int{"v16_loads.golden": 3, "v16_hold.golden": 0, "v16_suspects.golden": 0, "v16_wait.golden": 0}[filepath.Base(file)]; ok {
+		if n, ok := map[string]int{"v16_loads.golden": 3, "v16_hold.golden": 0, "v16_patch.golden": 0, "v16_suspects.golden": 0, "v16_wait.golden": 0}[filepath.Base(file)]; ok {
 			want = n // it has a log of its own
 		}
 		if s.View().LeaseCount() != want {

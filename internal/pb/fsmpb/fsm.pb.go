@@ -557,6 +557,7 @@ type Command struct {
 	//	*Command_ReportLoads
 	//	*Command_ForgetLoads
 	//	*Command_ResumeSuspects
+	//	*Command_PatchCatalog
 	//	*Command_CreateWorker
 	//	*Command_StartWorker
 	//	*Command_StopWorker
@@ -969,6 +970,15 @@ func (x *Command) GetResumeSuspects() *ResumeSuspects {
 	return nil
 }
 
+func (x *Command) GetPatchCatalog() *PatchCatalog {
+	if x != nil {
+		if x, ok := x.Op.(*Command_PatchCatalog); ok {
+			return x.PatchCatalog
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetCreateWorker() *CreateWorker {
 	if x != nil {
 		if x, ok := x.Op.(*Command_CreateWorker); ok {
@@ -1279,6 +1289,10 @@ type Command_ResumeSuspects struct {
 	ResumeSuspects *ResumeSuspects `protobuf:"bytes,66,opt,name=resume_suspects,json=resumeSuspects,proto3,oneof"`
 }
 
+type Command_PatchCatalog struct {
+	PatchCatalog *PatchCatalog `protobuf:"bytes,67,opt,name=patch_catalog,json=patchCatalog,proto3,oneof"`
+}
+
 type Command_CreateWorker struct {
 	CreateWorker *CreateWorker `protobuf:"bytes,70,opt,name=create_worker,json=createWorker,proto3,oneof"`
 }
@@ -1422,6 +1436,8 @@ func (*Command_ReportLoads) isCommand_Op() {}
 func (*Command_ForgetLoads) isCommand_Op() {}
 
 func (*Command_ResumeSuspects) isCommand_Op() {}
+
+func (*Command_PatchCatalog) isCommand_Op() {}
 
 func (*Command_CreateWorker) isCommand_Op() {}
 
@@ -2980,6 +2996,77 @@ func (x *PutCatalog) GetWorkloads() []*WorkloadSpec {
 	return nil
 }
 
+// PatchCatalog stores a whole catalog, given as its difference from a stored one. It does nothing if
+// the catalog is already complete. Otherwise it is refused if the base is not complete (not_found),
+// or if the result does not match the hash (invalid_argument). Since state version 16.
+type PatchCatalog struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hash          string                 `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"` // of the result
+	BaseHash      string                 `protobuf:"bytes,2,opt,name=base_hash,json=baseHash,proto3" json:"base_hash,omitempty"`
+	Removed       []string               `protobuf:"bytes,3,rep,name=removed,proto3" json:"removed,omitempty"`     // keys of the base; sorted, unique
+	Workloads     []*WorkloadSpec        `protobuf:"bytes,4,rep,name=workloads,proto3" json:"workloads,omitempty"` // added or replaced; sorted by key, unique, not in removed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PatchCatalog) Reset() {
+	*x = PatchCatalog{}
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PatchCatalog) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PatchCatalog) ProtoMessage() {}
+
+func (x *PatchCatalog) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PatchCatalog.ProtoReflect.Descriptor instead.
+func (*PatchCatalog) Descriptor() ([]byte, []int) {
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *PatchCatalog) GetHash() string {
+	if x != nil {
+		return x.Hash
+	}
+	return ""
+}
+
+func (x *PatchCatalog) GetBaseHash() string {
+	if x != nil {
+		return x.BaseHash
+	}
+	return ""
+}
+
+func (x *PatchCatalog) GetRemoved() []string {
+	if x != nil {
+		return x.Removed
+	}
+	return nil
+}
+
+func (x *PatchCatalog) GetWorkloads() []*WorkloadSpec {
+	if x != nil {
+		return x.Workloads
+	}
+	return nil
+}
+
 type GroupSettings struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Assigner      string                 `protobuf:"bytes,1,opt,name=assigner,proto3" json:"assigner,omitempty"`                  // sticky (also ""), balanced, primary, custom
@@ -2991,7 +3078,7 @@ type GroupSettings struct {
 
 func (x *GroupSettings) Reset() {
 	*x = GroupSettings{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[25]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3003,7 +3090,7 @@ func (x *GroupSettings) String() string {
 func (*GroupSettings) ProtoMessage() {}
 
 func (x *GroupSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[25]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3016,7 +3103,7 @@ func (x *GroupSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupSettings.ProtoReflect.Descriptor instead.
 func (*GroupSettings) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{25}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *GroupSettings) GetAssigner() string {
@@ -3053,7 +3140,7 @@ type PutGroup struct {
 
 func (x *PutGroup) Reset() {
 	*x = PutGroup{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[26]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3065,7 +3152,7 @@ func (x *PutGroup) String() string {
 func (*PutGroup) ProtoMessage() {}
 
 func (x *PutGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[26]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3078,7 +3165,7 @@ func (x *PutGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutGroup.ProtoReflect.Descriptor instead.
 func (*PutGroup) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{26}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PutGroup) GetGroup() string {
@@ -3131,7 +3218,7 @@ type JoinGroup struct {
 
 func (x *JoinGroup) Reset() {
 	*x = JoinGroup{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[27]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3143,7 +3230,7 @@ func (x *JoinGroup) String() string {
 func (*JoinGroup) ProtoMessage() {}
 
 func (x *JoinGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[27]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3156,7 +3243,7 @@ func (x *JoinGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinGroup.ProtoReflect.Descriptor instead.
 func (*JoinGroup) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{27}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *JoinGroup) GetGroup() string {
@@ -3240,7 +3327,7 @@ type LeaveGroup struct {
 
 func (x *LeaveGroup) Reset() {
 	*x = LeaveGroup{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[28]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3252,7 +3339,7 @@ func (x *LeaveGroup) String() string {
 func (*LeaveGroup) ProtoMessage() {}
 
 func (x *LeaveGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[28]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3265,7 +3352,7 @@ func (x *LeaveGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveGroup.ProtoReflect.Descriptor instead.
 func (*LeaveGroup) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{28}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *LeaveGroup) GetGroup() string {
@@ -3294,7 +3381,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[29]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3306,7 +3393,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[29]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3319,7 +3406,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{29}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Assignment) GetWorkload() string {
@@ -3362,7 +3449,7 @@ type PlanGroup struct {
 
 func (x *PlanGroup) Reset() {
 	*x = PlanGroup{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[30]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3374,7 +3461,7 @@ func (x *PlanGroup) String() string {
 func (*PlanGroup) ProtoMessage() {}
 
 func (x *PlanGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[30]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3387,7 +3474,7 @@ func (x *PlanGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanGroup.ProtoReflect.Descriptor instead.
 func (*PlanGroup) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{30}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PlanGroup) GetGroup() string {
@@ -3453,7 +3540,7 @@ type MoveWorkload struct {
 
 func (x *MoveWorkload) Reset() {
 	*x = MoveWorkload{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[31]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3465,7 +3552,7 @@ func (x *MoveWorkload) String() string {
 func (*MoveWorkload) ProtoMessage() {}
 
 func (x *MoveWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[31]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3478,7 +3565,7 @@ func (x *MoveWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveWorkload.ProtoReflect.Descriptor instead.
 func (*MoveWorkload) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{31}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *MoveWorkload) GetGroup() string {
@@ -3534,7 +3621,7 @@ type SetPin struct {
 
 func (x *SetPin) Reset() {
 	*x = SetPin{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[32]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3546,7 +3633,7 @@ func (x *SetPin) String() string {
 func (*SetPin) ProtoMessage() {}
 
 func (x *SetPin) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[32]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3559,7 +3646,7 @@ func (x *SetPin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPin.ProtoReflect.Descriptor instead.
 func (*SetPin) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{32}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SetPin) GetGroup() string {
@@ -3635,7 +3722,7 @@ type PauseSingleton struct {
 
 func (x *PauseSingleton) Reset() {
 	*x = PauseSingleton{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[33]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3647,7 +3734,7 @@ func (x *PauseSingleton) String() string {
 func (*PauseSingleton) ProtoMessage() {}
 
 func (x *PauseSingleton) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[33]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3660,7 +3747,7 @@ func (x *PauseSingleton) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseSingleton.ProtoReflect.Descriptor instead.
 func (*PauseSingleton) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{33}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PauseSingleton) GetKey() string {
@@ -3729,7 +3816,7 @@ type SetPause struct {
 
 func (x *SetPause) Reset() {
 	*x = SetPause{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[34]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3741,7 +3828,7 @@ func (x *SetPause) String() string {
 func (*SetPause) ProtoMessage() {}
 
 func (x *SetPause) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[34]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3754,7 +3841,7 @@ func (x *SetPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPause.ProtoReflect.Descriptor instead.
 func (*SetPause) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{34}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SetPause) GetGroup() string {
@@ -3829,7 +3916,7 @@ type Prepared struct {
 
 func (x *Prepared) Reset() {
 	*x = Prepared{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[35]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3841,7 +3928,7 @@ func (x *Prepared) String() string {
 func (*Prepared) ProtoMessage() {}
 
 func (x *Prepared) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[35]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3854,7 +3941,7 @@ func (x *Prepared) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Prepared.ProtoReflect.Descriptor instead.
 func (*Prepared) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{35}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Prepared) GetGroup() string {
@@ -3912,7 +3999,7 @@ type ForgetFailure struct {
 
 func (x *ForgetFailure) Reset() {
 	*x = ForgetFailure{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[36]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3924,7 +4011,7 @@ func (x *ForgetFailure) String() string {
 func (*ForgetFailure) ProtoMessage() {}
 
 func (x *ForgetFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[36]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3937,7 +4024,7 @@ func (x *ForgetFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetFailure.ProtoReflect.Descriptor instead.
 func (*ForgetFailure) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{36}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ForgetFailure) GetGroup() string {
@@ -3981,7 +4068,7 @@ type ReportLoads struct {
 
 func (x *ReportLoads) Reset() {
 	*x = ReportLoads{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[37]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3993,7 +4080,7 @@ func (x *ReportLoads) String() string {
 func (*ReportLoads) ProtoMessage() {}
 
 func (x *ReportLoads) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[37]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4006,7 +4093,7 @@ func (x *ReportLoads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLoads.ProtoReflect.Descriptor instead.
 func (*ReportLoads) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{37}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ReportLoads) GetGroup() string {
@@ -4043,7 +4130,7 @@ type LoadReport struct {
 
 func (x *LoadReport) Reset() {
 	*x = LoadReport{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[38]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4055,7 +4142,7 @@ func (x *LoadReport) String() string {
 func (*LoadReport) ProtoMessage() {}
 
 func (x *LoadReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[38]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4068,7 +4155,7 @@ func (x *LoadReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadReport.ProtoReflect.Descriptor instead.
 func (*LoadReport) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{38}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LoadReport) GetWorkload() string {
@@ -4109,7 +4196,7 @@ type ForgetLoads struct {
 
 func (x *ForgetLoads) Reset() {
 	*x = ForgetLoads{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[39]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4121,7 +4208,7 @@ func (x *ForgetLoads) String() string {
 func (*ForgetLoads) ProtoMessage() {}
 
 func (x *ForgetLoads) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[39]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4134,7 +4221,7 @@ func (x *ForgetLoads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetLoads.ProtoReflect.Descriptor instead.
 func (*ForgetLoads) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{39}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ForgetLoads) GetGroup() string {
@@ -4156,7 +4243,7 @@ type ResumeSuspects struct {
 
 func (x *ResumeSuspects) Reset() {
 	*x = ResumeSuspects{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[40]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4168,7 +4255,7 @@ func (x *ResumeSuspects) String() string {
 func (*ResumeSuspects) ProtoMessage() {}
 
 func (x *ResumeSuspects) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[40]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4181,7 +4268,7 @@ func (x *ResumeSuspects) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeSuspects.ProtoReflect.Descriptor instead.
 func (*ResumeSuspects) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{40}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ResumeSuspects) GetTerm() uint64 {
@@ -4219,7 +4306,7 @@ type RecordJob struct {
 
 func (x *RecordJob) Reset() {
 	*x = RecordJob{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[41]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4231,7 +4318,7 @@ func (x *RecordJob) String() string {
 func (*RecordJob) ProtoMessage() {}
 
 func (x *RecordJob) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[41]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4244,7 +4331,7 @@ func (x *RecordJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordJob.ProtoReflect.Descriptor instead.
 func (*RecordJob) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{41}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RecordJob) GetKey() string {
@@ -4316,7 +4403,7 @@ type JobFailure struct {
 
 func (x *JobFailure) Reset() {
 	*x = JobFailure{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[42]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4328,7 +4415,7 @@ func (x *JobFailure) String() string {
 func (*JobFailure) ProtoMessage() {}
 
 func (x *JobFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[42]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4341,7 +4428,7 @@ func (x *JobFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailure.ProtoReflect.Descriptor instead.
 func (*JobFailure) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{42}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *JobFailure) GetCount() uint32 {
@@ -4387,7 +4474,7 @@ type DefineSchedule struct {
 
 func (x *DefineSchedule) Reset() {
 	*x = DefineSchedule{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[43]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4399,7 +4486,7 @@ func (x *DefineSchedule) String() string {
 func (*DefineSchedule) ProtoMessage() {}
 
 func (x *DefineSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[43]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4412,7 +4499,7 @@ func (x *DefineSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DefineSchedule.ProtoReflect.Descriptor instead.
 func (*DefineSchedule) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{43}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *DefineSchedule) GetName() string {
@@ -4469,7 +4556,7 @@ type ClaimSchedule struct {
 
 func (x *ClaimSchedule) Reset() {
 	*x = ClaimSchedule{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[44]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4481,7 +4568,7 @@ func (x *ClaimSchedule) String() string {
 func (*ClaimSchedule) ProtoMessage() {}
 
 func (x *ClaimSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[44]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4494,7 +4581,7 @@ func (x *ClaimSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimSchedule.ProtoReflect.Descriptor instead.
 func (*ClaimSchedule) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{44}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ClaimSchedule) GetName() string {
@@ -4566,7 +4653,7 @@ type TriggerSchedule struct {
 
 func (x *TriggerSchedule) Reset() {
 	*x = TriggerSchedule{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[45]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4578,7 +4665,7 @@ func (x *TriggerSchedule) String() string {
 func (*TriggerSchedule) ProtoMessage() {}
 
 func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[45]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4591,7 +4678,7 @@ func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSchedule.ProtoReflect.Descriptor instead.
 func (*TriggerSchedule) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{45}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *TriggerSchedule) GetName() string {
@@ -4627,7 +4714,7 @@ type DeleteSchedule struct {
 
 func (x *DeleteSchedule) Reset() {
 	*x = DeleteSchedule{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[46]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4639,7 +4726,7 @@ func (x *DeleteSchedule) String() string {
 func (*DeleteSchedule) ProtoMessage() {}
 
 func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[46]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4652,7 +4739,7 @@ func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSchedule.ProtoReflect.Descriptor instead.
 func (*DeleteSchedule) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{46}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *DeleteSchedule) GetName() string {
@@ -4702,7 +4789,7 @@ type ScheduleState struct {
 
 func (x *ScheduleState) Reset() {
 	*x = ScheduleState{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[47]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4714,7 +4801,7 @@ func (x *ScheduleState) String() string {
 func (*ScheduleState) ProtoMessage() {}
 
 func (x *ScheduleState) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[47]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4727,7 +4814,7 @@ func (x *ScheduleState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleState.ProtoReflect.Descriptor instead.
 func (*ScheduleState) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{47}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ScheduleState) GetExpression() string {
@@ -4874,7 +4961,7 @@ type SkipPeriod struct {
 
 func (x *SkipPeriod) Reset() {
 	*x = SkipPeriod{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[48]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4886,7 +4973,7 @@ func (x *SkipPeriod) String() string {
 func (*SkipPeriod) ProtoMessage() {}
 
 func (x *SkipPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[48]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4899,7 +4986,7 @@ func (x *SkipPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SkipPeriod.ProtoReflect.Descriptor instead.
 func (*SkipPeriod) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{48}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SkipPeriod) GetAfter() int64 {
@@ -4933,7 +5020,7 @@ type ScheduledRun struct {
 
 func (x *ScheduledRun) Reset() {
 	*x = ScheduledRun{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[49]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4945,7 +5032,7 @@ func (x *ScheduledRun) String() string {
 func (*ScheduledRun) ProtoMessage() {}
 
 func (x *ScheduledRun) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[49]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4958,7 +5045,7 @@ func (x *ScheduledRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduledRun.ProtoReflect.Descriptor instead.
 func (*ScheduledRun) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{49}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ScheduledRun) GetDue() int64 {
@@ -5035,7 +5122,7 @@ type RecordOverlap struct {
 
 func (x *RecordOverlap) Reset() {
 	*x = RecordOverlap{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[50]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5047,7 +5134,7 @@ func (x *RecordOverlap) String() string {
 func (*RecordOverlap) ProtoMessage() {}
 
 func (x *RecordOverlap) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[50]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5060,7 +5147,7 @@ func (x *RecordOverlap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordOverlap.ProtoReflect.Descriptor instead.
 func (*RecordOverlap) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{50}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RecordOverlap) GetKey() string {
@@ -5133,7 +5220,7 @@ type RecordSleep struct {
 
 func (x *RecordSleep) Reset() {
 	*x = RecordSleep{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[51]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5145,7 +5232,7 @@ func (x *RecordSleep) String() string {
 func (*RecordSleep) ProtoMessage() {}
 
 func (x *RecordSleep) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[51]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5158,7 +5245,7 @@ func (x *RecordSleep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordSleep.ProtoReflect.Descriptor instead.
 func (*RecordSleep) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{51}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RecordSleep) GetKey() string {
@@ -5200,7 +5287,7 @@ type RecordRuns struct {
 
 func (x *RecordRuns) Reset() {
 	*x = RecordRuns{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[52]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5212,7 +5299,7 @@ func (x *RecordRuns) String() string {
 func (*RecordRuns) ProtoMessage() {}
 
 func (x *RecordRuns) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[52]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5225,7 +5312,7 @@ func (x *RecordRuns) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordRuns.ProtoReflect.Descriptor instead.
 func (*RecordRuns) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{52}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RecordRuns) GetGrants() []*GrantRuns {
@@ -5247,7 +5334,7 @@ type GrantRuns struct {
 
 func (x *GrantRuns) Reset() {
 	*x = GrantRuns{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[53]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5259,7 +5346,7 @@ func (x *GrantRuns) String() string {
 func (*GrantRuns) ProtoMessage() {}
 
 func (x *GrantRuns) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[53]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5272,7 +5359,7 @@ func (x *GrantRuns) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantRuns.ProtoReflect.Descriptor instead.
 func (*GrantRuns) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{53}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *GrantRuns) GetKey() string {
@@ -5310,7 +5397,7 @@ type RunTimes struct {
 
 func (x *RunTimes) Reset() {
 	*x = RunTimes{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[54]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5322,7 +5409,7 @@ func (x *RunTimes) String() string {
 func (*RunTimes) ProtoMessage() {}
 
 func (x *RunTimes) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[54]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5335,7 +5422,7 @@ func (x *RunTimes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunTimes.ProtoReflect.Descriptor instead.
 func (*RunTimes) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{54}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RunTimes) GetStarted() *Instant {
@@ -5378,7 +5465,7 @@ type Instant struct {
 
 func (x *Instant) Reset() {
 	*x = Instant{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[55]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5390,7 +5477,7 @@ func (x *Instant) String() string {
 func (*Instant) ProtoMessage() {}
 
 func (x *Instant) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[55]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5403,7 +5490,7 @@ func (x *Instant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Instant.ProtoReflect.Descriptor instead.
 func (*Instant) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{55}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Instant) GetClock() uint64 {
@@ -5440,7 +5527,7 @@ type RecordStuck struct {
 
 func (x *RecordStuck) Reset() {
 	*x = RecordStuck{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[56]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5452,7 +5539,7 @@ func (x *RecordStuck) String() string {
 func (*RecordStuck) ProtoMessage() {}
 
 func (x *RecordStuck) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[56]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5465,7 +5552,7 @@ func (x *RecordStuck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordStuck.ProtoReflect.Descriptor instead.
 func (*RecordStuck) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{56}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RecordStuck) GetKey() string {
@@ -5508,7 +5595,7 @@ type DeleteGroup struct {
 
 func (x *DeleteGroup) Reset() {
 	*x = DeleteGroup{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[57]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5520,7 +5607,7 @@ func (x *DeleteGroup) String() string {
 func (*DeleteGroup) ProtoMessage() {}
 
 func (x *DeleteGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[57]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5533,7 +5620,7 @@ func (x *DeleteGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGroup.ProtoReflect.Descriptor instead.
 func (*DeleteGroup) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{57}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *DeleteGroup) GetGroup() string {
@@ -5572,7 +5659,7 @@ type CreateWorker struct {
 
 func (x *CreateWorker) Reset() {
 	*x = CreateWorker{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[58]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5584,7 +5671,7 @@ func (x *CreateWorker) String() string {
 func (*CreateWorker) ProtoMessage() {}
 
 func (x *CreateWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[58]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5597,7 +5684,7 @@ func (x *CreateWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateWorker.ProtoReflect.Descriptor instead.
 func (*CreateWorker) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{58}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *CreateWorker) GetWorkerId() string {
@@ -5704,7 +5791,7 @@ type StartWorker struct {
 
 func (x *StartWorker) Reset() {
 	*x = StartWorker{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[59]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5716,7 +5803,7 @@ func (x *StartWorker) String() string {
 func (*StartWorker) ProtoMessage() {}
 
 func (x *StartWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[59]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5729,7 +5816,7 @@ func (x *StartWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartWorker.ProtoReflect.Descriptor instead.
 func (*StartWorker) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{59}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *StartWorker) GetWorkerId() string {
@@ -5765,7 +5852,7 @@ type StopWorker struct {
 
 func (x *StopWorker) Reset() {
 	*x = StopWorker{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[60]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5777,7 +5864,7 @@ func (x *StopWorker) String() string {
 func (*StopWorker) ProtoMessage() {}
 
 func (x *StopWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[60]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5790,7 +5877,7 @@ func (x *StopWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopWorker.ProtoReflect.Descriptor instead.
 func (*StopWorker) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{60}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *StopWorker) GetWorkerId() string {
@@ -5830,7 +5917,7 @@ type ReloadWorker struct {
 
 func (x *ReloadWorker) Reset() {
 	*x = ReloadWorker{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[61]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5842,7 +5929,7 @@ func (x *ReloadWorker) String() string {
 func (*ReloadWorker) ProtoMessage() {}
 
 func (x *ReloadWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[61]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5855,7 +5942,7 @@ func (x *ReloadWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReloadWorker.ProtoReflect.Descriptor instead.
 func (*ReloadWorker) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{61}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ReloadWorker) GetWorkerId() string {
@@ -5916,7 +6003,7 @@ type WorkerSettingsChange struct {
 
 func (x *WorkerSettingsChange) Reset() {
 	*x = WorkerSettingsChange{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[62]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5928,7 +6015,7 @@ func (x *WorkerSettingsChange) String() string {
 func (*WorkerSettingsChange) ProtoMessage() {}
 
 func (x *WorkerSettingsChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[62]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5941,7 +6028,7 @@ func (x *WorkerSettingsChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerSettingsChange.ProtoReflect.Descriptor instead.
 func (*WorkerSettingsChange) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{62}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *WorkerSettingsChange) GetSetArgs() bool {
@@ -6004,7 +6091,7 @@ type DeleteWorker struct {
 
 func (x *DeleteWorker) Reset() {
 	*x = DeleteWorker{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[63]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6016,7 +6103,7 @@ func (x *DeleteWorker) String() string {
 func (*DeleteWorker) ProtoMessage() {}
 
 func (x *DeleteWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[63]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6029,7 +6116,7 @@ func (x *DeleteWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteWorker.ProtoReflect.Descriptor instead.
 func (*DeleteWorker) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{63}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *DeleteWorker) GetWorkerId() string {
@@ -6066,7 +6153,7 @@ type SetWorkerTags struct {
 
 func (x *SetWorkerTags) Reset() {
 	*x = SetWorkerTags{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[64]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6078,7 +6165,7 @@ func (x *SetWorkerTags) String() string {
 func (*SetWorkerTags) ProtoMessage() {}
 
 func (x *SetWorkerTags) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[64]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6091,7 +6178,7 @@ func (x *SetWorkerTags) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetWorkerTags.ProtoReflect.Descriptor instead.
 func (*SetWorkerTags) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{64}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *SetWorkerTags) GetWorkerId() string {
@@ -6133,7 +6220,7 @@ type BeginLoad struct {
 
 func (x *BeginLoad) Reset() {
 	*x = BeginLoad{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[65]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6145,7 +6232,7 @@ func (x *BeginLoad) String() string {
 func (*BeginLoad) ProtoMessage() {}
 
 func (x *BeginLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[65]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6158,7 +6245,7 @@ func (x *BeginLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginLoad.ProtoReflect.Descriptor instead.
 func (*BeginLoad) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{65}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *BeginLoad) GetWorkerId() string {
@@ -6192,7 +6279,7 @@ type FinishLoad struct {
 
 func (x *FinishLoad) Reset() {
 	*x = FinishLoad{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[66]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6204,7 +6291,7 @@ func (x *FinishLoad) String() string {
 func (*FinishLoad) ProtoMessage() {}
 
 func (x *FinishLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[66]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6217,7 +6304,7 @@ func (x *FinishLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishLoad.ProtoReflect.Descriptor instead.
 func (*FinishLoad) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{66}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *FinishLoad) GetWorkerId() string {
@@ -6291,7 +6378,7 @@ type FinishRun struct {
 
 func (x *FinishRun) Reset() {
 	*x = FinishRun{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[67]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6303,7 +6390,7 @@ func (x *FinishRun) String() string {
 func (*FinishRun) ProtoMessage() {}
 
 func (x *FinishRun) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[67]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6316,7 +6403,7 @@ func (x *FinishRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRun.ProtoReflect.Descriptor instead.
 func (*FinishRun) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{67}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *FinishRun) GetWorkerId() string {
@@ -6383,7 +6470,7 @@ type PutCheckpoint struct {
 
 func (x *PutCheckpoint) Reset() {
 	*x = PutCheckpoint{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[68]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6395,7 +6482,7 @@ func (x *PutCheckpoint) String() string {
 func (*PutCheckpoint) ProtoMessage() {}
 
 func (x *PutCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[68]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6408,7 +6495,7 @@ func (x *PutCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutCheckpoint.ProtoReflect.Descriptor instead.
 func (*PutCheckpoint) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{68}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *PutCheckpoint) GetKey() string {
@@ -6463,7 +6550,7 @@ type DeleteCheckpoint struct {
 
 func (x *DeleteCheckpoint) Reset() {
 	*x = DeleteCheckpoint{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[69]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6475,7 +6562,7 @@ func (x *DeleteCheckpoint) String() string {
 func (*DeleteCheckpoint) ProtoMessage() {}
 
 func (x *DeleteCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[69]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6488,7 +6575,7 @@ func (x *DeleteCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpoint.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpoint) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{69}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *DeleteCheckpoint) GetKey() string {
@@ -6518,7 +6605,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[70]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6530,7 +6617,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[70]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6543,7 +6630,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{70}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Result) GetCode() uint32 {
@@ -6645,7 +6732,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[71]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6657,7 +6744,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[71]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6670,7 +6757,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{71}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Record) GetRecord() isRecord_Record {
@@ -6985,7 +7072,7 @@ type ClusterRecord struct {
 
 func (x *ClusterRecord) Reset() {
 	*x = ClusterRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[72]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6997,7 +7084,7 @@ func (x *ClusterRecord) String() string {
 func (*ClusterRecord) ProtoMessage() {}
 
 func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[72]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7010,7 +7097,7 @@ func (x *ClusterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecord.ProtoReflect.Descriptor instead.
 func (*ClusterRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{72}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ClusterRecord) GetClusterId() string {
@@ -7147,7 +7234,7 @@ type CrashSearchRecord struct {
 
 func (x *CrashSearchRecord) Reset() {
 	*x = CrashSearchRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[73]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7159,7 +7246,7 @@ func (x *CrashSearchRecord) String() string {
 func (*CrashSearchRecord) ProtoMessage() {}
 
 func (x *CrashSearchRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[73]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7172,7 +7259,7 @@ func (x *CrashSearchRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CrashSearchRecord.ProtoReflect.Descriptor instead.
 func (*CrashSearchRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{73}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CrashSearchRecord) GetWorkloads() []uint64 {
@@ -7276,7 +7363,7 @@ type RivalRecord struct {
 
 func (x *RivalRecord) Reset() {
 	*x = RivalRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[74]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7288,7 +7375,7 @@ func (x *RivalRecord) String() string {
 func (*RivalRecord) ProtoMessage() {}
 
 func (x *RivalRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[74]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7301,7 +7388,7 @@ func (x *RivalRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RivalRecord.ProtoReflect.Descriptor instead.
 func (*RivalRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{74}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RivalRecord) GetClusterId() string {
@@ -7331,7 +7418,7 @@ type MarkRecord struct {
 
 func (x *MarkRecord) Reset() {
 	*x = MarkRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[75]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7343,7 +7430,7 @@ func (x *MarkRecord) String() string {
 func (*MarkRecord) ProtoMessage() {}
 
 func (x *MarkRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[75]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7356,7 +7443,7 @@ func (x *MarkRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkRecord.ProtoReflect.Descriptor instead.
 func (*MarkRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{75}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *MarkRecord) GetRevision() uint64 {
@@ -7410,7 +7497,7 @@ type SessionRecord struct {
 
 func (x *SessionRecord) Reset() {
 	*x = SessionRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[76]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7422,7 +7509,7 @@ func (x *SessionRecord) String() string {
 func (*SessionRecord) ProtoMessage() {}
 
 func (x *SessionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[76]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7435,7 +7522,7 @@ func (x *SessionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRecord.ProtoReflect.Descriptor instead.
 func (*SessionRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{76}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *SessionRecord) GetOpen() *OpenSession {
@@ -7527,7 +7614,7 @@ type LeaseRecord struct {
 
 func (x *LeaseRecord) Reset() {
 	*x = LeaseRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[77]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7539,7 +7626,7 @@ func (x *LeaseRecord) String() string {
 func (*LeaseRecord) ProtoMessage() {}
 
 func (x *LeaseRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[77]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7552,7 +7639,7 @@ func (x *LeaseRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseRecord.ProtoReflect.Descriptor instead.
 func (*LeaseRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{77}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *LeaseRecord) GetKey() string {
@@ -7741,7 +7828,7 @@ type StuckRecord struct {
 
 func (x *StuckRecord) Reset() {
 	*x = StuckRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[78]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7753,7 +7840,7 @@ func (x *StuckRecord) String() string {
 func (*StuckRecord) ProtoMessage() {}
 
 func (x *StuckRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[78]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7766,7 +7853,7 @@ func (x *StuckRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StuckRecord.ProtoReflect.Descriptor instead.
 func (*StuckRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{78}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *StuckRecord) GetRevision() uint64 {
@@ -7809,7 +7896,7 @@ type WaiterRecord struct {
 
 func (x *WaiterRecord) Reset() {
 	*x = WaiterRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[79]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7821,7 +7908,7 @@ func (x *WaiterRecord) String() string {
 func (*WaiterRecord) ProtoMessage() {}
 
 func (x *WaiterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[79]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7834,7 +7921,7 @@ func (x *WaiterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaiterRecord.ProtoReflect.Descriptor instead.
 func (*WaiterRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{79}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *WaiterRecord) GetKey() string {
@@ -7926,7 +8013,7 @@ type ClientRecord struct {
 
 func (x *ClientRecord) Reset() {
 	*x = ClientRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[80]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7938,7 +8025,7 @@ func (x *ClientRecord) String() string {
 func (*ClientRecord) ProtoMessage() {}
 
 func (x *ClientRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[80]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7951,7 +8038,7 @@ func (x *ClientRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientRecord.ProtoReflect.Descriptor instead.
 func (*ClientRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{80}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ClientRecord) GetNodeId() string {
@@ -7997,7 +8084,7 @@ type SeqResult struct {
 
 func (x *SeqResult) Reset() {
 	*x = SeqResult{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[81]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8009,7 +8096,7 @@ func (x *SeqResult) String() string {
 func (*SeqResult) ProtoMessage() {}
 
 func (x *SeqResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[81]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8022,7 +8109,7 @@ func (x *SeqResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeqResult.ProtoReflect.Descriptor instead.
 func (*SeqResult) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{81}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *SeqResult) GetSeq() uint64 {
@@ -8075,7 +8162,7 @@ type KeyedRecord struct {
 
 func (x *KeyedRecord) Reset() {
 	*x = KeyedRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[82]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8087,7 +8174,7 @@ func (x *KeyedRecord) String() string {
 func (*KeyedRecord) ProtoMessage() {}
 
 func (x *KeyedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[82]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8100,7 +8187,7 @@ func (x *KeyedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyedRecord.ProtoReflect.Descriptor instead.
 func (*KeyedRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{82}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *KeyedRecord) GetKey() string {
@@ -8176,7 +8263,7 @@ type EventRecord struct {
 
 func (x *EventRecord) Reset() {
 	*x = EventRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[83]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8188,7 +8275,7 @@ func (x *EventRecord) String() string {
 func (*EventRecord) ProtoMessage() {}
 
 func (x *EventRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[83]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8201,7 +8288,7 @@ func (x *EventRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventRecord.ProtoReflect.Descriptor instead.
 func (*EventRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{83}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *EventRecord) GetRevision() uint64 {
@@ -8330,7 +8417,7 @@ type WorkerNoteRecord struct {
 
 func (x *WorkerNoteRecord) Reset() {
 	*x = WorkerNoteRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[84]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8342,7 +8429,7 @@ func (x *WorkerNoteRecord) String() string {
 func (*WorkerNoteRecord) ProtoMessage() {}
 
 func (x *WorkerNoteRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[84]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8355,7 +8442,7 @@ func (x *WorkerNoteRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerNoteRecord.ProtoReflect.Descriptor instead.
 func (*WorkerNoteRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{84}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *WorkerNoteRecord) GetName() string {
@@ -8417,7 +8504,7 @@ type LedgerRecord struct {
 
 func (x *LedgerRecord) Reset() {
 	*x = LedgerRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[85]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8429,7 +8516,7 @@ func (x *LedgerRecord) String() string {
 func (*LedgerRecord) ProtoMessage() {}
 
 func (x *LedgerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[85]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8442,7 +8529,7 @@ func (x *LedgerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LedgerRecord.ProtoReflect.Descriptor instead.
 func (*LedgerRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{85}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *LedgerRecord) GetKey() string {
@@ -8568,7 +8655,7 @@ type PauseRecord struct {
 
 func (x *PauseRecord) Reset() {
 	*x = PauseRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[86]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8580,7 +8667,7 @@ func (x *PauseRecord) String() string {
 func (*PauseRecord) ProtoMessage() {}
 
 func (x *PauseRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[86]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8593,7 +8680,7 @@ func (x *PauseRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRecord.ProtoReflect.Descriptor instead.
 func (*PauseRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{86}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *PauseRecord) GetKey() string {
@@ -8619,7 +8706,7 @@ type EndRecord struct {
 
 func (x *EndRecord) Reset() {
 	*x = EndRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[87]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8631,7 +8718,7 @@ func (x *EndRecord) String() string {
 func (*EndRecord) ProtoMessage() {}
 
 func (x *EndRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[87]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8644,7 +8731,7 @@ func (x *EndRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecord.ProtoReflect.Descriptor instead.
 func (*EndRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{87}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *EndRecord) GetRecords() uint64 {
@@ -8669,7 +8756,7 @@ type CatalogRecord struct {
 
 func (x *CatalogRecord) Reset() {
 	*x = CatalogRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[88]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8681,7 +8768,7 @@ func (x *CatalogRecord) String() string {
 func (*CatalogRecord) ProtoMessage() {}
 
 func (x *CatalogRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[88]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8694,7 +8781,7 @@ func (x *CatalogRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogRecord.ProtoReflect.Descriptor instead.
 func (*CatalogRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{88}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *CatalogRecord) GetPut() *PutCatalog {
@@ -8765,7 +8852,7 @@ type GroupRecord struct {
 
 func (x *GroupRecord) Reset() {
 	*x = GroupRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[89]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8777,7 +8864,7 @@ func (x *GroupRecord) String() string {
 func (*GroupRecord) ProtoMessage() {}
 
 func (x *GroupRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[89]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8790,7 +8877,7 @@ func (x *GroupRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupRecord.ProtoReflect.Descriptor instead.
 func (*GroupRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{89}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *GroupRecord) GetName() string {
@@ -8932,7 +9019,7 @@ type MemberRecord struct {
 
 func (x *MemberRecord) Reset() {
 	*x = MemberRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[90]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8944,7 +9031,7 @@ func (x *MemberRecord) String() string {
 func (*MemberRecord) ProtoMessage() {}
 
 func (x *MemberRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[90]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8957,7 +9044,7 @@ func (x *MemberRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberRecord.ProtoReflect.Descriptor instead.
 func (*MemberRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{90}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *MemberRecord) GetJoin() *JoinGroup {
@@ -9008,7 +9095,7 @@ type FailureRecord struct {
 
 func (x *FailureRecord) Reset() {
 	*x = FailureRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[91]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9020,7 +9107,7 @@ func (x *FailureRecord) String() string {
 func (*FailureRecord) ProtoMessage() {}
 
 func (x *FailureRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[91]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9033,7 +9120,7 @@ func (x *FailureRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureRecord.ProtoReflect.Descriptor instead.
 func (*FailureRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{91}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *FailureRecord) GetInstanceId() string {
@@ -9086,7 +9173,7 @@ type LastOwnerRecord struct {
 
 func (x *LastOwnerRecord) Reset() {
 	*x = LastOwnerRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[92]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9098,7 +9185,7 @@ func (x *LastOwnerRecord) String() string {
 func (*LastOwnerRecord) ProtoMessage() {}
 
 func (x *LastOwnerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[92]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9111,7 +9198,7 @@ func (x *LastOwnerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastOwnerRecord.ProtoReflect.Descriptor instead.
 func (*LastOwnerRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{92}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *LastOwnerRecord) GetInstanceId() string {
@@ -9179,7 +9266,7 @@ type WorkloadRecord struct {
 
 func (x *WorkloadRecord) Reset() {
 	*x = WorkloadRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[93]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9191,7 +9278,7 @@ func (x *WorkloadRecord) String() string {
 func (*WorkloadRecord) ProtoMessage() {}
 
 func (x *WorkloadRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[93]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9204,7 +9291,7 @@ func (x *WorkloadRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadRecord.ProtoReflect.Descriptor instead.
 func (*WorkloadRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{93}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *WorkloadRecord) GetKey() string {
@@ -9273,7 +9360,7 @@ type LoadRecord struct {
 
 func (x *LoadRecord) Reset() {
 	*x = LoadRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[94]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9285,7 +9372,7 @@ func (x *LoadRecord) String() string {
 func (*LoadRecord) ProtoMessage() {}
 
 func (x *LoadRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[94]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9298,7 +9385,7 @@ func (x *LoadRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadRecord.ProtoReflect.Descriptor instead.
 func (*LoadRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{94}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *LoadRecord) GetRate() float64 {
@@ -9334,7 +9421,7 @@ type JobRunRecord struct {
 
 func (x *JobRunRecord) Reset() {
 	*x = JobRunRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[95]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9346,7 +9433,7 @@ func (x *JobRunRecord) String() string {
 func (*JobRunRecord) ProtoMessage() {}
 
 func (x *JobRunRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[95]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9359,7 +9446,7 @@ func (x *JobRunRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRunRecord.ProtoReflect.Descriptor instead.
 func (*JobRunRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{95}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *JobRunRecord) GetAt() int64 {
@@ -9458,7 +9545,7 @@ type JobRecord struct {
 
 func (x *JobRecord) Reset() {
 	*x = JobRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[96]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9470,7 +9557,7 @@ func (x *JobRecord) String() string {
 func (*JobRecord) ProtoMessage() {}
 
 func (x *JobRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[96]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9483,7 +9570,7 @@ func (x *JobRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRecord.ProtoReflect.Descriptor instead.
 func (*JobRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{96}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *JobRecord) GetKey() string {
@@ -9576,7 +9663,7 @@ type SourceRecord struct {
 
 func (x *SourceRecord) Reset() {
 	*x = SourceRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[97]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9588,7 +9675,7 @@ func (x *SourceRecord) String() string {
 func (*SourceRecord) ProtoMessage() {}
 
 func (x *SourceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[97]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9601,7 +9688,7 @@ func (x *SourceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceRecord.ProtoReflect.Descriptor instead.
 func (*SourceRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{97}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SourceRecord) GetText() string {
@@ -9649,7 +9736,7 @@ type WorkerErrorRecord struct {
 
 func (x *WorkerErrorRecord) Reset() {
 	*x = WorkerErrorRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[98]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9661,7 +9748,7 @@ func (x *WorkerErrorRecord) String() string {
 func (*WorkerErrorRecord) ProtoMessage() {}
 
 func (x *WorkerErrorRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[98]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9674,7 +9761,7 @@ func (x *WorkerErrorRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerErrorRecord.ProtoReflect.Descriptor instead.
 func (*WorkerErrorRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{98}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *WorkerErrorRecord) GetType() string {
@@ -9725,7 +9812,7 @@ type WorkerRecord struct {
 
 func (x *WorkerRecord) Reset() {
 	*x = WorkerRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[99]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9737,7 +9824,7 @@ func (x *WorkerRecord) String() string {
 func (*WorkerRecord) ProtoMessage() {}
 
 func (x *WorkerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[99]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9750,7 +9837,7 @@ func (x *WorkerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerRecord.ProtoReflect.Descriptor instead.
 func (*WorkerRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{99}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *WorkerRecord) GetWorkerId() string {
@@ -9947,7 +10034,7 @@ type WorkerSettingsRecord struct {
 
 func (x *WorkerSettingsRecord) Reset() {
 	*x = WorkerSettingsRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[100]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9959,7 +10046,7 @@ func (x *WorkerSettingsRecord) String() string {
 func (*WorkerSettingsRecord) ProtoMessage() {}
 
 func (x *WorkerSettingsRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[100]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9972,7 +10059,7 @@ func (x *WorkerSettingsRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerSettingsRecord.ProtoReflect.Descriptor instead.
 func (*WorkerSettingsRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{100}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *WorkerSettingsRecord) GetArgs() []string {
@@ -10019,7 +10106,7 @@ type CheckpointRecord struct {
 
 func (x *CheckpointRecord) Reset() {
 	*x = CheckpointRecord{}
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[101]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10031,7 +10118,7 @@ func (x *CheckpointRecord) String() string {
 func (*CheckpointRecord) ProtoMessage() {}
 
 func (x *CheckpointRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[101]
+	mi := &file_internal_pb_fsmpb_fsm_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10044,7 +10131,7 @@ func (x *CheckpointRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRecord.ProtoReflect.Descriptor instead.
 func (*CheckpointRecord) Descriptor() ([]byte, []int) {
-	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{101}
+	return file_internal_pb_fsmpb_fsm_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *CheckpointRecord) GetKey() string {
@@ -10116,7 +10203,7 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\x04boot\x18\x02 \x01(\x04R\x04boot\x12\x1b\n" +
 	"\tlow_water\x18\x03 \x01(\x04R\blowWater\x123\n" +
 	"\bcommands\x18\x04 \x03(\v2\x17.miwnode.fsm.v1.CommandR\bcommands\x12\x18\n" +
-	"\aversion\x18\x05 \x01(\rR\aversion\"\xda\x1c\n" +
+	"\aversion\x18\x05 \x01(\rR\aversion\"\x9f\x1d\n" +
 	"\aCommand\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\x12)\n" +
@@ -10169,6 +10256,7 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\freport_loads\x18@ \x01(\v2\x1b.miwnode.fsm.v1.ReportLoadsH\x00R\vreportLoads\x12@\n" +
 	"\fforget_loads\x18A \x01(\v2\x1b.miwnode.fsm.v1.ForgetLoadsH\x00R\vforgetLoads\x12I\n" +
 	"\x0fresume_suspects\x18B \x01(\v2\x1e.miwnode.fsm.v1.ResumeSuspectsH\x00R\x0eresumeSuspects\x12C\n" +
+	"\rpatch_catalog\x18C \x01(\v2\x1c.miwnode.fsm.v1.PatchCatalogH\x00R\fpatchCatalog\x12C\n" +
 	"\rcreate_worker\x18F \x01(\v2\x1c.miwnode.fsm.v1.CreateWorkerH\x00R\fcreateWorker\x12@\n" +
 	"\fstart_worker\x18G \x01(\v2\x1b.miwnode.fsm.v1.StartWorkerH\x00R\vstartWorker\x12=\n" +
 	"\vstop_worker\x18H \x01(\v2\x1a.miwnode.fsm.v1.StopWorkerH\x00R\n" +
@@ -10315,6 +10403,11 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\x04hash\x18\x01 \x01(\tR\x04hash\x12\x12\n" +
 	"\x04part\x18\x02 \x01(\rR\x04part\x12\x14\n" +
 	"\x05parts\x18\x03 \x01(\rR\x05parts\x12:\n" +
+	"\tworkloads\x18\x04 \x03(\v2\x1c.miwnode.fsm.v1.WorkloadSpecR\tworkloads\"\x95\x01\n" +
+	"\fPatchCatalog\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\tR\x04hash\x12\x1b\n" +
+	"\tbase_hash\x18\x02 \x01(\tR\bbaseHash\x12\x18\n" +
+	"\aremoved\x18\x03 \x03(\tR\aremoved\x12:\n" +
 	"\tworkloads\x18\x04 \x03(\v2\x1c.miwnode.fsm.v1.WorkloadSpecR\tworkloads\"f\n" +
 	"\rGroupSettings\x12\x1a\n" +
 	"\bassigner\x18\x01 \x01(\tR\bassigner\x12\x1c\n" +
@@ -11063,7 +11156,7 @@ func file_internal_pb_fsmpb_fsm_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_pb_fsmpb_fsm_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_internal_pb_fsmpb_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 102)
+var file_internal_pb_fsmpb_fsm_proto_msgTypes = make([]protoimpl.MessageInfo, 103)
 var file_internal_pb_fsmpb_fsm_proto_goTypes = []any{
 	(MemberChange)(0),            // 0: miwnode.fsm.v1.MemberChange
 	(EndReason)(0),               // 1: miwnode.fsm.v1.EndReason
@@ -11096,83 +11189,84 @@ var file_internal_pb_fsmpb_fsm_proto_goTypes = []any{
 	(*MarkInstance)(nil),         // 28: miwnode.fsm.v1.MarkInstance
 	(*WorkloadSpec)(nil),         // 29: miwnode.fsm.v1.WorkloadSpec
 	(*PutCatalog)(nil),           // 30: miwnode.fsm.v1.PutCatalog
-	(*GroupSettings)(nil),        // 31: miwnode.fsm.v1.GroupSettings
-	(*PutGroup)(nil),             // 32: miwnode.fsm.v1.PutGroup
-	(*JoinGroup)(nil),            // 33: miwnode.fsm.v1.JoinGroup
-	(*LeaveGroup)(nil),           // 34: miwnode.fsm.v1.LeaveGroup
-	(*Assignment)(nil),           // 35: miwnode.fsm.v1.Assignment
-	(*PlanGroup)(nil),            // 36: miwnode.fsm.v1.PlanGroup
-	(*MoveWorkload)(nil),         // 37: miwnode.fsm.v1.MoveWorkload
-	(*SetPin)(nil),               // 38: miwnode.fsm.v1.SetPin
-	(*PauseSingleton)(nil),       // 39: miwnode.fsm.v1.PauseSingleton
-	(*SetPause)(nil),             // 40: miwnode.fsm.v1.SetPause
-	(*Prepared)(nil),             // 41: miwnode.fsm.v1.Prepared
-	(*ForgetFailure)(nil),        // 42: miwnode.fsm.v1.ForgetFailure
-	(*ReportLoads)(nil),          // 43: miwnode.fsm.v1.ReportLoads
-	(*LoadReport)(nil),           // 44: miwnode.fsm.v1.LoadReport
-	(*ForgetLoads)(nil),          // 45: miwnode.fsm.v1.ForgetLoads
-	(*ResumeSuspects)(nil),       // 46: miwnode.fsm.v1.ResumeSuspects
-	(*RecordJob)(nil),            // 47: miwnode.fsm.v1.RecordJob
-	(*JobFailure)(nil),           // 48: miwnode.fsm.v1.JobFailure
-	(*DefineSchedule)(nil),       // 49: miwnode.fsm.v1.DefineSchedule
-	(*ClaimSchedule)(nil),        // 50: miwnode.fsm.v1.ClaimSchedule
-	(*TriggerSchedule)(nil),      // 51: miwnode.fsm.v1.TriggerSchedule
-	(*DeleteSchedule)(nil),       // 52: miwnode.fsm.v1.DeleteSchedule
-	(*ScheduleState)(nil),        // 53: miwnode.fsm.v1.ScheduleState
-	(*SkipPeriod)(nil),           // 54: miwnode.fsm.v1.SkipPeriod
-	(*ScheduledRun)(nil),         // 55: miwnode.fsm.v1.ScheduledRun
-	(*RecordOverlap)(nil),        // 56: miwnode.fsm.v1.RecordOverlap
-	(*RecordSleep)(nil),          // 57: miwnode.fsm.v1.RecordSleep
-	(*RecordRuns)(nil),           // 58: miwnode.fsm.v1.RecordRuns
-	(*GrantRuns)(nil),            // 59: miwnode.fsm.v1.GrantRuns
-	(*RunTimes)(nil),             // 60: miwnode.fsm.v1.RunTimes
-	(*Instant)(nil),              // 61: miwnode.fsm.v1.Instant
-	(*RecordStuck)(nil),          // 62: miwnode.fsm.v1.RecordStuck
-	(*DeleteGroup)(nil),          // 63: miwnode.fsm.v1.DeleteGroup
-	(*CreateWorker)(nil),         // 64: miwnode.fsm.v1.CreateWorker
-	(*StartWorker)(nil),          // 65: miwnode.fsm.v1.StartWorker
-	(*StopWorker)(nil),           // 66: miwnode.fsm.v1.StopWorker
-	(*ReloadWorker)(nil),         // 67: miwnode.fsm.v1.ReloadWorker
-	(*WorkerSettingsChange)(nil), // 68: miwnode.fsm.v1.WorkerSettingsChange
-	(*DeleteWorker)(nil),         // 69: miwnode.fsm.v1.DeleteWorker
-	(*SetWorkerTags)(nil),        // 70: miwnode.fsm.v1.SetWorkerTags
-	(*BeginLoad)(nil),            // 71: miwnode.fsm.v1.BeginLoad
-	(*FinishLoad)(nil),           // 72: miwnode.fsm.v1.FinishLoad
-	(*FinishRun)(nil),            // 73: miwnode.fsm.v1.FinishRun
-	(*PutCheckpoint)(nil),        // 74: miwnode.fsm.v1.PutCheckpoint
-	(*DeleteCheckpoint)(nil),     // 75: miwnode.fsm.v1.DeleteCheckpoint
-	(*Result)(nil),               // 76: miwnode.fsm.v1.Result
-	(*Record)(nil),               // 77: miwnode.fsm.v1.Record
-	(*ClusterRecord)(nil),        // 78: miwnode.fsm.v1.ClusterRecord
-	(*CrashSearchRecord)(nil),    // 79: miwnode.fsm.v1.CrashSearchRecord
-	(*RivalRecord)(nil),          // 80: miwnode.fsm.v1.RivalRecord
-	(*MarkRecord)(nil),           // 81: miwnode.fsm.v1.MarkRecord
-	(*SessionRecord)(nil),        // 82: miwnode.fsm.v1.SessionRecord
-	(*LeaseRecord)(nil),          // 83: miwnode.fsm.v1.LeaseRecord
-	(*StuckRecord)(nil),          // 84: miwnode.fsm.v1.StuckRecord
-	(*WaiterRecord)(nil),         // 85: miwnode.fsm.v1.WaiterRecord
-	(*ClientRecord)(nil),         // 86: miwnode.fsm.v1.ClientRecord
-	(*SeqResult)(nil),            // 87: miwnode.fsm.v1.SeqResult
-	(*KeyedRecord)(nil),          // 88: miwnode.fsm.v1.KeyedRecord
-	(*EventRecord)(nil),          // 89: miwnode.fsm.v1.EventRecord
-	(*WorkerNoteRecord)(nil),     // 90: miwnode.fsm.v1.WorkerNoteRecord
-	(*LedgerRecord)(nil),         // 91: miwnode.fsm.v1.LedgerRecord
-	(*PauseRecord)(nil),          // 92: miwnode.fsm.v1.PauseRecord
-	(*EndRecord)(nil),            // 93: miwnode.fsm.v1.EndRecord
-	(*CatalogRecord)(nil),        // 94: miwnode.fsm.v1.CatalogRecord
-	(*GroupRecord)(nil),          // 95: miwnode.fsm.v1.GroupRecord
-	(*MemberRecord)(nil),         // 96: miwnode.fsm.v1.MemberRecord
-	(*FailureRecord)(nil),        // 97: miwnode.fsm.v1.FailureRecord
-	(*LastOwnerRecord)(nil),      // 98: miwnode.fsm.v1.LastOwnerRecord
-	(*WorkloadRecord)(nil),       // 99: miwnode.fsm.v1.WorkloadRecord
-	(*LoadRecord)(nil),           // 100: miwnode.fsm.v1.LoadRecord
-	(*JobRunRecord)(nil),         // 101: miwnode.fsm.v1.JobRunRecord
-	(*JobRecord)(nil),            // 102: miwnode.fsm.v1.JobRecord
-	(*SourceRecord)(nil),         // 103: miwnode.fsm.v1.SourceRecord
-	(*WorkerErrorRecord)(nil),    // 104: miwnode.fsm.v1.WorkerErrorRecord
-	(*WorkerRecord)(nil),         // 105: miwnode.fsm.v1.WorkerRecord
-	(*WorkerSettingsRecord)(nil), // 106: miwnode.fsm.v1.WorkerSettingsRecord
-	(*CheckpointRecord)(nil),     // 107: miwnode.fsm.v1.CheckpointRecord
+	(*PatchCatalog)(nil),         // 31: miwnode.fsm.v1.PatchCatalog
+	(*GroupSettings)(nil),        // 32: miwnode.fsm.v1.GroupSettings
+	(*PutGroup)(nil),             // 33: miwnode.fsm.v1.PutGroup
+	(*JoinGroup)(nil),            // 34: miwnode.fsm.v1.JoinGroup
+	(*LeaveGroup)(nil),           // 35: miwnode.fsm.v1.LeaveGroup
+	(*Assignment)(nil),           // 36: miwnode.fsm.v1.Assignment
+	(*PlanGroup)(nil),            // 37: miwnode.fsm.v1.PlanGroup
+	(*MoveWorkload)(nil),         // 38: miwnode.fsm.v1.MoveWorkload
+	(*SetPin)(nil),               // 39: miwnode.fsm.v1.SetPin
+	(*PauseSingleton)(nil),       // 40: miwnode.fsm.v1.PauseSingleton
+	(*SetPause)(nil),             // 41: miwnode.fsm.v1.SetPause
+	(*Prepared)(nil),             // 42: miwnode.fsm.v1.Prepared
+	(*ForgetFailure)(nil),        // 43: miwnode.fsm.v1.ForgetFailure
+	(*ReportLoads)(nil),          // 44: miwnode.fsm.v1.ReportLoads
+	(*LoadReport)(nil),           // 45: miwnode.fsm.v1.LoadReport
+	(*ForgetLoads)(nil),          // 46: miwnode.fsm.v1.ForgetLoads
+	(*ResumeSuspects)(nil),       // 47: miwnode.fsm.v1.ResumeSuspects
+	(*RecordJob)(nil),            // 48: miwnode.fsm.v1.RecordJob
+	(*JobFailure)(nil),           // 49: miwnode.fsm.v1.JobFailure
+	(*DefineSchedule)(nil),       // 50: miwnode.fsm.v1.DefineSchedule
+	(*ClaimSchedule)(nil),        // 51: miwnode.fsm.v1.ClaimSchedule
+	(*TriggerSchedule)(nil),      // 52: miwnode.fsm.v1.TriggerSchedule
+	(*DeleteSchedule)(nil),       // 53: miwnode.fsm.v1.DeleteSchedule
+	(*ScheduleState)(nil),        // 54: miwnode.fsm.v1.ScheduleState
+	(*SkipPeriod)(nil),           // 55: miwnode.fsm.v1.SkipPeriod
+	(*ScheduledRun)(nil),         // 56: miwnode.fsm.v1.ScheduledRun
+	(*RecordOverlap)(nil),        // 57: miwnode.fsm.v1.RecordOverlap
+	(*RecordSleep)(nil),          // 58: miwnode.fsm.v1.RecordSleep
+	(*RecordRuns)(nil),           // 59: miwnode.fsm.v1.RecordRuns
+	(*GrantRuns)(nil),            // 60: miwnode.fsm.v1.GrantRuns
+	(*RunTimes)(nil),             // 61: miwnode.fsm.v1.RunTimes
+	(*Instant)(nil),              // 62: miwnode.fsm.v1.Instant
+	(*RecordStuck)(nil),          // 63: miwnode.fsm.v1.RecordStuck
+	(*DeleteGroup)(nil),          // 64: miwnode.fsm.v1.DeleteGroup
+	(*CreateWorker)(nil),         // 65: miwnode.fsm.v1.CreateWorker
+	(*StartWorker)(nil),          // 66: miwnode.fsm.v1.StartWorker
+	(*StopWorker)(nil),           // 67: miwnode.fsm.v1.StopWorker
+	(*ReloadWorker)(nil),         // 68: miwnode.fsm.v1.ReloadWorker
+	(*WorkerSettingsChange)(nil), // 69: miwnode.fsm.v1.WorkerSettingsChange
+	(*DeleteWorker)(nil),         // 70: miwnode.fsm.v1.DeleteWorker
+	(*SetWorkerTags)(nil),        // 71: miwnode.fsm.v1.SetWorkerTags
+	(*BeginLoad)(nil),            // 72: miwnode.fsm.v1.BeginLoad
+	(*FinishLoad)(nil),           // 73: miwnode.fsm.v1.FinishLoad
+	(*FinishRun)(nil),            // 74: miwnode.fsm.v1.FinishRun
+	(*PutCheckpoint)(nil),        // 75: miwnode.fsm.v1.PutCheckpoint
+	(*DeleteCheckpoint)(nil),     // 76: miwnode.fsm.v1.DeleteCheckpoint
+	(*Result)(nil),               // 77: miwnode.fsm.v1.Result
+	(*Record)(nil),               // 78: miwnode.fsm.v1.Record
+	(*ClusterRecord)(nil),        // 79: miwnode.fsm.v1.ClusterRecord
+	(*CrashSearchRecord)(nil),    // 80: miwnode.fsm.v1.CrashSearchRecord
+	(*RivalRecord)(nil),          // 81: miwnode.fsm.v1.RivalRecord
+	(*MarkRecord)(nil),           // 82: miwnode.fsm.v1.MarkRecord
+	(*SessionRecord)(nil),        // 83: miwnode.fsm.v1.SessionRecord
+	(*LeaseRecord)(nil),          // 84: miwnode.fsm.v1.LeaseRecord
+	(*StuckRecord)(nil),          // 85: miwnode.fsm.v1.StuckRecord
+	(*WaiterRecord)(nil),         // 86: miwnode.fsm.v1.WaiterRecord
+	(*ClientRecord)(nil),         // 87: miwnode.fsm.v1.ClientRecord
+	(*SeqResult)(nil),            // 88: miwnode.fsm.v1.SeqResult
+	(*KeyedRecord)(nil),          // 89: miwnode.fsm.v1.KeyedRecord
+	(*EventRecord)(nil),          // 90: miwnode.fsm.v1.EventRecord
+	(*WorkerNoteRecord)(nil),     // 91: miwnode.fsm.v1.WorkerNoteRecord
+	(*LedgerRecord)(nil),         // 92: miwnode.fsm.v1.LedgerRecord
+	(*PauseRecord)(nil),          // 93: miwnode.fsm.v1.PauseRecord
+	(*EndRecord)(nil),            // 94: miwnode.fsm.v1.EndRecord
+	(*CatalogRecord)(nil),        // 95: miwnode.fsm.v1.CatalogRecord
+	(*GroupRecord)(nil),          // 96: miwnode.fsm.v1.GroupRecord
+	(*MemberRecord)(nil),         // 97: miwnode.fsm.v1.MemberRecord
+	(*FailureRecord)(nil),        // 98: miwnode.fsm.v1.FailureRecord
+	(*LastOwnerRecord)(nil),      // 99: miwnode.fsm.v1.LastOwnerRecord
+	(*WorkloadRecord)(nil),       // 100: miwnode.fsm.v1.WorkloadRecord
+	(*LoadRecord)(nil),           // 101: miwnode.fsm.v1.LoadRecord
+	(*JobRunRecord)(nil),         // 102: miwnode.fsm.v1.JobRunRecord
+	(*JobRecord)(nil),            // 103: miwnode.fsm.v1.JobRecord
+	(*SourceRecord)(nil),         // 104: miwnode.fsm.v1.SourceRecord
+	(*WorkerErrorRecord)(nil),    // 105: miwnode.fsm.v1.WorkerErrorRecord
+	(*WorkerRecord)(nil),         // 106: miwnode.fsm.v1.WorkerRecord
+	(*WorkerSettingsRecord)(nil), // 107: miwnode.fsm.v1.WorkerSettingsRecord
+	(*CheckpointRecord)(nil),     // 108: miwnode.fsm.v1.CheckpointRecord
 }
 var file_internal_pb_fsmpb_fsm_proto_depIdxs = []int32{
 	7,   // 0: miwnode.fsm.v1.Batch.proposals:type_name -> miwnode.fsm.v1.Proposal
@@ -11197,128 +11291,130 @@ var file_internal_pb_fsmpb_fsm_proto_depIdxs = []int32{
 	27,  // 19: miwnode.fsm.v1.Command.record_hold:type_name -> miwnode.fsm.v1.RecordHold
 	28,  // 20: miwnode.fsm.v1.Command.mark_instance:type_name -> miwnode.fsm.v1.MarkInstance
 	30,  // 21: miwnode.fsm.v1.Command.put_catalog:type_name -> miwnode.fsm.v1.PutCatalog
-	32,  // 22: miwnode.fsm.v1.Command.put_group:type_name -> miwnode.fsm.v1.PutGroup
-	33,  // 23: miwnode.fsm.v1.Command.join_group:type_name -> miwnode.fsm.v1.JoinGroup
-	34,  // 24: miwnode.fsm.v1.Command.leave_group:type_name -> miwnode.fsm.v1.LeaveGroup
-	36,  // 25: miwnode.fsm.v1.Command.plan_group:type_name -> miwnode.fsm.v1.PlanGroup
-	37,  // 26: miwnode.fsm.v1.Command.move_workload:type_name -> miwnode.fsm.v1.MoveWorkload
-	38,  // 27: miwnode.fsm.v1.Command.set_pin:type_name -> miwnode.fsm.v1.SetPin
-	40,  // 28: miwnode.fsm.v1.Command.set_pause:type_name -> miwnode.fsm.v1.SetPause
-	41,  // 29: miwnode.fsm.v1.Command.prepared:type_name -> miwnode.fsm.v1.Prepared
-	42,  // 30: miwnode.fsm.v1.Command.forget_failure:type_name -> miwnode.fsm.v1.ForgetFailure
-	47,  // 31: miwnode.fsm.v1.Command.record_job:type_name -> miwnode.fsm.v1.RecordJob
-	56,  // 32: miwnode.fsm.v1.Command.record_overlap:type_name -> miwnode.fsm.v1.RecordOverlap
-	62,  // 33: miwnode.fsm.v1.Command.record_stuck:type_name -> miwnode.fsm.v1.RecordStuck
-	63,  // 34: miwnode.fsm.v1.Command.delete_group:type_name -> miwnode.fsm.v1.DeleteGroup
-	43,  // 35: miwnode.fsm.v1.Command.report_loads:type_name -> miwnode.fsm.v1.ReportLoads
-	45,  // 36: miwnode.fsm.v1.Command.forget_loads:type_name -> miwnode.fsm.v1.ForgetLoads
-	46,  // 37: miwnode.fsm.v1.Command.resume_suspects:type_name -> miwnode.fsm.v1.ResumeSuspects
-	64,  // 38: miwnode.fsm.v1.Command.create_worker:type_name -> miwnode.fsm.v1.CreateWorker
-	65,  // 39: miwnode.fsm.v1.Command.start_worker:type_name -> miwnode.fsm.v1.StartWorker
-	66,  // 40: miwnode.fsm.v1.Command.stop_worker:type_name -> miwnode.fsm.v1.StopWorker
-	67,  // 41: miwnode.fsm.v1.Command.reload_worker:type_name -> miwnode.fsm.v1.ReloadWorker
-	69,  // 42: miwnode.fsm.v1.Command.delete_worker:type_name -> miwnode.fsm.v1.DeleteWorker
-	70,  // 43: miwnode.fsm.v1.Command.set_worker_tags:type_name -> miwnode.fsm.v1.SetWorkerTags
-	71,  // 44: miwnode.fsm.v1.Command.begin_load:type_name -> miwnode.fsm.v1.BeginLoad
-	72,  // 45: miwnode.fsm.v1.Command.finish_load:type_name -> miwnode.fsm.v1.FinishLoad
-	73,  // 46: miwnode.fsm.v1.Command.finish_run:type_name -> miwnode.fsm.v1.FinishRun
-	57,  // 47: miwnode.fsm.v1.Command.record_sleep:type_name -> miwnode.fsm.v1.RecordSleep
-	58,  // 48: miwnode.fsm.v1.Command.record_runs:type_name -> miwnode.fsm.v1.RecordRuns
-	49,  // 49: miwnode.fsm.v1.Command.define_schedule:type_name -> miwnode.fsm.v1.DefineSchedule
-	50,  // 50: miwnode.fsm.v1.Command.claim_schedule:type_name -> miwnode.fsm.v1.ClaimSchedule
-	51,  // 51: miwnode.fsm.v1.Command.trigger_schedule:type_name -> miwnode.fsm.v1.TriggerSchedule
-	52,  // 52: miwnode.fsm.v1.Command.delete_schedule:type_name -> miwnode.fsm.v1.DeleteSchedule
-	74,  // 53: miwnode.fsm.v1.Command.put_checkpoint:type_name -> miwnode.fsm.v1.PutCheckpoint
-	75,  // 54: miwnode.fsm.v1.Command.delete_checkpoint:type_name -> miwnode.fsm.v1.DeleteCheckpoint
-	39,  // 55: miwnode.fsm.v1.Command.pause_singleton:type_name -> miwnode.fsm.v1.PauseSingleton
-	0,   // 56: miwnode.fsm.v1.RecordMember.change:type_name -> miwnode.fsm.v1.MemberChange
-	16,  // 57: miwnode.fsm.v1.OpenSession.labels:type_name -> miwnode.fsm.v1.Label
-	28,  // 58: miwnode.fsm.v1.OpenSession.marks:type_name -> miwnode.fsm.v1.MarkInstance
-	1,   // 59: miwnode.fsm.v1.CloseSession.reason:type_name -> miwnode.fsm.v1.EndReason
-	2,   // 60: miwnode.fsm.v1.MarkInstance.mark:type_name -> miwnode.fsm.v1.Mark
-	16,  // 61: miwnode.fsm.v1.WorkloadSpec.labels:type_name -> miwnode.fsm.v1.Label
-	29,  // 62: miwnode.fsm.v1.PutCatalog.workloads:type_name -> miwnode.fsm.v1.WorkloadSpec
-	31,  // 63: miwnode.fsm.v1.PutGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	31,  // 64: miwnode.fsm.v1.JoinGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	35,  // 65: miwnode.fsm.v1.PlanGroup.assignments:type_name -> miwnode.fsm.v1.Assignment
-	44,  // 66: miwnode.fsm.v1.ReportLoads.loads:type_name -> miwnode.fsm.v1.LoadReport
-	48,  // 67: miwnode.fsm.v1.RecordJob.failure:type_name -> miwnode.fsm.v1.JobFailure
-	3,   // 68: miwnode.fsm.v1.ClaimSchedule.kind:type_name -> miwnode.fsm.v1.ClaimKind
-	55,  // 69: miwnode.fsm.v1.ScheduleState.lost_run:type_name -> miwnode.fsm.v1.ScheduledRun
-	54,  // 70: miwnode.fsm.v1.ScheduleState.earlier_skips:type_name -> miwnode.fsm.v1.SkipPeriod
-	55,  // 71: miwnode.fsm.v1.ScheduleState.failed_run:type_name -> miwnode.fsm.v1.ScheduledRun
-	59,  // 72: miwnode.fsm.v1.RecordRuns.grants:type_name -> miwnode.fsm.v1.GrantRuns
-	60,  // 73: miwnode.fsm.v1.GrantRuns.times:type_name -> miwnode.fsm.v1.RunTimes
-	61,  // 74: miwnode.fsm.v1.RunTimes.started:type_name -> miwnode.fsm.v1.Instant
-	61,  // 75: miwnode.fsm.v1.RunTimes.stopped:type_name -> miwnode.fsm.v1.Instant
-	16,  // 76: miwnode.fsm.v1.CreateWorker.env:type_name -> miwnode.fsm.v1.Label
-	16,  // 77: miwnode.fsm.v1.CreateWorker.tags:type_name -> miwnode.fsm.v1.Label
-	68,  // 78: miwnode.fsm.v1.ReloadWorker.settings:type_name -> miwnode.fsm.v1.WorkerSettingsChange
-	16,  // 79: miwnode.fsm.v1.WorkerSettingsChange.env:type_name -> miwnode.fsm.v1.Label
-	16,  // 80: miwnode.fsm.v1.SetWorkerTags.tags:type_name -> miwnode.fsm.v1.Label
-	83,  // 81: miwnode.fsm.v1.Result.held_by:type_name -> miwnode.fsm.v1.LeaseRecord
-	78,  // 82: miwnode.fsm.v1.Record.cluster:type_name -> miwnode.fsm.v1.ClusterRecord
-	82,  // 83: miwnode.fsm.v1.Record.session:type_name -> miwnode.fsm.v1.SessionRecord
-	83,  // 84: miwnode.fsm.v1.Record.lease:type_name -> miwnode.fsm.v1.LeaseRecord
-	85,  // 85: miwnode.fsm.v1.Record.waiter:type_name -> miwnode.fsm.v1.WaiterRecord
-	86,  // 86: miwnode.fsm.v1.Record.client:type_name -> miwnode.fsm.v1.ClientRecord
-	88,  // 87: miwnode.fsm.v1.Record.keyed:type_name -> miwnode.fsm.v1.KeyedRecord
-	89,  // 88: miwnode.fsm.v1.Record.event:type_name -> miwnode.fsm.v1.EventRecord
-	91,  // 89: miwnode.fsm.v1.Record.ledger:type_name -> miwnode.fsm.v1.LedgerRecord
-	87,  // 90: miwnode.fsm.v1.Record.result:type_name -> miwnode.fsm.v1.SeqResult
-	93,  // 91: miwnode.fsm.v1.Record.end:type_name -> miwnode.fsm.v1.EndRecord
-	94,  // 92: miwnode.fsm.v1.Record.catalog:type_name -> miwnode.fsm.v1.CatalogRecord
-	95,  // 93: miwnode.fsm.v1.Record.group:type_name -> miwnode.fsm.v1.GroupRecord
-	96,  // 94: miwnode.fsm.v1.Record.member:type_name -> miwnode.fsm.v1.MemberRecord
-	99,  // 95: miwnode.fsm.v1.Record.workload:type_name -> miwnode.fsm.v1.WorkloadRecord
-	102, // 96: miwnode.fsm.v1.Record.job:type_name -> miwnode.fsm.v1.JobRecord
-	105, // 97: miwnode.fsm.v1.Record.worker:type_name -> miwnode.fsm.v1.WorkerRecord
-	107, // 98: miwnode.fsm.v1.Record.checkpoint:type_name -> miwnode.fsm.v1.CheckpointRecord
-	92,  // 99: miwnode.fsm.v1.Record.pause:type_name -> miwnode.fsm.v1.PauseRecord
-	80,  // 100: miwnode.fsm.v1.ClusterRecord.rivals:type_name -> miwnode.fsm.v1.RivalRecord
-	79,  // 101: miwnode.fsm.v1.ClusterRecord.crash_search:type_name -> miwnode.fsm.v1.CrashSearchRecord
-	17,  // 102: miwnode.fsm.v1.SessionRecord.open:type_name -> miwnode.fsm.v1.OpenSession
-	81,  // 103: miwnode.fsm.v1.SessionRecord.drain:type_name -> miwnode.fsm.v1.MarkRecord
-	81,  // 104: miwnode.fsm.v1.SessionRecord.cordon:type_name -> miwnode.fsm.v1.MarkRecord
-	4,   // 105: miwnode.fsm.v1.LeaseRecord.state:type_name -> miwnode.fsm.v1.LeaseState
-	84,  // 106: miwnode.fsm.v1.LeaseRecord.stuck:type_name -> miwnode.fsm.v1.StuckRecord
-	60,  // 107: miwnode.fsm.v1.LeaseRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
-	76,  // 108: miwnode.fsm.v1.SeqResult.result:type_name -> miwnode.fsm.v1.Result
-	87,  // 109: miwnode.fsm.v1.KeyedRecord.result:type_name -> miwnode.fsm.v1.SeqResult
-	1,   // 110: miwnode.fsm.v1.EventRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
-	90,  // 111: miwnode.fsm.v1.EventRecord.worker:type_name -> miwnode.fsm.v1.WorkerNoteRecord
-	5,   // 112: miwnode.fsm.v1.WorkerNoteRecord.state:type_name -> miwnode.fsm.v1.WorkerState
-	104, // 113: miwnode.fsm.v1.WorkerNoteRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
-	1,   // 114: miwnode.fsm.v1.LedgerRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
-	60,  // 115: miwnode.fsm.v1.LedgerRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
-	81,  // 116: miwnode.fsm.v1.PauseRecord.mark:type_name -> miwnode.fsm.v1.MarkRecord
-	30,  // 117: miwnode.fsm.v1.CatalogRecord.put:type_name -> miwnode.fsm.v1.PutCatalog
-	31,  // 118: miwnode.fsm.v1.GroupRecord.settings:type_name -> miwnode.fsm.v1.GroupSettings
-	33,  // 119: miwnode.fsm.v1.MemberRecord.join:type_name -> miwnode.fsm.v1.JoinGroup
-	1,   // 120: miwnode.fsm.v1.LastOwnerRecord.reason:type_name -> miwnode.fsm.v1.EndReason
-	81,  // 121: miwnode.fsm.v1.WorkloadRecord.pin:type_name -> miwnode.fsm.v1.MarkRecord
-	81,  // 122: miwnode.fsm.v1.WorkloadRecord.pause:type_name -> miwnode.fsm.v1.MarkRecord
-	97,  // 123: miwnode.fsm.v1.WorkloadRecord.failure:type_name -> miwnode.fsm.v1.FailureRecord
-	98,  // 124: miwnode.fsm.v1.WorkloadRecord.last:type_name -> miwnode.fsm.v1.LastOwnerRecord
-	100, // 125: miwnode.fsm.v1.WorkloadRecord.load:type_name -> miwnode.fsm.v1.LoadRecord
-	48,  // 126: miwnode.fsm.v1.JobRunRecord.failure:type_name -> miwnode.fsm.v1.JobFailure
-	55,  // 127: miwnode.fsm.v1.JobRunRecord.scheduled:type_name -> miwnode.fsm.v1.ScheduledRun
-	101, // 128: miwnode.fsm.v1.JobRecord.recent:type_name -> miwnode.fsm.v1.JobRunRecord
-	53,  // 129: miwnode.fsm.v1.JobRecord.schedule:type_name -> miwnode.fsm.v1.ScheduleState
-	103, // 130: miwnode.fsm.v1.WorkerRecord.current:type_name -> miwnode.fsm.v1.SourceRecord
-	103, // 131: miwnode.fsm.v1.WorkerRecord.next:type_name -> miwnode.fsm.v1.SourceRecord
-	103, // 132: miwnode.fsm.v1.WorkerRecord.history:type_name -> miwnode.fsm.v1.SourceRecord
-	16,  // 133: miwnode.fsm.v1.WorkerRecord.env:type_name -> miwnode.fsm.v1.Label
-	16,  // 134: miwnode.fsm.v1.WorkerRecord.tags:type_name -> miwnode.fsm.v1.Label
-	5,   // 135: miwnode.fsm.v1.WorkerRecord.state:type_name -> miwnode.fsm.v1.WorkerState
-	104, // 136: miwnode.fsm.v1.WorkerRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
-	106, // 137: miwnode.fsm.v1.WorkerRecord.next_settings:type_name -> miwnode.fsm.v1.WorkerSettingsRecord
-	16,  // 138: miwnode.fsm.v1.WorkerSettingsRecord.env:type_name -> miwnode.fsm.v1.Label
-	139, // [139:139] is the sub-list for method output_type
-	139, // [139:139] is the sub-list for method input_type
-	139, // [139:139] is the sub-list for extension type_name
-	139, // [139:139] is the sub-list for extension extendee
-	0,   // [0:139] is the sub-list for field type_name
+	33,  // 22: miwnode.fsm.v1.Command.put_group:type_name -> miwnode.fsm.v1.PutGroup
+	34,  // 23: miwnode.fsm.v1.Command.join_group:type_name -> miwnode.fsm.v1.JoinGroup
+	35,  // 24: miwnode.fsm.v1.Command.leave_group:type_name -> miwnode.fsm.v1.LeaveGroup
+	37,  // 25: miwnode.fsm.v1.Command.plan_group:type_name -> miwnode.fsm.v1.PlanGroup
+	38,  // 26: miwnode.fsm.v1.Command.move_workload:type_name -> miwnode.fsm.v1.MoveWorkload
+	39,  // 27: miwnode.fsm.v1.Command.set_pin:type_name -> miwnode.fsm.v1.SetPin
+	41,  // 28: miwnode.fsm.v1.Command.set_pause:type_name -> miwnode.fsm.v1.SetPause
+	42,  // 29: miwnode.fsm.v1.Command.prepared:type_name -> miwnode.fsm.v1.Prepared
+	43,  // 30: miwnode.fsm.v1.Command.forget_failure:type_name -> miwnode.fsm.v1.ForgetFailure
+	48,  // 31: miwnode.fsm.v1.Command.record_job:type_name -> miwnode.fsm.v1.RecordJob
+	57,  // 32: miwnode.fsm.v1.Command.record_overlap:type_name -> miwnode.fsm.v1.RecordOverlap
+	63,  // 33: miwnode.fsm.v1.Command.record_stuck:type_name -> miwnode.fsm.v1.RecordStuck
+	64,  // 34: miwnode.fsm.v1.Command.delete_group:type_name -> miwnode.fsm.v1.DeleteGroup
+	44,  // 35: miwnode.fsm.v1.Command.report_loads:type_name -> miwnode.fsm.v1.ReportLoads
+	46,  // 36: miwnode.fsm.v1.Command.forget_loads:type_name -> miwnode.fsm.v1.ForgetLoads
+	47,  // 37: miwnode.fsm.v1.Command.resume_suspects:type_name -> miwnode.fsm.v1.ResumeSuspects
+	31,  // 38: miwnode.fsm.v1.Command.patch_catalog:type_name -> miwnode.fsm.v1.PatchCatalog
+	65,  // 39: miwnode.fsm.v1.Command.create_worker:type_name -> miwnode.fsm.v1.CreateWorker
+	66,  // 40: miwnode.fsm.v1.Command.start_worker:type_name -> miwnode.fsm.v1.StartWorker
+	67,  // 41: miwnode.fsm.v1.Command.stop_worker:type_name -> miwnode.fsm.v1.StopWorker
+	68,  // 42: miwnode.fsm.v1.Command.reload_worker:type_name -> miwnode.fsm.v1.ReloadWorker
+	70,  // 43: miwnode.fsm.v1.Command.delete_worker:type_name -> miwnode.fsm.v1.DeleteWorker
+	71,  // 44: miwnode.fsm.v1.Command.set_worker_tags:type_name -> miwnode.fsm.v1.SetWorkerTags
+	72,  // 45: miwnode.fsm.v1.Command.begin_load:type_name -> miwnode.fsm.v1.BeginLoad
+	73,  // 46: miwnode.fsm.v1.Command.finish_load:type_name -> miwnode.fsm.v1.FinishLoad
+	74,  // 47: miwnode.fsm.v1.Command.finish_run:type_name -> miwnode.fsm.v1.FinishRun
+	58,  // 48: miwnode.fsm.v1.Command.record_sleep:type_name -> miwnode.fsm.v1.RecordSleep
+	59,  // 49: miwnode.fsm.v1.Command.record_runs:type_name -> miwnode.fsm.v1.RecordRuns
+	50,  // 50: miwnode.fsm.v1.Command.define_schedule:type_name -> miwnode.fsm.v1.DefineSchedule
+	51,  // 51: miwnode.fsm.v1.Command.claim_schedule:type_name -> miwnode.fsm.v1.ClaimSchedule
+	52,  // 52: miwnode.fsm.v1.Command.trigger_schedule:type_name -> miwnode.fsm.v1.TriggerSchedule
+	53,  // 53: miwnode.fsm.v1.Command.delete_schedule:type_name -> miwnode.fsm.v1.DeleteSchedule
+	75,  // 54: miwnode.fsm.v1.Command.put_checkpoint:type_name -> miwnode.fsm.v1.PutCheckpoint
+	76,  // 55: miwnode.fsm.v1.Command.delete_checkpoint:type_name -> miwnode.fsm.v1.DeleteCheckpoint
+	40,  // 56: miwnode.fsm.v1.Command.pause_singleton:type_name -> miwnode.fsm.v1.PauseSingleton
+	0,   // 57: miwnode.fsm.v1.RecordMember.change:type_name -> miwnode.fsm.v1.MemberChange
+	16,  // 58: miwnode.fsm.v1.OpenSession.labels:type_name -> miwnode.fsm.v1.Label
+	28,  // 59: miwnode.fsm.v1.OpenSession.marks:type_name -> miwnode.fsm.v1.MarkInstance
+	1,   // 60: miwnode.fsm.v1.CloseSession.reason:type_name -> miwnode.fsm.v1.EndReason
+	2,   // 61: miwnode.fsm.v1.MarkInstance.mark:type_name -> miwnode.fsm.v1.Mark
+	16,  // 62: miwnode.fsm.v1.WorkloadSpec.labels:type_name -> miwnode.fsm.v1.Label
+	29,  // 63: miwnode.fsm.v1.PutCatalog.workloads:type_name -> miwnode.fsm.v1.WorkloadSpec
+	29,  // 64: miwnode.fsm.v1.PatchCatalog.workloads:type_name -> miwnode.fsm.v1.WorkloadSpec
+	32,  // 65: miwnode.fsm.v1.PutGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	32,  // 66: miwnode.fsm.v1.JoinGroup.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	36,  // 67: miwnode.fsm.v1.PlanGroup.assignments:type_name -> miwnode.fsm.v1.Assignment
+	45,  // 68: miwnode.fsm.v1.ReportLoads.loads:type_name -> miwnode.fsm.v1.LoadReport
+	49,  // 69: miwnode.fsm.v1.RecordJob.failure:type_name -> miwnode.fsm.v1.JobFailure
+	3,   // 70: miwnode.fsm.v1.ClaimSchedule.kind:type_name -> miwnode.fsm.v1.ClaimKind
+	56,  // 71: miwnode.fsm.v1.ScheduleState.lost_run:type_name -> miwnode.fsm.v1.ScheduledRun
+	55,  // 72: miwnode.fsm.v1.ScheduleState.earlier_skips:type_name -> miwnode.fsm.v1.SkipPeriod
+	56,  // 73: miwnode.fsm.v1.ScheduleState.failed_run:type_name -> miwnode.fsm.v1.ScheduledRun
+	60,  // 74: miwnode.fsm.v1.RecordRuns.grants:type_name -> miwnode.fsm.v1.GrantRuns
+	61,  // 75: miwnode.fsm.v1.GrantRuns.times:type_name -> miwnode.fsm.v1.RunTimes
+	62,  // 76: miwnode.fsm.v1.RunTimes.started:type_name -> miwnode.fsm.v1.Instant
+	62,  // 77: miwnode.fsm.v1.RunTimes.stopped:type_name -> miwnode.fsm.v1.Instant
+	16,  // 78: miwnode.fsm.v1.CreateWorker.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 79: miwnode.fsm.v1.CreateWorker.tags:type_name -> miwnode.fsm.v1.Label
+	69,  // 80: miwnode.fsm.v1.ReloadWorker.settings:type_name -> miwnode.fsm.v1.WorkerSettingsChange
+	16,  // 81: miwnode.fsm.v1.WorkerSettingsChange.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 82: miwnode.fsm.v1.SetWorkerTags.tags:type_name -> miwnode.fsm.v1.Label
+	84,  // 83: miwnode.fsm.v1.Result.held_by:type_name -> miwnode.fsm.v1.LeaseRecord
+	79,  // 84: miwnode.fsm.v1.Record.cluster:type_name -> miwnode.fsm.v1.ClusterRecord
+	83,  // 85: miwnode.fsm.v1.Record.session:type_name -> miwnode.fsm.v1.SessionRecord
+	84,  // 86: miwnode.fsm.v1.Record.lease:type_name -> miwnode.fsm.v1.LeaseRecord
+	86,  // 87: miwnode.fsm.v1.Record.waiter:type_name -> miwnode.fsm.v1.WaiterRecord
+	87,  // 88: miwnode.fsm.v1.Record.client:type_name -> miwnode.fsm.v1.ClientRecord
+	89,  // 89: miwnode.fsm.v1.Record.keyed:type_name -> miwnode.fsm.v1.KeyedRecord
+	90,  // 90: miwnode.fsm.v1.Record.event:type_name -> miwnode.fsm.v1.EventRecord
+	92,  // 91: miwnode.fsm.v1.Record.ledger:type_name -> miwnode.fsm.v1.LedgerRecord
+	88,  // 92: miwnode.fsm.v1.Record.result:type_name -> miwnode.fsm.v1.SeqResult
+	94,  // 93: miwnode.fsm.v1.Record.end:type_name -> miwnode.fsm.v1.EndRecord
+	95,  // 94: miwnode.fsm.v1.Record.catalog:type_name -> miwnode.fsm.v1.CatalogRecord
+	96,  // 95: miwnode.fsm.v1.Record.group:type_name -> miwnode.fsm.v1.GroupRecord
+	97,  // 96: miwnode.fsm.v1.Record.member:type_name -> miwnode.fsm.v1.MemberRecord
+	100, // 97: miwnode.fsm.v1.Record.workload:type_name -> miwnode.fsm.v1.WorkloadRecord
+	103, // 98: miwnode.fsm.v1.Record.job:type_name -> miwnode.fsm.v1.JobRecord
+	106, // 99: miwnode.fsm.v1.Record.worker:type_name -> miwnode.fsm.v1.WorkerRecord
+	108, // 100: miwnode.fsm.v1.Record.checkpoint:type_name -> miwnode.fsm.v1.CheckpointRecord
+	93,  // 101: miwnode.fsm.v1.Record.pause:type_name -> miwnode.fsm.v1.PauseRecord
+	81,  // 102: miwnode.fsm.v1.ClusterRecord.rivals:type_name -> miwnode.fsm.v1.RivalRecord
+	80,  // 103: miwnode.fsm.v1.ClusterRecord.crash_search:type_name -> miwnode.fsm.v1.CrashSearchRecord
+	17,  // 104: miwnode.fsm.v1.SessionRecord.open:type_name -> miwnode.fsm.v1.OpenSession
+	82,  // 105: miwnode.fsm.v1.SessionRecord.drain:type_name -> miwnode.fsm.v1.MarkRecord
+	82,  // 106: miwnode.fsm.v1.SessionRecord.cordon:type_name -> miwnode.fsm.v1.MarkRecord
+	4,   // 107: miwnode.fsm.v1.LeaseRecord.state:type_name -> miwnode.fsm.v1.LeaseState
+	85,  // 108: miwnode.fsm.v1.LeaseRecord.stuck:type_name -> miwnode.fsm.v1.StuckRecord
+	61,  // 109: miwnode.fsm.v1.LeaseRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
+	77,  // 110: miwnode.fsm.v1.SeqResult.result:type_name -> miwnode.fsm.v1.Result
+	88,  // 111: miwnode.fsm.v1.KeyedRecord.result:type_name -> miwnode.fsm.v1.SeqResult
+	1,   // 112: miwnode.fsm.v1.EventRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
+	91,  // 113: miwnode.fsm.v1.EventRecord.worker:type_name -> miwnode.fsm.v1.WorkerNoteRecord
+	5,   // 114: miwnode.fsm.v1.WorkerNoteRecord.state:type_name -> miwnode.fsm.v1.WorkerState
+	105, // 115: miwnode.fsm.v1.WorkerNoteRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
+	1,   // 116: miwnode.fsm.v1.LedgerRecord.end_reason:type_name -> miwnode.fsm.v1.EndReason
+	61,  // 117: miwnode.fsm.v1.LedgerRecord.runs:type_name -> miwnode.fsm.v1.RunTimes
+	82,  // 118: miwnode.fsm.v1.PauseRecord.mark:type_name -> miwnode.fsm.v1.MarkRecord
+	30,  // 119: miwnode.fsm.v1.CatalogRecord.put:type_name -> miwnode.fsm.v1.PutCatalog
+	32,  // 120: miwnode.fsm.v1.GroupRecord.settings:type_name -> miwnode.fsm.v1.GroupSettings
+	34,  // 121: miwnode.fsm.v1.MemberRecord.join:type_name -> miwnode.fsm.v1.JoinGroup
+	1,   // 122: miwnode.fsm.v1.LastOwnerRecord.reason:type_name -> miwnode.fsm.v1.EndReason
+	82,  // 123: miwnode.fsm.v1.WorkloadRecord.pin:type_name -> miwnode.fsm.v1.MarkRecord
+	82,  // 124: miwnode.fsm.v1.WorkloadRecord.pause:type_name -> miwnode.fsm.v1.MarkRecord
+	98,  // 125: miwnode.fsm.v1.WorkloadRecord.failure:type_name -> miwnode.fsm.v1.FailureRecord
+	99,  // 126: miwnode.fsm.v1.WorkloadRecord.last:type_name -> miwnode.fsm.v1.LastOwnerRecord
+	101, // 127: miwnode.fsm.v1.WorkloadRecord.load:type_name -> miwnode.fsm.v1.LoadRecord
+	49,  // 128: miwnode.fsm.v1.JobRunRecord.failure:type_name -> miwnode.fsm.v1.JobFailure
+	56,  // 129: miwnode.fsm.v1.JobRunRecord.scheduled:type_name -> miwnode.fsm.v1.ScheduledRun
+	102, // 130: miwnode.fsm.v1.JobRecord.recent:type_name -> miwnode.fsm.v1.JobRunRecord
+	54,  // 131: miwnode.fsm.v1.JobRecord.schedule:type_name -> miwnode.fsm.v1.ScheduleState
+	104, // 132: miwnode.fsm.v1.WorkerRecord.current:type_name -> miwnode.fsm.v1.SourceRecord
+	104, // 133: miwnode.fsm.v1.WorkerRecord.next:type_name -> miwnode.fsm.v1.SourceRecord
+	104, // 134: miwnode.fsm.v1.WorkerRecord.history:type_name -> miwnode.fsm.v1.SourceRecord
+	16,  // 135: miwnode.fsm.v1.WorkerRecord.env:type_name -> miwnode.fsm.v1.Label
+	16,  // 136: miwnode.fsm.v1.WorkerRecord.tags:type_name -> miwnode.fsm.v1.Label
+	5,   // 137: miwnode.fsm.v1.WorkerRecord.state:type_name -> miwnode.fsm.v1.WorkerState
+	105, // 138: miwnode.fsm.v1.WorkerRecord.error:type_name -> miwnode.fsm.v1.WorkerErrorRecord
+	107, // 139: miwnode.fsm.v1.WorkerRecord.next_settings:type_name -> miwnode.fsm.v1.WorkerSettingsRecord
+	16,  // 140: miwnode.fsm.v1.WorkerSettingsRecord.env:type_name -> miwnode.fsm.v1.Label
+	141, // [141:141] is the sub-list for method output_type
+	141, // [141:141] is the sub-list for method input_type
+	141, // [141:141] is the sub-list for extension type_name
+	141, // [141:141] is the sub-list for extension extendee
+	0,   // [0:141] is the sub-list for field type_name
 }
 
 func init() { file_internal_pb_fsmpb_fsm_proto_init() }
@@ -11363,6 +11459,7 @@ func file_internal_pb_fsmpb_fsm_proto_init() {
 		(*Command_ReportLoads)(nil),
 		(*Command_ForgetLoads)(nil),
 		(*Command_ResumeSuspects)(nil),
+		(*Command_PatchCatalog)(nil),
 		(*Command_CreateWorker)(nil),
 		(*Command_StartWorker)(nil),
 		(*Command_StopWorker)(nil),
@@ -11382,7 +11479,7 @@ func file_internal_pb_fsmpb_fsm_proto_init() {
 		(*Command_DeleteCheckpoint)(nil),
 		(*Command_PauseSingleton)(nil),
 	}
-	file_internal_pb_fsmpb_fsm_proto_msgTypes[71].OneofWrappers = []any{
+	file_internal_pb_fsmpb_fsm_proto_msgTypes[72].OneofWrappers = []any{
 		(*Record_Cluster)(nil),
 		(*Record_Session)(nil),
 		(*Record_Lease)(nil),
@@ -11408,7 +11505,7 @@ func file_internal_pb_fsmpb_fsm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_pb_fsmpb_fsm_proto_rawDesc), len(file_internal_pb_fsmpb_fsm_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   102,
+			NumMessages:   103,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

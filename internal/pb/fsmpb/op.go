@@ -67,3 +67,5 @@ func (*ReportLoads) op() {}
 func (*ForgetLoads) op() {}
 
 func (*ResumeSuspects) op() {}
+
+func (*PatchCatalog) op() {}
