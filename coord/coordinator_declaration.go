@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/stateversion"
 )
 
 // Accepted reports whether the cluster has accepted the latest declaration of the group.
@@ -86,6 +87,21 @@ func (d *declaration) without(keys []string) (catalog string, parts []*fsm.PutCa
 	return catalog, parts
 }
 
+// patchFor returns the difference between the catalog that an instance has joined a group with and
+// that of parts, or nil if the parts must be sent. It never ends the upgrade delay.
+func patchFor(v *fsm.View, group, instanceID string, parts []*fsm.PutCatalog) *fsm.PatchCatalog {
+	g, ok := v.Group(group)
+	if !ok || v.Cluster().Version < stateversion.CatalogPatches {
+		return nil
+	}
+	if m, ok := g.Member(instanceID); ok {
+		if base, ok := v.Catalog(m.CatalogHash); ok {
+			return base.Patch(parts)
+		}
+	}
+	return nil
+}
+
 // Update replaces the Group that this instance declares, whether or not Run is in progress.
 // The instance stays a member, and the runs of workloads that it still declares continue under
 // their leases. Added workloads become eligible to run here. The runs of removed workloads are
@@ -104,6 +120,18 @@ func (c *Coordinator) Update(g Group) error {
 	d, err := declare(g, renamed)
 	if err != nil {
 		return err
+	}
+	c.declared.Store(d)
+	c.updated.Send()
+	return nil
+}
+
+// UpdateFrom is like [Coordinator.Update] with the Group of another Coordinator, which need not be
+// validated again.
+func (c *Coordinator) UpdateFrom(other *Coordinator) error {
+	d := other.declared.Load()
+	if d.Name != c.name {
+		return c.Update(d.Group) // refuses it
 	}
 	c.declared.Store(d)
 	c.updated.Send()

@@ -32,6 +32,9 @@ func TestCoordinator_Update(t *testing.T) {
 		settle()
 		wantErr(t, a.co.Update(coord.Group{Name: "other", Workloads: works("x")}), fsm.ErrInvalidArgument)
 		wantErr(t, a.co.Update(coord.Group{Name: "g", Workloads: works("x", "x")}), fsm.ErrInvalidArgument)
+		other, err := coord.NewCoordinator(a.Instance, coord.Group{Name: "other", Workloads: works("x")}, func(context.Context, coord.Workload, *coord.Lease) error { return nil })
+		wantErr(t, err, nil)
+		wantErr(t, a.co.UpdateFrom(other), fsm.ErrInvalidArgument)
 		a.update(t, coord.Group{Name: "g", Workloads: works("kept", "added")})
 		settle()
 		equal(t, m.watch.running(), "a: added kept removed", "runs during the drain")
@@ -87,6 +90,32 @@ func TestCoordinator_UpdateIsRetried(t *testing.T) {
 		time.Sleep(time.Minute)
 		equal(t, m.watch.running(), "a: w1 w3", "runs")
 		equal(t, m.starts("w1"), 1, "starts")
+	})
+}
+
+// Ensures that Update sends the difference, and the whole list if the cluster cannot use that.
+func TestCoordinator_UpdateSendsTheDifference(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("a", "b", "c", "d", "e")})
+		m.work = finishing(time.Second)
+		a := m.join("a")
+		expect := func(last string, patches, puts int) {
+			t.Helper()
+			a.update(t, coord.Group{Name: "g", Workloads: works("a", "b", "c", "d", last)})
+			settle()
+			equal(t, m.watch.running(), "a: a b c d "+last, "runs")
+			equal(t, a.Calls(coordtest.Kind(&fsm.PatchCatalog{})), patches, "differences")
+			equal(t, a.Calls(coordtest.Kind(&fsm.PutCatalog{})), puts, "whole lists")
+		}
+		expect("e", 0, 1)
+		expect("f", 1, 1)
+		a.Fault(func(op coordtest.Op) coordtest.Fault {
+			if patch, ok := op.(*fsm.PatchCatalog); ok {
+				patch.BaseHash = strings.Repeat("0", 64) // as if it had been discarded
+			}
+			return coordtest.None
+		})
+		expect("g", 2, 2)
 	})
 }
 

@@ -235,25 +235,14 @@ func (cl *coordinatorLoop) setJoined(joined bool, fault string) {
 
 // join declares the workloads that this instance can run.
 func (cl *coordinatorLoop) join(ctx context.Context, session string) error {
-	submit := func(op fsm.Op) error {
-		res, err := cl.c.Submit(ctx, op)
-		if err == nil {
-			err = fsm.ResultErr(res)
-		}
-		return err
-	}
 	d := cl.declared.Load()
 	excess := d.excess(cl.c.View())
 	catalog, parts := d.without(excess)
 	for tries := 1; ; tries++ {
-		if _, known := cl.c.View().Catalog(catalog); !known {
-			for _, part := range parts {
-				if err := submit(part); err != nil {
-					return err
-				}
-			}
+		if err := cl.upload(ctx, catalog, parts); err != nil {
+			return err
 		}
-		err := submit(&fsm.JoinGroup{
+		err := cl.submit(ctx, &fsm.JoinGroup{
 			Group: cl.name, SessionId: session, CatalogHash: catalog, Runtimes: d.Runtimes, Capacity: d.Capacity,
 			Embedded: true, Prepares: cl.cfg.Prepare != nil, Settings: d.settings(),
 		})
@@ -272,6 +261,36 @@ func (cl *coordinatorLoop) join(ctx context.Context, session string) error {
 	}
 }
 
+// upload stores a catalog unless the replica has it. It sends only the difference from the current
+// declaration if it can.
+func (cl *coordinatorLoop) upload(ctx context.Context, catalog string, parts []*fsm.PutCatalog) error {
+	v := cl.c.View()
+	if _, known := v.Catalog(catalog); known || len(parts) == 0 {
+		return nil
+	}
+	if patch := patchFor(v, cl.name, cl.c.InstanceID(), parts); patch != nil {
+		// The cluster refuses the difference if it has discarded the base. The parts need none.
+		if res, err := cl.c.Submit(ctx, patch); err != nil || fsm.ResultErr(res) == nil {
+			return err
+		}
+	}
+	for _, part := range parts {
+		if err := cl.submit(ctx, part); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// submit submits op, and returns a rejection as an error.
+func (cl *coordinatorLoop) submit(ctx context.Context, op fsm.Op) error {
+	res, err := cl.c.Submit(ctx, op)
+	if err != nil {
+		return err
+	}
+	return fsm.ResultErr(res)
+}
+
 // leave removes this instance from the group. It does so even if the replica shows no
 // membership, because the response to the join may have been lost. A member that runs nothing
 // would be granted its share repeatedly, so leave retries until it succeeds or the session
@@ -281,11 +300,8 @@ func (cl *coordinatorLoop) leave(ctx context.Context, session string, ending con
 	defer scoped.end()
 	for first := true; scoped.Err() == nil && (first || cl.isLive(scoped, session)); first = false {
 		limit, cancel := context.WithTimeout(scoped, releaseTimeout)
-		res, err := cl.c.Submit(limit, &fsm.LeaveGroup{Group: cl.name, SessionId: session})
+		err := cl.submit(limit, &fsm.LeaveGroup{Group: cl.name, SessionId: session})
 		cancel()
-		if err == nil {
-			err = fsm.ResultErr(res)
-		}
 		switch fsm.CodeOf(err) {
 		case 0, fsm.CodeNotFound, fsm.CodeSessionExpired:
 			return

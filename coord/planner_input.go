@@ -77,7 +77,7 @@ func newPlanInput(v *fsm.View, g *fsm.Group, wait delayFunc) *planInput {
 		}
 		pi.add(&w)
 	}
-	pi.readDeclarations()
+	pi.readDeclarations(v)
 	p.Joined = pi.members.lastJoin > g.PlannedRevision
 	if g.Settings.Assigner == fsm.AssignSticky {
 		pi.readOtherWork(v)
@@ -275,12 +275,13 @@ func orphaned(reason fsm.EndReason) bool {
 
 // readDeclarations sets problem.Can. Members with the same catalog or runtimes, the usual case,
 // share one row.
-func (pi *planInput) readDeclarations() {
+func (pi *planInput) readDeclarations(v *fsm.View) {
 	byDeclaration := make(map[string][]uint64)
 	rows := make([][]uint64, len(pi.members.members))
 	some := false
 	for i, m := range pi.members.members {
-		if m.All {
+		// The group wants every workload of a member's catalog, so one of the same length has them all.
+		if c, ok := v.Catalog(m.CatalogHash); m.All || ok && c.Len() == pi.group.WantedCount() {
 			continue
 		}
 		declaration := cmp.Or(m.CatalogHash, strings.Join(m.Runtimes, "\n"))

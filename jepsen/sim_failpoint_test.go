@@ -41,9 +41,12 @@ type boot struct {
 
 func (b *boot) hooks() testhook.Hooks {
 	return testhook.Hooks{
-		Call:     b.raftCall,
-		Stored:   func(entries []*raft.Log) { b.s.logs.stored(b.proc, entries...) },
-		Applied:  func(entry *raft.Log) { b.s.logs.applied(b.proc, entry) },
+		Call:   b.raftCall,
+		Stored: func(entries []*raft.Log) { b.s.logs.stored(b.proc, entries...) },
+		Applied: func(entry *raft.Log) {
+			b.s.logs.applied(b.proc, entry)
+			b.s.cfg.group.countPatches(entry)
+		},
 		Diverged: func(err error) { b.s.logs.diverged(b.proc, err) },
 		// The free space of the machine that runs the test must not move leadership.
 		DiskSpace: func() (free, total uint64) {

@@ -11,9 +11,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/testing/replay"
 	"github.com/miwnode/miwnode/jepsen/internal/harness"
 )
@@ -33,10 +36,11 @@ type groupConfig struct {
 	// prepares gives successors a Prepare step that takes up to a second and sometimes fails.
 	prepares bool
 	// deploys varies the second half of the workloads that a Coordinator declares from one
-	// boot to the next.
+	// boot to the next, and while it runs.
 	deploys bool
 	// loaded, if set, gives the workloads loads, and lets one of them kill its process.
 	loaded *loadedGroup
+	totals *replay.Totals
 }
 
 // drawGroup draws a group from the seed.
@@ -121,7 +125,35 @@ func (s *simCluster) runGroup(sn *simNode, p *simProcess, cfg *groupConfig) {
 		return
 	}
 	s.wg.Go(func() { _ = planner.Run(ctx) })
+	if cfg.deploys {
+		updates := rand.New(rand.NewPCG(rng.Uint64(), 0))
+		s.wg.Go(func() { s.keepUpdating(ctx, co, cfg, updates) })
+	}
 	s.wg.Go(func() { s.leaveAndRejoin(ctx, sn, rng, co.Run) })
+}
+
+// keepUpdating changes the declaration of a Coordinator at random times, until the faults are healed.
+func (s *simCluster) keepUpdating(ctx context.Context, co *coord.Coordinator, cfg *groupConfig, rng *rand.Rand) {
+	for syncutil.Sleep(ctx, time.Duration(rng.Int64N(int64(8*time.Second)))) == nil && !s.calm.Load() {
+		if err := co.Update(cfg.declares(rng)); err != nil {
+			s.t.Error(err)
+		}
+	}
+}
+
+// countPatches counts the differences of catalogs in an entry that a replica applies.
+func (c *groupConfig) countPatches(entry *raft.Log) {
+	if c == nil || c.totals == nil || !c.deploys {
+		return
+	}
+	batch, _ := fsm.DecodeBatch(entry.Data)
+	for _, p := range batch.GetProposals() {
+		for _, command := range p.Commands {
+			if command.GetPatchCatalog() != nil {
+				c.totals.Add("patches", 1)
+			}
+		}
+	}
 }
 
 // preparing is a Prepare that takes up to a second, and fails one time in ten until the faults are healed.
@@ -381,9 +413,13 @@ func TestSimGroup(t *testing.T) {
 		if n["seeds"] >= groupSeeds && (n["holds"] < 3 || n["moves by load"] < 20) {
 			t.Errorf("too little activity: %d holds and %d moves by load in %d seeds", n["holds"], n["moves by load"], n["seeds"])
 		}
+		if n["seeds"] >= groupSeeds && n["patches"] < n["seeds"] {
+			t.Errorf("too little activity: %d applied differences of catalogs in %d seeds", n["patches"], n["seeds"])
+		}
 	})
 	runSeeds(t, groupSeeds, groupRaced, func(seed int64) seedRun {
 		group := drawGroup(seed)
+		group.totals = &totals
 		if seed%8 == 2 { // these have no upgrade delay
 			group.loaded = &loadedGroup{totals: &totals}
 			if seed%32 != 10 { // the culprit cannot kill an external member, and would come to rest there
