@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -62,9 +61,44 @@ type Group struct {
 	keys        *route.Group
 	coordinator *coord.Coordinator // nil while there are no keys; only declare uses it
 
-	mu        sync.Mutex                        // serializes SetWorkloads
-	workloads []Workload                        // the latest that were applied
-	refusal   atomic.Pointer[attention.Finding] // of the latest call, or nil
+	mu      sync.Mutex                        // serializes set
+	applied workloadList                      // the latest that were applied
+	failed  *failedCall                       // the latest call of set, unless it succeeded
+	refusal atomic.Pointer[attention.Finding] // of the latest call, or nil
+}
+
+// failedCall is the argument and the result of a call of Group.set.
+type failedCall struct {
+	workloadList // without positions, because the error depends on the order
+	err          error
+	effect       string
+}
+
+// workloadList is a list of workloads that the caller cannot change.
+type workloadList struct {
+	workloads []Workload
+	positions map[string]int // by key; if it is nil, the order matters
+}
+
+// equal reports whether l has the n workloads that at returns. It does not allocate.
+func (l *workloadList) equal(n int, at func(i int) Workload) bool {
+	if n != len(l.workloads) || n > fsm.MaxWorkloads {
+		return false
+	}
+	var seen [fsm.MaxWorkloads]bool
+	for i := range n {
+		w := at(i)
+		if l.workloads[i].Key != w.Key {
+			i = l.positions[w.Key]
+		}
+		old := &l.workloads[i]
+		same := old.Key == w.Key && old.Weight == w.Weight && old.DisplayName == w.DisplayName && maps.Equal(old.Labels, w.Labels)
+		if !same || seen[i] {
+			return false
+		}
+		seen[i] = true
+	}
+	return true
 }
 
 // Group spreads the keys over the replicas that declare the group, and calls work for each key
@@ -110,21 +144,21 @@ func (a *App) Group(name string, keys []string, work func(ctx context.Context, k
 // keep running, and removed ones drain. A replica without keys leaves the group until it has
 // some again. A key stops for good only when no replica declares it.
 //
-// SetKeys does not wait for the cluster. It applies the valid keys even if it returns an error, which
-// lists those that are invalid or repeated. A list that is too long, has no valid key or comes from an
-// invalid [Shards] changes nothing. The cluster's status shows an error until a later call succeeds.
+// SetKeys does not wait for the cluster, and sends nothing if the keys are the same, in any order.
+//
+// It applies the valid keys even if it returns an error, which lists those that are invalid or
+// repeated. A list that is too long, has no valid key or comes from an invalid [Shards] changes
+// nothing. The cluster's status shows an error until a later call succeeds.
 //
 // If [Group.Route], [Group.Owner] or [Group.ShardKey] is in use, a change ends the streams in [Serve],
 // and takes effect once the requests in flight have finished or the drain timeout has passed.
 func (g *Group) SetKeys(keys []string) error {
-	workloads := make([]Workload, len(keys))
-	for i, key := range keys {
+	for _, key := range keys {
 		if n, bad := strings.CutPrefix(key, badShards); bad {
 			return g.report(fmt.Errorf("Shards(%s): the number must be between 1 and %d", n, fsm.MaxWorkloads), keysUnchanged)
 		}
-		workloads[i].Key = key
 	}
-	return g.SetWorkloads(workloads)
+	return g.set(len(keys), func(i int) Workload { return Workload{Key: keys[i]} })
 }
 
 // SetWorkloads is like [Group.SetKeys], for keys with weights or labels. A workload that is refused
@@ -133,20 +167,44 @@ func (g *Group) SetKeys(keys []string) error {
 // If replicas declare different weights, the newest declaration wins. To balance by measurements, use
 // [coord.Lease.AddLoad] instead.
 func (g *Group) SetWorkloads(workloads []Workload) error {
+	return g.set(len(workloads), func(i int) Workload { return workloads[i] })
+}
+
+// set declares the n workloads that at returns. It copies them only if they differ from the last call's.
+func (g *Group) set(n int, at func(i int) Workload) error {
 	if g.err != nil {
 		return g.err
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	err := g.apply(slices.Clone(workloads))
+	if g.failed == nil || !g.failed.equal(n, at) {
+		if g.failed = nil; !g.applied.equal(n, at) {
+			workloads := make([]Workload, n)
+			for i := range workloads {
+				workloads[i] = at(i)
+				workloads[i].Labels = maps.Clone(workloads[i].Labels)
+			}
+			g.failed = g.applyValid(workloads)
+		}
+	}
+	if g.failed != nil {
+		return g.report(g.failed.err, g.failed.effect)
+	}
+	g.refusal.Store(nil)
+	return nil
+}
+
+// applyValid applies as many of the workloads as it can. It returns nil if all are valid.
+func (g *Group) applyValid(workloads []Workload) *failedCall {
+	err := g.apply(workloads)
 	if err == nil {
-		g.refusal.Store(nil)
 		return nil
 	}
-	if usable := g.usable(workloads); len(usable) > 0 && g.apply(usable) == nil {
-		return g.report(err, someKeysRefused)
+	effect, usable := keysUnchanged, g.usable(workloads)
+	if len(usable) > 0 && (g.applied.equal(len(usable), func(i int) Workload { return usable[i] }) || g.apply(usable) == nil) {
+		effect = someKeysRefused
 	}
-	return g.report(err, keysUnchanged)
+	return &failedCall{workloadList{workloads: workloads}, err, effect}
 }
 
 // usable returns the valid workloads, and the previous declarations of the others. It returns nil if
@@ -166,7 +224,7 @@ func (g *Group) usable(workloads []Workload) (usable []Workload) {
 	if len(usable) == 0 {
 		return nil
 	}
-	for _, previous := range g.workloads {
+	for _, previous := range g.applied.workloads {
 		if ok, listed := valid[previous.Key]; listed && !ok {
 			usable = append(usable, previous)
 		}
@@ -205,12 +263,12 @@ func (g *Group) apply(workloads []Workload) error {
 			return err
 		}
 	}
-	keys := make([]string, len(workloads))
+	keys, positions := make([]string, len(workloads)), make(map[string]int, len(workloads))
 	for i, w := range workloads {
-		keys[i], workloads[i].Labels = w.Key, maps.Clone(w.Labels) // declare may run later
+		keys[i], positions[w.Key] = w.Key, i
 	}
-	g.workloads = workloads
-	g.keys.SetKeys(keys, func() func() bool { return g.declare(workloads, c) })
+	g.applied = workloadList{workloads, positions}
+	g.keys.SetKeys(keys, func() func() bool { return g.declare(c) })
 	return nil
 }
 
@@ -243,12 +301,12 @@ func Shards(n int) []string {
 	return keys
 }
 
-// declare is the route.Declare for workloads. c is a new coordinator of them, or nil if there are none.
-func (g *Group) declare(workloads []Workload, c *coord.Coordinator) (accepted func() bool) {
+// declare is the route.Declare for the workloads of a new coordinator, which is nil if there are none.
+func (g *Group) declare(c *coord.Coordinator) (accepted func() bool) {
 	switch {
 	case c != nil && g.coordinator != nil:
+		_ = g.coordinator.UpdateFrom(c) // they have the same name
 		c = g.coordinator
-		_ = c.Update(g.with(workloads)) // newCoordinator has validated them
 	case c != nil:
 		g.app.svc.Join(g.name, c)
 	case g.coordinator != nil:

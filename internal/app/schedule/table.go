@@ -58,17 +58,24 @@ func (t *Table) Set(entries map[string]string) error {
 	t.s.mu.Lock()
 	defer t.s.mu.Unlock()
 	room := fsm.MaxWorkloads - len(t.s.definitions()) + len(t.entries)
-	changes := map[string]*compiled{}
+	changes, removed := map[string]*compiled{}, len(t.entries)
+	var edited []string
+	for key, entry := range entries {
+		old := t.entries[key]
+		if old != nil {
+			removed--
+		}
+		if old == nil || old.entry != entry {
+			edited = append(edited, key)
+		}
+	}
 	for key, old := range t.entries {
+		if len(changes) == removed {
+			break
+		}
 		if _, kept := entries[key]; !kept {
 			changes[old.Name] = nil
 			delete(t.entries, key)
-		}
-	}
-	var edited []string
-	for key, entry := range entries {
-		if old := t.entries[key]; old == nil || old.entry != entry {
-			edited = append(edited, key)
 		}
 	}
 	slices.Sort(edited)

@@ -58,6 +58,74 @@ func TestSetKeys_AppliesTheValidKeys(t *testing.T) {
 	})
 }
 
+// Ensures that a call is recognized as a repeat by its content, and then has the same result.
+func TestSetKeys_Repeated(t *testing.T) {
+	t.Parallel()
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		app, keys := c.Node(0).App(), []string{"a", "b", "c"}
+		g := app.Group("g", keys, holdKey)
+		c.Node(0).Go(app.Run)
+		expect := func(set func() error, wantErr error, want string) {
+			t.Helper()
+			expectErr(t, set(), wantErr)
+			time.Sleep(5 * time.Second)
+			var got []string
+			group, _ := c.Node(0).View().Group("g")
+			for w := range group.Workloads("") {
+				got = append(got, fmt.Sprint(w.Key, w.DisplayName, w.Labels))
+			}
+			if strings.Join(got, " ") != want {
+				t.Errorf("the workloads are %q, want %q", got, want)
+			}
+			revision := c.Node(0).View().Revision()
+			expectErr(t, set(), wantErr)
+			if time.Sleep(5 * time.Second); c.Node(0).View().Revision() != revision {
+				t.Errorf("%s: the repeated call has written to the log", want)
+			}
+			if wantErr == nil {
+				wantAttention(t, c)
+			} else {
+				wantAttention(t, c, "refused g")
+			}
+		}
+		setKeys := func() error { slices.Reverse(keys); return g.SetKeys(keys) }
+		expect(setKeys, nil, "a[] b[] c[]")
+		keys[1] = "d"
+		expect(setKeys, nil, "a[] c[] d[]")
+		keys[1] = "a"
+		expect(setKeys, miwnode.ErrInvalidArgument, "a[] c[]")
+		expect(func() error { return g.SetKeys(keys) }, miwnode.ErrInvalidArgument, "a[] c[]")
+		keys = []string{"a", "c"}
+		expect(setKeys, nil, "a[] c[]")
+		if g.SetKeys(miwnode.Shards(0)) == nil {
+			t.Error("Shards(0) was accepted")
+		}
+		expect(setKeys, nil, "a[] c[]")
+
+		workloads := []miwnode.Workload{{Key: "a", Labels: map[string]string{"l": "1"}}}
+		setWorkloads := func() error { return g.SetWorkloads(workloads) }
+		expect(setWorkloads, nil, "a[{l 1}]")
+		workloads[0].Labels["l"] = "2"
+		expect(setWorkloads, nil, "a[{l 2}]")
+		workloads[0].DisplayName = "A"
+		expect(setWorkloads, nil, "aA[{l 2}]")
+	})
+}
+
+func TestSetKeys_RepeatAllocatesLittle(t *testing.T) {
+	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
+		keys := miwnode.Shards(2000)
+		g := c.Node(0).App().Group("g", keys, holdKey)
+		if n := testing.AllocsPerRun(100, func() { slices.Reverse(keys); _ = g.SetKeys(keys) }); n > 0 {
+			t.Errorf("valid keys: %v allocations", n)
+		}
+		keys[7] = ""
+		if n := testing.AllocsPerRun(100, func() { _ = g.SetKeys(keys) }); n > 30 {
+			t.Errorf("an invalid key: %v allocations", n)
+		}
+	})
+}
+
 // Ensures that the old and the new keys together may exceed the limit.
 func TestSetKeys_FullGroup(t *testing.T) {
 	if testing.Short() {

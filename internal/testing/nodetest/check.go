@@ -3,6 +3,7 @@ package nodetest
 import (
 	"fmt"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -29,7 +30,9 @@ func (c *Cluster) end() {
 	c.Net.Close()
 	// Goroutines of a stopped node may still be waiting for timers. The bubble reports any
 	// that remain after this.
-	time.Sleep(linger)
+	if _, realTime := c.t.(*testing.B); !realTime {
+		time.Sleep(linger)
+	}
 }
 
 // Check fails the test if an invariant is violated: two nodes have different states at one
