@@ -475,6 +475,28 @@ func TestProcess_Memory(t *testing.T) {
 	}
 }
 
+// Ensure a guard that stays gives back the memory of its startup.
+func TestProcess_Shrinks(t *testing.T) {
+	if raceEnabled {
+		t.Skip("the race detector is not small")
+	}
+	g := start(t, guard.Config{})
+	for end := guard.BootTime() + waitTimeout; ; awaitBoot(t, guard.BootTime()+20*time.Millisecond) {
+		b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", g.PID()))
+		var rss, peak int
+		for line := range strings.Lines(string(b)) {
+			fmt.Sscanf(line, "VmRSS: %d", &rss)
+			fmt.Sscanf(line, "VmHWM: %d", &peak)
+		}
+		if rss < peak-1<<10 {
+			return
+		}
+		if guard.BootTime() > end {
+			t.Fatalf("resident %d kB, and at most %d kB", rss, peak)
+		}
+	}
+}
+
 // Start reports why it fails.
 func TestStart_Refused(t *testing.T) {
 	if _, err := guard.Start(guard.Config{StopBudget: -1, LeftoverTimeout: -1}); err == nil || !strings.Contains(err.Error(), "StopBudget") || !strings.Contains(err.Error(), "LeftoverTimeout") {

@@ -97,7 +97,6 @@ func guardMain() int {
 	// The kernel kills a command when the thread that forked it exits, so all forks happen on
 	// this thread, which lives as long as the guard.
 	runtime.LockOSThread()
-	debug.SetGCPercent(50)
 	debug.SetMemoryLimit(24 << 20)
 	for _, fd := range []int{guardControlFD, guardNodeFD} {
 		unix.CloseOnExec(fd)
@@ -108,17 +107,17 @@ func guardMain() int {
 		reportFailure(err)
 		return 1
 	}
-	debug.FreeOSMemory()
-	releaseImage()
+	shrinkLater(50)
 	s.serve()
 	asynclog.Flush(s.stderrLog)
 	return 0
 }
 
 // guardEnv returns the node's environment with runtime settings that keep the guard small.
+// Until shrinkLater sets GOGC, only the memory limit starts a garbage collection.
 func guardEnv(env []string) []string {
 	return append(stripEnv(env, roleVariable, "GOGC", "GOMEMLIMIT", "GOMAXPROCS", "GODEBUG"),
-		roleVariable+"="+roleGuard, "GOGC=50", "GOMEMLIMIT=24MiB", "GOMAXPROCS="+strconv.Itoa(min(2, runtime.NumCPU())))
+		roleVariable+"="+roleGuard, "GOGC=off", "GOMEMLIMIT=24MiB", "GOMAXPROCS="+strconv.Itoa(min(2, runtime.NumCPU())))
 }
 
 // closeInherited closes descriptors that were inherited by mistake.

@@ -6,10 +6,25 @@ import (
 	"bufio"
 	"fmt"
 	"os"
+	"runtime/debug"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
+
+// shrinkDelay is longer than the life of the guard of a short command.
+const shrinkDelay = 250 * time.Millisecond
+
+// shrinkLater sets GOGC and returns the memory that the startup has used, after shrinkDelay. That
+// takes several milliseconds, for which the first command should not wait.
+func shrinkLater(gcPercent int) {
+	time.AfterFunc(shrinkDelay, func() {
+		debug.SetGCPercent(gcPercent)
+		debug.FreeOSMemory()
+		releaseImage()
+	})
+}
 
 // releaseImage drops the pages of the executable that were only needed at startup; the guard
 // uses little of the program. Pages that are needed again come back from the page cache, where

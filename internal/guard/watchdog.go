@@ -290,8 +290,7 @@ func watchdogMain() int {
 		return 1 // the guard notices the exit
 	}
 	w.stderrLog = w.init.Notes.logger(os.Stderr)
-	releaseImage()
-	debug.FreeOSMemory()
+	shrinkLater(-1)
 	debug.SetMemoryLimit(16 << 20) // the only trigger of garbage collection
 	for !w.step() {
 	}
