@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -187,14 +188,24 @@ func (e *execution) run(ctx context.Context) error {
 	if _, err := exec.LookPath(e.argv[0]); err != nil && !errors.Is(err, exec.ErrDot) && os.Getenv("PATH") != "" {
 		return e.lookupError(err)
 	}
-	g, err := guard.Start(guard.Config{StopBudget: stopBudget(e.ttl), Inherit: true})
-	if err != nil {
-		return fmt.Errorf("cannot start the guard process: %w", err)
+	var g *guard.Guard
+	awaitGuard := sync.OnceValue(func() (err error) {
+		if g, err = guard.Start(guard.Config{StopBudget: stopBudget(e.ttl), Inherit: true}); err != nil {
+			return fmt.Errorf("cannot start the guard process: %w", err)
+		}
+		return nil
+	})
+	go awaitGuard() // while the session is being opened
+	closeGuard := func() {
+		if awaitGuard() == nil {
+			_ = g.Close(context.WithoutCancel(ctx))
+		}
 	}
-	defer g.Close(context.WithoutCancel(ctx))
+	defer closeGuard()
 	signals := cli.NotifyForwardable()
 	defer signals.Stop()
 	// Before the grant, so that a failure does not use up a minimum hold.
+	var err error
 	if e.stalls, err = cli.NewStallWatch(e.stallTimeout, ""); err != nil {
 		return err
 	}
@@ -207,11 +218,11 @@ func (e *execution) run(ctx context.Context) error {
 	var s *client.Session
 	var lease *client.Lease
 	err = e.untilSignal(ctx, signals, func(ctx context.Context) (err error) {
-		s, lease, err = w.acquire(ctx)
+		s, lease, err = w.acquire(ctx, awaitGuard)
 		return err
 	})
 	if s != nil {
-		defer closeSession(s, lease, e.a.Timeout)
+		defer closeSession(s, lease, e.a.Timeout, closeGuard)
 	}
 	if errors.Is(err, errAlreadyDone) {
 		e.report("%q is already done; to run it again, use miwnode checkpoint delete", e.key)
@@ -391,14 +402,15 @@ func (e *execution) feed(s *client.Session, lease *client.Lease) guard.Feed {
 
 // closeSession releases the lease, unless it is nil, and closes the session, both within
 // limit. Nothing may still run under the lease. If a request fails, the session expires after
-// its TTL.
-func closeSession(s *client.Session, lease *client.Lease, limit time.Duration) {
+// its TTL. Once the release is confirmed, released runs beside the last request, unless it is nil.
+func closeSession(s *client.Session, lease *client.Lease, limit time.Duration, released func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	if lease != nil {
-		_ = lease.Release(ctx) // closing the session releases it too
+	confirmed := lease != nil && lease.Release(ctx) == nil
+	if confirmed && released != nil {
+		go released()
 	}
-	_ = s.Close(ctx)
+	_ = s.Close(ctx) // it releases the lease too
 }
 
 // onTerminal reports whether one of the standard streams is a terminal.

@@ -95,9 +95,17 @@ func (w *leaseWaiter) retry(err error) bool {
 }
 
 // acquire opens a session and waits for the lease. If the session is lost, acquire opens
-// another without restarting the timeout.
-func (w *leaseWaiter) acquire(ctx context.Context) (*client.Session, *client.Lease, error) {
-	e := w.e
+// another without restarting the timeout. It asks for the lease only once awaitGuard has
+// succeeded, and the time for that does not count toward --wait.
+func (w *leaseWaiter) acquire(ctx context.Context, awaitGuard func() error) (*client.Session, *client.Lease, error) {
+	e, began := w.e, time.Now()
+	s, err := w.open(ctx)
+	opened := time.Now()
+	guardErr := awaitGuard()
+	w.began = w.began.Add(time.Since(opened))
+	if guardErr != nil {
+		return s, nil, guardErr
+	}
 	if e.limited {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadlineCause(ctx, w.began.Add(e.wait+waitGrace), cli.ErrWaitExpired)
@@ -105,8 +113,10 @@ func (w *leaseWaiter) acquire(ctx context.Context) (*client.Session, *client.Lea
 	}
 	var backoff apiclient.Backoff
 	for {
-		began := time.Now()
-		s, lease, err := w.try(ctx)
+		var lease *client.Lease
+		if err == nil {
+			lease, err = w.try(ctx, s)
+		}
 		switch {
 		case err == nil:
 			return s, lease, nil
@@ -119,16 +129,14 @@ func (w *leaseWaiter) acquire(ctx context.Context) (*client.Session, *client.Lea
 			return nil, nil, w.timeoutError(ctx)
 		}
 		pause := max(backoff.Next(began), time.Duration(w.retryAfter.Swap(0)))
-		_ = syncutil.Sleep(ctx, min(apiclient.Jitter(pause), w.remaining())) // the next try reports the end of ctx
+		_ = syncutil.Sleep(ctx, min(apiclient.Jitter(pause), w.remaining())) // open reports the end of ctx
+		began = time.Now()
+		s, err = w.open(ctx)
 	}
 }
 
-// try opens one session and waits for the lease in it.
-func (w *leaseWaiter) try(ctx context.Context) (*client.Session, *client.Lease, error) {
-	s, err := w.open(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
+// try waits for the lease in a session. If that fails, it closes the session.
+func (w *leaseWaiter) try(ctx context.Context, s *client.Session) (*client.Lease, error) {
 	lease, err := w.queue(ctx, s)
 	if err == nil {
 		err = w.checkNotDone(ctx) // the previous holder may have succeeded
@@ -140,10 +148,10 @@ func (w *leaseWaiter) try(ctx context.Context) (*client.Session, *client.Lease, 
 		err = errHandOver
 	}
 	if err != nil {
-		closeSession(s, lease, w.closeTimeout())
-		return nil, nil, err
+		closeSession(s, lease, w.closeTimeout(), nil)
+		return nil, err
 	}
-	return s, lease, nil
+	return lease, nil
 }
 
 func (w *leaseWaiter) open(ctx context.Context) (*client.Session, error) {

@@ -2,10 +2,12 @@ package execcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -80,4 +82,44 @@ func TestExec_WaitsForStartingNodeToShareSocket(t *testing.T) {
 			t.Error("a denial 5s after an outage is tolerated")
 		}
 	})
+}
+
+// A grant without a guard could use up a minimum hold, and a slow guard must not use up --wait.
+func TestExec_AsksForTheLeaseOnceTheGuardRuns(t *testing.T) {
+	for name, guardErr := range map[string]error{"slow": nil, "failed": errors.New("no guard")} {
+		t.Run(name, func(t *testing.T) {
+			var acquires atomic.Int64
+			node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == "/v1/leases/acquire" {
+					acquires.Add(1)
+				}
+				w.Header().Set("Content-Type", "application/json")
+				fmt.Fprint(w, `{"revision":1,"session_id":"s","ttl":"60s","trusted_for":"50s","key":"k","token":1,"leases":[{"key":"k","token":1,"state":"held"}]}`)
+			}))
+			defer node.Close()
+			c, err := admin.NewClient(admin.Config{Addr: node.URL})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer c.Close()
+			e := &execution{a: &cli.App{Timeout: time.Minute}, client: c, key: "k", argv: []string{"true"}, ttl: time.Minute, limited: true, disableWatch: true}
+			w, err := e.newWaiter()
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer w.leases.Close()
+			_, lease, err := w.acquire(t.Context(), func() error {
+				if guardErr == nil {
+					<-time.After(waitGrace)
+				}
+				if acquires.Load() != 0 {
+					t.Error("the lease was requested before the guard ran")
+				}
+				return guardErr
+			})
+			if want := guardErr == nil; !errors.Is(err, guardErr) || (lease != nil) != want || (acquires.Load() > 0) != want {
+				t.Errorf("got lease %v after %d requests: %v", lease != nil, acquires.Load(), err)
+			}
+		})
+	}
 }
