@@ -1,10 +1,11 @@
 package recovery
 
 import (
-	"bytes"
+	"bufio"
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -117,11 +118,14 @@ func unusedName(d *datadir.Dir, base string) string {
 }
 
 func writeState(d *datadir.Dir, view *fsm.View) error {
-	var b bytes.Buffer
-	if err := view.Snapshot(&b); err != nil {
-		return err
-	}
-	if err := datadir.WriteSynced(d.Path(recoveryStateFile), b.Bytes()); err != nil {
+	err := datadir.StreamSynced(d.Path(recoveryStateFile), func(file io.Writer) error {
+		w := bufio.NewWriterSize(file, 64<<10)
+		if err := view.Snapshot(w); err != nil {
+			return err
+		}
+		return w.Flush()
+	})
+	if err != nil {
 		return err
 	}
 	return fsync.Dir(d.Root)

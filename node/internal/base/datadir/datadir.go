@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -278,12 +279,19 @@ func (d *Dir) Write(name string, v any) error {
 
 // WriteSynced writes b to path and syncs the file, but not its directory.
 func WriteSynced(path string, b []byte) error {
+	return StreamSynced(path, func(w io.Writer) error {
+		_, err := w.Write(b)
+		return err
+	})
+}
+
+// StreamSynced is WriteSynced for content that write produces.
+func StreamSynced(path string, write func(io.Writer) error) error {
 	w, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
-	_, err = w.Write(b)
-	if err == nil {
+	if err = write(w); err == nil {
 		err = w.Sync()
 	}
 	return errors.Join(err, w.Close())
