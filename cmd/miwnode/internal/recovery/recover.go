@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"time"
@@ -18,6 +19,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/userpath"
 	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/internal/platform/fsync"
+	"github.com/miwnode/miwnode/internal/shared/apiclient"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -79,12 +81,25 @@ func saveBackup(ctx context.Context, c *admin.Client, path string) (*node.Inspec
 	return in, nil
 }
 
+// verifyBackup returns nil if the file is a whole backup. It decodes the file only to explain why not.
+func verifyBackup(path string) error {
+	if f, err := os.Open(path); err == nil {
+		defer f.Close()
+		check := apiclient.NewBackupCheck()
+		if _, err := io.Copy(check, f); err == nil && check.Complete() {
+			return nil
+		}
+	}
+	_, err := node.Inspect(path)
+	return err
+}
+
 // downloadBackup replaces path with a verified backup, or leaves it as it was.
 func downloadBackup(ctx context.Context, c *admin.Client, path string) (*node.Inspection, error) {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s is not a regular file: specify a file to write", path)
 	} else if err == nil && info.Size() > 0 {
-		if _, err := node.Inspect(path); err != nil {
+		if err := verifyBackup(path); err != nil {
 			return nil, fmt.Errorf("%s exists and is not replaced, because it cannot be verified as a backup (%w): specify another file", path, err)
 		}
 	}
