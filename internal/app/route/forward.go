@@ -179,6 +179,9 @@ func (x *exchange) roundTrip() (*http.Response, error) {
 		GotConn: func(info httptrace.GotConnInfo) {
 			x.connected = true
 			x.liftDeadlines()
+			if x.upload == nil {
+				return
+			}
 			if secure, ok := info.Conn.(*tls.Conn); ok {
 				info.Conn = secure.NetConn()
 			}

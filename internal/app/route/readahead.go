@@ -2,7 +2,6 @@ package route
 
 import (
 	"io"
-	"slices"
 	"time"
 )
 
@@ -15,7 +14,8 @@ const (
 // aheadReader is a reader whose beginning can be inspected, even if its source is slow.
 type aheadReader struct {
 	src     io.Reader
-	buf     []byte
+	buf     []byte          // the unread part of storage
+	storage []byte          // from newBuffer
 	err     error           // what follows buf, if that is known
 	pending chan readResult // of a read that has outlasted fill
 }
@@ -30,7 +30,9 @@ func (a *aheadReader) fill(limit time.Duration) {
 	timer, results := time.NewTimer(limit), make(chan readResult, 1)
 	defer timer.Stop()
 	for a.err == nil && len(a.buf) < aheadBytes {
-		a.buf = slices.Grow(a.buf, 2<<10)
+		if len(a.buf) == cap(a.buf) {
+			a.reserve(max(len(a.buf)+1, serverBuffer))
+		}
 		free := a.buf[len(a.buf):cap(a.buf)]
 		go func() {
 			n, err := a.src.Read(free)
@@ -46,18 +48,42 @@ func (a *aheadReader) fill(limit time.Duration) {
 	}
 }
 
+// fillTo reads until buf has size bytes or the source ends, however long that takes.
+func (a *aheadReader) fillTo(size int) {
+	a.reserve(size)
+	for n := 0; a.err == nil && len(a.buf) < size; a.buf = a.buf[:len(a.buf)+n] {
+		n, a.err = a.src.Read(a.buf[len(a.buf):size])
+	}
+}
+
+// reserve moves buf to a buffer with room for size bytes.
+func (a *aheadReader) reserve(size int) {
+	larger := append(newBuffer(size), a.buf...)
+	recycle(a.storage)
+	a.buf, a.storage = larger, larger
+}
+
+// discard empties buf. A stream may stay open for long, and should not keep the storage.
+func (a *aheadReader) discard() {
+	if a.buf = nil; a.pending == nil {
+		recycle(a.storage)
+		a.storage = nil
+	}
+}
+
 func (a *aheadReader) Read(p []byte) (int, error) {
 	if len(a.buf) == 0 && a.pending != nil {
 		r := <-a.pending
 		a.buf, a.err, a.pending = r.buf, r.err, nil
 	}
 	if len(a.buf) == 0 && a.err == nil {
+		a.discard()
 		return a.src.Read(p)
 	}
 	n := copy(p, a.buf)
 	if a.buf = a.buf[n:]; len(a.buf) > 0 {
 		return n, nil
 	}
-	a.buf = nil // a stream may stay open for long
+	a.discard()
 	return n, a.err
 }

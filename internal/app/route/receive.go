@@ -105,16 +105,17 @@ type receivedBody struct {
 
 // readPrefix reads ahead as far as the sender has, and returns false if the bytes differ.
 func (b *receivedBody) readPrefix(info *bodyInfo) bool {
-	limit := int64(info.Prefix)
+	limit := info.Prefix
 	if info.ID == "" && info.Failure == nil {
 		limit++ // nothing may follow
 	}
-	prefix, err := io.ReadAll(io.LimitReader(b.ReadCloser, limit))
-	if b.ahead.buf, b.ahead.err = prefix, err; len(prefix) == info.Prefix && crc32.ChecksumIEEE(prefix) == info.Checksum {
+	b.ahead.fillTo(limit)
+	prefix, err := b.ahead.buf, b.ahead.err
+	if len(prefix) == info.Prefix && crc32.ChecksumIEEE(prefix) == info.Checksum {
 		return true
 	}
 	if errors.As(err, new(*http.MaxBytesError)) || errors.Is(err, io.ErrUnexpectedEOF) {
-		b.ahead.buf = nil // this replica has a lower limit, or the sender has gone
+		b.ahead.discard() // this replica has a lower limit, or the sender has gone
 		return true
 	}
 	return false

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"io"
 	"maps"
 	"net/http"
 	"net/http/httputil"
@@ -37,7 +38,7 @@ func (x *exchange) newRequest(ctx context.Context) (_ *http.Request, _ *envelope
 	} else if repeatable(out) {
 		// http.Transport repeats such a request if a reused connection fails, unless the request has a
 		// body that it cannot get again.
-		out.Body, out.TransferEncoding = readFunc(http.NoBody.Read), []string{"identity"}
+		out.Body, out.TransferEncoding = io.NopCloser(http.NoBody), []string{"identity"}
 	}
 	e.saveHeader(req, out.Header)
 	e.Unverified, e.Mapping, e.Uptime = x.to.hop.unverified, x.to.hop.mapping, x.status.Uptime

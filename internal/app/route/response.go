@@ -52,17 +52,19 @@ func (x *exchange) copyResponse(resp *http.Response) {
 	x.w.WriteHeader(resp.StatusCode)
 
 	flush := (body.err != io.EOF || len(resp.Trailer) > 0) && canFlush(x.w)
-	buf, err := body.buf, body.err
-	if body.buf = nil; !x.write(buf, flush) {
+	if !x.write(body.buf, flush) {
 		return
 	}
+	body.discard()
+	err := body.err
 	if err == nil {
-		buf = make([]byte, 32<<10)
-	}
-	for n := 0; err == nil; {
-		if n, err = body.Read(buf); n > 0 && !x.write(buf[:n], flush) {
-			return
+		buf := newBuffer(copyBytes)[:copyBytes]
+		for n := 0; err == nil; {
+			if n, err = body.Read(buf); n > 0 && !x.write(buf[:n], flush) {
+				return // HTTP/2 may still be sending buf
+			}
 		}
+		recycle(buf)
 	}
 	if err != io.EOF && context.Cause(x.ctx) != errStopped {
 		x.abort()

@@ -128,7 +128,9 @@ func interruptible(ctx context.Context, src io.Reader) readFunc {
 	context.AfterFunc(ctx, func() { w.CloseWithError(context.Cause(ctx)) })
 	start := sync.OnceFunc(func() {
 		go func() {
-			_, err := io.Copy(w, src)
+			buf := newBuffer(copyBytes)[:copyBytes]
+			defer recycle(buf)
+			_, err := io.CopyBuffer(w, src, buf)
 			w.CloseWithError(err)
 		}()
 	})
