@@ -20,7 +20,7 @@ func (c *call) schedules() (any, int, error) {
 	}
 	resp := wire.Schedules{Revision: view.Revision(), Age: age, Schedules: []wire.Schedule{}}
 	occupancy := schedule.NewOccupancy(view, time.Now())
-	for s := range schedule.List(view, c.query["after"]) {
+	for s := range c.h.describer.List(view, c.query["after"]) {
 		if len(resp.Schedules) == c.limit {
 			resp.Next = resp.Schedules[c.limit-1].Name
 			break
@@ -154,7 +154,7 @@ func (h *handler) collectSchedules(out metric.Scrape) {
 	view := h.node.View()
 	occupancy := schedule.NewOccupancy(view, time.Now())
 	for name := range schedulemetrics.Exported(view) {
-		s, _ := schedule.Describe(view, name)
+		s, _ := h.describer.Describe(view, name)
 		out.Add(descScheduleStatus, 1, s.Name, scheduleStatus(s, occupancy))
 		if !s.Next.IsZero() {
 			out.Add(descNextDue, float64(s.Next.Unix()), s.Name)

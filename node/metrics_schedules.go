@@ -18,13 +18,20 @@ var (
 // collectSchedules collects the outcomes of schedules from the replicated state, so they are the
 // same on every node and survive restarts.
 func (n *Node) collectSchedules(out metric.Scrape) {
+	// One outcome after another is the order of the output, which leaves little to sort.
+	outcomes := [...]string{fsm.OutcomeFailed, fsm.OutcomeLost, fsm.OutcomeSkipped, fsm.OutcomeSucceeded}
+	var names []string
+	var counts [][len(outcomes)]uint64
 	for name, s := range schedulemetrics.Exported(n.View()) {
 		out.Add(descLastSuccess, float64(s.LastSuccessAt)/1e9, name)
 		if s.FailedRun != nil {
 			out.Add(descRetry, float64(s.RetryAt)/1e9, name)
 		}
-		for outcome, count := range map[string]uint64{fsm.OutcomeSucceeded: s.Succeeded, fsm.OutcomeFailed: s.Failed, fsm.OutcomeLost: s.Lost, fsm.OutcomeSkipped: s.Skipped} {
-			out.Add(descOutcomes, float64(count), name, outcome)
+		names, counts = append(names, name), append(counts, [...]uint64{s.Failed, s.Lost, s.Skipped, s.Succeeded})
+	}
+	for i, outcome := range outcomes {
+		for j, name := range names {
+			out.Add(descOutcomes, float64(counts[j][i]), name, outcome)
 		}
 	}
 }

@@ -32,7 +32,7 @@ func TestRecordsOfRemovedEntriesExpire(t *testing.T) {
 			ahead.Add(int64(step))
 			time.Sleep(25 * time.Second)
 			var got []string
-			for st := range List(c.Node(1).View(), "") {
+			for st := range new(Describer).List(c.Node(1).View(), "") {
 				got = append(got, st.Name)
 			}
 			if !slices.Equal(got, want) {

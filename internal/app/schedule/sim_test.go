@@ -259,7 +259,7 @@ func (s *simulation) crash() { s.crashNode(s.anyNode()) }
 // interruptRetry crashes a node during the retry of a failed run, if one begins soon.
 func (s *simulation) interruptRetry() {
 	for range 300 {
-		for st := range List(s.observe(), "") {
+		for st := range new(Describer).List(s.observe(), "") {
 			if r := st.Last; r != nil && r.Outcome == fsm.OutcomeStarted && r.Scheduled.Failures > 0 {
 				for i := range s.Len() {
 					if s.Node(i).ID() == r.Who.NodeID {
@@ -394,7 +394,7 @@ func (s *simulation) settle() {
 	now := func() time.Time { return time.Now().Add(s.furthest) }
 	healed := now()
 	s.Until(3*time.Minute, "every schedule runs again", func() bool {
-		all := slices.Collect(List(s.observe(), ""))
+		all := slices.Collect(new(Describer).List(s.observe(), ""))
 		return len(all) == len(simDefinitions(0)) && !slices.ContainsFunc(all, func(st Status) bool {
 			return st.Job.Schedule.LastSuccessAt <= healed.UnixNano() || now().Sub(time.Unix(st.Job.Schedule.Cursor, 0)).Abs() > 11*time.Second
 		})

@@ -3,6 +3,7 @@ package schedule
 import (
 	"iter"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -30,20 +31,49 @@ type Status struct {
 // Due returns the due time of a run, in UTC.
 func Due(r *fsm.ScheduledRun) time.Time { return time.UnixMilli(r.Due*1000 + int64(r.DueMs)).UTC() }
 
+// Describer describes schedules, and keeps their parsed expressions for the next call. It is safe for
+// concurrent use, and the zero value is ready.
+type Describer struct {
+	mu     sync.Mutex
+	parsed map[source]*Expression
+}
+
+// source is what an Expression is parsed from.
+type source struct{ expression, zone string }
+
+// expression returns the expression of a record, or nil if it is invalid. Edits leave
+// expressions behind, so it starts anew once it has twice as many as there are records.
+func (d *Describer) expression(st *fsm.ScheduleState, records int) *Expression {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	key := source{st.Expression, st.Zone}
+	if e := d.parsed[key]; e != nil {
+		return e
+	}
+	if d.parsed == nil || len(d.parsed) >= 2*records {
+		d.parsed = map[source]*Expression{}
+	}
+	d.parsed[key], _ = parseStored(st.Expression, st.Zone)
+	return d.parsed[key]
+}
+
 // List yields, in name order, the schedules whose name is greater than after.
-func List(v *fsm.View, after string) iter.Seq[Status] {
+func (d *Describer) List(v *fsm.View, after string) iter.Seq[Status] {
 	prefix := fsm.WorkloadKey(fsm.SchedulesGroup, "")
 	return func(yield func(Status) bool) {
 		for job := range v.Jobs(prefix, prefix+after) {
-			if s, ok := Describe(v, strings.TrimPrefix(job.Key, prefix)); ok && !yield(s) {
+			if s, ok := d.Describe(v, strings.TrimPrefix(job.Key, prefix)); ok && !yield(s) {
 				return
 			}
 		}
 	}
 }
 
+// Describe is [Describer.Describe] for a single call.
+func Describe(v *fsm.View, name string) (Status, bool) { return new(Describer).Describe(v, name) }
+
 // Describe returns the schedule with the given name.
-func Describe(v *fsm.View, name string) (Status, bool) {
+func (d *Describer) Describe(v *fsm.View, name string) (Status, bool) {
 	job, ok := v.Job(fsm.WorkloadKey(fsm.SchedulesGroup, name))
 	if !ok || job.Schedule == nil {
 		return Status{}, false
@@ -62,7 +92,7 @@ func Describe(v *fsm.View, name string) (Status, bool) {
 		s.Declared, s.Pause = wanted, w.Pause
 	}
 	if st := job.Schedule; s.Declared && s.Pause == nil {
-		if e, err := parseStored(st.Expression, st.Zone); err == nil {
+		if e := d.expression(st, v.JobCount()); e != nil {
 			if due := firstUnskipped(st, e, e.next(st.Cursor)); due != never {
 				s.Next = e.time(due)
 			}

@@ -42,6 +42,7 @@ func (s Scrape) Add(d *Desc, value float64, labels ...string) {
 	} else {
 		m.Gauge = &dto.Gauge{Value: &value}
 	}
+	m.Label = slices.Grow(m.Label, len(d.labels))
 	for i := range d.labels {
 		m.Label = append(m.Label, &dto.LabelPair{Name: &d.labels[i], Value: new(labels[i])})
 	}
@@ -86,30 +87,44 @@ type Gatherer interface {
 type Func func(Scrape)
 
 // Gather never fails.
-func (f Func) Gather() ([]*dto.MetricFamily, error) {
-	s := Scrape{}
-	f(s)
-	return s.families(), nil
-}
+func (f Func) Gather() ([]*dto.MetricFamily, error) { return Gatherers{f}.Gather() }
 
 // Gatherers merges the metrics of its elements.
 type Gatherers []Gatherer
 
 // Gather returns all that it could gather, even with an error.
-func (all Gatherers) Gather() (_ []*dto.MetricFamily, errs error) {
+func (all Gatherers) Gather() ([]*dto.MetricFamily, error) {
 	s := Scrape{}
-	for _, g := range all {
-		families, err := g.Gather()
-		errs = errors.Join(errs, err)
-		for _, f := range families {
-			if first := s[f.GetName()]; first != nil && first.GetType() != f.GetType() {
-				errs = errors.Join(errs, fmt.Errorf("metric %s is both a %v and a %v", f.GetName(), first.GetType(), f.GetType()))
-				continue
-			}
-			s.add(&Desc{name: f.GetName(), help: f.GetHelp(), kind: f.GetType()}, f.Metric...)
+	err := s.gather(all)
+	return s.families(), err
+}
+
+// gather adds the series of g. It bypasses the Gather methods of this package, each of which would
+// sort them.
+func (s Scrape) gather(g Gatherer) (err error) {
+	var families []*dto.MetricFamily
+	switch g := g.(type) {
+	case *Registry:
+		return s.gather(g.registered())
+	case Gatherers:
+		for _, each := range g {
+			err = errors.Join(err, s.gather(each))
 		}
+	case Func:
+		own := Scrape{}
+		g(own)
+		families = slices.Collect(maps.Values(own))
+	default:
+		families, err = g.Gather()
 	}
-	return s.families(), errs
+	for _, f := range families {
+		if first := s[f.GetName()]; first != nil && first.GetType() != f.GetType() {
+			err = errors.Join(err, fmt.Errorf("metric %s is both a %v and a %v", f.GetName(), first.GetType(), f.GetType()))
+			continue
+		}
+		s.add(&Desc{name: f.GetName(), help: f.GetHelp(), kind: f.GetType()}, f.Metric...)
+	}
+	return err
 }
 
 // Registry is a Gatherer to which others can be added at any time. The zero value is empty.
@@ -132,9 +147,10 @@ func Register[G Gatherer](r *Registry, g G) G {
 }
 
 // Gather merges the metrics of the registered gatherers.
-func (r *Registry) Gather() ([]*dto.MetricFamily, error) {
+func (r *Registry) Gather() ([]*dto.MetricFamily, error) { return r.registered().Gather() }
+
+func (r *Registry) registered() Gatherers {
 	r.mu.Lock()
-	all := r.all
-	r.mu.Unlock()
-	return all.Gather()
+	defer r.mu.Unlock()
+	return r.all
 }

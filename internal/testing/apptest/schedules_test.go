@@ -349,7 +349,7 @@ func TestSchedules_SetBeforeRunAndFromARun(t *testing.T) {
 		c.Node(0).Go(app.Run)
 		time.Sleep(45*time.Second - c.Elapsed())
 		got := map[string]uint64{}
-		for st := range schedule.List(c.Node(0).View(), "") {
+		for st := range new(schedule.Describer).List(c.Node(0).View(), "") {
 			got[st.Name] = st.Job.Schedule.Succeeded
 		}
 		if want := map[string]uint64{"chain": 2, "chain/x": 1, "chain/xx": 1, "chain/xxx": 0}; !maps.Equal(got, want) {
