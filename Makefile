@@ -186,7 +186,7 @@ bench: ## miwnode beside etcd and NATS, as separate processes on this machine
 	cd bench && $(GO) run .
 
 benchlint: ## lint and test bench/, without measuring
-	cd bench && $(GO) vet . && $$(cd .. && $(TOOL) -n honnef.co/go/tools/cmd/staticcheck) . && $(GO) mod tidy -diff && $(GO) test -short .
+	cd bench && $(GO) vet ./... && $$(cd .. && $(TOOL) -n honnef.co/go/tools/cmd/staticcheck) ./... && $(GO) mod tidy -diff && $(GO) test -short .
 
 proto: ## regenerate *.pb.go (needs protoc)
 	$(GO) build -modfile=.ci/tools.mod -o bin/protoc-gen-go google.golang.org/protobuf/cmd/protoc-gen-go

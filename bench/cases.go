@@ -34,6 +34,7 @@ var allCases = []benchCase{
 	{name: "http-follower", about: "like http, 1 caller on a follower", run: pairs(onFollower, conn.lock)},
 	{name: "http-renewals", about: "keep-alives of 128 sessions on the leader", except: notNATS, run: renewals},
 	{name: "http-handover", about: "from a release on one follower until a waiter on the other holds the key", except: notNATS, run: handover},
+	{name: "exec", about: "a new process takes a lock on the leader and runs true", except: notNATS, run: execTrue},
 	{name: "leader-kill", about: "from SIGKILL of the leader until the next write", run: leaderKill},
 	{name: "deploy", about: "a singleton and a writer while the servers restart one by one", except: notNATS, embedded: roleSingleton, run: deploy},
 	{name: "busy", about: "three replicas with 0.25 CPU each hold a lease for 25s beside busy goroutines", except: notNATS, run: busy},

@@ -41,6 +41,9 @@
 // client: an internal hook makes each one's keep-alive loop run again as soon as it has applied
 // a response.
 //
+// The case exec compares "miwnode exec" with ./etcdlock, which links only etcd's client. That
+// program has no guard, so its command can outlive the lock.
+//
 // The cases leader-kill and deploy start a write every 5ms through the other two servers,
 // without waiting for earlier ones, so they do not depend on a client's timeouts and resolve no
 // less than 5ms. Only the leader's process is killed: its host resets the connections, and
