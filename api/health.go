@@ -2,9 +2,9 @@ package api
 
 import (
 	"net/http"
-	"regexp"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
 	"github.com/miwnode/miwnode/internal/wire"
 )
@@ -26,14 +26,14 @@ func (c *call) probe(err error) (any, int, error) {
 	return wire.Health{Revision: c.node.View().Revision(), OK: true}, http.StatusOK, nil
 }
 
-var uuidPattern = regexp.MustCompile(`([0-9a-f]{8})(-[0-9a-f]{4}){3}-[0-9a-f]{12}`)
+var uuidPattern = lazyregexp.New(`([0-9a-f]{8})(-[0-9a-f]{4}){3}-[0-9a-f]{12}`)
 
 // notReady returns the error of a failed probe. It abbreviates IDs for clients without a
 // token, because gossip without a key relies on outsiders not knowing the cluster ID.
 func (c *call) notReady(cause error) error {
 	message := cause.Error()
 	if c.role == roleNone {
-		message = uuidPattern.ReplaceAllString(message, "$1")
+		message = uuidPattern().ReplaceAllString(message, "$1")
 	}
 	return notReadyError(cause, message)
 }

@@ -2,11 +2,11 @@ package api
 
 import (
 	"net/url"
-	"regexp"
 	"strings"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/artifact"
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
@@ -92,11 +92,11 @@ func redactSource(source string) string {
 }
 
 // exitStatus matches the failures of the exec and wasm runtimes that give only an exit status.
-var exitStatus = regexp.MustCompile(`^(command|module) (exited with code -?\d{1,10}|was terminated by signal \d{1,2} \([\w /]{1,32}\))$`)
+var exitStatus = lazyregexp.New(`^(command|module) (exited with code -?\d{1,10}|was terminated by signal \d{1,2} \([\w /]{1,32}\))$`)
 
 // redactFailure hides the text of a worker's failure, unless it is only an exit status.
 func redactFailure(text string) string {
-	if text == "" || exitStatus.MatchString(text) {
+	if text == "" || exitStatus().MatchString(text) {
 		return text
 	}
 	return hidden

@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"sync"
+
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/miwnode/miwnode/internal/base/stateversion"
@@ -117,18 +119,21 @@ const (
 	CloseCrashed = fsmpb.EndReason_END_REASON_CRASHED
 )
 
-// opOneof describes the field Command.op, which has one case for each Op.
-var opOneof = (&Command{}).ProtoReflect().Descriptor().Oneofs().ByName("op")
+// opOneof describes the field Command.op, which has one case for each Op. It decodes the
+// descriptors of all messages, which a process without a node does not need.
+var opOneof = sync.OnceValue(func() protoreflect.OneofDescriptor {
+	return (&Command{}).ProtoReflect().Descriptor().Oneofs().ByName("op")
+})
 
 // opFields maps the name of each Op to its case in opOneof.
-var opFields = func() map[protoreflect.FullName]protoreflect.FieldDescriptor {
+var opFields = sync.OnceValue(func() map[protoreflect.FullName]protoreflect.FieldDescriptor {
 	fields := map[protoreflect.FullName]protoreflect.FieldDescriptor{}
-	for i := range opOneof.Fields().Len() {
-		field := opOneof.Fields().Get(i)
+	for i := range opOneof().Fields().Len() {
+		field := opOneof().Fields().Get(i)
 		fields[field.Message().FullName()] = field
 	}
 	return fields
-}()
+})
 
 // NewCommand wraps op in a Command. The caller sets the sequence number and the idempotency
 // key. A nil op yields an invalid command.
@@ -144,7 +149,7 @@ func NewCommand(op Op) *Command {
 		return &Command{}
 	}
 	c, m := &Command{}, op.ProtoReflect()
-	c.ProtoReflect().Set(opFields[m.Descriptor().FullName()], protoreflect.ValueOfMessage(m))
+	c.ProtoReflect().Set(opFields()[m.Descriptor().FullName()], protoreflect.ValueOfMessage(m))
 	return c
 }
 
@@ -161,7 +166,7 @@ func OpOf(c *Command) Op {
 		return nil
 	}
 	m := c.ProtoReflect()
-	return m.Get(m.WhichOneof(opOneof)).Message().Interface().(Op)
+	return m.Get(m.WhichOneof(opOneof())).Message().Interface().(Op)
 }
 
 // CommandNeeds is like [Needs] but also covers the fields of c itself.

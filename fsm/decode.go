@@ -234,7 +234,7 @@ func decodeOp(n protowire.Number, r reader) (*Command, error) {
 	case 81:
 		return decodeRecordRuns(r)
 	}
-	if field := opOneof.Fields().ByNumber(n); field != nil {
+	if field := opOneof().Fields().ByNumber(n); field != nil {
 		return decodeByReflection(field, r)
 	}
 	r.unknown(n, protowire.BytesType, "Command")

@@ -2,9 +2,10 @@ package schedule
 
 import (
 	"errors"
-	"regexp"
 	"strings"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 )
 
 // days is the set of dates on which an expression is due. In its bit sets, bit N stands for the
@@ -34,7 +35,7 @@ func (d *days) has(day int, weekday time.Weekday, length int) bool {
 	return byMonthDay || byWeekday
 }
 
-var relativeWeekday = regexp.MustCompile(`^(sun|mon|tue|wed|thu|fri|sat|\d+)(l|#\d+)$`)
+var relativeWeekday = lazyregexp.New(`^(sun|mon|tue|wed|thu|fri|sat|\d+)(l|#\d+)$`)
 
 // addRelative adds an item of a field if it is L, or a weekday with # or L.
 func (d *days) addRelative(field int, item string) (added bool, err error) {
@@ -46,7 +47,7 @@ func (d *days) addRelative(field int, item string) (added bool, err error) {
 	if field != weekdayField {
 		return false, nil
 	}
-	m := relativeWeekday.FindStringSubmatch(item)
+	m := relativeWeekday().FindStringSubmatch(item)
 	if m == nil {
 		return false, nil
 	}

@@ -5,12 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/robfig/cron/v3"
+
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 )
 
 // The positions of the fields.
@@ -37,8 +38,8 @@ var cronFields = [...]struct {
 
 var (
 	// listItem excludes what the library would misread, such as an empty item or "*-5".
-	listItem = regexp.MustCompile(`^(\*|\?|[[:alnum:]]+(-[[:alnum:]]+)?)(/\d{1,4})?$`)
-	toSunday = regexp.MustCompile(`(?i)^(?:(\w+)-(?:0*7|sun)|(0*7))(?:/(\d+))?$`)
+	listItem = lazyregexp.New(`^(\*|\?|[[:alnum:]]+(-[[:alnum:]]+)?)(/\d{1,4})?$`)
+	toSunday = lazyregexp.New(`(?i)^(?:(\w+)-(?:0*7|sun)|(0*7))(?:/(\d+))?$`)
 	weekdays = map[string]int{"sun": 0, "mon": 1, "tue": 2, "wed": 3, "thu": 4, "fri": 5, "sat": 6}
 )
 
@@ -80,7 +81,7 @@ func (e *Expression) parseFields(words []string) error {
 
 // parseItem returns the values that an item of a field's list stands for, as bits.
 func parseItem(field int, item string) (set uint64, ok bool) {
-	if !listItem.MatchString(item) {
+	if !listItem().MatchString(item) {
 		return 0, false
 	}
 	if field == weekdayField {
@@ -97,7 +98,7 @@ func parseItem(field int, item string) (set uint64, ok bool) {
 // withSundayAsZero rewrites a day of the week that is 7, or a range that ends with it, as a
 // list of days from 0 to 6. The library accepts only those.
 func withSundayAsZero(item string) string {
-	m := toSunday.FindStringSubmatch(item)
+	m := toSunday().FindStringSubmatch(item)
 	if m == nil || strings.HasPrefix(strings.ToLower(item), "sun-sun") {
 		return item
 	}

@@ -4,12 +4,12 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/asynclog"
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 	"github.com/miwnode/miwnode/internal/config/duration"
 )
 
@@ -97,7 +97,7 @@ func (b *Builder) boolean(name string) bool {
 }
 
 // nextLabel matches the start of a second label within the value of the first.
-var nextLabel = regexp.MustCompile(`[, ][\w./-]+=`)
+var nextLabel = lazyregexp.New(`[, ][\w./-]+=`)
 
 func (b *Builder) labels(name string) map[string]string {
 	labels := map[string]string{}
@@ -110,7 +110,7 @@ func (b *Builder) labels(name string) map[string]string {
 		if _, twice := labels[k]; twice {
 			b.Errorf(name, "sets %q twice", k)
 		}
-		if nextLabel.MatchString(v) {
+		if nextLabel().MatchString(v) {
 			b.Notef(name, "sets the one label %q to %.60q: to set several, repeat --label, or use commas in MIW_LABEL", k, v)
 		}
 		labels[k] = v

@@ -1,11 +1,11 @@
 package settings
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/miwnode/miwnode/internal/app/service"
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 )
 
 // NewEmbeddedBuilder returns a Builder for a program that embeds a node, with the settings
@@ -39,7 +39,7 @@ func (b *Builder) Warnings(c service.Config) []string {
 	return all
 }
 
-var flagName = regexp.MustCompile(`(?m)(^| )--[a-z-]+`)
+var flagName = lazyregexp.New(`(?m)(^| )--[a-z-]+`)
 
 // WithoutFlags returns an error whose message has variables in place of the flags in err.
 func WithoutFlags(err error) error { return flaglessError{err} }
@@ -50,7 +50,7 @@ func (e flaglessError) Error() string { return replaceFlags(e.error.Error()) }
 func (e flaglessError) Unwrap() error { return e.error }
 
 func replaceFlags(text string) string {
-	return flagName.ReplaceAllStringFunc(text, func(match string) string {
+	return flagName().ReplaceAllStringFunc(text, func(match string) string {
 		space, name, _ := strings.Cut(match, "--")
 		if name != "config" && !slices.ContainsFunc(All, func(s Setting) bool { return s.Name == name }) {
 			return match

@@ -2,18 +2,18 @@ package settings
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 	"github.com/miwnode/miwnode/internal/base/userpath"
 )
 
 // Unlike a shell, docker run --env-file and kubectl --from-env-file keep the quotes and the
 // trailing comment of a value. systemd's EnvironmentFile keeps the comment.
 var (
-	quoted          = regexp.MustCompile(`^\s*(".*"|'.*')\s*(#.*)?$`)
-	possibleComment = regexp.MustCompile(`\s#`)
-	comment         = regexp.MustCompile(`[ \t]+#[ \t].*`) // in "a, #b, c", the last host still counts
+	quoted          = lazyregexp.New(`^\s*(".*"|'.*')\s*(#.*)?$`)
+	possibleComment = lazyregexp.New(`\s#`)
+	comment         = lazyregexp.New(`[ \t]+#[ \t].*`) // in "a, #b, c", the last host still counts
 )
 
 const envFileAdvice = "in an env file, write values without quotes, and comments on lines of their own"
@@ -21,7 +21,7 @@ const envFileAdvice = "in an env file, write values without quotes, and comments
 // fromEnv parses the value of the setting's variable.
 func (s Setting) fromEnv(value string) Value {
 	r := Value{Origin: s.Env()}
-	switch rest := comment.ReplaceAllString(value, ""); {
+	switch rest := comment().ReplaceAllString(value, ""); {
 	case s.Kind == KindLines: // commands have their own syntax
 	case s.Name == "join" && rest != value && len(splitEnv(s.Kind, rest)) > 0:
 		value, r.notes = rest, []string{r.Origin + " has a comment, which is ignored: " + envFileAdvice}
@@ -38,9 +38,9 @@ func envFileNotes(variable, value string) []string {
 	var what string
 	isDataDir := variable == "MIW_DATA_DIR"
 	switch {
-	case quoted.MatchString(value):
+	case quoted().MatchString(value):
 		what = "the quotes"
-	case possibleComment.MatchString(value):
+	case possibleComment().MatchString(value):
 		what = "the text after #"
 	case isDataDir && value != strings.TrimSpace(value):
 		what = "the white space"

@@ -6,7 +6,6 @@ import (
 	"io"
 	"maps"
 	"os"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +14,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 	"github.com/miwnode/miwnode/internal/config/userfile"
 	"github.com/miwnode/miwnode/node"
 )
@@ -219,7 +219,7 @@ func (r *Value) splitAddresses() {
 	}
 }
 
-var unexpanded = regexp.MustCompile(`^~|\$[{\w]`)
+var unexpanded = lazyregexp.New(`^~|\$[{\w]`)
 
 // expandPaths replaces ~ with the home directory.
 func (r *Value) expandPaths(lookupEnv func(string) (string, bool)) error {
@@ -229,7 +229,7 @@ func (r *Value) expandPaths(lookupEnv func(string) (string, bool)) error {
 		if err != nil {
 			return fmt.Errorf("%s is %q: %w", r.Origin, value, err)
 		}
-		if note == "" && path == value && unexpanded.MatchString(path) {
+		if note == "" && path == value && unexpanded().MatchString(path) {
 			note = "the path is used as it is, because variables and ~user are not expanded"
 		}
 		if note != "" {

@@ -7,11 +7,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"runtime"
 	"slices"
 	"strings"
 
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 	"github.com/miwnode/miwnode/internal/base/userpath"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
 	"github.com/miwnode/miwnode/node"
@@ -82,15 +82,15 @@ func hasCluster(dataDir string) bool {
 var (
 	// otherVariable matches the variables that are not settings. A node inherits them from a
 	// command that starts it, or shares them with clients, deployment files and tests.
-	otherVariable = regexp.MustCompile(`^MIW_(KEY|TOKEN|SLOT|ADDR|RUN|DUE|HEARTBEAT_FILE|WORKER_ID|GUARD_ROLE|CRON_(MISSED|TIMEOUT|JITTER|RETRIES|RETRY_DELAY|RETRY_LOST)|` +
+	otherVariable = lazyregexp.New(`^MIW_(KEY|TOKEN|SLOT|ADDR|RUN|DUE|HEARTBEAT_FILE|WORKER_ID|GUARD_ROLE|CRON_(MISSED|TIMEOUT|JITTER|RETRIES|RETRY_DELAY|RETRY_LOST)|` +
 		`TIMEOUT|WATCH|IMAGE|SOAK|SIM_LOG|TORTURE(_LIFE)?|TEST_\w+)$`)
 	// serviceLink matches the NAME=VALUE entries that Kubernetes and Docker set for a service.
-	serviceLink = regexp.MustCompile(`^\w+_((SERVICE_(HOST|PORT\w*)|PORT_\d+_(TCP|UDP|SCTP)\w*|ENV_[^=]+)=|PORT=(tcp|udp|sctp)://|NAME=/)`)
+	serviceLink = lazyregexp.New(`^\w+_((SERVICE_(HOST|PORT\w*)|PORT_\d+_(TCP|UDP|SCTP)\w*|ENV_[^=]+)=|PORT=(tcp|udp|sctp)://|NAME=/)`)
 
 	// These match a name without separators.
-	variablePrefix = regexp.MustCompile(`^(MIW|MWI|IMW)(NODE)?(CLUSTER)?`)
-	variableSuffix = regexp.MustCompile(`(ADDRS?|ADDRESS(ES)?|HOSTS?|NODES|PEERS|URLS?|LIST|FILE|PATH)$`)
-	separators     = regexp.MustCompile(`[^A-Z0-9]`)
+	variablePrefix = lazyregexp.New(`^(MIW|MWI|IMW)(NODE)?(CLUSTER)?`)
+	variableSuffix = lazyregexp.New(`(ADDRS?|ADDRESS(ES)?|HOSTS?|NODES|PEERS|URLS?|LIST|FILE|PATH)$`)
+	separators     = lazyregexp.New(`[^A-Z0-9]`)
 )
 
 // synonyms are names, without prefix and separators, that are likely guesses for a variable.
@@ -107,12 +107,12 @@ func classifyVariable(name, value string) (meant string, unknown bool) {
 	for _, s := range All {
 		known = append(known, s.Env())
 	}
-	plain := separators.ReplaceAllString(strings.ToUpper(name), "")
-	if !variablePrefix.MatchString(plain) || slices.Contains(known, name) || otherVariable.MatchString(name) || serviceLink.MatchString(name+"="+value) {
+	plain := separators().ReplaceAllString(strings.ToUpper(name), "")
+	if !variablePrefix().MatchString(plain) || slices.Contains(known, name) || otherVariable().MatchString(name) || serviceLink().MatchString(name+"="+value) {
 		return "", false
 	}
-	plain = variablePrefix.ReplaceAllString(plain, "")
-	for _, word := range []string{plain, variableSuffix.ReplaceAllString(plain, "")} {
+	plain = variablePrefix().ReplaceAllString(plain, "")
+	for _, word := range []string{plain, variableSuffix().ReplaceAllString(plain, "")} {
 		meant = synonyms[word]
 		best := min(len(word)/3, 2) + 1 // a short name tolerates fewer edits
 		for _, k := range known {

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"regexp"
 	"strconv"
 	"strings"
 
 	"github.com/miwnode/miwnode/internal/app/service"
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
 	"github.com/miwnode/miwnode/node"
 )
@@ -85,7 +85,7 @@ var fieldNames = map[string]string{
 	"Listen": "api", "TLSCert": "tls-cert", "TLSKey": "tls-key", "TLS": "tls-cert",
 }
 
-var fieldName = regexp.MustCompile(`\b[A-Z][A-Za-z]+\b`)
+var fieldName = lazyregexp.New(`\b[A-Z][A-Za-z]+\b`)
 
 // AddFieldErrors records the errors in err, with field names replaced by setting names.
 // The first field is the subject of an error and is named by the origin of its value. An
@@ -100,7 +100,7 @@ func (b *Builder) AddFieldErrors(err error) {
 			continue
 		}
 		subject, fromSettings := "", false
-		text := fieldName.ReplaceAllStringFunc(e.Error(), func(word string) string {
+		text := fieldName().ReplaceAllStringFunc(e.Error(), func(word string) string {
 			name, ok := fieldNames[word]
 			if !ok {
 				return word

@@ -4,9 +4,10 @@ package duration
 import (
 	"errors"
 	"math"
-	"regexp"
 	"strings"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 )
 
 // The errors of Parse do not repeat the input. They complete a message such as
@@ -23,9 +24,9 @@ const (
 )
 
 var (
-	bareNumber = regexp.MustCompile(`^[-+]?` + number + `$`)
-	wellFormed = regexp.MustCompile(`^[-+]?(` + number + unit + `)+$`)
-	term       = regexp.MustCompile(number + unit)
+	bareNumber = lazyregexp.New(`^[-+]?` + number + `$`)
+	wellFormed = lazyregexp.New(`^[-+]?(` + number + unit + `)+$`)
+	term       = lazyregexp.New(number + unit)
 )
 
 // Parse is time.ParseDuration with one more unit: d, a day of 24 hours, as in "1d12h".
@@ -33,15 +34,15 @@ func Parse(s string) (time.Duration, error) {
 	if d, err := time.ParseDuration(s); err == nil {
 		return d, nil
 	}
-	if bareNumber.MatchString(s) {
+	if bareNumber().MatchString(s) {
 		return 0, errNoUnit
 	}
-	if !wellFormed.MatchString(s) {
+	if !wellFormed().MatchString(s) {
 		return 0, errSyntax
 	}
 	var sum time.Duration
 	for rest := strings.TrimLeft(s, "-+"); rest != ""; {
-		text := term.FindString(rest)
+		text := term().FindString(rest)
 		rest = rest[len(text):]
 		factor := time.Duration(1)
 		if days, ok := strings.CutSuffix(text, "d"); ok {

@@ -5,10 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 )
 
 // checkJSON returns an error unless text is a sequence of JSON values.
@@ -53,7 +54,7 @@ func parseJSON(text string) ([]*yaml.Node, error) {
 		case nil:
 			n.Tag, n.Value = "!!null", "null"
 		}
-		if count := strings.Count(n.Value, "\uFFFD"); count > 0 && count > len(replacementChar.FindAllString(raw, -1)) {
+		if count := strings.Count(n.Value, "\uFFFD"); count > 0 && count > len(replacementChar().FindAllString(raw, -1)) {
 			return nil, fmt.Errorf(`line %d: a \u escape is half of a surrogate pair, which is not a character`, line)
 		}
 		parent.Content = append(parent.Content, n)
@@ -61,4 +62,4 @@ func parseJSON(text string) ([]*yaml.Node, error) {
 }
 
 // replacementChar matches U+FFFD as written. The decoder also produces it for a lone surrogate.
-var replacementChar = regexp.MustCompile(`\x{FFFD}|\\u(?i:fffd)`)
+var replacementChar = lazyregexp.New(`\x{FFFD}|\\u(?i:fffd)`)

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"strings"
 	"unicode"
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 	"github.com/miwnode/miwnode/internal/config/userfile"
 )
 
@@ -49,7 +49,7 @@ func parseDocuments(text string) ([]*yaml.Node, error) {
 		return parseJSON(text)
 	}
 	docs, err := parseYAML(text)
-	if errors.Is(err, errNotYAML) && jsonStart.MatchString(text) {
+	if errors.Is(err, errNotYAML) && jsonStart().MatchString(text) {
 		return nil, fmt.Errorf("is not valid JSON: %w%s", jsonErr, syntaxHint(text))
 	}
 	return docs, err
@@ -58,9 +58,9 @@ func parseDocuments(text string) ([]*yaml.Node, error) {
 var (
 	errNotYAML = errors.New("is not valid YAML")
 
-	jsonStart = regexp.MustCompile(`^\s*\{\s*["/]`)
+	jsonStart = lazyregexp.New(`^\s*\{\s*["/]`)
 	// versionDirective captures what follows the version, up to the start of the document.
-	versionDirective = regexp.MustCompile(`(?m)^%YAML[ \t]+1\.\d+((?:[ \t].*)?\n(?:(?:%.*|[ \t]*(?:#.*)?)\n)*---)`)
+	versionDirective = lazyregexp.New(`(?m)^%YAML[ \t]+1\.\d+((?:[ \t].*)?\n(?:(?:%.*|[ \t]*(?:#.*)?)\n)*---)`)
 )
 
 // longSlash is the parser's spelling of the escape \/.
@@ -71,7 +71,7 @@ func parseYAML(text string) (docs []*yaml.Node, err error) {
 	e := &expander{done: map[*yaml.Node]int{}, slashes: strings.Contains(text, `\/`) && !strings.Contains(text, longSlash)}
 	source := text
 	if strings.Contains(source, "%YAML") {
-		source = versionDirective.ReplaceAllString(source, "%YAML 1.1$1")
+		source = versionDirective().ReplaceAllString(source, "%YAML 1.1$1")
 	}
 	if e.slashes {
 		source = strings.NewReplacer(`\\`, `\\`, `\/`, longSlash).Replace(source)
@@ -109,7 +109,7 @@ func syntaxHint(text string) string {
 		{"is a Markdown fence: remove it", func(line string) bool { return strings.HasPrefix(line, "```") }},
 		{"is a // comment, which neither JSON nor YAML has: remove it", func(line string) bool { return strings.HasPrefix(strings.TrimSpace(line), "//") }},
 		{"has a no-break space: use a plain one", func(line string) bool { return strings.Contains(line, "\u00a0") }},
-		{"is indented with a tab: use spaces", func(line string) bool { return strings.HasPrefix(line, "\t") && !jsonStart.MatchString(text) }},
+		{"is indented with a tab: use spaces", func(line string) bool { return strings.HasPrefix(line, "\t") && !jsonStart().MatchString(text) }},
 	} {
 		if n := firstLine(text, cause.found); n > 0 {
 			return fmt.Sprintf(" (line %d %s)", n, cause.hint)

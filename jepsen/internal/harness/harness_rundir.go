@@ -6,10 +6,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
 )
@@ -102,7 +102,7 @@ func removeStaleRuns(parent string) (notices []string) {
 	return notices
 }
 
-var namespaceName = regexp.MustCompile(`^miw(\d+)-\S+`)
+var namespaceName = lazyregexp.New(`^miw(\d+)-\S+`)
 
 // deadNamespaces returns the namespaces whose creator has exited.
 func deadNamespaces() (dead []string) {
@@ -111,7 +111,7 @@ func deadNamespaces() (dead []string) {
 	}
 	out, _ := exec.Command("ip", "netns", "list").Output() // without ip there are none
 	for line := range strings.Lines(string(out)) {
-		if m := namespaceName.FindStringSubmatch(line); m != nil {
+		if m := namespaceName().FindStringSubmatch(line); m != nil {
 			if pid, _ := strconv.Atoi(m[1]); sysproc.Gone(pid) {
 				dead = append(dead, m[0])
 			}

@@ -6,11 +6,11 @@ import (
 	"html/template"
 	"io"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 	"github.com/miwnode/miwnode/internal/dashboard"
 )
 
@@ -219,12 +219,12 @@ func (h *History) facts() []fact {
 
 // anInstant matches a time in a violation message. The page links only times that follow one
 // of these words.
-var anInstant = regexp.MustCompile(`\b(?:at|from|until|since) ((?:\d+h)?(?:\d+m)?\d+(?:\.\d+)?(?:ms|µs|s))\b`)
+var anInstant = lazyregexp.New(`\b(?:at|from|until|since) ((?:\d+h)?(?:\d+m)?\d+(?:\.\d+)?(?:ms|µs|s))\b`)
 
 // instants splits text into passages at the times in it.
 func instants(text string) (all []passage) {
 	from := 0
-	for _, m := range anInstant.FindAllStringSubmatchIndex(text, -1) {
+	for _, m := range anInstant().FindAllStringSubmatchIndex(text, -1) {
 		d, err := time.ParseDuration(text[m[2]:m[3]])
 		if err != nil {
 			continue

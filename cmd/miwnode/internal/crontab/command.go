@@ -1,9 +1,10 @@
 package crontab
 
 import (
-	"regexp"
 	"strings"
 	"unicode"
+
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 )
 
 // cutInput splits the text after the time fields at the first %. In the input, each further % is
@@ -34,11 +35,11 @@ func cutInput(text string) (command, input string) {
 var (
 	// extraField matches a day of week after a field of seconds, a year, or the rest of a
 	// duration. It is narrower than timeField, so that it does not match names of programs.
-	extraField = regexp.MustCompile(`^(?i:(([*?]|(\d+|sun|mon|tue|wed|thu|fri|sat)L?|(?-i:L))([-,/#]|$))+|(\d+[dhms])+)$`)
+	extraField = lazyregexp.New(`^(?i:(([*?]|(\d+|sun|mon|tue|wed|thu|fri|sat)L?|(?-i:L))([-,/#]|$))+|(\d+[dhms])+)$`)
 	// cutOff matches a command that ends in a format of date, a URL or a substitution.
-	cutOff = regexp.MustCompile(`\bdate\b.*\+\S*$|://\S*$|\$\([^)]*$`)
+	cutOff = lazyregexp.New(`\bdate\b.*\+\S*$|://\S*$|\$\([^)]*$`)
 	// closedQuotes matches a command in which every quote is closed.
-	closedQuotes = regexp.MustCompile(`^([^'"\\]|\\.|'[^']*'|"([^"\\]|\\.)*")*$`)
+	closedQuotes = lazyregexp.New(`^([^'"\\]|\\.|'[^']*'|"([^"\\]|\\.)*")*$`)
 )
 
 // checkCommand reports whether the command of e can be run. text is the command with its input.
@@ -47,7 +48,7 @@ func (p *parser) checkCommand(e Entry, text string) bool {
 	switch {
 	case first == "" || first[0] == '#':
 		p.errorf(p.line, "the entry has no command: write one after the time fields")
-	case extraField.MatchString(first):
+	case extraField().MatchString(first):
 		p.errorf(p.line, "the command begins with %.20q, which looks like part of the time: an entry has five time fields, without seconds or year, or one duration such as @every 1m30s", first)
 	case first == "root" && args != "":
 		p.errorf(p.line, "%s", UserColumn(first))
@@ -61,7 +62,7 @@ func (p *parser) checkCommand(e Entry, text string) bool {
 		if strings.Contains(e.Command, `\\`) {
 			p.notef(p.line, `the shell gets \\ unchanged, as under cronie, whereas Debian's cron removes one backslash: check the command, or move it to a script`)
 		}
-		if e.Input != "" && (cutOff.MatchString(e.Command) || !closedQuotes.MatchString(e.Command)) {
+		if e.Input != "" && (cutOff().MatchString(e.Command) || !closedQuotes().MatchString(e.Command)) {
 			p.notef(p.line, `the command ends at the first %%, and the rest is its standard input: write \%% for a percent sign`)
 		}
 		return true
@@ -78,10 +79,10 @@ func UserColumn(user string) string {
 // more follows it.
 func (e Entry) Program() (program string, hasArgs bool) {
 	program, args := cutField(e.Command)
-	if !plainWord.MatchString(program) {
+	if !plainWord().MatchString(program) {
 		return "", false
 	}
 	return program, args != ""
 }
 
-var plainWord = regexp.MustCompile(`^[\w./:@-]+$`)
+var plainWord = lazyregexp.New(`^[\w./:@-]+$`)

@@ -7,12 +7,12 @@ package crontab
 
 import (
 	"context"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
 
 	"github.com/miwnode/miwnode/internal/app/schedule"
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 )
 
 // Entry is a line of a crontab that runs a command.
@@ -89,7 +89,7 @@ func (p *parser) parseLine(line string) {
 		p.errorf(p.line, "the line is longer than %d KiB: move the command to a script", maxLine>>10)
 	default:
 		line = strings.TrimRight(line, "\r"+blanks)
-		if m := assignment.FindStringSubmatch(line); m != nil {
+		if m := assignment().FindStringSubmatch(line); m != nil {
 			p.variable(m[1]+m[2]+m[3], m[4])
 		} else {
 			p.entry(line)
@@ -159,13 +159,13 @@ func cutField(s string) (field, rest string) {
 }
 
 // timeField matches what any dialect of cron would take for a time field.
-var timeField = regexp.MustCompile(`^(?i:([*?~]|\d+[LW]?|LW?|H|(sun|mon|tue|wed|thu|fri|sat|jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*)[-,/#~]*)+$`)
+var timeField = lazyregexp.New(`^(?i:([*?~]|\d+[LW]?|LW?|H|(sun|mon|tue|wed|thu|fri|sat|jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*)[-,/#~]*)+$`)
 
 // checkTime refuses the time fields for which the expression parser has no helpful message.
 func (p *parser) checkTime(fields []string) bool {
 	first, all := fields[0], strings.Join(fields, " ")
 	foreign := strings.IndexFunc(all, func(r rune) bool { return r > unicode.MaxASCII || unicode.IsControl(r) })
-	wrong := slices.IndexFunc(fields, func(f string) bool { return !timeField.MatchString(f) })
+	wrong := slices.IndexFunc(fields, func(f string) bool { return !timeField().MatchString(f) })
 	switch {
 	case foreign >= 0 && (wrong < 0 || len(strings.Join(fields[:wrong+1], " ")) > foreign):
 		p.errorf(p.line, "the time fields contain %#U: use plain ASCII spaces, digits and signs", []rune(all[foreign:])[0])

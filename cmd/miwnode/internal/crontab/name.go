@@ -3,11 +3,11 @@ package crontab
 import (
 	"crypto/sha256"
 	"fmt"
-	"regexp"
 	"strings"
 	"unicode"
 
 	"github.com/miwnode/miwnode/internal/app/schedule"
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 )
 
 // pendingName is a name comment that waits for its entry.
@@ -17,11 +17,11 @@ type pendingName struct {
 	disabled int // the line of an entry after it that is commented out, or 0
 }
 
-var nameComment = regexp.MustCompile(`^[#\s]*((?i)name)\s*:(.*)$`)
+var nameComment = lazyregexp.New(`^[#\s]*((?i)name)\s*:(.*)$`)
 
 // comment handles the text after a #.
 func (p *parser) comment(text string) {
-	m := nameComment.FindStringSubmatch(text)
+	m := nameComment().FindStringSubmatch(text)
 	if m == nil {
 		if fields, rest := cutTime(strings.TrimLeft(text, "#"+blanks)); rest != "" && isTime(fields) {
 			p.name.disabled = p.line
@@ -67,14 +67,14 @@ func (p *parser) dropName() {
 
 // programName captures the file name of a command's program, after any variables and cd. It
 // matches only words whose end is certain, so it never captures part of a value or an argument.
-var programName = regexp.MustCompile(`^(?:\w+=(?:[\w./:,@+=-]*|'[^']*'|"[^"\\$` + "`" + `]*")[ \t]+|cd[ \t]+[\w./~$-]+[ \t]*(?:&&|;)[ \t]*)*` +
+var programName = lazyregexp.New(`^(?:\w+=(?:[\w./:,@+=-]*|'[^']*'|"[^"\\$` + "`" + `]*")[ \t]+|cd[ \t]+[\w./~$-]+[ \t]*(?:&&|;)[ \t]*)*` +
 	`(?:[\w./~${}-]*/)?(\w[\w.-]{0,39})(?:[ \t;&|<>%]|$)`)
 
 // derivedName names an entry after its program and a hash of its time fields and command, so
 // that the name depends on no other line. Records are stored under it, so it must never change.
 func derivedName(expression, command string) string {
 	program := "job"
-	if m := programName.FindStringSubmatch(command); m != nil {
+	if m := programName().FindStringSubmatch(command); m != nil {
 		program = m[1]
 	}
 	sum := sha256.Sum256([]byte(expression + "\n" + command))

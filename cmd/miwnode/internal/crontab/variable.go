@@ -3,23 +3,23 @@ package crontab
 import (
 	"cmp"
 	"errors"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/miwnode/miwnode/internal/app/schedule"
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 	"github.com/miwnode/miwnode/internal/config/duration"
 )
 
 var (
 	// assignment captures a name, which is bare or in either kind of quotes, and a value.
-	assignment = regexp.MustCompile(`^(?:([A-Za-z_][\w.-]*)|"([^"=]+)"|'([^'=]+)')[ \t]*=[ \t]*(.*)$`)
+	assignment = lazyregexp.New(`^(?:([A-Za-z_][\w.-]*)|"([^"=]+)"|'([^'=]+)')[ \t]*=[ \t]*(.*)$`)
 
-	expansion       = regexp.MustCompile(`\$(\{\w+\}|[A-Z_]{2,}\b|\()|(^|:)~/`)
-	trailingComment = regexp.MustCompile(`[ \t]#`)
-	trailingEntry   = regexp.MustCompile(`^\S+[ \t]+(@[a-z]+|([\d*][\d*,/-]*[ \t]+){3}\S+[ \t]+\S+)[ \t]+\S`)
+	expansion       = lazyregexp.New(`\$(\{\w+\}|[A-Z_]{2,}\b|\()|(^|:)~/`)
+	trailingComment = lazyregexp.New(`[ \t]#`)
+	trailingEntry   = lazyregexp.New(`^\S+[ \t]+(@[a-z]+|([\d*][\d*,/-]*[ \t]+){3}\S+[ \t]+\S+)[ \t]+\S`)
 )
 
 // OptionPrefix begins the names of the options that cron does not have.
@@ -37,12 +37,12 @@ func (p *parser) variable(name, value string) {
 			return
 		}
 		value = inner
-	} else if trailingEntry.MatchString(value) {
+	} else if trailingEntry().MatchString(value) {
 		p.errorf(p.line, "the line sets %.60q and seems to continue with an entry: put the entry on its own line, or quote the value", name)
 		return
-	} else if trailingComment.MatchString(value) {
+	} else if trailingComment().MatchString(value) {
 		p.notef(p.line, "the # and the text after it are part of the value of %.60q: put a comment on its own line, or quote the value", name)
-	} else if expansion.MatchString(value) {
+	} else if expansion().MatchString(value) {
 		p.notef(p.line, "as in cron, the value of %.60q is not expanded: write it out, or quote it if it is meant literally", name)
 	}
 	if err := p.setOption(name, value); err != nil {
