@@ -23,6 +23,7 @@ from ._errors import (
     UnavailableError,
 )
 from ._fork import Origin, disconnect_in_children
+from ._time import format_duration
 
 JSON = dict[str, Any]
 
@@ -114,6 +115,18 @@ class Exchange:
             except Error as e:
                 e._retry_after = _retry_after(response)
                 raise
+
+    def post(
+        self, path: str, body: str, token: str | None, node_timeout: float,
+        timeout: float,
+    ) -> JSON:
+        """Run a POST for which the node has node_timeout."""
+        mark = "&" if "?" in path else "?"
+        return self.run(
+            "POST", f"{path}{mark}timeout={format_duration(node_timeout)}",
+            body.encode(),
+            {"Content-Type": "application/json", **authorization(token)},
+            timeout)
 
     def _round_trip(
         self, conn: HTTPConnection, method: str, target: str, body: bytes,
@@ -252,17 +265,23 @@ def _decode(addr: Address, response: HTTPResponse, raw: bytes) -> JSON:
         body: JSON = json.loads(raw)
         if response.status < 300 and isinstance(body["revision"], int):
             return body
-        code, message = body["error"]["code"], body["error"]["message"]
+        error = node_error(addr, response.status, body)
     except (ValueError, LookupError, TypeError, RecursionError):
-        code = None
+        error = _foreign_error(addr, response, raw)
+    raise error
+
+
+def node_error(addr: Address, status: int, body: JSON) -> Error:
+    """Return the error in body, or raise LookupError or TypeError."""
+    code, message = body["error"]["code"], body["error"]["message"]
     if not code or not isinstance(code, str):
-        raise _foreign_error(addr, response, raw)
-    if code in _TRANSIENT or response.status in (502, 503):
-        raise UnavailableError(f"{addr.text}: {message} ({code})")
+        raise TypeError("the error has no code")
+    if code in _TRANSIENT or status in (502, 503):
+        return UnavailableError(f"{addr.text}: {message} ({code})")
     if code in ("lease_held", "wait_timeout"):
-        raise LeaseHeldError(message)
+        return LeaseHeldError(message)
     if code == "session_expired":
-        raise SessionLostError(f"the session was lost: {message}")
+        return SessionLostError(f"the session was lost: {message}")
     if code in ("unauthenticated", "permission_denied"):
-        raise AuthError(code, message)
-    raise APIError(code, message)
+        return AuthError(code, message)
+    return APIError(code, message)

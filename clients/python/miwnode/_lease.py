@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable
-from contextlib import suppress
 
 from ._checkpoints import Checkpoints
 from ._counter import Counter
 from ._errors import LeaseLostError, StalledError
 from ._fork import Origin
 from ._time import deadline_after, now
+from ._wakeup import Wakeup
 
 
 class Lease:
@@ -39,16 +38,15 @@ class Lease:
         self.token = token
         self.workload = workload
         self.slot = 0
+        self._revision = 0  # a keep-alive from before it may lack the grant
+        self._renewable = True
         self._sequence = 0  # of the last checkpoint that was sent
         self._deadline = deadline
         self._stop_budget = stop_budget
         self._origin = Origin()
         self._lost = ""  # why it is invalid; never cleared
         self._stop = False  # never cleared
-        # Locked until _stop is set. Unlike an Event, a signal handler can
-        # release it while its own thread waits.
-        self._wake = threading.Lock()
-        self._wake.acquire()
+        self._wake = Wakeup()  # set with _stop
         self._beaten = False  # since the stall watch last looked
         self._stalled = False
         self._load = Counter()
@@ -140,7 +138,7 @@ class Lease:
         while not self.should_stop and now() < deadline:
             # After a suspend, the session's thread ends this wait.
             until = min(deadline, self._deadline - self._stop_budget)
-            if self._wake.acquire(timeout=max(0, until - now())):
+            if self._wake.wait(max(0, until - now())):
                 self._ask_to_stop()  # wakes the next waiter
         return self.should_stop
 
@@ -157,10 +155,16 @@ class Lease:
             raise
 
     def _release(self) -> None:
-        self._lose("it was released")
-        if not self._origin.forked:
-            self._released = True
+        if self._origin.forked:
+            self._lose("it was released")
+        else:
+            self._vacate()
             self._on_release()
+
+    def _vacate(self) -> None:
+        """Record that no work runs under the lease."""
+        self._lose("it was released")
+        self._released = True
 
     def _lose(self, reason: str) -> None:
         self._lost = self._lost or reason
@@ -170,10 +174,10 @@ class Lease:
         if not self._stop:
             self._stop = True
             self._on_stop()
-        with suppress(RuntimeError):  # it is unlocked already
-            self._wake.release()
+            self._on_stop = lambda: None  # it may refer to this lease
+        self._wake.set()
 
     def _extend(self, deadline: float) -> None:
         # Reading the properties first makes a deadline that has passed final.
-        if not self.should_stop or self.valid:
+        if self._renewable and (not self.should_stop or self.valid):
             self._deadline = max(self._deadline, deadline)

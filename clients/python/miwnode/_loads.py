@@ -9,9 +9,9 @@ from logging import DEBUG
 from ._errors import Error
 from ._failure import log
 from ._groups import group_path
-from ._http import JSON, Exchange, authorization
+from ._http import JSON, Exchange
 from ._lease import Lease
-from ._time import format_duration, now
+from ._time import now
 from ._transport import Transport
 
 _INTERVAL = 10.0
@@ -72,14 +72,10 @@ class LoadSampler:
     ) -> None:
         # Transport.call would repeat it during an outage, and let its outcome
         # change the node and the pace of the keep-alives.
-        path = group_path(self._group, "/loads")
-        mark = "&" if "?" in path else "?"
-        headers = {"Content-Type": "application/json"}
-        headers.update(authorization(self._transport.config.token))
         try:
-            response = exchange.run(
-                "POST", f"{path}{mark}timeout={format_duration(_TIMEOUT)}",
-                json.dumps(body).encode(), headers, _TIMEOUT + 1)
+            response = exchange.post(
+                group_path(self._group, "/loads"), json.dumps(body),
+                self._transport.config.token, _TIMEOUT, _TIMEOUT + 1)
         except Error as e:
             log(DEBUG, "cannot report the loads of %r: %s", self._group, e)
             return

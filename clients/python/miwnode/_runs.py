@@ -38,7 +38,7 @@ class Runs:
 
     def step(self) -> None:
         """Start runs and releases, and wait briefly for more to do."""
-        for lease in self._session.leases.values():
+        for lease in self._session.leases.copy().values():
             # The run of a revoked grant keeps the next one waiting.
             if lease.key not in self._by_key and not lease._returned:
                 self._start(Run(lease, self._stalls, self._on_finish))

@@ -6,7 +6,6 @@ import math
 import os
 import sys
 import threading
-import time
 import traceback
 from collections.abc import Callable
 from contextlib import suppress
@@ -17,8 +16,10 @@ from ._failure import MAX_FAILURE, log
 from ._lease import Lease
 from ._session import Session
 from ._time import check_seconds, now
+from ._wakeup import Wakeup
 
 _MIN_TIMEOUT = 0.1
+_MAX_INTERVAL = 1.0  # between two looks at the work
 _STUCK_AFTER = 1.0  # how long stalled work may take to stop
 _STUCK_RETRY = 10.0  # the pause after a report that has failed
 _MAX_FRAMES = 50
@@ -53,8 +54,8 @@ def thread_stack() -> Stack:
 class StallWatcher:
     """Watches all the work of an open session from one thread.
 
-    A timeout of 0 watches nothing. It takes no lock, so a signal handler may
-    release a lease.
+    timeout applies to work that has none of its own, and 0 watches nothing.
+    It waits for no lock, so a signal handler may release a lease.
     """
 
     def __init__(self, session: Session, timeout: float) -> None:
@@ -62,21 +63,33 @@ class StallWatcher:
         self._timeout = timeout
         self._watches: set[Watch] = set()
         self._reporting = False
+        self._running = threading.Lock()  # held by the thread
+        self._interval = _MAX_INTERVAL
+        self._wakeup = Wakeup()  # for a watch that needs a shorter interval
         if timeout:
             session.threads.start(self._run)
 
-    def watch(self, lease: Lease, stack: Stack) -> Watch:
-        watch = Watch(self._session, lease, self._timeout, stack)
-        if self._timeout:
+    def watch(self, lease: Lease, stack: Stack, timeout: float = 0) -> Watch:
+        watch = Watch(self._session, lease, timeout or self._timeout, stack)
+        if timeout and not self._running.locked():
+            self._session.threads.start(self._run)
+        if timeout or self._timeout:
             self._watches.add(watch)
+            if watch.interval < self._interval:
+                self._wakeup.set()
         return watch
 
     def _run(self) -> None:
-        interval, last = min(self._timeout / 20, 1), now()
+        if not self._running.acquire(blocking=False):
+            return
+        last = now()
         with suppress(ClosedError, SessionLostError):
             while True:
+                self._interval = _MAX_INTERVAL  # a watch after the copy wakes
                 watches = self._watches.copy()
-                time.sleep(interval)
+                self._interval = interval = min(
+                    (w.interval for w in watches), default=_MAX_INTERVAL)
+                self._wakeup.wait(interval)
                 self._session.check()
                 before, last = last, now()
                 for watch in watches:
@@ -107,6 +120,7 @@ class Watch:
         self, session: Session, lease: Lease, timeout: float, stack: Stack,
     ) -> None:
         self.report_at = math.inf  # when to report the work as stuck
+        self.interval = min(timeout / 20, _MAX_INTERVAL)
         self._session = session
         self._lease = lease
         self._timeout = timeout

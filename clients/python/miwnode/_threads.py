@@ -10,6 +10,8 @@ from ._errors import UnavailableError
 from ._fork import before_thread_exit
 
 _IDLE_TIMEOUT = 5.0  # longer than the time between keep-alives
+# Beyond this many idle threads, those that a burst of calls has left end soon.
+_MAX_IDLE, _SURPLUS_TIMEOUT = 8, 0.25
 
 _Job = Callable[[], None]
 
@@ -49,8 +51,10 @@ class Threads:
         before_thread_exit()
 
     def _next_job(self, inbox: queue.SimpleQueue[_Job]) -> _Job | None:
+        surplus = len(self._idle) > _MAX_IDLE
         try:
-            return inbox.get(timeout=_IDLE_TIMEOUT)
+            return inbox.get(
+                timeout=_SURPLUS_TIMEOUT if surplus else _IDLE_TIMEOUT)
         except queue.Empty:
             try:
                 self._idle.remove(inbox)

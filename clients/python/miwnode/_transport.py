@@ -38,8 +38,8 @@ _POOL_ATTEMPTS = 3  # in quick succession, to get past a pool's hung node
 _POOL_RECOVERY = 30.0  # how long a pool is assumed to have that node
 
 _MAX_MOVE_PAUSE = 600.0  # between two moves while every node is crowded
-# A watch takes a thread and a connection, so only this many sessions have one.
-_MAX_MEMBER_WATCHES, _MAX_LEASE_WATCHES = 64, 16
+# A watch takes a thread and a connection, so only this many members have one.
+_MAX_MEMBER_WATCHES = 64
 
 
 @dataclass
@@ -82,7 +82,6 @@ class Transport:
         self.repeat_after = 0.0  # a cluster with many sessions asks for it
         self.late_until = 0.0  # in the future while a keep-alive is late
         self.member_watches = threading.Semaphore(_MAX_MEMBER_WATCHES)
-        self.lease_watches = threading.Semaphore(_MAX_LEASE_WATCHES)
         self.threads = Threads()
         self._stay_until = self._move_pause = 0.0
 

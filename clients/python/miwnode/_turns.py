@@ -7,6 +7,7 @@ from collections.abc import Callable, Hashable
 from itertools import islice
 
 from ._time import next_poll, now
+from ._wakeup import Wakeup
 
 
 class Turns:
@@ -17,11 +18,9 @@ class Turns:
     """
 
     def __init__(self) -> None:
-        # Ctrl-C can interrupt Condition.__enter__ with the lock taken, so the
-        # with statements name the lock itself.
-        self._lock = threading.RLock()
-        self._changed = threading.Condition(self._lock)
+        self._lock = threading.RLock()  # a signal handler may call leave
         self._queues: dict[Hashable, dict[object, int]] = {}  # with limits
+        self._waiting: dict[object, Wakeup] = {}  # by ticket
 
     def wait(
         self, key: Hashable, ticket: object, deadline: float,
@@ -29,32 +28,49 @@ class Turns:
     ) -> bool:
         """Queue ticket, and report whether its turn came in time.
 
-        The caller must call leave, whatever the outcome.
+        The caller must call leave, whatever the outcome. Until then, ticket
+        keeps its place for another call.
         """
         with self._lock:
             queue = self._queues.setdefault(key, {})
             queue[ticket] = limit
-            while not _admitted(queue, ticket) and now() < deadline:
+            if ticket in _admitted(queue):
+                return True
+            if now() >= deadline:
+                return False
+            wakeup = self._waiting[ticket] = Wakeup()
+        try:
+            while now() < deadline:
                 check()
-                self._changed.wait(next_poll(deadline))
-            return _admitted(queue, ticket)
+                wakeup.wait(next_poll(deadline))
+                with self._lock:
+                    if ticket in _admitted(queue):
+                        return True
+            return False
+        finally:
+            del self._waiting[ticket]
 
     def leave(self, key: Hashable, ticket: object) -> None:
         with self._lock:
-            queue = self._queues.get(key, {})
+            queue = self._queues.get(key)
+            if queue is None:
+                return
             queue.pop(ticket, None)
             if not queue:
                 self._queues.pop(key, None)
-            self._changed.notify_all()
+            for other in _admitted(queue):
+                if wakeup := self._waiting.get(other):
+                    wakeup.set()
 
 
-def _admitted(queue: dict[object, int], ticket: object) -> bool:
-    """Report whether ticket is within its limit and those of all before it."""
-    allowed = queue[ticket]
-    # It is a copy because a signal handler may call leave.
-    first = list(islice(queue.items(), allowed))
-    for position, (other, limit) in enumerate(first):
+def _admitted(queue: dict[object, int]) -> list[object]:
+    """Return the tickets within their limits and those of all before them."""
+    tickets: list[object] = []
+    # These are copies because a signal handler may call leave.
+    allowed = sum(islice(queue.values(), 1))
+    for ticket, limit in list(islice(queue.items(), allowed)):
         allowed = min(allowed, limit)
-        if other is ticket:
-            return position < allowed
-    return False
+        if len(tickets) >= allowed:
+            break
+        tickets.append(ticket)
+    return tickets

@@ -40,7 +40,7 @@ class Watch:
         self.renewed = threading.Event()  # set after each keep-alive
         self._transport = transport
         self._slots = (
-            transport.member_watches if member else transport.lease_watches)
+            transport.member_watches if member else threading.Semaphore())
         self._revision = revision
         self._renew = renew
         self._started = False

@@ -16,14 +16,26 @@ def response(status, body="", header="Content-Type: application/json"):
     return f"HTTP/1.0 {status} X\r\n{header}\r\n\r\n{body}".encode()
 
 
+def lose(_, forward):
+    """Lose the response. The node is not told when the client hangs up."""
+    forward()
+    return HANG
+
+
 class Relay(http.server.BaseHTTPRequestHandler):
-    """Forwards a request, unless the server's fault gives a response."""
+    """Forwards a request, unless the server's fault gives a response.
+
+    The fault can also give a function, which gets the request's body and a
+    function that forwards it, and returns the response.
+    """
 
     def do_POST(self):
         body = self.rfile.read(int(self.headers["Content-Length"]))
         self.server.requests.append((self.path, json.loads(body or "{}")))
         with contextlib.suppress(OSError):
             reply = self.server.fault(self.path) or self.forward(body)
+            if callable(reply):
+                reply = reply(body.decode(), lambda: self.forward(body))
             if reply is HANG:
                 self.server.hanging.append(self.path)
                 self.rfile.read()

@@ -6,17 +6,14 @@ from unittest import mock
 from miwnode import UnavailableError
 from miwnode._fork import Origin
 from miwnode._session import Session
+from miwnode._shared import Hold, SharedSession
 from miwnode._time import now
 from miwnode._transport import Response
 
 from .cluster import PATIENCE, background, eventually
 
 
-class ResponseTest(unittest.TestCase):
-    def setUp(self):
-        transport = mock.Mock(origin=Origin())
-        self.session = Session(transport, "name", 60, lambda: None)
-
+class ResponseCase(unittest.TestCase):
     def respond(self, revision, states, trusted_for="100s", **fields):
         leases = [
             {"key": "g/a", "token": token, "state": state, "workload": "a"}
@@ -25,6 +22,12 @@ class ResponseTest(unittest.TestCase):
             "revision": revision, "trusted_for": trusted_for, "leases": leases,
             **fields,
         }, now()))
+
+
+class ResponseTest(ResponseCase):
+    def setUp(self):
+        transport = mock.Mock(origin=Origin())
+        self.session = Session(transport, "name", 60, lambda: None)
 
     def test_does_not_revive_a_grant(self):
         self.respond(5, {4: "held"})
@@ -49,18 +52,6 @@ class ResponseTest(unittest.TestCase):
         self.assertFalse(held.should_stop)
         self.assertFalse(revoked.valid)
 
-    def test_does_not_refute_an_acquire(self):
-        self.respond(5, {})
-        lease = background(
-            self.session.confirm, {"token": 8, "revision": 8},
-            now() + PATIENCE)
-        self.assertTrue(self.session._renew_now.wait(PATIENCE))
-        with mock.patch.object(self.session, "check") as check:
-            self.respond(6, {})
-            eventually("it has looked again", lambda: check.call_count > 1)
-        self.respond(9, {8: "held"})
-        self.assertTrue(lease.result(PATIENCE).valid)
-
     def test_changes_apply_to_the_last_list(self):
         self.respond(5, {2: "held", 3: "held", 4: "held"}, leases_revision=4)
         kept, ended, revoked = self.session.leases.values()
@@ -77,17 +68,60 @@ class ResponseTest(unittest.TestCase):
         self.assertFalse(kept.valid)
         self.assertEqual(self.session._list_revision, 0)
 
-    def test_inherited_validity(self):
-        inherit = self.session.inherit
-        grant = {"key": "k", "token": 8, "revision": 8, "inherit": True}
+
+class AcquireTest(ResponseCase):
+    def setUp(self):
+        self.session = SharedSession(
+            mock.Mock(origin=Origin()), mock.Mock(), "name", 60, lambda: None)
+
+    def hold(self, inherits=0):
+        hold = Hold(str(now()), "g/a", lambda: None, print, now() + inherits)
+        self.session.admit(hold)
+        return hold
+
+    def grant(self, token, revision=0):
+        return {
+            "key": "g/a", "token": token, "revision": revision or token,
+            "inherit": True}
+
+    def test_does_not_refute_an_acquire(self):
         self.respond(5, {})
-        self.assertIsNone(inherit({**grant, "inherit": False}, now() + 40))
-        self.assertIsNone(inherit(grant, now() + 29))
-        lease = inherit(grant, now() + 40)
-        self.assertTrue(self.session._renew_now.is_set())
+        check = mock.Mock()
+        lease = background(
+            self.session.confirm, self.hold(), self.grant(8),
+            now() + PATIENCE, check)
+        self.assertTrue(self.session._renew_now.wait(PATIENCE))
+        self.respond(6, {})
+        check.reset_mock()
+        eventually("it has looked again", lambda: check.call_count > 1)
+        self.respond(9, {8: "held"})
+        self.assertTrue(lease.result(PATIENCE).valid)
+
+    def test_inherited_validity(self):
+        inherit, grant = self.session.inherit, self.grant(8)
+        self.respond(5, {})
+        self.assertIsNone(inherit(self.hold(40), {**grant, "inherit": False}))
+        self.assertIsNone(inherit(self.hold(29), grant))
+        lease = inherit(self.hold(40), grant)
+        self.assertTrue(self.session._renew_now.wait(0))
         self.respond(7, {}, "900s")
         self.assertTrue(0 < lease.remaining <= 40, lease.remaining)
         self.respond(8, {8: "held"})
         self.assertGreater(lease.remaining, 40)
         self.respond(9, {})
-        self.assertIsNone(inherit(grant, now() + 40))
+        self.assertIsNone(inherit(self.hold(40), grant))
+
+    def test_grants_arrive_in_any_order(self):
+        self.respond(5, {})
+        late, early = (
+            self.session.inherit(self.hold(40), self.grant(token))
+            for token in (9, 7))
+        self.respond(8, {})
+        self.assertEqual((late.valid, early.valid), (True, False))
+
+    def test_keep_alive_overtakes_the_response(self):
+        held, revoked = self.hold(40), self.hold(40)
+        self.respond(9, {7: "held", 8: "revoking"})
+        self.assertGreater(
+            self.session.inherit(held, self.grant(7)).remaining, 40)
+        self.assertIsNone(self.session.inherit(revoked, self.grant(8)))

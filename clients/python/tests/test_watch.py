@@ -63,7 +63,7 @@ class RequestTest(RelayCase):
 
 # No watch that hangs ends by itself within SOON.
 @mock.patch("miwnode._watch._MAX_WAIT", 20)
-@mock.patch("miwnode._session._SHORT_LOCK", 0.1)
+@mock.patch("miwnode._shared._SHORT_LOCK", 0.1)
 class WatchTest(RelayCase):
     def revoke(self, lease):
         self.node.call(
@@ -162,21 +162,33 @@ class WatchTest(RelayCase):
             self.wait_watches(0)
             self.relay.fault = lambda path: None
 
-    @mock.patch("miwnode._transport._MAX_LEASE_WATCHES", 2)
+    @mock.patch("miwnode._transport._MAX_MEMBER_WATCHES", 2)
     def test_watches_are_limited_and_end_with_their_sessions(self):
         self.hang_watches()
         client = self.client()
-        first, _ = client.acquire("first"), client.acquire("second")
+        client.put_group(self.key, [])
+        first, _ = (client.join(self.key, print) for _ in range(2))
         self.wait_watches(2)
-        client.acquire("third").wait(0.5)
+        client.join(self.key, print).wait(0.5)
         self.wait_watches(2)
-        first.release()
+        first.leave()
         eventually("the third has one", lambda: self.relay.count("/watch") > 2)
         client.close()
         self.wait_watches(0)
         for _ in range(2):  # their threads are done
             self.assertTrue(
-                client._local()[0].lease_watches.acquire(timeout=SOON))
+                client._local()[0].member_watches.acquire(timeout=SOON))
+
+    def test_leases_share_a_watch_that_ends_with_their_session(self):
+        self.hang_watches()
+        client = self.client()
+        leases = [client.acquire(f"{self.key}{i}") for i in range(20)]
+        self.wait_watches(1)
+        leases[-1].wait(0.5)
+        for lease in leases:
+            lease.release()
+        self.wait_watches(0)
+        self.assertEqual(self.relay.count("/watch"), 1)
 
     def test_fork_keeps_the_watch_and_exit_does_not_wait(self):
         self.hang_watches()
@@ -186,7 +198,7 @@ class WatchTest(RelayCase):
                 import logging, select
                 logging.disable()
                 miwnode._session.Session._drop_watches = lambda _: None
-                miwnode._session._SHORT_LOCK = 0
+                miwnode._shared._SHORT_LOCK = 0
                 miwnode._watch._MAX_WAIT = 20
                 lease = client.acquire(str(os.getpid()))
                 select.select([0], [], [])

@@ -8,12 +8,43 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TypeVar
+from weakref import WeakValueDictionary
 
+from .._batch import Item
 from .._checkpoints import MAX_CALLS
 from .._client import Client
 from .._errors import ClosedError
+from .._time import now
 
 T = TypeVar("T")
+
+
+class _Mailbox:
+    """Brings callbacks from other threads to a loop."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._callbacks: deque[Callable[[], object]] = deque()
+        self._waking = False
+
+    def post(self, callback: Callable[[], object]) -> None:
+        """Run callback in the loop. Any thread may call it."""
+        self._callbacks.append(callback)
+        # A wakeup for each callback would fill the pipe through which the loop
+        # also receives signals.
+        if not self._waking:
+            self._waking = True
+            with suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self._run_callbacks)
+
+    def _run_callbacks(self) -> None:
+        self._waking = False
+        while self._callbacks:
+            self._loop.call_soon(self._callbacks.popleft())
+
+
+_mailboxes: WeakValueDictionary[asyncio.AbstractEventLoop, _Mailbox] = (
+    WeakValueDictionary())
 
 
 class Bridge:
@@ -24,8 +55,9 @@ class Bridge:
         self._client = client
         self._threads = client._local()[0].threads
         self._cancelled = False
-        self._callbacks: deque[Callable[[], object]] = deque()
-        self._waking = False
+        mailbox = _mailboxes.get(self.loop) or _mailboxes.setdefault(
+            self.loop, _Mailbox(self.loop))
+        self.post = mailbox.post
         self._calls = asyncio.Semaphore(MAX_CALLS)  # of call_apart
 
     def check(self) -> None:
@@ -33,45 +65,42 @@ class Bridge:
         self._client._check()
         self._check_cancelled()
 
+    def cancel(self) -> None:
+        """Make check fail."""
+        self._cancelled = True
+
     def _check_cancelled(self) -> None:
         if self._cancelled or self.loop.is_closed():
             raise ClosedError("the call was cancelled, or its loop closed")
 
-    def post(self, callback: Callable[[], object]) -> None:
-        """Run callback in the loop. Any thread may call it."""
-        self._callbacks.append(callback)
-        # A wakeup for each callback would fill the pipe through which the loop
-        # also receives signals.
-        if not self._waking:
-            self._waking = True
-            with suppress(RuntimeError):  # the loop is closed
-                self.loop.call_soon_threadsafe(self._run_callbacks)
+    async def wait(self, item: Item) -> None:
+        """Wait until a batch has served item, or until its deadline."""
+        done = self.loop.create_future()
 
-    def _run_callbacks(self) -> None:
-        self._waking = False
-        while self._callbacks:
-            self.loop.call_soon(self._callbacks.popleft())
+        def wake() -> None:
+            if not done.done():
+                done.set_result(None)
 
-    async def call(
-        self, function: Callable[[], T],
-        undo: Callable[[T], None] = lambda _: None,
-    ) -> T:
+        item.on_done = lambda: self.post(wake)
+        if not item.done:
+            timer = self.loop.call_later(item.deadline - now(), wake)
+            try:
+                await done
+            finally:
+                timer.cancel()
+
+    async def call(self, function: Callable[[], T]) -> T:
         """Call function in a thread.
 
-        A cancellation makes check fail, and waits for function. If that
-        succeeds all the same, undo gets its result.
+        A cancellation makes check fail, and waits for function.
         """
         job, done, result = self._prepare(function)
         self._threads.start(job)
         try:
             await done.wait()
         except asyncio.CancelledError:
-            self._cancelled = True
-            try:
-                await wait_to_end(done)
-            finally:
-                if done.is_set() and not result.exception():
-                    await self.clean_up(lambda: undo(result.result()))
+            self.cancel()
+            await wait_to_end(done)
             raise
         return result.result()
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 
 from .. import _client, _lease
+from .._acquire import Acquisition
 from .._config import Path
 from .._errors import LeaseHeldError
 from .._time import now
@@ -57,13 +58,12 @@ class Client:
         bridge, stack = Bridge(self._client), task_stack()
         began = now()
         while True:
-            lease = await bridge.call(
-                lambda: self._client._acquire(
-                    key, timeout, min_hold, stall_timeout, limit, stack,
-                    bridge.check),
-                undo=_lease.Lease.release)
+            acquisition = Acquisition(
+                self._client._local()[1], key, timeout, min_hold,
+                stall_timeout, limit, stack, bridge.check)
+            lease = await _acquire(acquisition, bridge)
             if lease.valid:
-                return Lease(lease, bridge)
+                return Lease(lease, bridge, acquisition)
             await bridge.clean_up(lease.release)  # lost in a busy loop
             if timeout is not None:
                 timeout, began = max(0, began + timeout - now()), now()
@@ -123,3 +123,19 @@ class Client:
 
     async def __aexit__(self, *exc_info: object) -> None:
         await self.close()
+
+
+async def _acquire(acquisition: Acquisition, bridge: Bridge) -> _lease.Lease:
+    """Run an acquisition, in a thread unless a batch completes it."""
+    try:
+        if item := acquisition.start():
+            await bridge.wait(item)
+            if lease := acquisition.poll():
+                return lease
+        return await bridge.call(acquisition.wait)
+    except BaseException as e:
+        bridge.cancel()
+        # A coroutine that is destroyed cannot wait: the session gives up.
+        if not (acquisition.ended or isinstance(e, GeneratorExit)):
+            await bridge.clean_up(acquisition.abandon)
+        raise

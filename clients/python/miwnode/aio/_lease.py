@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 from .. import _lease
+from .._acquire import Acquisition
 from .._errors import LeaseLostError
 from .._stall import Stack, thread_stack
 from ._bridge import Bridge
@@ -18,7 +19,10 @@ from ._scope import CancelScope, current_task
 class Lease:
     """Like miwnode.Lease, but the methods that block are coroutines."""
 
-    def __init__(self, lease: _lease.Lease, bridge: Bridge) -> None:
+    def __init__(
+        self, lease: _lease.Lease, bridge: Bridge,
+        acquisition: Acquisition | None = None,
+    ) -> None:
         self.key = lease.key
         self.token = lease.token
         self.workload = lease.workload
@@ -27,6 +31,7 @@ class Lease:
         self._lease = lease
         self._origin = lease._origin
         self._bridge = bridge
+        self._acquisition = acquisition  # None if a group has granted it
         self._stopped = bridge.loop.create_future()
         self._task = asyncio.current_task()  # the one that does the work
         self._cancel_work: Callable[[], object] = lambda: None
@@ -98,6 +103,15 @@ class Lease:
             return
         if asyncio.current_task() is self._task:  # it knows that it must stop
             self._cancel_work = lambda: None
+        acquisition = self._acquisition
+        if acquisition and (item := acquisition.start_release()):
+            try:
+                await self._bridge.wait(item)
+            except asyncio.CancelledError:
+                await self._bridge.clean_up(self._lease.release)
+                raise
+            if acquisition.poll_release():
+                return
         await self._bridge.clean_up(self._lease.release)
 
     def _is_lost(self) -> bool:
