@@ -131,7 +131,7 @@ class Acquisition:
     def poll_release(self) -> bool:
         """Finish the release if the batch has done it, and report that."""
         session, item = self._session, self._hold.release
-        if not (session and item and item.body) or session.close_early:
+        if not (session and item and item.body) or session.closes_on_leave():
             return False
         self._end(0)
         return True

@@ -12,9 +12,11 @@ has given up, a failed release, and a lost lease that is never released.
 
 from __future__ import annotations
 
+import atexit
 import math
 import sys
 import time
+import weakref
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -37,6 +39,8 @@ _SHORT_LOCK = 1.0  # a lease that is held for less opens no watch
 _IDLE = 1.0  # how long a session stays open without a Hold
 _LOOKUP_DELAY = 0.1  # keep-alives of a busy session often overtake responses
 _MAX_SETTLERS = 8  # more would crowd out the keep-alives
+
+_unclosed: set[weakref.ref[SharedSession]] = set()
 
 
 @dataclass(eq=False)
@@ -94,7 +98,8 @@ class SharedSession(Session):
         self._retired = False  # it admits no Hold
         # Closing it is the surest end of a stray, and the process may be
         # about to exit. The last Hold that leaves therefore closes it.
-        self.close_early = False
+        self._close_early = False
+        _unclosed.add(weakref.ref(self, _unclosed.discard))
 
     def admit(self, hold: Hold) -> bool:
         """Add hold, or return False if it needs another session."""
@@ -106,14 +111,29 @@ class SharedSession(Session):
 
     def retire(self) -> None:
         """Admit no more, so that the session closes. It does not block."""
-        self._retired = self.close_early = True
+        self._retired = self._close_early = True
         self._renew_now.set()
 
     def _close_if_unused(self, wait: float) -> None:
         if not self._holds:
-            self._retired = self.close_early = True
+            self._retired = self._close_early = True
             if not self._holds:  # admit may have come between
                 self.close(wait)
+
+    def closes_on_leave(self) -> bool:
+        """Report whether the next Hold that leaves must close the session."""
+        return self._close_early and len(self._holds) <= 1
+
+    def close_at_exit(self, deadline: float) -> None:
+        """Close it if it is unused, even if a thread has begun to."""
+        if not self._origin.forked and now() < self.valid_until:
+            self.retire()
+            if not self._holds:
+                self._close(deadline - now())
+
+    def _close(self, timeout: float) -> None:
+        super()._close(timeout)
+        _unclosed.discard(weakref.ref(self))
 
     def expire(self) -> None:
         """Record that a request has found the session ended."""
@@ -202,14 +222,14 @@ class SharedSession(Session):
         self._holds.pop(hold.name, None)
         self._batcher.leave(hold)
         if lease and not lease._returned:
-            self.close_early = True
+            self._close_early = True
             self._renew_now.set()  # it finds the stray
         elif hold.uncertain:
-            self.close_early = True
+            self._close_early = True
             if hold.acquire:
                 hold.acquire.deadline = 0
                 hold.acquire.on_done = self._renew_now.set
-        if self.close_early:
+        if self._close_early:
             self._close_if_unused(max(0, deadline - now()))
         if hold.uncertain:
             self._await_settled(hold.key, deadline)
@@ -362,3 +382,12 @@ class SharedSession(Session):
                 hold.overdue = True
                 return bool(hold.lease and hold.lease.token != stray.token)
         return False  # if it remains, the next keep-alive lists it again
+
+
+@atexit.register
+def _close_unused() -> None:
+    """Keep the cluster from reporting a clean exit as an expired session."""
+    deadline = now() + GRACE
+    for ref in _unclosed.copy():
+        if session := ref():
+            session.close_at_exit(deadline)

@@ -104,6 +104,31 @@ class SessionTest(SharedCase):
             eventually(
                 "it is closed", lambda: self.closed_sessions() >= count, SOON)
 
+    def test_exit_closes_an_idle_session(self):
+        for prelude, last in itertools.product(
+                ("", GEVENT), ("", "client.close()")):
+            self.relay.requests.clear()
+            child = self.python(self.relay.url, f"""
+                client.acquire("{self.key}").release()
+                {last}
+            """, prelude)
+            self.assertEqual(child.wait(PATIENCE), 0)
+            self.assertTrue(self.closed_sessions())
+
+    def test_exit_closes_no_session_of_a_lease_or_a_parent(self):
+        child = self.python(self.relay.url, f"""
+            import warnings
+            warnings.simplefilter("ignore")
+            miwnode._shared._IDLE = 600
+            client.acquire("{self.key}").release()
+            if not os.fork():
+                sys.exit()
+            os.wait()
+            client.acquire("{self.key}")
+        """)
+        self.assertEqual(child.wait(PATIENCE), 0)
+        self.assertEqual(self.closed_sessions(), 0)
+
     @mock.patch("miwnode._shared._IDLE", 0)
     @mock.patch("miwnode._time.POLL", 0.001)
     def test_session_does_not_close_under_a_new_lease(self):
@@ -118,7 +143,7 @@ class SessionTest(SharedCase):
         with self.client(self.node.socket).lease(self.key):
             self.assertIsNone(client.try_acquire(self.key))
         self.assertRaises(miwnode.APIError, client.acquire, "miw/x")
-        self.assertFalse(client._local()[1].session.close_early)
+        self.assertFalse(client._local()[1].session._close_early)
 
     def test_revoked_lease(self):
         client = self.start(ttl=5)
@@ -362,6 +387,20 @@ class BatchTest(SharedCase):
         threads = threading.active_count()
         with mock.patch("miwnode._batch.HEDGE_AFTER", PATIENCE):
             self.run_async(test)
+
+    def test_release_needs_no_thread_after_a_cancellation(self):
+        async def test(client):
+            with self.assertRaises(asyncio.TimeoutError):
+                await asyncio.wait_for(client.acquire(f"{self.key}-held"), 0.3)
+            lease = await client.acquire(self.key)
+            with mock.patch.object(lease._bridge, "clean_up") as in_thread:
+                await lease.release()
+            in_thread.assert_not_called()
+            self.assertEqual(self.node.lease(self.key), {})
+
+        with self.client(self.node.socket).lease(f"{self.key}-held"):
+            with mock.patch("miwnode._batch.HEDGE_AFTER", PATIENCE):
+                self.run_async(test)
 
     def test_calls_need_no_sender(self):
         client = self.start()
