@@ -49,11 +49,15 @@ func (t *model) countGrant(l *modelLease, lost bool) {
 	if t.version < 16 || !strings.HasPrefix(l.holder, "runner-spread-") {
 		return
 	}
+	minAge := time.Second
+	if lost && t.ending != nil {
+		minAge += time.Duration(t.ending.open.TtlMs) * time.Millisecond
+	}
 	for _, w := range t.queues[l.key] {
 		if time.Duration(t.stamp-l.at).Abs() >= 10*time.Minute {
 			t.seen["a long grant ends the turns"] = t.seen["a long grant ends the turns"] || w.passedOver >= 4
 			w.passedOver = 0
-		} else if t.spreads(w) && time.Duration(t.stamp-t.sessions[w.session].at).Abs() >= time.Second {
+		} else if t.spreads(w) && time.Duration(t.stamp-t.sessions[w.session].at).Abs() >= minAge {
 			w.passedOver += map[bool]int{true: 4, false: 1}[lost]
 		}
 	}

@@ -260,8 +260,12 @@ func (t *model) run(op fsm.Op) *modelResult {
 			}
 		}
 		l.failed = op.Failure != ""
+		if op.SessionLost {
+			t.ending = t.sessions[op.SessionId]
+		}
 		t.countGrant(l, l.failed || op.SessionLost)
 		t.giveUp(l)
+		t.ending = nil
 		return modelDone
 	case *fsm.Transfer:
 		return t.transfer(op)

@@ -36,7 +36,7 @@ type waitRule uint8
 
 const (
 	neverWait      waitRule = iota
-	waitIfStarting          // a session has ended, as they all do when the whole cluster restarts
+	waitIfStarting          // a session has ended or is lost, as they all are after a restart or a lost quorum
 	alwaysWait              // no grant has ended
 )
 
@@ -114,6 +114,10 @@ func (s *State) countGrant(l *Lease, lost bool) {
 		return
 	}
 	short := time.Duration(s.stamp-l.AcquiredAt).Abs() < stableGrant
+	minAge := startingTime
+	if lost && s.ending != nil { // after an outage, keys pass through dead sessions for up to a TTL
+		minAge += s.ending.TTL
+	}
 	q := s.queue(l.Key)
 	q.waiters = slices.Clone(q.waiters)
 	for i, w := range q.waiters {
@@ -121,7 +125,7 @@ func (s *State) countGrant(l *Lease, lost bool) {
 		switch sess, live := s.sessions.Get(w.SessionID); {
 		case !short:
 			next.passedOver = 0
-		case !live || !s.spreads(sess, w) || s.starting(sess): // a restart of all nodes passes keys through dead sessions
+		case !live || !s.spreads(sess, w) || s.age(sess) < minAge:
 		case lost:
 			next.passedOver += orderlyEndsPerTurn
 		default:
@@ -185,13 +189,11 @@ func (s *State) spreadSingleton(key string, h handover) {
 // waitsForReplicas reports whether a singleton stays free instead of going to sess, because a replica
 // with less work may be about to ask for it.
 func (s *State) waitsForReplicas(sess *Session, rule waitRule) bool {
-	applies := rule == alwaysWait || rule == waitIfStarting && s.starting(sess)
+	applies := rule == alwaysWait || rule == waitIfStarting && s.age(sess) < startingTime
 	return applies && sess.load() > 0 && s.knowsOtherNode(sess.NodeID)
 }
 
-func (s *State) starting(sess *Session) bool {
-	return time.Duration(s.stamp-sess.At).Abs() < startingTime
-}
+func (s *State) age(sess *Session) time.Duration { return time.Duration(s.stamp - sess.At).Abs() }
 
 // KnowsOtherNode reports whether a node with another ID is a member or has a session.
 func (v *View) KnowsOtherNode(nodeID string) bool { return v.knowsOtherNode(nodeID) }

@@ -221,3 +221,38 @@ func TestSpread_OrderlyEndsAddUp(t *testing.T) {
 	}
 	l.wantOwner("k", "healthy")
 }
+
+// After an outage, the last dead session has collected the keys by the time that it ends.
+func TestSpread_FirstToReturnGetsNoTurn(t *testing.T) {
+	for name, end := range map[string]fsm.Op{
+		"crash":  &fsm.CloseSession{SessionId: "dead", Reason: fsm.CloseCrashed},
+		"closed": &fsm.CloseSession{SessionId: "dead", Reason: fsm.CloseClosed},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := spreadLog(t, 16, "dead", "first")
+			for _, key := range []string{"k1", "k2"} {
+				l.ask(key, "dead", "dead", "first")
+			}
+			l.stamp += 5 * second
+			l.open("second")
+			l.ask("k1", "second")
+			l.ask("k2", "second")
+			l.done(end)
+			l.wantOwner("k1", "first")
+			l.wantOwner("k2", "second")
+		})
+	}
+}
+
+func TestSpread_ReleaseOfALostSessionWaitsForStartingReplicas(t *testing.T) {
+	l := spreadLog(t, 16, "lost")
+	l.ask("k", "lost")
+	l.open("first")
+	l.busy("first", "x")
+	l.ask("k", "first")
+	l.done(&fsm.Release{Key: "k", SessionId: "lost", Token: l.token("k"), SessionLost: true})
+	l.wantOwner("k", "")
+	l.open("second")
+	l.ask("k", "second")
+	l.wantOwner("k", "second")
+}

@@ -3,6 +3,7 @@ package session_test
 import (
 	"context"
 	"errors"
+	"maps"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -46,6 +47,45 @@ func TestRunRegistry_ReleasesUnclaimedGrant(t *testing.T) {
 		}
 		if took, ok := fakecluster.Eventually(time.Minute, func() bool { _, held := n.Machine.View().Lease("w"); return !held }); !ok || took > 1100*time.Millisecond {
 			t.Errorf("given back after %v, want 1s", took)
+		}
+	})
+}
+
+// The holder's own release has timed out in a long outage, so the node's must say that the session was lost.
+func TestRunRegistry_ReleaseReportsALostSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := fakecluster.New(t, 3)
+		n := c.Nodes[1]
+		id := n.OpenSession()
+		n.Must(&fsm.Acquire{Key: "before", SessionId: id, Holder: "h"})
+		drop := n.Service.Runs.Claim("during", "h")
+		n.Must(&fsm.Acquire{Key: "during", SessionId: id, Holder: "h"})
+		time.Sleep(2 * time.Second)
+		c.Depose(c.Nodes[0])
+		<-n.Service.Manager.Ending(id)
+		drop()
+		time.Sleep(2500 * time.Millisecond)
+		c.Elect(0)
+		time.Sleep(5 * time.Second)
+
+		c.Mu.Lock()
+		defer c.Mu.Unlock()
+		lost := map[string]bool{}
+		for _, entry := range c.Log {
+			batch, err := fsm.DecodeBatch(entry.Data)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, proposal := range batch.Proposals {
+				for _, command := range proposal.Commands {
+					if release := command.GetRelease(); release != nil {
+						lost[release.Key] = release.SessionLost
+					}
+				}
+			}
+		}
+		if want := map[string]bool{"before": false, "during": true}; !maps.Equal(lost, want) {
+			t.Errorf("the releases have session_lost %v, want %v", lost, want)
 		}
 	})
 }
