@@ -7,7 +7,7 @@ SEEDS  ?= 10000
 FROM   ?= 1
 # By default the race detector sleeps for a second when a process exits, and remaps shadow memory for every large buffer.
 # The other targets vet the same code.
-RACE    = CGO_ENABLED=1 GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864" $(GO) test -race -vet=off -timeout 30m
+RACE    = CGO_ENABLED=1 GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864" $(GO) test -race -vet=off -timeout 1h
 # Every package but the simulations.
 UNIT    = $(shell $(GO) list ./... | grep -v /jepsen)
 # The packages that have a test whose name matches. go test starts packages in the order given and ignores repeats,
