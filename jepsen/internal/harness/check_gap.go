@@ -223,10 +223,11 @@ func (g *Gap) bound(b Bounds) (from, most time.Duration, ok bool) {
 	if g.Led > 0 {
 		most += b.Election
 	}
+	// A dead planner names no successor, however the old run ended.
+	placeable := max(g.Old.Stop, g.Unplanned)
 	if k.name == kindHandOver {
-		// A partitioned or paused node cannot hand over, and a dead planner names no
-		// successor.
-		return max(g.Old.Stop, g.Unplanned), most, g.Cause == nil || g.Cause.Fault == faultRestart || g.Cause.Fault == faultStop
+		// A partitioned or paused node cannot hand over.
+		return placeable, most, g.Cause == nil || g.Cause.Fault == faultRestart || g.Cause.Fault == faultStop
 	}
 	if g.Cause == nil || len(g.Cause.Nodes) > 1 {
 		return 0, 0, false
@@ -236,9 +237,9 @@ func (g *Gap) bound(b Bounds) (from, most time.Duration, ok bool) {
 	}
 	switch k.name {
 	case kindCrash:
-		return g.Old.Stop, most, true
+		return placeable, most, true
 	case kindRestart:
-		return max(g.Old.Stop, g.Cause.To), most, g.Cause.To != Never
+		return max(placeable, g.Cause.To), most, g.Cause.To != Never
 	}
 	if g.Cause.Fault == FaultDisk || g.Cause.Fault == FaultDiskLow { // the node keeps renewing until a write needs space
 		return max(g.Old.Stop, g.Led), most + b.TTL, true
