@@ -154,7 +154,7 @@ kubernetes: ## the manifests and their runbook on a real Kubernetes in a contain
 	cd deploy && $(GO) test -tags e2e -count=1 -timeout 2h -parallel 6 -v -run '^TestE2EKubernetes$$/$(RUN)'
 
 compose: ## automatic recovery and rollouts with the Compose files on the local Docker engine; RUN=regexp selects scenarios
-	cd deploy && $(GO) test -tags e2e -count=1 -timeout 30m -parallel 6 -v -run '^TestE2ECompose$$/$(RUN)'
+	cd deploy && $(GO) test -tags e2e -count=1 -timeout 30m -parallel 3 -v -run '^TestE2ECompose$$/$(RUN)'
 
 systemd: ## the unit under a real systemd in three containers; RUN=regexp selects scenarios
 	cd deploy && $(GO) test -tags e2e -count=1 -timeout 1h -v -run '^TestE2ESystemd$$/$(RUN)'
