@@ -18,7 +18,7 @@ import (
 const (
 	// joinBatch is how many nodes start at once, so that starting them does not starve the leader.
 	joinBatch = 10
-	// settleTime is the wait for gossip about new members to end.
+	// settleTime is the wait for gossip about new members to end, and for their guards to release memory.
 	settleTime = 5 * time.Second
 )
 
@@ -53,10 +53,8 @@ func measureFleet(ctx context.Context, c *cluster, t *table) error {
 	if _, _, err := fleetRoles(ctx, c); err != nil {
 		return err
 	}
-	if len(c.servers) > 3 {
-		if err := syncutil.Sleep(ctx, settleTime); err != nil {
-			return err
-		}
+	if err := syncutil.Sleep(ctx, settleTime); err != nil {
+		return err
 	}
 	leader, learner, err := fleetRoles(ctx, c)
 	if err != nil {
