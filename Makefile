@@ -200,7 +200,7 @@ dist: ## the release files of HEAD, in dist/: archives, Debian packages, the Hel
 
 # manpages.go compiles only as a part of cmd/miwnode, with modules that go.mod lacks.
 distlint: ## shellcheck on the scripts, and go vet on packaging/
-	shellcheck .ci/run .ci/apidiff .ci/cross cmd/miwnode/testdata/generate deploy/*.sh deploy/kubernetes/*.sh packaging/build packaging/debian/p*
+	shellcheck .ci/run .ci/apidiff .ci/cross .ci/export-release cmd/miwnode/testdata/generate deploy/*.sh deploy/kubernetes/*.sh packaging/build packaging/debian/p*
 	tmp=$$(mktemp -d) && trap 'rm -r "$$tmp"' EXIT && cp go.mod go.sum "$$tmp" && sed '/^\/\/go:build/d' packaging/manpages.go >"$$tmp/m.go" && \
 		echo "{\"Replace\": {\"cmd/miwnode/manpages.go\": \"$$tmp/m.go\"}}" >"$$tmp/overlay" && \
 		$(GO) vet -mod=mod -modfile="$$tmp/go.mod" -overlay="$$tmp/overlay" ./cmd/miwnode

@@ -79,7 +79,7 @@ func buildKubeFiles(t *testing.T) kubeFiles {
 		ENTRYPOINT ["app"]`, f.image))
 	build("bare", "-f", bare, dir)
 	released := t.TempDir()
-	run(t, nil, "sh", "-c", `git -C .. archive "$0" | tar -x -C "$1"`, lastRelease(t), released)
+	run(t, nil, "../.ci/export-release", released)
 	buildReadmeProgramWith(t, released, dir, "@every 1s", "@every 5s")
 	build("released", dir)
 	run(t, nil, "cp", filepath.Join(f.binaries, "pause"), filepath.Join(dir, "app"))

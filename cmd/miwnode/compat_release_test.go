@@ -20,7 +20,6 @@ var releaseBuild struct {
 // source is in the same directory.
 func buildRelease(t testing.TB) string {
 	t.Helper()
-	commit := ci.LastRelease(t, "../..")
 	releaseBuild.Lock()
 	defer releaseBuild.Unlock()
 	if releaseBuild.dir == "" {
@@ -30,10 +29,9 @@ func buildRelease(t testing.TB) string {
 		}
 	}
 	dir := releaseBuild.dir
-	archive, binary := filepath.Join(dir, "source.tar"), filepath.Join(dir, "miwnode")
+	binary := filepath.Join(dir, "miwnode")
 	if _, err := os.Stat(binary); err != nil {
-		runTool(t, "git", "-C", "../..", "archive", "-o", archive, commit)
-		runTool(t, "tar", "-xf", archive, "-C", dir)
+		ci.ExportRelease(t, "../..", dir)
 		runTool(t, "go", "build", "-C", dir, "-buildvcs=false", "-o", binary, "./cmd/miwnode")
 	}
 	return binary

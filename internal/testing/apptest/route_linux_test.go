@@ -63,17 +63,12 @@ func TestProcess_RouteSurvivesUpgradeAndRollback(t *testing.T) {
 
 // buildReleasedTests returns the test binary of this package in the last release.
 func buildReleasedTests(t *testing.T) string {
-	const root = "../../.."
-	commit, dir := ci.LastRelease(t, root), t.TempDir()
-	archive, binary := filepath.Join(dir, "source.tar"), filepath.Join(dir, "tests")
-	for _, args := range [][]string{
-		{"git", "-C", root, "archive", "-o", archive, commit},
-		{"tar", "-xf", archive, "-C", dir},
-		{"go", "test", "-C", dir, "-c", "-trimpath", "-vet=off", "-o", binary, "./internal/testing/apptest"},
-	} {
-		if out, err := exec.CommandContext(t.Context(), args[0], args[1:]...).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %v\n%s", args, err, out)
-		}
+	dir := t.TempDir()
+	ci.ExportRelease(t, "../../..", dir)
+	binary := filepath.Join(dir, "tests")
+	build := exec.CommandContext(t.Context(), "go", "test", "-C", dir, "-c", "-trimpath", "-vet=off", "-o", binary, "./internal/testing/apptest")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %v\n%s", build, err, out)
 	}
 	return binary
 }

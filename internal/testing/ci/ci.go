@@ -13,17 +13,19 @@ import (
 // Full reports whether every case should run.
 func Full() bool { return os.Getenv("MIW_TEST_TIER") != "change" }
 
-// LastRelease returns the commit in .ci/release of the checkout at root. It skips t if the checkout
-// lacks that commit.
-func LastRelease(t testing.TB, root string) (commit string) {
+// ExportRelease writes the source of the release in .ci/release to dir. It skips t if the checkout at
+// root lacks that release.
+func ExportRelease(t testing.TB, root, dir string) {
 	t.Helper()
 	line, err := os.ReadFile(filepath.Join(root, ".ci", "release"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, commit, _ = strings.Cut(strings.TrimSpace(string(line)), " ")
+	_, commit, _ := strings.Cut(strings.TrimSpace(string(line)), " ")
 	if err := exec.Command("git", "-C", root, "cat-file", "-e", commit).Run(); err != nil {
 		t.Skipf("needs a git clone with commit %s: %v", commit, err) // in CI, "make api" has failed by now
 	}
-	return commit
+	if out, err := exec.CommandContext(t.Context(), filepath.Join(root, ".ci", "export-release"), dir).CombinedOutput(); err != nil {
+		t.Fatalf("export the release: %v\n%s", err, out)
+	}
 }
