@@ -26,7 +26,8 @@ type gossipLayer struct {
 var _ memberlist.NodeAwareTransport = (*gossipLayer)(nil)
 
 // Gossip returns a transport for memberlist. It can be shut down and created again; each call
-// closes the previous one. Packets that arrive while there is none are dropped.
+// closes the previous one. Packets that arrive while there is none are dropped. Memberlist must have
+// compression off, and must encrypt exactly if the Transport has a secret or a gossip key.
 func (t *Transport) Gossip() memberlist.NodeAwareTransport {
 	g := &gossipLayer{layer: t.newLayer(KindGossip), packets: make(chan *memberlist.Packet, packetQueue)}
 	t.gossip.Store(g)
@@ -36,6 +37,7 @@ func (t *Transport) Gossip() memberlist.NodeAwareTransport {
 // readPackets passes packets to the current gossip layer until Close.
 func (t *Transport) readPackets() {
 	buf := make([]byte, 64<<10)
+	encrypted := len(t.cfg.gossipKeys()) > 0 // a reload can replace the keys, but not remove them
 	var delay time.Duration
 	for {
 		n, from, err := t.packets.ReadFrom(buf)
@@ -54,7 +56,7 @@ func (t *Transport) readPackets() {
 		}
 		delay = 0
 		g := t.gossip.Load()
-		if g == nil || n == 0 {
+		if g == nil || n == 0 || !acceptsPacket(buf[:n], encrypted) {
 			continue
 		}
 		p := &memberlist.Packet{Buf: append([]byte(nil), buf[:n]...), From: from, Timestamp: time.Now()}

@@ -271,7 +271,7 @@ func startGossip(t *testing.T, m *member, key []byte, logs io.Writer) *gossiper 
 	c.Transport = m.Gossip()
 	c.ProbeInterval, c.ProbeTimeout, c.GossipInterval = 500*time.Millisecond, 200*time.Millisecond, 100*time.Millisecond
 	c.PushPullInterval = 10 * time.Second // gossip alone may randomly miss a member
-	c.SecretKey = key
+	c.SecretKey, c.EnableCompression = key, false
 	c.Label = "blue"
 	c.Logger = log.New(logs, "", 0)
 	l, err := memberlist.Create(c)
