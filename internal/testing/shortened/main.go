@@ -1,8 +1,8 @@
 // Package main prints the arguments with which go test runs the tests that -short affects.
 // Its own arguments are the directories of the packages.
 //
-// A test is affected if it refers to testing.Short or to package sweep, directly or through other
-// declarations in its directory. Names are matched without their types, which can only select too
+// A test is affected if it refers to testing.Short, testenv.SkipSlow or package sweep, directly or through
+// other declarations in its directory. Names are matched without their types, which can only select too
 // many tests. Uses that cannot be traced to a test, such as one in TestMain, are errors.
 package main
 
@@ -36,7 +36,7 @@ func main() {
 	fmt.Printf("%s -run ^(%s)$\n", strings.Join(dirs, " "), strings.Join(tests, "|"))
 }
 
-// known lists the libraries that may call testing.Short. testenv only skips the process tests.
+// known lists the libraries that may call testing.Short. Apart from SkipSlow, testenv only skips the process tests.
 var known = []string{"sweep/sweep.go", "testenv/testenv.go"}
 
 var testName = regexp.MustCompile(`^(Test|Fuzz|Example)`)
@@ -80,16 +80,27 @@ func shortened(dir string) (tests []string, err error) {
 // short is the name under which addUsers records direct uses.
 const short = "-short"
 
+// dependsOnShort reports whether a name of another package does something else under -short.
+func dependsOnShort(pkg, name string) bool {
+	switch pkg {
+	case "testing":
+		return name == "Short"
+	case "testenv":
+		return name == "SkipSlow"
+	}
+	return pkg == "sweep"
+}
+
 // addUsers appends each top-level declaration of f to the users of the names that it mentions.
 func addUsers(users map[string][]string, f *ast.File) {
-	imports := map[string]string{"testing": "testing", "sweep": "sweep"}
+	imports := map[string]string{"testing": "testing", "testenv": "testenv", "sweep": "sweep"}
 	add := func(user *ast.Ident, decl ast.Node) {
 		ast.Inspect(decl, func(n ast.Node) bool {
 			switch n := n.(type) {
 			case *ast.Ident:
 				users[n.Name] = append(users[n.Name], user.Name)
 			case *ast.SelectorExpr:
-				if x, ok := n.X.(*ast.Ident); ok && (imports[x.Name] == "sweep" || imports[x.Name] == "testing" && n.Sel.Name == "Short") {
+				if x, ok := n.X.(*ast.Ident); ok && dependsOnShort(imports[x.Name], n.Sel.Name) {
 					users[short] = append(users[short], user.Name)
 				}
 			}

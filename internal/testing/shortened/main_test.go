@@ -17,6 +17,7 @@ func TestShortened(t *testing.T) {
 		{"variable", "b_test.go", "var other = testing.Short", "[TestB] <nil>"},
 		{"renamed import", "b_test.go", `import std "testing"; func other() { std.Short() }`, "[TestB] <nil>"},
 		{"sweep", "b_test.go", "type T struct{ sweep.Sample }; func (T) helper() {}", "[TestA] <nil>"},
+		{"slow", "b_test.go", "func other() { testenv.SkipSlow(t) }; func TestMain() { testenv.Setup() }", "[TestB] <nil>"},
 		{"TestMain", "b_test.go", "func TestMain() { f() }; func f() { small = testing.Short() }", "may affect any test"},
 		{"library", "b.go", "func Small() bool { return testing.Short() }", "move that to a test file"},
 	} {

@@ -1,4 +1,5 @@
-// Package testenv prepares a test binary whose tests start other programs.
+// Package testenv prepares a test binary whose tests start other programs, and keeps slow tests out of
+// the short ones.
 package testenv
 
 import (
@@ -24,5 +25,14 @@ func Setup() {
 	}
 	if _, err := exec.LookPath("sh"); err != nil && runtime.GOOS != "windows" {
 		os.Setenv("PATH", os.Getenv("PATH")+":/usr/bin:/bin")
+	}
+}
+
+// SkipSlow skips a slow test under -short, unless MIW_TEST_SCENARIOS is 1, as it is in CI. In that
+// case, -short only reduces the test to a sample of its cases.
+func SkipSlow(t testing.TB) {
+	t.Helper()
+	if testing.Short() && os.Getenv("MIW_TEST_SCENARIOS") != "1" {
+		t.Skip("slow; runs without -short, or with MIW_TEST_SCENARIOS=1")
 	}
 }
