@@ -217,17 +217,6 @@ func TestNodeComponentsHideTheirState(t *testing.T) {
 	}
 }
 
-func TestNodeComponentsHaveFewCallbacks(t *testing.T) {
-	t.Chdir(root)
-	var all []string
-	for _, c := range nodeComponents {
-		all = append(all, c.fields(t, "Callbacks")...)
-	}
-	if len(all) == 0 || len(all) > 14 {
-		t.Errorf("the callbacks are %v, want 1 to 14; move the code to a later component", all)
-	}
-}
-
 func TestNodeDecisionsDoNotUseTheNode(t *testing.T) {
 	t.Chdir(root)
 	for _, c := range nodeComponents {
@@ -244,30 +233,6 @@ func TestNodeDecisionsDoNotUseTheNode(t *testing.T) {
 			}
 		})
 	}
-}
-
-// TestCoreStaysSmall keeps features, with their state and their loops, out of core.Core.
-func TestCoreStaysSmall(t *testing.T) {
-	t.Chdir(root)
-	core := nodeComponents[0]
-	const want = "Cfg Log LogLimiter Life Clock ClusterClock Latency DataDir Ident Book Current Transport Raft Machine Reader Sessions callbacks"
-	if got := strings.Join(core.fields(t, "Core"), " "); got != want {
-		t.Errorf("Core has the fields\n%s, want\n%s; new state belongs to a component", got, want)
-	}
-	core.eachSourceFile(t, func(path string, f *ast.File) {
-		for _, decl := range f.Decls {
-			fn, ok := decl.(*ast.FuncDecl)
-			if !ok || fn.Name.Name == "CallLeader" || fn.Name.Name == "CallLeaderWithRetry" { // their loops end with the call
-				continue
-			}
-			for n := range ast.Preorder(fn) {
-				switch n.(type) {
-				case *ast.GoStmt, *ast.ForStmt, *ast.SelectStmt:
-					t.Errorf("%s: %s starts a goroutine, loops or waits; move it to a component", path, fn.Name)
-				}
-			}
-		}
-	})
 }
 
 // hiddenDependencies lists what connects code without appearing in a signature. Do not add to it

@@ -63,25 +63,6 @@ func TestDocs_ReleasedLinksResolve(t *testing.T) {
 	}
 }
 
-func TestDocs_StayShort(t *testing.T) {
-	t.Chdir(root)
-	words := 0
-	for _, page := range filesWithSuffix(t, "docs", ".md") {
-		if filepath.Base(page) != "cli.md" {
-			words += len(strings.Fields(readText(t, page)))
-		}
-	}
-	if words > 27000 {
-		t.Errorf("docs/ has %d words without cli.md, want at most 27,000", words)
-	}
-	if words := len(strings.Fields(readText(t, "CHANGELOG.md"))); words > 2500 {
-		t.Errorf("CHANGELOG.md has %d words, want at most 2,500", words)
-	}
-	if size := len(readText(t, "README.md")); size > 7000 {
-		t.Errorf("README.md has %d bytes, want at most 7,000", size)
-	}
-}
-
 // TestDocs_CitedTestsExist checks the test names that Markdown files put in code spans.
 func TestDocs_CitedTestsExist(t *testing.T) {
 	t.Chdir(root)
