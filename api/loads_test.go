@@ -8,11 +8,10 @@ import (
 	"math"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/meter"
-	"github.com/miwnode/miwnode/internal/failpoint"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/node"
 )
@@ -160,6 +159,7 @@ func TestLoads_GarbageMeterStartsAgain(t *testing.T) {
 }
 
 func TestLoads_LargestGroup(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	var keys []string
 	for i := range fsm.MaxWorkloads {
@@ -173,23 +173,4 @@ func TestLoads_LargestGroup(t *testing.T) {
 	for _, key := range keys {
 		f.wantLoad(key, rateOfFive)
 	}
-}
-
-func TestLoads_KeepTheUpgradeDelay(t *testing.T) {
-	t.Parallel()
-	n := awaitReady(t, startNode(t, func(cfg *node.Config) {
-		cfg.UpgradeDelay = time.Hour
-		node.SetTestHooks(cfg, failpoint.Hooks{OldestVersion: 15})
-	}))
-	f := newLoadFixture(t, n, "a")
-	f.send(12)
-	f.wantLoad("a", fsm.Load{})
-	if got := n.View().Cluster().Version; got != 15 {
-		t.Fatalf("the state version is %d, want 15", got)
-	}
-
-	// The meter has kept the measurement.
-	f.call("POST", "/v1/upgrade/finalize", "", asRole("admin")...).ok(200)
-	f.send(1)
-	f.wantLoad("a", rateOfFive)
 }

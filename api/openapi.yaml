@@ -649,7 +649,7 @@ paths:
 
         The node averages the samples, and stores the loads when they have changed enough. A load
         is first known about 100 s after the grant. A sample with a stale token is ignored, and so
-        is a session that is not a member. Nothing is stored below state version 16.
+        is a session that is not a member.
       operationId: sampleLoads
       x-roles: [admin, client]
       parameters: [{$ref: '#/components/parameters/group'}, {$ref: '#/components/parameters/timeout'}, {$ref: '#/components/parameters/name'}]
@@ -1810,7 +1810,7 @@ components:
         triggered_at: {$ref: '#/components/schemas/Time', description: Set from the event schedule.triggered until the run starts.}
         triggered_due: {$ref: '#/components/schemas/Time', description: 'The due time that this trigger repeats, if any.'}
         retry_at: {$ref: '#/components/schemas/Time', description: 'When last_run, which has failed, is to be retried. No other run starts before that.'}
-        retry_lost: {type: boolean, description: 'Set if last_run was lost and is to be started again. It is absent while the owner runs release 0.6.0.'}
+        retry_lost: {type: boolean, description: 'Set if last_run was lost and is to be started again.'}
         next_due: {$ref: '#/components/schemas/Time', description: 'The first due time that is neither started nor skipped, without jitter. It is absent if the schedule is paused or undeclared, and in the past if it is behind.'}
         last_run: {$ref: '#/components/schemas/JobRun', description: The latest run that was started. It is never a skip.}
         last_outcome: {$ref: '#/components/schemas/JobRun', description: The latest skip or run that has ended. It stays while the next run is in progress.}
@@ -1828,7 +1828,7 @@ components:
       additionalProperties: false
       required: [name, runtime, source]
       properties:
-        name: {type: string, minLength: 1, maxLength: 256, description: 'A name that is in use fails with already_exists, unless a member still runs release 0.6.0.'}
+        name: {type: string, minLength: 1, maxLength: 256, description: 'A name that is in use fails with already_exists.'}
         runtime: {type: string, description: 'exec, wasm or func. Programs that embed a node may add others.'}
         source: {type: string, maxLength: 2048, description: 'A path on the node that receives the request, an https URL, sha256:DIGEST of an artifact or, for the func runtime, the name of a function.'}
         sha256: {type: string, description: 'Expected digest of the code, in hex. Required for a URL.'}

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/base/stateversion"
 )
 
 // Accepted reports whether the cluster has accepted the latest declaration of the group.
@@ -88,10 +87,10 @@ func (d *declaration) without(keys []string) (catalog string, parts []*fsm.PutCa
 }
 
 // patchFor returns the difference between the catalog that an instance has joined a group with and
-// that of parts, or nil if the parts must be sent. It never ends the upgrade delay.
+// that of parts, or nil if the parts must be sent.
 func patchFor(v *fsm.View, group, instanceID string, parts []*fsm.PutCatalog) *fsm.PatchCatalog {
 	g, ok := v.Group(group)
-	if !ok || v.Cluster().Version < stateversion.CatalogPatches {
+	if !ok {
 		return nil
 	}
 	if m, ok := g.Member(instanceID); ok {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/meter"
-	"github.com/miwnode/miwnode/internal/base/stateversion"
 	"github.com/miwnode/miwnode/internal/shared/loadreport"
 )
 
@@ -28,9 +27,6 @@ func (cl *coordinatorLoop) sampleLoads() {
 		return
 	}
 	v, now := cl.c.View(), time.Now()
-	if !cl.measures && v.Cluster().Version < stateversion.Loads {
-		cl.log.Info("the group is balanced by count until the cluster's upgrade is finalized")
-	}
 	cl.measures = true
 	var samples []loadreport.Sample
 	for _, key := range slices.Sorted(maps.Keys(cl.local)) {

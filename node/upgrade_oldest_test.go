@@ -22,11 +22,11 @@ type release struct{ oldest, newest uint32 }
 
 var (
 	current     = release{}
-	previous    = release{oldest: 12}             // 0.6.0
-	unsupported = release{oldest: 12, newest: 14} // 0.5.0
+	previous    = release{oldest: 12}             // 0.7.0
+	unsupported = release{oldest: 12, newest: 15} // 0.6.0
 )
 
-const upgradeSteps = "upgrade every node to 0.6.0 first, or stop all nodes and then start them on this release"
+const upgradeSteps = "upgrade every node to 0.7.0 first, or stop all nodes and then start them on this release"
 
 // mixedCluster is a cluster whose nodes run different releases. It begins at state version 12, in
 // which a client holds the lease "k".
@@ -105,18 +105,18 @@ func TestOldestVersion_AllNodesRestart(t *testing.T) {
 	t.Parallel()
 	mixed(t, "together", unsupported, func(t *testing.T, m *mixedCluster) {
 		m.restart(current, 0, 1, 2)
-		m.wantState(15, 0, 1, 2)
-		wantRollback(t, m.Node(0), "possible: miwnode itself can return to 0.6.0")
+		m.wantState(16, 0, 1, 2)
+		wantRollback(t, m.Node(0), "possible: miwnode itself can return to 0.7.0")
 	})
 	mixed(t, "one returns late, and not upgraded", unsupported, func(_ *testing.T, m *mixedCluster) {
 		m.Crash(2)
 		m.restart(current, 0, 1)
-		m.wantState(15, 0, 1)
+		m.wantState(16, 0, 1)
 		m.Start(2)
-		m.wantExit(2, "version 15 is needed: start a newer miwnode on this data directory")
-		m.wantState(15, 0, 1)
+		m.wantExit(2, "version 16 is needed: start a newer miwnode on this data directory")
+		m.wantState(16, 0, 1)
 		m.restart(current, 2)
-		m.wantState(15, 2)
+		m.wantState(16, 2)
 	})
 }
 
@@ -126,11 +126,11 @@ func TestOldestVersion_EndsTheDelayOfThePreviousRelease(t *testing.T) {
 		makeLeader(t, m.Cluster, 0)
 		for _, r := range []release{current, previous, current} {
 			m.restart(r, 1)
-			m.wantState(15, 0, 1, 2)
+			m.wantState(16, 0, 1, 2)
 		}
 	})
 	mixed(t, "a new node joins", previous, func(_ *testing.T, m *mixedCluster) {
-		m.wantState(15, m.Add(), 0, 1, 2)
+		m.wantState(16, m.Add(), 0, 1, 2)
 	})
 }
 
@@ -163,12 +163,16 @@ func TestOldestVersion_WaitsForAMember(t *testing.T) {
 			}
 			pause := &fsm.PauseSingleton{Key: "mailer", Paused: true}
 			_, err := n.Submit(m.Context(time.Second), pause)
-			wantFailure(t, err, fsm.ErrNotReady, "from state version 12 to 15")
+			wantFailure(t, err, fsm.ErrNotReady, "from state version 12 to 16")
+			create := &fsm.CreateWorker{WorkerId: "w" + strings.Repeat("a", 26), Name: "sync", Runtime: "func", Source: "f"}
+			_, err = n.Submit(m.Context(time.Second), create) // this version would not check the name
+			wantFailure(t, err, fsm.ErrNotReady, "from state version 12 to 16")
 			m.wantState(12, 0)
 
 			remedy(t, m)
-			m.wantState(15, 1, 0)
+			m.wantState(16, 1, 0)
 			submit(t, m.Cluster, 1, pause)
+			submit(t, m.Cluster, 1, create)
 		})
 	}
 }
@@ -183,7 +187,7 @@ func TestOldestVersion_ReplacesACrashedEphemeralReplica(t *testing.T) {
 		m.Crash(2)
 		n := m.Node(m.Add())
 		m.Until(90*time.Second, "the replacement is ready", func() bool { return n.ReadyErr() == nil })
-		wantVersion(t, m.Cluster, 15)
+		wantVersion(t, m.Cluster, 16)
 		wantMembers(t, m.Cluster, "0 1 3")
 	})
 }
@@ -234,7 +238,7 @@ func TestOldestVersion_NeedsAMajorityThatSupportsIt(t *testing.T) {
 		m.restart(current, 0)
 		m.Start(1)
 		time.Sleep(15 * time.Second)
-		wantLeaderReason(t, m.Cluster, "no majority of the voters has confirmed state version 15", 0, 1)
+		wantLeaderReason(t, m.Cluster, "no majority of the voters has confirmed state version 16", 0, 1)
 
 		m.mute.Store(false)
 		m.wantExit(0, upgradeSteps)
@@ -245,7 +249,7 @@ func TestOldestVersion_NeedsAMajorityThatSupportsIt(t *testing.T) {
 
 func TestOldestVersion_Join(t *testing.T) {
 	t.Parallel()
-	for ephemeral, steps := range map[bool]string{false: upgradeSteps, true: ": upgrade every node to 0.6.0 first"} {
+	for ephemeral, steps := range map[bool]string{false: upgradeSteps, true: ": upgrade every node to 0.7.0 first"} {
 		mixed(t, fmt.Sprint("beside an unsupported member, ephemeral ", ephemeral), unsupported, func(t *testing.T, m *mixedCluster) {
 			m.ephemeral = ephemeral
 			m.wantExit(m.Add(), steps)
@@ -255,11 +259,11 @@ func TestOldestVersion_Join(t *testing.T) {
 	}
 	mixed(t, "beside an unsupported node that the cluster refuses", previous, func(t *testing.T, m *mixedCluster) {
 		m.restart(current, 0, 1, 2)
-		m.wantState(15, 0, 1, 2)
+		m.wantState(16, 0, 1, 2)
 		m.releases[3] = unsupported
 		refused := m.Add()
 		time.Sleep(5 * time.Second)
-		m.wantState(15, m.Add())
-		wantFailure(t, m.Node(refused).ReadyErr(), fsm.ErrNotReady, "supports only up to 14")
+		m.wantState(16, m.Add())
+		wantFailure(t, m.Node(refused).ReadyErr(), fsm.ErrNotReady, "supports only up to 15")
 	})
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/miwnode/miwnode/internal/clock"
 	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/pb/fsmpb"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport/memnet"
 )
@@ -29,7 +30,7 @@ type pastRelease struct {
 	version uint32 // its newest state version
 }
 
-var pastReleases = []pastRelease{{"0.1.0", 4}, {"0.2.0", 8}, {"0.3.0", 12}, {"0.4.0", 13}, {"0.5.0", 14}, {"0.6.0", 15}}
+var pastReleases = []pastRelease{{"0.1.0", 4}, {"0.2.0", 8}, {"0.3.0", 12}, {"0.4.0", 13}, {"0.5.0", 14}, {"0.6.0", 15}, {"0.7.0", 16}}
 
 // hasBackups reports whether the release can write a backup.
 func (r pastRelease) hasBackups() bool { return r.version >= 8 }
@@ -53,6 +54,10 @@ func (r pastRelease) hasCompatiblePlans() bool { return r.version >= 14 }
 // the checkpoint of a deleted worker.
 func (r pastRelease) retriesSchedules() bool { return r.version >= 15 }
 
+// measuresLoads reports whether the release has measured loads, crash holds and the zones of runs, and
+// lets the waiters of a singleton take turns after short grants.
+func (r pastRelease) measuresLoads() bool { return r.version >= 16 }
+
 // eachRelease runs a subtest for each release.
 func eachRelease(t *testing.T, test func(*testing.T, pastRelease)) {
 	for _, r := range pastReleases {
@@ -66,8 +71,12 @@ func TestReleasedDataDirectory(t *testing.T) {
 	eachRelease(t, func(t *testing.T, r pastRelease) {
 		root, want := unpackRelease(t, r, "data.zip")
 		dir := filepath.Join(root, "data")
-		synctest.Test(t, func(t *testing.T) { checkReleasedState(t, startOnFixture(t, dir, true).View(), want) })
 		synctest.Test(t, func(t *testing.T) {
+			advanceTo(want)
+			checkReleasedState(t, startOnFixture(t, dir, true).View(), want)
+		})
+		synctest.Test(t, func(t *testing.T) {
+			advanceTo(want)
 			n := startOnFixture(t, dir, false)
 			checkReleasedState(t, n.View(), want)
 			checkContinues(t, n, r, want)
@@ -116,6 +125,7 @@ const uncommittedJob = "uncommitted"
 // and n3 lacks acknowledged ones. In whichever order they return, they agree on a state with every
 // acknowledged write. The election decides whether the uncommitted entry is part of it.
 func TestReleasedCluster(t *testing.T) {
+	testenv.SkipSlow(t)
 	cases := map[string]struct {
 		first, later []string
 		ephemeral    bool
@@ -130,6 +140,7 @@ func TestReleasedCluster(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				root, want := unpackRelease(t, r, "cluster.zip")
 				synctest.Test(t, func(t *testing.T) {
+					advanceTo(want)
 					network := fixtureNetwork(t)
 					cfg := node.Config{Moved: true, BootstrapExpect: 3, Ephemeral: c.ephemeral}
 					for _, id := range []string{"n1", "n2", "n3"} { // this order gives each its former address
@@ -216,6 +227,11 @@ func inspectRelease(t *testing.T, path string, want []*fsmpb.Record) *node.Inspe
 	return in
 }
 
+// advanceTo moves the time of a bubble to a second after the last entry of a state, so that its grants are recent.
+func advanceTo(records []*fsmpb.Record) {
+	time.Sleep(time.Until(time.Unix(0, records[0].GetCluster().LastStamp).Add(time.Second)))
+}
+
 // fixtureNetwork returns a network for the nodes of one bubble.
 func fixtureNetwork(t *testing.T) *memnet.Net {
 	network := memnet.New(1)
@@ -262,8 +278,8 @@ func awaitFixtureReady(t *testing.T, n *node.Node) {
 	case <-time.After(limit):
 		t.Fatalf("%s is not ready: %v", n.ID(), n.ReadyErr())
 	}
-	if v := n.View().Cluster().Version; v != 15 {
-		t.Errorf("%s is ready at state version %d, want 15", n.ID(), v)
+	if v := n.View().Cluster().Version; v != 16 {
+		t.Errorf("%s is ready at state version %d, want 16", n.ID(), v)
 	}
 }
 

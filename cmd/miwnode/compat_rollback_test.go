@@ -98,7 +98,11 @@ func testRollback(t *testing.T, d *deployment, update func()) {
 	deploy("")
 
 	run("upgrade", "finalize").ends(0).shows(finalAt(fsm.Version))
-	run("status").ends(0).shows("rollback    miwnode itself must be 0.7.0 or later")
+	if fsm.Version > releaseVersion {
+		run("status").ends(0).shows("rollback    miwnode itself must be ")
+	} else {
+		run("status").ends(0).shows("rollback    possible")
+	}
 	d.verify()
 }
 
@@ -109,7 +113,7 @@ func TestProcess_RollbackAfterTheReleasesDelay(t *testing.T) {
 	eachDeployment(t, func(t *testing.T, d *deployment, update func()) {
 		d.flags = append(d.flags, "--upgrade-delay", "24h")
 		d.beginRelease()
-		d.replicas[0].wantStateVersion(12)
+		d.replicas[0].wantStateVersion(releaseVersion - 1)
 		for _, d.binary = range []string{"", buildRelease(t)} {
 			for range 3 {
 				update()

@@ -52,6 +52,12 @@ func checkContinues(t *testing.T, n *node.Node, r pastRelease, want []*fsmpb.Rec
 		checkReleasedSpread(t, n)
 		checkReleasedWorkerCleanup(t, n)
 	}
+	if r.measuresLoads() {
+		checkReleasedLoads(t, n.View())
+		checkReleasedZones(t, n.View())
+		checkReleasedCrashHold(t, n.View())
+		checkReleasedTurns(t, n)
+	}
 
 	// Each lease passes to its first waiter, under a token that was never used.
 	for _, name := range fixtureParts {
@@ -93,6 +99,10 @@ func checkRecovered(t *testing.T, n *node.Node, r pastRelease, before *fsm.View)
 	}
 	if r.retriesSchedules() {
 		checkRecoveredRetries(t, v)
+	}
+	if r.measuresLoads() {
+		checkReleasedLoads(t, v)
+		checkReleasedZones(t, v)
 	}
 	if _, ok := v.Group("journal"); !ok || v.Cluster().Generation != 2 || v.LeaseCount() != barred || v.LastToken() <= before.LastToken() {
 		t.Errorf("%+v with %d groups, %d leases and last token %d", v.Cluster(), v.GroupCount(), v.LeaseCount(), v.LastToken())
@@ -428,22 +438,28 @@ func checkRecoveredRetries(t *testing.T, v *fsm.View) {
 	}
 }
 
-// checkReleasedSpread checks that a second failure gives a singleton to the waiter that was passed
-// over at the first, although it has more work.
+// checkReleasedSpread checks that a second failure gives a singleton to the waiter with the least work.
+// Being passed over once at state version 15 does not amount to a turn at later versions.
 func checkReleasedSpread(t *testing.T, n *node.Node) {
 	t.Helper()
 	for _, name := range fixtureParts {
-		held := func(holder string) *fsm.Lease {
-			l, ok := n.View().Lease(name + "-spread")
-			if !ok || l.Who.Name != name+holder {
-				t.Fatalf("%s-spread is %+v, want it held by %s", name, l, name+holder)
-			}
-			return l
-		}
-		l := held("-second")
-		mustApply(t, n, &fsm.Release{Key: l.Key, Token: l.Token, SessionId: l.SessionID, Failure: "exit status 1"})
-		held("-third")
+		checkHandover(t, n, name+"-spread", name+"-second", name+"-first", "exit status 1")
 	}
+}
+
+// checkHandover releases the grant of one session, and checks which session gets the key. A failure may be empty.
+func checkHandover(t *testing.T, n *node.Node, key, from, to, failure string) {
+	t.Helper()
+	held := func(holder string) *fsm.Lease {
+		l, ok := n.View().Lease(key)
+		if !ok || l.Who.Name != holder {
+			t.Fatalf("%s is %+v, want it held by %s", key, l, holder)
+		}
+		return l
+	}
+	l := held(from)
+	mustApply(t, n, &fsm.Release{Key: key, Token: l.Token, SessionId: l.SessionID, Failure: failure})
+	held(to)
 }
 
 // checkReleasedWorkerCleanup checks that the checkpoint of a deleted worker ends with its last run.

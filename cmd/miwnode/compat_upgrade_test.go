@@ -22,7 +22,7 @@ import (
 )
 
 // releaseVersion is the newest state version of the release in .ci/release.
-const releaseVersion = 15
+const releaseVersion = 16
 
 // finalAt returns the output of upgrade finalize.
 func finalAt(version uint32) string {
@@ -334,30 +334,4 @@ func (w *fencedWriter) awaitCount(n uint64) {
 	if w.t.Failed() {
 		w.t.FailNow()
 	}
-}
-
-func TestProcess_UpgradeKeepsWorkersThatShareAName(t *testing.T) {
-	t.Parallel()
-	c := newCLI(t)
-	c.binary = buildRelease(t)
-	c.write("job.sh", "#!/bin/sh\n")
-	create := []string{"worker", "create", "text", "--source", "job.sh", "--wait"}
-	n := c.startNode("data", "--bind", clusterAddrs(t, 1)[0])
-	n.commandLine.run(create...).ends(0)
-	first := n.workerNamed("text").WorkerID
-	n.commandLine.binary = ""
-	n.commandLine.run(create...).ends(0).complains("another worker is named text: " + first)
-	n.signal(syscall.SIGTERM)
-	n.ends(0)
-	n.again()
-	n.ready()
-
-	n.commandLine.run(create...).ends(1).complains("already exists")
-	n.wantStateVersion(releaseVersion)
-	n.commandLine.run("upgrade", "finalize").ends(0)
-	n.commandLine.run(create...).ends(1).complains("already exists")
-	n.commandLine.run("worker", "stop", "text").ends(2).complains(`"text" is ambiguous`, "use the full ID")
-	n.commandLine.run("events", "--key", "text").ends(2).complains("2 workers are named text", "workers/"+first)
-	n.commandLine.run("worker", "delete", first).ends(0)
-	n.commandLine.run("worker", "stop", "text").ends(0)
 }

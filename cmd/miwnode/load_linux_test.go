@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"maps"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -71,44 +70,4 @@ workloads:
 	if time.Since(began) < time.Minute {
 		t.Error("the heavy commands were shared before any load was known, so the test shows nothing")
 	}
-}
-
-// The last release cannot store loads, so the group stays balanced by count and can still be rolled back.
-func TestProcess_LoadsBesideTheLastRelease(t *testing.T) {
-	if testing.Short() || !ci.Full() {
-		t.Skip("takes over two minutes")
-	}
-	t.Parallel()
-	c, old := newCLI(t), buildRelease(t)
-	c.write("burn.sh", burnScript)
-	group := "group: g\nworkloads:\n"
-	for i := range 6 {
-		group += fmt.Sprintf("  - {key: w%d, run: [sh, -c, 'while :; do sh burn.sh; sleep %d; done']}\n", i, 1+10*i)
-	}
-	c.write("old.yaml", group)
-	c.write("new.yaml", "load: cpu\n"+group)
-	addrs := clusterAddrs(t, 3)
-	var nodes []*nodeProcess
-	for i, binary := range []string{"", "", old} {
-		own, id, file := c.with(), fmt.Sprint("n", i+1), "new.yaml"
-		if own.binary = binary; binary == old {
-			file = "old.yaml"
-		}
-		nodes = append(nodes, own.launchNode(id, "--id", id, "--bind", addrs[i], "--bootstrap-expect", "3", "--join", addrs[(i+1)%3], "--group", file))
-	}
-	for _, n := range nodes {
-		n.ready()
-	}
-	even := func() bool {
-		var g wire.Group
-		nodes[0].get("/v1/groups/g", &g)
-		return len(g.Members) == 3 && !slices.ContainsFunc(g.Members, func(m wire.GroupMember) bool { return m.Workloads != 2 || m.Load != nil })
-	}
-	eventually(t, "each node has two commands", func() bool { return strings.Contains(nodes[0].text(), "command started") && even() })
-	<-time.After(140 * time.Second) // a load is known after 100 s, and would move work 30 s later
-	var status wire.Status
-	if nodes[2].get("/v1/status", &status); !even() || status.Version != 15 {
-		t.Errorf("the group has changed, or the state version is %d", status.Version)
-	}
-	nodes[0].says("balanced by count until")
 }

@@ -6,7 +6,7 @@ require (
 	github.com/go-co-op/gocron/v2 v2.23.2
 	github.com/google/uuid v1.6.0
 	github.com/jonboulle/clockwork v0.5.0
-	github.com/miwnode/miwnode v0.7.0
+	github.com/miwnode/miwnode v0.8.0
 )
 
 require (

@@ -51,7 +51,7 @@ func main() {
 // writeDirectory writes the directory of a single node that has crashed.
 func writeDirectory(root string) {
 	dir := filepath.Join(root, "data")
-	w := start(node.Config{ID: "n1", DataDir: dir}, memnet.New(1).Host("n1"))
+	w := start(node.Config{ID: "n1", DataDir: dir, BootstrapExpect: 1}, memnet.New(1).Host("n1"))
 	<-w.Ready()
 	_, snapshotTo := w.populate("snapshot")
 	w.awaitSnapshot()
@@ -73,7 +73,7 @@ func writeDirectory(root string) {
 
 // writeBackup writes the backup of a single node.
 func writeBackup(root string) {
-	w := start(node.Config{ID: "n1", DataDir: root}, memnet.New(1).Host("n1"))
+	w := start(node.Config{ID: "n1", DataDir: root, BootstrapExpect: 1}, memnet.New(1).Host("n1"))
 	<-w.Ready()
 	for _, name := range []string{"snapshot", "log", "journal"} {
 		w.populate(name)
@@ -141,6 +141,7 @@ type writer struct {
 
 func start(cfg node.Config, host *memnet.Host) writer {
 	cfg.Network, cfg.Bind, cfg.Insecure = host, host.IP()+":7400", true
+	cfg.Labels = map[string]string{"crash-hold": "off"} // or the node's own crash would end a stored hold
 	kill, done := make(chan struct{}), make(chan error)
 	node.SetTestHooks(&cfg, node.TestHooks{Kill: kill, SnapshotEntries: snapshotEntries, KernelBoot: "example"})
 	n := must(node.New(cfg))

@@ -3626,13 +3626,12 @@ type ClusterState struct {
 	NoQuorum      bool                   `protobuf:"varint,9,opt,name=no_quorum,json=noQuorum,proto3" json:"no_quorum,omitempty"`         // it has had no leader for longer than an election takes
 	Active        bool                   `protobuf:"varint,10,opt,name=active,proto3" json:"active,omitempty"`                            // work may be running under its leases
 	LastToken     uint64                 `protobuf:"varint,11,opt,name=last_token,json=lastToken,proto3" json:"last_token,omitempty"`
-	Defeated      []string               `protobuf:"bytes,12,rep,name=defeated,proto3" json:"defeated,omitempty"`                                // IDs of the clusters that it has won against
-	Lost          bool                   `protobuf:"varint,13,opt,name=lost,proto3" json:"lost,omitempty"`                                       // it has lost to a rival, and grants nothing
-	RanksByState  bool                   `protobuf:"varint,14,opt,name=ranks_by_state,json=ranksByState,proto3" json:"ranks_by_state,omitempty"` // no running member is older than the fields below
-	HasState      bool                   `protobuf:"varint,15,opt,name=has_state,json=hasState,proto3" json:"has_state,omitempty"`               // it has checkpoints, Once records, paused singletons or workers
-	HasGranted    bool                   `protobuf:"varint,16,opt,name=has_granted,json=hasGranted,proto3" json:"has_granted,omitempty"`         // it has granted a lease at some time
-	ServedMs      int64                  `protobuf:"varint,17,opt,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty"`               // how long it has been able to grant leases
-	Returning     bool                   `protobuf:"varint,18,opt,name=returning,proto3" json:"returning,omitempty"`                             // it has been down, and its generation cannot serve yet
+	Defeated      []string               `protobuf:"bytes,12,rep,name=defeated,proto3" json:"defeated,omitempty"`                        // IDs of the clusters that it has won against
+	Lost          bool                   `protobuf:"varint,13,opt,name=lost,proto3" json:"lost,omitempty"`                               // it has lost to a rival, and grants nothing
+	HasState      bool                   `protobuf:"varint,15,opt,name=has_state,json=hasState,proto3" json:"has_state,omitempty"`       // it has checkpoints, Once records, paused singletons or workers
+	HasGranted    bool                   `protobuf:"varint,16,opt,name=has_granted,json=hasGranted,proto3" json:"has_granted,omitempty"` // it has granted a lease at some time
+	ServedMs      int64                  `protobuf:"varint,17,opt,name=served_ms,json=servedMs,proto3" json:"served_ms,omitempty"`       // how long it has been able to grant leases
+	Returning     bool                   `protobuf:"varint,18,opt,name=returning,proto3" json:"returning,omitempty"`                     // it has been down, and its generation cannot serve yet
 	Leads         bool                   `protobuf:"varint,19,opt,name=leads,proto3" json:"leads,omitempty"`
 	Timeline      *Timeline              `protobuf:"bytes,20,opt,name=timeline,proto3" json:"timeline,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3760,13 +3759,6 @@ func (x *ClusterState) GetLost() bool {
 	return false
 }
 
-func (x *ClusterState) GetRanksByState() bool {
-	if x != nil {
-		return x.RanksByState
-	}
-	return false
-}
-
 func (x *ClusterState) GetHasState() bool {
 	if x != nil {
 		return x.HasState
@@ -3810,7 +3802,7 @@ func (x *ClusterState) GetTimeline() *Timeline {
 }
 
 // Timeline says when a cluster has served, in Unix milliseconds. It is absent unless all members
-// are ephemeral and know this message.
+// are ephemeral.
 type Timeline struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	BeganMs       int64                  `protobuf:"varint,1,opt,name=began_ms,json=beganMs,proto3" json:"began_ms,omitempty"`       // when it could first grant a lease
@@ -4510,7 +4502,7 @@ const file_internal_pb_nodepb_node_proto_rawDesc = "" +
 	"\x0eCompareRequest\x127\n" +
 	"\acluster\x18\x01 \x01(\v2\x1d.miwnode.node.v1.ClusterStateR\acluster\"G\n" +
 	"\fCompareReply\x127\n" +
-	"\acluster\x18\x01 \x01(\v2\x1d.miwnode.node.v1.ClusterStateR\acluster\"\xdc\x04\n" +
+	"\acluster\x18\x01 \x01(\v2\x1d.miwnode.node.v1.ClusterStateR\acluster\"\xbc\x04\n" +
 	"\fClusterState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -4529,15 +4521,14 @@ const file_internal_pb_nodepb_node_proto_rawDesc = "" +
 	"\n" +
 	"last_token\x18\v \x01(\x04R\tlastToken\x12\x1a\n" +
 	"\bdefeated\x18\f \x03(\tR\bdefeated\x12\x12\n" +
-	"\x04lost\x18\r \x01(\bR\x04lost\x12$\n" +
-	"\x0eranks_by_state\x18\x0e \x01(\bR\franksByState\x12\x1b\n" +
+	"\x04lost\x18\r \x01(\bR\x04lost\x12\x1b\n" +
 	"\thas_state\x18\x0f \x01(\bR\bhasState\x12\x1f\n" +
 	"\vhas_granted\x18\x10 \x01(\bR\n" +
 	"hasGranted\x12\x1b\n" +
 	"\tserved_ms\x18\x11 \x01(\x03R\bservedMs\x12\x1c\n" +
 	"\treturning\x18\x12 \x01(\bR\treturning\x12\x14\n" +
 	"\x05leads\x18\x13 \x01(\bR\x05leads\x125\n" +
-	"\btimeline\x18\x14 \x01(\v2\x19.miwnode.node.v1.TimelineR\btimeline\"c\n" +
+	"\btimeline\x18\x14 \x01(\v2\x19.miwnode.node.v1.TimelineR\btimelineJ\x04\b\x0e\x10\x0f\"c\n" +
 	"\bTimeline\x12\x19\n" +
 	"\bbegan_ms\x18\x01 \x01(\x03R\abeganMs\x12\x1d\n" +
 	"\n" +

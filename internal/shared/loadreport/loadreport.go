@@ -8,7 +8,6 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/meter"
-	"github.com/miwnode/miwnode/internal/base/stateversion"
 )
 
 const (
@@ -30,8 +29,7 @@ type Sample struct {
 }
 
 // Commands adds the samples of all workloads of a member to their meters, and returns what the member
-// should propose. That is nothing while the stored loads are close enough, and below the state version
-// that has loads, so that a report does not end the upgrade delay.
+// should propose. That is nothing while the stored loads are close enough.
 func Commands(v *fsm.View, group, sessionID string, samples []Sample) (ops []*fsm.ReportLoads) {
 	g, known := v.Group(group)
 	sess, live := v.Session(sessionID)
@@ -43,9 +41,6 @@ func Commands(v *fsm.View, group, sessionID string, samples []Sample) (ops []*fs
 		return nil
 	}
 	loads, d := measure(g, sessionID, samples)
-	if v.Cluster().Version < stateversion.Loads {
-		return nil
-	}
 	// The mean takes a pass over the whole group, so it is computed last.
 	if d.unmeasured || d.exceeds(d.stored) && d.exceeds(meanLoad(g)) {
 		for part := range slices.Chunk(loads, perCommand) {

@@ -15,11 +15,10 @@ import (
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/service"
-	"github.com/miwnode/miwnode/internal/base/stateversion"
 	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
-	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // listKind is a way to declare a list of keys that changes.
@@ -57,10 +56,9 @@ type listCluster struct {
 	logBytes atomic.Int64 // of all entries that the first replica has applied
 }
 
-func newListCluster(t testing.TB, kind listKind, upgradeDelay time.Duration) *listCluster {
+func newListCluster(t testing.TB, kind listKind) *listCluster {
 	c := &listCluster{t: t, kind: kind}
 	c.Cluster = nodetest.New(t, nodetest.Config{
-		Edit: func(_ int, cfg *node.Config) { cfg.UpgradeDelay = upgradeDelay },
 		Seams: func(i int, hooks *failpoint.Hooks) {
 			if i == 0 {
 				testhook.Attach(hooks, testhook.Hooks{Applied: func(e *raft.Log) { c.logBytes.Add(int64(len(e.Data))) }})
@@ -68,9 +66,6 @@ func newListCluster(t testing.TB, kind listKind, upgradeDelay time.Duration) *li
 		},
 	})
 	c.WaitReady()
-	if upgradeDelay < time.Second {
-		c.Until(time.Minute, "the newest state version", func() bool { return c.Node(0).View().Cluster().Version == fsm.Version })
-	}
 	var apps sync.WaitGroup
 	t.Cleanup(apps.Wait)
 	for i := range c.Len() {
@@ -130,11 +125,12 @@ func (c *listCluster) written(f func()) int64 {
 }
 
 func TestChangedList_WritesTheDifference(t *testing.T) {
+	testenv.SkipSlow(t)
 	for _, kind := range listKinds {
 		t.Run(kind.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c := newListCluster(t, kind, time.Nanosecond)
+				c := newListCluster(t, kind)
 				c.set(tenantKeys(600, 0, 0))
 				for generation := range 3 {
 					if n := c.written(func() { c.set(tenantKeys(600, 1, 1+generation)) }); n > 4000 {
@@ -143,23 +139,6 @@ func TestChangedList_WritesTheDifference(t *testing.T) {
 				}
 				if n := c.written(func() { c.set(tenantKeys(600, 1, 3)) }); n != 0 {
 					t.Errorf("the same keys have added %d bytes to the log", n)
-				}
-			})
-		})
-	}
-}
-
-// Ensures that a changed list neither ends the upgrade delay nor waits for it.
-func TestChangedList_KeepsTheStateVersion(t *testing.T) {
-	for _, kind := range listKinds {
-		t.Run(kind.name, func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				c := newListCluster(t, kind, time.Hour)
-				c.set(tenantKeys(100, 0, 0))
-				c.set(tenantKeys(100, 1, 1))
-				if version := c.Node(0).View().Cluster().Version; version != stateversion.Oldest {
-					t.Errorf("the cluster has state version %d", version)
 				}
 			})
 		})
@@ -176,7 +155,7 @@ func BenchmarkChangedList(b *testing.B) {
 			n, changed int
 		}{{"one", kind.small, 1}, {"one", kind.large, 1}, {"all", kind.large, kind.large}, {"unchanged", kind.large, 0}} {
 			b.Run(fmt.Sprintf("%s/%s-of-%d", kind.name, bc.name, bc.n), func(b *testing.B) {
-				c, keys := newListCluster(b, kind, time.Nanosecond), tenantKeys(bc.n, 0, 0)
+				c, keys := newListCluster(b, kind), tenantKeys(bc.n, 0, 0)
 				c.set(keys)
 				c.awaitQuiet()
 				before, again := c.logBytes.Load(), c.replicas[0](keys)

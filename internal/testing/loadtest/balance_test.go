@@ -12,7 +12,6 @@ import (
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/miwtest"
-	"github.com/miwnode/miwnode/node"
 )
 
 // Some workloads of one replica become heavy, and the service is then doubled.
@@ -168,25 +167,6 @@ func TestBalance_ByCountAfterARollback(t *testing.T) {
 		if counts := f.counts(); !slices.Equal(counts, []int{10, 10, 10}) || f.group().LoadsRevision != 0 {
 			t.Errorf("got %v, and loads from revision %d", counts, f.group().LoadsRevision)
 		}
-	})
-}
-
-func TestBalance_ByCountDuringTheUpgradeDelay(t *testing.T) {
-	t.Parallel()
-	eachSeed(t, 3, func(t *testing.T, c *miwtest.Cluster, rng *rand.Rand) {
-		f := deploy(t, c, rng, 3, zipf(rng, 30, 2))
-		time.Sleep(5 * time.Minute)
-		if counts, version := f.counts(), f.view().Cluster().Version; !slices.Equal(counts, []int{10, 10, 10}) || version != 15 {
-			t.Fatalf("got %v at state version %d", counts, version)
-		}
-		if err := c.Node(0).FinalizeUpgrade(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		if took := f.settles(3, 2*time.Minute); took > time.Minute || slices.Min(f.counts()) != 1 {
-			t.Errorf("got %v after %v", f.counts(), took)
-		}
-	}, func(c *miwtest.Config) {
-		c.Edit = func(_ int, cfg *node.Config) { cfg.UpgradeDelay = 24 * time.Hour }
 	})
 }
 

@@ -12,9 +12,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/base/stateversion"
-	"github.com/miwnode/miwnode/internal/testing/nodetest"
-	"github.com/miwnode/miwnode/node"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // readyService returns replicas that have been up for a while and declare nothing yet.
@@ -30,6 +28,7 @@ func readyService(t *testing.T, replicas int) *service {
 
 // Ensures that failing replicas, which have the least work, do not pass a key among themselves.
 func TestFailingReplicas(t *testing.T) {
+	testenv.SkipSlow(t)
 	for failing := 2; failing <= 4; failing++ {
 		t.Run(fmt.Sprint(failing), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -110,25 +109,6 @@ func TestWaiterLosesItsSession(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		if waiters := slices.Collect(n.View().Waiters("k")); len(waiters) != 1 || waiters[0].SessionID == lost.ID {
 			t.Errorf("the waiters are %v, want one with a new session", waiters)
-		}
-	})
-}
-
-// Ensures that the release after a lost session does not end the upgrade delay.
-func TestLostSessionKeepsTheStateVersion(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := &service{t: t, replicas: []int{0, 1, 2}}
-		s.Cluster = nodetest.New(t, nodetest.Config{Edit: func(_ int, cfg *node.Config) { cfg.UpgradeDelay = time.Hour }})
-		defer s.close()
-		s.WaitReady()
-		owner := (s.WaitLeader() + 1) % 3
-		s.run(owner, "k", s.work)
-		time.Sleep(time.Second)
-		s.loseSession(owner)
-		s.Until(time.Minute, "the next run", func() bool { return s.runs.Load() == 2 })
-		v := s.Node(owner).View()
-		if first := v.History(fsm.HistoryQuery{Key: "k"})[0]; first.EndReason != fsm.EndReleased || v.Cluster().Version != stateversion.Oldest {
-			t.Errorf("the grant ended as %v, and the cluster has version %d", first.EndReason, v.Cluster().Version)
 		}
 	})
 }

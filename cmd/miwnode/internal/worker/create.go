@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -223,7 +222,6 @@ func (k *workerCreate) run(ctx context.Context, c *admin.Client) error {
 	if created.Lacks != "" {
 		k.a.Note("%s was created, but %s", k.req.Name, lacksRemark(created.State, created.Lacks))
 	}
-	k.warnDuplicateName(ctx, c, created.WorkerID)
 	w := wire.Worker{WorkerID: created.WorkerID, Name: k.req.Name, State: created.State, StartRequested: created.StartRequested}
 	if k.wait.Text != "" {
 		reached := workerLoaded
@@ -259,24 +257,6 @@ func (k *workerCreate) checkRuntime(ctx context.Context, c *admin.Client) error 
 		}
 	}
 	return cli.WithExitCode(cli.ExitUsage, fmt.Errorf("--runtime is %q: it must be one of %s, or a custom runtime that a node provides", k.req.Runtime, strings.Join(ours, ", ")))
-}
-
-// warnDuplicateName warns if other workers have the same name, which is accepted during an upgrade.
-func (k *workerCreate) warnDuplicateName(ctx context.Context, c *admin.Client, id string) {
-	var page wire.Workers
-	if _, err := k.a.Call(ctx, c, admin.Request{Method: "GET", Path: "/v1/workers", Query: url.Values{"name": {k.req.Name}}}, &page); err != nil {
-		return // the worker has been created regardless
-	}
-	var others []string
-	for _, w := range page.Workers {
-		if w.WorkerID != id {
-			others = append(others, w.WorkerID+" ("+w.State+")")
-		}
-	}
-	if len(others) > 0 {
-		k.a.Note("another worker is named %s: %s; the new one is %s. Use worker delete with an ID to remove one, or worker reload to change its code",
-			k.req.Name, strings.Join(others, ", "), id)
-	}
 }
 
 // resolveSource converts a local file to a source that the node can load: its absolute

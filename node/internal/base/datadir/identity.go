@@ -39,8 +39,6 @@ type IdentityRecord struct {
 	Committed  bool   `json:"promised,omitempty"` // CommitmentFile exists or has existed
 	KernelBoot string `json:"kernel_boot,omitempty"`
 	Reattached bool   `json:"reattached,omitempty"` // see checkLocation, and health.Monitor.ConfirmLocation
-	// UpgradeBoot is the first boot since release 0.3.0 or older last ran. Those releases drop the field.
-	UpgradeBoot uint64 `json:"upgrade_boot,omitempty"`
 	LockFileID
 }
 
@@ -91,7 +89,6 @@ func OpenIdentity(d *Dir, wantID, kernelBoot string, moved bool) (*Identity, err
 	}
 	rec.Format = Format
 	rec.Boot++
-	rec.UpgradeBoot = cmp.Or(rec.UpgradeBoot, rec.Boot)
 	rec.Directory = cmp.Or(rec.Directory, RandomHex(8))
 	id.Directory = rec.Directory
 	rec.KernelBoot = kernelBoot

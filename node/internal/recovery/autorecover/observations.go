@@ -18,7 +18,6 @@ type Observed struct {
 	SeenFloor    uint64   `json:"seen_floor,omitempty"`
 	Substitute   bool     `json:"substitute,omitempty"` // the next start counts as a replacement
 	Coverage     Coverage `json:"coverage,omitzero"`
-	UpgradeBoot  uint64   `json:"upgrade_boot,omitempty"` // Coverage is valid only while this matches the identity's
 	// Recoverable means that a node of the cluster may have the setting, even if this one does not.
 	Recoverable bool `json:"recoverable,omitempty"`
 }

@@ -3,13 +3,11 @@ package generation
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/hashicorp/raft"
 
-	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
@@ -35,8 +33,7 @@ func (t *Tracker) KeptAddresses() []raft.Server {
 }
 
 // CheckProvisional returns an error if the node's generation is provisional and an earlier one
-// has a quorum. It runs before the node listens, because older releases stop at the first
-// handshake with a later generation, and then periodically.
+// has a quorum. It runs before the node listens, and then periodically.
 func (t *Tracker) CheckProvisional(ctx context.Context) error {
 	clusterID, lastToken := t.Ident.ClusterID(), t.View().LastToken()
 	if len(t.Raft.Servers()) <= 1 && t.LastRecovery().At.IsZero() {
@@ -136,7 +133,7 @@ func (t *Tracker) giveWay(peer transport.Identity, restored bool) error {
 
 // formerQuorum describes the earlier generations to which a provisional one gives way.
 type formerQuorum struct {
-	peer     transport.Identity // has a leader, or cannot tell because it runs an older release; may be zero
+	peer     transport.Identity // has a leader, or has not described its cluster; may be zero
 	active   bool               // work may be running under that leader's leases
 	electing bool               // an election may be under way
 }
@@ -155,10 +152,10 @@ func (t *Tracker) findFormerQuorum(ctx context.Context, addrs []string) (former 
 			continue
 		}
 		s, err := t.CompareWith(ctx, addrs[i], &nodepb.ClusterState{})
-		// A starting node assumes that a peer which does not describe its cluster has a quorum. A node that
-		// would discard its state assumes so only for an older release, which rejects the call as invalid.
+		// A starting node assumes that a peer which does not describe its cluster has a quorum, unless it
+		// would then discard its state.
 		failedAtStart := err != nil && t.Transport.Load() == nil
-		unknown := failedAtStart && (!t.Disposable() || errors.Is(err, fsm.ErrInvalidArgument))
+		unknown := failedAtStart && !t.Disposable()
 		cannotServe := s.GetNoQuorum() || s.GetLost() || s.GetReturning()
 		hasLeader := s.GetHasLeader() && s.ClusterId == p.ClusterID
 		switch {
