@@ -14,6 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -38,35 +39,104 @@ func sessionEnding(t *testing.T, c *nodetest.Cluster, i int) <-chan struct{} {
 	return c.Node(i).SessionEnding(id)
 }
 
-func TestLossyLink_KeepsTheSession(t *testing.T) {
-	faults := map[string]func(c *nodetest.Cluster){
-		"loss": func(c *nodetest.Cluster) {
-			for i := range 3 {
-				c.Net.SetLoss(c.Host(3), c.Host(i), 0.4)
-				c.Net.SetLoss(c.Host(i), c.Host(3), 0.4)
-			}
-			time.Sleep(10 * time.Minute)
-		},
-		"flapping": func(c *nodetest.Cluster) {
-			for i := range 150 {
-				c.Isolate(3)
-				time.Sleep(2*time.Second + time.Duration(i)*time.Millisecond)
-				c.Rejoin(3)
-				time.Sleep(2 * time.Second)
-			}
-		},
+// countLostSessions returns how many sessions node i loses within d.
+func countLostSessions(t *testing.T, c *nodetest.Cluster, i int, d time.Duration) (lost int) {
+	end := time.After(d)
+	for {
+		select {
+		case <-sessionEnding(t, c, i):
+			lost++
+		case <-end:
+			return lost
+		}
 	}
-	for name, fault := range faults {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				c := withLearner(t, 1)
-				ending := sessionEnding(t, c, 3)
-				if fault(c); syncutil.IsClosed(ending) {
-					t.Error("the session was lost")
-				}
-			})
-		})
+}
+
+// At 40% loss in each direction, a session is sometimes lost by chance: every retransmission of a keep-alive
+// can fail, or every attempt of raft to reconnect. That happens about 0.15 times in ten minutes. A correct node
+// exceeds the limits in less than one of 100,000 runs. Without spare connections it loses ten times as many
+// sessions, and five times as many if keep-alives end when raft loses the leader.
+func TestLossyLink_RarelyLosesTheSession(t *testing.T) {
+	duration, limit := 5*time.Hour, 17
+	if testing.Short() {
+		duration, limit = 10*time.Minute, 4
 	}
+	synctest.Test(t, func(t *testing.T) {
+		c := withLearner(t, 1)
+		for i := range 3 {
+			c.Net.SetLoss(c.Host(3), c.Host(i), 0.4)
+			c.Net.SetLoss(c.Host(i), c.Host(3), 0.4)
+		}
+		lost := countLostSessions(t, c, 3, duration)
+		if t.Logf("%d sessions were lost in %v", lost, duration); lost > limit {
+			t.Errorf("want at most %d", limit)
+		}
+	})
+}
+
+func TestFlappingLink_KeepsTheSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := withLearner(t, 1)
+		ending := sessionEnding(t, c, 3)
+		for i := range 150 {
+			c.Isolate(3)
+			time.Sleep(2*time.Second + time.Duration(i)*time.Millisecond)
+			c.Rejoin(3)
+			time.Sleep(2 * time.Second)
+		}
+		if syncutil.IsClosed(ending) {
+			t.Error("the session was lost")
+		}
+	})
+}
+
+// stallingNetwork can discard all that a node writes to the connections which it has dialed so far.
+type stallingNetwork struct {
+	transport.Network
+	stalls *atomic.Int32
+}
+
+func (n stallingNetwork) DialContext(ctx context.Context, addr string) (net.Conn, error) {
+	conn, err := n.Network.DialContext(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	return stallingConn{Conn: conn, stalls: n.stalls, stallsAtDial: n.stalls.Load()}, nil
+}
+
+type stallingConn struct {
+	net.Conn
+	stalls       *atomic.Int32
+	stallsAtDial int32
+}
+
+func (c stallingConn) Write(b []byte) (int, error) {
+	if c.stalls.Load() > c.stallsAtDial {
+		return len(b), nil
+	}
+	return c.Conn.Write(b)
+}
+
+// Ensures that a keep-alive does not wait for the retransmissions of one connection.
+func TestStalledConnection_DelaysNoKeepAlive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var stalls atomic.Int32
+		c := nodetest.New(t, nodetest.Config{Nodes: 3, Voters: 3, Edit: func(i int, cfg *node.Config) {
+			if i == 3 {
+				cfg.Network = stallingNetwork{cfg.Network, &stalls}
+			}
+		}})
+		c.WaitVoters(3)
+		c.WaitReady(c.Add())
+		time.Sleep(10 * time.Second)
+		id, err := c.Node(3).Session(c.Context(time.Minute))
+		must(t, err)
+
+		stalls.Add(1)
+		if err := c.Node(3).Confirm(c.Context(900*time.Millisecond), id); err != nil {
+			t.Errorf("no keep-alive is confirmed: %v", err)
+		}
+	})
 }
 
 // Ensures that keep-alives continue while raft's heartbeats are missing, but not for good.
@@ -120,6 +190,7 @@ func (c *countedConn) Close() error {
 
 // Ensures that keep-alives use one connection unless packets are lost, however distant the leader is.
 func TestHealthyLink_OpensNoSpareConnection(t *testing.T) {
+	testenv.SkipSlow(t)
 	for _, delay := range []time.Duration{time.Millisecond, 100 * time.Millisecond, 300 * time.Millisecond, 600 * time.Millisecond} {
 		t.Run(fmt.Sprint(delay), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -148,6 +219,7 @@ func TestHealthyLink_OpensNoSpareConnection(t *testing.T) {
 }
 
 func TestStatus_NamesTheUnreachableLeader(t *testing.T) {
+	testenv.SkipSlow(t)
 	for _, role := range []string{"voter", "learner"} {
 		for _, restart := range []bool{false, true} {
 			t.Run(fmt.Sprint(role, " restart=", restart), func(t *testing.T) {
