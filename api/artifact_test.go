@@ -9,10 +9,12 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/internal/artifact"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // Code is uploaded once and used by its digest.
 func TestArtifacts(t *testing.T) {
+	testenv.SkipSlow(t)
 	f := newWorkerFixture(t)
 	got := f.call("PUT", "/v1/artifacts", "good code").ok(200)
 	if got.text("sha256") != digestOf("good code") || got.number("size") != 9 {
@@ -96,6 +98,7 @@ func TestArtifacts_NotStored(t *testing.T) {
 // A client that is still sending when its upload passes the limit gets the response, not a
 // connection reset.
 func TestArtifacts_TooLargeWhileSending(t *testing.T) {
+	testenv.SkipSlow(t)
 	f := newWorkerFixture(t)
 	code := strings.Repeat("y", 2*artifact.MaxUpload)
 	for range 10 {

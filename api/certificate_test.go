@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -44,6 +45,7 @@ func (l logLines) await(t *testing.T, text string) {
 
 // A renewal that replaces the certificate before the key must not break the API.
 func TestServer_CertificateRenewal(t *testing.T) {
+	testenv.SkipSlow(t)
 	dir := t.TempDir()
 	in := func(name string) string { return filepath.Join(dir, name) }
 	check := func(err error) {

@@ -10,11 +10,14 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // In any order of events in a bubble, the limit holds, a new connection gets room unless short
 // requests fill the rest, and it never replaces one that is in use or reserved.
 func TestConnLimiter_RandomEvents(t *testing.T) {
+	testenv.SkipSlow(t)
 	for seed := range uint64(100) {
 		synctest.Test(t, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))

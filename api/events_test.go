@@ -19,6 +19,7 @@ import (
 	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
 	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/node"
 )
@@ -397,6 +398,7 @@ func TestClient_Events(t *testing.T) {
 // PastEvents returns immediately, and distinguishes the end of the events from a broken
 // stream.
 func TestClient_PastEvents(t *testing.T) {
+	testenv.SkipSlow(t)
 	s := serve(t, startReady(t))
 	c, err := admin.NewClient(admin.Config{Addr: s.url})
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -348,6 +349,7 @@ func TestLists(t *testing.T) {
 
 // Status, instances, groups and jobs are reported correctly, and the same by every node.
 func TestHandler_ClusterViews(t *testing.T) {
+	testenv.SkipSlow(t)
 	n := startReady(t)
 	s := serve(t, n)
 	t.Run("health, status, cordon and drain", func(t *testing.T) {

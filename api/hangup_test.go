@@ -8,11 +8,13 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // A client that pipelines the start of another request behind its acquire and then disconnects
 // leaves the queue. The second request is not served.
 func TestAcquire_PipelinedHangUp(t *testing.T) {
+	testenv.SkipSlow(t)
 	n := startReady(t)
 	socket := filepath.Join(t.TempDir(), api.SocketName)
 	srv := runServer(t, n, api.ServerConfig{Socket: shortPath(t, socket), Listen: "127.0.0.1:0"})

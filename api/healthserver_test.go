@@ -7,10 +7,12 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // The log names the health endpoint, not the API, when its port is in use.
 func TestHealthServer_PortInUse(t *testing.T) {
+	testenv.SkipSlow(t)
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 func TestSessions(t *testing.T) {
@@ -246,6 +247,7 @@ func TestAcquire_Wait(t *testing.T) {
 }
 
 func TestScenario(t *testing.T) {
+	testenv.SkipSlow(t)
 	n := startReady(t)
 	s := serve(t, n)
 

@@ -12,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/artifact"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -45,6 +46,7 @@ func runLeakyWorkers(t *testing.T, n *node.Node) *worker.Catalog {
 }
 
 func TestRoles_WorkerValuesStayHidden(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	n := startReady(t)
 	cat, s := runLeakyWorkers(t, n), serveRoles(t, n)

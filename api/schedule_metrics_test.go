@@ -10,9 +10,11 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/pb/fsmpb"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 func TestScheduleMetrics_OnlyTheRemovedOnesThatRanLast(t *testing.T) {
+	testenv.SkipSlow(t)
 	const live, removed = 100, 11_500
 	n := startReady(t)
 	s := serve(t, n)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -259,6 +260,7 @@ func TestServerConfig_Validate(t *testing.T) {
 
 // A port that is in use is retried, and the socket serves in the meantime.
 func TestServer_PortTaken(t *testing.T) {
+	testenv.SkipSlow(t)
 	n := startReady(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/artifact"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -201,6 +202,7 @@ func TestWorkers(t *testing.T) {
 
 // Unusable code is detected by the load and reported in the record and the event.
 func TestWorkers_LoadFails(t *testing.T) {
+	testenv.SkipSlow(t)
 	f := newWorkerFixture(t)
 	since := f.node.View().Revision()
 	bad := f.create(fmt.Sprintf(`{"name": "bad", "runtime": "exec", "source": %q, "start": true}`, f.file("bad")))

@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // The tests of this file sleep in a bubble.
@@ -82,6 +84,7 @@ func TestBatch_ConcurrentCallersShareRequests(t *testing.T) {
 }
 
 func TestBatch_NoCallDependsOnIt(t *testing.T) {
+	testenv.SkipSlow(t)
 	results := func(result string, missing int) fault {
 		return func(node int, r *http.Request, serve func(*http.Request) *http.Response) (*http.Response, error) {
 			var req batchRequest

@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
@@ -114,6 +115,7 @@ func TestJoin_Handover(t *testing.T) {
 
 // Members lose requests, responses and sessions at random, and join again.
 func TestJoin_Faults(t *testing.T) {
+	testenv.SkipSlow(t)
 	inCluster(t, func(t *testing.T, c *cluster) {
 		s := newShards(c, 6)
 		var members []*process

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // The tests of this file sleep in a bubble.
@@ -121,6 +122,7 @@ func TestKeepAlive_UnchangedDoesNotConfirmALaterGrant(t *testing.T) {
 
 // Whatever responses are lost and whichever node responds, the changes add up to the cluster's list.
 func TestKeepAlive_ListsOnlyChanges(t *testing.T) {
+	testenv.SkipSlow(t)
 	inCluster(t, func(t *testing.T, c *cluster) {
 		p := c.client(Config{})
 		var held []*Lease

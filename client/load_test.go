@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
@@ -67,6 +68,7 @@ func addPerSecond(rate func(workload string) float64) WorkloadFunc {
 }
 
 func TestAddLoad_MovesWork(t *testing.T) {
+	testenv.SkipSlow(t)
 	inCluster(t, func(t *testing.T, c *cluster) {
 		a, b := c.client(Config{Name: "a"}), c.client(Config{Name: "b"})
 		keys := strings.Split("0123456789", "")
@@ -180,6 +182,7 @@ func TestAddLoad_Samples(t *testing.T) {
 }
 
 func TestAddLoad_FailuresDoNotAffectTheWork(t *testing.T) {
+	testenv.SkipSlow(t)
 	for name, f := range map[string]fault{
 		"no route":     respond(404, `{"error":{"code":"not_found","message":"no such route"}}`),
 		"wrong method": respond(405, "Method Not Allowed"),

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // The tests of this file sleep in a bubble.
@@ -76,6 +78,7 @@ func inEachOutage(t *testing.T, test func(t *testing.T, client func(Config) *pro
 }
 
 func TestPacing_BoundsAnOutage(t *testing.T) {
+	testenv.SkipSlow(t)
 	inEachOutage(t, func(t *testing.T, client func(Config) *process, outage fault) {
 		p := client(Config{Name: "a"})
 		s := newShards(p.cluster, 4)
@@ -137,6 +140,7 @@ func (p *process) wantSurvival(l *Lease, outage fault) {
 
 // Whatever the backoff has grown to, an attempt follows an outage that ends just in time.
 func TestPacing_LeaseSurvivesUntilItsDeadline(t *testing.T) {
+	testenv.SkipSlow(t)
 	inEachOutage(t, func(t *testing.T, client func(Config) *process, outage fault) {
 		for _, ttl := range []time.Duration{minTTL, 3 * time.Second, 10 * time.Second, 30 * time.Second} {
 			p := client(Config{TTL: ttl})
@@ -150,6 +154,7 @@ func TestPacing_LeaseSurvivesUntilItsDeadline(t *testing.T) {
 }
 
 func TestPacing_HungNode(t *testing.T) {
+	testenv.SkipSlow(t)
 	inCluster(t, func(t *testing.T, c *cluster) {
 		direct, roundRobin, random := c.client(Config{TTL: minTTL}), c.pooled(Config{TTL: minTTL}), c.pooled(Config{})
 		leases := []*Lease{direct.take("direct"), roundRobin.take("round robin"), random.take("random")}
@@ -234,6 +239,7 @@ func (c *cluster) addSessions() {
 }
 
 func TestPacing_ManySessions(t *testing.T) {
+	testenv.SkipSlow(t)
 	inCluster(t, func(t *testing.T, c *cluster) {
 		c.addSessions()
 		p := c.client(Config{})
@@ -260,6 +266,7 @@ func TestPacing_ManySessions(t *testing.T) {
 }
 
 func TestPacing_BatchesAmongManySessions(t *testing.T) {
+	testenv.SkipSlow(t)
 	inCluster(t, func(t *testing.T, c *cluster) {
 		c.addSessions()
 		p := c.client(Config{}).alwaysBatch()

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // The tests with a cluster run in a bubble.
@@ -20,6 +22,7 @@ func (c *cluster) pooled(cfg Config) *process {
 }
 
 func TestLongWaitKeepsItsPlace(t *testing.T) {
+	testenv.SkipSlow(t)
 	inCluster(t, func(t *testing.T, c *cluster) {
 		held := c.client(Config{}).take("k")
 		var acquires atomic.Int64

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // The tests of this file sleep in a bubble.
@@ -132,6 +134,7 @@ func TestWatch_Disabled(t *testing.T) {
 }
 
 func TestWatch_FallsBackToPolling(t *testing.T) {
+	testenv.SkipSlow(t)
 	for name, f := range map[string]fault{
 		"no such route": respond(404, `{"error":{"code":"not_found"}}`),
 		"at its limit":  withRetryAfter("5"),
@@ -214,6 +217,7 @@ func TestWatch_YieldsToKeepAlives(t *testing.T) {
 }
 
 func TestWatch_SpreadsAndIsLimited(t *testing.T) {
+	testenv.SkipSlow(t)
 	inCluster(t, func(t *testing.T, c *cluster) {
 		var watches [3]atomic.Int64
 		for i := range 10 {

@@ -11,12 +11,14 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/coordtest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // Ensures, over many random histories of joins, leaves, drains, crashes, partitions, failures,
 // moves, pins and pauses, that no workload runs twice at once, and that afterwards each has
 // one owner and loads are even. Runs in a bubble.
 func TestCoordinator_RandomFaults(t *testing.T) {
+	testenv.SkipSlow(t)
 	for seed := range 60 / scale() {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			bubble(t, coordtest.Timing{Latency: time.Millisecond}, func(t *testing.T, w *coordtest.World) {

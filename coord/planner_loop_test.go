@@ -15,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/coordtest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // plans counts the plans in the events from some entry on.
@@ -158,6 +159,7 @@ func TestPlanner_TenThousand(t *testing.T) {
 
 // Ensures that a large fleet costs nothing while nothing changes.
 func TestPlanner_IdleFleet(t *testing.T) {
+	testenv.SkipSlow(t)
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(1000), MaxMoves: 1000})
 		for _, name := range []string{"a", "b", "c", "d", "e"} {

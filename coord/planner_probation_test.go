@@ -12,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/coordtest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // failAfter returns work that fails after d for the given workloads, and otherwise keeps running.
@@ -34,6 +35,7 @@ func failAfter(d time.Duration, failing []coord.Workload) func(context.Context, 
 // Ensures that workloads that keep failing restart no healthy one, even while other changes make
 // the planner rebalance.
 func TestPlanner_FailuresMoveNoNeighbor(t *testing.T) {
+	testenv.SkipSlow(t)
 	for _, a := range []placement.Assigner{placement.Sticky{}, placement.Balanced{}, placement.Primary{}} {
 		for _, size := range []struct{ members, workloads, failing int }{{2, 4, 1}, {3, 6, 1}, {7, 28, 5}} {
 			for _, after := range []time.Duration{50 * time.Millisecond, 5 * time.Second, 70 * time.Second} {

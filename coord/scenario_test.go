@@ -16,6 +16,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/coordtest"
 	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // bench is the timing of the scenarios. Work is cancelled 4 s after the last confirmed
@@ -29,6 +30,7 @@ var bench = coordtest.Timing{
 func lockDelay(c *coord.RunnerConfig) { c.LockDelay = time.Second }
 
 func TestScenario(t *testing.T) {
+	testenv.SkipSlow(t)
 	for _, r := range append([]testCase{
 		{name: "a_late_renewal_comes_too_late", timing: bench, test: lateRenewal},
 		{name: "a_run_that_ignores_its_context_ends_with_the_process", timing: bench, test: ignoredContext},

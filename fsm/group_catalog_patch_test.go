@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // patchTo returns the difference between a stored catalog and specs, and the parts of specs.
@@ -25,6 +26,7 @@ func (l *testLog) patchTo(base string, specs []fsm.Spec) (*fsm.PatchCatalog, []*
 
 // A patch leaves the same state as the parts of its catalog.
 func TestPatchCatalog_EqualsParts(t *testing.T) {
+	testenv.SkipSlow(t)
 	for name, size := range map[string]struct{ keys, bytes, rounds int }{"small": {40, 6, 200}, "several parts": {6000, 380, 3}} {
 		t.Run(name, func(t *testing.T) {
 			r, patched, whole := rand.New(rand.NewPCG(1, 2)), newLogAt(t, 16), newLogAt(t, 16)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/pb/fsmpb"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // classesLog sets every field that state version 13 added to snapshots.
@@ -67,6 +68,7 @@ func (l *testLog) wantWork(want string) {
 }
 
 func TestHistory_OutlastsLocks(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	l := appLog(t, 13)
 	first, next := l.holdFor("mailer", "runner-1", 1, ""), l.holdFor("mailer", "runner-2", 1, "")

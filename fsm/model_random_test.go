@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/pb/fsmpb"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // generator produces random entries over few keys and sessions, so that commands conflict.
@@ -271,6 +272,7 @@ var histories = flag.Int("histories", 60, "how many random histories TestModel c
 // State and the reference model agree on every result, event and record of random histories.
 // Restoring a snapshot at any point changes nothing, and an earlier View never changes.
 func TestModel(t *testing.T) {
+	testenv.SkipSlow(t)
 	n := *histories
 	if testing.Short() {
 		n = 15

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // This file is the reference model of spreading singletons.
@@ -126,6 +128,7 @@ func (t *model) head(key string) *modelWaiter {
 const spreadSeeds = 1 << 32
 
 func TestModel_Spread(t *testing.T) {
+	testenv.SkipSlow(t)
 	seen := map[string]bool{}
 	for seed := range uint64(max(*histories/3, 20)) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/pb/fsmpb"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // Each limit of workers is tested from both sides, in Check and in Apply.
@@ -190,6 +191,7 @@ func TestWorkerLimits_Digest(t *testing.T) {
 
 // The limits are 10,000 workers, 32 sources each and 64 MiB in total.
 func TestWorkerLimits_Tables(t *testing.T) {
+	testenv.SkipSlow(t)
 	name := func(i int) string {
 		return string([]byte{'a' + byte(i/676%26), 'a' + byte(i/26%26), 'a' + byte(i%26)})
 	}

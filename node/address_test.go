@@ -15,6 +15,7 @@ import (
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport/memnet"
 )
@@ -222,6 +223,7 @@ func TestAddress_SlowDNSOnlyDelaysTheStart(t *testing.T) {
 }
 
 func TestGossip_NodeAtANewAddressStaysAliveUntilItDies(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for seed, away := range []time.Duration{0, 0, time.Second, time.Second, 3500 * time.Millisecond, 3500 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {

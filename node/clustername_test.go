@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -36,6 +37,7 @@ func TestClusterName_KeepsServicesApart(t *testing.T) {
 
 // Two StatefulSets have the same node IDs.
 func TestClusterName_SameNodeIDs(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	cfg := nodetest.Config{Nodes: 6, Expect: 3, Idle: true, Unchecked: true, Edit: func(i int, cfg *node.Config) {
 		name := []string{"a", "b"}[i/3]

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -19,6 +20,7 @@ func newKeyLine() string { return transport.EncodeGossipKey(transport.NewGossipK
 
 // Each step of a rotation reaches one node at a time. Gossip must keep every member alive.
 func TestCredentials_Rotation(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for name, load := range map[string]func(*node.Config, string) error{
 		"secret": func(c *node.Config, path string) (err error) { c.Secret, err = transport.LoadSecret(path); return err },
@@ -87,6 +89,7 @@ func TestCredentials_Rotation(t *testing.T) {
 
 // Replicas with a wrong secret neither join nor start a second cluster, and report why.
 func TestCredentials_WrongSecret(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		right, wrong, path := newKeyLine(), newKeyLine(), filepath.Join(t.TempDir(), "secret")

@@ -15,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -103,6 +104,7 @@ func TestDivergence_FollowerStopsServingWithoutMajority(t *testing.T) {
 }
 
 func TestDivergence_NoFalseAlarms(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSnapshotting(t, 2)

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -93,6 +94,7 @@ func chainWithExpiry(t *testing.T, id, expires string) *transport.TLS {
 }
 
 func TestTolerance_CertificateExpires(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for expires, name := range map[string]string{"root": `CA certificate "root"`, "intermediate": `CA certificate "intermediate"`, "n0": "TLS certificate", "unused": ""} {
 		t.Run(expires, func(t *testing.T) {

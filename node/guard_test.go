@@ -20,6 +20,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/guard"
 	"github.com/miwnode/miwnode/internal/platform/localcluster"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -173,6 +174,7 @@ func TestProcess_Unguarded(t *testing.T) {
 
 // Each of several nodes in one process has its own guard.
 func TestNode_Guards(t *testing.T) {
+	testenv.SkipSlow(t)
 	dir := t.TempDir()
 	binds, err := localcluster.FreeAddrs(2)
 	if err != nil {

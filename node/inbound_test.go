@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport/memnet"
 )
@@ -101,6 +102,7 @@ func (c *filteredConn) Write(b []byte) (int, error) {
 const portBlocked = "allow inbound TCP"
 
 func TestInbound_BlockedLeaderResigns(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for phase := range 4 { // of the keep-alives
 		size := 3 + phase%2*2
@@ -145,6 +147,7 @@ func TestInbound_LeaderWithoutSuccessorStays(t *testing.T) {
 
 // The fault of one follower lowers the tolerance everywhere, and the leader does not blame its port.
 func TestInbound_FaultOfOneFollower(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	const link = "cannot open a connection to voter"
 	for name, test := range map[string]struct {
@@ -177,6 +180,7 @@ func TestInbound_FaultOfOneFollower(t *testing.T) {
 }
 
 func TestInbound_SlowClusterIsNotBlocked(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for _, delay := range []time.Duration{0, 150 * time.Millisecond, 600 * time.Millisecond, 1500 * time.Millisecond} {
 		withFirewall(t, delay.String(), 3, 3, func(t *testing.T, c *firewalled) {

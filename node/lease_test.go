@@ -12,11 +12,13 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 )
 
 // TestLease_GrantRenewalAndLoss checks which node gets a lease, keeps it and loses it.
 func TestLease_GrantRenewalAndLoss(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	cfg := nodetest.Config{Seed: 11, Timing: benchTiming}
 	submit := func(t *testing.T, n *node.Node, op fsm.Op) *fsm.Result {

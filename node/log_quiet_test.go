@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/internal/testing/soak"
 	"github.com/miwnode/miwnode/internal/testing/sweep"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -23,6 +24,7 @@ func warningLog() (*logBuffer, *slog.Logger) {
 }
 
 func TestLog_HealthyLifecycleIsQuiet(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	var cases sweep.Cases
 	defer cases.Finish()
@@ -132,6 +134,7 @@ func TestLog_TransferToRestartedVoter(t *testing.T) {
 }
 
 func TestLog_UnavailableVoter(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	stop := func(c *nodetest.Cluster, i int) { _ = c.Stop(i) }
 	for _, tt := range []struct {

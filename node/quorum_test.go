@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -119,6 +120,7 @@ func TestStatus_QuorumOnLastSurvivor(t *testing.T) {
 
 // Without a quorum, a survivor names the missing voters and says what to do.
 func TestStatus_NamesMissingVoters(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	const (
 		start     = "start them with their data directories; if they are gone for good, run miwnode recover on a survivor"

@@ -11,6 +11,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -39,6 +40,7 @@ func timeStop(t *testing.T, c *nodetest.Cluster, i int) time.Duration {
 
 // Pods stop at almost any distance from each other, and each takes 15 s to start.
 func TestQuorumWait_OverlappingRestartsCostNoSession(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	seeds := uint64(1)
 	if soak.Enabled() {
@@ -87,6 +89,7 @@ func TestQuorumWait_OverlappingRestartsCostNoSession(t *testing.T) {
 }
 
 func TestQuorumWait_Ends(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	const after = 20 * time.Second
 	for name, tt := range map[string]struct {
@@ -124,6 +127,7 @@ func TestQuorumWait_Ends(t *testing.T) {
 
 // The setting slows no stop that cannot keep a quorum by waiting.
 func TestQuorumWait_OrdinaryStops(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		nodes int

@@ -7,12 +7,14 @@ import (
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // Every test in this file runs in a bubble. A deploy kills a voter and starts its replacement, whose
 // readiness must mean that the next voter may be killed.
 
 func TestReadiness_ReplacementRestartsDuringTheSwap(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for _, size := range []int{3, 5} {
 		bubble(t, fmt.Sprint(size), nodetest.Config{Nodes: size}, func(t *testing.T, c *nodetest.Cluster) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -86,7 +87,7 @@ func (s succession) wantWinner(winners, losers []int) {
 }
 
 func TestRival_ReturningReplicasJoinTheirReplacements(t *testing.T) {
-	skipIfShort(t)
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for mode, edit := range map[string]func(int, *node.Config){
 		"plain":        nil,
@@ -145,7 +146,7 @@ func TestRival_ReturningReplicasJoinTheirReplacements(t *testing.T) {
 }
 
 func TestRival_OtherwiseTheLongerServiceWins(t *testing.T) {
-	skipIfShort(t)
+	testenv.SkipSlow(t)
 	t.Parallel()
 	stoppedFirst := func(s succession) {
 		s.crash(formerNodes)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -97,6 +98,7 @@ func TestServing_FirstRollout(t *testing.T) {
 }
 
 func TestServing_BrokenRelease(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	secret, err := transport.ParseSecret(newKeyLine())
 	if err != nil {

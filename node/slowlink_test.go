@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/failpoint"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -50,6 +51,7 @@ func (c throttledConn) Write(b []byte) (sent int, err error) {
 }
 
 func TestReplication_CatchesUpOverSlowLink(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for name, tc := range map[string]struct {
 		entries, sessions int

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport"
 )
@@ -43,6 +44,7 @@ func (l *lines) count(part string) int {
 // none or with different ones. Both sides log a clear message, and the other nodes are not
 // affected.
 func TestNode_TLSAndGossipKey(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	dir := t.TempDir()
 	issue := func(ca, id, out string) func(*testing.T) *transport.TLS {

@@ -8,6 +8,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
 	"github.com/miwnode/miwnode/internal/testing/sweep"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -27,7 +28,7 @@ func lagBehindSlowLink(t *testing.T, c *nodetest.Cluster, leader, slow int, oneW
 // A deploy kills a voter that lags behind a slow link, and the next one as soon as the replacement is ready.
 // If the slow voter lives instead, it must not keep a new replica waiting.
 func TestVoters_LaggingBehindSlowLink(t *testing.T) {
-	skipIfShort(t)
+	testenv.SkipSlow(t)
 	t.Parallel()
 	var cases sweep.Cases
 	defer cases.Finish()

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/transport"
 )
 
@@ -130,6 +131,7 @@ func TestOS_DialTriesEveryAddressOfAName(t *testing.T) {
 }
 
 func TestOS_PartialLookupHasAddressesAndAnError(t *testing.T) {
+	testenv.SkipSlow(t)
 	resolver := serveDNS(t, map[string]string{
 		"A v4.test.": "192.0.2.1", "AAAA v6.test.": "2001:db8::1",
 		"A failing.test.": "SERVFAIL", "AAAA failing.test.": "SERVFAIL",

@@ -62,7 +62,10 @@ type commandLine struct {
 	attr   *syscall.SysProcAttr
 }
 
-func newCLI(t testing.TB) *commandLine { return &commandLine{t: t, dir: t.TempDir()} }
+func newCLI(t testing.TB) *commandLine {
+	testenv.SkipSlow(t)
+	return &commandLine{t: t, dir: t.TempDir()}
+}
 
 // with returns a copy of c with additional environment variables.
 func (c *commandLine) with(env ...string) *commandLine {

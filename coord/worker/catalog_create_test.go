@@ -10,6 +10,7 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/coordtest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // The tests in this file run in a bubble, so time.Sleep advances a fake clock.
@@ -40,6 +41,7 @@ func createMany(ctx context.Context, n int, create func(caller int, s worker.Spe
 // A thousand workers created by sixteen callers all run, are spread over the instances, and
 // cost a few log entries each and none when idle.
 func TestCatalog_ThousandWorkers(t *testing.T) {
+	testenv.SkipSlow(t)
 	bubbleWith(t, coordtest.Timing{Latency: time.Millisecond}, func(t *testing.T, w *world) {
 		a, b, c := w.three(w.script(nil))
 		members := []*member{a, b, c}

@@ -12,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/coordtest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // The tests in this file run in a bubble, so time.Sleep advances a fake clock.
@@ -40,6 +41,7 @@ func (x *interleaved) did(revision uint64, want fsm.WorkerState) {
 // offsets. The last recorded request wins, whether it or the load's outcome came first.
 // Deleted workers stay deleted, and every transition has exactly one event.
 func TestCatalog_Interleavings(t *testing.T) {
+	testenv.SkipSlow(t)
 	const waves, wave = 100, 100
 	bubbleWith(t, coordtest.Timing{Latency: time.Millisecond}, func(t *testing.T, w *world) {
 		rng := rand.New(rand.NewPCG(1, 2))

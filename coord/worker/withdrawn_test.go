@@ -12,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // The tests in this file run in a bubble, so time.Sleep advances a fake clock.
@@ -131,6 +132,7 @@ func (x *stepped) do(step string) {
 // In every order of the requests, the ends of loads and the ends of stopping runs, only the code that
 // was last requested starts, and it does start.
 func TestSupervisor_StartsNoWithdrawnCode(t *testing.T) {
+	testenv.SkipSlow(t)
 	length := 9
 	if scale() > 1 {
 		length = 6

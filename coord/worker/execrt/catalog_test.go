@@ -15,6 +15,7 @@ import (
 	"github.com/miwnode/miwnode/internal/guard"
 	"github.com/miwnode/miwnode/internal/testing/coordtest"
 	"github.com/miwnode/miwnode/internal/testing/runtimetest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // renewingSpawner extends the guard's deadline before each command.
@@ -30,6 +31,7 @@ func (s renewingSpawner) Spawn(ctx context.Context, spec guard.Spec) (*guard.Pro
 // A renewal can reach the node in time and its guard too late. The guard then stops the command
 // under a lease that continues. However the command exits, the worker must run again.
 func TestCatalog_RunsAgainAfterTheGuardsDeadline(t *testing.T) {
+	testenv.SkipSlow(t)
 	for _, does := range []string{"finish", "stay"} {
 		t.Run(does, func(t *testing.T) {
 			g, err := guard.Start(guard.Config{})

@@ -14,6 +14,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/internal/testing/runtimetest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 const drop = "\x1a"
@@ -102,6 +103,7 @@ func (w notifyWriter) Write(b []byte) (int, error) {
 // A running module lets the garbage collector work, and stops when its context ends. A module
 // that does not freezes its process along with the test timeout, so each runs in a child.
 func TestRun_Preempted(t *testing.T) {
+	testenv.SkipSlow(t)
 	const childVariable = "MIW_TEST_PREEMPTED"
 	for name, m := range longRunning() {
 		t.Run(name, func(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/coord/worker/wasmrt"
 	"github.com/miwnode/miwnode/internal/testing/runtimetest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 func newRuntime(t *testing.T, cfg wasmrt.Config) *wasmrt.Runtime {
@@ -65,6 +66,7 @@ func text(content string) func(*testing.T) worker.Program {
 
 // The runtime passes the conformance suite.
 func TestRuntime(t *testing.T) {
+	testenv.SkipSlow(t)
 	whole, err := os.ReadFile("testdata/behave.wasm")
 	if err != nil {
 		t.Fatal(err)
@@ -267,6 +269,7 @@ func TestRun_GlobalImported(t *testing.T) {
 
 // Concurrent runs share nothing, and a trap in one does not affect the others.
 func TestRun_Isolated(t *testing.T) {
+	testenv.SkipSlow(t)
 	r := newRuntime(t, wasmrt.Config{MemoryLimit: 4 << 20})
 	stays := start(t, r, behave(t, "finish"))
 	stays.log.Await("it", "ready")

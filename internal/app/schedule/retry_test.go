@@ -12,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	. "github.com/miwnode/miwnode/internal/app/schedule"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // at10 is due ten seconds into a bubble, and then not for a day.
@@ -28,6 +29,7 @@ func failingUntil(attempt int, d time.Duration) Func {
 }
 
 func TestRetry_Delays(t *testing.T) {
+	testenv.SkipSlow(t)
 	withService(t, []Definition{
 		{Name: "default", Expression: at10, Retries: 8, Func: failingUntil(99, 0)},
 		{Name: "short", Expression: at10, Retries: 8, RetryDelay: time.Second, Func: failingUntil(4, 0)},
@@ -69,6 +71,7 @@ func TestRetry_AfterPanicAndTimeout(t *testing.T) {
 
 // Attempts 1 and 3 are interrupted, and the others fail.
 func TestRetry_SeparateBudgets(t *testing.T) {
+	testenv.SkipSlow(t)
 	all := []string{"10 lost", "10 failed attempt 2", "10 lost", "10 failed attempt 4", "10 failed attempt 5"}
 	for _, tc := range []struct{ retries, retryLost, attempts int }{{9, 0, 1}, {0, 9, 2}, {9, 1, 3}, {1, 2, 4}, {2, 2, 5}} {
 		t.Run(fmt.Sprintf("%+v", tc), func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -40,6 +41,7 @@ var declarations = map[string]func(*miwnode.App, coord.Func){
 
 // Ensures that a run gets its locks during all of the drain timeout, not only in its first half.
 func TestAcquire_InARun(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for state, enter := range obstacles {
 		for kind, declare := range declarations {
@@ -86,6 +88,7 @@ func TestAcquire_InARun(t *testing.T) {
 
 // Ensures that a lock lasts exactly as long as its run may continue, whenever it was granted.
 func TestAcquire_InARunEndsWithItsDrainTimeout(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for _, state := range []string{"drain", "shutdown"} {
 		for _, timeout := range []time.Duration{10 * time.Second, 30 * time.Second, 40 * time.Second} {
@@ -156,6 +159,7 @@ func TestAcquire_OutlivesItsRun(t *testing.T) {
 
 // Ensures that releasing its locks does not make a run outlast the stop budget, which would end the process.
 func TestAcquire_InARunThatLosesItsLease(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for _, state := range []string{"ready", "cordoned", "other context"} {
 		for _, releaseAfter := range []time.Duration{5 * time.Second, time.Hour} {

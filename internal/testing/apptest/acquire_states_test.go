@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -48,6 +49,7 @@ func cordon(c *miwtest.Cluster) {
 
 // Ensures that in every state a replica serves both new and waiting callers, or is not ready.
 func TestAcquire_InEveryState(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	type cluster = *miwtest.Cluster
 	for _, s := range []struct {
@@ -269,6 +271,7 @@ func TestAcquire_RefusesAKeyThatWasGivenUpForTheDrain(t *testing.T) {
 }
 
 func TestAcquire_IdleLockSessionIsClosedAfterAnUndrain(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		app := startApps(c)[0]

@@ -19,6 +19,7 @@ import (
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/service"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/miwtest"
 	"github.com/miwnode/miwnode/node"
@@ -110,6 +111,7 @@ func TestAttention_UnownedWorkOfADrainedNode(t *testing.T) {
 }
 
 func TestAttention_NothingDuringADeployAndEverythingWithoutAQuorum(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		deploy(c, func(_ int, app *miwnode.App) { declareEach(app, func() error { return nil }) })
@@ -131,6 +133,7 @@ func TestAttention_NothingDuringADeployAndEverythingWithoutAQuorum(t *testing.T)
 }
 
 func TestAttention_FailingWorkRecovers(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		var fixed atomic.Bool

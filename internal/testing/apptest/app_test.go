@@ -17,6 +17,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/miwtest"
 )
@@ -209,6 +210,7 @@ func TestGroup_SetKeys(t *testing.T) {
 const indexerID = "wvns2k6ous2zkvn67hzkr4dwl3y"
 
 func TestWorker_DeclaredOnce(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		deploy(c, func(_ int, app *miwnode.App) {
@@ -287,6 +289,7 @@ func TestWorker_LoadsWhenItsFunctionReturns(t *testing.T) {
 }
 
 func TestSchedule_Options(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) { // the clock starts at 00:00 UTC
 		var mu sync.Mutex

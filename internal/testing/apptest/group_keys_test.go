@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -60,6 +61,7 @@ func TestSetKeys_AppliesTheValidKeys(t *testing.T) {
 
 // Ensures that a call is recognized as a repeat by its content, and then has the same result.
 func TestSetKeys_Repeated(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		app, keys := c.Node(0).App(), []string{"a", "b", "c"}

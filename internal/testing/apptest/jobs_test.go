@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -41,6 +42,7 @@ func TestJobs_SeesEachTickOnEveryReplica(t *testing.T) {
 }
 
 func TestJobs_ScheduleHasNoTickBeforeItsFirstRun(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		app := c.Node(0).App()

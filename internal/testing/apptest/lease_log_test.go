@@ -17,6 +17,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -95,6 +96,7 @@ func runEveryKindOfWork(t *testing.T, f func(t *testing.T, c *miwtest.Cluster, l
 const anyWarning = `level=(WARN|ERROR) `
 
 func TestLog_HealthyClusterHasNoWarnings(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	runEveryKindOfWork(t, func(t *testing.T, c *miwtest.Cluster, log *leaseLog) {
 		for i := range c.Len() {
@@ -136,6 +138,7 @@ func TestLog_SessionThatTheClusterEnds(t *testing.T) {
 }
 
 func TestLog_OneWarningForALostSession(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for name, lose := range map[string]func(*miwtest.Cluster, int){
 		"short partition": (*miwtest.Cluster).LoseSession,
@@ -159,6 +162,7 @@ func TestLog_OneWarningForALostSession(t *testing.T) {
 }
 
 func TestLog_WarnsOfEachRevokedLease(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	runEveryKindOfWork(t, func(t *testing.T, c *miwtest.Cluster, log *leaseLog) {
 		keys := []string{"s0", "shards/a", running(c, "workers/")[0], "lock-" + c.Node(0).ID()}

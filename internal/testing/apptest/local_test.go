@@ -22,6 +22,7 @@ import (
 	"github.com/miwnode/miwnode/coord/worker/execrt"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/admin"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node"
 )
 
@@ -110,6 +111,7 @@ func TestLocal_MistakeUnlocksDataDir(t *testing.T) {
 }
 
 func TestLocal_Handlers(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	const first, second, third = "first-0123456789", "second-0123456789", "third-0123456789"
 	file := filepath.Join(t.TempDir(), "tokens")
@@ -156,6 +158,7 @@ func TestLocal_Handlers(t *testing.T) {
 // An exec worker needs the guard, so this also shows that a test binary has one without a
 // TestMain.
 func TestLocal_RunsCommandsOnlyOnRequest(t *testing.T) {
+	testenv.SkipSlow(t)
 	if runtime.GOOS != "linux" {
 		t.Skip("needs a guard")
 	}
@@ -247,6 +250,7 @@ func callBeforeRun(t *testing.T) (*miwnode.App, <-chan error) {
 }
 
 func TestBeforeRun_CallsWarnAndWait(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	app, errs := callBeforeRun(t)
 	start(t, app)
@@ -258,6 +262,7 @@ func TestBeforeRun_CallsWarnAndWait(t *testing.T) {
 }
 
 func TestBeforeRun_CallsEndIfRunFails(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	app, errs := callBeforeRun(t)
 	app.Singleton("mailer", nil)
@@ -281,6 +286,7 @@ func TestBeforeRun_WaitAtMostApplies(t *testing.T) {
 }
 
 func TestLocal_WorkersFromBeforeRunUntilAfterIt(t *testing.T) {
+	testenv.SkipSlow(t)
 	if runtime.GOOS != "linux" {
 		t.Skip("needs a guard")
 	}

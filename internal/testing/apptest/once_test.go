@@ -23,6 +23,7 @@ import (
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 	"github.com/miwnode/miwnode/node"
 )
@@ -58,6 +59,7 @@ func (l *lines) with(text string) []string {
 func (l *lines) asLog(c *miwtest.Config) { c.Log = slog.New(slog.NewTextHandler(l, nil)) }
 
 func TestOnce_WorkAndReadinessWait(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	var log lines
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
@@ -99,6 +101,7 @@ func TestOnce_WorkAndReadinessWait(t *testing.T) {
 // Each replica but the first restarts with a Once that ends its process. The keys differ, so that
 // none has to wait for the lease of a replica that has crashed.
 func TestOnce_CrashLeavesTheQuorum(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for _, size := range []int{2, 3, 5} {
 		miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
@@ -134,6 +137,7 @@ func TestOnce_CrashLeavesTheQuorum(t *testing.T) {
 
 // Neither a Once that all replicas wait for nor one that is done changes the voters.
 func TestOnce_KeepsTheVoters(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	var log lines
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
@@ -157,6 +161,7 @@ func TestOnce_KeepsTheVoters(t *testing.T) {
 }
 
 func TestOnce_FailureHaltsOnlyTheNewReplica(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		var upgraded, fixed atomic.Bool
@@ -188,6 +193,7 @@ func TestOnce_FailureHaltsOnlyTheNewReplica(t *testing.T) {
 }
 
 func TestOnce_InterruptedRunIsRepeatedAndResumes(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for name, interrupt := range map[string]func(*miwtest.Cluster, int){
 		"crash":         (*miwtest.Cluster).Crash,

@@ -13,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/schedule"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -47,6 +48,7 @@ func withAllWork(t *testing.T, f func(t *testing.T, c *miwtest.Cluster, apps *[3
 }
 
 func TestPause_EveryKindOfName(t *testing.T) {
+	testenv.SkipSlow(t)
 	withAllWork(t, func(t *testing.T, c *miwtest.Cluster, apps *[3]*miwnode.App) {
 		ctx := t.Context()
 		w, err := apps[0].Workers().Get(ctx, "reindex")

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 	"github.com/miwnode/miwnode/node"
 	"github.com/miwnode/miwnode/transport"
@@ -128,6 +129,7 @@ type toNode struct {
 func (n toNode) RoundTrip(r *http.Request) (*http.Response, error) { return n.c.Do(n.i, r) }
 
 func TestRoute_ResponsesThatDoNotComeFromRoute(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		var intercept atomic.Int32
@@ -177,6 +179,7 @@ func TestRoute_ClientCannotPoseAsAReplica(t *testing.T) {
 }
 
 func TestRoute_WaitsOnlyForAKeyThatMayGetAnOwner(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		c.Deploy(func(ctx context.Context, n *miwtest.Node) error {
@@ -214,6 +217,7 @@ func TestRoute_WaitsOnlyForAKeyThatMayGetAnOwner(t *testing.T) {
 }
 
 func TestRoute_ExplicitTimeoutAppliesToAnUndeclaredKey(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for _, timeout := range []time.Duration{500 * time.Millisecond, 15 * time.Second, 2 * time.Minute} {
 		var log lines
@@ -347,6 +351,7 @@ func TestRoute_BodyExceedsItsLimitDuringAnEarlyResponse(t *testing.T) {
 }
 
 func TestRoute_EnvelopeIsValidOnlyForItsRequest(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		var logged atomic.Pointer[[]string]

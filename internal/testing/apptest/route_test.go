@@ -23,6 +23,7 @@ import (
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 	"github.com/miwnode/miwnode/node"
 )
@@ -110,6 +111,7 @@ func TestGroup_OwnerAgreesWithShardKey(t *testing.T) {
 }
 
 func TestRoute_DeployFailsAndRepeatsNoRequest(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	var log lines
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
@@ -293,6 +295,7 @@ func TestRoute_NeverRepeatsARequestThatReachedAHandler(t *testing.T) {
 }
 
 func TestRoute_OwnerFails(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for name, fault := range map[string]func(*miwtest.Cluster, int){
 		"crash": (*miwtest.Cluster).Crash, "pause": (*miwtest.Cluster).Pause, "partition": (*miwtest.Cluster).Isolate,
@@ -326,6 +329,7 @@ func TestRoute_OwnerFails(t *testing.T) {
 }
 
 func TestRoute_Streams(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	echo := func(w io.Writer, r *bufio.Reader, flush func() error) {
 		for line, err := "ready\n", error(nil); err == nil; line, err = r.ReadString('\n') {
@@ -432,6 +436,7 @@ func TestRoute_ForwardedEventsEndWithTheReplica(t *testing.T) {
 }
 
 func TestRoute_BadServiceURLs(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for url, advice := range map[string]string{"": "set MIW_SERVICE_URL on every replica", "http://10.0.0.1:8080": "an MIW_SERVICE_URL of its own"} {
 		var log lines

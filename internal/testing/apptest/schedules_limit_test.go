@@ -16,6 +16,7 @@ import (
 
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -167,6 +168,7 @@ func staggered(keys ...string) map[string]string {
 }
 
 func TestMaxConcurrent_WaitingIsHealthy(t *testing.T) {
+	testenv.SkipSlow(t)
 	for name, tc := range map[string]struct {
 		entries, limit int
 		takes          time.Duration
@@ -195,6 +197,7 @@ func TestMaxConcurrent_WaitingIsHealthy(t *testing.T) {
 // A commit through a follower takes at least two round trips, 0.2 s. The 40 runs of a follower would
 // therefore take 16 s if each claim waited until the previous outcome was stored.
 func TestMaxConcurrent_SlotIsFreeWhileTheOutcomeIsStored(t *testing.T) {
+	testenv.SkipSlow(t)
 	withLimit(t, limitedSet{3, 1, tenantRange(0, 120, atMinuteOne), working(0), nil}, func(t *testing.T, s *limitedService) {
 		for from := range s.Len() {
 			for to := range s.Len() {
@@ -207,6 +210,7 @@ func TestMaxConcurrent_SlotIsFreeWhileTheOutcomeIsStored(t *testing.T) {
 }
 
 func TestMaxConcurrent_WaitingEntriesMove(t *testing.T) {
+	testenv.SkipSlow(t)
 	for name, fault := range map[string]func(*limitedService){
 		"crash":   func(s *limitedService) { s.Crash(1) },
 		"drain":   func(s *limitedService) { s.Drain(1) },

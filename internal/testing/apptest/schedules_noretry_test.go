@@ -12,6 +12,7 @@ import (
 
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/internal/app/schedule"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -27,6 +28,7 @@ func TestNoRetry_WrapsTheError(t *testing.T) {
 }
 
 func TestNoRetry_EndsTheRetriesOfOneDueTime(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	plain := errors.New("no such tenant")
 	final := miwnode.NoRetry(plain)

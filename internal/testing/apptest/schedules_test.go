@@ -20,6 +20,7 @@ import (
 	"github.com/miwnode/miwnode/internal/app/schedule"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/testing/soak"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -153,6 +154,7 @@ func tenantRange(first, end int, expression string) map[string]string {
 // The deploy removes a tenth of the entries, changes a tenth and adds a tenth. All are due in the
 // same second, in which a replica stops while the replicas disagree.
 func TestSchedules_ChangedDuringRollingDeploy(t *testing.T) {
+	testenv.SkipSlow(t)
 	n := 5000
 	if testing.Short() {
 		n = 100
@@ -206,6 +208,7 @@ func TestSchedules_ChangedDuringRollingDeploy(t *testing.T) {
 // each such time after an entry's first run must start once, or be recorded as lost, or as skipped
 // because the entry returned with another expression.
 func TestSchedules_DisagreeingReplicasUnderFaults(t *testing.T) {
+	testenv.SkipSlow(t)
 	const keys = 12
 	seeds := uint64(4)
 	if testing.Short() {
@@ -416,6 +419,7 @@ func TestSchedules_ReplacedAtTheLimit(t *testing.T) {
 
 // Removals race grants and moves, and some are undone before the cluster has heard of them.
 func TestSchedules_FrequentSetsLogNoWarnings(t *testing.T) {
+	testenv.SkipSlow(t)
 	withReports(t, 1, func(t *testing.T, s *reportService) {
 		const keys, expression = 12, "* * * * *"
 		random := rand.New(rand.NewPCG(1, 1))
@@ -465,6 +469,7 @@ func TestSchedules_EntryThatWaitsForARemovedOneIsReported(t *testing.T) {
 }
 
 func TestSchedules_EditThatTheOwnerMissesIsReported(t *testing.T) {
+	testenv.SkipSlow(t)
 	withReports(t, 1, func(t *testing.T, s *reportService) {
 		s.set(map[string]string{"busy": "* * * * *", "idle": "@monthly", "same": "@daily", "zone": "@daily"}, 0)
 		s.sleepUntil(20)

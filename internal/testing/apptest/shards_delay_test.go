@@ -15,6 +15,7 @@ import (
 
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/internal/testing/sweep"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -91,6 +92,7 @@ func (s *counter) setKeys(v counterVersion) {
 
 // Every ID enters through every node, and is delayed on every node until each stage of the change.
 func TestShards_DelayedRequestNeverReachesAFormerShard(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	var cases sweep.Cases
 	defer cases.Finish()
@@ -201,6 +203,7 @@ func TestShards_LiteralKeyWaitsForAChange(t *testing.T) {
 // Replicas change and drop their keys, restart and are cut off, while requests are delayed and slow.
 // serveShard checks for overlaps.
 func TestShards_RandomChanges(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	var cases sweep.Cases
 	defer cases.Finish()

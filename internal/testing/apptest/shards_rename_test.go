@@ -12,11 +12,13 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
 // Ensures that the procedure of docs/groups.md for stateless shards fails no request, also in a rollback.
 func TestShards_NewGroupNameFailsNoRequest(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	var log lines
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {

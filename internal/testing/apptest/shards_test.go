@@ -17,6 +17,7 @@ import (
 
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/internal/app/route"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -181,6 +182,7 @@ func findID(a counterVersion, inA string, b counterVersion, inB string) (id int)
 }
 
 func TestShards_DisputedIDsAreRefusedUntilTheRollback(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for name, versions := range map[string][2]counterVersion{
 		"grow":       {withShards(4), withShards(8)},
@@ -262,6 +264,7 @@ func TestShards_NamedKeysMayDiffer(t *testing.T) {
 
 // A stopping replica leaves the group before its requests have finished.
 func TestShards_NewReplicasWaitForAStoppingOne(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for _, joinsFirst := range []bool{true, false} {
 		miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
@@ -286,6 +289,7 @@ func TestShards_NewReplicasWaitForAStoppingOne(t *testing.T) {
 
 // The recorded keys are those of the new replica, because the others have never agreed on theirs.
 func TestShards_StoppingReplicaIsAskedForItsKeys(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for _, exits := range []bool{true, false} {
 		miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
@@ -315,6 +319,7 @@ func TestShards_StoppingReplicaIsAskedForItsKeys(t *testing.T) {
 }
 
 func TestShards_ReturningReplicaWaitsForAStoppingOne(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		old, next := withShards(2), withShards(1)
@@ -455,6 +460,7 @@ func TestShards_WaitingRequestGetsItsNewKey(t *testing.T) {
 
 // A replica that is cut off keeps its leases for a while, and does not see the others change.
 func TestShards_ChangesUnderLoadAndPartitions(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		s := deployCounter(t, c, withShards(4))
@@ -486,6 +492,7 @@ func TestShards_ChangesUnderLoadAndPartitions(t *testing.T) {
 }
 
 func TestShards_ChangeWithAFullStopIsReported(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	var log lines
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
@@ -522,6 +529,7 @@ func TestShards_RemovedShardIsReportedWithoutARecord(t *testing.T) {
 }
 
 func TestShards_ReshardingKeepsTheState(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		old := withShards(4)

@@ -14,6 +14,7 @@ import (
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -123,6 +124,7 @@ func TestSingletonPause_EndsTheBackoffOfAFailingSingleton(t *testing.T) {
 }
 
 func TestSingletonPause_RefusesAOnce(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for name, work := range map[string]coord.Func{
 		"running": hold,

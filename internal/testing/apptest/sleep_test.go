@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -95,6 +96,7 @@ func TestLease_SleepEndsWithEitherContext(t *testing.T) {
 }
 
 func TestLease_SleepThatADrainEndsLosesAScheduledRun(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		var began, finished atomic.Int32

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -46,6 +47,7 @@ func acquireOnNewApp(t *testing.T, c *miwtest.Cluster) (*miwnode.App, *miwnode.L
 }
 
 func TestUntilDrain_StopsWorkCleanly(t *testing.T) {
+	testenv.SkipSlow(t)
 	eachCleanStop(t, func(t *testing.T, c *miwtest.Cluster, log *leaseLog, result func(context.Context) error) {
 		var began, ended atomic.Int32
 		work := func(ctx context.Context, l *miwnode.Lease) error {
@@ -116,6 +118,7 @@ func TestUntilDrain_OnceThatItEndsRunsAgain(t *testing.T) {
 }
 
 func TestUntilDrain_LosesAScheduledRun(t *testing.T) {
+	testenv.SkipSlow(t)
 	eachCleanStop(t, func(t *testing.T, c *miwtest.Cluster, _ *leaseLog, result func(context.Context) error) {
 		var began atomic.Int32
 		app := c.Node(0).App()
@@ -263,6 +266,7 @@ func TestUntilDrain_IsNamedWhileWorkDelaysAShutdown(t *testing.T) {
 
 // Ensures that a loop that ends on context.Canceled ends, although net/http returns the cause.
 func TestContexts_CausesMatchCanceled(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	for name, stop := range map[string]func(c *miwtest.Cluster){
 		"drain":    func(c *miwtest.Cluster) { c.Drain(0) },

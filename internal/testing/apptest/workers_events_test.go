@@ -15,6 +15,7 @@ import (
 
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -99,6 +100,7 @@ func TestEvents_EndWithTheContextOrRun(t *testing.T) {
 }
 
 func TestEvents_OnlyASlowReaderHasAGap(t *testing.T) {
+	testenv.SkipSlow(t)
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		app, l := acquireOnNewApp(t, c)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -42,6 +43,7 @@ type fleet struct {
 
 // eachSeed runs f for each seed, on a cluster of the given size.
 func eachSeed(t *testing.T, nodes int, f func(t *testing.T, c *miwtest.Cluster, rng *rand.Rand), options ...func(*miwtest.Config)) {
+	testenv.SkipSlow(t)
 	for seed := *fromFlag; seed < *fromFlag+*seedsFlag; seed++ {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			t.Parallel()

@@ -174,6 +174,7 @@ func TestCluster(t *testing.T) {
 
 // A command and a module report progress for 1.5 s, and then hang.
 func TestCluster_Stalls(t *testing.T) {
+	testenv.SkipSlow(t)
 	sized := func(s string) string { return string(rune(len(s))) + s }
 	module := "\x00asm\x01\x00\x00\x00" +
 		"\x01" + sized("\x02\x60\x00\x00\x60\x01\x7f\x01\x7f") + // types

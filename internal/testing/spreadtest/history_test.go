@@ -11,6 +11,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/internal/testing/ci"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 // faults are the ways in which a replica gives up its work and comes back.
@@ -60,6 +61,7 @@ func (s *service) checkShares(after string) {
 
 // Ensures that faults that are far apart do not add up.
 func TestSpread_LongHistory(t *testing.T) {
+	testenv.SkipSlow(t)
 	seeds(t, 3, func(t *testing.T, seed uint64) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		s := newService(t, mix{Replicas: 3 + int(seed-1)%8, Singletons: 30 + random.IntN(70)}, seed)
@@ -88,6 +90,7 @@ func TestSpread_LongHistory(t *testing.T) {
 
 // Ensures that deploys, whose grants are short too, are not taken for replicas that keep restarting.
 func TestSpread_DeploysInARow(t *testing.T) {
+	testenv.SkipSlow(t)
 	seeds(t, 18, func(t *testing.T, seed uint64) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		s := newService(t, mix{Replicas: 2 + int(seed%9), Singletons: 1 + random.IntN(200)}, seed)
@@ -113,6 +116,7 @@ func TestSpread_DeploysInARow(t *testing.T) {
 // Ensures that replicas that keep losing a key, and so have the least work, do not pass it among
 // themselves while a healthy replica waits.
 func TestSpread_UnstableReplicas(t *testing.T) {
+	testenv.SkipSlow(t)
 	for kind, fault := range faults {
 		t.Run(kind, func(t *testing.T) {
 			seeds(t, 4, func(t *testing.T, seed uint64) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/testing/ci"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 var (
@@ -83,6 +84,7 @@ func checkBound(t *testing.T, m mix, seed uint64) {
 }
 
 func TestSpread_Singletons(t *testing.T) {
+	testenv.SkipSlow(t)
 	seeds(t, 20, func(t *testing.T, seed uint64) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		checkBound(t, mix{Replicas: 2 + int(seed%9), Singletons: 1 + random.IntN(200)}, seed)
@@ -90,6 +92,7 @@ func TestSpread_Singletons(t *testing.T) {
 }
 
 func TestSpread_SmallWork(t *testing.T) {
+	testenv.SkipSlow(t)
 	seeds(t, 5, func(t *testing.T, seed uint64) {
 		checkBound(t, mix{Replicas: 5, Singletons: 20, Groups: 10, Keys: 1}, seed)
 	})
@@ -98,6 +101,7 @@ func TestSpread_SmallWork(t *testing.T) {
 // Ensures that groups use all replicas without any singleton's help, although their planners act at
 // the same instant.
 func TestSpread_GroupsOfOneKey(t *testing.T) {
+	testenv.SkipSlow(t)
 	seeds(t, 5, func(t *testing.T, seed uint64) {
 		checkBound(t, mix{Replicas: 4, Groups: 24, Keys: 1}, seed)
 	})
@@ -121,6 +125,7 @@ func TestSpread_Mixes(t *testing.T) {
 // Ensures that the last replica to stop, which has all the work and no quorum to release it, does not
 // get everything back, even if it starts first.
 func TestSpread_StoppedOneByOne(t *testing.T) {
+	testenv.SkipSlow(t)
 	seeds(t, 5, func(t *testing.T, seed uint64) {
 		m := mix{Replicas: 5, Singletons: 20, Groups: 10, Keys: 1}
 		s := newService(t, m, seed)

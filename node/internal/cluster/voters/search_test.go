@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 var searchSize = flag.Int("members", 0, "the number of members in TestSearch, at most 7 (default: by scenario)")
@@ -18,6 +19,7 @@ var searchSize = flag.Int("members", 0, "the number of members in TestSearch, at
 // properties in ../reconcile/DESIGN.md. It reports the shortest path to each kind of fault.
 // Every scenario runs with and without replicas that have a pending Once.
 func TestSearch(t *testing.T) {
+	testenv.SkipSlow(t)
 	for _, tt := range []struct {
 		name string
 		size int // unless -members or -short is given

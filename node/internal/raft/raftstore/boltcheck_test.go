@@ -20,6 +20,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/miwnode/miwnode/internal/failpoint"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
 )
 
@@ -61,6 +62,7 @@ func entries(rng *rand.Rand, from, to uint64, size func() int) []*raft.Log {
 
 // checkBolt accepts every file that bolt writes, for any sequence of operations.
 func TestCheckBolt_AcceptsValidFiles(t *testing.T) {
+	testenv.SkipSlow(t)
 	rounds := 20
 	if testing.Short() {
 		rounds = 5
@@ -186,6 +188,7 @@ func walkBolt(t testing.TB, path string) *boltChecker {
 // A damaged store either opens or is rejected with a clear error. It never kills the process,
 // and a store that opens can be read and written.
 func TestStore_DamageNeverCrashes(t *testing.T) {
+	testenv.SkipSlow(t)
 	rounds := *damages
 	if testing.Short() {
 		rounds /= 4

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 var errPower = errors.New("the power is off")
@@ -209,6 +211,7 @@ func logOf(t *testing.T, d *walStore) map[uint64]logDigest {
 // is present, no deleted entry has returned, and the operation in flight has taken effect
 // entirely or not at all.
 func TestWALStore_SurvivesPowerLoss(t *testing.T) {
+	testenv.SkipSlow(t)
 	seeds := uint64(80)
 	if testing.Short() {
 		seeds = 20
