@@ -43,8 +43,8 @@ quick: lint test ## for the edit loop: lint, the short tests unless they are cac
 test: ## the short tests; they need only Go
 	$(GO) test -short ./...
 
-scenarios: ## a sample of the cases of each long scenario of node, with its short tests
-	MIW_TEST_SCENARIOS=1 $(GO) test -short ./node
+scenarios: ## the short tests, and a sample of the cases of each slow test
+	MIW_TEST_SCENARIOS=1 $(GO) test -short ./...
 
 # make sim runs jepsen and the packages of EXACT at full size.
 unit: ## at full size, the tests that make test and make race shorten
@@ -52,7 +52,7 @@ unit: ## at full size, the tests that make test and make race shorten
 		$(GO) test -timeout 30m ./node $$tests
 
 newest: ## on the newest Go, the packages that depend on details of net/http; NEWEST=go1.27.3 selects a release
-	GOTOOLCHAIN=$(or $(NEWEST),$(error cannot look up the newest Go: set NEWEST)) $(GO) test -short ./api ./internal/app/route
+	MIW_TEST_SCENARIOS=1 GOTOOLCHAIN=$(or $(NEWEST),$(error cannot look up the newest Go: set NEWEST)) $(GO) test -short ./api ./internal/app/route
 
 lint: ## format, go vet for Linux, macOS and Windows, staticcheck, tidy go.mod
 	@out=$$($(TOOL) mvdan.cc/gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')); test -z "$$out" || { echo "gofumpt would change (make fmt):"; echo "$$out"; exit 1; }
@@ -78,9 +78,9 @@ api: ## the documented Go names against the last release, and the total of expor
 	bash .ci/apidiff
 
 # Only the Machine in fsm is concurrent.
-race: ## the short tests and a sample of node's scenarios under the race detector
+race: ## the short tests and a sample of each slow test under the race detector
 	MIW_TEST_SCENARIOS=1 $(RACE) -short ./node $(filter-out %/fsm,$(UNIT))
-	$(RACE) -short -run Machine ./fsm
+	MIW_TEST_SCENARIOS=1 $(RACE) -short -run Machine ./fsm
 
 # One seed in five runs on the ordinary runtime, which preempts. make test has run the checkers at full size.
 # In the full tier, make unit runs the planted bugs of node.
@@ -90,7 +90,7 @@ sim: ## simulated clusters: 584 seeds, most of them in exact mode, and 64 under 
 	$(GO) test ./internal/app/schedule -exact 80
 	$(if $(FULL),,$(GO) test ./node -run '^TestDefect')
 	$(if $(FULL),$(GO) test ./internal/testing/ownertest -exact 100 -delays -seeds 1)
-	$(RACE) -skip '^TestProcess' ./jepsen ./jepsen/internal/...
+	$(if $(FULL),$(RACE) -skip '^TestProcess' ./jepsen ./jepsen/internal/...)
 
 model: ## the protocol models, with spin
 	$(GO) test -timeout 30m ./jepsen/model

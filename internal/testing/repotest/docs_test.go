@@ -46,13 +46,14 @@ func TestDocs_LinksResolve(t *testing.T) {
 // the last release, which cannot be changed any more.
 func TestDocs_ReleasedLinksResolve(t *testing.T) {
 	t.Chdir(root)
-	links := strings.Fields(`adoption.md commands.md deploy.md#probes ephemeral.md groups.md#reshard kubernetes.md
-		proxy.md quickstart.md recovery.md reference.md#limits security.md#roles`)
+	links := strings.Fields(`adoption.md cli.md commands.md deploy.md#probes ephemeral.md groups.md#reshard
+		guarantees.md#work-that-does-not-stop kubernetes.md proxy.md python.md quickstart.md recovery.md
+		reference.md#limits routing.md security.md#roles`)
 	for _, alert := range strings.Fields(`
 		apioverloaded certificateexpiring clockwrong clusterdown declarationrefused diskslow diskspacelow frequentelections
 		gossipsendsfailing nodedown nodenotready nofailuretolerance noquorum overlap recoveredautomatically reloadfailed
 		replicadiverged rivalcluster runstalled runstuck schedulefailed scheduleoverdue shortofcpu
-		snapshotfailed statebudgetnearlyfull statedisplaced workfailing workunowned`) {
+		snapshotfailed statebudgetnearlyfull statedisplaced workfailing workloadheld workunowned`) {
 		links = append(links, "monitoring.md#miwnode"+alert)
 	}
 	for _, link := range links {
