@@ -393,10 +393,21 @@ func (s *simulation) settle() {
 	s.Clock(s.anyNode()).StepWall(time.Duration(4*s.rng.IntN(2)-2) * time.Hour)
 	now := func() time.Time { return time.Now().Add(s.furthest) }
 	healed := now()
-	s.Until(3*time.Minute, "every schedule runs again", func() bool {
+	allRun := func(exceptHeld bool) bool {
 		all := slices.Collect(new(Describer).List(s.observe(), ""))
 		return len(all) == len(simDefinitions(0)) && !slices.ContainsFunc(all, func(st Status) bool {
+			if exceptHeld && st.Pause != nil && st.Pause.By == fsm.ByCrashHold {
+				return false
+			}
 			return st.Job.Schedule.LastSuccessAt <= healed.UnixNano() || now().Sub(time.Unix(st.Job.Schedule.Cursor, 0)).Abs() > 11*time.Second
 		})
-	})
+	}
+	s.Until(3*time.Minute, "every schedule runs again, unless it is held back", func() bool { return allRun(true) })
+
+	// interruptRetry can kill several nodes in a row during the runs of one schedule, which is then held back.
+	var hold time.Duration
+	if v := s.observe(); v.CrashSearch() != nil {
+		hold = v.CrashSearch().TimeLeft(v)
+	}
+	s.Until(hold+time.Minute, "a schedule runs again after its hold", func() bool { return allRun(false) })
 }
