@@ -159,17 +159,21 @@ func delaysUpgrade(seed int64) bool { return seed/2%2 == 0 }
 // unrecovered is notReady plus a check that the state version is the newest that all members
 // support and the upgrade delay allows.
 func (s *simCluster) unrecovered() []string {
-	faults, want := s.notReady(), fsm.Version
+	faults, want := s.notReady(), []uint32{fsm.Version}
 	outdated := func(name string) bool { return s.node(name).outdated.Load() }
 	upgraded := func(name string) bool { return !outdated(name) }
 	switch delays := delaysUpgrade(s.cfg.seed); {
 	case delays && slices.ContainsFunc(s.present(), upgraded):
-		want = stateversion.Oldest
+		want = []uint32{stateversion.Oldest}
+	case delays:
+		// An outdated node runs the code of this release, which uses the features of the oldest version
+		// without a check. The first use, such as a release after a lost session, ends the delay.
+		want = []uint32{outdatedVersion, stateversion.Oldest}
 	case slices.ContainsFunc(s.present(), outdated):
-		want = outdatedVersion
+		want = []uint32{outdatedVersion}
 	}
-	if p := s.any(); p != nil && p.n.View().Cluster().Version != want {
-		faults = append(faults, fmt.Sprintf("the state version is %d, want %d", p.n.View().Cluster().Version, want))
+	if p := s.any(); p != nil && !slices.Contains(want, p.n.View().Cluster().Version) {
+		faults = append(faults, fmt.Sprintf("the state version is %d, want one of %d", p.n.View().Cluster().Version, want))
 	}
 	return faults
 }
