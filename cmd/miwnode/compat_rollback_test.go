@@ -67,7 +67,9 @@ func testRollback(t *testing.T, d *deployment, update func()) {
 		checkChanges, resume := d.pauseAndReload(fmt.Sprint("deploy-", len(done)))
 		d.binary = binary
 		for i := range 3 {
-			if update(); i < 2 && d.replicas[0].commandLine.binary != previous { // a rollback has begun
+			update()
+			rollbackHasBegun := i < 2 && d.replicas[0].commandLine.binary != previous
+			if rollbackHasBegun && addsStateVersion {
 				run("upgrade", "finalize").ends(1).complains("upgrade")
 			}
 			d.awaitWork()
@@ -98,7 +100,7 @@ func testRollback(t *testing.T, d *deployment, update func()) {
 	deploy("")
 
 	run("upgrade", "finalize").ends(0).shows(finalAt(fsm.Version))
-	if fsm.Version > releaseVersion {
+	if addsStateVersion {
 		run("status").ends(0).shows("rollback    miwnode itself must be ")
 	} else {
 		run("status").ends(0).shows("rollback    possible")

@@ -24,6 +24,10 @@ import (
 // releaseVersion is the newest state version of the release in .ci/release.
 const releaseVersion = 16
 
+// addsStateVersion reports whether this build has a state version that the release lacks. If not, an
+// upgrade has nothing to finalize, and can always be rolled back.
+const addsStateVersion = fsm.Version > releaseVersion
+
 // finalAt returns the output of upgrade finalize.
 func finalAt(version uint32) string {
 	return fmt.Sprintf("the upgrade is final: the cluster is at state version %d\n", version)
