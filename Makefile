@@ -83,12 +83,11 @@ race: ## the short tests and a sample of each slow test under the race detector
 	MIW_TEST_SCENARIOS=1 $(RACE) -short -run Machine ./fsm
 
 # One seed in five runs on the ordinary runtime, which preempts. make test has run the checkers at full size.
-# In the full tier, make unit runs the planted bugs of node.
+# Planted bugs compile the tests again, so only the full tier has them. make unit runs those of node.
 # The single seed with -delays checks that delay injection still builds and injects.
 sim: ## simulated clusters: 584 seeds, most of them in exact mode, and 64 under the race detector; planted bugs
-	$(GO) test -timeout 30m -skip '^Test(Process|.*Checker$$)' ./jepsen ./internal/testing/replay -exact 80
-	$(GO) test ./internal/app/schedule -exact 80
-	$(if $(FULL),,$(GO) test ./node -run '^TestDefect')
+	$(GO) test -timeout 30m -skip '^Test(Process|.*Checker$$$(if $(FULL),,|Defect|Shrink_PlantedBug))' ./jepsen ./internal/testing/replay -exact 80
+	$(GO) test ./internal/app/schedule -exact 80 $(if $(FULL),,-skip PlantedBugs)
 	$(if $(FULL),$(GO) test ./internal/testing/ownertest -exact 100 -delays -seeds 1)
 	$(if $(FULL),$(RACE) -skip '^TestProcess' ./jepsen ./jepsen/internal/...)
 
