@@ -11,7 +11,7 @@ import (
 
 // Version is the newest state version that this binary can apply. The replicated
 // [Cluster.Version] determines which commands may be proposed.
-const Version uint32 = 16
+const Version uint32 = 17
 
 // The messages of the log. A Batch is one entry, a Proposal holds the commands that one boot
 // of one node sent together, and a Command is one request. Field numbers are append-only.
@@ -230,6 +230,9 @@ func Needs(op Op) uint32 {
 		}
 		return 1
 	case *RecordJob:
+		if op.Interrupted {
+			return stateversion.InterruptedRuns
+		}
 		if op.RetryAfterMs != 0 {
 			return stateversion.ScheduleRetries
 		}

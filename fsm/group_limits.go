@@ -344,6 +344,8 @@ func checkRecordJob(op *RecordJob) error {
 		return invalid("failure", "must not be set to start a run")
 	case op.RetryAfterMs != 0 && op.Outcome != OutcomeFailed:
 		return invalid("retry_after", `is allowed only with the outcome "failed"`)
+	case op.Interrupted && (op.Outcome != "" || op.Detail != "" || op.Failure != nil):
+		return invalid("interrupted", "is allowed only without an outcome, a detail and a failure")
 	case op.LeaseKey != "":
 		if err := checkText("lease_key", op.LeaseKey, 1, MaxKeyBytes); err != nil {
 			return err

@@ -218,6 +218,10 @@ func (s *State) claimSchedule(op *ClaimSchedule, r *Result) error {
 		if st.FailedRun != nil {
 			run.Scheduled.Failures++
 		}
+		if run.Scheduled.Interrupted {
+			run.Scheduled.Interrupted = false
+			run.Scheduled.Interruptions++
+		}
 		run.Scheduled.Attempt++
 		st.LostRun, st.FailedRun, st.RetryAt = nil, nil, 0
 	case fsmpb.ClaimKind_CLAIM_KIND_TRIGGER:
@@ -239,7 +243,8 @@ func (s *State) claimSchedule(op *ClaimSchedule, r *Result) error {
 
 // endsScheduledRun reports whether run, from a RecordJob, is the outcome of the open run.
 func (j *Job) endsScheduledRun(run *JobRun) bool {
-	return j.open(run.Token) >= 0 && (run.Outcome == OutcomeSucceeded || run.Outcome == OutcomeFailed)
+	ends := run.Outcome == OutcomeSucceeded || run.Outcome == OutcomeFailed || run.Outcome == OutcomeLost
+	return ends && j.open(run.Token) >= 0
 }
 
 // withRetry returns a copy of j in which the open run under token is to be retried at the given time.

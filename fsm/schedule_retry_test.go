@@ -55,13 +55,13 @@ func TestSchedule_RunsKeepTheirZone(t *testing.T) {
 	}
 }
 
-func TestRecover_DropsRetryAndRepeat(t *testing.T) {
+func TestRecover_KeepsRetryAndDropsRepeat(t *testing.T) {
 	l := retryLog(t)
 	if err := l.state.Recover(l.index+1, fsm.Recovery{ClusterID: "c2", NodeID: "n1", Stamp: l.stamp}); err != nil {
 		t.Fatal(err)
 	}
 	j, _ := l.state.View().Job(reportKey)
-	if st := j.Schedule; st.FailedRun != nil || st.RetryAt != 0 || st.TriggeredDue != 0 {
+	if st := j.Schedule; st.FailedRun.GetAttempt() != 2 || st.RetryAt != l.stamp+10*second || st.TriggeredDue != 0 {
 		t.Errorf("the schedule is %v", st)
 	}
 }

@@ -83,10 +83,9 @@ func resumeSchedule(s *State, st *ScheduleState) {
 	endSkipsAt(st, unixSeconds(s.stamp))
 }
 
-// recoverSchedule drops all work that is outstanding, because the recovered state may be older
-// than the runs that did it.
+// recoverSchedule drops the outstanding due times and the trigger, because the recovered state may be
+// older than their runs. It keeps a pending retry, because work that is retried is safe to repeat.
 func recoverSchedule(s *State, st *ScheduleState) {
 	st.SkipAfter, st.SkipThrough, st.SkipReason, st.EarlierSkips = 0, unixSeconds(s.stamp), reasonRecovered, nil
-	st.LostRun, st.FailedRun, st.RetryAt = nil, nil, 0
 	st.TriggeredAt, st.TriggeredBy, st.TriggeredDue = 0, "", 0
 }

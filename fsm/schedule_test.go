@@ -118,7 +118,7 @@ func TestRecover_SkipsDueTimes(t *testing.T) {
 	if err := l.state.Recover(l.index+1, fsm.Recovery{ClusterID: "c2", NodeID: "n1", Stamp: l.stamp}); err != nil {
 		t.Fatal(err)
 	}
-	if j, _ := l.state.View().Job(reportKey); j.Schedule.SkipThrough != l.stamp/second || j.Schedule.SkipAfter != 0 || j.Schedule.LostRun != nil || j.Schedule.TriggeredAt != 0 {
+	if j, _ := l.state.View().Job(reportKey); j.Schedule.SkipThrough != l.stamp/second || j.Schedule.SkipAfter != 0 || j.Schedule.LostRun == nil || j.Schedule.TriggeredAt != 0 {
 		t.Errorf("the schedule is %v", j.Schedule)
 	}
 	if before.Hash() != hash {
@@ -156,6 +156,7 @@ func TestSchedule_Limits(t *testing.T) {
 		"kind must be sk":        &fsm.ClaimSchedule{Name: "r", Token: 1, Cursor: 10, Due: 11, Kind: claimKind("due"), Skipped: 1},
 		"due must":               &fsm.ClaimSchedule{Name: "r", Token: 1, Cursor: 10, Due: 10, Kind: claimKind("due")},
 		"due is -1":              &fsm.TriggerSchedule{Name: "r", Due: -1},
+		"interrupted is allowed": &fsm.RecordJob{Key: reportKey, Token: 1, Outcome: "failed", Interrupted: true},
 		"retry_after is allowed": &fsm.RecordJob{Key: reportKey, Token: 1, Outcome: "succeeded", RetryAfterMs: 1},
 		"retry_after is -1ms":    &fsm.RecordJob{Key: reportKey, Token: 1, Outcome: "failed", RetryAfterMs: -1},
 		"retry_after is 8808h":   &fsm.RecordJob{Key: reportKey, Token: 1, Outcome: "failed", RetryAfterMs: 367 * 86_400_000},

@@ -97,10 +97,10 @@ func TestSnapshot_Golden(t *testing.T) {
 		if strings.Contains(file, "spread") {
 			want++
 		}
-		if strings.Contains(file, "retry") || strings.Contains(file, "zone") {
+		if strings.Contains(file, "retry") || strings.Contains(file, "zone") || strings.Contains(file, "interrupted") {
 			want = 5 // it continues the log of version 8
 		}
-		if n, ok := map[string]int{"v16_loads.golden": 3, "v16_hold.golden": 0, "v16_patch.golden": 0, "v16_suspects.golden": 0, "v16_wait.golden": 0}[filepath.Base(file)]; ok {
+		if n, ok := map[string]int{"v16_loads.golden": 3, "v16_hold.golden": 0, "v16_patch.golden": 0, "v16_suspects.golden": 0, "v16_wait.golden": 0, "v17_overrides.golden": 0}[filepath.Base(file)]; ok {
 			want = n // it has a log of its own
 		}
 		if s.View().LeaseCount() != want {
@@ -129,7 +129,7 @@ func TestSnapshot_EveryField(t *testing.T) {
 	data := snapshotBytes(t, l.state.View())
 	set := map[protoreflect.FullName]bool{}
 	all := map[protoreflect.FullName]bool{}
-	for _, data := range [][]byte{data, snapshotBytes(t, richLog(t).state.View()), snapshotBytes(t, richGroupLog(t).state.View()), snapshotBytes(t, richWorkerLog(t).state.View()), snapshotBytes(t, recoveredLog(t).state.View()), snapshotBytes(t, jobFailureLog(t).state.View()), snapshotBytes(t, runTimesLog(t).state.View()), snapshotBytes(t, schedulesLog(t).state.View()), snapshotBytes(t, rivalsLog(t).state.View()), snapshotBytes(t, sharesLog(t).state.View()), snapshotBytes(t, checkpointsLog(t).state.View()), snapshotBytes(t, classesLog(t).state.View()), snapshotBytes(t, compatiblePlansLog(t).state.View()), snapshotBytes(t, pausesLog(t).state.View()), snapshotBytes(t, passedOverLog(t).state.View()), snapshotBytes(t, retryLog(t).state.View()), snapshotBytes(t, zoneLog(t).state.View()), snapshotBytes(t, loadsLog(t).state.View()), snapshotBytes(t, holdLog(t).state.View()), snapshotBytes(t, suspectsLog(t).state.View()), snapshotBytes(t, waitLog(t).state.View())} {
+	for _, data := range [][]byte{data, snapshotBytes(t, richLog(t).state.View()), snapshotBytes(t, richGroupLog(t).state.View()), snapshotBytes(t, richWorkerLog(t).state.View()), snapshotBytes(t, recoveredLog(t).state.View()), snapshotBytes(t, jobFailureLog(t).state.View()), snapshotBytes(t, runTimesLog(t).state.View()), snapshotBytes(t, schedulesLog(t).state.View()), snapshotBytes(t, rivalsLog(t).state.View()), snapshotBytes(t, sharesLog(t).state.View()), snapshotBytes(t, checkpointsLog(t).state.View()), snapshotBytes(t, classesLog(t).state.View()), snapshotBytes(t, compatiblePlansLog(t).state.View()), snapshotBytes(t, pausesLog(t).state.View()), snapshotBytes(t, passedOverLog(t).state.View()), snapshotBytes(t, retryLog(t).state.View()), snapshotBytes(t, zoneLog(t).state.View()), snapshotBytes(t, loadsLog(t).state.View()), snapshotBytes(t, holdLog(t).state.View()), snapshotBytes(t, suspectsLog(t).state.View()), snapshotBytes(t, waitLog(t).state.View()), snapshotBytes(t, interruptedLog(t).state.View()), snapshotBytes(t, overridesLog(t).state.View())} {
 		for _, rec := range splitSnapshot(t, data) {
 			collectFields(rec.ProtoReflect(), set)
 		}
@@ -249,7 +249,7 @@ func TestSnapshot_Broken(t *testing.T) {
 	}
 	checkpoint := &fsmpb.Record{Record: &fsmpb.Record_Checkpoint{Checkpoint: &fsmpb.CheckpointRecord{Key: "k", Done: true}}}
 	result := &fsmpb.Record{Record: &fsmpb.Record_Result{Result: &fsmpb.SeqResult{Seq: 1, Result: &fsm.Result{}}}}
-	newer := &fsmpb.Record{Record: &fsmpb.Record_Cluster{Cluster: &fsmpb.ClusterRecord{ClusterId: "c", Version: 17}}}
+	newer := &fsmpb.Record{Record: &fsmpb.Record_Cluster{Cluster: &fsmpb.ClusterRecord{ClusterId: "c", Version: 18}}}
 	cases := []struct {
 		name    string
 		records []any
@@ -263,7 +263,7 @@ func TestSnapshot_Broken(t *testing.T) {
 		{"unknown record", []any{cluster, protowire.AppendBytes(protowire.AppendTag(nil, 14, protowire.BytesType), nil), end(2)}, "unknown field 14", true},
 		{"unknown field in a record", []any{cluster, join(marshal(t, session("a")), field(2, varint(99, 1))), end(2)}, "unknown field 99", true},
 		{"empty record", []any{cluster, []byte{}, end(2)}, "empty record", false},
-		{"newer cluster", []any{newer, end(1)}, "version 17", true},
+		{"newer cluster", []any{newer, end(1)}, "version 18", true},
 		{"session before cluster", []any{session("a"), cluster, end(2)}, "out of order", false},
 		{"second cluster", []any{cluster, cluster, end(2)}, "out of order", false},
 		{"same session twice", []any{cluster, session("a"), session("a"), end(3)}, "out of order", false},
@@ -310,9 +310,9 @@ func TestSnapshot_Broken(t *testing.T) {
 	})
 	t.Run("newer format", func(t *testing.T) {
 		data := joinSnapshot(t, cluster, end(1))
-		binary.BigEndian.PutUint32(data[8:], 17)
+		binary.BigEndian.PutUint32(data[8:], 18)
 		err := read(data)
-		if v, ok := errors.AsType[*fsm.VersionError](err); !ok || v.Need != 17 {
+		if v, ok := errors.AsType[*fsm.VersionError](err); !ok || v.Need != 18 {
 			t.Errorf("got %v", err)
 		}
 	})

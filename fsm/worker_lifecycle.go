@@ -174,6 +174,9 @@ func (s *State) reloaded(op *ReloadWorker) (w, next *Worker, err error) {
 		if next.NextSettings, err = cmp.Or(next.NextSettings, w.settings()).changed(op.Settings); err != nil {
 			return nil, nil, err
 		}
+		if w.Declared() && s.cluster.version >= stateversion.WorkerOverrides {
+			next.NextSettings.overrides = next.NextSettings.overrides.with(op.Settings)
+		}
 	}
 	if w.State == WorkerFailed && s.cluster.version >= stateversion.ReloadStarts {
 		next.StartRequested = true
@@ -281,7 +284,8 @@ func (s *State) loaded(next *Worker, op *FinishLoad, driver *Identity) {
 	next.Current, next.Next, next.Error = &src, nil, nil
 	next.Loaded = next.Attempt
 	if n := next.NextSettings; n != nil {
-		next.Args, next.Env, next.Config, next.Restart, next.NextSettings = n.Args, n.Env, n.Config, n.Restart, nil
+		next.Args, next.Env, next.Config, next.Restart = n.Args, n.Env, n.Config, n.Restart
+		next.overrides, next.NextSettings = n.overrides, nil
 	}
 	starts := next.StartRequested && !next.KeepsRunning
 	next.State = WorkerStopped

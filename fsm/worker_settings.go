@@ -14,10 +14,12 @@ type WorkerSettings struct {
 	Env     []Label
 	Config  []byte
 	Restart string
+
+	overrides Overrides
 }
 
 func (w *Worker) settings() *WorkerSettings {
-	return &WorkerSettings{Args: w.Args, Env: w.Env, Config: w.Config, Restart: w.Restart}
+	return &WorkerSettings{Args: w.Args, Env: w.Env, Config: w.Config, Restart: w.Restart, overrides: w.overrides}
 }
 
 // changed returns a copy of s with the change applied.
@@ -72,6 +74,9 @@ func (s *WorkerSettings) size() int {
 	for _, l := range s.Env {
 		n += len(l.Key) + len(l.Value)
 	}
+	for _, name := range s.overrides {
+		n += len(name)
+	}
 	return n
 }
 
@@ -79,12 +84,12 @@ func (s *WorkerSettings) record() *fsmpb.WorkerSettingsRecord {
 	if s == nil {
 		return nil
 	}
-	return &fsmpb.WorkerSettingsRecord{Args: s.Args, Env: wireLabels(s.Env), Config: s.Config, Restart: s.Restart}
+	return &fsmpb.WorkerSettingsRecord{Args: s.Args, Env: wireLabels(s.Env), Config: s.Config, Restart: s.Restart, Overrides: s.overrides}
 }
 
 func workerSettingsFrom(r *fsmpb.WorkerSettingsRecord) *WorkerSettings {
 	if r == nil {
 		return nil
 	}
-	return &WorkerSettings{Args: r.Args, Env: labelsFrom(r.Env), Config: r.Config, Restart: r.Restart}
+	return &WorkerSettings{Args: r.Args, Env: labelsFrom(r.Env), Config: r.Config, Restart: r.Restart, overrides: r.Overrides}
 }

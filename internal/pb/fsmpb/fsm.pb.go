@@ -4299,7 +4299,10 @@ type RecordJob struct {
 	Failure *JobFailure `protobuf:"bytes,7,opt,name=failure,proto3" json:"failure,omitempty"`
 	// Set only to close a run of a schedule as "failed". The run is then retried after this delay,
 	// of at most 366 days. Since state version 15.
-	RetryAfterMs  int64 `protobuf:"varint,8,opt,name=retry_after_ms,json=retryAfterMs,proto3" json:"retry_after_ms,omitempty"`
+	RetryAfterMs int64 `protobuf:"varint,8,opt,name=retry_after_ms,json=retryAfterMs,proto3" json:"retry_after_ms,omitempty"`
+	// Set, without an outcome, to close a run of a schedule as "lost" because its holder is
+	// stopping. Since state version 17.
+	Interrupted   bool `protobuf:"varint,9,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4388,6 +4391,13 @@ func (x *RecordJob) GetRetryAfterMs() int64 {
 		return x.RetryAfterMs
 	}
 	return 0
+}
+
+func (x *RecordJob) GetInterrupted() bool {
+	if x != nil {
+		return x.Interrupted
+	}
+	return false
 }
 
 // JobFailure describes a failed run of a job. Since state version 6.
@@ -5011,9 +5021,11 @@ type ScheduledRun struct {
 	Manual        bool                   `protobuf:"varint,3,opt,name=manual,proto3" json:"manual,omitempty"`   // triggered
 	Skipped       uint64                 `protobuf:"varint,4,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	FirstSkipped  int64                  `protobuf:"varint,5,opt,name=first_skipped,json=firstSkipped,proto3" json:"first_skipped,omitempty"`
-	DueMs         uint32                 `protobuf:"varint,6,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"` // for a plain trigger, 1 to 999 milliseconds after due; since state version 10
-	Failures      uint32                 `protobuf:"varint,7,opt,name=failures,proto3" json:"failures,omitempty"`        // earlier attempts that failed; the others were lost. Since state version 15.
-	Zone          string                 `protobuf:"bytes,8,opt,name=zone,proto3" json:"zone,omitempty"`                 // in which it fell due, if the schedule's has changed since. Since state version 16.
+	DueMs         uint32                 `protobuf:"varint,6,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"`     // for a plain trigger, 1 to 999 milliseconds after due; since state version 10
+	Failures      uint32                 `protobuf:"varint,7,opt,name=failures,proto3" json:"failures,omitempty"`            // earlier attempts that failed; the others were lost. Since state version 15.
+	Zone          string                 `protobuf:"bytes,8,opt,name=zone,proto3" json:"zone,omitempty"`                     // in which it fell due, if the schedule's has changed since. Since state version 16.
+	Interrupted   bool                   `protobuf:"varint,9,opt,name=interrupted,proto3" json:"interrupted,omitempty"`      // it was lost because its holder was draining or stopping. Since state version 17.
+	Interruptions uint32                 `protobuf:"varint,10,opt,name=interruptions,proto3" json:"interruptions,omitempty"` // earlier attempts that were lost in that way. Since state version 17.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5102,6 +5114,20 @@ func (x *ScheduledRun) GetZone() string {
 		return x.Zone
 	}
 	return ""
+}
+
+func (x *ScheduledRun) GetInterrupted() bool {
+	if x != nil {
+		return x.Interrupted
+	}
+	return false
+}
+
+func (x *ScheduledRun) GetInterruptions() uint32 {
+	if x != nil {
+		return x.Interruptions
+	}
+	return 0
 }
 
 // RecordOverlap records that two runs of one key definitely overlapped. The leader of the
@@ -9806,6 +9832,7 @@ type WorkerRecord struct {
 	Loaded         uint64                 `protobuf:"varint,24,opt,name=loaded,proto3" json:"loaded,omitempty"`                                         // the attempt that loaded current
 	StallTimeoutMs int64                  `protobuf:"varint,25,opt,name=stall_timeout_ms,json=stallTimeoutMs,proto3" json:"stall_timeout_ms,omitempty"` // since state version 10
 	NextSettings   *WorkerSettingsRecord  `protobuf:"bytes,26,opt,name=next_settings,json=nextSettings,proto3" json:"next_settings,omitempty"`          // since state version 14
+	Overrides      []string               `protobuf:"bytes,27,rep,name=overrides,proto3" json:"overrides,omitempty"`                                    // see fsm.Overrides; since state version 17
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -10022,12 +10049,20 @@ func (x *WorkerRecord) GetNextSettings() *WorkerSettingsRecord {
 	return nil
 }
 
+func (x *WorkerRecord) GetOverrides() []string {
+	if x != nil {
+		return x.Overrides
+	}
+	return nil
+}
+
 type WorkerSettingsRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Args          []string               `protobuf:"bytes,1,rep,name=args,proto3" json:"args,omitempty"`
 	Env           []*Label               `protobuf:"bytes,2,rep,name=env,proto3" json:"env,omitempty"`
 	Config        []byte                 `protobuf:"bytes,3,opt,name=config,proto3" json:"config,omitempty"`
 	Restart       string                 `protobuf:"bytes,4,opt,name=restart,proto3" json:"restart,omitempty"`
+	Overrides     []string               `protobuf:"bytes,5,rep,name=overrides,proto3" json:"overrides,omitempty"` // since state version 17
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10088,6 +10123,13 @@ func (x *WorkerSettingsRecord) GetRestart() string {
 		return x.Restart
 	}
 	return ""
+}
+
+func (x *WorkerSettingsRecord) GetOverrides() []string {
+	if x != nil {
+		return x.Overrides
+	}
+	return nil
 }
 
 type CheckpointRecord struct {
@@ -10513,7 +10555,7 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\x05group\x18\x01 \x01(\tR\x05group\"@\n" +
 	"\x0eResumeSuspects\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\xff\x01\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\xa1\x02\n" +
 	"\tRecordJob\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1b\n" +
 	"\tlease_key\x18\x02 \x01(\tR\bleaseKey\x12\x14\n" +
@@ -10523,7 +10565,8 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\vinstance_id\x18\x06 \x01(\tR\n" +
 	"instanceId\x124\n" +
 	"\afailure\x18\a \x01(\v2\x1a.miwnode.fsm.v1.JobFailureR\afailure\x12$\n" +
-	"\x0eretry_after_ms\x18\b \x01(\x03R\fretryAfterMs\"\x81\x01\n" +
+	"\x0eretry_after_ms\x18\b \x01(\x03R\fretryAfterMs\x12 \n" +
+	"\vinterrupted\x18\t \x01(\bR\vinterrupted\"\x81\x01\n" +
 	"\n" +
 	"JobFailure\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12$\n" +
@@ -10584,7 +10627,7 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\n" +
 	"SkipPeriod\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x03R\x05after\x12\x18\n" +
-	"\athrough\x18\x02 \x01(\x03R\athrough\"\xd8\x01\n" +
+	"\athrough\x18\x02 \x01(\x03R\athrough\"\xa0\x02\n" +
 	"\fScheduledRun\x12\x10\n" +
 	"\x03due\x18\x01 \x01(\x03R\x03due\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x16\n" +
@@ -10593,7 +10636,10 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\rfirst_skipped\x18\x05 \x01(\x03R\ffirstSkipped\x12\x15\n" +
 	"\x06due_ms\x18\x06 \x01(\rR\x05dueMs\x12\x1a\n" +
 	"\bfailures\x18\a \x01(\rR\bfailures\x12\x12\n" +
-	"\x04zone\x18\b \x01(\tR\x04zone\"\xeb\x01\n" +
+	"\x04zone\x18\b \x01(\tR\x04zone\x12 \n" +
+	"\vinterrupted\x18\t \x01(\bR\vinterrupted\x12$\n" +
+	"\rinterruptions\x18\n" +
+	" \x01(\rR\rinterruptions\"\xeb\x01\n" +
 	"\rRecordOverlap\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x17\n" +
 	"\atoken_a\x18\x02 \x01(\x04R\x06tokenA\x12\x17\n" +
@@ -11052,7 +11098,7 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\x02at\x18\x05 \x01(\x03R\x02at\"A\n" +
 	"\x11WorkerErrorRecord\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage\"\xc2\a\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\"\xe0\a\n" +
 	"\fWorkerRecord\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -11082,12 +11128,14 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\rstarted_after\x18\x17 \x01(\x04R\fstartedAfter\x12\x16\n" +
 	"\x06loaded\x18\x18 \x01(\x04R\x06loaded\x12(\n" +
 	"\x10stall_timeout_ms\x18\x19 \x01(\x03R\x0estallTimeoutMs\x12I\n" +
-	"\rnext_settings\x18\x1a \x01(\v2$.miwnode.fsm.v1.WorkerSettingsRecordR\fnextSettings\"\x85\x01\n" +
+	"\rnext_settings\x18\x1a \x01(\v2$.miwnode.fsm.v1.WorkerSettingsRecordR\fnextSettings\x12\x1c\n" +
+	"\toverrides\x18\x1b \x03(\tR\toverrides\"\xa3\x01\n" +
 	"\x14WorkerSettingsRecord\x12\x12\n" +
 	"\x04args\x18\x01 \x03(\tR\x04args\x12'\n" +
 	"\x03env\x18\x02 \x03(\v2\x15.miwnode.fsm.v1.LabelR\x03env\x12\x16\n" +
 	"\x06config\x18\x03 \x01(\fR\x06config\x12\x18\n" +
-	"\arestart\x18\x04 \x01(\tR\arestart\"\xcd\x01\n" +
+	"\arestart\x18\x04 \x01(\tR\arestart\x12\x1c\n" +
+	"\toverrides\x18\x05 \x03(\tR\toverrides\"\xcd\x01\n" +
 	"\x10CheckpointRecord\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x14\n" +
