@@ -36,13 +36,13 @@ type WorkerSpec = worker.Spec
 // start and inspect with "miwnode worker". By default it is restarted after a failure, and is
 // done when it returns nil.
 //
-// The first replica that runs creates the worker from the options. After that the cluster's
-// record counts: however many replicas declare the worker, there is one, and a worker that is
-// stopped, done or failed stays so after a deploy. A deleted worker is created again when a
-// replica that declares it starts.
+// The first replica that runs creates the worker. However many replicas declare it, there is one,
+// and a worker that is stopped, done or failed stays so after a deploy. A deleted worker is created
+// again when a replica that declares it starts.
 //
-// StallTimeout is not stored. Each replica applies its own, so that it changes together with the
-// code that calls r.Lease.Heartbeat.
+// A run has the Args, Env, Config, Restart and StallTimeout that its own replica declares, so they
+// change together with the code. A setting that "miwnode worker reload" has changed takes precedence
+// until the worker is deleted, and the cluster's status lists the difference.
 func (a *App) Worker(name string, work func(ctx context.Context, r WorkerRun) error, options ...func(*WorkerSpec)) {
 	spec := WorkerSpec{Start: true}
 	optionErr := usercode.Apply(&spec, options)

@@ -106,6 +106,7 @@ func (c *Catalog) Run(ctx context.Context) error {
 	}
 	defer c.running.Store(false)
 	defer asynclog.Flush(c.log)
+	defer c.c.AddAttentionSource(c.overrideFindings)()
 	loads, end := context.WithCancel(ctx)
 	var tasks sync.WaitGroup
 	tasks.Go(func() { newLoadScheduler(c).run(loads) })

@@ -19,6 +19,9 @@ type Config struct {
 	Runtimes []Runtime
 	// Artifacts fetches code. It is required by every runtime except RuntimeFunc.
 	Artifacts Artifacts
+	// Declared holds the workers that the program declares. On this instance they run with these
+	// Args, Env, Config and Restart, except for the settings that a reload has changed.
+	Declared []Spec
 
 	// MaxLoads limits concurrent loads on this instance. A load stops counting after 10 s.
 	// Defaults to 8.
@@ -34,8 +37,8 @@ type Config struct {
 
 	// RunRestarts is the number of consecutive failed runs that are restarted on the same
 	// instance. One more failure marks the worker as failed. A run that lasts at least
-	// RunBackoff.Max resets the count. Negative means no restarts. The default is 10, and under
-	// RestartAlways it limits only stalls.
+	// RunBackoff.Max resets the count. It limits stalls too. Negative means no restarts.
+	// The default is no limit.
 	RunRestarts int
 	// RunBackoff is the delay between a failed run and the next. Its Initial is also the delay
 	// after a successful run under RestartAlways. Defaults to 200 ms, doubling up to 30 s.
@@ -80,7 +83,6 @@ const (
 	defaultLoadTimeout = 5 * time.Minute
 	defaultLoadTries   = 3
 	defaultLoadBackoff = 200 * time.Millisecond
-	defaultRunRestarts = 10
 )
 
 // defaultRunBackoff is the default of Config.RunBackoff.

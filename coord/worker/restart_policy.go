@@ -1,7 +1,6 @@
 package worker
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
@@ -34,7 +33,7 @@ func (r *restartPolicy) afterRun(err error, took time.Duration, random float64) 
 		r.failures = 0
 	}
 	r.failures++
-	if unlimited := r.policy == RestartAlways && r.maxRestarts == 0; !unlimited && r.givesUp(r.failures) {
+	if r.givesUp(r.failures) {
 		return restartDecision{}
 	}
 	return restartDecision{again: true, after: r.backoff.Delay(r.failures, random)}
@@ -42,5 +41,6 @@ func (r *restartPolicy) afterRun(err error, took time.Duration, random float64) 
 
 // givesUp reports whether that many consecutive failures or stalls exceed the limit.
 func (r *restartPolicy) givesUp(failures int) bool {
-	return r.policy == RestartNever || failures > cmp.Or(r.maxRestarts, defaultRunRestarts)
+	limited := r.maxRestarts != 0
+	return r.policy == RestartNever || limited && failures > r.maxRestarts
 }

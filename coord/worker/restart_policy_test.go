@@ -26,7 +26,7 @@ func TestRestartPolicy(t *testing.T) {
 		{RestartOnFailure, 5, "ffffff", "200ms 400ms 800ms 1s 1s end"},
 		{RestartOnFailure, 3, "fffFfff", "200ms 400ms 800ms 200ms 400ms 800ms end"},
 		{RestartOnFailure, -1, "f", "end"},
-		{RestartOnFailure, 0, strings.Repeat("f", 11), "200ms 400ms 800ms" + strings.Repeat(" 1s", 7) + " end"},
+		{RestartOnFailure, 0, strings.Repeat("f", 5000), "200ms 400ms 800ms" + strings.Repeat(" 1s", 4997)},
 		{RestartAlways, 10, strings.Repeat("f", 11), "200ms 400ms 800ms" + strings.Repeat(" 1s", 7) + " end"},
 		{RestartAlways, 0, strings.Repeat("f", 5000), "200ms 400ms 800ms" + strings.Repeat(" 1s", 4997)},
 		{RestartAlways, -1, "f", "end"},

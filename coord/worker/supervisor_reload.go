@@ -119,7 +119,7 @@ func (s *supervisor) cancelReload() {
 func (s *supervisor) swapUnit(next *loadedUnit) {
 	s.unload(s.id, s.unit)
 	s.loadedUnit, s.ran, s.pending = *next, false, pendingReload{}
-	s.policy, s.failures, s.recorder.failures = next.rec.Restart, 0, 0
+	s.policy, s.failures, s.recorder.failures = s.settingsOf(next.rec).restart, 0, 0
 	s.enqueueReport(runReport{outcome: runReloaded})
 }
 

@@ -1,13 +1,9 @@
 package service
 
 import (
-	"bytes"
-	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
@@ -21,12 +17,14 @@ import (
 // declareTimeout limits one attempt to declare a worker.
 const declareTimeout = 10 * time.Second
 
-// DeclareWorker makes Run create a worker unless it exists. The worker's ID is derived from
-// its name, so the state machine accepts only the first of any number of declarations.
+// DeclareWorker makes Run create a worker unless it exists, and run it with the settings of spec.
+// The worker's ID is derived from its name, so the state machine accepts only the first of any
+// number of declarations. Call it before Listen.
 func (s *Service) DeclareWorker(spec worker.Spec) error {
 	if err := worker.NewClient(s.Cluster).Check(spec); err != nil {
 		return err
 	}
+	s.declaredWorkers = append(s.declaredWorkers, spec)
 	s.Go(func(ctx context.Context) {
 		if !s.awaitOnces(ctx, fsm.WorkersGroup) {
 			return
@@ -65,9 +63,6 @@ func (s *Service) ensureWorker(ctx context.Context, spec worker.Spec) error {
 	if err != nil {
 		return createErr // another worker has its name
 	}
-	if differs(w.Worker, spec) {
-		s.Log.Warn("the worker keeps the settings that the cluster has stored, which differ from the declared ones: change them with miwnode worker reload", "name", spec.Name, "worker_id", id)
-	}
 	if w.State == fsm.WorkerLoadFailed { // no running replica had the function then
 		_, err = workers.Reload(ctx, id, worker.Source{}, worker.IfEtag(w.Etag), by)
 	}
@@ -85,14 +80,4 @@ func (f fixedID) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
 		create.WorkerId = f.id
 	}
 	return f.State.Submit(ctx, op)
-}
-
-// differs reports whether spec has other settings than w.
-func differs(w *fsm.Worker, spec worker.Spec) bool {
-	env := map[string]string{}
-	for _, l := range w.Env {
-		env[l.Key] = l.Value
-	}
-	return w.Restart != cmp.Or(spec.Restart, worker.RestartOnFailure) || !slices.Equal(w.Args, spec.Args) ||
-		!maps.Equal(env, spec.Env) || !bytes.Equal(w.Config, spec.Config)
 }

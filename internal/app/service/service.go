@@ -56,6 +56,8 @@ type Service struct {
 	onces     []once
 	unblocked chan struct{} // closed when all onces are done
 
+	declaredWorkers []worker.Spec
+
 	// Set by Listen.
 	apiOptions []api.Option
 	servers    []*api.Server // that of the API comes first
