@@ -14,8 +14,8 @@ import (
 
 // ServingErr returns nil if the replica may take traffic, and otherwise the reason. Use it in the
 // readiness endpoint of a service that does more than its declared work. It halts the rollout of
-// a release that cannot join the cluster, but neither a lost quorum nor the rollout that adds
-// miwnode makes it fail. See [node.Node.ServingErr] for the conditions.
+// a release that cannot join the cluster, but neither a lost quorum, a crash during that, nor the
+// rollout that adds miwnode makes it fail. See [node.Node.ServingErr] for the conditions.
 func (a *App) ServingErr() error { return a.svc.Node.ServingErr() }
 
 // ProbeHandler serves GET /healthz, /readyz, /servingz and /metrics without a token, and nothing else.

@@ -127,6 +127,7 @@ func (n *Node) stages(bg *background) []stage {
 			bg.run("timeline", n.rivals.KeepTimeline)
 			bg.run("readiness", n.watchReady)
 			bg.run("readiness after once", n.settleAfterOnce)
+			bg.run("serving record", n.keepServing)
 			bg.run("attention", n.watchAttention)
 			bg.run("attention reports", n.reportAttention)
 			bg.run("guard", n.guard.Run)

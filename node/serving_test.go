@@ -153,7 +153,7 @@ func TestServing_LostQuorum(t *testing.T) {
 		wantServing(t, c, 20*time.Second, 0)
 
 		c.Crash(3)
-		c.Crash(0)
+		_ = c.Stop(0) // it cannot hand over
 		publish(c, "app", 0)
 		c.Start(0)
 		wantServing(t, c, 10*time.Second)

@@ -28,6 +28,7 @@ func (n *Node) waitForExit(ctx context.Context) (killed bool, err error) {
 	left := make(chan struct{})
 	cancelLeave := context.AfterFunc(ctx, func() {
 		defer close(left)
+		syncutil.Notify(n.probes.retired)
 		n.leave(leaving)
 	})
 	select {
@@ -45,6 +46,7 @@ func (n *Node) waitForExit(ctx context.Context) (killed bool, err error) {
 	case syncutil.IsClosed(n.core.Cfg.Hooks.Kill):
 		return true, err
 	case errors.Is(err, ErrRejoin):
+		syncutil.Notify(n.probes.retired) // an automatic recovery needs a replica that fails the probe
 		n.core.Log.Warn("node is stopping", "err", err)
 	default:
 		n.core.Log.Error("node failed and is stopping", "err", err)
