@@ -109,9 +109,9 @@ func (a *App) Logger() *slog.Logger { return a.svc.Log }
 func (a *App) Run(ctx context.Context) error { return a.run(ctx, nil) }
 
 // Main is like Run, for a program that has nothing else to shut down. It runs until SIGINT or
-// SIGTERM, and returns after the graceful shutdown. A second signal exits immediately. If Run
-// would return an error, Main prints it to standard error and exits with code 1. Under
-// systemd, Main reports when the node is ready.
+// SIGTERM, and returns after the graceful shutdown. A second signal exits immediately. SIGHUP
+// does not end the program. If Run would return an error, Main prints it to standard error and
+// exits with code 1. Under systemd, Main reports when the node is ready.
 //
 // After [ErrRejoin], Main instead restarts the program in place, with the arguments,
 // environment and working directory that it was started with. Deferred calls do not run.
@@ -119,6 +119,7 @@ func (a *App) Main() {
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
+	service.SurviveHangups(a.svc.Log)
 	err := a.run(context.Background(), signals)
 	if errors.Is(err, ErrRejoin) {
 		err = service.Restart(err, a.svc.Log, signals)

@@ -1,7 +1,9 @@
 package service
 
 import (
+	"log/slog"
 	"os"
+	"os/signal"
 	"syscall"
 	"time"
 
@@ -14,6 +16,18 @@ const RepeatSignalWindow = time.Second
 
 // exitLogTimeout is how long an immediate exit waits for the log.
 const exitLogTimeout = 200 * time.Millisecond
+
+// SurviveHangups keeps SIGHUP from ending the process, for as long as that runs. It does not ignore
+// the signal, because child processes would inherit that, and the program may handle it too.
+func SurviveHangups(log *slog.Logger) {
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
+	go func() {
+		for range hangups {
+			log.Info("continuing after SIGHUP; SIGINT or SIGTERM shuts down")
+		}
+	}()
+}
 
 // awaitSignals starts a graceful shutdown at the first signal and exits at the second, in
 // which case the guard stops the commands. During a shutdown with another cause, the first
