@@ -35,9 +35,13 @@ type ScheduleConfig struct {
 	Timeout time.Duration
 	// Jitter delays every run of the schedule by the same offset, which is less than Jitter.
 	Jitter time.Duration
-	// RetryLost is how often a run that was interrupted, for example by a crash, is started
-	// again with the same due time. The default is never.
+	// RetryLost is how often a run that was lost, for example in a crash, is started again with the
+	// same due time. The default is never. A run that a drain or shutdown interrupts is started again
+	// up to ten times without it.
 	RetryLost int
+	// AtMostOnce never starts a due time twice, not even if a drain or shutdown interrupts its run. Set
+	// it for work that is not safe to repeat. It is refused with Retries and RetryLost.
+	AtMostOnce bool
 	// ExitWhenStuck exits the process with code 75 if a run is stuck, so that the schedule can
 	// move. A run is stuck if it has not returned within the kill timeout after its context is
 	// done. By default it is only reported, and no other run starts until it returns.
@@ -74,8 +78,10 @@ type ScheduleRun struct {
 }
 
 // Schedule calls work at the times that a cron expression gives, on one of the replicas that
-// declare the name. No due time is started twice, except by a retry or an operator, and runs
-// never overlap. The work must return soon after ctx is done.
+// declare the name. Runs never overlap. The work must return soon after ctx is done.
+//
+// A run that a drain or shutdown interrupts, as in a deploy, starts again with the same due time,
+// unless AtMostOnce is set. Otherwise only a retry or an operator starts a due time twice.
 //
 // The expression has five fields, or six with leading seconds, or is a shorthand such as
 // "@daily" or "@every 10m". The day of the month can be L for the last one, and the day of the
@@ -131,7 +137,8 @@ func (a *App) Schedules(name string, work func(ctx context.Context, key string, 
 // Set replaces the entries that this replica declares, before or during Run. It maps each key to a
 // cron expression, which may begin with a time zone: "CRON_TZ=Europe/Berlin 0 6 * * *".
 //
-// Every replica must call Set after it starts, and when the entries change. An entry runs on a
+// Every replica must call Set after it starts, and when the entries change. Until the first call,
+// the replica does not begin to pass its probes while others declare entries. An entry runs on a
 // replica that declares it, and stops when none does. A run of a removed entry has the drain
 // timeout to finish. Set does not wait for the cluster, and sends nothing if nothing has changed.
 //
@@ -151,7 +158,7 @@ func scheduleDefinition(name, expression string, work func(context.Context, Sche
 	return schedule.Definition{
 		Name: name, Expression: expression, Zone: c.Zone, Missed: schedule.Missed(c.Missed), Window: c.Window,
 		Timeout: c.Timeout, Jitter: c.Jitter, ExitWhenStuck: c.ExitWhenStuck,
-		RetryLost: c.RetryLost, Retries: c.Retries, RetryDelay: c.RetryDelay, MaxConcurrent: c.MaxConcurrent,
+		AtMostOnce: c.AtMostOnce, RetryLost: c.RetryLost, Retries: c.Retries, RetryDelay: c.RetryDelay, MaxConcurrent: c.MaxConcurrent,
 		Func: func(ctx context.Context, r schedule.Run) error {
 			return work(ctx, ScheduleRun{Name: r.Name, Due: r.Due, Attempt: r.Attempt, Manual: r.Manual, Lease: r.Lease})
 		},

@@ -39,8 +39,11 @@ type Definition struct {
 	// Jitter delays every run by the same offset below it, which is derived from the cluster's
 	// ID and the name.
 	Jitter time.Duration
-	// RetryLost is how often a lost run is started again with the same due time.
+	// RetryLost is how often a lost run is started again with the same due time. The first
+	// interruptions by a drain or shutdown do not count.
 	RetryLost int
+	// AtMostOnce keeps a run that a drain or shutdown has interrupted from being started again.
+	AtMostOnce bool
 	// Retries is how often a failed run is started again with the same due time.
 	Retries int
 	// RetryDelay is the delay before the first of those retries. 0 means ten seconds.
@@ -86,7 +89,9 @@ type compiled struct {
 // plansLike reports whether c and o agree on all that planInput.plan reads. A holder reads the
 // other fields anew before each claim.
 func (c *compiled) plansLike(o *compiled) bool {
-	return c.expr.is(o.expr.text, o.expr.zone.String()) && c.Missed == o.Missed && c.Window == o.Window && c.Jitter == o.Jitter && c.RetryLost == o.RetryLost
+	sameTimes := c.expr.is(o.expr.text, o.expr.zone.String()) && c.Jitter == o.Jitter
+	sameMissed := c.Missed == o.Missed && c.Window == o.Window
+	return sameTimes && sameMissed && c.RetryLost == o.RetryLost && c.AtMostOnce == o.AtMostOnce
 }
 
 // compile validates d. It reuses the parsed expression of former, which may be nil, if d has the same.
@@ -115,6 +120,7 @@ func compile(d Definition, former *compiled) (*compiled, error) {
 	check(d.Jitter >= 0, "the jitter is %v: it must not be negative", d.Jitter)
 	check(d.RetryLost >= 0, "the number of retries after an interruption is %d: it must not be negative", d.RetryLost)
 	check(d.Retries >= 0, "the number of retries after a failure is %d: it must not be negative", d.Retries)
+	check(!d.AtMostOnce || d.Retries == 0 && d.RetryLost == 0, "a run that starts at most once cannot have retries: remove one of the options")
 	check(d.RetryDelay == 0 || d.RetryDelay >= time.Millisecond && d.RetryDelay <= maxRetryDelay,
 		"the retry delay is %v: it must be 1ms to 366d, or 0 for the default", d.RetryDelay)
 	check(d.MaxConcurrent == 0, "MaxConcurrent applies only to a set of schedules: the runs of one schedule never overlap")

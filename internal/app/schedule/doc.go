@@ -19,6 +19,9 @@
 //   - A run is lost if its lease ends before the outcome is recorded, or if its context was
 //     canceled before it returned, whatever it returned. [Definition.RetryLost] starts it again.
 //     Failed and lost attempts are counted separately.
+//   - A lost run whose holder was draining or stopping is started again up to ten times, unless
+//     [Definition.AtMostOnce] is set or an operator had paused or revoked it. Those attempts do
+//     not count toward RetryLost. The next holder decides, by a mark in the replicated state.
 //   - Runs never overlap. Times that fall due during a run, before a retry, or while there is no
 //     holder, follow [Definition.Missed].
 //   - Times that fall due while the schedule is paused, or before a recovery, are skipped.

@@ -23,6 +23,7 @@ const (
 type holder struct {
 	*Scheduler
 	planInput
+	stopped <-chan struct{} // closed when the Scheduler is asked to stop
 	lease   *coord.Lease
 	log     *slog.Logger
 	started uint64    // Job.Total of the last started run, so that no run starts twice
@@ -35,8 +36,8 @@ type holder struct {
 
 // hold is the workload function of a schedule. It returns nil when it is asked to stop. An
 // error makes the planner try another instance.
-func (s *Scheduler) hold(ctx context.Context, w coord.Workload, l *coord.Lease) error {
-	h := &holder{Scheduler: s, lease: l, log: s.log.With("schedule", w.Key)}
+func (s *Scheduler) hold(ctx context.Context, w coord.Workload, l *coord.Lease, stopped <-chan struct{}) error {
+	h := &holder{Scheduler: s, stopped: stopped, lease: l, log: s.log.With("schedule", w.Key)}
 	h.token, h.adopted, h.since = l.Token(), s.clock(), time.Now()
 	st, _ := Describe(s.c.View(), w.Key)
 	// The end of a lost run is that of its lease, and the run may have stopped long before.
@@ -108,7 +109,7 @@ func (s *Scheduler) hold(ctx context.Context, w coord.Workload, l *coord.Lease) 
 // takeSlot joins the queue for a slot, unless the holder is in it, and reports whether a run may start.
 func (h *holder) takeSlot() bool {
 	if h.ticket == nil && h.def != nil && h.def.slots != nil {
-		h.ticket = h.def.slots.join()
+		h.ticket = h.def.slots.join(h.lease.Key())
 	}
 	return h.ticket == nil || syncutil.IsClosed(h.ticket.admitted)
 }

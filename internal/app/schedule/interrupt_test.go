@@ -12,6 +12,8 @@ import (
 	"github.com/miwnode/miwnode/miwtest"
 )
 
+const interrupted = "lost interrupted by a drain or shutdown"
+
 // lapsingNode has a session that is not valid for a while, but does not end.
 type lapsingNode struct {
 	*miwtest.Node
@@ -74,9 +76,9 @@ func TestSignalToAllProcesses_LosesTheRun(t *testing.T) {
 		retries           int
 		want              []string
 	}{
-		"the guard gets it first":   {signalAt: 100 * ms, want: []string{"30 lost"}},
-		"the command gets it first": {signalAt: 2100 * ms, want: []string{"30 lost"}},
-		"the command dies of it":    {signalAt: 2000 * ms, result: errors.New("terminated"), retries: 1, want: []string{"30 lost", "30 succeeded"}},
+		"the guard gets it first":   {signalAt: 100 * ms, want: []string{"30 " + interrupted, "30 succeeded"}},
+		"the command gets it first": {signalAt: 2100 * ms, want: []string{"30 " + interrupted, "30 succeeded"}},
+		"the command dies of it":    {signalAt: 2000 * ms, result: errors.New("terminated"), want: []string{"30 " + interrupted, "30 succeeded"}},
 		"it comes later":            {signalAt: 2300 * ms, timeout: 2100 * ms, retries: 1, want: []string{"30 succeeded"}},
 		"the run has timed out":     {signalAt: 100 * ms, timeout: 1900 * ms, retries: 1, want: []string{"30 failed timed out after 1.9s: context deadline exceeded"}},
 	} {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/shared/interruption"
 )
 
 // A replica publishes some options as labels of the schedule's workload, so that every node can
@@ -27,6 +28,9 @@ func (d *Definition) labels() map[string]string {
 	}
 	if d.RetryLost > 0 {
 		labels[labelRetryLost] = strconv.Itoa(d.RetryLost)
+	}
+	if d.AtMostOnce {
+		labels[interruption.AtMostOnceLabel] = "true"
 	}
 	return labels
 }
@@ -51,6 +55,8 @@ func (s Status) options(v *fsm.View) Definition {
 			d.Jitter, _ = time.ParseDuration(l.Value)
 		case labelRetryLost:
 			d.RetryLost, _ = strconv.Atoi(l.Value)
+		case interruption.AtMostOnceLabel:
+			d.AtMostOnce = true
 		}
 	}
 	return d

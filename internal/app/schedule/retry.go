@@ -7,6 +7,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/shared/interruption"
 )
 
 const (
@@ -47,5 +48,12 @@ func (d *Definition) retryAfter(failed *fsm.ScheduledRun, err error) time.Durati
 
 // retriesLost reports whether a run that was lost is started again. lost may be nil.
 func (d *Definition) retriesLost(lost *fsm.ScheduledRun) bool {
-	return lost != nil && int64(lost.Attempt-lost.Failures) <= int64(d.RetryLost)
+	if lost == nil {
+		return false
+	}
+	if !d.AtMostOnce && interruption.Repeats(lost) {
+		return true
+	}
+	counted := lost.Attempt - lost.Failures - min(lost.Interruptions, interruption.MaxRepeats)
+	return int64(counted) <= int64(d.RetryLost)
 }

@@ -24,11 +24,13 @@ type audit struct {
 	seen      fsm.EventID
 	revision  uint64
 	overlaps  []string
+	stopped   map[string]bool // the instances that were asked to stop
 	final     *fsm.View
 }
 
 type scheduleAudit struct {
 	retryLost int
+	once      bool
 	repeats   map[int64]int // accepted requests, by due time
 	order     []recordID    // of records
 	epochs    []epoch
@@ -68,11 +70,17 @@ type recordID struct {
 }
 
 func newAudit() *audit {
-	a := &audit{schedules: map[string]*scheduleAudit{}}
+	a := &audit{schedules: map[string]*scheduleAudit{}, stopped: map[string]bool{}}
 	for _, d := range simDefinitions(0) {
-		a.schedules[fsm.WorkloadKey(fsm.SchedulesGroup, d.Name)] = &scheduleAudit{retryLost: d.RetryLost, repeats: map[int64]int{}, records: map[recordID]fsm.JobRun{}}
+		a.schedules[fsm.WorkloadKey(fsm.SchedulesGroup, d.Name)] = &scheduleAudit{retryLost: d.RetryLost, once: d.AtMostOnce, repeats: map[int64]int{}, records: map[recordID]fsm.JobRun{}}
 	}
 	return a
+}
+
+func (a *audit) stopping(instanceID string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.stopped[instanceID] = true
 }
 
 // begin notes a call in a process that has been halted the given number of times, which is odd
@@ -147,6 +155,11 @@ func (a *audit) violations() []string {
 		s.checkRepeats(job.Schedule, report)
 		s.checkDueTimes(job.Schedule.Cursor, report)
 		s.checkRecords(job, report)
+		for id, r := range s.records {
+			if r.Scheduled.Interrupted && !a.stopped[r.Who.InstanceID] {
+				report("%+v counts as interrupted, but no deploy has stopped its process", id)
+			}
+		}
 	}
 	return found
 }
@@ -189,8 +202,11 @@ func (s *scheduleAudit) checkRetries(final *fsm.ScheduleState, report func(strin
 			report("%+v is a retry that was not allowed after %v", id.attemptID, outcomes)
 		}
 		outcome, pending = s.records[id].Outcome, attemptID{}
+		if s.records[id].Scheduled.Interrupted && !s.once && outcomes["interrupted"] < 10 {
+			outcome = "interrupted"
+		}
 		outcomes[outcome]++
-		budget := map[string]int{fsm.OutcomeLost: s.retryLost}
+		budget := map[string]int{fsm.OutcomeLost: s.retryLost, "interrupted": 10}
 		if i := slices.IndexFunc(s.calls, func(c *call) bool { return c.token == id.token }); i >= 0 {
 			budget[fsm.OutcomeFailed] = s.calls[i].retries
 		}
@@ -312,6 +328,8 @@ func (a *audit) addTotals(totals map[string]int) {
 				if s.records[id].Outcome == fsm.OutcomeLost {
 					totals["interrupted retries"]++
 				}
+			case id.attempt > 1 && s.records[s.order[i-1]].Scheduled.Interrupted:
+				totals["runs started again after a deploy"]++
 			case id.attempt > 1:
 				totals["retries of lost runs"]++
 			case id.repeated():

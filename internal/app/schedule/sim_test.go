@@ -34,8 +34,8 @@ func TestMain(m *testing.M) {
 }
 
 // TestSimSchedule runs schedules on real nodes under crashes, partitions, pauses, clock steps, hung
-// runs, triggers and deploys that change an expression or the retries, and checks them with an audit.
-// Some of them share a limit on concurrent runs.
+// runs, triggers, and deploys that interrupt long runs or change an expression or the retries, and checks
+// them with an audit. Some of them share a limit on concurrent runs.
 func TestSimSchedule(t *testing.T) {
 	n := *seeds
 	if testing.Short() {
@@ -84,7 +84,7 @@ func simDefinitions(release int) []Definition {
 	defs := []Definition{
 		{Name: "latest", Expression: "@every 2s"},
 		{Name: "skip", Expression: "*/3 * * * * *", Zone: "Europe/Berlin", Missed: Skip, Timeout: 2 * time.Second},
-		{Name: "all", Expression: "@every 2s", Missed: RunAll, Window: 20 * time.Second, Jitter: 3 * time.Second},
+		{Name: "all", Expression: "@every 2s", Missed: RunAll, Window: 20 * time.Second, Jitter: 3 * time.Second, AtMostOnce: true},
 		{Name: "retry", Expression: "@every 5s", RetryLost: 2},
 		{Name: "flaky", Expression: "@every 5s", Retries: 3 * (1 - release%2), RetryDelay: 2 * time.Second},
 		{Name: "flaky-lost", Expression: "@every 4s", Retries: 2, RetryLost: 1, RetryDelay: time.Second, Timeout: 4 * time.Second},
@@ -117,6 +117,8 @@ type simulation struct {
 	release  int
 	// hung makes the runs of the schedule with a timeout ignore their context.
 	hung atomic.Bool
+	// long makes the runs that start outlast the drain timeout.
+	long atomic.Bool
 }
 
 type simProcess struct {
@@ -163,7 +165,9 @@ func simulate(t *testing.T, seed uint64) *audit {
 		stopRequests()
 		s.settle()
 		s.hang()
-		for _, p := range s.procs {
+		s.deployDuringLongRuns()
+		for i, p := range s.procs {
+			a.stopping(s.Node(i).InstanceID())
 			p.stop()
 		}
 		for _, p := range s.procs {
@@ -234,6 +238,9 @@ func (s *simulation) work(ctx context.Context, p *simProcess, retries int, r Run
 	takes := time.Duration(dice.Int64N(int64(time.Second)))
 	if dice.IntN(8) == 0 {
 		takes *= 8
+	}
+	if s.long.Load() {
+		takes = 10 * time.Second
 	}
 	fails := dice.IntN(10) == 0 || strings.HasPrefix(r.Name, "flaky") && dice.IntN(2) == 0
 	if err := syncutil.Sleep(ctx, takes); err != nil || !fails {
@@ -329,12 +336,46 @@ func (s *simulation) deploy() {
 	s.release++
 	for _, i := range s.rng.Perm(s.Len()) {
 		p := s.procs[i]
+		s.audit.stopping(s.Node(i).InstanceID())
 		p.stop()
 		_ = s.Stop(i) // a hand-over may fail during a partition
 		<-p.done
 		s.start(i)
 		s.sleep(4 * time.Second)
 	}
+}
+
+// deployDuringLongRuns deploys without other faults, so every run that is lost must count as interrupted.
+func (s *simulation) deployDuringLongRuns() {
+	s.long.Store(true)
+	defer s.long.Store(false)
+	time.Sleep(6 * time.Second)
+	before := s.observe()
+	s.deploy()
+	interrupted := 0
+	for job := range s.observe().Jobs("", "") {
+		earlier, _ := before.Job(job.Key)
+		for r := range job.Recent() {
+			if r.Outcome != fsm.OutcomeLost || hasEnded(earlier, r) {
+				continue
+			}
+			if interrupted++; !r.Scheduled.Interrupted {
+				s.t.Errorf("%s: the deploy has lost %v as if in a crash", job.Key, r.Scheduled)
+			}
+		}
+	}
+	if interrupted == 0 {
+		s.t.Error("the deploy has interrupted no run")
+	}
+}
+
+func hasEnded(job *fsm.Job, run *fsm.JobRun) bool {
+	for r := range job.Recent() {
+		if r.Token == run.Token && r.At == run.At {
+			return r.EndedAt != 0
+		}
+	}
+	return false
 }
 
 // hang makes a run ignore its timeout. It must be reported, and the schedule must continue once

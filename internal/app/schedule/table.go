@@ -23,6 +23,7 @@ type Table struct {
 
 	entries map[string]*compiled                // by key; guarded by s.mu
 	refused atomic.Pointer[[]attention.Finding] // nil before the first Set
+	loaded  atomic.Bool                         // see Loaded
 }
 
 // NewTable adds a table without entries. It must be called before Run. The template has the
@@ -101,12 +102,18 @@ func (t *Table) Set(entries map[string]string) error {
 		}
 	}
 	t.s.apply(changes)
+	if len(errs) == 0 || len(t.entries) > 0 {
+		t.loaded.Store(true)
+	}
 	logged := t.refused.Swap(&refused)
 	if i := slices.IndexFunc(refused, func(f attention.Finding) bool { return logged == nil || !slices.Contains(*logged, f) }); i >= 0 {
 		t.s.log.Warn("schedules were refused; see miwnode status", "key", refused[i].Key, "error", refused[i].Detail, "count", len(errs))
 	}
 	return errors.Join(errs...)
 }
+
+// Loaded reports whether Set has been called, other than with only invalid entries.
+func (t *Table) Loaded() bool { return t.loaded.Load() }
 
 // compile returns the schedule of an entry, whose expression may follow CRON_TZ=ZONE or TZ=ZONE.
 func (t *Table) compile(key, entry string) (*compiled, error) {

@@ -2,10 +2,13 @@ package attention
 
 import (
 	"cmp"
+	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/shared/interruption"
 )
 
 // examineGroup returns the findings for a group and its workloads. Beyond limit workloads of one
@@ -131,9 +134,12 @@ func PlannerError(v *fsm.View, group string) string {
 }
 
 // FailedSchedule returns the finding for the schedule with the given lease key, if its last run
-// failed or was lost.
+// failed or was lost. A run that a deploy has interrupted does not count if it is started again.
 func FailedSchedule(v *fsm.View, key string) (_ Finding, ok bool) {
-	r := lastRun(v, key, func(r *fsm.JobRun) bool { return r.Outcome != fsm.OutcomeStarted && r.Outcome != fsm.OutcomeSkipped })
+	r := lastRun(v, key, func(r *fsm.JobRun) bool {
+		repeats := interruption.Repeats(r.Scheduled) && !runsAtMostOnce(v, key)
+		return r.Outcome != fsm.OutcomeStarted && r.Outcome != fsm.OutcomeSkipped && !repeats
+	})
 	switch {
 	case r == nil:
 	case r.Outcome == fsm.OutcomeFailed:
@@ -144,10 +150,26 @@ func FailedSchedule(v *fsm.View, key string) (_ Finding, ok bool) {
 			summary += ", and its retry is running"
 		}
 		return Failed(key, summary, r.Detail, r.EndedAt), true
+	case r.Scheduled.GetInterrupted():
+		why := "a drain or shutdown interrupted it"
+		if earlier := r.Scheduled.Interruptions; earlier > 0 {
+			why += fmt.Sprintf(" %d times", earlier+1)
+		}
+		return Failed(key, "its last run was lost on "+nameOf(r.Who), why, r.EndedAt), true
 	case r.Outcome == fsm.OutcomeLost:
 		return Failed(key, "its last run was lost on "+nameOf(r.Who), "the lease ended before the run did", r.EndedAt), true
 	}
 	return Finding{}, false
+}
+
+// runsAtMostOnce reports whether the schedule with the given lease key is declared to start no run again.
+func runsAtMostOnce(v *fsm.View, key string) bool {
+	g, ok := v.Group(fsm.SchedulesGroup)
+	if !ok {
+		return false
+	}
+	spec, ok := g.Wanted(strings.TrimPrefix(key, fsm.SchedulesGroup+"/"))
+	return ok && slices.ContainsFunc(spec.Labels, func(l fsm.Label) bool { return l.Key == interruption.AtMostOnceLabel })
 }
 
 // ScheduleDeclared reports whether any instance declares the schedule.
