@@ -284,7 +284,7 @@ func ExampleGroup_Route() {
 		}))
 	})
 	mux := http.NewServeMux()
-	mux.Handle("/room/{id}", rooms.Route(func(r *http.Request) string { return r.PathValue("id") }))
+	mux.Handle("/room/{id}", rooms.ByHash().Route(func(r *http.Request) string { return r.PathValue("id") }))
 
 	runUntil(app, func(context.Context) {
 		w := httptest.NewRecorder()

@@ -16,6 +16,7 @@ import (
 	"github.com/miwnode/miwnode/coord/placement"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/route"
+	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/base/usercode"
 	"github.com/miwnode/miwnode/internal/shared/attention"
 )
@@ -59,6 +60,7 @@ type Group struct {
 	err  error // of the declaration
 
 	keys        *route.Group
+	loaded      atomic.Bool        // the program has supplied its keys, even if there are none
 	coordinator *coord.Coordinator // nil while there are no keys; only declare uses it
 
 	mu      sync.Mutex                        // serializes set
@@ -73,6 +75,9 @@ type failedCall struct {
 	err          error
 	effect       string
 }
+
+// dependsOnState reports whether the same call may succeed later.
+func (c *failedCall) dependsOnState() bool { return errors.Is(c.err, route.ErrResharded) }
 
 // workloadList is a list of workloads that the caller cannot change.
 type workloadList struct {
@@ -105,15 +110,20 @@ func (l *workloadList) equal(n int, at func(i int) Workload) bool {
 // that this replica gets. The lease of a key is NAME/KEY. Otherwise work behaves like that of
 // [App.Singleton].
 //
-// keys may be empty, and [Group.SetKeys] changes them later. If replicas declare different
-// keys, the group has all of them, and each runs on a replica that declares it.
+// If replicas declare different keys, the group has all of them, and each runs on a replica that
+// declares it. [Group.SetKeys] changes them later.
+//
+// keys may be empty. Until SetKeys is called, the replica then does not begin to pass its probes while
+// others declare keys, which halts the rollout of a release that cannot load them. To have none, call
+// SetKeys(nil).
 func (a *App) Group(name string, keys []string, work func(ctx context.Context, key string, l *Lease) error, options ...func(*GroupConfig)) *Group {
 	g := &Group{
 		app: a, name: name, cfg: GroupConfig{Rebalance: coord.RebalanceGraceful, CoordinatorConfig: a.svc.CoordinatorConfig()},
 		work: func(ctx context.Context, w Workload, l *Lease) error { return work(ctx, w.Key, l) },
 	}
 	optionErr := usercode.Apply(&g.cfg, options)
-	g.keys = a.router.NewGroup(name, cmp.Or(g.cfg.DrainTimeout, a.svc.Cluster.DrainTimeout()))
+	leave := func() func() bool { return g.declare(nil) }
+	g.keys = a.router.NewGroup(name, cmp.Or(g.cfg.DrainTimeout, a.svc.Cluster.DrainTimeout()), leave)
 	g.err = a.declare(declaration{"group", name}, func() error {
 		if optionErr != nil {
 			return optionErr
@@ -135,7 +145,12 @@ func (a *App) Group(name string, keys []string, work func(ctx context.Context, k
 			defer a.svc.Cluster.AddAttentionSource(g.findings)()
 			g.keys.Run(ctx)
 		})
-		return g.SetKeys(keys)
+		a.svc.Node.AddProbeCheck(func(bool) error { return g.keys.ProbeErr() })
+		if len(keys) > 0 {
+			return g.SetKeys(keys)
+		}
+		a.svc.AwaitKeys(service.AwaitedKeys{Group: name, Call: "SetKeys", Loaded: g.loaded.Load})
+		return nil
 	})
 	return g
 }
@@ -150,8 +165,9 @@ func (a *App) Group(name string, keys []string, work func(ctx context.Context, k
 // repeated. A list that is too long, has no valid key or comes from an invalid [Shards] changes
 // nothing. The cluster's status shows an error until a later call succeeds.
 //
-// If [Group.Route], [Group.Owner] or [Group.ShardKey] is in use, a change ends the streams in [Serve],
-// and takes effect once the requests in flight have finished or the drain timeout has passed.
+// If [Group.ByHash] or [Group.ShardKey] is in use, a change is refused while the group has checkpoints.
+// Otherwise it ends the streams in [Serve], and takes effect once the requests in flight have finished
+// or the drain timeout has passed.
 func (g *Group) SetKeys(keys []string) error {
 	for _, key := range keys {
 		if n, bad := strings.CutPrefix(key, badShards); bad {
@@ -177,7 +193,7 @@ func (g *Group) set(n int, at func(i int) Workload) error {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.failed == nil || !g.failed.equal(n, at) {
+	if repeated := g.failed != nil && !g.failed.dependsOnState() && g.failed.equal(n, at); !repeated {
 		if g.failed = nil; !g.applied.equal(n, at) {
 			workloads := make([]Workload, n)
 			for i := range workloads {
@@ -186,6 +202,9 @@ func (g *Group) set(n int, at func(i int) Workload) error {
 			}
 			g.failed = g.applyValid(workloads)
 		}
+	}
+	if g.failed == nil || g.failed.effect == someKeysRefused {
+		g.loaded.Store(true)
 	}
 	if g.failed != nil {
 		return g.report(g.failed.err, g.failed.effect)
@@ -200,11 +219,22 @@ func (g *Group) applyValid(workloads []Workload) *failedCall {
 	if err == nil {
 		return nil
 	}
-	effect, usable := keysUnchanged, g.usable(workloads)
-	if len(usable) > 0 && (g.applied.equal(len(usable), func(i int) Workload { return usable[i] }) || g.apply(usable) == nil) {
-		effect = someKeysRefused
+	failed := &failedCall{workloadList{workloads: workloads}, err, keysUnchanged}
+	if failed.dependsOnState() {
+		return failed
 	}
-	return &failedCall{workloadList{workloads: workloads}, err, effect}
+	usable := g.usable(workloads)
+	if len(usable) == 0 {
+		return failed
+	}
+	if !g.applied.equal(len(usable), func(i int) Workload { return usable[i] }) {
+		if err := g.apply(usable); err != nil {
+			failed.err = errors.Join(failed.err, err)
+			return failed
+		}
+	}
+	failed.effect = someKeysRefused
+	return failed
 }
 
 // usable returns the valid workloads, and the previous declarations of the others. It returns nil if
@@ -267,8 +297,10 @@ func (g *Group) apply(workloads []Workload) error {
 	for i, w := range workloads {
 		keys[i], positions[w.Key] = w.Key, i
 	}
+	if err := g.keys.SetKeys(keys, func() func() bool { return g.declare(c) }); err != nil {
+		return err
+	}
 	g.applied = workloadList{workloads, positions}
-	g.keys.SetKeys(keys, func() func() bool { return g.declare(c) })
 	return nil
 }
 
@@ -278,9 +310,9 @@ func (g *Group) apply(workloads []Workload) error {
 //
 // The result depends only on id, the group's name and the set of keys, so it is the same on every
 // replica that declares those, in every release. Adding or removing a key moves only the IDs of
-// that key. Their state does not move with them.
+// that key. Their state does not move with them, so a call makes the keys shards, as [Group.ByHash] does.
 //
-// To route by ID, use [Group.Route] and [Group.Owner], which protect the ID while the keys change.
+// To route by ID, use ByHash, which protects the ID while the keys change.
 // [App.Route] and [App.Owner] do not know the ID behind a key. They may refuse any key during a
 // change, and a key from before the change still leads to the ID's former shard.
 func (g *Group) ShardKey(id string) string { return g.keys.ShardKey(id) }

@@ -11,7 +11,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/usercode"
 )
 
-// Serve passes the requests that [Group.Route] or [App.Route] has for the key of l to handler, for as
+// Serve passes the requests that [Router.Route] or [App.Route] has for the key of l to handler, for as
 // long as the lease is valid. Call it from the work that runs under l, and return its result.
 //
 // When l starts draining, Serve admits no further request, waits for those in flight and returns
@@ -26,7 +26,7 @@ func Serve(ctx context.Context, l *Lease, handler http.Handler) error {
 	return route.Serve(ctx, l, handler)
 }
 
-// RouteConfig configures [Group.Route] and [App.Route]. Zero fields use their defaults.
+// RouteConfig configures [Router.Route] and [App.Route]. Zero fields use their defaults.
 type RouteConfig struct {
 	// Timeout is how long a request may wait for an owner. It does not limit the handler. The
 	// default is 15 s, which covers the takeover after a crash with the default TTL.
@@ -38,7 +38,7 @@ type RouteConfig struct {
 
 // Route returns a handler that passes each request to the owner of the lease that keyOf names,
 // which serves it with [Serve]. keyOf must not read the body, and may be called more than once. If it
-// returns "", the response is 404. To route by an ID that maps to a shard, use [Group.Route].
+// returns "", the response is 404. For the keys of a group, use [Group.ByKey] or [Group.ByHash].
 //
 // A request for another replica is forwarded to that replica's MIW_SERVICE_URL with its original
 // path, so every replica must mount Route alike. During a handover the request waits. If it finds
@@ -53,19 +53,6 @@ type RouteConfig struct {
 // server-sent events that this replica forwards end when Run returns.
 func (a *App) Route(keyOf func(*http.Request) string, options ...func(*RouteConfig)) http.Handler {
 	return a.route(nil, keyOf, options)
-}
-
-// Route is like [App.Route], but passes each request to the shard of the ID that idOf returns, such as
-// that of a user or a chat room. The response is 404 if the ID is "" or this replica declares no keys.
-//
-// No ID is served by two shards at once. While replicas declare different keys, requests for the IDs
-// that would move wait or get 503.
-//
-// The ID is always hashed as by [Group.ShardKey], even if it equals a key. To reach a key by its name,
-// pass NAME/KEY to App.Route. To choose among several groups or keys, make a handler for each, and call
-// one of them from your own.
-func (g *Group) Route(idOf func(*http.Request) string, options ...func(*RouteConfig)) http.Handler {
-	return g.app.route(g.keys, idOf, options)
 }
 
 // route returns a handler for the IDs of g, or for lease keys if g is nil.
@@ -100,23 +87,12 @@ type Owner struct {
 // Owner returns the current owner of a key, for protocols that [App.Route] cannot forward. It asks
 // the leader, and so waits for Run and a quorum until ctx is done. It returns [ErrNoOwner] if the
 // key is free, its lease is revoked, or the replicas disagree about the shard. The lease can move at
-// any time, so the receiver of a message must check that its lease is still valid. To find the owner
-// of an ID that maps to a shard, use [Group.Owner].
+// any time, so the receiver of a message must check that its lease is still valid. For the keys of a group,
+// use [Group.ByKey] or [Group.ByHash].
 func (a *App) Owner(ctx context.Context, key string) (Owner, error) {
 	owner, err := a.owner(ctx, key, func() (string, error) { return key, a.router.CheckKey(key) })
 	if err != nil {
 		return Owner{}, fmt.Errorf("find the owner of %q: %w", key, err)
-	}
-	return owner, nil
-}
-
-// Owner is like [App.Owner], for the shard of an ID. It also returns [ErrNoOwner] if this replica
-// declares no keys, or if replicas declare different keys and the ID would move. If the keys can change,
-// the receiver of a message must also check that [Group.ShardKey] still maps the ID to its lease.
-func (g *Group) Owner(ctx context.Context, id string) (Owner, error) {
-	owner, err := g.app.owner(ctx, g.name, func() (string, error) { return g.keys.CheckID(id) })
-	if err != nil {
-		return Owner{}, fmt.Errorf("find the owner of ID %q in group %q: %w", id, g.name, err)
 	}
 	return owner, nil
 }

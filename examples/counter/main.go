@@ -44,7 +44,7 @@ func declare(app *miwnode.App) http.Handler {
 	})
 	shards := app.Group("counts", miwnode.Shards(8), serveShard)
 	mux := http.NewServeMux()
-	mux.Handle("POST /count/{name}", shards.Route(func(r *http.Request) string {
+	mux.Handle("POST /count/{name}", shards.ByHash().Route(func(r *http.Request) string {
 		return r.PathValue("name")
 	}))
 	return mux

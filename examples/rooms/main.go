@@ -78,7 +78,7 @@ func declare(app *miwnode.App) *http.ServeMux {
 		return miwnode.Serve(ctx, l, newShard())
 	})
 	mux := http.NewServeMux()
-	mux.Handle("/room/{id}", rooms.Route(func(r *http.Request) string { return r.PathValue("id") }))
+	mux.Handle("/room/{id}", rooms.ByHash().Route(func(r *http.Request) string { return r.PathValue("id") }))
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "welcome") })
 	mux.HandleFunc("POST /guests", func(w http.ResponseWriter, r *http.Request) {
 		n, err := nextGuest(r.Context(), app)

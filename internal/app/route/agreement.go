@@ -28,6 +28,8 @@ type agreement struct {
 	// refuses is set if the replicas disagree and the program maps IDs to keys. Other programs may route by
 	// keys that keep their meaning, such as the numbers of partitions.
 	refuses bool
+	// resharded is why this replica serves none of the group, or nil; see checkShards.
+	resharded error
 }
 
 // mapping is a lease key, and the hash of the ID that was mapped to it. It is part of an envelope.
@@ -43,10 +45,10 @@ func (a *agreement) mapID(id string) mapping {
 	return mapping{Key: a.own.forHash(h), ID: h, HasID: true}
 }
 
-// check returns an error if the replicas disagree, and another shard may be serving the ID of m.
+// check returns an error if another shard may be serving the ID of m, or may have its checkpoint.
 func (a *agreement) check(m mapping) error {
 	if !a.refuses {
-		return nil
+		return a.resharded
 	}
 	disputed := !a.established && a.own.has(m.Key)
 	if m.HasID {

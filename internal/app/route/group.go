@@ -19,7 +19,7 @@ const acceptInterval = 50 * time.Millisecond
 
 // Group keeps the agreement about the keys of one group up to date. It is safe for concurrent use.
 //
-// The keys are taken for shards if they are those of miwnode.Shards, or once the program maps IDs to them.
+// The keys are taken for shards if they are those of miwnode.Shards, or once they receive mapped IDs.
 // Other keys are names, such as those of tenants, and replicas are free to declare different ones.
 type Group struct {
 	r            *Router
@@ -27,12 +27,18 @@ type Group struct {
 	drainTimeout time.Duration
 	agreement    atomic.Pointer[agreement]
 	changed      syncutil.Broadcast // agreement was replaced, or the keys became shards
-	firstHash    sync.Once
+	leave        *change            // declares no keys
+	hashed       atomic.Bool        // this replica maps IDs to the keys; set while mu is held
+	named        atomic.Bool        // it routes by the names of the keys
+	receivesIDs  atomic.Bool        // it is hashed, or has served an ID that another replica has mapped; set while mu is held
 
 	mu       sync.Mutex
 	own      *Keys
-	hashed   bool             // the program maps IDs to the keys, here or for a forwarded request
-	running  bool             // the App has started
+	wanted   *change          // the last that SetKeys has accepted
+	refused  error            // of the last SetKeys
+	withheld bool             // leave stands in for wanted
+	admitted uint64           // for own; see checkShards
+	running  bool             // the local state has been current
 	queued   *change          // the latest, while another is pending
 	pending  *change          // waits until retiring is 0
 	declared *Keys            // by the last Declare
@@ -46,6 +52,7 @@ type Group struct {
 }
 
 // Declare sends keys to the cluster without waiting. accepted reports whether the local state has them.
+// It may be called again after another has been.
 type Declare func() (accepted func() bool)
 
 // change is a call of SetKeys.
@@ -54,10 +61,11 @@ type change struct {
 	declare Declare
 }
 
-// NewGroup returns a Group without keys.
-func (r *Router) NewGroup(name string, drainTimeout time.Duration) *Group {
+// NewGroup returns a Group without keys. leave declares none.
+func (r *Router) NewGroup(name string, drainTimeout time.Duration, leave Declare) *Group {
 	g := &Group{r: r, name: name, drainTimeout: drainTimeout, own: NewKeys(name, nil), former: map[string]*Keys{}, retire: make(chan struct{})}
-	g.declared = g.own
+	g.leave = &change{g.own, leave}
+	g.declared, g.wanted = g.own, g.leave
 	g.agreement.Store(&agreement{own: g.own})
 	r.groups.byName.LoadOrStore(name, g) // the App refuses a second declaration
 	return g
@@ -65,43 +73,84 @@ func (r *Router) NewGroup(name string, drainTimeout time.Duration) *Group {
 
 // ShardKey implements miwnode.Group.ShardKey.
 func (g *Group) ShardKey(id string) string {
-	g.markHashed()
+	g.MarkHashed()
 	return g.agreement.Load().own.For(id)
 }
 
-// markHashed records that the program maps IDs to the keys.
-func (g *Group) markHashed() {
-	g.firstHash.Do(func() {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		g.hashed = true
-		g.update()
-		g.changed.Send()
-	})
-}
+// MarkHashed records that the program maps IDs to the keys.
+func (g *Group) MarkHashed() { g.mark(&g.hashed) }
 
-// SetKeys replaces the keys. It calls declare once no request is being served under the previous
-// shards, unless a later call replaces it. Calls of declare do not overlap.
-func (g *Group) SetKeys(keys []string, declare Declare) {
-	next := NewKeys(g.name, keys)
+// mark sets hashed or receivesIDs. The first implies the second.
+func (g *Group) mark(flag *atomic.Bool) {
+	if flag.Load() {
+		return
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !sameKeys(next, g.own) {
-		g.own = next
-	}
-	g.queued = &change{g.own, declare}
+	flag.Store(true)
+	g.receivesIDs.Store(true)
 	g.update()
 	g.changed.Send()
 }
 
+// MarkNamed records that the program routes by the names of the keys.
+func (g *Group) MarkNamed() {
+	if !g.named.Load() && !g.named.Swap(true) {
+		g.changed.Send()
+	}
+}
+
+// onlyNamed reports whether the program routes by name, and maps no IDs.
+func (g *Group) onlyNamed() bool { return g.named.Load() && !g.hashed.Load() }
+
+// SetKeys replaces the keys. It calls declare once no request is being served under the previous
+// shards, unless a later call replaces it. Calls of declare do not overlap. It returns an error that
+// matches ErrResharded, and changes nothing, if the new keys would part IDs from their checkpoints.
+func (g *Group) SetKeys(keys []string, declare Declare) error {
+	next := NewKeys(g.name, keys)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !sameKeys(next, g.own) {
+		checked := g.running && g.hashed.Load()
+		if checked {
+			if g.refused = checkShards(g.r.c.View(), g.name, next, notAdmitted); g.refused != nil {
+				return g.refused
+			}
+		}
+		g.admitted = notAdmitted
+		if checked && len(g.own.leaseKeys) > 0 {
+			// Its shards keep running. To withdraw them later would take down every replica at once.
+			g.admitted = admittedForGood
+		}
+		g.own = next
+	}
+	g.wanted, g.refused = &change{g.own, declare}, nil
+	if !g.withheld {
+		g.queued = g.wanted
+	}
+	g.update()
+	g.changed.Send()
+	return nil
+}
+
 // areShards reports whether IDs are mapped to k. g.mu must be held.
-func (g *Group) areShards(k *Keys) bool { return k.numbered || g.hashed && len(k.leaseKeys) > 0 }
+func (g *Group) areShards(k *Keys) bool {
+	return k.numbered || g.receivesIDs.Load() && len(k.leaseKeys) > 0
+}
 
 // Run follows the group until ctx is done.
 func (g *Group) Run(ctx context.Context) {
 	defer g.r.c.AddAttentionSource(g.findings)()
 	wake, unwatch := g.r.c.Watch(fsm.GroupTopic(g.name))
 	defer unwatch()
+	for { // an outdated state would not show whether the shards have changed
+		if _, err := g.r.c.Session(ctx); err == nil {
+			break
+		}
+		if syncutil.Sleep(ctx, time.Second) != nil {
+			return
+		}
+	}
 	var warned time.Time // the start of the last disagreement that was logged
 	for ctx.Err() == nil {
 		changed := g.changed.Wait()
@@ -112,11 +161,12 @@ func (g *Group) Run(ctx context.Context) {
 		g.mu.Unlock()
 
 		next := recordInterval
+		if g.hashed.Load() && !isRecorded(g.r.c.View(), g.name, a.own) {
+			next = checkpointInterval
+		}
 		switch {
-		case len(a.others) == 0:
-			if a.established {
-				g.record(ctx, a.own)
-			}
+		case len(a.others) == 0 || !a.refuses:
+			g.record(ctx, a)
 		case time.Since(a.since) < disagreementGrace:
 			next = disagreementGrace - time.Since(a.since)
 		case !warned.Equal(a.since):
@@ -142,7 +192,7 @@ func (g *Group) advance() {
 		next := cmp.Or(g.pending, g.queued)
 		moves := g.running && g.areShards(g.declared) && !sameKeys(g.declared, next.keys)
 		if g.pending == nil {
-			if g.pending, g.queued = next, nil; moves && g.hashed && g.areShards(next.keys) {
+			if g.pending, g.queued = next, nil; moves && g.receivesIDs.Load() && g.areShards(next.keys) {
 				g.retireServers()
 			}
 		}
@@ -158,6 +208,8 @@ func (g *Group) advance() {
 
 // update advances the declarations, and recomputes the agreement. g.mu must be held.
 func (g *Group) update() {
+	v := g.r.c.View()
+	resharded := g.admit(v)
 	g.advance()
 	leaving := len(g.declared.leaseKeys) == 0 && g.serving+g.retiring > 0
 	if len(g.former) > 0 && !leaving && g.accepted() {
@@ -165,8 +217,12 @@ func (g *Group) update() {
 	}
 	before := g.agreement.Load()
 	others, established := g.compare(g.r.c.View(), before)
-	refuses := g.hashed && len(others) > 0
-	if g.own == before.own && established == before.established && refuses == before.refuses && slices.EqualFunc(others, before.others, sameKeys) {
+	if resharded != nil { // this replica stays out of the group, and so disputes nothing
+		others, established = nil, false
+	}
+	refuses := g.receivesIDs.Load() && len(others) > 0
+	sameVerdict := established == before.established && refuses == before.refuses && (resharded == nil) == (before.resharded == nil)
+	if g.own == before.own && sameVerdict && slices.EqualFunc(others, before.others, sameKeys) {
 		return
 	}
 	since := before.since
@@ -176,7 +232,7 @@ func (g *Group) update() {
 			g.retireServers() // their streams would outlive the mapping of IDs to shards
 		}
 	}
-	g.agreement.Store(&agreement{own: g.own, others: others, since: since, established: established, refuses: refuses})
+	g.agreement.Store(&agreement{own: g.own, others: others, since: since, established: established, refuses: refuses, resharded: resharded})
 	g.r.groups.invalidate()
 	g.changed.Send()
 }

@@ -19,7 +19,7 @@ import (
 
 var (
 	errShardsChanged = cancelcause.New("the shards of the group are changing")
-	errIDMoved       = errors.New("SetKeys has moved the ID since another replica chose this key: use Group.Route on every replica")
+	errIDMoved       = errors.New("SetKeys has moved the ID since another replica chose this key: use Group.ByHash on every replica")
 )
 
 // groups holds the Groups of a Router.
@@ -63,7 +63,6 @@ func (r *Router) CheckKey(key string) error {
 
 // CheckID returns the lease key of id, or an error if it has none or another shard may be serving it.
 func (g *Group) CheckID(id string) (key string, err error) {
-	g.markHashed()
 	a := g.latest()
 	m := a.mapID(id)
 	if m.Key == "" {
@@ -76,7 +75,7 @@ func (g *Group) CheckID(id string) (key string, err error) {
 func (g *Group) latest() *agreement {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.hashed {
+	if g.receivesIDs.Load() {
 		g.update()
 	}
 	return g.agreement.Load()
@@ -104,8 +103,9 @@ func (r *Router) identify(c *choice, earlier mapping, req *http.Request) (mappin
 	if g == nil {
 		return m, nil
 	}
-	if earlier.HasID && earlier.Key == name {
-		g.markHashed()
+	// A middleware may pass the key on. But if this replica routes by name, the same key is a coincidence.
+	if earlier.HasID && earlier.Key == name && !g.onlyNamed() {
+		g.mark(&g.receivesIDs)
 		m = earlier
 	}
 	return m, g.agreement.Load()
@@ -123,7 +123,7 @@ func (r *Router) choose(c *choice, from *hop, w http.ResponseWriter, req *http.R
 		c.outdated = r.groups.next()
 		m, a := r.identify(c, from.mapping, req)
 		if c.key = m.Key; c.key == "" {
-			if g := r.groups.of(from.mapping.Key); g != nil && g.agreement.Load().moved(from.mapping) {
+			if g := r.groups.of(from.mapping.Key); g != nil && !g.onlyNamed() && g.agreement.Load().moved(from.mapping) {
 				unavailable(w) // the ID had a key, which this replica has since dropped
 			} else {
 				http.NotFound(w, req)
@@ -133,12 +133,17 @@ func (r *Router) choose(c *choice, from *hop, w http.ResponseWriter, req *http.R
 		if a == nil {
 			return true
 		}
-		if from.mapping.Key != "" && r.groups.of(from.mapping.Key) == nil {
-			from.token = 0 // the sender has another name for the group, so the token is that of another key
+		if from.mapping.Key != "" && from.mapping.Key != m.Key {
+			renamed, routedOtherwise := r.groups.of(from.mapping.Key) == nil, from.mapping.HasID != m.HasID
+			if renamed || routedOtherwise {
+				from.token = 0 // it is that of the key that the sender has chosen
+			}
 		}
 		from.mapping = m
 		err := a.check(m)
 		switch {
+		case a.resharded != nil: // no deploy ends that within the timeout
+			from.wait = 0
 		case err != nil:
 		case c.group != nil || !a.moved(m): // only an earlier mapping can be out of date
 			return true

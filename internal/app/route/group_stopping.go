@@ -54,8 +54,8 @@ func (g *Group) askStopping(ctx context.Context) (asked bool) {
 			continue
 		}
 		names := st.Keys
-		if record := lastRecord(g.r.c.View(), g.name); st.Key == "" && record != nil { // it has no Route
-			names = []string{record.Detail}
+		if recorded := recordedKeys(g.r.c.View(), g.name); st.Key == "" && recorded != "" { // it has no Route
+			names = []string{recorded}
 		}
 		g.mu.Lock()
 		if g.joined == joined && g.seen.bySession[id] == unknownKeys {

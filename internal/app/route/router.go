@@ -105,9 +105,6 @@ func Holder(v *fsm.View, key string) (*fsm.Lease, *fsm.Session) {
 // lease key if g is nil. A request waits for an owner for at most timeout. 0 means defaultTimeout, or
 // unknownGrace for an undeclared key. tlsConfig may be nil.
 func (r *Router) Handler(g *Group, nameOf func(*http.Request) string, timeout time.Duration, tlsConfig *tls.Config) http.Handler {
-	if g != nil {
-		g.markHashed()
-	}
 	f := newForwarder(r, tlsConfig)
 	return r.receiver(cmp.Or(timeout, defaultTimeout), func(from hop, w http.ResponseWriter, req *http.Request) {
 		r.dispatch(f, &choice{group: g, nameOf: nameOf, awaitUnknown: timeout > 0}, from, w, req)

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/schedule"
 )
 
@@ -37,7 +38,11 @@ func (s *Service) SetSchedules(defs []schedule.Definition) error {
 
 // ScheduleTable adds a table of schedules, before Run.
 func (s *Service) ScheduleTable(template schedule.Definition) (*schedule.Table, error) {
-	return s.scheduler.NewTable(template)
+	t, err := s.scheduler.NewTable(template)
+	if err == nil {
+		s.AwaitKeys(AwaitedKeys{Group: fsm.SchedulesGroup, Prefix: template.Name + "/", Call: "Set", Loaded: t.Loaded})
+	}
+	return t, err
 }
 
 // RunnerConfig returns the default configuration of the Service's singletons.

@@ -107,7 +107,7 @@ func startForwarder(b *testing.B, handler http.Handler) string {
 			}
 			return miwnode.Serve(ctx, l, handler)
 		})
-		mux.Handle("/room/{id}", rooms.Route(func(r *http.Request) string { return r.PathValue("id") }))
+		mux.Handle("/room/{id}", rooms.ByHash().Route(func(r *http.Request) string { return r.PathValue("id") }))
 		done := make(chan error)
 		go func() { done <- app.Run(b.Context()) }()
 		b.Cleanup(func() { <-done })

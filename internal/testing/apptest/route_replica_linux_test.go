@@ -105,7 +105,7 @@ func TestFleetReplica(t *testing.T) {
 			serveFleetRequest(w, r, id)
 		}))
 	}, survive)
-	route := rooms.Route(func(r *http.Request) string { return r.PathValue("room") })
+	route := rooms.ByHash().Route(func(r *http.Request) string { return r.PathValue("room") })
 	mux := http.NewServeMux()
 	mux.HandleFunc("/room/{room}", func(w http.ResponseWriter, r *http.Request) {
 		route.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), arrivedKey{}, monotonic())))

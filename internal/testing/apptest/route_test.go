@@ -36,7 +36,7 @@ func deployRooms(c *miwtest.Cluster, shards int, handler func(node int, l *miwno
 			return miwnode.Serve(ctx, l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handler(n.Index(), l, w, r) }))
 		})
 		mux := http.NewServeMux()
-		mux.Handle("/room/{id}/", rooms.Route(func(r *http.Request) string { return r.PathValue("id") }))
+		mux.Handle("/room/{id}/", rooms.ByHash().Route(func(r *http.Request) string { return r.PathValue("id") }))
 		n.Serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Access-Control-Allow-Origin", "*")
 			http.StripPrefix("/api", mux).ServeHTTP(w, r)
@@ -103,7 +103,7 @@ func TestGroup_OwnerAgreesWithShardKey(t *testing.T) {
 			c.WaitOwner(g.ShardKey(id))
 			want, err := app.Owner(t.Context(), g.ShardKey(id))
 			expectErr(t, err, nil)
-			if got, err := g.Owner(t.Context(), id); got != want || err != nil {
+			if got, err := g.ByHash().Owner(t.Context(), id); got != want || err != nil {
 				t.Errorf("Owner(%q) = %+v, %v; want %+v", id, got, err, want)
 			}
 		}
@@ -599,7 +599,7 @@ func TestGroup_RouteAndOwner(t *testing.T) {
 				own[name] = app.Group(name, keys, func(ctx context.Context, _ string, l *miwnode.Lease) error {
 					return miwnode.Serve(ctx, l, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, l.Key()) }))
 				})
-				handlers[name] = own[name].Route(idOf)
+				handlers[name] = own[name].ByHash().Route(idOf)
 			}
 			groups[n.Index()] = own
 			n.Serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handlers[r.FormValue("to")].ServeHTTP(w, r) }))
@@ -615,7 +615,7 @@ func TestGroup_RouteAndOwner(t *testing.T) {
 							t.Errorf("%s through node %d: %d %q, want %s", query, i, status, body, key)
 						}
 					}
-					if o, err := own[name].Owner(t.Context(), id); err != nil || o.NodeID != c.Node(c.Owner(key)).ID() {
+					if o, err := own[name].ByHash().Owner(t.Context(), id); err != nil || o.NodeID != c.Node(c.Owner(key)).ID() {
 						t.Errorf("Owner of %s in %s on node %d: %+v, %v", id, name, i, o, err)
 					}
 				}
@@ -625,7 +625,7 @@ func TestGroup_RouteAndOwner(t *testing.T) {
 					t.Errorf("%s through node %d: %d", query, i, status)
 				}
 			}
-			if _, err := own["empty"].Owner(t.Context(), "lobby"); !errors.Is(err, miwnode.ErrNoOwner) {
+			if _, err := own["empty"].ByHash().Owner(t.Context(), "lobby"); !errors.Is(err, miwnode.ErrNoOwner) {
 				t.Errorf("Owner without keys: %v", err)
 			}
 		}
@@ -650,7 +650,7 @@ func BenchmarkRoute(b *testing.B) {
 	}
 	shard := http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
 	rooms := app.Group("rooms", miwnode.Shards(64), func(ctx context.Context, _ string, l *miwnode.Lease) error { return miwnode.Serve(ctx, l, shard) })
-	routed := rooms.Route(func(r *http.Request) string { return r.PathValue("id") })
+	routed := rooms.ByHash().Route(func(r *http.Request) string { return r.PathValue("id") })
 	done := make(chan error)
 	go func() { done <- app.Run(b.Context()) }()
 	b.Cleanup(func() { <-done })

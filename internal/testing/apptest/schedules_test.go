@@ -168,7 +168,7 @@ func TestSchedules_ChangedDuringRollingDeploy(t *testing.T) {
 		for i := range 3 {
 			s.sleepUntil(40 + 20*i)
 			s.Restart(i)
-			s.WaitReady()
+			<-s.Node(i).Ready()
 			time.Sleep(3 * time.Second) // it loads its tenants
 			s.set(after, i)
 		}

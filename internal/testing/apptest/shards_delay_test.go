@@ -37,7 +37,7 @@ func deployDelayed(t *testing.T, c *miwtest.Cluster, keys []string, route routin
 	}})
 }
 
-func byID(_ *miwnode.App, g *miwnode.Group) http.Handler { return g.Route(copyID) }
+func byID(_ *miwnode.App, g *miwnode.Group) http.Handler { return g.ByHash().Route(copyID) }
 
 func byKey(keyOf func(*miwnode.Group, *http.Request) string) routing {
 	return func(app *miwnode.App, g *miwnode.Group) http.Handler {
@@ -49,7 +49,7 @@ func byKey(keyOf func(*miwnode.Group, *http.Request) string) routing {
 func byForwardedKey(app *miwnode.App, g *miwnode.Group) http.Handler {
 	later := app.Route(func(r *http.Request) string { return r.Header.Get("Shard") })
 	first := sync.OnceValue(func() http.Handler {
-		return g.Route(func(r *http.Request) string {
+		return g.ByHash().Route(func(r *http.Request) string {
 			r.Header.Set("Shard", g.ShardKey(copyID(r)))
 			return copyID(r)
 		})
@@ -152,6 +152,7 @@ func TestShards_StoredKeysKeepTheirShard(t *testing.T) {
 			key, _ := stored.LoadOrStore(r.FormValue("id"), g.ShardKey(r.FormValue("id")))
 			return key.(string)
 		}))
+		s.version.Load().external = true
 		s.want(0, func(id int) string { return old.shard(id) + " 1" })
 		s.setKeys(next)
 		s.want(0, func(id int) string { return old.shard(id) + " 2" })

@@ -32,7 +32,7 @@ func TestShards_NewGroupNameFailsNoRequest(t *testing.T) {
 					echoBody(w, r)
 				}))
 			})
-			node.Serve(g.Route(func(r *http.Request) string { return r.URL.RawQuery }))
+			node.Serve(g.ByHash().Route(func(r *http.Request) string { return r.URL.RawQuery }))
 			return app.Run(ctx)
 		})
 		time.Sleep(5 * time.Second)

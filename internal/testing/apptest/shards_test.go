@@ -30,6 +30,7 @@ type counter struct {
 	c        *miwtest.Cluster
 	version  atomic.Pointer[counterVersion] // of the replicas that start
 	replicas [3]atomic.Pointer[counterReplica]
+	database sync.Map // lease key → []byte, if the version is external
 	inFlight sync.Map // *http.Request → [2]string of ID and lease key
 }
 
@@ -38,6 +39,7 @@ type counterVersion struct {
 	modulo    bool // it routes by literal keys
 	early     bool // a middleware chooses the ID
 	resharded bool
+	external  bool                                                                // the counts are in a database, and the group has no checkpoints
 	handler   func(node int, app *miwnode.App, g *miwnode.Group) http.HandlerFunc // replaces the default routing
 }
 
@@ -72,9 +74,9 @@ func deployCounter(t *testing.T, c *miwtest.Cluster, first counterVersion) *coun
 				return "counts/" + v.keys[id%len(v.keys)]
 			})
 		case v.early:
-			routed = g.Route(func(r *http.Request) string { return r.PathValue("id") })
+			routed = g.ByHash().Route(func(r *http.Request) string { return r.PathValue("id") })
 		default:
-			routed = g.Route(copyID)
+			routed = g.ByHash().Route(copyID)
 		}
 		n.Serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if v.early {
@@ -92,6 +94,9 @@ func deployCounter(t *testing.T, c *miwtest.Cluster, first counterVersion) *coun
 func (s *counter) serveShard(ctx context.Context, _ string, l *miwnode.Lease) error {
 	saved, err := l.LastCheckpoint(ctx)
 	counts := map[string]int{}
+	if stored, ok := s.database.Load(l.Key()); ok {
+		saved = stored.([]byte)
+	}
 	if saved != nil {
 		err = json.Unmarshal(saved, &counts)
 	}
@@ -126,7 +131,9 @@ func (s *counter) serveShard(ctx context.Context, _ string, l *miwnode.Lease) er
 		defer func() { <-turn }()
 		counts[id]++
 		state, _ := json.Marshal(counts)
-		if err := l.Checkpoint(r.Context(), state); err != nil {
+		if s.version.Load().external {
+			s.database.Store(l.Key(), state)
+		} else if err := l.Checkpoint(r.Context(), state); err != nil {
 			w.WriteHeader(http.StatusInternalServerError)
 		}
 		fmt.Fprint(w, l.Key(), " ", counts[id])
@@ -194,6 +201,7 @@ func TestShards_DisputedIDsAreRefusedUntilTheRollback(t *testing.T) {
 			var log lines
 			miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 				old, next := versions[0], versions[1]
+				old.external, next.external = true, true
 				s := deployCounter(t, c, old)
 				var counts [countedIDs]int
 				counted := func(id int) string {
@@ -205,7 +213,7 @@ func TestShards_DisputedIDsAreRefusedUntilTheRollback(t *testing.T) {
 				for i := range c.Len() {
 					s.want(i, func(id int) string {
 						r, disputed := s.replicas[i].Load(), old.shard(id) != next.shard(id)
-						if _, err := r.group.Owner(t.Context(), strings.Clone(strconv.Itoa(id))); errors.Is(err, miwnode.ErrNoOwner) != disputed {
+						if _, err := r.group.ByHash().Owner(t.Context(), strings.Clone(strconv.Itoa(id))); errors.Is(err, miwnode.ErrNoOwner) != disputed {
 							t.Errorf("Owner of ID %d on node %d: %v", id, i, err)
 						}
 						if disputed {
@@ -228,7 +236,7 @@ func TestShards_DisputedIDsAreRefusedUntilTheRollback(t *testing.T) {
 }
 
 // The keys may be numbers of partitions, which keep their meaning when more are added.
-func TestShards_ChangeWithoutIDsIsOnlyLogged(t *testing.T) {
+func TestShards_ChangeWithoutIDsIsRoutine(t *testing.T) {
 	t.Parallel()
 	var log lines
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
@@ -243,10 +251,8 @@ func TestShards_ChangeWithoutIDsIsOnlyLogged(t *testing.T) {
 		wantAttention(t, c)
 		s.roll(next, 1, 0)
 		wantAttention(t, c)
-		for _, want := range []string{"replicas disagree", "from=Shards(2) to=Shards(3)"} {
-			if len(log.with(want)) == 0 {
-				t.Errorf("the log lacks %q", want)
-			}
+		if got := log.with("WARN"); len(got) > 0 {
+			t.Errorf("warnings: %q", got)
 		}
 	}, log.asLog)
 }
@@ -370,7 +376,7 @@ func TestShards_StoppingReplicasWithTheSameKeysDelayNothing(t *testing.T) {
 		for _, node := range []int{2, 1, 0} {
 			r, id := s.replicas[node].Load(), owned[0][1]
 			got := s.get(node, id, "for=1ms")
-			if _, err := r.group.Owner(t.Context(), strconv.Itoa(id)); err != nil || got != "200" || len(slow) > 0 {
+			if _, err := r.group.ByHash().Owner(t.Context(), strconv.Itoa(id)); err != nil || got != "200" || len(slow) > 0 {
 				t.Errorf("node %d: status %s, Owner: %v; %d slow requests ended first", node, got, err, len(slow))
 			}
 		}
@@ -489,43 +495,6 @@ func TestShards_ChangesUnderLoadAndPartitions(t *testing.T) {
 		clients.Wait()
 		s.want(0, func(id int) string { return withShards(4).shard(id) + " 1" })
 	})
-}
-
-func TestShards_ChangeWithAFullStopIsReported(t *testing.T) {
-	testenv.SkipSlow(t)
-	t.Parallel()
-	var log lines
-	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
-		s := deployCounter(t, c, withShards(2))
-		s.roll(withShards(4), 0)
-		wantAttention(t, c) // there are no checkpoints
-		s.get(0, 0, "")
-		s.roll(withShards(4), 0)
-		wantAttention(t, c)
-		s.roll(withShards(8), 0, 0)
-		wantAttention(t, c, "failing counts")
-		if got := log.with("WARN"); len(got) != 1 || !strings.Contains(got[0], "group=counts from=Shards(4) to=Shards(8)") {
-			t.Errorf("warnings: %q", got)
-		}
-		time.Sleep(time.Hour)
-		wantAttention(t, c)
-	}, log.asLog, func(c *miwtest.Config) { c.Nodes = 1 })
-}
-
-// Release 0.3.0 leaves checkpoints, but no record of the shards.
-func TestShards_RemovedShardIsReportedWithoutARecord(t *testing.T) {
-	t.Parallel()
-	for n, want := range map[int][]string{4: {"failing counts"}, 8: nil} {
-		miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
-			s := deployCounter(t, c, counterVersion{keys: []string{"7"}, modulo: true})
-			s.get(0, 0, "")
-			s.roll(counterVersion{keys: miwnode.Shards(n), modulo: true}, 0)
-			wantAttention(t, c)
-			s.replicas[0].Load().group.ShardKey("any")
-			time.Sleep(5 * time.Second)
-			wantAttention(t, c, want...)
-		}, func(c *miwtest.Config) { c.Nodes = 1 })
-	}
 }
 
 func TestShards_ReshardingKeepsTheState(t *testing.T) {
