@@ -25,17 +25,23 @@ func (c *cluster) setVersion(version string) {
 }
 
 // seeTip moves the pointer over the timeline until a tooltip matches the pattern.
+//
+// A scan has thousands of moves. It keeps the tooltip out of the layout, and yields after each line,
+// because a page that cannot load its status considers its data stale and stops the timeline.
 func (p *tab) seeTip(pattern string) {
 	p.t.Helper()
 	eventually(p.t, func() error {
-		tips := eval[[]string](p, `((lanes, tip) => {
+		tips := eval[[]string](p, `(async (lanes, tip) => {
 			const box = lanes.getBoundingClientRect(), all = new Set();
+			tip.style.display = "none";
 			for (let clientY = box.top + 30; clientY < box.bottom; clientY += 12) {
 				for (let clientX = box.left; clientX < box.right; clientX += 20) {
 					lanes.dispatchEvent(new PointerEvent("pointermove", {clientX, clientY}));
-					if (!tip.hidden) all.add(tip.innerText.replace(/\s+/g, " "));
+					if (!tip.hidden) all.add([...tip.children].map((line) => line.textContent).join(" ").replace(/\s+/g, " "));
 				}
+				await new Promise((resolve) => setTimeout(resolve));
 			}
+			tip.style.display = "";
 			tip.hidden = true;
 			return [...all];
 		})(document.querySelector(".lanes"), document.querySelector(".tip"))`)
