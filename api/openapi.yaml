@@ -1201,7 +1201,7 @@ components:
       type: object
       required: [kind, key, detail, since]
       properties:
-        kind: {type: string, enum: [stuck, stalled, refused, unowned, overdue, failing, displaced, held]}
+        kind: {type: string, enum: [stuck, stalled, refused, unowned, overdue, failing, displaced, held, overridden]}
         key: {type: string, description: 'The key of a lease, or the name of a group.'}
         name: {type: string, description: 'The name of the worker, if the key is that of one.'}
         detail: {type: string, description: 'One line for humans, which may change. The text of a failure is hidden from the client role, and that of a worker also from the read role.'}

@@ -79,7 +79,7 @@ func (c *Catalog) overrideFindings(f attention.Facts) (all []attention.Finding) 
 		if _, replaced := mergeSettings(spec, storedSettings(w), f.View.Overrides(w)); len(replaced) > 0 {
 			detail := fmt.Sprintf("the worker %s runs with reloaded settings (%s) in place of those that %s declares; make them agree, or delete the worker and restart a replica",
 				spec.Name, strings.Join(replaced, ", "), c.c.ID())
-			all = append(all, attention.Finding{Kind: attention.Refused, Key: fsm.WorkerKey(w.ID), Detail: detail, After: attention.Grace})
+			all = append(all, attention.Finding{Kind: attention.Overridden, Key: fsm.WorkerKey(w.ID), Detail: detail, After: attention.Grace})
 		}
 	}
 	return all

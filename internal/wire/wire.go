@@ -48,7 +48,7 @@ type Attention struct {
 
 // AttentionItem is one singleton, workload, schedule, worker or group that needs attention.
 type AttentionItem struct {
-	Kind   string    `json:"kind"`           // stuck, stalled, refused, unowned, overdue, failing, displaced or held
+	Kind   string    `json:"kind"`           // stuck, stalled, refused, unowned, overdue, failing, displaced, held or overridden
 	Key    string    `json:"key"`            // the key of its lease, the name of a group, or the place of displaced state
 	Name   string    `json:"name,omitempty"` // of a worker
 	Detail string    `json:"detail"`

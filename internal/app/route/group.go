@@ -232,6 +232,9 @@ func (g *Group) update() {
 			g.retireServers() // their streams would outlive the mapping of IDs to shards
 		}
 	}
+	if resharded != nil {
+		g.r.log.Error("the replica serves none of the group, because its shards have changed", "group", g.name, "error", resharded)
+	}
 	g.agreement.Store(&agreement{own: g.own, others: others, since: since, established: established, refuses: refuses, resharded: resharded})
 	g.r.groups.invalidate()
 	g.changed.Send()

@@ -5,7 +5,9 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/shared/attention"
@@ -38,11 +40,18 @@ func (s *Service) AwaitKeys(k AwaitedKeys) {
 		if k.Prefix != "" {
 			key = fsm.WorkloadKey(k.Group, k.Prefix)
 		}
+		var since time.Time // when the probes began to fail
+		var warn sync.Once
 		defer s.Cluster.AddAttentionSource(func(f attention.Facts) []attention.Finding {
 			if !lacks(f.View) || s.Node.ReadyErr() == nil || !failing.Load() {
+				since = time.Time{}
 				return nil
 			}
-			return []attention.Finding{{Kind: attention.Refused, Key: key, Detail: "a replica is not ready, because " + reason, After: attention.Grace}}
+			if since = cmp.Or(since, time.Now()); time.Since(since) < attention.Grace {
+				return nil
+			}
+			warn.Do(func() { s.Log.Warn("the replica is not ready, because it lacks its keys", "reason", reason) })
+			return []attention.Finding{{Kind: attention.Refused, Key: key, Detail: "a replica is not ready, because " + reason}}
 		})()
 		<-ctx.Done()
 	})

@@ -21,13 +21,14 @@ const (
 	Unowned
 	Overdue
 	Failing
-	Displaced // not work, but the state of a cluster that has lost to a rival
-	Held      // a workload that kills its process is held back
-	Kinds     // the number of kinds
+	Displaced  // not work, but the state of a cluster that has lost to a rival
+	Held       // a workload that kills its process is held back
+	Overridden // a declared worker runs with settings that an operator has reloaded
+	Kinds      // the number of kinds
 )
 
 func (k Kind) String() string {
-	return [Kinds]string{"stuck", "stalled", "refused", "unowned", "overdue", "failing", "displaced", "held"}[k]
+	return [Kinds]string{"stuck", "stalled", "refused", "unowned", "overdue", "failing", "displaced", "held", "overridden"}[k]
 }
 
 const (

@@ -64,9 +64,9 @@ func TestWorker_RunsWithTheSettingsOfItsReplica(t *testing.T) {
 
 		// The operator returns to the arguments that the record was created with.
 		reload(worker.Settings{Args: []string{"v1"}, Env: map[string]string{"LOG": "debug"}, UnsetEnv: []string{"A"}})
-		want("code 2: [v1] map[LOG:debug ONLY2:x] 2", "refused workers/reindex")
+		want("code 2: [v1] map[LOG:debug ONLY2:x] 2", "overridden workers/reindex")
 		deploy("3", 0, 1, 2)
-		want("code 3: [v1] map[LOG:debug ONLY3:x] 3", "refused workers/reindex")
+		want("code 3: [v1] map[LOG:debug ONLY3:x] 3", "overridden workers/reindex")
 		reload(worker.Settings{Args: []string{"v3"}, Env: map[string]string{"A": "3"}, UnsetEnv: []string{"LOG"}})
 		want("code 3: [v3] map[A:3 ONLY3:x] 3")
 	})
