@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import inspect
 import threading
 from collections.abc import Callable
 from logging import ERROR
 
+from ._deferred import defers, is_deferred
 from ._errors import ConfigError, LeaseLostError
 from ._failure import describe, log
 from ._fork import before_thread_exit
@@ -43,14 +43,10 @@ class Run:
 
 
 def check_blocking(work: object) -> None:
-    if inspect.iscoroutinefunction(work):
+    if not callable(work) or defers(work):
         raise ConfigError(
-            "work is an async function, which a thread cannot run: use "
-            "miwnode.aio.Client")
-    if (inspect.isgeneratorfunction(work) or inspect.isasyncgenfunction(work)
-            or not callable(work)):
-        raise ConfigError(
-            f"work is {work!r}: it must be a function without yield")
+            f"work is {work!r}: it must be a plain function without yield; "
+            "miwnode.aio.Client runs async functions")
 
 
 class RunThread(threading.Thread):
@@ -74,8 +70,7 @@ class RunThread(threading.Thread):
     def _call_work(self, lease: Lease) -> None:
         with self._run.stalls.watch(lease, thread_stack()):
             result = self._work(lease)
-        if (inspect.iscoroutine(result) or inspect.isgenerator(result)
-                or inspect.isasyncgen(result)):
+        if is_deferred(result, self._work):
             raise TypeError(
                 f"the work returned a {type(result).__name__} object, which "
                 "nothing runs: pass a plain function, or use miwnode.aio")
