@@ -74,6 +74,10 @@ class Acquisition:
         self._key = key
         self._slot = (key, 0)
         self._limit = limit
+        # A node that dies during a wait leaves it in the queue, and only the
+        # end of its session removes it. The grant that follows is released as
+        # a stray, but its minimum hold would still bar the key.
+        self._needs_own_session = min_hold > 0 and timeout != 0
         self._stack = stack
         self._check_caller = check
         # Both belong to the current attempt.
@@ -180,14 +184,18 @@ class Acquisition:
 
     def _join(self) -> SharedSession | None:
         """Join the shared session, if there is one that admits the attempt."""
-        if not self._session:
+        if not self._session and not self._needs_own_session:
             self._session = session = self._locks.session
             if session and not session.admit(self._hold):
                 self._session = None
         return self._session
 
     def _open(self) -> SharedSession:
-        """Open the shared session, or join one that another call opens."""
+        """Open a session for the attempt, or join one that another opens."""
+        if self._needs_own_session:
+            session = self._new_session()
+            session.retire()
+            return session
         locks = self._locks
         try:
             if not locks.turns.wait(
@@ -195,19 +203,22 @@ class Acquisition:
                 raise UnavailableError(
                     f"cannot acquire {self._key!r}: no node has opened a "
                     "session in time")
-            if session := self._join():
-                return session
-            self._session = session = locks.new_session(locks.batcher)
-            session.admit(self._hold)
-            try:
-                session.open(self._deadline, self._check)
-            except BaseException:
-                session.retire()
-                raise
-            locks.session = session
+            if joined := self._join():
+                return joined
+            locks.session = session = self._new_session()
             return session
         finally:
             locks.turns.leave(_OPENING, self)
+
+    def _new_session(self) -> SharedSession:
+        self._session = session = self._locks.new_session(self._locks.batcher)
+        session.admit(self._hold)
+        try:
+            session.open(self._deadline, self._check)
+        except BaseException:
+            session.retire()
+            raise
+        return session
 
     def _attempt(self) -> Lease | None:
         """Acquire under one holder name. None means: try with another."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import http.client
 import inspect
 import itertools
 import json
@@ -14,7 +15,7 @@ from unittest import mock
 import miwnode.aio
 from miwnode._time import now
 
-from .cluster import PATIENCE, background, eventually
+from .cluster import HOST, PATIENCE, background, eventually
 from .relay import HANG, RelayCase, lose, response
 
 SOON = 20  # a TTL of 60 s shows that nothing has simply expired
@@ -231,6 +232,66 @@ class SessionTest(SharedCase):
         with self.assertRaises(miwnode.UnavailableError):
             client.acquire(self.key, timeout=0.5)
         self.wait_free()
+
+    def strand_next_wait(self):
+        """Leave a wait in the queue, as a node does that dies during it."""
+        def strand(body, _):
+            connection.request(
+                "POST", "/v1/leases/acquire",
+                json.dumps({**json.loads(body), "wait": "10m"}),
+                {"Content-Type": "application/json"})
+            self.node.wait_queued(self.key)
+            self.on("/acquire", None)
+            stranded.set()
+            return response(502)
+
+        stranded = threading.Event()
+        connection = http.client.HTTPConnection(HOST, self.node.port)
+        self.addCleanup(connection.close)
+        self.on("/acquire", strand)
+        return stranded
+
+    def test_wait_that_times_out_leaves_no_minimum_hold(self):
+        client = self.start()
+        with self.client(self.node.socket).lease(self.key):
+            stranded = self.strand_next_wait()
+            with self.assertRaises(miwnode.LeaseHeldError):
+                client.acquire(self.key, timeout=2, min_hold=600)
+            self.assertTrue(stranded.is_set())
+            self.node.wait_queued(self.key, 0)
+        self.assertEqual(self.node.lease(self.key), {})
+
+    def test_cancelled_wait_leaves_no_minimum_hold(self):
+        async def main():
+            async with miwnode.aio.Client(self.relay.url, ttl=60) as client:
+                async with client.lease(f"{self.key}-bystander") as bystander:
+                    stranded = self.strand_next_wait()
+                    call = asyncio.create_task(
+                        client.acquire(self.key, min_hold=600))
+                    self.assertTrue(
+                        await asyncio.to_thread(stranded.wait, PATIENCE))
+                    call.cancel()
+                    await asyncio.wait([call])
+                    self.node.wait_queued(self.key, 0)
+                    self.assert_undisturbed(bystander)
+
+        with self.client(self.node.socket).lease(self.key):
+            asyncio.run(main())
+        self.assertEqual(self.node.lease(self.key), {})
+
+    def test_session_of_a_minimum_hold_ends_with_its_lease(self):
+        client = self.start()
+        with client.lease(self.key, min_hold=600) as lease:
+            client.acquire(f"{self.key}-later")
+            self.assert_undisturbed(lease)
+        eventually("it is closed", self.closed_sessions, SOON)
+        self.assertEqual(self.node.lease(self.key)["state"], "barred")
+        self.assertEqual(self.node.lease(f"{self.key}-later")["state"], "held")
+
+    def test_try_with_a_minimum_hold_shares_the_session(self):
+        client = self.start()
+        lease = client.try_acquire(self.key, min_hold=600)
+        self.assertIn(lease.token, client._local()[1].session.leases)
 
     def test_waiter_does_not_queue_behind_a_stray_for_ever(self):
         client = self.start()
