@@ -119,7 +119,11 @@ func (l *Lease) release(ctx context.Context, failure string) error {
 	}
 	l.releases++
 	c.mu.Unlock()
-	return l.sendRelease(ctx, nil)
+	err := l.sendRelease(ctx, nil)
+	if l.s.dedicated {
+		l.s.closeInBackground() // this also ends a grant whose release has failed
+	}
+	return err
 }
 
 // sendRelease releases the grant by its token, so a late request cannot end a later grant.
@@ -130,7 +134,10 @@ func (l *Lease) sendRelease(ctx context.Context, retry func(error) bool) (err er
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		l.releases--
-		l.freed = l.freed || err == nil
+		if l.freed { // its session may have ended since
+			err = nil
+		}
+		l.freed = err == nil
 	}()
 	ctx, cancel, valid := l.s.cleanupContext(ctx)
 	defer cancel()

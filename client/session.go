@@ -28,6 +28,9 @@ type Session struct {
 	timer    *time.Timer                     // wakes deadlineLoop
 	ticker   bootclock.Ticker                // wakes it if a suspend has delayed timer
 
+	// dedicated means that it serves one call of Client.Acquire, and ends with that call or its lease.
+	dedicated bool
+
 	// The rest is guarded by c.mu.
 	validUntil time.Duration             // on c.now
 	renewAt    time.Duration             // when the next keep-alive is due
@@ -190,6 +193,28 @@ func (s *Session) closeLost() {
 			return
 		}
 	}
+	s.deleteFromCluster()
+}
+
+// closeInBackground ends a session under which no work runs, and returns a channel that is closed
+// once that is done. Until then, the session stays among those that Client.Close closes.
+func (s *Session) closeInBackground() <-chan struct{} {
+	s.c.mu.Lock()
+	s.cancel(ErrClosed)
+	s.c.mu.Unlock()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		s.deleteFromCluster()
+		s.c.mu.Lock()
+		defer s.c.mu.Unlock()
+		s.end(ErrClosed)
+	}()
+	return done
+}
+
+// deleteFromCluster ends the session in the cluster. It retries until the client is closed.
+func (s *Session) deleteFromCluster() {
 	_, _ = s.c.do(s.c.ctx, request{method: "DELETE", path: s.path(), retry: always}, nil) // otherwise it expires
 }
 
