@@ -14,6 +14,8 @@ from types import FrameType
 
 from ._lease import Lease
 
+_EXECUTOR = "concurrent.futures.thread"
+
 
 class _Unclaimed(Lease):
     """Shares the state of a lease. Its first use makes it a plain Lease."""
@@ -37,7 +39,7 @@ def guard(lease: Lease) -> Lease:
     frame: FrameType | None = sys._getframe()
     while frame and frame.f_globals.get("__package__") == __package__:
         frame = frame.f_back
-    cancelled = _cancellation(frame) if frame else None
+    cancelled = _cancellation(_job(frame))
     if not cancelled:
         return lease
     result = object.__new__(_Unclaimed)
@@ -46,15 +48,24 @@ def guard(lease: Lease) -> Lease:
     return result
 
 
-def _cancellation(caller: FrameType) -> Callable[[], bool] | None:
-    """Return the method cancelled of the asyncio future that awaits caller.
+def _job(caller: FrameType | None) -> object:
+    """Return the future of the executor's job, if caller is the executor.
+
+    Since Python 3.14, the frame with the future calls a job through another.
+    """
+    while caller and caller.f_globals.get("__name__") == _EXECUTOR:
+        if future := getattr(caller.f_locals.get("self"), "future", None):
+            return future
+        caller = caller.f_back
+    return None
+
+
+def _cancellation(job: object) -> Callable[[], bool] | None:
+    """Return the method cancelled of the asyncio future that awaits job.
 
     No public API leads there. If the private one changes, this returns None,
     and the lease stays held.
     """
-    if caller.f_globals.get("__name__") != "concurrent.futures.thread":
-        return None
-    job = getattr(caller.f_locals.get("self"), "future", None)
     for callback in getattr(job, "_done_callbacks", ()):
         if getattr(callback, "__module__", "") == "asyncio.futures":
             variables = inspect.getclosurevars(callback).nonlocals

@@ -1,6 +1,7 @@
 """Leases on one real node."""
 
 import asyncio
+import concurrent.futures.thread
 import gc
 import inspect
 import itertools
@@ -8,11 +9,23 @@ import signal
 import sys
 import threading
 import time
+import types
 
 import miwnode
 from miwnode._time import now
 
 from .cluster import PATIENCE, Proxy, TestCase, background, cli, eventually
+
+
+class IndirectExecutor(concurrent.futures.ThreadPoolExecutor):
+    """Calls a job through a second function of its module, as 3.14 does."""
+
+    def submit(self, job):
+        def run(self):
+            return self()
+
+        module = vars(concurrent.futures.thread)
+        return super().submit(types.FunctionType(run.__code__, module), job)
 
 
 class LeaseTest(TestCase):
@@ -229,24 +242,32 @@ class LeaseTest(TestCase):
             client.acquire("mine")
 
     def test_only_the_result_of_a_cancelled_call_is_released(self):
+        self.cancel_a_call(concurrent.futures.ThreadPoolExecutor(), "direct")
+
+    def test_cancelled_call_that_the_executor_makes_indirectly(self):
+        self.cancel_a_call(IndirectExecutor(), "indirect")
+
+    def cancel_a_call(self, executor, prefix):
+        unnamed, dropped, cancelled = (f"{prefix}{i}" for i in range(3))
         client = self.client(self.node.socket, ttl=5)
-        client.acquire("unnamed")
-        other = self.client().acquire("cancelled")
+        client.acquire(unnamed)
+        other = self.client().acquire(cancelled)
 
         async def main():
-            await asyncio.to_thread(client.acquire, "dropped")
+            asyncio.get_running_loop().set_default_executor(executor)
+            await asyncio.to_thread(client.acquire, dropped)
             call = asyncio.create_task(
-                asyncio.to_thread(client.acquire, "cancelled"))
-            await asyncio.to_thread(self.node.wait_queued, "cancelled", 1)
+                asyncio.to_thread(client.acquire, cancelled))
+            await asyncio.to_thread(self.node.wait_queued, cancelled, 1)
             call.cancel()
             other.release()
 
         def free():
             gc.collect()
-            return not self.node.lease("cancelled")
+            return not self.node.lease(cancelled)
 
         with self.assertLogs("miwnode", "WARNING"):
             asyncio.run(main())
             eventually("it is free", free)
-        self.assertTrue(self.node.lease("dropped"))
-        self.assertTrue(self.node.lease("unnamed"))
+        self.assertTrue(self.node.lease(dropped))
+        self.assertTrue(self.node.lease(unnamed))
