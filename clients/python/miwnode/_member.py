@@ -56,7 +56,6 @@ class Member:
         self._backoff = Backoff()
         self._leaving = False
         self._done = False
-        self._on_end: Callable[[], None] = lambda: None
         self._error: Exception | None = None
 
     @property
@@ -106,7 +105,7 @@ class Member:
                 self._origin.check()
                 raise self._error or ClosedError("the client is closed")
         except Error:  # its thread has ended, or did not start
-            self._on_end()
+            self._done = True
             raise
         except BaseException:
             self._leaving = True
@@ -174,7 +173,6 @@ class Member:
         finally:
             self._session.close(self._transport.config.timeout)
             self._done = True
-            self._on_end()
             joined.put(False)
 
     def _serve(self, session: Session, runs: Runs) -> None:

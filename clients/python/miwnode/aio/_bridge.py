@@ -5,25 +5,25 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TypeVar
+from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
 from .._batch import Item
 from .._checkpoints import MAX_CALLS
 from .._client import Client
 from .._errors import ClosedError
-from .._time import now
+from .._time import deadline_after, next_poll, now
 
 T = TypeVar("T")
 
 
 class _Mailbox:
-    """Brings callbacks from other threads to a loop."""
+    """Brings callbacks from other threads to the loop that creates it."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._loop = loop
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
         self._callbacks: deque[Callable[[], object]] = deque()
         self._waking = False
 
@@ -43,22 +43,36 @@ class _Mailbox:
             self._loop.call_soon(self._callbacks.popleft())
 
 
-_mailboxes: WeakValueDictionary[asyncio.AbstractEventLoop, _Mailbox] = (
-    WeakValueDictionary())
+_by_loop: WeakValueDictionary[
+    tuple[asyncio.AbstractEventLoop, object], Any] = WeakValueDictionary()
+
+
+def loop_local(key: object, new: Callable[[], T]) -> T:
+    """Return the running loop's object for key. It lasts while it is in use.
+
+    The locks and futures of asyncio work only on one loop.
+    """
+    entry = asyncio.get_running_loop(), key
+    value: T = _by_loop.get(entry) or _by_loop.setdefault(entry, new())
+    return value
+
+
+def _mailbox() -> _Mailbox:
+    return loop_local(_Mailbox, _Mailbox)
 
 
 class Bridge:
-    """Serves one call, lease or member on the running loop."""
+    """Serves one call, lease or member, which belongs to the running loop.
+
+    post reaches that loop. The coroutines work on any.
+    """
 
     def __init__(self, client: Client) -> None:
         self.loop = asyncio.get_running_loop()
         self._client = client
         self._threads = client._local()[0].threads
         self._cancelled = False
-        mailbox = _mailboxes.get(self.loop) or _mailboxes.setdefault(
-            self.loop, _Mailbox(self.loop))
-        self.post = mailbox.post
-        self._calls = asyncio.Semaphore(MAX_CALLS)  # of call_apart
+        self.post = _mailbox().post
 
     def check(self) -> None:
         """Raise ClosedError if the blocking client should give up."""
@@ -75,15 +89,16 @@ class Bridge:
 
     async def wait(self, item: Item) -> None:
         """Wait until a batch has served item, or until its deadline."""
-        done = self.loop.create_future()
+        loop, mailbox = asyncio.get_running_loop(), _mailbox()
+        done = loop.create_future()
 
         def wake() -> None:
             if not done.done():
                 done.set_result(None)
 
-        item.on_done = lambda: self.post(wake)
+        item.on_done = lambda: mailbox.post(wake)
         if not item.done:
-            timer = self.loop.call_later(item.deadline - now(), wake)
+            timer = loop.call_later(item.deadline - now(), wake)
             try:
                 await done
             finally:
@@ -100,7 +115,7 @@ class Bridge:
             await done.wait()
         except asyncio.CancelledError:
             self.cancel()
-            await wait_to_end(done)
+            await wait_to_end(done.wait)
             raise
         return result.result()
 
@@ -111,7 +126,8 @@ class Bridge:
 
         function gets a check that fails only if this call is cancelled.
         """
-        async with self._calls:  # so that a waiting call needs no thread
+        # A call that waits here needs no thread.
+        async with loop_local(self, lambda: asyncio.Semaphore(MAX_CALLS)):
             own = Bridge(self._client)
             return await own.call(lambda: function(own._check_cancelled))
 
@@ -120,13 +136,13 @@ class Bridge:
         job, done, result = self._prepare(function)
         if not self._threads.try_start(job):
             job()
-        await wait_to_end(done)
+        await wait_to_end(done.wait)
         result.result()
 
     def _prepare(self, function: Callable[[], T]) -> tuple[
         Callable[[], None], asyncio.Event, concurrent.futures.Future[T],
     ]:
-        done = asyncio.Event()
+        done, mailbox = asyncio.Event(), _mailbox()
         result: concurrent.futures.Future[T] = concurrent.futures.Future()
 
         def job() -> None:
@@ -134,17 +150,25 @@ class Bridge:
                 result.set_result(function())
             except BaseException as e:
                 result.set_exception(e)
-            self.post(done.set)
+            mailbox.post(done.set)
 
         return job, done, result
 
 
-async def wait_to_end(done: asyncio.Event) -> None:
-    """Wait for done, and only then raise any cancellation."""
+async def poll(done: Callable[[], bool], timeout: float | None = None) -> None:
+    """Sleep until done reports true, or until the timeout."""
+    deadline = deadline_after(timeout)
+    while not done() and now() < deadline:
+        await asyncio.sleep(next_poll(deadline))
+
+
+async def wait_to_end(wait: Callable[[], Awaitable[object]]) -> None:
+    """Call wait until it returns, and only then raise any cancellation."""
     cancelled = None
-    while not done.is_set():
+    while True:
         try:
-            await done.wait()
+            await wait()
+            break
         except asyncio.CancelledError as e:
             cancelled = e
     if cancelled:

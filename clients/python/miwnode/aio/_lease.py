@@ -12,12 +12,16 @@ from .. import _lease
 from .._acquire import Acquisition
 from .._errors import LeaseLostError
 from .._stall import Stack, thread_stack
-from ._bridge import Bridge
+from ._bridge import Bridge, loop_local, poll
 from ._scope import CancelScope, current_task
 
 
 class Lease:
-    """Like miwnode.Lease, but the methods that block are coroutines."""
+    """Like miwnode.Lease, but the methods that block are coroutines.
+
+    Any event loop may call them. The lease is renewed only until the loop that
+    acquired it closes.
+    """
 
     def __init__(
         self, lease: _lease.Lease, bridge: Bridge,
@@ -27,7 +31,6 @@ class Lease:
         self.token = lease.token
         self.workload = lease.workload
         self.slot = lease.slot
-        self._writing = asyncio.Lock()  # keeps checkpoints in call order
         self._lease = lease
         self._origin = lease._origin
         self._bridge = bridge
@@ -75,14 +78,14 @@ class Lease:
         a later call.
         """
         lease = self._lease
-        async with self._writing:
+        async with self._write_lock():
             await self._bridge.call_apart(
                 lambda check: lease._checkpoints.write(lease, value, check))
 
     async def delete_checkpoint(self) -> None:
         """Delete the stored value, if any. It is ordered like checkpoint."""
         lease = self._lease
-        async with self._writing:
+        async with self._write_lock():
             await self._bridge.call_apart(
                 lambda check: lease._checkpoints.delete(lease, check))
 
@@ -93,8 +96,13 @@ class Lease:
 
     async def wait(self, timeout: float | None = None) -> bool:
         """Sleep until should_stop or the timeout, and return should_stop."""
-        if not self._origin.forked:
+        if self._origin.forked:
+            return self.should_stop
+        if asyncio.get_running_loop() is self._bridge.loop:
             await asyncio.wait([self._stopped], timeout=timeout)
+        else:
+            await asyncio.sleep(0)  # other tasks run even without a wait
+            await poll(lambda: self.should_stop, timeout)
         return self.should_stop
 
     async def release(self) -> None:
@@ -113,6 +121,10 @@ class Lease:
             if acquisition.poll_release():
                 return
         await self._bridge.clean_up(self._lease.release)
+
+    def _write_lock(self) -> asyncio.Lock:
+        """Return the lock that keeps a loop's checkpoints in call order."""
+        return loop_local(self, asyncio.Lock)
 
     def _is_lost(self) -> bool:
         return not self.valid and not self._lease._released

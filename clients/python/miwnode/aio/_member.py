@@ -11,7 +11,7 @@ from typing import Any
 from .. import _member
 from .._errors import ConfigError
 from .._run import RESTART_AFTER, Run
-from ._bridge import Bridge, wait_to_end
+from ._bridge import Bridge, poll, wait_to_end
 from ._cancellation import Cancellation
 from ._lease import Lease, task_stack
 
@@ -42,7 +42,11 @@ def _may_be_async(work: object) -> bool:
 
 
 class Member:
-    """A member of a group, from Client.join."""
+    """A member of a group, from Client.join.
+
+    Its work runs on the event loop that joined, and it ends if that closes.
+    Any loop may call its methods.
+    """
 
     def __init__(
         self, bridge: Bridge, work: Work,
@@ -52,10 +56,8 @@ class Member:
         self._work = work
         self._context = contextvars.copy_context()
         self._tasks: set[asyncio.Task[None]] = set()  # the loop's set is weak
-        self._ended = asyncio.Event()
         self._member = new_member(lambda run: bridge.post(
             lambda: self._context.run(self._start_task, run)))
-        self._member._on_end = lambda: bridge.post(self._ended.set)
         self.group = self._member.group
 
     @property
@@ -68,14 +70,10 @@ class Member:
 
         If an error ended it, wait raises that error.
         """
-        if self._member._origin.forked:
-            return self._member.wait(0)
-        ended = asyncio.ensure_future(self._ended.wait())
-        try:
-            await asyncio.wait([ended], timeout=timeout)
-        finally:
-            ended.cancel()
-        return self._member.wait(0)
+        if not self._member._origin.forked:
+            await asyncio.sleep(0)  # other tasks run even without a wait
+            await poll(self._ended, timeout)
+        return self._member.wait(0) or self._ended()
 
     async def leave(self) -> None:
         """Cancel all work, wait until it has ended, and leave.
@@ -83,14 +81,18 @@ class Member:
         It waits even if it is cancelled, but not if the work calls it.
         """
         self._member._leaving = True
-        if not (_working_for.get(None) is self or self._member._origin.forked):
-            await wait_to_end(self._ended)
+        if _working_for.get(None) is not self:
+            await wait_to_end(lambda: poll(self._ended))
 
     async def __aenter__(self) -> Member:
         return self
 
     async def __aexit__(self, *exc_info: object) -> None:
         await self.leave()
+
+    def _ended(self) -> bool:
+        # The tasks of a closed loop never finish, and never run again.
+        return self._member._ended() or self._bridge.loop.is_closed()
 
     async def _start(self) -> Member:
         try:
