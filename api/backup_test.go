@@ -78,7 +78,7 @@ func TestBackup_Stream(t *testing.T) {
 	})
 	t.Run("failure in mid-stream", func(t *testing.T) {
 		for _, size := range []int{1, 1 << 20} {
-			h := api.Handler(sending(n, large[:size], broken), api.WithToken("secret"))
+			h := socketHandler(sending(n, large[:size], broken), api.WithToken("secret"))
 			recovering := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				defer func() { _ = recover() }()
 				h.ServeHTTP(w, r)
@@ -108,7 +108,7 @@ func TestBackup_Limits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 1})
 		c.WaitReady()
-		h := api.Handler(backupFunc{c.Node(0), func(_ context.Context, w io.Writer) error {
+		h := socketHandler(backupFunc{c.Node(0), func(_ context.Context, w io.Writer) error {
 			time.Sleep(10 * time.Second) // twice the default timeout of other calls
 			_, err := io.WriteString(w, "backup")
 			return err

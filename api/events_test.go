@@ -327,7 +327,7 @@ func TestEvents_SlowReader(t *testing.T) {
 	defer markBlocked()
 	resumed, resume := context.WithCancel(ctx)
 	defer resume()
-	h := api.Handler(n)
+	h := socketHandler(n)
 	s := serveHandler(t, n, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Slow") != "" {
 			w = blockingWriter{w, markBlocked, resumed.Done()}

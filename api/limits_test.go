@@ -35,7 +35,7 @@ func jsonMap(n int) string {
 
 // Refusing a body allocates a small multiple of its size, and the response is short.
 func TestLimits_OversizedCollections(t *testing.T) {
-	h := api.Handler(startReady(t))
+	h := socketHandler(startReady(t))
 	const worker = `{"name":"w","runtime":"func","source":"f",`
 	long := strings.Repeat("<", 1_000_000)
 	for _, c := range []struct{ method, path, body, want string }{
@@ -76,7 +76,7 @@ func TestLimits_LargeBodiesQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 1})
 		c.WaitReady()
-		h := api.Handler(c.Node(0))
+		h := socketHandler(c.Node(0))
 		padding := strings.Repeat(" ", 100_000)
 		body, sender := io.Pipe()
 		go h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("PUT", "/v1/groups/slow", body))
@@ -97,7 +97,7 @@ func TestLimits_StreamsAndWaiters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 1})
 		c.WaitReady()
-		h := api.Handler(c.Node(0), api.WithMaxConnections(4))
+		h := socketHandler(c.Node(0), api.WithMaxConnections(4))
 		session, err := c.Node(0).Session(t.Context())
 		if err != nil {
 			t.Fatal(err)

@@ -31,9 +31,14 @@ func checkOwner(local, remote net.Addr) error {
 
 // checkLocalUser refuses a request that needs a token because of who has sent it.
 func (h *handler) checkLocalUser(rt route, r *http.Request) error {
-	local, overTCP := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
-	if h.tokens != nil || h.insecure || !overTCP {
+	addr := r.Context().Value(http.LocalAddrContextKey)
+	if _, overSocket := addr.(*net.UnixAddr); h.tokens != nil || h.insecure || overSocket {
 		return nil
+	}
+	local, overTCP := addr.(*net.TCPAddr)
+	if !overTCP {
+		return fsm.Errorf(fsm.CodePermissionDenied, "without a token, the API serves only Unix sockets and loopback TCP connections, and this request came through neither: "+
+			"give the handler api.WithToken, or api.WithInsecure behind your own authentication")
 	}
 	check := func() error {
 		remote, _ := netip.ParseAddrPort(r.RemoteAddr) // the zero value is refused

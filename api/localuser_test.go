@@ -73,3 +73,23 @@ func TestHandler_WithoutATokenServesNoOtherHost(t *testing.T) {
 		}
 	}
 }
+
+// An adapter for another protocol, such as FastCGI, HTTP/3 or a serverless platform, gives no TCP address.
+func TestHandler_WithoutATokenServesNoOtherTransport(t *testing.T) {
+	h := api.Handler(startReady(t))
+	for addr, want := range map[net.Addr]int{nil: 403, &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)}: 403, &net.UnixAddr{Name: "miw.sock"}: 200} {
+		ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, addr)
+		resp := httptest.NewRecorder()
+		if h.ServeHTTP(resp, httptest.NewRequestWithContext(ctx, "GET", "http://localhost/v1/workers", nil)); resp.Code != want {
+			t.Errorf("%T: got %d %s, want %d", addr, resp.Code, resp.Body, want)
+		}
+	}
+}
+
+// socketHandler is api.Handler for requests that a test passes to it directly.
+func socketHandler(n api.Node, opts ...api.Option) http.Handler {
+	h := api.Handler(n, opts...)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		h.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, &net.UnixAddr{})))
+	})
+}

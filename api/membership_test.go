@@ -139,7 +139,7 @@ func TestMembership_Shrink(t *testing.T) {
 		c.WaitReady()
 		c.WaitVoters(3)
 		time.Sleep(5 * time.Second)
-		first, second := api.Handler(c.Node(0)), api.Handler(c.Node(1))
+		first, second := socketHandler(c.Node(0)), socketHandler(c.Node(1))
 		remove := "DELETE /v1/members/" + c.Node(2).ID()
 		expect(t, first, "DELETE /v1/members/nobody", 404, "not_found")
 		expect(t, first, remove, 409, "wrong_state")
@@ -164,7 +164,7 @@ func TestMembership_NoQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 1})
 		c.WaitReady()
-		h, gone := api.Handler(c.Node(0)), c.Node(2).ID()
+		h, gone := socketHandler(c.Node(0)), c.Node(2).ID()
 		c.Crash(1)
 		c.Crash(2)
 		time.Sleep(5 * time.Second)
@@ -175,7 +175,7 @@ func TestMembership_NoQuorum(t *testing.T) {
 				t.Errorf("%s took %v", request, took)
 			}
 		}
-		expect(t, api.Handler(rejoinFunc{c.Node(0), func() error { return nil }}), "POST /v1/rejoin", 204, "")
+		expect(t, socketHandler(rejoinFunc{c.Node(0), func() error { return nil }}), "POST /v1/rejoin", 204, "")
 		expect(t, h, "GET /healthz", 200, "")
 	})
 }
@@ -195,7 +195,7 @@ func TestStatus_FailureTolerance(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 1})
 		c.WaitReady()
 		leader := c.WaitLeader()
-		h := api.Handler(c.Node(leader))
+		h := socketHandler(c.Node(leader))
 		for i, want := range []string{
 			`"quorum":{"voters":3,"alive":3,"ok":true,"failure_tolerance":1}`,
 			`"quorum":{"voters":3,"alive":2,"ok":true,"failure_tolerance":0}`,
@@ -220,11 +220,11 @@ func TestStatus_NamesDeadVoters(t *testing.T) {
 		c.Crash(dead)
 		for _, i := range []int{leader, follower} {
 			c.Until(time.Minute, "a lower count", func() bool { return c.Node(i).Status().Quorum.Alive == 2 })
-			expect(t, api.Handler(c.Node(i)), "GET /v1/status", 200, `"unavailable_voters":["`+ids[0]+`"]`)
+			expect(t, socketHandler(c.Node(i)), "GET /v1/status", 200, `"unavailable_voters":["`+ids[0]+`"]`)
 		}
 		c.Crash(leader)
 		time.Sleep(10 * time.Second)
-		expect(t, api.Handler(c.Node(follower)), "GET /v1/status", 200, `"unavailable_voters":["`+min(ids[0], ids[1])+`","`+max(ids[0], ids[1])+`"]`)
+		expect(t, socketHandler(c.Node(follower)), "GET /v1/status", 200, `"unavailable_voters":["`+min(ids[0], ids[1])+`","`+max(ids[0], ids[1])+`"]`)
 	})
 }
 
@@ -234,5 +234,5 @@ type beforeGossip struct{ api.Node }
 func (beforeGossip) Members() []node.Member { return []node.Member{{NodeID: "n2"}} }
 
 func TestMembers_GossipUnknown(t *testing.T) {
-	expect(t, api.Handler(beforeGossip{startReady(t)}), "GET /v1/members", 200, `"gossip":"unknown"`)
+	expect(t, socketHandler(beforeGossip{startReady(t)}), "GET /v1/members", 200, `"gossip":"unknown"`)
 }

@@ -1928,6 +1928,8 @@ components:
         created_at: {$ref: '#/components/schemas/Time'}
         changed_at: {$ref: '#/components/schemas/Time'}
         etag: {type: integer, format: int64, description: Increases with each change of the record.}
+        declared: {type: boolean, description: 'Set if a program declares the worker. A run then has the restart, args, env and config that its replica declares, except for those in overrides.'}
+        overrides: {type: array, items: {type: string}, description: 'The reloaded settings of a declared worker: restart, args, config, env.NAME, or * for all.'}
         redacted: {type: boolean, description: 'Set for the role read. args and config are omitted, the values of env are empty, source URLs have no credentials or query, and error messages other than an exit status are "(hidden)".'}
         history: {type: array, items: {$ref: '#/components/schemas/WorkerSource'}, description: 'The last 32 sources, oldest first.'}
     WorkerSource:

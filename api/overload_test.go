@@ -110,7 +110,7 @@ func TestOverload_SessionsKeepTheirConnections(t *testing.T) {
 	for _, line := range []string{"miw_api_overloaded 1", "miw_api_sessions_refused_total 1", "miw_api_watches_dropped_total 1", "miw_api_watches 0"} {
 		awaitMetric(t, n, line)
 	}
-	expect(t, api.Handler(n), "GET /v1/status", 200, "has refused new sessions")
+	expect(t, socketHandler(n), "GET /v1/status", 200, "has refused new sessions")
 }
 
 // slowNode takes two seconds for a keep-alive, in a bubble.
@@ -125,7 +125,7 @@ func TestOverload_QueueingKeepAlives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 1})
 		c.WaitReady()
-		h := api.Handler(slowNode{c.Node(0)})
+		h := socketHandler(slowNode{c.Node(0)})
 		const open = `POST /v1/sessions {"ttl":"10s"}`
 		for _, load := range []struct{ keepAlives, status int }{{30, 201}, {300, 429}} {
 			w := httptest.NewRecorder()

@@ -18,7 +18,7 @@ func TestErrorReason_NoCluster(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Seed: 1, Idle: true})
 		c.Start(0)
 		time.Sleep(3 * time.Second)
-		h := api.Handler(c.Node(0))
+		h := socketHandler(c.Node(0))
 		for _, request := range []string{
 			"GET /readyz",
 			"GET /v1/leases",

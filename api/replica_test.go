@@ -28,7 +28,7 @@ func TestRead_RestartWithoutQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 3, Seed: 1})
 		c.WaitReady()
-		h := api.Handler(c.Node(0))
+		h := socketHandler(c.Node(0))
 		expect(t, h, `PUT /v1/groups/g {"workloads":[{"key":"shard"}]}`, 200, "")
 		c.Crash(1)
 		c.Crash(2)
@@ -38,7 +38,7 @@ func TestRead_RestartWithoutQuorum(t *testing.T) {
 		c.Crash(0)
 		c.Start(0)
 		time.Sleep(5 * time.Second)
-		h = api.Handler(c.Node(0))
+		h = socketHandler(c.Node(0))
 		for _, path := range []string{
 			"leases", "instances", "groups", "groups/g", "groups/g/why?workload=shard", "workers", "workers/w", "jobs", "history",
 			"events?timeout=1s", "events?since=0&timeout=1s",
@@ -63,7 +63,7 @@ func TestEvents_EndWhenTheNodeFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 1})
 		c.WaitReady()
-		h := api.Handler(c.Node(0))
+		h := socketHandler(c.Node(0))
 		ended := make(chan time.Time)
 		go func() {
 			expect(t, h, "GET /v1/events?timeout=1h", 200, "")

@@ -110,6 +110,9 @@ func workerOf(view *fsm.View, w worker.Worker) wire.Worker {
 		StallTimeout: wire.Duration(w.StallTimeout),
 		CreatedAt:    timestamp(w.CreatedAt), ChangedAt: timestamp(w.ChangedAt), Etag: w.Etag, History: []wire.WorkerSource{},
 	}
+	if out.Declared = w.Declared(); out.Declared {
+		out.Overrides = view.Overrides(w.Worker)
+	}
 	if len(w.Env) > 0 {
 		out.Env = labelsOf(w.Env)
 	}

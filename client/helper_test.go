@@ -45,7 +45,7 @@ func inClusterOf(t *testing.T, cfg nodetest.Config, test func(*testing.T, *clust
 		c := &cluster{Cluster: nodetest.New(t, cfg), t: t, began: time.Now()}
 		c.WaitReady()
 		for i := range c.Len() {
-			c.handlers = append(c.handlers, api.Handler(c.Node(i), api.WithLogger(slog.New(slog.DiscardHandler))))
+			c.handlers = append(c.handlers, api.Handler(c.Node(i), api.WithInsecure(), api.WithLogger(slog.New(slog.DiscardHandler))))
 		}
 		planner, err := coord.NewPlanner(c.Node(2))
 		must(t, err)

@@ -29,7 +29,7 @@ const (
 
 // serveAPI gives a process the API handler and the planner of `miwnode start`.
 func (s *simCluster) serveAPI(p *simProcess) error {
-	p.api = api.Handler(p.n, api.WithLogger(slog.New(slog.DiscardHandler)))
+	p.api = api.Handler(p.n, api.WithInsecure(), api.WithLogger(slog.New(slog.DiscardHandler)))
 	planner, err := coord.NewPlanner(p.n)
 	if err == nil {
 		ctx := s.during(p)

@@ -59,7 +59,7 @@ func (n *sameUserNetwork) Listen(addr string) (net.Listener, net.PacketConn, err
 	if err != nil {
 		return nil, nil, err
 	}
-	if _, err := sockowner.Peer(p.LocalAddr(), p.LocalAddr()); err != nil {
+	if _, err := sockowner.Peer(p.LocalAddr(), p.LocalAddr()); err != nil && !errors.Is(err, sockowner.ErrUnmapped) {
 		err = fmt.Errorf("cannot keep other users off %s, because socket owners cannot be looked up: %w; use a secret (--secret-file), or --insecure", addr, err)
 		return nil, nil, errors.Join(err, l.Close(), p.Close())
 	}

@@ -58,7 +58,7 @@ declare namespace API {
     worker_id: string; name: string; runtime: string; source: string; sha256?: string; size?: number;
     state: string; start_requested: boolean; keeps_running?: boolean;
     error?: WorkerError; failing?: { count: number; error: WorkerError }; pause?: Mark; lacks?: string; next?: Code; restart: string;
-    args?: string[]; env?: Record<string, string>; redacted?: boolean; tags: Record<string, string>;
+    args?: string[]; env?: Record<string, string>; declared?: boolean; overrides?: string[]; redacted?: boolean; tags: Record<string, string>;
     changed_at: string; etag: number; history: Code[];
   }
   interface LogLine { at: string; node_id: string; stream: string; text: string }

@@ -126,6 +126,11 @@ type Worker struct {
 	ChangedAt  time.Time         `json:"changed_at"`
 	Etag       uint64            `json:"etag"`
 	History    []WorkerSource    `json:"history"` // its sources, oldest first
+	// Declared reports that a program declares the worker. Restart, Args, Env and Config are then those that it was
+	// created or reloaded with. A run has only those in Overrides, and otherwise the ones that its replica declares.
+	Declared bool `json:"declared,omitempty"`
+	// Overrides has "restart", "args", "config" or "env.NAME" for each setting that was reloaded, or "*" for all.
+	Overrides []string `json:"overrides,omitempty"`
 	// Redacted is set for a token with the role read. Args and Config are then omitted, the
 	// values of Env are empty, source URLs have no credentials or query, and error messages
 	// other than an exit status are "(hidden)".

@@ -48,6 +48,8 @@ func owner(q query) (uint32, error) {
 		return 0, ErrNotFound
 	case s.inode == 0:
 		return 0, ErrNotAccepted
+	case isAmbiguous(s.uid):
+		return 0, ErrUnmapped
 	}
 	return s.uid, nil
 }

@@ -15,6 +15,9 @@ var (
 	// ErrNotAccepted means that the peer has not accepted the connection yet, so
 	// its socket has no owner.
 	ErrNotAccepted = errors.New("the connection has not been accepted")
+	// ErrUnmapped means that the owner has the ID that a user namespace reports for all
+	// users outside it. It may also be a user inside that has this ID.
+	ErrUnmapped = errors.New("its uid is the one that this user namespace gives to all outside users")
 )
 
 // Peer returns the user ID that owns the socket at remote. For TCP that is the

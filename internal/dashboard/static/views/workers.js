@@ -40,6 +40,8 @@ export function workerView(id) {
       State: badge(workerState(worker)),
       Problem: workerTrouble(worker),
       ID: id,
+      Settings: worker.declared && !worker.overrides?.includes("*") &&
+        "A run has those that its replica declares, which may differ from the stored ones below" + (worker.overrides ? `, except for ${worker.overrides.join(", ")}.` : "."),
       Runtime: `${worker.runtime}, restart ${worker.restart}`,
       Arguments: worker.redacted ? dim("hidden from a read-only token") : worker.args?.map((arg) => h("code", { class: "label" }, arg)),
       Tags: labels(worker.tags),
