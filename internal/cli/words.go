@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"regexp"
@@ -17,7 +18,7 @@ import (
 // note is set if the words are probably not what the author meant.
 func ParseCommand(line string) (words []string, note string, err error) {
 	var word strings.Builder
-	var literal []string // what a shell would have expanded or ignored
+	var literal string // the first text that a shell would have expanded or ignored
 	begun, newLine, hasShell := false, false, false
 	end := func() {
 		if begun {
@@ -46,13 +47,13 @@ func ParseCommand(line string) (words []string, note string, err error) {
 		case !begun && strings.HasPrefix(rest, `\ `):
 			note = `a backslash and a space begin an argument: to continue a line with \ in YAML, write the command as a | block; to pass a space, quote it`
 		case c == '*', !begun && (c == '~' || c == '#'):
-			literal = append(literal, string(c))
+			literal = cmp.Or(literal, rest[:1])
 		case c >= utf8.RuneSelf:
 			if r, _ := utf8.DecodeRuneInString(rest); unicode.IsSpace(r) || !begun && strings.ContainsRune("“”„‘’–—", r) {
 				note = fmt.Sprintf("%#U is passed as it is: write a plain space, quote or dash instead, or put it in single quotes", r)
 			}
 		case c == '$':
-			literal = append(literal, leadingExpansion.FindString(rest))
+			literal = cmp.Or(literal, leadingExpansion.FindString(rest))
 		}
 		begun, newLine = true, false
 		switch c {
@@ -74,7 +75,7 @@ func ParseCommand(line string) (words []string, note string, err error) {
 				return nil, "", fmt.Errorf("%s has an unterminated \" quote", excerpt(line))
 			}
 			if expansion != "" && !hasShell {
-				literal = append(literal, expansion)
+				literal = cmp.Or(literal, expansion)
 			}
 			word.WriteString(text)
 			i += n + 1
@@ -83,8 +84,8 @@ func ParseCommand(line string) (words []string, note string, err error) {
 		}
 	}
 	end()
-	if i := slices.IndexFunc(literal, func(s string) bool { return s != "" }); i >= 0 {
-		note = literalNote(literal[i]) + ", or put it in single quotes"
+	if literal != "" {
+		note = literalNote(literal) + ", or put it in single quotes"
 	}
 	return words, note, nil
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // MaxSize is the size of the largest file that Read accepts.
-const MaxSize = 64 << 20
+const MaxSize = 8 << 20
 
 const byteOrderMark = "\uFEFF"
 

@@ -15,7 +15,7 @@ import (
 // it. The limit keeps a small file from describing gigabytes. The library's own limit ignores
 // lengths, and refuses a large group whose workloads share their labels.
 const (
-	maxAliasCost = 64 << 20
+	maxAliasCost = 24 << 20
 	nodeCost     = 16
 )
 
@@ -23,6 +23,7 @@ const (
 type expander struct {
 	done      map[*yaml.Node]int // the cost of each anchor whose value has ended
 	aliasCost int
+	entries   int  // as written, and as added by merge keys
 	slashes   bool // \/ was replaced with longSlash
 }
 
@@ -46,7 +47,7 @@ func (e *expander) expand(n *yaml.Node) (cost int, err error) {
 		cost += c
 	}
 	if n.Kind == yaml.MappingNode {
-		err = merge(n)
+		err = e.merge(n)
 	}
 	if n.Anchor != "" {
 		e.done[n] = cost
@@ -85,7 +86,7 @@ func hasPlainTag(n *yaml.Node) bool {
 
 // merge replaces the << key of the map n with the entries that the library merges, sorted by
 // name. The library gets only that key: it compares all pairs of keys, which is slow in a large map.
-func merge(n *yaml.Node) error {
+func (e *expander) merge(n *yaml.Node) error {
 	var own, merges []*yaml.Node
 	count := map[string]int{}
 	for key, value := range Entries(n) {
@@ -110,6 +111,9 @@ func merge(n *yaml.Node) error {
 			return errors.New(duplicates.Errors[0])
 		}
 		return fmt.Errorf("line %d: << must be a map or a list of maps, such as <<: *defaults", merges[1].Line)
+	}
+	if e.entries += len(merged); e.entries > maxEntries {
+		return errTooManyEntries
 	}
 	for _, name := range slices.Sorted(maps.Keys(merged)) {
 		if value := merged[name]; count[name] == 0 {

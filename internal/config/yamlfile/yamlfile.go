@@ -40,6 +40,9 @@ func parseDocuments(text string) ([]*yaml.Node, error) {
 	if !utf8.ValidString(text) {
 		return nil, fmt.Errorf("line %d is not valid UTF-8: save the file as UTF-8", firstLine(text, func(line string) bool { return !utf8.ValidString(line) }))
 	}
+	if err := checkSize(text); err != nil {
+		return nil, err
+	}
 	if !strings.HasPrefix(strings.TrimSpace(text), "{") {
 		return parseYAML(text)
 	}
@@ -68,12 +71,15 @@ const longSlash = `\U0000002F`
 
 func parseYAML(text string) (docs []*yaml.Node, err error) {
 	// The parser reads YAML 1.2, except for its directive and the escape \/.
-	e := &expander{done: map[*yaml.Node]int{}, slashes: strings.Contains(text, `\/`) && !strings.Contains(text, longSlash)}
+	e := &expander{done: map[*yaml.Node]int{}, entries: countEntries(text), slashes: strings.Contains(text, `\/`) && !strings.Contains(text, longSlash)}
 	source := text
 	if strings.Contains(source, "%YAML") {
 		source = versionDirective().ReplaceAllString(source, "%YAML 1.1$1")
 	}
 	if e.slashes {
+		if e.entries += strings.Count(text, `\/`); e.entries > maxEntries { // the replacement is five times as long
+			return nil, errTooManyEntries
+		}
 		source = strings.NewReplacer(`\\`, `\\`, `\/`, longSlash).Replace(source)
 	}
 	for dec := yaml.NewDecoder(strings.NewReader(source)); ; {

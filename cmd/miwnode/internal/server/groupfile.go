@@ -52,7 +52,11 @@ type groupReader struct {
 	notes    settings.Summary
 	defined  map[string]string // where each group is, in this file or an earlier one
 	commands map[string]commandLine
+	words    int // in those commands
 }
+
+// maxWords bounds the memory for the command lines of one file.
+const maxWords = 1_000_000
 
 // commandLine is a parsed run line. Workloads that have the same line share it.
 type commandLine struct {
@@ -69,6 +73,9 @@ func (r *groupReader) groups() (all []groupFile, err error) {
 	}
 	if len(docs) == 0 {
 		return nil, fmt.Errorf("%s is empty: it must define a group and its workloads", r.path)
+	}
+	if len(docs) > fsm.MaxGroups {
+		return nil, fmt.Errorf("%s has %d documents, but a cluster can have at most %d groups", r.path, len(docs), fsm.MaxGroups)
 	}
 	for _, doc := range docs {
 		g := groupFile{path: r.path}
@@ -281,7 +288,7 @@ func (r *groupReader) command(n *yaml.Node) []string {
 	case n.Kind == yaml.ScalarNode:
 		var parsed bool
 		if c, parsed = r.commands[n.Value]; !parsed {
-			c.argv, c.note, c.err = cli.ParseCommand(n.Value)
+			c = r.parseCommand(n.Value)
 			r.commands[n.Value] = c
 		}
 	case n.Kind == yaml.SequenceNode:
@@ -307,6 +314,18 @@ func (r *groupReader) command(n *yaml.Node) []string {
 	return c.argv
 }
 
+func (r *groupReader) parseCommand(line string) (c commandLine) {
+	for range strings.FieldsSeq(line) {
+		r.words++
+	}
+	if r.words > maxWords {
+		c.err = fmt.Errorf("the commands of the file have more than %d words: move long ones to a script", maxWords)
+		return c
+	}
+	c.argv, c.note, c.err = cli.ParseCommand(line)
+	return c
+}
+
 // readGroups reads the files of --group.
 func readGroups(b *settings.Builder) []groupFile {
 	var all []groupFile
@@ -320,7 +339,10 @@ func readGroups(b *settings.Builder) []groupFile {
 			}
 		}
 		b.Notes.List = append(b.Notes.List, r.notes.List...)
-		all = append(all, groups...)
+		if all = append(all, groups...); len(all) > fsm.MaxGroups {
+			b.Errorf("group", "defines too many groups: a cluster can have at most %d", fsm.MaxGroups)
+			break
+		}
 	}
 	return all
 }

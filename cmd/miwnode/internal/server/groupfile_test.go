@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/testing/testenv"
 )
 
 func TestGroupFile(t *testing.T) {
@@ -152,9 +153,9 @@ func TestGroupFile_Refusals(t *testing.T) {
 		{"max_moves: 1.5\n" + groupHead + "- {key: a, run: x}", `max_moves is "1.5"`},
 		{groupHead + "- {key: a, run: x, weight: }", `weight is ""`},
 		{"// a\n{\n\"group\": \"g\"}", "line 1 is a // comment"},
-		{laughs, "aliases expand to more than 64 MiB"},
-		{"x-r: &r [" + words + "]\n" + groupHead + strings.Repeat("- {key: a, run: *r}\n", 9999), "aliases expand to more than 64 MiB"},
-		{"x-r: &r " + words + "\n" + groupHead + strings.Repeat("- {key: a, run: *r}\n", 9999), "aliases expand to more than 64 MiB"},
+		{laughs, "aliases expand to more than 24 MiB"},
+		{"x-r: &r [" + words + "]\n" + groupHead + strings.Repeat("- {key: a, run: *r}\n", 9999), "aliases expand to more than 24 MiB"},
+		{"x-r: &r " + words + "\n" + groupHead + strings.Repeat("- {key: a, run: *r}\n", 9999), "aliases expand to more than 24 MiB"},
 		{"{\"group\":\"g\",\n\"group\":\"h\",\"workloads\":[{\"key\":\"a\",\"run\":\"x\"}]}", `line 2: the file sets "group" twice`},
 		{"{\n\"group\":\"\\ud800\"}", "line 2: a \\u escape is half of a surrogate pair"},
 		{"{\n\t\"group\":\"g\"\n\t\"workloads\":[]}", "is not valid JSON: line 3"},
@@ -204,5 +205,40 @@ func TestGroupFile_RepeatsAreCounted(t *testing.T) {
 	cfg, _ := load(t, nil, "--group", file("- {key: w%d, run: /missing/%[1]d $A}"))
 	if notes := cfg.warnings(); len(notes) != 10 || strings.Count(fmt.Sprint(notes), "(and 994 more of this kind)") != 2 {
 		t.Errorf("got %.2000s", fmt.Sprint(notes))
+	}
+}
+
+func TestGroupFile_Limits(t *testing.T) {
+	testenv.SkipSlow(t)
+	t.Parallel()
+	groups := func(from, to int) string {
+		var b strings.Builder
+		for i := from; i < to; i++ {
+			fmt.Fprintf(&b, "--- {group: g%d, workloads: [{key: a, run: x}]}\n", i)
+		}
+		return write(t, b.String())
+	}
+	var ordinary strings.Builder
+	for i := range fsm.MaxWorkloads {
+		fmt.Fprintf(&ordinary, "  - key: tenant-%d\n    run: [./sync, --tenant, t%[1]d, --db, 'postgres://db:5432/t%[1]d']\n    weight: 2\n", i)
+		ordinary.WriteString("    labels: {region: eu-west-1, tier: gold, team: billing, plan: yearly}\n")
+	}
+	for _, c := range []struct {
+		files []string
+		want  string
+	}{
+		{[]string{write(t, groupHead+ordinary.String())}, ""},
+		{[]string{groups(0, 600), groups(600, 1000)}, ""},
+		{[]string{groups(0, 600), groups(600, 1001)}, "a cluster can have at most 1000"},
+		{[]string{groups(0, 1001)}, "has 1001 documents"},
+		{[]string{write(t, "%TAG ! tag:example.org,2027:\n---\n"+groupHead)}, "%TAG directive"},
+	} {
+		var args []string
+		for _, file := range c.files {
+			args = append(args, "--group", file)
+		}
+		if _, err := load(t, nil, args...); (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("got %.300v, want %q", err, c.want)
+		}
 	}
 }

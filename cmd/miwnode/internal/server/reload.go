@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -57,6 +58,7 @@ func (r *reloader) run(done <-chan struct{}) {
 // reload logs each failure, and then one line with the changes.
 func (r *reloader) reload() {
 	service.ReenterStartDir()
+	defer collectEagerly()()
 	var changes []string
 	failures := 0
 	for _, step := range []struct {
@@ -143,6 +145,16 @@ func (r *reloader) reloadGroups() ([]string, error) {
 		cfg.logWarnings(r.log)
 	}
 	return changes, nil
+}
+
+// collectEagerly makes the garbage collector keep the heap close to its live size, until restore is called.
+// The limits on users' files bound what is live while they are parsed, and the default would double that.
+func collectEagerly() (restore func()) {
+	previous := debug.SetGCPercent(10)
+	return func() {
+		debug.FreeOSMemory() // otherwise the next cycle would be paced by the size of the files
+		debug.SetGCPercent(previous)
+	}
 }
 
 // isPipe reports whether path is a pipe or a device, which can be read only once.
