@@ -80,12 +80,31 @@ func mayGiveAway() bool {
 	return err == nil && sets[0].Effective&needed == needed
 }
 
-// OnOverlay reports whether dir is, or would be created, on overlayfs, as in the writable layer of a container.
+// OnOverlay reports whether dir is, or would be created, on overlayfs or fuse-overlayfs, as in the writable
+// layer of a container.
 func OnOverlay(dir string) bool {
 	var st unix.Statfs_t
 	err := unix.Statfs(dir, &st)
 	if parent := filepath.Dir(dir); errors.Is(err, unix.ENOENT) && parent != dir {
 		return OnOverlay(parent)
 	}
+	var file unix.Stat_t
+	if err == nil && st.Type == unix.FUSE_SUPER_MAGIC && unix.Stat(dir, &file) == nil {
+		mounts, _ := os.ReadFile("/proc/self/mountinfo") // without it, the type is unknown
+		return mountType(string(mounts), file.Dev) == "fuse.fuse-overlayfs"
+	}
 	return err == nil && st.Type == unix.OVERLAYFS_SUPER_MAGIC
+}
+
+// mountType returns the type of the file system on a device, from the text of a mountinfo file, or "".
+func mountType(mountinfo string, device uint64) string {
+	numbers := fmt.Sprintf("%d:%d", unix.Major(device), unix.Minor(device))
+	for line := range strings.Lines(mountinfo) {
+		mount, source, _ := strings.Cut(line, " - ")
+		if fields := strings.Fields(mount); len(fields) > 2 && fields[2] == numbers {
+			kind, _, _ := strings.Cut(source, " ")
+			return kind
+		}
+	}
+	return ""
 }
