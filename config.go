@@ -2,6 +2,7 @@ package miwnode
 
 import (
 	"cmp"
+	"errors"
 	"log/slog"
 	"os"
 	"sync/atomic"
@@ -126,6 +127,6 @@ func configure(options []func(*Config)) (cfg service.Config, warnings []string, 
 	}
 	cfg = c.service().WithDefaults()
 	c.env.Validate(cfg)
-	warnings, err = settings.CheckVariables(environ, cfg.Node, settings.ConfigPath(nil, lookupEnv), c.env.Err())
+	warnings, err = settings.CheckVariables(environ, cfg.Node, settings.ConfigPath(nil, lookupEnv), errors.Join(c.env.Err(), settings.CheckPod(environ, cfg.Node)))
 	return cfg, append(warnings, c.env.Warnings(cfg)...), err
 }

@@ -39,7 +39,7 @@ func startNode(t *testing.T) *liveNode {
 		"--tls-ca", in("tls/ca.crt"), "--tls-cert", in("tls/node.crt"), "--tls-key", in("tls/node.key"), "--gossip-key-file", in("gossip.key"),
 		"--drain-timeout", "100ms", "--singleton", "broken=false",
 		"--group", write(t, in("group.yaml"), "group: shards\nworkloads: [{key: a, run: [sleep, '600']}]\n"),
-		"--crontab", write(t, in("crontab"), "HOME=/\n# name: yearly\n@yearly true\n# name: long\n@yearly sleep 600\n"))
+		"--crontab", write(t, in("crontab"), "HOME=/\nCRON_TZ=UTC\n# name: yearly\n@yearly true\n# name: long\n@yearly sleep 600\n"))
 	var log bytes.Buffer
 	cmd.Env, cmd.Stderr, cmd.WaitDelay = []string{"PATH=" + os.Getenv("PATH")}, &log, time.Second
 	if err := cmd.Start(); err != nil {

@@ -427,13 +427,13 @@ func checkReleasedRetries(t *testing.T, n *node.Node) {
 	}
 }
 
-// checkRecoveredRetries checks that a recovery keeps the failures of a schedule and drops its pending runs.
+// checkRecoveredRetries checks that a recovery keeps the failures of a schedule and its retry, and drops its trigger.
 func checkRecoveredRetries(t *testing.T, v *fsm.View) {
 	t.Helper()
 	for _, part := range fixtureParts {
 		job, ok := v.Job("schedules/" + part + "-retry")
-		if !ok || job.Schedule.Failed != 2 || job.Schedule.FailedRun != nil || job.Schedule.TriggeredDue != 0 {
-			t.Errorf("schedule %s-retry is %+v, want two failures and nothing pending", part, job)
+		if !ok || job.Schedule.Failed != 2 || job.Schedule.FailedRun.GetAttempt() != 2 || job.Schedule.TriggeredDue != 0 {
+			t.Errorf("schedule %s-retry is %+v, want two failures and only the retry pending", part, job)
 		}
 	}
 }

@@ -75,7 +75,9 @@ func TestProcess_Crontab(t *testing.T) {
 	t.Log("a reload changes a command, unless the file is invalid")
 	for _, n := range nodes {
 		c.write("crontab", fmt.Sprintf(entries, 2)+"@daily true\n")
-		n.reload("new command for [yearly]", "added [true-")
+		n.reload("crontab line 6: an entry needs a name in a cluster", "changed=nothing", "errors=1")
+		c.write("crontab", fmt.Sprintf(entries, 2)+"# name: daily\n@daily true\n")
+		n.reload("new command for [yearly]", "added [daily]")
 		c.write("crontab", fmt.Sprintf(entries, 3)+"@reboot true\n")
 		n.reload("crontab line 6: @reboot", "errors=1")
 		c.write("crontab", "")
@@ -199,8 +201,7 @@ func TestStart_CheckCrontab(t *testing.T) {
 	c.write("a", "# name: report\n@daily true\n@hourly ./missing\n")
 	c.write("b", "\n# name: report\n@daily true\n0 25 * * * true\n@daily nobody true\n")
 	c.write("miw.yaml", "crontab: [a]\n")
-	check(c.with("TZ=Asia/Tokyo"), "--config", "miw.yaml").ends(0).shows(
-		"a line 2: the times are in UTC, not in this host's zone (JST)", "a line 3: ", "missing cannot be run", "valid")
+	check(c.with("TZ=UTC"), "--config", "miw.yaml").ends(0).shows("a line 3: ", "missing cannot be run", "valid")
 	c.write("group.yaml", "{group: schedules, workloads: [{key: a, run: 'true'}]}")
 	check(c, "--group", "group.yaml").ends(0)
 	check(c, "--group", "group.yaml", "--crontab", "a").ends(2).complains("rename the group")

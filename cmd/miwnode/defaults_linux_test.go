@@ -1,10 +1,13 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -25,6 +28,7 @@ func TestStart_NeedsToKnowItsPeers(t *testing.T) {
 	c.run("start", "--bind=:0", "--insecure", "--check-config").ends(2).complains(advice...)
 	pod.run("start").ends(2).complains(append(advice, "Kubernetes")...)
 	pod.run("start", "--check-config", "--join=app").ends(0)
+	pod.run("start", "--check-config").ends(0).shows("note: a node would not start here", "Kubernetes", "is valid")
 
 	n := pod.startNode("n1", "--bind=127.0.0.1:0", "--bootstrap-expect=1")
 	n.signal(syscall.SIGTERM)
@@ -52,7 +56,7 @@ func TestProcess_ForgottenVolume(t *testing.T) {
 	for range 2 {
 		c.run("start", "--data-dir=root/a/data", "--bind=:0").ends(1).complains("overlayfs", "mount a volume", "MIW_EPHEMERAL=false")
 	}
-	check(c).ends(2).complains("overlayfs")
+	check(c).ends(0).shows("note: a node would not start here", "overlayfs")
 	check(c, "--ephemeral").ends(0)
 	check(c.with("MIW_EPHEMERAL=false")).ends(0)
 
@@ -164,17 +168,106 @@ func TestSecretOutputIsPrivate(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t).startNode("n1", "--bind=127.0.0.1:0").commandLine
 	for _, args := range [][]string{{"keygen"}, {"backup", "-"}} {
-		for content, want := range map[string]os.FileMode{"": 0o600, "an earlier secret\n": 0o644} {
-			f, err := os.OpenFile(c.write("out", content), os.O_WRONLY|os.O_APPEND, 0)
+		for _, tc := range []struct {
+			content    string
+			mode, want os.FileMode
+		}{{"", 0o644, 0o600}, {"", 0o664, 0o600}, {"", 0o640, 0o640}, {"an earlier secret\n", 0o644, 0o644}} {
+			f, err := os.OpenFile(c.write("out", tc.content), os.O_WRONLY|os.O_APPEND, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
 			cmd := c.command(t.Context(), args...)
 			cmd.Stdout = f
-			err = errors.Join(f.Chmod(0o644), cmd.Run(), f.Close())
-			if info, _ := os.Stat(c.path("out")); err != nil || info.Mode() != want {
-				t.Errorf("%v after %q: mode %v, %v", args, content, info.Mode(), err)
+			err = errors.Join(f.Chmod(tc.mode), cmd.Run(), f.Close())
+			if info, _ := os.Stat(c.path("out")); err != nil || info.Mode() != tc.want {
+				t.Errorf("%v with %+v: mode %v, %v", args, tc, info.Mode(), err)
 			}
+		}
+	}
+}
+
+func TestCertNode_ExampleIsValid(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	_, examples, _ := strings.Cut(strings.ReplaceAll(c.run("cert", "node", "--help").out, "\\\n", ""), "Examples:")
+	var last result
+	for line := range strings.Lines(examples) {
+		if args := strings.Fields(line); len(args) > 1 && args[0] == "miwnode" {
+			if args[1] == "start" {
+				args = append(args, "--check-config")
+			}
+			last = c.run(args[1:]...).ends(0)
+		}
+	}
+	last.shows("the configuration is valid")
+}
+
+func TestStart_ClusterNeedsNamedEntries(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t).with("MIW_API=off")
+	c.write("crontab", "CRON_TZ=UTC\n@daily true\n")
+	const advice = "line 2: an entry needs a name in a cluster: to keep its schedule, put this line above it: # name: true-e41b68d9"
+	for _, cluster := range []string{"--join=127.0.0.1:1", "--bootstrap-expect=3"} {
+		c.run("start", "--crontab=crontab", cluster).ends(2).complains(advice)
+		c.run("start", "--crontab=crontab", cluster, "--check-config").ends(2).complains(advice)
+	}
+	c.run("start", "--crontab=crontab", "--check-config").ends(0).shows("note:", "# name: true-e41b68d9")
+	c.run("start", "--crontab=crontab", "--bootstrap-expect=1", "--check-config").ends(0)
+
+	c.write("crontab", "CRON_TZ=UTC\n# name: report\n@daily true\n")
+	n := c.startNode("n1", "--bind=127.0.0.1:0", "--crontab=crontab", "--bootstrap-expect=1", "--join=localhost:1")
+	c.write("crontab", "CRON_TZ=UTC\n@daily true\n")
+	n.signal(syscall.SIGHUP)
+	n.says(advice)
+}
+
+func TestStart_CrontabNeedsAZoneOutsideUTC(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	check := func(zone, text string) result {
+		return c.with("TZ="+zone).run("start", "--check-config", "--crontab", c.write("crontab", text))
+	}
+	check("Asia/Tokyo", "0 2 * * * true\n").ends(2).complains("line 1", "CRON_TZ=Asia/Tokyo", "CRON_TZ=UTC, which keeps the times of 0.7.0")
+	check("Europe/London", "@daily true\nCRON_TZ=UTC\n@hourly true\n").ends(2).complains("line 1", "CRON_TZ=Europe/London")
+	check("Asia/Tokyo", "CRON_TZ=UTC\n0 2 * * * true\n").ends(0)
+	check("Asia/Tokyo", "@every 1h true\n").ends(0)
+	check("UTC", "0 2 * * * true\n").ends(0)
+}
+
+// In a user namespace, every outside user appears as nobody.
+func TestProcess_NobodyInAUserNamespace(t *testing.T) {
+	t.Parallel()
+	for uid, want := range map[int]int{65534: http.StatusForbidden, 65532: http.StatusOK} {
+		c := newCLI(t)
+		ctx, cancel := context.WithCancel(t.Context())
+		cmd := c.command(ctx, "start", "--bind=127.0.0.1:0", "--api=127.0.0.1:0")
+		cmd.SysProcAttr = &syscall.SysProcAttr{
+			Cloneflags:  syscall.CLONE_NEWUSER,
+			UidMappings: []syscall.SysProcIDMap{{ContainerID: uid, HostID: os.Geteuid(), Size: 1}},
+			GidMappings: []syscall.SysProcIDMap{{ContainerID: uid, HostID: os.Getegid(), Size: 1}},
+		}
+		log, err := os.Create(c.path("log"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		cmd.Stderr = log
+		if err := errors.Join(cmd.Start(), log.Close()); err != nil {
+			cancel()
+			t.Skipf("needs user namespaces: %v", err)
+		}
+		t.Cleanup(func() { cancel(); _ = cmd.Wait() })
+		var addr [][]byte
+		eventually(t, "the node is ready", func() bool {
+			text, _ := os.ReadFile(c.path("log"))
+			addr = regexp.MustCompile(`API.* addr=(127\S+)`).FindSubmatch(text)
+			return addr != nil && strings.Contains(string(text), "node is ready")
+		})
+		resp, err := http.Get("http://" + string(addr[1]) + "/v1/workers")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if resp.Body.Close(); resp.StatusCode != want {
+			t.Errorf("as uid %d: status %d, want %d", uid, resp.StatusCode, want)
 		}
 	}
 }

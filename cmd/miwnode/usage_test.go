@@ -130,7 +130,7 @@ func TestCompletion(t *testing.T) {
 }
 
 func TestVersion(t *testing.T) {
-	newCLI(t).run("version").ends(0).shows("miwnode", "state version 16")
+	newCLI(t).run("version").ends(0).shows("miwnode", "state version 17")
 }
 
 func TestKeygen(t *testing.T) {

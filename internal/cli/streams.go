@@ -21,14 +21,14 @@ func IsTerminal(stream any) bool {
 }
 
 // RestrictStdout keeps other users from a file that the shell has just created for secret output. A file
-// with content keeps its mode, which may have been chosen for its readers.
+// that has content, or that only its owner and group can use, keeps its mode, which was chosen for its readers.
 func (a *App) RestrictStdout() {
 	f := AsFile(a.Stdout)
 	if f == nil || runtime.GOOS == "windows" { // a file has the permissions of its directory there
 		return
 	}
 	info, err := f.Stat()
-	if err != nil || !info.Mode().IsRegular() || info.Size() > 0 || info.Mode()&0o077 == 0 {
+	if err != nil || !info.Mode().IsRegular() || info.Size() > 0 || info.Mode()&0o007 == 0 {
 		return
 	}
 	if err := f.Chmod(info.Mode() &^ 0o077); err != nil {

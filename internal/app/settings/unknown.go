@@ -17,9 +17,19 @@ import (
 	"github.com/miwnode/miwnode/node"
 )
 
+// CheckPod fails if the node would bootstrap a cluster of one by default in a Kubernetes pod.
+func CheckPod(environ []string, c node.Config) error {
+	inPod := slices.ContainsFunc(environ, func(entry string) bool {
+		return strings.HasPrefix(entry, "KUBERNETES_SERVICE_HOST=") && !strings.HasSuffix(entry, "=")
+	})
+	if inPod && len(c.Join) == 0 && c.BootstrapExpect == 0 && !hasCluster(c.DataDir) {
+		return errors.New("this node is new and runs on Kubernetes, " + errdetail.NoJoin)
+	}
+	return nil
+}
+
 // CheckVariables returns a warning for each unknown variable in environ. It fails if one
-// resembles a setting without which the node would bootstrap a cluster of one, or if the node
-// would do that by default in a Kubernetes pod. configFile is the result of ConfigPath.
+// resembles a setting without which the node would bootstrap a cluster of one. configFile is the result of ConfigPath.
 //
 // invalid holds the other errors of the configuration. The returned error includes them and
 // the warnings, because a misspelt variable may be their cause.
@@ -31,12 +41,6 @@ func CheckVariables(environ []string, c node.Config, configFile string, invalid 
 	}
 	alone := c.BootstrapExpect == 1 || c.BootstrapExpect == 0 && len(c.Join) == 0
 	errs, failed := []error{invalid}, invalid != nil
-	inPod := slices.ContainsFunc(environ, func(entry string) bool {
-		return strings.HasPrefix(entry, "KUBERNETES_SERVICE_HOST=") && !strings.HasSuffix(entry, "=")
-	})
-	if inPod && missing["MIW_JOIN"] && missing["MIW_BOOTSTRAP_EXPECT"] && !hasCluster(c.DataDir) {
-		errs, failed = append(errs, errors.New("this node is new and runs on Kubernetes, "+errdetail.NoJoin)), true
-	}
 	for _, entry := range slices.Sorted(slices.Values(environ)) {
 		name, value, _ := strings.Cut(entry, "=")
 		if runtime.GOOS == "windows" {
@@ -82,7 +86,7 @@ func hasCluster(dataDir string) bool {
 var (
 	// otherVariable matches the variables that are not settings. A node inherits them from a
 	// command that starts it, or shares them with clients, deployment files and tests.
-	otherVariable = lazyregexp.New(`^MIW_(KEY|TOKEN|SLOT|ADDR|RUN|DUE|HEARTBEAT_FILE|WORKER_ID|GUARD_ROLE|CRON_(MISSED|TIMEOUT|JITTER|RETRIES|RETRY_DELAY|RETRY_LOST)|` +
+	otherVariable = lazyregexp.New(`^MIW_(KEY|TOKEN|SLOT|ADDR|RUN|DUE|HEARTBEAT_FILE|WORKER_ID|GUARD_ROLE|CRON_(MISSED|TIMEOUT|JITTER|RETRIES|RETRY_DELAY|RETRY_LOST|AT_MOST_ONCE)|` +
 		`TIMEOUT|WATCH|IMAGE|SOAK|SIM_LOG|TORTURE(_LIFE)?|TEST_\w+)$`)
 	// serviceLink matches the NAME=VALUE entries that Kubernetes and Docker set for a service.
 	serviceLink = lazyregexp.New(`^\w+_((SERVICE_(HOST|PORT\w*)|PORT_\d+_(TCP|UDP|SCTP)\w*|ENV_[^=]+)=|PORT=(tcp|udp|sctp)://|NAME=/)`)

@@ -33,6 +33,7 @@ var binary string
 
 func TestMain(m *testing.M) {
 	flag.Parse()
+	os.Setenv("TZ", "UTC") // the crontabs have no CRON_TZ
 	dir, err := os.MkdirTemp("", "browsertest")
 	if err != nil {
 		log.Fatal(err)

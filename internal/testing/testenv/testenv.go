@@ -15,9 +15,11 @@ import (
 //
 // With -short, it skips the tests named TestProcess*, which take long and may mount file systems.
 // If PATH has no shell, it appends the standard directories, because tests use sh and utilities
-// such as sleep as the user's commands. The tests start single nodes, also if they run in a Kubernetes pod.
+// such as sleep as the user's commands. The tests start single nodes, also if they run in a Kubernetes pod,
+// and give them crontabs without CRON_TZ, also if the host is not in UTC.
 func Setup() {
 	os.Unsetenv("KUBERNETES_SERVICE_HOST")
+	os.Setenv("TZ", "UTC")
 	flag.Parse()
 	if testing.Short() {
 		skip := flag.Lookup("test.skip").Value

@@ -186,6 +186,7 @@ func TestRefusedLines(t *testing.T) {
 		"MLS_LEVEL=SystemHigh":                 "not supported",
 		"MIW_CRON_MISSED=all":                  "such as all:24h",
 		"MIW_CRON_TIMEOUT=-1s":                 "negative",
+		"MIW_CRON_AT_MOST_ONCE=maybe":          "true or false",
 		"MIW_CRON_RETRY_LOST=many":             "integer",
 		"MIW_CRON_RETRIES=-1":                  "integer",
 		"MIW_CRON_RETRY_DELAY=-5s":             "negative",
@@ -272,4 +273,18 @@ func FuzzParse(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestParse_AtMostOnce(t *testing.T) {
+	var errs []string
+	report := func(line int, format string, args ...any) {
+		errs = append(errs, fmt.Sprint(line, ": ", fmt.Sprintf(format, args...)))
+	}
+	got := Parse("MIW_CRON_AT_MOST_ONCE=true\n@daily a\nMIW_CRON_RETRIES=1\n@daily b\nMIW_CRON_AT_MOST_ONCE=\n@daily c\n", 10, report, report)
+	if len(got) != 2 || !got[0].AtMostOnce || got[1].AtMostOnce {
+		t.Errorf("the entries are %+v", got)
+	}
+	if len(errs) != 1 || !strings.HasPrefix(errs[0], "4: ") || !strings.Contains(errs[0], "cannot have retries") {
+		t.Errorf("the messages are %q", errs)
+	}
 }

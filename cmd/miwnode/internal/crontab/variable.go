@@ -92,13 +92,17 @@ func (p *parser) setOption(name, value string) (err error) {
 		o.Jitter, err = parseDuration(value)
 	case "MIW_CRON_RETRY_LOST":
 		o.RetryLost, err = parseCount(value)
+	case "MIW_CRON_AT_MOST_ONCE":
+		if o.AtMostOnce, err = strconv.ParseBool(cmp.Or(value, "false")); err != nil {
+			return errors.New("it must be true or false")
+		}
 	case "MIW_CRON_RETRIES":
 		o.Retries, err = parseCount(value)
 	case "MIW_CRON_RETRY_DELAY":
 		o.RetryDelay, err = parseDuration(value)
 	default:
 		if strings.HasPrefix(name, OptionPrefix) {
-			return errors.New("there is no such option: use MIW_CRON_MISSED, MIW_CRON_TIMEOUT, MIW_CRON_JITTER, MIW_CRON_RETRIES, MIW_CRON_RETRY_DELAY or MIW_CRON_RETRY_LOST")
+			return errors.New("there is no such option: use MIW_CRON_MISSED, MIW_CRON_TIMEOUT, MIW_CRON_JITTER, MIW_CRON_RETRIES, MIW_CRON_RETRY_DELAY, MIW_CRON_RETRY_LOST or MIW_CRON_AT_MOST_ONCE")
 		}
 	}
 	if err == nil {

@@ -45,7 +45,7 @@ func build(s settings.Values, stderr io.Writer) (startConfig, error) {
 	c.singletons = parseSingletons(b)
 	c.stallTimeout = readStallTimeout(b)
 	c.groups = readGroups(b)
-	c.crontabs = readCrontabs(b, nil)
+	c.crontabs = readCrontabs(b, nil, c.inCluster())
 	if err := checkSchedulesGroup(c.groups, c.singletons, c.crontabs); err != nil {
 		b.Errs.Add(err)
 	}
@@ -55,6 +55,9 @@ func build(s settings.Values, stderr io.Writer) (startConfig, error) {
 	c.settings, c.valid, c.notes = s, b.Err() == nil, b.Notes.List
 	return c, b.Err()
 }
+
+// inCluster reports whether the node is set up to have peers.
+func (c startConfig) inCluster() bool { return len(c.Node.Join) > 0 || c.Node.BootstrapExpect > 1 }
 
 // warnings describes settings that are valid but probably unintended.
 func (c startConfig) warnings() []string {

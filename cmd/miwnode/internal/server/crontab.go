@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/crontab"
 	"github.com/miwnode/miwnode/fsm"
@@ -35,7 +34,7 @@ func findCrontab(files []crontabFile, path string) (crontabFile, bool) {
 
 // readCrontabs reads the files of --crontab and checks the names of their entries. A pipe can be read
 // only once, so if it is among the files in use, its entries are taken from there.
-func readCrontabs(b *settings.Builder, inUse []crontabFile) []crontabFile {
+func readCrontabs(b *settings.Builder, inUse []crontabFile, inCluster bool) []crontabFile {
 	var files []crontabFile
 	setting, room := b.Values["crontab"], fsm.MaxWorkloads
 	for i, path := range setting.Values {
@@ -70,7 +69,7 @@ func readCrontabs(b *settings.Builder, inUse []crontabFile) []crontabFile {
 	if room < 0 {
 		b.Errorf("crontab", "has too many entries: a cluster can have at most %d schedules", fsm.MaxWorkloads)
 	}
-	checkNames(b, files)
+	checkNames(b, files, inCluster)
 	return files
 }
 
@@ -90,9 +89,7 @@ func checkSchedulesGroup(groups []groupFile, singletons []singleton, crontabs []
 
 // checkEntriesOnHost reports what depends on the users, programs, variables and time zone of this host.
 func checkEntriesOnHost(entries []crontab.Entry, errorf, notef crontab.Reporter) {
-	if i := slices.IndexFunc(entries, func(e crontab.Entry) bool { return e.Zone == "" }); i >= 0 && !isUTC(time.Local) {
-		notef(entries[i].Line, "the times are in UTC, not in this host's zone (%s): set CRON_TZ above the entry, to UTC or a name such as Europe/Berlin", time.Now().Format("MST"))
-	}
+	checkZone(entries, errorf)
 	for _, v := range os.Environ() {
 		name, value, _ := strings.Cut(v, "=")
 		if !strings.HasPrefix(name, crontab.OptionPrefix) || value == "" {
@@ -128,13 +125,6 @@ func checkEntriesOnHost(entries []crontab.Entry, errorf, notef crontab.Reporter)
 			notef(e.Line, "%v, so the command will fail: install the program or set PATH", err)
 		}
 	}
-}
-
-// isUTC reports whether a zone has no offset in either half of the year.
-func isUTC(zone *time.Location) bool {
-	_, now := time.Now().In(zone).Zone()
-	_, later := time.Now().AddDate(0, 6, 0).In(zone).Zone()
-	return now == 0 && later == 0
 }
 
 func isUser(name string) bool {

@@ -47,7 +47,7 @@ func TestCrontab_RepeatedEntriesNeedNames(t *testing.T) {
 		first, second, _ := strings.Cut(words, "|")
 		paths := []string{write(t, tenants(first)), write(t, tenants(second))}
 		b := settings.NewBuilder(settings.Values{"crontab": {Values: paths}})
-		readCrontabs(b, nil)
+		readCrontabs(b, nil, false)
 		var got []string
 		for _, err := range b.Errs.List {
 			text := strings.NewReplacer(paths[0], "0", paths[1], "1", jobName, "*").Replace(err.Error())

@@ -21,7 +21,7 @@ func (r *reloader) reloadCrontabs() ([]string, error) {
 		}
 	}
 	b := settings.NewBuilder(r.settings)
-	cfg := startConfig{crontabs: readCrontabs(b, r.crontabs)}
+	cfg := startConfig{crontabs: readCrontabs(b, r.crontabs, r.started.inCluster())}
 	for _, f := range cfg.crontabs {
 		if old, _ := findCrontab(r.crontabs, f.path); f.blank && len(old.entries) > 0 { // it may be half written
 			b.Errs.Add(fmt.Errorf("%s is empty: to remove all its entries, leave a comment in it", f.path))

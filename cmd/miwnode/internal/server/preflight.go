@@ -16,7 +16,9 @@ import (
 // It writes nothing, and works while the node is running.
 func (c startConfig) preflight() []error {
 	b := settings.NewBuilder(c.settings)
-	b.AddFieldErrors(c.Node.Check())
+	anywhere := c.Node
+	anywhere.AllowOverlay = true // see containerNotes
+	b.AddFieldErrors(anywhere.Check())
 	if err := c.checkGuard(); err != nil {
 		b.Errs.Add(err)
 	}
@@ -41,6 +43,17 @@ func (c startConfig) preflight() []error {
 		}
 	}
 	return b.Errs.List
+}
+
+// containerNotes describes why a node would not start in the container of this process. Those are not
+// errors of the configuration, which a CI job may check in any container. preflight must have passed.
+func (c startConfig) containerNotes(environ []string) (notes []string) {
+	for _, err := range []error{settings.CheckPod(environ, c.Node), c.Node.Check()} {
+		if err != nil {
+			notes = append(notes, "a node would not start here: "+err.Error())
+		}
+	}
+	return notes
 }
 
 // tryListen reports why this process could not listen on addr if its port were free.

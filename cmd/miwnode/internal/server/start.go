@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -97,13 +98,15 @@ https://github.com/miwnode/miwnode/blob/main/docs/commands.md.`,
 			cfg, err := build(s, cmd.ErrOrStderr())
 			if checkConfig {
 				err = errors.Join(err, cfg.checkHost())
+			} else {
+				err = errors.Join(err, settings.CheckPod(environ, cfg.Node))
 			}
 			cfg.unknown, err = settings.CheckVariables(environ, cfg.Node, r.configFile, errors.Join(fileErr, err))
 			if err != nil {
 				return cli.WithExitCode(cli.ExitUsage, err)
 			}
 			if checkConfig {
-				for _, warning := range cfg.warnings() {
+				for _, warning := range slices.Concat(cfg.warnings(), unnamedEntries(cfg.crontabs), cfg.containerNotes(environ)) {
 					if err := cli.PrintLine(stdout, "note: %s", warning); err != nil {
 						return err
 					}

@@ -60,8 +60,14 @@ If the nodes are started with --tls-shared-name NAME, one certificate created wi
 --host NAME serves all of them, regardless of its --id. The CA may come from another
 tool; its key can be in PKCS #8, PKCS #1 or SEC 1 format. A cluster that uses
 --secret-file needs no certificates.`,
-		Example: `  miwnode cert node --ca pki --id node-1 --host 10.0.0.5 --host node-1.example.org --out pki/node-1
+		Example: `  # once for the cluster
+  miwnode cert ca --out pki
+  miwnode keygen --out gossip.key
+
+  # for each node
+  miwnode cert node --ca pki --id node-1 --host 10.0.0.5 --host node-1.example.org --out pki/node-1
   miwnode start --id node-1 --bind 10.0.0.5:7400 --gossip-key-file gossip.key \
+    --bootstrap-expect 3 --join 10.0.0.5,10.0.0.6,10.0.0.7 \
     --tls-ca pki/node-1/ca.crt --tls-cert pki/node-1/node.crt --tls-key pki/node-1/node.key`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			for _, f := range []struct{ name, value string }{{"--ca", ca}, {"--id", id}, {"--out", out}} {

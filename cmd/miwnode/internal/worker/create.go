@@ -58,8 +58,8 @@ the command, the node sends SIGTERM. It kills the command and all its descendant
 before another node can run the worker.
 
 Exit code 0 means that the worker is done. Any other code is a failure, and the
-worker is retried up to ten times with increasing backoff. With --restart always, it
-runs again after every exit, without a limit.
+worker is retried with increasing backoff, without a limit. With --restart always, it
+runs again after every exit.
 
 With --stall-timeout, a run that reports no progress for that long fails, and the
 worker moves to another node. A command reports progress by touching the file in

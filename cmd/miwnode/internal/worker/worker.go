@@ -152,6 +152,18 @@ func lacksRemark(state, lacks string) string {
 }
 
 // pauseRemark describes the pause of a worker and how to end it.
+// settingsRemark says which of a declared worker's stored settings apply, unless all do.
+func settingsRemark(w wire.Worker) string {
+	const own = "a run has those that its replica declares, which may differ from the stored ones below"
+	switch {
+	case !w.Declared || slices.Contains(w.Overrides, "*"):
+		return ""
+	case len(w.Overrides) == 0:
+		return own
+	}
+	return own + ", except for " + strings.Join(w.Overrides, ", ")
+}
+
 func pauseRemark(w wire.Worker) string {
 	p := w.Pause
 	return fmt.Sprintf("paused%s%s; run miwnode resume %s to continue", describe.Expiry(p.At, p.ExpiresIn), describe.Attribution(p.Reason, p.By), w.WorkerID)
@@ -216,6 +228,7 @@ func showWorker(ctx context.Context, a *cli.App, c *admin.Client, w wire.Worker)
 	if w.Token != 0 {
 		add("token", w.Token)
 	}
+	add("settings", settingsRemark(w))
 	add("restart", w.Restart)
 	if w.StallTimeout != 0 {
 		add("stall timeout", time.Duration(w.StallTimeout))
