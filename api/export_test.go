@@ -17,7 +17,7 @@ func Routes() (all []string) {
 
 // LimitedServer returns the HTTP server of one listener of a Server.
 func LimitedServer(t *testing.T, n Node, opts ...Option) *http.Server {
-	return (&Server{log: noLogger, base: t.Context()}).server(newHandler(n, opts))
+	return (&Server{log: noLogger, base: t.Context()}).server(newHandler(n, append(opts, WithInsecure())))
 }
 
 // ServeInMemory runs server until the test ends, and returns a function that connects to it.

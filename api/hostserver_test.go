@@ -36,7 +36,7 @@ func inHostServer(t *testing.T, test func(*testing.T, *testAPI)) {
 				c := nodetest.New(t, nodetest.Config{Nodes: 1, Seed: 1})
 				c.WaitReady()
 				dial := api.ServeInMemory(t, &http.Server{
-					Handler:   api.Handler(spreadAtOnce{c.Node(0)}, api.WithArtifacts(store)),
+					Handler:   socketHandler(spreadAtOnce{c.Node(0)}, api.WithArtifacts(store)),
 					Protocols: protocols, ReadTimeout: time.Second, WriteTimeout: time.Second,
 				})
 				client := &http.Client{Transport: &http.Transport{DialContext: dial, Protocols: protocols}}

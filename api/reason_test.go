@@ -6,7 +6,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"

@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/miwnode/miwnode/api"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
 )
 

@@ -10,6 +10,8 @@ import (
 	"time"
 )
 
+// The tests of this file sleep in a bubble.
+
 // strandNextWait leaves the next acquire of p in the queue, as a node does that dies during it.
 func (p *process) strandNextWait() {
 	p.inject(when(first(1, "/acquire"), func(_ int, r *http.Request, serve func(*http.Request) *http.Response) (*http.Response, error) {

@@ -232,7 +232,7 @@ func TestSingleNodeCommands(t *testing.T) {
 	c := newCLI(t)
 	n := c.startNode("miw-data", "--bind", "127.0.0.1:0")
 	c = c.with() // commands find the socket in ./miw-data
-	c.run("status").ends(0).shows("role", "leader", "ready", "yes", "1 of 1 voters alive", "rollback    impossible: miwnode itself must be 0.8.0 or later")
+	c.run("status").ends(0).shows("role", "leader", "ready", "yes", "1 of 1 voters alive", "rollback    miwnode itself must be 0.8.0 or later")
 	c.run("members").ends(0).shows("NODE", "ADDRESS", "alive", "LAG", "RELEASE", strings.Trim(strings.Fields(c.run("version").out)[1], ","))
 	c.run("leases").ends(0).shows("No leases are held")
 	c.run("history").ends(0).shows("No history")
