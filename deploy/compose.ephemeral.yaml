@@ -12,6 +12,8 @@ services:
       MIW_AUTO_RECOVER: 60s
       MIW_SECRET: ${MIW_SECRET:?set it to the output of miwnode keygen}
       # MIW_SINGLETON: mailer=/usr/local/bin/mailer --queue main
+    # Each container gets an anonymous volume, which Compose keeps when it recreates the container.
+    volumes: [/data]
     deploy:
       replicas: 3
     restart: unless-stopped
