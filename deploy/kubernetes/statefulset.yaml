@@ -37,12 +37,13 @@ metadata:
   name: miwnode
 spec:
   replicas: 3
-  # A release that crashes within this time reaches only one pod.
+  # A rollout waits until each new pod has stayed ready for this long.
   minReadySeconds: 40
   serviceName: miwnode
   # With OrderedReady, the first pod would wait forever for a quorum.
   podManagementPolicy: Parallel
-  # Before Kubernetes 1.37, this also replaces a pod while another is down; see docs/kubernetes.md.
+  # Before Kubernetes 1.37, this also replaces a pod while another is down. From 1.37, it replaces every old
+  # pod that is not ready, so a broken release can reach them all. OnDelete does neither; see docs/kubernetes.md.
   # Without the partition, kubectl rollout status could report an undo as finished too early.
   updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   selector:

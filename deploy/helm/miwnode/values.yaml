@@ -80,10 +80,11 @@ livenessProbe:
   failureThreshold: 6
 startupProbe: {}
 
-# With OnDelete, Helm replaces no persistent pod; see docs/kubernetes.md.
+# With RollingUpdate, a broken release can reach every persistent pod. With OnDelete, Helm replaces none,
+# and you run rollout.sh; see docs/kubernetes.md.
 updateStrategy:
   type: RollingUpdate
-# A release that crashes within this time reaches only one pod.
+# A rollout waits until each new pod has stayed ready for this long.
 minReadySeconds: 40
 # Delays SIGTERM until proxies have stopped sending requests to the pod.
 lifecycle:
