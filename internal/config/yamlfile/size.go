@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/miwnode/miwnode/internal/base/lazyregexp"
 )
 
 // maxEntries bounds the memory for the tree of a file. An entry takes up to two nodes, or about 400 bytes,
@@ -35,8 +37,10 @@ func checkSize(text string) error {
 		return errTooManyEntries
 	}
 	// The parser copies the directive's prefix into every tag that uses it.
-	if strings.HasPrefix(text, "%TAG") || strings.Contains(text, "\n%TAG") || strings.Contains(text, "\r%TAG") {
+	if strings.Contains(text, "%TAG") && tagDirective().MatchString(text) {
 		return errors.New("has a %TAG directive, which is not supported: remove it")
 	}
 	return nil
 }
+
+var tagDirective = lazyregexp.New(`(?:^|[\n\r\x{85}\x{2028}\x{2029}])\x{FEFF}?%TAG[ \t]`)

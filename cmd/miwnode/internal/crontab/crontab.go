@@ -52,6 +52,7 @@ type parser struct {
 	line          int
 
 	env     []string            // shared with entries, so it is replaced on change
+	copied  int                 // the sum of the lengths of env at each assignment
 	options schedule.Definition // what the variables so far have set
 	unused  int                 // the line of an option that no entry follows yet, or 0
 	name    pendingName
@@ -59,13 +60,13 @@ type parser struct {
 }
 
 // Parse returns the valid entries of a text whose lines end with LF. It reports every invalid
-// line to errorf, and doubtful ones to notef. It stops once it has more than room entries.
+// line to errorf, and doubtful ones to notef. It stops once it has more than room entries, or too many assignments.
 func Parse(text string, room int, errorf, notef Reporter) []Entry {
 	p := parser{errorf: errorf, notef: notef}
 	for line := range strings.Lines(text) {
 		p.line++
 		p.parseLine(strings.TrimLeft(strings.TrimSuffix(line, "\n"), blanks))
-		if len(p.entries) > room {
+		if len(p.entries) > room || p.copied > maxCopies {
 			return p.entries
 		}
 	}
@@ -81,12 +82,12 @@ func (p *parser) parseLine(line string) {
 	case strings.TrimSpace(line) == "":
 	case strings.Contains(strings.TrimRight(line, "\r"), "\r"):
 		p.errorf(p.line, "the line contains a carriage return: save the file with one kind of line ending")
+	case len(line) > maxLine:
+		p.errorf(p.line, "the line is longer than %d KiB: shorten it, or move the command to a script", maxLine>>10)
 	case line[0] == '#':
 		p.comment(line[1:])
 	case strings.Contains(line, "\x00"):
 		p.errorf(p.line, "the line contains a NUL character, which no command can receive")
-	case len(line) > maxLine:
-		p.errorf(p.line, "the line is longer than %d KiB: move the command to a script", maxLine>>10)
 	default:
 		line = strings.TrimRight(line, "\r"+blanks)
 		if m := assignment().FindStringSubmatch(line); m != nil {

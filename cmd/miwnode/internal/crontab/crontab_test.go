@@ -288,3 +288,15 @@ func TestParse_AtMostOnce(t *testing.T) {
 		t.Errorf("the messages are %q", errs)
 	}
 }
+
+func TestParse_BoundsTheCopiesOfVariables(t *testing.T) {
+	var text strings.Builder
+	for i := range 5000 {
+		fmt.Fprintf(&text, "V%d=x\n@daily true\n", i%maxVariables)
+	}
+	var errs []string
+	Parse(text.String(), 10_000, func(_ int, format string, _ ...any) { errs = append(errs, format) }, func(int, string, ...any) {})
+	if len(errs) != 1 || !strings.Contains(errs[0], "too many assignments") {
+		t.Errorf("the errors are %q", errs)
+	}
+}

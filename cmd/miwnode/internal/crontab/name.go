@@ -53,7 +53,7 @@ func isTime(fields []string) bool {
 func (p *parser) takeName() (name string, ok bool) {
 	n := p.name
 	if p.name = (pendingName{}); n.line != 0 && n.disabled != 0 {
-		p.notef(p.line, "the entry gets the name %q from line %d: remove that name if it belongs to line %d, which is commented out", n.text, n.line, n.disabled)
+		p.notef(p.line, "the entry gets the name %.60q from line %d: remove that name if it belongs to line %d, which is commented out", n.text, n.line, n.disabled)
 	}
 	return n.text, n.line != 0
 }

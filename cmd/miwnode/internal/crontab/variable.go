@@ -25,8 +25,11 @@ var (
 // OptionPrefix begins the names of the options that cron does not have.
 const OptionPrefix = "MIW_CRON_"
 
-// maxVariables bounds the work for a file that alternates between variables and entries.
-const maxVariables = 1000
+// Each assignment copies the variables above it. These limits bound the time and the memory for that.
+const (
+	maxVariables = 1000
+	maxCopies    = 2_000_000
+)
 
 // variable handles NAME=VALUE. The value is not expanded.
 func (p *parser) variable(name, value string) {
@@ -61,6 +64,10 @@ func (p *parser) variable(name, value string) {
 		if value != "" {
 			p.notef(p.line, "MAILTO has no effect: the output of commands goes to the node's log")
 		}
+	}
+	if p.copied += len(p.env); p.copied > maxCopies {
+		p.errorf(p.line, "the crontab has too many assignments for its %d variables: split it into several files", len(p.env))
+		return
 	}
 	others := slices.DeleteFunc(slices.Clone(p.env), func(v string) bool { return strings.HasPrefix(v, name+"=") })
 	if len(others) == maxVariables {
