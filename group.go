@@ -193,7 +193,8 @@ func (g *Group) set(n int, at func(i int) Workload) error {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if repeated := g.failed != nil && !g.failed.dependsOnState() && g.failed.equal(n, at); !repeated {
+	failsAgain := g.failed != nil && !g.failed.dependsOnState() && g.failed.equal(n, at)
+	if !failsAgain {
 		if g.failed = nil; !g.applied.equal(n, at) {
 			workloads := make([]Workload, n)
 			for i := range workloads {

@@ -32,6 +32,8 @@ type Group struct {
 	named        atomic.Bool        // it routes by the names of the keys
 	receivesIDs  atomic.Bool        // it is hashed, or has served an ID that another replica has mapped; set while mu is held
 
+	firstHash, firstReceived sync.Once
+
 	mu       sync.Mutex
 	own      *Keys
 	wanted   *change          // the last that SetKeys has accepted
@@ -77,14 +79,14 @@ func (g *Group) ShardKey(id string) string {
 	return g.agreement.Load().own.For(id)
 }
 
-// MarkHashed records that the program maps IDs to the keys.
-func (g *Group) MarkHashed() { g.mark(&g.hashed) }
+// MarkHashed records that the program maps IDs to the keys. When any call returns, the agreement reflects that.
+func (g *Group) MarkHashed() { g.firstHash.Do(func() { g.mark(&g.hashed) }) }
+
+// markReceivesIDs is like MarkHashed, for an ID that another replica has mapped.
+func (g *Group) markReceivesIDs() { g.firstReceived.Do(func() { g.mark(&g.receivesIDs) }) }
 
 // mark sets hashed or receivesIDs. The first implies the second.
 func (g *Group) mark(flag *atomic.Bool) {
-	if flag.Load() {
-		return
-	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	flag.Store(true)
@@ -208,8 +210,7 @@ func (g *Group) advance() {
 
 // update advances the declarations, and recomputes the agreement. g.mu must be held.
 func (g *Group) update() {
-	v := g.r.c.View()
-	resharded := g.admit(v)
+	resharded := g.admit(g.r.c.View())
 	g.advance()
 	leaving := len(g.declared.leaseKeys) == 0 && g.serving+g.retiring > 0
 	if len(g.former) > 0 && !leaving && g.accepted() {

@@ -105,7 +105,7 @@ func (r *Router) identify(c *choice, earlier mapping, req *http.Request) (mappin
 	}
 	// A middleware may pass the key on. But if this replica routes by name, the same key is a coincidence.
 	if earlier.HasID && earlier.Key == name && !g.onlyNamed() {
-		g.mark(&g.receivesIDs)
+		g.markReceivesIDs()
 		m = earlier
 	}
 	return m, g.agreement.Load()
