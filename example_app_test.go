@@ -274,7 +274,7 @@ func ExampleApp_Acquire() {
 
 // Any replica accepts the request, and the owner of the room's shard serves it. With several
 // replicas, set MIW_SERVICE_URL to the address of the HTTP server.
-func ExampleGroup_Route() {
+func ExampleGroup_ByHash() {
 	app, cleanup := newExampleApp()
 	defer cleanup()
 
