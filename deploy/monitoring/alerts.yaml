@@ -210,6 +210,15 @@ groups:
           summary: A run of schedule {{ $labels.schedule }} in {{ $labels.job }} failed or was lost.
           runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeschedulefailed
 
+      # An override is deliberate at first, and forgotten later.
+      - alert: MiwnodeWorkerOverridden
+        expr: job_kind:miw_attention:max{kind="overridden"} > 0
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: Cluster {{ $labels.job }} has {{ $value }} workers whose reloaded settings differ from the declared ones; see miwnode status.
+          runbook_url: https://github.com/miwnode/miwnode/blob/main/docs/monitoring.md#miwnodeworkeroverridden
+
       - alert: MiwnodeClockWrong
         expr: abs(miw_clock_offset_seconds) > 1
         for: 5m

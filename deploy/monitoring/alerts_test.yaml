@@ -358,6 +358,18 @@ tests:
           - {labels: '{alertname="MiwnodeStateDisplaced", severity="warning", job="a", kind="displaced"}', value: 1}
       - {eval_time: 16m, expr: *firing, exp_samples: []}
 
+  - name: a reloaded setting stays for a day
+    interval: 1m
+    input_series:
+      - {series: 'miw_ready{job="a", instance="1"}', values: 1x1500}
+      - {series: 'miw_attention{job="a", instance="1", kind="overridden"}', values: 1x1500}
+    promql_expr_test:
+      - {eval_time: 23h, expr: *firing, exp_samples: []}
+      - eval_time: 24h10m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MiwnodeWorkerOverridden", severity="warning", job="a", kind="overridden"}', value: 1}
+
   - name: work fails every four minutes
     interval: 1m
     input_series:
