@@ -9,7 +9,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/stateversion"
 )
 
-// This file tells the scheduled runs that a deploy interrupts from the other lost runs.
+// This file marks the lost runs of a schedule that a drain or shutdown has interrupted.
 
 // detailInterrupted is stored in the replicated state: do not reword it.
 const detailInterrupted = "interrupted by a drain or shutdown"

@@ -84,11 +84,13 @@ func (g *Group) admit(v *fsm.View) (resharded error) {
 	} else if g.admitted == notAdmitted {
 		g.admitted = v.LastToken() + 1
 	}
-	if withhold != g.withheld {
-		if g.withheld, g.queued = withhold, g.wanted; withhold {
-			g.queued = g.leave
-		}
+	switch {
+	case withhold && !g.withheld:
+		g.queued = g.leave
+	case !withhold && g.withheld:
+		g.queued = g.wanted
 	}
+	g.withheld = withhold
 	return resharded
 }
 
@@ -120,7 +122,7 @@ func (g *Group) record(ctx context.Context, a *agreement) {
 	switch recorded := recordedKeys(v, g.name); {
 	case recorded == a.own.name || len(a.own.leaseKeys) == 0:
 	case g.onlyNamed():
-		// State is now kept by name, so a rollback to hashing has no shards to keep to.
+		// The keys may now change freely. Erase the record, so that it does not refuse a rollback to ByHash.
 		if recorded != "" {
 			g.submit(ctx, recordKey(g.name), "")
 		}

@@ -142,7 +142,7 @@ func (r *Router) choose(c *choice, from *hop, w http.ResponseWriter, req *http.R
 		from.mapping = m
 		err := a.check(m)
 		switch {
-		case a.resharded != nil: // no deploy ends that within the timeout
+		case a.resharded != nil: // only an operator can end that, so waiting is useless
 			from.wait = 0
 		case err != nil:
 		case c.group != nil || !a.moved(m): // only an earlier mapping can be out of date

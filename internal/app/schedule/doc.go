@@ -6,7 +6,8 @@
 // Each schedule is a workload of the group fsm.SchedulesGroup. The holder of its lease waits
 // for the next due time, claims it in the replicated log, calls the function and records the
 // outcome. The state machine keeps a cursor per schedule that never moves back, so no due time
-// is started twice, except by a retry or at an operator's request. A schedule that is not due writes nothing.
+// is started twice, except after a drain has interrupted its run, by a retry, or at an operator's request.
+// A schedule that is not due writes nothing.
 //
 // # Accounting
 //

@@ -29,7 +29,7 @@ func isUTC(zone *time.Location) bool {
 	return now == 0 && later == 0
 }
 
-// hostZone returns the name of the local time zone, or a placeholder if the host does not record it.
+// hostZone returns the name of the local time zone, or "AREA/CITY" if the host does not record it.
 func hostZone() string {
 	name := time.Local.String() // the value of TZ, if that is set
 	if name == "Local" {
