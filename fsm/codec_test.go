@@ -98,6 +98,8 @@ func laterFields() map[string]fsm.Op {
 		"create_worker_stall":    &fsm.CreateWorker{WorkerId: workerID("a"), Name: "a", Runtime: "exec", Source: "/bin/a", StallTimeoutMs: 2000},
 		"init_cluster_floor":     &fsm.InitCluster{ClusterId: "c1", Version: 5, TokenFloor: clockFloor},
 		"record_job_failure":     &fsm.RecordJob{Key: "j", Token: 1<<40 + 1, Outcome: "failed", Failure: jobFailure()},
+		"report_loads_unknown":   &fsm.ReportLoads{Group: "g", SessionId: "s1", Loads: []*fsm.LoadReport{{Workload: "a", Token: 1, Unknown: true}}},
+		"open_session_panicked":  &fsm.OpenSession{SessionId: "s1", TtlMs: 10_000, NodeId: "n1", Boot: 2, Nonce: "x", PanickedKey: "g/a"},
 		"record_job_interrupted": &fsm.RecordJob{Key: "schedules/report", Token: 1<<40 + 1, Interrupted: true},
 		"record_job_retry":       &fsm.RecordJob{Key: "schedules/report", Token: 1<<40 + 1, Outcome: "failed", RetryAfterMs: 10_000},
 		"trigger_schedule_due":   &fsm.TriggerSchedule{Name: "report", Due: 1_700_000_000},

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"slices"
 	"sync"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -198,7 +199,12 @@ func Needs(op Op) uint32 {
 		return stateversion.Checkpoints
 	case *PauseSingleton:
 		return stateversion.SingletonPause
-	case *ReportLoads, *ForgetLoads:
+	case *ReportLoads:
+		if slices.ContainsFunc(op.GetLoads(), (*LoadReport).GetUnknown) {
+			return stateversion.LoadExpiry
+		}
+		return stateversion.Loads
+	case *ForgetLoads:
 		return stateversion.Loads
 	case *ResumeSuspects:
 		return stateversion.CrashHolds
@@ -220,6 +226,9 @@ func Needs(op Op) uint32 {
 		}
 		return stateversion.Groups
 	case *OpenSession:
+		if op.PanickedKey != "" {
+			return stateversion.CrashEvidence
+		}
 		if len(op.Marks) > 0 {
 			return stateversion.SessionMarks
 		}

@@ -39,10 +39,11 @@ type CrashSearch struct {
 
 	workloads  []uint64 // hashes of the suspects' lease keys, sorted
 	singletons []uint64
-	soleDeaths int // deaths with one suspect, each on another node than the one before
-	refuted    int // earlier searches in this series of deaths
+	named      []uint64 // hashes of the workloads that evidence has named, oldest first
+	soleDeaths int      // deaths with one suspect, each on another node than the one before
+	refuted    int      // earlier searches in this series of deaths
 	appVersion string
-	overlapped bool          // a node has died while the one before was still down
+	overlapped bool          // a node has died while the one before was still down; only in state version 16
 	holds      bool          // Culprit is paused
 	waits      bool          // the suspects are not granted until the leader has checked the voters
 	deadline   time.Duration // the end of the hold, of the wait or else of the search, on cluster.elapsed
@@ -62,13 +63,13 @@ func (c *CrashSearch) TimeLeft(v *View) time.Duration { return c.deadline - v.cl
 
 // Workload returns the position of a workload among those that are suspects.
 func (c *CrashSearch) Workload(leaseKey string) (position int, suspect bool) {
-	return slices.BinarySearch(c.workloads, suspectHash(leaseKey))
+	return slices.BinarySearch(c.workloads, textHash(leaseKey))
 }
 
 // Suspects reports whether the workload or singleton with the given lease key is a suspect.
 func (c *CrashSearch) Suspects(leaseKey string) bool {
 	_, workload := c.Workload(leaseKey)
-	_, singleton := slices.BinarySearch(c.singletons, suspectHash(leaseKey))
+	_, singleton := slices.BinarySearch(c.singletons, textHash(leaseKey))
 	return workload || singleton
 }
 
@@ -84,9 +85,9 @@ func (w *Workload) CrashHold() *Mark {
 
 func (m *Mark) isCrashHold() bool { return m != nil && m.By == ByCrashHold }
 
-func suspectHash(leaseKey string) uint64 {
+func textHash(text string) uint64 {
 	h := fnv.New64a()
-	h.Write([]byte(leaseKey))
+	h.Write([]byte(text))
 	return h.Sum64()
 }
 
@@ -94,6 +95,7 @@ func suspectHash(leaseKey string) uint64 {
 func (c *CrashSearch) after(nodeID string, running []*Lease) *CrashSearch {
 	next := &CrashSearch{}
 	if c != nil {
+		next.named = c.named
 		suspects := slices.DeleteFunc(slices.Clone(running), func(l *Lease) bool { return !c.Suspects(l.Key) })
 		if len(suspects) == 0 {
 			next.refuted = c.refuted + 1
@@ -108,9 +110,9 @@ func (c *CrashSearch) after(nodeID string, running []*Lease) *CrashSearch {
 	}
 	for _, l := range running {
 		if l.Group != "" {
-			next.workloads = append(next.workloads, suspectHash(l.Key))
+			next.workloads = append(next.workloads, textHash(l.Key))
 		} else {
-			next.singletons = append(next.singletons, suspectHash(l.Key))
+			next.singletons = append(next.singletons, textHash(l.Key))
 		}
 	}
 	slices.Sort(next.workloads)
@@ -139,17 +141,20 @@ func (s *State) noteDeath(sess *Session, reason EndReason) (confirmed bool) {
 	c := s.cluster.search
 	awaitsRetry := c.Waits() && c.Culprit != ""
 	if g, _ := s.heldCulprit(); g != nil || awaitsRetry {
+		if s.usesEvidence() && sess.holds(c.Culprit) { // evidence has been faster than the news of this death
+			return false
+		}
 		// The suspect is kept. A new search after every unrelated crash would cost many more deaths.
 		s.endHold("a node died without it")
 		return false
 	}
-	next := c.after(sess.NodeID, s.runningWork(sess))
+	running := s.runningWork(sess, reason)
+	next := c.after(sess.NodeID, running)
 	next.Revision, next.appVersion, next.deadline = s.cluster.revision, sess.label("version"), s.cluster.elapsed+searchMemory
-	if followsAnotherNode := next.Deaths > 1 && c.NodeID != sess.NodeID; followsAnotherNode && s.wasDownAtDeath(c.NodeID, sess, reason) {
-		next.overlapped = true
-	}
-	if next.overlapped && len(next.workloads) > 0 {
-		next.beginWait(s.cluster.elapsed)
+	if s.usesEvidence() {
+		s.weighDeath(c, next, running)
+	} else {
+		s.waitAfterOverlap(c, next, sess, reason)
 	}
 	s.setSearch(next)
 	return next.Culprit != ""
@@ -157,7 +162,7 @@ func (s *State) noteDeath(sess *Session, reason EndReason) (confirmed bool) {
 
 // runningWork returns the leases of the work that may have killed a session's process. If runs had
 // stalled, the process has exited because of those.
-func (s *State) runningWork(sess *Session) []*Lease {
+func (s *State) runningWork(sess *Session, reason EndReason) []*Lease {
 	if sess.leases == nil {
 		return nil
 	}
@@ -166,9 +171,9 @@ func (s *State) runningWork(sess *Session) []*Lease {
 		_, hasRun := s.openRuns.Get(l.Key)
 		switch {
 		case !l.isWork() || l.Group == SchedulesGroup && !hasRun:
-		case l.Stuck != nil && s.isStall(l.Stuck.Detail):
+		case s.hasStalled(l):
 			stalled = append(stalled, l)
-		default:
+		case !s.grantedAfterDeath(l, sess, reason):
 			running = append(running, l)
 		}
 	}
@@ -284,7 +289,7 @@ func (c *CrashSearch) record() *fsmpb.CrashSearchRecord {
 		Workloads: c.workloads, Singletons: c.singletons, Culprit: c.Culprit,
 		Deaths: uint32(c.Deaths), SoleDeaths: uint32(c.soleDeaths), Refuted: uint32(c.refuted),
 		NodeId: c.NodeID, AppVersion: c.appVersion, Revision: c.Revision, DeadlineNs: int64(c.deadline), Holds: c.holds,
-		Overlapped: c.overlapped, Waits: c.waits,
+		Overlapped: c.overlapped, Waits: c.waits, Named: c.named,
 	}
 }
 
@@ -296,6 +301,6 @@ func searchOf(r *fsmpb.CrashSearchRecord) *CrashSearch {
 		workloads: r.Workloads, singletons: r.Singletons, Culprit: r.Culprit,
 		Deaths: int(r.Deaths), soleDeaths: int(r.SoleDeaths), refuted: int(r.Refuted),
 		NodeID: r.NodeId, appVersion: r.AppVersion, Revision: r.Revision, deadline: time.Duration(r.DeadlineNs), holds: r.Holds,
-		overlapped: r.Overlapped, waits: r.Waits,
+		overlapped: r.Overlapped, waits: r.Waits, named: r.Named,
 	}
 }

@@ -2,8 +2,8 @@ package fsm
 
 import "time"
 
-// This file keeps the suspects of a crash search from killing a voter that the quorum needs. See
-// "Crash holds" in DESIGN.md.
+// This file keeps a culprit whose hold has ended from killing a voter that the quorum needs. In state
+// version 16, all suspects could wait. See "Crash holds" in DESIGN.md.
 
 const (
 	// maxWait exceeds the five minutes that Kubernetes may wait before it restarts a container.
@@ -33,6 +33,17 @@ func (c *CrashSearch) WaitLimit() time.Duration {
 // beginWait modifies c, which must be a copy.
 func (c *CrashSearch) beginWait(elapsed time.Duration) {
 	c.holds, c.waits, c.deadline = false, true, elapsed+c.WaitLimit()
+}
+
+// waitAfterOverlap applies a rule of state version 16 to the search that follows c: once two nodes have been
+// down together, each death begins a wait.
+func (s *State) waitAfterOverlap(c, next *CrashSearch, dead *Session, reason EndReason) {
+	if followsAnotherNode := next.Deaths > 1 && c.NodeID != dead.NodeID; followsAnotherNode && s.wasDownAtDeath(c.NodeID, dead, reason) {
+		next.overlapped = true
+	}
+	if next.overlapped && len(next.workloads) > 0 {
+		next.beginWait(s.cluster.elapsed)
+	}
 }
 
 // wasDownAtDeath reports whether a node may have been down when the process of an ending session died.

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/miwnode/miwnode/internal/base/stateversion"
@@ -14,6 +15,13 @@ type Failure struct {
 	Error      string // message of the last failure
 	Revision   uint64
 	At         int64 // Unix nanoseconds
+
+	appVersion uint64 // hash of that instance's label "version"; 0 if it is unknown
+}
+
+// OtherVersion reports whether an instance is known to run another version of the application than the one that failed.
+func (f *Failure) OtherVersion(instance *Session) bool {
+	return f.appVersion != 0 && f.appVersion != textHash(instance.label("version"))
 }
 
 // LastOwner is the owner of a workload before the current grant, or before it became free. It
@@ -96,6 +104,9 @@ func (s *State) recordFailure(g *group, workload, instanceID, message string) {
 		count += next.failure.Count
 	}
 	next.failure = &Failure{InstanceID: instanceID, Count: count, Error: message, Revision: s.cluster.revision, At: s.stamp}
+	if sess := cmp.Or(s.instance(instanceID), s.ending); sess != nil && s.cluster.version >= stateversion.FailureVersion {
+		next.failure.appVersion = textHash(sess.label("version"))
+	}
 	s.setState(g, next)
 }
 

@@ -1,5 +1,7 @@
 package fsm
 
+import "slices"
+
 // MaxLoad is the highest rate that a workload can report. It keeps sums and squares of loads finite.
 const MaxLoad = 1e100
 
@@ -32,6 +34,9 @@ func checkReportLoads(op *ReportLoads) error {
 		if !(l.Rate >= 0 && l.Rate <= MaxLoad) {
 			return invalid("rate", "must be between 0 and %g", MaxLoad)
 		}
+		if l.Unknown && (l.Rate != 0 || l.BurstyFor != 0) {
+			return invalid("rate", "must not be set if the load is unknown")
+		}
 	}
 	return first(checkGroupName(op.Group), checkID("session_id", op.SessionId))
 }
@@ -50,7 +55,8 @@ func (s *State) reportLoads(op *ReportLoads) error {
 		return Errorf(CodeWrongState, "instance %s is not a member of the group", sess.InstanceID)
 	}
 	g = s.mutableGroup(g)
-	if !m.Reports {
+	measures := len(op.Loads) == 0 || slices.ContainsFunc(op.Loads, func(r *LoadReport) bool { return !r.Unknown })
+	if measures && !m.Reports {
 		next := *m
 		next.Reports = true
 		g.members.Set(joinOrder(sess.Opening), &next)
@@ -60,7 +66,7 @@ func (s *State) reportLoads(op *ReportLoads) error {
 		current := held && l.Group == g.Name && l.Token == r.Token && l.SessionID == sess.ID
 		if current && s.tracksWorkload(g, r.Workload) && s.hasStateRoom(g) {
 			next := g.stateOf(r.Workload)
-			next.load = Load{Rate: r.Rate, BurstyFor: r.BurstyFor, Measured: true}
+			next.load = Load{Rate: r.Rate, BurstyFor: r.BurstyFor, Measured: !r.Unknown}
 			s.setState(g, next)
 			g.LoadsRevision = s.cluster.revision
 		}

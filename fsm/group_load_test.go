@@ -72,6 +72,33 @@ func TestLoads_AreForgottenOnlyWithoutAReporter(t *testing.T) {
 	reload(t, l.state)
 }
 
+func TestLoads_AnOwnerCanDeleteOne(t *testing.T) {
+	l := loadsLog(t)
+	l.done(&fsm.SetVersion{Version: 17})
+	l.done(&fsm.Release{Key: "g/w1", SessionId: "a", Token: l.workload("w1").Lease.Token})
+	l.done(&fsm.LeaveGroup{Group: "g", SessionId: "a"})
+	l.done(&fsm.MoveWorkload{Group: "g", Workload: "w1", ToInstance: "i-b"})
+	l.done(&fsm.ReportLoads{Group: "g", SessionId: "b", Loads: []*fsm.LoadReport{{Workload: "w1", Token: l.workload("w1").Lease.Token, Unknown: true}}})
+	l.state = reload(t, l.state)
+	if got := l.workload("w1").Load; got != (fsm.Load{}) || l.group().HasReporter() {
+		t.Errorf("the load is %+v, or its deletion counts as a measurement", got)
+	}
+}
+
+func TestLoads_PlannersCheckpointEndsWithTheGroup(t *testing.T) {
+	l := newTestLog(t)
+	l.done(&fsm.SetVersion{Version: 17})
+	l.put("w1")
+	l.member("a")
+	token := l.planner("a")
+	l.done(&fsm.PutCheckpoint{Key: fsm.PlannerKey("g"), Token: token, Sequence: 1, Value: []byte("{}")})
+	l.done(&fsm.CloseSession{SessionId: "a", Reason: fsm.CloseClosed})
+	l.done(&fsm.DeleteGroup{Group: "g"})
+	if c, ok := reload(t, l.state).View().Checkpoint(fsm.PlannerKey("g")); ok {
+		t.Errorf("%+v remains", c)
+	}
+}
+
 func TestLimits_ReportLoads(t *testing.T) {
 	report := func(loads ...*fsm.LoadReport) fsm.Op {
 		return &fsm.ReportLoads{Group: "g", SessionId: "a", Loads: loads}
@@ -89,6 +116,9 @@ func TestLimits_ReportLoads(t *testing.T) {
 		{16, report(&fsm.LoadReport{Workload: "w", Token: 1, Rate: math.NaN()}), "rate must be between"},
 		{16, report(&fsm.LoadReport{Workload: "w", Token: 1, Rate: math.Inf(1)}), "rate must be between"},
 		{16, report(&fsm.LoadReport{Workload: "w"}), "token must not be 0"},
+		{17, report(&fsm.LoadReport{Workload: "w", Token: 1, Unknown: true}), ""},
+		{16, report(&fsm.LoadReport{Workload: "w", Token: 1, Unknown: true}), "the command needs 17"},
+		{17, report(&fsm.LoadReport{Workload: "w", Token: 1, Unknown: true, Rate: 1}), "rate must not be set"},
 		{16, report(nil), "workload must not be empty"},
 		{16, report(make([]*fsm.LoadReport, fsm.MaxWorkloads+1)...), "at most 10000"},
 	} {

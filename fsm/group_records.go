@@ -132,7 +132,7 @@ func (st *workloadState) record() *fsmpb.WorkloadRecord {
 		r.Pin, r.PinInstanceId, r.PinNodeId = st.pin.Mark.record(), st.pin.InstanceID, st.pin.NodeID
 	}
 	if f := st.failure; f != nil {
-		r.Failure = &fsmpb.FailureRecord{InstanceId: f.InstanceID, Count: uint32(f.Count), Error: f.Error, Revision: f.Revision, At: f.At}
+		r.Failure = &fsmpb.FailureRecord{InstanceId: f.InstanceID, Count: uint32(f.Count), Error: f.Error, Revision: f.Revision, At: f.At, AppVersion: f.appVersion}
 	}
 	if o := st.last; o != nil {
 		r.Last = &fsmpb.LastOwnerRecord{
@@ -152,7 +152,7 @@ func (l *loader) stateOf(r *fsmpb.WorkloadRecord) *workloadState {
 		st.pin = &Pin{Mark: *markOf(r.Pin), InstanceID: r.PinInstanceId, NodeID: r.PinNodeId}
 	}
 	if f := r.Failure; f != nil {
-		st.failure = &Failure{InstanceID: f.InstanceId, Count: int(f.Count), Error: f.Error, Revision: f.Revision, At: f.At}
+		st.failure = &Failure{InstanceID: f.InstanceId, Count: int(f.Count), Error: f.Error, Revision: f.Revision, At: f.At, appVersion: f.AppVersion}
 	}
 	if o := r.Last; o != nil {
 		st.last = &LastOwner{

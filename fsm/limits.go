@@ -192,6 +192,9 @@ func checkOpenSession(op *OpenSession) error {
 	if op.NodeId == "" && (op.Boot != 0 || op.Nonce != "" || op.RestartProved) {
 		return invalid("node_id", "is required if boot, nonce or restart_proved is set")
 	}
+	if op.NodeId == "" && op.PanickedKey != "" {
+		return invalid("panicked_key", "is allowed only in a node's own session")
+	}
 	if op.NodeId != "" && op.ViaNodeId != "" {
 		return invalid("via_node_id", "is allowed only in a client's session")
 	}
@@ -206,6 +209,7 @@ func checkOpenSession(op *OpenSession) error {
 		checkText("nonce", op.Nonce, 0, MaxIDBytes),
 		checkText("instance_id", op.InstanceId, 0, MaxIDBytes),
 		checkText("zone", op.Zone, 0, MaxIDBytes),
+		checkText("panicked_key", op.PanickedKey, 0, MaxKeyBytes),
 		checkText("via_node_id", op.ViaNodeId, 0, MaxIDBytes))
 }
 

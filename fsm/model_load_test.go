@@ -17,10 +17,12 @@ func (t *model) reportLoads(op *fsm.ReportLoads) *modelResult {
 	if g.reports == nil {
 		g.reports = map[string]bool{}
 	}
-	g.reports[op.SessionId] = true
+	if len(op.Loads) == 0 || !op.Loads[0].Unknown { // the generator sends at most one load
+		g.reports[op.SessionId] = true
+	}
 	for _, r := range op.Loads {
 		if l := t.leases[fsm.WorkloadKey(g.name, r.Workload)]; l != nil && l.group == g.name && l.token == r.Token && l.session == op.SessionId {
-			g.note(r.Workload).load, g.measured = fsm.Load{Rate: r.Rate, BurstyFor: r.BurstyFor, Measured: true}, true
+			g.note(r.Workload).load, g.measured = fsm.Load{Rate: r.Rate, BurstyFor: r.BurstyFor, Measured: !r.Unknown}, true
 		}
 	}
 	return modelDone

@@ -75,6 +75,9 @@ func (g *generator) groupOp() fsm.Op {
 		if g.r.IntN(4) == 0 {
 			return &fsm.ForgetLoads{Group: name}
 		}
+		if t.version >= 17 && t.index%5 == 0 {
+			return &fsm.ReportLoads{Group: name, SessionId: s, Loads: []*fsm.LoadReport{{Workload: workload, Token: token, Unknown: true}}}
+		}
 		return &fsm.ReportLoads{Group: name, SessionId: s, Loads: []*fsm.LoadReport{{Workload: workload, Token: token, Rate: float64(t.index % 7), BurstyFor: uint32(t.index % 2)}}}
 	}
 	if t.version >= 16 && g.r.IntN(10) == 0 {

@@ -44,6 +44,9 @@ func newGenerator(seed uint64) *generator {
 	switch {
 	case seed >= spreadSeeds:
 		g.spread, g.groups, g.workers, g.model.version = true, seed%4 == 1, false, 16-uint32(seed%3/2)
+		if g.groups && seed%8 == 1 {
+			g.model.version = 17
+		}
 	case g.groups && seed%3 == 0:
 		g.model.version = 15 - uint32(seed/12%2)
 	case g.workers:
@@ -153,6 +156,9 @@ func (g *generator) op() fsm.Op {
 			open.NodeId, open.InstanceId = "n"+fmt.Sprint(1+s[0]-'a'), fmt.Sprint(s, "-", boot)
 		} else if g.model.version >= 4 && boot%3 == 0 {
 			open.Marks = []*fsm.MarkInstance{{InstanceId: open.InstanceId, Mark: fsm.MarkCordon}}
+		}
+		if g.model.version >= 17 && g.groups && boot%2 == 0 {
+			open.PanickedKey = pick(g, modelGroupKeys)
 		}
 		return open
 	case 3:

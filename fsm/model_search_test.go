@@ -1,6 +1,7 @@
 package fsm_test
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -11,12 +12,12 @@ import (
 // This file is the reference model of the search for a workload that kills its process.
 
 type modelSearch struct {
-	suspects, workloads   []string
-	deaths, sole, refuted int
-	node, culprit         string
-	holds, waits, overlap bool
-	revision              uint64
-	deadline              int64
+	suspects, workloads, named []string
+	deaths, sole, refuted      int
+	node, culprit              string
+	holds, waits, overlap      bool
+	revision                   uint64
+	deadline                   int64
 }
 
 func (t *model) noteDeath(s *modelSession, reason string) (counted bool) {
@@ -26,13 +27,16 @@ func (t *model) noteDeath(s *modelSession, reason string) (counted bool) {
 	}
 	if c != nil {
 		if g, workload := t.culprit(); g != nil && g.note(workload).paused != 0 && g.note(workload).held || c.waits && c.culprit != "" {
-			t.endHold()
+			if l := t.leases[c.culprit]; t.version < 17 || l == nil || l.session != s.open.SessionId {
+				t.endHold()
+			}
 			return false
 		}
 	}
 	var running []string
 	for key, l := range t.leases {
-		if l.session == s.open.SessionId && l.isWork() {
+		neverStarted := t.version >= 17 && reason == "expired" && t.stamp-l.at < s.open.TtlMs*750_000
+		if l.session == s.open.SessionId && l.isWork() && !neverStarted {
 			running = append(running, key)
 		}
 	}
@@ -44,7 +48,7 @@ func (t *model) noteDeath(s *modelSession, reason string) (counted bool) {
 		next.waits = false
 		next.suspects = slices.DeleteFunc(slices.Clone(running), func(key string) bool { return !slices.Contains(c.suspects, key) })
 		if len(next.suspects) == 0 {
-			next = modelSearch{suspects: running, refuted: c.refuted + 1}
+			next = modelSearch{suspects: running, refuted: c.refuted + 1, named: c.named}
 		}
 	}
 	if next.refuted == 3 {
@@ -56,6 +60,18 @@ func (t *model) noteDeath(s *modelSession, reason string) (counted bool) {
 	if next.sole >= 3+next.refuted && t.leases[next.suspects[0]].group != "" {
 		next.culprit = next.suspects[0]
 	}
+	if t.version >= 17 {
+		next.overlap, next.culprit = false, ""
+		if len(next.suspects) == 1 && t.leases[next.suspects[0]].group != "" {
+			name, workload, _ := strings.Cut(next.suspects[0], "/")
+			enough := next.deaths >= 4 && next.sole >= 3+next.refuted || next.deaths >= 8 && next.sole >= 2+next.refuted
+			if c != nil && c.culprit == next.suspects[0] {
+				next.culprit, next.sole = c.culprit, c.sole+1
+			} else if enough && t.groups[name].note(workload).pin == "" { // the generator uses no assigner that forbids pins
+				next.culprit, next.sole, next.refuted = next.suspects[0], 3, 0
+			}
+		}
+	}
 	next.deaths, next.node, next.deadline = next.deaths+1, s.open.NodeId, t.elapsed+int64(10*time.Minute)
 	next.revision = t.index
 	t.search = &next
@@ -64,6 +80,26 @@ func (t *model) noteDeath(s *modelSession, reason string) (counted bool) {
 		t.beginWait()
 	}
 	return true
+}
+
+func (t *model) notePanic(op *fsm.OpenSession) {
+	c, key := cmp.Or(t.search, &modelSearch{}), op.PanickedKey
+	if c.culprit == key || c.holds || c.waits && c.culprit != "" {
+		return
+	}
+	next := &modelSearch{suspects: []string{key}, deaths: 1, node: op.NodeId, revision: t.index, named: c.named, deadline: t.elapsed + int64(10*time.Minute)}
+	if slices.Contains(c.suspects, key) {
+		next.deaths, next.node, next.revision = c.deaths, c.node, c.revision
+	}
+	t.search = next
+	if name, workload, _ := strings.Cut(key, "/"); t.groups[name] == nil || !t.keeps(t.groups[name], workload) {
+		return
+	}
+	next.workloads, next.named = next.suspects, append(slices.Clone(c.named), key)
+	if slices.Contains(c.named, key) {
+		next.culprit, next.deaths, next.sole = key, max(next.deaths, 2), 3
+		t.hold()
+	}
 }
 
 // upFor reports whether the newest boot of a node has had a session for at least d.

@@ -58,6 +58,9 @@ func (t *model) open(op *fsm.OpenSession) *modelResult {
 	for _, m := range op.Marks {
 		t.mark(m)
 	}
+	if op.PanickedKey != "" {
+		t.notePanic(op)
+	}
 	return &modelResult{session: op.SessionId}
 }
 

@@ -100,7 +100,7 @@ func TestSnapshot_Golden(t *testing.T) {
 		if strings.Contains(file, "retry") || strings.Contains(file, "zone") || strings.Contains(file, "interrupted") {
 			want = 5 // it continues the log of version 8
 		}
-		if n, ok := map[string]int{"v16_loads.golden": 3, "v16_hold.golden": 0, "v16_patch.golden": 0, "v16_suspects.golden": 0, "v16_wait.golden": 0, "v17_overrides.golden": 0}[filepath.Base(file)]; ok {
+		if n, ok := map[string]int{"v16_loads.golden": 3, "v16_hold.golden": 0, "v16_patch.golden": 0, "v16_suspects.golden": 0, "v16_wait.golden": 0, "v17_overrides.golden": 0, "v17_evidence.golden": 0}[filepath.Base(file)]; ok {
 			want = n // it has a log of its own
 		}
 		if s.View().LeaseCount() != want {
@@ -129,13 +129,14 @@ func TestSnapshot_EveryField(t *testing.T) {
 	data := snapshotBytes(t, l.state.View())
 	set := map[protoreflect.FullName]bool{}
 	all := map[protoreflect.FullName]bool{}
-	for _, data := range [][]byte{data, snapshotBytes(t, richLog(t).state.View()), snapshotBytes(t, richGroupLog(t).state.View()), snapshotBytes(t, richWorkerLog(t).state.View()), snapshotBytes(t, recoveredLog(t).state.View()), snapshotBytes(t, jobFailureLog(t).state.View()), snapshotBytes(t, runTimesLog(t).state.View()), snapshotBytes(t, schedulesLog(t).state.View()), snapshotBytes(t, rivalsLog(t).state.View()), snapshotBytes(t, sharesLog(t).state.View()), snapshotBytes(t, checkpointsLog(t).state.View()), snapshotBytes(t, classesLog(t).state.View()), snapshotBytes(t, compatiblePlansLog(t).state.View()), snapshotBytes(t, pausesLog(t).state.View()), snapshotBytes(t, passedOverLog(t).state.View()), snapshotBytes(t, retryLog(t).state.View()), snapshotBytes(t, zoneLog(t).state.View()), snapshotBytes(t, loadsLog(t).state.View()), snapshotBytes(t, holdLog(t).state.View()), snapshotBytes(t, suspectsLog(t).state.View()), snapshotBytes(t, waitLog(t).state.View()), snapshotBytes(t, interruptedLog(t).state.View()), snapshotBytes(t, overridesLog(t).state.View())} {
+	for _, data := range [][]byte{data, snapshotBytes(t, richLog(t).state.View()), snapshotBytes(t, richGroupLog(t).state.View()), snapshotBytes(t, richWorkerLog(t).state.View()), snapshotBytes(t, recoveredLog(t).state.View()), snapshotBytes(t, jobFailureLog(t).state.View()), snapshotBytes(t, runTimesLog(t).state.View()), snapshotBytes(t, schedulesLog(t).state.View()), snapshotBytes(t, rivalsLog(t).state.View()), snapshotBytes(t, sharesLog(t).state.View()), snapshotBytes(t, checkpointsLog(t).state.View()), snapshotBytes(t, classesLog(t).state.View()), snapshotBytes(t, compatiblePlansLog(t).state.View()), snapshotBytes(t, pausesLog(t).state.View()), snapshotBytes(t, passedOverLog(t).state.View()), snapshotBytes(t, retryLog(t).state.View()), snapshotBytes(t, zoneLog(t).state.View()), snapshotBytes(t, loadsLog(t).state.View()), snapshotBytes(t, holdLog(t).state.View()), snapshotBytes(t, suspectsLog(t).state.View()), snapshotBytes(t, waitLog(t).state.View()), snapshotBytes(t, interruptedLog(t).state.View()), snapshotBytes(t, overridesLog(t).state.View()), snapshotBytes(t, evidenceLog(t).state.View())} {
 		for _, rec := range splitSnapshot(t, data) {
 			collectFields(rec.ProtoReflect(), set)
 		}
 	}
 	declaredFields((&fsmpb.Record{}).ProtoReflect().Descriptor(), all, map[protoreflect.FullName]bool{})
-	// Stored sessions do not keep the restart proof.
+	// Stored sessions do not keep the restart proof, or the report of a panic.
+	delete(all, "miwnode.fsm.v1.OpenSession.panicked_key")
 	delete(all, "miwnode.fsm.v1.OpenSession.restart_proved")
 	maps.DeleteFunc(all, func(name protoreflect.FullName, _ bool) bool { // marks are stored in SessionRecord
 		return name == "miwnode.fsm.v1.OpenSession.marks" || name.Parent() == "miwnode.fsm.v1.MarkInstance"

@@ -1938,7 +1938,9 @@ type OpenSession struct {
 	ViaNodeId string `protobuf:"bytes,11,opt,name=via_node_id,json=viaNodeId,proto3" json:"via_node_id,omitempty"`
 	// The drain and cordon that the instance had in its previous session. Since state
 	// version 4.
-	Marks         []*MarkInstance `protobuf:"bytes,12,rep,name=marks,proto3" json:"marks,omitempty"`
+	Marks []*MarkInstance `protobuf:"bytes,12,rep,name=marks,proto3" json:"marks,omitempty"`
+	// The lease key of the work whose panic has ended the node's previous process. Since state version 17.
+	PanickedKey   string `protobuf:"bytes,13,opt,name=panicked_key,json=panickedKey,proto3" json:"panicked_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2055,6 +2057,13 @@ func (x *OpenSession) GetMarks() []*MarkInstance {
 		return x.Marks
 	}
 	return nil
+}
+
+func (x *OpenSession) GetPanickedKey() string {
+	if x != nil {
+		return x.PanickedKey
+	}
+	return ""
 }
 
 // CloseSession ends a session with its leases, queue positions and instance. reason is CLOSED
@@ -4124,6 +4133,7 @@ type LoadReport struct {
 	Token         uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
 	Rate          float64                `protobuf:"fixed64,3,opt,name=rate,proto3" json:"rate,omitempty"`                           // per second, in the unit of the group
 	BurstyFor     uint32                 `protobuf:"varint,4,opt,name=bursty_for,json=burstyFor,proto3" json:"bursty_for,omitempty"` // if it is idle most of the time, the seconds that rate stands for
+	Unknown       bool                   `protobuf:"varint,5,opt,name=unknown,proto3" json:"unknown,omitempty"`                      // deletes the stored load; the rate must then be 0. Since state version 17.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4184,6 +4194,13 @@ func (x *LoadReport) GetBurstyFor() uint32 {
 		return x.BurstyFor
 	}
 	return 0
+}
+
+func (x *LoadReport) GetUnknown() bool {
+	if x != nil {
+		return x.Unknown
+	}
+	return false
 }
 
 // ForgetLoads deletes the loads of a group. It is refused if a member reports. Since state version 16.
@@ -7254,6 +7271,7 @@ type CrashSearchRecord struct {
 	Holds         bool                   `protobuf:"varint,11,opt,name=holds,proto3" json:"holds,omitempty"`
 	Overlapped    bool                   `protobuf:"varint,12,opt,name=overlapped,proto3" json:"overlapped,omitempty"`
 	Waits         bool                   `protobuf:"varint,13,opt,name=waits,proto3" json:"waits,omitempty"`
+	Named         []uint64               `protobuf:"fixed64,14,rep,packed,name=named,proto3" json:"named,omitempty"` // hashes of the keys that evidence has named, oldest first; since state version 17
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7377,6 +7395,13 @@ func (x *CrashSearchRecord) GetWaits() bool {
 		return x.Waits
 	}
 	return false
+}
+
+func (x *CrashSearchRecord) GetNamed() []uint64 {
+	if x != nil {
+		return x.Named
+	}
+	return nil
 }
 
 type RivalRecord struct {
@@ -9115,6 +9140,7 @@ type FailureRecord struct {
 	Error         string                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	Revision      uint64                 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
 	At            int64                  `protobuf:"varint,5,opt,name=at,proto3" json:"at,omitempty"`
+	AppVersion    uint64                 `protobuf:"fixed64,6,opt,name=app_version,json=appVersion,proto3" json:"app_version,omitempty"` // FNV-1a hash of the instance's label "version"; since state version 17
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9180,6 +9206,13 @@ func (x *FailureRecord) GetRevision() uint64 {
 func (x *FailureRecord) GetAt() int64 {
 	if x != nil {
 		return x.At
+	}
+	return 0
+}
+
+func (x *FailureRecord) GetAppVersion() uint64 {
+	if x != nil {
+		return x.AppVersion
 	}
 	return 0
 }
@@ -10351,7 +10384,7 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\"/\n" +
 	"\x05Label\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value\"\xf9\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\"\x9c\x03\n" +
 	"\vOpenSession\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x01 \x01(\tR\tsessionId\x12\x15\n" +
@@ -10367,7 +10400,8 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\x04zone\x18\n" +
 	" \x01(\tR\x04zone\x12\x1e\n" +
 	"\vvia_node_id\x18\v \x01(\tR\tviaNodeId\x122\n" +
-	"\x05marks\x18\f \x03(\v2\x1c.miwnode.fsm.v1.MarkInstanceR\x05marks\"`\n" +
+	"\x05marks\x18\f \x03(\v2\x1c.miwnode.fsm.v1.MarkInstanceR\x05marks\x12!\n" +
+	"\fpanicked_key\x18\r \x01(\tR\vpanickedKey\"`\n" +
 	"\fCloseSession\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x01 \x01(\tR\tsessionId\x121\n" +
@@ -10543,14 +10577,15 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x02 \x01(\tR\tsessionId\x120\n" +
-	"\x05loads\x18\x03 \x03(\v2\x1a.miwnode.fsm.v1.LoadReportR\x05loads\"q\n" +
+	"\x05loads\x18\x03 \x03(\v2\x1a.miwnode.fsm.v1.LoadReportR\x05loads\"\x8b\x01\n" +
 	"\n" +
 	"LoadReport\x12\x1a\n" +
 	"\bworkload\x18\x01 \x01(\tR\bworkload\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x12\n" +
 	"\x04rate\x18\x03 \x01(\x01R\x04rate\x12\x1d\n" +
 	"\n" +
-	"bursty_for\x18\x04 \x01(\rR\tburstyFor\"#\n" +
+	"bursty_for\x18\x04 \x01(\rR\tburstyFor\x12\x18\n" +
+	"\aunknown\x18\x05 \x01(\bR\aunknown\"#\n" +
 	"\vForgetLoads\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\"@\n" +
 	"\x0eResumeSuspects\x12\x12\n" +
@@ -10822,7 +10857,7 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"grantBarMs\x12(\n" +
 	"\x10grant_bar_reason\x18\x0e \x01(\tR\x0egrantBarReason\x123\n" +
 	"\x06rivals\x18\x0f \x03(\v2\x1b.miwnode.fsm.v1.RivalRecordR\x06rivals\x12D\n" +
-	"\fcrash_search\x18\x10 \x01(\v2!.miwnode.fsm.v1.CrashSearchRecordR\vcrashSearch\"\x81\x03\n" +
+	"\fcrash_search\x18\x10 \x01(\v2!.miwnode.fsm.v1.CrashSearchRecordR\vcrashSearch\"\x97\x03\n" +
 	"\x11CrashSearchRecord\x12\x1c\n" +
 	"\tworkloads\x18\x01 \x03(\x06R\tworkloads\x12\x1e\n" +
 	"\n" +
@@ -10844,7 +10879,8 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\n" +
 	"overlapped\x18\f \x01(\bR\n" +
 	"overlapped\x12\x14\n" +
-	"\x05waits\x18\r \x01(\bR\x05waits\"M\n" +
+	"\x05waits\x18\r \x01(\bR\x05waits\x12\x14\n" +
+	"\x05named\x18\x0e \x03(\x06R\x05named\"M\n" +
 	"\vRivalRecord\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1f\n" +
@@ -11030,14 +11066,16 @@ const file_internal_pb_fsmpb_fsm_proto_rawDesc = "" +
 	"\tjoined_at\x18\x03 \x01(\x03R\bjoinedAt\x12\x1f\n" +
 	"\vclient_role\x18\x04 \x01(\bR\n" +
 	"clientRole\x12\x18\n" +
-	"\areports\x18\x05 \x01(\bR\areports\"\x88\x01\n" +
+	"\areports\x18\x05 \x01(\bR\areports\"\xa9\x01\n" +
 	"\rFailureRecord\x12\x1f\n" +
 	"\vinstance_id\x18\x01 \x01(\tR\n" +
 	"instanceId\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x04R\brevision\x12\x0e\n" +
-	"\x02at\x18\x05 \x01(\x03R\x02at\"\xd6\x01\n" +
+	"\x02at\x18\x05 \x01(\x03R\x02at\x12\x1f\n" +
+	"\vapp_version\x18\x06 \x01(\x06R\n" +
+	"appVersion\"\xd6\x01\n" +
 	"\x0fLastOwnerRecord\x12\x1f\n" +
 	"\vinstance_id\x18\x01 \x01(\tR\n" +
 	"instanceId\x12\x17\n" +
