@@ -55,6 +55,7 @@
 //	provisional.json  recovery     its generation has granted nothing yet
 //	recovered.json    recovery     the automatic recovery that began its generation
 //	reset.json        recovery     the next start must set the state aside, or move it back
+//	crash.txt         node         the traceback of a crash of its process; otherwise empty
 //	serving.json      node         its process has passed the serving probe, and was not asked to stop
 //
 // The guard owns guard.lock, init.lock and runs.

@@ -28,6 +28,7 @@ const (
 	PeersFile      = "peers.json"
 	RaftFile       = "raft.db"
 	ActivityFile   = "activity"
+	CrashFile      = "crash.txt"
 )
 
 // Format is the version that is written into each JSON file. A higher value means that a newer

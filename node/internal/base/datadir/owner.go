@@ -10,7 +10,7 @@ import (
 // ownNames matches the entries that a node or a recovery creates without Dir.Write. The directory may
 // also hold files of the operator, such as a secret that only root may read.
 var ownNames = []string{
-	LockFile, RaftFile, ActivityFile, "journal", "snapshots", "running",
+	LockFile, RaftFile, ActivityFile, CrashFile, "journal", "snapshots", "running",
 	"recovery.state", "generation-[0-9]*", "former-cluster", "former-cluster.[0-9]*", "reserve", "discarded",
 	"guard.lock", "init.lock", "runs", "runs.new", "workdir", "artifacts", "run",
 }

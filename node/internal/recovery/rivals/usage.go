@@ -1,6 +1,7 @@
 package rivals
 
 import (
+	"strings"
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
@@ -14,8 +15,10 @@ const (
 
 // HasState reports whether v has checkpoints, Once records, paused singletons or workers.
 func HasState(v *fsm.View) bool {
-	for range v.Checkpoints("", "") {
-		return true
+	for c := range v.Checkpoints("", "") {
+		if !strings.HasPrefix(c.Key, "miw/") { // a planner's can be lost
+			return true
+		}
 	}
 	for range v.PausedSingletons() {
 		return true
