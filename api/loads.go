@@ -21,7 +21,7 @@ func (c *call) sampleLoads(req wire.LoadsRequest) (any, int, error) {
 	}
 	samples := make([]loadreport.Sample, len(req.Samples))
 	for i, s := range req.Samples {
-		if s.Amount < 0 || s.Seconds <= 0 || s.Seconds > maxSampleSeconds {
+		if s.Amount != nil && *s.Amount < 0 || s.Seconds <= 0 || s.Seconds > maxSampleSeconds {
 			return nil, 0, invalid("samples[%d]: amount must not be negative, and seconds must be above 0 and at most %g", i, maxSampleSeconds)
 		}
 		samples[i] = loadreport.Sample{Workload: s.Workload, Token: s.Token, Amount: s.Amount, Seconds: s.Seconds, Meter: decodeMeter(s.Meter)}
@@ -51,7 +51,7 @@ func decodeMeter(b []byte) *meter.Meter {
 	m := new(meter.Meter)
 	n, err := binary.Decode(b, binary.BigEndian, m)
 	valid := err == nil && n == len(b) && m.Step.Sum <= 2*fsm.MaxLoad*m.Step.Time
-	for _, x := range []float64{m.Age, m.History, m.Average, m.Idle, m.Step.Time, m.Step.Sum} {
+	for _, x := range []float64{m.Age, m.WarmUp, m.Silence, m.History, m.Average, m.Idle, m.Settled, m.Step.Time, m.Step.Sum, m.Step.Reports} {
 		valid = valid && x >= 0 && x <= fsm.MaxLoad*maxSampleSeconds
 	}
 	if !valid {

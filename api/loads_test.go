@@ -35,7 +35,7 @@ func newLoadFixture(t *testing.T, n *node.Node, keys ...string) *loadFixture {
 		g.plan(g.instance, keys[i:min(i+1000, len(keys))]...)
 	}
 	for _, key := range keys {
-		f.samples = append(f.samples, wire.LoadSample{Workload: key, Token: f.workload(key).Lease.Token, Amount: 50, Seconds: 10})
+		f.samples = append(f.samples, wire.LoadSample{Workload: key, Token: f.workload(key).Lease.Token, Amount: new(50.0), Seconds: 10})
 	}
 	return f
 }
@@ -74,7 +74,7 @@ var rateOfFive = fsm.Load{Rate: 5, Measured: true}
 func TestLoads_StoredOnceKnown(t *testing.T) {
 	t.Parallel()
 	f := newLoadFixture(t, startReady(t), "a", "idle", "stale")
-	f.samples[1].Amount = 0
+	f.samples[1].Amount = new(0.0)
 	f.samples[2].Token++
 	f.samples = append(f.samples, wire.LoadSample{Workload: "unknown", Token: 1, Seconds: 10})
 	f.send(8)
@@ -89,6 +89,20 @@ func TestLoads_StoredOnceKnown(t *testing.T) {
 	if after, _ := f.node.View().Group("shards"); after.LoadsRevision != before.LoadsRevision {
 		t.Error("a constant load was stored again")
 	}
+}
+
+func TestLoads_NoReportIsNotZero(t *testing.T) {
+	t.Parallel()
+	f := newLoadFixture(t, startReady(t), "a", "silent")
+	f.samples[1].Amount = nil
+	f.send(9)
+	f.wantLoad("silent", fsm.Load{})
+
+	f.samples[0].Amount, f.samples[0].Seconds = nil, 590
+	f.send(6)
+	f.wantLoad("a", rateOfFive)
+	f.send(1)
+	f.wantLoad("a", fsm.Load{})
 }
 
 func TestLoads_OnlyTheHolderReports(t *testing.T) {
@@ -125,9 +139,9 @@ func TestLoads_BadInput(t *testing.T) {
 	post("shards", `{}`).refused(400, "invalid_argument", "session_id is missing")
 	post("none", `{"session_id": "`+f.session+`"}`).refused(404, "not_found", `"none"`)
 
-	f.samples[0].Amount, f.samples[0].Seconds = math.MaxFloat64, 1e9
+	f.samples[0].Amount, f.samples[0].Seconds = new(math.MaxFloat64), 1e9
 	f.send(3)
-	f.wantLoad("a", fsm.Load{Rate: 1e100, Measured: true})
+	f.wantLoad("a", fsm.Load{Rate: 1e100, BurstyFor: 5400, Measured: true})
 }
 
 // A member would send a refused meter again and again.
@@ -167,7 +181,7 @@ func TestLoads_LargestGroup(t *testing.T) {
 	}
 	f := newLoadFixture(t, startReady(t), keys...)
 	for i := range f.samples {
-		f.samples[i].Amount, f.samples[i].Seconds = 300, 60
+		f.samples[i].Amount, f.samples[i].Seconds = new(300.0), 60
 	}
 	f.send(2)
 	for _, key := range keys {

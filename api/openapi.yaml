@@ -1673,7 +1673,7 @@ components:
       properties:
         workload: {type: string}
         token: {$ref: '#/components/schemas/Token'}
-        amount: {type: number, format: double, minimum: 0, description: 'The load since the previous sample, or since the grant, in a unit that the members agree on.'}
+        amount: {type: number, format: double, minimum: 0, description: 'The load since the previous sample, or since the grant, in a unit that the members agree on. Omit it if the work has reported nothing: the workload then keeps its load for an hour. 0 means that it is idle.'}
         seconds: {type: number, format: double, maximum: 1000000000, description: The length of that time. It must be above 0.}
         meter: {type: string, contentEncoding: base64, description: 'What the last response returned for this grant. It is opaque. Without it, or if the node cannot read it, the measurement starts again.'}
     LoadsSampled:

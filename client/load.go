@@ -17,7 +17,8 @@ const sampleTimeout = meter.Interval / 2
 
 // AddLoad records that the workload has done n units of work, such as rows, requests or seconds. All
 // workloads of a group must use the same unit. The default assigner then evens out the measured loads
-// instead of the number of workloads.
+// instead of the number of workloads. Call it with 0 while there is nothing to do: a workload that
+// reports nothing keeps its last load for an hour, and then counts as average.
 //
 // AddLoad sends no request and takes a few nanoseconds, so a request handler can call it. It ignores
 // a negative or non-finite n. Outside a group, or on a nil Lease, it has no effect.
@@ -52,8 +53,7 @@ func (s *loadSampler) track(l *Lease, workload string) {
 	s.grants = append(s.grants, &sampledGrant{lease: l, workload: workload, sampledAt: l.trackedAt})
 }
 
-// run sends samples until ctx is done. It sends nothing until a run has called AddLoad: a program
-// that does not measure would otherwise look idle.
+// run sends samples until ctx is done. It sends nothing until a run has called AddLoad.
 func (s *loadSampler) run(ctx context.Context, sessionID string) {
 	for syncutil.Sleep(ctx, meter.Interval) == nil {
 		grants, measures := s.held()
@@ -84,7 +84,7 @@ func (s *loadSampler) held() (_ []*sampledGrant, measures bool) {
 	defer s.mu.Unlock()
 	s.grants = slices.DeleteFunc(s.grants, func(g *sampledGrant) bool {
 		released := syncutil.IsClosed(g.lease.released) // read first, so that the run's last AddLoad counts
-		s.measures = s.measures || g.lease.load.Used()
+		s.measures = s.measures || g.lease.load.Reported()
 		return released
 	})
 	return slices.Clone(s.grants), s.measures

@@ -154,19 +154,21 @@ func TestAddLoad_Samples(t *testing.T) {
 		equal(t, "samples", len(got), 2)
 		equal(t, "token", got["busy"].Token, busy.Token())
 		equal(t, "the first sample begins at the grant", got["idle"].Seconds >= 60, true)
+		equal(t, "a report of 0", *got["busy"].Amount, 0)
+		equal(t, "no report", got["idle"].Amount, nil)
 		equal(t, "first meter", len(got["busy"].Meter), 0)
 
 		requests = p.recordLoads(loseResponse)
 		busy.AddLoad(1.5)
 		busy.AddLoad(2)
 		lost := next()["busy"]
-		equal(t, "amount", lost.Amount, 3.5)
+		equal(t, "amount", *lost.Amount, 3.5)
 		equal(t, "has a meter", len(lost.Meter) > 0, true)
 
 		requests = p.recordLoads(passOn)
 		busy.AddLoad(4)
 		got = next()
-		equal(t, "amount after a failure", got["busy"].Amount, 4)
+		equal(t, "amount after a failure", *got["busy"].Amount, 4)
 		equal(t, "seconds after a failure", math.Round(got["busy"].Seconds), 10)
 		equal(t, "meter after a failure", string(got["busy"].Meter), string(lost.Meter))
 		equal(t, "meter after a success is the same", bytes.Equal(next()["busy"].Meter, lost.Meter), false)

@@ -127,11 +127,11 @@ type loadsRequest struct {
 }
 
 type loadSample struct {
-	Workload string  `json:"workload"`
-	Token    uint64  `json:"token"`
-	Amount   float64 `json:"amount"`
-	Seconds  float64 `json:"seconds"`
-	Meter    []byte  `json:"meter,omitempty"`
+	Workload string   `json:"workload"`
+	Token    uint64   `json:"token"`
+	Amount   *float64 `json:"amount,omitempty"`
+	Seconds  float64  `json:"seconds"`
+	Meter    []byte   `json:"meter,omitempty"`
 }
 
 type loadsResponse struct {

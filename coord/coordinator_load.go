@@ -18,16 +18,19 @@ type measuredGrant struct {
 	sampledAt time.Time
 }
 
-func (lw *localWorkload) addsLoad() bool { return lw.busy() && lw.measured.counter.Used() }
+func (lw *localWorkload) addsLoad() bool { return lw.busy() && lw.measured.counter.Reported() }
 
 // sampleLoads measures the local workloads, and reports their loads if those have changed. It does
-// nothing until a run has called AddLoad: a program that does not measure would otherwise look idle.
+// nothing until the group has loads or a run has called AddLoad.
 func (cl *coordinatorLoop) sampleLoads() {
-	if cl.session == nil || cl.stopped || !cl.measures && !cl.any((*localWorkload).addsLoad) {
+	v, now := cl.c.View(), time.Now()
+	g, known := v.Group(cl.name)
+	if cl.session == nil || cl.stopped || !known {
 		return
 	}
-	v, now := cl.c.View(), time.Now()
-	cl.measures = true
+	if cl.measures = cl.measures || g.LoadsRevision != 0 || cl.any((*localWorkload).addsLoad); !cl.measures {
+		return
+	}
 	var samples []loadreport.Sample
 	for _, key := range slices.Sorted(maps.Keys(cl.local)) {
 		lw := cl.local[key]

@@ -35,7 +35,7 @@ type coordinatorLoop struct {
 	handoverDeadline <-chan time.Time // set while a stop waits for successors to prepare
 	stopped          bool             // stop has been called
 	left             bool             // keepJoined has returned
-	measures         bool             // a run has called AddLoad
+	measures         bool             // the group has had loads, or a run has called AddLoad
 }
 
 func newCoordinatorLoop(c *Coordinator, mon *sessionMonitor) *coordinatorLoop {

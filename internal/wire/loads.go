@@ -9,10 +9,10 @@ type LoadsRequest struct {
 
 // LoadSample is the load that a workload has added since its previous sample, or since its grant.
 type LoadSample struct {
-	Workload string  `json:"workload"`
-	Token    uint64  `json:"token"`
-	Amount   float64 `json:"amount"`
-	Seconds  float64 `json:"seconds"` // the length of that time
+	Workload string   `json:"workload"`
+	Token    uint64   `json:"token"`
+	Amount   *float64 `json:"amount,omitempty"` // absent if the run has reported nothing
+	Seconds  float64  `json:"seconds"`          // the length of that time
 	// Meter is what the last response returned for this grant. It holds the average, so that any node
 	// can take the next sample.
 	Meter []byte `json:"meter,omitempty"`

@@ -25,10 +25,10 @@ class Counter:
                 pass
             self._sums.append(n)
 
-    def take(self) -> float:
-        """Return the sum since the previous call. It is finite."""
-        total = 0.0
+    def take(self) -> float | None:
+        """Return the finite sum since the last call, or None if none."""
+        parts = []
         with suppress(IndexError):
             for _ in range(len(self._sums)):
-                total += self._sums.pop()
-        return min(total, _MAX)
+                parts.append(self._sums.pop())
+        return min(sum(parts), _MAX) if parts else None

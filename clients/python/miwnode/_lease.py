@@ -96,6 +96,8 @@ class Lease:
 
         All workloads of a group must use the same unit. The default assigner
         then evens out the measured loads instead of the number of workloads.
+        Call it with 0 while there is nothing to do: a workload that reports
+        nothing keeps its last load for an hour, and then counts as average.
         It only adds to a counter, and ignores a negative or non-finite n.
         Outside a group, or in a forked child, it has no effect.
         """

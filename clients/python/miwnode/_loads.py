@@ -26,11 +26,13 @@ class _Grant:
 
     def sample(self, at: float) -> JSON:
         seconds, self.sampled_at = at - self.sampled_at, at
-        return {
+        sample: JSON = {
             "workload": self.lease.workload, "token": self.lease.token,
-            "amount": self.lease._load.take(), "seconds": seconds,
-            "meter": self.meter,
+            "seconds": seconds, "meter": self.meter,
         }
+        if (amount := self.lease._load.take()) is not None:
+            sample["amount"] = amount
+        return sample
 
 
 class LoadSampler:
@@ -50,8 +52,7 @@ class LoadSampler:
     def step(self, session_id: str) -> None:
         """Send samples in the background if they are due.
 
-        It sends nothing before the first add_load: a program that does not
-        measure would otherwise look idle.
+        It sends nothing before the first add_load.
         """
         if (at := now()) < self._due:
             return

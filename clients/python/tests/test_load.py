@@ -19,7 +19,7 @@ class CounterTest(unittest.TestCase):
         counter = _counter.Counter()
         for n in -1, math.nan, math.inf, -math.inf, 10**400:
             counter.add(n)
-        self.assertEqual((counter.used, counter.take()), (False, 0))
+        self.assertEqual((counter.used, counter.take()), (False, None))
         counter.add(0)
         self.assertEqual((counter.used, counter.take()), (True, 0))
         counter.add(1e308)
@@ -35,8 +35,8 @@ class CounterTest(unittest.TestCase):
 
         adders = [background(add) for _ in range(4)]
         while not all(adder.done() for adder in adders):
-            total += counter.take()
-        self.assertEqual(total + counter.take(), 800_000)
+            total += counter.take() or 0
+        self.assertEqual(total + (counter.take() or 0), 800_000)
 
 
 class SampleTest(RelayCase):
@@ -64,7 +64,7 @@ class SampleTest(RelayCase):
 
     def await_total(self, want):
         eventually(f"the amounts add up to {want}", lambda: want == sum(
-            sample["amount"] for sample in self.samples("busy")))
+            sample.get("amount", 0) for sample in self.samples("busy")))
 
     def test_samples(self):
         with self.client(ttl=5).join(self.key, self.work):
@@ -86,7 +86,7 @@ class SampleTest(RelayCase):
         first = self.samples("busy")[0]
         self.assertEqual((first["token"], first["meter"]), (busy.token, ""))
         self.assertGreater(first["seconds"], 0.2)
-        self.assertEqual({s["amount"] for s in self.samples("idle")}, {0})
+        self.assertFalse(any("amount" in s for s in self.samples("idle")))
 
     def test_failures_do_not_affect_the_work(self):
         no_route = '{"error": {"code": "not_found", "message": "no route"}}'

@@ -12,8 +12,8 @@ const Interval = 10 * time.Second
 
 // Counter adds up load. The zero value is ready, and safe for concurrent use.
 type Counter struct {
-	sum  atomic.Uint64 // the bits of a float64
-	used atomic.Bool
+	// bits holds the sum as a float64. Its sign bit is set by every Add, which tells a report of 0 from none.
+	bits atomic.Uint64
 }
 
 // Add adds n, unless it is negative or not finite.
@@ -21,19 +21,23 @@ func (c *Counter) Add(n float64) {
 	if !(n >= 0 && n <= math.MaxFloat64) {
 		return
 	}
-	if !c.used.Load() {
-		c.used.Store(true)
-	}
 	for {
-		old := c.sum.Load()
-		if c.sum.CompareAndSwap(old, math.Float64bits(math.Float64frombits(old)+n)) {
+		old := c.bits.Load()
+		sum := math.Abs(math.Float64frombits(old)) + n
+		if c.bits.CompareAndSwap(old, math.Float64bits(-sum)) {
 			return
 		}
 	}
 }
 
-// Used reports whether Add has ever accepted a number, even 0.
-func (c *Counter) Used() bool { return c.used.Load() }
+// Reported reports whether Add has accepted a number, even 0, since the last Take.
+func (c *Counter) Reported() bool { return c.bits.Load() != 0 }
 
-// Take returns the sum since the previous call. It is finite.
-func (c *Counter) Take() float64 { return min(math.Float64frombits(c.sum.Swap(0)), math.MaxFloat64) }
+// Take returns the sum since the previous call, which is finite. It returns nil if nothing was reported.
+func (c *Counter) Take() *float64 {
+	bits := c.bits.Swap(0)
+	if bits == 0 {
+		return nil
+	}
+	return new(min(math.Abs(math.Float64frombits(bits)), math.MaxFloat64))
+}

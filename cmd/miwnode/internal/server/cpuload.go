@@ -38,7 +38,7 @@ func (c *cpuLoad) measure(p *guard.Process, log *slog.Logger) {
 		} else if total, err := p.CPUTime(); err == nil {
 			c.lease.AddLoad(max(readings.add(total), idleCPU).Seconds())
 		} else if failures++; failures == 2 { // one reading can fail as the command exits
-			log.Warn("cannot measure the command's CPU time, so its load counts as 0: run it as the node's user, or mount /proc without hidepid", "error", err)
+			log.Warn("cannot measure the command's CPU time, so it counts as an average workload: run it as the node's user, or mount /proc without hidepid", "error", err)
 		}
 	}
 }
