@@ -121,7 +121,7 @@ func (ad *assignDelay) reason(w *fsm.Workload, pi *planInput) string {
 		return "instances are still joining"
 	}
 	// A workload that has had an owner since its failure has already waited.
-	if f := w.Failure; endedInFailure(w) {
+	if f := w.Failure; endedInFailure(w) && !pi.deployedSince(f) {
 		s, tries := ad.first(f.Revision, f.At), f.Count
 		if pi.hasAlternative(f.InstanceID, w.Spec) {
 			tries--
@@ -140,6 +140,23 @@ func (ad *assignDelay) reason(w *fsm.Workload, pi *planInput) string {
 		}
 	}
 	return ""
+}
+
+// deployedSince reports whether another version of the application has joined the group since a failure, or
+// has replaced the one that failed. The backoff that one version has earned says nothing about another.
+func (pi *planInput) deployedSince(f *fsm.Failure) bool {
+	replaced := pi.members.eligible > 0
+	for i, m := range pi.members.members {
+		if !pi.problem.Instances[i].Eligible {
+			continue
+		}
+		if !f.OtherVersion(pi.members.sessions[i]) {
+			replaced = false
+		} else if m.JoinedRevision > f.Revision {
+			return true
+		}
+	}
+	return replaced
 }
 
 // awaitsRestarts reports whether a workload waits because every member has joined since its last

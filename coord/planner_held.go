@@ -31,7 +31,7 @@ func (pi *planInput) heldBack(v *fsm.View, moves []placement.Move) heldBack {
 		if len(failed) == 0 {
 			held.why[m.To] = "the loads are evened out at the next change of the group's members, workloads or settings"
 			if pi.measured {
-				held.why[m.To] = "the loads are evened out about 30 s after a member reports a change"
+				held.why[m.To] = "the loads are evened out about 30 s after a member reports a change, unless earlier moves are still being measured, did not help, or showed that " + pi.id(m.To) + " cannot keep up"
 			}
 			continue
 		}

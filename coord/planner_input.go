@@ -78,7 +78,6 @@ func newPlanInput(v *fsm.View, g *fsm.Group, wait delayFunc) *planInput {
 		pi.add(&w)
 	}
 	pi.readDeclarations(v)
-	p.Joined = pi.members.lastJoin > g.PlannedRevision
 	if g.Settings.Assigner == fsm.AssignSticky {
 		pi.readOtherWork(v)
 	}
@@ -88,6 +87,7 @@ func newPlanInput(v *fsm.View, g *fsm.Group, wait delayFunc) *planInput {
 // memberIndex looks up the members of a group by instance ID and by node ID.
 type memberIndex struct {
 	members    []*fsm.Member
+	sessions   []*fsm.Session // of the members
 	byInstance map[string]int
 	byNode     map[string]int // excludes client sessions
 	firstJoin  uint64         // revision of the earliest join
@@ -108,7 +108,7 @@ func (pi *planInput) readMembers() *memberIndex {
 	idx.members, pi.problem.Instances = make([]*fsm.Member, 0, n), make([]placement.InstanceInfo, 0, n)
 	for m, s := range pi.group.Members() {
 		i := len(pi.problem.Instances)
-		idx.members = append(idx.members, m)
+		idx.members, idx.sessions = append(idx.members, m), append(idx.sessions, s)
 		idx.firstJoin, idx.lastJoin = min(idx.firstJoin, m.JoinedRevision), max(idx.lastJoin, m.JoinedRevision)
 		idx.byInstance[s.InstanceID] = i
 		if !s.Client {
@@ -169,7 +169,7 @@ func (pi *planInput) waitReason(w *fsm.Workload, wait delayFunc) string {
 func (pi *planInput) add(w *fsm.Workload) {
 	members := pi.members
 	info := placement.WorkloadInfo{Key: w.Key, Weight: w.Weight, Labels: pi.labels(w.Labels)}
-	if assigner := pi.group.Settings.Assigner; assigner == fsm.AssignSticky || assigner == fsm.AssignCustom {
+	if pi.usesLoads() {
 		info.Load, info.Measured = w.Load.Rate, w.Load.Measured
 		pi.measured = pi.measured || info.Load > 0
 	}
@@ -213,6 +213,12 @@ func (pi *planInput) add(w *fsm.Workload) {
 	p.Workloads = append(p.Workloads, info)
 	pi.owners, pi.specs, pi.leases = append(pi.owners, owner), append(pi.specs, w.Spec), append(pi.leases, w.Lease)
 	p.Current, p.Pinned, p.Avoid = append(p.Current, preferred), append(p.Pinned, pin), append(p.Avoid, avoid)
+}
+
+// usesLoads reports whether the group has measured loads, even if all are 0, and an assigner that reads them.
+func (pi *planInput) usesLoads() bool {
+	assigner := pi.group.Settings.Assigner
+	return pi.group.LoadsRevision != 0 && (assigner == fsm.AssignSticky || assigner == fsm.AssignCustom)
 }
 
 // mayStay reports whether the workload could stay on its owner, so that moving it only serves

@@ -171,9 +171,8 @@ type plannerLoop struct {
 	failures     failureTracker
 	probation    probation
 	recoveries   recoveries
-	loads        loadTimer
+	loads        loadPlanning
 	search       searchTimer
-	deferred     deferredMoves
 	needsBalance bool // rebalance even if the group's inputs have not changed
 	fault        planFault
 }
@@ -290,9 +289,8 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 		next = earliest(next, now.Add(recheckInterval))
 	}
 	pl.joined.planned(now)
-	if pi.measured && limits != noBalance {
-		pl.deferred = deferMoves(pi, later)
-	}
+	next = earliest(next, pl.loads.record(pi, moves, later, limits != noBalance))
+	pl.storeHomes(ctx)
 	pl.needsBalance = pi.unprepared > 0 || pl.needsBalance && len(later) > 0
 	if len(later) == 0 && pl.probation.prune(now) {
 		// The loads may still be uneven if only a recovered workload could even them out.

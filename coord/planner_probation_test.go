@@ -114,7 +114,7 @@ func TestPlanner_AvoidsRestartedNode(t *testing.T) {
 		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: many(1)})
 		members := map[string]*member{"a": m.join("a"), "b": m.join("b"), "c": m.join("c")}
 		last := ""
-		for range 3 {
+		for range 2 {
 			time.Sleep(20 * time.Second)
 			l, _ := w.View().Lease("g/w00000")
 			node := l.Who.NodeID
@@ -127,7 +127,7 @@ func TestPlanner_AvoidsRestartedNode(t *testing.T) {
 		}
 		g, _ := w.View().Group("g")
 		held, _ := g.Workload("w00000")
-		equal(t, held.CrashHold() != nil, true, "held after the third exit")
+		equal(t, held.CrashHold() != nil, true, "held after the second exit")
 		// A new planner does not know the earlier failures, so the last node's turn may come after the hold.
 		time.Sleep(70 * time.Second)
 		tried := map[string]bool{}

@@ -12,11 +12,10 @@ import (
 )
 
 // separateSuspects pins the suspects of a crash search evenly to the members, so that the next death
-// clears most of them. A single death changes nothing. Groups with the assigner primary or a custom one
-// are left alone, because pins would break their placement rules.
+// clears most of them. A single death changes nothing.
 func (pi *planInput) separateSuspects(v *fsm.View) {
-	search, assigner := pi.search, pi.group.Settings.Assigner
-	if search == nil || search.Deaths < 2 || assigner == fsm.AssignPrimary || assigner == fsm.AssignCustom {
+	search := pi.search
+	if search == nil || search.Deaths < 2 || !pi.group.Settings.SeparatesSuspects() {
 		return
 	}
 	p := &pi.problem
@@ -28,7 +27,7 @@ func (pi *planInput) separateSuspects(v *fsm.View) {
 			pi.suspects[w], hasFirst = n, hasFirst || n == 0
 		}
 	}
-	survivors, returned := pi.suspectTargets(v, search)
+	survivors, returned := pi.suspectTargets(search)
 	if hasFirst { // this reads every lease of the members, so it is done only for the suspect that is left last
 		pi.sortBySuspectSingletons(v, search, survivors)
 	}
@@ -75,14 +74,13 @@ func (pi *planInput) levelSuspects(members []int) {
 // suspectTargets returns the member that has taken the place of the last dead node, or None, and the
 // other eligible members. Of those, the newest comes first: a fault that kills every process in time
 // strikes it last. A confirmed culprit gets the oldest instead, so that it tries them all.
-func (pi *planInput) suspectTargets(v *fsm.View, search *fsm.CrashSearch) (survivors []int, returned int) {
+func (pi *planInput) suspectTargets(search *fsm.CrashSearch) (survivors []int, returned int) {
 	returned = placement.None
-	for i, m := range pi.members.members { // in join order
+	for i, s := range pi.members.sessions { // in join order
 		if !pi.problem.Instances[i].Eligible {
 			continue
 		}
 		survivors = append(survivors, i)
-		s, _ := v.Session(m.SessionID)
 		if s.Revision >= search.Revision && (returned == placement.None || s.NodeID == search.NodeID) {
 			returned = i
 		}

@@ -52,9 +52,13 @@ type Problem struct {
 	Pinned  []int // the instance it is pinned to
 	Avoid   []int // the instance on which it last failed
 
-	// Joined reports that an instance has joined since the last complete plan. With measured loads,
-	// the newest instance then gets its share even if the loads differ too little for a rebalancing.
-	Joined bool
+	// The planner sets the following for [Sticky], if there are measured loads.
+
+	// Home is indexed like Current. It holds the instance on which weights alone would have placed
+	// each workload. None means that Current says so.
+	Home []int
+	// Waits says that running workloads must not leave their homes now for the sake of the loads.
+	Waits bool
 }
 
 // WorkloadInfo describes a workload of a [Problem].
@@ -83,6 +87,9 @@ type InstanceInfo struct {
 	// OtherWork counts its singletons and its workloads of other groups. The planner sets it only
 	// for [Sticky].
 	OtherWork int
+	// Behind says that its measured load is low because it cannot keep up. [Sticky] then gives it
+	// no more than weights alone would.
+	Behind bool
 }
 
 // Takes reports whether the workload may be assigned to the instance. The instance must have
@@ -183,7 +190,7 @@ func (p *Problem) Validate() error {
 	for _, indexes := range []struct {
 		name string
 		of   []int
-	}{{"Current", p.Current}, {"Pinned", p.Pinned}, {"Avoid", p.Avoid}} {
+	}{{"Current", p.Current}, {"Pinned", p.Pinned}, {"Avoid", p.Avoid}, {"Home", p.Home}} {
 		if indexes.of != nil && len(indexes.of) != len(p.Workloads) {
 			return bad("%s has %d entries for %d workloads", indexes.name, len(indexes.of), len(p.Workloads))
 		}
@@ -274,6 +281,7 @@ func callIsolated(a Assigner, p Problem) (Assignment, error) {
 	given := p
 	given.Workloads, given.Instances = slices.Clone(p.Workloads), slices.Clone(p.Instances)
 	given.Current, given.Pinned, given.Avoid = slices.Clone(p.Current), slices.Clone(p.Pinned), slices.Clone(p.Avoid)
+	given.Home = slices.Clone(p.Home)
 	result, err := callAssigner(a, given)
 	if err != nil {
 		return nil, err

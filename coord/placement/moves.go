@@ -171,6 +171,8 @@ func (d *diff) rebalanceReason(m *Move) string {
 		return "the assigner leaves it unassigned"
 	case d.Room(m.From) < -loads.Rounding:
 		return fmt.Sprintf("%s has %s and room for %s, %s has %s", d.id(m.From), d.DescribeUsed(m.From), loads.Format(d.Capacity(m.From)), d.id(m.To), d.DescribeUsed(m.To))
+	case d.p.Instances[m.From].Behind:
+		return d.id(m.From) + " does not keep up with its load"
 	case d.Load[m.From] > d.Load[m.To]:
 		return d.id(m.From) + " has " + d.Describe(m.From) + ", " + d.id(m.To) + " has " + d.Describe(m.To)
 	}

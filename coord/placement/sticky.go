@@ -41,9 +41,9 @@ import (
 // Small changes to unequal weights cause no moves. Loads may drift apart up to the bound; once
 // they exceed it, the gap is reduced to half the bound.
 //
-// If workloads have measured loads, Sticky evens out those instead, and weights only count against
-// capacities. It starts when two instances differ by a quarter of the fair share, and continues to 8%.
-// Drains, cordons, pins and Avoid apply as above.
+// If workloads have measured loads, Sticky then moves some away from any instance that has a fifth more
+// than the mean load, and returns them once that no longer helps. It gives no instance more than 1.5 times
+// the mean weight, rounded up to a whole workload. Drains, cordons, pins, capacities and Avoid apply as above.
 type Sticky struct {
 	// DeadBand widens the allowed load difference when weights differ. It is a fraction of the
 	// mean load per instance: 0.1 means a tenth. It applies only if it exceeds the largest
@@ -56,9 +56,14 @@ func (Sticky) String() string { return "sticky" }
 
 // Assign implements [Assigner].
 func (s Sticky) Assign(p Problem) Assignment {
+	home := s.assignByWeight(p.atHome())
 	if sizes := p.Loads(); sizes != nil {
-		return assignByLoad(p, sizes)
+		return assignByLoad(p, sizes, home)
 	}
+	return home
+}
+
+func (s Sticky) assignByWeight(p Problem) Assignment {
 	st := newPlacementState(p)
 	unplaced := st.keep()
 	for _, k := range unplaced {

@@ -2,21 +2,22 @@ package placement
 
 import (
 	"cmp"
+	"math"
 	"slices"
 
 	"github.com/miwnode/miwnode/coord/internal/loads"
 )
 
-// This file is Sticky for measured loads. Declared weights only fill the capacities.
+// This file is Sticky for measured loads. It starts from the placement by weight, which is each
+// workload's home, and departs from it only as far as the loads require.
 
 const (
-	// Two instances whose loads differ by more than startGap start a rebalancing, which continues
-	// until all are within stopGap. Both are fractions of the fair share.
-	startGap = 0.25
-	stopGap  = 0.08
-	// idleLoad is the least load of a workload, as a fraction of an unmeasured one's. It keeps idle
-	// workloads spread.
-	idleLoad = 0.1
+	// minGain is the least improvement that is worth a move, as a fraction of the mean load.
+	minGain = 0.04
+	// maxShare limits the weight that loads can give an instance, as a multiple of the mean weight.
+	maxShare = 1.5
+	// maxRounds limits the sweeps of one plan. The first does nearly all the work.
+	maxRounds = 3
 )
 
 // Loads returns the load that each workload counts for, or nil if no load above 0 has been measured.
@@ -33,288 +34,256 @@ func (p *Problem) Loads() []float64 {
 	}
 	sizes := make([]float64, len(p.Workloads))
 	for w, in := range p.Workloads {
-		if sizes[w] = min(p.weight(w)/weight, 1e100) * load; in.Measured {
-			sizes[w] = max(in.Load, idleLoad*sizes[w])
+		if sizes[w] = in.Load; !in.Measured {
+			sizes[w] = min(p.weight(w)/weight, 1e100) * load
 		}
 	}
 	return sizes
 }
 
-// loadState is the working state of Sticky for measured loads.
+// atHome returns the problem as if every workload that may return to its home had done so.
+func (p *Problem) atHome() Problem {
+	home := *p
+	if p.Home == nil {
+		return home
+	}
+	home.Current = make([]int, len(p.Workloads))
+	for w := range p.Workloads {
+		home.Current[w] = p.at(p.Current, w)
+		if i := p.at(p.Home, w); i != None && i != p.at(p.Avoid, w) && p.Takes(i, w) && !p.isCordonedOwner(w) {
+			home.Current[w] = i
+		}
+	}
+	return home
+}
+
+// isCordonedOwner reports whether the workload is on a cordoned instance, which keeps it.
+func (p *Problem) isCordonedOwner(w int) bool {
+	i := p.at(p.Current, w)
+	return i != None && !p.Instances[i].Eligible && p.Takes(i, w)
+}
+
+// loadProblem holds what stays the same while Sticky evens out measured loads.
+type loadProblem struct {
+	Problem
+	sizes         []float64 // by workload
+	home          Assignment
+	heaviestFirst []int   // the workloads that may leave their homes
+	eligible      []int   // the instances that accept workloads
+	rank          []int   // by instance; among equal loads, the lowest rank receives first
+	mean          float64 // load of the eligible instances that are not behind
+	meanWeight    float64 // of all eligible instances, in the unit of loads.Table.Used
+}
+
+// loadState is an assignment, and the loads that result from it.
 type loadState struct {
+	*loadProblem
 	*loads.Table
-	p        Problem
-	owner    Assignment
-	movable  [][]int // the workloads of each instance that may move, lightest first
-	eligible []int   // instances; see sortByLoad
-	rank     []int   // by instance; among equal loads, the lowest rank receives first
-	share    float64
+	owner     Assignment
+	heaviest  []float64 // by instance, the largest of its workloads when the state was made
+	receivers []int     // the eligible instances that are not behind, lightest first
 }
 
-func assignByLoad(p Problem, sizes []float64) Assignment {
-	st := &loadState{
-		Table: newTable(p, sizes, nil), p: p, owner: fillNone(make(Assignment, len(sizes))),
-		movable: make([][]int, len(p.Instances)), rank: make([]int, len(p.Instances)),
-	}
-	st.eligible = slices.DeleteFunc(p.JoinOrder(), func(i int) bool { return !p.Instances[i].Eligible || p.Instances[i].Draining })
-	for n, i := range st.eligible {
-		st.rank[i] = -n // the newest, which a rolling restart has already replaced
-	}
-	lightestFirst := p.KeyOrder()
-	slices.SortStableFunc(lightestFirst, func(x, y int) int { return cmp.Compare(sizes[x], sizes[y]) })
-	unowned := st.keep(lightestFirst)
-	if len(st.eligible) == 0 {
-		return st.owner
-	}
-	st.share = st.fairShare(lightestFirst)
-	st.place(unowned)
-	for _, i := range slices.Clone(st.eligible) {
-		for st.Room(i) < -loads.Rounding && st.relieve(i) {
+// assignByLoad returns an assignment that departs from home where that evens out the loads.
+func assignByLoad(p Problem, sizes []float64, home Assignment) Assignment {
+	st := newLoadState(p, sizes, home)
+	st = st.returnHome()
+	for range maxRounds {
+		excess := loads.StartExcess
+		if !slices.Equal(st.owner, p.Current) { // noise would soon restart a rebalancing that ended near that limit
+			excess = loads.StopExcess + minGain
 		}
-	}
-	if p.Joined {
-		st.refill(lightestFirst)
-	}
-	if st.step(startGap) {
-		st.even()
-	}
-	// A displacement makes the loads worse at first. It stays only if the steps after it make up for that.
-	for {
-		before, squares := slices.Clone(st.owner), st.squares()
-		if !st.displace() {
-			return before
+		next := st.sweep(excess)
+		if !next.improves(st, excess) {
+			next = st.sweep(math.Inf(1))
 		}
-		if st.even(); st.squares() >= squares {
-			return before
-		}
-	}
-}
-
-// even makes steps until the loads are within stopGap, as far as possible.
-func (st *loadState) even() {
-	for st.step(stopGap) {
-	}
-}
-
-// squares measures how uneven the loads are. Every step lowers it.
-func (st *loadState) squares() (sum float64) {
-	for _, load := range st.Load {
-		sum += (load / st.share) * (load / st.share)
-	}
-	return sum
-}
-
-// keep leaves every workload on its owner if it may stay there, and returns the others.
-func (st *loadState) keep(lightestFirst []int) (unowned []int) {
-	for _, w := range lightestFirst {
-		if i := st.p.pin(w); i != None {
-			st.fix(w, st.Canonical(i))
-		} else if i := st.p.at(st.p.Current, w); i != None && st.p.Takes(i, w) {
-			st.put(w, st.Canonical(i))
-		} else {
-			unowned = append(unowned, w)
-		}
-	}
-	return unowned
-}
-
-// fairShare returns the load that each eligible instance would ideally have.
-func (st *loadState) fairShare(lightestFirst []int) float64 {
-	shared := slices.DeleteFunc(slices.Clone(lightestFirst), func(w int) bool {
-		return st.owner[w] != None && !st.p.Instances[st.owner[w]].Eligible
-	})
-	return st.FairShare(shared, len(st.eligible))
-}
-
-// place gives each workload to the least loaded instance that accepts it. The heavy ones come first.
-// Of the light ones, those that moved last come first, so they reach the emptiest and newest instances,
-// where they are likely to stay.
-func (st *loadState) place(lightestFirst []int) {
-	heavy := func(w int) float64 { return max(st.Size(w), stopGap*st.share) }
-	slices.SortStableFunc(lightestFirst, func(x, y int) int {
-		return cmp.Or(cmp.Compare(heavy(x), heavy(y)), cmp.Compare(st.p.Workloads[x].MovedRevision, st.p.Workloads[y].MovedRevision))
-	})
-	for _, w := range slices.Backward(lightestFirst) {
-		st.sortByLoad()
-		for _, suits := range [...]func(i, w int) bool{st.accepts, st.hasRoom, st.p.Takes} {
-			if at := slices.IndexFunc(st.eligible, func(i int) bool { return suits(i, w) }); at >= 0 {
-				st.put(w, st.eligible[at])
-				break
-			}
-		}
-	}
-}
-
-// relieve moves one workload off an instance that is over capacity, and reports whether it could.
-func (st *loadState) relieve(from int) bool {
-	st.sortByLoad()
-	for _, to := range st.eligible {
-		if at := slices.IndexFunc(st.movable[from], func(w int) bool { return st.accepts(to, w) }); at >= 0 {
-			st.put(st.take(from, at), to)
-			return true
-		}
-	}
-	return false
-}
-
-// refill gives the newest instance the workloads that moved last before it joined, as far as their
-// owners can spare them. A replacement thus takes over what its predecessor had, and the rest stays.
-func (st *loadState) refill(lightestFirst []int) {
-	to := slices.MinFunc(st.eligible, func(x, y int) int { return cmp.Compare(st.rank[x], st.rank[y]) })
-	moved := func(w int) uint64 { return st.p.Workloads[w].MovedRevision }
-	latestLast := slices.Clone(lightestFirst)
-	slices.SortStableFunc(latestLast, func(x, y int) int { return cmp.Compare(moved(x), moved(y)) })
-	slack := startGap / 2 * st.share
-	for _, w := range slices.Backward(latestLast) {
-		from, size := st.owner[w], st.Size(w)
-		if from == None || from == to || !st.p.Instances[from].Eligible || moved(w) > st.p.Instances[to].JoinedRevision {
-			continue
-		}
-		spare := st.Load[from]-size >= st.share-slack
-		fits := st.Load[to] < st.share && st.Load[to]+size <= max(st.share, size)+slack
-		if spare && fits && st.accepts(to, w) {
-			if at := slices.Index(st.movable[from], w); at >= 0 {
-				st.put(st.take(from, at), to)
-			}
-		}
-	}
-}
-
-// step makes one move between two instances whose loads differ by more than the limit, and reports
-// whether there is one. It tries the busiest giver and the idlest receiver first.
-func (st *loadState) step(limit float64) bool {
-	st.sortByLoad()
-	for _, from := range slices.Backward(st.eligible) {
-		for _, to := range st.eligible {
-			gap := st.Load[from] - st.Load[to]
-			if gap <= limit*st.share {
-				break
-			}
-			if at := st.pick(from, to, gap, limit); at >= 0 {
-				st.put(st.take(from, at), to)
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// pick returns the position of the workload that is nearest to half the gap, or -1. The receiver must
-// stay below the giver's former load by half the limit, so that noise cannot reverse the move.
-func (st *loadState) pick(from, to int, gap, limit float64) int {
-	best, bestGain := -1, st.share*1e-9 // less could be lost in rounding
-	for at := st.upTo(from, gap-limit*st.share/2) - 1; at >= 0; at-- {
-		w := st.movable[from][at]
-		gain := min(st.Size(w), gap-st.Size(w))
-		if gain <= bestGain && st.Size(w) <= gap/2 {
+		if !next.improves(st, excess) {
 			break
 		}
-		if gain > bestGain && st.accepts(to, w) {
-			best, bestGain = at, gain
+		st = next.returnHome()
+	}
+	return st.owner
+}
+
+// newLoadState leaves every workload on its owner if it may stay there, and sends the others home.
+func newLoadState(p Problem, sizes []float64, home Assignment) *loadState {
+	lp := &loadProblem{Problem: p, sizes: sizes, home: home, rank: make([]int, len(p.Instances))}
+	lp.eligible = slices.DeleteFunc(p.JoinOrder(), func(i int) bool { return !p.Instances[i].Eligible || p.Instances[i].Draining })
+	for n, i := range lp.eligible {
+		lp.rank[i] = -n // the newest, which a rolling restart has already replaced
+	}
+	table, owner := newTable(p, sizes, nil), slices.Clone(home)
+	for _, w := range p.KeyOrder() {
+		if home[w] == None || p.pin(w) != None || p.isCordonedOwner(w) {
+			continue
+		}
+		lp.heaviestFirst = append(lp.heaviestFirst, w)
+		if i := p.at(p.Current, w); i != None && p.Takes(i, w) {
+			owner[w] = table.Canonical(i)
+		}
+	}
+	slices.SortStableFunc(lp.heaviestFirst, func(x, y int) int { return cmp.Compare(sizes[y], sizes[x]) })
+	st := lp.stateOf(owner)
+	for _, i := range lp.eligible {
+		lp.meanWeight += st.Used[i] / float64(len(lp.eligible))
+	}
+	return st
+}
+
+// stateOf returns the state in which owner, which it copies, holds.
+func (lp *loadProblem) stateOf(owner Assignment) *loadState {
+	st := &loadState{loadProblem: lp, Table: newTable(lp.Problem, lp.sizes, nil), owner: slices.Clone(owner), heaviest: make([]float64, len(lp.Instances))}
+	for _, w := range lp.KeyOrder() {
+		if i := owner[w]; i != None {
+			st.Add(w, i)
+			st.heaviest[i] = max(st.heaviest[i], lp.sizes[w])
+		}
+	}
+	st.receivers = slices.DeleteFunc(slices.Clone(lp.eligible), func(i int) bool { return lp.Instances[i].Behind })
+	slices.SortFunc(st.receivers, st.compare)
+	lp.mean = 0
+	for _, i := range st.receivers {
+		lp.mean += st.Load[i] / float64(len(st.receivers))
+	}
+	return st
+}
+
+// returnHome returns the state in which workloads are home again, unless their absence still helps.
+func (st *loadState) returnHome() *loadState {
+	for returned := true; returned; { // each return can make room for another, or exceed a limit
+		returned = false
+		for _, w := range st.heaviestFirst {
+			if from := st.owner[w]; from != st.home[w] && (st.mustReturn(w, from) || st.mayReturn(w, from)) {
+				st.move(w, st.home[w])
+				returned = true
+			}
+		}
+	}
+	return st.stateOf(st.owner)
+}
+
+// mustReturn reports whether an instance may not keep a workload whose home is another.
+func (st *loadState) mustReturn(w, from int) bool {
+	overShare := st.Used[from]-st.Weight(w) >= maxShare*st.meanWeight-loads.Rounding
+	return overShare || st.Room(from) < -loads.Rounding || st.Instances[from].Behind
+}
+
+// mayReturn reports whether the loads are more even with the workload at its home. In a rebalancing, it is
+// enough that the home stays near its due. At other times it takes more, so that noise moves nothing.
+func (st *loadState) mayReturn(w, from int) bool {
+	to, size := st.home[w], st.sizes[w]
+	belowOwner := st.Load[from] - minGain*st.mean
+	limit := max(belowOwner, (1+minGain)*st.due(to))
+	if st.Waits {
+		limit = max(belowOwner-loads.StopExcess*st.mean, min(belowOwner, st.due(to)))
+	}
+	return size == 0 || st.Load[to]+size <= limit
+}
+
+// sweep returns the state after one pass over the workloads, heaviest first, in which each may leave an
+// overloaded instance. It goes to the lightest instance, if it fits there. A workload that gives its
+// instance the given excess even without the lighter ones goes where lighter ones can make way.
+func (st *loadState) sweep(excess float64) *loadState {
+	next := st.stateOf(st.owner)
+	movable := slices.DeleteFunc(slices.Clone(st.heaviestFirst), func(w int) bool { return st.Waits && st.owner[w] == st.at(st.Current, w) })
+	fixed := slices.Clone(next.Load) // by instance, without the workloads that the pass has yet to reach
+	for _, w := range movable {
+		fixed[next.owner[w]] -= st.sizes[w]
+	}
+	for _, w := range movable {
+		to := next.lightestWithRoom(w)
+		if from := next.owner[w]; to == None && fixed[from]+st.sizes[w] > (1+excess)*next.due(from) {
+			to = next.makesWay(w, fixed)
+		}
+		if to != None {
+			next.move(w, to)
+			next.heaviest[to] = max(next.heaviest[to], st.sizes[w])
+		}
+		fixed[next.owner[w]] += st.sizes[w]
+	}
+	return st.stateOf(next.owner)
+}
+
+// lightestWithRoom returns the instance to which an overloaded owner can give the workload
+// without either passing the mean by much, or None.
+func (st *loadState) lightestWithRoom(w int) int {
+	from, size := st.owner[w], st.sizes[w]
+	overloaded := st.Load[from] > (1+loads.StopExcess)*st.due(from)
+	if size == 0 || !overloaded || st.Load[from]-size < (1-loads.StartExcess)*st.mean {
+		return None
+	}
+	for _, to := range st.receivers {
+		if st.Load[to]+size > (1+loads.StopExcess)*st.mean {
+			break
+		}
+		if st.accepts(to, w) {
+			return to
+		}
+	}
+	return None
+}
+
+// makesWay returns the instance that can best make way for a workload that does not fit beside
+// the fixed load of its owner, or None.
+func (st *loadState) makesWay(w int, fixed []float64) int {
+	from, size := st.owner[w], st.sizes[w]
+	best, least := None, fixed[from]-minGain*st.mean
+	for _, to := range st.receivers {
+		if fixed[to] >= least || !st.accepts(to, w) {
+			continue
+		}
+		best, least = to, fixed[to]
+		if fixed[to]+size <= (1+loads.StopExcess)*max(st.mean, size) {
+			break
 		}
 	}
 	return best
 }
 
-// displace separates heavy workloads that share an instance because no other has room for one. It
-// moves one to an instance that can shed enough light workloads, which later steps do. Failing that,
-// it swaps one for a lighter one.
-func (st *loadState) displace() bool {
-	st.sortByLoad()
-	for _, from := range slices.Backward(st.eligible) {
-		if st.Load[from] <= (1+startGap)*st.share {
-			break
-		}
-		if len(st.movable[from]) == 0 || st.Size(st.movable[from][0]) <= startGap*st.share {
-			continue
-		}
-		w := st.movable[from][0]
-		best, least := None, st.Load[from]-startGap*st.share-st.Size(w)
-		for _, to := range st.eligible {
-			if rest := st.loadAfterShedding(to, st.Size(w)/2); rest < least && st.accepts(to, w) {
-				best, least = to, rest
-			}
-		}
-		if best != None {
-			st.fix(st.take(from, 0), best)
-			return true
-		}
-		if st.swap(from) {
-			return true
-		}
-	}
-	return false
-}
-
-// swap exchanges a workload of an instance for a lighter one, if that clearly lowers the higher load.
-func (st *loadState) swap(from int) bool {
-	bestGain, best := stopGap/2*st.share, struct{ at, to, other int }{to: None}
-	for at, w := range st.movable[from] {
-		for _, to := range st.eligible {
-			for other, v := range st.movable[to][:st.upTo(to, st.Size(w))] {
-				shift := st.Size(w) - st.Size(v)
-				if gain := min(shift, st.Load[from]-st.Load[to]-shift); gain > bestGain && st.accepts(to, w) && st.accepts(from, v) {
-					bestGain, best.at, best.to, best.other = gain, at, to, other
-				}
-			}
-		}
-	}
-	if best.to == None {
-		return false
-	}
-	w, v := st.take(from, best.at), st.take(best.to, best.other)
-	st.put(w, best.to)
-	st.put(v, from)
-	return true
-}
-
-// loadAfterShedding returns the load of an instance without those of its workloads that have at most
-// the given size and that another instance accepts.
-func (st *loadState) loadAfterShedding(i int, size float64) float64 {
-	rest := st.Load[i]
-	for _, w := range st.movable[i][:st.upTo(i, size)] {
-		if slices.ContainsFunc(st.eligible, func(to int) bool { return to != i && st.accepts(to, w) }) {
-			rest -= st.Size(w)
-		}
-	}
-	return rest
-}
-
-// sortByLoad orders the eligible instances as receivers.
-func (st *loadState) sortByLoad() {
-	slices.SortStableFunc(st.eligible, func(x, y int) int {
-		return cmp.Or(cmp.Compare(st.Load[x], st.Load[y]), cmp.Compare(st.rank[x], st.rank[y]))
+// improves reports whether st is worth the moves that lead to it: it relieves an instance that
+// had the given excess, and is more even as a whole.
+func (st *loadState) improves(before *loadState, excess float64) bool {
+	relieves := slices.ContainsFunc(st.eligible, func(i int) bool {
+		return before.Load[i] > (1+excess)*before.due(i) && st.Load[i] < before.Load[i]-minGain*st.mean
 	})
+	return relieves && st.unevenness() < before.unevenness()
 }
 
-func (st *loadState) hasRoom(i, w int) bool { return st.Fits(w, i) && st.p.Takes(i, w) }
+// unevenness returns the Euclidean norm of the loads.
+func (st *loadState) unevenness() (norm float64) {
+	for _, i := range st.eligible {
+		norm = math.Hypot(norm, st.Load[i])
+	}
+	return norm
+}
 
-// accepts reports whether an instance has room for a workload that has not just failed there.
+// due returns the load that an instance has in an even placement.
+func (st *loadState) due(i int) float64 { return max(st.mean, st.heaviest[i]) }
+
+// accepts reports whether an instance can be given a workload that another has.
 func (st *loadState) accepts(i, w int) bool {
-	return st.Canonical(st.p.at(st.p.Avoid, w)) != i && st.hasRoom(i, w)
+	underShare := st.Used[i] < maxShare*st.meanWeight-loads.Rounding
+	return underShare && i != st.owner[w] && st.Fits(w, i) && st.Canonical(st.at(st.Avoid, w)) != i && st.Takes(i, w)
 }
 
-// fix assigns a workload to an instance without making it movable.
-func (st *loadState) fix(w, i int) {
-	st.owner[w] = i
-	st.Add(w, i)
+// compare orders instances as receivers.
+func (st *loadState) compare(x, y int) int {
+	return cmp.Or(cmp.Compare(st.Load[x], st.Load[y]), cmp.Compare(st.rank[x], st.rank[y]))
 }
 
-func (st *loadState) put(w, i int) {
-	st.fix(w, i)
-	st.movable[i] = slices.Insert(st.movable[i], st.upTo(i, st.Size(w)), w)
+func (st *loadState) move(w, to int) {
+	st.changeLoad(st.owner[w], func(i int) { st.Remove(w, i) })
+	st.changeLoad(to, func(i int) { st.Add(w, i) })
+	st.owner[w] = to
 }
 
-// take removes the movable workload at a position from an instance, and returns it.
-func (st *loadState) take(i, at int) (w int) {
-	w = st.movable[i][at]
-	st.movable[i] = slices.Delete(st.movable[i], at, at+1)
-	st.Remove(w, i)
-	return w
-}
-
-// upTo returns how many of the instance's movable workloads have at most the given size.
-func (st *loadState) upTo(i int, size float64) int {
-	n, _ := slices.BinarySearchFunc(st.movable[i], size, func(w int, size float64) int { return cmp.Or(cmp.Compare(st.Size(w), size), -1) })
-	return n
+// changeLoad keeps the receivers sorted while change alters the load of instance i.
+func (st *loadState) changeLoad(i int, change func(i int)) {
+	at, receives := slices.BinarySearchFunc(st.receivers, i, st.compare)
+	change(i)
+	if receives {
+		st.receivers = slices.Delete(st.receivers, at, at+1)
+		at, _ = slices.BinarySearchFunc(st.receivers, i, st.compare)
+		st.receivers = slices.Insert(st.receivers, at, i)
+	}
 }

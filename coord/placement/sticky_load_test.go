@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/coord/placement"
+	"github.com/miwnode/miwnode/fsm"
 )
 
 // measuredProblem has workloads with the given loads on random owners.
@@ -42,6 +43,12 @@ func drawLoads(rng *rand.Rand, n int) []float64 {
 // settleLoads applies plans until one has no move.
 func settleLoads(t *testing.T, p *placement.Problem) {
 	t.Helper()
+	byWeight := *p
+	byWeight.Workloads = slices.Clone(p.Workloads)
+	for w := range byWeight.Workloads {
+		byWeight.Workloads[w].Measured = false
+	}
+	p.Home = placement.Sticky{}.Assign(byWeight)
 	for range 10 {
 		to, err := placement.Place(nil, *p)
 		if err != nil {
@@ -50,7 +57,7 @@ func settleLoads(t *testing.T, p *placement.Problem) {
 		if slices.Equal(to, p.Current) {
 			return
 		}
-		p.Current, p.Joined = to, false
+		p.Current = to
 	}
 	t.Fatal("the moves do not end")
 }
@@ -64,11 +71,24 @@ func TestSticky_MeasuredLoadsSettleNearTheBest(t *testing.T) {
 		p := measuredProblem(rng, instances, loads)
 		settleLoads(t, &p)
 		got, greedy := make([]float64, instances), make([]float64, instances)
+		counts, greedyCounts := make([]int, instances), make([]int, instances)
+		bound := (3*len(loads) + 2*instances - 1) / (2 * instances)
 		for w, i := range p.Current {
 			got[i] += loads[w]
+			counts[i]++
 		}
 		for _, load := range slices.Backward(slices.Sorted(slices.Values(loads))) { // longest processing time first
-			greedy[slices.Index(greedy, slices.Min(greedy))] += load
+			lightest := -1
+			for i := range greedy {
+				if greedyCounts[i] < bound && (lightest < 0 || greedy[i] < greedy[lightest]) {
+					lightest = i
+				}
+			}
+			greedy[lightest] += load
+			greedyCounts[lightest]++
+		}
+		if slices.Max(counts) > bound {
+			t.Errorf("seed %d: the counts are %v, and the bound is %d", seed, counts, bound)
 		}
 		ratio := slices.Max(got) / slices.Max(greedy)
 		if worst = max(worst, ratio); ratio > 1.3 {
@@ -88,7 +108,7 @@ func TestSticky_MeasuredLoadsKeepTheConstraints(t *testing.T) {
 		p.Instances[1].Eligible, p.Instances[1].Draining = false, true
 		p.Instances[2].Capacity = float64(1 + rng.IntN(5))
 		p.Pinned, p.Avoid = slices.Repeat([]int{placement.None}, len(loads)), slices.Repeat([]int{placement.None}, len(loads))
-		p.Pinned[0], p.Joined = 3, seed%2 == 0
+		p.Pinned[0], p.Waits = 3, seed%2 == 0
 		p.Can = func(i, w int) bool { return i <= 3 || (i+w)%3 != 0 }
 		for w := range loads {
 			in := &p.Workloads[w]
@@ -122,7 +142,7 @@ func TestSticky_IdleAndUnmeasuredWorkloads(t *testing.T) {
 	p := measuredProblem(rand.New(rand.NewPCG(1, 1)), 2, []float64{30, 0, 0, 0})
 	p.Workloads[2].Weight = 2
 	p.Workloads[3].Measured, p.Workloads[3].Weight = false, 3
-	if got, want := p.Loads(), []float64{30, 0.75, 1.5, 22.5}; !slices.Equal(got, want) {
+	if got, want := p.Loads(), []float64{30, 0, 0, 22.5}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 	if p.Workloads[0].Load = 0; p.Loads() != nil {
@@ -130,27 +150,81 @@ func TestSticky_IdleAndUnmeasuredWorkloads(t *testing.T) {
 	}
 }
 
+func TestSticky_EndsForExtremeLoads(t *testing.T) {
+	extremes := []float64{0, math.SmallestNonzeroFloat64, 1e-300, 1e-9, 1, 1 + 1e-15, 1e50, fsm.MaxLoad}
+	for seed := range uint64(2000) {
+		rng := rand.New(rand.NewPCG(seed, 3))
+		loads := make([]float64, 1+rng.IntN(30))
+		for w := range loads {
+			loads[w] = extremes[rng.IntN(1+int(seed)%len(extremes))]
+		}
+		p := measuredProblem(rng, 1+rng.IntN(6), loads)
+		for w := range p.Workloads {
+			p.Workloads[w].Weight, p.Workloads[w].Measured = extremes[rng.IntN(len(extremes))], rng.IntN(4) > 0
+		}
+		p.Instances[0].Behind = seed%2 == 0
+		if _, err := placement.Place(nil, p); err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+	}
+}
+
+func TestSticky_WorkloadsAwayFromHome(t *testing.T) {
+	for name, c := range map[string]struct {
+		loads   []float64 // of six workloads, of which the first two have the home 0
+		current []int
+		edit    func(*placement.Problem)
+		want    []int
+	}{
+		"one leaves a busy home":  {[]float64{5, 5, 1, 1, 1, 1}, []int{0, 0, 1, 1, 2, 2}, nil, []int{0, 2, 1, 1, 1, 2}},
+		"not while moves wait":    {[]float64{5, 5, 1, 1, 1, 1}, []int{0, 0, 1, 1, 2, 2}, func(p *placement.Problem) { p.Waits = true }, []int{0, 0, 1, 1, 2, 2}},
+		"unless it has no owner":  {[]float64{5, 5, 1, 1, 1, 1}, []int{0, -1, 1, 1, 2, 2}, func(p *placement.Problem) { p.Waits = true }, []int{0, 2, 1, 1, 2, 2}},
+		"it stays while it helps": {[]float64{5, 4, 2, 2, 0, 0}, []int{0, 2, 1, 1, 2, 2}, nil, []int{0, 2, 1, 1, 2, 2}},
+		"and then returns":        {[]float64{1, 1, 1, 1, 1, 1}, []int{0, 2, 1, 1, 2, 2}, nil, []int{0, 0, 1, 1, 2, 2}},
+		"it leaves an instance that is behind": {
+			[]float64{5, 4, 0, 0, 0, 0}, []int{0, 2, 1, 1, 2, 2}, func(p *placement.Problem) { p.Instances[2].Behind = true }, []int{0, 1, 1, 1, 2, 2},
+		},
+		"idle ones do not flee from a trickle": {[]float64{1, 0, 1, 0, 0, 0}, []int{0, 0, 1, 1, 2, 2}, nil, []int{0, 0, 1, 1, 2, 2}},
+	} {
+		p := measuredProblem(rand.New(rand.NewPCG(1, 1)), 3, c.loads)
+		p.Current, p.Home = c.current, []int{0, 0, 1, 1, 2, 2}
+		if c.edit != nil {
+			c.edit(&p)
+		}
+		if got := must(t, placement.Sticky{}, p); !slices.Equal(got, c.want) {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
+
 func BenchmarkSticky_MeasuredLoads(b *testing.B) {
-	for _, instances := range []int{3, 50, 1000} {
-		for _, state := range []string{"even", "join", "unowned"} {
-			b.Run(fmt.Sprint(instances, "/", state), func(b *testing.B) {
-				rng := rand.New(rand.NewPCG(1, 1))
-				loads := make([]float64, 10_000)
-				for w := range loads {
-					loads[w] = 1 / math.Pow(float64(w+1), 0.6)
-				}
-				p := measuredProblem(rng, instances, loads)
-				p.Current = placement.Sticky{}.Assign(p)
-				switch state {
-				case "join":
-					p.Instances, p.Joined = append(p.Instances, placement.InstanceInfo{ID: "new", JoinedRevision: 5000, Eligible: true}), true
-				case "unowned":
-					p.Current = nil
-				}
-				for b.Loop() {
-					placement.Sticky{}.Assign(p)
-				}
-			})
+	for _, exponent := range []float64{0.6, 1, 1.5} {
+		for _, state := range []string{"by count", "even", "join", "unowned"} {
+			for _, instances := range []int{3, 100, 1000} {
+				b.Run(fmt.Sprint(exponent, "/", state, "/", instances), func(b *testing.B) {
+					rng := rand.New(rand.NewPCG(1, 1))
+					loads := make([]float64, 10_000)
+					for rank, w := range rng.Perm(len(loads)) {
+						loads[w] = 1 / math.Pow(float64(rank+1), exponent)
+					}
+					p := measuredProblem(rng, instances, loads)
+					for w := range p.Current {
+						p.Current[w] = w % instances
+					}
+					if state != "by count" {
+						p.Current = placement.Sticky{}.Assign(p)
+					}
+					switch state {
+					case "join":
+						p.Instances = append(p.Instances, placement.InstanceInfo{ID: "new", JoinedRevision: 5000, Eligible: true})
+					case "unowned":
+						p.Current = nil
+					}
+					for b.Loop() {
+						placement.Sticky{}.Assign(p)
+					}
+				})
+			}
 		}
 	}
 }

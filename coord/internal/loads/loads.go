@@ -19,6 +19,13 @@ type Instance struct {
 // Rounding is the error that a sum of weights may have.
 const Rounding = 1e-9
 
+// An instance whose measured load exceeds its due by the fraction StartExcess starts a rebalancing, which
+// continues until none exceeds it by StopExcess. The due is the mean load, or that of its heaviest workload.
+const (
+	StartExcess = 0.2
+	StopExcess  = 0.08
+)
+
 // Table holds the load of each instance. Workloads and instances are identified
 // by index. A workload counts with its measured load or, if the group has none,
 // with its weight. If all weights are equal, each counts as 1.
@@ -26,8 +33,8 @@ type Table struct {
 	// Load is indexed by instance. An ID that occurs twice has all its load at
 	// its canonical index.
 	Load []float64
+	Used []float64 // the same for weights, in the unit of the capacities
 
-	used      []float64 // by instance, in the unit of its capacity
 	weights   []float64
 	measured  []float64 // by workload; nil if the group has no measured loads
 	instances []Instance
@@ -40,7 +47,7 @@ type Table struct {
 // which becomes the canonical index of that ID.
 func New(weights, measured []float64, instances []Instance, joinOrder, owners []int) *Table {
 	t := &Table{Load: make([]float64, len(instances)), weights: weights, measured: measured, instances: instances, uniform: true}
-	t.used = make([]float64, len(instances))
+	t.Used = make([]float64, len(instances))
 	t.canonical = Canonical(len(instances), joinOrder, func(i int) string { return instances[i].ID })
 	for _, w := range weights {
 		t.uniform = t.uniform && Weight(w) == Weight(weights[0])
@@ -95,11 +102,11 @@ func (t *Table) Size(w int) float64 {
 	if t.measured != nil {
 		return t.measured[w]
 	}
-	return t.weight(w)
+	return t.Weight(w)
 }
 
-// weight returns how much of its owner's capacity workload w uses.
-func (t *Table) weight(w int) float64 {
+// Weight returns how much of its owner's capacity workload w uses.
+func (t *Table) Weight(w int) float64 {
 	if t.uniform {
 		return 1
 	}
@@ -109,25 +116,25 @@ func (t *Table) weight(w int) float64 {
 // Add adds workload w to instance i.
 func (t *Table) Add(w, i int) {
 	t.Load[i] += t.Size(w)
-	t.used[i] += t.weight(w)
+	t.Used[i] += t.Weight(w)
 }
 
 // Remove removes workload w from instance i.
 func (t *Table) Remove(w, i int) {
 	t.Load[i] -= t.Size(w)
-	t.used[i] -= t.weight(w)
+	t.Used[i] -= t.Weight(w)
 }
 
 // Room returns the spare capacity of instance i.
 func (t *Table) Room(i int) float64 {
 	if c := t.Capacity(i); c > 0 {
-		return c - t.used[i]
+		return c - t.Used[i]
 	}
 	return math.Inf(1)
 }
 
 // Fits reports whether instance i has room for workload w.
-func (t *Table) Fits(w, i int) bool { return t.Room(i) >= t.weight(w)-Rounding }
+func (t *Table) Fits(w, i int) bool { return t.Room(i) >= t.Weight(w)-Rounding }
 
 // FairShare returns the mean load of n instances that share the given workloads. It leaves out
 // the workloads above that mean, and an instance for each.
@@ -154,9 +161,9 @@ func (t *Table) Capacity(i int) float64 {
 }
 
 // Describe returns the load of instance i as text, such as "3 workloads". Measured loads are
-// called estimates, because idle and unmeasured workloads count too.
+// called estimates, because unmeasured workloads count too.
 func (t *Table) Describe(i int) string {
-	if t.measured == nil || t.used[i] < Rounding {
+	if t.measured == nil || t.Used[i] < Rounding {
 		return t.DescribeUsed(i)
 	}
 	return "an estimated load of " + meter.Format(t.Load[i])
@@ -165,14 +172,14 @@ func (t *Table) Describe(i int) string {
 // DescribeUsed is like Describe, for what counts against the capacity.
 func (t *Table) DescribeUsed(i int) string {
 	switch {
-	case t.used[i] < Rounding:
+	case t.Used[i] < Rounding:
 		return "no workloads"
 	case !t.uniform:
-		return "a load of " + Format(t.used[i])
-	case t.used[i] == 1:
+		return "a load of " + Format(t.Used[i])
+	case t.Used[i] == 1:
 		return "1 workload"
 	}
-	return strconv.Itoa(int(t.used[i])) + " workloads"
+	return strconv.Itoa(int(t.Used[i])) + " workloads"
 }
 
 // Format formats a load with at most three decimals.

@@ -102,18 +102,9 @@ func CrashHold(v *fsm.View, w *fsm.Workload) string {
 		until := time.Unix(0, hold.At).Add(hold.ExpiresIn).UTC().Format(time.RFC3339)
 		return fmt.Sprintf("it is held back until %s, because %s; miwnode resume ends the wait", until, hold.Reason)
 	}
-	if search := v.CrashSearch(); search.Waits() && search.Culprit == w.LeaseKey {
-		return SuspectWait(v, w)
+	if search := v.CrashSearch(); w.Pause == nil && search.Waits() && search.Culprit == w.LeaseKey {
+		return fmt.Sprintf("it has killed its process %d times, so it waits for up to %v while a voter is down and one more death would cost the quorum; miwnode resume ends the wait",
+			search.Deaths, search.WaitLimit())
 	}
 	return ""
-}
-
-// SuspectWait describes the wait of a workload that may kill its process. It returns "" if the workload does not wait.
-func SuspectWait(v *fsm.View, w *fsm.Workload) string {
-	search := v.CrashSearch()
-	if w.Pause != nil || !search.Delays(w.LeaseKey) {
-		return ""
-	}
-	return fmt.Sprintf("it ran on each of the last %d nodes that died, so it waits for up to %v while a voter is down and one more death would cost the quorum; miwnode resume ends the wait",
-		search.Deaths, search.WaitLimit())
 }

@@ -67,11 +67,9 @@ func (f Facts) examineWorkload(g *fsm.Group, w *fsm.Workload, obstacle string) (
 			return Finding{}, false // leaseWatch reports it, even if it is no longer wanted
 		}
 	}
-	switch hold, wait := CrashHold(f.View, w), SuspectWait(f.View, w); {
+	switch hold := CrashHold(f.View, w); {
 	case hold != "":
 		return Finding{Kind: Held, Key: w.LeaseKey, Detail: hold, At: cmp.Or(w.Pause, &fsm.Mark{}).At}, true
-	case wait != "":
-		return f.Unowned(w.LeaseKey, wait), true
 	case w.Pause != nil:
 	case !owned && (obstacle != "" || w.Failure == nil):
 		return f.Unowned(w.LeaseKey, cmp.Or(obstacle, "no member has been assigned it; miwnode why gives the reason")), true

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -26,6 +28,7 @@ type incident struct {
 	culprit string        // a lease key, or ""
 	fuse    time.Duration // from the start of its run to the death
 	stalls  bool          // it hangs instead, and the process exits by itself
+	panics  bool          // it leaves a traceback
 	guarded bool          // a guard reports each death at once, as under systemd
 	// downtime returns how long a node is down after its nth death. If it is nil, that is 2 to 3 s.
 	downtime func(n int) time.Duration
@@ -86,6 +89,10 @@ func (in *incident) kill(i int) {
 	}
 	n, members := in.deaths.Add(1), in.Node(i).Members()
 	session, live := in.Node(i).View().NodeSession(in.Node(i).ID())
+	if in.panics {
+		traceback := fmt.Sprintf("panic: bad row\n\ngoroutine 7 [running] {miw_key: %s}:\n", in.culprit)
+		_ = os.WriteFile(filepath.Join(in.Node(i).DataDir(), "crash.txt"), []byte(traceback), 0o600)
+	}
 	in.Crash(i)
 	if !in.majorityRuns(members) {
 		in.losses = append(in.losses, len(in.killed))
@@ -169,7 +176,7 @@ func TestHold_FindsTheCulprit(t *testing.T) {
 		{3, 0, time.Minute, false, 10},
 		{3, 6, 5 * time.Second, false, 10},
 		{6, 0, time.Second, false, 10},
-		{3, 0, 10 * time.Second, true, 3},
+		{3, 0, 10 * time.Second, true, 2},
 	} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			t.Parallel()

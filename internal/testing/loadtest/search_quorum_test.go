@@ -4,11 +4,9 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/internal/testing/sweep"
 	"github.com/miwnode/miwnode/miwtest"
 )
@@ -26,9 +24,9 @@ var supervisors = map[string]func(n int) time.Duration{
 	},
 }
 
-// Until two nodes are down at once, a culprit looks like ordinary crashes, whose work must fail over
-// at once. So three voters can lose their quorum once, and five never.
-func TestHold_SearchKeepsTheQuorum(t *testing.T) {
+// A culprit without a traceback looks like ordinary crashes, whose work must fail over at once. So the search
+// can cost the quorum, and other work is down meanwhile. Once the culprit is held, its retries cost none.
+func TestHold_ContainsTheDamage(t *testing.T) {
 	t.Parallel()
 	var cases sweep.Cases
 	defer cases.Finish()
@@ -41,7 +39,7 @@ func TestHold_SearchKeepsTheQuorum(t *testing.T) {
 							t.Parallel()
 							eachSeed(t, nodes, func(t *testing.T, c *miwtest.Cluster, rng *rand.Rand) {
 								in := &incident{Cluster: c, culprit: fmt.Sprint("g/", rng.IntN(200)), fuse: fuse, guarded: guarded, downtime: downtime}
-								in.wantQuorumKept(t)
+								in.wantDamageContained(t)
 							}, withHolds)
 						})
 					})
@@ -51,23 +49,41 @@ func TestHold_SearchKeepsTheQuorum(t *testing.T) {
 	}
 }
 
-// wantQuorumKept runs a search among 200 workloads, and the first retry.
-func (in *incident) wantQuorumKept(t *testing.T) {
+// wantDamageContained runs a search among 200 workloads, and the retries of the first half hour.
+func (in *incident) wantDamageContained(t *testing.T) {
 	in.deploy(t, 200, 0)
 	began := in.Elapsed()
 	in.awaitHolds(t, 1)
-	first, took := in.deaths.Load(), in.Elapsed()-began
-	in.awaitHolds(t, 2)
+	first, took := int(in.deaths.Load()), in.Elapsed()-began
+	if testing.Short() {
+		in.awaitHolds(t, 2)
+	} else {
+		time.Sleep(30*time.Minute - took)
+	}
+	down := in.meanDowntime(200, began)
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	t.Logf("held after %d deaths and %v; of the deaths of %v, these cost the quorum: %v", first, took, in.killed, in.losses)
-	allowed := 1
-	if in.Len() >= 5 {
-		allowed = 0
+	t.Logf("held after %d deaths and %v; other work was down for %v; of the deaths of %v, these cost the quorum: %v", first, took, down, in.killed, in.losses)
+	if first > 10 || slices.ContainsFunc(in.losses, func(death int) bool { return death >= first }) {
+		t.Error("want a hold within 10 deaths, and no lost quorum after it")
 	}
-	if first > 10 || len(in.losses) > allowed {
-		t.Errorf("want a hold within 10 deaths, and at most %d losses", allowed)
+}
+
+// meanDowntime returns for how long the mean workload, other than the culprit, has not run since the given time.
+func (in *incident) meanDowntime(workloads int, since time.Duration) (down time.Duration) {
+	now := in.Elapsed()
+	for w := range workloads {
+		if key := fmt.Sprint("g/", w); key != in.culprit {
+			down += now - since
+			for _, run := range in.Runs(key) {
+				if run.End == 0 {
+					run.End = now
+				}
+				down -= max(0, run.End-max(run.Start, since))
+			}
+		}
 	}
+	return (down / time.Duration(workloads-1)).Round(time.Second)
 }
 
 // unowned returns the workloads that have no lease.
@@ -110,31 +126,37 @@ func TestHold_OrdinaryCrashesFailOverAtOnce(t *testing.T) {
 	}
 }
 
-func TestHold_InnocentSuspectsWaitVisibly(t *testing.T) {
+func TestHold_InnocentSuspectsDoNotWait(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 3, func(t *testing.T, c *miwtest.Cluster, _ *rand.Rand) {
 		in := &incident{Cluster: c, guarded: true}
 		in.deploy(t, 60, 0)
-		first := c.Keys(0)
 		in.kill(0)
 		time.Sleep(time.Second)
 		in.armed.Store(false)
-		second := c.Keys(1)
 		c.Crash(1) // for good, and before node 0 is back
-		time.Sleep(30 * time.Second)
-
-		waiting := in.unowned()
-		if len(waiting) == 0 || slices.ContainsFunc(waiting, func(key string) bool { return !slices.Contains(first, key) || !slices.Contains(second, key) }) {
-			t.Fatalf("%v wait, after the deaths of the owners of %v and of %v", waiting, first, second)
+		time.Sleep(20 * time.Second)
+		if keys := in.unowned(); len(keys) > 0 {
+			t.Errorf("%v have no owner", keys)
 		}
-		const reason = "it ran on each of the last 2 nodes that died, so it waits for up to 1m0s while a voter is down"
-		items := c.Node(2).Attention().Items
-		if len(items) != len(waiting) || items[0].Kind != "unowned" || !strings.Contains(items[0].Detail, reason) {
-			t.Errorf("%v wait, and the status lists %+v", waiting, items)
-		}
-		if e, err := coord.Why(in.view(), "g", strings.TrimPrefix(waiting[0], "g/"), nil); err != nil || !strings.Contains(e.Because[0], reason) {
-			t.Errorf("why says %+v, %v", e, err)
-		}
-		c.Until(45*time.Second, "the wait ends", func() bool { return len(in.unowned()) == 0 })
 	}, withHolds)
+}
+
+func TestHold_TwoPanicsConfirm(t *testing.T) {
+	t.Parallel()
+	for _, fuse := range []time.Duration{0, 20 * time.Second} {
+		t.Run(fmt.Sprint(fuse), func(t *testing.T) {
+			t.Parallel()
+			eachSeed(t, 3, func(t *testing.T, c *miwtest.Cluster, rng *rand.Rand) {
+				in := &incident{Cluster: c, culprit: fmt.Sprint("g/", rng.IntN(200)), fuse: fuse, panics: true, downtime: supervisors["backoff"]}
+				in.deploy(t, 200, 0)
+				in.awaitHolds(t, 1)
+				if n := in.deaths.Load(); n > 3 || fuse > 0 && n != 2 {
+					t.Errorf("it was held after %d deaths", n)
+				}
+				time.Sleep(45 * time.Second)
+				in.wantNamedAlone(t)
+			}, withHolds)
+		})
+	}
 }
