@@ -140,6 +140,7 @@ func (g *rig) wire(s harness.Settings, name string, b harness.Bounds) {
 		s.Net = network
 	}
 	s.Binary, s.Dir = g.bin, g.dir
+	s.Args = slices.Concat(s.Args, []string{"--label", "crash-hold=off"}) // the scenarios kill owners on purpose
 	b.TTL, b.Election, b.Slack = s.TTL, 2*time.Second, soak.Limit(3*time.Second, busySlack)
 	g.wanted = b.Wanted
 	g.r = harness.NewRecorder(harness.Meta{Tier: "processes", Name: name, Seed: rigSeed(), Nodes: nodes, Bounds: b})

@@ -218,9 +218,6 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 			if c.UpgradeDelay = time.Nanosecond; delaysUpgrade(cfg.seed) {
 				c.UpgradeDelay = 24 * time.Hour
 			}
-			if cfg.group == nil || cfg.group.loaded == nil {
-				c.Labels = map[string]string{fsm.CrashHoldLabel: "off"} // the faults kill owners on purpose
-			}
 			if cfg.deploy == nil {
 				c.MinVoters = min(len(s.names), harness.DefaultVoters)
 			} else {
@@ -255,6 +252,13 @@ func newSim(t *testing.T, cfg simConfig) *simCluster {
 		s.work.Restless = cfg.restless
 	}
 	s.ctx, s.stop = context.WithCancel(context.Background())
+	if cfg.group == nil || cfg.group.loaded == nil { // which has a culprit, and lets its holds last
+		s.wg.Go(func() {
+			harness.EndHolds(s.ctx, s.r, func(ctx context.Context, group, workload string) error {
+				return s.submit(ctx, &fsm.SetPause{Group: group, Workload: workload, By: "operator"})
+			})
+		})
+	}
 	for _, name := range s.names {
 		sn := s.nodes[name]
 		s.r.Notef(name, "clock at rate %.4f, offset %v", sn.rate, sn.offset.Round(time.Second))

@@ -251,6 +251,7 @@ func (h *harness) injectFaults(ctx context.Context) []Step {
 			}
 		}
 	})
+	h.watchers.Go(func() { EndHolds(h.watch, h.r, h.resume) })
 	h.operateWorkers(ctx)
 	h.goClients.Start()
 	var faults []Fault

@@ -14,7 +14,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/platform/sysproc"
 )
 
@@ -195,7 +194,7 @@ func (p *Processes) Start(node string, _ bool) error {
 	pr.boots++
 	args := []string{
 		"start", "--data-dir", filepath.Join(p.s.Dir, node), "--id", pr.id, "--api", "off",
-		"--bootstrap-expect", fmt.Sprint(p.s.Nodes), "--label", fsm.CrashHoldLabel + "=off", // the faults kill owners on purpose
+		"--bootstrap-expect", fmt.Sprint(p.s.Nodes),
 		"--session-ttl", p.s.TTL.String(), "--renew-interval", p.s.Renew.String(), "--margin", p.s.Margin.String(), "--stop-budget", p.s.StopBudget.String(),
 		"--drain-timeout", p.s.DrainTimeout.String(), "--kill-timeout", p.s.KillTimeout.String(), "--raft-timeout", p.s.RaftTimeout.String(),
 	}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/miwnode/miwnode/fsm"
 )
 
 // Recorder collects a history. Its clock is the observer's clock, from which all times are
@@ -20,9 +22,10 @@ type Recorder struct {
 	paused map[string]bool     // guarded by mu; processes that cannot act at present
 	closed bool                // guarded by mu
 
-	uncertain int   // guarded by mu; operations with an unknown outcome
-	grants    int   // guarded by mu; grants seen by any reader
-	newest    Event // guarded by mu; the newest event seen by any reader
+	uncertain int      // guarded by mu; operations with an unknown outcome
+	grants    int      // guarded by mu; grants seen by any reader
+	newest    Event    // guarded by mu; the newest event seen by any reader
+	holds     []string // guarded by mu; the keys of crash holds that EndHolds has yet to see
 
 	// Every reader receives every event, so equal ones are stored once until Finish.
 	events   map[Event]*Event // guarded by mu; the first copy, by its content without Reader and At
@@ -247,6 +250,9 @@ func (r *Recorder) Event(e Event) {
 		if first == nil {
 			first = new(e)
 			r.events[content] = first
+			if e.Type == eventPaused && e.By == fsm.ByCrashHold {
+				r.holds = append(r.holds, e.Key)
+			}
 		}
 		r.receipts = append(r.receipts, receipt{first, e.Reader, e.At})
 		if r.newest.before(&e) < 0 {
