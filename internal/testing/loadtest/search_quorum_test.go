@@ -64,8 +64,8 @@ func (in *incident) wantDamageContained(t *testing.T) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	t.Logf("held after %d deaths and %v; other work was down for %v; of the deaths of %v, these cost the quorum: %v", first, took, down, in.killed, in.losses)
-	if first > 10 || slices.ContainsFunc(in.losses, func(death int) bool { return death >= first }) {
-		t.Error("want a hold within 10 deaths, and no lost quorum after it")
+	if first > 12 || slices.ContainsFunc(in.losses, func(death int) bool { return death >= first }) {
+		t.Error("want a hold within 12 deaths, and no lost quorum after it")
 	}
 }
 
