@@ -66,8 +66,9 @@ func TestAttention_EachHoldIsLoggedOnceAndHasAMetric(t *testing.T) {
 			}
 		}
 		acme := map[string]float64{"tenants/acme": 1}
-		crashOwner()
-		crashOwner()
+		for range 4 {
+			crashOwner()
+		}
 		want(0, nil)
 		crashOwner()
 		want(1, acme)

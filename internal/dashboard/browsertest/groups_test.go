@@ -27,7 +27,7 @@ func (c *cluster) joinWithLoads(name string, rates map[string]float64) (report f
 			token := call[wire.Leases](c, "GET", "/v1/leases?consistency=linearizable&key="+url.QueryEscape("tenants/"+key), nil).Leases[0].Token
 			var meter []byte
 			for range 2 { // the first sample is the warm-up
-				sample := wire.LoadSample{Workload: key, Token: token, Amount: 60 * rate, Seconds: 60, Meter: meter}
+				sample := wire.LoadSample{Workload: key, Token: token, Amount: new(60 * rate), Seconds: 60, Meter: meter}
 				meter = call[wire.LoadsSampled](c, "POST", "/v1/groups/tenants/loads", wire.LoadsRequest{SessionID: session, Samples: []wire.LoadSample{sample}}).Meters[0]
 			}
 		}
@@ -71,10 +71,7 @@ func TestHeldWorkload(t *testing.T) {
 	check(t, os.WriteFile(group, []byte("group: tenants\nworkloads: [{key: acme, run: [sleep, '3600']}]\n"), 0o600))
 	c := startCluster(t, "--group", group)
 	var dead string
-	for deaths := range 3 {
-		if deaths == 2 { // the deaths were so close that the workload waits for this voter
-			c.start(dead)
-		}
+	for deaths := range 5 {
 		var owner string
 		eventually(t, func() error {
 			if owner = c.owners()["tenants/acme"]; owner == "" || owner == dead {
@@ -82,7 +79,7 @@ func TestHeldWorkload(t *testing.T) {
 			}
 			return nil
 		})
-		if deaths == 1 { // any earlier, and the workload could return to the same node
+		if deaths > 0 { // any earlier, and the workload could return to the same node
 			c.start(dead)
 		}
 		c.stop(owner, syscall.SIGKILL)
@@ -91,7 +88,7 @@ func TestHeldWorkload(t *testing.T) {
 	}
 	p := newTab(t)
 	p.signIn(c.url(c.other())+"/ui/", adminToken)
-	p.see(".problems.work", `^held back tenants/acme It is held back until \S+, because the process that ran it died 3 times`)
+	p.see(".problems.work", `^held back tenants/acme It is held back until \S+, because the process that ran it died 5 times`)
 	p.screenshot("held-overview")
 	p.visit("#/groups/tenants")
 	p.see("tr:has(.badge.bad)", "^acme held back none")
