@@ -84,7 +84,12 @@ func (h *History) Prepare(p *placement.Problem, in Input) (step Step) {
 	if s.shiftedFrom(h.last) && in.Now.Sub(h.changedAt) < maxReviewDelay {
 		h.reviewAt = in.Now.Add(reviewDelay)
 	}
+	first := h.last.instances == nil
 	h.last = s
+	h.setHomes(p)
+	if first {
+		h.inheritMoves(p, in.Now)
+	}
 	if step.Review = !h.reviewAt.IsZero() && !in.Now.Before(h.reviewAt); step.Review {
 		step.Behind = h.review(in)
 		h.changedAt, h.reviewAt = time.Time{}, time.Time{}
@@ -103,7 +108,6 @@ func (h *History) Prepare(p *placement.Problem, in Input) (step Step) {
 	for i := range p.Instances {
 		_, p.Instances[i].Behind = h.behind[p.Instances[i].ID]
 	}
-	h.setHomes(p)
 	return step
 }
 
@@ -212,10 +216,7 @@ func (h *History) Record(p *placement.Problem, in Input, moves []placement.Move)
 		if sizes == nil || m.To == placement.None || getsHomeAsOwner {
 			continue
 		}
-		t := h.openTrial()
-		if t == nil {
-			t = h.beginTrial(in.Now)
-		}
+		t := h.currentTrial(in.Now)
 		t.extend(p.Workloads[m.Workload].Key, in.Now)
 		if m.To != home {
 			if optional := !p.Waits && !in.Joined; optional && t.excess == 0 {
@@ -236,7 +237,26 @@ func (h *History) Record(p *placement.Problem, in Input, moves []placement.Move)
 	return h.reviewAt
 }
 
-func (h *History) beginTrial(now time.Time) *trial {
+// inheritMoves begins a trial of the workloads that an earlier planner has moved away from home. That planner
+// may have stopped before it could judge them.
+func (h *History) inheritMoves(p *placement.Problem, now time.Time) {
+	sizes := p.Loads()
+	for w, owner := range p.Current {
+		home := p.Home[w]
+		if sizes == nil || owner == placement.None || home == placement.None || owner == home {
+			continue
+		}
+		t := h.currentTrial(now)
+		t.extend(p.Workloads[w].Key, now)
+		t.add(p.Instances[home].ID, p.Instances[owner].ID, sizes[w])
+	}
+}
+
+// currentTrial returns the open trial, and begins one if there is none.
+func (h *History) currentTrial(now time.Time) *trial {
+	if t := h.openTrial(); t != nil {
+		return t
+	}
 	h.reference = h.last.completed(nil)
 	t := newTrial(h.last.loads(), now)
 	h.trials = append(h.trials, t)

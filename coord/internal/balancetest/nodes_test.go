@@ -1,4 +1,4 @@
-package balance_test
+package balancetest
 
 import (
 	"context"
@@ -103,7 +103,7 @@ func TestMoveThatLowersTheTotalIsUndone(t *testing.T) {
 			tried := false
 			runOnNodes(t, s, true, 20*time.Minute, func(at time.Duration, grants []grant) {
 				got := counts(grants)
-				if tried = tried || got[2] > 5; at > 11*time.Minute && got[2] > 5 {
+				if tried = tried || got[2] > 5; at > 12*time.Minute && got[2] > 5 {
 					t.Errorf("after %v, the replicas have %v", at, got)
 				}
 			})

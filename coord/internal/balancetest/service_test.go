@@ -1,4 +1,4 @@
-package balance_test
+package balancetest
 
 import (
 	"cmp"
