@@ -20,7 +20,7 @@ type backoff struct {
 	excess float64       // at that time
 	pause  time.Duration // from then until the next may begin
 	// tolerated is an excess that a trial has failed to reduce, or that was too small for one. Another trial
-	// needs clearly more, or loads that were more even in between. So moves end if the demand is constant.
+	// needs clearly more, or loads that were even in between. So moves end if the demand is constant.
 	tolerated float64
 }
 
@@ -52,9 +52,8 @@ func (b *backoff) begin(excess float64, in Input) {
 
 // judge notes the excess before and after a trial.
 func (b *backoff) judge(before, after float64) {
-	b.tolerated = 0
 	if after > paidFraction*before {
-		b.tolerated = before
+		b.tolerated = max(b.tolerated, before)
 	}
 }
 
@@ -70,13 +69,11 @@ func (b *backoff) postpone(now time.Time) {
 	b.began, b.pause = now, min(max(pauseFactor*b.pause, erraticPause), maxPause)
 }
 
-// observe notes the excess between trials, and whether an instance is overloaded.
-func (b *backoff) observe(excess float64, overloaded bool) {
-	if excess < paidFraction*b.tolerated {
-		b.tolerated = 0
-	}
-	if !overloaded { // or noise would carry loads that are just below the limit over it
-		b.tolerated = max(b.tolerated, excess)
+// observe notes the excess while no instance is overloaded. Noise must not carry loads that are just
+// below the limit over it, and loads that have become much more even make a new start.
+func (b *backoff) observe(excess float64) {
+	if excess > b.tolerated || excess < paidFraction*b.tolerated {
+		b.tolerated = excess
 	}
 }
 

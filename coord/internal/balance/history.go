@@ -140,8 +140,8 @@ func (h *History) review(in Input) (found []string) {
 		overloaded[id] = cmp.Or(h.overloaded[id], in.Now)
 	}
 	h.behind, h.overloaded = behind, overloaded
-	if h.openTrial() == nil && len(found) == 0 { // otherwise the loads are about to change
-		h.backoff.observe(s.excess(), len(overloaded) > 0)
+	if steady := h.openTrial() == nil && len(found) == 0; steady && len(overloaded) == 0 {
+		h.backoff.observe(s.excess())
 	}
 	return found
 }
