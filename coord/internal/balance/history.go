@@ -23,7 +23,7 @@ const (
 	shiftFactor    = 1.5
 	// If most of the load comes in bursts or batches, the loads are of different ages and less exact. An
 	// instance must then exceed its due by burstyExcess for burstyDelay.
-	burstyExcess = 0.3
+	burstyExcess = 0.6
 	burstyDelay  = 30 * time.Minute
 )
 
