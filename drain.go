@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/internal/hook/runwatch"
 	"github.com/miwnode/miwnode/internal/pb/fsmpb"
 )
 
@@ -22,7 +22,7 @@ import (
 // [ErrWrongState] if the drain is undone during the wait, and with [ErrClosing] during a shutdown.
 func (a *App) Drain(ctx context.Context) error {
 	session, err := a.mark(ctx, "drain", fsm.MarkDrain)
-	if err != nil || runwatch.Inside(ctx) {
+	if err != nil || coord.InRun(ctx) {
 		return err
 	}
 	c, held := a.svc.Cluster, 0

@@ -5,10 +5,11 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/internal/base/stall"
 	"github.com/miwnode/miwnode/internal/base/usercode"
-	"github.com/miwnode/miwnode/internal/hook/runwatch"
+	"github.com/miwnode/miwnode/internal/shared/work"
 )
 
 // WorkerRun describes one run of a worker. Its common fields are:
@@ -43,7 +44,7 @@ type WorkerSpec = worker.Spec
 // A run has the Args, Env, Config, Restart and StallTimeout that its own replica declares, so they
 // change together with the code. A setting that "miwnode worker reload" has changed takes precedence
 // until the worker is deleted, and the cluster's status lists the difference.
-func (a *App) Worker(name string, work func(ctx context.Context, r WorkerRun) error, options ...func(*WorkerSpec)) {
+func (a *App) Worker(name string, run func(ctx context.Context, r WorkerRun) error, options ...func(*WorkerSpec)) {
 	spec := WorkerSpec{Start: true}
 	optionErr := usercode.Apply(&spec, options)
 	spec.Name, spec.Runtime, spec.Source = name, worker.RuntimeFunc, name
@@ -51,7 +52,7 @@ func (a *App) Worker(name string, work func(ctx context.Context, r WorkerRun) er
 		if optionErr != nil {
 			return optionErr
 		}
-		if work == nil {
+		if run == nil {
 			return errNilFunc
 		}
 		timeout := spec.StallTimeout
@@ -60,11 +61,11 @@ func (a *App) Worker(name string, work func(ctx context.Context, r WorkerRun) er
 		}
 		spec.StallTimeout = 0
 		a.funcs[name] = func(ctx context.Context, r WorkerRun) error {
-			if r.StallTimeout == 0 { // otherwise an operator has created this worker with its own
-				r.StallTimeout = timeout
-				defer runwatch.Stalls(ctx, timeout)()
+			if timeout == 0 || r.StallTimeout != 0 { // an operator may have created this worker with its own
+				return run(ctx, r)
 			}
-			return work(ctx, r)
+			r.StallTimeout = timeout
+			return coord.Call(ctx, r.Lease, work.Call{StallTimeout: timeout}, func(ctx context.Context, _ *Lease) error { return run(ctx, r) }).Err
 		}
 		return a.svc.DeclareWorker(spec)
 	})

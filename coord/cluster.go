@@ -88,6 +88,10 @@ type Cluster interface {
 	// ClusterTime returns the time on which the members agree, and whether that is known yet.
 	ClusterTime() (now time.Time, known bool)
 
+	// Terminations returns the number of termination signals that the node's guard has reported, or
+	// false without a guard.
+	Terminations() (count uint64, guarded bool)
+
 	// AwaitsOnce reports whether the node is not ready until the work under key has succeeded.
 	AwaitsOnce(key string) bool
 	// WarnBeforeRun logs advice unless the node is started or stop is called soon.

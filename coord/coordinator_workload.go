@@ -158,7 +158,7 @@ func (cl *coordinatorLoop) close(lw *localWorkload) {
 // begin runs the workload under the grant.
 func (cl *coordinatorLoop) begin(lw *localWorkload, l *fsm.Lease) {
 	lw.token = l.Token
-	g := &grant{key: l.Key, holder: l.Holder, token: l.Token, session: cl.monitor.session(l.SessionID), unclaim: cl.c.Claim(l.Key, l.Holder)}
+	g := &grant{c: cl.c, key: l.Key, holder: l.Holder, token: l.Token, session: cl.monitor.session(l.SessionID), unclaim: cl.c.Claim(l.Key, l.Holder)}
 	lw.measured = measuredGrant{counter: &g.load, sampledAt: time.Now()}
 	cl.wg.Go(func() {
 		lw.runner.hold(cl.runs, cl.monitor, g)

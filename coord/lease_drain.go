@@ -2,12 +2,11 @@ package coord
 
 import (
 	"context"
+	"errors"
 	"sync"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/cancelcause"
-	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/internal/hook/runwatch"
 )
 
 // UntilDrain returns a context that is like ctx, but is also cancelled when the work is asked to
@@ -33,7 +32,8 @@ func (l *Lease) UntilDrain(ctx context.Context) context.Context {
 		return ctx
 	}
 	l.Draining()
-	key, all := drainKey{ctx.Done(), runwatch.Draining(ctx)}, &l.untilDrain
+	key := ctx.Done()
+	all := &l.untilDrain
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	cause := l.finishCause(ctx)
@@ -49,9 +49,9 @@ func (l *Lease) UntilDrain(ctx context.Context) context.Context {
 		return shared
 	}
 	if all.live == nil {
-		all.live = map[drainKey]context.Context{}
+		all.live = map[<-chan struct{}]context.Context{}
 	}
-	own := drainKey{shared.Done(), key.reload} // for calls with the result
+	own := shared.Done() // for calls with the result
 	all.live[key], all.live[own] = shared, shared
 	go func() {
 		cancel(l.awaitFinish(ctx))
@@ -67,11 +67,8 @@ func (l *Lease) UntilDrain(ctx context.Context) context.Context {
 // longer needed, so all calls whose contexts would end together share one.
 type drainContexts struct {
 	mu   sync.Mutex
-	live map[drainKey]context.Context
+	live map[<-chan struct{}]context.Context // by the Done channel of the caller's context
 }
-
-// drainKey is what ends a context of UntilDrain, besides the lease.
-type drainKey struct{ done, reload <-chan struct{} }
 
 // drainContext has the cancellation of a shared context, and the values of its own parent.
 type drainContext struct {
@@ -93,13 +90,12 @@ func (l *Lease) awaitFinish(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 	case <-l.ctx.Done():
-	case <-l.draining:
-	case <-runwatch.Draining(ctx):
+	case <-l.drain.Done():
 	}
 	if cause := l.finishCause(ctx); cause != nil {
 		return cause
 	}
-	select { // a stop without a drain closes l.draining just before it cancels the lease
+	select { // a stop without a drain cancels l.drain just before it cancels the lease
 	case <-ctx.Done():
 	case <-l.ctx.Done():
 	}
@@ -109,15 +105,12 @@ func (l *Lease) awaitFinish(ctx context.Context) error {
 // finishCause returns the cause with which to cancel a context of UntilDrain that derives from ctx,
 // or nil. If that is a drain, it notes that the run was cut short.
 func (l *Lease) finishCause(ctx context.Context) error {
-	reloading := syncutil.IsClosed(runwatch.Draining(ctx)) // read first: a drain closes this too, after l.draining
-	switch draining := syncutil.IsClosed(l.draining); {
-	case ctx.Err() != nil:
+	if ctx.Err() != nil {
 		return context.Cause(ctx)
-	case draining && l.drainCause != nil:
+	}
+	if cause := context.Cause(l.drain); errors.Is(cause, fsm.ErrDraining) {
 		l.cutShort.Store(true)
-		return askedToFinish(l.drainCause.Error())
-	case reloading && !draining:
-		return askedToFinish("worker reloaded")
+		return cause
 	}
 	return context.Cause(l.ctx)
 }

@@ -7,8 +7,6 @@ import (
 	"net/http"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/internal/hook/runwatch"
 )
 
 // WithLocks lets [Acquire] take request locks from l. miwnode.App.Acquire always passes it.
@@ -30,15 +28,27 @@ func (o *acquireOptions) isRequestLock(ctx context.Context) bool {
 // errMarked means that the session of a lock was drained or cordoned before the grant.
 var errMarked = errors.New("the session is drained or cordoned")
 
+// grantKey is the context key of the grant under which a Runner's work takes place.
+type grantKey struct{}
+
+// grantOf returns the grant for the context of a run or of its lease, and otherwise nil.
+func grantOf(ctx context.Context) *grant {
+	g, _ := ctx.Value(grantKey{}).(*grant)
+	return g
+}
+
+// InRun reports whether ctx derives from the context of a run or of its lease.
+func InRun(ctx context.Context) bool { return grantOf(ctx) != nil }
+
 // forRun returns the options of a lock that a run takes. ok is false if the call is not one.
 func (o acquireOptions) forRun(ctx context.Context, c Cluster) (_ acquireOptions, ok bool) {
-	owner := runwatch.GrantOf(ctx)
+	owner := grantOf(ctx)
 	backgroundJob := o.requestLock != nil && !*o.requestLock
-	if owner == nil || owner.Instance != c.InstanceID() || backgroundJob {
+	if owner == nil || owner.c.InstanceID() != c.InstanceID() || backgroundJob {
 		return o, false
 	}
 	if o.owner = owner; o.drainTimeout == c.DrainTimeout() {
-		o.drainTimeout = max(o.drainTimeout, owner.DrainTimeout)
+		o.drainTimeout = max(o.drainTimeout, owner.drainTimeout)
 	}
 	o.locks = c
 	return o, true
@@ -48,7 +58,7 @@ func (o acquireOptions) forRun(ctx context.Context, c Cluster) (_ acquireOptions
 func obtain(ctx context.Context, mon *sessionMonitor, key string, o acquireOptions) (*Lease, error) {
 	if o, ok := o.forRun(ctx, mon.c); ok {
 		// A caller that outlives the run continues like any other.
-		if l, err := acquireLock(ctx, o.owner.Context, mon, key, o); err == nil || o.owner.Context.Err() == nil {
+		if l, err := acquireLock(ctx, o.owner.ctx, mon, key, o); err == nil || o.owner.ctx.Err() == nil {
 			return l, err
 		}
 	}
@@ -86,7 +96,7 @@ func acquireLock(ctx, closed context.Context, mon *sessionMonitor, key string, o
 // yields reports whether the holder keeps its lease until it is told to stop, and was told. Unlike
 // a request, such work asks for the key again at once, and a drain must move it to another replica.
 func (l *Lease) yields() bool {
-	return l.watched.Load() && syncutil.IsClosed(l.draining) || drainTimedOut(l.ctx)
+	return l.watched.Load() && l.drain.Err() != nil || drainTimedOut(l.ctx)
 }
 
 // drainTimedOut reports whether the drain timeout has cancelled the context of a lease.

@@ -1,7 +1,6 @@
 package coord
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +13,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/cancelcause"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/shared/movenote"
+	"github.com/miwnode/miwnode/internal/shared/work"
 )
 
 // stopController stops the work under a grant, for a Runner or a lease returned by Acquire. It
@@ -29,11 +29,11 @@ import (
 type stopController struct {
 	monitor *sessionMonitor
 	lease   *Lease
+	holder  grantHolder
 	stuck   StuckConfig
 	log     *slog.Logger
 
-	drainTimeout, killTimeout time.Duration
-	graceful                  func() bool // reports whether a transfer drains before it cancels
+	graceful func() bool // reports whether a transfer drains before it cancels
 	// waitsForHandover reports whether a drain should wait for the next owner to prepare. nil
 	// means never.
 	waitsForHandover func() bool
@@ -45,13 +45,11 @@ type stopController struct {
 	drain <-chan time.Time
 	kill  <-chan time.Time
 	force <-chan time.Time
-	hung  chan hang // from run.watch
 	// The running time that the work has before forceStop and reportStuck; nil until cancelRun.
 	stopBudget, killBudget *budget
 	pendingExit
 	handoverWait
 	state stopState
-	on    stopCallbacks
 }
 
 // stopState records how far the stop has progressed.
@@ -64,7 +62,6 @@ type stopState struct {
 	forced      bool
 	toldLate    bool          // a pause or starvation delayed the cancellation
 	heldUp      time.Duration // the longest pause that cancelRun or forceStop has seen
-	stalled     *stalledRun   // nil unless the run has stalled
 	// lateStall is a stall during the kill timeout. It counts only if the run outlasts that.
 	lateStall *stalledRun
 }
@@ -90,23 +87,18 @@ type handoverWait struct {
 // successorTimeout is how long a drain waits for the planner to name a successor.
 const successorTimeout = time.Second
 
-// stopCallbacks are called by next. All must be set, and none may block.
-type stopCallbacks struct {
-	stopping  func(cause error) // called once, at the first step taken
-	cancelled func(cause error) // called once, when the context is cancelled
-	lost      func(cause error) // called once, when the grant is lost or revoked
+// grantHolder is the side of a grant that runs the work: a leaseHold, or the handle of a lease from
+// Acquire. The stop controller calls it on its own goroutine, so no method may block.
+type grantHolder interface {
+	// current returns the node's ID of the run, or 0, and whether work may be running.
+	current() (id uint64, busy bool)
+
+	stopping(cause error)  // called once, at the first step taken
+	cancelled(cause error) // called once, when the context is cancelled
+	lost(cause error)      // called once, when the grant is lost or revoked
 	// stuck is called at the kill timeout, then every minute, and on forceStop. If it starts to
 	// record the run in the cluster, it returns a channel that is closed after the attempt.
-	stuck func(run StuckRun, p Policy, stalled *stalledRun) (recorded <-chan struct{})
-	// stack returns a function that captures the stack of the current work. Another goroutine
-	// may call that function.
-	stack func() func() string
-	runID func() uint64 // the node's ID of the run, or 0
-	busy  func() bool   // reports whether work may be running
-	// killMargin returns the time that the work has to return beyond the kill timeout.
-	killMargin func() time.Duration
-	// onlyExternal reports whether the run has called runwatch.OnlyExternal.
-	onlyExternal func() bool
+	stuck(run StuckRun, p Policy, stalled *stalledRun) (recorded <-chan struct{})
 }
 
 const stuckReportInterval = time.Minute
@@ -187,7 +179,7 @@ func (sc *stopController) next(done, stop <-chan struct{}, restart <-chan time.T
 		case sc.awaitingHandover(): // this goroutine was delayed past the handover deadline
 			sc.cancelRun(sc.handoverCause)
 		}
-	case h := <-sc.hung:
+	case h := <-sc.lease.hung:
 		sc.stopHung(h)
 	case <-sc.recorded:
 		sc.finishExit()
@@ -204,6 +196,12 @@ func (sc *stopController) next(done, stop <-chan struct{}, restart <-chan time.T
 		sc.forceStop()
 	}
 	return handled
+}
+
+// busy reports whether work may be running.
+func (sc *stopController) busy() bool {
+	_, busy := sc.holder.current()
+	return busy
 }
 
 func doneOrNil(ctx context.Context) <-chan struct{} {
@@ -278,13 +276,13 @@ func (sc *stopController) forceAfter(d time.Duration) {
 // beginDrain starts a drain. It asks the work to finish, unless a successor should prepare
 // first.
 func (sc *stopController) beginDrain(cause error) {
-	if sc.drainTimeout <= 0 || sc.waitsForHandover == nil || !sc.waitsForHandover() {
+	if sc.lease.drainTimeout <= 0 || sc.waitsForHandover == nil || !sc.waitsForHandover() {
 		sc.requestStop(cause)
 		return
 	}
 	sc.halt = nil
-	sc.handoverWait = handoverWait{handoverCause: cause, successorDeadline: time.After(successorTimeout), handoverDeadline: time.After(sc.drainTimeout / 2)}
-	sc.drain = time.After(sc.drainTimeout)
+	sc.handoverWait = handoverWait{handoverCause: cause, successorDeadline: time.After(successorTimeout), handoverDeadline: time.After(sc.lease.drainTimeout / 2)}
+	sc.drain = time.After(sc.lease.drainTimeout)
 	sc.check()
 }
 
@@ -309,24 +307,24 @@ func (sc *stopController) requestStop(cause error) {
 	if sc.state.cause != nil {
 		return
 	}
-	sc.lease.drainCause = cause
+	sc.lease.beginDrain(askedToFinish(cause.Error()))
 	sc.markStopping(cause)
-	if sc.drainTimeout <= 0 {
+	if sc.lease.drainTimeout <= 0 {
 		sc.cancelRun(cause)
 		return
 	}
 	if sc.drain == nil { // otherwise beginDrain has started it
-		sc.drain = time.After(sc.drainTimeout)
+		sc.drain = time.After(sc.lease.drainTimeout)
 	}
 }
 
 func (sc *stopController) markStopping(cause error) {
 	sc.state.cause, sc.state.requestedAt = cause, time.Now()
-	close(sc.lease.draining)
-	if run := sc.on.runID(); run != 0 {
+	sc.lease.beginDrain(cause) // no effect after requestStop
+	if run, _ := sc.holder.current(); run != 0 {
 		sc.monitor.c.Stopping(run)
 	}
-	sc.on.stopping(cause)
+	sc.holder.stopping(cause)
 }
 
 // cancelRun cancels the lease's context and starts the kill timeout.
@@ -343,8 +341,8 @@ func (sc *stopController) cancelRun(cause error) {
 	sc.stopBudget = sc.monitor.startBudget(sc.monitor.c.StopBudget())
 	late := sc.lease.grant.session.overdue()
 	sc.state.toldLate, sc.state.heldUp = late > 0, sc.monitor.c.HeldUp()
-	sc.stuckAfter(sc.killTimeout + sc.on.killMargin())
-	sc.on.cancelled(cause)
+	sc.stuckAfter(sc.lease.stuckAfter())
+	sc.holder.cancelled(cause)
 }
 
 // stuckAfter schedules reportStuck after d of running time.
@@ -362,11 +360,11 @@ func (sc *stopController) stopHung(h hang) {
 	case ok && sc.state.isCancelled && !sc.state.isStuck:
 		sc.state.lateStall = stalled
 	case ok:
-		sc.state.stalled = stalled
+		sc.lease.stalled.Store(stalled)
 		sc.cancelRun(stalled)
 		budget := sc.monitor.c.StopBudget()
 		if stalled.external { // it is killed only at the end of the budget
-			budget += sc.killTimeout
+			budget += sc.lease.killTimeout
 		}
 		sc.stuckAfter(budget)
 	default:
@@ -374,7 +372,7 @@ func (sc *stopController) stopHung(h hang) {
 			sc.stuck.WhileHeld = PolicyExit
 		}
 		sc.cancelRun(h.cause)
-		if cancelled := time.Now().Add(-sc.killTimeout); cancelled.Before(sc.state.requestedAt) {
+		if cancelled := time.Now().Add(-sc.lease.killTimeout); cancelled.Before(sc.state.requestedAt) {
 			sc.state.requestedAt = cancelled
 		}
 		sc.reportStuck()
@@ -387,7 +385,7 @@ func (sc *stopController) lose(cause error) {
 	if !sc.state.isLost {
 		sc.state.isLost = true
 		sc.cancelRun(cause)
-		sc.on.lost(cause)
+		sc.holder.lost(cause)
 	}
 }
 
@@ -396,10 +394,10 @@ func (sc *stopController) lose(cause error) {
 func (sc *stopController) forceStop() {
 	sc.ended = nil
 	sc.lose(ErrLost)
-	if sc.state.forced || !sc.on.busy() {
+	if sc.state.forced || !sc.busy() {
 		return
 	}
-	if sc.on.onlyExternal() {
+	if sc.lease.code() == work.OnlyExternal {
 		sc.stuck.WhenLost = sc.stuck.whenLostExternal
 	}
 	if d := sc.unusedStopBudget(); d > 0 {
@@ -436,12 +434,12 @@ func (sc *stopController) unusedStopBudget() time.Duration {
 // timeout or, after a stall, the stop budget.
 func (sc *stopController) reportStuck() {
 	sc.kill = time.After(stuckReportInterval)
-	if !sc.on.busy() {
+	if !sc.busy() {
 		return
 	}
 	sc.state.isStuck = true
-	sc.state.stalled = cmp.Or(sc.state.stalled, sc.state.lateStall)
-	switch stalled := sc.state.stalled; {
+	sc.lease.stalled.CompareAndSwap(nil, sc.state.lateStall)
+	switch stalled := sc.lease.stalled.Load(); {
 	case sc.state.isLost:
 		sc.enforce(PolicyReport) // forceStop applies the WhenLost policy later
 	case stalled != nil && !stalled.external:
@@ -462,17 +460,19 @@ func (sc *stopController) stuckRun() StuckRun {
 		Age: time.Since(sc.state.requestedAt), Lost: sc.state.isLost,
 		HeldUp: max(sc.state.heldUp, sc.monitor.c.HeldUp()),
 	}
-	if sc.state.stalled != nil {
-		run.Cause = sc.state.stalled
+	if stalled := sc.lease.stalled.Load(); stalled != nil {
+		run.Cause = stalled
 	}
 	return run
 }
 
 // enforce reports the stuck work and applies p.
 func (sc *stopController) enforce(p Policy) {
-	run, stalled := sc.stuckRun(), sc.state.stalled
-	id, stack := sc.on.runID(), sc.on.stack()
-	if stalled != nil && p == PolicyExit { // a second dump would delay the exit
+	run := sc.stuckRun()
+	stalled := sc.lease.stalled.Load()
+	id, _ := sc.holder.current()
+	stack := sc.lease.stack
+	if stalled != nil && !stalled.external && p == PolicyExit { // a second dump would delay the exit
 		stack = func() string { return stalled.stack }
 	}
 	report := func() (recorded <-chan struct{}) {
@@ -480,7 +480,7 @@ func (sc *stopController) enforce(p Policy) {
 		if id != 0 {
 			sc.monitor.c.Stuck(id, run.Stack)
 		}
-		return sc.on.stuck(run, p, stalled)
+		return sc.holder.stuck(run, p, stalled)
 	}
 	switch {
 	case p != PolicyExit:
@@ -497,7 +497,7 @@ func (sc *stopController) enforce(p Policy) {
 
 func (sc *stopController) finishExit() {
 	sc.pendingExit = pendingExit{}
-	if sc.on.busy() {
+	if sc.busy() {
 		sc.exit(func() {})
 	}
 }
@@ -528,59 +528,4 @@ func (sc *stopController) exit(report func()) {
 	fmt.Fprintln(sc.stuck.stderr, line) // without a logger the process would otherwise exit silently
 	logged.Wait()
 	sc.stuck.Exit(ExitCode)
-}
-
-// watch runs the stopController of a lease returned by Acquire until the lease is released.
-func (l *Lease) watch(o acquireOptions) {
-	h := l.handle
-	if h.released() {
-		return
-	}
-	key, token := slog.String("key", l.Key()), slog.Uint64("token", l.Token())
-	level := slog.LevelInfo
-	if l.c.Draining() { // every lock of a drained replica is asked to stop
-		level = slog.LevelDebug
-	}
-	sc := &stopController{
-		monitor: h.monitor, lease: l, log: o.log, stuck: o.stuck.withDefaults(l.c, PolicyReport),
-		drainTimeout: o.drainTimeout, killTimeout: l.c.KillTimeout(),
-		on: stopCallbacks{
-			stopping: func(cause error) {
-				o.log.Log(context.Background(), level, "lease holder asked to stop", key, token, slog.Any("cause", cause))
-			},
-			cancelled: func(cause error) {
-				l.c.Finished(h.run) // the caller must not act after the context is cancelled
-				o.log.Debug("lease context cancelled", key, token, slog.Any("cause", cause))
-			},
-			lost: func(cause error) {
-				o.log.Log(context.Background(), l.grant.session.lossLevel(cause), "lease lost", key, token, slog.Any("cause", cause))
-			},
-			stuck: func(s StuckRun, _ Policy, _ *stalledRun) <-chan struct{} {
-				o.log.LogAttrs(context.Background(), slog.LevelError, "lease has not been released in time", append(s.attrs(), key, slog.Bool("lost", s.Lost))...)
-				return nil
-			},
-			stack: func() func() string { return func() string { return callers(h.acquiredAt) } },
-			runID: func() uint64 { return h.run },
-			busy:  func() bool { return true },
-
-			killMargin:   func() time.Duration { return 0 },
-			onlyExternal: func() bool { return false },
-		},
-	}
-	defer sc.begin()()
-	sc.check()
-	var ownerEnded <-chan struct{}
-	if o.owner != nil {
-		ownerEnded = o.owner.Context.Done()
-	}
-	for {
-		switch sc.next(h.releasing, ownerEnded, nil) {
-		case workDone:
-			return
-		case stopRequested:
-			if ownerEnded = nil; drainTimedOut(o.owner.Context) {
-				sc.cancelRun(context.Cause(o.owner.Context))
-			}
-		}
-	}
 }

@@ -22,7 +22,6 @@ type Cluster interface {
 	Node
 	ServeOutput(handler func(query []byte) (reply []byte, err error))
 	SetRunning(key string, token uint64, running bool)
-	Terminations() (count uint64, guarded bool)
 }
 
 // Catalog loads workers on one instance and runs those that the workers group grants to it. It

@@ -81,10 +81,14 @@ func errorOf(err error, typ string) *Error {
 	return &Error{Type: typ, Message: fmt.Sprint(err), Err: err}
 }
 
-// callRuntime calls f, which calls the application's code. It logs a panic, and converts it or
-// runtime.Goexit to an *Error. what names the call.
+// callRuntime calls f, which calls the application's code, and returns its error after runtimeError.
 func callRuntime(log *slog.Logger, what string, f func() error) error {
-	err := usercode.Call(f)
+	return runtimeError(log, what, usercode.Call(f))
+}
+
+// runtimeError logs a panic of the application's code, and converts it or runtime.Goexit to an *Error.
+// It returns any other error unchanged. what names the call.
+func runtimeError(log *slog.Logger, what string, err error) error {
 	if p, ok := errors.AsType[*usercode.PanicError](err); ok {
 		log.Error(what+" panicked", slog.Any("panic", p.Value), slog.String("stack", string(p.Stack)))
 		return Errorf(TypePanicked, "%v", err)

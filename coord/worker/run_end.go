@@ -1,62 +1,61 @@
 package worker
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
 	"time"
 
-	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/usercode"
-	"github.com/miwnode/miwnode/internal/hook/runwatch"
-	"github.com/miwnode/miwnode/internal/hook/termwatch"
+	"github.com/miwnode/miwnode/internal/shared/work"
 )
 
-// signalled reports whether a signal to all processes of the node may have ended a run. It waits
-// for that signal only if the result would be final.
-func (s *supervisor) signalled(signals termwatch.Watch, err error, took time.Duration) bool {
-	if trial := s.restartPolicy; trial.afterRun(err, took, 0).again {
-		return signals.Seen()
+// outcomeOf is the policy of workers. Unlike a schedule, a worker has no natural end, so what a run
+// returns after any request to stop has no effect. superseded reports whether a reload or the end of the
+// grant has come since the run returned.
+func outcomeOf(r work.Result, superseded bool) string {
+	switch {
+	case r.Outcome == work.Stalled:
+		return OutcomeFailed
+	case r.Stop != work.NotStopped, superseded:
+		return OutcomeStopped
+	case r.Outcome == work.Failed:
+		return OutcomeFailed
 	}
-	return signals.Await(s.ctx, s.lease.Heartbeat)
+	return OutcomeDone
 }
 
-// signalledError replaces the result of such a run. An error is probably due to the signal.
-func signalledError(result error) error {
-	if result == nil {
-		return termwatch.ErrSignalled
-	}
-	return fmt.Errorf("%w: %v", termwatch.ErrSignalled, result)
+// isFinal reports whether r would end the worker for good.
+func (s *supervisor) isFinal(r work.Result) bool {
+	trial := s.restartPolicy
+	return r.Stop == work.NotStopped && !trial.afterRun(r.Err, r.Took, 0).again
 }
 
-// interrupted reports whether the result of a run says nothing about the worker, which runs again.
-func interrupted(err error) bool {
-	return errors.Is(err, runwatch.ErrInterrupted) || errors.Is(err, termwatch.ErrSignalled)
+// runError returns the error to show for a run, which may be nil.
+func runError(r work.Result) error {
+	switch {
+	case r.Outcome == work.Stalled:
+		return r.Cause
+	case r.Stop != work.ByLapse && r.Stop != work.BySignal:
+		return r.Err
+	case r.Err == nil:
+		return r.Cause
+	}
+	return fmt.Errorf("%w: %v", r.Cause, r.Err)
 }
 
 // reportRunEnd passes the outcome of a run to its output and the Returned hook, and logs the error of
 // a stopped run.
-func (s *supervisor) reportRunEnd(rec *fsm.Worker, err error, took time.Duration, stopped bool) {
-	outcome, shown := OutcomeDone, err
-	switch {
-	case errors.Is(context.Cause(s.ctx), coord.ErrStalled):
-		outcome, shown = OutcomeFailed, context.Cause(s.ctx)
-	case stopped:
-		outcome = OutcomeStopped
-	case err != nil:
-		outcome = OutcomeFailed
+func (s *supervisor) reportRunEnd(rec *fsm.Worker, r work.Result, outcome string) {
+	if stopped := outcome == OutcomeStopped || r.Outcome == work.Stalled; stopped && !r.Clean {
+		s.log.Warn("run failed while stopping", slog.Any("error", r.Err))
 	}
-	if stopped && !usercode.StoppedCleanly(s.ctx, err, runwatch.ErrInterrupted, termwatch.ErrSignalled, coord.ErrDrained, coord.ErrShutDown, fsm.ErrDraining, fsm.ErrClosing) {
-		s.log.Warn("run failed while stopping", slog.Any("error", err))
-	}
-	for line := range strings.Lines(runEndText(outcome, took, shown)) {
+	for line := range strings.Lines(runEndText(outcome, r.Took, runError(r))) {
 		s.output.add(logKeyOf(rec), s.lease.Token(), "run", strings.TrimRight(line, "\r\n"))
 	}
 	if hook := s.cfg.Hooks.Returned; hook != nil {
-		usercode.Logged(s.log, "hook", func() { hook(s.id, rec.Runtime, outcome, took) })
+		usercode.Logged(s.log, "hook", func() { hook(s.id, rec.Runtime, outcome, r.Took) })
 	}
 }
 

@@ -13,8 +13,9 @@ import (
 	"github.com/tetratelabs/wazero/experimental"
 	"github.com/tetratelabs/wazero/sys"
 
+	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/worker"
-	"github.com/miwnode/miwnode/internal/hook/runwatch"
+	"github.com/miwnode/miwnode/internal/shared/work"
 )
 
 // unit is a worker loaded in this process.
@@ -30,7 +31,7 @@ func (u *unit) Unload() error { return u.runtime.releaseModule(u.module) }
 
 // Run implements worker.Unit.
 func (u *unit) Run(ctx context.Context, run worker.Run) error {
-	runwatch.External(ctx)
+	coord.DeclareCode(run.Lease, work.External)
 	u.runtime.firstRun.Do(func() {
 		if execMemoryDenied() {
 			run.Log.Warn("WASI modules are interpreted, which is much slower and limits calls to a depth of 2000: allow executable memory (MemoryDenyWriteExecute=no)")

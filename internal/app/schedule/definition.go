@@ -11,7 +11,6 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/internal/hook/termwatch"
 )
 
 // Missed is the policy for due times that could not be started on time, because the schedule
@@ -51,9 +50,9 @@ type Definition struct {
 	// MaxConcurrent limits the entries of a Table that run at once on this instance. 0 means no limit.
 	MaxConcurrent int
 	Func          Func
-	// Terminations is set if Func runs a command. A run is then lost if all processes of the node
+	// RunsCommand is set if Func runs a command. A run is then lost if all processes of the node
 	// get a termination signal during it.
-	Terminations termwatch.Source
+	RunsCommand bool
 }
 
 // Func is the work of a schedule. It must return soon after ctx is done.

@@ -2,13 +2,16 @@ package schedule
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"time"
 
+	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/stateversion"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/shared/interruption"
+	"github.com/miwnode/miwnode/internal/shared/work"
 )
 
 // This file reports runs that end before their work is done.
@@ -19,10 +22,18 @@ const msgInterrupted = "scheduled run interrupted"
 const interruptTimeout = time.Second
 
 // interrupt reports a run that was asked to stop, or whose lease has ended.
-func (h *holder) interrupt(ctx context.Context, log *slog.Logger, run *fsm.ScheduledRun) {
-	if h.c.Draining() || syncutil.IsClosed(h.c.Closing()) || syncutil.IsClosed(h.stopped) {
+func (h *holder) interrupt(ctx context.Context, log *slog.Logger, r work.Result, run *fsm.ScheduledRun) {
+	log = log.With("cause", r.Cause)
+	if !r.Clean && r.Stop != work.ByCancel { // execute has logged the error after a cancellation
+		log = log.With("error", r.Err)
+	}
+	stopping := h.c.Draining() || syncutil.IsClosed(h.c.Closing()) || syncutil.IsClosed(h.stopped)
+	switch {
+	case errors.Is(r.Cause, coord.ErrLost):
+		log.Info(msgInterrupted) // the loss of the session or the lease has its own warning
+	case stopping, r.Stop == work.BySignal:
 		h.interruptByStop(ctx, log, run)
-	} else {
+	default:
 		log.Warn(msgInterrupted)
 	}
 }

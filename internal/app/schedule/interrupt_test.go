@@ -8,7 +8,7 @@ import (
 	"time"
 
 	. "github.com/miwnode/miwnode/internal/app/schedule"
-	"github.com/miwnode/miwnode/internal/hook/runwatch"
+	"github.com/miwnode/miwnode/internal/shared/work"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -34,7 +34,7 @@ func TestLateRenewal_LosesTheRun(t *testing.T) {
 		result      error // of the first attempt, which lasts from 30 s to 32 s
 		calls       int32
 	}{
-		"the guard stops the command": {0, 0, runwatch.ErrInterrupted, 2},
+		"the guard stops the command": {0, 0, work.ErrInterrupted, 2},
 		"the function returns nil":    {31900 * ms, 32200 * ms, nil, 2},
 		"the function fails":          {31900 * ms, 32200 * ms, errors.New("lease is not valid"), 2},
 		"between claim and start":     {29900 * ms, 30200 * ms, nil, 1},
@@ -64,9 +64,12 @@ func TestLateRenewal_LosesTheRun(t *testing.T) {
 }
 
 // guardSignals stands in for the guard of a node.
-type guardSignals struct{ atomic.Uint64 }
+type guardSignals struct {
+	*miwtest.Node
+	*atomic.Uint64
+}
 
-func (g *guardSignals) Terminations() (uint64, bool) { return g.Load(), true }
+func (g guardSignals) Terminations() (uint64, bool) { return g.Load(), true }
 
 func TestSignalToAllProcesses_LosesTheRun(t *testing.T) {
 	const ms = time.Millisecond
@@ -85,8 +88,8 @@ func TestSignalToAllProcesses_LosesTheRun(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
-				var signals guardSignals
-				def := Definition{Name: "r", Expression: "@every 30s", RetryLost: tc.retries, Timeout: tc.timeout, Terminations: &signals}
+				var signals atomic.Uint64
+				def := Definition{Name: "r", Expression: "@every 30s", RetryLost: tc.retries, Timeout: tc.timeout, RunsCommand: true}
 				def.Func = func(_ context.Context, r Run) error {
 					if r.Attempt > 1 {
 						return nil
@@ -96,7 +99,7 @@ func TestSignalToAllProcesses_LosesTheRun(t *testing.T) {
 					return tc.result
 				}
 				c.Deploy(func(ctx context.Context, n *miwtest.Node) error {
-					scheduler := New(n, Config{})
+					scheduler := New(guardSignals{n, &signals}, Config{})
 					return errors.Join(scheduler.Set([]Definition{def}), scheduler.Run(ctx))
 				})
 				(&service{Cluster: c, t: t}).expect(40*time.Second, "r", tc.want...)

@@ -7,12 +7,13 @@ import (
 	"slices"
 
 	"github.com/miwnode/miwnode/api"
+	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/coord/worker"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/builtin"
 	"github.com/miwnode/miwnode/internal/artifact"
 	"github.com/miwnode/miwnode/internal/base/metric"
-	"github.com/miwnode/miwnode/internal/hook/runwatch"
+	"github.com/miwnode/miwnode/internal/shared/work"
 )
 
 // AddRuntime lets the node run the workers of a runtime, unless Config.NoWorkers is set.
@@ -58,7 +59,7 @@ func (r externalRuntime) Load(ctx context.Context, p worker.Program) (worker.Uni
 type externalUnit struct{ worker.Unit }
 
 func (u externalUnit) Run(ctx context.Context, run worker.Run) error {
-	runwatch.OnlyExternal(ctx)
+	coord.DeclareCode(run.Lease, work.OnlyExternal)
 	return u.Unit.Run(ctx, run)
 }
 

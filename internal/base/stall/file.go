@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -26,6 +27,7 @@ type File struct {
 	dir  *os.File    // locked, so that neither removeAbandoned nor systemd-tmpfiles removes it
 	seen fs.FileInfo // at the previous poll
 
+	excused atomic.Bool // see Excuse
 	stop    chan struct{}
 	polling sync.WaitGroup
 }
@@ -46,13 +48,21 @@ func WatchFile(timeout time.Duration, fallback string, beat func()) (*File, erro
 			case <-f.stop:
 				return
 			case <-ticker.C:
-				if f.touched() {
+				if f.touched() || f.excused.Load() {
 					beat()
 				}
 			}
 		}
 	})
 	return f, nil
+}
+
+// Excuse sets whether time passes without a command that could touch the file, which then counts as
+// progress. It has no effect on a nil File.
+func (f *File) Excuse(on bool) {
+	if f != nil {
+		f.excused.Store(on)
+	}
 }
 
 // Env returns the entry for the command's environment.

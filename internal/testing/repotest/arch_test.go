@@ -242,7 +242,7 @@ var hiddenDependencies = map[string][]string{
 		"clienthook.Attach", "clienthook.HolderKind", "clienthook.Renew", "service.NewApp",
 	},
 	"context key": {
-		"runwatch.key",
+		"coord.grantKey",
 		"api.connKey", "route.peerKey", "route.routerKey", "wasmrt.leaseKey", "wasmrt.runKey",
 	},
 	"global registry": {

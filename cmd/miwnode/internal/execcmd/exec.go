@@ -1,4 +1,4 @@
-// Package execcmd has miwnode exec, which runs a command under a lease. It combines package client
+// Package execcmd has miwnode exec, which runs a command under a lease. It combines package execcmdent
 // with a guard process of its own.
 package execcmd
 
@@ -173,7 +173,7 @@ type execution struct {
 	disableWatch bool // from MIW_WATCH
 
 	stallTimeout time.Duration
-	stalls       *cli.StallWatch
+	stalls       *stallWatch
 
 	sawInterrupt bool      // this process or the command got SIGINT
 	lastSignal   os.Signal // that was forwarded to the command, or nil
@@ -206,7 +206,7 @@ func (e *execution) run(ctx context.Context) error {
 	defer signals.Stop()
 	// Before the grant, so that a failure does not use up a minimum hold.
 	var err error
-	if e.stalls, err = cli.NewStallWatch(e.stallTimeout, ""); err != nil {
+	if e.stalls, err = newStallWatch(e.stallTimeout); err != nil {
 		return err
 	}
 	defer e.stalls.Close()

@@ -12,7 +12,7 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/checkpoint"
 	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/internal/guard"
-	"github.com/miwnode/miwnode/internal/hook/termwatch"
+	"github.com/miwnode/miwnode/internal/shared/work"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
@@ -37,7 +37,7 @@ func (e *execution) markDone(ctx context.Context, p *guard.Process, lease *clien
 	if e.lastSignal == nil {
 		select {
 		case e.lastSignal = <-pending: // the command may have got it first, as from systemd
-		case <-time.After(termwatch.Spread):
+		case <-time.After(work.SignalSpread):
 		}
 	}
 	if sig, ok := e.lastSignal.(syscall.Signal); ok {

@@ -11,10 +11,10 @@ import (
 
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/crontab"
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/app/command"
 	"github.com/miwnode/miwnode/internal/app/schedule"
 	"github.com/miwnode/miwnode/internal/app/service"
 	"github.com/miwnode/miwnode/internal/guard"
-	"github.com/miwnode/miwnode/internal/hook/runwatch"
 )
 
 // setCrontabs makes the entries of files the schedules of the node.
@@ -24,7 +24,7 @@ func setCrontabs(svc *service.Service, files []crontabFile, cfg startConfig) err
 		for _, e := range f.entries {
 			c := newCommand(svc.Node, singleton{fsm.WorkloadKey(fsm.SchedulesGroup, e.Name), []string{cronShell(e), "-c", e.Command}}, cfg)
 			d := e.Definition
-			d.Terminations = svc.Node
+			d.RunsCommand = true
 			d.Func = func(ctx context.Context, r schedule.Run) error { return c.runEntry(ctx, e, r) }
 			defs = append(defs, d)
 		}
@@ -51,9 +51,9 @@ func cronDir(e crontab.Entry) string {
 	return os.Getenv("HOME")
 }
 
-// runEntry runs the command of a crontab entry once. It returns nil only if the command exited by
-// itself with code 0. The error is stored in the cluster, so it does not quote the command.
-func (c *command) runEntry(ctx context.Context, e crontab.Entry, r schedule.Run) error {
+// runEntry runs the command of a crontab entry once. The error is stored in the cluster, so it does
+// not quote the command.
+func (c *declaredCommand) runEntry(ctx context.Context, e crontab.Entry, r schedule.Run) error {
 	spec := guard.Spec{
 		Dir: cronDir(e), Env: append([]string{"SHELL=" + cronShell(e), "MIW_DUE=" + r.Due.UTC().Format(time.RFC3339Nano)}, e.Env...),
 		Linger: backgroundLinger,
@@ -71,25 +71,11 @@ func (c *command) runEntry(ctx context.Context, e crontab.Entry, r schedule.Run)
 		spec.Stdin = stdin
 	}
 	// The command does not see a drain, so it may finish until ctx is done.
-	status, stopped, err := c.execute(ctx, drainedLease{Lease: r.Lease}, spec, nil)
-	switch {
-	case err != nil:
+	err := c.execute(ctx, r.Lease, spec, nil, nil)
+	if _, ran := errors.AsType[*command.ExitError](err); err != nil && !ran {
 		return fmt.Errorf("cannot run the command: %w", err)
-	case stopped:
-		return fmt.Errorf("the command was stopped: %w", context.Cause(ctx))
 	}
-	return entryOutcome(status)
-}
-
-// entryOutcome returns the result of a command that the node did not stop.
-func entryOutcome(status guard.Status) error {
-	switch {
-	case status.Reason == guard.ReasonDeadline:
-		return fmt.Errorf("the command was stopped (%v): %w", status, runwatch.ErrInterrupted)
-	case status.Reason != guard.ReasonExited || status.ExitCode() != 0:
-		return errors.New(status.String())
-	}
-	return nil
+	return err
 }
 
 // backgroundLinger is in effect unlimited. Cron lets a background job finish, so it is part of

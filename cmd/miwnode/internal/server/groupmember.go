@@ -31,7 +31,7 @@ type groupMember struct {
 
 // workloadCommand is one version of a workload's command.
 type workloadCommand struct {
-	*command
+	*declaredCommand
 	outdated chan struct{} // closed when the file has another command, or none
 }
 
@@ -150,38 +150,9 @@ func (m *groupMember) run(ctx context.Context, w coord.Workload, l *coord.Lease)
 		if !declared { // the cluster is about to ask for the lease back
 			return nil
 		}
-		if err := c.runUntilOutdated(ctx, l, &cpuLoad{l, &m.loadCPU}); !syncutil.IsClosed(c.outdated) {
+		if err := c.run(ctx, l, c.outdated, &cpuLoad{l, &m.loadCPU}); !syncutil.IsClosed(c.outdated) {
 			return err
 		}
 	}
 	return nil
 }
-
-// runUntilOutdated is like run, but also drains the command when it becomes outdated.
-func (c workloadCommand) runUntilOutdated(ctx context.Context, l *coord.Lease, load *cpuLoad) error {
-	var watcher sync.WaitGroup
-	defer watcher.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	draining := make(chan struct{})
-	watcher.Go(func() {
-		select {
-		case <-ctx.Done():
-		case <-l.Draining():
-			close(draining)
-		case <-c.outdated:
-			close(draining)
-			_ = syncutil.Sleep(ctx, c.timing.DrainTimeout)
-			cancel()
-		}
-	})
-	return c.run(ctx, drainedLease{l, draining}, load)
-}
-
-// drainedLease is a lease whose work can be asked to finish while the lease stays held.
-type drainedLease struct {
-	*coord.Lease
-	draining <-chan struct{}
-}
-
-func (l drainedLease) Draining() <-chan struct{} { return l.draining }

@@ -1,11 +1,9 @@
 package server
 
 import (
-	"context"
 	"strconv"
 	"time"
 
-	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/settings"
 	"github.com/miwnode/miwnode/internal/base/stall"
 	"github.com/miwnode/miwnode/internal/config/duration"
@@ -35,20 +33,4 @@ func readStallTimeout(b *settings.Builder) time.Duration {
 		b.Notef("stall-timeout", "has no effect: it applies only to the commands of --singleton and --group")
 	}
 	return d
-}
-
-// stuckReporter returns a function that marks the grant as stuck in the cluster.
-func (c *command) stuckReporter(token uint64) func(context.Context, string) error {
-	return func(ctx context.Context, detail string) error {
-		l, held := c.node.View().Lease(c.key)
-		if !held || l.Token != token {
-			return nil
-		}
-		c.log.Error("stalled command has not exited after SIGKILL; its lease stays held", "token", token)
-		res, err := c.node.Submit(ctx, &fsm.RecordStuck{Key: c.key, Token: token, SessionId: l.SessionID, Detail: detail})
-		if err != nil {
-			return err
-		}
-		return fsm.ResultErr(res)
-	}
 }

@@ -1,4 +1,4 @@
-package cli
+package execcmd
 
 import (
 	"context"
@@ -18,7 +18,7 @@ func (unkillable) Stop(time.Duration) error { return nil }
 
 func TestStallWatch_ReportsACommandThatSurvives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, err := NewStallWatch(2*time.Second, t.TempDir())
+		w, err := newStallWatch(2 * time.Second)
 		if err != nil {
 			t.Fatal(err)
 		}

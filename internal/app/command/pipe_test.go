@@ -1,6 +1,6 @@
 //go:build linux
 
-package execrt
+package command
 
 import (
 	"io"
@@ -18,7 +18,7 @@ func TestPipe_SlowDestinationGetsTheLastLine(t *testing.T) {
 	_, _ = p.w.WriteString("a\n")
 	_, _ = out.Read(make([]byte, 1)) // the copy now waits for its destination
 	_, _ = p.w.WriteString("last\n")
-	p.closeWriter()
+	p.w.Close()
 	_ = p.r.SetReadDeadline(time.Unix(1, 0)) // outputGrace is over
 	if got, _ := io.ReadAll(out); string(got) != "\nlast\n" {
 		t.Errorf("got %q", got)

@@ -1,4 +1,4 @@
-package cli
+package execcmd
 
 import (
 	"context"
@@ -12,8 +12,8 @@ import (
 // killGrace is how long processes may take to exit after SIGKILL before they count as stuck.
 const killGrace = 2 * time.Second
 
-// StallWatch stops one run of a command when it no longer touches its heartbeat file.
-type StallWatch struct {
+// stallWatch stops one run of a command when it no longer touches its heartbeat file.
+type stallWatch struct {
 	timeout  time.Duration
 	file     *stall.File // nil without a timeout
 	pulse    stall.Pulse
@@ -21,26 +21,25 @@ type StallWatch struct {
 	err      error
 }
 
-// NewStallWatch creates the heartbeat file, in fallback if no temporary directory is writable.
-// With a timeout of 0, the watch does nothing.
-func NewStallWatch(timeout time.Duration, fallback string) (w *StallWatch, err error) {
-	w = &StallWatch{timeout: timeout}
+// newStallWatch creates the heartbeat file. With a timeout of 0, the watch does nothing.
+func newStallWatch(timeout time.Duration) (w *stallWatch, err error) {
+	w = &stallWatch{timeout: timeout}
 	if timeout > 0 {
-		w.file, err = stall.WatchFile(timeout, fallback, w.pulse.Beat)
+		w.file, err = stall.WatchFile(timeout, "", w.pulse.Beat)
 	}
 	return w, err
 }
 
 // Env returns the variables to add to the command's environment.
-func (w *StallWatch) Env() []string {
+func (w *stallWatch) Env() []string {
 	if w.file == nil {
 		return nil
 	}
 	return []string{w.file.Env()}
 }
 
-// Process is the part of a guard.Process that a StallWatch uses.
-type Process interface {
+// stoppable is the part of a guard.Process that a stallWatch uses.
+type stoppable interface {
 	Done() <-chan struct{}
 	Stop(budget time.Duration) error
 }
@@ -48,7 +47,7 @@ type Process interface {
 // Start watches p until it exits or ctx is done, which means that it is being stopped for another
 // reason. If p stalls, it gets SIGTERM, and SIGKILL after budget. If it survives that, reportStuck
 // is called until it succeeds.
-func (w *StallWatch) Start(ctx context.Context, p Process, budget time.Duration, reportStuck func(ctx context.Context, detail string) error) {
+func (w *stallWatch) Start(ctx context.Context, p stoppable, budget time.Duration, reportStuck func(ctx context.Context, detail string) error) {
 	if w.file == nil {
 		return
 	}
@@ -73,13 +72,13 @@ func (w *StallWatch) Start(ctx context.Context, p Process, budget time.Duration,
 
 // Err waits for the command to exit. It returns an error that matches stall.Err if the command was
 // stopped because it stalled.
-func (w *StallWatch) Err() error {
+func (w *stallWatch) Err() error {
 	w.watching.Wait()
 	return w.err
 }
 
 // Close removes the heartbeat file.
-func (w *StallWatch) Close() {
+func (w *stallWatch) Close() {
 	if w.file != nil {
 		w.file.Close()
 	}

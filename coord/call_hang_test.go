@@ -3,6 +3,7 @@ package coord_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"regexp"
 	"strconv"
@@ -15,7 +16,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/hook/runwatch"
+	"github.com/miwnode/miwnode/internal/shared/work"
 	"github.com/miwnode/miwnode/internal/testing/coordtest"
 )
 
@@ -174,17 +175,18 @@ func TestStall_CancelledWorkKeepsItsKillTimeout(t *testing.T) {
 			t.Run(tc.name+"/"+scope, func(t *testing.T) {
 				bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 					var stuck, failed, exited atomic.Bool
-					r := run(t, coord.NewRunner(w.Join("a"), "k", func(ctx context.Context, _ *coord.Lease) error {
+					r := run(t, coord.NewRunner(w.Join("a"), "k", func(ctx context.Context, l *coord.Lease) error {
 						if tc.external {
-							runwatch.External(ctx)
+							coord.DeclareCode(l, work.External)
 						}
+						reload := make(chan struct{})
 						if scope == "call" {
-							call, cancel := context.WithTimeout(ctx, time.Second)
-							defer cancel()
-							defer runwatch.Cancellation(call, false)()
+							close(reload)
 						}
-						time.Sleep(time.Second + tc.cleanup)
-						return nil
+						return coord.Call(ctx, l, work.Call{Reload: reload}, func(context.Context, *coord.Lease) error {
+							time.Sleep(time.Second + tc.cleanup)
+							return nil
+						}).Err
 					}, func(c *coord.RunnerConfig) {
 						c.StallTimeout, c.Restart = 2*time.Second, coord.RestartNever
 						c.Drain.Timeout, c.Drain.KillTimeout = time.Second, 5*time.Second
@@ -254,10 +256,10 @@ func TestStuck_LostExternalWorkExitsOnlyOnRequest(t *testing.T) {
 		bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 			var exited atomic.Bool
 			a := w.Join("a")
-			r := run(t, coord.NewRunner(a, "k", func(ctx context.Context, _ *coord.Lease) error {
-				runwatch.External(ctx) // Go code that wraps a runtime gets this far too
+			r := run(t, coord.NewRunner(a, "k", func(ctx context.Context, l *coord.Lease) error {
+				coord.DeclareCode(l, work.External) // Go code that wraps a runtime gets this far too
 				if tc.external {
-					runwatch.OnlyExternal(ctx)
+					coord.DeclareCode(l, work.OnlyExternal)
 				}
 				<-ctx.Done()
 				time.Sleep(2 * time.Second)
@@ -274,4 +276,20 @@ func TestStuck_LostExternalWorkExitsOnlyOnRequest(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A command that the guard stops at its deadline has not failed, although the lease may survive.
+func TestRunner_RepeatsAnInterruptedRun(t *testing.T) {
+	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
+		var tokens []uint64
+		err := coord.NewRunner(w.Join("a"), "k", func(_ context.Context, l *coord.Lease) error {
+			if tokens = append(tokens, l.Token()); len(tokens) == 1 {
+				return fmt.Errorf("sh: %w", work.ErrInterrupted)
+			}
+			return nil
+		}, func(c *coord.RunnerConfig) { c.Restart = coord.RestartNever }).Run(t.Context())
+		if err != nil || len(tokens) != 2 || tokens[0] != tokens[1] {
+			t.Errorf("got %v after runs with the tokens %v, want a second run under the same lease", err, tokens)
+		}
+	})
 }

@@ -1,4 +1,4 @@
-package server
+package command
 
 import (
 	"errors"
@@ -6,14 +6,14 @@ import (
 	"testing"
 
 	"github.com/miwnode/miwnode/internal/guard"
-	"github.com/miwnode/miwnode/internal/hook/runwatch"
+	"github.com/miwnode/miwnode/internal/shared/work"
 )
 
-func TestCrontab_GuardDeadlineInterruptsTheRun(t *testing.T) {
+func TestExitError_GuardDeadlineInterruptsTheRun(t *testing.T) {
 	for _, status := range []guard.Status{{}, {Code: 1}, {Code: -1, Signal: syscall.SIGTERM}} {
 		for reason, want := range map[guard.Reason]bool{guard.ReasonDeadline: true, guard.ReasonExited: false} {
 			status.Reason = reason
-			if err := entryOutcome(status); errors.Is(err, runwatch.ErrInterrupted) != want {
+			if err := exitError(t.Context(), status, false); errors.Is(err, work.ErrInterrupted) != want {
 				t.Errorf("%v: got %v", status, err)
 			}
 		}
