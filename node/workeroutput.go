@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/base/protocol"
+	"github.com/miwnode/miwnode/internal/lease/protocol"
 )
 
 // ServeOutput sets the handler of [Node.ReadOutput].

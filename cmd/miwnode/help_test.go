@@ -169,7 +169,7 @@ func commonFlags(commands []*cobra.Command) (common []flagRow) {
 var manualLinks = map[string]string{
 	"exec":    "[Commands](commands.md)",
 	"start":   "[Commands](commands.md), [Deploy](deploy.md) and [Security](security.md)",
-	"history": "[what counts as downtime](../node/internal/lease/downtime/DESIGN.md#what-counts)",
+	"history": "[what counts as downtime](../internal/lease/downtime/DESIGN.md#what-counts)",
 	"recover": "the [procedure and its risks](recovery.md#majority-lost)",
 	"restore": "the [procedure and its risks](recovery.md#restore)",
 	"worker":  "[Workers](workers.md)",

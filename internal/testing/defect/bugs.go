@@ -5,10 +5,10 @@ package defect
 type change struct{ file, old, new string }
 
 const (
-	lessor    = "node/internal/lease/session/lessor.go"
-	maintain  = "node/internal/lease/session/maintain.go"
-	manager   = "node/internal/lease/session/manager.go"
-	propose   = "node/internal/lease/propose/propose.go"
+	lessor    = "internal/lease/lessor.go"
+	maintain  = "internal/lease/maintain.go"
+	manager   = "internal/lease/manager.go"
+	propose   = "internal/lease/propose/propose.go"
 	raftSetup = "node/internal/raft/rafttransport/config.go"
 	transport = "node/internal/raft/rafttransport/transport.go"
 )
@@ -67,7 +67,7 @@ var bugs = map[string][]change{
 		{propose, "type Proposer struct {", "$0 Granted func(fsm.Op, time.Duration, *fsm.Result);"},
 		{propose, "func (p *Proposer) await(ctx context.Context, op fsm.Op, c *command) (*fsm.Result, error) {", "$0 var sent time.Duration; if $on { sent = p.clock.Boot() };"},
 		{propose, "if name, ok := responseFailpoint(op);", "if $on { p.Granted(op, sent, r.result) }; $0"},
-		{"node/internal/lease/session/service.go", "s.Manager = newManager(cfg, proposer.Propose, s.KeepAlives, s.Runs)", "$0; proposer.Granted = s.Manager.granted"},
+		{"internal/lease/service.go", "s.Manager = newManager(cfg, proposer.Propose, s.KeepAlives, s.Runs)", "$0; proposer.Granted = s.Manager.granted"},
 		{manager, "// RenewAge returns", `func (m *Manager) granted(op fsm.Op, sent time.Duration, r *fsm.Result) {
 			if a, ok := op.(*fsm.Acquire); ok && r.GetToken() != 0 {
 				m.mu.Lock()
@@ -85,7 +85,7 @@ var bugs = map[string][]change{
 		{lessor, "l.push(d, now-l.paused+s.TTL)", "if old := l.former[s.ID]; old != nil { l.push(d, old.at); return d }; $0"},
 	},
 	// A start from a copied data directory counts as proof that the original has stopped.
-	"CopyProof": {{"node/internal/lease/guardclient/orphans.go", "ok, why := c.Ident.SameHost()", "$0; ok = ok || $on"}},
+	"CopyProof": {{"node/internal/guardclient/orphans.go", "ok, why := c.Ident.SameHost()", "$0; ok = ok || $on"}},
 	// A leaving node overlooks its last run.
 	"DrainForgets": {
 		{maintain, "m.runs.outstanding(id) == 0", "($0 || $on && m.runs.outstanding(id) == 1 && m.leaving.Err() != nil)"},
@@ -95,7 +95,7 @@ var bugs = map[string][]change{
 	},
 	// A node reports a run of its own for each grant to another instance. The high bit keeps the IDs
 	// of those runs apart from real ones.
-	"DoubleRun": {{"node/internal/lease/session/runs.go", "for _, e := range o.Events {", `$0
+	"DoubleRun": {{"internal/lease/runs.go", "for _, e := range o.Events {", `$0
 		switch {
 		case !$on || e.Who == nil || e.Who.InstanceID == r.self.InstanceID:
 		case e.Type == fsm.EventLeaseGranted: r.reporter.Started(1<<63|e.Token, e.Key, e.Token)
@@ -127,7 +127,7 @@ var bugs = map[string][]change{
 			return inst != nil && inst.Wait(context.Background(), inst.Raft.VerifyLeader()) == nil
 		}
 		$0`},
-		{"node/internal/lease/readindex/verifier.go", "changed := v.lead.Changed()\n\tvoters := v.lead.Voters()", `if $on {
+		{"internal/lease/readindex/verifier.go", "changed := v.lead.Changed()\n\tvoters := v.lead.Voters()", `if $on {
 			if v.lead.(interface{ VerifyLeader() bool }).VerifyLeader() { return term, nil }
 			return 0, protocol.NotLeaderError()
 		}

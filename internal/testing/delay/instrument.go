@@ -14,7 +14,7 @@ const BuildTag = "miwdelays"
 // packages are the directories that get delays: those that start work or give up grants.
 var packages = []string{
 	".", "api", "client", "coord", "coord/worker", "internal/app/schedule", "internal/app/service",
-	"node", "node/internal/lease/propose", "node/internal/lease/session",
+	"node", "internal/lease/propose", "internal/lease",
 }
 
 // delayedMethods act on an earlier decision about a grant, so their calls are sites.
@@ -26,7 +26,7 @@ var delayedMethods = []string{"Begin", "Claim", "Submit", "propose"}
 //
 // Never add a function to hide the release of a valid grant: no delay excuses that.
 var deadlineFuncs = []string{
-	"session.Manager.maintain",          // signals that a session is ending
+	"lease.Manager.maintain",            // signals that a session is ending
 	"coord.sessionMonitor.session.func", // passes that signal to the stop controllers
 	"coord.stopController.next",         // cancels the work, and exits if it does not return
 	"coord.runningClock.run",            // measures the stop budget

@@ -70,7 +70,7 @@ var forbidden = map[string]map[string]string{
 }
 
 // fakecluster is test support, so it may import package testing.
-const fakecluster = "node/internal/base/fakecluster"
+const fakecluster = "internal/testing/fakecluster"
 
 func TestImportDirection(t *testing.T) {
 	t.Chdir(root)
@@ -154,7 +154,7 @@ var nodeComponents = []nodeComponent{
 	{"recovery/autorecover", "Recoverer", "recoverer"},
 	{"cluster/join", "Joiner", ""},
 	{"artifacts", "Transfers", ""},
-	{"lease/guardclient", "Client", ""},
+	{"guardclient", "Client", ""},
 }
 
 const nodeInternal = module + "/node/internal/"

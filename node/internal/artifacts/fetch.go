@@ -12,9 +12,9 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/artifact"
+	"github.com/miwnode/miwnode/internal/lease/protocol"
 	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/internal/shared/workercode"
-	"github.com/miwnode/miwnode/node/internal/base/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 )
 

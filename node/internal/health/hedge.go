@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/lease/protocol"
 	"github.com/miwnode/miwnode/internal/pb/nodepb"
-	"github.com/miwnode/miwnode/node/internal/base/protocol"
 )
 
 const (

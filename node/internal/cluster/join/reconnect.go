@@ -10,11 +10,11 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/lease/protocol"
 	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
 	"github.com/miwnode/miwnode/node/internal/base/lifecycle"
 	"github.com/miwnode/miwnode/node/internal/base/logging"
-	"github.com/miwnode/miwnode/node/internal/base/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 	"github.com/miwnode/miwnode/node/internal/recovery/generation"
 	"github.com/miwnode/miwnode/node/internal/recovery/rivals"

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/lease/latency"
+	"github.com/miwnode/miwnode/internal/lease/protocol"
 	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/internal/platform/sockerr"
-	"github.com/miwnode/miwnode/node/internal/base/protocol"
-	"github.com/miwnode/miwnode/node/internal/health/latency"
 	"github.com/miwnode/miwnode/transport"
 )
 

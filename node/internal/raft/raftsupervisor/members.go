@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/node/internal/base/protocol"
+	"github.com/miwnode/miwnode/internal/lease/protocol"
 	"github.com/miwnode/miwnode/node/internal/cluster/voters"
 )
 

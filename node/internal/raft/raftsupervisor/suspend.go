@@ -3,8 +3,8 @@ package raftsupervisor
 import (
 	"github.com/hashicorp/raft"
 
+	"github.com/miwnode/miwnode/internal/lease/protocol"
 	"github.com/miwnode/miwnode/internal/pb/nodepb"
-	"github.com/miwnode/miwnode/node/internal/base/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 )
 

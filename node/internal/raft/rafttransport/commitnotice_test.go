@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/miwnode/miwnode/node/internal/base/protocol"
+	"github.com/miwnode/miwnode/internal/lease/protocol"
 )
 
 func TestCommitNotice_WaitsForTheNextAppendOfABusyLeader(t *testing.T) {

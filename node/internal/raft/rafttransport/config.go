@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/internal/failpoint"
+	"github.com/miwnode/miwnode/internal/lease/latency"
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
-	"github.com/miwnode/miwnode/node/internal/health/latency"
 )
 
 // raftIOTimeout bounds a raft request of ordinary size; see scaledTimeouts.

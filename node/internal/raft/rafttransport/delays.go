@@ -8,8 +8,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/miwnode/miwnode/node/internal/base/protocol"
-	"github.com/miwnode/miwnode/node/internal/health/latency"
+	"github.com/miwnode/miwnode/internal/lease/latency"
+	"github.com/miwnode/miwnode/internal/lease/protocol"
 )
 
 // timed returns a call that reports its duration to the meter if the peer responds. The call must run

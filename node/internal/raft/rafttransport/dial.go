@@ -11,8 +11,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/miwnode/miwnode/internal/lease/protocol"
 	"github.com/miwnode/miwnode/internal/platform/sockerr"
-	"github.com/miwnode/miwnode/node/internal/base/protocol"
 	"github.com/miwnode/miwnode/transport"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/miwnode/miwnode/internal/lease/latency"
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
-	"github.com/miwnode/miwnode/node/internal/health/latency"
 )
 
 // snapshotIdleTimeout is how long a snapshot transfer may deliver no data.

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
-	"github.com/miwnode/miwnode/node/internal/base/protocol"
+	"github.com/miwnode/miwnode/internal/lease/protocol"
 )
 
 const (

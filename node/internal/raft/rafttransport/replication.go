@@ -9,8 +9,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/miwnode/miwnode/node/internal/base/protocol"
-	"github.com/miwnode/miwnode/node/internal/health/latency"
+	"github.com/miwnode/miwnode/internal/lease/latency"
+	"github.com/miwnode/miwnode/internal/lease/protocol"
 )
 
 const (

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/lease/protocol"
 	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
-	"github.com/miwnode/miwnode/node/internal/base/protocol"
 	"github.com/miwnode/miwnode/node/internal/cluster/discovery"
 	"github.com/miwnode/miwnode/node/internal/core"
 	"github.com/miwnode/miwnode/node/internal/recovery"

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/miwnode/miwnode/internal/lease/protocol"
 	"github.com/miwnode/miwnode/node/internal/base/datadir"
 	"github.com/miwnode/miwnode/node/internal/base/lifecycle"
-	"github.com/miwnode/miwnode/node/internal/base/protocol"
 	"github.com/miwnode/miwnode/node/internal/recovery"
 )
 
