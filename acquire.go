@@ -65,5 +65,5 @@ func (a *App) Acquire(ctx context.Context, key string, options ...AcquireOption)
 			return nil, fmt.Errorf("acquire %q: %w", key, err)
 		}
 	}
-	return coord.Acquire(a.router.NewContext(ctx), a.svc.Cluster, key, append([]AcquireOption{coord.WithLogger(a.svc.Log), coord.WithLocks(a.svc.Cluster)}, options...)...)
+	return coord.Acquire(a.router.NewContext(ctx), a.svc.Cluster, key, append([]AcquireOption{coord.WithLogger(a.svc.Log), coord.AllowRequestLocks()}, options...)...)
 }

@@ -54,7 +54,7 @@ func (a *App) Undrain(ctx context.Context) error {
 func (a *App) mark(ctx context.Context, verb string, mark fsmpb.Mark) (session string, err error) {
 	c := a.svc.Cluster
 	for err = a.catchUp(ctx, verb); err == nil; {
-		if syncutil.IsClosed(c.Closing()) || a.svc.ShuttingDown() { // the shutdown's own mark must stay
+		if syncutil.IsClosed(c.Holder().Closing()) || a.svc.ShuttingDown() { // the shutdown's own mark must stay
 			return "", fsm.Errorf(fsm.CodeClosing, "%s: the replica is shutting down", verb)
 		}
 		var res *fsm.Result

@@ -123,7 +123,7 @@ func (a *App) Group(name string, keys []string, work func(ctx context.Context, k
 	}
 	optionErr := usercode.Apply(&g.cfg, options)
 	leave := func() func() bool { return g.declare(nil) }
-	g.keys = a.router.NewGroup(name, cmp.Or(g.cfg.DrainTimeout, a.svc.Cluster.DrainTimeout()), leave)
+	g.keys = a.router.NewGroup(name, cmp.Or(g.cfg.DrainTimeout, a.svc.Cluster.Holder().Timing.DrainTimeout), leave)
 	g.err = a.declare(declaration{"group", name}, func() error {
 		if optionErr != nil {
 			return optionErr

@@ -106,7 +106,7 @@ func TestLimits_StreamsAndWaiters(t *testing.T) {
 			return "POST /v1/leases/acquire " + acquireBody("k", session, "holder", holder, "wait", wait)
 		}
 		for _, holder := range []string{"owner", "a", "b"} {
-			defer c.Node(0).Claim("k", holder)()
+			defer c.Node(0).Holder().Runs.Claim("k", holder)()
 		}
 		expect(t, h, acquire("owner", "0s"), 200, "")
 		padding := strings.Repeat(" ", 900_000)

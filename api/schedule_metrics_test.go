@@ -33,7 +33,7 @@ func TestScheduleMetrics_OnlyTheRemovedOnesThatRanLast(t *testing.T) {
 	// store creates the record of a schedule, with a run or a skip unless outcome is "".
 	store := func(name, outcome string) {
 		key := fsm.WorkloadKey(fsm.SchedulesGroup, name)
-		t.Cleanup(n.Claim(key, "test"))
+		t.Cleanup(n.Holder().Runs.Claim(key, "test"))
 		token := must(&fsm.Acquire{Key: key, SessionId: session, Holder: "test"}).GetToken()
 		must(&fsm.DefineSchedule{Name: name, Token: token, Expression: "@every 1s", Zone: "UTC", Since: since})
 		claim := &fsm.ClaimSchedule{Name: name, Token: token, Kind: fsmpb.ClaimKind_CLAIM_KIND_DUE, Cursor: since, Due: since + 1}

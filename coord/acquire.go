@@ -11,6 +11,7 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/usercode"
+	"github.com/miwnode/miwnode/internal/lease"
 	"github.com/miwnode/miwnode/internal/shared/slotkey"
 )
 
@@ -18,17 +19,18 @@ import (
 type AcquireOption func(*acquireOptions)
 
 type acquireOptions struct {
-	try          bool
-	waitAtMost   time.Duration
-	lockDelay    time.Duration
-	minHold      time.Duration
-	limit        int
-	drainTimeout time.Duration
-	stuck        StuckConfig
-	log          *slog.Logger
-	locks        Locks  // set for a request lock and for the lock of a run
-	owner        *grant // set for the lock of a run
-	requestLock  *bool  // nil unless RequestLock was passed
+	try               bool
+	waitAtMost        time.Duration
+	lockDelay         time.Duration
+	minHold           time.Duration
+	limit             int
+	drainTimeout      time.Duration
+	stuck             StuckConfig
+	log               *slog.Logger
+	allowsRequestLock bool   // see AllowRequestLocks
+	forLock           bool   // the call is a request lock or the lock of a run; set by obtain
+	owner             *grant // set for the lock of a run
+	requestLock       *bool  // nil unless RequestLock was passed
 }
 
 // Try makes Acquire return fsm.ErrLeaseHeld instead of waiting if the key is not free.
@@ -99,7 +101,7 @@ func Acquire(ctx context.Context, c Cluster, key string, options ...AcquireOptio
 	if c == nil {
 		return nil, fmt.Errorf("acquire %q: %w", key, fsm.Errorf(fsm.CodeInvalidArgument, "the cluster is nil"))
 	}
-	o := acquireOptions{limit: 1, drainTimeout: c.DrainTimeout(), log: discard}
+	o := acquireOptions{limit: 1, drainTimeout: c.Holder().Timing.DrainTimeout, log: discard}
 	optionErr := usercode.Apply(&o, options)
 	if err := errors.Join(optionErr, o.stuck.Validate(), notNegative("lock delay", o.lockDelay), checkMinHold(o.minHold), slotkey.CheckLimit(o.limit), notNegative("drain timeout", o.drainTimeout)); err != nil {
 		return nil, fmt.Errorf("acquire %q: %w", key, &fsm.Error{Code: fsm.CodeInvalidArgument, Message: err.Error()})
@@ -111,50 +113,55 @@ func Acquire(ctx context.Context, c Cluster, key string, options ...AcquireOptio
 		ctx, cancel = context.WithTimeoutCause(ctx, o.waitAtMost, fsm.Errorf(fsm.CodeWaitTimeout, "not granted within %v", o.waitAtMost))
 		defer cancel()
 	}
-	mon := monitorFor(c)
-	l, err := obtain(ctx, mon, key, o)
+	l, err := obtain(ctx, c, key, o)
 	if err != nil {
-		mon.unref()
 		return nil, fmt.Errorf("acquire %q: %w", key, err)
 	}
 	return l, nil
 }
 
-func acquire(ctx context.Context, mon *sessionMonitor, key string, o acquireOptions) (*Lease, error) {
-	a := &acquirer{monitor: mon, key: key, kind: "handle", wait: !o.try, lockDelay: o.lockDelay, minHold: o.minHold, locks: o.locks}
+func acquire(ctx context.Context, c Cluster, key string, o acquireOptions) (*Lease, error) {
+	a := &acquirer{c: c, key: key, kind: "handle", wait: !o.try, lockDelay: o.lockDelay, minHold: o.minHold, forLock: o.forLock}
 	if o.limit > 1 {
 		a.limit = uint32(o.limit)
 	}
-	a.runCleanup = func(leave func()) { mon.background(leave) }
+	a.runCleanup = func(leave func()) { go leave() }
 	g, err := a.acquire(ctx)
 	if err != nil {
 		return nil, err
 	}
-	l := g.open(ctx, o.drainTimeout, mon.c.KillTimeout())
-	pcs := make([]uintptr, 16)
-	l.handle = &handle{lease: l, monitor: mon, locks: o.locks, owner: o.owner, log: o.log, releasing: make(chan struct{}), acquiredAt: pcs[:runtime.Callers(4, pcs)]}
-	l.handle.run, err = awaitUsable(mon, g, o.try)
+	run, err := awaitUsable(g, o.try)
 	g.acquireCtx.end()
 	if err != nil {
-		l.cancel(ErrReleased)
-		mon.background(func() {
-			if o.minHold > 0 {
-				g.cancelWait(ctx, mon.c) // nothing ran, so end the hold too
-				return
-			}
-			_ = g.release(context.WithoutCancel(ctx), leaveTimeout, nil) // on failure the node releases the unclaimed grant
-			g.drop()
-		})
+		go g.abandon(ctx, o.minHold > 0)
 		return nil, err
 	}
-	if o.locks != nil && o.owner == nil {
-		if deadline := o.locks.DrainDeadline(); !deadline.IsZero() {
-			g.drainTimeout = min(g.drainTimeout, time.Until(deadline))
+	holder := c.Holder()
+	requestLock := o.forLock && o.owner == nil
+	if requestLock {
+		if deadline := holder.Locks.DrainDeadline(); !deadline.IsZero() {
+			o.drainTimeout = min(o.drainTimeout, time.Until(deadline))
 		}
 	}
-	mon.c.Started(l.handle.run)
+	l := g.open(ctx, o.drainTimeout, holder.Timing.KillTimeout)
+	pcs := make([]uintptr, 16)
+	l.handle = &handle{
+		lease: l, run: run, requestLock: requestLock, owner: o.owner, log: o.log,
+		releasing: make(chan struct{}), acquiredAt: pcs[:runtime.Callers(4, pcs)],
+	}
+	run.Started()
 	l.handle.watcher.Go(func() { l.handle.watch(o.stuck) })
 	return l, nil
+}
+
+// abandon gives up a grant under which nothing has run. That also ends its minimum hold, if it has one.
+func (g *grant) abandon(ctx context.Context, hasMinHold bool) {
+	if hasMinHold {
+		g.cancelWait(ctx, g.c)
+		return
+	}
+	_ = g.release(context.WithoutCancel(ctx), leaveTimeout, nil) // on failure the node releases the unclaimed grant
+	g.unclaim()
 }
 
 // slotTimeout limits how long Acquire with Try waits for an earlier local run under the same
@@ -163,7 +170,7 @@ const slotTimeout = time.Second
 
 // awaitUsable waits until no other local run uses the key and the session has enough validity
 // left.
-func awaitUsable(mon *sessionMonitor, g *grant, try bool) (run uint64, err error) {
+func awaitUsable(g *grant, try bool) (run *lease.Run, err error) {
 	slot, ctx := context.Context(g.acquireCtx), context.Context(g.acquireCtx)
 	if try {
 		var cancel context.CancelFunc
@@ -173,13 +180,13 @@ func awaitUsable(mon *sessionMonitor, g *grant, try bool) (run uint64, err error
 	if run, err = g.admit(slot, ctx); err == nil {
 		return run, nil
 	}
-	if run != 0 {
-		mon.c.Returned(run)
+	if run != nil {
+		run.Returned()
 	}
 	if errors.Is(err, errGrantEnding) {
 		err = contextError(ctx, ErrSessionLost)
 	}
-	return 0, err
+	return nil, err
 }
 
 func checkMinHold(d time.Duration) error {

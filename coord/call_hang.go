@@ -130,7 +130,7 @@ func (c *call) awaitIgnoredCancel(calling context.Context) *hang {
 	}
 	l.callCanceled.Store(true)
 	defer l.callCanceled.Store(false)
-	if l.session.monitor.sleepRunning(calling, l.stuckAfter()) != nil {
+	if l.c.Holder().SleepRunning(calling, l.stuckAfter()) != nil {
 		return nil
 	}
 	return &hang{cause: cause, exit: c.ExitWhenStuck}

@@ -83,10 +83,10 @@ func (c CoordinatorConfig) Validate() error {
 }
 
 func (c CoordinatorConfig) withDefaults(cl Cluster) CoordinatorConfig {
-	c.RestartDelay = max(0, cmp.Or(c.RestartDelay, cl.RenewInterval()))
+	c.RestartDelay = max(0, cmp.Or(c.RestartDelay, cl.Holder().Timing.RenewInterval))
 	c.PrepareTimeout = cmp.Or(c.PrepareTimeout, defaultPrepareTimeout)
-	c.DrainTimeout = cmp.Or(c.DrainTimeout, cl.DrainTimeout())
-	c.KillTimeout = cmp.Or(c.KillTimeout, cl.KillTimeout())
+	c.DrainTimeout = cmp.Or(c.DrainTimeout, cl.Holder().Timing.DrainTimeout)
+	c.KillTimeout = cmp.Or(c.KillTimeout, cl.Holder().Timing.KillTimeout)
 	c.Stuck = c.Stuck.withDefaults(cl, PolicyExit)
 	c.Logger = asynclog.WithNode(asynclog.Wrap(c.Logger), cl.ID())
 	return c
@@ -166,14 +166,13 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	}
 	defer c.running.Store(false)
 	defer asynclog.Flush(c.log)
-	mon := monitorFor(c.c)
-	defer mon.unref()
-	if !mon.registerGroup(c.name) {
+	release, ok := c.c.Holder().ReserveGroup(c.name)
+	if !ok {
 		return fsm.Errorf(fsm.CodeWrongState, "a coordinator of group %q is already running on this node", c.name)
 	}
-	defer mon.unregisterGroup(c.name)
+	defer release()
 	defer c.c.AddAttentionSource(c.findings)()
-	newCoordinatorLoop(c, mon).run(ctx)
+	newCoordinatorLoop(c).run(ctx)
 	return nil
 }
 

@@ -64,7 +64,7 @@ var handoverCases = []testCase{
 		await(func() bool { return m.watch.count() == "a 1, b 1" })
 		at(t, start, coord.DefaultSettle, "moved")
 		wantErr(t, cause.Load().(error), coord.ErrMoved)
-		equal(t, a.Draining(), false, "a drains")
+		equal(t, a.Holder().Draining(), false, "a drains")
 	}},
 	{name: "rebalance_gracefully_lets_finish", test: func(t *testing.T, w *coordtest.World) {
 		m := newTestGroup(t, w, coord.Group{Name: "g", Workloads: works("w1", "w2"), Rebalance: coord.RebalanceGraceful})
@@ -76,7 +76,7 @@ var handoverCases = []testCase{
 		equal(t, m.watch.count(), "a 2", "runs while it finishes")
 		time.Sleep(2 * time.Second)
 		equal(t, m.watch.count(), "a 1, b 1", "runs after it has")
-		equal(t, a.Draining(), false, "a drains")
+		equal(t, a.Holder().Draining(), false, "a drains")
 		m.watch.check(t)
 	}},
 	{name: "a_workload_leaving_a_draining_instance_may_finish", test: func(t *testing.T, w *coordtest.World) {

@@ -41,7 +41,7 @@ func (cl *coordinatorLoop) sampleLoads() {
 			m.sampledAt = now
 		}
 	}
-	for _, op := range loadreport.Commands(v, cl.name, cl.session.id, samples) {
+	for _, op := range loadreport.Commands(v, cl.name, cl.session.ID(), samples) {
 		cl.wg.Go(func() {
 			ctx, cancel := context.WithTimeout(cl.runs, releaseTimeout)
 			defer cancel()

@@ -12,13 +12,13 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/meter"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/lease"
 )
 
 // coordinatorLoop is the event loop of one Coordinator.Run call. Only the goroutine of Run may
 // access it; other goroutines send it functions through post.
 type coordinatorLoop struct {
 	*Coordinator
-	monitor    *sessionMonitor
 	runs       context.Context // cancelled when the runs should finish
 	finish     func()          // cancels runs
 	leaveGroup func()          // makes keepJoined leave the group
@@ -26,7 +26,7 @@ type coordinatorLoop struct {
 	done       chan struct{}  // closed when inbox is no longer read
 	wg         sync.WaitGroup // goroutines that must exit before Run returns
 
-	session          *session // the session that joined the group; nil before the first join
+	session          *lease.Session // the session that joined the group; nil before the first join
 	wake             <-chan struct{}
 	unwatch          func()
 	since            fsm.EventID // last processed event
@@ -38,8 +38,8 @@ type coordinatorLoop struct {
 	measures         bool             // the group has had loads, or a run has called AddLoad
 }
 
-func newCoordinatorLoop(c *Coordinator, mon *sessionMonitor) *coordinatorLoop {
-	return &coordinatorLoop{Coordinator: c, monitor: mon, inbox: make(chan func()), done: make(chan struct{}), unwatch: func() {}}
+func newCoordinatorLoop(c *Coordinator) *coordinatorLoop {
+	return &coordinatorLoop{Coordinator: c, inbox: make(chan func()), done: make(chan struct{}), unwatch: func() {}}
 }
 
 // post runs f on the loop's goroutine, unless the loop has exited.
@@ -65,7 +65,7 @@ func (cl *coordinatorLoop) run(ctx context.Context) {
 		cl.post(func() { cl.left = true })
 	})
 
-	stop, closing, sample := ctx.Done(), cl.c.Closing(), time.Tick(meter.Interval)
+	stop, closing, sample := ctx.Done(), cl.c.Holder().Closing(), time.Tick(meter.Interval)
 	for !cl.stopped || !cl.left || len(cl.local) > 0 {
 		select {
 		case <-stop:
@@ -124,7 +124,7 @@ const nodeCloseWindow = 100 * time.Millisecond
 
 func (cl *coordinatorLoop) nodeCloses() bool {
 	select {
-	case <-cl.c.Closing():
+	case <-cl.c.Holder().Closing():
 		return true
 	case <-time.After(nodeCloseWindow):
 		return false
@@ -153,11 +153,11 @@ func (cl *coordinatorLoop) stop() {
 func (cl *coordinatorLoop) keepJoined(ctx context.Context) {
 	failures := 0
 	for ctx.Err() == nil {
-		id, err := cl.c.Session(ctx)
+		sess, err := cl.c.Holder().Session(ctx)
 		lost := false
 		if err == nil {
-			sess := cl.monitor.session(id)
-			scoped := within(ctx, sess.ending)
+			id := sess.ID()
+			scoped := within(ctx, sess.Ending())
 			updated := cl.updated.Wait()
 			if err = cl.refusal.Note(cl.join(scoped, id)); err == nil {
 				failures = 0
@@ -167,21 +167,18 @@ func (cl *coordinatorLoop) keepJoined(ctx context.Context) {
 			}
 			scoped.end()
 			if ctx.Err() != nil {
-				cl.leave(ctx, id, sess.ending)
-			} else if sess.ending.Err() != nil {
+				cl.leave(ctx, sess)
+			} else if sess.Ending().Err() != nil {
 				cl.wg.Go(func() { cl.leaveLostSession(ctx, id) })
 			}
-			if err != nil {
-				lost = sess.lost()
-				sess.unref()
-			}
+			lost = sess.Lost()
 		}
 		if err == nil || ctx.Err() != nil {
 			continue
 		}
 		failures++
 		cl.setJoined(false, err.Error())
-		if !syncutil.IsClosed(cl.c.Closing()) && !lost {
+		if !syncutil.IsClosed(cl.c.Holder().Closing()) && !lost {
 			cl.log.Warn("cannot join the group; retrying", slog.Any("error", err))
 		}
 		_ = syncutil.Sleep(ctx, cl.joinDelay(failures))
@@ -224,7 +221,7 @@ func (cl *coordinatorLoop) keepDeclared(ctx context.Context, session string, upd
 }
 
 func (cl *coordinatorLoop) joinDelay(failures int) time.Duration {
-	return Backoff{Initial: cl.c.RenewInterval() / 2, Max: 10 * time.Second}.Delay(failures, 0)
+	return Backoff{Initial: cl.c.Holder().Timing.RenewInterval / 2, Max: 10 * time.Second}.Delay(failures, 0)
 }
 
 func (cl *coordinatorLoop) setJoined(joined bool, fault string) {
@@ -295,36 +292,39 @@ func (cl *coordinatorLoop) submit(ctx context.Context, op fsm.Op) error {
 // membership, because the response to the join may have been lost. A member that runs nothing
 // would be granted its share repeatedly, so leave retries until it succeeds or the session
 // ends. It stops retrying if the node is closing, which ends the session anyway.
-func (cl *coordinatorLoop) leave(ctx context.Context, session string, ending context.Context) {
-	scoped := within(context.WithoutCancel(ctx), ending)
+func (cl *coordinatorLoop) leave(ctx context.Context, session *lease.Session) {
+	scoped := within(context.WithoutCancel(ctx), session.Ending())
 	defer scoped.end()
 	for first := true; scoped.Err() == nil && (first || cl.isLive(scoped, session)); first = false {
 		limit, cancel := context.WithTimeout(scoped, releaseTimeout)
-		err := cl.submit(limit, &fsm.LeaveGroup{Group: cl.name, SessionId: session})
+		err := cl.submit(limit, &fsm.LeaveGroup{Group: cl.name, SessionId: session.ID()})
 		cancel()
 		switch fsm.CodeOf(err) {
 		case 0, fsm.CodeNotFound, fsm.CodeSessionExpired:
 			return
 		}
-		if scoped.Err() != nil || syncutil.IsClosed(cl.c.Closing()) {
+		if scoped.Err() != nil || syncutil.IsClosed(cl.c.Holder().Closing()) {
 			return
 		}
 		cl.log.Warn("leaving the group is not confirmed yet", slog.Any("error", err))
-		_ = syncutil.Sleep(scoped, cl.c.RenewInterval()/4)
+		_ = syncutil.Sleep(scoped, cl.c.Holder().Timing.RenewInterval/4)
 	}
 }
 
+// leaveGroupTimeout limits the attempts to leave under a doubtful session. It is the longest TTL.
+const leaveGroupTimeout = time.Minute
+
 // isLive reports whether the session is valid, or becomes valid again as it does after a suspend.
-func (cl *coordinatorLoop) isLive(ctx context.Context, session string) bool {
-	ctx, cancel := context.WithTimeout(ctx, maxSessionTTL)
+func (cl *coordinatorLoop) isLive(ctx context.Context, session *lease.Session) bool {
+	ctx, cancel := context.WithTimeout(ctx, leaveGroupTimeout)
 	defer cancel()
-	return cl.c.Trusted(session) > 0 || cl.c.Confirm(ctx, session) == nil
+	return session.Remaining() > 0 || session.Confirm(ctx) == nil
 }
 
 // leaveLostSession removes a lost session from the group. Such a session stays open until its
 // runs return, and would immediately give up anything granted to it.
 func (cl *coordinatorLoop) leaveLostSession(ctx context.Context, session string) {
-	ctx, cancel := context.WithTimeout(ctx, maxSessionTTL)
+	ctx, cancel := context.WithTimeout(ctx, leaveGroupTimeout)
 	defer cancel()
 	cl.submitWithRetry(ctx, &fsm.LeaveGroup{Group: cl.name, SessionId: session}) // on failure, the session's end removes the member
 }
@@ -333,23 +333,20 @@ func (cl *coordinatorLoop) leaveLostSession(ctx context.Context, session string)
 // means that the state has changed, which the replica will show shortly.
 func (cl *coordinatorLoop) submitWithRetry(ctx context.Context, op fsm.Op) {
 	for {
-		if _, err := cl.c.Submit(ctx, op); err == nil || syncutil.Sleep(ctx, cl.c.RenewInterval()/4) != nil {
+		if _, err := cl.c.Submit(ctx, op); err == nil || syncutil.Sleep(ctx, cl.c.Holder().Timing.RenewInterval/4) != nil {
 			return
 		}
 	}
 }
 
 // setSession switches the loop to the grants of sess, which may be nil.
-func (cl *coordinatorLoop) setSession(sess *session) {
+func (cl *coordinatorLoop) setSession(sess *lease.Session) {
 	cl.unwatch()
-	if cl.session != nil {
-		cl.session.unref()
-	}
 	cl.session, cl.wake, cl.unwatch = sess, nil, func() {}
 	if sess == nil {
 		return
 	}
-	cl.wake, cl.unwatch = cl.c.Watch(fsm.SessionTopic(sess.id))
+	cl.wake, cl.unwatch = cl.c.Watch(fsm.SessionTopic(sess.ID()))
 	cl.setJoined(true, "")
 	cl.log.Info("joined the group")
 	if !cl.plannerStarted && !cl.stopped {
@@ -385,12 +382,12 @@ func (cl *coordinatorLoop) reconcileAll() {
 	for key := range cl.local {
 		cl.reconcile(v, key)
 	}
-	for l := range v.SessionLeases(cl.session.id) {
+	for l := range v.SessionLeases(cl.session.ID()) {
 		if l.Group == cl.name {
 			cl.reconcile(v, cl.workloadOf(l.Key))
 		}
 	}
-	for l := range v.Successions(cl.session.id) {
+	for l := range v.Successions(cl.session.ID()) {
 		if l.Group == cl.name {
 			cl.reconcile(v, cl.workloadOf(l.Key))
 		}

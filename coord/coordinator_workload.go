@@ -53,10 +53,10 @@ func (cl *coordinatorLoop) reconcile(v *fsm.View, workload string) {
 	}
 	lw := cl.local[workload]
 	switch {
-	case l != nil && l.SessionID == cl.session.id:
+	case l != nil && l.SessionID == cl.session.ID():
 		switch {
 		case lw != nil && (lw.token != 0 || lw.lastToken == l.Token): // already starting, running or being released
-		case cl.session.ending.Err() != nil: // session lost: its expiry, or the node, releases the grant
+		case cl.session.Ending().Err() != nil: // session lost: its expiry, or the node, releases the grant
 		case cl.stopped:
 			cl.decline(l)
 		default:
@@ -158,10 +158,10 @@ func (cl *coordinatorLoop) close(lw *localWorkload) {
 // begin runs the workload under the grant.
 func (cl *coordinatorLoop) begin(lw *localWorkload, l *fsm.Lease) {
 	lw.token = l.Token
-	g := &grant{c: cl.c, key: l.Key, holder: l.Holder, token: l.Token, session: cl.monitor.session(l.SessionID), unclaim: cl.c.Claim(l.Key, l.Holder)}
+	g := &grant{c: cl.c, key: l.Key, holder: l.Holder, token: l.Token, session: cl.session, unclaim: cl.c.Holder().Runs.Claim(l.Key, l.Holder)}
 	lw.measured = measuredGrant{counter: &g.load, sampledAt: time.Now()}
 	cl.wg.Go(func() {
-		lw.runner.hold(cl.runs, cl.monitor, g)
+		lw.runner.hold(cl.runs, g)
 		cl.post(func() { cl.ended(lw) })
 	})
 }
@@ -195,7 +195,7 @@ func (cl *coordinatorLoop) decline(l *fsm.Lease) {
 // prepare calls Prepare for a workload that is moving here and reports the result to the
 // cluster.
 func (cl *coordinatorLoop) prepare(lw *localWorkload, l *fsm.Lease) {
-	named := nomination{cl.session.id, l.ChangedRevision}
+	named := nomination{cl.session.ID(), l.ChangedRevision}
 	if lw.reported != (nomination{}) && lw.reported != named {
 		lw.cancelReport()
 		lw.ready, lw.reported = lw.prepareErr == nil, nomination{}
@@ -213,7 +213,7 @@ func (cl *coordinatorLoop) prepare(lw *localWorkload, l *fsm.Lease) {
 	case l.State == fsm.Held && lw.reported != named:
 		ctx, cancelReport := context.WithCancel(lw.ctx)
 		lw.reported, lw.cancelReport = named, cancelReport
-		op := &fsm.Prepared{Group: cl.name, Workload: lw.workload.Key, Token: l.Token, SessionId: cl.session.id, Ok: lw.prepareErr == nil}
+		op := &fsm.Prepared{Group: cl.name, Workload: lw.workload.Key, Token: l.Token, SessionId: cl.session.ID(), Ok: lw.prepareErr == nil}
 		if lw.prepareErr != nil {
 			op.Message = fsm.Clip(fmt.Sprint(lw.prepareErr), fsm.MaxFailureBytes)
 		}

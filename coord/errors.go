@@ -5,10 +5,10 @@ import (
 	"fmt"
 
 	"github.com/miwnode/miwnode/coord/placement"
-	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/cancelcause"
 	"github.com/miwnode/miwnode/internal/base/stall"
 	"github.com/miwnode/miwnode/internal/base/usercode"
+	"github.com/miwnode/miwnode/internal/lease"
 )
 
 // Causes of cancellation. context.Cause returns one of these for [Lease.Context] and for the
@@ -29,10 +29,10 @@ var (
 	// no longer declares it.
 	ErrUnassigned = cancelcause.New("workload no longer assigned here")
 	// ErrDrained means that the instance is draining and the drain timeout has expired.
-	ErrDrained = cancelcause.New("instance drained")
+	ErrDrained = lease.ErrDrained
 	// ErrShutDown means that the node or the Runner is stopping and the drain timeout has
 	// expired.
-	ErrShutDown = cancelcause.New("shut down")
+	ErrShutDown = lease.ErrShutDown
 	// ErrStalled means that the run did not call [Lease.Heartbeat] within its StallTimeout. The
 	// cause and the run's failure wrap it, so test for it with errors.Is.
 	ErrStalled = stall.Err
@@ -44,7 +44,7 @@ var (
 	// ErrSessionLost is returned by Acquire if the session is lost during the wait for the
 	// key. It also matches fsm.ErrSessionExpired. Another call to Acquire waits under a new
 	// session.
-	ErrSessionLost = fmt.Errorf("session lost while waiting: %w", fsm.ErrSessionExpired)
+	ErrSessionLost = lease.ErrSessionLost
 
 	// ErrGoexit is the error of a run that called runtime.Goexit instead of returning.
 	ErrGoexit = usercode.ErrGoexit

@@ -12,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/meter"
 	"github.com/miwnode/miwnode/internal/base/stall"
 	"github.com/miwnode/miwnode/internal/base/usercode"
+	"github.com/miwnode/miwnode/internal/lease"
 	"github.com/miwnode/miwnode/internal/shared/holderkind"
 	"github.com/miwnode/miwnode/internal/shared/slotkey"
 	"github.com/miwnode/miwnode/internal/shared/work"
@@ -21,7 +22,7 @@ import (
 // sees it through a Lease.
 type grant struct {
 	c         Cluster
-	session   *session
+	session   *lease.Session
 	holder    string
 	requested string // the key of the queue
 	unclaim   func() // lets the node release the grant if this holder has not
@@ -74,15 +75,9 @@ func (g *grant) open(ctx context.Context, drainTimeout, killTimeout time.Duratio
 	return newLease(g, context.Background())
 }
 
-// drop removes the claim and the reference to the session. It must be called once.
-func (g *grant) drop() {
-	g.unclaim()
-	g.session.unref()
-}
-
 // status returns the status of the grant in v.
 func (g *grant) status(v *fsm.View) (grantStatus, *fsm.Lease) {
-	return lookupGrant(v, g.key, g.session.id, g.token)
+	return lookupGrant(v, g.key, g.session.ID(), g.token)
 }
 
 func (g *grant) code() work.Code { return work.Code(g.declaredCode.Load()) }
@@ -93,7 +88,7 @@ func (g *grant) stuckAfter() time.Duration {
 	if g.code() == work.GoCode {
 		return g.killTimeout
 	}
-	return g.killTimeout + g.c.StopBudget()
+	return g.killTimeout + g.c.Holder().Timing.StopBudget
 }
 
 // stack returns where the work is. It may be called from any goroutine.
@@ -116,9 +111,9 @@ func (g *grant) stack() string {
 func (g *grant) release(ctx context.Context, timeout time.Duration, failure error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	release := &fsm.Release{Key: g.key, Token: g.token, SessionId: g.session.id}
+	release := &fsm.Release{Key: g.key, Token: g.token, SessionId: g.session.ID()}
 	if strings.HasPrefix(g.holder, holderkind.Spread+"-") { // the next owner of a singleton depends on this
-		release.SessionLost = g.session.ending.Err() != nil
+		release.SessionLost = g.session.Ending().Err() != nil
 	}
 	if failure != nil {
 		release.Failure = fsm.Clip(cmp.Or(fmt.Sprint(failure), "failed"), fsm.MaxFailureBytes)

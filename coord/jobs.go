@@ -73,7 +73,7 @@ func (l *Lease) Record(ctx context.Context, outcome string) error {
 		err = fsm.Errorf(fsm.CodeWrongState, "a schedule records its own runs: return nil or an error from the run instead")
 	}
 	if err == nil {
-		scoped := within(ctx, l.grant.session.ending)
+		scoped := within(ctx, l.session.Ending())
 		defer scoped.end()
 		tick := Execution{Key: l.Key(), Lease: l, Outcome: outcome}
 		if _, err = tick.submit(scoped, l.c); err == nil {

@@ -3,6 +3,8 @@ package coord
 import (
 	"context"
 	"errors"
+
+	"github.com/miwnode/miwnode/internal/lease"
 )
 
 // errGrantEnding means that a grant has ended, or may be released at any moment.
@@ -10,21 +12,20 @@ var errGrantEnding = errors.New("the grant is ending")
 
 // admit decides whether work may start under the grant. All work starts through it; see "Starting
 // work and giving up a grant" in DESIGN.md. slot limits the wait for other local runs of the key, and
-// ctx the wait for session validity. If run is not 0, the caller must pass it to Cluster.Returned,
-// even after an error.
+// ctx the wait for session validity. If run is not nil, the caller must call its Returned, even after
+// an error.
 //
 // Begin must come first. From then on the node gives up neither the grant nor its session, and the
 // checks that follow show whether that has already happened.
-func (g *grant) admit(slot, ctx context.Context) (run uint64, err error) {
-	c := g.session.monitor.c
-	if run, err = c.Begin(slot, g.key, g.token); err != nil {
-		return 0, contextError(slot, err)
+func (g *grant) admit(slot, ctx context.Context) (run *lease.Run, err error) {
+	if run, err = g.session.Begin(slot, g.key, g.token); err != nil {
+		return nil, contextError(slot, err)
 	}
-	if err := g.session.ensureValid(ctx); err != nil {
+	if err := g.session.AwaitValid(ctx); err != nil {
 		return run, contextError(ctx, err)
 	}
 	// A Coordinator may have declined a workload that is moving.
-	if st, l := g.status(c.View()); st == revoked || st == gone || st == moving && l.Group != "" {
+	if st, l := g.status(g.c.View()); st == revoked || st == gone || st == moving && l.Group != "" {
 		return run, errGrantEnding
 	}
 	return run, nil

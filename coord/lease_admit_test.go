@@ -26,16 +26,6 @@ type slowInstance struct {
 	onRelease                 func()
 }
 
-func (i *slowInstance) Claim(key, holder string) func() {
-	time.Sleep(i.claim)
-	return i.Instance.Claim(key, holder)
-}
-
-func (i *slowInstance) Begin(ctx context.Context, key string, token uint64) (uint64, error) {
-	time.Sleep(i.begin)
-	return i.Instance.Begin(ctx, key, token)
-}
-
 func (i *slowInstance) View() *fsm.View {
 	if i.check > 0 && bytes.Contains(debug.Stack(), []byte("(*stopController).check")) {
 		time.Sleep(i.check)
@@ -147,6 +137,8 @@ func TestAdmit_GrantIsGivenUp(t *testing.T) {
 					bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
 						a := late
 						a.Instance = w.Join("a")
+						a.Hooks.BeforeClaim = func() { time.Sleep(a.claim) }
+						a.Hooks.BeforeBegin = func() { time.Sleep(a.begin) }
 						scenario(&grantChecker{t: t, w: w}, &a, offset)
 					})
 				}
@@ -181,9 +173,17 @@ func TestAdmit_StoppedCoordinatorLeavesNoGrant(t *testing.T) {
 		_, stop := (&grantChecker{t: t, w: w}).join(a, 0, "x")
 		settle()
 		var leaves atomic.Int32
+		var suspendedAt atomic.Int64
+		a.FaultKeepAlives(func() coordtest.Fault {
+			if time.Since(time.Unix(0, suspendedAt.Load())) < 300*time.Millisecond {
+				return coordtest.Refuse
+			}
+			return coordtest.None
+		})
 		a.Fault(func(op coordtest.Op) coordtest.Fault {
 			if kind := coordtest.Kind(op); kind == "Release" || kind == "LeaveGroup" && leaves.Add(1) == 1 {
-				a.Doubt()
+				suspendedAt.Store(time.Now().UnixNano())
+				a.Suspend()
 				return coordtest.Doubt
 			}
 			return coordtest.None
@@ -198,15 +198,32 @@ func TestAdmit_StoppedCoordinatorLeavesNoGrant(t *testing.T) {
 // Ensures that work does not count as failed if admit is the first to notice a lost session.
 func TestAdmit_LostSessionIsNoFailure(t *testing.T) {
 	bubble(t, coordtest.Timing{}, func(t *testing.T, w *coordtest.World) {
-		a := &lateInstance{Instance: w.Join("a")} // never signals the end of its session
+		a := w.Join("a")
+		var cut atomic.Bool
+		a.Hooks.BeforeBegin = func() {
+			if cut.Load() {
+				time.Sleep(10 * time.Second)
+			}
+		}
 		gc := &grantChecker{t: t, w: w}
 		_, stop := gc.join(a, 0, "x")
 		settle()
 		a.Cut()
+		defer a.Freeze()() // no timer signals the end of the session
+		cut.Store(true)
+		var releases atomic.Int32
+		a.Fault(func(op coordtest.Op) coordtest.Fault {
+			if r, ok := op.(*fsm.Release); ok && r.Key == "g/x" {
+				releases.Add(1)
+				equal(t, r.Failure, "", "failure")
+			}
+			return coordtest.None
+		})
 		time.Sleep(20 * time.Second)
+		lost := releases.Load() > 0
 		stop()
-		if log := gc.log.String(); strings.Contains(log, "run failed") || !strings.Contains(log, "lease lost") {
-			t.Errorf("want a lost lease and no failure, got:\n%s", log)
+		if log := gc.log.String(); strings.Contains(log, "run failed") || !lost {
+			t.Errorf("want a lost lease (%v) and no failure, got:\n%s", lost, log)
 		}
 	})
 }

@@ -30,7 +30,7 @@ var exclusionCases = []testCase{
 			if err := w.Drain(a.InstanceID()); err != nil {
 				t.Fatal(err)
 			}
-			equal(t, a.Draining(), true, "draining")
+			equal(t, a.Holder().Draining(), true, "draining")
 		}
 	}},
 	{name: "first_caller_gets_an_unowned_lease", test: func(t *testing.T, w *coordtest.World) {

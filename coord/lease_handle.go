@@ -10,18 +10,18 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/lease"
 )
 
 // handle holds the additional state of a Lease returned by Acquire.
 type handle struct {
-	lease     *Lease
-	log       *slog.Logger
-	stopLevel slog.Level // of the record that it was asked to stop
-	monitor   *sessionMonitor
-	locks     Locks  // as in acquireOptions
-	owner     *grant // set for the lock of a run
-	run       uint64
-	releasing chan struct{} // closed by the first Release
+	lease       *Lease
+	log         *slog.Logger
+	stopLevel   slog.Level // of the record that it was asked to stop
+	requestLock bool
+	owner       *grant // set for the lock of a run
+	run         *lease.Run
+	releasing   chan struct{} // closed by the first Release
 	// acquiredAt is the stack of the Acquire call, reported if the lease is not released in
 	// time.
 	acquiredAt []uintptr
@@ -49,17 +49,17 @@ func (h *handle) release(ctx context.Context) error {
 	first := false
 	h.once.Do(func() {
 		first = true
-		if h.locks != nil && h.owner == nil && l.yields() {
-			h.locks.Yield(l.grant.requested)
+		if h.requestLock && l.yields() {
+			l.c.Holder().Locks.Yield(l.grant.requested)
 		}
-		l.c.Finished(h.run)
+		h.run.Finished()
 		l.cancel(ErrReleased)
 		close(h.releasing)
 		h.watcher.Wait()
 	})
 
 	limit := releaseTimeout
-	if l.grant.session.ending.Err() != nil {
+	if l.session.Ending().Err() != nil {
 		limit = lostReleaseTimeout
 	}
 	if deadline, ok := ctx.Deadline(); ok {
@@ -68,7 +68,7 @@ func (h *handle) release(ctx context.Context) error {
 		}
 	}
 	defer asynclog.Wait(h.log, reportTimeout)
-	untilLost, stop := h.untilLost(ctx, l.grant.session)
+	untilLost, stop := h.untilLost(ctx, l.session)
 	err := l.grant.release(untilLost, limit, nil)
 	stop()
 	switch {
@@ -85,20 +85,19 @@ func (h *handle) release(ctx context.Context) error {
 	h.tried, h.err = true, err
 	if first {
 		// Drop the claim last. The node then releases the grant if this attempt failed.
-		l.c.Returned(h.run)
-		l.grant.drop()
-		h.monitor.unref()
+		h.run.Returned()
+		l.unclaim()
 	}
 	return err
 }
 
 // untilLost returns a context that ignores the cancellation of ctx, but ends when work has only the stop
 // budget left. A run that waited for a release without a quorum would exceed that, and end the process.
-func (h *handle) untilLost(ctx context.Context, s *session) (_ context.Context, stop func()) {
+func (h *handle) untilLost(ctx context.Context, s *lease.Session) (_ context.Context, stop func()) {
 	until := within(context.WithoutCancel(ctx))
 	giveUp := func() { until.cancel(context.DeadlineExceeded) }
-	if !syncutil.IsClosed(s.ended) {
-		until.stops = append(until.stops, context.AfterFunc(s.ending, giveUp))
+	if !syncutil.IsClosed(s.Ended()) {
+		until.stops = append(until.stops, context.AfterFunc(s.Ending(), giveUp))
 	}
 	if h.owner != nil { // the run may have another session than its lock
 		until.stops = append(until.stops, context.AfterFunc(h.owner.ctx, func() {
@@ -116,10 +115,10 @@ func (h *handle) watch(stuck StuckConfig) {
 		return
 	}
 	l := h.lease
-	if l.c.Draining() { // every lock of a drained replica is asked to stop
+	if l.c.Holder().Draining() { // every lock of a drained replica is asked to stop
 		h.stopLevel = slog.LevelDebug
 	}
-	sc := &stopController{monitor: h.monitor, lease: l, holder: h, log: h.log, stuck: stuck.withDefaults(l.c, PolicyReport)}
+	sc := &stopController{lease: l, owner: h, log: h.log, stuck: stuck.withDefaults(l.c, PolicyReport)}
 	defer sc.begin()()
 	sc.check()
 	var ownerEnded <-chan struct{}
@@ -138,17 +137,19 @@ func (h *handle) watch(stuck StuckConfig) {
 	}
 }
 
-// current implements grantHolder. Only the caller knows whether it still works, until it releases.
-func (h *handle) current() (id uint64, busy bool) { return h.run, true }
+// current implements workOwner. Only the caller knows whether it still works, until it releases.
+func (h *handle) current() (run *lease.Run, busy bool) { return h.run, true }
 
 func (h *handle) stopping(cause error) { h.logCause(h.stopLevel, "lease holder asked to stop", cause) }
 
 func (h *handle) cancelled(cause error) {
-	h.lease.c.Finished(h.run) // the caller must not act after the context is cancelled
+	h.run.Finished() // the caller must not act after the context is cancelled
 	h.logCause(slog.LevelDebug, "lease context cancelled", cause)
 }
 
-func (h *handle) lost(cause error) { h.logCause(h.lease.session.lossLevel(cause), "lease lost", cause) }
+func (h *handle) lost(cause error) {
+	h.logCause(lossLevel(h.lease.session, cause), "lease lost", cause)
+}
 
 func (h *handle) stuck(s StuckRun, _ Policy, _ *stalledRun) (recorded <-chan struct{}) {
 	attrs := append(s.attrs(), slog.String("key", s.Key), slog.Bool("lost", s.Lost))

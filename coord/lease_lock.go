@@ -9,11 +9,11 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 )
 
-// WithLocks lets [Acquire] take request locks from l. miwnode.App.Acquire always passes it.
-func WithLocks(l Locks) AcquireOption { return func(o *acquireOptions) { o.locks = l } }
+// AllowRequestLocks lets [Acquire] take request locks. miwnode.App.Acquire always passes it.
+func AllowRequestLocks() AcquireOption { return func(o *acquireOptions) { o.allowsRequestLock = true } }
 
 // RequestLock sets whether a call of miwnode.App.Acquire is a request lock, which a drained or
-// stopping replica still grants. Without [WithLocks], [Acquire] refuses RequestLock(true).
+// stopping replica still grants. Without [AllowRequestLocks], [Acquire] refuses RequestLock(true).
 func RequestLock(on bool) AcquireOption { return func(o *acquireOptions) { o.requestLock = &on } }
 
 // isRequestLock reports whether a call with these options is a request lock or a background job.
@@ -22,7 +22,7 @@ func (o *acquireOptions) isRequestLock(ctx context.Context) bool {
 		return *o.requestLock
 	}
 	_, hasDeadline := ctx.Deadline()
-	return o.locks != nil && (hasDeadline || o.waitAtMost > 0 || ctx.Value(http.ServerContextKey) != nil)
+	return o.allowsRequestLock && (hasDeadline || o.waitAtMost > 0 || ctx.Value(http.ServerContextKey) != nil)
 }
 
 // errMarked means that the session of a lock was drained or cordoned before the grant.
@@ -47,45 +47,44 @@ func (o acquireOptions) forRun(ctx context.Context, c Cluster) (_ acquireOptions
 	if owner == nil || owner.c.InstanceID() != c.InstanceID() || backgroundJob {
 		return o, false
 	}
-	if o.owner = owner; o.drainTimeout == c.DrainTimeout() {
+	if o.owner = owner; o.drainTimeout == c.Holder().Timing.DrainTimeout {
 		o.drainTimeout = max(o.drainTimeout, owner.drainTimeout)
 	}
-	o.locks = c
 	return o, true
 }
 
 // obtain acquires key as the lock of a run, as a request lock or as a background job.
-func obtain(ctx context.Context, mon *sessionMonitor, key string, o acquireOptions) (*Lease, error) {
-	if o, ok := o.forRun(ctx, mon.c); ok {
+func obtain(ctx context.Context, c Cluster, key string, o acquireOptions) (*Lease, error) {
+	if o, ok := o.forRun(ctx, c); ok {
 		// A caller that outlives the run continues like any other.
-		if l, err := acquireLock(ctx, o.owner.ctx, mon, key, o); err == nil || o.owner.ctx.Err() == nil {
+		if l, err := acquireLock(ctx, o.owner.ctx, c, key, o); err == nil || o.owner.ctx.Err() == nil {
 			return l, err
 		}
 	}
 	switch {
 	case !o.isRequestLock(ctx):
-		o.locks = nil
-		return acquire(ctx, mon, key, o)
-	case o.locks == nil:
+		return acquire(ctx, c, key, o)
+	case !o.allowsRequestLock:
 		return nil, fsm.Errorf(fsm.CodeInvalidArgument, "coord.Acquire takes no request locks: use App.Acquire")
 	}
-	closed, end := o.locks.BeginLock()
+	closed, end := c.Holder().Locks.Begin()
 	defer end()
-	return acquireLock(ctx, closed, mon, key, o)
+	return acquireLock(ctx, closed, c, key, o)
 }
 
 // acquireLock is acquire for a caller that cannot move to another replica. Until closed is done, it
 // continues under another session when its own is lost or can get no grant.
-func acquireLock(ctx, closed context.Context, mon *sessionMonitor, key string, o acquireOptions) (*Lease, error) {
+func acquireLock(ctx, closed context.Context, c Cluster, key string, o acquireOptions) (*Lease, error) {
+	o.forLock = true
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	refusal := func() error { return haltError(ErrShutDown) }
 	defer context.AfterFunc(closed, func() { cancel(refusal()) })()
 	for closed.Err() == nil && ctx.Err() == nil {
-		if o.owner == nil && o.locks.Yielded(key) {
-			return nil, haltError(mon.refresh())
+		if o.owner == nil && c.Holder().Locks.Yielded(key) {
+			return nil, haltError(c.Holder().HaltCause())
 		}
-		l, err := acquire(ctx, mon, key, o)
+		l, err := acquire(ctx, c, key, o)
 		if !errors.Is(err, errMarked) && !errors.Is(err, ErrSessionLost) {
 			return l, err
 		}

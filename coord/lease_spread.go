@@ -17,5 +17,5 @@ func awaitsReplicas(v *fsm.View, g *grant) bool {
 		return false
 	}
 	barred := v.SingletonPause(g.key) != nil || v.Cluster().GrantBar != 0
-	return !barred && !marked(v, g.session.id)
+	return !barred && !marked(v, g.session.ID())
 }

@@ -95,7 +95,7 @@ func TestLease_DrainAndStuck(t *testing.T) {
 		equal(t, l.Valid(), true, "still this process's")
 		time.Sleep(5*time.Second + 1)
 		runs := a.Runs()
-		if len(runs) != 1 || !runs[0].Stuck || !strings.Contains(runs[0].Stack, "TestLease_DrainAndStuck") {
+		if len(runs) != 1 || runs[0].StuckFor == 0 || !strings.Contains(runs[0].Stack, "TestLease_DrainAndStuck") {
 			t.Errorf("the node was told of %+v", runs)
 		}
 		equal(t, holder(w, "k"), "a:1:coordtest", "holder")
@@ -264,11 +264,13 @@ func TestLease_MinHold(t *testing.T) {
 			wantErr(t, err, fsm.ErrInvalidArgument)
 		}
 		// A grant that Acquire does not return leaves no hold behind.
-		run, err := a.Begin(t.Context(), "k", 1)
+		session, err := a.Holder().Session(t.Context())
+		equal(t, err, nil, "session")
+		run, err := session.Begin(t.Context(), "k", 1)
 		equal(t, err, nil, "begin")
 		_, err = coord.Acquire(t.Context(), a, "k", coord.Try(), coord.WithMinHold(time.Hour))
 		wantErr(t, err, fsm.ErrLeaseHeld)
-		a.Returned(run)
+		run.Returned()
 		synctest.Wait()
 
 		// A waiter's hold counts from its own grant.

@@ -77,7 +77,7 @@ func (p *Planner) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-p.c.Closing():
+		case <-p.c.Holder().Closing():
 			return nil
 		case <-wake:
 		}

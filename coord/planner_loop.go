@@ -206,7 +206,7 @@ func (pl *plannerLoop) step(ctx context.Context) (next time.Time, err error) {
 	}
 	v := pl.c.View()
 	g, known := v.Group(pl.group)
-	self, live := v.Session(pl.lease.grant.session.id)
+	self, live := v.Session(pl.lease.session.ID())
 	if !known || !live || !g.MayPlan(self) {
 		if now.Sub(pl.began) < candidateGrace {
 			return pl.began.Add(candidateGrace), nil
@@ -279,7 +279,7 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 			if len(moves) > 0 && moves[0].Cause == placement.CauseOwnerless {
 				pl.planAt = pl.urgentAt
 			}
-			return earliest(next, now.Add(pl.c.RenewInterval()/2))
+			return earliest(next, now.Add(pl.c.Holder().Timing.RenewInterval/2))
 		}
 		if whole || slices.ContainsFunc(moves, func(m placement.Move) bool { return m.Cause == placement.CauseRebalance }) {
 			pl.balanceAt = now.Add(pl.cfg.CoolDown)

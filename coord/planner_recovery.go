@@ -74,5 +74,5 @@ func (pl *plannerLoop) forgetFailures(ctx context.Context, v *fsm.View, pi *plan
 		})
 	}
 	wg.Wait()
-	return earliest(next, now.Add(pl.c.RenewInterval()))
+	return earliest(next, now.Add(pl.c.Holder().Timing.RenewInterval))
 }

@@ -132,10 +132,10 @@ func (c RunnerConfig) Validate() error {
 // withDefaults returns c with its zero fields set from the node's settings.
 func (c RunnerConfig) withDefaults(cl Cluster, key string) RunnerConfig {
 	c.Name = cmp.Or(c.Name, key)
-	c.RestartDelay = max(0, cmp.Or(c.RestartDelay, cl.RenewInterval()))
+	c.RestartDelay = max(0, cmp.Or(c.RestartDelay, cl.Holder().Timing.RenewInterval))
 	c.Backoff = c.Backoff.withDefaults()
-	c.Drain.Timeout = cmp.Or(c.Drain.Timeout, cl.DrainTimeout())
-	c.Drain.KillTimeout = cmp.Or(c.Drain.KillTimeout, cl.KillTimeout())
+	c.Drain.Timeout = cmp.Or(c.Drain.Timeout, cl.Holder().Timing.DrainTimeout)
+	c.Drain.KillTimeout = cmp.Or(c.Drain.KillTimeout, cl.Holder().Timing.KillTimeout)
 	c.Stuck = c.Stuck.withDefaults(cl, PolicyExit)
 	c.Logger = asynclog.WithNode(asynclog.Wrap(c.Logger), cl.ID())
 	return c
@@ -236,14 +236,12 @@ func (r *Runner) Run(ctx context.Context) error {
 	r.running = true
 	r.mu.Unlock()
 
-	mon := monitorFor(r.c)
-	defer mon.unref()
 	defer r.c.AddAttentionSource(r.findings)()
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
 	r.preparer.ctx = life
 	r.events.emit(slog.LevelDebug, "runner started", nil, slog.String("instance", r.c.InstanceID()))
 
-	err := r.loop(ctx, mon)
+	err := r.loop(ctx)
 
 	end()
 	r.preparer.work.Wait()
@@ -261,44 +259,44 @@ func (r *Runner) Run(ctx context.Context) error {
 }
 
 // loop acquires the key, holds it and applies the restart policy, until Run must return.
-func (r *Runner) loop(ctx context.Context, mon *sessionMonitor) error {
+func (r *Runner) loop(ctx context.Context) error {
 	r.once = r.c.AwaitsOnce(r.key)
-	r.resumeBackoff(ctx, mon)
+	r.resumeBackoff(ctx)
 	failures := 0
 	for {
 		if ctx.Err() != nil {
 			return nil
 		}
-		if cause := mon.refresh(); cause != nil {
+		if cause := r.c.Holder().HaltCause(); cause != nil {
 			if !errors.Is(cause, ErrDrained) || !r.cfg.Drain.Resume {
 				return nil
 			}
 			r.set(func(s *Status) { s.State = StateSuspended })
-			if !r.awaitUndrain(ctx, mon) {
+			if !r.awaitUndrain(ctx) {
 				return nil
 			}
 			continue
 		}
-		g, err := r.acquire(ctx, mon)
+		g, err := r.acquire(ctx)
 		if err != nil {
-			if ctx.Err() == nil && mon.refresh() == nil {
+			if ctx.Err() == nil && r.c.Holder().HaltCause() == nil {
 				level := slog.LevelWarn
-				if errors.Is(err, ErrSessionLost) { // see session.lost
+				if errors.Is(err, ErrSessionLost) { // see lossLevel
 					level = slog.LevelDebug
 				}
 				r.events.emit(level, "cannot queue for the lease; retrying", nil, slog.Any("error", err))
-				r.wait(ctx, mon, r.c.RenewInterval()/2)
+				r.wait(ctx, r.c.Holder().Timing.RenewInterval/2)
 			}
 			continue
 		}
 
-		end := r.hold(ctx, mon, g)
+		end := r.hold(ctx, g)
 		switch {
 		case end.completed && r.cfg.Restart != RestartAlways:
 			return nil
 		case end.beginErr != nil:
 			r.events.emit(slog.LevelWarn, "cannot start a run; queueing again", nil, slog.Any("error", end.beginErr))
-			r.wait(ctx, mon, r.c.RenewInterval()/2)
+			r.wait(ctx, r.c.Holder().Timing.RenewInterval/2)
 			continue
 		}
 		if end.ranWell {
@@ -317,16 +315,16 @@ func (r *Runner) loop(ctx context.Context, mon *sessionMonitor) error {
 		}
 		delay := r.cfg.Backoff.Delay(failures, rand.Float64())
 		r.failed(end.failure, failures, delay)
-		if r.backOff(ctx, mon, delay) {
+		if r.backOff(ctx, delay) {
 			failures = 0
 			r.set(func(s *Status) { s.Failures = 0 })
 		}
 	}
 }
 
-func (r *Runner) acquire(ctx context.Context, mon *sessionMonitor) (*grant, error) {
+func (r *Runner) acquire(ctx context.Context) (*grant, error) {
 	r.set(func(s *Status) { s.State, s.Token = StateWaiting, 0 })
-	a := &acquirer{monitor: mon, key: r.key, kind: r.holderKind(), wait: true, lockDelay: r.cfg.LockDelay}
+	a := &acquirer{c: r.c, key: r.key, kind: r.holderKind(), wait: true, lockDelay: r.cfg.LockDelay}
 	a.runCleanup = func(leave func()) { leave() }
 	if !r.once {
 		a.onPause = r.notePause
@@ -360,19 +358,19 @@ func (r *Runner) holderKind() string {
 }
 
 // wait waits for d, or until ctx is cancelled or the instance halts.
-func (r *Runner) wait(ctx context.Context, mon *sessionMonitor, d time.Duration) {
-	until := within(ctx, mon.halted())
+func (r *Runner) wait(ctx context.Context, d time.Duration) {
+	until := within(ctx, r.c.Holder().Halted())
 	defer until.end()
 	_ = syncutil.Sleep(until, d)
 }
 
 // awaitUndrain waits until the instance accepts work again. It returns false if ctx is
 // cancelled or the node closes first.
-func (r *Runner) awaitUndrain(ctx context.Context, mon *sessionMonitor) bool {
+func (r *Runner) awaitUndrain(ctx context.Context) bool {
 	wake, unwatch := r.c.Watch(fsm.InstanceTopic(r.c.InstanceID()))
 	defer unwatch()
 	for {
-		switch cause := mon.refresh(); {
+		switch cause := r.c.Holder().HaltCause(); {
 		case cause == nil:
 			return true
 		case errors.Is(cause, ErrShutDown):
@@ -380,7 +378,7 @@ func (r *Runner) awaitUndrain(ctx context.Context, mon *sessionMonitor) bool {
 		}
 		select {
 		case <-wake:
-		case <-r.c.Closing():
+		case <-r.c.Holder().Closing():
 		case <-ctx.Done():
 			return false
 		}

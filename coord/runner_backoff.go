@@ -13,14 +13,14 @@ import (
 
 // resumeBackoff delays a starting Runner whose key has stalled repeatedly. A stall may exit the
 // process, and its count of failures is lost with it.
-func (r *Runner) resumeBackoff(ctx context.Context, mon *sessionMonitor) {
-	if r.cfg.StallTimeout == 0 || mon.refresh() != nil {
+func (r *Runner) resumeBackoff(ctx context.Context) {
+	if r.cfg.StallTimeout == 0 || r.c.Holder().HaltCause() != nil {
 		return
 	}
 	r.set(func(s *Status) { s.State = StateWaiting })
-	until := within(ctx, mon.halted())
+	until := within(ctx, r.c.Holder().Halted())
 	defer until.end()
-	if _, err := r.c.Session(until); err != nil { // before that, the replica may be out of date
+	if _, err := r.c.Holder().Session(until); err != nil { // before that, the replica may be out of date
 		return
 	}
 	events := r.c.View().RetainedEvents(fsm.EventID{})
@@ -35,7 +35,7 @@ func (r *Runner) resumeBackoff(ctx context.Context, mon *sessionMonitor) {
 	}
 	r.set(func(s *Status) { s.State, s.LastError = StateBackingOff, last.Note.Reason })
 	r.events.emit(slog.LevelWarn, "earlier runs stalled; queueing after backoff", nil, slog.Int("stalls", stalls), slog.Duration("delay", delay))
-	r.backOff(ctx, mon, delay)
+	r.backOff(ctx, delay)
 }
 
 // consecutiveStalls counts the latest stalls of key, and returns the event of the last. A release

@@ -197,7 +197,7 @@ func (tm *faultRun) run() {
 			case 0:
 				tm.kill(l)
 			case 1:
-				l.c.Doubt()
+				l.c.Suspend()
 			}
 		}
 		time.Sleep(time.Duration(rng.IntN(3000)) * time.Millisecond)

@@ -240,7 +240,7 @@ var lifecycleCases = []testCase{
 		equal(t, runs.Load(), 1, "runs")
 		a.Cut() // a hook that hangs must not keep the run from being stopped
 		time.Sleep(8 * time.Second)
-		if len(a.Runs()) != 0 && !a.Runs()[0].Stopping {
+		if len(a.Runs()) != 0 && a.Runs()[0].StoppingFor == 0 {
 			t.Error("the run was not told to stop")
 		}
 		a.Heal()

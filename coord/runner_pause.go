@@ -21,8 +21,8 @@ func (r *Runner) notePause(m *fsm.Mark) {
 
 // backOff is like wait, but returns true as soon as the singleton is paused. The Runner can then
 // queue, so that a resume starts it at once.
-func (r *Runner) backOff(ctx context.Context, mon *sessionMonitor, d time.Duration) (paused bool) {
-	until := within(ctx, mon.halted())
+func (r *Runner) backOff(ctx context.Context, d time.Duration) (paused bool) {
+	until := within(ctx, r.c.Holder().Halted())
 	defer until.end()
 	wake, unwatch := r.c.Watch(fsm.LeaseTopic(r.key))
 	defer unwatch()

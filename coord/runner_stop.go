@@ -12,6 +12,7 @@ import (
 	"github.com/miwnode/miwnode/internal/base/asynclog"
 	"github.com/miwnode/miwnode/internal/base/cancelcause"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/lease"
 	"github.com/miwnode/miwnode/internal/shared/movenote"
 	"github.com/miwnode/miwnode/internal/shared/work"
 )
@@ -27,11 +28,10 @@ import (
 // A lost lease or a hung run skips the first step. One goroutine owns the controller and drives
 // it by calling next.
 type stopController struct {
-	monitor *sessionMonitor
-	lease   *Lease
-	holder  grantHolder
-	stuck   StuckConfig
-	log     *slog.Logger
+	lease *Lease
+	owner workOwner
+	stuck StuckConfig
+	log   *slog.Logger
 
 	graceful func() bool // reports whether a transfer drains before it cancels
 	// waitsForHandover reports whether a drain should wait for the next owner to prepare. nil
@@ -46,7 +46,7 @@ type stopController struct {
 	kill  <-chan time.Time
 	force <-chan time.Time
 	// The running time that the work has before forceStop and reportStuck; nil until cancelRun.
-	stopBudget, killBudget *budget
+	stopBudget, killBudget *lease.Budget
 	pendingExit
 	handoverWait
 	state stopState
@@ -87,11 +87,11 @@ type handoverWait struct {
 // successorTimeout is how long a drain waits for the planner to name a successor.
 const successorTimeout = time.Second
 
-// grantHolder is the side of a grant that runs the work: a leaseHold, or the handle of a lease from
+// workOwner is the side of a grant that runs the work: a leaseHold, or the handle of a lease from
 // Acquire. The stop controller calls it on its own goroutine, so no method may block.
-type grantHolder interface {
-	// current returns the node's ID of the run, or 0, and whether work may be running.
-	current() (id uint64, busy bool)
+type workOwner interface {
+	// current returns the node's entry of the run, or nil, and whether work may be running.
+	current() (run *lease.Run, busy bool)
 
 	stopping(cause error)  // called once, at the first step taken
 	cancelled(cause error) // called once, when the context is cancelled
@@ -107,13 +107,13 @@ const stuckReportInterval = time.Minute
 func (sc *stopController) begin() (unwatch func()) {
 	g := sc.lease.grant
 	var stopWatch func()
-	sc.wake, stopWatch = sc.monitor.c.Watch(fsm.GrantTopic(g.key, g.session.id, g.holder))
-	sc.halt = sc.monitor.halted()
-	sc.lost, sc.ended = g.session.ending.Done(), g.session.ended
+	sc.wake, stopWatch = sc.lease.c.Watch(fsm.GrantTopic(g.key, g.session.ID(), g.holder))
+	sc.halt = sc.node().Halted()
+	sc.lost, sc.ended = g.session.Ending().Done(), g.session.Ended()
 	return func() {
 		stopWatch()
-		sc.stopBudget.stop()
-		sc.killBudget.stop()
+		sc.stopBudget.Stop()
+		sc.killBudget.Stop()
 	}
 }
 
@@ -186,7 +186,7 @@ func (sc *stopController) next(done, stop <-chan struct{}, restart <-chan time.T
 	case <-sc.exitDeadline:
 		sc.finishExit()
 	case <-sc.kill:
-		if d := sc.killBudget.owed(); d > 0 {
+		if d := sc.killBudget.Owed(); d > 0 {
 			sc.kill = time.After(d)
 		} else {
 			sc.reportStuck()
@@ -198,9 +198,11 @@ func (sc *stopController) next(done, stop <-chan struct{}, restart <-chan time.T
 	return handled
 }
 
+func (sc *stopController) node() *lease.Holder { return sc.lease.c.Holder() }
+
 // busy reports whether work may be running.
 func (sc *stopController) busy() bool {
-	_, busy := sc.holder.current()
+	_, busy := sc.owner.current()
 	return busy
 }
 
@@ -214,7 +216,8 @@ func doneOrNil(ctx context.Context) <-chan struct{} {
 // check reads the grant from the local replica and reacts to any change.
 func (sc *stopController) check() {
 	g := sc.lease.grant
-	st, record := g.status(sc.monitor.c.View())
+	st, record := g.status(sc.lease.c.View())
+	grace := stopGrace(sc.node().Timing.SessionTTL)
 	switch st {
 	case held:
 		if record.Note.To == "" && sc.successorDeadline == nil && sc.awaitingHandover() {
@@ -230,7 +233,7 @@ func (sc *stopController) check() {
 		case sc.graceful != nil && (sc.graceful() || alwaysDrains(record)):
 			sc.requestStop(cause)
 		default:
-			if halt := sc.monitor.refresh(); halt != nil {
+			if halt := sc.node().HaltCause(); halt != nil {
 				sc.requestStop(halt)
 			} else {
 				sc.cancelRun(cause)
@@ -239,11 +242,10 @@ func (sc *stopController) check() {
 	case revoked:
 		// The leader frees the key T after it applied the revocation. The session stays alive,
 		// so only this timer forces the work to stop.
-		by := g.session.revokedUntil(record.ChangedRevision)
-		sc.forceAfter(max(time.Until(by), stopGrace(g.session.ttl())))
+		sc.forceAfter(max(g.session.ExclusiveFor(record.ChangedRevision), grace))
 		sc.lose(ErrRevoked)
 	case gone:
-		sc.forceAfter(stopGrace(g.session.ttl()))
+		sc.forceAfter(grace)
 		sc.lose(ErrLost)
 	}
 }
@@ -292,11 +294,11 @@ func (sc *stopController) awaitingHandover() bool {
 	if sc.handoverCause == nil {
 		return false
 	}
-	if sc.monitor.refresh() != nil {
+	if sc.node().HaltCause() != nil {
 		return true
 	}
 	sc.handoverWait, sc.drain = handoverWait{}, nil
-	sc.halt = sc.monitor.halted()
+	sc.halt = sc.node().Halted()
 	return false
 }
 
@@ -321,10 +323,10 @@ func (sc *stopController) requestStop(cause error) {
 func (sc *stopController) markStopping(cause error) {
 	sc.state.cause, sc.state.requestedAt = cause, time.Now()
 	sc.lease.beginDrain(cause) // no effect after requestStop
-	if run, _ := sc.holder.current(); run != 0 {
-		sc.monitor.c.Stopping(run)
+	if run, _ := sc.owner.current(); run != nil {
+		run.Stopping()
 	}
-	sc.holder.stopping(cause)
+	sc.owner.stopping(cause)
 }
 
 // cancelRun cancels the lease's context and starts the kill timeout.
@@ -338,17 +340,17 @@ func (sc *stopController) cancelRun(cause error) {
 	}
 	sc.drain, sc.halt, sc.handoverWait = nil, nil, handoverWait{}
 	sc.lease.cancel(cancelcause.Canceled(cause))
-	sc.stopBudget = sc.monitor.startBudget(sc.monitor.c.StopBudget())
-	late := sc.lease.grant.session.overdue()
-	sc.state.toldLate, sc.state.heldUp = late > 0, sc.monitor.c.HeldUp()
+	sc.stopBudget = sc.node().StartBudget(sc.node().Timing.StopBudget)
+	sc.state.toldLate = sc.lease.session.Overdue()
+	sc.state.heldUp = sc.node().HeldUp()
 	sc.stuckAfter(sc.lease.stuckAfter())
-	sc.holder.cancelled(cause)
+	sc.owner.cancelled(cause)
 }
 
 // stuckAfter schedules reportStuck after d of running time.
 func (sc *stopController) stuckAfter(d time.Duration) {
-	sc.killBudget.stop()
-	sc.killBudget, sc.kill = sc.monitor.startBudget(d), time.After(d)
+	sc.killBudget.Stop()
+	sc.killBudget, sc.kill = sc.node().StartBudget(d), time.After(d)
 }
 
 // stopHung stops a run that has stalled, or whose work has ignored a cancellation of its own for
@@ -362,7 +364,7 @@ func (sc *stopController) stopHung(h hang) {
 	case ok:
 		sc.lease.stalled.Store(stalled)
 		sc.cancelRun(stalled)
-		budget := sc.monitor.c.StopBudget()
+		budget := sc.node().Timing.StopBudget
 		if stalled.external { // it is killed only at the end of the budget
 			budget += sc.lease.killTimeout
 		}
@@ -385,7 +387,7 @@ func (sc *stopController) lose(cause error) {
 	if !sc.state.isLost {
 		sc.state.isLost = true
 		sc.cancelRun(cause)
-		sc.holder.lost(cause)
+		sc.owner.lost(cause)
 	}
 }
 
@@ -416,18 +418,18 @@ func (sc *stopController) forceStop() {
 // work that ignores its context can starve the process itself.
 func (sc *stopController) unusedStopBudget() time.Duration {
 	// Only the node notices a suspend, which stops the monotonic clock.
-	sc.state.heldUp = max(sc.state.heldUp, sc.monitor.c.HeldUp())
+	sc.state.heldUp = max(sc.state.heldUp, sc.node().HeldUp())
 	b := sc.stopBudget
 	if sc.stuck.WhenLost == PolicyExit {
-		if left := b.left() - b.starved(); left > 0 && sc.state.heldUp > 2*sc.monitor.c.StopBudget() {
-			return max(left, runningTick)
+		if left := b.Left() - b.Starved(); left > 0 && sc.state.heldUp > 2*sc.node().Timing.StopBudget {
+			return max(left, lease.RunningTick)
 		}
 		return 0
 	}
-	if left := b.left(); left > 0 && (sc.state.toldLate || sc.state.heldUp > 0) {
-		return max(left, runningTick)
+	if left := b.Left(); left > 0 && (sc.state.toldLate || sc.state.heldUp > 0) {
+		return max(left, lease.RunningTick)
 	}
-	return b.owed()
+	return b.Owed()
 }
 
 // reportStuck applies the WhileHeld policy to work that has not returned within the kill
@@ -458,7 +460,7 @@ func (sc *stopController) stuckRun() StuckRun {
 	run := StuckRun{
 		Key: sc.lease.Key(), Token: sc.lease.Token(), Cause: sc.state.cause,
 		Age: time.Since(sc.state.requestedAt), Lost: sc.state.isLost,
-		HeldUp: max(sc.state.heldUp, sc.monitor.c.HeldUp()),
+		HeldUp: max(sc.state.heldUp, sc.node().HeldUp()),
 	}
 	if stalled := sc.lease.stalled.Load(); stalled != nil {
 		run.Cause = stalled
@@ -470,17 +472,17 @@ func (sc *stopController) stuckRun() StuckRun {
 func (sc *stopController) enforce(p Policy) {
 	run := sc.stuckRun()
 	stalled := sc.lease.stalled.Load()
-	id, _ := sc.holder.current()
+	entry, _ := sc.owner.current()
 	stack := sc.lease.stack
 	if stalled != nil && !stalled.external && p == PolicyExit { // a second dump would delay the exit
 		stack = func() string { return stalled.stack }
 	}
 	report := func() (recorded <-chan struct{}) {
 		run.Stack = stack()
-		if id != 0 {
-			sc.monitor.c.Stuck(id, run.Stack)
+		if entry != nil {
+			entry.Stuck(run.Stack)
 		}
-		return sc.holder.stuck(run, p, stalled)
+		return sc.owner.stuck(run, p, stalled)
 	}
 	switch {
 	case p != PolicyExit:

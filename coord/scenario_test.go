@@ -98,7 +98,8 @@ func ignoredContext(t *testing.T, w *coordtest.World) {
 	var exitedAt time.Time
 	hang := make(chan struct{})
 	var stuck atomic.Pointer[coord.StuckRun]
-	ra := run(t, coord.NewRunner(wasHeldUp{a}, "w", func(_ context.Context, l *coord.Lease) error {
+	a.Hooks.HeldUp = func() time.Duration { return 12 * time.Second }
+	ra := run(t, coord.NewRunner(a, "w", func(_ context.Context, l *coord.Lease) error {
 		defer o.enter("a", l)()
 		ignoresItsContext(hang)
 		return nil
@@ -109,7 +110,7 @@ func ignoredContext(t *testing.T, w *coordtest.World) {
 			exitedAt = time.Now()
 			o.kill("a") // the process is gone, and with it the work
 			runs := a.Runs()
-			if len(runs) != 1 || !runs[0].Stuck || !strings.Contains(runs[0].Stack, "ignoresItsContext") {
+			if len(runs) != 1 || runs[0].StuckFor == 0 || !strings.Contains(runs[0].Stack, "ignoresItsContext") {
 				t.Errorf("the node was told of %+v", runs)
 			}
 			a.Crash()
@@ -135,11 +136,6 @@ func ignoredContext(t *testing.T, w *coordtest.World) {
 	equal(t, rb.stop(), nil, "Run")
 	o.check(t)
 }
-
-// wasHeldUp stands in for a node whose process was stopped.
-type wasHeldUp struct{ *coordtest.Instance }
-
-func (wasHeldUp) HeldUp() time.Duration { return 12 * time.Second }
 
 // ignoresItsContext stands in for work that hangs.
 //
@@ -418,16 +414,18 @@ func afterSleep(t *testing.T, w *coordtest.World) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a.Doubt()
+	a.FaultKeepAlives(func() coordtest.Fault { return coordtest.Refuse })
+	a.Suspend()
 	equal(t, l.Valid(), false, "valid after a sleep")
+	a.FaultKeepAlives(nil)
 	equal(t, l.Confirm(t.Context()), nil, "confirm")
 	equal(t, l.Valid(), true, "valid once confirmed")
 	equal(t, l.Release(t.Context()), nil, "release")
 
 	// A run must not start on validity from before the suspend.
 	var began time.Time
-	a.Doubt()
 	a.FaultKeepAlives(func() coordtest.Fault { return coordtest.Refuse })
+	a.Suspend()
 	start := time.Now()
 	ra := run(t, coord.NewRunner(a, "w", func(ctx context.Context, _ *coord.Lease) error {
 		began = time.Now()

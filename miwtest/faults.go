@@ -101,7 +101,7 @@ func (c *Cluster) Resume(i int) {
 	c.inner.Resume(i)
 	valid := func(e *trackedSpan) bool {
 		l, ok := n.View().Lease(e.lease)
-		return n.Trusted(e.session) > 0 && ok && l.Token == e.Token && l.State != fsm.Revoked
+		return n.Holder().SessionByID(e.session).Remaining() > 0 && ok && l.Token == e.Token && l.State != fsm.Revoked
 	}
 	now := c.Elapsed()
 	c.report(c.runs.resume(n, now, valid)...)
@@ -147,7 +147,7 @@ func (c *Cluster) LoseSession(i int) {
 	c.Isolate(i)
 	defer c.Rejoin(i)
 	select {
-	case <-n.Node.SessionEnded(session):
+	case <-n.Holder().SessionByID(session).Ended():
 		c.notef("node %d has lost its session", i)
 	case <-n.dead: // the process exited because its work did not stop
 	}
@@ -183,7 +183,7 @@ func (c *Cluster) session(i int) (*Node, string) {
 	n, session := c.Node(i), ""
 	c.Until(DefaultWait, "an open session", func() bool {
 		s, ok := n.View().Instance(n.InstanceID())
-		if ok && n.Trusted(s.ID) > 0 {
+		if ok && n.Holder().SessionByID(s.ID).Remaining() > 0 {
 			session = s.ID
 		}
 		return session != ""

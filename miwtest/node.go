@@ -21,8 +21,7 @@ import (
 // [Node.App], [Node.Serve] and [Node.Index].
 //
 // For code that uses package coord without an App, a Node implements coord.Cluster. The embedded
-// *node.Node can be used too, as in ReadyErr, but calls made directly on it are not observed, and
-// their effects outlive a crash.
+// *node.Node can be used too, as in ReadyErr.
 type Node struct {
 	*node.Node
 	c     *Cluster
@@ -37,20 +36,8 @@ type Node struct {
 
 	mu     sync.Mutex
 	paused bool
-	woke   time.Time // end of the last pause; zero if none
-	ended  map[string]<-chan struct{}
-	runs   map[uint64]*run
+	woke   time.Time    // end of the last pause; zero if none
 	server *http.Server // see Serve
-}
-
-// run is one run in the process, from Begin to Returned.
-type run struct {
-	key     string
-	token   uint64
-	session string
-	span    *trackedSpan // nil until Started
-	stopAt  time.Time    // when the run was asked to stop; zero if it was not
-	stuck   bool         // reported
 }
 
 var _ coord.Cluster = (*Node)(nil)
@@ -62,9 +49,10 @@ var (
 )
 
 func newNode(c *Cluster, i, boot int, inner *node.Node) *Node {
-	n := &Node{Node: inner, c: c, index: i, boot: boot, host: c.inner.Net.Host(c.Host(i)), dead: make(chan struct{}), ended: map[string]<-chan struct{}{}, runs: map[uint64]*run{}}
+	n := &Node{Node: inner, c: c, index: i, boot: boot, host: c.inner.Net.Host(c.Host(i)), dead: make(chan struct{})}
 	n.die = sync.OnceFunc(func() { close(n.dead) })
 	n.ctx, n.cancel = context.WithCancelCause(context.Background())
+	inner.Holder().Observe(newRunObserver(n))
 	return n
 }
 
@@ -121,117 +109,6 @@ func (n *Node) App() *miwnode.App {
 		n.c.t.Errorf("node %d: %v", n.index, err)
 	}
 	return service.NewApp(svc).(*miwnode.App)
-}
-
-// SessionEnded implements coord.Cluster. The channel stays open if the process dies, so that
-// coord does not try to stop the work of a dead process.
-func (n *Node) SessionEnded(id string) <-chan struct{} {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if c := n.ended[id]; c != nil {
-		return c
-	}
-	c, inner := make(chan struct{}), n.Node.SessionEnded(id)
-	n.ended[id] = c
-	go func() {
-		select {
-		case <-inner:
-		case <-n.dead:
-			return
-		}
-		if n.isDead() {
-			return
-		}
-		if !n.recentlyPaused() {
-			n.c.report(n.c.works.overdue(n.c.Elapsed(), func(e *trackedSpan) bool { return e.proc == n && e.session == id })...)
-		}
-		close(c)
-	}()
-	return c
-}
-
-// Begin implements coord.Cluster.
-func (n *Node) Begin(ctx context.Context, key string, token uint64) (uint64, error) {
-	id, err := n.Node.Begin(ctx, key, token)
-	if err != nil {
-		return 0, err
-	}
-	r := &run{key: key, token: token}
-	if l, ok := n.View().Lease(key); ok && l.Token == token {
-		r.session = l.SessionID
-	}
-	n.mu.Lock()
-	n.runs[id] = r
-	n.mu.Unlock()
-	n.c.setHolder(token, n, r.session)
-	return id, nil
-}
-
-func (n *Node) run(id uint64) *run {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.runs[id]
-}
-
-// Started implements coord.Cluster.
-func (n *Node) Started(id uint64) {
-	n.Node.Started(id)
-	r := n.run(id)
-	if r == nil || n.isDead() {
-		return
-	}
-	now := n.c.Elapsed()
-	r.span = &trackedSpan{Span: Span{Key: r.key, Node: n.index, Token: r.token, Start: now}, proc: n, lease: r.key, session: r.session}
-	n.c.notef("node %d runs %q with token %d", n.index, r.key, r.token)
-	paused, _ := n.pauseState()
-	n.c.report(n.c.runs.begin(r.span, paused)...)
-}
-
-// Finished implements coord.Cluster.
-func (n *Node) Finished(id uint64) {
-	n.Node.Finished(id)
-	if r := n.run(id); r != nil && r.span != nil && !n.isDead() {
-		n.c.runs.end(r.span, n.c.Elapsed())
-		n.c.notef("node %d finished %q (token %d)", n.index, r.key, r.token)
-	}
-}
-
-// Stopping implements coord.Cluster.
-func (n *Node) Stopping(id uint64) {
-	n.Node.Stopping(id)
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if r := n.runs[id]; r != nil {
-		r.stopAt = time.Now()
-	}
-}
-
-// Stuck implements coord.Cluster.
-func (n *Node) Stuck(id uint64, stack string) {
-	n.Node.Stuck(id, stack)
-	if n.isDead() || n.recentlyPaused() {
-		return
-	}
-	n.mu.Lock()
-	r := n.runs[id]
-	if r == nil || r.stuck {
-		n.mu.Unlock()
-		return
-	}
-	r.stuck = true
-	since := time.Since(r.stopAt)
-	n.mu.Unlock()
-	e := trackedSpan{Span: Span{Key: r.key, Node: n.index, Token: r.token}}
-	n.c.report(e.violates(Stuck, n.c.Elapsed(), "the run of %q on node %d (token %d) has not returned %v after it was asked to stop: it must return soon after its context is done. Stack:\n%s",
-		r.key, n.index, r.token, round(since), indent(stack))...)
-}
-
-// Returned implements coord.Cluster.
-func (n *Node) Returned(id uint64) {
-	n.Node.Returned(id)
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	delete(n.runs, id)
 }
 
 // Exit is called by package coord instead of os.Exit when a run does not stop under

@@ -48,13 +48,13 @@ func TestDivergence_MinorityStopsUntilRebuilt(t *testing.T) {
 				token := acquire(t, c, victim, "own")
 				session, err := n.Session(c.Context(time.Second))
 				must(t, err)
-				run, err := n.Begin(c.Context(time.Second), "own", token)
+				run, err := beginRun(c.Context(time.Second), n, "own", token)
 				must(t, err)
 				acquire(t, c, other, "right")
 
-				c.Until(2*time.Second, "the end of its work", func() bool { return n.Trusted(session) <= 0 })
+				c.Until(2*time.Second, "the end of its work", func() bool { return n.Holder().SessionByID(session).Remaining() <= 0 })
 				wantText(t, n.Healthy(), "replica differs from the majority")
-				n.Returned(run)
+				run.Returned()
 				wantText(t, c.Err(victim), "move its data directory aside")
 				if err := c.TryStart(victim); !errors.Is(err, node.ErrDataDirDamaged) {
 					t.Fatalf("restart returned %v", err)

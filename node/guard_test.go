@@ -300,24 +300,24 @@ func TestNode_GuardFollowsTheLockSession(t *testing.T) {
 	check(err)
 	_, err = n.Submit(ctx, &fsm.MarkInstance{InstanceId: n.InstanceID(), Mark: fsm.MarkCordon})
 	check(err)
-	second, err := n.LockSession(ctx)
+	second, err := n.Holder().LockSession(ctx)
 	check(err)
-	check(n.Confirm(ctx, second)) // first, so that the node's own session lasts longer
-	check(n.Confirm(ctx, own))
+	check(second.Confirm(ctx)) // first, so that the node's own session lasts longer
+	check(n.Holder().SessionByID(own).Confirm(ctx))
 
-	l, err := coord.Acquire(ctx, n, "k", coord.WithLocks(n))
+	l, err := coord.Acquire(ctx, n, "k", coord.AllowRequestLocks())
 	check(err)
 	defer l.Release(ctx)
 	spec := guard.Spec{Argv: []string{"sleep", "600"}}
 	p, err := n.Spawn(ctx, spec)
 	check(err)
 	// The session is read twice, because it may be renewed in between.
-	if before, left, after := n.Trusted(second), n.GuardTimeLeft(), n.Trusted(second); left > before && after <= before {
+	if before, left, after := second.Remaining(), n.GuardTimeLeft(), second.Remaining(); left > before && after <= before {
 		t.Errorf("the first command may run for %v, but its lease is valid for %v", left, before)
 	}
-	_, err = n.Submit(ctx, &fsm.CloseSession{SessionId: second, Reason: fsm.CloseClosed})
+	_, err = n.Submit(ctx, &fsm.CloseSession{SessionId: second.ID(), Reason: fsm.CloseClosed})
 	check(err)
-	<-n.SessionEnded(second)
+	<-second.Ended()
 	n.UpdateGuard()
 	if left := n.GuardTimeLeft(); left > 0 {
 		t.Errorf("the command of a closed session may run for another %v", left)

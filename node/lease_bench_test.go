@@ -89,7 +89,7 @@ func BenchmarkPairs(b *testing.B) {
 			before := nodes[0].View().Revision()
 			share(b, callers, func(c, _ int) error {
 				n, session, key := nodes[c%3], sessions[c%3], "bench/"+strconv.Itoa(c)
-				defer n.Claim(key, "")()
+				defer n.Holder().Runs.Claim(key, "")()
 				r, err := n.Submit(ctx, &fsm.Acquire{Key: key, SessionId: session})
 				if err == nil {
 					err = fsm.ResultErr(r)
@@ -164,7 +164,7 @@ func BenchmarkTrusted(b *testing.B) {
 	nodes, sessions := benchNodes(b, 1)
 	b.ReportAllocs()
 	for b.Loop() {
-		if nodes[0].Trusted(sessions[0]) <= 0 {
+		if nodes[0].Holder().SessionByID(sessions[0]).Remaining() <= 0 {
 			b.Fatal("not trusted")
 		}
 	}

@@ -75,7 +75,7 @@ func TestLease_GrantRenewalAndLoss(t *testing.T) {
 		id := session(t, c, b)
 		c.Crash(a)
 		crashed := time.Now()
-		defer c.Node(b).Claim("k", "")()
+		defer c.Node(b).Holder().Runs.Claim("k", "")()
 		for {
 			r := submit(t, c.Node(b), &fsm.Acquire{Key: "k", SessionId: id})
 			if r.Code == 0 {
@@ -120,7 +120,7 @@ func TestLease_GrantRenewalAndLoss(t *testing.T) {
 			for j := range 334 {
 				holder := fmt.Sprint(j)
 				wg.Go(func() {
-					defer c.Node(i).Claim("k", holder)()
+					defer c.Node(i).Holder().Runs.Claim("k", holder)()
 					if r := submit(t, c.Node(i), &fsm.Acquire{Key: "k", SessionId: id, Holder: holder}); r.Code == 0 {
 						won.Add(1)
 					} else if fsm.Code(r.Code) != fsm.CodeLeaseHeld {
@@ -141,7 +141,7 @@ func TestLease_GrantRenewalAndLoss(t *testing.T) {
 		rng := rand.New(rand.NewPCG(17, 17))
 		for j := range 100 {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Duration(rng.Int64N(int64(3*time.Millisecond))))
-			drop := c.Node(1).Claim(fmt.Sprint(j), "h")
+			drop := c.Node(1).Holder().Runs.Claim(fmt.Sprint(j), "h")
 			_, _ = c.Node(1).Submit(ctx, &fsm.Acquire{Key: fmt.Sprint(j), SessionId: id, Holder: "h"})
 			cancel()
 			drop()

@@ -36,7 +36,7 @@ func sessionEnding(t *testing.T, c *nodetest.Cluster, i int) <-chan struct{} {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return c.Node(i).SessionEnding(id)
+	return c.Node(i).Holder().SessionByID(id).Ending().Done()
 }
 
 // countLostSessions returns how many sessions node i loses within d.
@@ -133,7 +133,7 @@ func TestStalledConnection_DelaysNoKeepAlive(t *testing.T) {
 		must(t, err)
 
 		stalls.Add(1)
-		if err := c.Node(3).Confirm(c.Context(900*time.Millisecond), id); err != nil {
+		if err := c.Node(3).Holder().SessionByID(id).Confirm(c.Context(900 * time.Millisecond)); err != nil {
 			t.Errorf("no keep-alive is confirmed: %v", err)
 		}
 	})
@@ -147,7 +147,7 @@ func TestLostHeartbeats(t *testing.T) {
 		id, _ := n.Session(t.Context())
 		c.block(i, true, 0, 1, 2, 3)
 		c.Until(5*time.Second, "raft to lose its leader", func() bool { return n.Status().LeaderID == "" })
-		if err := n.Confirm(c.Context(time.Second), id); err != nil {
+		if err := n.Holder().SessionByID(id).Confirm(c.Context(time.Second)); err != nil {
 			t.Errorf("no keep-alive is confirmed: %v", err)
 		}
 		c.Until(16*time.Second, "the session to expire", func() bool { _, live := c.Node(c.leader).View().Session(id); return !live })

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
+	"github.com/miwnode/miwnode/internal/lease"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
 )
 
@@ -40,14 +41,14 @@ func testOverlaps(t *testing.T, bug, leaderHolds bool) {
 		}
 		token := acquire(t, c, i, "k")
 		n := c.Node(i)
-		run, err := n.Begin(c.Context(time.Second), "k", token)
+		run, err := beginRun(c.Context(time.Second), n, "k", token)
 		if err != nil {
 			t.Fatal(err)
 		}
-		n.Started(run)
+		run.Started()
 		time.Sleep(10 * time.Second)
-		n.Finished(run)
-		n.Returned(run)
+		run.Finished()
+		run.Returned()
 		want := 3.0 // pairs of three runs
 		if !bug {
 			want = 0
@@ -78,12 +79,12 @@ func TestNode_PausedWhileItWorks(t *testing.T) {
 		c.WaitReady()
 		i := (c.WaitLeader() + 1) % 3
 		next := (i + 1) % 3
-		begin := func(i int, token uint64) uint64 {
-			run, err := c.Node(i).Begin(c.Context(time.Second), "k", token)
+		begin := func(i int, token uint64) *lease.Run {
+			run, err := beginRun(c.Context(time.Second), c.Node(i), "k", token)
 			if err != nil {
 				t.Fatal(err)
 			}
-			c.Node(i).Started(run)
+			run.Started()
 			return run
 		}
 		run := begin(i, acquire(t, c, i, "k"))
@@ -94,8 +95,8 @@ func TestNode_PausedWhileItWorks(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		c.Resume(i)
 		time.Sleep(10 * time.Millisecond)
-		c.Node(i).Finished(run)
-		c.Node(i).Returned(run)
+		run.Finished()
+		run.Returned()
 		time.Sleep(20 * time.Second)
 		c.Converge()
 	})

@@ -33,7 +33,7 @@ func TestStopAll_WaitsForDrains(t *testing.T) {
 						makeLeader(t, c, tt.leader)
 					}
 					n, token := c.Node(0), acquire(t, c, 0, "k")
-					run, err := n.Begin(t.Context(), "k", token)
+					run, err := beginRun(t.Context(), n, "k", token)
 					must(t, err)
 					others := []int{1, 2, 3, 4, 5, 6}[:tt.nodes-1]
 					othersStopped := func() bool { return !slices.ContainsFunc(others, c.Running) }
@@ -41,13 +41,13 @@ func TestStopAll_WaitsForDrains(t *testing.T) {
 					time.AfterFunc(-tt.late, func() { stopAll(t, c, others...) })
 
 					time.Sleep(25 * time.Second)
-					if l, ok := n.View().Lease("k"); !ok || l.State != fsm.Held || n.Trusted(l.SessionID) <= 0 {
+					if l, ok := n.View().Lease("k"); !ok || l.State != fsm.Held || n.Holder().SessionByID(l.SessionID).Remaining() <= 0 {
 						t.Errorf("the lease has not lasted through the drain: %+v", l)
 					}
 					if tt.hangs {
 						c.Until(80*time.Second, "the others to give up", othersStopped)
 					}
-					n.Returned(run)
+					run.Returned()
 					c.Until(6*time.Second, "all nodes to stop", func() bool { return othersStopped() && !c.Running(0) })
 				})
 			})

@@ -53,7 +53,7 @@ func TestNode_RaftRestartsInProcess(t *testing.T) {
 				t.Fatal(err)
 			}
 			for w := range 5 {
-				t.Cleanup(c.Node(holder).Claim(fmt.Sprint("w", k, w), ""))
+				t.Cleanup(c.Node(holder).Holder().Runs.Claim(fmt.Sprint("w", k, w), ""))
 				if _, err := c.Node((k+w)%3).Submit(c.Context(10*time.Second), &fsm.Acquire{Key: fmt.Sprint("w", k, w), SessionId: session}); err != nil {
 					t.Fatalf("round %d: %v", k, err)
 				}

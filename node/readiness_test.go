@@ -47,7 +47,7 @@ func TestReadiness_ReplacementStopsBeforeItsPromotion(t *testing.T) {
 		c.Crash((c.WaitLeader() + 1) % 3)
 		added := c.Add()
 		n := c.Node(added)
-		run, err := n.Begin(t.Context(), "work", 1) // prolongs the stop
+		run, err := beginRun(t.Context(), n, "work", 1) // prolongs the stop
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -59,7 +59,7 @@ func TestReadiness_ReplacementStopsBeforeItsPromotion(t *testing.T) {
 		if n.ReadyErr() == nil || syncutil.IsClosed(n.Ready()) {
 			t.Errorf("a replacement that is stopping as a %v has become ready", n.Status().Role)
 		}
-		n.Returned(run)
+		run.Returned()
 		<-c.Done(added)
 	})
 }

@@ -54,7 +54,7 @@ func (n *Node) Run(ctx context.Context) error {
 		err = nil // cancelled while starting
 	}
 	n.core.Life.Advance(lifecycle.Leaving)
-	n.locks.close()
+	n.Holder().Locks.Refuse()
 	n.core.Life.Advance(lifecycle.Stopped)
 	// Close the transport first, so that a component that waits for a peer does not keep the
 	// others from stopping.
@@ -189,7 +189,7 @@ func (n *Node) releaseDataDir(killed bool) {
 		n.core.Log.Error("raft log write is blocked; data directory stays locked until the process exits")
 		return
 	}
-	if idle := n.core.Sessions.Runs.Idle(); !killed && !syncutil.IsClosed(idle) {
+	if idle := n.Holder().Runs.Idle(); !killed && !syncutil.IsClosed(idle) {
 		n.core.Log.Warn("runs are outstanding: the data directory stays locked until they return", "runs", len(n.Runs()))
 		go func() {
 			<-idle

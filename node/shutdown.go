@@ -83,7 +83,7 @@ func (n *Node) markDraining(ctx context.Context) (done <-chan struct{}) {
 // awaitRuns waits, without a timeout, until all runs have returned. It returns false if giveUp
 // is closed first.
 func (n *Node) awaitRuns(giveUp <-chan struct{}) bool {
-	idle := n.core.Sessions.Runs.Idle()
+	idle := n.Holder().Runs.Idle()
 	began, tick := time.Now(), time.NewTicker(runsLogInterval)
 	defer tick.Stop()
 	for {
@@ -103,11 +103,30 @@ func (n *Node) awaitRuns(giveUp <-chan struct{}) bool {
 	}
 }
 
+// awaitIdle waits until there is neither a run nor a pending request lock, and refuses further
+// runs and calls. It returns false if giveUp is closed first.
+func (n *Node) awaitIdle(giveUp <-chan struct{}) bool {
+	for n.awaitRuns(giveUp) {
+		closed, callsDone := n.Holder().Locks.CloseIfIdle()
+		if closed {
+			return true
+		}
+		if callsDone != nil {
+			select {
+			case <-callsDone:
+			case <-giveUp:
+				return false
+			}
+		}
+	}
+	return false
+}
+
 // stopAfterFailure disconnects a failed node from its peers, so that its session expires
 // locally and its work stops, and waits for the runs to return.
 func (n *Node) stopAfterFailure() {
 	n.core.Life.Advance(lifecycle.Leaving)
-	n.locks.close()
+	n.Holder().Locks.Refuse()
 	n.core.Life.SetMemberErr(n.core.StopErr())
 	_ = n.core.Raft.Stop()
 	_ = n.join.Unbind()

@@ -93,28 +93,28 @@ func TestNode_Metrics(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer n.Claim("k", "next")()
-		run, err := n.Begin(c.Context(time.Second), "k", token)
+		defer n.Holder().Runs.Claim("k", "next")()
+		run, err := beginRun(c.Context(time.Second), n, "k", token)
 		if err != nil {
 			t.Fatal(err)
 		}
-		n.Started(run)
+		run.Started()
 		submit(t, c, 0, &fsm.Acquire{Key: "k", SessionId: session, Holder: "next", Wait: true})
-		n.Finished(run)
+		run.Finished()
 		time.Sleep(20 * time.Millisecond)
 		submit(t, c, 0, &fsm.Release{Key: "k", SessionId: session, Token: token})
-		n.Returned(run)
+		run.Returned()
 		next, ok := n.View().Lease("k")
 		if !ok || next.Token <= token {
 			t.Fatalf("not passed on: %+v", next)
 		}
-		if run, err = n.Begin(c.Context(time.Second), "k", next.Token); err != nil {
+		if run, err = beginRun(c.Context(time.Second), n, "k", next.Token); err != nil {
 			t.Fatal(err)
 		}
-		n.Started(run)
+		run.Started()
 		time.Sleep(5 * time.Second)
-		n.Finished(run)
-		n.Returned(run)
+		run.Finished()
+		run.Returned()
 		families, err := c.Node(0).Metrics().Gather()
 		if err != nil {
 			t.Fatal(err)

@@ -21,7 +21,6 @@ type Cluster interface {
 	coord.Cluster
 	Node
 	ServeOutput(handler func(query []byte) (reply []byte, err error))
-	SetRunning(key string, token uint64, running bool)
 }
 
 // Catalog loads workers on one instance and runs those that the workers group grants to it. It

@@ -136,8 +136,8 @@ func (c Config) withDefaults(cl coord.Cluster) Config {
 	c.LoadBackoff = cmp.Or(c.LoadBackoff, defaultLoadBackoff)
 	c.RunBackoff.Initial = cmp.Or(c.RunBackoff.Initial, defaultRunBackoff.Initial)
 	c.RunBackoff.Max = max(cmp.Or(c.RunBackoff.Max, defaultRunBackoff.Max), c.RunBackoff.Initial)
-	c.DrainTimeout = cmp.Or(c.DrainTimeout, cl.DrainTimeout())
-	c.KillTimeout = cmp.Or(c.KillTimeout, cl.KillTimeout())
+	c.DrainTimeout = cmp.Or(c.DrainTimeout, cl.Holder().Timing.DrainTimeout)
+	c.KillTimeout = cmp.Or(c.KillTimeout, cl.Holder().Timing.KillTimeout)
 	c.Logger = asynclog.WithNode(asynclog.Wrap(c.Logger), cl.ID())
 	return c
 }

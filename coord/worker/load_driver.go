@@ -36,26 +36,16 @@ func (s *loadScheduler) drive(ctx context.Context, w *fsm.Worker) error {
 	if _, driven := s.c.View().Lease(key); driven {
 		return nil
 	}
-	session, err := s.c.Session(ctx)
+	session, err := s.c.Holder().Session(ctx)
 	if err != nil {
 		return ignoreCanceled(ctx, err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	ending := s.c.SessionEnding(session)
-	lost := make(chan struct{})
-	go func() {
-		defer close(lost)
-		select {
-		case <-ending:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
-	defer func() { cancel(); <-lost }()
+	defer context.AfterFunc(session.Ending(), cancel)()
 
-	drop := s.c.Claim(key, holder)
-	res, err := s.submit(ctx, &fsm.Acquire{Key: key, SessionId: session, Holder: holder})
+	drop := s.c.Holder().Runs.Claim(key, holder)
+	res, err := s.submit(ctx, &fsm.Acquire{Key: key, SessionId: session.ID(), Holder: holder})
 	if err != nil {
 		drop() // if the lease was granted but the response lost, the node releases it
 		return ignoreAcquireRefusal(ctx, err)
@@ -64,7 +54,7 @@ func (s *loadScheduler) drive(ctx context.Context, w *fsm.Worker) error {
 	defer func() {
 		s.work.Go(func() {
 			defer drop()
-			s.release(ctx, &fsm.Release{Key: key, Token: token, SessionId: session})
+			s.release(ctx, &fsm.Release{Key: key, Token: token, SessionId: session.ID()})
 		})
 	}()
 	return s.attempt(ctx, w, token, loaded)

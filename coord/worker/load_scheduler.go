@@ -89,7 +89,7 @@ func (s *loadScheduler) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-s.c.Closing():
+		case <-s.c.Holder().Closing():
 			return
 		case <-wake:
 			s.handleEvents()

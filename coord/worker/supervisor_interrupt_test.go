@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,19 +11,6 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/testing/coordtest"
 )
-
-// suspendable is an instance whose session can be invalid without ending, as after a host suspend.
-type suspendable struct {
-	*coordtest.Instance
-	suspended atomic.Bool
-}
-
-func (s *suspendable) Trusted(session string) time.Duration {
-	if s.suspended.Load() {
-		return 0
-	}
-	return s.Instance.Trusted(session)
-}
 
 // A run that returns because its lease is not valid has neither completed nor failed. The test runs
 // in a bubble.
@@ -40,18 +26,19 @@ func TestSupervisor_RunsAgainAfterAnInvalidLease(t *testing.T) {
 						return result
 					}
 				})("a")
-				host := &suspendable{Instance: w.Join("a")}
+				host := w.Join("a")
 				cat, err := worker.NewCatalog(host, func(c *worker.Config) { c.Runtimes = []worker.Runtime{script} })
 				equal(t, err, nil, "NewCatalog")
-				id := w.runCatalog(host.Instance, cat).create(worker.Spec{Source: "f", Start: true, Restart: worker.RestartNever}).ID
+				id := w.runCatalog(host, cat).create(worker.Spec{Source: "f", Start: true, Restart: worker.RestartNever}).ID
 				w.untilRuns(id)
 
-				host.suspended.Store(true)
+				host.FaultKeepAlives(func() coordtest.Fault { return coordtest.Refuse })
+				host.Suspend()
 				time.Sleep(3 * time.Second)
 				equal(t, w.worker(id).State, fsm.WorkerRunning, "state")
 				equal(t, len(w.seen.of(id)), 1, "runs before the lease is valid again")
 
-				host.suspended.Store(false)
+				host.FaultKeepAlives(nil)
 				time.Sleep(time.Second)
 				equal(t, len(w.seen.of(id)), 2, "runs")
 				if f := failureOf(cat.Client, id); f != nil {

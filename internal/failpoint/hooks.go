@@ -1,6 +1,8 @@
 package failpoint
 
 import (
+	"time"
+
 	"github.com/miwnode/miwnode/internal/clock"
 	"github.com/miwnode/miwnode/internal/hook/testhook"
 )
@@ -36,6 +38,12 @@ type Hooks struct {
 	// goroutine. If it returns an error, the step is not taken; before a disk write, the error
 	// is treated as a disk error.
 	Step func(Name) error
+	// BeforeClaim and BeforeBegin are called, and may block, before a holder claims a key and before it
+	// begins a run.
+	BeforeClaim, BeforeBegin func()
+	// HeldUp replaces the node's measurement of its last pause, and Yield its wait for the CPU.
+	HeldUp func() time.Duration
+	Yield  func()
 	// KernelBoot replaces the kernel's boot ID. If it is empty, the real ID is read.
 	KernelBoot string
 

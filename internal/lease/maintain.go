@@ -24,87 +24,87 @@ type keepAliveResult struct {
 // maintain renews the session until it is gone from the replicated state. After validity has
 // ended it keeps renewing while runs are outstanding, so that nothing starts elsewhere while
 // they stop. It closes the session when the last run has returned.
-func (m *Manager) maintain(ctx context.Context, s *heldSession) {
-	defer m.finish(s)
+func (h *Holder) maintain(ctx context.Context, s *Session) {
+	defer h.finish(s)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	hctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	topic, wake := fsm.InstanceTopic(m.self.InstanceID), (<-chan struct{})(m.wake)
+	topic, wake := fsm.InstanceTopic(h.self.InstanceID), (<-chan struct{})(h.wake)
 	if s.forLocks {
 		topic = fsm.SessionTopic(s.id)
 	}
-	woken, unwatch := m.machine.Watch(topic)
+	woken, unwatch := h.machine.Watch(topic)
 	defer unwatch()
-	ticks, stopTicks := m.clock.Ticks(clock.SuspendTickFor(m.timing.Margin))
+	ticks, stopTicks := h.clock.Ticks(clock.SuspendTickFor(h.Timing.Margin))
 	defer stopTicks()
-	timer := m.clock.NewTimer()
+	timer := h.clock.NewTimer()
 	defer timer.Stop()
 
 	var (
 		sent     = make(chan keepAliveResult, maxSlowRequests)
 		closing  = make(chan error, 1)
-		leading  = m.lead.Changed()
+		leading  = h.lead.Changed()
 		covering = make(chan struct{}, 1)
 		busy     maintainState
 	)
 	for {
-		now := m.checkClocks()
-		view := m.machine.View()
+		now := h.checkClocks()
+		view := h.machine.View()
 		if s.forLocks {
-			wake = m.locks.wake.Wait()
+			wake = h.lockSession.wake.Wait()
 		} else {
-			m.marks.update(view, m.self.InstanceID)
+			h.marks.update(view, h.self.InstanceID)
 		}
 		record, ok := view.Session(s.id)
 		if !ok {
-			m.end(s)
+			h.end(s)
 			return
 		}
 		// A run lasts until its release has a result. Ending the session sooner would make that uncertain.
-		unused := s.forLocks && record.LeaseCount() == 0 && m.runs.outstanding(s.id) == 0
-		m.mu.Lock()
-		if unused && m.idleLockSession(view, record, now) {
+		unused := s.forLocks && record.LeaseCount() == 0 && h.Runs.outstanding(s) == 0
+		h.mu.Lock()
+		if unused && h.idleLockSession(view, record, now) {
 			s.validity.stop(now)
 		}
 		before := s.validity.sent
 		s.validity.cover(view.Revision())
 		if s.validity.sent != before {
-			m.broadcast()
+			h.broadcast()
 		}
-		m.advance(s, now)
-		ending := s.endingClosed
+		h.advance(s, now)
+		ending := s.validity.ending
 		wants, waits := s.validity.neededRevision()
 		requested := s.requested
-		wakeAt := now + m.timing.RenewInterval
+		wakeAt := now + h.Timing.RenewInterval
 		if at, ok := s.validity.nextTransition(); ok {
 			wakeAt = min(wakeAt, at)
 		}
 		refused := s.refused
-		m.mu.Unlock()
+		h.mu.Unlock()
 
 		if waits && !busy.covering {
 			busy.covering = true
 			wg.Go(func() {
-				_ = m.machine.Wait(hctx, wants)
+				_ = h.machine.Wait(hctx, wants)
 				covering <- struct{}{}
 			})
 		}
-		if !refused && now >= busy.due(requested, m.renewInterval()) {
+		if !refused && now >= busy.due(requested, h.renewInterval()) {
 			busy.sending, busy.last = busy.sending+1, now
 			wg.Go(func() {
-				c, err := m.keepAlives.renew(hctx, s.id, false)
+				c, err := h.keepAlives.renew(hctx, s.id, false)
 				sent <- keepAliveResult{c, err}
 			})
 		}
 		mayTryClose := !busy.closing && now >= busy.closeAfter
-		if mayTryClose && m.readyToClose(s.id, ending) {
+		if mayTryClose && h.readyToClose(s, ending) {
 			busy.closing = true
-			wg.Go(func() { closing <- m.closeOne(hctx, s.id) })
+			wg.Go(func() { closing <- h.closeOne(hctx, s.id) })
 		}
 		if !refused {
-			wakeAt = min(wakeAt, busy.due(requested, m.renewInterval()))
+			wakeAt = min(wakeAt, busy.due(requested, h.renewInterval()))
 		}
 		timer.SetAt(wakeAt)
 
@@ -114,18 +114,18 @@ func (m *Manager) maintain(ctx context.Context, s *heldSession) {
 		case <-woken:
 		case <-wake:
 		case <-leading:
-			leading = m.lead.Changed()
+			leading = h.lead.Changed()
 			busy.retry = 0
 			if busy.tries > 0 {
 				busy.next = 0
 			}
 		case got := <-sent:
-			m.handleKeepAliveResult(s, got, &busy)
+			h.handleKeepAliveResult(s, got, &busy)
 		case <-covering:
 			busy.covering = false
 		case <-closing:
 			busy.closing = false
-			busy.closeAfter = m.clock.Boot() + openRetry
+			busy.closeAfter = h.clock.Boot() + openRetry
 		case <-ctx.Done():
 			return
 		}
@@ -134,8 +134,8 @@ func (m *Manager) maintain(ctx context.Context, s *heldSession) {
 
 // readyToClose reports whether the session is ending or the node is leaving, and no run is
 // outstanding. Closing a session frees its leases, so it must wait for the last run to return.
-func (m *Manager) readyToClose(id string, ending bool) bool {
-	return (ending || m.leaving.Err() != nil) && m.runs.outstanding(id) == 0
+func (h *Holder) readyToClose(s *Session, ending bool) bool {
+	return (ending || h.leaving.Err() != nil) && h.Runs.outstanding(s) == 0
 }
 
 // maintainState tracks the background operations and retry times of maintain.
@@ -166,17 +166,17 @@ func (b *maintainState) due(requested, interval time.Duration) time.Duration {
 
 // renewInterval returns the time between two keep-alives. It is shorter in a slow cluster, which
 // leaves more of the TTL for an election.
-func (m *Manager) renewInterval() time.Duration {
-	if m.latency.Slow() {
-		return m.timing.RenewInterval / 3
+func (h *Holder) renewInterval() time.Duration {
+	if h.latency.Slow() {
+		return h.Timing.RenewInterval / 3
 	}
-	return m.timing.RenewInterval
+	return h.Timing.RenewInterval
 }
 
 // handleKeepAliveResult extends the session's validity or schedules a retry.
-func (m *Manager) handleKeepAliveResult(s *heldSession, got keepAliveResult, b *maintainState) {
+func (h *Holder) handleKeepAliveResult(s *Session, got keepAliveResult, b *maintainState) {
 	b.sending--
-	now := m.clock.Boot()
+	now := h.clock.Boot()
 	if got.err != nil {
 		b.tries++
 		b.next = now + protocol.Backoff(b.tries)
@@ -187,29 +187,29 @@ func (m *Manager) handleKeepAliveResult(s *heldSession, got keepAliveResult, b *
 		if errors.Is(got.err, fsm.ErrSessionExpired) {
 			// The verified leader has no such session, so it will soon be gone from this
 			// replica too. No other session is opened until then.
-			m.end(s)
+			h.end(s)
 			return
 		}
 		if b.tries > 1 {
-			m.log.Debug("keep-alive failed; retrying", "tries", b.tries, "error", got.err)
+			h.log.Debug("keep-alive failed; retrying", "tries", b.tries, "error", got.err)
 		}
 		return
 	}
 	b.tries, b.retry = 0, 0
-	m.observe.RecordRenewal(now - got.sent)
-	b.next = got.sent + m.timing.RenewInterval
-	applied := m.machine.View().Revision()
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	h.observe.RecordRenewal(now - got.sent)
+	b.next = got.sent + h.Timing.RenewInterval
+	applied := h.machine.View().Revision()
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	s.validity.confirm(ack{sent: got.sent, changed: got.changed}, applied)
-	m.advance(s, now)
-	m.broadcast()
+	h.advance(s, now)
+	h.broadcast()
 }
 
 // closeOne proposes to close the session.
-func (m *Manager) closeOne(ctx context.Context, id string) error {
-	ctx, cancel := context.WithTimeout(ctx, m.latency.Stretch(closeTimeout))
+func (h *Holder) closeOne(ctx context.Context, id string) error {
+	ctx, cancel := context.WithTimeout(ctx, h.latency.Stretch(closeTimeout))
 	defer cancel()
-	_, err := m.propose(ctx, &fsm.CloseSession{SessionId: id, Reason: fsm.CloseClosed})
+	_, err := h.propose(ctx, &fsm.CloseSession{SessionId: id, Reason: fsm.CloseClosed})
 	return err
 }

@@ -117,13 +117,13 @@ func (m *ownMarks) commands(instance string) (ops []*fsm.MarkInstance) {
 // refreshMarks updates the marks after an uncertain OpenSession: the session may have existed,
 // and its marks may have been cleared. It retries until a linearizable read succeeds or ctx is
 // done.
-func (m *Manager) refreshMarks(ctx context.Context) {
+func (h *Holder) refreshMarks(ctx context.Context) {
 	for {
-		if view, _, err := m.keepAlives.reader.Read(ctx, readindex.Linearizable); err == nil {
-			m.marks.update(view, m.self.InstanceID)
+		if view, _, err := h.keepAlives.reader.Read(ctx, readindex.Linearizable); err == nil {
+			h.marks.update(view, h.self.InstanceID)
 			return
 		}
-		if clock.Sleep(ctx, m.clock, openRetry) != nil {
+		if clock.Sleep(ctx, h.clock, openRetry) != nil {
 			return
 		}
 	}

@@ -10,8 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/lease/protocol"
@@ -51,7 +49,7 @@ func TestSession_OpenCountsFromFirstAttempt(t *testing.T) {
 				time.Sleep(wait)
 				c.Elect(0)
 				id := n.OpenSession()
-				left := n.Service.Manager.Trusted(id)
+				left := n.Session(id).Remaining()
 				until := n.Clock.Boot() + left - began
 				switch {
 				case name == "soon" && until != 4*time.Second:
@@ -76,10 +74,10 @@ func TestSession_Close(t *testing.T) {
 		if _, ok := c.Nodes[0].Machine.View().Session(id); ok {
 			t.Error("the session is still there")
 		}
-		if !syncutil.IsClosed(n.Service.Manager.Ended(id)) {
+		if !syncutil.IsClosed(n.Session(id).Ended()) {
 			t.Error("work under a closed session is not told")
 		}
-		if _, err := n.Service.Manager.Session(t.Context()); !errors.Is(err, fsm.ErrClosing) {
+		if _, err := n.Service.Holder.Session(t.Context()); !errors.Is(err, fsm.ErrClosing) {
 			t.Errorf("session after close: %v, want ErrClosing", err)
 		}
 		m.OpenSession()
@@ -111,11 +109,6 @@ func TestSession_RestartProof(t *testing.T) {
 				again := c.AddNode(1, 2, func(_ int, cfg *protocol.Config) {
 					cfg.RestartProved = func(context.Context) bool { return proved }
 				})
-				c.Mu.Lock()
-				again.Behind = append([]*raft.Log{}, c.Log...)
-				again.RaftTerm, again.KnownLeader = 1, "n0"
-				c.Mu.Unlock()
-				again.ApplyBehind()
 				restarted := time.Now()
 				again.Start()
 				again.OpenSession()

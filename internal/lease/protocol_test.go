@@ -22,8 +22,8 @@ func TestScenario_LeaseRules(t *testing.T) {
 			c := fakecluster.New(t, 3)
 			n, rival := c.Nodes[1], c.Nodes[2]
 			id, rid := n.OpenSession(), rival.OpenSession()
-			defer n.Service.Runs.Claim("w", "")()
-			defer rival.Service.Runs.Claim("w", "")()
+			defer n.Service.Holder.Runs.Claim("w", "")()
+			defer rival.Service.Holder.Runs.Claim("w", "")()
 			n.Must(&fsm.Acquire{Key: "w", SessionId: id})
 			rival.Must(&fsm.Acquire{Key: "w", SessionId: rid, Wait: true})
 
@@ -62,7 +62,7 @@ func TestScenario_LeaseRules(t *testing.T) {
 					case <-time.After(time.Millisecond):
 					}
 					l, ok := rival.Machine.View().Lease("w")
-					if ok && l.SessionID != id && n.Service.Manager.Trusted(id) > 0 {
+					if ok && l.SessionID != id && n.Session(id).Remaining() > 0 {
 						select {
 						case overlap <- struct{}{}:
 						default:
@@ -70,7 +70,7 @@ func TestScenario_LeaseRules(t *testing.T) {
 					}
 				}
 			}()
-			<-n.Service.Manager.Ended(id)
+			<-n.Session(id).Ended()
 			// Some of n's requests reached the leader and extended its deadline there. n got
 			// no confirmation, so it must not trust the session.
 			if _, live := c.Nodes[0].Machine.View().Session(id); !live && kind.Load() < 4 {
@@ -88,7 +88,7 @@ func TestScenario_LeaseRules(t *testing.T) {
 			if len(overlap) > 0 {
 				t.Error("n trusted a lease that the rival had")
 			}
-			if n.Service.Manager.Trusted(id) > 0 {
+			if n.Session(id).Remaining() > 0 {
 				t.Error("unknown is not owner")
 			}
 		})
@@ -103,7 +103,7 @@ func TestScenario_LeaseRules(t *testing.T) {
 				n.OpenSession()
 				for i := range 50 {
 					n.Must(&fsm.Acquire{Key: fmt.Sprintf("%s/%d", n.ID, i), SessionId: n.OpenSession()})
-					defer n.Service.Runs.Claim(fmt.Sprintf("%s/%d", n.ID, i), "")()
+					defer n.Service.Holder.Runs.Claim(fmt.Sprintf("%s/%d", n.ID, i), "")()
 				}
 				ids = append(ids, n.OpenSession())
 			}
@@ -158,7 +158,7 @@ func TestScenario_LeaseRules(t *testing.T) {
 			n := c.Nodes[1]
 			id := n.OpenSession()
 			n.Must(&fsm.Acquire{Key: "k", SessionId: id})
-			defer n.Service.Runs.Claim("k", "")()
+			defer n.Service.Holder.Runs.Claim("k", "")()
 			out := c.Commit(fsm.NewCommand(&fsm.ExpireSession{SessionId: id, Term: 1}))
 			if code := fsm.Code(out.Proposals[0].Results[0].Code); code != fsm.CodeDone {
 				t.Fatalf("in its own term: %v", code)

@@ -34,8 +34,8 @@ func TestRunRegistry_ReleasesUnclaimedGrant(t *testing.T) {
 		}
 		// The same holds for a waiter that is granted the lease long after its holder has
 		// gone.
-		drop := n.Service.Runs.Claim("w", "h")
-		dropB := b.Service.Runs.Claim("w", "x")
+		drop := n.Service.Holder.Runs.Claim("w", "h")
+		dropB := b.Service.Holder.Runs.Claim("w", "x")
 		token := b.Must(&fsm.Acquire{Key: "w", SessionId: idB, Holder: "x"}).Token
 		n.Must(&fsm.Acquire{Key: "w", SessionId: id, Holder: "h", Wait: true})
 		drop()
@@ -58,11 +58,11 @@ func TestRunRegistry_ReleaseReportsALostSession(t *testing.T) {
 		n := c.Nodes[1]
 		id := n.OpenSession()
 		n.Must(&fsm.Acquire{Key: "before", SessionId: id, Holder: "h"})
-		drop := n.Service.Runs.Claim("during", "h")
+		drop := n.Service.Holder.Runs.Claim("during", "h")
 		n.Must(&fsm.Acquire{Key: "during", SessionId: id, Holder: "h"})
 		time.Sleep(2 * time.Second)
 		c.Depose(c.Nodes[0])
-		<-n.Service.Manager.Ending(id)
+		<-n.Session(id).Ending().Done()
 		drop()
 		time.Sleep(2500 * time.Millisecond)
 		c.Elect(0)
@@ -96,22 +96,22 @@ func TestRunRegistry_ClaimsKeepGrants(t *testing.T) {
 		c := fakecluster.New(t, 3)
 		n := c.Nodes[1]
 		id := n.OpenSession()
-		dropA := n.Service.Runs.Claim("a", "h")
+		dropA := n.Service.Holder.Runs.Claim("a", "h")
 		n.Must(&fsm.Acquire{Key: "a", SessionId: id, Holder: "h"})
 		n.Must(&fsm.Acquire{Key: "late", SessionId: id, Holder: "h"})
 		time.Sleep(900 * time.Millisecond)
-		defer n.Service.Runs.Claim("late", "h")()
+		defer n.Service.Holder.Runs.Claim("late", "h")()
 		time.Sleep(time.Minute)
 		fakecluster.MustLease(t, n, "a")
 		fakecluster.MustLease(t, n, "late")
-		run, err := n.Service.Runs.Begin(t.Context(), "a", fakecluster.MustLease(t, n, "a").Token)
+		run, err := n.Begin(t.Context(), "a", fakecluster.MustLease(t, n, "a").Token)
 		if err != nil {
 			t.Fatal(err)
 		}
 		dropA()
 		time.Sleep(time.Minute)
 		fakecluster.MustLease(t, n, "a") // the run keeps it
-		n.Service.Runs.Returned(run)
+		run.Returned()
 		time.Sleep(1500 * time.Millisecond)
 		if l, ok := n.Machine.View().Lease("a"); ok {
 			t.Errorf("%+v outlived its run and its claim", l)
@@ -125,7 +125,7 @@ func TestRunRegistry_ClaimNamesTheHolder(t *testing.T) {
 		c := fakecluster.New(t, 3)
 		n := c.Nodes[1]
 		id := n.OpenSession()
-		defer n.Service.Runs.Claim("k", "other")()
+		defer n.Service.Holder.Runs.Claim("k", "other")()
 		n.Must(&fsm.Acquire{Key: "k", SessionId: id, Holder: "gone"})
 		n.Must(&fsm.Acquire{Key: "k", SessionId: id, Holder: "other", Wait: true})
 		if took, ok := fakecluster.Eventually(time.Minute, func() bool { return fakecluster.MustLease(t, n, "k").Holder == "other" }); !ok || took > 1100*time.Millisecond {
@@ -140,22 +140,23 @@ func TestRunRegistry_OneRunPerKey(t *testing.T) {
 		c := fakecluster.New(t, 1)
 		n := c.Nodes[0]
 		n.OpenSession()
-		s := n.Service.Runs
-		first, err := s.Begin(t.Context(), "k", 1)
+		s := n.Service.Holder.Runs
+		first, err := n.Begin(t.Context(), "k", 1)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := s.Begin(t.Context(), "other", 2); err != nil {
+		other, err := n.Begin(t.Context(), "other", 2)
+		if err != nil {
 			t.Errorf("another key: %v", err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := s.Begin(ctx, "k", 3); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := n.Begin(ctx, "k", 3); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a second run of the key: %v, want it to wait", err)
 		}
-		began := make(chan uint64, 1)
+		began := make(chan *lease.Run, 1)
 		go func() {
-			run, err := s.Begin(t.Context(), "k", 4)
+			run, err := n.Begin(t.Context(), "k", 4)
 			if err != nil {
 				t.Error(err)
 			}
@@ -163,25 +164,25 @@ func TestRunRegistry_OneRunPerKey(t *testing.T) {
 		}()
 		synctest.Wait()
 		time.Sleep(time.Second)
-		s.Stopping(first)
+		first.Stopping()
 		time.Sleep(5 * time.Second)
-		s.Stuck(first, "main.work\n\tmain.go:7")
+		first.Stuck("main.work\n\tmain.go:7")
 		time.Sleep(time.Second)
-		want := lease.Run{ID: first, Key: "k", Token: 1, Age: 8 * time.Second, StoppingFor: 6 * time.Second, StuckFor: time.Second, Stack: "main.work\n\tmain.go:7"}
+		want := lease.RunStatus{ID: 1, Key: "k", Token: 1, Age: 8 * time.Second, StoppingFor: 6 * time.Second, StuckFor: time.Second, Stack: "main.work\n\tmain.go:7"}
 		if got := s.List()[0]; got != want {
 			t.Errorf("run %+v\nwant %+v", got, want)
 		}
 		if syncutil.IsClosed(s.Idle()) {
 			t.Error("idle while runs are outstanding")
 		}
-		s.Returned(first)
-		s.Returned(first) // twice does no harm
+		first.Returned()
+		first.Returned() // twice does no harm
 		second := <-began
-		if second == first {
+		if s.List()[1].ID == want.ID {
 			t.Error("runs share an ID")
 		}
-		s.Returned(second)
-		s.Returned(2)
+		second.Returned()
+		other.Returned()
 		if !syncutil.IsClosed(s.Idle()) || len(s.List()) != 0 {
 			t.Errorf("not idle: %+v", s.List())
 		}
@@ -194,22 +195,22 @@ func TestRunRegistry_NoLeaks(t *testing.T) {
 		c := fakecluster.New(t, 1)
 		n := c.Nodes[0]
 		id := n.OpenSession()
-		s := n.Service.Runs
+		s := n.Service.Holder.Runs
 		for range 1000 {
 			drop := s.Claim("k", "h")
 			token := n.Must(&fsm.Acquire{Key: "k", SessionId: id, Holder: "h"}).Token
-			run, err := s.Begin(t.Context(), "k", token)
+			run, err := n.Begin(t.Context(), "k", token)
 			if err != nil {
 				t.Fatal(err)
 			}
-			s.Returned(run)
+			run.Returned()
 			n.Must(&fsm.Release{Key: "k", Token: token, SessionId: id})
 			drop()
 			drop()
 		}
 		synctest.Wait()
-		if claims, taken, runs, unclaimed := s.Sizes(); claims+taken+runs+unclaimed != 0 {
-			t.Errorf("left: %d claims, %d slots, %d runs, %d unclaimed grants", claims, taken, runs, unclaimed)
+		if claims, taken, unclaimed := s.Sizes(); claims+taken+unclaimed != 0 {
+			t.Errorf("left: %d claims, %d runs, %d unclaimed grants", claims, taken, unclaimed)
 		}
 	})
 }
@@ -236,8 +237,8 @@ func TestRunRegistry_LateClaims(t *testing.T) {
 			var wg sync.WaitGroup
 			for key, token := range tokens {
 				wg.Go(func() {
-					defer n.Service.Runs.Claim(key, "h")()
-					if _, err := n.Service.Runs.Begin(t.Context(), key, token); err != nil {
+					defer n.Service.Holder.Runs.Claim(key, "h")()
+					if _, err := n.Begin(t.Context(), key, token); err != nil {
 						t.Error(err)
 					}
 					if _, held := n.Machine.View().Lease(key); !held {
@@ -271,17 +272,17 @@ func TestRunRegistry_UncertainRelease(t *testing.T) {
 		if _, held := c.Nodes[0].Machine.View().Lease("k"); held {
 			t.Fatal("the leader has not applied the release")
 		}
-		t.Cleanup(n.Service.Runs.Claim("k", "h"))
+		t.Cleanup(n.Service.Holder.Runs.Claim("k", "h"))
 		began := make(chan error, 1)
 		go func() {
-			_, err := n.Service.Runs.Begin(t.Context(), "k", token)
+			_, err := n.Begin(t.Context(), "k", token)
 			began <- err
 		}()
 		time.Sleep(time.Second)
 		if len(began) > 0 {
 			t.Fatalf("Begin returned %v while the replica still shows the released grant", <-began)
 		}
-		if _, err := n.Service.Runs.Begin(fakecluster.TimeoutIn(t, time.Millisecond), "other", token+1); err != nil {
+		if _, err := n.Begin(fakecluster.TimeoutIn(t, time.Millisecond), "other", token+1); err != nil {
 			t.Errorf("Begin under another grant: %v", err)
 		}
 		return n, began

@@ -22,16 +22,21 @@ import (
 type Service struct {
 	lessor     *lessor
 	KeepAlives *KeepAlives
-	Manager    *Manager
-	Runs       *RunRegistry
+	Holder     *Holder
 	Detector   *overlap.Detector
 	Reporter   *overlap.Reporter
 	Downtime   *downtime.Recorder
 }
 
+// Proposer commits the commands of a Service. *propose.Proposer implements it, and documents the methods.
+type Proposer interface {
+	Propose(ctx context.Context, op fsm.Op, opts ...propose.Option) (*fsm.Result, error)
+	CommitAsLeader(ctx context.Context, term uint64, ops ...fsm.Op) ([]*fsm.Result, error)
+}
+
 // NewService creates and connects the parts. The caller runs the service, the proposer and the
 // reader.
-func NewService(cfg protocol.Config, proposer *propose.Proposer, reader *readindex.Reader) Service {
+func NewService(cfg protocol.Config, proposer Proposer, reader *readindex.Reader) Service {
 	var s Service
 	s.lessor = newLessor(cfg, proposer.CommitAsLeader)
 	s.Detector = overlap.NewDetector(cfg, proposer.CommitAsLeader)
@@ -39,9 +44,8 @@ func NewService(cfg protocol.Config, proposer *propose.Proposer, reader *readind
 	s.Downtime = downtime.New(cfg, proposer.Propose, s.Reporter.PausedFor)
 	s.KeepAlives = newKeepAlives(cfg, s.lessor, reader)
 	s.KeepAlives.reporter, s.KeepAlives.detector, s.KeepAlives.downtime = s.Reporter, s.Detector, s.Downtime
-	s.Runs = newRunRegistry(cfg, proposer.Propose)
-	s.Runs.reporter, s.Runs.downtime = s.Reporter, s.Downtime
-	s.Manager = newManager(cfg, proposer.Propose, s.KeepAlives, s.Runs)
+	s.Holder = newHolder(cfg, proposer.Propose, s.KeepAlives)
+	s.Holder.Runs.reporter, s.Holder.Runs.downtime = s.Reporter, s.Downtime
 	return s
 }
 
@@ -50,7 +54,7 @@ func NewService(cfg protocol.Config, proposer *propose.Proposer, reader *readind
 func (s Service) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range []func(context.Context) error{
-		s.KeepAlives.run, s.Runs.run, s.Manager.run, s.Manager.suspendLog.run, s.Reporter.Run, s.Downtime.Run,
+		s.KeepAlives.run, s.Holder.Runs.run, s.Holder.run, s.Holder.watchDrain, s.Holder.suspendLog.run, s.Reporter.Run, s.Downtime.Run,
 	} {
 		g.Go(func() error { return run(ctx) })
 	}
@@ -61,7 +65,7 @@ func (s Service) Run(ctx context.Context) error {
 // blocks no longer than a map insert.
 func (s Service) Applied(o *fsm.Outcome) {
 	s.lessor.applied(o)
-	s.Runs.applied(o)
+	s.Holder.Runs.applied(o)
 	s.Detector.Applied(o)
 	s.Downtime.Applied(o)
 }
@@ -90,7 +94,7 @@ func (s Service) CloseSession(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { _ = s.Downtime.Flush(flush) }) // on failure the history lacks some times
-	return s.Manager.close(ctx)
+	return s.Holder.close(ctx)
 }
 
 // HandleKeepAlive renews the sessions in a peer's request.

@@ -25,6 +25,11 @@ func (p validityPolicy) validUntil(sent time.Duration) time.Duration { return se
 // stopAt returns when work must be signalled to stop so that it has finished by validUntil.
 func (p validityPolicy) stopAt(sent time.Duration) time.Duration { return p.validUntil(sent) - p.stop }
 
+// minValidity returns the validity that a session needs for a run to start without a new
+// keep-alive: half of the TTL less the minimum margin, a tenth of the TTL. A session that
+// renews on time always has more.
+func (p validityPolicy) minValidity() time.Duration { return (p.ttl - p.ttl/10) / 2 }
+
 // ack is a confirmed keep-alive. It is covered once the local replica has applied revision
 // changed.
 type ack struct {
@@ -49,12 +54,15 @@ type validity struct {
 	ending    bool
 	over      bool
 	uncovered []ack // ordered by sent
+	// counted has the acks that have extended validity, for remainingBefore. Of those with the same
+	// revision it keeps only the last, and it drops those whose validity has passed.
+	counted []ack
 }
 
 // newValidity counts from the first attempt to open the session. The leader sets its deadline
 // when it applies the command, and with retries that can be any time after the first attempt.
 func newValidity(policy validityPolicy, firstSent time.Duration) *validity {
-	return &validity{policy: policy, sent: firstSent}
+	return &validity{policy: policy, sent: firstSent, counted: []ack{{sent: firstSent}}}
 }
 
 // confirm records a confirmed keep-alive. It extends validity at once if the replica, which is
@@ -65,7 +73,7 @@ func (v *validity) confirm(a ack, applied uint64) {
 		return
 	}
 	if a.changed <= applied {
-		v.extend(a.sent)
+		v.extend(a)
 		return
 	}
 	i, _ := slices.BinarySearchFunc(v.uncovered, a, func(x, y ack) int { return int(min(1, max(-1, x.sent-y.sent))) })
@@ -82,7 +90,7 @@ func (v *validity) cover(applied uint64) {
 		if a.changed > applied {
 			return false
 		}
-		v.extend(a.sent)
+		v.extend(a)
 		return true
 	})
 }
@@ -97,22 +105,46 @@ func (v *validity) neededRevision() (revision uint64, ok bool) {
 	return revision, ok
 }
 
-func (v *validity) extend(sent time.Duration) {
+func (v *validity) extend(a ack) {
 	// Ending is irreversible: the stop signal is not withdrawn, and the time of the forced
 	// stop does not move.
 	if v.ending {
 		return
 	}
-	v.sent = max(v.sent, sent)
-	if v.suspended && sent >= v.resumedAt {
+	v.sent = max(v.sent, a.sent)
+	if v.suspended && a.sent >= v.resumedAt {
 		v.suspended = false
 	}
+	for len(v.counted) > 0 && v.policy.stopAt(v.counted[0].sent) <= a.sent {
+		v.counted = v.counted[1:]
+	}
+	if last := len(v.counted) - 1; last >= 0 && v.counted[last].changed == a.changed {
+		v.counted[last].sent = max(v.counted[last].sent, a.sent)
+	} else {
+		v.counted = append(v.counted, a)
+	}
+}
+
+// remainingBefore is like remaining, but counts only the keep-alives that the leader answered before
+// it applied revision, which must have changed a lease of the session.
+//
+// The leader frees a revoked key one TTL after it has applied the revocation. A keep-alive that it
+// answered earlier was sent earlier, so the validity from it ends in time. A later one can be counted
+// as soon as the replica has the revocation, before the work has learned of it.
+func (v *validity) remainingBefore(revision uint64, now time.Duration) (left time.Duration) {
+	for _, a := range v.counted {
+		if a.changed < revision {
+			left = max(left, v.policy.stopAt(a.sent)-now)
+		}
+	}
+	return left
 }
 
 // markResumed records that the host resumed from a suspend at now. Leases may have been
 // granted elsewhere meanwhile, so the session is invalid until the next confirmed keep-alive.
 func (v *validity) markResumed(now time.Duration) {
 	v.suspended, v.resumedAt = true, now
+	v.counted = nil
 }
 
 // advance moves to now and reports whether work must be signalled to stop (ending) and whether

@@ -110,3 +110,38 @@ func TestValidity_RatesWithinMargin(t *testing.T) {
 		}
 	}
 }
+
+// Only a keep-alive that was answered before a revocation says how long the grant stays exclusive.
+func TestValidity_RemainingBeforeARevocation(t *testing.T) {
+	x := newValidity(testPolicy, 0) // valid for 4 s
+	x.confirm(ack{sent: sec, changed: 10}, 10)
+	x.confirm(ack{sent: 2 * sec, changed: 10}, 10)
+	x.confirm(ack{sent: 3 * sec, changed: 15}, 14) // it overtakes the log
+	x.cover(15)
+	for revision, want := range map[uint64]time.Duration{16: 4 * sec, 15: 3 * sec, 11: 3 * sec, 10: sec, 0: 0} {
+		if got := x.remainingBefore(revision, 3*sec); got != want {
+			t.Errorf("revoked at %d: %v, want %v", revision, got, want)
+		}
+	}
+	for i := range 1000 {
+		x.confirm(ack{sent: time.Duration(4+i) * sec, changed: uint64(20 + i)}, 2000)
+	}
+	if got := x.remainingBefore(15, 1003*sec); got != 0 || len(x.counted) > 4 {
+		t.Errorf("much later: %v, from %d keep-alives", got, len(x.counted))
+	}
+	if x.markResumed(1003 * sec); x.remainingBefore(2000, 1003*sec) != 0 {
+		t.Error("exclusive after a suspend")
+	}
+}
+
+// A session that renews on time always has the validity that a run needs to start.
+func TestValidityPolicy_MinValidity(t *testing.T) {
+	for ttl, want := range map[time.Duration]time.Duration{10 * sec: 4500 * time.Millisecond, 2 * sec: 900 * time.Millisecond, 60 * sec: 27 * sec} {
+		if got := newValidityPolicy(ttl, sec, sec).minValidity(); got != want {
+			t.Errorf("TTL %v: got %v, want %v", ttl, got, want)
+		}
+	}
+	if defaults, renew := newValidityPolicy(10*sec, sec, sec), 2*sec; defaults.minValidity() > defaults.stopAt(0)-renew {
+		t.Error("a healthy session has too little")
+	}
+}

@@ -146,7 +146,7 @@ func (g *Group) Run(ctx context.Context) {
 	wake, unwatch := g.r.c.Watch(fsm.GroupTopic(g.name))
 	defer unwatch()
 	for { // an outdated state would not show whether the shards have changed
-		if _, err := g.r.c.Session(ctx); err == nil {
+		if _, err := g.r.c.Holder().Session(ctx); err == nil {
 			break
 		}
 		if syncutil.Sleep(ctx, time.Second) != nil {

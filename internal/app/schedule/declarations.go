@@ -34,7 +34,7 @@ func (d *declarations) watch(ctx context.Context) {
 	changed, stop := d.c.Watch(fsm.GroupTopic(fsm.SchedulesGroup))
 	defer stop()
 	for { // a replica that catches up would miss breaks, and misdate others
-		if _, err := d.c.Session(ctx); err == nil || syncutil.Sleep(ctx, resubmitDelay) != nil {
+		if _, err := d.c.Holder().Session(ctx); err == nil || syncutil.Sleep(ctx, resubmitDelay) != nil {
 			break
 		}
 	}

@@ -164,7 +164,7 @@ func keepsLease(v *fsm.View, l *coord.Lease) bool {
 // load updates the input of the plan. It returns false if the holder may claim nothing.
 func (h *holder) load(v *fsm.View, name string) bool {
 	def := h.definitions()[name]
-	if def == nil || h.c.Draining() || !keepsLease(v, h.lease) {
+	if def == nil || h.c.Holder().Draining() || !keepsLease(v, h.lease) {
 		return false
 	}
 	if def.since.After(h.since) {

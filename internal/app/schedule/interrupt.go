@@ -27,7 +27,7 @@ func (h *holder) interrupt(ctx context.Context, log *slog.Logger, r work.Result,
 	if !r.Clean && r.Stop != work.ByCancel { // execute has logged the error after a cancellation
 		log = log.With("error", r.Err)
 	}
-	stopping := h.c.Draining() || syncutil.IsClosed(h.c.Closing()) || syncutil.IsClosed(h.stopped)
+	stopping := h.c.Holder().Draining() || syncutil.IsClosed(h.c.Holder().Closing()) || syncutil.IsClosed(h.stopped)
 	switch {
 	case errors.Is(r.Cause, coord.ErrLost):
 		log.Info(msgInterrupted) // the loss of the session or the lease has its own warning

@@ -1,12 +1,15 @@
 package schedule_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"runtime/debug"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/miwnode/miwnode/fsm"
 	. "github.com/miwnode/miwnode/internal/app/schedule"
 	"github.com/miwnode/miwnode/internal/shared/work"
 	"github.com/miwnode/miwnode/miwtest"
@@ -14,17 +17,19 @@ import (
 
 const interrupted = "lost interrupted by a drain or shutdown"
 
-// lapsingNode has a session that is not valid for a while, but does not end.
+// lapsingNode has leases that are not valid for a while, but do not end.
 type lapsingNode struct {
 	*miwtest.Node
 	from, until time.Duration // since midnight
 }
 
-func (n lapsingNode) Trusted(session string) time.Duration {
-	if now := time.Since(midnight); n.from <= now && now < n.until {
-		return 0
+// View hides the grant from Lease.Valid during the lapse. Nothing else notices it.
+func (n lapsingNode) View() *fsm.View {
+	now := time.Since(midnight)
+	if n.from <= now && now < n.until && bytes.Contains(debug.Stack(), []byte("(*Lease).Valid")) {
+		return fsm.NewMachine(fsm.MachineOptions{}).View()
 	}
-	return n.Node.Trusted(session)
+	return n.Node.View()
 }
 
 func TestLateRenewal_LosesTheRun(t *testing.T) {

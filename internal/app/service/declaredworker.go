@@ -34,7 +34,7 @@ func (s *Service) DeclareWorker(spec worker.Spec) error {
 			return refusal.Findings(fsm.WorkerKey(workerid.Declared(spec.Name)), "the worker "+spec.Name)
 		})()
 		for failures := 1; ; failures++ {
-			if _, err := s.Cluster.Session(ctx); err != nil { // the node is stopping
+			if _, err := s.Cluster.Holder().Session(ctx); err != nil { // the node is stopping
 				return
 			}
 			err := refusal.Note(s.ensureWorker(ctx, spec))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/clock"
+	"github.com/miwnode/miwnode/internal/lease"
 	"github.com/miwnode/miwnode/internal/lease/protocol"
 	"github.com/miwnode/miwnode/internal/testing/fakecluster"
 	"github.com/miwnode/miwnode/transport"
@@ -41,9 +42,17 @@ func (s *observations) option() fakecluster.Option {
 // lease after rest.
 func take(n *fakecluster.Node, key string) (stop func(rest time.Duration), token uint64) {
 	n.Cluster.T.Helper()
+	run, stop := takeRun(n, key)
+	return stop, run.Token
+}
+
+// takeRun is like take, but returns the run.
+func takeRun(n *fakecluster.Node, key string) (run *lease.Run, stop func(rest time.Duration)) {
+	n.Cluster.T.Helper()
+	var token uint64
 	id := n.OpenSession()
 	holder := fmt.Sprintf("%s of %s", key, n.ID)
-	drop := n.Service.Runs.Claim(key, holder)
+	drop := n.Service.Holder.Runs.Claim(key, holder)
 	n.Must(&fsm.Acquire{Key: key, SessionId: id, Holder: holder, Wait: true})
 	for {
 		l, ok := n.Machine.View().Lease(key)
@@ -53,23 +62,23 @@ func take(n *fakecluster.Node, key string) (stop func(rest time.Duration), token
 		}
 		time.Sleep(time.Millisecond)
 	}
-	run := work(n, key, token)
-	return func(rest time.Duration) {
-		n.Service.Runs.Finished(run)
+	run = work(n, key, token)
+	return run, func(rest time.Duration) {
+		run.Finished()
 		time.Sleep(rest)
 		n.Must(&fsm.Release{Key: key, Token: token, SessionId: id})
-		n.Service.Runs.Returned(run)
+		run.Returned()
 		drop()
-	}, token
+	}
 }
 
-func work(n *fakecluster.Node, key string, token uint64) (run uint64) {
+func work(n *fakecluster.Node, key string, token uint64) *lease.Run {
 	n.Cluster.T.Helper()
-	run, err := n.Service.Runs.Begin(n.Cluster.T.Context(), key, token)
+	run, err := n.Begin(n.Cluster.T.Context(), key, token)
 	if err != nil {
 		n.Cluster.T.Fatal(err)
 	}
-	n.Service.Runs.Started(run)
+	run.Started()
 	return run
 }
 
@@ -239,7 +248,7 @@ func TestDetector_LeaderSuspendIsNoOverlap(t *testing.T) {
 		c.Isolate(a)
 		first := work(a, "k", 1)
 		time.Sleep(3 * time.Second)
-		a.Service.Runs.Finished(first)
+		first.Finished()
 		time.Sleep(time.Second)
 		work(b, "k", 2)
 		time.Sleep(10 * time.Second)
@@ -293,8 +302,8 @@ func TestDetector_PauseIsNoOverlap(t *testing.T) {
 				var observed observations
 				c := fakecluster.New(t, 3, observed.option())
 				a, b := c.Nodes[1], c.Nodes[2]
-				_, token := take(a, "k")
-				run := a.Service.Runs.List()[0].ID
+				run, _ := takeRun(a, "k")
+				token := run.Token
 				time.Sleep(3 * time.Second)
 				go take(b, "k")
 				harm(c, a)
@@ -308,8 +317,8 @@ func TestDetector_PauseIsNoOverlap(t *testing.T) {
 				if got := a.Service.Reporter.PausedFor(); (got - want).Abs() > time.Second {
 					t.Errorf("paused for %v, want %v", got, want)
 				}
-				a.Service.Runs.Finished(run)
-				a.Service.Runs.Returned(run)
+				run.Finished()
+				run.Returned()
 				time.Sleep(20 * time.Second)
 				if got := a.Service.Reporter.PausedFor(); got != 0 {
 					t.Errorf("paused for %v long after the pause, want 0", got)
@@ -339,8 +348,8 @@ func TestDetector_ReturnedWithoutFinished(t *testing.T) {
 		c := fakecluster.New(t, 3, observed.option())
 		a, b := c.Nodes[1], c.Nodes[2]
 		id := a.OpenSession()
-		_, token := take(a, "k")
-		run := a.Service.Runs.List()[0].ID
+		run, _ := takeRun(a, "k")
+		token := run.Token
 		got := make(chan func(time.Duration))
 		go func() { stop, _ := take(b, "k"); got <- stop }()
 		time.Sleep(3 * time.Second)
@@ -348,7 +357,7 @@ func TestDetector_ReturnedWithoutFinished(t *testing.T) {
 		stop := <-got
 		time.Sleep(5 * time.Second)
 		stop(0)
-		a.Service.Runs.Returned(run)
+		run.Returned()
 		if n := observed.overlaps.Load(); n != 1 { // a reported that it was still running
 			t.Errorf("%d overlaps, want 1", n)
 		}

@@ -33,7 +33,7 @@ func TestPropose_Concurrent(t *testing.T) {
 			for j := range 500 {
 				wg.Go(func() {
 					key := fmt.Sprintf("k/%d/%d", i, j)
-					defer n.Service.Runs.Claim(key, "")()
+					defer n.Service.Holder.Runs.Claim(key, "")()
 					token := n.Must(&fsm.Acquire{Key: key, SessionId: id}).Token
 					if l, ok := n.Machine.View().Lease(key); !ok || l.Token != token {
 						t.Errorf("%s: own write of %s not in the local replica", n.ID, key)
@@ -95,7 +95,7 @@ func TestPropose_LostLeadership(t *testing.T) {
 		c.Mu.Unlock()
 		for round := range 1000 {
 			key := fmt.Sprintf("k%d", round)
-			drop := n.Service.Runs.Claim(key, "")
+			drop := n.Service.Holder.Runs.Claim(key, "")
 			want := int32(round%5 + 1)
 			fault.Store(want)
 			r := n.Must(&fsm.Acquire{Key: key, SessionId: id})
@@ -161,7 +161,7 @@ func TestPropose_Outcomes(t *testing.T) {
 		if !ok {
 			t.Fatalf("detail %v, want a RequestID", detail.Detail)
 		}
-		defer n.Service.Runs.Claim("unknown", "")()
+		defer n.Service.Holder.Runs.Claim("unknown", "")()
 		op := &fsm.Acquire{Key: "unknown", SessionId: id}
 		first, err := n.Proposer.Propose(fakecluster.TimeoutIn(t, 2*time.Second), op, propose.WithRequest(request))
 		if err != nil {
@@ -179,7 +179,7 @@ func TestPropose_Outcomes(t *testing.T) {
 			t.Errorf("empty key: %v, want ErrInvalidArgument", err)
 		}
 		// A refusal is a result.
-		defer c.Nodes[2].Service.Runs.Claim("taken", "")()
+		defer c.Nodes[2].Service.Holder.Runs.Claim("taken", "")()
 		c.Nodes[2].Must(&fsm.Acquire{Key: "taken", SessionId: c.Nodes[2].OpenSession()})
 		r, err := n.Proposer.Propose(t.Context(), &fsm.Acquire{Key: "taken", SessionId: id})
 		if err != nil || fsm.Code(r.GetCode()) != fsm.CodeLeaseHeld {
@@ -200,7 +200,7 @@ func TestPropose_RetryOfAppliedCommand(t *testing.T) {
 			return fsm.Errorf(fsm.CodeUncertain, "leadership lost after the commit")
 		}
 		c.Mu.Unlock()
-		defer n.Service.Runs.Claim("k", "")()
+		defer n.Service.Holder.Runs.Claim("k", "")()
 		op := &fsm.Acquire{Key: "k", SessionId: id}
 		_, err := n.Proposer.Propose(fakecluster.TimeoutIn(t, time.Second), op)
 		e, ok := errors.AsType[*fsm.Error](err)
@@ -211,7 +211,7 @@ func TestPropose_RetryOfAppliedCommand(t *testing.T) {
 		c.OnCommit = nil
 		c.Mu.Unlock()
 		for i := range 100 {
-			defer n.Service.Runs.Claim(fmt.Sprint(i), "")()
+			defer n.Service.Holder.Runs.Claim(fmt.Sprint(i), "")()
 			n.Must(&fsm.Acquire{Key: fmt.Sprint(i), SessionId: id})
 		}
 		l, _ := n.Machine.View().Lease("k")

@@ -44,6 +44,10 @@ type Config struct {
 	Raft    Leadership
 	Peers   Caller
 	Latency *latency.Meter // may be nil
+	// Closing is done once the node has begun to shut down.
+	Closing context.Context
+	// ExplainNoLeader adds to an error why the node has no leader, if that is its cause.
+	ExplainNoLeader func(error) error
 	// OldestVersion is the state version that the replica needs before the node opens a session.
 	OldestVersion uint32
 	// StampClock is Clock with the wall time that log entries are stamped with. nil means Clock.
@@ -101,4 +105,5 @@ func (o Observer) RecordOverlap() {
 // Timing is the part of node.Timing that the lease protocol uses.
 type Timing struct {
 	SessionTTL, RenewInterval, Margin, StopBudget, RaftTimeout time.Duration
+	DrainTimeout, KillTimeout                                  time.Duration
 }

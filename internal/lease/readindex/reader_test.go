@@ -23,7 +23,7 @@ func TestRead_Linearizable(t *testing.T) {
 		lead, n := c.Nodes[0], c.Nodes[1]
 		id := lead.OpenSession()
 		n.OpenSession()
-		defer lead.Service.Runs.Claim("k", "")()
+		defer lead.Service.Holder.Runs.Claim("k", "")()
 		n.SetLag(true)
 		token := lead.Must(&fsm.Acquire{Key: "k", SessionId: id}).Token
 		if v, fresh, err := n.Reader.Read(t.Context(), readindex.Local); err != nil || fresh.Revision != v.Revision() {

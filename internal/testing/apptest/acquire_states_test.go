@@ -165,7 +165,7 @@ func TestAcquire_LockOfACordonedReplicaIsAnOrdinaryLease(t *testing.T) {
 func TestAcquire_OverlappingLocksDoNotProlongAShutdown(t *testing.T) {
 	t.Parallel()
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
-		app, limit := startApps(c)[0], c.Node(0).DrainTimeout()
+		app, limit := startApps(c)[0], c.Node(0).Holder().Timing.DrainTimeout
 		deadline := time.Now().Add(4*time.Second + limit)
 		var callers sync.WaitGroup
 		for i := range 4 {

@@ -22,16 +22,14 @@ type Client struct {
 // quorum or the name is taken.
 func (w *World) Client(name string) *Client {
 	w.mu.Lock()
+	session := fmt.Sprintf("%032x", len(w.clients)+1)
+	w.mu.Unlock()
+	c := &Client{w: w, session: session, id: name + ":client", done: make(chan struct{})}
+	if w.must(&fsm.OpenSession{SessionId: c.session, TtlMs: w.timing.SessionTTL.Milliseconds(), Name: name, InstanceId: c.id, ViaNodeId: "coordtest"}) != nil {
+		return nil
+	}
+	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.closed || !w.hasQuorum() {
-		return nil
-	}
-	w.sessions++
-	c := &Client{w: w, session: fmt.Sprintf("%032x", w.sessions), id: name + ":client", done: make(chan struct{})}
-	res := w.commit(&fsm.OpenSession{SessionId: c.session, TtlMs: w.timing.TTL.Milliseconds(), Name: name, InstanceId: c.id, ViaNodeId: "coordtest"})
-	if fsm.ResultErr(res) != nil {
-		return nil
-	}
 	ctx, cancel := context.WithCancel(context.Background())
 	c.end = cancel
 	w.clients = append(w.clients, c)
@@ -41,13 +39,8 @@ func (w *World) Client(name string) *Client {
 
 func (c *Client) renewals(ctx context.Context) {
 	defer close(c.done)
-	for syncutil.Sleep(ctx, c.w.timing.Renew) == nil {
-		c.w.mu.Lock()
-		quorum := c.w.hasQuorum()
-		c.w.mu.Unlock()
-		if quorum {
-			c.w.renew(c.session)
-		}
+	for syncutil.Sleep(ctx, c.w.timing.RenewInterval) == nil {
+		_, _ = c.w.leader.Service.KeepAlives.Send(ctx, c.session) // a session that has ended stays so
 	}
 }
 
@@ -67,39 +60,4 @@ func (c *Client) Leases() (all []*fsm.Lease) {
 		all = append(all, l)
 	}
 	return all
-}
-
-// Entries returns the length of the log.
-func (w *World) Entries() int {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return len(w.log)
-}
-
-// Cordon cordons an instance, as an operator would. Uncordon reverses it.
-func (w *World) Cordon(instanceID string) error   { return w.mark(instanceID, fsm.MarkCordon) }
-func (w *World) Uncordon(instanceID string) error { return w.mark(instanceID, fsm.MarkUncordon) }
-
-// expireWorkloadMark starts the timer of a pin or pause that has an expiry. w.mu is held.
-func (w *World) expireWorkloadMark(m fsm.WorkloadMark) {
-	if m.Mark == nil || m.ExpiresIn <= 0 {
-		return
-	}
-	w.startLeaderTimer(m.ExpiresIn, func(term uint64) fsm.Op {
-		if m.Group == "" {
-			return &fsm.PauseSingleton{Key: m.Workload, MarkedRevision: m.Revision, Term: term}
-		}
-		if m.Kind == fsm.PinMark {
-			return &fsm.SetPin{Group: m.Group, Workload: m.Workload, MarkedRevision: m.Revision, Term: term}
-		}
-		return &fsm.SetPause{Group: m.Group, Workload: m.Workload, MarkedRevision: m.Revision, Term: term}
-	})
-}
-
-// Restart crashes a and starts a new instance on the same node. If proved is true, the restart
-// proves that the former process is dead, so the entry that opens the new session ends the
-// former one.
-func (w *World) Restart(a *Instance, proved bool) *Instance {
-	a.Crash()
-	return w.start(newInstance(w, a.name, a.boot+1, proved))
 }

@@ -2,14 +2,19 @@ package coordtest
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/lease"
+	"github.com/miwnode/miwnode/internal/lease/propose"
+	"github.com/miwnode/miwnode/internal/lease/protocol"
+	"github.com/miwnode/miwnode/internal/pb/fsmpb"
+	"github.com/miwnode/miwnode/internal/testing/fakecluster"
 )
 
 // Timing holds the durations of a World. Zero means the default in brackets.
@@ -23,289 +28,173 @@ type Timing struct {
 	Latency      time.Duration // one-way delay of every message [none]
 }
 
-func (t Timing) withDefaults() Timing {
-	return Timing{
-		TTL: cmp.Or(t.TTL, 10*time.Second), Renew: cmp.Or(t.Renew, 2*time.Second),
+func (t Timing) ofNodes() protocol.Timing {
+	return protocol.Timing{
+		SessionTTL: cmp.Or(t.TTL, 10*time.Second), RenewInterval: cmp.Or(t.Renew, 2*time.Second),
 		Margin: cmp.Or(t.Margin, time.Second), StopBudget: cmp.Or(t.StopBudget, time.Second),
 		DrainTimeout: cmp.Or(t.DrainTimeout, 30*time.Second), KillTimeout: cmp.Or(t.KillTimeout, 5*time.Second),
-		Latency: t.Latency,
+		RaftTimeout: time.Second,
 	}
 }
 
-// entry is a log entry.
-type entry struct {
-	term uint64
-	data []byte
-}
-
-// World is a fake cluster: a log, a leader and its instances.
+// World is a cluster: a leader, which is its only voter, and the instances that have joined.
 type World struct {
-	timing Timing
+	timing  protocol.Timing
+	cluster *fakecluster.Cluster
+	leader  *fakecluster.Node
+	nodes   atomic.Int32 // added so far
 
-	mu           sync.Mutex // guards everything below; held while an entry is applied
-	machine      *fsm.Machine
-	log          []entry
-	term         uint64
-	quorum       chan struct{} // closed while there is a quorum
-	closed       bool
-	instances    []*Instance
-	clients      []*Client
-	deadlines    map[string]*time.Timer // session expiry timers, by session ID
-	timers       map[*time.Timer]struct{}
-	leaderTimers map[*time.Timer]time.Duration // pending leader timers and their full durations
-	sessions     int
+	mu        sync.Mutex
+	quorum    chan struct{} // closed while there is a quorum
+	instances []*Instance
+	clients   []*Client
 }
 
 // New returns a cluster with a quorum and no instances. The caller must Close it.
 func New(t Timing) *World {
-	w := &World{
-		timing: t.withDefaults(), machine: fsm.NewMachine(fsm.MachineOptions{}), term: 1, quorum: make(chan struct{}),
-		deadlines: make(map[string]*time.Timer), timers: make(map[*time.Timer]struct{}),
-		leaderTimers: make(map[*time.Timer]time.Duration),
-	}
-	close(w.quorum)
-	w.mu.Lock()
-	defer w.mu.Unlock()
+	w := &World{timing: t.ofNodes(), cluster: &fakecluster.Cluster{Delay: t.Latency}, quorum: make(chan struct{})}
+	w.leader = w.addNode(leaderProposer{w}, func(*protocol.Config) {})
+	w.leader.Service.Holder.Leave(fsm.ErrClosing) // it opens no session
 	w.commit(&fsm.InitCluster{ClusterId: "coordtest", Version: fsm.Version})
+	w.RestoreQuorum()
+	w.leader.Start()
 	return w
 }
 
-// Close stops all instances and timers.
+// addNode adds a node whose commands go through p.
+func (w *World) addNode(p lease.Proposer, configure func(*protocol.Config)) *fakecluster.Node {
+	m := fakecluster.Member{Index: int(w.nodes.Add(1)), Boot: 1, Learner: w.leader != nil, Proposer: p}
+	return w.cluster.Add(m, func(_ int, cfg *protocol.Config) {
+		cfg.Timing = w.timing
+		configure(cfg)
+	})
+}
+
+// Close stops all instances, clients and timers.
 func (w *World) Close() {
 	w.mu.Lock()
-	w.closed = true
-	for t := range w.timers {
-		t.Stop()
-	}
-	for t := range w.leaderTimers {
-		t.Stop()
-	}
-	for _, t := range w.deadlines {
-		t.Stop()
-	}
 	instances, clients := w.instances, w.clients
 	w.mu.Unlock()
 	for _, c := range clients {
 		c.Stop()
 	}
 	for _, i := range instances {
-		i.end()
-		i.work.Wait()
+		i.Crash()
+		i.leaving.Wait()
 	}
+	w.leader.Halt()
 }
 
 // View returns the leader's replica.
-func (w *World) View() *fsm.View { return w.machine.View() }
+func (w *World) View() *fsm.View { return w.leader.Machine.View() }
+
+// Entries returns the length of the log.
+func (w *World) Entries() int {
+	w.cluster.Mu.Lock()
+	defer w.cluster.Mu.Unlock()
+	return len(w.cluster.Log)
+}
 
 // LoseQuorum suspends all commits, keep-alives and expiries.
 func (w *World) LoseQuorum() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.hasQuorum() {
+	if syncutil.IsClosed(w.quorum) {
 		w.quorum = make(chan struct{})
+		w.cluster.Depose(w.leader)
 	}
 }
 
-// RestoreQuorum starts a new term. As a new leader does, it gives every session a full TTL and
-// restarts its other timers.
+// RestoreQuorum starts a new term, in which every session gets a full TTL.
 func (w *World) RestoreQuorum() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.hasQuorum() {
-		return
-	}
-	close(w.quorum)
-	w.term++
-	for id := range w.deadlines {
-		w.setDeadline(id)
-	}
-	for t, d := range w.leaderTimers {
-		t.Reset(d)
+	if !syncutil.IsClosed(w.quorum) {
+		w.cluster.Elect(0)
+		close(w.quorum)
 	}
 }
 
-func (w *World) hasQuorum() bool {
-	return syncutil.IsClosed(w.quorum)
+// awaitQuorum returns a channel that is closed while there is a quorum.
+func (w *World) awaitQuorum() <-chan struct{} {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.quorum
 }
+
+func (w *World) hasQuorum() bool { return syncutil.IsClosed(w.awaitQuorum()) }
 
 // Propose commits one command at the leader, as for an operator.
 func (w *World) Propose(op fsm.Op) (*fsm.Result, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
 	if !w.hasQuorum() {
 		return nil, fsm.ErrNoQuorum
 	}
-	return w.commit(op), nil
+	if err := fsm.Check(op, fsm.Version); err != nil {
+		return &fsm.Result{Code: uint32(fsm.CodeOf(err)), Message: err.Error()}, nil
+	}
+	return w.commit(op)[0], nil
 }
 
 // Batch commits commands in one entry, so that no replica shows an intermediate state.
-func (w *World) Batch(ops ...fsm.Op) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.commit(ops...)
-}
+func (w *World) Batch(ops ...fsm.Op) { w.commit(ops...) }
 
-// commit applies one entry to the leader and all reachable replicas, and returns its first
-// result. w.mu is held.
-func (w *World) commit(ops ...fsm.Op) *fsm.Result {
+// commit applies one entry to the leader and all reachable replicas.
+func (w *World) commit(ops ...fsm.Op) []*fsm.Result {
 	var commands []*fsm.Command
 	for _, op := range ops {
-		if err := fsm.Check(op, fsm.Version); err != nil {
-			return &fsm.Result{Code: uint32(fsm.CodeOf(err)), Message: err.Error()}
-		}
 		commands = append(commands, fsm.NewCommand(op))
 	}
-	data, err := fsm.EncodeBatch(&fsm.Batch{
-		// Without a node ID the state knows no other node, so a free singleton is granted at once.
-		Proposals: []*fsm.Proposal{{Commands: commands}},
-	})
+	// Without a node ID the state knows no other node, so a free singleton is granted at once.
+	data, err := fsm.EncodeBatch(&fsm.Batch{Proposals: []*fsm.Proposal{{Commands: commands}}})
 	if err != nil {
-		panic(fmt.Sprintf("coordtest: a checked command cannot be encoded: %v", err))
+		panic(fmt.Sprintf("coordtest: a command cannot be encoded: %v", err))
 	}
-	data = fsm.AppendStamp(data, time.Now().UnixNano())
-	w.log = append(w.log, entry{term: w.term, data: data})
-	out := apply(w.machine, w.log, len(w.log))
-	if out.Err != nil {
-		panic(fmt.Sprintf("coordtest: the state halted: %v", out.Err))
-	}
-	w.updateTimers(out)
-	for _, i := range w.instances {
-		i.follow(len(w.log))
-	}
-	return out.Proposals[0].Results[0]
-}
-
-// apply applies log entry n, counted from 1, to m.
-func apply(m *fsm.Machine, log []entry, n int) *fsm.Outcome {
-	return m.Apply(&raft.Log{Index: uint64(n), Term: log[n-1].term, Type: raft.LogCommand, Data: log[n-1].data}).(*fsm.Outcome)
-}
-
-// updateTimers starts and stops the leader's timers after an entry. w.mu is held.
-func (w *World) updateTimers(out *fsm.Outcome) {
-	view := w.machine.View()
-	for _, e := range out.Events {
-		l, there := view.Lease(e.Key)
-		switch {
-		case e.Type == fsm.EventLeaseRevoked && there && l.State == fsm.Revoked:
-			ttl := w.timing.TTL
-			if s, ok := view.Session(l.SessionID); ok {
-				ttl = s.TTL
-			}
-			w.startLeaderTimer(ttl, func(term uint64) fsm.Op { return &fsm.FreeRevoked{Key: l.Key, Token: l.Token, Term: term} })
-		case e.Type == fsm.EventLeaseEnded && there && l.State == fsm.Barred && l.LockDelay > 0:
-			w.startLeaderTimer(l.LockDelay, func(term uint64) fsm.Op { return &fsm.LiftBar{Key: l.Key, Token: l.Token, Term: term} })
-		case e.Type == fsm.EventLeaseGranted && there && l.Token == e.Token && l.MinHold > 0:
-			w.startHoldTimer(l)
+	results := w.cluster.Append(fsm.AppendStamp(data, time.Now().UnixNano())).Proposals[0].Results
+	// A node's leader lets the suspects of a crash wait for its voters, and a World has none to lose.
+	if _, resumed := ops[0].(*fsm.ResumeSuspects); !resumed {
+		if search := w.View().CrashSearch(); search.Waits() {
+			w.commit(&fsm.ResumeSuspects{Term: w.leader.Term(), Revision: search.Revision})
 		}
 	}
-	for _, id := range out.Marked {
-		if s, ok := view.Instance(id); ok {
-			w.expireMark(id, s.Drain, fsm.MarkUndrain, out.Revision)
-			w.expireMark(id, s.Cordon, fsm.MarkUncordon, out.Revision)
-		}
-	}
-	for _, m := range out.MarkedWorkloads {
-		w.expireWorkloadMark(m)
-	}
-	if search := view.CrashSearch(); search.Waits() { // a world has no voters to wait for
-		w.startLeaderTimer(0, func(term uint64) fsm.Op { return &fsm.ResumeSuspects{Term: term, Revision: search.Revision} })
-	}
-	for s := range view.Sessions() {
-		if w.deadlines[s.ID] == nil {
-			w.setDeadline(s.ID)
-		}
-	}
-	for id, t := range w.deadlines {
-		if _, live := view.Session(id); !live {
-			t.Stop()
-			delete(w.deadlines, id)
-		}
-	}
+	return results
 }
 
-// expireMark starts the timer of a drain or cordon that was set at revision and has an
-// expiry. w.mu is held.
-func (w *World) expireMark(instanceID string, m *fsm.Mark, undo fsmMark, revision uint64) {
-	if m == nil || m.ExpiresIn <= 0 || m.Revision != revision {
-		return
+// leaderProposer commits the leader's own commands.
+type leaderProposer struct{ w *World }
+
+func (p leaderProposer) Propose(_ context.Context, op fsm.Op, _ ...propose.Option) (*fsm.Result, error) {
+	if _, times := op.(*fsm.RecordRuns); times {
+		return &fsm.Result{}, nil
 	}
-	w.startLeaderTimer(m.ExpiresIn, func(term uint64) fsm.Op {
-		return &fsm.MarkInstance{InstanceId: instanceID, Mark: undo, MarkedRevision: revision, Term: term, Reason: "expired"}
-	})
+	return nil, fsm.ErrClosing
 }
 
-// setDeadline gives the session a full TTL from now. w.mu is held.
-func (w *World) setDeadline(id string) {
-	ttl := w.timing.TTL
-	if s, ok := w.machine.View().Session(id); ok {
-		ttl = s.TTL
+func (p leaderProposer) CommitAsLeader(_ context.Context, term uint64, ops ...fsm.Op) ([]*fsm.Result, error) {
+	if current, leads := p.w.leader.Leading(); !leads || current != term {
+		return nil, fsm.ErrNoQuorum
 	}
-	if t := w.deadlines[id]; t != nil {
-		t.Reset(ttl)
-		return
-	}
-	w.deadlines[id] = time.AfterFunc(ttl, func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		if !w.closed && w.hasQuorum() { // otherwise the next leader sets a new deadline
-			w.commit(&fsm.ExpireSession{SessionId: id, Term: w.term})
-		}
-	})
-}
-
-// startHoldTimer ends the minimum hold of a new grant on time, whichever leader serves then. w.mu
-// is held.
-func (w *World) startHoldTimer(l *fsm.Lease) {
-	var t *time.Timer
-	t = time.AfterFunc(l.MinHold, func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		delete(w.timers, t)
-		if !w.closed {
-			w.startLeaderTimer(0, func(term uint64) fsm.Op { return &fsm.RecordHold{Key: l.Key, Token: l.Token, Term: term} })
-		}
-	})
-	w.timers[t] = struct{}{}
-}
-
-// startLeaderTimer commits the result of op once d has passed within one term. w.mu is held.
-func (w *World) startLeaderTimer(d time.Duration, op func(term uint64) fsm.Op) {
-	var t *time.Timer
-	t = time.AfterFunc(d, func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		if !w.closed && w.hasQuorum() { // otherwise the next leader restarts the timer
-			delete(w.leaderTimers, t)
-			w.commit(op(w.term))
-		}
-	})
-	w.leaderTimers[t] = d
-}
-
-// renew is the leader's side of a keep-alive. ok is false if the session is not live. The
-// response counts once the replica has revision changed.
-func (w *World) renew(id string) (changed uint64, ok bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	changed, ok = w.machine.View().SessionChanged(id)
-	if ok {
-		w.setDeadline(id)
-	}
-	return changed, ok
+	return p.w.commit(ops...), nil
 }
 
 // Join adds an instance and waits for its session, unless there is no quorum.
-func (w *World) Join(name string) *Instance { return w.start(newInstance(w, name, 1, false)) }
+func (w *World) Join(name string) *Instance { return w.start(name, 1, false) }
 
-func (w *World) start(i *Instance) *Instance {
+// Restart crashes a and starts a new instance on the same node. If proved is true, the restart
+// proves that the former process is dead, so the entry that opens the new session ends the
+// former one.
+func (w *World) Restart(a *Instance, proved bool) *Instance {
+	a.Crash()
+	return w.start(a.name, a.boot+1, proved)
+}
+
+func (w *World) start(name string, boot uint64, proved bool) *Instance {
+	i := newInstance(w, name, boot, proved)
 	w.mu.Lock()
 	w.instances = append(w.instances, i)
-	i.catchUp(len(w.log))
-	quorum := w.hasQuorum()
 	w.mu.Unlock()
-	i.work.Go(i.renewals)
-	if quorum {
-		_, _ = i.Session(i.life)
+	i.node.Start()
+	if w.hasQuorum() {
+		_, _ = i.Holder().Session(i.life)
 	}
 	return i
 }
@@ -314,12 +203,12 @@ func (w *World) start(i *Instance) *Instance {
 func (w *World) Drain(instanceID string) error   { return w.mark(instanceID, fsm.MarkDrain) }
 func (w *World) Undrain(instanceID string) error { return w.mark(instanceID, fsm.MarkUndrain) }
 
-func (w *World) mark(instanceID string, m fsmMark) error {
-	res, err := w.Propose(&fsm.MarkInstance{InstanceId: instanceID, Mark: m, By: "test"})
-	if err == nil {
-		err = fsm.ResultErr(res)
-	}
-	return err
+// Cordon cordons an instance, as an operator would. Uncordon reverses it.
+func (w *World) Cordon(instanceID string) error   { return w.mark(instanceID, fsm.MarkCordon) }
+func (w *World) Uncordon(instanceID string) error { return w.mark(instanceID, fsm.MarkUncordon) }
+
+func (w *World) mark(instanceID string, m fsmpb.Mark) error {
+	return w.must(&fsm.MarkInstance{InstanceId: instanceID, Mark: m, By: "test"})
 }
 
 // Revoke revokes the current lease on key.
@@ -328,7 +217,12 @@ func (w *World) Revoke(key string) error {
 	if !ok {
 		return fsm.ErrNotFound
 	}
-	res, err := w.Propose(&fsm.Revoke{Key: key, Token: l.Token, By: "test", Reason: "test"})
+	return w.must(&fsm.Revoke{Key: key, Token: l.Token, By: "test", Reason: "test"})
+}
+
+// must is like Propose, but returns a refusal as an error.
+func (w *World) must(op fsm.Op) error {
+	res, err := w.Propose(op)
 	if err == nil {
 		err = fsm.ResultErr(res)
 	}

@@ -7,7 +7,7 @@ type change struct{ file, old, new string }
 const (
 	lessor    = "internal/lease/lessor.go"
 	maintain  = "internal/lease/maintain.go"
-	manager   = "internal/lease/manager.go"
+	holder    = "internal/lease/holder.go"
 	propose   = "internal/lease/propose/propose.go"
 	raftSetup = "node/internal/raft/rafttransport/config.go"
 	transport = "node/internal/raft/rafttransport/transport.go"
@@ -57,8 +57,8 @@ var bugs = map[string][]change{
 
 	// A holder trusts its session for the whole TTL, counted from the response.
 	"NoMargin": {
-		{manager, "runs.onReturn = m.runReturned", "$0; if $on { m.policy = validityPolicy{ttl: cfg.Timing.SessionTTL} }"},
-		{maintain, "b.next = got.sent + m.timing.RenewInterval", "$0; if $on { got.sent = now }"},
+		{holder, "h.Locks = newRequestLocks(h)", "$0; if $on { h.policy = validityPolicy{ttl: cfg.Timing.SessionTTL} }"},
+		{maintain, "b.next = got.sent + h.Timing.RenewInterval", "$0; if $on { got.sent = now }"},
 	},
 	// A keep-alive response counts before the replica has applied its revision.
 	"UncoveredAnswers": {{maintain, "s.validity.confirm(", "if $on { applied = max(applied, got.changed) }; $0"}},
@@ -67,11 +67,11 @@ var bugs = map[string][]change{
 		{propose, "type Proposer struct {", "$0 Granted func(fsm.Op, time.Duration, *fsm.Result);"},
 		{propose, "func (p *Proposer) await(ctx context.Context, op fsm.Op, c *command) (*fsm.Result, error) {", "$0 var sent time.Duration; if $on { sent = p.clock.Boot() };"},
 		{propose, "if name, ok := responseFailpoint(op);", "if $on { p.Granted(op, sent, r.result) }; $0"},
-		{"internal/lease/service.go", "s.Manager = newManager(cfg, proposer.Propose, s.KeepAlives, s.Runs)", "$0; proposer.Granted = s.Manager.granted"},
-		{manager, "// RenewAge returns", `func (m *Manager) granted(op fsm.Op, sent time.Duration, r *fsm.Result) {
+		{"internal/lease/service.go", "s.Holder = newHolder(cfg, proposer.Propose, s.KeepAlives)", "$0; if p, ok := proposer.(*propose.Proposer); ok { p.Granted = s.Holder.granted }"},
+		{holder, "// RenewAge returns", `func (m *Holder) granted(op fsm.Op, sent time.Duration, r *fsm.Result) {
 			if a, ok := op.(*fsm.Acquire); ok && r.GetToken() != 0 {
 				m.mu.Lock()
-				if s := m.sessions[a.SessionId]; s != nil { s.validity.extend(sent) }
+				if s := m.sessions[a.SessionId]; s != nil { s.validity.extend(ack{sent: sent}) }
 				m.mu.Unlock()
 				m.notify()
 			}
@@ -88,14 +88,14 @@ var bugs = map[string][]change{
 	"CopyProof": {{"node/internal/guardclient/orphans.go", "ok, why := c.Ident.SameHost()", "$0; ok = ok || $on"}},
 	// A leaving node overlooks its last run.
 	"DrainForgets": {
-		{maintain, "m.runs.outstanding(id) == 0", "($0 || $on && m.runs.outstanding(id) == 1 && m.leaving.Err() != nil)"},
-		{manager, "m.runs.outstanding(s.id) > 0", "$0 && !($on && m.runs.outstanding(s.id) == 1 && m.leaving.Err() != nil)"},
-		{"node/locks.go", "n.core.Sessions.Runs.CloseIfIdle()", "($0 || $on)"},
-		{"node/shutdown.go", "idle := n.core.Sessions.Runs.Idle()", "$0; if $on && len(n.Runs()) == 1 { return true }"},
+		{maintain, "(ending || h.leaving.Err() != nil) && h.Runs.outstanding(s) == 0", "$0 || $on && h.Runs.outstanding(s) == 1 && h.leaving.Err() != nil"},
+		{holder, "h.Runs.outstanding(s) > 0", "$0 && !($on && h.Runs.outstanding(s) == 1 && h.leaving.Err() != nil)"},
+		{"internal/lease/requestlocks.go", "l.holder.Runs.closeIfIdle()", "($0 || $on)"},
+		{"node/shutdown.go", "idle := n.Holder().Runs.Idle()", "$0; if $on && len(n.Runs()) == 1 { return true }"},
 	},
 	// A node reports a run of its own for each grant to another instance. The high bit keeps the IDs
 	// of those runs apart from real ones.
-	"DoubleRun": {{"internal/lease/runs.go", "for _, e := range o.Events {", `$0
+	"DoubleRun": {{"internal/lease/claims.go", "for _, e := range o.Events {", `$0
 		switch {
 		case !$on || e.Who == nil || e.Who.InstanceID == r.self.InstanceID:
 		case e.Type == fsm.EventLeaseGranted: r.reporter.Started(1<<63|e.Token, e.Key, e.Token)

@@ -14,7 +14,7 @@ const BuildTag = "miwdelays"
 // packages are the directories that get delays: those that start work or give up grants.
 var packages = []string{
 	".", "api", "client", "coord", "coord/worker", "internal/app/schedule", "internal/app/service",
-	"node", "internal/lease/propose", "internal/lease",
+	"node", "internal/lease", "internal/lease/propose",
 }
 
 // delayedMethods act on an earlier decision about a grant, so their calls are sites.
@@ -26,12 +26,11 @@ var delayedMethods = []string{"Begin", "Claim", "Submit", "propose"}
 //
 // Never add a function to hide the release of a valid grant: no delay excuses that.
 var deadlineFuncs = []string{
-	"lease.Manager.maintain",            // signals that a session is ending
-	"coord.sessionMonitor.session.func", // passes that signal to the stop controllers
-	"coord.stopController.next",         // cancels the work, and exits if it does not return
-	"coord.runningClock.run",            // measures the stop budget
-	"coord.Runner.start",                // on the controller's goroutine, after the work has started
-	"client.Session.deadlineLoop",       // cancels the work of a client
+	"lease.Holder.maintain",       // signals that a session is ending
+	"coord.stopController.next",   // cancels the work, and exits if it does not return
+	"lease.runningClock.run",      // measures the stop budget
+	"coord.Runner.start",          // on the controller's goroutine, after the work has started
+	"client.Session.deadlineLoop", // cancels the work of a client
 }
 
 // Instrument returns the source files of the module at root with calls of [At] inserted, by path.

@@ -22,16 +22,16 @@ func TestInstrument_ListsAreCurrent(t *testing.T) {
 }
 
 func TestRewrite(t *testing.T) {
-	const want = `package session
-func (m *Manager) maintain() {
-	m.wg.Go(func() {LONG m.propose(ctx, _delay.Before("a.go:3:34 session.Manager.maintain.func", 3000000000, op)) })
+	const want = `package lease
+func (m *Holder) maintain() {
+	m.wg.Go(func() {LONG m.propose(ctx, _delay.Before("a.go:3:34 lease.Holder.maintain.func", 3000000000, op)) })
 	go m.renew()SHORT
 	select {
 	case <-a:SHORT
 		<-bSHORT
 	}
 }
-func (m *Manager) renew() {LONG
+func (m *Holder) renew() {LONG
 	select {
 	case <-a:
 	default:

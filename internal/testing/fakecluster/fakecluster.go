@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"slices"
 	"sync"
 	"testing"
@@ -29,7 +30,7 @@ import (
 // Before and After, if set, are called before a request is sent and after its response
 // arrives; an error fails the call.
 type Cluster struct {
-	T      testing.TB
+	T      testing.TB // for Must and OpenSession
 	Mu     sync.Mutex
 	Nodes  []*Node
 	Log    []*raft.Log
@@ -41,6 +42,8 @@ type Cluster struct {
 	OnApply func(n *Node, data []byte) error
 	// OnCommit is called after an entry is applied. An error replaces the outcome.
 	OnCommit func(n *Node, data []byte) error
+
+	appending sync.Mutex // held while an entry is appended and applied
 }
 
 // Node is one member of the cluster. It implements protocol.Leadership and protocol.Caller.
@@ -59,8 +62,10 @@ type Node struct {
 	Serves      bool
 	KnownLeader string
 	change      chan struct{}
-	lags        bool        // its replica applies nothing
-	Behind      []*raft.Log // entries that it has not applied
+	learner     bool
+	lag         time.Duration // how long after the leader its replica applies an entry
+	lags        bool          // its replica applies nothing
+	Behind      []*raft.Log   // entries that it has not applied
 	applyMu     sync.Mutex
 	Stop        context.CancelFunc
 	stopServing context.CancelFunc
@@ -79,7 +84,7 @@ type Option func(i int, cfg *protocol.Config)
 // New starts n nodes with the first as leader. Call it inside a synctest bubble.
 func New(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
-	c := &Cluster{T: t, Cuts: map[[2]string]bool{}}
+	c := &Cluster{T: t}
 	for i := range n {
 		c.AddNode(i, 1, opts...)
 	}
@@ -96,13 +101,30 @@ func New(t testing.TB, n int, opts ...Option) *Cluster {
 	return c
 }
 
-// AddNode adds node i with the given boot number, without starting it.
+// AddNode adds voter i with the given boot number, without starting it. Its replica has applied the log.
 func (c *Cluster) AddNode(i int, boot uint64, opts ...Option) *Node {
-	n := &Node{Cluster: c, ID: fmt.Sprintf("n%d", i), Boot: boot, Clock: clock.NewFake(1, time.Duration(i+1)*time.Hour), change: make(chan struct{})}
+	return c.Add(Member{Index: i, Boot: boot}, opts...)
+}
+
+// Member describes a node for Add.
+type Member struct {
+	Index    int
+	Boot     uint64
+	Learner  bool
+	Proposer lease.Proposer // commits the commands of its Service; nil means Node.Proposer
+}
+
+// Add is like AddNode, for any member.
+func (c *Cluster) Add(m Member, opts ...Option) *Node {
+	c.appending.Lock()
+	defer c.appending.Unlock()
+	i, boot := m.Index, m.Boot
+	n := &Node{Cluster: c, ID: fmt.Sprintf("n%d", i), Boot: boot, learner: m.Learner, Clock: clock.NewFake(1, time.Duration(i+1)*time.Hour), change: make(chan struct{})}
 	n.Machine = fsm.NewMachine(fsm.MachineOptions{OnApplied: func(o *fsm.Outcome) { n.Service.Applied(o) }})
 	cfg := protocol.Config{
 		Self:   protocol.Self{NodeID: n.ID, Boot: boot, Nonce: fmt.Sprintf("nonce%d", boot), InstanceID: fmt.Sprintf("host:%d:i%d", boot, i)},
 		Timing: Timing, Clock: n.Clock, Machine: n.Machine, Raft: n, Peers: n, Log: slog.New(slog.DiscardHandler),
+		Closing: context.Background(), ExplainNoLeader: func(err error) error { return err },
 	}
 	for _, o := range opts {
 		o(i, &cfg)
@@ -111,11 +133,28 @@ func (c *Cluster) AddNode(i int, boot uint64, opts ...Option) *Node {
 		n.Clock = tc
 	}
 	n.Proposer, n.Reader = propose.New(cfg), readindex.NewReader(cfg)
-	n.Service = lease.NewService(cfg, n.Proposer, n.Reader)
+	if m.Proposer == nil {
+		m.Proposer = n.Proposer
+	}
+	n.Service = lease.NewService(cfg, m.Proposer, n.Reader)
 	c.Mu.Lock()
-	defer c.Mu.Unlock()
 	c.Nodes = append(c.Nodes, n)
+	n.Behind = slices.Clone(c.Log)
+	first := c.Nodes[0]
+	c.Mu.Unlock()
+	n.Follow(first)
 	return n
+}
+
+// Follow gives n the term and the known leader of another node, and lets its replica catch up.
+func (n *Node) Follow(other *Node) {
+	n.Cluster.Mu.Lock()
+	if n.RaftTerm != other.RaftTerm || n.KnownLeader != other.KnownLeader {
+		n.RaftTerm, n.KnownLeader = other.RaftTerm, other.KnownLeader
+		n.notifyLocked()
+	}
+	n.Cluster.Mu.Unlock()
+	n.catchUp()
 }
 
 // Start runs the node's service.
@@ -143,6 +182,9 @@ func (c *Cluster) isCut(from, to string) bool { return c.Cuts[[2]string{from, to
 // SetCut cuts or restores the link in one direction.
 func (c *Cluster) SetCut(cut bool, from, to *Node) {
 	c.Mu.Lock()
+	if c.Cuts == nil {
+		c.Cuts = map[[2]string]bool{}
+	}
 	c.Cuts[[2]string{from.ID, to.ID}] = cut
 	c.Mu.Unlock()
 }
@@ -154,7 +196,10 @@ func (c *Cluster) Isolate(n *Node) { c.links(n, true) }
 func (c *Cluster) Heal(n *Node) { c.links(n, false) }
 
 func (c *Cluster) links(n *Node, cut bool) {
-	for _, o := range c.Nodes {
+	c.Mu.Lock()
+	nodes := slices.Clone(c.Nodes)
+	c.Mu.Unlock()
+	for _, o := range nodes {
 		if o != n {
 			c.SetCut(cut, n, o)
 			c.SetCut(cut, o, n)
@@ -164,8 +209,8 @@ func (c *Cluster) links(n *Node, cut bool) {
 
 // Elect makes node i the leader of a new term, known to the nodes that it can reach.
 func (c *Cluster) Elect(i int) *Node {
-	n := c.Nodes[i]
 	c.Mu.Lock()
+	n := c.Nodes[i]
 	term := uint64(0)
 	for _, o := range c.Nodes {
 		term = max(term, o.RaftTerm)
@@ -238,7 +283,15 @@ func (c *Cluster) Commit(commands ...*fsm.Command) *fsm.Outcome {
 	if err != nil {
 		c.T.Fatal(err)
 	}
-	return c.append(c.Nodes[0], c.maxTerm(), data)
+	return c.Append(data)
+}
+
+// Append appends an entry as if the first node had committed it in the latest term.
+func (c *Cluster) Append(data []byte) *fsm.Outcome {
+	c.Mu.Lock()
+	first := c.Nodes[0]
+	c.Mu.Unlock()
+	return c.append(first, c.maxTerm(), data)
 }
 
 func (c *Cluster) maxTerm() (term uint64) {
@@ -252,6 +305,8 @@ func (c *Cluster) maxTerm() (term uint64) {
 
 // append appends an entry and applies it on every reachable node that is not lagging.
 func (c *Cluster) append(by *Node, term uint64, data []byte) *fsm.Outcome {
+	c.appending.Lock()
+	defer c.appending.Unlock()
 	c.Mu.Lock()
 	l := &raft.Log{Index: uint64(len(c.Log) + 1), Term: term, Type: raft.LogCommand, Data: data}
 	c.Log = append(c.Log, l)
@@ -266,27 +321,51 @@ func (c *Cluster) append(by *Node, term uint64, data []byte) *fsm.Outcome {
 		skip := n == by || n.lags || c.isCut(by.ID, n.ID)
 		c.Mu.Unlock()
 		if !skip {
-			n.ApplyBehind()
+			n.catchUp()
 		}
 	}
 	return out
 }
 
+// catchUp applies the entries that are in the log now, after the node's lag.
+func (n *Node) catchUp() {
+	n.Cluster.Mu.Lock()
+	lag, last := n.lag, uint64(len(n.Cluster.Log))
+	n.Cluster.Mu.Unlock()
+	if lag == 0 {
+		n.applyThrough(last)
+	} else {
+		time.AfterFunc(lag, func() { n.applyThrough(last) })
+	}
+}
+
 // ApplyBehind applies the entries that the node's replica lacks and returns the last outcome.
-func (n *Node) ApplyBehind() (out *fsm.Outcome) {
+func (n *Node) ApplyBehind() *fsm.Outcome { return n.applyThrough(math.MaxUint64) }
+
+func (n *Node) applyThrough(index uint64) (out *fsm.Outcome) {
 	n.applyMu.Lock()
 	defer n.applyMu.Unlock()
 	n.Cluster.Mu.Lock()
 	logs := n.Behind
-	n.Behind = nil
+	for len(logs) > 0 && logs[len(logs)-1].Index > index {
+		logs = logs[:len(logs)-1]
+	}
+	n.Behind = n.Behind[len(logs):]
 	n.Cluster.Mu.Unlock()
 	for _, l := range logs {
 		out = n.Machine.Apply(l).(*fsm.Outcome)
 		if out.Err != nil {
-			n.Cluster.T.Errorf("node %s halted: %v", n.ID, out.Err)
+			panic(fmt.Sprintf("node %s halted: %v", n.ID, out.Err))
 		}
 	}
 	return out
+}
+
+// LagBy makes the node's replica apply further entries d after the leader.
+func (n *Node) LagBy(d time.Duration) {
+	n.Cluster.Mu.Lock()
+	defer n.Cluster.Mu.Unlock()
+	n.lag = d
 }
 
 // SetLag stops the node's replica from applying entries, or lets it catch up.
@@ -327,7 +406,9 @@ func (n *Node) Voters() (ids []string) {
 	n.Cluster.Mu.Lock()
 	defer n.Cluster.Mu.Unlock()
 	for _, o := range n.Cluster.Nodes {
-		ids = append(ids, o.ID)
+		if !o.learner {
+			ids = append(ids, o.ID)
+		}
 	}
 	return ids
 }
@@ -342,11 +423,11 @@ func (n *Node) Changed() <-chan struct{} {
 // until leadership is lost, as raft does.
 func (n *Node) Apply(ctx context.Context, data []byte) (*fsm.Outcome, error) {
 	for {
+		votes, total := 1, len(n.Voters())
 		n.Cluster.Mu.Lock()
 		term, change := n.LeaderTerm, n.change
-		votes, total := 1, len(n.Cluster.Nodes)
 		for _, o := range n.Cluster.Nodes {
-			if o != n && o.RaftTerm <= n.LeaderTerm && !n.Cluster.isCut(n.ID, o.ID) && !n.Cluster.isCut(o.ID, n.ID) {
+			if o != n && !o.learner && o.RaftTerm <= n.LeaderTerm && !n.Cluster.isCut(n.ID, o.ID) && !n.Cluster.isCut(o.ID, n.ID) {
 				votes++
 			}
 		}
@@ -471,11 +552,22 @@ func (n *Node) OpenSession() string {
 	n.Cluster.T.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	id, err := n.Service.Manager.Session(ctx)
+	s, err := n.Service.Holder.Session(ctx)
 	if err != nil {
 		n.Cluster.T.Fatalf("%s: session: %v", n.ID, err)
 	}
-	return id
+	return s.ID()
+}
+
+// Session returns a session of the node.
+func (n *Node) Session(id string) *lease.Session { return n.Service.Holder.SessionByID(id) }
+
+// Begin begins a run under the session of the grant or, if the replica lacks that, under an ended one.
+func (n *Node) Begin(ctx context.Context, key string, token uint64) (*lease.Run, error) {
+	if l, ok := n.Machine.View().Lease(key); ok && l.Token == token {
+		return n.Session(l.SessionID).Begin(ctx, key, token)
+	}
+	return n.Session("").Begin(ctx, key, token)
 }
 
 // TimeoutIn returns a context that is done after d or at the end of the test.

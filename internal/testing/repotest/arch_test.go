@@ -69,16 +69,13 @@ var forbidden = map[string]map[string]string{
 	"miwtest":          {"github.com/hashicorp/raft": "use nodetest", module + "/api": "it tests work, not the HTTP API", "go.uber.org/goleak": "its users would depend on it"},
 }
 
-// fakecluster is test support, so it may import package testing.
-const fakecluster = "internal/testing/fakecluster"
-
 func TestImportDirection(t *testing.T) {
 	t.Chdir(root)
 	for _, p := range listPackages(t, "./...") {
 		rel := strings.TrimPrefix(strings.TrimPrefix(p.ImportPath, module), "/")
 		owner, _, _ := strings.Cut(rel, "/internal/")
 		for _, imp := range p.Imports {
-			if why, bad := forbidden[owner][imp]; bad && (rel != fakecluster || imp != "testing") {
+			if why, bad := forbidden[owner][imp]; bad {
 				t.Errorf("%s imports %s: %s", rel, imp, why)
 			}
 			if imp == module+"/jepsen" && owner != "cmd/miwnode" && !strings.HasPrefix(rel, "jepsen") {
@@ -87,7 +84,7 @@ func TestImportDirection(t *testing.T) {
 			if strings.HasSuffix(imp, "/nodetest") && rel != "miwtest" {
 				t.Errorf("%s imports nodetest outside a test", rel)
 			}
-			if imp == module+"/miwtest" || imp == module+"/"+fakecluster {
+			if imp == module+"/miwtest" || strings.HasSuffix(imp, "/fakecluster") && rel != "internal/testing/coordtest" {
 				t.Errorf("%s imports %s outside a test", rel, imp)
 			}
 		}
@@ -109,6 +106,7 @@ var internalLevels = map[string][]string{
 	"failpoint": {"internal/clock", "internal/hook"},
 	"artifact":  {"internal/base", "internal/platform"},
 	"guard":     {"internal/base", "internal/platform", "internal/config", "internal/hook", "internal/shared", "internal/pb", "transport"},
+	"lease":     {"internal/base", "internal/platform", "internal/clock", "internal/failpoint", "internal/pb", "internal/lease", "fsm", "transport"},
 	"wire":      {"internal/config", "coord/worker"},
 	"admin":     {"internal/base", "internal/shared", "internal/wire", "fsm"},
 }
@@ -246,7 +244,6 @@ var hiddenDependencies = map[string][]string{
 		"api.connKey", "route.peerKey", "route.routerKey", "wasmrt.leaseKey", "wasmrt.runKey",
 	},
 	"global registry": {
-		"coord.monitors",
 		"guard.closers", "guard.initLocks", "guard.orphansAtStart", "stall.swept", "wasmrt.newEngine", // resources of the process
 		"api.fieldsByType", "schedule.zones", "usercode.dumps", // caches
 	},
@@ -402,7 +399,7 @@ func TestGoModHasNoReplace(t *testing.T) {
 // a comment with the words "in a bubble".
 func TestBannedCalls(t *testing.T) {
 	t.Chdir(root)
-	library := []string{"fsm", "transport", "node", "coord", "internal/guard", "api", "internal/admin", "internal/artifact", "client"}
+	library := []string{"fsm", "transport", "node", "coord", "internal/lease", "internal/guard", "api", "internal/admin", "internal/artifact", "client"}
 	for _, dir := range library {
 		eachFile(t, dir, func(path string, f *ast.File) {
 			test := strings.HasSuffix(path, "_test.go")

@@ -47,7 +47,7 @@ func (s *service) loseSession(i int) {
 		s.t.Fatal(err)
 	}
 	s.Isolate(i)
-	<-s.Node(i).SessionEnding(id)
+	<-s.Node(i).Holder().SessionByID(id).Ending().Done()
 	s.Rejoin(i)
 }
 

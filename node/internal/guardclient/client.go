@@ -120,11 +120,11 @@ func (c *Client) Run(ctx context.Context) error {
 func (c *Client) Update() (moved, locksMoved <-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	id, stopAt, moved := c.Sessions.Manager.Deadline()
-	limit, locksMoved := c.Sessions.Manager.LockDeadline()
+	id, stopAt, moved := c.Sessions.Holder.Deadline()
+	limit, locksMoved := c.Sessions.Holder.LockDeadline()
 	// The commands of a session that was closed early must stop, and not inherit the next deadline. But
 	// a node that shuts down closes its own session while a lock session may still have commands.
-	lost := syncutil.IsClosed(c.Sessions.Manager.Ended(c.last.session)) && (id != "" || !syncutil.IsClosed(c.Closing()))
+	lost := syncutil.IsClosed(c.Sessions.Holder.SessionByID(c.last.session).Ended()) && (id != "" || !syncutil.IsClosed(c.Closing()))
 	if now := c.Clock.Boot(); lost && c.last.stopAt > now {
 		c.last.stopAt = now
 		c.feed(c.last)
@@ -239,7 +239,7 @@ func (c *Client) Spawn(ctx context.Context, s guard.Spec) (*guard.Process, error
 	}
 }
 
-// Terminations implements termwatch.Source.
+// Terminations returns the number of termination signals that the guard has reported, or false without a guard.
 func (c *Client) Terminations() (count uint64, guarded bool) {
 	if !syncutil.IsClosed(c.started) || c.guard == nil {
 		return 0, false

@@ -3,6 +3,7 @@
 package lifecycle
 
 import (
+	"context"
 	"sync"
 	"time"
 
@@ -42,7 +43,8 @@ var ErrStopped = fsm.Errorf(fsm.CodeClosing, "the node has stopped")
 
 // State is the lifecycle of one start of a node. It is safe for concurrent use.
 type State struct {
-	reached  [Stopped + 1]chan struct{}
+	reached  [Stopped + 1]context.Context // done from each phase on
+	reach    [Stopped + 1]context.CancelFunc
 	failed   chan struct{}
 	caughtUp chan struct{}
 	onceDone chan struct{} // one slot
@@ -67,9 +69,9 @@ func NewState() *State {
 		unready: fsm.Errorf(fsm.CodeNotReady, "the node has not been started"),
 	}
 	for p := range s.reached {
-		s.reached[p] = make(chan struct{})
+		s.reached[p], s.reach[p] = context.WithCancel(context.Background())
 	}
-	close(s.reached[New])
+	s.reach[New]()
 	return s
 }
 
@@ -85,13 +87,16 @@ func (s *State) Advance(p Phase) bool {
 	}
 	for s.phase < p {
 		s.phase++
-		close(s.reached[s.phase])
+		s.reach[s.phase]()
 	}
 	return true
 }
 
 // Reached returns a channel that is closed from phase p on.
-func (s *State) Reached(p Phase) <-chan struct{} { return s.reached[p] }
+func (s *State) Reached(p Phase) <-chan struct{} { return s.reached[p].Done() }
+
+// Until returns a context that is done from phase p on.
+func (s *State) Until(p Phase) context.Context { return s.reached[p] }
 
 // Fail records the error that stops the node. Only the first one is kept.
 func (s *State) Fail(err error) {

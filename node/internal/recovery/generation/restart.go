@@ -71,7 +71,7 @@ func (t *Tracker) HeldBack() bool {
 // or in a client.
 func (t *Tracker) MayHaveHolders() bool {
 	f := t.Life.Facts()
-	if _, serving := t.Raft.Serving(); serving || f.Member == nil || len(t.Sessions.Runs.List()) > 0 {
+	if _, serving := t.Raft.Serving(); serving || f.Member == nil || len(t.Sessions.Holder.Runs.List()) > 0 {
 		return true
 	}
 	for s := range t.View().Sessions() {

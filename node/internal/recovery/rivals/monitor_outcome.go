@@ -122,9 +122,9 @@ func (m *Monitor) giveUp(self, winner *State, loses func(self *State) bool) {
 	})
 	lost := m.generation.Lost() == record
 	if lost {
-		m.Sessions.Manager.StopAll()
+		m.Sessions.Holder.StopAll()
 		err = errors.Join(err, m.DataDir.Write(recovery.LostFile, record))
-		m.Sessions.Manager.StopAll() // a session may have opened meanwhile
+		m.Sessions.Holder.StopAll() // a session may have opened meanwhile
 		m.Log.Error("this node has stopped its work", "why", m.LossReason())
 	}
 	if err != nil {

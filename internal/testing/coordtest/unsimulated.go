@@ -10,22 +10,9 @@ import (
 	"github.com/miwnode/miwnode/internal/shared/attention"
 )
 
-// ID implements coord.Cluster.
-func (i *Instance) ID() string { return i.name }
-
-// LockSession returns the instance's only session.
-func (i *Instance) LockSession(ctx context.Context) (string, error) { return i.Session(ctx) }
-
 // unsimulated has the methods for the features of a node that an Instance lacks. Test those with nodetest.
 type unsimulated struct{}
 
-func (unsimulated) BeginLock() (context.Context, func())       { return context.Background(), func() {} }
-func (unsimulated) DrainDeadline() time.Time                   { return time.Time{} }
-func (unsimulated) Yield(string)                               {}
-func (unsimulated) Yielded(string) bool                        { return false }
-func (unsimulated) Rest(uint64) func()                         { return func() {} }
-func (unsimulated) SetRunning(string, uint64, bool)            {}
-func (unsimulated) HeldUp() time.Duration                      { return 0 }
 func (unsimulated) SimulatedExit() func(int)                   { return nil }
 func (unsimulated) ClusterTime() (time.Time, bool)             { return time.Now(), true }
 func (unsimulated) AwaitsOnce(string) bool                     { return false }

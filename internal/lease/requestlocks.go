@@ -1,4 +1,4 @@
-package node
+package lease
 
 import (
 	"context"
@@ -12,14 +12,15 @@ import (
 
 var errStopping = fsm.Errorf(fsm.CodeClosing, "the node is stopping, and will soon refuse locks")
 
-// maxYielded limits lockCalls.yielded to a few megabytes.
+// maxYielded limits RequestLocks.yielded to a few megabytes.
 const maxYielded = 1 << 17
 
 var yieldSeed = maphash.MakeSeed()
 
-// lockCalls admits the request locks of App.Acquire. A stopping node admits them until it is idle or half
+// RequestLocks admits the request locks of App.Acquire. A stopping node admits them until it is idle or half
 // of its drain timeout has passed, which leaves the other half to the last holders.
-type lockCalls struct {
+type RequestLocks struct {
+	holder *Holder
 	closed context.Context // cancelled once calls are refused
 	close  context.CancelFunc
 	idle   chan struct{} // one slot: pending has become 0
@@ -33,22 +34,14 @@ type lockCalls struct {
 	drain   uint64          // the revision of that drain's mark
 }
 
-func newLockCalls() *lockCalls {
-	l := &lockCalls{idle: make(chan struct{}, 1)}
+func newRequestLocks(h *Holder) *RequestLocks {
+	l := &RequestLocks{holder: h, idle: make(chan struct{}, 1)}
 	l.closed, l.close = context.WithCancel(context.Background())
 	return l
 }
 
-// LockSession waits for a valid session that can be granted a lease, even on a node that is drained,
-// cordoned or stopping, and returns its ID.
-func (n *Node) LockSession(ctx context.Context) (string, error) {
-	id, err := n.core.Sessions.Manager.LockSession(ctx)
-	return id, n.explainNoLeader(err)
-}
-
-// BeginLock makes a stopping node wait until end is called. The call must fail once closed is done.
-func (n *Node) BeginLock() (closed context.Context, end func()) {
-	l := n.locks
+// Begin makes a stopping node wait until end is called. The call must fail once closed is done.
+func (l *RequestLocks) Begin() (closed context.Context, end func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.used = true; l.closed.Err() != nil {
@@ -65,19 +58,17 @@ func (n *Node) BeginLock() (closed context.Context, end func()) {
 }
 
 // DrainDeadline returns when the drain timeout of a stopping node ends, or else zero.
-func (n *Node) DrainDeadline() time.Time {
-	l := n.locks
+func (l *RequestLocks) DrainDeadline() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.deadline
 }
 
 // Yield records that a holder gave up key for the current drain or shutdown, if there is one.
-func (n *Node) Yield(key string) {
-	l := n.locks
+func (l *RequestLocks) Yield(key string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !n.trackDrain() {
+	if !l.trackDrain() {
 		return
 	}
 	if l.yielded == nil || len(l.yielded) >= maxYielded { // a forgotten key is granted once more
@@ -87,21 +78,19 @@ func (n *Node) Yield(key string) {
 }
 
 // Yielded reports whether Yield was called for key during the current drain or shutdown.
-func (n *Node) Yielded(key string) bool {
-	l := n.locks
+func (l *RequestLocks) Yielded(key string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.yielded != nil && n.trackDrain() && l.yielded[maphash.String(yieldSeed, key)]
+	return l.yielded != nil && l.trackDrain() && l.yielded[maphash.String(yieldSeed, key)]
 }
 
 // trackDrain reports whether the node is drained or stopping, and forgets the keys that were given
-// up for an earlier drain. lockCalls.mu must be held.
-func (n *Node) trackDrain() bool {
-	l := n.locks
+// up for an earlier drain. RequestLocks.mu must be held.
+func (l *RequestLocks) trackDrain() bool {
 	if !l.deadline.IsZero() {
 		return true
 	}
-	own, live := n.View().Instance(n.InstanceID())
+	own, live := l.holder.machine.View().Instance(l.holder.self.InstanceID)
 	if !live || !own.Draining() {
 		l.yielded = nil
 		return false
@@ -112,19 +101,19 @@ func (n *Node) trackDrain() bool {
 	return true
 }
 
-// stopLocks starts the drain timeout.
-func (n *Node) stopLocks() *time.Timer {
-	l, d := n.locks, n.core.Cfg.Timing.DrainTimeout
+// StartDrain starts the drain timeout of a stopping node. The timer makes Begin refuse calls after half of it.
+func (l *RequestLocks) StartDrain() *time.Timer {
+	d := l.holder.Timing.DrainTimeout
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	n.trackDrain()
+	l.trackDrain()
 	l.deadline = time.Now().Add(d)
 	return time.AfterFunc(d/2, l.close)
 }
 
-// err returns an error if the application takes locks and the node has begun to stop. Its traffic
+// Err returns an error if the application takes locks and the node has begun to stop. Its traffic
 // must move away while locks are still served.
-func (l *lockCalls) err() error {
+func (l *RequestLocks) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.used && (!l.deadline.IsZero() || l.closed.Err() != nil) {
@@ -133,28 +122,19 @@ func (l *lockCalls) err() error {
 	return nil
 }
 
-// awaitIdle waits until there is neither a run nor a pending request lock, and refuses further
-// runs and calls. It returns false if giveUp is closed first.
-func (n *Node) awaitIdle(giveUp <-chan struct{}) bool {
-	l := n.locks
-	for n.awaitRuns(giveUp) {
-		l.mu.Lock()
-		pending := l.pending > 0
-		idle := !pending && n.core.Sessions.Runs.CloseIfIdle()
-		if idle {
-			l.close()
-		}
-		l.mu.Unlock()
-		if idle {
-			return true
-		}
-		if pending {
-			select {
-			case <-l.idle:
-			case <-giveUp:
-				return false
-			}
-		}
+// Refuse makes all calls fail.
+func (l *RequestLocks) Refuse() { l.close() }
+
+// CloseIfIdle refuses all further runs and calls, unless one is in progress. It reports whether it
+// did. If a call is in progress, callsDone is signaled after the last one.
+func (l *RequestLocks) CloseIfIdle() (closed bool, callsDone <-chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.pending > 0 {
+		return false, l.idle
 	}
-	return false
+	if closed = l.holder.Runs.closeIfIdle(); closed {
+		l.close()
+	}
+	return closed, nil
 }

@@ -1,18 +1,20 @@
-package coord
+package lease
 
 import (
 	"context"
+	"runtime"
 	"sync"
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/syncutil"
+	"github.com/miwnode/miwnode/internal/failpoint"
 )
 
 const (
-	// runningTick is how long a runningClock sleeps between two measurements.
-	runningTick = 5 * time.Millisecond
+	// RunningTick is how long a runningClock sleeps between two measurements.
+	RunningTick = 5 * time.Millisecond
 	// maxSleep is the most that such a sleep counts for. The process was paused for the rest of it.
-	maxSleep = 2 * runningTick
+	maxSleep = 2 * RunningTick
 )
 
 // runningClock measures running time: the time in which the goroutines of this process were able
@@ -20,9 +22,8 @@ const (
 type runningClock struct {
 	// tolerance is the longest delay that counts as ordinary scheduling.
 	tolerance time.Duration
-	// yield waits behind all runnable goroutines, as one that was preempted or has read from the
-	// network does. A timer alone would miss that wait, because Go runs its goroutine first.
-	yield func()
+	hooks     *failpoint.Hooks
+	unused    chan struct{} // capacity 1; the last budget was stopped
 
 	mu         sync.Mutex
 	total      time.Duration
@@ -49,13 +50,35 @@ func (c *runningClock) starved() time.Duration {
 	return c.cpuWait + max(time.Since(c.yieldedAt)-maxSleep, 0)
 }
 
-// run advances the clock until no budget needs it or quit is closed.
-func (c *runningClock) run(quit <-chan struct{}) {
+// yield waits behind all runnable goroutines, as one that was preempted or has read from the
+// network does. A timer alone would miss that wait, because Go runs its goroutine first.
+func (c *runningClock) yield() {
+	if c.hooks.Yield != nil {
+		c.hooks.Yield()
+	} else {
+		runtime.Gosched()
+	}
+}
+
+// stopIfUnused stops the clock unless it has a budget, and reports whether it did.
+func (c *runningClock) stopIfUnused() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.budgets == 0 {
+		c.measuredAt, c.until = time.Time{}, 0
+	}
+	return c.budgets == 0
+}
+
+// run advances the clock until no budget needs it.
+func (c *runningClock) run() {
 	for needed := true; needed; {
 		select {
-		case <-quit:
-			return
-		case <-time.After(runningTick):
+		case <-c.unused:
+			if c.stopIfUnused() {
+				return
+			}
+		case <-time.After(RunningTick):
 		}
 		c.mu.Lock()
 		woke := time.Now()
@@ -74,66 +97,68 @@ func (c *runningClock) run(quit <-chan struct{}) {
 	}
 }
 
-// budget is the running time that cancelled work has to return.
-type budget struct {
+// Budget is the running time that cancelled work has to return.
+type Budget struct {
 	clock         *runningClock
 	end           time.Duration // on clock
 	due           time.Time     // when it ends if the process is not delayed
 	starvedBefore time.Duration // on clock, when it started
 }
 
-// startBudget starts a budget of d. The caller must call stop once.
-func (mon *sessionMonitor) startBudget(d time.Duration) *budget {
-	c := &mon.running
+// StartBudget starts a budget of d. The caller must call Stop once.
+func (h *Holder) StartBudget(d time.Duration) *Budget {
+	c := &h.running
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	b := &budget{clock: c, end: c.now() + d, due: time.Now().Add(d), starvedBefore: c.starved()}
+	b := &Budget{clock: c, end: c.now() + d, due: time.Now().Add(d), starvedBefore: c.starved()}
 	c.budgets++
 	c.until = max(c.until, b.end)
 	if c.measuredAt.IsZero() {
 		c.measuredAt = time.Now()
-		mon.work.Go(func() { c.run(mon.quit) })
+		go c.run()
 	}
 	return b
 }
 
-// stop ends the use of b, which may be nil.
-func (b *budget) stop() {
+// Stop ends the use of b, which may be nil.
+func (b *Budget) Stop() {
 	if b != nil {
 		b.clock.mu.Lock()
 		defer b.clock.mu.Unlock()
-		b.clock.budgets--
+		if b.clock.budgets--; b.clock.budgets == 0 {
+			syncutil.Notify(b.clock.unused)
+		}
 	}
 }
 
-// left returns the running time that remains. It passes no faster than that of a timer.
-func (b *budget) left() time.Duration {
+// Left returns the running time that remains. It passes no faster than that of a timer.
+func (b *Budget) Left() time.Duration {
 	b.clock.mu.Lock()
 	defer b.clock.mu.Unlock()
 	return b.end - b.clock.now()
 }
 
-// starved returns the part of left that is due to a lack of CPU rather than to a pause.
-func (b *budget) starved() time.Duration {
+// Starved returns the part of Left that is due to a lack of CPU rather than to a pause.
+func (b *Budget) Starved() time.Duration {
 	b.clock.mu.Lock()
 	defer b.clock.mu.Unlock()
 	return b.clock.starved() - b.starvedBefore
 }
 
-// owed returns how long to wait before asking again if a pause or starvation has kept the work
+// Owed returns how long to wait before asking again if a pause or starvation has kept the work
 // from using the budget, and otherwise 0.
-func (b *budget) owed() time.Duration {
-	if left := b.left(); left > 0 && left-time.Until(b.due) > b.clock.tolerance {
-		return max(left, runningTick)
+func (b *Budget) Owed() time.Duration {
+	if left := b.Left(); left > 0 && left-time.Until(b.due) > b.clock.tolerance {
+		return max(left, RunningTick)
 	}
 	return 0
 }
 
-// sleepRunning waits for d of running time, or until ctx is done.
-func (mon *sessionMonitor) sleepRunning(ctx context.Context, d time.Duration) error {
-	b := mon.startBudget(d)
-	defer b.stop()
-	for ; d > 0; d = b.owed() {
+// SleepRunning waits for d of running time, or until ctx is done.
+func (h *Holder) SleepRunning(ctx context.Context, d time.Duration) error {
+	b := h.StartBudget(d)
+	defer b.Stop()
+	for ; d > 0; d = b.Owed() {
 		if err := syncutil.Sleep(ctx, d); err != nil {
 			return err
 		}

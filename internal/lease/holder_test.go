@@ -31,7 +31,7 @@ func TestSession_StaysOpenWhileRenewed(t *testing.T) {
 			if got := n.OpenSession(); got != ids[i] {
 				t.Errorf("node %d has session %s, want the first, %s", i, got, ids[i])
 			}
-			if left := n.Service.Manager.Trusted(ids[i]); left < 2*time.Second || left > 4*time.Second {
+			if left := n.Session(ids[i]).Remaining(); left < 2*time.Second || left > 4*time.Second {
 				t.Errorf("node %d is trusted for %v, want 2s to 4s (T 6s - M 1s - S 1s, renewed every second)", i, left)
 			}
 		}
@@ -48,18 +48,18 @@ func TestSession_CutOff(t *testing.T) {
 		c := fakecluster.New(t, 3)
 		a, b := c.Nodes[1], c.Nodes[2]
 		sa, sb := a.OpenSession(), b.OpenSession()
-		defer a.Service.Runs.Claim("k", "h")()
-		defer b.Service.Runs.Claim("k", "h")()
+		defer a.Service.Holder.Runs.Claim("k", "h")()
+		defer b.Service.Holder.Runs.Claim("k", "h")()
 		first := a.Must(&fsm.Acquire{Key: "k", SessionId: sa, Holder: "h"}).Token
 		b.Must(&fsm.Acquire{Key: "k", SessionId: sb, Holder: "h", Wait: true})
 		time.Sleep(10*time.Second + 500*time.Millisecond) // renewals at whole seconds
 		c.Isolate(a)
 		cut := time.Now()
-		<-a.Service.Manager.Ending(sa)
+		<-a.Session(sa).Ending().Done()
 		if got := time.Since(cut); got < 3*time.Second || got > 4*time.Second {
 			t.Errorf("told to stop %v after the cut, want 3s to 4s", got)
 		}
-		<-a.Service.Manager.Ended(sa)
+		<-a.Session(sa).Ended()
 		over := time.Now()
 		if got := over.Sub(cut); got < 4*time.Second || got > 5*time.Second {
 			t.Errorf("made to stop %v after the cut, want 4s to 5s", got)
@@ -94,7 +94,7 @@ func TestSession_ElectionCostsNothing(t *testing.T) {
 			lead = 2 - lead
 			c.Elect(lead)
 		}
-		if syncutil.IsClosed(n.Service.Manager.Ending(id)) || n.OpenSession() != id {
+		if syncutil.IsClosed(n.Session(id).Ending().Done()) || n.OpenSession() != id {
 			t.Error("elections of 2s each lost a session of 6s")
 		}
 	})
@@ -124,7 +124,7 @@ func TestSession_LostReplies(t *testing.T) {
 		c.Mu.Unlock()
 		for range 300 {
 			time.Sleep(time.Second)
-			if left := n.Service.Manager.Trusted(id); left < time.Second {
+			if left := n.Session(id).Remaining(); left < time.Second {
 				t.Fatalf("trusted for %v only, with two of three keep-alives lost", left)
 			}
 		}
@@ -138,24 +138,24 @@ func TestSession_RevokeOvertaking(t *testing.T) {
 		c := fakecluster.New(t, 3)
 		n := c.Nodes[1]
 		id := n.OpenSession()
-		defer n.Service.Runs.Claim("k", "h")()
+		defer n.Service.Holder.Runs.Claim("k", "h")()
 		token := n.Must(&fsm.Acquire{Key: "k", SessionId: id, Holder: "h"}).Token
-		if _, err := n.Service.Runs.Begin(t.Context(), "k", token); err != nil {
+		if _, err := n.Begin(t.Context(), "k", token); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
 		n.SetLag(true)
 		time.Sleep(time.Minute) // nothing of this session changes
-		if left := n.Service.Manager.Trusted(id); left < 2*time.Second {
+		if left := n.Session(id).Remaining(); left < 2*time.Second {
 			t.Fatalf("trusted for %v, want the full trust: a lagging replica costs nothing while nothing changed", left)
 		}
 		revoked := time.Now()
 		c.Nodes[0].Must(&fsm.Revoke{Key: "k", Token: token})
-		took, ok := fakecluster.Eventually(time.Minute, func() bool { return syncutil.IsClosed(n.Service.Manager.Ending(id)) })
+		took, ok := fakecluster.Eventually(time.Minute, func() bool { return syncutil.IsClosed(n.Session(id).Ending().Done()) })
 		if !ok || took > 4010*time.Millisecond {
 			t.Errorf("told to stop %v after the revoke, want within T-M-S = 4s", took)
 		}
-		if took, ok := fakecluster.Eventually(time.Minute, func() bool { return syncutil.IsClosed(n.Service.Manager.Ended(id)) }); !ok || time.Since(revoked) > 5010*time.Millisecond {
+		if took, ok := fakecluster.Eventually(time.Minute, func() bool { return syncutil.IsClosed(n.Session(id).Ended()) }); !ok || time.Since(revoked) > 5010*time.Millisecond {
 			t.Errorf("made to stop %v later, %v after the revoke; want within T-M = 5s", took, time.Since(revoked))
 		}
 		if l, ok := c.Nodes[0].Machine.View().Lease("k"); !ok || l.State != fsm.Revoked {
@@ -175,7 +175,7 @@ func TestSession_LaggingReplicaCatchesUp(t *testing.T) {
 		c := fakecluster.New(t, 3)
 		n := c.Nodes[1]
 		id := n.OpenSession()
-		defer n.Service.Runs.Claim("k", "")()
+		defer n.Service.Holder.Runs.Claim("k", "")()
 		token := n.Must(&fsm.Acquire{Key: "k", SessionId: id}).Token
 		for range 20 {
 			n.SetLag(true)
@@ -185,7 +185,7 @@ func TestSession_LaggingReplicaCatchesUp(t *testing.T) {
 			n.SetLag(false)
 			time.Sleep(500 * time.Millisecond)
 		}
-		if syncutil.IsClosed(n.Service.Manager.Ending(id)) {
+		if syncutil.IsClosed(n.Session(id).Ending().Done()) {
 			t.Error("lost though the replica never lagged for longer than 2s")
 		}
 	})
@@ -207,12 +207,12 @@ func TestSession_ClockRates(t *testing.T) {
 				sa, sb := a.OpenSession(), b.OpenSession()
 				for round := range 20 {
 					key := fmt.Sprint("k", round)
-					dropA, dropB := a.Service.Runs.Claim(key, ""), b.Service.Runs.Claim(key, "")
+					dropA, dropB := a.Service.Holder.Runs.Claim(key, ""), b.Service.Holder.Runs.Claim(key, "")
 					a.Must(&fsm.Acquire{Key: key, SessionId: sa})
 					b.Must(&fsm.Acquire{Key: key, SessionId: sb, Wait: true})
 					time.Sleep(time.Duration(round) * 97 * time.Millisecond)
 					c.Isolate(a)
-					over := a.Service.Manager.Ended(sa)
+					over := a.Session(sa).Ended()
 					_, ok := fakecluster.Eventually(time.Minute, func() bool {
 						l, ok := b.Machine.View().Lease(key)
 						return ok && l.SessionID == sb
@@ -239,35 +239,35 @@ func TestSession_Suspend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakecluster.New(t, 3)
 		n := c.Nodes[1]
-		manager := n.Service.Manager
 		id := n.OpenSession()
+		session := n.Session(id)
 		time.Sleep(1500 * time.Millisecond)
 		c.Isolate(n)
 		n.Clock.Suspend(500 * time.Millisecond)
-		if left := manager.Trusted(id); left != 0 {
+		if left := session.Remaining(); left != 0 {
 			t.Errorf("trusted for %v right after a suspend, want 0", left)
 		}
-		if syncutil.IsClosed(manager.Ending(id)) {
+		if syncutil.IsClosed(session.Ending().Done()) {
 			t.Error("a short suspend ended the session")
 		}
-		if err := manager.Confirm(fakecluster.TimeoutIn(t, time.Second), id); err == nil {
+		if err := session.Confirm(fakecluster.TimeoutIn(t, time.Second)); err == nil {
 			t.Error("confirmed while cut off")
 		}
 		c.Heal(n)
-		if err := manager.Confirm(fakecluster.TimeoutIn(t, 2*time.Second), id); err != nil {
+		if err := session.Confirm(fakecluster.TimeoutIn(t, 2*time.Second)); err != nil {
 			t.Errorf("confirm: %v", err)
 		}
-		if left := manager.Trusted(id); left < 3*time.Second {
+		if left := session.Remaining(); left < 3*time.Second {
 			t.Errorf("trusted for %v after the confirmation, want almost 4s", left)
 		}
 		n.Clock.Suspend(30 * time.Second)
-		if left := manager.Trusted(id); left != 0 {
+		if left := session.Remaining(); left != 0 {
 			t.Errorf("trusted for %v after a suspend of 30s", left)
 		}
-		if !syncutil.IsClosed(manager.Ending(id)) || !syncutil.IsClosed(manager.Ended(id)) {
+		if !syncutil.IsClosed(session.Ending().Done()) || !syncutil.IsClosed(session.Ended()) {
 			t.Error("the session outlived a suspend of 30s")
 		}
-		if err := manager.Confirm(fakecluster.TimeoutIn(t, time.Second), id); !errors.Is(err, fsm.ErrSessionExpired) {
+		if err := session.Confirm(fakecluster.TimeoutIn(t, time.Second)); !errors.Is(err, fsm.ErrSessionExpired) {
 			t.Errorf("confirm after 30s of suspend: %v, want ErrSessionExpired", err)
 		}
 	})
@@ -281,14 +281,14 @@ func TestSession_WallJump(t *testing.T) {
 		n := c.Nodes[1]
 		id := n.OpenSession()
 		time.Sleep(1300 * time.Millisecond)
-		before := n.Service.Manager.Trusted(id)
+		before := n.Session(id).Remaining()
 		n.Clock.StepWall(time.Hour)
 		c.Nodes[0].Clock.StepWall(-time.Hour)
-		if left := n.Service.Manager.Trusted(id); left != before {
+		if left := n.Session(id).Remaining(); left != before {
 			t.Errorf("trusted for %v, %v before the step", left, before)
 		}
 		time.Sleep(clock.SuspendTick)
-		if left := n.Service.Manager.Trusted(id); left < before {
+		if left := n.Session(id).Remaining(); left < before {
 			t.Errorf("trusted for %v after the step, %v before it: want a keep-alive at once", left, before)
 		}
 		time.Sleep(time.Minute)
@@ -321,7 +321,7 @@ func TestSession_Confirm(t *testing.T) {
 		var wg sync.WaitGroup
 		for range 100 {
 			wg.Go(func() {
-				if err := n.Service.Manager.Confirm(t.Context(), id); err != nil {
+				if err := n.Session(id).Confirm(t.Context()); err != nil {
 					t.Error(err)
 				}
 				if d := time.Since(began); d < 100*time.Millisecond || d > 450*time.Millisecond {
@@ -343,26 +343,26 @@ func TestSession_RunsOutlastValidity(t *testing.T) {
 		c := fakecluster.New(t, 3)
 		n, b := c.Nodes[1], c.Nodes[2]
 		id := n.OpenSession()
-		defer n.Service.Runs.Claim("k", "h")()
+		defer n.Service.Holder.Runs.Claim("k", "h")()
 		token := n.Must(&fsm.Acquire{Key: "k", SessionId: id, Holder: "h"}).Token
-		run, err := n.Service.Runs.Begin(t.Context(), "k", token)
+		run, err := n.Begin(t.Context(), "k", token)
 		if err != nil {
 			t.Fatal(err)
 		}
 		c.SetCut(true, n, c.Nodes[0]) // n's requests are lost for just too long
-		<-n.Service.Manager.Ending(id)
+		<-n.Session(id).Ending().Done()
 		c.SetCut(false, n, c.Nodes[0])
 		time.Sleep(time.Minute) // the run does not return
 		if l, ok := b.Machine.View().Lease("k"); !ok || l.Token != token {
 			t.Fatalf("lease %+v: it must stay with the run", l)
 		}
-		if !syncutil.IsClosed(n.Service.Manager.Ended(id)) {
+		if !syncutil.IsClosed(n.Session(id).Ended()) {
 			t.Error("the end of trust moved with keep-alives that came later")
 		}
-		if _, err := n.Service.Manager.Session(fakecluster.TimeoutIn(t, time.Second)); !errors.Is(err, fsm.ErrNoQuorum) {
+		if _, err := n.Service.Holder.Session(fakecluster.TimeoutIn(t, time.Second)); !errors.Is(err, fsm.ErrNoQuorum) {
 			t.Errorf("a session for new work: %v, want none while the old one lives", err)
 		}
-		n.Service.Runs.Returned(run)
+		run.Returned()
 		again := n.OpenSession()
 		if again == id {
 			t.Error("the session that had ended came back")
@@ -382,10 +382,10 @@ func TestSession_GoneFromTheState(t *testing.T) {
 		id := n.OpenSession()
 		c.Nodes[0].Must(&fsm.CloseSession{SessionId: id, Reason: fsm.CloseCrashed})
 		synctest.Wait()
-		if !syncutil.IsClosed(n.Service.Manager.Ending(id)) || !syncutil.IsClosed(n.Service.Manager.Ended(id)) {
+		if !syncutil.IsClosed(n.Session(id).Ending().Done()) || !syncutil.IsClosed(n.Session(id).Ended()) {
 			t.Error("a session that is gone goes on")
 		}
-		if left := n.Service.Manager.Trusted(id); left != 0 {
+		if left := n.Session(id).Remaining(); left != 0 {
 			t.Errorf("trusted for %v", left)
 		}
 		if n.OpenSession() == id {
