@@ -27,6 +27,7 @@ func (c *call) acquire(req wire.AcquireRequest) (any, int, error) {
 	}
 	began := time.Now()
 	c.setDeadline(began.Add(c.timeoutOr(time.Duration(req.Wait) + defaultTimeout)))
+	req.Holder = op.Holder
 	w := pendingAcquire{c: c, req: req, ref: rand.Uint64() | 1}
 	op.Ask = w.ref
 	res, err := c.propose(op)
@@ -80,7 +81,8 @@ func (c *call) acquireCommand(req wire.AcquireRequest) (*fsm.Acquire, error) {
 	if err := slotkey.CheckLimit(req.Limit); err != nil && req.Limit != 0 {
 		return nil, invalid("%v", err)
 	}
-	op := &fsm.Acquire{Key: req.Key, SessionId: req.SessionID, Holder: req.Holder, Wait: req.Wait > 0, LockDelayMs: delay, MinHoldMs: hold}
+	holder := storedHolder(c.node.View(), req.Key, req.SessionID, req.Holder)
+	op := &fsm.Acquire{Key: req.Key, SessionId: req.SessionID, Holder: holder, Wait: req.Wait > 0, LockDelayMs: delay, MinHoldMs: hold}
 	if req.Limit > 1 {
 		op.Limit = uint32(req.Limit)
 	}
@@ -90,8 +92,8 @@ func (c *call) acquireCommand(req wire.AcquireRequest) (*fsm.Acquire, error) {
 // pendingAcquire is an acquire that has been proposed and has no response yet.
 type pendingAcquire struct {
 	c   *call
-	req wire.AcquireRequest
-	ref uint64 // identifies this request in CancelWait
+	req wire.AcquireRequest // with the stored name of its holder
+	ref uint64              // identifies this request in CancelWait
 }
 
 // wait returns the grant once the local replica shows it.

@@ -18,8 +18,9 @@ func (c *call) attention(view *fsm.View) wire.Attention {
 			item.Name = w.Name
 		}
 		// The client role may not read the events from which some failures are taken.
-		if summary, failure, quotes := strings.Cut(item.Detail, ": "); quotes && c.role != roleAdmin && (isWorker || c.role == roleClient) {
-			item.Detail = summary + ": " + redactFailure(failure)
+		mayNotRead := c.role == roleClient || isWorker && c.role != roleAdmin
+		if found.Quote != "" && mayNotRead {
+			item.Detail = found.Summary + ": " + redactFailure(found.Quote)
 		}
 		resp.Items = append(resp.Items, item)
 	}

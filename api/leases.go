@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/shared/holderkind"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
@@ -60,7 +59,7 @@ func leaseOf(view *fsm.View, l *fsm.Lease) wire.Lease {
 	lease := wire.Lease{
 		Key: l.Key, Token: l.Token, AcquiredAt: timestamp(l.AcquiredAt), AcquiredRevision: l.AcquiredRevision,
 		State: l.State.String(), Waiters: view.WaiterCount(l.RequestedKey()), Limit: l.Limit(), Group: l.Group, Stuck: stuckOf(l.Stuck),
-		Singleton: holderkind.IsSingleton(l.Holder) && !strings.HasPrefix(l.Key, "miw/"),
+		Singleton: l.Kind().IsSingleton() && !strings.HasPrefix(l.Key, "miw/"), Once: l.Kind() == fsm.HolderOnce,
 	}
 	if l.HoldLeft() > 0 {
 		lease.MinHold = wire.Duration(l.MinHold)
@@ -69,7 +68,7 @@ func leaseOf(view *fsm.View, l *fsm.Lease) wire.Lease {
 		lease.Successor, lease.By, lease.Reason = l.Note.To, l.Note.By, l.Note.Reason
 	}
 	if l.State != fsm.Barred {
-		lease.Holder = &wire.Holder{Name: l.Who.Name, InstanceID: l.Who.InstanceID, NodeID: l.Who.NodeID, Who: l.Holder}
+		lease.Holder = &wire.Holder{Name: l.Who.Name, InstanceID: l.Who.InstanceID, NodeID: l.Who.NodeID, Who: shownHolder(l.Holder)}
 		if s, ok := view.Session(l.SessionID); ok {
 			lease.TTL = wire.Duration(s.TTL)
 		}

@@ -1375,6 +1375,7 @@ components:
         waiters: {type: integer, description: 'For a slot, the waiters of the key that it belongs to.'}
         limit: {type: integer, description: The limit with which a slot was acquired. Other leases omit it.}
         singleton: {type: boolean, description: 'The holder is a singleton, which can be paused.'}
+        once: {type: boolean, description: The holder is work that runs once.}
     Holder:
       type: object
       properties:

@@ -4,7 +4,6 @@ import (
 	"net/http"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/shared/movenote"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
@@ -28,7 +27,7 @@ func (c *call) moveSingleton(req wire.MoveRequest) (any, int, error) {
 	if l.Who.InstanceID == req.To {
 		return wire.Accepted{Revision: view.Revision()}, http.StatusAccepted, nil
 	}
-	op.Token, op.Reason = l.Token, fsm.Clip(movenote.Reason(req.Reason), fsm.MaxReasonBytes)
+	op.Token, op.Reason = l.Token, fsm.MoveReason(req.Reason)
 	return c.proposeAndAccept(http.StatusAccepted, op)
 }
 

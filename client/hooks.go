@@ -8,8 +8,8 @@ import (
 )
 
 func init() {
-	clienthook.HolderKind = func(kind string) any {
-		return AcquireOption(func(a *acquisition) { a.holderPrefix = kind + "-" })
+	clienthook.HolderPrefix = func(prefix string) any {
+		return AcquireOption(func(a *acquisition) { a.holderPrefix = prefix })
 	}
 	clienthook.Renew = func(session any) error {
 		s := session.(*Session)

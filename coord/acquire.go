@@ -121,7 +121,7 @@ func Acquire(ctx context.Context, c Cluster, key string, options ...AcquireOptio
 }
 
 func acquire(ctx context.Context, c Cluster, key string, o acquireOptions) (*Lease, error) {
-	a := &acquirer{c: c, key: key, kind: "handle", wait: !o.try, lockDelay: o.lockDelay, minHold: o.minHold, forLock: o.forLock}
+	a := &acquirer{c: c, key: key, kind: fsm.HolderLock, wait: !o.try, lockDelay: o.lockDelay, minHold: o.minHold, forLock: o.forLock}
 	if o.limit > 1 {
 		a.limit = uint32(o.limit)
 	}

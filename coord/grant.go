@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -13,7 +12,6 @@ import (
 	"github.com/miwnode/miwnode/internal/base/stall"
 	"github.com/miwnode/miwnode/internal/base/usercode"
 	"github.com/miwnode/miwnode/internal/lease"
-	"github.com/miwnode/miwnode/internal/shared/holderkind"
 	"github.com/miwnode/miwnode/internal/shared/slotkey"
 	"github.com/miwnode/miwnode/internal/shared/work"
 )
@@ -24,8 +22,9 @@ type grant struct {
 	c         Cluster
 	session   *lease.Session
 	holder    string
-	requested string // the key of the queue
-	unclaim   func() // lets the node release the grant if this holder has not
+	kind      fsm.HolderKind // of holder
+	requested string         // the key of the queue
+	unclaim   func()         // lets the node release the grant if this holder has not
 
 	// These are set when the key is granted, and do not change afterwards.
 	key   string // differs from requested if a slot was granted
@@ -112,7 +111,7 @@ func (g *grant) release(ctx context.Context, timeout time.Duration, failure erro
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	release := &fsm.Release{Key: g.key, Token: g.token, SessionId: g.session.ID()}
-	if strings.HasPrefix(g.holder, holderkind.Spread+"-") { // the next owner of a singleton depends on this
+	if g.kind == fsm.HolderSpread { // the next owner of a singleton depends on this
 		release.SessionLost = g.session.Ending().Err() != nil
 	}
 	if failure != nil {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/base/stall"
 )
 
 // maxForgotten limits the failures that one planning pass clears.
@@ -45,7 +44,8 @@ func (r *recoveries) due(pi *planInput, planner *fsm.Lease, now time.Time, after
 		}
 		running[id] = since
 		// The retry of a stalled run proves nothing until it has outlasted the stall timeout.
-		if at := since.Add(max(after, 2*stall.TimeoutOf(f.Error))); now.Before(at) {
+		stallTimeout, _ := f.Stall()
+		if at := since.Add(max(after, 2*stallTimeout)); now.Before(at) {
 			next = earliest(next, at)
 		} else if len(ops) < maxForgotten {
 			ops = append(ops, &fsm.ForgetFailure{Group: pi.group.Name, Workload: key, Token: l.Token, SessionId: l.SessionID})

@@ -17,7 +17,6 @@ import (
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/base/usercode"
 	"github.com/miwnode/miwnode/internal/shared/attention"
-	"github.com/miwnode/miwnode/internal/shared/holderkind"
 )
 
 // Func is the work of a [Runner]. It runs while the lease is held and must return soon after
@@ -346,15 +345,15 @@ func (r *Runner) acquire(ctx context.Context) (*grant, error) {
 // internal reports whether the Runner does the cluster's own work, such as planning a group.
 func (r *Runner) internal() bool { return strings.HasPrefix(r.key, "miw/") }
 
-// holderKind returns the prefix of the Runner's holder names, which decides its turn in the queue.
-func (r *Runner) holderKind() string {
+// holderKind returns the kind of the Runner's holders, which decides its turn in the queue.
+func (r *Runner) holderKind() fsm.HolderKind {
 	switch {
 	case r.once:
-		return holderkind.Once
+		return fsm.HolderOnce
 	case r.cfg.Prepare != nil, r.internal(): // a standby is the head of its queue; a planner is not work
-		return holderkind.Runner
+		return fsm.HolderRunner
 	}
-	return holderkind.Spread
+	return fsm.HolderSpread
 }
 
 // wait waits for d, or until ctx is cancelled or the instance halts.

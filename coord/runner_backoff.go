@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/base/stall"
 )
 
 // resumeBackoff delays a starting Runner whose key has stalled repeatedly. A stall may exit the
@@ -53,7 +52,7 @@ func consecutiveStalls(events iter.Seq[*fsm.Event], key string, resetAfter time.
 		case fsm.EventLeaseGranted:
 			grantedAt = e.At
 		case fsm.EventWorkloadFailed:
-			if timeout := stall.TimeoutOf(e.Note.Reason); timeout > 0 {
+			if timeout, _ := fsm.StallOf(e.Note.Reason); timeout > 0 {
 				if held-timeout >= resetAfter {
 					n = 0
 				}

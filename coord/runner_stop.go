@@ -13,7 +13,6 @@ import (
 	"github.com/miwnode/miwnode/internal/base/cancelcause"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/lease"
-	"github.com/miwnode/miwnode/internal/shared/movenote"
 	"github.com/miwnode/miwnode/internal/shared/work"
 )
 
@@ -254,7 +253,7 @@ func (sc *stopController) check() {
 // being transferred. The Runner's Rebalance setting does not apply to those.
 func alwaysDrains(l *fsm.Lease) bool {
 	paused := errors.Is(transferCause(l), ErrPaused)
-	return l.Group == "" && (paused || movenote.Marked(l.Note.Reason))
+	return l.Group == "" && (paused || l.Note.Move())
 }
 
 // transferCause returns the cancellation cause for a lease that is being transferred.

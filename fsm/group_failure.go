@@ -42,10 +42,10 @@ type Stuck struct {
 	Detail   string // stack trace of the run
 }
 
-// isStall reports whether the detail of a stuck run says that its heartbeats have stopped. The
-// rule is replicated, so it does not depend on package stall, which writes the text.
+// isStall reports whether the detail of a stuck run says that its heartbeats have stopped.
 func (s *State) isStall(detail string) bool {
-	return s.cluster.version >= stateversion.Stall && strings.HasPrefix(detail, "stalled: ")
+	_, stalled := StallOf(detail)
+	return stalled && s.cluster.version >= stateversion.Stall
 }
 
 func firstLine(text string) string {

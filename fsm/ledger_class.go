@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/stateversion"
-	"github.com/miwnode/miwnode/internal/shared/holderkind"
 )
 
 // lockTime is how long a lease must be held to be more than a short lock.
@@ -29,7 +28,7 @@ const (
 // declared reports whether the lease is held for work that should always have an owner, such as a
 // singleton or a workload, rather than as a lock.
 func (l *Lease) declared() bool {
-	return l.Group != "" || strings.HasPrefix(l.Holder, holderkind.Runner+"-") || strings.HasPrefix(l.Key, "miw/")
+	return l.Group != "" || l.Kind().isDeclared() || strings.HasPrefix(l.Key, "miw/")
 }
 
 // class returns the class that the grant has if it ends at the given time.
@@ -37,7 +36,7 @@ func (l *Lease) class(end int64) grantClass {
 	switch {
 	case l.declared():
 		return declaredGrant
-	case time.Duration(end-l.AcquiredAt) >= lockTime, l.MinHold > 0, strings.HasPrefix(l.Holder, holderkind.Job+"-"):
+	case time.Duration(end-l.AcquiredAt) >= lockTime, l.MinHold > 0, l.Kind() == HolderJob, l.Kind() == HolderSlot:
 		return otherGrant
 	}
 	return lockGrant

@@ -3,7 +3,6 @@ package fsm
 import (
 	"strings"
 
-	"github.com/miwnode/miwnode/internal/shared/holderkind"
 	"github.com/miwnode/miwnode/internal/shared/slotkey"
 )
 
@@ -18,13 +17,16 @@ const (
 	numPurposes
 )
 
-func purposeOf(holder string, limit uint16) purpose {
-	switch singleton := holderkind.IsSingleton(holder); {
-	case singleton && limit != 0:
+// OnceAdvice explains why a Once is not treated as a singleton.
+const OnceAdvice = "it is a Once, which cannot be paused or moved because other work waits for it; to stop it, deploy a version without it"
+
+func purposeOf(kind HolderKind, limit uint16) purpose {
+	switch {
+	case kind.IsSingleton() && limit != 0:
 		return slotPurpose
-	case singleton:
+	case kind.IsSingleton():
 		return singletonPurpose
-	case strings.HasPrefix(holder, holderkind.Once+"-"):
+	case kind == HolderOnce:
 		return oncePurpose
 	}
 	return otherPurpose
@@ -36,10 +38,10 @@ func purposeOf(holder string, limit uint16) purpose {
 func (v *View) CheckSingleton(key string) error {
 	var live [numPurposes]bool
 	for l := range v.LeasesOf(key) {
-		live[purposeOf(l.Holder, l.limit)] = true
+		live[purposeOf(l.Kind(), l.limit)] = true
 	}
 	for w := range v.Waiters(key) {
-		live[purposeOf(w.Holder, 0)] = true
+		live[purposeOf(w.kind(), 0)] = true
 	}
 	refuse := func(what string) error { return Errorf(CodeWrongState, "%q is not a singleton: %s", key, what) }
 	const slot = "it is a slot; omit the # and its number"
@@ -62,7 +64,7 @@ func (v *View) CheckSingleton(key string) error {
 	}
 	switch c, ok := v.Checkpoint(key); {
 	case live[oncePurpose], last.purpose == oncePurpose, last.purpose == otherPurpose && ok && c.Done:
-		return refuse(holderkind.OnceAdvice)
+		return refuse(OnceAdvice)
 	case wanted:
 		return refuse("it is a workload of the group " + name)
 	case last.purpose == slotPurpose && last.Key == key:

@@ -26,7 +26,7 @@ func (t *tables) pauseOf(key string) *Mark {
 // pausedFor reports whether a pause keeps key from a holder. It does not apply to a node's Once, because
 // the node's readiness and all its other work wait for that.
 func (t *tables) pausedFor(key string, sess *Session, holder string) bool {
-	return t.pauseOf(key) != nil && (sess.Client || purposeOf(holder, 0) != oncePurpose)
+	return t.pauseOf(key) != nil && (sess.Client || HolderKindOf(holder) != HolderOnce)
 }
 
 // checkPauseChange returns the reason why the state refuses op, or nil.

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/internal/base/stateversion"
-	"github.com/miwnode/miwnode/internal/shared/holderkind"
 )
 
 // This file chooses the owner of a singleton among its waiters; see "Spreading singletons" in DESIGN.md.
@@ -56,13 +55,13 @@ func (s *Session) load() int {
 
 // isWork reports whether the lease counts in [Session.Work].
 func (l *Lease) isWork() bool {
-	return l.Group != "" || holderkind.IsSingleton(l.Holder) && !strings.HasPrefix(l.Key, "miw/")
+	return l.Group != "" || l.Kind().IsSingleton() && !strings.HasPrefix(l.Key, "miw/")
 }
 
 // spreads reports whether w competes by the work of its session instead of by its arrival.
 func (t *tables) spreads(sess *Session, w *Waiter) bool {
 	supported := t.cluster.version >= stateversion.Spread
-	return supported && !sess.Client && w.limit == 0 && strings.HasPrefix(w.Holder, holderkind.Spread+"-")
+	return supported && !sess.Client && w.limit == 0 && w.kind() == HolderSpread
 }
 
 // askForFreeSingleton queues the caller and serves the queue. A caller that is already queued ends
@@ -110,7 +109,7 @@ func (s *State) candidates(q *queue) (all []candidate, others bool) {
 // closer to their turn, and a long one resets them. lost means that the grant failed, or that its
 // holder died or lost its session.
 func (s *State) countGrant(l *Lease, lost bool) {
-	if !strings.HasPrefix(l.Holder, holderkind.Spread+"-") || s.cluster.version < stateversion.ShortGrants || s.queueLen(l.Key) == 0 {
+	if l.Kind() != HolderSpread || s.cluster.version < stateversion.ShortGrants || s.queueLen(l.Key) == 0 {
 		return
 	}
 	short := time.Duration(s.stamp-l.AcquiredAt).Abs() < stableGrant

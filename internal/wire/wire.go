@@ -249,6 +249,7 @@ type Lease struct {
 	Waiters          int       `json:"waiters"`             // for a slot, those of the key that it belongs to
 	Limit            int       `json:"limit,omitempty"`     // set if the lease is that of a slot
 	Singleton        bool      `json:"singleton,omitempty"` // the holder is a singleton, which can be paused
+	Once             bool      `json:"once,omitempty"`      // the holder is work that runs once
 }
 
 // Holder identifies the session that holds a lease by name and instance. It never includes the

@@ -5,7 +5,6 @@ package stall
 import (
 	"errors"
 	"fmt"
-	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -13,26 +12,9 @@ import (
 // Err is the reason for stopping a run that reported no progress within its stall timeout.
 var Err = errors.New("stalled")
 
-// Cause returns the error of a run that stalled. It matches Err.
+// Cause returns the error of a run that stalled. It matches Err. Its text is frozen, because
+// fsm.StallOf reads it.
 func Cause(timeout time.Duration) error { return fmt.Errorf("%w: no heartbeat for %v", Err, timeout) }
-
-// prefix begins the text of every failure that a stall causes. It is frozen: clients send it, and
-// the state machine has a rule for it.
-const prefix = "stalled: "
-
-// IsFailure reports whether a stall caused the failure with the given text.
-func IsFailure(failure string) bool { return strings.HasPrefix(failure, prefix) }
-
-// TimeoutOf returns the timeout in the text of a failure that begins with a Cause, or else 0.
-func TimeoutOf(failure string) time.Duration {
-	rest, stalled := strings.CutPrefix(failure, prefix+"no heartbeat for ")
-	if !stalled {
-		return 0
-	}
-	text, _, _ := strings.Cut(rest, ",")
-	timeout, _ := time.ParseDuration(text)
-	return timeout
-}
 
 // MinTimeout is the shortest stall timeout. Ordinary scheduling delays would exceed a shorter one.
 const MinTimeout = 100 * time.Millisecond

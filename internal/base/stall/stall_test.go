@@ -36,19 +36,6 @@ func TestMeter_PauseIsNoStall(t *testing.T) {
 	}
 }
 
-func TestTimeoutOf(t *testing.T) {
-	for failure, want := range map[string]time.Duration{
-		Cause(time.Hour).Error():                        time.Hour,
-		"stalled: no heartbeat for 300s, at f (a.py:1)": 5 * time.Minute,
-		"stalled: no heartbeat for ages":                0,
-		"5s":                                            0,
-	} {
-		if got := TimeoutOf(failure); got != want {
-			t.Errorf("TimeoutOf(%q) = %v, want %v", failure, got, want)
-		}
-	}
-}
-
 func BenchmarkBeat(b *testing.B) {
 	var p Pulse
 	for b.Loop() {

@@ -25,6 +25,6 @@ var Attach func(client any, h Hooks)
 // confirmed and applied, or the session has ended. It is set when package client is imported.
 var Renew func(session any) error
 
-// HolderKind returns a client.AcquireOption that starts the holder's name with a prefix of package
-// holderkind. It is set when package client is imported.
-var HolderKind func(kind string) any
+// HolderPrefix returns a client.AcquireOption that starts the holder's name with the prefix of an
+// fsm.HolderKind. It is set when package client is imported.
+var HolderPrefix func(prefix string) any

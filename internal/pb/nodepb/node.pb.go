@@ -3946,11 +3946,14 @@ func (*ReportAttentionReply) Descriptor() ([]byte, []int) {
 }
 
 type AttentionFinding struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Kind          uint32                 `protobuf:"varint,1,opt,name=kind,proto3" json:"kind,omitempty"` // attention.Kind
-	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	Detail        string                 `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
-	Since         int64                  `protobuf:"varint,4,opt,name=since,proto3" json:"since,omitempty"` // Unix nanoseconds
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Kind   uint32                 `protobuf:"varint,1,opt,name=kind,proto3" json:"kind,omitempty"` // attention.Kind
+	Key    string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Detail string                 `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"` // the whole text
+	Since  int64                  `protobuf:"varint,4,opt,name=since,proto3" json:"since,omitempty"`  // Unix nanoseconds
+	// The length of the part of detail that every role may read. The rest is ": " and a quote. 0 means
+	// that all of it may be secret.
+	PublicBytes   uint32 `protobuf:"varint,5,opt,name=public_bytes,json=publicBytes,proto3" json:"public_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4009,6 +4012,13 @@ func (x *AttentionFinding) GetDetail() string {
 func (x *AttentionFinding) GetSince() int64 {
 	if x != nil {
 		return x.Since
+	}
+	return 0
+}
+
+func (x *AttentionFinding) GetPublicBytes() uint32 {
+	if x != nil {
+		return x.PublicBytes
 	}
 	return 0
 }
@@ -4537,12 +4547,13 @@ const file_internal_pb_nodepb_node_proto_rawDesc = "" +
 	"resumed_ms\x18\x03 \x01(\x03R\tresumedMs\"W\n" +
 	"\x16ReportAttentionRequest\x12=\n" +
 	"\bfindings\x18\x01 \x03(\v2!.miwnode.node.v1.AttentionFindingR\bfindings\"\x16\n" +
-	"\x14ReportAttentionReply\"f\n" +
+	"\x14ReportAttentionReply\"\x89\x01\n" +
 	"\x10AttentionFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x16\n" +
 	"\x06detail\x18\x03 \x01(\tR\x06detail\x12\x14\n" +
-	"\x05since\x18\x04 \x01(\x03R\x05since\"\x0e\n" +
+	"\x05since\x18\x04 \x01(\x03R\x05since\x12!\n" +
+	"\fpublic_bytes\x18\x05 \x01(\rR\vpublicBytes\"\x0e\n" +
 	"\fClockRequest\"C\n" +
 	"\n" +
 	"ClockReply\x12\x12\n" +

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/base/stall"
 )
 
 // Kind is the reason why work needs attention. If several apply to a key, the lowest is listed.
@@ -40,19 +39,41 @@ const (
 	MaxItems = 100
 
 	maxDetailBytes = 512
+	minQuoteBytes  = 16 // a shorter rest of a quote would say nothing
 )
 
 // Finding is a problem with one key at one moment.
 type Finding struct {
 	Kind Kind
 	Key  string // a lease key, or the name of a group
-	// Detail is one line. Text that came from a worker follows the first ": ", where the API
-	// hides it from some roles.
+	// Detail is one line in this project's words, which every role may read.
 	Detail string
-	At     int64         // when it began, in Unix nanoseconds, or 0 if that is not recorded
-	After  time.Duration // how long it must last to be listed
+	// Quote is the failure or refusal that Detail introduces, or "". It can contain the application's
+	// secrets, so the API hides it from some roles.
+	Quote string
+	At    int64         // when it began, in Unix nanoseconds, or 0 if that is not recorded
+	After time.Duration // how long it must last to be listed
 	// Count, if not 0, is the number of workloads of the group Key that are only counted.
 	Count int
+}
+
+// Text returns Detail and Quote as one line.
+func (f Finding) Text() string {
+	if f.Quote == "" {
+		return f.Detail
+	}
+	return f.Detail + ": " + f.Quote
+}
+
+// Clipped returns f with a Text of limited length.
+func (f Finding) Clipped() Finding {
+	f.Detail = fsm.Clip(f.Detail, maxDetailBytes)
+	if room := maxDetailBytes - len(f.Detail) - len(": "); room >= minQuoteBytes {
+		f.Quote = fsm.Clip(f.Quote, room)
+	} else {
+		f.Quote = ""
+	}
+	return f
 }
 
 // Facts is what a node knows at one moment.
@@ -68,11 +89,11 @@ type Facts struct {
 // Failed returns the finding for a failure with the given message.
 func Failed(key, summary, message string, at int64) Finding {
 	kind := Failing
-	if stall.IsFailure(message) {
+	if _, stalled := fsm.StallOf(message); stalled {
 		kind = Stalled
 	}
 	message, _, _ = strings.Cut(message, "\n") // a stack trace may follow
-	return Finding{Kind: kind, Key: key, Detail: summary + ": " + message, At: at}
+	return Finding{Kind: kind, Key: key, Detail: summary, Quote: message, At: at}
 }
 
 // StuckRun returns the finding for a run on the named instance that does not return.

@@ -53,5 +53,5 @@ func (r *Refusal) Findings(key, what string) []Finding {
 	if e == nil {
 		return nil
 	}
-	return []Finding{{Kind: Refused, Key: key, Detail: "the cluster refused " + what + ": " + e.Message, After: Interval}}
+	return []Finding{{Kind: Refused, Key: key, Detail: "the cluster refused " + what, Quote: e.Message, After: Interval}}
 }

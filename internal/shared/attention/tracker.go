@@ -102,7 +102,7 @@ func (t *Tracker) Update(f Facts, now time.Duration, own, peers []Finding) List 
 			continue
 		}
 		if i >= len(all)-len(own) {
-			list.Own = append(list.Own, Finding{Kind: found.Kind, Key: found.Key, Detail: fsm.Clip(found.Detail, maxDetailBytes), At: o.since.UnixNano()})
+			list.Own = append(list.Own, Finding{Kind: found.Kind, Key: found.Key, Detail: found.Detail, Quote: found.Quote, At: o.since.UnixNano()}.Clipped())
 		}
 		if found.Count > 0 {
 			list.Counts[found.Kind] += found.Count
@@ -157,7 +157,7 @@ func (l *List) fill(items []Item, previous map[string]Item) {
 	}
 	for _, item := range items {
 		if keep[item.Kind]--; keep[item.Kind] >= 0 {
-			item.Detail = fsm.Clip(item.Detail, maxDetailBytes)
+			item.Finding = item.Clipped()
 			l.Items = append(l.Items, item)
 		}
 	}

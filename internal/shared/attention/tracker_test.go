@@ -85,7 +85,7 @@ func (c *cluster) want(want ...string) {
 	c.Helper()
 	var got []string
 	for _, item := range c.list.Items {
-		got = append(got, fmt.Sprint(item.Kind, " ", item.Key, ": ", item.Detail))
+		got = append(got, fmt.Sprint(item.Kind, " ", item.Key, ": ", item.Text()))
 	}
 	if !slices.Equal(got, want) {
 		c.Fatalf("at %v the list is %q, want %q", c.now, got, want)

@@ -6,14 +6,13 @@ import (
 	"strings"
 
 	"github.com/miwnode/miwnode/fsm"
-	"github.com/miwnode/miwnode/internal/shared/holderkind"
 )
 
 // CheckSingleton returns an error if key is not that of a singleton. awaitedOnce reports that it is
 // a pending Once of this node, which the state may not show as such.
 func CheckSingleton(v *fsm.View, key string, awaitedOnce bool) error {
 	if awaitedOnce && v.SingletonPause(key) == nil {
-		return fsm.Errorf(fsm.CodeWrongState, "%q is not a singleton: %s", key, holderkind.OnceAdvice)
+		return fsm.Errorf(fsm.CodeWrongState, "%q is not a singleton: %s", key, fsm.OnceAdvice)
 	}
 	return v.CheckSingleton(key)
 }

@@ -237,7 +237,7 @@ func TestNodeDecisionsDoNotUseTheNode(t *testing.T) {
 // if an argument, a field or a method can do the job.
 var hiddenDependencies = map[string][]string{
 	"function variable": {
-		"clienthook.Attach", "clienthook.HolderKind", "clienthook.Renew", "service.NewApp",
+		"clienthook.Attach", "clienthook.HolderPrefix", "clienthook.Renew", "service.NewApp",
 	},
 	"context key": {
 		"coord.grantKey",

@@ -21,7 +21,6 @@ import (
 	"github.com/miwnode/miwnode/internal/hook/clienthook"
 	"github.com/miwnode/miwnode/internal/shared/apiclient"
 	"github.com/miwnode/miwnode/internal/shared/errdetail"
-	"github.com/miwnode/miwnode/internal/shared/holderkind"
 	"github.com/miwnode/miwnode/internal/wire"
 	"github.com/miwnode/miwnode/node"
 )
@@ -177,16 +176,16 @@ func (w *leaseWaiter) queue(ctx context.Context, s *client.Session) (*client.Lea
 	defer cancel()
 	wg.Go(func() { w.reportHolder(ctx, w.e.sessionName()) })
 
-	kind := holderkind.Runner
+	kind := fsm.HolderRunner
 	switch {
 	case w.e.limited || w.e.minHold > 0: // the time between two such commands is not downtime
-		kind = holderkind.Job
+		kind = fsm.HolderJob
 	case w.e.slots > 1:
-		kind = holderkind.Slot
+		kind = fsm.HolderSlot
 	case w.e.once:
-		kind = holderkind.Once
+		kind = fsm.HolderOnce
 	}
-	options := []client.AcquireOption{client.WithMinHold(w.e.minHold), clienthook.HolderKind(kind).(client.AcquireOption)}
+	options := []client.AcquireOption{client.WithMinHold(w.e.minHold), clienthook.HolderPrefix(kind.Prefix()).(client.AcquireOption)}
 	if w.e.slots > 1 {
 		options = append(options, client.Limit(int(w.e.slots)))
 	}

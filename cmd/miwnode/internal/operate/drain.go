@@ -20,7 +20,6 @@ import (
 	"github.com/miwnode/miwnode/internal/admin"
 	"github.com/miwnode/miwnode/internal/cli"
 	"github.com/miwnode/miwnode/internal/config/duration"
-	"github.com/miwnode/miwnode/internal/shared/holderkind"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
@@ -118,7 +117,8 @@ func holdingsOf(ctx context.Context, a *cli.App, c *admin.Client, i wire.Instanc
 			case l.Holder.InstanceID == i.InstanceID:
 				h.tokens[l.Key] = l.Token
 				h.granted[l.Key] = l.Group != ""
-				h.work[l.Key] = l.Group != "" || strings.HasPrefix(l.Holder.Who, holderkind.Runner+"-") || strings.HasPrefix(i.InstanceID, "http:")
+				isPlanner := strings.HasPrefix(l.Key, "miw/group/")
+				h.work[l.Key] = l.Group != "" || l.Singleton || l.Once || isPlanner || strings.HasPrefix(i.InstanceID, "http:")
 				if l.Singleton && l.By == fsm.ByPause {
 					h.work[l.Key] = false // it needs no new owner
 				}

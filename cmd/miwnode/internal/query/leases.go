@@ -11,7 +11,6 @@ import (
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/describe"
 	"github.com/miwnode/miwnode/cmd/miwnode/internal/lookup"
 	"github.com/miwnode/miwnode/internal/cli"
-	"github.com/miwnode/miwnode/internal/shared/holderkind"
 	"github.com/miwnode/miwnode/internal/wire"
 )
 
@@ -88,10 +87,10 @@ func whoOf(l wire.Lease) string {
 		return "internal"
 	}
 	embedded := l.Holder.InstanceID != "" && !strings.HasPrefix(l.Holder.InstanceID, "http:")
-	if embedded && strings.HasPrefix(l.Holder.Who, holderkind.Once+"-") {
+	if embedded && l.Once {
 		return "once"
 	}
-	if embedded && strings.HasPrefix(l.Holder.Who, holderkind.Runner+"-") {
+	if embedded && l.Singleton {
 		return "singleton"
 	}
 	return l.Holder.Who
