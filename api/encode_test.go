@@ -3,7 +3,6 @@ package api
 import (
 	"bytes"
 	"encoding/json"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -23,7 +22,7 @@ func (r *pieceRecorder) Write(b []byte) (int, error) {
 	return r.Buffer.Write(b)
 }
 
-func TestPieceEncoder_MatchesMarshal(t *testing.T) {
+func TestEncodePieces_MatchesMarshal(t *testing.T) {
 	text := strings.Repeat(`<"]\,`, 200)
 	group := wire.Group{
 		Name: text, UpdatedAt: time.Now(), Counts: map[string]int{"active": 1}, Pins: []wire.Pin{},
@@ -42,9 +41,8 @@ func TestPieceEncoder_MatchesMarshal(t *testing.T) {
 			t.Fatal(err)
 		}
 		var got pieceRecorder
-		e := pieceEncoder{w: &got}
-		if e.value(reflect.ValueOf(resp)); e.err != nil || !bytes.Equal(got.Bytes(), want) {
-			t.Errorf("%T: got %d bytes %.100s, %v; want %d bytes %.100s", resp, got.Len(), got.Bytes(), e.err, len(want), want)
+		if err := encodePieces(&got, resp); err != nil || !bytes.Equal(got.Bytes(), append(want, '\n')) {
+			t.Errorf("%T: got %d bytes %.100s, %v; want %d bytes %.100s", resp, got.Len(), got.Bytes(), err, len(want), want)
 		}
 		if got.longest > 200_000 {
 			t.Errorf("%T: %d bytes were encoded at once", resp, got.longest)

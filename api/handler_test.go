@@ -37,7 +37,7 @@ func TestBadInput(t *testing.T) {
 		{"number for duration", "POST", "/v1/sessions", `{"ttl": 10}`, "ttl must be a duration string"},
 		{"bad duration", "POST", "/v1/sessions", `{"ttl": "10 seconds"}`, `"10 seconds"`},
 		{"text for bool", "POST", "/v1/sessions", `{"ttl": "10s", "instance": "yes"}`, "instance must be true or false"},
-		{"wrong labels", "POST", "/v1/sessions", `{"ttl": "10s", "labels": {"a": 1}}`, "labels must be"},
+		{"wrong labels", "POST", "/v1/sessions", `{"ttl": "10s", "labels": {"a": 1}}`, "labels.a must be a string"},
 		{"no TTL", "POST", "/v1/sessions", ``, "from 2s to 1m0s"},
 		{"TTL too short", "POST", "/v1/sessions", `{"ttl": "1s"}`, "ttl is 1s: it must be between 2s and 1m0s"},
 		{"TTL too long", "POST", "/v1/sessions", `{"ttl": "61s"}`, "ttl is 1m1s: it must be between 2s and 1m0s"},

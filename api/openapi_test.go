@@ -246,8 +246,10 @@ func TestOpenAPI_Fields(t *testing.T) {
 		}
 		fields := map[string]reflect.Type{}
 		for _, part := range parts {
-			for field, i := range jsonFields(part) {
-				fields[field] = part.Field(i).Type
+			for field := range part.Fields() {
+				if name, _, _ := strings.Cut(field.Tag.Get("json"), ","); name != "" && name != "-" {
+					fields[name] = field.Type
+				}
 			}
 		}
 		got, want := slices.Sorted(maps.Keys(schema.Properties)), slices.Sorted(maps.Keys(fields))
@@ -257,6 +259,10 @@ func TestOpenAPI_Fields(t *testing.T) {
 		for field, typ := range fields {
 			if doc.lacksInt64(schema.Properties[field], typ) {
 				t.Errorf("schema %s: %s has 64 bits and needs format: int64", name, field)
+			}
+			collection := typ.Kind() == reflect.Map || typ.Kind() == reflect.Slice && typ.Elem().Kind() != reflect.Uint8
+			if _, limited := maxElements[field]; collection && !limited && strings.HasSuffix(name, "Request") {
+				t.Errorf("schema %s: %s needs an entry in maxElements", name, field)
 			}
 		}
 		delete(types, name)

@@ -19,6 +19,9 @@ func (d Duration) MarshalJSON() ([]byte, error) {
 
 // UnmarshalJSON accepts a Go duration string, with "d" as an additional unit of 24 hours.
 func (d *Duration) UnmarshalJSON(b []byte) error {
+	if string(b) == "null" {
+		return nil
+	}
 	var s string
 	if err := json.Unmarshal(b, &s); err != nil {
 		return errors.New(`must be a duration string such as "10s"`)
@@ -38,6 +41,9 @@ type Names []string
 
 // UnmarshalJSON accepts a string or a list of strings.
 func (n *Names) UnmarshalJSON(b []byte) error {
+	if string(b) == "null" {
+		return nil
+	}
 	var one string
 	if json.Unmarshal(b, &one) == nil {
 		*n = Names{one}

@@ -245,7 +245,7 @@ var hiddenDependencies = map[string][]string{
 	},
 	"global registry": {
 		"guard.closers", "guard.initLocks", "guard.orphansAtStart", "stall.swept", "wasmrt.newEngine", // resources of the process
-		"api.fieldsByType", "schedule.zones", "usercode.dumps", // caches
+		"schedule.zones", "usercode.dumps", // caches
 	},
 }
 
