@@ -272,8 +272,9 @@ const (
 // report lists err in the cluster's status, and returns it.
 func (g *Group) report(err error, effect string) error {
 	text := strings.TrimPrefix(err.Error(), fmt.Sprintf("%v: group %q: ", fsm.CodeInvalidArgument, g.name))
-	detail := fmt.Sprintf(effect, g.app.svc.Node.ID()) + ": " + strings.ReplaceAll(text, "\n", "; ")
-	g.refusal.Store(&attention.Finding{Kind: attention.Refused, Key: g.name, Detail: detail})
+	g.refusal.Store(&attention.Finding{
+		Kind: attention.Refused, Key: g.name, Detail: fmt.Sprintf(effect, g.app.svc.Node.ID()), Quote: strings.ReplaceAll(text, "\n", "; "),
+	})
 	return err
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,7 +15,9 @@ import (
 	"github.com/miwnode/miwnode/internal/lease/propose"
 	"github.com/miwnode/miwnode/internal/lease/protocol"
 	"github.com/miwnode/miwnode/internal/pb/fsmpb"
+	"github.com/miwnode/miwnode/internal/pb/nodepb"
 	"github.com/miwnode/miwnode/internal/testing/fakecluster"
+	"github.com/miwnode/miwnode/transport"
 )
 
 // Timing holds the durations of a World. Zero means the default in brackets.
@@ -56,8 +59,8 @@ func New(t Timing) *World {
 	w.leader = w.addNode(leaderProposer{w}, func(*protocol.Config) {})
 	w.leader.Service.Holder.Leave(fsm.ErrClosing) // it opens no session
 	w.commit(&fsm.InitCluster{ClusterId: "coordtest", Version: fsm.Version})
-	w.RestoreQuorum()
 	w.leader.Start()
+	w.RestoreQuorum()
 	return w
 }
 
@@ -111,7 +114,20 @@ func (w *World) RestoreQuorum() {
 	defer w.mu.Unlock()
 	if !syncutil.IsClosed(w.quorum) {
 		w.cluster.Elect(0)
+		w.awaitServing()
 		close(w.quorum)
+	}
+}
+
+// awaitServing waits, without letting time pass, until the leader answers keep-alives. A refused one
+// would be repeated after a random delay.
+func (w *World) awaitServing() {
+	probe := &nodepb.KeepAliveRequest{SessionIds: []string{"none"}}
+	for {
+		if _, err := w.leader.Service.HandleKeepAlive(context.Background(), transport.Identity{}, probe); err == nil {
+			return
+		}
+		runtime.Gosched()
 	}
 }
 
