@@ -19,6 +19,7 @@ import (
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/app/service"
+	"github.com/miwnode/miwnode/internal/lease"
 	"github.com/miwnode/miwnode/jepsen/internal/harness"
 	"github.com/miwnode/miwnode/node"
 )
@@ -58,7 +59,7 @@ func newAppReplica(a *appSim, sn *simNode, p *simProcess, version int) *appRepli
 		rng: rand.New(rand.NewPCG(uint64(a.cfg.seed), uint64(crc32.ChecksumIEEE([]byte(p.proc))))),
 	}
 	log := cmp.Or(a.c.Config(sn.index).Logger, slog.New(slog.DiscardHandler))
-	r.app = service.NewApp(service.NewSimulated(&appCluster{p.n, r}, p.n, log)).(*miwnode.App)
+	r.app = service.NewApp(service.NewSimulated(newAppCluster(p.n, r), p.n, log)).(*miwnode.App)
 	for v := 1; v <= version; v++ {
 		r.app.Once(onceName(v), func(ctx context.Context, l *miwnode.Lease) error { return r.migrate(ctx, l, v) }, func(c *miwnode.SingletonConfig) {
 			c.Backoff.Initial, c.Backoff.Max = 200*time.Millisecond, time.Second
@@ -368,11 +369,26 @@ func (c *appCluster) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error)
 	return result, err
 }
 
-func (c *appCluster) Begin(ctx context.Context, key string, token uint64) (uint64, error) {
-	if c.r.cfg.defect == doneTooEarly && strings.HasPrefix(key, oncePrefix) {
-		_, _ = c.Node.Submit(ctx, &fsm.PutCheckpoint{Key: key, Token: token, Done: true})
+// earlyOnce plants the bug doneTooEarly: it marks a Once as done before its work has started.
+type earlyOnce struct{ *appCluster }
+
+func (o earlyOnce) Began(run *lease.Run) {
+	if strings.HasPrefix(run.Key, oncePrefix) {
+		_, _ = o.Node.Submit(run.Session.Ending(), &fsm.PutCheckpoint{Key: run.Key, Token: run.Token, Done: true})
 	}
-	return c.Node.Begin(ctx, key, token)
+}
+
+func (earlyOnce) Started(*lease.Run)                {}
+func (earlyOnce) Finished(*lease.Run)               {}
+func (earlyOnce) Stuck(*lease.Run, lease.RunStatus) {}
+func (earlyOnce) SessionEnded(*lease.Session) bool  { return true }
+
+func newAppCluster(n *node.Node, r *appReplica) *appCluster {
+	c := &appCluster{n, r}
+	if r.cfg.defect == doneTooEarly {
+		n.Holder().Observe(earlyOnce{c})
+	}
+	return c
 }
 
 func (c *appCluster) SimulatedExit() func(int) { return c.exit }

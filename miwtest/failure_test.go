@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/miwnode/miwnode/coord"
+	"github.com/miwnode/miwnode/internal/testing/coordtest"
 	"github.com/miwnode/miwnode/miwtest"
 )
 
@@ -55,7 +56,9 @@ var failures = []struct {
 	},
 	{
 		"a lease of another cluster", func(t *testing.T, c *miwtest.Cluster) {
-			l, err := coord.Acquire(t.Context(), c.Node(0).Node, "k") // past the observed node
+			other := coordtest.New(coordtest.Timing{})
+			defer other.Close()
+			l, err := coord.Acquire(t.Context(), other.Join("a"), "k")
 			if err != nil {
 				t.Fatal(err)
 			}

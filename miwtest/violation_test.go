@@ -141,7 +141,7 @@ func TestViolation_WorkAfterPause(t *testing.T) {
 		c.Resume(0)
 		obs.Begin(l)()
 		wantViolation(t, c, miwtest.Stale, "its lease was lost while the process was paused")
-		time.Sleep(5 * time.Second)
+		time.Sleep(4 * time.Second) // after the kill timeout, the lease would be stuck too
 		done()
 		wantViolation(t, c, miwtest.Overdue, `operation of "k" on node 0`)
 		_ = l.Release(t.Context())

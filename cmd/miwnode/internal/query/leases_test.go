@@ -12,7 +12,7 @@ func TestLeases_InternalKeysAreNotSingletons(t *testing.T) {
 		"miw/worker/w1/load":       "internal",
 		"reports/planner":          "singleton",
 	} {
-		if got := whoOf(wire.Lease{Key: key, Holder: &wire.Holder{InstanceID: "host:1:id", Who: "runner-1"}}); got != want {
+		if got := whoOf(wire.Lease{Key: key, Singleton: true, Holder: &wire.Holder{InstanceID: "host:1:id", Who: "runner-1"}}); got != want {
 			t.Errorf("%s is held by %q, want %q", key, got, want)
 		}
 	}
