@@ -118,7 +118,7 @@ func (h *handle) watch(stuck StuckConfig) {
 	if l.c.Holder().Draining() { // every lock of a drained replica is asked to stop
 		h.stopLevel = slog.LevelDebug
 	}
-	sc := &stopController{lease: l, owner: h, log: h.log, stuck: stuck.withDefaults(l.c, PolicyReport)}
+	sc := &stopController{lease: l, target: h, log: h.log, stuck: stuck.withDefaults(l.c, PolicyReport)}
 	defer sc.begin()()
 	sc.check()
 	var ownerEnded <-chan struct{}
@@ -137,7 +137,7 @@ func (h *handle) watch(stuck StuckConfig) {
 	}
 }
 
-// current implements workOwner. Only the caller knows whether it still works, until it releases.
+// current implements stopTarget. Only the caller knows whether it still works, until it releases.
 func (h *handle) current() (run *lease.Run, busy bool) { return h.run, true }
 
 func (h *handle) stopping(cause error) { h.logCause(h.stopLevel, "lease holder asked to stop", cause) }

@@ -27,10 +27,10 @@ import (
 // A lost lease or a hung run skips the first step. One goroutine owns the controller and drives
 // it by calling next.
 type stopController struct {
-	lease *Lease
-	owner workOwner
-	stuck StuckConfig
-	log   *slog.Logger
+	lease  *Lease
+	target stopTarget
+	stuck  StuckConfig
+	log    *slog.Logger
 
 	graceful func() bool // reports whether a transfer drains before it cancels
 	// waitsForHandover reports whether a drain should wait for the next owner to prepare. nil
@@ -86,9 +86,9 @@ type handoverWait struct {
 // successorTimeout is how long a drain waits for the planner to name a successor.
 const successorTimeout = time.Second
 
-// workOwner is the side of a grant that runs the work: a leaseHold, or the handle of a lease from
+// stopTarget is the side of a grant that runs the work: a leaseHold, or the handle of a lease from
 // Acquire. The stop controller calls it on its own goroutine, so no method may block.
-type workOwner interface {
+type stopTarget interface {
 	// current returns the node's entry of the run, or nil, and whether work may be running.
 	current() (run *lease.Run, busy bool)
 
@@ -201,7 +201,7 @@ func (sc *stopController) node() *lease.Holder { return sc.lease.c.Holder() }
 
 // busy reports whether work may be running.
 func (sc *stopController) busy() bool {
-	_, busy := sc.owner.current()
+	_, busy := sc.target.current()
 	return busy
 }
 
@@ -322,10 +322,10 @@ func (sc *stopController) requestStop(cause error) {
 func (sc *stopController) markStopping(cause error) {
 	sc.state.cause, sc.state.requestedAt = cause, time.Now()
 	sc.lease.beginDrain(cause) // no effect after requestStop
-	if run, _ := sc.owner.current(); run != nil {
+	if run, _ := sc.target.current(); run != nil {
 		run.Stopping()
 	}
-	sc.owner.stopping(cause)
+	sc.target.stopping(cause)
 }
 
 // cancelRun cancels the lease's context and starts the kill timeout.
@@ -343,7 +343,7 @@ func (sc *stopController) cancelRun(cause error) {
 	sc.state.toldLate = sc.lease.session.Overdue()
 	sc.state.heldUp = sc.node().HeldUp()
 	sc.stuckAfter(sc.lease.stuckAfter())
-	sc.owner.cancelled(cause)
+	sc.target.cancelled(cause)
 }
 
 // stuckAfter schedules reportStuck after d of running time.
@@ -386,7 +386,7 @@ func (sc *stopController) lose(cause error) {
 	if !sc.state.isLost {
 		sc.state.isLost = true
 		sc.cancelRun(cause)
-		sc.owner.lost(cause)
+		sc.target.lost(cause)
 	}
 }
 
@@ -471,7 +471,7 @@ func (sc *stopController) stuckRun() StuckRun {
 func (sc *stopController) enforce(p Policy) {
 	run := sc.stuckRun()
 	stalled := sc.lease.stalled.Load()
-	entry, _ := sc.owner.current()
+	entry, _ := sc.target.current()
 	stack := sc.lease.stack
 	if stalled != nil && !stalled.external && p == PolicyExit { // a second dump would delay the exit
 		stack = func() string { return stalled.stack }
@@ -481,7 +481,7 @@ func (sc *stopController) enforce(p Policy) {
 		if entry != nil {
 			entry.Stuck(run.Stack)
 		}
-		return sc.owner.stuck(run, p, stalled)
+		return sc.target.stuck(run, p, stalled)
 	}
 	switch {
 	case p != PolicyExit:

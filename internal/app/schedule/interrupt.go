@@ -24,7 +24,7 @@ const interruptTimeout = time.Second
 // interrupt reports a run that was asked to stop, or whose lease has ended.
 func (h *holder) interrupt(ctx context.Context, log *slog.Logger, r work.Result, run *fsm.ScheduledRun) {
 	log = log.With("cause", r.Cause)
-	if !r.Clean && r.Stop != work.ByCancel { // execute has logged the error after a cancellation
+	if !r.Clean && r.Stop != work.ByCancel { // call has logged the error after a cancellation
 		log = log.With("error", r.Err)
 	}
 	stopping := h.c.Holder().Draining() || syncutil.IsClosed(h.c.Holder().Closing()) || syncutil.IsClosed(h.stopped)
