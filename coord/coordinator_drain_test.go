@@ -85,7 +85,10 @@ func TestCoordinator_DrainWaitsForPrepare(t *testing.T) {
 					return
 				}
 				equal(t, len(runs), 2, "runs")
-				equal(t, runs[1].start.Sub(runs[0].end), tc.gap, "gap")
+				// That pause also delays the start of a Prepare for which the owner does not wait.
+				if got := runs[1].start.Sub(runs[0].end); got != tc.gap && (tc.gap == 0 || got != tc.gap+pause) {
+					t.Errorf("gap: got %v, want %v", got, tc.gap)
+				}
 				m.watch.check(t)
 			})
 		})
