@@ -3,6 +3,7 @@ package api
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"reflect"
 	"strings"
 	"testing"
@@ -69,6 +70,16 @@ func TestDecodeJSON_AcceptsWhatToolsWrite(t *testing.T) {
 	err := decodeJSON([]byte(`{"value": "YWJj\nZGVm\n", "config": `+config+`}`), &req)
 	if err != nil || string(req.Value) != "abcdef" || string(req.Config) != config {
 		t.Errorf("got %.100s and %q, %v", req.Config, req.Value, err)
+	}
+}
+
+// A second list would silently replace the first.
+func TestDecodeJSON_BatchHasOneList(t *testing.T) {
+	for body, want := range map[string]string{`{"items": [], "items": [{}]}`: "items is given twice", `{"items": 1}`: "items must be a list"} {
+		err := decodeJSON([]byte(body), new(batchRequest), jsontext.AllowDuplicateNames(true))
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", body, err, want)
+		}
 	}
 }
 
