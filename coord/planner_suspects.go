@@ -106,6 +106,17 @@ func (pi *planInput) sortBySuspectSingletons(v *fsm.View, search *fsm.CrashSearc
 	slices.SortStableFunc(members, func(x, y int) int { return cmp.Compare(singletons[x], singletons[y]) })
 }
 
+// movesSuspect reports whether a suspect is pinned to another member than its owner. That ignores the
+// loads, so other workloads must make up for it.
+func (pi *planInput) movesSuspect() bool {
+	for w := range pi.suspects {
+		if pin := pi.problem.Pinned[w]; pin != placement.None && pin != pi.owners[w] {
+			return true
+		}
+	}
+	return false
+}
+
 // searchTimer follows the deadline of a crash search on the planner's clock.
 type searchTimer struct {
 	search   *fsm.CrashSearch // as last seen
@@ -132,7 +143,7 @@ func (pl *plannerLoop) followSearch(ctx context.Context, v *fsm.View, pi *planIn
 		pl.propose(ctx, proposals(pi.group, pi, pl.lease.Token(), nil, true), now, pi.group.Inputs)
 		next = now.Add(time.Second)
 	}
-	pl.needsBalance = pl.needsBalance || len(pi.suspects) != t.suspects
+	pl.needsBalance = pl.needsBalance || len(pi.suspects) != t.suspects || pi.movesSuspect()
 	t.suspects = len(pi.suspects)
 	return next
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -159,4 +160,37 @@ func TestHold_TwoPanicsConfirm(t *testing.T) {
 			}, withHolds)
 		})
 	}
+}
+
+// A suspect that loses its lease goes to the member whose turn it is, however much that one has.
+func TestHold_ReassignedSuspectKeepsTheGroupEven(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, 3, func(t *testing.T, c *miwtest.Cluster, _ *rand.Rand) {
+		in := &incident{Cluster: c, guarded: true}
+		in.deploy(t, 24, 0)
+		for range 2 {
+			in.kill(1)
+			time.Sleep(15 * time.Second)
+		}
+		c.Restart(0) // the suspects that it takes afterwards are not those of its turn
+		time.Sleep(15 * time.Second)
+		revoked := 0
+		for i := range 24 {
+			key := fmt.Sprint("g/", i)
+			if !in.view().CrashSearch().Suspects(key) {
+				continue
+			}
+			revoked++
+			c.Revoke(key)
+			time.Sleep(15 * time.Second)
+			for node := range c.Len() {
+				if own := slices.DeleteFunc(c.Keys(node), func(key string) bool { return !strings.HasPrefix(key, "g/") }); len(own) != 8 {
+					t.Fatalf("after %s was reassigned, node %d has %d of 24 workloads", key, node, len(own))
+				}
+			}
+		}
+		if revoked == 0 {
+			t.Error("there are no suspects")
+		}
+	}, withHolds)
 }
