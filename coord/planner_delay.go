@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -52,6 +53,42 @@ func (j *joinDebouncer) planned(now time.Time) {
 	if !now.Before(j.until) {
 		j.first = time.Time{}
 	}
+}
+
+// maxListWait is how long rebalancing waits for the members to declare the same workloads.
+const maxListWait = 30 * time.Second
+
+// listWait delays rebalancing while the members declare different workloads. Replicas that poll a
+// table see a change seconds apart, and a balance among their lists would soon be undone.
+type listWait struct {
+	since time.Time // when the lists began to differ; zero while they agree
+}
+
+// until returns the end of the wait, which may have passed.
+func (w *listWait) until(listsDiffer bool, now time.Time) time.Time {
+	if !listsDiffer {
+		w.since = time.Time{}
+		return time.Time{}
+	}
+	w.since = earliest(w.since, now)
+	return w.since.Add(maxListWait)
+}
+
+// listsDiffer reports whether the members that accept work disagree about the list of workloads.
+func (pi *planInput) listsDiffer() bool {
+	if pi.problem.Can == nil { // they differ at most in weights or labels
+		return false
+	}
+	first := ""
+	for i, m := range pi.members.members {
+		if !pi.problem.Instances[i].Eligible || m.CatalogHash == "" {
+			continue
+		}
+		if first = cmp.Or(first, m.CatalogHash); m.CatalogHash != first {
+			return true
+		}
+	}
+	return false
 }
 
 // assignDelay decides which unowned workloads must wait, and for how long.

@@ -167,6 +167,7 @@ type plannerLoop struct {
 	balanceAt    time.Time // earliest time of the next rebalancing
 	pace         planPace
 	joined       joinDebouncer
+	lists        listWait
 	delay        assignDelay
 	failures     failureTracker
 	probation    probation
@@ -247,6 +248,9 @@ func (pl *plannerLoop) plan(ctx context.Context, v *fsm.View, g *fsm.Group, now 
 	recovered, probationEnd := pl.probation.apply(pi, now, probationFactor*pl.cfg.Backoff.Max)
 	waits, loadsDue := pl.waitsForLoads(pi, now)
 	next = earliest(next, earliest(probationEnd, loadsDue))
+	if until := pl.lists.until(pi.listsDiffer(), now); now.Before(until) {
+		waits, next = true, earliest(next, until)
+	}
 
 	// An operator's move stays until an input of balancing changes. Failures change no input,
 	// but leave the loads uneven.
