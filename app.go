@@ -29,7 +29,9 @@ func init() {
 	// keeps it from running main or TestMain.
 	guard.Main()
 
-	service.NewApp = func(s *service.Service) any { return newApp(s, service.Config{Logger: s.Log}) }
+	service.NewApp = func(s *service.Service, config any) any {
+		return newApp(s, service.Config{Logger: s.Log}, config.(Config))
+	}
 }
 
 // App is one replica of a service: a node, and the work that the replica declares. It is safe
@@ -46,6 +48,9 @@ type App struct {
 	failed    chan struct{} // closed instead of listening if Run cannot start
 	admin     http.Handler  // requires a token; set before listening is closed
 	returned  chan struct{} // closed when Run has returned
+
+	around        func(context.Context, RunInfo, func(context.Context) error) error // may be nil
+	routeDefaults RouteConfig
 
 	mu         sync.Mutex
 	ran        bool
@@ -64,7 +69,11 @@ type App struct {
 // New reports all configuration errors at once. It also fails if the data directory is in use or
 // cannot be opened; see [node.New].
 func New(options ...func(*Config)) (*App, error) {
-	cfg, warnings, err := configure(options)
+	c, err := applyOptions(options)
+	if err != nil {
+		return nil, err
+	}
+	cfg, warnings, err := configure(c)
 	if err != nil {
 		return nil, err
 	}
@@ -75,15 +84,20 @@ func New(options ...func(*Config)) (*App, error) {
 	for _, warning := range warnings {
 		svc.Log.Warn(warning)
 	}
-	return newApp(svc, cfg), nil
+	return newApp(svc, cfg, c), nil
 }
 
-func newApp(svc *service.Service, cfg service.Config) *App {
-	return &App{
-		svc: svc, cfg: cfg, router: route.New(svc.Cluster, svc.Node, svc.Log),
+// newApp returns an App on svc, which has cfg. It takes from c the fields that do not concern svc.
+func newApp(svc *service.Service, cfg service.Config, c Config) *App {
+	a := &App{
+		svc: svc, cfg: cfg, router: route.New(svc.Cluster, svc.Node, svc.Log), around: c.Around, routeDefaults: c.Route,
 		listening: make(chan struct{}), failed: make(chan struct{}), returned: make(chan struct{}),
 		declared: map[declaration]bool{}, funcs: map[string]func(context.Context, WorkerRun) error{},
 	}
+	svc.AroundWorker = func(ctx context.Context, r WorkerRun, run coord.Func) error {
+		return a.call(ctx, RunInfo{Kind: "worker", Name: r.Name, Lease: r.Lease}, run)
+	}
+	return a
 }
 
 // Node returns the App's node, for its status, readiness and membership. For example, its ReadyErr

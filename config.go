@@ -2,6 +2,7 @@ package miwnode
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"log/slog"
 	"os"
@@ -51,6 +52,14 @@ type Config struct {
 	// Logger receives the log of the node, the API and all work. It replaces Node.Logger and
 	// API.Logger. The default is Node.Logger, or else [slog.Default].
 	Logger *slog.Logger
+	// Around, if set, wraps every run of every kind, as a middleware wraps a request. It must call run
+	// once and wait for it. Its own result is that of the run.
+	//
+	// It may pass another context to run, and the cancellation of ctx applies to that one too. run returns
+	// when the goroutines of Lease.Go have, and returns a panic as an error.
+	Around func(ctx context.Context, info RunInfo, run func(context.Context) error) error
+	// Route is the configuration with which each [Router.Route] and [App.Route] starts.
+	Route RouteConfig
 
 	env *settings.Builder // set by FromEnv
 }
@@ -77,7 +86,7 @@ func FromEnv() func(*Config) {
 		*c = Config{
 			Node: applied.Node, API: applied.API, MaxAPIConnections: applied.MaxAPIConnections, HealthAddr: applied.HealthAddr,
 			NoWorkers: applied.NoWorkers, AllowPrivateSources: applied.AllowPrivateSources, NotifySystemd: applied.NotifySystemd,
-			Logger: applied.Logger, SecretFile: c.SecretFile, env: env,
+			Logger: applied.Logger, SecretFile: c.SecretFile, Around: c.Around, Route: c.Route, env: env,
 		}
 	}
 }
@@ -106,12 +115,14 @@ func (c Config) service() service.Config {
 	}
 }
 
-// configure applies the options and the defaults, and reports all errors at once.
-func configure(options []func(*Config)) (cfg service.Config, warnings []string, err error) {
+func applyOptions(options []func(*Config)) (Config, error) {
 	c := Config{Node: node.Config{DataDir: settings.DefaultDataDir}}
-	if err := usercode.Apply(&c, options); err != nil {
-		return cfg, nil, err
-	}
+	err := usercode.Apply(&c, options)
+	return c, err
+}
+
+// configure applies the defaults to c, and reports all errors at once.
+func configure(c Config) (cfg service.Config, warnings []string, err error) {
 	c.Logger = asynclog.Wrap(cmp.Or(c.Logger, c.Node.Logger, slog.Default()))
 	if n := c.Node; n.Bind == "" && n.Advertise == "" && len(n.Join) == 0 && n.BootstrapExpect <= 1 {
 		c.Node.Bind = "127.0.0.1:0" // the default port would admit one such program per machine

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/app/service"
 )
 
 // setEnv replaces the MIW_* variables with assignments that are separated by spaces.
@@ -28,7 +30,7 @@ func setEnv(t *testing.T, assignments string) {
 func TestFromEnv_KeepsTheSecretForARetry(t *testing.T) {
 	setEnv(t, "MIW_SECRET=AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA=")
 	for call := range 2 {
-		cfg, _, err := configure([]func(*Config){FromEnv()})
+		cfg, _, err := configureWith([]func(*Config){FromEnv()})
 		if err != nil || cfg.Node.Secret == nil || os.Getenv("MIW_SECRET") != "" {
 			t.Errorf("call %d: secret %v, error %v, variable %q", call, cfg.Node.Secret, err, os.Getenv("MIW_SECRET"))
 		}
@@ -42,7 +44,7 @@ func TestFromEnv_OverridesOnlyWhatIsSet(t *testing.T) {
 	}
 	setEnv(t, "MIW_CONFIG="+file+" MIW_ZONE=env MIW_ID=env MIW_SESSION_TTL=30s MIW_BIND=:7400 MIW_JOIN= MIW_SECRET="+strings.Repeat("0123456789abcdef", 4))
 	logger := slog.New(slog.DiscardHandler)
-	cfg, warnings, err := configure([]func(*Config){
+	cfg, warnings, err := configureWith([]func(*Config){
 		func(c *Config) {
 			c.Node.Zone, c.Node.BootstrapExpect, c.Node.Join, c.Node.Timing.KillTimeout, c.Logger = "code", 3, []string{"app"}, time.Minute, logger
 		},
@@ -81,7 +83,7 @@ func TestConfig_SecretFile(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			setEnv(t, c.env)
-			if cfg, _, err := configure(c.options); (err == nil) != c.ok || (cfg.Node.Secret != nil) != c.ok {
+			if cfg, _, err := configureWith(c.options); (err == nil) != c.ok || (cfg.Node.Secret != nil) != c.ok {
 				t.Errorf("got the secret %v and the error %v", cfg.Node.Secret, err)
 			}
 		})
@@ -107,7 +109,7 @@ func TestFromEnv_ValuesFromEnvFiles(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			setEnv(t, "")
 			t.Setenv(c.name, c.value)
-			cfg, warnings, err := configure([]func(*Config){FromEnv()})
+			cfg, warnings, err := configureWith([]func(*Config){FromEnv()})
 			logged := strings.Join(warnings, "\n")
 			if c.refusal != "" {
 				if err == nil || !strings.Contains(err.Error(), c.refusal) {
@@ -124,13 +126,13 @@ func TestFromEnv_ValuesFromEnvFiles(t *testing.T) {
 func TestFromEnv_Defaults(t *testing.T) {
 	for env, bind := range map[string]string{"": "127.0.0.1:0", "MIW_JOIN=127.0.0.1:7401": "", "MIW_BIND=127.0.0.1:7401": "127.0.0.1:7401"} {
 		setEnv(t, env)
-		cfg, _, err := configure([]func(*Config){FromEnv()})
+		cfg, _, err := configureWith([]func(*Config){FromEnv()})
 		if err != nil || cfg.Node.Bind != bind || cfg.ServesTCP() || cfg.API.Socket != filepath.Join("miw-data", "miw.sock") {
 			t.Errorf("%q: got %+v, %v", env, cfg, err)
 		}
 	}
 	setEnv(t, "MIW_BOOTSTRAP_EXPECT=3 MIW_API=127.0.0.1:7480 MIW_INSECURE=true")
-	if _, warnings, err := configure([]func(*Config){FromEnv()}); err != nil || len(warnings) != 1 || !strings.HasPrefix(warnings[0], "MIW_BOOTSTRAP_EXPECT is 3 without MIW_JOIN") {
+	if _, warnings, err := configureWith([]func(*Config){FromEnv()}); err != nil || len(warnings) != 1 || !strings.HasPrefix(warnings[0], "MIW_BOOTSTRAP_EXPECT is 3 without MIW_JOIN") {
 		t.Errorf("got %q, %v", warnings, err)
 	}
 }
@@ -161,7 +163,7 @@ func TestNew_RefusesBadSettings(t *testing.T) {
 		if c.code != nil {
 			options = append(options, c.code)
 		}
-		if _, _, err := configure(options); err == nil || !strings.HasPrefix(err.Error(), c.want) || strings.Contains(err.Error(), "\n") || strings.Contains(err.Error(), "--") {
+		if _, _, err := configureWith(options); err == nil || !strings.HasPrefix(err.Error(), c.want) || strings.Contains(err.Error(), "\n") || strings.Contains(err.Error(), "--") {
 			t.Errorf("%s: got %v, want one error that starts with %s", c.env, err, c.want)
 		}
 	}
@@ -173,10 +175,10 @@ func TestFromEnv_BlankFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	setEnv(t, "MIW_CONFIG=miw.yaml")
-	if _, _, err := configure([]func(*Config){FromEnv()}); err == nil || !strings.HasPrefix(err.Error(), "MIW_CONFIG: miw.yaml is empty") {
+	if _, _, err := configureWith([]func(*Config){FromEnv()}); err == nil || !strings.HasPrefix(err.Error(), "MIW_CONFIG: miw.yaml is empty") {
 		t.Errorf("alone: got %v", err)
 	}
-	if _, _, err := configure([]func(*Config){FromEnv(), func(c *Config) { c.Node.Join = []string{"127.0.0.1:7401"} }}); err != nil {
+	if _, _, err := configureWith([]func(*Config){FromEnv(), func(c *Config) { c.Node.Join = []string{"127.0.0.1:7401"} }}); err != nil {
 		t.Errorf("with peers from the program: %v", err)
 	}
 }
@@ -185,14 +187,14 @@ func TestFromEnv_MisspeltVariable(t *testing.T) {
 	t.Chdir(t.TempDir())
 	setEnv(t, "MIW_JOINS=a")
 	want := `unknown variable "MIW_JOINS" resembles MIW_JOIN, without which this node would bootstrap a new cluster of one: rename it to MIW_JOIN, or unset it to run alone`
-	if _, _, err := configure([]func(*Config){FromEnv()}); err == nil || err.Error() != want {
+	if _, _, err := configureWith([]func(*Config){FromEnv()}); err == nil || err.Error() != want {
 		t.Errorf("alone: got %v", err)
 	}
-	_, warnings, err := configure([]func(*Config){FromEnv(), func(c *Config) { c.Node.Join = []string{"127.0.0.1:7401"} }})
+	_, warnings, err := configureWith([]func(*Config){FromEnv(), func(c *Config) { c.Node.Join = []string{"127.0.0.1:7401"} }})
 	if err != nil || !slices.Equal(warnings, []string{`unknown variable "MIW_JOINS" is ignored, did you mean MIW_JOIN?`}) {
 		t.Errorf("with Join: got %q, %v", warnings, err)
 	}
-	if _, warnings, err := configure(nil); err != nil || len(warnings) > 0 {
+	if _, warnings, err := configureWith(nil); err != nil || len(warnings) > 0 {
 		t.Errorf("without FromEnv: got %q, %v", warnings, err)
 	}
 }
@@ -200,13 +202,21 @@ func TestFromEnv_MisspeltVariable(t *testing.T) {
 func TestFromEnv_NeedsToKnowItsPeersOnKubernetes(t *testing.T) {
 	t.Chdir(t.TempDir())
 	t.Setenv("KUBERNETES_SERVICE_HOST", "10.96.0.1")
-	if _, _, err := configure([]func(*Config){FromEnv()}); err == nil || !strings.Contains(err.Error(), "MIW_BOOTSTRAP_EXPECT=1") {
+	if _, _, err := configureWith([]func(*Config){FromEnv()}); err == nil || !strings.Contains(err.Error(), "MIW_BOOTSTRAP_EXPECT=1") {
 		t.Errorf("got %v", err)
 	}
 	alone := func(c *Config) { c.Node.BootstrapExpect = 1 }
 	for _, options := range [][]func(*Config){nil, {alone, FromEnv()}, {FromEnv(), alone}} {
-		if _, _, err := configure(options); err != nil {
+		if _, _, err := configureWith(options); err != nil {
 			t.Error(err)
 		}
 	}
+}
+
+func configureWith(options []func(*Config)) (service.Config, []string, error) {
+	c, err := applyOptions(options)
+	if err != nil {
+		return service.Config{}, nil, err
+	}
+	return configure(c)
 }

@@ -20,6 +20,7 @@ import (
 //   - [coord.Lease.Token]: the fencing token, to send with every write
 //   - [coord.Lease.Sleep], [coord.Lease.Draining], [coord.Lease.UntilDrain]: when the work should
 //     finish, as during a deploy
+//   - [coord.Lease.Go]: starts a goroutine that belongs to the run
 //   - [coord.Lease.Context], [coord.Lease.Valid], [coord.Lease.Confirm]: whether the work may still act
 //   - [coord.Lease.Checkpoint], [coord.Lease.LastCheckpoint], [coord.Lease.DeleteCheckpoint]: progress
 //     that is stored for the next holder
@@ -67,7 +68,7 @@ func (a *App) Singleton(key string, work func(ctx context.Context, l *Lease) err
 		if optionErr != nil {
 			return optionErr
 		}
-		return a.svc.Singleton(key, work, func(c *SingletonConfig) { *c = cfg })
+		return a.svc.Singleton(key, a.wrap("singleton", key, work), func(c *SingletonConfig) { *c = cfg })
 	})
 }
 
@@ -95,7 +96,7 @@ func (a *App) Once(name string, work func(ctx context.Context, l *Lease) error, 
 		if work == nil {
 			return errNilFunc
 		}
-		return a.svc.Once(name, work, cfg)
+		return a.svc.Once(name, a.wrap("once", name, work), cfg)
 	})
 }
 

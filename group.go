@@ -117,21 +117,44 @@ func (l *workloadList) equal(n int, at func(i int) Workload) bool {
 // others declare keys, which halts the rollout of a release that cannot load them. To have none, call
 // SetKeys(nil).
 func (a *App) Group(name string, keys []string, work func(ctx context.Context, key string, l *Lease) error, options ...func(*GroupConfig)) *Group {
-	g := &Group{
-		app: a, name: name, cfg: GroupConfig{Rebalance: coord.RebalanceGraceful, CoordinatorConfig: a.svc.CoordinatorConfig()},
-		work: func(ctx context.Context, w Workload, l *Lease) error { return work(ctx, w.Key, l) },
+	cfg := a.groupDefaults()
+	err := usercode.Apply(&cfg, options)
+	if err == nil && work == nil {
+		err = errNilFunc
 	}
-	optionErr := usercode.Apply(&g.cfg, options)
+	g := a.newGroup(name, cfg, func(ctx context.Context, w Workload, l *Lease) error {
+		return a.call(ctx, RunInfo{Kind: "workload", Name: name, Lease: l}, func(ctx context.Context, l *Lease) error { return work(ctx, w.Key, l) })
+	})
+	g.register(err, func() error {
+		if len(keys) > 0 {
+			return g.SetKeys(keys)
+		}
+		g.awaitKeys("SetKeys", func() bool { return false })
+		return nil
+	})
+	return g
+}
+
+func (a *App) groupDefaults() GroupConfig {
+	return GroupConfig{Rebalance: coord.RebalanceGraceful, CoordinatorConfig: a.svc.CoordinatorConfig()}
+}
+
+// newGroup returns a group without keys. Its register method must be called next.
+func (a *App) newGroup(name string, cfg GroupConfig, work coord.WorkloadFunc) *Group {
+	g := &Group{app: a, name: name, cfg: cfg, work: work}
 	leave := func() func() bool { return g.declare(nil) }
-	g.keys = a.router.NewGroup(name, cmp.Or(g.cfg.DrainTimeout, a.svc.Cluster.Holder().Timing.DrainTimeout), leave)
-	g.err = a.declare(declaration{"group", name}, func() error {
-		if optionErr != nil {
-			return optionErr
+	g.keys = a.router.NewGroup(name, cmp.Or(cfg.DrainTimeout, a.svc.Cluster.Holder().Timing.DrainTimeout), leave)
+	return g
+}
+
+// register adds the group to the App and then calls supplyKeys, unless invalid is the error of its arguments.
+func (g *Group) register(invalid error, supplyKeys func() error) {
+	a := g.app
+	g.err = a.declare(declaration{"group", g.name}, func() error {
+		if invalid != nil {
+			return invalid
 		}
-		if work == nil {
-			return errNilFunc
-		}
-		if isReservedGroup(name) {
+		if isReservedGroup(g.name) {
 			return errors.New("the name is reserved: choose another")
 		}
 		// The settings must be valid even while there are no keys.
@@ -139,20 +162,20 @@ func (a *App) Group(name string, keys []string, work func(ctx context.Context, k
 			return err
 		}
 		if g.cfg.Assigner != nil {
-			a.apiOptions = append(a.apiOptions, api.WithAssigner(name, g.cfg.Assigner))
+			a.apiOptions = append(a.apiOptions, api.WithAssigner(g.name, g.cfg.Assigner))
 		}
 		a.svc.Go(func(ctx context.Context) {
 			defer a.svc.Cluster.AddAttentionSource(g.findings)()
 			g.keys.Run(ctx)
 		})
 		a.svc.Node.AddProbeCheck(func(bool) error { return g.keys.ProbeErr() })
-		if len(keys) > 0 {
-			return g.SetKeys(keys)
-		}
-		a.svc.AwaitKeys(service.AwaitedKeys{Group: name, Call: "SetKeys", Loaded: g.loaded.Load})
-		return nil
+		return supplyKeys()
 	})
-	return g
+}
+
+// awaitKeys halts a rollout until the program has supplied keys with the method call, unless it is exempt.
+func (g *Group) awaitKeys(call string, exempt func() bool) {
+	g.app.svc.AwaitKeys(service.AwaitedKeys{Group: g.name, Call: call, Loaded: func() bool { return g.loaded.Load() || exempt() }})
 }
 
 // SetKeys replaces the keys that this replica declares, before or during Run. Keys that remain
@@ -212,6 +235,14 @@ func (g *Group) set(n int, at func(i int) Workload) error {
 	}
 	g.refusal.Store(nil)
 	return nil
+}
+
+// declaredKeys returns the keys that the group declares, and whether the last call of set was refused as
+// a whole. The caller must not change the map.
+func (g *Group) declaredKeys() (positions map[string]int, listRefused bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.applied.positions, g.err != nil || g.failed != nil && g.failed.effect == keysUnchanged
 }
 
 // applyValid applies as many of the workloads as it can. It returns nil if all are valid.

@@ -57,7 +57,7 @@ func (a *App) Route(keyOf func(*http.Request) string, options ...func(*RouteConf
 
 // route returns a handler for the IDs of g, or for lease keys if g is nil.
 func (a *App) route(g *route.Group, nameOf func(*http.Request) string, options []func(*RouteConfig)) http.Handler {
-	var c RouteConfig
+	c := a.routeDefaults
 	err := usercode.Apply(&c, options)
 	if nameOf == nil {
 		err = errNilFunc

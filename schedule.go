@@ -91,7 +91,7 @@ type ScheduleRun struct {
 //		c.Zone, c.Timeout = "Europe/Berlin", time.Hour
 //	})
 func (a *App) Schedule(name, expression string, work func(ctx context.Context, r ScheduleRun) error, options ...func(*ScheduleConfig)) {
-	def, optionErr := scheduleDefinition(name, expression, work, options)
+	def, optionErr := a.scheduleDefinition(name, expression, work, options)
 	a.declare(declaration{"schedule", name}, func() error {
 		if work == nil {
 			return errNilFunc
@@ -117,7 +117,7 @@ type Schedules struct {
 // Entries that are due together run concurrently. Set MaxConcurrent to limit them, or Jitter to spread
 // them out.
 func (a *App) Schedules(name string, work func(ctx context.Context, key string, r ScheduleRun) error, options ...func(*ScheduleConfig)) *Schedules {
-	template, optionErr := scheduleDefinition(name, "", func(ctx context.Context, r ScheduleRun) error {
+	template, optionErr := a.scheduleDefinition(name, "", func(ctx context.Context, r ScheduleRun) error {
 		return work(ctx, strings.TrimPrefix(r.Name, name+"/"), r)
 	}, options)
 	s := new(Schedules)
@@ -152,7 +152,7 @@ func (s *Schedules) Set(entries map[string]string) error {
 	return s.table.Set(entries)
 }
 
-func scheduleDefinition(name, expression string, work func(context.Context, ScheduleRun) error, options []func(*ScheduleConfig)) (schedule.Definition, error) {
+func (a *App) scheduleDefinition(name, expression string, work func(context.Context, ScheduleRun) error, options []func(*ScheduleConfig)) (schedule.Definition, error) {
 	var c ScheduleConfig
 	err := usercode.Apply(&c, options)
 	return schedule.Definition{
@@ -160,7 +160,10 @@ func scheduleDefinition(name, expression string, work func(context.Context, Sche
 		Timeout: c.Timeout, Jitter: c.Jitter, ExitWhenStuck: c.ExitWhenStuck,
 		AtMostOnce: c.AtMostOnce, RetryLost: c.RetryLost, Retries: c.Retries, RetryDelay: c.RetryDelay, MaxConcurrent: c.MaxConcurrent,
 		Func: func(ctx context.Context, r schedule.Run) error {
-			return work(ctx, ScheduleRun{Name: r.Name, Due: r.Due, Attempt: r.Attempt, Manual: r.Manual, Lease: r.Lease})
+			info := RunInfo{Kind: "schedule", Name: name, Lease: r.Lease, Due: r.Due, Attempt: r.Attempt}
+			return a.call(ctx, info, func(ctx context.Context, _ *Lease) error {
+				return work(ctx, ScheduleRun{Name: r.Name, Due: r.Due, Attempt: r.Attempt, Manual: r.Manual, Lease: r.Lease})
+			})
 		},
 	}, err
 }

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 	"github.com/miwnode/miwnode/internal/base/usercode"
 	"github.com/miwnode/miwnode/internal/shared/work"
@@ -58,7 +57,8 @@ type call struct {
 	signalsBefore uint64 // the count of Cluster.Terminations at the start
 	seesSignals   bool   // Final is set, and the node has a guard
 
-	// returned is set as soon as the function has returned. On a busy CPU, the result may follow much later.
+	// returned is set as soon as the function and its goroutines have returned. On a busy CPU, the result
+	// may follow much later.
 	returned atomic.Bool
 	watchers sync.WaitGroup
 }
@@ -73,6 +73,9 @@ func newCall(ctx context.Context, l *Lease, options work.Call) *call {
 	}
 	if c.Reload != nil {
 		c.lease = newLease(l.grant, l.drain)
+		if c.OwnContext {
+			c.lease.context = c.ctx
+		}
 	}
 	if c.Final != nil {
 		c.signalsBefore, c.seesSignals = l.c.Terminations()
@@ -82,14 +85,17 @@ func newCall(ctx context.Context, l *Lease, options work.Call) *call {
 
 // do calls f on this goroutine, and passes the result to done. After runtime.Goexit it does not return.
 func (c *call) do(f Func, done func(work.Result)) {
-	outer := c.lease.caller.Swap(new(usercode.Current()))
+	all := newGoroutines(c.ctx, c.lease)
+	c.lease.goroutines.Store(all)
+	outer := c.lease.innermost.Swap(all)
 	calling, stopWatching := context.WithCancel(context.Background())
 	c.watch(calling)
-	usercode.Run(func() error { return f(c.ctx, c.lease) }, func(err error) {
+	usercode.Run(func() error { return f(all.ctx, c.lease) }, func(err error) {
+		err = all.finish(err)
 		c.returned.Store(true)
 		stopWatching()
 		c.watchers.Wait()
-		c.lease.caller.Store(outer)
+		c.lease.innermost.Store(outer)
 		end := c.observe(err)
 		c.cancel()
 		if c.Reload != nil {
@@ -112,7 +118,7 @@ func (c *call) observe(err error) work.End {
 	if end.Cancel == c.timedOut {
 		end.Timeout, end.Cancel = c.timedOut, nil
 	}
-	end.Clean = err == nil || usercode.StoppedCleanly(c.ctx, err, work.ErrInterrupted, fsm.ErrDraining, fsm.ErrClosing)
+	end.Clean = stoppedCleanly(c.ctx, err)
 	c.observeLease(&end)
 	return end
 }

@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -100,7 +101,7 @@ func (c *call) drainOnReload(calling context.Context) {
 	case <-calling.Done():
 		return
 	}
-	c.lease.beginDrain(askedToFinish("worker reloaded"))
+	c.lease.beginDrain(askedToFinish(cmp.Or(c.ReloadReason, "worker reloaded")))
 	select {
 	case <-time.After(c.lease.drainTimeout):
 		c.cancel()

@@ -10,7 +10,6 @@ import (
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/meter"
 	"github.com/miwnode/miwnode/internal/base/stall"
-	"github.com/miwnode/miwnode/internal/base/usercode"
 	"github.com/miwnode/miwnode/internal/lease"
 	"github.com/miwnode/miwnode/internal/shared/slotkey"
 	"github.com/miwnode/miwnode/internal/shared/work"
@@ -50,11 +49,11 @@ type grant struct {
 	sequence      uint64        // of the last attempt to write a checkpoint; guarded by checkpointing
 
 	// The calls under the grant share these with its stop controller.
-	hung         chan hang                          // to the controller
-	stalled      atomic.Pointer[stalledRun]         // set by the controller before it cancels ctx; never cleared
-	caller       atomic.Pointer[usercode.Goroutine] // of the innermost call; nil between calls
-	callCanceled atomic.Bool                        // a call was canceled by itself, and is within its kill timeout
-	declaredCode atomic.Uint32                      // a work.Code; see DeclareCode
+	hung         chan hang                  // to the controller
+	stalled      atomic.Pointer[stalledRun] // set by the controller before it cancels ctx; never cleared
+	innermost    atomic.Pointer[goroutines] // of the innermost call; nil between calls
+	callCanceled atomic.Bool                // a call was canceled by itself, and is within its kill timeout
+	declaredCode atomic.Uint32              // a work.Code; see DeclareCode
 }
 
 // receive records the lease that was granted.
@@ -92,16 +91,16 @@ func (g *grant) stuckAfter() time.Duration {
 
 // stack returns where the work is. It may be called from any goroutine.
 func (g *grant) stack() string {
-	caller := g.caller.Load()
+	call := g.innermost.Load()
 	switch {
 	case g.handle != nil:
 		return callers(g.handle.acquiredAt)
-	case caller == nil:
+	case call == nil:
 		return "(not running)"
 	case g.code() != work.GoCode:
-		return "The work has not ended after it was killed. A command may be blocked in the kernel, or belong to another user.\n" + caller.Stack()
+		return "The work has not ended after it was killed. A command may be blocked in the kernel, or belong to another user.\n" + call.stack()
 	}
-	return caller.Stack()
+	return call.stack()
 }
 
 // release releases the grant by its token, and records the failure of its run unless that is nil. A

@@ -24,6 +24,8 @@ const (
 	checkOnceFirst   = "once-first"   // declared work and readiness follow the success of their Once
 	checkOnceOnly    = "once-only"    // a Once that was recorded as done does not run again
 	checkPauses      = "pauses"       // a singleton does not start while it is paused, and runs after the resume
+	checkValues      = "values"       // no run begins with a value older than its replica's last Set
+	checkGoroutines  = "goroutines"   // no goroutine of Lease.Go outlasts the release of its lease
 	checkProgress    = "app-progress" // after the faults all work advances, and no slot is leaked
 )
 
@@ -46,12 +48,15 @@ const (
 	countOnceInterrupted = "Once runs that were interrupted"
 	countPauses          = "pauses of a singleton"
 	countDeploys         = "deploys"
+	countNewValues       = "runs restarted with a new value"
+	countGoFailed        = "goroutines that failed"
 )
 
 // appActivities must occur in any twenty seeds.
 var appActivities = []string{
 	countAcknowledged, countDraining, countUncertain, countOvertaken, countRefused, countFenced, countInherited,
 	countFull, countHeld, countGaveUp, countOnceFailed, countOnceInterrupted, countDeploys, countPauses,
+	countNewValues, countGoFailed,
 }
 
 // finalReader is the token of the read that follows all owners.
@@ -142,6 +147,16 @@ func (r *appRecord) failAt(at time.Duration, check, format string, args ...any) 
 	r.faults[check] = append(r.faults[check], fmt.Sprintf("at %v: ", at)+fmt.Sprintf(format, args...))
 }
 
+// require counts one case of a check, and records a violation unless ok is true.
+func (r *appRecord) require(ok bool, check, format string, args ...any) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.checked[check]++
+	if !ok {
+		r.failAt(r.now(), check, format, args...)
+	}
+}
+
 func (r *appRecord) advance(key string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -152,7 +167,7 @@ func (r *appRecord) advance(key string) {
 func (r *appRecord) idleSince(since time.Duration) []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	keys := slices.Concat(appCounters, slices.Sorted(maps.Keys(appLimits)), []string{appSchedules, appWorker, appPaused})
+	keys := slices.Concat(appCounters, appTenants, slices.Sorted(maps.Keys(appLimits)), []string{appSchedules, appWorker, appPaused})
 	r.checked[checkProgress] = len(keys)
 	return slices.DeleteFunc(keys, func(key string) bool { return r.advanced[key] > since })
 }
@@ -334,7 +349,7 @@ func (r *appRecord) verdicts(h *harness.History) (all []harness.Verdict) {
 	}
 	r.checkHolders(h.Runs)
 	r.checked[checkPauses] = r.counts[countPauses]
-	for _, check := range []string{checkCheckpoints, checkLimits, checkSlots, checkOnceFirst, checkOnceOnly, checkPauses, checkProgress} {
+	for _, check := range []string{checkCheckpoints, checkLimits, checkSlots, checkOnceFirst, checkOnceOnly, checkPauses, checkValues, checkGoroutines, checkProgress} {
 		all = append(all, harness.NewVerdict(check, r.checked[check], r.faults[check]))
 	}
 	return all

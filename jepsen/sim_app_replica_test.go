@@ -48,6 +48,7 @@ type appReplica struct {
 	version int
 	app     *miwnode.App
 	alive   context.Context // done when the process has died
+	tenants *appTenantTable
 
 	rngMu sync.Mutex
 	rng   *rand.Rand
@@ -59,7 +60,7 @@ func newAppReplica(a *appSim, sn *simNode, p *simProcess, version int) *appRepli
 		rng: rand.New(rand.NewPCG(uint64(a.cfg.seed), uint64(crc32.ChecksumIEEE([]byte(p.proc))))),
 	}
 	log := cmp.Or(a.c.Config(sn.index).Logger, slog.New(slog.DiscardHandler))
-	r.app = service.NewApp(service.NewSimulated(newAppCluster(p.n, r), p.n, log)).(*miwnode.App)
+	r.app = service.NewApp(service.NewSimulated(newAppCluster(p.n, r), p.n, log), miwnode.Config{}).(*miwnode.App)
 	for v := 1; v <= version; v++ {
 		r.app.Once(onceName(v), func(ctx context.Context, l *miwnode.Lease) error { return r.migrate(ctx, l, v) }, func(c *miwnode.SingletonConfig) {
 			c.Backoff.Initial, c.Backoff.Max = 200*time.Millisecond, time.Second
@@ -68,6 +69,7 @@ func newAppReplica(a *appSim, sn *simNode, p *simProcess, version int) *appRepli
 	r.app.Singleton("counter", r.count)
 	r.app.Singleton(appPaused, r.send)
 	r.app.Group("shards", miwnode.Shards(2), func(ctx context.Context, _ string, l *miwnode.Lease) error { return r.count(ctx, l) })
+	r.tenants = newAppTenantTable(r)
 	r.app.Schedule("tick", "@every 2s", func(_ context.Context, run miwnode.ScheduleRun) error {
 		r.beginDeclared(run.Lease).Stop()
 		r.record.advance(appSchedules)
@@ -95,6 +97,7 @@ func (r *appReplica) run() {
 		}
 	})
 	r.wg.Go(func() { r.watchReadiness(ctx) })
+	r.wg.Go(func() { r.tenants.changeAtRandom(ctx) })
 	for key, limits := range appLimits {
 		r.wg.Go(func() { r.takeSlots(ctx, key, limits) })
 	}
@@ -346,6 +349,9 @@ type appCluster struct {
 
 func (c *appCluster) Submit(ctx context.Context, op fsm.Op) (*fsm.Result, error) {
 	r := c.r
+	if release, ok := op.(*fsm.Release); ok {
+		r.tenants.checkRelease(release)
+	}
 	put, ok := op.(*fsm.PutCheckpoint)
 	if !ok {
 		return c.Node.Submit(ctx, op)

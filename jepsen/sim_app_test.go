@@ -49,7 +49,7 @@ type appSim struct {
 	apps     map[*simProcess]*appReplica
 }
 
-// TestSimApp checks the checkpoints, limits, pauses and Once of package miwnode under faults and deploys.
+// TestSimApp checks the checkpoints, limits, pauses, values, goroutines and Once of package miwnode under faults and deploys.
 func TestSimApp(t *testing.T) {
 	var totals replay.Totals
 	checkTotals(t, &totals, func(n map[string]int) {
@@ -72,7 +72,7 @@ func TestSimApp(t *testing.T) {
 	}, func(c harness.Counts) bool { return c.Grants >= 20 && c.Runs >= 20 && c.Faults >= 3 }, &totals)
 }
 
-// TestDefect_App plants bugs in checkpoints, limits and Once.
+// TestDefect_App plants bugs in checkpoints, limits, values, goroutines and Once.
 func TestDefect_App(t *testing.T) {
 	skipIfRaceOrShort(t)
 	run := func(t *testing.T, cfg simConfig, faults []harness.Fault) (*harness.History, []harness.Step, []harness.Verdict) {
@@ -82,6 +82,8 @@ func TestDefect_App(t *testing.T) {
 		{"UnfencedCheckpoint", checkCheckpoints},
 		{"UnorderedCheckpoint", checkCheckpoints},
 		{"ExtraSlot", checkLimits},
+		{"StaleValue", checkValues},
+		{"GoroutinesLeft", checkGoroutines},
 		{doneTooEarly, checkOnceFirst},
 		{doneForgotten, checkOnceOnly},
 	} {

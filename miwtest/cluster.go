@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/miwnode/miwnode"
 	"github.com/miwnode/miwnode/fsm"
 	"github.com/miwnode/miwnode/internal/base/cancelcause"
 	"github.com/miwnode/miwnode/internal/testing/nodetest"
@@ -43,6 +44,11 @@ type Config struct {
 	// CrashHolds lets the cluster hold back a workload whose owners keep dying, as it does in
 	// production. It is off by default, because a test that crashes owners looks like such a workload.
 	CrashHolds bool
+	// Start is the time at which the cluster starts, such as just before a nightly job. The default,
+	// and the earliest, is midnight UTC on 1 January 2000. The nodes need a moment to become ready.
+	Start time.Time
+	// AppOptions are options of miwnode.New for each [Node.App]. Only Around and Route take effect.
+	AppOptions []func(*miwnode.Config)
 	// Log receives the nodes' logs. Nil discards them, unless MIW_TEST_LOG is set to debug,
 	// info or warn.
 	Log *slog.Logger
@@ -59,7 +65,24 @@ func Run(t *testing.T, f func(t *testing.T, c *Cluster), options ...func(*Config
 	for _, set := range options {
 		set(&cfg)
 	}
-	synctest.Test(t, func(t *testing.T) { f(t, newCluster(t, cfg)) })
+	synctest.Test(t, func(t *testing.T) {
+		if !cfg.Start.IsZero() {
+			advanceTo(t, cfg.Start)
+		}
+		f(t, newCluster(t, cfg))
+	})
+}
+
+// latestStart leaves room before the year 2262, in which the runtime's clock overflows.
+var latestStart = time.Date(2200, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// advanceTo sets the clock of a new bubble.
+func advanceTo(t *testing.T, start time.Time) {
+	t.Helper()
+	if start.Before(time.Now()) || start.After(latestStart) {
+		t.Fatalf("Config.Start is %v: it must be between %v and %v", start, time.Now().UTC(), latestStart)
+	}
+	time.Sleep(time.Until(start))
 }
 
 // Cluster is a set of nodes, indexed from 0, and the programs that run on them.
@@ -73,6 +96,8 @@ type Cluster struct {
 	runs    *spanChecker
 	works   *spanChecker
 	journal journal
+
+	appOptions []func(*miwnode.Config)
 
 	mu       sync.Mutex
 	nodes    []*Node // the latest start of each node
@@ -92,7 +117,7 @@ func newCluster(t *testing.T, cfg Config) *Cluster {
 	t.Helper()
 	c := &Cluster{
 		t: t, timing: cfg.Timing.WithDefaults(), seed: cfg.Seed, log: cfg.Log, created: time.Now(), runs: newSpanChecker("run", false), works: newSpanChecker("operation", true),
-		nodes: make([]*Node, cfg.Nodes), holders: map[uint64]tokenHolder{}, drained: map[int]bool{},
+		nodes: make([]*Node, cfg.Nodes), holders: map[uint64]tokenHolder{}, drained: map[int]bool{}, appOptions: cfg.AppOptions,
 	}
 	t.Cleanup(c.reportLeaks) // runs last
 	c.inner = nodetest.New(t, nodetest.Config{

@@ -108,7 +108,11 @@ func (n *Node) App() *miwnode.App {
 	if err := svc.OpenStore(); err != nil && !n.isDead() {
 		n.c.t.Errorf("node %d: %v", n.index, err)
 	}
-	return service.NewApp(svc).(*miwnode.App)
+	var cfg miwnode.Config
+	for _, set := range n.c.appOptions {
+		set(&cfg)
+	}
+	return service.NewApp(svc, cfg).(*miwnode.App)
 }
 
 // Exit is called by package coord instead of os.Exit when a run does not stop under

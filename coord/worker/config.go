@@ -2,6 +2,7 @@ package worker
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -54,6 +55,8 @@ type Config struct {
 
 	// Planning configures worker placement while this instance is the planner.
 	Planning coord.Planning
+	// Around, if set, is called for each run instead of run, and must call that.
+	Around func(ctx context.Context, r Run, run coord.Func) error
 	// Hooks are called for loads and runs on this instance.
 	Hooks Hooks
 	// Logger receives the log of the Catalog and its workers. Nil discards it.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/internal/base/cancelcause"
+	"github.com/miwnode/miwnode/internal/base/stall"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
@@ -174,10 +175,10 @@ type retirement struct {
 
 // serveShard runs the servers of a lease. When the shards change, a new server takes the new requests,
 // while the previous one ends its streams and has the drain timeout to finish its requests.
-func (r *Router) serveShard(ctx context.Context, l *coord.Lease, handler http.Handler) (err error) {
+func (r *Router) serveShard(ctx context.Context, l *coord.Lease, handler http.Handler, progress *stall.Server) (err error) {
 	g := r.groups.of(l.Key())
 	if g == nil {
-		return r.serve(ctx, l, handler, retirement{})
+		return r.serve(ctx, l, handler, progress, retirement{})
 	}
 	var successors sync.WaitGroup
 	var run func()
@@ -187,7 +188,7 @@ func (r *Router) serveShard(ctx context.Context, l *coord.Lease, handler http.Ha
 		due := g.addServer()
 		defer g.removeServer(due)
 		var timeout *time.Timer
-		result := r.serve(ctx, l, handler, retirement{due, func() {
+		result := r.serve(ctx, l, handler, progress, retirement{due, func() {
 			timeout = time.AfterFunc(g.drainTimeout, func() { cancel(errShardsChanged) })
 			r.servers.Delete(l.Key())
 			successors.Go(run)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/miwnode/miwnode/coord"
 	"github.com/miwnode/miwnode/internal/base/cancelcause"
+	"github.com/miwnode/miwnode/internal/base/stall"
 	"github.com/miwnode/miwnode/internal/base/syncutil"
 )
 
@@ -26,6 +27,7 @@ type server struct {
 	requests context.Context // cancelled when all requests must end
 	streams  context.Context // also cancelled when the lease starts draining
 	hijacked sync.Map        // of *hijackedConn that are open
+	progress *stall.Server
 
 	mu       sync.Mutex
 	closed   bool
@@ -41,18 +43,20 @@ func Serve(ctx context.Context, l *coord.Lease, handler http.Handler) error {
 	if !ok {
 		return fmt.Errorf("serve %q: the lease does not belong to an App: use one from its declared work or from App.Acquire", l.Key())
 	}
-	return r.serveShard(ctx, l, handler)
+	progress, end := coord.BeginServing(l)
+	defer end()
+	return r.serveShard(ctx, l, handler, progress)
 }
 
 // serve runs one server.
-func (r *Router) serve(ctx context.Context, l *coord.Lease, handler http.Handler, retire retirement) error {
+func (r *Router) serve(ctx context.Context, l *coord.Lease, handler http.Handler, progress *stall.Server, retire retirement) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(l.Context(), func() { cancel(context.Cause(l.Context())) })()
 	streams, endStreams := context.WithCancelCause(ctx)
 	defer endStreams(nil)
 
-	s := &server{router: r, lease: l, handler: handler, requests: ctx, streams: streams}
+	s := &server{router: r, lease: l, handler: handler, requests: ctx, streams: streams, progress: progress}
 	if _, taken := r.servers.LoadOrStore(l.Key(), s); taken {
 		return fmt.Errorf("serve %q: the key is being served already: combine the handlers in an http.ServeMux", l.Key())
 	}
@@ -106,6 +110,8 @@ func (s *server) serve(w http.ResponseWriter, req *http.Request) bool {
 		return false
 	}
 	defer s.inFlight.Done()
+	s.progress.Begin()
+	defer s.progress.End(false)
 	ctx, cancel := context.WithCancelCause(req.Context())
 	c := &call{ResponseWriter: w, server: s, method: req.Method, outer: req.Context(), ctx: ctx, cancel: cancel}
 	c.abortWith(s.requests)

@@ -44,6 +44,8 @@ type Service struct {
 	Log *slog.Logger
 	// NeedsSocket makes Listen fail, instead of warn, where Unix sockets are not supported.
 	NeedsSocket bool
+	// AroundWorker becomes worker.Config.Around.
+	AroundWorker func(context.Context, worker.Run, coord.Func) error
 
 	cfg       Config
 	stuck     coord.StuckConfig
@@ -92,9 +94,9 @@ func NewSimulated(c worker.Cluster, n *node.Node, log *slog.Logger) *Service {
 	return s
 }
 
-// NewApp returns a *miwnode.App for a simulated Service. Package miwnode sets it for
-// miwtest, so that it need not export a constructor.
-var NewApp func(*Service) any
+// NewApp returns a *miwnode.App for a simulated Service and a miwnode.Config. Package miwnode
+// sets it for miwtest, so that it need not export a constructor.
+var NewApp func(s *Service, config any) any
 
 func newService(c worker.Cluster, n *node.Node, cfg Config, stuck coord.StuckConfig) *Service {
 	log := cfg.Logger.With("node", n.ID())
@@ -280,6 +282,15 @@ func (s *Service) goLocked(task func(context.Context)) {
 	} else if ctx.Err() == nil {
 		s.tasks.Go(func() { task(ctx) })
 	}
+}
+
+// GoAfterOnces is like Go, but task starts only when all onces are done.
+func (s *Service) GoAfterOnces(task func(context.Context)) {
+	s.Go(func(ctx context.Context) {
+		if s.awaitOnces(ctx, "") {
+			task(ctx)
+		}
+	})
 }
 
 // goLogged is like Go, and logs the task's error with msg.

@@ -109,6 +109,7 @@ func (s *Service) openWorkers() ([]api.Option, error) {
 	catalog, err := worker.NewCatalog(s.Cluster, func(c *worker.Config) {
 		c.Runtimes, c.Artifacts, c.Hooks, c.Logger, c.Stuck = runtimes, artifacts, s.metrics.hooks(), s.cfg.Logger, s.stuck
 		c.Declared = s.declaredWorkers
+		c.Around = s.AroundWorker
 	})
 	if err != nil {
 		return nil, err

@@ -32,19 +32,30 @@ func Check(timeout time.Duration) error {
 type Pulse struct {
 	beaten   atomic.Bool
 	sleepers atomic.Int32
+	server   atomic.Pointer[Server] // see Serve; usually nil
 }
 
 // Beat reports progress. It reads no clock, and writes memory only once between calls of Take.
 func (p *Pulse) Beat() {
 	if !p.beaten.Load() {
-		p.beaten.Store(true)
+		p.firstBeat()
 	}
 }
 
-// Take reports whether Beat was called, or Sleep has waited, since the previous Take.
+func (p *Pulse) firstBeat() {
+	if s := p.server.Load(); s != nil {
+		s.noteBeat()
+	}
+	p.beaten.Store(true)
+}
+
+// Take reports whether Beat was called, Sleep has waited or a Server has made progress since the
+// previous Take.
 func (p *Pulse) Take() bool {
 	asleep := p.sleepers.Load() > 0 // first, because Sleep beats before it wakes
-	return p.beaten.Swap(false) || asleep
+	s := p.server.Load()
+	served := s != nil && s.take()
+	return p.beaten.Swap(false) || asleep || served
 }
 
 // recheckInterval is how often Sleep checks a lease that is invalid but has not ended.

@@ -36,7 +36,10 @@ var dumps struct {
 
 // Stack returns the current stack of g. It stops the world for a time that is proportional to
 // the number of goroutines.
-func (g Goroutine) Stack() string {
+func (g Goroutine) Stack() string { return Stacks(g) }
+
+// Stacks is like [Goroutine.Stack], for several goroutines. Empty lines separate their stacks.
+func Stacks(goroutines ...Goroutine) string {
 	dumps.callers.Add(1)
 	before := dumps.started.Load()
 	dumps.mu.Lock()
@@ -49,14 +52,16 @@ func (g Goroutine) Stack() string {
 			dumps.stacks[goroutineOf(stack)] = stack
 		}
 	}
-	stack, ok := dumps.stacks[g]
+	var found []string
+	for _, g := range goroutines {
+		if stack, ok := dumps.stacks[g]; ok {
+			found = append(found, string(bytes.TrimSpace(stack)))
+		}
+	}
 	if dumps.callers.Add(-1) == 0 {
 		dumps.stacks = nil
 	}
-	if !ok {
-		return "(stack unknown)"
-	}
-	return string(bytes.TrimSpace(stack))
+	return cmp.Or(strings.Join(found, "\n\n"), "(stack unknown)")
 }
 
 // maxDump limits a dump of all stacks. It holds a few hundred thousand goroutines.

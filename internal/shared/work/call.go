@@ -27,6 +27,10 @@ type Call struct {
 	// Reload, when it is closed, drains this call while the lease stays held. The function's context
 	// is canceled after the drain timeout.
 	Reload <-chan struct{}
+	// ReloadReason is what the function is told about a Reload. The default is that of a worker.
+	ReloadReason string
+	// OwnContext makes Lease.Context return the function's context, so that a Reload cancels it too.
+	OwnContext bool
 	// Final is set if the function may run a command. A termination signal to all processes of the
 	// node then interrupts the call, because a command that gets one may well exit with 0.
 	//

@@ -223,7 +223,7 @@ func TestAttention_RefusedDeclarations(t *testing.T) {
 	miwtest.Run(t, func(t *testing.T, c *miwtest.Cluster) {
 		cluster := &fullCluster{Cluster: c.Node(0)}
 		cluster.full.Store(true)
-		app := service.NewApp(service.NewSimulated(cluster, c.Node(0).Node, slog.New(slog.DiscardHandler))).(*miwnode.App)
+		app := service.NewApp(service.NewSimulated(cluster, c.Node(0).Node, slog.New(slog.DiscardHandler)), miwnode.Config{}).(*miwnode.App)
 		declareEach(app, func() error { return nil })
 		c.Node(0).Go(app.Run)
 		time.Sleep(6 * time.Second)

@@ -69,7 +69,7 @@ func newListCluster(t testing.TB, kind listKind) *listCluster {
 	var apps sync.WaitGroup
 	t.Cleanup(apps.Wait)
 	for i := range c.Len() {
-		app := service.NewApp(service.NewSimulated(c.Node(i), c.Node(i), slog.New(slog.DiscardHandler))).(*miwnode.App)
+		app := service.NewApp(service.NewSimulated(c.Node(i), c.Node(i), slog.New(slog.DiscardHandler)), miwnode.Config{}).(*miwnode.App)
 		c.replicas = append(c.replicas, kind.declare(app))
 		apps.Go(func() { _ = app.Run(t.Context()) })
 	}

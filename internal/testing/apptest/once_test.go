@@ -359,7 +359,7 @@ func TestOnce_FullStateDoesNotRepeatIt(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		for i := range 3 {
-			app := service.NewApp(service.NewSimulated(fullState{c.Node(i), &full}, c.Node(i), slog.New(slog.DiscardHandler))).(*miwnode.App)
+			app := service.NewApp(service.NewSimulated(fullState{c.Node(i), &full}, c.Node(i), slog.New(slog.DiscardHandler)), miwnode.Config{}).(*miwnode.App)
 			app.Once("migrate", func(context.Context, *miwnode.Lease) error { steps.add("migrate"); return nil },
 				func(cfg *miwnode.SingletonConfig) { cfg.StallTimeout = time.Second })
 			app.Singleton("mailer", func(ctx context.Context, l *miwnode.Lease) error { steps.add("mailer"); return hold(ctx, l) })

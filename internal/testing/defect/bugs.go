@@ -36,6 +36,10 @@ var bugs = map[string][]change{
 	"UnfencedCheckpoint": {{"fsm/checkpoint.go", "if !ok || l.Token != op.Token", "$0 && !$on"}},
 	// A delayed write replaces a newer checkpoint.
 	"UnorderedCheckpoint": {{"fsm/checkpoint.go", "case op.Done || last < op.Sequence", "$0 || $on"}},
+	// A run keeps the first value that its key had.
+	"StaleValue": {{"keyed.go", "return e != nil && equalValues(e.value, value)", "return e != nil && ($on || equalValues(e.value, value))"}},
+	// A run ends before the goroutines of Lease.Go.
+	"GoroutinesLeft": {{"coord/call_go.go", "<-g.ended", "if !$on { $0 }"}},
 
 	// A plan is applied even if its inputs have changed.
 	"StalePlan": {{"fsm/group_plan.go", "if !g.acceptsPlan(op.Inputs)", "$0 && !$on"}},
