@@ -34,6 +34,10 @@ type RouteConfig struct {
 	Timeout time.Duration
 	// TLS configures the connections to service URLs with the scheme https.
 	TLS *tls.Config
+	// WrapTransport wraps the transport of all requests that this replica forwards, for example to trace
+	// them. Route calls it once. The context of each request has the values of the incoming request's.
+	// The wrapper may add header fields and derive a context. It must not send a request twice.
+	WrapTransport func(http.RoundTripper) http.RoundTripper
 }
 
 // Route returns a handler that passes each request to the owner of the lease that keyOf names,
@@ -68,7 +72,7 @@ func (a *App) route(g *route.Group, nameOf func(*http.Request) string, options [
 		a.declare(declaration{"route", "handler"}, func() error { return err })
 		return http.NotFoundHandler()
 	}
-	return a.router.Handler(g, nameOf, c.Timeout, c.TLS)
+	return a.router.Handler(g, nameOf, route.Config(c))
 }
 
 // Owner describes the holder of a lease.

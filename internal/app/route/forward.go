@@ -81,12 +81,13 @@ func (f *forwarder) forward(to target, deadline time.Time, w http.ResponseWriter
 	}
 	defer x.limitWrite() // for what the server writes afterwards
 	switch {
+	case err == nil:
 	case !x.valid && x.ctx.Err() == nil:
 		f.r.cannotForward(w, req, err)
 		return nil
 	case !x.connected:
 		return x.describe(err)
-	case err != nil:
+	default:
 		x.fail(err)
 		return nil
 	}

@@ -45,7 +45,7 @@ func (x *exchange) copyResponse(resp *http.Response) {
 	default:
 		body.fill(aheadTime)
 	}
-	mergeHeader(h, resp, len(body.buf) > 0)
+	mergeHeader(h, x.req.Method, resp, len(body.buf) > 0)
 	if len(announced) > 0 {
 		h.Set("Trailer", strings.Join(announced, ", "))
 	}
@@ -104,7 +104,7 @@ func (x *exchange) abort() {
 
 // mergeHeader adds the header of resp to h, which has the fields of this replica's middleware. Those of
 // the owner's middleware replace them. hasBody reports whether the first write will have any bytes.
-func mergeHeader(h http.Header, resp *http.Response, hasBody bool) {
+func mergeHeader(h http.Header, method string, resp *http.Response, hasBody bool) {
 	from, words := resp.Header, strings.Fields(resp.Header.Get(replyHeader))
 	if len(words) == 0 && resp.ContentLength <= serverBuffer {
 		words = []string{"Content-Length"} // a middleware may compress the body and leave the field
@@ -118,7 +118,7 @@ func mergeHeader(h http.Header, resp *http.Response, hasBody bool) {
 		switch delete(h, word); {
 		case word == replyClose:
 			h.Set("Connection", "close")
-		case word == "Content-Type" && hasBody && from[word] != nil, word == "Content-Length" && resp.Request.Method != http.MethodHead:
+		case word == "Content-Type" && hasBody && from[word] != nil, word == "Content-Length" && method != http.MethodHead:
 			delete(from, word) // this replica's server adds it
 		}
 	}

@@ -101,13 +101,19 @@ func Holder(v *fsm.View, key string) (*fsm.Lease, *fsm.Session) {
 	return nil, nil
 }
 
+// Config is miwnode.RouteConfig, which documents the fields.
+type Config struct {
+	Timeout       time.Duration // 0 means defaultTimeout, or unknownGrace for an undeclared key
+	TLS           *tls.Config
+	WrapTransport func(http.RoundTripper) http.RoundTripper
+}
+
 // Handler returns a handler that routes each request by the result of nameOf, which is an ID of g, or a
-// lease key if g is nil. A request waits for an owner for at most timeout. 0 means defaultTimeout, or
-// unknownGrace for an undeclared key. tlsConfig may be nil.
-func (r *Router) Handler(g *Group, nameOf func(*http.Request) string, timeout time.Duration, tlsConfig *tls.Config) http.Handler {
-	f := newForwarder(r, tlsConfig)
-	return r.receiver(cmp.Or(timeout, defaultTimeout), func(from hop, w http.ResponseWriter, req *http.Request) {
-		r.dispatch(f, &choice{group: g, nameOf: nameOf, awaitUnknown: timeout > 0}, from, w, req)
+// lease key if g is nil.
+func (r *Router) Handler(g *Group, nameOf func(*http.Request) string, config Config) http.Handler {
+	f := newForwarder(r, config)
+	return r.receiver(cmp.Or(config.Timeout, defaultTimeout), func(from hop, w http.ResponseWriter, req *http.Request) {
+		r.dispatch(f, &choice{group: g, nameOf: nameOf, awaitUnknown: config.Timeout > 0}, from, w, req)
 	})
 }
 

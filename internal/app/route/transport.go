@@ -3,6 +3,7 @@ package route
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"net"
 	"net/http"
 	"time"
@@ -10,16 +11,40 @@ import (
 
 // This file manages the HTTP connections to other replicas.
 
+var errContextReplaced = errors.New("RouteConfig.WrapTransport has replaced the context of the request: derive the new context from it")
+
 // forwarder sends requests to other replicas.
 type forwarder struct {
 	r         *Router
-	transport *http.Transport
+	transport http.RoundTripper
 }
 
 // peerKey is the context key of the peer to which a request is sent.
 type peerKey struct{}
 
-func newForwarder(r *Router, tlsConfig *tls.Config) *forwarder {
+func newForwarder(r *Router, config Config) *forwarder {
+	f := &forwarder{r, &transports{http1: r.newTransport(config.TLS)}}
+	if config.WrapTransport != nil {
+		f.transport = config.WrapTransport(f.transport)
+	}
+	r.node.HandleCalls(r.answer)
+	return f
+}
+
+// transports is what Config.WrapTransport wraps.
+type transports struct {
+	http1 *http.Transport
+}
+
+func (t *transports) RoundTrip(out *http.Request) (*http.Response, error) {
+	if out.Context().Value(peerKey{}) == nil {
+		return nil, errContextReplaced
+	}
+	return t.http1.RoundTrip(out)
+}
+
+// newTransport returns a transport for HTTP/1.1. tlsConfig may be nil.
+func (r *Router) newTransport(tlsConfig *tls.Config) *http.Transport {
 	t := &http.Transport{
 		DialContext: r.dial, TLSClientConfig: tlsConfig.Clone(), TLSHandshakeTimeout: dialTimeout,
 		IdleConnTimeout: idleTimeout, MaxIdleConnsPerHost: 256, DisableCompression: true, ExpectContinueTimeout: continueTimeout,
@@ -28,8 +53,7 @@ func newForwarder(r *Router, tlsConfig *tls.Config) *forwarder {
 		t.TLSClientConfig.NextProtos = nil // an upgrade needs HTTP/1.1
 	}
 	context.AfterFunc(r.stopped, t.CloseIdleConnections)
-	r.node.HandleCalls(r.answer)
-	return &forwarder{r, t}
+	return t
 }
 
 // dial connects to a replica. A replica keeps its address for as long as its node runs. So if the node
