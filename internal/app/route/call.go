@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/miwnode/miwnode/internal/base/stall"
 )
 
 // abortGrace is how long a cancelled request may still use its connection. After that, a handler
@@ -25,6 +27,9 @@ type call struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
+	progress    *stall.Request
+	multiplexed bool // the client uses HTTP/2 or later
+
 	// Only the handler changes these.
 	started       bool // the response has begun
 	startedInTime bool // it began before the request was cancelled, and so may be incomplete
@@ -34,6 +39,15 @@ type call struct {
 	mu       sync.Mutex
 	conn     net.Conn // set once it is hijacked
 	finished bool
+}
+
+// newCall returns a call that ends with the server's requests, and the request for its handler.
+func (s *server) newCall(w http.ResponseWriter, req *http.Request) (*call, *http.Request) {
+	ctx, cancel := context.WithCancelCause(req.Context())
+	c := &call{ResponseWriter: w, server: s, method: req.Method, multiplexed: req.ProtoMajor > 1, outer: req.Context(), ctx: ctx, cancel: cancel}
+	c.progress = s.progress.Begin()
+	c.abortWith(s.requests)
+	return c, req.WithContext(ctx)
 }
 
 // isEventStream reports whether a response is a subscription to server-sent events. The response to
@@ -47,10 +61,16 @@ func (c *call) abortWith(ctx context.Context) {
 	if c.unwatch != nil {
 		c.unwatch()
 	}
-	c.unwatch = context.AfterFunc(ctx, func() {
-		c.cancel(context.Cause(ctx))
-		time.AfterFunc(abortGrace, c.interrupt)
-	})
+	c.unwatch = context.AfterFunc(ctx, func() { c.abort(context.Cause(ctx)) })
+}
+
+// abort ends the request.
+func (c *call) abort(cause error) {
+	if w, ok := c.ResponseWriter.(*rpc); ok {
+		w.cut(cause) // before the handler can respond to the cancellation
+	}
+	c.cancel(cause)
+	time.AfterFunc(abortGrace, c.interrupt)
 }
 
 // interrupt makes the reads and writes of a handler that is still running fail.
@@ -68,14 +88,25 @@ func (c *call) interrupt() {
 			w = innermost(w)
 		}
 		control := http.NewResponseController(w)
-		_, _ = control.SetReadDeadline(time.Now()), control.SetWriteDeadline(time.Now())
+		_ = control.SetReadDeadline(time.Now())
+		if !c.awaitsStatus() {
+			_ = control.SetWriteDeadline(time.Now())
+		}
 	}
+}
+
+// awaitsStatus reports whether an interrupted response must stay open for rpc.finish. That of HTTP/1 must
+// not, because a read deadline cancels all later requests on its connection.
+func (c *call) awaitsStatus() bool {
+	w, ok := c.ResponseWriter.(*rpc)
+	return ok && c.multiplexed && !w.mayBlock()
 }
 
 func (c *call) finish() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.finished = true
+	c.progress.End()
 	c.unwatch()
 	c.cancel(nil)
 }
@@ -86,9 +117,15 @@ func (c *call) start() {
 		return
 	}
 	c.started, c.startedInTime = true, c.server.requests.Err() == nil
-	if c.stream = isEventStream(c.method, c.Header()); c.stream {
-		c.abortWith(c.server.streams)
+	if isEventStream(c.method, c.Header()) {
+		c.becomeStream()
 	}
+}
+
+func (c *call) becomeStream() {
+	c.stream = true
+	c.progress.MarkStream()
+	c.abortWith(c.server.streams)
 }
 
 func (c *call) WriteHeader(status int) {
@@ -135,9 +172,9 @@ func (c *call) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.conn, c.started, c.stream = &hijackedConn{conn, c.server}, true, true
+	c.conn, c.started = &hijackedConn{conn, c.server}, true
 	c.server.hijacked.Store(c.conn, nil)
-	c.abortWith(c.server.streams)
+	c.becomeStream()
 	return c.conn, rw, nil
 }
 

@@ -2,6 +2,7 @@ package route
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -21,26 +22,41 @@ const (
 	refusalListed = time.Minute
 )
 
-func unavailable(w http.ResponseWriter) {
-	w.Header().Set("Retry-After", "1")
-	http.Error(w, "no replica can serve this request now; it was not processed", http.StatusServiceUnavailable)
+// refuse responds with an error, in the protocol of req.
+func refuse(w http.ResponseWriter, req *http.Request, status int, message string) {
+	if status == http.StatusServiceUnavailable {
+		w.Header().Set("Retry-After", "1")
+	}
+	switch p := protocolOf(req); {
+	case p != plainHTTP:
+		p.respond(w, req, statusFor(status, message))
+	case isConnectUnary(req):
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(status)
+		_ = json.NewEncoder(w).Encode(statusFor(status, message)) // it fails only if the client has left
+	default:
+		http.Error(w, message, status)
+	}
 }
 
-func badGateway(w http.ResponseWriter) {
-	http.Error(w, "the replica that serves this request has not responded; it may have been processed", http.StatusBadGateway)
+func unavailable(w http.ResponseWriter, req *http.Request) {
+	refuse(w, req, http.StatusServiceUnavailable, "no replica can serve this request now; it was not processed")
+}
+
+func badGateway(w http.ResponseWriter, req *http.Request) {
+	refuse(w, req, http.StatusBadGateway, "the replica that serves this request has not responded; it may have been processed")
 }
 
 // cannotForward refuses a request that the owner's handler would not get as it is.
 func (r *Router) cannotForward(w http.ResponseWriter, req *http.Request, cause error) {
 	r.logRarely(slog.LevelWarn, "a request cannot be forwarded; responding with 500", "path", req.URL.Path, "error", cause)
-	http.Error(w, "this request cannot be forwarded, and was not processed: "+cause.Error(), http.StatusInternalServerError)
+	refuse(w, req, http.StatusInternalServerError, "this request cannot be forwarded, and was not processed: "+cause.Error())
 }
 
 // refuseUnknown logs no warning, because a client can usually choose the key.
-func (r *Router) refuseUnknown(w http.ResponseWriter, key string) {
+func (r *Router) refuseUnknown(w http.ResponseWriter, req *http.Request, key string) {
 	r.logRarely(slog.LevelInfo, "no replica declares the key of a request; responding with 503", "key", key)
-	w.Header().Set("Retry-After", "1")
-	http.Error(w, "no replica declares the key of this request; it was not processed", http.StatusServiceUnavailable)
+	refuse(w, req, http.StatusServiceUnavailable, "no replica declares the key of this request; it was not processed")
 }
 
 // warn logs a failed request.

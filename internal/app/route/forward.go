@@ -1,6 +1,7 @@
 package route
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -33,6 +34,7 @@ var (
 	errStranger    = errors.New("the response does not come from Route: check MIW_SERVICE_URL, and that all replicas mount Route alike")
 	errClosed      = errors.New("the connection was closed during the upload")
 	errStopped     = errors.New("this replica has stopped")
+	errBrokenOff   = errors.New("the owner's response has broken off")
 )
 
 // exchange is one attempt to forward a request.
@@ -43,8 +45,10 @@ type exchange struct {
 	req    *http.Request
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	status *status // of the receiver
-	upload *upload // nil without a body
+	status *status   // of the receiver
+	upload *upload   // nil without a body
+	rpc    *rpc      // nil for a plain request
+	conn   *peerConn // nil until the transport has one
 
 	valid, connected bool // how far the transport has got with the request
 	deadlines        deadlines
@@ -68,6 +72,9 @@ func (f *forwarder) forward(to target, deadline time.Time, w http.ResponseWriter
 		x.cancel(context.Cause(req.Context()))
 	})
 	defer detach()
+	if x.rpc = newRPC(w, req); x.rpc != nil {
+		x.rpc.endStreamWith(x.ctx, f.r.stopped, x.endStream)
+	}
 
 	if x.status = p.status.Load(); x.status == nil || time.Since(x.status.at) > statusLifetime {
 		if x.status, err = f.r.refresh(x.ctx, p, time.Now().Add(-statusLifetime)); err != nil {
@@ -82,6 +89,10 @@ func (f *forwarder) forward(to target, deadline time.Time, w http.ResponseWriter
 	defer x.limitWrite() // for what the server writes afterwards
 	switch {
 	case err == nil:
+	case needsHTTP2(req) && lacksHTTP2(x.conn, err):
+		f.r.reportRefusal(f.r.c.View(), to.key, x.describe(errNoHTTP2))
+		refuse(w, req, http.StatusServiceUnavailable, "this call was not processed: "+errNoHTTP2.Error())
+		return nil
 	case !x.valid && x.ctx.Err() == nil:
 		f.r.cannotForward(w, req, err)
 		return nil
@@ -98,7 +109,7 @@ func (f *forwarder) forward(to target, deadline time.Time, w http.ResponseWriter
 	switch {
 	case resp.Header.Get(replyHeader) == replyMisdirected:
 		f.r.reportRefusal(f.r.c.View(), to.key, x.describe(errMisdirected))
-		unavailable(w)
+		unavailable(w, req)
 	case resp.StatusCode == http.StatusSwitchingProtocols:
 		detach() // a hijacked connection outlasts the context of its request
 		x.tunnel(resp)
@@ -124,15 +135,15 @@ func (x *exchange) roundTrip() (*http.Response, error) {
 	out, e, err := x.newRequest(httptrace.WithClientTrace(x.ctx, &httptrace.ClientTrace{
 		GetConn: func(string) { x.valid = true },
 		GotConn: func(info httptrace.GotConnInfo) {
-			x.connected = true
+			if secure, ok := info.Conn.(*tls.Conn); ok {
+				info.Conn = secure.NetConn()
+			}
+			x.valid, x.connected, x.conn = true, true, info.Conn.(*peerConn) // HTTP/2 may skip GetConn
 			x.liftDeadlines()
 			if x.upload == nil {
 				return
 			}
-			if secure, ok := info.Conn.(*tls.Conn); ok {
-				info.Conn = secure.NetConn()
-			}
-			unwatch := context.AfterFunc(info.Conn.(*peerConn).closed, func() { stopSending(errClosed) })
+			unwatch := context.AfterFunc(x.conn.closed, func() { stopSending(errClosed) })
 			context.AfterFunc(x.ctx, func() { unwatch() })
 		},
 		Got1xxResponse: func(status int, header textproto.MIMEHeader) error { // on another goroutine
@@ -150,6 +161,9 @@ func (x *exchange) roundTrip() (*http.Response, error) {
 	if x.upload != nil && x.upload.err == nil {
 		out.Body = interruptible(sending, out.Body) // the transport reports no failure during a read
 	}
+	if x.rpc != nil {
+		x.prepareCall(out)
+	}
 	if x.status.Key == "" {
 		return x.transport.RoundTrip(out)
 	}
@@ -163,6 +177,26 @@ func (x *exchange) roundTrip() (*http.Response, error) {
 		release()
 	}
 	return resp, err
+}
+
+// prepareCall lets the transport send a call again that the owner's server has refused unread, as it does
+// when it shuts down. If the transport then gets no connection, the call can still be served.
+func (x *exchange) prepareCall(out *http.Request) {
+	if x.upload != nil && x.upload.replayable() {
+		whole := bytes.Clone(x.upload.buf) // the upload recycles its buffer
+		out.GetBody = func() (io.ReadCloser, error) {
+			x.connected = false
+			return io.NopCloser(bytes.NewReader(whole)), nil
+		}
+		out.Body = io.NopCloser(bytes.NewReader(whole))
+	}
+	out.Body = x.rpc.watchBody(out.Body)
+}
+
+// endStream ends a stream for which http.Server.Shutdown would wait forever, after its current message.
+func (x *exchange) endStream(error) {
+	x.rpc.cut(errStopped)
+	time.AfterFunc(abortGrace, func() { x.cancel(errStopped) })
 }
 
 // liftDeadlines leaves the timeouts to the owner's server, where the handler can change them. It
@@ -225,9 +259,9 @@ func (x *exchange) fail(cause error) {
 	case bodyErr != nil && bodyErr != io.EOF && bodyErr != http.ErrBodyReadAfterClose:
 		http.Error(x.w, "the body of the request is incomplete or invalid", http.StatusBadRequest)
 	default:
-		if x.req.Context().Err() == nil {
+		if x.req.Context().Err() == nil && context.Cause(x.ctx) != errStopped {
 			x.r.warn("the owner has not responded to a request; responding with 502", x.to.key, x.describe(cause))
 		}
-		badGateway(x.w)
+		badGateway(x.w, x.req)
 	}
 }

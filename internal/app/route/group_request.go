@@ -90,6 +90,7 @@ type choice struct {
 	outdated <-chan struct{} // closed when the key must be chosen again
 
 	awaitUnknown bool // the request waits its whole timeout for the key to be declared
+	timeout      callTimeout
 }
 
 // identify returns the mapping of a request, and the agreement of its group, or nil if it has no group.
@@ -125,9 +126,9 @@ func (r *Router) choose(c *choice, from *hop, w http.ResponseWriter, req *http.R
 		m, a := r.identify(c, from.mapping, req)
 		if c.key = m.Key; c.key == "" {
 			if g := r.groups.of(from.mapping.Key); g != nil && !g.onlyNamed() && g.agreement.Load().moved(from.mapping) {
-				unavailable(w) // the ID had a key, which this replica has since dropped
+				unavailable(w, req) // the ID had a key, which this replica has since dropped
 			} else {
-				http.NotFound(w, req)
+				refuse(w, req, http.StatusNotFound, "404 page not found")
 			}
 			return false
 		}
@@ -160,7 +161,7 @@ func (r *Router) choose(c *choice, from *hop, w http.ResponseWriter, req *http.R
 		}
 		if c.current() {
 			r.warn("the shard of a request is in dispute; responding with 503", c.key, err)
-			unavailable(w)
+			unavailable(w, req)
 			return false
 		}
 		from.wait, from.token = from.wait-time.Since(began), 0 // the token may be that of another key

@@ -43,8 +43,7 @@ func takeHop(req *http.Request, timeout time.Duration) (*http.Request, hop) {
 	if len(values) == 0 {
 		return req, hop{wait: timeout}
 	}
-	req = req.WithContext(req.Context())
-	req.Header = req.Header.Clone()
+	req = withOwnHeader(req)
 	delete(req.Header, hopHeader)
 	delete(req.Header, envelopeHeader)
 	h := hop{unverified: true}
@@ -54,4 +53,11 @@ func takeHop(req *http.Request, timeout time.Duration) (*http.Request, hop) {
 	}
 	h.wait = min(timeout, time.Duration(ms)*time.Millisecond)
 	return req, h
+}
+
+// withOwnHeader returns a copy of req whose header may be changed.
+func withOwnHeader(req *http.Request) *http.Request {
+	req = req.WithContext(req.Context())
+	req.Header = req.Header.Clone()
+	return req
 }

@@ -27,6 +27,9 @@ type readResult struct {
 
 // fill reads into buf for at most the given time.
 func (a *aheadReader) fill(limit time.Duration) {
+	if limit == 0 {
+		return
+	}
 	timer, results := time.NewTimer(limit), make(chan readResult, 1)
 	defer timer.Stop()
 	for a.err == nil && len(a.buf) < aheadBytes {

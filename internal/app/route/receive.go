@@ -44,7 +44,7 @@ func (r *Router) receiver(timeout time.Duration, next routeFunc) http.Handler {
 			r.receive(e, from, w, req, next)
 		} else { // the sender reports this, if it is a replica
 			w.Header().Set(replyHeader, replyMisdirected)
-			unavailable(w)
+			unavailable(w, req)
 		}
 	})
 }

@@ -23,6 +23,9 @@ func (x *exchange) newRequest(ctx context.Context) (_ *http.Request, _ *envelope
 	out := (&http.Request{
 		Method: req.Method, URL: forwardedURL(req, x.to.url), ProtoMajor: 1, ProtoMinor: 1, Host: req.Host, Header: forwardedHeader(req),
 	}).WithContext(ctx)
+	if needsHTTP2(req) {
+		out.ProtoMajor, out.ProtoMinor = 2, 0
+	}
 	e := newEnvelope(req)
 	if x.upload = uploadOf(req); x.upload != nil {
 		if e.Body, err = x.upload.attach(out, req, x.reportFailure); err != nil {

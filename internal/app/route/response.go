@@ -36,7 +36,11 @@ func (x *exchange) copyInformational(status int, header http.Header) {
 func (x *exchange) copyResponse(resp *http.Response) {
 	h, announced := x.w.Header(), slices.Sorted(maps.Keys(resp.Trailer))
 	body := &aheadReader{src: resp.Body}
+	if x.rpc != nil {
+		x.w = x.rpc
+	}
 	switch {
+	case x.rpc != nil && x.rpc.kind == streamingMethod && resp.ContentLength < 0: // its first message must not wait
 	case isEventStream(x.req.Method, resp.Header):
 		// http.Server.Shutdown would wait for it forever. Its client reconnects to another replica.
 		defer context.AfterFunc(x.r.stopped, func() { x.cancel(errStopped) })()
@@ -66,8 +70,10 @@ func (x *exchange) copyResponse(resp *http.Response) {
 		}
 		recycle(buf)
 	}
-	if err != io.EOF && context.Cause(x.ctx) != errStopped {
+	mayEndAnywhere := x.rpc == nil && context.Cause(x.ctx) == errStopped // it is an event stream
+	if err != io.EOF && !mayEndAnywhere {
 		x.abort()
+		return
 	}
 	for name, values := range resp.Trailer {
 		if !slices.Contains(announced, name) {
@@ -94,7 +100,13 @@ func (x *exchange) write(p []byte, flush bool) (ok bool) {
 	return true
 }
 
+// abort ends a response that is incomplete.
 func (x *exchange) abort() {
+	if x.rpc != nil {
+		if x.rpc.cut(errBrokenOff); x.rpc.finish() {
+			return
+		}
+	}
 	x.writeTimeout = 0 // the deadline must stay in the past
 	if x.req.Context().Err() == context.Canceled && x.deadlines.setWrite(time.Unix(1, 0)) {
 		return // the client has left, which is no reason for a middleware to log a panic

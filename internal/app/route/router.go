@@ -113,7 +113,11 @@ type Config struct {
 func (r *Router) Handler(g *Group, nameOf func(*http.Request) string, config Config) http.Handler {
 	f := newForwarder(r, config)
 	return r.receiver(cmp.Or(config.Timeout, defaultTimeout), func(from hop, w http.ResponseWriter, req *http.Request) {
-		r.dispatch(f, &choice{group: g, nameOf: nameOf, awaitUnknown: config.Timeout > 0}, from, w, req)
+		c := &choice{group: g, nameOf: nameOf, awaitUnknown: config.Timeout > 0, timeout: timeoutOf(req.Header, time.Now())}
+		if c.timeout.field != "" {
+			req = withOwnHeader(req)
+		}
+		r.dispatch(f, c, from, w, req)
 	})
 }
 
@@ -124,6 +128,7 @@ func (r *Router) dispatch(f *forwarder, c *choice, from hop, w http.ResponseWrit
 }
 
 func (r *Router) serveLocally(c *choice, w http.ResponseWriter, req *http.Request) bool {
+	c.timeout.update(req.Header, time.Now())
 	s, ok := r.servers.Load(c.key)
 	return ok && c.current() && s.(*server).serve(w, req)
 }
@@ -152,6 +157,7 @@ func (r *Router) route(f *forwarder, c *choice, from hop, w http.ResponseWriter,
 		}
 		var redial <-chan time.Time
 		if err == nil {
+			c.timeout.update(req.Header, time.Now())
 			if err = f.forward(to, deadline, w, req); err == nil {
 				return
 			}
@@ -159,19 +165,19 @@ func (r *Router) route(f *forwarder, c *choice, from hop, w http.ResponseWriter,
 		}
 		switch expired := !time.Now().Before(deadline); {
 		case req.Context().Err() != nil:
-			unavailable(w) // a middleware's timeout may have ended it, with the client still there
+			unavailable(w, req) // a middleware's timeout may have ended it, with the client still there
 			return
 		case expired && from.count == 0 && r.isUnknown(key):
-			r.refuseUnknown(w, key)
+			r.refuseUnknown(w, req, key)
 			return
 		case expired, errors.As(err, new(unroutable)):
 			if !from.unverified {
 				r.reportRefusal(v, key, err)
 			}
-			unavailable(w)
+			unavailable(w, req)
 			return
 		case from.count == 0 && !c.awaitUnknown && unknown.confirmed(req.Context(), r, key):
-			r.refuseUnknown(w, key)
+			r.refuseUnknown(w, req, key)
 			return
 		case changed == nil: // most requests never wait, and need no watch
 			var unwatch func()

@@ -109,14 +109,13 @@ func (s *server) serve(w http.ResponseWriter, req *http.Request) bool {
 	if !s.admit() {
 		return false
 	}
+	if w := newRPC(w, req); w != nil {
+		s.serveRPC(w, req)
+		return true
+	}
 	defer s.inFlight.Done()
-	s.progress.Begin()
-	defer s.progress.End(false)
-	ctx, cancel := context.WithCancelCause(req.Context())
-	c := &call{ResponseWriter: w, server: s, method: req.Method, outer: req.Context(), ctx: ctx, cancel: cancel}
-	c.abortWith(s.requests)
+	c, req := s.newCall(w, req)
 	defer c.finish()
-	req = req.WithContext(ctx)
 	defer removeFormFiles(req, req.MultipartForm)
 	s.handler.ServeHTTP(c, req)
 
@@ -125,11 +124,15 @@ func (s *server) serve(w http.ResponseWriter, req *http.Request) bool {
 	switch {
 	case s.requests.Err() == nil || c.stream:
 	case !c.started:
-		s.router.warn("a request was cancelled because its lease has ended or the drain has timed out", s.lease.Key(), context.Cause(s.requests))
-		badGateway(w)
+		s.warnCancelled()
+		badGateway(w, req)
 	case c.startedInTime:
 		s.router.warn("a response was cut off because its lease has ended or the drain has timed out", s.lease.Key(), context.Cause(s.requests))
 		abort(w, req)
 	}
 	return true
+}
+
+func (s *server) warnCancelled() {
+	s.router.warn("a request was cancelled because its lease has ended or the drain has timed out", s.lease.Key(), context.Cause(s.requests))
 }

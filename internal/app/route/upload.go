@@ -51,6 +51,7 @@ type upload struct {
 	awaited  bool        // the client sends it after "100 Continue"
 	consumed bool        // a middleware has taken bytes from it
 	length   int64       // or -1
+	stream   io.Closer   // the body of a call over HTTP/2, or nil
 }
 
 // uploadOf returns the upload of req, or nil if it has no body. The first call changes req.
@@ -64,10 +65,13 @@ func uploadOf(req *http.Request) *upload {
 	}
 	u := &upload{client: clientBody{body: req.Body, reading: make(chan struct{}, 1)}, trailer: req.Trailer.Clone(), original: original, length: length}
 	u.src = &u.client
+	if needsHTTP2(req) {
+		u.stream = req.Body
+	}
 	layers := layersOf(req.Body)
 	detachLimits(layers)
 	if u.awaited = original && req.PostForm == nil && req.Header.Get("Expect") != "" && hasMore(layers); !u.awaited {
-		u.fill(aheadTime)
+		u.fill(uploadDelay(req))
 	}
 	switch {
 	case u.err == io.EOF && len(u.buf) == 0 && req.ContentLength == 0 && req.Trailer == nil:
@@ -83,7 +87,30 @@ func uploadOf(req *http.Request) *upload {
 	return u
 }
 
-func (*upload) Close() error { return nil }
+// uploadDelay returns how long the beginning of a body may be held back.
+func uploadDelay(req *http.Request) time.Duration {
+	if protocolOf(req) == plainHTTP {
+		return aheadTime
+	}
+	switch kindOf(req) {
+	case streamingMethod:
+		return 0
+	case unknownMethod:
+		return streamDelay
+	}
+	return aheadTime
+}
+
+// Close ends a read of a stream whose client is still open. grpc-go relies on that.
+func (u *upload) Close() error {
+	if u.stream == nil {
+		return nil
+	}
+	return u.stream.Close()
+}
+
+// replayable reports whether the upload is the whole body of a call over HTTP/2.
+func (u *upload) replayable() bool { return u.stream != nil && u.err == io.EOF && u.trailer == nil }
 
 // attach sets the body of out, which forwards req. report passes a read error to the receiver, and
 // returns whether that has worked.
@@ -122,8 +149,8 @@ func (u *upload) attach(out, req *http.Request, report func(*bodyInfo, *bodyFail
 }
 
 // interruptible returns a body whose reads fail when ctx is done, even if a read of src is blocked. It
-// leaves src alone until its own first read.
-func interruptible(ctx context.Context, src io.Reader) readFunc {
+// leaves src alone until its own first read. Close also ends a read, which HTTP/2 waits for.
+func interruptible(ctx context.Context, src io.Reader) io.ReadCloser {
 	r, w := io.Pipe()
 	context.AfterFunc(ctx, func() { w.CloseWithError(context.Cause(ctx)) })
 	start := sync.OnceFunc(func() {
@@ -134,10 +161,15 @@ func interruptible(ctx context.Context, src io.Reader) readFunc {
 			w.CloseWithError(err)
 		}()
 	})
-	return func(p []byte) (int, error) {
+	return readCloser{Closer: r, Reader: readFunc(func(p []byte) (int, error) {
 		start()
 		return r.Read(p)
-	}
+	})}
+}
+
+type readCloser struct {
+	io.Reader
+	io.Closer
 }
 
 // readFunc is a body that stays open after a failed attempt to connect.
@@ -182,6 +214,7 @@ func finishUpload(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	u.client.finished.Store(true)
+	_ = u.Close() // or else the trailer would wait for the read deadline
 	if deadlinesOf(w, req).setRead(time.Now().Add(aheadTime)) {
 		u.client.reading <- struct{}{}
 		<-u.client.reading

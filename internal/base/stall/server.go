@@ -21,24 +21,33 @@ func (p *Pulse) Serve(alone func() bool) (s *Server, detach func()) {
 	return s, func() { p.server.CompareAndSwap(s, nil) }
 }
 
-// Begin records that a handler was called. End must follow.
-func (s *Server) Begin() {
-	s.handlers.Add(1)
-	s.awaited.Add(1)
+// Request is one call of a handler. It is safe for concurrent use.
+type Request struct {
+	server  *Server
+	settled atomic.Bool // it no longer counts as awaited
 }
 
-// BeginStream records that a request has turned out to be a stream, whose handler may wait without limit.
-func (s *Server) BeginStream() { s.awaited.Add(-1) }
+// Begin records that a handler is called. End must follow.
+func (s *Server) Begin() *Request {
+	s.handlers.Add(1)
+	s.awaited.Add(1)
+	return &Request{server: s}
+}
 
-// End records that a handler has returned. stream reports whether BeginStream was called for it.
-func (s *Server) End(stream bool) {
-	if !s.completed.Load() {
-		s.completed.Store(true)
+// MarkStream records that the request is a stream, whose handler may wait without limit.
+func (r *Request) MarkStream() { r.stopAwaiting() }
+
+// End records that the handler has returned.
+func (r *Request) End() {
+	r.server.completed.Store(true)
+	r.stopAwaiting()
+	r.server.handlers.Add(-1)
+}
+
+func (r *Request) stopAwaiting() {
+	if !r.settled.Swap(true) {
+		r.server.awaited.Add(-1)
 	}
-	if !stream {
-		s.awaited.Add(-1)
-	}
-	s.handlers.Add(-1)
 }
 
 func (s *Server) noteBeat() {
