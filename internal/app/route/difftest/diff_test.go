@@ -1,5 +1,5 @@
 // Package difftest compares requests under a plain http.Server, on the owner of their key, and through
-// other replicas. It is a module of its own because it imports chi, Echo and Gin.
+// other replicas. It is a module of its own because it imports chi, Echo, Gin, grpc-go and connect-go.
 package difftest
 
 import (
