@@ -68,11 +68,11 @@ func TestExamplesImportOnlyApplicationPackages(t *testing.T) {
 }
 
 // exampleFiles returns the Go files in examples/, and the example tests of the packages for
-// applications.
+// applications and of difftest, which can import grpc-go.
 func exampleFiles(t *testing.T) []string {
 	t.Helper()
 	paths := filesWithSuffix(t, "examples", ".go")
-	for _, dir := range []string{".", "client", "miwtest"} {
+	for _, dir := range []string{".", "client", "miwtest", "internal/app/route/difftest"} {
 		tests, err := filepath.Glob(filepath.Join(dir, "example*_test.go"))
 		if err != nil {
 			t.Fatal(err)
