@@ -29,7 +29,8 @@
 //
 // # Other tasks
 //
-// [Group.ByKey], [Group.ByHash] and [Serve] bring HTTP requests to the owner of a key. [App.Once] runs a migration
+// [App.Keyed] is a group whose keys have values, as for an owner of each tenant. [Group.ByKey], [Group.ByHash]
+// and [Serve] bring HTTP requests and gRPC calls to the owner of a key. [App.Once] runs a migration
 // before all other work, and [App.Acquire] takes a lease for a single task, optionally with a [Limit].
 // [App.Workers] creates and changes workers at run time, and [Workers.Events] follows the changes.
 // [App.Drain] moves all work off a replica until [App.Undrain]. [App.Instances] lists the live replicas,

@@ -16,8 +16,11 @@ import (
 //
 // When l starts draining, Serve admits no further request, waits for those in flight and returns
 // nil. Streams that would never finish are ended at once, so that their clients reconnect to the
-// next owner: hijacked connections such as WebSockets, and responses to GET with the type
-// text/event-stream.
+// next owner: hijacked connections such as WebSockets, responses to GET with the type
+// text/event-stream, and the streams of gRPC and Connect.
+//
+// If Serve is all that a run does, waiting for a request counts as a heartbeat, and so does the end of
+// one. To run a loop beside it, use [coord.Lease.Go]. That loop must send the heartbeats.
 //
 // When ctx is done, the drain times out or the lease ends, Serve cancels the contexts of all
 // requests, waits for them and returns the cause. A request whose handler then writes nothing gets
@@ -48,6 +51,8 @@ type RouteConfig struct {
 // path, so every replica must mount Route alike. During a handover the request waits. If it finds
 // no owner in time, no handler has seen it, and the response is 503 with Retry-After. If the owner
 // fails after the request may have reached it, the response is 502. A request is never repeated.
+// A caller of gRPC gets NotFound or Unavailable instead. For gRPC, the server at MIW_SERVICE_URL must
+// accept HTTP/2.
 //
 // A forwarded request passes through the middleware of both replicas, and the handler gets it as the
 // first one had it. If a middleware makes that impossible, for example by consuming the body, the

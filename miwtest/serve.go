@@ -11,7 +11,7 @@ const servicePort = "8080"
 
 // Serve serves handler at the node's service URL on the simulated network, in place of the
 // program's HTTP server, so that App.Route on other nodes can forward to it. It returns at once,
-// and serves until the process ends.
+// and serves HTTP/1.1 and HTTP/2 until the process ends.
 func (n *Node) Serve(handler http.Handler) {
 	listener, packets, err := n.host.Listen(net.JoinHostPort(n.host.IP(), servicePort))
 	if err != nil {
@@ -20,7 +20,9 @@ func (n *Node) Serve(handler http.Handler) {
 		}
 		return
 	}
-	server := &http.Server{Handler: handler}
+	server := &http.Server{Handler: handler, Protocols: new(http.Protocols)}
+	server.Protocols.SetHTTP1(true)
+	server.Protocols.SetUnencryptedHTTP2(true)
 	go func() { _ = server.Serve(listener) }() // it fails when the process ends
 	go func() {
 		<-n.dead
