@@ -217,6 +217,7 @@ func testGoModules(t *testing.T, release string) {
 	clone, bin := cloneHead(t), t.TempDir()
 	run(t, nil, "git", "-C", clone, "tag", "--force", "v"+release)
 	run(t, nil, "git", "-C", clone, "tag", "--force", "contrib/gocron/v"+release)
+	run(t, nil, "git", "-C", clone, "tag", "--force", "contrib/otel/v"+release)
 	env := []string{
 		"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=url.file://" + clone + ".insteadOf", "GIT_CONFIG_VALUE_0=https://" + module,
 		"GIT_ALLOW_PROTOCOL=file", "GOPRIVATE=" + module, "GOBIN=" + bin,
@@ -239,6 +240,12 @@ func testGoModules(t *testing.T, release string) {
 			t.Errorf("the program uses %s, want %s", got, want)
 		}
 		checkLease(t, run(t, localNodeEnv(t), filepath.Join(app, "app")), "gocron:job")
+	})
+	t.Run("otel", func(t *testing.T) {
+		app := t.TempDir()
+		run(t, env, "go", "-C", app, "mod", "init", "example.com/app")
+		run(t, env, "go", "-C", app, "get", module+"/contrib/otel@v"+release)
+		run(t, env, "go", "-C", app, "build", module+"/contrib/otel")
 	})
 }
 

@@ -14,6 +14,7 @@ import (
 	"go/token"
 	"go/types"
 	"log"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -41,11 +42,11 @@ func check(oldDir, newDir string) error {
 	p, err := parsePromise(string(text))
 	before, beforeErr := load(oldDir)
 	after, afterErr := load(newDir)
-	adapter, adapterErr := load(filepath.Join(newDir, "contrib", "gocron"))
+	adapters, adapterErr := adapterNames(newDir)
 	if err := errors.Join(err, beforeErr, afterErr, adapterErr); err != nil {
 		return err
 	}
-	if problems := p.problems(exportedNames(after), exportedNames(adapter)); len(problems) > 0 {
+	if problems := p.problems(exportedNames(after), adapters); len(problems) > 0 {
 		return errors.New(".ci/api.txt: " + strings.Join(problems, "\n.ci/api.txt: "))
 	}
 	for _, change := range incompatible(before, after) {
@@ -54,6 +55,19 @@ func check(oldDir, newDir string) error {
 		}
 	}
 	return nil
+}
+
+// adapterNames returns the names that the modules in contrib export.
+func adapterNames(dir string) (map[string]bool, error) {
+	names := map[string]bool{}
+	for _, name := range []string{"gocron", "otel"} {
+		adapter, err := load(filepath.Join(dir, "contrib", name))
+		if err != nil {
+			return nil, err
+		}
+		maps.Copy(names, exportedNames(adapter))
+	}
+	return names, nil
 }
 
 // incompatible returns the messages of apidiff. It changes the names of types in both modules.
