@@ -126,7 +126,7 @@ modulelint: ## lint deploy/, the other separate Go modules and the Python client
 	$(PYTHON) -m mypy --strict --cache-dir /dev/null clients/python/miwnode examples/python
 
 # The suites mostly wait, so they run together, once everything is compiled.
-modules: ## test contrib/, the PostgreSQL example, routing behind web frameworks, and the Python client
+modules: ## test contrib/, the PostgreSQL examples, routing behind web frameworks, and the Python client
 	for m in $(MODULES); do $(GO) test -C $$m -run '^$$' ./... || exit 1; done
 	$(GO) build -o bin/miwnode ./cmd/miwnode
 	$(MAKE) --no-print-directory -j $(MODULES:%/=%.gotest) $(PYTESTS:.py=.pytest)

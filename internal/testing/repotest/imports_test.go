@@ -50,7 +50,7 @@ func TestExamplesImportOnlyApplicationPackages(t *testing.T) {
 		for _, spec := range f.Imports {
 			imported, _ := strconv.Unquote(spec.Path.Value)
 			dir, ok := strings.CutPrefix(imported, module+"/")
-			if ok && dir != "client" && dir != "miwtest" && !strings.HasPrefix(dir, "examples/") {
+			if ok && dir != "client" && dir != "miwtest" && dir != "contrib/otel" && !strings.HasPrefix(dir, "examples/") {
 				others = append(others, dir)
 			}
 		}

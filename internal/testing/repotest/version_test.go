@@ -23,6 +23,9 @@ func TestVersionsAgree(t *testing.T) {
 		"clients/python/pyproject.toml":  "\nversion = \"" + version + "\"\n",
 		"contrib/gocron/go.mod":          "github.com/miwnode/miwnode v" + version + "\n",
 		"contrib/gocron/README.md":       "gocron@v" + version + "\n",
+		"contrib/otel/go.mod":            "github.com/miwnode/miwnode v" + version + "\n",
+		"contrib/otel/README.md":         "otel@v" + version + "\n",
+		"examples/tenants/go.mod":        "github.com/miwnode/miwnode v" + version + "\n",
 		"deploy/helm/miwnode/Chart.yaml": "\nversion: " + version + "\nappVersion: \"" + version + "\"\n",
 		"docs/install.md":                "miwnode@v" + version + "\n",
 	} {
