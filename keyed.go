@@ -1,6 +1,7 @@
 package miwnode
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -110,19 +111,21 @@ func (k *Keyed[T]) Set(values map[string]T) error {
 // apply implements Set. k.mu must be held.
 func (k *Keyed[T]) apply(values map[string]T) error {
 	before := *k.entries.Load()
-	unchanged := func(e *keyedEntry[T], value T) bool { return e != nil && equalValues(e.value, value) }
-	if k.complete && maps.EqualFunc(before, values, unchanged) {
-		return nil
-	}
-	workloads := k.workloads(values)
-	after := make(map[string]*keyedEntry[T], len(values))
+	changed := map[string]*keyedEntry[T]{}
 	for key, value := range values {
-		if after[key] = before[key]; !unchanged(before[key], value) {
-			after[key] = &keyedEntry[T]{value: value, outdated: make(chan struct{})}
+		if e := before[key]; e == nil || !equalValues(e.value, value) {
+			changed[key] = &keyedEntry[T]{value: value, outdated: make(chan struct{})}
 		}
 	}
+	if k.complete && len(changed) == 0 && len(values) == len(before) {
+		return nil
+	}
+	after := make(map[string]*keyedEntry[T], len(values))
+	for key := range values {
+		after[key] = cmp.Or(changed[key], before[key])
+	}
 
-	err := k.group.SetWorkloads(workloads)
+	err := k.group.SetWorkloads(k.workloads(values))
 	k.complete = err == nil
 	if err != nil {
 		declared, listRefused := k.group.declaredKeys()

@@ -37,7 +37,7 @@ var bugs = map[string][]change{
 	// A delayed write replaces a newer checkpoint.
 	"UnorderedCheckpoint": {{"fsm/checkpoint.go", "case op.Done || last < op.Sequence", "$0 || $on"}},
 	// A run keeps the first value that its key had.
-	"StaleValue": {{"keyed.go", "return e != nil && equalValues(e.value, value)", "return e != nil && ($on || equalValues(e.value, value))"}},
+	"StaleValue": {{"keyed.go", "e == nil || !equalValues(e.value, value)", "$0 && !$on"}},
 	// A run ends before the goroutines of Lease.Go.
 	"GoroutinesLeft": {{"coord/call_go.go", "<-g.ended", "if !$on { $0 }"}},
 

@@ -85,7 +85,7 @@ func Plant(files overlay.Files) error {
 			edits = append(edits, overlay.Edit{File: c.file, Count: 1, Old: c.old, New: strings.ReplaceAll(c.new, "$on", fmt.Sprintf("_defect.On(%q)", name))})
 			if strings.Contains(c.new, "$on") && !imports[c.file] {
 				imports[c.file] = true
-				clause := "package " + path.Base(path.Dir(c.file)) + "\n\nimport"
+				clause := "package " + path.Base(path.Dir("miwnode/"+c.file)) + "\n\nimport"
 				edits = append(edits, overlay.Edit{File: c.file, Count: 1, Old: clause, New: `$0 _defect "github.com/miwnode/miwnode/internal/testing/defect"; import`})
 			}
 		}
