@@ -39,6 +39,7 @@ type incident struct {
 	mu     sync.Mutex // orders kill and the end of the test
 	killed []int      // the node of each death
 	losses []int      // the positions in killed of the deaths that left no majority of the voters running
+	alone  []int      // those of the deaths of the group's only member, which clear no suspect
 }
 
 func (in *incident) deploy(t *testing.T, workloads, singletons int) {
@@ -92,6 +93,9 @@ func (in *incident) kill(i int) {
 	if in.panics {
 		traceback := fmt.Sprintf("panic: bad row\n\ngoroutine 7 [running] {miw_key: %s}:\n", in.culprit)
 		_ = os.WriteFile(filepath.Join(in.Node(i).DataDir(), "crash.txt"), []byte(traceback), 0o600)
+	}
+	if g, ok := in.Node(i).View().Group("g"); ok && g.MemberCount() == 1 {
+		in.alone = append(in.alone, len(in.killed))
 	}
 	in.Crash(i)
 	if !in.majorityRuns(members) {

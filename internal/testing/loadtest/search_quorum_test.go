@@ -65,8 +65,10 @@ func (in *incident) wantDamageContained(t *testing.T) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	t.Logf("held after %d deaths and %v; other work was down for %v; of the deaths of %v, these cost the quorum: %v", first, took, down, in.killed, in.losses)
-	if first > 12 || slices.ContainsFunc(in.losses, func(death int) bool { return death >= first }) {
-		t.Error("want a hold within 12 deaths, and no lost quorum after it")
+	afterHold := func(death int) bool { return death >= first }
+	alone := len(slices.DeleteFunc(slices.Clone(in.alone), afterHold))
+	if first-alone > 12 || slices.ContainsFunc(in.losses, afterHold) {
+		t.Errorf("want a hold within 12 deaths, apart from the %d of an only member, and no lost quorum after it", alone)
 	}
 }
 
