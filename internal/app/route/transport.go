@@ -33,7 +33,9 @@ type forwarder struct {
 type peerKey struct{}
 
 func newForwarder(r *Router, config Config) *forwarder {
-	f := &forwarder{r, &transports{http1: r.newTransport(config.TLS), http2: r.newHTTP2Transport(config.TLS)}}
+	t := &transports{http1: r.newTransport(config.TLS), http2: r.newHTTP2Transport(config.TLS)}
+	context.AfterFunc(r.stopped, t.closeIdleConnections)
+	f := &forwarder{r, t}
 	if config.WrapTransport != nil {
 		f.transport = config.WrapTransport(f.transport)
 	}
@@ -43,6 +45,11 @@ func newForwarder(r *Router, config Config) *forwarder {
 
 // transports is what Config.WrapTransport wraps.
 type transports struct{ http1, http2 *http.Transport }
+
+func (t *transports) closeIdleConnections() {
+	t.http1.CloseIdleConnections()
+	t.http2.CloseIdleConnections()
+}
 
 func (t *transports) RoundTrip(out *http.Request) (*http.Response, error) {
 	switch {
@@ -69,7 +76,6 @@ func (r *Router) newTransport(tlsConfig *tls.Config) *http.Transport {
 	if t.TLSClientConfig != nil {
 		t.TLSClientConfig.NextProtos = nil // an upgrade needs HTTP/1.1
 	}
-	context.AfterFunc(r.stopped, t.CloseIdleConnections)
 	return t
 }
 
