@@ -112,12 +112,14 @@ func (g *goroutines) enter() bool {
 	return true
 }
 
-func (g *goroutines) leave() {
+// leave reports whether the call has ended with it.
+func (g *goroutines) leave() (last bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.running--; g.running == 0 {
 		close(g.ended)
 	}
+	return g.running == 0
 }
 
 // alone reports whether nothing runs beside the function.
@@ -158,8 +160,9 @@ func (g *goroutines) finish(err error) error {
 		g.noteFailure(err)
 		g.returned = true
 	})
-	g.leave()
-	<-g.ended
+	if last := g.leave(); !last {
+		<-g.ended
+	}
 	g.cancel(errFunctionReturned)
 	if g.failure != nil {
 		return g.failure
